@@ -37,6 +37,8 @@ const (
 	pollLast  = 100 * time.Millisecond
 	// hurryAfter is the pause from which hurry is called even if most of the space has been freed.
 	hurryAfter = 16 * time.Millisecond
+	// commitEvery is how often a filesystem is asked to commit while space is missing.
+	commitEvery = 250 * time.Millisecond
 	// watchEvery is how often the filesystem is checked during a deletion.
 	watchEvery = 20 * time.Millisecond
 	// othersWait is how long the wait continues without further progress while others write.
@@ -79,6 +81,8 @@ type Holders interface {
 type Site struct {
 	Space   Space
 	Holders Holders
+	// Commit makes deleted space available on a filesystem that would do so only later.
+	Commit func(ctx context.Context) error
 }
 
 // removal is an item that was checked and may be deleted.
@@ -252,8 +256,14 @@ func (s Site) watched(ctx context.Context, came *rise, do func(context.Context) 
 func (s Site) settle(ctx context.Context, before int64, came *rise, expected *int64, r removal, left *time.Duration) (gain int64, others bool, _ error) {
 	pause, hurry := pollFirst, r.hurry
 	last, first := int64(0), true
-	rose := time.Now()
+	rose, committed := time.Now(), time.Time{}
 	for {
+		if s.Commit != nil && expected != nil && *expected-came.most > near(*expected) && time.Since(committed) >= commitEvery {
+			began := time.Now()
+			_ = s.watched(ctx, came, s.Commit) //nolint:errcheck // then the space is freed later
+			committed = time.Now()
+			*left -= committed.Sub(began)
+		}
 		available, err := s.Space.AvailableBytes(ctx)
 		if err != nil {
 			return 0, others, err
@@ -275,7 +285,7 @@ func (s Site) settle(ctx context.Context, before int64, came *rise, expected *in
 			if err := hurry(ctx); err != nil {
 				return gain, others, nil // then the space is freed later
 			}
-			hurry, last, first = nil, now, false
+			hurry, last, first, committed = nil, now, false, time.Time{}
 			continue
 		}
 		atMost := othersWait

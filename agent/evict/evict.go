@@ -183,7 +183,7 @@ func New(o Options) *Evictor {
 	d.standalone = standalone.Evictor{Runtime: runtime}
 	d.stock = o.Store
 	d.space = &signalSpace{free: d.free}
-	site := reclaim.Site{Space: d.space, Holders: holders{d}}
+	site := reclaim.Site{Space: d.space, Commit: d.space.commit, Holders: holders{d}}
 	d.removal = &reclaim.Images{Site: site, CRI: runtimeapi.NewImageServiceClient(o.Runtime), Runtime: runtime, Store: imagestore.NewImageStore(o.Runtime, o.Config.Runtime.Namespace, o.Snapshotter), Lock: d.names}
 	containers := &reclaim.Containers{Site: site, Runtime: runtime, Pods: d, LogDir: o.Config.Filesystems.Logs}
 	logs := &reclaim.Logs{Site: site, Runtime: runtime, Pods: d, Dir: o.Config.Filesystems.Logs}
@@ -632,14 +632,27 @@ var _ reclaim.Space = (*signalSpace)(nil)
 
 func (s *signalSpace) of(signal engine.Signal) { role := roleOf(signal); s.role.Store(&role) }
 
-// AvailableBytes implements [reclaim.Space].
-func (s *signalSpace) AvailableBytes(context.Context) (int64, error) {
+func (s *signalSpace) filesystem() (fsstats.Filesystem, error) {
 	role := s.role.Load()
 	if role == nil {
-		return 0, errors.New("unknown filesystem")
+		return fsstats.Filesystem{}, errors.New("unknown filesystem")
 	}
-	f, err := s.free(*role)
+	return s.free(*role)
+}
+
+// AvailableBytes implements [reclaim.Space].
+func (s *signalSpace) AvailableBytes(context.Context) (int64, error) {
+	f, err := s.filesystem()
 	return toInt64(f.AvailableBytes), err
+}
+
+// commit is for [reclaim.Site.Commit].
+func (s *signalSpace) commit(ctx context.Context) error {
+	f, err := s.filesystem()
+	if err != nil {
+		return err
+	}
+	return f.Commit(ctx)
 }
 
 // toInt64 turns an amount of bytes into the engine's type.

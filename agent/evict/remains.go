@@ -26,7 +26,7 @@ const (
 func (d *Evictor) remainsOf(e engine.Eviction) loop.Remains {
 	f, err := d.free(roleOf(engine.Signal(e.Cause)))
 	settles, ok := remains.Settles(f.Type)
-	if err != nil || !ok {
+	if err != nil || !ok && !f.FreesAtCommit() {
 		return nil
 	}
 	goes, stays := foldersOf(d.node.State(), e)
@@ -37,7 +37,11 @@ func (d *Evictor) remainsOf(e engine.Eviction) loop.Remains {
 			found <- nil
 			return
 		}
-		found <- remaining{folders.Gone, settles}.gone
+		found <- func(ctx context.Context) bool {
+			// Without the commit the kubelet would see a short disk, and evict another pod. The
+			// space stays awaited: the kernel may still have been deleting.
+			return remaining{folders.Gone, settles}.gone(ctx) && f.Commit(ctx) == nil && ok
+		}
 	}()
 	timer := time.NewTimer(findTime)
 	defer timer.Stop()

@@ -1,8 +1,8 @@
-# A pod needs the space of one image, and eight are unused. btrfs has deleted space only with its next commit; until
-# then no more have to go than on another disk.
+# A pod needs the space of one image, and eight are unused. btrfs shows what is written, and what is
+# deleted, up to a minute late; no more images have to go there than on another disk.
 version: 1
 title: Only as many images are deleted as needed
-lasts: 45s
+lasts: 90s
 filesystems:
   node: {size: 400Mi, used: 50Mi}
   images: {size: 1Gi}
@@ -18,7 +18,7 @@ images:
   old7: {layers: {o7: 60Mi}, unusedFor: 42h}
   old8: {layers: {o8: 60Mi}, unusedFor: 41h}
 pods:
-  grows: {starts: 2s, containers: {app: {image: app, writes: [{to: layer, bytesPerSecond: 15Mi, atMost: 400Mi}]}}}
+  grows: {starts: 2s, containers: {app: {image: app, writes: [{to: layer, bytesPerSecond: 20Mi, atMost: 432Mi}]}}}
 kubelet:
   evictionHard: {nodefs.available: 10%, imagefs.available: 10%}
   evictionPressureTransitionPeriod: 5s

@@ -138,6 +138,9 @@ func (n *Node) disks() []disk.Spec {
 			// not do (xfs(5)).
 			spec.Options = []string{"allocsize=64k"}
 		}
+		if spec.FS == disk.Btrfs {
+			spec.MkfsArgs = []string{"--mixed"} // chunks for metadata alone take a tenth of a small disk
+		}
 		if spec.FS == disk.Ext4 {
 			spec.MkfsArgs = []string{"-m", "0"} // nothing is reserved for root, because the whole lab runs as root
 			if f.Inodes > 0 {
