@@ -3,6 +3,7 @@ package evict
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -20,6 +21,9 @@ const (
 	// scheduled to another node. If all come back there is no other node: the next one waits here,
 	// unstarted, until it may run.
 	mostRefused = 5
+	// watchLag is how long a new pod's sandbox waits for the pod to become known: the kubelet's
+	// watch may be ahead of ours.
+	watchLag = time.Second
 	// evictNewTimeout bounds one call to the API server.
 	evictNewTimeout = 10 * time.Second
 )
@@ -77,11 +81,12 @@ func (n *refusedPods) first(owner, uid string, until, now time.Time) bool {
 // anything of it runs.
 func (d *Evictor) refusesPod(pod admission.Pod) string {
 	c, state, by := d.cluster.Load(), d.state.Load(), d.decidedBy.Load()
-	if c == nil || state == nil || len(state.Gone) == 0 || by == nil || d.pause.Why() != "" || !d.acts.Load() {
+	if c == nil || state == nil || by == nil || !anyBarred(*by, *state, time.Now()) || d.pause.Why() != "" || !d.acts.Load() {
 		return ""
 	}
+	view := viewWith(pod, c.view)
 	now := time.Now()
-	known, bar := barred(*by, *state, c.view(), pod, now)
+	known, bar := barred(*by, *state, view, pod, now)
 	if bar == nil {
 		return ""
 	}
@@ -99,6 +104,25 @@ func (d *Evictor) refusesPod(pod admission.Pod) string {
 	return why
 }
 
+// anyBarred says whether the new pods of any owner are refused.
+func anyBarred(by engine.Config, state engine.State, now time.Time) bool {
+	return by.TurnedAway(state, "", now) != nil ||
+		slices.ContainsFunc(state.Gone, func(d engine.Departure) bool { return by.TurnedAway(state, d.Owner, now) != nil })
+}
+
+// viewWith returns the first view that has the pod, or the one after watchLag.
+func viewWith(pod admission.Pod, current func() kube.View) kube.View {
+	tick := time.NewTicker(watchLag / 50)
+	defer tick.Stop()
+	for began := time.Now(); ; <-tick.C {
+		view := current()
+		_, ok := view.Pod(pod.UID, pod.Namespace, pod.Name)
+		if ok || view.StaticName(pod.Namespace, pod.Name) || time.Since(began) >= watchLag {
+			return view
+		}
+	}
+}
+
 // barred finds the pod and the time before which it may not start; nil if it may, also if that is
 // uncertain.
 func barred(by engine.Config, state engine.State, view kube.View, pod admission.Pod, now time.Time) (*kube.Pod, *engine.Bar) {
@@ -110,9 +134,9 @@ func barred(by engine.Config, state engine.State, view kube.View, pod admission.
 }
 
 // replaceable says whether a pod may be evicted before it starts: whether a controller would
-// replace it, perhaps on another node.
+// replace it, perhaps on another node. A toleration does not help, as with the kubelet (ADM-3).
 func replaceable(p *kube.Pod) bool {
-	return p.Phase == "Pending" && !p.Terminating && p.Owner != "" && p.Protected() == "" && !p.ToleratesDiskPressure && len(p.Faults) == 0
+	return p.Phase == "Pending" && !p.Terminating && p.Owner != "" && p.Protected() == "" && len(p.Faults) == 0
 }
 
 // evictNewPods evicts new pods until ctx ends.

@@ -3,6 +3,7 @@ package evict
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
@@ -30,7 +31,7 @@ func TestWhoIsTurnedAway(t *testing.T) {
 		{"of another owner", kube.Pod{Owner: "ReplicaSet shop/db"}, 0, 0, false},
 		{"without a controller", kube.Pod{}, 0, 0, false},
 		{"heard of long ago", kube.Pod{Owner: "ReplicaSet shop/web"}, podsMaxAge + time.Second, 0, false},
-		{"tolerates a full disk", kube.Pod{Owner: "ReplicaSet shop/web", ToleratesDiskPressure: true}, 0, 0, false},
+		{"tolerates a full disk", kube.Pod{Owner: "ReplicaSet shop/web", ToleratesDiskPressure: true}, 0, 0, true},
 		{"critical", kube.Pod{Owner: "ReplicaSet shop/web", Priority: &priority}, 0, 0, false},
 		{"static", kube.Pod{Owner: "ReplicaSet shop/web", Static: true}, 0, 0, false},
 		{"runs, and gets another sandbox", kube.Pod{Owner: "ReplicaSet shop/web", Phase: "Running"}, 0, 0, false},
@@ -77,5 +78,24 @@ func TestTurnedAwayOnce(t *testing.T) {
 	later := until.Add(time.Second)
 	if !n.first("web", "after its time", later.Add(time.Minute), later) || len(n.evicted) != 1 {
 		t.Errorf("when the time is over all begins anew: %v", n.evicted)
+	}
+}
+
+// The kubelet may hear of a pod before cleave does. Its sandbox waits for that, but not for long.
+func TestANewPodIsAwaited(t *testing.T) {
+	t.Parallel()
+	for _, lag := range []time.Duration{0, 200 * time.Millisecond, time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			view := viewWith(admission.Pod{UID: "1", Namespace: "shop", Name: "web"}, func() kube.View {
+				if time.Since(began) < lag {
+					return kube.View{}
+				}
+				return kube.Merge(kube.Snapshot{Source: "test", AsOf: began, Pods: []*kube.Pod{{UID: "1", Namespace: "shop", Name: "web"}}})
+			})
+			if _, known := view.Pod("1", "shop", "web"); known != (lag < time.Second) || time.Since(began) != min(lag, time.Second) {
+				t.Errorf("lag %s: known is %t after %s", lag, known, time.Since(began))
+			}
+		})
 	}
 }

@@ -19,9 +19,7 @@ pods:
         - {to: layer, bytesPerSecond: 60Mi, atMost: 350Mi}
 kubelet:
   evictionHard: {nodefs.available: 20%, imagefs.available: 20%}
-  evictionPressureTransitionPeriod: 1s
-cleave:
-  # So that the simulator's kubelet, the last resort, does not act.
-  lastResort: {}
+  # The next pod is turned away for this long, and for twice as long after each further eviction.
+  evictionPressureTransitionPeriod: 5s
 expect:
   cleave: {evicted: [greedy], evictionsAtLeast: 1, evictionsAtMost: 4, heldBackBy: [BreakStorms]}

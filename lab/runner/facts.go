@@ -119,6 +119,9 @@ func eventsOf(records []record.Record, began time.Time, nameOf func(uid string) 
 			e.At, e.By = at, "cleave"
 			events = append(events, e)
 		}
+		if r.Departure != nil && r.Departure.Cause == engine.CameBack {
+			event(sim.Event{What: sim.PodRejected, Subject: nameOf(r.Departure.UID), Rule: "BreakStorms"})
+		}
 		now := ""
 		if d.Outcome == engine.Pressure {
 			now = d.Threshold.String()

@@ -112,6 +112,8 @@ func sentence(e sim.Event) string {
 			return "the kubelet evicts " + e.Subject + ": " + e.Detail
 		}
 		return "evicts " + e.Subject + " because of " + e.Detail + rule
+	case sim.PodRejected:
+		return "turns away " + e.Subject + rule
 	case sim.HeldBack:
 		return "no pod is evicted" + rule
 	default:

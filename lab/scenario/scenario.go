@@ -226,7 +226,7 @@ type Expect struct {
 	NoSpaceAtLeast, NoSpaceAtMost map[string]time.Duration
 	// AvailableAtLeast is the least available space at the end, by filesystem.
 	AvailableAtLeast map[string]int64
-	// HeldBackBy are rules or options that prevented evictions.
+	// HeldBackBy are rules or options that prevented an eviction, or the start of a pod.
 	HeldBackBy []string
 }
 

@@ -19,7 +19,7 @@ type Pod struct {
 }
 
 // Judge says why no container, or no sandbox, may be created for a pod now, with the figures; ""
-// allows it. It must not block.
+// allows it. The call waits for it, so it may take a second at most.
 type Judge func(Pod) string
 
 // Hold has the type of the proxy's HoldFunc.
