@@ -143,7 +143,7 @@ func (c Config) evictionNeed(s State, t Threshold, layout Layout, seen Observati
 func (c Config) choose(d Decision, s State, in Input, stats podStats, seen Observations, low bool) Decision {
 	t, layout := d.Threshold, c.Options.layout(*s.Layout)
 	short := c.evictionNeed(s, t, layout, seen, in.Now)
-	if short.Sign() <= 0 && slices.ContainsFunc(s.Met, func(m MetThreshold) bool { return m.Threshold.Same(t) }) {
+	if short.Sign() <= 0 && s.isMet(t) {
 		d.NoVictim = "JudgeOwnFilesystem"
 		return d
 	}

@@ -77,6 +77,12 @@ type Decision struct {
 	AwaitedBytes int64 `json:",omitempty"`
 }
 
+// Early says that d would evict a pod for a threshold that is not met yet. s is the state that Sync
+// returned with d.
+func (d Decision) Early(s State) bool {
+	return d.Outcome == Pressure && d.Victim != nil && !s.isMet(d.Threshold)
+}
+
 // UsageOf is what a pod uses of the handled threshold's signal, in its unit; nil if the pod is not
 // ranked.
 func (d Decision) UsageOf(uid string) *int64 {

@@ -44,6 +44,11 @@ type MetThreshold struct {
 // Reports says whether the node reports a condition now.
 func (s State) Reports(c Condition) bool { return slices.Contains(s.Conditions, c) }
 
+// isMet says whether t was met in the last pass.
+func (s State) isMet(t Threshold) bool {
+	return slices.ContainsFunc(s.Met, func(m MetThreshold) bool { return m.Threshold.Same(t) })
+}
+
 // since is when t was first met without a break, now if it was not met before.
 func (s State) since(t Threshold, now time.Time) time.Time {
 	for _, m := range s.Met {

@@ -196,8 +196,7 @@ func (c Config) relieve(d Decision, s State, in Input, stats podStats, seen Obse
 	if late(s, d, in.Now) {
 		d.Hold.Late = true
 	}
-	met := slices.ContainsFunc(s.Met, func(m MetThreshold) bool { return m.Threshold.Same(t) })
-	if d.Hold != nil && (d.Hold.Holds && !low || d.Hold.Late && !(low && met)) {
+	if d.Hold != nil && (d.Hold.Holds && !low || d.Hold.Late && !(low && s.isMet(t))) {
 		d.NoVictim = "HoldFire"
 		return d
 	}

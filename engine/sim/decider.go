@@ -225,9 +225,10 @@ func (n *node) waits(k *decider) bool {
 func (n *node) pass(k *decider) {
 	in := n.observe(k)
 	r := record.Record{Format: record.Format, Engine: engine.Version, Decider: k.name, Config: k.config, State: k.state, Input: in}
-	var d engine.Decision
-	k.state, d = k.config.Sync(k.state, in)
-	r.Next, r.Decision = k.state, d
+	r.Next, r.Decision = k.config.Sync(k.state, in)
+	k.state = r.Next
+	r = r.Postponed(func(kind engine.Reclaim, need int64) []record.Item { return n.plan(k, kind, need).Items })
+	d := r.Decision
 	n.reportChanges(k, in, d)
 	switch d.Outcome {
 	case engine.OverLimit:

@@ -25,19 +25,13 @@ func (n *node) reclaim(k *decider, d engine.Decision, r *record.Record) {
 				break
 			}
 		}
-		step := record.Step{Kind: kind}
+		step := n.plan(k, kind, need)
 		switch kind {
 		case engine.DeadContainers:
-			step.Containers = ptr(n.containerChoice(k, true))
-			step.Items = step.Containers.Items()
 			freed += n.removeContainers(k, step.Items, on)
 		case engine.UnusedImages:
-			step.Images = ptr(n.imageChoice(k, need))
-			step.Items = step.Images.Items()
 			freed += n.removeImages(k, step.Items, on)
 		case engine.OldLogs:
-			step.Logs = &record.LogChoice{Rotated: n.rotatedLogs(), NeedBytes: need}
-			step.Items = step.Logs.Items()
 			freed += n.removeLogs(k, step.Items, on)
 		}
 		r.Steps = append(r.Steps, step)
@@ -45,6 +39,23 @@ func (n *node) reclaim(k *decider, d engine.Decision, r *record.Record) {
 	if k.config.Options.AwaitFreed {
 		k.state = k.state.Freeing(n.signalOf(on), freed, before, n.time())
 	}
+}
+
+// plan picks the items of one kind of reclaim.
+func (n *node) plan(k *decider, kind engine.Reclaim, need int64) record.Step {
+	step := record.Step{Kind: kind}
+	switch kind {
+	case engine.DeadContainers:
+		step.Containers = ptr(n.containerChoice(k, true))
+		step.Items = step.Containers.Items()
+	case engine.UnusedImages:
+		step.Images = ptr(n.imageChoice(k, need))
+		step.Items = step.Images.Items()
+	case engine.OldLogs:
+		step.Logs = &record.LogChoice{Rotated: n.rotatedLogs(), NeedBytes: need}
+		step.Items = step.Logs.Items()
+	}
+	return step
 }
 
 // deletes is when the bytes that a decider deletes now are gone, after everything that it is

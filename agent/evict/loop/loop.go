@@ -197,7 +197,9 @@ type Loop struct {
 	// outrun says that the last pass freed all that was needed, but the space is already used
 	// again.
 	outrun bool
-	said   string
+	// said is what the last pass decided, about the signal about.
+	said  string
+	about engine.Signal
 	// failures counts the evictions that failed in a row; no other begins until notBefore.
 	failures  int
 	notBefore time.Time
@@ -315,6 +317,7 @@ func (k *Loop) pass(ctx context.Context, running *sync.WaitGroup) time.Duration 
 	if setup.Config.Options.Forecast && in.Summary != nil {
 		k.state.Trend = trend.Add(in.Summary.Observe(), in.Now) // a forecast for the day needs more than the last second
 	}
+	r = k.postponed(ctx, r)
 	acted := k.carryOut(ctx, setup.Config, &r, running)
 	k.note(setup, in, r, acted)
 	k.elsewhere(ctx, r)

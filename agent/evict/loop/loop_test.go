@@ -235,6 +235,46 @@ func TestAFastFillIsSeenComing(t *testing.T) {
 	}
 }
 
+// A pod's writes would meet the threshold within the lead of an eviction. While there are images
+// enough, none is deleted for writes that may never come.
+func TestReclaimDoesNotNeedTheLeadOfAnEviction(t *testing.T) {
+	t.Parallel()
+	const step, every = 32 << 20, 50 * time.Millisecond // 640 MiB a second
+	for _, tc := range []struct {
+		name   string
+		images map[string]int64
+		writes int64
+		want   []string
+	}{
+		{"stops 2 GiB above the threshold", map[string]int64{"a": 3 * gib, "b": 3 * gib, "c": 3 * gib}, 6 * gib, nil},
+		{"stops 1 GiB below it", map[string]int64{"a": 3 * gib, "b": 3 * gib, "c": 3 * gib}, 9 * gib, []string{"image a"}},
+		{"no images", nil, 6 * gib, []string{"pod greedy"}},
+	} {
+		w := &world{available: short + 8*gib, images: tc.images, pods: map[string]int64{"greedy": 30 * gib}}
+		p := w.parts()
+		p.Config = func(in engine.Input) (Setup, error) {
+			s, err := setup(in)
+			s.Config.Options.Forecast, s.Config.Horizon = true, time.Second
+			return s, err
+		}
+		run(t, w, p, func(t *testing.T, _ *Loop) {
+			for range tc.writes / step {
+				w.with(func() { w.available -= step })
+				time.Sleep(every) //nolint:forbidigo // in synctest
+			}
+			time.Sleep(time.Minute) //nolint:forbidigo // in synctest
+			equal(t, tc.name, w.done(), tc.want...)
+			w.with(func() {
+				for _, r := range w.records {
+					if differences, err := record.Replay(r); err != nil || len(differences) > 0 {
+						t.Errorf("%s: replay: %v, %v", tc.name, differences, err)
+					}
+				}
+			})
+		})
+	}
+}
+
 // After a deletion that took long, the next one begins earlier by that time, if it follows soon.
 func TestTheLeadIsWhatADeletionTook(t *testing.T) {
 	t.Parallel()

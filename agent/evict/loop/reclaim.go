@@ -34,6 +34,31 @@ func (k *Loop) elsewhere(ctx context.Context, first record.Record) {
 	k.besides(r, acted)
 }
 
+// postponed is [record.Record.Postponed] with this node's reclaimers. A kind that has just failed
+// or found nothing does not count.
+func (k *Loop) postponed(ctx context.Context, r record.Record) record.Record {
+	return r.Postponed(func(kind engine.Reclaim, needBytes int64) []record.Item {
+		this, reclaimer := errand{r.Decision.Threshold.Signal, kind}, k.parts.Reclaimers[kind]
+		if reclaimer == nil || k.undone[this] != "" || k.foundNothing(this) {
+			return nil
+		}
+		step, err := reclaimer.Plan(ctx, Want{Signal: this.signal, NeedBytes: needBytes, Pressure: true})
+		if err != nil {
+			return nil // the reclaim reports it
+		}
+		if len(step.Items) == 0 {
+			k.empty[this] = time.Now()
+		}
+		return step.Items
+	})
+}
+
+// foundNothing says that a kind of reclaim found nothing a moment ago.
+func (k *Loop) foundNothing(e errand) bool {
+	last, ok := k.empty[e]
+	return ok && time.Since(last) < collectPeriod
+}
+
 // enough looks again after a reclaim and says whether no eviction is needed.
 func (k *Loop) enough(ctx context.Context, c engine.Config, r *record.Record) bool {
 	after, err := k.parts.Look(ctx)
@@ -62,7 +87,7 @@ func (k *Loop) reclaim(ctx context.Context, r *record.Record) (acted bool, _ err
 	noneGoes := d.Victim == nil || k.observes() || k.parts.Evictor == nil || len(k.leaving) > 0 || time.Now().Before(k.notBefore)
 	for _, kind := range d.Reclaim {
 		this := errand{d.Threshold.Signal, kind}
-		if last, ok := k.empty[this]; ok && noneGoes && time.Since(last) < collectPeriod {
+		if noneGoes && k.foundNothing(this) {
 			continue
 		}
 		want := Want{Signal: d.Threshold.Signal, NeedBytes: garbage.Everything, Pressure: true}

@@ -233,8 +233,12 @@ func (k *Loop) IfShort() (out []record.Record) {
 // note stores the result of a pass, and records it if it is new.
 func (k *Loop) note(setup Setup, in engine.Input, r record.Record, acted bool) {
 	d := r.Decision
-	// The value of a threshold that is about to be met changes with each pass, and is no news.
-	said := fmt.Sprint(d.Outcome, d.Rule, d.Threshold.Signal, d.Threshold.Grace, d.NoVictim, r.Verdict != nil && r.Verdict.Resolved)
+	// The value of a threshold that is about to be met changes with each pass, and is no news. Nor is
+	// it which of the signals of one disk comes first.
+	if s := d.Threshold.Signal; r.Next.Layout == nil || s.Resource() != k.about.Resource() || !r.Next.Layout.WithThirdDisk().Together(s, k.about) {
+		k.about = s
+	}
+	said := fmt.Sprint(d.Outcome, d.Rule, k.about, d.Threshold.Grace, d.NoVictim, r.Verdict != nil && r.Verdict.Resolved)
 	news := acted || said != k.said && (k.said != "" || d.Outcome != engine.Calm)
 	k.said = said
 	if news && k.parts.Record != nil {
