@@ -396,7 +396,7 @@ SEED ?= 1
 .PHONY: bench-incidents
 bench-incidents: ## What INCIDENTS=5000 random nodes with disks that run short come to, with the kubelet alone and with cleave (SEED=1; 20 minutes)
 	@CLEAVE_BENCH_INCIDENTS=$(INCIDENTS) CLEAVE_BENCH_SEED=$(SEED) go test -count=1 -timeout 5h -v -run '^TestBenchIncidents$$' ./simulate/incidents | awk ' \
-	  /^BENCH / { print; lines++ } /worse: / { sub(/^.*worse: /, "worse: "); print } /^(--- FAIL|FAIL|panic)/ { failed = 1 } { all = all $$0 "\n" } \
+	  /^BENCH / { print; lines++ } /^largest: / { print } /worse: / { sub(/^.*worse: /, "worse: "); print } /^(--- FAIL|FAIL|panic)/ { failed = 1 } { all = all $$0 "\n" } \
 	  END { if (failed || !lines) { printf "%s", all > "/dev/stderr"; exit 1 } }'
 
 .PHONY: bench-inventory

@@ -23,6 +23,8 @@ type Outcome struct {
 	Possible bool
 	// Why is what sets an incident apart that is worse with cleave.
 	Why Reason
+	// byMarks says that with cleave no threshold was ever met or near.
+	byMarks bool
 }
 
 // Worse says that more pods were evicted with cleave than without it.
@@ -59,6 +61,7 @@ func one(seed, number uint64) (Outcome, error) {
 		}
 		*costs, results[profile] = r.Costs, r
 	}
+	o.byMarks = byMarks(results[sim.CleaveProfile])
 	var err error
 	o.Bound, o.Possible, err = sim.Bound(o.Incident.World)
 	if o.Worse() {
@@ -72,10 +75,8 @@ func Report(w io.Writer, outcomes []Outcome) {
 	type sum struct {
 		sim.Costs
 		avoidable, inVain, noNeed int
-		// noNeedThird is the part of noNeed on a third disk, noSpaceInVain that of NoSpace where
-		// no number of evictions is enough.
-		noNeedThird   int
-		noSpaceInVain time.Duration
+		// noNeedThird is the part of noNeed on a third disk.
+		noNeedThird int
 	}
 	var kubelet, cleave sum
 	worse, better, bound, some, none := 0, 0, 0, 0, 0
@@ -92,7 +93,6 @@ func Report(w io.Writer, outcomes []Outcome) {
 			switch {
 			case !o.Possible:
 				of.inVain += costs.Evicted
-				of.noSpaceInVain += costs.NoSpace
 			case o.Bound == 0:
 				of.noNeed += costs.Evicted
 				if o.Why == ThirdDisk {
@@ -140,9 +140,11 @@ func Report(w io.Writer, outcomes []Outcome) {
 		line(of.name+".in_vain", of.sum.inVain, "pods")
 		line(of.name+".innocent", of.sum.Innocent, "pods")
 		line(of.name+".no_space", int(of.sum.NoSpace/time.Second), "seconds")
-		line(of.name+".no_space.none_would_do", int(of.sum.noSpaceInVain/time.Second), "seconds")
 		line(of.name+".beyond_need", of.sum.BeyondNeedBytes/gib, "GiB")
 		line(of.name+".pulled_again", of.sum.PulledAgain, "images")
 		line(of.name+".turned_away", of.sum.TurnedAway, "pods")
+	}
+	for _, l := range limits() {
+		l.report(w, outcomes)
 	}
 }
