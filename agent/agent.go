@@ -105,8 +105,8 @@ type agent struct {
 	watcher  *fsstats.Watcher
 	crio     *crio.Mode // nil in other modes
 	metrics  http.Handler
-	limits   *limits.Keeper  // nil where none are kept
-	settler  *settle.Settler // nil in mode observe
+	limits   *limits.Controller // nil where none are kept
+	settler  *settle.Settler    // nil in mode observe
 	// evictor reclaims and evicts; nil where that is not configured.
 	evictor  *evict.Evictor
 	images   *imageBook      // nil in a pass-through
@@ -116,7 +116,7 @@ type agent struct {
 	heard, say *os.File
 	// pass is this process's end of filePassed, for its successor; nil if there is none.
 	pass  *net.UnixConn
-	place *inplace.Keeper // nil if no socket is renamed
+	place *inplace.Redirector // nil if no socket is renamed
 	// kubelet is the node's kubelet where there is no evictor, which knows it otherwise.
 	kubelet kubeletapi.Finder
 	evicted evictedBook

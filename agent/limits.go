@@ -8,7 +8,7 @@ import (
 	"github.com/cleave-cri/cleave/proxy"
 )
 
-// openLimits creates the keeper of writable layers' limits, where the
+// openLimits creates the controller of writable layers' limits, where the
 // snapshotter supports them and this process may act. It learns of each
 // container that is created.
 func (a *agent) openLimits(c *proxy.Config) {

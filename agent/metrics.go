@@ -128,7 +128,7 @@ func ownerValues(p *observe.NodeState) (containers []web.Container, pods []web.P
 
 // containerValues are the running containers of a pod; their earlier instances are included in
 // them.
-func containerValues(pod ephemeral.Pod) (out []web.Container) {
+func containerValues(pod ephemeral.PodParts) (out []web.Container) {
 	running := map[string]bool{}
 	for _, c := range pod.Containers {
 		running[c.Name] = running[c.Name] || c.Running

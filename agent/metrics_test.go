@@ -50,7 +50,7 @@ func crowded(containers int) *observe.NodeState {
 	for i := range containers {
 		if i%5 == 0 {
 			n := i / 5
-			p.Held = append(p.Held, ephemeral.Pod{
+			p.Held = append(p.Held, ephemeral.PodParts{
 				Namespace: fmt.Sprintf("namespace-of-team-%d", n%7), Name: fmt.Sprintf("deployment-with-a-name-%d-7d9f8b6c5d-%05d", n, n), UID: fmt.Sprintf("%08d-1111-2222-3333-444444444444", n),
 				Volumes: []ephemeral.VolumeUse{{Counted: true, EmptyDir: true, Name: "cache", Use: use(uint64(100 * n))}, {Counted: true, Name: "conf", Use: use(7)}}, LogFiles: use(3),
 			})

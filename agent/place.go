@@ -30,11 +30,11 @@ func (a *agent) openPlace() error {
 			zap.String("socket", place))
 		return nil
 	}
-	a.place = inplace.NewKeeper(inplace.Names{Place: place, Own: a.listen.path}, a.log.Named("place"))
+	a.place = inplace.NewRedirector(inplace.Names{Place: place, Own: a.listen.path}, a.log.Named("place"))
 	return nil
 }
 
-func placeStatus(k *inplace.Keeper) *view.PlaceStatus {
+func placeStatus(k *inplace.Redirector) *view.PlaceStatus {
 	state := k.State()
 	s := &view.PlaceStatus{Socket: k.Names().Place, Taken: state.Taken, Problem: state.Problem}
 	callers, err := unixsock.Callers(inplace.Behind(s.Socket))

@@ -369,7 +369,7 @@ func TestServiceLife(t *testing.T) {
 	third := m.start()
 	m.ready(third)
 	if err := <-waiting; err != nil {
-		t.Errorf("a call made while nobody served failed: %v", err)
+		t.Errorf("a call made while no process served failed: %v", err)
 	}
 
 	if err := syscall.Kill(third, syscall.SIGTERM); err != nil {
@@ -436,7 +436,7 @@ func TestSuccessorDies(t *testing.T) {
 		t.Errorf("the call in flight was lost: %v", err)
 	}
 	if err := m.waitEnd(first); err == nil {
-		t.Error("the old process ended as if all was well: with Restart=on-failure nobody would be started")
+		t.Error("the old process ended as if all was well: with Restart=on-failure no process would be started")
 	}
 	third := m.start()
 	m.ready(third)

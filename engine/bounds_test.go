@@ -27,10 +27,10 @@ func (n *node) looks(t *testing.T, passes ...[2]int64) Decision {
 
 func TestOptionHoldFire_GAP9(t *testing.T) {
 	t.Parallel()
-	story := func(nobodys int64, left int64) func(Options) string {
+	story := func(unattributed int64, left int64) func(Options) string {
 		return func(o Options) string {
 			n := newNode(t, "nodefs.available<10Gi").with(o)
-			d := n.looks(t, [2]int64{30 * gib, 5 * gib}, [2]int64{left, 5*gib + nobodys})
+			d := n.looks(t, [2]int64{30 * gib, 5 * gib}, [2]int64{left, 5*gib + unattributed})
 			return victim(d) + " " + d.NoVictim
 		}
 	}
@@ -70,7 +70,7 @@ func TestHoldFireWhileAttributionIsLate_GAP9(t *testing.T) {
 		bytes    int64
 		priority int32
 	}
-	play := func(nobodys int64, met time.Duration, pods ...pod) string {
+	play := func(unattributed int64, met time.Duration, pods ...pod) string {
 		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
 		n.pods, n.stats = nil, nil
 		for i, p := range pods {
@@ -80,22 +80,22 @@ func TestHoldFireWhileAttributionIsLate_GAP9(t *testing.T) {
 		}
 		var d Decision
 		for _, look := range []struct {
-			at            time.Duration
-			left, nobodys int64
-		}{{0, 30 * gib, gib}, {time.Minute, 9 * gib, gib + nobodys}, {time.Minute + met, 9 * gib, gib + nobodys}} {
+			at                 time.Duration
+			left, unattributed int64
+		}{{0, 30 * gib, gib}, {time.Minute, 9 * gib, gib + unattributed}, {time.Minute + met, 9 * gib, gib + unattributed}} {
 			s := Summary{NodeFS: disk(look.left), Pods: n.stats}
 			n.State, d = n.Sync(n.State, Input{
 				Now: start.Add(look.at), Layout: &n.layout, Pods: n.pods, Summary: &s,
-				Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: look.nobodys}},
+				Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: look.unattributed}},
 			})
 		}
 		return victim(d) + " " + d.NoVictim
 	}
 	for name, tc := range map[string]struct {
-		nobodys int64
-		met     time.Duration
-		pods    []pod
-		want    string
+		unattributed int64
+		met          time.Duration
+		pods         []pod
+		want         string
 	}{
 		"it may be the second":             {3 * gib, time.Second, []pod{{8 * gib, 0}, {6 * gib, 0}}, "none HoldFire"},
 		"it can't be":                      {3 * gib, time.Second, []pod{{10 * gib, 0}, {6 * gib, 0}}, "pod-0 "},
@@ -104,7 +104,7 @@ func TestHoldFireWhileAttributionIsLate_GAP9(t *testing.T) {
 		"there is no second":               {3 * gib, time.Second, []pod{{8 * gib, 0}}, "pod-0 "},
 		"unattributed bytes only at first": {0, time.Second, []pod{{8 * gib, 0}, {6 * gib, 0}}, "pod-0 "},
 	} {
-		if got := play(tc.nobodys, tc.met, tc.pods...); got != tc.want {
+		if got := play(tc.unattributed, tc.met, tc.pods...); got != tc.want {
 			t.Errorf("%s: %q, want %q", name, got, tc.want)
 		}
 	}

@@ -104,8 +104,13 @@ func Standing(r record.Record, uid string) string {
 	return ""
 }
 
-// Nobody says why a decision has no victim; empty if it has one.
-func Nobody(d engine.Decision) string {
+// Nobody is the former name of [NoVictim].
+//
+// Deprecated: use NoVictim.
+func Nobody(d engine.Decision) string { return NoVictim(d) }
+
+// NoVictim says why a decision has no victim; empty if it has one.
+func NoVictim(d engine.Decision) string {
 	if d.Victim != nil {
 		return ""
 	}

@@ -187,7 +187,7 @@ func TestReplayFiles(t *testing.T) {
 	if err := Explain(&out, file, ""); err != nil || !strings.Contains(out.String(), "shop/greedy goes") {
 		t.Errorf("%v, %s", err, &out)
 	}
-	if err := Explain(&out, file, "nobody"); err == nil || !strings.Contains(err.Error(), `no record with a pod "nobody"`) {
+	if err := Explain(&out, file, "absent"); err == nil || !strings.Contains(err.Error(), `no record with a pod "absent"`) {
 		t.Error(err)
 	}
 	if err := Replay(&out, filepath.Join(t.TempDir(), "missing")); !errors.Is(err, os.ErrNotExist) {

@@ -300,7 +300,7 @@ func (n *shelfNode) clear(t *testing.T, random *rand.Rand) {
 			after = n.used(t)
 			for device, was := range before {
 				if want := said.On(device).Bytes; !near(want, was-after[device]) {
-					return fmt.Sprintf("%d of %d bytes on %s; kept by %+v", was-after[device], want, device, p.Keepers(keys[0])), false
+					return fmt.Sprintf("%d of %d bytes on %s; kept by %+v", was-after[device], want, device, p.GCRoots(keys[0])), false
 				}
 			}
 			return "", true

@@ -209,11 +209,11 @@ func TestHolds(t *testing.T) {
 		counted int
 		ended   int32
 	}{
-		"made":          {func(_ context.Context, r []byte) (func(), error) { return end, wrongRequest(r) }, codes.OK, "", 0, 1},
-		"nobody to end": {func(context.Context, []byte) (func(), error) { return nil, nil }, codes.OK, "", 0, 0},
-		"error":         {func(context.Context, []byte) (func(), error) { return nil, errors.New("being deleted") }, codes.Unavailable, "cleave: being deleted", 0, 0},
-		"own status":    {func(context.Context, []byte) (func(), error) { return nil, status.Error(codes.Aborted, "so") }, codes.Aborted, "so", 0, 0},
-		"panic":         {func(context.Context, []byte) (func(), error) { panic("bug") }, codes.OK, "", 1, 0},
+		"made":           {func(_ context.Context, r []byte) (func(), error) { return end, wrongRequest(r) }, codes.OK, "", 0, 1},
+		"nothing to end": {func(context.Context, []byte) (func(), error) { return nil, nil }, codes.OK, "", 0, 0},
+		"error":          {func(context.Context, []byte) (func(), error) { return nil, errors.New("being deleted") }, codes.Unavailable, "cleave: being deleted", 0, 0},
+		"own status":     {func(context.Context, []byte) (func(), error) { return nil, status.Error(codes.Aborted, "so") }, codes.Aborted, "so", 0, 0},
+		"panic":          {func(context.Context, []byte) (func(), error) { panic("bug") }, codes.OK, "", 1, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			ended.Store(0)

@@ -69,7 +69,7 @@ func TestPictureIsMadeByNeed(t *testing.T) {
 			{"the first", nil, yes, 1},
 			{"nothing has changed", nil, nil, 1},
 			{"changed, and the last one is not good enough", func() { s.changed = true }, func(*inventory.Picture) bool { return false }, 2},
-			{"changed, and nobody says whether it is", func() { s.changed = true }, nil, 3},
+			{"changed, and nothing says whether it is", func() { s.changed = true }, nil, 3},
 			{"changed, and it is", func() { s.changed = true }, yes, 3},
 			{"changed, it is, and it is too old", func() { time.Sleep(6 * time.Second) }, yes, 4}, //nolint:forbidigo // time is the bubble's
 			{"it was forgotten", func() { x.Forget(t.Context()) }, yes, 5},

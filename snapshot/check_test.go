@@ -177,7 +177,7 @@ func TestChecksOfTheStore(t *testing.T) {
 // reports.
 func TestChecksWithoutContainerd(t *testing.T) {
 	t.Parallel()
-	conn, err := grpc.NewClient("unix://"+filepath.Join(t.TempDir(), "nobody"), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient("unix://"+filepath.Join(t.TempDir(), "absent"), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -73,7 +73,7 @@ func TestKSS18_WhatTheKubeletDoesNotSeeIsAnEvent(t *testing.T) {
 	})
 }
 
-func TestWithoutAnAPIServerNobodyIsTold(t *testing.T) {
+func TestWithoutAnAPIServerNothingIsReported(t *testing.T) {
 	t.Parallel()
 	n := newNodeEvents("/run/cleave/cleave.sock", zap.NewNop())
 	if _, err := n.connect(kubelet.Settings{PID: 7}); err == nil || errors.Is(err, kubelet.ErrNotRunning) {

@@ -75,7 +75,7 @@ func (d *Evictor) refusesContainer(pod admission.Pod) string {
 
 // noContainer says why a pod may not create containers, empty if it may, also if it is not certain
 // that this pod may be refused.
-func noContainer(p pressure.Picture, view kube.View, pod admission.Pod, now time.Time) string {
+func noContainer(p pressure.State, view kube.View, pod admission.Pod, now time.Time) string {
 	hard := p.Hard()
 	if len(hard) == 0 || now.Sub(p.At) > admissionMaxAge {
 		return ""

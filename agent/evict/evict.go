@@ -126,7 +126,7 @@ type Evictor struct {
 	cluster atomic.Pointer[cluster]
 	// pressure is the result of the last pass, nil before the first; book is the loop's own, for
 	// the next pass.
-	pressure atomic.Pointer[pressure.Picture]
+	pressure atomic.Pointer[pressure.State]
 	book     pressure.Book
 	// state is the loop's state after its last pass, decidedBy the configuration of that pass.
 	state     atomic.Pointer[engine.State]
@@ -145,7 +145,7 @@ type Evictor struct {
 	// recorder is nil while another process records; kept, which stores the ends of logs, is nil
 	// before its first use.
 	recorder atomic.Pointer[flight.Recorder]
-	kept     atomic.Pointer[lastlogs.Keeper]
+	kept     atomic.Pointer[lastlogs.Store]
 	// shadow compares what the kubelet did with what cleave would have done; nil except in mode
 	// observe.
 	shadow *shadow.Store
@@ -496,7 +496,7 @@ func (d *Evictor) look(context.Context) (engine.Input, error) {
 		}
 		place, _ := p.Layout.Get(role)
 		if account, ok := p.Accounts[place.Filesystem.Device]; ok {
-			in.Unattributed = append(in.Unattributed, engine.Unattributed{Signal: signal, Bytes: nobodys(used[role], account)})
+			in.Unattributed = append(in.Unattributed, engine.Unattributed{Signal: signal, Bytes: unattributed(used[role], account)})
 			if account.UnattributedInodes != nil {
 				in.Unattributed = append(in.Unattributed, engine.Unattributed{Signal: inodesOf(signal), Bytes: *account.UnattributedInodes})
 			}
@@ -508,10 +508,10 @@ func (d *Evictor) look(context.Context) (engine.Input, error) {
 	return in, nil
 }
 
-// nobodys is how much of the present usage is unattributed. The account is slightly older: what was
+// unattributed is how much of the present usage is unattributed. The account is slightly older: what was
 // written since, and what has no figure yet, counts as unattributed until it is measured, so that
 // no pod is evicted for bytes whose owner is not known.
-func nobodys(usedBytes uint64, a observe.Account) int64 {
+func unattributed(usedBytes uint64, a observe.Account) int64 {
 	return max(toInt64(usedBytes)-toInt64(a.OwnedBytes), 0)
 }
 

@@ -102,11 +102,11 @@ func TestNothingIsDecidedByAnotherDisk(t *testing.T) {
 }
 
 // No pod is ranked by outdated usage.
-func TestNobodyIsRankedByOldFigures(t *testing.T) {
+func TestNoPodIsRankedByOldFigures(t *testing.T) {
 	t.Parallel()
 	for age, want := range map[time.Duration]int{time.Second: 1, podsMaxAge + time.Second: 0} {
 		d, _, p := deciding(oneDisk())
-		p.ReadAt, p.Held = time.Now().Add(-age), []ephemeral.Pod{{UID: "1"}}
+		p.ReadAt, p.Held = time.Now().Add(-age), []ephemeral.PodParts{{UID: "1"}}
 		in, err := d.look(t.Context())
 		if err != nil || in.Summary.NodeFS == nil {
 			t.Fatalf("%+v, %v", in.Summary, err)
@@ -184,7 +184,7 @@ func TestLogsGoForTheirOwnDiskOnly(t *testing.T) {
 }
 
 // While the API server is unknown no pod is known, and none counts as gone.
-func TestCGC4_WithoutAPIServerNobodyIsGone(t *testing.T) {
+func TestCGC4_WithoutAPIServerNoPodIsGone(t *testing.T) {
 	t.Parallel()
 	d, _, _ := deciding(oneDisk())
 	if f, err := d.Pods(t.Context()); err != nil || f.SourcesReady || f.Synced || len(f.Fate) != 0 {
@@ -197,7 +197,7 @@ func TestCGC4_WithoutAPIServerNobodyIsGone(t *testing.T) {
 }
 
 // Without a kubelet, nothing would end the containers of an evicted pod.
-func TestNobodyIsEvictedWithoutAKubelet(t *testing.T) {
+func TestNoPodIsEvictedWithoutAKubelet(t *testing.T) {
 	t.Parallel()
 	d, _, _ := deciding(oneDisk())
 	e := engine.Eviction{UID: "1", Namespace: "shop", Name: "web"}
@@ -322,11 +322,11 @@ func TestImagesThatAreLeftToTheKubelet(t *testing.T) {
 		t.Errorf("there is an image: %v", err)
 	}
 	if _, err := leftToKubelet(choice, errAway, kubelet.Settings{}); !errors.Is(err, errPastCleave) {
-		t.Errorf("nobody knows: %v", err)
+		t.Errorf("unknown: %v", err)
 	}
 	choice.InUse = map[string]bool{"a": true}
 	if got, err := leftToKubelet(choice, nil, kubelet.Settings{}); err != nil || len(got.Known) != 1 {
-		t.Errorf("there is none that nobody uses: %+v, %v", got, err)
+		t.Errorf("there is no unused one: %+v, %v", got, err)
 	}
 	if _, err := noPlan(errPastCleave); !errors.Is(err, loop.ErrUnknown) || !errors.Is(err, errPastCleave) {
 		t.Errorf("a plan that can't be made: %v", err)
@@ -434,7 +434,7 @@ func TestIGC12_WithoutAMaximumAgeNoneGoes(t *testing.T) {
 
 // Bytes that were written after the account was made, and bytes without a figure, are unattributed:
 // it is not known yet whether they are a pod's.
-func TestNobodysIsWhatIsNotKnownYet(t *testing.T) {
+func TestUnattributedIsWhatIsNotKnownYet(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name string
@@ -447,7 +447,7 @@ func TestNobodysIsWhatIsNotKnownYet(t *testing.T) {
 		{"something has no figure", 100, observe.Account{OwnedBytes: 60, UnattributedBytes: 40, Unmeasured: 1}, 40},
 		{"more is owned than used", 50, observe.Account{OwnedBytes: 60, UnattributedBytes: -10}, 0},
 	} {
-		if got := nobodys(tc.used, tc.of); got != tc.want {
+		if got := unattributed(tc.used, tc.of); got != tc.want {
 			t.Errorf("%s: %d bytes, want %d", tc.name, got, tc.want)
 		}
 	}

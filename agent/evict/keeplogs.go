@@ -58,7 +58,7 @@ func (d *Evictor) keepLogs(ctx context.Context, e engine.Eviction) {
 }
 
 // openKept opens the store of the ends of logs. It is nil where none are kept.
-func (d *Evictor) openKept() (*lastlogs.Keeper, error) {
+func (d *Evictor) openKept() (*lastlogs.Store, error) {
 	d.opening.Lock()
 	defer d.opening.Unlock()
 	if kept := d.kept.Load(); kept != nil || !d.cfg.Reclaim.KeepLogs {

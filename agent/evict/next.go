@@ -36,8 +36,8 @@ type NextPods struct {
 	// Pods are the pods that may be evicted, in order; at most shownPods of them, and Count all.
 	Pods  []NextPod `json:"pods,omitempty"`
 	Count int       `json:"count,omitempty"`
-	// Nobody is the reason why no pod would be evicted. It is empty if the first of Pods would be.
-	Nobody string `json:"nobody,omitempty"`
+	// NoVictim is the reason why no pod would be evicted. It is empty if the first of Pods would be.
+	NoVictim string `json:"nobody,omitempty"`
 }
 
 // NextPod is one of them.
@@ -57,7 +57,7 @@ type NextPod struct {
 func next(records []record.Record) (out []NextPods) {
 	for _, r := range records {
 		d := r.Decision
-		n := NextPods{Signal: d.Threshold.Signal, Threshold: d.Threshold.String(), Nobody: explain.Nobody(d)}
+		n := NextPods{Signal: d.Threshold.Signal, Threshold: d.Threshold.String(), NoVictim: explain.NoVictim(d)}
 		if o, ok := r.Input.Summary.Observe()[n.Signal]; ok {
 			want := d.Threshold.Value.Of(o.Capacity)
 			n.Met = want.Cmp(*resource.NewQuantity(o.Available, resource.BinarySI)) > 0
@@ -96,8 +96,8 @@ func (n NextPods) writeText(out *page.Writer) {
 	if n.Met {
 		state = n.Threshold + " is met"
 	}
-	if n.Nobody != "" {
-		out.Printf("  %s: no pod would go: %s\n", state, n.Nobody)
+	if n.NoVictim != "" {
+		out.Printf("  %s: no pod would go: %s\n", state, n.NoVictim)
 		return
 	}
 	if len(n.Pods) == 0 {

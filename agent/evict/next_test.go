@@ -66,7 +66,7 @@ func TestTheNextPodsToGo(t *testing.T) {
 		t.Fatalf("%+v", s)
 	}
 	n := s.Next[0]
-	if n.Count != 11 || len(n.Pods) != shownPods || n.Met || n.Nobody != "" || n.Threshold != "nodefs.available < 10Gi" {
+	if n.Count != 11 || len(n.Pods) != shownPods || n.Met || n.NoVictim != "" || n.Threshold != "nodefs.available < 10Gi" {
 		t.Fatalf("%+v", n)
 	}
 	for i, p := range n.Pods {

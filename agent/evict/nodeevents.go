@@ -42,9 +42,9 @@ type reporter struct {
 	log                       *zap.Logger
 	woken                     chan struct{}
 
-	mu      sync.Mutex
-	picture pressure.Picture // guarded by mu
-	status  ReportStatus     // guarded by mu
+	mu     sync.Mutex
+	disks  pressure.State // guarded by mu
+	status ReportStatus   // guarded by mu
 
 	// Used by run only.
 	tainted   *bool // nil while unknown
@@ -99,12 +99,12 @@ func (t *reporter) sendEvent(e report.Event) {
 }
 
 // update sets the present state of the filesystems.
-func (t *reporter) update(p pressure.Picture) {
+func (t *reporter) update(p pressure.State) {
 	if t == nil {
 		return
 	}
 	t.mu.Lock()
-	t.picture = p
+	t.disks = p
 	t.mu.Unlock()
 	select {
 	case t.woken <- struct{}{}:
@@ -169,7 +169,7 @@ func (l *leftover) look(now time.Time) error {
 // that never looked at the disks has set nothing: another process may have.
 func (t *reporter) withdraw(ctx context.Context) error {
 	t.mu.Lock()
-	looked := !t.picture.At.IsZero()
+	looked := !t.disks.At.IsZero()
 	t.mu.Unlock()
 	return t.clear(ctx, looked && t.keepConditions, looked && t.keepTaint && (t.tainted == nil || *t.tainted))
 }
@@ -193,7 +193,7 @@ func (t *reporter) clear(ctx context.Context, conditions, taint bool) error {
 // keep writes the state of the filesystems.
 func (t *reporter) keep(ctx context.Context) error {
 	t.mu.Lock()
-	p := t.picture
+	p := t.disks
 	t.mu.Unlock()
 	if p.At.IsZero() {
 		return nil

@@ -86,9 +86,9 @@ func (n *apiNode) is() string {
 	return strings.Join(append(on, fmt.Sprintf("tainted=%t", n.tainted)), " ")
 }
 
-func wereSeen(images pressure.Filesystem) pressure.Picture {
+func wereSeen(images pressure.Filesystem) pressure.State {
 	images.Role, images.Text = fsstats.ImageFS, "1 of 2"
-	return pressure.Picture{At: time.Now(), Filesystems: []pressure.Filesystem{{Role: fsstats.NodeFS, Text: "2 of 2"}, images}}
+	return pressure.State{At: time.Now(), Filesystems: []pressure.Filesystem{{Role: fsstats.NodeFS, Text: "2 of 2"}, images}}
 }
 
 // telling runs a teller for a node in virtual time.
@@ -143,7 +143,7 @@ func TestTheClusterSeesTheDisks(t *testing.T) {
 		<-time.After(taintEvery + reportEvery)
 		synctest.Wait()
 		if got := node.is(); !strings.Contains(got, "tainted=true") {
-			t.Errorf("after somebody took the taint away: %s", got)
+			t.Errorf("after the taint was removed: %s", got)
 		}
 	})
 	if got := node.is(); got != "tainted=false" {
@@ -291,7 +291,7 @@ func TestNewsForTheCluster(t *testing.T) {
 		{"accounts are late", func(r *record.Record) {
 			r.Decision.NoVictim, r.Decision.Hold = "HoldFire", &engine.Hold{Late: true, GrewBytes: 4 << 30, NobodysBytes: 1 << 30}
 		}, []string{short}},
-		{"accounts are late, and most is nobody's", func(r *record.Record) {
+		{"accounts are late, and most has no owner", func(r *record.Record) {
 			r.Decision.NoVictim, r.Decision.Hold = "HoldFire", &engine.Hold{Holds: true, Late: true, GrewBytes: 4 << 30, NobodysBytes: 3 << 30}
 		}, []string{short, "DiskEvictionHeld imagefs.available: No pod is evicted, because most of what grew is no pod's (3.0Gi of 4.0Gi). "}},
 		{"accounts are late, and it is no matter", func(r *record.Record) {
@@ -359,20 +359,20 @@ func TestWhoGetsNoContainer(t *testing.T) {
 		{UID: "3", Namespace: "shop", Name: "critical", Priority: &priority},
 		{UID: "4", Namespace: "shop", Name: "file-node", Static: true},
 	}
-	full := pressure.Picture{At: now, Filesystems: []pressure.Filesystem{{Role: fsstats.NodeFS}, {Role: fsstats.ContainerFS, Short: true, Hard: true, Text: "1 of 10 Gi left"}}}
-	soft := pressure.Picture{At: now, Filesystems: []pressure.Filesystem{{Role: fsstats.ContainerFS, Short: true}}}
+	full := pressure.State{At: now, Filesystems: []pressure.Filesystem{{Role: fsstats.NodeFS}, {Role: fsstats.ContainerFS, Short: true, Hard: true, Text: "1 of 10 Gi left"}}}
+	soft := pressure.State{At: now, Filesystems: []pressure.Filesystem{{Role: fsstats.ContainerFS, Short: true}}}
 	old := full
 	old.At = now.Add(-admissionMaxAge - time.Second)
 	for _, tc := range []struct {
 		name     string
-		picture  pressure.Picture
+		picture  pressure.State
 		pod      admission.Pod
 		podsAge  time.Duration
 		wantNone bool
 	}{
 		{"usual", full, admission.Pod{UID: "1", Namespace: "shop", Name: "web"}, 0, true},
 		{"only soft", soft, admission.Pod{UID: "1", Namespace: "shop", Name: "web"}, 0, false},
-		{"nothing is known of the disks", pressure.Picture{}, admission.Pod{UID: "1", Namespace: "shop", Name: "web"}, 0, false},
+		{"nothing is known of the disks", pressure.State{}, admission.Pod{UID: "1", Namespace: "shop", Name: "web"}, 0, false},
 		{"the disks were seen long ago", old, admission.Pod{UID: "1", Namespace: "shop", Name: "web"}, 0, false},
 		{"the pod was seen long ago", full, admission.Pod{UID: "1", Namespace: "shop", Name: "web"}, podsMaxAge + time.Second, false},
 		{"tolerates it", full, admission.Pod{UID: "2", Namespace: "shop", Name: "tolerant"}, 0, false},
@@ -380,7 +380,7 @@ func TestWhoGetsNoContainer(t *testing.T) {
 		{"static", full, admission.Pod{UID: "4", Namespace: "shop", Name: "file-node"}, 0, false},
 		{"not known", full, admission.Pod{UID: "9", Namespace: "shop", Name: "web"}, 0, false},
 		{"of another name", full, admission.Pod{UID: "1", Namespace: "shop", Name: "other"}, 0, false},
-		{"nobody at all", full, admission.Pod{}, 0, false},
+		{"no pod", full, admission.Pod{}, 0, false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()

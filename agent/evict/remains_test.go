@@ -75,7 +75,7 @@ func TestRemainsAreWaitedFor(t *testing.T) {
 		{"it stays", time.Hour, 0, false, false, false, remainsWait},
 		{"it goes too late to settle", 29 * time.Second, 3 * time.Second, false, false, false, remainsWait},
 		{"the disk hangs", 0, 0, true, false, false, remainsWait},
-		{"nobody knows", 0, 0, false, true, false, 0},
+		{"unknown", 0, 0, false, true, false, 0},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()

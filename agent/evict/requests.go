@@ -64,7 +64,7 @@ func (d *Evictor) watchPeaks(ctx context.Context) {
 
 // uses combines pods' usage with their specifications. Pods that are unknown or not measured are
 // left out.
-func uses(held []ephemeral.Pod, view kube.View) (out []peaks.Use) {
+func uses(held []ephemeral.PodParts, view kube.View) (out []peaks.Use) {
 	for _, pod := range held {
 		known, ok := view.Pod(pod.UID, pod.Namespace, pod.Name)
 		measured := ephemeral.Of(pod)

@@ -20,7 +20,7 @@ func TestWhatPodsUseOfWhatTheyRequest(t *testing.T) {
 	quantity := func(text string) *resource.Quantity { q := resource.MustParse(text); return &q }
 	now := time.Now()
 	use := func(bytes uint64) *usage.Usage { return &usage.Usage{Device: "8:1", Bytes: bytes, At: now} }
-	held := []ephemeral.Pod{
+	held := []ephemeral.PodParts{
 		{UID: "1", Namespace: "shop", Name: "web-1", Containers: []ephemeral.ContainerUse{
 			{Name: "main", Running: true, Layer: use(100), LogFiles: use(10)}, {Name: "main", Layer: use(7)},
 		}, Volumes: []ephemeral.VolumeUse{{Name: "data", Counted: true, Use: use(1000)}}},

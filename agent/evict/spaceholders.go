@@ -127,9 +127,9 @@ func (h holders) inStore(ctx context.Context, id, filesystem string) (found []st
 	if b := left.Uncollected.On(filesystem).Bytes; b > 0 {
 		found = append(found, "containerd has not collected "+held(b)+" yet")
 	}
-	for i, k := range left.Keepers {
+	for i, k := range left.GCRoots {
 		if i == namedHolders {
-			found = append(found, fmt.Sprintf("%d more", len(left.Keepers)-i))
+			found = append(found, fmt.Sprintf("%d more", len(left.GCRoots)-i))
 			break
 		}
 		found = append(found, fmt.Sprintf("%s %s of namespace %s keeps %s", k.Kind, nameOf(p, k), k.Namespace, held(k.Kept.On(filesystem).Bytes)))
@@ -137,9 +137,9 @@ func (h holders) inStore(ctx context.Context, id, filesystem string) (found []st
 	return found, left.There.On(filesystem).Bytes, nil
 }
 
-// nameOf is the readable name of a keeper.
-func nameOf(p *inventory.Picture, k inventory.Keeper) string {
-	if image, ok := p.Image(inventory.Key{Namespace: k.Namespace, ID: k.ID}); ok && k.Kind == inventory.KeeperImage && len(image.Names) > 0 {
+// nameOf is the readable name of a GC root.
+func nameOf(p *inventory.Picture, k inventory.GCRoot) string {
+	if image, ok := p.Image(inventory.Key{Namespace: k.Namespace, ID: k.ID}); ok && k.Kind == inventory.GCRootImage && len(image.Names) > 0 {
 		return image.Names[0]
 	}
 	return k.ID

@@ -136,7 +136,7 @@ contexts: [{name: c, context: {cluster: c, user: c}}]
 
 // Only the kubelet gets credentials: not a process that listens on the same port of another
 // address, and not a proxy from the environment.
-func TestNobodyElseIsAsked(t *testing.T) {
+func TestNoOtherServerIsAsked(t *testing.T) {
 	t.Parallel()
 	listener, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.2:0")
 	if err != nil {

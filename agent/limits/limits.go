@@ -69,7 +69,7 @@ const (
 	roundBytes = 64 << 10
 )
 
-// Options are the parts of a Keeper; all are required.
+// Options are the parts of a Controller; all are required.
 type Options struct {
 	// Containers lists the runtime's containers, without sandboxes.
 	Containers func(ctx context.Context) ([]Container, error)
@@ -81,8 +81,8 @@ type Options struct {
 	Log    *zap.Logger
 }
 
-// Keeper sets limits.
-type Keeper struct {
+// Controller sets limits.
+type Controller struct {
 	opt  Options
 	wake chan struct{}
 
@@ -105,11 +105,11 @@ type Status struct {
 	Problem string `json:"problem,omitempty"`
 }
 
-// New returns a Keeper, which does nothing before Run.
-func New(opt Options) *Keeper { return &Keeper{opt: opt, wake: make(chan struct{}, 1)} }
+// New returns a Controller, which does nothing before Run.
+func New(opt Options) *Controller { return &Controller{opt: opt, wake: make(chan struct{}, 1)} }
 
 // Status returns the state of the limits.
-func (k *Keeper) Status() Status {
+func (k *Controller) Status() Status {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.status
@@ -117,7 +117,7 @@ func (k *Keeper) Status() Status {
 
 // Created is called when a container was created. As an interceptor of the proxy it ignores the
 // answer and leaves it unchanged.
-func (k *Keeper) Created(context.Context, []byte) ([]byte, error) {
+func (k *Controller) Created(context.Context, []byte) ([]byte, error) {
 	select {
 	case k.wake <- struct{}{}:
 	default: // one check is enough for all of them
@@ -126,7 +126,7 @@ func (k *Keeper) Created(context.Context, []byte) ([]byte, error) {
 }
 
 // Run keeps limits until ctx ends.
-func (k *Keeper) Run(ctx context.Context) {
+func (k *Controller) Run(ctx context.Context) {
 	retry := firstRetry
 	for {
 		began := time.Now()
@@ -148,7 +148,7 @@ func (k *Keeper) Run(ctx context.Context) {
 }
 
 // note stores why limits are not as wanted, nil if they are, and logs it if it is new.
-func (k *Keeper) note(err error) {
+func (k *Controller) note(err error) {
 	problem := ""
 	if err != nil {
 		problem = err.Error()
@@ -166,7 +166,7 @@ func (k *Keeper) note(err error) {
 }
 
 // lookSafely turns a panic into an error: this must not take the proxy down.
-func (k *Keeper) lookSafely(ctx context.Context) (err error) {
+func (k *Controller) lookSafely(ctx context.Context) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			err = fmt.Errorf("setting limits panicked, report this as a bug of cleave: %v", r)
@@ -176,7 +176,7 @@ func (k *Keeper) lookSafely(ctx context.Context) (err error) {
 }
 
 // look compares all limits once and sets those that differ.
-func (k *Keeper) look(ctx context.Context) error {
+func (k *Controller) look(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, lookLimit)
 	defer cancel()
 	containers, err := k.opt.Containers(ctx)

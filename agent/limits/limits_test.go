@@ -142,8 +142,8 @@ func (n *fakeNode) limit(name string) (l uint64) {
 	return l
 }
 
-// keeping runs a Keeper of a fake node in a bubble of virtual time, after its first check.
-func keeping(t *testing.T, test func(t *testing.T, k *Keeper, n *fakeNode)) {
+// keeping runs a Controller of a fake node in a bubble of virtual time, after its first check.
+func keeping(t *testing.T, test func(t *testing.T, k *Controller, n *fakeNode)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		n := &fakeNode{limits: map[string]uint64{}, refused: map[string]string{}}
@@ -165,7 +165,7 @@ func keeping(t *testing.T, test func(t *testing.T, k *Keeper, n *fakeNode)) {
 // TestNewContainerIsLimitedAtOnce: without delay for one, and with few checks for many.
 func TestNewContainerIsLimitedAtOnce(t *testing.T) {
 	t.Parallel()
-	keeping(t, func(t *testing.T, k *Keeper, n *fakeNode) {
+	keeping(t, func(t *testing.T, k *Controller, n *fakeNode) {
 		n.add("b")
 		if answer, err := k.Created(t.Context(), []byte("anything")); answer != nil || err != nil {
 			t.Errorf("the interceptor changes the answer: %q, %v", answer, err)
@@ -198,7 +198,7 @@ func TestNewContainerIsLimitedAtOnce(t *testing.T) {
 // limits are right none is set.
 func TestLimitsComeRight(t *testing.T) {
 	t.Parallel()
-	keeping(t, func(t *testing.T, k *Keeper, n *fakeNode) {
+	keeping(t, func(t *testing.T, k *Controller, n *fakeNode) {
 		n.add("untold")
 		n.do(func() { n.limits["id-a"] = 0 })
 		<-time.After(period + gap)
@@ -223,7 +223,7 @@ func TestLimitsComeRight(t *testing.T) {
 // reported, and none affects the other layers or the rest of cleave.
 func TestWhatKeepsLimitsAway(t *testing.T) {
 	t.Parallel()
-	keeping(t, func(t *testing.T, k *Keeper, n *fakeNode) {
+	keeping(t, func(t *testing.T, k *Controller, n *fakeNode) {
 		n.do(func() { n.down = errors.New("the snapshotter is not running") })
 		n.add("b")
 		if _, err := k.Created(t.Context(), nil); err != nil {

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestALogThatNobodyReadsHoldsUpNobody fills a pipe without a reader.
-func TestALogThatNobodyReadsHoldsUpNobody(t *testing.T) {
+// TestAnUnreadLogDoesNotBlock fills a pipe without a reader.
+func TestAnUnreadLogDoesNotBlock(t *testing.T) {
 	t.Parallel()
 	read, write, err := os.Pipe()
 	if err != nil {

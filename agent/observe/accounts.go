@@ -383,7 +383,7 @@ func (t *tally) accounts(layout fsstats.Layout) map[fsstats.Device]Account {
 }
 
 // podsOn are the pods that the kubelet counts (ACC-5), with the usage of each.
-func podsOn(o observation, figures map[index.Key]index.PartView) []ephemeral.Pod {
+func podsOn(o observation, figures map[index.Key]index.PartView) []ephemeral.PodParts {
 	if !o.survey.asked {
 		return nil
 	}
@@ -421,12 +421,12 @@ func podsOn(o observation, figures map[index.Key]index.PartView) []ephemeral.Pod
 		containers[c.SandboxID] = append(containers[c.SandboxID], c)
 	}
 	// If a pod has several sandboxes, each has its own containers; the pod is one.
-	pods := map[string]*ephemeral.Pod{}
+	pods := map[string]*ephemeral.PodParts{}
 	var order []string
 	for _, s := range ephemeral.Current(o.survey.workloads.Sandboxes) {
 		p := pods[s.UID]
 		if p == nil {
-			p = &ephemeral.Pod{Namespace: s.Namespace, Name: s.Name, UID: s.UID}
+			p = &ephemeral.PodParts{Namespace: s.Namespace, Name: s.Name, UID: s.UID}
 			pods[s.UID] = p
 			order = append(order, s.UID)
 			p.LogFiles = files(index.Key{Kind: owners.Pod, ID: s.UID, Part: owners.Logs})
@@ -459,7 +459,7 @@ func podsOn(o observation, figures map[index.Key]index.PartView) []ephemeral.Pod
 			})
 		}
 	}
-	var out []ephemeral.Pod
+	var out []ephemeral.PodParts
 	for _, uid := range order {
 		out = append(out, *pods[uid])
 	}

@@ -25,7 +25,7 @@ type NodeState struct {
 	Accounts map[fsstats.Device]Account
 	// Pods are the pods' usage, Held the same pods with their parts.
 	Pods []ephemeral.Usage
-	Held []ephemeral.Pod
+	Held []ephemeral.PodParts
 
 	// Listed says that the runtime has listed its pods and containers, which are Workloads.
 	Listed    bool

@@ -29,7 +29,7 @@ func TestWhenOpenFilesAreLookedAt(t *testing.T) {
 		{"nothing moves", nil, []step{{0, 100 * mib, false}, {60, 101 * mib, false}, {3600, 100 * mib, false}}},
 		{"it grows", nil, []step{{0, 200 * mib, false}, {1, 200 * mib, false}, {2, 200 * mib, true}}},
 		{"it shrinks", nil, []step{{0, 10 * mib, false}, {2, 10 * mib, true}}},
-		{"it grows and is owned a moment later: somebody was being measured", nil, []step{{0, 200 * mib, false}, {1, 100 * mib, false}, {2, 200 * mib, false}, {4, 200 * mib, true}}},
+		{"it grows and is owned a moment later: an owner was being measured", nil, []step{{0, 200 * mib, false}, {1, 100 * mib, false}, {2, 200 * mib, false}, {4, 200 * mib, true}}},
 		{"something was found, and has stayed for long", found, []step{{60, 100 * mib, false}, {299, 100 * mib, false}, {300, 100 * mib, true}}},
 	}
 	for _, tc := range cases {

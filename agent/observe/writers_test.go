@@ -46,7 +46,7 @@ func TestProcessesOfContainers(t *testing.T) {
 		{"version 1", map[string]string{
 			"proc/10/cgroup": "9:name=systemd:/pods/c\n8:pids:/pods/c\n0::/\n", "cgroup/pids/pods/c/cgroup.procs": "10\n11\n",
 		}, []int{10, 11}},
-		{"in the root cgroup, where everybody is: its children", map[string]string{
+		{"in the root cgroup, with all processes: its children", map[string]string{
 			"proc/10/cgroup": "8:pids:/\n0::/\n", "cgroup/pids/cgroup.procs": "1\n10\n99\n", "cgroup/cgroup.procs": "1\n",
 			"proc/10/task/10/children": "11 12 ", "proc/11/task/11/children": "", "proc/12/task/12/children": "13 ",
 		}, []int{10, 11, 12, 13}},

@@ -86,7 +86,7 @@ func TestManyRemovalsShareCollections(t *testing.T) {
 	})
 }
 
-func TestNobodyWaitsWhileNothingIsShort(t *testing.T) {
+func TestNoCallWaitsWhileNothingIsShort(t *testing.T) {
 	t.Parallel()
 	run(t, time.Second, false, nil, func(t *testing.T, s *Settler, collected *atomic.Int64) {
 		for range 60 { // one every half second
@@ -102,7 +102,7 @@ func TestNobodyWaitsWhileNothingIsShort(t *testing.T) {
 	})
 }
 
-func TestNobodyWaitsForEver(t *testing.T) {
+func TestNoCallWaitsForEver(t *testing.T) {
 	t.Parallel()
 	run(t, time.Hour, true, nil, func(t *testing.T, s *Settler, _ *atomic.Int64) {
 		if took := remove(t, s); took != Patience {
@@ -116,7 +116,7 @@ func TestNobodyWaitsForEver(t *testing.T) {
 	})
 }
 
-func TestTheEndHoldsNobodyUp(t *testing.T) {
+func TestTheEndBlocksNoCall(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := New(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }, func() bool { return true }, zap.NewNop())

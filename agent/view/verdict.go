@@ -303,8 +303,8 @@ func evictNext(r *evict.Status, f FilesystemStatus, short Short) string {
 		if !slices.Contains(f.Roles, fsstats.Role(role)) || (what == "inodesFree") != short.Inodes {
 			continue
 		}
-		if n.Nobody != "" || len(n.Pods) == 0 {
-			return "then no pod is evicted: " + cmp.Or(n.Nobody, "none has anything there")
+		if n.NoVictim != "" || len(n.Pods) == 0 {
+			return "then no pod is evicted: " + cmp.Or(n.NoVictim, "none has anything there")
 		}
 		text := "then cleave evicts " + page.Name(n.Pods[0].Namespace+"/"+n.Pods[0].Name)
 		if n.Pods[0].Used != nil {

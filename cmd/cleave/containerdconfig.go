@@ -43,7 +43,7 @@ containerd restarts.`,
 			if err != nil {
 				return err
 			}
-			return ctdconfig.TellRemoved(cmd.OutOrStdout(), dropIn, removed)
+			return ctdconfig.PrintRemoved(cmd.OutOrStdout(), dropIn, removed)
 		}
 		cfg, err := s.load()
 		if err != nil {
@@ -73,7 +73,7 @@ containerd restarts.`,
 			if err != nil {
 				return err
 			}
-			return plan.TellWritten(cmd.OutOrStdout())
+			return plan.PrintWritten(cmd.OutOrStdout())
 		}
 		plan, err := ctdconfig.Examine(cmd.Context(), target, options)
 		if err != nil {

@@ -50,8 +50,8 @@ type decider struct {
 	waiting   []*pod
 	waitUntil int64
 
-	last        *engine.Summary
-	lastNobodys []engine.Unattributed
+	last             *engine.Summary
+	lastUnattributed []engine.Unattributed
 	// said, held and noted are the last messages, so that only changes are reported.
 	said, held, noted string
 }

@@ -65,13 +65,13 @@ func (n *node) observe(k *decider) engine.Input {
 	switch {
 	case n.faulty(MissingStats, ""):
 	case n.faulty(StaleStats, "") && k.last != nil:
-		in.Summary, in.Unattributed = k.last, k.lastNobodys
+		in.Summary, in.Unattributed = k.last, k.lastUnattributed
 	default:
 		in.Summary = n.summary(k)
 		if k.whole {
 			in.Unattributed = n.unattributed()
 		}
-		k.last, k.lastNobodys = in.Summary, in.Unattributed
+		k.last, k.lastUnattributed = in.Summary, in.Unattributed
 	}
 	return in
 }

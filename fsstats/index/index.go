@@ -170,7 +170,7 @@ type MeasureFunc func(ctx context.Context, what Subject) (Figure, error)
 // Walk is the MeasureFunc that checks each file.
 func Walk(ctx context.Context, what Subject) (Figure, error) {
 	var (
-		u   walk.Usage
+		u   walk.Result
 		m   *walk.Memory
 		err error
 	)

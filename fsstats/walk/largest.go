@@ -25,7 +25,7 @@ type Holding struct {
 
 // Largest is the usage of a tree and the largest things in it.
 type Largest struct {
-	Usage
+	Result
 	// Folders and Files are sorted, the largest first. A folder is left out if nine tenths of it
 	// are one thing in it, because that is what the user is looking for; so is the root.
 	Folders, Files []Holding
@@ -56,7 +56,7 @@ func findLargest(ctx context.Context, root string, opt Options, order Order, mos
 	opt.Workers = 1
 	rank := &ranking{order: order, most: most}
 	usage, err := measureInto(ctx, root, opt, list, maxLinked, nil, rank)
-	return Largest{Usage: usage, Folders: sorted(rank.folders, order), Files: sorted(rank.files, order)}, err
+	return Largest{Result: usage, Folders: sorted(rank.folders, order), Files: sorted(rank.files, order)}, err
 }
 
 // ranking keeps the largest things that a walk finds. A nil pointer keeps nothing.

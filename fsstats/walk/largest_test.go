@@ -187,7 +187,7 @@ func TestFindLargestUnreadable(t *testing.T) {
 	got, err := findLargest(t.Context(), root, Options{}, ByBytes, 10, failingOn{"bad"})
 	must(t, err)
 	if !got.Partial || got.Unreadable != 1 {
-		t.Errorf("%+v: nothing is said of what can't be read", got.Usage)
+		t.Errorf("%+v: nothing is said of what can't be read", got.Result)
 	}
 	if diff := cmp.Diff([]string{"/good/file"}, paths(got.Files)); diff != "" {
 		t.Error(diff)

@@ -98,7 +98,7 @@ type liveFile struct {
 
 // Fresh is the usage of a tree after a check of its changes.
 type Fresh struct {
-	// Bytes and Inodes are as those of a Usage.
+	// Bytes and Inodes are as those of a Result.
 	Bytes  int64
 	Inodes int64
 	// Started and Finished frame the check.
@@ -109,10 +109,10 @@ type Fresh struct {
 }
 
 // Remember walks a tree as [Measure] does, with one worker, and remembers what is needed to update
-// its Usage later. mostFolders limits the memory. The Memory is nil, without an error, for a tree
+// its Result later. mostFolders limits the memory. The Memory is nil, without an error, for a tree
 // with more directories, with more than 64 levels, 65 536 inodes of several names or 131 072 names
 // of those, or that could only be read in part.
-func Remember(ctx context.Context, root string, opt Options, mostFolders int) (Usage, *Memory, error) {
+func Remember(ctx context.Context, root string, opt Options, mostFolders int) (Result, *Memory, error) {
 	now := time.Now()
 	m := &Memory{root: root, mostFolders: mostFolders, linked: linkSet{files: map[identity]linkedFile{}}, whole: true}
 	m.begin(now)

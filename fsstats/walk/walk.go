@@ -27,7 +27,7 @@
 // and with it every other goroutine of the process. Memory, for each worker: about 50 KiB, plus 128
 // bytes per level of depth (at most 4 096), plus the names of the directories still to visit (at
 // most 4 MiB); deeper levels are left out and reported. For all workers together: some 20 bytes for
-// each inode that has more than one name and is not a directory, up to maxLinked of those; [Usage]
+// each inode that has more than one name and is not a directory, up to maxLinked of those; [Result]
 // says what happens beyond that. At most maxOpen + 3 descriptors are open per worker at any depth.
 //
 // A second worker halves the time if the tree is cached or the disk answers in parallel. It costs
@@ -57,12 +57,12 @@ const (
 	smallBufferBytes = 2 << 10
 	waitingBytes     = 1 << 20
 	// maxNames is how many bytes of names may wait, and maxLevels how deep a tree may be. Anything
-	// beyond is not checked and makes a Usage partial: a path that a program can name has 2 048
+	// beyond is not checked and makes a Result partial: a path that a program can name has 2 048
 	// levels at most (PATH_MAX).
 	maxNames, maxLevels = 4 << 20, 1 << 12
 	// maxOpen is how many of the deepest directories are kept open.
 	maxOpen = 32
-	// maxErrors is how many errors a Usage keeps.
+	// maxErrors is how many errors a Result keeps.
 	maxErrors = 8
 	// maxLinked is how many inodes with several names are remembered: some 5 MiB of memory. Several
 	// trees may be walked at a time.
@@ -95,8 +95,8 @@ type Options struct {
 	Without []string
 }
 
-// Usage is what a tree used between Started and Finished.
-type Usage struct {
+// Result is what a tree used between Started and Finished.
+type Result struct {
 	// Bytes is 512 × the sum of st_blocks, each inode once.
 	Bytes int64 `json:"bytes"`
 	// Inodes is how many inodes were counted, including the root directory.
@@ -107,7 +107,7 @@ type Usage struct {
 	Finished time.Time `json:"finished"`
 
 	// Partial says that the figures are a lower bound, because something in the tree could not be
-	// read or the walk was cancelled. Entries that disappeared do not make a Usage partial.
+	// read or the walk was cancelled. Entries that disappeared do not make a Result partial.
 	Partial bool `json:"partial,omitempty"`
 	// Unreadable is how many entries or directories could not be read.
 	Unreadable int64 `json:"unreadable,omitempty"`
@@ -131,12 +131,12 @@ type Usage struct {
 // on it counts as the tree.
 //
 // An error means that root could not be read (it wraps the error number, so fs.ErrNotExist if root
-// does not exist) or that ctx ended (it wraps ctx's error); with the latter the Usage holds what
-// was counted so far. Unreadable files inside the tree are no error: the Usage reports them.
+// does not exist) or that ctx ended (it wraps ctx's error); with the latter the Result holds what
+// was counted so far. Unreadable files inside the tree are no error: the Result reports them.
 //
 // To set a deadline, use ctx. Cancellation is noticed within 256 entries, or at once while the walk
 // waits for its budget, but not while the kernel itself hangs on a dead disk.
-func Measure(ctx context.Context, root string, opt Options) (Usage, error) {
+func Measure(ctx context.Context, root string, opt Options) (Result, error) {
 	return measure(ctx, root, opt, kernelLister{}, maxLinked)
 }
 
@@ -149,12 +149,12 @@ type lister interface {
 	statAt(at int, name *byte, a *attributes) error
 }
 
-func measure(ctx context.Context, root string, opt Options, list lister, most int) (Usage, error) {
+func measure(ctx context.Context, root string, opt Options, list lister, most int) (Result, error) {
 	return measureInto(ctx, root, opt, list, most, nil, nil)
 }
 
 // measureInto measures a tree, remembers it in memory and ranks its content, each if it is not nil.
-func measureInto(ctx context.Context, root string, opt Options, list lister, most int, memory *Memory, rank *ranking) (Usage, error) {
+func measureInto(ctx context.Context, root string, opt Options, list lister, most int, memory *Memory, rank *ranking) (Result, error) {
 	started := time.Now()
 	s := &survey{
 		list: list, linked: inodeSet{most: most}, budget: pace.NewBudget(opt.EntriesPerSecond),
@@ -218,9 +218,9 @@ type survey struct {
 	helpers sync.WaitGroup
 
 	mu       sync.Mutex
-	usage    Usage // guarded by mu: the sum of what retired workers counted
-	err      error // guarded by mu: the first error of a helper
-	panicked any   // guarded by mu
+	usage    Result // guarded by mu: the sum of what retired workers counted
+	err      error  // guarded by mu: the first error of a helper
+	panicked any    // guarded by mu
 	// The sums of the shares; guarded by mu.
 	shareBytes, shareInodes float64
 	// spare are idle workers, kept for their buffers; guarded by mu.
@@ -262,7 +262,7 @@ func (s *survey) retire(w *walker, err error) {
 	if s.err == nil {
 		s.err = err
 	}
-	w.usage, w.shareBytes, w.shareInodes = Usage{}, 0, 0
+	w.usage, w.shareBytes, w.shareInodes = Result{}, 0, 0
 	s.spare = append(s.spare, w)
 }
 
@@ -318,8 +318,8 @@ type walker struct {
 	*survey
 	// root is the path of the lowest directory on the stack.
 	root  string
-	usage Usage
-	// Sums of shares of inodes that have other names; see Usage.Apportioned.
+	usage Result
+	// Sums of shares of inodes that have other names; see Result.Apportioned.
 	shareBytes, shareInodes float64
 
 	stack []dir

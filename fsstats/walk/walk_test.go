@@ -52,13 +52,13 @@ func findCount(t testing.TB, path string) int64 {
 }
 
 // measureTree measures with one worker and with two, which must give the same result.
-func measureTree(t testing.TB, path string) Usage {
+func measureTree(t testing.TB, path string) Result {
 	t.Helper()
 	one, err := Measure(t.Context(), path, Options{})
 	must(t, err)
 	two, err := Measure(t.Context(), path, Options{Workers: 2})
 	must(t, err)
-	ignored := cmpopts.IgnoreFields(Usage{}, "Started", "Finished", "Errors")
+	ignored := cmpopts.IgnoreFields(Result{}, "Started", "Finished", "Errors")
 	if diff := cmp.Diff(one, two, ignored); diff != "" {
 		t.Errorf("%s with two workers (-one +two):\n%s", path, diff)
 	}
@@ -207,7 +207,7 @@ func TestMeasureEqualsDu(t *testing.T) {
 			tc.make(t, dir)
 			got := measureTree(t, dir)
 			wantBytes, wantInodes := du(t, dir)
-			want := Usage{Bytes: wantBytes, Inodes: wantInodes, Started: got.Started, Finished: got.Finished}
+			want := Result{Bytes: wantBytes, Inodes: wantInodes, Started: got.Started, Finished: got.Finished}
 			if diff := cmp.Diff(want, got); diff != "" {
 				t.Errorf("(-du +got):\n%s", diff)
 			}
@@ -315,7 +315,7 @@ func descriptors(t testing.TB) int {
 
 // whilePaused walks dir with so small a budget that the walk pauses after each entry, and calls
 // change when it has checked the given number of entries.
-func whilePaused(t *testing.T, dir string, entries int, change func()) (got Usage) {
+func whilePaused(t *testing.T, dir string, entries int, change func()) (got Result) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		const perSecond = 100
@@ -749,7 +749,7 @@ func BenchmarkMeasure(b *testing.B) {
 		for workers := range 2 {
 			b.Run(fmt.Sprintf("entries=%d/workers=%d", size.folders*(size.files+1), workers+1), func(b *testing.B) {
 				dir := makeTree(b, size.folders, size.files)
-				var u Usage
+				var u Result
 				b.ReportAllocs()
 				for b.Loop() {
 					var err error

@@ -333,7 +333,7 @@ func (c *cluster) wouldGo(ctx context.Context, name string, bytes int64) error {
 		return fmt.Errorf("nothing is said of that disk: %+v", s.Reclaim)
 	}
 	n := s.Reclaim.Next[i]
-	if n.Met || n.Nobody != "" || n.Count != 1 || len(n.Pods) != 1 || n.Pods[0].Name != name || n.Pods[0].Used == nil || *n.Pods[0].Used < bytes {
+	if n.Met || n.NoVictim != "" || n.Count != 1 || len(n.Pods) != 1 || n.Pods[0].Name != name || n.Pods[0].Used == nil || *n.Pods[0].Used < bytes {
 		return fmt.Errorf("it is said %+v", n)
 	}
 	out, err := exec.CommandContext(ctx, c.node.Cleave.Binary(), "explain", name, "--config", c.node.Cleave.ConfigFile()).CombinedOutput() //nolint:gosec // our own

@@ -266,7 +266,7 @@ func (c *cluster) testServerAway(t *testing.T) {
 func (c *cluster) holdsAtTheLimit(t *testing.T, f *filled, uid string) {
 	t.Helper()
 	f.maxAge.Store(int64(time.Hour))
-	k := f.keeper(4)
+	k := f.newLoop(4)
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() { k.Run(ctx) })

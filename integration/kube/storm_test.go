@@ -136,14 +136,14 @@ func (f *filled) Evict(ctx context.Context, e engine.Eviction, hard bool) (*int6
 	return nil, err
 }
 
-// Await implements [loop.Evictor]. There is no earlier keeper here.
+// Await implements [loop.Evictor]. There is no earlier loop here.
 func (f *filled) Await(context.Context, engine.Eviction, bool) (*int64, error) {
 	return nil, loop.ErrNotTold
 }
 
-// keeper evicts on such a node, at most ownerPerHour pods of an owner in an hour.
-func (f *filled) keeper(ownerPerHour int) *loop.Loop {
-	// It has a long history: a keeper that has just started evicts no pod.
+// newLoop evicts on such a node, at most ownerPerHour pods of an owner in an hour.
+func (f *filled) newLoop(ownerPerHour int) *loop.Loop {
+	// It has a long history: a loop that has just started evicts no pod.
 	watched := engine.State{Growth: map[engine.Signal][]engine.GrowthSample{engine.NodeFSInodesFree: {{At: time.Now().Add(-time.Hour)}}}}
 	return loop.New(loop.Parts{
 		Restore: func() loop.Carried { return loop.Carried{State: watched} },
@@ -169,7 +169,7 @@ func (c *cluster) testStorm(t *testing.T) {
 	defer stop()
 	f := &filled{source: source, evictor: evict.New(client, evict.Options{})}
 	f.maxAge.Store(int64(time.Minute))
-	k := f.keeper(most)
+	k := f.newLoop(most)
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() { k.Run(ctx) })

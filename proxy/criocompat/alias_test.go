@@ -30,7 +30,7 @@ func fromAlias(alias string) string {
 
 // Tools that scan for a container's ID must find the real one, and cAdvisor the
 // alias: the first 64 of [a-z0-9] (KSS-17).
-func TestAliasIsFoundByCAdvisorAndByNobodyElse(t *testing.T) {
+func TestAliasIsFoundOnlyByCAdvisor(t *testing.T) {
 	t.Parallel()
 	name, _, err := CgroupsPath("/kubepods/pod1/"+someID, someID)
 	if err != nil {

@@ -349,7 +349,7 @@ func TestSilentAndHalf(t *testing.T) {
 
 // A thousand silent connections, and as many with incomplete requests, hinder
 // neither a kubelet's calls nor its cAdvisor; the oldest are closed first.
-func TestIdleConnectionsHinderNobody(t *testing.T) {
+func TestIdleConnectionsBlockNoCall(t *testing.T) {
 	t.Parallel()
 	l := usual
 	l.say = patience // it is the number that bounds them here

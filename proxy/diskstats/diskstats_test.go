@@ -117,7 +117,7 @@ func TestT2_ImageFsInfoNamesBothFilesystems(t *testing.T) {
 			&info{ImageFilesystems: list(entry("/images", sampled, 1, 1)), ContainerFilesystems: list(entry("/also/images", sampled, 2, 2))},
 			&info{ImageFilesystems: list(entry("/images", sampled, 1, 1)), ContainerFilesystems: list(entry("/images", sampled, 2, 2))},
 		}, {
-			"filled with a path that nobody knows: not taken for wrong", split(),
+			"filled with an unknown path: not taken for wrong", split(),
 			&info{ImageFilesystems: list(entry("/images", sampled, 1, 1)), ContainerFilesystems: list(entry("/new", sampled, 2, 2))},
 			nil,
 		}, {

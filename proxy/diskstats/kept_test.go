@@ -79,19 +79,19 @@ func TestImageFsInfoIsNeverEmpty(t *testing.T) {
 		upstream *info
 		want     *info
 	}{
-		"containerd as it is":                  {split(), containerd, fresh},
-		"containerd says nothing":              {split(), &info{}, fresh},
-		"no answer that can be read":           {split(), nil, fresh},
-		"not yet looked at, an answer":         {configured(), &info{ImageFilesystems: list(entry("/elsewhere", sampled, 5, 5))}, &info{ImageFilesystems: list(entry("/c/images", sampled, 5, 5)), ContainerFilesystems: list(entry("/c/containers", sampled, 5, 5))}},
-		"not yet looked at, an empty answer":   {configured(), &info{}, roots},
-		"not yet looked at, no answer":         {configured(), nil, roots},
-		"nil figures":                          {configured(), both(&filesystem{Timestamp: 7, FsId: &runtimeapi.FilesystemIdentifier{Mountpoint: "/c/images"}}), roots},
-		"one filesystem":                       {single(), containerd, &info{ImageFilesystems: list(entry("/images", measured, 100, 10)), ContainerFilesystems: list(entry("/images", measured, 20, 2))}},
-		"told unsplit":                         {unsplit, containerd, both(entry("/images", measured, 100, 10))},
-		"told unsplit, no answer":              {unsplitPlaces, nil, both(entry("/c/images", measured, 1000, 100))},
-		"filled by the runtime itself":         {split(), &info{ImageFilesystems: list(entry("/images", sampled, 1, 1)), ContainerFilesystems: list(entry("/containers", sampled, 2, 2))}, &info{ImageFilesystems: list(entry("/images", sampled, 1, 1)), ContainerFilesystems: list(entry("/containers", sampled, 2, 2))}},
-		"filled with a path that nobody knows": {split(), &info{ImageFilesystems: list(entry("/new", sampled, 1, 1)), ContainerFilesystems: list(entry("/new", sampled, 2, 2))}, fresh},
-		"filled wrongly by device":             {split(), both(entry("/images", sampled, 1, 1)), fresh},
+		"containerd as it is":                {split(), containerd, fresh},
+		"containerd says nothing":            {split(), &info{}, fresh},
+		"no answer that can be read":         {split(), nil, fresh},
+		"not yet looked at, an answer":       {configured(), &info{ImageFilesystems: list(entry("/elsewhere", sampled, 5, 5))}, &info{ImageFilesystems: list(entry("/c/images", sampled, 5, 5)), ContainerFilesystems: list(entry("/c/containers", sampled, 5, 5))}},
+		"not yet looked at, an empty answer": {configured(), &info{}, roots},
+		"not yet looked at, no answer":       {configured(), nil, roots},
+		"nil figures":                        {configured(), both(&filesystem{Timestamp: 7, FsId: &runtimeapi.FilesystemIdentifier{Mountpoint: "/c/images"}}), roots},
+		"one filesystem":                     {single(), containerd, &info{ImageFilesystems: list(entry("/images", measured, 100, 10)), ContainerFilesystems: list(entry("/images", measured, 20, 2))}},
+		"told unsplit":                       {unsplit, containerd, both(entry("/images", measured, 100, 10))},
+		"told unsplit, no answer":            {unsplitPlaces, nil, both(entry("/c/images", measured, 1000, 100))},
+		"filled by the runtime itself":       {split(), &info{ImageFilesystems: list(entry("/images", sampled, 1, 1)), ContainerFilesystems: list(entry("/containers", sampled, 2, 2))}, &info{ImageFilesystems: list(entry("/images", sampled, 1, 1)), ContainerFilesystems: list(entry("/containers", sampled, 2, 2))}},
+		"filled with an unknown path":        {split(), &info{ImageFilesystems: list(entry("/new", sampled, 1, 1)), ContainerFilesystems: list(entry("/new", sampled, 2, 2))}, fresh},
+		"filled wrongly by device":           {split(), both(entry("/images", sampled, 1, 1)), fresh},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -219,7 +219,7 @@ func TestNoServerAtAll(t *testing.T) {
 	caller := w.caller()
 	for id := uint32(1); id < 6; id += 2 {
 		caller.call(id, "/test/call", true)
-		if fields, _ := caller.answered(id); fields["grpc-status"] != "14" || fields["grpc-message"] != "the%20runtime:%20nobody%20listens" {
+		if fields, _ := caller.answered(id); fields["grpc-status"] != "14" || fields["grpc-message"] != "the%20runtime:%20no%20listener" {
 			t.Errorf("got %v", fields)
 		}
 	}

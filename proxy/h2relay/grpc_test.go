@@ -178,8 +178,8 @@ func TestLargeMessages(t *testing.T) {
 	}
 }
 
-// TestStalledReaderHoldsUpNobody: a stream that is not read blocks no other.
-func TestStalledReaderHoldsUpNobody(t *testing.T) {
+// TestStalledReaderBlocksNoStream: a stream that is not read blocks no other.
+func TestStalledReaderBlocksNoStream(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.serveGRPC(func(srv any, ss grpc.ServerStream) error {

@@ -48,7 +48,7 @@ type world struct {
 	statuses []string
 }
 
-var errDown = errors.New("nobody listens")
+var errDown = errors.New("no listener")
 
 // newWorld returns a relay. At the end of the test all connections are closed, and
 // then nothing may be left: no goroutine of a caller, no call in flight.

@@ -199,7 +199,7 @@ func onlyThoseOnRecord(t *testing.T, s *Snapshotter) {
 		t.Fatal(err)
 	}
 	defer filesystem.Close() //nolint:errcheck // only asked
-	eventually(t, "no inode has a project ID of nobody", func() bool {
+	eventually(t, "no inode has an unassigned project ID", func() bool {
 		used, err := filesystem.BulkUsage(t.Context())
 		if err != nil {
 			t.Fatal(err)

@@ -467,11 +467,11 @@ func TestFilesystemsWithoutWhatOverlayfsNeeds(t *testing.T) {
 func TestInitOnlyOnEmptyRoots(t *testing.T) {
 	t.Parallel()
 	o := folders(t)
-	foreign := filepath.Join(o.ContainerRoot, "somebody's")
+	foreign := filepath.Join(o.ContainerRoot, "not-cleave")
 	if err := os.WriteFile(foreign, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := Init(t.Context(), o); !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "somebody's") {
+	if err := Init(t.Context(), o); !errdefs.IsFailedPrecondition(err) || !strings.Contains(err.Error(), "not-cleave") {
 		t.Errorf("got %v", err)
 	}
 	if err := errors.Join(os.Remove(foreign), Init(t.Context(), o)); err != nil {

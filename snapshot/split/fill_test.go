@@ -64,7 +64,7 @@ func TestPartOfAFigureIsNone(t *testing.T) {
 	o := folders(t)
 	var broken atomic.Bool
 	broken.Store(true)
-	o.walk = func(ctx context.Context, root string, opt walk.Options) (walk.Usage, error) {
+	o.walk = func(ctx context.Context, root string, opt walk.Options) (walk.Result, error) {
 		u, err := walk.Measure(ctx, root, opt)
 		if broken.Load() {
 			u.Partial, u.Unreadable, u.Errors = true, 2, []error{errors.New("input/output error")}

@@ -469,7 +469,7 @@ func TestAlarm(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := s.ConfirmCleanup(t.Context()); err == nil {
-		t.Error("a clean-up was done that nobody confirmed")
+		t.Error("a clean-up was done without confirmation")
 	}
 	allThere()
 	if err := errors.Join(os.Remove(late), s.ConfirmCleanup(t.Context())); err != nil {

@@ -102,7 +102,7 @@ type Options struct {
 	// syncfs syncs a root's filesystem, except in tests.
 	syncfs func(*rootdir.Root) error
 	// walk measures a folder; walk.Measure except in tests.
-	walk func(ctx context.Context, root string, opt walk.Options) (walk.Usage, error)
+	walk func(ctx context.Context, root string, opt walk.Options) (walk.Result, error)
 }
 
 // Defaults of Options.

@@ -145,7 +145,7 @@ func TestProjectsOfWritableLayers(t *testing.T) {
 	had := limits()
 	one, two := had[ownName(first)], had[ownName(second)]
 	if len(had) != 2 || one.Project != projectIDs.First || two.Project != projectIDs.First+1 || one.LimitBytes != 0 {
-		t.Fatalf("the writable layers, and nobody else, should have an ID each and no limit: %+v", had)
+		t.Fatalf("the writable layers, and nothing else, should have an ID each and no limit: %+v", had)
 	}
 
 	got, err := s.SetLimit(t.Context(), "k8s.io", ownName(first), 8<<20)
@@ -155,7 +155,7 @@ func TestProjectsOfWritableLayers(t *testing.T) {
 	if now := limits()[ownName(second)]; now.LimitBytes != 0 {
 		t.Errorf("the neighbour has a limit now: %+v", now)
 	}
-	for why, name := range map[string]string{"a container that is not there": "nobody", "a layer": layerDigest(1), "a view": "view", "an extraction": ownName(unpacked)} {
+	for why, name := range map[string]string{"a container that is not there": "absent", "a layer": layerDigest(1), "a view": "view", "an extraction": ownName(unpacked)} {
 		if _, err := s.SetLimit(t.Context(), "k8s.io", name, 1<<20); !errdefs.IsNotFound(err) {
 			t.Errorf("a limit for %s gave %v", why, err)
 		}
@@ -212,7 +212,7 @@ func TestProjectsOfWritableLayers(t *testing.T) {
 	ledger.mu.Unlock()
 	fifth, _ := addContainer(t, s, 8, base)
 	if now := limits()[ownName(fifth)]; now.Project != one.Project || now.LimitBytes != 0 {
-		t.Errorf("the ID that is free again went to nobody: %+v", now)
+		t.Errorf("the ID that is free again was not reused: %+v", now)
 	}
 	mustBeClean(t, s, o)
 }

@@ -214,7 +214,7 @@ func TestPlanSweep(t *testing.T) {
 		{name: "the crash of a creation", facts: sweepFacts{found: at(fence.Image, "1", "2"), known: set("1"), highest: 1, minCount: 1, unused: map[Folder]bool{{fence.Image, "2"}: true}}, take: at(fence.Image, "2")},
 		{name: "newer by one that was given out", facts: sweepFacts{found: at(fence.Image, "1", "2"), known: set("1"), highest: 1, minCount: 16}, alarm: "newer than the database"},
 		{name: "the crash of the first creation", facts: sweepFacts{found: at(fence.Image, "1"), minCount: 16, unused: map[Folder]bool{{fence.Image, "1"}: true}}, take: at(fence.Image, "1")},
-		{name: "two that nobody was given", facts: sweepFacts{found: at(fence.Image, "1", "2", "3"), known: set("1"), highest: 1, minCount: 16, unused: map[Folder]bool{{fence.Image, "2"}: true, {fence.Image, "3"}: true}}, alarm: "newer than the database"},
+		{name: "two that were never assigned", facts: sweepFacts{found: at(fence.Image, "1", "2", "3"), known: set("1"), highest: 1, minCount: 16, unused: map[Folder]bool{{fence.Image, "2"}: true, {fence.Image, "3"}: true}}, alarm: "newer than the database"},
 		{name: "newer than the database", facts: sweepFacts{found: at(fence.Image, "1", "9"), known: set("1"), highest: 1, minCount: 16}, alarm: "newer than the database"},
 		{name: "an empty database", facts: sweepFacts{found: at(fence.Image, "1"), minCount: 16}, alarm: "never had a snapshot"},
 		{name: "left-overs of creations", facts: sweepFacts{found: at(fence.Container, "new-A", "new-B"), making: set("new-B")}, take: at(fence.Container, "new-A")},

@@ -95,7 +95,7 @@ func TestPurgeRefused(t *testing.T) {
 		return func(t *testing.T, o Options) {
 			t.Helper()
 			full := filepath.Join(append([]string{o.ContainerRoot}, path...)...)
-			if err := os.WriteFile(full, []byte("somebody's"), 0o600); err != nil {
+			if err := os.WriteFile(full, []byte("not-cleave"), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -665,7 +665,7 @@ func TestI4_AFolderCalledProbeIsNotOurs(t *testing.T) {
 	write()
 	s = opened(t, o)
 	if _, err := s.Prepare(t.Context(), "k8s.io/1/x", ""); err == nil {
-		t.Error("something is made on a root that somebody else uses")
+		t.Error("something is made on a root that another process uses")
 	}
 	if !exists(theirs) {
 		t.Error("a start deleted it")

@@ -177,7 +177,7 @@ func TestOlderDatabaseRemovesNothing(t *testing.T) {
 	select {
 	case <-s.Reopened():
 	default:
-		t.Error("nobody is told that removals are taken again")
+		t.Error("it is not reported that removals are taken again")
 	}
 	if err := s.Remove(t.Context(), key); err != nil {
 		t.Error(err)

@@ -185,7 +185,7 @@ func Fates(view kube.View, complete bool) garbage.Pods {
 // container's layer are added to the layer, others, such as an emptyDir's, to the logs, which are
 // on nodefs like volumes. Dead containers don't count: they are deleted before any pod is evicted,
 // except for the newest instance, for whose bytes no pod is evicted.
-func PodStats(p ephemeral.Pod) engine.PodStats {
+func PodStats(p ephemeral.PodParts) engine.PodStats {
 	out := engine.PodStats{UID: p.UID}
 	for _, c := range p.Containers {
 		if !c.Running {

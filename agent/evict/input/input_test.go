@@ -60,7 +60,7 @@ func TestCGC4_WhoIsNotKnownIsGoneOnlyIfAllAreKnown(t *testing.T) {
 		"the kubelet beside an old server":   {[]kube.Snapshot{old, {Source: kube.SourceKubelet, AsOf: noon, Pods: []*kube.Pod{pod("1", "web")}}, files()}, false},
 		"a static pod with its mirror":       {[]kube.Snapshot{api(standing("hash", "etcd-n1")), files("shop/etcd-n1")}, true},
 		"another pod of a static one's name": {[]kube.Snapshot{api(pod("1", "etcd-n1")), files("shop/etcd-n1")}, false},
-		"a static pod that nobody mirrors":   {[]kube.Snapshot{api(pod("1", "web")), files("shop/etcd-n1")}, false},
+		"a static pod without a mirror pod":  {[]kube.Snapshot{api(pod("1", "web")), files("shop/etcd-n1")}, false},
 		"a static pod of another namespace":  {[]kube.Snapshot{api(pod("1", "etcd-n1")), files("system/etcd-n1")}, false},
 	} {
 		var static []string
@@ -160,7 +160,7 @@ func TestACC3_PodStats(t *testing.T) {
 	use := func(bytes uint64) *usage.Usage {
 		return &usage.Usage{Device: "8:1", Bytes: bytes, Inodes: 1, At: noon}
 	}
-	got := PodStats(ephemeral.Pod{
+	got := PodStats(ephemeral.PodParts{
 		UID: "1",
 		Containers: []ephemeral.ContainerUse{
 			{Name: "app", Running: true, Layer: use(5), LogFiles: use(2)},
@@ -181,7 +181,7 @@ func TestACC3_PodStats(t *testing.T) {
 	if e := got.EphemeralStorage; e == nil || *e.UsedBytes != 10 {
 		t.Errorf("the pod as a whole: %+v", e)
 	}
-	if e := PodStats(ephemeral.Pod{UID: "2"}).EphemeralStorage; e != nil {
+	if e := PodStats(ephemeral.PodParts{UID: "2"}).EphemeralStorage; e != nil {
 		t.Errorf("of a pod without figures: %+v", e)
 	}
 }
@@ -193,7 +193,7 @@ func TestACC16_DeletedFilesThatAreOpenCountForTheRanking(t *testing.T) {
 	on := func(device string, bytes uint64) *usage.Usage {
 		return &usage.Usage{Device: device, Bytes: bytes, Inodes: 1, At: noon}
 	}
-	got := PodStats(ephemeral.Pod{UID: "1", Containers: []ephemeral.ContainerUse{
+	got := PodStats(ephemeral.PodParts{UID: "1", Containers: []ephemeral.ContainerUse{
 		{Name: "app", Running: true, Layer: on("8:17", 5), LogFiles: on("8:1", 2), OpenDeleted: []usage.Usage{*on("8:17", 8<<30), *on("8:1", 1<<30)}},
 		{Name: "bare", Running: true, OpenDeleted: []usage.Usage{*on("8:1", 7)}},
 		{Name: "dead", Layer: on("8:17", 100), OpenDeleted: []usage.Usage{*on("8:17", 9)}},

@@ -63,15 +63,15 @@ type Log struct {
 	Text []byte `json:"-"`
 }
 
-// Keeper stores them. Its methods may be called from several goroutines.
-type Keeper struct {
+// Store stores them. Its methods may be called from several goroutines.
+type Store struct {
 	mu     sync.Mutex
 	file   *os.File // guarded by mu
 	number uint64   // of the newest log; guarded by mu
 }
 
 // Open opens the file, or creates it. A file of another kind is emptied.
-func Open(path string) (_ *Keeper, err error) {
+func Open(path string) (_ *Store, err error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("open the logs of evicted pods: %w", err)
@@ -99,7 +99,7 @@ func Open(path string) (_ *Keeper, err error) {
 	if err := slotfile.Preallocate(f, SizeBytes); err != nil {
 		return nil, fmt.Errorf("take %d bytes: %w", SizeBytes, err)
 	}
-	k := &Keeper{file: f}
+	k := &Store{file: f}
 	list, err := scan(f)
 	if err != nil && !errors.Is(err, errNewer) {
 		return nil, err
@@ -112,7 +112,7 @@ func Open(path string) (_ *Keeper, err error) {
 
 // Keep stores the end of a log, and returns when it would survive a power failure. Of a longer text
 // only the end is kept.
-func (k *Keeper) Keep(l Log) error {
+func (k *Store) Keep(l Log) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	slot, err := encode(l, k.number+1)
@@ -130,7 +130,7 @@ func (k *Keeper) Keep(l Log) error {
 }
 
 // Close closes the file.
-func (k *Keeper) Close() error {
+func (k *Store) Close() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.file.Close()
@@ -199,7 +199,7 @@ func scan(f io.ReaderAt) (out []numbered, newer error) {
 	return out, newer
 }
 
-// Read reads the logs of a file, oldest first. A Keeper may write to it meanwhile.
+// Read reads the logs of a file, oldest first. A Store may write to it meanwhile.
 func Read(f io.ReaderAt) (out []Log, _ error) {
 	list, err := scan(f)
 	for _, n := range list {

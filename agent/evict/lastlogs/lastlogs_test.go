@@ -15,7 +15,7 @@ import (
 	"github.com/cleave-cri/cleave/released"
 )
 
-func open(t *testing.T, path string) *Keeper {
+func open(t *testing.T, path string) *Store {
 	t.Helper()
 	k, err := Open(path)
 	if err != nil {
@@ -39,7 +39,7 @@ func read(t *testing.T, path string) []Log {
 	return list
 }
 
-func keep(t *testing.T, k *Keeper, pod string, text []byte) {
+func keep(t *testing.T, k *Store, pod string, text []byte) {
 	t.Helper()
 	if err := k.Keep(Log{Namespace: "default", Pod: pod, UID: "u", Container: "c", File: "f", At: time.Unix(1000, 0).UTC(), SizeBytes: 7, Text: text}); err != nil {
 		t.Fatal(err)

@@ -89,7 +89,7 @@ func TestSYN29_ASoftEvictionIsToldAsOne(t *testing.T) {
 }
 
 // A reclaim takes minutes, and the ranking is from before it.
-func TestNobodyGoesByAnOldRanking(t *testing.T) {
+func TestNoPodIsEvictedByAnOldRanking(t *testing.T) {
 	t.Parallel()
 	w := &world{available: 2 * gib, images: map[string]int64{"a": gib}, pods: map[string]int64{"greedy": 30 * gib, "modest": gib}, slow: time.Minute}
 	run(t, w, w.parts(), func(t *testing.T, _ *Loop) {
@@ -349,7 +349,7 @@ func TestObserveDoesNothingWhenAsked(t *testing.T) {
 }
 
 // A plan that fails is repeated some times; no pod is evicted before that.
-func TestNobodyGoesForAPlanThatDidNotHold(t *testing.T) {
+func TestNoPodIsEvictedForAPlanThatDidNotHold(t *testing.T) {
 	t.Parallel()
 	w := &world{available: 9 * gib, images: map[string]int64{"a": 5 * gib}, pods: map[string]int64{"greedy": 30 * gib}, runError: errors.New("it is in use now")}
 	run(t, w, w.parts(), func(t *testing.T, _ *Loop) {
@@ -367,7 +367,7 @@ func TestNobodyGoesForAPlanThatDidNotHold(t *testing.T) {
 
 // While it can't be determined what may be deleted, because the runtime does not answer, no pod is
 // evicted, however long that takes, and the reason is reported.
-func TestNobodyGoesWhileNothingIsKnown(t *testing.T) {
+func TestNoPodIsEvictedWhileNothingIsKnown(t *testing.T) {
 	t.Parallel()
 	away := fmt.Errorf("%w: containerd is away", ErrUnknown)
 	for _, when := range []string{"planned", "carried out"} {
@@ -404,7 +404,7 @@ func TestNobodyGoesWhileNothingIsKnown(t *testing.T) {
 
 // A plan that fails for another reason than a missing fact, such as a log folder that can't be
 // read, does not block evictions for ever.
-func TestAPlanThatCantBeMadeHoldsNobodyForEver(t *testing.T) {
+func TestAPlanThatCantBeMadeDoesNotBlockForEver(t *testing.T) {
 	t.Parallel()
 	w := &world{available: 9 * gib, planError: errors.New("the folder of logs is a symlink"), pods: map[string]int64{"greedy": 30 * gib}}
 	run(t, w, w.parts(), func(t *testing.T, k *Loop) {
@@ -515,8 +515,8 @@ func TestGAP17_WhatCameAndWasTakenIsNotAwaited(t *testing.T) {
 	}{
 		"nothing is left":    {func(engine.Eviction) Remains { return func(context.Context) bool { return rests(3 * time.Second) } }, 3 * time.Second},
 		"it stays":           {func(engine.Eviction) Remains { return func(context.Context) bool { return !rests(3 * time.Second) } }, 30 * time.Second},
-		"nobody can tell":    {nil, 30 * time.Second},
-		"of this one nobody": {func(engine.Eviction) Remains { return nil }, 30 * time.Second},
+		"always not known":   {nil, 30 * time.Second},
+		"unknown of the pod": {func(engine.Eviction) Remains { return nil }, 30 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -144,7 +144,7 @@ func (s *Store) Since() time.Time {
 	return s.known.Since
 }
 
-// Carried is the state of an earlier keeper, as far as it is about the present filesystems of the
+// Carried is the state of an earlier process, as far as it is about the present filesystems of the
 // signals.
 func (s *Store) Carried(disks map[engine.Signal]string) loop.Carried {
 	s.mu.Lock()
@@ -177,7 +177,7 @@ func (s *Store) Carried(disks map[engine.Signal]string) loop.Carried {
 	return c
 }
 
-// Keep stores the state for the next keeper. It does not wait for the disk: [Store.Run] writes.
+// Keep stores the state for the next process. It does not wait for the disk: [Store.Run] writes.
 func (s *Store) Keep(c loop.Carried, disks map[engine.Signal]string) {
 	s.mu.Lock()
 	old := s.known.Carried

@@ -27,14 +27,14 @@ type Filesystem struct {
 	Text string
 }
 
-// Picture is the state of all filesystems with known figures, at one time.
-type Picture struct {
+// State is the state of all filesystems with known figures, at one time.
+type State struct {
 	At          time.Time
 	Filesystems []Filesystem
 }
 
 // Hard lists the filesystems below a hard threshold.
-func (p Picture) Hard() []Filesystem {
+func (p State) Hard() []Filesystem {
 	return slices.DeleteFunc(slices.Clone(p.Filesystems), func(f Filesystem) bool { return !f.Hard })
 }
 
@@ -59,7 +59,7 @@ var roles = []struct {
 
 // Passed adds a pass and returns the present state of the filesystems. leaving are the UIDs of the
 // pods that are being evicted. A filesystem without figures is left out: its state is unknown.
-func (b *Book) Passed(r record.Record, leaving []string) Picture {
+func (b *Book) Passed(r record.Record, leaving []string) State {
 	if b.short == nil {
 		b.short, b.hard, b.evicted = map[fsstats.Role]time.Time{}, map[fsstats.Role]time.Time{}, map[string]engine.Signal{}
 	}
@@ -69,7 +69,7 @@ func (b *Book) Passed(r record.Record, leaving []string) Picture {
 		}
 	}
 	now := r.Input.Now
-	p := Picture{At: now}
+	p := State{At: now}
 	if r.Input.Summary == nil {
 		return p
 	}

@@ -61,8 +61,8 @@ func Current(all []Sandbox) []Sandbox {
 	return out
 }
 
-// Pod is what is known of a pod. A nil usage is unknown, or does not exist.
-type Pod struct {
+// PodParts is the usage of a pod, part by part. A nil usage is unknown, or does not exist.
+type PodParts struct {
 	Namespace, Name, UID string
 	Containers           []ContainerUse
 	Volumes              []VolumeUse
@@ -122,7 +122,7 @@ type Usage struct {
 }
 
 // Of adds up a pod's usage.
-func Of(p Pod) Usage {
+func Of(p PodParts) Usage {
 	out := Usage{Namespace: p.Namespace, Name: p.Name, UID: p.UID}
 	counted, held := sums{}, sums{}
 	record := false

@@ -29,7 +29,7 @@ func TestWhatAPodUses(t *testing.T) {
 	t.Parallel()
 	cases := []struct {
 		name    string
-		pod     Pod
+		pod     PodParts
 		kubelet *usage.Usage
 		on      []usage.Usage
 		held    []usage.Usage
@@ -37,7 +37,7 @@ func TestWhatAPodUses(t *testing.T) {
 	}{
 		{
 			name: "ACC-1: the worked example, layers on another disk",
-			pod: Pod{
+			pod: PodParts{
 				Containers: []ContainerUse{{Name: "c", Running: true, Layer: use(disk, 314572800, 300), LogFiles: use(node, 20971520, 3)}},
 				Volumes:    []VolumeUse{{Counted: true, Use: use(node, 1073741824, 9)}, {Counted: true, Use: use(node, 8192, 2)}},
 				EtcHosts:   use(node, block, 1),
@@ -49,7 +49,7 @@ func TestWhatAPodUses(t *testing.T) {
 		},
 		{
 			name: "ACC-2: a volume of another kind is held and not counted",
-			pod: Pod{
+			pod: PodParts{
 				Containers: []ContainerUse{{Name: "c", Running: true, Layer: use(disk, block, 1)}},
 				Volumes:    []VolumeUse{{Use: use(node, 7*mib, 7)}},
 			},
@@ -59,7 +59,7 @@ func TestWhatAPodUses(t *testing.T) {
 		},
 		{
 			name: "ACC-3: a dead container's 5 GiB are held and not counted",
-			pod: Pod{Containers: []ContainerUse{
+			pod: PodParts{Containers: []ContainerUse{
 				{Name: "c", Layer: use(disk, 5<<30, 5)},
 				{Name: "c", Running: true, Layer: use(disk, block, 1)},
 			}},
@@ -69,7 +69,7 @@ func TestWhatAPodUses(t *testing.T) {
 		},
 		{
 			name: "ACC-4: nothing runs, so there is no record",
-			pod: Pod{
+			pod: PodParts{
 				Containers: []ContainerUse{{Name: "c", Layer: use(disk, 5<<30, 5)}},
 				Volumes:    []VolumeUse{{Counted: true, Use: use(node, mib, 1)}},
 			},
@@ -77,13 +77,13 @@ func TestWhatAPodUses(t *testing.T) {
 		},
 		{
 			name:    "ACC-4, ACC-8: a layer without a figure is no record either",
-			pod:     Pod{Containers: []ContainerUse{{Name: "c", Running: true, LogFiles: use(node, mib, 1)}}},
+			pod:     PodParts{Containers: []ContainerUse{{Name: "c", Running: true, LogFiles: use(node, mib, 1)}}},
 			held:    []usage.Usage{},
 			unknown: 1,
 		},
 		{
 			name: "ACC-7: the time is the latest of the parts'",
-			pod: Pod{
+			pod: PodParts{
 				Containers: []ContainerUse{{Name: "c", Running: true, Layer: at(use(disk, 1, 1), 5), LogFiles: at(use(node, 1, 1), 9)}},
 				Volumes:    []VolumeUse{{Counted: true, Use: at(use(node, 1, 1), 3)}},
 			},
@@ -93,7 +93,7 @@ func TestWhatAPodUses(t *testing.T) {
 		},
 		{
 			name: "ACC-9: two running containers of one name count their common log folder twice",
-			pod: Pod{Containers: []ContainerUse{
+			pod: PodParts{Containers: []ContainerUse{
 				{Name: "c", Running: true, Layer: use(disk, block, 1), LogFiles: use(node, mib, 3)},
 				{Name: "c", Running: true, Layer: use(disk, block, 1), LogFiles: use(node, mib, 3)},
 			}, Besides: []usage.Usage{*use(node, mib+block, 4)}},
@@ -103,7 +103,7 @@ func TestWhatAPodUses(t *testing.T) {
 		},
 		{
 			name: "ACC-10: files directly in the pod's log folder",
-			pod: Pod{
+			pod: PodParts{
 				Containers: []ContainerUse{{Name: "c", Running: true, Layer: use(disk, block, 1), LogFiles: use(node, mib, 3)}},
 				LogFiles:   use(node, 2*block, 2),
 			},
@@ -113,7 +113,7 @@ func TestWhatAPodUses(t *testing.T) {
 		},
 		{
 			name: "ACC-16: 8 GiB deleted and open are held, where the kubelet sees none",
-			pod: Pod{Containers: []ContainerUse{{
+			pod: PodParts{Containers: []ContainerUse{{
 				Name: "c", Running: true, Layer: use(disk, block, 1), OpenDeleted: []usage.Usage{*use(disk, 8<<30, 1), *use(node, mib, 1)},
 			}}},
 			kubelet: use("", block, 1),
@@ -122,7 +122,7 @@ func TestWhatAPodUses(t *testing.T) {
 		},
 		{
 			name: "figures of a broken filesystem don't wrap",
-			pod: Pod{Containers: []ContainerUse{
+			pod: PodParts{Containers: []ContainerUse{
 				{Name: "a", Running: true, Layer: use(disk, ^uint64(0), 1)}, {Name: "b", Running: true, Layer: use(node, 2, 1)},
 			}},
 			kubelet: use("", ^uint64(0), 2),

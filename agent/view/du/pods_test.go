@@ -101,7 +101,7 @@ func TestPodsThatCantBeTold(t *testing.T) {
 		want string
 	}{
 		{"in two namespaces", twoPods(), Request{Pod: "web"}, "default, other: choose one with --namespace"},
-		{"nobody", twoPods(), Request{Pod: "db", Namespace: "default"}, `"db": there is none of that name or UID in namespace default`},
+		{"no such pod", twoPods(), Request{Pod: "db", Namespace: "default"}, `"db": there is none of that name or UID in namespace default`},
 		{"no such container", twoPods(), Request{Pod: "u1", Container: "db"}, "but: app, sidecar"},
 		{"container of one that is gone", twoPods(), Request{Pod: "gone", Container: "app"}, "only folders are left"},
 		{"not surveyed yet", &observe.NodeState{}, Request{Pod: "web"}, "ask again"},

@@ -95,11 +95,11 @@ const shownPods = 3
 
 // nextPods is a line with the pods that would be evicted first; empty while unknown.
 func (f Filesystem) nextPods() string {
-	if f.Next == nil || f.Next.Nobody == "" && len(f.Next.Pods) == 0 {
+	if f.Next == nil || f.Next.NoVictim == "" && len(f.Next.Pods) == 0 {
 		return ""
 	}
-	if f.Next.Nobody != "" {
-		return "no pod would go: " + page.Name(f.Next.Nobody)
+	if f.Next.NoVictim != "" {
+		return "no pod would go: " + page.Name(f.Next.NoVictim)
 	}
 	pods := f.Next.Pods[:min(len(f.Next.Pods), shownPods)]
 	names := make([]string, len(pods))
@@ -321,8 +321,8 @@ func (v View) podLines() (out [][3]string) {
 			continue
 		}
 		device := f.Device + " " + string(f.Roles[0])
-		if f.Next.Nobody != "" {
-			out = append(out, [3]string{"-", device, "none: " + page.Name(f.Next.Nobody)})
+		if f.Next.NoVictim != "" {
+			out = append(out, [3]string{"-", device, "none: " + page.Name(f.Next.NoVictim)})
 			continue
 		}
 		for _, p := range f.Next.Pods[:min(len(f.Next.Pods), shownPods)] {

@@ -92,7 +92,7 @@ func node() (view.Status, observe.Usage, evict.Plan) {
 			{Signal: engine.NodeFSInodesFree, Threshold: inodesHard.String(), Met: true, Count: 7, Pods: []evict.NextPod{
 				{Namespace: "shop", Name: "small\x1b[2J", UID: "u2", Used: ptr(int64(4711)), Why: "It uses 4711 inodes."}, {Namespace: "shop", Name: "new", UID: "u3", Why: "There are no figures of it."},
 			}},
-			{Signal: engine.ImageFSAvailable, Threshold: imagesHard.String(), Nobody: "none of them has anything there"},
+			{Signal: engine.ImageFSAvailable, Threshold: imagesHard.String(), NoVictim: "none of them has anything there"},
 			{Signal: engine.ContainerFSAvailable, Threshold: layersHard.String(), Met: true, Count: 1, Pods: []evict.NextPod{{Namespace: "shop", Name: "web-7d4b9", UID: "u1", Used: ptr(int64(30 << 30)), Why: "It uses 30.0Gi."}}},
 		}},
 	}
@@ -274,8 +274,8 @@ func TestMarksAndBars(t *testing.T) {
 	}
 }
 
-// TestNobodyThere: without a running cleave, the message has the remedy.
-func TestNobodyThere(t *testing.T) {
+// TestNotRunning: without a running cleave, the message has the remedy.
+func TestNotRunning(t *testing.T) {
 	t.Parallel()
 	source := Source{Socket: filepath.Join(t.TempDir(), "none.sock")}
 	if _, err := source.Fetch(t.Context()); !errors.Is(err, control.ErrNoCleave) || !strings.Contains(err.Error(), "cleave serve") {

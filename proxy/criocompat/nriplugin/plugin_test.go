@@ -167,7 +167,7 @@ func TestContainersGetTheirNames(t *testing.T) {
 	for _, c := range []struct{ id, cgroup, want string }{
 		{"a", "/kubepods/pod1/a", "/kubepods/pod1/crio-" + criocompat.Alias("a") + "-a"},
 		{"b", "k.slice:cri-containerd:b", "k.slice:crio:" + criocompat.Alias("b") + "-b"},
-		{"c", "/somebody/elses", ""},
+		{"c", "/another/cgroup", ""},
 		{"d", "", ""},
 	} {
 		if got := r.create(t, c.id, c.cgroup); got != c.want {
@@ -187,7 +187,7 @@ func TestContainersGetTheirNames(t *testing.T) {
 	}
 	wantOld := []Container{
 		{ID: "old", Name: "app", Pod: "p", Namespace: "n", CgroupsPath: "/k/old"},
-		{ID: "c", Name: "c", Pod: "p", Namespace: "n", CgroupsPath: "/somebody/elses"},
+		{ID: "c", Name: "c", Pod: "p", Namespace: "n", CgroupsPath: "/another/cgroup"},
 		{ID: "d", Name: "d", Pod: "p", Namespace: "n"},
 	}
 	if diff := cmp.Diff(wantOld, p.Unmeasured(later(), all), cmpopts.IgnoreUnexported(Container{})); diff != "" {

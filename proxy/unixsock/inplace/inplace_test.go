@@ -252,17 +252,17 @@ func TestTakeBesideAnother(t *testing.T) {
 	n.want(t, "cleave", "runtime")
 }
 
-// TestKeeper: the names are exchanged at each start of the runtime, even if the whole
+// TestRedirector: the names are exchanged at each start of the runtime, even if the whole
 // folder was deleted in between, and both sockets get the access that the runtime sets
 // on its own by name.
-func TestKeeper(t *testing.T) {
+func TestRedirector(t *testing.T) {
 	t.Parallel()
 	n := names(t)
 	server(t, n.Own, "cleave")
 	if err := os.Remove(filepath.Dir(n.Place)); err != nil {
 		t.Fatal(err)
 	}
-	k := NewKeeper(n, zap.NewNop())
+	k := NewRedirector(n, zap.NewNop())
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan struct{})
 	go func() { defer close(ended); k.Run(ctx) }()

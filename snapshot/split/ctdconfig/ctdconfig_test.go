@@ -142,7 +142,7 @@ func TestConflicts(t *testing.T) {
 		{name: "CRI disabled", dump: swap("disabled_plugins = []", "disabled_plugins = ['io.containerd.grpc.v1.cri']"), want: []string{"the CRI is switched off", "io.containerd.grpc.v1.cri"}},
 		{name: "transfer disabled", dump: swap("disabled_plugins = []", "disabled_plugins = ['io.containerd.transfer.v1.local']"), want: []string{"transfer.v1.local is disabled"}},
 		{name: "what is not needed is disabled", dump: swap("disabled_plugins = []", "disabled_plugins = ['io.containerd.snapshotter.v1.zfs']")},
-		{name: "drop-in of somebody else", dump: dumped("4", ""), dropIn: []byte("version = 3\n"), want: []string{DefaultDropIn, "not written by cleave"}},
+		{name: "drop-in of another program", dump: dumped("4", ""), dropIn: []byte("version = 3\n"), want: []string{DefaultDropIn, "not written by cleave"}},
 		{name: "drop-in is empty", dump: dumped("4", ""), dropIn: []byte{}, want: []string{"not written by cleave"}},
 	}
 	for _, tc := range cases {

@@ -41,7 +41,7 @@ func TestJudge(t *testing.T) {
 		{"marker unreadable", func(_ *Want, s *Seen) { s.MarkerErr = errors.New("why") }, "can't be read"},
 		{"marker of another format", func(_ *Want, s *Seen) { s.Marker.Format = 2 }, "format 2"},
 		{"another's", func(_ *Want, s *Seen) { s.Marker.Identity = "other" }, "belongs to snapshotter other"},
-		{"nobody's", func(_ *Want, s *Seen) { s.Marker.Identity = "" }, "belongs to snapshotter (none)"},
+		{"no identity", func(_ *Want, s *Seen) { s.Marker.Identity = "" }, "belongs to snapshotter (none)"},
 		{"swapped", func(_ *Want, s *Seen) { s.Marker.Role = Container }, "this is the container root"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

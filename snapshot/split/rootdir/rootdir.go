@@ -2,8 +2,7 @@
 // does all file operations below it relative to that open folder: nothing is written through a
 // path, so a root that was unmounted or swapped meanwhile can't be written to by mistake. Names
 // below the root are resolved by openat2(2) with RESOLVE_BENEATH, RESOLVE_NO_SYMLINKS and
-// RESOLVE_NO_XDEV (Linux 5.6): no symlink is followed and no mount is crossed, whoever created
-// it.
+// RESOLVE_NO_XDEV (Linux 5.6): no symlink is followed and no mount is crossed.
 //
 // It imports nothing else of this module. Only snapshot/split, the packages below
 // it, agent/crio/rootbind and reclaim may import it.

@@ -126,9 +126,9 @@ func TestExclusiveBytesOfImagesAndSets(t *testing.T) {
 	}
 }
 
-// keeper is a Keeper without its Kept.
-type keeper struct {
-	kind          KeeperKind
+// gcRoot is a GCRoot without its Kept.
+type gcRoot struct {
+	kind          GCRootKind
 	namespace, id string
 }
 
@@ -139,31 +139,31 @@ func TestCTD81_WhatIsHeldDoesNotComeFree(t *testing.T) {
 		change func(s shelf)
 		// blobs and layers are what a, with two layers, frees.
 		blobs, layers int64
-		keeper        keeper
+		gcRoot        gcRoot
 	}{
-		{"nothing", func(shelf) {}, 4, 2, keeper{}},
+		{"nothing", func(shelf) {}, 4, 2, gcRoot{}},
 		{"a container", func(s shelf) {
 			s.cri().Containers = append(s.cri().Containers, Container{ID: "c", Image: "x", Snapshotter: "split", SnapshotKey: "c"})
 			s.cri().Snapshots = append(s.cri().Snapshots, Snapshot{Snapshotter: "split", Key: "c", Parent: "l1+l2", Kind: Active})
-		}, 4, 0, keeper{KeeperContainer, "k8s.io", "c"}},
+		}, 4, 0, gcRoot{GCRootContainer, "k8s.io", "c"}},
 		{"a lease on a layer", func(s shelf) {
 			s.cri().Leases = append(s.cri().Leases, Lease{ID: "l", Resources: []Resource{{"snapshots/split", "l1"}}})
-		}, 4, 1, keeper{KeeperLease, "k8s.io", "l"}},
+		}, 4, 1, gcRoot{GCRootLease, "k8s.io", "l"}},
 		{"a lease that has ended", func(s shelf) {
 			s.cri().Leases = append(s.cri().Leases, Lease{ID: "l", Labels: map[string]string{labelExpire: now.Add(-time.Second).Format(time.RFC3339)}, Resources: []Resource{{"snapshots/split", "l1"}}})
-		}, 4, 2, keeper{}},
+		}, 4, 2, gcRoot{}},
 		{"a flat lease on the manifest", func(s shelf) {
 			s.cri().Leases = append(s.cri().Leases, Lease{ID: "l", Labels: map[string]string{labelFlat: ""}, Resources: []Resource{{"content", "manifest-a"}}})
-		}, 3, 2, keeper{KeeperLease, "k8s.io", "l"}},
+		}, 3, 2, gcRoot{GCRootLease, "k8s.io", "l"}},
 		{"the same blobs in another namespace", func(s shelf) {
 			s.pulled(&s.c.Namespaces[1], "a", []string{"l1", "l2"})
-		}, 0, 2, keeper{KeeperImage, "moby", "config-a"}},
+		}, 0, 2, gcRoot{GCRootImage, "moby", "config-a"}},
 		{"a download of a blob that is there", func(s shelf) {
 			s.c.Namespaces[1].Ingests = append(s.c.Namespaces[1].Ingests, Ingest{Ref: "in", Expected: "layer-l2"})
-		}, 3, 2, keeper{KeeperIngest, "moby", "in"}},
+		}, 3, 2, gcRoot{GCRootIngest, "moby", "in"}},
 		{"a label of its own", func(s shelf) {
 			s.cri().Blobs[0].Labels[labelRoot] = ""
-		}, 3, 2, keeper{KeeperBlob, "k8s.io", "layer-l1"}},
+		}, 3, 2, gcRoot{GCRootBlob, "k8s.io", "layer-l1"}},
 	}
 	for _, tc := range cases {
 		t.Run(tc.name, func(t *testing.T) {
@@ -173,17 +173,17 @@ func TestCTD81_WhatIsHeldDoesNotComeFree(t *testing.T) {
 			tc.change(s)
 			p := Build(s.c, s)
 			takes(t, "a", p.Freed(a), tc.blobs, tc.layers)
-			keepers := p.Keepers(a)
-			if tc.keeper == (keeper{}) {
-				if len(keepers) > 0 {
-					t.Errorf("kept by %+v, want by nobody", keepers)
+			gcRoots := p.GCRoots(a)
+			if tc.gcRoot == (gcRoot{}) {
+				if len(gcRoots) > 0 {
+					t.Errorf("kept by %+v, want no GC root", gcRoots)
 				}
 				return
 			}
-			if len(keepers) != 1 || (keeper{keepers[0].Kind, keepers[0].Namespace, keepers[0].ID}) != tc.keeper {
-				t.Fatalf("kept by %+v, want by %+v", keepers, tc.keeper)
+			if len(gcRoots) != 1 || (gcRoot{gcRoots[0].Kind, gcRoots[0].Namespace, gcRoots[0].ID}) != tc.gcRoot {
+				t.Fatalf("kept by %+v, want by %+v", gcRoots, tc.gcRoot)
 			}
-			takes(t, "what is kept", keepers[0].Kept, 4-tc.blobs, 2-tc.layers)
+			takes(t, "what is kept", gcRoots[0].Kept, 4-tc.blobs, 2-tc.layers)
 		})
 	}
 }
@@ -276,7 +276,7 @@ func TestUnknownFiguresAreCounted(t *testing.T) {
 	s := newShelf()
 	a := s.pulled(s.cri(), "a", []string{"l"})
 	if got := Build(s.c, nothing{}).Freed(a); got.Unknown != 4 || len(got.PerFilesystem) != 0 {
-		t.Errorf("%+v, want 4 parts that nobody knows", got)
+		t.Errorf("%+v, want 4 unknown parts", got)
 	}
 }
 
@@ -428,7 +428,7 @@ func TestCTD80_ExpiredOrNot(t *testing.T) {
 	}
 }
 
-// The rest of a removed image is found by its parts: the keepers, and what containerd
+// The rest of a removed image is found by its parts: the GC roots, and what containerd
 // has not collected yet.
 func TestLeftover(t *testing.T) {
 	t.Parallel()
@@ -441,16 +441,16 @@ func TestLeftover(t *testing.T) {
 		ids = append(ids, part.ID)
 	}
 	ns.Images = slices.DeleteFunc(ns.Images, func(r Record) bool { return strings.Contains(r.Name, "/gone") })
-	ns.Leases = []Lease{{ID: "somebody", Resources: []Resource{{Type: "snapshots/split", ID: "base+own"}}}}
+	ns.Leases = []Lease{{ID: "some-lease", Resources: []Resource{{Type: "snapshots/split", ID: "base+own"}}}}
 	left := Build(s.c, s).Leftover(ids)
 	takes(t, "what is there", left.There, 5, 3)               // manifest, configuration and three layers, compressed and unpacked
 	takes(t, "what is not collected", left.Uncollected, 4, 1) // all but the layer that the other image also has
-	if len(left.Keepers) != 2 || left.Keepers[0].ID != "somebody" || left.Keepers[1].ID != other.ID {
-		t.Fatalf("keepers %+v", left.Keepers)
+	if len(left.GCRoots) != 2 || left.GCRoots[0].ID != "some-lease" || left.GCRoots[1].ID != other.ID {
+		t.Fatalf("gcRoots %+v", left.GCRoots)
 	}
-	takes(t, "what the lease keeps", left.Keepers[0].Kept, 0, 2)
-	takes(t, "what the other image keeps", left.Keepers[1].Kept, 1, 1)
-	if left := Build(s.c, s).Leftover([]string{"no such thing"}); len(left.Keepers) > 0 || left.There.Bytes() > 0 {
+	takes(t, "what the lease keeps", left.GCRoots[0].Kept, 0, 2)
+	takes(t, "what the other image keeps", left.GCRoots[1].Kept, 1, 1)
+	if left := Build(s.c, s).Leftover([]string{"no such thing"}); len(left.GCRoots) > 0 || left.There.Bytes() > 0 {
 		t.Errorf("of nothing: %+v", left)
 	}
 }

@@ -59,8 +59,8 @@ func (p Plan) Print(w io.Writer) error {
 	return err
 }
 
-// TellWritten prints what Write has done and the next steps.
-func (p Plan) TellWritten(w io.Writer) error {
+// PrintWritten prints what Write has done and the next steps.
+func (p Plan) PrintWritten(w io.Writer) error {
 	var b strings.Builder
 	if p.Unchanged {
 		fmt.Fprintf(&b, "%s is as it should be; nothing was changed.\n", p.Path)
@@ -74,8 +74,8 @@ func (p Plan) TellWritten(w io.Writer) error {
 	return err
 }
 
-// TellRemoved prints what Remove has done and the next steps.
-func TellRemoved(w io.Writer, path string, removed bool) error {
+// PrintRemoved prints what Remove has done and the next steps.
+func PrintRemoved(w io.Writer, path string, removed bool) error {
 	if !removed {
 		_, err := fmt.Fprintf(w, "%s is not there; nothing was changed.\n", path)
 		return err

@@ -5,36 +5,36 @@ import (
 	"slices"
 )
 
-// KeeperKind is the kind of an object that protects others from garbage
+// GCRootKind is the kind of an object that protects others from garbage
 // collection.
-type KeeperKind string
+type GCRootKind string
 
-// The kinds of keepers.
+// The kinds of GC roots.
 const (
-	KeeperImage     KeeperKind = "image"
-	KeeperContainer KeeperKind = "container"
-	KeeperSandbox   KeeperKind = "sandbox"
-	KeeperLease     KeeperKind = "lease"
-	KeeperIngest    KeeperKind = "ingest"
-	// KeeperBlob and KeeperSnapshot have a label that protects them.
-	KeeperBlob     KeeperKind = "blob"
-	KeeperSnapshot KeeperKind = "snapshot"
+	GCRootImage     GCRootKind = "image"
+	GCRootContainer GCRootKind = "container"
+	GCRootSandbox   GCRootKind = "sandbox"
+	GCRootLease     GCRootKind = "lease"
+	GCRootIngest    GCRootKind = "ingest"
+	// GCRootBlob and GCRootSnapshot have a label that protects them.
+	GCRootBlob     GCRootKind = "blob"
+	GCRootSnapshot GCRootKind = "snapshot"
 )
 
-// Keeper is an object that keeps a part of an image.
-type Keeper struct {
-	Kind KeeperKind
+// GCRoot is an object that keeps a part of an image.
+type GCRoot struct {
+	Kind GCRootKind
 	// Namespace is containerd's namespace, and ID the object's ID in it: for an
 	// image as in [Key], otherwise of the container, sandbox or lease, the
 	// reference of an ingest, the digest of a blob, or the key of a snapshot.
 	Namespace, ID string
-	// Kept is what it keeps of the image. Other keepers may keep the same parts.
+	// Kept is what it keeps of the image. Other GC roots may keep the same parts.
 	Kept Amount
 }
 
-// Keepers are the keepers of what does not come free with an image, those that
+// GCRoots are the GC roots of what does not come free with an image, those that
 // keep most first.
-func (p *Picture) Keepers(k Key) []Keeper {
+func (p *Picture) GCRoots(k Key) []GCRoot {
 	i, ok := p.byKey[k]
 	if !ok {
 		return nil
@@ -54,13 +54,13 @@ func (p *Picture) Keepers(k Key) []Keeper {
 	if len(stays) == 0 {
 		return nil
 	}
-	return p.keepers(stays, i)
+	return p.gcRoots(stays, i)
 }
 
-// keepers are the objects that keep any of the nodes, except one image.
-func (p *Picture) keepers(stays map[int32]bool, without int) (out []Keeper) {
+// gcRoots are the objects that keep any of the nodes, except one image.
+func (p *Picture) gcRoots(stays map[int32]bool, without int) (out []GCRoot) {
 	s, r := p.store, newReach(p.store.graph)
-	look := func(nodes []int32, kind KeeperKind, namespace, id string) {
+	look := func(nodes []int32, kind GCRootKind, namespace, id string) {
 		var kept []int32
 		for _, n := range r.of(nodes) {
 			if stays[n] {
@@ -68,22 +68,22 @@ func (p *Picture) keepers(stays map[int32]bool, without int) (out []Keeper) {
 			}
 		}
 		if len(kept) > 0 {
-			out = append(out, Keeper{Kind: kind, Namespace: namespace, ID: id, Kept: s.amount(kept)})
+			out = append(out, GCRoot{Kind: kind, Namespace: namespace, ID: id, Kept: s.amount(kept)})
 		}
 	}
 	for j := range p.groups {
 		if j != without {
-			look(s.living(p.groups[j].records), KeeperImage, p.Images[j].Namespace, p.Images[j].ID)
+			look(s.living(p.groups[j].records), GCRootImage, p.Images[j].Namespace, p.Images[j].ID)
 		}
 	}
 	roots := slices.Clone(s.graph.roots)
 	slices.Sort(roots)
 	for _, n := range slices.Compact(roots) {
-		if kind, id := s.keeper(n); kind != "" {
+		if kind, id := s.gcRoot(n); kind != "" {
 			look([]int32{n}, kind, s.contents.Namespaces[s.objects[n].namespace].Name, id)
 		}
 	}
-	slices.SortFunc(out, func(a, b Keeper) int {
+	slices.SortFunc(out, func(a, b GCRoot) int {
 		return cmp.Or(cmp.Compare(b.Kept.Bytes(), a.Kept.Bytes()), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.ID, b.ID))
 	})
 	return out
@@ -91,11 +91,11 @@ func (p *Picture) keepers(stays map[int32]bool, without int) (out []Keeper) {
 
 // Leftover is what remains of something.
 type Leftover struct {
-	// There is what remains, Uncollected the part of it without a keeper:
+	// There is what remains, Uncollected the part of it without a GC root:
 	// containerd's next collection removes that.
 	There, Uncollected Amount
-	// Keepers are the keepers of the rest, those that keep most first.
-	Keepers []Keeper
+	// GCRoots are the GC roots of the rest, those that keep most first.
+	GCRoots []GCRoot
 }
 
 // Leftover finds what remains of parts, by their IDs, such as those of an image
@@ -122,7 +122,7 @@ func (p *Picture) Leftover(ids []string) (out Leftover) {
 		return out
 	}
 	out.There, out.Uncollected = s.amount(there), s.amount(dead)
-	out.Keepers = p.keepers(stays, -1)
+	out.GCRoots = p.gcRoots(stays, -1)
 	return out
 }
 
@@ -135,26 +135,26 @@ func (s *store) living(nodes []int32) (out []int32) {
 	return out
 }
 
-// keeper describes a root that is not an image.
-func (s *store) keeper(n int32) (kind KeeperKind, id string) {
+// gcRoot describes a root that is not an image.
+func (s *store) gcRoot(n int32) (kind GCRootKind, id string) {
 	o := s.objects[n]
 	ns := &s.contents.Namespaces[o.namespace]
 	switch o.kind {
 	case nodeContainer:
 		if ns.Containers[o.index].Labels[LabelKind] == KindSandbox {
-			return KeeperSandbox, ns.Containers[o.index].ID
+			return GCRootSandbox, ns.Containers[o.index].ID
 		}
-		return KeeperContainer, ns.Containers[o.index].ID
+		return GCRootContainer, ns.Containers[o.index].ID
 	case nodeSandbox:
-		return KeeperSandbox, ns.Sandboxes[o.index].ID
+		return GCRootSandbox, ns.Sandboxes[o.index].ID
 	case nodeLease:
-		return KeeperLease, ns.Leases[o.index].ID
+		return GCRootLease, ns.Leases[o.index].ID
 	case nodeIngest:
-		return KeeperIngest, ns.Ingests[o.index].Ref
+		return GCRootIngest, ns.Ingests[o.index].Ref
 	case nodeBlob:
-		return KeeperBlob, ns.Blobs[o.index].Digest
+		return GCRootBlob, ns.Blobs[o.index].Digest
 	case nodeSnapshot:
-		return KeeperSnapshot, ns.Snapshots[o.index].Key
+		return GCRootSnapshot, ns.Snapshots[o.index].Key
 	default:
 		return "", ""
 	}

@@ -20,9 +20,9 @@ const (
 	blindPeriod = 200 * time.Millisecond
 )
 
-// Keeper keeps cleave's socket in the runtime's place: whenever the runtime recreates
+// Redirector keeps cleave's socket in the runtime's place: whenever the runtime recreates
 // its own, the names are exchanged again.
-type Keeper struct {
+type Redirector struct {
 	names Names
 	log   *zap.Logger
 	state atomic.Pointer[State]
@@ -39,22 +39,22 @@ type State struct {
 	Problem string
 }
 
-// NewKeeper returns a Keeper that has not changed anything yet.
-func NewKeeper(names Names, log *zap.Logger) *Keeper {
-	k := &Keeper{names: names, log: log}
+// NewRedirector returns a Redirector that has not changed anything yet.
+func NewRedirector(names Names, log *zap.Logger) *Redirector {
+	k := &Redirector{names: names, log: log}
 	k.state.Store(&State{})
 	return k
 }
 
 // Names are the names that it maintains.
-func (k *Keeper) Names() Names { return k.names }
+func (k *Redirector) Names() Names { return k.names }
 
 // State is the state at the last check.
-func (k *Keeper) State() State { return *k.state.Load() }
+func (k *Redirector) State() State { return *k.state.Load() }
 
 // Run maintains the names until ctx ends, and leaves them as they are then: a socket
 // of the service manager keeps listening.
-func (k *Keeper) Run(ctx context.Context) {
+func (k *Redirector) Run(ctx context.Context) {
 	period, aim, changed := lookPeriod, func() error { return nil }, (<-chan struct{})(nil)
 	f, err := watchFolder(filepath.Dir(k.names.Place))
 	if err != nil {
@@ -88,7 +88,7 @@ func (k *Keeper) Run(ctx context.Context) {
 }
 
 // look exchanges the names if that is necessary.
-func (k *Keeper) look() {
+func (k *Redirector) look() {
 	var s State
 	err := k.follow()
 	if err == nil {
@@ -110,7 +110,7 @@ func (k *Keeper) look() {
 
 // alike gives cleave's socket the owner and mode of the runtime's, before their names
 // are exchanged: only then does a later difference show what the runtime has set.
-func (k *Keeper) alike(at string) error {
+func (k *Redirector) alike(at string) error {
 	runtimes, err := unixsock.AccessOf(at)
 	if err != nil {
 		return err
@@ -127,7 +127,7 @@ func (k *Keeper) alike(at string) error {
 // The runtime sets them by name after it has created the socket (containerd, pkg/sys,
 // GetLocalListener), and by then the name may lead to cleave's: so any difference
 // from the last common values was set by the runtime, on either socket.
-func (k *Keeper) follow() error {
+func (k *Redirector) follow() error {
 	if !same(k.names.Place, k.names.Own) {
 		return nil // it does not run, or alike is due
 	}
