@@ -29,6 +29,7 @@ const cutsEnv = "CLEAVE_GUEST_CUTS"
 // startAfterCut starts a node whose stores are on disks that outlive it. Its programs are passed in
 // the first time only. Pods of the runtime "plain" use containerd's own overlayfs.
 const startAfterCut = `set -eu
+echo STARTED # from here on a failure is no reason to boot again
 for disk in state images containers; do
 	mkdir -p /mnt/$disk
 	mount /dev/disk/by-id/virtio-$disk /mnt/$disk
@@ -132,6 +133,9 @@ func TestPowerCuts(t *testing.T) {
 					pull = waitFor(ctx, said, "PULLED").Sub(began)
 					moment, longest = "its end", 10*time.Second
 				}
+				if ctx.Err() != nil {
+					return // the guest has ended by itself
+				}
 				after := time.Duration(random.Int64N(int64(longest)))
 				t.Logf("cut %d: %s after %s", n+1, after.Round(time.Millisecond), moment)
 				select {
@@ -141,6 +145,9 @@ func TestPowerCuts(t *testing.T) {
 			}
 		}
 		r, err := guest.Run(t.Context(), run, o)
+		for _, console := range r.FailedBoots {
+			t.Logf("after %d cuts the guest's root disk failed, so it was booted again:\n%s", n, console)
+		}
 		if o.Cut == nil && err != nil || o.Cut != nil && !errors.Is(err, guest.ErrCut) {
 			t.Fatalf("after %d cuts: %v\n%s", n, err, r.Said)
 		}

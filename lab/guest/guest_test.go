@@ -42,6 +42,34 @@ func TestVerdict(t *testing.T) {
 	}
 }
 
+func TestOnlyAFailedRootDiskIsBootedAgain(t *testing.T) {
+	t.Parallel()
+	const noRoot = "Kernel panic - not syncing: VFS: Unable to mount root fs on unknown-block(0,0)"
+	for _, tc := range []struct {
+		name, console, said string
+		failures, boots     int
+	}{
+		{"once", noRoot, "", 1, 2},
+		{"always", noRoot, "", 9, maxBoots},
+		{"another panic", "Kernel panic - not syncing: Out of memory", "", 1, 1},
+		{"the command has begun", "I/O error, dev nvme0n1", "STARTED", 1, 1},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			boots := 0
+			r, err := rebooting(func() (Result, error) {
+				if boots++; boots > tc.failures {
+					return Result{}, nil
+				}
+				return Result{Exit: -1, Console: tc.console, Said: tc.said}, os.ErrInvalid
+			})
+			if boots != tc.boots || len(r.FailedBoots) != boots-1 || (err == nil) != (boots > tc.failures) {
+				t.Errorf("%d boots, %d reported as failed, %v; want %d boots", boots, len(r.FailedBoots), err, tc.boots)
+			}
+		})
+	}
+}
+
 func FuzzVerdict(f *testing.F) {
 	f.Add("PASS\n\nGUEST-EXIT 0 0\n")
 	f.Add("GUEST-EXIT 0 0\nGUEST-EXIT 1 0")

@@ -40,6 +40,7 @@ const (
 	defaultMemoryMiB  = 1024
 	defaultLimit      = 5 * time.Minute
 	tailLines         = 40
+	maxBoots          = 3
 )
 
 // ErrFailed says that the guest booted and its command ended with an error; any other error is a
@@ -100,13 +101,38 @@ type Result struct {
 	Exit int
 	// Took is how long the guest ran.
 	Took time.Duration
+	// FailedBoots has the end of the console of each earlier boot whose root disk failed.
+	FailedBoots []string
 }
 
 // Run boots a guest and returns when it has powered off. It succeeds only if qemu ended without
 // error within the limit, and the guest reported 0 for the command and for packing its results. An
 // error includes the end of the guest's output; errors.Is(err, ErrFailed) distinguishes a failed
 // command from a failure of the guest itself.
-func Run(ctx context.Context, run *cleanup.Run, o Options) (_ Result, err error) {
+//
+// A guest whose emulated root disk fails before the command has said anything is booted again,
+// twice at most.
+func Run(ctx context.Context, run *cleanup.Run, o Options) (Result, error) {
+	return rebooting(func() (Result, error) { return runOnce(ctx, run, o) })
+}
+
+// rootFailed matches the kernel's panics before its first process (Linux, init/do_mounts.c and
+// init/main.c), and read errors of the root disk.
+var rootFailed = regexp.MustCompile(`Unable to mount root fs|No working init found|I/O error, dev nvme0n1`)
+
+func rebooting(boot func() (Result, error)) (Result, error) {
+	var failed []string
+	for {
+		r, err := boot()
+		r.FailedBoots = failed
+		if err == nil || r.Exit >= 0 || r.Said != "" || !rootFailed.MatchString(r.Console) || len(failed)+1 == maxBoots {
+			return r, err
+		}
+		failed = append(failed, lastLines(r.Console, tailLines))
+	}
+}
+
+func runOnce(ctx context.Context, run *cleanup.Run, o Options) (Result, error) {
 	r := Result{Exit: -1}
 	if err := o.check(); err != nil {
 		return r, fmt.Errorf("start a guest: %w", err)
