@@ -28,16 +28,7 @@ func TestDiscardedLayers(t *testing.T) {
 	binary := cleave.Path(t) // before the time limit starts
 	n := prepareSplit(t, disk.Ext4)
 	ctx := bounded(t)
-	dropIn := filepath.Join(n.Runtime.Dir(), "conf.d", "10-discard.toml")
-	if err := os.MkdirAll(filepath.Dir(dropIn), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(dropIn, []byte("version = 3\n[plugins.'io.containerd.cri.v1.images']\ndiscard_unpacked_layers = true\n"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := n.Runtime.Restart(ctx); err != nil {
-		t.Fatal(err)
-	}
+	dropIn := n.discardLayers(ctx, t)
 	const own = "registry.example/own:1"
 	made, err := image.Busybox(ctx, image.Config{Files: map[string]string{"/own": "a layer that no other image has"}})
 	if err != nil {
@@ -159,4 +150,20 @@ func (n *splitNode) localSandboxImage(ctx context.Context, t *testing.T, ctr str
 	if err := snapshotter.CheckSandboxImage(ctx, n.cfg, name); err != nil {
 		t.Errorf("after what was advised: %v", err)
 	}
+}
+
+// discardLayers makes containerd keep no compressed layers, and returns the drop-in that says so.
+func (n *splitNode) discardLayers(ctx context.Context, t *testing.T) string {
+	t.Helper()
+	dropIn := filepath.Join(n.Runtime.Dir(), "conf.d", "10-discard.toml")
+	if err := os.MkdirAll(filepath.Dir(dropIn), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(dropIn, []byte("version = 3\n[plugins.'io.containerd.cri.v1.images']\ndiscard_unpacked_layers = true\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := n.Runtime.Restart(ctx); err != nil {
+		t.Fatal(err)
+	}
+	return dropIn
 }

@@ -1,8 +1,8 @@
 // Package snapshot is what cleave asks of containerd's store, through its API. A
 // [Store] asks about one namespace, a [Reader] reads the whole content and follows
 // its events, and a [Cache] keeps a recent picture of it, with the usage of each
-// part. It changes nothing there, except by [Store.Poke], [Store.Collect] and
-// [Store.AnnounceImages].
+// part. It changes nothing there, except by [Store.Poke], [Store.Collect],
+// [Store.AnnounceImages] and [Store.PlanDrop].
 //
 // It knows containerd, not the CRI and not the layout of the node; agent combines
 // these.

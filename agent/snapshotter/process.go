@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/containerd/containerd/api/types"
+	"github.com/containerd/errdefs"
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
@@ -57,7 +58,7 @@ type Backend interface {
 	// Reopened receives a value after the fence has opened.
 	Reopened() <-chan struct{}
 	// Remake unpacks the layers again that a power cut may have damaged.
-	Remake(ctx context.Context, unpack split.Unpack) error
+	Remake(ctx context.Context, unpack split.Unpack, drop split.PlanDrop) error
 	// Usages returns the usage of each snapshot.
 	Usages(ctx context.Context) ([]split.SnapshotUsage, error)
 	// SetLimit limits a writable layer, Limits returns all limits.
@@ -126,7 +127,9 @@ func run(ctx context.Context, cfg config.Config, backend Backend, offered activa
 			lose:     backend.LoseContainerd,
 			poke:     func(ctx context.Context) error { return store.Poke(ctx, ctdconfig.Snapshotter) },
 			announce: func(ctx context.Context) (int, error) { return announceImages(ctx, conn, cfg.Runtime.Namespace) },
-			remake:   func(ctx context.Context) error { return backend.Remake(ctx, unpackFrom(conn)) },
+			remake: func(ctx context.Context) error {
+				return backend.Remake(ctx, unpackFrom(conn), dropFrom(conn, cfg.Runtime.Namespace))
+			},
 			reopened: backend.Reopened(),
 			log:      opt.Log,
 		},
@@ -153,6 +156,16 @@ func unpackFrom(conn *grpc.ClientConn) split.Unpack {
 			}
 		}
 		return read[namespace].Unpack(ctx, chainID, mounts)
+	}
+}
+
+// dropFrom drops layers in the namespace of pods. In others no kubelet pulls them again.
+func dropFrom(conn *grpc.ClientConn, ofPods string) split.PlanDrop {
+	return func(ctx context.Context, namespace, chainID string) (func(context.Context) error, error) {
+		if namespace != ofPods {
+			return nil, errdefs.ErrFailedPrecondition.WithMessage("the kubelet does not pull images of namespace " + namespace)
+		}
+		return snapshot.NewStore(conn, namespace).PlanDrop(ctx, ctdconfig.Snapshotter, chainID)
 	}
 }
 

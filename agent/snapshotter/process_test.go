@@ -134,7 +134,7 @@ func (b *fakeBackend) Limits(context.Context) ([]split.LayerLimit, error) {
 }
 
 // Remake has one layer to unpack again.
-func (b *fakeBackend) Remake(ctx context.Context, unpack split.Unpack) error {
+func (b *fakeBackend) Remake(ctx context.Context, unpack split.Unpack, _ split.PlanDrop) error {
 	err := unpack(ctx, "k8s.io", "sha256:1", nil)
 	b.get(func() { b.remade = append(b.remade, err) })
 	if errdefs.IsNotFound(err) {

@@ -97,7 +97,7 @@ func (s Status) WriteText(out io.Writer, now time.Time) error {
 		fmt.Fprintf(&b, "             it would take %d of %d folders (`-o json` lists them)\n             -> find out why, then run `cleave snapshotter confirm`\n", len(a.Folders), a.Total)
 	}
 	if p := s.Store.PowerCut; p != nil {
-		fmt.Fprintf(&b, "power cut:   of the layers that were not known to be on disk, %d were unpacked again, %d wait for it, %d can't be and are used as they are\n", p.Remade, p.Doubtful, p.Kept)
+		fmt.Fprintf(&b, "power cut:   of the layers that were not known to be on disk, %d were unpacked again, %d wait for it, %d were removed to be pulled again, %d are used as they are\n", p.Remade, p.Doubtful, p.Dropped, p.Kept)
 		if p.Reason != "" {
 			fmt.Fprintf(&b, "             %s\n", p.Reason)
 		}

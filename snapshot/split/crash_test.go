@@ -110,7 +110,7 @@ func crashWork(ctx context.Context, o Options, point fault.Point) error {
 		return err
 	}
 	if point == fault.RemakeUnpacked || point == fault.RemakeOpen {
-		return s.Remake(ctx, (&unpacker{}).unpack)
+		return s.Remake(ctx, (&unpacker{}).unpack, pinned)
 	}
 	parent := ""
 	count := 100

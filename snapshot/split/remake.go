@@ -28,10 +28,10 @@ type Unpack func(ctx context.Context, namespace, chainID string, mounts []*types
 
 // Remake unpacks the layers again that a power cut may have damaged. Their IDs, children
 // and containers stay. An error says that some are still doubtful, so that it has to be
-// called again. A layer whose compressed one is gone is used as it is, like every layer of
-// another snapshotter.
-func (s *Snapshotter) Remake(ctx context.Context, unpack Unpack) error {
-	err := s.remakeAll(ctx, unpack)
+// called again. A layer whose compressed one is gone is dropped, so that it is pulled again.
+// If it has to stay it is used as it is, like every layer of another snapshotter.
+func (s *Snapshotter) Remake(ctx context.Context, unpack Unpack, drop PlanDrop) error {
+	err := s.remakeAll(ctx, unpack, drop)
 	s.unsynced.mu.Lock()
 	defer s.unsynced.mu.Unlock()
 	switch {
@@ -44,7 +44,7 @@ func (s *Snapshotter) Remake(ctx context.Context, unpack Unpack) error {
 	return err
 }
 
-func (s *Snapshotter) remakeAll(ctx context.Context, unpack Unpack) error {
+func (s *Snapshotter) remakeAll(ctx context.Context, unpack Unpack, drop PlanDrop) error {
 	todo, err := s.doubtful(ctx)
 	if err != nil || len(todo) == 0 {
 		return err
@@ -55,6 +55,9 @@ func (s *Snapshotter) remakeAll(ctx context.Context, unpack Unpack) error {
 	}
 	var failed []error
 	for _, l := range todo {
+		if !s.unsynced.doubts(l.id) {
+			continue // dropped with its parent
+		}
 		began := time.Now()
 		err := s.remake(ctx, l, unpack)
 		switch {
@@ -63,7 +66,7 @@ func (s *Snapshotter) remakeAll(ctx context.Context, unpack Unpack) error {
 		case ctx.Err() != nil:
 			return err
 		case errdefs.IsNotFound(err):
-			failed = append(failed, s.keep(ctx, l, err))
+			failed = append(failed, s.drop(ctx, l, err, drop))
 		default:
 			failed = append(failed, fmt.Errorf("layer %s: %w", l.name, err))
 		}
@@ -76,9 +79,10 @@ func (s *Snapshotter) keepOverdue(ctx context.Context) {
 	s.unsynced.mu.Lock()
 	refused, reason := s.unsynced.refused, s.unsynced.reason
 	s.unsynced.mu.Unlock()
-	if refused.IsZero() || time.Since(refused) < doubtLimit {
+	if refused.IsZero() || time.Since(refused) < doubtLimit || !s.unsynced.dropping.TryLock() {
 		return
 	}
+	defer s.unsynced.dropping.Unlock()
 	todo, err := s.doubtful(ctx)
 	for _, l := range todo {
 		err = errors.Join(err, s.keep(ctx, l, fmt.Errorf("containers were refused for %s: %s", doubtLimit, cmp.Or(reason, "containerd was not there"))))
@@ -200,10 +204,7 @@ func (s *Snapshotter) settle(ctx context.Context, l doubtfulLayer, replace func(
 	u := s.unsynced
 	settled := false
 	return s.db.run(ctx, write{before: fault.RemakeOpen, do: func(_ context.Context, b *bolt.Bucket) error {
-		u.mu.Lock()
-		settled = !u.doubtful[l.id]
-		u.mu.Unlock()
-		if settled {
+		if settled = !u.doubts(l.id); settled {
 			return nil
 		}
 		rec, err := mustRecord(b, l.id)

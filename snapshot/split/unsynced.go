@@ -41,6 +41,8 @@ type unsynced struct {
 	// boot is the ID of this boot.
 	boot string
 	wake chan struct{}
+	// dropping keeps layers doubtful, and so out of use, while containerd removes one.
+	dropping sync.Mutex
 
 	mu sync.Mutex
 	// layers were committed in this boot and are not known to be on disk, by ID.
@@ -49,9 +51,9 @@ type unsynced struct {
 	doubtful map[string]bool // guarded by mu
 	// refused is when they were first in the way of a container, zero: they were not yet.
 	refused time.Time // guarded by mu
-	// remade and kept count since the start; reason is why the last attempt failed.
-	remade, kept int    // guarded by mu
-	reason       string // guarded by mu
+	// remade, dropped and kept count since the start; reason is why the last attempt failed.
+	remade, dropped, kept int    // guarded by mu
+	reason                string // guarded by mu
 }
 
 // PowerCutStatus is about layers that were not known to be on disk when the machine
@@ -61,7 +63,9 @@ type PowerCutStatus struct {
 	Doubtful int `json:"doubtful"`
 	// Remade counts the layers that were unpacked again since the start of the process.
 	Remade int `json:"remade"`
-	// Kept counts those that could not be, and are used as they are.
+	// Dropped counts those that were removed with the layers above them, to be pulled again.
+	Dropped int `json:"dropped"`
+	// Kept counts those for which neither was possible, and that are used as they are.
 	Kept int `json:"kept"`
 	// Reason is why a layer could not be unpacked again.
 	Reason string `json:"reason,omitempty"`
@@ -169,6 +173,12 @@ func (u *unsynced) takeDoubtful() (ids []string) {
 	return ids
 }
 
+func (u *unsynced) doubts(id string) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.doubtful[id]
+}
+
 // usable returns an error if one of the layers is doubtful.
 func (u *unsynced) usable(ids []string) error {
 	u.mu.Lock()
@@ -191,8 +201,8 @@ func (u *unsynced) usable(ids []string) error {
 func (u *unsynced) status() (layers int, p *PowerCutStatus) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if len(u.doubtful)+u.remade+u.kept > 0 {
-		p = &PowerCutStatus{Doubtful: len(u.doubtful), Remade: u.remade, Kept: u.kept, Reason: u.reason}
+	if len(u.doubtful)+u.remade+u.dropped+u.kept > 0 {
+		p = &PowerCutStatus{Doubtful: len(u.doubtful), Remade: u.remade, Dropped: u.dropped, Kept: u.kept, Reason: u.reason}
 	}
 	return len(u.layers), p
 }

@@ -165,7 +165,7 @@ func TestAfterAPowerCutUnsyncedLayersAreUnpackedAgain(t *testing.T) {
 		t.Errorf("containerd would take the image for not unpacked: %v", err)
 	}
 	u := unpacker{}
-	if err := s.Remake(t.Context(), u.unpack); err != nil {
+	if err := s.Remake(t.Context(), u.unpack, pinned); err != nil {
 		t.Fatal(err)
 	}
 	if want := []string{layerDigest(1), layerDigest(2)}; !slices.Equal(u.asked, want) {
@@ -274,7 +274,7 @@ func TestALayerThatCantBeUnpackedAgainIsUsedAsItIs(t *testing.T) {
 			layer, _ := addLayer(t, s, 1, "")
 			s = m.cut(s)
 			u := unpacker{fails: tc.fails}
-			if err := s.Remake(t.Context(), u.unpack); (err == nil) != tc.gone {
+			if err := s.Remake(t.Context(), u.unpack, pinned); (err == nil) != tc.gone {
 				t.Errorf("the first attempt: %v", err)
 			}
 			if !tc.gone {
@@ -298,7 +298,7 @@ func TestALayerThatCantBeUnpackedAgainIsUsedAsItIs(t *testing.T) {
 				t.Errorf("a container on it in the end: %v", err)
 			}
 			asked := len(u.asked)
-			if err := s.Remake(t.Context(), u.unpack); err != nil || len(u.asked) > asked {
+			if err := s.Remake(t.Context(), u.unpack, pinned); err != nil || len(u.asked) > asked {
 				t.Errorf("a layer in use is unpacked again: %v", err)
 			}
 		})
@@ -319,7 +319,7 @@ func TestALayerThatIsUsedIsNotReplaced(t *testing.T) {
 		s.unsynced.mu.Unlock()
 		s.keepOverdue(ctx)
 		return u.unpack(ctx, namespace, chainID, mounts)
-	}); err != nil {
+	}, pinned); err != nil {
 		t.Error(err)
 	}
 	if whole(upper, 1) {
@@ -343,7 +343,7 @@ func TestDoubtfulLayersAreRemoved(t *testing.T) {
 	u := unpacker{}
 	if err := s.Remake(t.Context(), func(ctx context.Context, namespace, chainID string, mounts []*types.Mount) error {
 		return errors.Join(u.unpack(ctx, namespace, chainID, mounts), s.Remove(ctx, two))
-	}); err != nil {
+	}, pinned); err != nil {
 		t.Error(err)
 	}
 	if n, p := unsyncedOf(t, s); n != 0 || p.Doubtful != 0 || len(u.asked) != 1 {
@@ -364,13 +364,13 @@ func TestOnlyThePinnedContainerdReplacesLayers(t *testing.T) {
 	addLayer(t, s, 1, "")
 	s = m.cut(s)
 	u := unpacker{}
-	if err := s.Remake(t.Context(), u.unpack); !errdefs.IsUnavailable(err) || len(u.asked) > 0 {
+	if err := s.Remake(t.Context(), u.unpack, pinned); !errdefs.IsUnavailable(err) || len(u.asked) > 0 {
 		t.Errorf("without a known containerd: %v, unpacked %v", err, u.asked)
 	}
 	if err := s.ConfirmContainerd(t.Context(), "it"); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Remake(t.Context(), u.unpack); err != nil {
+	if err := s.Remake(t.Context(), u.unpack, pinned); err != nil {
 		t.Error(err)
 	}
 }
@@ -412,7 +412,7 @@ func TestHalfAReplacement(t *testing.T) {
 				t.Fatalf("at the next start: %+v, want it still doubtful", p)
 			}
 			u := unpacker{}
-			if err := s.Remake(t.Context(), u.unpack); err != nil {
+			if err := s.Remake(t.Context(), u.unpack, pinned); err != nil {
 				t.Fatal(err)
 			}
 			if !whole(upper, 1) {
@@ -457,5 +457,53 @@ func TestRecordsOfAnOlderVersion(t *testing.T) {
 	s = opened(t, m.o)
 	if n, p := unsyncedOf(t, s); n != 0 || p != (PowerCutStatus{}) {
 		t.Errorf("%d unsynced, %+v: layers are replaced below containers that an older version has started", n, p)
+	}
+}
+
+// pinned is a [PlanDrop] for layers that have to stay.
+func pinned(context.Context, string, string) (func(context.Context) error, error) {
+	return nil, errdefs.ErrFailedPrecondition.WithMessage("its image is pinned")
+}
+
+// TestALayerWithoutItsBlobIsDropped, but never one that containers may run on.
+func TestALayerWithoutItsBlobIsDropped(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name string
+		// meanwhile happens while containerd's store is read.
+		meanwhile func(context.Context, *Snapshotter) error
+		fails     bool
+		want      PowerCutStatus
+	}{
+		{"with its child", func(context.Context, *Snapshotter) error { return nil }, false, PowerCutStatus{Dropped: 1}},
+		{"the store can't be read", func(context.Context, *Snapshotter) error { return errdefs.ErrUnavailable }, true, PowerCutStatus{Doubtful: 2}},
+		{"the time is up", func(ctx context.Context, s *Snapshotter) error {
+			s.unsynced.mu.Lock()
+			s.unsynced.refused = time.Now().Add(-doubtLimit)
+			s.unsynced.mu.Unlock()
+			s.keepOverdue(ctx)
+			return nil
+		}, false, PowerCutStatus{Dropped: 1}},
+		{"it was pulled again", func(ctx context.Context, s *Snapshotter) error {
+			_, err := s.Prepare(ctx, "k8s.io/90/again", "")
+			return errors.Join(err, s.Commit(ctx, "k8s.io/91/"+layerDigest(1), "k8s.io/90/again"))
+		}, true, PowerCutStatus{Doubtful: 2}},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			m := newMachine(t)
+			s := initialised(t, m.o)
+			base, _ := addLayer(t, s, 1, "")
+			top, _ := addLayer(t, s, 2, base)
+			s = m.cut(s)
+			u := unpacker{fails: errdefs.ErrNotFound}
+			err := s.Remake(t.Context(), u.unpack, func(ctx context.Context, _, _ string) (func(context.Context) error, error) {
+				return func(ctx context.Context) error { return errors.Join(s.Remove(ctx, top), s.Remove(ctx, base)) }, tc.meanwhile(ctx, s)
+			})
+			_, got := unsyncedOf(t, s)
+			if got.Reason = ""; got != tc.want || (err != nil) != tc.fails {
+				t.Errorf("got %+v, %v; want %+v", got, err, tc.want)
+			}
+		})
 	}
 }
