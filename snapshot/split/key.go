@@ -1,6 +1,7 @@
 package split
 
 import (
+	"cmp"
 	"regexp"
 	"slices"
 	"strings"
@@ -53,11 +54,12 @@ func checkKey(key string, namespaces []string) error {
 
 // placeOf decides on which root a new snapshot is created, by the form of its
 // key (CTD-26). Pods and images can set labels (CTD-25), so a label alone never
-// moves anything to the image root: it has to match the key.
+// moves anything to the image root: it has to match the key. containerd's client
+// unpacks without the label, as for `ctr images import --local` (pkg/rootfs/apply.go).
 func placeOf(kind snapshots.Kind, key string, labels map[string]string) fence.Role {
 	_, own := splitKey(key)
 	m := extractionKey.FindStringSubmatch(own)
-	if kind == snapshots.KindActive && m != nil && labels[snapshots.LabelSnapshotRef] == m[1] {
+	if kind == snapshots.KindActive && m != nil && cmp.Or(labels[snapshots.LabelSnapshotRef], m[1]) == m[1] {
 		return fence.Image
 	}
 	return fence.Container

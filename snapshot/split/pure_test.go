@@ -30,7 +30,7 @@ func TestPlaceOf(t *testing.T) {
 		{"extraction", snapshots.KindActive, "k8s.io/3/extract-12-Ab_9 " + chain, ref, fence.Image},
 		{"extraction by a bare key", snapshots.KindActive, "extract-12-Ab_9 " + chain, ref, fence.Image},
 		{"extraction as a view", snapshots.KindView, "k8s.io/3/extract-12-Ab_9 " + chain, ref, fence.Container},
-		{"no label", snapshots.KindActive, "k8s.io/3/extract-12-Ab_9 " + chain, nil, fence.Container},
+		{"no label", snapshots.KindActive, "k8s.io/3/extract-12-Ab_9 " + chain, nil, fence.Image},
 		{"label of another layer", snapshots.KindActive, "k8s.io/3/extract-12-Ab_9 " + chain, map[string]string{snapshots.LabelSnapshotRef: layerDigest(2)}, fence.Container},
 		{"container", snapshots.KindActive, containerKey(3), nil, fence.Container},
 		{"container with the label", snapshots.KindActive, containerKey(3), ref, fence.Container},
