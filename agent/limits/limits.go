@@ -241,10 +241,10 @@ type plan struct {
 // planned compares. A name may have several accounts, of snapshots that are not cleaned up yet: if
 // one differs, the limit is set again, on the newest.
 func planned(containers []Container, accounts []split.LayerLimit, namespace string, source Source) plan {
-	has := map[string][]uint64{}
+	has := map[string][]split.LayerLimit{}
 	for _, a := range accounts {
 		if a.Namespace == namespace {
-			has[a.Name] = append(has[a.Name], a.LimitBytes)
+			has[a.Name] = append(has[a.Name], a)
 		}
 	}
 	var p plan
@@ -256,7 +256,7 @@ func planned(containers []Container, accounts []split.LayerLimit, namespace stri
 		case !ok && want > 0:
 			p.without++
 		case !ok:
-		case slices.ContainsFunc(now, func(l uint64) bool { return !meets(l, want) }):
+		case slices.ContainsFunc(now, func(l split.LayerLimit) bool { return !meets(l.LimitBytes, split.Tighter(want, l.MaxBytes)) }):
 			p.changes = append(p.changes, change{c.ID, want})
 		case want > 0:
 			p.limited++

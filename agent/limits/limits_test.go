@@ -57,6 +57,8 @@ func TestPlanned(t *testing.T) {
 		{"all is as wanted", named("a", "b"), []split.LayerLimit{account("a", 5*mib), account("b", 7*mib)}, plan{limited: 2}},
 		{"rounded by the kernel", named("a"), []split.LayerLimit{account("a", 5*mib+roundBytes-1)}, plan{limited: 1}},
 		{"another limit than wanted", named("a", "b"), []split.LayerLimit{account("a", 6*mib), account("b", 6*mib)}, plan{changes: []change{{"id-a", 5 * mib}, {"id-b", 7 * mib}}}},
+		{"its label asks for less", named("a"), []split.LayerLimit{{Namespace: "k8s.io", Name: "id-a", LimitBytes: mib, MaxBytes: mib}}, plan{limited: 1}},
+		{"its label asks for more", named("a"), []split.LayerLimit{{Namespace: "k8s.io", Name: "id-a", LimitBytes: 9 * mib, MaxBytes: 9 * mib}}, plan{changes: []change{{"id-a", 5 * mib}}}},
 		{"one too many", named("free"), []split.LayerLimit{account("free", 5*mib)}, plan{changes: []change{{"id-free", 0}}}},
 		{"none and none wanted", named("free"), []split.LayerLimit{account("free", 0)}, plan{}},
 		{"nothing is known of it", named("stranger"), []split.LayerLimit{account("stranger", 9*mib)}, plan{}},

@@ -80,7 +80,7 @@ func (s *Snapshotter) create(ctx context.Context, kind snapshots.Kind, key, pare
 	}
 	var temporary string
 	if kind == snapshots.KindActive && role == fence.Container {
-		temporary, err = s.makeWritable(ctx, root)
+		temporary, err = s.makeWritable(ctx, root, maxSize(base.Labels))
 	} else {
 		temporary, err = s.makeTemporary(root, kind)
 	}

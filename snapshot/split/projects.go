@@ -125,14 +125,17 @@ func (p *projects) on(root *rootdir.Root, do func(*quota.Assigner) error) (err e
 	return do(a)
 }
 
-// assign gives a new folder in the snapshots folder its project ID, and returns
+// assign gives a new folder in the snapshots folder its project ID and limit, and returns
 // false if it has none or only a part of it has. That is reported and does not
 // prevent the snapshot: the pod then has no limit, as without the option.
-func (p *projects) assign(ctx context.Context, root *rootdir.Root, name string) bool {
+func (p *projects) assign(ctx context.Context, root *rootdir.Root, name string, maxBytes uint64) bool {
 	ctx, cancel := context.WithTimeout(ctx, projectLimit)
 	defer cancel()
 	err := p.on(root, func(a *quota.Assigner) error {
 		_, err := a.Assign(ctx, name)
+		if err == nil && maxBytes > 0 {
+			_, err = a.SetLimit(name, quota.Limit{Bytes: maxBytes})
+		}
 		return err
 	})
 	p.note(err)
@@ -309,11 +312,26 @@ type LayerLimit struct {
 	LimitBytes uint64 `json:"limitBytes"`
 	UsedBytes  uint64 `json:"usedBytes"`
 	UsedInodes uint64 `json:"usedInodes"`
+	// MaxBytes is the limit in the layer's label containerd.io/snapshot/max-size, 0 for none.
+	MaxBytes uint64 `json:"maxBytes,omitempty"`
 }
 
-func layerLimit(namespace, name string, p quota.Project) LayerLimit {
+// maxSize is the limit that a snapshot's labels ask for; 0 if there is none, or no valid one.
+func maxSize(labels map[string]string) uint64 {
+	bytes, err := strconv.ParseUint(labels[snapshots.LabelSnapshotMaxSize], 10, 62)
+	if err != nil {
+		return 0
+	}
+	return bytes
+}
+
+// Tighter is the lower of two limits, where 0 means none.
+func Tighter(a, b uint64) uint64 { return cmp.Or(min(a, b), a, b) }
+
+func layerLimit(info snapshots.Info, p quota.Project) LayerLimit {
+	namespace, name := splitKey(info.Name)
 	return LayerLimit{
-		Namespace: namespace, Name: name, Project: p.ID,
+		Namespace: namespace, Name: name, Project: p.ID, MaxBytes: maxSize(info.Labels),
 		LimitBytes: p.Limit.Bytes, UsedBytes: p.Usage.Bytes, UsedInodes: p.Usage.Inodes,
 	}
 }
@@ -321,7 +339,7 @@ func layerLimit(namespace, name string, p quota.Project) LayerLimit {
 // SetLimit limits the size of a writable layer, in bytes, or removes the limit with
 // 0, and returns the resulting account: the kernel rounds up to whole KiB. A limit
 // below the present usage deletes nothing; it stops further writes. It stays until
-// the snapshot is removed, over restarts and reboots.
+// the snapshot is removed, over restarts and reboots. A lower limit in its label stays.
 //
 // namespace and name are containerd's; the name of a container's snapshot is the
 // container's ID. The error is errdefs.ErrNotFound if there is no such writable
@@ -338,7 +356,7 @@ func (s *Snapshotter) SetLimit(ctx context.Context, namespace, name string, byte
 	if err := s.gate.Quick(); err != nil {
 		return LayerLimit{}, err
 	}
-	id, err := s.writableID(ctx, namespace, name)
+	id, info, err := s.writableID(ctx, namespace, name)
 	if err != nil {
 		return LayerLimit{}, err
 	}
@@ -348,7 +366,7 @@ func (s *Snapshotter) SetLimit(ctx context.Context, namespace, name string, byte
 	}
 	var account quota.Project
 	err = s.projects.on(root, func(a *quota.Assigner) (err error) {
-		account, err = a.SetLimit(id, quota.Limit{Bytes: bytes})
+		account, err = a.SetLimit(id, quota.Limit{Bytes: Tighter(bytes, maxSize(info.Labels))})
 		return err
 	})
 	switch {
@@ -361,12 +379,12 @@ func (s *Snapshotter) SetLimit(ctx context.Context, namespace, name string, byte
 	case err != nil:
 		return LayerLimit{}, err
 	}
-	return layerLimit(namespace, name, account), nil
+	return layerLimit(info, account), nil
 }
 
 // writableID finds the newest writable layer of a name. Older ones with that name
 // belong to removed containers and are not cleaned up yet.
-func (s *Snapshotter) writableID(ctx context.Context, namespace, name string) (newest string, err error) {
+func (s *Snapshotter) writableID(ctx context.Context, namespace, name string) (newest string, found snapshots.Info, err error) {
 	highest := uint64(0)
 	err = s.eachSnapshot(ctx, func(id string, info snapshots.Info, rec record) error {
 		if of, own := splitKey(info.Name); of != namespace || own != name || !isWritable(info, rec) {
@@ -374,14 +392,14 @@ func (s *Snapshotter) writableID(ctx context.Context, namespace, name string) (n
 		}
 		n, err := strconv.ParseUint(id, 10, 64)
 		if err == nil && n > highest {
-			newest, highest = id, n
+			newest, found, highest = id, info, n
 		}
 		return err
 	})
 	if err == nil && newest == "" {
 		err = classed(errdefs.ErrNotFound, "there is none")
 	}
-	return newest, err
+	return newest, found, err
 }
 
 func isWritable(info snapshots.Info, rec record) bool {
@@ -397,10 +415,10 @@ func (s *Snapshotter) Limits(ctx context.Context) ([]LayerLimit, error) {
 	if err := s.gate.Quick(); err != nil {
 		return nil, fmt.Errorf("read the limits of writable layers: %w", err)
 	}
-	keys := map[string]string{}
+	infos := map[string]snapshots.Info{}
 	err := s.eachSnapshot(ctx, func(id string, info snapshots.Info, rec record) error {
 		if isWritable(info, rec) {
-			keys[id] = info.Name
+			infos[id] = info
 		}
 		return nil
 	})
@@ -412,7 +430,7 @@ func (s *Snapshotter) Limits(ctx context.Context) ([]LayerLimit, error) {
 		return nil, fmt.Errorf("read the limits of writable layers: %w", err)
 	}
 	err = s.projects.on(root, func(a *quota.Assigner) error {
-		for id, key := range keys {
+		for id, info := range infos {
 			account, err := a.Project(id)
 			if errors.Is(err, fs.ErrNotExist) || errors.Is(err, quota.ErrNoProject) || errors.Is(err, quota.ErrForeignProject) {
 				continue // it was removed, or has none
@@ -420,8 +438,7 @@ func (s *Snapshotter) Limits(ctx context.Context) ([]LayerLimit, error) {
 			if err != nil {
 				return err
 			}
-			namespace, name := splitKey(key)
-			out = append(out, layerLimit(namespace, name, account))
+			out = append(out, layerLimit(info, account))
 		}
 		return nil
 	})
@@ -437,12 +454,12 @@ func (s *Snapshotter) Limits(ctx context.Context) ([]LayerLimit, error) {
 // makeWritable is makeTemporary, with a project ID if that is enabled. A folder of
 // which only a part got its ID is not used: no file could be renamed between its
 // folders (EXDEV).
-func (s *Snapshotter) makeWritable(ctx context.Context, root *rootdir.Root) (string, error) {
+func (s *Snapshotter) makeWritable(ctx context.Context, root *rootdir.Root, maxBytes uint64) (string, error) {
 	path, err := s.makeTemporary(root, snapshots.KindActive)
 	if err != nil || s.projects == nil {
 		return path, err
 	}
-	if s.projects.assign(ctx, root, filepath.Base(path)) {
+	if s.projects.assign(ctx, root, filepath.Base(path), maxBytes) {
 		s.opts.faults(fault.CreateMarked)
 		return path, nil
 	}

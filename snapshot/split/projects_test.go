@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/containerd/containerd/v2/core/mount"
+	"github.com/containerd/containerd/v2/core/snapshots"
 	"github.com/containerd/errdefs"
 
 	"github.com/cleave-cri/cleave/fsstats/index"
@@ -374,5 +375,36 @@ func TestProjectQuotaThatIsNotThere(t *testing.T) {
 			}
 			mustBeClean(t, s, o)
 		})
+	}
+}
+
+// TestMaxSizeLabel: it is a limit from the start, which SetLimit can only lower.
+func TestMaxSizeLabel(t *testing.T) {
+	t.Parallel()
+	o, _ := withProjects(t)
+	s := initialised(t, o)
+	for n, tc := range []struct {
+		label            string
+		first, set, then uint64
+	}{
+		{"4096", 4096, 0, 4096},
+		{"4096", 4096, 8192, 4096},
+		{"8192", 8192, 4096, 4096},
+		{"100MB", 0, 4096, 4096},
+		{"-1", 0, 0, 0},
+	} {
+		key := containerKey(n)
+		if _, err := s.Prepare(t.Context(), key, "", snapshots.WithLabels(map[string]string{snapshots.LabelSnapshotMaxSize: tc.label})); err != nil {
+			t.Fatal(err)
+		}
+		all, err := s.Limits(t.Context())
+		if !slices.ContainsFunc(all, func(l LayerLimit) bool {
+			return l.Name == ownName(key) && l.LimitBytes == tc.first && l.MaxBytes == tc.first
+		}) {
+			t.Errorf("%+v: at first %+v, %v", tc, all, err)
+		}
+		if l, err := s.SetLimit(t.Context(), "k8s.io", ownName(key), tc.set); err != nil || l.LimitBytes != tc.then {
+			t.Errorf("%+v: then %+v, %v", tc, l, err)
+		}
 	}
 }
