@@ -21,6 +21,16 @@ var effects = map[string]string{
 	gatePodsAPI: "the kubelet lists its pods on a socket, so that cleave knows them without a token while the API server is away",
 }
 
+// ungated describes what a minor version brings that no gate of stages decides.
+var ungated = map[int][]string{
+	38: {
+		// pkg/api/v1/resource/helpers.go, GetResourceRequestQuantity
+		"containers' requests of ephemeral-storage count in pods with pod-level resources, too (RANK-19)",
+		"pod-level ephemeral-storage is planned as alpha (KEP-6386) but not in v1.38.0-rc.0, and cleave does not read it",
+		"limits of ephemeral-storage still don't set containerd's label containerd.io/snapshot/max-size, which the split snapshotter enforces with projectQuota",
+	},
+}
+
 // Upgrade says what the next minor version of the kubelet changes on this node, as far as cleave
 // knows it.
 func Upgrade(s Settings, f Facts) doctor.Result {
@@ -48,6 +58,7 @@ func Upgrade(s Settings, f Facts) doctor.Result {
 			changes = append(changes, fmt.Sprintf("%s (%s)", effects[gate], gate))
 		}
 	}
+	changes = append(changes, ungated[next.Version.Minor]...)
 	if len(changes) == 0 {
 		return doctor.Passed("no known changes in %s for this node", next.Version)
 	}
