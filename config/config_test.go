@@ -379,6 +379,10 @@ func TestParseFaults(t *testing.T) {
 			`c.yaml:3:10: memory.limit: "1GB" must be a number of bytes, such as 128Mi, 1Gi or 134217728: write 1G, or 1Gi for powers of 1024`,
 			`c.yaml:5:23: snapshotter.deletionsPerSecond: must be a whole number, not "20,000": write it without separators`,
 		}},
+		{"copied from a chat", "version: 1\nstateDir: /state\ufe0f\nfilesystems: {imagefs: /images\u3164}\n", []string{
+			"c.yaml:2:11: stateDir: \"/state\ufe0f\" (with the invisible character U+FE0F): invisible characters are not allowed",
+			"c.yaml:3:24: filesystems.imagefs: \"/images\u3164\" (with the invisible character U+3164): invisible characters are not allowed",
+		}},
 		{"copied from a web page", "version: 1\nmode: “cri”\nlog:\n  level:\u00a0info\u200b\nstateDir: /var/lib/cleave\u200b\nfilesystems: {imagefs: '/images '}\n", []string{
 			`c.yaml:2:7: mode: must be cri, crio or observe, not "“cri”" (with the typographic quote “)`,
 			`c.yaml:4:3: log: this must be keys with values below them (key: value), not "level:\u00a0info\u200b" (with the invisible character U+00A0)`,

@@ -104,7 +104,8 @@ func moves(r rune) bool {
 	if r == '\n' || r == '\t' {
 		return false
 	}
-	return r == utf8.RuneError || unicode.In(r, unicode.Cc, unicode.Cf, unicode.Zl, unicode.Zp)
+	return r == utf8.RuneError || unicode.In(r, unicode.Cc, unicode.Cf, unicode.Zl, unicode.Zp,
+		unicode.Variation_Selector, unicode.Other_Default_Ignorable_Code_Point)
 }
 
 // Name formats a file name or path as one piece of text: invalid UTF-8 and unprintable characters
@@ -119,10 +120,10 @@ func Name(name string) string {
 			fmt.Fprintf(&b, `\x%02x`, name[0])
 		case r == '\\':
 			b.WriteString(`\\`)
-		case unicode.IsPrint(r):
+		case r == utf8.RuneError || unicode.IsPrint(r) && !moves(r):
 			b.WriteRune(r)
 		default:
-			quoted := strconv.QuoteRune(r)
+			quoted := strconv.QuoteRuneToASCII(r)
 			b.WriteString(quoted[1 : len(quoted)-1])
 		}
 		name = name[size:]

@@ -130,3 +130,11 @@ func TestText(t *testing.T) {
 		})
 	}
 }
+
+func TestInvisibleMarksAreShown(t *testing.T) {
+	t.Parallel()
+	const name, want = "/ä\ufe0f\u3164", `/ä\ufe0f\u3164`
+	if Name(name) != want || Text(name) != want {
+		t.Errorf("got %+q and %+q, want %s", Name(name), Text(name), want)
+	}
+}

@@ -114,9 +114,11 @@ func lookalike(s string) string {
 }
 
 // Invisible says whether a character can't be seen, or looks like a space: zero-width and no-break
-// spaces, for instance.
+// spaces, variation selectors and fillers, for instance.
 func Invisible(r rune) bool {
-	return r > unicode.MaxASCII && (unicode.IsSpace(r) || unicode.Is(unicode.Cf, r))
+	const blankBraille = '\u2800'
+	return r > unicode.MaxASCII && (unicode.IsSpace(r) || r == blankBraille ||
+		unicode.In(r, unicode.Cf, unicode.Variation_Selector, unicode.Other_Default_Ignorable_Code_Point))
 }
 
 // Closest is the known key whose spelling is closest to key; empty if none is close.
