@@ -20,6 +20,9 @@ import (
 	"github.com/cleave-cri/cleave/engine/record"
 )
 
+// Stdin is the file name that stands for standard input.
+const Stdin = "-"
+
 // ErrDifferent says that this engine's decision differs from the recorded one.
 var ErrDifferent = errors.New("this engine decides otherwise")
 
@@ -46,14 +49,6 @@ func Explain(w io.Writer, file, pod string) error {
 		err = fmt.Errorf("explain %s: there is no record%s", file, about(pod))
 	}
 	return errors.Join(err, out.Err())
-}
-
-// EachRecord visits the records of a file, the oldest first.
-func EachRecord(file string, visit func(record.Record)) error {
-	return each(page.NewWriter(io.Discard), file, func(r record.Record, _ int) error {
-		visit(r)
-		return nil
-	})
 }
 
 func about(pod string) string {
@@ -108,9 +103,15 @@ func Replay(w io.Writer, file string) error {
 
 // each reads a file record by record.
 func each(out *page.Writer, file string, visit func(r record.Record, line int) error) error {
-	f, err := os.Open(file)
-	if err != nil {
-		return fmt.Errorf("read records: %w", err)
+	f := os.Stdin
+	if file == Stdin {
+		file = "standard input"
+	} else {
+		var err error
+		if f, err = os.Open(file); err != nil {
+			return fmt.Errorf("read records: %w", err)
+		}
+		defer f.Close() //nolint:errcheck // only read
 	}
 	lines, err := linesOf(f)
 	reader := record.NewReader(lines)
@@ -129,7 +130,7 @@ func each(out *page.Writer, file string, visit func(r record.Record, line int) e
 	default:
 		err = fmt.Errorf("%s: %w", file, err)
 	}
-	return errors.Join(err, f.Close())
+	return err
 }
 
 // linesOf returns the records in a file, which may be a flight recorder's, compressed with gzip,

@@ -57,9 +57,15 @@ type Timeline struct {
 // ReadTimeline makes a timeline from a file of records, or a flight recorder's file. since leaves
 // out older events; with a pod's name, "name" or "namespace/name", or its UID, only its events are
 // included.
-func ReadTimeline(file string, since time.Time, pod string) (t Timeline, _ error) {
+func ReadTimeline(file string, since time.Time, pod string) (Timeline, error) {
+	return VisitTimeline(file, since, pod, func(record.Record) {})
+}
+
+// VisitTimeline is [ReadTimeline] that also visits each record: a pipe can be read only once.
+func VisitTimeline(file string, since time.Time, pod string, visit func(record.Record)) (t Timeline, _ error) {
 	var note strings.Builder
 	err := each(page.NewWriter(&note), file, func(r record.Record, _ int) error {
+		visit(r)
 		for _, e := range Events(r) {
 			if e.concerns(since, pod) {
 				t.Events = append(t.Events, e)

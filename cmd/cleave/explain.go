@@ -28,7 +28,8 @@ func explainCommand() *cobra.Command {
 		Short: "Explain recorded decisions, the next eviction, or a rule",
 		Long: `With FILE, explain recorded decisions: which threshold was met, what was
 reclaimed, which pod was evicted and why that one, with figures and the names of
-rules. FILE is written by "cleave simulate --record" or the flight recorder.
+rules. FILE is written by "cleave simulate --record" or the flight recorder;
+- is standard input.
 
 With RULE, such as RANK-9, print the rule: what the kubelet or containerd do
 about disks, and how that was verified. --rules lists all rules.
@@ -53,7 +54,7 @@ is changed.`,
 		if len(args) > 0 {
 			_, err := os.Stat(args[0])
 			switch {
-			case err == nil:
+			case err == nil || args[0] == explain.Stdin:
 				return orInterrupted(cmd.Context(), func() error { return explain.Explain(cmd.OutOrStdout(), args[0], pod) })
 			case pod != "" || !errors.Is(err, fs.ErrNotExist):
 				return fmt.Errorf("explain records: %w", err)
@@ -119,7 +120,8 @@ func replayCommand() *cobra.Command {
 		Short: "Repeat recorded decisions with this version and show differences",
 		Long: `Repeat all decisions in a file of records, from their recorded input. The
 version that wrote them decides the same again. If this version decides
-otherwise, the differences are shown and the exit code is 1.`,
+otherwise, the differences are shown and the exit code is 1. FILE may be - for
+standard input.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return orInterrupted(cmd.Context(), func() error { return explain.Replay(cmd.OutOrStdout(), args[0]) })

@@ -46,13 +46,15 @@ func timelineCommand() *cobra.Command {
 			}
 			var shown explain.Timeline
 			err := orInterrupted(ctx, func() (err error) {
+				if len(args) > 0 && html != "" {
+					var p report.Page
+					p, shown, err = report.OfRecords(file, from, pod)
+					return write(p, err)
+				}
 				shown, err = explain.ReadTimeline(file, from, pod)
 				return err
 			})
 			if len(args) > 0 {
-				if err == nil && html != "" {
-					err = orInterrupted(ctx, func() error { return write(report.OfRecords(file, from, shown)) })
-				}
 				return shown, err
 			}
 			if errors.Is(err, fs.ErrPermission) {
@@ -78,7 +80,7 @@ which "cleave simulate --record" can write too. "cleave explain" gives the
 reasons. Without FILE it also shows the pods that the kubelet evicted, and the
 starts of cleave, the kubelet and the runtime. In mode observe it also shows what
 the kubelet did beside what cleave would have done, and compares the last seven
-days.`
+days. FILE may be - for standard input.`
 	cmd.Flags().DurationVar(&since, "since", 0, "show only this last period, such as 2h; 0 for all")
 	cmd.Flags().StringVar(&pod, "pod", "", "show only this pod: `name`, namespace/name or UID")
 	cmd.Flags().BoolVar(&logs, "logs", false, "show the last log lines of evicted pods instead; needs reclaim.keepLogs; logs may hold secrets")

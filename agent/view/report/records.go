@@ -15,16 +15,17 @@ import (
 )
 
 // OfRecords shows a file of records from a time on, with its timeline.
-func OfRecords(file string, since time.Time, t explain.Timeline) (Page, error) {
-	h := history.History{Events: t.Events}
-	err := explain.EachRecord(file, func(r record.Record) {
+func OfRecords(file string, since time.Time, pod string) (Page, explain.Timeline, error) {
+	var h history.History
+	t, err := explain.VisitTimeline(file, since, pod, func(r record.Record) {
 		if r.Input.Summary != nil && !r.Input.Now.Before(since) {
 			h.Samples = append(h.Samples, recorded(r)...)
 		}
 	})
+	h.Events = t.Events
 	var from, until time.Time
-	if n := len(t.Events); n > 0 { // the timeline's note has the error
-		from, until, err = t.Events[0].At, t.Events[n-1].At, nil
+	if n := len(t.Events); n > 0 {
+		from, until = t.Events[0].At, t.Events[n-1].At
 	}
 	slices.SortStableFunc(h.Samples, func(a, b history.Sample) int { return a.At.Compare(b.At) })
 	if n := len(h.Samples); n > 0 {
@@ -40,7 +41,7 @@ func OfRecords(file string, since time.Time, t explain.Timeline) (Page, error) {
 	if t.Note != "" {
 		p.Problems = []string{t.Note}
 	}
-	return Page{Title: filepath.Base(file), Panels: []Panel{p}}, err
+	return Page{Title: filepath.Base(file), Panels: []Panel{p}}, t, err
 }
 
 // recorded are the filesystems as a decision saw them.
