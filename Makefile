@@ -260,7 +260,7 @@ test-guest: deps ## Nodes in a Linux of their own: systemd, cgroup v2, cleave an
 	@$(TOOLCHAIN) get $(PEERS) etcd kube-apiserver kubelet >/dev/null
 	@echo "test-guest: boots guests in qemu, each some 15 seconds; their root is made and cached the first time, half a minute"
 	@mkdir -p $(RESULTS)
-	@CLEAVE_GUEST=1 $(call gotestsum,guest,standard-verbose) -timeout 150m -count=1 -skip '^Test(Quota|QuotaNode|CRIO|Systemd|Install)$$' ./integration/guest
+	@CLEAVE_GUEST=1 $(call gotestsum,guest,standard-verbose) -timeout 150m -count=1 -skip '^Test(Quota|QuotaNode|CRIO|Systemd|Install|ThinPool)$$' ./integration/guest
 
 .PHONY: test-guest-crio
 test-guest-crio: deps ## Mode crio there: what the kubelet sees, limits, eviction by the real kubelet (root; qemu; 8 minutes)
@@ -313,6 +313,13 @@ test-power-cuts: deps ## Power cuts during and after pulls: broken files and pod
 	@echo "test-power-cuts: boots a guest $(CUTS) times and cuts its power; its root is made and cached the first time, half a minute"
 	@mkdir -p $(RESULTS)
 	@CLEAVE_GUEST=1 CLEAVE_GUEST_CUTS=$(CUTS) $(call gotestsum,power-cuts,standard-verbose) -timeout 120m -count=1 -run '^TestPowerCuts$$' ./integration/guest
+
+.PHONY: test-each-snapshotter
+test-each-snapshotter: deps ## cleave's figures on each of containerd's snapshotters, btrfs and devmapper too (root; qemu; 5 minutes)
+	@$(TOOLCHAIN) deps guest
+	@$(TOOLCHAIN) get $(PEERS) containerd-btrfs >/dev/null
+	@mkdir -p $(RESULTS)
+	@CLEAVE_GUEST=1 CLEAVE_SNAPSHOTTERS=all $(call gotestsum,each-snapshotter,standard-verbose) -timeout 60m -count=1 -run '^Test(EachSnapshotter|ForeignSnapshotter|ThinPool)$$' ./integration ./integration/guest
 
 # Which cells to run: KUBELET/CONTAINERD/CONFIG/MODE, patterns of go test's -run.
 CELLS ?= .*

@@ -20,8 +20,7 @@ import (
 )
 
 // TestEachSnapshotter compares cleave's figures with the disk's own, for each of containerd's
-// snapshotters but devmapper, which needs a thin pool, btrfs, which the pinned containerd
-// is built without, and blockfile. Only the snapshotter's root is on the disk.
+// snapshotters but devmapper, which is tested in a guest. Only the snapshotter's root is on the disk.
 func TestEachSnapshotter(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
@@ -35,6 +34,8 @@ func TestEachSnapshotter(t *testing.T) {
 		{name: "overlayfs on a subvolume", snapshotter: "overlayfs", fs: disk.Btrfs, prepare: subvolume},
 		{name: "native", snapshotter: "native"},
 		{name: "erofs", snapshotter: "erofs", needs: tools("mkfs.erofs")},
+		{name: "blockfile", snapshotter: "blockfile", prepare: scratchFile},
+		{name: "btrfs", snapshotter: "btrfs", fs: disk.Btrfs},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
@@ -42,7 +43,8 @@ func TestEachSnapshotter(t *testing.T) {
 				tc.needs(t)
 			}
 			n := startNode(t, node.Options{
-				Disks: []disk.Spec{{Name: "images", SizeBytes: 1 << 30, FS: tc.fs}},
+				Containerd: containerdWith(t, tc.snapshotter),
+				Disks:      []disk.Spec{{Name: "images", SizeBytes: 1 << 30, FS: tc.fs}},
 				Runtime: func(o *runtime.Options, disks map[string]*disk.Disk) {
 					root, more := filepath.Join(disks["images"].Path(), "root"), ""
 					if tc.prepare != nil {
@@ -52,7 +54,7 @@ func TestEachSnapshotter(t *testing.T) {
 					o.ExtraConfig = fmt.Sprintf("[plugins.'io.containerd.snapshotter.v1.%s']\nroot_path = %q\n%s", tc.snapshotter, root, more)
 				},
 			})
-			compareWithDisk(t, n, n.Disks["images"])
+			compareWithDisk(t, n, n.Disks["images"], tc.snapshotter)
 		})
 	}
 }
@@ -91,12 +93,12 @@ func TestForeignSnapshotter(t *testing.T) {
 		},
 	})
 	t.Cleanup(end) // before the disk is removed
-	compareWithDisk(t, n, n.Disks["images"])
+	compareWithDisk(t, n, n.Disks["images"], name)
 }
 
 // compareWithDisk pulls an image, writes to a container, and compares the figures with how
 // much the disk's usage has grown by each.
-func compareWithDisk(t *testing.T, n *node.Node, d *disk.Disk) {
+func compareWithDisk(t *testing.T, n *node.Node, d *disk.Disk, snapshotter string) {
 	t.Helper()
 	ctx := bounded(t)
 	through := dial(t, n.Cleave.Endpoint())
@@ -133,11 +135,14 @@ func compareWithDisk(t *testing.T, n *node.Node, d *disk.Disk) {
 	if images < 15<<20 || writer < written {
 		t.Fatalf("the disk has grown by %d for images and %d for the container", images, writer)
 	}
+	if snapshotter == "blockfile" {
+		writer = 0 // its file must not count against the container's limit
+	}
 	near := func(got uint64, want int64) bool { return int64(got) > want-tolerance && int64(got) < want+tolerance }
 	eventually(ctx, t, "the container's layer", func() (string, bool) {
 		s, err := through.Stats(ctx, id)
 		got := s.GetWritableLayer().GetUsedBytes().GetValue()
-		return fmt.Sprintf("%d, %v; it takes %d on the disk", got, err, writer), near(got, writer)
+		return fmt.Sprintf("%d, %v; it takes %d on the disk", got, err, writer), s.GetWritableLayer() != nil && near(got, writer)
 	})
 	eventually(ctx, t, "ImageFsInfo", func() (string, bool) {
 		info, err := through.Images.ImageFsInfo(ctx, &runtimeapi.ImageFsInfoRequest{})
@@ -181,4 +186,31 @@ func subvolume(t *testing.T, root string) string {
 		t.Fatalf("make a subvolume: %v\n%s", err, out)
 	}
 	return ""
+}
+
+// scratchFile makes the empty filesystem that blockfile copies.
+func scratchFile(t *testing.T, _ string) string {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "scratch")
+	// A lazy initialisation would punch holes into the copies at any time.
+	if out, err := exec.CommandContext(t.Context(), "mkfs.ext4", "-q", "-O", "^has_journal", "-E", "lazy_itable_init=0", file, "32M").CombinedOutput(); err != nil {
+		t.Fatalf("make a filesystem: %v\n%s", err, out)
+	}
+	return fmt.Sprintf("scratch_file = %q", file)
+}
+
+// containerdWith is the path of a containerd with a snapshotter, empty if the usual one has it.
+func containerdWith(t *testing.T, snapshotter string) string {
+	t.Helper()
+	if snapshotter != "btrfs" {
+		return ""
+	}
+	if os.Getenv("CLEAVE_SNAPSHOTTERS") != "all" {
+		t.Skip("builds another containerd: run `make test-each-snapshotter`")
+	}
+	path, err := bin.Path(t.Context(), "containerd-btrfs")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return path
 }

@@ -49,7 +49,7 @@ const ThinPool = "devmapper"
 
 // builtin are containerd's own snapshotters that keep everything in one place. For
 // others only the place of image layers is known.
-var builtin = []string{"overlayfs", "native", "btrfs", "erofs", "blockfile", ThinPool}
+var builtin = []string{"overlayfs", "native", "btrfs", "erofs", Blockfile, ThinPool}
 
 // MayGrow says whether the committed layers of a snapshotter may still grow: one that is
 // not containerd's own may fetch the files of a layer only when they are read, and then

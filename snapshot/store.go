@@ -184,5 +184,10 @@ func (s *Store) Usage(ctx context.Context, l Layer) (inventory.Figure, error) {
 	if err != nil {
 		return inventory.Figure{}, fmt.Errorf("ask for the usage of snapshot %q of %s: %w", l.Key, l.Snapshotter, goneIfSaid(err))
 	}
+	if l.Snapshotter == Blockfile {
+		if bytes, known, err := s.blockfileBytes(ctx); known || err != nil {
+			return inventory.Figure{Bytes: bytes, Inodes: 1}, err
+		}
+	}
 	return inventory.Figure{Bytes: u.GetSize(), Inodes: u.GetInodes()}, nil
 }

@@ -58,6 +58,11 @@ func assemble(o observation, figures map[index.Key]index.PartView) *NodeState {
 	for _, l := range s.layers {
 		if l.layer.Class == snapshot.Container && l.filesystem != nil {
 			l.used = usageOf(figures[l.key])
+			if l.used != nil && l.layer.Snapshotter == snapshot.Blockfile {
+				// As containerd reports it. The file has its full size from the start, and the
+				// kubelet would evict pods for their limits that have written nothing.
+				l.used.Bytes = 0
+			}
 			facts.Layers[l.layer.ContainerID] = factOf(&l.layerState, images, containers)
 		}
 	}

@@ -3,6 +3,7 @@
 package testnode
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"strings"
@@ -34,7 +35,7 @@ func Start(t testing.TB, o node.Options) *node.Node {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o.Containerd, o.Shim = peers[0], peers[1]
+	o.Containerd, o.Shim = cmp.Or(o.Containerd, peers[0]), peers[1]
 	n, err := node.Start(ctx, run, o)
 	if err != nil {
 		t.Fatal(err)

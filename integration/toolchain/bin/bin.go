@@ -10,6 +10,7 @@ package bin
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -119,7 +120,7 @@ func checkout() (string, error) {
 }
 
 func moduleDir(root string, g group) string {
-	return filepath.Join(root, "integration", "toolchain", g.name)
+	return filepath.Join(root, "integration", "toolchain", cmp.Or(g.cgoOf, g.name))
 }
 
 // cacheKey is a hash of what determines the result: the pins, the recipe and the compiler.
@@ -178,7 +179,10 @@ func ensure(ctx context.Context, progress io.Writer, root, dir string, g group, 
 			plain = append(plain, b)
 		}
 	}
-	var flags []string
+	var flags, env []string
+	if g.cgoOf != "" {
+		env = []string{"CGO_ENABLED=1"}
+	}
 	for _, v := range g.versionVars {
 		flags = append(flags, "-X "+fmt.Sprintf(v, version))
 	}
@@ -188,7 +192,7 @@ func ensure(ctx context.Context, progress io.Writer, root, dir string, g group, 
 		for _, b := range plain {
 			args = append(args, b.pkg)
 		}
-		if err := goTool(ctx, progress, moduleDir(root, g), say, args); err != nil {
+		if err := goTool(ctx, progress, moduleDir(root, g), say, args, env...); err != nil {
 			return err
 		}
 	}
@@ -271,12 +275,13 @@ func announce(progress io.Writer, g group, version string, todo []binary) func(s
 }
 
 // goTool runs the go command in a module's folder, and shows its output only when it fails.
-func goTool(ctx context.Context, progress io.Writer, dir string, say func(string), args []string) error {
+func goTool(ctx context.Context, progress io.Writer, dir string, say func(string), args []string, env ...string) error {
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir = dir
 	// GOFLAGS and GOWORK of the caller must not change what is built. A peer that needs a newer Go
 	// gets one from its module proxy.
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=", "GOWORK=off", "GOTOOLCHAIN=auto", "PWD="+dir)
+	cmd.Env = append(cmd.Env, env...)
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	cmd.WaitDelay = 10 * time.Second
 	var output bytes.Buffer

@@ -10,13 +10,15 @@ import (
 // binaries.
 type group struct {
 	name string
+	// cgoOf names the group whose folder this one builds, with cgo; empty for all others.
+	cgoOf string
 	// module is the pinned module whose version the binaries report.
 	module string
 	// versionVars are the linker variables that get the version; %s is replaced by the pinned
 	// version.
 	versionVars []string
 	binaries    []binary
-	// other says that only the compatibility matrix and tests of configuration files run it; who
+	// other says that only the compatibility matrix and some special tests run it; who
 	// asks for the usual peers does not get it.
 	other bool
 }
@@ -83,6 +85,14 @@ func recipes() []group {
 				{name: "ctr", pkg: "github.com/containerd/containerd/v2/cmd/ctr", cold: 20 * time.Second},
 				{name: "containerd-shim-runc-v2", alias: "shim", pkg: "github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2", cold: 10 * time.Second},
 			},
+		},
+		{
+			name:        "containerd-btrfs", // that snapshotter needs cgo
+			cgoOf:       "containerd",
+			module:      "github.com/containerd/containerd/v2",
+			versionVars: []string{"github.com/containerd/containerd/v2/version.Version=%s"},
+			binaries:    []binary{{name: "containerd-btrfs", file: "containerd", pkg: "github.com/containerd/containerd/v2/cmd/containerd", cold: 75 * time.Second}},
+			other:       true,
 		},
 		{
 			name:   "fuse-overlayfs",
