@@ -64,7 +64,7 @@ func FuzzPlaceOf(f *testing.F) {
 		if placeOf(snapshots.KindActive, key, map[string]string{snapshots.LabelSnapshotRef: ref}) != fence.Image {
 			return
 		}
-		if !strings.HasSuffix(key, " "+ref) || !strings.Contains(key, "extract-") {
+		if !strings.HasSuffix(key, ref) || !strings.Contains(key, " sha256:") || !strings.Contains(key, "extract-") {
 			t.Errorf("key %q with label %q went to the image root", key, ref)
 		}
 	})
