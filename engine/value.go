@@ -92,7 +92,10 @@ var endless = regexp.MustCompile(`^[+-]?[0-9.]*[eE][+-]?0*[1-9][0-9]{4,}$|^[+-]?
 
 // Endless says whether parsing an amount would keep the library of quantities (apimachinery 0.37)
 // busy for minutes: it writes out 1e-100000000 and 1e999999999.
-func Endless(text string) bool { return endless.MatchString(text) }
+func Endless(text string) bool {
+	// Records have millions of numbers, and few of them need the expression.
+	return (len(text) >= 1000 || strings.ContainsAny(text, "eE")) && endless.MatchString(text)
+}
 
 // ParseQuantity reads an amount as the kubelet does, except for those that are Endless: they are
 // ErrBadQuantity. A kubelet would never finish with them.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -48,7 +49,7 @@ func endless(line []byte) []byte {
 			}
 			value = line[i+1 : min(end, len(line))]
 			i = end + 1
-			if rest := bytes.TrimLeft(line[min(i, len(line)):], " \t\r\n"); len(rest) > 0 && rest[0] == ':' {
+			if isKey(line[min(i, len(line)):]) {
 				key = value
 				continue
 			}
@@ -61,9 +62,9 @@ func endless(line []byte) []byte {
 			if slices.Contains(texts, string(key)) {
 				continue
 			}
-		case bytes.IndexByte(numeral, c) >= 0:
+		case numeral(c):
 			end := i
-			for end < len(line) && bytes.IndexByte(numeral, line[end]) >= 0 {
+			for end < len(line) && numeral(line[end]) {
 				end++
 			}
 			value = line[i:end]
@@ -73,15 +74,27 @@ func endless(line []byte) []byte {
 			continue
 		}
 		value = bytes.TrimSpace(value)
-		if len(value) > 0 && bytes.IndexByte(numeral, value[0]) >= 0 && engine.Endless(string(value)) {
+		if len(value) > 0 && numeral(value[0]) && engine.Endless(string(value)) {
 			return []byte(strconv.Quote(string(value)))
 		}
 	}
 	return nil
 }
 
-// numeral are the characters of JSON numbers.
-var numeral = []byte("+-.0123456789eE")
+// isKey says whether the string before rest is a key.
+func isKey(rest []byte) bool {
+	for _, c := range rest {
+		if c > ' ' {
+			return c == ':'
+		}
+	}
+	return false
+}
+
+// numeral says whether c is a character of JSON numbers.
+func numeral(c byte) bool {
+	return '0' <= c && c <= '9' || c == '+' || c == '-' || c == '.' || c == 'e' || c == 'E'
+}
 
 // Append appends r to b as one line. It always writes this program's format and engine version,
 // whatever r says.
@@ -146,11 +159,18 @@ func (r *Reader) next() (Record, error) {
 	}
 }
 
+// ownStart is how the lines of Append begin.
+var ownStart = regexp.MustCompile(`^\{"Format":\d+,"Engine":\d+,`)
+
 // decode reads one line. It checks the format first, because in another format any other key may
 // mean something else.
 func decode(line []byte) (Record, error) {
 	var head struct{ Format, Engine *int }
-	if err := json.Unmarshal(line, &head); err != nil {
+	start := line
+	if own := ownStart.Find(line[:min(len(line), 64)]); own != nil { // saves two passes over the line
+		start = append(slices.Clone(own[:len(own)-1]), '}')
+	}
+	if err := json.Unmarshal(start, &head); err != nil {
 		return Record{}, fmt.Errorf("not a record: %w", err)
 	}
 	switch {
@@ -171,7 +191,11 @@ func decode(line []byte) (Record, error) {
 		if field, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok && *head.Engine > engine.Version {
 			return Record{}, fmt.Errorf("engine %d wrote %s, which engine %d does not know; use the cleave that wrote the file", *head.Engine, field, engine.Version)
 		}
-		return Record{}, fmt.Errorf("not a record: %w", err)
+		// Not wrapped: a line that ends too early is not the end of the file.
+		return Record{}, errors.New("not a record: " + err.Error())
+	}
+	if len(bytes.TrimSpace(line[decoder.InputOffset():])) > 0 || out.Format != *head.Format {
+		return Record{}, errors.New("not a record: there is more than one on the line")
 	}
 	return out, nil
 }

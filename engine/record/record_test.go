@@ -358,3 +358,24 @@ func TestNewestFormat(t *testing.T) {
 		t.Errorf("%+v, %v", r, err)
 	}
 }
+
+// What happened to an item is no part of the decision.
+func TestReplayKeepsOutcomes(t *testing.T) {
+	t.Parallel()
+	r := pressure(t)
+	item := &r.Steps[len(r.Steps)-1].Items[0]
+	item.Note, item.OthersWrote = "5 bytes were not freed", true
+	if differences, err := Replay(r); err != nil || len(differences) > 0 {
+		t.Errorf("%v, %v", differences, err)
+	}
+}
+
+func TestOneRecordPerLine(t *testing.T) {
+	t.Parallel()
+	line := string(bytes.TrimSpace(encoded(t, pressure(t))))
+	for _, text := range []string{line + line, line[:len(line)/2]} {
+		if _, err := NewReader(strings.NewReader(text + "\n")).Next(); err == nil || errors.Is(err, io.ErrUnexpectedEOF) {
+			t.Errorf("%d bytes: %v", len(text), err)
+		}
+	}
+}

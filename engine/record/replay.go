@@ -55,7 +55,9 @@ func Again(r Record) Record {
 		}
 		for j := range items {
 			if k := slices.IndexFunc(r.Steps[i].Items, func(it Item) bool { return it.ID == items[j].ID }); k >= 0 {
-				items[j].ActualBytes, items[j].Error = r.Steps[i].Items[k].ActualBytes, r.Steps[i].Items[k].Error
+				outcome := r.Steps[i].Items[k]
+				outcome.Rule, outcome.ExpectedBytes = items[j].Rule, items[j].ExpectedBytes
+				items[j] = outcome
 			}
 		}
 		again.Steps[i].Items = items
@@ -77,33 +79,30 @@ func compare(recorded, now Record) ([]Difference, error) {
 		Steps    [][]Item
 		Verdict  *Verdict
 	}
-	tree := func(r Record) (any, error) {
+	var texts [2][]byte
+	for i, r := range []Record{recorded, now} {
 		d := decided{Next: r.Next, Decision: r.Decision, Verdict: r.Verdict}
 		for _, s := range r.Steps {
 			d.Steps = append(d.Steps, s.Items)
 		}
-		text, err := json.Marshal(d)
-		if err != nil {
+		var err error
+		if texts[i], err = json.Marshal(d); err != nil {
 			return nil, fmt.Errorf("compare records: %w", err)
 		}
-		var out any
+	}
+	if bytes.Equal(texts[0], texts[1]) {
+		return nil, nil
+	}
+	var trees [2]any
+	for i, text := range texts {
 		decoder := json.NewDecoder(bytes.NewReader(text))
 		decoder.UseNumber()
-		if err := decoder.Decode(&out); err != nil {
+		if err := decoder.Decode(&trees[i]); err != nil {
 			return nil, fmt.Errorf("compare records: %w", err)
 		}
-		return out, nil
-	}
-	a, err := tree(recorded)
-	if err != nil {
-		return nil, err
-	}
-	b, err := tree(now)
-	if err != nil {
-		return nil, err
 	}
 	var out []Difference
-	differ(&out, "", a, b)
+	differ(&out, "", trees[0], trees[1])
 	return out, nil
 }
 
