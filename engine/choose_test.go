@@ -103,6 +103,7 @@ func TestOneLargeFileIsNoFill(t *testing.T) {
 	for name, written := range map[string]func(int64) int64{
 		"at once":          func(ms int64) int64 { return min(1, ms/8000) * 900 * mib },
 		"in a second":      func(ms int64) int64 { return min(1000, max(0, ms-8000)) * mib },
+		"in three seconds": func(ms int64) int64 { return min(3000, max(0, ms-8000)) * mib / 4 },
 		"in half a second": func(ms int64) int64 { return min(500, max(0, ms-8000)) * mib },
 	} {
 		if left := leftAtEviction(newNode(t, "nodefs.available<10Gi").with(Cleave()), written); left >= 0 {

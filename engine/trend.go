@@ -125,12 +125,12 @@ func (t Trend) bursts(s Signal) float64 {
 
 // ahead is how much of a signal will be used within EvictionLead. A fill that has only just begun
 // may be one large file. So it is at most what was used during the samples, and at most four times
-// the part of that which is two seconds old.
+// the part of that which is four seconds old.
 func (t Trend) ahead(s Signal) int64 {
 	var used, older float64
 	for i, list := 1, t[s]; i < len(list); i++ {
 		used += float64(more(list[i-1].Available, list[i].Available))
-		if list[len(list)-1].At.Sub(list[i].At) >= 2*time.Second {
+		if list[len(list)-1].At.Sub(list[i].At) >= 4*time.Second {
 			older = used
 		}
 	}
