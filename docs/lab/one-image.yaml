@@ -1,4 +1,4 @@
-# A pod needs the space of one image, and eight are unused. btrfs shows what is written, and what is
+# A pod needs the space of one image, and five are unused. btrfs shows what is written, and what is
 # deleted, up to a minute late; no more images have to go there than on another disk.
 version: 1
 title: Only as many images are deleted as needed
@@ -9,14 +9,11 @@ filesystems:
 layout: {nodefs: node, imagefs: images}
 images:
   app: {layers: {base: 8Mi}}
-  old1: {layers: {o1: 60Mi}, unusedFor: 48h}
-  old2: {layers: {o2: 60Mi}, unusedFor: 47h}
-  old3: {layers: {o3: 60Mi}, unusedFor: 46h}
-  old4: {layers: {o4: 60Mi}, unusedFor: 45h}
-  old5: {layers: {o5: 60Mi}, unusedFor: 44h}
-  old6: {layers: {o6: 60Mi}, unusedFor: 43h}
-  old7: {layers: {o7: 60Mi}, unusedFor: 42h}
-  old8: {layers: {o8: 60Mi}, unusedFor: 41h}
+  old1: {layers: {o1: 96Mi}, unusedFor: 48h}
+  old2: {layers: {o2: 96Mi}, unusedFor: 47h}
+  old3: {layers: {o3: 96Mi}, unusedFor: 46h}
+  old4: {layers: {o4: 96Mi}, unusedFor: 45h}
+  old5: {layers: {o5: 96Mi}, unusedFor: 44h}
 pods:
   grows: {starts: 2s, containers: {app: {image: app, writes: [{to: layer, bytesPerSecond: 20Mi, atMost: 432Mi}]}}}
 kubelet:
