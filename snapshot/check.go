@@ -11,8 +11,9 @@ import (
 	"github.com/cleave-cri/cleave/doctor"
 )
 
-// provedVersion is the containerd release that cleave is tested with.
-const provedVersion = "2.4."
+// testedFrom and testedTo are the minor versions of containerd 2 that cleave is tested with, as in
+// docs/compatibility.md.
+const testedFrom, testedTo = 1, 4
 
 // Checks are about containerd and its store.
 func (s *Store) Checks() []doctor.Check {
@@ -32,14 +33,15 @@ func (s *Store) checkVersion(ctx context.Context) doctor.Result {
 }
 
 func judgeVersion(version string) doctor.Result {
-	plain := strings.TrimPrefix(version, "v")
+	var major, minor int
+	_, err := fmt.Sscanf(strings.TrimPrefix(version, "v"), "%d.%d", &major, &minor)
 	switch {
-	case strings.HasPrefix(plain, provedVersion):
+	case err == nil && major == 2 && minor >= testedFrom && minor <= testedTo:
 		return doctor.Passed("containerd %s", version)
-	case strings.HasPrefix(plain, "0."), strings.HasPrefix(plain, "1."):
-		return doctor.Failed(fmt.Sprintf("containerd %s: releases before 2.0 are not supported", version), "upgrade containerd to "+provedVersion+"x")
+	case err == nil && major < 2:
+		return doctor.Failed(fmt.Sprintf("containerd %s: releases before 2.0 are not supported", version), fmt.Sprintf("upgrade containerd to 2.%d or newer", testedFrom))
 	default:
-		return doctor.Warned(fmt.Sprintf("containerd %s: cleave's tests run with %sx", version, provedVersion), "calls are still forwarded, but the figures of `cleave status` may be wrong")
+		return doctor.Warned(fmt.Sprintf("containerd %s: cleave is tested with 2.%d to 2.%d", version, testedFrom, testedTo), "calls are still forwarded, but the figures of `cleave status` may be wrong")
 	}
 }
 

@@ -2,7 +2,10 @@ package snapshot
 
 import (
 	"context"
+	"fmt"
+	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -30,7 +33,8 @@ func TestJudgeVersion(t *testing.T) {
 		{"2.4.0", doctor.Pass, ""},
 		{"v2.4.0-rc.1", doctor.Pass, ""},
 		{"v2.40.0", doctor.Warn, "calls are still forwarded"},
-		{"v2.1.4", doctor.Warn, "calls are still forwarded"},
+		{"v2.1.4-k3s1", doctor.Pass, ""},
+		{"v2.0.4", doctor.Warn, "calls are still forwarded"},
 		{"v3.0.0", doctor.Warn, "calls are still forwarded"},
 		{"1.7.27~ds1", doctor.Fail, "upgrade containerd"},
 		{"v1.7.0", doctor.Fail, "upgrade containerd"},
@@ -185,6 +189,21 @@ func TestChecksWithoutContainerd(t *testing.T) {
 	for _, r := range doctor.Run(t.Context(), NewStore(conn, "k8s.io").Checks()) {
 		if r.Level != doctor.Fail || !strings.Contains(r.Remedy, "start containerd") {
 			t.Errorf("%+v, want a failure that says to start containerd", r)
+		}
+	}
+}
+
+// doctor accepts exactly the releases that passed in the matrix.
+func TestVersionsAreThoseOfTheMatrix(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../docs/compatibility.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for minor := range 20 {
+		passed := regexp.MustCompile(fmt.Sprintf(`\| v2\.%d\..*\| passed \|`, minor)).Match(page)
+		if got := judgeVersion(fmt.Sprintf("v2.%d.0", minor)); (got.Level == doctor.Pass) != passed {
+			t.Errorf("2.%d passed in the matrix: %t; doctor says %+v", minor, passed, got)
 		}
 	}
 }
