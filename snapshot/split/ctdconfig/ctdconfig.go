@@ -7,6 +7,7 @@
 package ctdconfig
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
@@ -151,6 +152,12 @@ func (e SyntaxError) Error() string {
 
 // parse decodes a file into a tree.
 func parse(name string, text []byte) (tree, error) {
+	for mark, encoding := range map[string]string{"\xef\xbb\xbf": "UTF-8", "\xff\xfe": "UTF-16", "\xfe\xff": "UTF-16"} {
+		if bytes.HasPrefix(text, []byte(mark)) {
+			return nil, SyntaxError{File: name, Line: 1, Column: 1,
+				Message: "the file begins with a " + encoding + " byte order mark, so containerd can't start: save it as UTF-8 without the mark"}
+		}
+	}
 	var t tree
 	err := toml.Unmarshal(text, &t)
 	if err == nil {

@@ -366,3 +366,25 @@ func TestWhereTheImportLineBelongs(t *testing.T) {
 		}
 	}
 }
+
+// TestByteOrderMark: containerd rejects a file with this invisible mark. cleave names both.
+func TestByteOrderMark(t *testing.T) {
+	t.Parallel()
+	onEach(t, func(t *testing.T, peer string) {
+		for _, mark := range []string{"\xef\xbb\xbf", "\xff\xfe", "\xfe\xff"} {
+			inMain, inDropIn := newNode(t, mark+mains["version 3"]), newNode(t, mains["version 3"])
+			for path, n := range map[string]*node{inMain.target.MainFile: inMain, inDropIn.add(t, "10-gpu.toml", mark+gpu): inDropIn} {
+				if _, err := n.use(t, peer).target.dump(t.Context()); err == nil {
+					t.Errorf("containerd accepts %q in %s", mark, path)
+				}
+				_, write := Write(t.Context(), n.target, n.o)
+				_, restart := Servable(t.Context(), n.target)
+				for _, err := range []error{write, restart} {
+					if err == nil || !strings.Contains(err.Error(), path+":1:1") || !strings.Contains(err.Error(), "byte order mark") {
+						t.Errorf("%q in %s: got %v", mark, path, err)
+					}
+				}
+			}
+		}
+	})
+}
