@@ -21,8 +21,8 @@ import (
 )
 
 // TestDiscardedLayers: a node as on EKS, whose containerd keeps no compressed layers. When it is
-// moved to the split snapshotter, the sandboxes' image is reported before anything changes, with
-// advice that works, and the kubelet pulls what can't be unpacked again.
+// moved to the split snapshotter or back, the images that would stop working are named before
+// anything changes, with advice that works. The kubelet pulls the others again.
 func TestDiscardedLayers(t *testing.T) {
 	t.Parallel()
 	binary := cleave.Path(t) // before the time limit starts
@@ -51,23 +51,36 @@ func TestDiscardedLayers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.localSandboxImage(ctx, t, peers[1])
+	const built, localPause = "registry.example/built-here:1", "localhost/kubernetes/pause"
+	builtFile, pauseFile := n.importDiscarding(ctx, t, built), n.importDiscarding(ctx, t, localPause+":latest")
+	err = snapshotter.CheckImages(ctx, n.cfg, localPause)
+	if !errors.Is(err, snapshotter.ErrImages) {
+		t.Fatalf("got %v, want the images named", err)
+	}
+	n.follow(ctx, t, err.Error(), localPause+":latest is the sandbox image", pauseFile)
+	observing := n.cfg
+	observing.Mode = config.ModeObserve
+	if err := snapshotter.CheckImages(ctx, observing, localPause); err == nil || !strings.Contains(err.Error(), own) {
+		t.Errorf("in mode observe nothing makes the kubelet pull %s, but got %v", own, err)
+	}
+
 	n.cleave(ctx, t, "snapshotter", "init")
-	out, err := exec.CommandContext(ctx, binary, "containerd-config", "--write", "--config", n.file, "--containerd", peers[0],
-		"--containerd-config", n.Runtime.ConfigFile()).CombinedOutput()
-	_, advice, found := strings.Cut(string(out), "fetch them once more: ")
-	if err == nil || !found {
-		t.Fatalf("%v, %s: want the sandboxes' image named with the way out", err, out)
+	configure := func(flags ...string) (string, error) {
+		out, err := exec.CommandContext(ctx, binary, append([]string{"containerd-config", "--config", n.file, "--containerd", peers[0],
+			"--containerd-config", n.Runtime.ConfigFile()}, flags...)...).CombinedOutput()
+		return string(out), err
+	}
+	var said string
+	for _, flags := range [][]string{nil, {"--write"}} {
+		if said, err = configure(flags...); err == nil || !strings.Contains(said, built) || strings.Contains(said, own) || strings.Contains(said, localPause) {
+			t.Fatalf("%v: %v, %s: want only the images that need help", flags, err, said)
+		}
 	}
 	if _, err := os.Stat(filepath.Join(filepath.Dir(dropIn), "99-cleave-snapshotter.toml")); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the drop-in is there: %v", err)
 	}
-	command := strings.Fields(advice)
-	args := append([]string{"-a", n.Runtime.Socket()}, command[1:]...)
-	if out, err := exec.CommandContext(ctx, peers[1], append(args, "--hosts-dir", filepath.Join(n.Run.Dir(), "certs"))...).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %v: %s", args, err, out)
-	}
-	n.collectWithout(ctx, t) // the image stays
+	n.follow(ctx, t, said, "is the sandbox image", "--hosts-dir", filepath.Join(n.Run.Dir(), "certs"))
+	n.follow(ctx, t, said, built, builtFile)
 
 	n.moveOver(ctx, t, 0)
 	c, err := n.Another(binary, "front", func(c *config.Config) { c.Snapshotter = n.cfg.Snapshotter })
@@ -116,40 +129,68 @@ func TestDiscardedLayers(t *testing.T) {
 	if _, err := p.Start(ctx, spec); err != nil {
 		t.Error(err)
 	}
+	if _, err := p.Start(ctx, pod.ContainerSpec{Name: "e", Image: built, Command: spec.Command}); err != nil {
+		t.Errorf("the image that was imported again: %v", err)
+	}
+
+	// The way back: only the split snapshotter has the layers of an image that was pulled since.
+	const later = "registry.example/later:1"
+	if made, err = image.Busybox(ctx, image.Config{Files: map[string]string{"/name": later}}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := n.Registry.Push(ctx, later, made); err != nil {
+		t.Fatal(err)
+	}
+	n.pull(ctx, t, later)
+	n.collectWithout(ctx, t)
+	if said, err = configure("--remove"); err == nil {
+		t.Fatalf("the drop-in was removed: %s", said)
+	}
+	n.follow(ctx, t, said, later)
+	if said, err = configure("--remove"); err != nil || !strings.Contains(said, "is removed") || strings.Contains(said, "could not check") {
+		t.Errorf("after what was advised: %v, %s", err, said)
+	}
 }
 
-// localSandboxImage tests the sandboxes' image of a node that imported it and discarded its layers:
-// it can't be pulled, and importing it as advised restores them.
-func (n *splitNode) localSandboxImage(ctx context.Context, t *testing.T, ctr string) {
+// importDiscarding imports a new image without keeping its compressed layers, and returns its file.
+func (n *splitNode) importDiscarding(ctx context.Context, t *testing.T, name string) string {
 	t.Helper()
-	const name = "localhost/kubernetes/pause"
-	made, err := image.Busybox(ctx, image.Config{Files: map[string]string{"/pause": "another layer"}})
+	made, err := image.Busybox(ctx, image.Config{Files: map[string]string{"/name": name}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	file := filepath.Join(n.Run.Dir(), "pause.tar")
-	if err := image.Save(file, name+":latest", made); err != nil {
+	file := filepath.Join(t.TempDir(), "image.tar")
+	if err := image.Save(file, name, made); err != nil {
 		t.Fatal(err)
 	}
-	run := func(args ...string) {
-		t.Helper()
-		if out, err := exec.CommandContext(ctx, ctr, append([]string{"-a", n.Runtime.Socket()}, args...)...).CombinedOutput(); err != nil {
-			t.Fatalf("%v: %v: %s", args, err, out)
-		}
+	n.changeStore(ctx, t, "-n", "k8s.io", "images", "import", "--local", "--discard-unpacked-layers", file)
+	return file
+}
+
+// follow runs the first command that cleave advises for an image; more replaces FILE or is added.
+func (n *splitNode) follow(ctx context.Context, t *testing.T, said, about string, more ...string) {
+	t.Helper()
+	t.Log(said)
+	_, advice, _ := strings.Cut(said, about)
+	_, advice, found := strings.Cut(advice, ": ctr ")
+	if !found {
+		t.Fatalf("no command follows %q", about)
 	}
-	run("-n", "k8s.io", "images", "import", "--local", "--discard-unpacked-layers", file)
+	advice, _, _ = strings.Cut(advice, "\n")
+	n.changeStore(ctx, t, append(strings.Fields(strings.TrimSuffix(advice, "FILE")), more...)...)
+}
+
+// changeStore runs ctr, and then containerd's garbage collection.
+func (n *splitNode) changeStore(ctx context.Context, t *testing.T, args ...string) {
+	t.Helper()
+	ctr, err := bin.Path(ctx, "ctr")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if out, err := exec.CommandContext(ctx, ctr, append([]string{"-a", n.Runtime.Socket()}, args...)...).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %v: %s", args, err, out)
+	}
 	n.collectWithout(ctx, t)
-	err = snapshotter.CheckSandboxImage(ctx, n.cfg, name)
-	if !errors.Is(err, snapshotter.ErrSandboxImage) {
-		t.Fatalf("got %v, want the image named", err)
-	}
-	_, advice, _ := strings.Cut(err.Error(), "from its file: ctr ")
-	advice, _, _ = strings.Cut(advice, " (")
-	run(strings.Fields(strings.Replace(advice, "FILE", file, 1))...)
-	n.collectWithout(ctx, t)
-	if err := snapshotter.CheckSandboxImage(ctx, n.cfg, name); err != nil {
-		t.Errorf("after what was advised: %v", err)
-	}
 }
 
 // discardLayers makes containerd keep no compressed layers, and returns the drop-in that says so.

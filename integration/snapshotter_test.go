@@ -190,7 +190,7 @@ func TestMigrationAndBack(t *testing.T) {
 	if err := fresh.Remove(ctx); err != nil {
 		t.Fatal(err)
 	}
-	out, err := exec.CommandContext(ctx, cleave.Path(t), "containerd-config", "--remove", "--containerd-config", n.Runtime.ConfigFile()).CombinedOutput()
+	out, err := exec.CommandContext(ctx, cleave.Path(t), "containerd-config", "--remove", "--config", n.file, "--containerd-config", n.Runtime.ConfigFile()).CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "is removed") {
 		t.Fatalf("%v: %s", err, out)
 	}

@@ -2,11 +2,13 @@ package install
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
 
+	"github.com/cleave-cri/cleave/agent/snapshotter"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/systemd/install"
 	"github.com/cleave-cri/cleave/systemd/install/transaction"
@@ -102,4 +104,34 @@ func (n node) servable(ctx context.Context, steps []transaction.Step) error {
 	}
 	_, err = ctdconfig.Servable(ctx, target)
 	return err
+}
+
+// keepsImages refuses a plan that takes the split snapshotter from containerd, if images would not
+// work without it. If that is unknown, the plan gets a note: an uninstall has to stay possible.
+func (n node) keepsImages(ctx context.Context, p install.Plan) (install.Plan, error) {
+	dropIn := edited(p.Steps, ctdconfig.DefaultDropIn)
+	if dropIn == "" {
+		return p, nil
+	}
+	target, err := n.containerd(ctx, ctdconfig.Target{})
+	if err == nil {
+		err = snapshotter.CheckImagesWithout(ctx, n.cfg, target, dropIn)
+	}
+	if errors.Is(err, snapshotter.ErrImages) {
+		return p, fmt.Errorf("%w\nNothing was changed", err)
+	}
+	if err != nil {
+		p.Notes = append(p.Notes, "could not check that containerd can unpack its images again: "+err.Error())
+	}
+	return p, nil
+}
+
+// edited is the path of the drop-in with a usual one's name that steps change; empty if none.
+func edited(steps []transaction.Step, usual string) string {
+	for _, s := range steps {
+		if s.Edit != nil && filepath.Base(s.Edit.Path) == filepath.Base(usual) {
+			return s.Edit.Path
+		}
+	}
+	return ""
 }

@@ -11,7 +11,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"go.uber.org/zap"
@@ -192,9 +191,7 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 // install.
 func (i *Installer) undone(ctx context.Context, r transaction.Record, o Options) (install.Undone, error) {
 	kubeletConfigured := true
-	redirected := slices.ContainsFunc(r.Steps, func(s transaction.Step) bool {
-		return s.Edit != nil && filepath.Base(s.Edit.Path) == filepath.Base(ctdconfig.DefaultRedirect)
-	})
+	redirected := r.Note["kubelet"] == "" || edited(r.Steps, ctdconfig.DefaultRedirect) != ""
 	if mode := r.Note["mode"]; mode != string(config.ModeObserve) && !redirected {
 		f, err := endpoint.Find("/")
 		if err != nil && !errors.Is(err, endpoint.ErrUnknown) {
@@ -293,18 +290,10 @@ func (i *Installer) split(ctx context.Context, o Options, w *install.Wish) error
 	if err != nil {
 		return err
 	}
-	if err := snapshotter.CheckSandboxImage(ctx, i.cfg, plan.SandboxImage); err != nil {
+	cfg := i.cfg
+	cfg.Mode = o.Mode
+	if err := snapshotter.CheckImages(ctx, cfg, plan.SandboxImage); err != nil {
 		return fmt.Errorf("%w\nNothing was changed", err)
-	}
-	if o.Mode == config.ModeObserve {
-		images, err := snapshotter.NeedPull(ctx, i.cfg)
-		if err != nil {
-			return err
-		}
-		if len(images) > 0 {
-			return fmt.Errorf("%d images must be pulled again for the split snapshotter, because containerd has discarded their compressed layers (discard_unpacked_layers), but in mode observe cleave can't make the kubelet do that: "+
-				"use --mode cri. Nothing was changed", len(images))
-		}
 	}
 	w.ContainerdPath, w.ContainerdDropIn = plan.Path, plan.Content
 	w.Notes = append(w.Notes, plan.Notes...)
@@ -383,7 +372,7 @@ func orNotInterrupted(found bool, err error) error {
 }
 
 // UninstallPlan returns what an uninstall would do. It refuses while any container uses the split
-// snapshotter. It changes nothing.
+// snapshotter, or an image works only there. It changes nothing.
 func (i *Installer) UninstallPlan(ctx context.Context) (install.Plan, error) {
 	if err := i.installer().Ready(); err != nil {
 		return install.Plan{}, err // before containerd is asked, which may not answer in that state
@@ -396,7 +385,10 @@ func (i *Installer) UninstallPlan(ctx context.Context) (install.Plan, error) {
 	if err != nil {
 		return p, err
 	}
-	return p, i.node.servable(ctx, p.Steps)
+	if err := i.node.servable(ctx, p.Steps); err != nil {
+		return p, err
+	}
+	return i.node.keepsImages(ctx, p)
 }
 
 // Purge deletes the split snapshotter's files on its roots, and its database; with dry it only
@@ -430,20 +422,15 @@ func (i *Installer) ShowPurge() error {
 // inUse asks containerd which containers use the split snapshotter, if that was installed.
 func (i *Installer) inUse(ctx context.Context) ([]string, error) {
 	r, err := i.installer().Installed()
-	if err != nil || r == nil {
+	if err != nil || r == nil || edited(r.Steps, ctdconfig.DefaultDropIn) == "" {
 		return nil, err
 	}
-	for _, s := range r.Steps {
-		if s.Edit != nil && filepath.Base(s.Edit.Path) == filepath.Base(ctdconfig.DefaultDropIn) {
-			st, err := i.node.store()
-			if err != nil {
-				return nil, err
-			}
-			inUse, err := st.containers(ctx)
-			return inUse, errors.Join(err, st.close())
-		}
+	st, err := i.node.store()
+	if err != nil {
+		return nil, err
 	}
-	return nil, nil
+	inUse, err := st.containers(ctx)
+	return inUse, errors.Join(err, st.close())
 }
 
 // Bypass replaces cleave with the pass-through, or the pass-through with cleave.

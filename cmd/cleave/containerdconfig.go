@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 
 	"github.com/spf13/cobra"
@@ -23,7 +24,7 @@ func containerdConfigCommand() *cobra.Command {
 conflicts with the present one. --write installs it as a drop-in, if it changes
 just these values of containerd's configuration. A second run changes nothing.
 --remove deletes the drop-in, unless it was edited. Both take effect when
-containerd restarts.`,
+containerd restarts. Both refuse if an image would stop working, and name it.`,
 		Args: cobra.NoArgs,
 	}
 	s := settingsFlags(cmd, "state-dir")
@@ -38,14 +39,20 @@ containerd restarts.`,
 		if dropIn == "" {
 			dropIn = ctdconfig.DropInBeside(target.MainFile)
 		}
+		cfg, err := s.load()
 		if remove {
+			if _, missing := os.Stat(dropIn); err == nil && missing == nil {
+				err = snapshotter.CheckImagesWithout(cmd.Context(), cfg, target, dropIn)
+			}
+			if err := refuseForImages(cmd, err); err != nil {
+				return err
+			}
 			removed, err := ctdconfig.Remove(dropIn)
 			if err != nil {
 				return err
 			}
 			return ctdconfig.PrintRemoved(cmd.OutOrStdout(), dropIn, removed)
 		}
-		cfg, err := s.load()
 		if err != nil {
 			return err
 		}
@@ -54,32 +61,35 @@ containerd restarts.`,
 			return err
 		}
 		target.BackupDir = filepath.Join(cfg.StateDir, "containerd-config")
-		if write {
-			plan, err := ctdconfig.Examine(cmd.Context(), target, options)
-			if err == nil {
-				err = plan.Err()
-			}
-			if err != nil {
-				return err
-			}
-			err = snapshotter.CheckSandboxImage(cmd.Context(), cfg, plan.SandboxImage)
-			switch {
-			case errors.Is(err, snapshotter.ErrSandboxImage):
-				return err
-			case err != nil:
-				fmt.Fprintf(cmd.ErrOrStderr(), "Note: could not check whether containerd can unpack %s for the split snapshotter: %v.\n", plan.SandboxImage, err)
-			}
-			plan, err = ctdconfig.Write(cmd.Context(), target, options)
-			if err != nil {
-				return err
-			}
-			return plan.PrintWritten(cmd.OutOrStdout())
-		}
 		plan, err := ctdconfig.Examine(cmd.Context(), target, options)
 		if err != nil {
 			return err
 		}
-		return errors.Join(plan.Print(cmd.OutOrStdout()), plan.Err())
+		if err = plan.Err(); err == nil {
+			err = refuseForImages(cmd, snapshotter.CheckImages(cmd.Context(), cfg, plan.SandboxImage))
+		}
+		if !write {
+			return errors.Join(plan.Print(cmd.OutOrStdout()), err)
+		}
+		if err != nil {
+			return err
+		}
+		if plan, err = ctdconfig.Write(cmd.Context(), target, options); err != nil {
+			return err
+		}
+		return plan.PrintWritten(cmd.OutOrStdout())
 	}
 	return cmd
+}
+
+// refuseForImages returns the error of a check of images if it names any. Other errors become a
+// note, because containerd need not run while it is configured.
+func refuseForImages(cmd *cobra.Command, err error) error {
+	if errors.Is(err, snapshotter.ErrImages) {
+		return fmt.Errorf("%w\nNothing was changed", err)
+	}
+	if err != nil {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Note: could not check that containerd can unpack its images again: %v.\n", err)
+	}
+	return nil
 }

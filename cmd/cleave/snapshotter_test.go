@@ -106,7 +106,7 @@ func TestContainerdConfig(t *testing.T) {
 	}
 	dir := t.TempDir()
 	file, main, dropIn := filepath.Join(dir, "config.yaml"), filepath.Join(dir, "main.toml"), filepath.Join(dir, "conf.d", "99-cleave-snapshotter.toml")
-	write(t, file, "version: 1\nstateDir: %s/state\nsnapshotter: {imageRoot: /mnt/i, containerRoot: /mnt/c, remapIDs: false}\n", dir)
+	write(t, file, "version: 1\nstateDir: %[1]s/state\nruntime: {endpoint: %[1]s/absent.sock}\nsnapshotter: {imageRoot: /mnt/i, containerRoot: /mnt/c, remapIDs: false}\n", dir)
 	args := func(more ...string) []string {
 		return append([]string{"containerd-config", "--config", file, "--containerd", containerd, "--containerd-config", main}, more...)
 	}

@@ -35,6 +35,21 @@ func kubeletUses(t *testing.T, socket string) {
 	})
 }
 
+// refuses runs cleave, which has to fail for a reason.
+func refuses(t *testing.T, reason string, args ...string) {
+	t.Helper()
+	out, err := exec.CommandContext(t.Context(), "cleave", args...).CombinedOutput()
+	t.Logf("%s", out)
+	if err == nil || !strings.Contains(string(out), reason) {
+		t.Fatalf("cleave %v ended with %v, want a refusal with %q", args, err, reason)
+	}
+}
+
+func importImages(t *testing.T, flags string) {
+	t.Helper()
+	run(t, "sh", "-ec", `for image in images/*.tar; do ctr -n k8s.io images import `+flags+` "$image"; done`)
+}
+
 func manifest(name string) string { return filepath.Join(guestnode.ManifestsDir, name+".yaml") }
 
 // staticPod makes the kubelet run a pod, and returns its container when it is running.
@@ -186,6 +201,12 @@ func TestInstall(t *testing.T) {
 			}
 			return nil
 		})
+		// As with discard_unpacked_layers: only the split snapshotter has the images' layers.
+		run(t, "sh", "-c", "ctr -n k8s.io images rm --sync $(ctr -n k8s.io images ls -q)")
+		importImages(t, "--local --snapshotter cleave --discard-unpacked-layers")
+		run(t, "sh", "-c", "ctr -n k8s.io leases create --id collect && ctr -n k8s.io leases rm --sync collect")
+		refuses(t, guestnode.BusyboxImage+" may not be in any registry", "uninstall", "--purge", "--yes")
+		importImages(t, "--local --no-unpack")
 		t.Log(run(t, "cleave", "uninstall", "--purge", "--yes"))
 		asBefore(t)
 		for _, root := range []string{"/mnt/images/cleave", "/mnt/containers/cleave"} {

@@ -1,6 +1,7 @@
 package ctdconfig
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -171,6 +172,21 @@ func Servable(ctx context.Context, t Target) (notes []string, _ error) {
 		return nil, err
 	}
 	return unconverted(all, effective), Plan{Conflicts: append(notThere(missing), findFaults(effective, cgroupV1())...)}.Err()
+}
+
+// Without returns the snapshotter and the sandbox image that containerd uses without a drop-in.
+func Without(ctx context.Context, t Target, dropIn string) (snapshotter, sandboxImage string, _ error) {
+	out, err := t.dumpWith(ctx, t.with(dropIn, nil))
+	if err != nil {
+		return "", "", err
+	}
+	effective, err := parse("containerd config dump", out)
+	if err != nil {
+		return "", "", err
+	}
+	snapshotter, _ = effective.text("plugins", pluginImages, "snapshotter")
+	sandboxImage, _ = effective.text("plugins", pluginImages, "pinned_images", "sandbox")
+	return cmp.Or(snapshotter, "overlayfs"), sandboxImage, nil
 }
 
 // notThere reports missing files that others import by name. `config dump` ignores them
