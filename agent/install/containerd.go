@@ -73,7 +73,7 @@ func (n node) readsDropIns(ctx context.Context, r transaction.Record, named ctdc
 			return err
 		}
 		if unread != "" {
-			return fmt.Errorf("%w, and %s; then restart containerd", install.ErrInstalled, unread)
+			return fmt.Errorf("%w, but %s\nThen restart containerd", install.ErrInstalled, unread)
 		}
 	}
 	return nil

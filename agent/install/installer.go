@@ -79,25 +79,25 @@ type ByHand func(config.Config) string
 
 // UninstallByHand takes cleave off the node.
 func UninstallByHand(cfg config.Config) string {
-	return fmt.Sprintf(`To undo by hand what was set up by hand:
-  1. give the kubelet containerRuntimeEndpoint: %s in its configuration (or --container-runtime-endpoint), and restart it
-  2. end "cleave serve", and take it out of your service manager
-  3. delete %s if nothing of it is needed any more`, cfg.Runtime.Endpoint, cfg.StateDir)
+	return fmt.Sprintf(`To undo a manual setup:
+  1. set the kubelet's containerRuntimeEndpoint (or --container-runtime-endpoint) to %s, and restart it
+  2. stop "cleave serve", and remove it from your service manager
+  3. delete %s unless you want to keep cleave's records`, cfg.Runtime.Endpoint, cfg.StateDir)
 }
 
 // BypassByHand passes calls through, or ends that.
 func BypassByHand(cfg config.Config) string {
-	return fmt.Sprintf(`By hand: end "cleave serve" and run "cleave serve --passthrough --listen %s --runtime-endpoint %s" in its place.
-To undo that, end it and run "cleave serve" again.`, cfg.Listen.Endpoint, cfg.Runtime.Endpoint)
+	return fmt.Sprintf(`By hand: stop "cleave serve" and run "cleave serve --passthrough --listen %s --runtime-endpoint %s" in its place.
+To undo that, stop it and run "cleave serve" again.`, cfg.Listen.Endpoint, cfg.Runtime.Endpoint)
 }
 
 // InstallByHand puts cleave between the kubelet and the runtime.
 func InstallByHand(cfg config.Config) string {
 	return fmt.Sprintf(`By hand:
-  1. have your service manager run "cleave serve" as root, after containerd and before the kubelet, restarted whenever it ends
-  2. give the kubelet containerRuntimeEndpoint: %s in its configuration (or --container-runtime-endpoint), and restart it
-  3. look at "cleave doctor"
-To go back, give the kubelet %s again, restart it, then end cleave.`, cfg.Listen.Endpoint, cfg.Runtime.Endpoint)
+  1. run "cleave serve" as a service: as root, after containerd, before the kubelet, with automatic restarts
+  2. set the kubelet's containerRuntimeEndpoint (or --container-runtime-endpoint) to %s, and restart it
+  3. run "cleave doctor"
+To go back, set the endpoint to %s again, restart the kubelet, then stop cleave.`, cfg.Listen.Endpoint, cfg.Runtime.Endpoint)
 }
 
 func (i *Installer) installer() install.Installer {
@@ -214,7 +214,7 @@ func (i *Installer) undone(ctx context.Context, r transaction.Record, o Options)
 		}
 	}
 	if undone == install.Whole || undone == install.KubeletWentBack && r.Note["mode"] != string(o.Mode) {
-		return undone, fmt.Errorf("%w: to change something, uninstall it first, or change %s and reload cleave.service", install.ErrInstalled, o.ConfigPath)
+		return undone, fmt.Errorf("%w. Nothing was changed.\nTo change a setting, edit %s and run `systemctl reload cleave`.\nTo install with other flags, first run `cleave uninstall --yes`", install.ErrInstalled, o.ConfigPath)
 	}
 	return undone, nil
 }
@@ -247,6 +247,9 @@ func executable() (string, error) {
 func (i *Installer) kubelet(ctx context.Context, cfg config.Config) (_ endpoint.Finding, podLogs string, _ error) {
 	f, err := endpoint.Find("/")
 	if errors.Is(err, endpoint.ErrUnknown) {
+		if fixed, err := i.findFixed(ctx); err == nil && fixed != nil && fixed.name != "" {
+			return f, "", fmt.Errorf("%s starts its own containerd on this node: use `cleave install --redirect`. Nothing was changed", fixed.name)
+		}
 		return f, "", fmt.Errorf("%w\nNothing was changed. %s", err, InstallByHand(cfg))
 	}
 	if err != nil {
@@ -255,12 +258,12 @@ func (i *Installer) kubelet(ctx context.Context, cfg config.Config) (_ endpoint.
 	s, err := kubelet.Reader{}.Find(ctx, kubelet.Choice{Endpoints: []string{cfg.Listen.Endpoint.Path()}})
 	switch {
 	case errors.Is(err, kubelet.ErrNotRunning), errors.Is(err, kubelet.ErrEmbedded):
-		f.Notes = append(f.Notes, "the kubelet's files say "+f.Endpoint+"; no running kubelet was found to compare this with")
+		f.Notes = append(f.Notes, "no kubelet process was found, so its endpoint "+f.Endpoint+" is taken from its files")
 	case err != nil:
 		return f, "", fmt.Errorf("read the settings of the running kubelet: %w", err)
 	case endpoint.Socket(s.RuntimeEndpoint.Value) != endpoint.Socket(f.Endpoint):
-		return f, "", fmt.Errorf("the kubelet runs with %s (%s), but its files say %s (%s): restart it if they were edited; otherwise: %w\n%s",
-			s.RuntimeEndpoint.Value, s.RuntimeEndpoint.From, f.Endpoint, f.Shape, endpoint.ErrUnknown, InstallByHand(cfg))
+		return f, "", fmt.Errorf("%w: it runs with %s (%s), but its files say %s (%s).\nIf you edited them, restart the kubelet and try again. %s",
+			endpoint.ErrUnknown, s.RuntimeEndpoint.Value, s.RuntimeEndpoint.From, f.Endpoint, f.Shape, InstallByHand(cfg))
 	}
 	switch endpoint.Socket(f.Endpoint) {
 	case endpoint.Socket(cfg.Runtime.Endpoint.Path()), endpoint.Socket(cfg.Listen.Endpoint.Path()):
@@ -330,7 +333,7 @@ func (i *Installer) redirect(ctx context.Context, o Options, w *install.Wish) er
 		return fmt.Errorf("could not check whether containerd would lose events of running containers: %w. Nothing was changed", err)
 	}
 	if len(stranded) > 0 {
-		return fmt.Errorf("shims run that tell containerd on another socket what happens to their containers, where it does not listen:\n  %s\n"+
+		return fmt.Errorf("after the move containerd would not notice when some containers exit. Their shims report to a socket that it would not listen on:\n  %s\n"+
 			"Nothing was changed. Drain the node (kubectl drain --ignore-daemonsets), remove the pods that are left (crictl rmp -fa), then try again",
 			strings.Join(stranded, "\n  "))
 	}
@@ -338,7 +341,7 @@ func (i *Installer) redirect(ctx context.Context, o Options, w *install.Wish) er
 	w.Runtime, w.Setting.Listen, w.Setting.FolderMode = r.To, r.From, folderMode(filepath.Dir(r.From))
 	w.Notes = append(w.Notes, plan.Notes...)
 	w.Notes = append(w.Notes, "containerd is restarted and does not answer for some seconds; containers keep running",
-		"containerd itself is on "+r.To)
+		"to reach containerd directly, use "+r.To)
 	return nil
 }
 
@@ -408,15 +411,14 @@ func (i *Installer) Purge(ctx context.Context, dry bool) error {
 	return nil
 }
 
-// ShowPurge prints what a purge would delete after an uninstall: until then the snapshotter runs,
+// PurgeNote says what a purge would delete after an uninstall: until then the snapshotter runs,
 // and no other process may look.
-func (i *Installer) ShowPurge() error {
+func (i *Installer) PurgeNote() (string, error) {
 	s := i.cfg.Snapshotter
 	if !s.Enabled() {
-		return fmt.Errorf("nothing to purge: %w", snapshotter.ErrNotConfigured)
+		return "", fmt.Errorf("nothing to purge: %w", snapshotter.ErrNotConfigured)
 	}
-	fmt.Fprintf(i.out, "Then, if no snapshot is left: delete the split snapshotter's files in %s and %s, and its database %s.\n", s.ImageRoot, s.ContainerRoot, s.Database)
-	return nil
+	return fmt.Sprintf("--purge then deletes the split snapshotter's files in %s and %s, and its database %s", s.ImageRoot, s.ContainerRoot, s.Database), nil
 }
 
 // inUse asks containerd which containers use the split snapshotter, if that was installed.
@@ -436,7 +438,9 @@ func (i *Installer) inUse(ctx context.Context) ([]string, error) {
 // Bypass replaces cleave with the pass-through, or the pass-through with cleave.
 func (i *Installer) Bypass(ctx context.Context, off bool) error {
 	actions := []transaction.Action{{Verb: install.VerbStart, Args: []string{systemd.Passthrough}}}
+	result := "Calls now go to containerd unchanged. `cleave bypass --off` starts cleave again."
 	if off {
+		result = "cleave is running again. `cleave doctor` checks that the kubelet uses it."
 		actions = []transaction.Action{
 			{Verb: verbResetFailed, Args: []string{systemd.Service}},
 			{Verb: install.VerbStart, Args: []string{systemd.Socket}},
@@ -445,11 +449,14 @@ func (i *Installer) Bypass(ctx context.Context, off bool) error {
 	}
 	actions = append(actions, transaction.Action{Verb: install.VerbCheck, Args: []string{install.CheckCleave, i.cfg.Listen.Endpoint.Path()}})
 	for _, a := range actions {
-		fmt.Fprintln(i.out, a)
+		if a.Verb != install.VerbCheck {
+			fmt.Fprintln(i.out, "systemctl", a)
+		}
 		if err := i.node.Perform(ctx, a); err != nil {
-			return fmt.Errorf("%s: %w", a, err)
+			return err
 		}
 	}
+	fmt.Fprintln(i.out, result)
 	return nil
 }
 

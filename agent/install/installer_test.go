@@ -98,7 +98,8 @@ func TestPurgeWithoutSnapshotter(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, err := range []error{in.ShowPurge(), in.Purge(t.Context(), true), in.Purge(t.Context(), false)} {
+	_, err = in.PurgeNote()
+	for _, err := range []error{err, in.Purge(t.Context(), true), in.Purge(t.Context(), false)} {
 		if err == nil {
 			t.Error("it continues without roots")
 		}

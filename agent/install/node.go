@@ -136,7 +136,7 @@ func until(ctx context.Context, look func(context.Context) error) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("not within %s: %w", checkTimeout, err)
+			return fmt.Errorf("still failing after %s: %w", checkTimeout, err)
 		case <-pause.C:
 		}
 	}

@@ -59,7 +59,7 @@ func unfit(units, root folder, name string) error {
 		return nil
 	}
 	return fmt.Errorf(`%w (%s): %s. Nothing was changed.
-Possible here: commands that only read, such as "cleave doctor", "cleave images" and "cleave orphans"; they need root; cleave need not be running.
+"cleave doctor", "cleave images" and "cleave orphans" work here without an install; run them as root.
 For an install use nodes with a persistent /etc: on GKE the image type UBUNTU_CONTAINERD, on EKS Amazon Linux 2023`, ErrUnfit, name, why)
 }
 

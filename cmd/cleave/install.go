@@ -58,9 +58,9 @@ snapshotter, after ` + "`cleave snapshotter init`" + `.`,
 		}
 		switch {
 		case resume:
-			return in.Resume(cmd.Context())
+			return sayDone(cmd, in.Resume(cmd.Context()))
 		case revert:
-			return in.Revert(cmd.Context())
+			return sayDone(cmd, in.Revert(cmd.Context()))
 		}
 		_, statErr := os.Stat(s.path)
 		plan, err := in.Plan(cmd.Context(), nodeinstall.Options{
@@ -96,9 +96,14 @@ func showAndRun(cmd *cobra.Command, in *nodeinstall.Installer, plan install.Plan
 		_, err := fmt.Fprintln(cmd.OutOrStdout(), "Nothing was changed. Add --yes to run this.")
 		return err
 	}
-	if err := in.Run(cmd.Context(), plan); err != nil {
-		return err
+	fmt.Fprintln(cmd.OutOrStdout(), "\nRunning these steps:")
+	return sayDone(cmd, in.Run(cmd.Context(), plan))
+}
+
+// sayDone ends the output of a run that had no error.
+func sayDone(cmd *cobra.Command, err error) error {
+	if err == nil {
+		_, err = fmt.Fprintln(cmd.OutOrStdout(), "Done.")
 	}
-	_, err := fmt.Fprintln(cmd.OutOrStdout(), "Done.")
 	return err
 }

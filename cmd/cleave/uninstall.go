@@ -51,9 +51,11 @@ there are files that the snapshotter did not create.`,
 			return err
 		case purge:
 			// Before anything is changed, check that the purge is possible.
-			if err := in.ShowPurge(); err != nil {
+			note, err := in.PurgeNote()
+			if err != nil {
 				return err
 			}
+			plan.Notes = append(plan.Notes, note)
 		}
 		if err := showAndRun(cmd, in, plan, yes); err != nil || !purge || !yes {
 			return err

@@ -21,7 +21,7 @@ var (
 	// ErrInstalled says that cleave was installed already.
 	ErrInstalled = errors.New("cleave is already installed on this node")
 	// ErrNotInstalled says that there is nothing to uninstall.
-	ErrNotInstalled = errors.New("there is no install by `cleave install` on this node")
+	ErrNotInstalled = errors.New("nothing to uninstall: this node has no record of `cleave install`")
 )
 
 // Installer executes plans.
@@ -147,7 +147,7 @@ func (i Installer) Undo(inUse []string) (Plan, error) {
 	var reasons []string
 	for n := len(r.Steps) - 1; n >= 0; n-- {
 		s := r.Steps[n]
-		step := transaction.Step{Title: "undo: " + s.Title, Do: s.Undo, Undo: s.Do}
+		step := transaction.Step{Title: s.UndoTitle(), Do: s.Undo, Undo: s.Do}
 		if s.Edit != nil {
 			if s.Edit.Purpose == purposeContainerd {
 				p.Steps = append(p.Steps, transaction.Step{Title: "delete the split snapshotter's snapshots through containerd", Do: do(VerbRelease)})
@@ -185,7 +185,7 @@ func (i Installer) reverse(e transaction.Edit) (_ *transaction.Edit, note string
 	case now == nil:
 		return nil, e.Path + " no longer exists", nil
 	case e.Purpose == purposeRedirect:
-		return nil, "", fmt.Errorf("%s was edited, and containerd's socket is configured there: remove the additions, then try again", e.Path)
+		return nil, "", fmt.Errorf("%s was edited: move your changes to another file, then try again", e.Path)
 	case e.Purpose == purposeContainerd:
 		return nil, "", fmt.Errorf("%s was edited: remove it, or replace it with `cleave containerd-config --write`", e.Path)
 	case e.Purpose == purposeKubelet:

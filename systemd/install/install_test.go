@@ -88,6 +88,18 @@ func TestInAndOut(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			shown.Reset()
+			if err := undo.Write(&shown); err != nil {
+				t.Fatal(err)
+			}
+			for _, want := range []string{
+				". connect the kubelet to the runtime again\n", "wait until " + f.Service + " keeps running with " + f.Endpoint,
+				". disable cleave.socket\n", ". delete /etc/cleave/config.yaml\n",
+			} {
+				if !strings.Contains(shown.String(), want) {
+					t.Errorf("the uninstall does not say %q:\n%s", want, &shown)
+				}
+			}
 			if err := n.installer().Run(t.Context(), undo); err != nil {
 				t.Fatal(err)
 			}

@@ -257,7 +257,7 @@ func (p *planner) units(w Wish) error {
 		// The snapshotter uses the containerd socket in its configuration.
 		read = append(read, do(VerbRestart, systemd.SnapshotterService)...)
 	}
-	p.add(transaction.Step{Title: "make systemd reload the old units", Undo: read})
+	p.add(transaction.Step{Title: "make systemd reload its units", Undo: read})
 	p.plan.Steps = append(p.plan.Steps, steps...)
 	p.add(transaction.Step{Title: "make systemd reload its units", Do: read})
 	return nil
@@ -410,7 +410,7 @@ func (p *planner) bringUp(units []string, states map[string]UnitState, checks []
 			p.add(transaction.Step{Title: "start " + u, Do: do(VerbStart, u), Undo: do(VerbStop, stopped...)})
 		}
 	}
-	p.add(transaction.Step{Title: "check that it answers: " + checks[0].Args[0], Do: checks})
+	p.add(transaction.Step{Title: "check that " + units[len(units)-1] + " answers", Do: checks})
 }
 
 // kubelet configures cleave's socket in the kubelet, and restarts it.
@@ -473,10 +473,26 @@ func (p Plan) Write(w io.Writer) error {
 }
 
 func showAction(a transaction.Action) string {
-	if a.Verb == VerbCheck || a.Verb == VerbRelease {
-		return a.String()
+	if a.Verb == VerbRelease {
+		return "only unpacked image layers are deleted"
 	}
-	return "systemctl " + a.String()
+	if a.Verb != VerbCheck {
+		return "systemctl " + a.String()
+	}
+	is := func(check string, args int) bool { return len(a.Args) == 1+args && a.Args[0] == check }
+	switch {
+	case is(CheckCleave, 1):
+		return "wait until containerd answers through " + a.Args[1]
+	case is(CheckRuntime, 1):
+		return "wait until containerd answers on " + a.Args[1]
+	case is(CheckSnapshotter, 0):
+		return "wait until the split snapshotter reports its status"
+	case is(CheckKubelet, 2):
+		return "wait until " + a.Args[2] + " keeps running with " + a.Args[1]
+	case is(CheckPlace, 2):
+		return "wait until " + a.Args[1] + " leads to cleave and no kubelet bypasses it"
+	}
+	return a.String()
 }
 
 func showEdit(e transaction.Edit) string {

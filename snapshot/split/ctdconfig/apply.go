@@ -101,7 +101,7 @@ func (p Plan) withoutEffect(difference string) Conflict {
 	if p.Unchanged {
 		reason = "the file is there and has no effect: "
 	}
-	return Conflict{p.Path, reason + difference, "look which of containerd's other files says so, and take that out there"}
+	return Conflict{p.Path, reason + difference, "remove that setting from containerd's other files"}
 }
 
 // facts collects the facts for a plan. A drop-in of ours at the path is left out of

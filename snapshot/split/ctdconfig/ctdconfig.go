@@ -385,19 +385,19 @@ func (o Options) capabilities() []string {
 func notes(effective tree, o Options) []string {
 	var out []string
 	if sn, _ := effective.text("plugins", pluginImages, "snapshotter"); sn != "" && sn != Snapshotter {
-		out = append(out, fmt.Sprintf("containers on snapshotter %q stay there until they are replaced, and containerd reports 0 bytes for them meanwhile; images are unpacked again on first use: drain the node before the restart of containerd", sn))
+		out = append(out, fmt.Sprintf("drain the node before containerd restarts. Otherwise containers on snapshotter %q stay there until they are replaced, and containerd reports 0 bytes for them. Images are unpacked again on first use", sn))
 	}
 	if reason := olderPull(effective); reason != "" {
-		out = append(out, reason+": containerd pulls by its older path, where max_concurrent_unpacks does not count")
+		out = append(out, reason+": containerd pulls by its older path, which ignores max_concurrent_unpacks")
 	}
 	if v, _ := effective.boolean("plugins", pluginImages, "discard_unpacked_layers"); v {
-		out = append(out, "discard_unpacked_layers is true: images whose compressed layers are gone can't be unpacked once more; to a kubelet that goes through cleave they are absent, so that it pulls them again")
+		out = append(out, "discard_unpacked_layers is true: containerd can't unpack its present images again. cleave reports them to the kubelet as absent, so that it pulls them again")
 	}
 	if o.MaxConcurrentUnpacks > 1 && !o.Rebase {
 		out = append(out, "several unpacks at a time change nothing within one image, because the snapshotter does not declare rebase")
 	}
 	if effective.value("plugins", pluginTransfer, "unpack_config") == nil && effective.table("plugins", pluginErofs) != nil {
-		out = append(out, "containerd's own entry for images in EROFS form is not kept, because unpack_config replaces the built-in list; add it to the main file's unpack_config if you use such images")
+		out = append(out, "if you use images in EROFS form, add an entry for them to unpack_config in containerd's main file: the drop-in replaces the built-in list")
 	}
 	return out
 }

@@ -26,8 +26,8 @@ func tooNew(all []file, err error) error {
 			newer = append(newer, fmt.Sprintf("%s has version %d", f.path, f.version()))
 		}
 	}
-	return fmt.Errorf("%w: %s, and %s version %d: containerd 2.3.0 to 2.3.4 does not start with a file that is newer than the main one, with or without cleave: "+
-		"write `version = %d` in it, if its sections have the names that it needs there, or upgrade containerd to 2.3.5",
+	return fmt.Errorf("%w: %s, but %s has version %d. containerd 2.3.0 to 2.3.4 does not start with such a drop-in, with or without cleave. "+
+		"Convert the drop-in to `version = %d`, or upgrade containerd to 2.3.5",
 		ErrConflict, strings.Join(newer, ", "), all[0].path, all[0].version(), all[0].version())
 }
 
@@ -44,10 +44,10 @@ func unconverted(all []file, effective tree) []string {
 	for _, f := range all {
 		switch v := f.version(); {
 		case v < oldestVersion && (f.tree.table("plugins", "cri") != nil || f.tree.table("plugins", pluginCRI) != nil):
-			out = append(out, fmt.Sprintf("%s is of version 1, and this containerd does not read its section of the CRI: sandbox image, registries and runtimes are not what it says", f.path))
+			out = append(out, fmt.Sprintf("%s has version 1, so this containerd ignores its CRI section (sandbox image, registries, runtimes)", f.path))
 		case v == oldestVersion && last.version() != oldestVersion && f.tree.table("plugins", pluginCRI) != nil:
-			out = append(out, fmt.Sprintf("%s has version %d, and because of it containerd before 2.3 does not read the CRI's section in %s: sandbox image, registries and runtimes are not what that says, "+
-				"with or without cleave; write `version = %d` in it if its sections have the names that it needs there, or renew %s", last.path, last.version(), f.path, oldestVersion, f.path))
+			out = append(out, fmt.Sprintf("%s has version %d. This makes containerd before 2.3 ignore the CRI section of %s (sandbox image, registries, runtimes), with or without cleave. "+
+				"Give both files the same version", last.path, last.version(), f.path))
 		}
 	}
 	return out

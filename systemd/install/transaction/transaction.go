@@ -47,6 +47,19 @@ type Step struct {
 	Undo []Action `json:"undo,omitempty"`
 }
 
+// UndoTitle describes undoing the step.
+func (s Step) UndoTitle() string {
+	switch {
+	case s.Edit != nil && s.Edit.Before == nil:
+		return "delete " + s.Edit.Path
+	case s.Edit != nil:
+		return "restore " + s.Edit.Path
+	case len(s.Do) > 0 && len(s.Undo) > 0:
+		return s.Undo[0].String()
+	}
+	return s.Title // it acts in one direction only, which its title describes
+}
+
 // Action is an action other than an edit.
 type Action struct {
 	// Verb and Args are for the [Performer].
@@ -361,7 +374,7 @@ func (t *Transaction) Revert(ctx context.Context, p Performer) (left []error) {
 			t.tell("can't write the journal: " + err.Error())
 		}
 		if s.Edit != nil || len(s.Undo) > 0 {
-			t.tell("undoing: " + s.Title)
+			t.tell("rolling back: " + s.UndoTitle())
 		}
 		if err := t.backward(ctx, p, s); err != nil {
 			left = append(left, err)
@@ -385,12 +398,12 @@ func (t *Transaction) backward(ctx context.Context, p Performer, s Step) error {
 	defer cancel()
 	for _, a := range s.Undo {
 		if err := p.Perform(ctx, a); err != nil {
-			return fmt.Errorf("undo %q: %s: %w", s.Title, a, err)
+			return fmt.Errorf("%s: %w", s.UndoTitle(), err)
 		}
 	}
 	if s.Edit != nil {
 		if err := t.store.apply(s.Edit.Reversed()); err != nil {
-			return fmt.Errorf("undo %q: %w", s.Title, err)
+			return fmt.Errorf("%s: %w", s.UndoTitle(), err)
 		}
 	}
 	return nil
