@@ -16,7 +16,15 @@ import (
 // that the node had written.
 func TestOverwrittenFiles(t *testing.T) {
 	t.Parallel()
+	cases := shapes()
 	for name, s := range shapes() {
+		const instance = "var/lib/kubelet/instance-config.yaml"
+		if _, ok := s.changed[instance]; ok {
+			delete(s.changed, instance)
+			cases[name+", which is not overwritten"] = s
+		}
+	}
+	for name, s := range cases {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			n := newNode(t, s.files)

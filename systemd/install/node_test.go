@@ -99,6 +99,14 @@ func shapes() map[string]shape {
 			},
 			map[string]string{"etc/kubernetes/kubelet.conf.d/99-cleave.conf": "# Written by `cleave install`.\napiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\ncontainerRuntimeEndpoint: unix:///run/cleave/cleave.sock\n"},
 		},
+		"rke2 with an endpoint that is a path": {
+			endpoint.K3s,
+			map[string]string{
+				"usr/local/lib/systemd/system/rke2-agent.service": "[Service]\nExecStart=/usr/local/bin/rke2 agent\n",
+				"etc/rancher/rke2/config.yaml":                    "container-runtime-endpoint: /run/containerd/containerd.sock\n",
+			},
+			map[string]string{"etc/rancher/rke2/config.yaml": "container-runtime-endpoint: " + cleave + "\n"},
+		},
 		"k3s with an external containerd": {
 			endpoint.K3s,
 			map[string]string{

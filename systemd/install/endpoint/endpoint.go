@@ -152,7 +152,7 @@ func (t tree) fromFlag(s service, value, file string) (Finding, error) {
 			return nil, err
 		}
 		instance := filepath.Join(filepath.Dir(kubeadmFlagsFile), instanceFile)
-		if f.Shape != KubeadmFlags || !t.exists(instance) {
+		if f.Shape != KubeadmFlags || !t.exists(instance) || t.names(instance, endpoint) {
 			return []Change{change}, nil
 		}
 		more, err := t.changeKey(instance, value, endpoint)
@@ -302,6 +302,9 @@ func (t tree) fromFiles(s service) (Finding, error) {
 		f.set = func(endpoint string) ([]Change, error) {
 			var out []Change
 			for _, path := range []string{instance, config} {
+				if t.names(path, endpoint) {
+					continue
+				}
 				c, err := t.changeKey(path, value, endpoint)
 				if err != nil {
 					return nil, err
@@ -330,6 +333,17 @@ func (t tree) addDropIn(dir, old, endpoint string) ([]Change, error) {
 	}
 	return []Change{{Path: path, Old: old, After: "# Written by `cleave install`.\napiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\n" +
 		keyName + ": " + endpoint + "\n"}}, nil
+}
+
+// names reports whether a KubeletConfiguration has an endpoint already: of two files that an
+// install has changed, only one may have been overwritten since.
+func (t tree) names(path, endpoint string) bool {
+	text, err := t.read(path)
+	if err != nil {
+		return false
+	}
+	value, _, err := keys(text)
+	return err == nil && Same(value, endpoint)
 }
 
 // keys reads the two endpoints of a KubeletConfiguration, YAML or JSON.
