@@ -51,6 +51,7 @@ func TestEachSnapshotter(t *testing.T) {
 						more = tc.prepare(t, root)
 					}
 					o.Snapshotter = tc.snapshotter
+					o.Env = append(o.Env, "PATH="+filepath.Dir(o.Shim)+":"+os.Getenv("PATH")) // it may not be beside containerd
 					o.ExtraConfig = fmt.Sprintf("[plugins.'io.containerd.snapshotter.v1.%s']\nroot_path = %q\n%s", tc.snapshotter, root, more)
 				},
 			})
@@ -67,7 +68,7 @@ func TestForeignSnapshotter(t *testing.T) {
 	need.FUSE(t)
 	need.Tools(t, "fuse-overlayfs", "mount.fuse3")
 	const name = "fuse-overlayfs"
-	program, err := bin.Get(bounded(t), os.Stderr, "containerd-fuse-overlayfs-grpc")
+	program, err := bin.Get(t.Context(), os.Stderr, "containerd-fuse-overlayfs-grpc")
 	if err != nil {
 		t.Fatal(err)
 	}
