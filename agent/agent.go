@@ -119,6 +119,8 @@ type agent struct {
 	place *inplace.Redirector // nil if no socket is renamed
 	// kubelet is the node's kubelet where there is no evictor, which knows it otherwise.
 	kubelet kubeletapi.Finder
+	// pods are its pods, likewise.
+	pods    *kubeletapi.PodWatch
 	evicted evictedBook
 	largest largestBook
 	history *historyBook
@@ -243,13 +245,14 @@ func (a *agent) proxyConfig() (proxy.Config, error) {
 	if err != nil {
 		return c, err
 	}
+	a.pods = kubeletapi.NewPodWatch(a.cfg.Reclaim.Kubeconfig, a.kubeletSettings)
 	a.history = newHistoryBook()
 	a.store = imagestore.NewCache(a.upstream)
 	a.images = newImageBook(listImages(a.store), a.log.Named("images"))
 	if a.cfg.Reclaim.Enabled {
 		a.evictor = evict.New(evict.Options{
 			Config: a.cfg, Node: a.observer, Runtime: a.upstream, Store: a.store, Snapshotter: snapshotterOf(a.cfg), Sockets: []string{a.cfg.Listen.Endpoint.Path(), crio.Endpoint},
-			Locked: a.lock != nil, Began: a.startedAt, OnAction: a.history.note, Log: a.log.Named("reclaim"),
+			Locked: a.lock != nil, Began: a.startedAt, OnAction: a.history.note, Verdict: a.verdict, Log: a.log.Named("reclaim"),
 		})
 		a.evictor.Hold(&c)
 	}
@@ -317,6 +320,7 @@ func (a *agent) serve(ctx context.Context, inherited *handover.Inheritance) erro
 	}
 	if a.observer != nil {
 		parts.Go(func() error { a.watchShort(work); return nil })
+		parts.Go(func() error { a.pods.Run(work); return nil })
 	}
 	if a.limits != nil {
 		parts.Go(func() error { a.limits.Run(work); return nil })
@@ -340,7 +344,7 @@ func (a *agent) serve(ctx context.Context, inherited *handover.Inheritance) erro
 		parts.Go(func() error { return serveMetrics(work, a.cfg.Metrics.Address, a.values, a.log) })
 	}
 	if a.control != nil {
-		server := controlServer(answers{status: a.status, past: a.past, holders: a.holders, folders: a.folders, usage: a.observer.Usage, handOver: a.wishHandover, metrics: a.metrics, largest: du.NewFinder(a.observer.State, a.observer.Processes, a.observer.FilesystemOf).Find, evictor: a.evictor})
+		server := controlServer(answers{status: a.status, past: a.past, explain: a.explain, holders: a.holders, folders: a.folders, usage: a.observer.Usage, handOver: a.wishHandover, metrics: a.metrics, largest: du.NewFinder(a.observer.State, a.observer.Processes, a.observer.FilesystemOf).Find, evictor: a.evictor})
 		parts.Go(func() error { serveControl(server, a.control, a.log); return nil })
 		parts.Go(func() error { endControl(work, server); return nil })
 	}

@@ -129,14 +129,14 @@ func checkDisks(ctx context.Context, control string, locate locateFunc, s *kubel
 // don't allow that to their own identity, and little is lost then.
 func pageCheck(client kubeletapi.Client, s kubelet.Settings) doctor.Check {
 	return doctor.Check{Name: "pods of the kubelet", Run: func(ctx context.Context) doctor.Result {
-		const lost = "evictions stop if the API server is unreachable for 5 minutes"
+		const lost = "cleave's evictions stop if the API server is unreachable for 5 minutes"
 		switch _, err := client.Pods(ctx, s); {
 		case err == nil:
-			return doctor.Passed("the kubelet says which pods it has, also while the API server is away")
+			return doctor.Passed("the kubelet lists its pods, so cleave knows them without the API server")
 		case errors.Is(err, kubeletapi.ErrNotAllowed), errors.Is(err, kubeletapi.ErrNoCredentials), errors.Is(err, kubeletapi.ErrNoServer):
-			return doctor.Passed("the kubelet is not asked for its pods: %v; %s. A kubelet since 1.37, or a token that may get nodes/pods (crio.kubeletTokenFile), changes that", err, lost)
+			return doctor.Passed("the kubelet is not asked for its pods: %v; %s. To avoid that, use kubelet 1.37 or later, or set crio.kubeletTokenFile to a token with access to nodes/pods", err, lost)
 		default:
-			return doctor.Warned(fmt.Sprintf("ask the kubelet for its pods: %v; %s", err, lost), "look whether the kubelet answers on its own port")
+			return doctor.Warned(fmt.Sprintf("ask the kubelet for its pods: %v; %s", err, lost), "check that the kubelet answers on its own port")
 		}
 	}}
 }
@@ -213,7 +213,7 @@ func diskOf(fs fsstats.Filesystem) *kubelet.Disk {
 
 func checkRoot(context.Context) doctor.Result {
 	if os.Geteuid() != 0 {
-		return doctor.Failed("not root: most of what follows can't be looked at", "run `cleave doctor` as root")
+		return doctor.Failed("not root: most checks can't run", "run `cleave doctor` as root")
 	}
 	return doctor.Passed("running as root")
 }
@@ -255,7 +255,7 @@ func checkLayout(ctx context.Context, mode config.Mode, control string, locate l
 }
 
 // errPaths says that the configured paths can't be examined.
-var errPaths = errors.New("look at the configured paths")
+var errPaths = errors.New("check the configured paths")
 
 // layoutNow asks the running cleave for the layout; if none runs, it looks itself.
 func layoutNow(ctx context.Context, socket string, locate locateFunc) (layout fsstats.Layout, problem string, err error) {
@@ -275,14 +275,14 @@ func layoutNow(ctx context.Context, socket string, locate locateFunc) (layout fs
 
 func judgeSnapshotter(s *view.SnapshotterStatus) doctor.Result {
 	if len(s.Problems) == 0 {
-		return doctor.Passed("its roots are the right ones, containerd is recognised")
+		return doctor.Passed("roots and containerd verified")
 	}
 	return doctor.Failed(strings.Join(s.Problems, "; "), "`cleave snapshotter status` says more")
 }
 
 // judgeAway is the result for a layout with a missing root.
 func judgeAway(away view.RootAway) doctor.Result {
-	return doctor.Failed(fmt.Sprintf("it can't be told while a root of the split snapshotter is away: %s: %s", away.Path, away.Reason), away.Remedy)
+	return doctor.Failed(fmt.Sprintf("layout unknown, a root of the split snapshotter is unavailable: %s: %s", away.Path, away.Reason), away.Remedy)
 }
 
 func judgeLayout(layout fsstats.Layout, problem string) doctor.Result {

@@ -208,7 +208,7 @@ func TestPagesThatCantBeRead(t *testing.T) {
 		level doctor.Level
 		want  string
 	}{
-		{"it answers", answer(http.StatusOK), doctor.Pass, "says which pods it has"},
+		{"it answers", answer(http.StatusOK), doctor.Pass, "lists its pods"},
 		{"not allowed", answer(http.StatusForbidden), doctor.Pass, "crio.kubeletTokenFile"},
 		{"no server", kubelet.Settings{PID: os.Getpid(), Port: kubelet.Setting[int32]{Value: 1}}, doctor.Pass, "is not asked for its pods"},
 		{"broken", answer(http.StatusInternalServerError), doctor.Warn, "it answers 500"},

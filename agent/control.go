@@ -34,6 +34,7 @@ type answers struct {
 	past     func(context.Context) view.Past
 	holders  func(context.Context) (any, error)
 	folders  func(context.Context, view.FoldersRequest) (any, error)
+	explain  func(context.Context, evict.ExplainRequest) (any, error)
 	usage    func() observe.Usage
 	handOver func(context.Context) (any, error)
 	metrics  http.Handler
@@ -56,13 +57,14 @@ func controlServer(a answers) *http.Server {
 // routes are all routes that answer in JSON.
 func (a answers) routes() map[string]control.Func {
 	routes := map[string]control.Func{
-		"GET " + view.StatusPath:   control.Without(func(ctx context.Context) (any, error) { return a.status(ctx), nil }),
-		"GET " + view.PastPath:     control.Without(func(ctx context.Context) (any, error) { return a.past(ctx), nil }),
-		"GET " + observe.UsagePath: control.Without(func(context.Context) (any, error) { return a.usage(), nil }),
-		"GET " + view.HoldersPath:  control.Without(a.holders),
-		"POST " + view.FoldersPath: control.With(a.folders),
-		"POST " + pathHandover:     control.Without(a.handOver),
-		"POST " + du.Path:          control.With(a.largest),
+		"GET " + view.StatusPath:    control.Without(func(ctx context.Context) (any, error) { return a.status(ctx), nil }),
+		"GET " + view.PastPath:      control.Without(func(ctx context.Context) (any, error) { return a.past(ctx), nil }),
+		"GET " + observe.UsagePath:  control.Without(func(context.Context) (any, error) { return a.usage(), nil }),
+		"GET " + view.HoldersPath:   control.Without(a.holders),
+		"POST " + view.FoldersPath:  control.With(a.folders),
+		"POST " + pathHandover:      control.Without(a.handOver),
+		"POST " + evict.ExplainPath: control.With(a.explain),
+		"POST " + du.Path:           control.With(a.largest),
 	}
 	maps.Copy(routes, a.evictor.Routes())
 	return routes

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -26,10 +26,12 @@ const (
 
 // historyBook is the agent's side of the history.
 type historyBook struct {
-	// events are cleave's deletions and evictions that are not written yet.
+	// events are deletions and evictions that are not written yet.
 	events chan explain.Event
 	// early asks for a sample before its time.
 	early chan struct{}
+	// last is the newest deletion or eviction, also from before the start; nil if none is known.
+	last atomic.Pointer[view.LastAction]
 
 	// Only keepHistory uses these.
 	writer   *history.Writer
@@ -48,11 +50,21 @@ func (b *historyBook) note(e explain.Event) {
 	if !e.Marked() {
 		return
 	}
+	b.remember(e)
 	select {
 	case b.events <- e:
 	default:
 	}
 	b.wake()
+}
+
+// remember makes an event the last action, unless a later one is known.
+func (b *historyBook) remember(e explain.Event) {
+	for action := view.ActionOf(e); action != nil; {
+		if old := b.last.Load(); old != nil && old.At.After(e.At) || b.last.CompareAndSwap(old, action) {
+			return
+		}
+	}
 }
 
 func (b *historyBook) wake() {
@@ -103,6 +115,7 @@ func (a *agent) addHistory(ctx context.Context) (err error) {
 		if err != nil {
 			return err
 		}
+		b.remember(b.writer.LastAction())
 	}
 	p := a.observer.State()
 	s := view.Status{Mode: a.mode(), Filesystems: view.Filesystems(p), Stuck: view.StuckRoles(p), Kubelet: kubeletStatus(a.kubeletSettings(), p.Layout)}
@@ -117,7 +130,7 @@ func (a *agent) addHistory(ctx context.Context) (err error) {
 		b.runtime = peerOf(ctx, a.cfg.Runtime.Endpoint.Path())
 		b.runtimeStart = startOf(b.runtime)
 	}
-	return errors.Join(b.writer.Add(s.Samples(time.Now())), b.writeEvents(slices.Concat(a.starts(b.runtime), a.evicted.fresh())))
+	return errors.Join(b.writer.Add(s.Samples(time.Now())), b.writeEvents(a.starts(b.runtime)))
 }
 
 // writeEvents writes these events and the queued ones.

@@ -2,9 +2,7 @@ package agent
 
 import (
 	"bytes"
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -20,10 +18,8 @@ import (
 	"github.com/cleave-cri/cleave/kube"
 )
 
-// evictedEvery is how often the API server is asked for evicted pods while a filesystem is short,
-// and evictedAfter for how long after that: an eviction ends the shortage before the pod has
-// failed.
-const evictedEvery, evictedAfter = 30 * time.Second, 2 * time.Minute
+// evictedEvery is how often the API server is asked for evicted pods at most.
+const evictedEvery = 10 * time.Second
 
 // evictedBook has the pods that the kubelet has evicted because a disk was short, as far as the API
 // server still has them.
@@ -50,33 +46,12 @@ func (b *evictedBook) fresh() (out []explain.Event) {
 }
 
 func evictedEvent(e kube.Evicted) explain.Event {
-	return explain.Event{At: e.At, What: "evicted", Pod: e.Namespace + "/" + e.Name, UID: e.UID, Text: "by the kubelet: " + e.Message}
-}
-
-// last is the newest eviction, nil if none is known.
-func (b *evictedBook) last() *view.LastAction {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if len(b.list) == 0 {
-		return nil
-	}
-	e := slices.MaxFunc(b.list, func(a, b kube.Evicted) int { return a.At.Compare(b.At) })
-	short := "space" // the kubelet's message names the resource, not the signal
-	if strings.Contains(e.Message, "resource: inodes") {
-		short = "inodes"
-	}
-	return &view.LastAction{At: e.At, By: view.ByKubelet, Text: fmt.Sprintf("evicted %s/%s (short of %s)", e.Namespace, e.Name, short)}
+	return view.KubeletEviction(e.At, e.Namespace+"/"+e.Name, e.UID, e.Message)
 }
 
 // ask asks the API server with the kubelet's identity.
 func (b *evictedBook) ask(ctx context.Context, kubeconfig string, s *kubelet.Settings) ([]kube.Evicted, error) {
-	if s == nil {
-		return nil, errors.New("no kubelet was found")
-	}
-	if kubeconfig = cmp.Or(kubeconfig, s.Kubeconfig.Value); kubeconfig == "" {
-		return nil, errors.New("the kubelet has no API server")
-	}
-	client, err := kubeletapi.APIServer(kubeconfig, *s)
+	client, err := kubeletapi.Connect(kubeconfig, s)
 	if err != nil {
 		return nil, err
 	}
@@ -91,10 +66,13 @@ func (b *evictedBook) ask(ctx context.Context, kubeconfig string, s *kubelet.Set
 	return list, nil
 }
 
-func (b *evictedBook) due() bool {
+// due says whether to ask: a watched pod was evicted, and the time and message of that are missing.
+func (b *evictedBook) due(pods kube.View) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return time.Since(b.asked) >= evictedEvery
+	return time.Since(b.asked) >= evictedEvery && slices.ContainsFunc(pods.All(), func(k kube.Known) bool {
+		return k.Pod.Evicted && !slices.ContainsFunc(b.list, func(e kube.Evicted) bool { return e.UID == k.Pod.APIUID })
+	})
 }
 
 // past answers what happened on the node apart from cleave's decisions: evictions by the kubelet,
@@ -153,17 +131,4 @@ func (a *agent) kubeletSettings() *kubelet.Settings {
 		return a.evictor.Kubelet()
 	}
 	return a.kubelet.Load()
-}
-
-// last is the last thing that was done about a full disk, nil if none is known.
-func (a *agent) last() *view.LastAction {
-	theirs := a.evicted.last()
-	if a.evictor == nil {
-		return theirs
-	}
-	e := a.evictor.Last()
-	if e == nil || theirs != nil && theirs.At.After(e.At) {
-		return theirs
-	}
-	return &view.LastAction{At: e.At, By: view.ByCleave, Text: strings.TrimSpace(e.What + " " + e.Pod + " " + e.Text)}
 }

@@ -26,7 +26,7 @@ func (a *agent) openPlace() error {
 		return fmt.Errorf("take the place of %s: runtime.endpoint has to be %s, and is %s", place, want, a.cfg.Runtime.Endpoint)
 	}
 	if !a.listen.kept {
-		a.log.Warn("callers reach the runtime past cleave: its place is taken only with a socket of the service manager's, which outlasts this process; start cleave.socket, then cleave.service",
+		a.log.Warn("callers bypass cleave: its place is taken only with a socket of the service manager's, which outlasts this process; start cleave.socket, then cleave.service",
 			zap.String("socket", place))
 		return nil
 	}
@@ -73,13 +73,13 @@ func judgePlace(s view.PlaceStatus) doctor.Result {
 	past := s.Callers()
 	switch {
 	case s.Problem != "":
-		return doctor.Failed("new callers of "+s.Socket+" reach the runtime past cleave: "+s.Problem, "`systemctl restart cleave.socket cleave.service`")
+		return doctor.Failed("new clients of "+s.Socket+" bypass cleave: "+s.Problem, "`systemctl restart cleave.socket cleave.service`")
 	case past != "":
-		return doctor.Warned("connected to the runtime past cleave: "+past, view.RestartCallers)
+		return doctor.Warned("clients that bypass cleave: "+past, view.RestartCallers)
 	case s.PastUnknown != "":
-		return doctor.Warned("not known who is connected to the runtime past cleave: "+s.PastUnknown, "look whether the calls that `cleave status` counts grow")
+		return doctor.Warned("can't list the clients that bypass cleave: "+s.PastUnknown, "check that the call count in `cleave status` grows")
 	case !s.Taken:
 		return doctor.Warned("the runtime has made no socket at "+s.Socket, "start it")
 	}
-	return doctor.Passed("who looks for the runtime at %s reaches cleave", s.Socket)
+	return doctor.Passed("clients of %s reach cleave", s.Socket)
 }

@@ -24,10 +24,10 @@ func TestPlaceIsTold(t *testing.T) {
 	}{
 		{"taken", view.PlaceStatus{Socket: socket, Taken: true}, doctor.Pass, socket},
 		{"no runtime", view.PlaceStatus{Socket: socket}, doctor.Warn, socket},
-		{"a problem", view.PlaceStatus{Socket: socket, Problem: "read-only file system"}, doctor.Fail, "past cleave: read-only file system"},
+		{"a problem", view.PlaceStatus{Socket: socket, Problem: "read-only file system"}, doctor.Fail, "bypass cleave: read-only file system"},
 		{"a kubelet was quicker", view.PlaceStatus{Socket: socket, Taken: true, Past: []unixsock.Caller{{PID: 7, Name: "k3s-server"}}},
-			doctor.Warn, "past cleave: k3s-server (pid 7)"},
-		{"a kernel that does not say", view.PlaceStatus{Socket: socket, Taken: true, PastUnknown: "protocol not supported"}, doctor.Warn, "past cleave: protocol not supported"},
+			doctor.Warn, "bypass cleave: k3s-server (pid 7)"},
+		{"a kernel that does not say", view.PlaceStatus{Socket: socket, Taken: true, PastUnknown: "protocol not supported"}, doctor.Warn, "bypass cleave: protocol not supported"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()

@@ -23,7 +23,7 @@ const (
 	shortEvery, searchEvery = time.Second, 10 * time.Second
 	// rankedHolders is how many holders of a filesystem are listed.
 	rankedHolders = 10
-	// lookWait is how long an answer waits for folders that are being looked for.
+	// lookWait is how long an answer waits for pods, and for folders that are being looked for.
 	lookWait = 300 * time.Millisecond
 )
 
@@ -31,7 +31,13 @@ const (
 func (a *agent) addVerdict(ctx context.Context, s *view.Status, p *observe.NodeState) {
 	s.Kubelet = kubeletStatus(a.kubeletSettings(), p.Layout)
 	s.Short = view.Shortages(s.Filesystems, s.Kubelet.Thresholds)
-	s.Last = a.last()
+	s.Last = a.history.last.Load()
+	if len(s.Short) > 0 {
+		a.wantPods(ctx, lookWait)
+	}
+	if ranking, err := a.kubeletRanking(); err == nil { // `cleave explain` shows the error
+		s.Kubelet.Next = ranking.Next()
+	}
 	if s.Holders = a.ranked(s.Short, s.Filesystems); len(s.Short) == 0 {
 		return
 	}
@@ -49,6 +55,13 @@ func (a *agent) addVerdict(ctx context.Context, s *view.Status, p *observe.NodeS
 			}
 		}
 	}
+}
+
+// verdict is an [evict.Verdict].
+func (a *agent) verdict(role fsstats.Role, inodes bool, available uint64) (short, who string) {
+	p := a.observer.State()
+	s := view.Status{Filesystems: view.Filesystems(p), Kubelet: kubeletStatus(a.kubeletSettings(), p.Layout), Holders: a.observer.Holders()}
+	return s.Describe(role, inodes, available)
 }
 
 // largestImages are the images with which most comes free on a filesystem.
@@ -75,7 +88,7 @@ func kubeletStatus(settings *kubelet.Settings, layout fsstats.Layout) *view.Kube
 	if settings == nil {
 		return &view.KubeletStatus{Thresholds: view.DefaultThresholds()}
 	}
-	s := &view.KubeletStatus{PID: settings.PID}
+	s := &view.KubeletStatus{PID: settings.PID, SeesContainerFS: settings.SeesContainerFS()}
 	thresholds, err := evict.KubeletThresholds(*settings, layout)
 	if err != nil {
 		s.Thresholds = view.DefaultThresholds() // `cleave doctor` says what is wrong with its settings
@@ -92,16 +105,23 @@ func kubeletStatus(settings *kubelet.Settings, layout fsstats.Layout) *view.Kube
 // until ctx ends.
 func (a *agent) watchShort(ctx context.Context) {
 	early := time.Now().Add(time.Minute)
-	var next, lastShort time.Time
+	var next time.Time
 	for was := 0; ; {
 		p := a.observer.State()
 		filesystems := view.Filesystems(p)
 		short := view.Shortages(filesystems, kubeletStatus(a.kubeletSettings(), p.Layout).Thresholds)
 		if len(short) > was {
 			a.history.wake() // the peak may be over before the next sample
+			next = time.Time{}
 		}
 		if was = len(short); was > 0 {
-			lastShort = time.Now()
+			a.wantPods(ctx, 0) // the watch outlasts the shortage, which ends before the pod has failed
+		}
+		if a.evicted.due(a.kubePods()) {
+			_, _ = a.evicted.ask(ctx, a.cfg.Reclaim.Kubeconfig, a.kubeletSettings()) //nolint:errcheck // it is due again
+		}
+		for _, e := range a.evicted.fresh() {
+			a.history.note(e)
 		}
 		due := time.Now().After(next)
 		if a.evictor == nil && (due || a.kubelet.Load() == nil && time.Now().Before(early)) {
@@ -109,9 +129,6 @@ func (a *agent) watchShort(ctx context.Context) {
 		}
 		if due {
 			next = time.Now().Add(searchEvery)
-			if time.Since(lastShort) < evictedAfter && a.evicted.due() {
-				_, _ = a.evicted.ask(ctx, a.cfg.Reclaim.Kubeconfig, a.kubeletSettings()) //nolint:errcheck // the status then has no last eviction
-			}
 			if len(short) > 0 {
 				a.lookIntoLargest(ctx, short, a.ranked(short, filesystems))
 			}

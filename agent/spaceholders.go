@@ -14,7 +14,8 @@ import (
 const listedMost = 100
 
 // holders lists all holders, with the largest images.
-func (a *agent) holders(context.Context) (any, error) {
+func (a *agent) holders(ctx context.Context) (any, error) {
+	a.wantPods(ctx, 0) // the page also shows the eviction order
 	all := a.observer.Holders()
 	for i, h := range all {
 		if h.Name == observe.HolderImages && h.UID == "" {

@@ -76,7 +76,7 @@ func runOne(ctx context.Context, c Check) Result {
 	go func() {
 		defer func() {
 			if p := recover(); p != nil {
-				done <- Failed(fmt.Sprintf("the check itself broke: %v", p), "report this as a bug of cleave")
+				done <- Failed(fmt.Sprintf("the check panicked: %v", p), "report this as a bug of cleave")
 			}
 		}()
 		done <- c.Run(ctx)

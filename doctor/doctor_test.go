@@ -51,7 +51,7 @@ func TestRunGoesOnAfterABadCheck(t *testing.T) {
 		close(hang)
 		want := []Result{
 			{"good", Pass, "2 of 2", ""},
-			{"breaks", Fail, "the check itself broke: oops", "report this as a bug of cleave"},
+			{"breaks", Fail, "the check panicked: oops", "report this as a bug of cleave"},
 			{"hangs", Fail, "no result within 10s", "look for a file system or a runtime that hangs"},
 			{"warns", Warn, "hm", "look"},
 		}

@@ -83,6 +83,15 @@ func TestWhyThisOneAndNotThatOne(t *testing.T) {
 	barred.Verdict, barred.Decision.Hold, barred.Decision.NoVictim = nil, nil, "BreakStorms"
 	barred.Decision.Barred = []engine.Bar{{UID: "greedy", Owner: "ReplicaSet shop/greedy", Why: engine.OwnerPerHour, Went: 4, Until: noon.Add(time.Hour)}}
 	limit := record.Record{Decider: "kubelet", Input: r.Input, Decision: engine.Decision{Outcome: engine.OverLimit, Rule: "SYN-18", Limits: []engine.Eviction{{UID: "last", Cause: engine.EmptyDirLimit, Subject: "v", Limit: *quantity(t, "1Gi")}}}}
+	early := full(t, engine.Cleave())
+	early.Input.Summary.NodeFS.AvailableBytes, early.Decision.Threshold.Value = ptr(uint64(11*gib)), engine.Value{Quantity: quantity(t, "12884901889")}
+	inodes := full(t, engine.Options{})
+	inodes.Config.Thresholds = []engine.Threshold{{Signal: engine.NodeFSInodesFree, Value: engine.Value{Share: 0.05}}}
+	inodes.Input.Summary.NodeFS.Inodes, inodes.Input.Summary.NodeFS.InodesFree = ptr(uint64(1000)), ptr(uint64(7))
+	for _, p := range inodes.Input.Summary.Pods {
+		p.Volumes[0].InodesUsed = ptr(*p.Volumes[0].UsedBytes / gib)
+	}
+	inodes.Next, inodes.Decision = inodes.Config.Sync(inodes.State, inodes.Input)
 	var out strings.Builder
 	for _, tc := range []struct {
 		name, pod string
@@ -90,6 +99,7 @@ func TestWhyThisOneAndNotThatOne(t *testing.T) {
 	}{
 		{"kubelet", "", r}, {"kubelet, --pod static", "static", r}, {"kubelet, --pod shop/behaved", "shop/behaved", r}, {"kubelet, --pod other", "other", r},
 		{"the reclaim was enough", "greedy", cleave}, {"held", "", held}, {"barred", "", barred}, {"limit", "", limit},
+		{"early", "greedy", early}, {"inodes", "", inodes},
 	} {
 		out.WriteString("# " + tc.name + "\n" + strings.Join(Sentences(tc.r, tc.pod), "\n") + "\n\n")
 	}
@@ -120,9 +130,9 @@ func TestIfShort(t *testing.T) {
 	}
 	r.Decision = list[0]
 	for pod, want := range map[string][]string{
-		"":             {"nodefs.available has 40.0Gi available of 100.0Gi; the threshold is 10.0Gi, a hard one.", "shop/greedy would go first: it is number 2 of 7. It uses 30.0Gi"},
-		"shop/behaved": {"nodefs.available has 40.0Gi", "Not shop/behaved, number 7: it uses 50.0Gi, not more than it requests (RANK-9)."},
-		"static":       {"nodefs.available has 40.0Gi", "Not shop/static, number 1: it never goes"},
+		"":             {"nodefs.available: 40.0Gi free of 100.0Gi; pods are evicted below 10.0Gi.", "shop/greedy would be evicted first (rank 2 of 7). It uses 30.0Gi"},
+		"shop/behaved": {"nodefs.available: 40.0Gi", "shop/behaved stays (rank 7): it uses 50.0Gi, within its request."},
+		"static":       {"nodefs.available: 40.0Gi", "shop/static stays (rank 1): static and critical"},
 	} {
 		got := IfShort(r, pod)
 		if len(got) < len(want) {
@@ -138,7 +148,7 @@ func TestIfShort(t *testing.T) {
 	if got := IfShort(r, "other"); got != nil {
 		t.Errorf("of a pod that is not there: %q", got)
 	}
-	if s := Standing(r, "last"); s != "It uses 1.0Gi, 1.0Gi more than it requests (RANK-9), at priority 0." {
+	if s := Standing(r, "last"); s != "It uses 1.0Gi without a request, at priority 0." {
 		t.Errorf("last: %q", s)
 	}
 }
@@ -184,7 +194,7 @@ func TestReplayFiles(t *testing.T) {
 		t.Errorf("%v, %s", err, &out)
 	}
 	out.Reset()
-	if err := Explain(&out, file, ""); err != nil || !strings.Contains(out.String(), "shop/greedy goes") {
+	if err := Explain(&out, file, ""); err != nil || !strings.Contains(out.String(), "shop/greedy would be evicted first") {
 		t.Errorf("%v, %s", err, &out)
 	}
 	if err := Explain(&out, file, "absent"); err == nil || !strings.Contains(err.Error(), `no record with a pod "absent"`) {
@@ -265,13 +275,14 @@ func quantity(t *testing.T, s string) *resource.Quantity {
 func TestForeseenWithoutAFigure(t *testing.T) {
 	t.Parallel()
 	r := full(t, engine.Cleave())
+	r.Input.Summary.NodeFS.AvailableBytes = ptr(uint64(11 * gib))
 	r.Decision = engine.Decision{Outcome: engine.Foreseen, Threshold: r.Config.Thresholds[0]}
 	got := Sentences(r, "")
-	if len(got) == 0 || !strings.Contains(got[0], "was falling; soon it would be below 10.0Gi") {
+	if len(got) == 0 || !strings.Contains(got[0], "below 10.0Gi, expected soon") {
 		t.Errorf("%q", got)
 	}
 	r.Decision.Coming = []engine.Coming{{In: 7 * time.Second}}
-	if got := Sentences(r, ""); !strings.Contains(got[0], "was falling; in 7s it would be below 10.0Gi") {
+	if got := Sentences(r, ""); !strings.Contains(got[0], "below 10.0Gi, expected in 7s") {
 		t.Errorf("%q", got)
 	}
 }
@@ -305,7 +316,7 @@ func TestInodesLessBytes_RANK16(t *testing.T) {
 	}
 	got := story(engine.Options{})
 	for _, want := range []string{
-		"less the bytes that it requests, -10737413240 (RANK-16)", "less the bytes that it requests that is -21474832480, of a -10737413240 (RANK-16)",
+		"It uses 5000 inodes (the kubelet subtracts its request of 10.0Gi", "it uses 4000 inodes (the kubelet subtracts its request of 20.0Gi",
 	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("no %q in\n%s", want, got)
@@ -314,7 +325,7 @@ func TestInodesLessBytes_RANK16(t *testing.T) {
 	if strings.Contains(got, "-10737413240 inodes") {
 		t.Errorf("bytes are told as inodes:\n%s", got)
 	}
-	if got := story(engine.Cleave()); strings.Contains(got, "RANK-16") {
+	if got := story(engine.Cleave()); strings.Contains(got, "request") {
 		t.Errorf("the profile does without:\n%s", got)
 	}
 }

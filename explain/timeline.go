@@ -24,6 +24,8 @@ type Event struct {
 	UID string `json:"uid,omitempty"`
 	// Text is the description.
 	Text string `json:"text"`
+	// Rule is the rule or the option of the engine behind a decision.
+	Rule string `json:"rule,omitempty"`
 	// FreedBytes is what a reclaim has freed.
 	FreedBytes int64 `json:"freedBytes,omitempty"`
 	// Deleted is how many things it has deleted.
@@ -78,7 +80,7 @@ func VisitTimeline(file string, since time.Time, pod string, visit func(record.R
 		err = nil
 	}
 	if errors.Is(err, os.ErrNotExist) {
-		err = fmt.Errorf("%w: cleave records there with reclaim.enabled; name another file", err)
+		err = fmt.Errorf("%w: decisions are recorded only with reclaim.enabled", err)
 	}
 	t.Note = strings.TrimSpace(note.String())
 	slices.SortStableFunc(t.Events, func(a, b Event) int { return a.At.Compare(b.At) })
@@ -100,7 +102,7 @@ func Events(r record.Record) (out []Event) {
 		}
 		add(r.Input.Now, "collected", text)
 	} else {
-		add(r.Input.Now, string(d.Outcome), situation(r))
+		out = append(out, Event{At: r.Input.Now, What: string(d.Outcome), Text: situation(r) + spared(r), Rule: d.Rule})
 	}
 	for _, s := range r.Steps {
 		add(r.Input.Now, "reclaimed", stepText(s))
@@ -126,22 +128,16 @@ func Events(r record.Record) (out []Event) {
 	return out
 }
 
-// situation describes the shortage.
-func situation(r record.Record) string {
-	d := r.Decision
-	if d.Outcome != engine.Pressure && d.Outcome != engine.Foreseen {
-		return d.Rule
+// spared says why a shortage that reclaim did not end has evicted no pod.
+func spared(r record.Record) string {
+	switch d := r.Decision; {
+	case d.Outcome != engine.Pressure, len(r.Evicted) > 0, r.Verdict != nil && r.Verdict.Resolved:
+	case d.Victim != nil:
+		return fmt.Sprintf("; %s/%s would be evicted", d.Victim.Namespace, d.Victim.Name)
+	case d.NoVictim != "":
+		return "; no pod is evicted: " + NoVictim(d)
 	}
-	text := d.Threshold.String()
-	if r.Input.Summary != nil {
-		if o, ok := r.Input.Summary.Observe()[d.Threshold.Signal]; ok {
-			text += fmt.Sprintf(", %s of %s available", amount(d.Threshold.Signal, o.Available), amount(d.Threshold.Signal, o.Capacity))
-		}
-	}
-	if d.Outcome == engine.Pressure && d.Victim != nil && len(r.Evicted) == 0 && (r.Verdict == nil || !r.Verdict.Resolved) {
-		text += fmt.Sprintf("; %s/%s would go", d.Victim.Namespace, d.Victim.Name)
-	}
-	return text
+	return ""
 }
 
 func stepText(s record.Step) string {
@@ -160,28 +156,28 @@ func stepText(s record.Step) string {
 		}
 	}
 	if len(s.Items) == 0 {
-		return fmt.Sprintf("%s: nothing could go", s.Kind)
+		return fmt.Sprintf("%s: nothing to delete", s.Kind)
 	}
-	text := fmt.Sprintf("%s: %d of %d gone, %s freed, %s expected", s.Kind, gone, len(s.Items), page.Bytes(uint64(max(0, gained))), page.Bytes(uint64(max(0, expected))))
+	text := fmt.Sprintf("%s: %d of %d deleted, %s freed, %s expected", s.Kind, gone, len(s.Items), size(gained), size(expected))
 	if failed > 0 {
-		text += fmt.Sprintf(", %d could not go", failed)
+		text += fmt.Sprintf(", %d failed", failed)
 	}
 	return text
 }
 
 func evictionText(r record.Record, gone record.Evicted) string {
 	d := r.Decision
-	text := "by " + string(d.Threshold.Signal)
+	text := "for " + string(d.Threshold.Signal)
 	for _, e := range slices.Concat(d.Limits, d.Further) {
 		if e.UID == gone.UID {
-			text = "by " + string(e.Cause)
+			text = "for " + string(e.Cause)
 		}
 	}
 	if gone.ExpectedBytes != nil {
-		text += fmt.Sprintf(", had %s there", page.Bytes(uint64(max(0, *gone.ExpectedBytes))))
+		text += fmt.Sprintf(", used %s", size(*gone.ExpectedBytes))
 	}
 	if gone.Error != "" {
-		text += ", stays: " + gone.Error
+		text += ", eviction failed: " + gone.Error
 	}
 	return text
 }
@@ -191,24 +187,24 @@ func departureText(r record.Record) (what, text string) {
 	gone := r.Departure
 	if gone.Cause == engine.CameBack {
 		if gone.Error != "" {
-			return "waits", "waits, because an earlier pod of its owner was evicted; it could not be turned away: " + gone.Error
+			return "waits", "held back because its owner's last pod was evicted; evicting it failed: " + gone.Error
 		}
-		return "turned away", "turned away before it started, because an earlier pod of its owner was evicted"
+		return "turned away", "turned away before it started: its owner's last pod was evicted"
 	}
-	after := fmt.Sprintf("told at %s", gone.Told.UTC().Format(time.RFC3339))
+	after := fmt.Sprintf("after its eviction at %s", gone.Told.UTC().Format(time.RFC3339))
 	if took := r.Input.Now.Sub(gone.Told); took >= 0 && took < 24*time.Hour { // otherwise the clock was set
-		after = fmt.Sprintf("%s after it was told", took.Round(100*time.Millisecond))
+		after = fmt.Sprintf("%s after its eviction", took.Round(100*time.Millisecond))
 	}
 	if gone.Error != "" {
-		return "stays", after + ": " + gone.Error
+		return "stays", "still running " + after + ": " + gone.Error
 	}
 	if gone.ActualBytes != nil {
-		after += fmt.Sprintf("; %s more available", page.Bytes(uint64(max(0, *gone.ActualBytes))))
+		after += fmt.Sprintf("; %s freed", size(*gone.ActualBytes))
 	}
 	if gone.ExpectedBytes != nil {
-		after += fmt.Sprintf(", had %s there", page.Bytes(uint64(max(0, *gone.ExpectedBytes))))
+		after += fmt.Sprintf(", %s expected", size(*gone.ExpectedBytes))
 	}
-	return "gone", after
+	return "gone", "ended " + after
 }
 
 // leastTogether is from how many foreseen shortages in a row they are one line.
@@ -219,11 +215,11 @@ func together(events []Event) (out []Event) {
 	for len(events) > 0 {
 		run, times, freed, threshold := 0, 0, int64(0), ""
 		for _, e := range events {
-			about, _, _ := strings.Cut(e.Text, ",")
+			about, _, _ := strings.Cut(e.Text, ":")
 			if e.What == string(engine.Foreseen) && (threshold == "" || about == threshold) {
 				threshold = about
 				times++
-			} else if run == 0 || e.What != "reclaimed" && e.What != "enough" {
+			} else if run == 0 || e.What != "reclaimed" && e.What != "enough" && e.What != string(engine.Calm) {
 				break
 			}
 			freed += e.FreedBytes
@@ -234,7 +230,7 @@ func together(events []Event) (out []Event) {
 			out = append(out, events[:run]...)
 		} else {
 			one := events[0]
-			one.Text = fmt.Sprintf("%s, %d times until %s, %s freed in all", threshold, times, events[run-1].At.UTC().Format(time.TimeOnly), page.Bytes(uint64(max(0, freed))))
+			one.Text = fmt.Sprintf("%s: nearly short %d times until %s, %s freed in all", threshold, times, events[run-1].At.UTC().Format(time.TimeOnly), size(freed))
 			out = append(out, one)
 		}
 		events = events[run:]
@@ -269,7 +265,7 @@ func (e Event) concerns(since time.Time, pod string) bool {
 func (t Timeline) WriteText(w io.Writer, _ time.Time) error {
 	out := page.NewWriter(w)
 	if len(t.Events) == 0 {
-		out.Printf("Nothing is recorded for that.\n")
+		out.Printf("No events found.\n")
 	}
 	var last time.Time
 	for _, e := range together(t.Events) {

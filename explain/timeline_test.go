@@ -60,11 +60,11 @@ func TestTimeline(t *testing.T) {
 	}
 	for _, want := range []string{
 		"2026-05-01T11:00:00Z  collected  unused images, on request\n",
-		"                      reclaimed  " + string(engine.UnusedImages) + ": 1 of 2 gone, 1.0Mi freed, 2.0Mi expected, 1 could not go\n",
+		"                      reclaimed  " + string(engine.UnusedImages) + ": 1 of 2 deleted, 1.0Mi freed, 2.0Mi expected, 1 failed\n",
 		"2026-05-01T12:00:00Z  pressure   nodefs.available",
-		"                      reclaimed  " + string(engine.DeadContainers) + ": nothing could go\n",
-		"2026-05-01T12:00:01Z  evicted    shop/web by nodefs.available, had 3.0Gi there\n",
-		"2026-05-01T12:00:02Z  evicted    u9 by nodefs.available\n",
+		"                      reclaimed  " + string(engine.DeadContainers) + ": nothing to delete\n",
+		"2026-05-01T12:00:01Z  evicted    shop/web for nodefs.available, used 3.0Gi\n",
+		"2026-05-01T12:00:02Z  evicted    u9 for nodefs.available\n",
 	} {
 		if !strings.Contains(got.String(), want) {
 			t.Errorf("%q is missing:\n%s", want, got.String())
@@ -130,10 +130,10 @@ func TestDepartures(t *testing.T) {
 		what, text       string
 		sentence         string
 	}{
-		{"gone", bytes(3 << 30), bytes(1 << 30), "", "gone", "1.5s after it was told; 1.0Gi more available, had 3.0Gi there", "shop/web, evicted by nodefs.available, is gone, 1.5s after"},
-		{"others wrote more", bytes(3 << 30), bytes(-5), "", "gone", "1.5s after it was told; 0 more available, had 3.0Gi there", "is gone"},
-		{"not measured", nil, nil, "", "gone", "1.5s after it was told", "is gone"},
-		{"stays", bytes(3 << 30), nil, "the API server is away", "stays", "1.5s after it was told: the API server is away", "shop/web, evicted by nodefs.available, stays, 1.5s after"},
+		{"gone", bytes(3 << 30), bytes(1 << 30), "", "gone", "ended 1.5s after its eviction; 1.0Gi freed, 3.0Gi expected", "shop/web, evicted for nodefs.available, ended 1.5s after"},
+		{"others wrote more", bytes(3 << 30), bytes(-5), "", "gone", "ended 1.5s after its eviction; 0 freed, 3.0Gi expected", "ended"},
+		{"not measured", nil, nil, "", "gone", "ended 1.5s after its eviction", "ended"},
+		{"stays", bytes(3 << 30), nil, "the API server is away", "stays", "still running 1.5s after its eviction: the API server is away", "shop/web, evicted for nodefs.available, still running 1.5s after"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
@@ -150,7 +150,7 @@ func TestDepartures(t *testing.T) {
 				}
 			}
 			d.Told = r.Input.Now.Add(time.Hour) // the clock was set back
-			if _, got := departureText(r); !strings.HasPrefix(got, "told at 2026-05-01T13:00:01Z") {
+			if _, got := departureText(r); !strings.Contains(got, "after its eviction at 2026-05-01T13:00:01Z") {
 				t.Errorf("it says %q", got)
 			}
 			if got := Sentences(r, "other"); len(got) != 0 {
@@ -214,14 +214,14 @@ func TestManyForeseenAreOneLine(t *testing.T) {
 	var line Timeline
 	for i := range 4 {
 		now := at.Add(time.Duration(i) * time.Minute)
-		line.Events = append(line.Events, Event{At: now, What: "foreseen", Text: "nodefs.available < 10%, 9 of 80 available"}, Event{At: now, What: "reclaimed", Text: "unused images", FreedBytes: 1 << 20})
+		line.Events = append(line.Events, Event{At: now, What: "foreseen", Text: "nodefs.available: 9 free of 80"}, Event{At: now, What: "reclaimed", Text: "unused images", FreedBytes: 1 << 20}, Event{At: now, What: "calm"})
 	}
-	line.Events = append(line.Events, Event{At: at.Add(time.Hour), What: "foreseen", Text: "nodefs.available < 10%"}, Event{At: at.Add(time.Hour), What: "evicted", Pod: "shop/web", Text: "by it"})
+	line.Events = append(line.Events, Event{At: at.Add(time.Hour), What: "foreseen", Text: "nodefs.available: 8 free of 80"}, Event{At: at.Add(time.Hour), What: "evicted", Pod: "shop/web", Text: "by it"})
 	var out strings.Builder
 	if err := line.WriteText(&out, at); err != nil {
 		t.Fatal(err)
 	}
-	want := `2026-01-02T03:04:05Z  foreseen   nodefs.available < 10%, 5 times until 04:04:05, 4.0Mi freed in all
+	want := `2026-01-02T03:04:05Z  foreseen   nodefs.available: nearly short 5 times until 04:04:05, 4.0Mi freed in all
 2026-01-02T04:04:05Z  evicted    shop/web by it
 `
 	if out.String() != want {

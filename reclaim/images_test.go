@@ -461,7 +461,7 @@ func TestPage(t *testing.T) {
 	if err := reclaim.Page(&plan, step); err != nil {
 		t.Fatal(err)
 	}
-	want := "  " + id + "  GAP-25  1.5Gi\nunused images: 1 to delete, to free 1.5Gi\n"
+	want := "  " + id + "  unused  1.5Gi\nunused images: 1 to delete, to free 1.5Gi\n"
 	if plan.String() != want {
 		t.Errorf("the plan:\n%swant:\n%s", plan.String(), want)
 	}

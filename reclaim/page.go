@@ -21,7 +21,7 @@ func Page(w io.Writer, step record.Step) error {
 			size = amount(*item.ExpectedBytes)
 			expected += *item.ExpectedBytes
 		}
-		out.Printf("  %s  %s  %s", item.ID, item.Rule, size)
+		out.Printf("  %s  %s  %s", item.ID, item.Reason(), size)
 		if item.ActualBytes != nil {
 			actual += *item.ActualBytes
 			out.Printf("  freed %s", amount(*item.ActualBytes))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -101,6 +102,10 @@ func (s *Store) checkOneSnapshotter(ctx context.Context) doctor.Result {
 	if len(counts) <= 1 {
 		return doctor.Passed("all containers use one snapshotter")
 	}
-	return doctor.Warned(fmt.Sprintf("containers use %d snapshotters: %v", len(counts), counts),
-		"set one snapshotter for all runtimes in containerd's configuration; containerd reports 0 bytes for the others, cleave corrects that")
+	var uses []string
+	for _, name := range slices.Sorted(maps.Keys(counts)) {
+		uses = append(uses, fmt.Sprintf("%d on %s", counts[name], name))
+	}
+	return doctor.Warned(fmt.Sprintf("containers use %d snapshotters: %s", len(counts), strings.Join(uses, ", ")),
+		"set one snapshotter for all runtimes in containerd's configuration, and recreate the other pods to move them")
 }

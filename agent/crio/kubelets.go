@@ -152,7 +152,7 @@ func refusal(v kubelet.Version, statsFromCRI, separateGC bool) string {
 	case statsFromCRI:
 		return "its feature gate " + kubelet.GateStatsFromCRI + " is on, so it measures only one disk: switch the gate off, or use mode cri"
 	case !separateGC:
-		return "its feature gate " + kubelet.GateSeparateDiskGC + " is off, so it evicts nothing on two disks (LAY-14): switch the gate on, or use mode cri"
+		return "its feature gate " + kubelet.GateSeparateDiskGC + " is off, so it evicts nothing on two disks: switch the gate on, or use mode cri" // LAY-14
 	case !v.Known():
 		return "its version is unknown, and an old version would act on the wrong disk: use mode cri"
 	case !v.ProvedWithCRIO():

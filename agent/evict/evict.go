@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math"
 	"path/filepath"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -93,9 +92,11 @@ type Options struct {
 	Locked bool
 	// Began is when this process started.
 	Began time.Time
-	// OnAction, unless nil, is told each deletion and eviction. It must not block.
+	// OnAction, unless nil, gets the events of each pass that acted. It must not block.
 	OnAction func(explain.Event)
-	Log      *zap.Logger
+	// Verdict words the events for the cluster. It must not block.
+	Verdict Verdict
+	Log     *zap.Logger
 }
 
 // Evictor keeps the node's disks from filling up: it reclaims, and evicts pods.
@@ -132,8 +133,7 @@ type Evictor struct {
 	state     atomic.Pointer[engine.State]
 	decidedBy atomic.Pointer[engine.Config]
 	refused   refusedPods
-	// last is the last deletion or eviction since the start, nil before one.
-	last atomic.Pointer[explain.Event]
+	verdict   Verdict
 	// onAction is Options.OnAction.
 	onAction func(explain.Event)
 	// acts says that this process deletes and evicts, not its predecessor or successor.
@@ -200,7 +200,7 @@ func New(o Options) *Evictor {
 		parts.Evictor = d
 		parts.Remains = d.remainsOf
 	}
-	d.onAction = o.OnAction
+	d.onAction, d.verdict = o.OnAction, o.Verdict
 	d.loop = loop.New(parts)
 	d.openState()
 	return d
@@ -231,7 +231,7 @@ func (d *Evictor) openState() {
 		}
 	}
 	if err != nil {
-		why := fmt.Sprintf("cleave can't keep its state in %s: %v; make room there or have it mounted to be written to, or choose another folder (stateDir) and restart cleave", d.cfg.StateDir, err)
+		why := fmt.Sprintf("cleave can't keep its state in %s: %v; free space there or mount it read-write, or choose another folder (stateDir) and restart cleave", d.cfg.StateDir, err)
 		if old := d.off.Swap(&why); old == nil || *old != why {
 			d.log.Error("reclaim and eviction are off, calls are still served", zap.String("reason", why))
 		}
@@ -415,7 +415,7 @@ func (d *Evictor) openRecorder() error {
 }
 
 func (d *Evictor) record(r record.Record, acted bool) {
-	for _, e := range eventsOf(r, !d.reportsOnly()) {
+	for _, e := range eventsOf(r, !d.reportsOnly(), d.verdict) {
 		d.sendEvent(e)
 	}
 	if recorder := d.recorder.Load(); recorder != nil {
@@ -425,17 +425,11 @@ func (d *Evictor) record(r record.Record, acted bool) {
 		return
 	}
 	for _, e := range explain.Events(r) {
-		if slices.Contains([]string{"reclaimed", "evicted", "gone"}, e.What) {
-			d.last.Store(&e)
-			if d.onAction != nil {
-				d.onAction(e)
-			}
+		if d.onAction != nil {
+			d.onAction(e)
 		}
 	}
 }
-
-// Last is the last deletion or eviction since the start, nil before one.
-func (d *Evictor) Last() *explain.Event { return d.last.Load() }
 
 // sendEvent passes an event to the cluster, if it is known and events are configured.
 func (d *Evictor) sendEvent(e report.Event) {

@@ -46,7 +46,7 @@ func (d *Evictor) Evict(ctx context.Context, e engine.Eviction, hard bool) (gain
 		return nil, fmt.Errorf("evict %s/%s: %w: the API server knows no pod with UID %s any more", e.Namespace, e.Name, loop.ErrGone, e.UID)
 	}
 	ref := report.PodRef{Namespace: e.Namespace, Name: e.Name, UID: e.UID}
-	d.sendEvent(report.Event{Reason: report.Evicting, Warning: true, Pod: &ref, Note: evictionNote(e, hard)})
+	d.sendEvent(report.Event{Reason: report.Evicting, Warning: true, Pod: &ref, Note: evictionNote(e, d.verdict)})
 	evictor := evict.New(c.client, evict.Options{Bytes: d.bytesBack(engine.Signal(e.Cause))})
 	outcome, err := evictor.Evict(ctx, evict.Order{Pod: *known.Pod, Hard: hard, MaxGraceSeconds: s.EvictionMaxPodGraceSeconds.Value})
 	if errors.Is(err, evict.ErrBudget) {

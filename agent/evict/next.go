@@ -20,9 +20,9 @@ import (
 	"github.com/cleave-cri/cleave/explain"
 )
 
-// pathExplain says which pod would be evicted, and why: an [ExplainRequest], answered with an
+// ExplainPath says which pod would be evicted, and why: an [ExplainRequest], answered with an
 // [Explained].
-const pathExplain = "/v1/explain"
+const ExplainPath = "/v1/explain"
 
 // NextPods are the pods that would be evicted first if a filesystem were short and nothing could be
 // reclaimed.
@@ -36,6 +36,11 @@ type NextPods struct {
 	// Pods are the pods that may be evicted, in order; at most shownPods of them, and Count all.
 	Pods  []NextPod `json:"pods,omitempty"`
 	Count int       `json:"count,omitempty"`
+	// RequestBytes are the requests of all pods that are within theirs, by UID. These rank last, so
+	// Pods may not have them.
+	RequestBytes map[string]uint64 `json:"requestBytes,omitempty"`
+	// Tied says that the first two rank the same, and that the kubelet picks at random (RANK-12).
+	Tied bool `json:"tied,omitempty"`
 	// NoVictim is the reason why no pod would be evicted. It is empty if the first of Pods would be.
 	NoVictim string `json:"nobody,omitempty"`
 }
@@ -57,7 +62,7 @@ type NextPod struct {
 func next(records []record.Record) (out []NextPods) {
 	for _, r := range records {
 		d := r.Decision
-		n := NextPods{Signal: d.Threshold.Signal, Threshold: d.Threshold.String(), NoVictim: explain.NoVictim(d)}
+		n := NextPods{Signal: d.Threshold.Signal, Threshold: d.Threshold.String(), NoVictim: explain.NoVictim(d), RequestBytes: map[string]uint64{}}
 		if o, ok := r.Input.Summary.Observe()[n.Signal]; ok {
 			want := d.Threshold.Value.Of(o.Capacity)
 			n.Met = want.Cmp(*resource.NewQuantity(o.Available, resource.BinarySI)) > 0
@@ -66,8 +71,19 @@ func next(records []record.Record) (out []NextPods) {
 		for i := range r.Input.Pods {
 			pods[r.Input.Pods[i].UID] = &r.Input.Pods[i]
 		}
-		for _, ranked := range d.Ranking {
+		// The victim is not always the first in rank: cleave skips pods that would free too little.
+		ranking := d.Ranking
+		if i := slices.IndexFunc(ranking, func(r engine.Ranked) bool { return d.Victim != nil && r.UID == d.Victim.UID }); i > 0 {
+			ranking = slices.Concat(ranking[i:i+1], ranking[:i], ranking[i+1:])
+		}
+		n.Tied = !r.Config.Options.OnlyWhoHelps && len(ranking) > 1 &&
+			slices.ContainsFunc(ranking[1:], func(o engine.Ranked) bool { return !o.Critical && o.Group == ranking[0].Group })
+		for _, ranked := range ranking {
 			pod := pods[ranked.UID]
+			within := ranked.Measured && !ranked.Exceeds && ranked.Usage.Sign() > 0 && n.Signal.Resource() != engine.Inodes
+			if within {
+				n.RequestBytes[ranked.UID] = positive(ranked.Usage.Value() - ranked.Over.Value())
+			}
 			if ranked.Critical || r.Config.Options.OnlyWhoHelps && ranked.Usage.Sign() <= 0 || pod == nil {
 				continue
 			}
@@ -78,7 +94,7 @@ func next(records []record.Record) (out []NextPods) {
 			if ranked.Measured {
 				used := ranked.Usage.Value()
 				p.Used = &used
-				p.WithinRequest = !ranked.Exceeds && used > 0 && n.Signal.Resource() != engine.Inodes
+				p.WithinRequest = within
 			}
 			n.Pods = append(n.Pods, p)
 		}
@@ -92,12 +108,12 @@ const shownNext = 3
 
 // writeText prints one line.
 func (n NextPods) writeText(out *page.Writer) {
-	state := "if " + n.Threshold
+	state := "if " + explain.Rounded(n.Threshold)
 	if n.Met {
-		state = n.Threshold + " is met"
+		state = "now that " + explain.Rounded(n.Threshold)
 	}
 	if n.NoVictim != "" {
-		out.Printf("  %s: no pod would go: %s\n", state, n.NoVictim)
+		out.Printf("  %s, no pod would be evicted: %s\n", state, n.NoVictim)
 		return
 	}
 	if len(n.Pods) == 0 {
@@ -114,7 +130,7 @@ func (n NextPods) writeText(out *page.Writer) {
 	if len(names) > 0 {
 		then = " Then " + strings.Join(names, ", ") + "."
 	}
-	out.Printf("  %s, %s would go first. %s%s\n", state, page.Name(n.Pods[0].Namespace+"/"+n.Pods[0].Name), n.Pods[0].Why, then)
+	out.Printf("  %s, %s would be evicted first. %s%s\n", state, page.Name(n.Pods[0].Namespace+"/"+n.Pods[0].Name), n.Pods[0].Why, then)
 }
 
 // reportsOnly is the message where no pod is evicted.
@@ -136,7 +152,9 @@ type Explained struct {
 	// At is the time of the figures that the answer is based on.
 	At time.Time `json:"at"`
 	// ReportsOnly says that cleave evicts no pod, whatever is short.
-	ReportsOnly bool          `json:"reportsOnly,omitempty"`
+	ReportsOnly bool `json:"reportsOnly,omitempty"`
+	// ByKubelet says that the ranking is the kubelet's, because cleave does not reclaim.
+	ByKubelet   bool          `json:"byKubelet,omitempty"`
 	Filesystems []ExplainedOn `json:"filesystems"`
 }
 
@@ -147,51 +165,63 @@ type ExplainedOn struct {
 	Sentences []string      `json:"sentences"`
 }
 
-func (d *Evictor) explain(_ context.Context, r ExplainRequest) (any, error) {
+// Explain gives the reasons of cleave's ranking.
+func (d *Evictor) Explain(r ExplainRequest) (Explained, error) {
 	if err := d.works(); err != nil {
-		return nil, err
+		return Explained{}, err
 	}
-	records := d.loop.IfShort()
+	if problem := d.loop.Status().Problem; problem != "" {
+		return Explained{}, fmt.Errorf("nothing is decided: %s", problem)
+	}
+	var left []string
+	if list := d.left.Load(); list != nil {
+		left = *list
+	}
+	e, err := explained(d.loop.IfShort(), left, r.Pod)
+	e.ReportsOnly = d.reportsOnly()
+	return e, err
+}
+
+// explained explains hypothetical decisions. left are the pods that are not ranked, and why.
+func explained(records []record.Record, left []string, pod string) (out Explained, _ error) {
 	if len(records) == 0 {
-		if problem := d.loop.Status().Problem; problem != "" {
-			return nil, fmt.Errorf("nothing is decided: %s", problem)
-		}
-		return nil, errors.New("disks and thresholds are not observed yet")
+		return out, errors.New("disks and thresholds are not observed yet")
 	}
-	out := Explained{At: records[0].Input.Now, ReportsOnly: d.reportsOnly()}
+	out.At = records[0].Input.Now
 	for _, short := range records {
-		if s := explain.IfShort(short, r.Pod); len(s) > 0 {
+		if s := explain.IfShort(short, pod); len(s) > 0 {
 			out.Filesystems = append(out.Filesystems, ExplainedOn{Signal: short.Decision.Threshold.Signal, Threshold: short.Decision.Threshold.String(), Sentences: s})
 		}
 	}
 	if len(out.Filesystems) > 0 {
 		return out, nil
 	}
-	if left := d.left.Load(); left != nil {
-		about := func(l string) bool {
-			name, _, _ := strings.Cut(l, ": ")
-			_, short, _ := strings.Cut(name, "/")
-			return name == r.Pod || short == r.Pod
-		}
-		if i := slices.IndexFunc(*left, about); i >= 0 {
-			return nil, fmt.Errorf("cleave never evicts it: %s", (*left)[i])
+	for _, why := range left {
+		if name, _, _ := strings.Cut(why, ": "); name == pod || strings.HasSuffix(name, "/"+pod) {
+			return out, fmt.Errorf("cleave neither ranks nor evicts %s", why)
 		}
 	}
-	return nil, fmt.Errorf("pod %q is not on this node, or has ended; write name or namespace/name", r.Pod)
+	return out, fmt.Errorf("pod %q is not on this node, or has ended; write name or namespace/name", pod)
 }
 
 // Explain asks the running cleave which pods would be evicted if a filesystem were short. It
 // returns [ErrNoCleave] if none answers on the socket.
 func Explain(ctx context.Context, socket string, r ExplainRequest) (e Explained, err error) {
-	err = control.Send(ctx, socket, http.MethodPost, pathExplain, r, &e)
-	return e, control.Asked("ask who would be evicted", socket, err)
+	err = control.Send(ctx, socket, http.MethodPost, ExplainPath, r, &e)
+	return e, control.Asked("ask for the eviction order", socket, err)
 }
 
 // WriteText prints it for people.
 func (e Explained) WriteText(w io.Writer, now time.Time) error {
 	out := page.NewWriter(w)
-	out.Printf("Who would go if a filesystem were short and nothing could be reclaimed, by what was seen %s ago:\n", now.Sub(e.At).Round(time.Second))
-	if e.ReportsOnly {
+	by := "cleave's"
+	if e.ByKubelet {
+		by = "The kubelet's"
+	}
+	out.Printf("%s eviction order if a disk is short and reclaim frees too little, as of %s ago.\n", by, now.Sub(e.At).Round(time.Second))
+	if e.ByKubelet {
+		out.Printf("Its own figures are up to a minute older, so it can pick another pod.\n")
+	} else if e.ReportsOnly {
 		out.Printf("%s\n", reportsOnly)
 	}
 	for _, f := range e.Filesystems {

@@ -70,13 +70,13 @@ func TestTheNextPodsToGo(t *testing.T) {
 		t.Fatalf("%+v", n)
 	}
 	for i, p := range n.Pods {
-		if want := int64(11-i) << 30; p.UID != fmt.Sprintf("uid-%02d", 11-i) || p.Used == nil || *p.Used != want || !strings.Contains(p.Why, "RANK-9") {
+		if want := int64(11-i) << 30; p.UID != fmt.Sprintf("uid-%02d", 11-i) || p.Used == nil || *p.Used != want || !strings.Contains(p.Why, "without a request") {
 			t.Errorf("number %d is %+v", i, p)
 		}
 	}
 	var text strings.Builder
 	s.Write(page.NewWriter(&text), time.Now())
-	want := "  if nodefs.available < 10Gi, shop/web-11\\x1b[2J would go first. It uses 11.0Gi, 11.0Gi more than it requests (RANK-9), at priority 0." +
+	want := "  if nodefs.available < 10Gi, shop/web-11\\x1b[2J would be evicted first. It uses 11.0Gi without a request, at priority 0." +
 		" Then shop/web-10\\x1b[2J, shop/web-9\\x1b[2J, 8 more.\n  cleave only reports: no pod is evicted"
 	if !strings.Contains(text.String(), want) {
 		t.Errorf("%s", &text)
@@ -89,16 +89,16 @@ func TestExplainAPod(t *testing.T) {
 	d := shortNode(t)
 	d.left.Store(&[]string{"shop/old: known from 6m0s ago"})
 	for _, tc := range []struct{ pod, want string }{
-		{"", "would go first"},
-		{"web-3\x1b[2J", "number 10: it uses 3.0Gi"},
-		{"shop/web-12\x1b[2J", "it never goes"},
-		{"old", "cleave never evicts it: shop/old: known from 6m0s ago"},
+		{"", "would be evicted first"},
+		{"web-3\x1b[2J", "(rank 10): it uses 3.0Gi"},
+		{"shop/web-12\x1b[2J", "never evicted"},
+		{"old", "cleave neither ranks nor evicts shop/old: known from 6m0s ago"},
 		{"shop/old", "known from 6m0s ago"},
 		{"shop/none", `pod "shop/none" is not on this node`},
 	} {
-		answer, err := d.explain(t.Context(), ExplainRequest{Pod: tc.pod})
+		e, err := d.Explain(ExplainRequest{Pod: tc.pod})
 		got := fmt.Sprint(err)
-		if e, ok := answer.(Explained); ok {
+		if err == nil {
 			var text strings.Builder
 			if err := e.WriteText(&text, time.Now()); err != nil {
 				t.Fatal(err)
@@ -109,7 +109,7 @@ func TestExplainAPod(t *testing.T) {
 			t.Errorf("%q: %s", tc.pod, got)
 		}
 	}
-	if _, err := (*Evictor)(nil).explain(t.Context(), ExplainRequest{}); !errors.Is(err, errNoReclaim) {
+	if _, err := (*Evictor)(nil).Explain(ExplainRequest{}); !errors.Is(err, errNoReclaim) {
 		t.Errorf("without an evictor: %v", err)
 	}
 }

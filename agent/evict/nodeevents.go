@@ -12,8 +12,6 @@ import (
 	"github.com/cleave-cri/cleave/agent/evict/pressure"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/report"
@@ -199,7 +197,7 @@ func (t *reporter) keep(ctx context.Context) error {
 		return nil
 	}
 	if time.Since(p.At) > reportMaxAge {
-		return fmt.Errorf("no observation of the disks since %s: node conditions are as old", p.At.UTC().Format(time.TimeOnly))
+		return fmt.Errorf("no observation of the disks since %s: node conditions are stale", p.At.UTC().Format(time.TimeOnly))
 	}
 	var errs []error
 	for _, f := range p.Filesystems {
@@ -269,104 +267,6 @@ func (s *ReportStatus) writeText(out *page.Writer) {
 		problems = append(problems[:len(problems):len(problems)], s.Events.Problem)
 	}
 	for _, p := range problems {
-		out.Printf("! The cluster is not told: %s\n", p)
+		out.Printf("! Reporting to the cluster failed: %s\n", p)
 	}
-}
-
-// eventsOf are the events of a pass that has news: what is short, and why no pod is evicted for it.
-// evicts says that cleave may evict.
-func eventsOf(r record.Record, evicts bool) (out []report.Event) {
-	d := r.Decision
-	if d.Outcome != engine.Pressure || r.Input.Summary == nil {
-		return nil
-	}
-	figures := leftOf(d.Threshold, r.Input.Summary.Observe()[d.Threshold.Signal])
-	out = append(out, report.Event{Reason: report.ThresholdMet, Warning: true, About: string(d.Threshold.Signal), Note: figures})
-	why, held := holds[d.NoVictim]
-	if d.Victim != nil && !evicts {
-		why, held = fmt.Sprintf("cleave is set up not to; it would be %s/%s", d.Victim.Namespace, d.Victim.Name), true
-	}
-	if !held || d.NoVictim == "HoldFire" && d.Hold.OnlyLate() || r.Verdict != nil && r.Verdict.Resolved {
-		return out
-	}
-	if d.NoVictim == "HoldFire" && d.Hold != nil && d.Hold.Holds {
-		why += fmt.Sprintf(" (%s of %s)", page.Bytes(positive(d.Hold.NobodysBytes)), page.Bytes(positive(d.Hold.GrewBytes)))
-	}
-	for _, b := range d.Barred {
-		why += fmt.Sprintf("; %s: %d went within the hour, the next may at %s", b.Why, b.Went, b.Until.UTC().Format(time.TimeOnly))
-		break
-	}
-	return append(out, report.Event{Reason: report.HeldFire, Warning: true, About: string(d.Threshold.Signal), Note: "No pod is evicted, because " + why + ". " + figures})
-}
-
-// holds are the reasons for which no pod is evicted, as text. Space that is still coming free is
-// not among them: that takes seconds, like late figures.
-var holds = map[string]string{
-	"HoldFire": "most of what grew is no pod's", "BreakStorms": "too many went lately",
-	"SYN-24": "there is no pod to rank", "SYN-28": "all pods are critical", "OnlyWhoHelps": "evicting all candidates would not free enough",
-}
-
-// leftOf says how much is left and how much is required.
-func leftOf(t engine.Threshold, o engine.Observation) string {
-	want := t.Value.Of(o.Capacity)
-	if t.Signal.Resource() == engine.Inodes {
-		return fmt.Sprintf("%s: %d of %d inodes are left, less than %d.", t, o.Available, o.Capacity, want.Value())
-	}
-	return fmt.Sprintf("%s: %s of %s are left, less than %s (%d of %d bytes, less than %d).", t,
-		page.Bytes(positive(o.Available)), page.Bytes(positive(o.Capacity)), page.Bytes(positive(want.Value())), o.Available, o.Capacity, want.Value())
-}
-
-func positive(n int64) uint64 { return uint64(max(n, 0)) } //nolint:gosec // not below zero
-
-// evictionNote says why a pod is evicted.
-func evictionNote(e engine.Eviction, hard bool) string {
-	how := "after a soft threshold's grace"
-	if hard {
-		how = "at once"
-	}
-	var note string
-	switch what := engine.Signal(e.Cause).Resource(); what {
-	case engine.EphemeralStorage:
-		note = fmt.Sprintf("Evicted %s: of %s %s are left, less than %s (%d bytes, less than %d).", how, e.Cause, page.Bytes(positive(e.Available)),
-			page.Bytes(positive(e.Limit.Value())), e.Available, e.Limit.Value())
-	case engine.Inodes:
-		note = fmt.Sprintf("Evicted %s: of %s %d are left, less than %d.", how, e.Cause, e.Available, e.Limit.Value())
-	default:
-		subject := "the pod"
-		if e.Subject != "" {
-			subject = e.Subject
-		}
-		note = fmt.Sprintf("Evicted %s: %s is above its limit of %s (%s).", how, subject, page.Bytes(positive(e.Limit.Value())), e.Cause)
-	}
-	for _, o := range e.Offenders {
-		note += fmt.Sprintf(" Container %s uses %s and requests %s.", o.Name, o.Usage.String(), o.Request.String())
-	}
-	return note
-}
-
-// removedEvent reports removed images, with exact bytes; nil if none were removed.
-func removedEvent(step record.Step) *report.Event {
-	var images int
-	var expected, actual int64
-	known := true
-	for _, i := range step.Items {
-		if i.ActualBytes == nil {
-			continue
-		}
-		images++
-		actual += *i.ActualBytes
-		if i.ExpectedBytes == nil {
-			known = false
-			continue
-		}
-		expected += *i.ExpectedBytes
-	}
-	if images == 0 {
-		return nil
-	}
-	note := fmt.Sprintf("Removed %d images: %s came free (%d bytes", images, page.Bytes(positive(actual)), actual)
-	if known {
-		note += fmt.Sprintf("; %d were expected", expected)
-	}
-	return &report.Event{Reason: report.ImagesRemoved, Note: note + ")."}
 }

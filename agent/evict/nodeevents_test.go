@@ -263,6 +263,11 @@ func TestWhatCanNotBeToldIsSaid(t *testing.T) {
 	})
 }
 
+// echoVerdict shows what it was asked; agent/view tests the real words.
+func echoVerdict(role fsstats.Role, inodes bool, available uint64) (short, who string) {
+	return fmt.Sprintf("%s has %d, inodes %v", role, available, inodes), "shop/big"
+}
+
 func TestNewsForTheCluster(t *testing.T) {
 	t.Parallel()
 	available, size := uint64(1<<29), uint64(10<<30)
@@ -274,7 +279,7 @@ func TestNewsForTheCluster(t *testing.T) {
 		change(&r)
 		return r
 	}
-	const short = "DiskThresholdMet imagefs.available: imagefs.available < 1Gi: 512.0Mi of 10.0Gi are left, less than 1.0Gi (536870912 of 10737418240 bytes, less than 1073741824)."
+	const short = "DiskThresholdMet imagefs.available: imagefs has 536870912, inodes false (imagefs.available). Largest: shop/big."
 	for _, tc := range []struct {
 		name   string
 		change func(*record.Record)
@@ -283,23 +288,23 @@ func TestNewsForTheCluster(t *testing.T) {
 		{"calm", func(r *record.Record) { r.Decision.Outcome = engine.Calm }, nil},
 		{"a pod goes", func(*record.Record) {}, []string{short}},
 		{"a pod would go", func(r *record.Record) { r.Decision.Victim = &engine.Eviction{Namespace: "shop", Name: "web"} }, []string{
-			short, "DiskEvictionHeld imagefs.available: No pod is evicted, because cleave is set up not to; it would be shop/web. ",
+			short, "DiskEvictionHeld imagefs.available: No pod is evicted: cleave only reports; it would evict shop/web. ",
 		}},
 		{"held", func(r *record.Record) {
 			r.Decision.NoVictim, r.Decision.Hold = "HoldFire", &engine.Hold{Holds: true, GrewBytes: 4 << 30, NobodysBytes: 3 << 30}
-		}, []string{short, "DiskEvictionHeld imagefs.available: No pod is evicted, because most of what grew is no pod's (3.0Gi of 4.0Gi). "}},
+		}, []string{short, "DiskEvictionHeld imagefs.available: No pod is evicted: most of the growth belongs to no pod (3.0Gi of 4.0Gi). "}},
 		{"accounts are late", func(r *record.Record) {
 			r.Decision.NoVictim, r.Decision.Hold = "HoldFire", &engine.Hold{Late: true, GrewBytes: 4 << 30, NobodysBytes: 1 << 30}
 		}, []string{short}},
 		{"accounts are late, and most has no owner", func(r *record.Record) {
 			r.Decision.NoVictim, r.Decision.Hold = "HoldFire", &engine.Hold{Holds: true, Late: true, GrewBytes: 4 << 30, NobodysBytes: 3 << 30}
-		}, []string{short, "DiskEvictionHeld imagefs.available: No pod is evicted, because most of what grew is no pod's (3.0Gi of 4.0Gi). "}},
+		}, []string{short, "DiskEvictionHeld imagefs.available: No pod is evicted: most of the growth belongs to no pod (3.0Gi of 4.0Gi). "}},
 		{"accounts are late, and it is no matter", func(r *record.Record) {
 			r.Decision.NoVictim, r.Decision.Hold = "OnlyWhoHelps", &engine.Hold{Holds: true, Late: true, GrewBytes: 4 << 30, NobodysBytes: 3 << 30}
-		}, []string{short, "DiskEvictionHeld imagefs.available: No pod is evicted, because evicting all candidates would not free enough. "}},
+		}, []string{short, "DiskEvictionHeld imagefs.available: No pod is evicted: evicting all candidates would not free enough. "}},
 		{"too many went", func(r *record.Record) {
 			r.Decision.NoVictim, r.Decision.Barred = "BreakStorms", []engine.Bar{{Why: engine.OwnerPerHour, Went: 4, Until: time.Date(2026, 1, 1, 13, 0, 0, 0, time.UTC)}}
-		}, []string{short, "DiskEvictionHeld imagefs.available: No pod is evicted, because too many went lately; owner's cap: 4 went within the hour, the next may at 13:00:00. "}},
+		}, []string{short, "DiskEvictionHeld imagefs.available: No pod is evicted: the eviction rate limit is reached; 4 pods of this owner evicted in the last hour, the next not before 13:00:00. "}},
 		{"images were enough", func(r *record.Record) {
 			r.Decision.NoVictim, r.Verdict = "OnlyWhoHelps", &record.Verdict{Resolved: true}
 		}, []string{short}},
@@ -308,7 +313,7 @@ func TestNewsForTheCluster(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			got := eventsOf(of(tc.change), tc.name != "a pod would go")
+			got := eventsOf(of(tc.change), tc.name != "a pod would go", echoVerdict)
 			if len(got) != len(tc.want) {
 				t.Fatalf("%+v", got)
 			}
@@ -328,20 +333,20 @@ func TestEventsHaveTheFigures(t *testing.T) {
 		t.Errorf("nothing went: %+v", e)
 	}
 	e := removedEvent(record.Step{Items: []record.Item{{ExpectedBytes: number(1000), ActualBytes: number(1024)}, {ID: "kept", ExpectedBytes: number(7)}, {ExpectedBytes: number(2000), ActualBytes: number(2048)}}})
-	if e == nil || e.Reason != report.ImagesRemoved || e.Note != "Removed 2 images: 3.0Ki came free (3072 bytes; 3000 were expected)." {
+	if e == nil || e.Reason != report.ImagesRemoved || e.Note != "Deleted 2 images: 3.0Ki freed (3072 bytes; 3000 expected)." {
 		t.Errorf("%+v", e)
 	}
 	limit := *resource.NewQuantity(1<<30, resource.BinarySI)
 	for want, e := range map[string]engine.Eviction{
-		"Evicted at once: of nodefs.available 512.0Mi are left, less than 1.0Gi (536870912 bytes, less than 1073741824). Container c uses 3Gi and requests 1Gi.": {
+		"Evicted by cleave: nodefs has 536870912, inodes false (nodefs.available). Container c uses 3.0Gi and requests 1.0Gi.": {
 			Cause: engine.Cause(engine.NodeFSAvailable), Available: 1 << 29, Limit: limit,
 			Offenders: []engine.Offender{{Name: "c", Usage: resource.MustParse("3Gi"), Request: resource.MustParse("1Gi")}},
 		},
-		"Evicted at once: of nodefs.inodesFree 3 are left, less than 1073741824.":      {Cause: engine.Cause(engine.NodeFSInodesFree), Available: 3, Limit: limit},
-		"Evicted at once: c is above its limit of 1.0Gi (ephemeralcontainerfs.limit).": {Cause: engine.ContainerLimit, Subject: "c", Limit: limit},
-		"Evicted at once: the pod is above its limit of 1.0Gi (ephemeralpodfs.limit).": {Cause: engine.PodLimit, Limit: limit},
+		"Evicted by cleave: nodefs has 3, inodes true (nodefs.inodesFree).": {Cause: engine.Cause(engine.NodeFSInodesFree), Available: 3, Limit: limit},
+		"Evicted by cleave: container c exceeds its limit of 1.0Gi.":        {Cause: engine.ContainerLimit, Subject: "c", Limit: limit},
+		"Evicted by cleave: the pod exceeds its limit of 1.0Gi.":            {Cause: engine.PodLimit, Limit: limit},
 	} {
-		if got := evictionNote(e, true); got != want {
+		if got := evictionNote(e, echoVerdict); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}

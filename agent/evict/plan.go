@@ -20,6 +20,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
@@ -88,7 +89,6 @@ func (d *Evictor) Routes() map[string]control.Func {
 		"GET " + pathRequests: control.Without(d.requests),
 		"POST " + pathCollect: control.With(d.collect),
 		"POST " + pathPause:   control.With(d.pauseAsked),
-		"POST " + pathExplain: control.With(d.explain),
 	}
 }
 
@@ -174,7 +174,7 @@ func FetchPlan(ctx context.Context, socket string) (plan Plan, err error) {
 // [ErrNoCleave] if none answers on the socket.
 func Collect(ctx context.Context, socket string, r CollectRequest) (done Collected, err error) {
 	err = control.Send(ctx, socket, http.MethodPost, pathCollect, r, &done)
-	return done, control.Asked("have it tidy up", socket, err)
+	return done, control.Asked("collect garbage", socket, err)
 }
 
 // Plan is what would be reclaimed, for each signal.
@@ -228,14 +228,14 @@ func (p Planned) stays(s record.Step, now time.Time) (out []string) {
 			case c.InUse[id]:
 				used++
 			case can.After(now):
-				out = append(out, fmt.Sprintf("%s can go in %s, when it is %s old (imageMinimumGCAge)", p.Name(id), can.Sub(now).Round(time.Second), c.Policy.MinAge))
+				out = append(out, fmt.Sprintf("%s can be deleted in %s, when it is %s old (imageMinimumGCAge)", p.Name(id), can.Sub(now).Round(time.Second), c.Policy.MinAge))
 			}
 		}
 		if more := len(out) - shownStays; more > 0 {
 			out = append(out[:shownStays], fmt.Sprintf("%d more stay (--output json has all)", more))
 		}
 		if used+pinned > 0 {
-			out = append(out, fmt.Sprintf("in use: %d, which can go when no container uses them; pinned: %d, which stay", used, pinned))
+			out = append(out, fmt.Sprintf("kept: %d in use by containers, %d pinned", used, pinned))
 		}
 	case len(s.Items) > 0:
 	case s.Containers != nil:
@@ -243,9 +243,9 @@ func (p Planned) stays(s record.Step, now time.Time) (out []string) {
 		if ended == 0 {
 			return []string{"no container has ended"}
 		}
-		out = append(out, fmt.Sprintf("%d ended containers stay, as the newest of their name: they can go when their pods are deleted", ended))
+		out = append(out, fmt.Sprintf("kept: %s; the last instance of a container stays until its pod is deleted", page.Count(ended, "dead container")))
 	case s.Kind == engine.OldLogs:
-		out = append(out, "there are no logs of deleted pods and no rotated ones on this disk")
+		out = append(out, "this disk has no rotated logs and no logs of deleted pods")
 	}
 	return out
 }
@@ -255,9 +255,9 @@ func (c Collected) WriteText(w io.Writer, _ time.Time) error {
 	out := page.NewWriter(w)
 	switch {
 	case len(c.Steps) == 0 && c.Problem == "":
-		out.Printf("There is nothing to tidy up by the kubelet's marks and ages.\n")
+		out.Printf("Nothing to delete under the kubelet's garbage collection settings.\n")
 	case c.DryRun:
-		out.Printf("Nothing was deleted; this would be:\n")
+		out.Printf("Nothing was deleted (dry run). Would delete:\n")
 	}
 	if err := writeSteps(out, c.Steps); err != nil {
 		return err
@@ -328,15 +328,15 @@ func (s *Status) Write(out *page.Writer, now time.Time) {
 	case s.Problem != "":
 		out.Printf("! Reclaim: nothing is decided: %s\n", s.Problem)
 	case s.LookedAt == nil:
-		out.Printf("Reclaim: not looked yet.\n")
+		out.Printf("Reclaim: starting.\n")
 	default:
-		what := string(s.Outcome)
-		if s.Threshold != "" {
-			what += ", " + s.Threshold
+		what := explain.Outcome(s.Outcome)
+		if signal, _, ok := strings.Cut(s.Threshold, " "); ok { // its value is raised for an early eviction
+			what += ", " + signal
 		}
-		out.Printf("Reclaim: %s (%s ago); since the start %d things deleted, %s freed, %d pods evicted.\n", what, now.Sub(*s.LookedAt).Round(time.Second),
-			s.Counts.Deleted, page.Bytes(uint64(max(s.Counts.GainedBytes, 0))), s.Counts.Evicted) //nolint:gosec // not below zero
-		out.Printf("  begins at: %s\n", strings.Join(s.Thresholds, ", "))
+		out.Printf("Reclaim: %s (%s ago); since the start %s deleted, %s freed, %s evicted.\n", what, now.Sub(*s.LookedAt).Round(time.Second),
+			page.Count(s.Counts.Deleted, "item"), page.Bytes(uint64(max(s.Counts.GainedBytes, 0))), page.Count(s.Counts.Evicted, "pod")) //nolint:gosec // not below zero
+		out.Printf("  thresholds: %s\n", explain.Rounded(strings.Join(s.Thresholds, ", ")))
 		for _, n := range s.Next {
 			n.writeText(out)
 		}
@@ -351,17 +351,17 @@ func (s *Status) Write(out *page.Writer, now time.Time) {
 		out.Printf("! Reclaim: no pod is evicted yet, although space is short: %s\n", s.Held)
 	}
 	for _, of := range s.Sources {
-		known := "nothing is known of it yet"
+		known := "unknown"
 		if of.AsOf != nil {
 			known = fmt.Sprintf("%d, %s ago", of.Pods, now.Sub(*of.AsOf).Round(time.Second))
 		}
 		if of.Problem != "" {
 			known += " (" + of.Problem + ")"
 		}
-		out.Printf("  pods by the %s: %s\n", of.Name, known)
+		out.Printf("  known pods (%s): %s\n", of.Name, known)
 	}
 	if s.LeftOutCount > 0 {
-		out.Printf("! Reclaim: %d pods are not ranked, so none of them is evicted:\n", s.LeftOutCount)
+		out.Printf("! Reclaim: cleave neither ranks nor evicts %s:\n", page.Count(s.LeftOutCount, "pod"))
 		for _, left := range s.LeftOut {
 			out.Printf("    %s\n", left)
 		}
@@ -373,7 +373,7 @@ func (s *Status) Write(out *page.Writer, now time.Time) {
 		out.Printf("  %s ago %s %s: %s\n", now.Sub(n.At).Round(time.Second), n.Kind, n.ID, n.Text)
 	}
 	for _, o := range s.Overlaps {
-		out.Printf("! Reclaim: no pod is evicted by a threshold that is not above the kubelet's: %s\n", o)
+		out.Printf("! Reclaim: eviction is off for a threshold at or below the kubelet's: %s\n", o)
 	}
 	s.Kube.writeText(out)
 }

@@ -33,7 +33,7 @@ func TestPlanSaysWhatStays(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		"no container has ended", "  build:41  GAP-25  1.0Mi\n", "web:2 can go in 1m0s, when it is 2m0s old", "sha256:4 stays: it can't be pulled again", "in use: 1, which",
+		"no container has ended", "  build:41  unused  1.0Mi\n", "web:2 can be deleted in 1m0s, when it is 2m0s old", "sha256:4 stays: it can't be pulled again", "kept: 1 in use",
 	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("%q is not in\n%s", want, out.String())

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"strconv"
 	"strings"
 	"unicode"
@@ -29,6 +30,19 @@ func Bytes(n uint64) string {
 	}
 	return fmt.Sprintf("%.1f%s", value, units[unit])
 }
+
+// Count formats a number of things whose plural ends in s: "1 pod", "2 pods".
+func Count[N int | int64](n N, thing string) string {
+	if n != 1 {
+		thing += "s"
+	}
+	return fmt.Sprintf("%d %s", n, thing)
+}
+
+var citation = regexp.MustCompile(` \([A-Z]{3,4}-[0-9]+(, [A-Z]{3,4}-[0-9]+)*\)`)
+
+// WithoutRules removes citations such as " (KSS-2)" from a sentence. JSON keeps them.
+func WithoutRules(text string) string { return citation.ReplaceAllString(text, "") }
 
 // Writer remembers the first error, so that it has to be checked only once per page. All text
 // passes through [Text].

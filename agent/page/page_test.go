@@ -138,3 +138,10 @@ func TestInvisibleMarksAreShown(t *testing.T) {
 		t.Errorf("got %+q and %+q, want %s", Name(name), Text(name), want)
 	}
 }
+
+func TestWithoutRules(t *testing.T) {
+	t.Parallel()
+	if got := WithoutRules("evictionHard (flag) replaces them (THR-15, THR-18); too old (KSS-2)"); got != "evictionHard (flag) replaces them; too old" {
+		t.Error(got)
+	}
+}

@@ -2,6 +2,7 @@ package view
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"strings"
 	"time"
@@ -52,4 +53,40 @@ func ReadPast(ctx context.Context, socket, stateDir string) (p Past, known bool)
 		p.Problem = strings.TrimPrefix(p.Problem+"; earlier restarts are not known: "+unread.Error(), "; ")
 	}
 	return p, true
+}
+
+// LastAction is the last thing that was done about a full disk.
+type LastAction struct {
+	At time.Time `json:"at"`
+	// By is "cleave" or "the kubelet".
+	By   string `json:"by"`
+	Text string `json:"text"`
+}
+
+// KubeletEviction is the event for a pod that the kubelet evicted with a message.
+func KubeletEviction(at time.Time, pod, uid, message string) explain.Event {
+	return explain.Event{At: at, What: "evicted", Pod: pod, UID: uid, Text: kubeletSaid + strings.TrimSpace(message)}
+}
+
+const kubeletSaid = "by " + ByKubelet + ": "
+
+// ActionOf is an eviction or a deletion as a last action; nil for other events.
+func ActionOf(e explain.Event) *LastAction {
+	switch {
+	case e.Deleted > 0:
+		return &LastAction{At: e.At, By: ByCleave, Text: "reclaimed " + e.Text}
+	case e.What != "evicted":
+		return nil
+	case !strings.HasPrefix(e.Text, kubeletSaid):
+		return &LastAction{At: e.At, By: ByCleave, Text: "evicted " + e.Pod + " " + e.Text}
+	}
+	short := "space" // the kubelet's message names the resource, not the signal
+	if strings.Contains(e.Text, "resource: inodes") {
+		short = "inodes"
+	}
+	return &LastAction{At: e.At, By: ByKubelet, Text: fmt.Sprintf("evicted %s (short of %s)", e.Pod, short)}
+}
+
+func (l LastAction) text(now time.Time) string {
+	return fmt.Sprintf("%s %s %s", clock(l.At, now), l.By, l.Text)
 }

@@ -40,16 +40,16 @@ func (s PlaceStatus) Callers() string {
 func (s PlaceStatus) Write(out *page.Writer) {
 	switch {
 	case s.Problem != "":
-		out.Printf("  ! new callers of %s reach the runtime past cleave: %s\n", s.Socket, s.Problem)
+		out.Printf("  ! new clients of %s bypass cleave: %s\n", s.Socket, s.Problem)
 	case s.Taken:
-		out.Printf("  has the place of the runtime's socket %s\n", s.Socket)
+		out.Printf("  serves the runtime's socket %s\n", s.Socket)
 	default:
 		out.Printf("  waits for the runtime to make its socket %s\n", s.Socket)
 	}
 	if past := s.Callers(); past != "" {
-		out.Printf("  ! connected to the runtime past cleave: %s; %s\n", past, RestartCallers)
+		out.Printf("  ! clients that bypass cleave: %s; %s\n", past, RestartCallers)
 	}
 	if s.PastUnknown != "" {
-		out.Printf("  ! not known who is connected to the runtime past cleave: %s\n", s.PastUnknown)
+		out.Printf("  ! can't list the clients that bypass cleave: %s\n", s.PastUnknown)
 	}
 }

@@ -17,7 +17,7 @@ func (s Status) Problems(now time.Time) (out []string) {
 		out = append(out, "figures are incomplete: "+s.Problem)
 	}
 	for _, r := range s.Stuck {
-		out = append(out, fmt.Sprintf("%s: nothing new for %s: %s", r.Role, now.Sub(r.Since).Round(time.Second), r.Reason))
+		out = append(out, fmt.Sprintf("%s: not updated for %s: %s", r.Role, now.Sub(r.Since).Round(time.Second), r.Reason))
 	}
 	if s.Snapshotter != nil {
 		for _, p := range s.Snapshotter.Problems {
@@ -32,7 +32,7 @@ func (s Status) Problems(now time.Time) (out []string) {
 			out = append(out, "no pod is evicted yet: "+r.Held)
 		}
 		for _, o := range r.Overlaps {
-			out = append(out, "no pod is evicted by a threshold that is not above the kubelet's: "+o)
+			out = append(out, "eviction is off for a threshold at or below the kubelet's: "+o)
 		}
 	}
 	return out

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/observe"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/fsstats"
@@ -17,6 +18,18 @@ type KubeletStatus struct {
 	PID int `json:"pid,omitempty"`
 	// Thresholds are those below which it evicts pods, as text.
 	Thresholds []string `json:"thresholds,omitempty"`
+	// SeesContainerFS says that it tells the disk of writable layers from that of images.
+	SeesContainerFS bool `json:"seesContainerFS,omitempty"`
+	// Next are the pods that it would evict first from each filesystem; none while the node's pods
+	// are not watched.
+	Next []evict.NextPods `json:"next,omitempty"`
+}
+
+// watches says whether a kubelet that was found measures a filesystem.
+func (k *KubeletStatus) watches(f FilesystemStatus) bool {
+	return slices.ContainsFunc(f.Roles, func(r fsstats.Role) bool {
+		return r == fsstats.NodeFS || r == fsstats.ImageFS || r == fsstats.ContainerFS && k.SeesContainerFS
+	})
 }
 
 func (k *KubeletStatus) found() bool { return k != nil && k.PID != 0 }
@@ -189,6 +202,8 @@ func (s Short) text(f FilesystemStatus, kubelet *KubeletStatus) string {
 		who := "the kubelet evicts"
 		if !kubelet.found() {
 			who = "no kubelet was found; by default it evicts"
+		} else if !kubelet.watches(f) {
+			who = "the kubelet does not watch this disk; it is short"
 		}
 		acts = who + " below " + least
 		if m.GraceSeconds > 0 {
@@ -202,6 +217,28 @@ func (s Short) text(f FilesystemStatus, kubelet *KubeletStatus) string {
 func (s Short) In(filesystems []FilesystemStatus, kubelet *KubeletStatus) string {
 	i := slices.IndexFunc(filesystems, func(f FilesystemStatus) bool { return f.Device.String() == s.Device })
 	return s.text(filesystems[max(i, 0)], kubelet)
+}
+
+// Describe is an [evict.Verdict].
+func (s Status) Describe(role fsstats.Role, inodes bool, available uint64) (text, who string) {
+	i := slices.IndexFunc(s.Filesystems, func(f FilesystemStatus) bool { return slices.Contains(f.Roles, role) })
+	if i < 0 {
+		return fmt.Sprintf("%s: %s free", role, Short{Inodes: inodes}.amount(available)), ""
+	}
+	f := s.Filesystems[i]
+	if inodes {
+		f.InodesFree = &available
+	} else {
+		f.AvailableBytes = available
+	}
+	short, _ := room(f, s.Kubelet.thresholds(), inodes)
+	if text = short.text(f, s.Kubelet); short.Mark != nil && !short.Mark.Met {
+		text += "; cleave acts early"
+	}
+	if top := short.Top(s.Holders); len(top) > 0 {
+		who = HolderName(top[0]) + " " + describe(short, top[0])
+	}
+	return text, who
 }
 
 // shortly is a time as a word or two.

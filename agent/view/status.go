@@ -206,6 +206,9 @@ func (s Status) WriteText(w io.Writer, now time.Time) error {
 	for _, f := range s.Proxy.Fallbacks {
 		out.Printf("  ! %d answers of %s went through uncorrected (%s)\n", f.Count, f.Method, f.Reason)
 	}
+	if s.Last != nil && len(s.Short) == 0 { // otherwise the verdict has it
+		out.Printf("\nLast action: %s\n", s.Last.text(now))
+	}
 	out.Printf("\nLayout: %s\n", s.LayoutText())
 	switch {
 	case s.MeasuredAt == nil:
@@ -252,7 +255,7 @@ func (s Status) WriteText(w io.Writer, now time.Time) error {
 		}
 	}
 	for _, r := range s.Stuck {
-		out.Printf("! %s: nothing new for %s: %s\n", r.Role, now.Sub(r.Since).Round(time.Second), r.Reason)
+		out.Printf("! %s: not updated for %s: %s\n", r.Role, now.Sub(r.Since).Round(time.Second), r.Reason)
 	}
 
 	for _, fs := range s.Filesystems {
@@ -299,7 +302,7 @@ func writeAccount(out *page.Writer, a observe.Account, now time.Time) error {
 		return err
 	}
 	for _, k := range a.Known[:min(len(a.Known), shown)] {
-		out.Printf("    of that in %s, which belongs to no pod: %s, %d inodes\n", k.Path, page.Bytes(k.Bytes), k.Inodes)
+		out.Printf("    including %s: %s, %d inodes\n", k.Path, page.Bytes(k.Bytes), k.Inodes)
 	}
 	if n := len(a.Known) - shown; n > 0 {
 		out.Printf("    and %d more folders (--output json has all)\n", n)
@@ -308,10 +311,10 @@ func writeAccount(out *page.Writer, a observe.Account, now time.Time) error {
 		out.Printf("    below zero: files share extents, or something was deleted since it was measured\n")
 	}
 	if a.ReservedBytes > 0 {
-		out.Printf("  %s more can be written by root only\n", page.Bytes(a.ReservedBytes))
+		out.Printf("  %s reserved for root\n", page.Bytes(a.ReservedBytes))
 	}
 	if a.Oldest != nil {
-		out.Printf("  all figures are of %s ago or later", now.Sub(*a.Oldest).Round(time.Second))
+		out.Printf("  figures are at most %s old", now.Sub(*a.Oldest).Round(time.Second))
 		if a.Partial > 0 {
 			out.Printf(", %d of them lower bounds", a.Partial)
 		}
@@ -329,9 +332,9 @@ func (s Status) writePods(out *page.Writer) error {
 	out.Printf("\n")
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	tw := page.NewWriter(table)
-	tw.Printf("POD THAT HOLDS MOST\tHOLDS\tTHE KUBELET COUNTS\n")
+	tw.Printf("LARGEST PODS\tUSED\tTHE KUBELET COUNTS\n")
 	for _, p := range pods[:min(len(pods), shown)] {
-		counts := "nothing of it"
+		counts := "nothing"
 		if p.Kubelet != nil {
 			counts = page.Bytes(p.Kubelet.Bytes)
 		}
@@ -355,11 +358,11 @@ func (s Status) explainLayout() string {
 	case fsstats.LayoutSingle:
 		return "images, writable layers and the kubelet's files share one filesystem"
 	case fsstats.LayoutDedicated:
-		return "images and writable layers share a filesystem of their own"
+		return "images and writable layers on one filesystem, the kubelet's files on another"
 	case fsstats.LayoutSplit:
-		return "images are apart, writable layers are with the kubelet's files"
+		return "images on one filesystem, writable layers and the kubelet's files on another"
 	case fsstats.LayoutSeparate:
-		return "images, writable layers and the kubelet's files are on filesystems of their own"
+		return "images, writable layers and the kubelet's files on separate filesystems"
 	case fsstats.LayoutUnknown:
 	}
 	return "the filesystem of a role is unknown"
@@ -376,7 +379,7 @@ func inodes(fs fsstats.Filesystem) string {
 // writeLimits prints the state of the limits.
 func writeLimits(out *page.Writer, s limits.Status) {
 	if s.Limited > 0 || s.Without > 0 {
-		out.Printf("Limits: %d writable layers have theirs, %d have none and should\n", s.Limited, s.Without)
+		out.Printf("Limits: set on %s, missing on %d\n", page.Count(s.Limited, "writable layer"), s.Without)
 	}
 	if s.Problem != "" {
 		out.Printf("! Limits of writable layers: %s\n", s.Problem)

@@ -70,7 +70,7 @@ cleave 1.2.3, mode cri, pid 7, up 1m30s
   12 calls, 1 in flight, 2 connections
   ! 4 answers of /m went through uncorrected (slow)
 
-Layout: dedicated (images and writable layers share a filesystem of their own)
+Layout: dedicated (images and writable layers on one filesystem, the kubelet's files on another)
 Inventory from 3s ago, read in 55ms.
 ! Figures are incomplete: one layer can't be read
 ! Split snapshotter: nothing is made or deleted, image: it is not mounted: mount it
@@ -81,15 +81,15 @@ imagefs      0:42    /images/io.containerd.snapshotter.v1.overlayfs
 containerfs  0:42    /images/io.containerd.snapshotter.v1.overlayfs
 logs         8:1     /var/log
 ! logs: /var/log/pods does not exist
-! containerfs: nothing new for 7s: it does not answer
+! containerfs: not updated for 7s: it does not answer
 
 Device 8:1 (/dev/sda1), ext4 on /: nodefs, logs
   capacity 64.0Gi, used 22.0Gi, available 40.0Gi, inodes used 400 of 1000
     pods' logs   1.0Gi  100 inodes
       no owner  21.0Gi  300 inodes
-    of that in /var/log/pods/lost, which belongs to no pod: 1.0Mi, 2 inodes
-  2.0Gi more can be written by root only
-  all figures are of 1m0s ago or later, 1 of them lower bounds
+    including /var/log/pods/lost: 1.0Mi, 2 inodes
+  2.0Gi reserved for root
+  figures are at most 1m0s old, 1 of them lower bounds
 
 Device 0:42 (/dev/sdb), btrfs on /images: imagefs, containerfs
   capacity 8.0Gi, used 3.0Gi, available 5.0Gi, inodes without limit
@@ -98,9 +98,9 @@ Device 0:42 (/dev/sdb), btrfs on /images: imagefs, containerfs
             no owner  -4.0Ki             -
     below zero: files share extents, or something was deleted since it was measured
 
-POD THAT HOLDS MOST  HOLDS  THE KUBELET COUNTS
-b/large              2.0Mi  1.0Mi  + 1 not measured
-a/small              1.0Ki  nothing of it
+LARGEST PODS  USED   THE KUBELET COUNTS
+b/large       2.0Mi  1.0Mi  + 1 not measured
+a/small       1.0Ki  nothing
 `
 	var got strings.Builder
 	if err := s.WriteText(&got, now); err != nil {
@@ -118,7 +118,7 @@ func TestLimitsForPeople(t *testing.T) {
 		want   string
 	}{
 		{limits.Status{}, ""},
-		{limits.Status{Limited: 3, Without: 1}, "Limits: 3 writable layers have theirs, 1 have none and should\n"},
+		{limits.Status{Limited: 3, Without: 1}, "Limits: set on 3 writable layers, missing on 1\n"},
 		{limits.Status{Problem: "it is not running"}, "! Limits of writable layers: it is not running\n"},
 	} {
 		var b bytes.Buffer

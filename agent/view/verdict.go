@@ -122,26 +122,53 @@ func (s Status) writeHolders(out *page.Writer, short Short, f FilesystemStatus, 
 	return table.Flush()
 }
 
-// request says that a pod is within its request. Requests are known only with reclaim.
+// request says that a pod is within its request. It compares all that the pod holds: a ranking may
+// count less of it.
 func (s Status) request(short Short, f FilesystemStatus, h observe.Holder) string {
-	within := func(p evict.NextPod) bool { return p.UID == h.UID && p.WithinRequest }
-	if n := s.NextPods(f); n != nil && !short.Inodes && slices.ContainsFunc(n.Pods, within) {
+	if n := s.NextPods(f); n != nil && !short.Inodes && h.Bytes <= n.RequestBytes[h.UID] {
 		return ", within its request"
 	}
 	return ""
 }
 
-// NextPods are the pods that cleave would evict from a filesystem first; nil if that is not known.
+// NextPods are the pods that cleave, or without reclaim the kubelet, would evict from a filesystem
+// first; nil if that is not known.
 func (s Status) NextPods(f FilesystemStatus) *evict.NextPods {
-	if s.Reclaim == nil {
-		return nil
+	switch {
+	case s.Reclaim != nil:
+		return nextOn(s.Reclaim.Next, f)
+	case s.Kubelet != nil:
+		return nextOn(s.Kubelet.Next, f)
 	}
-	for i, n := range s.Reclaim.Next {
+	return nil
+}
+
+func nextOn(all []evict.NextPods, f FilesystemStatus) *evict.NextPods {
+	for i, n := range all {
 		if role, _, _ := strings.Cut(string(n.Signal), "."); slices.Contains(f.Roles, fsstats.Role(role)) {
-			return &s.Reclaim.Next[i]
+			return &all[i]
 		}
 	}
 	return nil
+}
+
+// evicts names the first pod of the ranking for a shortage; empty if there is no such ranking.
+func evicts(all []evict.NextPods, f FilesystemStatus, short Short) string {
+	n := nextOn(all, f)
+	if n == nil || (n.Signal.Resource() == engine.Inodes) != short.Inodes {
+		return ""
+	}
+	if n.NoVictim != "" || len(n.Pods) == 0 {
+		return "evicts no pod: " + cmp.Or(n.NoVictim, "none uses this disk")
+	}
+	text := "evicts " + page.Name(n.Pods[0].Namespace+"/"+n.Pods[0].Name)
+	if n.Tied {
+		text += " or a pod of equal rank"
+	}
+	if used := n.Pods[0].Used; used != nil {
+		text += ", counted at " + short.amount(uint64(max(*used, 0)))
+	}
+	return text
 }
 
 // HolderName is namespace/name of a pod, or the name of another holder, safe to print.
@@ -184,7 +211,7 @@ func place(p observe.HeldPart) string {
 		}
 		return "its writable layer"
 	case observe.ClassDead:
-		return fmt.Sprintf("%d layers of ended containers", p.Count)
+		return page.Count(p.Count, "dead container")
 	case observe.ClassVolumes:
 		return "volume " + page.Name(p.Name)
 	case observe.ClassLogs:
@@ -233,26 +260,28 @@ func largest(short Short, h observe.Holder) string {
 func (s Status) next(short Short, f FilesystemStatus) []string {
 	r := s.Reclaim
 	if !s.reclaims() {
-		return []string{s.kubeletNext(short)}
+		return []string{s.kubeletNext(short, f)}
 	}
 	switch {
 	case r.Paused != "":
-		return []string{"cleave deletes and evicts nothing: paused " + r.Paused, s.kubeletNext(short)}
+		return []string{"cleave deletes and evicts nothing: paused " + r.Paused, s.kubeletNext(short, f)}
 	case r.Problem != "":
-		return []string{"cleave decides nothing: " + r.Problem, s.kubeletNext(short)}
+		return []string{"cleave decides nothing: " + r.Problem, s.kubeletNext(short, f)}
 	}
-	deletes := s.steps(f)
-	evicts := evictNext(r, f, short)
 	if r.ReportsOnly {
-		evicts = "cleave evicts no pod (reclaim.evict is off); the kubelet does below its threshold"
+		return append(s.steps(f), "cleave evicts no pod (reclaim.evict is off)", s.kubeletNext(short, f))
 	}
-	return append(deletes, evicts)
+	lines := append(s.steps(f), evictNext(r, f, short))
+	if n := nextOn(r.Next, f); len(r.Leaving) == 0 && (r.Held != "" || n != nil && n.NoVictim != "") {
+		lines = append(lines, s.kubeletNext(short, f)) // it does not wait for cleave
+	}
+	return lines
 }
 
 // steps says what cleave will delete first.
 func (s Status) steps(f FilesystemStatus) []string {
 	if s.planProblem != "" {
-		return []string{"what cleave will delete is not known: " + s.planProblem}
+		return []string{"cleave's plan is not known: " + s.planProblem}
 	}
 	var named []string
 	count, frees, seen := 0, int64(0), map[string]bool{}
@@ -283,7 +312,7 @@ func (s Status) steps(f FilesystemStatus) []string {
 	}
 	switch {
 	case count == 0:
-		return []string{"cleave finds nothing on this disk that it may delete"}
+		return []string{"cleave finds nothing to delete (`cleave plan` says why)"}
 	case count > shownSteps:
 		named = append(named, fmt.Sprintf("and %d more (`cleave plan`), in all %s", count-shownSteps, page.Bytes(uint64(max(frees, 0)))))
 	}
@@ -298,43 +327,36 @@ func evictNext(r *evict.Status, f FilesystemStatus, short Short) string {
 	if r.Held != "" {
 		return "no pod is evicted yet: " + r.Held
 	}
-	for _, n := range r.Next {
-		role, what, _ := strings.Cut(string(n.Signal), ".")
-		if !slices.Contains(f.Roles, fsstats.Role(role)) || (what == "inodesFree") != short.Inodes {
-			continue
-		}
-		if n.NoVictim != "" || len(n.Pods) == 0 {
-			return "then no pod is evicted: " + cmp.Or(n.NoVictim, "none has anything there")
-		}
-		text := "then cleave evicts " + page.Name(n.Pods[0].Namespace+"/"+n.Pods[0].Name)
-		if n.Pods[0].Used != nil {
-			text += ", which has " + short.amount(uint64(max(*n.Pods[0].Used, 0)))
-		}
-		return text
-	}
-	return "then cleave evicts pods"
+	return "then cleave " + cmp.Or(evicts(r.Next, f, short), "evicts pods")
 }
 
 // kubeletNext says what the kubelet does when a filesystem is short.
-func (s Status) kubeletNext(short Short) string {
+func (s Status) kubeletNext(short Short, f FilesystemStatus) string {
 	if !s.Kubelet.found() {
 		return "no kubelet was found, and cleave only reports: nothing is deleted or evicted"
 	}
-	if short.Mark == nil {
-		return "the kubelet does nothing: it has no threshold for this disk, and cleave only reports"
+	if short.Mark == nil || !s.Kubelet.watches(f) {
+		return "the kubelet does nothing: it has no threshold for this disk"
 	}
 	layout := map[fsstats.LayoutKind]engine.Layout{
 		fsstats.LayoutSingle: engine.Single, fsstats.LayoutDedicated: engine.Dedicated, fsstats.LayoutSplit: engine.Split, fsstats.LayoutSeparate: engine.Separate,
 	}[s.Layout]
+	signal := short.Mark.Signal
+	if !s.Kubelet.SeesContainerFS && (layout == engine.Split || layout == engine.Separate) {
+		layout = engine.Dedicated // KSS-2
+		if signal = engine.NodeFSAvailable; slices.Contains(f.Roles, fsstats.ImageFS) {
+			signal = engine.ImageFSAvailable
+		}
+	}
 	var first []string
-	for _, r := range engine.ReclaimFor(short.Mark.Signal, layout) {
+	for _, r := range engine.ReclaimFor(signal, layout) {
 		first = append(first, string(r))
 	}
-	evicts := "evicts pods, those that use more than they request first"
+	then := cmp.Or(evicts(s.Kubelet.Next, f, short), "evicts pods")
 	if len(first) == 0 {
-		return "the kubelet " + evicts
+		return "the kubelet " + then
 	}
-	return "the kubelet deletes " + strings.Join(first, " and ") + ", then " + evicts
+	return "the kubelet deletes " + strings.Join(first, " and ") + ", then " + then
 }
 
 // commands are the next ones to look further with.
@@ -352,7 +374,7 @@ func (s Status) commands(short Short, f FilesystemStatus, holders []observe.Hold
 		switch {
 		case h.UID != "":
 			add("cleave du " + page.Name(h.Name) + " -n " + page.Name(h.Namespace) + inodes)
-			if s.Reclaim != nil {
+			if s.Reclaim != nil || s.NextPods(f) != nil {
 				add("cleave explain " + page.Name(h.Namespace+"/"+h.Name))
 			}
 		case h.Name == observe.HolderImages:
@@ -369,18 +391,6 @@ func (s Status) commands(short Short, f FilesystemStatus, holders []observe.Hold
 		add("cleave top")
 	}
 	return out
-}
-
-// LastAction is the last thing that was done about a full disk.
-type LastAction struct {
-	At time.Time `json:"at"`
-	// By is "cleave" or "the kubelet".
-	By   string `json:"by"`
-	Text string `json:"text"`
-}
-
-func (l LastAction) text(now time.Time) string {
-	return fmt.Sprintf("%s %s %s", clock(l.At, now), l.By, l.Text)
 }
 
 // clock is a local time, with its date if it is long ago.

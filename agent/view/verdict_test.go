@@ -59,22 +59,43 @@ WHO    media/thumbs  31.0Gi in its writable layer, +6.0Gi in 10 min: /app/cache/
 		{"cleave only reports", func(s *Status) {
 			s.Last = &LastAction{At: now.Add(-6 * time.Minute), By: ByKubelet, Text: "evicted shop/web-2"}
 		}, who +
-			`NEXT   the kubelet deletes dead containers and unused images, then evicts pods, those that use more than they request first
+			`NEXT   the kubelet deletes dead containers and unused images, then evicts pods
 LOOK   cleave du thumbs -n media    cleave images
 LAST   09:14 the kubelet evicted shop/web-2
 `},
 		{"cleave reclaims", reclaims, who + `NEXT   cleave deletes build:41, frees 2.0Gi
-       then cleave evicts media/thumbs, which has 31.0Gi
+       then cleave evicts media/thumbs, counted at 31.0Gi
 LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
 `},
 		{"within its request", func(s *Status) {
 			reclaims(s)
 			s.Holders, s.Reclaim.ReportsOnly = s.Holders[3:], true
-			s.Reclaim.Next[0].Pods = []evict.NextPod{{UID: "u2", WithinRequest: true}}
+			s.Reclaim.Next[0].RequestBytes = map[string]uint64{"u2": 6 << 30}
 		}, strings.SplitAfter(who, "\n")[0] + `WHO    shop/new  5.0Gi in volume data, within its request
 NEXT   cleave deletes build:41, frees 2.0Gi
-       cleave evicts no pod (reclaim.evict is off); the kubelet does below its threshold
+       cleave evicts no pod (reclaim.evict is off)
+       the kubelet deletes dead containers and unused images, then evicts pods
 LOOK   cleave du new -n shop    cleave explain shop/new
+`},
+		{"the kubelet's victim, and a pod that holds more than it counts", func(s *Status) {
+			s.Kubelet.Next = []evict.NextPods{{Signal: engine.ImageFSAvailable, RequestBytes: map[string]uint64{"u1": 1 << 30}, Pods: []evict.NextPod{{Namespace: "shop", Name: "new", Used: &gain}}}}
+		}, who + `NEXT   the kubelet deletes dead containers and unused images, then evicts shop/new, counted at 2.0Gi
+LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
+`},
+		{"a disk that the kubelet does not see", func(s *Status) { s.Filesystems[0].Roles, s.Holders = []fsstats.Role{fsstats.ContainerFS}, nil },
+			`SHORT  /dev/sda1 (writable layers): 1.0Gi free of 80.0Gi; the kubelet does not watch this disk; it is short below 8.0Gi
+WHO    not measured yet
+NEXT   the kubelet does nothing: it has no threshold for this disk
+LOOK   cleave top
+`},
+		{"cleave spares the pods, the kubelet does not", func(s *Status) {
+			reclaims(s)
+			s.Kubelet.Next = []evict.NextPods{{Signal: engine.NodeFSAvailable, Tied: true, Pods: s.Reclaim.Next[0].Pods}}
+			s.Reclaim.Next[0].NoVictim = "most of the growth belongs to no pod"
+		}, who + `NEXT   cleave deletes build:41, frees 2.0Gi
+       then cleave evicts no pod: most of the growth belongs to no pod
+       the kubelet deletes dead containers and unused images, then evicts media/thumbs or a pod of equal rank, counted at 31.0Gi
+LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
 `},
 		{"what grew", func(s *Status) {
 			s.Filesystems[0].UsedBytes = 20 << 30
@@ -92,7 +113,7 @@ GREW   /dev/sda1 since 03:20: +11.0Gi
        by kind: no owner +1.0Gi
 `},
 		{"cleave is paused", func(s *Status) { reclaims(s); s.Reclaim.Status = loop.Status{Paused: "by `cleave pause`"} }, who + "NEXT   cleave deletes and evicts nothing: paused by `cleave pause`\n" +
-			`       the kubelet deletes dead containers and unused images, then evicts pods, those that use more than they request first
+			`       the kubelet deletes dead containers and unused images, then evicts pods
 LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
 `},
 		{"no kubelet", func(s *Status) { s.Kubelet.PID = 0; s.Holders = nil }, `SHORT  /dev/sda1 (volumes, images, writable layers, logs): 1.0Gi free of 80.0Gi; no kubelet was found; by default it evicts below 8.0Gi
@@ -160,5 +181,18 @@ func TestTheFastestIsNamed(t *testing.T) {
 	got := s.Short[0].Rank(s.Holders, 3)
 	if len(got) != 3 || got[0].Name != "thumbs" || got[2].Name != "new" {
 		t.Errorf("%+v", got)
+	}
+}
+
+// TestEventsHaveTheWordsOfTheVerdict, with the kubelet's threshold also where cleave is early.
+func TestEventsHaveTheWordsOfTheVerdict(t *testing.T) {
+	t.Parallel()
+	s := fullNode(time.Now())
+	short, who := s.Describe(fsstats.ImageFS, false, 1<<30)
+	if "SHORT  "+short != s.Verdict(time.Now())[0] || who != "media/thumbs 31.0Gi in its writable layer" {
+		t.Errorf("%q, %q", short, who)
+	}
+	if short, _ = s.Describe(fsstats.NodeFS, true, 60); !strings.HasSuffix(short, "60 inodes free of 1000; the kubelet evicts below 50; cleave acts early") {
+		t.Error(short)
 	}
 }

@@ -2,11 +2,14 @@ package main
 
 import (
 	"errors"
+	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/cleave-cri/cleave/agent"
+	pages "github.com/cleave-cri/cleave/agent/page"
 )
 
 func allocatableCommand() *cobra.Command {
@@ -36,7 +39,12 @@ wrong. Nothing is changed. docs/kube.md explains the terms.`,
 		if len(report.Resources) == 0 {
 			return err
 		}
-		return errors.Join(output.write(cmd, report, func() error { return report.WriteText(cmd.OutOrStdout(), time.Now()) }), err)
+		return errors.Join(output.write(cmd, report, func() error {
+			var text strings.Builder
+			err := report.WriteText(&text, time.Now())
+			fmt.Fprint(cmd.OutOrStdout(), pages.WithoutRules(text.String()))
+			return err
+		}), err)
 	}
 	return cmd
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cleave-cri/cleave/agent"
+	pages "github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/doctor"
 )
 
@@ -15,7 +16,7 @@ func doctorCommand() *cobra.Command {
 		Short: "Check the node and say how to fix problems",
 		Long: `Check what cleave needs on this node. Each check passes, warns or fails, with
 the reason and the remedy. Nothing is changed. The exit code is 1 if a check
-fails.`,
+fails. With --output json the reasons name their rules, for "cleave explain".`,
 		Args: cobra.NoArgs,
 	}
 	s := settingsFlags(cmd)
@@ -32,7 +33,12 @@ fails.`,
 		if err != nil {
 			return err
 		}
-		err = output.write(cmd, results, func() error { return doctor.Write(cmd.OutOrStdout(), results) })
+		err = output.write(cmd, results, func() error {
+			for i := range results {
+				results[i].Reason = pages.WithoutRules(results[i].Reason)
+			}
+			return doctor.Write(cmd.OutOrStdout(), results)
+		})
 		if err == nil && doctor.Worst(results) == doctor.Fail {
 			err = errors.New("doctor: at least one check failed")
 		}

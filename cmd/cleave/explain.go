@@ -27,17 +27,16 @@ func explainCommand() *cobra.Command {
 		Use:   "explain [FILE | POD | RULE]",
 		Short: "Explain recorded decisions, the next eviction, or a rule",
 		Long: `With FILE, explain recorded decisions: which threshold was met, what was
-reclaimed, which pod was evicted and why that one, with figures and the names of
-rules. FILE is written by "cleave simulate --record" or the flight recorder;
-- is standard input.
+reclaimed, which pod was evicted and why that one. FILE is written by
+"cleave simulate --record" or the flight recorder; - is standard input.
 
 With RULE, such as RANK-9, print the rule: what the kubelet or containerd do
 about disks, and how that was verified. --rules lists all rules.
 
-Without an argument, the running cleave says which pod it would evict first on
-each filesystem if nothing could be reclaimed. With POD, a name or
-namespace/name, it says where that pod ranks and why, or why it was evicted. Nothing
-is changed.`,
+Without an argument, the running cleave says which pod would be evicted first
+from each disk: by cleave, or without reclaim by the kubelet. With POD, a name or
+namespace/name, it says where that pod ranks and why, or why it was evicted.
+Nothing is changed.`,
 		Args: cobra.MaximumNArgs(1),
 	}
 	s := settingsFlags(cmd, "control", "state-dir")
@@ -52,8 +51,9 @@ is changed.`,
 		}
 		var rule *docs.Rule
 		if len(args) > 0 {
-			_, err := os.Stat(args[0])
+			info, err := os.Stat(args[0])
 			switch {
+			case err == nil && info.IsDir() && pod == "" && filepath.IsLocal(args[0]): // a folder with a pod's name
 			case err == nil || args[0] == explain.Stdin:
 				return orInterrupted(cmd.Context(), func() error { return explain.Explain(cmd.OutOrStdout(), args[0], pod) })
 			case pod != "" || !errors.Is(err, fs.ErrNotExist):
@@ -79,11 +79,14 @@ is changed.`,
 		}
 		switch {
 		case err == nil:
+			if pod != "" && writeEvictions(cmd, cfg, pod) { // a StatefulSet reuses names
+				fmt.Fprintln(cmd.OutOrStdout())
+			}
 			return answer.WriteText(cmd.OutOrStdout(), time.Now())
 		case rule != nil:
 			fmt.Fprintln(cmd.OutOrStdout(), rule)
 			return nil
-		case len(args) > 0 && explainPast(cmd, cfg, pod):
+		case pod != "" && explainPast(cmd, cfg, pod):
 			return nil
 		case len(args) > 0:
 			return fmt.Errorf("%q is neither a file nor a rule (`cleave explain --rules` lists them), and as a pod: %w", args[0], err)
@@ -106,6 +109,11 @@ func explainPast(cmd *cobra.Command, cfg config.Config, pod string) (known bool)
 	if orInterrupted(cmd.Context(), func() error { return explain.Explain(cmd.OutOrStdout(), records, pod) }) == nil {
 		known = true
 	}
+	return writeEvictions(cmd, cfg, pod) || known
+}
+
+// writeEvictions lists the evictions of pods with a name, and says whether there are any.
+func writeEvictions(cmd *cobra.Command, cfg config.Config, pod string) (known bool) {
 	past, _ := view.ReadPast(cmd.Context(), cfg.Control.Endpoint.Path(), cfg.StateDir)
 	for _, e := range (explain.Timeline{}).With(past.Events, time.Time{}, pod).Events {
 		known = true

@@ -19,7 +19,7 @@ func TestExplainRule(t *testing.T) {
 		{"a rule", "RANK-9", absent, "RANK-9: ", false},
 		{"in small letters", "rank-9", absent, "RANK-9: ", false},
 		{"a rule and no pod, with a running agent", "RANK-9", running, "RANK-9: ", false},
-		{"a pod that is called like a rule", "log-1", running, "Who would go", false},
+		{"a pod that is called like a rule", "log-1", running, "cleave's eviction order", false},
 		{"no such rule", "UTF-8", running, "cleave explain --rules", true},
 		{"no such rule in small letters", "utf-8", absent, "cleave explain --rules", true},
 		{"all", "--rules", absent, "\nRANK-9: ", false},

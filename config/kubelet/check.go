@@ -32,6 +32,13 @@ func ProvedRange() string {
 // crioSuffix is the text in the endpoint by which the kubelet recognizes CRI-O (KSS-1).
 const crioSuffix = "run/crio/crio.sock"
 
+// SeesContainerFS says whether the kubelet tells the disk of writable layers from that of images
+// (LAY-1, LAY-2).
+func (s Settings) SeesContainerFS() bool {
+	fromCRI, _ := s.Gate(GateStatsFromCRI)
+	return strings.HasSuffix(s.RuntimeEndpoint.Value, crioSuffix) && !fromCRI
+}
+
 // Found is the check that a kubelet was found, made from Find's results.
 func Found(s Settings, err error) doctor.Result {
 	var inFile *FileError
@@ -51,11 +58,11 @@ func Found(s Settings, err error) doctor.Result {
 	}
 	reason := fmt.Sprintf("process %d, %s, since %s", s.PID, s.Version, s.Started.Format("2006-01-02 15:04:05"))
 	if changed := s.ChangedSince(); len(changed) > 0 {
-		return doctor.Warned(fmt.Sprintf("%s; but %s changed since, so it may run with other settings than the ones checked here", reason, strings.Join(changed, ", ")),
+		return doctor.Warned(fmt.Sprintf("%s; %s changed since, so its running settings may differ", reason, strings.Join(changed, ", ")),
 			"restart the kubelet")
 	}
 	if len(s.UnknownFlags) > 0 {
-		reason += "; not known here: " + strings.Join(s.UnknownFlags, ", ")
+		reason += "; unknown flags: " + strings.Join(s.UnknownFlags, ", ")
 	}
 	return doctor.Passed("%s", reason)
 }
@@ -95,7 +102,7 @@ func ModeCRI(s Settings, f Facts) doctor.Result {
 		return doctor.Passed("possible here; cleave is configured for mode %s", f.Mode)
 	case withoutVar(endpoint) != withoutVar(f.Socket):
 		return doctor.Warned(fmt.Sprintf("the kubelet is connected to %s (%s), not to cleave: it gets no corrected figures", strict.Shown(s.RuntimeEndpoint.Value), s.RuntimeEndpoint.From),
-			fmt.Sprintf("run `cleave install --yes`, also if another program has overwritten the kubelet's files since an install; or set containerRuntimeEndpoint: unix://%s in its configuration and restart it", f.Socket))
+			fmt.Sprintf("run `cleave install --yes`, or set containerRuntimeEndpoint: unix://%s in the kubelet's configuration and restart it", f.Socket))
 	case withoutVar(images) != withoutVar(f.Socket):
 		return doctor.Warned(fmt.Sprintf("imageServiceEndpoint is %s (%s): the kubelet gets image filesystem figures there, bypassing cleave", strict.Shown(s.ImageEndpoint.Value), s.ImageEndpoint.From),
 			"remove imageServiceEndpoint from its configuration and restart it")
@@ -197,11 +204,11 @@ func Thresholds(s Settings, f Facts) doctor.Result {
 		why := fmt.Sprintf("evictionHard (%s) replaces the kubelet's defaults (THR-15, THR-18)", s.EvictionHard.From)
 		switch {
 		case !s.EvictionHard.From.IsSet():
-			why = "evictionHard is not set, and without a file of --config there are no defaults (THR-14)"
+			why = "evictionHard is not set, and a kubelet without --config has no defaults (THR-14)"
 		case s.MergeDefaultEviction.Value && s.MergeDefaultEviction.From.Kind == DropIn:
-			why = fmt.Sprintf("evictionHard (%s) replaces the defaults; mergeDefaultEvictionSettings has no effect in a drop-in (%s; THR-17)", s.EvictionHard.From, s.MergeDefaultEviction.From)
+			why = fmt.Sprintf("evictionHard (%s) replaces the defaults; mergeDefaultEvictionSettings has no effect in a drop-in (%s) (THR-17)", s.EvictionHard.From, s.MergeDefaultEviction.From)
 		}
-		doubtful = append(doubtful, fmt.Sprintf("neither the kubelet nor cleave, which uses its thresholds, evicts for %s: %s", strings.Join(missing, ", "), why))
+		doubtful = append(doubtful, fmt.Sprintf("no eviction threshold for %s: %s", strings.Join(missing, ", "), why))
 		if file := s.mergeable(); file != "" {
 			remedy = "write mergeDefaultEvictionSettings: true in " + file + " and restart the kubelet"
 		}
@@ -227,7 +234,7 @@ func Thresholds(s Settings, f Facts) doctor.Result {
 				continue
 			}
 			if strings.HasPrefix(signal, "containerfs.") {
-				doubtful = append(doubtful, what+": the kubelet replaces it by that of another filesystem (THR-20)")
+				doubtful = append(doubtful, what+": ignored, the kubelet uses the threshold of nodefs or imagefs (THR-20)")
 				continue
 			}
 			capacity, attainable, known := measure(disk, inodes)
@@ -252,7 +259,7 @@ func Thresholds(s Settings, f Facts) doctor.Result {
 	case len(doubtful) > 0:
 		return doctor.Warned(all, remedy)
 	}
-	return doctor.Passed("every disk is watched, and each threshold can be met (%s)", s.EvictionHard.From)
+	return doctor.Passed("every disk is watched, and all thresholds are valid (%s)", s.EvictionHard.From)
 }
 
 // firstMerge is the first minor version known to have mergeDefaultEvictionSettings (k8s.io/kubelet
@@ -362,7 +369,7 @@ func PodLogs(s Settings, f Facts) doctor.Result {
 	case f.NodeFS.Device == f.Logs.Device:
 		return doctor.Passed("%s and %s are on one filesystem, %s", s.PodLogsDir.Value, s.RootDir.Value, f.Logs.Device)
 	case f.ImageFS != nil && f.ImageFS.Device == f.Logs.Device:
-		return doctor.Warned(fmt.Sprintf("%s is on %s as images are; the kubelet counts logs as if they were on %s (%s)", s.PodLogsDir.Value, f.Logs.Device, f.NodeFS.Device, s.RootDir.Value),
+		return doctor.Warned(fmt.Sprintf("%s is on the image filesystem %s, but the kubelet counts logs against %s (%s)", s.PodLogsDir.Value, f.Logs.Device, f.NodeFS.Device, s.RootDir.Value),
 			"put podLogsDir on the filesystem of the kubelet's root folder")
 	}
 	return doctor.Warned(fmt.Sprintf("%s is on %s, the kubelet's root folder %s on %s: the kubelet does not notice when logs fill their disk", s.PodLogsDir.Value, f.Logs.Device, s.RootDir.Value, f.NodeFS.Device),

@@ -216,7 +216,7 @@ func TestPodLogs(t *testing.T) {
 	s, f := settingsOf(t, nil, written{}), plainNode("cri")
 	expect(t, PodLogs(s, f), doctor.Pass, "8:1")
 	f.Logs = f.ImageFS
-	expect(t, PodLogs(s, f), doctor.Warn, "as images are", "8:2")
+	expect(t, PodLogs(s, f), doctor.Warn, "on the image filesystem", "8:2")
 	f.Logs = &Disk{Device: "8:3"}
 	expect(t, PodLogs(s, f), doctor.Warn, "/var/log/pods is on 8:3", "does not notice")
 	no := false

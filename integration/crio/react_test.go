@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -186,10 +187,10 @@ func evictsTheFiller(t *testing.T, mode config.Mode, separate bool, by config.Ev
 		return
 	}
 	event := c.event(ctx, t, report.Evicting, "writer")
-	if event.Regarding.Kind != "Pod" || event.Type != "Warning" || !strings.Contains(event.Note, "bytes, less than") || !strings.Contains(event.Note, "Container main uses") {
+	if event.Regarding.Kind != "Pod" || event.Type != "Warning" || !regexp.MustCompile(`/dev/.* free of .* below [0-9.]+[MG]i`).MatchString(event.Note) || !strings.Contains(event.Note, "Container main uses") {
 		t.Errorf("the event on the writer: %+v", event)
 	}
-	if event := c.event(ctx, t, report.ThresholdMet, kube.NodeName); !strings.Contains(event.Note, "fs.available < ") || separate && !strings.Contains(event.Note, "containerfs") {
+	if event := c.event(ctx, t, report.ThresholdMet, kube.NodeName); !regexp.MustCompile(`^/dev/.* free of .*fs.available\)\. Largest: `).MatchString(event.Note) || separate && !strings.Contains(event.Note, "containerfs") {
 		t.Errorf("the event on the node: %+v", event)
 	}
 	wait.Eventually(ctx, t, "the writer's containers are gone and its bytes are back", func() error {
@@ -337,7 +338,7 @@ func (c *cluster) wouldGo(ctx context.Context, name string, bytes int64) error {
 		return fmt.Errorf("it is said %+v", n)
 	}
 	out, err := exec.CommandContext(ctx, c.node.Cleave.Binary(), "explain", name, "--config", c.node.Cleave.ConfigFile()).CombinedOutput() //nolint:gosec // our own
-	if err != nil || !strings.Contains(string(out), "/"+name+" would go first: it is number 1 of 1.") {
+	if err != nil || !strings.Contains(string(out), "/"+name+" would be evicted first (rank 1 of 1).") {
 		return fmt.Errorf("cleave explain says %s: %w", out, err)
 	}
 	return nil
@@ -426,7 +427,7 @@ func TestFullNodeAdmitsNoPods(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if said := p.Status.ContainerStatuses[0].State.Waiting.Message; !strings.Contains(said, "is full, so no container is made") || !strings.Contains(said, "left") {
+	if said := p.Status.ContainerStatuses[0].State.Waiting.Message; !strings.Contains(said, "is full, so no container is made") || !strings.Contains(said, " free of ") {
 		t.Errorf("it was refused because %q", said)
 	}
 	if on, err := c.pressure(ctx); on || err != nil {

@@ -194,7 +194,7 @@ func TestAStateFolderThatCantBeWrittenTo(t *testing.T) {
 	} {
 		l.sh(t, fmt.Sprintf(stop, "TERM")+"\nmount -t tmpfs -o "+tc.as+" tmpfs \"$CLEAVE_LAB/cleave/state\"\n"+start)
 		l.until(t, tc.name+": it says what to do", func(s view.Status) bool {
-			return s.Runtime.Error == "" && strings.Contains(s.Reclaim.Problem, "make room there") && s.Reclaim.LookedAt == nil
+			return s.Runtime.Error == "" && strings.Contains(s.Reclaim.Problem, "free space there") && s.Reclaim.LookedAt == nil
 		})
 		l.sh(t, `ctr --address "${CONTAINER_RUNTIME_ENDPOINT#unix://}" version`+"\n"+handOver)
 		l.sh(t, "mount -o remount,"+tc.mends+" tmpfs \"$CLEAVE_LAB/cleave/state\"")

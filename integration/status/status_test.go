@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/config"
@@ -29,6 +31,7 @@ import (
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
+	"github.com/cleave-cri/cleave/lab/podapi"
 	"github.com/cleave-cri/cleave/lab/runtime"
 	"github.com/cleave-cri/cleave/lab/wait"
 )
@@ -55,6 +58,7 @@ const model = "registry.lab/model:1"
 type fullNode struct {
 	*node.Node
 	client *pod.Client
+	api    *podapi.Client
 }
 
 func start(t *testing.T, disks ...string) *fullNode {
@@ -69,6 +73,7 @@ func startWith(t *testing.T, configure func(*config.Config), disks ...string) *f
 		specs[i] = disk.Spec{Name: name, SizeBytes: 512 << 20, MkfsArgs: []string{"-m", "0"}}
 	}
 	last := disks[len(disks)-1] // has the images
+	var access podapi.Access
 	n := &fullNode{Node: testnode.Start(t, node.Options{
 		Cleave: cleave.Path(t), Disks: specs,
 		Runtime: func(o *runtime.Options, disks map[string]*disk.Disk) {
@@ -91,10 +96,13 @@ func startWith(t *testing.T, configure func(*config.Config), disks ...string) *f
 						t.Error(err)
 					}
 				})
+				access, err = podapi.ReadKubeconfig(k.Kubeconfig())
 			}
 			return err
 		},
 	})}
+	n.api = podapi.NewClient(access)
+	t.Cleanup(n.api.Close)
 	var err error
 	if n.client, err = pod.Dial(n.Cleave.Endpoint()); err != nil {
 		t.Fatal(err)
@@ -110,8 +118,24 @@ func startWith(t *testing.T, configure func(*config.Config), disks ...string) *f
 	return n
 }
 
-// run runs a pod with one container and returns how to remove it.
-func (n *fullNode) run(ctx context.Context, t *testing.T, name, script string) (remove func()) {
+// schedule has the kubelet run a pod, which it restarts when it ends, and returns its UID.
+func (n *fullNode) schedule(t *testing.T, name, request, script string) string {
+	t.Helper()
+	p := &corev1.Pod{Spec: corev1.PodSpec{
+		Volumes: []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}}},
+		Containers: []corev1.Container{{
+			Name: "app", Image: node.BusyboxImage, Command: []string{"/bin/sh", "-c", script}, VolumeMounts: []corev1.VolumeMount{{Name: "data", MountPath: "/data"}},
+			Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceEphemeralStorage: resource.MustParse(request)}},
+		}},
+	}}
+	p.Namespace, p.Name, p.Annotations = "shop", name, map[string]string{fakekubelet.RestartsAfter + "/app": "1s"}
+	p, err := n.api.Create(t.Context(), p)
+	must(t, err)
+	return string(p.UID)
+}
+
+// run runs a pod with one container in the runtime alone, where it may have any name.
+func (n *fullNode) run(ctx context.Context, t *testing.T, name, script string) {
 	t.Helper()
 	spec := n.PodSpec(name)
 	spec.Namespace, spec.UID = "shop", name+"-0123"
@@ -141,11 +165,6 @@ func (n *fullNode) run(ctx context.Context, t *testing.T, name, script string) (
 			_, err = n.client.Wait(ctx, id)
 		}
 		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	return func() {
-		if err := errors.Join(p.Remove(ctx), clear(folder), clear(spec.LogDir)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -306,26 +325,27 @@ func TestOneDisk(t *testing.T) {
 
 	for _, tc := range []struct{ name, pod, script string }{
 		{"layer", "thumbs", "mkdir -p /app/cache; fallocate -l 300M /app/cache/thumbs" + stay},
-		{"log", "chatty", "exec dd if=/dev/zero bs=1M count=1; exec sleep 1000"},
+		{"log", "chatty", "exec sleep 1000"},
 		{"volume", "db", "fallocate -l 300M /data/wal" + stay},
 		{"small-files", "sessions", "mkdir -p /var/s; text=$(head -c 36000 /dev/zero | tr '\\0' x); for i in $(seq 8000); do echo $text >/var/s/$i; done" + stay},
 		{"inodes", "flood", "mkdir -p /var/spool; for i in $(seq 22000); do : >/var/spool/$i; done" + stay},
 		{"deleted", "leaking", "fallocate -l 300M /gone; exec 3<>/gone; rm /gone" + stay},
-		{"crash-loop", "crashing", "fallocate -l 100M /core"},
+		{"crash-loop", "crashing", "echo >>/data/runs; [ $(wc -l </data/runs) -gt 3 ] || exec fallocate -l 100M /core" + stay},
 	} {
-		script := tc.script
-		if tc.name == "log" {
-			script = "exec sleep 1000"
+		request := "0"
+		if tc.name == "volume" {
+			request = "400Mi"
 		}
-		remove := n.run(ctx, t, tc.pod, script)
+		uid := n.schedule(t, tc.pod, request, tc.script)
 		if tc.name == "log" { // as the runtime writes it
-			file := filepath.Join(n.Cleave.Config().Filesystems.Logs, "shop_chatty_chatty-0123", "app", "0.log")
+			file := filepath.Join(n.Cleave.Config().Filesystems.Logs, "shop_chatty_"+uid, "app", "0.log")
+			must(t, os.MkdirAll(filepath.Dir(file), 0o755))
 			if out, err := exec.CommandContext(ctx, "fallocate", "-l", "300M", file).CombinedOutput(); err != nil {
 				t.Fatalf("%v: %s", err, out)
 			}
 		}
 		n.shows(ctx, t, tc.name)
-		remove()
+		must(t, n.api.Delete(ctx, "shop", tc.pod, 1))
 		n.enough(ctx, t)
 	}
 }
@@ -359,15 +379,16 @@ func TestTwoDisks(t *testing.T) {
 	n := start(t, "node", "images")
 	ctx := t.Context()
 	n.enough(ctx, t)
-	defer n.run(ctx, t, "thumbs", "mkdir -p /app/cache; fallocate -l 300M /app/cache/thumbs"+stay)()
+	n.schedule(t, "thumbs", "0", "mkdir -p /app/cache; fallocate -l 300M /app/cache/thumbs"+stay)
 	n.shows(ctx, t, "two-disks")
 
 	if os.Getenv(longEnv) == "" {
 		return
 	}
-	// Other commands say it in the same words. doctor fails, and so does explain without reclaim.
+	// Other commands say it in the same words. doctor fails.
+	n.prints(t, `shop/thumbs would be evicted first \(rank 1 of 1\)\. It uses 300`, "explain", "thumbs")
 	for command, want := range map[string]string{"top": "WHO    shop/thumbs", "explain": "WHO    shop/thumbs", "doctor": "(images, writable layers): "} {
-		if out, err := n.command(ctx, t, command); !strings.Contains(out, want) || (err == nil) != (command == "top") {
+		if out, err := n.command(ctx, t, command); !strings.Contains(out, want) || (err == nil) != (command != "doctor") {
 			t.Errorf("cleave %s: %v, want %q in:\n%s", command, err, want, out)
 		}
 	}

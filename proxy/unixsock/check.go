@@ -36,7 +36,7 @@ func CheckAnswers(name, who, path, remedy string, missing doctor.Level) doctor.C
 			return not("no answer on %s: %s is not running", path, who)
 		}
 		if frozen := frozenAt(path); frozen != "" {
-			return doctor.Failed(frozen, "let it go on, and look what has stopped it")
+			return doctor.Failed(frozen, "resume the process, and find out what stopped it")
 		}
 		return doctor.Passed("%s answers on %s", who, path)
 	}}

@@ -16,7 +16,8 @@ var ErrUndecided = errors.New("the first bytes don't tell")
 // Peek examines the first bytes from the other end without consuming them
 // (recv(2), MSG_PEEK). It calls enough with the bytes so far, at most limit,
 // again whenever there are more, until that returns true. The connection's read
-// deadline applies.
+// deadline applies. The connection needs no wrapper afterwards, so a server still gets its
+// peer's credentials.
 //
 // The error is io.EOF if the other end hung up without sending anything,
 // [ErrUndecided], or the system's, such as os.ErrDeadlineExceeded and

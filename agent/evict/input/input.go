@@ -246,7 +246,7 @@ func Unseen(r record.Record, since time.Time) string {
 		return ""
 	}
 	if left := growthFor - now.Sub(since); left > 0 {
-		return fmt.Sprintf("what grew is watched since %s, and in %s it is known whose it is", since.UTC().Format("15:04:05Z"), left.Round(time.Second))
+		return fmt.Sprintf("usage history began at %s and needs another %s", since.UTC().Format("15:04:05Z"), left.Round(time.Second))
 	}
 	for _, m := range r.Next.Met {
 		if m.Threshold.Signal == d.Threshold.Signal && m.Since.Sub(since) >= growthFor {
@@ -258,5 +258,5 @@ func Unseen(r record.Record, since time.Time) string {
 	if short := at.Value() - seen.Available; d.Hold != nil && d.Hold.GrewBytes >= short-d.Hold.GrewBytes {
 		return ""
 	}
-	return fmt.Sprintf("%s was short already when the node began to be watched, and nothing has grown since that says whose it is", d.Threshold.Signal)
+	return fmt.Sprintf("%s was short already when the usage history began, so the cause is unknown", d.Threshold.Signal)
 }

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/fsstats"
 )
 
@@ -80,7 +80,7 @@ func (b *Book) Passed(r record.Record, leaving []string) State {
 		if !ok {
 			continue
 		}
-		f := Filesystem{Role: of.role, Text: left(of.bytes, o)}
+		f := Filesystem{Role: of.role, Text: explain.Free(of.bytes, o)}
 		for _, t := range met {
 			if t.Signal != of.bytes && t.Signal != of.inodes {
 				continue
@@ -89,7 +89,10 @@ func (b *Book) Passed(r record.Record, leaving []string) State {
 			if t.Hard() {
 				b.hard[of.role] = now
 			}
-			f.Text = fmt.Sprintf("%s: %s", t, left(t.Signal, seen[t.Signal]))
+			f.Text = fmt.Sprintf("%s: %s", explain.Rounded(t.String()), explain.Free(t.Signal, seen[t.Signal]))
+			if !slices.ContainsFunc(r.Next.Met, func(m engine.MetThreshold) bool { return m.Threshold.Same(t) }) {
+				f.Text += "; the threshold is the kubelet's plus cleave's margin"
+			}
 		}
 		for _, signal := range b.evicted {
 			if r.Next.Layout != nil && r.Next.Layout.WithThirdDisk().Together(of.bytes, signal) {
@@ -98,7 +101,7 @@ func (b *Book) Passed(r record.Record, leaving []string) State {
 		}
 		f.Short, f.Hard = within(b.short, of.role, now, r.Config.TransitionPeriod), within(b.hard, of.role, now, r.Config.TransitionPeriod)
 		if at := b.short[of.role]; f.Short && at.Before(now) {
-			f.Text += fmt.Sprintf("; it was short at %s, and has to be well for %s", at.UTC().Format(time.TimeOnly), r.Config.TransitionPeriod)
+			f.Text += fmt.Sprintf("; last short at %s, pressure ends %s after that", at.UTC().Format(time.TimeOnly), r.Config.TransitionPeriod)
 		}
 		p.Filesystems = append(p.Filesystems, f)
 	}
@@ -134,13 +137,3 @@ func within(last map[fsstats.Role]time.Time, role fsstats.Role, now time.Time, w
 	at, ok := last[role]
 	return ok && !at.After(now) && (at.Equal(now) || now.Sub(at) < while)
 }
-
-// left formats what is available of a signal.
-func left(s engine.Signal, o engine.Observation) string {
-	if s.Resource() == engine.Inodes {
-		return fmt.Sprintf("%d of %d inodes left", o.Available, o.Capacity)
-	}
-	return fmt.Sprintf("%s of %s left", bytes(o.Available), bytes(o.Capacity))
-}
-
-func bytes(n int64) string { return page.Bytes(uint64(max(n, 0))) } //nolint:gosec // not below zero

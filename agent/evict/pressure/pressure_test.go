@@ -54,20 +54,20 @@ func TestEachFilesystemForItself(t *testing.T) {
 		text        string
 		leaving     []string
 	}{
-		{"enough", pass(0, 9<<30), false, false, "9.0Gi of 10.0Gi left", nil},
-		{"short for a soft one, whose grace runs", pass(time.Second, 3<<29, soft), true, false, "imagefs.available < 2Gi for 1m0s: 1.5Gi of 10.0Gi left", nil},
-		{"short for a hard one, too", pass(10*time.Second, 1<<29, soft, hard), true, true, "imagefs.available < 1Gi: 512.0Mi of 10.0Gi left", nil},
+		{"enough", pass(0, 9<<30), false, false, "9.0Gi free of 10.0Gi", nil},
+		{"short for a soft one, whose grace runs", pass(time.Second, 3<<29, soft), true, false, "imagefs.available < 2Gi for 1m0s: 1.5Gi free of 10.0Gi", nil},
+		{"short for a hard one, too", pass(10*time.Second, 1<<29, soft, hard), true, true, "imagefs.available < 1Gi: 512.0Mi free of 10.0Gi", nil},
 		{"for the soft one alone again", pass(20*time.Second, 3<<29, soft), true, true, "imagefs.available < 2Gi for 1m0s: 1.5Gi", nil},
-		{"enough, but not for long", pass(time.Minute, 9<<30), true, true, "9.0Gi of 10.0Gi left; it was short at 12:00:20, and has to be well for 5m0s", nil},
+		{"enough, but not for long", pass(time.Minute, 9<<30), true, true, "9.0Gi free of 10.0Gi; last short at 12:00:20, pressure ends 5m0s", nil},
 		{"the hard one's time is over", pass(5*time.Minute+10*time.Second, 9<<30), true, false, "9.0Gi", nil},
-		{"all is over", pass(5*time.Minute+20*time.Second, 9<<30), false, false, "9.0Gi of 10.0Gi left", nil},
-		{"inodes", pass(6*time.Minute, 9<<30, inodes), true, true, "imagefs.inodesFree < 1Gi: 0 of 0 inodes left", nil},
+		{"all is over", pass(5*time.Minute+20*time.Second, 9<<30), false, false, "9.0Gi free of 10.0Gi", nil},
+		{"inodes", pass(6*time.Minute, 9<<30, inodes), true, true, "imagefs.inodesFree < 1Gi: 0 inodes free of 0", nil},
 		{"a pod was to go before it is short, and stays", evicting(20*time.Minute, 9<<30, hard, "a budget refuses"), false, false, "9.0Gi", nil},
-		{"a pod goes before it is short", evicting(21*time.Minute, 9<<30, hard, ""), true, true, "9.0Gi of 10.0Gi left", []string{"u"}},
+		{"a pod goes before it is short", evicting(21*time.Minute, 9<<30, hard, ""), true, true, "9.0Gi free of 10.0Gi", []string{"u"}},
 		{"it leaves", pass(30*time.Minute, 9<<30), true, true, "9.0Gi", []string{"u"}},
 		{"it is gone", pass(31*time.Minute, 9<<30), true, true, "9.0Gi", nil},
 		{"it has been gone for long", pass(37*time.Minute, 9<<30), false, false, "9.0Gi", nil},
-		{"the clock was set back", pass(0, 9<<30), false, false, "9.0Gi of 10.0Gi left", nil},
+		{"the clock was set back", pass(0, 9<<30), false, false, "9.0Gi free of 10.0Gi", nil},
 	} {
 		p := b.Passed(step.r, step.leaving)
 		if len(p.Filesystems) != 2 || p.Filesystems[0].Role != fsstats.NodeFS || p.Filesystems[1].Role != fsstats.ImageFS || !p.At.Equal(step.r.Input.Now) {

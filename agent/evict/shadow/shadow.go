@@ -286,7 +286,7 @@ func Beside(t explain.Timeline, stateDir string, since time.Time, pod string, no
 		err = json.Unmarshal(value, &k)
 	}
 	if err != nil || ver != version {
-		out.Note = strings.TrimSpace(out.Note + fmt.Sprintf("\nwhat the kubelet did is not known: %s can't be understood", path))
+		out.Note = strings.TrimSpace(out.Note + fmt.Sprintf("\nthe kubelet's actions are not known: %s is damaged or from a newer version", path))
 		return out, nil //nolint:nilerr // the note has the error
 	}
 	w := Week{Since: k.Since}
@@ -327,10 +327,10 @@ func (e Event) shown() explain.Event {
 		text = "image " + e.ID + " was deleted"
 	}
 	if e.Bytes != nil {
-		text += fmt.Sprintf(", with %s", page.Bytes(uint64(max(0, *e.Bytes))))
+		text += fmt.Sprintf(" (%s)", page.Bytes(uint64(max(0, *e.Bytes))))
 	}
-	if e.Threshold != "" {
-		text += ", for " + e.Threshold
+	if signal, _, ok := strings.Cut(e.Threshold, " "); ok { // its value is raised for an early eviction
+		text += " for " + signal
 	}
 	out := explain.Event{At: e.At, What: what, Pod: e.Pod, Text: text}
 	if e.Pod != "" {
@@ -345,11 +345,11 @@ func (t Timeline) WriteText(w io.Writer, now time.Time) error {
 		return err
 	}
 	out := page.NewWriter(w)
-	out.Printf("\nSince %s          pods evicted   images deleted\n", t.Week.Since.UTC().Format(time.DateOnly))
+	out.Printf("\nSince %s        pods evicted   images deleted\n", t.Week.Since.UTC().Format(time.DateOnly))
 	for _, row := range []struct {
 		name string
 		sum  Sum
-	}{{"the kubelet", t.Week.Kubelet}, {"cleave, if it might", t.Week.Cleave}} {
+	}{{"the kubelet", t.Week.Kubelet}, {"cleave, in dry run", t.Week.Cleave}} {
 		out.Printf("%-22s  %12d   %d (%s)\n", row.name, row.sum.Pods, row.sum.Images, page.Bytes(uint64(max(0, row.sum.ImageBytes))))
 	}
 	return out.Err()

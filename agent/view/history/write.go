@@ -32,6 +32,7 @@ type Writer struct {
 	// events are the keys of the stored events, by slot; next is the next one's number.
 	events []explain.EventKey
 	next   int64
+	last   explain.Event
 }
 
 // Open opens the history in a state folder, or creates it. lost says why an existing file was
@@ -76,6 +77,9 @@ func Open(stateDir string) (_ *Writer, lost string, err error) {
 	err = r.each(f, func(number int64, packed []byte) {
 		if e := (explain.Event{}); w.codec.decode(packed, &e) {
 			w.events[number%r.slots], w.next = e.Key(), max(w.next, number+1)
+			if e.What != "started" && !e.At.Before(w.last.At) {
+				w.last = e
+			}
 		}
 	})
 	if err != nil {
@@ -83,6 +87,9 @@ func Open(stateDir string) (_ *Writer, lost string, err error) {
 	}
 	return w, lost, nil
 }
+
+// LastAction is the newest deletion or eviction that the file had when it was opened, if any.
+func (w *Writer) LastAction() explain.Event { return w.last }
 
 func create(f *os.File) error {
 	var space syscall.Statfs_t

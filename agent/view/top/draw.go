@@ -12,8 +12,11 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/observe"
+	"github.com/cleave-cri/cleave/agent/observe/owners"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/explain"
 )
 
 // style is the style of a line on a terminal with colours.
@@ -43,7 +46,7 @@ func (v View) Screen(width, height int, colour bool) []string {
 		lines = v.filesystemLines(width, false)
 	}
 	holders := section("HOLDS", "DEVICE", "WHO", v.holderLines())
-	next := section("FREES", "KIND", "WHAT WOULD GO FIRST, BY WHICH RULE, IF WHAT IS SHORT", v.nextLines())
+	next := section("FREES", "KIND", "DELETED FIRST, WHY, FOR WHICH DISK", v.nextLines())
 	// Each section gets half of the remaining lines, plus those that the other does not need; a
 	// section without space for a row is left out.
 	left := max(0, height-len(lines))
@@ -99,7 +102,7 @@ func (f Filesystem) nextPods() string {
 		return ""
 	}
 	if f.Next.NoVictim != "" {
-		return "no pod would go: " + page.Name(f.Next.NoVictim)
+		return "no pod would be evicted: " + page.Name(f.Next.NoVictim)
 	}
 	pods := f.Next.Pods[:min(len(f.Next.Pods), shownPods)]
 	names := make([]string, len(pods))
@@ -109,7 +112,7 @@ func (f Filesystem) nextPods() string {
 	if more := f.Next.Count - len(pods); more > 0 {
 		names = append(names, fmt.Sprintf("%d more", more))
 	}
-	return "pods that would go first: " + strings.Join(names, ", ")
+	return "eviction order: " + strings.Join(names, ", ")
 }
 
 func used(s engine.Signal, p evict.NextPod) string {
@@ -126,7 +129,8 @@ func used(s engine.Signal, p evict.NextPod) string {
 func (v View) top() (out []line) {
 	head := fmt.Sprintf("cleave %s  mode %s  layout %s  %s", v.Version, v.Mode, v.Layout, v.At.UTC().Format("15:04:05 UTC"))
 	if v.Outcome != "" {
-		head += "  " + v.Outcome
+		outcome, _, _ := strings.Cut(v.Outcome, " < ") // the value is raised for an early eviction
+		head += "  " + outcome
 	}
 	out = append(out, line{head, bold})
 	for _, text := range v.Verdict {
@@ -139,7 +143,7 @@ func (v View) top() (out []line) {
 		out = append(out, line{fmt.Sprintf("! and %d more problems (`cleave status`)", more), red})
 	}
 	if len(v.Leaving) > 0 {
-		out = append(out, line{fmt.Sprintf("pods on their way out: %d", len(v.Leaving)), yellow})
+		out = append(out, line{fmt.Sprintf("pods being evicted: %d", len(v.Leaving)), yellow})
 	}
 	return append(out, line{})
 }
@@ -196,7 +200,7 @@ func (f Filesystem) marks() string {
 			}
 			amount = fmt.Sprint(m.Least)
 		}
-		text := m.Text
+		text := explain.Rounded(m.Text)
 		if strings.Contains(text, "%") {
 			text += " (" + amount + ")"
 		}
@@ -281,8 +285,11 @@ func (v View) holderLines() (out [][3]string) {
 		if device == "" {
 			device = h.Device
 		}
-		if h.Kind == notAttributed {
+		switch h.Kind { // JSON has the released names
+		case notAttributed:
 			h.Kind = observe.HolderNone
+		case string(owners.Unknown):
+			h.Kind = "folder of no pod"
 		}
 		out = append(out, [3]string{amount, device, strings.TrimSpace(h.Kind + " " + page.Name(h.Name))})
 	}
@@ -302,7 +309,7 @@ func (v View) nextLines() (out [][3]string) {
 		for i, s := range c.Signals {
 			signals[i], _ = strings.CutSuffix(string(s), ".available")
 		}
-		out = append(out, [3]string{amount, string(c.Kind), fmt.Sprintf("%s  %s  %s", page.Name(cmp.Or(c.Name, c.ID)), c.Rule, strings.Join(signals, ", "))})
+		out = append(out, [3]string{amount, string(c.Kind), fmt.Sprintf("%s  %s  %s", page.Name(cmp.Or(c.Name, c.ID)), record.Item{Rule: c.Rule}.Reason(), strings.Join(signals, ", "))})
 	}
 	switch {
 	case len(out) > 0:
@@ -393,7 +400,7 @@ func (v View) WriteText(w io.Writer, _ time.Time) error {
 			case m.InSeconds != nil:
 				state = "in " + time.Duration(*m.InSeconds*float64(time.Second)).Round(time.Second).String()
 			}
-			row(m.Text, least, f.Device, state)
+			row(explain.Rounded(m.Text), least, f.Device, state)
 		}
 	}
 	row()
@@ -402,12 +409,12 @@ func (v View) WriteText(w io.Writer, _ time.Time) error {
 		row(r[:]...)
 	}
 	row()
-	row("FREES", "KIND", "WHAT WOULD GO FIRST, BY WHICH RULE, IF WHAT IS SHORT")
+	row("FREES", "KIND", "DELETED FIRST, WHY, FOR WHICH DISK")
 	for _, r := range cut(v.nextLines()) {
 		row(r[:]...)
 	}
 	row()
-	row("HAS", "DEVICE", "POD THAT WOULD GO IF THAT IS NOT ENOUGH, AND WHY")
+	row("HAS", "DEVICE", "EVICTED FIRST, WHY")
 	for _, r := range v.podLines() {
 		row(r[:]...)
 	}

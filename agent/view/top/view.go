@@ -126,7 +126,7 @@ func New(s view.Status, u observe.Usage, plan evict.Plan, now time.Time) View {
 	v.Next = candidates(plan, v.Filesystems)
 	for _, p := range plan {
 		if p.Problem != "" {
-			v.Problems = append(v.Problems, fmt.Sprintf("it is not known what would go for %s: %s", p.Signal, p.Problem))
+			v.Problems = append(v.Problems, fmt.Sprintf("no plan for %s: %s", p.Signal, p.Problem))
 		}
 	}
 	return v

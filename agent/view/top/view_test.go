@@ -109,7 +109,7 @@ func node() (view.Status, observe.Usage, evict.Plan) {
 		{Kind: "kubelet", Parts: []observe.PartUsage{{Name: "files"}}}, // not measured yet
 	}}
 	image := func(id string, bytes int64) record.Item {
-		return record.Item{ID: id, Rule: "IGC-8", ExpectedBytes: &bytes}
+		return record.Item{ID: id, Rule: "IGC-17", ExpectedBytes: &bytes}
 	}
 	plan := evict.Plan{
 		{Signal: engine.NodeFSAvailable, Steps: []record.Step{{Kind: engine.OldLogs, Items: []record.Item{{ID: "/var/log/pods/a/0.log.gz", Rule: "rotated"}}}}},
@@ -232,7 +232,7 @@ func TestNextPodsGiveWay(t *testing.T) {
 	view := New(s, u, plan, now)
 	for height, want := range map[int]bool{24: false, 40: true} {
 		screen := strings.Join(view.Screen(120, height, false), "\n")
-		if got := strings.Contains(screen, "  pods that would go first: shop/web-7d4b9 (30.0Gi)\n"); got != want || !strings.Contains(screen, "HOLDS") || !strings.Contains(screen, "FREES") {
+		if got := strings.Contains(screen, "  eviction order: shop/web-7d4b9 (30.0Gi)\n"); got != want || !strings.Contains(screen, "HOLDS") || !strings.Contains(screen, "FREES") {
 			t.Errorf("%d lines:\n%s", height, screen)
 		}
 	}

@@ -326,7 +326,7 @@ func TestChild(t *testing.T) {
 		}
 		run(t, "cleave", "bypass", "--off")
 		past(t, "k3s-server", "kubelet")
-		if said, err := exec.CommandContext(t.Context(), "cleave", "doctor").CombinedOutput(); !strings.Contains(string(said), "past cleave: k3s-server") {
+		if said, err := exec.CommandContext(t.Context(), "cleave", "doctor").CombinedOutput(); !strings.Contains(string(said), "bypass cleave: k3s-server") {
 			t.Errorf("doctor (%v) does not name the kubelet:\n%s", err, said)
 		}
 		run(t, "systemctl", "restart", "k3s")

@@ -1,0 +1,47 @@
+package explain
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+
+	"github.com/cleave-cri/cleave/engine"
+)
+
+func TestRounded(t *testing.T) {
+	t.Parallel()
+	const same = "nodefs.available < 10%, imagefs.available < 1Gi, nodefs.inodesFree < 91187284"
+	for text, want := range map[string]string{
+		"nodefs.available < 91187284 for 1m0s, imagefs.available < 20480001Ki": "nodefs.available < 87.0Mi for 1m0s, imagefs.available < 19.5Gi",
+		same: same,
+	} {
+		if got := Rounded(text); got != want {
+			t.Errorf("%q, want %q", got, want)
+		}
+	}
+}
+
+// TestEachReasonHasWords fails when the engine spares pods for a reason that has no text here.
+func TestEachReasonHasWords(t *testing.T) {
+	t.Parallel()
+	files, err := filepath.Glob("../engine/*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	found := 0
+	for _, file := range files {
+		source, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range regexp.MustCompile(`\.NoVictim = "([^"]+)"`).FindAllStringSubmatch(string(source), -1) {
+			if found++; NoVictim(engine.Decision{NoVictim: m[1]}) == m[1] {
+				t.Errorf("%s: NoVictim has no words for %s", file, m[1])
+			}
+		}
+	}
+	if found == 0 {
+		t.Error("no reason found in the engine")
+	}
+}
