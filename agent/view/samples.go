@@ -44,7 +44,7 @@ func (s Status) Sample(f FilesystemStatus, now time.Time) history.Sample {
 		}
 		out.Thresholds = append(out.Thresholds, history.Threshold{By: by, Amount: Amount(least(false), least(true))})
 	}
-	if s.Kubelet.found() {
+	if s.Kubelet.found() && s.Kubelet.watches(f) {
 		threshold(ByKubelet, s.Kubelet.Thresholds)
 	}
 	if s.reclaims() {
