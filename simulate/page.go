@@ -338,50 +338,46 @@ func sentence(events []sim.Event) string {
 	}
 	who := counted(subjects)
 	size := page.Bytes(uint64(max(0, bytes)))
-	rule := ""
-	if e.Rule != "" {
-		rule = " (" + e.Rule + ")"
-	}
 	switch e.What {
 	case sim.ThresholdDue:
-		return fmt.Sprintf("%s is short: %s available, less than %s%s", who, inUnit(e, e.Bytes), inUnit(e, e.Wanted), rule)
+		return fmt.Sprintf("%s is short: %s available, less than %s", who, inUnit(e, e.Bytes), inUnit(e, e.Wanted))
 	case sim.PressureOver:
 		return "pressure is over"
 	case sim.ReclaimForeseen:
-		return fmt.Sprintf("%s will be short in %s: %s available, %s needed; reclaim begins%s", who, e.Detail, inUnit(e, e.Bytes), inUnit(e, e.Wanted), rule)
+		return fmt.Sprintf("%s will be short in %s: %s available, %s needed; reclaim begins", who, e.Detail, inUnit(e, e.Bytes), inUnit(e, e.Wanted))
 	case sim.ImageRemoved:
-		return fmt.Sprintf("deletes images %s: %s%s", who, size, rule)
+		return fmt.Sprintf("deletes images %s: %s", who, size)
 	case sim.DeadRemoved:
-		return fmt.Sprintf("deletes dead containers %s: %s%s", who, size, rule)
+		return fmt.Sprintf("deletes dead containers %s: %s", who, size)
 	case sim.LogRemoved:
-		return fmt.Sprintf("deletes rotated logs of %s: %s%s", who, size, rule)
+		return fmt.Sprintf("deletes rotated logs of %s: %s", who, size)
 	case sim.NotRemoved:
 		return fmt.Sprintf("could not delete %s: %s", who, e.Detail)
 	case sim.PodEvicted:
-		return fmt.Sprintf("evicts %s because of %s: %s%s", who, e.Detail, size, rule)
+		return fmt.Sprintf("evicts %s because of %s: %s", who, e.Detail, size)
 	case sim.PodRejected:
-		return fmt.Sprintf("rejects %s%s", who, rule)
+		return "rejects " + who
 	case sim.PodAnew:
 		return fmt.Sprintf("%s is recreated", who)
 	case sim.VictimLives:
-		return fmt.Sprintf("%s is not evicted: the reclaim was enough for %s%s", who, e.Detail, rule)
+		return fmt.Sprintf("%s is not evicted: the reclaim was enough for %s", who, e.Detail)
 	case sim.HeldBack:
 		if e.Wanted > 0 {
-			return fmt.Sprintf("evicts no pod: %s of the growth of %s have no known owner, perhaps %s%s", size, page.Bytes(uint64(e.Wanted)), e.Detail, rule)
+			return fmt.Sprintf("evicts no pod: %s of the growth of %s have no known owner, perhaps %s", size, page.Bytes(uint64(e.Wanted)), e.Detail)
 		}
-		return fmt.Sprintf("evicts no pod%s: %s%s", about(e.Subject), e.Detail, rule)
+		return fmt.Sprintf("evicts no pod%s: %s", about(e.Subject), e.Detail)
 	case sim.NoSpace:
 		return fmt.Sprintf("no space for %s", who)
 	case sim.PullFailed:
 		return fmt.Sprintf("no space to pull %s for %s", who, e.Detail)
 	case sim.NotRotated:
-		return fmt.Sprintf("could not rotate the log of %s%s", who, rule)
+		return fmt.Sprintf("could not rotate the log of %s", who)
 	case sim.Blind:
-		return "has no figures and decides nothing" + rule
+		return "has no figures and decides nothing"
 	case sim.Restarted:
 		return "restarts and loses its history"
 	default:
-		return strings.Join(slices.DeleteFunc([]string{string(e.What), who, e.Detail}, func(s string) bool { return s == "" }), " ") + rule
+		return strings.Join(slices.DeleteFunc([]string{string(e.What), who, e.Detail}, func(s string) bool { return s == "" }), " ")
 	}
 }
 

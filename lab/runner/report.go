@@ -9,6 +9,7 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/engine/sim"
+	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/lab/scenario"
 )
 
@@ -100,24 +101,23 @@ func size(bytes int64) string { return page.Bytes(uint64(max(0, bytes))) }
 
 // sentence describes an event in a sentence.
 func sentence(e sim.Event) string {
-	rule := ""
-	if e.Rule != "" {
-		rule = " (" + e.Rule + ")"
-	}
 	switch e.What {
 	case sim.ThresholdDue:
-		return e.Subject + " is short" + rule
+		return e.Subject + " is short"
 	case sim.PodEvicted:
 		if e.By == byKubelet {
 			return "the kubelet evicts " + e.Subject + ": " + e.Detail
 		}
-		return "evicts " + e.Subject + " because of " + e.Detail + rule
+		return "evicts " + e.Subject + " because of " + explain.Rounded(e.Detail)
 	case sim.PodRejected:
-		return "turns away " + e.Subject + rule
+		return "turns away " + e.Subject
 	case sim.HeldBack:
-		return "no pod is evicted" + rule
+		if e.Rule == "HoldFire" {
+			return "no pod is evicted: most of the growth belongs to none"
+		}
+		return "no pod is evicted: too many were already"
 	default:
-		return fmt.Sprintf("%s: %s freed%s", e.What, size(e.Bytes), rule)
+		return fmt.Sprintf("%s: %s freed", e.What, size(e.Bytes))
 	}
 }
 
