@@ -163,6 +163,10 @@ test-status: deps ## The first lines of `cleave status` on nodes with a full dis
 	@mkdir -p $(RESULTS)
 	@CLEAVE_STATUS=long $(call gotestsum,status,standard-verbose) -timeout 30m -count=1 ./integration/status
 
+.PHONY: test-options
+test-options: deps build ## What docs/options.md describes, on and off, with a real kubelet (root; 12 GiB of memory; 25 minutes)
+	@CLEAVE_OPTIONS="$(CURDIR)/bin/cleave" go test -v -timeout 90m -count=1 ./integration/options
+
 .PHONY: test-view
 test-view: deps build ## The page in Chromium, live and as files; screenshots in dist/view (root; 3 minutes)
 	@$(TOOLCHAIN) deps browser
@@ -399,10 +403,12 @@ bench-engine: ## What one decision costs (500 pods, 1 000 images), and how fast 
 
 INCIDENTS ?= 5000
 SEED ?= 1
+# Options of docs/options.md, such as OPTIONS=keep: each is compared with cleave without it.
+OPTIONS ?=
 
 .PHONY: bench-incidents
 bench-incidents: ## What INCIDENTS=5000 random nodes with disks that run short come to, with the kubelet alone and with cleave (SEED=1; 20 minutes)
-	@CLEAVE_BENCH_INCIDENTS=$(INCIDENTS) CLEAVE_BENCH_SEED=$(SEED) go test -count=1 -timeout 5h -v -run '^TestBenchIncidents$$' ./simulate/incidents | awk ' \
+	@CLEAVE_BENCH_INCIDENTS=$(INCIDENTS) CLEAVE_BENCH_SEED=$(SEED) CLEAVE_BENCH_OPTIONS='$(OPTIONS)' go test -count=1 -timeout 5h -v -run '^TestBenchIncidents$$' ./simulate/incidents | awk ' \
 	  /^BENCH / { print; lines++ } /^largest: / { print } /worse: / { sub(/^.*worse: /, "worse: "); print } /^(--- FAIL|FAIL|panic)/ { failed = 1 } { all = all $$0 "\n" } \
 	  END { if (failed || !lines) { printf "%s", all > "/dev/stderr"; exit 1 } }'
 

@@ -112,6 +112,7 @@ type agent struct {
 	images   *imageBook      // nil in a pass-through
 	store    *snapshot.Cache // nil in a pass-through
 	needPull *needPull       // nil without the split snapshotter
+	pins     *evict.Pins     // nil without images.keep
 	// heard is the predecessor's end of fileCalls, say the successor's; nil if there is none.
 	heard, say *os.File
 	// pass is this process's end of filePassed, for its successor; nil if there is none.
@@ -279,6 +280,10 @@ func (a *agent) proxyConfig() (proxy.Config, error) {
 	a.openLimits(&c)
 	a.openNeedPull(&c)
 	a.openSettler(&c)
+	if keep := a.cfg.Images.Keep; len(keep) > 0 {
+		a.pins = evict.NewPins(keep, a.observer, a.kubeletSettings)
+		a.pins.Configure(&c)
+	}
 	return c, nil
 }
 
@@ -308,6 +313,9 @@ func (a *agent) serve(ctx context.Context, inherited *handover.Inheritance) erro
 	if a.observer != nil {
 		var both sync.WaitGroup // either may hang on a disk
 		both.Go(func() { a.observer.Run(work) })
+		if a.pins != nil {
+			both.Go(func() { a.pins.Run(work) })
+		}
 		if a.lock != nil {
 			both.Go(func() { a.keepHistory(work) })
 		}

@@ -66,6 +66,8 @@ type Config struct {
 	CRIO CRIO
 	// Reclaim says whether cleave itself frees space and evicts.
 	Reclaim Reclaim
+	// Images are options for images.
+	Images Images
 	// Limits are limits for what containers write.
 	Limits Limits
 	// Kube is what cleave reports to the cluster about this node's disks.

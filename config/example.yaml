@@ -63,6 +63,12 @@ reclaim:
   # kubelet's identity.
   kubeconfig: ""
 
+# Options for images.
+# images:
+#   # Images that are deleted last, and by the kubelet only for an eviction
+#   # threshold. * stands for any text: ["*/ml/model", "busybox:1.*"].
+#   keep: []
+
 # What cleave reports to the cluster about this node's disks, and how it keeps new
 # containers away from a full one. All of it needs reclaim.enabled and uses its
 # thresholds.

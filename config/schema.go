@@ -59,6 +59,9 @@ func schema(c *Config) section {
 			{key: "keepLogs", value: boolValue{&c.Reclaim.KeepLogs}},
 			{key: "kubeconfig", value: textValue{&c.Reclaim.Kubeconfig}},
 		}},
+		{key: "images", fresh: true, sub: section{
+			{key: "keep", list: &c.Images.Keep},
+		}},
 		{key: "kube", sub: section{
 			{key: "admission", value: boolValue{&c.Kube.Admission}},
 			{key: "conditions", value: boolValue{&c.Kube.Conditions}},

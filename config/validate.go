@@ -183,6 +183,7 @@ func (c Config) faults() Faults {
 		fault("kube.taint", "a kubelet may not change its node's taints: set reclaim.kubeconfig to a service account's kubeconfig")
 		out[len(out)-1].Other = "reclaim.kubeconfig"
 	}
+	out = append(out, c.optionFaults()...)
 	out = append(out, c.Snapshotter.faults()...)
 	return out
 }

@@ -73,6 +73,8 @@ type Images struct {
 	Store   ImageStore
 	Lock    ImageLock
 	Memory  Memory
+	// Keep are the images that are picked last.
+	Keep garbage.Keep
 
 	mu sync.Mutex
 	// refused are the images that turned out to be undeletable just before their deletion, by ID.
@@ -120,10 +122,14 @@ func (x *Images) Choice(ctx context.Context, policy garbage.ImagePolicy, invento
 	users = byID(users, list)
 	c := record.ImageChoice{Policy: policy, Layers: inventory.Layers, NeedBytes: needBytes, Began: began, Kept: map[string]string{}}
 	c.Known, c.InUse = x.Memory.Look(listed, users, began, time.Now())
+	last := map[string]bool{}
 	for _, image := range list {
 		id := image.GetId()
 		if c.InUse[id] || image.GetPinned() {
 			continue
+		}
+		if x.Keep.Matches(namesOf(image)[1:]...) {
+			last[id] = true
 		}
 		facts, ok := inventory.Facts[id]
 		err := x.refusal(id)
@@ -138,6 +144,7 @@ func (x *Images) Choice(ctx context.Context, policy garbage.ImagePolicy, invento
 			c.InUse[id], c.Kept[id] = true, err.Error()
 		}
 	}
+	c.Known = c.Known.Last(last, began)
 	return c, nil
 }
 

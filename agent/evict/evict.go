@@ -184,7 +184,7 @@ func New(o Options) *Evictor {
 	d.stock = o.Store
 	d.space = &signalSpace{free: d.free}
 	site := reclaim.Site{Space: d.space, Commit: d.space.commit, Holders: holders{d}}
-	d.removal = &reclaim.Images{Site: site, CRI: runtimeapi.NewImageServiceClient(o.Runtime), Runtime: runtime, Store: imagestore.NewImageStore(o.Runtime, o.Config.Runtime.Namespace, o.Snapshotter), Lock: d.names}
+	d.removal = &reclaim.Images{Site: site, CRI: runtimeapi.NewImageServiceClient(o.Runtime), Runtime: runtime, Store: imagestore.NewImageStore(o.Runtime, o.Config.Runtime.Namespace, o.Snapshotter), Lock: d.names, Keep: o.Config.Images.Keep}
 	containers := &reclaim.Containers{Site: site, Runtime: runtime, Pods: d, LogDir: o.Config.Filesystems.Logs}
 	logs := &reclaim.Logs{Site: site, Runtime: runtime, Pods: d, Dir: o.Config.Filesystems.Logs}
 	parts := loop.Parts{
@@ -439,8 +439,10 @@ func (d *Evictor) sendEvent(e report.Event) {
 }
 
 // free asks the kernel about the filesystem of a role, now.
-func (d *Evictor) free(role fsstats.Role) (fsstats.Filesystem, error) {
-	p := d.node.State()
+func (d *Evictor) free(role fsstats.Role) (fsstats.Filesystem, error) { return freeOn(d.node, role) }
+
+func freeOn(node Node, role fsstats.Role) (fsstats.Filesystem, error) {
+	p := node.State()
 	place, ok := p.Layout.Get(role)
 	if !ok || place.Missing {
 		return fsstats.Filesystem{}, fmt.Errorf("the location of %s is unknown", role)
@@ -450,7 +452,7 @@ func (d *Evictor) free(role fsstats.Role) (fsstats.Filesystem, error) {
 			return fsstats.Filesystem{}, fmt.Errorf("%s does not answer: %w", role, s.Problem)
 		}
 	}
-	f, err := d.node.FilesystemOf(place.Path)
+	f, err := node.FilesystemOf(place.Path)
 	if err == nil && f.Device != place.Filesystem.Device {
 		err = fmt.Errorf("%s is another filesystem now", place.Path)
 	}
@@ -543,10 +545,12 @@ func roleOf(s engine.Signal) fsstats.Role {
 	}
 }
 
-func (d *Evictor) glance(context.Context) (engine.Observations, error) {
+func (d *Evictor) glance(context.Context) (engine.Observations, error) { return glanceAt(d.node) }
+
+func glanceAt(node Node) (engine.Observations, error) {
 	s := &engine.Summary{}
 	for role, to := range map[fsstats.Role]**engine.FSStats{fsstats.NodeFS: &s.NodeFS, fsstats.ImageFS: &s.ImageFS, fsstats.ContainerFS: &s.ContainerFS} {
-		f, err := d.free(role)
+		f, err := freeOn(node, role)
 		if err != nil {
 			return nil, err
 		}

@@ -131,9 +131,10 @@ func (n *node) removeContainers(k *decider, items []record.Item, on *disk) (free
 // look lists the images as the runtime does, for a decider.
 func (n *node) look(k *decider, start time.Time) (inUse map[string]bool) {
 	var list []garbage.Listed
+	pins := n.pins(k)
 	for _, img := range n.images {
 		if img.here {
-			list = append(list, garbage.Listed{ID: img.spec.Name, SizeBytes: img.reported(), Pinned: img.spec.Pinned})
+			list = append(list, garbage.Listed{ID: img.spec.Name, SizeBytes: img.reported(), Pinned: img.spec.Pinned || pins[img.spec.Name]})
 		}
 	}
 	var users []garbage.ImageUser
@@ -163,6 +164,7 @@ func (n *node) imageChoice(k *decider, need int64) record.ImageChoice {
 	c := record.ImageChoice{Policy: k.policy, InUse: n.look(k, n.time()), NeedBytes: need, Began: n.time()}
 	c.Known = k.images
 	if k.whole {
+		c.Known = c.Known.Last(n.kept(), c.Began)
 		c.Layers = map[string][]garbage.Layer{}
 		for _, img := range n.images {
 			if !img.here {
@@ -251,7 +253,7 @@ func (n *node) collectImages(k *decider) {
 		}
 	}
 	choice := n.imageChoice(k, need.Bytes)
-	old, _ := k.policy.TooOld(k.images.Unused(choice.InUse), n.time(), k.began)
+	old, _ := k.policy.TooOld(choice.Known.Unused(choice.InUse), n.time(), k.began)
 	items := make([]record.Item, 0, len(old))
 	for _, image := range old {
 		items = append(items, record.Item{ID: image.Key(), Rule: "IGC-11"})

@@ -198,6 +198,8 @@ type Cleave struct {
 	// Bounds of BreakStorms and HoldFire, as in engine.Config; 0 for defaults.
 	OwnerPerHour, PerHour int
 	HoldShare, HoldFloor  float64
+	// Keep are the names of the images of images.keep.
+	Keep []string
 }
 
 // Profile says whose decisions are played.

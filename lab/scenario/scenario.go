@@ -204,6 +204,8 @@ type Cleave struct {
 	LogBudgetBytes int64
 	OwnerPerHour   int
 	PerHour        int
+	// Keep are the images of images.keep.
+	Keep []string
 }
 
 // Expect is the expected outcome of a scenario under one profile. Fields that are nil or empty are

@@ -135,6 +135,7 @@ func (p *parser) cleave(c *Cleave) func(*yaml.Node, string) {
 			{"logBudget", p.bytes(&c.LogBudgetBytes)},
 			{"ownerPerHour", p.integer(&c.OwnerPerHour)},
 			{"perHour", p.integer(&c.PerHour)},
+			{"keep", p.names(&c.Keep, "image")},
 			{"options", p.named(func(name, n *yaml.Node, path string) {
 				if _, ok := options.FieldByName(name.Value); !ok {
 					p.Fault(name, path, "is not an option; docs/engine.md lists them")

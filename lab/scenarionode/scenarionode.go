@@ -52,6 +52,8 @@ type Options struct {
 	// Profile says who decides: cleave, or the kubelet, in which case cleave reclaims and evicts
 	// nothing. Empty means cleave.
 	Profile sim.Profile
+	// Configure changes cleave's configuration; nil for no change.
+	Configure func(*config.Config)
 	// Step reports the present step; nil for no reports.
 	Step func(format string, args ...any)
 }
@@ -163,6 +165,14 @@ func (n *Node) configure(cfg *config.Config, disks map[string]*disk.Disk) {
 	cfg.Filesystems.Logs = at(disks, n.Scenario.Layout.NodeFS, "pods")
 	cleaves := n.o.Profile == sim.CleaveProfile
 	cfg.Reclaim.Enabled, cfg.Reclaim.Evict = cleaves, cleaves
+	if c := n.Scenario.Cleave; cleaves {
+		for _, name := range c.Keep {
+			cfg.Images.Keep = append(cfg.Images.Keep, Reference(name))
+		}
+	}
+	if n.o.Configure != nil {
+		n.o.Configure(cfg)
+	}
 	if n.o.Kubelet {
 		cfg.Reclaim.Kubeconfig = n.account()
 	}

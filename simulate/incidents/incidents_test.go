@@ -26,6 +26,10 @@ func TestBenchIncidents(t *testing.T) {
 	if many == 0 {
 		t.Skip("CLEAVE_BENCH_INCIDENTS says how many")
 	}
+	if options := strings.Fields(os.Getenv("CLEAVE_BENCH_OPTIONS")); len(options) > 0 {
+		benchOptions(t, uint64(number(t, "CLEAVE_BENCH_SEED", 1)), uint64(many), options)
+		return
+	}
 	outcomes, err := Play(uint64(number(t, "CLEAVE_BENCH_SEED", 1)), many)
 	if err != nil {
 		t.Fatal(err)

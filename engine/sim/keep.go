@@ -1,0 +1,24 @@
+package sim
+
+import "github.com/cleave-cri/cleave/engine"
+
+// kept are the images that cleave is to keep, by name.
+func (n *node) kept() map[string]bool {
+	if n.cleave == nil || len(n.world.Cleave.Keep) == 0 {
+		return nil
+	}
+	out := map[string]bool{}
+	for _, name := range n.world.Cleave.Keep {
+		out[name] = true
+	}
+	return out
+}
+
+// pins are the images that cleave reports to a decider as pinned.
+func (n *node) pins(k *decider) map[string]bool {
+	if k.whole || n.cleave == nil || len(n.world.Cleave.Keep) == 0 || n.faulty(MissingStats, "") ||
+		!engine.DisksClear(k.config.Thresholds, n.summary(n.cleave).Observe()) {
+		return nil
+	}
+	return n.kept()
+}

@@ -1,0 +1,38 @@
+package options
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/cleave-cri/cleave/lab/runner"
+)
+
+// TestScenarios plays the scenario of each option on a real node and in the simulator. Without the
+// option it has to fail in both.
+func TestScenarios(t *testing.T) {
+	o := runner.Options{Node: options(t), AgainstSim: true}
+	for _, tc := range []struct{ name, option, without string }{
+		{"keep", "keep: [model]", "images removed are model, expected old"},
+	} {
+		file := "../../docs/lab/" + tc.name + ".yaml"
+		t.Run(tc.name+" on", func(t *testing.T) { check(t, runner.Run(t.Context(), t.Output(), file, o)) })
+		if tc.option == "" {
+			continue
+		}
+		t.Run(tc.name+" off", func(t *testing.T) {
+			text, err := os.ReadFile(file)
+			check(t, err)
+			off := filepath.Join(t.TempDir(), "off.yaml")
+			check(t, os.WriteFile(off, []byte(strings.Replace(string(text), tc.option, "{}", 1)), 0o600))
+			var out strings.Builder
+			err = runner.Run(t.Context(), &out, off, o)
+			t.Log(out.String())
+			if !errors.Is(err, runner.ErrUnexpected) || strings.Count(out.String(), tc.without) != 2 {
+				t.Errorf("want %q on the node and in the simulator: %v", tc.without, err)
+			}
+		})
+	}
+}
