@@ -21,6 +21,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/handover"
 	"github.com/cleave-cri/cleave/agent/kubeletapi"
 	"github.com/cleave-cri/cleave/agent/limits"
+	"github.com/cleave-cri/cleave/agent/logspeed"
 	"github.com/cleave-cri/cleave/agent/observe"
 	"github.com/cleave-cri/cleave/agent/settle"
 	"github.com/cleave-cri/cleave/agent/statelock"
@@ -125,6 +126,7 @@ type agent struct {
 	evicted evictedBook
 	largest largestBook
 	history *historyBook
+	logs    logspeed.Meter
 	// searcher finds the folders that the page asks for.
 	searcher du.Searcher
 }
@@ -313,6 +315,7 @@ func (a *agent) serve(ctx context.Context, inherited *handover.Inheritance) erro
 	if a.observer != nil {
 		var both sync.WaitGroup // either may hang on a disk
 		both.Go(func() { a.observer.Run(work) })
+		both.Go(func() { a.logs.Run(work, a.observer.State) })
 		if a.pins != nil {
 			both.Go(func() { a.pins.Run(work) })
 		}

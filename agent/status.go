@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/agent/logspeed"
 	"github.com/cleave-cri/cleave/agent/snapshotter"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
@@ -34,6 +35,7 @@ func (a *agent) status(ctx context.Context) view.Status {
 		Memory:      memoryStatus(),
 	}
 	a.addVerdict(ctx, &s, p)
+	s.Logs = logspeed.BoundOf(a.logs.Speeds(), a.kubeletSettings())
 	if a.place != nil {
 		s.InPlaceOf = placeStatus(a.place)
 	}

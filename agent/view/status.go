@@ -16,6 +16,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/crio"
 	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/limits"
+	"github.com/cleave-cri/cleave/agent/logspeed"
 	"github.com/cleave-cri/cleave/agent/observe"
 	"github.com/cleave-cri/cleave/agent/observe/ephemeral"
 	"github.com/cleave-cri/cleave/agent/page"
@@ -66,6 +67,8 @@ type Status struct {
 	Limits *limits.Status `json:"limits,omitempty"`
 	// Reclaim is about reclaim and eviction, nil where these are not configured.
 	Reclaim *evict.Status `json:"reclaim,omitempty"`
+	// Logs is how large the fastest log can get, nil while none grows or no kubelet is known.
+	Logs *logspeed.Bound `json:"logs,omitempty"`
 	// CRIO is about mode crio, nil in other modes.
 	CRIO   *crio.ModeStatus `json:"crio,omitempty"`
 	Proxy  proxy.Counters   `json:"proxy"`
@@ -230,6 +233,7 @@ func (s Status) WriteText(w io.Writer, now time.Time) error {
 	if s.Limits != nil {
 		writeLimits(out, *s.Limits)
 	}
+	s.Logs.Write(out)
 	if s.CRIO != nil {
 		s.CRIO.Write(out)
 	}

@@ -97,6 +97,9 @@ type Settings struct {
 	// ContainerLogMaxSize is containerLogMaxSize, a quantity as text.
 	ContainerLogMaxSize  Setting[string]
 	ContainerLogMaxFiles Setting[int32]
+	// ContainerLogMonitorInterval and ContainerLogMaxWorkers are the settings of those names.
+	ContainerLogMonitorInterval Setting[time.Duration]
+	ContainerLogMaxWorkers      Setting[int32]
 
 	// FeatureGates are those that were set, by flag or file; Gate knows the defaults.
 	FeatureGates Map[bool]

@@ -89,6 +89,8 @@ func schema(s *Settings) []field {
 		{"", "maximum-dead-containers", &intSlot{to: &s.MaxDeadContainers, standard: -1, pointer: true}},
 		{"containerLogMaxSize", "container-log-max-size", &textSlot{to: &s.ContainerLogMaxSize, standard: "10Mi"}},
 		{"containerLogMaxFiles", "container-log-max-files", &intSlot{to: &s.ContainerLogMaxFiles, standard: 5, pointer: true}},
+		{"containerLogMonitorInterval", "", &optionalDurationSlot{durationSlot{to: &s.ContainerLogMonitorInterval, standard: 10 * time.Second}}},
+		{"containerLogMaxWorkers", "", &intSlot{to: &s.ContainerLogMaxWorkers, standard: 1, pointer: true}},
 		{"featureGates", "feature-gates", &mapSlot[bool]{to: &s.FeatureGates, separator: "=", decodeOne: asBool, parseOne: strconv.ParseBool, keep: true}},
 		{"cgroupDriver", "cgroup-driver", &textSlot{to: &s.CgroupDriver, standard: "cgroupfs"}},
 		{"cgroupRoot", "cgroup-root", &textSlot{to: &s.CgroupRoot}},
@@ -352,6 +354,17 @@ func (s *durationSlot) fill() {
 }
 
 func (s *durationSlot) reset() { *s.to = Setting[time.Duration]{} }
+
+// optionalDurationSlot is a duration that the kubelet has as a pointer, so that it may be null.
+type optionalDurationSlot struct{ durationSlot }
+
+func (s *optionalDurationSlot) decode(n *node) error {
+	if n.kind == null {
+		s.reset()
+		return nil
+	}
+	return s.durationSlot.decode(n)
+}
 
 type mapSlot[T any] struct {
 	to        *Map[T]

@@ -16,6 +16,7 @@ func TestScenarios(t *testing.T) {
 	o := runner.Options{Node: options(t), AgainstSim: true}
 	for _, tc := range []struct{ name, option, without string }{
 		{"keep", "keep: [model]", "images removed are model, expected old"},
+		{name: "log-size"},
 	} {
 		file := "../../docs/lab/" + tc.name + ".yaml"
 		t.Run(tc.name+" on", func(t *testing.T) { check(t, runner.Run(t.Context(), t.Output(), file, o)) })

@@ -88,6 +88,7 @@ func (n *Node) startKubelet(ctx context.Context) error {
 	own := settings(n.Scenario.Kubelet)
 	// The usual file may be a link into /run, and the lab has a /run of its own.
 	maps.Copy(own, map[string]any{"resolvConf": ""})
+	maps.Copy(own, n.o.KubeletSettings)
 	var err error
 	n.Kubelet, err = controlplane.NewKubelet(n.ControlPlane.WriteKubeconfig, controlplane.KubeletOptions{
 		Binary: n.o.Programs.kubelet, Dir: n.at("kubelet"), Env: n.run.Env(), Endpoint: endpoint, Containerd: n.Runtime.Socket(), Cgroup: n.run.Cgroup(),

@@ -54,6 +54,8 @@ type Options struct {
 	Profile sim.Profile
 	// Configure changes cleave's configuration; nil for no change.
 	Configure func(*config.Config)
+	// KubeletSettings are further keys of a real kubelet's configuration.
+	KubeletSettings map[string]any
 	// Step reports the present step; nil for no reports.
 	Step func(format string, args ...any)
 }
