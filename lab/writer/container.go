@@ -77,7 +77,7 @@ func container(text string) error {
 		ctx, cancel = context.WithTimeout(ctx, c.ExitsAfter)
 		defer cancel()
 	}
-	group, ctx := errgroup.WithContext(ctx)
+	group, writing := errgroup.WithContext(ctx) // it ends with Wait, at once without writes
 	for i, w := range c.Writes {
 		dir := Layer
 		if volume, ok := strings.CutPrefix(w.To, scenario.ToVolume); ok {
@@ -85,7 +85,7 @@ func container(text string) error {
 		}
 		name := fmt.Sprintf("%s-%d", c.Name, i)
 		group.Go(func() error {
-			return Run(ctx, w, dir, name, func(noSpace time.Duration) { note(filepath.Join(Notes, name), noSpace) })
+			return Run(writing, w, dir, name, func(noSpace time.Duration) { note(filepath.Join(Notes, name), noSpace) })
 		})
 	}
 	if err := group.Wait(); err != nil {
