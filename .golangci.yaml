@@ -116,13 +116,13 @@ linters:
         containerd:
           # Its snapshotter's interface and database, and nothing of its client.
           list-mode: lax
-          files: ["!$test", "!**/snapshot/split/**"]
+          files: ["!$test", "!**/snapshot/split/**", "!**/snapshot/registry/**"]
           deny:
             - pkg: github.com/containerd/containerd/v2
               desc: use github.com/containerd/containerd/api; the whole client costs memory (docs/dependencies.md)
         containerd-snapshotter:
           list-mode: lax
-          files: ["**/snapshot/split/**", "!$test"]
+          files: ["**/snapshot/split/**", "**/snapshot/registry/**", "!$test"]
           deny:
             - {pkg: github.com/containerd/containerd/v2/client, desc: the whole client costs memory}
             - {pkg: github.com/containerd/containerd/v2/plugins, desc: they start things when they are imported}

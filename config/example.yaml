@@ -68,6 +68,9 @@ reclaim:
 #   # Images that are deleted last, and by the kubelet only for an eviction
 #   # threshold. * stands for any text: ["*/ml/model", "busybox:1.*"].
 #   keep: []
+#   # Reclaim what a pull needs before it begins, and refuse a pull whose download
+#   # can't fit. cleave then contacts registries. It needs reclaim.enabled.
+#   roomBeforePull: false
 
 # What cleave reports to the cluster about this node's disks, and how it keeps new
 # containers away from a full one. All of it needs reclaim.enabled and uses its

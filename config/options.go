@@ -11,6 +11,9 @@ type Images struct {
 	// Keep are patterns for names of images that are deleted last, and by the kubelet only for an
 	// eviction threshold. A star stands for any text. Default: none.
 	Keep []string
+	// RoomBeforePull reclaims what a pull needs before it begins, and refuses one whose download
+	// can't fit. It needs Reclaim.Enabled. Default: false.
+	RoomBeforePull bool
 }
 
 var imagePattern = regexp.MustCompile(`^[-A-Za-z0-9._/:@*]+$`)
@@ -22,5 +25,11 @@ func (c Config) optionFaults() (out Faults) {
 			out = append(out, Fault{Key: "images.keep", Message: strict.Shown(pattern) + " matches no image: use letters, digits, - . _ / : @, and * for any text"})
 		}
 	}
+	deletes := func(key string, on bool) {
+		if on && !c.Reclaim.Enabled {
+			out = append(out, Fault{Key: key, Message: "deletes data: also set reclaim.enabled", Other: "reclaim.enabled"})
+		}
+	}
+	deletes("images.roomBeforePull", c.Images.RoomBeforePull)
 	return out
 }

@@ -61,6 +61,7 @@ func schema(c *Config) section {
 		}},
 		{key: "images", fresh: true, sub: section{
 			{key: "keep", list: &c.Images.Keep},
+			{key: "roomBeforePull", value: boolValue{&c.Images.RoomBeforePull}},
 		}},
 		{key: "kube", sub: section{
 			{key: "admission", value: boolValue{&c.Kube.Admission}},

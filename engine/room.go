@@ -12,3 +12,19 @@ func DisksClear(kubelet []Threshold, seen Observations) bool {
 		return len(met([]Threshold{t}, Observations{t.Signal: seen[t.Signal]}, true)) > 0
 	})
 }
+
+// PullLine is how much should still be available after a pull on the filesystem of a signal of
+// bytes: the highest of the kubelet's thresholds there, and a margin for a wrong estimate.
+func PullLine(kubelet []Threshold, signal Signal, layout Layout, seen Observations) (bytes int64) {
+	capacity := seen[signal].Capacity
+	for _, t := range kubelet {
+		if !t.Inert && t.Signal.Resource() == EphemeralStorage && together(t.Signal, signal, layout) {
+			value := t.Value.Of(capacity)
+			bytes = max(bytes, value.Value())
+		}
+	}
+	return bytes + DefaultMargin().of(signal, capacity)
+}
+
+// AmpleBytes above the PullLine are taken to be enough for a pull, without asking for its size.
+const AmpleBytes = 32 << 30

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -121,6 +122,7 @@ type guard struct {
 	requests  map[string]RequestFunc
 	gates     map[string]GateFunc
 	holds     map[string]HoldFunc
+	limits    map[string]time.Duration
 
 	counters *counters
 	log      *zap.Logger
@@ -129,7 +131,7 @@ type guard struct {
 
 func newGuard(cfg Config, c *counters, log *zap.Logger) *guard {
 	return &guard{
-		answers: cfg.Interceptors, fallbacks: cfg.Fallbacks, requests: cfg.Requests, gates: cfg.Gates, holds: cfg.Holds,
+		answers: cfg.Interceptors, fallbacks: cfg.Fallbacks, requests: cfg.Requests, gates: cfg.Gates, holds: cfg.Holds, limits: cfg.HoldLimits,
 		counters: c, log: log, slots: make(chan struct{}, interceptsAtOnce),
 	}
 }
@@ -183,7 +185,7 @@ func (g *guard) wait(ctx context.Context, method, kind string, fn GateFunc) (err
 			err = nil
 		}
 	}()
-	limited, cancel := context.WithTimeout(ctx, GateLimit)
+	limited, cancel := context.WithTimeout(ctx, cmp.Or(g.limits[method], GateLimit))
 	defer cancel()
 	return refusal(ctx, fn(limited))
 }

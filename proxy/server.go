@@ -53,6 +53,8 @@ type Config struct {
 	Gates map[string]GateFunc
 	// Holds may delay a call depending on its request.
 	Holds map[string]HoldFunc
+	// HoldLimits replace [GateLimit] for some methods.
+	HoldLimits map[string]time.Duration
 	// Dial, if set, connects to the runtime instead of a plain dial of
 	// Upstream. Callers get its error in the message of an Unavailable.
 	Dial func(ctx context.Context) (net.Conn, error)

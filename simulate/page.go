@@ -368,6 +368,8 @@ func sentence(events []sim.Event) string {
 		return fmt.Sprintf("evicts no pod%s: %s", about(e.Subject), e.Detail)
 	case sim.NoSpace:
 		return fmt.Sprintf("no space for %s", who)
+	case sim.PullRefused:
+		return fmt.Sprintf("refused to pull %s: its download can't fit", who)
 	case sim.PullFailed:
 		return fmt.Sprintf("no space to pull %s for %s", who, e.Detail)
 	case sim.NotRotated:

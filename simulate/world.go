@@ -142,7 +142,7 @@ func cleave(s *scenario.Scenario) sim.Cleave {
 	c := sim.Cleave{
 		Options: engine.Cleave(), LastResort: s.Cleave.LastResort, LogBudgetBytes: s.Cleave.LogBudgetBytes,
 		OwnerPerHour: s.Cleave.OwnerPerHour, PerHour: s.Cleave.PerHour,
-		Keep: s.Cleave.Keep,
+		Keep: s.Cleave.Keep, RoomBeforePull: s.Cleave.RoomBeforePull,
 	}
 	options := reflect.ValueOf(&c.Options).Elem()
 	for _, name := range slices.Sorted(maps.Keys(s.Cleave.Options)) {

@@ -26,6 +26,7 @@ func (d *Evictor) Hold(c *proxy.Config) {
 	for method, hold := range d.names.Holds() {
 		c.Holds[method] = hold
 	}
+	d.pulls.hold(c)
 	var holds []map[string]admission.Hold
 	if d.cfg.Reclaim.Evict && d.cfg.Reclaim.EvictBy != config.EvictStandalone && d.cfg.Mode != config.ModeObserve {
 		holds = append(holds, admission.Pods(d.refusesPod))

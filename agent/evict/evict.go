@@ -112,6 +112,8 @@ type Evictor struct {
 	stock   *snapshot.Cache
 	space   *signalSpace
 	log     *zap.Logger
+	// pulls is nil where no room is made for them.
+	pulls *pulls
 	// standalone ends pods where they are not evicted through the API server.
 	standalone standalone.Evictor
 	// reading is set while the logs of an evicted pod are read.
@@ -200,6 +202,7 @@ func New(o Options) *Evictor {
 		parts.Evictor = d
 		parts.Remains = d.remainsOf
 	}
+	d.pulls = newPulls(d, o)
 	d.onAction, d.verdict = o.OnAction, o.Verdict
 	d.loop = loop.New(parts)
 	d.openState()

@@ -86,6 +86,8 @@ type pod struct {
 	// starting lasts until all images are present; retry is when the pull is tried again, backOff
 	// how long after the next failure.
 	starting bool
+	// pulls is the image for whose pull cleave has made room.
+	pulls *image
 	// noRoom says that the last pull found no space, and will be tried again.
 	noRoom  bool
 	retry   int64
@@ -326,8 +328,8 @@ func (n *node) recreate(spec *Pod) {
 	}
 }
 
-// pull pulls a pod's images, one after the other, and starts it when all are present. The free
-// space is not checked first (IGC-24).
+// pull pulls a pod's images, one after the other, and starts it when all are present. The kubelet
+// does not check the free space first (IGC-24).
 func (n *node) pull(p *pod) {
 	if n.now < p.retry {
 		return
@@ -338,12 +340,16 @@ func (n *node) pull(p *pod) {
 		if img.here {
 			continue
 		}
-		switch n.arrived(img) {
+		state := n.roomFor(p, img)
+		if state == pullDone {
+			state = n.arrived(img)
+		}
+		switch state {
 		case pullDone:
 			continue
 		case pullFailed:
 			n.event(Event{What: PullFailed, Subject: img.spec.Name, Detail: p.engine.Name})
-			p.noRoom = true
+			p.noRoom, p.pulls = true, nil
 			p.retry = n.now + p.backOff
 			p.backOff = min(2*p.backOff, ticks(5*time.Minute))
 		}

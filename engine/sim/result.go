@@ -25,6 +25,7 @@ const (
 	HeldBack        What = "held back"
 	NoSpace         What = "no space"
 	PullFailed      What = "pull failed"
+	PullRefused     What = "pull refused"
 	NotRotated      What = "not rotated"
 	Blind           What = "blind"
 	Restarted       What = "restarted"

@@ -200,6 +200,8 @@ type Cleave struct {
 	HoldShare, HoldFloor  float64
 	// Keep are the names of the images of images.keep.
 	Keep []string
+	// RoomBeforePull is images.roomBeforePull.
+	RoomBeforePull bool
 }
 
 // Profile says whose decisions are played.

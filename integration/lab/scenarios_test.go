@@ -21,7 +21,7 @@ func few() []string { return []string{"deleted-open", "disk-full"} }
 // onXFS are the scenarios that are also played on xfs: each layout, and each kind of fault.
 func onXFS() []string {
 	return []string{
-		"dead-containers", "demo", "disk-full", "greedy-separate", "greedy-single", "greedy-split", "host-process", "images-first", "one-image", "root-unmounted", "snapshotter-killed",
+		"dead-containers", "demo", "disk-full", "greedy-separate", "greedy-single", "greedy-split", "host-process", "images-first", "keep", "one-image", "pull-room", "root-unmounted", "snapshotter-killed",
 	}
 }
 

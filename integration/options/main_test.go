@@ -17,6 +17,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/cleave-cri/cleave/agent/evict/flight"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/controlplane"
 	"github.com/cleave-cri/cleave/lab/image"
@@ -86,7 +87,7 @@ func start(t *testing.T, o scenarionode.Options, text string) node {
 		if t.Failed() {
 			t.Log(n.Cleave.LogTail(25))
 		}
-		if err := n.Close(context.Background()); err != nil {
+		if err := errors.Join(n.Cleave.Stop(context.Background()), n.Close(context.Background())); err != nil {
 			t.Log("left to the cleanup process:", err)
 		}
 	})
@@ -177,3 +178,12 @@ func (n node) leave(bytes int64) string {
 	check(n.t, errors.Join(syscall.Fallocate(int(f.Fd()), 0, 0, available-bytes), f.Close()))
 	return f.Name()
 }
+
+func glob(t *testing.T, pattern string) []string {
+	t.Helper()
+	files, err := filepath.Glob(pattern)
+	check(t, err)
+	return files
+}
+
+func (n node) records() string { return filepath.Join(n.Cleave.Config().StateDir, flight.FileName) }

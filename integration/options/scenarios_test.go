@@ -17,6 +17,7 @@ func TestScenarios(t *testing.T) {
 	for _, tc := range []struct{ name, option, without string }{
 		{"keep", "keep: [model]", "images removed are model, expected old"},
 		{name: "log-size"},
+		{name: "pull-room"}, // without the option, reclaim races the pull: see TestPullFailsAsAlways
 	} {
 		file := "../../docs/lab/" + tc.name + ".yaml"
 		t.Run(tc.name+" on", func(t *testing.T) { check(t, runner.Run(t.Context(), t.Output(), file, o)) })

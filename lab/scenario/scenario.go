@@ -206,6 +206,8 @@ type Cleave struct {
 	PerHour        int
 	// Keep are the images of images.keep.
 	Keep []string
+	// RoomBeforePull is images.roomBeforePull.
+	RoomBeforePull bool
 }
 
 // Expect is the expected outcome of a scenario under one profile. Fields that are nil or empty are

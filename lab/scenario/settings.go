@@ -136,6 +136,7 @@ func (p *parser) cleave(c *Cleave) func(*yaml.Node, string) {
 			{"ownerPerHour", p.integer(&c.OwnerPerHour)},
 			{"perHour", p.integer(&c.PerHour)},
 			{"keep", p.names(&c.Keep, "image")},
+			{"roomBeforePull", p.boolean(&c.RoomBeforePull)},
 			{"options", p.named(func(name, n *yaml.Node, path string) {
 				if _, ok := options.FieldByName(name.Value); !ok {
 					p.Fault(name, path, "is not an option; docs/engine.md lists them")

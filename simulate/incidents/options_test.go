@@ -21,6 +21,8 @@ func benchOptions(t *testing.T, seed, many uint64, options []string) {
 				for i := 0; i < len(w.Images); i += 3 {
 					w.Cleave.Keep = append(w.Cleave.Keep, w.Images[i].Name)
 				}
+			case "roomBeforePull":
+				w.Cleave.RoomBeforePull = true
 			default:
 				t.Fatalf("there is no option %q", name)
 			}
@@ -34,7 +36,7 @@ func benchOptions(t *testing.T, seed, many uint64, options []string) {
 	off := make([]sim.Costs, many)
 	for _, option := range append([]string{"off"}, options...) {
 		var sum sim.Costs
-		worse, better := 0, 0
+		worse, better, changed := 0, 0, 0
 		for i := range many {
 			on := play(i, option)
 			if option == "off" {
@@ -46,6 +48,9 @@ func benchOptions(t *testing.T, seed, many uint64, options []string) {
 			} else if on.Evicted < off[i].Evicted {
 				better++
 			}
+			if on != off[i] {
+				changed++
+			}
 			sum.Evicted += on.Evicted
 			sum.NoSpace += on.NoSpace
 			sum.PulledAgain += on.PulledAgain
@@ -53,6 +58,7 @@ func benchOptions(t *testing.T, seed, many uint64, options []string) {
 		line := func(name string, value int, unit string) {
 			fmt.Fprintf(os.Stdout, "BENCH incidents.%s.%s %d %s\n", option, name, value, unit)
 		}
+		line("changed", changed, "incidents")
 		line("worse", worse, "incidents")
 		line("better", better, "incidents")
 		line("evicted", sum.Evicted, "pods")

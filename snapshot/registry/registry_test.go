@@ -1,0 +1,82 @@
+package registry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/cleave-cri/cleave/lab/image"
+)
+
+func TestLayersThroughAMirrorWithAPassword(t *testing.T) {
+	t.Parallel()
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	lab, err := image.Serve(t.Context())
+	check(err)
+	defer func() { check(lab.Close()) }()
+	built, err := image.Payload("app", []image.Layer{{Name: "a", Bytes: 1 << 16}, {Name: "b", Bytes: 1 << 17}})
+	check(err)
+	_, err = lab.Push(t.Context(), "registry.lab/app:1", built)
+	check(err)
+	manifest, err := built.Manifest()
+	check(err)
+
+	ctx, giveUp := context.WithCancel(t.Context())
+	defer giveUp()
+	var downloads atomic.Int32
+	mirror := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.Contains(r.URL.Path, "hangs") {
+			giveUp()
+			<-r.Context().Done()
+			return
+		}
+		if user, password, _ := r.BasicAuth(); user != "u" || password != "p" {
+			w.Header().Set("WWW-Authenticate", `Basic realm="lab"`)
+			w.WriteHeader(http.StatusUnauthorized)
+			return
+		}
+		if r.Method == http.MethodGet {
+			downloads.Add(1)
+		}
+		httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: lab.Addr()}).ServeHTTP(w, r)
+	}))
+	defer mirror.Close()
+	hosts := t.TempDir()
+	check(errors.Join(os.Mkdir(hosts+"/_default", 0o700), os.WriteFile(hosts+"/_default/hosts.toml", fmt.Appendf(nil, "server = %q\n", mirror.URL), 0o600)))
+
+	c := New()
+	for _, tc := range []struct {
+		name, image string
+		auth        *runtimeapi.AuthConfig
+		ok          bool
+	}{
+		{"password", "app", &runtimeapi.AuthConfig{Username: "u", Password: "p"}, true},
+		{"encoded", "app", &runtimeapi.AuthConfig{Auth: "dTpw", ServerAddress: mirror.URL}, true},
+		{"none, after another caller's", "app", nil, false},
+		{"for another host", "app", &runtimeapi.AuthConfig{Auth: "dTpw", ServerAddress: "http://" + lab.Addr()}, false},
+		{"no answer", "hangs", nil, false},
+	} {
+		got, err := c.Layers(ctx, t.TempDir()+":"+hosts, &runtimeapi.PullImageRequest{Image: &runtimeapi.ImageSpec{Image: "registry.lab/" + tc.image + ":1"}, Auth: tc.auth})
+		if (err == nil) != tc.ok || tc.ok && (len(got) != 2 || got[1].SizeBytes != manifest.Layers[1].Size) {
+			t.Errorf("%s: %v, %v", tc.name, got, err)
+		}
+	}
+	if n := downloads.Load(); n != 2 {
+		t.Errorf("%d downloads, want the manifest and the configuration once", n)
+	}
+}
