@@ -275,29 +275,30 @@ test-guest-crio: deps ## Mode crio there: what the kubelet sees, limits, evictio
 	@mkdir -p $(RESULTS)
 	@CLEAVE_GUEST=1 $(call gotestsum,guest-crio,standard-verbose) -timeout 75m -count=1 -run '^TestCRIO$$' ./integration/guest
 
-# Which courses: Systemd is about units and package, Install about a kubelet and containerd that had no cleave, Reboot
-# about a node whose files are written anew at each boot, as on EKS. COURSES=Child is about a containerd that is another
-# program's child, as k3s has it (20 minutes and more on a busy machine).
+# Which courses: Systemd is about units and package, Install about a kubelet and containerd that had no cleave, Child about a
+# containerd that is another program's child, as in k3s. Reboot installs, reboots, installs again, upgrades and uninstalls
+# on nodes laid out as by EKS, kubeadm and k3s; LAYOUTS=k3s chooses one.
 # PARTS chooses parts of them, as go test's -run does, such as PARTS=as_a_package or PARTS='(by_hand|as_a_package)'.
-COURSES ?= Systemd|Install|Reboot
+COURSES ?= Systemd|Install|Reboot|Child
+LAYOUTS ?=
 PARTS ?=
 
 .PHONY: test-systemd-vm
-test-systemd-vm: deps ## cleave under a real systemd: install with a real kubelet, upgrade, watchdog, crash loop, no memory, uninstall (root; qemu; 12 minutes)
+test-systemd-vm: deps ## cleave under a real systemd: install with a real kubelet, reboot, upgrade, watchdog, crash loop, no memory, uninstall (root; qemu; 40 minutes)
 	@$(TOOLCHAIN) deps guest
 	@$(TOOLCHAIN) get $(PEERS) kubelet >/dev/null
 	@rm -rf dist/guest dist/release; mkdir -p dist/guest dist/release
 	@release="$$($(TOOLCHAIN) releases | tail -n 1)"; from=dist/release; \
-	echo "test-systemd-vm: two packages, of release $$release and of this checkout"; \
-	git archive "$$release" | tar -x -C "$$from" || { echo "test-systemd-vm: without history both are of this checkout"; from=.; }; \
-	for n in 1 2; do \
+	echo "test-systemd-vm: one package of release $$release, two of this checkout"; \
+	git archive "$$release" | tar -x -C "$$from" || { echo "test-systemd-vm: without history all are of this checkout"; from=.; }; \
+	for n in 1 2 3; do \
 	  $(MAKE) -C "$$from" packages ARCHITECTURES="$$(go env GOARCH)" KINDS=deb VERSION="guest-$$n" PACKAGE_VERSION="0.0.$$n" >/dev/null; \
 	  mv "$$from"/dist/packages/*.deb "dist/guest/$$n.deb"; \
 	  from=.; \
 	done
 	@echo "test-systemd-vm: boots a guest for each course in qemu, one after the other; their root is made and cached the first time, half a minute"
 	@mkdir -p $(RESULTS)
-	@CLEAVE_GUEST=1 CLEAVE_GUEST_PARTS='$(PARTS)' CLEAVE_GUEST_PACKAGES="$(CURDIR)/dist/guest" $(call gotestsum,systemd-vm,standard-verbose) -timeout 60m -count=1 -run '^Test($(COURSES))$$' ./integration/guest
+	@CLEAVE_GUEST=1 CLEAVE_GUEST_PARTS='$(PARTS)' CLEAVE_GUEST_PACKAGES="$(CURDIR)/dist/guest" $(call gotestsum,systemd-vm,standard-verbose) -timeout 120m -count=1 -run '^Test($(COURSES))$$/$(LAYOUTS)' ./integration/guest
 
 .PHONY: test-quota-vm
 test-quota-vm: deps ## Project quota and hard limits on ext4 and xfs, in guests whose kernel has them, with containerd too (root; qemu; 8 minutes)

@@ -216,6 +216,24 @@ func socketNames(t *testing.T) []string {
 	return found
 }
 
+// layOutK3s replaces the node's containerd and kubelet services with one that starts both.
+func layOutK3s(t *testing.T) {
+	t.Helper()
+	run(t, "systemctl", "stop", "containerd")
+	run(t, "rm", "/etc/systemd/system/containerd.service", "/etc/systemd/system/kubelet.service")
+	run(t, "mkdir", "-p", guestnode.ManifestsDir)
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	run(t, "cp", self, "/usr/local/bin/k3s-server")
+	write(t, "/etc/systemd/system/k3s.service", parentUnit)
+	run(t, "systemctl", "enable", "--now", "k3s")
+	leadsTo(t, "containerd")
+	importImages(t, "")
+	waitForImages(t, "unix://"+childSocket)
+}
+
 // TestChild tests a node whose containerd is another program's child, with the folders and the
 // configuration that k3s writes. Its subtests build on each other.
 func TestChild(t *testing.T) {
@@ -224,26 +242,8 @@ func TestChild(t *testing.T) {
 		t.Skip("the node's containerd is systemd's: the host's TestChild boots one where it is not")
 	}
 	tellAtEnd(t)
-	t.Setenv("CONTAINER_RUNTIME_ENDPOINT", "unix://"+childSocket)
-	t.Setenv("IMAGE_SERVICE_ENDPOINT", "unix://"+childSocket)
-	t.Setenv("CONTAINERD_ADDRESS", childSocket)
-	run(t, "systemctl", "stop", "containerd")
-	if err := os.MkdirAll(guestnode.ManifestsDir, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
-	run(t, "cp", self, "/usr/local/bin/k3s-server")
-	if err := os.WriteFile("/etc/systemd/system/k3s.service", []byte(parentUnit), 0o644); err != nil {
-		t.Fatal(err)
-	}
-	run(t, "systemctl", "daemon-reload")
-	run(t, "systemctl", "start", "k3s")
-	leadsTo(t, "containerd")
-	run(t, "sh", "-c", `for image in images/*.tar; do ctr --namespace k8s.io images import "$image"; done`)
-	waitForImages(t, "unix://"+childSocket)
+	useSocket(t, "unix://"+childSocket)
+	layOutK3s(t)
 	first := crictlPod{container: staticPod(t, "first")}
 	pid := first.pid(t)
 	before, names := etc(t), socketNames(t)

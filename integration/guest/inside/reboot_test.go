@@ -3,115 +3,144 @@ package inside
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
+	"syscall"
 	"testing"
 
 	"github.com/cleave-cri/cleave/lab/guestnode"
 )
 
-// rebootsEnv is set if the guest may reboot.
-const rebootsEnv = "CLEAVE_INSIDE_REBOOTS"
-
-// A node as EKS lays it out: at each boot, before the kubelet starts, nodeadm writes the kubelet's
-// files from the node's user data.
 const (
-	eksEnvironment = "/etc/eks/kubelet/environment"
-	eksConfig      = "/etc/kubernetes/kubelet/config.yaml"
-	// atBoot has the files that are written at each boot.
-	atBoot = "/opt/at-boot"
-
-	eksKubeletUnit = `[Unit]
-Description=Kubernetes Kubelet
-Wants=containerd.service
-After=containerd.service
-
-[Service]
-EnvironmentFile=/etc/eks/kubelet/environment
-ExecStart=/usr/local/bin/kubelet $NODEADM_KUBELET_ARGS
-Restart=on-failure
-RestartSec=5
-KillMode=process
-`
-	atBootUnit = `[Unit]
-Description=Write the kubelet's files and start it
-After=network.target
-
-[Service]
-Type=oneshot
-ExecStart=/bin/cp -rT ` + atBoot + ` /
-ExecStart=/bin/systemctl --no-block start kubelet.service
-
-[Install]
-WantedBy=multi-user.target
-`
+	// layoutEnv names the layout of a guest that may reboot.
+	layoutEnv = "CLEAVE_INSIDE_LAYOUT"
+	// keptFiles has the node's files from before the install. It also marks the second boot.
+	keptFiles = "/var/lib/etc-before.json"
 )
 
-// TestReboot installs cleave, reboots the node and uninstalls. It runs once after each boot.
+// TestReboot follows cleave's package on a node of one layout: install, reboot, install again,
+// upgrade, uninstall. It runs once after each boot, and its subtests build on each other.
 func TestReboot(t *testing.T) {
 	inGuest(t)
-	if os.Getenv(rebootsEnv) != "1" {
+	l, ok := layouts()[os.Getenv(layoutEnv)]
+	if !ok {
 		t.Skip("the guest can't reboot: the host's TestReboot boots one that can")
 	}
 	tellAtEnd(t)
-	// What /etc was before the install, and a sign that the node was rebooted.
-	const kept = "/var/lib/etc-before.json"
-	text, err := os.ReadFile(kept)
+	useSocket(t, l.socket)
+	text, err := os.ReadFile(keptFiles)
 	if errors.Is(err, fs.ErrNotExist) {
-		installAndReboot(t, kept)
+		installAndReboot(t, l)
 		return
 	}
 	var before map[string]string
 	if err := errors.Join(err, json.Unmarshal(text, &before)); err != nil {
 		t.Fatal(err)
 	}
-	for _, path := range []string{eksEnvironment, eksConfig} {
-		if read(t, path) != read(t, atBoot+path) {
-			t.Errorf("%s is not as the boot writes it", path)
-		}
+	l.usesCleave(t)
+	ready, kubelet := property(t, "cleave", "ActiveEnterTimestampMonotonic"), property(t, l.service, "ExecMainStartTimestampMonotonic")
+	if number(t, ready) == 0 || number(t, ready) > number(t, kubelet) {
+		t.Errorf("cleave was ready %s µs after the boot, but %s started after %s µs", ready, l.service, kubelet)
 	}
-	kubeletUses(t, cleaveSocket)
-	staticPod(t, "first") // in a new container
-	staticPod(t, "second")
-	t.Log(run(t, "cleave", "uninstall", "--yes"))
-	kubeletUses(t, containerdSocket)
-	if d := differences(before, etc(t)); len(d) > 0 {
-		t.Errorf("after the uninstall these differ from before: %q", d)
+	first := crictlPod{container: staticPod(t, "first")} // in a new container
+	pid := first.pid(t)
+
+	t.Run("logs are deleted on a first boot", deletesLogs)
+	t.Run("install again", func(t *testing.T) {
+		installed := etc(t)
+		refuses(t, "already installed", l.install...)
+		if l.reset != "" {
+			run(t, "sh", "-c", l.reset)
+			run(t, "systemctl", "restart", l.service)
+			kubeletUses(t, l.socket)
+			t.Log(run(t, "cleave", l.install...))
+		}
+		l.usesCleave(t)
+		if d := differences(installed, etc(t)); len(d) > 0 {
+			t.Errorf("these differ from the first install: %q", d)
+		}
+	})
+	t.Run("upgrade", func(t *testing.T) {
+		kubelet := property(t, l.service, "MainPID")
+		upgrade(t, "3")
+		l.usesCleave(t)
+		staticPod(t, "second")
+		if now := property(t, l.service, "MainPID"); now != kubelet {
+			t.Errorf("the process of %s was %s and is %s", l.service, kubelet, now)
+		}
+		run(t, "systemctl", "restart", l.service) // in k3s the new cleave has to exchange the names
+		l.usesCleave(t)
+	})
+	t.Run("uninstall", func(t *testing.T) {
+		t.Log(run(t, "cleave", "uninstall", "--yes"))
+		if d := differences(before, etc(t)); len(d) > 0 {
+			t.Errorf("after the uninstall these differ from before: %q", d)
+		}
+		run(t, "dpkg", "-r", "cleave")
+		kubeletUses(t, l.socket)
+		staticPod(t, "last")
+	})
+	if now := first.pid(t); now != pid {
+		t.Errorf("the first pod's process was %d and is %d", pid, now)
 	}
 }
 
-func installAndReboot(t *testing.T, kept string) {
+func installAndReboot(t *testing.T, l layout) {
 	t.Helper()
-	write(t, atBoot+eksEnvironment, "NODEADM_KUBELET_ARGS=--hostname-override=guest --config="+eksConfig+"\n")
-	write(t, atBoot+eksConfig, read(t, "/etc/kubernetes/kubelet.yaml"))
-	write(t, "/etc/systemd/system/kubelet.service", eksKubeletUnit)
-	write(t, "/etc/systemd/system/at-boot.service", atBootUnit)
+	// The kubelet has no threshold for bytes, so only cleave frees space.
+	write(t, plainKubeletConfig, read(t, plainKubeletConfig)+"\nevictionHard: {nodefs.inodesFree: 1%}\nimageGCHighThresholdPercent: 100\n")
 	run(t, "mkdir", "-p", guestnode.ManifestsDir)
-	run(t, "systemctl", "daemon-reload")
-	run(t, "systemctl", "enable", "at-boot")
-	run(t, "systemctl", "start", "at-boot")
-	waitForImages(t, containerdSocket)
-	kubeletUses(t, containerdSocket)
+	l.layOut(t)
+	waitForImages(t, l.socket)
+	kubeletUses(t, l.socket)
+	const config = "/etc/cleave/config.yaml"
+	run(t, "rm", "/usr/local/bin/cleave", config)
+	installPackage(t, "2")
+	run(t, "sed", "-i", "/^reclaim:/,/^$/s/enabled: false/enabled: true/", config)
 	before, err := json.Marshal(etc(t))
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Log(run(t, "cleave", "install", "--yes"))
-	kubeletUses(t, cleaveSocket)
+	t.Log(run(t, "cleave", l.install...))
+	l.usesCleave(t)
 	staticPod(t, "first")
-	write(t, kept, string(before))
+	write(t, keptFiles, string(before))
+	// As on a new node, this folder is missing until the kubelet creates it.
+	write(t, "/etc/tmpfiles.d/first-boot.conf", "R! /var/log/pods\n")
+	write(t, earlierBoot, "")
 	run(t, "sync")
 	run(t, "systemctl", "--no-block", "reboot")
 	<-t.Context().Done() // systemd ends this process
 }
 
-func write(t *testing.T, path, content string) {
-	t.Helper()
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+// earlierBoot is a file that shows whether the folder of logs has survived the reboot.
+const earlierBoot = "/var/log/pods/.earlier-boot"
+
+// deletesLogs fills the disk, and waits until cleave deletes the older of two rotated logs.
+func deletesLogs(t *testing.T) {
+	if _, err := os.Stat(earlierBoot); !errors.Is(err, fs.ErrNotExist) {
+		t.Fatalf("the folder of logs is not new: %v", err)
+	}
+	current := run(t, "sh", "-c", "ls /var/log/pods/*/first/*.log | tail -n 1")
+	older, newer := current+".20200101-000000.gz", current+".20200102-000000.gz"
+	for path, day := range map[string]string{older: "2020-01-01", newer: "2020-01-02"} {
+		run(t, "fallocate", "-l", "4M", path)
+		run(t, "touch", "-d", day, path)
+	}
+	var disk syscall.Statfs_t
+	if err := syscall.Statfs("/var/log", &disk); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	const filler = "/var/filler" // leaves 7 % available
+	run(t, "fallocate", "-l", fmt.Sprint((disk.Bavail-disk.Blocks*7/100)*uint64(disk.Frsize)), filler)
+	defer run(t, "rm", filler)
+	eventually(t, "cleave deletes "+older, func() error {
+		if _, err := os.Stat(older); !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("it is there:\n%s", run(t, "cleave", "status"))
+		}
+		return nil
+	})
+	run(t, "ls", current, newer)
+	t.Log(run(t, "cleave", "timeline"))
 }

@@ -25,7 +25,7 @@ import (
 func etc(t *testing.T) map[string]string {
 	t.Helper()
 	out := map[string]string{}
-	for _, dir := range []string{"/etc/systemd/system", "/etc/cleave", "/etc/containerd", "/etc/kubernetes", "/etc/eks"} {
+	for _, dir := range []string{"/etc/systemd/system", "/etc/cleave", "/etc/containerd", "/etc/kubernetes", "/etc/eks", kubeadmConfig, kubeadmInstance, kubeadmFlags, filepath.Dir(childConfig)} {
 		err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 			if errors.Is(err, fs.ErrNotExist) {
 				return nil
@@ -37,8 +37,12 @@ func etc(t *testing.T) map[string]string {
 				out[path], err = os.Readlink(path)
 				return err
 			}
+			info, err := d.Info()
+			if err != nil {
+				return err
+			}
 			content, err := os.ReadFile(path)
-			out[path] = string(content)
+			out[path] = info.Mode().String() + " " + string(content)
 			return err
 		})
 		if err != nil {
@@ -259,11 +263,7 @@ func packaged(t *testing.T) {
 		}
 	}
 	config := read(t, "/etc/cleave/config.yaml")
-	install := func(name string) string {
-		t.Helper()
-		return run(t, "dpkg", "--force-confold", "-i", guestnode.PackagesDir+"/"+name)
-	}
-	t.Log(install("1.deb"))
+	installPackage(t, "1")
 	if now := read(t, "/etc/cleave/config.yaml"); now != config {
 		t.Error("the package has changed the configuration")
 	}
@@ -276,49 +276,9 @@ func packaged(t *testing.T) {
 	if err := os.Remove("/usr/local/bin/cleave"); err != nil { // the program installed before
 		t.Fatal(err)
 	}
-	version := func() string {
-		t.Helper()
-		status := run(t, "cleave", "status")
-		for _, v := range []string{"guest-1", "guest-2"} {
-			if strings.Contains(status, v) {
-				return v
-			}
-		}
-		return status
-	}
-	if got := version(); got != "guest-1" {
-		t.Errorf("the version that answers is %s", got)
-	}
-
-	client, err := pod.Dial(cleaveSocket)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close() //nolint:errcheck // only asked
-	ctx, cancel := context.WithCancel(t.Context())
-	served, ended := 0, make(chan error, 1)
-	go func() {
-		for ctx.Err() == nil {
-			if _, err := client.Runtime.Version(context.WithoutCancel(ctx), &runtimeapi.VersionRequest{}); err != nil {
-				ended <- err
-				return
-			}
-			served++
-		}
-		ended <- nil
-	}()
+	runsVersion(t, "1")
 	before := property(t, "cleave", "MainPID")
-	t.Log(install("2.deb"))
-	cancel()
-	if err := <-ended; err != nil || served == 0 {
-		t.Errorf("across the upgrade %d calls were answered, and one was lost: %v", served, err)
-	}
-	if after := property(t, "cleave", "MainPID"); after == before {
-		t.Error("the upgrade made no new process")
-	}
-	if got := version(); got != "guest-2" {
-		t.Errorf("the version that answers is %s", got)
-	}
+	upgrade(t, "2")
 
 	// A process that a handover started gets its time to stop, even if the old one has ended.
 	eventually(t, "the old process is gone", func() error {
@@ -344,4 +304,49 @@ func packaged(t *testing.T) {
 	if now := read(t, "/etc/cleave/config.yaml"); now != config {
 		t.Error("the removal has changed the configuration")
 	}
+}
+
+// installPackage installs one of the numbered packages that `make test-systemd-vm` makes.
+func installPackage(t *testing.T, n string) {
+	t.Helper()
+	t.Log(run(t, "dpkg", "--force-confold", "-i", guestnode.PackagesDir+"/"+n+".deb"))
+}
+
+func runsVersion(t *testing.T, n string) {
+	t.Helper()
+	if status := run(t, "cleave", "status"); !strings.Contains(status, "guest-"+n) {
+		t.Errorf("the version that answers is not guest-%s:\n%s", n, status)
+	}
+}
+
+// upgrade installs a package under load. No call may be lost.
+func upgrade(t *testing.T, n string) {
+	t.Helper()
+	client, err := pod.Dial(cleaveSocket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close() //nolint:errcheck // only asked
+	ctx, cancel := context.WithCancel(t.Context())
+	served, ended := 0, make(chan error, 1)
+	go func() {
+		for ctx.Err() == nil {
+			if _, err := client.Runtime.Version(context.WithoutCancel(ctx), &runtimeapi.VersionRequest{}); err != nil {
+				ended <- err
+				return
+			}
+			served++
+		}
+		ended <- nil
+	}()
+	before := property(t, "cleave", "MainPID")
+	installPackage(t, n)
+	cancel()
+	if err := <-ended; err != nil || served == 0 {
+		t.Errorf("across the upgrade %d calls were answered, and one was lost: %v", served, err)
+	}
+	if after := property(t, "cleave", "MainPID"); after == before {
+		t.Error("the upgrade made no new process")
+	}
+	runsVersion(t, n)
 }

@@ -60,7 +60,7 @@ func Page(cells []Key, all []Outcome) string {
 	line("split in that mode; for other versions one disk is reported, and `cleave status` and `cleave doctor` say so.")
 	line("")
 	line("No managed cluster was at hand. What is known of them is imitated: `make test-systemd-vm` lays a node's files out as kubeadm, EKS")
-	line("(Amazon Linux 2023) and k3s do, and installs and uninstalls there. It reboots the EKS layout, and upgrades the package on a plain node.")
+	line("(Amazon Linux 2023) and k3s do. On each it installs, reboots, installs again, upgrades the package and uninstalls.")
 	return b.String()
 }
 
