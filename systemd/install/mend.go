@@ -49,7 +49,7 @@ func (i Installer) Undone(r transaction.Record, configured bool) (Undone, error)
 func (i Installer) Mend(r transaction.Record, w Wish, undone Undone) (Plan, error) {
 	if undone == NothingLeft {
 		p, err := Make(w)
-		p.again = true
+		p.again, p.earlier, p.made = true, stillUp(r, p), r.Made
 		return p, err
 	}
 	p := &planner{root: w.Root, plan: Plan{kind: kindInstall, again: true, made: r.Made, note: r.Note, Notes: slices.Concat(w.Kubelet.Notes, w.Notes)}}
@@ -84,6 +84,22 @@ func (i Installer) Mend(r transaction.Record, w Wish, undone Undone) (Plan, erro
 		p.plan.earlier = append(append(p.plan.earlier, ofKubelet[0]), inEffect...)
 	}
 	return p.plan, nil
+}
+
+// stillUp are the steps of an install that enabled and started a package's units, unless a new plan
+// repeats them. Such an install may have changed only the kubelet's files, so its units can outlast
+// all its edits, and an uninstall has to stop them.
+func stillUp(r transaction.Record, p Plan) (out []transaction.Step) {
+	for _, s := range r.Steps {
+		if s.Edit != nil && s.Edit.Purpose == purposeUnit {
+			return nil
+		}
+		repeated := slices.ContainsFunc(p.Steps, func(again transaction.Step) bool { return again.Title == s.Title })
+		if len(s.Do) > 0 && len(s.Undo) > 0 && !repeated {
+			out = append(out, s)
+		}
+	}
+	return out
 }
 
 func isKubeletCheck(a transaction.Action) bool {
