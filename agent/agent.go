@@ -360,6 +360,14 @@ func (a *agent) serve(ctx context.Context, inherited *handover.Inheritance) erro
 		parts.Go(func() error { endControl(work, server); return nil })
 	}
 	a.takeOver(inherited)
+	supervised, err := a.supervise(inherited.Inherited())
+	if err != nil {
+		a.log.Warn("systemd status updates disabled", zap.Error(err))
+	}
+	if inherited.Inherited() {
+		// Before the old process may exit: systemd stops a service whose main process has ended.
+		a.manager.Main("A new process takes over")
+	}
 	if err := inherited.Done(); err != nil {
 		// The old process has died meanwhile; this one serves alone.
 		a.log.Warn("the old process was not told that this one serves", zap.Error(err))
@@ -369,10 +377,6 @@ func (a *agent) serve(ctx context.Context, inherited *handover.Inheritance) erro
 		statelock.WriteOwner(a.lock)
 	}
 	a.refuseOffered()
-	supervised, err := a.supervise(inherited.Inherited())
-	if err != nil {
-		a.log.Warn("systemd status updates disabled", zap.Error(err))
-	}
 	if supervised != nil {
 		parts.Go(func() error { supervised.run(work); return supervised.close() })
 	}

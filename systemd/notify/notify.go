@@ -43,7 +43,7 @@ func (n *Notifier) Ready(status string) {
 	n.send(daemon.SdNotifyReady, fmt.Sprintf("MAINPID=%d", os.Getpid()), line(status))
 }
 
-// Main makes this the main process again, after its successor has died.
+// Main makes this the main process: a successor, or the old one after its successor has died.
 func (n *Notifier) Main(status string) {
 	n.setStatus(status)
 	n.send(fmt.Sprintf("MAINPID=%d", os.Getpid()), line(status))

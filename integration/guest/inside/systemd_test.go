@@ -277,16 +277,9 @@ func packaged(t *testing.T) {
 		t.Fatal(err)
 	}
 	runsVersion(t, "1")
-	before := property(t, "cleave", "MainPID")
 	upgrade(t, "2")
 
 	// A process that a handover started gets its time to stop, even if the old one has ended.
-	eventually(t, "the old process is gone", func() error {
-		if _, err := os.Stat("/proc/" + before); err == nil {
-			return errors.New("it is there")
-		}
-		return nil
-	})
 	<-time.After(15 * time.Second) // it checks every 10 s
 	run(t, "systemctl", "restart", "cleave.service")
 	if out, err := exec.CommandContext(t.Context(), "journalctl", "-u", "cleave.service", "-o", "cat", "--since", "-20s").CombinedOutput(); err != nil || strings.Contains(string(out), "SIGKILL") {
@@ -340,6 +333,7 @@ func upgrade(t *testing.T, n string) {
 		ended <- nil
 	}()
 	before := property(t, "cleave", "MainPID")
+	restarts := property(t, "cleave", "NRestarts")
 	installPackage(t, n)
 	cancel()
 	if err := <-ended; err != nil || served == 0 {
@@ -349,4 +343,14 @@ func upgrade(t *testing.T, n string) {
 		t.Error("the upgrade made no new process")
 	}
 	runsVersion(t, n)
+	eventually(t, "the old process is gone", func() error {
+		if _, err := os.Stat("/proc/" + before); err == nil {
+			return errors.New("it is there")
+		}
+		return nil
+	})
+	becomes(t, "cleave", "active")
+	if now := property(t, "cleave", "NRestarts"); now != restarts {
+		t.Errorf("systemd restarted cleave during the handover: %s restarts, %s before", now, restarts)
+	}
 }
