@@ -224,6 +224,9 @@ type Reclaim struct {
 	// 120 such logs, in a file of 8 MiB in StateDir that only root may read: logs may hold secrets.
 	// Default: false.
 	KeepLogs bool
+	// Leftovers deletes old termination messages, and after a day the downloads, snapshots and log
+	// folders that have no owner. It needs Enabled. Default: false.
+	Leftovers bool
 	// Kubeconfig is the identity for the API server: an absolute path of a file with a service
 	// account's token. Empty means the kubelet's identity. Default: empty.
 	Kubeconfig string

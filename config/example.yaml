@@ -62,6 +62,9 @@ reclaim:
   # The kubeconfig of a service account for the API server. Empty: the
   # kubelet's identity.
   kubeconfig: ""
+  # Delete the termination messages of containers that are gone, and after a day the
+  # downloads, snapshots and log folders that cleave orphans lists.
+  # leftovers: false
 
 # Options for images.
 # images:

@@ -31,5 +31,6 @@ func (c Config) optionFaults() (out Faults) {
 		}
 	}
 	deletes("images.roomBeforePull", c.Images.RoomBeforePull)
+	deletes("reclaim.leftovers", c.Reclaim.Leftovers)
 	return out
 }

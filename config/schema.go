@@ -58,6 +58,7 @@ func schema(c *Config) section {
 			{key: "evictBy", value: textValue{(*string)(&c.Reclaim.EvictBy)}},
 			{key: "keepLogs", value: boolValue{&c.Reclaim.KeepLogs}},
 			{key: "kubeconfig", value: textValue{&c.Reclaim.Kubeconfig}},
+			{key: "leftovers", value: boolValue{&c.Reclaim.Leftovers}, fresh: true},
 		}},
 		{key: "images", fresh: true, sub: section{
 			{key: "keep", list: &c.Images.Keep},

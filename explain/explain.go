@@ -173,7 +173,11 @@ func items(list []record.Item) string {
 			parts = append(parts, fmt.Sprintf("%d more", len(list)-i))
 			break
 		}
-		parts = append(parts, item.ID+" ("+item.Reason()+")")
+		why := item.Reason()
+		if item.Note != "" {
+			why += ": " + item.Note
+		}
+		parts = append(parts, item.ID+" ("+why+")")
 	}
 	return strings.Join(parts, ", ")
 }

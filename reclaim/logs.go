@@ -106,25 +106,34 @@ func (x *Logs) gone(ctx context.Context) (func(name string) bool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("get the state of pods: %w", err)
 	}
-	sandboxes, err := x.Runtime.ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{})
+	there, _, err := listPods(ctx, x.Runtime)
 	if err != nil {
-		return nil, fmt.Errorf("list sandboxes: %w", err)
-	}
-	containers, err := x.Runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{})
-	if err != nil {
-		return nil, fmt.Errorf("list containers: %w", err)
-	}
-	there := map[string]bool{}
-	for _, s := range sandboxes.GetItems() {
-		there[s.GetMetadata().GetUid()], there[s.GetLabels()[uidLabel]] = true, true
-	}
-	for _, c := range containers.GetContainers() {
-		there[c.GetLabels()[uidLabel]] = true
+		return nil, err
 	}
 	return func(name string) bool {
 		m := podDir.FindStringSubmatch(name)
 		return m != nil && !there[m[1]] && len(garbage.LogDirsOfPods([]string{name}, pods)) == 1
 	}, nil
+}
+
+// listPods returns the UIDs of the pods that the runtime has anything of, and its containers.
+func listPods(ctx context.Context, runtime runtimeapi.RuntimeServiceClient) (pods map[string]bool, _ []*runtimeapi.Container, _ error) {
+	sandboxes, err := runtime.ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{})
+	if err != nil {
+		return nil, nil, fmt.Errorf("list sandboxes: %w", err)
+	}
+	containers, err := runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{})
+	if err != nil {
+		return nil, nil, fmt.Errorf("list containers: %w", err)
+	}
+	pods = map[string]bool{}
+	for _, s := range sandboxes.GetItems() {
+		pods[s.GetMetadata().GetUid()], pods[s.GetLabels()[uidLabel]] = true, true
+	}
+	for _, c := range containers.GetContainers() {
+		pods[c.GetLabels()[uidLabel]] = true
+	}
+	return pods, containers.GetContainers(), nil
 }
 
 // Check checks whether a step could be carried out now, and deletes nothing.

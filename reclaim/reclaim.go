@@ -11,7 +11,8 @@
 //   - After each deletion it waits for the space, for some seconds in total, and
 //     records how much was freed. A shortfall is explained if possible.
 //
-// Check does the same without deleting.
+// Check does the same without deleting. Leftovers, which are termination messages and orphans, are
+// found here and not by the engine; their items count blocks instead of waiting for them.
 //
 // It imports engine, engine/record and engine/garbage, agent/page, and snapshot/split/rootdir for
 // confined deletions in the pods' log directory. Only agent may import it, which implements the

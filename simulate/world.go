@@ -94,7 +94,7 @@ func pod(p *scenario.Pod, images map[string]int) sim.Pod {
 		spec := engine.Container{Name: c.Name}
 		spec.Requests.EphemeralStorage, spec.Limits.EphemeralStorage = amount(c.RequestBytes), amount(c.LimitBytes)
 		out.Spec.Containers = append(out.Spec.Containers, spec)
-		to := sim.Container{Name: c.Name, Image: images[c.Image], ExitsAfter: c.ExitsAfter, RestartsAfter: c.RestartsAfter}
+		to := sim.Container{Name: c.Name, Image: images[c.Image], ExitsAfter: c.ExitsAfter, RestartsAfter: c.RestartsAfter, Messages: int64(c.Messages)}
 		for _, w := range c.Writes {
 			to.Writers = append(to.Writers, writer(w))
 		}
@@ -142,7 +142,7 @@ func cleave(s *scenario.Scenario) sim.Cleave {
 	c := sim.Cleave{
 		Options: engine.Cleave(), LastResort: s.Cleave.LastResort, LogBudgetBytes: s.Cleave.LogBudgetBytes,
 		OwnerPerHour: s.Cleave.OwnerPerHour, PerHour: s.Cleave.PerHour,
-		Keep: s.Cleave.Keep, RoomBeforePull: s.Cleave.RoomBeforePull,
+		Keep: s.Cleave.Keep, RoomBeforePull: s.Cleave.RoomBeforePull, Leftovers: s.Cleave.Leftovers,
 	}
 	options := reflect.ValueOf(&c.Options).Elem()
 	for _, name := range slices.Sorted(maps.Keys(s.Cleave.Options)) {

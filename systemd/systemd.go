@@ -87,6 +87,8 @@ type Setting struct {
 	HostMounts bool
 	// PodLogs is the kubelet's folder of pods' logs; empty for the usual one.
 	PodLogs string
+	// KubeletDir is the kubelet's root folder, if cleave deletes leftovers there.
+	KubeletDir string
 	// Roots are the roots of the split snapshotter; none without it.
 	Roots []string
 	// SnapshotterSockets are the sockets of the split snapshotter.
@@ -134,6 +136,9 @@ func DropIns(s Setting) ([]File, error) {
 	paths := slices.Concat([]string{s.Listen, cmp.Or(s.PodLogs, usualLogs)}, s.Roots, s.SnapshotterSockets)
 	if s.Place != "" {
 		paths = append(paths, s.Place, s.Behind)
+	}
+	if s.KubeletDir != "" {
+		paths = append(paths, s.KubeletDir)
 	}
 	for _, p := range paths {
 		if !filepath.IsAbs(p) || !plain(p) {
@@ -225,6 +230,9 @@ func (s Setting) writes() []string {
 			above = filepath.Clean(s.PodLogs)
 		}
 		out = append(out, above)
+	}
+	if s.KubeletDir != "" {
+		out = append(out, s.KubeletDir)
 	}
 	return out
 }

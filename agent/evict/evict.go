@@ -196,7 +196,7 @@ func New(o Options) *Evictor {
 		Reclaimers: map[engine.Reclaim]loop.Reclaimer{
 			engine.DeadContainers: containerReclaimer{d, containers}, engine.UnusedImages: imageReclaimer{d}, engine.OldLogs: logReclaimer{d, logs},
 		},
-		Collectors: []loop.Collector{&imageCollector{d: d}, containerCollector{d, containers}},
+		Collectors: []loop.Collector{&imageCollector{d: d}, containerCollector{d, containers}}, Leftovers: d.leftovers(o),
 	}
 	if o.Config.Reclaim.Evict {
 		parts.Evictor = d

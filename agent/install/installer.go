@@ -4,6 +4,7 @@
 package install
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -175,6 +176,12 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 	if o.Split {
 		if err := i.split(ctx, o, &w); err != nil {
 			return install.Plan{}, err
+		}
+	}
+	if cfg.Reclaim.Leftovers {
+		w.Setting.KubeletDir = cfg.Filesystems.NodeFS
+		if w.Place != nil {
+			w.Setting.KubeletDir = cmp.Or(w.Place.NodeFS, cfg.Filesystems.NodeFS)
 		}
 	}
 	if w.States, err = i.node.states(ctx); err != nil {

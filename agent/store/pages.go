@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -225,6 +226,8 @@ func (l Images) WriteText(w io.Writer, _ time.Time) error {
 type Orphans struct {
 	At      time.Time `json:"at"`
 	Orphans []Orphan  `json:"orphans"`
+	// Volumes are those of pods that do not run. They are the kubelet's, and never deleted.
+	Volumes []Volume `json:"volumes,omitempty"`
 	// Unread says that parts of the store could not be read; then no orphans
 	// are listed, because an owner could be among them.
 	Unread   bool     `json:"unread"`
@@ -242,6 +245,14 @@ type Orphan struct {
 	Since *time.Time `json:"since,omitempty"`
 	// Bytes is its usage, nil if unknown.
 	Bytes *int64 `json:"bytes,omitempty"`
+}
+
+// name has its kind, ID and namespace.
+func (o Orphan) name() string {
+	if o.Namespace == "" {
+		return fmt.Sprintf("%s %s", o.Kind, o.ID)
+	}
+	return fmt.Sprintf("%s %s in namespace %s", o.Kind, o.ID, o.Namespace)
 }
 
 func orphansOf(p *inventory.Picture, orphans []inventory.Orphan, problems []error) Orphans {
@@ -276,11 +287,7 @@ func (l Orphans) WriteText(w io.Writer, now time.Time) error {
 		if o.Since != nil {
 			age = ", " + now.Sub(*o.Since).Round(time.Second).String() + " old"
 		}
-		where := ""
-		if o.Namespace != "" {
-			where = " in namespace " + o.Namespace
-		}
-		out.Printf("%s %s%s: %s%s\n  %s\n", o.Kind, o.ID, where, bytes, age, o.Proof)
+		out.Printf("%s: %s%s\n  %s\n", o.name(), bytes, age, o.Proof)
 	}
 	switch {
 	case l.Unread:
@@ -289,6 +296,16 @@ func (l Orphans) WriteText(w io.Writer, now time.Time) error {
 		out.Printf("Everything has an owner.\n")
 	default:
 		out.Printf("\n%d orphans, at least %s. Nothing was removed.\n", len(l.Orphans), page.Bytes(uint64(known)))
+	}
+	if len(l.Volumes) > 0 {
+		out.Printf("\nVolumes of pods that have ended or not started yet. The kubelet keeps them, and cleave never deletes them:\n")
+	}
+	for _, v := range l.Volumes {
+		bytes := "not measured"
+		if v.Bytes != nil {
+			bytes = page.Bytes(uint64(max(0, *v.Bytes)))
+		}
+		out.Printf("  %s: %s, %s\n", cmp.Or(v.Pod, "pod "+v.PodUID), v.Path, bytes)
 	}
 	for _, p := range l.Problems {
 		out.Printf("! %s\n", p)

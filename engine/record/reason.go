@@ -19,6 +19,10 @@ func (i Item) Reason() string {
 		return "an old log"
 	case "GAP-36":
 		return "over the log budget"
+	case "GAP-45":
+		return "of containers that are gone"
+	case "GAP-46":
+		return "without an owner"
 	default:
 		return i.Rule // of a later engine
 	}

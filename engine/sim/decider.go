@@ -164,6 +164,9 @@ func (n *node) decide() {
 	if n.now%ticks(rotationPeriod) == 0 {
 		n.rotateAll()
 	}
+	if n.now%ticks(runtimeScan) == 0 {
+		n.sweepMessages()
+	}
 	if n.now%ticks(containerGCPeriod) == 0 {
 		n.removeOldContainers()
 	}

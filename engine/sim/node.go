@@ -83,6 +83,8 @@ type pod struct {
 	next      []int64     // when to start it; < 0 for never
 	lives     []int
 	volumes   []*bag // of engine.Volumes
+	// messages are its old termination messages.
+	messages bag
 	// starting lasts until all images are present; retry is when the pull is tried again, backOff
 	// how long after the next failure.
 	starting bool
@@ -316,6 +318,7 @@ func (n *node) admitPod(c scheduledPod) {
 		}
 		p.volumes = append(p.volumes, b)
 	}
+	n.leaveMessages(p)
 	n.pods = append(n.pods, p)
 	n.fates[spec.UID] = garbage.Alive
 	n.pull(p)
@@ -545,6 +548,7 @@ func (n *node) end(p *pod) {
 	}
 	p.over = true
 	n.clearVolumes(p)
+	n.dropMessages(p, p.messages.inodes)
 	if p.ended != nil {
 		p.ended(freed)
 	}

@@ -102,6 +102,9 @@ type Container struct {
 	// restarted; nil for never.
 	ExitsAfter    time.Duration
 	RestartsAfter *time.Duration
+	// Messages is the number of old termination messages that its earlier instances have left when
+	// the pod starts. They take inodes that count for no pod (CGC-15).
+	Messages int64
 }
 
 // Place is where a container writes.
@@ -202,6 +205,8 @@ type Cleave struct {
 	Keep []string
 	// RoomBeforePull is images.roomBeforePull.
 	RoomBeforePull bool
+	// Leftovers is reclaim.leftovers.
+	Leftovers bool
 }
 
 // Profile says whose decisions are played.

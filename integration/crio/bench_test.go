@@ -1,12 +1,9 @@
 package crio
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"os"
-	"strconv"
-	"strings"
 	"testing"
 	"time"
 
@@ -15,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/lab/kube"
 	"github.com/cleave-cri/cleave/lab/node"
+	"github.com/cleave-cri/cleave/lab/runtime"
 )
 
 // benchEnv enables the measurement of what the modes cost, and says how long each is measured, such
@@ -117,7 +115,7 @@ type spending struct{ kubelet, cleave, containerd time.Duration }
 func (c *cluster) spent(ctx context.Context, t *testing.T, o options) spending {
 	t.Helper()
 	of := func(pid int) time.Duration {
-		d, err := processorTime(pid)
+		d, err := runtime.ProcessorTime(pid)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -132,31 +130,6 @@ func (c *cluster) spent(ctx context.Context, t *testing.T, o options) spending {
 		s.cleave = of(status.PID) + of(c.node.Split.PID())
 	}
 	return s
-}
-
-// processorTime is the time that a process has run, in user mode and in the kernel
-// (proc_pid_stat(5): utime and stime, in hundredths of a second on every supported architecture).
-func processorTime(pid int) (time.Duration, error) {
-	path := fmt.Sprintf("/proc/%d/stat", pid)
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return 0, err
-	}
-	// The second field is the name, in parentheses, and may contain any character.
-	fields := strings.Fields(string(text[bytes.LastIndexByte(text, ')')+1:]))
-	const utime, stime = 14 - 3, 15 - 3
-	if len(fields) <= stime {
-		return 0, fmt.Errorf("read %s: it has %d fields after the name", path, len(fields))
-	}
-	var ticks time.Duration
-	for _, i := range []int{utime, stime} {
-		n, err := strconv.ParseInt(fields[i], 10, 64)
-		if err != nil {
-			return 0, fmt.Errorf("read %s: %w", path, err)
-		}
-		ticks += time.Duration(n)
-	}
-	return ticks * 10 * time.Millisecond, nil
 }
 
 // pass waits for a time, during which the test measures.

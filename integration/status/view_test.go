@@ -21,6 +21,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/browser"
+	"github.com/cleave-cri/cleave/lab/runtime"
 )
 
 const (
@@ -315,15 +316,10 @@ func TestBenchView(t *testing.T) {
 	share("server", served+cpuSeconds(t, server.Pid))
 }
 
-// cpuSeconds is the processor time of a process (proc_pid_stat(5)).
-func cpuSeconds(t *testing.T, pid int) (seconds float64) {
+// cpuSeconds is the processor time of a process.
+func cpuSeconds(t *testing.T, pid int) float64 {
 	t.Helper()
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	spent, err := runtime.ProcessorTime(pid)
 	must(t, err)
-	for _, field := range strings.Fields(string(stat))[13:15] {
-		ticks, err := strconv.ParseFloat(field, 64)
-		must(t, err)
-		seconds += ticks / 100
-	}
-	return seconds
+	return spent.Seconds()
 }

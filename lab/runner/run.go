@@ -156,6 +156,11 @@ func (r *run) pod(ctx context.Context, p *scenario.Pod) error {
 		r.mu.Lock()
 		r.names[made.UID] = p.Name
 		r.mu.Unlock()
+		for _, c := range p.Containers {
+			if err := r.node.LeaveMessages(string(made.UID), c.Name, c.Messages); err != nil {
+				return err
+			}
+		}
 		if p.AnewAfter == nil {
 			return nil
 		}

@@ -114,6 +114,8 @@ type Container struct {
 	// restarted, nil for never.
 	ExitsAfter    time.Duration
 	RestartsAfter *time.Duration
+	// Messages is the number of old termination messages that its earlier instances have left.
+	Messages int
 }
 
 // Where a container writes: its writable layer, its log, or a volume, which is written as "volume
@@ -208,6 +210,8 @@ type Cleave struct {
 	Keep []string
 	// RoomBeforePull is images.roomBeforePull.
 	RoomBeforePull bool
+	// Leftovers is reclaim.leftovers.
+	Leftovers bool
 }
 
 // Expect is the expected outcome of a scenario under one profile. Fields that are nil or empty are

@@ -185,6 +185,7 @@ func (p *parser) containers(pod *Pod) func(*yaml.Node, string) {
 			{"limit", optional(&c.LimitBytes, p.bytes)},
 			{"exitsAfter", p.duration(&c.ExitsAfter)},
 			{"restartsAfter", optional(&c.RestartsAfter, p.duration)},
+			{"messages", p.integer(&c.Messages)},
 			{"writes", p.list(func(n *yaml.Node, path string) {
 				w := p.write(n, path, pod)
 				c.Writes = append(c.Writes, w)

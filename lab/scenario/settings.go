@@ -137,6 +137,7 @@ func (p *parser) cleave(c *Cleave) func(*yaml.Node, string) {
 			{"perHour", p.integer(&c.PerHour)},
 			{"keep", p.names(&c.Keep, "image")},
 			{"roomBeforePull", p.boolean(&c.RoomBeforePull)},
+			{"leftovers", p.boolean(&c.Leftovers)},
 			{"options", p.named(func(name, n *yaml.Node, path string) {
 				if _, ok := options.FieldByName(name.Value); !ok {
 					p.Fault(name, path, "is not an option; docs/engine.md lists them")

@@ -168,7 +168,7 @@ func (n *Node) configure(cfg *config.Config, disks map[string]*disk.Disk) {
 	cleaves := n.o.Profile == sim.CleaveProfile
 	cfg.Reclaim.Enabled, cfg.Reclaim.Evict = cleaves, cleaves
 	if c := n.Scenario.Cleave; cleaves {
-		cfg.Images.RoomBeforePull = c.RoomBeforePull
+		cfg.Images.RoomBeforePull, cfg.Reclaim.Leftovers = c.RoomBeforePull, c.Leftovers
 		for _, name := range c.Keep {
 			cfg.Images.Keep = append(cfg.Images.Keep, Reference(name))
 		}

@@ -55,6 +55,7 @@ type image struct {
 type container struct {
 	listed  *runtimeapi.Container
 	volumes []string
+	files   []string
 	logPath string
 	bytes   int64
 }
@@ -109,6 +110,11 @@ func (r *Runtime) Tag(id, name string) {
 // Mount adds an image as a volume of a container.
 func (r *Runtime) Mount(containerID, image string) {
 	r.set(func() { r.containers[containerID].volumes = append(r.containers[containerID].volumes, image) })
+}
+
+// MountFile mounts a file of the host into a container.
+func (r *Runtime) MountFile(containerID, path string) {
+	r.set(func() { r.containers[containerID].files = append(r.containers[containerID].files, path) })
 }
 
 // SetState changes a container's state.
@@ -324,6 +330,9 @@ func (s Containers) ContainerStatus(_ context.Context, in *runtimeapi.ContainerS
 	st := &runtimeapi.ContainerStatus{Id: c.listed.GetId(), State: c.listed.GetState(), LogPath: c.logPath}
 	for _, v := range c.volumes {
 		st.Mounts = append(st.Mounts, &runtimeapi.Mount{Image: &runtimeapi.ImageSpec{Image: v}})
+	}
+	for _, f := range c.files {
+		st.Mounts = append(st.Mounts, &runtimeapi.Mount{HostPath: f})
 	}
 	return &runtimeapi.ContainerStatusResponse{Status: st}, nil
 }

@@ -14,6 +14,14 @@ import (
 func benchOptions(t *testing.T, seed, many uint64, options []string) {
 	play := func(number uint64, option string) sim.Costs {
 		w := New(seed, number).World
+		// With and without options, each crash loop has left 200 000 termination messages.
+		for _, p := range w.Pods {
+			for i, c := range p.Containers {
+				if c.RestartsAfter != nil {
+					p.Containers[i].Messages = 200_000
+				}
+			}
+		}
 		for name := range strings.SplitSeq(option, "+") {
 			switch name {
 			case "off":
@@ -21,6 +29,8 @@ func benchOptions(t *testing.T, seed, many uint64, options []string) {
 				for i := 0; i < len(w.Images); i += 3 {
 					w.Cleave.Keep = append(w.Cleave.Keep, w.Images[i].Name)
 				}
+			case "leftovers":
+				w.Cleave.Leftovers = true
 			case "roomBeforePull":
 				w.Cleave.RoomBeforePull = true
 			default:

@@ -50,6 +50,16 @@ func (t turn) try() bool {
 
 func (t turn) give() { <-t }
 
+// holding calls do with the lock; the error is ctx's.
+func (t turn) holding(ctx context.Context, do func()) error {
+	if err := t.take(ctx); err != nil {
+		return err
+	}
+	defer t.give()
+	do()
+	return nil
+}
+
 // collect collects garbage without pressure. It stops when a threshold comes closer.
 func (k *Loop) collect(ctx context.Context) {
 	if k.observes() || k.state.Layout == nil || len(k.state.Met) > 0 {
@@ -145,23 +155,30 @@ func (k *Loop) Collect(ctx context.Context, dryRun bool) (steps []record.Step, _
 	if why := k.parts.Pause.Why(); why != "" && !dryRun {
 		return nil, fmt.Errorf("%w: %s", ErrPaused, why)
 	}
-	if err := k.collecting.take(ctx); err != nil {
-		return nil, err
-	}
-	defer k.collecting.give()
-	always := func() bool { return true }
 	var failed error
-	for _, c := range k.parts.Collectors {
-		step, err := k.collectOne(ctx, c, !dryRun, always)
-		if !dryRun {
-			k.tidied(c, step, true)
-		}
+	add := func(c Collector, step record.Step, err error) {
 		if err != nil {
 			failed = errors.Join(failed, fmt.Errorf("%s: %w", c.Name(), err))
 		}
 		if step.Kind != "" {
 			steps = append(steps, step)
 		}
+	}
+	err := k.collecting.holding(ctx, func() {
+		for _, c := range k.parts.Collectors {
+			step, err := k.collectOne(ctx, c, !dryRun, func() bool { return true })
+			if !dryRun {
+				k.tidied(c, step, true)
+			}
+			add(c, step, err)
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, l := range k.parts.Leftovers {
+		step, err := k.sweep(ctx, l, !dryRun, true)
+		add(l, step, err)
 	}
 	return steps, failed
 }

@@ -126,6 +126,8 @@ type Parts struct {
 	Reclaimers map[engine.Reclaim]Reclaimer
 	// Collectors collect garbage while no disk is short, one after the other.
 	Collectors []Collector
+	// Leftovers are collected beside the passes.
+	Leftovers []Leftovers
 	// Evictor evicts pods; nil only reports.
 	Evictor Evictor
 	// Remains finds the files of a pod that is about to be evicted; nil if they can't be found.
@@ -172,6 +174,8 @@ type Loop struct {
 	// collecting is held during a collection, from the plan to the end; acting may be taken while
 	// it is held.
 	collecting turn
+	// sweeping is held during a collection of leftovers, and no other lock with it.
+	sweeping turn
 	// evicted receives evictions that have ended.
 	evicted chan departure
 	// arrived receives the UIDs of evicted pods whose files are deleted and whose space is back.
@@ -230,7 +234,7 @@ func New(p Parts) *Loop {
 		p.Pause = &Pause{}
 	}
 	return &Loop{
-		parts: p, acting: newTurn(), collecting: newTurn(), evicted: make(chan departure), arrived: make(chan string), leaving: map[string]departure{},
+		parts: p, acting: newTurn(), collecting: newTurn(), sweeping: newTurn(), evicted: make(chan departure), arrived: make(chan string), leaving: map[string]departure{},
 		fruitless: map[string]time.Time{}, empty: map[errand]time.Time{}, undone: map[errand]string{},
 	}
 }
@@ -244,6 +248,9 @@ func (k *Loop) Run(ctx context.Context) {
 	defer running.Wait()
 	ended, stop := context.WithCancel(ctx)
 	defer stop()
+	for _, l := range k.parts.Leftovers {
+		running.Go(func() { k.keepSweeping(ended, l) })
+	}
 	glance := time.NewTimer(glancePeriod)
 	defer glance.Stop()
 	var last glimpse

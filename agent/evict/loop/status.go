@@ -157,6 +157,15 @@ func causeOf(d engine.Decision, uid string) engine.Cause {
 
 // tidied counts, logs and records the outcome of a collection. asked says that it was requested.
 func (k *Loop) tidied(c Collector, step record.Step, asked bool) {
+	if k.counted(c, step, asked) {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		k.status = k.status.noted(step)
+	}
+}
+
+// counted records and counts a collection, and reports whether it deleted anything.
+func (k *Loop) counted(c Collector, step record.Step, asked bool) bool {
 	if len(step.Items) > 0 && k.parts.Record != nil {
 		k.parts.Record(record.Record{
 			Format: record.Format, Engine: engine.Version, Decider: k.parts.Decider, Input: engine.Input{Now: time.Now()},
@@ -166,13 +175,13 @@ func (k *Loop) tidied(c Collector, step record.Step, asked bool) {
 	var n Counts
 	n.add(step)
 	if n.Deleted == 0 {
-		return
+		return false
 	}
 	k.parts.Log.Info("garbage collected", zap.String("what", c.Name()), zap.Int64("deleted", n.Deleted), zap.Int64("bytes", n.GainedBytes))
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.status.Counts.add(step)
-	k.status = k.status.noted(step)
+	return true
 }
 
 // besides counts and records the outcome of a reclaim on another filesystem than the one that a

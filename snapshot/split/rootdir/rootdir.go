@@ -371,6 +371,15 @@ type Space struct {
 	ID [2]int32
 }
 
+// Sub opens a folder below the root as a root of its own. The caller closes it.
+func (r *Root) Sub(name string) (*Root, error) {
+	dir, err := r.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	return &Root{path: dir.Name(), file: dir}, nil
+}
+
 // Space returns the space of the root's filesystem.
 func (r *Root) Space() (s Space, err error) {
 	err = r.in("statfs", ".", func(dir int) error {

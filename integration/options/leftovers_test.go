@@ -1,0 +1,151 @@
+package options
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	contentapi "github.com/containerd/containerd/api/services/content/v1"
+	snapshotsapi "github.com/containerd/containerd/api/services/snapshots/v1"
+	"google.golang.org/grpc/metadata"
+	corev1 "k8s.io/api/core/v1"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/cleave-cri/cleave/agent/upstream"
+	"github.com/cleave-cri/cleave/lab/pod"
+	"github.com/cleave-cri/cleave/lab/runtime"
+	"github.com/cleave-cri/cleave/snapshot"
+)
+
+const leftoversOn = `
+filesystems: {node: {size: 1Gi, inodes: 400000, type: ext4}}
+cleave: {leftovers: true}
+`
+
+// A real crash loop, whose folder has 200 000 more messages. They are deleted, and the kubelet goes
+// on showing the last one.
+func TestManyMessages(t *testing.T) {
+	const many = 200_000
+	n := start(t, options(t), leftoversOn)
+	uid := string(n.run("crashing", "echo last words >/dev/termination-log; exit 1").UID)
+	lastWords := func() bool {
+		for _, c := range n.pod("crashing").Status.ContainerStatuses {
+			if end := c.LastTerminationState.Terminated; end != nil && strings.Contains(end.Message, "last words") {
+				return true
+			}
+		}
+		return false
+	}
+	n.await("the pod has crashed", 2*time.Minute, lastWords)
+	n.says("pause")
+	check(t, n.LeaveMessages(uid, "app", many))
+	folder := filepath.Join(n.Cleave.Config().Filesystems.NodeFS, "pods", uid, "containers", "app")
+	n.says("gc --dry-run", "200000 files")
+	<-time.After(12 * time.Second)
+	if left := len(glob(t, folder+"/*")); left <= many {
+		t.Fatalf("a pause and a dry run left %d files", left)
+	}
+
+	status, err := n.Cleave.Status(t.Context())
+	check(t, err)
+	before, err := runtime.ProcessorTime(status.PID)
+	check(t, err)
+	_, inodes := n.available()
+	began := time.Now()
+	n.says("resume")
+	n.await("the messages are gone", 3*time.Minute, func() bool {
+		<-time.After(200 * time.Millisecond)
+		_, now := n.available()
+		return now-inodes > many-100
+	})
+	took := time.Since(began)
+	after, err := runtime.ProcessorTime(status.PID)
+	check(t, err)
+	fmt.Printf("BENCH leftovers.messages.seconds %.1f s\nBENCH leftovers.messages.core %.1f %%\n", took.Seconds(), 100*float64(after-before)/float64(took))
+
+	// A new kubelet knows the message only from its file.
+	check(t, n.Kubelet.Stop(t.Context()))
+	check(t, n.Kubelet.Start(t.Context()))
+	n.run("after-the-restart", "sleep 9999")
+	if left := glob(t, folder+"/*"); len(left) == 0 || len(left) > 10 || !lastWords() {
+		t.Errorf("%d files are left, and the pod's status is %+v", len(left), n.pod("crashing").Status)
+	}
+	n.says("explain "+n.records(), "termination messages", "200000 files")
+}
+
+func TestOrphansOfARealStore(t *testing.T) {
+	n := start(t, options(t), leftoversOn)
+	conn, err := upstream.Connect(n.Runtime.Socket(), upstream.Plain(n.Runtime.Socket()))
+	check(t, err)
+	t.Cleanup(func() { check(t, conn.Close()) })
+	ctx := metadata.AppendToOutgoingContext(t.Context(), "containerd-namespace", "k8s.io")
+	content, snapshots := contentapi.NewContentClient(conn), snapshotsapi.NewSnapshotsClient(conn)
+
+	download := func(ref string) {
+		w, err := content.Write(ctx)
+		check(t, err)
+		check(t, w.Send(&contentapi.WriteContentRequest{Action: contentapi.WriteAction_WRITE, Ref: ref, Total: 2 << 20, Data: make([]byte, 1<<20)}))
+		_, err = w.Recv()
+		check(t, err)
+		check(t, w.CloseSend())
+		_, _ = w.Recv() //nolint:errcheck // waits for the end of the stream
+	}
+	download("broken-long-ago")
+	then, err := time.Now().Add(-25 * time.Hour).MarshalText()
+	check(t, err)
+	for _, file := range glob(t, n.Runtime.Root()+"/io.containerd.content.v1.content/ingest/*/*edat") {
+		check(t, os.WriteFile(file, then, 0o600))
+	}
+	download("broken-just-now")
+	n.says("gc", "broken-long-ago")
+	left, err := content.ListStatuses(ctx, &contentapi.ListStatusesRequest{})
+	check(t, err)
+	if s := left.GetStatuses(); len(s) != 1 || s[0].GetRef() != "broken-just-now" {
+		t.Errorf("downloads left: %v", s)
+	}
+	n.says("explain "+n.records(), "broken-long-ago", "no lease holds it")
+
+	// A snapshot's age can't be set, so this is the deletion alone.
+	store := snapshot.NewStore(conn, "k8s.io")
+	for key, labels := range map[string]map[string]string{"unreferenced": nil, "a-root": {"containerd.io/gc.root": "yes"}} {
+		_, err := snapshots.Prepare(ctx, &snapshotsapi.PrepareSnapshotRequest{Snapshotter: "overlayfs", Key: key, Labels: labels})
+		check(t, err)
+		err = store.CollectSnapshot(t.Context(), "overlayfs", key)
+		_, missing := snapshots.Stat(ctx, &snapshotsapi.StatSnapshotRequest{Snapshotter: "overlayfs", Key: key})
+		if stays := labels != nil; (err != nil) != stays || (missing == nil) != stays {
+			t.Errorf("snapshot %s: %v; then %v", key, err, missing)
+		}
+	}
+}
+
+// The kubelet is down when a pod ends, so its volume stays.
+func TestVolumesOfEndedPodsStay(t *testing.T) {
+	n := start(t, options(t), leftoversOn)
+	p := n.run("ended", "dd if=/dev/zero of=/data/file bs=1M count=8; sleep 9999", func(s *corev1.PodSpec) {
+		s.Volumes = []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{}}}}
+		s.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "data", MountPath: "/data"}}
+	})
+	file := filepath.Join(n.Cleave.Config().Filesystems.NodeFS, "pods", string(p.UID), "volumes/kubernetes.io~empty-dir/data/file")
+	written := func() bool { info, err := os.Stat(file); return err == nil && info.Size() == 8<<20 }
+	n.await("the pod has written", time.Minute, written)
+	if out := n.says("orphans"); strings.Contains(out, "default/ended") {
+		t.Errorf("a running pod's volume is listed:\n%s", out)
+	}
+	check(t, n.Kubelet.Stop(t.Context()))
+	client, err := pod.Dial(n.Runtime.Endpoint())
+	check(t, err)
+	t.Cleanup(func() { check(t, client.Close()) })
+	sandboxes, err := client.Runtime.ListPodSandbox(t.Context(), &runtimeapi.ListPodSandboxRequest{})
+	check(t, err)
+	for _, s := range sandboxes.GetItems() {
+		_, err := client.Runtime.StopPodSandbox(t.Context(), &runtimeapi.StopPodSandboxRequest{PodSandboxId: s.GetId()})
+		check(t, err)
+	}
+	n.says("gc")
+	if n.says("orphans", "default/ended", "8.0Mi", "never deletes"); !written() {
+		t.Error("the volume was deleted")
+	}
+}

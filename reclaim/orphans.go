@@ -1,0 +1,141 @@
+package reclaim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/record"
+)
+
+// OldOrphans is the kind of a step that deletes data without an owner.
+const OldOrphans engine.Reclaim = "orphans"
+
+const (
+	// orphanAge is how long an orphan must not have been written to.
+	orphanAge = 24 * time.Hour
+	// proofAge is how old the proof may be when an orphan is deleted.
+	proofAge = 2 * time.Second
+)
+
+// Orphan is something that is proved to have no owner.
+type Orphan struct {
+	// Name is unique, and says its kind.
+	Name string
+	// Proof has the facts which show that it has no owner.
+	Proof string
+	// Since is when it was created or last written; zero if unknown.
+	Since time.Time
+	// Bytes is its usage, nil if unknown.
+	Bytes *int64
+	// Delete deletes it through the runtime. A log folder has its path in Logs instead.
+	Delete func(ctx context.Context) error
+	Logs   string
+}
+
+// Orphans deletes what has had no owner and no writer for a day.
+type Orphans struct {
+	// Find proves anew what has no owner.
+	Find func(ctx context.Context) ([]Orphan, error)
+}
+
+// Plan lists the orphans that can be deleted, each with its proof, and changes nothing.
+func (x Orphans) Plan(ctx context.Context) (record.Step, error) {
+	step := record.Step{Kind: OldOrphans}
+	found, err := x.old(ctx)
+	for _, o := range found {
+		step.Items = append(step.Items, record.Item{ID: o.Name, Rule: "GAP-46", ExpectedBytes: o.Bytes, Note: o.Proof})
+	}
+	return step, err
+}
+
+// Run deletes the orphans of a step, each with a fresh proof. The returned step is valid even with
+// an error.
+func (x Orphans) Run(ctx context.Context, step record.Step) (record.Step, error) {
+	step.Items = append([]record.Item(nil), step.Items...)
+	var found []Orphan
+	var proved time.Time
+	var failed error
+	for i := range step.Items {
+		item := &step.Items[i]
+		if time.Since(proved) > proofAge {
+			var err error
+			if found, err = x.old(ctx); err != nil {
+				return surprise(step, i, err)
+			}
+			proved = time.Now()
+		}
+		at := slices.IndexFunc(found, func(o Orphan) bool { return o.Name == item.ID })
+		if at < 0 {
+			item.Error = "it is gone, has an owner again, or was written to"
+			continue
+		}
+		if err := ctx.Err(); err != nil {
+			return step, fmt.Errorf("reclaim %s: %w", step.Kind, err)
+		}
+		item.Note = found[at].Proof
+		// One that can't be deleted must not keep the others for ever.
+		if err := found[at].remove(ctx); err != nil {
+			item.Error = err.Error()
+			failed = errors.Join(failed, fmt.Errorf("reclaim %s: %s: %w", step.Kind, item.ID, err))
+			continue
+		}
+		if item.ActualBytes = found[at].Bytes; item.ActualBytes == nil {
+			item.ActualBytes = new(int64)
+		}
+	}
+	return step, failed
+}
+
+// old are the orphans that are old enough. A log folder is as young as its newest file, and stays
+// if it has anything that the kubelet does not create.
+func (x Orphans) old(ctx context.Context) (out []Orphan, _ error) {
+	found, err := x.Find(ctx)
+	if err != nil {
+		return nil, err
+	}
+	aged := func(since time.Time) bool { return time.Since(since) >= orphanAge }
+	for _, o := range found {
+		if o.Since.IsZero() || !aged(o.Since) {
+			continue
+		}
+		if o.Logs != "" && o.inLogs(func(root *logRoot, pod string) error {
+			all, err := root.whole(pod)
+			if o.Bytes = &all.Bytes; err == nil && !aged(all.WrittenAt) {
+				err = errYoung
+			}
+			return err
+		}) != nil {
+			continue
+		}
+		out = append(out, o)
+	}
+	return out, nil
+}
+
+func (o Orphan) remove(ctx context.Context) error {
+	if o.Logs != "" {
+		return o.inLogs((*logRoot).removeWhole)
+	}
+	ctx, cancel := context.WithTimeout(ctx, deleteTimeout)
+	defer cancel()
+	return o.Delete(ctx)
+}
+
+// inLogs calls do with the open log directory and the name of the orphan's folder.
+func (o Orphan) inLogs(do func(root *logRoot, pod string) error) error {
+	dir, pod := filepath.Split(o.Logs)
+	if !podDir.MatchString(pod) {
+		return errors.New("its name is not that of a pod's log folder")
+	}
+	root, err := openLogs(dir)
+	if err != nil {
+		return err
+	}
+	defer root.close()
+	return do(root, pod)
+}
