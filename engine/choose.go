@@ -175,11 +175,7 @@ func (c Config) choose(d Decision, s State, in Input, stats podStats, seen Obser
 		}
 		return d
 	}
-	may = may[:enough]
-	slices.SortStableFunc(may, func(a, b *Ranked) int {
-		x, y := gains[a], gains[b]
-		return y.Cmp(x)
-	})
+	may = largestFirst(may[:enough], gains)
 	if outgrown(d, gains, in.Now) {
 		d.NoVictim = "HoldFire"
 		return d
@@ -208,6 +204,25 @@ func (c Config) choose(d Decision, s State, in Input, stats podStats, seen Obser
 		s = s.Evicted(*e, in.Now) // the bounds count it as evicted
 	}
 	return d
+}
+
+// largestFirst orders ranked pods by what their eviction frees. That is partly a forecast, so it
+// overrules a priority only by a wide margin: a pod of lower priority that ranks ahead of the largest,
+// and frees at least half as much, comes first.
+func largestFirst(ranked []*Ranked, gains map[*Ranked]resource.Quantity) []*Ranked {
+	out := slices.Clone(ranked)
+	slices.SortStableFunc(out, func(a, b *Ranked) int {
+		x, y := gains[a], gains[b]
+		return y.Cmp(x)
+	})
+	largest, most := out[0], gains[out[0]]
+	ahead := ranked[:slices.Index(ranked, largest)]
+	for i, r := range out {
+		if gain := gains[r]; gain.Value() >= most.Value()/2 && r.Priority < largest.Priority && slices.Contains(ahead, r) {
+			return slices.Insert(slices.Delete(out, i, i+1), 0, r)
+		}
+	}
+	return out
 }
 
 // outgrown says that growth outside of pods would soon use up what evictions free: what any pod

@@ -28,6 +28,20 @@ func TestFewestEvictions(t *testing.T) {
 	}
 }
 
+// TestPriorityDecidesBetweenSimilarPods: on a real node the more important of two equal writers was
+// evicted, because it had been measured a moment later.
+func TestPriorityDecidesBetweenSimilarPods(t *testing.T) {
+	t.Parallel()
+	for minor, want := range map[int64]string{3 * gib: "minor", 2*gib + gib/2: "minor", 2 * gib: "important"} {
+		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+		n.pods = []Pod{{UID: "minor"}, {UID: "important", Priority: ptr(int32(1000))}}
+		n.stats = []PodStats{usage("minor", minor), usage("important", 5*gib)}
+		if d := n.disk(0, 6*gib); victim(d) != want {
+			t.Errorf("with %d bytes in the minor pod %s is evicted, want %s", minor, victim(d), want)
+		}
+	}
+}
+
 // TestWriterIsEvicted: one pod uses most and is idle, another one writes. Evicting the first would
 // help for a minute.
 func TestWriterIsEvicted(t *testing.T) {

@@ -1,4 +1,4 @@
-# A pod needs the space of one image, and five are unused. btrfs shows what is written, and what is
+# A pod needs the space of one image, and four are unused. btrfs shows what is written, and what is
 # deleted, up to a minute late; no more images have to go there than on another disk.
 version: 1
 title: Only as many images are deleted as needed
@@ -9,13 +9,12 @@ filesystems:
 layout: {nodefs: node, imagefs: images}
 images:
   app: {layers: {base: 8Mi}}
-  old1: {layers: {o1: 96Mi}, unusedFor: 48h}
-  old2: {layers: {o2: 96Mi}, unusedFor: 47h}
-  old3: {layers: {o3: 96Mi}, unusedFor: 46h}
-  old4: {layers: {o4: 96Mi}, unusedFor: 45h}
-  old5: {layers: {o5: 96Mi}, unusedFor: 44h}
+  old1: {layers: {o1: 160Mi}, unusedFor: 48h}
+  old2: {layers: {o2: 160Mi}, unusedFor: 47h}
+  old3: {layers: {o3: 160Mi}, unusedFor: 46h}
+  old4: {layers: {o4: 160Mi}, unusedFor: 45h}
 pods:
-  grows: {starts: 2s, containers: {app: {image: app, writes: [{to: layer, bytesPerSecond: 20Mi, atMost: 432Mi}]}}}
+  grows: {starts: 2s, containers: {app: {image: app, writes: [{to: layer, bytesPerSecond: 20Mi, atMost: 330Mi}]}}}
 kubelet:
   evictionHard: {nodefs.available: 10%, imagefs.available: 10%}
   evictionPressureTransitionPeriod: 5s
