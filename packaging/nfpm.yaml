@@ -16,6 +16,8 @@ vendor: cleave
 homepage: https://github.com/cleave-cri/cleave
 license: Apache-2.0
 recommends: [systemd]
+rpm:
+  buildhost: cleave
 
 contents:
   - src: dist/packages/${ARCH}/cleave
@@ -32,6 +34,7 @@ contents:
   - {src: systemd/units/cleave-passthrough.service, dst: /usr/lib/systemd/system/cleave-passthrough.service, file_info: {mode: 0644}}
   - {src: systemd/units/cleave-snapshotter.service, dst: /usr/lib/systemd/system/cleave-snapshotter.service, file_info: {mode: 0644}}
   - {src: systemd/units/cleave-snapshotter.socket, dst: /usr/lib/systemd/system/cleave-snapshotter.socket, file_info: {mode: 0644}}
+  - {src: systemd/optional/cleave-view.service, dst: /usr/lib/systemd/system/cleave-view.service, file_info: {mode: 0644}}
   - {src: dist/packages/pages/man/*.gz, dst: /usr/share/man/man8/, file_info: {mode: 0644}}
   - {src: dist/packages/pages/cleave.bash, dst: /usr/share/bash-completion/completions/cleave, file_info: {mode: 0644}}
   - {src: dist/packages/pages/_cleave, dst: /usr/share/zsh/site-functions/_cleave, file_info: {mode: 0644}}

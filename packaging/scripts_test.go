@@ -64,8 +64,8 @@ func TestScripts(t *testing.T) {
 		did, says                        string
 		refused                          bool
 	}{
-		{name: "first install", script: "postinstall", arg: "configure", did: "daemon-reload"},
-		{name: "upgrade", script: "postinstall", arg: "configure", active: "cleave.service cleave-snapshotter.service",
+		{name: "first install", script: "postinstall", arg: "configure", did: "daemon-reload", says: "Next: 'cleave install'"},
+		{name: "upgrade", script: "postinstall", arg: "configure", active: "cleave.service cleave-snapshotter.service", files: []string{installed},
 			did: "daemon-reload, reload cleave.service, try-restart cleave-snapshotter.service"},
 		{name: "upgrade to one that does not start", script: "postinstall", arg: "2", active: "cleave.service", fails: "reload cleave.service",
 			did: "daemon-reload, reload cleave.service", says: "the old one continues"},
@@ -77,7 +77,7 @@ func TestScripts(t *testing.T) {
 		{name: "upgrade of an installed one, deb", script: "preremove", arg: "upgrade", files: []string{installed}},
 		{name: "upgrade of an installed one, rpm", script: "preremove", arg: "1", files: []string{installed}},
 		{name: "removal", script: "preremove", arg: "remove",
-			did: "--quiet disable cleave.service cleave.socket cleave-snapshotter.service cleave-snapshotter.socket, stop cleave.socket cleave-snapshotter.socket"},
+			did: "--quiet disable cleave.service cleave.socket cleave-snapshotter.service cleave-snapshotter.socket, --quiet disable --now cleave-view.service, stop cleave.socket cleave-snapshotter.socket"},
 		{name: "after a removal", script: "postremove", arg: "remove", did: "daemon-reload"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -9,8 +9,6 @@ import (
 	"cmp"
 	"embed"
 	"fmt"
-	"io/fs"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -48,23 +46,26 @@ type File struct {
 // Units returns all units, in the order of their names, for a program at a path: [Executable], or
 // an absolute path of letters, digits and . _ - /, which systemd takes literally.
 func Units(executable string) ([]File, error) {
-	if !plain(executable) || !filepath.IsAbs(executable) {
-		return nil, fmt.Errorf("write units for %q: systemd would interpret special characters in that path: move the program to %s", executable, Executable)
-	}
 	entries, err := units.ReadDir("units")
 	if err != nil {
 		return nil, err
 	}
 	var out []File
 	for _, e := range entries {
-		text, err := fs.ReadFile(units, path.Join("units", e.Name()))
+		f, err := Unit(e.Name(), executable)
 		if err != nil {
 			return nil, err
 		}
-		text = []byte(strings.ReplaceAll(string(text), "="+Executable+" ", "="+executable+" "))
-		out = append(out, File{Name: e.Name(), Content: text})
+		out = append(out, f)
 	}
 	return out, nil
+}
+
+func checkExecutable(path string) error {
+	if !plain(path) || !filepath.IsAbs(path) {
+		return fmt.Errorf("write units for %q: systemd would interpret special characters in that path: move the program to %s", path, Executable)
+	}
+	return nil
 }
 
 // plain reports whether systemd takes a path in a unit file literally: it has specifiers, escapes,

@@ -18,6 +18,7 @@ import (
 	"github.com/cleave-cri/cleave/proxy/unixsock/inplace"
 	"github.com/cleave-cri/cleave/systemd"
 	"github.com/cleave-cri/cleave/systemd/install"
+	"github.com/cleave-cri/cleave/systemd/install/endpoint"
 )
 
 // A distribution that starts containerd as its own child, or with its own command, with the socket
@@ -54,6 +55,12 @@ type fixedRuntime struct {
 // if there is none.
 func (i *Installer) findFixed(ctx context.Context) (*fixedRuntime, error) {
 	candidates := distributions()
+	if i.offline != nil {
+		if service := endpoint.OwnContainerd("/"); service != "" {
+			return &fixedRuntime{distribution: candidates[0], service: service}, nil
+		}
+		return nil, nil
+	}
 	if chosen := i.cfg.Runtime.Endpoint; chosen != config.Default().Runtime.Endpoint {
 		at := slices.IndexFunc(candidates, func(d distribution) bool { return d.socket == chosen.Path() })
 		if at < 0 {
@@ -193,6 +200,7 @@ func (i *Installer) fixed(o Options, f fixedRuntime, w *install.Wish) error {
 		"when cleave.socket stops, "+f.socket+" leads to containerd again",
 		"to reach containerd directly, use "+behind)
 	switch {
+	case i.offline != nil:
 	case f.unknown != "":
 		w.Notes = append(w.Notes, "could not find out which kubelet is connected to containerd ("+f.unknown+"): restart it, so that it connects to cleave")
 	case f.service == "":

@@ -54,6 +54,8 @@ type Installer struct {
 	cfg  config.Config
 	node node
 	out  io.Writer
+	// offline is nil on a running node.
+	offline *Root
 }
 
 // bootedMark exists if systemd runs the node (sd_booted(3)).
@@ -102,9 +104,13 @@ To go back, set the endpoint to %s again, restart the kubelet, then stop cleave.
 }
 
 func (i *Installer) installer() install.Installer {
+	var performer transaction.Performer = i.node
+	if i.offline != nil {
+		performer = i.offline
+	}
 	return install.Installer{
 		Place:     transaction.Place{Dir: filepath.Join(i.cfg.StateDir, stateName), Root: "/"},
-		Performer: i.node,
+		Performer: performer,
 		Tell:      func(line string) { fmt.Fprintln(i.out, line) },
 	}
 }
@@ -122,6 +128,9 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 		return install.Plan{}, err
 	}
 	undone := install.Whole
+	if installed != nil && i.offline != nil {
+		return install.Plan{}, fmt.Errorf("%w. Nothing was changed", install.ErrInstalled)
+	}
 	if installed != nil {
 		if undone, err = i.undone(ctx, *installed, o); err != nil {
 			return install.Plan{}, err
@@ -143,12 +152,16 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 	}
 	if o.Split || o.Redirect {
 		w.ContainerdUnit = containerdUnit
+	}
+	if i.offline != nil {
+		w.Executable = i.offline.program
+	} else if w.Executable, err = executable(); err != nil {
+		return install.Plan{}, err
+	}
+	if w.ContainerdUnit != "" && i.offline == nil {
 		if o.Containerd, err = i.node.containerd(ctx, o.Containerd); err != nil {
 			return install.Plan{}, err
 		}
-	}
-	if w.Executable, err = executable(); err != nil {
-		return install.Plan{}, err
 	}
 	var fixed *fixedRuntime
 	if o.Redirect {
@@ -183,6 +196,10 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 		if w.Place != nil {
 			w.Setting.KubeletDir = cmp.Or(w.Place.NodeFS, cfg.Filesystems.NodeFS)
 		}
+	}
+	if i.offline != nil {
+		w.Notes = append(w.Notes, i.offline.notes(ctx, w)...)
+		return install.MakeOffline(w)
 	}
 	if w.States, err = i.node.states(ctx); err != nil {
 		return install.Plan{}, err
@@ -252,7 +269,11 @@ func executable() (string, error) {
 // kubelet finds out how the kubelet's runtime endpoint is configured, and checks that against the
 // running kubelet. podLogs is its folder of pods' logs, empty if none runs.
 func (i *Installer) kubelet(ctx context.Context, cfg config.Config) (_ endpoint.Finding, podLogs string, _ error) {
-	f, err := endpoint.Find("/")
+	find := endpoint.Find
+	if i.offline != nil {
+		find = endpoint.FindOffline
+	}
+	f, err := find("/")
 	if errors.Is(err, endpoint.ErrUnknown) {
 		if fixed, err := i.findFixed(ctx); err == nil && fixed != nil && fixed.name != "" {
 			return f, "", fmt.Errorf("%s starts its own containerd on this node: use `cleave install --redirect`. Nothing was changed", fixed.name)
@@ -262,8 +283,13 @@ func (i *Installer) kubelet(ctx context.Context, cfg config.Config) (_ endpoint.
 	if err != nil {
 		return f, "", err
 	}
-	s, err := kubelet.Reader{}.Find(ctx, kubelet.Choice{Endpoints: []string{cfg.Listen.Endpoint.Path()}})
+	var s kubelet.Settings
+	if i.offline == nil {
+		s, err = kubelet.Reader{}.Find(ctx, kubelet.Choice{Endpoints: []string{cfg.Listen.Endpoint.Path()}})
+	}
 	switch {
+	case i.offline != nil:
+		s.PodLogsDir.Value = cfg.Filesystems.Logs
 	case errors.Is(err, kubelet.ErrNotRunning), errors.Is(err, kubelet.ErrEmbedded):
 		f.Notes = append(f.Notes, "no kubelet process was found, so its endpoint "+f.Endpoint+" is taken from its files")
 	case err != nil:
@@ -302,7 +328,9 @@ func (i *Installer) split(ctx context.Context, o Options, w *install.Wish) error
 	}
 	cfg := i.cfg
 	cfg.Mode = o.Mode
-	if err := snapshotter.CheckImages(ctx, cfg, plan.SandboxImage); err != nil {
+	if i.offline != nil {
+		w.Notes = append(w.Notes, "containerd has to unpack or pull its sandbox image "+plan.SandboxImage+" again, which only the first boot can check")
+	} else if err := snapshotter.CheckImages(ctx, cfg, plan.SandboxImage); err != nil {
 		return fmt.Errorf("%w\nNothing was changed", err)
 	}
 	w.ContainerdPath, w.ContainerdDropIn = plan.Path, plan.Content
@@ -335,7 +363,10 @@ func (i *Installer) redirect(ctx context.Context, o Options, w *install.Wish) er
 	if err := moved.Validate(); err != nil {
 		return fmt.Errorf("the resulting configuration is invalid: %w", err)
 	}
-	stranded, err := strandedShims("/proc", r)
+	var stranded []string
+	if i.offline == nil {
+		stranded, err = strandedShims("/proc", r)
+	}
 	if err != nil {
 		return fmt.Errorf("could not check whether containerd would lose events of running containers: %w. Nothing was changed", err)
 	}
@@ -347,8 +378,10 @@ func (i *Installer) redirect(ctx context.Context, o Options, w *install.Wish) er
 	w.Redirect = &install.Redirect{From: r.From, To: r.To, Path: plan.Path, DropIn: plan.Content}
 	w.Runtime, w.Setting.Listen, w.Setting.FolderMode = r.To, r.From, folderMode(filepath.Dir(r.From))
 	w.Notes = append(w.Notes, plan.Notes...)
-	w.Notes = append(w.Notes, "containerd is restarted and does not answer for some seconds; containers keep running",
-		"to reach containerd directly, use "+r.To)
+	if i.offline == nil {
+		w.Notes = append(w.Notes, "containerd is restarted and does not answer for some seconds; containers keep running")
+	}
+	w.Notes = append(w.Notes, "to reach containerd directly, use "+r.To)
 	return nil
 }
 
@@ -362,7 +395,12 @@ func folderMode(path string) string {
 }
 
 // Run executes a plan.
-func (i *Installer) Run(ctx context.Context, p install.Plan) error { return i.installer().Run(ctx, p) }
+func (i *Installer) Run(ctx context.Context, p install.Plan) error {
+	if i.offline != nil {
+		return i.offline.run(ctx, func() error { return i.installer().Run(ctx, p) })
+	}
+	return i.installer().Run(ctx, p)
+}
 
 // Resume finishes an interrupted run.
 func (i *Installer) Resume(ctx context.Context) error {

@@ -14,8 +14,8 @@ import (
 )
 
 func installCommand() *cobra.Command {
-	var yes, resume, revert, redirect bool
-	var snapshotter string
+	var yes, resume, revert, redirect, offline, firstBoot bool
+	var snapshotter, root string
 	var target ctdconfig.Target
 	cmd := &cobra.Command{
 		Use:   "install",
@@ -29,7 +29,12 @@ In mode observe, and with --redirect, the kubelet is not changed. With
 --redirect containerd moves to another socket, and cleave listens on
 containerd's. If containerd's socket can't be changed, as in k3s, the two
 sockets exchange their names. --snapshotter split also sets up the split
-snapshotter, after ` + "`cleave snapshotter init`" + `.`,
+snapshotter, after ` + "`cleave snapshotter init`" + `.
+
+--offline is for images and user data. It writes the files and enables the
+units, but starts and checks nothing. When the node starts, a unit checks that
+it works, and uninstalls cleave otherwise. With --root all paths are below that
+folder.`,
 		Args: cobra.NoArgs,
 	}
 	s := settingsFlags(cmd, "mode")
@@ -40,7 +45,11 @@ snapshotter, after ` + "`cleave snapshotter init`" + `.`,
 	cmd.Flags().BoolVar(&redirect, "redirect", false, "listen on containerd's own socket, so that the kubelet and other clients need no change")
 	cmd.Flags().StringVar(&target.MainFile, "containerd-config", ctdconfig.DefaultMainFile, "containerd's main configuration `file`")
 	cmd.Flags().StringVar(&target.Containerd, "containerd", "containerd", "containerd's `program`, which prints its configuration")
-	cmd.MarkFlagsMutuallyExclusive("resume", "revert")
+	cmd.Flags().BoolVar(&offline, "offline", false, "write files and enable units only; the node's first boot checks the install")
+	cmd.Flags().StringVar(&root, "root", "/", "with --offline: the root `folder` of the node")
+	cmd.Flags().BoolVar(&firstBoot, "first-boot", false, "check an offline install, and uninstall it if the node does not work; its unit runs this")
+	cmd.MarkFlagsMutuallyExclusive("resume", "revert", "first-boot")
+	cmd.MarkFlagsMutuallyExclusive("offline", "first-boot")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if snapshotter != "" && snapshotter != "split" {
 			return fmt.Errorf("--snapshotter %q: the only possible value is split", snapshotter)
@@ -48,15 +57,19 @@ snapshotter, after ` + "`cleave snapshotter init`" + `.`,
 		if (resume || revert) && !yes {
 			return errors.New("--resume and --revert change the node: add --yes")
 		}
-		cfg, configured, err := s.loadForInstall()
-		if err != nil {
-			return err
+		if firstBoot && !yes {
+			return errors.New("--first-boot may uninstall cleave: add --yes")
 		}
-		in, err := nodeinstall.New(configured, cmd.OutOrStdout(), nodeinstall.InstallByHand)
+		if cmd.Flags().Changed("root") && (!offline || root == "") {
+			return errors.New("--root needs a folder, and --offline")
+		}
+		in, cfg, err := s.installer(cmd, offline, root)
 		if err != nil {
 			return err
 		}
 		switch {
+		case firstBoot:
+			return in.FirstBoot(cmd.Context())
 		case resume:
 			return sayDone(cmd, in.Resume(cmd.Context()))
 		case revert:
@@ -72,6 +85,26 @@ snapshotter, after ` + "`cleave snapshotter init`" + `.`,
 		return showAndRun(cmd, in, plan, yes)
 	}
 	return cmd
+}
+
+// installer returns the installer of this node, or with offline of the files below root, and the
+// wanted configuration.
+func (s *settings) installer(cmd *cobra.Command, offline bool, root string) (_ *nodeinstall.Installer, wanted config.Config, err error) {
+	var files nodeinstall.Root
+	if offline {
+		if files, err = nodeinstall.Enter(root); err != nil {
+			return nil, wanted, err
+		}
+	}
+	wanted, configured, err := s.loadForInstall()
+	if err != nil {
+		return nil, wanted, err
+	}
+	if offline {
+		return nodeinstall.NewOffline(configured, cmd.OutOrStdout(), files), wanted, nil
+	}
+	in, err := nodeinstall.New(configured, cmd.OutOrStdout(), nodeinstall.InstallByHand)
+	return in, wanted, err
 }
 
 // loadForInstall returns the configuration with the flags applied, and the one in the file.

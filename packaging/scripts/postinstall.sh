@@ -2,6 +2,9 @@
 # After an install or an upgrade. Nothing is enabled and nothing started that did not run: `cleave install` does that.
 set -e
 
+if [ ! -e /var/lib/cleave/install/installed.json ]; then
+	echo "cleave: the node is unchanged. Next: 'cleave install' shows how it would connect the kubelet; in an image add --offline"
+fi
 [ -d /run/systemd/system ] || exit 0
 systemctl daemon-reload
 
@@ -15,6 +18,9 @@ fi
 if systemctl --quiet is-active cleave-snapshotter.service; then
 	systemctl try-restart cleave-snapshotter.service ||
 		echo "cleave: the snapshotter did not start: look at 'systemctl status cleave-snapshotter'" >&2
+fi
+if systemctl --quiet is-active cleave-view.service; then
+	systemctl try-restart cleave-view.service || true
 fi
 if systemctl --quiet is-active cleave-passthrough.service; then
 	echo "cleave: calls pass through only, by cleave-passthrough.service: 'cleave bypass --off' goes back to cleave" >&2

@@ -22,6 +22,7 @@ if [ -d /run/systemd/system ]; then
 		fi
 	done
 	systemctl --quiet disable cleave.service cleave.socket cleave-snapshotter.service cleave-snapshotter.socket
+	systemctl --quiet disable --now cleave-view.service
 	systemctl stop cleave.socket cleave-snapshotter.socket
 fi
 exit 0

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/cleave-cri/cleave/systemd/install/transaction"
@@ -69,7 +70,12 @@ func (i Installer) Run(ctx context.Context, p Plan) (err error) {
 	if len(p.earlier) > 0 {
 		r = r.Keep(p.earlier, p.made)
 	}
-	t, err := transaction.Begin(i.Place, r, i.Tell)
+	tell := func(title string) {
+		if !slices.ContainsFunc(p.Steps, func(s transaction.Step) bool { return s.Title == title && p.offline && !p.shown(s) }) {
+			i.Tell(title)
+		}
+	}
+	t, err := transaction.Begin(i.Place, r, tell)
 	if err != nil {
 		return explain(err)
 	}

@@ -139,6 +139,8 @@ type Plan struct {
 	again   bool
 	earlier []transaction.Step
 	made    []string
+	// offline says that of all actions only enabling is performed.
+	offline bool
 }
 
 // Empty says that there is nothing to do.
@@ -453,7 +455,7 @@ func (p Plan) Write(w io.Writer) error {
 	var b strings.Builder
 	n := 0
 	for _, s := range p.Steps {
-		if s.Edit == nil && len(s.Do) == 0 {
+		if !p.shown(s) {
 			continue // only for undoing
 		}
 		n++

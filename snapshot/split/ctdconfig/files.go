@@ -197,7 +197,7 @@ func (t Target) dump(ctx context.Context) ([]byte, error) {
 	defer cancel()
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, t.Containerd, "--config", t.MainFile, "config", "dump")
-	cmd.Stderr = &stderr
+	cmd.Stdin, cmd.Stderr = &bytes.Buffer{}, &stderr // the root of an image may have no /dev/null
 	out, err := cmd.Output()
 	if errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("ask containerd for its configuration: %w: name the program with --containerd", err)

@@ -1,0 +1,63 @@
+package integration
+
+import (
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/cleave-cri/cleave/integration/toolchain/bin"
+	"github.com/cleave-cri/cleave/lab/guestnode"
+	"github.com/cleave-cri/cleave/lab/need"
+)
+
+// TestOfflineInstall writes into the roots of several platforms, and asks systemd what they will
+// start. `make test-fleet` boots one.
+func TestOfflineInstall(t *testing.T) {
+	t.Parallel()
+	need.Root(t)
+	need.Tools(t, "systemctl")
+	cleave, err := guestnode.BuildCleave(t.Context(), t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	containerd, err := bin.Path(t.Context(), "containerd")
+	if err != nil {
+		t.Fatal(err)
+	}
+	const (
+		eks = `printf '[Service]\nEnvironmentFile=/etc/eks/kubelet/environment\nExecStart=/usr/bin/kubelet $NODEADM_KUBELET_ARGS\n' >etc/systemd/system/kubelet.service`
+		// Below the root, as on the node: it is asked for its configuration.
+		withContainerd = eks + `; mkdir -p usr/bin etc/containerd; cp "$CONTAINERD" usr/bin/; printf 'version = 3\nimports = ["/etc/containerd/conf.d/*.toml"]\n' >etc/containerd/config.toml`
+		enabled        = "for u in cleave cleave.socket cleave-first-boot; do systemctl --root . is-enabled $u; done; usr/local/bin/cleave version; "
+	)
+	for _, tc := range []struct{ name, prepare, flags, then, refusal string }{
+		{name: "EKS", prepare: eks, then: enabled + "grep cleave.sock etc/systemd/system/kubelet.service.d/*; ls etc/systemd/system/kubelet.service.wants/cleave-first-boot.service"},
+		{name: "k3s", prepare: `printf '[Service]\nExecStart=/usr/local/bin/k3s agent\n' >etc/systemd/system/k3s-agent.service`, flags: "--redirect",
+			then: enabled + "grep in-place-of=/run/k3s/containerd etc/systemd/system/cleave.service.d/*"},
+		{name: "redirect", prepare: withContainerd, flags: "--redirect", then: enabled + "grep behind-cleave etc/containerd/conf.d/*"},
+		{name: "split", flags: "--snapshotter split", then: enabled + "grep snapshotter.sock etc/containerd/conf.d/*; grep Wants=cleave-snapshotter etc/systemd/system/cleave-first-boot.service",
+			prepare: withContainerd + `; mkdir -p etc/cleave var/lib/cleave/snapshotter; touch var/lib/cleave/snapshotter/metadata.db
+				printf 'version: 1\nsnapshotter: {imageRoot: /a, containerRoot: /b}\n' >etc/cleave/config.yaml`},
+		{name: "an absolute link stays in the root", prepare: eks + "; mkdir -p srv/settings; ln -s /srv/settings etc/cleave", then: "grep 'mode: cri' srv/settings/config.yaml"},
+		{name: "observe needs no kubelet", prepare: "true", flags: "--mode observe", then: enabled + "grep 'mode: observe' etc/cleave/config.yaml"},
+		{name: "twice", prepare: eks + `; "$CLEAVE" install --offline --yes --root .`, refusal: "already installed"},
+		{name: "k3s without --redirect", prepare: `printf '[Service]\nExecStart=/usr/local/bin/k3s server\n' >etc/systemd/system/k3s.service`, refusal: "--redirect"},
+		{name: "no kubelet", prepare: "true", refusal: "neither a kubelet.service"},
+		{name: "not a root", prepare: "rm -r etc", refusal: "has no folder etc"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			root := t.TempDir()
+			sh := func(script string) (string, error) {
+				cmd := exec.CommandContext(t.Context(), "sh", "-exc", script)
+				cmd.Dir, cmd.Env = root, []string{"PATH=/usr/bin:/bin", "CLEAVE=" + cleave, "CONTAINERD=" + containerd}
+				out, err := cmd.CombinedOutput()
+				return string(out), err
+			}
+			out, err := sh("mkdir -p etc/systemd/system; " + tc.prepare + `; "$CLEAVE" install --offline --yes --root "$PWD" ` + tc.flags + "; " + tc.then)
+			if (err != nil) != (tc.refusal != "") || !strings.Contains(out, "cleave: ") && err != nil || !strings.Contains(out, tc.refusal) {
+				t.Errorf("%v, want the refusal %q:\n%s", err, tc.refusal, out)
+			}
+		})
+	}
+}

@@ -1,0 +1,57 @@
+package endpoint
+
+import (
+	"errors"
+	"strings"
+)
+
+// FindOffline is [Find] for a node that may not have joined a cluster yet. Its kubelet then has a
+// unit, whose arguments and configuration are written later, as by kubeadm and nodeadm. A flag at
+// the end of its command overrides whatever they write.
+func FindOffline(root string) (Finding, error) {
+	f, err := Find(root)
+	if !errors.Is(err, ErrUnknown) {
+		return f, err
+	}
+	t := tree{root: root}
+	s, unread := t.service("kubelet.service")
+	if unread != nil || len(s.argv) == 0 || strings.HasSuffix(s.argv[0].text, "sh") || t.configured(s) {
+		return f, err
+	}
+	return Finding{
+		Shape: Unit, Service: "kubelet.service", Endpoint: standard, InUnit: true,
+		Notes: []string{"the kubelet has no configuration yet, so its endpoint is set by a flag in a drop-in of kubelet.service"},
+		set:   func(endpoint string) ([]Change, error) { return t.overrideUnit(s, "", endpoint) },
+	}, nil
+}
+
+// Configured reports whether a node's kubelet has what it needs to start. One that is part of
+// another program always has.
+func Configured(root string) bool {
+	t := tree{root: root}
+	s, err := t.service("kubelet.service")
+	return err != nil || t.configured(s)
+}
+
+func (t tree) configured(s service) bool {
+	if config, _, ok := s.flag("config"); ok {
+		return t.exists(config)
+	}
+	return len(s.argv) > 1
+}
+
+// OwnContainerd is the unit of a k3s or rke2 that starts its own containerd; empty if there is none.
+func OwnContainerd(root string) string {
+	t := tree{root: root}
+	if _, err := t.findK3s(); err == nil {
+		return ""
+	}
+	for _, d := range distributions() {
+		for _, name := range d.services {
+			if _, err := t.service(name); err == nil {
+				return name
+			}
+		}
+	}
+	return ""
+}
