@@ -143,6 +143,7 @@ linters:
             - "!$test"
             - "!**/cmd/cleave/lab.go"
             - "!**/cmd/cleave/main.go"
+            - "!**/packaging/release/**"
             - "!**/lab/**"
             - "!**/integration/**"
           allow:
@@ -302,6 +303,16 @@ linters:
           files: ["**/systemd/install/transaction/*.go", "!$test"]
           deny:
             - {pkg: github.com/cleave-cri/cleave, desc: it imports nothing of ours}
+        kubectl:
+          # It runs on laptops too.
+          list-mode: lax
+          files: ["**/kubectl/*.go", "**/agent/view/gateway/*.go", "!$test"]
+          allow:
+            - github.com/cleave-cri/cleave/agent/page
+            - github.com/cleave-cri/cleave/agent/view/gateway
+            - github.com/cleave-cri/cleave/kube/lease
+          deny:
+            - {pkg: github.com/cleave-cri/cleave, desc: the rest builds for Linux only}
         web:
           list-mode: lax
           files: ["**/web/**", "!$test"]

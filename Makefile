@@ -43,10 +43,12 @@ PACKAGE_VERSION ?= $(shell git describe --tags --match 'v[0-9]*' 2>/dev/null | s
 # For what machines, and of which kinds.
 ARCHITECTURES ?= amd64 arm64
 KINDS ?= deb rpm
+# The time of all files in them, so that one commit gives the same bytes twice.
+SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct 2>/dev/null || echo 0)
 
 .PHONY: packages
 packages: ## deb and rpm for linux/amd64 and arm64, in dist/packages
-	@nfpm="$$($(TOOLCHAIN) get nfpm)"; \
+	@nfpm="$$($(TOOLCHAIN) get nfpm)"; export SOURCE_DATE_EPOCH=$(SOURCE_DATE_EPOCH); \
 	rm -rf dist/packages; mkdir -p dist/packages/pages; \
 	go run -tags pages ./cmd/cleave pages dist/packages/pages; \
 	gzip -9n dist/packages/pages/man/*.8; \
@@ -57,6 +59,24 @@ packages: ## deb and rpm for linux/amd64 and arm64, in dist/packages
 	  done; \
 	done
 	@ls -l $(addprefix dist/packages/*.,$(KINDS))
+
+# The systems of `kubectl cleave`, each for all ARCHITECTURES.
+SYSTEMS ?= linux darwin windows
+# A private key in PEM, by which SHA256SUMS is signed.
+KEY ?=
+
+.PHONY: release
+release: packages ## Archives, packages, image, chart, SBOMs and checksums in dist/release; KEY=FILE signs them
+	@rm -rf dist/release dist/programs; mkdir -p dist/release; cp $(addprefix dist/packages/*.,$(KINDS)) dist/release/
+	@for arch in $(ARCHITECTURES); do \
+	  install -D dist/packages/$$arch/cleave dist/programs/linux_$$arch/cleave; \
+	  for system in $(SYSTEMS); do \
+	    CGO_ENABLED=0 GOOS=$$system GOARCH=$$arch go build -trimpath -ldflags "-s -w -X main.version=$(VERSION)" -o dist/programs/$${system}_$$arch/ ./cmd/kubectl-cleave; \
+	  done; \
+	done
+	@go run ./packaging/release -version "$(subst ~,-,$(PACKAGE_VERSION))" -time $(SOURCE_DATE_EPOCH) -programs dist/programs -out dist/release
+	@$(if $(KEY),openssl pkeyutl -sign -rawin -inkey "$(KEY)" -in dist/release/SHA256SUMS -out dist/release/SHA256SUMS.sig,echo "release: not signed; KEY=FILE signs it")
+	@ls -l dist/release
 
 .PHONY: demo
 demo: ## A node with two disks, in one command; KEEP=1 leaves it running, DOWN=1 takes that down
@@ -287,8 +307,8 @@ PARTS ?=
 test-systemd-vm: deps ## cleave under a real systemd: install with a real kubelet, reboot, upgrade, watchdog, crash loop, no memory, uninstall (root; qemu; 40 minutes)
 	@$(TOOLCHAIN) deps guest
 	@$(TOOLCHAIN) get $(PEERS) kubelet >/dev/null
-	@rm -rf dist/guest dist/release; mkdir -p dist/guest dist/release
-	@release="$$($(TOOLCHAIN) releases | tail -n 1)"; from=dist/release; \
+	@rm -rf dist/guest dist/released; mkdir -p dist/guest dist/released
+	@release="$$($(TOOLCHAIN) releases | tail -n 1)"; from=dist/released; \
 	echo "test-systemd-vm: one package of release $$release, two of this checkout"; \
 	git archive "$$release" | tar -x -C "$$from" || { echo "test-systemd-vm: without history all are of this checkout"; from=.; }; \
 	for n in 1 2 3; do \
@@ -299,6 +319,22 @@ test-systemd-vm: deps ## cleave under a real systemd: install with a real kubele
 	@echo "test-systemd-vm: boots a guest for each course in qemu, one after the other; their root is made and cached the first time, half a minute"
 	@mkdir -p $(RESULTS)
 	@CLEAVE_GUEST=1 CLEAVE_GUEST_PARTS='$(PARTS)' CLEAVE_GUEST_PACKAGES="$(CURDIR)/dist/guest" $(call gotestsum,systemd-vm,standard-verbose) -timeout 120m -count=1 -run '^Test($(COURSES))$$/$(LAYOUTS)' ./integration/guest
+
+# Helm from PATH, or else from conda-forge.
+with-helm = command -v helm >/dev/null || { dir="$${CLEAVE_CACHE:-$$HOME/.cache/cleave}/helm"; export PATH="$$dir/bin:$$PATH"; \
+  command -v helm >/dev/null || micromamba create -q -y -p "$$dir" -c conda-forge kubernetes-helm || { echo "this needs helm or micromamba in PATH" >&2; exit 1; }; }
+# Which tests: Values needs no guest, Rollout boots two, Offline two one after the other, ARM64 one.
+FLEET ?= Values|Rollout|Offline|ARM64
+
+.PHONY: test-fleet
+test-fleet: deps ## The Helm chart and kubectl cleave on a cluster of guests, an offline install's first boot, the program for arm64 (root; qemu; 25 minutes)
+	@$(TOOLCHAIN) deps guest
+	@$(TOOLCHAIN) get $(PEERS) $(KUBERNETES) kube-controller-manager kube-scheduler >/dev/null
+	@$(with-helm); CLEAVE_FLEET=1 go test -v -timeout 90m -count=1 -run '^Test($(FLEET))$$' ./integration/fleet
+
+.PHONY: test-release
+test-release: ## make release twice, in two clones of the last commit: the same bytes, and a valid signature (10 minutes the first time)
+	@CLEAVE_RELEASE=1 go test -v -timeout 60m -count=1 -run '^TestSameBytesTwice$$' ./packaging/release
 
 .PHONY: test-quota-vm
 test-quota-vm: deps ## Project quota and hard limits on ext4 and xfs, in guests whose kernel has them, with containerd too (root; qemu; 8 minutes)
@@ -433,6 +469,16 @@ bench-kube: ## What 1 000 pods of 50 KB take of the heap
 	  /^BenchmarkThousandPods/ { for (i = 3; i < NF; i += 2) if ($$(i + 1) == "heap-bytes") { printf "BENCH kube.pods_1000.heap_bytes %d bytes\n", $$i; lines++ } } \
 	  /^(FAIL|---)/ { failed = 1 } \
 	  END { if (failed || !lines) { print "bench-kube: the benchmark failed" > "/dev/stderr"; exit 1 } }'
+
+# How many nodes are simulated, and for how long they rest.
+NODES ?= 5000
+REST ?= 20m
+
+.PHONY: bench-cluster
+bench-cluster: ## What NODES=5000 nodes ask of a real API server: at a restart, at rest, while it is away, in a roll-out (root; 30 minutes)
+	@CLEAVE_BENCH_NODES=$(NODES) CLEAVE_BENCH_REST=$(REST) go test -count=1 -timeout 90m -v -run '^TestBenchCluster$$' ./integration/kube | awk ' \
+	  /^BENCH / { print; lines++ } /^(--- FAIL|FAIL|panic)/ { failed = 1 } { all = all $$0 "\n" } \
+	  END { if (failed || !lines) { printf "%s", all > "/dev/stderr"; exit 1 } }'
 
 .PHONY: bench-snapshotter
 bench-snapshotter: deps build ## What the split snapshotter costs and gains beside overlayfs (root)

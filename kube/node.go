@@ -19,8 +19,8 @@ import (
 const PauseKey = "cleave-cri.github.io/pause"
 
 const (
-	// nodeAgain is the pause after a failed watch of the node; nodeEvery is how often the node is
-	// polled if it may not be watched.
+	// nodeAgain is the pause after a watch of the node, and doubles up to nodeEvery while watches
+	// fail; nodeEvery is also how often the node is polled if it may not be watched.
 	nodeAgain = 5 * time.Second
 	nodeEvery = 30 * time.Second
 	// nodeWatch is the shortest duration of a watch, which is at most half as much again.
@@ -55,7 +55,7 @@ func (n *wireNode) paused() string {
 // WatchPause reports which mark of this node requests a pause, empty without one: at once, and at
 // each change, until ctx ends. An error means that this is unknown at the moment; it then retries.
 func (c *Client) WatchPause(ctx context.Context, tell func(mark string, err error)) {
-	for ctx.Err() == nil {
+	for backOff := nodeAgain; ctx.Err() == nil; {
 		again := nodeAgain
 		err := c.watchNode(ctx, tell)
 		if Denied(err) || apierrors.IsNotFound(err) || apierrors.IsMethodNotSupported(err) {
@@ -68,6 +68,9 @@ func (c *Client) WatchPause(ctx context.Context, tell func(mark string, err erro
 		}
 		if err != nil && ctx.Err() == nil {
 			tell("", fmt.Errorf("get this node's labels and annotations from the API server: %w", err))
+			again, backOff = backOff, min(2*backOff, nodeEvery)
+		} else {
+			backOff = nodeAgain
 		}
 		timer := time.NewTimer(again/2 + rand.N(again)) //nolint:gosec // so that nodes don't all ask at once
 		select {

@@ -7,15 +7,10 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent/evict"
-	"github.com/cleave-cri/cleave/agent/evict/flight"
-	pages "github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/agent/view"
-	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/docs"
 	"github.com/cleave-cri/cleave/explain"
 )
@@ -73,20 +68,13 @@ Nothing is changed.`,
 		if err != nil {
 			return err
 		}
-		answer, err := evict.Explain(cmd.Context(), cfg.Control.Endpoint.Path(), evict.ExplainRequest{Pod: pod})
-		if pod == "" || err == nil {
-			writeVerdict(cmd, cfg)
-		}
+		err = orInterrupted(cmd.Context(), func() error {
+			return view.ExplainPod(cmd.Context(), cmd.OutOrStdout(), cfg.Control.Endpoint.Path(), cfg.StateDir, pod)
+		})
 		switch {
 		case err == nil:
-			if pod != "" && writeEvictions(cmd, cfg, pod) { // a StatefulSet reuses names
-				fmt.Fprintln(cmd.OutOrStdout())
-			}
-			return answer.WriteText(cmd.OutOrStdout(), time.Now())
 		case rule != nil:
 			fmt.Fprintln(cmd.OutOrStdout(), rule)
-			return nil
-		case pod != "" && explainPast(cmd, cfg, pod):
 			return nil
 		case len(args) > 0:
 			return fmt.Errorf("%q is neither a file nor a rule (`cleave explain --rules` lists them), and as a pod: %w", args[0], err)
@@ -94,32 +82,6 @@ Nothing is changed.`,
 		return err
 	}
 	return cmd
-}
-
-// writeVerdict prints the first lines of `cleave status` if a disk is short.
-func writeVerdict(cmd *cobra.Command, cfg config.Config) {
-	if s, err := view.Look(cmd.Context(), cfg.Control.Endpoint.Path()); err == nil && len(s.Short) > 0 {
-		fmt.Fprintf(cmd.OutOrStdout(), "%s\n\n", strings.Join(s.Verdict(time.Now()), "\n"))
-	}
-}
-
-// explainPast says why a pod was evicted, by cleave or by the kubelet, and whether that is known.
-func explainPast(cmd *cobra.Command, cfg config.Config, pod string) (known bool) {
-	records := filepath.Join(cfg.StateDir, flight.FileName)
-	if orInterrupted(cmd.Context(), func() error { return explain.Explain(cmd.OutOrStdout(), records, pod) }) == nil {
-		known = true
-	}
-	return writeEvictions(cmd, cfg, pod) || known
-}
-
-// writeEvictions lists the evictions of pods with a name, and says whether there are any.
-func writeEvictions(cmd *cobra.Command, cfg config.Config, pod string) (known bool) {
-	past, _ := view.ReadPast(cmd.Context(), cfg.Control.Endpoint.Path(), cfg.StateDir)
-	for _, e := range (explain.Timeline{}).With(past.Events, time.Time{}, pod).Events {
-		known = true
-		fmt.Fprintf(cmd.OutOrStdout(), "%s: %s was %s %s\n", e.At.UTC().Format(time.RFC3339), pages.Name(e.Pod), e.What, pages.Name(e.Text))
-	}
-	return known
 }
 
 func replayCommand() *cobra.Command {

@@ -32,7 +32,7 @@ and logs really are, and how much space they use.`,
 		}
 	}
 	cmd.AddCommand(serveCommand(), statusCommand(), configCommand(), doctorCommand(), versionCommand(), handoverCommand(),
-		installCommand(), uninstallCommand(), bypassCommand(),
+		installCommand(), uninstallCommand(), bypassCommand(), rolloutCommand(), gatewayCommand(),
 		snapshotterCommand(), containerdConfigCommand(),
 		imagesCommand(), orphansCommand(), allocatableCommand(), requestsCommand(), planCommand(), gcCommand(), pauseCommand(), resumeCommand(), duCommand(),
 		simulateCommand(), labCommand(), explainCommand(), replayCommand(), timelineCommand(), topCommand(), viewCommand(), dumpCommand())

@@ -30,9 +30,8 @@ import (
 	"github.com/cleave-cri/cleave/lab/need"
 )
 
-// TestKube starts one control plane for all subtests. They use nodes and namespaces of their own.
-func TestKube(t *testing.T) {
-	t.Parallel()
+func startCluster(t *testing.T, audit bool) *cluster {
+	t.Helper()
 	need.Root(t)
 	run := need.Lab(t)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -42,7 +41,7 @@ func TestKube(t *testing.T) {
 		t.Fatal(err)
 	}
 	plane, err := lab.StartControlPlane(ctx, lab.ControlPlaneOptions{
-		Dir: filepath.Join(run.Dir(), "plane"), APIServer: paths[0], Etcd: paths[1], Env: run.Env(), Restrict: true, Audit: true,
+		Dir: filepath.Join(run.Dir(), "plane"), APIServer: paths[0], Etcd: paths[1], Env: run.Env(), Restrict: true, Audit: audit,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -57,7 +56,13 @@ func TestKube(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	c := &cluster{plane: plane, admin: plane.Client()}
+	return &cluster{plane: plane, admin: plane.Client()}
+}
+
+// TestKube starts one control plane for all subtests. They use nodes and namespaces of their own.
+func TestKube(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, true)
 	t.Run("together", func(t *testing.T) {
 		t.Run("rights", c.testRights)
 		t.Run("node's own identity", c.testNodeIdentity)
@@ -66,6 +71,7 @@ func TestKube(t *testing.T) {
 		t.Run("absurd pods", c.testAbsurdPods)
 		t.Run("storm", c.testStorm)
 		t.Run("token ends", c.testTokenEnds)
+		t.Run("leases", c.testLeases)
 	})
 	// This test stops the server; the restarted one does not remember earlier changes.
 	t.Run("server away", c.testServerAway)

@@ -88,17 +88,20 @@ var stand = strings.NewReplacer("[/CONTAINER]", "/app", "[--namespace NS]", "--n
 // elsewhere are the commands that another test runs, with a text that its file contains.
 func elsewhere() map[string][2]string {
 	const systemd, split, splitNode, use, played = "integration/guest/inside/systemd_test.go", "integration/snapshotter_test.go", "integration/splitnode_test.go", "integration/lab/use_test.go", "integration/lab/scenarios_test.go"
-	const page = "integration/status/view_test.go"
+	const page, offline = "integration/status/view_test.go", "integration/offline_test.go"
 	return map[string][2]string{
-		"cleave":                                    {"cmd/cleave/cleave_test.go", "root()"}, // an argument of the lab's shell
-		"cleave serve":                              {"lab/node/cleave.go", `"serve", "--config"`},
-		"cleave serve --passthrough":                {"lab/node/cleave.go", `"serve", "--passthrough"`},
-		"cleave snapshotter":                        {"lab/node/split.go", `"snapshotter", "--config"`},
-		"cleave snapshotter init":                   {splitNode, `"snapshotter", "init"`},
-		"cleave containerd-config":                  {"cmd/cleave/snapshotter_test.go", `{"containerd-config"}`},
-		"cleave containerd-config --write":          {splitNode, `"containerd-config", "--write"`},
-		"cleave containerd-config --remove":         {split, `"containerd-config", "--remove"`},
-		"cleave install --yes":                      {systemd, `"install", "--mode", "observe", "--yes"`},
+		"cleave":                            {"cmd/cleave/cleave_test.go", "root()"}, // an argument of the lab's shell
+		"cleave serve":                      {"lab/node/cleave.go", `"serve", "--config"`},
+		"cleave serve --passthrough":        {"lab/node/cleave.go", `"serve", "--passthrough"`},
+		"cleave snapshotter":                {"lab/node/split.go", `"snapshotter", "--config"`},
+		"cleave snapshotter init":           {splitNode, `"snapshotter", "init"`},
+		"cleave containerd-config":          {"cmd/cleave/snapshotter_test.go", `{"containerd-config"}`},
+		"cleave containerd-config --write":  {splitNode, `"containerd-config", "--write"`},
+		"cleave containerd-config --remove": {split, `"containerd-config", "--remove"`},
+		"cleave install --yes":              {systemd, `"install", "--mode", "observe", "--yes"`},
+		"cleave install --offline":          {offline, "install --offline"},
+		"cleave install --offline --yes":    {offline, "install --offline --yes"},
+		"cleave install --offline --yes [--root DIR] [--mode MODE] [--snapshotter split] [--redirect]": {offline, "--snapshotter split"},
 		"cleave install --yes --resume":             {"systemd/install/install_test.go", "Resume"},
 		"cleave uninstall --yes":                    {systemd, `"uninstall", "--yes"`},
 		"cleave uninstall --purge":                  {"snapshot/split/purge_test.go", "TestPurge"},

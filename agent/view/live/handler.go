@@ -61,6 +61,7 @@ func (n *Node) handler(a access) http.Handler {
 		t, err := n.folders(r.Context(), view.FoldersRequest{Device: q.Get("device"), Holder: q.Get("holder"), Part: q.Get("part"), ByInodes: q.Get("unit") == "inodes"})
 		send(w, "application/json", json.Marshal, any(t), err)
 	})
+	n.reports(mux)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		h.Set("Cache-Control", "no-store")

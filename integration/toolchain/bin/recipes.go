@@ -119,6 +119,16 @@ func recipes() []group {
 				{name: "kube-apiserver", alias: "apiserver", pkg: "k8s.io/kubernetes/cmd/kube-apiserver", cold: 100 * time.Second},
 			},
 		},
+		{
+			name:        "controllers", // for the cluster that the Helm chart is tested in
+			module:      "k8s.io/kubernetes",
+			versionVars: kubernetesVersion(),
+			binaries: []binary{
+				{name: "kube-controller-manager", pkg: "k8s.io/kubernetes/cmd/kube-controller-manager", cold: 90 * time.Second},
+				{name: "kube-scheduler", pkg: "k8s.io/kubernetes/cmd/kube-scheduler", cold: 30 * time.Second},
+			},
+			other: true,
+		},
 		otherKubelet("1.34"),
 		otherKubelet("1.35"),
 		otherKubelet("1.36"),

@@ -1,0 +1,192 @@
+// Package rollout is what the Helm chart's init container does: it brings one node to the wanted
+// version, once, and only while the node holds a lease.
+//
+// The pod writes the new files into a folder of the node and has systemd run the change there, so
+// that the change does not depend on the pod, the kubelet or containerd, which it restarts. It
+// installs the same files as the packages. Only cmd may import it.
+package rollout
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/moby/sys/atomicwriter"
+
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/systemd"
+)
+
+// Dir is the folder of the node that the pod has mounted, at the same path.
+const Dir = "/var/lib/cleave/rollout"
+
+// The entries of Dir. next and current are folders with the files of a version, by their paths on
+// the node, and with its wishFile.
+const (
+	attemptFile = "attempt.json"
+	next        = "next"
+	current     = "current"
+	wishFile    = "wish.json"
+)
+
+// format is the version of attemptFile and wishFile.
+const format = 1
+
+// Wish is what a node is to have, besides the program and the configuration.
+type Wish struct {
+	// Uninstall takes cleave off the node.
+	Uninstall bool `json:"uninstall,omitempty"`
+	// Flags are those of `cleave install`.
+	Flags []string `json:"flags,omitempty"`
+	// Attempt is any text. Another one makes a node try again.
+	Attempt string `json:"attempt,omitempty"`
+}
+
+// The states of an attempt.
+const (
+	running = "running"
+	done    = "done"
+	failed  = "failed"
+)
+
+// attempt is the last change of the node.
+type attempt struct {
+	Version int `json:"version"`
+	// Of identifies the program, configuration and wish.
+	Of    string `json:"of"`
+	State string `json:"state"`
+	// Began says that the change has started on the node.
+	Began bool `json:"began,omitempty"`
+	// Outcome is a sentence about the end.
+	Outcome string `json:"outcome,omitempty"`
+	// Reported says that the node's lease has the outcome.
+	Reported bool `json:"reported,omitempty"`
+}
+
+func readAttempt(dir string) (a attempt, _ error) {
+	path := filepath.Join(dir, attemptFile)
+	err := readJSON(path, &a)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return attempt{}, nil
+	case err != nil:
+		return a, fmt.Errorf("%w; look at the node, then delete that file", err)
+	case a.Version != format:
+		return a, fmt.Errorf("%s has version %d, and this cleave reads %d: use a newer image", path, a.Version, format)
+	}
+	return a, nil
+}
+
+func (a attempt) write(dir string) error {
+	a.Version = format
+	text, err := json.Marshal(a)
+	if err != nil {
+		return err
+	}
+	return writeFile(filepath.Join(dir, attemptFile), text, 0o600)
+}
+
+func readJSON(path string, into any) error {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(text, into); err != nil {
+		return fmt.Errorf("read %s: %w", path, err)
+	}
+	return nil
+}
+
+func writeFile(path string, content []byte, mode fs.FileMode) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	return atomicwriter.WriteFile(path, content, mode)
+}
+
+// version is the files of a node by their absolute paths, and the wish under the name wishFile.
+type version map[string][]byte
+
+func newVersion(program, configuration []byte, w Wish) (version, error) {
+	units, err := systemd.Units(systemd.Executable)
+	if err != nil {
+		return nil, err
+	}
+	view, err := systemd.Unit(systemd.View, systemd.Executable)
+	if err != nil {
+		return nil, err
+	}
+	v := version{systemd.Executable: program, config.DefaultPath: configuration}
+	for _, u := range append(units, view) {
+		v[filepath.Join(systemd.VendorDir, u.Name)] = u.Content
+	}
+	v[wishFile], err = json.Marshal(w)
+	return v, err
+}
+
+// readVersion reads the folder of a version; nil if there is none.
+func readVersion(dir string) (v version, w Wish, _ error) {
+	if err := readJSON(filepath.Join(dir, wishFile), &w); errors.Is(err, fs.ErrNotExist) {
+		return nil, w, nil
+	} else if err != nil {
+		return nil, w, err
+	}
+	v = version{}
+	return v, w, fs.WalkDir(os.DirFS(dir), ".", func(name string, e fs.DirEntry, err error) error {
+		if err == nil && e.Type().IsRegular() && name != wishFile {
+			v["/"+name], err = os.ReadFile(filepath.Join(dir, name))
+		}
+		return err
+	})
+}
+
+func (v version) paths() []string { return slices.Sorted(maps.Keys(v)) }
+
+func (v version) sum() string {
+	h := sha256.New()
+	for _, path := range v.paths() {
+		fmt.Fprintln(h, path, len(v[path]))
+		h.Write(v[path])
+	}
+	return hex.EncodeToString(h.Sum(nil))
+}
+
+// write writes the files below a root, each completely or not at all, and the wish last.
+func (v version) write(root string) error {
+	for _, path := range v.paths() {
+		mode := fs.FileMode(0o644)
+		if path == systemd.Executable {
+			mode = 0o755
+		}
+		if err := writeFile(filepath.Join(root, path), v[path], mode); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// remove deletes the files below a root, and the folder of the configuration if that is empty then.
+func (v version) remove(root string) (err error) {
+	for path := range v {
+		if failed := os.Remove(filepath.Join(root, path)); !errors.Is(failed, fs.ErrNotExist) {
+			err = errors.Join(err, failed)
+		}
+	}
+	_ = os.Remove(filepath.Join(root, filepath.Dir(config.DefaultPath))) //nolint:errcheck // it stays unless it is empty
+	return err
+}
+
+// drop deletes the folder of a version, its wish first: without that it does not count.
+func drop(dir string) error {
+	if err := os.Remove(filepath.Join(dir, wishFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return os.RemoveAll(dir) //nolint:forbidigo // it has only the copies that write made
+}

@@ -1,0 +1,164 @@
+package rollout
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/systemd"
+)
+
+// fake is a node's services, and the leases. A program whose content begins with "bad" does not
+// work.
+type fake struct {
+	t         *testing.T
+	root, dir string
+	did       []string
+	isOn      bool
+	// cut, if set, is called in the next install or upgrade.
+	cut func()
+}
+
+func newFake(t *testing.T) *fake { return &fake{t: t, root: t.TempDir(), dir: t.TempDir()} }
+
+func (f *fake) read(path string) string {
+	text, _ := os.ReadFile(filepath.Join(f.root, path)) //nolint:errcheck // empty if it is missing
+	return string(text)
+}
+
+func (f *fake) works(ctx context.Context, verb string) error {
+	program := f.read(systemd.Executable)
+	f.did, f.isOn = append(f.did, verb+" "+program), true
+	if cut := f.cut; cut != nil {
+		f.cut = nil
+		cut()
+	}
+	if strings.HasPrefix(program, "bad") {
+		return errors.New("no pod starts")
+	}
+	return ctx.Err()
+}
+
+func (f *fake) installed() bool                               { return f.isOn }
+func (f *fake) install(ctx context.Context, _ []string) error { return f.works(ctx, "install") }
+func (f *fake) upgrade(ctx context.Context, _ bool) error     { return f.works(ctx, "upgrade") }
+
+func (f *fake) uninstall(context.Context, error) error {
+	f.did, f.isOn = append(f.did, "uninstall"), false
+	return nil
+}
+
+func (f *fake) Take(context.Context, string, func(string)) error {
+	f.did = append(f.did, "take")
+	return nil
+}
+
+func (f *fake) Finish(_ context.Context, _, failed string, _ func(string)) error {
+	f.did = append(f.did, map[bool]string{true: "free", false: "stop"}[failed == ""])
+	return nil
+}
+
+// pod runs an init container, and returns what it did.
+func (f *fake) pod(ctx context.Context, program string, w Wish) (did string, _ error) {
+	f.t.Helper()
+	wanted, err := newVersion([]byte(program), []byte("version: 1\n"), w)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	f.did = nil
+	err = pod{dir: f.dir, node: "n", out: io.Discard, leases: f, change: change{root: f.root, dir: f.dir, node: f}.run}.run(ctx, wanted)
+	return strings.Join(f.did, ", "), err
+}
+
+func TestPodsOneAfterTheOther(t *testing.T) {
+	t.Parallel()
+	f, observe := newFake(t), Wish{Flags: []string{"--mode=observe"}}
+	for i, step := range []struct {
+		program       string
+		wish          Wish
+		did, has, err string
+	}{
+		{"bad0", Wish{}, "take, install bad0, uninstall, stop", "", "runs without cleave"},
+		{"bad0", Wish{}, "", "", "does not try the same version again"},
+		{"bad0", Wish{Attempt: "2"}, "take, install bad0, uninstall, stop", "", "no pod starts"},
+		{"v1", Wish{}, "take, install v1, free", "v1", ""},
+		{"v1", Wish{}, "", "v1", ""},
+		{"bad2", Wish{}, "take, upgrade bad2, upgrade v1, stop", "v1", "back to the version before"},
+		{"v3", Wish{}, "take, upgrade v3, free", "v3", ""},
+		{"bad4", observe, "take, uninstall, install bad4, uninstall, install v3, stop", "v3", "back to the version before"},
+		{"v5", observe, "take, uninstall, install v5, free", "v5", ""},
+		{"v5", Wish{Uninstall: true}, "take, uninstall, free", "", ""},
+		{"v6", Wish{Uninstall: true}, "take, free", "", ""},
+	} {
+		did, err := f.pod(t.Context(), step.program, step.wish)
+		if has := f.read(systemd.Executable); did != step.did || has != step.has || (err == nil) != (step.err == "") || err != nil && !strings.Contains(err.Error(), step.err) {
+			t.Fatalf("step %d: did %q, has %q, %v; want %+v", i, did, has, err, step)
+		}
+	}
+	for _, pattern := range []string{"*/*/cleave*", "*/cleave", "usr/lib/systemd/system/*"} {
+		if left, err := filepath.Glob(filepath.Join(f.root, pattern)); len(left) > 0 || err != nil {
+			t.Errorf("left: %q, %v", left, err)
+		}
+	}
+}
+
+func TestARebootDuringAChangeIsAFailure(t *testing.T) {
+	t.Parallel()
+	for before, want := range map[string]string{"": "uninstall, stop", "v1": "upgrade v1, stop"} {
+		f := newFake(t)
+		if before != "" {
+			if _, err := f.pod(t.Context(), before, Wish{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		ctx, cut := context.WithCancel(t.Context())
+		f.cut = cut
+		if did, err := f.pod(ctx, "v2", Wish{}); !errors.Is(err, context.Canceled) || strings.Contains(did, "free") {
+			t.Fatalf("before the reboot: did %q, %v", did, err)
+		}
+		if did, err := f.pod(t.Context(), "v2", Wish{}); did != want || err == nil || f.read(systemd.Executable) != before {
+			t.Errorf("from %q: did %q, %v; want %q", before, did, err, want)
+		}
+	}
+}
+
+func TestAnotherCleaveIsLeftAlone(t *testing.T) {
+	t.Parallel()
+	for _, path := range []string{systemd.Executable, config.DefaultPath, ""} {
+		f := newFake(t)
+		if f.isOn = path == ""; path != "" {
+			if err := writeFile(filepath.Join(f.root, path), []byte("theirs"), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, w := range []Wish{{}, {Uninstall: true}} {
+			if did, err := f.pod(t.Context(), "v1", w); did != "take, free" || err != nil || path != "" && f.read(path) != "theirs" {
+				t.Errorf("with %q: did %q, %v", path, did, err)
+			}
+		}
+	}
+}
+
+// `cleave install --redirect` writes the sockets into the configuration. With the chart's own, an
+// upgraded cleave would call itself.
+func TestAnUpgradeKeepsRedirectedSockets(t *testing.T) {
+	t.Parallel()
+	f, w := newFake(t), Wish{Flags: []string{"--redirect"}}
+	f.cut = func() {
+		if err := writeFile(filepath.Join(f.root, config.DefaultPath), []byte("version: 1\nruntime: {endpoint: /run/behind.sock}\n"), 0o600); err != nil {
+			t.Error(err)
+		}
+	}
+	for _, program := range []string{"v1", "v2", "bad3"} {
+		_, err := f.pod(t.Context(), program, w)
+		if !slices.Contains([]string{"v1", "v2"}, f.read(systemd.Executable)) || !strings.Contains(f.read(config.DefaultPath), "/run/behind.sock") {
+			t.Errorf("after %s (%v):\n%s", program, err, f.read(config.DefaultPath))
+		}
+	}
+}

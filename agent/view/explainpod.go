@@ -1,0 +1,49 @@
+package view
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/cleave-cri/cleave/agent/evict"
+	"github.com/cleave-cri/cleave/agent/evict/flight"
+	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/explain"
+)
+
+// ExplainPod writes where a pod ranks and why, or why it was evicted, by cleave or by the kubelet.
+// Without a pod it writes which one would be evicted first from each disk.
+func ExplainPod(ctx context.Context, w io.Writer, socket, stateDir, pod string) error {
+	answer, err := evict.Explain(ctx, socket, evict.ExplainRequest{Pod: pod})
+	if pod == "" || err == nil {
+		if s, err := Look(ctx, socket); err == nil && len(s.Short) > 0 {
+			fmt.Fprintf(w, "%s\n\n", strings.Join(s.Verdict(time.Now()), "\n"))
+		}
+	}
+	switch {
+	case err == nil:
+		if pod != "" && writeEvictions(ctx, w, socket, stateDir, pod) { // a StatefulSet reuses names
+			fmt.Fprintln(w)
+		}
+		return answer.WriteText(w, time.Now())
+	case pod != "":
+		recorded := explain.Explain(w, filepath.Join(stateDir, flight.FileName), pod) == nil
+		if writeEvictions(ctx, w, socket, stateDir, pod) || recorded {
+			return nil
+		}
+	}
+	return err
+}
+
+// writeEvictions lists the evictions of pods with a name, and says whether there are any.
+func writeEvictions(ctx context.Context, w io.Writer, socket, stateDir, pod string) (known bool) {
+	past, _ := ReadPast(ctx, socket, stateDir)
+	for _, e := range (explain.Timeline{}).With(past.Events, time.Time{}, pod).Events {
+		known = true
+		fmt.Fprintf(w, "%s: %s was %s %s\n", e.At.UTC().Format(time.RFC3339), page.Name(e.Pod), e.What, page.Name(e.Text))
+	}
+	return known
+}

@@ -1,0 +1,111 @@
+// Package gateway passes requests from a pod's network on to the socket of `cleave view`, and has
+// the paths and types of the reports there. It is part of `kubectl cleave` too, so it builds on every
+// system and imports nothing of ours.
+package gateway
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"time"
+
+	"golang.org/x/net/netutil"
+	"golang.org/x/sync/errgroup"
+)
+
+const (
+	// MetricsAddress is where a pod serves metrics.
+	MetricsAddress = ":9753"
+	// ReportsPort is the port on a pod's loopback for everything else.
+	ReportsPort = "9754"
+
+	// mostConnections bounds the memory that callers can take. More wait.
+	mostConnections = 64
+)
+
+// The paths beside the page. All but the first two answer with the text of the command of that
+// name.
+const (
+	MetricsPath = "/metrics"
+	// DisksPath answers with a list of [Disk] in JSON.
+	DisksPath  = "/disks"
+	StatusPath = "/status"
+	// DuPath takes the parameters namespace, pod, container, top and unit=inodes.
+	DuPath = "/du"
+	// ExplainPath takes the parameter pod, as namespace/name.
+	ExplainPath = "/explain"
+)
+
+// Disk is a filesystem of a node, by space or by inodes, whichever is closer to its threshold.
+type Disk struct {
+	Device string `json:"device"`
+	// Holds names the kinds of data on it.
+	Holds string `json:"holds"`
+	// Inodes says that the figures count inodes instead of bytes.
+	Inodes    bool   `json:"inodes,omitempty"`
+	Available uint64 `json:"available"`
+	Capacity  uint64 `json:"capacity"`
+	// Threshold is what has to be available; 0 if there is none.
+	Threshold uint64 `json:"threshold,omitempty"`
+	// Room is the share of the disk that is available above the threshold; negative below it.
+	Room  float64 `json:"room"`
+	Short bool    `json:"short,omitempty"`
+	// Largest is the pod or other holder that has most of it.
+	Largest string `json:"largest,omitempty"`
+}
+
+// Proxy passes GET requests on through a transport, with their host name and all else that the page
+// checks. failed words an error of the transport.
+func Proxy(transport http.RoundTripper, failed func(error) string) http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("GET /", &httputil.ReverseProxy{
+		Transport: transport,
+		Rewrite:   func(r *httputil.ProxyRequest) { r.Out.URL.Scheme, r.Out.URL.Host = "http", "localhost" },
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
+			http.Error(w, failed(err), http.StatusServiceUnavailable)
+		},
+	})
+	return mux
+}
+
+// Serve passes requests on to a socket until ctx ends: those for metrics from one address, and all
+// from another.
+func Serve(ctx context.Context, socket, metrics, reports string) error {
+	proxy := Proxy(&http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return (&net.Dialer{}).DialContext(ctx, "unix", socket)
+	}}, func(err error) string {
+		return fmt.Sprintf("cleave-view.service does not answer on this node (%v): see the log of this pod's init container", err)
+	})
+	open := http.NewServeMux()
+	open.HandleFunc("GET /healthz", func(http.ResponseWriter, *http.Request) {})
+	open.HandleFunc("GET "+MetricsPath, func(w http.ResponseWriter, r *http.Request) {
+		r.Host = "localhost"
+		proxy.ServeHTTP(w, r)
+	})
+	group, ctx := errgroup.WithContext(ctx)
+	serve := func(address string, h http.Handler) {
+		group.Go(func() error {
+			l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", address)
+			if err != nil {
+				return err
+			}
+			return Run(ctx, l, h)
+		})
+	}
+	serve(metrics, open)
+	serve(reports, proxy)
+	return group.Wait()
+}
+
+// Run serves on a listener until ctx ends.
+func Run(ctx context.Context, l net.Listener, h http.Handler) error {
+	server := &http.Server{Handler: h, MaxHeaderBytes: 64 << 10, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 10 * time.Second, WriteTimeout: 2 * time.Minute}
+	defer context.AfterFunc(ctx, func() { _ = server.Close() })() //nolint:errcheck // it is over
+	if err := server.Serve(netutil.LimitListener(l, mostConnections)); !errors.Is(err, http.ErrServerClosed) {
+		return err
+	}
+	return nil
+}

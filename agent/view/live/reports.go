@@ -1,0 +1,62 @@
+package live
+
+import (
+	"bytes"
+	"encoding/json"
+	"io"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/cleave-cri/cleave/agent/control"
+	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/agent/view"
+	"github.com/cleave-cri/cleave/agent/view/du"
+	"github.com/cleave-cri/cleave/agent/view/gateway"
+)
+
+// reports adds the metrics, and the commands that only read, for `kubectl cleave`.
+func (n *Node) reports(mux *http.ServeMux) {
+	const text = "text/plain; charset=utf-8"
+	add := func(path, contentType string, write func(w io.Writer, r *http.Request) error) {
+		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) {
+			var body bytes.Buffer
+			err := write(&body, r)
+			send(w, contentType, func(b []byte) ([]byte, error) { return b, nil }, body.Bytes(), err)
+		})
+	}
+	add(gateway.MetricsPath, "text/plain; version=0.0.4; charset=utf-8", func(w io.Writer, r *http.Request) error {
+		return control.Asked("ask for the metrics", n.socket, control.Ask(r.Context(), n.socket, http.MethodGet, gateway.MetricsPath, w))
+	})
+	add(gateway.DisksPath, "application/json", func(w io.Writer, r *http.Request) error {
+		s, err := view.FetchStatus(r.Context(), n.socket)
+		if err != nil {
+			return err
+		}
+		if s.Holders, err = view.FetchHolders(r.Context(), n.socket); err != nil {
+			return err
+		}
+		return json.NewEncoder(w).Encode(s.Disks())
+	})
+	add(gateway.StatusPath, text, func(w io.Writer, r *http.Request) error {
+		s, err := view.Look(r.Context(), n.socket)
+		if err != nil {
+			return err
+		}
+		return s.WriteText(page.NewWriter(w), time.Now())
+	})
+	add(gateway.DuPath, text, func(w io.Writer, r *http.Request) error {
+		q := r.URL.Query()
+		most, _ := strconv.Atoi(q.Get("top")) //nolint:errcheck // 0 is the default
+		found, err := du.Fetch(r.Context(), n.socket, du.Request{
+			Namespace: q.Get("namespace"), Pod: q.Get("pod"), Container: q.Get("container"), Most: most, ByInodes: q.Get("unit") == "inodes",
+		})
+		if err != nil {
+			return err
+		}
+		return found.WriteText(page.NewWriter(w), time.Now())
+	})
+	add(gateway.ExplainPath, text, func(w io.Writer, r *http.Request) error {
+		return view.ExplainPod(r.Context(), page.NewWriter(w), n.socket, n.stateDir, r.URL.Query().Get("pod"))
+	})
+}

@@ -1,0 +1,40 @@
+package main
+
+import (
+	"errors"
+
+	"github.com/spf13/cobra"
+
+	"github.com/cleave-cri/cleave/agent/rollout"
+)
+
+func rolloutCommand() *cobra.Command {
+	var o rollout.Options
+	var apply bool
+	cmd := &cobra.Command{
+		Use:   "rollout [-- INSTALL FLAGS]",
+		Short: "Install, upgrade or uninstall cleave on this pod's node, for the Helm chart",
+		Long: `The init container of the Helm chart. It waits for a lease, then has the node's
+systemd install this program, or upgrade to it. The node checks itself, and goes
+back if it does not work; that stops the roll-out. A node tries each program and
+configuration once.`,
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&o.Node, "node", "", "this node's `name`")
+	flags.StringVar(&o.Namespace, "namespace", "", "the `namespace` of the leases")
+	flags.StringVar(&o.Config, "config", "", "the configuration `file` for the node")
+	flags.BoolVar(&o.Wish.Uninstall, "uninstall", false, "take cleave off the node")
+	flags.StringVar(&o.Wish.Attempt, "attempt", "", "any `text`; another one makes the node try again")
+	flags.BoolVar(&apply, "apply", false, "make the prepared change; systemd runs this on the node")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if apply {
+			return rollout.Apply(cmd.Context(), cmd.OutOrStdout())
+		}
+		if o.Node == "" || o.Namespace == "" || o.Config == "" {
+			return errors.New("give --node, --namespace and --config; on a node use `cleave install`")
+		}
+		o.Wish.Flags = args
+		return rollout.Run(cmd.Context(), cmd.OutOrStdout(), o)
+	}
+	return cmd
+}

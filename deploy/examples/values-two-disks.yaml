@@ -1,0 +1,11 @@
+# Nodes with a second disk for writable layers, mounted at /mnt/scratch with project quota.
+nodeSelector: {example.com/scratch-disk: "true"}
+roots: {images: /var/lib/cleave-images, containers: /mnt/scratch}
+reclaim: true
+evict: true
+limits: {writableLayer: 20Gi, fromPods: true}
+containerd: {path: /usr/bin/containerd, config: /etc/containerd/config.toml}
+config:
+  kube: {events: true}
+  reclaim: {leftovers: true}
+rollout: {leases: 5}

@@ -1,0 +1,45 @@
+{{/* Names are fixed, because `kubectl cleave` and the nodes look for them: one release in a namespace. */}}
+{{- define "cleave.selector" -}}
+app.kubernetes.io/name: cleave
+{{- end }}
+
+{{- define "cleave.labels" -}}
+{{ include "cleave.selector" . }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- end }}
+
+{{- define "cleave.image" -}}
+{{- $repository := required "set image.repository to where you have pushed cleave's image" .Values.image.repository -}}
+{{- if .Values.image.digest -}}
+{{ $repository }}@{{ .Values.image.digest }}
+{{- else -}}
+{{ $repository }}:{{ .Values.image.tag | default .Chart.AppVersion | replace "+" "_" }}
+{{- end -}}
+{{- end }}
+
+{{/* The node's /etc/cleave/config.yaml. */}}
+{{- define "cleave.config" -}}
+{{- $v := .Values -}}
+{{- if and $v.evict (not $v.reclaim) }}{{ fail "evict needs reclaim: set both" }}{{ end -}}
+{{- if ne (empty $v.roots.images) (empty $v.roots.containers) }}{{ fail "set both roots.images and roots.containers, or neither" }}{{ end -}}
+{{- if and $v.redirect (eq $v.mode "crio") }}{{ fail "mode crio changes the kubelet's endpoint, and redirect keeps it: choose one" }}{{ end -}}
+{{- $config := dict "version" 1 "mode" $v.mode "reclaim" (dict "enabled" $v.reclaim "evict" $v.evict) -}}
+{{- $limited := or $v.limits.fromPods (ne (toString $v.limits.writableLayer) "0") -}}
+{{- if $v.roots.images -}}
+{{- $_ := set $config "snapshotter" (dict "imageRoot" $v.roots.images "containerRoot" $v.roots.containers "projectQuota" $limited) -}}
+{{- $_ := set $config "limits" $v.limits -}}
+{{- else if $limited }}{{ fail "limits need the split snapshotter: set roots" }}{{ end -}}
+{{- if hasKey $v.config "mode" }}{{ fail "set mode, not config.mode" }}{{ end -}}
+{{ mergeOverwrite $config (deepCopy $v.config) | toYaml }}
+{{- end }}
+
+{{- define "cleave.restricted" -}}
+runAsUser: 0
+allowPrivilegeEscalation: false
+readOnlyRootFilesystem: true
+capabilities: {drop: [ALL]}
+seccompProfile: {type: RuntimeDefault}
+# With SELinux, only this type may use a socket of the node.
+seLinuxOptions: {type: spc_t}
+{{- end }}

@@ -1,0 +1,105 @@
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: cleave
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "cleave.labels" . | nindent 4 }}
+data:
+  config.yaml: | {{- include "cleave.config" . | nindent 4 }}
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: cleave
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "cleave.labels" . | nindent 4 }}
+spec:
+  selector:
+    matchLabels: {{- include "cleave.selector" . | nindent 6 }}
+  updateStrategy:
+    rollingUpdate:
+      maxUnavailable: {{ .Values.rollout.leases }}
+  template:
+    metadata:
+      labels: {{- include "cleave.labels" . | nindent 8 }}
+      annotations:
+        cleave-cri.github.io/config: {{ include "cleave.config" . | sha256sum }}
+    spec:
+      # Without it the kubelet evicts this pod under DiskPressure, when it is needed most.
+      priorityClassName: system-node-critical
+      serviceAccountName: cleave-rollout
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 5
+      nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
+      tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
+      imagePullSecrets: {{- toYaml .Values.imagePullSecrets | nindent 8 }}
+      initContainers:
+        # It has no capability, but the socket of the node's systemd makes it root there.
+        - name: rollout
+          image: {{ include "cleave.image" . | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          args:
+            - rollout
+            - --node=$(NODE)
+            - --namespace={{ .Release.Namespace }}
+            - --config=/config/config.yaml
+            - {{ printf "--attempt=%v" .Values.rollout.attempt | quote }}
+            {{- if .Values.uninstall }}
+            - --uninstall
+            {{- end }}
+            - --
+            - --mode={{ .Values.mode }}
+            {{- if .Values.redirect }}
+            - --redirect
+            {{- end }}
+            {{- if .Values.roots.images }}
+            - --snapshotter=split
+            {{- end }}
+            {{- with .Values.containerd.path }}
+            - {{ printf "--containerd=%s" . | quote }}
+            {{- end }}
+            {{- with .Values.containerd.config }}
+            - {{ printf "--containerd-config=%s" . | quote }}
+            {{- end }}
+          env:
+            - name: NODE
+              valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources:
+            requests: {{- toYaml .Values.resources.requests | nindent 14 }}
+          securityContext: {{- include "cleave.restricted" . | nindent 12 }}
+          volumeMounts:
+            - {name: config, mountPath: /config, readOnly: true}
+            - {name: rollout, mountPath: /var/lib/cleave/rollout}
+            - {name: systemd, mountPath: /run/systemd, readOnly: true}
+            - {name: account, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
+      containers:
+        # Of the node it reaches one socket, which only reads. It has no token.
+        - name: gateway
+          image: {{ include "cleave.image" . | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          args: [gateway]
+          ports:
+            - {name: metrics, containerPort: 9753}
+          readinessProbe:
+            httpGet: {path: /healthz, port: metrics}
+            timeoutSeconds: 5
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          securityContext: {{- include "cleave.restricted" . | nindent 12 }}
+          volumeMounts:
+            - {name: view, mountPath: /run/cleave-view, readOnly: true}
+      volumes:
+        - name: config
+          configMap: {name: cleave}
+        - name: rollout
+          hostPath: {path: /var/lib/cleave/rollout, type: DirectoryOrCreate}
+        - name: systemd
+          hostPath: {path: /run/systemd, type: Directory}
+        - name: view
+          hostPath: {path: /run/cleave-view, type: DirectoryOrCreate}
+        - name: account
+          projected:
+            sources:
+              - serviceAccountToken: {path: token, expirationSeconds: 3600}
+              - configMap: {name: kube-root-ca.crt}

@@ -1,0 +1,61 @@
+image:
+  # Where you have pushed the image of `make release`. Required.
+  repository: ""
+  # Empty: the chart's appVersion.
+  tag: ""
+  # sha256:..., instead of the tag.
+  digest: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# cleave's role towards the kubelet: cri, crio or observe. Changing it restarts the kubelet.
+mode: cri
+# Listen on containerd's own socket, and leave the kubelet's endpoint. Needed for k3s and rke2.
+redirect: false
+# Two folders on different disks switch the split snapshotter on. Both disks have to be mounted.
+roots:
+  images: ""
+  containers: ""
+# Delete dead containers, unused images and old logs before the kubelet has to.
+reclaim: false
+# Evict pods if that is not enough. It needs reclaim.
+evict: false
+# Limits for writable layers. They need roots, with project quota below roots.containers.
+limits:
+  writableLayer: 0
+  fromPods: false
+# containerd's program and main configuration file. Empty: those of containerd.service.
+containerd:
+  path: ""
+  config: ""
+# Any other keys of /etc/cleave/config.yaml. They override the values above.
+config: {}
+
+rollout:
+  # How many nodes change at once.
+  leases: 1
+  # A node tries each image and configuration once. Change this to make it try again.
+  attempt: 1
+# Take cleave off the nodes. Without this, `helm uninstall` leaves them as they are.
+uninstall: false
+
+nodeSelector:
+  kubernetes.io/os: linux
+tolerations:
+  - operator: Exists
+resources:
+  requests: {cpu: 5m, memory: 32Mi}
+  limits: {memory: 128Mi}
+
+# A ServiceMonitor and a PrometheusRule for the Prometheus operator, and a ConfigMap for Grafana's sidecar.
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
+alerts:
+  enabled: false
+  labels: {}
+dashboard:
+  enabled: false
+  labels:
+    grafana_dashboard: "1"

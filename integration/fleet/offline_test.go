@@ -1,0 +1,58 @@
+package fleet
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// TestOffline installs into the root of a node that has not joined a cluster, and boots that.
+func TestOffline(t *testing.T) {
+	c := startCluster(t)
+	cleave := build(t, filepath.Join(c.run.Dir(), "cleave"), "offline", "amd64")
+	boot := func(t *testing.T, name string, number int, spoil string) *node {
+		n := c.newNode(t, name, number)
+		n.boot(t, n.image(t, func(root string) {
+			list := "find " + root + "/etc " + root + "/usr/local " + root + "/var/lib | sort"
+			before := c.do(t, "sh", "-c", list)
+			contains(t, c.do(t, cleave, "install", "--offline", "--root", root), "Nothing was changed")
+			if c.do(t, "sh", "-c", list) != before {
+				t.Error("files were written without --yes")
+			}
+			out := c.do(t, cleave, "install", "--offline", "--root", root, "--yes")
+			if _, steps, _ := strings.Cut(out, "Running these steps:"); strings.Contains(out, "systemctl start") || strings.Contains(steps, "check that") {
+				t.Errorf("it names steps that it does not run:\n%s", out)
+			}
+			c.do(t, "sh", "-ec", "cd "+root+"; "+spoil)
+		}))
+		return n
+	}
+
+	t.Run("the first boot keeps it", func(t *testing.T) {
+		n := boot(t, "whole", 1, "true")
+		n.until(t, "it waits for the node to join", "journalctl -u cleave-first-boot | grep 'waiting for kubelet.service'")
+		n.join(t)
+		n.awaitReady(t)
+		n.until(t, "the check has passed", "journalctl -u cleave-first-boot | grep 'The node works with cleave'; ! systemctl is-enabled cleave-first-boot")
+		n.sh(t, kubeletUsesCleave)
+		if starts := n.sh(t, "journalctl -u containerd | grep -c 'Started containerd'"); starts != "1" {
+			t.Errorf("containerd was started %s times", starts)
+		}
+		t.Log(n.sh(t, "journalctl -o cat -u cleave-first-boot; cleave uninstall --yes | tail -n 1"))
+		if left := n.sh(t, "find /etc -name '*cleave*'"); left != "" {
+			t.Errorf("left after the uninstall:\n%s", left)
+		}
+	})
+
+	t.Run("the first boot takes it back", func(t *testing.T) {
+		// A drop-in keeps cleave from starting, as a policy of the node might.
+		n := boot(t, "spoilt", 2, `mkdir -p usr/lib/systemd/system/cleave.service.d; printf '[Service]\nExecStartPre=/bin/false\n' >usr/lib/systemd/system/cleave.service.d/policy.conf`)
+		n.until(t, "it was uninstalled", "journalctl -u cleave-first-boot | grep 'cleave was uninstalled'")
+		t.Log(n.sh(t, "journalctl -o cat -u cleave-first-boot"))
+		n.join(t)
+		n.awaitReady(t)
+		if left := n.sh(t, "find /etc -name '*cleave*'; systemctl list-units --no-legend --state=active 'cleave*'"); left != "" {
+			t.Errorf("left:\n%s", left)
+		}
+	})
+}

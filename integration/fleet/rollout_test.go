@@ -1,0 +1,276 @@
+package fleet
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	corev1 "k8s.io/api/core/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/cleave-cri/cleave/lab/guestnode"
+)
+
+// rollout is a cluster of two nodes with the chart. On bad, cleave can't start.
+type rollout struct {
+	*cluster
+	good, bad *node
+	plugin    string
+}
+
+// TestRollout follows the chart from its install to its uninstall. Its parts build on each other.
+func TestRollout(t *testing.T) {
+	c := startCluster(t)
+	r := rollout{cluster: c, good: c.newNode(t, "good", 11), bad: c.newNode(t, "bad", 12), plugin: build(t, filepath.Join(c.run.Dir(), "kubectl-cleave"), "test", "amd64")}
+	releases := filepath.Join(c.run.Dir(), "releases")
+	for _, version := range []string{"1.0.0", "1.1.0"} {
+		programs := filepath.Join(c.run.Dir(), version)
+		build(t, filepath.Join(programs, "linux_amd64", "cleave"), version, "amd64")
+		c.do(t, "sh", "-ec", fmt.Sprintf("mkdir -p %[1]s; cd %s; go run ./packaging/release -version %s -programs %s -out %[1]s", releases, checkout, version, programs))
+	}
+	nodes := []*node{r.good, r.bad}
+	for _, n := range nodes {
+		n.boot(t, n.image(t, func(root string) { c.do(t, "sh", "-ec", "cp "+releases+"/*_image.tar "+root+"/opt/images/") }))
+	}
+	before := map[*node][]string{}
+	for _, n := range nodes {
+		n.join(t)
+	}
+	r.bad.sh(t, `mkdir /etc/systemd/system/cleave.service.d; printf '[Service]\nExecStartPre=/bin/false\n' >/etc/systemd/system/cleave.service.d/policy.conf`)
+	for _, n := range nodes {
+		n.awaitReady(t)
+		before[n] = n.files(t)
+	}
+	unchanged := func(t *testing.T, n *node) {
+		t.Helper()
+		if diff := cmp.Diff(before[n], n.files(t)); diff != "" {
+			t.Errorf("the files of %s (-before +now):\n%s", n.name, diff)
+		}
+	}
+	helm := func(t *testing.T, version, set string) {
+		t.Helper()
+		c.do(t, "helm", "upgrade", "--install", "cleave", releases+"/cleave-"+version+".tgz", "-n", "cleave",
+			"--set", "image.repository="+repository+",image.pullPolicy=Never,nodeSelector.cleave=yes,reclaim=true,"+set)
+	}
+	part := func(name string, f func(t *testing.T)) {
+		if !t.Run(name, f) {
+			t.FailNow()
+		}
+	}
+
+	part("a node that fails goes back and stops the roll-out", func(t *testing.T) {
+		r.label(t, r.bad)
+		helm(t, "1.0.0", "rollout.leases=1")
+		r.says(t, "bad has been changing", "rollout")
+		r.label(t, r.good)
+		t.Log(r.says(t, "The roll-out is stopped", "rollout"))
+		contains(t, r.do(t, r.plugin, "rollout"), "bad failed", "went back and runs without cleave")
+		unchanged(t, r.bad)
+		check(t, r.ready(t, "bad"))
+		// With a free lease, too.
+		helm(t, "1.0.0", "rollout.leases=2")
+		await(t, "good waits", func() error { return r.logged(t, r.good, "the roll-out is stopped") })
+		unchanged(t, r.good)
+	})
+	part("it goes on when an operator has looked", func(t *testing.T) {
+		attempts := "journalctl -u cleave-rollout | grep -c 'Started '"
+		contains(t, r.do(t, r.plugin, "rollout", "--resume"), "goes on")
+		await(t, "good is installed", func() error { return r.serving(t, r.good, "1.0.0") })
+		r.good.sh(t, kubeletUsesCleave)
+		check(t, r.logged(t, r.bad, "does not try the same version again"))
+		if p := r.pod(t, r.bad); p.Status.InitContainerStatuses[0].RestartCount == 0 || r.bad.sh(t, attempts) != "1" {
+			t.Errorf("bad made %s attempts; its pod has the status %+v", r.bad.sh(t, attempts), p.Status)
+		}
+		contains(t, r.do(t, r.plugin, "rollout"), "not stopped")
+	})
+	r.writer(t)
+	part("kubectl cleave", r.testPlugin)
+	part("an upgrade under load loses no call and restarts no pod", r.testUpgrade(func(t *testing.T) { t.Helper(); helm(t, "1.1.0", "rollout.leases=2") }))
+	part("a reboot needs no API server", func(t *testing.T) {
+		check(t, c.KillServer(t.Context()))
+		boot := r.good.sh(t, "cat /proc/sys/kernel/random/boot_id; sync; systemd-run --quiet --on-active=1 systemctl reboot --force")
+		r.good.until(t, "it has rebooted with cleave", "[ $(cat /proc/sys/kernel/random/boot_id) != "+boot+" ]\n"+kubeletUsesCleave)
+		contains(t, r.good.sh(t, "cleave version; crictl -t 60s -r unix:///run/cleave/cleave.sock version"), "1.1.0", "containerd")
+		check(t, c.StartServer(t.Context()))
+		r.says(t, "/dev/", "good")
+		r.good.sh(t, "! journalctl -u cleave-rollout | grep Started")
+	})
+	part("helm uninstall leaves the nodes", func(t *testing.T) {
+		c.do(t, "helm", "uninstall", "cleave", "-n", "cleave")
+		r.good.until(t, "the gateway has ended", "! grep -qs '^/cleave.gateway' -a /proc/[0-9]*/cmdline")
+		r.good.sh(t, kubeletUsesCleave)
+	})
+	part("uninstall restores each byte", func(t *testing.T) {
+		r.label(t, r.bad)
+		helm(t, "1.1.0", "rollout.leases=2,uninstall=true")
+		await(t, "good is uninstalled", func() error { return r.logged(t, r.good, "cleave was uninstalled") })
+		await(t, "bad has nothing to do", func() error { return r.logged(t, r.bad, "cleave is not on this node") })
+		for _, n := range nodes {
+			unchanged(t, n)
+			n.awaitReady(t)
+		}
+	})
+}
+
+func (r rollout) label(t *testing.T, n *node) {
+	t.Helper()
+	_, err := r.api.CoreV1().Nodes().Patch(t.Context(), n.name, types.MergePatchType, []byte(`{"metadata":{"labels":{"cleave":"yes"}}}`), metav1.PatchOptions{})
+	check(t, err)
+}
+
+// says waits until the plugin prints a text.
+func (r rollout) says(t *testing.T, text string, args ...string) (out string) {
+	t.Helper()
+	await(t, fmt.Sprintf("kubectl cleave %s says %q", strings.Join(args, " "), text), func() (err error) {
+		if out, err = r.try(t, append([]string{r.plugin}, args...)...); err == nil && !strings.Contains(out, text) {
+			err = errors.New(out)
+		}
+		return err
+	})
+	return out
+}
+
+// pod is the chart's pod on a node; empty if there is none.
+func (r rollout) pod(t *testing.T, n *node) corev1.Pod {
+	t.Helper()
+	list, err := r.api.CoreV1().Pods("cleave").List(t.Context(), metav1.ListOptions{FieldSelector: "spec.nodeName=" + n.name})
+	check(t, err)
+	if len(list.Items) == 0 {
+		return corev1.Pod{}
+	}
+	return list.Items[0]
+}
+
+// logged returns nil if the init container on a node has written a text.
+func (r rollout) logged(t *testing.T, n *node, text string) error {
+	t.Helper()
+	p := r.pod(t, n)
+	log, err := r.api.CoreV1().Pods("cleave").GetLogs(p.Name, &corev1.PodLogOptions{Container: "rollout"}).DoRaw(t.Context())
+	if !strings.Contains(string(log), text) {
+		return errors.Join(fmt.Errorf("the log has %q, the pod the status %+v", log, p.Status), err)
+	}
+	return nil
+}
+
+// serving returns nil if the gateway of a version is ready on a node.
+func (r rollout) serving(t *testing.T, n *node, version string) error {
+	t.Helper()
+	p := r.pod(t, n)
+	if s := p.Status.ContainerStatuses; len(s) == 0 || !s[0].Ready || !strings.HasSuffix(p.Spec.Containers[0].Image, version) {
+		return r.logged(t, n, "\x00")
+	}
+	return nil
+}
+
+// writer starts a pod with a file of 20 MiB on the good node.
+func (r rollout) writer(t *testing.T) {
+	t.Helper()
+	_, err := r.api.CoreV1().Pods("default").Create(t.Context(), &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "writer"}, Spec: corev1.PodSpec{
+		NodeName: "good", Tolerations: []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
+		Containers: []corev1.Container{{Name: "app", Image: guestnode.BusyboxImage, Command: []string{"sh", "-c", "fallocate -l 20M /large-file; sleep 99999"}}},
+	}}, metav1.CreateOptions{})
+	check(t, err)
+}
+
+func fetch(t *testing.T, url string) (status int, body string) {
+	t.Helper()
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
+	check(t, err)
+	answer, err := (&http.Client{Timeout: time.Minute, Transport: &http.Transport{}}).Do(request)
+	if err != nil {
+		return 0, err.Error()
+	}
+	text, err := io.ReadAll(answer.Body)
+	check(t, errors.Join(err, answer.Body.Close()))
+	return answer.StatusCode, string(text)
+}
+
+func (r rollout) testPlugin(t *testing.T) {
+	t.Log(r.says(t, "large-file", "du", "writer"))
+	t.Log(r.says(t, "default/writer", "explain", "writer"))
+	all := r.do(t, r.plugin)
+	t.Log(all)
+	contains(t, all, "good", "/dev/", "! bad: its pod has failed")
+	contains(t, r.do(t, r.plugin, "good"), "No disk is short")
+
+	view := exec.CommandContext(t.Context(), r.plugin, "view", "good", "--kubeconfig", r.kubeconfig)
+	said, err := view.StdoutPipe()
+	check(t, errors.Join(err, view.Start()))
+	t.Cleanup(func() { _ = view.Wait() }) //nolint:errcheck // it is killed
+	link := ""
+	for lines := bufio.NewScanner(said); !strings.HasPrefix(link, "http") && lines.Scan(); {
+		link = strings.TrimSpace(lines.Text())
+	}
+	withoutToken, _, _ := strings.Cut(link, "?")
+	pod := "http://" + r.pod(t, r.good).Status.PodIP
+	for url, want := range map[string]string{
+		link: "200 default/writer", withoutToken: "403 token", pod + ":9753/metrics": "200 cleave_filesystem_", pod + ":9753/status": "404 ", pod + ":9754/status": "0 refused",
+		"http://" + r.good.address + ":9753/metrics": "0 refused",
+	} {
+		code, text, _ := strings.Cut(want, " ")
+		if status, body := fetch(t, url); fmt.Sprint(status) != code || !strings.Contains(body, text) {
+			t.Errorf("%s: want %s, got %d %.300s", url, want, status, body)
+		}
+	}
+	root := "/proc/$(grep -las '^/cleave.gateway' /proc/[0-9]*/cmdline | cut -d/ -f3)/root/"
+	if reach := r.good.sh(t, "cd "+root+"; find . -path ./proc -prune -o -path ./sys -prune -o '(' -type s -o -name token ')' -print"); reach != "./run/cleave-view/view.sock" {
+		t.Errorf("the gateway has these sockets and tokens:\n%s", reach)
+	}
+
+	// A user with no rights, one who may only list pods, and one with the chart's role.
+	_, err = r.api.RbacV1().Roles("cleave").Create(t.Context(), &rbacv1.Role{
+		ObjectMeta: metav1.ObjectMeta{Name: "lister"}, Rules: []rbacv1.PolicyRule{{APIGroups: []string{""}, Resources: []string{"pods"}, Verbs: []string{"list"}}},
+	}, metav1.CreateOptions{})
+	check(t, err)
+	for _, role := range []string{"lister", "cleave-viewer"} {
+		_, err := r.api.RbacV1().RoleBindings("cleave").Create(t.Context(), &rbacv1.RoleBinding{
+			ObjectMeta: metav1.ObjectMeta{Name: role}, RoleRef: rbacv1.RoleRef{Kind: "Role", Name: role}, Subjects: []rbacv1.Subject{{Kind: "User", Name: role}},
+		}, metav1.CreateOptions{})
+		check(t, err)
+	}
+	r.says(t, "large-file", "--as", "cleave-viewer", "du", "writer", "--node", "good")
+	for args, want := range map[string]string{
+		"--as stranger":                "you may not list pods in namespace cleave: ask for the role cleave-viewer",
+		"--as lister good":             "you may not forward ports of pods in namespace cleave",
+		"--as cleave-viewer du writer": "you may not get pods in namespace default: name the pod's node with --node",
+		"--as stranger rollout":        "you may not list leases",
+		"nowhere":                      `runs on a node "nowhere"`,
+		"explain gone":                 "has no pod gone",
+		"--cleave-namespace default":   "has no pod of cleave",
+	} {
+		if out, err := r.try(t, append([]string{r.plugin}, strings.Fields(args)...)...); err == nil || !strings.Contains(out, want) {
+			t.Errorf("kubectl cleave %s: want a refusal with %q, got %s", args, want, out)
+		}
+	}
+}
+
+func (r rollout) testUpgrade(upgrade func(*testing.T)) func(*testing.T) {
+	return func(t *testing.T) {
+		// Without the node that fails, which would stop the roll-out again.
+		_, err := r.api.CoreV1().Nodes().Patch(t.Context(), "bad", types.MergePatchType, []byte(`{"metadata":{"labels":{"cleave":null}}}`), metav1.PatchOptions{})
+		check(t, err)
+		const processes = `systemctl show --value -p MainPID kubelet containerd; grep -las '^sleep.99999' /proc/[0-9]*/cmdline`
+		before := r.good.sh(t, processes)
+		r.good.sh(t, `touch /run/load-began; systemd-run --quiet --unit load sh -c 'while :; do crictl -t 60s -r unix:///run/cleave/cleave.sock -i unix:///run/cleave/cleave.sock pods >/dev/null && echo answered || echo lost; done >/run/load 2>&1'`)
+		upgrade(t)
+		await(t, "good is upgraded", func() error { return r.serving(t, r.good, "1.1.0") })
+		calls := r.good.sh(t, `systemctl stop load; grep -c answered /run/load
+			if grep -B3 lost /run/load || journalctl -u kubelet --since @$(stat -c %Y /run/load-began) | grep 'code = Unavailable'; then false; fi`)
+		t.Logf("%s runs of crictl beside the kubelet's calls, none lost", calls)
+		check(t, r.logged(t, r.good, "cleave was upgraded"))
+		contains(t, r.good.sh(t, "cleave status -o json | grep '\"version\"'"), "1.1.0")
+		if now := r.good.sh(t, processes); now != before {
+			t.Errorf("the processes of kubelet, containerd and the pod were %q and are %q", before, now)
+		}
+	}
+}

@@ -1,0 +1,87 @@
+package fleet
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/cleave-cri/cleave/config"
+)
+
+const (
+	chart      = checkout + "/deploy"
+	repository = "example.invalid/cleave"
+)
+
+// TestValues has the API server check the chart with each values file, as a dry run.
+func TestValues(t *testing.T) {
+	c := startCluster(t)
+	create := func(path string, object any, dryRun bool) error {
+		body, err := json.Marshal(object)
+		check(t, err)
+		r := c.api.RESTClient().Post().AbsPath(path).Param("fieldValidation", "Strict").SetHeader("Content-Type", "application/json").Body(body)
+		if dryRun {
+			r = r.Param("dryRun", "All")
+		}
+		if answer, err := r.DoRaw(t.Context()); err != nil {
+			return fmt.Errorf("%s: %w: %s", path, err, answer)
+		}
+		return nil
+	}
+	type object = map[string]any
+	for _, kind := range []string{"ServiceMonitor", "PrometheusRule"} { // without the operator's schemas
+		plural := strings.ToLower(kind) + "s"
+		check(t, create("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", object{"metadata": object{"name": plural + ".monitoring.coreos.com"}, "spec": object{
+			"group": "monitoring.coreos.com", "scope": "Namespaced", "names": object{"kind": kind, "plural": plural},
+			"versions": []object{{"name": "v1", "served": true, "storage": true, "schema": object{"openAPIV3Schema": object{"type": "object", "x-kubernetes-preserve-unknown-fields": true}}}},
+		}}, false))
+		await(t, plural+" are served", func() error {
+			return c.api.RESTClient().Get().AbsPath("/apis/monitoring.coreos.com/v1", plural).Do(t.Context()).Error()
+		})
+	}
+	files, err := filepath.Glob(chart + "/examples/values*.yaml")
+	check(t, err)
+	for _, file := range append(files, chart+"/values.yaml") {
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			c.do(t, "helm", "lint", "--strict", chart, "-f", file, "--set", "image.repository="+repository)
+			rendered := yaml.NewDecoder(bytes.NewBufferString(c.do(t, "helm", "template", "cleave", chart, "-n", "cleave", "-f", file, "--set", "image.repository="+repository)))
+			var kinds []string
+			for {
+				var o object
+				if err := rendered.Decode(&o); errors.Is(err, io.EOF) {
+					break
+				} else {
+					check(t, err)
+				}
+				group, kind := "/apis/"+fmt.Sprint(o["apiVersion"]), fmt.Sprint(o["kind"])
+				if o["apiVersion"] == "v1" {
+					group = "/api/v1"
+				}
+				check(t, create(group+"/namespaces/cleave/"+strings.ToLower(kind)+"s", o, true))
+				if data, ok := o["data"].(object); ok && data["config.yaml"] != nil {
+					_, err := config.Parse(file, []byte(fmt.Sprint(data["config.yaml"])))
+					check(t, err)
+				}
+				kinds = append(kinds, kind)
+			}
+			t.Log(kinds)
+			contains(t, fmt.Sprint(kinds), "ConfigMap", "DaemonSet", "Lease")
+		})
+	}
+	for set, says := range map[string]string{
+		"image.repository=": "set image.repository", "mode=CRI": "mode", "reclaimm=true": "reclaimm", "evict=true": "evict needs reclaim", "rollout.leases=0": "leases",
+		"roots.images=/a": "set both", "limits.writableLayer=1Gi": "limits need", "redirect=true,mode=crio": "choose one",
+	} {
+		out, err := c.try(t, "helm", "template", "cleave", chart, "--set", "image.repository="+repository, "--set", set)
+		if err == nil || !strings.Contains(out, says) {
+			t.Errorf("--set %s: want a refusal with %q, got %.300s", set, says, out)
+		}
+	}
+}

@@ -1,0 +1,26 @@
+package lease
+
+import (
+	"fmt"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	apiruntime "k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/runtime/serializer"
+	"k8s.io/client-go/rest"
+)
+
+// REST returns a client for requests in JSON to absolute paths of the API server. It decodes only
+// errors.
+func REST(cfg *rest.Config) (rest.Interface, error) {
+	scheme := apiruntime.NewScheme()
+	metav1.AddToGroupVersion(scheme, schema.GroupVersion{Version: "v1"})
+	cfg = rest.CopyConfig(cfg)
+	cfg.NegotiatedSerializer = serializer.NewCodecFactory(scheme).WithoutConversion()
+	cfg.ContentType, cfg.WarningHandler = apiruntime.ContentTypeJSON, rest.NoWarnings{}
+	api, err := rest.UnversionedRESTClientFor(cfg)
+	if err != nil {
+		return nil, fmt.Errorf("create a client for the API server: %w", err)
+	}
+	return api, nil
+}

@@ -1,0 +1,133 @@
+package kubectl
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/httpstream"
+	"k8s.io/client-go/tools/portforward"
+	"k8s.io/client-go/transport/spdy"
+
+	"github.com/cleave-cri/cleave/agent/view/gateway"
+)
+
+// maxAnswerBytes bounds what is read from a node.
+const maxAnswerBytes = 32 << 20
+
+// forward sends each request through a port-forward of its own to a gateway pod. It opens no local
+// port.
+type forward struct {
+	cluster *Cluster
+	pod     corev1.Pod
+}
+
+// RoundTrip implements [http.RoundTripper].
+func (f forward) RoundTrip(r *http.Request) (*http.Response, error) {
+	if err := notServing(f.pod); err != nil {
+		return nil, err
+	}
+	type result struct {
+		answer *http.Response
+		err    error
+	}
+	ended := make(chan result, 1)
+	go func() { // client-go's dialers take no context; this ends with their connection
+		answer, err := f.exchange(r)
+		ended <- result{answer, err}
+	}()
+	select {
+	case got := <-ended:
+		return got.answer, got.err
+	case <-r.Context().Done():
+		return nil, fmt.Errorf("its pod does not answer: %w", r.Context().Err())
+	}
+}
+
+func (f forward) exchange(r *http.Request) (*http.Response, error) {
+	conn, err := f.dial()
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()                                                  //nolint:errcheck // the answer has been read
+	defer context.AfterFunc(r.Context(), func() { _ = conn.Close() })() //nolint:errcheck // it is over
+	var streams [2]httpstream.Stream
+	for i, kind := range []string{corev1.StreamTypeError, corev1.StreamTypeData} {
+		headers := http.Header{}
+		headers.Set(corev1.StreamType, kind)
+		headers.Set(corev1.PortHeader, gateway.ReportsPort)
+		headers.Set(corev1.PortForwardRequestIDHeader, "0")
+		if streams[i], err = conn.CreateStream(headers); err != nil {
+			return nil, fmt.Errorf("forward a port of pod %s: %w", f.pod.Name, err)
+		}
+	}
+	said := make(chan string, 1)
+	go func() { // ends with the connection
+		text, _ := io.ReadAll(io.LimitReader(streams[0], 4096)) //nolint:errcheck // only for a message
+		said <- string(text)
+	}()
+	answer, err := ask(streams[1], r)
+	if err != nil {
+		_ = conn.Close() //nolint:errcheck // so that the message ends
+		return nil, fmt.Errorf("ask pod %s: %w %s", f.pod.Name, err, <-said)
+	}
+	return answer, nil
+}
+
+// ask sends a request and reads the whole answer.
+func ask(stream io.ReadWriter, r *http.Request) (*http.Response, error) {
+	if err := r.Write(stream); err != nil {
+		return nil, err
+	}
+	answer, err := http.ReadResponse(bufio.NewReader(io.LimitReader(stream, maxAnswerBytes)), r)
+	if err != nil {
+		return nil, err
+	}
+	body, err := io.ReadAll(answer.Body)
+	answer.Body = io.NopCloser(bytes.NewReader(body))
+	return answer, err
+}
+
+// dial connects as kubectl does: by WebSocket, or by SPDY where that is refused.
+func (f forward) dial() (httpstream.Connection, error) {
+	c := f.cluster
+	at := c.api.Post().AbsPath("/api/v1/namespaces", c.namespace, "pods", f.pod.Name, "portforward").URL()
+	transport, upgrader, err := spdy.RoundTripperFor(c.config)
+	if err != nil {
+		return nil, err
+	}
+	websocket, err := portforward.NewSPDYOverWebsocketDialer(at, c.config)
+	if err != nil {
+		return nil, err
+	}
+	dialer := portforward.NewFallbackDialer(websocket, spdy.NewDialer(upgrader, &http.Client{Transport: transport}, http.MethodPost, at), func(error) bool { return true })
+	conn, _, err := dialer.Dial(portforward.PortForwardProtocolV1Name)
+	if err != nil {
+		return nil, c.refused("forward ports of pods", err)
+	}
+	return conn, nil
+}
+
+// get returns the body of the answer to a request.
+func (f forward) get(ctx context.Context, path string, query url.Values) ([]byte, error) {
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://localhost"+path+"?"+query.Encode(), nil)
+	if err != nil {
+		return nil, err
+	}
+	answer, err := f.RoundTrip(r)
+	if err != nil {
+		return nil, err
+	}
+	body, err := io.ReadAll(answer.Body)
+	if err == nil && answer.StatusCode != http.StatusOK {
+		err = errors.New(strings.TrimSpace(string(body)))
+	}
+	return body, err
+}
