@@ -139,7 +139,6 @@ func (p *pulls) reclaimable(ctx context.Context, on engine.Signal) (bytes int64,
 			if _, err := p.d.loop.Ahead(ctx, kind, want, "(before a pull)", p.acts); err != nil {
 				return 0, err
 			}
-			p.d.stock.Forget(ctx)
 			continue
 		}
 		step, err := p.d.loop.PlanOf(ctx, kind, want)

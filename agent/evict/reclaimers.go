@@ -87,6 +87,10 @@ func (r containerReclaimer) Plan(ctx context.Context, want loop.Want) (record.St
 // Run implements [loop.Reclaimer].
 func (r containerReclaimer) Run(ctx context.Context, want loop.Want, step record.Step) (record.Step, error) {
 	r.d.space.of(want.Signal)
+	if len(step.Items) > 0 {
+		// Their images may be unused now. By an older picture they stay, and a pod is evicted.
+		defer r.d.stock.Forget(ctx)
+	}
 	return unknown(r.x.Run(ctx, step))
 }
 

@@ -164,6 +164,9 @@ func (n *node) imageChoice(k *decider, need int64) record.ImageChoice {
 	c := record.ImageChoice{Policy: k.policy, InUse: n.look(k, n.time()), NeedBytes: need, Began: n.time()}
 	c.Known = k.images
 	if k.whole {
+		// No time passes within a tick. An image that an earlier plan of this tick saw in use would
+		// count as used during this one, also when its container was deleted in between.
+		c.Began = c.Began.Add(time.Nanosecond)
 		c.Known = c.Known.Last(n.kept(), c.Began)
 		c.Layers = map[string][]garbage.Layer{}
 		for _, img := range n.images {
