@@ -42,6 +42,10 @@ func TestOfflineInstall(t *testing.T) {
 		{name: "observe needs no kubelet", prepare: "true", flags: "--mode observe", then: enabled + "grep 'mode: observe' etc/cleave/config.yaml"},
 		{name: "twice", prepare: eks + `; "$CLEAVE" install --offline --yes --root .`, refusal: "already installed"},
 		{name: "k3s without --redirect", prepare: `printf '[Service]\nExecStart=/usr/local/bin/k3s server\n' >etc/systemd/system/k3s.service`, refusal: "--redirect"},
+		{name: "k3s, observed", prepare: `printf '[Service]\nExecStart=/usr/local/bin/k3s server\n' >etc/systemd/system/k3s.service`, flags: "--mode observe", refusal: "add --redirect"},
+		{name: "another configuration file", prepare: eks + "; echo 'version: 1' >c.yaml", flags: "--config /c.yaml", refusal: "leave --config out"},
+		{name: "an empty program", prepare: eks + "; mkdir -p usr/bin; touch usr/bin/cleave", refusal: "is not a program"},
+		{name: "a folder that all may write to", prepare: eks + "; mkdir -p usr/local/bin; chmod 777 usr/local/bin", refusal: "users other than root"},
 		{name: "no kubelet", prepare: "true", refusal: "neither a kubelet.service"},
 		{name: "not a root", prepare: "rm -r etc", refusal: "has no folder etc"},
 	} {

@@ -4,10 +4,13 @@
 package kubectl
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -52,7 +55,8 @@ func get(ctx context.Context, r *rest.Request, into any) error {
 
 // refused says which right is missing, if that is what an error is about.
 func (c *Cluster) refused(what string, err error) error {
-	if apierrors.IsForbidden(err) {
+	// A refused port-forward has the server's words, but not its status.
+	if apierrors.IsForbidden(err) || strings.Contains(err.Error(), " is forbidden: ") {
 		return fmt.Errorf("you may not %s in namespace %s: ask for the role cleave-viewer there, or name the chart's namespace with --cleave-namespace", what, c.namespace)
 	}
 	return fmt.Errorf("%s in namespace %s: %w", what, c.namespace, err)
@@ -84,7 +88,7 @@ func (c *Cluster) nodeOf(ctx context.Context, namespace, name string) (string, e
 	err := get(ctx, c.api.Get().Prefix("api", "v1").Namespace(namespace).Resource("pods").Name(name), &p)
 	switch {
 	case apierrors.IsNotFound(err):
-		return "", fmt.Errorf("namespace %s has no pod %s: for one that is gone, name its node with --node", namespace, name)
+		return "", fmt.Errorf("namespace %s has no pod %s: name its namespace with -n, or the node of a pod that is gone with --node", namespace, name)
 	case apierrors.IsForbidden(err):
 		return "", fmt.Errorf("you may not get pods in namespace %s: name the pod's node with --node", namespace)
 	case err != nil:
@@ -100,14 +104,14 @@ func notServing(p corev1.Pod) error {
 	if p.Status.Phase == corev1.PodRunning {
 		return nil
 	}
-	state := "is " + string(p.Status.Phase)
+	logs := fmt.Sprintf("kubectl logs -n %s %s -c rollout", p.Namespace, p.Name)
 	for _, s := range p.Status.InitContainerStatuses {
-		switch {
-		case s.RestartCount > 0 || s.State.Terminated != nil && s.State.Terminated.ExitCode != 0:
-			state = "has failed"
-		case s.State.Running != nil:
-			state = "is waiting for a lease, or changing the node"
+		switch last := cmp.Or(s.State.Terminated, s.LastTerminationState.Terminated); {
+		case s.State.Running != nil && last == nil:
+			return errors.New("its pod is waiting for a lease, or changing the node: " + logs)
+		case last != nil && last.ExitCode != 0:
+			return errors.New("its pod has failed: " + logs)
 		}
 	}
-	return fmt.Errorf("its pod %s: kubectl logs -n %s %s -c rollout", state, p.Namespace, p.Name)
+	return fmt.Errorf("its pod has not started: kubectl describe pod -n %s %s", p.Namespace, p.Name)
 }

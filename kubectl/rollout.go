@@ -35,14 +35,16 @@ func (c *Cluster) Rollout(ctx context.Context, w io.Writer, resume bool) error {
 			fmt.Fprintf(w, "%s has been changing for %s\n", l.Node, time.Since(l.Since).Round(time.Second))
 		}
 		if l.Failed != "" && resume {
-			if err := leases.Free(ctx, l); err != nil {
+			if err := leases.Free(ctx, l); apierrors.IsForbidden(err) {
+				return fmt.Errorf("you may not update leases in namespace %s: ask the operator who has installed the chart", c.namespace)
+			} else if err != nil {
 				return err
 			}
 		}
 	}
 	switch stopped := slices.ContainsFunc(all, func(l lease.Lease) bool { return l.Failed != "" }); {
 	case stopped && resume:
-		fmt.Fprintln(w, "The roll-out goes on within two minutes. A node that has failed tries again only for other values, or another rollout.attempt.")
+		fmt.Fprintln(w, "The roll-out goes on within five minutes. A node that has failed tries again only for other values, or another rollout.attempt.")
 	case stopped:
 		fmt.Fprintln(w, "The roll-out is stopped. When the cause is mended: kubectl cleave rollout --resume")
 	default:

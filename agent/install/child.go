@@ -56,8 +56,8 @@ type fixedRuntime struct {
 func (i *Installer) findFixed(ctx context.Context) (*fixedRuntime, error) {
 	candidates := distributions()
 	if i.offline != nil {
-		if service := endpoint.OwnContainerd("/"); service != "" {
-			return &fixedRuntime{distribution: candidates[0], service: service}, nil
+		if endpoint.OwnContainerd("/") != nil {
+			return &fixedRuntime{distribution: candidates[0]}, nil
 		}
 		return nil, nil
 	}

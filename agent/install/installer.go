@@ -128,8 +128,10 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 		return install.Plan{}, err
 	}
 	undone := install.Whole
-	if installed != nil && i.offline != nil {
-		return install.Plan{}, fmt.Errorf("%w. Nothing was changed", install.ErrInstalled)
+	if i.offline != nil {
+		if err := i.refuseOffline(o, installed != nil); err != nil {
+			return install.Plan{}, fmt.Errorf("%w. Nothing was changed", err)
+		}
 	}
 	if installed != nil {
 		if undone, err = i.undone(ctx, *installed, o); err != nil {
@@ -249,6 +251,11 @@ func executable() (string, error) {
 	if err != nil {
 		return "", err
 	}
+	return onlyRoots(path)
+}
+
+// onlyRoots resolves the path of a program or its folder, if only root can replace it.
+func onlyRoots(path string) (_ string, err error) {
 	if path, err = filepath.EvalSymlinks(path); err != nil {
 		return "", err
 	}

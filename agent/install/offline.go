@@ -15,6 +15,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/systemd"
 	"github.com/cleave-cri/cleave/systemd/install"
+	"github.com/cleave-cri/cleave/systemd/install/endpoint"
 	"github.com/cleave-cri/cleave/systemd/install/transaction"
 )
 
@@ -51,12 +52,37 @@ func Enter(dir string) (Root, error) {
 	if err := syscall.Chroot(dir); err != nil {
 		return Root{}, fmt.Errorf("enter %s: %w", dir, err)
 	}
+	if err := os.Chdir("/"); err != nil {
+		return Root{}, err
+	}
 	for _, program := range []string{systemd.Executable, copiedProgram} {
-		if exists(program) {
-			return Root{program: program}, os.Chdir("/")
+		if info, err := os.Stat(program); err == nil {
+			if !info.Mode().IsRegular() || info.Mode().Perm()&0o100 == 0 || info.Size() == 0 {
+				return Root{}, fmt.Errorf("%s in %s is not a program: remove it", program, dir)
+			}
+			_, err = onlyRoots(program)
+			return Root{program: program}, err
 		}
 	}
-	return Root{program: copiedProgram, content: own}, os.Chdir("/")
+	folder := filepath.Dir(copiedProgram)
+	for !exists(folder) {
+		folder = filepath.Dir(folder)
+	}
+	_, err = onlyRoots(folder)
+	return Root{program: copiedProgram, content: own}, err
+}
+
+// refuseOffline returns why an offline install would not last its first boot.
+func (i *Installer) refuseOffline(o Options, installed bool) error {
+	switch {
+	case installed:
+		return install.ErrInstalled
+	case filepath.Clean(o.ConfigPath) != config.DefaultPath:
+		return fmt.Errorf("the units read %s: move the configuration there, and leave --config out", config.DefaultPath)
+	case !o.Redirect && endpoint.OwnContainerd("/") != nil && i.cfg.Runtime.Endpoint == config.Default().Runtime.Endpoint:
+		return errors.New("k3s or rke2 starts its own containerd on this node: add --redirect")
+	}
+	return nil
 }
 
 // NewOffline returns an installer that starts, restarts and waits for nothing.

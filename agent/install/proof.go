@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -54,11 +55,14 @@ func (i *Installer) FirstBoot(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	runtime, service := containerdUnit, r.Note["kubelet"]
-	if own := endpoint.OwnContainerd("/"); own != "" {
-		runtime = own
+	runtimes, service := endpoint.OwnContainerd("/"), r.Note["kubelet"]
+	if runtimes == nil {
+		runtimes = []string{containerdUnit}
 	}
-	if err = i.await(ctx, runtime+" to start", func() bool { return started(ctx, runtime) }); err == nil {
+	err = i.await(ctx, strings.Join(runtimes, " or ")+" to start", func() bool {
+		return slices.ContainsFunc(runtimes, func(unit string) bool { return started(ctx, unit) })
+	})
+	if err == nil {
 		err = i.provePod(ctx)
 	}
 	if err == nil && service != "" {
@@ -205,7 +209,7 @@ func (i *Installer) proveKubelet(ctx context.Context, r transaction.Record) erro
 // of another program.
 func (i *Installer) nodeReady(ctx context.Context) error {
 	s, err := kubelet.Reader{}.Find(ctx, kubelet.Choice{Endpoints: []string{i.cfg.Listen.Endpoint.Path()}})
-	if errors.Is(err, kubelet.ErrEmbedded) || err != nil && endpoint.OwnContainerd("/") != "" || err == nil && s.Kubeconfig.Value == "" {
+	if errors.Is(err, kubelet.ErrEmbedded) || err != nil && endpoint.OwnContainerd("/") != nil || err == nil && s.Kubeconfig.Value == "" {
 		return nil
 	}
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 
 	"github.com/cleave-cri/cleave/config"
@@ -19,9 +20,10 @@ import (
 type node interface {
 	// installed reports whether `cleave install` has a record, or was interrupted.
 	installed() bool
-	// install and upgrade put the written files to use, and check that the node works.
+	// install and upgrade put the written files to use, and check that the node works. An upgrade
+	// restarts the snapshotter only if it is told to.
 	install(ctx context.Context, flags []string) error
-	upgrade(ctx context.Context, newProgram bool) error
+	upgrade(ctx context.Context, snapshotter bool) error
 	// uninstall undoes an install. With a reason it does so whether or not the node works.
 	uninstall(ctx context.Context, why error) error
 }
@@ -67,16 +69,21 @@ func (c change) apply(ctx context.Context, interrupted bool, begin func() error)
 	if c.to, c.now, err = readVersion(filepath.Join(c.dir, next)); err != nil || c.to == nil {
 		return "", errors.Join(errors.New("the new files are missing"), err)
 	}
-	if foreign := c.foreign(); foreign != "" && !interrupted {
-		return "the node is unchanged, because its cleave is not from this chart: it has " + foreign, nil
+	if c.from == nil && !interrupted {
+		switch file := c.inTheWay(); {
+		case c.node.installed(), file != "" && c.now.Uninstall:
+			return "the node is unchanged, because its cleave is not from this chart", nil
+		case file != "":
+			return "", fmt.Errorf("the node is unchanged, because it has %s, which is not from this chart: remove that, and its package", file)
+		}
 	}
 	if err := begin(); err != nil {
 		return "", err
 	}
-	inPlace := c.from != nil && !c.now.Uninstall && slices.Equal(c.before.Flags, c.now.Flags) && c.node.installed()
+	inPlace := c.from != nil && !c.now.Uninstall && slices.Equal(c.before.Flags, c.now.Flags) && c.same(ofInstall) && c.node.installed()
 	switch {
 	case interrupted:
-		return "", c.goBack(ctx, inPlace, errors.New("the node restarted during the change"))
+		return "", c.goBack(ctx, inPlace, errors.New("the change was interrupted, as by a reboot"))
 	case c.now.Uninstall && c.from == nil:
 		return "cleave is not on this node", nil
 	case inPlace:
@@ -101,20 +108,31 @@ func (c change) apply(ctx context.Context, interrupted bool, begin func() error)
 	return "cleave was installed", c.keep()
 }
 
-// foreign names a file of a cleave that came by a package or by hand; empty if there is none.
-func (c change) foreign() string {
-	if c.from != nil {
-		return ""
-	}
+// inTheWay is one of the new files that the node has already; empty if there is none.
+func (c change) inTheWay() string {
 	for _, path := range c.to.paths() {
 		if _, err := os.Lstat(filepath.Join(c.root, path)); err == nil {
 			return path
 		}
 	}
-	if c.node.installed() {
-		return "a record of `cleave install`"
-	}
 	return ""
+}
+
+// ofInstall are the settings that `cleave install` has written into other files, or that the
+// snapshotter's data depends on. A handover can't change them.
+func ofInstall(c config.Config) any {
+	s := c.Snapshotter
+	return []any{c.Listen, c.Runtime.Endpoint, c.StateDir, c.Filesystems, c.Reclaim.Leftovers, s.ImageRoot, s.ContainerRoot, s.Database, s.Endpoint, s.StatusEndpoint}
+}
+
+// ofSnapshotter are the settings that the snapshotter reads when it starts.
+func ofSnapshotter(c config.Config) any { return []any{c.Snapshotter, c.Limits} }
+
+// same reports whether a part of the configuration is the same in both versions.
+func (c change) same(part func(config.Config) any) bool {
+	from, errFrom := config.Parse(current, c.from[config.DefaultPath])
+	to, errTo := config.Parse(next, c.to[config.DefaultPath])
+	return errFrom == nil && errTo == nil && reflect.DeepEqual(part(from), part(to))
 }
 
 func (c change) install(ctx context.Context, v version, w Wish) error {
@@ -128,7 +146,7 @@ func (c change) upgrade(ctx context.Context, v version) error {
 	if err := c.put(v); err != nil {
 		return err
 	}
-	return c.node.upgrade(ctx, !bytes.Equal(c.from[systemd.Executable], c.to[systemd.Executable]))
+	return c.node.upgrade(ctx, !bytes.Equal(c.from[systemd.Executable], c.to[systemd.Executable]) || !c.same(ofSnapshotter))
 }
 
 // keep makes the new version the one that the next change starts from.
@@ -179,6 +197,9 @@ func (c change) goBack(ctx context.Context, inPlace bool, why error) error {
 	}
 	switch {
 	case err != nil:
+		if c.from == nil { // the files stay, and the next change has to know that they are ours
+			err = errors.Join(err, c.keep())
+		}
 		return fmt.Errorf("%w\nGoing back failed too: %w", why, err)
 	case c.from == nil:
 		return fmt.Errorf("%w\nThe node went back and runs without cleave", why)

@@ -65,10 +65,10 @@ func (h host) install(ctx context.Context, flags []string) error {
 	return h.prove(ctx, append(commands, append([]string{systemd.Executable, "install", "--yes"}, flags...))...)
 }
 
-func (h host) upgrade(ctx context.Context, newProgram bool) error {
+func (h host) upgrade(ctx context.Context, snapshotter bool) error {
 	// A reload is a handover. It starts a cleave that has failed, which ends the pass-through.
 	commands := [][]string{{"systemctl", "daemon-reload"}, {"systemctl", "reset-failed", systemd.Service}, {"systemctl", "reload-or-restart", systemd.Service}}
-	if newProgram { // containerd's calls wait at its socket meanwhile
+	if snapshotter { // containerd's calls wait at its socket meanwhile
 		commands = append(commands, []string{"systemctl", "try-restart", systemd.SnapshotterService})
 	}
 	return h.prove(ctx, commands...)

@@ -67,6 +67,7 @@ func Run(ctx context.Context, out io.Writer, o Options) error {
 type leases interface {
 	Take(ctx context.Context, node string, tell func(why string)) error
 	Finish(ctx context.Context, node, failed string, tell func(why string)) error
+	Holds(ctx context.Context, node string) (bool, error)
 }
 
 type pod struct {
@@ -86,11 +87,15 @@ func (p pod) run(ctx context.Context, wanted version) error {
 			a, err = p.settle(ctx)
 		}
 	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case a.State == failed:
-		return fmt.Errorf("%s\nThis node does not try the same version again. `journalctl -u %s` there has each step", a.Outcome, unit)
+	}
+	if a.State == failed {
+		a.Outcome += fmt.Sprintf("\nThis node does not try the same version again. `journalctl -u %s` there has each step", unit)
+		// Once an operator has freed its lease the pod has to start: else it holds up the DaemonSet.
+		if held, err := p.leases.Holds(ctx, p.node); held || err != nil {
+			return errors.Join(errors.New(a.Outcome), err)
+		}
 	}
 	fmt.Fprintln(p.out, a.Outcome)
 	return nil
@@ -118,7 +123,10 @@ func (p pod) settle(ctx context.Context) (attempt, error) {
 			return a, ctx.Err() // the next pod goes on waiting
 		}
 		if a, err = readAttempt(p.dir); err == nil && a.State == running {
-			a.State, a.Outcome = failed, errors.Join(errors.New(unit+" ended without a result"), stopped).Error()
+			if a.Began {
+				return a, errors.Join(errors.New(unit+" was interrupted; the node goes back when this container starts again"), stopped)
+			}
+			a.State, a.Outcome = failed, errors.Join(errors.New(unit+" did not start, and the node is unchanged; is "+Dir+" mounted with noexec?"), stopped).Error()
 			err = a.write(p.dir)
 		}
 	}

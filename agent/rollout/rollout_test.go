@@ -21,6 +21,9 @@ type fake struct {
 	root, dir string
 	did       []string
 	isOn      bool
+	// stopped says that the lease is held after a failure, stuck that an uninstall fails.
+	stopped, stuck bool
+	config         string
 	// cut, if set, is called in the next install or upgrade.
 	cut func()
 }
@@ -50,9 +53,13 @@ func (f *fake) install(ctx context.Context, _ []string) error { return f.works(c
 func (f *fake) upgrade(ctx context.Context, _ bool) error     { return f.works(ctx, "upgrade") }
 
 func (f *fake) uninstall(context.Context, error) error {
-	f.did, f.isOn = append(f.did, "uninstall"), false
+	if f.did, f.isOn = append(f.did, "uninstall"), f.stuck; f.stuck {
+		return errors.New("containers use the split snapshotter")
+	}
 	return nil
 }
+
+func (f *fake) Holds(context.Context, string) (bool, error) { return f.stopped, nil }
 
 func (f *fake) Take(context.Context, string, func(string)) error {
 	f.did = append(f.did, "take")
@@ -60,19 +67,22 @@ func (f *fake) Take(context.Context, string, func(string)) error {
 }
 
 func (f *fake) Finish(_ context.Context, _, failed string, _ func(string)) error {
+	f.stopped = failed != ""
 	f.did = append(f.did, map[bool]string{true: "free", false: "stop"}[failed == ""])
 	return nil
 }
 
-// pod runs an init container, and returns what it did.
+// pod runs an init container, and returns what it did. ctx is that of the unit on the node.
 func (f *fake) pod(ctx context.Context, program string, w Wish) (did string, _ error) {
 	f.t.Helper()
-	wanted, err := newVersion([]byte(program), []byte("version: 1\n"), w)
+	wanted, err := newVersion([]byte(program), []byte("version: 1\n"+f.config), w)
 	if err != nil {
 		f.t.Fatal(err)
 	}
 	f.did = nil
-	err = pod{dir: f.dir, node: "n", out: io.Discard, leases: f, change: change{root: f.root, dir: f.dir, node: f}.run}.run(ctx, wanted)
+	err = pod{dir: f.dir, node: "n", out: io.Discard, leases: f, change: func(context.Context) error {
+		return change{root: f.root, dir: f.dir, node: f}.run(ctx)
+	}}.run(f.t.Context(), wanted) // the pod outlives a unit that is stopped
 	return strings.Join(f.did, ", "), err
 }
 
@@ -138,10 +148,51 @@ func TestAnotherCleaveIsLeftAlone(t *testing.T) {
 			}
 		}
 		for _, w := range []Wish{{}, {Uninstall: true}} {
-			if did, err := f.pod(t.Context(), "v1", w); did != "take, free" || err != nil || path != "" && f.read(path) != "theirs" {
-				t.Errorf("with %q: did %q, %v", path, did, err)
+			// Files without an install are no success: the node has no cleave.
+			want := map[bool]string{true: "take, free", false: "take, stop"}[path == "" || w.Uninstall]
+			if did, err := f.pod(t.Context(), "v1", w); did != want || path != "" && f.read(path) != "theirs" {
+				t.Errorf("with %q and %+v: did %q, %v", path, w, did, err)
 			}
 		}
+	}
+}
+
+func TestAFailedPodStartsWhenItsLeaseIsFreed(t *testing.T) {
+	t.Parallel()
+	f := newFake(t)
+	if _, err := f.pod(t.Context(), "bad", Wish{}); err == nil {
+		t.Fatal("no failure")
+	}
+	f.stopped = false
+	if did, err := f.pod(t.Context(), "bad", Wish{}); did != "" || err != nil {
+		t.Errorf("did %q, %v", did, err)
+	}
+}
+
+func TestANodeThatCouldNotGoBackStaysOurs(t *testing.T) {
+	t.Parallel()
+	f := newFake(t)
+	f.stuck = true
+	if _, err := f.pod(t.Context(), "bad", Wish{}); err == nil || !strings.Contains(err.Error(), "Going back failed") {
+		t.Fatal(err)
+	}
+	if did, err := f.pod(t.Context(), "v1", Wish{}); did != "take, upgrade v1, free" || err != nil {
+		t.Errorf("did %q, %v", did, err)
+	}
+}
+
+// A running snapshotter keeps its old roots, so a handover would pass all checks, and the node
+// would fail at its next boot.
+func TestOtherRootsAreNoHandover(t *testing.T) {
+	t.Parallel()
+	f := newFake(t)
+	f.config = "snapshotter: {imageRoot: /a, containerRoot: /b}\n"
+	if _, err := f.pod(t.Context(), "v1", Wish{}); err != nil {
+		t.Fatal(err)
+	}
+	f.config, f.stuck = "snapshotter: {imageRoot: /a, containerRoot: /other}\n", true
+	if did, err := f.pod(t.Context(), "v1", Wish{}); did != "take, uninstall, stop" || strings.Contains(f.read(config.DefaultPath), "other") {
+		t.Errorf("did %q, %v", did, err)
 	}
 }
 

@@ -67,7 +67,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
           terminationMessagePolicy: FallbackToLogsOnError
           resources:
-            requests: {{- toYaml .Values.resources.requests | nindent 14 }}
+            requests: {{- toYaml (.Values.resources).requests | nindent 14 }}
           securityContext: {{- include "cleave.restricted" . | nindent 12 }}
           volumeMounts:
             - {name: config, mountPath: /config, readOnly: true}

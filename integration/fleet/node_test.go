@@ -52,13 +52,21 @@ func (n *node) image(t *testing.T, finish func(root string)) guest.System {
 			cd %[1]s; cp %[2]s usr/local/bin/; mkdir -p opt/cni/bin opt/images etc/kubernetes
 			cp /usr/lib/cni/bridge /usr/lib/cni/host-local /usr/lib/cni/loopback opt/cni/bin/
 			sed -i 's/NUMBER/%[3]d/; s/ADDRESS/%[4]s/; s/NAME/%[5]s/' etc/cni/net.d/* opt/join/* usr/lib/systemd/system/network.service
-			systemctl --quiet --root . enable network.service shell.socket images.service kubelet.service`,
+			systemctl --quiet --root . enable network.service shell.socket kubelet.service; systemctl --quiet --root . add-wants multi-user.target containerd.service`,
 			root, strings.Join(peers, " "), n.number, n.address, n.name))
 		err := errors.Join(
 			image.Save(filepath.Join(root, "opt/images/pause.tar"), guestnode.PauseImage, pause),
 			image.Save(filepath.Join(root, "opt/images/busybox.tar"), guestnode.BusyboxImage, busybox),
 			os.WriteFile(filepath.Join(root, "etc/kubernetes/kubelet.conf"), kubeconfig, 0o600))
 		finish(root)
+		// In place of a registry, and here, because a guest would take minutes.
+		n.do(t, "sh", "-ec", fmt.Sprintf(`cd %s; state=$(mktemp -d -p /run); echo 'disabled_plugins = ["cri"]' >$state/config.toml
+			usr/local/bin/containerd --config $state/config.toml --root $PWD/var/lib/containerd --state $state --address $state/socket 2>$state/log &
+			trap "kill $!; wait" EXIT; until [ -S $state/socket ]; do sleep 0.1; done
+			for f in opt/images/*.tar; do
+				case $f in *_image.tar) name=--base-name=%s;; *) name=;; esac
+				usr/local/bin/ctr --address $state/socket -n k8s.io images import $name $f; rm $f
+			done`, root, repository))
 		return err
 	})
 	check(t, err)
@@ -127,7 +135,7 @@ func (n *node) until(t *testing.T, what, script string) {
 // join writes the kubelet's files and restarts it, as `kubeadm join` does.
 func (n *node) join(t *testing.T) {
 	t.Helper()
-	n.until(t, "containerd has its images", "systemctl is-active images")
+	n.until(t, "it has booted", "systemctl is-active containerd")
 	n.sh(t, "mkdir -p /var/lib/kubelet; cp /opt/join/* /var/lib/kubelet/; systemctl restart kubelet")
 }
 

@@ -87,6 +87,7 @@ func TestRollout(t *testing.T) {
 		contains(t, r.do(t, r.plugin, "rollout", "--resume"), "goes on")
 		await(t, "good is installed", func() error { return r.serving(t, r.good, "1.0.0") })
 		r.good.sh(t, kubeletUsesCleave)
+		await(t, "bad's pod starts", func() error { return r.serving(t, r.bad, "1.0.0") })
 		check(t, r.logged(t, r.bad, "does not try the same version again"))
 		if p := r.pod(t, r.bad); p.Status.InitContainerStatuses[0].RestartCount == 0 || r.bad.sh(t, attempts) != "1" {
 			t.Errorf("bad made %s attempts; its pod has the status %+v", r.bad.sh(t, attempts), p.Status)
@@ -200,7 +201,7 @@ func (r rollout) testPlugin(t *testing.T) {
 	t.Log(r.says(t, "default/writer", "explain", "writer"))
 	all := r.do(t, r.plugin)
 	t.Log(all)
-	contains(t, all, "good", "/dev/", "! bad: its pod has failed")
+	contains(t, all, "good", "/dev/", "! bad: cleave-view.service does not answer")
 	contains(t, r.do(t, r.plugin, "good"), "No disk is short")
 
 	view := exec.CommandContext(t.Context(), r.plugin, "view", "good", "--kubeconfig", r.kubeconfig)

@@ -72,7 +72,7 @@ func TestValues(t *testing.T) {
 				kinds = append(kinds, kind)
 			}
 			t.Log(kinds)
-			contains(t, fmt.Sprint(kinds), "ConfigMap", "DaemonSet", "Lease")
+			contains(t, fmt.Sprint(kinds), "ServiceAccount", "RoleBinding", "ConfigMap", "DaemonSet", "Lease")
 		})
 	}
 	for set, says := range map[string]string{

@@ -115,6 +115,12 @@ func (l Leases) set(ctx context.Context, old Lease, node, failed string) error {
 // Free frees a lease, unless it has changed since it was read.
 func (l Leases) Free(ctx context.Context, held Lease) error { return l.set(ctx, held, "", "") }
 
+// Holds reports whether a node has a lease.
+func (l Leases) Holds(ctx context.Context, node string) (bool, error) {
+	all, err := l.List(ctx)
+	return slices.ContainsFunc(all, func(l Lease) bool { return l.Node == node }), err
+}
+
 var errAllHeld = errors.New("all leases are held by other nodes")
 
 // Take returns when a node holds a lease and no other has failed, or when ctx ends. It tells each

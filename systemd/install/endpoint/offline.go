@@ -18,6 +18,9 @@ func FindOffline(root string) (Finding, error) {
 	if unread != nil || len(s.argv) == 0 || strings.HasSuffix(s.argv[0].text, "sh") || t.configured(s) {
 		return f, err
 	}
+	if image, _, _ := s.flag("image-service-endpoint"); image != "" {
+		return f, err
+	}
 	return Finding{
 		Shape: Unit, Service: "kubelet.service", Endpoint: standard, InUnit: true,
 		Notes: []string{"the kubelet has no configuration yet, so its endpoint is set by a flag in a drop-in of kubelet.service"},
@@ -40,18 +43,19 @@ func (t tree) configured(s service) bool {
 	return len(s.argv) > 1
 }
 
-// OwnContainerd is the unit of a k3s or rke2 that starts its own containerd; empty if there is none.
-func OwnContainerd(root string) string {
+// OwnContainerd are the units of a k3s or rke2 that starts its own containerd. rke2 brings those of
+// both roles, of which a node starts one.
+func OwnContainerd(root string) (units []string) {
 	t := tree{root: root}
 	if _, err := t.findK3s(); err == nil {
-		return ""
+		return nil
 	}
 	for _, d := range distributions() {
 		for _, name := range d.services {
 			if _, err := t.service(name); err == nil {
-				return name
+				units = append(units, name)
 			}
 		}
 	}
-	return ""
+	return units
 }

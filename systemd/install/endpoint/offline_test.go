@@ -21,6 +21,7 @@ func TestFindOffline(t *testing.T) {
 		{"EKS before nodeadm", map[string]string{unit: "[Service]\nEnvironmentFile=/etc/eks/kubelet/environment\nExecStart=/usr/bin/kubelet $NODEADM_KUBELET_ARGS\n"}, dropIn, false},
 		{"a kubelet with its file", map[string]string{unit: withFile, file: "containerRuntimeEndpoint: " + old + "\n"}, "/" + file, true},
 		{"a file that can't be changed", map[string]string{unit: withFile, file: "imageServiceEndpoint: " + old + "\n"}, "", true},
+		{"another image service", map[string]string{unit: "[Service]\nExecStart=/usr/bin/kubelet --config /etc/kubelet.yaml --image-service-endpoint=" + old + "\n"}, "", false},
 		{"a wrapper script", map[string]string{unit: "[Service]\nExecStart=/opt/start-kubelet.sh\n"}, "", false},
 		{"no kubelet", nil, "", true},
 	} {
