@@ -221,7 +221,8 @@ func visitMessages(ctx context.Context, root *rootdir.Root, name string, mounted
 				continue
 			}
 			p, err := folder.Stat(file)
-			if err != nil || !p.IsFile() {
+			// One from the future stays, and is not the newest: the clock was set back.
+			if err != nil || !p.IsFile() || p.Modified > time.Now().UnixNano() {
 				continue
 			}
 			if newest == "" || p.Modified > newestAt {

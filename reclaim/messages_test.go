@@ -60,7 +60,7 @@ func TestWhichMessagesStay(t *testing.T) {
 	}{
 		{name: "the newest, however old", ages: []time.Duration{3 * h, h, 2 * h, 4 * h}, want: []string{"00000001"}},
 		{name: "those under ten minutes", ages: []time.Duration{11 * time.Minute, 9 * time.Minute, time.Minute}, want: []string{"00000001", "00000002"}},
-		{name: "those from the future", ages: []time.Duration{h, -h, -2 * h}, want: []string{"00000001", "00000002"}},
+		{name: "those from the future, and the newest of the others", ages: []time.Duration{2 * h, h, -h}, want: []string{"00000001", "00000002"}},
 		{
 			name: "that of an ended container, under another name of the folder", ages: []time.Duration{3 * h, 2 * h, h}, want: []string{"00000000", "00000002"},
 			prepare: func(_ *testing.T, _ string, r *reclaimtest.Runtime, container string) {

@@ -13,13 +13,13 @@ import (
 	"github.com/cleave-cri/cleave/agent/evict/loop"
 	imagestore "github.com/cleave-cri/cleave/agent/store"
 	"github.com/cleave-cri/cleave/engine/record"
-	"github.com/cleave-cri/cleave/fsstats/pace"
 	"github.com/cleave-cri/cleave/reclaim"
 )
 
 const (
 	messagesEvery = 10 * time.Second
-	// messagesPerSecond keeps their deletion below a twentieth of a core.
+	// messagesPerSecond are deleted in a row, and then none for the rest of that second: waking up
+	// more often costs more than the deletions.
 	messagesPerSecond = 4200
 	// orphansEvery is long, because a proof reads all of containerd's store.
 	orphansEvery = time.Hour
@@ -61,7 +61,17 @@ func (c messageCollector) Plan(ctx context.Context) (record.Step, error) {
 }
 
 func (c messageCollector) Run(ctx context.Context, step record.Step) (record.Step, error) {
-	c.x.Pace = pace.NewBudget(messagesPerSecond).Worker().Entry
+	second, deleted := time.NewTicker(time.Second), 0
+	defer second.Stop()
+	c.x.Pace = func(ctx context.Context) error {
+		if deleted++; deleted%messagesPerSecond == 0 {
+			select {
+			case <-second.C:
+			case <-ctx.Done():
+			}
+		}
+		return ctx.Err()
+	}
 	step, err := c.x.Run(ctx, step)
 	if errors.Is(err, syscall.EROFS) {
 		err = fmt.Errorf("%w; if the disk is writable, add ReadWritePaths=%s to [Service] with `systemctl edit cleave`, and restart cleave", err, filepath.Dir(c.x.Dir))

@@ -3,6 +3,7 @@ package options
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -15,6 +16,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/agent/upstream"
+	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/lab/runtime"
 	"github.com/cleave-cri/cleave/snapshot"
@@ -29,7 +31,9 @@ cleave: {leftovers: true}
 // on showing the last one.
 func TestManyMessages(t *testing.T) {
 	const many = 200_000
-	n := start(t, options(t), leftoversOn)
+	o := options(t)
+	o.Configure = func(c *config.Config) { c.Measure = config.Default().Measure } // the lab's measures without a limit
+	n := start(t, o, leftoversOn)
 	uid := string(n.run("crashing", "echo last words >/dev/termination-log; exit 1").UID)
 	lastWords := func() bool {
 		for _, c := range n.pod("crashing").Status.ContainerStatuses {
@@ -66,6 +70,12 @@ func TestManyMessages(t *testing.T) {
 	check(t, err)
 	fmt.Printf("BENCH leftovers.messages.seconds %.1f s\nBENCH leftovers.messages.core %.1f %%\n", took.Seconds(), 100*float64(after-before)/float64(took))
 
+	// The least that it can cost: the kernel's time for as many files, deleted in one go.
+	check(t, n.LeaveMessages("..", "bare", many))
+	rm := exec.CommandContext(t.Context(), "rm", "-r", filepath.Join(n.Cleave.Config().Filesystems.NodeFS, "containers"))
+	check(t, rm.Run())
+	fmt.Printf("BENCH leftovers.messages.core_of_rm %.1f %%\n", 100*float64(rm.ProcessState.SystemTime()+rm.ProcessState.UserTime())/float64(took))
+
 	// A new kubelet knows the message only from its file.
 	check(t, n.Kubelet.Stop(t.Context()))
 	check(t, n.Kubelet.Start(t.Context()))
@@ -94,10 +104,12 @@ func TestOrphansOfARealStore(t *testing.T) {
 		_, _ = w.Recv() //nolint:errcheck // waits for the end of the stream
 	}
 	download("broken-long-ago")
-	then, err := time.Now().Add(-25 * time.Hour).MarshalText()
-	check(t, err)
-	for _, file := range glob(t, n.Runtime.Root()+"/io.containerd.content.v1.content/ingest/*/*edat") {
-		check(t, os.WriteFile(file, then, 0o600))
+	then := time.Now().Add(-25 * time.Hour)
+	for _, file := range glob(t, n.Runtime.Root()+"/io.containerd.content.v1.content/ingest/*/*") {
+		if strings.HasSuffix(file, "edat") { // startedat, updatedat
+			check(t, os.WriteFile(file, []byte(then.Format(time.RFC3339)), 0o600))
+		}
+		check(t, os.Chtimes(file, then, then))
 	}
 	download("broken-just-now")
 	n.says("gc", "broken-long-ago")
