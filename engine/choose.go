@@ -207,8 +207,8 @@ func (c Config) choose(d Decision, s State, in Input, stats podStats, seen Obser
 }
 
 // largestFirst orders ranked pods by what their eviction frees. That is partly a forecast, so it
-// overrules a priority only by a wide margin: a pod of lower priority that ranks ahead of the largest,
-// and frees at least half as much, comes first.
+// overrules a request or a priority only by a wide margin: a pod that ranks ahead of the largest for
+// one of these, and frees at least a third as much, comes first.
 func largestFirst(ranked []*Ranked, gains map[*Ranked]resource.Quantity) []*Ranked {
 	out := slices.Clone(ranked)
 	slices.SortStableFunc(out, func(a, b *Ranked) int {
@@ -218,7 +218,7 @@ func largestFirst(ranked []*Ranked, gains map[*Ranked]resource.Quantity) []*Rank
 	largest, most := out[0], gains[out[0]]
 	ahead := ranked[:slices.Index(ranked, largest)]
 	for i, r := range out {
-		if gain := gains[r]; gain.Value() >= most.Value()/2 && r.Priority < largest.Priority && slices.Contains(ahead, r) {
+		if gain := gains[r]; gain.Value() >= most.Value()/3 && (r.Priority < largest.Priority || r.Exceeds != largest.Exceeds) && slices.Contains(ahead, r) {
 			return slices.Insert(slices.Delete(out, i, i+1), 0, r)
 		}
 	}

@@ -32,7 +32,7 @@ func TestFewestEvictions(t *testing.T) {
 // evicted, because it had been measured a moment later.
 func TestPriorityDecidesBetweenSimilarPods(t *testing.T) {
 	t.Parallel()
-	for minor, want := range map[int64]string{3 * gib: "minor", 2*gib + gib/2: "minor", 2 * gib: "important"} {
+	for minor, want := range map[int64]string{3 * gib: "minor", 2 * gib: "minor", gib + gib/2: "important"} {
 		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
 		n.pods = []Pod{{UID: "minor"}, {UID: "important", Priority: ptr(int32(1000))}}
 		n.stats = []PodStats{usage("minor", minor), usage("important", 5*gib)}

@@ -238,6 +238,9 @@ func (c Config) foresee(d Decision, s State, seen Observations, last map[Signal]
 	d.Outcome, d.Rule, d.NoVictim = Foreseen, "Forecast", "Forecast"
 	d.Threshold, d.Reclaim = t, d.Coming[0].Reclaim
 	// What is needed is the shortage at that time: the margin, as long as nothing is short.
+	if !s.isMet(t) {
+		t.MinReclaim = nil // the kubelet wants it only once the threshold is met
+	}
 	if need := c.need(nil, t, c.Options.layout(*s.Layout), seen, c.OnItsWay(s, t.Signal, seen, now)); need != nil {
 		*need = max(*need, DefaultMargin().of(t.Signal, seen[t.Signal].Capacity))
 		d.NeedBytes = need

@@ -16,6 +16,10 @@ const (
 	podSamples = 5
 )
 
+// A pod that has just written what its disk loses in fillsAfter is what fills it, and is expected to
+// go on at that speed for a minute.
+const fillsAfter = 3 * time.Second
+
 // growthKey is the key of a pod's share of a filesystem in the remembered growth, beside the
 // signals.
 func growthKey(t Signal, layout Layout, uid string) Signal {
@@ -67,6 +71,7 @@ func (c Config) expectedGrowth(s State, t Threshold, layout Layout, pods []*Rank
 	if known == 0 {
 		return out // no pod was sampled
 	}
+	speed := s.Trend.speed(t.Signal)
 	for i, r := range pods {
 		st := stats[r.UID]
 		if st == nil {
@@ -74,15 +79,34 @@ func (c Config) expectedGrowth(s State, t Threshold, layout Layout, pods []*Rank
 		}
 		used := diskUsage(r.pod, st, counted(t.Signal, layout), t.Signal.Resource())
 		had, since := int64(0), respites[0]
-		switch list := s.Growth[growthKey(t.Signal, layout, r.UID)]; {
+		list := s.Growth[growthKey(t.Signal, layout, r.UID)]
+		switch {
 		case len(list) > 0:
 			had, since = list[0].NobodysBytes, max(time.Second, now.Sub(list[0].At))
 		case known >= largest:
 			had = least // it used no more, or it would have been sampled
 		}
 		out[i] = truncate(float64(max(0, used.Value()-had)) * min(1, ahead.Seconds()/since.Seconds()))
+		// A mean over minutes hides a writer that has just begun.
+		before, ok := sampledBefore(list, now.Add(-fillsAfter))
+		if !ok {
+			before = had
+		}
+		if float64(used.Value()-before) >= speed*fillsAfter.Seconds() {
+			out[i] += truncate(min(speed*min(ahead, time.Minute).Seconds(), math.MaxInt64/4))
+		}
 	}
 	return out
+}
+
+// sampledBefore is what a pod used in its last sample up to a time.
+func sampledBefore(list []GrowthSample, at time.Time) (used int64, ok bool) {
+	for _, sample := range slices.Backward(list) {
+		if !sample.At.After(at) {
+			return sample.NobodysBytes, true
+		}
+	}
+	return 0, false
 }
 
 // leastSampled is the least that a pod has used in its samples; 0 without any.

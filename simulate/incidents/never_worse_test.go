@@ -13,6 +13,7 @@ import (
 
 // luck are incidents of seed 1 in which more pods are evicted with cleave, with the reasons.
 var luck = map[uint64]string{
+	9:   "the writer goes in time, so CI jobs are there that the kubelet had turned away, and go when a hostPath has all space",
 	13:  "pods go for pulls that would have ended seconds later",
 	46:  "a job goes that would have ended seconds later, and made room",
 	91:  "a version is pulled that the kubelet had turned away, and its pod goes for a hostPath",
