@@ -202,7 +202,9 @@ func New(o Options) *Evictor {
 		parts.Evictor = d
 		parts.Remains = d.remainsOf
 	}
-	d.pulls = newPulls(d, o)
+	if d.pulls = newPulls(d, o); d.pulls != nil {
+		parts.Fits = d.pulls.room.Fits
+	}
 	d.onAction, d.verdict = o.OnAction, o.Verdict
 	d.loop = loop.New(parts)
 	d.openState()

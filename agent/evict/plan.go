@@ -51,6 +51,10 @@ type Planned struct {
 	Names map[string]string `json:"names,omitempty"`
 	// Problem says why the plan is incomplete; empty if it is complete.
 	Problem string `json:"problem,omitempty"`
+	// Short is a signal of that filesystem whose threshold is met, for bytes or inodes; empty if none.
+	Short engine.Signal `json:"short,omitempty"`
+	// Paused says why nothing is deleted now; empty if there is no pause.
+	Paused string `json:"paused,omitempty"`
 }
 
 // Name is the name of an item, or its ID.
@@ -65,9 +69,11 @@ type CollectRequest struct {
 // Collected is what was deleted, or would be.
 type Collected struct {
 	// DryRun says that nothing was deleted.
-	DryRun  bool          `json:"dryRun,omitempty"`
-	Steps   []record.Step `json:"steps,omitempty"`
-	Problem string        `json:"problem,omitempty"`
+	DryRun bool          `json:"dryRun,omitempty"`
+	Steps  []record.Step `json:"steps,omitempty"`
+	// Names are the names of images and containers, by their IDs in Steps, as far as they are known.
+	Names   map[string]string `json:"names,omitempty"`
+	Problem string            `json:"problem,omitempty"`
 }
 
 // works returns why this process decides nothing; nil if it does.
@@ -103,7 +109,14 @@ func (d *Evictor) plan(ctx context.Context) (any, error) {
 	}
 	out := Plan{}
 	for _, signal := range []engine.Signal{engine.NodeFSAvailable, engine.ImageFSAvailable, engine.ContainerFSAvailable} {
-		p := Planned{Signal: signal}
+		p := Planned{Signal: signal, Paused: d.pause.Why()}
+		if state := d.state.Load(); state != nil {
+			for _, m := range slices.Backward(state.Met) {
+				if roleOf(m.Threshold.Signal) == roleOf(signal) {
+					p.Short = m.Threshold.Signal
+				}
+			}
+		}
 		var err error
 		if p.Steps, err = d.loop.Plan(ctx, signal, detected.WithThirdDisk(), garbage.Everything); err != nil {
 			p.Problem = err.Error()
@@ -121,7 +134,7 @@ func (d *Evictor) namesIn(ctx context.Context, steps []record.Step) map[string]s
 	names := map[string]string{}
 	w := d.node.State().Workloads
 	for _, s := range w.Sandboxes {
-		names[s.ID] = "sandbox of " + s.Namespace + "/" + s.Name
+		names[s.ID], names[s.UID] = "sandbox of "+s.Namespace+"/"+s.Name, s.Namespace+"/"+s.Name
 		for _, c := range w.Containers {
 			if c.SandboxID == s.ID {
 				names[c.ID] = "container " + c.Name + " of " + s.Namespace + "/" + s.Name
@@ -134,6 +147,9 @@ func (d *Evictor) namesIn(ctx context.Context, steps []record.Step) map[string]s
 		for _, i := range s.Items {
 			if name := names[i.ID]; name != "" {
 				out[i.ID] = name
+			}
+			if uid, container, _ := strings.Cut(i.ID, "/containers/"); s.Kind == reclaim.OldMessages && names[uid] != "" {
+				out[i.ID] = "container " + container + " of " + names[uid]
 			}
 		}
 		if s.Images == nil || err != nil {
@@ -156,7 +172,10 @@ func (d *Evictor) collect(ctx context.Context, r CollectRequest) (any, error) {
 		return nil, errNotActing
 	}
 	steps, err := d.loop.Collect(ctx, r.DryRun)
-	c := Collected{DryRun: r.DryRun, Steps: steps}
+	if errors.Is(err, loop.ErrPaused) && len(steps) == 0 {
+		return nil, err
+	}
+	c := Collected{DryRun: r.DryRun, Steps: steps, Names: d.namesIn(ctx, steps)}
 	if err != nil {
 		c.Problem = err.Error()
 	}
@@ -167,6 +186,9 @@ func (d *Evictor) collect(ctx context.Context, r CollectRequest) (any, error) {
 // answers on the socket.
 func FetchPlan(ctx context.Context, socket string) (plan Plan, err error) {
 	err = control.Ask(ctx, socket, http.MethodGet, pathPlan, &plan)
+	if errors.Is(err, context.DeadlineExceeded) {
+		return plan, errors.New("cleave asks containerd for the plan, and had no answer in time: `cleave doctor` checks both")
+	}
 	return plan, control.Asked("ask what would be reclaimed", socket, err)
 }
 
@@ -186,26 +208,53 @@ func (plan Plan) WriteText(w io.Writer, now time.Time) error {
 	if len(plan) == 0 {
 		out.Printf("Nothing would be reclaimed for any filesystem.\n")
 	}
-	for _, p := range plan {
-		out.Printf("If %s were short:\n", p.Signal)
-		for _, s := range p.Steps {
-			reasons := p.stays(s, now)
-			s.Items = slices.Clone(s.Items)
-			for i := range s.Items {
-				s.Items[i].ID = p.Name(s.Items[i].ID)
-			}
-			if err := reclaim.Page(out, s); err != nil {
-				return err
-			}
-			for _, reason := range reasons {
-				out.Printf("  %s\n", reason)
-			}
+	// Short ones first. Roles that share a filesystem have one plan, which is written once.
+	short := func(p Planned) int { return min(len(p.Short), 1) }
+	written := map[string]engine.Signal{}
+	for _, p := range slices.SortedStableFunc(slices.Values(plan), func(a, b Planned) int { return short(b) - short(a) }) {
+		var body strings.Builder
+		if err := p.writeSteps(page.NewWriter(&body), now); err != nil {
+			return err
 		}
-		if p.Problem != "" {
-			out.Printf("! %s\n", p.Problem)
+		title := fmt.Sprintf("If %s were short:", p.Signal)
+		if p.Short != "" {
+			title = fmt.Sprintf("%s is short:", p.Short)
 		}
+		if first, ok := written[body.String()]; ok {
+			out.Printf("%s the same as for %s\n", title, first)
+			continue
+		}
+		written[body.String()] = cmp.Or(p.Short, p.Signal)
+		out.Printf("%s\n%s", title, body.String())
+	}
+	if len(plan) > 0 && plan[0].Paused != "" {
+		out.Printf("! Nothing is deleted now, cleave is paused: %s\n", plan[0].Paused)
 	}
 	return out.Err()
+}
+
+func (p Planned) writeSteps(out *page.Writer, now time.Time) error {
+	for _, s := range p.Steps {
+		if err := reclaim.Page(out, named(s, p.Names)); err != nil {
+			return err
+		}
+		for _, reason := range p.stays(s, now) {
+			out.Printf("  %s\n", reason)
+		}
+	}
+	if p.Problem != "" {
+		out.Printf("! %s\n", p.Problem)
+	}
+	return out.Err()
+}
+
+// named is a step whose items have their names for IDs.
+func named(s record.Step, names map[string]string) record.Step {
+	s.Items = slices.Clone(s.Items)
+	for i, item := range s.Items {
+		s.Items[i].ID = cmp.Or(names[item.ID], item.ID)
+	}
+	return s
 }
 
 // shownStays is how many images that stay are named.
@@ -259,22 +308,15 @@ func (c Collected) WriteText(w io.Writer, _ time.Time) error {
 	case c.DryRun:
 		out.Printf("Nothing was deleted (dry run). Would delete:\n")
 	}
-	if err := writeSteps(out, c.Steps); err != nil {
-		return err
+	for _, s := range c.Steps {
+		if err := reclaim.Page(out, named(s, c.Names)); err != nil {
+			return err
+		}
 	}
 	if c.Problem != "" {
 		out.Printf("! %s\n", c.Problem)
 	}
 	return out.Err()
-}
-
-func writeSteps(out *page.Writer, steps []record.Step) error {
-	for _, s := range steps {
-		if err := reclaim.Page(out, s); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // Status is the state of reclaim and eviction.

@@ -31,13 +31,16 @@ type pulls struct {
 	store       *snapshot.Store
 	registry    *registry.Client
 	snapshotter string
+	room        *pullroom.Maker
 }
 
 func newPulls(d *Evictor, o Options) *pulls {
 	if !o.Config.Images.RoomBeforePull {
 		return nil
 	}
-	return &pulls{d, snapshot.NewStore(o.Runtime, o.Config.Runtime.Namespace), registry.New(), o.Snapshotter}
+	p := &pulls{d: d, store: snapshot.NewStore(o.Runtime, o.Config.Runtime.Namespace), registry: registry.New(), snapshotter: o.Snapshotter}
+	p.room = pullroom.New(pullroom.Parts{Acts: p.acts, Disks: p.disks, Store: p.missing, Layers: p.layers, Reclaimable: p.reclaimable, Free: p.free, Log: d.log})
+	return p
 }
 
 // hold has pulls wait for room, after they have locked their own image.
@@ -46,8 +49,7 @@ func (p *pulls) hold(c *proxy.Config) {
 		return
 	}
 	const method = runtimeapi.ImageService_PullImage_FullMethodName
-	k := pullroom.New(pullroom.Parts{Acts: p.acts, Disks: p.disks, Store: p.missing, Layers: p.layers, Reclaimable: p.reclaimable, Free: p.free, Log: p.d.log})
-	c.Holds[method] = proxy.ChainHolds(c.Holds[method], k.Hold)
+	c.Holds[method] = proxy.ChainHolds(c.Holds[method], p.room.Hold)
 	c.HoldLimits = map[string]time.Duration{method: pullroom.Limit}
 }
 
@@ -106,7 +108,8 @@ func (p *pulls) disks(ctx context.Context) (out []pullroom.Disk, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, signal := range []engine.Signal{engine.ImageFSAvailable, engine.NodeFSAvailable, engine.ContainerFSAvailable} {
+	signals := []engine.Signal{engine.ImageFSAvailable, engine.NodeFSAvailable, engine.ContainerFSAvailable}
+	for _, signal := range signals {
 		f, err := p.d.free(roleOf(signal))
 		if err != nil {
 			return nil, err
@@ -114,6 +117,11 @@ func (p *pulls) disks(ctx context.Context) (out []pullroom.Disk, _ error) {
 		d := pullroom.Disk{
 			Signal: signal, Mountpoint: f.Mountpoint, Downloads: f.Device == content.Device, Layers: signal == engine.ImageFSAvailable,
 			FreeBytes: toInt64(f.FreeBytes), RoomBytes: toInt64(f.AvailableBytes) - engine.PullLine(config.Thresholds, signal, layout.WithThirdDisk(), seen),
+		}
+		for _, other := range signals {
+			if p.d.shared(roleOf(signal), roleOf(other)) {
+				d.Signals = append(d.Signals, other)
+			}
 		}
 		if d.Downloads {
 			return append(out, d), nil

@@ -126,6 +126,9 @@ type Parts struct {
 	Reclaimers map[engine.Reclaim]Reclaimer
 	// Collectors collect garbage while no disk is short, one after the other.
 	Collectors []Collector
+	// Fits, unless nil, says that room was made for what fills a signal's filesystem, and that it has
+	// not taken more so far. A forecast does not know that it will end.
+	Fits func(ctx context.Context, signal engine.Signal) bool
 	// Leftovers are collected beside the passes.
 	Leftovers []Leftovers
 	// Evictor evicts pods; nil only reports.
@@ -376,6 +379,9 @@ func (k *Loop) carryOut(ctx context.Context, c engine.Config, r *record.Record, 
 			acted = k.evict(ctx, r, e, running) || acted
 		}
 	case engine.Foreseen:
+		if k.parts.Fits != nil && k.parts.Fits(ctx, d.Threshold.Signal) {
+			break
+		}
 		acted, _ = k.reclaim(ctx, r) //nolint:errcheck // what fails now is retried when the disk is short, and was logged
 	case engine.Pressure:
 		var err error

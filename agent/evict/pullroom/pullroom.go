@@ -30,7 +30,9 @@ const (
 
 // Disk is a filesystem that pulls write to.
 type Disk struct {
-	Signal engine.Signal
+	// Signals are all signals for its bytes.
+	Signals []engine.Signal
+	Signal  engine.Signal
 	// Mountpoint is for messages.
 	Mountpoint string
 	// Downloads and Layers say what it holds.
@@ -48,7 +50,7 @@ func (d *Disk) rise(now Disk) {
 // Missing is [inventory.Pulls.Missing].
 type Missing func([]inventory.PullLayer) (download, unpack int64)
 
-// Parts are what a Keeper uses; all are required.
+// Parts are what a Maker uses; all are required.
 type Parts struct {
 	// Acts says whether anything may be deleted now.
 	Acts func() bool
@@ -63,8 +65,11 @@ type Parts struct {
 	Log  *zap.Logger
 }
 
-// Keeper holds pulls until they have room. It is safe for concurrent use.
-type Keeper struct {
+// fitsLimit bounds the look at the disks in a pass of the loop.
+const fitsLimit = 200 * time.Millisecond
+
+// Maker holds pulls until they have room. It is safe for concurrent use.
+type Maker struct {
 	parts Parts
 	// turn is held while room is made.
 	turn chan struct{}
@@ -78,16 +83,18 @@ type pull struct {
 	image string
 	// layers are nil while unknown. They are set once, under mu.
 	layers []inventory.PullLayer
+	// passed says that room was made for it; guarded by mu.
+	passed bool
 	// judged and refusal are guarded by turn.
 	judged  bool
 	refusal error
 }
 
-// New returns a Keeper.
-func New(p Parts) *Keeper { return &Keeper{parts: p, turn: make(chan struct{}, 1)} }
+// New returns a Maker.
+func New(p Parts) *Maker { return &Maker{parts: p, turn: make(chan struct{}, 1)} }
 
 // Hold is the proxy's HoldFunc for PullImage. Its only error is a refusal.
-func (k *Keeper) Hold(ctx context.Context, request []byte) (ended func(), _ error) {
+func (k *Maker) Hold(ctx context.Context, request []byte) (ended func(), _ error) {
 	var r runtimeapi.PullImageRequest
 	if proto.Unmarshal(request, &r) != nil || !k.parts.Acts() {
 		return nil, nil
@@ -118,7 +125,23 @@ func (k *Keeper) Hold(ctx context.Context, request []byte) (ended func(), _ erro
 	if err != nil {
 		k.parts.Log.Warn("making room for a pull failed, the pull goes on", zap.String("image", p.image), zap.Error(err))
 	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	p.passed = err == nil && len(layers) > 0
 	return ended, nil
+}
+
+// Fits reports whether a pull is in progress for which room was made, and a signal's filesystem is
+// still above the line that was planned for.
+func (k *Maker) Fits(ctx context.Context, signal engine.Signal) bool {
+	k.mu.Lock()
+	planned := slices.ContainsFunc(k.pulls, func(p *pull) bool { return p.passed })
+	k.mu.Unlock()
+	if !planned || signal.Resource() != engine.EphemeralStorage {
+		return false
+	}
+	disks, err := within(ctx, fitsLimit, k.parts.Disks)
+	return err == nil && slices.ContainsFunc(disks, func(d Disk) bool { return slices.Contains(d.Signals, signal) && d.RoomBytes >= 0 })
 }
 
 // within returns the result of do, or an error if that panics or is late, as on a disk that hangs.
@@ -146,7 +169,7 @@ func within[T any](ctx context.Context, limit time.Duration, do func(context.Con
 }
 
 // ask returns a pull's layers if room is short for so many pulls.
-func (k *Keeper) ask(ctx context.Context, r *runtimeapi.PullImageRequest, pulls int) ([]inventory.PullLayer, error) {
+func (k *Maker) ask(ctx context.Context, r *runtimeapi.PullImageRequest, pulls int) ([]inventory.PullLayer, error) {
 	disks, err := k.parts.Disks(ctx)
 	if err != nil || !slices.ContainsFunc(disks, func(d Disk) bool { return d.RoomBytes < int64(pulls)*engine.AmpleBytes }) {
 		return nil, err
@@ -155,7 +178,7 @@ func (k *Keeper) ask(ctx context.Context, r *runtimeapi.PullImageRequest, pulls 
 }
 
 // await makes room for all pulls that wait, unless another one has done so for p.
-func (k *Keeper) await(ctx context.Context, p *pull) (refusal, err error) {
+func (k *Maker) await(ctx context.Context, p *pull) (refusal, err error) {
 	select {
 	case k.turn <- struct{}{}:
 		defer func() { <-k.turn }()
@@ -175,7 +198,7 @@ func (k *Keeper) await(ctx context.Context, p *pull) (refusal, err error) {
 }
 
 // makeRoom refuses the waiting pulls that can't fit, and frees what all others still need.
-func (k *Keeper) makeRoom(ctx context.Context, all []*pull) error {
+func (k *Maker) makeRoom(ctx context.Context, all []*pull) error {
 	// Disks are read before the store, and their figures only rise, so that neither space that comes
 	// late nor the progress of a download counts as a need.
 	disks, err := k.parts.Disks(ctx)
@@ -215,7 +238,7 @@ func (k *Keeper) makeRoom(ctx context.Context, all []*pull) error {
 }
 
 // free frees what is needed on each disk, adds that to its figures, and says whether it was any.
-func (k *Keeper) free(ctx context.Context, disks []Disk, download, unpack int64, why string) (some bool, _ error) {
+func (k *Maker) free(ctx context.Context, disks []Disk, download, unpack int64, why string) (some bool, _ error) {
 	for i := range disks {
 		d, need := &disks[i], int64(0)
 		if d.Downloads {
@@ -244,7 +267,7 @@ func (k *Keeper) free(ctx context.Context, disks []Disk, download, unpack int64,
 }
 
 // judge refuses a pull whose download alone can't fit. No estimate and no other pull counts.
-func (k *Keeper) judge(ctx context.Context, p *pull, download int64, disks []Disk) error {
+func (k *Maker) judge(ctx context.Context, p *pull, download int64, disks []Disk) error {
 	for i, d := range disks {
 		if !d.Downloads || download <= d.FreeBytes {
 			continue

@@ -48,7 +48,7 @@ func (n *node) parts() Parts {
 	}
 }
 
-func hold(t *testing.T, k *Keeper, image int) (func(), error) {
+func hold(t *testing.T, k *Maker, image int) (func(), error) {
 	request, err := proto.Marshal(&runtimeapi.PullImageRequest{Image: &runtimeapi.ImageSpec{Image: fmt.Sprint(image)}})
 	if err != nil {
 		t.Error(err)
