@@ -233,7 +233,7 @@ func (t *explainer) evictions() {
 		}
 		t.say("%s %s (rank %d of %d). %s", t.name(victim.UID), verb, i+1, len(d.Ranking), t.standing(victim))
 		if victim.Measured && !victim.Exceeds && i > 0 {
-			t.out[len(t.out)-1] += " No pod that ranks higher can be evicted."
+			t.out[len(t.out)-1] += " The pods that rank higher are never evicted, or would free too little."
 		}
 	}
 	shown := 0

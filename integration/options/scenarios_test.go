@@ -16,7 +16,7 @@ func TestScenarios(t *testing.T) {
 	o := runner.Options{Node: options(t), AgainstSim: true}
 	for _, tc := range []struct{ name, option, without string }{
 		{"keep", "keep: [model]", "images removed are model, expected old"},
-		{"leftovers", "leftovers: true", "tenant"},
+		{"leftovers", "leftovers: true", "evicted are tenant, expected none"},
 		{name: "log-size"},
 		{name: "pull-room"}, // without the option, reclaim races the pull: see TestPullFailsAsAlways
 	} {
