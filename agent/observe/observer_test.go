@@ -127,6 +127,23 @@ func TestLookingKeepsToItsShare(t *testing.T) {
 	})
 }
 
+// On a busy node the first pass took 21 s, and no new pod was known for the next seven minutes.
+func TestASlowFirstPassIsNoReasonToRest(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := &node{layers: []snapshot.Layer{container("a")}, took: 20 * time.Second}
+		o := observerOf(t, n)
+		o.corePercent = config.Default().Measure.MaxCorePercent
+		start(t, o)
+		time.Sleep(41*time.Second + o.period) //nolint:forbidigo // time is the bubble's
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		if n.read < 2 {
+			t.Errorf("%d passes", n.read)
+		}
+	})
+}
+
 // TestAfterAFreezeMeasuringGoesOn: time that a pass spent waiting for a frozen runtime is no
 // work to rest from.
 func TestAfterAFreezeMeasuringGoesOn(t *testing.T) {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"time"
 
@@ -20,7 +19,7 @@ import (
 
 // survey finds the owners of bytes, again and again until ctx ends.
 func (o *Observer) survey(ctx context.Context) {
-	last := time.Duration(math.MaxInt64)
+	var last time.Duration
 	for {
 		began := time.Now()
 		asked := o.pass(ctx)
@@ -30,7 +29,7 @@ func (o *Observer) survey(ctx context.Context) {
 		}
 		// Rest long enough that surveys take no more than their share of a core. One pass that
 		// took far longer than the one before waited for something, such as a runtime that was
-		// frozen.
+		// frozen. So may the first, at a boot.
 		rest := max(min(cost, last)*100/time.Duration(max(o.corePercent, 1)), passGapMin)
 		last = cost
 		if !wait.For(ctx, rest, nil) {
