@@ -122,6 +122,11 @@ func evictsTheFiller(t *testing.T, mode config.Mode, separate bool, by config.Ev
 	wait.Eventually(ctx, t, "the conditions are there", func() error {
 		return c.conditions(ctx, corev1.ConditionFalse, corev1.ConditionFalse, corev1.ConditionFalse)
 	})
+	// What it writes later would count as space that the writer has not given back.
+	wait.Eventually(ctx, t, "the innocent pod has written its file", func() error {
+		_, err := c.plane.Exec(ctx, "innocent", "sh", "-c", "[ $(stat -c %s /data/f) -ge $((100 << 20)) ]")
+		return err
+	})
 	containers := c.node.Disks[diskContainers].Path()
 	before, err := availableBytes(containers)
 	if err != nil {
