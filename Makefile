@@ -212,6 +212,12 @@ test-evictors: deps ## KSS-24 with the kubelet's evictions and cleave's, RUNS=10
 	@mkdir -p $(RESULTS)
 	@CLEAVE_CRIO=long CLEAVE_KSS24_RUNS=$(RUNS) $(call gotestsum,evictors,standard-verbose) -timeout 300m -count=1 -run '^TestKSS24_CleaveEvictsTheFiller$$/$(WAYS)' ./integration/crio
 
+.PHONY: test-restarts
+test-restarts: deps ## cleave is restarted, killed and handed over on nodes with a full disk, RUNS=10 times: no innocent pod is evicted (root; 15 minutes)
+	@$(TOOLCHAIN) get $(PEERS) >/dev/null
+	@mkdir -p $(RESULTS)
+	@$(call gotestsum,restarts,standard-verbose) -timeout 120m -count=$(RUNS) -parallel 3 -run '^Test.*After(A)?Restarts?$$' ./integration/lab
+
 # How many crashes; CLEAVE_TORTURE_SEED=N repeats a run.
 CRASHES ?= 320
 
