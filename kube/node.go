@@ -19,8 +19,8 @@ import (
 const PauseKey = "cleave-cri.github.io/pause"
 
 const (
-	// nodeAgain is the pause after a watch of the node, and doubles up to nodeEvery while watches
-	// fail; nodeEvery is also how often the node is polled if it may not be watched.
+	// nodeAgain is the pause after a watch of the node, and doubles up to twice nodeEvery while
+	// watches fail; nodeEvery is how often the node is polled if it may not be watched.
 	nodeAgain = 5 * time.Second
 	nodeEvery = 30 * time.Second
 	// nodeWatch is the shortest duration of a watch, which is at most half as much again.
@@ -68,7 +68,7 @@ func (c *Client) WatchPause(ctx context.Context, tell func(mark string, err erro
 		}
 		if err != nil && ctx.Err() == nil {
 			tell("", fmt.Errorf("get this node's labels and annotations from the API server: %w", err))
-			again, backOff = backOff, min(2*backOff, nodeEvery)
+			again, backOff = backOff, min(2*backOff, 2*nodeEvery)
 		} else {
 			backOff = nodeAgain
 		}

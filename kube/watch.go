@@ -63,9 +63,9 @@ func (w *Watch) Run(ctx context.Context) error {
 		},
 	}, &wirePod{}, (*watchStore)(w), cache.ReflectorOptions{
 		Name: "cleave", Logger: &quiet,
-		// The view must be available soon after the API server is; a single node makes few
-		// requests.
-		Backoff: &wait.Backoff{Duration: 500 * time.Millisecond, Cap: 10 * time.Second, Steps: 6, Factor: 2, Jitter: 0.5},
+		// Soon after a short absence. After a long one all nodes of the cluster are trying, and must
+		// not keep the API server from starting.
+		Backoff: &wait.Backoff{Duration: 500 * time.Millisecond, Cap: 30 * time.Second, Steps: 8, Factor: 2, Jitter: 1},
 	})
 	r.RunWithContext(ctx)
 	return context.Cause(ctx)
