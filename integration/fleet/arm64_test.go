@@ -50,10 +50,10 @@ func downloadARM64(ctx context.Context, run *cleanup.Run) error {
 const arm64Init = `#!/bin/busybox sh
 /bin/busybox --install -s /bin; export PATH=/bin:/usr/bin
 mkdir -p /proc /sys /dev /run /tmp /var/lib/kubelet /var/log/pods
-mount -t proc proc /proc; mount -t sysfs sys /sys; mount -t devtmpfs dev /dev; mount -t tmpfs run /run
+mount -t proc proc /proc; mount -t sysfs sys /sys; mount -t devtmpfs dev /dev; mount -t tmpfs -o mode=755 run /run
 containerd >/tmp/containerd.log 2>&1 &
 cleave serve --log-level warn &
-for i in $(seq 120); do ctr --address /run/cleave/cleave.sock --connect-timeout 5s version >/tmp/answer 2>&1 && break; sleep 1; done
+for i in $(seq 30); do ctr --address /run/cleave/cleave.sock --connect-timeout 5s version >/tmp/answer 2>&1 && break; sleep 1; done
 uname -m; cleave version; echo "through cleave: $(grep -c UUID /tmp/answer) answer"; cat /tmp/answer
 poweroff -f
 `

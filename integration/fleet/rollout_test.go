@@ -223,7 +223,7 @@ func (r rollout) testPlugin(t *testing.T) {
 			t.Errorf("%s: want %s, got %d %.300s", url, want, status, body)
 		}
 	}
-	root := "/proc/$(grep -las '^/cleave.gateway' /proc/[0-9]*/cmdline | cut -d/ -f3)/root/"
+	root := "/proc/$(grep -las '^/cleave.gateway' /proc/[0-9]*/cmdline | cut -d/ -f3)/root"
 	if reach := r.good.sh(t, "cd "+root+"; find . -path ./proc -prune -o -path ./sys -prune -o '(' -type s -o -name token ')' -print"); reach != "./run/cleave-view/view.sock" {
 		t.Errorf("the gateway has these sockets and tokens:\n%s", reach)
 	}
