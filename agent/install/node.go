@@ -120,23 +120,26 @@ func (n node) check(ctx context.Context, args []string) error {
 	default:
 		return fmt.Errorf("there is no check named %q", args[0])
 	}
-	return until(ctx, look)
+	return until(ctx, checkTimeout, look)
 }
 
+// errGivenUp marks the error of a check that waiting does not mend.
+var errGivenUp = errors.New("systemd has given up")
+
 // until repeats a check until it succeeds or the time is up.
-func until(ctx context.Context, look func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+func until(ctx context.Context, limit time.Duration, look func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	pause := time.NewTicker(checkPause)
 	defer pause.Stop()
 	for {
 		err := look(ctx)
-		if err == nil {
-			return nil
+		if err == nil || errors.Is(err, errGivenUp) {
+			return err
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("still failing after %s: %w", checkTimeout, err)
+			return fmt.Errorf("still failing after %s: %w", limit, err)
 		case <-pause.C:
 		}
 	}

@@ -23,8 +23,13 @@ import (
 	"github.com/cleave-cri/cleave/systemd/install/transaction"
 )
 
-// idlePause is the pause between two looks at a node that has not joined a cluster yet.
-const idlePause = 5 * time.Second
+const (
+	// idlePause is the pause between two looks at a node that has not joined a cluster yet.
+	idlePause = 5 * time.Second
+	// proofTimeout bounds the wait for a pod, or for a ready node. At a first boot it includes the
+	// starts of containerd and cleave, from a disk that may still be loading.
+	proofTimeout = 5 * time.Minute
+)
 
 // Prove checks that the node works with the installed cleave: a pod starts through it, the kubelet
 // keeps running, and the API server calls the node ready.
@@ -169,7 +174,7 @@ func (i *Installer) await(ctx context.Context, what string, done func() bool) er
 
 func (i *Installer) prove(ctx context.Context, what string, look func(context.Context) error) error {
 	fmt.Fprintln(i.out, "check that", what)
-	if err := until(ctx, look); err != nil {
+	if err := until(ctx, proofTimeout, look); err != nil {
 		return fmt.Errorf("check that %s: %w", what, err)
 	}
 	return nil
@@ -178,7 +183,11 @@ func (i *Installer) prove(ctx context.Context, what string, look func(context.Co
 func (i *Installer) provePod(ctx context.Context) error {
 	return i.prove(ctx, "a pod starts through cleave", func(ctx context.Context) error {
 		// The pass-through would start it, too.
-		if p, err := properties(ctx, systemd.Service, "ActiveState"); err != nil || p["ActiveState"] != "active" {
+		p, err := properties(ctx, systemd.Service, "ActiveState")
+		if p["ActiveState"] == "failed" {
+			return fmt.Errorf("%w on %s: see `journalctl -u cleave`", errGivenUp, systemd.Service)
+		}
+		if err != nil || p["ActiveState"] != "active" {
 			return errors.Join(err, fmt.Errorf("%s is %s: see `journalctl -u cleave`", systemd.Service, p["ActiveState"]))
 		}
 		return startPod(ctx, i.cfg.Listen.Endpoint.Path())
