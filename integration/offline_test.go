@@ -58,7 +58,7 @@ func TestOfflineInstall(t *testing.T) {
 				out, err := cmd.CombinedOutput()
 				return string(out), err
 			}
-			out, err := sh("mkdir -p etc/systemd/system; " + tc.prepare + `; "$CLEAVE" install --offline --yes --root "$PWD" ` + tc.flags + "; " + tc.then)
+			out, err := sh("mkdir -p tmp etc/systemd/system; " + tc.prepare + `; "$CLEAVE" install --offline --yes --root "$PWD" ` + tc.flags + "; " + tc.then)
 			if (err != nil) != (tc.refusal != "") || !strings.Contains(out, "cleave: ") && err != nil || !strings.Contains(out, tc.refusal) {
 				t.Errorf("%v, want the refusal %q:\n%s", err, tc.refusal, out)
 			}

@@ -52,7 +52,7 @@ func Enter(dir string) (Root, error) {
 	if err := syscall.Chroot(dir); err != nil {
 		return Root{}, fmt.Errorf("enter %s: %w", dir, err)
 	}
-	if err := os.Chdir("/"); err != nil {
+	if err := errors.Join(os.Chdir("/"), os.Unsetenv("TMPDIR")); err != nil { // that folder is outside
 		return Root{}, err
 	}
 	for _, program := range []string{systemd.Executable, copiedProgram} {
