@@ -14,6 +14,8 @@ import (
 
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
+
+	"github.com/cleave-cri/cleave/proxy/unixsock"
 )
 
 // frameBytes is the largest payload that every HTTP/2 peer accepts (RFC 9113,
@@ -32,7 +34,7 @@ type output struct {
 }
 
 func newOutput(conn net.Conn) *output {
-	o := &output{buffer: bufio.NewWriterSize(conn, outputBytes)}
+	o := &output{buffer: bufio.NewWriterSize(unixsock.Quick(conn), outputBytes)}
 	o.framer = http2.NewFramer(o.buffer, nil)
 	o.encoder = hpack.NewEncoder(&o.block)
 	return o
@@ -178,7 +180,7 @@ const headerTableBytes = 4096
 const frameHeaderBytes = 9
 
 func newInput(conn net.Conn) *input {
-	in := &input{buffer: bufio.NewReaderSize(conn, inputBytes)}
+	in := &input{buffer: bufio.NewReaderSize(unixsock.Quick(conn), inputBytes)}
 	in.framer = http2.NewFramer(nil, in.buffer)
 	in.framer.SetMaxReadFrameSize(frameBytes)
 	in.framer.ReadMetaHeaders = hpack.NewDecoder(headerTableBytes, nil)
