@@ -2,6 +2,7 @@ package observe
 
 import (
 	"cmp"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -30,7 +31,7 @@ type observation struct {
 
 // assemble creates a node state. It returns nil if the filesystem of images or of containers is
 // unknown: without these there is none.
-func assemble(o observation, figures map[index.Key]index.PartView) *NodeState {
+func assemble(o observation) *NodeState {
 	images, okImages := o.layout.Get(fsstats.ImageFS)
 	containers, okContainers := o.layout.Get(fsstats.ContainerFS)
 	if !okImages || !okContainers {
@@ -52,12 +53,13 @@ func assemble(o observation, figures map[index.Key]index.PartView) *NodeState {
 	}
 	p := &NodeState{Facts: facts, Layout: o.layout, Stuck: o.stuck, ReadAt: s.readAt, MeasuredAt: s.ended, Cost: s.ended.Sub(s.began)}
 	t := newTally(o, images, containers)
-	for key, part := range figures {
+	for key, part := range partsOf(o.view) {
 		t.add(key, part)
 	}
-	for _, l := range s.layers {
-		if l.layer.Class == snapshot.Container && l.filesystem != nil {
-			l.used = usageOf(figures[l.key])
+	for i := range s.layers {
+		if s.layers[i].layer.Class == snapshot.Container && s.layers[i].filesystem != nil {
+			l := s.layers[i]
+			l.used = usageOf(figureIn(o.view, l.key))
 			if l.used != nil && l.layer.Snapshotter == snapshot.Blockfile {
 				// As containerd reports it. The file has its full size from the start, and the
 				// kubelet would evict pods for their limits that have written nothing.
@@ -66,7 +68,7 @@ func assemble(o observation, figures map[index.Key]index.PartView) *NodeState {
 			facts.Layers[l.layer.ContainerID] = factOf(&l.layerState, images, containers)
 		}
 	}
-	p.Since = sinceOf(s, figures)
+	p.Since = sinceOf(s, o.view)
 	if !s.readAt.IsZero() {
 		imagesOn, containersOn := images.Filesystem, containers.Filesystem
 		if s.pool != nil {
@@ -76,22 +78,31 @@ func assemble(o observation, figures map[index.Key]index.PartView) *NodeState {
 		facts.Containers.Used = t.sum(containersOn, ClassContainers, ClassDead, ClassSandboxes, ClassOther)
 	}
 	p.Accounts = t.accounts(o.layout)
-	p.Held = podsOn(o, figures)
+	p.Held = podsOn(o)
 	for _, pod := range p.Held {
 		p.Pods = append(p.Pods, ephemeral.Of(pod))
 	}
 	return p
 }
 
-// figuresOf are the parts of an index by key.
-func figuresOf(v *index.View) map[index.Key]index.PartView {
-	out := map[index.Key]index.PartView{}
-	for _, owner := range v.Owners {
-		for _, p := range owner.Parts {
-			out[index.Key{Kind: owner.Kind, ID: owner.ID, Part: p.Name}] = p
+// partsOf are all parts of an index.
+func partsOf(v *index.View) iter.Seq2[index.Key, index.PartView] {
+	return func(yield func(index.Key, index.PartView) bool) {
+		for _, owner := range v.Owners {
+			for _, p := range owner.Parts {
+				if !yield(index.Key{Kind: owner.Kind, ID: owner.ID, Part: p.Name}, p) {
+					return
+				}
+			}
 		}
 	}
-	return out
+}
+
+// figureIn is a part of an index; the zero value if there is none.
+func figureIn(v *index.View, key index.Key) index.PartView {
+	owner, _ := v.Owner(key.Kind, key.ID)
+	part, _ := owner.Part(key.Part)
+	return part
 }
 
 // usageOf is a part's figure for an answer, nil without one. Its time is the last moment up to
@@ -106,13 +117,13 @@ func usageOf(p index.PartView) *usage.Usage {
 // sinceOf is the moment before which all writes of containers are in their figures: the earliest
 // start of these measurements, or the time up to which nothing has changed since; zero while a
 // figure is missing.
-func sinceOf(s *survey, figures map[index.Key]index.PartView) time.Time {
+func sinceOf(s *survey, v *index.View) time.Time {
 	since := s.began
 	for _, l := range s.layers {
 		if l.layer.Class != snapshot.Container {
 			continue
 		}
-		p := figures[l.key]
+		p := figureIn(v, l.key)
 		switch {
 		case p.Gone:
 		case p.Figure == nil:
@@ -164,10 +175,7 @@ type tally struct {
 	o                        observation
 	images, containers, node index.FS
 	content                  index.FS
-	// layers are the places of snapshots, as far as the survey knows.
-	layers map[index.Key]surveyed
-	// ended are the containers and pods that have ended, by ID and UID.
-	ended map[string]bool
+	*lookups
 	books map[index.FS]*fsBook
 }
 
@@ -180,7 +188,7 @@ type fsBook struct {
 func newTally(o observation, images, containers fsstats.Place) *tally {
 	t := &tally{
 		o: o, images: fsOf(images.Filesystem), containers: fsOf(containers.Filesystem),
-		layers: map[index.Key]surveyed{}, ended: endedOf(o.survey), books: map[index.FS]*fsBook{},
+		lookups: o.survey.lookUp(), books: map[index.FS]*fsBook{},
 	}
 	t.node, t.content = t.containers, t.images // if their places are unknown now
 	if place, ok := o.layout.Get(fsstats.NodeFS); ok {
@@ -189,14 +197,43 @@ func newTally(o observation, images, containers fsstats.Place) *tally {
 	if place, ok := o.layout.Get(fsstats.Content); ok {
 		t.content = fsOf(place.Filesystem)
 	}
-	for _, l := range o.survey.layers {
-		t.layers[l.key] = l
-	}
 	if o.survey.stored && pathOf(o.layout, fsstats.Content) == "" {
 		// The content store exists, but its place and size are unknown.
 		t.book(t.content).class(ClassContent).Unmeasured++
 	}
 	return t
+}
+
+// lookups are what each node state looks up in a survey.
+type lookups struct {
+	// layers are the places of snapshots, as far as the survey knows; foreign are those of other
+	// namespaces.
+	layers  map[index.Key]*surveyed
+	foreign map[index.Key]bool
+	// filesystems are those of the layers, as last seen.
+	filesystems map[index.FS]fsstats.Filesystem
+	// ended are the containers and pods that have ended, by ID and UID.
+	ended map[string]bool
+}
+
+// lookUp returns a survey's lookups. One that has ended has them ready.
+func (s *survey) lookUp() *lookups {
+	if s.lookups != nil {
+		return s.lookups
+	}
+	out := &lookups{layers: make(map[index.Key]*surveyed, len(s.layers)), foreign: map[index.Key]bool{}, filesystems: map[index.FS]fsstats.Filesystem{}, ended: endedOf(s)}
+	for i := range s.layers {
+		l := &s.layers[i]
+		if out.layers[l.key] = l; l.layer.Namespace != "" {
+			out.foreign[l.key] = true
+		}
+		if l.filesystem != nil {
+			if fs := fsOf(*l.filesystem); out.filesystems[fs].MeasuredAt.Before(l.filesystem.MeasuredAt) {
+				out.filesystems[fs] = *l.filesystem
+			}
+		}
+	}
+	return out
 }
 
 // endedOf are the containers that don't run and the pods without a running one, by ID and UID; none
@@ -265,7 +302,7 @@ func (t *tally) place(key index.Key, p index.PartView) index.FS {
 
 // classOf names the class of a part.
 func (t *tally) classOf(key index.Key) string {
-	if l, ok := t.layers[key]; ok && l.layer.Namespace != "" {
+	if t.foreign[key] {
 		return ClassForeign
 	}
 	switch key.Kind {
@@ -388,7 +425,7 @@ func (t *tally) accounts(layout fsstats.Layout) map[fsstats.Device]Account {
 }
 
 // podsOn are the pods that the kubelet counts (ACC-5), with the usage of each.
-func podsOn(o observation, figures map[index.Key]index.PartView) []ephemeral.PodParts {
+func podsOn(o observation) []ephemeral.PodParts {
 	if !o.survey.asked {
 		return nil
 	}
@@ -398,13 +435,16 @@ func podsOn(o observation, figures map[index.Key]index.PartView) []ephemeral.Pod
 		}
 		return &usage.Usage{Device: o.filesystems[p.FS].Device.String(), Bytes: unsigned(f.Bytes), Inodes: unsigned(f.Inodes), At: f.Finished}
 	}
-	whole := func(key index.Key) *usage.Usage { return use(figures[key], figures[key].Figure) }
+	whole := func(key index.Key) *usage.Usage {
+		p := figureIn(o.view, key)
+		return use(p, p.Figure)
+	}
 	files := func(key index.Key) *usage.Usage {
 		f, ok := o.seen(key)
 		if !ok {
 			return nil
 		}
-		return use(figures[key], &f)
+		return use(figureIn(o.view, key), &f)
 	}
 	open := map[string][]usage.Usage{}
 	parts := map[string][]index.Key{} // of pods, by UID
@@ -443,7 +483,7 @@ func podsOn(o observation, figures map[index.Key]index.PartView) []ephemeral.Pod
 					}
 					continue
 				}
-				if figures[key].Gone {
+				if figureIn(o.view, key).Gone {
 					continue
 				}
 				plugin, name, _ := strings.Cut(key.Part, "/")

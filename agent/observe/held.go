@@ -31,7 +31,7 @@ func (o *Observer) Holders() []Holder {
 		t:    newTally(observation{survey: s, layout: state.Layout, filesystems: o.known(s)}, images, containers),
 		pods: podsByPart(s), held: map[HolderID]*Holder{},
 	}
-	for key, part := range figuresOf(o.index.View()) {
+	for key, part := range partsOf(o.index.View()) {
 		b.add(key, part)
 	}
 	out := make([]Holder, 0, len(b.held))

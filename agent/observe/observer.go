@@ -437,15 +437,14 @@ func (o *Observer) assembleSafely(old *NodeState) (p *NodeState, err error) {
 	for _, standing := range in.stuck {
 		problems = append(problems, fmt.Errorf("%s: %w", standing.Role, standing.Problem))
 	}
-	figures := figuresOf(v)
-	if p = assemble(in, figures); p == nil {
+	if p = assemble(in); p == nil {
 		p = &kept
 		if s.ended.IsZero() {
 			p = emptyState()
 			p.Layout = in.layout
 		}
 	}
-	p.Listed, p.Workloads, p.Folders, p.Layers, p.Entries = s.asked, s.workloads, s.folders, s.writable(figures), v.Entries
+	p.Listed, p.Workloads, p.Folders, p.Layers, p.Entries = s.asked, s.workloads, s.folders, s.writable(v), v.Entries
 	return p, summary(problems)
 }
 
@@ -457,11 +456,9 @@ func (o *Observer) known(s *survey) map[index.FS]fsstats.Filesystem {
 	for _, p := range s.layout.Places {
 		out[fsOf(p.Filesystem)] = p.Filesystem
 	}
-	for _, l := range s.layers {
-		if l.filesystem != nil {
-			if fs := fsOf(*l.filesystem); out[fs].MeasuredAt.Before(l.filesystem.MeasuredAt) {
-				out[fs] = *l.filesystem
-			}
+	for fs, f := range s.lookUp().filesystems {
+		if out[fs].MeasuredAt.Before(f.MeasuredAt) {
+			out[fs] = f
 		}
 	}
 	return out

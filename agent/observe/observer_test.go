@@ -279,13 +279,13 @@ func TestASumWithoutOneFigureIsNoSum(t *testing.T) {
 	}
 	five := &index.Figure{Bytes: 5, Inodes: 1}
 	o := observation{survey: &survey{readAt: time.Unix(9, 0), layers: []surveyed{measured}}, layout: layout, view: view(map[string]*index.Figure{"a": five})}
-	p := assemble(o, figuresOf(o.view))
+	p := assemble(o)
 	if got := p.Facts.Containers.Used; got == nil || got.Bytes != 5 || !got.At.Equal(time.Unix(7, 0)) {
 		t.Errorf("one layer: %+v, want 5 bytes at the time of the filesystem's own figures", got)
 	}
 	o.survey = &survey{readAt: time.Unix(9, 0), layers: []surveyed{measured, unmeasured}}
 	o.view = view(map[string]*index.Figure{"a": five, "b": nil})
-	p = assemble(o, figuresOf(o.view))
+	p = assemble(o)
 	if got := p.Facts.Containers.Used; got != nil {
 		t.Errorf("one of two layers measured: %+v, want nothing", got)
 	}
@@ -638,11 +638,12 @@ func TestDeletedFilesOfAProjectCountOnce(t *testing.T) {
 	t.Parallel()
 	there := &fsstats.Filesystem{Device: containersDevice}
 	s := &survey{}
-	figures := map[index.Key]index.PartView{}
-	for id, how := range map[string]string{"project": split.HowQuota, "no project": index.Walked} {
-		l := surveyed{layerState: layerState{layer: container(id), filesystem: there}, reported: true}
+	figures := &index.View{}
+	for _, c := range []struct{ id, how string }{{"no project", index.Walked}, {"project", split.HowQuota}} {
+		l := surveyed{layerState: layerState{layer: container(c.id), filesystem: there}, reported: true}
 		l.key = l.snapshot(true).Key()
-		s.layers, figures[l.key] = append(s.layers, l), index.PartView{Figure: &index.Figure{How: how}}
+		s.layers = append(s.layers, l)
+		figures.Owners = append(figures.Owners, index.OwnerView{Kind: l.key.Kind, ID: l.key.ID, Parts: []index.PartView{{Name: l.key.Part, Figure: &index.Figure{How: c.how}}}})
 	}
 	s.layers = append(s.layers, surveyed{layerState: layerState{layer: container("ours"), filesystem: there}})
 	at := func(id string, d fsstats.Device) orphan.Place { return orphan.Place{Holder: id, Device: d} }

@@ -184,17 +184,17 @@ func (o *Observer) countedLayers(s *survey) func(orphan.Place) bool {
 	if !o.projects {
 		return func(orphan.Place) bool { return false }
 	}
-	return s.counted(figuresOf(o.index.View()))
+	return s.counted(o.index.View())
 }
 
 // counted is [Observer.countedLayers] with the figures of the index.
-func (s *survey) counted(figures map[index.Key]index.PartView) func(orphan.Place) bool {
+func (s *survey) counted(v *index.View) func(orphan.Place) bool {
 	layers := map[orphan.Place]bool{}
 	for _, l := range s.layers {
 		if l.layer.Class != snapshot.Container || !l.reported || l.filesystem == nil {
 			continue
 		}
-		if f := figures[l.key].Figure; f == nil || f.How != index.Walked && f.How != index.Updated {
+		if f := figureIn(v, l.key).Figure; f == nil || f.How != index.Walked && f.How != index.Updated {
 			layers[orphan.Place{Holder: l.layer.ContainerID, Device: l.filesystem.Device}] = true
 		}
 	}

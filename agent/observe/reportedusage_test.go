@@ -59,7 +59,7 @@ func TestTheSnapshottersOwnFigures(t *testing.T) {
 		t.Helper()
 		b.round(t.Context(), &survey{layers: layers})
 		for i, want := range []int64{own, other} {
-			if p := figuresOf(x.View())[layers[i].key]; p.Figure == nil || p.Figure.Bytes != want {
+			if p := figureIn(x.View(), layers[i].key); p.Figure == nil || p.Figure.Bytes != want {
 				t.Errorf("layer %d has %+v, want %d bytes", i, p.Figure, want)
 			}
 		}
@@ -92,7 +92,7 @@ func TestTheClockWasSetBackSinceAFigureWasGiven(t *testing.T) {
 	expect := func(want int64) {
 		t.Helper()
 		b.round(t.Context(), &survey{layers: []surveyed{l}})
-		if p := figuresOf(x.View())[l.key]; p.Figure == nil || p.Figure.Bytes != want || p.Figure.Finished.After(time.Now()) {
+		if p := figureIn(x.View(), l.key); p.Figure == nil || p.Figure.Bytes != want || p.Figure.Finished.After(time.Now()) {
 			t.Errorf("figure %+v, want %d bytes and a time that is not to come", p.Figure, want)
 		}
 	}

@@ -71,6 +71,7 @@ type survey struct {
 	asked     bool
 	workloads Workloads
 	problems  []error
+	lookups   *lookups
 }
 
 // surveyed is a layer in a survey.
@@ -98,7 +99,7 @@ func (o *Observer) pass(ctx context.Context) (asked bool) {
 		old.problems = []error{err}
 		s = &old
 	} else {
-		s.began, s.ended = began, time.Now()
+		s.began, s.ended, s.lookups = began, time.Now(), s.lookUp()
 	}
 	o.surveyed.Store(s)
 	o.setOwners()
@@ -119,13 +120,8 @@ func (o *Observer) setOwners() {
 	if err := o.index.SetOwners(list); err != nil {
 		o.log.Debug("some owners are left out", zap.Error(err))
 	}
-	there := map[index.Key]bool{}
-	for _, owner := range list {
-		for _, p := range owner.Parts {
-			there[index.Key{Kind: owner.Kind, ID: owner.ID, Part: p.Name}] = true
-		}
-	}
-	o.seen.forget(func(k index.Key) bool { return there[k] })
+	v := o.index.View()
+	o.seen.forget(func(k index.Key) bool { return figureIn(v, k).Name != "" })
 }
 
 // known converts a survey's owners for package owners.
@@ -264,13 +260,13 @@ func (o *Observer) lookAtPods(ctx context.Context, s *survey) {
 }
 
 // writable are the writable layers of containers and sandboxes.
-func (s *survey) writable(figures map[index.Key]index.PartView) (out []Layer) {
+func (s *survey) writable(v *index.View) (out []Layer) {
 	for _, l := range s.layers {
 		if !ofContainer(l.layer) {
 			continue
 		}
 		layer := Layer{ID: l.layer.ContainerID, Sandbox: l.layer.Class == snapshot.Sandbox, Folder: l.folders.Upper}
-		if part := figures[l.key]; part.Figure != nil {
+		if part := figureIn(v, l.key); part.Figure != nil {
 			layer.Filesystem, layer.Bytes = string(part.FS), &part.Figure.Bytes
 		}
 		out = append(out, layer)

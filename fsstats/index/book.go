@@ -16,6 +16,8 @@ type book struct {
 	opt    Options
 	owners map[owner]*ownerState
 	parts  map[Key]*part
+	// sorted are the same parts in the order of their keys, onDisk those of them with a path.
+	sorted, onDisk []*part
 	// spaces are the filesystems that parts are on.
 	spaces map[FS]*space
 	// kept are figures of a state file whose owners have not appeared yet.
@@ -25,6 +27,8 @@ type book struct {
 	entries    Entries
 	// asked is when filesystems were last asked about.
 	asked time.Time
+	// hinted says that owners were asked for hints since the last answer about a filesystem.
+	hinted bool
 	// placing says that a round of questions about the parts' filesystems is under way.
 	placing bool
 	// rest is until when nothing is measured for a reason, so that measuring takes no more than its
@@ -75,6 +79,10 @@ type part struct {
 	memory  Memory
 	folders int // in memory, when last known
 	updated time.Time
+	// moving says that the last check changed the figure.
+	moving bool
+	// cost is the processor time of the last measurement.
+	cost    time.Duration
 	problem string
 	tried   time.Time // when the last measurement ended, successful or not
 	running map[reason]time.Time
@@ -96,6 +104,7 @@ func newBook(opt Options) *book {
 
 func (b *book) setOwners(owners []Owner) error {
 	var errs []error
+	added := false
 	seen, seenOwners, paths := map[Key]bool{}, map[owner]bool{}, map[string]Key{}
 	for _, o := range owners {
 		who := owner{o.Kind, o.ID}
@@ -124,32 +133,37 @@ func (b *book) setOwners(owners []Owner) error {
 				continue
 			}
 			seen[key] = true
-			b.keep(key, path)
+			added = b.keep(key, path) || added
 		}
 	}
 	maps.DeleteFunc(b.parts, func(k Key, _ *part) bool { return !seen[k] })
 	maps.DeleteFunc(b.owners, func(o owner, _ *ownerState) bool { return !seenOwners[o] })
-	b.nest()
+	if added || len(b.parts) != len(b.sorted) {
+		b.sorted = slices.SortedFunc(maps.Values(b.parts), func(x, y *part) int { return x.key.compare(y.key) })
+		b.onDisk = slices.DeleteFunc(slices.Clone(b.sorted), func(p *part) bool { return p.path == "" })
+		b.nest()
+	}
 	b.forgetSpaces()
 	return errors.Join(errs...)
 }
 
-// keep makes sure that there is a part for a path.
-func (b *book) keep(key Key, path string) {
+// keep makes sure that there is a part for a path, and says whether it is new.
+func (b *book) keep(key Key, path string) (added bool) {
 	p := b.parts[key]
 	if p != nil && p.path == path {
-		return
+		return false
 	}
 	p = &part{key: key, path: path, lost: path != "", interval: b.opt.SuspectEvery, doubt: b.opt.HotEvery, running: map[reason]time.Time{}}
 	b.parts[key] = p
 	kept, ok := b.kept[key]
 	if !ok || kept.Path != path {
-		return
+		return true
 	}
 	delete(b.kept, key)
 	figure := kept.Figure
 	p.figure, p.fs, p.tried = &figure, kept.FS, figure.Finished
 	p.interval = max(min(kept.Interval, b.opt.SuspectMax), b.opt.SuspectEvery)
+	return true
 }
 
 // nest finds for each part the parts below it. A part whose tree has changed its borders is
@@ -157,13 +171,8 @@ func (b *book) keep(key Key, path string) {
 func (b *book) nest() {
 	inside := map[Key][]string{}
 	var open []*part // possible ancestors of the current path, the outermost first
-	byPath := slices.SortedFunc(maps.Values(b.parts), func(x, y *part) int {
-		return slices.Compare(strings.Split(x.path, "/"), strings.Split(y.path, "/"))
-	})
+	byPath := slices.SortedFunc(slices.Values(b.onDisk), func(x, y *part) int { return comparePaths(x.path, y.path) })
 	for _, p := range byPath {
-		if p.path == "" {
-			continue
-		}
 		for len(open) > 0 && !isBelow(p.path, open[len(open)-1].path) {
 			open = open[:len(open)-1]
 		}
@@ -180,24 +189,40 @@ func (b *book) nest() {
 	}
 }
 
+// comparePaths orders paths name by name, so that all that is below a folder follows it.
+func comparePaths(x, y string) int {
+	for i := range min(len(x), len(y)) {
+		switch {
+		case x[i] == y[i]:
+		case x[i] == '/':
+			return -1
+		case y[i] == '/':
+			return 1
+		default:
+			return cmp.Compare(x[i], y[i])
+		}
+	}
+	return cmp.Compare(len(x), len(y))
+}
+
 func isBelow(path, above string) bool {
 	rest, ok := strings.CutPrefix(path, above)
 	return above == "/" || ok && strings.HasPrefix(rest, "/")
 }
 
-func (b *book) keys() []Key { return slices.SortedFunc(maps.Keys(b.parts), Key.compare) }
-
-// hintsWanted returns the owners for which it matters whether they have written.
-func (b *book) hintsWanted() []owner {
-	wanted := map[owner]bool{}
-	for _, p := range b.parts {
-		if p.path != "" && b.gateOpen(p) {
-			wanted[owner{p.key.Kind, p.key.ID}] = true
+// hintsWanted returns the owners for which it matters whether they have written: once after each
+// answer about a filesystem, however many measurements end in between.
+func (b *book) hintsWanted() (out []owner) {
+	if b.hinted {
+		return nil
+	}
+	b.hinted = true
+	for _, p := range b.onDisk {
+		if who := (owner{p.key.Kind, p.key.ID}); b.gateOpen(p) && (len(out) == 0 || out[len(out)-1] != who) {
+			out = append(out, who)
 		}
 	}
-	return slices.SortedFunc(maps.Keys(wanted), func(x, y owner) int {
-		return cmp.Or(cmp.Compare(x.Kind, y.Kind), cmp.Compare(x.ID, y.ID))
-	})
+	return out
 }
 
 func (b *book) hint(who owner, counter uint64, ok bool) {
@@ -213,9 +238,9 @@ func (b *book) hint(who owner, counter uint64, ok bool) {
 
 // measuring lists what is being measured, for messages.
 func (b *book) measuring() (out []string) {
-	for _, key := range b.keys() {
-		if len(b.parts[key].running) > 0 {
-			out = append(out, b.parts[key].path)
+	for _, p := range b.onDisk {
+		if len(p.running) > 0 {
+			out = append(out, p.path)
 		}
 	}
 	return out
@@ -223,10 +248,11 @@ func (b *book) measuring() (out []string) {
 
 // view makes a View of the present state.
 func (b *book) view(now time.Time, known map[FS][]Known) *View {
-	v := &View{At: now, Problem: b.problem, Entries: b.entries}
+	v := &View{At: now, Problem: b.problem, Entries: b.entries, Owners: slices.Grow([]OwnerView(nil), len(b.owners))}
 	byFS := map[FS][]held{}
-	for _, key := range b.keys() {
-		p := b.parts[key]
+	parts := make([]PartView, len(b.sorted)) // of all owners
+	for i, p := range b.sorted {
+		key := p.key
 		if n := len(v.Owners); n == 0 || v.Owners[n-1].Kind != key.Kind || v.Owners[n-1].ID != key.ID {
 			v.Owners = append(v.Owners, OwnerView{Kind: key.Kind, ID: key.ID})
 		}
@@ -240,7 +266,8 @@ func (b *book) view(now time.Time, known map[FS][]Known) *View {
 				pv.Measuring = began
 			}
 		}
-		o.Parts = append(o.Parts, pv)
+		parts[i] = pv
+		o.Parts = parts[i-len(o.Parts) : i+1 : i+1]
 		if p.fs != "" {
 			byFS[p.fs] = append(byFS[p.fs], held{key, p.figure})
 		}

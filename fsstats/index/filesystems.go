@@ -41,10 +41,9 @@ func (b *book) placeQuestions(now time.Time) (out []question) {
 	if b.placing {
 		return nil
 	}
-	for _, key := range b.keys() {
-		p := b.parts[key]
+	for _, p := range b.onDisk {
 		if p.lost && (p.placeAsked.IsZero() || now.Sub(p.placeAsked) >= placeEvery) {
-			out = append(out, question{path: p.path, key: key})
+			out = append(out, question{path: p.path, key: p.key})
 		}
 	}
 	b.placing = len(out) > 0
@@ -58,9 +57,8 @@ func (b *book) questions(now time.Time) (out []question) {
 	}
 	b.asked = now
 	best := map[FS]*part{}
-	for _, key := range b.keys() {
-		p := b.parts[key]
-		if p.path != "" && b.spaces[p.fs] != nil && (best[p.fs] == nil || p.betterToAsk(best[p.fs])) {
+	for _, p := range b.onDisk {
+		if b.spaces[p.fs] != nil && (best[p.fs] == nil || p.betterToAsk(best[p.fs])) {
 			best[p.fs] = p
 		}
 	}
@@ -80,6 +78,7 @@ func (p *part) betterToAsk(q *part) bool {
 
 // answer processes the answer to a question.
 func (b *book) answer(q question, got Space, err error, now time.Time) {
+	b.hinted = false
 	if q.fs == "" {
 		b.answerPlace(q, got, err, now)
 		return
@@ -116,7 +115,7 @@ const overdraft = 1 << 20
 // found nothing.
 func (b *book) weigh(fs FS) {
 	s, held := b.spaces[fs], int64(0)
-	for _, p := range b.parts {
+	for _, p := range b.sorted {
 		if p.fs == fs && p.figure != nil {
 			held += p.figure.Bytes
 		}
@@ -149,9 +148,12 @@ func (b *book) answerPlace(q question, got Space, err error, now time.Time) {
 	if p.gone || p.fs != "" && p.fs != got.FS {
 		p.stale, p.interval = true, b.opt.SuspectEvery // the path is another folder now
 	}
+	moved := p.fs != "" && p.fs != got.FS
 	p.lost, p.gone, p.fs, p.problem = false, false, got.FS, ""
 	b.noteSpace(got)
-	b.forgetSpaces()
+	if moved {
+		b.forgetSpaces()
+	}
 }
 
 // isGone notes that a part's folder does not exist.

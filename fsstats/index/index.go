@@ -218,7 +218,8 @@ type Options struct {
 	// written for half a minute and is now written again is then found at once, instead of by the
 	// next measurement. It must be quick. nil means that no such files are known.
 	Writing func(o Kind, id string) []string
-	// Known returns named parts of the unattributed usage of a filesystem, for reports.
+	// Known returns named parts of the unattributed usage of a filesystem, for reports. It is called
+	// by [Index.View], and must not call that.
 	Known func(fs FS) []Known
 
 	// Period is the time between two checks of the filesystems. Default 1 s.
@@ -227,7 +228,7 @@ type Options struct {
 	// 1 s; more for a large tree, by CorePercent.
 	HotEvery time.Duration
 	// ProveEvery is the time between two measurements of a part whose figures are updated in
-	// between, which is then done each HotEvery. Default 5 s.
+	// between, which is then done each HotEvery. Default 5 s; up to twice that for a large tree.
 	ProveEvery time.Duration
 	// MostFolders is how many directories are remembered for updates, of all trees together, at
 	// some 200 bytes each. Default 200 000; less than 0 means none.
@@ -352,7 +353,12 @@ type Index struct {
 	opt     Options
 	wake    chan struct{}
 	changed chan struct{}
-	newest  atomic.Pointer[View]
+
+	// viewing is held while a view is made.
+	viewing sync.Mutex
+	newest  *View // guarded by viewing
+	// outdated says that the book has changed since that view was made.
+	outdated atomic.Bool
 
 	mu   sync.Mutex
 	book *book // guarded by mu
@@ -376,8 +382,26 @@ func New(opt Options) (*Index, error) {
 	return x, nil
 }
 
-// View returns the newest view. It never waits.
-func (x *Index) View() *View { return x.newest.Load() }
+// View returns the newest view. It waits for no measurement. Views are made on request: there are
+// far more measurements than readers.
+func (x *Index) View() *View {
+	x.viewing.Lock()
+	defer x.viewing.Unlock()
+	if !x.outdated.Swap(false) {
+		return x.newest
+	}
+	x.mu.Lock()
+	filesystems := slices.Collect(maps.Keys(x.book.spaces))
+	x.mu.Unlock()
+	known := map[FS][]Known{}
+	for _, fs := range filesystems {
+		known[fs] = x.opt.Known(fs)
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.newest = x.book.view(time.Now(), known)
+	return x.newest
+}
 
 // Changed receives a value after a measurement has ended, successful or not. Several may be
 // combined into one value.
@@ -447,18 +471,8 @@ func (x *Index) Kick() {
 	}
 }
 
-func (x *Index) publish() {
-	x.mu.Lock()
-	filesystems := slices.Collect(maps.Keys(x.book.spaces))
-	x.mu.Unlock()
-	known := map[FS][]Known{}
-	for _, fs := range filesystems {
-		known[fs] = x.opt.Known(fs)
-	}
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	x.newest.Store(x.book.view(time.Now(), known))
-}
+// publish makes the book's state that of the next view.
+func (x *Index) publish() { x.outdated.Store(true) }
 
 // endGrace is how long Run waits for measurements after its context ended: one on a disk that hangs
 // can't be cancelled.

@@ -131,8 +131,11 @@ func TestManyGivenFiguresAreOneView(t *testing.T) {
 			{"one has gone", func() { all[7].Key.ID = "gone" }, 0},
 		} {
 			tc.change()
+			x.View()
 			views = 0
 			x.PutAll(all)
+			x.View()
+			x.View()
 			if views != tc.want {
 				t.Errorf("%s: %d views, want %d", tc.name, views, tc.want)
 			}

@@ -58,6 +58,7 @@ func (b *book) acceptUpdate(p *part, r result, now time.Time) {
 // show makes a result the part's figure, and keeps its memory.
 func (b *book) show(p *part, r result) {
 	f := r.figure
+	p.moving = p.figure != nil && (f.Bytes != p.figure.Bytes || f.Inodes != p.figure.Inodes)
 	p.memory, p.folders, p.seen = f.Memory, 0, r.job.writes
 	if p.memory != nil {
 		p.folders = p.memory.Folders()
@@ -74,7 +75,7 @@ func growth(before, after Figure) float64 {
 // accept replaces a part's figure.
 func (b *book) accept(p *part, r result, now time.Time) {
 	before, f := p.figure, r.figure
-	p.tried, p.writes = now, r.job.writes
+	p.tried, p.writes, p.cost = now, r.job.writes, f.Cost
 	if s := b.spaces[p.fs]; s != nil && s.overdrawn && before != nil {
 		p.doubt = min(2*p.doubt, b.opt.SuspectMax)
 	}

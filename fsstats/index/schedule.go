@@ -65,7 +65,7 @@ func (b *book) due(p *part) (urgency, bool) {
 		o := b.owners[owner{p.key.Kind, p.key.ID}]
 		switch {
 		case o != nil && o.known && o.writes > p.writes && p.memory != nil:
-			return urgency{p, hot, p.tried.Add(b.opt.ProveEvery)}, true
+			return urgency{p, hot, p.tried.Add(b.proveAfter(p))}, true
 		case o != nil && o.known && o.writes > p.writes:
 			return urgency{p, hot, p.tried.Add(b.opt.HotEvery)}, true
 		default:
@@ -73,6 +73,15 @@ func (b *book) due(p *part) (urgency, bool) {
 		}
 	}
 	return b.old(p), true
+}
+
+// proofRest is the time between two measurements of a part whose figure is updated in between, as a
+// multiple of what one costs.
+const proofRest = 150
+
+// proveAfter is that time: a large tree waits up to twice as long as a small one.
+func (b *book) proveAfter(p *part) time.Duration {
+	return min(max(proofRest*p.cost, b.opt.ProveEvery), 2*b.opt.ProveEvery)
 }
 
 // patience is the time from a part's last measurement to the next one as a suspect.
@@ -86,7 +95,12 @@ func (b *book) patience(p *part) time.Duration {
 // behind says from when on a figure has to be updated. ok is false if it does not have to be.
 func (b *book) behind(p *part) (u urgency, ok bool) {
 	o, s := b.owners[owner{p.key.Kind, p.key.ID}], b.spaces[p.fs]
-	if p.memory == nil || p.stale || o == nil || !o.known || o.writes <= p.seen || s.changed.Before(p.figure.Started) {
+	switch {
+	case p.memory == nil || p.stale:
+		return urgency{}, false
+	case p.moving: // it needs no hint, and is early enough that the figure never gets HotEvery old
+		return urgency{p, updating, p.updated.Add(b.opt.HotEvery * 9 / 10)}, true
+	case o == nil || !o.known || o.writes <= p.seen || s.changed.Before(p.figure.Started):
 		return urgency{}, false
 	}
 	return urgency{p, updating, p.updated.Add(b.opt.HotEvery)}, true
@@ -103,54 +117,66 @@ func (b *book) old(p *part) urgency {
 // longer than all of them may delays only its own filesystem.
 func (b *book) next(now time.Time) (jobs []job, wait time.Duration) {
 	wait = b.asked.Add(b.opt.Period).Sub(now)
-	var all []urgency
-	for _, p := range b.parts {
-		u, ok := b.due(p)
-		if !ok {
-			continue
-		}
-		all = append(all, u)
-		if u, ok := b.behind(p); ok {
-			all = append(all, u)
-		}
-		if u.why == suspect { // it may become old while it waits
-			all = append(all, b.old(p))
-		}
-	}
-	slices.SortFunc(all, b.compare)
-	type lane struct {
-		fs  FS
-		why reason
-	}
-	everywhere := lane{why: refresh}
-	laneOf := func(p *part, why reason, began time.Time) lane {
-		if why == refresh && now.Sub(began) <= b.opt.MaxAge/4 {
-			return everywhere
-		}
-		return lane{p.fs, why}
-	}
 	busy := map[lane]bool{}
-	for _, p := range b.parts {
+	for _, p := range b.onDisk {
 		for why, began := range p.running {
-			busy[laneOf(p, why, began)] = true
+			busy[b.laneOf(p, why, now.Sub(began))] = true
 		}
 	}
-	for _, u := range all {
-		if busy[laneOf(u.part, u.why, now)] || busy[lane{u.part.fs, u.why}] || u.part.isMeasured(u.why) {
-			continue
-		}
+	free := func(u urgency) bool {
+		return !busy[b.laneOf(u.part, u.why, 0)] && !busy[lane{u.part.fs, u.why}] && !u.part.isMeasured(u.why)
+	}
+	var due [refresh + 1][]urgency
+	consider := func(u urgency) {
 		at := u.at
 		if rest := b.rest[u.why]; at.Before(rest) {
 			at = rest
 		}
-		if at.After(now) {
-			wait = min(wait, at.Sub(now))
+		switch {
+		case !at.After(now):
+			due[u.why] = append(due[u.why], u)
+		case at.Sub(now) < wait && free(u):
+			wait = at.Sub(now)
+		}
+	}
+	for _, p := range b.onDisk {
+		u, ok := b.due(p)
+		if !ok {
 			continue
 		}
-		busy[laneOf(u.part, u.why, now)] = true
-		jobs = append(jobs, b.begin(u, now))
+		consider(u)
+		if u, ok := b.behind(p); ok {
+			consider(u)
+		}
+		if u.why == suspect { // it may become old while it waits
+			consider(b.old(p))
+		}
+	}
+	for _, list := range due {
+		for { // once for each filesystem
+			if list = slices.DeleteFunc(list, func(u urgency) bool { return !free(u) }); len(list) == 0 {
+				break
+			}
+			u := slices.MinFunc(list, b.compare)
+			busy[b.laneOf(u.part, u.why, 0)] = true
+			jobs = append(jobs, b.begin(u, now))
+		}
 	}
 	return jobs, max(wait, time.Millisecond)
+}
+
+// lane is where one measurement runs at a time.
+type lane struct {
+	fs  FS
+	why reason
+}
+
+// laneOf is the lane of a measurement that has run for some time.
+func (b *book) laneOf(p *part, why reason, took time.Duration) lane {
+	if why == refresh && took <= b.opt.MaxAge/4 {
+		return lane{why: refresh}
+	}
+	return lane{p.fs, why}
 }
 
 // isMeasured says whether a part is being measured for a reason, or for another one that is as
@@ -217,7 +243,7 @@ func (b *book) begin(u urgency, now time.Time) job {
 // been written for long is dropped.
 func (b *book) roomFor(p *part, now time.Time) int {
 	room := b.opt.MostFolders
-	for _, other := range b.parts {
+	for _, other := range b.onDisk {
 		if other == p || other.memory == nil {
 			continue
 		}
@@ -233,8 +259,8 @@ func (b *book) roomFor(p *part, now time.Time) int {
 // refreshPace is how many entries per second it takes to measure all parts in a quarter of MaxAge.
 func (b *book) refreshPace() int {
 	inodes := int64(0)
-	for _, p := range b.parts {
-		if p.path != "" && p.figure != nil {
+	for _, p := range b.onDisk {
+		if p.figure != nil {
 			inodes += p.figure.Inodes
 		}
 	}

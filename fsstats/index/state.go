@@ -135,9 +135,9 @@ func (x *Index) save() error {
 	}
 	s := state{Version: stateVersion, SavedAt: time.Now()}
 	x.mu.Lock()
-	for _, key := range x.book.keys() {
-		if p := x.book.parts[key]; p.figure != nil && !p.stale && !p.figure.Partial {
-			s.Parts = append(s.Parts, keptPart{Key: key, Path: p.path, FS: p.fs, Figure: *p.figure, Interval: p.interval})
+	for _, p := range x.book.sorted {
+		if p.figure != nil && !p.stale && !p.figure.Partial {
+			s.Parts = append(s.Parts, keptPart{Key: p.key, Path: p.path, FS: p.fs, Figure: *p.figure, Interval: p.interval})
 		}
 	}
 	// Figures whose owners have not appeared yet may be needed after the next start, if that comes
