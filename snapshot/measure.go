@@ -17,8 +17,9 @@ import (
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
-// usageCalls is how many calls for the usage of a layer run at a time.
-const usageCalls = 4
+// usageCalls is how many calls for the usage of a layer run at a time. Calls that are sent
+// together share their system calls, which are most of their cost.
+const usageCalls = 32
 
 // DeviceOf returns the device, "major:minor", of the filesystem that has a path.
 type DeviceOf func(path string) (string, error)

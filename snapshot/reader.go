@@ -23,7 +23,7 @@ const (
 	// views and changed labels have none (CTD-92).
 	resyncAfter = 10 * time.Minute
 	// documentReads is how many documents are read concurrently.
-	documentReads = 4
+	documentReads = 32
 	// maxLevels is how deep documents are followed: indexes in indexes, a
 	// manifest, a configuration.
 	maxLevels = 8
