@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/history"
 	"github.com/cleave-cri/cleave/agent/wait"
@@ -45,9 +46,9 @@ func newHistoryBook() *historyBook {
 	return &historyBook{events: make(chan explain.Event, queuedEvents), early: make(chan struct{}, 1)}
 }
 
-// note queues a deletion or an eviction. It does not block.
+// note queues a deletion, an eviction, or a change of the pause. It does not block.
 func (b *historyBook) note(e explain.Event) {
-	if !e.Marked() {
+	if !e.Marked() && e.What != evict.EventPause {
 		return
 	}
 	b.remember(e)

@@ -146,7 +146,7 @@ func (t *explainer) reclaimed() {
 		t.say("Nothing can be reclaimed on that filesystem.") // REC-8
 	}
 	for _, s := range t.r.Steps {
-		if len(s.Items) == 0 {
+		if len(s.Items) == 0 || len(t.only) > 0 { // a question about a pod needs no list of images
 			t.say("Reclaim of %s.", stepText(s))
 		} else {
 			t.say("Reclaim of %s: %s.", stepText(s), items(s.Items))

@@ -105,7 +105,11 @@ func Events(r record.Record) (out []Event) {
 		out = append(out, Event{At: r.Input.Now, What: string(d.Outcome), Text: situation(r) + spared(r), Rule: d.Rule})
 	}
 	for _, s := range r.Steps {
-		add(r.Input.Now, "reclaimed", stepText(s))
+		text := stepText(s)
+		if i := slices.IndexFunc(s.Items, func(i record.Item) bool { return i.Error != "" }); i >= 0 {
+			text += ": " + s.Items[i].Error
+		}
+		add(r.Input.Now, "reclaimed", text)
 		for _, i := range s.Items {
 			if i.ActualBytes != nil {
 				out[len(out)-1].Deleted++

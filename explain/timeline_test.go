@@ -60,7 +60,7 @@ func TestTimeline(t *testing.T) {
 	}
 	for _, want := range []string{
 		"2026-05-01T11:00:00Z  collected  unused images, on request\n",
-		"                      reclaimed  " + string(engine.UnusedImages) + ": 1 of 2 deleted, 1.0Mi freed, 2.0Mi expected, 1 failed\n",
+		"                      reclaimed  " + string(engine.UnusedImages) + ": 1 of 2 deleted, 1.0Mi freed, 2.0Mi expected, 1 failed: it is in use\n",
 		"2026-05-01T12:00:00Z  pressure   nodefs.available",
 		"                      reclaimed  " + string(engine.DeadContainers) + ": nothing to delete\n",
 		"2026-05-01T12:00:01Z  evicted    shop/web for nodefs.available, used 3.0Gi\n",

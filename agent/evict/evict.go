@@ -92,7 +92,7 @@ type Options struct {
 	Locked bool
 	// Began is when this process started.
 	Began time.Time
-	// OnAction, unless nil, gets the events of each pass that acted. It must not block.
+	// OnAction, unless nil, gets the events of each pass that acted, and of pauses. It must not block.
 	OnAction func(explain.Event)
 	// Verdict words the events for the cluster. It must not block.
 	Verdict Verdict

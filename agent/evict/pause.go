@@ -16,11 +16,15 @@ import (
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/agent/statelock"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/kube"
 )
 
 // pathPause begins and ends a pause: a [PauseRequest], answered with a [Paused].
 const pathPause = "/v1/pause"
+
+// EventPause is the kind of event that begins or ends a pause.
+const EventPause = "pause"
 
 // markWait is how long after the start nothing is deleted because the node's pause marks are not
 // known yet.
@@ -95,6 +99,18 @@ func (d *Evictor) changePauses(change func(*pauses)) {
 	}
 }
 
+// notePause adds the present state to the timeline.
+func (d *Evictor) notePause() {
+	if d.onAction == nil {
+		return
+	}
+	text := "ended: reclaim and evictions go on"
+	if why := d.pause.Why(); why != "" {
+		text = "nothing is deleted or evicted: paused " + why
+	}
+	d.onAction(explain.Event{At: time.Now(), What: EventPause, Text: text})
+}
+
 // keepPauses saves the requests for a pause.
 func (d *Evictor) keepPauses() error {
 	d.keeping.Lock() // the last write has to be the latest state
@@ -110,6 +126,7 @@ func (d *Evictor) pauseAsked(_ context.Context, r PauseRequest) (any, error) {
 	if d == nil {
 		return nil, errNoReclaim
 	}
+	before := d.pause.Why()
 	d.changePauses(func(p *pauses) {
 		p.told, p.lost = true, ""
 		switch now := time.Now(); {
@@ -120,6 +137,9 @@ func (d *Evictor) pauseAsked(_ context.Context, r PauseRequest) (any, error) {
 		}
 	})
 	out := Paused{Asked: r.Pause, Why: d.pause.Why()}
+	if out.Why != before {
+		d.notePause()
+	}
 	if err := d.keepPauses(); err != nil {
 		out.Problem = err.Error()
 	}
@@ -152,6 +172,7 @@ func (d *Evictor) followMarks(ctx context.Context, client *kube.Client) {
 		if !changed {
 			return
 		}
+		d.notePause()
 		if err := d.keepPauses(); err != nil {
 			d.log.Warn("the node's pause mark is not saved and ends with the next restart", zap.Error(err))
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/evict/loop"
 	"github.com/cleave-cri/cleave/agent/evict/memory"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/explain"
 )
 
 // An operator's request is saved before it is answered, and a pause by the node's mark stays when
@@ -17,6 +18,13 @@ func TestPauseAndResume(t *testing.T) {
 	d, _, _ := deciding(oneDisk())
 	d.cfg.StateDir = t.TempDir()
 	d.loop = loop.New(loop.Parts{Pause: &d.pause})
+	var events []string
+	d.onAction = func(e explain.Event) { events = append(events, e.Text) }
+	defer func() {
+		if len(events) != 2 || !strings.Contains(events[0], "cleave pause") || !strings.HasSuffix(events[1], "paused by the label x") {
+			t.Errorf("the timeline has %q, want the two requests that changed something", events)
+		}
+	}()
 	for _, tc := range []struct {
 		pause bool
 		mark  string

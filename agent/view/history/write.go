@@ -77,7 +77,7 @@ func Open(stateDir string) (_ *Writer, lost string, err error) {
 	err = r.each(f, func(number int64, packed []byte) {
 		if e := (explain.Event{}); w.codec.decode(packed, &e) {
 			w.events[number%r.slots], w.next = e.Key(), max(w.next, number+1)
-			if e.What != "started" && !e.At.Before(w.last.At) {
+			if (e.What == "evicted" || e.Deleted > 0) && !e.At.Before(w.last.At) {
 				w.last = e
 			}
 		}
