@@ -59,11 +59,15 @@ func BenchmarkDecision(b *testing.B) {
 	list, users := imagesOfANode()
 	known, _ := garbage.Images(nil).Look(list, users, start.Add(-time.Hour), start.Add(-time.Hour))
 	b.ReportAllocs()
+	var pods time.Duration
 	for b.Loop() {
+		began := time.Now()
 		config.Sync(state, in)
+		pods += time.Since(began)
 		known, inUse := known.Look(list, users, start, start)
 		if plan := (garbage.ImagePolicy{}).ForSpace(known.Unused(inUse), 187_500, start); len(plan.Remove) < 100 {
 			b.Fatal(len(plan.Remove))
 		}
 	}
+	b.ReportMetric(float64(pods)/float64(b.N), "ns-for-pods")
 }

@@ -50,7 +50,7 @@ func (c Config) emptyDirOver(pod *Pod, st *PodStats) *Eviction {
 			if s.Name != v.Name {
 				continue
 			}
-			if s.UsedBytes != nil && quantity(signed(*s.UsedBytes)).Cmp(*v.SizeLimit) > 0 {
+			if s.UsedBytes != nil && v.SizeLimit.CmpInt64(signed(*s.UsedBytes)) < 0 {
 				return &Eviction{Cause: EmptyDirLimit, Subject: v.Name, Limit: *v.SizeLimit}
 			}
 			break
@@ -63,7 +63,7 @@ func (c Config) emptyDirOver(pod *Pod, st *PodStats) *Eviction {
 // declared limit of 0 is a limit (LSE-8).
 func podOver(pod *Pod, st *PodStats) *Eviction {
 	limit := pod.limit()
-	if !limit.given || limit.q.Cmp(*quantity(st.EphemeralStorage.usedBytes())) >= 0 {
+	if !limit.given || limit.q.CmpInt64(st.EphemeralStorage.usedBytes()) >= 0 {
 		return nil
 	}
 	return &Eviction{Cause: PodLimit, Limit: limit.q}

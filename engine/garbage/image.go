@@ -275,14 +275,14 @@ func (p ImagePolicy) ForSpace(unused []Image, needBytes int64, began time.Time) 
 func (p ImagePolicy) plan(unused []Image, needBytes int64, began time.Time, gain func(Image) int64) ImagePlan {
 	plan := ImagePlan{NeedBytes: needBytes, Remove: make([]Image, 0, len(unused)), GainBytes: make([]int64, 0, len(unused))}
 	freed, enough := int64(0), p.Options.NoNeedNoRemoval && needBytes <= 0
-	for _, image := range unused {
+	for i, image := range unused {
 		switch {
 		case !image.LastUsed.Before(began):
 			continue // a container was seen to use it since
 		case began.Sub(image.FirstSeen) < p.MinAge:
 			plan.Young = append(plan.Young, image)
 		case enough:
-			plan.Reserve = append(plan.Reserve, image)
+			plan.Reserve = append(slices.Grow(plan.Reserve, len(unused)-i), image)
 		default:
 			g := gain(image)
 			plan.Remove = append(plan.Remove, image)
