@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 )
 
@@ -19,7 +18,7 @@ const demoMark = "demo"
 
 // keepRunning leaves everything as it is and prints how to use it.
 func (d *demo) keepRunning(ctx context.Context) error {
-	crictl, err := bin.Path(ctx, "crictl")
+	crictl, err := crictlProgram(ctx)
 	if err != nil {
 		return errors.Join(err, d.close(ctx))
 	}

@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/node"
@@ -21,7 +20,7 @@ const (
 // startNode makes a node of layout split: image layers and containerd's root on one filesystem,
 // containers' writes with the kubelet's folder and the pods' logs on another.
 func (d *demo) startNode(ctx context.Context, cleave string) error {
-	peers, err := bin.Get(ctx, d.progress.out, "containerd", "shim")
+	peers, err := d.runtimePrograms(ctx)
 	if err != nil {
 		return err
 	}

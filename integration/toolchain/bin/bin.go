@@ -9,7 +9,6 @@
 package bin
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -22,6 +21,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 	"time"
 
@@ -188,17 +188,18 @@ func ensure(ctx context.Context, progress io.Writer, root, dir string, g group, 
 	}
 	say := announce(progress, g, version, todo)
 	if len(plain) > 0 {
-		args := append([]string{"build"}, buildArgs(tmp+string(filepath.Separator), flags)...)
+		var packages []string
 		for _, b := range plain {
-			args = append(args, b.pkg)
+			packages = append(packages, b.pkg)
 		}
-		if err := goTool(ctx, progress, moduleDir(root, g), say, args, env...); err != nil {
+		args := slices.Concat([]string{"build", "-v"}, buildArgs(tmp+string(filepath.Separator), flags), packages)
+		if err := goTool(ctx, moduleDir(root, g), say, toCompile(ctx, moduleDir(root, g), say, packages, env), args, env...); err != nil {
 			return err
 		}
 	}
 	for _, b := range tests {
 		args := append([]string{"test", "-c"}, buildArgs(filepath.Join(tmp, b.name), flags)...)
-		if err := goTool(ctx, progress, moduleDir(root, g), say, append(args, b.pkg)); err != nil {
+		if err := goTool(ctx, moduleDir(root, g), say, nil, append(args, b.pkg)); err != nil {
 			return err
 		}
 	}
@@ -268,14 +269,14 @@ func announce(progress io.Writer, g group, version string, todo []binary) func(s
 	}
 	what := strings.Join(names, ", ")
 	start := time.Now()
-	fmt.Fprintf(progress, "toolchain: building %s %s from Go modules; about %s the first time on two cores, then it is cached\n", what, version, cold)
+	fmt.Fprintf(progress, "toolchain: building %s %s from Go modules; about %s the first time on two fast cores, then it is cached\n", what, version, cold)
 	return func(state string) {
 		fmt.Fprintf(progress, "toolchain: %s %s, %s\n", what, state, time.Since(start).Round(time.Second))
 	}
 }
 
-// goTool runs the go command in a module's folder, and shows its output only when it fails.
-func goTool(ctx context.Context, progress io.Writer, dir string, say func(string), args []string, env ...string) error {
+// goCommand is the go command in a module's folder.
+func goCommand(ctx context.Context, dir string, args, env []string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir = dir
 	// GOFLAGS and GOWORK of the caller must not change what is built. A peer that needs a newer Go
@@ -284,8 +285,31 @@ func goTool(ctx context.Context, progress io.Writer, dir string, say func(string
 	cmd.Env = append(cmd.Env, env...)
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	cmd.WaitDelay = 10 * time.Second
-	var output bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &output, &output
+	return cmd
+}
+
+// toCompile returns the bytes of source of each package that a build has to compile, and fetches
+// their modules. Errors are left to the build.
+func toCompile(ctx context.Context, dir string, say func(string), packages, env []string) map[string]int64 {
+	const format = `{{if .Stale}}{{range .GoFiles}}{{$.ImportPath}}	{{$.Dir}}/{{.}}{{"\n"}}{{end}}{{end}}`
+	say("fetching sources")
+	out, _ := goCommand(ctx, dir, append([]string{"list", "-mod=readonly", "-buildvcs=false", "-deps", "-f", format}, packages...), env).Output() //nolint:errcheck // see above
+	sizes := map[string]int64{}
+	for line := range strings.Lines(string(out)) {
+		name, file, _ := strings.Cut(strings.TrimSpace(line), "\t")
+		if info, err := os.Stat(file); err == nil {
+			sizes[name] += info.Size()
+		}
+	}
+	return sizes
+}
+
+// goTool runs the go command in a module's folder, and shows its output only when it fails. sizes
+// are the result of toCompile if args have -v, else nil.
+func goTool(ctx context.Context, dir string, say func(string), sizes map[string]int64, args []string, env ...string) error {
+	cmd := goCommand(ctx, dir, args, env)
+	output, began := &buildOutput{sizes: sizes}, time.Now()
+	cmd.Stdout, cmd.Stderr = output, output
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("run the go command: %w; Go must be in PATH", err)
 	}
@@ -302,9 +326,9 @@ func goTool(ctx context.Context, progress io.Writer, dir string, say func(string
 			if ctx.Err() != nil {
 				err = ctx.Err()
 			}
-			return fmt.Errorf("go %s in %s: %w\n%s", strings.Join(args, " "), dir, err, strings.TrimSpace(output.String()))
+			return fmt.Errorf("go %s in %s: %w\n%s", strings.Join(args, " "), dir, err, output.messages())
 		case <-tick.C:
-			say("still building")
+			say(output.state(time.Since(began)))
 		}
 	}
 }

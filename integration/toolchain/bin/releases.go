@@ -77,7 +77,7 @@ func Release(ctx context.Context, progress io.Writer, commit string) (_ string, 
 	say := announce(progress, group{}, commit, []binary{{name: "cleave", cold: time.Minute}})
 	// In a folder of its own, so that a half-written file is never mistaken for the program.
 	built := filepath.Join(sources, "built")
-	if err := goTool(ctx, progress, sources, say, append(append([]string{"build"}, buildArgs(built, []string{"-X main.version=" + commit})...), "./cmd/cleave")); err != nil {
+	if err := goTool(ctx, sources, say, nil, append(append([]string{"build"}, buildArgs(built, []string{"-X main.version=" + commit})...), "./cmd/cleave")); err != nil {
 		return "", err
 	}
 	if err := os.Rename(built, program); err != nil {

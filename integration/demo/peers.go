@@ -1,0 +1,55 @@
+package main
+
+import (
+	"context"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+
+	"github.com/cleave-cri/cleave/integration/toolchain/bin"
+)
+
+// oldestMinor is the oldest containerd 2 that shares nothing with one that runs on the machine: the
+// shims of older ones have their sockets in a fixed folder.
+const oldestMinor = 3
+
+var containerdVersion = regexp.MustCompile(`\sv?2\.(\d+)\.\S+`)
+
+// runtimePrograms returns containerd and its shim: the machine's if they serve, else the toolchain's.
+func (d *demo) runtimePrograms(ctx context.Context) ([]string, error) {
+	if programs := installedRuntime(ctx); programs != nil {
+		d.progress.step("using %s", programs[0])
+		return programs, nil
+	}
+	return bin.Get(ctx, d.progress.out, "containerd", "shim")
+}
+
+// installedRuntime is the containerd in PATH and the shim beside it; nil if one is missing or too old.
+func installedRuntime(ctx context.Context) []string {
+	containerd, err := exec.LookPath("containerd")
+	if err != nil {
+		return nil
+	}
+	programs := []string{containerd, filepath.Join(filepath.Dir(containerd), "containerd-shim-runc-v2")}
+	if _, err := exec.LookPath(programs[1]); err != nil {
+		return nil
+	}
+	out, err := exec.CommandContext(ctx, containerd, "--version").Output() //nolint:gosec // the user's PATH
+	found := containerdVersion.FindSubmatch(out)
+	if err != nil || found == nil {
+		return nil
+	}
+	if minor, err := strconv.Atoi(string(found[1])); err != nil || minor < oldestMinor {
+		return nil
+	}
+	return programs
+}
+
+// crictlProgram is the machine's crictl, or else the toolchain's.
+func crictlProgram(ctx context.Context) (string, error) {
+	if path, err := exec.LookPath("crictl"); err == nil {
+		return path, nil
+	}
+	return bin.Path(ctx, "crictl")
+}
