@@ -8,8 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/engine/garbage"
@@ -79,9 +77,9 @@ type Images struct {
 	mu sync.Mutex
 	// refused are the images that turned out to be undeletable just before their deletion, by ID.
 	refused map[string]refusal // guarded by mu
-	// volumes are the images that are mounted into a container, by its ID: they do not change
-	// during its life.
-	volumes map[string][]string // guarded by mu
+
+	// volumes are the images that are mounted into containers.
+	volumes mountCache
 }
 
 // refusedFor is how long an image is not picked again after it turned out to be undeletable: the
@@ -209,61 +207,26 @@ func (x *Images) users(ctx context.Context) ([]garbage.ImageUser, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list containers: %w", err)
 	}
-	var users []garbage.ImageUser
-	alive := map[string]bool{}
-	for _, c := range answer.GetContainers() {
-		alive[c.GetId()] = true
-		volumes, err := x.volumesOf(ctx, c.GetId())
-		if err != nil {
-			return nil, err
-		}
-		for _, name := range []string{c.GetImageId(), c.GetImageRef(), c.GetImage().GetImage()} {
-			if name != "" {
-				users = append(users, garbage.ImageUser{ImageID: name, Volumes: slices.Clone(volumes)})
-			}
-		}
+	volumes, err := x.volumes.of(ctx, x.Runtime, answer.GetContainers(), mountedImage)
+	if err != nil {
+		return nil, err
 	}
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	for id := range x.volumes {
-		if !alive[id] {
-			delete(x.volumes, id)
+	var users []garbage.ImageUser
+	for _, c := range answer.GetContainers() {
+		for _, name := range nonEmpty(c.GetImageId(), c.GetImageRef(), c.GetImage().GetImage()) {
+			users = append(users, garbage.ImageUser{ImageID: name, Volumes: slices.Clone(volumes[c.GetId()])})
 		}
 	}
 	return users, nil
 }
 
-func (x *Images) volumesOf(ctx context.Context, container string) ([]string, error) {
-	x.mu.Lock()
-	known, ok := x.volumes[container]
-	x.mu.Unlock()
-	if ok {
-		return known, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
-	answer, err := x.Runtime.ContainerStatus(ctx, &runtimeapi.ContainerStatusRequest{ContainerId: container})
-	if status.Code(err) == codes.NotFound {
-		return nil, nil // removed meanwhile
-	}
-	if err != nil {
-		return nil, fmt.Errorf("get the status of container %s: %w", container, err)
-	}
-	images := []string{}
-	for _, m := range answer.GetStatus().GetMounts() {
-		for _, name := range []string{m.GetImage().GetImage(), m.GetImage().GetImageRef()} {
-			if name != "" {
-				images = append(images, name)
-			}
-		}
-	}
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.volumes == nil {
-		x.volumes = map[string][]string{}
-	}
-	x.volumes[container] = images
-	return images, nil
+// mountedImage are the names of the image in a mount, if it is one.
+func mountedImage(m *runtimeapi.Mount) []string {
+	return nonEmpty(m.GetImage().GetImage(), m.GetImage().GetImageRef())
+}
+
+func nonEmpty(names ...string) []string {
+	return slices.DeleteFunc(names, func(name string) bool { return name == "" })
 }
 
 // Check checks whether a step could be carried out now, and deletes nothing.

@@ -10,8 +10,6 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/agent/page"
@@ -37,9 +35,8 @@ type Messages struct {
 	// Pace is called before each deletion, and may wait; nil for no limit.
 	Pace func(ctx context.Context) error
 
-	// mounts are the messages that each container has mounted, by its ID. They do not change during
-	// its life.
-	mounts map[string][]string
+	// mounts are the messages that containers have mounted.
+	mounts mountCache
 }
 
 // messageUsers is what the runtime lists.
@@ -130,32 +127,26 @@ func (x *Messages) users(ctx context.Context) (*messageUsers, error) {
 	if err != nil {
 		return nil, err
 	}
+	mounts, err := x.mounts.of(ctx, x.Runtime, containers, mountedMessage)
+	if err != nil {
+		return nil, err
+	}
 	users := &messageUsers{pods: pods, mounted: map[string]bool{}}
-	mounts := make(map[string][]string, len(containers))
-	for _, c := range containers {
-		known, ok := x.mounts[c.GetId()]
-		if !ok {
-			answer, err := x.Runtime.ContainerStatus(ctx, &runtimeapi.ContainerStatusRequest{ContainerId: c.GetId()})
-			if status.Code(err) == codes.NotFound {
-				continue // removed meanwhile
-			}
-			if err != nil {
-				return nil, fmt.Errorf("get the status of container %s: %w", c.GetId(), err)
-			}
-			for _, m := range answer.GetStatus().GetMounts() {
-				// By the end of the path: the kubelet's folder may have several names.
-				if parts := strings.Split(path.Clean(m.GetHostPath()), "/"); len(parts) >= 4 && isMessage(parts[len(parts)-1]) {
-					known = append(known, path.Join(parts[len(parts)-4:]...))
-				}
-			}
-		}
-		mounts[c.GetId()] = known
-		for _, name := range known {
+	for _, names := range mounts {
+		for _, name := range names {
 			users.mounted[name] = true
 		}
 	}
-	x.mounts = mounts
 	return users, nil
+}
+
+// mountedMessage is the message in a mount, if it is one, by the end of its path: the kubelet's
+// folder may have several names.
+func mountedMessage(m *runtimeapi.Mount) []string {
+	if parts := strings.Split(path.Clean(m.GetHostPath()), "/"); len(parts) >= 4 && isMessage(parts[len(parts)-1]) {
+		return []string{path.Join(parts[len(parts)-4:]...)}
+	}
+	return nil
 }
 
 // messageFolders lists the folder of each container. What can't be read is left out.
