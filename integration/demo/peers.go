@@ -4,17 +4,10 @@ import (
 	"context"
 	"os/exec"
 	"path/filepath"
-	"regexp"
-	"strconv"
 
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
+	"github.com/cleave-cri/cleave/lab/runtime"
 )
-
-// oldestMinor is the oldest containerd 2 that shares nothing with one that runs on the machine: the
-// shims of older ones have their sockets in a fixed folder.
-const oldestMinor = 3
-
-var containerdVersion = regexp.MustCompile(`\sv?2\.(\d+)\.\S+`)
 
 // runtimePrograms returns containerd and its shim: the machine's if they serve, else the toolchain's.
 func (d *demo) runtimePrograms(ctx context.Context) ([]string, error) {
@@ -35,12 +28,7 @@ func installedRuntime(ctx context.Context) []string {
 	if _, err := exec.LookPath(programs[1]); err != nil {
 		return nil
 	}
-	out, err := exec.CommandContext(ctx, containerd, "--version").Output() //nolint:gosec // the user's PATH
-	found := containerdVersion.FindSubmatch(out)
-	if err != nil || found == nil {
-		return nil
-	}
-	if minor, err := strconv.Atoi(string(found[1])); err != nil || minor < oldestMinor {
+	if runtime.CheckVersion(ctx, containerd) != nil {
 		return nil
 	}
 	return programs

@@ -93,12 +93,12 @@ func Start(ctx context.Context, run *cleanup.Run, s *scenario.Scenario, o Option
 		o.Step = func(string, ...any) {}
 	}
 	st := &Node{Scenario: s, Images: map[string]string{}, Mode: o.Mode, Profile: o.Profile, o: o, run: run}
-	if err := room(run.Dir(), s); err != nil {
+	if err := errors.Join(room(run.Dir(), s), runtime.CheckVersion(ctx, o.Programs.Containerd)); err != nil {
 		return nil, err
 	}
 	options := node.Options{
 		Containerd: o.Programs.Containerd, Shim: o.Programs.Shim, Cleave: o.Programs.Cleave, Lean: true,
-		Disks: st.disks(), Configure: st.configure, Runtime: st.runtime, Before: st.setUpNamespaces,
+		Disks: st.disks(), Configure: st.configure, Runtime: st.runtime, Before: st.fill,
 	}
 	if st.split() {
 		options.Split = &node.SplitOptions{Images: s.Layout.ImageFS, Containers: s.Layout.ContainerFS}
@@ -188,9 +188,9 @@ func (n *Node) runtime(o *runtime.Options, disks map[string]*disk.Disk) {
 	}
 }
 
-// setUpNamespaces fills the node before cleave runs: used space, images, the fake kubelet, and what
+// fill fills the node before cleave runs: used space, images, the fake kubelet, and what
 // cleave would know of images from an earlier run.
-func (n *Node) setUpNamespaces(ctx context.Context, started *node.Node) error {
+func (n *Node) fill(ctx context.Context, started *node.Node) error {
 	n.Node = started
 	for _, f := range n.Scenario.Filesystems {
 		if err := occupy(ctx, n.Disks[f.Name].Path(), f); err != nil {
