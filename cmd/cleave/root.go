@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -49,6 +50,8 @@ type settings struct {
 	path  string
 	flags *pflag.FlagSet
 	over  config.Config
+	// ofMachine says that the command changes the machine, also in the shell of a lab.
+	ofMachine bool
 }
 
 // settingsFlags adds the flags of a command that uses the configuration: --config, and the named
@@ -73,10 +76,14 @@ func settingsFlags(cmd *cobra.Command, names ...string) *settings {
 }
 
 // load returns the effective configuration: the file, or the defaults if none is named and none is
-// at the usual path, overridden by flags.
+// at the usual path, overridden by flags. In the shell of a lab the lab's file counts as named.
 func (s *settings) load() (config.Config, error) {
-	cfg, err := config.Load(s.path)
-	if errors.Is(err, config.ErrMissing) && !s.flags.Changed("config") {
+	path, named := s.path, s.flags.Changed("config")
+	if lab := os.Getenv("CLEAVE_CONFIG"); lab != "" && os.Getenv("CLEAVE_LAB") != "" && !named && !s.ofMachine {
+		path, named = lab, true
+	}
+	cfg, err := config.Load(path)
+	if errors.Is(err, config.ErrMissing) && !named {
 		cfg, err = config.Default(), nil
 	}
 	if errors.Is(err, config.ErrMissing) {

@@ -27,6 +27,7 @@ there are files that the snapshotter did not create.`,
 		Args: cobra.NoArgs,
 	}
 	s := settingsFlags(cmd, onlyConfig)
+	s.ofMachine = true
 	cmd.Flags().BoolVar(&yes, "yes", false, "run the steps instead of only showing them")
 	cmd.Flags().BoolVar(&purge, "purge", false, "also delete the split snapshotter's files and database")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {

@@ -124,7 +124,7 @@ func elsewhere() map[string][2]string {
 		"cleave lab run --kubelet --mode crio --against-sim docs/lab/greedy-split.yaml":       {played, `"greedy-split", crio`},
 		"cleave lab run --kubelet --mode crio --profile kubelet docs/lab/kubelet-evicts.yaml": {played, `"kubelet-evicts", append(`},
 		"cleave lab up --layout split --size 1Gi --images-size 2Gi":                           {use, `"up", "--layout"`},
-		`cleave lab shell -- sh -c 'cleave status --control "$CLEAVE_CONTROL"'`:               {use, `cleave status --control "$CLEAVE_CONTROL"`},
+		"cleave lab shell -- cleave status":                                                   {use, "cleave status &&"},
 
 		"cleave view":                                          {"agent/view/live/live_test.go", "ServeSocket"},
 		"cleave view --address localhost:8080":                 {page, `"--address"`},
@@ -145,6 +145,7 @@ mkdir -p /etc/cleave /var/lib/cleave
 cp "$CLEAVE_CONFIG" /etc/cleave/config.yaml
 mount --bind "$CLEAVE_LAB/cleave/state" /var/lib/cleave
 mount -t tmpfs tmpfs /mnt
+unset CLEAVE_CONFIG
 exec sh -c "$1"`
 
 // Every command line of the documentation is run by a test: here, on a node where a pod was

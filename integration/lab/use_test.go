@@ -34,7 +34,7 @@ func TestUpAndDown(t *testing.T) {
 			t.Errorf("ls: %d: no %q in %s", code, want, out)
 		}
 	}
-	out, code = l.run(t, "shell", "--", "sh", "-c", `cleave status --control "$CLEAVE_CONTROL" && ctr -n k8s.io images ls -q && echo "$CONTAINER_RUNTIME_ENDPOINT"`)
+	out, code = l.run(t, "shell", "--", "sh", "-c", `cleave status && ctr -n k8s.io images ls -q && echo "$CONTAINER_RUNTIME_ENDPOINT"`)
 	for _, want := range []string{"Layout: separate", "registry.lab/app:1", "cleave.sock"} {
 		if code != 0 || !strings.Contains(out, want) {
 			t.Errorf("shell: %d: no %q in %s", code, want, out)
