@@ -13,6 +13,8 @@ import (
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/cleave-cri/cleave/agent/observe/owners"
 	"github.com/cleave-cri/cleave/fsstats"
 )
@@ -143,13 +145,15 @@ const mostFolders = 20_000
 // foldersIn lists the folders in a folder by name, without following symlinks; a missing folder has
 // none. Filesystems mounted in it are not touched.
 func foldersIn(path string) (names []string, err error) {
-	dir, err := os.Open(path)
+	// os.Open would try to poll it, with five more system calls.
+	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, err
+		return nil, &fs.PathError{Op: "open", Path: path, Err: err}
 	}
+	dir := os.NewFile(uintptr(fd), path)
 	defer dir.Close() //nolint:errcheck // only read
 	for {
 		entries, err := dir.ReadDir(1000)
