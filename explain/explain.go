@@ -283,7 +283,7 @@ func (t *explainer) usage(r engine.Ranked) string {
 	case !r.Measured:
 		return "an unknown amount"
 	case s.Resource() == engine.Inodes && request > 0: // RANK-16
-		return fmt.Sprintf("%s (the kubelet subtracts its request of %s from that number)", used, size(request))
+		return fmt.Sprintf("%s (the kubelet subtracts its request of %s, in bytes, from this count, so it ranks lower)", used, size(request))
 	case s.Resource() == engine.Inodes, s.Resource() == engine.PIDs:
 		return used
 	case request == 0:

@@ -354,7 +354,7 @@ func sentence(events []sim.Event) string {
 	case sim.NotRemoved:
 		return fmt.Sprintf("could not delete %s: %s", who, e.Detail)
 	case sim.PodEvicted:
-		return fmt.Sprintf("evicts %s because of %s: %s", who, e.Detail, size)
+		return fmt.Sprintf("evicts %s because of %s; it has %s", who, e.Detail, size)
 	case sim.PodRejected:
 		return "rejects " + who
 	case sim.PodAnew:

@@ -96,7 +96,7 @@ func judgeEmptied(layers, unknown int, broken []string, images map[string]bool) 
 		rest = fmt.Sprintf("; %d with empty files could not be compared with their images", unknown)
 	}
 	if len(broken) == 0 {
-		return doctor.Passed("no truncated files in the %d layers in use from before this boot%s", layers, rest)
+		return doctor.Passed("no truncated files; %d layers in use are older than this boot%s", layers, rest)
 	}
 	var names []string
 	for name := range images {

@@ -95,7 +95,7 @@ func ModeCRI(s Settings, f Facts) doctor.Result {
 		reason := fmt.Sprintf("kubelet %s treats a split filesystem as an image filesystem and acts on the wrong disk (KSS-2)", s.Version)
 		remedy := fmt.Sprintf("upgrade the kubelet to 1.%d or later, or use mode observe", firstSplit)
 		if f.Mode != "cri" {
-			return doctor.Passed("would not work here: %s", reason)
+			return doctor.Passed("not in use, and would not work here: %s", reason)
 		}
 		return doctor.Failed(reason, remedy)
 	case f.Mode != "cri":
@@ -176,7 +176,7 @@ func ModeCRIO(s Settings, f Facts) doctor.Result {
 		return doctor.Failed(strings.Join(against, "; ")+"; but its endpoint ends in "+crioSuffix+", so it ranks pods for a split filesystem that it does not see (LAY-15)",
 			remedy(remedies, "change the kubelet's endpoint"))
 	}
-	return doctor.Passed("would not work here: %s", strings.Join(against, "; "))
+	return doctor.Passed("not in use, and would not work here: %s", strings.Join(against, "; "))
 }
 
 func remedy(list []string, otherwise string) string {
@@ -383,7 +383,7 @@ func Kubeadm(s Settings, f Facts) doctor.Result {
 		found = append(found, socket.Path)
 	}
 	if len(found) < 2 {
-		return doctor.Passed("finds at most one runtime")
+		return doctor.Passed("kubeadm has no two runtimes to choose from")
 	}
 	if !f.Kubeadm {
 		return doctor.Passed("not used here; it would find several runtimes: %s", strings.Join(found, ", "))

@@ -134,7 +134,7 @@ func judge(missing []Right, serviceAccount bool, err error) doctor.Result {
 		return doctor.Warned(err.Error()+"; the permissions are unknown", "check that the API server can be reached and that the credentials are still valid")
 	}
 	if len(missing) == 0 && !serviceAccount {
-		return doctor.Passed("the node's own identity has all permissions except for taints, which it can never have")
+		return doctor.Passed("the node's own identity has all needed permissions; a node may never set its own taints")
 	}
 	if len(missing) == 0 {
 		return doctor.Passed("the service account has all permissions")

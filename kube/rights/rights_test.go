@@ -44,7 +44,7 @@ func TestCheck(t *testing.T) {
 		{"all", fakeAsker{account: true}, doctor.Pass, "has all permissions"},
 		{"no evictions", fakeAsker{account: true, denies: []string{"create pods/eviction"}}, doctor.Warn, "there are no soft evictions, and hard evictions ignore disruption budgets (not allowed to create pods/eviction)"},
 		{"no events", fakeAsker{account: true, denies: []string{"create events.events.k8s.io", "patch events.events.k8s.io"}}, doctor.Warn, "(not allowed to create events.events.k8s.io, patch events.events.k8s.io)"},
-		{"a node's identity", fakeAsker{denies: []string{"patch nodes", "delete pods"}}, doctor.Pass, "except for taints"},
+		{"a node's identity", fakeAsker{denies: []string{"patch nodes", "delete pods"}}, doctor.Pass, "never set its own taints"},
 		{"a node's identity without pods", fakeAsker{denies: []string{"list pods"}}, doctor.Warn, "pods are only known from the kubelet and static files"},
 		{"no answer", fakeAsker{account: true, err: errors.New("dial: refused")}, doctor.Warn, "the permissions are unknown"},
 	} {

@@ -113,7 +113,7 @@ func sentence(e sim.Event) string {
 		return "turns away " + e.Subject
 	case sim.HeldBack:
 		if e.Rule == "HoldFire" {
-			return "no pod is evicted: most of the growth belongs to none"
+			return "no pod is evicted: most of the growth belongs to no pod"
 		}
 		return "no pod is evicted: too many were already"
 	default:
