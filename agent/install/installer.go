@@ -274,7 +274,7 @@ func onlyRoots(path string) (_ string, err error) {
 }
 
 // kubelet finds out how the kubelet's runtime endpoint is configured, and checks that against the
-// running kubelet. podLogs is its folder of pods' logs, empty if none runs.
+// running kubelet. podLogs is its folder of pods' logs, empty if that is unknown.
 func (i *Installer) kubelet(ctx context.Context, cfg config.Config) (_ endpoint.Finding, podLogs string, _ error) {
 	find := endpoint.Find
 	if i.offline != nil {
@@ -296,8 +296,9 @@ func (i *Installer) kubelet(ctx context.Context, cfg config.Config) (_ endpoint.
 	}
 	switch {
 	case i.offline != nil:
-		s.PodLogsDir.Value = cfg.Filesystems.Logs
+		s.PodLogsDir.Value = cmp.Or(endpoint.PodLogsDir("/"), cfg.Filesystems.Logs)
 	case errors.Is(err, kubelet.ErrNotRunning), errors.Is(err, kubelet.ErrEmbedded):
+		s.PodLogsDir.Value = endpoint.PodLogsDir("/")
 		f.Notes = append(f.Notes, "no kubelet process was found, so its endpoint "+f.Endpoint+" is taken from its files")
 	case err != nil:
 		return f, "", fmt.Errorf("read the settings of the running kubelet: %w", err)

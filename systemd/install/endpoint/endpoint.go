@@ -192,7 +192,7 @@ func (t tree) changeFlag(s service, path, old, endpoint string) (Change, error) 
 	case times != 1:
 		return Change{}, unknown("%s has --%s %s %d times instead of once", path, flagName, old, times)
 	case len(found) != 1:
-		return Change{}, unknown("the value of --%[2]s in %[1]s can't be changed separately", path, flagName)
+		return Change{}, unknown("the value of --%[2]s in %[1]s can't be changed separately: write it on one line, without variables or escapes", path, flagName)
 	}
 	return Change{Path: path, Before: &text, After: found[0], Old: old}, nil
 }
@@ -372,9 +372,10 @@ func decode(text string) (map[string]any, error) {
 	} else if err != nil {
 		return nil, err
 	}
-	var more any
-	if d.Decode(&more) == nil {
-		return nil, errors.New("it has several documents")
+	for more := any(nil); d.Decode(&more) == nil; {
+		if more != nil {
+			return nil, errors.New("it has several documents")
+		}
 	}
 	return out, nil
 }
@@ -382,7 +383,7 @@ func decode(text string) (map[string]any, error) {
 // keyText matches a key at the start of a line of YAML, or in JSON: its value ends at a blank, a
 // quote, a comma or a bracket. Endpoints contain none of these.
 func keyText(key string) *regexp.Regexp {
-	return regexp.MustCompile(`(?m)(?:^` + key + `[ \t]*:[ \t]*["']?|"` + key + `"[ \t\r\n]*:[ \t\r\n]*")([^\s"',}#]*)`)
+	return regexp.MustCompile(`(?m)(?:^ *` + key + `[ \t]*:[ \t]*["']?|"` + key + `"[ \t\r\n]*:[ \t\r\n]*")([^\s"',}#]*)`)
 }
 
 // changeKey replaces the endpoint in a KubeletConfiguration, or adds it at the end if there is
@@ -421,12 +422,19 @@ func changeText(path, text, key, old, endpoint string) (Change, error) {
 		after = plain[:at] + value + plain[end:]
 	case there && len(places) == 1 && plain[places[0][2]:places[0][3]] == old:
 		after = plain[:places[0][2]] + endpoint + plain[places[0][3]:]
-	case !there && len(places) == 0 && !strings.HasPrefix(strings.TrimSpace(plain), "{"):
+	case there || len(places) > 0:
+	case strings.HasPrefix(strings.TrimSpace(plain), "{"):
+		member := fmt.Sprintf("{%q: %q", key, endpoint)
+		if len(before) > 0 {
+			member += ","
+		}
+		after = strings.Replace(plain, "{", member, 1)
+	default:
 		after = addKey(plain, key+": "+endpoint)
 	}
 	now, err := decode(after)
 	if after == "" || err != nil || !onlyDiffers(before, now, key, endpoint) {
-		return Change{}, unknown("the value of %[2]s in %[1]s can't be changed separately", path, key)
+		return Change{}, unknown("the value of %[2]s in %[1]s can't be changed separately: write it as a plain value, on one line with its key", path, key)
 	}
 	if marked {
 		after = byteOrderMark + after
@@ -441,8 +449,12 @@ func changeText(path, text, key, old, endpoint string) (Change, error) {
 // emptyValue matches an empty value (YAML 1.1, null).
 var emptyValue = regexp.MustCompile(`^(?:~|null|Null|NULL)?`)
 
-// documentEnd matches the marker at the end of a document, with what may follow it.
-var documentEnd = regexp.MustCompile(`(?m)^\.\.\.[ \t]*(?:#.*)?\r?$`)
+var (
+	// firstKey matches the first line of a document's content, and its indentation.
+	firstKey = regexp.MustCompile(`(?m)^( *)[\pL"']`)
+	// documentEnd matches a marker that ends a document, with what may follow it.
+	documentEnd = regexp.MustCompile(`(?m)^(?:\.\.\.|---)[ \t]*(?:#.*)?\r?$`)
+)
 
 // addKey adds a line at the end of a YAML document.
 func addKey(text, line string) string {
@@ -450,9 +462,12 @@ func addKey(text, line string) string {
 	if strings.Contains(text, "\r\n") {
 		newline = "\r\n"
 	}
-	end := len(text)
-	if at := documentEnd.FindStringIndex(text); at != nil {
-		end = at[0]
+	begin, end := len(text), len(text)
+	if at := firstKey.FindStringSubmatchIndex(text); at != nil {
+		begin, line = at[0], text[at[2]:at[3]]+line
+	}
+	if at := documentEnd.FindStringIndex(text[begin:]); at != nil {
+		end = begin + at[0]
 	}
 	if end > 0 && text[end-1] != '\n' {
 		line = newline + line

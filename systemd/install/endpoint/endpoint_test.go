@@ -58,7 +58,6 @@ func TestRefused(t *testing.T) {
 		{"a folded value", map[string]string{unit: withFile, file: "containerRuntimeEndpoint: >-\n  " + old + "\n"}, "changed separately"},
 		{"flow style", map[string]string{unit: withFile, file: "{kind: KubeletConfiguration, containerRuntimeEndpoint: '" + old + "'}\n"}, "changed separately"},
 		{"the text is in another value too", map[string]string{unit: withFile, file: "text: |\n  x\ncontainerRuntimeEndpoint: " + old + "\nmore: '\n\ncontainerRuntimeEndpoint: a'\n"}, "changed separately"},
-		{"JSON without the key", map[string]string{unit: withFile, file: "{\"kind\": \"KubeletConfiguration\"}\n"}, "changed separately"},
 		{
 			"a later drop-in", map[string]string{
 				unit: "[Service]\nExecStart=/usr/bin/kubelet --config-dir=/etc/kubelet.d\n", "etc/kubelet.d/99-z.conf": "containerRuntimeEndpoint: " + old + "\n",
@@ -90,6 +89,18 @@ func TestChanged(t *testing.T) {
 		{
 			"JSON", map[string]string{unit: withFile, file: "{\"kind\": \"KubeletConfiguration\",\n \"containerRuntimeEndpoint\" : \"" + old + "\", \"maxPods\": 5}\n"},
 			"/" + file, "{\"kind\": \"KubeletConfiguration\",\n \"containerRuntimeEndpoint\" : \"" + wanted + "\", \"maxPods\": 5}\n",
+		},
+		{
+			"JSON without the key", map[string]string{unit: withFile, file: "{\n \"maxPods\": 5\n}"},
+			"/" + file, "{\"containerRuntimeEndpoint\": \"" + wanted + "\",\n \"maxPods\": 5\n}",
+		},
+		{
+			"indented, between markers", map[string]string{unit: withFile, file: "---\n# a\n  maxPods: 5\n---\n"},
+			"/" + file, "---\n# a\n  maxPods: 5\n  containerRuntimeEndpoint: " + wanted + "\n---\n",
+		},
+		{
+			"indented with the key", map[string]string{unit: withFile, file: "  containerRuntimeEndpoint: " + old + "\n  maxPods: 5\n"},
+			"/" + file, "  containerRuntimeEndpoint: " + wanted + "\n  maxPods: 5\n",
 		},
 		{
 			"single quotes and a comment of the same text", map[string]string{unit: withFile, file: "# containerRuntimeEndpoint: a\ncontainerRuntimeEndpoint: '" + old + "' # b\n"},
@@ -296,4 +307,20 @@ func FuzzConfiguration(f *testing.F) {
 			t.Errorf("%q became %q", text, after)
 		}
 	})
+}
+
+func TestPodLogsDir(t *testing.T) {
+	t.Parallel()
+	for want, files := range map[string]map[string]string{
+		"":           {unit: withFile, file: "maxPods: 5\n"},
+		"/data/pods": {unit: withFile, file: "podLogsDir: /data/pods\n"},
+		"/later": {
+			unit: "[Service]\nExecStart=/usr/bin/kubelet --config /etc/kubelet.yaml --config-dir=/etc/kubelet.d\n", file: "podLogsDir: /data/pods\n",
+			"etc/kubelet.d/1.conf": `{"podLogsDir": "/later"}`, "etc/kubelet.d/2.conf": "maxPods: 5\n",
+		},
+	} {
+		if got := endpoint.PodLogsDir(tree(t, files)); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
 }

@@ -2,6 +2,7 @@ package endpoint
 
 import (
 	"errors"
+	"path/filepath"
 	"strings"
 )
 
@@ -26,6 +27,31 @@ func FindOffline(root string) (Finding, error) {
 		Notes: []string{"the kubelet has no configuration yet, so its endpoint is set by a flag in a drop-in of kubelet.service"},
 		set:   func(endpoint string) ([]Change, error) { return t.overrideUnit(s, "", endpoint) },
 	}, nil
+}
+
+// PodLogsDir is the folder of pods' logs that the files of a node's kubelet name; empty if they name
+// none.
+func PodLogsDir(root string) (dir string) {
+	t := tree{root: root}
+	s, err := t.service("kubelet.service")
+	if err != nil {
+		return ""
+	}
+	config, _, _ := s.flag("config")
+	files := []string{config}
+	if dropIns, _, ok := s.flag("config-dir"); ok {
+		for _, name := range t.list(dropIns, ".conf") {
+			files = append(files, filepath.Join(dropIns, name))
+		}
+	}
+	for _, file := range files {
+		text, _ := t.read(file)   //nolint:errcheck // then it names none
+		values, _ := decode(text) //nolint:errcheck // as above
+		if named, ok := values["podLogsDir"].(string); ok && filepath.IsAbs(named) {
+			dir = named
+		}
+	}
+	return dir
 }
 
 // Configured reports whether a node's kubelet has what it needs to start. One that is part of
