@@ -94,9 +94,16 @@ func (d *Evictor) PassOn(drained, succeeded bool, say *os.File) {
 	}
 }
 
+// hearGrace is how long a process that ends still waits for its predecessor: after two handovers in
+// a row it has to pass on what that one saw.
+const hearGrace = 3 * time.Second
+
 // Hear waits for the images that the predecessor's calls have named.
 func (d *Evictor) Hear(ctx context.Context, said *os.File) {
-	text, err := handover.Hear(ctx, said)
+	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(hearGrace, cancel) })()
+	text, err := handover.Hear(longer, said)
 	if err != nil || len(text) == 0 {
 		return // the predecessor did not know them, or died: this process watches calls for a while first
 	}
