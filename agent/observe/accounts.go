@@ -29,6 +29,13 @@ type observation struct {
 	seen func(index.Key) (index.Figure, bool)
 }
 
+// A layer is measured when it is created, before its container has run. So a figure that shows it
+// empty is not reported until another one can have been taken.
+const (
+	emptyLayerBytes = 64 << 10
+	startingFor     = 4 * time.Second
+)
+
 // assemble creates a node state. It returns nil if the filesystem of images or of containers is
 // unknown: without these there is none.
 func assemble(o observation) *NodeState {
@@ -60,6 +67,9 @@ func assemble(o observation) *NodeState {
 		if s.layers[i].layer.Class == snapshot.Container && s.layers[i].filesystem != nil {
 			l := s.layers[i]
 			l.used = usageOf(figureIn(o.view, l.key))
+			if age := time.Since(l.layer.CreatedAt); l.used != nil && l.used.Bytes < emptyLayerBytes && age >= 0 && age < startingFor {
+				l.used = nil
+			}
 			if l.used != nil && l.layer.Snapshotter == snapshot.Blockfile {
 				// As containerd reports it. The file has its full size from the start, and the
 				// kubelet would evict pods for their limits that have written nothing.

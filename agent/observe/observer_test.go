@@ -283,6 +283,12 @@ func TestASumWithoutOneFigureIsNoSum(t *testing.T) {
 	if got := p.Facts.Containers.Used; got == nil || got.Bytes != 5 || !got.At.Equal(time.Unix(7, 0)) {
 		t.Errorf("one layer: %+v, want 5 bytes at the time of the filesystem's own figures", got)
 	}
+	for age, reported := range map[time.Duration]bool{time.Second: false, time.Minute: true} {
+		o.survey.layers[0].layer.CreatedAt = time.Now().Add(-age)
+		if got := assemble(o).Facts.Layers["a"].Used; (got != nil) != reported {
+			t.Errorf("a layer that looks empty and is %s old is reported as %+v", age, got)
+		}
+	}
 	o.survey = &survey{readAt: time.Unix(9, 0), layers: []surveyed{measured, unmeasured}}
 	o.view = view(map[string]*index.Figure{"a": five, "b": nil})
 	p = assemble(o)
