@@ -99,6 +99,13 @@ func WriteOwner(f *os.File) {
 	_ = f.Truncate(int64(len(note))) //nolint:errcheck // for messages only
 }
 
+// Owner is the process that has noted itself in the lock of a state folder; 0 if none has. It may
+// have ended since.
+func Owner(dir string) int {
+	pid, _ := strconv.Atoi(lockOwner(filepath.Join(dir, lockName))) //nolint:errcheck // then it is 0
+	return pid
+}
+
 func lockOwner(path string) string {
 	pid, err := os.ReadFile(path)
 	if err != nil || len(pid) == 0 {

@@ -171,10 +171,14 @@ func (i Image) use() string {
 	counts := map[string]int{}
 	var kinds []string
 	for _, u := range i.Users {
-		if counts[u.Kind] == 0 {
-			kinds = append(kinds, u.Kind)
+		kind := u.Kind
+		if u.Namespace != i.Namespace {
+			kind += " in " + u.Namespace
 		}
-		counts[u.Kind]++
+		if counts[kind] == 0 {
+			kinds = append(kinds, kind)
+		}
+		counts[kind]++
 	}
 	slices.Sort(kinds)
 	for j, k := range kinds {

@@ -17,6 +17,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/pelletier/go-toml/v2"
 )
@@ -167,6 +168,12 @@ func parse(name string, text []byte) (tree, error) {
 	var at *toml.DecodeError
 	if errors.As(err, &at) {
 		out.Line, out.Column = at.Position()
+		// The parser names the first byte of such a character as if it were one.
+		if lines := bytes.Split(text, []byte("\n")); out.Line <= len(lines) && out.Column <= len(lines[out.Line-1]) {
+			if r, size := utf8.DecodeRune(lines[out.Line-1][out.Column-1:]); size > 1 {
+				out.Message = fmt.Sprintf("the character %U (%c) is not valid here: web pages put such in place of plain spaces, quotes and dashes", r, r)
+			}
+		}
 	}
 	return nil, out
 }

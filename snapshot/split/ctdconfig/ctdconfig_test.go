@@ -333,3 +333,12 @@ func FuzzMake(f *testing.F) {
 		}
 	})
 }
+
+func TestCharactersOfWebPagesAreNamed(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{"version = 3\n\u00a0a = 1\n": "U+00A0", "imports = [\u201ca\u201d]\n": "U+201C"} {
+		if _, err := parse("config.toml", []byte(text)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got %v, want %s", text, err, want)
+		}
+	}
+}

@@ -1,0 +1,34 @@
+package agent
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/cleave-cri/cleave/doctor"
+)
+
+func TestLackOfDescriptorsIsFound(t *testing.T) {
+	t.Parallel()
+	program := filepath.Join(t.TempDir(), "cleave")
+	if err := os.Symlink("/bin/sleep", program); err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.CommandContext(t.Context(), program, "100")
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer func() { t.Log(errors.Join(cmd.Process.Kill(), cmd.Wait())) }()
+	for limit, want := range map[uint64]doctor.Level{100: doctor.Pass, 10: doctor.Fail} {
+		if err := unix.Prlimit(cmd.Process.Pid, unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: limit, Max: 100}, nil); err != nil {
+			t.Fatal(err)
+		}
+		if got := checkDescriptors(cmd.Process.Pid); got.Level != want {
+			t.Errorf("with a limit of %d: %+v, want %s", limit, got, want)
+		}
+	}
+}
