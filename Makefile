@@ -11,7 +11,7 @@ RESULTS := dist/tests
 FUZZTIME ?= 20s
 
 TOOLCHAIN := go run ./integration/toolchain
-# What the tests and the demo run against; the rest of the toolchain is built by the targets that need it.
+# What the tests run against; the rest of the toolchain is built by the targets that need it.
 PEERS := containerd ctr containerd-shim-runc-v2 crictl
 # What mode crio is tested with besides.
 KUBERNETES := kubelet kube-apiserver etcd
@@ -83,9 +83,8 @@ demo: ## A node with two disks, in one command; KEEP=1 leaves it running, DOWN=1
 ifneq ($(filter-out 0 no false,$(DOWN)),)
 	@go run ./integration/demo -down
 else
-	@echo "demo: 1. distribution packages and the real peers (built the first time, some 4 minutes), 2. cleave, 3. the demo itself, some 15 seconds"
+	@echo "demo: 1. distribution packages, 2. cleave, 3. containerd, unless this machine has one that serves, 4. the demo itself, some 15 seconds"
 	@$(MAKE) deps
-	@$(TOOLCHAIN) get $(PEERS) >/dev/null
 	@$(MAKE) -s build
 	@go run ./integration/demo -cleave bin/cleave $(if $(filter-out 0 no false,$(KEEP)),-keep)
 endif
@@ -393,15 +392,47 @@ summary:
 bench: ## All Go benchmarks, with allocations
 	go test -run '^$$' -bench . -benchmem ./...
 
+# The program that benchmarks measure.
+CLEAVE ?= bin/cleave
+# Prints the figures of a benchmark that is a test, and all its output if it fails.
+bench-lines = awk '/^(BENCH |largest: )/ { print; lines++ } /worse: / { sub(/^.*worse: /, "worse: "); print } /^(--- FAIL|FAIL|panic)/ { failed = 1 } \
+  { all = all $$0 "\n" } END { if (failed || !lines) { printf "%s", all > "/dev/stderr"; exit 1 } }'
+
+# The sections of docs/performance.md, and a commit to compare with.
+BENCHES ?= proxy redirect crio store idle walk snapshotter engine inventory kube records view
+BEFORE ?=
+# Those that measure a program. The others measure the code of their own checkout.
+OF-A-PROGRAM := proxy redirect store snapshotter records
+
+.PHONY: bench-report
+bench-report: ## Measure what cleave costs and write docs/performance.md; BEFORE=COMMIT compares (root; a quiet machine; 25 minutes)
+	@rm -rf dist/bench; mkdir -p dist/bench/before
+	@$(if $(BEFORE),git archive "$(BEFORE)" | tar -x -C dist/bench/before; $(MAKE) -s -C dist/bench/before build)
+	@for bench in $(BENCHES); do \
+	  $(MAKE) -s bench-$$bench BENCHTIME=1m | tee -a dist/bench/now.txt; \
+	  [ -n "$(BEFORE)" ] || continue; \
+	  case " $(OF-A-PROGRAM) " in *" $$bench "*) before=CLEAVE=dist/bench/before/bin/cleave ;; *) before=-Cdist/bench/before ;; esac; \
+	  $(MAKE) -s $$before bench-$$bench BENCHTIME=1m >> dist/bench/before.txt || echo "bench-report: $(BEFORE) has no figures of bench-$$bench"; \
+	done
+	@go run ./integration/bench page dist/bench/now.txt $(if $(BEFORE),dist/bench/before.txt)
+
+.PHONY: bench-store
+bench-store: deps build ## What images, orphans and plan take with 300 images and 1 500 layers, and cleave's memory (root; 3 minutes)
+	@go run ./integration/bench -cleave $(CLEAVE) store
+
+.PHONY: bench-records
+bench-records: build ## What explain and replay take for 50 MB of records
+	@go run ./integration/bench -cleave $(CLEAVE) records
+
 .PHONY: bench-proxy
 bench-proxy: deps build ## What the proxy costs: direct and through cleave, interleaved (root)
 	@$(TOOLCHAIN) get $(PEERS) >/dev/null
-	@go run ./integration/bench -cleave bin/cleave proxy
+	@go run ./integration/bench -cleave $(CLEAVE) proxy
 
 .PHONY: bench-redirect
 bench-redirect: deps build ## How fast 500 MiB of content are written and read through cleave in containerd's place, relative to direct (root)
 	@$(TOOLCHAIN) get $(PEERS) >/dev/null
-	@go run ./integration/bench -cleave bin/cleave redirect
+	@go run ./integration/bench -cleave $(CLEAVE) redirect
 
 # For how long each of the three phases is measured.
 BENCHTIME ?= 3m
@@ -410,9 +441,7 @@ BENCHTIME ?= 3m
 bench-crio: deps ## What the kubelet and cleave take of a core with 30 idle pods: on containerd, in modes cri and crio (root; 15 minutes)
 	@$(TOOLCHAIN) get $(PEERS) $(KUBERNETES) >/dev/null
 	@echo "bench-crio: three nodes with 30 idle pods, each measured for $(BENCHTIME)"
-	@CLEAVE_BENCH_CRIO=$(BENCHTIME) go test -count=1 -timeout 90m -v -run '^TestBenchCRIO$$' ./integration/crio | awk ' \
-	  /^BENCH / { print; lines++ } { all = all $$0 "\n" } \
-	  END { if (!lines) { printf "%s", all > "/dev/stderr"; exit 1 } }'
+	@CLEAVE_BENCH_CRIO=$(BENCHTIME) go test -count=1 -timeout 90m -v -run '^TestBenchCRIO$$' ./integration/crio | $(bench-lines)
 
 # How many of the 500 pods have a running sandbox: by default as many as a kubelet admits.
 RUNNING ?= 110
@@ -421,9 +450,7 @@ RUNNING ?= 110
 bench-view: deps ## What the page costs with 500 pods: size, first paint, share of a core (root; 10 minutes)
 	@$(TOOLCHAIN) deps browser
 	@echo "bench-view: a node with 500 pods, $(RUNNING) of them running; the page is closed for $(BENCHTIME) and open for as long"
-	@CLEAVE_BENCH_VIEW=$(BENCHTIME) CLEAVE_BENCH_RUNNING=$(RUNNING) go test -count=1 -timeout 60m -v -run '^TestBenchView$$' ./integration/status | awk ' \
-	  /^BENCH / { print; lines++ } /^(--- FAIL|FAIL|panic)/ { failed = 1 } { all = all $$0 "\n" } \
-	  END { if (failed || !lines) { printf "%s", all > "/dev/stderr"; exit 1 } }'
+	@CLEAVE_BENCH_VIEW=$(BENCHTIME) CLEAVE_BENCH_RUNNING=$(RUNNING) go test -count=1 -timeout 60m -v -run '^TestBenchView$$' ./integration/status | $(bench-lines)
 
 # How many evictions are measured; cleave evicts at most 30 in an hour.
 EVICTIONS ?= 10
@@ -432,14 +459,12 @@ EVICTIONS ?= 10
 bench-evict: deps ## How long it takes from crossing a threshold to the eviction call, of EVICTIONS=10 (root; 3 minutes)
 	@$(TOOLCHAIN) get $(PEERS) $(KUBERNETES) >/dev/null
 	@echo "bench-evict: a node in mode cri on which a pod fills the disk, $(EVICTIONS) times"
-	@CLEAVE_BENCH_EVICT=$(EVICTIONS) go test -count=1 -timeout 60m -v -run '^TestBenchEvict$$' ./integration/crio | awk ' \
-	  /^BENCH / { print; lines++ } { all = all $$0 "\n" } \
-	  END { if (!lines) { printf "%s", all > "/dev/stderr"; exit 1 } }'
+	@CLEAVE_BENCH_EVICT=$(EVICTIONS) go test -count=1 -timeout 60m -v -run '^TestBenchEvict$$' ./integration/crio | $(bench-lines)
 
 .PHONY: bench-engine
 bench-engine: ## What one decision costs (500 pods, 1 000 images), and how fast the simulator is
 	@go test -run '^$$' -bench . -benchmem ./engine ./engine/sim | awk ' \
-	  /^BenchmarkDecision/ { printf "BENCH engine.decision.ms %.3f ms\nBENCH engine.decision.bytes %d bytes\n", $$3 / 1e6, $$5 } \
+	  /^BenchmarkDecision/ { printf "BENCH engine.decision.ms %.3f ms\nBENCH engine.decision.pods_ms %.3f ms\nBENCH engine.decision.bytes %d bytes\n", $$3 / 1e6, $$5 / 1e6, $$7 } \
 	  /^BenchmarkSteps/ { split($$1, name, /[\/-]/); printf "BENCH engine.sim.steps_per_minute.%s %d steps\n", name[2], $$5; if (!least || $$5 < least) least = $$5 } \
 	  /^FAIL/ { failed = 1 } \
 	  END { if (failed || !least) { print "bench-engine: a benchmark failed" > "/dev/stderr"; exit 1 }; printf "BENCH engine.sim.steps_per_minute %d steps\n", least }'
@@ -451,9 +476,7 @@ OPTIONS ?=
 
 .PHONY: bench-incidents
 bench-incidents: ## What INCIDENTS=5000 random nodes with disks that run short come to, with the kubelet alone and with cleave (SEED=1; 20 minutes)
-	@CLEAVE_BENCH_INCIDENTS=$(INCIDENTS) CLEAVE_BENCH_SEED=$(SEED) CLEAVE_BENCH_OPTIONS='$(OPTIONS)' go test -count=1 -timeout 5h -v -run '^TestBenchIncidents$$' ./simulate/incidents | awk ' \
-	  /^BENCH / { print; lines++ } /^largest: / { print } /worse: / { sub(/^.*worse: /, "worse: "); print } /^(--- FAIL|FAIL|panic)/ { failed = 1 } { all = all $$0 "\n" } \
-	  END { if (failed || !lines) { printf "%s", all > "/dev/stderr"; exit 1 } }'
+	@CLEAVE_BENCH_INCIDENTS=$(INCIDENTS) CLEAVE_BENCH_SEED=$(SEED) CLEAVE_BENCH_OPTIONS='$(OPTIONS)' go test -count=1 -timeout 5h -v -run '^TestBenchIncidents$$' ./simulate/incidents | $(bench-lines)
 
 .PHONY: bench-inventory
 bench-inventory: ## What the picture of 1 000 images with 5 000 layers costs: time, and memory with all that it is made from
@@ -482,14 +505,12 @@ REST ?= 20m
 
 .PHONY: bench-cluster
 bench-cluster: ## What NODES=5000 nodes ask of a real API server: at a restart, at rest, while it is away, in a roll-out (root; 30 minutes)
-	@CLEAVE_BENCH_NODES=$(NODES) CLEAVE_BENCH_REST=$(REST) go test -count=1 -timeout 90m -v -run '^TestBenchCluster$$' ./integration/kube | awk ' \
-	  /^BENCH / { print; lines++ } /^(--- FAIL|FAIL|panic)/ { failed = 1 } { all = all $$0 "\n" } \
-	  END { if (failed || !lines) { printf "%s", all > "/dev/stderr"; exit 1 } }'
+	@CLEAVE_BENCH_NODES=$(NODES) CLEAVE_BENCH_REST=$(REST) go test -count=1 -timeout 90m -v -run '^TestBenchCluster$$' ./integration/kube | $(bench-lines)
 
 .PHONY: bench-snapshotter
 bench-snapshotter: deps build ## What the split snapshotter costs and gains beside overlayfs (root)
 	@$(TOOLCHAIN) get $(PEERS) >/dev/null
-	@go run ./integration/bench -cleave bin/cleave snapshotter
+	@go run ./integration/bench -cleave $(CLEAVE) snapshotter
 
 .PHONY: bench-walk
 bench-walk: deps ## What measuring 200 000 files costs, beside containerd's walk, the standard library's and du (root)
@@ -505,7 +526,7 @@ REACTSCALE ?= 1
 .PHONY: bench-react
 bench-react: deps build ## How fast the kubelet and cleave react to a disk that fills up, and what it costs others (root; 10 minutes)
 	@$(TOOLCHAIN) get $(PEERS) kubelet >/dev/null
-	@go run ./integration/bench -cleave bin/cleave -scale $(REACTSCALE) react
+	@go run ./integration/bench -cleave $(CLEAVE) -scale $(REACTSCALE) react
 
 .PHONY: fuzz
 fuzz: ## Run each fuzz target for FUZZTIME (20s)

@@ -15,6 +15,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/cleave-cri/cleave/proxy/unixsock"
 )
 
 // The helpers are this program, started again as separate processes, like a runtime and a proxy.
@@ -106,9 +108,8 @@ func serveByteRelay(ctx context.Context, upstream, socket string) error {
 			// Ends when either side closes; the process is killed at the end.
 			go func() {
 				buffer := make([]byte, 64<<10)
-				// The plain types keep io from splicing: a proxy has to see the bytes.
-				_, _ = io.CopyBuffer(struct{ io.Writer }{way[1]}, struct{ io.Reader }{way[0]}, buffer) //nolint:errcheck // one side has gone
-				_ = way[1].Close()                                                                     //nolint:errcheck // as above
+				_, _ = io.CopyBuffer(unixsock.Quick(way[1]), unixsock.Quick(way[0]), buffer) //nolint:errcheck // one side has gone
+				_ = way[1].Close()                                                           //nolint:errcheck // as above
 			}()
 		}
 	}

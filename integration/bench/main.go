@@ -24,8 +24,8 @@ import (
 
 func main() {
 	cleanup.Main()
-	if slices.Contains(os.Args[1:], "react") { // a kubelet needs namespaces of its own
-		if inside, status, err := reexecForReact(); err != nil || !inside {
+	if slices.Contains(os.Args[1:], "react") || slices.Contains(os.Args[1:], "store") { // a kubelet needs namespaces of its own
+		if inside, status, err := reexecForKubelet(); err != nil || !inside {
 			if err != nil {
 				fmt.Fprintln(os.Stderr, "bench:", err)
 			}
@@ -52,17 +52,23 @@ func run(ctx context.Context, args []string) error {
 	}
 	switch flags.Arg(0) {
 	case "proxy":
-		return benchProxy(ctx, *cleave, *also, *scale, parts(*only, "version,list100,stats100,memory,list500k"))
+		return benchProxy(ctx, *cleave, *also, *scale, parts(*only, "version,list100,stats100,standin,memory,list500k"))
 	case "redirect":
 		return benchRedirect(ctx, *cleave, *scale)
 	case "snapshotter":
 		return benchSnapshotter(ctx, *cleave, *scale, parts(*only, "unpack_sequential,unpack_parallel,create,usage,unmount"))
+	case "store":
+		return benchStore(ctx, *cleave, *scale)
+	case "records":
+		return benchRecords(ctx, *cleave)
 	case "walk":
 		return benchWalk(ctx, *scale)
 	case "idle":
 		return benchIdle(ctx, *scale)
 	case "react":
 		return benchReact(ctx, *cleave, *scale, parts(*only, "kubelet,cleave"))
+	case "page":
+		return writePage("docs/performance.md", flags.Arg(1), flags.Arg(2))
 	case helperWriter:
 		return write(ctx, flags.Arg(1))
 	case helperRelay:
@@ -72,7 +78,7 @@ func run(ctx context.Context, args []string) error {
 	case helperReplay:
 		return serveReplay(ctx, flags.Arg(1))
 	default:
-		return errors.New("say what to measure: proxy, redirect, snapshotter, walk, idle or react")
+		return errors.New("say what to measure: proxy, redirect, snapshotter, store, records, walk, idle or react")
 	}
 }
 

@@ -132,7 +132,10 @@ func benchProxy(ctx context.Context, cleave, also string, scale float64, only []
 	parts := []struct {
 		name string
 		do   func(context.Context, bed, float64) error
-	}{{"version", benchVersion}, {"list100", benchList}, {"stats100", benchCorrected}, {"memory", benchMemory}, {"list500k", benchLargeAnswer}}
+	}{
+		{"version", benchVersion}, {"memory", benchMemory}, {"standin", benchCorrected}, {"list500k", benchLargeAnswer},
+		{"list100", benchList}, {"stats100", benchStats},
+	}
 	for _, part := range parts {
 		if !slices.Contains(only, part.name) {
 			continue
@@ -180,6 +183,28 @@ func benchList(ctx context.Context, n bed, scale float64) error {
 		return err
 	}
 	return benchRealRuntime(ctx, n, "proxy.list100", int(2000*scale), listContainers)
+}
+
+// benchStats asks for the stats of 100 running containers.
+func benchStats(ctx context.Context, n bed, scale float64) (err error) {
+	c, err := pod.Dial(n.Runtime.Endpoint())
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, c.Close()) }()
+	if err := makeContainers(ctx, n, 100); err != nil {
+		return err
+	}
+	list, err := c.Runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{})
+	if err != nil {
+		return err
+	}
+	for _, made := range list.GetContainers() {
+		if _, err := c.Runtime.StartContainer(ctx, &runtimeapi.StartContainerRequest{ContainerId: made.GetId()}); err != nil {
+			return err
+		}
+	}
+	return benchRealRuntime(ctx, n, "proxy.stats100", int(100*scale), listContainerStats)
 }
 
 // benchRealRuntime compares the ways to a real containerd.
@@ -242,12 +267,16 @@ func (b bed) openWays(ctx context.Context, name, runtime, cleave string) (_ []*w
 	return ways, stop, nil
 }
 
+// makeContainers creates containers, unless an earlier part has.
 func makeContainers(ctx context.Context, n bed, count int) error {
 	c, err := pod.Dial(n.Runtime.Endpoint())
 	if err != nil {
 		return err
 	}
 	defer func() { _ = c.Close() }() //nolint:errcheck // the end
+	if list, err := c.Runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{}); err != nil || len(list.GetContainers()) > 0 {
+		return err
+	}
 	if _, err := c.Pull(ctx, node.BusyboxImage); err != nil {
 		return err
 	}
@@ -258,7 +287,7 @@ func makeContainers(ctx context.Context, n bed, count int) error {
 	for i := range count {
 		name := "container-" + strconv.Itoa(i)
 		if _, err := p.Create(ctx, pod.ContainerSpec{
-			Name: name, Image: node.BusyboxImage, Command: []string{"/bin/true"},
+			Name: name, Image: node.BusyboxImage, Command: []string{"/bin/sleep", "100000"},
 			Labels: kubeletLabels(name, i), Annotations: kubeletAnnotations(),
 		}); err != nil {
 			return err
@@ -312,7 +341,7 @@ func anonymousMiB(pid int) (float64, error) {
 // benchCorrected measures an answer that cleave corrects: the stats of 100
 // containers whose writable layers are not measured yet.
 func benchCorrected(ctx context.Context, n bed, scale float64) error {
-	return n.beforeStandIn(ctx, "stats100", func(c *node.Cleave, ways []*way) error {
+	return n.beforeStandIn(ctx, "standin", func(c *node.Cleave, ways []*way) error {
 		if err := interleave(ctx, ways, int(2000*scale), listContainerStats); err != nil {
 			return err
 		}

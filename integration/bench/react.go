@@ -119,24 +119,24 @@ func (r reaction) deleted(by string) (n int) {
 	return n
 }
 
-// reexecForReact moves this program to where a kubelet can run, after everything was fetched and
+// reexecForKubelet moves this program to where a kubelet can run, after everything was fetched and
 // built outside.
-func reexecForReact() (inside bool, status int, _ error) {
+func reexecForKubelet() (inside bool, status int, _ error) {
 	return namespaces.Reexec(func() error {
-		_, err := reactPeers(context.Background()) //nolint:forbidigo // called by main
+		_, err := kubeletPeers(context.Background()) //nolint:forbidigo // called by main
 		return err
 	})
 }
 
 // peers are the paths of the node's programs.
-type peers struct{ containerd, shim, kubelet string }
+type peers struct{ containerd, shim, ctr, kubelet string }
 
-func reactPeers(ctx context.Context) (peers, error) {
-	paths, err := bin.Get(ctx, os.Stderr, "containerd", "shim", "kubelet")
+func kubeletPeers(ctx context.Context) (peers, error) {
+	paths, err := bin.Get(ctx, os.Stderr, "containerd", "shim", "ctr", "kubelet")
 	if err != nil {
 		return peers{}, err
 	}
-	return peers{paths[0], paths[1], paths[2]}, nil
+	return peers{paths[0], paths[1], paths[2], paths[3]}, nil
 }
 
 // benchReact fills a disk as fast as the machine writes, once with the kubelet on containerd itself
@@ -210,7 +210,7 @@ type target struct {
 }
 
 func reactSide(ctx context.Context, side, cleave string, images []v1.Image, rounds int) (_ []reaction, err error) {
-	paths, err := reactPeers(ctx)
+	paths, err := kubeletPeers(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -27,8 +27,8 @@ const (
 	contentRounds = 5
 )
 
-// benchRedirect measures writing and reading containerd's content, through cleave and directly.
-// Speeds are relative: 1 is as fast as direct.
+// benchRedirect measures writing and reading containerd's content, through cleave, through a relay
+// that only copies bytes, and directly. Speeds are relative: 1 is as fast as direct.
 func benchRedirect(ctx context.Context, cleave string, scale float64) (err error) {
 	peers, err := bin.Get(ctx, os.Stderr, "containerd", "shim")
 	if err != nil {
@@ -44,15 +44,12 @@ func benchRedirect(ctx context.Context, cleave string, scale float64) (err error
 		return err
 	}
 	defer func() { err = errors.Join(err, n.Close(context.WithoutCancel(ctx))) }()
-	var ways []*way
-	for _, to := range []struct{ name, socket string }{{"direct", n.Runtime.Socket()}, {"cleave", n.Cleave.Socket()}} {
-		w, err := dialWay(to.name, to.socket)
-		if err != nil {
-			return err
-		}
-		defer w.conn.Close() //nolint:errcheck // end of the measurement
-		ways = append(ways, w)
+	ways, stop, err := bed{Node: n}.openWays(ctx, "content", n.Runtime.Socket(), n.Cleave.Socket())
+	if err != nil {
+		return err
 	}
+	defer func() { err = errors.Join(err, stop()) }()
+	ways = slices.DeleteFunc(ways, func(w *way) bool { return w.name == "typed relay" }) // it knows only the CRI
 	blob := make([]byte, contentBytes)
 	chacha := rand.NewChaCha8([32]byte{1})
 	if _, err := chacha.Read(blob); err != nil {
@@ -85,6 +82,7 @@ func benchRedirect(ctx context.Context, cleave string, scale float64) (err error
 	for name, took := range map[string]map[string][]time.Duration{"write": wrote, "read": read} {
 		direct, through := median(took["direct"]), median(took["cleave"])
 		report("redirect.content_"+name+"_relative_speed", direct.Seconds()/through.Seconds(), "ratio")
+		report("redirect.content_"+name+"_byte_relay_relative_speed", direct.Seconds()/median(took["byte relay"]).Seconds(), "ratio")
 		report("redirect.content_"+name+"_direct_mib_per_second", contentBytes/(1<<20)/direct.Seconds(), "MiB/s")
 		report("redirect.content_"+name+"_cleave_mib_per_second", contentBytes/(1<<20)/through.Seconds(), "MiB/s")
 	}

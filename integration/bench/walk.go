@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 	"unsafe"
@@ -51,7 +52,7 @@ func benchWalk(ctx context.Context, scale float64) (err error) {
 		return err
 	}
 	root := filepath.Join(d.Path(), "tree")
-	fmt.Fprintf(os.Stderr, "bench-walk: %d files in %d folders on ext4, all in memory, measured in six ways one after the other, again and again; a minute\n",
+	fmt.Fprintf(os.Stderr, "bench-walk: %d files in %d folders on ext4, all in memory, measured in seven ways one after the other, again and again; a minute\n",
 		walkFolders*walkFilesPerFolder, walkFolders)
 	if err := makeFiles(ctx, root, walkFolders, walkFilesPerFolder); err != nil {
 		return err
@@ -68,7 +69,10 @@ func benchWalk(ctx context.Context, scale float64) (err error) {
 		u, err := continuity.DiskUsage(ctx, root)
 		return u.Size, u.Inodes, err
 	}}
-	ways := []*walker{one, two, containerd, {name: "walkdir_lstat", do: walkDir}, {name: "du", do: du}, {name: "floor", do: leastCalls}}
+	ways := []*walker{
+		one, two, containerd, {name: "walkdir_lstat", do: walkDir}, {name: "du", do: du},
+		{name: "floor", do: leastCalls(1)}, {name: "two_floors", do: leastCalls(2)},
+	}
 
 	var allocs uint64
 	rounds := max(int(walkRounds*scale), 3)
@@ -103,6 +107,8 @@ func benchWalk(ctx context.Context, scale float64) (err error) {
 	const entries = walkFolders * (walkFilesPerFolder + 1)
 	report("walk.one_worker.ratio", medianRatio(one, containerd), "of containerd's")
 	report("walk.two_workers.ratio", medianRatio(two, containerd), "of containerd's")
+	report("walk.floor.ratio", medianRatio(leaf(ways, "floor"), containerd), "of containerd's")
+	report("walk.two_floors.ratio", medianRatio(leaf(ways, "two_floors"), containerd), "of containerd's")
 	report("walk.one_worker.over_floor", medianRatio(one, leaf(ways, "floor")), "of the system calls alone")
 	report("walk.allocs_per_file", float64(allocs)/float64(rounds)/float64(walkFolders*walkFilesPerFolder), "allocations")
 	for _, way := range ways {
@@ -192,8 +198,26 @@ func du(ctx context.Context, root string) (bytes, inodes int64, err error) {
 
 // leastCalls makes only the system calls that every walk needs, one for each entry and four for
 // each folder, without the Go scheduler and reading nothing but blocks: any time above that is the
-// walk's own overhead. It knows the tree's shape.
-func leastCalls(_ context.Context, root string) (bytes, inodes int64, err error) {
+// walk's own overhead. It knows the tree's shape, so its workers need not agree on anything.
+func leastCalls(workers int) func(context.Context, string) (int64, int64, error) {
+	return func(_ context.Context, root string) (int64, int64, error) {
+		var bytes, inodes atomic.Int64
+		var g errgroup.Group
+		for worker := range workers {
+			g.Go(func() error {
+				b, n, err := leastCallsOf(root, worker, workers)
+				bytes.Add(b)
+				inodes.Add(n)
+				return err
+			})
+		}
+		err := g.Wait()
+		return bytes.Load(), inodes.Load(), err
+	}
+}
+
+// leastCallsOf measures one worker's share of the folders.
+func leastCallsOf(root string, worker, workers int) (bytes, inodes int64, err error) {
 	top, err := unix.Open(root, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return 0, 0, err
@@ -203,6 +227,7 @@ func leastCalls(_ context.Context, root string) (bytes, inodes int64, err error)
 		empty  byte
 		buffer [2][32 << 10]byte
 		stx    unix.Statx_t
+		seen   int // folders
 	)
 	look := func(at int, name *byte, flags int) error {
 		_, _, errno := unix.RawSyscall6(unix.SYS_STATX, uintptr(at), uintptr(unsafe.Pointer(name)), uintptr(flags),
@@ -232,6 +257,11 @@ func leastCalls(_ context.Context, root string) (bytes, inodes int64, err error)
 				if name[0] == '.' && (name[1] == 0 || name[1] == '.' && name[2] == 0) {
 					continue
 				}
+				if level == 0 {
+					if seen++; seen%workers != worker {
+						continue
+					}
+				}
 				if err := look(fd, &name[0], unix.AT_SYMLINK_NOFOLLOW); err != nil {
 					return err
 				}
@@ -248,8 +278,11 @@ func leastCalls(_ context.Context, root string) (bytes, inodes int64, err error)
 			}
 		}
 	}
-	if err := look(top, &empty, unix.AT_EMPTY_PATH); err != nil {
-		return 0, 0, err
+	if worker == 0 {
+		if err := look(top, &empty, unix.AT_EMPTY_PATH); err != nil {
+			return 0, 0, err
+		}
 	}
-	return bytes, inodes, visit(top, 0)
+	err = visit(top, 0)
+	return bytes, inodes, err
 }

@@ -30,6 +30,8 @@ const (
 // cores is the processor time of the programs, as a share of one core.
 type cores struct{ kubelet, cleave, containerd float64 }
 
+func (c cores) sum() float64 { return c.kubelet + c.cleave + c.containerd }
+
 // The processor time of the kubelet and cleave in each mode with idle pods, compared with a kubelet
 // directly on containerd. Each phase has a node of its own, with production settings.
 func TestBenchCRIO(t *testing.T) {
@@ -66,6 +68,7 @@ func TestBenchCRIO(t *testing.T) {
 	}
 	for _, name := range []string{"cri", "crio"} {
 		report(name+".total.ratio", (got[name].kubelet+got[name].cleave)/got["direct"].kubelet, "ratio")
+		report(name+".node.ratio", got[name].sum()/got["direct"].sum(), "ratio")
 	}
 }
 
