@@ -8,8 +8,6 @@ import (
 	"os"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/crio"
 	"github.com/cleave-cri/cleave/agent/kubeletapi"
@@ -49,7 +47,7 @@ func Examine(ctx context.Context, cfg config.Config) ([]doctor.Result, error) {
 	checks = append(checks,
 		unixsock.CheckAnswers("cleave socket", "cleave", own, "start `cleave serve`", doctor.Warn),
 		unixsock.CheckAnswers("control socket", "cleave", control, "start `cleave serve`", doctor.Warn),
-		doctor.Check{Name: "file descriptors", Run: func(context.Context) doctor.Result { return checkDescriptors(statelock.Owner(cfg.StateDir)) }},
+		unixsock.CheckDescriptors(statelock.Owner(cfg.StateDir)),
 		unixsock.CheckSameAccess("socket access", own, runtime),
 		doctor.Check{Name: "cleave to runtime", Run: func(ctx context.Context) doctor.Result { return checkThrough(ctx, own) }},
 	)
@@ -221,22 +219,6 @@ func checkRoot(context.Context) doctor.Result {
 		return doctor.Failed("not root: most checks can't run", "run `cleave doctor` as root")
 	}
 	return doctor.Passed("running as root")
-}
-
-// checkDescriptors checks that the running cleave can open files. One that can't accepts no
-// connection, and seems to hang.
-func checkDescriptors(pid int) doctor.Result {
-	var limit unix.Rlimit
-	name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid)) //nolint:errcheck // then it has ended
-	open, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
-	if err != nil || !strings.Contains(string(name), "cleave") || unix.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &limit) != nil {
-		return doctor.Passed("no running cleave was found")
-	}
-	const spare = 8 // for a call, and its connection to the runtime
-	if uint64(len(open))+spare > limit.Cur {
-		return doctor.Failed(fmt.Sprintf("cleave (process %d) has %d of %d file descriptors open, so it may accept no call", pid, len(open), limit.Cur), "raise LimitNOFILE of its service")
-	}
-	return doctor.Passed("cleave has %d of %d open", len(open), limit.Cur)
 }
 
 // checkThrough calls the runtime through cleave's own socket.

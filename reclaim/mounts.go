@@ -21,8 +21,8 @@ type mountCache struct {
 func (m *mountCache) of(ctx context.Context, runtime runtimeapi.RuntimeServiceClient, containers []*runtimeapi.Container, pick func(*runtimeapi.Mount) []string) (map[string][]string, error) {
 	out := make(map[string][]string, len(containers))
 	for _, c := range containers {
-		known, ok := m.names.Load(c.GetId())
-		names, _ := known.([]string)
+		known, _ := m.names.Load(c.GetId())
+		names, ok := known.([]string)
 		if !ok {
 			asking, cancel := context.WithTimeout(ctx, askTimeout)
 			answer, err := runtime.ContainerStatus(asking, &runtimeapi.ContainerStatusRequest{ContainerId: c.GetId()})

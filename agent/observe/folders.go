@@ -11,9 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/cleave-cri/cleave/agent/observe/owners"
 	"github.com/cleave-cri/cleave/fsstats"
@@ -146,7 +145,7 @@ const mostFolders = 20_000
 // none. Filesystems mounted in it are not touched.
 func foldersIn(path string) (names []string, err error) {
 	// os.Open would try to poll it, with five more system calls.
-	fd, err := unix.Open(path, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	fd, err := syscall.Open(path, syscall.O_RDONLY|syscall.O_DIRECTORY|syscall.O_CLOEXEC, 0)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

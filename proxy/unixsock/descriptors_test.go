@@ -1,4 +1,4 @@
-package agent
+package unixsock
 
 import (
 	"errors"
@@ -27,7 +27,7 @@ func TestLackOfDescriptorsIsFound(t *testing.T) {
 		if err := unix.Prlimit(cmd.Process.Pid, unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: limit, Max: 100}, nil); err != nil {
 			t.Fatal(err)
 		}
-		if got := checkDescriptors(cmd.Process.Pid); got.Level != want {
+		if got := descriptorsOf(cmd.Process.Pid); got.Level != want {
 			t.Errorf("with a limit of %d: %+v, want %s", limit, got, want)
 		}
 	}
