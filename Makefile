@@ -353,7 +353,7 @@ test-quota-vm: deps ## Project quota and hard limits on ext4 and xfs, in guests 
 CUTS ?= 30
 
 .PHONY: test-power-cuts
-test-power-cuts: deps ## Power cuts during and after pulls: broken files and pods that start, with the split snapshotter and overlayfs (root; qemu; 1 minute a cut)
+test-power-cuts: deps ## Power cuts during and after pulls: broken files and pods that start, with the split snapshotter and overlayfs (root; qemu; 2 minutes a cut)
 	@$(TOOLCHAIN) deps guest
 	@$(TOOLCHAIN) get $(PEERS) >/dev/null
 	@echo "test-power-cuts: boots a guest $(CUTS) times and cuts its power; its root is made and cached the first time, half a minute"
