@@ -263,7 +263,7 @@ func (c *caller) take(frame http2.Frame) error {
 		if f.IsAck() {
 			c.takePong(f.Data)
 		} else {
-			c.out.do(func(w *http2.Framer) error { return w.WritePing(true, f.Data) })
+			c.out.pong(f.Data)
 		}
 	}
 	// PRIORITY means nothing to a relay, GOAWAY only that the caller will

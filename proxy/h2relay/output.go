@@ -31,6 +31,8 @@ type output struct {
 	framer  *http2.Framer // guarded by mu
 	encoder *hpack.Encoder
 	block   bytes.Buffer // guarded by mu
+	// owesProbe says that a probe is not answered yet; guarded by mu.
+	owesProbe bool
 }
 
 func newOutput(conn net.Conn) *output {
@@ -56,9 +58,33 @@ func (o *output) flush() {
 	}
 }
 
+// probe is the payload of the ping by which grpc measures the bandwidth, after nearly every message
+// (internal/transport: bdpPing). Only the growth of its windows waits for the answer.
+var probe = [8]byte{2, 4, 16, 16, 9, 14, 7, 7}
+
+// pong answers a ping. The answer to a probe goes with the next header or data: by itself it would
+// wake the peer once more for each call.
+func (o *output) pong(data [8]byte) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.payProbeLocked(); data == probe {
+		o.owesProbe = true
+	} else {
+		_ = o.framer.WritePing(true, data) //nolint:errcheck // see output
+	}
+}
+
+func (o *output) payProbeLocked() {
+	if o.owesProbe {
+		o.owesProbe = false
+		_ = o.framer.WritePing(true, probe) //nolint:errcheck // see output
+	}
+}
+
 // headersLocked writes a header block in as many frames as it needs.
 // Preconditions: o.mu is held.
 func (o *output) headersLocked(id uint32, fields []hpack.HeaderField, endStream bool) {
+	o.payProbeLocked()
 	o.block.Reset()
 	if o.block.Cap() > outputBytes {
 		o.block = bytes.Buffer{} // one large header is not kept for the connection's life
@@ -85,6 +111,7 @@ func (o *output) headersLocked(id uint32, fields []hpack.HeaderField, endStream 
 // while [http2.Framer.WriteData] would copy it twice. Preconditions: o.mu is held,
 // the payload has at most frameBytes.
 func (o *output) dataLocked(id uint32, endStream bool, payload []byte) {
+	o.payProbeLocked()
 	var flags http2.Flags
 	if endStream {
 		flags = http2.FlagDataEndStream
@@ -100,6 +127,7 @@ func (o *output) dataLocked(id uint32, endStream bool, payload []byte) {
 // buffer's Write sends data larger than the buffer directly if the buffer is empty.
 // Preconditions: o.mu is held.
 func (o *output) framesLocked(frames []byte) {
+	o.payProbeLocked()
 	if len(frames) > outputBytes {
 		_ = o.buffer.Flush() //nolint:errcheck // see output
 	}

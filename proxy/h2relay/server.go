@@ -282,7 +282,7 @@ func (s *server) take(frame http2.Frame) error {
 		return s.takeSettings(f)
 	case *http2.PingFrame:
 		if !f.IsAck() {
-			s.out.do(func(w *http2.Framer) error { return w.WritePing(true, f.Data) })
+			s.out.pong(f.Data)
 		}
 	case *http2.GoAwayFrame:
 		s.takeGoAway(f.LastStreamID)
