@@ -165,6 +165,7 @@ func measureInto(ctx context.Context, root string, opt Options, list lister, mos
 	first := s.worker()
 	first.root = root
 	err := first.run(ctx)
+	s.release() // helpers that are still at work share it with another one
 	s.helpers.Wait()
 	rank.end(first)
 	s.retire(first, err)
