@@ -27,7 +27,7 @@ type book struct {
 	entries    Entries
 	// asked is when filesystems were last asked about.
 	asked time.Time
-	// hinted says that owners were asked for hints since the last answer about a filesystem.
+	// hinted says that owners were asked for hints since the last answer about a filesystem or kick.
 	hinted bool
 	// placing says that a round of questions about the parts' filesystems is under way.
 	placing bool
@@ -211,7 +211,7 @@ func isBelow(path, above string) bool {
 }
 
 // hintsWanted returns the owners for which it matters whether they have written: once after each
-// answer about a filesystem, however many measurements end in between.
+// answer about a filesystem and each kick, however many measurements end in between.
 func (b *book) hintsWanted() (out []owner) {
 	if b.hinted {
 		return nil

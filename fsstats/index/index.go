@@ -493,6 +493,9 @@ func (x *Index) Run(ctx context.Context) error {
 			running--
 			x.finish(r)
 		case <-x.wake:
+			x.mu.Lock()
+			x.book.hinted = false // a new hint may be the reason
+			x.mu.Unlock()
 		case <-timer.C:
 		}
 		timer.Stop()
