@@ -146,6 +146,9 @@ const mostFolders = 20_000
 func foldersIn(path string) (names []string, err error) {
 	// os.Open would try to poll it, with five more system calls.
 	fd, err := syscall.Open(path, syscall.O_RDONLY|syscall.O_DIRECTORY|syscall.O_CLOEXEC, 0)
+	if errors.Is(err, syscall.EINTR) {
+		return foldersIn(path)
+	}
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
