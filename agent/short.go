@@ -133,7 +133,7 @@ func (a *agent) watchShort(ctx context.Context) {
 				a.lookIntoLargest(ctx, short, a.ranked(short, filesystems))
 			}
 		}
-		if !wait.For(ctx, shortEvery, nil) {
+		if !wait.For(ctx, wait.Beat(shortEvery), nil) {
 			return
 		}
 	}

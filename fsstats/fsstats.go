@@ -21,6 +21,7 @@ import (
 	"fmt"
 	"math"
 	"path/filepath"
+	"strconv"
 	"sync"
 	"time"
 )
@@ -51,7 +52,9 @@ type Device struct {
 }
 
 // String gives the form that mountinfo and lsblk use: "8:17".
-func (d Device) String() string { return fmt.Sprintf("%d:%d", d.Major, d.Minor) }
+func (d Device) String() string {
+	return strconv.FormatUint(uint64(d.Major), 10) + ":" + strconv.FormatUint(uint64(d.Minor), 10)
+}
 
 // Filesystem is one filesystem with its figures at one moment. Figures come from statfs(2); they
 // are those of the whole filesystem, unless a project quota with a limit covers the path, in which
@@ -104,7 +107,7 @@ func (f Filesystem) Same(g Filesystem) bool {
 // ID names the filesystem as precisely as Same compares, for instance "8:17 ext4 6b1c5e0fd2b1a9c4".
 // It is for maps and files of cleave's own; users see it only when debugging.
 func (f Filesystem) ID() string {
-	return fmt.Sprintf("%s %s %s", f.Device, f.Type, f.FSID)
+	return f.Device.String() + " " + f.Type + " " + f.FSID
 }
 
 // InodesUsed gives f_files - f_ffree; ok is false if the filesystem has no limit of inodes, because

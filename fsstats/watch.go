@@ -180,7 +180,8 @@ func (w *Watcher) look(ctx context.Context, r Role) {
 			layout, err := w.prober.Resolve(map[Role]string{r: path})
 			w.record(r, path, layout, err)
 		}
-		if !wait(ctx, watchPeriod, w.kicks[r]) || !wait(ctx, time.Until(began.Add(watchGap)), nil) {
+		// All roles at the full second: waking up costs more than asking.
+		if !wait(ctx, watchPeriod-time.Duration(time.Now().UnixNano())%watchPeriod, w.kicks[r]) || !wait(ctx, time.Until(began.Add(watchGap)), nil) {
 			return
 		}
 	}

@@ -27,9 +27,7 @@ const (
 // contentsReader is a [Reader].
 type contentsReader interface {
 	Read(ctx context.Context) (*inventory.Contents, error)
-	Follow(ctx context.Context) error
-	Mark() Mark
-	Since(m Mark) bool
+	events
 }
 
 var _ contentsReader = (*Reader)(nil)

@@ -6,10 +6,14 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"io"
+	"os"
+	"path/filepath"
 	"slices"
 
 	contentapi "github.com/containerd/containerd/api/services/content/v1"
 	"github.com/containerd/platforms"
+	"github.com/opencontainers/go-digest"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -121,6 +125,27 @@ func chainIDs(diffIDs []string) []string {
 		out[i] = "sha256:" + hex.EncodeToString(sum[:])
 	}
 	return out
+}
+
+// readBlobBelow reads a small blob from its file below the content store's folder, which costs far
+// less than a call. If that is not there or has other content, it asks containerd.
+func (s *Store) readBlobBelow(ctx context.Context, contentRoot, name string) (content []byte, ok bool, err error) {
+	if d, err := digest.Parse(name); err == nil && contentRoot != "" {
+		content, err := readAtMost(filepath.Join(contentRoot, "blobs", d.Algorithm().String(), d.Encoded()), maxDocumentBytes)
+		if err == nil && d.Algorithm().FromBytes(content) == d {
+			return content, true, nil
+		}
+	}
+	return s.readBlob(ctx, name)
+}
+
+func readAtMost(path string, bytes int64) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close() //nolint:errcheck // only read
+	return io.ReadAll(io.LimitReader(f, bytes))
 }
 
 // readBlob reads a small blob. ok is false if it no longer exists.

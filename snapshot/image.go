@@ -60,7 +60,7 @@ func (s *Store) Image(ctx context.Context, names []string) (inventory.Image, err
 		c.Namespaces = append(c.Namespaces, ns)
 	}
 	r := NewReader(s.conn)
-	if err := r.readDocuments(ctx, c.Namespaces); err != nil {
+	if err := r.readDocuments(ctx, c); err != nil {
 		return inventory.Image{}, err
 	}
 	c.Documents = r.documents

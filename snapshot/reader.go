@@ -117,7 +117,7 @@ func (r *Reader) readAll(ctx context.Context) (*inventory.Contents, error) {
 		c.Namespaces = append(c.Namespaces, read)
 		c.Unread = append(c.Unread, unread...)
 	}
-	if err := r.readDocuments(ctx, c.Namespaces); err != nil {
+	if err := r.readDocuments(ctx, c); err != nil {
 		return nil, err
 	}
 	// The next reading may begin while a picture is made from this one.
@@ -287,7 +287,8 @@ func (r *Reader) readNamed(ctx context.Context, ns *inventory.Namespace) (unread
 
 // readDocuments reads the documents that are not known yet, level by level, and
 // forgets those that no image refers to any more.
-func (r *Reader) readDocuments(ctx context.Context, namespaces []inventory.Namespace) error {
+func (r *Reader) readDocuments(ctx context.Context, c *inventory.Contents) error {
+	namespaces := c.Namespaces
 	type wanted struct {
 		digest string
 		kind   documentKind
@@ -321,7 +322,7 @@ func (r *Reader) readDocuments(ctx context.Context, namespaces []inventory.Names
 			document, ok := r.documents[w.digest]
 			g.Go(func() error {
 				if !ok {
-					content, there, err := r.store(at.namespace).readBlob(ctx, w.digest)
+					content, there, err := r.store(at.namespace).readBlobBelow(ctx, c.ContentRoot, w.digest)
 					if err != nil || !there {
 						return err
 					}

@@ -362,7 +362,7 @@ func (t *tally) add(key index.Key, p index.PartView) {
 			b.Partial++
 		}
 		if b.Oldest == nil || p.Unmoved.Before(*b.Oldest) {
-			b.Oldest = &p.Unmoved
+			b.Oldest = new(p.Unmoved)
 		}
 	} else {
 		b.Unmeasured++

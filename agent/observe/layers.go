@@ -38,6 +38,8 @@ func (a layerID) compare(b layerID) int {
 // layerState is what is remembered of a snapshot between two passes.
 type layerState struct {
 	layer snapshot.Layer
+	// reading is the last reading of the store that had it.
+	reading uint64
 	// asked says that its folders were requested and returned.
 	asked   bool
 	folders snapshot.Folders
@@ -94,6 +96,10 @@ type layerBook struct {
 	at func(what string)
 
 	layers map[layerID]*layerState
+	// reading counts the readings of the store.
+	reading uint64
+	// order are the same layers, sorted; nil after a change.
+	order []*layerState
 	// snapshotters, contentRoot and readAt are of the last read of the store; readAt is
 	// zero before that.
 	snapshotters []snapshot.Snapshotter
@@ -151,16 +157,15 @@ func (b *layerBook) readStore(ctx context.Context, now time.Time) []error {
 // follow updates the remembered layers from the store: it forgets removed ones and finds
 // the folders of new ones. Layers of a snapshotter that could not be read are kept.
 func (b *layerBook) follow(ctx context.Context, inv snapshot.Inventory) (problems []error) {
-	seen := make(map[layerID]bool, len(inv.Layers))
+	b.reading++
 	for _, l := range inv.Layers {
 		id := layerIDOf(l)
-		seen[id] = true
 		state := b.layers[id]
 		if state == nil {
 			state = &layerState{}
-			b.layers[id] = state
+			b.layers[id], b.order = state, nil
 		}
-		state.layer = l // a snapshot's owner may be created after it
+		state.layer, state.reading = l, b.reading // a snapshot's owner may be created after it
 		if l.Class == snapshot.Image || l.Class == snapshot.View || state.asked {
 			continue
 		}
@@ -174,20 +179,22 @@ func (b *layerBook) follow(ctx context.Context, inv snapshot.Inventory) (problem
 			problems = append(problems, err)
 		}
 	}
-	maps.DeleteFunc(b.layers, func(id layerID, _ *layerState) bool {
-		return !seen[id] && !slices.Contains(inv.Unread, id.snapshotter)
-	})
+	for id, state := range b.layers {
+		if state.reading != b.reading && !slices.Contains(inv.Unread, id.snapshotter) {
+			delete(b.layers, id)
+			b.order = nil
+		}
+	}
 	return problems
 }
 
 // sorted returns the layers in the order of snapshotter and key, so that each pass has
 // the same result.
 func (b *layerBook) sorted() []*layerState {
-	out := make([]*layerState, 0, len(b.layers))
-	for _, id := range slices.SortedFunc(maps.Keys(b.layers), layerID.compare) {
-		out = append(out, b.layers[id])
+	if b.order == nil {
+		b.order = slices.SortedFunc(maps.Values(b.layers), func(x, y *layerState) int { return layerIDOf(x.layer).compare(layerIDOf(y.layer)) })
 	}
-	return out
+	return b.order
 }
 
 // snapshotsFolder is where containerd's own snapshotters and cleave's keep their
@@ -224,13 +231,13 @@ func (b *layerBook) findCommitted() {
 		}
 	}
 	b.committed = committed
+	on := map[string]*fsstats.Filesystem{}
+	for name, where := range committed {
+		on[name] = &where.filesystem
+	}
 	for _, state := range b.layers {
-		if state.layer.Class != snapshot.Image {
-			continue
-		}
-		state.filesystem = nil
-		if where, ok := committed[state.layer.Snapshotter]; ok {
-			state.filesystem = &where.filesystem
+		if state.layer.Class == snapshot.Image {
+			state.filesystem = on[state.layer.Snapshotter]
 		}
 	}
 }
@@ -274,6 +281,9 @@ func (b *layerBook) filesystemOf(path string) (fsstats.Filesystem, error) {
 func (b *layerBook) findUppers() {
 	hangs := map[string]bool{}
 	for _, state := range b.sorted() { // in a stable order
+		if state.layer.Class == snapshot.Image {
+			continue
+		}
 		where := "snapshotter " + state.layer.Snapshotter
 		if state.filesystem != nil {
 			where = state.filesystem.ID()

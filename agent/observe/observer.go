@@ -42,6 +42,8 @@ const (
 	// filesystems fill all the same. publishGap is the shortest time between two.
 	publishPeriod = time.Second
 	publishGap    = 200 * time.Millisecond
+	// afterBeat is how long after the full second that is, when the watcher has new figures.
+	afterBeat = 2 * time.Millisecond
 
 	// fallbackImages is containerd's default data folder; used until the runtime has
 	// reported its own.
@@ -87,7 +89,8 @@ type Observer struct {
 	filesystems filesystems
 	layouts     layouts // nil without
 	mountpoints mountpointsFunc
-	workloads   workloadsFunc // nil without
+	workloads   workloadsFunc               // nil without
+	follow      func(context.Context) error // nil without
 	index       *index.Index
 	seen        *seenFiles
 	writers     *writers
@@ -132,7 +135,9 @@ type Observer struct {
 
 // sources are what an observer looks at.
 type sources struct {
-	store       store
+	store store
+	// follow receives the store's events; nil if it has none.
+	follow      func(context.Context) error
 	filesystems filesystems
 	layouts     layouts
 	mountpoints mountpointsFunc
@@ -149,8 +154,10 @@ type sources struct {
 // New returns an observer of the node whose runtime is at conn, with a first node
 // state from the configured paths.
 func New(cfg config.Config, conn *grpc.ClientConn, watcher *fsstats.Watcher, log *zap.Logger) (*Observer, error) {
+	store := snapshot.NewFollower(snapshot.NewStore(conn, cfg.Runtime.Namespace))
 	o, err := newObserver(cfg, sources{
-		store:       snapshot.NewStore(conn, cfg.Runtime.Namespace),
+		store:       store,
+		follow:      store.Run,
 		filesystems: watcher.Prober(),
 		layouts:     watcher,
 		mountpoints: Mountpoints(conn),
@@ -187,6 +194,7 @@ func newObserver(cfg config.Config, parts sources, log *zap.Logger) (*Observer, 
 		layouts:     parts.layouts,
 		mountpoints: parts.mountpoints,
 		workloads:   parts.workloads,
+		follow:      parts.follow,
 		writers:     newWriters(),
 		seen:        newSeenFiles(parts.measure),
 		log:         log,
@@ -335,12 +343,17 @@ func (o *Observer) Run(ctx context.Context) {
 			}
 		})
 	}
+	if o.follow != nil {
+		parts.Go(func() {
+			if err := o.follow(ctx); err != nil {
+				o.log.Warn("following containerd's events failed, its store is listed in each pass", zap.Error(err))
+			}
+		})
+	}
 	parts.Go(func() { o.survey(ctx) })
 	parts.Go(func() { o.reported.run(ctx, o.surveyed.Load) })
 	parts.Go(func() { o.watchGap(ctx) })
-	tick := time.NewTicker(publishPeriod)
-	defer tick.Stop()
-	for {
+	for last := (time.Time{}); ; last = time.Now() {
 		select {
 		case <-ctx.Done():
 			return
@@ -349,13 +362,13 @@ func (o *Observer) Run(ctx context.Context) {
 			o.Wanted() // owners on it may have moved, too
 		case <-o.index.Changed():
 		case <-o.news:
-		case <-tick.C:
+		case <-time.After(wait.Beat(publishPeriod) + afterBeat):
+		}
+		if !wait.For(ctx, publishGap-time.Since(last), nil) {
+			return
 		}
 		o.publish()
 		o.watchGrowth(time.Now())
-		if !wait.For(ctx, publishGap, nil) {
-			return
-		}
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/agent/observe/owners"
+	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/fsstats/orphan"
@@ -160,19 +161,10 @@ func gapsOf(p *NodeState) map[index.FS]int64 {
 // watchGap searches for deleted files that are still open when there is a sign of any,
 // until ctx ends.
 func (o *Observer) watchGap(ctx context.Context) {
-	tick := time.NewTicker(publishPeriod)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case now := <-tick.C:
-			if !o.surveyed.Load().asked {
-				continue // the containers are not known yet
-			}
-			if gaps := gapsOf(o.newest.Load()); o.open.due(now, gaps) {
-				o.searchOpen(ctx)
-			}
+	for wait.For(ctx, wait.Beat(publishPeriod), nil) {
+		// Only once the containers are known.
+		if o.surveyed.Load().asked && o.open.due(time.Now(), gapsOf(o.newest.Load())) {
+			o.searchOpen(ctx)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package observe
 import (
 	"context"
 	"errors"
+	"maps"
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/snapshotter"
@@ -17,8 +18,8 @@ import (
 // snapshotter for its own, whose age it reports, and containerd for the others.
 type reportedUsage struct {
 	store store
-	// usages returns the split snapshotter's figures for its snapshots in the runtime's namespace,
-	// by key; nil without a split snapshotter.
+	// usages returns the split snapshotter's figures for its writable snapshots in the runtime's
+	// namespace, by key; nil without a split snapshotter.
 	usages usagesFunc
 	// maxAge is how old a figure from the snapshotter may be.
 	maxAge time.Duration
@@ -29,8 +30,7 @@ type reportedUsage struct {
 	kicks  chan struct{}
 
 	// Used only by the goroutine of run. theirsAfter is when the split snapshotter may be asked
-	// again: since each answer reads its whole database, answering may take no more than a
-	// twentieth of the time.
+	// again: answering may take no more than a twentieth of the time.
 	theirsAfter time.Time
 	figures     map[layerID]index.Figure
 	spaces      map[fsstats.Device]reportedSpace
@@ -83,33 +83,52 @@ func (b *reportedUsage) run(ctx context.Context, newest func() *survey) {
 		case <-ctx.Done():
 			return
 		case <-b.kicks:
+			s := newest()
+			b.round(ctx, s.layers)
+			b.forget(s.layers)
 		case <-tick:
-			if time.Now().Before(b.theirsAfter) {
-				continue
+			if !time.Now().Before(b.theirsAfter) {
+				b.round(ctx, newest().changing())
 			}
 		}
-		b.round(ctx, newest())
 	}
 }
 
+// changing are the layers that are not committed.
+func (s *survey) changing() (out []surveyed) {
+	for i := range s.layers {
+		if s.layers[i].layer.Class != snapshot.Image {
+			out = append(out, s.layers[i])
+		}
+	}
+	return out
+}
+
+// forget drops the figures of all other layers.
+func (b *reportedUsage) forget(layers []surveyed) {
+	there := make(map[layerID]bool, len(layers))
+	for i := range layers {
+		there[layerIDOf(layers[i].layer)] = layers[i].reported
+	}
+	maps.DeleteFunc(b.figures, func(id layerID, _ index.Figure) bool { return !there[id] })
+}
+
 // round asks for the figures that are due.
-func (b *reportedUsage) round(ctx context.Context, s *survey) {
-	there := map[layerID]bool{}
+func (b *reportedUsage) round(ctx context.Context, layers []surveyed) {
 	asked := false
-	var figures []index.Put
+	figures := make([]index.Put, 0, len(layers))
 	put := time.Now()
 	theirs := b.theirs(ctx)
-	for i := range s.layers {
-		l := &s.layers[i]
+	for i := range layers {
+		l := &layers[i]
 		if time.Since(put) >= publishPeriod { // a slow answer does not delay other figures
 			b.index.PutAll(figures)
-			figures, put = nil, time.Now()
+			figures, put = figures[:0], time.Now()
 		}
 		if !l.reported || l.layer.Class == snapshot.View {
 			continue
 		}
 		id := layerIDOf(l.layer)
-		there[id] = true
 		if ctx.Err() != nil {
 			return
 		}
@@ -136,11 +155,6 @@ func (b *reportedUsage) round(ctx context.Context, s *survey) {
 		figures = append(figures, index.Put{Key: l.key, FS: fs, Figure: figure})
 	}
 	b.index.PutAll(figures)
-	for id := range b.figures {
-		if !there[id] {
-			delete(b.figures, id)
-		}
-	}
 	if asked {
 		b.tell()
 	}
@@ -152,7 +166,7 @@ func splitUsages(cfg config.Config) usagesFunc {
 		return nil
 	}
 	return func(ctx context.Context) (map[string]index.Figure, error) {
-		usages, err := snapshotter.FetchUsage(ctx, cfg.Snapshotter.StatusEndpoint.Path())
+		usages, err := snapshotter.FetchChangingUsage(ctx, cfg.Snapshotter.StatusEndpoint.Path())
 		if err != nil {
 			return nil, err
 		}

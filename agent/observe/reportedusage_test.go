@@ -57,7 +57,7 @@ func TestTheSnapshottersOwnFigures(t *testing.T) {
 	}, time.Second, 0, x, func() {})
 	expect := func(own, other int64) {
 		t.Helper()
-		b.round(t.Context(), &survey{layers: layers})
+		b.round(t.Context(), layers)
 		for i, want := range []int64{own, other} {
 			if p := figureIn(x.View(), layers[i].key); p.Figure == nil || p.Figure.Bytes != want {
 				t.Errorf("layer %d has %+v, want %d bytes", i, p.Figure, want)
@@ -91,7 +91,7 @@ func TestTheClockWasSetBackSinceAFigureWasGiven(t *testing.T) {
 	}, time.Minute, time.Minute, x, func() {})
 	expect := func(want int64) {
 		t.Helper()
-		b.round(t.Context(), &survey{layers: []surveyed{l}})
+		b.round(t.Context(), []surveyed{l})
 		if p := figureIn(x.View(), l.key); p.Figure == nil || p.Figure.Bytes != want || p.Figure.Finished.After(time.Now()) {
 			t.Errorf("figure %+v, want %d bytes and a time that is not to come", p.Figure, want)
 		}

@@ -126,7 +126,7 @@ func (o *Observer) setOwners() {
 
 // known converts a survey's owners for package owners.
 func (s *survey) known(open []owners.OpenFile) owners.Known {
-	k := owners.Known{Folders: s.folders, Open: open}
+	k := owners.Known{Folders: s.folders, Open: open, Snapshots: make([]owners.Snapshot, 0, len(s.layers))}
 	if s.stored {
 		k.ContentRoot = pathOf(s.layout, fsstats.Content)
 	}
@@ -204,6 +204,7 @@ func (o *Observer) look(ctx context.Context, now time.Time) (*survey, error) {
 		o.layouts.SetPaths(s.paths)
 	}
 	s.devices = o.devices(slices.Concat(images, containers))
+	s.layers = make([]surveyed, 0, len(o.book.layers))
 	for _, l := range o.book.sorted() {
 		given := o.book.given(l)
 		s.layers = append(s.layers, surveyed{layerState: *l, reported: given, theirs: o.book.split(l), key: l.snapshot(given).Key()})

@@ -17,8 +17,10 @@ const (
 	pathStatus = "/v1/status"
 	// pathConfirm runs, on POST, the clean-up that waits for confirmation.
 	pathConfirm = "/v1/confirm-cleanup"
-	// pathUsage returns the usage of all snapshots, a [split.SnapshotUsage] each.
-	pathUsage = "/v1/usage"
+	// pathUsage returns the usage of all snapshots, a [split.SnapshotUsage] each;
+	// pathChanging leaves out the layers.
+	pathUsage    = "/v1/usage"
+	pathChanging = "/v1/usage/changing"
 	// pathLimits returns the limits of writable layers, a [split.LayerLimit]
 	// each. pathLimit sets one, on POST of a [LimitRequest], and returns a
 	// [LimitAnswer].
@@ -58,6 +60,7 @@ func (p *process) routes() map[string]control.Func {
 		"GET " + pathStatus:   control.Without(func(ctx context.Context) (any, error) { return p.status(ctx), nil }),
 		"POST " + pathConfirm: control.Without(func(ctx context.Context) (any, error) { return nil, p.backend.ConfirmCleanup(ctx) }),
 		"GET " + pathUsage:    control.Without(func(ctx context.Context) (any, error) { return p.backend.Usages(ctx) }),
+		"GET " + pathChanging: control.Without(func(context.Context) (any, error) { return p.backend.ChangingUsages(), nil }),
 		"GET " + pathLimits:   control.Without(func(ctx context.Context) (any, error) { return p.backend.Limits(ctx) }),
 		"POST " + pathLimit:   control.With(p.setLimit),
 	}
@@ -101,6 +104,15 @@ func ConfirmCleanup(ctx context.Context, socket string) error {
 func FetchUsage(ctx context.Context, socket string) (usage []split.SnapshotUsage, err error) {
 	if err := ask(ctx, socket, http.MethodGet, pathUsage, &usage); err != nil {
 		return nil, fmt.Errorf("ask the snapshotter for the usage of its snapshots on %s: %w", socket, err)
+	}
+	return usage, nil
+}
+
+// FetchChangingUsage is [FetchUsage] for the snapshots that can change. A snapshotter of an
+// older version answers with all.
+func FetchChangingUsage(ctx context.Context, socket string) (usage []split.SnapshotUsage, err error) {
+	if ask(ctx, socket, http.MethodGet, pathChanging, &usage) != nil {
+		return FetchUsage(ctx, socket)
 	}
 	return usage, nil
 }

@@ -61,6 +61,8 @@ type Backend interface {
 	Remake(ctx context.Context, unpack split.Unpack, drop split.PlanDrop) error
 	// Usages returns the usage of each snapshot.
 	Usages(ctx context.Context) ([]split.SnapshotUsage, error)
+	// ChangingUsages leaves out the layers.
+	ChangingUsages() []split.SnapshotUsage
 	// SetLimit limits a writable layer, Limits returns all limits.
 	SetLimit(ctx context.Context, namespace, name string, bytes uint64) (split.LayerLimit, error)
 	Limits(ctx context.Context) ([]split.LayerLimit, error)

@@ -116,6 +116,10 @@ func (b *fakeBackend) Usages(context.Context) ([]split.SnapshotUsage, error) {
 	return []split.SnapshotUsage{{Namespace: "k8s.io", Name: "c", Kind: "writable", Figure: &split.SnapshotFigure{Bytes: 4096, Inodes: 3, How: "walk"}}}, nil
 }
 
+func (b *fakeBackend) ChangingUsages() []split.SnapshotUsage {
+	return []split.SnapshotUsage{{Namespace: "k8s.io", Name: "changing", Kind: "writable"}}
+}
+
 // SetLimit knows a layer that can be limited, one that can't, and one that fails.
 func (b *fakeBackend) SetLimit(_ context.Context, namespace, name string, bytes uint64) (split.LayerLimit, error) {
 	switch name {
@@ -756,6 +760,9 @@ func TestLimitsAndUsageBySocket(t *testing.T) {
 	usage, err := FetchUsage(t.Context(), socket)
 	if err != nil || len(usage) != 1 || usage[0].Figure == nil || usage[0].Figure.Bytes != 4096 || usage[0].Figure.How != "walk" {
 		t.Errorf("usage %+v, %v", usage, err)
+	}
+	if usage, err := FetchChangingUsage(t.Context(), socket); err != nil || len(usage) != 1 || usage[0].Name != "changing" {
+		t.Errorf("usage of what can change %+v, %v", usage, err)
 	}
 	limits, err := FetchLimits(t.Context(), socket)
 	if err != nil || len(limits) != 1 || limits[0].LimitBytes != 1<<20 {

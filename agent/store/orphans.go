@@ -94,7 +94,7 @@ func findOrphans(ctx context.Context, conn grpc.ClientConnInterface, namespace s
 		return Orphans{}, err
 	}
 	blobsBefore := files(filepath.Join(plugins, "blobs"), 2)
-	around := inventory.Surroundings{CRINamespace: namespace, Logs: files(folders.Logs, 1)}
+	around := inventory.Surroundings{CRINamespace: namespace, Logs: dated(files(folders.Logs, 1))}
 	p, err := snapshot.ReadPicture(ctx, conn, disks())
 	if err != nil {
 		return Orphans{}, err
@@ -108,9 +108,11 @@ func findOrphans(ctx context.Context, conn grpc.ClientConnInterface, namespace s
 			around.Mounts = append(around.Mounts, m)
 		}
 	}
-	for _, b := range blobsBefore {
+	for i, b := range blobsBefore {
+		blobsBefore[i].Name = filepath.Base(filepath.Dir(b.Path)) + ":" + b.Name
+	}
+	for _, b := range dated(p.Unrecorded(blobsBefore)) {
 		if bytes, ok := snapshot.BlocksOf(b.Path); ok {
-			b.Name = filepath.Base(filepath.Dir(b.Path)) + ":" + b.Name
 			b.Takes, b.Known = inventory.Figure{Bytes: bytes, Inodes: 1}, true
 			around.Blobs = append(around.Blobs, b)
 		}
@@ -160,8 +162,17 @@ func files(dir string, depth int) (out []inventory.Folder) {
 			}
 			continue
 		}
-		if info, err := e.Info(); err == nil {
-			out = append(out, inventory.Folder{Path: path, Name: e.Name(), ModifiedAt: info.ModTime()})
+		out = append(out, inventory.Folder{Path: path, Name: e.Name()})
+	}
+	return out
+}
+
+// dated returns the files that still exist, with the time of their last change.
+func dated(files []inventory.Folder) (out []inventory.Folder) {
+	for _, f := range files {
+		if info, err := os.Lstat(f.Path); err == nil {
+			f.ModifiedAt = info.ModTime()
+			out = append(out, f)
 		}
 	}
 	return out

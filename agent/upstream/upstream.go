@@ -14,6 +14,9 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/encoding/proto"
+	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
 
 	"github.com/cleave-cri/cleave/proxy/unixsock"
@@ -28,6 +31,17 @@ const (
 	// default max_send_message_size); a list of images may be large.
 	maxAnswer = 16 << 20
 )
+
+// unpooled decodes an answer that came in pieces from a buffer of its size. gRPC's pool would
+// take a megabyte for each above 32 KiB, and keep it.
+type unpooled struct{ encoding.CodecV2 }
+
+func (c unpooled) Unmarshal(pieces mem.BufferSlice, into any) error {
+	if len(pieces) > 1 {
+		pieces = mem.BufferSlice{mem.SliceBuffer(pieces.Materialize())}
+	}
+	return c.CodecV2.Unmarshal(pieces, into)
+}
 
 // DialFunc connects to the runtime.
 type DialFunc func(ctx context.Context) (net.Conn, error)
@@ -65,7 +79,7 @@ func Connect(path string, dial DialFunc) (*grpc.ClientConn, error) {
 			return explain(call(ctx, method, request, answer, conn, opts...))
 		}),
 		grpc.WithDisableServiceConfig(),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer)),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer), grpc.ForceCodecV2(unpooled{encoding.GetCodecV2(proto.Name)})),
 		grpc.WithIdleTimeout(0),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: lastRetry},

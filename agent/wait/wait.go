@@ -19,3 +19,9 @@ func For(ctx context.Context, d time.Duration, early <-chan struct{}) bool {
 	}
 	return ctx.Err() == nil
 }
+
+// Beat is the time until the clock next shows a multiple of period. Loops that wait for it
+// wake the process together, and waking it costs more than most of them do.
+func Beat(period time.Duration) time.Duration {
+	return period - time.Duration(time.Now().UnixNano())%period
+}

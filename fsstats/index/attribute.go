@@ -59,39 +59,31 @@ type KindSum struct {
 	Inodes int64
 }
 
-// held is a part of a filesystem; figure is nil while unknown.
-type held struct {
-	key    Key
-	figure *Figure
+// add counts a part, whose figure is nil while unknown. Parts come in the order of their kinds.
+func (a *Attribution) add(kind Kind, f *Figure) {
+	if f == nil {
+		a.Unmeasured++
+		return
+	}
+	if n := len(a.Kinds); n == 0 || a.Kinds[n-1].Kind != kind {
+		a.Kinds = append(a.Kinds, KindSum{Kind: kind})
+	}
+	sum := &a.Kinds[len(a.Kinds)-1]
+	sum.Bytes += f.Bytes
+	sum.Inodes += f.Inodes
+	a.OwnedBytes += f.Bytes
+	a.OwnedInodes += f.Inodes
+	if f.Partial {
+		a.Partial++
+	}
+	if proven := f.ProvenAt(); a.Oldest.IsZero() || proven.Before(a.Oldest) {
+		a.Oldest = proven
+	}
 }
 
-// attribute is a pure function.
-func attribute(s Space, parts []held, known []Known) Attribution {
-	a := Attribution{FS: s.FS, At: s.At, UsedBytes: s.UsedBytes, UsedInodes: s.UsedInodes}
-	kinds := map[Kind]int{}
-	for _, p := range parts {
-		if p.figure == nil {
-			a.Unmeasured++
-			continue
-		}
-		i, ok := kinds[p.key.Kind]
-		if !ok {
-			i = len(a.Kinds)
-			kinds[p.key.Kind] = i
-			a.Kinds = append(a.Kinds, KindSum{Kind: p.key.Kind})
-		}
-		a.Kinds[i].Bytes += p.figure.Bytes
-		a.Kinds[i].Inodes += p.figure.Inodes
-		a.OwnedBytes += p.figure.Bytes
-		a.OwnedInodes += p.figure.Inodes
-		if p.figure.Partial {
-			a.Partial++
-		}
-		if proven := p.figure.ProvenAt(); a.Oldest.IsZero() || proven.Before(a.Oldest) {
-			a.Oldest = proven
-		}
-	}
-	slices.SortFunc(a.Kinds, func(x, y KindSum) int { return cmp.Compare(x.Kind, y.Kind) })
+// close sets the filesystem's usage, and what the parts leave of it.
+func (a *Attribution) close(s Space, known []Known) {
+	a.FS, a.At, a.UsedBytes, a.UsedInodes = s.FS, s.At, s.UsedBytes, s.UsedInodes
 	a.UnattributedBytes = a.UsedBytes - a.OwnedBytes
 	a.OvercountedBytes = max(-a.UnattributedBytes, 0)
 	if s.UsedInodes != nil {
@@ -101,5 +93,4 @@ func attribute(s Space, parts []held, known []Known) Attribution {
 	a.KnownBytes = slices.SortedFunc(slices.Values(known), func(x, y Known) int {
 		return cmp.Or(cmp.Compare(y.Bytes, x.Bytes), cmp.Compare(x.Name, y.Name))
 	})
-	return a
 }

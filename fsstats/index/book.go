@@ -16,6 +16,8 @@ type book struct {
 	opt    Options
 	owners map[owner]*ownerState
 	parts  map[Key]*part
+	// listing counts the lists of owners. Each owner and part has the number of the last one with it.
+	listing uint64
 	// sorted are the same parts in the order of their keys, onDisk those of them with a path.
 	sorted, onDisk []*part
 	// spaces are the filesystems that parts are on.
@@ -42,7 +44,8 @@ type owner struct {
 }
 
 type ownerState struct {
-	rank int
+	listing uint64
+	rank    int
 	// counter is the last hint.
 	counter uint64
 	known   bool
@@ -53,6 +56,7 @@ type ownerState struct {
 // part is the state of a part.
 type part struct {
 	key     Key
+	listing uint64
 	path    string // empty: its figures are given
 	without []string
 	fs      FS
@@ -105,14 +109,16 @@ func newBook(opt Options) *book {
 func (b *book) setOwners(owners []Owner) error {
 	var errs []error
 	added := false
-	seen, seenOwners, paths := map[Key]bool{}, map[owner]bool{}, map[string]Key{}
+	paths := make(map[string]Key, len(b.onDisk))
+	b.listing++
 	for _, o := range owners {
 		who := owner{o.Kind, o.ID}
-		seenOwners[who] = true
-		if b.owners[who] == nil {
-			b.owners[who] = &ownerState{}
+		state := b.owners[who]
+		if state == nil {
+			state = &ownerState{}
+			b.owners[who] = state
 		}
-		b.owners[who].rank = o.Rank
+		state.rank, state.listing = o.Rank, b.listing
 		for _, p := range o.Parts {
 			key := Key{o.Kind, o.ID, p.Name}
 			path := p.Path
@@ -128,16 +134,16 @@ func (b *book) setOwners(owners []Owner) error {
 				}
 				paths[path] = key
 			}
-			if seen[key] {
+			if old := b.parts[key]; old != nil && old.listing == b.listing {
 				errs = append(errs, fmt.Errorf("%s is listed twice", key))
 				continue
 			}
-			seen[key] = true
 			added = b.keep(key, path) || added
+			b.parts[key].listing = b.listing
 		}
 	}
-	maps.DeleteFunc(b.parts, func(k Key, _ *part) bool { return !seen[k] })
-	maps.DeleteFunc(b.owners, func(o owner, _ *ownerState) bool { return !seenOwners[o] })
+	maps.DeleteFunc(b.parts, func(_ Key, p *part) bool { return p.listing != b.listing })
+	maps.DeleteFunc(b.owners, func(_ owner, o *ownerState) bool { return o.listing != b.listing })
 	if added || len(b.parts) != len(b.sorted) {
 		b.sorted = slices.SortedFunc(maps.Values(b.parts), func(x, y *part) int { return x.key.compare(y.key) })
 		b.onDisk = slices.DeleteFunc(slices.Clone(b.sorted), func(p *part) bool { return p.path == "" })
@@ -249,7 +255,10 @@ func (b *book) measuring() (out []string) {
 // view makes a View of the present state.
 func (b *book) view(now time.Time, known map[FS][]Known) *View {
 	v := &View{At: now, Problem: b.problem, Entries: b.entries, Owners: slices.Grow([]OwnerView(nil), len(b.owners))}
-	byFS := map[FS][]held{}
+	byFS := make(map[FS]*Attribution, len(b.spaces))
+	for fs := range b.spaces {
+		byFS[fs] = &Attribution{}
+	}
 	parts := make([]PartView, len(b.sorted)) // of all owners
 	for i, p := range b.sorted {
 		key := p.key
@@ -268,15 +277,15 @@ func (b *book) view(now time.Time, known map[FS][]Known) *View {
 		}
 		parts[i] = pv
 		o.Parts = parts[i-len(o.Parts) : i+1 : i+1]
-		if p.fs != "" {
-			byFS[p.fs] = append(byFS[p.fs], held{key, p.figure})
+		if a := byFS[p.fs]; a != nil {
+			a.add(key.Kind, p.figure)
 		}
 	}
 	for _, fs := range slices.Sorted(maps.Keys(b.spaces)) {
-		s := b.spaces[fs]
-		a := attribute(s.last, byFS[fs], known[fs])
+		s, a := b.spaces[fs], byFS[fs]
+		a.close(s.last, known[fs])
 		a.Problem = s.problem
-		v.Filesystems = append(v.Filesystems, a)
+		v.Filesystems = append(v.Filesystems, *a)
 	}
 	return v
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -46,7 +47,7 @@ const (
 	manyFileBytes  = 16 << 10
 	largeRef       = "registry.example/bench/large:1"
 	largeFileBytes = 256 << 20
-	containers     = 50
+	containers     = 250
 	usageFiles     = 20_000
 	unpacksAtOnce  = 3
 )
@@ -62,10 +63,7 @@ type side struct {
 }
 
 // p50 is the median.
-func (s *side) p50() time.Duration {
-	slices.Sort(s.took)
-	return s.took[len(s.took)/2]
-}
+func (s *side) p50() time.Duration { return median(s.took) }
 
 // pair is a node on containerd's overlayfs and one on the split snapshotter, with disks of the same
 // sizes.
@@ -195,11 +193,21 @@ func (p *pair) rounds(ctx context.Context, count int, do func(context.Context, *
 	return nil
 }
 
+// report prints the median of the rounds' ratios, since the speed of a machine changes less within
+// a round than between two, and the range in which that median lies with 95 % confidence.
 func (p *pair) report(name string) {
-	builtin, split := p.builtin.p50(), p.split.p50()
-	report(name+".overlayfs_p50", float64(builtin)/float64(time.Millisecond), "ms")
-	report(name+".split_p50", float64(split)/float64(time.Millisecond), "ms")
-	report(name+".ratio", float64(split)/float64(builtin), "x")
+	report(name+".overlayfs_p50", float64(p.builtin.p50())/float64(time.Millisecond), "ms")
+	report(name+".split_p50", float64(p.split.p50())/float64(time.Millisecond), "ms")
+	ratios := make([]float64, len(p.split.took))
+	for i := range ratios {
+		ratios[i] = float64(p.split.took[i]) / float64(p.builtin.took[i])
+	}
+	slices.Sort(ratios)
+	n := len(ratios)
+	low := max(int(float64(n)/2-math.Sqrt(float64(n))), 0)
+	report(name+".ratio", ratios[n/2], "x")
+	report(name+".ratio_low", ratios[low], "x")
+	report(name+".ratio_high", ratios[n-1-low], "x")
 }
 
 // benchUnpack pulls an image of many layers, which is mostly unpacking.
@@ -214,7 +222,7 @@ func benchUnpack(name string) func(context.Context, *pair, float64) error {
 				return err
 			}
 		}
-		if err := p.rounds(ctx, max(int(15*scale), 3), func(ctx context.Context, s *side) (time.Duration, error) {
+		if err := p.rounds(ctx, max(int(25*scale), 3), func(ctx context.Context, s *side) (time.Duration, error) {
 			took, err := s.pull(ctx, manyRef)
 			return took, errors.Join(err, s.remove(ctx, manyRef))
 		}); err != nil {

@@ -174,8 +174,9 @@ func (p *Picture) ofLease(n int32, l *Lease) []Orphan {
 		Proof: "it has the form of a sandbox's ID and no end, as CRI makes them for image volumes, and there is no such sandbox or container"}}
 }
 
-// strayBlobs finds files of the content store without a record in any namespace.
-func (p *Picture) strayBlobs(files []Folder) (out []Orphan) {
+// Unrecorded returns those files of the content store, named by their digests, that no
+// namespace has or downloads.
+func (p *Picture) Unrecorded(files []Folder) (out []Folder) {
 	recorded := map[string]bool{}
 	for n := range p.store.contents.Namespaces {
 		ns := &p.store.contents.Namespaces[n]
@@ -187,7 +188,17 @@ func (p *Picture) strayBlobs(files []Folder) (out []Orphan) {
 		}
 	}
 	for _, f := range files {
-		if !recorded[f.Name] && p.old(f.ModifiedAt) {
+		if !recorded[f.Name] {
+			out = append(out, f)
+		}
+	}
+	return out
+}
+
+// strayBlobs finds files of the content store without a record in any namespace.
+func (p *Picture) strayBlobs(files []Folder) (out []Orphan) {
+	for _, f := range p.Unrecorded(files) {
+		if p.old(f.ModifiedAt) {
 			out = append(out, Orphan{Kind: OrphanFile, ID: f.Path, Since: f.ModifiedAt, Takes: f.amount(),
 				Proof: "no namespace of containerd has a record of this blob"})
 		}

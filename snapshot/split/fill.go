@@ -24,9 +24,18 @@ const (
 	lastRetry  = 5 * time.Minute
 )
 
+// Layers are measured when none has been committed for fillAfter, at the latest after
+// fillAtLatest. Their figures then share one transaction, which holds up no layer of the pull.
+// A caller that asks earlier gets a measurement at once.
+const (
+	fillAfter    = 500 * time.Millisecond
+	fillAtLatest = 5 * time.Second
+)
+
 // filler knows the committed layers without a stored figure.
 type filler struct {
-	wake chan struct{}
+	// wake says that there is work, hurry that somebody waits for its end.
+	wake, hurry chan struct{}
 
 	mu     sync.Mutex
 	queued map[string]bool // guarded by mu
@@ -48,7 +57,7 @@ type attempt struct {
 
 // newFiller returns a filler that begins with all layers.
 func newFiller() *filler {
-	f := &filler{wake: make(chan struct{}, 1), queued: map[string]bool{}, all: true, idle: make(chan struct{}), failed: map[string]attempt{}}
+	f := &filler{wake: make(chan struct{}, 1), hurry: make(chan struct{}), queued: map[string]bool{}, all: true, idle: make(chan struct{}), failed: map[string]attempt{}}
 	f.wake <- struct{}{}
 	return f
 }
@@ -173,11 +182,14 @@ func (f *filler) waitIdle(ctx context.Context) error {
 	f.mu.Lock()
 	idle := f.idle
 	f.mu.Unlock()
-	select {
-	case <-idle:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
+	for {
+		select {
+		case f.hurry <- struct{}{}:
+		case <-idle:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}
 }
 
@@ -190,6 +202,7 @@ func (s *Snapshotter) fill(ctx context.Context) {
 			retry.Stop()
 			return
 		case <-s.filler.wake:
+			waitForQuiet(ctx, s.filler.wake, s.filler.hurry, fillAfter, fillAtLatest)
 		case <-retry.C:
 		}
 		retry.Stop()

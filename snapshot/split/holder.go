@@ -1,12 +1,10 @@
 package split
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io/fs"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -58,6 +56,8 @@ type holder struct {
 	wake chan struct{}
 
 	mu sync.Mutex
+	// listed is the last list.
+	listed []holding // guarded by mu
 	// keys are the keys in the index by ID, subjects the subjects by these keys.
 	keys     map[string]index.Key  // guarded by mu
 	subjects map[index.Key]subject // guarded by mu
@@ -71,6 +71,7 @@ type holder struct {
 
 // holding is a snapshot that can change.
 type holding struct {
+	key     string
 	subject subject
 	path    string
 	kind    index.Kind
@@ -195,9 +196,16 @@ func (h *holder) follow(ctx context.Context) error {
 		}
 		owners = append(owners, index.Owner{Kind: l.kind, ID: key.ID, Rank: rank, Parts: []index.Part{{Name: wholeFolder, Path: l.path}}})
 	}
-	h.keys, h.subjects, h.asked = keys, subjects, asked
+	h.listed, h.keys, h.subjects, h.asked = list, keys, subjects, asked
 	h.mu.Unlock()
 	return h.index.SetOwners(owners)
+}
+
+// holdings are the snapshots that the index knows. The caller must not change them.
+func (h *holder) holdings() []holding {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.listed
 }
 
 func (h *holder) subject(key index.Key) (subject, bool) {
@@ -312,11 +320,15 @@ func (s *Snapshotter) spaceOf(path string) (index.Space, error) {
 func (s *Snapshotter) holdings(ctx context.Context) (list []holding, err error) {
 	err = s.eachSnapshot(ctx, func(id string, info snapshots.Info, rec record) error {
 		if info.Kind != snapshots.KindCommitted {
-			list = append(list, holding{subject: subject{id: id, root: rec.Root}, path: s.folder(rec.Root, id), kind: indexKind(info, rec), created: info.Created})
+			list = append(list, s.holdingOf(id, info, rec))
 		}
 		return nil
 	})
 	return list, err
+}
+
+func (s *Snapshotter) holdingOf(id string, info snapshots.Info, rec record) holding {
+	return holding{key: info.Name, subject: subject{id: id, root: rec.Root}, path: s.folder(rec.Root, id), kind: indexKind(info, rec), created: info.Created}
 }
 
 // folder is the path of a snapshot's folder.
@@ -349,79 +361,4 @@ func (s *Snapshotter) eachSnapshot(ctx context.Context, visit func(id string, in
 			return visit(ids[info.Name], info, rec)
 		}))
 	})
-}
-
-// SnapshotUsage is the usage of a snapshot, as far as that is known.
-type SnapshotUsage struct {
-	// Namespace and Name are containerd's: the name of a container's snapshot is
-	// the container's ID.
-	Namespace string `json:"namespace,omitempty"`
-	Name      string `json:"name"`
-	// Kind is layer, extraction, writable or view, Root its root, and Folder the
-	// whole folder that is counted.
-	Kind   string     `json:"kind"`
-	Root   fence.Role `json:"root"`
-	Folder string     `json:"folder"`
-	// Figure is nil while unknown; Problem then says why, or why there is no newer
-	// one.
-	Figure  *SnapshotFigure `json:"figure,omitempty"`
-	Problem string          `json:"problem,omitempty"`
-}
-
-// SnapshotFigure is a measured usage.
-type SnapshotFigure struct {
-	Bytes  int64 `json:"bytes"`
-	Inodes int64 `json:"inodes"`
-	// Started and Finished are the times of the measurement. Started is zero for a
-	// layer.
-	Started  time.Time `json:"started,omitzero"`
-	Finished time.Time `json:"finished"`
-	// StillAt is the time up to which nothing has changed on the filesystem since
-	// Started, zero if something has, or if that is unknown.
-	StillAt time.Time `json:"stillAt,omitzero"`
-	// How is "walk", for a walk over all files, or "quota", for the kernel's own
-	// count.
-	How string `json:"how"`
-}
-
-// Usages returns the usage of every snapshot, ordered by name. It measures nothing.
-func (s *Snapshotter) Usages(ctx context.Context) ([]SnapshotUsage, error) {
-	out := []SnapshotUsage{}
-	err := s.eachSnapshot(ctx, func(id string, info snapshots.Info, rec record) error {
-		u := SnapshotUsage{Root: rec.Root, Folder: s.folder(rec.Root, id), Kind: "layer"}
-		u.Namespace, u.Name = splitKey(info.Name)
-		what := subject{id: id, root: rec.Root, committed: info.Kind == snapshots.KindCommitted}
-		switch {
-		case rec.Figure != nil:
-			u.Figure = rec.Figure.shown()
-		case what.committed:
-			if f, ok := s.meter.last(what); ok {
-				u.Figure = f.shown()
-			}
-		default:
-			u.Kind = string(indexKind(info, rec))
-			if f, ok := s.lastFigure(what); ok {
-				u.Figure = f.shown()
-			}
-			if p, _, ok := s.holder.part(what); ok {
-				u.Problem = p.Problem
-				if u.Figure != nil && p.Figure != nil && u.Figure.Finished.Equal(p.Figure.Finished) && p.Unmoved.After(p.Figure.Finished) {
-					u.Figure.StillAt = p.Unmoved
-				}
-			}
-		}
-		out = append(out, u)
-		return nil
-	})
-	if err != nil {
-		return nil, fmt.Errorf("usage of all snapshots: %w", err)
-	}
-	slices.SortFunc(out, func(a, b SnapshotUsage) int {
-		return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name), strings.Compare(a.Folder, b.Folder))
-	})
-	return out, nil
-}
-
-func (f figure) shown() *SnapshotFigure {
-	return &SnapshotFigure{Bytes: f.Bytes, Inodes: f.Inodes, Started: f.started, Finished: f.At, How: cmp.Or(f.how, index.Walked)}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -252,6 +253,13 @@ func TestUsagesTellsAll(t *testing.T) {
 		return u["view"].Figure != nil && u["extraction"].Figure != nil && u["writable"].Name == name && u["writable"].Namespace == "k8s.io"
 	})
 	was := *all()["writable"].Figure
+	eventually(t, "the snapshots that can change are all but the layer", func() bool {
+		changing := s.ChangingUsages()
+		return len(changing) == 3 && !slices.ContainsFunc(changing, func(u SnapshotUsage) bool {
+			same := all()[u.Kind]
+			return u.Kind == "layer" || u.Figure == nil || u.Name != same.Name || u.Folder != same.Folder || u.Figure.Bytes != same.Figure.Bytes
+		})
+	})
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}

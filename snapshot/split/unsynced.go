@@ -214,7 +214,7 @@ func (s *Snapshotter) syncLayers(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-s.unsynced.wake:
-			s.unsynced.waitForQuiet(ctx)
+			waitForQuiet(ctx, s.unsynced.wake, nil, syncAfter, syncAtLatest)
 		}
 		if err := s.syncPending(ctx); err != nil {
 			s.log.Warn("layers are not known to be on disk; after a power cut they would be unpacked again", zap.Error(err))
@@ -225,20 +225,19 @@ func (s *Snapshotter) syncLayers(ctx context.Context) {
 	}
 }
 
-// waitForQuiet waits until no layer has been committed for a while.
-func (u *unsynced) waitForQuiet(ctx context.Context) {
-	latest := time.Now().Add(syncAtLatest)
+// waitForQuiet waits until no commit has been announced for the time quiet, but no longer than
+// most, or until somebody is in a hurry.
+func waitForQuiet(ctx context.Context, commits, hurry <-chan struct{}, quiet, most time.Duration) {
+	latest := time.Now().Add(most)
 	for {
-		timer := time.NewTimer(min(syncAfter, time.Until(latest)))
 		select {
-		case <-u.wake:
-			timer.Stop()
-		case <-timer.C:
-			return
+		case <-commits:
+			continue
+		case <-time.After(min(quiet, time.Until(latest))):
+		case <-hurry:
 		case <-ctx.Done():
-			timer.Stop()
-			return
 		}
+		return
 	}
 }
 
