@@ -135,27 +135,39 @@ func benchIdle(ctx context.Context, scale float64) (err error) {
 		return err
 	}
 	before, began = x.View().Entries, cpuTime()
-	worst, sum, samples, unproven := time.Duration(0), time.Duration(0), 0, time.Duration(0)
-	for end := time.Now().Add(long); time.Now().Before(end); samples++ {
-		if err := pause(ctx, 50*time.Millisecond); err != nil {
-			return err
-		}
-		o, ok := x.View().Owner("container", "0")
-		if !ok || o.Parts[0].Figure == nil {
-			return errors.New("the writer has no figure")
-		}
-		lag := time.Since(o.Parts[0].Figure.Started)
-		worst, sum = max(worst, lag), sum+lag
-		unproven = max(unproven, time.Since(o.Parts[0].Figure.ProvenAt()))
+	worst, unproven, err := oldest(ctx, x, long)
+	if err != nil {
+		return err
 	}
 	work, took = x.View().Entries, cpuTime()-began
 	report("busy.lag_seconds", worst.Seconds(), "s, the oldest that the writer's figure got")
-	report("busy.mean_lag_seconds", (sum / time.Duration(max(samples, 1))).Seconds(), "s")
 	report("busy.proof_lag_seconds", unproven.Seconds(), "s, the oldest that the last walk of all of the writer's files got")
 	report("busy.core_percent", 100*took.Seconds()/long.Seconds(), "% of one core")
 	report("busy.writer_inodes_per_min", float64(work.Hot+work.Update-before.Hot-before.Update)/long.Minutes(), "inodes")
 	report("busy.other_inodes_per_min", float64(work.Suspect+work.First+work.Refresh-before.Suspect-before.First-before.Refresh)/long.Minutes(), "inodes")
 	return nil
+}
+
+// oldest is how old the writer's figure, and its last full walk, get during some time. Each is
+// oldest when it is replaced. Polling for that would count as the index's processor time.
+func oldest(ctx context.Context, x *index.Index, during time.Duration) (figure, walk time.Duration, _ error) {
+	end := time.After(during)
+	for ended := false; !ended; {
+		o, ok := x.View().Owner("container", "0")
+		if !ok || o.Parts[0].Figure == nil {
+			return 0, 0, errors.New("the writer has no figure")
+		}
+		select {
+		case <-x.Changed():
+		case <-end:
+			ended = true
+		case <-ctx.Done():
+			return 0, 0, ctx.Err()
+		}
+		f := o.Parts[0].Figure
+		figure, walk = max(figure, time.Since(f.Started)), max(walk, time.Since(f.ProvenAt()))
+	}
+	return figure, walk, nil
 }
 
 // cpuTime is the processor time of this process.
