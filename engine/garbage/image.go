@@ -61,12 +61,16 @@ type Images map[string]Image
 // uses is safe only if it is pinned (IGC-3). inUse are the keys that containers use.
 func (i Images) Look(list []Listed, users []ImageUser, began, now time.Time) (next Images, inUse map[string]bool) {
 	inUse = make(map[string]bool, min(len(users), len(list)))
+	mounted := map[string]bool{}
 	for _, u := range users {
 		inUse[key(u.ImageID, u.Handler)] = true
 		for _, v := range u.Volumes {
-			if slices.ContainsFunc(list, func(l Listed) bool { return l.ID == v }) {
-				inUse[v] = true
-			}
+			mounted[v] = true
+		}
+	}
+	for _, l := range list {
+		if mounted[l.ID] {
+			inUse[l.ID] = true
 		}
 	}
 	next = make(Images, len(list)) // records of vanished images are dropped (IGC-4)

@@ -19,6 +19,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 )
 
@@ -50,6 +51,9 @@ func run(ctx context.Context, args []string) error {
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
+	if slices.Contains([]string{"proxy", "redirect", "snapshotter", "store"}, flags.Arg(0)) {
+		warnIfShort(os.TempDir())
+	}
 	switch flags.Arg(0) {
 	case "proxy":
 		return benchProxy(ctx, *cleave, *also, *scale, parts(*only, "version,list100,stats100,standin,memory,list500k"))
@@ -79,6 +83,15 @@ func run(ctx context.Context, args []string) error {
 		return serveReplay(ctx, flags.Arg(1))
 	default:
 		return errors.New("say what to measure: proxy, redirect, snapshotter, store, records, walk, idle or react")
+	}
+}
+
+// warnIfShort says if the nodes' disk is below the kubelet's default threshold for images. cleave
+// then looks for the largest folders of the whole machine, while it is measured.
+func warnIfShort(dir string) {
+	const percent = 15
+	if f, err := fsstats.NewProber().FilesystemOf(dir); err == nil && f.AvailableBytes < f.CapacityBytes/100*percent {
+		fmt.Fprintf(os.Stderr, "bench: less than %d %% of the disk of %s is free, so cleave searches it and the figures are too high: free some, or set TMPDIR\n", percent, dir)
 	}
 }
 

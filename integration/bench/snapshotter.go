@@ -85,7 +85,7 @@ func benchSnapshotter(ctx context.Context, cleave string, scale float64, only []
 	if cleave, err = filepath.Abs(cleave); err != nil {
 		return err
 	}
-	fmt.Fprintf(os.Stderr, "bench-snapshotter: two nodes side by side, ext4, images on %d GiB, containers on %d GiB; overlayfs has both on the first; some 4 minutes\n",
+	fmt.Fprintf(os.Stderr, "bench-snapshotter: two nodes side by side, ext4, images on %d GiB, containers on %d GiB; overlayfs has both on the first; some 7 minutes\n",
 		imagesDiskBytes>>30, containersDiskBytes>>30)
 	for _, part := range []struct {
 		name    string
@@ -222,7 +222,7 @@ func benchUnpack(name string) func(context.Context, *pair, float64) error {
 				return err
 			}
 		}
-		if err := p.rounds(ctx, max(int(25*scale), 3), func(ctx context.Context, s *side) (time.Duration, error) {
+		if err := p.rounds(ctx, max(int(50*scale), 3), func(ctx context.Context, s *side) (time.Duration, error) {
 			took, err := s.pull(ctx, manyRef)
 			return took, errors.Join(err, s.remove(ctx, manyRef))
 		}); err != nil {

@@ -46,6 +46,8 @@ type cluster struct {
 type options struct {
 	// direct connects the kubelet to containerd itself, without cleave in between.
 	direct bool
+	// overlayfs makes containerd use its own snapshotter, not the split one.
+	overlayfs bool
 	// mode is cleave's mode; empty means crio.
 	mode config.Mode
 	// settings are additional keys of the kubelet's configuration.
@@ -126,6 +128,10 @@ func (c *cluster) launch(ctx context.Context, t *testing.T, run *cleanup.Run, o 
 	if o.separate {
 		disks, kubelets = append(disks, disk.Spec{Name: diskNode, FS: disk.Ext4, SizeBytes: 120 << 30}), diskNode
 	}
+	split := &node.SplitOptions{Images: diskImages, Containers: diskContainers}
+	if o.overlayfs {
+		split = nil
+	}
 	c.node, err = node.Start(ctx, run, node.Options{
 		Containerd: p.containerd, Shim: p.shim,
 		Cleave: os.Getenv(cleaveEnv), Disks: disks,
@@ -143,8 +149,11 @@ func (c *cluster) launch(ctx context.Context, t *testing.T, run *cleanup.Run, o 
 		Before: func(_ context.Context, n *node.Node) error {
 			return node.Watched(n.Cleave.Config().StateDir, time.Now().Add(-time.Hour))
 		},
-		Split: &node.SplitOptions{Images: diskImages, Containers: diskContainers},
-		Runtime: func(r *runtime.Options, _ map[string]*disk.Disk) {
+		Split: split,
+		Runtime: func(r *runtime.Options, disks map[string]*disk.Disk) {
+			if o.overlayfs {
+				r.Root = filepath.Join(disks[diskContainers].Path(), "containerd")
+			}
 			r.CNIBinDir, r.CNIConfDir = "/usr/lib/cni", at("cni")
 			r.ConfigVersion = o.containerd.ConfigVersion
 			writeNetwork(t, at("cni"))

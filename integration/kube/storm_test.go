@@ -37,7 +37,7 @@ func (c *cluster) recreates(t *testing.T, node string) (made func() []string) {
 		tick := time.NewTicker(100 * time.Millisecond)
 		defer tick.Stop()
 		for {
-			if uid, err := recreate(ctx, c.admin, node); err == nil && uid != "" {
+			if uid, _ := recreate(ctx, c.admin, node); uid != "" { //nolint:errcheck // a pod counts even if its status was not set
 				mu.Lock()
 				uids = append(uids, uid)
 				mu.Unlock()
@@ -182,7 +182,7 @@ func (c *cluster) testStorm(t *testing.T) {
 				after++
 			}
 		}
-		if after < 4 {
+		if after < 4 || len(made()) <= most { // the loop may see a pod before its controller has the answer
 			return fmt.Errorf("%d passes say so; %d pods were made; %+v", after, len(made()), k.Status())
 		}
 		return nil
