@@ -402,10 +402,10 @@ bench-lines = awk '/^(BENCH |largest: )/ { print; lines++ } /worse: / { sub(/^.*
 BENCHES ?= proxy redirect crio store idle walk snapshotter engine inventory kube records view
 BEFORE ?=
 # Those that measure a program. The others measure the code of their own checkout.
-OF-A-PROGRAM := proxy redirect store snapshotter records
+OF-A-PROGRAM := proxy redirect crio store snapshotter records
 
 .PHONY: bench-report
-bench-report: ## Measure what cleave costs and write docs/performance.md; BEFORE=COMMIT compares (root; a quiet machine; 25 minutes)
+bench-report: ## Measure what cleave costs and write docs/performance.md; BEFORE=COMMIT compares (root; a quiet machine; 35 minutes, twice that with BEFORE)
 	@rm -rf dist/bench; mkdir -p dist/bench/before
 	@$(if $(BEFORE),git archive "$(BEFORE)" | tar -x -C dist/bench/before; $(MAKE) -s -C dist/bench/before build)
 	@for bench in $(BENCHES); do \
@@ -414,6 +414,7 @@ bench-report: ## Measure what cleave costs and write docs/performance.md; BEFORE
 	  case " $(OF-A-PROGRAM) " in *" $$bench "*) before=CLEAVE=dist/bench/before/bin/cleave ;; *) before=-Cdist/bench/before ;; esac; \
 	  $(MAKE) -s $$before bench-$$bench BENCHTIME=1m >> dist/bench/before.txt || echo "bench-report: $(BEFORE) has no figures of bench-$$bench"; \
 	done
+	@rm -rf dist/bench/before
 	@go run ./integration/bench page dist/bench/now.txt $(if $(BEFORE),dist/bench/before.txt)
 
 .PHONY: bench-store
@@ -434,14 +435,14 @@ bench-redirect: deps build ## How fast 500 MiB of content are written and read t
 	@$(TOOLCHAIN) get $(PEERS) >/dev/null
 	@go run ./integration/bench -cleave $(CLEAVE) redirect
 
-# For how long each of the three phases is measured.
+# How long one measurement of a node at rest takes.
 BENCHTIME ?= 3m
 
 .PHONY: bench-crio
-bench-crio: deps ## What the kubelet and cleave take of a core with 30 idle pods: on containerd, in modes cri and crio (root; 15 minutes)
+bench-crio: deps build ## What the kubelet and cleave take of a core with 30 idle pods: on containerd, in modes cri and crio (root; 22 minutes)
 	@$(TOOLCHAIN) get $(PEERS) $(KUBERNETES) >/dev/null
-	@echo "bench-crio: three nodes with 30 idle pods, each measured for $(BENCHTIME)"
-	@CLEAVE_BENCH_CRIO=$(BENCHTIME) go test -count=1 -timeout 90m -v -run '^TestBenchCRIO$$' ./integration/crio | $(bench-lines)
+	@echo "bench-crio: three nodes with 30 idle pods, each measured twice for $(BENCHTIME)"
+	@CLEAVE_BENCH_CRIO=$(BENCHTIME) CLEAVE_TEST_BINARY=$(abspath $(CLEAVE)) go test -count=1 -timeout 90m -v -run '^TestBenchCRIO$$' ./integration/crio | $(bench-lines)
 
 # How many of the 500 pods have a running sandbox: by default as many as a kubelet admits.
 RUNNING ?= 110

@@ -19,7 +19,7 @@ import (
 	"github.com/cleave-cri/cleave/lab/node"
 )
 
-// cleaveEnv is the path of the program under test for the process inside.
+// cleaveEnv is the path of the program under test. Without it this checkout's is built.
 const cleaveEnv = "CLEAVE_TEST_BINARY"
 
 func TestMain(m *testing.M) {
@@ -37,6 +37,9 @@ func run(m *testing.M) int {
 		if _, err := bin.Get(ctx, os.Stderr, "containerd", "shim", "kubelet", "apiserver", "etcd"); err != nil {
 			return err
 		}
+		if os.Getenv(cleaveEnv) != "" {
+			return nil
+		}
 		if dir, err = os.MkdirTemp("", "cleave-crio"); err != nil {
 			return err
 		}
@@ -45,7 +48,7 @@ func run(m *testing.M) int {
 			tags = []string{"unproved"} // see config/kubelet
 		}
 		// With the race detector it takes several times as long.
-		binary, err := node.BuildCleave(ctx, dir, os.Getenv(benchEnv)+os.Getenv(evictBenchEnv) == "", tags...)
+		binary, err := node.BuildCleave(ctx, dir, os.Getenv(evictBenchEnv) == "", tags...)
 		if err != nil {
 			return err
 		}
