@@ -95,6 +95,8 @@ type agent struct {
 	offered activation.Sockets
 	// wishes are the handovers that `cleave handover` requests.
 	wishes chan wish
+	// handedOver is closed when a successor has taken over.
+	handedOver chan struct{}
 
 	lock     *os.File
 	listen   *socket
@@ -149,7 +151,7 @@ func Serve(ctx context.Context, cfg config.Config, opt Options) error {
 	if err != nil {
 		return err
 	}
-	a := &agent{cfg: cfg, opt: opt, log: opt.Log, startedAt: time.Now(), offered: offered, wishes: make(chan wish)}
+	a := &agent{cfg: cfg, opt: opt, log: opt.Log, startedAt: time.Now(), offered: offered, wishes: make(chan wish), handedOver: make(chan struct{})}
 	a.manager = notify.New(func(err error) { a.log.Warn("reporting to systemd failed", zap.Error(err)) })
 	if a.metrics, err = web.Metrics(a.values); err != nil {
 		return err
@@ -455,6 +457,7 @@ func (a *agent) waitForEnd(ctx, work context.Context) (grace time.Duration, _ *h
 			continue
 		}
 		tell(outcome{pid: successor.PID})
+		close(a.handedOver)
 		a.giveUpLock()
 		return handoverGrace, successor
 	}

@@ -12,12 +12,20 @@ import (
 	"github.com/cleave-cri/cleave/agent/logspeed"
 	"github.com/cleave-cri/cleave/agent/snapshotter"
 	"github.com/cleave-cri/cleave/agent/view"
+	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/config"
 )
 
+// firstSurvey is how long after the start a status waits for the first survey of the node.
+const firstSurvey = time.Second
+
 // status answers the control socket.
 func (a *agent) status(ctx context.Context) view.Status {
+	// Right after a start or a handover the place of images is only guessed.
 	p := a.observer.State()
+	for p.MeasuredAt.IsZero() && time.Since(a.startedAt) < firstSurvey && wait.For(ctx, firstSurvey/100, nil) {
+		p = a.observer.State()
+	}
 	s := view.Status{
 		Version:     a.opt.Version,
 		Mode:        a.mode(),

@@ -220,6 +220,8 @@ func (a *agent) wishHandover(ctx context.Context) (any, error) {
 	told := make(chan outcome, 1)
 	select {
 	case a.wishes <- told:
+	case <-a.handedOver:
+		return nil, errors.New("another handover has just ended; run the command again if its program or configuration was not the newest")
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}

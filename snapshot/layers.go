@@ -3,9 +3,11 @@ package snapshot
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -42,6 +44,13 @@ type Layer struct {
 	// ContainerID is set for Container and Sandbox.
 	ContainerID string
 	CreatedAt   time.Time
+}
+
+// Unpacked says that a committed layer is from an image, since its key is a digest. Builders
+// commit writable snapshots under other keys.
+func (l Layer) Unpacked() bool {
+	hex, ok := strings.CutPrefix(l.Key, "sha256:")
+	return ok && len(hex) == 2*sha256.Size
 }
 
 // Snapshotter is a snapshot plugin of containerd.

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -90,7 +91,8 @@ type layerBook struct {
 	store       store
 	filesystems filesystems
 	log         *zap.Logger
-	// theirs are the roots of a snapshotter that measures its layers itself.
+	// theirs are the roots of the split snapshotter, which measures its layers itself: for
+	// images, and for all else.
 	theirs []string
 	// at reports what is being looked at, for the status while a pass is slow.
 	at func(what string)
@@ -204,7 +206,7 @@ const snapshotsFolder = "snapshots"
 // findCommitted locates each snapshotter's committed layers: at a container's topmost
 // lower layer; without a container, in the snapshots folder below the snapshotter's
 // root, or else in that root. All committed layers of one snapshotter count as being in
-// one place.
+// one place, except those that the split snapshotter did not get from an image.
 func (b *layerBook) findCommitted() {
 	committed := map[string]place{}
 	lowers := b.lowers()
@@ -235,8 +237,18 @@ func (b *layerBook) findCommitted() {
 	for name, where := range committed {
 		on[name] = &where.filesystem
 	}
+	beside := sync.OnceValue(func() *fsstats.Filesystem {
+		if fs, err := b.filesystemOf(b.theirs[1]); err == nil {
+			return &fs
+		}
+		return nil
+	})
 	for _, state := range b.layers {
-		if state.layer.Class == snapshot.Image {
+		switch {
+		case state.layer.Class != snapshot.Image:
+		case !state.layer.Unpacked() && b.split(state): // it stays where it was written
+			state.filesystem = beside()
+		default:
 			state.filesystem = on[state.layer.Snapshotter]
 		}
 	}

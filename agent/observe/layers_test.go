@@ -223,6 +223,31 @@ func TestOtherNamespacesHaveAClassOfTheirOwn(t *testing.T) {
 	})
 }
 
+// A builder commits what was a writable snapshot. The split snapshotter leaves that where it is.
+func TestACommittedSnapshotStaysOnTheContainerRoot(t *testing.T) {
+	t.Parallel()
+	on := func(minor uint32) func() (fsstats.Filesystem, error) {
+		return func() (fsstats.Filesystem, error) {
+			return fsstats.Filesystem{Device: fsstats.Device{Minor: minor}}, nil
+		}
+	}
+	want := map[string]uint32{"sha256:" + strings.Repeat("a", 64): 1, "built": 2, "sha256:" + strings.Repeat("a", 64) + "-1000-1000": 2}
+	n := &node{roots: map[string]string{"cleave": "/i"}, places: map[string]func() (fsstats.Filesystem, error){"/i/snapshots": on(1), "/i": on(1), "/c": on(2)}}
+	for key := range want {
+		n.layers = append(n.layers, snapshot.Layer{Snapshotter: "cleave", Key: key, Class: snapshot.Image})
+	}
+	b := observerOf(t, n).book
+	b.theirs = []string{"/i", "/c"}
+	if problems := b.refresh(t.Context(), time.Now()); len(problems) > 0 || len(b.layers) != len(want) {
+		t.Fatal(problems, b.layers)
+	}
+	for id, state := range b.layers {
+		if state.filesystem == nil || state.filesystem.Device.Minor != want[id.key] {
+			t.Errorf("%s is on %+v, want disk %d", id.key, state.filesystem, want[id.key])
+		}
+	}
+}
+
 // TestLayersOfASnapshotterThatCantBeReadAreKept: its process is down; its layers are
 // still there, and the other snapshotters' figures are updated.
 func TestLayersOfASnapshotterThatCantBeReadAreKept(t *testing.T) {

@@ -99,7 +99,9 @@ type space struct {
 	changed time.Time
 	// overdrawn says that its parts claim more than is used on it.
 	overdrawn bool
-	problem   string
+	// unowned is the usage without an owner when all parts last became suspects.
+	unowned int64
+	problem string
 }
 
 func newBook(opt Options) *book {

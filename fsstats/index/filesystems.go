@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io/fs"
 	"maps"
+	"math"
 	"slices"
 	"time"
 )
@@ -114,12 +115,16 @@ const overdraft = 1 << 20
 // share extents have the same effect, so the next measurements come sooner only until they have
 // found nothing.
 func (b *book) weigh(fs FS) {
-	s, held := b.spaces[fs], int64(0)
+	s, held, speed := b.spaces[fs], int64(0), 0.0
 	for _, p := range b.sorted {
 		if p.fs == fs && p.figure != nil {
 			held += p.figure.Bytes
+			if p.moving {
+				speed += math.Abs(p.growth)
+			}
 		}
 	}
+	b.suspectAll(fs, s.last.UsedBytes-held, speed)
 	before := s.overdrawn
 	s.overdrawn = held > s.last.UsedBytes+overdraft
 	if before && !s.overdrawn {
@@ -127,6 +132,27 @@ func (b *book) weigh(fs FS) {
 			if p.fs == fs {
 				p.doubt = b.opt.HotEvery
 			}
+		}
+	}
+}
+
+// unexplained is by how many bytes the usage without an owner may change before all parts are
+// suspects again.
+const unexplained = 4 << 20
+
+// suspectAll ends the long pauses of a filesystem's parts if its usage without an owner has changed
+// by more than known writers, at their speed, explain. Some writes give no hint: those of a process
+// that has ended, as after an exec, and those of the runtime.
+func (b *book) suspectAll(fs FS, unowned int64, speed float64) {
+	s := b.spaces[fs]
+	lag := 2 * max(b.opt.HotEvery, b.opt.Period).Seconds()
+	if math.Abs(float64(unowned-s.unowned)) < unexplained+speed*lag {
+		return
+	}
+	s.unowned = unowned
+	for _, p := range b.onDisk {
+		if p.fs == fs && p.problem == "" {
+			p.interval = b.opt.SuspectEvery
 		}
 	}
 }

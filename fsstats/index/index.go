@@ -16,7 +16,7 @@
 //     have not changed since a part was measured, the part waits.
 //   - When they have, it first measures the parts whose owner has written something
 //     ([Options.Written]), and of these the fastest growing; then the others, each
-//     less and less often while its figure stays the same.
+//     less and less often while its figure stays the same and the figures explain the usage.
 //   - It updates the figures of such writers each second by checking what has
 //     changed in the tree ([Updated]), which costs a hundredth. Such a check may miss
 //     something, so it never counts as a measurement: a full one still follows every

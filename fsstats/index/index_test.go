@@ -111,6 +111,29 @@ func TestHintsOnlyOrderTheWork(t *testing.T) {
 	})
 }
 
+// TestUnexplainedUsageEndsLongPauses: a process that has ended gives no hint, and its container
+// had not changed for long, on a filesystem that does all the time.
+func TestUnexplainedUsageEndsLongPauses(t *testing.T) {
+	inBubble(t, func(w *world) ([]Owner, Options) {
+		return w.add("8:1", 10, 100), w.options()
+	}, func(t *testing.T, w *world, x *Index) {
+		busy := func(seconds int) {
+			for range seconds {
+				w.do(func() { w.unowned["8:1"] ^= 4096 })
+				pass(time.Second)
+			}
+		}
+		for _, change := range []int64{30 << 20, -30 << 20, 5 << 20} {
+			busy(1000)
+			w.do(func() { w.trees["/c003"].bytes += change })
+			busy(12)
+			if got, want := bytesOf(t, x, "c003"), w.bytes("c003"); got != want {
+				t.Errorf("%d bytes 12 s after a change by %d, want %d", got, change, want)
+			}
+		}
+	})
+}
+
 // TestBusyFilesystemWithoutHints: parts are measured less and less often while their figures stay
 // the same, and the one that grows comes first.
 func TestBusyFilesystemWithoutHints(t *testing.T) {

@@ -243,17 +243,19 @@ func (n *fullNode) shows(ctx context.Context, t *testing.T, name string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	var differed error // the last try ends with the context, and would say nothing
 	wait.Eventually(ctx, t, "`cleave status` shows "+file+"; -update writes it anew", func() error {
 		got, err := n.screen(ctx, t)
 		if err != nil {
-			return err
+			return errors.Join(err, differed)
 		}
 		now, err := n.normal(ctx, got)
 		if err != nil {
-			return err
+			return errors.Join(err, differed)
 		}
 		if diff := cmp.Diff(string(want), now); diff != "" {
-			return fmt.Errorf("(-want +got):\n%s\n%s", diff, got)
+			differed = fmt.Errorf("(-want +got):\n%s\n%s", diff, got)
+			return differed
 		}
 		return nil
 	})

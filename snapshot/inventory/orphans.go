@@ -98,7 +98,7 @@ func (p *Picture) Orphans(around Surroundings) []Orphan {
 	for i := range p.Images {
 		if im := &p.Images[i]; im.Namespace == around.CRINamespace && !im.Resolved && p.old(im.CreatedAt) {
 			out = append(out, Orphan{Kind: OrphanImage, Namespace: im.Namespace, ID: im.ID, Since: im.CreatedAt, Takes: im.Exclusive,
-				Proof: "it has no manifest or configuration for this platform, so CRI does not list it and the kubelet never removes it"})
+				Proof: "it has no manifest or configuration for this platform, so CRI does not list it once containerd has restarted, and the kubelet then never removes it"})
 		}
 	}
 	out = append(out, p.strayBlobs(around.Blobs)...)
