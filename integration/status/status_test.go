@@ -221,6 +221,7 @@ func (n *fullNode) normal(ctx context.Context, text string) (string, error) {
 	}
 	text = times.ReplaceAllString(sizes.ReplaceAllString(text, "#Mi"), "in # s")
 	text = many.ReplaceAllString(text, "#")
+	text = strings.ReplaceAll(text, ".log.#-#", ".log") // it may have been rotated already
 	var lines []string
 	for line := range strings.Lines(text) { // the width of columns depends on the figures
 		head, rest := line[:min(7, len(line))], line[min(7, len(line)):]
