@@ -405,14 +405,15 @@ BEFORE ?=
 OF-A-PROGRAM := proxy redirect crio store snapshotter records
 
 .PHONY: bench-report
+bench-report: BENCHTIME = 1m
 bench-report: ## Measure what cleave costs and write docs/performance.md; BEFORE=COMMIT compares (root; a quiet machine; 35 minutes, twice that with BEFORE)
 	@rm -rf dist/bench; mkdir -p dist/bench/before
 	@$(if $(BEFORE),git archive "$(BEFORE)" | tar -x -C dist/bench/before; $(MAKE) -s -C dist/bench/before build)
 	@for bench in $(BENCHES); do \
-	  $(MAKE) -s bench-$$bench BENCHTIME=1m | tee -a dist/bench/now.txt; \
+	  $(MAKE) -s bench-$$bench BENCHTIME=$(BENCHTIME) | tee -a dist/bench/now.txt; \
 	  [ -n "$(BEFORE)" ] || continue; \
 	  case " $(OF-A-PROGRAM) " in *" $$bench "*) before=CLEAVE=dist/bench/before/bin/cleave ;; *) before=-Cdist/bench/before ;; esac; \
-	  $(MAKE) -s $$before bench-$$bench BENCHTIME=1m >> dist/bench/before.txt || echo "bench-report: $(BEFORE) has no figures of bench-$$bench"; \
+	  $(MAKE) -s $$before bench-$$bench BENCHTIME=$(BENCHTIME) >> dist/bench/before.txt || echo "bench-report: $(BEFORE) has no figures of bench-$$bench"; \
 	done
 	@rm -rf dist/bench/before
 	@go run ./integration/bench page dist/bench/now.txt $(if $(BEFORE),dist/bench/before.txt)

@@ -23,7 +23,7 @@ const firstSurvey = time.Second
 func (a *agent) status(ctx context.Context) view.Status {
 	// Right after a start or a handover the place of images is only guessed.
 	p := a.observer.State()
-	for p.MeasuredAt.IsZero() && time.Since(a.startedAt) < firstSurvey && wait.For(ctx, firstSurvey/100, nil) {
+	for p.MeasuredAt.IsZero() && p.Problem == "" && time.Since(a.startedAt) < firstSurvey && wait.For(ctx, firstSurvey/100, nil) {
 		p = a.observer.State()
 	}
 	s := view.Status{

@@ -114,7 +114,7 @@ func TestLockGoesWithTheSuccessor(t *testing.T) {
 	}
 	select {
 	case got := <-long:
-		t.Errorf("the long call was lost: %v %s", got.Code, got.Message)
+		t.Fatalf("the long call was lost: %v %s", got.Code, got.Message)
 	default:
 	}
 	end()

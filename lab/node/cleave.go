@@ -206,8 +206,9 @@ func (c *Cleave) waitFor(ctx context.Context, pid int, end <-chan struct{}) erro
 
 func (c *Cleave) answers(ctx context.Context, pid int) bool {
 	if c.args[1] == "--passthrough" {
-		_, err := os.Stat(c.cfg.Listen.Endpoint.Path())
-		return err == nil
+		// The socket's file is there a moment before it accepts connections.
+		conn, err := (&net.Dialer{}).DialContext(ctx, "unix", c.cfg.Listen.Endpoint.Path())
+		return err == nil && conn.Close() == nil
 	}
 	s, err := view.FetchStatus(ctx, c.cfg.Control.Endpoint.Path())
 	return err == nil && s.PID == pid
