@@ -34,7 +34,7 @@ const (
 
 // filler knows the committed layers without a stored figure.
 type filler struct {
-	// wake says that there is work, hurry that somebody waits for its end.
+	// wake says that there is work, hurry that a caller waits for its end.
 	wake, hurry chan struct{}
 
 	mu     sync.Mutex

@@ -226,7 +226,7 @@ func (s *Snapshotter) syncLayers(ctx context.Context) {
 }
 
 // waitForQuiet waits until no commit has been announced for the time quiet, but no longer than
-// most, or until somebody is in a hurry.
+// most, or until hurry is received from.
 func waitForQuiet(ctx context.Context, commits, hurry <-chan struct{}, quiet, most time.Duration) {
 	latest := time.Now().Add(most)
 	for {
