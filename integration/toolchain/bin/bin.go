@@ -198,7 +198,7 @@ func ensure(ctx context.Context, progress io.Writer, root, dir string, g group, 
 		}
 	}
 	for _, b := range tests {
-		args := append([]string{"test", "-c"}, buildArgs(filepath.Join(tmp, b.name), flags)...)
+		args := append([]string{"test", "-c", "-vet=off"}, buildArgs(filepath.Join(tmp, b.name), flags)...)
 		if err := goTool(ctx, moduleDir(root, g), say, nil, append(args, b.pkg)); err != nil {
 			return err
 		}

@@ -53,6 +53,22 @@ func otherKubelet(minor string) group {
 	}
 }
 
+// otherCluster is otherKubelet and all else that kubeadm makes a cluster of.
+func otherCluster(minor string) group {
+	g := otherKubelet(minor)
+	for _, b := range []binary{
+		{file: "kube-apiserver", cold: 100 * time.Second},
+		{file: "kube-controller-manager", cold: 90 * time.Second},
+		{file: "kube-scheduler", cold: 30 * time.Second},
+		{file: "kubeadm", cold: 20 * time.Second},
+		{file: "kubectl", cold: 40 * time.Second},
+	} {
+		b.name, b.pkg = b.file+"-"+minor, "k8s.io/kubernetes/cmd/"+b.file
+		g.binaries = append(g.binaries, b)
+	}
+	return g
+}
+
 // otherContainerd is the recipe of a containerd of another version than the usual one, such as 2.1,
 // with its shim.
 func otherContainerd(version string) group {
@@ -129,10 +145,17 @@ func recipes() []group {
 			},
 			other: true,
 		},
-		otherKubelet("1.34"),
+		{
+			name:        "e2e-node", // Kubernetes' own tests of a node
+			module:      "k8s.io/kubernetes",
+			versionVars: kubernetesVersion(),
+			binaries:    []binary{{name: "e2e_node.test", pkg: "k8s.io/kubernetes/test/e2e_node", test: true, cold: 4 * time.Minute}},
+			other:       true,
+		},
+		otherCluster("1.34"),
 		otherKubelet("1.35"),
 		otherKubelet("1.36"),
-		otherKubelet("1.38"),
+		otherCluster("1.38"),
 		otherContainerd("2.1"),
 		otherContainerd("2.2"),
 		otherContainerd("2.3"),
