@@ -59,8 +59,11 @@ type Kubelet struct {
 
 // NewKubelet prepares a kubelet. It starts nothing. writeKubeconfig writes the file for connecting
 // to its API server; with nil the kubelet is standalone, and runs only the pods of the files in
-// [Kubelet.Manifests].
+// [Kubelet.Manifests]. The calling program has to be in its own namespaces ([namespaces.Reexec]).
 func NewKubelet(writeKubeconfig func(path string) error, o KubeletOptions) (*Kubelet, error) {
+	if err := namespaces.SafeForKubelet(); err != nil {
+		return nil, fmt.Errorf("prepare a kubelet: %w", err)
+	}
 	orIn := func(path, name string) string {
 		if path == "" {
 			return filepath.Join(o.Dir, name)

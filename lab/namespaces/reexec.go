@@ -32,10 +32,10 @@ var emptied = []string{"/run", "/var/log"}
 const Address = "10.253.0.1"
 
 // Reexec moves this program into namespaces of its own: mounts, network (loopback only), System V
-// IPC and cgroups, with an empty /run, /var/log and /var/lib/kubelet. It starts the program again
-// inside, and returns true there. Outside it returns false when the inner program has ended, with
-// the status to exit with. prepare runs outside before that: use it for everything that needs the
-// machine's network.
+// IPC and cgroups, with an empty /run, /var/log and /var/lib/kubelet, and plain files in place of
+// [KubeletSysctls]. It starts the program again inside, and returns true there. Outside it returns
+// false when the inner program has ended, with the status to exit with. prepare runs outside before
+// that: use it for everything that needs the machine's network.
 //
 // It must be called by main or TestMain, right after cleanup.Main. Mounts and interfaces made
 // inside disappear with the last process inside.
@@ -135,6 +135,9 @@ func setUpNamespaces() error {
 		if err := unix.Mount("tmpfs", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, "mode=0755"); err != nil {
 			return fmt.Errorf("create an empty %s: %w", dir, &os.PathError{Op: "mount", Path: dir, Err: err})
 		}
+	}
+	if err := coverSysctls(); err != nil {
+		return err
 	}
 	return emptyBeside("/var/lib", "kubelet")
 }

@@ -11,12 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
+
 	"github.com/cleave-cri/cleave/lab/namespaces"
 	"github.com/cleave-cri/cleave/lab/need"
 )
 
-// insideEnv makes this program move into its own namespaces, print them, be the only one with a
-// kubelet, and stay until its input ends.
+// insideEnv makes this program move into its own namespaces, check that they are fit for a kubelet,
+// and stay until its input ends.
 const insideEnv = "CLEAVE_TEST_NAMESPACES"
 
 func TestMain(m *testing.M) {
@@ -45,6 +47,14 @@ func stay() error {
 	groups, err := filepath.Glob("/sys/fs/cgroup/*/cleave-apart-*")
 	if err != nil || len(groups) > 0 {
 		return fmt.Errorf("it sees cgroups of others: %v, %w", groups, err)
+	}
+	if err := namespaces.SafeForKubelet(); err != nil {
+		return err
+	}
+	for path, want := range namespaces.KubeletSysctls() {
+		if got, err := os.ReadFile(path); err != nil || strings.TrimSpace(string(got)) != want {
+			return fmt.Errorf("a kubelet would write %s, which has %q: %w", path, got, err)
+		}
 	}
 	fmt.Println("ready")
 	_, _ = bufio.NewReader(os.Stdin).ReadString('\n') //nolint:errcheck // only its end matters
@@ -91,5 +101,35 @@ func TestProgramsHaveTheirOwnCgroups(t *testing.T) {
 		if err != nil || len(left) > 0 {
 			t.Errorf("left are %s, %v", strings.Join(left, ", "), err)
 		}
+	}
+}
+
+// TestSysctlsAreCoveredOnlyInside: a program in its own namespaces finds the values that a kubelet
+// wants, while the machine keeps its own and is refused for a kubelet.
+func TestSysctlsAreCoveredOnlyInside(t *testing.T) {
+	t.Parallel()
+	need.Root(t)
+	read := func() map[string]string {
+		values := map[string]string{}
+		for path := range namespaces.KubeletSysctls() {
+			text, err := os.ReadFile(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			values[path] = string(text)
+		}
+		return values
+	}
+	before := read()
+	cmd := exec.CommandContext(t.Context(), "/proc/self/exe")
+	cmd.Env = append(os.Environ(), insideEnv+"=1")
+	if said, err := cmd.Output(); err != nil || string(said) != "ready\n" {
+		t.Errorf("it says %q, %v", said, err)
+	}
+	if diff := cmp.Diff(before, read()); diff != "" {
+		t.Errorf("the machine's sysctls (-before +after):\n%s", diff)
+	}
+	if err := namespaces.SafeForKubelet(); err == nil {
+		t.Error("the machine itself counts as safe for a kubelet")
 	}
 }
