@@ -1,0 +1,166 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+)
+
+// clearResults keeps the events of earlier runs out of `make summary`.
+func clearResults(ctx context.Context, j *job) error {
+	old, err := filepath.Glob(filepath.Join(j.vars["RESULTS"], "*.json"))
+	if err != nil {
+		return err
+	}
+	return j.exec(ctx, process{args: append([]string{"rm", "-f"}, old...)})
+}
+
+func lint(ctx context.Context, j *job) (err error) {
+	if j.vars["LINTER"], err = j.tool(ctx, "golangci-lint"); err != nil {
+		return err
+	}
+	return j.each(ctx, "${LINTER} config verify", "${LINTER} run --allow-parallel-runners ./...")
+}
+
+// fuzz runs the targets one by one, because go test takes only one at a time.
+func fuzz(ctx context.Context, j *job) error {
+	listed, err := j.ask(ctx, "FuzzEACH\nok PACKAGE", "go", "test", "-list", "^Fuzz", "./...")
+	if err != nil {
+		return errors.Join(err, errors.New(listed))
+	}
+	var targets []string
+	for line := range strings.Lines(listed) {
+		switch words := strings.Fields(line); {
+		case strings.HasPrefix(line, "Fuzz"):
+			targets = append(targets, words[0])
+		case len(words) > 1 && words[0] == "ok": // follows the names of its package
+			for _, target := range targets {
+				fmt.Fprintf(j.errs, "fuzz: %s %s for %s\n", words[1], target, j.vars["FUZZTIME"])
+				err = errors.Join(err, j.each(ctx, "go test -run ^$ -fuzz ^"+target+"$ -fuzztime ${FUZZTIME} "+words[1]))
+			}
+			targets = nil
+		}
+	}
+	return err
+}
+
+// unpack puts the files of a commit into a new folder.
+func unpack(ctx context.Context, j *job, commit, dir string) error {
+	return j.each(ctx, "rm -rf "+dir, "mkdir -p "+dir,
+		"git archive -o "+dir+".tar "+commit, "tar -xf "+dir+".tar -C "+dir, "rm "+dir+".tar")
+}
+
+// guestPackages builds what a guest upgrades through: a package of the last release, and two of
+// this checkout.
+func guestPackages(ctx context.Context, j *job) error {
+	releases, err := j.ask(ctx, "RELEASE", slices.Concat(j.toolchain, []string{"releases"})...)
+	if err != nil {
+		return err
+	}
+	first := "dist/released"
+	if err := unpack(ctx, j, releases[strings.LastIndex(releases, "\n")+1:], first); err != nil {
+		fmt.Fprintf(j.errs, "%v\nwithout history all packages are of this checkout\n", err)
+		first = "."
+	}
+	if err := j.each(ctx, "rm -rf dist/guest", "mkdir -p dist/guest"); err != nil {
+		return err
+	}
+	for i, from := range []string{first, ".", "."} {
+		if err := j.each(ctx,
+			fmt.Sprintf("make -s -C %s packages ARCHITECTURES=%s KINDS=deb VERSION=guest-%d PACKAGE_VERSION=0.0.%[3]d", from, runtime.GOARCH, i+1),
+			fmt.Sprintf("find %s/dist/packages -name *.deb -exec mv {} dist/guest/%d.deb ;", from, i+1),
+		); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// findHelm takes Helm from PATH, or else from conda-forge.
+func findHelm(ctx context.Context, j *job) error {
+	if _, err := exec.LookPath("helm"); err == nil {
+		return nil
+	}
+	cache := j.getenv("CLEAVE_CACHE")
+	if cache == "" {
+		cache = filepath.Join(j.getenv("HOME"), ".cache", "cleave")
+	}
+	dir := filepath.Join(cache, "helm")
+	j.env = append(j.env, "PATH="+filepath.Join(dir, "bin")+":"+j.getenv("PATH"))
+	if _, err := exec.LookPath(filepath.Join(dir, "bin", "helm")); err == nil {
+		return nil
+	}
+	if err := j.exec(ctx, process{args: []string{"micromamba", "create", "-q", "-y", "-p", dir, "-c", "conda-forge", "kubernetes-helm"}}); err != nil {
+		return fmt.Errorf("this needs helm or micromamba in PATH: %w", err)
+	}
+	return nil
+}
+
+// benchReport runs each benchmark, right after it that of the commit BEFORE, and writes the page.
+func benchReport(ctx context.Context, j *job) error {
+	const old = "dist/bench/before"
+	var benches []row
+	for name := range strings.FieldsSeq(j.vars["BENCHES"]) {
+		bench, err := j.find("bench-" + name)
+		if err != nil {
+			return err
+		}
+		benches = append(benches, bench)
+	}
+	if err := j.each(ctx, "rm -rf dist/bench", "mkdir -p dist/bench"); err != nil {
+		return err
+	}
+	page := "go run ./integration/bench page dist/bench/now.txt"
+	compare := j.vars["BEFORE"] != ""
+	if compare {
+		page += " dist/bench/before.txt"
+		if err := unpack(ctx, j, "${BEFORE}", old); err != nil {
+			return err
+		}
+		if err := j.each(ctx, "make -s -C "+old+" build"); err != nil {
+			return err
+		}
+	}
+	measure := func(bench row, how, file string, show io.Writer) error {
+		var figures bytes.Buffer
+		err := j.exec(ctx, process{args: j.words("make -s " + how + " " + bench.name + " BENCHTIME=${BENCHTIME}"), out: io.MultiWriter(&figures, show)})
+		if j.dry {
+			return err
+		}
+		return errors.Join(err, appendTo(file, figures.Bytes()))
+	}
+	for _, bench := range benches {
+		if err := measure(bench, "", "dist/bench/now.txt", j.out); err != nil {
+			return err
+		}
+		if !compare {
+			continue
+		}
+		// Some measure a program; the others measure the code of their own checkout.
+		how := "-C " + old
+		if slices.ContainsFunc(bench.vars, func(v variable) bool { return v.name == "CLEAVE" }) {
+			how = "CLEAVE=" + old + "/bin/cleave"
+		}
+		if err := measure(bench, how, "dist/bench/before.txt", io.Discard); err != nil {
+			fmt.Fprintf(j.errs, "%s has no figures of %s: %v\n", j.vars["BEFORE"], bench.name, err)
+		}
+	}
+	return j.each(ctx, "rm -rf "+old, page)
+}
+
+func appendTo(file string, text []byte) error {
+	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(text)
+	return errors.Join(err, f.Close())
+}

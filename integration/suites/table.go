@@ -1,0 +1,340 @@
+package main
+
+import "slices"
+
+// A row is a suite or a benchmark.
+type row struct {
+	name  string // the target of make
+	alias string // another name for it
+	about string
+	takes string // on two cores, once the peers are built
+
+	root     bool     // it needs root; missing packages of the distribution are installed first
+	distro   string   // another set of such packages: "guest" or "browser"
+	needs    string   // what else the machine must have
+	peers    []string // what the toolchain builds first
+	build    bool     // bin/cleave is built first
+	vars     []variable
+	prepare  step // runs last before the steps, which are left out if it fails
+	steps    []step
+	parts    []string // rows that run in turn, in the place of steps
+	diagnose bool     // tests that failed run once more, alone; the result stays red
+}
+
+// A variable is set on make's command line. Steps use it as ${NAME}.
+type variable struct {
+	name, preset, about string
+}
+
+func table() []row {
+	return slices.Concat(quickTests(), suites(), benchmarks())
+}
+
+// containerd is what most tests run against, and more.
+func containerd(more ...string) []string {
+	return append([]string{"containerd", "ctr", "containerd-shim-runc-v2", "crictl"}, more...)
+}
+
+// kubernetes is a node with a kubelet and an API server, and more.
+func kubernetes(more ...string) []string {
+	return append(containerd("kubelet", "kube-apiserver", "etcd"), more...)
+}
+
+func oracleSeed() variable {
+	return variable{"ORACLESEED", "1", "the number of the first random scenario"}
+}
+
+// quickTests are `make test` and its parts.
+func quickTests() []row {
+	// The tests of integration/crio mostly wait for a kubelet, and one test program has one kubelet
+	// at a time: these run apart from its others.
+	const crioHalf = "^TestKSS(24|5_Unused)"
+	// They read configuration files by other rules.
+	readers := []string{"containerd-2.1", "containerd-2.3.4"}
+	return []row{{
+		name: "test", about: "Lint and all quick tests, against real programs; CI runs this",
+		takes: "15 min", root: true, peers: append(kubernetes("critest"), readers...), diagnose: true,
+		prepare: function(clearResults),
+		parts:   []string{"lint", "test-unit", "test-integration", "test-oracle", "test-alerts"},
+	}, {
+		name: "lint", about: "golangci-lint with the house rules; zero findings",
+		takes: "1 min",
+		steps: []step{function(lint)},
+	}, {
+		name: "test-unit", about: "Tests of all packages but integration; some need root",
+		takes: "5 min", peers: containerd(readers...), diagnose: true,
+		steps: []step{
+			goTest{name: "unit", packages: "./...", except: "/cleave/integration", flags: "-timeout 10m", brief: true},
+			// The race detector would falsify the first, and make the second take minutes.
+			goTest{name: "allocations", packages: "./proxy", flags: "-count=1 -run ^TestAllocation", noRace: true},
+			goTest{name: "never-worse", packages: "./simulate/incidents", flags: "-count=1 -run ^TestNeverWorse$", noRace: true, brief: true},
+		},
+	}, {
+		name: "test-integration", about: "Tests against real containerd, runc, critest and kubelets",
+		takes: "10 min", root: true, peers: kubernetes("critest"), diagnose: true,
+		steps: []step{together{
+			goTest{name: "crio-1", packages: "./integration/crio", flags: "-timeout 30m -run " + crioHalf, brief: true},
+			goTest{name: "crio-2", packages: "./integration/crio", flags: "-timeout 30m -skip " + crioHalf, brief: true},
+			goTest{name: "integration", packages: "./integration/...", except: "/crio$", flags: "-timeout 30m -p 2 -parallel 4", brief: true},
+		}},
+	}, {
+		name: "test-oracle", about: "Our decisions and mode crio against the kubelet's own code: 10 000 passes",
+		takes: "1 min", peers: []string{"kube-apiserver", "etcd"}, diagnose: true,
+		vars: []variable{oracleSeed()},
+		steps: []step{
+			goTest{name: "oracle", module: "integration/kubeletoracle", packages: ".", flags: "-count=1 -timeout 20m", args: "-steps 10000 -seed ${ORACLESEED}", brief: true},
+			goTest{name: "cadvisor", module: "integration/kubeletoracle", packages: "./cadvisor", flags: "-count=1 -timeout 20m", brief: true},
+		},
+	}, {
+		name: "test-alerts", about: "Each alert rule and the dashboard, with Prometheus's own code",
+		takes: "seconds", diagnose: true,
+		steps: []step{goTest{name: "alerts", module: "integration/alerts", packages: ".", flags: "-count=1 -timeout 10m", brief: true}},
+	}}
+}
+
+// suites are the tests that are too long for `make test`. `make test-all` runs them in this order.
+func suites() []row {
+	runs := variable{"RUNS", "10", "how often each case runs"}
+	return []row{{
+		name: "test-critest", about: "All critest specs, direct and through cleave, compared",
+		takes: "5 min", root: true, peers: containerd("critest"),
+		steps: []step{goTest{name: "critest", env: "CLEAVE_CRITEST=full", packages: "./integration", flags: "-timeout 60m -count=1 -run ^TestCritest"}},
+	}, {
+		name: "test-handover", about: "10 000 calls across 20 handovers and 20 kills, with a pull of 60 s in flight",
+		takes: "2 min", root: true, peers: containerd(),
+		steps: []step{goTest{name: "handover", env: "CLEAVE_HANDOVERS=long", packages: "./integration", flags: "-timeout 30m -count=1 -run ^Test(HandoverLosesNothing|KillLosesOnlyWhatIsInFlight)$"}},
+	}, {
+		name: "test-growth", about: "A pod with ten million hard links and 90 000 mounts: at most 100 MiB, all figures right",
+		takes: "15 min", root: true, peers: containerd(),
+		steps: []step{goTest{name: "growth", env: "CLEAVE_GROWTH=long", packages: "./integration", flags: "-timeout 60m -count=1 -run ^TestAPodWithoutEnd$"}},
+	}, {
+		name: "test-kube", about: "What cleave asks of a real API server, with the server away for a minute",
+		takes: "3 min", root: true, peers: []string{"kube-apiserver", "etcd"},
+		steps: []step{goTest{name: "kube", env: "CLEAVE_KUBE=long", packages: "./integration/kube", flags: "-timeout 20m -count=1 -parallel 4"}},
+	}, {
+		name: "test-status", about: "The first lines of `cleave status` on ten nodes with a full disk, and the history",
+		takes: "3 min", root: true,
+		steps: []step{goTest{name: "status", env: "CLEAVE_STATUS=long", packages: "./integration/status", flags: "-timeout 30m -count=1"}},
+	}, {
+		name: "test-options", about: "What docs/options.md describes, on and off, with a real kubelet",
+		takes: "25 min", root: true, needs: "12 GiB", build: true,
+		steps: []step{goTest{name: "options", env: "CLEAVE_OPTIONS=${CURDIR}/bin/cleave", packages: "./integration/options", flags: "-timeout 90m -count=1", noRace: true}},
+	}, {
+		name: "test-view", about: "The page in Chromium, live and as files; screenshots in dist/view",
+		takes: "3 min", root: true, distro: "browser", build: true,
+		prepare: command("mkdir -p dist/view"),
+		steps:   []step{goTest{name: "view", env: "CLEAVE_VIEW=${CURDIR}/dist/view", packages: "./integration/status", flags: "-timeout 30m -count=1 -run ^TestView"}},
+	}, {
+		name: "test-crio", about: "Mode crio with a real kubelet: all restarts in all orders, fast and slow fills",
+		takes: "15 min", root: true, peers: kubernetes(),
+		steps: []step{goTest{name: "crio", env: "CLEAVE_CRIO=long", packages: "./integration/crio", flags: "-timeout 60m -count=1"}},
+	}, {
+		name: "test-evictors", about: "A disk is filled in nine ways: the kubelet or cleave evicts the writer, and no other (KSS-24)",
+		takes: "3 h", root: true, peers: kubernetes(),
+		vars:  []variable{runs, {"WAYS", ".*", "a pattern for 'MODE, LAYOUT, by EVICTOR, N MiB a second' with _ for each space, such as '^cri,_separate'"}},
+		steps: []step{goTest{name: "evictors", env: "CLEAVE_CRIO=long CLEAVE_KSS24_RUNS=${RUNS}", packages: "./integration/crio", flags: "-timeout 300m -count=1 -run ^TestKSS24_CleaveEvictsTheFiller$/${WAYS}"}},
+	}, {
+		name: "test-restarts", about: "cleave is restarted, killed and handed over on a full disk: no bystander is evicted",
+		takes: "15 min", root: true, peers: containerd(),
+		vars:  []variable{runs},
+		steps: []step{goTest{name: "restarts", packages: "./integration/lab", flags: "-timeout 120m -count=${RUNS} -parallel 3 -run ^Test.*After(A)?Restarts?$"}},
+	}, {
+		name: "test-lab", alias: "lab-all", about: "All scenarios of docs/lab on real nodes, compared with the simulator",
+		takes: "15 min", root: true, peers: kubernetes(),
+		vars:  []variable{{"SCENARIOS", ".*", "a pattern for their names"}},
+		steps: []step{goTest{name: "lab", env: "CLEAVE_LAB=all", packages: "./integration/lab", flags: "-timeout 60m -count=1 -parallel 2 -run ^(TestScenarios|TestUpWithAKubelet)$/${SCENARIOS}"}},
+	}, {
+		name: "test-snapshotter", about: "containerd's own tests of a snapshotter, with every set of options on ext4, xfs and btrfs",
+		takes: "6 min", root: true,
+		steps: []step{goTest{name: "suite", env: "CLEAVE_SUITE=all", packages: "./snapshot/split", flags: "-timeout 60m -count=1 -run ^TestSuite$", brief: true}},
+	}, {
+		name: "test-torture-snapshotter", alias: "torture-snapshotter", about: "The snapshotter crashes under a real containerd, at every fault point and at any moment",
+		takes: "15 min", root: true, peers: containerd(),
+		vars:  []variable{{"CRASHES", "320", "how many; CLEAVE_TORTURE_SEED=N repeats a run"}},
+		steps: []step{goTest{name: "torture", env: "CLEAVE_TORTURE=${CRASHES}", packages: "./integration", flags: "-timeout 90m -count=1 -run ^TestCrashesUnderContainerd$"}},
+	}, {
+		name: "test-torture-reclaim", alias: "torture-reclaim", about: "Deleting random images frees what was promised; reclaim is killed at any moment",
+		takes: "35 min", root: true, peers: containerd("kubelet"),
+		vars: []variable{
+			{"IMAGES", "200", "how many on each filesystem, with each snapshotter"},
+			{"KILLS", "100", "how often the command is killed, and how often the daemon"},
+		},
+		steps: []step{
+			goTest{name: "reclaim", env: "CLEAVE_RECLAIM_IMAGES=${IMAGES} CLEAVE_RECLAIM_KILLS=${KILLS}", packages: "./integration/reclaim", flags: "-timeout 90m -count=1 -run ^(TestRandomImages|TestKilledMidPlan)$"},
+			goTest{name: "reclaim-serve", env: "CLEAVE_RECLAIM_SERVES=${KILLS}", packages: "./integration/crio", flags: "-timeout 130m -count=1 -run ^TestServeIsKilledMidReclaim$"},
+		},
+	}, {
+		name: "test-oracle-long", alias: "oracle", about: "Our decisions against the kubelet's own code: 200 000 passes",
+		takes: "minutes",
+		vars:  []variable{oracleSeed()},
+		steps: []step{goTest{name: "oracle-long", module: "integration/kubeletoracle", packages: ".", flags: "-count=1 -timeout 60m", args: "-steps 200000 -seed ${ORACLESEED}"}},
+	}, {
+		name: "test-matrix", alias: "matrix", about: "Five kubelets, four containerds, two modes, by pairs; writes docs/compatibility.md",
+		takes: "20 min", root: true,
+		peers: kubernetes("kubelet-1.34", "kubelet-1.35", "kubelet-1.36", "kubelet-1.38",
+			"containerd-2.1", "shim-2.1", "containerd-2.2", "shim-2.2", "containerd-2.3", "shim-2.3"),
+		vars:    []variable{{"CELLS", ".*", "patterns for KUBELET/CONTAINERD/CONFIG/MODE"}},
+		prepare: command("rm -f ${RESULTS}/cells.jsonl"),
+		steps: []step{
+			goTest{name: "matrix", env: "CLEAVE_MATRIX=${RESULTS}/cells.jsonl", packages: "./integration/crio", flags: "-timeout 90m -count=1 -run ^TestMatrix$/${CELLS}"},
+			command("go run ./integration/matrix ${RESULTS}/cells.jsonl"),
+		},
+	}, {
+		name: "test-fuzz", alias: "fuzz", about: "Each fuzz target in turn",
+		takes: "FUZZTIME each",
+		vars:  []variable{{"FUZZTIME", "20s", "how long each runs"}},
+		steps: []step{function(fuzz)},
+	}, {
+		name: "test-release", about: "`make release` in two clones of the last commit: the same bytes, and a valid signature",
+		takes: "10 min",
+		steps: []step{goTest{name: "release", env: "CLEAVE_RELEASE=1", packages: "./packaging/release", flags: "-timeout 60m -count=1 -run ^TestSameBytesTwice$", noRace: true}},
+	}, {
+		name: "test-guest", about: "Nodes in a Linux of their own: systemd, cgroup v2, cleave and the kubelet as units",
+		takes: "6 min", root: true, distro: "guest", peers: kubernetes(),
+		steps: []step{goTest{name: "guest", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 150m -count=1 -skip ^Test(Quota|QuotaNode|CRIO|Systemd|Install|ThinPool)$"}},
+	}, {
+		name: "test-guest-crio", about: "Mode crio in a guest: what the kubelet sees, limits, eviction by the real kubelet",
+		takes: "8 min", root: true, distro: "guest", peers: kubernetes(),
+		steps: []step{goTest{name: "guest-crio", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 75m -count=1 -run ^TestCRIO$"}},
+	}, {
+		name: "test-systemd-vm", about: "cleave under a real systemd: install, reboot, upgrade, watchdog, crash loop, uninstall",
+		takes: "40 min", root: true, distro: "guest", peers: containerd("kubelet"),
+		vars: []variable{
+			{"COURSES", "Systemd|Install|Reboot|Child", "units and package; a node that had no cleave; reboot and upgrade; containerd as another program's child"},
+			{"LAYOUTS", "", "a pattern for the nodes of Reboot, which are laid out as by EKS, kubeadm and k3s, such as k3s"},
+			{"PARTS", "", "a pattern for parts of a course, such as '(by_hand|as_a_package)'"},
+		},
+		prepare: function(guestPackages),
+		steps:   []step{goTest{name: "systemd-vm", env: "CLEAVE_GUEST=1 CLEAVE_GUEST_PARTS=${PARTS} CLEAVE_GUEST_PACKAGES=${CURDIR}/dist/guest", packages: "./integration/guest", flags: "-timeout 120m -count=1 -run ^Test(${COURSES})$/${LAYOUTS}"}},
+	}, {
+		name: "test-fleet", about: "The Helm chart and kubectl cleave on a cluster of guests, an offline install, arm64",
+		takes: "25 min", root: true, distro: "guest", needs: "helm", peers: kubernetes("kube-controller-manager", "kube-scheduler"),
+		vars:    []variable{{"FLEET", "Values|Rollout|Offline|ARM64", "which tests; Values boots no guest"}},
+		prepare: function(findHelm),
+		steps:   []step{goTest{name: "fleet", env: "CLEAVE_FLEET=1", packages: "./integration/fleet", flags: "-timeout 90m -count=1 -run ^Test(${FLEET})$", noRace: true}},
+	}, {
+		name: "test-quota-vm", about: "Project quota and hard limits on ext4 and xfs, in guests whose kernel has them",
+		takes: "8 min", root: true, distro: "guest", peers: containerd(),
+		steps: []step{goTest{name: "quota-vm", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 60m -count=1 -run ^TestQuota(Node)?$"}},
+	}, {
+		name: "test-power-cuts", about: "Power cuts during and after pulls, with the split snapshotter and with overlayfs",
+		takes: "1 h", root: true, distro: "guest", peers: containerd(),
+		vars:  []variable{{"CUTS", "30", "how many; each takes 2 minutes"}},
+		steps: []step{goTest{name: "power-cuts", env: "CLEAVE_GUEST=1 CLEAVE_GUEST_CUTS=${CUTS}", packages: "./integration/guest", flags: "-timeout 120m -count=1 -run ^TestPowerCuts$"}},
+	}, {
+		name: "test-each-snapshotter", about: "cleave's figures on each of containerd's snapshotters, btrfs and devmapper too",
+		takes: "5 min", root: true, distro: "guest", peers: containerd("containerd-btrfs"),
+		steps: []step{goTest{name: "each-snapshotter", env: "CLEAVE_GUEST=1 CLEAVE_SNAPSHOTTERS=all", packages: "./integration ./integration/guest", flags: "-timeout 60m -count=1 -run ^Test(EachSnapshotter|ForeignSnapshotter|ThinPool)$"}},
+	}}
+}
+
+// benchmarks print their figures as lines that begin with BENCH.
+func benchmarks() []row {
+	program := variable{"CLEAVE", "bin/cleave", "the program that is measured"}
+	benchTime := variable{"BENCHTIME", "3m", "how long one measurement takes"}
+	const bench = "go run ./integration/bench -cleave ${CLEAVE} "
+	return []row{{
+		name: "bench-report", about: "Measure what cleave costs and write docs/performance.md",
+		takes: "35 min", root: true, needs: "quiet",
+		vars: []variable{
+			{"BENCHES", "proxy redirect crio store idle walk snapshotter engine inventory kube records view", "the sections of the page"},
+			{"BEFORE", "", "a commit to compare with, which takes twice as long"},
+			{benchTime.name, "1m", benchTime.about},
+		},
+		steps: []step{function(benchReport)},
+	}, {
+		name: "bench-go", alias: "bench", about: "All Go benchmarks, with allocations",
+		takes: "minutes",
+		steps: []step{command("go test -run ^$ -bench . -benchmem ./...")},
+	}, {
+		name: "bench-proxy", about: "What the proxy costs: direct and through cleave, interleaved",
+		takes: "minutes", root: true, build: true, peers: containerd(), vars: []variable{program},
+		steps: []step{command(bench + "proxy")},
+	}, {
+		name: "bench-redirect", about: "How fast 500 MiB of content pass through cleave in containerd's place",
+		takes: "minutes", root: true, build: true, peers: containerd(), vars: []variable{program},
+		steps: []step{command(bench + "redirect")},
+	}, {
+		name: "bench-crio", about: "What the kubelet and cleave take of a core with 30 idle pods, in each mode",
+		takes: "22 min", root: true, build: true, peers: kubernetes(), vars: []variable{program, benchTime},
+		steps: []step{benchTest{env: "CLEAVE_BENCH_CRIO=${BENCHTIME} CLEAVE_TEST_BINARY=${CLEAVE}", packages: "./integration/crio", flags: "-timeout 90m -run ^TestBenchCRIO$"}},
+	}, {
+		name: "bench-store", about: "What images, orphans and plan take with 300 images and 1 500 layers",
+		takes: "3 min", root: true, build: true, vars: []variable{program},
+		steps: []step{command(bench + "store")},
+	}, {
+		name: "bench-idle", about: "What the history and the usage index take of a core, with a million inodes",
+		takes: "5 min", root: true,
+		steps: []step{command("go run ./integration/bench idle")},
+	}, {
+		name: "bench-walk", about: "What measuring 200 000 files costs, beside containerd's walk, Go's and du",
+		takes: "minutes", root: true,
+		steps: []step{command("go run ./integration/bench walk")},
+	}, {
+		name: "bench-snapshotter", about: "What the split snapshotter costs and gains beside overlayfs",
+		takes: "minutes", root: true, build: true, peers: containerd(), vars: []variable{program},
+		steps: []step{command(bench + "snapshotter")},
+	}, {
+		name: "bench-engine", about: "What one decision costs with 500 pods and 1 000 images; the simulator's speed",
+		takes: "seconds",
+		steps: []step{goBench{packages: "./engine ./engine/sim", flags: "-bench . -benchmem", figures: []figure{
+			{"BenchmarkDecision", "ns/op", 1e6, "engine.decision.ms %.3f ms"},
+			{"BenchmarkDecision", "ns-for-pods", 1e6, "engine.decision.pods_ms %.3f ms"},
+			{"BenchmarkDecision", "B/op", 1, "engine.decision.bytes %.0f bytes"},
+			{"BenchmarkSteps", "steps/min", 1, "engine.sim.steps_per_minute %.0f steps"},
+		}}},
+	}, {
+		name: "bench-inventory", about: "Time and memory for the inventory of 1 000 images with 5 000 layers",
+		takes: "seconds",
+		steps: []step{goBench{packages: "./snapshot/inventory", flags: "-bench ^BenchmarkBuild$", figures: []figure{
+			{"BenchmarkBuild", "ns/op", 1e6, "inventory.build_ms %.1f ms"},
+			{"BenchmarkBuild", "heap_MiB", 1, "inventory.heap_mib %.1f MiB"},
+		}}},
+	}, {
+		name: "bench-kube", about: "What 1 000 pods of 50 KB take of the heap",
+		takes: "seconds",
+		steps: []step{goBench{packages: "./kube", flags: "-bench ^BenchmarkThousandPods$ -benchtime 3x", figures: []figure{
+			{"BenchmarkThousandPods", "heap-bytes", 1, "kube.pods_1000.heap_bytes %.0f bytes"},
+		}}},
+	}, {
+		name: "bench-metrics", about: "What one answer with the metrics of 500 containers costs",
+		takes: "seconds",
+		steps: []step{goBench{packages: "./agent", flags: "-bench ^BenchmarkMetrics$", figures: []figure{
+			{"BenchmarkMetrics", "ns/op", 1e6, "metrics.scrape_ms %.1f ms"},
+			{"BenchmarkMetrics", "page-bytes", 1, "metrics.bytes %.0f bytes"},
+		}}},
+	}, {
+		name: "bench-records", about: "What explain and replay take for 50 MB of records",
+		takes: "minutes", build: true, vars: []variable{program},
+		steps: []step{command(bench + "records")},
+	}, {
+		name: "bench-view", about: "What the page costs with 500 pods: size, first paint, share of a core",
+		takes: "10 min", root: true, distro: "browser",
+		vars:  []variable{benchTime, {"RUNNING", "110", "how many of the pods have a running sandbox"}},
+		steps: []step{benchTest{env: "CLEAVE_BENCH_VIEW=${BENCHTIME} CLEAVE_BENCH_RUNNING=${RUNNING}", packages: "./integration/status", flags: "-timeout 60m -run ^TestBenchView$"}},
+	}, {
+		name: "bench-evict", about: "How long it takes from crossing a threshold to the eviction call",
+		takes: "3 min", root: true, peers: kubernetes(),
+		vars:  []variable{{"EVICTIONS", "10", "how many; cleave evicts at most 30 pods in an hour"}},
+		steps: []step{benchTest{env: "CLEAVE_BENCH_EVICT=${EVICTIONS}", packages: "./integration/crio", flags: "-timeout 60m -run ^TestBenchEvict$"}},
+	}, {
+		name: "bench-react", about: "How fast the kubelet and cleave react to a disk that fills up, and what it costs others",
+		takes: "10 min", root: true, build: true, peers: containerd("kubelet"),
+		vars:  []variable{program, {"REACTSCALE", "1", "multiplies the three runs of each case"}},
+		steps: []step{command(bench + "-scale ${REACTSCALE} react")},
+	}, {
+		name: "bench-incidents", about: "How random nodes that run short of disk end, with the kubelet alone and with cleave",
+		takes: "20 min",
+		vars: []variable{
+			{"INCIDENTS", "5000", "how many"},
+			{"SEED", "1", "the number of the first"},
+			{"OPTIONS", "", "options of docs/options.md, such as keep; each is compared with cleave without it"},
+		},
+		steps: []step{benchTest{env: "CLEAVE_BENCH_INCIDENTS=${INCIDENTS} CLEAVE_BENCH_SEED=${SEED} CLEAVE_BENCH_OPTIONS=${OPTIONS}", packages: "./simulate/incidents", flags: "-timeout 5h -run ^TestBenchIncidents$"}},
+	}, {
+		name: "bench-cluster", about: "What many nodes ask of a real API server: at a restart, at rest, in an outage, in a roll-out",
+		takes: "30 min", root: true,
+		vars:  []variable{{"NODES", "5000", "how many are simulated"}, {"REST", "20m", "how long they rest"}},
+		steps: []step{benchTest{env: "CLEAVE_BENCH_NODES=${NODES} CLEAVE_BENCH_REST=${REST}", packages: "./integration/kube", flags: "-timeout 90m -run ^TestBenchCluster$"}},
+	}}
+}
