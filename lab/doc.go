@@ -16,6 +16,8 @@
 //   - scenarionode: such a node as a scenario describes it, with a kubelet, for `cleave lab`
 //   - guestnode: a node in a guest, with containerd and cleave as units of systemd
 //   - guest: a Linux of its own in qemu, for what this machine's kernel can't do
+//   - nspawn: a machine with a real systemd on this machine's kernel
+//   - rootfs: the small Debian that both of them boot
 //   - disk, fuse: a filesystem on a loop device; one whose server is broken
 //   - runtime, cgroup: a private containerd; the machine's cgroup hierarchies
 //   - image, layers, busybox: images, the registry that serves them, and what is in them

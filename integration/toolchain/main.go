@@ -7,6 +7,7 @@
 //	go run ./integration/toolchain releases                  list the releases of cleave that upgrades are tested from, oldest first
 //	go run ./integration/toolchain deps                      install missing distribution packages
 //	go run ./integration/toolchain deps guest                install those that booting a guest needs
+//	go run ./integration/toolchain deps nspawn               install those that booting a machine under systemd-nspawn needs
 //	go run ./integration/toolchain deps browser              install those that tests of the page need
 package main
 
@@ -16,6 +17,7 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -34,7 +36,7 @@ func main() {
 }
 
 func run(ctx context.Context, args []string, out, progress io.Writer) error {
-	const usage = "usage: toolchain get NAME... | get all | list | releases | deps [guest|browser]"
+	const usage = "usage: toolchain get NAME... | get all | list | releases | deps [guest|nspawn|browser]"
 	if len(args) == 0 {
 		return fmt.Errorf("%s", usage)
 	}
@@ -58,7 +60,7 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 		return nil
 	case args[0] == "deps" && len(args) == 1:
 		return distro.Tests.Ensure(ctx, progress)
-	case args[0] == "deps" && len(args) == 2 && (args[1] == string(distro.Guest) || args[1] == string(distro.Browser)):
+	case args[0] == "deps" && len(args) == 2 && slices.Contains([]distro.Set{distro.Guest, distro.Nspawn, distro.Browser}, distro.Set(args[1])):
 		return distro.Set(args[1]).Ensure(ctx, progress)
 	}
 	return fmt.Errorf("%s; names are %s", usage, strings.Join(bin.Names(), ", "))

@@ -57,6 +57,21 @@ func (h Hierarchy) Has(controllers string) bool {
 	return true
 }
 
+// Own is the folder of this process's cgroup in the hierarchy.
+func (h Hierarchy) Own() (string, error) {
+	text, err := os.ReadFile("/proc/self/cgroup")
+	if err != nil {
+		return "", fmt.Errorf("find the cgroups of this process: %w", err)
+	}
+	for line := range strings.Lines(string(text)) {
+		// hierarchy:controllers:path
+		if f := strings.SplitN(strings.TrimSpace(line), ":", 3); len(f) == 3 && h.Has(f[1]) {
+			return filepath.Join(h.Mountpoint, f[2]), nil
+		}
+	}
+	return h.Mountpoint, nil
+}
+
 // Make creates a cgroup in one that exists; dir is its folder below the mountpoint. A new cpuset is
 // empty and accepts no process, so it gets the processors and memory nodes of its parent
 // (cpusets(7)).

@@ -1,18 +1,12 @@
 package guest
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"runtime"
@@ -23,36 +17,26 @@ import (
 	"github.com/cleave-cri/cleave/lab/cachedir"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/flock"
+	"github.com/cleave-cri/cleave/lab/rootfs"
 	"github.com/cleave-cri/cleave/lab/sweep"
 )
 
 const (
-	// suite is the distribution that the recipe was tested with; the machine's own package sources
-	// must serve it.
-	suite = "bookworm"
 	// kernelPackage depends on the newest kernel for virtual machines: ext4 and NVMe are built in,
 	// so it needs no initrd.
 	kernelPackage = "linux-image-cloud-amd64"
 	// rootSize is the size of the root filesystem in mke2fs's notation. The file is sparse, some
 	// 250 MB of it are written.
 	rootSize = "4G"
-	// debHooks is where mmdebstrap's package keeps its hooks.
-	debHooks = "/usr/share/mmdebstrap/hooks/merged-usr"
 
 	kernelFile = "vmlinuz"
 	imageFile  = "root.img"
 )
 
 // guestPackages are installed in the guest in addition to the essential ones and their
-// dependencies. usr-is-merged replaces usrmerge, which would need perl; mkfs.xfs runs on the host,
-// because xfsprogs needs python.
+// dependencies. mkfs.xfs runs on the host, because xfsprogs needs python.
 func guestPackages() []string {
-	return []string{"usr-is-merged", "systemd-sysv", "udev", "dbus", "runc", "iproute2", "kmod", "e2fsprogs"}
-}
-
-// unwanted are paths of the packages that are left out to save space.
-func unwanted() []string {
-	return []string{"man", "doc", "locale", "info", "i18n", "zoneinfo"}
+	return []string{"systemd-sysv", "udev", "dbus", "runc", "iproute2", "kmod", "e2fsprogs"}
 }
 
 // The guest's own files. The kubelet and containerd need /etc/hosts: without it no sandbox starts.
@@ -99,40 +83,23 @@ echo "` + exitLine + ` $rc $tarred"
 `
 )
 
-// rootFiles are the files that the recipe adds to the root, by their path in it.
-func rootFiles() map[string]rootFile {
-	return map[string]rootFile{
-		"etc/hosts":                              {hosts, 0o644},
-		"etc/hostname":                           {"guest\n", 0o644},
-		"etc/resolv.conf":                        {"", 0o644},
-		"etc/systemd/system.conf.d/guest.conf":   {systemdConf, 0o644},
-		"etc/systemd/system/guest.service":       {unit, 0o644},
-		"usr/local/lib/guest/run":                {script, 0o755},
-		"etc/systemd/journald.conf.d/guest.conf": {"[Journal]\nStorage=volatile\n", 0o644},
-	}
-}
+// rootFiles are the files that the recipe adds to the root. The masked units would use the serial
+// lines for a login.
+func rootFiles() rootfs.Files {
+	return rootfs.Files{
+		"/etc/hosts":                              {Content: hosts},
+		"/etc/hostname":                           {Content: "guest\n"},
+		"/etc/resolv.conf":                        {},
+		"/etc/systemd/system.conf.d/guest.conf":   {Content: systemdConf},
+		"/etc/systemd/system/guest.service":       {Content: unit},
+		"/usr/local/lib/guest/run":                {Content: script, Mode: 0o755},
+		"/etc/systemd/journald.conf.d/guest.conf": {Content: "[Journal]\nStorage=volatile\n"},
 
-type rootFile struct {
-	content string
-	mode    fs.FileMode
-}
-
-// rootLinks are its symlinks. The masked units would use the serial lines for a login.
-func rootLinks() map[string]string {
-	return map[string]string{
-		"etc/systemd/system/serial-getty@ttyS0.service":            "/dev/null",
-		"etc/systemd/system/serial-getty@ttyS1.service":            "/dev/null",
-		"etc/systemd/system/getty.target":                          "/dev/null",
-		"etc/systemd/system/multi-user.target.wants/guest.service": "../guest.service",
+		"/etc/systemd/system/serial-getty@ttyS0.service":            {Link: "/dev/null"},
+		"/etc/systemd/system/serial-getty@ttyS1.service":            {Link: "/dev/null"},
+		"/etc/systemd/system/getty.target":                          {Link: "/dev/null"},
+		"/etc/systemd/system/multi-user.target.wants/guest.service": {Link: "../guest.service"},
 	}
-}
-
-func strapArgs(tree string) []string {
-	args := []string{"--quiet", "--mode=root", "--variant=essential", "--hook-dir=" + debHooks, "--include=" + strings.Join(guestPackages(), ",")}
-	for _, dir := range unwanted() {
-		args = append(args, "--dpkgopt=path-exclude=/usr/share/"+dir+"/*")
-	}
-	return append(args, suite, tree)
 }
 
 func imageArgs(tree, image string) []string {
@@ -142,16 +109,7 @@ func imageArgs(tree, image string) []string {
 // recipe is a hash of everything that determines the result except the kernel's version, which is
 // in the name beside it.
 func recipe() string {
-	h := sha256.New()
-	files, links := rootFiles(), rootLinks()
-	for _, name := range slices.Sorted(maps.Keys(files)) {
-		fmt.Fprintf(h, "%s %v %q\n", name, files[name].mode, files[name].content)
-	}
-	for _, name := range slices.Sorted(maps.Keys(links)) {
-		fmt.Fprintln(h, name, links[name])
-	}
-	fmt.Fprintln(h, strapArgs(""), imageArgs("", ""), kernelPackage)
-	return hex.EncodeToString(h.Sum(nil))[:16]
+	return rootfs.Key(guestPackages(), rootFiles(), append(imageArgs("", ""), kernelPackage)...)
 }
 
 // System is what a guest boots: a kernel and the image of its root filesystem, both in the cache.
@@ -253,9 +211,9 @@ var kernelDepends = regexp.MustCompile(`(?m)^Depends: .*\b(linux-image-[0-9][^ ,
 
 // newestKernel asks the package lists which kernel the machine would install.
 func newestKernel(ctx context.Context) (kernel, error) {
-	out, err := output(ctx, "", nil, "apt-cache", "show", "--no-all-versions", kernelPackage)
+	out, err := rootfs.Output(ctx, "", nil, "apt-cache", "show", "--no-all-versions", kernelPackage)
 	if err != nil {
-		return kernel{}, fmt.Errorf("find a kernel: %w; run apt-get update, on Debian %s", err, suite)
+		return kernel{}, fmt.Errorf("find a kernel: %w; run apt-get update, on Debian %s", err, rootfs.Suite)
 	}
 	m := kernelDepends.FindStringSubmatch(out)
 	if m == nil {
@@ -266,9 +224,6 @@ func newestKernel(ctx context.Context) (kernel, error) {
 
 // make builds the root in the run's folder and puts it into the cache.
 func (s System) make(ctx context.Context, run *cleanup.Run, k kernel) (err error) {
-	if err := onlySuite(); err != nil {
-		return err
-	}
 	work := filepath.Join(run.Dir(), "guest-root")
 	if err := os.Mkdir(work, 0o755); err != nil {
 		return err
@@ -277,30 +232,23 @@ func (s System) make(ctx context.Context, run *cleanup.Run, k kernel) (err error
 	defer func() { err = errors.Join(err, sweep.Files(scope)) }()
 	tree, unpacked := filepath.Join(work, "tree"), filepath.Join(work, "kernel")
 	env := append(run.Env(), "TMPDIR="+work)
-	sources, err := packageSources()
-	if err != nil {
+	if err := rootfs.Make(ctx, tree, env, guestPackages(), rootFiles()); err != nil {
 		return err
 	}
-	if _, err := output(ctx, work, env, "mmdebstrap", append(strapArgs(tree), sources...)...); err != nil {
-		return err
-	}
-	if _, err := output(ctx, work, env, "apt-get", "download", "-q", k.pkg+"="+k.version); err != nil {
+	if _, err := rootfs.Output(ctx, work, env, "apt-get", "download", "-q", k.pkg+"="+k.version); err != nil {
 		return err
 	}
 	debs, err := filepath.Glob(filepath.Join(work, k.pkg+"_*.deb"))
 	if err != nil || len(debs) != 1 {
 		return fmt.Errorf("download %s: apt-get succeeded, but left %d packages: %w", k.pkg, len(debs), err)
 	}
-	if _, err := output(ctx, work, env, "dpkg-deb", "-x", debs[0], unpacked); err != nil {
+	if _, err := rootfs.Output(ctx, work, env, "dpkg-deb", "-x", debs[0], unpacked); err != nil {
 		return err
 	}
 	if err := os.Rename(filepath.Join(unpacked, "lib", "modules"), filepath.Join(tree, "usr", "lib", "modules")); err != nil {
 		return fmt.Errorf("put the modules into the root: %w", err)
 	}
-	if _, err := output(ctx, work, env, "chroot", tree, "depmod", s.Version); err != nil {
-		return err
-	}
-	if err := writeRootFiles(tree); err != nil {
+	if _, err := rootfs.Output(ctx, work, env, "chroot", tree, "depmod", s.Version); err != nil {
 		return err
 	}
 	return s.keep(ctx, env, tree, filepath.Join(unpacked, "boot", "vmlinuz-"+s.Version))
@@ -320,85 +268,8 @@ func (s System) keep(ctx context.Context, env []string, tree, vmlinuz string) er
 	if err := os.Remove(part); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	if _, err := output(ctx, filepath.Dir(s.image), env, "mke2fs", imageArgs(tree, part)...); err != nil {
+	if _, err := rootfs.Output(ctx, filepath.Dir(s.image), env, "mke2fs", imageArgs(tree, part)...); err != nil {
 		return err
 	}
 	return os.Rename(part, s.image)
-}
-
-func writeRootFiles(tree string) (err error) {
-	root, err := os.OpenRoot(tree)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, root.Close()) }()
-	for name, file := range rootFiles() {
-		if err := errors.Join(root.MkdirAll(filepath.Dir(name), 0o755), forget(root, name), root.WriteFile(name, []byte(file.content), file.mode)); err != nil {
-			return fmt.Errorf("write the guest's files: %w", err)
-		}
-	}
-	for name, target := range rootLinks() {
-		if err := errors.Join(root.MkdirAll(filepath.Dir(name), 0o755), forget(root, name), root.Symlink(target, name)); err != nil {
-			return fmt.Errorf("write the guest's links: %w", err)
-		}
-	}
-	return nil
-}
-
-// forget removes a package's file where the recipe puts its own.
-func forget(root *os.Root, name string) error {
-	if err := root.Remove(name); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
-	return nil
-}
-
-// onlySuite rejects machines whose package sources are not those of the suite.
-func onlySuite() error {
-	release, err := os.ReadFile("/etc/os-release")
-	if err != nil {
-		return err
-	}
-	if !slices.Contains(strings.Fields(string(release)), "VERSION_CODENAME="+suite) {
-		return fmt.Errorf("the guest is made from the machine's own package sources, which must be those of Debian %s", suite)
-	}
-	return nil
-}
-
-// packageSources are the machine's own package source files.
-func packageSources() ([]string, error) {
-	var files []string
-	for _, pattern := range []string{"/etc/apt/sources.list", "/etc/apt/sources.list.d/*.list", "/etc/apt/sources.list.d/*.sources"} {
-		found, err := filepath.Glob(pattern)
-		if err != nil {
-			return nil, err
-		}
-		for _, f := range found {
-			if info, err := os.Stat(f); err == nil && info.Size() > 0 {
-				files = append(files, f)
-			}
-		}
-	}
-	if len(files) == 0 {
-		return nil, errors.New("find the machine's package sources: there are none in /etc/apt")
-	}
-	return files, nil
-}
-
-// output runs a program and returns its standard output. The error has the end of its error output.
-func output(ctx context.Context, dir string, env []string, name string, args ...string) (string, error) {
-	var out, said bytes.Buffer
-	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Dir, cmd.Env = dir, env
-	cmd.Stdout, cmd.Stderr = &out, &said
-	if err := cmd.Run(); err != nil {
-		if errors.Is(err, exec.ErrNotFound) {
-			return "", fmt.Errorf("%w; `go run ./integration/toolchain deps guest` installs it", err)
-		}
-		if ctx.Err() != nil {
-			err = ctx.Err()
-		}
-		return "", fmt.Errorf("%s %s: %w\n%s", name, strings.Join(args, " "), err, lastLines(said.String()+out.String(), 20))
-	}
-	return out.String(), nil
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/cleave-cri/cleave/lab/cgroup"
 )
 
-// Cgroups removes the scope's cgroup and those below it from every hierarchy. They must be empty of
-// processes.
+// Cgroups removes the scope's cgroup and those below it from every hierarchy, below its root and
+// below the cgroup of this process. They must be empty of processes.
 func Cgroups(ctx context.Context, s Scope) error {
 	if s.Cgroup == "" {
 		return nil
@@ -25,8 +25,14 @@ func Cgroups(ctx context.Context, s Scope) error {
 		return err
 	}
 	for _, h := range hierarchies {
-		if err := Cgroup(ctx, filepath.Join(h.Mountpoint, s.Cgroup)); err != nil {
+		own, err := h.Own()
+		if err != nil {
 			return err
+		}
+		for _, parent := range slices.Compact([]string{h.Mountpoint, own}) {
+			if err := Cgroup(ctx, filepath.Join(parent, s.Cgroup)); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

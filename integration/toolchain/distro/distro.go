@@ -1,7 +1,7 @@
 // Package distro installs the programs that tests and the demo need from the distribution: runc, a
-// static busybox, the filesystem tools, CNI plugins, a C compiler for the race detector, and in a
-// separate set the packages for booting a guest. As root on a Debian machine it installs what is
-// missing.
+// static busybox, the filesystem tools, CNI plugins, a C compiler for the race detector, and in
+// separate sets the packages for booting a machine or a guest. As root on a Debian machine it
+// installs what is missing.
 package distro
 
 import (
@@ -33,6 +33,8 @@ const (
 	// Guest is what booting a guest needs in addition: some 400 MB, so only the targets that boot
 	// one install it.
 	Guest Set = "guest"
+	// Nspawn is what booting a machine under systemd-nspawn needs in addition.
+	Nspawn Set = "nspawn"
 	// Browser is what the tests of the page need in addition.
 	Browser Set = "browser"
 )
@@ -44,15 +46,25 @@ func (s Set) needs() []need {
 			{"fonts-dejavu-core", "a font", func() bool { return exists("/usr/share/fonts/truetype/dejavu/DejaVuSans.ttf") }},
 		}
 	}
+	root := []need{
+		{"mmdebstrap", "mmdebstrap", command("mmdebstrap")},
+		{"e2fsprogs", "mke2fs", command("mke2fs")},
+		{"debian-archive-keyring", "the distribution's keys", func() bool { return exists("/usr/share/keyrings/debian-archive-keyring.gpg") }},
+	}
+	if s == Nspawn {
+		return append(root,
+			need{"systemd-container", "systemd-nspawn", command("systemd-nspawn")},
+			need{"iproute2", "ip", command("ip")},
+			need{"mount", "losetup", command("losetup")},
+			need{"busybox-static", "a statically linked busybox", staticBusybox},
+		)
+	}
 	if s == Guest {
-		return []need{
-			{"qemu-system-x86", "qemu-system-x86_64", command("qemu-system-x86_64")},
-			{"seabios", "the guest's firmware", func() bool { return exists("/usr/share/seabios/bios-256k.bin") }},
-			{"mmdebstrap", "mmdebstrap", command("mmdebstrap")},
-			{"e2fsprogs", "mke2fs", command("mke2fs")},
-			{"xfsprogs", "mkfs.xfs", command("mkfs.xfs")},
-			{"debian-archive-keyring", "the distribution's keys", func() bool { return exists("/usr/share/keyrings/debian-archive-keyring.gpg") }},
-		}
+		return append(root,
+			need{"qemu-system-x86", "qemu-system-x86_64", command("qemu-system-x86_64")},
+			need{"seabios", "the guest's firmware", func() bool { return exists("/usr/share/seabios/bios-256k.bin") }},
+			need{"xfsprogs", "mkfs.xfs", command("mkfs.xfs")},
+		)
 	}
 	return []need{
 		{"runc", "runc", command("runc")},
@@ -136,6 +148,9 @@ func (s Set) Ensure(ctx context.Context, progress io.Writer) error {
 func (s Set) who() string {
 	if s == Guest {
 		return "guests"
+	}
+	if s == Nspawn {
+		return "machines under systemd-nspawn"
 	}
 	if s == Browser {
 		return "tests of the page"

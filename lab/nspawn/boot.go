@@ -1,0 +1,211 @@
+package nspawn
+
+import (
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/cleave-cri/cleave/lab/cgroup"
+	"github.com/cleave-cri/cleave/lab/sweep"
+	"github.com/cleave-cri/cleave/lab/wait"
+)
+
+// rebootCode is how systemd-nspawn --keep-unit ends when its machine reboots (systemd-nspawn(1)).
+const rebootCode = 133
+
+//go:embed start.sh
+var startScript string
+
+// ErrOff says that a machine has stopped, and does not boot again.
+var ErrOff = errors.New("the machine is off")
+
+// supervise boots the machine again and again until it stops otherwise than for a reboot.
+func (m *Machine) supervise(ctx context.Context) error {
+	for {
+		err := m.runOnce(ctx)
+		if exit := new(exec.ExitError); errors.As(err, &exit) && exit.ExitCode() == rebootCode {
+			continue
+		}
+		console, readErr := os.ReadFile(m.console())
+		return fmt.Errorf("%w: %w", ErrOff, errors.Join(err, readErr, fmt.Errorf("its console said: %s", console)))
+	}
+}
+
+func (m *Machine) console() string { return filepath.Join(m.dir, "console.log") }
+
+// runOnce runs systemd-nspawn from one boot to its end.
+func (m *Machine) runOnce(ctx context.Context) (err error) {
+	cgroups, err := m.newCgroups(ctx)
+	if err != nil {
+		return err
+	}
+	console, err := os.Create(m.console())
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, console.Close()) }()
+	args := []string{
+		"-c", startScript, "sh", "systemd-nspawn", "--quiet", "--directory=" + m.root, "--machine=" + m.Name,
+		"--register=no", "--keep-unit", "--console=pipe", "--capability=all", "--network-namespace-path=" + m.Net.NetFile(),
+		"--resolv-conf=off", "--timezone=off", "--link-journal=no", "--settings=no",
+	}
+	needed := []string{m.dir}
+	for _, b := range m.binds {
+		flag := "--bind-ro="
+		if b.Writable {
+			flag = "--bind="
+		}
+		args, needed = append(args, flag+b.Host+":"+b.Machine), append(needed, b.Host)
+	}
+	cmd := exec.CommandContext(ctx, "sh", append(args, initPath)...)
+	cmd.Env = append(m.env(),
+		"CGROUPS="+strings.Join(cgroups, "\n"), "NEEDED="+strings.Join(needed, "\n"), "RUNS="+filepath.Dir(m.run.Dir()),
+		"SYSTEMD_SECCOMP=0", // its filter forbids the keyring, which runc uses
+		"SYSTEMD_NSPAWN_LOCK=0")
+	cmd.Stdout, cmd.Stderr = console, console
+	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS, Setsid: true}
+	if err := cmd.Start(); err != nil {
+		return fmt.Errorf("start systemd-nspawn: %w", err)
+	}
+	if closing := m.setProcess(cmd.Process.Pid); closing {
+		err = sweep.Processes(ctx, sweep.Scope{Dir: m.dir})
+	}
+	defer m.setProcess(0)
+	return errors.Join(cmd.Wait(), err)
+}
+
+// setProcess notes the present systemd-nspawn, and says whether Close has been called.
+func (m *Machine) setProcess(pid int) (closing bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.nspawn = pid
+	return m.closing
+}
+
+// env marks a process as the machine's, and so as the run's.
+func (m *Machine) env() []string { return append(m.run.Env(), sweep.MarkEnv+"="+m.dir) }
+
+func (m *Machine) cgroup() string { return filepath.Join(m.run.Cgroup(), filepath.Base(m.dir)) }
+
+// newCgroups makes an empty cgroup in every hierarchy and returns their folders. Those of the boot
+// before are removed: a real boot has none, and a kubelet waits three seconds for each.
+func (m *Machine) newCgroups(ctx context.Context) ([]string, error) {
+	if err := sweep.Cgroups(ctx, sweep.Scope{Dir: m.dir, Cgroup: m.cgroup()}); err != nil {
+		return nil, err
+	}
+	hierarchies, err := cgroup.Hierarchies()
+	if err != nil {
+		return nil, err
+	}
+	var dirs []string
+	for _, h := range hierarchies {
+		// In version 1 the machine stays within the limits of this process. In version 2 a cgroup
+		// with processes can't give its children controllers.
+		parent := h.Mountpoint
+		if h.FSType == "cgroup" {
+			if parent, err = h.Own(); err != nil {
+				return nil, err
+			}
+		}
+		dir := filepath.Join(parent, m.cgroup())
+		if err := errors.Join(h.Make(filepath.Dir(dir)), h.Make(dir)); err != nil {
+			return nil, err
+		}
+		if h.FSType == "cgroup2" {
+			if err := delegate(filepath.Dir(dir)); err != nil {
+				return nil, fmt.Errorf("give the machine's cgroup its controllers: %w", err)
+			}
+		}
+		dirs = append(dirs, dir)
+	}
+	return dirs, nil
+}
+
+// delegate passes the controllers of a cgroup of version 2 on to its children.
+func delegate(dir string) error {
+	controllers, err := os.ReadFile(filepath.Join(dir, "cgroup.controllers"))
+	for name := range strings.FieldsSeq(string(controllers)) {
+		err = errors.Join(err, os.WriteFile(filepath.Join(dir, "cgroup.subtree_control"), []byte("+"+name), 0o644))
+	}
+	return err
+}
+
+// PID is the host's process ID of the machine's systemd. It changes with every boot.
+func (m *Machine) PID() (int, error) {
+	select {
+	case <-m.off:
+		return 0, m.offErr
+	default:
+	}
+	m.mu.Lock()
+	parent := m.nspawn
+	m.mu.Unlock()
+	// A process that has ended has no children and no name: errors need no treatment of their own.
+	children, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", parent)) //nolint:errcheck // see above
+	for child := range strings.FieldsSeq(string(children)) {
+		if name, err := os.ReadFile("/proc/" + child + "/comm"); err == nil && string(name) == "systemd\n" {
+			return strconv.Atoi(child) //nolint:wrapcheck // the kernel writes numbers
+		}
+	}
+	return 0, fmt.Errorf("machine %s is between two boots", m.Name)
+}
+
+// awaitBoot waits until a systemd other than the process before has finished starting.
+func (m *Machine) awaitBoot(ctx context.Context, before int) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	return wait.Until(ctx, "systemd has started", func() error {
+		pid, err := m.PID()
+		if errors.Is(err, ErrOff) {
+			cancel()
+		}
+		if err != nil {
+			return err
+		}
+		if pid == before {
+			return errors.New("the machine has not gone down")
+		}
+		state, err := m.Run(ctx, "systemctl", "is-system-running", "--wait")
+		if state == "degraded\n" {
+			return nil // a unit has failed, which may be what a test wants to see
+		}
+		return err
+	})
+}
+
+// Reboot shuts the machine down in order and returns when it is up again.
+func (m *Machine) Reboot(ctx context.Context) error {
+	pid, err := m.PID()
+	if err != nil {
+		return err
+	}
+	// The same as systemctl reboot (systemd(1)), which might be ended before it can return.
+	const sigRTMinPlus5 = syscall.Signal(39)
+	if err := syscall.Kill(pid, sigRTMinPlus5); err != nil {
+		return fmt.Errorf("reboot machine %s: %w", m.Name, err)
+	}
+	return m.awaitBoot(ctx, pid)
+}
+
+// kill ends all processes of the machine and waits for its supervisor.
+func (m *Machine) kill(ctx context.Context, scope sweep.Scope) error {
+	if m.off == nil {
+		return nil
+	}
+	if err := sweep.Processes(ctx, scope); err != nil {
+		return err
+	}
+	select {
+	case <-m.off:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("wait for systemd-nspawn: %w", ctx.Err())
+	}
+}
