@@ -5,11 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"strings"
 	"testing"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/matrix/cell"
@@ -38,7 +35,7 @@ func TestMatrix(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	machine, err := thisMachine(t.Context())
+	machine, err := cell.Machine(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -189,28 +186,6 @@ func (c *cluster) noProblem(ctx context.Context, mode config.Mode) error {
 		return fmt.Errorf("%d containers are not measured", len(s.CRIO.Unmeasured))
 	}
 	return nil
-}
-
-// thisMachine describes the machine that runs the matrix.
-func thisMachine(ctx context.Context) (string, error) {
-	var name unix.Utsname
-	if err := unix.Uname(&name); err != nil {
-		return "", fmt.Errorf("ask for the kernel's version: %w", err)
-	}
-	var s unix.Statfs_t
-	if err := unix.Statfs("/sys/fs/cgroup", &s); err != nil {
-		return "", fmt.Errorf("ask for the version of cgroups: %w", err)
-	}
-	cgroups := "v1"
-	if s.Type == unix.CGROUP2_SUPER_MAGIC {
-		cgroups = "v2"
-	}
-	runc, err := exec.CommandContext(ctx, "runc", "--version").Output()
-	if err != nil {
-		return "", fmt.Errorf("ask for runc's version: %w", err)
-	}
-	first, _, _ := strings.Cut(strings.TrimSpace(string(runc)), "\n")
-	return fmt.Sprintf("Linux %s, cgroups %s, %s", unix.ByteSliceToString(name.Release[:]), cgroups, strings.Replace(first, "runc version", "runc", 1)), nil
 }
 
 // firstLine is an error without the logs that follow it.

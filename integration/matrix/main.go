@@ -1,5 +1,5 @@
 // Command matrix adds the results of a run of the compatibility matrix to the record that is kept
-// with the code, and writes the documentation page from it:
+// with the code, and writes its part of the documentation page from it:
 //
 //	go run ./integration/matrix NEW.jsonl
 //
@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -59,7 +60,12 @@ func run(args []string, checkout string, out io.Writer) error {
 	if err := write(record, text); err != nil {
 		return err
 	}
-	if err := write(filepath.Join(checkout, pageFile), []byte(cell.Page(cells, all))); err != nil {
+	page, err := os.ReadFile(filepath.Join(checkout, pageFile))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	_, others := cell.CutPage(string(page))
+	if err := write(filepath.Join(checkout, pageFile), []byte(cell.Page(cells, all)+others)); err != nil {
 		return err
 	}
 	passed := 0

@@ -11,7 +11,7 @@ import (
 )
 
 // Two runs of a cell each fill the record and the page together; the second run of one replaces the
-// first.
+// first. A section of another suite stays.
 func TestRunsAddUp(t *testing.T) {
 	t.Parallel()
 	checkout := t.TempDir()
@@ -19,6 +19,10 @@ func TestRunsAddUp(t *testing.T) {
 		if err := os.MkdirAll(filepath.Join(checkout, filepath.Dir(file)), 0o755); err != nil {
 			t.Fatal(err)
 		}
+	}
+	const others = "\n## Another suite\n\nIts text.\n"
+	if err := os.WriteFile(filepath.Join(checkout, pageFile), []byte("# Outdated\n"+others), 0o644); err != nil {
+		t.Fatal(err)
 	}
 	cells, err := cell.All()
 	if err != nil {
@@ -50,6 +54,9 @@ func TestRunsAddUp(t *testing.T) {
 	}
 	if strings.Contains(string(page), "**failed**") || strings.Count(string(page), "passed |") != 2 {
 		t.Errorf("the page is\n%s", page)
+	}
+	if strings.Contains(string(page), "Outdated") || !strings.HasSuffix(string(page), ".\n"+others) {
+		t.Errorf("want a new matrix and the other section as it was; the page is\n%s", page)
 	}
 }
 

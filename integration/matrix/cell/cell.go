@@ -1,6 +1,6 @@
 // Package cell is the compatibility matrix: its cells, the results of their runs, and the page that
-// documents them. The runs are a test of integration/crio; only that test and integration/matrix
-// may import this package.
+// documents them. The runs are a test of integration/crio; only that test, integration/matrix
+// and integration/e2enode, which writes on the same page, may import this package.
 package cell
 
 import (

@@ -193,7 +193,8 @@ func TestTheRecordIsWhatIsActedOn(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(Page(cells, all), string(page)); diff != "" {
+	ours, _ := CutPage(string(page))
+	if diff := cmp.Diff(Page(cells, all), ours); diff != "" {
 		t.Errorf("docs/compatibility.md is not the page of the record; run `make matrix` (-want +got):\n%s", diff)
 	}
 	proved := Proved(cells, all)

@@ -7,7 +7,16 @@ import (
 	"github.com/cleave-cri/cleave/config"
 )
 
-// Page is docs/compatibility.md: the cells with the outcome of each.
+// CutPage separates the matrix's part of docs/compatibility.md from the sections after it, which
+// others write.
+func CutPage(page string) (matrix, others string) {
+	if at := strings.Index(page, "\n## "); at >= 0 {
+		return page[:at], page[at:]
+	}
+	return page, ""
+}
+
+// Page is the matrix's part of docs/compatibility.md: the cells with the outcome of each.
 func Page(cells []Key, all []Outcome) string {
 	var b strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
