@@ -257,7 +257,7 @@ func (a *agent) proxyConfig() (proxy.Config, error) {
 	if a.cfg.Reclaim.Enabled {
 		a.evictor = evict.New(evict.Options{
 			Config: a.cfg, Node: a.observer, Runtime: a.upstream, Store: a.store, Snapshotter: snapshotterOf(a.cfg), Sockets: []string{a.cfg.Listen.Endpoint.Path(), crio.Endpoint},
-			Locked: a.lock != nil, Began: a.startedAt, OnAction: a.history.note, Verdict: a.verdict, Log: a.log.Named("reclaim"),
+			Locked: a.lock != nil, Began: a.startedAt, OnAction: a.history.note, Verdict: a.verdict, PodUsage: a.podUsage, Log: a.log.Named("reclaim"),
 		})
 		a.evictor.Hold(&c)
 	}

@@ -16,6 +16,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/cleave-cri/cleave/agent/crio"
+	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/kubeletapi"
 	"github.com/cleave-cri/cleave/agent/observe"
 	"github.com/cleave-cri/cleave/agent/upstream"
@@ -168,8 +169,8 @@ func publishedAmounts(ctx context.Context, kubeconfig string, s kubelet.Settings
 
 // rightsChecks check cleave's rights at the API server, with the configured identity or the
 // kubelet's. A kubelet without a kubeconfig has none to check.
-func rightsChecks(configured string, s kubelet.Settings) []doctor.Check {
-	kubeconfig := cmp.Or(configured, s.Kubeconfig.Value)
+func rightsChecks(cfg config.Config, s kubelet.Settings) []doctor.Check {
+	kubeconfig := cmp.Or(cfg.Reclaim.Kubeconfig, s.Kubeconfig.Value)
 	if kubeconfig == "" {
 		return nil
 	}
@@ -179,7 +180,7 @@ func rightsChecks(configured string, s kubelet.Settings) []doctor.Check {
 			return doctor.Warned(err.Error(), "run `cleave doctor` where the kubelet's files are")
 		}}}
 	}
-	return []doctor.Check{rights.Check(client)}
+	return []doctor.Check{rights.Check(client, evict.Features(cfg))}
 }
 
 func amountsOf(list corev1.ResourceList) *allocatable.Amounts {

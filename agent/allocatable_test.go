@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/kube/allocatable"
@@ -66,10 +67,10 @@ func TestFilesystemsByDevice(t *testing.T) {
 // that can't be read is reported.
 func TestRightsNeedAKubeconfig(t *testing.T) {
 	t.Parallel()
-	if checks := rightsChecks("", kubelet.Settings{}); len(checks) != 0 {
+	if checks := rightsChecks(config.Config{}, kubelet.Settings{}); len(checks) != 0 {
 		t.Errorf("checks: %+v", checks)
 	}
-	checks := rightsChecks("", kubelet.Settings{Kubeconfig: kubelet.Setting[string]{Value: filepath.Join(t.TempDir(), "none")}})
+	checks := rightsChecks(config.Config{}, kubelet.Settings{Kubeconfig: kubelet.Setting[string]{Value: filepath.Join(t.TempDir(), "none")}})
 	if len(checks) != 1 || checks[0].Run(t.Context()).Level != "warn" {
 		t.Errorf("checks: %+v", checks)
 	}

@@ -92,7 +92,7 @@ func examineKubelet(ctx context.Context, cfg config.Config, reader kubelet.Reade
 		s, err := reader.Find(ctx, kubelet.Choice{Endpoints: []string{cfg.Listen.Endpoint.Path(), crio.Endpoint}, Behind: cfg.Runtime.Endpoint.Path()})
 		if err == nil {
 			s = crio.Versioned(ctx, reader, s)
-			checks := append(kubelet.Checks(s, kubeletFacts(ctx, cfg, reader, s, locate)), rightsChecks(cfg.Reclaim.Kubeconfig, s)...)
+			checks := append(kubelet.Checks(s, kubeletFacts(ctx, cfg, reader, s, locate)), rightsChecks(cfg, s)...)
 			found <- append(checks, disks(&s), pageCheck(kubeletapi.Client{TokenFile: cfg.CRIO.KubeletTokenFile}, s))
 		}
 		return kubelet.Found(s, err)

@@ -15,6 +15,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/observe"
 	"github.com/cleave-cri/cleave/agent/observe/owners"
+	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/du"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/orphan"
@@ -34,12 +35,17 @@ const (
 	largestMinAge             = time.Minute
 	// entriesPerPercent is how many entries are examined per second with one percent of a core.
 	entriesPerPercent = 5_000
+	// lastSearchLimit is how long the search in a pod may delay its eviction, lastSearchPerSecond
+	// how many entries it examines per second.
+	lastSearchLimit, lastSearchPerSecond = 150 * time.Millisecond, 1_000_000
 )
 
 // largestBook finds the largest folders and files of those who use most of a short filesystem, one
 // holder after the other.
 type largestBook struct {
 	searcher du.Searcher
+	// last searches in a pod that is about to be evicted, which waits for no other search.
+	last du.Searcher
 
 	mu    sync.Mutex
 	found map[largestOf]largestFound // guarded by mu
@@ -180,15 +186,36 @@ func (a *agent) lookInto(ctx context.Context, h observe.Holder, inodes bool) <-c
 	if h.Name == observe.HolderNone {
 		return a.largest.look(ctx, h, inodes, a.entriesPerSecond(), a.unowned(h.Device), a.openOnHost(h.Device))
 	}
-	var places []du.Place
-	if len(h.Parts) > 0 && h.UID != "" {
-		part := h.Parts[0]
-		if inodes {
-			part = slices.MaxFunc(h.Parts, func(a, b observe.HeldPart) int { return cmp.Compare(a.Inodes, b.Inodes) })
-		}
-		places = placesOf(h, part)
+	return a.largest.look(ctx, h, inodes, a.entriesPerSecond(), largestPlaces(h, inodes), nil)
+}
+
+// podUsage is an [evict.PodUsage]. The pod's files are about to be deleted, so it searches at once.
+func (a *agent) podUsage(ctx context.Context, uid string, device fsstats.Device, inodes bool) string {
+	holders := a.observer.Holders()
+	i := slices.IndexFunc(holders, func(h observe.Holder) bool { return h.UID == uid && h.Device == device.String() })
+	if i < 0 {
+		return ""
 	}
-	return a.largest.look(ctx, h, inodes, a.entriesPerSecond(), places, nil)
+	h := holders[i]
+	search := du.Request{Most: largestListed, EntriesPerSecond: lastSearchPerSecond, Limit: lastSearchLimit, ByInodes: inodes}
+	report, err := a.largest.last.Search(ctx, search, du.Report{}, largestPlaces(h, inodes), nil)
+	h.Largest = mostOf(report, true)
+	if earlier, _ := a.largest.of(h, inodes); (err != nil || report.Partial) && len(earlier) > 0 {
+		h.Largest = earlier
+	}
+	return view.PodUsage(h, inodes)
+}
+
+// largestPlaces are the folders of a pod's largest part.
+func largestPlaces(h observe.Holder, inodes bool) []du.Place {
+	if len(h.Parts) == 0 || h.UID == "" {
+		return nil
+	}
+	part := h.Parts[0]
+	if inodes {
+		part = slices.MaxFunc(h.Parts, func(a, b observe.HeldPart) int { return cmp.Compare(a.Inodes, b.Inodes) })
+	}
+	return placesOf(h, part)
 }
 
 // placesOf are the folders of a part, each without the holder's other folders in it.

@@ -30,7 +30,11 @@ rules:
   - apiGroups: [""]
     resources: [pods]
     verbs: [delete]
-  # Events on pods and on the node; "patch" counts those that happen again.
+  # The reason Evicted and the condition DisruptionTarget of evicted pods. Without it pods with restartPolicy Never are deleted.
+  - apiGroups: [""]
+    resources: [pods/status]
+    verbs: [patch]
+  # Events on pods, on their controllers and on the node; "patch" counts those that happen again.
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]

@@ -314,8 +314,9 @@ func TestTurnedAway(t *testing.T) {
 		{"its last pod went", gone("ReplicaSet a"), "ReplicaSet a", 5 * time.Minute},
 		{"twice", gone("ReplicaSet a", "ReplicaSet a"), "ReplicaSet a", 10*time.Minute + time.Second},
 		{"another's went", gone("ReplicaSet a"), "ReplicaSet b", 0},
-		{"those of two went", gone("ReplicaSet a", "ReplicaSet b"), "ReplicaSet c", 5 * time.Minute},
-		{"it has no other place", gone("DaemonSet a", "DaemonSet a"), "DaemonSet a", 0},
+		{"those of two went", gone("ReplicaSet a", "ReplicaSet b"), "ReplicaSet c", 0},
+		{"two without an owner went", gone("", ""), "Job c", 0},
+		{"it has no other place, and waits", gone("DaemonSet a"), "DaemonSet a", 5 * time.Minute},
 		{"no owner", gone(""), "", 0},
 	} {
 		bar := c.TurnedAway(tc.s, tc.owner, start.Add(2*time.Second))

@@ -93,27 +93,16 @@ func (c Config) barred(s State, pod *Pod, now time.Time) *Bar {
 	return nil
 }
 
-// TurnedAway says until when no pod of an owner is admitted, because one was evicted from this
-// node: the next one would fill the same disk, and its controller can have it scheduled elsewhere.
-// It lasts as long as the kubelet reports pressure after an eviction, which it never sees if cleave
-// is in time, but applies to this owner alone, and doubles with each further eviction within the
-// hour. If pods of several owners were evicted within that time, none of them was the cause, and no
-// pod is admitted. Pods of a DaemonSet can't go elsewhere. nil if the pod is admitted.
+// TurnedAway says until when no pod of an owner starts, because one was evicted from this node: the
+// next one would fill the same disk. It lasts as long as the kubelet reports pressure after an
+// eviction, which it never sees if cleave is in time, and doubles with each further eviction within
+// the hour. The evictions of other owners never count. nil if the pod may start.
 func (c Config) TurnedAway(s State, owner string, now time.Time) *Bar {
-	if !c.Options.BreakStorms || ofDaemonSet(owner) {
+	if !c.Options.BreakStorms {
 		return nil
 	}
 	bar, rest := Bar{Owner: owner, Why: BackOff}, c.TransitionPeriod
-	gone := recent(s.Gone, now)
-	for i := len(gone) - 2; i >= 0; i-- {
-		if last := gone[len(gone)-1]; gone[i].Owner != last.Owner || last.Owner == "" {
-			if until := gone[i].At.Add(c.TransitionPeriod); until.After(now) {
-				return &Bar{Owner: owner, Why: PerHour, Went: len(gone), Until: until, Node: true}
-			}
-			break
-		}
-	}
-	for _, d := range gone {
+	for _, d := range recent(s.Gone, now) {
 		if d.Owner == owner && owner != "" {
 			bar.Went++
 			bar.Until = d.At.Add(rest)

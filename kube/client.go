@@ -12,8 +12,6 @@ import (
 
 	authorizationv1 "k8s.io/api/authorization/v1"
 	corev1 "k8s.io/api/core/v1"
-	eventsv1 "k8s.io/api/events/v1"
-	policyv1 "k8s.io/api/policy/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
@@ -222,34 +220,6 @@ func (c *Client) Pod(ctx context.Context, namespace, name string) (*Pod, error) 
 	return w.pod(SourceAPIServer)
 }
 
-// EvictPod evicts the pod with that UID and no other. The API server checks the pod's disruption
-// budgets. graceSeconds must be at least 1: with 0 the API server would remove the pod at once,
-// while its containers still run.
-func (c *Client) EvictPod(ctx context.Context, namespace, name, uid string, graceSeconds int64) error {
-	body := policyv1.Eviction{
-		TypeMeta:      metav1.TypeMeta{APIVersion: "policy/v1", Kind: "Eviction"},
-		ObjectMeta:    metav1.ObjectMeta{Name: name, Namespace: namespace},
-		DeleteOptions: deleteOptions(uid, graceSeconds),
-	}
-	return call(ctx, c.core.Post().Namespace(namespace).Resource("pods").Name(name).SubResource("eviction"), body, nil)
-}
-
-// DeletePod deletes the pod with that UID and no other, without a check of disruption budgets.
-// graceSeconds is as for EvictPod.
-func (c *Client) DeletePod(ctx context.Context, namespace, name, uid string, graceSeconds int64) error {
-	return call(ctx, c.core.Delete().Namespace(namespace).Resource("pods").Name(name), deleteOptions(uid, graceSeconds), nil)
-}
-
-func deleteOptions(uid string, graceSeconds int64) *metav1.DeleteOptions {
-	id := types.UID(uid)
-	graceSeconds = max(1, graceSeconds)
-	return &metav1.DeleteOptions{
-		TypeMeta:           metav1.TypeMeta{APIVersion: "v1", Kind: "DeleteOptions"},
-		GracePeriodSeconds: &graceSeconds,
-		Preconditions:      &metav1.Preconditions{UID: &id},
-	}
-}
-
 // NodeObject gets this node from the API server.
 func (c *Client) NodeObject(ctx context.Context) (*corev1.Node, error) {
 	var out corev1.Node
@@ -280,19 +250,6 @@ func (c *Client) PatchTaints(ctx context.Context, resourceVersion string, taints
 		"spec":     map[string]any{"taints": taints},
 	}
 	return call(ctx, c.core.Patch(types.MergePatchType).Resource("nodes").Name(c.node), body, nil)
-}
-
-const eventsPath = "/apis/events.k8s.io/v1/namespaces"
-
-// CreateEvent writes a new event.
-func (c *Client) CreateEvent(ctx context.Context, e *eventsv1.Event) error {
-	return call(ctx, c.core.Post().AbsPath(eventsPath, e.Namespace, "events"), e, nil)
-}
-
-// PatchEvent updates how often an event has happened; no other part of an event can be changed.
-func (c *Client) PatchEvent(ctx context.Context, e *eventsv1.Event) error {
-	body := map[string]any{"series": e.Series}
-	return call(ctx, c.core.Patch(types.StrategicMergePatchType).AbsPath(eventsPath, e.Namespace, "events", e.Name), body, nil)
 }
 
 // May asks whether this identity has a right. An error means that this is unknown.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
@@ -21,17 +22,10 @@ type Evicted struct {
 func (c *Client) Evicted(ctx context.Context) (out []Evicted, _ error) {
 	var list struct {
 		Items []struct {
-			Metadata struct {
-				wireMeta
-				CreationTimestamp time.Time `json:"creationTimestamp"`
-			} `json:"metadata"`
-			Status struct {
+			Metadata wireMeta `json:"metadata"`
+			Status   struct {
 				wireStatus
-				StartTime  time.Time `json:"startTime"`
-				Conditions []struct {
-					Type, Reason       string
-					LastTransitionTime time.Time `json:"lastTransitionTime"`
-				} `json:"conditions"`
+				StartTime time.Time `json:"startTime"`
 			} `json:"status"`
 		} `json:"items"`
 	}
@@ -44,10 +38,8 @@ func (c *Client) Evicted(ctx context.Context) (out []Evicted, _ error) {
 			continue
 		}
 		e := Evicted{Namespace: p.Metadata.Namespace, Name: p.Metadata.Name, UID: p.Metadata.UID, Message: p.Status.Message}
-		for _, condition := range p.Status.Conditions {
-			if condition.Type == "DisruptionTarget" && condition.Reason == "TerminationByKubelet" {
-				e.At = condition.LastTransitionTime
-			}
+		if c := p.Status.disruption(); c.Reason == corev1.PodReasonTerminationByKubelet {
+			e.At = c.LastTransitionTime
 		}
 		if e.At.IsZero() { // it was not running yet, or the condition is missing
 			e.At = cmp.Or(p.Status.StartTime, p.Metadata.CreationTimestamp)

@@ -22,7 +22,7 @@ func TestEvictedByTheKubelet(t *testing.T) {
 		w.Header().Set("Content-Type", "application/json")
 		fmt.Fprint(w, `{"kind":"PodList","items":[
 {"metadata":{"name":"web-2","namespace":"shop","uid":"u1","creationTimestamp":"2026-01-02T00:00:00Z"},"status":{"phase":"Failed","reason":"Evicted","startTime":"2026-01-02T01:00:00Z",
- "message":"The node was low on resource: ephemeral-storage. Threshold quantity: 8, available: 7.","conditions":[{"type":"DisruptionTarget","reason":"TerminationByKubelet","lastTransitionTime":"2026-01-02T09:14:00Z"}]}},
+ "message":"The node was low on resource: ephemeral-storage. Threshold quantity: 8, available: 7.","conditions":[{"type":"DisruptionTarget", "status": "True","reason":"TerminationByKubelet","lastTransitionTime":"2026-01-02T09:14:00Z"}]}},
 {"metadata":{"name":"early","namespace":"shop","uid":"u2","creationTimestamp":"2026-01-02T00:00:00Z"},"status":{"phase":"Failed","reason":"Evicted","message":"The node was low on resource: inodes. "}},
 {"metadata":{"name":"memory","namespace":"shop","uid":"u3"},"status":{"phase":"Failed","reason":"Evicted","message":"The node was low on resource: memory. "}},
 {"metadata":{"name":"runs","namespace":"shop","uid":"u4"},"status":{"phase":"Running"}}]}`)

@@ -1,6 +1,7 @@
 package kube
 
 import (
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/cleave-cri/cleave/engine"
@@ -18,6 +19,13 @@ type Pod struct {
 	// Owner is the controller that would recreate the pod, such as "ReplicaSet shop/web"; empty if
 	// there is none.
 	Owner string
+	// Controllers are that controller and, after it, the Deployment or CronJob that created it.
+	Controllers []Controller
+	// RestartPolicy is the pod's, empty if unknown. It is OnFailure in place of Never if a container
+	// has rules of its own by which it restarts.
+	RestartPolicy corev1.RestartPolicy
+	// Pinned says that the pod selects its node by name.
+	Pinned bool
 	// Priority is nil if none is set, which counts as 0 (RANK-10).
 	Priority *int32
 	// Static pods come from a file or URL that the kubelet reads; Mirror pods represent them at the
@@ -45,6 +53,8 @@ type Pod struct {
 	Terminating bool
 	// Evicted says that the kubelet has evicted the pod because a disk was short.
 	Evicted bool
+	// Marked says that cleave has begun to evict it: see [Client.MarkPod].
+	Marked bool
 	// ToleratesDiskPressure says that the pod tolerates the taint node.kubernetes.io/disk-pressure
 	// with NoSchedule (GAP-38).
 	ToleratesDiskPressure bool

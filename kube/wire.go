@@ -7,7 +7,9 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	apiruntime "k8s.io/apimachinery/pkg/runtime"
@@ -45,9 +47,17 @@ type wireMeta struct {
 	Namespace         string                  `json:"namespace"`
 	UID               string                  `json:"uid"`
 	ResourceVersion   string                  `json:"resourceVersion"`
+	CreationTimestamp time.Time               `json:"creationTimestamp"`
+	Labels            wireLabels              `json:"labels"`
 	DeletionTimestamp *string                 `json:"deletionTimestamp"`
 	Annotations       wireAnnotations         `json:"annotations"`
 	OwnerReferences   []metav1.OwnerReference `json:"ownerReferences"`
+}
+
+// wireLabels are the labels that matter, of a pod or of its node selector.
+type wireLabels struct {
+	TemplateHash string `json:"pod-template-hash"`
+	Hostname     string `json:"kubernetes.io/hostname"`
 }
 
 // wireAnnotations keeps the few that matter; all together may have 256 KiB.
@@ -72,21 +82,24 @@ func (a *wireAnnotations) UnmarshalJSON(data []byte) error {
 }
 
 type wireSpec struct {
-	NodeName       string            `json:"nodeName"`
-	Priority       *int32            `json:"priority"`
-	PriorityClass  string            `json:"priorityClassName"`
-	Grace          *int64            `json:"terminationGracePeriodSeconds"`
-	Containers     []wireContainer   `json:"containers"`
-	InitContainers []wireContainer   `json:"initContainers"`
-	Overhead       map[string]amount `json:"overhead"`
-	Resources      *wireResources    `json:"resources"`
-	Volumes        []wireVolume      `json:"volumes"`
-	Tolerations    []wireToleration  `json:"tolerations"`
+	NodeName       string               `json:"nodeName"`
+	NodeSelector   wireLabels           `json:"nodeSelector"`
+	RestartPolicy  corev1.RestartPolicy `json:"restartPolicy"`
+	Priority       *int32               `json:"priority"`
+	PriorityClass  string               `json:"priorityClassName"`
+	Grace          *int64               `json:"terminationGracePeriodSeconds"`
+	Containers     []wireContainer      `json:"containers"`
+	InitContainers []wireContainer      `json:"initContainers"`
+	Overhead       map[string]amount    `json:"overhead"`
+	Resources      *wireResources       `json:"resources"`
+	Volumes        []wireVolume         `json:"volumes"`
+	Tolerations    []wireToleration     `json:"tolerations"`
 }
 
 type wireContainer struct {
 	Name          string        `json:"name"`
 	RestartPolicy string        `json:"restartPolicy"`
+	RestartRules  []struct{}    `json:"restartPolicyRules"`
 	Resources     wireResources `json:"resources"`
 }
 
@@ -118,8 +131,16 @@ type wireStatus struct {
 	Reason         string                `json:"reason"`
 	Message        string                `json:"message"`
 	QoS            string                `json:"qosClass"`
+	Conditions     []wireCondition       `json:"conditions"`
 	Containers     []wireContainerStatus `json:"containerStatuses"`
 	InitContainers []wireContainerStatus `json:"initContainerStatuses"`
+}
+
+type wireCondition struct {
+	Type               corev1.PodConditionType `json:"type"`
+	Status             corev1.ConditionStatus  `json:"status"`
+	Reason             string                  `json:"reason"`
+	LastTransitionTime time.Time               `json:"lastTransitionTime"`
 }
 
 type wireContainerStatus struct {
@@ -213,11 +234,24 @@ func readPods(data []byte) ([]wirePod, error) {
 	return pods, err
 }
 
+// reasonEvicted is the reason in the status of an evicted pod.
+const reasonEvicted = "Evicted"
+
+// disruption is the pod's condition DisruptionTarget, the zero value unless that is true.
+func (s wireStatus) disruption() wireCondition {
+	for _, c := range s.Conditions {
+		if c.Type == corev1.DisruptionTarget && c.Status == corev1.ConditionTrue {
+			return c
+		}
+	}
+	return wireCondition{}
+}
+
 // evicted says whether the kubelet has evicted the pod because a disk was short
 // (pkg/kubelet/eviction/helpers.go, nodeLowMessageFmt).
 func (s wireStatus) evicted() bool {
 	what, low := strings.CutPrefix(s.Message, "The node was low on resource: ")
-	return s.Phase == "Failed" && s.Reason == "Evicted" && low && (strings.HasPrefix(what, "ephemeral-storage") || strings.HasPrefix(what, "inodes"))
+	return s.Phase == "Failed" && s.Reason == reasonEvicted && low && (strings.HasPrefix(what, "ephemeral-storage") || strings.HasPrefix(what, "inodes"))
 }
 
 // reader converts one wirePod into a Pod and collects faults.
@@ -233,7 +267,8 @@ func (p *wirePod) pod(source string) (*Pod, error) {
 	m := &p.Metadata
 	out := &Pod{
 		UID: m.UID, APIUID: m.UID, Namespace: m.Namespace, Name: m.Name,
-		Owner: m.owner(), Priority: p.Spec.Priority, GraceSeconds: p.Spec.Grace,
+		Owner: m.owner(), Controllers: m.controllers(), RestartPolicy: p.Spec.restartPolicy(), Pinned: p.Spec.NodeSelector.Hostname != "",
+		Marked: p.Status.disruption().Reason == DisruptionReason, Priority: p.Spec.Priority, GraceSeconds: p.Spec.Grace,
 		QoS: p.Status.QoS, Phase: p.Status.Phase, Evicted: p.Status.evicted(), Terminating: m.DeletionTimestamp != nil,
 		ToleratesDiskPressure: slices.ContainsFunc(p.Spec.Tolerations, wireToleration.diskPressure),
 	}
@@ -352,16 +387,17 @@ func (r *reader) volume(v *wireVolume) engine.Volume {
 	return out
 }
 
-// owner is the controller that would recreate the pod. A node as owner, as for mirror pods, would
-// not.
-func (m *wireMeta) owner() string {
-	for i := range m.OwnerReferences {
-		o := &m.OwnerReferences[i]
-		if o.Controller != nil && *o.Controller && o.Kind != "Node" {
-			return o.Kind + " " + m.Namespace + "/" + o.Name
-		}
+// restartPolicy is for [Pod.RestartPolicy].
+func (s *wireSpec) restartPolicy() corev1.RestartPolicy {
+	restarts := func(c wireContainer) bool {
+		return len(c.RestartRules) > 0 || c.RestartPolicy != "" && c.RestartPolicy != "Never"
 	}
-	return ""
+	// An init container that always restarts is a sidecar, and ends with the pod.
+	restartsInit := func(c wireContainer) bool { return c.RestartPolicy != "Always" && restarts(c) }
+	if s.RestartPolicy == corev1.RestartPolicyNever && (slices.ContainsFunc(s.Containers, restarts) || slices.ContainsFunc(s.InitContainers, restartsInit)) {
+		return corev1.RestartPolicyOnFailure
+	}
+	return s.RestartPolicy
 }
 
 // diskPressure says whether the toleration tolerates node.kubernetes.io/disk-pressure:NoSchedule,

@@ -55,7 +55,7 @@ func TestPodIsReadWhole(t *testing.T) {
 	}
 	priority, grace := int32(-5), int64(30)
 	want := &Pod{
-		UID: "u1", APIUID: "u1", Namespace: "shop", Name: "web-1", Owner: "ReplicaSet shop/web", Priority: &priority, GraceSeconds: &grace,
+		UID: "u1", APIUID: "u1", Namespace: "shop", Name: "web-1", Owner: "ReplicaSet shop/web", Controllers: []Controller{{APIVersion: "apps/v1", Kind: "ReplicaSet", Name: "web", UID: "2"}}, Priority: &priority, GraceSeconds: &grace,
 		InitContainers: []engine.Container{
 			{Name: "first", Requests: engine.Amounts{EphemeralStorage: quantity("4Gi")}},
 			{Name: "side", Sidecar: true, Requests: engine.Amounts{EphemeralStorage: quantity("512Mi")}},

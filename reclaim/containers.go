@@ -183,6 +183,12 @@ func (x *Containers) examine(ctx context.Context, step record.Step, item record.
 	return removal{}, errors.New("it is not among the candidates")
 }
 
+// RemoveExited removes one container that has exited, with its logs. It is for the containers of a
+// pod that was evicted, and needs no plan.
+func (x *Containers) RemoveExited(ctx context.Context, id string) error {
+	return x.removeContainer(ctx, garbage.Container{ID: id, State: garbage.Exited})
+}
+
 // removeContainer takes the same steps as the kubelet (CGC-8) and stops at the first failure.
 func (x *Containers) removeContainer(ctx context.Context, c garbage.Container) error {
 	if c.State == garbage.Unknown {

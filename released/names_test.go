@@ -44,7 +44,7 @@ func TestReleasedKubernetes(t *testing.T) {
 	t.Parallel()
 	const path = "kube/report"
 	scope := load(t, []string{path})[path].Scope()
-	lines := []string{"taint " + report.TaintKey, "label or annotation " + kube.PauseKey}
+	lines := []string{"taint " + report.TaintKey, "label or annotation " + kube.PauseKey, "annotation " + kube.EvictedKey, "disruption reason " + kube.DisruptionReason}
 	for _, name := range scope.Names() {
 		c, ok := scope.Lookup(name).(*types.Const)
 		if !ok || c.Val().Kind() != constant.String {

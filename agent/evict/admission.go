@@ -28,7 +28,7 @@ func (d *Evictor) Hold(c *proxy.Config) {
 	}
 	d.pulls.hold(c)
 	var holds []map[string]admission.Hold
-	if d.cfg.Reclaim.Evict && d.cfg.Reclaim.EvictBy != config.EvictStandalone && d.cfg.Mode != config.ModeObserve {
+	if evictsByAPI(d.cfg) {
 		holds = append(holds, admission.Pods(d.refusesPod))
 	}
 	if d.cfg.Kube.Admission && d.cfg.Mode == config.ModeCRI {

@@ -1,6 +1,7 @@
 package evict
 
 import (
+	"context"
 	"fmt"
 
 	"github.com/cleave-cri/cleave/agent/page"
@@ -8,12 +9,17 @@ import (
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/report"
 )
 
 // Verdict describes the disk of a role with so many bytes or inodes available, as the first lines
 // of `cleave status` do. who is its largest user, empty if unknown.
 type Verdict func(role fsstats.Role, inodes bool, available uint64) (short, who string)
+
+// PodUsage describes what a pod has on a filesystem, with its largest folders and files; empty if
+// that is unknown. It takes a fraction of a second at most.
+type PodUsage func(ctx context.Context, uid string, device fsstats.Device, inodes bool) string
 
 func (v Verdict) of(s engine.Signal, available int64) (short, who string) {
 	short, who = v(roleOf(s), s.Resource() == engine.Inodes, positive(available))
@@ -66,16 +72,30 @@ func heldBecause(d engine.Decision, evicts bool) string {
 func positive(n int64) uint64 { return uint64(max(n, 0)) } //nolint:gosec // not below zero
 
 // evictionNote says why a pod is evicted. It names no other pod: the event is in this one's
-// namespace.
-func evictionNote(e engine.Eviction, verdict Verdict) string {
+// namespace. usage is the result of a [PodUsage].
+func evictionNote(e engine.Eviction, verdict Verdict, usage string) string {
 	signal, note := engine.Signal(e.Cause), explain.OverLimit(e)+"."
 	if what := signal.Resource(); what == engine.EphemeralStorage || what == engine.Inodes {
 		note, _ = verdict.of(signal, e.Available)
+	}
+	if usage != "" {
+		note += " The pod has " + usage + "."
 	}
 	for _, o := range e.Offenders {
 		note += fmt.Sprintf(" Container %s uses %s and requests %s.", o.Name, page.Bytes(positive(o.Usage.Value())), page.Bytes(positive(o.Request.Value())))
 	}
 	return "Evicted by cleave: " + note
+}
+
+// evictedEvents tell a pod's owner of its eviction: on the pod, and on its controllers, which outlive
+// it.
+func evictedEvents(p *kube.Pod, node, note string) []report.Event {
+	out := []report.Event{{Reason: report.Evicted, Warning: true, On: report.Pod(p.Namespace, p.Name, p.UID), Note: note}}
+	for _, c := range p.Controllers {
+		on := &report.Object{APIVersion: c.APIVersion, Kind: c.Kind, Namespace: p.Namespace, Name: c.Name, UID: c.UID}
+		out = append(out, report.Event{Reason: report.Evicted, Warning: true, On: on, About: p.UID, Note: fmt.Sprintf("Pod %s on node %s: %s", p.Name, node, note)})
+	}
+	return out
 }
 
 // removedEvent reports removed images, with exact bytes; nil if none were removed.

@@ -96,7 +96,9 @@ type Options struct {
 	OnAction func(explain.Event)
 	// Verdict words the events for the cluster. It must not block.
 	Verdict Verdict
-	Log     *zap.Logger
+	// PodUsage adds to the event of an eviction where the pod's data is.
+	PodUsage PodUsage
+	Log      *zap.Logger
 }
 
 // Evictor keeps the node's disks from filling up: it reclaims, and evicts pods.
@@ -116,6 +118,8 @@ type Evictor struct {
 	pulls *pulls
 	// standalone ends pods where they are not evicted through the API server.
 	standalone standalone.Evictor
+	// runtime ends the containers of pods that can complete.
+	runtime podRuntime
 	// reading is set while the logs of an evicted pod are read.
 	reading atomic.Bool
 	// explaining is set while the holders of space that did not come free are searched for.
@@ -136,6 +140,7 @@ type Evictor struct {
 	decidedBy atomic.Pointer[engine.Config]
 	refused   refusedPods
 	verdict   Verdict
+	podUsage  PodUsage
 	// onAction is Options.OnAction.
 	onAction func(explain.Event)
 	// acts says that this process deletes and evicts, not its predecessor or successor.
@@ -205,7 +210,7 @@ func New(o Options) *Evictor {
 	if d.pulls = newPulls(d, o); d.pulls != nil {
 		parts.Fits = d.pulls.room.Fits
 	}
-	d.onAction, d.verdict = o.OnAction, o.Verdict
+	d.onAction, d.verdict, d.podUsage, d.runtime = o.OnAction, o.Verdict, o.PodUsage, podRuntime{containers}
 	d.loop = loop.New(parts)
 	d.openState()
 	return d
@@ -436,7 +441,7 @@ func (d *Evictor) record(r record.Record, acted bool) {
 	}
 }
 
-// sendEvent passes an event to the cluster, if it is known and events are configured.
+// sendEvent passes an event to the cluster, if that is known.
 func (d *Evictor) sendEvent(e report.Event) {
 	if c := d.cluster.Load(); c != nil {
 		c.reporter.sendEvent(e)

@@ -19,7 +19,6 @@ import (
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/evict"
 	"github.com/cleave-cri/cleave/kube/report"
-	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
 // Evict implements [loop.Evictor].
@@ -45,17 +44,32 @@ func (d *Evictor) Evict(ctx context.Context, e engine.Eviction, hard bool) (gain
 		// It was ranked a moment ago.
 		return nil, fmt.Errorf("evict %s/%s: %w: the API server knows no pod with UID %s any more", e.Namespace, e.Name, loop.ErrGone, e.UID)
 	}
-	ref := report.PodRef{Namespace: e.Namespace, Name: e.Name, UID: e.UID}
-	d.sendEvent(report.Event{Reason: report.Evicting, Warning: true, Pod: &ref, Note: evictionNote(e, d.verdict)})
-	evictor := evict.New(c.client, evict.Options{Bytes: d.bytesBack(engine.Signal(e.Cause))})
-	outcome, err := evictor.Evict(ctx, evict.Order{Pod: *known.Pod, Hard: hard, MaxGraceSeconds: s.EvictionMaxPodGraceSeconds.Value})
-	if errors.Is(err, evict.ErrBudget) {
-		d.sendEvent(report.Event{Reason: report.EvictionRefused, Warning: true, Pod: &ref, Note: err.Error()})
+	on := report.Pod(e.Namespace, e.Name, e.UID)
+	note := evictionNote(e, d.verdict, d.usage(ctx, e))
+	d.sendEvent(report.Event{Reason: report.Evicting, Warning: true, On: on, Note: note})
+	evictor := evict.New(c.client, evict.Options{Bytes: d.bytesBack(engine.Signal(e.Cause)), Runtime: d.runtime, Accepted: func() {
+		for _, event := range evictedEvents(known.Pod, c.client.Node(), note) {
+			d.sendEvent(event)
+		}
+	}})
+	outcome, err := evictor.Evict(ctx, evict.Order{Pod: *known.Pod, Hard: hard, MaxGraceSeconds: s.EvictionMaxPodGraceSeconds.Value, Message: note})
+	if errors.Is(err, evict.ErrBudget) || errors.Is(err, evict.ErrGrace) {
+		d.sendEvent(report.Event{Reason: report.EvictionRefused, Warning: true, On: on, Note: err.Error()})
 	}
 	if errors.Is(err, evict.ErrNotThis) {
 		err = fmt.Errorf("%w: %w", loop.ErrGone, err)
 	}
 	return d.ended(e, outcome, err)
+}
+
+// usage says where a pod that is about to be evicted has its data on the short filesystem.
+func (d *Evictor) usage(ctx context.Context, e engine.Eviction) string {
+	signal := engine.Signal(e.Cause)
+	f, err := d.free(roleOf(signal))
+	if err != nil || d.podUsage == nil {
+		return ""
+	}
+	return d.podUsage(ctx, e.UID, f.Device, signal.Resource() == engine.Inodes)
 }
 
 // ended logs and reports the outcome of an eviction.
@@ -85,7 +99,7 @@ func (d *Evictor) Await(ctx context.Context, e engine.Eviction, hard bool) (gain
 		}
 	}
 	order := evict.Order{Pod: kube.Pod{UID: e.UID, APIUID: e.UID, Namespace: e.Namespace, Name: e.Name, GraceSeconds: &e.GraceSeconds}, Hard: hard, MaxGraceSeconds: math.MaxInt32}
-	outcome, err := evict.New(d.cluster.Load().client, evict.Options{Bytes: d.bytesBack(engine.Signal(e.Cause))}).Await(ctx, order)
+	outcome, err := evict.New(d.cluster.Load().client, evict.Options{Bytes: d.bytesBack(engine.Signal(e.Cause)), Runtime: d.runtime}).Await(ctx, order)
 	if errors.Is(err, evict.ErrNotTold) {
 		err = fmt.Errorf("%w: %w", loop.ErrNotTold, err)
 	}
@@ -132,7 +146,7 @@ func (b bytesBack) Await(ctx context.Context, uid string) (evict.Released, error
 	limit, cancel := context.WithTimeout(ctx, bytesWait)
 	defer cancel()
 	for {
-		list, err := b.runtime.ListContainers(limit, &runtimeapi.ListContainersRequest{Filter: &runtimeapi.ContainerFilter{LabelSelector: map[string]string{inventory.LabelPodUID: uid}}})
+		list, err := b.runtime.ListContainers(limit, containersOf(uid))
 		if err == nil && len(list.GetContainers()) == 0 {
 			break
 		}

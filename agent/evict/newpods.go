@@ -3,6 +3,7 @@ package evict
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -17,10 +18,6 @@ import (
 )
 
 const (
-	// mostRefused is how many new pods of one owner are evicted in a row, so that they may be
-	// scheduled to another node. If all come back there is no other node: the next one waits here,
-	// unstarted, until it may run.
-	mostRefused = 5
 	// watchLag is how long a new pod's sandbox waits for the pod to become known: the kubelet's
 	// watch may be ahead of ours.
 	watchLag = time.Second
@@ -29,12 +26,12 @@ const (
 )
 
 // refusedPods keeps new pods from starting whose owner's last pod was evicted a short time ago:
-// they would fill the same disk.
+// they would fill the same disk. They wait here, which costs their owner nothing but time.
 type refusedPods struct {
 	mu sync.Mutex
-	// evicted are the pods that were evicted again, by owner; guarded by mu. An owner is forgotten
-	// when its time is up.
-	evicted map[string]refusal
+	// answered has, by owner, the time of the last eviction after which a new pod was sent back to
+	// the scheduler; guarded by mu.
+	answered map[string]time.Time
 	// due are the pods to evict.
 	due chan newPod
 }
@@ -46,39 +43,33 @@ type newPod struct {
 }
 
 func newRefusedPods() refusedPods {
-	return refusedPods{evicted: map[string]refusal{}, due: make(chan newPod, 16)}
+	return refusedPods{answered: map[string]time.Time{}, due: make(chan newPod, 16)}
 }
 
-type refusal struct {
-	until time.Time
-	uids  map[string]bool
-}
-
-// first records a refused pod, and says whether to evict it: once, and not after too many others of
-// its owner.
-func (n *refusedPods) first(owner, uid string, until, now time.Time) bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for name, t := range n.evicted {
-		if !t.until.After(now) {
-			delete(n.evicted, name)
-		}
-	}
-	t, ok := n.evicted[owner]
-	if !ok {
-		t.uids = map[string]bool{}
-	}
-	t.until = until
-	if t.uids[uid] || len(t.uids) >= mostRefused {
+// sendsBack says whether a refused pod is evicted, so that the scheduler may place its replacement
+// elsewhere: only if that is free for its owner, and once for each eviction since this process
+// began. A scheduler that chooses this node again would do so every time.
+func (n *refusedPods) sendsBack(p *kube.Pod, gone []engine.Departure, began time.Time) bool {
+	if !p.ReplacedForFree() || p.Pinned {
 		return false
 	}
-	t.uids[uid] = true
-	n.evicted[owner] = t
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	last := map[string]time.Time{}
+	for _, d := range gone {
+		if d.At.After(began) && d.At.After(last[d.Owner]) {
+			last[d.Owner] = d.At
+		}
+	}
+	maps.DeleteFunc(n.answered, func(owner string, _ time.Time) bool { return last[owner].IsZero() })
+	if !last[p.Owner].After(n.answered[p.Owner]) {
+		return false
+	}
+	n.answered[p.Owner] = last[p.Owner]
 	return true
 }
 
-// refusesPod says why a pod may not have a sandbox now, "" if it may. The pod is evicted before
-// anything of it runs.
+// refusesPod says why a pod may not have a sandbox now, "" if it may.
 func (d *Evictor) refusesPod(pod admission.Pod) string {
 	c, state, by := d.cluster.Load(), d.state.Load(), d.decidedBy.Load()
 	if c == nil || state == nil || by == nil || !anyBarred(*by, *state, time.Now()) || d.pause.Why() != "" || !d.acts.Load() {
@@ -90,15 +81,11 @@ func (d *Evictor) refusesPod(pod admission.Pod) string {
 	if bar == nil {
 		return ""
 	}
-	who := "an earlier pod of " + known.Owner + " was"
-	if bar.Node {
-		who = "pods of several owners were"
-	}
-	why := fmt.Sprintf("%s evicted from this node because a disk was short; this one does not start here before %s", who, bar.Until.UTC().Format(time.RFC3339))
-	if d.refused.first(known.Owner, known.UID, bar.Until, now) {
+	why := fmt.Sprintf("an earlier pod of %s was evicted from this node because a disk was short; this one does not start here before %s", known.Owner, bar.Until.UTC().Format(time.RFC3339))
+	if d.refused.sendsBack(known, state.Gone, d.began) {
 		select {
 		case d.refused.due <- newPod{*known, why}:
-		default: // it waits here, as those after too many do
+		default: // it waits here
 		}
 	}
 	return why
@@ -106,8 +93,7 @@ func (d *Evictor) refusesPod(pod admission.Pod) string {
 
 // anyBarred says whether the new pods of any owner are refused.
 func anyBarred(by engine.Config, state engine.State, now time.Time) bool {
-	return by.TurnedAway(state, "", now) != nil ||
-		slices.ContainsFunc(state.Gone, func(d engine.Departure) bool { return by.TurnedAway(state, d.Owner, now) != nil })
+	return slices.ContainsFunc(state.Gone, func(d engine.Departure) bool { return by.TurnedAway(state, d.Owner, now) != nil })
 }
 
 // viewWith returns the first view that has the pod, or the one after watchLag.
@@ -127,15 +113,15 @@ func viewWith(pod admission.Pod, current func() kube.View) kube.View {
 // uncertain.
 func barred(by engine.Config, state engine.State, view kube.View, pod admission.Pod, now time.Time) (*kube.Pod, *engine.Bar) {
 	known, ok := view.Pod(pod.UID, pod.Namespace, pod.Name)
-	if !ok || known.Age(now) > podsMaxAge || view.StaticName(pod.Namespace, pod.Name) || !replaceable(known.Pod) {
+	if !ok || known.Age(now) > podsMaxAge || view.StaticName(pod.Namespace, pod.Name) || !mayWait(known.Pod) {
 		return nil, nil
 	}
 	return known.Pod, by.TurnedAway(state, known.Pod.Owner, now)
 }
 
-// replaceable says whether a pod may be evicted before it starts: whether a controller would
-// replace it, perhaps on another node. A toleration does not help, as with the kubelet (ADM-3).
-func replaceable(p *kube.Pod) bool {
+// mayWait says whether a pod may be kept from starting. A toleration does not help, as with the
+// kubelet (ADM-3).
+func mayWait(p *kube.Pod) bool {
 	return p.Phase == "Pending" && !p.Terminating && p.Owner != "" && p.Protected() == "" && len(p.Faults) == 0
 }
 
@@ -165,6 +151,6 @@ func (d *Evictor) evictNewPod(ctx context.Context, n newPod) {
 	} else {
 		d.log.Info("new pod evicted before its start", zap.String("pod", pod.String()), zap.String("reason", n.why))
 	}
-	d.sendEvent(report.Event{Reason: report.TurnedAway, Pod: &report.PodRef{Namespace: pod.Namespace, Name: pod.Name, UID: pod.UID}, Note: n.why})
+	d.sendEvent(report.Event{Reason: report.TurnedAway, On: report.Pod(pod.Namespace, pod.Name, pod.UID), Note: n.why})
 	d.record(record.Record{Format: record.Format, Engine: engine.Version, Decider: "cleave", Input: engine.Input{Now: time.Now()}, Departure: &gone}, true)
 }

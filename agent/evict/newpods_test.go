@@ -1,7 +1,6 @@
 package evict
 
 import (
-	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,7 +16,7 @@ func TestWhoIsTurnedAway(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	by := engine.Config{TransitionPeriod: 5 * time.Minute, Options: engine.Cleave()}
-	state := engine.State{Gone: []engine.Departure{{UID: "0", Owner: "ReplicaSet shop/web", At: now.Add(-time.Minute)}}}
+	state := engine.State{Gone: []engine.Departure{{UID: "a", Owner: "Job shop/a", At: now}, {UID: "b", At: now}, {UID: "0", Owner: "ReplicaSet shop/web", At: now.Add(-time.Minute)}}}
 	priority := engine.SystemCritical
 	for _, tc := range []struct {
 		name string
@@ -56,28 +55,46 @@ func TestWhoIsTurnedAway(t *testing.T) {
 	}
 }
 
-// TestTurnedAwayOnce: each new pod is evicted once, and after several in a row the next one only
-// waits.
-func TestTurnedAwayOnce(t *testing.T) {
+// TestWhoIsSentBack: a refused pod is evicted only if that costs its owner nothing and may get it to
+// another node, and only once for each eviction. All others wait.
+func TestWhoIsSentBack(t *testing.T) {
 	t.Parallel()
+	began := time.Now()
+	of := func(version, kind, name string) *kube.Pod {
+		return &kube.Pod{Owner: kind + " " + name, Controllers: []kube.Controller{{APIVersion: version, Kind: kind, Name: name}}}
+	}
+	web, pinned := of("apps/v1", "ReplicaSet", "web"), of("apps/v1", "ReplicaSet", "pinned")
+	pinned.Pinned = true
 	n := newRefusedPods()
-	now := time.Now()
-	until := now.Add(time.Minute)
-	for i := range mostRefused {
-		uid := fmt.Sprint(i)
-		if !n.first("web", uid, until, now) || n.first("web", uid, until, now) {
-			t.Fatalf("pod %d is not evicted just once", i)
+	var gone []engine.Departure
+	for _, step := range []struct {
+		name string
+		pod  *kube.Pod
+		// evicted is when another pod of its owner was evicted, since the start; 0 if none was.
+		evicted time.Duration
+		want    bool
+	}{
+		{"of a Job", of("batch/v1", "Job", "j"), time.Second, false},
+		{"of a StatefulSet", of("apps/v1", "StatefulSet", "s"), time.Second, false},
+		{"of a DaemonSet", of("apps/v1", "DaemonSet", "d"), time.Second, false},
+		{"of a custom controller", of("example.org/v1", "Workflow", "w"), time.Second, false},
+		{"bound to this node", pinned, time.Second, false},
+		{"an earlier process may have done it", of("apps/v1", "ReplicaSet", "old"), -time.Second, false},
+		{"of a ReplicaSet", web, time.Second, true},
+		{"its replacement has come back", web, 0, false},
+		{"of another ReplicaSet", of("apps/v1", "ReplicaSet", "db"), time.Second, true},
+		{"after the next eviction", web, time.Minute, true},
+		{"and only once", web, 0, false},
+	} {
+		if step.evicted != 0 {
+			gone = append(gone, engine.Departure{Owner: step.pod.Owner, At: began.Add(step.evicted)})
+		}
+		if got := n.sendsBack(step.pod, gone, began); got != step.want {
+			t.Errorf("%s: sent back: %t", step.name, got)
 		}
 	}
-	if n.first("web", "one more", until, now) {
-		t.Error("it never ends")
-	}
-	if !n.first("db", "its first", until, now) {
-		t.Error("one owner's pods count for another")
-	}
-	later := until.Add(time.Second)
-	if !n.first("web", "after its time", later.Add(time.Minute), later) || len(n.evicted) != 1 {
-		t.Errorf("when the time is over all begins anew: %v", n.evicted)
+	if n.sendsBack(web, nil, began) || len(n.answered) > 0 {
+		t.Errorf("owners without evictions are not forgotten: %v", n.answered)
 	}
 }
 

@@ -31,14 +31,16 @@ const (
 
 // reporter reports the state of this node's disks to the cluster. Nothing waits for it.
 type reporter struct {
-	events     eventWriter // nil if not configured
+	events     eventWriter // nil if none are sent
 	counters   func() report.EventCounters
 	conditions conditions                               // updates them, or only removes those of an earlier process
 	taint      func(ctx context.Context, on bool) error // likewise; nil for an identity without the right
 	// keepConditions and keepTaint say which of the two are configured.
 	keepConditions, keepTaint bool
-	log                       *zap.Logger
-	woken                     chan struct{}
+	// allEvents says that kube.events is on. Otherwise only owners are told of pods that were ended.
+	allEvents bool
+	log       *zap.Logger
+	woken     chan struct{}
 
 	mu     sync.Mutex
 	disks  pressure.State // guarded by mu
@@ -77,9 +79,9 @@ func newReporter(client *kube.Client, cfg config.Config, log *zap.Logger) *repor
 	acts := cfg.Mode == config.ModeCRI
 	t := &reporter{
 		conditions: report.NewConditions(client), keepConditions: cfg.Kube.Conditions, keepTaint: cfg.Kube.Taint && acts,
-		log: log, woken: make(chan struct{}, 1),
+		allEvents: cfg.Kube.Events, log: log, woken: make(chan struct{}, 1),
 	}
-	if cfg.Kube.Events {
+	if cfg.Kube.Events || evictsByAPI(cfg) {
 		e := report.NewEvents(client, client.Node())
 		t.events, t.counters = e, e.Counters
 	}
@@ -91,7 +93,7 @@ func newReporter(client *kube.Client, cfg config.Config, log *zap.Logger) *repor
 
 // sendEvent queues an event.
 func (t *reporter) sendEvent(e report.Event) {
-	if t != nil && t.events != nil {
+	if t != nil && t.events != nil && (t.allEvents || e.Reason == report.Evicted || e.Reason == report.TurnedAway) {
 		t.events.Tell(e)
 	}
 }

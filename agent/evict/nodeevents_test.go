@@ -346,9 +346,12 @@ func TestEventsHaveTheFigures(t *testing.T) {
 		"Evicted by cleave: container c exceeds its limit of 1.0Gi.":        {Cause: engine.ContainerLimit, Subject: "c", Limit: limit},
 		"Evicted by cleave: the pod exceeds its limit of 1.0Gi.":            {Cause: engine.PodLimit, Limit: limit},
 	} {
-		if got := evictionNote(e, echoVerdict); got != want {
+		if got := evictionNote(e, echoVerdict, ""); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
+	}
+	if got := evictionNote(engine.Eviction{Cause: engine.Cause(engine.NodeFSAvailable)}, echoVerdict, "1.0Gi in volume data"); !strings.HasSuffix(got, "). The pod has 1.0Gi in volume data.") {
+		t.Errorf("with the pod's usage: %q", got)
 	}
 }
 

@@ -241,6 +241,19 @@ func (s Status) Describe(role fsstats.Role, inodes bool, available uint64) (text
 	return text, who
 }
 
+// PodUsage describes what a pod has on a filesystem, with its largest folders and files.
+func PodUsage(h observe.Holder, inodes bool) string {
+	short := Short{Inodes: inodes}
+	var largest []string
+	for _, k := range h.Largest {
+		largest = append(largest, k.Path+" "+short.amount(short.amountOf(observe.Holder{Bytes: k.Bytes, Inodes: k.Inodes})))
+	}
+	if len(largest) == 0 {
+		return describe(short, h)
+	}
+	return describe(short, h) + "; largest: " + strings.Join(largest, ", ")
+}
+
 // shortly is a time as a word or two.
 func shortly(seconds float64) string {
 	if seconds < 100 {

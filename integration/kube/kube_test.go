@@ -230,7 +230,7 @@ func (c *cluster) testServerAway(t *testing.T) {
 	if got := source.Pods().AsOf; !got.Equal(away) || got.Before(before) {
 		t.Errorf("what is known is of %s, was of %s, although the server does not answer", got, away)
 	}
-	if result := rights.Check(client).Run(t.Context()); result.Level != doctor.Warn || !strings.Contains(result.Reason, "the permissions are unknown") {
+	if result := rights.Check(client, features()).Run(t.Context()); result.Level != doctor.Warn || !strings.Contains(result.Reason, "the permissions are unknown") {
 		t.Errorf("doctor says %+v", result)
 	}
 	if os.Getenv(longEnv) != "" {

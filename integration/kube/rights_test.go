@@ -60,6 +60,14 @@ func (c *cluster) testRights(t *testing.T) {
 	}
 }
 
+// features are all features that need a right.
+func features() (out []rights.Feature) {
+	for _, r := range rights.All() {
+		out = append(out, r.Features...)
+	}
+	return out
+}
+
 // lose uses all features with some of the rights and compares which of them fail.
 func (c *cluster) lose(t *testing.T, name string, allowed []rights.Right, missing string, want ...rights.Feature) {
 	t.Helper()
@@ -81,7 +89,7 @@ func (c *cluster) lose(t *testing.T, name string, allowed []rights.Right, missin
 	if !slices.Equal(lost, want) {
 		t.Errorf("lost %q, want %q: %v", lost, want, got)
 	}
-	result := rights.Check(client).Run(t.Context())
+	result := rights.Check(client, features()).Run(t.Context())
 	if (missing == "") != (result.Level == doctor.Pass) || !strings.Contains(result.Reason, missing) {
 		t.Errorf("doctor says %+v", result)
 	}
@@ -92,7 +100,7 @@ func (c *cluster) use(t *testing.T, client *kube.Client, node string) map[rights
 	t.Helper()
 	ctx := t.Context()
 	out := map[rights.Feature]error{}
-	soft, hard := c.create(t, node, node+"-soft"), c.create(t, node, node+"-hard")
+	soft, hard, marked := c.create(t, node, node+"-soft"), c.create(t, node, node+"-hard"), c.create(t, node, node+"-marked")
 	c.budget(t, node, hard.Name)
 	source, stop := watching(t, client)
 	defer stop()
@@ -109,12 +117,12 @@ func (c *cluster) use(t *testing.T, client *kube.Client, node string) map[rights
 				return nil
 			}
 		}
-		if s.AsOf.IsZero() || len(known) < 2 {
+		if s.AsOf.IsZero() || len(known) < 3 {
 			return fmt.Errorf("known: %+v", s)
 		}
 		return nil
 	})
-	for _, p := range []*corev1.Pod{soft, hard} {
+	for _, p := range []*corev1.Pod{soft, hard, marked} {
 		if client.ServiceAccount() {
 			break
 		}
@@ -137,6 +145,7 @@ func (c *cluster) use(t *testing.T, client *kube.Client, node string) map[rights
 	if err == nil && outcome.Way != evict.ByDeletion {
 		t.Errorf("a pod with a budget went by %q", outcome.Way)
 	}
+	out[rights.Status] = client.MarkPod(ctx, marked.Namespace, marked.Name, string(marked.UID), "a disk is short", true)
 	out[rights.Events] = twoEvents(ctx, client, node)
 	out[rights.Conditions] = report.NewConditions(client).Set(ctx, report.ImageFS, true, "1 Gi of 10 Gi left")
 	out[rights.Taint] = errors.Join(report.Taint(ctx, client, client.ServiceAccount(), true), report.Taint(ctx, client, client.ServiceAccount(), false))
@@ -194,12 +203,16 @@ func (c *cluster) testNodeIdentity(t *testing.T) {
 			t.Errorf("%s: %v", f, err)
 		}
 	}
-	if result := rights.Check(client).Run(t.Context()); result.Level != doctor.Pass {
+	if result := rights.Check(client, features()).Run(t.Context()); result.Level != doctor.Pass {
 		t.Errorf("doctor says %+v", result)
 	}
 	theirs := c.create(t, "other-node", "on-another-node")
 	if err := client.EvictPod(t.Context(), "default", theirs.Name, string(theirs.UID), 1); !apierrors.IsForbidden(err) {
 		t.Errorf("another node's pod: %v", err)
+	}
+	ours := c.create(t, lab.NodeName, "not-that-pod")
+	if err := client.MarkPod(t.Context(), "default", ours.Name, string(theirs.UID), "a disk is short", true); !apierrors.IsInvalid(err) && !apierrors.IsConflict(err) {
+		t.Errorf("a pod of another UID is marked: %v", err)
 	}
 	other, err := kube.NewClientFor(c.plane.AsNode(), "other-node", false)
 	if err != nil {

@@ -1,4 +1,4 @@
-// Package evict carries out evictions that were decided elsewhere: through the API server, so that
+// Package evict carries out evictions that were decided elsewhere: with the API server, so that
 // disruption budgets apply and the cluster sees them. It imports kube for the type of a pod; agent
 // may import it.
 //
@@ -6,7 +6,10 @@
 // the pod just before acting, names it by its UID in every call, and does nothing if a fact is
 // missing.
 //
-// An eviction through the API deletes the pod. Unlike the kubelet's own, it leaves no pod of phase
-// Failed and reason Evicted, and a pod without a controller is gone for good; patching a status
-// does not evict (KSS-12). What remains is the event and the record.
+// The pod's restart policy says how it ends:
+//
+//   - Always: it is deleted through the eviction API.
+//   - OnFailure: likewise, after its containers were killed, so that it can't succeed.
+//   - Never: it is marked as evicted and its containers are killed. The kubelet reports it as Failed,
+//     and it stays, as after the kubelet's own evictions.
 package evict

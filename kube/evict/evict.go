@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
@@ -46,6 +47,9 @@ var (
 	ErrNotTold = errors.New("the pod is not terminating")
 	// ErrBudget says that a disruption budget refuses.
 	ErrBudget = errors.New("a disruption budget refuses")
+	// ErrGrace says that a soft eviction is left to the kubelet, which alone can give this pod its
+	// grace period and still have it fail.
+	ErrGrace = errors.New("left to the kubelet, because the pod could exit with 0 in its grace period and count as done")
 	// ErrDenied says that the identity lacks the right.
 	ErrDenied = errors.New("not allowed to")
 	// ErrUnknown says that a fact is missing.
@@ -62,7 +66,9 @@ type API interface {
 	ServiceAccount() bool
 	Pod(ctx context.Context, namespace, name string) (*kube.Pod, error)
 	EvictPod(ctx context.Context, namespace, name, uid string, graceSeconds int64) error
+	MayEvictPod(ctx context.Context, namespace, name, uid string, graceSeconds int64) error
 	DeletePod(ctx context.Context, namespace, name, uid string, graceSeconds int64) error
+	MarkPod(ctx context.Context, namespace, name, uid, message string, stays bool) error
 }
 
 // Released is the space that an eviction has freed.
@@ -88,6 +94,8 @@ type Order struct {
 	Hard bool
 	// MaxGraceSeconds is evictionMaxPodGracePeriod, for soft evictions.
 	MaxGraceSeconds int32
+	// Message says why, for the pod's status.
+	Message string
 }
 
 // GraceSeconds is the pod's grace period: by the kubelet's rules (SYN-29), at least 1 s (SYN-30).
@@ -109,6 +117,8 @@ type Way string
 const (
 	ByEviction Way = "eviction"
 	ByDeletion Way = "deletion"
+	// ByKill means that its containers were killed, and that its object stays.
+	ByKill Way = "kill"
 	// Already means that it was already terminating.
 	Already Way = "already terminating"
 )
@@ -140,6 +150,10 @@ type Options struct {
 	NoDirectDeletion bool
 	// Bytes waits for a pod's bytes; nil to not wait.
 	Bytes Bytes
+	// Runtime ends pods that can complete; with nil they are evicted like all others.
+	Runtime Runtime
+	// Accepted, unless nil, is called when Evict has begun to end the pod. It must not block.
+	Accepted func()
 }
 
 // Evictor evicts pods. It is safe for concurrent use.
@@ -167,6 +181,9 @@ func (a *attempt) accepted(way Way) {
 	if way == ByDeletion {
 		a.out.Why = a.direct
 	}
+	if a.o.Accepted != nil {
+		a.o.Accepted()
+	}
 }
 
 // Evict evicts one pod and waits until none of its containers run and its bytes are back. Its
@@ -175,6 +192,9 @@ func (e *Evictor) Evict(ctx context.Context, o Order) (Outcome, error) {
 	a := &attempt{Evictor: e, order: o, out: Outcome{GraceSeconds: o.GraceSeconds()}}
 	if err := a.check(); err != nil {
 		return a.out, err
+	}
+	if a.kills() && a.out.GraceSeconds > kubeletMinimumGrace {
+		return a.out, fmt.Errorf("evict pod %s: %w", &o.Pod, ErrGrace)
 	}
 	if err := a.evict(ctx); err != nil {
 		return a.out, fmt.Errorf("evict pod %s: %w", &o.Pod, err)
@@ -185,8 +205,8 @@ func (e *Evictor) Evict(ctx context.Context, o Order) (Outcome, error) {
 	return a.out, nil
 }
 
-// Await is Evict for a pod that may have been evicted before: it evicts no pod. A pod that is gone
-// is not an error, one that is not being terminated is [ErrNotTold].
+// Await is Evict for a pod that may have been evicted before: it only finishes what was begun. A pod
+// that is gone is not an error, one that is not being terminated is [ErrNotTold].
 func (e *Evictor) Await(ctx context.Context, o Order) (Outcome, error) {
 	a := &attempt{Evictor: e, order: o, out: Outcome{GraceSeconds: o.GraceSeconds()}}
 	if err := a.check(); err != nil {
@@ -313,6 +333,9 @@ func (a *attempt) again(ctx context.Context) error {
 		return fmt.Errorf("%w: %w", ErrUnreachable, err)
 	case found.APIUID != p.APIUID:
 		return fmt.Errorf("%w: another pod has its name", ErrNotThis)
+	case found.Marked && found.RestartPolicy == corev1.RestartPolicyNever && !found.Terminating && a.o.Runtime != nil:
+		a.accepted(ByKill) // the answer was lost, or an earlier process marked it
+		return nil
 	case ended(found):
 		return fmt.Errorf("%w: all of its containers have ended", ErrNotThis)
 	}
@@ -335,14 +358,34 @@ func (a *attempt) ask(ctx context.Context) error {
 		a.out.CalledAt = now()
 	}
 	a.out.Calls++
+	if a.kills() {
+		if err := a.kill(ctx); err != nil || a.out.Way != "" {
+			return err
+		}
+	}
 	way, call := ByEviction, a.api.EvictPod
 	if a.direct != "" {
 		way, call = ByDeletion, a.api.DeletePod
+		// The eviction API would have set the condition. Without the right the pod goes all the same.
+		if err := a.api.MarkPod(ctx, p.Namespace, p.Name, p.APIUID, a.order.Message, false); err != nil && !rejected(err) {
+			return fmt.Errorf("%w: %w", ErrUnreachable, err)
+		}
 	}
-	err := call(ctx, p.Namespace, p.Name, p.APIUID, a.out.GraceSeconds)
+	answer := call(ctx, p.Namespace, p.Name, p.APIUID, a.out.GraceSeconds)
+	err := a.failure(way, answer)
 	switch {
 	case err == nil:
 		a.accepted(way)
+	case errors.Is(err, ErrUnreachable) && !apierrors.IsConflict(answer):
+		a.unconfirmed = way
+	}
+	return err
+}
+
+// failure turns the API server's answer to an eviction or deletion into an error of this package.
+func (a *attempt) failure(way Way, err error) error {
+	switch {
+	case err == nil:
 		return nil
 	case a.unknown(err):
 		return fmt.Errorf("%w: %w", ErrNotThis, err)
@@ -362,7 +405,6 @@ func (a *attempt) ask(ctx context.Context) error {
 	case kube.Denied(err):
 		return fmt.Errorf("%w %s: %w", ErrDenied, way, err)
 	}
-	a.unconfirmed = way
 	return fmt.Errorf("%w: %w", ErrUnreachable, err)
 }
 
@@ -384,8 +426,12 @@ func (a *attempt) await(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	p := &a.order.Pod
-	var last error
+	began := time.Now()
 	for {
+		var last error
+		if a.out.Way == ByKill {
+			last = a.finish(ctx, began)
+		}
 		found, err := a.api.Pod(ctx, p.Namespace, p.Name)
 		if a.missing(err) || err == nil && found.APIUID != p.APIUID {
 			a.out.GoneAt = now()
@@ -393,11 +439,14 @@ func (a *attempt) await(ctx context.Context) error {
 		}
 		if err == nil && ended(found) {
 			a.out.EndedAt = now()
+			if a.out.Way == ByKill && found.Phase == "Failed" {
+				// The kubelet removes them too, but not reliably (pkg/kubelet, HandlePodReconcile).
+				_ = a.o.Runtime.Remove(ctx, p.UID) //nolint:errcheck // it may be ahead of us; Bytes reports what stays
+			}
 			break
 		}
-		last = err
 		if waitErr := rest(ctx, lookEvery); waitErr != nil {
-			return fmt.Errorf("%w within %s: %w", ErrStays, limit, errors.Join(last, waitErr))
+			return fmt.Errorf("%w within %s: %w", ErrStays, limit, errors.Join(last, err, waitErr))
 		}
 	}
 	if a.o.Bytes == nil {

@@ -22,7 +22,7 @@ import (
 // repeats the last one; nil terminates the pod.
 type fakeAPI struct {
 	pod       *kube.Pod
-	get       error
+	get, mark error
 	evictions []error
 	deletions []error
 	// slow is how long each eviction takes, lingers how long an evicted pod still exists.
@@ -69,6 +69,20 @@ func (f *fakeAPI) EvictPod(ctx context.Context, _, _, uid string, grace int64) e
 
 func (f *fakeAPI) DeletePod(ctx context.Context, _, _, uid string, grace int64) error {
 	return f.call(ctx, "delete", uid, grace, &f.deletions)
+}
+
+func (f *fakeAPI) MayEvictPod(context.Context, string, string, string, int64) error {
+	f.calls = append(f.calls, "may")
+	if len(f.evictions) == 0 {
+		return nil
+	}
+	return f.evictions[0]
+}
+
+func (f *fakeAPI) MarkPod(context.Context, string, string, string, string, bool) error {
+	f.calls = append(f.calls, "mark")
+	f.pod.Marked = f.mark == nil || errors.Is(f.mark, errLost)
+	return f.mark
 }
 
 var errLost = errors.New("the answer is lost")
@@ -154,14 +168,14 @@ func TestEvict(t *testing.T) {
 		{name: "soft, a budget in disorder refuses", order: Order{Pod: pod()}, api: fakeAPI{evictions: []error{errDisorder}}, want: ErrBudget, calls: "evict"},
 		{name: "soft, several budgets", order: Order{Pod: pod()}, api: fakeAPI{evictions: []error{errSeveral}}, want: ErrBudget, calls: "evict"},
 		{name: "hard, a budget gives way", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errRefused, errRefused, nil}}, way: ByEviction, calls: "evict evict evict", after: 1500 * time.Millisecond},
-		{name: "hard, a budget refuses three times", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, way: ByDeletion, calls: "evict evict evict delete", after: 1500 * time.Millisecond},
-		{name: "hard, a budget in disorder", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errDisorder}}, way: ByDeletion, calls: "evict evict evict delete", after: 1500 * time.Millisecond},
-		{name: "hard, a budget refuses slowly", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errRefused}, slow: 5 * time.Second}, way: ByDeletion, calls: "evict evict delete", after: 15500 * time.Millisecond},
-		{name: "hard, several budgets", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errSeveral}}, way: ByDeletion, calls: "evict delete"},
+		{name: "hard, a budget refuses three times", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, way: ByDeletion, calls: "evict evict evict mark delete", after: 1500 * time.Millisecond},
+		{name: "hard, a budget in disorder", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errDisorder}}, way: ByDeletion, calls: "evict evict evict mark delete", after: 1500 * time.Millisecond},
+		{name: "hard, a budget refuses slowly", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errRefused}, slow: 5 * time.Second}, way: ByDeletion, calls: "evict evict mark delete", after: 15500 * time.Millisecond},
+		{name: "hard, several budgets", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errSeveral}}, way: ByDeletion, calls: "evict mark delete"},
 		{name: "hard, no direct deletion", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, o: Options{NoDirectDeletion: true}, want: ErrBudget, calls: "evict evict evict", after: 1500 * time.Millisecond},
 		{name: "soft, without the right", order: Order{Pod: pod()}, api: fakeAPI{evictions: []error{errNoRight}}, want: ErrDenied, calls: "evict"},
-		{name: "hard, without the right to evict", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errNoRight}}, way: ByDeletion, calls: "evict delete"},
-		{name: "hard, with no right at all", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errNoRight}, deletions: []error{errNoRight}}, want: ErrDenied, calls: "evict delete"},
+		{name: "hard, without the right to evict", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errNoRight}}, way: ByDeletion, calls: "evict mark delete"},
+		{name: "hard, with no right at all", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errNoRight}, deletions: []error{errNoRight}}, want: ErrDenied, calls: "evict mark delete"},
 		{name: "hard, an expired token is no leave to delete", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errUnauthorized}}, want: ErrDenied, calls: "evict"},
 		{name: "without the right to look", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{get: errNoRight}, want: ErrDenied},
 		{name: "the server is busy, which is no refusal", order: Order{Pod: pod()}, api: fakeAPI{evictions: []error{errBusy, nil}}, way: ByEviction, calls: "evict evict", after: 500 * time.Millisecond},

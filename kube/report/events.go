@@ -25,15 +25,18 @@ const Controller = "cleave-cri.github.io/cleave"
 // Reason is the reason of an event, one word of a closed set.
 type Reason string
 
-// The reasons. They differ from the kubelet's, so that ours are not taken for its own (EVT-n).
+// The reasons. All but Evicted differ from the kubelet's, so that ours are not taken for its own
+// (EVT-n).
 const (
+	// Evicted: a pod was evicted. On the pod and on its controllers. Alerts look for this word.
+	Evicted Reason = "Evicted"
 	// DisksUnseen: the kubelet does not see the disks as they are. On the node.
 	DisksUnseen Reason = "DisksUnseen"
 	// ThresholdMet: a filesystem is short of bytes or inodes. On the node.
 	ThresholdMet Reason = "DiskThresholdMet"
 	// Evicting: a pod is being evicted. On the pod.
 	Evicting Reason = "DiskEvicting"
-	// EvictionRefused: a disruption budget keeps a pod. On the pod.
+	// EvictionRefused: a disruption budget or its grace period keeps a pod. On the pod.
 	EvictionRefused Reason = "DiskEvictionRefused"
 	// TurnedAway: a pod does not start here, because one of its owner's was evicted. On the pod.
 	TurnedAway Reason = "DiskPodTurnedAway"
@@ -49,7 +52,8 @@ const watching = "Watching"
 
 // The action of each reason's events.
 var actions = map[Reason]string{
-	DisksUnseen: watching, ThresholdMet: watching, Evicting: "Evicting", EvictionRefused: "Evicting", TurnedAway: "Evicting", HeldFire: "Holding", ImagesRemoved: "Reclaiming",
+	DisksUnseen: watching, ThresholdMet: watching, HeldFire: "Holding", ImagesRemoved: "Reclaiming",
+	Evicted: "Evicting", Evicting: "Evicting", EvictionRefused: "Evicting", TurnedAway: "Evicting",
 }
 
 const (
@@ -71,22 +75,27 @@ type EventAPI interface {
 	PatchEvent(ctx context.Context, e *eventsv1.Event) error
 }
 
-// Event is an event to trackedEvent.
+// Event is an event to send.
 type Event struct {
 	Reason Reason
 	// Warning says that it needs attention.
 	Warning bool
-	// Pod is the pod that it is about; nil means the node.
-	Pod *PodRef
-	// About separates events with the same reason and pod that must not be counted as one, such as
+	// On is the pod or controller that it is about; nil means the node.
+	On *Object
+	// About separates events with the same reason and object that must not be counted as one, such as
 	// a filesystem's name.
 	About string
 	// Note is the message, with the figures.
 	Note string
 }
 
-// PodRef names a pod.
-type PodRef struct{ Namespace, Name, UID string }
+// Object names an object in a namespace. Its UID may be unknown.
+type Object struct{ APIVersion, Kind, Namespace, Name, UID string }
+
+// Pod is the Object of a pod.
+func Pod(namespace, name, uid string) *Object {
+	return &Object{APIVersion: "v1", Kind: "Pod", Namespace: namespace, Name: name, UID: uid}
+}
 
 // Events sends events. Events that differ only in their figures are counted as one; if there are
 // too many, some are dropped.
@@ -108,7 +117,7 @@ type key struct {
 	reason  Reason
 	warning bool
 	about   string
-	pod     PodRef
+	on      Object
 }
 
 // trackedEvent is an event that was sent, or will be.
@@ -161,8 +170,8 @@ func (e *Events) Counters() EventCounters {
 
 func (e *Events) tellLocked(v Event, now time.Time) {
 	k := key{reason: v.Reason, warning: v.Warning, about: v.About}
-	if v.Pod != nil {
-		k.pod = *v.Pod
+	if v.On != nil {
+		k.on = *v.On
 	}
 	t := e.known[k]
 	if t != nil && now.Sub(t.first) < window && !t.refused {
@@ -211,9 +220,9 @@ func (e *Events) make(v Event, now time.Time) eventsv1.Event {
 	_, _ = rand.Read(random) // it never fails (crypto/rand)
 	regarding := corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: e.node, UID: types.UID(e.node)}
 	namespace, name := metav1.NamespaceDefault, e.node
-	if v.Pod != nil {
-		regarding = corev1.ObjectReference{APIVersion: "v1", Kind: "Pod", Namespace: v.Pod.Namespace, Name: v.Pod.Name, UID: types.UID(v.Pod.UID)}
-		namespace, name = v.Pod.Namespace, v.Pod.Name
+	if on := v.On; on != nil {
+		regarding = corev1.ObjectReference{APIVersion: on.APIVersion, Kind: on.Kind, Namespace: on.Namespace, Name: on.Name, UID: types.UID(on.UID)}
+		namespace, name = on.Namespace, on.Name
 	}
 	kind := corev1.EventTypeNormal
 	if v.Warning {

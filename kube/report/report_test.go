@@ -78,12 +78,12 @@ func pass(d time.Duration) {
 	synctest.Wait()
 }
 
-var web = &PodRef{Namespace: "shop", Name: "web", UID: "u"}
+var web = Pod("shop", "web", "u")
 
 func TestEventsAreSent(t *testing.T) {
 	t.Parallel()
 	tell(t, func(t *testing.T, e *Events, api *fakeEvents) {
-		e.Tell(Event{Reason: Evicting, Warning: true, Pod: web, Note: "0 of 10 Gi left"})
+		e.Tell(Event{Reason: Evicting, Warning: true, On: web, Note: "0 of 10 Gi left"})
 		e.Tell(Event{Reason: ImagesRemoved, Note: strings.Repeat("ä", 2000)})
 		synctest.Wait()
 		created, _ := api.sent()
@@ -139,7 +139,7 @@ func TestEventsAreLimited(t *testing.T) {
 	tell(t, func(t *testing.T, e *Events, api *fakeEvents) {
 		const storm = 2000
 		for i := range storm {
-			e.Tell(Event{Reason: Evicting, Pod: &PodRef{Namespace: "n", Name: fmt.Sprintf("p%d", i)}})
+			e.Tell(Event{Reason: Evicting, On: Pod("n", fmt.Sprintf("p%d", i), "")})
 		}
 		synctest.Wait()
 		if created, _ := api.sent(); len(created) > atOnce {
@@ -162,13 +162,13 @@ func TestRejectedEvents(t *testing.T) {
 	t.Parallel()
 	tell(t, func(t *testing.T, e *Events, api *fakeEvents) {
 		api.fail(errors.New("not allowed"))
-		e.Tell(Event{Reason: Evicting, Pod: web})
+		e.Tell(Event{Reason: Evicting, On: web})
 		synctest.Wait()
 		if c := e.Counters(); c.Failed != 1 || c.Waiting != 0 || !strings.Contains(c.Problem, "not allowed") {
 			t.Errorf("%+v", c)
 		}
 		api.fail(nil)
-		e.Tell(Event{Reason: Evicting, Pod: web})
+		e.Tell(Event{Reason: Evicting, On: web})
 		synctest.Wait()
 		if created, _ := api.sent(); e.Counters().Problem != "" || len(created) != 1 || created[0].Series != nil {
 			t.Errorf("%+v, created %+v", e.Counters(), created)
@@ -202,7 +202,7 @@ func TestEventNames(t *testing.T) {
 	t.Parallel()
 	e := NewEvents(nil, strings.Repeat("n", 253))
 	for _, name := range []string{strings.Repeat("p", 253), strings.Repeat("p", 235) + "." + strings.Repeat("q", 17)} {
-		got := e.make(Event{Reason: Evicting, Pod: &PodRef{Namespace: "n", Name: name}}, time.Now())
+		got := e.make(Event{Reason: Evicting, On: Pod("n", name, "")}, time.Now())
 		if len(got.Name) > 253 || strings.Contains(got.Name, "..") || len(got.ReportingInstance) > 128 {
 			t.Errorf("name %q, instance %q", got.Name, got.ReportingInstance)
 		}

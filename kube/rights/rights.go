@@ -6,6 +6,7 @@ package rights
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	authorizationv1 "k8s.io/api/authorization/v1"
@@ -22,6 +23,7 @@ const (
 	Pods       Feature = "pods"
 	Soft       Feature = "soft evictions"
 	Hard       Feature = "hard evictions against budgets"
+	Status     Feature = "status of evicted pods"
 	Events     Feature = "events"
 	Conditions Feature = "conditions"
 	Taint      Feature = "taint"
@@ -32,7 +34,8 @@ var losses = map[Feature]string{
 	Pods:       "pods are only known from the kubelet and static files",
 	Soft:       "there are no soft evictions, and hard evictions ignore disruption budgets",
 	Hard:       "a pod that a disruption budget protects is not evicted, however full a disk is",
-	Events:     "there are no events",
+	Status:     "evicted pods with restartPolicy Never are deleted, and those that a budget protects lack the condition DisruptionTarget",
+	Events:     "there are no events, so owners don't learn why a pod was evicted",
 	Conditions: "the node has no condition for each filesystem",
 	Taint:      "new pods are scheduled to a node whose disk is full",
 	Compare:    "`cleave allocatable` can't compare its results with the node's published values",
@@ -57,6 +60,7 @@ func All() []Right {
 		{Verb: "get", Resource: "pods", Features: []Feature{Soft, Hard}},
 		{Verb: "create", Resource: "pods", Subresource: "eviction", Features: []Feature{Soft}},
 		{Verb: "delete", Resource: "pods", Features: []Feature{Hard}},
+		{Verb: "patch", Resource: "pods", Subresource: "status", Features: []Feature{Status}},
 		{Verb: "create", Group: "events.k8s.io", Resource: "events", Features: []Feature{Events}},
 		{Verb: "patch", Group: "events.k8s.io", Resource: "events", Features: []Feature{Events}},
 		{Verb: "get", Resource: "nodes", Named: true, Features: []Feature{Taint, Compare}},
@@ -106,6 +110,9 @@ func Missing(ctx context.Context, c Asker) ([]Right, error) {
 		if !c.ServiceAccount() && r.ofAccount() {
 			continue
 		}
+		if !c.ServiceAccount() && r.Resource == "events" {
+			r.Group = "" // a node writes them to the core API
+		}
 		may, err := c.May(ctx, r.attributes(c.Node()))
 		if err != nil {
 			return nil, fmt.Errorf("check the permission to %s: %w", r, err)
@@ -121,10 +128,14 @@ func (r Right) ofAccount() bool {
 	return r.Verb == "patch" && r.Resource == "nodes" && r.Subresource == "" || r.Resource == "pods" && !r.Selected
 }
 
-// Check is the check of `cleave doctor`.
-func Check(c Asker) doctor.Check {
+// Check is the check of `cleave doctor`, for the features that are in use.
+func Check(c Asker, used []Feature) doctor.Check {
 	return doctor.Check{Name: "rights at API server", Run: func(ctx context.Context) doctor.Result {
 		missing, err := Missing(ctx, c)
+		for i := range missing {
+			missing[i].Features = slices.DeleteFunc(missing[i].Features, func(f Feature) bool { return !slices.Contains(used, f) })
+		}
+		missing = slices.DeleteFunc(missing, func(r Right) bool { return len(r.Features) == 0 })
 		return judge(missing, c.ServiceAccount(), err)
 	}}
 }
@@ -137,7 +148,7 @@ func judge(missing []Right, serviceAccount bool, err error) doctor.Result {
 		return doctor.Passed("the node's own identity has all needed permissions; a node may never set its own taints")
 	}
 	if len(missing) == 0 {
-		return doctor.Passed("the service account has all permissions")
+		return doctor.Passed("the service account has all needed permissions")
 	}
 	lost := map[Feature][]string{}
 	var order []Feature
@@ -153,5 +164,9 @@ func judge(missing []Right, serviceAccount bool, err error) doctor.Result {
 	for _, f := range order {
 		parts = append(parts, fmt.Sprintf("%s (not allowed to %s)", losses[f], strings.Join(lost[f], ", ")))
 	}
-	return doctor.Warned(strings.Join(parts, "; "), "apply deploy/rbac.yaml, or turn these features off")
+	remedy := "apply deploy/rbac.yaml, or turn these features off"
+	if !serviceAccount {
+		remedy = "this cluster gives nodes fewer rights than usual: apply deploy/rbac.yaml and set reclaim.kubeconfig to a kubeconfig of its service account, or turn these features off"
+	}
+	return doctor.Warned(strings.Join(parts, "; "), remedy)
 }

@@ -41,7 +41,10 @@ func TestCheck(t *testing.T) {
 		level doctor.Level
 		want  string
 	}{
-		{"all", fakeAsker{account: true}, doctor.Pass, "has all permissions"},
+		{"all", fakeAsker{account: true}, doctor.Pass, "has all needed permissions"},
+		{"no right for what is off", fakeAsker{account: true, denies: []string{"patch nodes", "patch nodes/status"}}, doctor.Pass, "has all needed permissions"},
+		{"a node of 1.34", fakeAsker{denies: []string{"create events.events.k8s.io", "patch events.events.k8s.io"}}, doctor.Pass, "has all needed permissions"},
+		{"a node without events", fakeAsker{denies: []string{"create events"}}, doctor.Warn, "(not allowed to create events)"},
 		{"no evictions", fakeAsker{account: true, denies: []string{"create pods/eviction"}}, doctor.Warn, "there are no soft evictions, and hard evictions ignore disruption budgets (not allowed to create pods/eviction)"},
 		{"no events", fakeAsker{account: true, denies: []string{"create events.events.k8s.io", "patch events.events.k8s.io"}}, doctor.Warn, "(not allowed to create events.events.k8s.io, patch events.events.k8s.io)"},
 		{"a node's identity", fakeAsker{denies: []string{"patch nodes", "delete pods"}}, doctor.Pass, "never set its own taints"},
@@ -50,7 +53,7 @@ func TestCheck(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			got := Check(&tc.asker).Run(t.Context())
+			got := Check(&tc.asker, []Feature{Pods, Soft, Hard, Status, Events}).Run(t.Context())
 			if got.Level != tc.level || !strings.Contains(got.Reason, tc.want) || (got.Remedy == "") != (tc.level == doctor.Pass) {
 				t.Errorf("got %+v, want %s with %q", got, tc.level, tc.want)
 			}

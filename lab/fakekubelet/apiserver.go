@@ -14,7 +14,6 @@ import (
 
 	authorizationv1 "k8s.io/api/authorization/v1"
 	corev1 "k8s.io/api/core/v1"
-	eventsv1 "k8s.io/api/events/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -33,7 +32,7 @@ type apiServer struct {
 	// guarded by mu
 	version int64
 	pods    map[string]*corev1.Pod // by namespace/name; a pod is replaced, never changed
-	events  map[string]*eventsv1.Event
+	events  map[string]*corev1.Event
 	node    corev1.Node
 	// history has the changes for watches, the oldest first.
 	history []change
@@ -53,7 +52,7 @@ const mostHistory = 4096
 
 func newAPIServer() *apiServer {
 	return &apiServer{
-		pods: map[string]*corev1.Pod{}, events: map[string]*eventsv1.Event{}, news: make(chan struct{}), version: 1,
+		pods: map[string]*corev1.Pod{}, events: map[string]*corev1.Event{}, news: make(chan struct{}), version: 1,
 		node: corev1.Node{
 			TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Node"},
 			ObjectMeta: metav1.ObjectMeta{Name: NodeName, UID: newUID(), CreationTimestamp: metav1.Now(), ResourceVersion: "1"},
@@ -146,7 +145,7 @@ func (s *apiServer) handler(ctx context.Context) http.Handler {
 	})
 	mux.HandleFunc("PATCH /api/v1/nodes/{name}", s.patchNode)
 	mux.HandleFunc("PATCH /api/v1/nodes/{name}/status", s.patchNode)
-	const events = "/apis/events.k8s.io/v1/namespaces/{namespace}/events"
+	const events = "/api/v1/namespaces/{namespace}/events"
 	mux.HandleFunc("POST "+events, s.createEvent)
 	mux.HandleFunc("PATCH "+events+"/{name}", s.patchEvent)
 	mux.HandleFunc("GET "+events, s.listEvents)
@@ -295,6 +294,9 @@ func (s *apiServer) end(w http.ResponseWriter, r *http.Request, o *metav1.Delete
 		grace = *pod.Spec.TerminationGracePeriodSeconds
 	}
 	s.update(id, pod.UID, func(p *corev1.Pod) {
+		if o != nil && len(o.DryRun) > 0 {
+			return
+		}
 		if p.DeletionTimestamp == nil {
 			now := metav1.Now()
 			p.DeletionTimestamp, p.DeletionGracePeriodSeconds = &now, &grace
@@ -342,7 +344,7 @@ func (s *apiServer) patchNode(w http.ResponseWriter, r *http.Request) {
 const mostEvents = 1000
 
 func (s *apiServer) createEvent(w http.ResponseWriter, r *http.Request) {
-	var e eventsv1.Event
+	var e corev1.Event
 	if !read(w, r, &e) {
 		return
 	}
@@ -357,7 +359,7 @@ func (s *apiServer) createEvent(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *apiServer) patchEvent(w http.ResponseWriter, r *http.Request) {
-	var patch eventsv1.Event
+	var patch corev1.Event
 	if !read(w, r, &patch) {
 		return
 	}
@@ -369,7 +371,7 @@ func (s *apiServer) patchEvent(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	e := old.DeepCopy()
-	e.Series = patch.Series
+	e.Count, e.LastTimestamp = patch.Count, patch.LastTimestamp
 	s.events[e.Name] = e
 	answer(w, http.StatusOK, e)
 }
@@ -377,7 +379,7 @@ func (s *apiServer) patchEvent(w http.ResponseWriter, r *http.Request) {
 func (s *apiServer) listEvents(w http.ResponseWriter, _ *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	list := eventsv1.EventList{TypeMeta: metav1.TypeMeta{APIVersion: "events.k8s.io/v1", Kind: "EventList"}}
+	list := corev1.EventList{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "EventList"}}
 	for _, name := range slices.Sorted(maps.Keys(s.events)) {
 		list.Items = append(list.Items, *s.events[name])
 	}

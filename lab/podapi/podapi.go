@@ -21,7 +21,6 @@ import (
 
 	"go.yaml.in/yaml/v3"
 	corev1 "k8s.io/api/core/v1"
-	eventsv1 "k8s.io/api/events/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
@@ -157,15 +156,6 @@ func (c *Client) Delete(ctx context.Context, namespace, name string, graceSecond
 		return fmt.Errorf("delete pod %s/%s: %w", namespace, name, err)
 	}
 	return nil
-}
-
-// Events returns the events of a namespace.
-func (c *Client) Events(ctx context.Context, namespace string) ([]eventsv1.Event, error) {
-	var out eventsv1.EventList
-	if err := c.call(ctx, http.MethodGet, "/apis/events.k8s.io/v1/namespaces/"+namespace+"/events", nil, &out); err != nil {
-		return nil, fmt.Errorf("list events: %w", err)
-	}
-	return out.Items, nil
 }
 
 // Close ends idle connections.

@@ -31,7 +31,7 @@ func podOf(p *scenario.Pod, program, notes string) (*corev1.Pod, error) {
 		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"},
 		ObjectMeta: metav1.ObjectMeta{Name: p.Name, Namespace: p.Namespace, Annotations: map[string]string{}},
 		Spec: corev1.PodSpec{
-			NodeName: fakekubelet.NodeName, HostNetwork: true, TerminationGracePeriodSeconds: &grace, Priority: &p.Priority, RestartPolicy: corev1.RestartPolicyNever,
+			NodeName: fakekubelet.NodeName, HostNetwork: true, TerminationGracePeriodSeconds: &grace, Priority: &p.Priority, RestartPolicy: corev1.RestartPolicyAlways,
 			Tolerations: []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
 			Volumes:     []corev1.Volume{hostPath("lab-program", program), hostPath("lab-notes", notes)},
 		},

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -37,6 +38,8 @@ const (
 	lookEvery = 500 * time.Millisecond
 	// showEvery is how often progress is shown.
 	showEvery = 5 * time.Second
+	// openDeletedLimit limits the wait for cleave's figures of deleted open files after the scenario.
+	openDeletedLimit = 30 * time.Second
 )
 
 // run is one scenario being played.
@@ -117,7 +120,23 @@ func (r *run) perform(ctx context.Context) error {
 	if err := group.Wait(); err != nil {
 		return err
 	}
+	r.awaitOpenDeleted(ctx)
 	return ctx.Err()
+}
+
+// awaitOpenDeleted waits until cleave reports the expected deleted open files. It searches for them
+// only every 10 s, so its last search within the scenario may have come before the last write.
+func (r *run) awaitOpenDeleted(ctx context.Context) {
+	if r.Lab == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, openDeletedLimit)
+	defer cancel()
+	for name, bytes := range r.Lab.OpenDeletedAtLeast {
+		for r.openDeleted[name] < bytes && rest(ctx, lookEvery) {
+			r.openDeleted[name] = max(r.openDeleted[name], r.deleted(ctx)[name])
+		}
+	}
 }
 
 // until waits for a time after the beginning; false if the scenario ends before.
@@ -144,6 +163,9 @@ func (r *run) pod(ctx context.Context, p *scenario.Pod) error {
 	spec, err := podOf(p, r.node.Cleave.Binary(), r.notes())
 	if err != nil {
 		return err
+	}
+	if r.node.Kubelet != nil {
+		spec.Spec.RestartPolicy = corev1.RestartPolicyNever // the fake kubelet restarts containers only as the scenario says
 	}
 	for {
 		made, err := r.node.API.Create(ctx, spec)
@@ -173,6 +195,7 @@ func (r *run) pod(ctx context.Context, p *scenario.Pod) error {
 			evicted := false
 			if err == nil && !gone {
 				_, evicted = evictedByKubelet(now)
+				evicted = evicted || now.Status.Phase == corev1.PodFailed && now.Status.Reason == "Evicted"
 			}
 			if evicted {
 				// A controller's new pod has another name, and the old one stays; here both have

@@ -35,11 +35,14 @@ func (k *Loop) evict(ctx context.Context, r *record.Record, e engine.Eviction, r
 	if k.observes() || k.parts.Evictor == nil || len(k.leaving) > 0 && !together(r.Decision, k.leaving, e.UID) {
 		return false
 	}
+	hard := r.Decision.Outcome == engine.OverLimit || r.Decision.Threshold.Hard()
+	if hard && k.softFailed { // what keeps a pod from a soft eviction does not keep it from a hard one
+		k.softFailed, k.failures, k.notBefore = false, 0, time.Time{}
+	}
 	if _, ok := k.leaving[e.UID]; ok || time.Now().Before(k.notBefore) {
 		return false
 	}
 	done := record.Evicted{UID: e.UID, At: time.Now()}
-	hard := r.Decision.Outcome == engine.OverLimit || r.Decision.Threshold.Hard()
 	d := departure{Leaving: Leaving{Eviction: e, Hard: hard, Told: done.At, Signal: r.Decision.Threshold.Signal, AvailableBytes: e.Available}}
 	d.HadBytes = r.Decision.UsageOf(e.UID)
 	done.ExpectedBytes = d.expectedBytes()
@@ -125,7 +128,7 @@ func (k *Loop) left(d departure) {
 	if d.err != nil {
 		k.state.Gone = slices.DeleteFunc(slices.Clone(k.state.Gone), func(g engine.Departure) bool { return g.UID == uid })
 	}
-	if d.err != nil && !byItself {
+	if k.softFailed = d.err != nil && !byItself && !d.Hard; d.err != nil && !byItself {
 		pause := firstPause << min(k.failures, 6)
 		k.failures++
 		k.notBefore = time.Now().Add(min(pause, lastPause))

@@ -208,8 +208,10 @@ type Loop struct {
 	said  string
 	about engine.Signal
 	// failures counts the evictions that failed in a row; no other begins until notBefore.
-	failures  int
-	notBefore time.Time
+	// softFailed says that the last one was for a soft threshold.
+	softFailed bool
+	failures   int
+	notBefore  time.Time
 	// fruitless is when each collector last found nothing, by its name.
 	fruitless map[string]time.Time
 	// config is the configuration of the last pass, trend what the last glances have seen.

@@ -1,0 +1,73 @@
+package kube
+
+import (
+	"strconv"
+	"strings"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// Controller is an object in a pod's namespace that controls the pod, directly or through another.
+type Controller struct {
+	APIVersion, Kind, Name string
+	// UID is empty for a Deployment or CronJob: a node may not read them, and knows only their names.
+	UID string
+}
+
+// ReplacedForFree says whether the pod's controller replaces it under another name, without counting
+// a failure. That is unknown for custom controllers.
+func (p *Pod) ReplacedForFree() bool {
+	if len(p.Controllers) == 0 {
+		return false
+	}
+	c := p.Controllers[0]
+	return c.APIVersion == "apps/v1" && c.Kind == "ReplicaSet" || c.APIVersion == "v1" && c.Kind == "ReplicationController"
+}
+
+// controller is the reference to the controller that would recreate the pod, nil if there is none.
+// A node as owner, as for mirror pods, would not.
+func (m *wireMeta) controller() *metav1.OwnerReference {
+	for i := range m.OwnerReferences {
+		if o := &m.OwnerReferences[i]; o.Controller != nil && *o.Controller && o.Kind != "Node" {
+			return o
+		}
+	}
+	return nil
+}
+
+// owner is for [Pod.Owner].
+func (m *wireMeta) owner() string {
+	if o := m.controller(); o != nil {
+		return o.Kind + " " + m.Namespace + "/" + o.Name
+	}
+	return ""
+}
+
+// controllers is for [Pod.Controllers]. A Deployment names its ReplicaSets after itself and the hash
+// of the pod template, a CronJob its Jobs after itself and the scheduled time.
+func (m *wireMeta) controllers() []Controller {
+	o := m.controller()
+	if o == nil {
+		return nil
+	}
+	out := []Controller{{APIVersion: o.APIVersion, Kind: o.Kind, Name: o.Name, UID: string(o.UID)}}
+	i := strings.LastIndexByte(o.Name, '-')
+	if i <= 0 {
+		return out
+	}
+	switch name, suffix := o.Name[:i], o.Name[i+1:]; {
+	case o.APIVersion == "apps/v1" && o.Kind == "ReplicaSet" && suffix == m.Labels.TemplateHash:
+		out = append(out, Controller{APIVersion: o.APIVersion, Kind: "Deployment", Name: name})
+	case o.APIVersion == "batch/v1" && o.Kind == "Job" && isSchedule(suffix, m.CreationTimestamp):
+		out = append(out, Controller{APIVersion: o.APIVersion, Kind: "CronJob", Name: name})
+	}
+	return out
+}
+
+// isSchedule says whether a text is a time in minutes since 1970, within a month of a pod's creation.
+func isSchedule(text string, created time.Time) bool {
+	const month = 31 * 24 * time.Hour
+	minutes, err := strconv.ParseInt(text, 10, 32)
+	return err == nil && created.Sub(time.Unix(60*minutes, 0)).Abs() < month
+}

@@ -1,0 +1,71 @@
+package kube
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+func decodePod(t *testing.T, meta, spec string) *Pod {
+	t.Helper()
+	var w wirePod
+	text := fmt.Sprintf(`{"metadata":{"name":"p","namespace":"n","uid":"u","creationTimestamp":"2026-03-01T12:00:03Z"%s},"spec":{%s}}`, meta, spec)
+	if err := json.Unmarshal([]byte(text), &w); err != nil {
+		t.Fatal(err)
+	}
+	p, err := w.pod(SourceAPIServer)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+func TestControllers(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name, version, kind, owner, hash string
+		want                             string
+		free                             bool
+	}{
+		{"of a Deployment", "apps/v1", "ReplicaSet", "my-web-5d4f", "5d4f", "ReplicaSet my-web-5d4f, Deployment my-web", true},
+		{"of a ReplicaSet alone", "apps/v1", "ReplicaSet", "my-web", "", "ReplicaSet my-web", true},
+		{"of another group's ReplicaSet", "example.org/v1", "ReplicaSet", "web-5d4f", "5d4f", "ReplicaSet web-5d4f", false},
+		{"of a ReplicationController", "v1", "ReplicationController", "web", "", "ReplicationController web", true},
+		{"of a CronJob", "batch/v1", "Job", "backup-29539440", "", "Job backup-29539440, CronJob backup", false},
+		{"of a Job that is named by a date", "batch/v1", "Job", "backup-20260301", "", "Job backup-20260301", false},
+		{"of a StatefulSet", "apps/v1", "StatefulSet", "db", "", "StatefulSet db", false},
+		{"a mirror pod", "v1", "Node", "node-1", "", "", false},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			p := decodePod(t, fmt.Sprintf(`,"labels":{"pod-template-hash":%q},"ownerReferences":[{"apiVersion":%q,"kind":%q,"name":%q,"uid":"o","controller":true}]`, tc.hash, tc.version, tc.kind, tc.owner), "")
+			var names []string
+			for _, c := range p.Controllers {
+				names = append(names, c.Kind+" "+c.Name)
+			}
+			if got := strings.Join(names, ", "); got != tc.want || p.ReplacedForFree() != tc.free {
+				t.Errorf("%q, replaced for free: %t; want %q, %t", got, p.ReplacedForFree(), tc.want, tc.free)
+			}
+		})
+	}
+}
+
+// A pod counts as Never only if it fails when its containers are killed.
+func TestRestartPolicy(t *testing.T) {
+	t.Parallel()
+	for spec, want := range map[string]corev1.RestartPolicy{
+		`"restartPolicy":"Always","containers":[{}]`:                                                 corev1.RestartPolicyAlways,
+		`"restartPolicy":"Never","containers":[{}]`:                                                  corev1.RestartPolicyNever,
+		`"restartPolicy":"Never","containers":[{}],"initContainers":[{"restartPolicy":"Always"}]`:    corev1.RestartPolicyNever,
+		`"restartPolicy":"Never","containers":[{}],"initContainers":[{"restartPolicy":"OnFailure"}]`: corev1.RestartPolicyOnFailure,
+		`"restartPolicy":"Never","containers":[{"restartPolicy":"Always"}]`:                          corev1.RestartPolicyOnFailure,
+		`"restartPolicy":"Never","containers":[{"restartPolicy":"Never","restartPolicyRules":[{}]}]`: corev1.RestartPolicyOnFailure,
+	} {
+		if got := decodePod(t, "", spec).RestartPolicy; got != want {
+			t.Errorf("%s: %q, want %q", spec, got, want)
+		}
+	}
+}

@@ -1,0 +1,103 @@
+package evict
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/cleave-cri/cleave/kube"
+)
+
+// fakeRuntime has the containers of a fakeAPI's pod, and notes its calls among that server's.
+type fakeRuntime struct {
+	api *fakeAPI
+	// survives keeps the pod from failing, as while its main container has not started.
+	survives bool
+	err      error
+}
+
+func (r fakeRuntime) Kill(context.Context, string) error {
+	if n := len(r.api.calls); n == 0 || r.api.calls[n-1] != "kill" {
+		r.api.calls = append(r.api.calls, "kill")
+	}
+	if r.err == nil && !r.survives && r.api.pod.Marked {
+		r.api.pod.Phase = "Failed"
+	}
+	return r.err
+}
+
+func (r fakeRuntime) Remove(context.Context, string) error {
+	r.api.calls = append(r.api.calls, "remove")
+	return nil
+}
+
+func restarts(policy corev1.RestartPolicy) func(*kube.Pod) {
+	return func(p *kube.Pod) { p.RestartPolicy = policy }
+}
+
+// TestPodsThatCanComplete: such a pod never gets SIGTERM from an eviction, and stays where it can. No
+// container is killed before its budget was asked.
+func TestPodsThatCanComplete(t *testing.T) {
+	t.Parallel()
+	never, onFailure := pod(restarts(corev1.RestartPolicyNever)), pod(restarts(corev1.RestartPolicyOnFailure))
+	for _, tc := range []struct {
+		name    string
+		order   Order
+		api     fakeAPI
+		runtime fakeRuntime
+		want    error
+		way     Way
+		calls   string
+	}{
+		{name: "Never", order: Order{Pod: never, Hard: true}, way: ByKill, calls: "may mark kill remove"},
+		{name: "OnFailure", order: Order{Pod: onFailure, Hard: true}, way: ByEviction, calls: "may kill evict"},
+		{name: "Always", order: Order{Pod: pod(restarts(corev1.RestartPolicyAlways)), Hard: true}, way: ByEviction, calls: "evict"},
+		{name: "soft, without a grace period", order: Order{Pod: never}, way: ByKill, calls: "may mark kill remove"},
+		{name: "soft, with a grace period", order: Order{Pod: never, MaxGraceSeconds: 30}, want: ErrGrace},
+		{name: "soft, a budget refuses", order: Order{Pod: never}, api: fakeAPI{evictions: []error{errRefused}}, want: ErrBudget, calls: "may"},
+		{name: "hard, a budget refuses", order: Order{Pod: never, Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, way: ByKill, calls: "may may may mark kill remove"},
+		{name: "OnFailure, a budget refuses", order: Order{Pod: onFailure, Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, way: ByDeletion, calls: "may may may kill mark delete"},
+		{name: "without the right to mark", order: Order{Pod: never, Hard: true}, api: fakeAPI{mark: errNoRight}, way: ByEviction, calls: "may mark kill evict"},
+		{name: "the answer to the mark is lost", order: Order{Pod: never, Hard: true}, api: fakeAPI{mark: errLost}, way: ByKill, calls: "may mark kill remove"},
+		{name: "the API server is away", order: Order{Pod: never, Hard: true}, api: fakeAPI{get: errDown}, want: ErrUnreachable},
+		{name: "it does not fail", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{survives: true}, way: ByDeletion, calls: "may mark kill delete"},
+		{name: "the runtime is away", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{err: errDown}, want: ErrStays, way: ByKill, calls: "may mark kill"},
+		{name: "OnFailure, the runtime is away", order: Order{Pod: onFailure, Hard: true}, runtime: fakeRuntime{err: errDown}, want: errDown, calls: "may kill"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				api, runtime, now, told := tc.api, tc.runtime, tc.order.Pod, 0
+				api.pod, runtime.api = &now, &api
+				out, err := New(&api, Options{Runtime: runtime, Accepted: func() { told++ }}).Evict(t.Context(), tc.order)
+				if calls := strings.Join(api.calls, " "); !errors.Is(err, tc.want) || out.Way != tc.way || calls != tc.calls {
+					t.Errorf("by %q after %q, %v; want by %q after %q, %v", out.Way, calls, err, tc.way, tc.calls, tc.want)
+				}
+				if told > 1 || (told == 1) != (tc.way != "") {
+					t.Errorf("the eviction was reported %d times", told)
+				}
+			})
+		})
+	}
+}
+
+// A process that ended after it had marked a pod leaves the rest to the next one, which kills no
+// other pod.
+func TestAwaitFinishesAMarkedPod(t *testing.T) {
+	t.Parallel()
+	for marked, want := range map[bool]string{true: "kill remove", false: ""} {
+		synctest.Test(t, func(t *testing.T) {
+			now := pod(restarts(corev1.RestartPolicyNever))
+			now.Marked = marked
+			api := &fakeAPI{pod: &now}
+			_, err := New(api, Options{Runtime: fakeRuntime{api: api}}).Await(t.Context(), Order{Pod: pod(), Hard: true})
+			if calls := strings.Join(api.calls, " "); calls != want || errors.Is(err, ErrNotTold) == marked || marked && err != nil {
+				t.Errorf("marked %t: %q, %v", marked, calls, err)
+			}
+		})
+	}
+}
