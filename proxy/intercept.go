@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -92,8 +93,13 @@ type halfError struct {
 
 const (
 	// InterceptLimit is how long an answer is delayed for an AnswerFunc, including the wait
-	// for a slot. It guards against bugs: a correct one takes microseconds.
-	InterceptLimit = 50 * time.Millisecond
+	// for a slot. It guards against bugs. A correct one takes microseconds, but on a busy node it
+	// waits far longer for a core, and the runtime's own answer may be wrong.
+	InterceptLimit = time.Second
+
+	// hangingLimit takes the place of InterceptLimit while an AnswerFunc that exceeded its limit
+	// has not returned, so that one that hangs does not delay every call that long.
+	hangingLimit = 50 * time.Millisecond
 
 	// GateLimit is how long a GateFunc or a HoldFunc may delay a call.
 	GateLimit = 5 * time.Second
@@ -127,6 +133,8 @@ type guard struct {
 	counters *counters
 	log      *zap.Logger
 	slots    chan struct{}
+	// hanging counts the AnswerFuncs that have exceeded their limit and not returned.
+	hanging atomic.Int32
 }
 
 func newGuard(cfg Config, c *counters, log *zap.Logger) *guard {
@@ -241,7 +249,11 @@ func (g *guard) count(method, reason string, err error) {
 
 // run returns the answer of fn, or the reason why there is none.
 func (g *guard) run(ctx context.Context, fn AnswerFunc, answer []byte) (_ []byte, reason string, _ error) {
-	limit := time.NewTimer(InterceptLimit)
+	within := InterceptLimit
+	if g.hanging.Load() > 0 {
+		within = hangingLimit
+	}
+	limit := time.NewTimer(within)
 	defer limit.Stop()
 	select {
 	case g.slots <- struct{}{}:
@@ -279,7 +291,9 @@ func (g *guard) run(ctx context.Context, fn AnswerFunc, answer []byte) (_ []byte
 			return half.answer, reasonError, r.err
 		}
 	case <-limit.C:
-		return nil, reasonSlow, fmt.Errorf("no result within %s", InterceptLimit)
+		g.hanging.Add(1)
+		go func() { <-done; g.hanging.Add(-1) }() // ends with fn
+		return nil, reasonSlow, fmt.Errorf("no result within %s", within)
 	}
 }
 
