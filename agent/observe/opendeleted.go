@@ -53,6 +53,9 @@ type openFiles struct {
 	gaps map[index.FS]int64
 	// moved is since when a gap differs from then.
 	moved time.Time
+	// grew says that the last search found much more than the one before: the files may have grown
+	// since, by less than openGap.
+	grew bool
 }
 
 func newOpenFiles(processes func(string) []int, where func(string) (fsstats.Filesystem, error)) *openFiles {
@@ -98,7 +101,7 @@ func (b *openFiles) due(now time.Time, gaps map[index.FS]int64) bool {
 	if now.Sub(b.searched) < openEvery {
 		return false
 	}
-	return moved && now.Sub(b.moved) >= openSettle || len(b.held()) > 0 && now.Sub(b.searched) >= openMaxAge
+	return b.grew || moved && now.Sub(b.moved) >= openSettle || len(b.held()) > 0 && now.Sub(b.searched) >= openMaxAge
 }
 
 // search looks through the processes of containers. The report leaves out files that
@@ -126,11 +129,23 @@ func (b *openFiles) search(ctx context.Context, containers []string, counted fun
 	b.searched, b.moved = time.Now(), time.Time{}
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.grew = bytesIn(&report)-bytesIn(b.report) >= openGap
 	b.report = &report
 	if err == nil && !report.Partial {
 		b.counted.Store(true)
 	}
 	return report, err
+}
+
+// bytesIn is the sum of a report, which may be nil.
+func bytesIn(report *orphan.Report) (bytes int64) {
+	if report == nil {
+		return 0
+	}
+	for _, sum := range report.Sums {
+		bytes += sum.Bytes
+	}
+	return bytes
 }
 
 // leaveOut subtracts from a report's sums the files in writable layers that are

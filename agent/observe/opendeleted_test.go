@@ -1,7 +1,10 @@
 package observe
 
 import (
+	"crypto/rand"
 	"maps"
+	"os"
+	"os/exec"
 	"testing"
 	"time"
 
@@ -65,6 +68,44 @@ func TestWhenOpenFilesAreLookedAt(t *testing.T) {
 		b.moved = b.searched
 		if got := b.due(b.searched.Add(time.Duration(second)*time.Second), map[index.FS]int64{"fs": 1 << 40}); got != want {
 			t.Errorf("%d s after the last search: %v, want %v", second, got, want)
+		}
+	}
+}
+
+// TestAFileThatWasStillGrowingIsLookedAtAgain: a search comes just before the last write to a deleted
+// file. The rest is too small to be a sign, and would stay without an owner for minutes.
+func TestAFileThatWasStillGrowingIsLookedAtAgain(t *testing.T) {
+	t.Parallel()
+	file, err := os.CreateTemp(t.TempDir(), "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close() //nolint:errcheck // it is deleted
+	if err := os.Remove(file.Name()); err != nil {
+		t.Fatal(err)
+	}
+	// Another process holds it, since other tests open files in this one.
+	holder := exec.CommandContext(t.Context(), "sleep", "1000")
+	holder.Stdout = file
+	if err := holder.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = holder.Wait() }) //nolint:errcheck // it is killed
+	b := newOpenFiles(func(string) []int { return []int{holder.Process.Pid} }, fsstats.NewProber().FilesystemOf)
+	for _, step := range []struct {
+		mebibytes int
+		again     bool
+	}{{40, true}, {5, false}} {
+		random := make([]byte, step.mebibytes<<20) // a filesystem may compress zeros
+		rand.Read(random)
+		if _, err := file.Write(random); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := b.search(t.Context(), []string{"c"}, func(orphan.Place) bool { return false }); err != nil {
+			t.Fatal(err)
+		}
+		if got := b.due(b.searched.Add(openEvery), nil); got != step.again {
+			t.Errorf("after a search that found %d MiB more, another is due: %v, want %v", step.mebibytes, got, step.again)
 		}
 	}
 }
