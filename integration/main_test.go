@@ -30,13 +30,13 @@ func TestMain(m *testing.M) {
 	os.Exit(program.Run(m, cleave, faultyCleave))
 }
 
-// cleave is the program under test, with the race detector; faultyCleave has fault points, too.
+// cleave is the program under test; faultyCleave has fault points, too.
 var (
 	cleave = program.New(func(ctx context.Context, dir string) (string, error) {
-		return node.BuildCleave(ctx, dir, true)
+		return node.BuildCleave(ctx, dir, program.Race)
 	})
 	faultyCleave = program.New(func(ctx context.Context, dir string) (string, error) {
-		return node.BuildCleave(ctx, dir, true, "faultpoints")
+		return node.BuildCleave(ctx, dir, program.Race, "faultpoints")
 	})
 )
 

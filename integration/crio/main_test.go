@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cleave-cri/cleave/integration/program"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/namespaces"
@@ -47,8 +48,8 @@ func run(m *testing.M) int {
 		if os.Getenv(matrixEnv) != "" {
 			tags = []string{"unproved"} // see config/kubelet
 		}
-		// With the race detector it takes several times as long.
-		binary, err := node.BuildCleave(ctx, dir, os.Getenv(evictBenchEnv) == "", tags...)
+		// The race detector would falsify a benchmark.
+		binary, err := node.BuildCleave(ctx, dir, program.Race && os.Getenv(evictBenchEnv) == "", tags...)
 		if err != nil {
 			return err
 		}

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cleave-cri/cleave/integration/program"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
@@ -197,7 +198,7 @@ func after(t *testing.T, text, mark string) string {
 func buildCleave(t *testing.T) string {
 	t.Helper()
 	need.Root(t)
-	binary, err := node.BuildCleave(t.Context(), t.TempDir(), true)
+	binary, err := node.BuildCleave(t.Context(), t.TempDir(), program.Race)
 	if err != nil {
 		t.Fatal(err)
 	}

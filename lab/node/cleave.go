@@ -61,11 +61,13 @@ func Watched(stateDir string, since time.Time) error {
 // tags are build tags.
 func BuildCleave(ctx context.Context, dir string, race bool, tags ...string) (string, error) {
 	binary := filepath.Join(dir, strings.Join(append([]string{"cleave"}, tags...), "-"))
-	args := []string{"build", "-o", binary, "-tags", strings.Join(tags, ",")}
+	// Without tables for debuggers it links in half the time.
+	args, cgo := []string{"build", "-o", binary, "-ldflags", "-w", "-tags", strings.Join(tags, ",")}, "0"
 	if race {
-		args = append(args, "-race")
+		args, cgo = append(args, "-race"), "1"
 	}
 	cmd := exec.CommandContext(ctx, "go", append(args, "github.com/cleave-cri/cleave/cmd/cleave")...)
+	cmd.Env = append(os.Environ(), "CGO_ENABLED="+cgo)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build cleave: %w\n%s", err, out)
 	}
