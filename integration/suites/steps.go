@@ -107,7 +107,7 @@ func (g goTest) run(ctx context.Context, j *job) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	j.tests.add(tests)
-	if err == nil && readErr == nil && tests.passed+tests.skipped == 0 {
+	if err == nil && readErr == nil && !tests.matched {
 		return fmt.Errorf("no test matches %s", process{args: j.words(g.flags)})
 	}
 	return errors.Join(err, readErr)

@@ -31,6 +31,8 @@ type outcome struct {
 type tally struct {
 	passed, failed, skipped int
 	failures                []failure
+	// matched says that -run chose something in at least one package.
+	matched bool
 }
 
 // A failure is a top-level test that failed, or a package that failed outside of its tests.
@@ -69,13 +71,18 @@ func readEvents(file string) (tally, error) {
 	if err != nil {
 		return t, fmt.Errorf("read the results: %w", err)
 	}
+	unmatched := map[string]bool{}
 	for line := range bytes.Lines(content) {
-		var e struct{ Action, Package, Test string }
+		var e struct{ Action, Package, Test, Output string }
 		if json.Unmarshal(line, &e) != nil {
 			continue // a test that crashes leaves other text
 		}
 		switch {
-		case e.Action == "pass" && e.Test != "":
+		case e.Test == "" && strings.HasSuffix(e.Output, "[no tests to run]\n"):
+			unmatched[e.Package] = true
+		case e.Action == "pass" && e.Test == "":
+			t.matched = t.matched || !unmatched[e.Package]
+		case e.Action == "pass":
 			t.passed++
 		case e.Action == "skip" && e.Test != "":
 			t.skipped++
