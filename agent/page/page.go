@@ -49,8 +49,9 @@ func WithoutRules(text string) string { return citation.ReplaceAllString(text, "
 type Writer struct {
 	w   io.Writer
 	err error
-	// rest are the first bytes of a character whose other bytes have not been written yet.
-	rest []byte
+	// rest are the first bytes of a character whose other bytes have not been written yet. It is
+	// a string so that Writers stay comparable.
+	rest string
 }
 
 // NewWriter returns a Writer to w.
@@ -61,7 +62,7 @@ func (w *Writer) Write(b []byte) (int, error) {
 	if w.err != nil {
 		return 0, w.err
 	}
-	text := string(append(w.rest, b...))
+	text := w.rest + string(b)
 	whole := len(text)
 	for i := len(text) - 1; i >= max(0, len(text)-utf8.UTFMax); i-- {
 		if utf8.RuneStart(text[i]) {
@@ -71,7 +72,7 @@ func (w *Writer) Write(b []byte) (int, error) {
 			break
 		}
 	}
-	w.rest = []byte(text[whole:])
+	w.rest = strings.Clone(text[whole:])
 	_, w.err = io.WriteString(w.w, Text(text[:whole]))
 	if w.err != nil {
 		return 0, w.err

@@ -145,3 +145,6 @@ func TestWithoutRules(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+// Programs that import this package may compare Writers.
+var _ map[Writer]bool

@@ -96,6 +96,10 @@ func quickTests() []row {
 func suites() []row {
 	runs := variable{"RUNS", "10", "how often each case runs"}
 	return []row{{
+		name: "test-api", about: "The Go packages that others may import, compared with each release by apidiff",
+		takes: "1 min", needs: "git history",
+		steps: []step{goTest{name: "api", env: "CLEAVE_APIDIFF=1", packages: "./released", flags: "-timeout 30m -count=1 -run ^TestAPIDiff$", noRace: true}},
+	}, {
 		name: "test-critest", about: "All critest specs, direct and through cleave, compared",
 		takes: "5 min", root: true, peers: containerd("critest"),
 		steps: []step{goTest{name: "critest", env: "CLEAVE_CRITEST=full", packages: "./integration", flags: "-timeout 60m -count=1 -run ^TestCritest"}},

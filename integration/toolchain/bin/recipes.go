@@ -184,6 +184,12 @@ func recipes() []group {
 			},
 		},
 		{
+			name:     "apidiff",
+			module:   "golang.org/x/exp",
+			binaries: []binary{{name: "apidiff", pkg: "golang.org/x/exp/cmd/apidiff", cold: 15 * time.Second}},
+			other:    true,
+		},
+		{
 			name:   "gotestsum",
 			module: "gotest.tools/gotestsum",
 			binaries: []binary{

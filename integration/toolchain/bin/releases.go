@@ -23,6 +23,7 @@ import (
 func Releases() []string {
 	return []string{
 		"af5211d",
+		"2ed99e8",
 	}
 }
 
@@ -30,13 +31,27 @@ func Releases() []string {
 // or no clone.
 var ErrNoHistory = errors.New("the checkout has no history")
 
+// Sources unpacks the files of a release into a folder that exists.
+func Sources(ctx context.Context, commit, dir string) error {
+	root, err := checkout()
+	if err != nil {
+		return err
+	}
+	if out, err := exec.CommandContext(ctx, "git", "-C", root, "cat-file", "-e", commit+"^{commit}").CombinedOutput(); err != nil {
+		return fmt.Errorf("find release %s: %w: git says %w: %s", commit, ErrNoHistory, err, bytes.TrimSpace(out))
+	}
+	archive := filepath.Join(dir, "sources.tar")
+	for _, command := range [][]string{{"git", "-C", root, "archive", "-o", archive, commit}, {"tar", "-xf", archive, "-C", dir}} {
+		if out, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil {
+			return fmt.Errorf("take release %s from the history: %w: %s", commit, err, bytes.TrimSpace(out))
+		}
+	}
+	return nil
+}
+
 // Release returns the program of a release, built from its own sources. Like the other binaries it
 // is built once, outside of the checkout.
 func Release(ctx context.Context, progress io.Writer, commit string) (_ string, err error) {
-	root, err := checkout()
-	if err != nil {
-		return "", err
-	}
 	cache, err := cachedir.For("toolchain")
 	if err != nil {
 		return "", err
@@ -46,9 +61,6 @@ func Release(ctx context.Context, progress io.Writer, commit string) (_ string, 
 	program := filepath.Join(dir, "cleave")
 	if len(missing(dir, wanted)) == 0 {
 		return program, nil
-	}
-	if out, err := exec.CommandContext(ctx, "git", "-C", root, "cat-file", "-e", commit+"^{commit}").CombinedOutput(); err != nil {
-		return "", fmt.Errorf("find release %s: %w: git says %w: %s", commit, ErrNoHistory, err, bytes.TrimSpace(out))
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", fmt.Errorf("make the cache folder for release %s: %w", commit, err)
@@ -68,11 +80,8 @@ func Release(ctx context.Context, progress io.Writer, commit string) (_ string, 
 		return "", fmt.Errorf("make a folder to build release %s in: %w", commit, err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(sources)) }() //nolint:forbidigo // a folder made above, with our own sources in it
-	archive := filepath.Join(sources, "sources.tar")
-	for _, command := range [][]string{{"git", "-C", root, "archive", "-o", archive, commit}, {"tar", "-xf", archive, "-C", sources}} {
-		if out, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil { //nolint:gosec // see above
-			return "", fmt.Errorf("take release %s from the history: %w: %s", commit, err, bytes.TrimSpace(out))
-		}
+	if err := Sources(ctx, commit, sources); err != nil {
+		return "", err
 	}
 	say := announce(progress, group{}, commit, []binary{{name: "cleave", cold: time.Minute}})
 	// In a folder of its own, so that a half-written file is never mistaken for the program.
