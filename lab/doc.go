@@ -27,6 +27,7 @@
 //   - fakekubelet: replaces the kubelet and its API server
 //   - controlplane: etcd, a real API server and a real kubelet; kube: the same with typed clients,
 //     for tests
+//   - kubeadm: a cluster that kubeadm makes of machines, with scheduler and controllers
 //   - podapi: a client for pods, for the fake and the real API server
 //   - pod: host-network pods through any CRI endpoint, without Kubernetes
 //

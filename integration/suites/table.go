@@ -10,7 +10,7 @@ type row struct {
 	takes string // on two cores, once the peers are built
 
 	root     bool     // it needs root; missing packages of the distribution are installed first
-	distro   string   // another set of such packages: "guest" or "browser"
+	distro   string   // another set of such packages: "guest", "nspawn" or "browser"
 	needs    string   // what else the machine must have
 	peers    []string // what the toolchain builds first
 	build    bool     // bin/cleave is built first
@@ -210,6 +210,21 @@ func suites() []row {
 		},
 		prepare: function(guestPackages),
 		steps:   []step{goTest{name: "systemd-vm", env: "CLEAVE_GUEST=1 CLEAVE_GUEST_PARTS=${PARTS} CLEAVE_GUEST_PACKAGES=${CURDIR}/dist/guest", packages: "./integration/guest", flags: "-timeout 120m -count=1 -run ^Test(${COURSES})$/${LAYOUTS}"}},
+	}, {
+		name: "test-cluster", about: "Workloads fill disks in a cluster by kubeadm, with cleave and without: nobody else fares worse",
+		takes: "25 min", root: true, distro: "nspawn", needs: "12 GiB", peers: containerd("etcd"),
+		vars: []variable{
+			{"RUNS", "3", "how often each case runs"},
+			{"VERSIONS", "1.34|1.38", "a pattern for the versions of Kubernetes"},
+			{"CASES", ".*", "a pattern for the cases, such as 'job.*'"},
+		},
+		steps: []step{
+			goTest{name: "nspawn", env: "CGO_ENABLED=0 CLEAVE_TEST_NSPAWN=1", packages: "./lab/nspawn", flags: "-count=1", noRace: true},
+			goTest{
+				name: "cluster", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=${RUNS}", packages: "./integration/cluster", noRace: true,
+				flags: "-timeout 3h -count=1 -artifacts -outputdir ${RESULTS} -run ^TestCluster$/^(${VERSIONS})$/^(${CASES})$",
+			},
+		},
 	}, {
 		name: "test-fleet", about: "The Helm chart and kubectl cleave on a cluster of guests, an offline install, arm64",
 		takes: "25 min", root: true, distro: "guest", needs: "helm", peers: kubernetes("kube-controller-manager", "kube-scheduler"),

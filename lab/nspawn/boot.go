@@ -123,9 +123,25 @@ func (m *Machine) newCgroups(ctx context.Context) ([]string, error) {
 				return nil, fmt.Errorf("give the machine's cgroup its controllers: %w", err)
 			}
 		}
+		if err := weigh(filepath.Dir(dir)); err != nil {
+			return nil, fmt.Errorf("give the machines their share of the processors: %w", err)
+		}
 		dirs = append(dirs, dir)
 	}
 	return dirs, nil
+}
+
+// weigh makes each machine in a run's cgroup count as one process of a busy host, where otherwise
+// all of them together would. Other hierarchies than that of the processors stay as they are.
+func weigh(dir string) error {
+	machines, err := filepath.Glob(filepath.Join(dir, machinePrefix+"*"))
+	for file, each := range map[string]int{"cpu.shares": 1024, "cpu.weight": 100} {
+		if _, absent := os.Stat(filepath.Join(dir, file)); absent == nil {
+			weight := each * min(len(machines), 100) // the most that cpu.weight takes
+			err = errors.Join(err, os.WriteFile(filepath.Join(dir, file), []byte(strconv.Itoa(weight)), 0o644))
+		}
+	}
+	return err
 }
 
 // delegate passes the controllers of a cgroup of version 2 on to its children.

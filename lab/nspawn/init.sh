@@ -8,12 +8,9 @@ done
 mount --make-rshared /
 
 # A kubelet writes these unless they have its values, and they would be the host's.
-mkdir /run/sysctl
-for setting in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1 \
-	kernel/keys/root_maxkeys=1000000 kernel/keys/root_maxbytes=25000000; do
-	name=${setting%=*}
-	echo "${setting#*=}" >"/run/sysctl/${name##*/}"
-	mount --bind "/run/sysctl/${name##*/}" "/proc/sys/$name"
+cp -r "${0%/*}/sysctls" /run/sysctls
+for path in $(find /run/sysctls -type f -printf '/%P\n'); do
+	mount --bind "/run/sysctls$path" "$path"
 done
 ln -s null /dev/kmsg
 

@@ -18,7 +18,11 @@ import (
 	"github.com/cleave-cri/cleave/lab/sweep"
 )
 
-const defaultRootBytes = 2 << 30
+const (
+	defaultRootBytes = 2 << 30
+	// machinePrefix begins the name of a machine's folder and cgroup in the run.
+	machinePrefix = "machine-"
+)
 
 // Options of one machine. System and Name are required.
 type Options struct {
@@ -86,7 +90,7 @@ func Boot(ctx context.Context, run *cleanup.Run, o Options) (_ *Machine, err err
 	if o.System.tree == "" || o.Name == "" || o.Name != filepath.Base(o.Name) {
 		return nil, fmt.Errorf("boot machine %q: it needs a System from Root and a host name", o.Name)
 	}
-	m := &Machine{Name: o.Name, Address: "127.0.0.1", run: run, dir: filepath.Join(run.Dir(), "machine-"+o.Name)}
+	m := &Machine{Name: o.Name, Address: "127.0.0.1", run: run, dir: filepath.Join(run.Dir(), machinePrefix+o.Name)}
 	if err := os.Mkdir(m.dir, 0o755); err != nil {
 		return nil, fmt.Errorf("boot machine %s: %w", o.Name, err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/lab/cachedir"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/flock"
+	"github.com/cleave-cri/cleave/lab/namespaces"
 	"github.com/cleave-cri/cleave/lab/rootfs"
 	"github.com/cleave-cri/cleave/lab/sweep"
 )
@@ -45,6 +46,9 @@ func machineFiles(name, address string) rootfs.Files {
 		// Not every host's kernel has nftables.
 		"/etc/alternatives/iptables":  {Link: "/usr/sbin/iptables-legacy"},
 		"/etc/alternatives/ip6tables": {Link: "/usr/sbin/ip6tables-legacy"},
+	}
+	for path, value := range namespaces.KubeletSysctls() {
+		files[filepath.Join(filepath.Dir(initPath), "sysctls", path)] = rootfs.File{Content: value + "\n"}
 	}
 	// Nobody logs in, and the kernel is not the machine's to set up.
 	for _, unit := range []string{

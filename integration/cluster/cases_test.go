@@ -1,0 +1,41 @@
+package cluster_test
+
+// A testCase is a kind of workload that fills a disk.
+type testCase struct {
+	name string
+	// kind is that of the writers, as their owner knows them.
+	kind string
+	// writers are their names, in the order in which their pods fill the disk. A name that comes
+	// twice has two such pods; all later pods are harmless.
+	writers []string
+	// never says that the pods' restartPolicy is Never.
+	never bool
+	// exitsZero says that a writer answers SIGTERM with exit code 0. Others ignore it.
+	exitsZero bool
+	// failurePolicy gives a Job a podFailurePolicy that does not count disruptions.
+	failurePolicy bool
+	// freeNode lets the writer's later pods run on a second node, too.
+	freeNode bool
+}
+
+func cases() []testCase {
+	one := []string{"writer"}
+	return []testCase{
+		{name: "deployment", kind: "Deployment", writers: one},
+		{name: "two-deployments", kind: "Deployment", writers: []string{"first", "second"}},
+		{name: "job", kind: "Job", writers: one, never: true},
+		{name: "job-exit-0", kind: "Job", writers: one, never: true, exitsZero: true},
+		{name: "job-policy", kind: "Job", writers: one, never: true, failurePolicy: true},
+		{name: "job-policy-exit-0", kind: "Job", writers: one, never: true, failurePolicy: true, exitsZero: true},
+		{name: "job-free-node", kind: "Job", writers: one, never: true, freeNode: true},
+		{name: "cronjob", kind: "CronJob", writers: one, never: true},
+		{name: "statefulset-budget", kind: "StatefulSet", writers: one},
+		{name: "daemonset", kind: "DaemonSet", writers: []string{"writer", "writer"}},
+		{name: "pod", kind: "Pod", writers: one},
+		{name: "pod-never", kind: "Pod", writers: one, never: true},
+		{name: "custom-controller", kind: "Step", writers: one, never: true},
+	}
+}
+
+// isJob says whether the writer's pods belong to a Job.
+func (c testCase) isJob() bool { return c.kind == "Job" || c.kind == "CronJob" }

@@ -1,0 +1,144 @@
+package cluster_test
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+// observe notes the outcome, from what the API server and the pods themselves have said.
+func (p *play) observe(ctx context.Context) error {
+	touched, err := p.touchedByCleave(p.writers(), p.bystanders())
+	if err != nil {
+		return err
+	}
+	events, err := p.Client.CoreV1().Events(p.writers()).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return fmt.Errorf("list events: %w", err)
+	}
+	p.outcome.events = events.Items
+	for _, name := range slices.Compact(slices.Clone(p.testCase.writers)) {
+		p.outcome.writers = append(p.outcome.writers, p.observeWriter(name, touched))
+	}
+	for _, name := range append([]string{"deployment", "pod"}, p.bystanderJobs...) {
+		p.outcome.bystanders = append(p.outcome.bystanders, p.observeBystander(name, touched))
+	}
+	return nil
+}
+
+func (p *play) observeWriter(name string, touched map[types.UID]bool) writerOutcome {
+	started := p.started(name)
+	_, err := os.Stat(p.mark(name + ".done"))
+	w := writerOutcome{name: name, state: p.writerState(name), starts: len(started), done: err == nil}
+	if job := p.history.jobOf(p.writers(), name); job != nil {
+		w.failures = int(job.Status.Failed)
+	}
+	for _, seen := range p.history.podsOf(p.writers(), name) {
+		o := podOutcome{
+			name: seen.Name, uid: seen.UID, state: seen.state(), disrupted: seen.disrupted(),
+			started: slices.Contains(started, string(seen.UID)), filled: slices.Contains(p.evicted, seen.UID),
+			byCleave: touched[seen.UID] && seen.ended() && (seen.state() != "Succeeded" || seen.disrupted()),
+		}
+		if owner := metav1.GetControllerOf(seen); owner != nil {
+			o.ownerKind = owner.Kind
+		}
+		w.pods = append(w.pods, o)
+	}
+	return w
+}
+
+func (p *play) observeBystander(name string, touched map[types.UID]bool) bystanderOutcome {
+	pods := p.history.podsOf(p.bystanders(), name)
+	b := bystanderOutcome{name: name}
+	if len(pods) == 0 {
+		b.harm = "it has no pod"
+		return b
+	}
+	first, job := pods[0], p.history.jobOf(p.bystanders(), name)
+	unharmed := jobState(job) == "Complete"
+	if job == nil {
+		unharmed = first.runs() && first.Status.ContainerStatuses[0].RestartCount == 0
+	} else if unharmed && name != "job-before" {
+		b.took = job.Status.CompletionTime.Sub(job.CreationTimestamp.Time)
+	}
+	if !unharmed {
+		b.harm = strings.TrimSpace(fmt.Sprintf("its pod is %s %s %s", first.state(), first.Status.Reason, first.Status.Message))
+		b.byCleave = slices.ContainsFunc(pods, func(p pod) bool { return touched[p.UID] })
+	}
+	return b
+}
+
+// touchedByCleave returns the pods that cleave has evicted, deleted or changed, by the API server's
+// audit log.
+func (p *play) touchedByCleave(namespaces ...string) (map[types.UID]bool, error) {
+	touched := map[types.UID]bool{}
+	for _, ns := range namespaces {
+		requests, err := p.Requests(ns)
+		if err != nil {
+			return nil, err
+		}
+		pods := p.history.podsIn(ns)
+		for _, r := range requests {
+			if !strings.HasPrefix(r.UserAgent, "cleave") || r.Response.Code/100 != 2 {
+				continue
+			}
+			// The log has no UIDs, and the pods of a StatefulSet have one name.
+			for _, seen := range slices.Backward(pods) {
+				if seen.Name == r.Pod.Name && seen.CreationTimestamp.Time.Before(r.Time) {
+					touched[seen.UID] = true
+					break
+				}
+			}
+		}
+	}
+	return touched, nil
+}
+
+// saveEvidence writes all that is known of the play to the test's artifacts if the test has failed.
+func (p *play) saveEvidence(t *testing.T) {
+	t.Helper()
+	if !t.Failed() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	var text strings.Builder
+	section := func(title, content string, err error) {
+		fmt.Fprintf(&text, "== %s\n%s\n", title, content)
+		if err != nil {
+			fmt.Fprintln(&text, err)
+		}
+	}
+	section("steps", strings.Join(p.steps, "\n"), nil)
+	for _, ns := range []string{p.writers(), p.bystanders()} {
+		events, err := p.ControlPlane.Run(ctx, "kubectl", "get", "events", "--namespace", ns, "--sort-by=.metadata.creationTimestamp", "--output",
+			"custom-columns=TIME:.metadata.creationTimestamp,FROM:.source.component,KIND:.involvedObject.kind,NAME:.involvedObject.name,REASON:.reason,MESSAGE:.message")
+		section("events in "+ns, events, err)
+		requests, err := p.Requests(ns)
+		lines := make([]string, len(requests))
+		for i, r := range requests {
+			lines[i] = fmt.Sprint(r)
+		}
+		section("requests of nodes in "+ns, strings.Join(lines, "\n"), err)
+		for _, seen := range p.history.podsIn(ns) {
+			status, err := json.Marshal(seen.Status)
+			section(fmt.Sprintf("pod %s %s: %s", seen.Name, seen.UID, seen.state()), string(status), err)
+		}
+	}
+	timeline, err := p.node.Shell(ctx, "df -h /; if command -v cleave; then cleave timeline; cleave status; fi")
+	section("the node", timeline, err)
+	journal, err := p.node.Journal(ctx, "cleave*", "kubelet")
+	section("journal", journal, err)
+	file := filepath.Join(t.ArtifactDir(), p.name+".txt")
+	must(t, os.WriteFile(file, []byte(text.String()), 0o644))
+	t.Log("evidence:", file)
+}
