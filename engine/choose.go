@@ -180,7 +180,7 @@ func (c Config) choose(d Decision, s State, in Input, stats podStats, seen Obser
 		d.NoVictim = "HoldFire"
 		return d
 	}
-	if c.mayEndInTime(s, d, stats, in.Now) {
+	if c.mayEndInTime(s, d, may[0], stats, in.Now) {
 		d.NoVictim = "Forecast"
 		return d
 	}
@@ -243,9 +243,10 @@ func outgrown(d Decision, gains map[*Ranked]resource.Quantity, now time.Time) bo
 	return all.Value()/2 < growth
 }
 
-// mayEndInTime says that d's threshold is not met yet, and that what fills the disk is neither a
-// pod nor a writer outside of pods. Mostly it is a pull.
-func (c Config) mayEndInTime(s State, d Decision, stats podStats, now time.Time) bool {
+// mayEndInTime says that d's threshold is not met yet, and that what fills the disk is neither the
+// victim nor a writer outside of pods. It is a pull, or another pod, which must not be able to cost
+// its neighbour a pod by stopping just short of the threshold.
+func (c Config) mayEndInTime(s State, d Decision, victim *Ranked, stats podStats, now time.Time) bool {
 	if !c.own(d.Threshold, *s.Layout) {
 		return false
 	}
@@ -254,14 +255,11 @@ func (c Config) mayEndInTime(s State, d Decision, stats podStats, now time.Time)
 	if h := d.Hold; h != nil && h.Holds && float64(h.NobodysBytes) >= s.Trend.speed(signal)*now.Sub(h.Since).Seconds()/share {
 		return false
 	}
-	least := s.Trend.ahead(signal) / share
-	return !slices.ContainsFunc(d.Ranking, func(r Ranked) bool {
-		if stats[r.UID] == nil {
-			return false
-		}
-		used := diskUsage(r.pod, stats[r.UID], counted(signal, layout), signal.Resource())
-		return used.Value()-leastSampled(s.Growth[growthKey(signal, layout, r.UID)]) >= least
-	})
+	if stats[victim.UID] == nil {
+		return true
+	}
+	used := diskUsage(victim.pod, stats[victim.UID], counted(signal, layout), signal.Resource())
+	return used.Value()-leastSampled(s.Growth[growthKey(signal, layout, victim.UID)]) < s.Trend.ahead(signal)/share
 }
 
 // enough is how many of the pods in may, in their order, make up the present shortage and that of

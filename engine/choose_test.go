@@ -295,6 +295,29 @@ func TestMinimumReclaimEvictsNoPod(t *testing.T) {
 	}
 }
 
+// TestNoNeighbourGoesForAForecast: a pod that ranks last writes until just short of the threshold,
+// where the kubelet evicts no pod. Its idle neighbour ranks first, and stays. The writer itself would
+// be evicted early.
+func TestNoNeighbourGoesForAForecast(t *testing.T) {
+	t.Parallel()
+	const step = gib / 64 // in a second
+	for priority, want := range map[int32]string{1000: "none", -1: "writer"} {
+		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+		n.pods = []Pod{{UID: "neighbour"}, {UID: "writer", Priority: &priority}}
+		got := "none"
+		for i := int64(0); i < 200 && got == "none"; i++ {
+			s := Summary{NodeFS: disk(10*gib + (200-i)*step), Pods: []PodStats{usage("neighbour", 20*gib), usage("writer", i*step)}}
+			in := Input{Now: start.Add(time.Duration(i) * time.Second), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib}}}
+			var d Decision
+			n.State, d = n.Sync(n.State, in)
+			got = victim(d)
+		}
+		if got != want {
+			t.Errorf("with a writer of priority %d, %s is evicted, want %s", priority, got, want)
+		}
+	}
+}
+
 func TestTurnedAway(t *testing.T) {
 	t.Parallel()
 	c := Config{Options: Cleave(), TransitionPeriod: 5 * time.Minute}

@@ -118,7 +118,7 @@ func (k *Loop) left(d departure) {
 	delete(k.leaving, uid)
 	clear(k.empty)
 	if errors.Is(d.err, ErrNotTold) { // an earlier loop ended before it had evicted it
-		k.state.Gone = slices.DeleteFunc(slices.Clone(k.state.Gone), func(g engine.Departure) bool { return g.UID == uid })
+		k.state.Gone = withoutLast(k.state.Gone, uid)
 		return
 	}
 	if k.parts.Record != nil {
@@ -126,7 +126,7 @@ func (k *Loop) left(d departure) {
 	}
 	byItself := errors.Is(d.err, ErrGone)
 	if d.err != nil {
-		k.state.Gone = slices.DeleteFunc(slices.Clone(k.state.Gone), func(g engine.Departure) bool { return g.UID == uid })
+		k.state.Gone = withoutLast(k.state.Gone, uid)
 	}
 	if k.softFailed = d.err != nil && !byItself && !d.Hard; d.err != nil && !byItself {
 		pause := firstPause << min(k.failures, 6)
@@ -145,6 +145,17 @@ func (k *Loop) left(d departure) {
 	if d.HadBytes != nil && !slices.ContainsFunc(k.state.Freed, func(f engine.Freed) bool { return f.Of == uid }) {
 		k.state = k.state.FreeingOf(uid, d.Signal, *d.HadBytes, d.AvailableBytes, time.Now())
 	}
+}
+
+// withoutLast leaves out the last eviction of a pod. An earlier one has taken place: a list of pods
+// that lags has the pod chosen again.
+func withoutLast(gone []engine.Departure, uid string) []engine.Departure {
+	for i, g := range slices.Backward(gone) {
+		if g.UID == uid {
+			return slices.Concat(gone[:i], gone[i+1:])
+		}
+	}
+	return gone
 }
 
 // recorded is the record of an eviction's end.

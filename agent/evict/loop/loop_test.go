@@ -11,6 +11,7 @@ import (
 
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
+	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
@@ -661,5 +662,32 @@ func TestTheEndEndsAll(t *testing.T) {
 	run(t, w, w.parts(), func(t *testing.T, _ *Loop) {
 		time.Sleep(time.Second) //nolint:forbidigo // in synctest
 		equal(t, "done", w.done(), "pod greedy")
+	})
+}
+
+// A budget or a grace period keeps a pod from soft evictions, which are tried less and less often.
+// The hard threshold does not wait for the next try.
+func TestAHardEvictionDoesNotWaitForSoftOnes(t *testing.T) {
+	t.Parallel()
+	w := &world{available: 2 * gib, pods: map[string]int64{"greedy": 30 * gib}, evictError: errors.New("a disruption budget refuses")}
+	p := w.parts()
+	p.Config = func(in engine.Input) (Setup, error) {
+		s, err := setup(in)
+		s.Config.Thresholds[0].Grace = time.Second
+		s.Config.Thresholds = append(s.Config.Thresholds, engine.Threshold{Signal: engine.NodeFSAvailable, Value: engine.Value{Quantity: resource.NewQuantity(gib, resource.BinarySI)}})
+		return s, err
+	}
+	run(t, w, p, func(t *testing.T, _ *Loop) {
+		time.Sleep(5 * time.Minute) //nolint:forbidigo // in synctest
+		for tries := len(w.done()); len(w.done()) == tries; {
+			time.Sleep(time.Second) //nolint:forbidigo // in synctest
+		}
+		w.with(func() { w.available, w.evictError = gib/2, nil })
+		time.Sleep(10 * time.Second) //nolint:forbidigo // in synctest
+		w.with(func() {
+			if len(w.pods) > 0 || !w.hard[len(w.hard)-1] {
+				t.Errorf("pods that stay: %v; hard: %v", w.pods, w.hard)
+			}
+		})
 	})
 }
