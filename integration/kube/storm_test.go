@@ -130,9 +130,12 @@ func (f *filled) seen() []record.Record {
 func (f *filled) Evict(ctx context.Context, e engine.Eviction, hard bool) (*int64, error) {
 	known, ok := kube.Merge(f.source.Pods()).Pod(e.UID, e.Namespace, e.Name)
 	if !ok {
-		return nil, errors.New("it is not known")
+		return nil, loop.ErrGone
 	}
 	_, err := f.evictor.Evict(ctx, evict.Order{Pod: *known.Pod, Hard: hard})
+	if errors.Is(err, evict.ErrNotThis) {
+		err = fmt.Errorf("%w: %w", loop.ErrGone, err)
+	}
 	return nil, err
 }
 
@@ -187,22 +190,28 @@ func (c *cluster) testStorm(t *testing.T) {
 		}
 		return nil
 	})
-	var evicted int
+	evicted := map[string]bool{} // while the watch lags, a pod that is gone is chosen again
 	for _, r := range f.seen() {
-		evicted += len(r.Evicted)
-		if barred(r) && evicted == most {
+		for _, e := range r.Evicted {
+			evicted[e.UID] = true
+		}
+		if barred(r) && len(evicted) == most {
 			b := r.Decision.Barred[0]
 			if b.Owner != "ReplicaSet default/web" || b.Went != most || b.Until.Sub(r.Input.Now) < 50*time.Minute {
 				t.Errorf("it says %+v", b)
 			}
 		}
 	}
-	uids := made()
-	if evicted != most || len(uids) != most+1 {
-		t.Fatalf("%d were evicted and %d made", evicted, len(uids))
-	}
-	list, err := c.admin.CoreV1().Pods("default").List(t.Context(), metav1.ListOptions{FieldSelector: "spec.nodeName=" + node})
-	if err != nil || len(list.Items) != 1 || string(list.Items[0].UID) != uids[most] || list.Items[0].DeletionTimestamp != nil {
-		t.Errorf("left are %+v, %v", list.Items, err)
-	}
+	// Its replacement is made while the last evicted pod is still terminating.
+	eventually(t, "only the last pod is left", func(ctx context.Context) error {
+		uids := made()
+		if len(evicted) != most || len(uids) != most+1 {
+			t.Fatalf("%d were evicted and %d made", len(evicted), len(uids))
+		}
+		list, err := c.admin.CoreV1().Pods("default").List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName=" + node})
+		if err == nil && (len(list.Items) != 1 || string(list.Items[0].UID) != uids[most] || list.Items[0].DeletionTimestamp != nil) {
+			err = fmt.Errorf("left are %+v", list.Items)
+		}
+		return err
+	})
 }
