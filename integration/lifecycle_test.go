@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/proxy/proxytest"
@@ -54,9 +55,9 @@ func TestChangedStateFolderAtHandover(t *testing.T) {
 	callOK(ctx, t, c.Socket())
 }
 
-// held makes a call that the echo runtime answers after a day, and returns when it is in flight.
-// end cancels it.
-func held(ctx context.Context, t *testing.T, c *node.Cleave) (done <-chan proxytest.Outcome, end func()) {
+// held makes a call, on a connection of its own, that the echo runtime answers after a day, and
+// returns when it is in flight. end cancels it.
+func held(ctx context.Context, t *testing.T, c *node.Cleave, method string) (done <-chan proxytest.Outcome, end func()) {
 	t.Helper()
 	before, err := c.Status(ctx)
 	if err != nil {
@@ -67,7 +68,7 @@ func held(ctx context.Context, t *testing.T, c *node.Cleave) (done <-chan proxyt
 	outcome := make(chan proxytest.Outcome, 1)
 	go func() {
 		outcome <- proxytest.Do(ctx, conn, proxytest.Call{
-			Method: "/runtime.v1.ImageService/PullImage", Requests: [][]byte{{}}, Metadata: metadata.MD{proxytest.Hold: {"24h"}},
+			Method: method, Requests: [][]byte{{}}, Metadata: metadata.MD{proxytest.Hold: {"24h"}},
 		})
 	}()
 	eventually(ctx, t, "the long call", func() (string, bool) {
@@ -78,7 +79,8 @@ func held(ctx context.Context, t *testing.T, c *node.Cleave) (done <-chan proxyt
 }
 
 // TestLockGoesWithTheSuccessor: the successor is killed while the old process still finishes a long
-// call. A new cleave can still be started, and the long call is not lost.
+// call. A new cleave can still be started, and that call is not lost; one that the successor had
+// taken over ends with it.
 func TestLockGoesWithTheSuccessor(t *testing.T) {
 	t.Parallel()
 	_, c := beforeEcho(t)
@@ -87,8 +89,11 @@ func TestLockGoesWithTheSuccessor(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	long, end := held(ctx, t, c)
+	// A call whose answer is corrected stays with the old process; any other is passed on.
+	long, end := held(ctx, t, c, runtimeapi.RuntimeService_ListContainerStats_FullMethodName)
 	defer end()
+	passed, endPassed := held(ctx, t, c, runtimeapi.ImageService_PullImage_FullMethodName)
+	defer endPassed()
 	waitOld, err := c.HandOver(ctx)
 	if err != nil {
 		t.Fatal(err)
@@ -100,6 +105,10 @@ func TestLockGoesWithTheSuccessor(t *testing.T) {
 	eventually(ctx, t, "the lock's note", func() (string, bool) {
 		note := lockNote(t, c.Config().StateDir)
 		return fmt.Sprint(note), note == second.PID
+	})
+	eventually(ctx, t, "the pull in the successor", func() (string, bool) {
+		s, err := c.Status(ctx)
+		return fmt.Sprint(s.Proxy.CallsInFlight, err), err == nil && s.PID == second.PID && s.Proxy.CallsInFlight == 1
 	})
 	if err := syscall.Kill(second.PID, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
@@ -123,6 +132,9 @@ func TestLockGoesWithTheSuccessor(t *testing.T) {
 	}
 	if err := waitOld(ctx); err != nil {
 		t.Error(err)
+	}
+	if got := <-passed; got.Code != codes.Unavailable {
+		t.Errorf("the pull ended with %v %s, want Unavailable", got.Code, got.Message)
 	}
 }
 
