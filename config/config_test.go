@@ -733,12 +733,12 @@ func TestReleasedFile(t *testing.T) {
 			t.Fatal(err)
 		}
 		if diff := cmp.Diff(string(before), string(now)); diff != "" {
-			t.Errorf("that release would refuse a new key: its field in the schema has to be fresh until another release is out (-release +now):\n%s", diff)
+			t.Errorf("that release would refuse a new key: its field in the schema has to be fresh (-release +now):\n%s", diff)
 		}
 	})
 }
 
-// TestFreshKeys: a key that no release knows is written only if it is set.
+// TestFreshKeys: a key that a release does not know is written only if it is set.
 func TestFreshKeys(t *testing.T) {
 	t.Parallel()
 	file := func(old, key, below int) string {

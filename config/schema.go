@@ -19,9 +19,9 @@ type field struct {
 	sub   section
 	list  *[]string
 	value value
-	// fresh says that no release knows the key. Releases reject a file that has it, and a node may
-	// be downgraded to one: so the key is written only if it is set, and example.yaml has it in a
-	// comment.
+	// fresh says that a release does not know the key. It rejects a file that has it, and a node
+	// may be downgraded to it: so the key is written only if it is set, and example.yaml has it in
+	// a comment.
 	fresh bool
 }
 

@@ -69,6 +69,26 @@ func content(name string) ([]byte, error) {
 	return io.ReadAll(r)
 }
 
+// Whole fails unless read, which was read from a JSON file, has all that the file has.
+func Whole(t *testing.T, file string, read any) {
+	t.Helper()
+	before, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	after, err := json.Marshal(read)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var want, got any
+	if err := errors.Join(json.Unmarshal(before, &want), json.Unmarshal(after, &got)); err != nil {
+		t.Fatal(err)
+	}
+	if !reflect.DeepEqual(want, got) {
+		t.Errorf("the file has\n%s\nand read was\n%s", before, after)
+	}
+}
+
 // Stored fails if what is written to a file as JSON has a key that releases don't know, or lacks
 // one that they had: a node may go back to them, and they read the file. value is what is written.
 func Stored(t *testing.T, file string, value any) {

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 )
 
 func TestCompare(t *testing.T) {
@@ -31,6 +33,26 @@ func TestCompare(t *testing.T) {
 				t.Errorf("gone and new (-want +got):\n%s", diff)
 			}
 		})
+	}
+}
+
+// TestEachReleaseHasItsFiles: a release has left every file that an earlier one has.
+func TestEachReleaseHasItsFiles(t *testing.T) {
+	t.Parallel()
+	var earlier []string
+	for _, commit := range bin.Releases() {
+		entries, err := files.ReadDir(path.Join("files", commit))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, entry := range entries {
+			earlier = append(earlier, strings.TrimSuffix(entry.Name(), ".gz"))
+		}
+		for _, name := range earlier {
+			if _, err := content(path.Join("files", commit, name)); err != nil {
+				t.Error(err)
+			}
+		}
 	}
 }
 

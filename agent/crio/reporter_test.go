@@ -357,8 +357,10 @@ func TestReleased(t *testing.T) {
 	t.Parallel()
 	released.Stored(t, "kubelet-told.json", record{})
 	released.File(t, "kubelet-told.json", func(t *testing.T, path string) {
-		if reported, err := readReported(path); err != nil || !reported.Split || reported.Kubelet.PID != 100 || reported.Images.Mountpoint != "/mnt/images" {
-			t.Errorf("%+v, %v", reported, err)
+		reported, err := readReported(path)
+		if err != nil || !reported.Split {
+			t.Fatalf("%+v, %v", reported, err)
 		}
+		released.Whole(t, path, record{Version: recordVersion, Answer: reported})
 	})
 }

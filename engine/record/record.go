@@ -16,8 +16,8 @@ import (
 )
 
 // Format is the version of the format that this package writes. It reads that, and newestFormat,
-// which differs in one thing: it may have keys that a reader does not know, and skips. Once a
-// release that reads it is out, it can be written, and records can have new keys.
+// which differs in one thing: it may have keys that a reader does not know, and skips. Once every
+// release that nodes go back to reads it, it can be written, and records can have new keys.
 const (
 	Format       = 1
 	newestFormat = 2

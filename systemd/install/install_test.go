@@ -363,21 +363,25 @@ func TestReleased(t *testing.T) {
 	released.Stored(t, "installed.json", transaction.Record{})
 	released.File(t, "installed.json", func(t *testing.T, path string) {
 		r, err := install.Installer{Place: transaction.Place{Dir: filepath.Dir(path), Root: "/"}}.Installed()
-		if err != nil || r == nil || len(r.Steps) != 2 || r.Steps[1].Edit == nil {
-			t.Errorf("%+v, %v", r, err)
+		if err != nil || r == nil {
+			t.Fatalf("%+v, %v", r, err)
 		}
+		released.Whole(t, path, r)
 	})
 	released.File(t, "journal.json", func(t *testing.T, path string) {
-		if err := os.WriteFile(filepath.Join(filepath.Dir(path), "progress"), []byte("."), 0o600); err != nil {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		notBegun := strings.Repeat(".", strings.Count(string(text), `"title":`))
+		if err := os.WriteFile(filepath.Join(filepath.Dir(path), "progress"), []byte(notBegun), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		broken, err := transaction.Resume(transaction.Place{Dir: filepath.Dir(path), Root: "/"}, func(string) {})
 		if err != nil || broken == nil {
 			t.Fatalf("%+v, %v", broken, err)
 		}
-		if r := broken.Record(); r.Kind != "cleave uninstall" || len(r.Steps) != 1 {
-			t.Errorf("%+v", r)
-		}
+		released.Whole(t, path, broken.Record())
 		if err := broken.Close(); err != nil {
 			t.Error(err)
 		}

@@ -1,0 +1,53 @@
+package memory
+
+import (
+	"bytes"
+	"encoding/json"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/cleave-cri/cleave/reclaim/slotfile"
+	"github.com/cleave-cri/cleave/released"
+)
+
+// TestReleased: the state that a release saved is read, with every key. A release skips the keys
+// that it does not know, so there may be more.
+func TestReleased(t *testing.T) {
+	t.Parallel()
+	released.File(t, FileName, func(t *testing.T, path string) {
+		var text json.RawMessage
+		f, note, err := slotfile.Restore(path, slotBytes, version, &text)
+		if err != nil || note != "" || f.Close() != nil {
+			t.Fatalf("%v: %s", err, note)
+		}
+		var saved Known
+		decoder := json.NewDecoder(bytes.NewReader(text))
+		decoder.DisallowUnknownFields()
+		if err := decoder.Decode(&saved); err != nil {
+			t.Fatal(err)
+		}
+		now := saved.SavedAt.Add(time.Second)
+		s, err := Open(filepath.Dir(path), now)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if carried := s.Carried(saved.Disks); s.Note() != "" || !s.Since().Equal(saved.Since) || len(carried.State.Growth) == 0 {
+			t.Errorf("watched since %v, with %+v: %s", s.Since(), carried, s.Note())
+		}
+		if err := s.Close(now); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// TestReleasedPause: a pause that began under a release goes on, and releases can read today's.
+func TestReleasedPause(t *testing.T) {
+	t.Parallel()
+	released.Stored(t, PauseFile, Pause{})
+	released.File(t, PauseFile, func(t *testing.T, path string) {
+		if p, note, err := ReadPause(filepath.Dir(path)); err != nil || note != "" || p.Since == nil {
+			t.Errorf("%+v, %v: %s", p, err, note)
+		}
+	})
+}
