@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -65,6 +66,7 @@ func TestUpgrade(t *testing.T) {
 			n := start(t, old)
 			n.fill("one")
 			before := n.known()
+			pauses := commit != "af5211d" // it has no such command
 			for _, next := range []struct {
 				takeOver func(program string)
 				program  string
@@ -72,7 +74,13 @@ func TestUpgrade(t *testing.T) {
 			}{
 				{n.restart, now, "two"}, {n.restart, old, ""}, {n.handOver, now, "three"}, {n.handOver, old, ""}, {n.restart, now, ""},
 			} {
+				if pauses {
+					n.run("pause")
+				}
 				next.takeOver(next.program)
+				if pauses {
+					n.resume()
+				}
 				n.keeps(before)
 				if next.fills != "" {
 					n.fill(next.fills)
@@ -350,6 +358,11 @@ func (n *rollout) keeps(before known) {
 			n.t.Errorf("%s knows a peak of %d bytes of %s, which was %d", n.version(), now.peaks[workload], workload, peak)
 		}
 	}
+	// A program that can't read a file starts with an empty one, and warns that something is lost.
+	log, err := os.ReadFile(n.Cleave.LogFile())
+	if warning := regexp.MustCompile(`"level":"warn".*"msg":"(saved|earlier) [^"]* lost.*`).Find(log); err != nil || warning != nil {
+		n.t.Errorf("%s could not read a file: %s %v", n.version(), warning, err)
+	}
 	explained := n.run("explain", n.records())
 	for key := range before.recorded {
 		if evicted, ok := strings.CutPrefix(key, "event evicted "); ok && !strings.Contains(explained, strings.Fields(evicted)[0]) {
@@ -365,6 +378,15 @@ func (n *rollout) keeps(before known) {
 	if text, err := n.client.Exec(n.ctx, n.lives, "/bin/cat", "/kept"); err != nil || text != "kept\n" {
 		n.t.Errorf("the pod that stays has %q, %v", text, err)
 	}
+}
+
+// resume ends a pause, which the previous program has begun.
+func (n *rollout) resume() {
+	n.t.Helper()
+	if s, err := n.Cleave.Status(n.ctx); err != nil || !strings.Contains(s.Reclaim.Paused, "`cleave pause`") {
+		n.t.Errorf("%s has forgotten the pause: %v", n.version(), err)
+	}
+	n.run("resume")
 }
 
 // records is the flight recorder's file.
