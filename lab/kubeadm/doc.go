@@ -5,5 +5,5 @@
 // There is no DNS and no kube-proxy. Pods reach the nodes, the pods of their own node, and the API
 // server by its service. Images come from a registry in this process; nothing reaches further.
 //
-// For integration/cluster. It needs what lab/nspawn needs.
+// For the integration tests. It needs what lab/nspawn needs.
 package kubeadm

@@ -30,9 +30,10 @@ func nodeFile(name string) rootfs.File {
 // NodeOptions of one node. Name is required.
 type NodeOptions struct {
 	Name string
-	// RootBytes and Disks are as in [nspawn.Options].
+	// RootBytes, Disks and Prepare are as in [nspawn.Options].
 	RootBytes int64
 	Disks     map[string]disk.Spec
+	Prepare   func(root string) error
 }
 
 // A Node is a machine of the cluster, with containerd, ctr, crictl, the kubelet, kubeadm and
@@ -45,22 +46,27 @@ type Node struct {
 
 // Join adds a node and returns when it is ready. Several may join at the same time.
 func (c *Cluster) Join(ctx context.Context, o NodeOptions) (*Node, error) {
-	node, err := c.boot(ctx, o)
+	node, err := c.Boot(ctx, o)
 	if err != nil {
 		return nil, err
 	}
-	// The preflight checks are about the host's kernel.
-	_, err = node.Run(ctx, "kubeadm", "join", c.apiServer(node.Machine), "--token", c.token,
-		"--discovery-token-unsafe-skip-ca-verification", "--ignore-preflight-errors=all")
-	if err != nil {
-		return nil, node.explain(ctx, err)
-	}
-	return node, node.awaitReady(ctx)
+	return node, node.Join(ctx)
 }
 
-// boot starts a machine with what the packages of containerd and Kubernetes install, and a network
-// for pods.
-func (c *Cluster) boot(ctx context.Context, o NodeOptions) (*Node, error) {
+// Join runs kubeadm join on a node from Boot, and returns when the node is ready.
+func (n *Node) Join(ctx context.Context) error {
+	// The preflight checks are about the host's kernel.
+	_, err := n.Run(ctx, "kubeadm", "join", n.cluster.apiServer(n.Machine), "--token", n.cluster.token,
+		"--discovery-token-unsafe-skip-ca-verification", "--ignore-preflight-errors=all")
+	if err != nil {
+		return n.explain(ctx, err)
+	}
+	return n.awaitReady(ctx)
+}
+
+// Boot starts a machine with what the packages of containerd and Kubernetes install, and a network
+// for pods. It has not joined yet.
+func (c *Cluster) Boot(ctx context.Context, o NodeOptions) (*Node, error) {
 	p := c.options.Programs
 	m, err := nspawn.Boot(ctx, c.run, nspawn.Options{
 		System: c.system, Name: o.Name, RootBytes: o.RootBytes, Disks: o.Disks, Network: c.network,
@@ -83,7 +89,12 @@ func (c *Cluster) boot(ctx context.Context, o NodeOptions) (*Node, error) {
 			"/usr/lib/systemd/system/kubelet.service":                   nodeFile("kubelet.service"),
 			"/usr/lib/systemd/system/kubelet.service.d/10-kubeadm.conf": nodeFile("10-kubeadm.conf"),
 		},
-		Prepare: func(root string) error { return c.Registry.WriteHosts(filepath.Join(root, "etc/containerd/certs.d")) },
+		Prepare: func(root string) error {
+			if err := c.Registry.WriteHosts(filepath.Join(root, "etc/containerd/certs.d")); err != nil || o.Prepare == nil {
+				return err
+			}
+			return o.Prepare(root)
+		},
 	})
 	if err != nil {
 		return nil, err
