@@ -16,6 +16,7 @@ import (
 
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/kube"
+	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/lab/wait"
@@ -87,19 +88,18 @@ func TestKSS24_TheFillerIsEvictedNotTheInnocent(t *testing.T) {
 	if _, err := c.plane.Run(ctx, script("writer", "dd if=/dev/zero of=/f bs=1M count=300; sleep 100000")); err != nil {
 		t.Fatal(err)
 	}
-	limited, err := c.plane.Run(ctx, kube.PodSpec{
-		Name: "limited", Image: node.BusyboxImage, EphemeralStorage: "20Mi", Once: true,
-		Command: []string{"sh", "-c", "dd if=/dev/zero of=/f bs=1M count=40; sleep 100000"},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	bounded, err := c.plane.Run(ctx, kube.PodSpec{
-		Name: "bounded", Image: node.BusyboxImage, EmptyDir: "/data", SizeLimit: "20Mi", Once: true,
-		Command: []string{"sh", "-c", "dd if=/dev/zero of=/data/f bs=1M count=40; sleep 100000"},
-	})
-	if err != nil {
-		t.Fatal(err)
+	limited := script("limited", "dd if=/dev/zero of=/f bs=1M count=40; sleep 100000")
+	limited.EphemeralStorage = "20Mi"
+	bounded := script("bounded", "dd if=/dev/zero of=/data/f bs=1M count=40; sleep 100000")
+	bounded.EmptyDir, bounded.SizeLimit = "/data", "20Mi"
+	for _, s := range []kube.PodSpec{limited, bounded} {
+		if err := c.plane.Create(ctx, s); err != nil {
+			t.Fatal(err)
+		}
+		// The kubelet may evict it before it reports that it runs.
+		if _, err := c.plane.WaitPod(ctx, s.Name, "start", func(p *corev1.Pod) bool { return kube.Runs(p) || evicted(p) }); err != nil {
+			t.Fatal(err)
+		}
 	}
 	// A kubelet measures at its start, and then once a minute.
 	if err := errors.Join(c.kubelet.Stop(ctx), c.kubelet.Start(ctx)); err != nil {
@@ -126,12 +126,11 @@ func TestKSS24_TheFillerIsEvictedNotTheInnocent(t *testing.T) {
 		t.Fatalf("there is disk pressure too early: %v, %v", on, err)
 	}
 	c.prints(ctx, t, `(?s)The kubelet's eviction order.*/writer would be evicted first \(rank 1 of 2\)\. It uses 300`, "explain")
-	if _, err := c.plane.Exec(ctx, "writer", "dd", "if=/dev/zero", "of=/g", "bs=1M", "count=500"); err != nil {
-		t.Fatal(err)
-	}
+	// The threshold is crossed before dd is done, so the eviction may kill it.
+	_, ddErr := c.plane.Exec(ctx, "writer", "dd", "if=/dev/zero", "of=/g", "bs=1M", "count=500")
 	p, err := c.plane.WaitPod(ctx, "writer", "be evicted", evicted)
 	if err != nil {
-		t.Fatal(err)
+		t.Fatal(errors.Join(err, ddErr))
 	}
 	t.Logf("the writer was evicted: %s", p.Status.Message)
 	wait.Eventually(ctx, t, "the pressure is over", func() error {
@@ -210,6 +209,7 @@ func (c *cluster) rootfs(ctx context.Context, pod string) (uint64, error) {
 
 // Unused images are deleted when their disk is full; no pod is evicted.
 func TestKSS5_UnusedImagesGoBeforeAnyPod(t *testing.T) {
+	need.Long(t)
 	c := start(t, options{settings: eviction(map[string]string{"imagefs.available": "70%"})})
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -302,6 +302,7 @@ func fill(mebibytesPerSecond int) kube.PodSpec {
 // in a volume, and another that fills its writable layer to 1500 MiB. Which pod does the kubelet
 // evict first?
 func TestKSS24_WhoIsEvictedFirst(t *testing.T) {
+	need.Long(t)
 	for _, tc := range []struct {
 		name   string
 		direct bool

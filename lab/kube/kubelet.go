@@ -46,7 +46,15 @@ func (k *Kubelet) Start(ctx context.Context) error {
 	if k.plane == nil {
 		return k.Kubelet.Start(ctx)
 	}
-	began := metav1.NewTime(time.Now().Truncate(time.Second))
+	// An earlier kubelet may have left the node ready, even within this second.
+	var earlier time.Time
+	if node, err := k.Node(ctx); err == nil {
+		for _, c := range node.Status.Conditions {
+			if c.Type == corev1.NodeReady {
+				earlier = c.LastHeartbeatTime.Time
+			}
+		}
+	}
 	return k.StartUntil(ctx, func(ctx context.Context) error {
 		node, err := k.Node(ctx)
 		if err != nil {
@@ -56,7 +64,7 @@ func (k *Kubelet) Start(ctx context.Context) error {
 			if c.Type != corev1.NodeReady {
 				continue
 			}
-			if c.Status == corev1.ConditionTrue && !c.LastHeartbeatTime.Before(&began) {
+			if c.Status == corev1.ConditionTrue && c.LastHeartbeatTime.After(earlier) {
 				return nil
 			}
 			return fmt.Errorf("node is not ready: %s: %s", c.Reason, c.Message)
