@@ -32,7 +32,8 @@ import (
 )
 
 // focusedSpecs are the critest specs of every test run: quick ones that together call most of the
-// CRI, including streaming, logs, stats and images.
+// CRI, including streaming, logs, stats and images. None has a container that ends by itself:
+// containerd refuses to remove one in that moment ("container is still running").
 var focusedSpecs = []string{
 	"Runtime info runtime should support returning runtime info runtime should return version info [Conformance]",
 	"Runtime info runtime should support returning runtime info runtime should return runtime conditions [Conformance]",
@@ -58,7 +59,7 @@ var focusedSpecs = []string{
 	"Image Manager listImage should get exactly 3 repoTags in the result image [Conformance]",
 	"Image Identifier Consistency should return the same image identifier across all APIs [Conformance]",
 	"Idempotence StopContainer should not return an error if not found",
-	"Security Context NamespaceOption runtime should support HostNetwork is true",
+	"Security Context NamespaceOption runtime should support HostIpc is true",
 }
 
 // TestCritestPassesTheSameBothWays runs critest, Kubernetes' own specs for container runtimes, on
@@ -279,6 +280,10 @@ wait
 			Files: map[string]string{"/srv/index.html": "<p>it works</p>\n"},
 		}
 	}
+	// A spec runs it without a command, and removes the container at once: a shell would just be
+	// ending then.
+	tagged := labelled("tag")
+	tagged.Cmd = []string{"sleep", "100000"}
 	busybox := labelled("busybox")
 	// What Debian's busybox lacks.
 	busybox.Programs = map[string]string{
@@ -295,7 +300,7 @@ wait
 		tools + "test-image-user-username":  {User: "www-data"},
 		tools + "test-image-user-uid-group": {User: "1003:users"},
 		tools + "test-image-latest":         labelled("latest"),
-		tools + "test-image-tag:test":       labelled("tag"),
+		tools + "test-image-tag:test":       tagged,
 		tools + "test-image-tag:all":        labelled("all references"),
 		tools + "test-image-1":              labelled("1"),
 		tools + "test-image-2":              labelled("2"),
