@@ -9,6 +9,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/lab/disk"
+	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 )
 
@@ -16,6 +17,7 @@ import (
 // figure. containerd measures every 10 s, and would give the few KB from before that for as long.
 func TestFirstFiguresOfAContainer(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	for name, o := range map[string]node.Options{
 		"overlayfs": {},
 		"split": {Disks: []disk.Spec{{Name: "images", SizeBytes: 300 << 20}, {Name: "containers", SizeBytes: 400 << 20}},

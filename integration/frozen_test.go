@@ -10,6 +10,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/lab/disk"
+	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/proxy/proxytest"
 )
@@ -18,6 +19,7 @@ import (
 // When it does, new containers are measured within seconds.
 func TestAFrozenRuntime(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	n := startNode(t, node.Options{Configure: func(c *config.Config, _ map[string]*disk.Disk) { c.Measure = config.Default().Measure }})
 	ctx := bounded(t)
 	through := dial(t, n.Cleave.Endpoint())

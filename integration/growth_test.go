@@ -34,12 +34,12 @@ func TestAPodWithoutEnd(t *testing.T) {
 	if os.Getenv("CLEAVE_GROWTH") == "long" {
 		names, mounts, limit = 10_000_000, 90_000, 55*time.Minute
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
-	defer cancel()
-	binary, err := node.BuildCleave(ctx, t.TempDir(), false) // the race detector needs additional memory
+	binary, err := node.BuildCleave(t.Context(), t.TempDir(), false) // the race detector needs additional memory
 	if err != nil {
 		t.Fatal(err)
 	}
+	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	defer cancel()
 	var greedy, modest kubeletFolder
 	n := startNode(t, node.Options{
 		Cleave: binary, Runtime: onImagesDisk,

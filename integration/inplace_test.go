@@ -18,6 +18,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/proxy/unixsock/inplace"
@@ -80,6 +81,7 @@ func runPod(ctx context.Context, t *testing.T, n *node.Node, name string) {
 // away, and connections from before cleave's start are answered and reported.
 func TestInPlaceOverRestarts(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	ctx, n, c := inPlace(t)
 	early := dial(t, n.Runtime.Endpoint())
 	ask := func(c *pod.Client) error {

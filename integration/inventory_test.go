@@ -27,6 +27,7 @@ import (
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
+	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/lab/runtime"
@@ -81,6 +82,9 @@ func TestPredictedBytesAreFreed(t *testing.T) {
 			name := map[bool]string{false: "overlayfs", true: "split"}[split]
 			t.Run(string(fs)+" "+name, func(t *testing.T) {
 				t.Parallel()
+				if fs != disk.Ext4 || !split {
+					need.Long(t)
+				}
 				t.Logf("%s=%d repeats it", inventorySeedEnv, seed)
 				n := startShelf(t, fs, split)
 				images, err := images()

@@ -24,6 +24,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/disk"
+	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/runtime"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
@@ -265,11 +266,12 @@ func (r redirected) course(ctx context.Context, t *testing.T, socket, namespace 
 // end.
 func TestWaitingCallsOutliveHandovers(t *testing.T) {
 	t.Parallel()
-	ctx := bounded(t)
-	hasty, err := node.BuildCleave(ctx, t.TempDir(), false, "hasty")
+	need.Long(t)
+	hasty, err := node.BuildCleave(t.Context(), t.TempDir(), false, "hasty")
 	if err != nil {
 		t.Fatal(err)
 	}
+	ctx := bounded(t)
 	const namespace = "waits"
 	r := redirect(ctx, t, hasty, func(*node.Node) {})
 	if out, err := r.run(ctx, r.From, namespace, "", "images", "pull", "--hosts-dir", filepath.Join(r.Run.Dir(), "certs"), node.BusyboxImage); err != nil {

@@ -24,6 +24,7 @@ import (
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
+	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/runtime"
 	"github.com/cleave-cri/cleave/snapshot"
@@ -36,6 +37,9 @@ func TestSplitPutsBytesWhereTheyBelong(t *testing.T) {
 	for _, kind := range []disk.FS{disk.Ext4, disk.XFS} {
 		t.Run(string(kind), func(t *testing.T) {
 			t.Parallel()
+			if kind != disk.Ext4 {
+				need.Long(t)
+			}
 			n := startSplit(t, kind, 1)
 			ctx := bounded(t)
 			images, containers := n.Disks["images"], n.Disks["containers"]
@@ -214,6 +218,9 @@ func TestCTD63_RemovalWhileDownLeaksNothing(t *testing.T) {
 	for _, kind := range []disk.FS{disk.Ext4, disk.XFS} {
 		t.Run(string(kind), func(t *testing.T) {
 			t.Parallel()
+			if kind != disk.Ext4 {
+				need.Long(t)
+			}
 			n := startSplit(t, kind, 1)
 			ctx := bounded(t)
 			containers := n.Disks["containers"]
@@ -256,6 +263,7 @@ func TestCTD63_RemovalWhileDownLeaksNothing(t *testing.T) {
 // under a running container.
 func TestRestartsDisturbNoContainer(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	n := startSplit(t, disk.Ext4, 1)
 	ctx := bounded(t)
 	n.pull(ctx, t, node.BusyboxImage)

@@ -39,6 +39,9 @@ func TestEachSnapshotter(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
+			if tc.name != "native" {
+				need.Long(t)
+			}
 			if tc.needs != nil {
 				tc.needs(t)
 			}
@@ -64,6 +67,7 @@ func TestEachSnapshotter(t *testing.T) {
 // FUSE.
 func TestForeignSnapshotter(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	need.Root(t)
 	need.FUSE(t)
 	need.Tools(t, "fuse-overlayfs", "mount.fuse3")

@@ -104,6 +104,9 @@ func deal(random *rand.Rand, count int) []fault.Point {
 func TestCrashesUnderContainerd(t *testing.T) {
 	t.Parallel()
 	count := fewCrashes
+	if testing.Short() {
+		count = 4
+	}
 	long := os.Getenv(tortureEnv) != ""
 	if long {
 		var err error

@@ -26,6 +26,7 @@ import (
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/layers"
+	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/lab/runtime"
@@ -158,6 +159,9 @@ func TestUnpackedImagesEqualOverlayfs(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
+			if tc.name != "parallel on ext4" {
+				need.Long(t)
+			}
 			n := prepareSplit(t, tc.kind)
 			ctx := bounded(t)
 			if _, err := n.Registry.Push(ctx, awkward(seed), img); err != nil {

@@ -45,7 +45,9 @@ func load(t *testing.T, paths []string) map[string]*types.Package {
 	for _, path := range paths {
 		args = append(args, module+path)
 	}
-	out, err := exec.CommandContext(t.Context(), "go", args...).Output()
+	cmd := exec.CommandContext(t.Context(), "go", args...)
+	cmd.Env = append(cmd.Environ(), "CGO_ENABLED=0") // as the program is built, so that they are compiled already
+	out, err := cmd.Output()
 	if err != nil {
 		var exit *exec.ExitError
 		if errors.As(err, &exit) {

@@ -48,6 +48,7 @@ const (
 // files are intact, and the next process completes the collection. The program remembers image
 // references for a shorter time than the real one, which would wait two minutes after each start.
 func TestServeIsKilledMidReclaim(t *testing.T) {
+	need.Long(t)
 	kills := 1
 	if v := os.Getenv(servesEnv); v != "" {
 		var err error

@@ -23,6 +23,7 @@ import (
 	"github.com/cleave-cri/cleave/kube/allocatable"
 	"github.com/cleave-cri/cleave/kube/evict"
 	lab "github.com/cleave-cri/cleave/lab/kube"
+	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/wait"
 )
@@ -31,6 +32,7 @@ import (
 // the same UID, and it is protected; an eviction ends with the containers; and `cleave allocatable`
 // computes what the node publishes and the kernel enforces.
 func TestKubeletSummary(t *testing.T) {
+	need.Long(t)
 	static := t.TempDir()
 	c := start(t, options{settings: map[string]any{
 		"staticPodPath": static, "enforceNodeAllocatable": []string{"pods"},

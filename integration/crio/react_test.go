@@ -28,6 +28,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/kube/report"
 	"github.com/cleave-cri/cleave/lab/kube"
+	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/lab/wait"
@@ -364,6 +365,7 @@ func (c *cluster) tainted(ctx context.Context) (bool, error) {
 // yet. The cluster sees that, and only pods that tolerate it are scheduled; when there is enough
 // space again all of that ends.
 func TestFullNodeAdmitsNoPods(t *testing.T) {
+	need.Long(t)
 	const kubeletPercent, oursPercent = 30, 32
 	c := start(t, options{
 		mode: config.ModeCRI, account: true, settings: eviction(map[string]string{"nodefs.available": fmt.Sprintf("%d%%", kubeletPercent)}),

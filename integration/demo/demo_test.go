@@ -111,6 +111,9 @@ func TestNothingIsLeft(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
+			if tc.at != "pod churn" && tc.at != "pod many" {
+				need.Long(t)
+			}
 			d := startDemo(t, "-cleave", cleave)
 			d.readTo(t, tc.at)
 			if err := tc.kill(d); err != nil {

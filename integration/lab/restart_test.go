@@ -16,6 +16,7 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/lab/need"
 )
 
 // How cleave is replaced on a node. Commands between "stop" and "start" run while there is no
@@ -91,6 +92,7 @@ func names(s view.Status) (out []string) {
 // is restarted.
 func TestNoInnocentPodIsEvictedAfterRestarts(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	l := kept(t, filepath.Join(folder, "host-process.yaml"))
 	pid := 0
 	for i, another := range []string{
@@ -137,6 +139,7 @@ func TestCulpritIsEvictedAfterARestart(t *testing.T) {
 // is deleted, and no pod is evicted.
 func TestImageIsDeletedAfterARestart(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	l := kept(t, "testdata/spare.yaml")
 	volumes, err := filepath.Glob(l.tmp + "/cleave-lab/*/*/*/kubelet/pods/*/volumes/kubernetes.io~empty-dir/data")
 	if err != nil || len(volumes) != 1 {
@@ -161,6 +164,7 @@ func TestImageIsDeletedAfterARestart(t *testing.T) {
 // running.
 func TestAPauseOutlivesRestarts(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	l := kept(t, "testdata/leaks.yaml")
 	file := l.deletedFile(t)
 	l.sh(t, fmt.Sprintf(stop, "TERM")+"\ncleave pause --config \"$CLEAVE_CONFIG\"")
@@ -187,6 +191,7 @@ func TestAPauseOutlivesRestarts(t *testing.T) {
 // to do. Deletions begin when there is space.
 func TestAStateFolderThatCantBeWrittenTo(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	l := kept(t, "testdata/spare.yaml")
 	for _, tc := range []struct{ name, as, mends string }{
 		{"read-only", "ro,size=16m", "rw,size=64m"},

@@ -20,6 +20,7 @@ import (
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/lab/disk"
+	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/wait"
 	"github.com/cleave-cri/cleave/proxy/imagelock"
@@ -45,6 +46,7 @@ func TestSuite(t *testing.T) {
 // Deleting random images that share layers frees the predicted space, on each filesystem and with
 // each snapshotter; running or pinned images stay.
 func TestRandomImages(t *testing.T) {
+	need.Long(t)
 	count, long := 20, false
 	if v := os.Getenv(tortureEnv); v != "" {
 		var err error

@@ -27,6 +27,7 @@ func lint(ctx context.Context, j *job) (err error) {
 	if j.vars["LINTER"], err = j.tool(ctx, "golangci-lint"); err != nil {
 		return err
 	}
+	j.env = append(j.env, j.anyPath(), "CGO_ENABLED=0")
 	return j.each(ctx, "${LINTER} config verify", "${LINTER} run --allow-parallel-runners ./...")
 }
 

@@ -92,10 +92,14 @@ func (g goTest) run(ctx context.Context, j *job) error {
 	case g.module != "":
 		p.env = append(p.env, "CGO_ENABLED=0")
 		p.args = slices.Concat([]string{"nice"}, p.args, []string{"-mod=mod"})
-	case !g.noRace:
+	case g.noRace:
+		p.env = append(p.env, j.anyPath(), "CGO_ENABLED=0")
+	default:
+		p.env = append(p.env, j.anyPath())
 		p.args = append(p.args, "-race")
 	}
-	p.args = slices.Concat(p.args, j.words(g.flags), packages, j.words(g.args))
+	// No result comes from Go's cache. The linter does what vet would.
+	p.args = slices.Concat(p.args, []string{"-count=1", "-vet=off"}, j.words(g.flags), packages, j.words(g.args))
 	err = j.exec(ctx, p)
 	if j.dry {
 		return err
@@ -111,6 +115,12 @@ func (g goTest) run(ctx context.Context, j *job) error {
 		return fmt.Errorf("no test matches %s", process{args: j.words(g.flags)})
 	}
 	return errors.Join(err, readErr)
+}
+
+// anyPath is the setting with which Go's build cache also serves a checkout at another path. It
+// reaches the builds that tests start, too.
+func (j *job) anyPath() string {
+	return "GOFLAGS=" + strings.TrimSpace(j.getenv("GOFLAGS")+" -trimpath")
 }
 
 // benchTest is a benchmark that is written as a test. It shows the figures, and all output only if

@@ -44,16 +44,30 @@ func oracleSeed() variable {
 	return variable{"ORACLESEED", "1", "the number of the first random scenario"}
 }
 
-// quickTests are `make test` and its parts.
+// readers are the containerds that read configuration files by other rules.
+func readers() []string { return []string{"containerd-2.1", "containerd-2.3.4"} }
+
+// unitTests are those of all packages but integration.
+func unitTests(name, flags string) step {
+	return goTest{name: name, packages: "./...", except: "/cleave/integration", flags: flags + " -timeout 15m -p 3", brief: true}
+}
+
+// integrationTests mostly wait, so three groups run side by side. A test program has one kubelet at
+// a time.
+func integrationTests(name, flags string) step {
+	flags += " -timeout 30m"
+	return together{
+		goTest{name: name + "-crio", packages: "./integration/crio", flags: flags, brief: true},
+		goTest{name: name + "-containerd", packages: "./integration", flags: flags + " -parallel 4", brief: true},
+		goTest{name: name + "-others", packages: "./integration/...", except: "/(crio|integration)$", flags: flags + " -p 2 -parallel 3", brief: true},
+	}
+}
+
+// quickTests are `make test` and its parts. What they leave out with -short is in test-long.
 func quickTests() []row {
-	// The tests of integration/crio mostly wait for a kubelet, and one test program has one kubelet
-	// at a time: these run apart from its others.
-	const crioHalf = "^TestKSS(24|5_Unused)"
-	// They read configuration files by other rules.
-	readers := []string{"containerd-2.1", "containerd-2.3.4"}
 	return []row{{
 		name: "test", about: "Lint and all quick tests, against real programs; CI runs this",
-		takes: "15 min", root: true, peers: append(kubernetes("critest"), readers...), diagnose: true,
+		takes: "12 min", root: true, peers: append(kubernetes("critest"), readers()...), diagnose: true,
 		prepare: function(clearResults),
 		parts:   []string{"lint", "test-unit", "test-integration", "test-oracle", "test-alerts"},
 	}, {
@@ -62,33 +76,29 @@ func quickTests() []row {
 		steps: []step{function(lint)},
 	}, {
 		name: "test-unit", about: "Tests of all packages but integration; some need root",
-		takes: "5 min", peers: containerd(readers...), diagnose: true,
+		takes: "5 min", peers: containerd(readers()...), diagnose: true,
 		steps: []step{
-			goTest{name: "unit", packages: "./...", except: "/cleave/integration", flags: "-timeout 10m", brief: true},
+			unitTests("unit", "-short"),
 			// The race detector would falsify the first, and make the second take minutes.
-			goTest{name: "allocations", packages: "./proxy", flags: "-count=1 -run ^TestAllocation", noRace: true},
-			goTest{name: "never-worse", packages: "./simulate/incidents", flags: "-count=1 -run ^TestNeverWorse$", noRace: true, brief: true},
+			goTest{name: "allocations", packages: "./proxy", flags: "-run ^TestAllocation", noRace: true},
+			goTest{name: "never-worse", packages: "./simulate/incidents", flags: "-run ^TestNeverWorse$", noRace: true, brief: true},
 		},
 	}, {
 		name: "test-integration", about: "Tests against real containerd, runc, critest and kubelets",
-		takes: "10 min", root: true, peers: kubernetes("critest"), diagnose: true,
-		steps: []step{together{
-			goTest{name: "crio-1", packages: "./integration/crio", flags: "-timeout 30m -run " + crioHalf, brief: true},
-			goTest{name: "crio-2", packages: "./integration/crio", flags: "-timeout 30m -skip " + crioHalf, brief: true},
-			goTest{name: "integration", packages: "./integration/...", except: "/crio$", flags: "-timeout 30m -p 2 -parallel 4", brief: true},
-		}},
+		takes: "5 min", root: true, peers: kubernetes("critest"), diagnose: true,
+		steps: []step{integrationTests("integration", "-short")},
 	}, {
 		name: "test-oracle", about: "Our decisions and mode crio against the kubelet's own code: 10 000 passes",
 		takes: "1 min", peers: []string{"kube-apiserver", "etcd"}, diagnose: true,
 		vars: []variable{oracleSeed()},
 		steps: []step{
-			goTest{name: "oracle", module: "integration/kubeletoracle", packages: ".", flags: "-count=1 -timeout 20m", args: "-steps 10000 -seed ${ORACLESEED}", brief: true},
-			goTest{name: "cadvisor", module: "integration/kubeletoracle", packages: "./cadvisor", flags: "-count=1 -timeout 20m", brief: true},
+			goTest{name: "oracle", module: "integration/kubeletoracle", packages: ".", flags: "-timeout 20m", args: "-steps 10000 -seed ${ORACLESEED}", brief: true},
+			goTest{name: "cadvisor", module: "integration/kubeletoracle", packages: "./cadvisor", flags: "-timeout 20m", brief: true},
 		},
 	}, {
 		name: "test-alerts", about: "Each alert rule and the dashboard, with Prometheus's own code",
 		takes: "seconds", diagnose: true,
-		steps: []step{goTest{name: "alerts", module: "integration/alerts", packages: ".", flags: "-count=1 -timeout 10m", brief: true}},
+		steps: []step{goTest{name: "alerts", module: "integration/alerts", packages: ".", flags: "-timeout 10m", brief: true}},
 	}}
 }
 
@@ -96,47 +106,51 @@ func quickTests() []row {
 func suites() []row {
 	runs := variable{"RUNS", "10", "how often each case runs"}
 	return []row{{
+		name: "test-long", about: "The unit and integration tests with all that `make test` leaves out",
+		takes: "15 min", root: true, peers: append(kubernetes("critest"), readers()...), diagnose: true,
+		steps: []step{unitTests("long-unit", ""), integrationTests("long", "")},
+	}, {
 		name: "test-api", about: "The Go packages that others may import, compared with each release by apidiff",
 		takes: "1 min", needs: "git history",
-		steps: []step{goTest{name: "api", env: "CLEAVE_APIDIFF=1", packages: "./released", flags: "-timeout 30m -count=1 -run ^TestAPIDiff$", noRace: true}},
+		steps: []step{goTest{name: "api", env: "CLEAVE_APIDIFF=1", packages: "./released", flags: "-timeout 30m -run ^TestAPIDiff$", noRace: true}},
 	}, {
 		name: "test-critest", about: "All critest specs, direct and through cleave, compared",
 		takes: "5 min", root: true, peers: containerd("critest"),
-		steps: []step{goTest{name: "critest", env: "CLEAVE_CRITEST=full", packages: "./integration", flags: "-timeout 60m -count=1 -run ^TestCritest"}},
+		steps: []step{goTest{name: "critest", env: "CLEAVE_CRITEST=full", packages: "./integration", flags: "-timeout 60m -run ^TestCritest"}},
 	}, {
 		name: "test-handover", about: "10 000 calls across 20 handovers and 20 kills, with a pull of 60 s in flight",
 		takes: "2 min", root: true, peers: containerd(),
-		steps: []step{goTest{name: "handover", env: "CLEAVE_HANDOVERS=long", packages: "./integration", flags: "-timeout 30m -count=1 -run ^Test(HandoverLosesNothing|KillLosesOnlyWhatIsInFlight)$"}},
+		steps: []step{goTest{name: "handover", env: "CLEAVE_HANDOVERS=long", packages: "./integration", flags: "-timeout 30m -run ^Test(HandoverLosesNothing|KillLosesOnlyWhatIsInFlight)$"}},
 	}, {
 		name: "test-growth", about: "A pod with ten million hard links and 90 000 mounts: at most 100 MiB, all figures right",
 		takes: "15 min", root: true, peers: containerd(),
-		steps: []step{goTest{name: "growth", env: "CLEAVE_GROWTH=long", packages: "./integration", flags: "-timeout 60m -count=1 -run ^TestAPodWithoutEnd$"}},
+		steps: []step{goTest{name: "growth", env: "CLEAVE_GROWTH=long", packages: "./integration", flags: "-timeout 60m -run ^TestAPodWithoutEnd$"}},
 	}, {
 		name: "test-kube", about: "What cleave asks of a real API server, with the server away for a minute",
 		takes: "3 min", root: true, peers: []string{"kube-apiserver", "etcd"},
-		steps: []step{goTest{name: "kube", env: "CLEAVE_KUBE=long", packages: "./integration/kube", flags: "-timeout 20m -count=1 -parallel 4"}},
+		steps: []step{goTest{name: "kube", env: "CLEAVE_KUBE=long", packages: "./integration/kube", flags: "-timeout 20m -parallel 4"}},
 	}, {
 		name: "test-status", about: "The first lines of `cleave status` on ten nodes with a full disk, and the history",
 		takes: "3 min", root: true,
-		steps: []step{goTest{name: "status", env: "CLEAVE_STATUS=long", packages: "./integration/status", flags: "-timeout 30m -count=1"}},
+		steps: []step{goTest{name: "status", env: "CLEAVE_STATUS=long", packages: "./integration/status", flags: "-timeout 30m"}},
 	}, {
 		name: "test-options", about: "What docs/options.md describes, on and off, with a real kubelet",
 		takes: "25 min", root: true, needs: "12 GiB", build: true,
-		steps: []step{goTest{name: "options", env: "CLEAVE_OPTIONS=${CURDIR}/bin/cleave", packages: "./integration/options", flags: "-timeout 90m -count=1", noRace: true}},
+		steps: []step{goTest{name: "options", env: "CLEAVE_OPTIONS=${CURDIR}/bin/cleave", packages: "./integration/options", flags: "-timeout 90m", noRace: true}},
 	}, {
 		name: "test-view", about: "The page in Chromium, live and as files; screenshots in dist/view",
 		takes: "3 min", root: true, distro: "browser", build: true,
 		prepare: command("mkdir -p dist/view"),
-		steps:   []step{goTest{name: "view", env: "CLEAVE_VIEW=${CURDIR}/dist/view", packages: "./integration/status", flags: "-timeout 30m -count=1 -run ^TestView"}},
+		steps:   []step{goTest{name: "view", env: "CLEAVE_VIEW=${CURDIR}/dist/view", packages: "./integration/status", flags: "-timeout 30m -run ^TestView"}},
 	}, {
 		name: "test-crio", about: "Mode crio with a real kubelet: all restarts in all orders, fast and slow fills",
 		takes: "15 min", root: true, peers: kubernetes(),
-		steps: []step{goTest{name: "crio", env: "CLEAVE_CRIO=long", packages: "./integration/crio", flags: "-timeout 60m -count=1"}},
+		steps: []step{goTest{name: "crio", env: "CLEAVE_CRIO=long", packages: "./integration/crio", flags: "-timeout 60m"}},
 	}, {
 		name: "test-evictors", about: "A disk is filled in nine ways: the kubelet or cleave evicts the writer, and no other (KSS-24)",
 		takes: "3 h", root: true, peers: kubernetes(),
 		vars:  []variable{runs, {"WAYS", ".*", "a pattern for 'MODE, LAYOUT, by EVICTOR, N MiB a second' with _ for each space, such as '^cri,_separate'"}},
-		steps: []step{goTest{name: "evictors", env: "CLEAVE_CRIO=long CLEAVE_KSS24_RUNS=${RUNS}", packages: "./integration/crio", flags: "-timeout 300m -count=1 -run ^TestKSS24_CleaveEvictsTheFiller$/${WAYS}"}},
+		steps: []step{goTest{name: "evictors", env: "CLEAVE_CRIO=long CLEAVE_KSS24_RUNS=${RUNS}", packages: "./integration/crio", flags: "-timeout 300m -run ^TestKSS24_CleaveEvictsTheFiller$/${WAYS}"}},
 	}, {
 		name: "test-restarts", about: "cleave is restarted, killed and handed over on a full disk: no bystander is evicted",
 		takes: "15 min", root: true, peers: containerd(),
@@ -146,16 +160,16 @@ func suites() []row {
 		name: "test-lab", alias: "lab-all", about: "All scenarios of docs/lab on real nodes, compared with the simulator",
 		takes: "15 min", root: true, peers: kubernetes(),
 		vars:  []variable{{"SCENARIOS", ".*", "a pattern for their names"}},
-		steps: []step{goTest{name: "lab", env: "CLEAVE_LAB=all", packages: "./integration/lab", flags: "-timeout 60m -count=1 -parallel 2 -run ^(TestScenarios|TestUpWithAKubelet)$/${SCENARIOS}"}},
+		steps: []step{goTest{name: "lab", env: "CLEAVE_LAB=all", packages: "./integration/lab", flags: "-timeout 60m -parallel 2 -run ^(TestScenarios|TestUpWithAKubelet)$/${SCENARIOS}"}},
 	}, {
 		name: "test-snapshotter", about: "containerd's own tests of a snapshotter, with every set of options on ext4, xfs and btrfs",
 		takes: "6 min", root: true,
-		steps: []step{goTest{name: "suite", env: "CLEAVE_SUITE=all", packages: "./snapshot/split", flags: "-timeout 60m -count=1 -run ^TestSuite$", brief: true}},
+		steps: []step{goTest{name: "suite", env: "CLEAVE_SUITE=all", packages: "./snapshot/split", flags: "-timeout 60m -run ^TestSuite$", brief: true}},
 	}, {
 		name: "test-torture-snapshotter", alias: "torture-snapshotter", about: "The snapshotter crashes under a real containerd, at every fault point and at any moment",
 		takes: "15 min", root: true, peers: containerd(),
 		vars:  []variable{{"CRASHES", "320", "how many; CLEAVE_TORTURE_SEED=N repeats a run"}},
-		steps: []step{goTest{name: "torture", env: "CLEAVE_TORTURE=${CRASHES}", packages: "./integration", flags: "-timeout 90m -count=1 -run ^TestCrashesUnderContainerd$"}},
+		steps: []step{goTest{name: "torture", env: "CLEAVE_TORTURE=${CRASHES}", packages: "./integration", flags: "-timeout 90m -run ^TestCrashesUnderContainerd$"}},
 	}, {
 		name: "test-torture-reclaim", alias: "torture-reclaim", about: "Deleting random images frees what was promised; reclaim is killed at any moment",
 		takes: "35 min", root: true, peers: containerd("kubelet"),
@@ -164,14 +178,14 @@ func suites() []row {
 			{"KILLS", "100", "how often the command is killed, and how often the daemon"},
 		},
 		steps: []step{
-			goTest{name: "reclaim", env: "CLEAVE_RECLAIM_IMAGES=${IMAGES} CLEAVE_RECLAIM_KILLS=${KILLS}", packages: "./integration/reclaim", flags: "-timeout 90m -count=1 -run ^(TestRandomImages|TestKilledMidPlan)$"},
-			goTest{name: "reclaim-serve", env: "CLEAVE_RECLAIM_SERVES=${KILLS}", packages: "./integration/crio", flags: "-timeout 130m -count=1 -run ^TestServeIsKilledMidReclaim$"},
+			goTest{name: "reclaim", env: "CLEAVE_RECLAIM_IMAGES=${IMAGES} CLEAVE_RECLAIM_KILLS=${KILLS}", packages: "./integration/reclaim", flags: "-timeout 90m -run ^(TestRandomImages|TestKilledMidPlan)$"},
+			goTest{name: "reclaim-serve", env: "CLEAVE_RECLAIM_SERVES=${KILLS}", packages: "./integration/crio", flags: "-timeout 130m -run ^TestServeIsKilledMidReclaim$"},
 		},
 	}, {
 		name: "test-oracle-long", alias: "oracle", about: "Our decisions against the kubelet's own code: 200 000 passes",
 		takes: "minutes",
 		vars:  []variable{oracleSeed()},
-		steps: []step{goTest{name: "oracle-long", module: "integration/kubeletoracle", packages: ".", flags: "-count=1 -timeout 60m", args: "-steps 200000 -seed ${ORACLESEED}"}},
+		steps: []step{goTest{name: "oracle-long", module: "integration/kubeletoracle", packages: ".", flags: "-timeout 60m", args: "-steps 200000 -seed ${ORACLESEED}"}},
 	}, {
 		name: "test-matrix", alias: "matrix", about: "Five kubelets, four containerds, two modes, by pairs; writes docs/compatibility.md",
 		takes: "20 min", root: true,
@@ -180,7 +194,7 @@ func suites() []row {
 		vars:    []variable{{"CELLS", ".*", "patterns for KUBELET/CONTAINERD/CONFIG/MODE"}},
 		prepare: command("rm -f ${RESULTS}/cells.jsonl"),
 		steps: []step{
-			goTest{name: "matrix", env: "CLEAVE_MATRIX=${RESULTS}/cells.jsonl", packages: "./integration/crio", flags: "-timeout 90m -count=1 -run ^TestMatrix$/${CELLS}"},
+			goTest{name: "matrix", env: "CLEAVE_MATRIX=${RESULTS}/cells.jsonl", packages: "./integration/crio", flags: "-timeout 90m -run ^TestMatrix$/${CELLS}"},
 			command("go run ./integration/matrix ${RESULTS}/cells.jsonl"),
 		},
 	}, {
@@ -191,15 +205,15 @@ func suites() []row {
 	}, {
 		name: "test-release", about: "`make release` in two clones of the last commit: the same bytes, and a valid signature",
 		takes: "10 min",
-		steps: []step{goTest{name: "release", env: "CLEAVE_RELEASE=1", packages: "./packaging/release", flags: "-timeout 60m -count=1 -run ^TestSameBytesTwice$", noRace: true}},
+		steps: []step{goTest{name: "release", env: "CLEAVE_RELEASE=1", packages: "./packaging/release", flags: "-timeout 60m -run ^TestSameBytesTwice$", noRace: true}},
 	}, {
 		name: "test-guest", about: "Nodes in a Linux of their own: systemd, cgroup v2, cleave and the kubelet as units",
 		takes: "6 min", root: true, distro: "guest", peers: kubernetes(),
-		steps: []step{goTest{name: "guest", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 150m -count=1 -skip ^Test(Quota|QuotaNode|CRIO|Systemd|Install|ThinPool)$"}},
+		steps: []step{goTest{name: "guest", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 150m -skip ^Test(Quota|QuotaNode|CRIO|Systemd|Install|ThinPool)$"}},
 	}, {
 		name: "test-guest-crio", about: "Mode crio in a guest: what the kubelet sees, limits, eviction by the real kubelet",
 		takes: "8 min", root: true, distro: "guest", peers: kubernetes(),
-		steps: []step{goTest{name: "guest-crio", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 75m -count=1 -run ^TestCRIO$"}},
+		steps: []step{goTest{name: "guest-crio", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 75m -run ^TestCRIO$"}},
 	}, {
 		name: "test-systemd-vm", about: "cleave under a real systemd: install, reboot, upgrade, watchdog, crash loop, uninstall",
 		takes: "40 min", root: true, distro: "guest", peers: containerd("kubelet"),
@@ -209,7 +223,7 @@ func suites() []row {
 			{"PARTS", "", "a pattern for parts of a course, such as '(by_hand|as_a_package)'"},
 		},
 		prepare: function(guestPackages),
-		steps:   []step{goTest{name: "systemd-vm", env: "CLEAVE_GUEST=1 CLEAVE_GUEST_PARTS=${PARTS} CLEAVE_GUEST_PACKAGES=${CURDIR}/dist/guest", packages: "./integration/guest", flags: "-timeout 120m -count=1 -run ^Test(${COURSES})$/${LAYOUTS}"}},
+		steps:   []step{goTest{name: "systemd-vm", env: "CLEAVE_GUEST=1 CLEAVE_GUEST_PARTS=${PARTS} CLEAVE_GUEST_PACKAGES=${CURDIR}/dist/guest", packages: "./integration/guest", flags: "-timeout 120m -run ^Test(${COURSES})$/${LAYOUTS}"}},
 	}, {
 		name: "test-cluster", about: "Workloads fill disks in a cluster by kubeadm, with cleave and without: nobody else fares worse",
 		takes: "25 min", root: true, distro: "nspawn", needs: "12 GiB", peers: containerd("etcd"),
@@ -222,7 +236,7 @@ func suites() []row {
 			goTest{name: "nspawn", env: "CGO_ENABLED=0 CLEAVE_TEST_NSPAWN=1", packages: "./lab/nspawn", flags: "-count=1", noRace: true},
 			goTest{
 				name: "cluster", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=${RUNS}", packages: "./integration/cluster", noRace: true,
-				flags: "-timeout 3h -count=1 -artifacts -outputdir ${RESULTS} -run ^TestCluster$/^(${VERSIONS})$/^(${CASES})$",
+				flags: "-timeout 3h -artifacts -outputdir ${RESULTS} -run ^TestCluster$/^(${VERSIONS})$/^(${CASES})$",
 			},
 		},
 	}, {
@@ -230,20 +244,20 @@ func suites() []row {
 		takes: "25 min", root: true, distro: "guest", needs: "helm", peers: kubernetes("kube-controller-manager", "kube-scheduler"),
 		vars:    []variable{{"FLEET", "Values|Rollout|Offline|ARM64", "which tests; Values boots no guest"}},
 		prepare: function(findHelm),
-		steps:   []step{goTest{name: "fleet", env: "CLEAVE_FLEET=1", packages: "./integration/fleet", flags: "-timeout 90m -count=1 -run ^Test(${FLEET})$", noRace: true}},
+		steps:   []step{goTest{name: "fleet", env: "CLEAVE_FLEET=1", packages: "./integration/fleet", flags: "-timeout 90m -run ^Test(${FLEET})$", noRace: true}},
 	}, {
 		name: "test-quota-vm", about: "Project quota and hard limits on ext4 and xfs, in guests whose kernel has them",
 		takes: "8 min", root: true, distro: "guest", peers: containerd(),
-		steps: []step{goTest{name: "quota-vm", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 60m -count=1 -run ^TestQuota(Node)?$"}},
+		steps: []step{goTest{name: "quota-vm", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 60m -run ^TestQuota(Node)?$"}},
 	}, {
 		name: "test-power-cuts", about: "Power cuts during and after pulls, with the split snapshotter and with overlayfs",
 		takes: "1 h", root: true, distro: "guest", peers: containerd(),
 		vars:  []variable{{"CUTS", "30", "how many; each takes 2 minutes"}},
-		steps: []step{goTest{name: "power-cuts", env: "CLEAVE_GUEST=1 CLEAVE_GUEST_CUTS=${CUTS}", packages: "./integration/guest", flags: "-timeout 120m -count=1 -run ^TestPowerCuts$"}},
+		steps: []step{goTest{name: "power-cuts", env: "CLEAVE_GUEST=1 CLEAVE_GUEST_CUTS=${CUTS}", packages: "./integration/guest", flags: "-timeout 120m -run ^TestPowerCuts$"}},
 	}, {
 		name: "test-each-snapshotter", about: "cleave's figures on each of containerd's snapshotters, btrfs and devmapper too",
 		takes: "5 min", root: true, distro: "guest", peers: containerd("containerd-btrfs"),
-		steps: []step{goTest{name: "each-snapshotter", env: "CLEAVE_GUEST=1 CLEAVE_SNAPSHOTTERS=all", packages: "./integration ./integration/guest", flags: "-timeout 60m -count=1 -run ^Test(EachSnapshotter|ForeignSnapshotter|ThinPool)$"}},
+		steps: []step{goTest{name: "each-snapshotter", env: "CLEAVE_GUEST=1 CLEAVE_SNAPSHOTTERS=all", packages: "./integration ./integration/guest", flags: "-timeout 60m -run ^Test(EachSnapshotter|ForeignSnapshotter|ThinPool)$"}},
 	}}
 }
 
