@@ -92,6 +92,14 @@ func redirect(ctx context.Context, t *testing.T, program string, before func(n *
 
 // run runs containerd's own client against a socket and returns its output.
 func (r redirected) run(ctx context.Context, socket, namespace, stdin string, args ...string) (string, error) {
+	// Otherwise pipes and the state of containers would be in the machine's /run/containerd.
+	fifos := []string{"--fifo-dir", filepath.Join(r.Run.Dir(), "fifo")}
+	switch {
+	case args[0] == "run":
+		args = slices.Concat(args[:1], fifos, []string{"--runc-root", filepath.Join(r.Run.Dir(), "runc")}, args[1:])
+	case len(args) > 1 && args[0] == "tasks" && args[1] == "exec":
+		args = slices.Concat(args[:2], fifos, args[2:])
+	}
 	cmd := exec.CommandContext(ctx, r.ctr, append([]string{"--address", socket, "--namespace", namespace}, args...)...) //nolint:gosec // a program of the toolchain
 	cmd.Env = append(os.Environ(), "CONTAINERD_SUPPRESS_DEPRECATION_WARNINGS=1")
 	cmd.Stdin = strings.NewReader(stdin)

@@ -11,8 +11,7 @@ import (
 )
 
 // KubeletSysctls returns the settings of the whole machine that a kubelet changes unless they have
-// these values already, by their files. It never changes them back, and no namespace confines them
-// (TH-19).
+// these values already, by their files. It never changes them back, and no namespace confines them.
 func KubeletSysctls() map[string]string {
 	return map[string]string{
 		"/proc/sys/vm/overcommit_memory":      "1",
