@@ -85,7 +85,8 @@ kube:
   admission: false
   # Maintain a node condition for each filesystem, such as CleaveImageFSPressure.
   conditions: false
-  # Create events for pods and for the node.
+  # Create events for the node, and for pods that are about to be evicted. An evicted
+  # pod and its controllers get the event Evicted in any case.
   events: false
   # Taint the node while a filesystem is below a hard threshold, so that it gets no
   # new pods: cleave-cri.github.io/disk-pressure:NoSchedule. Mode cri only. It needs

@@ -138,8 +138,7 @@ func (c Config) evictionNeed(s State, t Threshold, layout Layout, seen Observati
 // ranking until the pods passed would free enough, and of those it takes as few as possible,
 // largest first: evicting the others would be pointless. If all together don't free enough, no pod
 // is evicted. A pod that BreakStorms bars is not replaced by another one, which is not the cause;
-// below the floor it is evicted. A DaemonSet's pod is left to the kubelet then: only its
-// DiskPressure keeps the next one away.
+// below the floor it is evicted.
 func (c Config) choose(d Decision, s State, in Input, stats podStats, seen Observations, low bool) Decision {
 	t, layout := d.Threshold, c.Options.layout(*s.Layout)
 	short := c.evictionNeed(s, t, layout, seen, in.Now)
@@ -185,7 +184,7 @@ func (c Config) choose(d Decision, s State, in Input, stats podStats, seen Obser
 		return d
 	}
 	for _, r := range may {
-		if bar := c.barred(s, r.pod, in.Now); bar != nil && (bar.Node || !low || ofDaemonSet(bar.Owner)) {
+		if bar := c.barred(s, r.pod, in.Now); bar != nil && (bar.Node || !low) {
 			d.Barred = append(d.Barred, *bar)
 			if d.Victim == nil {
 				d.NoVictim = "BreakStorms"

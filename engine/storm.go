@@ -2,7 +2,6 @@ package engine
 
 import (
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -114,8 +113,6 @@ func (c Config) TurnedAway(s State, owner string, now time.Time) *Bar {
 	}
 	return &bar
 }
-
-func ofDaemonSet(owner string) bool { return strings.HasPrefix(owner, "DaemonSet ") }
 
 // withinBounds splits pods above their own limits into those to evict and those that are barred,
 // because their owner only recreates them.

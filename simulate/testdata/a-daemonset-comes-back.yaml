@@ -1,5 +1,5 @@
-# cleave turns no pod of a DaemonSet away. If it were always first, the kubelet would
-# never report DiskPressure, and the writer would be evicted 22 times.
+# The kubelet never reports DiskPressure if cleave is first. Unless cleave keeps the
+# DaemonSet's next pod waiting, the writer is evicted 22 times.
 version: 1
 title: A DaemonSet's pod fills the disk again and again
 lasts: 40m
