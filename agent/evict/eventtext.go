@@ -89,8 +89,8 @@ func evictionNote(e engine.Eviction, verdict Verdict, usage string) string {
 
 // evictedEvents tell a pod's owner of its eviction: on the pod, and on its controllers, which outlive
 // it.
-func evictedEvents(p *kube.Pod, node, note string) []report.Event {
-	out := []report.Event{{Reason: report.Evicted, Warning: true, On: report.Pod(p.Namespace, p.Name, p.UID), Note: note}}
+func evictedEvents(p *kube.Pod, starved engine.Resource, node, note string) []report.Event {
+	out := []report.Event{{Reason: report.Evicted, Warning: true, On: report.Pod(p.Namespace, p.Name, p.UID), Note: note, Starved: string(starved)}}
 	for _, c := range p.Controllers {
 		on := &report.Object{APIVersion: c.APIVersion, Kind: c.Kind, Namespace: p.Namespace, Name: c.Name, UID: c.UID}
 		out = append(out, report.Event{Reason: report.Evicted, Warning: true, On: on, About: p.UID, Note: fmt.Sprintf("Pod %s on node %s: %s", p.Name, node, note)})

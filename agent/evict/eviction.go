@@ -48,7 +48,7 @@ func (d *Evictor) Evict(ctx context.Context, e engine.Eviction, hard bool) (gain
 	note := evictionNote(e, d.verdict, d.usage(ctx, e))
 	d.sendEvent(report.Event{Reason: report.Evicting, Warning: true, On: on, Note: note})
 	evictor := evict.New(c.client, evict.Options{Bytes: d.bytesBack(engine.Signal(e.Cause)), Runtime: d.runtime, Accepted: func() {
-		for _, event := range evictedEvents(known.Pod, c.client.Node(), note) {
+		for _, event := range evictedEvents(known.Pod, engine.Signal(e.Cause).Resource(), c.client.Node(), note) {
 			d.sendEvent(event)
 		}
 	}})

@@ -87,6 +87,9 @@ type Event struct {
 	About string
 	// Note is the message, with the figures.
 	Note string
+	// Starved is the resource that a pod was evicted for, as the kubelet names it; empty for other
+	// events.
+	Starved string
 }
 
 // Object names an object in a namespace. Its UID may be unknown.
@@ -229,9 +232,13 @@ func (e *Events) make(v Event, now time.Time) eventsv1.Event {
 		kind = corev1.EventTypeWarning
 	}
 	const longest = 253 - 1 - 16 // the longest name, without our suffix
+	var annotations map[string]string
+	if v.Starved != "" {
+		annotations = map[string]string{"starved_resource": v.Starved} // as on the kubelet's event
+	}
 	return eventsv1.Event{
 		TypeMeta:            metav1.TypeMeta{APIVersion: "events.k8s.io/v1", Kind: "Event"},
-		ObjectMeta:          metav1.ObjectMeta{Namespace: namespace, Name: strings.TrimRight(name[:min(len(name), longest)], ".-") + "." + hex.EncodeToString(random)},
+		ObjectMeta:          metav1.ObjectMeta{Namespace: namespace, Name: strings.TrimRight(name[:min(len(name), longest)], ".-") + "." + hex.EncodeToString(random), Annotations: annotations},
 		EventTime:           metav1.NewMicroTime(now),
 		ReportingController: Controller, ReportingInstance: ("cleave-" + e.node)[:min(len("cleave-"+e.node), 128)],
 		Action: cmp.Or(actions[v.Reason], watching), Reason: string(v.Reason), Regarding: regarding, Type: kind, Note: shorten(v.Note),
