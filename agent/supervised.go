@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -137,6 +138,23 @@ func (s *supervision) close() error {
 	return errors.Join(errs...)
 }
 
+// awaitAdoption tells the service manager as soon as the process before this one has ended. Until
+// then a stop would kill this process, and start the pass-through.
+func (s *supervision) awaitAdoption(ctx context.Context) {
+	tick := time.NewTicker(20 * time.Millisecond)
+	defer tick.Stop()
+	for os.Getppid() == s.parent {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+	}
+	if err := s.manager.Adopted(ctx); err != nil {
+		s.log.Warn("systemd does not know this process as the main one, and may give it no time to stop", zap.Error(err))
+	}
+}
+
 // run reports READY when the first call is answered, and then, until ctx ends,
 // that cleave is alive while calls are answered, and its status.
 func (s *supervision) run(ctx context.Context) {
@@ -145,6 +163,11 @@ func (s *supervision) run(ctx context.Context) {
 		return
 	}
 	s.manager.Ready(s.status(b))
+	if s.parent != 0 {
+		var adoption sync.WaitGroup
+		defer adoption.Wait()
+		adoption.Go(func() { s.awaitAdoption(ctx) })
+	}
 	tick := time.NewTicker(s.period)
 	defer tick.Stop()
 	for {
@@ -154,12 +177,6 @@ func (s *supervision) run(ctx context.Context) {
 			s.log.Error("a call got no answer from cleave, while the runtime answers; the watchdog ends cleave if that goes on")
 		}
 		s.manager.Status(s.status(b))
-		if s.parent != 0 && os.Getppid() != s.parent {
-			s.parent = 0
-			if err := s.manager.Adopted(ctx); err != nil {
-				s.log.Warn("systemd does not know this process as the main one, and may give it no time to stop", zap.Error(err))
-			}
-		}
 		select {
 		case <-ctx.Done():
 			return
