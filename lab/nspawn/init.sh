@@ -5,6 +5,9 @@ set -e
 for hierarchy in $(findmnt -rno TARGET -t cgroup,cgroup2); do
 	mount -o remount,rw,bind "$hierarchy"
 done
+# These belong to the machine's own network namespace, and CNI plugins write them.
+mount --bind /proc/sys/net /proc/sys/net
+mount -o remount,rw,bind /proc/sys/net
 mount --make-rshared /
 
 # A kubelet writes these unless they have its values, and they would be the host's.

@@ -73,6 +73,7 @@ func TestMachine(t *testing.T) {
 		{"a bind is writable only if it says so", "echo a >/shared/f; ! echo b >/shown/f; cat /shown/f", "a"},
 		{"the only interface is the loopback", "ip -o link show up | cut -d' ' -f2; ip route", "lo:"},
 		{"the host's sysctls are read-only", "findmnt -no OPTIONS -T /proc/sys/vm/swappiness | tail -1 | cut -d, -f1", "ro"},
+		{"those of its network are its own", "sysctl -w net.ipv4.ip_default_ttl=33", "net.ipv4.ip_default_ttl = 33"},
 		{"those of a kubelet are plain files", "stat -f -c %T /proc/sys/kernel/panic; sysctl -n kernel.panic", "tmpfs\n10"},
 	} {
 		out, err := m.Shell(ctx, tc.script)
