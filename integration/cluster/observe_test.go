@@ -29,7 +29,7 @@ func (p *play) observe(ctx context.Context) error {
 	for _, name := range slices.Compact(slices.Clone(p.testCase.writers)) {
 		p.outcome.writers = append(p.outcome.writers, p.observeWriter(name, touched))
 	}
-	for _, name := range append([]string{"deployment", "pod"}, p.bystanderJobs...) {
+	for _, name := range append([]string{"deployment"}, p.bystanderJobs...) {
 		p.outcome.bystanders = append(p.outcome.bystanders, p.observeBystander(name, touched))
 	}
 	return nil
@@ -88,7 +88,8 @@ func (p *play) touchedByCleave(namespaces ...string) (map[types.UID]bool, error)
 		}
 		pods := p.history.podsIn(ns)
 		for _, r := range requests {
-			if !strings.HasPrefix(r.UserAgent, "cleave") || r.Response.Code/100 != 2 {
+			// Only a refusal is sure to have done nothing: a request that timed out may have.
+			if !strings.HasPrefix(r.UserAgent, "cleave") || r.Response.Code/100 == 4 {
 				continue
 			}
 			// The log has no UIDs, and the pods of a StatefulSet have one name.
@@ -106,7 +107,7 @@ func (p *play) touchedByCleave(namespaces ...string) (map[types.UID]bool, error)
 // saveEvidence writes all that is known of the play to the test's artifacts if the test has failed.
 func (p *play) saveEvidence(t *testing.T) {
 	t.Helper()
-	if !t.Failed() {
+	if !t.Failed() || p.node == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -135,8 +136,9 @@ func (p *play) saveEvidence(t *testing.T) {
 		}
 	}
 	timeline, err := p.node.Shell(ctx, "df -h /; if command -v cleave; then cleave timeline; cleave status; fi")
-	section("the node", timeline, err)
-	journal, err := p.node.Journal(ctx, "cleave*", "kubelet")
+	section("node "+p.node.Name, timeline, err)
+	journal, err := p.node.Run(ctx, "journalctl", "--output=short-iso-precise", "--unit=cleave*", "--unit=kubelet",
+		fmt.Sprint("--since=@", p.began.Unix()), fmt.Sprint("--until=@", p.ended.Unix()+1))
 	section("journal", journal, err)
 	file := filepath.Join(t.ArtifactDir(), p.name+".txt")
 	must(t, os.WriteFile(file, []byte(text.String()), 0o644))

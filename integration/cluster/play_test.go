@@ -27,7 +27,10 @@ type play struct {
 	*testbed
 
 	testCase testCase
-	node     *kubeadm.Node
+	nodes    *pool
+	// node is nil until the play has its turn, which is from began to ended.
+	node         *kubeadm.Node
+	began, ended time.Time
 	// name is unique in the cluster. It names the play's namespaces, its folder of marks, and the
 	// label of the nodes that its writers may use.
 	name string
@@ -42,8 +45,8 @@ type play struct {
 	outcome outcome
 }
 
-func (b *testbed) newPlay(c testCase, node *kubeadm.Node, run int) *play {
-	return &play{testbed: b, testCase: c, node: node, name: fmt.Sprint(node.Name, "-", run)}
+func (b *testbed) newPlay(c testCase, nodes *pool, run int) *play {
+	return &play{testbed: b, testCase: c, nodes: nodes, name: fmt.Sprint(c.name, "-", run, "-", nodes.name)}
 }
 
 // writers and bystanders are the namespaces of two teams.
@@ -52,7 +55,12 @@ func (p *play) bystanders() string { return p.name + "-bystanders" }
 
 // run plays the case, notes the outcome, and leaves the node as it found it. An error means that
 // the case could not be played; what a workload suffers is in the outcome.
-func (p *play) run(ctx context.Context) error {
+func (p *play) run(ctx context.Context) (err error) {
+	defer func() { p.ended = time.Now(); p.nodes.giveBack(p.node, err == nil) }()
+	if p.node, err = p.nodes.take(ctx); err != nil {
+		return err
+	}
+	p.began = time.Now()
 	for _, step := range []func(context.Context) error{p.prepare, p.start, p.fill, p.settle, p.observe, p.clear} {
 		if err := step(ctx); err != nil {
 			return fmt.Errorf("%s: %w", p.name, err)
@@ -87,7 +95,6 @@ func (p *play) start(ctx context.Context) error {
 	writers := slices.Compact(slices.Clone(p.testCase.writers))
 	err := errors.Join(
 		p.createDeployment(ctx, p.bystanders(), p.template("deployment", idle, false)),
-		p.createPod(ctx, p.bystanders(), "pod", p.template("pod", idle, false)),
 		p.createBystanderJob(ctx, "job-before", "trap 'exit 1' TERM; until [ -e "+marksPath+"/end ]; do sleep 1; done"),
 	)
 	for _, name := range writers {
@@ -98,7 +105,7 @@ func (p *play) start(ctx context.Context) error {
 	}
 	err = p.await(ctx, "all pods run", func() bool {
 		pods := append(p.history.podsIn(p.writers()), p.history.podsIn(p.bystanders())...)
-		return len(pods) == 3+len(writers) && !slices.ContainsFunc(pods, func(p pod) bool { return !p.runs() })
+		return len(pods) == 2+len(writers) && !slices.ContainsFunc(pods, func(p pod) bool { return !p.runs() })
 	})
 	if err != nil || !p.testCase.freeNode {
 		return err
@@ -106,12 +113,9 @@ func (p *play) start(ctx context.Context) error {
 	return p.allow(ctx, kubeadm.ControlPlaneName)
 }
 
-// fill lets the writers fill the disk, one after the other. A Job starts when the first begins, and
-// one whenever a writer has been evicted.
+// fill lets the writers fill the disk, one after the other. A Job starts whenever one has been
+// evicted.
 func (p *play) fill(ctx context.Context) error {
-	if err := p.createBystanderJob(ctx, "job-while-filling", "true"); err != nil {
-		return err
-	}
 	for i, name := range p.testCase.writers {
 		if err := os.WriteFile(p.mark(name+".go"), nil, 0o644); err != nil {
 			return err

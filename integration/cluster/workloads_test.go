@@ -68,7 +68,9 @@ func (p *play) template(name, script string, never bool) corev1.PodTemplateSpec 
 	return corev1.PodTemplateSpec{
 		ObjectMeta: metav1.ObjectMeta{Labels: map[string]string{workloadLabel: name}},
 		Spec: corev1.PodSpec{
-			NodeSelector: map[string]string{corev1.LabelHostname: p.node.Name}, RestartPolicy: policy, AutomountServiceAccountToken: new(false),
+			NodeSelector: map[string]string{corev1.LabelHostname: p.node.Name}, RestartPolicy: policy,
+			// A network and a token take more of the host's time than all else of a pod.
+			HostNetwork: true, AutomountServiceAccountToken: new(false),
 			Containers: []corev1.Container{{
 				Name: "main", Image: kubeadm.Busybox, Command: []string{"sh", "-c", script},
 				Env:          []corev1.EnvVar{{Name: "POD", ValueFrom: &corev1.EnvVarSource{FieldRef: &corev1.ObjectFieldSelector{FieldPath: "metadata.uid"}}}},

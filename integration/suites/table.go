@@ -226,16 +226,17 @@ func suites() []row {
 		steps:   []step{goTest{name: "systemd-vm", env: "CLEAVE_GUEST=1 CLEAVE_GUEST_PARTS=${PARTS} CLEAVE_GUEST_PACKAGES=${CURDIR}/dist/guest", packages: "./integration/guest", flags: "-timeout 120m -run ^Test(${COURSES})$/${LAYOUTS}"}},
 	}, {
 		name: "test-cluster", about: "Workloads fill disks in a cluster by kubeadm, with cleave and without: nobody else fares worse",
-		takes: "25 min", root: true, distro: "nspawn", needs: "12 GiB", peers: containerd("etcd"),
+		takes: "25 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		vars: []variable{
 			{"RUNS", "3", "how often each case runs"},
+			{"NODES", "7", "how many run side by side with cleave, and how many without; fewer on a busy machine"},
 			{"VERSIONS", "1.34|1.38", "a pattern for the versions of Kubernetes"},
 			{"CASES", ".*", "a pattern for the cases, such as 'job.*'"},
 		},
 		steps: []step{
 			goTest{name: "nspawn", env: "CGO_ENABLED=0 CLEAVE_TEST_NSPAWN=1", packages: "./lab/nspawn", flags: "-count=1", noRace: true},
 			goTest{
-				name: "cluster", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=${RUNS}", packages: "./integration/cluster", noRace: true,
+				name: "cluster", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=${RUNS} CLEAVE_CLUSTER_NODES=${NODES}", packages: "./integration/cluster", noRace: true,
 				flags: "-timeout 3h -artifacts -outputdir ${RESULTS} -run ^TestCluster$/^(${VERSIONS})$/^(${CASES})$",
 			},
 		},

@@ -68,8 +68,12 @@ func (n *Node) Join(ctx context.Context) error {
 // for pods. It has not joined yet.
 func (c *Cluster) Boot(ctx context.Context, o NodeOptions) (*Node, error) {
 	p := c.options.Programs
+	weight := 1
+	if o.Name == ControlPlaneName {
+		weight = 20 // all other nodes wait for it
+	}
 	m, err := nspawn.Boot(ctx, c.run, nspawn.Options{
-		System: c.system, Name: o.Name, RootBytes: o.RootBytes, Disks: o.Disks, Network: c.network,
+		System: c.system, Name: o.Name, RootBytes: o.RootBytes, Disks: o.Disks, Network: c.network, Weight: weight,
 		Binds: append([]nspawn.Bind{
 			{Host: p.Containerd, Machine: "/usr/local/bin/containerd"},
 			{Host: p.Shim, Machine: "/usr/local/bin/containerd-shim-runc-v2"},

@@ -123,7 +123,9 @@ func (m *Machine) newCgroups(ctx context.Context) ([]string, error) {
 				return nil, fmt.Errorf("give the machine's cgroup its controllers: %w", err)
 			}
 		}
-		if err := weigh(filepath.Dir(dir)); err != nil {
+		// Otherwise all machines of the run together would count as one process.
+		machines, err := filepath.Glob(filepath.Join(filepath.Dir(dir), machinePrefix+"*"))
+		if err := errors.Join(err, weigh(filepath.Dir(dir), len(machines)), weigh(dir, m.weight)); err != nil {
 			return nil, fmt.Errorf("give the machines their share of the processors: %w", err)
 		}
 		dirs = append(dirs, dir)
@@ -131,13 +133,12 @@ func (m *Machine) newCgroups(ctx context.Context) ([]string, error) {
 	return dirs, nil
 }
 
-// weigh makes each machine in a run's cgroup count as one process of a busy host, where otherwise
-// all of them together would. Other hierarchies than that of the processors stay as they are.
-func weigh(dir string) error {
-	machines, err := filepath.Glob(filepath.Join(dir, machinePrefix+"*"))
+// weigh makes a cgroup count as so many processes of a busy host. Other hierarchies than that of
+// the processors stay as they are.
+func weigh(dir string, processes int) (err error) {
 	for file, each := range map[string]int{"cpu.shares": 1024, "cpu.weight": 100} {
 		if _, absent := os.Stat(filepath.Join(dir, file)); absent == nil {
-			weight := each * min(len(machines), 100) // the most that cpu.weight takes
+			weight := each * min(processes, 100) // the most that cpu.weight takes
 			err = errors.Join(err, os.WriteFile(filepath.Join(dir, file), []byte(strconv.Itoa(weight)), 0o644))
 		}
 	}

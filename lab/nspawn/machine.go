@@ -46,6 +46,8 @@ type Options struct {
 	// Prepare, unless nil, is called last before the first boot, with the folder of the host where
 	// the root disk is mounted.
 	Prepare func(root string) error
+	// Weight is how many other machines it counts for when the host's processors are busy; 0 means 1.
+	Weight int
 	// Network is the network that the machine is in, as eth0; nil leaves it only a loopback.
 	Network *Network
 }
@@ -67,10 +69,11 @@ type Machine struct {
 	// reachable in the machine, and DialContext reaches the machine's servers.
 	Net *namespaces.Namespaces
 
-	run   *cleanup.Run
-	dir   string
-	root  string
-	binds []Bind
+	run    *cleanup.Run
+	dir    string
+	root   string
+	binds  []Bind
+	weight int
 	// off is closed when the machine has stopped for good, and offErr then says why; nil before
 	// the first boot.
 	off    chan struct{}
@@ -90,7 +93,7 @@ func Boot(ctx context.Context, run *cleanup.Run, o Options) (_ *Machine, err err
 	if o.System.tree == "" || o.Name == "" || o.Name != filepath.Base(o.Name) {
 		return nil, fmt.Errorf("boot machine %q: it needs a System from Root and a host name", o.Name)
 	}
-	m := &Machine{Name: o.Name, Address: "127.0.0.1", run: run, dir: filepath.Join(run.Dir(), machinePrefix+o.Name)}
+	m := &Machine{Name: o.Name, Address: "127.0.0.1", run: run, weight: max(o.Weight, 1), dir: filepath.Join(run.Dir(), machinePrefix+o.Name)}
 	if err := os.Mkdir(m.dir, 0o755); err != nil {
 		return nil, fmt.Errorf("boot machine %s: %w", o.Name, err)
 	}
