@@ -16,6 +16,8 @@ import (
 type outcome struct {
 	writers    []writerOutcome
 	bystanders []bystanderOutcome
+	// pressure says that the kubelet saw a threshold met.
+	pressure bool
 	// events are those in the writers' namespace.
 	events []corev1.Event
 }
@@ -53,6 +55,9 @@ func (o outcome) String() string {
 	var parts []string
 	for _, w := range o.writers {
 		parts = append(parts, w.String())
+	}
+	if o.pressure {
+		parts = append(parts, "DiskPressure")
 	}
 	var harmed []string
 	var slowest time.Duration

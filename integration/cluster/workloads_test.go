@@ -147,14 +147,16 @@ func (p *play) createBystanderJob(ctx context.Context, name, script string) erro
 	})
 }
 
-// createCronJob creates one that has missed its only run of the year, so that it starts it at once.
+// createCronJob creates one that has missed its daily run half a day ago, so that it starts it at
+// once, and no other.
 func (p *play) createCronJob(ctx context.Context, name string, job batchv1.JobSpec) error {
 	cronJobs := p.Client.BatchV1().CronJobs(p.writers())
-	spec := batchv1.CronJobSpec{Schedule: "@yearly", JobTemplate: batchv1.JobTemplateSpec{Spec: job}}
+	now := time.Now().UTC()
+	spec := batchv1.CronJobSpec{Schedule: fmt.Sprintf("0 %d * * *", (now.Hour()+12)%24), JobTemplate: batchv1.JobTemplateSpec{Spec: job}}
 	if err := create(ctx, cronJobs, &batchv1.CronJob{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: spec}); err != nil {
 		return err
 	}
-	patch := fmt.Appendf(nil, `{"status": {"lastScheduleTime": %q}}`, time.Now().UTC().AddDate(-1, 0, -1).Format(time.RFC3339))
+	patch := fmt.Appendf(nil, `{"status": {"lastScheduleTime": %q}}`, now.AddDate(0, 0, -1).Format(time.RFC3339))
 	_, err := cronJobs.Patch(ctx, name, types.MergePatchType, patch, metav1.PatchOptions{}, "status")
 	return err
 }
