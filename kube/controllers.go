@@ -65,9 +65,10 @@ func (m *wireMeta) controllers() []Controller {
 	return out
 }
 
-// isSchedule says whether a text is a time in minutes since 1970, within a month of a pod's creation.
+// isSchedule says whether a text is a time in minutes since 1970 for which a pod may have been
+// created: a yearly Job can be a year late.
 func isSchedule(text string, created time.Time) bool {
-	const month = 31 * 24 * time.Hour
+	const latest = 2 * 366 * 24 * time.Hour
 	minutes, err := strconv.ParseInt(text, 10, 32)
-	return err == nil && created.Sub(time.Unix(60*minutes, 0)).Abs() < month
+	return err == nil && created.Sub(time.Unix(60*minutes, 0)).Abs() < latest
 }

@@ -35,6 +35,7 @@ func TestControllers(t *testing.T) {
 		{"of another group's ReplicaSet", "example.org/v1", "ReplicaSet", "web-5d4f", "5d4f", "ReplicaSet web-5d4f", false},
 		{"of a ReplicationController", "v1", "ReplicationController", "web", "", "ReplicationController web", true},
 		{"of a CronJob", "batch/v1", "Job", "backup-29539440", "", "Job backup-29539440, CronJob backup", false},
+		{"of a CronJob that is a year late", "batch/v1", "Job", "backup-29013840", "", "Job backup-29013840, CronJob backup", false},
 		{"of a Job that is named by a date", "batch/v1", "Job", "backup-20260301", "", "Job backup-20260301", false},
 		{"of a StatefulSet", "apps/v1", "StatefulSet", "db", "", "StatefulSet db", false},
 		{"a mirror pod", "v1", "Node", "node-1", "", "", false},

@@ -118,7 +118,7 @@ type Evictor struct {
 	pulls *pulls
 	// standalone ends pods where they are not evicted through the API server.
 	standalone standalone.Evictor
-	// runtime ends the containers of pods that can complete.
+	// runtime stops and removes the containers of evicted pods.
 	runtime podRuntime
 	// reading is set while the logs of an evicted pod are read.
 	reading atomic.Bool

@@ -3,6 +3,7 @@ package evict
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
@@ -12,15 +13,21 @@ import (
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
-// podRuntime kills and removes the containers of evicted pods.
+// podRuntime stops and removes the containers of evicted pods.
 type podRuntime struct{ containers *reclaim.Containers }
 
 var _ evict.Runtime = podRuntime{}
 
-// Kill implements [evict.Runtime].
-func (r podRuntime) Kill(ctx context.Context, uid string) error {
+// Runs implements [evict.Runtime].
+func (r podRuntime) Runs(ctx context.Context, uid string) (bool, error) {
+	list, err := r.list(ctx, uid, runtimeapi.ContainerState_CONTAINER_RUNNING)
+	return len(list) > 0, err
+}
+
+// Stop implements [evict.Runtime].
+func (r podRuntime) Stop(ctx context.Context, uid string, graceSeconds int64) error {
 	return r.each(ctx, uid, runtimeapi.ContainerState_CONTAINER_RUNNING, func(id string) error {
-		_, err := r.containers.Runtime.StopContainer(ctx, &runtimeapi.StopContainerRequest{ContainerId: id, Timeout: 0})
+		_, err := r.containers.Runtime.StopContainer(ctx, &runtimeapi.StopContainerRequest{ContainerId: id, Timeout: graceSeconds})
 		return err
 	})
 }
@@ -32,15 +39,12 @@ func (r podRuntime) Remove(ctx context.Context, uid string) error {
 
 // each acts on all containers of a pod that are in a state, at the same time.
 func (r podRuntime) each(ctx context.Context, uid string, state runtimeapi.ContainerState, act func(id string) error) error {
-	list, err := r.containers.Runtime.ListContainers(ctx, containersOf(uid))
+	list, err := r.list(ctx, uid, state)
 	if err != nil {
-		return fmt.Errorf("list containers: %w", err)
+		return err
 	}
 	var all errgroup.Group
-	for _, c := range list.GetContainers() {
-		if c.GetState() != state || c.GetLabels()[inventory.LabelPodUID] != uid {
-			continue
-		}
+	for _, c := range list {
 		all.Go(func() error {
 			if err := act(c.GetId()); err != nil {
 				return fmt.Errorf("container %s: %w", c.GetMetadata().GetName(), err)
@@ -49,6 +53,17 @@ func (r podRuntime) each(ctx context.Context, uid string, state runtimeapi.Conta
 		})
 	}
 	return all.Wait()
+}
+
+// list returns the containers of a pod that are in a state. It does not rely on the runtime's filter.
+func (r podRuntime) list(ctx context.Context, uid string, state runtimeapi.ContainerState) ([]*runtimeapi.Container, error) {
+	answer, err := r.containers.Runtime.ListContainers(ctx, containersOf(uid))
+	if err != nil {
+		return nil, fmt.Errorf("list containers: %w", err)
+	}
+	return slices.DeleteFunc(answer.GetContainers(), func(c *runtimeapi.Container) bool {
+		return c.GetState() != state || c.GetLabels()[inventory.LabelPodUID] != uid
+	}), nil
 }
 
 // containersOf requests the containers of a pod.

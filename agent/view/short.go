@@ -241,12 +241,15 @@ func (s Status) Describe(role fsstats.Role, inodes bool, available uint64) (text
 	return text, who
 }
 
-// PodUsage describes what a pod has on a filesystem, with its largest folders and files.
+// PodUsage describes what a pod has on a filesystem, with its largest folders and files, but none
+// below a hundredth of it.
 func PodUsage(h observe.Holder, inodes bool) string {
 	short := Short{Inodes: inodes}
 	var largest []string
 	for _, k := range h.Largest {
-		largest = append(largest, k.Path+" "+short.amount(short.amountOf(observe.Holder{Bytes: k.Bytes, Inodes: k.Inodes})))
+		if size := short.amountOf(observe.Holder{Bytes: k.Bytes, Inodes: k.Inodes}); size >= short.amountOf(h)/100 {
+			largest = append(largest, k.Path+" "+short.amount(size))
+		}
 	}
 	if len(largest) == 0 {
 		return describe(short, h)

@@ -25,8 +25,10 @@ const (
 )
 
 const (
-	// firstPause is the pause after a refusal or a failure; it doubles up to lastPause.
+	// firstPause is the pause after a failure; it doubles up to lastPause.
 	firstPause, lastPause = 500 * time.Millisecond, 4 * time.Second
+	// budgetPause is the pause after a budget has refused a hard eviction: the pod goes on writing.
+	budgetPause = 100 * time.Millisecond
 	// lastCalls is how long the last calls may take.
 	lastCalls = 15 * time.Second
 	// lookEvery is the pause between two checks whether a pod is gone.
@@ -150,7 +152,8 @@ type Options struct {
 	NoDirectDeletion bool
 	// Bytes waits for a pod's bytes; nil to not wait.
 	Bytes Bytes
-	// Runtime ends pods that can complete; with nil they are evicted like all others.
+	// Runtime ends pods that can complete, and all pods in a hard eviction; nil leaves that to the
+	// kubelet.
 	Runtime Runtime
 	// Accepted, unless nil, is called when Evict has begun to end the pod. It must not block.
 	Accepted func()
@@ -274,6 +277,7 @@ func (a *attempt) evict(ctx context.Context) error {
 			if a.o.NoDirectDeletion && (errors.Is(err, errNoEviction) || a.out.Refusals >= MaxRefusals) {
 				return err
 			}
+			pause = budgetPause
 		case !errors.Is(err, ErrUnreachable):
 			return err
 		}
@@ -426,6 +430,11 @@ func (a *attempt) await(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	p := &a.order.Pod
+	if a.order.Hard && a.o.Runtime != nil && a.out.Way != "" && a.out.Way != ByKill {
+		// A busy kubelet takes seconds to get there. Meanwhile the pod would fill the disk past the
+		// threshold, and the kubelet would reject and evict other pods.
+		_ = a.o.Runtime.Stop(ctx, p.UID, a.out.GraceSeconds) //nolint:errcheck // the kubelet stops them too
+	}
 	began := time.Now()
 	for {
 		var last error

@@ -22,8 +22,10 @@ const (
 
 // Runtime acts on the containers of a pod, which it finds by the pod's UID.
 type Runtime interface {
-	// Kill sends SIGKILL to those that run, and waits until they have exited.
-	Kill(ctx context.Context, uid string) error
+	// Runs says whether any of them runs.
+	Runs(ctx context.Context, uid string) (bool, error)
+	// Stop stops those that run, and waits until they have exited. With 0 they get only SIGKILL.
+	Stop(ctx context.Context, uid string, graceSeconds int64) error
 	// Remove removes those that have exited, with their writable layers and logs.
 	Remove(ctx context.Context, uid string) error
 }
@@ -50,6 +52,13 @@ func (a *attempt) kill(ctx context.Context) error {
 		}
 	}
 	if a.fails() {
+		// Its status lags: it may have completed, or the kubelet may have evicted it.
+		switch runs, err := a.o.Runtime.Runs(ctx, p.UID); {
+		case err != nil:
+			return fmt.Errorf("%w: %w", ErrUnknown, err)
+		case !runs:
+			return fmt.Errorf("%w: none of its containers runs", ErrNotThis)
+		}
 		err := a.api.MarkPod(ctx, p.Namespace, p.Name, p.APIUID, a.order.Message, true)
 		if err == nil {
 			a.accepted(ByKill) // finish kills them
@@ -59,7 +68,7 @@ func (a *attempt) kill(ctx context.Context) error {
 			return fmt.Errorf("%w: %w", ErrUnreachable, err)
 		}
 	}
-	if err := a.o.Runtime.Kill(ctx, p.UID); err != nil {
+	if err := a.o.Runtime.Stop(ctx, p.UID, 0); err != nil {
 		return fmt.Errorf("kill its containers: %w", err)
 	}
 	return nil
@@ -79,7 +88,7 @@ func rejected(err error) bool {
 // repeated, because a container may start meanwhile.
 func (a *attempt) finish(ctx context.Context, since time.Time) error {
 	p := &a.order.Pod
-	if err := a.o.Runtime.Kill(ctx, p.UID); err != nil {
+	if err := a.o.Runtime.Stop(ctx, p.UID, 0); err != nil {
 		return fmt.Errorf("kill its containers: %w", err)
 	}
 	if time.Since(since) < killWait {

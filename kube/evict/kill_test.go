@@ -17,10 +17,19 @@ type fakeRuntime struct {
 	api *fakeAPI
 	// survives keeps the pod from failing, as while its main container has not started.
 	survives bool
-	err      error
+	// exited says that no container runs.
+	exited bool
+	// listErr is the answer to Runs, err to Stop.
+	listErr, err error
 }
 
-func (r fakeRuntime) Kill(context.Context, string) error {
+func (r fakeRuntime) Runs(context.Context, string) (bool, error) { return !r.exited, r.listErr }
+
+func (r fakeRuntime) Stop(_ context.Context, _ string, grace int64) error {
+	if grace > 0 {
+		r.api.calls = append(r.api.calls, "stop")
+		return r.err
+	}
 	if n := len(r.api.calls); n == 0 || r.api.calls[n-1] != "kill" {
 		r.api.calls = append(r.api.calls, "kill")
 	}
@@ -54,18 +63,21 @@ func TestPodsThatCanComplete(t *testing.T) {
 		calls   string
 	}{
 		{name: "Never", order: Order{Pod: never, Hard: true}, way: ByKill, calls: "may mark kill remove"},
-		{name: "OnFailure", order: Order{Pod: onFailure, Hard: true}, way: ByEviction, calls: "may kill evict"},
-		{name: "Always", order: Order{Pod: pod(restarts(corev1.RestartPolicyAlways)), Hard: true}, way: ByEviction, calls: "evict"},
+		{name: "OnFailure", order: Order{Pod: onFailure, Hard: true}, way: ByEviction, calls: "may kill evict stop"},
+		{name: "Always", order: Order{Pod: pod(restarts(corev1.RestartPolicyAlways)), Hard: true}, way: ByEviction, calls: "evict stop"},
+		{name: "Always, soft", order: Order{Pod: pod(restarts(corev1.RestartPolicyAlways)), MaxGraceSeconds: 30}, way: ByEviction, calls: "evict"},
+		{name: "it has just ended", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{exited: true}, want: ErrNotThis, calls: "may"},
+		{name: "its containers are unknown", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{listErr: errDown}, want: ErrUnknown, calls: "may"},
 		{name: "soft, without a grace period", order: Order{Pod: never}, way: ByKill, calls: "may mark kill remove"},
 		{name: "soft, with a grace period", order: Order{Pod: never, MaxGraceSeconds: 30}, want: ErrGrace},
 		{name: "soft, a budget refuses", order: Order{Pod: never}, api: fakeAPI{evictions: []error{errRefused}}, want: ErrBudget, calls: "may"},
 		{name: "hard, a budget refuses", order: Order{Pod: never, Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, way: ByKill, calls: "may may may mark kill remove"},
-		{name: "OnFailure, a budget refuses", order: Order{Pod: onFailure, Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, way: ByDeletion, calls: "may may may kill mark delete"},
-		{name: "without the right to mark", order: Order{Pod: never, Hard: true}, api: fakeAPI{mark: errNoRight}, way: ByEviction, calls: "may mark kill evict"},
+		{name: "OnFailure, a budget refuses", order: Order{Pod: onFailure, Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, way: ByDeletion, calls: "may may may kill mark delete stop"},
+		{name: "without the right to mark", order: Order{Pod: never, Hard: true}, api: fakeAPI{mark: errNoRight}, way: ByEviction, calls: "may mark kill evict stop"},
 		{name: "the answer to the mark is lost", order: Order{Pod: never, Hard: true}, api: fakeAPI{mark: errLost}, way: ByKill, calls: "may mark kill remove"},
 		{name: "the API server is away", order: Order{Pod: never, Hard: true}, api: fakeAPI{get: errDown}, want: ErrUnreachable},
 		{name: "it does not fail", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{survives: true}, way: ByDeletion, calls: "may mark kill delete"},
-		{name: "the runtime is away", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{err: errDown}, want: ErrStays, way: ByKill, calls: "may mark kill"},
+		{name: "the runtime goes away", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{err: errDown}, want: ErrStays, way: ByKill, calls: "may mark kill"},
 		{name: "OnFailure, the runtime is away", order: Order{Pod: onFailure, Hard: true}, runtime: fakeRuntime{err: errDown}, want: errDown, calls: "may kill"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
