@@ -8,8 +8,8 @@ type testCase struct {
 	// writers are their names, in the order in which their pods fill the disk. A name that comes
 	// twice has two such pods; all later pods are harmless.
 	writers []string
-	// never says that the pods' restartPolicy is Never.
-	never bool
+	// never and onFailure name the pods' restartPolicy; without either it is Always.
+	never, onFailure bool
 	// exitsZero says that a writer answers SIGTERM with exit code 0. Others ignore it.
 	exitsZero bool
 	// failurePolicy gives a Job a podFailurePolicy that does not count disruptions.
@@ -27,6 +27,7 @@ func cases() []testCase {
 		{name: "job-exit-0", kind: "Job", writers: one, never: true, exitsZero: true},
 		{name: "job-policy", kind: "Job", writers: one, never: true, failurePolicy: true},
 		{name: "job-policy-exit-0", kind: "Job", writers: one, never: true, failurePolicy: true, exitsZero: true},
+		{name: "job-on-failure-exit-0", kind: "Job", writers: one, onFailure: true, exitsZero: true},
 		{name: "job-free-node", kind: "Job", writers: one, never: true, freeNode: true},
 		{name: "cronjob", kind: "CronJob", writers: one, never: true},
 		{name: "statefulset-budget", kind: "StatefulSet", writers: one},
@@ -36,6 +37,9 @@ func cases() []testCase {
 		{name: "custom-controller", kind: "Step", writers: one, never: true},
 	}
 }
+
+// ends says whether a harmless pod of the writer ends by itself.
+func (c testCase) ends() bool { return c.never || c.onFailure }
 
 // isJob says whether the writer's pods belong to a Job.
 func (c testCase) isJob() bool { return c.kind == "Job" || c.kind == "CronJob" }

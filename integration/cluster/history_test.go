@@ -105,8 +105,6 @@ func (p pod) ended() bool {
 
 func (p pod) runs() bool { return !p.ended() && p.Status.Phase == corev1.PodRunning }
 
-func isRunning(c corev1.ContainerStatus) bool { return c.State.Running != nil }
-
 func (p pod) disrupted() bool {
 	return slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
 		return c.Type == corev1.DisruptionTarget && c.Status == corev1.ConditionTrue

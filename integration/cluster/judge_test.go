@@ -35,8 +35,8 @@ type writerOutcome struct {
 }
 
 type podOutcome struct {
-	name, state, ownerKind string
-	uid                    types.UID
+	name, state, reason, ownerKind string
+	uid                            types.UID
 	// filled says that it filled the disk, byCleave that cleave ended it, and disrupted that it has
 	// the condition DisruptionTarget.
 	started, filled, byCleave, disrupted bool
@@ -115,8 +115,8 @@ func judgeEvictions(c testCase, w writerOutcome) (faults []string) {
 			if !p.disrupted {
 				fault("evicted pod %s lacks the condition DisruptionTarget", p.name)
 			}
-			if c.never && p.state != "Failed" {
-				fault("evicted pod %s has restartPolicy Never and is %s, want Failed", p.name, p.state)
+			if c.never && (p.state != "Failed" || p.reason != "Evicted") {
+				fault("evicted pod %s has restartPolicy Never and is %s for the reason %q, want Failed and Evicted", p.name, p.state, p.reason)
 			}
 		case p.started:
 			fault("cleave ended %s, which wrote nothing", p.name)
@@ -156,7 +156,7 @@ func judgeEnd(c testCase, w writerOutcome) (faults []string) {
 	}
 	if w.state != want {
 		fault("%s %s ends %s, want %s", c.kind, w.name, cmp.Or(w.state, "waiting"), want)
-	} else if c.never && !w.done {
+	} else if c.ends() && !w.done {
 		fault("%s %s counts as done, and its work is not", c.kind, w.name)
 	}
 	return faults

@@ -25,7 +25,11 @@ func (p *play) observe(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("list events: %w", err)
 	}
-	p.outcome.events = events.Items
+	journal, err := p.node.Run(ctx, "journalctl", "--unit=kubelet", fmt.Sprint("--since=@", p.began.Unix()))
+	if err != nil {
+		return err
+	}
+	p.outcome.events, p.outcome.pressure = events.Items, strings.Contains(journal, "Eviction manager: attempting to reclaim")
 	for _, name := range slices.Compact(slices.Clone(p.testCase.writers)) {
 		p.outcome.writers = append(p.outcome.writers, p.observeWriter(name, touched))
 	}
@@ -44,7 +48,7 @@ func (p *play) observeWriter(name string, touched map[types.UID]bool) writerOutc
 	}
 	for _, seen := range p.history.podsOf(p.writers(), name) {
 		o := podOutcome{
-			name: seen.Name, uid: seen.UID, state: seen.state(), disrupted: seen.disrupted(),
+			name: seen.Name, uid: seen.UID, state: seen.state(), reason: seen.Status.Reason, disrupted: seen.disrupted(),
 			started: slices.Contains(started, string(seen.UID)), filled: slices.Contains(p.evicted, seen.UID),
 			byCleave: touched[seen.UID] && seen.ended() && (seen.state() != "Succeeded" || seen.disrupted()),
 		}

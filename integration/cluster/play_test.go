@@ -120,7 +120,6 @@ func (p *play) fill(ctx context.Context) error {
 		if err := os.WriteFile(p.mark(name+".go"), nil, 0o644); err != nil {
 			return err
 		}
-		since := time.Now()
 		var filler pod
 		err := p.await(ctx, "a pod of "+name+" has filled the disk and is evicted", func() bool {
 			var found bool
@@ -131,7 +130,19 @@ func (p *play) fill(ctx context.Context) error {
 			return err
 		}
 		p.evicted = append(p.evicted, filler.UID)
-		if err := p.awaitFairMoment(ctx, filler.UID, since); err != nil {
+		// The kubelet refuses pods some seconds before the scheduler knows. After its own evictions the
+		// Job waits for the taint: a failure by chance without cleave would excuse one with it.
+		err = p.await(ctx, "cleave has evicted it, or the node is tainted", func() bool {
+			if p.history.tainted(p.node.Name) {
+				return true
+			}
+			if p.nodes.cleave == "" {
+				return false
+			}
+			touched, err := p.touchedByCleave(p.writers())
+			return err == nil && touched[filler.UID]
+		})
+		if err != nil {
 			return err
 		}
 		if err := p.createBystanderJob(ctx, fmt.Sprint("job-during-", i+1), "true"); err != nil {
@@ -142,30 +153,6 @@ func (p *play) fill(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// awaitFairMoment waits until the kubelet is no danger to a new pod: the node is tainted, or else
-// the evicted pod has stopped and the kubelet has not seen a threshold met since the given time.
-// Between a threshold and the taint the kubelet refuses or evicts new pods by chance, on any node,
-// so a Job that came then would compare luck.
-func (p *play) awaitFairMoment(ctx context.Context, evicted types.UID, since time.Time) error {
-	tainted := func() bool { return p.history.tainted(p.node.Name) }
-	err := p.await(ctx, "it has stopped above the threshold, or the node is tainted", func() bool {
-		stopped := slices.ContainsFunc(p.history.podsIn(p.writers()), func(p pod) bool {
-			return p.UID == evicted && (p.gone || !slices.ContainsFunc(p.Status.ContainerStatuses, isRunning))
-		})
-		steps, err := stepsLeft(p.node)
-		return tainted() || stopped && err == nil && steps > 0
-	})
-	if err != nil {
-		return err
-	}
-	journal, err := p.node.Run(ctx, "journalctl", "--unit=kubelet", fmt.Sprint("--since=@", since.Unix()))
-	if err != nil || !strings.Contains(journal, "Eviction manager: attempting to reclaim") {
-		return err
-	}
-	p.outcome.pressure = true
-	return p.await(ctx, "the node is tainted", tainted)
 }
 
 // nextStarted returns the first pod of a writer that has started and is not known to be evicted.

@@ -16,7 +16,7 @@ func goodOutcome(c testCase) outcome {
 	}}
 	if c.isJob() {
 		w.state, w.failures, w.pods = "Complete", 1, []podOutcome{
-			{name: "w-1", uid: "1", state: "Failed", ownerKind: "Job", started: true, filled: true, byCleave: true, disrupted: true},
+			{name: "w-1", uid: "1", state: "Failed", reason: "Evicted", ownerKind: "Job", started: true, filled: true, byCleave: true, disrupted: true},
 			{name: "w-2", uid: "2", state: "Succeeded", ownerKind: "Job", started: true},
 		}
 	}
@@ -68,7 +68,7 @@ func TestJudge(t *testing.T) {
 		},
 		{
 			"a Job's pod is just deleted", job, func(o, _ *outcome) { o.writers[0].pods[0].state, o.writers[0].pods[0].disrupted = "gone", false },
-			[]string{"evicted pod w-1 lacks the condition DisruptionTarget", "evicted pod w-1 has restartPolicy Never and is gone, want Failed"},
+			[]string{"evicted pod w-1 lacks the condition DisruptionTarget", `evicted pod w-1 has restartPolicy Never and is gone for the reason "Evicted", want Failed and Evicted`},
 		},
 		{
 			"cleave did nothing", job, func(o, _ *outcome) { o.writers[0].pods[0].byCleave = false },

@@ -39,7 +39,7 @@ func writerScript(c testCase, name string) string {
 	if c.exitsZero {
 		onTerm = "exit 0"
 	}
-	if c.never {
+	if c.ends() {
 		afterwards = "true"
 	}
 	return fmt.Sprintf(`trap '%[2]s' TERM
@@ -86,6 +86,9 @@ func (p *play) createWriter(ctx context.Context, name string) error {
 	c, ns := p.testCase, p.writers()
 	pod := p.template(name, writerScript(c, name), c.never)
 	pod.Spec.NodeSelector = map[string]string{p.name: "yes"} // see allow
+	if c.onFailure {
+		pod.Spec.RestartPolicy = corev1.RestartPolicyOnFailure
+	}
 	meta, selector := metav1.ObjectMeta{Name: name}, &metav1.LabelSelector{MatchLabels: pod.Labels}
 	job := batchv1.JobSpec{BackoffLimit: new(int32(1)), Template: pod}
 	if c.failurePolicy {
