@@ -179,7 +179,7 @@ func kubeletRuns(wanted, service string) func(context.Context) error {
 		if err != nil && !errors.Is(err, kubelet.ErrEmbedded) && !(errors.Is(err, kubelet.ErrNotRunning) && service != "kubelet.service") {
 			return err
 		}
-		if err == nil && !endpoint.Same(s.RuntimeEndpoint.Value, wanted) {
+		if err == nil && !sameSocket(s.RuntimeEndpoint.Value, wanted) {
 			return fmt.Errorf("the kubelet runs with %s (%s) instead of %s", s.RuntimeEndpoint.Value, s.RuntimeEndpoint.From, wanted)
 		}
 		if ran := time.Since(since); ran < steady {
@@ -187,6 +187,12 @@ func kubeletRuns(wanted, service string) func(context.Context) error {
 		}
 		return nil
 	}
+}
+
+// sameSocket reports whether two endpoints lead to one socket. kubeadm, which may configure the
+// kubelet after an offline install, writes /var/run for /run.
+func sameSocket(a, b string) bool {
+	return endpoint.Same(a, b) || endpoint.Socket(a) != "" && endpoint.Socket(a) == endpoint.Socket(b)
 }
 
 // rootOwns reports whether a file belongs to root.
