@@ -50,7 +50,7 @@ crio:
 reclaim:
   # In mode observe it only decides and records.
   enabled: false
-  # Evict pods through the Kubernetes API if nothing else can be freed.
+  # Evict pods if nothing else can be freed.
   evict: false
   # How a pod is ended: kubernetes, through the API server; or standalone, by cleave
   # through the runtime, for labs without an API server.

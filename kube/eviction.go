@@ -26,9 +26,7 @@ func (c *Client) EvictPod(ctx context.Context, namespace, name, uid string, grac
 
 // MayEvictPod is a dry run of EvictPod.
 func (c *Client) MayEvictPod(ctx context.Context, namespace, name, uid string, graceSeconds int64) error {
-	o := deleteOptions(uid, graceSeconds)
-	o.DryRun = []string{metav1.DryRunAll}
-	return c.evict(ctx, namespace, name, o)
+	return c.evict(ctx, namespace, name, dryRun(deleteOptions(uid, graceSeconds)))
 }
 
 func (c *Client) evict(ctx context.Context, namespace, name string, o *metav1.DeleteOptions) error {
@@ -46,6 +44,16 @@ func (c *Client) DeletePod(ctx context.Context, namespace, name, uid string, gra
 	return call(ctx, c.core.Delete().Namespace(namespace).Resource("pods").Name(name), deleteOptions(uid, graceSeconds), nil)
 }
 
+// MayDeletePod is a dry run of DeletePod.
+func (c *Client) MayDeletePod(ctx context.Context, namespace, name, uid string, graceSeconds int64) error {
+	return call(ctx, c.core.Delete().Namespace(namespace).Resource("pods").Name(name), dryRun(deleteOptions(uid, graceSeconds)), nil)
+}
+
+func dryRun(o *metav1.DeleteOptions) *metav1.DeleteOptions {
+	o.DryRun = []string{metav1.DryRunAll}
+	return o
+}
+
 func deleteOptions(uid string, graceSeconds int64) *metav1.DeleteOptions {
 	id := types.UID(uid)
 	graceSeconds = max(1, graceSeconds)
@@ -56,18 +64,18 @@ func deleteOptions(uid string, graceSeconds int64) *metav1.DeleteOptions {
 	}
 }
 
-// MarkPod gives the pod with that UID, and no other, the condition DisruptionTarget. A pod that stays
-// after its eviction also gets the reason Evicted and the message.
+// MarkPod gives the pod with that UID, and no other, the condition DisruptionTarget. A pod whose object
+// is kept after its eviction also gets the reason Evicted and the message.
 //
 // It never sets the phase. The scheduler would give the pod's resources to another pod, which the
 // kubelet would reject while this one is still being stopped.
-func (c *Client) MarkPod(ctx context.Context, namespace, name, uid, message string, stays bool) error {
+func (c *Client) MarkPod(ctx context.Context, namespace, name, uid, message string, kept bool) error {
 	now := metav1.Now()
 	meta := map[string]any{"uid": uid}
 	status := map[string]any{"conditions": []corev1.PodCondition{{
 		Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue, Reason: DisruptionReason, Message: message, LastTransitionTime: now,
 	}}}
-	if stays {
+	if kept {
 		status["reason"], status["message"] = reasonEvicted, message
 		// A new annotation makes the kubelet sync the pod, and so adopt the reason. Otherwise it
 		// overwrites it with its cached status within 10 s (pkg/kubelet, generateAPIPodStatus).

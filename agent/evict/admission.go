@@ -17,8 +17,9 @@ import (
 const admissionMaxAge = time.Minute
 
 // Hold has the proxy hold calls: those that name images, whose locks these are; and, where that is
-// configured, those that start new pods of owners whose pods were evicted, or containers while a
-// disk is full. In mode crio the kubelet sees full disks and refuses pods itself.
+// configured, those that start new pods of owners whose pods were evicted, containers of a pod that
+// is being evicted, or containers while a disk is full. In mode crio the kubelet sees full disks and
+// refuses pods itself.
 func (d *Evictor) Hold(c *proxy.Config) {
 	if c.Holds == nil {
 		c.Holds = map[string]proxy.HoldFunc{}
@@ -29,7 +30,7 @@ func (d *Evictor) Hold(c *proxy.Config) {
 	d.pulls.hold(c)
 	var holds []map[string]admission.Hold
 	if evictsByAPI(d.cfg) {
-		holds = append(holds, admission.Pods(d.refusesPod))
+		holds = append(holds, admission.Pods(d.refusesPod), admission.Containers(d.runtime.refusesRestart))
 	}
 	if d.cfg.Kube.Admission && d.cfg.Mode == config.ModeCRI {
 		holds = append(holds, admission.Containers(d.refusesContainer))

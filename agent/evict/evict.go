@@ -119,7 +119,7 @@ type Evictor struct {
 	// standalone ends pods where they are not evicted through the API server.
 	standalone standalone.Evictor
 	// runtime stops and removes the containers of evicted pods.
-	runtime podRuntime
+	runtime *podRuntime
 	// reading is set while the logs of an evicted pod are read.
 	reading atomic.Bool
 	// explaining is set while the holders of space that did not come free are searched for.
@@ -210,7 +210,7 @@ func New(o Options) *Evictor {
 	if d.pulls = newPulls(d, o); d.pulls != nil {
 		parts.Fits = d.pulls.room.Fits
 	}
-	d.onAction, d.verdict, d.podUsage, d.runtime = o.OnAction, o.Verdict, o.PodUsage, podRuntime{containers}
+	d.onAction, d.verdict, d.podUsage, d.runtime = o.OnAction, o.Verdict, o.PodUsage, &podRuntime{containers: containers, killed: map[string]time.Time{}}
 	d.loop = loop.New(parts)
 	d.openState()
 	return d

@@ -150,7 +150,7 @@ func (d *Evictor) evictNewPod(ctx context.Context, n newPod) {
 		d.log.Warn("evicting a new pod before its start failed, it waits here", zap.String("pod", pod.String()), zap.Error(err))
 	} else {
 		d.log.Info("new pod evicted before its start", zap.String("pod", pod.String()), zap.String("reason", n.why))
+		d.sendEvent(report.Event{Reason: report.TurnedAway, On: report.Pod(pod.Namespace, pod.Name, pod.UID), Note: n.why})
 	}
-	d.sendEvent(report.Event{Reason: report.TurnedAway, On: report.Pod(pod.Namespace, pod.Name, pod.UID), Note: n.why})
 	d.record(record.Record{Format: record.Format, Engine: engine.Version, Decider: "cleave", Input: engine.Input{Now: time.Now()}, Departure: &gone}, true)
 }

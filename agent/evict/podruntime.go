@@ -3,29 +3,63 @@ package evict
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
+	"sync"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/kube/evict"
+	"github.com/cleave-cri/cleave/proxy/admission"
 	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
 // podRuntime stops and removes the containers of evicted pods.
-type podRuntime struct{ containers *reclaim.Containers }
+type podRuntime struct {
+	containers *reclaim.Containers
 
-var _ evict.Runtime = podRuntime{}
+	mu sync.Mutex
+	// killed has the time at which a pod's containers were killed, by UID; guarded by mu.
+	killed map[string]time.Time
+}
+
+var _ evict.Runtime = (*podRuntime)(nil)
+
+// noRestart is how long a pod whose containers were killed gets no new ones: longer than its deletion
+// is tried. A restart would count against its Job's backoffLimit, and could exit with 0.
+const noRestart = 30 * time.Second
+
+// refusesRestart says why a pod may not create a container now, "" if it may.
+func (r *podRuntime) refusesRestart(pod admission.Pod) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if at, ok := r.killed[pod.UID]; ok && time.Since(at) < noRestart {
+		return "the pod is being evicted"
+	}
+	return ""
+}
+
+func (r *podRuntime) noteKill(uid string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.killed, func(_ string, at time.Time) bool { return time.Since(at) >= noRestart })
+	r.killed[uid] = time.Now()
+}
 
 // Runs implements [evict.Runtime].
-func (r podRuntime) Runs(ctx context.Context, uid string) (bool, error) {
+func (r *podRuntime) Runs(ctx context.Context, uid string) (bool, error) {
 	list, err := r.list(ctx, uid, runtimeapi.ContainerState_CONTAINER_RUNNING)
 	return len(list) > 0, err
 }
 
 // Stop implements [evict.Runtime].
-func (r podRuntime) Stop(ctx context.Context, uid string, graceSeconds int64) error {
+func (r *podRuntime) Stop(ctx context.Context, uid string, graceSeconds int64) error {
+	if graceSeconds == 0 {
+		r.noteKill(uid)
+	}
 	return r.each(ctx, uid, runtimeapi.ContainerState_CONTAINER_RUNNING, func(id string) error {
 		_, err := r.containers.Runtime.StopContainer(ctx, &runtimeapi.StopContainerRequest{ContainerId: id, Timeout: graceSeconds})
 		return err
@@ -33,12 +67,12 @@ func (r podRuntime) Stop(ctx context.Context, uid string, graceSeconds int64) er
 }
 
 // Remove implements [evict.Runtime].
-func (r podRuntime) Remove(ctx context.Context, uid string) error {
+func (r *podRuntime) Remove(ctx context.Context, uid string) error {
 	return r.each(ctx, uid, runtimeapi.ContainerState_CONTAINER_EXITED, func(id string) error { return r.containers.RemoveExited(ctx, id) })
 }
 
 // each acts on all containers of a pod that are in a state, at the same time.
-func (r podRuntime) each(ctx context.Context, uid string, state runtimeapi.ContainerState, act func(id string) error) error {
+func (r *podRuntime) each(ctx context.Context, uid string, state runtimeapi.ContainerState, act func(id string) error) error {
 	list, err := r.list(ctx, uid, state)
 	if err != nil {
 		return err
@@ -56,7 +90,7 @@ func (r podRuntime) each(ctx context.Context, uid string, state runtimeapi.Conta
 }
 
 // list returns the containers of a pod that are in a state. It does not rely on the runtime's filter.
-func (r podRuntime) list(ctx context.Context, uid string, state runtimeapi.ContainerState) ([]*runtimeapi.Container, error) {
+func (r *podRuntime) list(ctx context.Context, uid string, state runtimeapi.ContainerState) ([]*runtimeapi.Container, error) {
 	answer, err := r.containers.Runtime.ListContainers(ctx, containersOf(uid))
 	if err != nil {
 		return nil, fmt.Errorf("list containers: %w", err)

@@ -70,7 +70,8 @@ type API interface {
 	EvictPod(ctx context.Context, namespace, name, uid string, graceSeconds int64) error
 	MayEvictPod(ctx context.Context, namespace, name, uid string, graceSeconds int64) error
 	DeletePod(ctx context.Context, namespace, name, uid string, graceSeconds int64) error
-	MarkPod(ctx context.Context, namespace, name, uid, message string, stays bool) error
+	MayDeletePod(ctx context.Context, namespace, name, uid string, graceSeconds int64) error
+	MarkPod(ctx context.Context, namespace, name, uid, message string, kept bool) error
 }
 
 // Released is the space that an eviction has freed.
@@ -119,7 +120,7 @@ type Way string
 const (
 	ByEviction Way = "eviction"
 	ByDeletion Way = "deletion"
-	// ByKill means that its containers were killed, and that its object stays.
+	// ByKill means that its containers were killed, and that its object is kept.
 	ByKill Way = "kill"
 	// Already means that it was already terminating.
 	Already Way = "already terminating"
@@ -129,7 +130,8 @@ const (
 type Outcome struct {
 	Way          Way   `json:"way,omitempty"`
 	GraceSeconds int64 `json:"graceSeconds"`
-	// Calls counts the requested evictions and deletions, Refusals those that a budget refused.
+	// Calls counts the requested evictions and deletions, each with its dry run, Refusals those that
+	// a budget refused.
 	Calls    int `json:"calls"`
 	Refusals int `json:"refusals"`
 	// CalledAt is the time of the first request, AcceptedAt when one was granted, EndedAt when no
@@ -196,7 +198,7 @@ func (e *Evictor) Evict(ctx context.Context, o Order) (Outcome, error) {
 	if err := a.check(); err != nil {
 		return a.out, err
 	}
-	if a.kills() && a.out.GraceSeconds > kubeletMinimumGrace {
+	if a.canComplete() && a.out.GraceSeconds > kubeletMinimumGrace {
 		return a.out, fmt.Errorf("evict pod %s: %w", &o.Pod, ErrGrace)
 	}
 	if err := a.evict(ctx); err != nil {
@@ -362,14 +364,22 @@ func (a *attempt) ask(ctx context.Context) error {
 		a.out.CalledAt = now()
 	}
 	a.out.Calls++
-	if a.kills() {
-		if err := a.kill(ctx); err != nil || a.out.Way != "" {
+	way, call, dryRun := ByEviction, a.api.EvictPod, a.api.MayEvictPod
+	if a.direct != "" {
+		way, call, dryRun = ByDeletion, a.api.DeletePod, a.api.MayDeletePod
+	}
+	if a.canComplete() || way == ByDeletion {
+		// Nothing is done to a pod that the call would not end.
+		if err := a.failure(way, dryRun(ctx, p.Namespace, p.Name, p.APIUID, a.out.GraceSeconds)); err != nil {
 			return err
 		}
 	}
-	way, call := ByEviction, a.api.EvictPod
-	if a.direct != "" {
-		way, call = ByDeletion, a.api.DeletePod
+	if a.canComplete() {
+		if err := a.markOrKill(ctx); err != nil || a.out.Way != "" {
+			return err
+		}
+	}
+	if way == ByDeletion {
 		// The eviction API would have set the condition. Without the right the pod goes all the same.
 		if err := a.api.MarkPod(ctx, p.Namespace, p.Name, p.APIUID, a.order.Message, false); err != nil && !rejected(err) {
 			return fmt.Errorf("%w: %w", ErrUnreachable, err)
@@ -430,7 +440,7 @@ func (a *attempt) await(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	p := &a.order.Pod
-	if a.order.Hard && a.o.Runtime != nil && a.out.Way != "" && a.out.Way != ByKill {
+	if a.order.Hard && a.o.Runtime != nil && a.out.Way != "" && a.out.Way != ByKill && !a.canComplete() {
 		// A busy kubelet takes seconds to get there. Meanwhile the pod would fill the disk past the
 		// threshold, and the kubelet would reject and evict other pods.
 		_ = a.o.Runtime.Stop(ctx, p.UID, a.out.GraceSeconds) //nolint:errcheck // the kubelet stops them too

@@ -79,6 +79,14 @@ func (f *fakeAPI) MayEvictPod(context.Context, string, string, string, int64) er
 	return f.evictions[0]
 }
 
+func (f *fakeAPI) MayDeletePod(context.Context, string, string, string, int64) error {
+	f.calls = append(f.calls, "may")
+	if len(f.deletions) == 0 || !kube.Denied(f.deletions[0]) {
+		return nil
+	}
+	return f.deletions[0]
+}
+
 func (f *fakeAPI) MarkPod(context.Context, string, string, string, string, bool) error {
 	f.calls = append(f.calls, "mark")
 	f.pod.Marked = f.mark == nil || errors.Is(f.mark, errLost)
@@ -168,14 +176,14 @@ func TestEvict(t *testing.T) {
 		{name: "soft, a budget in disorder refuses", order: Order{Pod: pod()}, api: fakeAPI{evictions: []error{errDisorder}}, want: ErrBudget, calls: "evict"},
 		{name: "soft, several budgets", order: Order{Pod: pod()}, api: fakeAPI{evictions: []error{errSeveral}}, want: ErrBudget, calls: "evict"},
 		{name: "hard, a budget gives way", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errRefused, errRefused, nil}}, way: ByEviction, calls: "evict evict evict", after: 200 * time.Millisecond},
-		{name: "hard, a budget refuses three times", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, way: ByDeletion, calls: "evict evict evict mark delete", after: 200 * time.Millisecond},
-		{name: "hard, a budget in disorder", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errDisorder}}, way: ByDeletion, calls: "evict evict evict mark delete", after: 200 * time.Millisecond},
-		{name: "hard, a budget refuses slowly", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errRefused}, slow: 5 * time.Second}, way: ByDeletion, calls: "evict evict mark delete", after: 15100 * time.Millisecond},
-		{name: "hard, several budgets", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errSeveral}}, way: ByDeletion, calls: "evict mark delete"},
+		{name: "hard, a budget refuses three times", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, way: ByDeletion, calls: "evict evict evict may mark delete", after: 200 * time.Millisecond},
+		{name: "hard, a budget in disorder", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errDisorder}}, way: ByDeletion, calls: "evict evict evict may mark delete", after: 200 * time.Millisecond},
+		{name: "hard, a budget refuses slowly", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errRefused}, slow: 5 * time.Second}, way: ByDeletion, calls: "evict evict may mark delete", after: 15100 * time.Millisecond},
+		{name: "hard, several budgets", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errSeveral}}, way: ByDeletion, calls: "evict may mark delete"},
 		{name: "hard, no direct deletion", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, o: Options{NoDirectDeletion: true}, want: ErrBudget, calls: "evict evict evict", after: 200 * time.Millisecond},
 		{name: "soft, without the right", order: Order{Pod: pod()}, api: fakeAPI{evictions: []error{errNoRight}}, want: ErrDenied, calls: "evict"},
-		{name: "hard, without the right to evict", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errNoRight}}, way: ByDeletion, calls: "evict mark delete"},
-		{name: "hard, with no right at all", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errNoRight}, deletions: []error{errNoRight}}, want: ErrDenied, calls: "evict mark delete"},
+		{name: "hard, without the right to evict", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errNoRight}}, way: ByDeletion, calls: "evict may mark delete"},
+		{name: "hard, with no right at all", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errNoRight}, deletions: []error{errNoRight}}, want: ErrDenied, calls: "evict may"},
 		{name: "hard, an expired token is no leave to delete", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{evictions: []error{errUnauthorized}}, want: ErrDenied, calls: "evict"},
 		{name: "without the right to look", order: Order{Pod: pod(), Hard: true}, api: fakeAPI{get: errNoRight}, want: ErrDenied},
 		{name: "the server is busy, which is no refusal", order: Order{Pod: pod()}, api: fakeAPI{evictions: []error{errBusy, nil}}, way: ByEviction, calls: "evict evict", after: 500 * time.Millisecond},
@@ -229,7 +237,8 @@ func TestEvict(t *testing.T) {
 				if tc.want == nil && (out.EndedAt != nil) != api.held || tc.want == nil && out.GoneAt == nil && !api.held {
 					t.Error("when it was gone is not said")
 				}
-				if n := strings.Count(tc.calls, "evict") + strings.Count(tc.calls, "delete"); out.Calls != n {
+				// A dry run and the deletion that follows it are one.
+				if n := strings.Count(tc.calls, "evict") + strings.Count(tc.calls, "may"); out.Calls != n {
 					t.Errorf("%d calls counted, %d made", out.Calls, n)
 				}
 			})

@@ -24,52 +24,52 @@ const (
 type Runtime interface {
 	// Runs says whether any of them runs.
 	Runs(ctx context.Context, uid string) (bool, error)
-	// Stop stops those that run, and waits until they have exited. With 0 they get only SIGKILL.
+	// Stop stops those that run, and waits until they have exited. With 0 they get only SIGKILL,
+	// and are not restarted until the pod can have been deleted.
 	Stop(ctx context.Context, uid string, graceSeconds int64) error
 	// Remove removes those that have exited, with their writable layers and logs.
 	Remove(ctx context.Context, uid string) error
 }
 
-// kills says whether the pod's containers are killed, and not asked to exit. A pod that can complete
-// would succeed if they exited with 0, with its work undone: only the kubelet can overrule that.
-func (a *attempt) kills() bool {
+// canComplete says whether the pod would succeed, with its work undone, if its containers exited
+// with 0. Only the kubelet can overrule that, so they are killed, and not asked to exit.
+func (a *attempt) canComplete() bool {
 	policy := a.order.Pod.RestartPolicy
 	return a.o.Runtime != nil && (policy == corev1.RestartPolicyNever || policy == corev1.RestartPolicyOnFailure)
 }
 
-// fails says whether the pod fails when its containers are killed, so that it need not be deleted.
-func (a *attempt) fails() bool {
-	return a.kills() && a.order.Pod.RestartPolicy == corev1.RestartPolicyNever
-}
-
-// kill evicts a pod that can complete. The eviction is accepted if the pod stays; otherwise its
-// containers are dead, and it still has to be deleted.
-func (a *attempt) kill(ctx context.Context) error {
+// markOrKill begins to evict a pod that can complete. If its object can be kept it is marked, the
+// eviction is accepted, and finish does the rest. Otherwise its containers are killed, and it still
+// has to be deleted.
+func (a *attempt) markOrKill(ctx context.Context) error {
 	p := &a.order.Pod
-	if a.direct == "" {
-		if err := a.failure(ByEviction, a.api.MayEvictPod(ctx, p.Namespace, p.Name, p.APIUID, a.out.GraceSeconds)); err != nil {
+	if p.RestartPolicy == corev1.RestartPolicyNever {
+		if err := a.mark(ctx); err != nil || a.out.Way != "" {
 			return err
-		}
-	}
-	if a.fails() {
-		// Its status lags: it may have completed, or the kubelet may have evicted it.
-		switch runs, err := a.o.Runtime.Runs(ctx, p.UID); {
-		case err != nil:
-			return fmt.Errorf("%w: %w", ErrUnknown, err)
-		case !runs:
-			return fmt.Errorf("%w: none of its containers runs", ErrNotThis)
-		}
-		err := a.api.MarkPod(ctx, p.Namespace, p.Name, p.APIUID, a.order.Message, true)
-		if err == nil {
-			a.accepted(ByKill) // finish kills them
-			return nil
-		}
-		if !rejected(err) {
-			return fmt.Errorf("%w: %w", ErrUnreachable, err)
 		}
 	}
 	if err := a.o.Runtime.Stop(ctx, p.UID, 0); err != nil {
 		return fmt.Errorf("kill its containers: %w", err)
+	}
+	return nil
+}
+
+// mark marks a pod as evicted, if that is allowed and it has a container whose death fails it.
+func (a *attempt) mark(ctx context.Context) error {
+	p := &a.order.Pod
+	switch runs, err := a.o.Runtime.Runs(ctx, p.UID); {
+	case err != nil:
+		return fmt.Errorf("%w: %w", ErrUnknown, err)
+	case !runs && p.Phase == "Pending":
+		return nil
+	case !runs: // its status lags: it has completed, or the kubelet has evicted it
+		return fmt.Errorf("%w: none of its containers runs", ErrNotThis)
+	}
+	switch err := a.api.MarkPod(ctx, p.Namespace, p.Name, p.APIUID, a.order.Message, true); {
+	case err == nil:
+		a.accepted(ByKill)
+	case !rejected(err):
+		return fmt.Errorf("%w: %w", ErrUnreachable, err)
 	}
 	return nil
 }

@@ -63,7 +63,7 @@ func TestPodsThatCanComplete(t *testing.T) {
 		calls   string
 	}{
 		{name: "Never", order: Order{Pod: never, Hard: true}, way: ByKill, calls: "may mark kill remove"},
-		{name: "OnFailure", order: Order{Pod: onFailure, Hard: true}, way: ByEviction, calls: "may kill evict stop"},
+		{name: "OnFailure", order: Order{Pod: onFailure, Hard: true}, way: ByEviction, calls: "may kill evict"},
 		{name: "Always", order: Order{Pod: pod(restarts(corev1.RestartPolicyAlways)), Hard: true}, way: ByEviction, calls: "evict stop"},
 		{name: "Always, soft", order: Order{Pod: pod(restarts(corev1.RestartPolicyAlways)), MaxGraceSeconds: 30}, way: ByEviction, calls: "evict"},
 		{name: "it has just ended", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{exited: true}, want: ErrNotThis, calls: "may"},
@@ -71,9 +71,11 @@ func TestPodsThatCanComplete(t *testing.T) {
 		{name: "soft, without a grace period", order: Order{Pod: never}, way: ByKill, calls: "may mark kill remove"},
 		{name: "soft, with a grace period", order: Order{Pod: never, MaxGraceSeconds: 30}, want: ErrGrace},
 		{name: "soft, a budget refuses", order: Order{Pod: never}, api: fakeAPI{evictions: []error{errRefused}}, want: ErrBudget, calls: "may"},
-		{name: "hard, a budget refuses", order: Order{Pod: never, Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, way: ByKill, calls: "may may may mark kill remove"},
-		{name: "OnFailure, a budget refuses", order: Order{Pod: onFailure, Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, way: ByDeletion, calls: "may may may kill mark delete stop"},
-		{name: "without the right to mark", order: Order{Pod: never, Hard: true}, api: fakeAPI{mark: errNoRight}, way: ByEviction, calls: "may mark kill evict stop"},
+		{name: "hard, a budget refuses", order: Order{Pod: never, Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, way: ByKill, calls: "may may may may mark kill remove"},
+		{name: "a budget holds without the right to delete", order: Order{Pod: never, Hard: true}, api: fakeAPI{evictions: []error{errRefused}, deletions: []error{errNoRight}}, want: ErrDenied, calls: "may may may may"},
+		{name: "it waits for its next container", order: Order{Pod: pod(restarts(corev1.RestartPolicyNever), func(p *kube.Pod) { p.Phase = "Pending" }), Hard: true}, runtime: fakeRuntime{exited: true}, way: ByEviction, calls: "may kill evict"},
+		{name: "OnFailure, a budget refuses", order: Order{Pod: onFailure, Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, way: ByDeletion, calls: "may may may may kill mark delete"},
+		{name: "without the right to mark", order: Order{Pod: never, Hard: true}, api: fakeAPI{mark: errNoRight}, way: ByEviction, calls: "may mark kill evict"},
 		{name: "the answer to the mark is lost", order: Order{Pod: never, Hard: true}, api: fakeAPI{mark: errLost}, way: ByKill, calls: "may mark kill remove"},
 		{name: "the API server is away", order: Order{Pod: never, Hard: true}, api: fakeAPI{get: errDown}, want: ErrUnreachable},
 		{name: "it does not fail", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{survives: true}, way: ByDeletion, calls: "may mark kill delete"},

@@ -63,6 +63,8 @@ const (
 	window = 10 * time.Minute
 	// sayAgain is the shortest time between two updates of one event at the API server.
 	sayAgain = time.Minute
+	// maxAttempts is how often an event Evicted is sent before it is given up.
+	maxAttempts = 10
 	// maxWaiting bounds the events that are not sent yet, maxKnown those that may still be updated.
 	maxWaiting, maxKnown = 256, 1024
 	// perMinute and atOnce bound the events of this node as a whole, updates included.
@@ -125,13 +127,15 @@ type key struct {
 
 // trackedEvent is an event that was sent, or will be.
 type trackedEvent struct {
-	event   eventsv1.Event
-	first   time.Time
-	seen    time.Time // the last time that it happened
-	said    time.Time // when it was last sent to the API server; zero before
-	count   int32
-	queued  bool
-	refused bool // the API server has rejected it
+	event    eventsv1.Event
+	first    time.Time
+	seen     time.Time // the last time that it happened
+	said     time.Time // when it was last sent to the API server; zero before
+	count    int32
+	queued   bool
+	created  bool // the API server has it
+	failures int  // of attempts to create it
+	refused  bool // the API server has rejected it
 }
 
 // EventCounters count events by their result.
@@ -327,11 +331,11 @@ func (e *Events) putBack(t *trackedEvent) {
 	}
 }
 
-// say sends one event. If the API server rejects it, it is not retried: the next one of its kind
-// is.
+// say sends one event. If that fails the next one of its kind is tried. Evicted has no next one, and
+// is retried.
 func (e *Events) say(ctx context.Context, t *trackedEvent) {
 	e.mu.Lock()
-	event, again := t.event, !t.said.IsZero()
+	event, again := t.event, t.created
 	if t.count > 1 {
 		event.Series = &eventsv1.EventSeries{Count: t.count, LastObservedTime: metav1.NewMicroTime(t.seen)}
 	}
@@ -349,10 +353,18 @@ func (e *Events) say(ctx context.Context, t *trackedEvent) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.last = nil
+	if !again && apierrors.IsAlreadyExists(err) {
+		err = nil // the answer to an earlier attempt was lost
+	}
+	t.created = t.created || err == nil
 	if err != nil {
 		e.failed++
 		e.last = fmt.Errorf("send event %s: %w", event.Reason, err)
 		// An event that was deleted, or was never created, has to be created again.
 		t.refused = !again || apierrors.IsNotFound(err)
+		if t.failures++; !again && event.Reason == string(Evicted) && t.failures < maxAttempts && !t.queued && len(e.waiting) < maxWaiting {
+			t.queued = true
+			e.waiting = append(e.waiting, t)
+		}
 	}
 }

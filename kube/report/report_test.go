@@ -332,3 +332,18 @@ func TestTaint(t *testing.T) {
 		t.Errorf("a node's own identity: %v", err)
 	}
 }
+
+// An eviction happens once, so its event is sent again until the API server has it.
+func TestEvictedIsRetried(t *testing.T) {
+	t.Parallel()
+	tell(t, func(t *testing.T, e *Events, api *fakeEvents) {
+		api.fail(errors.New("too many requests"))
+		e.Tell(Event{Reason: Evicted, On: web, Starved: "inodes"})
+		pass(3 * sayAgain)
+		api.fail(nil)
+		pass(3 * sayAgain)
+		if created, patched := api.sent(); len(created) != 1 || len(patched) != 0 || created[0].Annotations["starved_resource"] != "inodes" {
+			t.Errorf("created %+v, patched %+v", created, patched)
+		}
+	})
+}
