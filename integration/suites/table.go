@@ -209,7 +209,7 @@ func suites() []row {
 	}, {
 		name: "test-guest", about: "Nodes in a Linux of their own: systemd, cgroup v2, cleave and the kubelet as units",
 		takes: "6 min", root: true, distro: "guest", peers: kubernetes(),
-		steps: []step{goTest{name: "guest", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 150m -skip ^Test(Quota|QuotaNode|CRIO|Systemd|Install|ThinPool)$"}},
+		steps: []step{goTest{name: "guest", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 150m -run ^Test(Guest.*|Kubelet)$"}},
 	}, {
 		name: "test-guest-crio", about: "Mode crio in a guest: what the kubelet sees, limits, eviction by the real kubelet",
 		takes: "8 min", root: true, distro: "guest", peers: kubernetes(),
@@ -218,12 +218,12 @@ func suites() []row {
 		name: "test-systemd-vm", about: "cleave under a real systemd: install, reboot, upgrade, watchdog, crash loop, uninstall",
 		takes: "40 min", root: true, distro: "guest", peers: containerd("kubelet"),
 		vars: []variable{
-			{"COURSES", "Systemd|Install|Reboot|Child", "units and package; a node that had no cleave; reboot and upgrade; containerd as another program's child"},
+			{"COURSES", "Node|Systemd|Install|Reboot|Child", "restarts under a pod; units and package; a node that had no cleave; reboot and upgrade; containerd as another program's child"},
 			{"LAYOUTS", "", "a pattern for the nodes of Reboot, which are laid out as by EKS, kubeadm and k3s, such as k3s"},
 			{"PARTS", "", "a pattern for parts of a course, such as '(by_hand|as_a_package)'"},
 		},
 		prepare: function(guestPackages),
-		steps:   []step{goTest{name: "systemd-vm", env: "CLEAVE_GUEST=1 CLEAVE_GUEST_PARTS=${PARTS} CLEAVE_GUEST_PACKAGES=${CURDIR}/dist/guest", packages: "./integration/guest", flags: "-timeout 120m -run ^Test(${COURSES})$/${LAYOUTS}"}},
+		steps:   []step{command("go run ./integration/toolchain deps nspawn"), goTest{name: "systemd-vm", env: "CLEAVE_GUEST=1 CLEAVE_GUEST_PARTS=${PARTS} CLEAVE_GUEST_PACKAGES=${CURDIR}/dist/guest", packages: "./integration/guest", flags: "-timeout 120m -run ^Test(${COURSES})$/${LAYOUTS}"}},
 	}, {
 		name: "test-cluster", about: "Workloads fill disks in a cluster by kubeadm, with cleave and without: nobody else fares worse",
 		takes: "25 min", root: true, distro: "nspawn", peers: containerd("etcd"),
@@ -240,6 +240,18 @@ func suites() []row {
 				flags: "-timeout 3h -artifacts -outputdir ${RESULTS} -run ^TestCluster$/^(${VERSIONS})$/^(${CASES})$",
 			},
 		},
+	}, {
+		name: "test-e2e-node", about: "Kubernetes' own node tests of disks, evictions, GC and logs; writes docs/compatibility.md",
+		takes: "35 min", root: true, distro: "nspawn", needs: "12 GiB", peers: containerd("kubelet", "e2e_node.test"),
+		vars: []variable{
+			{"SETUPS", "crio,cri,crio-evict,cri-evict", "the table's columns; containerd is a node without cleave"},
+			{"SPECS", ".*", "a pattern for the table's rows, such as Eviction"},
+			{"NODES", "14", "how many run side by side; each takes about 0.06 of a core"},
+		},
+		steps: []step{goTest{
+			name: "e2e-node", env: "CGO_ENABLED=0 CLEAVE_E2E_NODE=1 CLEAVE_E2E_NODE_SETUPS=${SETUPS} CLEAVE_E2E_NODE_SPECS=${SPECS} CLEAVE_E2E_NODE_NODES=${NODES}",
+			packages: "./integration/e2enode", flags: "-timeout 3h -run ^TestNodes$", noRace: true,
+		}},
 	}, {
 		name: "test-fleet", about: "The Helm chart and kubectl cleave on a cluster of guests, an offline install, arm64",
 		takes: "25 min", root: true, distro: "guest", needs: "helm", peers: kubernetes("kube-controller-manager", "kube-scheduler"),
