@@ -1,6 +1,6 @@
-// Package guest has the tests that boot a Linux of their own, because they are about the kernel or
-// systemd: project quota, cgroup v2, units. They run only by their make targets, which install what
-// a guest needs.
+// Package guest has the tests that boot a node of their own. Those about systemd get a machine of
+// lab/nspawn. Those about the kernel get a guest in qemu: project quota, cgroup v2, device mapper,
+// power cuts. They run only by their make targets, which install what they need.
 package guest
 
 import (
@@ -12,9 +12,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cleave-cri/cleave/integration/program"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/guest"
+	"github.com/cleave-cri/cleave/lab/guestnode"
 	"github.com/cleave-cri/cleave/lab/need"
 )
 
@@ -22,9 +24,16 @@ import (
 // which package need would treat as a failure: the tests were just not requested.
 const guestEnv = "CLEAVE_GUEST"
 
+var (
+	cleave = program.New(func(ctx context.Context, dir string) (string, error) { return guestnode.BuildCleave(ctx, dir) })
+	inside = program.New(func(ctx context.Context, dir string) (string, error) {
+		return guestnode.BuildTest(ctx, dir, "github.com/cleave-cri/cleave/integration/guest/inside")
+	})
+)
+
 func TestMain(m *testing.M) {
 	cleanup.Main()
-	os.Exit(m.Run())
+	os.Exit(program.Run(m, cleave, inside))
 }
 
 // lab starts a run and gets the guests' root, or skips.

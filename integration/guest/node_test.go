@@ -1,7 +1,7 @@
 package guest
 
 import (
-	"errors"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -15,13 +15,6 @@ import (
 	"github.com/cleave-cri/cleave/lab/guestnode"
 	"github.com/cleave-cri/cleave/lab/need"
 )
-
-// TestNode runs the test of the same name of package inside on a node in a guest: systemd as PID 1,
-// cgroup v2 with the systemd driver, containerd and cleave as units, split over two disks.
-func TestNode(t *testing.T) {
-	run, system := lab(t)
-	course(t, run, system, "TestNode", guestnode.Options{})
-}
 
 // TestKubelet runs the test that needs a kubelet, with etcd and an API server beside it. Writable
 // layers have their pods' limits.
@@ -60,33 +53,6 @@ func TestSystemd(t *testing.T) {
 	course(t, run, system, "TestSystemd", guestnode.Options{Files: packages(t, "1.deb", "2.deb")})
 }
 
-// TestInstall runs the test of `cleave install` on a node without cleave: a running kubelet gets
-// cleave's socket, containerd the split snapshotter, and all of it is undone, including the
-// snapshotter's roots. Installations by releases are undone as well.
-func TestInstall(t *testing.T) {
-	run, system := lab(t)
-	peers, err := bin.Get(t.Context(), t.Output(), "kubelet")
-	if err != nil {
-		t.Fatal(err)
-	}
-	o := guestnode.Options{Plain: true, Command: guestnode.StartKubelet + "\nexport CLEAVE_INSIDE_PLAIN=1", Files: map[string]guest.File{}}
-	for _, commit := range bin.Releases() {
-		program, err := bin.Release(t.Context(), t.Output(), commit)
-		if errors.Is(err, bin.ErrNoHistory) {
-			t.Logf("nothing is shown of what release %s installed: %v", commit, err)
-			continue
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		o.Files[guestnode.ReleasesDir+"/"+commit] = guest.File{Path: program, Mode: 0o755}
-	}
-	if err := guestnode.AddKubelet(&o, peers[0]); err != nil {
-		t.Fatal(err)
-	}
-	course(t, run, system, "TestInstall", o)
-}
-
 // TestReboot installs, reboots, installs again, upgrades and uninstalls, on a node of each layout.
 func TestReboot(t *testing.T) {
 	for _, layout := range []string{"k3s", "kubeadm", "EKS"} {
@@ -103,21 +69,6 @@ func TestReboot(t *testing.T) {
 			course(t, run, system, "TestReboot", o)
 		})
 	}
-}
-
-// TestChild runs the test of a node whose containerd is another program's child, laid out like k3s:
-// cleave takes its place, keeps it over restarts and kills, and gives it back.
-func TestChild(t *testing.T) {
-	run, system := lab(t)
-	peers, err := bin.Get(t.Context(), t.Output(), "kubelet")
-	if err != nil {
-		t.Fatal(err)
-	}
-	o := guestnode.Options{Plain: true, Command: "export CLEAVE_INSIDE_CHILD=1"}
-	if err := guestnode.AddKubelet(&o, peers[0]); err != nil {
-		t.Fatal(err)
-	}
-	course(t, run, system, "TestChild", o)
 }
 
 // TestCRIO runs the test in mode crio: the kubelet takes cleave for CRI-O, sees both disks, and
@@ -159,42 +110,53 @@ func withKubernetes(t *testing.T, variable string) guestnode.Options {
 	return o
 }
 
-// partsEnv selects the subtests in a guest, like go test's -run; empty means all.
+// partsEnv selects the subtests on a node, like go test's -run; empty means all.
 const partsEnv = "CLEAVE_GUEST_PARTS"
 
-// course boots a node and runs one of the tests of package inside there, after o's own command.
-func course(t *testing.T, run *cleanup.Run, system guest.System, test string, o guestnode.Options) {
+// equip gives a node containerd, cleave and the tests of package inside.
+func equip(t *testing.T, o *guestnode.Options) {
 	t.Helper()
 	peers, err := bin.Get(t.Context(), t.Output(), "containerd", "shim", "ctr", "crictl")
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir := t.TempDir()
-	cleave, err := guestnode.BuildCleave(t.Context(), dir)
-	if err != nil {
-		t.Fatal(err)
+	o.Containerd, o.Shim, o.Ctr, o.Crictl, o.Cleave = peers[0], peers[1], peers[2], peers[3], cleave.Path(t)
+	programs := map[string]string{"inside.test": inside.Path(t)}
+	maps.Copy(programs, o.Programs)
+	o.Programs = programs
+}
+
+// runInside is a script that runs one of the tests of package inside.
+func runInside(test string) string {
+	return "\nexport CLEAVE_INSIDE_GUEST=1 CLEAVE_REQUIRE_ROOT_TESTS=1\ninside.test -test.v -test.timeout 55m -test.run '^" + test + "$/" + os.Getenv(partsEnv) + "'"
+}
+
+// passedInside fails unless a test of package inside said that it passed; it may have been skipped.
+func passedInside(t *testing.T, test, said string) {
+	t.Helper()
+	if !regexp.MustCompile(`(?m)^--- PASS: ` + test + ` `).MatchString(said) {
+		t.Error("the course did not run on the node")
 	}
-	tests, err := guestnode.BuildTest(t.Context(), dir, "github.com/cleave-cri/cleave/integration/guest/inside")
-	if err != nil {
-		t.Fatal(err)
-	}
-	o.Containerd, o.Shim, o.Ctr, o.Crictl, o.Cleave = peers[0], peers[1], peers[2], peers[3], cleave
-	o.Command += "\nexport CLEAVE_INSIDE_GUEST=1 CLEAVE_REQUIRE_ROOT_TESTS=1\n./inside.test -test.v -test.timeout 55m -test.run '^" + test + "$/" + os.Getenv(partsEnv) + "'"
-	prepared, err := guestnode.Prepare(t.Context(), dir, o)
+}
+
+// course boots a node in a guest and runs one of the tests of package inside there, after o's own
+// command.
+func course(t *testing.T, run *cleanup.Run, system guest.System, test string, o guestnode.Options) {
+	t.Helper()
+	equip(t, &o)
+	o.Command += runInside(test)
+	prepared, err := guestnode.Prepare(t.Context(), t.TempDir(), o)
 	if err != nil {
 		t.Fatal(err)
 	}
 	prepared.System, prepared.Limit = system, time.Hour
-	prepared.Files["inside.test"] = guest.File{Path: tests}
 	r, err := guest.Run(t.Context(), run, prepared)
 	t.Logf("the guest lived %s and said:\n%s", r.Took.Round(time.Second), r.Said)
 	if err != nil {
 		keepJournal(t, r)
 		t.Fatal(err)
 	}
-	if !regexp.MustCompile(`(?m)^--- PASS: ` + test + ` `).MatchString(r.Said) {
-		t.Error("the course did not run in the guest")
-	}
+	passedInside(t, test, r.Said)
 }
 
 // keepJournal logs the end of the journal of the guest's units.

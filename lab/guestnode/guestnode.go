@@ -1,7 +1,10 @@
-// Package guestnode turns a guest into a node like those in production: systemd as PID 1, cgroup v2
-// with the systemd driver, containerd with its usual unit, and cleave's snapshotter and proxy as
-// units in front of it, with image layers and writable layers on disks of their own. Images are
-// passed in as files, because the only network is the guest's own loopback.
+// Package guestnode makes a node like those in production: systemd as PID 1, the systemd cgroup
+// driver, containerd with its usual unit, and cleave's snapshotter and proxy as units in front of
+// it, with image layers and writable layers on disks of their own. Images are passed in as files,
+// because the only network is the node's own loopback.
+//
+// Boot makes it in a machine of lab/nspawn. Prepare makes it in a guest, which is much slower, for
+// tests of project quota, the controllers of cgroup v2, device mapper and power cuts.
 //
 // AddKubernetes adds etcd, an API server and the kubelet, AddCRIO makes it a node in mode crio;
 // other programs, units and files can be passed in, too.
@@ -74,7 +77,7 @@ type Options struct {
 	Plain bool
 	// Configure changes cleave's configuration; nil means no change.
 	Configure func(*config.Config)
-	// Reboots allows the node to reboot. What runs then are the units that are enabled, and Command
+	// Reboots allows a guest to reboot. What runs then are the units that are enabled, and Command
 	// once more.
 	Reboots bool
 	// Command is a shell script that runs when the node is up: all units active, images imported.
@@ -84,47 +87,15 @@ type Options struct {
 // Prepare makes the guest.Options for a node; System and Limit are left to the caller. Temporary
 // files are in dir.
 func Prepare(ctx context.Context, dir string, o Options) (guest.Options, error) {
-	files := map[string]guest.File{}
-	root := func(name string, f guest.File) { files[path.Join("root", name)] = f }
-	for name, program := range map[string]string{
-		"containerd": o.Containerd, "containerd-shim-runc-v2": o.Shim, "ctr": o.Ctr, "crictl": o.Crictl, "cleave": o.Cleave,
-	} {
-		if program == "" {
-			return guest.Options{}, fmt.Errorf("prepare a node in a guest: no path of %s is given", name)
-		}
-		root("usr/local/bin/"+name, guest.File{Path: program})
-	}
-	for name, program := range o.Programs {
-		root("usr/local/bin/"+name, guest.File{Path: program})
-	}
-	if err := addUnits(root, o.Plain); err != nil {
-		return guest.Options{}, err
-	}
-	cleave, err := cleaveConfig(o.Configure)
+	files, err := o.files(ctx, dir)
 	if err != nil {
-		return guest.Options{}, err
-	}
-	root("etc/cleave/config.yaml", guest.File{Content: cleave, Mode: 0o600})
-	root("etc/containerd/config.toml", guest.File{Content: []byte(containerdConfig)})
-	root("etc/crictl.yaml", guest.File{Content: []byte(crictlConfig)})
-	for name, f := range o.Files {
-		if !path.IsAbs(name) || path.Clean(name) != name {
-			return guest.Options{}, fmt.Errorf("prepare a node in a guest: file %q: the path must be absolute and clean", name)
-		}
-		root(name, f)
-	}
-	if err := addImages(ctx, dir, files); err != nil {
 		return guest.Options{}, err
 	}
 	containers := disk.Spec{Name: ContainersDisk, SizeBytes: diskBytes, FS: o.ContainersFS}
 	if containers.FS != disk.XFS { // which needs only a mount option for it
 		containers.MkfsArgs = []string{"-O", "quota,project", "-E", "quotatype=prjquota"}
 	}
-	start := startAll
-	if o.Plain {
-		start = startPlain
-	}
-	start = setUp + start
+	start := setUpGuest + o.start()
 	if o.Reboots {
 		start = "if [ ! -e /var/lib/node ]; then\n" + start + "grep ' /mnt/' /proc/mounts >>/etc/fstab\ntouch /var/lib/node\nfi\nPATH=/usr/local/bin:$PATH\n"
 	}
@@ -140,18 +111,62 @@ func Prepare(ctx context.Context, dir string, o Options) (guest.Options, error) 
 	}, nil
 }
 
-// setUp makes the node with the commands that an operator uses. It ends with the first step that
-// fails, which is then the last output.
-const setUp = `set -eu
+// files are what is passed in: below root the node's files, below images its images.
+func (o Options) files(ctx context.Context, dir string) (map[string]guest.File, error) {
+	files := map[string]guest.File{}
+	root := func(name string, f guest.File) { files[path.Join("root", name)] = f }
+	for name, program := range map[string]string{
+		"containerd": o.Containerd, "containerd-shim-runc-v2": o.Shim, "ctr": o.Ctr, "crictl": o.Crictl, "cleave": o.Cleave,
+	} {
+		if program == "" {
+			return nil, fmt.Errorf("prepare a node: no path of %s is given", name)
+		}
+		root("usr/local/bin/"+name, guest.File{Path: program})
+	}
+	for name, program := range o.Programs {
+		root("usr/local/bin/"+name, guest.File{Path: program})
+	}
+	if err := addUnits(root, o.Plain); err != nil {
+		return nil, err
+	}
+	cleave, err := cleaveConfig(o.Configure)
+	if err != nil {
+		return nil, err
+	}
+	root("etc/cleave/config.yaml", guest.File{Content: cleave, Mode: 0o600})
+	root("etc/containerd/config.toml", guest.File{Content: []byte(containerdConfig)})
+	root("etc/crictl.yaml", guest.File{Content: []byte(crictlConfig)})
+	for name, f := range o.Files {
+		if !path.IsAbs(name) || path.Clean(name) != name {
+			return nil, fmt.Errorf("prepare a node: file %q: the path must be absolute and clean", name)
+		}
+		root(name, f)
+	}
+	return files, addImages(ctx, dir, files)
+}
+
+// setUpGuest gives a guest the files and disks that a machine boots with. The script ends with the
+// first step that fails, which is then the last output.
+const setUpGuest = `set -eu
 PATH=/usr/local/bin:$PATH
 set -x
 cp -r --preserve=mode root/. /
-mkdir -p /mnt/images /mnt/containers /var/lib/kubelet /var/log/pods /run/cleave
+mkdir -p /mnt/images /mnt/containers
 mount /dev/disk/by-id/virtio-images /mnt/images
 mount -o prjquota /dev/disk/by-id/virtio-containers /mnt/containers
-mkdir /mnt/images/cleave /mnt/containers/cleave /mnt/containers/kubelet /mnt/containers/pods
 systemctl daemon-reload
 `
+
+// start is a script that makes the node with the commands that an operator uses.
+func (o Options) start() string {
+	const folders = `mkdir -p /var/lib/kubelet /var/log/pods /run/cleave
+mkdir /mnt/images/cleave /mnt/containers/cleave /mnt/containers/kubelet /mnt/containers/pods
+`
+	if o.Plain {
+		return folders + startPlain
+	}
+	return folders + startAll
+}
 
 // startAll starts everything on the node, startPlain what runs on a node without cleave.
 const (
@@ -171,12 +186,16 @@ set +x
 `
 )
 
-// containerdConfig is a typical operator's configuration: the default, with the systemd driver.
+// containerdConfig is a typical operator's configuration: the default, with the systemd driver. A
+// machine may lack the capability to lower a process's OOM score.
 const containerdConfig = `version = 3
 imports = ["/etc/containerd/conf.d/*.toml"]
 
 [plugins.'io.containerd.cri.v1.images'.pinned_images]
 sandbox = "` + PauseImage + `"
+
+[plugins.'io.containerd.cri.v1.runtime']
+restrict_oom_score_adj = true
 
 [plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.runc]
 runtime_type = "io.containerd.runc.v2"

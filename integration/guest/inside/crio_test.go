@@ -221,7 +221,7 @@ func (c crioNode) testEviction(t *testing.T) {
 	if err := condition(node, corev1.NodeDiskPressure, corev1.ConditionFalse); err != nil {
 		t.Fatalf("too early: %v", err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), patience())
 	defer cancel()
 	if _, err := c.plane.Exec(ctx, writer, "dd", "if=/dev/zero", "of=/g", "bs=1M", "count=500"); err != nil {
 		t.Fatal(err)
@@ -299,7 +299,7 @@ func (c crioNode) container(ctx context.Context, name string) (string, error) {
 // wait waits until ok returns true for a pod; what describes that condition in errors.
 func (c crioNode) wait(t *testing.T, name, what string, ok func(*corev1.Pod) bool) *corev1.Pod {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), patience())
 	defer cancel()
 	p, err := c.plane.WaitPod(ctx, name, what, ok)
 	if err != nil {

@@ -1,6 +1,6 @@
-// Package inside has the tests that run in a guest, on a node made by lab/guestnode. `make
-// test-guest` and `make test-guest-crio` build them as a program and run it there; anywhere else
-// they are skipped.
+// Package inside has the tests that run on a node made by lab/guestnode, in a machine or a guest.
+// The tests of integration/guest build them as a program and run it there; anywhere else they are
+// skipped.
 package inside
 
 import (
@@ -37,14 +37,20 @@ const (
 
 	cleaveSocket = "unix:///run/cleave/cleave.sock"
 	podSlice     = "cleavetest.slice"
-	// patience allows for an emulated processor on a busy machine.
-	patience = 15 * time.Minute
 )
+
+// patience allows for a busy host, and in a guest for an emulated processor.
+func patience() time.Duration {
+	if _, err := os.Stat("/run/systemd/container"); err == nil {
+		return 5 * time.Minute
+	}
+	return 15 * time.Minute
+}
 
 func inGuest(t *testing.T) {
 	t.Helper()
 	if os.Getenv(insideEnv) != "1" {
-		t.Skip("runs in a guest only: `make test-guest` boots one")
+		t.Skip("runs on a node of its own: `make test-systemd-vm` and `make test-guest` boot one")
 	}
 }
 
@@ -71,7 +77,7 @@ func tellAtEnd(t *testing.T) {
 // run runs a program and returns its output.
 func run(t *testing.T, name string, args ...string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), patience) // cleanups call it too
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), patience()) // cleanups call it too
 	defer cancel()
 	var out, said bytes.Buffer
 	cmd := exec.CommandContext(ctx, name, args...)
@@ -85,7 +91,7 @@ func run(t *testing.T, name string, args ...string) string {
 // eventually waits until ok returns no error; a failure includes the last one.
 func eventually(t *testing.T, what string, ok func() error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), patience())
 	defer cancel()
 	wait.Eventually(ctx, t, what, ok)
 }
@@ -184,8 +190,18 @@ func (p crictlPod) pid(t *testing.T) int {
 	return number(t, fields[1])
 }
 
+// memoryController is where the cgroups that limit memory are, and what the file with the limit is
+// called. A machine has the host's version of cgroups.
+func memoryController() (root, limit string) {
+	if _, err := os.Stat("/sys/fs/cgroup/cgroup.controllers"); err == nil {
+		return "/sys/fs/cgroup", "memory.max"
+	}
+	return "/sys/fs/cgroup/memory", "memory.limit_in_bytes"
+}
+
 func (p crictlPod) cgroup() string {
-	return "/sys/fs/cgroup/" + podSlice + "/cri-containerd-" + p.container + ".scope"
+	root, _ := memoryController()
+	return filepath.Join(root, podSlice, "cri-containerd-"+p.container+".scope")
 }
 
 // waitForImages waits until imported images are listed on cleave's socket.
@@ -236,8 +252,9 @@ func TestNode(t *testing.T) {
 		if got := p.exec(t, "/bin/sh", "-c", "cat /etc/hosts; cat /proc/1/cmdline | tr '\\0' ' '"); !strings.Contains(got, "localhost") || !strings.Contains(got, "sleep 86400") {
 			t.Errorf("in the container there is %q", got)
 		}
-		if got := read(t, filepath.Join(p.cgroup(), "memory.max")); got != strconv.Itoa(memoryLimitBytes) {
-			t.Errorf("its memory.max is %s", got)
+		_, limit := memoryController()
+		if got := read(t, filepath.Join(p.cgroup(), limit)); got != strconv.Itoa(memoryLimitBytes) {
+			t.Errorf("its %s is %s", limit, got)
 		}
 		if got := read(t, filepath.Join(p.cgroup(), "cgroup.procs")); !strings.Contains(got, strconv.Itoa(p.pid(t))) {
 			t.Errorf("process %d is not among %q of its cgroup", p.pid(t), got)

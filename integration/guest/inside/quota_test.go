@@ -58,7 +58,7 @@ func accountOf(t *testing.T, p crictlPod) (l split.LayerLimit) {
 // write writes a file of mib MiB in the container, synced to its disk, and returns dd's output.
 func (p crictlPod) write(t *testing.T, file string, mib int) (string, error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), patience())
 	defer cancel()
 	// busybox's dd: conv=fsync syncs before dd ends, so that it gets all errors.
 	out, err := exec.CommandContext(ctx, "crictl", "exec", p.container, "dd", "if=/dev/zero", "of="+file, "bs=1048576", fmt.Sprintf("count=%d", mib), "conv=fsync").CombinedOutput()
@@ -282,7 +282,7 @@ func testCrashes(t *testing.T, beside crictlPod, was split.LayerLimit) {
 				t.Fatal(err)
 			}
 			run(t, "systemctl", "daemon-reload")
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), patience())
 			defer cancel()
 			// It crashes at the first snapshot that it creates, possibly the one of the poke, so
 			// this may fail.

@@ -1,6 +1,7 @@
 apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
 cgroupDriver: systemd
+failCgroupV1: false
 # An administrator's remark, which has to stay.
 containerRuntimeEndpoint: "unix:///run/containerd/containerd.sock"   # the runtime
 staticPodPath: /var/lib/manifests
