@@ -445,11 +445,11 @@ func (a *attempt) await(ctx context.Context) error {
 		// threshold, and the kubelet would reject and evict other pods.
 		_ = a.o.Runtime.Stop(ctx, p.UID, a.out.GraceSeconds) //nolint:errcheck // the kubelet stops them too
 	}
-	began := time.Now()
+	began, phase := time.Now(), ""
 	for {
 		var last error
 		if a.out.Way == ByKill {
-			last = a.finish(ctx, began)
+			last = a.finish(ctx, phase, began)
 		}
 		found, err := a.api.Pod(ctx, p.Namespace, p.Name)
 		if a.missing(err) || err == nil && found.APIUID != p.APIUID {
@@ -463,6 +463,9 @@ func (a *attempt) await(ctx context.Context) error {
 				_ = a.o.Runtime.Remove(ctx, p.UID) //nolint:errcheck // it may be ahead of us; Bytes reports what stays
 			}
 			break
+		}
+		if err == nil {
+			phase = found.Phase
 		}
 		if waitErr := rest(ctx, lookEvery); waitErr != nil {
 			return fmt.Errorf("%w within %s: %w", ErrStays, limit, errors.Join(last, err, waitErr))

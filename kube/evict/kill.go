@@ -15,8 +15,8 @@ const (
 	// kubeletMinimumGrace is the grace period that the kubelet gives to every container, in seconds
 	// (pkg/kubelet/kuberuntime, minimumGracePeriodInSeconds).
 	kubeletMinimumGrace = 2
-	// killWait is how long a pod may go on after its containers were killed before it is deleted: one
-	// whose main container has not started does not fail by that.
+	// killWait is how long a pod may be Pending after its containers were killed before it is
+	// deleted: the death of a sidecar does not fail it. A Running pod fails, however slow the kubelet.
 	killWait = 15 * time.Second
 )
 
@@ -86,17 +86,17 @@ func rejected(err error) bool {
 
 // finish takes the next step for a pod that is marked as evicted and has not failed yet. It is
 // repeated, because a container may start meanwhile.
-func (a *attempt) finish(ctx context.Context, since time.Time) error {
+func (a *attempt) finish(ctx context.Context, phase string, since time.Time) error {
 	p := &a.order.Pod
 	if err := a.o.Runtime.Stop(ctx, p.UID, 0); err != nil {
 		return fmt.Errorf("kill its containers: %w", err)
 	}
-	if time.Since(since) < killWait {
+	if phase != "Pending" || time.Since(since) < killWait {
 		return nil
 	}
 	if err := a.api.DeletePod(ctx, p.Namespace, p.Name, p.APIUID, a.out.GraceSeconds); err != nil {
 		return fmt.Errorf("delete it: %w", err)
 	}
-	a.out.Way, a.out.Why = ByDeletion, fmt.Sprintf("it had not failed %s after its containers were killed", killWait)
+	a.out.Way, a.out.Why = ByDeletion, fmt.Sprintf("it was still Pending %s after its containers were killed", killWait)
 	return nil
 }

@@ -53,6 +53,7 @@ func restarts(policy corev1.RestartPolicy) func(*kube.Pod) {
 func TestPodsThatCanComplete(t *testing.T) {
 	t.Parallel()
 	never, onFailure := pod(restarts(corev1.RestartPolicyNever)), pod(restarts(corev1.RestartPolicyOnFailure))
+	pending := pod(restarts(corev1.RestartPolicyNever), func(p *kube.Pod) { p.Phase = "Pending" })
 	for _, tc := range []struct {
 		name    string
 		order   Order
@@ -73,12 +74,13 @@ func TestPodsThatCanComplete(t *testing.T) {
 		{name: "soft, a budget refuses", order: Order{Pod: never}, api: fakeAPI{evictions: []error{errRefused}}, want: ErrBudget, calls: "may"},
 		{name: "hard, a budget refuses", order: Order{Pod: never, Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, way: ByKill, calls: "may may may may mark kill remove"},
 		{name: "a budget holds without the right to delete", order: Order{Pod: never, Hard: true}, api: fakeAPI{evictions: []error{errRefused}, deletions: []error{errNoRight}}, want: ErrDenied, calls: "may may may may"},
-		{name: "it waits for its next container", order: Order{Pod: pod(restarts(corev1.RestartPolicyNever), func(p *kube.Pod) { p.Phase = "Pending" }), Hard: true}, runtime: fakeRuntime{exited: true}, way: ByEviction, calls: "may kill evict"},
+		{name: "it waits for its next container", order: Order{Pod: pending, Hard: true}, runtime: fakeRuntime{exited: true}, way: ByEviction, calls: "may kill evict"},
 		{name: "OnFailure, a budget refuses", order: Order{Pod: onFailure, Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, way: ByDeletion, calls: "may may may may kill mark delete"},
 		{name: "without the right to mark", order: Order{Pod: never, Hard: true}, api: fakeAPI{mark: errNoRight}, way: ByEviction, calls: "may mark kill evict"},
 		{name: "the answer to the mark is lost", order: Order{Pod: never, Hard: true}, api: fakeAPI{mark: errLost}, way: ByKill, calls: "may mark kill remove"},
 		{name: "the API server is away", order: Order{Pod: never, Hard: true}, api: fakeAPI{get: errDown}, want: ErrUnreachable},
-		{name: "it does not fail", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{survives: true}, way: ByDeletion, calls: "may mark kill delete"},
+		{name: "only a sidecar ran", order: Order{Pod: pending, Hard: true}, runtime: fakeRuntime{survives: true}, way: ByDeletion, calls: "may mark kill delete"},
+		{name: "the kubelet is slow", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{survives: true}, want: ErrStays, way: ByKill, calls: "may mark kill"},
 		{name: "the runtime goes away", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{err: errDown}, want: ErrStays, way: ByKill, calls: "may mark kill"},
 		{name: "OnFailure, the runtime is away", order: Order{Pod: onFailure, Hard: true}, runtime: fakeRuntime{err: errDown}, want: errDown, calls: "may kill"},
 	} {
