@@ -22,7 +22,7 @@ const (
 	// stepsToThreshold is how long a writer writes until the threshold is met: long enough for the
 	// kubelet to have measured it.
 	stepsToThreshold = 16
-	// mostSteps ends the growth of a writer that nobody evicts, while others can still write.
+	// mostSteps ends the growth of a writer that is not evicted, while others can still write.
 	mostSteps = stepsToThreshold + 30
 
 	// warmUp is how long a new cleave observes before it evicts, and some seconds.

@@ -57,8 +57,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// farm is what all nodes share.
-type farm struct {
+// testbed is what all nodes share.
+type testbed struct {
 	run    *cleanup.Run
 	system nspawn.System
 	binds  []nspawn.Bind
@@ -81,7 +81,7 @@ func TestNodes(t *testing.T) {
 	if err != nil || maxNodes < 1 {
 		t.Fatalf("%s is %q, want a number of nodes", nodesEnv, os.Getenv(nodesEnv))
 	}
-	f := newFarm(t)
+	b := newTestbed(t)
 	// Not t.Parallel, which keeps no order, and runs only as many as there are processors.
 	var nodes sync.WaitGroup
 	free := make(chan struct{}, maxNodes)
@@ -91,7 +91,7 @@ func TestNodes(t *testing.T) {
 		nodes.Go(func() {
 			defer func() { <-free }()
 			t.Run(j.name(), func(t *testing.T) {
-				results := f.runJob(t, j)
+				results := b.runJob(t, j)
 				for _, o := range results {
 					t.Logf("%s %s after %d s", o.Spec, o.State, o.Seconds)
 					if err := surprise(o); err != nil {
@@ -108,11 +108,11 @@ func TestNodes(t *testing.T) {
 	nodes.Wait()
 }
 
-func newFarm(t *testing.T) *farm {
+func newTestbed(t *testing.T) *testbed {
 	t.Helper()
 	need.Loop(t)
 	need.Tools(t, "systemd-nspawn", "mmdebstrap", "ip")
-	f := &farm{run: need.Lab(t)}
+	b := &testbed{run: need.Lab(t)}
 	peers, err := bin.Get(t.Context(), t.Output(), "e2e_node.test", "kubelet", "containerd", "shim", "ctr", "crictl")
 	check(t, err)
 	for i, peer := range peers {
@@ -120,31 +120,31 @@ func newFarm(t *testing.T) *farm {
 		if i < 2 {
 			dir = suiteDir
 		}
-		f.binds = append(f.binds, nspawn.Bind{Host: peer, Machine: filepath.Join(dir, filepath.Base(peer))})
+		b.binds = append(b.binds, nspawn.Bind{Host: peer, Machine: filepath.Join(dir, filepath.Base(peer))})
 	}
 	cleave, err := node.BuildCleave(t.Context(), t.TempDir(), false)
 	check(t, err)
-	f.binds = append(f.binds, nspawn.Bind{Host: cleave, Machine: "/usr/bin/cleave"})
-	f.system, err = nspawn.Root(t.Context(), f.run, t.Output())
+	b.binds = append(b.binds, nspawn.Bind{Host: cleave, Machine: "/usr/bin/cleave"})
+	b.system, err = nspawn.Root(t.Context(), b.run, t.Output())
 	check(t, err)
-	f.images = serveImages(t, peers[0])
+	b.images = serveImages(t, peers[0])
 
 	kubernetes, err1 := bin.Version("e2e_node.test")
 	containerd, err2 := bin.Version("containerd")
 	machine, err3 := cell.Machine(t.Context())
 	check(t, errors.Join(err1, err2, err3))
-	f.with = fmt.Sprintf("Kubernetes %s and containerd %s, on %s", kubernetes, containerd, machine)
-	return f
+	b.with = fmt.Sprintf("Kubernetes %s and containerd %s, on %s", kubernetes, containerd, machine)
+	return b
 }
 
 // runJob runs a job's specs on a new node.
-func (f *farm) runJob(t *testing.T, j job) []outcome {
+func (b *testbed) runJob(t *testing.T, j job) []outcome {
 	t.Helper()
 	logs, err := filepath.Abs(filepath.Join(checkout, logsDir, j.name()))
 	check(t, err)
 	check(t, errors.Join(os.RemoveAll(logs), os.MkdirAll(logs, 0o755))) //nolint:forbidigo // logs of the last run, with no mount among them
 	t.Logf("its logs are in %s", logs)
-	m := f.start(t, j, logs)
+	m := b.start(t, j, logs)
 	args := []string{
 		"systemd-run", "--quiet", "--wait", "--unit=e2e", "--working-directory=/var/lib/e2e", "--setenv=HOME=/root",
 		"--property=StandardOutput=file:" + reportDir + "/suite.log",
@@ -161,7 +161,7 @@ func (f *farm) runJob(t *testing.T, j job) []outcome {
 	if err != nil {
 		t.Fatal(errors.Join(ended, err))
 	}
-	all, err := outcomes(j, report, f.with)
+	all, err := outcomes(j, report, b.with)
 	check(t, err)
 	if ended != nil && !slices.ContainsFunc(all, func(o outcome) bool { return o.State != passed }) {
 		t.Errorf("all specs passed, but the suite did not: %v", ended)
@@ -186,18 +186,18 @@ func endpoint(s setup) string {
 }
 
 // start boots a node, and returns when its runtime has the images. The suite starts the rest.
-func (f *farm) start(t *testing.T, j job, logs string) *nspawn.Machine {
+func (b *testbed) start(t *testing.T, j job, logs string) *nspawn.Machine {
 	t.Helper()
-	f.starting.Lock()
-	defer f.starting.Unlock()
+	b.starting.Lock()
+	defer b.starting.Unlock()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
-	f.booted++
-	name := fmt.Sprint("node", f.booted)
+	b.booted++
+	name := fmt.Sprint("node", b.booted)
 	o := nspawn.Options{
-		System: f.system, Name: name, RootBytes: rootBytes, RootMkfsArgs: []string{"-N", rootInodes},
-		Binds: append(slices.Clone(f.binds), nspawn.Bind{Host: logs, Machine: reportDir, Writable: true}),
-		Files: f.files(t, name, j.setup),
+		System: b.system, Name: name, RootBytes: rootBytes, RootMkfsArgs: []string{"-N", rootInodes},
+		Binds: append(slices.Clone(b.binds), nspawn.Bind{Host: logs, Machine: reportDir, Writable: true}),
+		Files: b.files(t, name, j.setup),
 	}
 	if j.specs[0].disks == 2 {
 		o.RootBytes = smallRootBytes
@@ -205,7 +205,7 @@ func (f *farm) start(t *testing.T, j job, logs string) *nspawn.Machine {
 	if j.setup.twoDisks() {
 		o.Disks = map[string]disk.Spec{imagesDir: {SizeBytes: imagesBytes, MkfsArgs: []string{"-m", "0"}}}
 	}
-	m, err := nspawn.Boot(ctx, f.run, o)
+	m, err := nspawn.Boot(ctx, b.run, o)
 	check(t, err)
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 5*time.Minute)
@@ -213,8 +213,8 @@ func (f *farm) start(t *testing.T, j job, logs string) *nspawn.Machine {
 		_, err := m.Shell(ctx, "exec >"+reportDir+"/node.log 2>&1; df -h; cleave status || :; cleave timeline || :; journalctl -o short-iso-precise")
 		check(t, errors.Join(err, m.Close(ctx)))
 	})
-	check(t, m.Net.Forward(f.images.address))
-	_, err = m.Shell(ctx, network+install(j.setup)+accounting+f.images.pull(j.specs[0].manyFiles))
+	check(t, m.Net.Forward(b.images.address))
+	_, err = m.Shell(ctx, network+install(j.setup)+accounting+b.images.pull(j.specs[0].manyFiles))
 	check(t, err)
 	return m
 }
@@ -277,7 +277,7 @@ restrict_oom_score_adj = true
 SystemdCgroup = true
 `
 
-func (f *farm) files(t *testing.T, name string, s setup) rootfs.Files {
+func (b *testbed) files(t *testing.T, name string, s setup) rootfs.Files {
 	t.Helper()
 	cleave := "version: 1\n"
 	if s.evict {
@@ -288,8 +288,8 @@ func (f *farm) files(t *testing.T, name string, s setup) rootfs.Files {
 	}
 	files := rootfs.Files{
 		"/etc/cleave/config.yaml":                     {Content: cleave},
-		"/etc/containerd/config.toml":                 {Content: fmt.Sprintf(containerdConfig, f.images.pause)},
-		"/etc/containerd/certs.d/_default/hosts.toml": {Content: fmt.Sprintf("server = \"http://%[1]s\"\n\n[host.\"http://%[1]s\"]\n", f.images.address)},
+		"/etc/containerd/config.toml":                 {Content: fmt.Sprintf(containerdConfig, b.images.pause)},
+		"/etc/containerd/certs.d/_default/hosts.toml": {Content: fmt.Sprintf("server = \"http://%[1]s\"\n\n[host.\"http://%[1]s\"]\n", b.images.address)},
 		"/etc/crictl.yaml":                            {Content: "runtime-endpoint: " + endpoint(s) + "\ntimeout: 120\n"},
 		"/etc/hosts":                                  {Content: "127.0.0.1 localhost\n" + address + " " + name + "\n"},
 		"/usr/local/bin/dd":                           {From: "testdata/dd", Mode: 0o755},

@@ -58,7 +58,7 @@ func needs(w row) string {
 	return strings.Join(all, ", ")
 }
 
-// resembles reports whether somebody who typed one name may have meant the other.
+// resembles reports whether a user who typed one name may have meant the other.
 func resembles(typed, name string) bool {
 	bare := strings.TrimPrefix(strings.TrimPrefix(typed, "test-"), "bench-")
 	return len(bare) > 2 && strings.Contains(name, "-"+bare) || editDistance(typed, name) <= 2

@@ -225,7 +225,7 @@ func suites() []row {
 		prepare: function(guestPackages),
 		steps:   []step{command("go run ./integration/toolchain deps nspawn"), goTest{name: "systemd-vm", env: "CLEAVE_GUEST=1 CLEAVE_GUEST_PARTS=${PARTS} CLEAVE_GUEST_PACKAGES=${CURDIR}/dist/guest", packages: "./integration/guest", flags: "-timeout 120m -run ^Test(${COURSES})$/${LAYOUTS}"}},
 	}, {
-		name: "test-cluster", about: "Workloads fill disks in a cluster by kubeadm, with cleave and without: nobody else fares worse",
+		name: "test-cluster", about: "Workloads fill disks in a cluster by kubeadm, with cleave and without: no other workload fares worse",
 		takes: "25 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		vars: []variable{
 			{"RUNS", "3", "how often each case runs"},
