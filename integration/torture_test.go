@@ -104,7 +104,7 @@ func deal(random *rand.Rand, count int) []fault.Point {
 func TestCrashesUnderContainerd(t *testing.T) {
 	t.Parallel()
 	count := fewCrashes
-	if testing.Short() {
+	if need.Quick() {
 		count = 4
 	}
 	long := os.Getenv(tortureEnv) != ""

@@ -48,22 +48,22 @@ func oracleSeed() variable {
 func readers() []string { return []string{"containerd-2.1", "containerd-2.3.4"} }
 
 // unitTests are those of all packages but integration.
-func unitTests(name, flags string) step {
-	return goTest{name: name, packages: "./...", except: "/cleave/integration", flags: flags + " -timeout 15m -p 3", brief: true}
+func unitTests(name, env string) step {
+	return goTest{name: name, env: env, packages: "./...", except: "/cleave/integration", flags: "-timeout 15m -p 3", brief: true}
 }
 
 // integrationTests mostly wait, so three groups run side by side. A test program has one kubelet at
 // a time.
-func integrationTests(name, flags string) step {
-	flags += " -timeout 30m"
+func integrationTests(name, env string) step {
+	const flags = "-timeout 30m"
 	return together{
-		goTest{name: name + "-crio", packages: "./integration/crio", flags: flags, brief: true},
-		goTest{name: name + "-containerd", packages: "./integration", flags: flags + " -parallel 4", brief: true},
-		goTest{name: name + "-others", packages: "./integration/...", except: "/(crio|integration)$", flags: flags + " -p 2 -parallel 3", brief: true},
+		goTest{name: name + "-crio", env: env, packages: "./integration/crio", flags: flags, brief: true},
+		goTest{name: name + "-containerd", env: env, packages: "./integration", flags: flags + " -parallel 4", brief: true},
+		goTest{name: name + "-others", env: env, packages: "./integration/...", except: "/(crio|integration)$", flags: flags + " -p 2 -parallel 3", brief: true},
 	}
 }
 
-// quickTests are `make test` and its parts. What they leave out with -short is in test-long.
+// quickTests are `make test` and its parts. What they leave out is in test-long.
 func quickTests() []row {
 	return []row{{
 		name: "test", about: "Lint and all quick tests, against real programs; CI runs this",
@@ -78,7 +78,7 @@ func quickTests() []row {
 		name: "test-unit", about: "Tests of all packages but integration; some need root",
 		takes: "5 min", peers: containerd(readers()...), diagnose: true,
 		steps: []step{
-			unitTests("unit", "-short"),
+			unitTests("unit", "CLEAVE_QUICK=1"),
 			// The race detector would falsify the first, and make the second take minutes.
 			goTest{name: "allocations", packages: "./proxy", flags: "-run ^TestAllocation", noRace: true},
 			goTest{name: "never-worse", packages: "./simulate/incidents", flags: "-run ^TestNeverWorse$", noRace: true, brief: true},
@@ -86,7 +86,7 @@ func quickTests() []row {
 	}, {
 		name: "test-integration", about: "Tests against real containerd, runc, critest and kubelets",
 		takes: "5 min", root: true, peers: kubernetes("critest"), diagnose: true,
-		steps: []step{integrationTests("integration", "-short")},
+		steps: []step{integrationTests("integration", "CLEAVE_QUICK=1")},
 	}, {
 		name: "test-oracle", about: "Our decisions and mode crio against the kubelet's own code: 10 000 passes",
 		takes: "1 min", peers: []string{"kube-apiserver", "etcd"}, diagnose: true,

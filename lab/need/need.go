@@ -26,11 +26,15 @@ func Skip(t testing.TB, format string, args ...any) {
 	t.Skipf(format, args...)
 }
 
-// Long skips the test with -short, as in `make test`. `make test-long` runs it.
+// Quick says whether long tests are left out, as in `make test`. That is not go test's -short, with
+// which property tests try a fifth of their cases.
+func Quick() bool { return os.Getenv("CLEAVE_QUICK") == "1" }
+
+// Long skips the test in `make test`. `make test-long` runs it.
 func Long(t testing.TB) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("too long for -short: `make test-long` runs it")
+	if Quick() {
+		t.Skip("too long for `make test`: `make test-long` runs it")
 	}
 }
 
