@@ -43,6 +43,9 @@ func script(name, text string) kube.PodSpec {
 	return kube.PodSpec{Name: name, Image: node.BusyboxImage, Command: []string{"sh", "-c", text}, Once: true}
 }
 
+// byCleave says whether it was cleave that evicted a pod.
+func byCleave(p *corev1.Pod) bool { return strings.HasPrefix(p.Status.Message, "Evicted by cleave: ") }
+
 // evicted says whether a pod was evicted.
 func evicted(p *corev1.Pod) bool {
 	return p.Status.Phase == corev1.PodFailed && p.Status.Reason == "Evicted"

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/lab/kube"
@@ -113,10 +112,10 @@ func (c *cluster) evictOne(ctx context.Context, t *testing.T, name string) (time
 	err = wait.Until(ctx, "the writer is gone", func() error {
 		p, err := c.plane.Pod(ctx, name)
 		switch {
-		case apierrors.IsNotFound(err):
-			return nil
 		case err != nil:
 			return err
+		case evicted(p) && byCleave(p):
+			return nil
 		case evicted(p):
 			byKubelet = fmt.Errorf("the kubelet was first: %s", p.Status.Message)
 			return nil

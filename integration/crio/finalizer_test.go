@@ -50,7 +50,7 @@ func TestTheNodesMarkAndAFinalizer(t *testing.T) {
 	// It uses most of the space from the start, and then writes so slowly that it is evicted before
 	// the kubelet notices anything.
 	writer := script("writer", "fallocate -l 850M /base; while [ ! -e /go ]; do sleep 0.1; done; while true; do dd if=/dev/zero bs=1M count=10 2>/dev/null >>/f; sleep 1; done")
-	writer.ReplicaSet = "thumbs"
+	writer.ReplicaSet, writer.Once = "thumbs", false // it restarts, so an eviction deletes it
 	if _, err := c.plane.Run(ctx, writer); err != nil {
 		t.Fatal(err)
 	}

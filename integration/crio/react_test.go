@@ -151,11 +151,12 @@ func evictsTheFiller(t *testing.T, mode config.Mode, separate bool, by config.Ev
 		p, err := c.plane.Pod(ctx, "writer")
 		switch {
 		case apierrors.IsNotFound(err):
+			t.Error("the writer never restarts, and was deleted")
 			return nil
 		case err != nil:
 			return err
 		case evicted(p):
-			byKubelet = true
+			byKubelet = !byCleave(p)
 			return nil
 		case by == config.EvictStandalone:
 			return c.without(ctx, writer.Status.ContainerStatuses[0].ContainerID)
@@ -195,6 +196,9 @@ func evictsTheFiller(t *testing.T, mode config.Mode, separate bool, by config.Ev
 	event := c.event(ctx, t, report.Evicting, "writer")
 	if event.Regarding.Kind != "Pod" || event.Type != "Warning" || !regexp.MustCompile(`/dev/.* free of .* below [0-9.]+[MG]i`).MatchString(event.Note) || !strings.Contains(event.Note, "Container main uses") {
 		t.Errorf("the event on the writer: %+v", event)
+	}
+	if event := c.event(ctx, t, report.Evicted, "writer"); !strings.Contains(event.Note, "in its writable layer; largest: /") {
+		t.Errorf("the event of the eviction names no file: %s", event.Note)
 	}
 	if event := c.event(ctx, t, report.ThresholdMet, kube.NodeName); !regexp.MustCompile(`^/dev/.* free of .*fs.available\)\. Largest: `).MatchString(event.Note) || separate && !strings.Contains(event.Note, "containerfs") {
 		t.Errorf("the event on the node: %+v", event)

@@ -31,6 +31,10 @@ func causes() []cause {
 			{"cri-evict", "LocalStorageEviction"}, {"cri-evict", "PriorityLocalStorageEvictionOrdering"}, {"cri-evict", "InodeEviction"},
 			{"crio-evict", "KubeletSeparateDiskGC: containerFs"},
 		},
+	}, {
+		why:   "This can't hold with reclaim. It wants the condition DiskPressure, and cleave deletes the unused images before the kubelet sees a\nshortage.",
+		says:  "NodeCondition: DiskPressure not encountered",
+		cells: []key{{"cri-evict", "ImageGCNoEviction"}},
 	}}
 }
 
