@@ -99,8 +99,20 @@ func (f Folders) Gone() (bool, error) {
 	return true, nil
 }
 
+// open opens the folder. While another file is being created with its inode number, ext4 answers
+// ENOMEM and not ESTALE, so that is tried again for a second.
+func (h handle) open(mount int) (fd int, err error) {
+	for range 1000 {
+		if fd, err = unix.OpenByHandleAt(mount, h.FileHandle, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC); !errors.Is(err, unix.ENOMEM) {
+			break
+		}
+		<-time.After(time.Millisecond)
+	}
+	return fd, err
+}
+
 func (h handle) gone(mount int) (bool, error) {
-	fd, err := unix.OpenByHandleAt(mount, h.FileHandle, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC)
+	fd, err := h.open(mount)
 	if errors.Is(err, unix.ESTALE) {
 		return true, nil
 	}

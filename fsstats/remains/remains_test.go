@@ -204,3 +204,34 @@ func TestSettles(t *testing.T) {
 		t.Error("btrfs frees at the end of a transaction, and it is not known when that is")
 	}
 }
+
+// On a busy node the inode of a deleted folder is used again at once.
+func TestGoneWhileItsInodeIsReused(t *testing.T) {
+	t.Parallel()
+	mount := root(t)
+	dir := filepath.Join(t.TempDir(), "folder")
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	f, err := Find(mount, []string{dir}, nil)
+	if err := errors.Join(err, os.Remove(dir)); err != nil {
+		t.Fatal(err)
+	}
+	reused := make(chan error, 1)
+	go func() {
+		var err error
+		for i := 0; i < 2000 && err == nil; i++ {
+			err = errors.Join(os.Mkdir(dir, 0o700), os.Remove(dir))
+		}
+		reused <- err
+	}()
+	for len(reused) == 0 {
+		if gone, err := f.Gone(); !gone || err != nil {
+			t.Errorf("gone: %t, %v", gone, err)
+			break
+		}
+	}
+	if err := <-reused; err != nil {
+		t.Error(err)
+	}
+}
