@@ -231,7 +231,8 @@ func (r redirected) course(ctx context.Context, t *testing.T, socket, namespace 
 	}
 	step("some content", nil, "content", "ingest", "--expected-size", "12", "some-ref")
 	step("wrong content", nil, "content", "ingest", "--expected-size", "12", "wrong-ref")
-	step("", quiet, "images", "export", "--platform", "linux/amd64", tar, image)
+	// Without --local ctr may exit before it has written the end of the file.
+	step("", quiet, "images", "export", "--local", "--platform", "linux/amd64", tar, image)
 	step("", quiet, "images", "import", "--platform", "linux/amd64", "--index-name", "docker.io/library/again:1", tar)
 	step("", nil, "images", "tag", image, "docker.io/library/tagged:1")
 	step("", labels, "images", "label", image, "a=b")
