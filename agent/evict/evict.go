@@ -471,6 +471,7 @@ func freeOn(node Node, role fsstats.Role) (fsstats.Filesystem, error) {
 
 // look returns the loop's input.
 func (d *Evictor) look(context.Context) (engine.Input, error) {
+	incomplete := d.incomplete() // before the state is read, so that it is no older than this answer
 	p := d.node.State()
 	in := engine.Input{Now: time.Now(), Layout: input.Detected(p.Layout), Summary: &engine.Summary{}}
 	if p.Facts.Images.Guessed {
@@ -497,7 +498,7 @@ func (d *Evictor) look(context.Context) (engine.Input, error) {
 		in.Summary.Pods = append(in.Summary.Pods, input.PodStats(pod))
 	}
 	for signal, role := range rolesOfSignals() {
-		if d.incomplete() != "" {
+		if incomplete != "" {
 			break // an owner that is not known yet would count as gone
 		}
 		place, _ := p.Layout.Get(role)

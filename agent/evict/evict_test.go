@@ -117,6 +117,30 @@ func TestNoPodIsRankedByOldFigures(t *testing.T) {
 	}
 }
 
+// After a start, the first measurement may end between a decision and its eviction, while images are
+// deleted. That ranking lacks what was found last, such as a deleted file that fills the disk.
+func TestNoPodIsEvictedByARankingFromBeforeAllUsageWasKnown(t *testing.T) {
+	t.Parallel()
+	d, _, p := deciding(oneDisk())
+	p.Accounts = map[fsstats.Device]observe.Account{disk(1).Device: {}}
+	look := func() record.Record {
+		t.Helper()
+		in, err := d.look(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		return record.Record{Input: in}
+	}
+	early := look()
+	p.OpenCounted = true
+	if d.unsure(early) == "" {
+		t.Error("a pod may be evicted by a ranking without the deleted files that are still open")
+	}
+	if why := d.unsure(look()); why != "" {
+		t.Errorf("no pod may be evicted by the next ranking either: %s", why)
+	}
+}
+
 // The kubelet's page counts only while the API server is silent; otherwise a pod that was evicted a
 // moment ago would be ranked again.
 func TestTheKubeletsPageStandsIn(t *testing.T) {

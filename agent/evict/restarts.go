@@ -171,6 +171,10 @@ func (d *Evictor) unsure(r record.Record) string {
 	if why := d.incomplete(); why != "" {
 		return why
 	}
+	// The decision is older than the reclaim that followed it. Only complete usage is attributed.
+	if len(r.Input.Unattributed) == 0 {
+		return "not all usage was measured when the pods were ranked"
+	}
 	return input.Unseen(r, d.since())
 }
 
@@ -180,6 +184,8 @@ func (d *Evictor) incomplete() string {
 		return ""
 	}
 	why := d.node.State().Incomplete()
-	d.complete.Store(why == "")
+	if why == "" {
+		d.complete.Store(true)
+	}
 	return why
 }

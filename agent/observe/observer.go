@@ -411,11 +411,12 @@ func (o *Observer) publish() {
 	o.publishing.Lock()
 	defer o.publishing.Unlock()
 	old := o.newest.Load()
+	counted := o.open.counted.Load() // before the figures are read, so that they include what was counted
 	p, err := o.assembleSafely(old)
 	// An owner that was just created has no figure for a moment.
 	keepSum(&p.Facts.Images, old.Facts.Images)
 	keepSum(&p.Facts.Containers, old.Facts.Containers)
-	p.OpenCounted = o.open.counted.Load()
+	p.OpenCounted = counted
 	p.Problem = ""
 	if err != nil {
 		p.Problem = err.Error()

@@ -41,7 +41,7 @@ type openFiles struct {
 	processes func(container string) []int
 	where     func(path string) (fsstats.Filesystem, error)
 
-	// counted says that a search was completed, so that all such files have been counted once.
+	// counted says that the index has the figures of a complete search.
 	counted atomic.Bool
 
 	mu     sync.Mutex
@@ -131,9 +131,6 @@ func (b *openFiles) search(ctx context.Context, containers []string, counted fun
 	defer b.mu.Unlock()
 	b.grew = bytesIn(&report)-bytesIn(b.report) >= openGap
 	b.report = &report
-	if err == nil && !report.Partial {
-		b.counted.Store(true)
-	}
 	return report, err
 }
 
@@ -247,6 +244,9 @@ func (o *Observer) searchOpen(ctx context.Context) {
 		}})
 	}
 	o.index.PutAll(figures)
+	if err == nil && !report.Partial {
+		o.open.counted.Store(true)
+	}
 	o.publish()
 	o.open.gaps = gapsOf(o.newest.Load())
 }

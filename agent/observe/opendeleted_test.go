@@ -92,6 +92,7 @@ func TestAFileThatWasStillGrowingIsLookedAtAgain(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = holder.Wait() }) //nolint:errcheck // it is killed
 	b := newOpenFiles(func(string) []int { return []int{holder.Process.Pid} }, fsstats.NewProber().FilesystemOf)
+	b.counted.Store(true)
 	for _, step := range []struct {
 		mebibytes int
 		again     bool
