@@ -1,8 +1,10 @@
 package agent
 
 import (
-	"github.com/cleave-cri/cleave/agent/observe"
+	"slices"
+
 	"github.com/cleave-cri/cleave/agent/settle"
+	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/proxy"
 	"github.com/cleave-cri/cleave/snapshot"
@@ -11,7 +13,10 @@ import (
 // openSettler delays the answers of calls that remove containers until their space has come free.
 func (a *agent) openSettler(c *proxy.Config) {
 	store := snapshot.NewStore(a.upstream, a.cfg.Runtime.Namespace)
-	a.settler = settle.New(store.Collect, func() bool { return shortOfSpace(a.observer.State()) }, a.log.Named("settle"))
+	a.settler = settle.New(store.Collect, func() bool {
+		p := a.observer.State()
+		return evictionNear(view.Filesystems(p), kubeletStatus(a.kubeletSettings(), p.Layout).Thresholds)
+	}, a.log.Named("settle"))
 	if c.Holds == nil {
 		c.Holds = map[string]proxy.HoldFunc{}
 	}
@@ -20,17 +25,14 @@ func (a *agent) openSettler(c *proxy.Config) {
 	}
 }
 
-// shortPercent is the percentage of available space below which an eviction may be near. Kubelets
-// have thresholds of 10 to 15 %, and soft ones somewhat above.
-const shortPercent = 30
+// nearShare is the share of a filesystem's space or inodes above the kubelet's threshold within which
+// an eviction may be near.
+const nearShare = 0.2
 
-// shortOfSpace says whether a filesystem that containers write to is short of space.
-func shortOfSpace(p *observe.NodeState) bool {
-	for _, role := range []fsstats.Role{fsstats.ContainerFS, fsstats.NodeFS} {
-		place, ok := p.Layout.Get(role)
-		if ok && place.Filesystem.AvailableBytes < place.Filesystem.CapacityBytes/100*shortPercent {
-			return true
-		}
-	}
-	return false
+// evictionNear says whether a filesystem that containers write to is near a threshold, or below it.
+func evictionNear(filesystems []view.FilesystemStatus, thresholds []string) bool {
+	return slices.ContainsFunc(filesystems, func(f view.FilesystemStatus) bool {
+		written := slices.Contains(f.Roles, fsstats.ContainerFS) || slices.Contains(f.Roles, fsstats.NodeFS)
+		return written && view.Headroom(f, thresholds) < nearShare
+	})
 }

@@ -46,7 +46,8 @@ type Settler struct {
 type round struct{ done chan struct{} }
 
 // New returns a settler. collect has containerd collect and returns when that is done; short says
-// whether a disk that containers write to is short of space, and does not block.
+// whether a disk that containers write to is short of space or inodes, or nearly so, and does not
+// block.
 func New(collect func(context.Context) error, short func() bool, log *zap.Logger) *Settler {
 	return &Settler{collect: collect, short: short, log: log, asked: make(chan struct{}, 1), ended: make(chan struct{})}
 }

@@ -112,6 +112,15 @@ func rooms(filesystems []FilesystemStatus, thresholds []string) (out []Short) {
 	return out
 }
 
+// Headroom is the share of a filesystem that is available above the kubelet's threshold: of its
+// space or of its inodes, whichever is less. It is 1 for a filesystem without a size.
+func Headroom(f FilesystemStatus, thresholds []string) float64 {
+	if all := rooms([]FilesystemStatus{f}, thresholds); len(all) > 0 {
+		return all[0].distance()
+	}
+	return 1
+}
+
 // Shortages are the filesystems that are short, the worst first.
 func Shortages(filesystems []FilesystemStatus, thresholds []string) []Short {
 	return slices.DeleteFunc(rooms(filesystems, thresholds), func(s Short) bool { return s.Available > 0 && (s.Mark == nil || !s.Mark.Met) })

@@ -18,11 +18,6 @@ type cause struct {
 // causes lists the specs that are expected to fail.
 func causes() []cause {
 	return []cause{{
-		why: "The kubelet deletes the container of a finished pod, finds no inodes freed a quarter of a second later, and evicts the running\n" +
-			"pod. The likely cause: containerd removes layers in the background, and on two disks the kubelet deletes no images in between.",
-		says:  "priority 0 pod: container-inode-pod failed",
-		cells: []key{{"crio", "ImageGCTerminatedPodsContainersCleanup"}},
-	}, {
 		why: "This can't hold with reclaim. It wants the kubelet's condition DiskPressure, and then exactly one event `Evicted`. cleave evicts the\n" +
 			"writer before the hard threshold is met. If the space is back in time, the condition never comes; if not, the kubelet evicts the\n" +
 			"pod too, and there are two events.",
