@@ -87,11 +87,19 @@ func (r containerReclaimer) Plan(ctx context.Context, want loop.Want) (record.St
 // Run implements [loop.Reclaimer].
 func (r containerReclaimer) Run(ctx context.Context, want loop.Want, step record.Step) (record.Step, error) {
 	r.d.space.of(want.Signal)
-	if len(step.Items) > 0 {
+	pick := func(record.Item) bool { return true }
+	if hurried(want) {
+		listing, cancel := context.WithTimeout(ctx, listTimeout)
+		defer cancel()
+		if picture, err := r.d.stock.Picture(listing, pictureMaxAge, func(*inventory.Picture) bool { return true }); err == nil {
+			pick = worthwhileContainers(step, picture.Images)
+		}
+	}
+	return unknown(runPart(ctx, step, pick, func(ctx context.Context, part record.Step) (record.Step, error) {
 		// Their images may be unused now. By an older picture they stay, and a pod is evicted.
 		defer r.d.stock.Forget(ctx)
-	}
-	return unknown(r.x.Run(ctx, step))
+		return r.x.Run(ctx, part)
+	}))
 }
 
 // imageReclaimer reclaims unused images.
@@ -202,6 +210,9 @@ func (r logReclaimer) Plan(ctx context.Context, want loop.Want) (record.Step, er
 // Run implements [loop.Reclaimer].
 func (r logReclaimer) Run(ctx context.Context, want loop.Want, step record.Step) (record.Step, error) {
 	r.d.space.of(want.Signal)
+	if hurried(want) {
+		return unknown(runPart(ctx, step, worthwhile, r.x.Run))
+	}
 	return unknown(r.x.Run(ctx, step))
 }
 

@@ -71,7 +71,7 @@ func (k *Loop) collect(ctx context.Context) {
 	defer k.collecting.give()
 	calm := func() bool {
 		seen, err := k.parts.Glance(ctx)
-		return err == nil && !near(k.lines, seen)
+		return err == nil && !near(k.lines, seen) && !k.comes(glimpse{time.Now(), seen})
 	}
 	seen, err := k.parts.Glance(ctx)
 	if err != nil {

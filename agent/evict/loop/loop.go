@@ -72,6 +72,8 @@ type Want struct {
 	NeedBytes int64
 	// Pressure says that a threshold is met, and that this is no routine collection.
 	Pressure bool
+	// Forecast says that the threshold is not met yet, but will be in moments.
+	Forecast bool
 }
 
 // ErrUnknown says that it can't be determined what may be deleted, because a fact is missing, as

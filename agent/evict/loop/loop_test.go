@@ -34,6 +34,9 @@ func TestREC6_ReclaimThatIsEnoughSparesThePod(t *testing.T) {
 			if len(w.records) == 0 {
 				t.Fatal("nothing is recorded")
 			}
+			if w.wanted.Forecast {
+				t.Error("the threshold is met, and the request says that it is for a forecast")
+			}
 			r := w.records[0]
 			if r.Verdict == nil || !r.Verdict.Resolved || len(r.Steps) != 3 || r.Decision.Victim == nil {
 				t.Errorf("recorded %+v, verdict %+v", r.Steps, r.Verdict)
@@ -223,6 +226,9 @@ func TestAFastFillIsSeenComing(t *testing.T) {
 			}
 			equal(t, tc.name, w.done(), tc.want...)
 			w.with(func() {
+				if tc.want != nil && !w.wanted.Forecast {
+					t.Errorf("%s: the request does not say that it is for a forecast: %+v", tc.name, w.wanted)
+				}
 				for _, r := range w.records {
 					if r.Decision.Outcome == engine.Foreseen && (len(r.Decision.Coming) != 1 || r.Decision.Coming[0].In > tc.lead) {
 						t.Errorf("%s: %+v", tc.name, r.Decision)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -85,12 +86,13 @@ func (k *Loop) reclaim(ctx context.Context, r *record.Record) (acted bool, _ err
 	// Before an eviction everything is tried. Otherwise, with passes a second apart, a kind that
 	// found nothing is retried only as often as the kubelet does it (REC-9).
 	noneGoes := d.Victim == nil || k.observes() || k.parts.Evictor == nil || len(k.leaving) > 0 || time.Now().Before(k.notBefore)
+	forecast := !slices.ContainsFunc(k.state.Met, func(m engine.MetThreshold) bool { return m.Threshold.Signal == d.Threshold.Signal })
 	for _, kind := range d.Reclaim {
 		this := errand{d.Threshold.Signal, kind}
 		if noneGoes && k.foundNothing(this) {
 			continue
 		}
-		want := Want{Signal: d.Threshold.Signal, NeedBytes: garbage.Everything, Pressure: true}
+		want := Want{Signal: d.Threshold.Signal, NeedBytes: garbage.Everything, Pressure: true, Forecast: forecast}
 		if d.NeedBytes != nil {
 			if want.NeedBytes = *d.NeedBytes - freed; want.NeedBytes <= 0 {
 				break

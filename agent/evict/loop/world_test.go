@@ -45,6 +45,8 @@ type world struct {
 	slow time.Duration
 	// hard says for each eviction whether it was for a hard threshold.
 	hard []bool
+	// wanted is the last request to delete images.
+	wanted Want
 }
 
 func (w *world) with(f func()) {
@@ -120,9 +122,10 @@ func (i images) Plan(_ context.Context, want Want) (record.Step, error) {
 	return step, nil
 }
 
-func (i images) Run(_ context.Context, _ Want, step record.Step) (record.Step, error) {
+func (i images) Run(_ context.Context, want Want, step record.Step) (record.Step, error) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
+	i.wanted = want
 	if i.runError != nil {
 		return step, i.runError
 	}
