@@ -21,6 +21,8 @@ const (
 	// learningTime is how long growth has to be observed after a start without history, before it
 	// can be attributed. By then images may be deleted, too.
 	learningTime = 2 * time.Minute
+	// causeShare says that a quarter of a fill makes a cause.
+	causeShare = 4
 )
 
 // respites are how long an eviction should keep the disk above its threshold; the first that can be
@@ -160,8 +162,10 @@ func (c Config) choose(d Decision, s State, in Input, stats podStats, seen Obser
 	}
 	// Where the kubelet would evict a pod anyway, a short respite is better than none.
 	enough, gains := 0, map[*Ranked]resource.Quantity{}
+	recent := s.recentGrowth(t.Signal, layout, d.Ranking, stats, in.Now)
 	for _, ahead := range respites {
-		if enough = c.enough(s, d, may, stats, in.Now, &short, gains, ahead); enough > 0 || !low {
+		grows := c.expectedGrowth(s, t, layout, may, stats, recent, in.Now, ahead)
+		if enough = enoughPods(may, grows, d.Hold.growth(in.Now, ahead), &short, gains); enough > 0 || !low {
 			break
 		}
 	}
@@ -179,7 +183,7 @@ func (c Config) choose(d Decision, s State, in Input, stats podStats, seen Obser
 		d.NoVictim = "HoldFire"
 		return d
 	}
-	if c.mayEndInTime(s, d, may[0], stats, in.Now) {
+	if c.mayEndInTime(s, d, recent.fills(may[0].UID, seen[t.Signal].Available), in.Now) {
 		d.NoVictim = "Forecast"
 		return d
 	}
@@ -245,30 +249,21 @@ func outgrown(d Decision, gains map[*Ranked]resource.Quantity, now time.Time) bo
 // mayEndInTime says that d's threshold is not met yet, and that what fills the disk is neither the
 // victim nor a writer outside of pods. It is a pull, or another pod, which must not be able to cost
 // its neighbour a pod by stopping just short of the threshold.
-func (c Config) mayEndInTime(s State, d Decision, victim *Ranked, stats podStats, now time.Time) bool {
-	if !c.own(d.Threshold, *s.Layout) {
+func (c Config) mayEndInTime(s State, d Decision, victimFills bool, now time.Time) bool {
+	if !c.own(d.Threshold, *s.Layout) || victimFills {
 		return false
 	}
-	const share = 4 // a quarter of the fill makes a cause
-	signal, layout := d.Threshold.Signal, c.Options.layout(*s.Layout)
-	if h := d.Hold; h != nil && h.Holds && float64(h.NobodysBytes) >= s.Trend.speed(signal)*now.Sub(h.Since).Seconds()/share {
-		return false
-	}
-	if stats[victim.UID] == nil {
-		return true
-	}
-	used := diskUsage(victim.pod, stats[victim.UID], counted(signal, layout), signal.Resource())
-	return used.Value()-leastSampled(s.Growth[growthKey(signal, layout, victim.UID)]) < s.Trend.ahead(signal)/share
+	h := d.Hold
+	return h == nil || !h.Holds || float64(h.NobodysBytes) < s.Trend.speed(d.Threshold.Signal)*now.Sub(h.Since).Seconds()/causeShare
 }
 
-// enough is how many of the pods in may, in their order, make up the present shortage and that of
-// the near future; 0 if all of them don't. Unattributed bytes grow whichever pod is evicted, and a
-// pod's bytes grow for as long as it lives. short is set to the amount to make up, gains to what
-// each pod's eviction frees.
-func (c Config) enough(s State, d Decision, may []*Ranked, stats podStats, now time.Time, short *resource.Quantity, gains map[*Ranked]resource.Quantity, ahead time.Duration) int {
+// enoughPods is how many of the pods in may, in their order, make up the present shortage and that
+// of the near future; 0 if all of them don't. Unattributed usage grows whichever pod is evicted, and
+// a pod's for as long as it lives, as grows says. short is set to the amount to make up, gains to
+// what each pod's eviction frees.
+func enoughPods(may []*Ranked, grows []int64, unattributed int64, short *resource.Quantity, gains map[*Ranked]resource.Quantity) int {
 	all := short.DeepCopy()
-	all.Add(*quantity(d.Hold.growth(now, ahead)))
-	grows := c.expectedGrowth(s, d.Threshold, c.Options.layout(*s.Layout), may, stats, now, ahead)
+	all.Add(*quantity(unattributed))
 	for i, r := range may {
 		gain := r.Usage.DeepCopy()
 		gain.Add(*quantity(grows[i]))

@@ -49,11 +49,11 @@ func TestWriterIsEvicted(t *testing.T) {
 	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
 	n.pods = []Pod{{UID: "large"}, {UID: "writer"}}
 	var d Decision
-	for i := range int64(7) {
-		has := i * 6 * gib
+	for i := range int64(25) {
+		has := i * 3 * gib / 2
 		s := Summary{NodeFS: disk(46*gib - has), Pods: []PodStats{usage("large", 30*gib), usage("writer", has)}}
-		in := Input{Now: start.Add(time.Duration(i) * 40 * time.Second), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib}}}
-		if n.State, d = n.Sync(n.State, in); i < 6 && d.Victim != nil {
+		in := Input{Now: start.Add(time.Duration(i) * LongestRest), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib}}}
+		if n.State, d = n.Sync(n.State, in); i < 24 && d.Victim != nil {
 			t.Fatalf("%s goes early", victim(d))
 		}
 	}
@@ -73,7 +73,7 @@ func TestInMoments(t *testing.T) {
 	const second = 100 << 20
 	went := int64(-1)
 	for left := int64(20); left > 0 && went < 0; left-- {
-		if d := n.disk(int(20-left), 10*gib+left*second); d.Victim != nil {
+		if d := n.measured(time.Duration(20-left)*time.Second, 10*gib+left*second, (20-left)*second); d.Victim != nil {
 			went = left
 			if line := d.Threshold.Value.Of(100 * gib); line.Value() <= 10*gib+left*second {
 				t.Errorf("it goes for %s, which is not short", d.Threshold)
@@ -85,14 +85,24 @@ func TestInMoments(t *testing.T) {
 	}
 }
 
+// measured runs a pass in which all usage is known, and the node's only pod has grown.
+func (n *node) measured(after time.Duration, available, grown int64) (d Decision) {
+	s := Summary{NodeFS: disk(available), Pods: []PodStats{usage("pod", 40*gib+grown)}}
+	in := Input{Now: start.Add(after), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib}}}
+	n.State, d = n.Sync(n.State, in)
+	return d
+}
+
 // leftAtEviction looks ten times a second at a disk with 1 GiB above its threshold, of which
-// written(ms) is used. It returns what is left of that when a pod is evicted, or -1.
-func leftAtEviction(n *node, written func(ms int64) int64) int64 {
+// written(ms) is used, by the pod or by a pull. It returns what is left of that when the pod is evicted,
+// or -1.
+func leftAtEviction(n *node, byPod bool, written func(ms int64) int64) int64 {
 	for ms := int64(0); ms < 30_000 && written(ms) <= gib; ms += 100 {
-		s := Summary{NodeFS: disk(11*gib - written(ms)), Pods: n.stats}
-		var d Decision
-		n.State, d = n.Sync(n.State, Input{Now: start.Add(time.Duration(ms) * time.Millisecond), Layout: &n.layout, Pods: n.pods, Summary: &s})
-		if d.Victim != nil {
+		grown := int64(0)
+		if byPod {
+			grown = written(ms)
+		}
+		if d := n.measured(time.Duration(ms)*time.Millisecond, 11*gib-written(ms), grown); d.Victim != nil {
 			return gib - written(ms)
 		}
 	}
@@ -105,7 +115,7 @@ func TestBurstsAreSeenComing(t *testing.T) {
 	t.Parallel()
 	for _, period := range []int64{300, 700, 1000, 1100, 1300} {
 		burst := 90 * mib * period / 1000
-		left := leftAtEviction(newNode(t, "nodefs.available<10Gi").with(Cleave()), func(ms int64) int64 { return ms / period * burst })
+		left := leftAtEviction(newNode(t, "nodefs.available<10Gi").with(Cleave()), true, func(ms int64) int64 { return ms / period * burst })
 		if left < (3000/period+1)*burst || left > 6*90*mib {
 			t.Errorf("%d MiB every %d ms: evicted with %d MiB left", burst/mib, period, left/mib)
 		}
@@ -120,7 +130,7 @@ func TestOneLargeFileIsNoFill(t *testing.T) {
 		"in three seconds": func(ms int64) int64 { return min(3000, max(0, ms-8000)) * mib / 4 },
 		"in half a second": func(ms int64) int64 { return min(500, max(0, ms-8000)) * mib },
 	} {
-		if left := leftAtEviction(newNode(t, "nodefs.available<10Gi").with(Cleave()), written); left >= 0 {
+		if left := leftAtEviction(newNode(t, "nodefs.available<10Gi").with(Cleave()), true, written); left >= 0 {
 			t.Errorf("%s: evicted with %d MiB left", name, left/mib)
 		}
 	}
@@ -130,9 +140,7 @@ func TestOneLargeFileIsNoFill(t *testing.T) {
 func TestNoBystanderIsEvictedEarly(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
-	n.stats = []PodStats{usage("pod", 20*gib)}
-	n.Growth[growthKey(NodeFSAvailable, Single, "pod")] = []GrowthSample{{At: start.Add(-time.Minute), NobodysBytes: 20 * gib}}
-	if left := leftAtEviction(n, func(ms int64) int64 { return min(ms/10, 1000) * mib }); left >= 0 {
+	if left := leftAtEviction(n, false, func(ms int64) int64 { return min(ms/10, 1000) * mib }); left >= 0 {
 		t.Errorf("evicted with %d MiB left", left/mib)
 	}
 	if d := n.disk(31, 9*gib); victim(d) != "pod" {
@@ -314,6 +322,51 @@ func TestNoNeighbourGoesForAForecast(t *testing.T) {
 		}
 		if got != want {
 			t.Errorf("with a writer of priority %d, %s is evicted, want %s", priority, got, want)
+		}
+	}
+}
+
+// A neighbour has taken most of the disk and is idle. Then a slow writer takes the rest.
+func TestAPodThatHasStoppedWritingIsNotTheWriter(t *testing.T) {
+	t.Parallel()
+	const (
+		step        = gib / 512 // in a second
+		writerBegan = 170
+		metAt       = 200
+	)
+	for _, tc := range []struct {
+		name              string
+		neighbour, writer int32 // priorities
+		stops             int64 // when the writer does
+		want              string
+	}{
+		{"the neighbour ranks first, and the writer stops short of the threshold", 0, 1000, metAt - 1, "none"},
+		{"the writer ranks first, and goes on", 1000, 0, 2 * metAt, "writer"},
+	} {
+		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+		n.pods = []Pod{{UID: "neighbour", Priority: &tc.neighbour}, {UID: "writer", Priority: &tc.writer}}
+		got := "none"
+		for i := int64(0); i < metAt+30 && got == "none"; i++ {
+			held, written := int64(0), max(0, min(i, tc.stops)-writerBegan)*step
+			if i >= writerBegan-5 {
+				held = 20 * gib
+			}
+			s := Summary{NodeFS: disk(30*gib + (metAt-writerBegan)*step - held - written), Pods: []PodStats{usage("neighbour", held), usage("writer", written)}}
+			in := Input{Now: start.Add(time.Duration(i) * time.Second), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib}}}
+			var d Decision
+			n.State, d = n.Sync(n.State, in)
+			got = victim(d)
+		}
+		if got != tc.want {
+			t.Errorf("%s: %s is evicted, want %s", tc.name, got, tc.want)
+		}
+		// Five samples of minutes and four of seconds for each pod, and those of the disk.
+		samples := 0
+		for _, list := range n.State.Growth {
+			samples += len(list)
+		}
+		if most := growthSamples + 2*podSamples + 3*4; samples > most {
+			t.Errorf("%s: %d samples are kept, want at most %d", tc.name, samples, most)
 		}
 	}
 }

@@ -30,37 +30,45 @@ func growthPrefix(t Signal, layout Layout) string {
 	return t.disk(layout) + " " + string(t.Resource()) + " of "
 }
 
-// rememberPods samples the usage of the largest pods on the filesystem of a signal.
-func (c Config) rememberPods(growth map[Signal][]GrowthSample, signal Signal, layout Layout, in Input, stats podStats) {
-	type share struct {
-		key  Signal
-		used int64
-	}
-	var list []share
-	for i := range in.Pods {
-		if st := stats[in.Pods[i].UID]; st != nil && !in.Pods[i].Critical() {
-			used := diskUsage(&in.Pods[i], st, counted(signal, layout), signal.Resource())
-			list = append(list, share{growthKey(signal, layout, in.Pods[i].UID), used.Value()})
+// podShare is what a pod uses of a filesystem.
+type podShare struct {
+	uid  string
+	used int64
+}
+
+// largestPods are the pods that use most on the filesystem of a signal and may be evicted, the
+// largest first.
+func largestPods(signal Signal, layout Layout, pods []Pod, stats podStats) (list []podShare) {
+	for i := range pods {
+		if st := stats[pods[i].UID]; st != nil && !pods[i].Critical() {
+			used := diskUsage(&pods[i], st, counted(signal, layout), signal.Resource())
+			list = append(list, podShare{pods[i].UID, used.Value()})
 		}
 	}
-	slices.SortFunc(list, func(a, b share) int { return cmp.Or(cmp.Compare(b.used, a.used), cmp.Compare(a.key, b.key)) })
-	list = list[:min(len(list), largest)]
-	prefix := growthPrefix(signal, layout)
+	slices.SortFunc(list, func(a, b podShare) int { return cmp.Or(cmp.Compare(b.used, a.used), cmp.Compare(a.uid, b.uid)) })
+	return list[:min(len(list), largest)]
+}
+
+// rememberPods samples the usage of the largest pods on the filesystem of a signal.
+func (c Config) rememberPods(growth map[Signal][]GrowthSample, signal Signal, layout Layout, in Input, stats podStats) {
+	list := largestPods(signal, layout, in.Pods, stats)
 	maps.DeleteFunc(growth, func(key Signal, _ []GrowthSample) bool {
-		return strings.HasPrefix(string(key), prefix) && !slices.ContainsFunc(list, func(s share) bool { return s.key == key })
+		uid, ofPod := strings.CutPrefix(string(key), growthPrefix(signal, layout))
+		return ofPod && !slices.ContainsFunc(list, func(s podShare) bool { return s.uid == uid })
 	})
 	for _, s := range list {
-		before := growth[s.key]
+		key := growthKey(signal, layout, s.uid)
+		before := growth[key]
 		if len(before) > 0 && !in.Now.After(before[len(before)-1].At) {
 			continue // sampled by another signal of the same filesystem
 		}
-		growth[s.key] = append(slices.Clone(before[max(0, len(before)+1-podSamples):]), GrowthSample{At: in.Now, NobodysBytes: s.used})
+		growth[key] = append(slices.Clone(before[max(0, len(before)+1-podSamples):]), GrowthSample{At: in.Now, NobodysBytes: s.used})
 	}
 }
 
 // expectedGrowth is what each of the pods will have written on the filesystem of t after the time
-// ahead, if it continues as observed.
-func (c Config) expectedGrowth(s State, t Threshold, layout Layout, pods []*Ranked, stats podStats, now time.Time, ahead time.Duration) []int64 {
+// ahead, if it continues as observed. A pod that has stopped writing does not continue.
+func (c Config) expectedGrowth(s State, t Threshold, layout Layout, pods []*Ranked, stats podStats, recent recentGrowth, now time.Time, ahead time.Duration) []int64 {
 	known, least := 0, int64(math.MaxInt64)
 	for key, list := range s.Growth {
 		if strings.HasPrefix(string(key), growthPrefix(t.Signal, layout)) {
@@ -74,7 +82,7 @@ func (c Config) expectedGrowth(s State, t Threshold, layout Layout, pods []*Rank
 	speed := s.Trend.speed(t.Signal)
 	for i, r := range pods {
 		st := stats[r.UID]
-		if st == nil {
+		if st == nil || recent.of[r.UID] == 0 {
 			continue
 		}
 		used := diskUsage(r.pod, st, counted(t.Signal, layout), t.Signal.Resource())
@@ -86,33 +94,12 @@ func (c Config) expectedGrowth(s State, t Threshold, layout Layout, pods []*Rank
 		case known >= largest:
 			had = least // it used no more, or it would have been sampled
 		}
-		out[i] = truncate(float64(max(0, used.Value()-had)) * min(1, ahead.Seconds()/since.Seconds()))
+		mean := float64(max(0, used.Value()-had)) * min(1, ahead.Seconds()/since.Seconds())
+		out[i] = truncate(min(mean, 2*recent.speed(r.UID, now)*ahead.Seconds()))
 		// A mean over minutes hides a writer that has just begun.
-		before, ok := sampledBefore(list, now.Add(-fillsAfter))
-		if !ok {
-			before = had
-		}
-		if float64(used.Value()-before) >= speed*fillsAfter.Seconds() {
+		if float64(recent.of[r.UID]) >= speed*fillsAfter.Seconds() {
 			out[i] += truncate(min(speed*min(ahead, time.Minute).Seconds(), math.MaxInt64/4))
 		}
 	}
 	return out
-}
-
-// sampledBefore is what a pod used in its last sample up to a time.
-func sampledBefore(list []GrowthSample, at time.Time) (used int64, ok bool) {
-	for _, sample := range slices.Backward(list) {
-		if !sample.At.After(at) {
-			return sample.NobodysBytes, true
-		}
-	}
-	return 0, false
-}
-
-// leastSampled is the least that a pod has used in its samples; 0 without any.
-func leastSampled(list []GrowthSample) int64 {
-	if len(list) == 0 {
-		return 0
-	}
-	return slices.MinFunc(list, func(a, b GrowthSample) int { return cmp.Compare(a.NobodysBytes, b.NobodysBytes) }).NobodysBytes
 }

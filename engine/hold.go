@@ -70,10 +70,16 @@ func (c Config) remember(s State, seen Observations, in Input, stats podStats) S
 	if c.Options.AwaitFreed {
 		s.Freed = c.pendingFrees(s, c.Options.layout(*s.Layout), seen, in.Now)
 	}
-	if !c.Options.HoldFire || len(in.Unattributed) == 0 {
-		return s
+	if c.Options.HoldFire && len(in.Unattributed) == 0 {
+		return s // not all usage is measured yet
 	}
 	layout := c.Options.layout(*s.Layout)
+	if c.Options.OnlyWhoHelps {
+		s = s.withRecent(layout, seen, in, stats)
+	}
+	if !c.Options.HoldFire {
+		return s
+	}
 	next := maps.Clone(s.Growth)
 	if next == nil {
 		next = map[Signal][]GrowthSample{}

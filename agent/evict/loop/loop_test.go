@@ -264,9 +264,14 @@ func TestReclaimDoesNotNeedTheLeadOfAnEviction(t *testing.T) {
 			s.Config.Options.Forecast, s.Config.Horizon = true, time.Second
 			return s, err
 		}
+		p.Look = func(ctx context.Context) (engine.Input, error) {
+			in, err := w.look(ctx)
+			in.Unattributed = []engine.Unattributed{{Signal: engine.NodeFSAvailable}} // all usage is measured
+			return in, err
+		}
 		run(t, w, p, func(t *testing.T, _ *Loop) {
 			for range tc.writes / step {
-				w.with(func() { w.available -= step })
+				w.with(func() { w.available, w.pods["greedy"] = w.available-step, w.pods["greedy"]+step })
 				time.Sleep(every) //nolint:forbidigo // in synctest
 			}
 			time.Sleep(time.Minute) //nolint:forbidigo // in synctest

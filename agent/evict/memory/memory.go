@@ -179,6 +179,7 @@ func (s *Store) Carried(disks map[engine.Signal]string) loop.Carried {
 
 // Keep stores the state for the next process. It does not wait for the disk: [Store.Run] writes.
 func (s *Store) Keep(c loop.Carried, disks map[engine.Signal]string) {
+	c.State = c.State.WithoutRecent()
 	s.mu.Lock()
 	old := s.known.Carried
 	s.known.Carried, s.known.Disks = c, disks
