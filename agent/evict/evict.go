@@ -296,14 +296,17 @@ func (d *Evictor) Run(ctx context.Context) error {
 		return nil
 	}
 	var parts sync.WaitGroup
+	// The cluster is still told of an eviction that ends after ctx.
+	connected, disconnect := context.WithCancel(context.WithoutCancel(ctx))
 	parts.Go(func() {
+		defer disconnect()
 		if d.takeOver(ctx) {
 			d.loop.Run(ctx)
 			d.acts.Store(false)
 			d.closeMemory()
 		}
 	})
-	parts.Go(func() { d.keepUp(ctx, &parts) })
+	parts.Go(func() { d.keepUp(connected, &parts) })
 	parts.Go(func() { d.watchPeaks(ctx) })
 	parts.Go(func() { d.evictNewPods(ctx) })
 	if d.shadow != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy/imagelock"
 )
 
@@ -100,9 +101,8 @@ const hearGrace = 3 * time.Second
 
 // Hear waits for the images that the predecessor's calls have named.
 func (d *Evictor) Hear(ctx context.Context, said *os.File) {
-	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	longer, cancel := kube.Outlast(ctx, hearGrace)
 	defer cancel()
-	defer context.AfterFunc(ctx, func() { time.AfterFunc(hearGrace, cancel) })()
 	text, err := handover.Hear(longer, said)
 	if err != nil || len(text) == 0 {
 		return // the predecessor did not know them, or died: this process watches calls for a while first

@@ -31,6 +31,8 @@ const (
 	budgetPause = 100 * time.Millisecond
 	// lastCalls is how long the last calls may take.
 	lastCalls = 15 * time.Second
+	// finishGrace is how long calls that have begun to end a pod go on after they were cancelled.
+	finishGrace = 5 * time.Second
 	// lookEvery is the pause between two checks whether a pod is gone.
 	lookEvery = time.Second
 	// bareWait and graceShare say how long a pod's termination may take: one and a half times its
@@ -374,6 +376,13 @@ func (a *attempt) ask(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := context.Cause(ctx); err != nil {
+		return err
+	}
+	// A pod that is killed and not deleted would restart, at the cost of an attempt of its Job, and
+	// its owner would not learn why.
+	ctx, cancel := kube.Outlast(ctx, finishGrace)
+	defer cancel()
 	if a.canComplete() {
 		if err := a.markOrKill(ctx); err != nil || a.out.Way != "" {
 			return err

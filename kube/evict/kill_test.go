@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -21,6 +22,8 @@ type fakeRuntime struct {
 	exited bool
 	// listErr is the answer to Runs, err to Stop.
 	listErr, err error
+	// killed, unless nil, is called when its containers are killed.
+	killed func()
 }
 
 func (r fakeRuntime) Runs(context.Context, string) (bool, error) { return !r.exited, r.listErr }
@@ -32,6 +35,9 @@ func (r fakeRuntime) Stop(_ context.Context, _ string, grace int64) error {
 	}
 	if n := len(r.api.calls); n == 0 || r.api.calls[n-1] != "kill" {
 		r.api.calls = append(r.api.calls, "kill")
+	}
+	if r.killed != nil {
+		r.killed()
 	}
 	if r.err == nil && !r.survives && r.api.pod.Marked {
 		r.api.pod.Phase = "Failed"
@@ -116,4 +122,20 @@ func TestAwaitFinishesAMarkedPod(t *testing.T) {
 			}
 		})
 	}
+}
+
+// cleave is stopped just when it has killed a pod's containers. Without the deletion the kubelet would
+// restart them.
+func TestAKilledPodIsDeletedAfterAStop(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		order := Order{Pod: pod(restarts(corev1.RestartPolicyOnFailure)), Hard: true}
+		now, told := order.Pod, 0
+		api := &fakeAPI{pod: &now, slow: time.Second}
+		ctx, stop := context.WithCancel(t.Context())
+		out, err := New(api, Options{Runtime: fakeRuntime{api: api, killed: stop}, Accepted: func() { told++ }}).Evict(ctx, order)
+		if out.Way != ByEviction || told != 1 {
+			t.Errorf("evicted by %q after %q and reported %d times: %v", out.Way, api.calls, told, err)
+		}
+	})
 }

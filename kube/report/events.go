@@ -17,6 +17,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/cleave-cri/cleave/kube"
 )
 
 // Controller is the reporting controller in events.
@@ -262,32 +264,38 @@ func shorten(s string) string {
 	return s[:cut] + "…"
 }
 
-// Run sends events until ctx ends.
+// lastEvents is how long the events that are due when Run is cancelled may take.
+const lastEvents = 2 * time.Second
+
+// Run sends events until ctx ends, and then those that are due.
 func (e *Events) Run(ctx context.Context) error {
+	sending, cancel := kube.Outlast(ctx, lastEvents)
+	defer cancel()
 	budget := float64(atOnce)
 	filled := time.Now()
 	for {
-		now := time.Now()
+		now, ended := time.Now(), context.Cause(ctx)
 		budget = min(atOnce, budget+now.Sub(filled).Minutes()*perMinute)
 		filled = now
 		t, wait := e.next(now)
-		if t != nil && budget >= 1 {
+		if t != nil && budget >= 1 && sending.Err() == nil {
 			budget--
-			e.say(ctx, t)
+			e.say(sending, t)
 			continue
 		}
 		if t != nil {
 			wait = time.Minute / perMinute
 			e.putBack(t)
 		}
-		if err := e.sleep(ctx, wait); err != nil {
-			return err
+		if ended != nil {
+			return ended
 		}
+		e.sleep(ctx, wait)
 	}
 }
 
 // sleep waits for a new event, or for d; 0 means only for a new event.
-func (e *Events) sleep(ctx context.Context, d time.Duration) error {
+func (e *Events) sleep(ctx context.Context, d time.Duration) {
 	var ring <-chan time.Time
 	if d > 0 {
 		timer := time.NewTimer(d)
@@ -298,9 +306,7 @@ func (e *Events) sleep(ctx context.Context, d time.Duration) error {
 	case <-ring:
 	case <-e.wake:
 	case <-ctx.Done():
-		return context.Cause(ctx)
 	}
-	return nil
 }
 
 // next removes the first event that may be sent now, or returns how long until one may.

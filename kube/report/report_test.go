@@ -37,7 +37,10 @@ func (f *fakeEvents) fail(err error) {
 	f.err = err
 }
 
-func (f *fakeEvents) CreateEvent(_ context.Context, e *eventsv1.Event) error {
+func (f *fakeEvents) CreateEvent(ctx context.Context, e *eventsv1.Event) error {
+	if err := ctx.Err(); err != nil {
+		return err
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.err == nil {
@@ -346,4 +349,18 @@ func TestEvictedIsRetried(t *testing.T) {
 			t.Errorf("created %+v, patched %+v", created, patched)
 		}
 	})
+}
+
+// An eviction ends while cleave stops.
+func TestAnEventThatIsDueAtTheEndIsSent(t *testing.T) {
+	t.Parallel()
+	api := &fakeEvents{}
+	e := NewEvents(api, "node-1")
+	e.Tell(Event{Reason: Evicted, On: web})
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	err := e.Run(ctx)
+	if created, _ := api.sent(); len(created) != 1 || !errors.Is(err, context.Canceled) {
+		t.Errorf("%d events were sent, and Run ended with %v", len(created), err)
+	}
 }
