@@ -200,10 +200,11 @@ func (a *agent) podUsage(ctx context.Context, uid string, device fsstats.Device,
 	search := du.Request{Most: largestListed, EntriesPerSecond: lastSearchPerSecond, Limit: lastSearchLimit, ByInodes: inodes}
 	report, err := a.largest.last.Search(ctx, search, du.Report{}, largestPlaces(h, inodes), nil)
 	h.Largest = mostOf(report, true)
-	if earlier, _ := a.largest.of(h, inodes); (err != nil || report.Partial) && len(earlier) > 0 {
+	partial := err != nil || report.Partial
+	if earlier, _ := a.largest.of(h, inodes); partial && len(earlier) > 0 {
 		h.Largest = earlier
 	}
-	return view.PodUsage(h, inodes)
+	return view.PodUsage(h, inodes, partial)
 }
 
 // largestPlaces are the folders of a pod's largest part.

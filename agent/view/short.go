@@ -251,13 +251,17 @@ func (s Status) Describe(role fsstats.Role, inodes bool, available uint64) (text
 }
 
 // PodUsage describes what a pod has on a filesystem, with its largest folders and files, but none
-// below a hundredth of it.
-func PodUsage(h observe.Holder, inodes bool) string {
-	short := Short{Inodes: inodes}
+// below a hundredth of it. partial says that their figures may be too low: the largest is then named
+// in any case.
+func PodUsage(h observe.Holder, inodes, partial bool) string {
+	short, before := Short{Inodes: inodes}, " "
+	if partial {
+		before = " at least "
+	}
 	var largest []string
-	for _, k := range h.Largest {
-		if size := short.amountOf(observe.Holder{Bytes: k.Bytes, Inodes: k.Inodes}); size >= short.amountOf(h)/100 {
-			largest = append(largest, k.Path+" "+short.amount(size))
+	for i, k := range h.Largest {
+		if size := short.amountOf(observe.Holder{Bytes: k.Bytes, Inodes: k.Inodes}); size >= short.amountOf(h)/100 || partial && i == 0 {
+			largest = append(largest, k.Path+before+short.amount(size))
 		}
 	}
 	if len(largest) == 0 {
