@@ -151,6 +151,7 @@ func (c Config) choose(d Decision, s State, in Input, stats podStats, seen Obser
 	if short.Sign() <= 0 { // the caller asks which pod would be evicted
 		short = *quantity(1)
 	}
+	shortNow := short.Value()
 	// What a pod would still write counts for evicting it, and against evicting the others instead.
 	var may []*Ranked
 	some := false
@@ -185,6 +186,11 @@ func (c Config) choose(d Decision, s State, in Input, stats podStats, seen Obser
 	}
 	if c.mayEndInTime(s, d, recent.fills(may[0].UID, seen[t.Signal].Available), in.Now) {
 		d.NoVictim = "Forecast"
+		return d
+	}
+	// Another pod's spike may be over before the kubelet looks, and would then cost no pod.
+	if s.isMet(t) && in.Now.Sub(s.since(t, in.Now)) < kubeletDelay && recent.spares(may[0].UID, shortNow) && s.anotherGrew(d, layout, stats, may[0].UID, shortNow/causeShare) {
+		d.NoVictim = "Spike"
 		return d
 	}
 	for _, r := range may {

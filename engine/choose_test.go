@@ -338,10 +338,13 @@ func TestAPodThatHasStoppedWritingIsNotTheWriter(t *testing.T) {
 		name              string
 		neighbour, writer int32 // priorities
 		stops             int64 // when the writer does
+		file              int64 // what the neighbour adds at once, shortly before that
 		want              string
 	}{
-		{"the neighbour ranks first, and the writer stops short of the threshold", 0, 1000, metAt - 1, "none"},
-		{"the writer ranks first, and goes on", 1000, 0, 2 * metAt, "writer"},
+		{"the neighbour ranks first, and the writer stops short of the threshold", 0, 1000, metAt - 1, 0, "none"},
+		{"the same with a small file of the neighbour's", 0, 1000, metAt - 1, 2 * step, "none"},
+		{"the same with a large one", 0, 1000, metAt - 1, 20 * step, "none"},
+		{"the writer ranks first, and goes on", 1000, 0, 2 * metAt, 0, "writer"},
 	} {
 		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
 		n.pods = []Pod{{UID: "neighbour", Priority: &tc.neighbour}, {UID: "writer", Priority: &tc.writer}}
@@ -351,7 +354,10 @@ func TestAPodThatHasStoppedWritingIsNotTheWriter(t *testing.T) {
 			if i >= writerBegan-5 {
 				held = 20 * gib
 			}
-			s := Summary{NodeFS: disk(30*gib + (metAt-writerBegan)*step - held - written), Pods: []PodStats{usage("neighbour", held), usage("writer", written)}}
+			if i >= metAt-4 {
+				held += tc.file
+			}
+			s := Summary{NodeFS: disk(30*gib + tc.file + (metAt-writerBegan)*step - held - written), Pods: []PodStats{usage("neighbour", held), usage("writer", written)}}
 			in := Input{Now: start.Add(time.Duration(i) * time.Second), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib}}}
 			var d Decision
 			n.State, d = n.Sync(n.State, in)
@@ -360,13 +366,65 @@ func TestAPodThatHasStoppedWritingIsNotTheWriter(t *testing.T) {
 		if got != tc.want {
 			t.Errorf("%s: %s is evicted, want %s", tc.name, got, tc.want)
 		}
-		// Five samples of minutes and four of seconds for each pod, and those of the disk.
 		samples := 0
 		for _, list := range n.State.Growth {
 			samples += len(list)
 		}
-		if most := growthSamples + 2*podSamples + 3*4; samples > most {
+		if most := growthSamples + 2*podSamples + 3*5; samples > most {
 			t.Errorf("%s: %d samples are kept, want at most %d", tc.name, samples, most)
+		}
+	}
+}
+
+// A neighbour of high priority has most of the disk, and grows. Evicting the other writer, as the
+// kubelet would, ends the shortage.
+func TestAWriterIsNotSparedAtTheCostOfAProtectedPod(t *testing.T) {
+	t.Parallel()
+	const began, speed = 170, mib // of the neighbour
+	for name, written := range map[string]func(seconds int64) int64{
+		"one burst":     func(s int64) int64 { return min(s, 1) * 100 * mib },
+		"twice as fast": func(s int64) int64 { return s * 2 * speed },
+		"half as fast":  func(s int64) int64 { return s * speed / 2 },
+	} {
+		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+		n.pods = []Pod{{UID: "neighbour", Priority: ptr(int32(1000))}, {UID: "writer"}}
+		got := "none"
+		for i := int64(0); i < 2*began && got == "none"; i++ {
+			own := written(max(0, i-began))
+			s := Summary{NodeFS: disk(10*gib + (began+60-i)*speed - own), Pods: []PodStats{usage("neighbour", 20*gib+i*speed), usage("writer", own)}}
+			in := Input{Now: start.Add(time.Duration(i) * time.Second), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib}}}
+			var d Decision
+			n.State, d = n.Sync(n.State, in)
+			got = victim(d)
+		}
+		if got != "writer" {
+			t.Errorf("%s: %s is evicted", name, got)
+		}
+	}
+}
+
+// A pod of high priority crosses the threshold with one file. Its neighbour ranks first, and only logs.
+func TestNoBystanderGoesForASpikeThatTheKubeletMayMiss(t *testing.T) {
+	t.Parallel()
+	const began = 170
+	for lasts, want := range map[int64]int64{3: -1, 9: -1, 60: 10} {
+		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+		n.pods = []Pod{{UID: "neighbour"}, {UID: "writer", Priority: ptr(int32(1000))}}
+		got := int64(-1)
+		for i := int64(0); i < began+30 && got < 0; i++ {
+			file, logs := int64(0), i<<10
+			if i >= began && i < began+lasts {
+				file = 130 * mib
+			}
+			s := Summary{NodeFS: disk(10*gib + 100*mib - file - logs), Pods: []PodStats{usage("neighbour", 20*gib+logs), usage("writer", file)}}
+			in := Input{Now: start.Add(time.Duration(i) * time.Second), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib}}}
+			var d Decision
+			if n.State, d = n.Sync(n.State, in); victim(d) == "neighbour" {
+				got = i - began
+			}
+		}
+		if got != want {
+			t.Errorf("a spike of %d s: the neighbour is evicted after %d s, want %d (-1 for never)", lasts, got, want)
 		}
 	}
 }

@@ -64,7 +64,8 @@ type Decision struct {
 	Ranking []Ranked
 	// Victim is evicted if the reclaim was not enough. It is nil if no pod can be evicted.
 	Victim *Eviction
-	// NoVictim is the rule, or the option, because of which Victim is nil.
+	// NoVictim is the rule or the option because of which Victim is nil, or "Spike" while another
+	// pod's writes may prove short-lived.
 	NoVictim string
 	// Further are evicted together with Victim under the option Batch.
 	Further []Eviction `json:",omitempty"`

@@ -56,8 +56,8 @@ func rememberRecent(growth map[Signal][]GrowthSample, signal Signal, layout Layo
 		return
 	}
 	from := in.Now
-	if base, ok := recentBase(growth[disk], in.Now); ok {
-		from = base.At
+	if needed, _ := recentSamples(growth[disk], in.Now); len(needed) > 0 {
+		from = needed[0].At
 	}
 	for key, list := range growth {
 		if !strings.HasPrefix(string(key), string(disk)) {
@@ -69,7 +69,7 @@ func rememberRecent(growth map[Signal][]GrowthSample, signal Signal, layout Layo
 		}
 	}
 	pods := largestPods(signal, layout, in.Pods, stats)
-	if len(pods) == 0 && len(in.Summary.Pods) > 0 {
+	if len(pods) == 0 && len(stats) > 0 {
 		return // the pods are not known now; later all their usage would pass for growth
 	}
 	all := GrowthSample{At: in.Now, AvailableBytes: available}
@@ -83,59 +83,92 @@ func rememberRecent(growth map[Signal][]GrowthSample, signal Signal, layout Layo
 	}
 }
 
-// recentBase is the sample that growth is measured from; false if there is none.
-func recentBase(list []GrowthSample, now time.Time) (base GrowthSample, ok bool) {
-	for _, s := range list {
-		if age := now.Sub(s.At); age > 0 && age <= recentMaxAge && (!ok || age >= recentSpan) {
-			base, ok = s, true
+// recentSamples are those of a filesystem's samples that count now. Growth is measured from the one
+// at index base; there is at most one before it.
+func recentSamples(list []GrowthSample, now time.Time) (_ []GrowthSample, base int) {
+	list = slices.DeleteFunc(slices.Clone(list), func(s GrowthSample) bool { return !s.At.Before(now) || now.Sub(s.At) > recentMaxAge })
+	for i, s := range list {
+		if now.Sub(s.At) >= recentSpan {
+			base = i
 		}
 	}
-	return base, ok
+	return list[max(0, base-1):], min(base, 1)
 }
 
 // recentGrowth is what the pods have written on a filesystem in the last seconds. Its zero value
 // says that none is known to write.
 type recentGrowth struct {
-	// of is the growth by UID, without pods that have not grown.
-	of map[string]int64
-	// base is the filesystem's sample from the beginning of that time.
-	base GrowthSample
+	// of has the pods that have grown, by UID.
+	of map[string]podGrowth
+	// fastest is the highest speed of these, and sum that of all together.
+	fastest, sum float64
+	// base is the filesystem's sample from the beginning of that time, seconds its length.
+	base    GrowthSample
+	seconds float64
+}
+
+// podGrowth has a pod's speeds, in the signal's unit per second.
+type podGrowth struct {
+	mean float64
+	// steady is the second highest between two samples, which one burst does not raise.
+	steady float64
 }
 
 func (s State) recentGrowth(signal Signal, layout Layout, pods []Ranked, stats podStats, now time.Time) recentGrowth {
-	base, ok := recentBase(s.Growth[recentKey(signal, layout, "")], now)
-	if !ok {
+	disk, base := recentSamples(s.Growth[recentKey(signal, layout, "")], now)
+	if len(disk) == 0 {
 		return recentGrowth{}
 	}
-	g := recentGrowth{of: map[string]int64{}, base: base}
+	g := recentGrowth{of: map[string]podGrowth{}, base: disk[base], seconds: now.Sub(disk[base].At).Seconds()}
 	for _, r := range pods {
 		if stats[r.UID] == nil {
 			continue
 		}
-		had := base.NobodysBytes
-		for _, sample := range s.Growth[recentKey(signal, layout, r.UID)] {
-			if sample.At.Equal(base.At) {
-				had = sample.NobodysBytes
-			}
-		}
-		if used := diskUsage(r.pod, stats[r.UID], counted(signal, layout), signal.Resource()); used.Value() > had {
-			g.of[r.UID] = used.Value() - had
+		used := diskUsage(r.pod, stats[r.UID], counted(signal, layout), signal.Resource())
+		series := usageAt(disk, s.Growth[recentKey(signal, layout, r.UID)])
+		if mean := (float64(used.Value()) - float64(series[base].NobodysBytes)) / g.seconds; mean > 0 {
+			g.of[r.UID] = podGrowth{mean: mean, steady: steadySpeed(append(series, GrowthSample{At: now, NobodysBytes: used.Value()}))}
+			g.fastest, g.sum = max(g.fastest, mean), g.sum+mean
 		}
 	}
 	return g
 }
 
-// speed is what a pod has written in a second.
-func (g recentGrowth) speed(uid string, now time.Time) float64 {
-	return float64(g.of[uid]) / now.Sub(g.base.At).Seconds()
+// usageAt is a pod's usage at the time of each of its filesystem's samples.
+func usageAt(disk, pod []GrowthSample) []GrowthSample {
+	series := slices.Clone(disk)
+	for i, at := range series {
+		if own := slices.IndexFunc(pod, func(s GrowthSample) bool { return s.At.Equal(at.At) }); own >= 0 {
+			series[i] = pod[own]
+		}
+	}
+	return series
 }
 
-// fills says whether a pod is among those that fill the filesystem now: pods have written a fair
-// share of what it has lost, and this one a fair share of what the fastest has.
-func (g recentGrowth) fills(uid string, available int64) bool {
-	var all, most float64
-	for _, grown := range g.of {
-		all, most = all+float64(grown), max(most, float64(grown))
+// steadySpeed is the second highest speed between two samples in a row. Usage is measured about
+// once a second, so no interval counts as shorter.
+func steadySpeed(series []GrowthSample) float64 {
+	var first, second float64
+	for i := 1; i < len(series); i++ {
+		speed := (float64(series[i].NobodysBytes) - float64(series[i-1].NobodysBytes)) / max(1, series[i].At.Sub(series[i-1].At).Seconds())
+		first, second = max(first, speed), max(second, min(first, speed))
 	}
-	return g.of[uid] > 0 && float64(g.of[uid]) >= most/causeShare && all >= (float64(g.base.AvailableBytes)-float64(available))/causeShare
+	return second
+}
+
+// writes says whether a pod has written a fair share of what the fastest has.
+func (g recentGrowth) writes(uid string) bool {
+	return g.of[uid].mean > 0 && g.of[uid].mean >= g.fastest/causeShare
+}
+
+// fills says whether a pod is about to fill the filesystem whatever others do: it writes steadily,
+// at least half as fast as the fastest, and pods account for a fair share of what was lost.
+func (g recentGrowth) fills(uid string, available int64) bool {
+	lost := float64(g.base.AvailableBytes) - float64(available)
+	return g.writes(uid) && g.of[uid].steady >= g.fastest/2 && g.sum*g.seconds >= lost/causeShare
+}
+
+// spares says that a pod is known not to have caused a shortage of this size.
+func (g recentGrowth) spares(uid string, short int64) bool {
+	return g.of != nil && (!g.writes(uid) || g.of[uid].mean*g.seconds < float64(short)/causeShare)
 }

@@ -177,6 +177,8 @@ func NoVictim(d engine.Decision) string {
 		return "the eviction rate limit is reached"
 	case "Forecast":
 		return "the threshold is not reached yet"
+	case "Spike":
+		return "the first candidate is not the writer, and the shortage may pass within seconds"
 	default:
 		return d.NoVictim // of a later engine
 	}
