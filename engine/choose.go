@@ -163,7 +163,7 @@ func (c Config) choose(d Decision, s State, in Input, stats podStats, seen Obser
 	}
 	// Where the kubelet would evict a pod anyway, a short respite is better than none.
 	enough, gains := 0, map[*Ranked]resource.Quantity{}
-	recent := s.recentGrowth(t.Signal, layout, d.Ranking, stats, in.Now)
+	recent := s.recentGrowth(t.Signal, layout, seen[t.Signal].Available, d.Ranking, stats, in.Now)
 	for _, ahead := range respites {
 		grows := c.expectedGrowth(s, t, layout, may, stats, recent, in.Now, ahead)
 		if enough = enoughPods(may, grows, d.Hold.growth(in.Now, ahead), &short, gains); enough > 0 || !low {
@@ -184,12 +184,11 @@ func (c Config) choose(d Decision, s State, in Input, stats podStats, seen Obser
 		d.NoVictim = "HoldFire"
 		return d
 	}
-	if c.mayEndInTime(s, d, recent.fills(may[0].UID, seen[t.Signal].Available), in.Now) {
+	if c.mayEndInTime(s, d, recent.fills(may[0].UID), in.Now) {
 		d.NoVictim = "Forecast"
 		return d
 	}
-	// Another pod's spike may be over before the kubelet looks, and would then cost no pod.
-	if s.isMet(t) && in.Now.Sub(s.since(t, in.Now)) < kubeletDelay && recent.spares(may[0].UID, shortNow) && s.anotherGrew(d, layout, stats, may[0].UID, shortNow/causeShare) {
+	if mayBeSpike(s, d, may[0].UID, recent, shortNow, stats, layout, in.Now) {
 		d.NoVictim = "Spike"
 		return d
 	}
@@ -261,6 +260,18 @@ func (c Config) mayEndInTime(s State, d Decision, victimFills bool, now time.Tim
 	}
 	h := d.Hold
 	return h == nil || !h.Holds || float64(h.NobodysBytes) < s.Trend.speed(d.Threshold.Signal)*now.Sub(h.Since).Seconds()/causeShare
+}
+
+// mayBeSpike says that d's threshold is met, but that the kubelet may not have seen it yet, and that
+// another pod than the victim has caused it, or may have: usage is attributed a moment late. A spike
+// that the kubelet misses costs no pod.
+func mayBeSpike(s State, d Decision, victim string, recent recentGrowth, short int64, stats podStats, layout Layout, now time.Time) bool {
+	if !s.isMet(d.Threshold) || now.Sub(s.since(d.Threshold, now)) >= kubeletDelay || !recent.spares(victim, short) {
+		return false
+	}
+	daemon := d.Hold != nil && d.Hold.Holds && s.Trend.speed(d.Threshold.Signal) > 0
+	unknown := !daemon && len(d.Ranking) > 1 && recent.unexplained() >= float64(short)/causeShare
+	return unknown || s.anotherGrew(d, layout, stats, victim, short/causeShare)
 }
 
 // enoughPods is how many of the pods in may, in their order, make up the present shortage and that

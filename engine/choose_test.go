@@ -429,6 +429,36 @@ func TestNoBystanderGoesForASpikeThatTheKubeletMayMiss(t *testing.T) {
 	}
 }
 
+// A pod crosses the threshold with one file, which is in its usage some seconds later. Meanwhile only
+// its neighbour, which ranks behind it, seems to be worth evicting.
+func TestABurstIsAttributedBeforeAPodIsEvicted(t *testing.T) {
+	t.Parallel()
+	const began, file = 170, 80 * mib
+	for _, tc := range []struct{ late, below, neighbourSpeed int64 }{{1, 40 * mib, 0}, {4, 40 * mib, 0}, {2, mib, 200 << 10}} {
+		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+		n.pods, n.HoldFloor = []Pod{{UID: "neighbour", Priority: ptr(int32(1000))}, {UID: "writer"}}, 1
+		got := "none"
+		for i := int64(0); i < began+30 && got == "none"; i++ {
+			held, written, measured := min(i, 1)*20*gib+i*tc.neighbourSpeed, int64(0), int64(0)
+			if i >= began {
+				written = file
+			}
+			if i >= began+tc.late {
+				measured = file
+			}
+			available := 30*gib + began*tc.neighbourSpeed + file - tc.below - held - written
+			s := Summary{NodeFS: disk(available), Pods: []PodStats{usage("neighbour", held), usage("writer", measured)}}
+			in := Input{Now: start.Add(time.Duration(i) * time.Second), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: written - measured}}}
+			var d Decision
+			n.State, d = n.Sync(n.State, in)
+			got = victim(d)
+		}
+		if got != "writer" {
+			t.Errorf("%+v: %s is evicted", tc, got)
+		}
+	}
+}
+
 func TestTurnedAway(t *testing.T) {
 	t.Parallel()
 	c := Config{Options: Cleave(), TransitionPeriod: 5 * time.Minute}

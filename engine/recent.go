@@ -102,9 +102,8 @@ type recentGrowth struct {
 	of map[string]podGrowth
 	// fastest is the highest speed of these, and sum that of all together.
 	fastest, sum float64
-	// base is the filesystem's sample from the beginning of that time, seconds its length.
-	base    GrowthSample
-	seconds float64
+	// lost is by how much less is available than at the beginning of that time, seconds its length.
+	lost, seconds float64
 }
 
 // podGrowth has a pod's speeds, in the signal's unit per second.
@@ -114,12 +113,12 @@ type podGrowth struct {
 	steady float64
 }
 
-func (s State) recentGrowth(signal Signal, layout Layout, pods []Ranked, stats podStats, now time.Time) recentGrowth {
+func (s State) recentGrowth(signal Signal, layout Layout, available int64, pods []Ranked, stats podStats, now time.Time) recentGrowth {
 	disk, base := recentSamples(s.Growth[recentKey(signal, layout, "")], now)
 	if len(disk) == 0 {
 		return recentGrowth{}
 	}
-	g := recentGrowth{of: map[string]podGrowth{}, base: disk[base], seconds: now.Sub(disk[base].At).Seconds()}
+	g := recentGrowth{of: map[string]podGrowth{}, lost: float64(disk[base].AvailableBytes) - float64(available), seconds: now.Sub(disk[base].At).Seconds()}
 	for _, r := range pods {
 		if stats[r.UID] == nil {
 			continue
@@ -163,12 +162,14 @@ func (g recentGrowth) writes(uid string) bool {
 
 // fills says whether a pod is about to fill the filesystem whatever others do: it writes steadily,
 // at least half as fast as the fastest, and pods account for a fair share of what was lost.
-func (g recentGrowth) fills(uid string, available int64) bool {
-	lost := float64(g.base.AvailableBytes) - float64(available)
-	return g.writes(uid) && g.of[uid].steady >= g.fastest/2 && g.sum*g.seconds >= lost/causeShare
+func (g recentGrowth) fills(uid string) bool {
+	return g.writes(uid) && g.of[uid].steady >= g.fastest/2 && g.sum*g.seconds >= g.lost/causeShare
 }
+
+// unexplained is what the filesystem has lost beyond the growth of pods.
+func (g recentGrowth) unexplained() float64 { return g.lost - g.sum*g.seconds }
 
 // spares says that a pod is known not to have caused a shortage of this size.
 func (g recentGrowth) spares(uid string, short int64) bool {
-	return g.of != nil && (!g.writes(uid) || g.of[uid].mean*g.seconds < float64(short)/causeShare)
+	return g.of != nil && (!g.writes(uid) || g.of[uid].mean*g.seconds < max(float64(short), g.unexplained())/causeShare)
 }
