@@ -198,8 +198,10 @@ func (a *agent) podUsage(ctx context.Context, uid string, device fsstats.Device,
 	}
 	h := holders[i]
 	search := du.Request{Most: largestListed, EntriesPerSecond: lastSearchPerSecond, Limit: lastSearchLimit, ByInodes: inodes}
-	report, err := a.largest.last.Search(ctx, search, du.Report{}, largestPlaces(h, inodes), nil)
-	h.Largest = mostOf(report, true)
+	places := largestPlaces(h, inodes)
+	report, err := a.largest.last.Search(ctx, search, du.Report{}, places, nil)
+	logs := slices.ContainsFunc(places, func(p du.Place) bool { return p.What == observe.ClassLogs })
+	h.Largest = mostOf(report, !logs) // logs have a path only on the node
 	partial := err != nil || report.Partial
 	if earlier, _ := a.largest.of(h, inodes); partial && len(earlier) > 0 {
 		h.Largest = earlier
