@@ -262,18 +262,6 @@ func (c Config) mayEndInTime(s State, d Decision, victimFills bool, now time.Tim
 	return h == nil || !h.Holds || float64(h.NobodysBytes) < s.Trend.speed(d.Threshold.Signal)*now.Sub(h.Since).Seconds()/causeShare
 }
 
-// mayBeSpike says that d's threshold is met, but that the kubelet may not have seen it yet, and that
-// another pod than the victim has caused it, or may have: usage is attributed a moment late. A spike
-// that the kubelet misses costs no pod.
-func mayBeSpike(s State, d Decision, victim string, recent recentGrowth, short int64, stats podStats, layout Layout, now time.Time) bool {
-	if !s.isMet(d.Threshold) || now.Sub(s.since(d.Threshold, now)) >= kubeletDelay || !recent.spares(victim, short) {
-		return false
-	}
-	daemon := d.Hold != nil && d.Hold.Holds && s.Trend.speed(d.Threshold.Signal) > 0
-	unknown := !daemon && len(d.Ranking) > 1 && recent.unexplained() >= float64(short)/causeShare
-	return unknown || s.anotherGrew(d, layout, stats, victim, short/causeShare)
-}
-
 // enoughPods is how many of the pods in may, in their order, make up the present shortage and that
 // of the near future; 0 if all of them don't. Unattributed usage grows whichever pod is evicted, and
 // a pod's for as long as it lives, as grows says. short is set to the amount to make up, gains to

@@ -434,12 +434,14 @@ func TestNoBystanderGoesForASpikeThatTheKubeletMayMiss(t *testing.T) {
 func TestABurstIsAttributedBeforeAPodIsEvicted(t *testing.T) {
 	t.Parallel()
 	const began, file = 170, 80 * mib
-	for _, tc := range []struct{ late, below, neighbourSpeed int64 }{{1, 40 * mib, 0}, {4, 40 * mib, 0}, {2, mib, 200 << 10}} {
+	for _, tc := range []struct{ late, below, neighbourSpeed, neighbourBegan int64 }{
+		{1, 40 * mib, 0, 1}, {4, 40 * mib, 0, 1}, {2, mib, 200 << 10, 1}, {2, 30 * mib, 6 * mib, 1}, {2, 40 * mib, 0, began - 3},
+	} {
 		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
 		n.pods, n.HoldFloor = []Pod{{UID: "neighbour", Priority: ptr(int32(1000))}, {UID: "writer"}}, 1
 		got := "none"
 		for i := int64(0); i < began+30 && got == "none"; i++ {
-			held, written, measured := min(i, 1)*20*gib+i*tc.neighbourSpeed, int64(0), int64(0)
+			held, written, measured := min(i/tc.neighbourBegan, 1)*20*gib+i*tc.neighbourSpeed, int64(0), int64(0)
 			if i >= began {
 				written = file
 			}

@@ -67,8 +67,7 @@ func (c Config) rememberPods(growth map[Signal][]GrowthSample, signal Signal, la
 }
 
 // expectedGrowth is what each of the pods will have written on the filesystem of t after the time
-// ahead, if it continues as observed. That counts against a pod, so it is 0 for one that hardly
-// writes now, and for one that its request or priority ranks behind another writer.
+// ahead, if it continues as observed. It is 0 for all but the first pod that is writing now.
 func (c Config) expectedGrowth(s State, t Threshold, layout Layout, pods []*Ranked, stats podStats, recent recentGrowth, now time.Time, ahead time.Duration) []int64 {
 	known, least := 0, int64(math.MaxInt64)
 	for key, list := range s.Growth {
@@ -80,47 +79,26 @@ func (c Config) expectedGrowth(s State, t Threshold, layout Layout, pods []*Rank
 	if known == 0 {
 		return out // no pod was sampled
 	}
-	speed := s.Trend.speed(t.Signal)
-	var first *Ranked // of the writers
-	for i, r := range pods {
-		st := stats[r.UID]
-		if st == nil || !recent.writes(r.UID) {
-			continue
-		}
-		if first = cmp.Or(first, r); r.Priority != first.Priority || r.Exceeds != first.Exceeds {
-			continue
-		}
-		used := diskUsage(r.pod, st, counted(t.Signal, layout), t.Signal.Resource())
-		had, since := int64(0), respites[0]
-		list := s.Growth[growthKey(t.Signal, layout, r.UID)]
-		switch {
-		case len(list) > 0:
-			had, since = list[0].NobodysBytes, max(time.Second, now.Sub(list[0].At))
-		case known >= largest:
-			had = least // it used no more, or it would have been sampled
-		}
-		mean := float64(max(0, used.Value()-had)) * min(1, ahead.Seconds()/since.Seconds())
-		out[i] = truncate(min(mean, 2*recent.of[r.UID].mean*ahead.Seconds()))
-		// A mean over minutes hides a writer that has just begun.
-		if recent.of[r.UID].mean*recent.seconds >= speed*fillsAfter.Seconds() {
-			out[i] += truncate(min(speed*min(ahead, time.Minute).Seconds(), math.MaxInt64/4))
-		}
+	// The kubelet would evict that one. What pods behind it will write must not count against them.
+	i := slices.IndexFunc(pods, func(r *Ranked) bool { return recent.writes(r.UID) })
+	if i < 0 {
+		return out
+	}
+	r, steady := pods[i], recent.of[pods[i].UID].steady
+	used := diskUsage(r.pod, stats[r.UID], counted(t.Signal, layout), t.Signal.Resource())
+	had, since := int64(0), respites[0]
+	list := s.Growth[growthKey(t.Signal, layout, r.UID)]
+	switch {
+	case len(list) > 0:
+		had, since = list[0].NobodysBytes, max(time.Second, now.Sub(list[0].At))
+	case known >= largest:
+		had = least // it used no more, or it would have been sampled
+	}
+	mean := float64(max(0, used.Value()-had)) * min(1, ahead.Seconds()/since.Seconds())
+	out[i] = truncate(min(mean, 2*steady*ahead.Seconds()))
+	// A mean over minutes hides a writer that has just begun.
+	if speed := s.Trend.speed(t.Signal); steady*recent.seconds >= speed*fillsAfter.Seconds() {
+		out[i] += truncate(min(speed*min(ahead, time.Minute).Seconds(), math.MaxInt64/4))
 	}
 	return out
-}
-
-// anotherGrew says whether a ranked pod other than uid has grown by more than least since its last
-// sample, which is from before the threshold was met.
-func (s State) anotherGrew(d Decision, layout Layout, stats podStats, uid string, least int64) bool {
-	signal := d.Threshold.Signal
-	return slices.ContainsFunc(d.Ranking, func(r Ranked) bool {
-		if r.UID == uid || stats[r.UID] == nil {
-			return false
-		}
-		used, had := diskUsage(r.pod, stats[r.UID], counted(signal, layout), signal.Resource()), int64(0)
-		if list := s.Growth[growthKey(signal, layout, r.UID)]; len(list) > 0 {
-			had = list[len(list)-1].NobodysBytes
-		}
-		return used.Value()-had > least
-	})
 }

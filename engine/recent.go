@@ -100,8 +100,9 @@ func recentSamples(list []GrowthSample, now time.Time) (_ []GrowthSample, base i
 type recentGrowth struct {
 	// of has the pods that have grown, by UID.
 	of map[string]podGrowth
-	// fastest is the highest speed of these, and sum that of all together.
-	fastest, sum float64
+	// fastest is the highest steady speed of these, steady and sum are the steady and the mean
+	// speed of all together.
+	fastest, steady, sum float64
 	// lost is by how much less is available than at the beginning of that time, seconds its length.
 	lost, seconds float64
 }
@@ -109,7 +110,8 @@ type recentGrowth struct {
 // podGrowth has a pod's speeds, in the signal's unit per second.
 type podGrowth struct {
 	mean float64
-	// steady is the second highest between two samples, which one burst does not raise.
+	// steady is the mean, but at most twice the second highest speed between two samples: one burst has
+	// none.
 	steady float64
 }
 
@@ -126,8 +128,9 @@ func (s State) recentGrowth(signal Signal, layout Layout, available int64, pods 
 		used := diskUsage(r.pod, stats[r.UID], counted(signal, layout), signal.Resource())
 		series := usageAt(disk, s.Growth[recentKey(signal, layout, r.UID)])
 		if mean := (float64(used.Value()) - float64(series[base].NobodysBytes)) / g.seconds; mean > 0 {
-			g.of[r.UID] = podGrowth{mean: mean, steady: steadySpeed(append(series, GrowthSample{At: now, NobodysBytes: used.Value()}))}
-			g.fastest, g.sum = max(g.fastest, mean), g.sum+mean
+			steady := min(mean, 2*secondSpeed(append(series, GrowthSample{At: now, NobodysBytes: used.Value()})))
+			g.of[r.UID] = podGrowth{mean: mean, steady: steady}
+			g.fastest, g.steady, g.sum = max(g.fastest, steady), g.steady+steady, g.sum+mean
 		}
 	}
 	return g
@@ -144,9 +147,9 @@ func usageAt(disk, pod []GrowthSample) []GrowthSample {
 	return series
 }
 
-// steadySpeed is the second highest speed between two samples in a row. Usage is measured about
+// secondSpeed is the second highest speed between two samples in a row. Usage is measured about
 // once a second, so no interval counts as shorter.
-func steadySpeed(series []GrowthSample) float64 {
+func secondSpeed(series []GrowthSample) float64 {
 	var first, second float64
 	for i := 1; i < len(series); i++ {
 		speed := (float64(series[i].NobodysBytes) - float64(series[i-1].NobodysBytes)) / max(1, series[i].At.Sub(series[i-1].At).Seconds())
@@ -155,15 +158,15 @@ func steadySpeed(series []GrowthSample) float64 {
 	return second
 }
 
-// writes says whether a pod has written a fair share of what the fastest has.
+// writes says whether a pod has written a fair share of what the fastest steady writer has.
 func (g recentGrowth) writes(uid string) bool {
 	return g.of[uid].mean > 0 && g.of[uid].mean >= g.fastest/causeShare
 }
 
 // fills says whether a pod is about to fill the filesystem whatever others do: it writes steadily,
-// at least half as fast as the fastest, and pods account for a fair share of what was lost.
+// about as fast as the fastest, and steady writers account for a fair share of what was lost.
 func (g recentGrowth) fills(uid string) bool {
-	return g.writes(uid) && g.of[uid].steady >= g.fastest/2 && g.sum*g.seconds >= g.lost/causeShare
+	return g.fastest > 0 && g.of[uid].steady >= g.fastest*3/4 && g.steady*g.seconds >= g.lost/causeShare
 }
 
 // unexplained is what the filesystem has lost beyond the growth of pods.

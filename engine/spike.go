@@ -1,0 +1,44 @@
+package engine
+
+import (
+	"slices"
+	"time"
+)
+
+// mayBeSpike says that d's threshold is met, but that the kubelet may not have seen it yet, and that
+// another pod than the victim has caused it, or may have: usage is attributed a moment late. A spike
+// that the kubelet misses costs no pod.
+func mayBeSpike(s State, d Decision, victim string, recent recentGrowth, short int64, stats podStats, layout Layout, now time.Time) bool {
+	met := now.Sub(s.since(d.Threshold, now))
+	if !s.isMet(d.Threshold) || met >= kubeletDelay {
+		return false
+	}
+	if recent.spares(victim, short) && s.anotherGrew(d, layout, stats, victim, short/causeShare) {
+		return true
+	}
+	if daemon := d.Hold != nil && d.Hold.Holds && s.Trend.speed(d.Threshold.Signal) > 0; daemon || len(d.Ranking) == 1 {
+		return false
+	}
+	if recent.unexplained() >= max(float64(short), recent.of[victim].steady*recent.seconds)/causeShare {
+		return true
+	}
+	// Space that was freed in the last seconds hides as much of a burst.
+	first := d.Ranking[slices.IndexFunc(d.Ranking, func(r Ranked) bool { return !r.Critical })]
+	return first.UID != victim && met < accountsLate && d.Hold != nil && d.Hold.NobodysBytes >= short
+}
+
+// anotherGrew says whether a ranked pod other than uid has grown by more than least since its last
+// sample, which is from before the threshold was met.
+func (s State) anotherGrew(d Decision, layout Layout, stats podStats, uid string, least int64) bool {
+	signal := d.Threshold.Signal
+	return slices.ContainsFunc(d.Ranking, func(r Ranked) bool {
+		if r.UID == uid || stats[r.UID] == nil {
+			return false
+		}
+		used, had := diskUsage(r.pod, stats[r.UID], counted(signal, layout), signal.Resource()), int64(0)
+		if list := s.Growth[growthKey(signal, layout, r.UID)]; len(list) > 0 {
+			had = list[len(list)-1].NobodysBytes
+		}
+		return used.Value()-had > least
+	})
+}
