@@ -1,16 +1,11 @@
 package fleet
 
 import (
-	"context"
-	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/cleave-cri/cleave/lab/cachedir"
-	"github.com/cleave-cri/cleave/lab/cleanup"
 )
 
 // fetchARM64 unpacks Debian's kernel, busybox and containerd for arm64 into the working folder,
@@ -26,23 +21,14 @@ mv root/boot/vmlinuz-* vmlinuz
 rm -r *.deb lists cache root/lib/modules root/usr/share root/usr/lib/*/gconv root/usr/bin/containerd-*
 touch done`
 
-func downloadARM64(ctx context.Context, run *cleanup.Run) error {
-	if !strings.Contains(strings.Join(os.Args, " "), "ARM64") {
-		return nil
-	}
+// systemForARM64 returns the folder that fetchARM64 has filled.
+func systemForARM64(t *testing.T, s shell) string {
+	t.Helper()
 	dir, err := cachedir.For("arm64")
-	if err == nil {
-		err = os.MkdirAll(dir, 0o755)
-	}
-	if err != nil {
-		return err
-	}
-	cmd := exec.CommandContext(ctx, "sh", "-ec", fetchARM64)
-	cmd.Dir, cmd.Env = dir, run.Env()
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("fetch a system for arm64: %w\n%s", err, out)
-	}
-	return nil
+	check(t, err)
+	check(t, os.MkdirAll(dir, 0o755))
+	s.do(t, "env", "--chdir="+dir, "sh", "-ec", fetchARM64)
+	return dir
 }
 
 // arm64Init is the guest's first process. `cleave status` has the runtime's name from a call of
@@ -61,9 +47,8 @@ poweroff -f
 // TestARM64 boots a guest in which the program for arm64 serves a call in front of a real
 // containerd.
 func TestARM64(t *testing.T) {
-	c := &cluster{run: requested(t)}
-	system, err := cachedir.For("arm64")
-	check(t, err)
+	c := shell{run: requested(t)}
+	system := systemForARM64(t, c)
 	root := filepath.Join(c.run.Dir(), "root")
 	c.do(t, "cp", "-a", filepath.Join(system, "root"), root)
 	build(t, filepath.Join(root, "usr/bin/cleave"), "for-arm64", "arm64")

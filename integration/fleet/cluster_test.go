@@ -1,11 +1,8 @@
-// Package fleet tests the ways onto many nodes on a real cluster: the Helm chart, `kubectl cleave`
-// and the offline install. The control plane runs on this machine, in a network of its own, and the
-// nodes are guests with systemd. `make test-fleet` runs it.
+// Package fleet tests the ways onto many nodes on a cluster of lab/kubeadm: the Helm chart, `kubectl
+// cleave` and the offline install. `make test-fleet` runs it.
 package fleet
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -16,53 +13,25 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/tools/clientcmd"
 
-	"github.com/cleave-cri/cleave/integration/toolchain/bin"
+	realcluster "github.com/cleave-cri/cleave/integration/cluster"
 	"github.com/cleave-cri/cleave/lab/cleanup"
-	"github.com/cleave-cri/cleave/lab/controlplane"
-	"github.com/cleave-cri/cleave/lab/guest"
-	"github.com/cleave-cri/cleave/lab/namespaces"
+	"github.com/cleave-cri/cleave/lab/kubeadm"
 	"github.com/cleave-cri/cleave/lab/need"
 )
 
 const (
 	fleetEnv = "CLEAVE_FLEET"
-	// host is this machine's address in the nodes' network.
-	host = "10.77.0.1"
-	// patience is far longer than any step should take in a guest on a busy machine.
-	patience = 12 * time.Minute
+	// kubernetes is the oldest version that the chart has to work with.
+	kubernetes = "1.34"
+	// patience is far longer than any step should take on a busy machine.
+	patience = 8 * time.Minute
 	checkout = "../.."
 )
 
 func TestMain(m *testing.M) {
 	cleanup.Main()
-	if os.Getenv(fleetEnv) != "" {
-		inside, status, err := namespaces.Reexec(download)
-		if err == nil && inside {
-			err = exec.Command("sh", "-ec", "ip link add nodes type bridge; ip address add "+host+"/24 dev nodes; ip link set nodes up").Run() //nolint:noctx // before any test
-		}
-		if err != nil {
-			fmt.Fprintln(os.Stderr, err)
-			os.Exit(1)
-		}
-		if !inside {
-			os.Exit(status)
-		}
-	}
 	os.Exit(m.Run())
-}
-
-// download fetches what needs the machine's network.
-func download() error {
-	ctx := context.Background()
-	run, err := cleanup.StartRun(ctx, cleanup.Options{})
-	if err != nil {
-		return err
-	}
-	_, err = guest.Root(ctx, run, os.Stderr)
-	return errors.Join(err, downloadARM64(ctx, run), run.Close(ctx))
 }
 
 func check(t *testing.T, err error) {
@@ -75,7 +44,7 @@ func check(t *testing.T, err error) {
 func requested(t *testing.T) *cleanup.Run {
 	t.Helper()
 	if os.Getenv(fleetEnv) == "" {
-		t.Skip("needs guests and Helm: `make test-fleet` runs it")
+		t.Skip("boots nodes and needs Helm: `make test-fleet` runs it")
 	}
 	return need.Lab(t)
 }
@@ -88,7 +57,7 @@ func await(t *testing.T, what string, try func() error) {
 		if time.Since(began) > patience {
 			t.Fatalf("%s: not within %s: %v", what, patience, err)
 		}
-		<-time.After(2 * time.Second)
+		<-time.After(time.Second)
 	}
 	t.Logf("%s, after %s", what, time.Since(began).Round(time.Second))
 }
@@ -103,40 +72,22 @@ func contains(t *testing.T, text string, parts ...string) {
 	}
 }
 
-type cluster struct {
-	*controlplane.ControlPlane
-	run        *cleanup.Run
-	api        *kubernetes.Clientset
-	kubeconfig string
+// shell runs programs of the host.
+type shell struct {
+	run *cleanup.Run
+	// wrap, unless nil, changes a command before it runs.
+	wrap func(command ...string) []string
 }
 
-func startCluster(t *testing.T) *cluster {
+// try runs a program, and returns all that it wrote.
+func (s shell) try(t *testing.T, command ...string) (string, error) {
 	t.Helper()
-	c := &cluster{run: requested(t)}
-	peers, err := bin.Get(t.Context(), t.Output(), "etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
-	check(t, err)
-	c.ControlPlane, err = controlplane.Start(t.Context(), controlplane.Options{
-		Dir: filepath.Join(c.run.Dir(), "plane"), Etcd: peers[0], APIServer: peers[1], Env: c.run.Env(), Restrict: true,
-		Cluster: &controlplane.Cluster{Address: host, ControllerManager: peers[2], Scheduler: peers[3]},
-	})
-	check(t, err)
-	t.Cleanup(func() { check(t, errors.Join(c.KillServer(context.Background()), c.Close(context.Background()))) })
-	c.kubeconfig = filepath.Join(c.run.Dir(), "kubeconfig")
-	check(t, c.WriteKubeconfig(c.kubeconfig))
-	config, err := clientcmd.BuildConfigFromFlags("", c.kubeconfig)
-	check(t, err)
-	c.api, err = kubernetes.NewForConfig(config)
-	check(t, err)
-	_, err = c.api.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "cleave"}}, metav1.CreateOptions{})
-	check(t, err)
-	return c
-}
-
-// try runs a program of the cluster's administrator, and returns all that it wrote.
-func (c *cluster) try(t *testing.T, command ...string) (string, error) {
-	t.Helper()
-	cmd := exec.CommandContext(t.Context(), command[0], command[1:]...)
-	cmd.Env = append(c.run.Env(), "KUBECONFIG="+c.kubeconfig, "HELM_CACHE_HOME="+c.run.Dir())
+	args := command
+	if s.wrap != nil {
+		args = s.wrap(command...)
+	}
+	cmd := exec.CommandContext(t.Context(), args[0], args[1:]...)
+	cmd.Env = append(s.run.Env(), "HELM_CACHE_HOME="+s.run.Dir())
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		err = fmt.Errorf("%s: %w\n%s", strings.Join(command, " "), err, out)
@@ -144,11 +95,55 @@ func (c *cluster) try(t *testing.T, command ...string) (string, error) {
 	return string(out), err
 }
 
-func (c *cluster) do(t *testing.T, command ...string) string {
+func (s shell) do(t *testing.T, command ...string) string {
 	t.Helper()
-	out, err := c.try(t, command...)
+	out, err := s.try(t, command...)
 	check(t, err)
 	return out
+}
+
+// cluster has the shell of its administrator.
+type cluster struct {
+	*kubeadm.Cluster
+	shell
+
+	programs kubeadm.Programs
+}
+
+func startCluster(t *testing.T) *cluster {
+	t.Helper()
+	run := requested(t)
+	need.Tools(t, "systemd-nspawn", "mmdebstrap", "ip")
+	programs, err := realcluster.Programs(t.Context(), t.Output(), kubernetes)
+	check(t, err)
+	made, err := kubeadm.Init(t.Context(), run, kubeadm.Options{Programs: programs, Progress: t.Output()})
+	check(t, err)
+	t.Cleanup(func() { check(t, made.Registry.Close()) })
+	_, err = made.Client.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "cleave"}}, metav1.CreateOptions{})
+	check(t, err)
+	return &cluster{Cluster: made, shell: shell{run, made.Outside}, programs: programs}
+}
+
+// setAPIServer starts or stops the API server, a static pod, and waits until that shows.
+func (c *cluster) setAPIServer(t *testing.T, on bool) {
+	t.Helper()
+	from, to := c.ControlPlane.Path("/etc/kubernetes/manifests/kube-apiserver.yaml"), c.ControlPlane.Path("/root/kube-apiserver.yaml")
+	if on {
+		from, to = to, from
+	}
+	check(t, os.Rename(from, to))
+	await(t, fmt.Sprint("the API server is on: ", on), func() error {
+		running, err := c.ControlPlane.Run(t.Context(), "crictl", "ps", "--quiet", "--name", "kube-apiserver")
+		switch {
+		case err != nil:
+			return err
+		case on:
+			return c.ready(t, kubeadm.ControlPlaneName)
+		case running != "":
+			return fmt.Errorf("its container is %s", running)
+		}
+		return nil
+	})
 }
 
 // build builds a program of this checkout as it is shipped, at a path.
@@ -164,7 +159,7 @@ func build(t *testing.T, path, version, architecture string) string {
 
 func (c *cluster) ready(t *testing.T, name string) error {
 	t.Helper()
-	n, err := c.api.CoreV1().Nodes().Get(t.Context(), name, metav1.GetOptions{})
+	n, err := c.Client.CoreV1().Nodes().Get(t.Context(), name, metav1.GetOptions{})
 	if err != nil {
 		return err
 	}

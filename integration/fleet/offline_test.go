@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 )
@@ -9,10 +10,13 @@ import (
 // TestOffline installs into the root of a node that has not joined a cluster, and boots that.
 func TestOffline(t *testing.T) {
 	c := startCluster(t)
-	cleave := build(t, filepath.Join(c.run.Dir(), "cleave"), "offline", "amd64")
-	boot := func(t *testing.T, name string, number int, spoil string) *node {
-		n := c.newNode(t, name, number)
-		n.boot(t, n.image(t, func(root string) {
+	cleave := build(t, filepath.Join(c.run.Dir(), "cleave"), "offline", runtime.GOARCH)
+	boot := func(t *testing.T, name, spoil string) *node {
+		return c.boot(t, name, func(root string) error {
+			// As in a node's image. A running machine has the host's programs in these places.
+			c.do(t, "install", "-D", c.programs.Containerd, root+"/usr/local/bin/containerd")
+			c.do(t, "install", "-D", c.programs.Kubelet, root+"/usr/bin/kubelet")
+			c.do(t, "systemctl", "--root", root, "enable", "containerd", "kubelet")
 			list := "find " + root + "/etc " + root + "/usr/local " + root + "/var/lib | sort"
 			before := c.do(t, "sh", "-c", list)
 			contains(t, c.do(t, cleave, "install", "--offline", "--root", root), "Nothing was changed")
@@ -24,15 +28,14 @@ func TestOffline(t *testing.T) {
 				t.Errorf("it names steps that it does not run:\n%s", out)
 			}
 			c.do(t, "sh", "-ec", "cd "+root+"; "+spoil)
-		}))
-		return n
+			return nil
+		})
 	}
 
 	t.Run("the first boot keeps it", func(t *testing.T) {
-		n := boot(t, "whole", 1, "true")
+		n := boot(t, "whole", "true")
 		n.until(t, "it waits for the node to join", "journalctl -u cleave-first-boot | grep 'waiting for kubelet.service'")
 		n.join(t)
-		n.awaitReady(t)
 		n.until(t, "the check has passed", "journalctl -u cleave-first-boot | grep 'The node works with cleave'; ! systemctl is-enabled cleave-first-boot")
 		n.sh(t, kubeletUsesCleave)
 		if starts := n.sh(t, "journalctl -u containerd | grep -c 'Started containerd'"); starts != "1" {
@@ -46,11 +49,10 @@ func TestOffline(t *testing.T) {
 
 	t.Run("the first boot takes it back", func(t *testing.T) {
 		// A drop-in keeps cleave from starting, as a policy of the node might.
-		n := boot(t, "spoilt", 2, `mkdir -p usr/lib/systemd/system/cleave.service.d; printf '[Service]\nExecStartPre=/bin/false\n' >usr/lib/systemd/system/cleave.service.d/policy.conf`)
+		n := boot(t, "spoilt", `mkdir -p usr/lib/systemd/system/cleave.service.d; printf '[Service]\nExecStartPre=/bin/false\n' >usr/lib/systemd/system/cleave.service.d/policy.conf`)
 		n.until(t, "it was uninstalled", "journalctl -u cleave-first-boot | grep 'cleave was uninstalled'")
 		t.Log(n.sh(t, "journalctl -o cat -u cleave-first-boot"))
 		n.join(t)
-		n.awaitReady(t)
 		if left := n.sh(t, "find /etc -name '*cleave*'; systemctl list-units --no-legend --state=active 'cleave*'"); left != "" {
 			t.Errorf("left:\n%s", left)
 		}

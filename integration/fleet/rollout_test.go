@@ -2,12 +2,15 @@ package fleet
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -18,7 +21,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/cleave-cri/cleave/lab/guestnode"
+	"github.com/cleave-cri/cleave/lab/kubeadm"
+	"github.com/cleave-cri/cleave/lab/rootfs"
 )
 
 // rollout is a cluster of two nodes with the chart. On bad, cleave can't start.
@@ -31,30 +35,33 @@ type rollout struct {
 // TestRollout follows the chart from its install to its uninstall. Its parts build on each other.
 func TestRollout(t *testing.T) {
 	c := startCluster(t)
-	r := rollout{cluster: c, good: c.newNode(t, "good", 11), bad: c.newNode(t, "bad", 12), plugin: build(t, filepath.Join(c.run.Dir(), "kubectl-cleave"), "test", "amd64")}
+	r := rollout{cluster: c, plugin: build(t, filepath.Join(c.run.Dir(), "kubectl-cleave"), "test", runtime.GOARCH)}
 	releases := filepath.Join(c.run.Dir(), "releases")
 	for _, version := range []string{"1.0.0", "1.1.0"} {
 		programs := filepath.Join(c.run.Dir(), version)
-		build(t, filepath.Join(programs, "linux_amd64", "cleave"), version, "amd64")
-		c.do(t, "sh", "-ec", fmt.Sprintf("mkdir -p %[1]s; cd %s; go run ./packaging/release -version %s -programs %s -out %[1]s", releases, checkout, version, programs))
+		build(t, filepath.Join(programs, "linux_"+runtime.GOARCH, "cleave"), version, runtime.GOARCH)
+		shell{run: c.run}.do(t, "sh", "-ec", fmt.Sprintf("mkdir -p %[1]s; cd %s; go run ./packaging/release -version %s -programs %s -out %[1]s", releases, checkout, version, programs))
 	}
+	images, err := filepath.Glob(releases + "/*_image.tar")
+	check(t, err)
+	r.good, r.bad = c.boot(t, "good", nil), c.boot(t, "bad", nil)
 	nodes := []*node{r.good, r.bad}
-	for _, n := range nodes {
-		n.boot(t, n.image(t, func(root string) { c.do(t, "sh", "-ec", "cp "+releases+"/*_image.tar "+root+"/opt/images/") }))
-	}
 	before := map[*node][]string{}
 	for _, n := range nodes {
+		for _, image := range images {
+			check(t, n.Put(rootfs.Files{"/root/image.tar": {From: image}}))
+			n.sh(t, "ctr -n k8s.io images import --base-name="+repository+" /root/image.tar")
+		}
 		n.join(t)
 	}
 	r.bad.sh(t, `mkdir /etc/systemd/system/cleave.service.d; printf '[Service]\nExecStartPre=/bin/false\n' >/etc/systemd/system/cleave.service.d/policy.conf`)
 	for _, n := range nodes {
-		n.awaitReady(t)
 		before[n] = n.files(t)
 	}
 	unchanged := func(t *testing.T, n *node) {
 		t.Helper()
 		if diff := cmp.Diff(before[n], n.files(t)); diff != "" {
-			t.Errorf("the files of %s (-before +now):\n%s", n.name, diff)
+			t.Errorf("the files of %s (-before +now):\n%s", n.Name, diff)
 		}
 	}
 	helm := func(t *testing.T, version, set string) {
@@ -98,11 +105,11 @@ func TestRollout(t *testing.T) {
 	part("kubectl cleave", r.testPlugin)
 	part("an upgrade under load loses no call and restarts no pod", r.testUpgrade(func(t *testing.T) { t.Helper(); helm(t, "1.1.0", "rollout.leases=2") }))
 	part("a reboot needs no API server", func(t *testing.T) {
-		check(t, c.KillServer(t.Context()))
-		boot := r.good.sh(t, "cat /proc/sys/kernel/random/boot_id; sync; systemd-run --quiet --on-active=1 systemctl reboot --force")
-		r.good.until(t, "it has rebooted with cleave", "[ $(cat /proc/sys/kernel/random/boot_id) != "+boot+" ]\n"+kubeletUsesCleave)
+		c.setAPIServer(t, false)
+		check(t, r.good.Reboot(t.Context()))
+		r.good.until(t, "it has rebooted with cleave", kubeletUsesCleave)
 		contains(t, r.good.sh(t, "cleave version; crictl -t 60s -r unix:///run/cleave/cleave.sock version"), "1.1.0", "containerd")
-		check(t, c.StartServer(t.Context()))
+		c.setAPIServer(t, true)
 		r.says(t, "/dev/", "good")
 		r.good.sh(t, "! journalctl -u cleave-rollout | grep Started")
 	})
@@ -125,7 +132,7 @@ func TestRollout(t *testing.T) {
 
 func (r rollout) label(t *testing.T, n *node) {
 	t.Helper()
-	_, err := r.api.CoreV1().Nodes().Patch(t.Context(), n.name, types.MergePatchType, []byte(`{"metadata":{"labels":{"cleave":"yes"}}}`), metav1.PatchOptions{})
+	_, err := r.Client.CoreV1().Nodes().Patch(t.Context(), n.Name, types.MergePatchType, []byte(`{"metadata":{"labels":{"cleave":"yes"}}}`), metav1.PatchOptions{})
 	check(t, err)
 }
 
@@ -144,7 +151,7 @@ func (r rollout) says(t *testing.T, text string, args ...string) (out string) {
 // pod is the chart's pod on a node; empty if there is none.
 func (r rollout) pod(t *testing.T, n *node) corev1.Pod {
 	t.Helper()
-	list, err := r.api.CoreV1().Pods("cleave").List(t.Context(), metav1.ListOptions{FieldSelector: "spec.nodeName=" + n.name})
+	list, err := r.Client.CoreV1().Pods("cleave").List(t.Context(), metav1.ListOptions{FieldSelector: "spec.nodeName=" + n.Name})
 	check(t, err)
 	if len(list.Items) == 0 {
 		return corev1.Pod{}
@@ -156,7 +163,7 @@ func (r rollout) pod(t *testing.T, n *node) corev1.Pod {
 func (r rollout) logged(t *testing.T, n *node, text string) error {
 	t.Helper()
 	p := r.pod(t, n)
-	log, err := r.api.CoreV1().Pods("cleave").GetLogs(p.Name, &corev1.PodLogOptions{Container: "rollout"}).DoRaw(t.Context())
+	log, err := r.Client.CoreV1().Pods("cleave").GetLogs(p.Name, &corev1.PodLogOptions{Container: "rollout"}).DoRaw(t.Context())
 	if !strings.Contains(string(log), text) {
 		return errors.Join(fmt.Errorf("the log has %q, the pod the status %+v", log, p.Status), err)
 	}
@@ -176,18 +183,22 @@ func (r rollout) serving(t *testing.T, n *node, version string) error {
 // writer starts a pod with a file of 20 MiB on the good node.
 func (r rollout) writer(t *testing.T) {
 	t.Helper()
-	_, err := r.api.CoreV1().Pods("default").Create(t.Context(), &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "writer"}, Spec: corev1.PodSpec{
+	_, err := r.Client.CoreV1().Pods("default").Create(t.Context(), &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "writer"}, Spec: corev1.PodSpec{
 		NodeName: "good", Tolerations: []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
-		Containers: []corev1.Container{{Name: "app", Image: guestnode.BusyboxImage, Command: []string{"sh", "-c", "fallocate -l 20M /large-file; sleep 99999"}}},
+		Containers: []corev1.Container{{Name: "app", Image: kubeadm.Busybox, Command: []string{"sh", "-c", "fallocate -l 20M /large-file; sleep 99999"}}},
 	}}, metav1.CreateOptions{})
 	check(t, err)
 }
 
-func fetch(t *testing.T, url string) (status int, body string) {
+// fetch gets a page as a program on the node would.
+func (n *node) fetch(t *testing.T, url string) (status int, body string) {
 	t.Helper()
 	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
 	check(t, err)
-	answer, err := (&http.Client{Timeout: time.Minute, Transport: &http.Transport{}}).Do(request)
+	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
+		return n.Net.DialContext(ctx, network, strings.Replace(address, "localhost", "127.0.0.1", 1)) // it resolves no names
+	}
+	answer, err := (&http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}).Do(request)
 	if err != nil {
 		return 0, err.Error()
 	}
@@ -204,7 +215,10 @@ func (r rollout) testPlugin(t *testing.T) {
 	contains(t, all, "good", "/dev/", "! bad: cleave-view.service does not answer")
 	contains(t, r.do(t, r.plugin, "good"), "No disk is short")
 
-	view := exec.CommandContext(t.Context(), r.plugin, "view", "good", "--kubeconfig", r.kubeconfig)
+	// In the node's network, from where the pods can be reached, too.
+	args := r.good.Net.Args(r.plugin, "view", "good", "--kubeconfig", r.ControlPlane.Path("/etc/kubernetes/admin.conf"))
+	view := exec.CommandContext(t.Context(), args[0], args[1:]...)
+	view.Env = append(r.run.Env(), "NO_PROXY=*")
 	said, err := view.StdoutPipe()
 	check(t, errors.Join(err, view.Start()))
 	t.Cleanup(func() { _ = view.Wait() }) //nolint:errcheck // it is killed
@@ -216,10 +230,10 @@ func (r rollout) testPlugin(t *testing.T) {
 	pod := "http://" + r.pod(t, r.good).Status.PodIP
 	for url, want := range map[string]string{
 		link: "200 default/writer", withoutToken: "403 token", pod + ":9753/metrics": "200 cleave_filesystem_", pod + ":9753/status": "404 ", pod + ":9754/status": "0 refused",
-		"http://" + r.good.address + ":9753/metrics": "0 refused",
+		"http://" + r.good.Address + ":9753/metrics": "0 refused",
 	} {
 		code, text, _ := strings.Cut(want, " ")
-		if status, body := fetch(t, url); fmt.Sprint(status) != code || !strings.Contains(body, text) {
+		if status, body := r.good.fetch(t, url); fmt.Sprint(status) != code || !strings.Contains(body, text) {
 			t.Errorf("%s: want %s, got %d %.300s", url, want, status, body)
 		}
 	}
@@ -229,12 +243,12 @@ func (r rollout) testPlugin(t *testing.T) {
 	}
 
 	// A user with no rights, one who may only list pods, and one with the chart's role.
-	_, err = r.api.RbacV1().Roles("cleave").Create(t.Context(), &rbacv1.Role{
+	_, err = r.Client.RbacV1().Roles("cleave").Create(t.Context(), &rbacv1.Role{
 		ObjectMeta: metav1.ObjectMeta{Name: "lister"}, Rules: []rbacv1.PolicyRule{{APIGroups: []string{""}, Resources: []string{"pods"}, Verbs: []string{"list"}}},
 	}, metav1.CreateOptions{})
 	check(t, err)
 	for _, role := range []string{"lister", "cleave-viewer"} {
-		_, err := r.api.RbacV1().RoleBindings("cleave").Create(t.Context(), &rbacv1.RoleBinding{
+		_, err := r.Client.RbacV1().RoleBindings("cleave").Create(t.Context(), &rbacv1.RoleBinding{
 			ObjectMeta: metav1.ObjectMeta{Name: role}, RoleRef: rbacv1.RoleRef{Kind: "Role", Name: role}, Subjects: []rbacv1.Subject{{Kind: "User", Name: role}},
 		}, metav1.CreateOptions{})
 		check(t, err)
@@ -258,7 +272,7 @@ func (r rollout) testPlugin(t *testing.T) {
 func (r rollout) testUpgrade(upgrade func(*testing.T)) func(*testing.T) {
 	return func(t *testing.T) {
 		// Without the node that fails, which would stop the roll-out again.
-		_, err := r.api.CoreV1().Nodes().Patch(t.Context(), "bad", types.MergePatchType, []byte(`{"metadata":{"labels":{"cleave":null}}}`), metav1.PatchOptions{})
+		_, err := r.Client.CoreV1().Nodes().Patch(t.Context(), "bad", types.MergePatchType, []byte(`{"metadata":{"labels":{"cleave":null}}}`), metav1.PatchOptions{})
 		check(t, err)
 		const processes = `systemctl show --value -p MainPID kubelet containerd; grep -las '^sleep.99999' /proc/[0-9]*/cmdline`
 		before := r.good.sh(t, processes)

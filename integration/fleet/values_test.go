@@ -26,7 +26,7 @@ func TestValues(t *testing.T) {
 	create := func(path string, object any, dryRun bool) error {
 		body, err := json.Marshal(object)
 		check(t, err)
-		r := c.api.RESTClient().Post().AbsPath(path).Param("fieldValidation", "Strict").SetHeader("Content-Type", "application/json").Body(body)
+		r := c.Client.Discovery().RESTClient().Post().AbsPath(path).Param("fieldValidation", "Strict").SetHeader("Content-Type", "application/json").Body(body)
 		if dryRun {
 			r = r.Param("dryRun", "All")
 		}
@@ -43,7 +43,7 @@ func TestValues(t *testing.T) {
 			"versions": []object{{"name": "v1", "served": true, "storage": true, "schema": object{"openAPIV3Schema": object{"type": "object", "x-kubernetes-preserve-unknown-fields": true}}}},
 		}}, false))
 		await(t, plural+" are served", func() error {
-			return c.api.RESTClient().Get().AbsPath("/apis/monitoring.coreos.com/v1", plural).Do(t.Context()).Error()
+			return c.Client.Discovery().RESTClient().Get().AbsPath("/apis/monitoring.coreos.com/v1", plural).Do(t.Context()).Error()
 		})
 	}
 	files, err := filepath.Glob(chart + "/examples/values*.yaml")

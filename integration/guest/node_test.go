@@ -28,49 +28,6 @@ func TestKubelet(t *testing.T) {
 	course(t, run, system, "TestKubelet", o)
 }
 
-// packagesEnv is a folder with packages: 1.deb of the last release, 2.deb and 3.deb of this
-// checkout.
-const packagesEnv = "CLEAVE_GUEST_PACKAGES"
-
-func packages(t *testing.T, names ...string) map[string]guest.File {
-	t.Helper()
-	dir := os.Getenv(packagesEnv)
-	if dir == "" {
-		t.Fatalf("it has no packages: run `make test-systemd-vm`, which makes them and sets %s", packagesEnv)
-	}
-	files := map[string]guest.File{}
-	for _, name := range names {
-		files[guestnode.PackagesDir+"/"+name] = guest.File{Path: filepath.Join(dir, name)}
-	}
-	return files
-}
-
-// TestSystemd runs the test of cleave's units and package: install and uninstall, a broken
-// configuration, a cleave that hangs, one that can't be started or has no memory, an upgrade under
-// load.
-func TestSystemd(t *testing.T) {
-	run, system := lab(t)
-	course(t, run, system, "TestSystemd", guestnode.Options{Files: packages(t, "1.deb", "2.deb")})
-}
-
-// TestReboot installs, reboots, installs again, upgrades and uninstalls, on a node of each layout.
-func TestReboot(t *testing.T) {
-	for _, layout := range []string{"k3s", "kubeadm", "EKS"} {
-		t.Run(layout, func(t *testing.T) {
-			run, system := lab(t)
-			peers, err := bin.Get(t.Context(), t.Output(), "kubelet")
-			if err != nil {
-				t.Fatal(err)
-			}
-			o := guestnode.Options{Plain: true, Reboots: true, Command: "export CLEAVE_INSIDE_LAYOUT=" + layout, Files: packages(t, "2.deb", "3.deb")}
-			if err := guestnode.AddKubelet(&o, peers[0]); err != nil {
-				t.Fatal(err)
-			}
-			course(t, run, system, "TestReboot", o)
-		})
-	}
-}
-
 // TestCRIO runs the test in mode crio: the kubelet takes cleave for CRI-O, sees both disks, and
 // evicts by them.
 func TestCRIO(t *testing.T) {

@@ -216,20 +216,20 @@ func suites() []row {
 		steps: []step{goTest{name: "guest-crio", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 75m -run ^TestCRIO$"}},
 	}, {
 		name: "test-systemd-vm", about: "cleave under a real systemd: install, reboot, upgrade, watchdog, crash loop, uninstall",
-		takes: "40 min", root: true, distro: "guest", peers: containerd("kubelet"),
+		takes: "10 min", root: true, distro: "nspawn", peers: containerd("kubelet"),
 		vars: []variable{
 			{"COURSES", "Node|Systemd|Install|Reboot|Child", "restarts under a pod; units and package; a node that had no cleave; reboot and upgrade; containerd as another program's child"},
-			{"LAYOUTS", "", "a pattern for the nodes of Reboot, which are laid out as by EKS, kubeadm and k3s, such as k3s"},
+			{"LAYOUTS", "", "a pattern for the nodes of Reboot, which are kubeadm, EKS and k3s"},
 			{"PARTS", "", "a pattern for parts of a course, such as '(by_hand|as_a_package)'"},
 		},
 		prepare: function(guestPackages),
-		steps:   []step{command("go run ./integration/toolchain deps nspawn"), goTest{name: "systemd-vm", env: "CLEAVE_GUEST=1 CLEAVE_GUEST_PARTS=${PARTS} CLEAVE_GUEST_PACKAGES=${CURDIR}/dist/guest", packages: "./integration/guest", flags: "-timeout 120m -run ^Test(${COURSES})$/${LAYOUTS}"}},
+		steps:   []step{goTest{name: "systemd-vm", env: "CLEAVE_GUEST=1 CLEAVE_GUEST_PARTS=${PARTS} CLEAVE_GUEST_PACKAGES=${CURDIR}/dist/guest", packages: "./integration/guest", flags: "-timeout 120m -run ^Test(${COURSES})$/${LAYOUTS}"}},
 	}, {
 		name: "test-cluster", about: "Workloads fill disks in a cluster by kubeadm, with cleave and without: no other workload fares worse",
 		takes: "25 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		vars: []variable{
 			{"RUNS", "3", "how often each case runs"},
-			{"NODES", "7", "how many run side by side with cleave, and how many without; fewer on a busy machine"},
+			{"NODES", "6", "how many run side by side with cleave, and how many without; fewer on a busy machine"},
 			{"VERSIONS", "1.34|1.38", "a pattern for the versions of Kubernetes"},
 			{"CASES", ".*", "a pattern for the cases, such as 'job.*'"},
 		},
@@ -253,9 +253,9 @@ func suites() []row {
 			packages: "./integration/e2enode", flags: "-timeout 3h -run ^TestNodes$", noRace: true,
 		}},
 	}, {
-		name: "test-fleet", about: "The Helm chart and kubectl cleave on a cluster of guests, an offline install, arm64",
-		takes: "25 min", root: true, distro: "guest", needs: "helm", peers: kubernetes("kube-controller-manager", "kube-scheduler"),
-		vars:    []variable{{"FLEET", "Values|Rollout|Offline|ARM64", "which tests; Values boots no guest"}},
+		name: "test-fleet", about: "The Helm chart and kubectl cleave on a cluster by kubeadm, an offline install, arm64",
+		takes: "10 min", root: true, distro: "nspawn", needs: "helm", peers: containerd("etcd"),
+		vars:    []variable{{"FLEET", "Values|Rollout|Offline|ARM64", "which tests; Values boots no node"}},
 		prepare: function(findHelm),
 		steps:   []step{goTest{name: "fleet", env: "CLEAVE_FLEET=1", packages: "./integration/fleet", flags: "-timeout 90m -run ^Test(${FLEET})$", noRace: true}},
 	}, {

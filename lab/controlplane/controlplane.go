@@ -13,7 +13,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -38,19 +37,15 @@ type Options struct {
 	// FreePriorities accepts priorities of pods as they are. Otherwise they have to come from a
 	// PriorityClass.
 	FreePriorities bool
-	// Cluster makes it the control plane of nodes on other machines; nil for the lab's only node.
-	Cluster *Cluster
 }
 
 // ControlPlane is an etcd and an API server on the loopback, with one node. The token allows
 // everything.
 type ControlPlane struct {
 	etcd, server process
-	// controllers are those of a Cluster.
-	controllers []*process
-	access      podapi.Access
-	nodeToken   string
-	audit       string
+	access       podapi.Access
+	nodeToken    string
+	audit        string
 }
 
 // Start starts both and returns when the API server is ready.
@@ -73,10 +68,6 @@ func Start(ctx context.Context, o Options) (_ *ControlPlane, err error) {
 	c := &ControlPlane{access: podapi.Access{Server: fmt.Sprintf("https://127.0.0.1:%d", secure), Token: token}, nodeToken: nodeToken}
 	// No controller creates service accounts, and none taints and untaints nodes (KSS-15).
 	off := []string{"ServiceAccount", "TaintNodesByCondition"}
-	if o.Cluster != nil {
-		off = nil
-		c.access.Server = "https://" + o.Cluster.Address + ":443"
-	}
 	if o.FreePriorities {
 		off = append(off, "Priority")
 	}
@@ -108,20 +99,11 @@ func Start(ctx context.Context, o Options) (_ *ControlPlane, err error) {
 		"--kubelet-preferred-address-types=InternalIP",
 	}}
 	c.server.args = append(c.server.args, more...)
-	if o.Cluster != nil {
-		c.server.args = slices.DeleteFunc(c.server.args, func(arg string) bool { return strings.HasPrefix(arg, "--service-cluster-ip-range") })
-		c.server.args = append(c.server.args, o.Cluster.serverArgs()...)
-	}
 	if err := c.etcd.start(ctx, func(ctx context.Context) error { return get(ctx, url(store)+"/health") }); err != nil {
 		return nil, errors.Join(err, c.Close(context.WithoutCancel(ctx)))
 	}
 	if err := c.StartServer(ctx); err != nil {
 		return nil, errors.Join(err, c.Close(context.WithoutCancel(ctx)))
-	}
-	if o.Cluster != nil {
-		if err := c.startControllers(ctx, o); err != nil {
-			return nil, errors.Join(err, c.Close(context.WithoutCancel(ctx)))
-		}
 	}
 	return c, nil
 }
@@ -175,12 +157,9 @@ func (c *ControlPlane) PIDs() map[string]int {
 // LogTail is the end of the API server's log.
 func (c *ControlPlane) LogTail() string { return c.server.tail() }
 
-// Close ends all programs.
-func (c *ControlPlane) Close(ctx context.Context) (err error) {
-	for _, p := range c.controllers {
-		err = errors.Join(err, p.stop(ctx))
-	}
-	return errors.Join(err, c.server.stop(ctx), c.etcd.stop(ctx))
+// Close ends both programs.
+func (c *ControlPlane) Close(ctx context.Context) error {
+	return errors.Join(c.server.stop(ctx), c.etcd.stop(ctx))
 }
 
 // writeSecrets writes the tokens of a user with all permissions and of the lab's node, and the key

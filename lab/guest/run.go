@@ -75,12 +75,6 @@ type Options struct {
 	MemoryMiB int
 	// Limit is how long the guest may live, boot included; 0 means 5 minutes.
 	Limit time.Duration
-	// Reboots allows the guest to reboot. Command runs after each boot, the last one's exit code
-	// counts, and the root keeps what was written to it.
-	Reboots bool
-	// Tap is a tap device of this network namespace that becomes the guest's interface eth0, and MAC
-	// the address of that; empty for no network.
-	Tap, MAC string
 }
 
 // File is one file to pass in: Path is copied, or if that is empty Content is its content.
@@ -298,23 +292,15 @@ func add(w *tar.Writer, name string, f File) (err error) {
 
 // args are the arguments for qemu. The root's image is never written to.
 func (m machine) args() []string {
-	// A kernel panic reboots at once, which ends qemu and counts as an end without a result. A
-	// guest that may reboot stops instead, until its limit.
-	atPanic, more := "panic=-1", []string{"-no-reboot"}
-	if m.Reboots {
-		atPanic, more = "panic=0", nil
-	}
-	args := append(more,
+	// A kernel panic reboots at once, which ends qemu and counts as an end without a result.
+	args := []string{
 		"-accel", "tcg,thread=multi", "-smp", strconv.Itoa(cmp.Or(m.Processors, defaultProcessors)), "-m", strconv.Itoa(cmp.Or(m.MemoryMiB, defaultMemoryMiB)),
-		"-display", "none", "-monitor", "none", "-nodefaults",
+		"-display", "none", "-monitor", "none", "-nodefaults", "-no-reboot",
 		"-kernel", m.System.kernel,
-		"-append", "console=ttyS0 root=/dev/nvme0n1 rw quiet systemd.show_status=0 net.ifnames=0 "+atPanic,
-		"-drive", "file="+escape(m.System.image)+",format=raw,if=none,id=root,snapshot=on,cache=unsafe",
+		"-append", "console=ttyS0 root=/dev/nvme0n1 rw quiet systemd.show_status=0 panic=-1",
+		"-drive", "file=" + escape(m.System.image) + ",format=raw,if=none,id=root,snapshot=on,cache=unsafe",
 		"-device", "nvme,serial=root,drive=root",
-		"-serial", "file:"+m.at("console.log"), "-serial", "file:"+m.at("said.log"),
-	)
-	if m.Tap != "" {
-		args = append(args, "-netdev", "tap,id=net,script=no,downscript=no,ifname="+m.Tap, "-device", "virtio-net-pci,netdev=net,romfile=,mac="+m.MAC)
+		"-serial", "file:" + m.at("console.log"), "-serial", "file:" + m.at("said.log"),
 	}
 	add := func(path, serial, more string) {
 		id := "disk-" + serial

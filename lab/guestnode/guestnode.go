@@ -77,9 +77,6 @@ type Options struct {
 	Plain bool
 	// Configure changes cleave's configuration; nil means no change.
 	Configure func(*config.Config)
-	// Reboots allows a guest to reboot. What runs then are the units that are enabled, and Command
-	// once more.
-	Reboots bool
 	// Command is a shell script that runs when the node is up: all units active, images imported.
 	Command string
 }
@@ -95,13 +92,8 @@ func Prepare(ctx context.Context, dir string, o Options) (guest.Options, error) 
 	if containers.FS != disk.XFS { // which needs only a mount option for it
 		containers.MkfsArgs = []string{"-O", "quota,project", "-E", "quotatype=prjquota"}
 	}
-	start := setUpGuest + o.start()
-	if o.Reboots {
-		start = "if [ ! -e /var/lib/node ]; then\n" + start + "grep ' /mnt/' /proc/mounts >>/etc/fstab\ntouch /var/lib/node\nfi\nPATH=/usr/local/bin:$PATH\n"
-	}
 	return guest.Options{
-		Reboots:   o.Reboots,
-		Command:   start + "\n" + o.Command,
+		Command:   setUpGuest + o.start(),
 		Files:     files,
 		MemoryMiB: 3072, // only what is used is allocated; an API server and a kubelet need more than the rest
 		Disks: []disk.Spec{
@@ -163,9 +155,9 @@ func (o Options) start() string {
 mkdir /mnt/images/cleave /mnt/containers/cleave /mnt/containers/kubelet /mnt/containers/pods
 `
 	if o.Plain {
-		return folders + startPlain
+		return folders + startPlain + o.Command
 	}
-	return folders + startAll
+	return folders + startAll + o.Command
 }
 
 // startAll starts everything on the node, startPlain what runs on a node without cleave.
@@ -247,16 +239,22 @@ func addUnits(root func(string, guest.File), plain bool) error {
 	})
 }
 
-func addImages(ctx context.Context, dir string, files map[string]guest.File) error {
+// Images are those that every node has, by name.
+func Images(ctx context.Context) (map[string]v1.Image, error) {
 	pause, err := image.Pause(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	busybox, err := image.Busybox(ctx, image.Config{})
+	return map[string]v1.Image{PauseImage: pause, BusyboxImage: busybox}, err
+}
+
+func addImages(ctx context.Context, dir string, files map[string]guest.File) error {
+	images, err := Images(ctx)
 	if err != nil {
 		return err
 	}
-	for ref, img := range map[string]v1.Image{PauseImage: pause, BusyboxImage: busybox} {
+	for ref, img := range images {
 		name := strings.NewReplacer("/", "_", ":", "_").Replace(ref) + ".tar"
 		if err := image.Save(filepath.Join(dir, name), ref, img); err != nil {
 			return err

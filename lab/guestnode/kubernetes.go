@@ -90,6 +90,9 @@ var kubelet embed.FS
 // ManifestsDir is the folder with the static pods of a standalone kubelet.
 const ManifestsDir = "/var/lib/manifests"
 
+// NoByteThreshold has lines for a kubelet's configuration, after which only cleave frees space.
+const NoByteThreshold = "evictionHard: {nodefs.inodesFree: 1%}\nimageGCHighThresholdPercent: 100\n"
+
 // StartKubelet is for Options.Command.
 const StartKubelet = `mkdir -p ` + ManifestsDir + `
 systemctl start kubelet

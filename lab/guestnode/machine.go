@@ -46,7 +46,7 @@ func Boot(ctx context.Context, run *cleanup.Run, system nspawn.System, o Options
 	if err != nil {
 		return nil, err
 	}
-	if _, err := Run(ctx, m, "set -eux\n"+o.start()+o.Command); err != nil {
+	if _, err := Run(ctx, m, "set -eux\n"+o.start()); err != nil {
 		return nil, errors.Join(err, m.Close(context.WithoutCancel(ctx)))
 	}
 	return m, nil

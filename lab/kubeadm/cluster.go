@@ -95,7 +95,7 @@ func Init(ctx context.Context, run *cleanup.Run, o Options) (_ *Cluster, err err
 }
 
 func (c *Cluster) init(ctx context.Context) error {
-	node, err := c.boot(ctx, NodeOptions{Name: ControlPlaneName, RootBytes: 8 << 30})
+	node, err := c.Boot(ctx, NodeOptions{Name: ControlPlaneName, RootBytes: 8 << 30})
 	if err != nil {
 		return err
 	}

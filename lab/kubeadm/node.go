@@ -30,9 +30,10 @@ func nodeFile(name string) rootfs.File {
 // NodeOptions of one node. Name is required.
 type NodeOptions struct {
 	Name string
-	// RootBytes and Disks are as in [nspawn.Options].
+	// RootBytes, Disks and Prepare are as in [nspawn.Options].
 	RootBytes int64
 	Disks     map[string]disk.Spec
+	Prepare   func(root string) error
 }
 
 // A Node is a machine of the cluster, with containerd, ctr, crictl, the kubelet, kubeadm and
@@ -45,15 +46,15 @@ type Node struct {
 
 // Join adds a node and returns when it is ready. Several may join at the same time.
 func (c *Cluster) Join(ctx context.Context, o NodeOptions) (*Node, error) {
-	node, err := c.boot(ctx, o)
+	node, err := c.Boot(ctx, o)
 	if err != nil {
 		return nil, err
 	}
-	return node, node.join(ctx)
+	return node, node.Join(ctx)
 }
 
-// join runs kubeadm join on a node from boot, and returns when the node is ready.
-func (n *Node) join(ctx context.Context) error {
+// Join runs kubeadm join on a node from Boot, and returns when the node is ready.
+func (n *Node) Join(ctx context.Context) error {
 	// The preflight checks are about the host's kernel.
 	_, err := n.Run(ctx, "kubeadm", "join", n.cluster.apiServer(n.Machine), "--token", n.cluster.token,
 		"--discovery-token-unsafe-skip-ca-verification", "--ignore-preflight-errors=all")
@@ -63,9 +64,9 @@ func (n *Node) join(ctx context.Context) error {
 	return n.awaitReady(ctx)
 }
 
-// boot starts a machine with what the packages of containerd and Kubernetes install, and a network
+// Boot starts a machine with what the packages of containerd and Kubernetes install, and a network
 // for pods. It has not joined yet.
-func (c *Cluster) boot(ctx context.Context, o NodeOptions) (*Node, error) {
+func (c *Cluster) Boot(ctx context.Context, o NodeOptions) (*Node, error) {
 	p := c.options.Programs
 	weight := 1
 	if o.Name == ControlPlaneName {
@@ -93,7 +94,10 @@ func (c *Cluster) boot(ctx context.Context, o NodeOptions) (*Node, error) {
 			"/usr/lib/systemd/system/kubelet.service.d/10-kubeadm.conf": nodeFile("10-kubeadm.conf"),
 		},
 		Prepare: func(root string) error {
-			return c.Registry.WriteHosts(filepath.Join(root, "etc/containerd/certs.d"))
+			if err := c.Registry.WriteHosts(filepath.Join(root, "etc/containerd/certs.d")); err != nil || o.Prepare == nil {
+				return err
+			}
+			return o.Prepare(root)
 		},
 	})
 	if err != nil {

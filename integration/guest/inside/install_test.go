@@ -28,7 +28,7 @@ func kubeletUses(t *testing.T, socket string) {
 		if err := ask(t.Context(), http.MethodGet, guestnode.KubeletURL+"/configz", nil, &config); err != nil {
 			return err
 		}
-		if got := config.Kubeletconfig.ContainerRuntimeEndpoint; got != socket {
+		if got := config.Kubeletconfig.ContainerRuntimeEndpoint; strings.Replace(got, "/var/run/", "/run/", 1) != socket {
 			return fmt.Errorf("it says %q", got)
 		}
 		return nil

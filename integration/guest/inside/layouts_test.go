@@ -12,7 +12,8 @@ import (
 
 // A layout is how a platform sets up the kubelet and containerd.
 type layout struct {
-	// layOut turns a plain node into one of the platform, and starts it now and at each boot.
+	// layOut turns a plain node into one of the platform, and starts it now and at each boot. It is
+	// nil if the platform itself has made the node.
 	layOut func(*testing.T)
 	// socket is containerd's, service the unit of the kubelet.
 	socket, service string
@@ -20,6 +21,9 @@ type layout struct {
 	install []string
 	// usesCleave waits until the kubelet does.
 	usesCleave func(*testing.T)
+	// rewrite is a script by which the platform writes the kubelet's files again, which must keep
+	// cleave's socket; empty if it has none.
+	rewrite string
 	// reset is a script that sets the kubelet's endpoint back; empty if an install keeps it.
 	reset string
 }
@@ -32,9 +36,10 @@ func layouts() map[string]layout {
 			reset: "rm -r /etc/systemd/system/kubelet.service.d && systemctl daemon-reload",
 		},
 		"kubeadm": {
-			layOut: layOutKubeadm, socket: containerdSocket, service: "kubelet.service", install: []string{"install", "--yes"}, usesCleave: configured,
+			socket: containerdSocket, service: "kubelet.service", install: []string{"install", "--yes"}, usesCleave: configured,
+			rewrite: "kubeadm upgrade node phase kubelet-config && rm -r /etc/kubernetes/tmp",
 			// The instance configuration keeps cleave's socket.
-			reset: "cp " + plainKubeletConfig + " " + kubeadmConfig,
+			reset: "sed -i 's|" + cleaveSocket + "|unix:///var/run/containerd/containerd.sock|' " + kubeadmConfig,
 		},
 		"k3s": {
 			layOut: layOutK3s, socket: "unix://" + childSocket, service: "k3s.service", install: []string{"install", "--redirect", "--yes"}, usesCleave: through,
@@ -97,31 +102,12 @@ func layOutEKS(t *testing.T) {
 	run(t, "systemctl", "enable", "--now", "at-boot")
 }
 
-// A node as kubeadm lays it out: packages bring the unit and a drop-in, and kubeadm writes three
-// files into the kubelet's root folder.
+// The files that kubeadm writes into the kubelet's root folder.
 const (
 	kubeadmConfig   = "/var/lib/kubelet/config.yaml"
 	kubeadmInstance = "/var/lib/kubelet/instance-config.yaml"
 	kubeadmFlags    = "/var/lib/kubelet/kubeadm-flags.env"
-
-	kubeadmDropIn = `[Service]
-Environment="KUBELET_CONFIG_ARGS=--config=` + kubeadmConfig + `"
-EnvironmentFile=-` + kubeadmFlags + `
-ExecStart=
-ExecStart=/usr/local/bin/kubelet $KUBELET_CONFIG_ARGS $KUBELET_KUBEADM_ARGS $KUBELET_EXTRA_ARGS
-`
 )
-
-func layOutKubeadm(t *testing.T) {
-	t.Helper()
-	run(t, "mv", "/etc/systemd/system/kubelet.service", "/usr/lib/systemd/system/")
-	write(t, "/usr/lib/systemd/system/kubelet.service.d/10-kubeadm.conf", kubeadmDropIn)
-	run(t, "cp", plainKubeletConfig, kubeadmConfig)
-	write(t, kubeadmInstance, "containerRuntimeEndpoint: "+containerdSocket+"\n")
-	write(t, kubeadmFlags, "KUBELET_KUBEADM_ARGS=\"--hostname-override=guest\"\n")
-	run(t, "systemctl", "add-wants", "multi-user.target", "containerd.service", "kubelet.service")
-	run(t, "systemctl", "start", "kubelet")
-}
 
 // useSocket points crictl and ctr to an endpoint.
 func useSocket(t *testing.T, endpoint string) {

@@ -13,27 +13,30 @@ import (
 )
 
 const (
-	// layoutEnv names the layout of a guest that may reboot.
+	// layoutEnv names the layout of a node that is to be rebooted.
 	layoutEnv = "CLEAVE_INSIDE_LAYOUT"
-	// keptFiles has the node's files from before the install. It also marks the second boot.
+	// keptFiles has the node's files from before the install.
 	keptFiles = "/var/lib/etc-before.json"
 )
 
-// TestReboot follows cleave's package on a node of one layout: install, reboot, install again,
-// upgrade, uninstall. It runs once after each boot, and its subtests build on each other.
-func TestReboot(t *testing.T) {
+// thisLayout is the layout of the node, whose runtime crictl and ctr then use.
+func thisLayout(t *testing.T) layout {
+	t.Helper()
 	inGuest(t)
 	l, ok := layouts()[os.Getenv(layoutEnv)]
 	if !ok {
-		t.Skip("the guest can't reboot: the host's TestReboot boots one that can")
+		t.Skip("the node has no layout: the host's TestReboot chooses one")
 	}
 	tellAtEnd(t)
 	useSocket(t, l.socket)
+	return l
+}
+
+// TestAfterReboot follows the package that TestInstallBeforeReboot installed: install again,
+// upgrade, uninstall. Its subtests build on each other.
+func TestAfterReboot(t *testing.T) {
+	l := thisLayout(t)
 	text, err := os.ReadFile(keptFiles)
-	if errors.Is(err, fs.ErrNotExist) {
-		installAndReboot(t, l)
-		return
-	}
 	var before map[string]string
 	if err := errors.Join(err, json.Unmarshal(text, &before)); err != nil {
 		t.Fatal(err)
@@ -50,6 +53,11 @@ func TestReboot(t *testing.T) {
 	t.Run("install again", func(t *testing.T) {
 		installed := etc(t)
 		refuses(t, "already installed", l.install...)
+		if l.rewrite != "" {
+			t.Log(run(t, "sh", "-c", l.rewrite))
+			run(t, "systemctl", "restart", l.service)
+			l.usesCleave(t)
+		}
 		if l.reset != "" {
 			run(t, "sh", "-c", l.reset)
 			run(t, "systemctl", "restart", l.service)
@@ -86,16 +94,18 @@ func TestReboot(t *testing.T) {
 	}
 }
 
-func installAndReboot(t *testing.T, l layout) {
-	t.Helper()
-	// The kubelet has no threshold for bytes, so only cleave frees space.
-	write(t, plainKubeletConfig, read(t, plainKubeletConfig)+"\nevictionHard: {nodefs.inodesFree: 1%}\nimageGCHighThresholdPercent: 100\n")
+// TestInstallBeforeReboot lays a node out and installs cleave's package. The host then reboots it.
+func TestInstallBeforeReboot(t *testing.T) {
+	l := thisLayout(t)
 	run(t, "mkdir", "-p", guestnode.ManifestsDir)
-	l.layOut(t)
+	if l.layOut != nil {
+		write(t, plainKubeletConfig, read(t, plainKubeletConfig)+"\n"+guestnode.NoByteThreshold)
+		l.layOut(t)
+	}
 	waitForImages(t, l.socket)
 	kubeletUses(t, l.socket)
 	const config = "/etc/cleave/config.yaml"
-	run(t, "rm", "/usr/local/bin/cleave", config)
+	run(t, "rm", "-f", "/usr/local/bin/cleave", config)
 	installPackage(t, "2")
 	run(t, "sed", "-i", "/^reclaim:/,/^$/s/enabled: false/enabled: true/", config)
 	before, err := json.Marshal(etc(t))
@@ -109,9 +119,6 @@ func installAndReboot(t *testing.T, l layout) {
 	// As on a new node, this folder is missing until the kubelet creates it.
 	write(t, "/etc/tmpfiles.d/first-boot.conf", "R! /var/log/pods\n")
 	write(t, earlierBoot, "")
-	run(t, "sync")
-	run(t, "systemctl", "--no-block", "reboot")
-	<-t.Context().Done() // systemd ends this process
 }
 
 // earlierBoot is a file that shows whether the folder of logs has survived the reboot.

@@ -187,11 +187,12 @@ func TestSystemd(t *testing.T) {
 	t.Run("in containerd's place and back, with one command", func(t *testing.T) { inContainerdsPlace(t, config) })
 	t.Run("without memory calls pass through", func(t *testing.T) {
 		run(t, "systemctl", "reset-failed", "cleave")
+		before := killedForMemory(t)
 		run(t, "systemctl", "set-property", "--runtime", "cleave.service", "MemoryMax=4M")
 		_ = exec.CommandContext(t.Context(), "systemctl", "restart", "cleave").Run() //nolint:errcheck // it can't succeed
 		becomes(t, "cleave-passthrough", "active")
 		answers()
-		if said := run(t, "sh", "-c", "journalctl -k -o cat | grep -c 'Memory cgroup out of memory.*cleave'"); number(t, said) == 0 {
+		if killedForMemory(t) == before {
 			t.Error("the kernel ended no cleave for want of memory")
 		}
 		run(t, "systemctl", "set-property", "--runtime", "cleave.service", "MemoryMax=infinity")
@@ -200,6 +201,13 @@ func TestSystemd(t *testing.T) {
 		answers()
 	})
 	t.Run("as a package, upgraded under load", packaged)
+}
+
+// killedForMemory is the kernel's last message about a cleave that it ended for want of memory, with
+// its time; empty if there is none.
+func killedForMemory(t *testing.T) string {
+	t.Helper()
+	return run(t, "sh", "-c", "dmesg --syslog | grep 'Memory cgroup out of memory.*cleave' | tail -n 1")
 }
 
 // inContainerdsPlace makes cleave take containerd's socket and give it back.
@@ -280,7 +288,7 @@ func packaged(t *testing.T) {
 	upgrade(t, "2")
 
 	// A process that a handover started gets its time to stop, even if the old one has ended.
-	<-time.After(15 * time.Second) // it checks every 10 s
+	<-time.After(2 * time.Second) // for systemd to learn of it
 	run(t, "systemctl", "restart", "cleave.service")
 	if out, err := exec.CommandContext(t.Context(), "journalctl", "-u", "cleave.service", "-o", "cat", "--since", "-20s").CombinedOutput(); err != nil || strings.Contains(string(out), "SIGKILL") {
 		t.Errorf("the restart: %v\n%s", err, out)

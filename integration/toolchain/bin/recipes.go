@@ -136,16 +136,6 @@ func recipes() []group {
 			},
 		},
 		{
-			name:        "controllers", // for the cluster that the Helm chart is tested in
-			module:      "k8s.io/kubernetes",
-			versionVars: kubernetesVersion(),
-			binaries: []binary{
-				{name: "kube-controller-manager", pkg: "k8s.io/kubernetes/cmd/kube-controller-manager", cold: 90 * time.Second},
-				{name: "kube-scheduler", pkg: "k8s.io/kubernetes/cmd/kube-scheduler", cold: 30 * time.Second},
-			},
-			other: true,
-		},
-		{
 			name:        "e2e-node", // Kubernetes' own tests of a node
 			module:      "k8s.io/kubernetes",
 			versionVars: kubernetesVersion(),

@@ -1,1 +1,0 @@
-containerRuntimeEndpoint: unix:///run/containerd/containerd.sock
