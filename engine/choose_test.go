@@ -461,6 +461,28 @@ func TestABurstIsAttributedBeforeAPodIsEvicted(t *testing.T) {
 	}
 }
 
+// A pod writes steadily, within its request. Its neighbour has none, and has taken the rest of the disk.
+func TestAPodWithinItsRequestIsNotEvictedForWhatItMayWrite(t *testing.T) {
+	t.Parallel()
+	const began, speed = 170, 4 * mib
+	for seconds, want := range map[int64]string{19: "none", 25: "neighbour"} { // it has room for 20
+		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+		n.pods = []Pod{{UID: "neighbour"}, request("writer", "30Gi")}
+		got := "none"
+		for i := int64(0); i < began+60 && got == "none"; i++ {
+			written := min(max(0, i-began), seconds) * speed
+			s := Summary{NodeFS: disk(10*gib + 20*speed - written), Pods: []PodStats{usage("neighbour", 100*mib), usage("writer", 20*gib+written)}}
+			in := Input{Now: start.Add(time.Duration(i) * time.Second), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib}}}
+			var d Decision
+			n.State, d = n.Sync(n.State, in)
+			got = victim(d)
+		}
+		if got != want {
+			t.Errorf("it writes for %d s: %s is evicted, want %s", seconds, got, want)
+		}
+	}
+}
+
 func TestTurnedAway(t *testing.T) {
 	t.Parallel()
 	c := Config{Options: Cleave(), TransitionPeriod: 5 * time.Minute}

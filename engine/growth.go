@@ -67,7 +67,8 @@ func (c Config) rememberPods(growth map[Signal][]GrowthSample, signal Signal, la
 }
 
 // expectedGrowth is what each of the pods will have written on the filesystem of t after the time
-// ahead, if it continues as observed. It is 0 for all but the first pod that is writing now.
+// ahead, if it continues as observed. It is 0 for all but the first pod that is writing now, and for
+// that one, too, while it is within its request.
 func (c Config) expectedGrowth(s State, t Threshold, layout Layout, pods []*Ranked, stats podStats, recent recentGrowth, now time.Time, ahead time.Duration) []int64 {
 	known, least := 0, int64(math.MaxInt64)
 	for key, list := range s.Growth {
@@ -81,7 +82,7 @@ func (c Config) expectedGrowth(s State, t Threshold, layout Layout, pods []*Rank
 	}
 	// The kubelet would evict that one. What pods behind it will write must not count against them.
 	i := slices.IndexFunc(pods, func(r *Ranked) bool { return recent.writes(r.UID) })
-	if i < 0 {
+	if i < 0 || !pods[i].Exceeds {
 		return out
 	}
 	r, steady := pods[i], recent.of[pods[i].UID].steady
