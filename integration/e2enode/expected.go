@@ -27,9 +27,9 @@ func causes() []cause {
 			{"crio-evict", "KubeletSeparateDiskGC: containerFs"},
 		},
 	}, {
-		why:   "This can't hold with reclaim. It wants the condition DiskPressure, and cleave deletes the unused images before the kubelet sees a\nshortage.",
+		why:   "This can't hold with reclaim. It wants the condition DiskPressure, and cleave deletes the unused images or dead containers before\nthe kubelet sees a shortage.",
 		says:  "NodeCondition: DiskPressure not encountered",
-		cells: []key{{"cri-evict", "ImageGCNoEviction"}},
+		cells: []key{{"cri-evict", "ImageGCNoEviction"}, {"cri-evict", "ImageGCTerminatedPodsContainersCleanup"}},
 	}}
 }
 

@@ -107,7 +107,7 @@ func suites() []row {
 	runs := variable{"RUNS", "10", "how often each case runs"}
 	return []row{{
 		name: "test-long", about: "The unit and integration tests with all that `make test` leaves out",
-		takes: "15 min", root: true, peers: append(kubernetes("critest"), readers()...), diagnose: true,
+		takes: "20 min", root: true, peers: append(kubernetes("critest"), readers()...), diagnose: true,
 		steps: []step{unitTests("long-unit", ""), integrationTests("long", "")},
 	}, {
 		name: "test-api", about: "The Go packages that others may import, compared with each release by apidiff",

@@ -68,8 +68,8 @@ func Page(cells []Key, all []Outcome) string {
 	line("Kubelets that passed in mode `%s` and failed with no containerd: %s. Only to these does cleave report a", config.ModeCRIO, proved)
 	line("split in that mode; for other versions one disk is reported, and `cleave status` and `cleave doctor` say so.")
 	line("")
-	line("No managed cluster was at hand. What is known of them is imitated: `make test-systemd-vm` lays a node's files out as kubeadm, EKS")
-	line("(Amazon Linux 2023) and k3s do. On each it installs, reboots, installs again, upgrades the package and uninstalls.")
+	line("No managed cluster was at hand. `make test-systemd-vm` has a node that kubeadm joined, and two whose files are laid out as by EKS")
+	line("(Amazon Linux 2023) and k3s. On each it installs, reboots, installs again, upgrades the package and uninstalls.")
 	return b.String()
 }
 
