@@ -184,7 +184,7 @@ func (c Config) choose(d Decision, s State, in Input, stats podStats, seen Obser
 		d.NoVictim = "HoldFire"
 		return d
 	}
-	if c.mayEndInTime(s, d, may[0], recent, in.Now) {
+	if c.mayEndInTime(s, d, may[0], recent, stats, in.Now) {
 		d.NoVictim = "Forecast"
 		return d
 	}
@@ -253,13 +253,13 @@ func outgrown(d Decision, gains map[*Ranked]resource.Quantity, now time.Time) bo
 
 // mayEndInTime says that d's threshold is not met yet, and that what fills the disk is neither the
 // victim nor a writer outside of pods. It is a pull, or another pod, which must not be able to cost
-// its neighbour a pod by stopping just short of the threshold. Nor is a pod within its request
-// evicted for a forecast.
-func (c Config) mayEndInTime(s State, d Decision, victim *Ranked, recent recentGrowth, now time.Time) bool {
+// its neighbour a pod by stopping just short of the threshold. Nor is a pod evicted for a forecast
+// that its request protects, or its priority from a pod that has taken the room.
+func (c Config) mayEndInTime(s State, d Decision, victim *Ranked, recent recentGrowth, stats podStats, now time.Time) bool {
 	switch {
 	case !c.own(d.Threshold, *s.Layout):
 		return false
-	case !victim.Exceeds:
+	case !victim.Exceeds, s.lowerPriorityGrew(d, c.Options.layout(*s.Layout), stats, victim):
 		return true
 	case recent.fills(victim.UID):
 		return false

@@ -483,6 +483,28 @@ func TestAPodWithinItsRequestIsNotEvictedForWhatItMayWrite(t *testing.T) {
 	}
 }
 
+// A pod of high priority writes steadily, and stops short of the threshold.
+func TestNoEarlyEvictionForRoomThatAPodOfLowerPriorityHasTaken(t *testing.T) {
+	t.Parallel()
+	const began, speed = 170, 4 * mib
+	for taken, want := range map[int64]string{86 * mib: "none", 0: "writer"} {
+		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+		n.pods = []Pod{{UID: "minor"}, {UID: "writer", Priority: ptr(int32(1000))}}
+		got := "none"
+		for i := int64(0); i < began+60 && got == "none"; i++ {
+			written, file := min(max(0, i-began), 19)*speed, min(i/began, 1)*taken
+			s := Summary{NodeFS: disk(10*gib + 20*speed + taken - file - written), Pods: []PodStats{usage("minor", mib+file), usage("writer", 20*gib+written)}}
+			in := Input{Now: start.Add(time.Duration(i) * time.Second), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib}}}
+			var d Decision
+			n.State, d = n.Sync(n.State, in)
+			got = victim(d)
+		}
+		if got != want {
+			t.Errorf("the other pod has taken %d MiB: %s is evicted, want %s", taken/mib, got, want)
+		}
+	}
+}
+
 func TestTurnedAway(t *testing.T) {
 	t.Parallel()
 	c := Config{Options: Cleave(), TransitionPeriod: 5 * time.Minute}

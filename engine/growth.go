@@ -103,3 +103,19 @@ func (c Config) expectedGrowth(s State, t Threshold, layout Layout, pods []*Rank
 	}
 	return out
 }
+
+// lowerPriorityGrew says whether a pod that ranks ahead of the victim by its priority has taken, in the
+// last minutes, a fair share of what is about to be written.
+func (s State) lowerPriorityGrew(d Decision, layout Layout, stats podStats, victim *Ranked) bool {
+	signal := d.Threshold.Signal
+	return slices.ContainsFunc(d.Ranking, func(r Ranked) bool {
+		if !r.Exceeds || r.Priority >= victim.Priority || stats[r.UID] == nil {
+			return false
+		}
+		used, had := diskUsage(r.pod, stats[r.UID], counted(signal, layout), signal.Resource()), int64(0)
+		if list := s.Growth[growthKey(signal, layout, r.UID)]; len(list) > 0 {
+			had = list[0].NobodysBytes
+		}
+		return used.Value()-had > s.Trend.ahead(signal)/causeShare
+	})
+}
