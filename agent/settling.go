@@ -25,14 +25,17 @@ func (a *agent) openSettler(c *proxy.Config) {
 	}
 }
 
-// nearShare is the share of a filesystem's space or inodes above the kubelet's threshold within which
-// an eviction may be near.
-const nearShare = 0.2
+// An eviction may be near when less than nearShare of a filesystem's space or inodes is available
+// above the kubelet's threshold, or less than lowShare in all: its threshold may be unknown.
+const (
+	nearShare = 0.2
+	lowShare  = 0.3
+)
 
 // evictionNear says whether a filesystem that containers write to is near a threshold, or below it.
 func evictionNear(filesystems []view.FilesystemStatus, thresholds []string) bool {
 	return slices.ContainsFunc(filesystems, func(f view.FilesystemStatus) bool {
 		written := slices.Contains(f.Roles, fsstats.ContainerFS) || slices.Contains(f.Roles, fsstats.NodeFS)
-		return written && view.Headroom(f, thresholds) < nearShare
+		return written && (view.Headroom(f, thresholds) < nearShare || view.Headroom(f, nil) < lowShare)
 	})
 }

@@ -25,6 +25,7 @@ func TestGAP32_WhenARemovalWaitsForItsSpace(t *testing.T) {
 		{"a high threshold of space", fsstats.NodeFS, 900, 900, []string{"nodefs.available < 85%"}, true},
 		{"a high threshold of inodes", fsstats.NodeFS, 900, 860, []string{"nodefs.inodesFree < 865"}, true},
 		{"a full disk without a threshold", fsstats.ContainerFS, 10, 500, nil, true},
+		{"little space, and no known threshold", fsstats.NodeFS, 250, 500, nil, true},
 		{"a full disk of images only", fsstats.ImageFS, 10, 10, view.DefaultThresholds(), false},
 	} {
 		f := view.FilesystemStatus{Roles: []fsstats.Role{tc.role}}

@@ -86,8 +86,13 @@ func TestInMoments(t *testing.T) {
 }
 
 // measured runs a pass in which all usage is known, and the node's only pod has grown.
-func (n *node) measured(after time.Duration, available, grown int64) (d Decision) {
-	s := Summary{NodeFS: disk(available), Pods: []PodStats{usage("pod", 40*gib+grown)}}
+func (n *node) measured(after time.Duration, available, grown int64) Decision {
+	return n.attributed(after, available, usage("pod", 40*gib+grown))
+}
+
+// attributed runs a pass in which the pods' usage is known, and the rest does not grow.
+func (n *node) attributed(after time.Duration, available int64, pods ...PodStats) (d Decision) {
+	s := Summary{NodeFS: disk(available), Pods: pods}
 	in := Input{Now: start.Add(after), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib}}}
 	n.State, d = n.Sync(n.State, in)
 	return d
@@ -314,11 +319,7 @@ func TestNoNeighbourGoesForAForecast(t *testing.T) {
 		n.pods = []Pod{{UID: "neighbour"}, {UID: "writer", Priority: &priority}}
 		got := "none"
 		for i := int64(0); i < 200 && got == "none"; i++ {
-			s := Summary{NodeFS: disk(10*gib + (200-i)*step), Pods: []PodStats{usage("neighbour", 20*gib), usage("writer", i*step)}}
-			in := Input{Now: start.Add(time.Duration(i) * time.Second), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib}}}
-			var d Decision
-			n.State, d = n.Sync(n.State, in)
-			got = victim(d)
+			got = victim(n.attributed(time.Duration(i)*time.Second, 10*gib + (200-i)*step, usage("neighbour", 20*gib), usage("writer", i*step)))
 		}
 		if got != want {
 			t.Errorf("with a writer of priority %d, %s is evicted, want %s", priority, got, want)
@@ -357,11 +358,7 @@ func TestAPodThatHasStoppedWritingIsNotTheWriter(t *testing.T) {
 			if i >= metAt-4 {
 				held += tc.file
 			}
-			s := Summary{NodeFS: disk(30*gib + tc.file + (metAt-writerBegan)*step - held - written), Pods: []PodStats{usage("neighbour", held), usage("writer", written)}}
-			in := Input{Now: start.Add(time.Duration(i) * time.Second), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib}}}
-			var d Decision
-			n.State, d = n.Sync(n.State, in)
-			got = victim(d)
+			got = victim(n.attributed(time.Duration(i)*time.Second, 30*gib + tc.file + (metAt-writerBegan)*step - held - written, usage("neighbour", held), usage("writer", written)))
 		}
 		if got != tc.want {
 			t.Errorf("%s: %s is evicted, want %s", tc.name, got, tc.want)
@@ -391,11 +388,7 @@ func TestAWriterIsNotSparedAtTheCostOfAProtectedPod(t *testing.T) {
 		got := "none"
 		for i := int64(0); i < 2*began && got == "none"; i++ {
 			own := written(max(0, i-began))
-			s := Summary{NodeFS: disk(10*gib + (began+60-i)*speed - own), Pods: []PodStats{usage("neighbour", 20*gib+i*speed), usage("writer", own)}}
-			in := Input{Now: start.Add(time.Duration(i) * time.Second), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib}}}
-			var d Decision
-			n.State, d = n.Sync(n.State, in)
-			got = victim(d)
+			got = victim(n.attributed(time.Duration(i)*time.Second, 10*gib + (began+60-i)*speed - own, usage("neighbour", 20*gib+i*speed), usage("writer", own)))
 		}
 		if got != "writer" {
 			t.Errorf("%s: %s is evicted", name, got)
@@ -416,10 +409,8 @@ func TestNoBystanderGoesForASpikeThatTheKubeletMayMiss(t *testing.T) {
 			if i >= began && i < began+lasts {
 				file = 130 * mib
 			}
-			s := Summary{NodeFS: disk(10*gib + 100*mib - file - logs), Pods: []PodStats{usage("neighbour", 20*gib+logs), usage("writer", file)}}
-			in := Input{Now: start.Add(time.Duration(i) * time.Second), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib}}}
-			var d Decision
-			if n.State, d = n.Sync(n.State, in); victim(d) == "neighbour" {
+			d := n.attributed(time.Duration(i)*time.Second, 10*gib + 100*mib - file - logs, usage("neighbour", 20*gib+logs), usage("writer", file))
+			if victim(d) == "neighbour" {
 				got = i - began
 			}
 		}
@@ -471,11 +462,7 @@ func TestAPodWithinItsRequestIsNotEvictedForWhatItMayWrite(t *testing.T) {
 		got := "none"
 		for i := int64(0); i < began+60 && got == "none"; i++ {
 			written := min(max(0, i-began), seconds) * speed
-			s := Summary{NodeFS: disk(10*gib + 20*speed - written), Pods: []PodStats{usage("neighbour", 100*mib), usage("writer", 20*gib+written)}}
-			in := Input{Now: start.Add(time.Duration(i) * time.Second), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib}}}
-			var d Decision
-			n.State, d = n.Sync(n.State, in)
-			got = victim(d)
+			got = victim(n.attributed(time.Duration(i)*time.Second, 10*gib + 20*speed - written, usage("neighbour", 100*mib), usage("writer", 20*gib+written)))
 		}
 		if got != want {
 			t.Errorf("it writes for %d s: %s is evicted, want %s", seconds, got, want)
@@ -493,11 +480,7 @@ func TestNoEarlyEvictionForRoomThatAPodOfLowerPriorityHasTaken(t *testing.T) {
 		got := "none"
 		for i := int64(0); i < began+60 && got == "none"; i++ {
 			written, file := min(max(0, i-began), 19)*speed, min(i/began, 1)*taken
-			s := Summary{NodeFS: disk(10*gib + 20*speed + taken - file - written), Pods: []PodStats{usage("minor", mib+file), usage("writer", 20*gib+written)}}
-			in := Input{Now: start.Add(time.Duration(i) * time.Second), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib}}}
-			var d Decision
-			n.State, d = n.Sync(n.State, in)
-			got = victim(d)
+			got = victim(n.attributed(time.Duration(i)*time.Second, 10*gib + 20*speed + taken - file - written, usage("minor", mib+file), usage("writer", 20*gib+written)))
 		}
 		if got != want {
 			t.Errorf("the other pod has taken %d MiB: %s is evicted, want %s", taken/mib, got, want)

@@ -107,15 +107,22 @@ func (c Config) expectedGrowth(s State, t Threshold, layout Layout, pods []*Rank
 // lowerPriorityGrew says whether a pod that ranks ahead of the victim by its priority has taken, in the
 // last minutes, a fair share of what is about to be written.
 func (s State) lowerPriorityGrew(d Decision, layout Layout, stats podStats, victim *Ranked) bool {
-	signal := d.Threshold.Signal
 	return slices.ContainsFunc(d.Ranking, func(r Ranked) bool {
-		if !r.Exceeds || r.Priority >= victim.Priority || stats[r.UID] == nil {
-			return false
-		}
-		used, had := diskUsage(r.pod, stats[r.UID], counted(signal, layout), signal.Resource()), int64(0)
-		if list := s.Growth[growthKey(signal, layout, r.UID)]; len(list) > 0 {
-			had = list[0].NobodysBytes
-		}
-		return used.Value()-had > s.Trend.ahead(signal)/causeShare
+		sinceFirst, _ := s.grown(d.Threshold.Signal, layout, r, stats)
+		return r.Exceeds && r.Priority < victim.Priority && sinceFirst > s.Trend.ahead(d.Threshold.Signal)/causeShare
 	})
+}
+
+// grown is by how much a pod has grown since the first and since the last of its samples. Without a
+// sample all its usage counts as growth.
+func (s State) grown(signal Signal, layout Layout, r Ranked, stats podStats) (sinceFirst, sinceLast int64) {
+	if stats[r.UID] == nil {
+		return 0, 0
+	}
+	used := diskUsage(r.pod, stats[r.UID], counted(signal, layout), signal.Resource())
+	list := s.Growth[growthKey(signal, layout, r.UID)]
+	if len(list) == 0 {
+		return used.Value(), used.Value()
+	}
+	return used.Value() - list[0].NobodysBytes, used.Value() - list[len(list)-1].NobodysBytes
 }

@@ -35,15 +35,8 @@ func mayBeSpike(s State, d Decision, victim string, recent recentGrowth, short i
 // anotherGrew says whether a ranked pod other than uid has grown by more than least since its last
 // sample, which is from before the threshold was met.
 func (s State) anotherGrew(d Decision, layout Layout, stats podStats, uid string, least int64) bool {
-	signal := d.Threshold.Signal
 	return slices.ContainsFunc(d.Ranking, func(r Ranked) bool {
-		if r.UID == uid || stats[r.UID] == nil {
-			return false
-		}
-		used, had := diskUsage(r.pod, stats[r.UID], counted(signal, layout), signal.Resource()), int64(0)
-		if list := s.Growth[growthKey(signal, layout, r.UID)]; len(list) > 0 {
-			had = list[len(list)-1].NobodysBytes
-		}
-		return used.Value()-had > least
+		_, sinceLast := s.grown(d.Threshold.Signal, layout, r, stats)
+		return r.UID != uid && sinceLast > least
 	})
 }
