@@ -79,6 +79,8 @@ linters:
         - pattern: ^zap\.(L|S|ReplaceGlobals)$
           pkg: ^go\.uber\.org/zap$
           msg: the logger is handed in
+        - pattern: ^(engine\.Config\.(Sync|Resolved|Elsewhere|Rest)|engine\.State\.(Evicted|Freeing|FreeingOf|Arrived)|record\.Record\.Postponed)$
+          msg: decisions are made in engine/control, which the daemon and the simulator share
     depguard:
       rules:
         system-calls:
@@ -89,14 +91,13 @@ linters:
             - "!**/config/kubelet/kernel_linux.go"
             - "!**/fsstats/**"
             - "!**/agent/handover/**"
-            - "!**/agent/statelock/**"
+            - "!**/internal/statefile/**"
             - "!**/agent/crio/rootbind/**"
             - "!**/proxy/unixsock/**"
             - "!**/snapshot/split/boltfile/**"
             - "!**/systemd/install/transaction/**"
             - "!**/snapshot/split/fence/**"
             - "!**/snapshot/split/rootdir/**"
-            - "!**/reclaim/slotfile/**"
             - "!**/lab/namespaces/**"
             - "!**/lab/sweep/**"
             - "!**/lab/fuse/**"
@@ -214,19 +215,22 @@ linters:
           deny:
             - {pkg: github.com/cleave-cri/cleave, desc: they import nothing of ours}
         reclaim:
-          # It carries out what the engine picked, and is handed all else.
+          # It reads the node's disks and containerd's store, and knows nothing of who runs it.
           list-mode: lax
           files: ["**/reclaim/**", "!$test"]
           allow:
             - github.com/cleave-cri/cleave/agent/page
+            - github.com/cleave-cri/cleave/config/kubelet
             - github.com/cleave-cri/cleave/engine
+            - github.com/cleave-cri/cleave/fsstats
+            - github.com/cleave-cri/cleave/internal/statefile
             - github.com/cleave-cri/cleave/reclaim
-            - github.com/cleave-cri/cleave/snapshot/split/rootdir
+            - github.com/cleave-cri/cleave/snapshot
           deny:
             - {pkg: github.com/cleave-cri/cleave, desc: reclaim is handed what it asks}
-        slotfile:
+        statefile:
           list-mode: lax
-          files: ["**/reclaim/slotfile/**", "!$test"]
+          files: ["**/internal/statefile/**", "!$test"]
           deny:
             - {pkg: github.com/cleave-cri/cleave, desc: it imports nothing of ours}
         snapshot-inventory:
@@ -267,21 +271,21 @@ linters:
             - {pkg: github.com/cleave-cri/cleave/explain, desc: engine imports nothing of ours}
             - {pkg: os, desc: "engine has no clock and no I/O"}
         agent-rooms:
-          # The rooms don't know each other; agent brings them together. All may read observe's NodeState.
+          # The rooms don't know each other; agent brings them together. All may read the node state.
           list-mode: lax
-          files: ["**/agent/observe/**", "**/agent/evict/**", "**/agent/crio/**", "**/agent/install/**", "!$test"]
+          files: ["**/agent/node/**", "**/agent/evict/**", "**/agent/crio/**", "**/agent/install/**", "!$test"]
           deny:
             - {pkg: github.com/cleave-cri/cleave/agent$, desc: the rooms meet in agent}
             - {pkg: github.com/cleave-cri/cleave/agent/view, desc: it shows the other rooms}
             - {pkg: github.com/cleave-cri/cleave/agent/install, desc: the rooms meet in agent}
         agent-evict:
           list-mode: lax
-          files: ["**/agent/evict/**", "**/agent/observe/**", "!$test"]
+          files: ["**/agent/evict/**", "**/agent/node/**", "!$test"]
           deny:
             - {pkg: github.com/cleave-cri/cleave/agent/crio, desc: the rooms meet in agent}
         agent-crio:
           list-mode: lax
-          files: ["**/agent/crio/**", "**/agent/observe/**", "**/agent/install/**", "!$test"]
+          files: ["**/agent/crio/**", "**/agent/node/**", "**/agent/install/**", "!$test"]
           deny:
             - {pkg: github.com/cleave-cri/cleave/agent/evict, desc: the rooms meet in agent}
         systemd:
@@ -301,8 +305,10 @@ linters:
         systemd-transaction:
           list-mode: lax
           files: ["**/systemd/install/transaction/*.go", "!$test"]
+          allow:
+            - github.com/cleave-cri/cleave/internal/statefile
           deny:
-            - {pkg: github.com/cleave-cri/cleave, desc: it imports nothing of ours}
+            - {pkg: github.com/cleave-cri/cleave, desc: it imports nothing else of ours}
         kubectl:
           # It runs on laptops too.
           list-mode: lax
@@ -326,9 +332,9 @@ linters:
             - {pkg: github.com/cleave-cri/cleave, desc: engine imports nothing of ours}
         records:
           list-mode: lax
-          files: ["**/engine/record/*.go", "!$test"]
+          files: ["**/engine/record/*.go", "**/engine/control/*.go", "!$test"]
           deny:
-            - {pkg: github.com/cleave-cri/cleave/engine/sim, desc: records know no simulator}
+            - {pkg: github.com/cleave-cri/cleave/engine/sim, desc: records and the controller know no simulator}
         scenario:
           list-mode: lax
           files: ["**/lab/scenario/*.go", "!$test"]
@@ -347,6 +353,10 @@ linters:
       - path: ^(agent|config|doctor|fsstats|proxy|reclaim|snapshot)/.*_test\.go$
         linters: [forbidigo]
         text: os\.RemoveAll
+      # The simulator's kubelet is another program, and decides by itself.
+      - path: ^engine/([^/]*|control/.*|record/.*|sim/kubelet\.go)$|_test\.go$
+        linters: [forbidigo]
+        text: decisions are made in engine/control
       - path: (^|/)(main|main_test)\.go$
         linters: [forbidigo]
         text: (context\.Background|os\.Exit)

@@ -4,12 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
-	"net/http"
 	"os"
 	"runtime/debug"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -17,25 +14,18 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/cleave-cri/cleave/agent/crio"
-	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/handover"
-	"github.com/cleave-cri/cleave/agent/kubeletapi"
 	"github.com/cleave-cri/cleave/agent/limits"
-	"github.com/cleave-cri/cleave/agent/logspeed"
-	"github.com/cleave-cri/cleave/agent/observe"
-	"github.com/cleave-cri/cleave/agent/settle"
-	"github.com/cleave-cri/cleave/agent/statelock"
+	"github.com/cleave-cri/cleave/agent/node"
 	imagestore "github.com/cleave-cri/cleave/agent/store"
 	"github.com/cleave-cri/cleave/agent/upstream"
-	"github.com/cleave-cri/cleave/agent/view/du"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/doctor"
-	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/statefile"
 	"github.com/cleave-cri/cleave/proxy"
 	"github.com/cleave-cri/cleave/proxy/criocompat"
 	"github.com/cleave-cri/cleave/proxy/diskstats"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
-	"github.com/cleave-cri/cleave/proxy/unixsock/inplace"
 	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/systemd/activation"
 	"github.com/cleave-cri/cleave/systemd/notify"
@@ -47,15 +37,6 @@ const (
 	stopGrace = 10 * time.Second
 	// observerGrace is how long shutdown waits for a measurement to stop.
 	observerGrace = 2 * time.Second
-)
-
-// The names under which a process passes its files to its successor.
-const (
-	fileListen  = "listen"
-	fileControl = "control"
-	fileLock    = "lock"
-	fileCalls   = "calls"  // reports the images that the predecessor's calls named, after its last answer
-	filePassed  = "passed" // passes on the connections whose calls don't end soon
 )
 
 // Options are the settings of a serving process that are not in its configuration file.
@@ -80,57 +61,25 @@ type Options struct {
 	Log *zap.Logger
 }
 
-// agent is the one struct that holds the parts of a serving process.
+// agent holds the parts of a serving process.
 type agent struct {
 	cfg       config.Config
 	opt       Options
 	log       *zap.Logger
 	startedAt time.Time
 
-	// listening says that cleave's socket exists and still belongs to this process.
-	listening atomic.Bool
-
-	// manager is the service manager. It is offered the sockets that cleave listens on.
-	manager *notify.Notifier
-	offered activation.Sockets
-	// wishes are the handovers that `cleave handover` requests.
-	wishes chan wish
-	// handedOver is closed when a successor has taken over.
-	handedOver chan struct{}
-
-	lock     *os.File
-	listen   *socket
-	control  *socket
-	left     []*socket // the predecessor's, not served by this process
+	*listeners
+	succession
 	upstream *grpc.ClientConn
 	proxy    *proxy.Server
-	observer *observe.Observer
-	watcher  *fsstats.Watcher
-	crio     *crio.Mode // nil in other modes
-	metrics  http.Handler
-	limits   *limits.Controller // nil where none are kept
-	settler  *settle.Settler    // nil in mode observe
-	// evictor reclaims and evicts; nil where that is not configured.
-	evictor  *evict.Evictor
-	images   *imageBook      // nil in a pass-through
-	store    *snapshot.Cache // nil in a pass-through
-	needPull *needPull       // nil without the split snapshotter
-	pins     *evict.Pins     // nil without images.keep
-	// heard is the predecessor's end of fileCalls, say the successor's; nil if there is none.
-	heard, say *os.File
-	// pass is this process's end of filePassed, for its successor; nil if there is none.
-	pass  *net.UnixConn
-	place *inplace.Redirector // nil if no socket is renamed
-	// kubelet is the node's kubelet where there is no evictor, which knows it otherwise.
-	kubelet kubeletapi.Finder
-	// pods are its pods, likewise.
-	pods    *kubeletapi.PodWatch
-	evicted evictedBook
-	largest largestBook
-	history *historyBook
-	logs    logspeed.Meter
-	// searcher finds the folders that the page asks for.
-	searcher du.Searcher
+	// observer and inspector are nil in a pass-through.
+	observer  *node.Observer
+	inspector *inspector
+	crio      *crio.Mode         // nil in other modes
+	limits    *limits.Controller // nil where none are kept
+	reclaim   *reclaiming        // nil where that is not configured
+	// loops run until their context ends. diskLoops do too, unless they hang on a disk.
+	loops, diskLoops []func(context.Context)
 }
 
 // Serve runs cleave until ctx ends or a successor has taken over, and returns
@@ -151,10 +100,11 @@ func Serve(ctx context.Context, cfg config.Config, opt Options) error {
 	if err != nil {
 		return err
 	}
-	a := &agent{cfg: cfg, opt: opt, log: opt.Log, startedAt: time.Now(), offered: offered, wishes: make(chan wish), handedOver: make(chan struct{})}
-	a.manager = notify.New(func(err error) { a.log.Warn("reporting to systemd failed", zap.Error(err)) })
-	if a.metrics, err = web.Metrics(a.values); err != nil {
-		return err
+	a := &agent{cfg: cfg, opt: opt, log: opt.Log, startedAt: time.Now()}
+	a.listeners = &listeners{runtime: cfg.Runtime.Endpoint, offered: offered, log: a.log}
+	a.succession = succession{
+		manager:  notify.New(func(err error) { a.log.Warn("reporting to systemd failed", zap.Error(err)) }),
+		requests: make(chan handoverRequest), handedOver: make(chan struct{}),
 	}
 	if err := a.open(ctx, inherited); err != nil {
 		return errors.Join(err, a.giveUp(), a.close())
@@ -189,7 +139,7 @@ func (a *agent) open(ctx context.Context, inherited *handover.Inheritance) error
 		a.log.Warn("the runtime's socket is not there yet", zap.Error(err))
 		access = unixsock.RootOnly
 	}
-	if a.evictor != nil {
+	if a.reclaim != nil {
 		a.heard, _ = inherited.Take(fileCalls)
 	}
 	if a.listen, err = a.takeOrListen(inherited, fileListen, a.cfg.Listen.Endpoint.Path(), access); err != nil {
@@ -214,7 +164,7 @@ func (a *agent) open(ctx context.Context, inherited *handover.Inheritance) error
 // openState locks the state folder.
 func (a *agent) openState(inherited *handover.Inheritance) error {
 	lock, _ := inherited.Take(fileLock)
-	if lock != nil && statelock.Is(lock, a.cfg.StateDir) {
+	if lock != nil && statefile.IsLock(lock, a.cfg.StateDir) {
 		a.lock = lock // the owner's PID is written once this process is the owner
 		return nil
 	}
@@ -223,7 +173,7 @@ func (a *agent) openState(inherited *handover.Inheritance) error {
 		closeErr = lock.Close() // the folder is no longer configured
 	}
 	var err error
-	if a.lock, err = statelock.Take(a.cfg.StateDir); statelock.Unwritable(err) {
+	if a.lock, err = statefile.LockFolder(a.cfg.StateDir); statefile.Unwritable(err) {
 		a.log.Error("state folder unavailable: calls are served, nothing is saved", zap.Error(err))
 		err = nil
 	}
@@ -236,30 +186,23 @@ func (a *agent) proxyConfig() (proxy.Config, error) {
 	c := proxy.Config{
 		Upstream:     a.cfg.Runtime.Endpoint.Path(),
 		Interceptors: map[string]proxy.AnswerFunc{},
+		Holds:        map[string]proxy.HoldFunc{},
 		Dial:         a.dialRuntime,
 		Log:          a.log.Named("proxy"),
 	}
 	if a.opt.Passthrough {
 		return c, nil
 	}
+	reader := snapshot.NewReader(a.upstream)
+	kubernetes := node.NewKubernetes(a.cfg, []string{a.cfg.Listen.Endpoint.Path(), crio.Endpoint}, a.log.Named("kubelet"))
 	var err error
-	if a.watcher, err = fsstats.NewWatcher(); err != nil {
+	if a.observer, err = node.New(a.cfg, a.upstream, reader, kubernetes, a.log.Named("observer")); err != nil {
 		return c, err
 	}
-	a.observer, err = observe.New(a.cfg, a.upstream, a.watcher, a.log.Named("observer"))
-	if err != nil {
-		return c, err
-	}
-	a.pods = kubeletapi.NewPodWatch(a.cfg.Reclaim.Kubeconfig, a.kubeletSettings)
-	a.history = newHistoryBook()
-	a.store = imagestore.NewCache(a.upstream)
-	a.images = newImageBook(listImages(a.store), a.log.Named("images"))
+	store := imagestore.NewCache(reader)
+	a.openInspector(node.Live{Source: a.observer, Kubernetes: kubernetes}, store)
 	if a.cfg.Reclaim.Enabled {
-		a.evictor = evict.New(evict.Options{
-			Config: a.cfg, Node: a.observer, Runtime: a.upstream, Store: a.store, Snapshotter: snapshotterOf(a.cfg), Sockets: []string{a.cfg.Listen.Endpoint.Path(), crio.Endpoint},
-			Locked: a.lock != nil, Began: a.startedAt, OnAction: a.history.note, Verdict: a.verdict, PodUsage: a.podUsage, Log: a.log.Named("reclaim"),
-		})
-		a.evictor.Hold(&c)
+		a.openReclaim(&c, store)
 	}
 	var facts diskstats.Source = a.observer
 	switch a.cfg.Mode {
@@ -285,8 +228,9 @@ func (a *agent) proxyConfig() (proxy.Config, error) {
 	a.openNeedPull(&c)
 	a.openSettler(&c)
 	if keep := a.cfg.Images.Keep; len(keep) > 0 {
-		a.pins = evict.NewPins(keep, a.observer, a.kubeletSettings)
-		a.pins.Configure(&c)
+		p := newPins(keep, a.inspector.node)
+		p.Configure(&c)
+		a.diskLoops = append(a.diskLoops, p.Run)
 	}
 	return c, nil
 }
@@ -304,6 +248,10 @@ func snapshotterOf(cfg config.Config) string {
 
 // serve answers calls until shutdown or handover, and then drains.
 func (a *agent) serve(ctx context.Context, inherited *handover.Inheritance) error {
+	metrics, err := web.Metrics(a.values)
+	if err != nil {
+		return err
+	}
 	// The parts end when this function returns, not when ctx ends: calls in flight are
 	// still answered after that.
 	work, endWork := context.WithCancel(context.WithoutCancel(ctx))
@@ -313,51 +261,29 @@ func (a *agent) serve(ctx context.Context, inherited *handover.Inheritance) erro
 	if a.place != nil {
 		parts.Go(func() error { a.place.Run(work); return nil })
 	}
+	var onDisks sync.WaitGroup
+	for _, run := range a.diskLoops {
+		onDisks.Go(func() { run(work) })
+	}
 	observed := make(chan struct{})
-	if a.observer != nil {
-		var both sync.WaitGroup // either may hang on a disk
-		both.Go(func() { a.observer.Run(work) })
-		both.Go(func() { a.logs.Run(work, a.observer.State) })
-		if a.pins != nil {
-			both.Go(func() { a.pins.Run(work) })
-		}
-		if a.lock != nil {
-			both.Go(func() { a.keepHistory(work) })
-		}
-		go func() { defer close(observed); both.Wait() }()
-	} else {
-		close(observed)
+	go func() { defer close(observed); onDisks.Wait() }()
+	for _, run := range a.loops {
+		parts.Go(func() error { run(work); return nil })
 	}
 	if a.crio != nil {
 		parts.Go(func() error { return a.crio.Run(work) })
 	}
 	if a.observer != nil {
-		parts.Go(func() error { a.watchShort(work); return nil })
-		parts.Go(func() error { a.pods.Run(work); return nil })
+		parts.Go(func() error { return a.runKubernetes(work) })
 	}
-	if a.limits != nil {
-		parts.Go(func() error { a.limits.Run(work); return nil })
-	}
-	if a.settler != nil {
-		parts.Go(func() error { a.settler.Run(work); return nil })
-	}
-	if a.evictor != nil {
-		parts.Go(func() error { return a.evictor.Run(work) })
-		if a.heard != nil {
-			parts.Go(func() error { a.evictor.Hear(work, a.heard); return nil })
-		}
-	}
-	if a.needPull != nil {
-		parts.Go(func() error { a.needPull.run(work); return nil })
-	}
-	if a.images != nil {
-		parts.Go(func() error { a.images.run(work); return nil })
+	if a.heard != nil {
+		parts.Go(func() error { a.reclaim.files.images.hear(work, a.heard); return nil })
 	}
 	if a.observer != nil && a.cfg.Metrics.Address != "" {
 		parts.Go(func() error { return serveMetrics(work, a.cfg.Metrics.Address, a.values, a.log) })
 	}
 	if a.control != nil {
-		server := controlServer(answers{status: a.status, past: a.past, explain: a.explain, holders: a.holders, folders: a.folders, usage: a.observer.Usage, handOver: a.wishHandover, metrics: a.metrics, largest: du.NewFinder(a.observer.State, a.observer.Processes, a.observer.FilesystemOf).Find, evictor: a.evictor})
+		server := controlServer(a.routes(), metrics)
 		parts.Go(func() error { serveControl(server, a.control, a.log); return nil })
 		parts.Go(func() error { endControl(work, server); return nil })
 	}
@@ -376,7 +302,7 @@ func (a *agent) serve(ctx context.Context, inherited *handover.Inheritance) erro
 	}
 	a.removeLeft()
 	if a.lock != nil {
-		statelock.WriteOwner(a.lock)
+		statefile.WriteOwner(a.lock)
 	}
 	a.refuseOffered()
 	if supervised != nil {
@@ -410,8 +336,8 @@ func (a *agent) serve(ctx context.Context, inherited *handover.Inheritance) erro
 		a.log.Warn("calls were broken off", zap.Error(drained))
 	}
 	err = parts.Wait()
-	if a.evictor != nil {
-		a.evictor.PassOn(drained == nil, successor != nil, a.say)
+	if a.reclaim != nil {
+		a.reclaim.files.images.passOn(drained == nil, successor != nil, a.say)
 	}
 	if ctx.Err() == nil && orphaned.Err() != nil {
 		err = errors.Join(err, context.Cause(orphaned))
@@ -421,15 +347,28 @@ func (a *agent) serve(ctx context.Context, inherited *handover.Inheritance) erro
 	}
 	// A measurement that hangs in the kernel ends only with the process, and must not delay
 	// shutdown.
-	hung := time.NewTimer(observerGrace)
-	defer hung.Stop()
 	select {
 	case <-observed:
-	case <-hung.C:
-		a.watcher = nil // the observer may still use it
+	case <-time.After(observerGrace):
 		a.log.Warn("a measurement hangs and is left behind; look for a file system that does not answer")
 	}
 	return errors.Join(err, removed)
+}
+
+// runKubernetes follows the kubelet and its pods, and runs reclaim, until ctx ends.
+func (a *agent) runKubernetes(ctx context.Context) error {
+	k := a.inspector.node.Kubernetes
+	if a.reclaim == nil {
+		k.Run(ctx, nil)
+		return nil
+	}
+	// The cluster is still told of an eviction that ends after ctx.
+	connected, disconnect := context.WithCancel(context.WithoutCancel(ctx))
+	var following sync.WaitGroup
+	defer following.Wait()
+	defer disconnect()
+	following.Go(func() { k.Run(connected, a.reclaim.connected) })
+	return a.reclaim.run(ctx, func() { disconnect(); following.Wait() })
 }
 
 // waitForEnd returns when ctx or one of the parts ends, or when a successor has
@@ -443,7 +382,7 @@ func (a *agent) waitForEnd(ctx, work context.Context) (grace time.Duration, _ *h
 			return stopGrace, nil
 		case <-work.Done():
 			return stopGrace, nil
-		case told := <-a.wishes:
+		case told := <-a.requests:
 			tell = func(o outcome) { told <- o }
 		case <-a.opt.Handover:
 		}
@@ -463,94 +402,6 @@ func (a *agent) waitForEnd(ctx, work context.Context) (grace time.Duration, _ *h
 	}
 }
 
-// giveUpLock closes this process's descriptor of the lock. From then on the
-// successor alone holds it: if it dies while this process still drains, a new
-// cleave can start.
-func (a *agent) giveUpLock() {
-	if a.lock == nil {
-		return
-	}
-	if err := a.lock.Close(); err != nil {
-		a.log.Warn("releasing the lock of the state folder failed", zap.Error(err))
-	}
-	a.lock = nil
-}
-
-// handOver starts a successor on the same sockets.
-func (a *agent) handOver(ctx context.Context) (*handover.Successor, error) {
-	if a.evictor != nil {
-		// The successor reads the state once, at its start; whatever this process writes later is
-		// too late.
-		if err := a.evictor.Save(); err != nil {
-			a.log.Warn("saving the state for the new process failed, it knows less of images and workloads", zap.Error(err))
-		}
-	}
-	var files []handover.File
-	defer func() {
-		for _, f := range files {
-			if f.Name != fileLock {
-				_ = f.File.Close() //nolint:errcheck // the successor has its own
-			}
-		}
-	}()
-	for name, s := range map[string]*socket{fileListen: a.listen, fileControl: a.control} {
-		if s == nil {
-			continue
-		}
-		f, err := handover.Duplicate(name, s)
-		if err != nil {
-			return nil, err
-		}
-		f.Note = s.note()
-		files = append(files, f)
-	}
-	if a.lock != nil {
-		files = append(files, handover.File{Name: fileLock, File: a.lock})
-	}
-	passed, pass, err := handover.Pair(filePassed)
-	if err != nil {
-		return nil, err
-	}
-	files = append(files, passed)
-	if a.evictor == nil {
-		return a.start(ctx, files, pass)
-	}
-	said, say, err := handover.Pipe(fileCalls)
-	if err != nil {
-		return nil, errors.Join(err, pass.Close())
-	}
-	successor, err := a.start(ctx, append(files, said), pass)
-	if err = errors.Join(err, said.File.Close()); err != nil {
-		return nil, errors.Join(err, say.Close())
-	}
-	a.say = say
-	return successor, nil
-}
-
-// start starts the successor; pass is for the connections that it will take over.
-func (a *agent) start(ctx context.Context, files []handover.File, pass *net.UnixConn) (*handover.Successor, error) {
-	successor, err := handover.Start(ctx, a.opt.Executable, a.opt.Args, files)
-	if err != nil {
-		return nil, errors.Join(err, pass.Close())
-	}
-	a.pass = pass
-	return successor, nil
-}
-
-// takeOver serves the calls that the previous process passes on.
-func (a *agent) takeOver(inherited *handover.Inheritance) {
-	file, _ := inherited.Take(filePassed)
-	if file == nil {
-		return
-	}
-	from, err := handover.Connection(file)
-	if err != nil {
-		a.log.Warn("calls in flight stay with the old process", zap.Error(err))
-		return
-	}
-	a.proxy.TakeOver(from)
-}
-
 // drainContext ends after grace, or stopGrace after ctx has ended if that is
 // earlier.
 func drainContext(ctx context.Context, grace time.Duration) (context.Context, context.CancelFunc) {
@@ -564,9 +415,6 @@ func drainContext(ctx context.Context, grace time.Duration) (context.Context, co
 
 func (a *agent) close() error {
 	errs := []error{a.offered.Close()}
-	if a.watcher != nil {
-		errs = append(errs, a.watcher.Close())
-	}
 	if a.upstream != nil {
 		errs = append(errs, a.upstream.Close())
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/crio"
 	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/kubeletapi"
-	"github.com/cleave-cri/cleave/agent/observe"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/upstream"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
@@ -121,7 +121,7 @@ func nodeFilesystems(ctx context.Context, cfg config.Config) ([]allocatable.File
 		return nil, err
 	}
 	store := snapshot.NewStore(conn, cfg.Runtime.Namespace).ReadOnce()
-	locate := func(ctx context.Context) (fsstats.Layout, error) { return observe.Locate(ctx, cfg, conn, store) }
+	locate := func(ctx context.Context) (fsstats.Layout, error) { return node.Locate(ctx, cfg, conn, store) }
 	layout, _, err := layoutNow(ctx, cfg.Control.Endpoint.Path(), locate)
 	out := byDevice(layout)
 	if len(out) > 0 {

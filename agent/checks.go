@@ -4,21 +4,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"strings"
 
 	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/crio"
 	"github.com/cleave-cri/cleave/agent/kubeletapi"
-	"github.com/cleave-cri/cleave/agent/observe"
-	"github.com/cleave-cri/cleave/agent/statelock"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/upstream"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/statefile"
 	"github.com/cleave-cri/cleave/proxy/criocompat"
 	"github.com/cleave-cri/cleave/proxy/criocompat/nriplugin"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
@@ -47,7 +46,7 @@ func Examine(ctx context.Context, cfg config.Config) ([]doctor.Result, error) {
 	checks = append(checks,
 		unixsock.CheckAnswers("cleave socket", "cleave", own, "start `cleave serve`", doctor.Warn),
 		unixsock.CheckAnswers("control socket", "cleave", control, "start `cleave serve`", doctor.Warn),
-		unixsock.CheckDescriptors(statelock.Owner(cfg.StateDir)),
+		unixsock.CheckDescriptors(statefile.Owner(cfg.StateDir)),
 		unixsock.CheckSameAccess("socket access", own, runtime),
 		doctor.Check{Name: "cleave to runtime", Run: func(ctx context.Context) doctor.Result { return checkThrough(ctx, own) }},
 	)
@@ -55,7 +54,7 @@ func Examine(ctx context.Context, cfg config.Config) ([]doctor.Result, error) {
 	if place != nil {
 		checks = append(checks, doctor.Check{Name: "runtime's place", Run: func(context.Context) doctor.Result { return judgePlace(*place) }})
 	}
-	locate := func(ctx context.Context) (fsstats.Layout, error) { return observe.Locate(ctx, cfg, conn, store) }
+	locate := func(ctx context.Context) (fsstats.Layout, error) { return node.Locate(ctx, cfg, conn, store) }
 	var split *view.SnapshotterStatus
 	if cfg.Snapshotter.Enabled() {
 		split = snapshotterStatus(ctx, cfg.Snapshotter.StatusEndpoint)
@@ -106,18 +105,29 @@ func examineKubelet(ctx context.Context, cfg config.Config, reader kubelet.Reade
 	return results
 }
 
+// examineLogs says how large logs can get, if a running cleave has seen one grow.
+func examineLogs(ctx context.Context, control string) []doctor.Result {
+	ctx, cancel := context.WithTimeout(ctx, runtimeTimeout)
+	defer cancel()
+	s, err := view.FetchStatus(ctx, control)
+	if err != nil || s.Logs == nil {
+		return nil // another check reports a cleave that does not answer
+	}
+	return []doctor.Result{s.Logs.Result()}
+}
+
 // checkDisks fails if a disk is full, or has less available than the kubelet's thresholds.
 func checkDisks(ctx context.Context, control string, locate locateFunc, s *kubelet.Settings) doctor.Result {
 	layout, _, err := layoutNow(ctx, control, locate)
 	if err != nil {
 		return doctor.Warned("usage of the disks unknown: "+err.Error(), "start the runtime and `cleave serve`")
 	}
-	var thresholds []string
-	theirs := kubeletStatus(s, layout)
+	var thresholds view.Thresholds
+	theirs := view.KubeletOf(node.KubeletOn(s, layout))
 	if s != nil {
 		thresholds = theirs.Thresholds
 	}
-	filesystems := view.Filesystems(&observe.NodeState{Layout: layout})
+	filesystems := view.Filesystems(&node.State{Layout: layout})
 	var full []string
 	for _, short := range view.Shortages(filesystems, thresholds) {
 		full = append(full, short.In(filesystems, theirs))
@@ -181,20 +191,10 @@ func ownerOf(ctx context.Context, reader kubelet.Reader, path string) (owner str
 	if alive, err := unixsock.Alive(path); err != nil || !alive {
 		return "", false
 	}
-	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", path)
-	if err != nil {
-		return "", true // it answered a moment ago
+	if pid := peerOf(ctx, path); pid > 0 {
+		owner = reader.NameOf(pid)
 	}
-	defer conn.Close() //nolint:errcheck // nothing was sent
-	unix, ok := conn.(*net.UnixConn)
-	if !ok {
-		return "", true
-	}
-	peer, err := unixsock.PeerOf(unix)
-	if err != nil || peer.PID <= 0 {
-		return "", true
-	}
-	return reader.NameOf(int(peer.PID)), true
+	return owner, true
 }
 
 // diskAt is the filesystem of a path, nil if it is not known.
@@ -244,7 +244,7 @@ type locateFunc func(context.Context) (fsstats.Layout, error)
 func checkLayout(ctx context.Context, mode config.Mode, control string, locate locateFunc) doctor.Result {
 	layout, problem, err := layoutNow(ctx, control, locate)
 	switch {
-	case errors.Is(err, observe.ErrImagesUnknown):
+	case errors.Is(err, node.ErrImagesUnknown):
 		return doctor.Warned("layout unknown: "+err.Error(), "start the runtime, or set filesystems.imagefs in the configuration")
 	case errors.Is(err, errPaths):
 		return doctor.Failed(err.Error(), "correct the paths under filesystems in the configuration")
@@ -270,7 +270,7 @@ func layoutNow(ctx context.Context, socket string, locate locateFunc) (layout fs
 		return fsstats.Layout{}, "", err
 	}
 	layout, err = locate(ctx)
-	if err != nil && !errors.Is(err, observe.ErrImagesUnknown) {
+	if err != nil && !errors.Is(err, node.ErrImagesUnknown) {
 		err = fmt.Errorf("%w: %w", errPaths, err)
 	}
 	return layout, "", err

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"net"
 	"net/http"
 	"strings"
@@ -14,9 +13,13 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/evict"
-	"github.com/cleave-cri/cleave/agent/observe"
+	"github.com/cleave-cri/cleave/agent/evict/memory"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/du"
+	"github.com/cleave-cri/cleave/agent/view/top"
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/statefile"
 )
 
 // pathHandover hands over to a new process.
@@ -28,46 +31,38 @@ const endGrace = 2 * time.Second
 // pathMetrics returns the metrics.
 const pathMetrics = "/metrics"
 
-// answers are the sources of the control socket's answers.
-type answers struct {
-	status   func(context.Context) view.Status
-	past     func(context.Context) view.Past
-	holders  func(context.Context) (any, error)
-	folders  func(context.Context, view.FoldersRequest) (any, error)
-	explain  func(context.Context, evict.ExplainRequest) (any, error)
-	usage    func() observe.Usage
-	handOver func(context.Context) (any, error)
-	metrics  http.Handler
-	largest  func(context.Context, du.Request) (any, error)
-	// evictor is nil where cleave does not reclaim.
-	evictor *evict.Evictor
-}
-
 // controlServer serves the control socket, for `cleave status`, for programs that collect metrics
 // and for any other client, which has to be root.
-func controlServer(a answers) *http.Server {
-	server := control.Server(a.routes())
+func controlServer(routes map[string]control.Func, metrics http.Handler) *http.Server {
+	server := control.Server(routes)
 	mux := http.NewServeMux()
-	mux.Handle("GET "+pathMetrics, a.metrics)
+	mux.Handle("GET "+pathMetrics, metrics)
 	mux.Handle("/", server.Handler)
 	server.Handler = mux
 	return server
 }
 
-// routes are all routes that answer in JSON.
-func (a answers) routes() map[string]control.Func {
-	routes := map[string]control.Func{
-		"GET " + view.StatusPath:    control.Without(func(ctx context.Context) (any, error) { return a.status(ctx), nil }),
-		"GET " + view.PastPath:      control.Without(func(ctx context.Context) (any, error) { return a.past(ctx), nil }),
-		"GET " + observe.UsagePath:  control.Without(func(context.Context) (any, error) { return a.usage(), nil }),
-		"GET " + view.HoldersPath:   control.Without(a.holders),
-		"POST " + view.FoldersPath:  control.With(a.folders),
-		"POST " + pathHandover:      control.Without(a.handOver),
-		"POST " + evict.ExplainPath: control.With(a.explain),
-		"POST " + du.Path:           control.With(a.largest),
+// routes are all routes that answer in JSON. Those about reclaim also answer where there is none.
+func (a *agent) routes() map[string]control.Func {
+	in := a.inspector
+	return map[string]control.Func{
+		"GET " + view.StatusPath: control.Without(func(ctx context.Context) (any, error) { return a.status(ctx, a.state(ctx)), nil }),
+		"GET " + top.Path: control.Without(func(ctx context.Context) (any, error) {
+			p := a.state(ctx)
+			return top.NodeOf(a.status(ctx, p), p), nil
+		}),
+		"GET " + view.PastPath:     control.Without(func(ctx context.Context) (any, error) { return in.past(ctx), nil }),
+		"GET " + node.UsagePath:    control.Without(func(context.Context) (any, error) { return a.observer.State().Usage(), nil }),
+		"GET " + view.HoldersPath:  control.Without(in.holders),
+		"POST " + view.FoldersPath: control.With(in.folders),
+		"POST " + view.ExplainPath: control.With(in.explain),
+		"POST " + du.Path:          control.With(du.NewFinder(in.node.State, in.processes, in.node.FilesystemOf).Find),
+		"POST " + pathHandover:     control.Without(a.requestHandover),
+		"GET " + view.PlanPath:     control.Without(a.reclaim.plan),
+		"GET " + view.RequestsPath: control.Without(a.reclaim.requests),
+		"POST " + view.CollectPath: control.With(a.reclaim.collect),
+		"POST " + view.PausePath:   control.With(a.reclaim.pause),
 	}
-	maps.Copy(routes, a.evictor.Routes())
-	return routes
 }
 
 // serveControl serves the control socket until the server is closed. A failure is logged and does
@@ -104,9 +99,33 @@ func AskHandover(ctx context.Context, socket string) (pid int, _ error) {
 }
 
 // FetchMetrics asks the running cleave for its metrics, as they are for Prometheus. It returns
-// [ErrNoCleave] if none answers on the socket.
+// [control.ErrNoCleave] if none answers on the socket.
 func FetchMetrics(ctx context.Context, socket string) (string, error) {
 	var text strings.Builder
 	err := control.Ask(ctx, socket, http.MethodGet, pathMetrics, &text)
 	return text.String(), control.Asked("ask for the metrics", socket, err)
+}
+
+// AskPause begins or ends a pause of reclaim and evictions on this node. If no cleave runs, the
+// pause holds for the next one.
+func AskPause(ctx context.Context, cfg config.Config, pause bool) (out view.Paused, _ error) {
+	socket := cfg.Control.Endpoint.Path()
+	err := control.Send(ctx, socket, http.MethodPost, view.PausePath, view.PauseRequest{Pause: pause}, &out)
+	if !errors.Is(err, control.ErrNotRunning) {
+		return out, control.Asked("pause or resume", socket, err)
+	}
+	lock, err := statefile.LockFolder(cfg.StateDir)
+	if err != nil {
+		return out, fmt.Errorf("cleave does not answer on %s, and its state can't be changed: %w", socket, err)
+	}
+	defer lock.Close() //nolint:errcheck // it ends with the process at the latest
+	var p evict.PauseState
+	if p.Pause, _, err = memory.ReadPause(cfg.StateDir); err != nil {
+		return out, err
+	}
+	p = p.Set(pause, time.Now())
+	if err := memory.WritePause(cfg.StateDir, p.Pause); err != nil {
+		return out, err
+	}
+	return view.Paused{Why: view.PauseReason(p), Asked: pause, Stopped: true}, nil
 }

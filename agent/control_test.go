@@ -21,6 +21,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/agent/control"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/upstream"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/released"
@@ -101,12 +102,12 @@ func TestControlSocketThatBreaksIsTold(t *testing.T) {
 		t.Fatal(err)
 	}
 	logs, seen := zaptest.New(zap.ErrorLevel)
-	serveControl(controlServer(answers{metrics: http.NotFoundHandler()}), brokenListener{l}, zap.New(logs))
+	serveControl(controlServer(nil, http.NotFoundHandler()), brokenListener{l}, zap.New(logs))
 	if seen.Len() != 1 || !strings.Contains(fmt.Sprint(seen.All()[0].ContextMap()["error"]), errBroken.Error()) {
 		t.Errorf("the log says %v, want one error %v", seen.All(), errBroken)
 	}
 	// A server that was closed is no fault.
-	closed := controlServer(answers{metrics: http.NotFoundHandler()})
+	closed := controlServer(nil, http.NotFoundHandler())
 	if err := closed.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -209,6 +210,7 @@ func TestWorkMayTakeLong(t *testing.T) {
 // TestReleasedRoutes: the routes of earlier releases still answer.
 func TestReleasedRoutes(t *testing.T) {
 	t.Parallel()
-	routes := slices.Collect(maps.Keys(answers{}.routes()))
+	a := &agent{inspector: &inspector{node: node.Live{Source: &node.Observer{}}}}
+	routes := slices.Collect(maps.Keys(a.routes()))
 	released.Check(t, "control", "answer on the old path too", append(routes, "GET "+pathMetrics))
 }

@@ -9,11 +9,11 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/history"
 	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/statefile"
 )
 
 const (
@@ -25,8 +25,8 @@ const (
 	firstFigures = 5 * time.Minute
 )
 
-// historyBook is the agent's side of the history.
-type historyBook struct {
+// historyKeeper is the agent's side of the history.
+type historyKeeper struct {
 	// events are deletions and evictions that are not written yet.
 	events chan explain.Event
 	// early asks for a sample before its time.
@@ -42,105 +42,103 @@ type historyBook struct {
 	runtimeStart time.Time
 }
 
-func newHistoryBook() *historyBook {
-	return &historyBook{events: make(chan explain.Event, queuedEvents), early: make(chan struct{}, 1)}
+func newHistoryKeeper() *historyKeeper {
+	return &historyKeeper{events: make(chan explain.Event, queuedEvents), early: make(chan struct{}, 1)}
 }
 
 // note queues a deletion, an eviction, or a change of the pause. It does not block.
-func (b *historyBook) note(e explain.Event) {
-	if !e.Marked() && e.What != evict.EventPause {
+func (h *historyKeeper) note(e explain.Event) {
+	if !view.InHistory(e) {
 		return
 	}
-	b.remember(e)
+	h.remember(e)
 	select {
-	case b.events <- e:
+	case h.events <- e:
 	default:
 	}
-	b.wake()
+	h.wake()
 }
 
 // remember makes an event the last action, unless a later one is known.
-func (b *historyBook) remember(e explain.Event) {
+func (h *historyKeeper) remember(e explain.Event) {
 	for action := view.ActionOf(e); action != nil; {
-		if old := b.last.Load(); old != nil && old.At.After(e.At) || b.last.CompareAndSwap(old, action) {
+		if old := h.last.Load(); old != nil && old.At.After(e.At) || h.last.CompareAndSwap(old, action) {
 			return
 		}
 	}
 }
 
-func (b *historyBook) wake() {
+func (h *historyKeeper) wake() {
 	select {
-	case b.early <- struct{}{}:
+	case h.early <- struct{}{}:
 	default:
 	}
 }
 
 // keepHistory writes the history until ctx ends. A failure is logged and tried again.
-func (a *agent) keepHistory(ctx context.Context) {
-	b, said := a.history, ""
+func (in *inspector) keepHistory(ctx context.Context) {
+	h, said := in.history, ""
 	for {
-		err := a.addHistory(ctx)
+		err := in.addHistory(ctx)
 		if err == nil {
 			said = ""
-		} else if err.Error() != said && !errors.Is(err, history.ErrLocked) {
+		} else if err.Error() != said && !errors.Is(err, statefile.ErrLocked) {
 			said = err.Error()
-			a.log.Warn("history not written, calls are still served", zap.Error(err))
+			in.log.Warn("history not written, calls are still served", zap.Error(err))
 		}
-		if errors.Is(err, history.ErrLocked) || err == nil && !b.measured {
-			b.wake()
+		if errors.Is(err, statefile.ErrLocked) || err == nil && !h.measured {
+			h.wake()
 		}
-		if !wait.For(ctx, time.Second, nil) || !wait.For(ctx, history.Step-time.Second, b.early) {
+		if !wait.For(ctx, time.Second, nil) || !wait.For(ctx, history.Step-time.Second, h.early) {
 			break
 		}
 	}
-	if b.writer != nil {
-		if err := errors.Join(b.writeEvents(nil), b.writer.Close()); err != nil {
-			a.log.Warn("the last events are not in the history", zap.Error(err))
+	if h.writer != nil {
+		if err := errors.Join(h.writeEvents(nil), h.writer.Close()); err != nil {
+			in.log.Warn("the last events are not in the history", zap.Error(err))
 		}
 	}
 }
 
 // addHistory adds the present filesystems and the new events.
-func (a *agent) addHistory(ctx context.Context) (err error) {
+func (in *inspector) addHistory(ctx context.Context) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			err = fmt.Errorf("write the history: panic: %v; please report it with `cleave dump`", r)
 		}
 	}()
-	b := a.history
-	if b.writer == nil {
+	h := in.history
+	if h.writer == nil {
 		var lost string
-		if b.writer, lost, err = history.Open(a.cfg.StateDir); lost != "" {
-			a.log.Warn("earlier history lost", zap.String("reason", lost))
+		if h.writer, lost, err = history.Open(in.cfg.StateDir); lost != "" {
+			in.log.Warn("earlier history lost", zap.String("reason", lost))
 		}
 		if err != nil {
 			return err
 		}
-		b.remember(b.writer.LastAction())
+		h.remember(h.writer.LastAction())
 	}
-	p := a.observer.State()
-	s := view.Status{Mode: a.mode(), Filesystems: view.Filesystems(p), Stuck: view.StuckRoles(p), Kubelet: kubeletStatus(a.kubeletSettings(), p.Layout)}
-	if b.measured = b.measured || p.Incomplete() == "" || time.Since(a.startedAt) > firstFigures; b.measured {
-		s.Holders = a.observer.Holders()
-	}
-	if a.evictor != nil {
-		s.Reclaim = a.evictor.Status()
+	p := in.node.State()
+	s := view.StatusOf(p)
+	s.Mode, s.Reclaim = string(in.cfg.Mode), in.reclaim.status()
+	if h.measured = p.Incomplete() == "" || time.Since(in.startedAt) > firstFigures; !h.measured {
+		s.Holders = nil
 	}
 	// Only a new process is dialled: connections to a frozen one would pile up.
-	if p.Listed && (b.runtimeStart.IsZero() || !startOf(b.runtime).Equal(b.runtimeStart)) {
-		b.runtime = peerOf(ctx, a.cfg.Runtime.Endpoint.Path())
-		b.runtimeStart = startOf(b.runtime)
+	if p.Listed && (h.runtimeStart.IsZero() || !startOf(h.runtime).Equal(h.runtimeStart)) {
+		h.runtime = peerOf(ctx, in.cfg.Runtime.Endpoint.Path())
+		h.runtimeStart = startOf(h.runtime)
 	}
-	return errors.Join(b.writer.Add(s.Samples(time.Now())), b.writeEvents(a.starts(b.runtime)))
+	return errors.Join(h.writer.Add(s.Samples(time.Now())), h.writeEvents(in.starts(h.runtime)))
 }
 
 // writeEvents writes these events and the queued ones.
-func (b *historyBook) writeEvents(events []explain.Event) (err error) {
-	for range len(b.events) {
-		events = append(events, <-b.events)
+func (h *historyKeeper) writeEvents(events []explain.Event) (err error) {
+	for range len(h.events) {
+		events = append(events, <-h.events)
 	}
 	for _, e := range events {
-		if failed := b.writer.Note(e); failed != nil {
+		if failed := h.writer.Note(e); failed != nil {
 			err = failed
 		}
 	}

@@ -25,9 +25,9 @@ const (
 	imageFiguresShare = 50
 )
 
-// imageBook keeps the exclusive bytes of each image ready. Computing them takes containerd some
+// imageSizes keeps the exclusive bytes of each image ready. Computing them takes containerd some
 // work, so it is done only while clients ask.
-type imageBook struct {
+type imageSizes struct {
 	list func(context.Context) (imagestore.Images, error)
 	log  *zap.Logger
 
@@ -35,8 +35,8 @@ type imageBook struct {
 	newest atomic.Pointer[imagestore.Images]
 }
 
-func newImageBook(list func(context.Context) (imagestore.Images, error), log *zap.Logger) *imageBook {
-	return &imageBook{list: list, log: log, asked: make(chan struct{}, 1)}
+func newImageSizes(list func(context.Context) (imagestore.Images, error), log *zap.Logger) *imageSizes {
+	return &imageSizes{list: list, log: log, asked: make(chan struct{}, 1)}
 }
 
 // listImages returns a function that lists the images of a picture of containerd's store.
@@ -53,41 +53,41 @@ func listImages(store *snapshot.Cache) func(context.Context) (imagestore.Images,
 
 // images are the images with the most exclusive bytes, largest first; nil before they are known. It
 // does not block, and triggers an update.
-func (b *imageBook) images() []imagestore.Image {
-	if b == nil {
+func (s *imageSizes) images() []imagestore.Image {
+	if s == nil {
 		return nil
 	}
 	select {
-	case b.asked <- struct{}{}:
+	case s.asked <- struct{}{}:
 	default:
 	}
-	if list := b.newest.Load(); list != nil && time.Since(list.At) < imageFiguresFor {
+	if list := s.newest.Load(); list != nil && time.Since(list.At) < imageFiguresFor {
 		return list.Images
 	}
 	return nil
 }
 
 // run updates the figures until ctx ends.
-func (b *imageBook) run(ctx context.Context) {
+func (s *imageSizes) run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-b.asked:
+		case <-s.asked:
 		}
 		began := time.Now()
-		list, err := b.list(ctx)
+		list, err := s.list(ctx)
 		if ctx.Err() != nil {
 			return
 		}
 		if err != nil {
-			b.log.Debug("computing the images' exclusive bytes failed", zap.Error(err))
+			s.log.Debug("computing the images' exclusive bytes failed", zap.Error(err))
 		} else {
 			list.At = began
 			slices.SortStableFunc(list.Images, func(a, b imagestore.Image) int {
 				return cmp.Or(cmp.Compare(b.Exclusive.TotalBytes(), a.Exclusive.TotalBytes()), cmp.Compare(a.ID, b.ID))
 			})
-			b.newest.Store(&list)
+			s.newest.Store(&list)
 		}
 		if !wait.For(ctx, max(imageFiguresEvery, imageFiguresShare*time.Since(began)), nil) {
 			return

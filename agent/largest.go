@@ -12,9 +12,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/evict"
-	"github.com/cleave-cri/cleave/agent/observe"
-	"github.com/cleave-cri/cleave/agent/observe/owners"
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/du"
 	"github.com/cleave-cri/cleave/fsstats"
@@ -40,9 +39,9 @@ const (
 	lastSearchLimit, lastSearchPerSecond = 150 * time.Millisecond, 1_000_000
 )
 
-// largestBook finds the largest folders and files of those who use most of a short filesystem, one
+// largestCache finds the largest folders and files of those who use most of a short filesystem, one
 // holder after the other.
-type largestBook struct {
+type largestCache struct {
 	searcher du.Searcher
 	// last searches in a pod that is about to be evicted, which waits for no other search.
 	last du.Searcher
@@ -55,7 +54,7 @@ type largestBook struct {
 
 // largestOf is what a search was for.
 type largestOf struct {
-	who    observe.HolderID
+	who    node.HolderID
 	inodes bool
 }
 
@@ -63,14 +62,14 @@ type largestFound struct {
 	at time.Time
 	// size is what the holder had then.
 	size uint64
-	list []observe.KnownUsage
+	list []node.KnownUsage
 }
 
 // of returns what was found in a holder; ok says that nothing newer has to be looked for.
-func (b *largestBook) of(h observe.Holder, inodes bool) (list []observe.KnownUsage, ok bool) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	f, there := b.found[largestOf{h.ID(), inodes}]
+func (c *largestCache) of(h node.Holder, inodes bool) (list []node.KnownUsage, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f, there := c.found[largestOf{h.ID(), inodes}]
 	size, change := sizeOf(h, inodes), 0.0
 	if there {
 		change = float64(max(size, f.size)-min(size, f.size)) / float64(max(f.size, 1))
@@ -85,7 +84,7 @@ func (b *largestBook) of(h observe.Holder, inodes bool) (list []observe.KnownUsa
 	return f.list, there && time.Since(f.at) < age && change < largestGap
 }
 
-func sizeOf(h observe.Holder, inodes bool) uint64 {
+func sizeOf(h node.Holder, inodes bool) uint64 {
 	if inodes {
 		return h.Inodes
 	}
@@ -94,27 +93,27 @@ func sizeOf(h observe.Holder, inodes bool) uint64 {
 
 // look begins a search in a holder unless one is under way. The channel is closed when it has
 // ended.
-func (b *largestBook) look(ctx context.Context, h observe.Holder, inodes bool, perSecond int, places []du.Place, open du.OpenFunc) <-chan struct{} {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.ended != nil || len(places) == 0 {
-		return b.ended
+func (c *largestCache) look(ctx context.Context, h node.Holder, inodes bool, perSecond int, places []du.Place, open du.OpenFunc) <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.ended != nil || len(places) == 0 {
+		return c.ended
 	}
 	ended := make(chan struct{})
-	b.ended = ended
+	c.ended = ended
 	go func() { // ends with its search, which has a limit
 		began := time.Now()
-		report, err := b.searcher.Search(ctx, du.Request{Most: largestListed, EntriesPerSecond: perSecond, Limit: largestLimit, ByInodes: inodes}, du.Report{}, places, open)
-		b.mu.Lock()
-		defer b.mu.Unlock()
+		report, err := c.searcher.Search(ctx, du.Request{Most: largestListed, EntriesPerSecond: perSecond, Limit: largestLimit, ByInodes: inodes}, du.Report{}, places, open)
+		c.mu.Lock()
+		defer c.mu.Unlock()
 		if err == nil {
-			if b.found == nil {
-				b.found = map[largestOf]largestFound{}
+			if c.found == nil {
+				c.found = map[largestOf]largestFound{}
 			}
-			maps.DeleteFunc(b.found, func(_ largestOf, f largestFound) bool { return began.Sub(f.at) > 2*largestMaxAge })
-			b.found[largestOf{h.ID(), inodes}] = largestFound{began, sizeOf(h, inodes), mostOf(report, h.UID != "")}
+			maps.DeleteFunc(c.found, func(_ largestOf, f largestFound) bool { return began.Sub(f.at) > 2*largestMaxAge })
+			c.found[largestOf{h.ID(), inodes}] = largestFound{began, sizeOf(h, inodes), mostOf(report, h.UID != "")}
 		}
-		b.ended = nil
+		c.ended = nil
 		close(ended)
 	}()
 	return ended
@@ -122,38 +121,38 @@ func (b *largestBook) look(ctx context.Context, h observe.Holder, inodes bool, p
 
 // mostOf chooses the folders and files that say most: none contains another, and a folder gives way
 // to what is in it if that is nearly all. Paths are as a pod sees them, or as the node does.
-func mostOf(r du.Report, asInPod bool) []observe.KnownUsage {
-	var all []observe.KnownUsage
+func mostOf(r du.Report, asInPod bool) []node.KnownUsage {
+	var all []node.KnownUsage
 	for _, p := range r.Places {
 		root := strings.TrimSuffix(p.Path, "/")
 		if asInPod {
 			root = ""
 		}
 		for _, h := range slices.Concat(p.Folders, p.Files) {
-			all = append(all, observe.KnownUsage{Path: root + h.Path, Bytes: positive(h.Bytes), Inodes: positive(h.Inodes)})
+			all = append(all, node.KnownUsage{Path: root + h.Path, Bytes: positive(h.Bytes), Inodes: positive(h.Inodes)})
 		}
 	}
 	for _, f := range r.Open {
-		all = append(all, observe.KnownUsage{Path: fmt.Sprintf("%s (deleted, open in %s, process %d)", f.Name, f.Container, f.PID), Bytes: positive(f.Bytes), Inodes: 1})
+		all = append(all, node.KnownUsage{Path: fmt.Sprintf("%s (deleted, open in %s, process %d)", f.Name, f.Container, f.PID), Bytes: positive(f.Bytes), Inodes: 1})
 	}
-	size := func(k observe.KnownUsage) uint64 {
+	size := func(k node.KnownUsage) uint64 {
 		if r.ByInodes {
 			return k.Inodes
 		}
 		return k.Bytes
 	}
-	slices.SortStableFunc(all, func(a, b observe.KnownUsage) int {
+	slices.SortStableFunc(all, func(a, b node.KnownUsage) int {
 		return cmp.Or(cmp.Compare(size(b), size(a)), cmp.Compare(a.Path, b.Path))
 	})
-	all = slices.CompactFunc(all, func(a, b observe.KnownUsage) bool { return a.Path == b.Path })
+	all = slices.CompactFunc(all, func(a, b node.KnownUsage) bool { return a.Path == b.Path })
 	return disjoint(all, size)
 }
 
 // disjoint chooses from a list that is sorted by size.
-func disjoint(all []observe.KnownUsage, size func(observe.KnownUsage) uint64) (out []observe.KnownUsage) {
+func disjoint(all []node.KnownUsage, size func(node.KnownUsage) uint64) (out []node.KnownUsage) {
 	for len(all) > 0 {
 		first := all[0]
-		var inside, others []observe.KnownUsage
+		var inside, others []node.KnownUsage
 		for _, k := range all[1:] {
 			if owners.Within(k.Path, first.Path) {
 				inside = append(inside, k)
@@ -168,61 +167,61 @@ func disjoint(all []observe.KnownUsage, size func(observe.KnownUsage) uint64) (o
 			sum += size(p)
 		}
 		if sum < size(first)/10*8 {
-			parts = []observe.KnownUsage{first}
+			parts = []node.KnownUsage{first}
 		}
 		out = append(out, parts...)
 	}
-	slices.SortStableFunc(out, func(a, b observe.KnownUsage) int { return cmp.Compare(size(b), size(a)) })
+	slices.SortStableFunc(out, func(a, b node.KnownUsage) int { return cmp.Compare(size(b), size(a)) })
 	return out[:min(len(out), largestShown)]
 }
 
 // entriesPerSecond is how many files may be examined with measuring's share of a core.
-func (a *agent) entriesPerSecond() int {
-	return max(a.cfg.Measure.MaxCorePercent, 1) * entriesPerPercent
+func (in *inspector) entriesPerSecond() int {
+	return max(in.cfg.Measure.MaxCorePercent, 1) * entriesPerPercent
 }
 
 // lookInto begins a search for the largest folders in a holder.
-func (a *agent) lookInto(ctx context.Context, h observe.Holder, inodes bool) <-chan struct{} {
-	if h.Name == observe.HolderNone {
-		return a.largest.look(ctx, h, inodes, a.entriesPerSecond(), a.unowned(h.Device), a.openOnHost(h.Device))
+func (in *inspector) lookInto(ctx context.Context, h node.Holder, inodes bool) <-chan struct{} {
+	if h.Name == node.HolderNone {
+		return in.largest.look(ctx, h, inodes, in.entriesPerSecond(), in.unowned(h.Device), in.openOnHost(h.Device))
 	}
-	return a.largest.look(ctx, h, inodes, a.entriesPerSecond(), largestPlaces(h, inodes), nil)
+	return in.largest.look(ctx, h, inodes, in.entriesPerSecond(), largestPlaces(h, inodes), nil)
 }
 
-// podUsage is an [evict.PodUsage]. The pod's files are about to be deleted, so it searches at once.
-func (a *agent) podUsage(ctx context.Context, uid string, device fsstats.Device, inodes bool) string {
-	holders := a.observer.Holders()
-	i := slices.IndexFunc(holders, func(h observe.Holder) bool { return h.UID == uid && h.Device == device.String() })
+// podUsage describes what a pod has on a filesystem; empty if that is unknown. The pod's files are about
+// to be deleted, so it searches at once.
+func (in *inspector) podUsage(ctx context.Context, holders []node.Holder, uid string, device fsstats.Device, inodes bool) string {
+	i := slices.IndexFunc(holders, func(h node.Holder) bool { return h.UID == uid && h.Device == device.String() })
 	if i < 0 {
 		return ""
 	}
 	h := holders[i]
 	search := du.Request{Most: largestListed, EntriesPerSecond: lastSearchPerSecond, Limit: lastSearchLimit, ByInodes: inodes}
 	places := largestPlaces(h, inodes)
-	report, err := a.largest.last.Search(ctx, search, du.Report{}, places, nil)
-	logs := slices.ContainsFunc(places, func(p du.Place) bool { return p.What == observe.ClassLogs })
+	report, err := in.largest.last.Search(ctx, search, du.Report{}, places, nil)
+	logs := slices.ContainsFunc(places, func(p du.Place) bool { return p.What == node.ClassLogs })
 	h.Largest = mostOf(report, !logs) // logs have a path only on the node
 	partial := err != nil || report.Partial
-	if earlier, _ := a.largest.of(h, inodes); partial && len(earlier) > 0 {
+	if earlier, _ := in.largest.of(h, inodes); partial && len(earlier) > 0 {
 		h.Largest = earlier
 	}
 	return view.PodUsage(h, inodes, partial)
 }
 
 // largestPlaces are the folders of a pod's largest part.
-func largestPlaces(h observe.Holder, inodes bool) []du.Place {
+func largestPlaces(h node.Holder, inodes bool) []du.Place {
 	if len(h.Parts) == 0 || h.UID == "" {
 		return nil
 	}
 	part := h.Parts[0]
 	if inodes {
-		part = slices.MaxFunc(h.Parts, func(a, b observe.HeldPart) int { return cmp.Compare(a.Inodes, b.Inodes) })
+		part = slices.MaxFunc(h.Parts, func(a, b node.HeldPart) int { return cmp.Compare(a.Inodes, b.Inodes) })
 	}
 	return placesOf(h, part)
 }
 
 // placesOf are the folders of a part, each without the holder's other folders in it.
-func placesOf(h observe.Holder, part observe.HeldPart) (places []du.Place) {
+func placesOf(h node.Holder, part node.HeldPart) (places []du.Place) {
 	for _, folder := range part.Folders {
 		place := du.Place{What: part.Class, Path: folder}
 		for _, p := range h.Parts {
@@ -238,8 +237,8 @@ func placesOf(h observe.Holder, part observe.HeldPart) (places []du.Place) {
 }
 
 // unowned is a filesystem without the folders that have an owner.
-func (a *agent) unowned(device string) []du.Place {
-	state := a.observer.State()
+func (in *inspector) unowned(device string) []du.Place {
+	state := in.node.State()
 	at := slices.IndexFunc(state.Layout.Places, func(p fsstats.Place) bool { return p.Filesystem.Device.String() == device })
 	if at < 0 {
 		return nil
@@ -251,11 +250,9 @@ func (a *agent) unowned(device string) []du.Place {
 			owned = append(owned, place.Path)
 		}
 	}
-	for _, owner := range a.observer.Usage().Owners {
-		for _, p := range owner.Parts {
-			if owner.Kind != string(owners.Unknown) && p.Path != "" && !p.Gone && p.Path != root {
-				owned = append(owned, p.Path)
-			}
+	for _, e := range state.Ledger {
+		if p := e.Part; e.Class != "" && p.Path != "" && !p.Gone && p.Path != root {
+			owned = append(owned, p.Path)
 		}
 	}
 	for _, l := range state.Layers {
@@ -263,7 +260,7 @@ func (a *agent) unowned(device string) []du.Place {
 			owned = append(owned, l.Folder)
 		}
 	}
-	return []du.Place{{What: observe.HolderNone, Path: root, Without: outermost(owned)}}
+	return []du.Place{{What: node.HolderNone, Path: root, Without: outermost(owned)}}
 }
 
 // outermost leaves out the folders that are in another one of the list.
@@ -279,15 +276,15 @@ func outermost(paths []string) (out []string) {
 
 // openOnHost finds the deleted files on a filesystem that processes outside of containers have
 // open.
-func (a *agent) openOnHost(device string) du.OpenFunc {
+func (in *inspector) openOnHost(device string) du.OpenFunc {
 	return func(ctx context.Context) (files []du.OpenFile, _ error) {
 		inPods := map[int]bool{}
-		for _, c := range a.observer.State().Workloads.Containers {
-			for _, pid := range a.observer.Processes(c.ID) {
+		for _, c := range in.node.State().Workloads.Containers {
+			for _, pid := range in.processes(c.ID) {
 				inPods[pid] = true
 			}
 		}
-		pids, err := evict.Processes()
+		pids, err := orphan.AllProcesses()
 		if err != nil {
 			return nil, err
 		}
@@ -297,7 +294,7 @@ func (a *agent) openOnHost(device string) du.OpenFunc {
 				holders = append(holders, orphan.Holder{ID: strconv.Itoa(pid), PIDs: []int{pid}})
 			}
 		}
-		report, err := orphan.Find(ctx, holders, orphan.Options{EntriesPerSecond: a.entriesPerSecond()})
+		report, err := orphan.Find(ctx, holders, orphan.Options{EntriesPerSecond: in.entriesPerSecond()})
 		for _, f := range report.Files {
 			if f.Device.String() != device {
 				continue

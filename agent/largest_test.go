@@ -5,7 +5,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/cleave-cri/cleave/agent/observe"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view/du"
 )
 
@@ -18,7 +18,7 @@ func TestLargestAreApart(t *testing.T) {
 		}, Files: []du.Held{{Path: "/swapfile", Bytes: 10}}}},
 		Open: []du.OpenFile{{Container: "rsyslogd", Name: "/var/log/syslog", PID: 7, Bytes: 40}},
 	}, false)
-	want := []observe.KnownUsage{{Path: "/var/log/journal", Bytes: 60}, {Path: "/home", Bytes: 50}, {Path: "/var/log/syslog (deleted, open in rsyslogd, process 7)", Bytes: 40, Inodes: 1}}
+	want := []node.KnownUsage{{Path: "/var/log/journal", Bytes: 60}, {Path: "/home", Bytes: 50}, {Path: "/var/log/syslog (deleted, open in rsyslogd, process 7)", Bytes: 40, Inodes: 1}}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}

@@ -22,12 +22,9 @@ func (a *agent) openLimits(c *proxy.Config) {
 		Source:     a.limitSource,
 		Log:        a.log.Named("limits"),
 	})
+	a.loops = append(a.loops, a.limits.Run)
 	const method = runtimeapi.RuntimeService_CreateContainer_FullMethodName
-	created := proxy.AnswerFunc(a.limits.Created)
-	if before := c.Interceptors[method]; before != nil {
-		created = proxy.Chain(before, created)
-	}
-	c.Interceptors[method] = created
+	c.Interceptors[method] = proxy.Chain(c.Interceptors[method], a.limits.Created)
 }
 
 // limitSource returns the present limits of containers.
@@ -36,5 +33,5 @@ func (a *agent) limitSource() limits.Source {
 	if !a.cfg.Limits.FromPods {
 		return limits.Same(most)
 	}
-	return limits.OfPods{Pods: a.evictor.KubePods(), Most: most}
+	return limits.OfPods{Pods: a.inspector.node.Pods(), Most: most}
 }

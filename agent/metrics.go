@@ -11,10 +11,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"github.com/cleave-cri/cleave/agent/evict"
-	"github.com/cleave-cri/cleave/agent/observe"
-	"github.com/cleave-cri/cleave/agent/observe/ephemeral"
+	"github.com/cleave-cri/cleave/agent/node"
 	imagestore "github.com/cleave-cri/cleave/agent/store"
+	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
@@ -28,10 +27,10 @@ func (a *agent) values() web.Values {
 	now, p := time.Now(), a.observer.State()
 	v := web.Values{Version: a.opt.Version, Filesystems: filesystemValues(p, now), Survey: surveyValues(p, now)}
 	v.Containers, v.Pods = ownerValues(p)
-	v.Images = imageValues(a.images.images())
+	v.Images = imageValues(a.inspector.images.images())
 	v.Proxy = proxyValues(a.proxy.Counters())
-	if a.evictor != nil {
-		v.Reclaim = reclaimValues(a.evictor.Status(), now)
+	if a.reclaim != nil {
+		v.Reclaim = reclaimValues(a.reclaim.status(), now)
 	}
 	heap := memoryStatus().HeapBytes
 	v.HeapBytes = &heap
@@ -42,7 +41,7 @@ func (a *agent) values() web.Values {
 }
 
 // filesystemValues are the filesystems of a node state, each once for each of its roles.
-func filesystemValues(p *observe.NodeState, now time.Time) (out []web.Filesystem) {
+func filesystemValues(p *node.State, now time.Time) (out []web.Filesystem) {
 	for _, place := range p.Layout.Places {
 		f, account := place.Filesystem, p.Accounts[place.Filesystem.Device]
 		x := web.Filesystem{
@@ -62,7 +61,7 @@ func filesystemValues(p *observe.NodeState, now time.Time) (out []web.Filesystem
 			open := uint64(0)
 			for _, c := range account.Classes {
 				x.Classes = append(x.Classes, web.Class{Class: c.Class, Bytes: c.Bytes, Inodes: c.Inodes})
-				if c.Class == observe.ClassOpen {
+				if c.Class == node.ClassOpen {
 					open = c.Bytes
 				}
 			}
@@ -73,85 +72,39 @@ func filesystemValues(p *observe.NodeState, now time.Time) (out []web.Filesystem
 	return out
 }
 
-// plusUse adds a usage to a sum; either may be unknown.
-func plusUse(sum *uint64, u *usage.Usage) *uint64 {
+// bytesOf is nil for an unknown usage.
+func bytesOf(u *usage.Usage) *uint64 {
 	if u == nil {
-		return sum
+		return nil
 	}
-	total := u.Bytes
-	if sum != nil {
-		total = usage.Plus(total, *sum)
-	}
-	return &total
-}
-
-func orZero(n *uint64) uint64 {
-	if n == nil {
-		return 0
-	}
-	return *n
+	return &u.Bytes
 }
 
 // ownerValues are the running containers and the pods, largest first.
-func ownerValues(p *observe.NodeState) (containers []web.Container, pods []web.Pod) {
-	used := map[string]ephemeral.Usage{}
-	for _, u := range p.Pods {
-		used[u.UID] = u
+func ownerValues(p *node.State) (containers []web.Container, pods []web.Pod) {
+	type sized struct {
+		web.Container
+		total uint64
 	}
-	for _, pod := range p.Held {
-		x := web.Pod{Namespace: pod.Namespace, Pod: pod.Name, UID: pod.UID, HeldBytes: used[pod.UID].HeldBytes()}
-		if k := used[pod.UID].Kubelet; k != nil {
-			x.KubeletBytes = &k.Bytes
+	var list []sized
+	for i, pod := range p.Held {
+		pods = append(pods, web.Pod{
+			Namespace: pod.Namespace, Pod: pod.Name, UID: pod.UID, HeldBytes: p.Pods[i].HeldBytes(),
+			KubeletBytes: bytesOf(p.Pods[i].Kubelet), EmptyDirBytes: bytesOf(pod.EmptyDirs()), LogsBytes: bytesOf(pod.Logs()),
+		})
+		for _, c := range pod.Running() {
+			list = append(list, sized{web.Container{
+				Namespace: pod.Namespace, Pod: pod.Name, UID: pod.UID, Container: c.Name,
+				RootFSBytes: bytesOf(c.Layers), LogsBytes: bytesOf(c.Logs), OpenDeletedBytes: bytesOf(c.OpenDeleted),
+			}, c.Bytes()})
 		}
-		for _, v := range pod.Volumes {
-			if v.EmptyDir {
-				x.EmptyDirBytes = plusUse(x.EmptyDirBytes, v.Use)
-			}
-		}
-		x.LogsBytes = plusUse(x.LogsBytes, pod.LogFiles)
-		list := containerValues(pod)
-		for _, c := range list {
-			if c.LogsBytes != nil {
-				x.LogsBytes = plusUse(x.LogsBytes, &usage.Usage{Bytes: *c.LogsBytes})
-			}
-		}
-		containers = append(containers, list...)
-		pods = append(pods, x)
 	}
-	total := func(c web.Container) uint64 {
-		return usage.Plus(usage.Plus(orZero(c.RootFSBytes), orZero(c.LogsBytes)), orZero(c.OpenDeletedBytes))
+	slices.SortStableFunc(list, func(a, b sized) int { return cmp.Compare(b.total, a.total) })
+	for _, c := range list {
+		containers = append(containers, c.Container)
 	}
-	slices.SortStableFunc(containers, func(a, b web.Container) int { return cmp.Compare(total(b), total(a)) })
 	slices.SortStableFunc(pods, func(a, b web.Pod) int { return cmp.Compare(b.HeldBytes, a.HeldBytes) })
 	return containers, pods
-}
-
-// containerValues are the running containers of a pod; their earlier instances are included in
-// them.
-func containerValues(pod ephemeral.PodParts) (out []web.Container) {
-	running := map[string]bool{}
-	for _, c := range pod.Containers {
-		running[c.Name] = running[c.Name] || c.Running
-	}
-	for _, c := range pod.Containers {
-		if !running[c.Name] {
-			continue
-		}
-		i := slices.IndexFunc(out, func(x web.Container) bool { return x.Container == c.Name })
-		if i < 0 {
-			i = len(out)
-			out = append(out, web.Container{Namespace: pod.Namespace, Pod: pod.Name, UID: pod.UID, Container: c.Name})
-		}
-		x := &out[i]
-		x.RootFSBytes = plusUse(x.RootFSBytes, c.Layer)
-		if c.LogFiles != nil { // all instances of a name share one folder
-			x.LogsBytes = &c.LogFiles.Bytes
-		}
-		for _, open := range c.OpenDeleted {
-			x.OpenDeletedBytes = plusUse(x.OpenDeletedBytes, &open)
-		}
-	}
-	return out
 }
 
 // imageValues labels images with their usual names; if two images in two namespaces share a name,
@@ -182,7 +135,7 @@ func proxyValues(c proxy.Counters) *web.Proxy {
 	return v
 }
 
-func reclaimValues(s *evict.Status, now time.Time) *web.Reclaim {
+func reclaimValues(s *view.ReclaimStatus, now time.Time) *web.Reclaim {
 	v := &web.Reclaim{
 		Decisions: map[string]int64{}, Evictions: map[string]int64{}, EvictionsFailed: s.Counts.EvictionsFailed, Forecast: map[string]float64{}, Blind: s.Problem != "", Paused: s.Paused != "",
 	}
@@ -221,7 +174,7 @@ func reclaimValues(s *evict.Status, now time.Time) *web.Reclaim {
 	return v
 }
 
-func surveyValues(p *observe.NodeState, now time.Time) *web.Survey {
+func surveyValues(p *node.State, now time.Time) *web.Survey {
 	e := p.Entries
 	v := &web.Survey{Entries: map[string]int64{"first": e.First, "update": e.Update, "hot": e.Hot, "suspect": e.Suspect, "refresh": e.Refresh}}
 	if !p.MeasuredAt.IsZero() {

@@ -18,10 +18,10 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/agent/evict"
-	"github.com/cleave-cri/cleave/agent/evict/loop"
-	"github.com/cleave-cri/cleave/agent/observe"
-	"github.com/cleave-cri/cleave/agent/observe/ephemeral"
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	imagestore "github.com/cleave-cri/cleave/agent/store"
+	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/proxy"
@@ -36,15 +36,15 @@ func use(bytes uint64) *usage.Usage {
 
 // crowded is a node with this many running containers, five in each pod, a volume in each pod, and
 // a dead container beside each tenth.
-func crowded(containers int) *observe.NodeState {
+func crowded(containers int) *node.State {
 	now, place := time.Now(), fsstats.Filesystem{Device: fsstats.Device{Major: 8, Minor: 1}, AvailableBytes: 1 << 30, CapacityBytes: 10 << 30, MeasuredAt: time.Now()}
-	p := &observe.NodeState{ReadAt: now, MeasuredAt: now, Cost: 20 * time.Millisecond}
+	p := &node.State{Progress: node.Progress{ReadAt: now, MeasuredAt: now, Cost: 20 * time.Millisecond}}
 	for _, role := range fsstats.Roles() {
 		p.Layout.Places = append(p.Layout.Places, fsstats.Place{Role: role, Path: string(role), Filesystem: place})
 	}
 	oldest := time.Now().Add(-3 * time.Second)
-	p.Accounts = map[fsstats.Device]observe.Account{p.Layout.Places[0].Filesystem.Device: {
-		Classes: []observe.ClassUsage{{Class: observe.ClassContainers, Bytes: 1000, Inodes: 10}, {Class: observe.ClassOpen, Bytes: 5}, {Class: observe.ClassLogs, Bytes: 100, Inodes: 3}},
+	p.Accounts = map[fsstats.Device]node.Account{p.Layout.Places[0].Filesystem.Device: {
+		Classes: []node.ClassUsage{{Class: node.ClassContainers, Bytes: 1000, Inodes: 10}, {Class: node.ClassOpen, Bytes: 5}, {Class: node.ClassLogs, Bytes: 100, Inodes: 3}},
 		Oldest:  &oldest, UnattributedBytes: 12,
 	}}
 	for i := range containers {
@@ -83,7 +83,7 @@ func node500() func() web.Values {
 	return func() web.Values {
 		v := web.Values{Version: "v1", Filesystems: filesystemValues(p, now), Images: imageValues(images), Proxy: proxyValues(calls), Survey: surveyValues(p, now)}
 		v.Containers, v.Pods = ownerValues(p)
-		v.Reclaim = reclaimValues(&evict.Status{}, now)
+		v.Reclaim = reclaimValues(&view.ReclaimStatus{}, now)
 		return v
 	}
 }
@@ -148,16 +148,16 @@ func TestValuesOfReclaim(t *testing.T) {
 	now := time.Now()
 	looked := now.Add(-10 * time.Second)
 	threshold := func(s engine.Signal) engine.Threshold { return engine.Threshold{Signal: s} }
-	s := &evict.Status{Status: loop.Status{
+	s := &view.ReclaimStatus{
 		LookedAt: &looked,
 		Coming: []engine.Coming{
 			{Threshold: threshold(engine.NodeFSAvailable), In: time.Minute}, {Threshold: threshold(engine.NodeFSAvailable), In: time.Hour}, {Threshold: threshold(engine.ImageFSAvailable), In: time.Second},
 		},
-		Counts: loop.Counts{
+		Counts: evict.Counts{
 			Outcomes: map[engine.Outcome]int64{engine.Calm: 3}, Causes: map[engine.Cause]int64{"nodefs.available": 2}, EvictionsFailed: 1,
-			Rules: []loop.RuleCount{{Kind: engine.UnusedImages, Rule: "GAP-25", Deleted: 4, Failed: 1, ExpectedBytes: 100, GainedBytes: 99}},
+			Rules: []evict.RuleCount{{Kind: engine.UnusedImages, Rule: "GAP-25", Deleted: 4, Failed: 1, ExpectedBytes: 100, GainedBytes: 99}},
 		},
-	}}
+	}
 	want := &web.Reclaim{
 		Decisions: map[string]int64{string(engine.Calm): 3}, EvictionsFailed: 1,
 		// All series exist from the start, so that the first eviction of a kind is an increase.
@@ -217,7 +217,7 @@ func TestImagesAreLookedAtOnRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var looks atomic.Int64
 		var fail atomic.Bool
-		b := newImageBook(func(context.Context) (imagestore.Images, error) {
+		b := newImageSizes(func(context.Context) (imagestore.Images, error) {
 			looks.Add(1)
 			if fail.Load() {
 				return imagestore.Images{}, errors.New("containerd is away")

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/observe"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/proxy"
@@ -49,20 +49,18 @@ func (a *agent) openNeedPull(c *proxy.Config) {
 	if !a.cfg.Snapshotter.Enabled() {
 		return
 	}
-	a.needPull = &needPull{conn: a.upstream, find: findNeedPull(a.upstream, a.cfg), log: a.log.Named("images")}
+	n := &needPull{conn: a.upstream, find: findNeedPull(a.upstream, a.cfg), log: a.log.Named("images")}
+	a.loops = append(a.loops, n.run)
 	for method, fn := range map[string]proxy.AnswerFunc{
-		runtimeapi.ImageService_ImageStatus_FullMethodName: a.needPull.status,
-		runtimeapi.ImageService_PullImage_FullMethodName:   a.needPull.pulled,
+		runtimeapi.ImageService_ImageStatus_FullMethodName: n.status,
+		runtimeapi.ImageService_PullImage_FullMethodName:   n.pulled,
 	} {
-		if before := c.Interceptors[method]; before != nil {
-			fn = proxy.Chain(before, fn)
-		}
-		c.Interceptors[method] = fn
+		c.Interceptors[method] = proxy.Chain(c.Interceptors[method], fn)
 	}
 }
 
 func findNeedPull(conn *grpc.ClientConn, cfg config.Config) func(context.Context) (map[string][]string, error) {
-	ask := observe.Mountpoints(conn)
+	ask := node.Mountpoints(conn)
 	return func(ctx context.Context) (map[string][]string, error) {
 		// The first path is that of the snapshotter that pods get (CTD-3, CTD-4).
 		images, _, err := ask(ctx)

@@ -21,9 +21,9 @@ import (
 // evictedEvery is how often the API server is asked for evicted pods at most.
 const evictedEvery = 10 * time.Second
 
-// evictedBook has the pods that the kubelet has evicted because a disk was short, as far as the API
+// evictedPods has the pods that the kubelet has evicted because a disk was short, as far as the API
 // server still has them.
-type evictedBook struct {
+type evictedPods struct {
 	mu    sync.Mutex
 	asked time.Time // guarded by mu
 	list  []kube.Evicted
@@ -32,16 +32,16 @@ type evictedBook struct {
 }
 
 // fresh returns the evictions that it has not returned before.
-func (b *evictedBook) fresh() (out []explain.Event) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (p *evictedPods) fresh() (out []explain.Event) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	noted := map[string]bool{}
-	for _, e := range b.list {
-		if noted[e.UID] = true; !b.noted[e.UID] {
+	for _, e := range p.list {
+		if noted[e.UID] = true; !p.noted[e.UID] {
 			out = append(out, evictedEvent(e))
 		}
 	}
-	b.noted = noted
+	p.noted = noted
 	return out
 }
 
@@ -50,56 +50,56 @@ func evictedEvent(e kube.Evicted) explain.Event {
 }
 
 // ask asks the API server with the kubelet's identity.
-func (b *evictedBook) ask(ctx context.Context, kubeconfig string, s *kubelet.Settings) ([]kube.Evicted, error) {
+func (p *evictedPods) ask(ctx context.Context, kubeconfig string, s *kubelet.Settings) ([]kube.Evicted, error) {
 	client, err := kubeletapi.Connect(kubeconfig, s)
 	if err != nil {
 		return nil, err
 	}
 	list, err := client.Evicted(ctx)
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.asked = time.Now()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.asked = time.Now()
 	if err != nil {
 		return nil, fmt.Errorf("ask the API server which pods the kubelet has evicted: %w", err)
 	}
-	b.list = list
+	p.list = list
 	return list, nil
 }
 
 // due says whether to ask: a watched pod was evicted, and the time and message of that are missing.
-func (b *evictedBook) due(pods kube.View) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return time.Since(b.asked) >= evictedEvery && slices.ContainsFunc(pods.All(), func(k kube.Known) bool {
-		return k.Pod.Evicted && !slices.ContainsFunc(b.list, func(e kube.Evicted) bool { return e.UID == k.Pod.APIUID })
+func (p *evictedPods) due(pods kube.View) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return time.Since(p.asked) >= evictedEvery && slices.ContainsFunc(pods.All(), func(k kube.Known) bool {
+		return k.Pod.Evicted && !slices.ContainsFunc(p.list, func(e kube.Evicted) bool { return e.UID == k.Pod.APIUID })
 	})
 }
 
 // past answers what happened on the node apart from cleave's decisions: evictions by the kubelet,
 // and the last starts of cleave, the kubelet and containerd.
-func (a *agent) past(ctx context.Context) view.Past {
+func (in *inspector) past(ctx context.Context) view.Past {
 	var p view.Past
-	s := a.kubeletSettings()
-	evicted, err := a.evicted.ask(ctx, a.cfg.Reclaim.Kubeconfig, s)
+	s := in.node.Settings()
+	evicted, err := in.evicted.ask(ctx, in.cfg.Reclaim.Kubeconfig, s)
 	if err != nil {
 		p.Problem = "evictions by the kubelet are not known: " + err.Error()
 	}
 	for _, e := range evicted {
 		p.Events = append(p.Events, evictedEvent(e))
 	}
-	p.Events = append(p.Events, a.starts(peerOf(ctx, a.cfg.Runtime.Endpoint.Path()))...)
+	p.Events = append(p.Events, in.starts(peerOf(ctx, in.cfg.Runtime.Endpoint.Path()))...)
 	return p
 }
 
 // starts are the starts of cleave, the kubelet and the runtime, whose process is given.
-func (a *agent) starts(runtime int) (out []explain.Event) {
+func (in *inspector) starts(runtime int) (out []explain.Event) {
 	started := func(at time.Time, what string, pid int) {
 		if !at.IsZero() {
 			out = append(out, explain.Event{At: at, What: "started", Text: fmt.Sprintf("%s (process %d)", what, pid)})
 		}
 	}
-	started(a.startedAt, "cleave", os.Getpid())
-	if s := a.kubeletSettings(); s != nil {
+	started(in.startedAt, "cleave", os.Getpid())
+	if s := in.node.Settings(); s != nil {
 		started(startOf(s.PID), "the kubelet", s.PID)
 	}
 	started(startOf(runtime), "the container runtime", runtime)
@@ -123,12 +123,4 @@ func startOf(pid int) time.Time {
 		return time.Time{}
 	}
 	return time.Unix(booted, 0).Add(time.Duration(min(ticks, 1<<50)) * 10 * time.Millisecond) //nolint:gosec // bounded
-}
-
-// kubeletSettings are those of the node's kubelet, nil while none is known.
-func (a *agent) kubeletSettings() *kubelet.Settings {
-	if a.evictor != nil {
-		return a.evictor.Kubelet()
-	}
-	return a.kubelet.Load()
 }

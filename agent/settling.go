@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/cleave-cri/cleave/agent/settle"
@@ -13,16 +14,12 @@ import (
 // openSettler delays the answers of calls that remove containers until their space has come free.
 func (a *agent) openSettler(c *proxy.Config) {
 	store := snapshot.NewStore(a.upstream, a.cfg.Runtime.Namespace)
-	a.settler = settle.New(store.Collect, func() bool {
+	settler := settle.New(store.Collect, func() bool {
 		p := a.observer.State()
-		return evictionNear(view.Filesystems(p), kubeletStatus(a.kubeletSettings(), p.Layout).Thresholds)
+		return evictionNear(view.Filesystems(p), p.Kubelet.Thresholds)
 	}, a.log.Named("settle"))
-	if c.Holds == nil {
-		c.Holds = map[string]proxy.HoldFunc{}
-	}
-	for method, hold := range a.settler.Holds() {
-		c.Holds[method] = hold
-	}
+	maps.Copy(c.Holds, settler.Holds())
+	a.loops = append(a.loops, settler.Run)
 }
 
 // An eviction may be near when less than nearShare of a filesystem's space or inodes is available
@@ -33,7 +30,7 @@ const (
 )
 
 // evictionNear says whether a filesystem that containers write to is near a threshold, or below it.
-func evictionNear(filesystems []view.FilesystemStatus, thresholds []string) bool {
+func evictionNear(filesystems []view.FilesystemStatus, thresholds view.Thresholds) bool {
 	return slices.ContainsFunc(filesystems, func(f view.FilesystemStatus) bool {
 		written := slices.Contains(f.Roles, fsstats.ContainerFS) || slices.Contains(f.Roles, fsstats.NodeFS)
 		return written && (view.Headroom(f, thresholds) < nearShare || view.Headroom(f, nil) < lowShare)

@@ -3,7 +3,11 @@ package agent
 import (
 	"testing"
 
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
+	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
 )
 
@@ -16,17 +20,17 @@ func TestGAP32_WhenARemovalWaitsForItsSpace(t *testing.T) {
 		name          string
 		role          fsstats.Role
 		bytes, inodes uint64
-		thresholds    []string
+		thresholds    view.Thresholds
 		want          bool
 	}{
-		{"plenty of both", fsstats.NodeFS, 500, 500, view.DefaultThresholds(), false},
-		{"little space", fsstats.NodeFS, 250, 500, view.DefaultThresholds(), true},
-		{"few inodes", fsstats.NodeFS, 500, 100, view.DefaultThresholds(), true},
-		{"a high threshold of space", fsstats.NodeFS, 900, 900, []string{"nodefs.available < 85%"}, true},
-		{"a high threshold of inodes", fsstats.NodeFS, 900, 860, []string{"nodefs.inodesFree < 865"}, true},
+		{"plenty of both", fsstats.NodeFS, 500, 500, node.DefaultThresholds(), false},
+		{"little space", fsstats.NodeFS, 250, 500, node.DefaultThresholds(), true},
+		{"few inodes", fsstats.NodeFS, 500, 100, node.DefaultThresholds(), true},
+		{"a high threshold of space", fsstats.NodeFS, 900, 900, view.Thresholds{{Signal: engine.NodeFSAvailable, Value: engine.Value{Share: 0.85}}}, true},
+		{"a high threshold of inodes", fsstats.NodeFS, 900, 860, view.Thresholds{{Signal: engine.NodeFSInodesFree, Value: engine.Value{Quantity: new(resource.MustParse("865"))}}}, true},
 		{"a full disk without a threshold", fsstats.ContainerFS, 10, 500, nil, true},
 		{"little space, and no known threshold", fsstats.NodeFS, 250, 500, nil, true},
-		{"a full disk of images only", fsstats.ImageFS, 10, 10, view.DefaultThresholds(), false},
+		{"a full disk of images only", fsstats.ImageFS, 10, 10, node.DefaultThresholds(), false},
 	} {
 		f := view.FilesystemStatus{Roles: []fsstats.Role{tc.role}}
 		f.CapacityBytes, f.AvailableBytes, f.InodesTotal, f.InodesFree = size, tc.bytes, new(uint64(size)), &tc.inodes

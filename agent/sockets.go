@@ -6,13 +6,33 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"sync/atomic"
 
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/agent/handover"
 	"github.com/cleave-cri/cleave/agent/upstream"
+	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
+	"github.com/cleave-cri/cleave/proxy/unixsock/inplace"
+	"github.com/cleave-cri/cleave/systemd/activation"
 )
+
+// listeners are the sockets of a serving process.
+type listeners struct {
+	// runtime is the runtime's socket, whose owner and mode cleave's gets.
+	runtime config.Endpoint
+	log     *zap.Logger
+	// offered are the service manager's sockets that were not taken yet.
+	offered         activation.Sockets
+	listen, control *socket
+	// left are the predecessor's that this process does not serve.
+	left []*socket
+	// place is nil if no socket is renamed.
+	place *inplace.Redirector
+	// listening says that cleave's socket exists and still belongs to this process.
+	listening atomic.Bool
+}
 
 // socket is a socket that this process listens on.
 type socket struct {
@@ -40,8 +60,8 @@ func (s *socket) note() string {
 
 // takeOrListen returns the predecessor's socket if that is the one at path, or the service
 // manager's, and otherwise creates one there: the configured path has changed, or the predecessor's
-// file was deleted. Inherited sockets that are not used go to a.left.
-func (a *agent) takeOrListen(inherited *handover.Inheritance, name, path string, access unixsock.Access) (*socket, error) {
+// file was deleted. Inherited sockets that are not used go to ls.left.
+func (ls *listeners) takeOrListen(inherited *handover.Inheritance, name, path string, access unixsock.Access) (*socket, error) {
 	old, err := takeSocket(inherited, name)
 	if err != nil {
 		return nil, err
@@ -51,9 +71,9 @@ func (a *agent) takeOrListen(inherited *handover.Inheritance, name, path string,
 			old.path = path // the spelling may have changed
 			return old, nil
 		}
-		a.left = append(a.left, old)
+		ls.left = append(ls.left, old)
 	}
-	if l := a.offered.Take(path); l != nil {
+	if l := ls.offered.Take(path); l != nil {
 		id, err := unixsock.IDOf(path)
 		if err != nil {
 			return nil, errors.Join(err, l.Close())
@@ -101,9 +121,9 @@ func newSocket(path string, access unixsock.Access) (*socket, error) {
 }
 
 // sockets are the sockets that this process serves.
-func (a *agent) sockets() []*socket {
+func (ls *listeners) sockets() []*socket {
 	var all []*socket
-	for _, s := range []*socket{a.listen, a.control} {
+	for _, s := range []*socket{ls.listen, ls.control} {
 		if s != nil {
 			all = append(all, s)
 		}
@@ -124,15 +144,15 @@ func removeFiles(sockets []*socket) error {
 }
 
 // giveUp deletes what this process created, because it won't serve.
-func (a *agent) giveUp() error {
+func (ls *listeners) giveUp() error {
 	var errs []error
-	for _, s := range a.sockets() {
+	for _, s := range ls.sockets() {
 		if s.made {
 			errs = append(errs, removeFiles([]*socket{s}))
 		}
 		errs = append(errs, s.Close())
 	}
-	for _, s := range a.left {
+	for _, s := range ls.left {
 		errs = append(errs, s.Close())
 	}
 	return errors.Join(errs...)
@@ -140,54 +160,54 @@ func (a *agent) giveUp() error {
 
 // refuseOffered closes sockets of the service manager that are not in the configuration. The
 // manager keeps listening there, and clients that connect get no answer.
-func (a *agent) refuseOffered() {
-	for path := range a.offered {
-		a.log.Warn("the service manager listens on a socket that the configuration does not name, and who connects there gets no answer: "+
+func (ls *listeners) refuseOffered() {
+	for path := range ls.offered {
+		ls.log.Warn("the service manager listens on a socket that the configuration does not name, and who connects there gets no answer: "+
 			"make ListenStream of cleave.socket and listen.endpoint the same, then restart cleave.socket", zap.String("socket", path))
 	}
-	if err := a.offered.Close(); err != nil {
-		a.log.Warn("closing a socket of systemd failed", zap.Error(err))
+	if err := ls.offered.Close(); err != nil {
+		ls.log.Warn("closing a socket of systemd failed", zap.Error(err))
 	}
-	a.offered = nil
+	ls.offered = nil
 }
 
 // removeLeft deletes the files of the predecessor's sockets that this process does not serve, now
 // that it serves its own.
-func (a *agent) removeLeft() {
-	err := removeFiles(a.left)
-	for _, s := range a.left {
+func (ls *listeners) removeLeft() {
+	err := removeFiles(ls.left)
+	for _, s := range ls.left {
 		err = errors.Join(err, s.Close())
 	}
 	if err != nil {
-		a.log.Warn("removing a socket of the old process failed", zap.Error(err))
+		ls.log.Warn("removing a socket of the old process failed", zap.Error(err))
 	}
-	a.left = nil
+	ls.left = nil
 }
 
 // dialRuntime connects to the runtime, for the proxy and for the agent's own calls. It refuses a
 // runtime.endpoint that leads to cleave itself, through a symlink or a mount: each call would loop
 // for ever.
-func (a *agent) dialRuntime(ctx context.Context) (net.Conn, error) {
-	if err := a.notOurs(); err != nil {
+func (ls *listeners) dialRuntime(ctx context.Context) (net.Conn, error) {
+	if err := ls.notOurs(); err != nil {
 		return nil, err
 	}
-	conn, err := upstream.Plain(a.cfg.Runtime.Endpoint.Path())(ctx)
+	conn, err := upstream.Plain(ls.runtime.Path())(ctx)
 	if err == nil {
-		a.followAccess()
+		ls.followAccess()
 	}
 	return conn, err
 }
 
 // notOurs returns an error if runtime.endpoint leads to a socket of cleave.
-func (a *agent) notOurs() error {
-	id, err := unixsock.Reached(a.cfg.Runtime.Endpoint.Path())
+func (ls *listeners) notOurs() error {
+	id, err := unixsock.Reached(ls.runtime.Path())
 	if err != nil {
 		return nil // nothing is there; the dial returns the reason
 	}
-	for _, s := range a.sockets() {
+	for _, s := range ls.sockets() {
 		if s.id == id {
 			return fmt.Errorf("runtime.endpoint %s leads to cleave's own socket %s: set it to containerd's",
-				a.cfg.Runtime.Endpoint, s.path)
+				ls.runtime, s.path)
 		}
 	}
 	return nil
@@ -195,15 +215,15 @@ func (a *agent) notOurs() error {
 
 // followAccess gives cleave's socket the owner and mode of the runtime's, which may have been
 // created later. It is called at each connect to the runtime.
-func (a *agent) followAccess() {
-	if !a.listening.Load() || a.place != nil { // a.place does the same, by what the runtime does to its socket's name
+func (ls *listeners) followAccess() {
+	if !ls.listening.Load() || ls.place != nil { // ls.place does the same, by what the runtime does to its socket's name
 		return
 	}
-	access, err := unixsock.AccessOf(a.cfg.Runtime.Endpoint.Path())
+	access, err := unixsock.AccessOf(ls.runtime.Path())
 	if err == nil {
-		err = access.Apply(a.listen.path, a.listen.id)
+		err = access.Apply(ls.listen.path, ls.listen.id)
 	}
 	if err != nil {
-		a.log.Warn("the socket's owner and mode don't follow the runtime's", zap.Error(err))
+		ls.log.Warn("the socket's owner and mode don't follow the runtime's", zap.Error(err))
 	}
 }

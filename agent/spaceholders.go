@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/cleave-cri/cleave/agent/observe"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/du"
 )
@@ -14,28 +14,28 @@ import (
 const listedMost = 100
 
 // holders lists all holders, with the largest images.
-func (a *agent) holders(ctx context.Context) (any, error) {
-	a.wantPods(ctx, 0) // the page also shows the eviction order
-	all := a.observer.Holders()
+func (in *inspector) holders(ctx context.Context) (any, error) {
+	in.node.WantPods(ctx, 0) // the page also shows the eviction order
+	all := in.node.State().Holders()
 	for i, h := range all {
-		if h.Name == observe.HolderImages && h.UID == "" {
-			all[i].Largest = largestImages(a.images.images(), h.Device, listedMost)
+		if h.Name == node.HolderImages && h.UID == "" {
+			all[i].Largest = largestImages(in.images.images(), h.Device, listedMost)
 		}
 	}
 	return all, nil
 }
 
 // folders searches a part of a holder, with the limits of `cleave du`.
-func (a *agent) folders(ctx context.Context, r view.FoldersRequest) (any, error) {
+func (in *inspector) folders(ctx context.Context, r view.FoldersRequest) (any, error) {
 	var places []du.Place
 	var open du.OpenFunc
-	for _, h := range a.observer.Holders() {
+	for _, h := range in.node.State().Holders() {
 		if h.Device != r.Device || view.HolderName(h) != r.Holder {
 			continue
 		}
-		if h.Name == observe.HolderNone {
-			places, open = a.unowned(h.Device), a.openOnHost(h.Device)
-		} else if i := slices.IndexFunc(h.Parts, func(p observe.HeldPart) bool { return view.PartName(p) == r.Part }); i >= 0 {
+		if h.Name == node.HolderNone {
+			places, open = in.unowned(h.Device), in.openOnHost(h.Device)
+		} else if i := slices.IndexFunc(h.Parts, func(p node.HeldPart) bool { return view.PartName(p) == r.Part }); i >= 0 {
 			places = append(places, placesOf(h, h.Parts[i])...)
 		}
 	}
@@ -43,5 +43,5 @@ func (a *agent) folders(ctx context.Context, r view.FoldersRequest) (any, error)
 		return nil, fmt.Errorf("search %q of %q on device %q: cleave knows no folder of it; `cleave top` lists who uses the disk now", r.Part, r.Holder, r.Device)
 	}
 	search := du.Request{Most: listedMost, EntriesPerSecond: du.DefaultEntriesPerSecond, Limit: du.DefaultLimit, ByInodes: r.ByInodes}
-	return a.searcher.Search(ctx, search, du.Report{}, places, open)
+	return in.searcher.Search(ctx, search, du.Report{}, places, open)
 }

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/logspeed"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/snapshotter"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/wait"
@@ -19,31 +19,21 @@ import (
 // firstSurvey is how long after the start a status waits for the first survey of the node.
 const firstSurvey = time.Second
 
-// status answers the control socket.
-func (a *agent) status(ctx context.Context) view.Status {
-	// Right after a start or a handover the place of images is only guessed.
+// state is the newest node state. Right after a start or a handover, when the place of images is only
+// guessed, it waits a moment for a better one.
+func (a *agent) state(ctx context.Context) *node.State {
 	p := a.observer.State()
 	for p.MeasuredAt.IsZero() && p.Problem == "" && time.Since(a.startedAt) < firstSurvey && wait.For(ctx, firstSurvey/100, nil) {
 		p = a.observer.State()
 	}
-	s := view.Status{
-		Version:     a.opt.Version,
-		Mode:        a.mode(),
-		PID:         os.Getpid(),
-		StartedAt:   a.startedAt,
-		Listen:      a.cfg.Listen.Endpoint.String(),
-		Runtime:     runtimeStatus(ctx, a.upstream, a.cfg.Runtime.Endpoint.String()),
-		Layout:      p.Layout.Kind(),
-		Roles:       p.Layout.Places,
-		Stuck:       view.StuckRoles(p),
-		Filesystems: view.Filesystems(p),
-		Pods:        p.Pods,
-		Problem:     p.Problem,
-		Proxy:       a.proxy.Counters(),
-		Memory:      memoryStatus(),
-	}
-	a.addVerdict(ctx, &s, p)
-	s.Logs = logspeed.BoundOf(a.logs.Speeds(), a.kubeletSettings())
+	return p
+}
+
+// status is the status of the node and of this process.
+func (a *agent) status(ctx context.Context, p *node.State) view.Status {
+	s := a.inspector.status(ctx, p)
+	s.Version, s.Mode, s.PID, s.StartedAt, s.Listen = a.opt.Version, a.mode(), os.Getpid(), a.startedAt, a.cfg.Listen.Endpoint.String()
+	s.Runtime, s.Proxy, s.Memory = runtimeStatus(ctx, a.upstream, a.cfg.Runtime.Endpoint.String()), a.proxy.Counters(), memoryStatus()
 	if a.place != nil {
 		s.InPlaceOf = placeStatus(a.place)
 	}
@@ -54,19 +44,9 @@ func (a *agent) status(ctx context.Context) view.Status {
 	if a.crio != nil {
 		s.CRIO = a.crio.Status(p)
 	}
-	if a.evictor != nil {
-		s.Reclaim = a.evictor.Status()
-	}
 	if a.limits != nil {
 		kept := a.limits.Status()
 		s.Limits = &kept
-	}
-	if !p.MeasuredAt.IsZero() {
-		s.MeasuredAt = &p.MeasuredAt
-		s.MeasureSeconds = p.Cost.Seconds()
-	}
-	if !p.Since.IsZero() {
-		s.FiguresSince = &p.Since
 	}
 	return s
 }

@@ -12,9 +12,7 @@ import (
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/handover"
 	"github.com/cleave-cri/cleave/agent/upstream"
-	"github.com/cleave-cri/cleave/proxy/unixsock"
 	"github.com/cleave-cri/cleave/systemd/notify"
 )
 
@@ -215,64 +213,4 @@ func (s *supervision) status(b beat) string {
 		return s.well + "; the container runtime does not answer: " + b.runtime.Error()
 	}
 	return s.well
-}
-
-// A wish is a request for a successor, and the channel for its outcome.
-type wish chan<- outcome
-
-type outcome struct {
-	pid int
-	err error
-}
-
-// Handover is the answer to a request for a successor.
-type Handover struct {
-	// PID is the new process.
-	PID int `json:"pid"`
-}
-
-// wishHandover asks the process to hand over. It returns when that is done, or
-// with the reason why the process continues.
-func (a *agent) wishHandover(ctx context.Context) (any, error) {
-	told := make(chan outcome, 1)
-	select {
-	case a.wishes <- told:
-	case <-a.handedOver:
-		return nil, errors.New("another handover has just ended; run the command again if its program or configuration was not the newest")
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-	select {
-	case o := <-told:
-		return Handover{PID: o.pid}, o.err
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-}
-
-// succeed starts a successor and reports it to the service manager.
-func (a *agent) succeed(ctx context.Context) (*handover.Successor, error) {
-	a.manager.Reloading("A new process takes over")
-	successor, err := a.handOver(ctx)
-	if err != nil {
-		err = unixsock.Shortage(err)
-		a.log.Error("no new process took over, this one goes on", zap.Error(err))
-		a.manager.Ready("No new process took over, the old one goes on: " + err.Error())
-		return nil, err
-	}
-	a.log.Info("a new process has taken over", zap.Int("successor", successor.PID), zap.Duration("grace", handoverGrace))
-	return successor, nil
-}
-
-// follow calls died if a successor ends unexpectedly. systemd does not notice
-// that while this process is the successor's parent; so this process becomes the
-// main process again, and ends soon.
-func (a *agent) follow(successor *handover.Successor, died func(error)) {
-	go func() { // it ends with the process; nothing waits for it
-		if err := successor.Wait(); err != nil {
-			a.log.Error("the new process is gone; this one ends soon, so that another is started", zap.Error(err))
-			died(err) // first: the reports below may cause the last call to end at once
-			a.manager.Main("The new process is gone; the old one answers its last calls, then another is started")
-		}
-	}()
 }

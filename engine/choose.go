@@ -96,6 +96,7 @@ func (c Config) soonMet(s State, seen Observations, last map[Signal]time.Time, n
 		line := t.Value.Of(o.Capacity)
 		line.Add(*quantity(s.Trend.ahead(t.Signal) + 1))
 		t.Value = Value{Quantity: &line}
+		t.MinReclaim = nil // the kubelet wants it only once the threshold is met
 		if t.met(o, false) {
 			return []Threshold{t}
 		}

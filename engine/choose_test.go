@@ -319,7 +319,7 @@ func TestNoNeighbourGoesForAForecast(t *testing.T) {
 		n.pods = []Pod{{UID: "neighbour"}, {UID: "writer", Priority: &priority}}
 		got := "none"
 		for i := int64(0); i < 200 && got == "none"; i++ {
-			got = victim(n.attributed(time.Duration(i)*time.Second, 10*gib + (200-i)*step, usage("neighbour", 20*gib), usage("writer", i*step)))
+			got = victim(n.attributed(time.Duration(i)*time.Second, 10*gib+(200-i)*step, usage("neighbour", 20*gib), usage("writer", i*step)))
 		}
 		if got != want {
 			t.Errorf("with a writer of priority %d, %s is evicted, want %s", priority, got, want)
@@ -358,7 +358,7 @@ func TestAPodThatHasStoppedWritingIsNotTheWriter(t *testing.T) {
 			if i >= metAt-4 {
 				held += tc.file
 			}
-			got = victim(n.attributed(time.Duration(i)*time.Second, 30*gib + tc.file + (metAt-writerBegan)*step - held - written, usage("neighbour", held), usage("writer", written)))
+			got = victim(n.attributed(time.Duration(i)*time.Second, 30*gib+tc.file+(metAt-writerBegan)*step-held-written, usage("neighbour", held), usage("writer", written)))
 		}
 		if got != tc.want {
 			t.Errorf("%s: %s is evicted, want %s", tc.name, got, tc.want)
@@ -388,7 +388,7 @@ func TestAWriterIsNotSparedAtTheCostOfAProtectedPod(t *testing.T) {
 		got := "none"
 		for i := int64(0); i < 2*began && got == "none"; i++ {
 			own := written(max(0, i-began))
-			got = victim(n.attributed(time.Duration(i)*time.Second, 10*gib + (began+60-i)*speed - own, usage("neighbour", 20*gib+i*speed), usage("writer", own)))
+			got = victim(n.attributed(time.Duration(i)*time.Second, 10*gib+(began+60-i)*speed-own, usage("neighbour", 20*gib+i*speed), usage("writer", own)))
 		}
 		if got != "writer" {
 			t.Errorf("%s: %s is evicted", name, got)
@@ -409,7 +409,7 @@ func TestNoBystanderGoesForASpikeThatTheKubeletMayMiss(t *testing.T) {
 			if i >= began && i < began+lasts {
 				file = 130 * mib
 			}
-			d := n.attributed(time.Duration(i)*time.Second, 10*gib + 100*mib - file - logs, usage("neighbour", 20*gib+logs), usage("writer", file))
+			d := n.attributed(time.Duration(i)*time.Second, 10*gib+100*mib-file-logs, usage("neighbour", 20*gib+logs), usage("writer", file))
 			if victim(d) == "neighbour" {
 				got = i - began
 			}
@@ -462,7 +462,7 @@ func TestAPodWithinItsRequestIsNotEvictedForWhatItMayWrite(t *testing.T) {
 		got := "none"
 		for i := int64(0); i < began+60 && got == "none"; i++ {
 			written := min(max(0, i-began), seconds) * speed
-			got = victim(n.attributed(time.Duration(i)*time.Second, 10*gib + 20*speed - written, usage("neighbour", 100*mib), usage("writer", 20*gib+written)))
+			got = victim(n.attributed(time.Duration(i)*time.Second, 10*gib+20*speed-written, usage("neighbour", 100*mib), usage("writer", 20*gib+written)))
 		}
 		if got != want {
 			t.Errorf("it writes for %d s: %s is evicted, want %s", seconds, got, want)
@@ -480,7 +480,7 @@ func TestNoEarlyEvictionForRoomThatAPodOfLowerPriorityHasTaken(t *testing.T) {
 		got := "none"
 		for i := int64(0); i < began+60 && got == "none"; i++ {
 			written, file := min(max(0, i-began), 19)*speed, min(i/began, 1)*taken
-			got = victim(n.attributed(time.Duration(i)*time.Second, 10*gib + 20*speed + taken - file - written, usage("minor", mib+file), usage("writer", 20*gib+written)))
+			got = victim(n.attributed(time.Duration(i)*time.Second, 10*gib+20*speed+taken-file-written, usage("minor", mib+file), usage("writer", 20*gib+written)))
 		}
 		if got != want {
 			t.Errorf("the other pod has taken %d MiB: %s is evicted, want %s", taken/mib, got, want)
@@ -531,6 +531,28 @@ func TestSoftThresholdAddsNoHardOne(t *testing.T) {
 	for _, o := range ours {
 		if want := map[bool]int64{true: 12 * gib, false: 20 * gib}[o.Hard()]; o.Value.Quantity.Value() != want {
 			t.Errorf("%s", o)
+		}
+	}
+}
+
+// A pod within its request writes steadily across the threshold, and deletes it all three seconds later.
+// The kubelet, which looks every ten seconds, often misses that.
+func TestNoBystanderGoesAtOnceForAnotherPodsSteadyFill(t *testing.T) {
+	t.Parallel()
+	const began, speed = 170, 10 * mib
+	for seconds, want := range map[int64]string{13: "none", 30: "neighbour"} { // it has room for 10
+		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+		n.pods = []Pod{{UID: "neighbour"}, request("writer", "1Gi")}
+		got := "none"
+		for i := int64(0); i < began+60 && got == "none"; i++ {
+			written := max(0, i-began) * speed
+			if i > began+seconds {
+				written = 0
+			}
+			got = victim(n.attributed(time.Duration(i)*time.Second, 10*gib+10*speed-mib-written, usage("neighbour", 20*gib), usage("writer", written)))
+		}
+		if got != want {
+			t.Errorf("it writes for %d s: %s is evicted, want %s", seconds, got, want)
 		}
 	}
 }

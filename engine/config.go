@@ -40,12 +40,3 @@ type Config struct {
 	// Options are the improvements on the kubelet.
 	Options Options
 }
-
-// or is v, or otherwise if v is the zero value.
-func or[T comparable](v, otherwise T) T {
-	var zero T
-	if v == zero {
-		return otherwise
-	}
-	return v
-}

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"maps"
 	"math"
 	"slices"
@@ -112,7 +113,7 @@ func (c Config) pendingFrees(s State, layout Layout, seen Observations, now time
 		disk := f.Signal.pool(layout)
 		part := min(f.Bytes, arrived[disk])
 		arrived[disk] -= part
-		if f.Arrived || now.Before(f.At) || now.Sub(f.At) >= or(c.FreedWait, 30*time.Second) || part == f.Bytes {
+		if f.Arrived || now.Before(f.At) || now.Sub(f.At) >= cmp.Or(c.FreedWait, 30*time.Second) || part == f.Bytes {
 			continue
 		}
 		if o, ok := seen[f.Signal]; ok {
@@ -252,7 +253,7 @@ func (c Config) foresee(d Decision, s State, seen Observations, last map[Signal]
 // fast writers, which may stop at any moment: a threshold then also has to be less than twice the
 // margin away, which bounds what is deleted for nothing.
 func (c Config) nearlyMet(s State, seen Observations, now time.Time) []Coming {
-	horizon := or(c.Horizon, time.Minute)
+	horizon := cmp.Or(c.Horizon, time.Minute)
 	coming := c.Coming(s.Trend, s, seen, now, horizon)
 	if horizon > kubeletDelay {
 		return coming

@@ -130,7 +130,7 @@ func (c Config) hold(s State, in Input, t Threshold, layout Layout, seen Observa
 		base := list[0]
 		h := &Hold{Since: base.At, GrewBytes: base.AvailableBytes - o.Available, NobodysBytes: u.Bytes + c.protectedUsage(u.Signal, layout, in.Pods, stats) - base.NobodysBytes, Who: u.Who}
 		// If usage as a whole did not grow, pods freed more than others used.
-		h.Holds = h.NobodysBytes > 0 && float64(h.NobodysBytes) > or(c.HoldShare, 0.5)*max(0, float64(h.GrewBytes))
+		h.Holds = h.NobodysBytes > 0 && float64(h.NobodysBytes) > cmp.Or(c.HoldShare, 0.5)*max(0, float64(h.GrewBytes))
 		return h
 	}
 	return nil
@@ -191,7 +191,7 @@ func (c Config) belowFloor(t Threshold, detected Detected, seen Observations) bo
 	if !ok {
 		return false
 	}
-	floor := or(c.HoldFloor, 0.5)
+	floor := cmp.Or(c.HoldFloor, 0.5)
 	if floor >= 1 && t.Hard() {
 		return t.met(o, false) // or it will be in moments
 	}

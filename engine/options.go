@@ -29,7 +29,8 @@ type Options struct {
 	// figures for it the victim also lives, until the next pass.
 	JudgeOwnFilesystem bool
 	// WholeContainerLimit counts the writable layer against a container's limit in every layout
-	// (GAP-29).
+	// (GAP-29). Only the simulator has it, and then lets cleave evict for limits; `cleave serve` leaves
+	// them to the kubelet.
 	WholeContainerLimit bool
 	// NoInodesNoThreshold treats a filesystem with a total of 0 inodes as one without an inode
 	// limit (GAP-43).
@@ -52,7 +53,7 @@ type Options struct {
 	OldLogs bool
 	// CountImages ranks a pod also by the images that its eviction leaves unused, where images are
 	// on the filesystem under pressure (GAP-2). In the kubelet's split every pod's usage of imagefs
-	// is 0.
+	// is 0. Only the simulator has it: `cleave serve` does not measure images by pod.
 	CountImages bool
 	// HoldFire lets pods live while most of the growth on the filesystem under pressure is
 	// unattributed: a hostPath, a daemon, deleted files that are still open (GAP-9). For at most
@@ -80,12 +81,13 @@ type Options struct {
 	Batch bool
 }
 
-// Cleave are the options of the cleave profile: all of them but Batch.
+// Cleave are the options of the cleave profile: all of them but Batch, WholeContainerLimit and
+// CountImages.
 func Cleave() Options {
 	return Options{
 		DisksOnly: true, MostUrgentFirst: true, InodesByInodes: true, UnmeasuredIsZero: true, KeepRequests: true, JudgeOwnFilesystem: true,
-		WholeContainerLimit: true, NoInodesNoThreshold: true, DoubtImpossible: true, ContainerFSAtOnce: true, FollowLayout: true, ThirdDisk: true,
-		OldLogs: true, CountImages: true, HoldFire: true, BreakStorms: true, AwaitFreed: true, StopAtTarget: true, Forecast: true,
+		NoInodesNoThreshold: true, DoubtImpossible: true, ContainerFSAtOnce: true, FollowLayout: true, ThirdDisk: true,
+		OldLogs: true, HoldFire: true, BreakStorms: true, AwaitFreed: true, StopAtTarget: true, Forecast: true,
 		OnlyWhoHelps: true,
 	}
 }

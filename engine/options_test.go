@@ -25,8 +25,10 @@ func twice(t *testing.T, option func(*Options), story func(Options) string, kube
 	if got := story(o); got != cleave {
 		t.Errorf("with the option: %s, want %s", got, cleave)
 	}
-	if got := story(Cleave()); got != cleave {
-		t.Errorf("cleave profile: %s, want %s", got, cleave)
+	all := Cleave()
+	option(&all)
+	if got := story(all); got != cleave {
+		t.Errorf("with cleave's options too: %s, want %s", got, cleave)
 	}
 }
 
@@ -430,7 +432,7 @@ func TestEveryOptionIsDocumented(t *testing.T) {
 	all := reflect.ValueOf(Cleave())
 	for i := range all.NumField() {
 		name := all.Type().Field(i).Name
-		if all.Field(i).Bool() == (name == "Batch") { // Batch is off by default
+		if all.Field(i).Bool() == (name == "Batch" || name == "WholeContainerLimit" || name == "CountImages") { // only the simulator has these
 			t.Errorf("%s: the cleave profile has it wrong", name)
 		}
 		if !strings.Contains(string(docs), "| `"+name+"` |") {

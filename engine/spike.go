@@ -13,13 +13,13 @@ func mayBeSpike(s State, d Decision, victim string, recent recentGrowth, short i
 	if !s.isMet(d.Threshold) || met >= kubeletDelay {
 		return false
 	}
-	// A steady fill will not pass. Waiting would have the kubelet evict, and begin with new pods.
+	if recent.spares(victim, short) && s.anotherGrew(d, layout, stats, victim, short/causeShare) {
+		return true
+	}
+	// Any other steady fill will not pass. Waiting would have the kubelet evict, and begin with new pods.
 	speed := s.Trend.speed(d.Threshold.Signal)
 	if speed*(met+time.Second).Seconds() >= float64(short) && speed*recent.seconds >= recent.lost/2 {
 		return false
-	}
-	if recent.spares(victim, short) && s.anotherGrew(d, layout, stats, victim, short/causeShare) {
-		return true
 	}
 	if daemon := d.Hold != nil && d.Hold.Holds && speed > 0; daemon || len(d.Ranking) == 1 {
 		return false

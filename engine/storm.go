@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
@@ -62,7 +63,7 @@ func (c Config) barred(s State, pod *Pod, now time.Time) *Bar {
 	if !c.Options.BreakStorms {
 		return nil
 	}
-	if most := or(c.PerHour, 30); len(s.Gone) >= most {
+	if most := cmp.Or(c.PerHour, 30); len(s.Gone) >= most {
 		return &Bar{UID: pod.UID, Owner: pod.Owner, Why: PerHour, Went: len(s.Gone), Until: s.Gone[len(s.Gone)-most].At.Add(time.Hour), Node: true}
 	}
 	if pod.Owner == "" {
@@ -78,11 +79,11 @@ func (c Config) barred(s State, pod *Pod, now time.Time) *Bar {
 		return nil
 	}
 	bar := &Bar{UID: pod.UID, Owner: pod.Owner, Went: len(went)}
-	if most := or(c.OwnerPerHour, 4); len(went) >= most {
+	if most := cmp.Or(c.OwnerPerHour, 4); len(went) >= most {
 		bar.Why, bar.Until = OwnerPerHour, went[len(went)-most].Add(time.Hour)
 		return bar
 	}
-	rest := or(c.BackOff, time.Minute)
+	rest := cmp.Or(c.BackOff, time.Minute)
 	for range len(went) - 1 {
 		rest = min(2*rest, time.Hour)
 	}

@@ -45,6 +45,9 @@ func (t Threshold) String() string {
 	return s
 }
 
+// Met says whether less is available than t requires.
+func (t Threshold) Met(o Observation) bool { return t.met(o, false) }
+
 // met says whether less than t requires is available, with or without its minimum reclaim. Values
 // compare exactly, including fractions and sums beyond int64.
 func (t Threshold) met(o Observation, withMinReclaim bool) bool {

@@ -54,7 +54,7 @@ func (v Value) Equal(o Value) bool {
 // String is the value in its usual form: 10Gi or 10%.
 func (v Value) String() string {
 	if v.Quantity != nil {
-		return v.Quantity.String()
+		return new(v.Quantity.DeepCopy()).String() // String writes to its quantity, which goroutines share
 	}
 	return strconv.FormatFloat(float64(v.Share)*100, 'g', 6, 64) + "%"
 }
@@ -64,7 +64,7 @@ const shareMark = "share "
 // MarshalText is exact, for records: "10Gi", or "share 0.1" for 10 %.
 func (v Value) MarshalText() ([]byte, error) {
 	if v.Quantity != nil {
-		return []byte(v.Quantity.String()), nil
+		return []byte(v.String()), nil
 	}
 	return []byte(shareMark + strconv.FormatFloat(float64(v.Share), 'g', -1, 32)), nil
 }

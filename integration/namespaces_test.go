@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cleave-cri/cleave/agent/observe"
+	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/node"
@@ -39,7 +39,7 @@ func TestAnotherUserOfContainerd(t *testing.T) {
 		s, err := n.Cleave.Status(ctx)
 		for _, f := range s.Filesystems {
 			for _, c := range f.Classes {
-				if c.Class == observe.ClassForeign && c.Bytes > size && c.Bytes < 2*size {
+				if c.Class == nodestate.ClassForeign && c.Bytes > size && c.Bytes < 2*size {
 					return "", true
 				}
 			}

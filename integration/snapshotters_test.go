@@ -9,7 +9,7 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/observe"
+	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
@@ -169,7 +169,7 @@ func compareWithDisk(t *testing.T, n *node.Node, d *disk.Disk, snapshotter strin
 			for _, c := range f.Classes {
 				classes[c.Class] = c.Bytes
 			}
-			if near(classes[observe.ClassImages], images) && near(classes[observe.ClassContainers]+classes[observe.ClassSandboxes], containers) {
+			if near(classes[nodestate.ClassImages], images) && near(classes[nodestate.ClassContainers]+classes[nodestate.ClassSandboxes], containers) {
 				return "", true
 			}
 		}

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/observe"
+	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats"
@@ -22,7 +22,7 @@ import (
 )
 
 // partsOf returns the parts of an owner whose names have a prefix.
-func partsOf(u observe.Usage, kind, id, prefix string) (out []observe.PartUsage) {
+func partsOf(u nodestate.Usage, kind, id, prefix string) (out []nodestate.PartUsage) {
 	for _, o := range u.Owners {
 		if o.Kind != kind || o.ID != id {
 			continue
@@ -95,6 +95,15 @@ func TestADeletedFileThatIsOpenIsItsContainers(t *testing.T) {
 		if held < size || held > size+1<<20 {
 			t.Errorf("the pod holds %d bytes, want the 8 GiB and next to nothing else", held)
 		}
+	}
+	// A state that is made once, without the daemon, has the same figure.
+	once, err := nodestate.Once(ctx, n.Cleave.Config(), dial(t, n.Runtime.Endpoint()).Conn(), nil)
+	if err != nil || once.Incomplete() != "" {
+		t.Fatalf("a state without the daemon: %+v, %v", once, err)
+	}
+	byName := nodestate.Group(once.Ledger, func(e *nodestate.Entry) (string, bool) { return e.Owner.Name, true })
+	if held := byName["holder"].Bytes; held < size || held > size+1<<20 {
+		t.Errorf("without the daemon the pod holds %d bytes, want the 8 GiB and next to nothing else", held)
 	}
 	if _, err := through.Exec(ctx, id, "/bin/touch", "/close"); err != nil {
 		t.Fatal(err)

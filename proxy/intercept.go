@@ -35,11 +35,14 @@ type GateFunc func(ctx context.Context) error
 // it must not change. The returned function is called when the call has ended, and the caller gets
 // the end of the call once it returns; nil if it is not needed. It is called for the first request
 // of a call.
-type HoldFunc func(ctx context.Context, request []byte) (ended func(), err error)
+type HoldFunc = func(ctx context.Context, request []byte) (ended func(), err error)
 
 // Chain returns an AnswerFunc that applies two: the second gets the answer of the first, or the
-// original answer if the first failed.
+// original answer if the first failed. The first may be nil.
 func Chain(first, second AnswerFunc) AnswerFunc {
+	if first == nil {
+		return second
+	}
 	return func(ctx context.Context, answer []byte) ([]byte, error) {
 		better, err := first(ctx, answer)
 		if err != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -33,12 +34,11 @@ const (
 
 // PodFates decides what happens to the remains of pods.
 type PodFates interface {
-	Pods(ctx context.Context) (garbage.Pods, error)
+	Fates(ctx context.Context) (garbage.Pods, error)
 }
 
 // Containers deletes dead containers and sandboxes through the CRI, by the kubelet's rules (CGC).
 type Containers struct {
-	Site
 	Runtime runtimeapi.RuntimeServiceClient
 	Pods    PodFates
 	// LogDir is the pods' log directory, the kubelet's podLogsDir. A container's logs in it are
@@ -55,7 +55,7 @@ func (x *Containers) Choice(ctx context.Context, policy garbage.ContainerPolicy,
 	defer cancel()
 	// Pods first: then the pods of all listed containers are already known.
 	var err error
-	if c.Pods, err = x.Pods.Pods(ctx); err != nil {
+	if c.Pods, err = x.Pods.Fates(ctx); err != nil {
 		return c, fmt.Errorf("get the state of pods: %w", err)
 	}
 	containers, err := x.Runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{})
@@ -107,28 +107,17 @@ func stateOf(s runtimeapi.ContainerState) garbage.ContainerState {
 	}
 }
 
-// Check checks whether a step could be carried out now, and deletes nothing. A sandbox still has
-// the containers that the same step would delete.
-func (x *Containers) Check(ctx context.Context, step record.Step) (record.Step, error) {
-	before := map[string]bool{}
-	return check(ctx, step, func(ctx context.Context, item record.Item) (removal, error) {
-		r, err := x.examine(ctx, step, item, before)
-		before[item.ID] = true
-		return r, err
-	})
-}
-
 // Run deletes the containers and sandboxes of a step. The returned step has the outcome of each; it
 // is valid even with an error.
-func (x *Containers) Run(ctx context.Context, step record.Step) (record.Step, error) {
-	return x.run(ctx, step, func(ctx context.Context, item record.Item) (removal, error) {
-		return x.examine(ctx, step, item, nil)
+func (x *Containers) Run(ctx context.Context, site Site, step record.Step) (record.Step, error) {
+	return site.run(ctx, step, func(ctx context.Context, item record.Item) (removal, error) {
+		return x.examine(ctx, step, item)
 	})
 }
 
 // examine repeats the choice with the present state: an item may be deleted only if it would be
-// picked by the same rule. without are containers that count as deleted.
-func (x *Containers) examine(ctx context.Context, step record.Step, item record.Item, without map[string]bool) (removal, error) {
+// picked by the same rule.
+func (x *Containers) examine(ctx context.Context, step record.Step, item record.Item) (removal, error) {
 	planned := step.Containers
 	if planned == nil {
 		return removal{}, errors.New("the step has no choice of containers")
@@ -137,48 +126,29 @@ func (x *Containers) examine(ctx context.Context, step record.Step, item record.
 	if err != nil {
 		return removal{}, err
 	}
-	containers := now.Containers
-	now.Containers = nil
-	for _, c := range containers {
-		if !without[c.ID] {
-			now.Containers = append(now.Containers, c)
+	picked := slices.ContainsFunc(now.Items(), func(again record.Item) bool { return again.ID == item.ID && again.Rule == item.Rule })
+	isContainer := func(c garbage.Container) bool { return c.ID == item.ID }
+	if slices.ContainsFunc(planned.Containers, isContainer) {
+		i := slices.IndexFunc(now.Containers, isContainer)
+		switch {
+		case i < 0:
+			return removal{}, errGone
+		case now.Containers[i].State == garbage.Running:
+			return removal{}, errors.New("it is running, or about to start")
+		case !picked:
+			return removal{}, fmt.Errorf("rule %s no longer applies", item.Rule)
 		}
+		return removal{what: "container", late: true, delete: func(ctx context.Context) error { return x.removeContainer(ctx, now.Containers[i]) }}, nil
 	}
-	picked := false
-	for _, again := range now.Items() {
-		picked = picked || again.ID == item.ID && again.Rule == item.Rule
-	}
-	for _, c := range planned.Containers {
-		if c.ID != item.ID {
-			continue
+	isSandbox := func(s garbage.Sandbox) bool { return s.ID == item.ID }
+	if slices.ContainsFunc(planned.Sandboxes, isSandbox) {
+		switch {
+		case !slices.ContainsFunc(now.Sandboxes, isSandbox):
+			return removal{}, errGone
+		case !picked:
+			return removal{}, fmt.Errorf("rule %s no longer applies", item.Rule)
 		}
-		for _, fresh := range containers {
-			switch {
-			case fresh.ID != item.ID:
-			case fresh.State == garbage.Running:
-				return removal{}, errors.New("it is running, or about to start")
-			case !picked:
-				return removal{}, fmt.Errorf("rule %s no longer applies", item.Rule)
-			default:
-				return removal{what: "container", late: true, delete: func(ctx context.Context) error { return x.removeContainer(ctx, fresh) }}, nil
-			}
-		}
-		return removal{}, errGone
-	}
-	for _, s := range planned.Sandboxes {
-		if s.ID != item.ID {
-			continue
-		}
-		for _, fresh := range now.Sandboxes {
-			switch {
-			case fresh.ID != item.ID:
-			case !picked:
-				return removal{}, fmt.Errorf("rule %s no longer applies", item.Rule)
-			default:
-				return removal{what: "sandbox", late: true, delete: func(ctx context.Context) error { return x.removeSandbox(ctx, fresh.ID) }}, nil
-			}
-		}
-		return removal{}, errGone
+		return removal{what: "sandbox", late: true, delete: func(ctx context.Context) error { return x.removeSandbox(ctx, item.ID) }}, nil
 	}
 	return removal{}, errors.New("it is not among the candidates")
 }

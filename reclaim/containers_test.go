@@ -54,7 +54,7 @@ func TestT29_DeadContainersAreDeletedFirst(t *testing.T) {
 	if step := pickDead(t, w, kubelets, nil, true); len(step.Items) > 0 {
 		t.Errorf("by the kubelet's rules: %+v", step.Items)
 	}
-	done, err := w.Containers.Run(t.Context(), pickDead(t, w, policy, map[string]int64{loop: 10e9}, true))
+	done, err := w.Containers.Run(t.Context(), w.Site, pickDead(t, w, policy, map[string]int64{loop: 10e9}, true))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,9 +93,9 @@ func TestT29_LateSpaceWhileOthersWrite(t *testing.T) {
 			r.SetCreated(dead, time.Now().Add(-time.Hour))
 			r.SetBytes(dead, tc.bytes)
 			r.Late(tc.late)
-			w.Containers.Space = eaten{r, gib / 16, time.Now()}
+			w.Site.Space = eaten{r, gib / 16, time.Now()}
 			began := time.Now()
-			done, err := w.Containers.Run(t.Context(), pickDead(t, w, kubelets, map[string]int64{dead: tc.bytes}, true))
+			done, err := w.Containers.Run(t.Context(), w.Site, pickDead(t, w, kubelets, map[string]int64{dead: tc.bytes}, true))
 			if err != nil || len(done.Items) == 0 {
 				t.Fatalf("%+v, %v", done.Items, err)
 			}
@@ -125,7 +125,7 @@ func TestGAP33_WhatHasCompletedIsNotRunAgain(t *testing.T) {
 		}
 		policy := kubelets
 		policy.NoneUnderPressure = true
-		done, err := w.Containers.Run(t.Context(), pickDead(t, w, policy, nil, true))
+		done, err := w.Containers.Run(t.Context(), w.Site, pickDead(t, w, policy, nil, true))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -175,7 +175,7 @@ func TestLogsElsewhereStay(t *testing.T) {
 				path = base + path
 			}
 			r.SetLog(id, path)
-			done, err := w.Containers.Run(t.Context(), pickDead(t, w, kubelets, nil, false))
+			done, err := w.Containers.Run(t.Context(), w.Site, pickDead(t, w, kubelets, nil, false))
 			if through := name == "through symlink"; through != (err != nil) {
 				t.Errorf("%+v: %v", done.Items, err) // a symlink is a reason to stop
 			}
@@ -214,7 +214,7 @@ func TestContainersThatStay(t *testing.T) {
 			if now := pickDead(t, w, kubelets, nil, true); len(now.Items) > 0 {
 				t.Errorf("picked: %+v", now.Items)
 			}
-			if _, err := w.Containers.Run(t.Context(), planned); !errors.Is(err, reclaim.ErrSurprise) {
+			if _, err := w.Containers.Run(t.Context(), w.Site, planned); !errors.Is(err, reclaim.ErrSurprise) {
 				t.Errorf("a step that has it: %v", err)
 			}
 			if len(r.Calls()) > 0 {
@@ -238,11 +238,11 @@ func TestCGC8_OneThatCannotBeStoppedStays(t *testing.T) {
 		}
 		return nil
 	})
-	if _, err := w.Containers.Run(t.Context(), step); err == nil || !slices.Equal(r.Calls(), []string{"StopContainer " + id}) {
+	if _, err := w.Containers.Run(t.Context(), w.Site, step); err == nil || !slices.Equal(r.Calls(), []string{"StopContainer " + id}) {
 		t.Errorf("%v, calls %v", err, r.Calls())
 	}
 	r.Before(nil)
-	if _, err := w.Containers.Run(t.Context(), step); err != nil || !slices.Contains(r.Calls(), "RemoveContainer "+id) {
+	if _, err := w.Containers.Run(t.Context(), w.Site, step); err != nil || !slices.Contains(r.Calls(), "RemoveContainer "+id) {
 		t.Errorf("%v, calls %v", err, r.Calls())
 	}
 }
@@ -259,10 +259,7 @@ func TestSandboxes(t *testing.T) {
 	r.SetState(foreign, runtimeapi.ContainerState_CONTAINER_EXITED)
 	box := r.SandboxOf(dead)
 	step := pickDead(t, w, kubelets, nil, true)
-	if checked, err := w.Containers.Check(t.Context(), step); err != nil {
-		t.Errorf("a dry run: %v: %+v", err, checked.Items)
-	}
-	if _, err := w.Containers.Run(t.Context(), step); err != nil {
+	if _, err := w.Containers.Run(t.Context(), w.Site, step); err != nil {
 		t.Fatal(err)
 	}
 	want := []string{"RemoveContainer " + dead, "StopPodSandbox " + box, "RemovePodSandbox " + box}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -55,6 +56,8 @@ type ImageLock interface {
 	Named(names []string) error
 	// Delete does the same, and otherwise delays such calls until release.
 	Delete(names []string) (release func(), err error)
+	// Blind says why no image may be deleted yet: calls were not watched for long enough.
+	Blind() error
 }
 
 // Memory remembers images between two looks.
@@ -65,7 +68,6 @@ type Memory interface {
 
 // Images deletes unused images through the CRI.
 type Images struct {
-	Site
 	CRI     runtimeapi.ImageServiceClient
 	Runtime runtimeapi.RuntimeServiceClient
 	Store   ImageStore
@@ -229,15 +231,10 @@ func nonEmpty(names ...string) []string {
 	return slices.DeleteFunc(names, func(name string) bool { return name == "" })
 }
 
-// Check checks whether a step could be carried out now, and deletes nothing.
-func (x *Images) Check(ctx context.Context, step record.Step) (record.Step, error) {
-	return check(ctx, step, x.examine(step))
-}
-
 // Run deletes the images of a step. The returned step has the outcome of each; it is valid even
 // with an error.
-func (x *Images) Run(ctx context.Context, step record.Step) (record.Step, error) {
-	return x.run(ctx, step, x.examine(step))
+func (x *Images) Run(ctx context.Context, site Site, step record.Step) (record.Step, error) {
+	return site.run(ctx, step, x.examine(step))
 }
 
 func (x *Images) examine(step record.Step) examine {
@@ -301,11 +298,7 @@ func (x *Images) refuse(id string, why error) {
 	if x.refused == nil {
 		x.refused = map[string]refusal{}
 	}
-	for other, r := range x.refused {
-		if time.Since(r.at) >= refusedFor {
-			delete(x.refused, other)
-		}
-	}
+	maps.DeleteFunc(x.refused, func(_ string, r refusal) bool { return time.Since(r.at) >= refusedFor })
 	x.refused[id] = refusal{time.Now(), why}
 }
 

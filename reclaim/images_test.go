@@ -28,11 +28,11 @@ func layer(id string, bytes int64) garbage.Layer { return garbage.Layer{ID: id, 
 // fake is a world with an in-memory runtime.
 func fake(*testing.T) (*reclaimtest.World, *reclaimtest.Runtime) {
 	r := reclaimtest.NewRuntime()
-	site := reclaim.Site{Space: r, Holders: holders{r}}
 	fates := &reclaimtest.Fates{}
 	return &reclaimtest.World{
-		Images:     &reclaim.Images{Site: site, CRI: r.Images, Runtime: r.Containers, Store: r, Lock: reclaimtest.Unlocked{}, Memory: &reclaimtest.Memory{}},
-		Containers: &reclaim.Containers{Site: site, Runtime: r.Containers, Pods: fates},
+		Site:       reclaim.Site{Space: r, Holders: holders{r}},
+		Images:     &reclaim.Images{CRI: r.Images, Runtime: r.Containers, Store: r, Lock: reclaimtest.Unlocked{}, Memory: &reclaimtest.Memory{}},
+		Containers: &reclaim.Containers{Runtime: r.Containers, Pods: fates},
 		Fates:      fates,
 		Pull:       func(_ testing.TB, name string, layers ...garbage.Layer) string { return r.Pull(name, layers...) },
 		Pin:        func(_ testing.TB, id string) { r.Pin(id) },
@@ -83,7 +83,7 @@ func TestT4_ExclusiveBytes(t *testing.T) {
 			pick(t, w, plain, 0)
 			time.Sleep(time.Minute) //nolint:forbidigo // time is the bubble's
 		}
-		done, err := w.Images.Run(t.Context(), pick(t, w, plain, 8*gib))
+		done, err := w.Images.Run(t.Context(), w.Site, pick(t, w, plain, 8*gib))
 		if err != nil || len(done.Items) != 3 {
 			t.Fatalf("%+v: %v", done.Items, err)
 		}
@@ -112,7 +112,7 @@ func TestT5_T6_T7_PeriodicCollection(t *testing.T) {
 		w.Pull(t, name, layer(name, 4294967296))
 		pick(t, w, policy, 0)
 	}
-	done, err := w.Images.Run(t.Context(), pick(t, w, policy, need.Bytes))
+	done, err := w.Images.Run(t.Context(), w.Site, pick(t, w, policy, need.Bytes))
 	if err != nil || len(done.Items) != 2 || slices.ContainsFunc(done.Items, func(i record.Item) bool { return i.ID == pause || *i.ActualBytes != 4294967296 }) {
 		t.Errorf("T5, T7: %+v, %v", done.Items, err)
 	}
@@ -160,7 +160,7 @@ func TestT8_AgeOverRestarts(t *testing.T) {
 		}
 		time.Sleep(time.Millisecond) //nolint:forbidigo // time is the bubble's
 		step := pick(t, w, policy, gib)
-		if _, err := w.Images.Run(t.Context(), step); err != nil || len(step.Items) != 1 || step.Items[0].ID != id {
+		if _, err := w.Images.Run(t.Context(), w.Site, step); err != nil || len(step.Items) != 1 || step.Items[0].ID != id {
 			t.Errorf("6m50s later: %+v, %v", step.Items, err)
 		}
 	})
@@ -189,9 +189,9 @@ func TestNeverACandidate(t *testing.T) {
 		}},
 		{"imported", "can't be pulled again", func(_ *testing.T, _ *reclaimtest.World, r *reclaimtest.Runtime, id string) { r.NotPullable(id) }},
 		{"named by a call", "named by a call", func(t *testing.T, w *reclaimtest.World, _ *reclaimtest.Runtime, _ string) {
-			book := imagelock.New()
-			book.Restore([]imagelock.Mention{{Name: "app:1", Method: "CreateContainer", At: time.Now()}}, true)
-			w.Images.Lock = book
+			locks := imagelock.New()
+			locks.Restore([]imagelock.Mention{{Name: "app:1", Method: "CreateContainer", At: time.Now()}}, true)
+			w.Images.Lock = locks
 		}},
 		{"calls not seen", "not all calls", func(_ *testing.T, w *reclaimtest.World, _ *reclaimtest.Runtime, _ string) {
 			w.Images.Lock = imagelock.New()
@@ -206,7 +206,7 @@ func TestNeverACandidate(t *testing.T) {
 				t.Fatalf("picked %+v", step.Items)
 			}
 			tc.happen(t, w, r, id)
-			done, err := w.Images.Run(t.Context(), step)
+			done, err := w.Images.Run(t.Context(), w.Site, step)
 			if !errors.Is(err, reclaim.ErrSurprise) || !strings.Contains(done.Items[0].Error, tc.why) {
 				t.Errorf("a step that has it: %v", err)
 			}
@@ -238,7 +238,7 @@ func TestStepsThatDoNotHold(t *testing.T) {
 			r.Away(errors.New("no answer"))
 		}},
 		{"free space can't be read", "read the free space", func(w *reclaimtest.World, _ *reclaimtest.Runtime, _ *record.Step) {
-			w.Images.Space = noSpace{}
+			w.Site.Space = noSpace{}
 		}},
 		{"not among the candidates", "not among", func(_ *reclaimtest.World, _ *reclaimtest.Runtime, step *record.Step) {
 			step.Items[0].ID = "sha256:other"
@@ -251,7 +251,7 @@ func TestStepsThatDoNotHold(t *testing.T) {
 			w.Pull(t, "app:1", layer("app", gib))
 			step := pick(t, w, plain, garbage.Everything)
 			tc.happen(w, r, &step)
-			done, err := w.Images.Run(t.Context(), step)
+			done, err := w.Images.Run(t.Context(), w.Site, step)
 			if !errors.Is(err, reclaim.ErrSurprise) || !strings.Contains(done.Items[0].Error, tc.why) {
 				t.Errorf("%v: %+v", err, done.Items)
 			}
@@ -281,7 +281,7 @@ func TestRuntimeRestartsMidPlan(t *testing.T) {
 		}
 		return nil
 	})
-	done, err := w.Images.Run(t.Context(), pick(t, w, plain, garbage.Everything))
+	done, err := w.Images.Run(t.Context(), w.Site, pick(t, w, plain, garbage.Everything))
 	if status.Code(err) != codes.Unavailable {
 		t.Errorf("the error is %v", err)
 	}
@@ -289,7 +289,7 @@ func TestRuntimeRestartsMidPlan(t *testing.T) {
 		t.Errorf("%+v, calls %v", done.Items, r.Calls())
 	}
 	r.Before(nil)
-	if done, err = w.Images.Run(t.Context(), pick(t, w, plain, garbage.Everything)); err != nil || len(done.Items) != 2 {
+	if done, err = w.Images.Run(t.Context(), w.Site, pick(t, w, plain, garbage.Everything)); err != nil || len(done.Items) != 2 {
 		t.Errorf("the next run: %+v, %v", done.Items, err)
 	}
 }
@@ -298,17 +298,17 @@ func TestRuntimeRestartsMidPlan(t *testing.T) {
 func TestImagesAreLockedDuringDeletion(t *testing.T) {
 	t.Parallel()
 	w, r := fake(t)
-	book := imagelock.New()
-	book.Restore(nil, true)
-	w.Images.Lock = book
+	locks := imagelock.New()
+	locks.Restore(nil, true)
+	w.Images.Lock = locks
 	id := w.Pull(t, "app:1", layer("app", gib))
 	r.Before(func(string) error {
-		if _, err := book.Delete([]string{id}); err != nil {
+		if _, err := locks.Delete([]string{id}); err != nil {
 			t.Error(err) // deletions don't exclude each other
 		}
 		return nil
 	})
-	if _, err := w.Images.Run(t.Context(), pick(t, w, plain, garbage.Everything)); err != nil {
+	if _, err := w.Images.Run(t.Context(), w.Site, pick(t, w, plain, garbage.Everything)); err != nil {
 		t.Error(err)
 	}
 }
@@ -324,7 +324,7 @@ func TestSpaceThatComesLate(t *testing.T) {
 		r.Late(2 * time.Second)
 		r.Hold("a shim holds it")
 		began := time.Now()
-		done, err := w.Images.Run(t.Context(), pick(t, w, plain, garbage.Everything))
+		done, err := w.Images.Run(t.Context(), w.Site, pick(t, w, plain, garbage.Everything))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -361,9 +361,9 @@ func TestOthersFillTheDiskMeanwhile(t *testing.T) {
 			w.Pull(t, name, layer(name, gib/2))
 		}
 		r.Before(func(string) error { time.Sleep(100 * time.Millisecond); return nil }) //nolint:forbidigo // time is the bubble's
-		w.Images.Space = eaten{r, gib, time.Now()}
+		w.Site.Space = eaten{r, gib, time.Now()}
 		began := time.Now()
-		done, err := w.Images.Run(t.Context(), pick(t, w, plain, garbage.Everything))
+		done, err := w.Images.Run(t.Context(), w.Site, pick(t, w, plain, garbage.Everything))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -405,12 +405,12 @@ func TestOthersWriteMoreThanIsFreed(t *testing.T) {
 			}
 			return nil
 		})
-		w.Images.Space = eaten{r, gib, time.Now()}
+		w.Site.Space = eaten{r, gib, time.Now()}
 		times := 0
 		w.Images.Store = collected{w.Images.Store, &times}
 		step := pick(t, w, plain, garbage.Everything)
 		step.Images.NeedBytes = gib * 3 / 4
-		done, err := w.Images.Run(t.Context(), step)
+		done, err := w.Images.Run(t.Context(), w.Site, step)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -437,7 +437,7 @@ func TestRefusedImageIsNotPickedAgain(t *testing.T) {
 		old := r.Inventory()
 		r.UsedBy(first, "container c of namespace other")
 		w.Inventory = func(testing.TB) reclaim.ImageInventory { return old }
-		done, err := w.Images.Run(t.Context(), pick(t, w, plain, garbage.Everything))
+		done, err := w.Images.Run(t.Context(), w.Site, pick(t, w, plain, garbage.Everything))
 		if !errors.Is(err, reclaim.ErrSurprise) || len(r.Calls()) > 0 {
 			t.Fatalf("%+v, %v, calls %v", done.Items, err, r.Calls())
 		}
@@ -450,34 +450,4 @@ func TestRefusedImageIsNotPickedAgain(t *testing.T) {
 			t.Errorf("a minute later: picked %+v", items)
 		}
 	})
-}
-
-func TestPage(t *testing.T) {
-	t.Parallel()
-	w, _ := fake(t)
-	id := w.Pull(t, "app:1", layer("app", 3*gib/2))
-	step := pick(t, w, plain, garbage.Everything)
-	var plan, after strings.Builder
-	if err := reclaim.Page(&plan, step); err != nil {
-		t.Fatal(err)
-	}
-	want := "  " + id + "  unused  1.5Gi\nunused images: 1 to delete, to free 1.5Gi\n"
-	if plan.String() != want {
-		t.Errorf("the plan:\n%swant:\n%s", plan.String(), want)
-	}
-	checked, err := w.Images.Check(t.Context(), step)
-	if err == nil {
-		plan.Reset()
-		err = reclaim.Page(&plan, checked)
-	}
-	if err != nil || plan.String() != want {
-		t.Errorf("a dry run says something else (%v):\n%s", err, plan.String())
-	}
-	done, err := w.Images.Run(t.Context(), step)
-	if err == nil {
-		err = reclaim.Page(&after, done)
-	}
-	if err != nil || !strings.Contains(after.String(), "freed 1.5Gi") {
-		t.Errorf("%v:\n%s", err, after.String())
-	}
 }

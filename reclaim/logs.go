@@ -43,58 +43,46 @@ const (
 
 // Logs deletes the logs of pods that are gone, and rotated logs.
 type Logs struct {
-	Site
 	Runtime runtimeapi.RuntimeServiceClient
 	Pods    PodFates
 	// Dir is the pods' log directory, the kubelet's podLogsDir.
 	Dir string
 }
 
-// Left is an entry of the pods' log directory that stays, with the reason.
-type Left struct {
-	Path, Why string
-}
-
 // Choice reads the candidates. Paths are relative to the pods' log directory; a deleted pod is one
 // item, its folder. Of rotated logs the newest of each container stays, and one that is being
-// compressed. left are entries with an unexpected name or type.
-func (x *Logs) Choice(ctx context.Context, needBytes int64) (c record.LogChoice, left []Left, err error) {
+// compressed. So do entries with an unexpected name or type, and those that can't be read.
+func (x *Logs) Choice(ctx context.Context, needBytes int64) (c record.LogChoice, _ error) {
 	c.NeedBytes = needBytes
 	gone, err := x.gone(ctx)
 	if err != nil {
-		return c, nil, err
+		return c, err
 	}
 	root, err := openLogs(x.Dir)
 	if err != nil {
-		return c, nil, err
+		return c, err
 	}
 	defer root.close()
 	names, err := root.names(".")
 	if err != nil {
-		return c, nil, err
+		return c, err
 	}
 	for _, name := range names {
 		if err := ctx.Err(); err != nil {
-			return c, nil, err
+			return c, err
 		}
 		if !podDir.MatchString(name) {
-			left = append(left, Left{name, "its name is not that of a pod's log folder"})
 			continue
 		}
 		if gone(name) {
-			file, err := root.whole(name)
-			if err != nil {
-				left = append(left, Left{name, err.Error()})
-				continue
+			if file, err := root.whole(name); err == nil {
+				c.Gone = append(c.Gone, file)
 			}
-			c.Gone = append(c.Gone, file)
 			continue
 		}
-		rotated, odd := root.rotated(name)
-		c.Rotated = append(c.Rotated, rotated...)
-		left = append(left, odd...)
+		c.Rotated = append(c.Rotated, root.rotated(name)...)
 	}
-	return c, left, nil
+	return c, nil
 }
 
 // gone returns a function that recognises folders of deleted pods: the kubelet's rule has to apply,
@@ -102,7 +90,7 @@ func (x *Logs) Choice(ctx context.Context, needBytes int64) (c record.LogChoice,
 func (x *Logs) gone(ctx context.Context) (func(name string) bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	pods, err := x.Pods.Pods(ctx)
+	pods, err := x.Pods.Fates(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("get the state of pods: %w", err)
 	}
@@ -136,24 +124,15 @@ func listPods(ctx context.Context, runtime runtimeapi.RuntimeServiceClient) (pod
 	return pods, containers.GetContainers(), nil
 }
 
-// Check checks whether a step could be carried out now, and deletes nothing.
-func (x *Logs) Check(ctx context.Context, step record.Step) (record.Step, error) {
-	return x.with(step, func(look examine) (record.Step, error) { return check(ctx, step, look) })
-}
-
 // Run deletes the logs of a step. The returned step has the outcome of each; it is valid even with
 // an error.
-func (x *Logs) Run(ctx context.Context, step record.Step) (record.Step, error) {
-	return x.with(step, func(look examine) (record.Step, error) { return x.run(ctx, step, look) })
-}
-
-func (x *Logs) with(step record.Step, do func(examine) (record.Step, error)) (record.Step, error) {
+func (x *Logs) Run(ctx context.Context, site Site, step record.Step) (record.Step, error) {
 	root, err := openLogs(x.Dir)
 	if err != nil {
 		return step, fmt.Errorf("reclaim %s: %w: %w", step.Kind, ErrSurprise, err)
 	}
 	defer root.close()
-	return do(func(ctx context.Context, item record.Item) (removal, error) { return x.examine(ctx, root, step, item) })
+	return site.run(ctx, step, func(ctx context.Context, item record.Item) (removal, error) { return x.examine(ctx, root, step, item) })
 }
 
 func (x *Logs) examine(ctx context.Context, root *logRoot, step record.Step, item record.Item) (removal, error) {
@@ -198,7 +177,7 @@ func (x *Logs) examine(ctx context.Context, root *logRoot, step record.Step, ite
 	if len(parts) != 3 {
 		return removal{}, errors.New("it is not the path of a rotated log")
 	}
-	rotated, _ := root.rotated(parts[0])
+	rotated := root.rotated(parts[0])
 	i := slices.IndexFunc(rotated, func(f garbage.LogFile) bool { return f.Path == then.Path })
 	if i < 0 {
 		return removal{}, fmt.Errorf("%w, or it is no longer a rotated log that may be deleted", errGone)
@@ -298,13 +277,7 @@ func (l *logRoot) whole(pod string) (garbage.LogFile, error) {
 // removeWhole removes all logs of a pod and its folders. An unknown file that was created meanwhile
 // stays, with its folders.
 func (l *logRoot) removeWhole(pod string) error {
-	var dirs []string
-	err := l.visit(pod, func(dir, name string) error {
-		if !slices.Contains(dirs, dir) {
-			dirs = append(dirs, dir)
-		}
-		return l.remove(path.Join(dir, name))
-	})
+	err := l.visit(pod, func(dir, name string) error { return l.remove(path.Join(dir, name)) })
 	if err != nil {
 		return err
 	}
@@ -320,51 +293,38 @@ func (l *logRoot) removeWhole(pod string) error {
 	return l.root.RemoveDir(pod)
 }
 
-// rotated lists the rotated logs of a pod that may be deleted, and unexpected entries.
-func (l *logRoot) rotated(pod string) (out []garbage.LogFile, odd []Left) {
-	leave := func(name string, err error) {
-		if !errors.Is(err, fs.ErrNotExist) {
-			odd = append(odd, Left{name, err.Error()})
-		}
-	}
+// rotated lists the rotated logs of a pod that may be deleted. What is not the kubelet's, or can't be
+// read, is left out.
+func (l *logRoot) rotated(pod string) (out []garbage.LogFile) {
 	containers, err := l.names(pod)
 	if err != nil {
-		leave(pod, err)
-		return nil, odd
+		return nil
 	}
 	for _, c := range containers {
 		dir := path.Join(pod, c)
 		if !containerDir.MatchString(c) {
-			leave(dir, errors.New("its name is not that of a container's log folder"))
 			continue
 		}
 		names, err := l.names(dir) // fails for a symlink
 		if err != nil {
-			leave(dir, err)
 			continue
 		}
 		byLog := map[string][]garbage.LogFile{}
 		for _, name := range names {
 			m := rotatedLog.FindStringSubmatch(name)
 			if m == nil {
-				if !anyLog.MatchString(name) {
-					leave(path.Join(dir, name), errors.New("its name is not that of a log file"))
-				}
 				continue
 			}
-			f, err := l.file(path.Join(dir, name))
-			if err != nil {
-				leave(path.Join(dir, name), err)
-				continue
+			if f, err := l.file(path.Join(dir, name)); err == nil {
+				byLog[m[1]] = append(byLog[m[1]], f)
 			}
-			byLog[m[1]] = append(byLog[m[1]], f)
 		}
 		for _, files := range byLog {
 			out = append(out, spare(files, names)...)
 		}
 	}
 	slices.SortFunc(out, func(a, b garbage.LogFile) int { return strings.Compare(a.Path, b.Path) })
-	return out, odd
+	return out
 }
 
 // spare returns those of one log's rotated files that may be deleted. names are all names in the

@@ -85,7 +85,7 @@ func logs(dir string) (*reclaim.Logs, *reclaimtest.Fates, *reclaimtest.Runtime) 
 	fates := &reclaimtest.Fates{}
 	fates.Set(uidA, garbage.Gone)
 	fates.Set(uidB, garbage.Alive)
-	return &reclaim.Logs{Site: reclaim.Site{Space: &onDisk{dir: dir}}, Runtime: r.Containers, Pods: fates, Dir: dir}, fates, r
+	return &reclaim.Logs{Runtime: r.Containers, Pods: fates, Dir: dir}, fates, r
 }
 
 // onDisk counts the usage of a folder: the filesystem's other users do not matter.
@@ -96,13 +96,13 @@ func (d *onDisk) AvailableBytes(ctx context.Context) (int64, error) {
 	return 1<<40 - u.Bytes, err
 }
 
-func pickLogs(t *testing.T, x *reclaim.Logs, need int64) (record.Step, []reclaim.Left) {
+func pickLogs(t *testing.T, x *reclaim.Logs, need int64) record.Step {
 	t.Helper()
-	choice, left, err := x.Choice(t.Context(), need)
+	choice, err := x.Choice(t.Context(), need)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return record.Step{Kind: engine.OldLogs, Logs: &choice, Items: choice.Items()}, left
+	return record.Step{Kind: engine.OldLogs, Logs: &choice, Items: choice.Items()}
 }
 
 func paths(step record.Step) (out []string) {
@@ -124,16 +124,12 @@ func TestDeletedLogs(t *testing.T) {
 		app+"2.log.20260101-000600", app+"2.log",
 	)
 	x, _, _ := logs(dir)
-	step, left := pickLogs(t, x, garbage.Everything)
+	step := pickLogs(t, x, garbage.Everything)
 	want := []string{podA, app + "0.log.20260101-000000.gz", app + "0.log.20260101-000100.gz", app + "1.log.20260101-000300"}
-	if diff := cmp.Diff(want, paths(step)); diff != "" || len(left) > 0 {
-		t.Fatalf("picked (-want +got), left %v:\n%s", left, diff)
+	if diff := cmp.Diff(want, paths(step)); diff != "" {
+		t.Fatalf("picked (-want +got):\n%s", diff)
 	}
-	before := tree(t, dir)
-	if _, err := x.Check(t.Context(), step); err != nil || !slices.Equal(before, tree(t, dir)) {
-		t.Errorf("a dry run: %v", err)
-	}
-	done, err := x.Run(t.Context(), step)
+	done, err := x.Run(t.Context(), reclaim.Site{Space: &onDisk{dir: x.Dir}}, step)
 	if err != nil {
 		t.Fatalf("%+v: %v", done.Items, err)
 	}
@@ -146,7 +142,7 @@ func TestDeletedLogs(t *testing.T) {
 	}) {
 		t.Errorf("left: %v", got)
 	}
-	if step, _ := pickLogs(t, x, garbage.Everything); len(step.Items) > 0 {
+	if step := pickLogs(t, x, garbage.Everything); len(step.Items) > 0 {
 		t.Errorf("a second plan: %v", paths(step))
 	}
 }
@@ -157,7 +153,7 @@ func TestRotatedLogsWhenTheClockGoesBack(t *testing.T) {
 	app := podB + "/app/"
 	dir := logDir(t, app+"0.log.20261025-025900", app+"0.log.20261025-025800", app+"0.log.20261025-021000", app+"0.log")
 	x, _, _ := logs(dir)
-	step, _ := pickLogs(t, x, garbage.Everything)
+	step := pickLogs(t, x, garbage.Everything)
 	if diff := cmp.Diff([]string{app + "0.log.20261025-025800"}, paths(step)); diff != "" {
 		t.Errorf("picked (-want +got):\n%s", diff)
 	}
@@ -202,9 +198,9 @@ func TestUnknownThingsAmongLogsStay(t *testing.T) {
 			make(t, dir)
 			before := append(tree(t, dir), tree(t, outside)...)
 			x, _, _ := logs(dir)
-			step, left := pickLogs(t, x, garbage.Everything)
-			if len(step.Items) > 0 || len(left) == 0 {
-				t.Errorf("picked %v, left %v", paths(step), left)
+			step := pickLogs(t, x, garbage.Everything)
+			if len(step.Items) > 0 {
+				t.Errorf("picked %v", paths(step))
 			}
 			// A plan that has them all the same.
 			step.Logs.Gone = append(step.Logs.Gone, garbage.LogFile{Path: podA}, garbage.LogFile{Path: "backup"}, garbage.LogFile{Path: "."}, garbage.LogFile{Path: "../" + filepath.Base(outside)})
@@ -212,7 +208,7 @@ func TestUnknownThingsAmongLogsStay(t *testing.T) {
 			for _, item := range step.Logs.Items() {
 				one := step
 				one.Items = []record.Item{item}
-				if _, err := x.Run(t.Context(), one); !errors.Is(err, reclaim.ErrSurprise) {
+				if _, err := x.Run(t.Context(), reclaim.Site{Space: &onDisk{dir: x.Dir}}, one); !errors.Is(err, reclaim.ErrSurprise) {
 					t.Errorf("%s: %v", item.ID, err)
 				}
 			}
@@ -280,14 +276,14 @@ func TestLogStepsThatDoNotHold(t *testing.T) {
 			t.Parallel()
 			dir := logDir(t, podA+"/app/0.log", old, podB+"/app/0.log.20260101-000100", podB+"/app/0.log")
 			x, fates, r := logs(dir)
-			step, _ := pickLogs(t, x, garbage.Everything)
+			step := pickLogs(t, x, garbage.Everything)
 			if !slices.Contains(paths(step), tc.item) {
 				t.Fatalf("picked %v", paths(step))
 			}
 			step.Items = slices.DeleteFunc(step.Items, func(i record.Item) bool { return i.ID != tc.item })
 			tc.happen(t, dir, fates, r)
 			before := tree(t, dir)
-			if _, err := x.Run(t.Context(), step); !errors.Is(err, reclaim.ErrSurprise) {
+			if _, err := x.Run(t.Context(), reclaim.Site{Space: &onDisk{dir: x.Dir}}, step); !errors.Is(err, reclaim.ErrSurprise) {
 				t.Errorf("run: %v", err)
 			}
 			if diff := cmp.Diff(before, tree(t, dir)); diff != "" {
@@ -296,7 +292,7 @@ func TestLogStepsThatDoNotHold(t *testing.T) {
 		})
 	}
 	x, _, _ := logs(filepath.Join(t.TempDir(), "missing"))
-	if _, _, err := x.Choice(t.Context(), 1); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := x.Choice(t.Context(), 1); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("no pods' log directory: %v", err)
 	}
 }

@@ -1,7 +1,7 @@
 // Package reclaim deletes what the engine has picked: dead containers and sandboxes, unused images,
-// logs of deleted pods and rotated logs. It makes no decisions. A plan is a value, a step of
-// engine/record: the candidates and the picked items. It is made by Choice and its Items, shown by
-// Page, and carried out by Run, item by item:
+// logs of deleted pods and rotated logs. It makes no decisions. A [Reclaimer] plans for a target, and
+// runs a plan. A plan is a value, a step of engine/record: the candidates and the picked items. It is
+// carried out item by item:
 //
 //   - Just before deleting an item it checks the item again. Any difference from
 //     the plan is a surprise, and ends the step (ErrSurprise): a new plan is
@@ -11,12 +11,10 @@
 //   - After each deletion it waits for the space, for some seconds in total, and
 //     records how much was freed. A shortfall is explained if possible.
 //
-// Check does the same without deleting. Leftovers, which are termination messages and orphans, are
-// found here and not by the engine; their items count blocks instead of waiting for them.
+// Leftovers, which are termination messages and orphans, are found here and not by the engine; their
+// items count blocks instead of waiting for them.
 //
-// It imports engine, engine/record and engine/garbage, agent/page, and snapshot/split/rootdir for
-// confined deletions in the pods' log directory. Only agent may import it, which implements the
-// interfaces that it needs.
+// Only agent and the packages below it may import it.
 package reclaim
 
 import (
@@ -78,7 +76,7 @@ type Holders interface {
 	Holders(ctx context.Context, kind string, item record.Item, missingBytes int64) string
 }
 
-// Site is the environment of an executor. Space is required.
+// Site is the filesystem on which a step is carried out. Space is required.
 type Site struct {
 	Space   Space
 	Holders Holders
@@ -101,27 +99,8 @@ type removal struct {
 	release func()
 }
 
-func (r removal) done() {
-	if r.release != nil {
-		r.release()
-	}
-}
-
 // examine checks an item just before its deletion. Its error is a surprise.
 type examine func(ctx context.Context, item record.Item) (removal, error)
-
-// check checks all items and deletes nothing.
-func check(ctx context.Context, step record.Step, look examine) (record.Step, error) {
-	step.Items = append([]record.Item(nil), step.Items...)
-	for i := range step.Items {
-		r, err := look(ctx, step.Items[i])
-		if err != nil {
-			return surprise(step, i, err)
-		}
-		r.done()
-	}
-	return step, nil
-}
 
 func surprise(step record.Step, i int, err error) (record.Step, error) {
 	step.Items[i].Error = err.Error()
@@ -148,7 +127,9 @@ func (s Site) run(ctx context.Context, step record.Step, look examine) (record.S
 			return surprise(step, i, err)
 		}
 		err = s.remove(ctx, item, r, &left)
-		r.done()
+		if r.release != nil {
+			r.release()
+		}
 		if item.ActualBytes != nil {
 			gained += *item.ActualBytes
 		}
@@ -300,11 +281,9 @@ func (s Site) settle(ctx context.Context, before int64, came *rise, expected *in
 		wait := min(pause, *left)
 		pause = min(2*pause, pollLast)
 		*left -= wait
-		timer := time.NewTimer(wait)
 		select {
-		case <-timer.C:
+		case <-time.After(wait):
 		case <-ctx.Done():
-			timer.Stop()
 			return gain, others, nil
 		}
 	}

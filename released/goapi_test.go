@@ -22,7 +22,7 @@ const module = "github.com/cleave-cri/cleave/"
 
 // importable are the packages that other modules may import.
 var importable = []string{
-	"engine", "engine/garbage", "engine/record", "engine/sim",
+	"engine", "engine/control", "engine/garbage", "engine/record", "engine/sim",
 	"agent/page", "config/strict", "doctor", "explain", "fsstats/index", "fsstats/remains", "kube/allocatable", "proxy/proxytest", "simulate",
 	"systemd/install",
 }

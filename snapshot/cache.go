@@ -2,10 +2,7 @@ package snapshot
 
 import (
 	"context"
-	"fmt"
 	"time"
-
-	"google.golang.org/grpc"
 
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
@@ -27,10 +24,10 @@ const (
 // contentsReader is a [Reader].
 type contentsReader interface {
 	Read(ctx context.Context) (*inventory.Contents, error)
-	events
+	Follow(ctx context.Context) error
+	Mark() Mark
+	Since(m Mark) bool
 }
-
-var _ contentsReader = (*Reader)(nil)
 
 // Cache keeps a recent picture of containerd's store, so that a plan need not wait
 // for one.
@@ -38,23 +35,18 @@ type Cache struct {
 	reader   contentsReader
 	measurer *Measurer
 
-	// turn is held while a picture is made or the last one is used.
-	turn chan struct{}
-	// last is the last picture, guarded by turn; nil before the first and after
+	// mu is held while a picture is made or the last one is used.
+	mu lock
+	// last is the last picture, guarded by mu; nil before the first and after
 	// Forget.
 	last *inventory.Picture
 	mark Mark
 	took time.Duration
 }
 
-// NewCache returns a Cache on a connection to containerd's socket. It has no
-// picture yet.
-func NewCache(conn grpc.ClientConnInterface, deviceOf DeviceOf) *Cache {
-	return newCache(NewReader(conn), NewMeasurer(conn, deviceOf))
-}
-
-func newCache(r contentsReader, m *Measurer) *Cache {
-	return &Cache{reader: r, measurer: m, turn: make(chan struct{}, 1)}
+// NewCache returns a Cache of what r reads. It has no picture yet.
+func NewCache(r *Reader, deviceOf DeviceOf) *Cache {
+	return &Cache{reader: r, measurer: NewMeasurer(r.conn, deviceOf), mu: newLock()}
 }
 
 // Run follows containerd's events and keeps the picture up to date until ctx ends.
@@ -65,7 +57,7 @@ func (c *Cache) Run(ctx context.Context) error {
 	tick := time.NewTicker(renewEvery)
 	defer tick.Stop()
 	for next := time.Now(); ctx.Err() == nil; {
-		if now := time.Now(); !now.Before(next) && c.take(ctx) == nil {
+		if now := time.Now(); !now.Before(next) && c.mu.take(ctx) == nil {
 			if !c.currentLocked(now) {
 				_ = c.renewLocked(ctx) //nolint:errcheck // a caller that needs one tries again, and gets the error
 			}
@@ -74,7 +66,7 @@ func (c *Cache) Run(ctx context.Context) error {
 				rest = min(rest, renewMost)
 			}
 			next = time.Now().Add(rest)
-			c.give()
+			c.mu.give()
 		}
 		select {
 		case <-tick.C:
@@ -83,17 +75,6 @@ func (c *Cache) Run(ctx context.Context) error {
 	}
 	return <-following
 }
-
-func (c *Cache) take(ctx context.Context) error {
-	select {
-	case c.turn <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return fmt.Errorf("look at containerd's store: %w", ctx.Err())
-	}
-}
-
-func (c *Cache) give() { <-c.turn }
 
 func (c *Cache) currentLocked(now time.Time) bool {
 	return c.last != nil && now.Sub(c.last.At) < currentFor && c.reader.Since(c.mark)
@@ -117,10 +98,10 @@ func (c *Cache) renewLocked(ctx context.Context) error {
 // accepts it; otherwise a new one is made. enough must not change the picture; nil
 // accepts none.
 func (c *Cache) Picture(ctx context.Context, maxAge time.Duration, enough func(*inventory.Picture) bool) (*inventory.Picture, error) {
-	if err := c.take(ctx); err != nil {
+	if err := c.mu.take(ctx); err != nil {
 		return nil, err
 	}
-	defer c.give()
+	defer c.mu.give()
 	now := time.Now()
 	if c.currentLocked(now) {
 		return c.last, nil
@@ -136,8 +117,8 @@ func (c *Cache) Picture(ctx context.Context, maxAge time.Duration, enough func(*
 
 // Forget discards the last picture, after something turned out to differ from it.
 func (c *Cache) Forget(ctx context.Context) {
-	if c.take(ctx) == nil {
+	if c.mu.take(ctx) == nil {
 		c.last = nil
-		c.give()
+		c.mu.give()
 	}
 }

@@ -58,7 +58,7 @@ func TestPictureIsMadeByNeed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &shelf{}
-		x := newCache(s, NewMeasurer(nil, nil))
+		x := &Cache{reader: s, measurer: NewMeasurer(nil, nil), mu: newLock()}
 		yes := func(*inventory.Picture) bool { return true }
 		for _, step := range []struct {
 			what     string
@@ -97,7 +97,7 @@ func TestRunKeepsItUpToDate(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &shelf{takes: 100 * time.Millisecond}
-		x := newCache(s, NewMeasurer(nil, nil))
+		x := &Cache{reader: s, measurer: NewMeasurer(nil, nil), mu: newLock()}
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- x.Run(ctx) }()

@@ -149,8 +149,12 @@ var followed = []string{`topic~="^/(snapshot|images|content|containers|sandboxes
 
 // Follow receives containerd's events until ctx ends; then it returns nil. If
 // the stream breaks, because containerd restarts, it opens another one, and the
-// next reading reads everything. It is not safe for concurrent use.
+// next reading reads everything. Concurrent calls share one subscription.
 func (r *Reader) Follow(ctx context.Context) error {
+	if r.following.take(ctx) != nil {
+		return nil
+	}
+	defer r.following.give()
 	for ctx.Err() == nil {
 		_ = r.follow(ctx) //nolint:errcheck // it is retried, and readings don't rely on it meanwhile
 		r.changes.follow(false)

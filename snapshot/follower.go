@@ -2,15 +2,19 @@ package snapshot
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"time"
+
+	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
 // Follower is a [Store] for a caller that wants its inventory again and again. Listing
-// costs containerd a question to the snapshotter for each layer (CTD-6), so while
-// [Follower.Run] receives no event it gives the last inventory again.
+// costs containerd a question to the snapshotter for each layer (CTD-6), so it uses the
+// snapshots that a [Reader] keeps up to date, and without an event it returns the last inventory.
 type Follower struct {
 	*Store
-	events events
+	reader *Reader
 
 	// last is the last complete inventory, read at readAt after mark. Only Inventory
 	// uses these.
@@ -19,27 +23,37 @@ type Follower struct {
 	mark   Mark
 }
 
-// events are containerd's events, as a [Reader] follows them.
-type events interface {
-	Follow(ctx context.Context) error
-	Mark() Mark
-	Since(m Mark) bool
+// NewFollower returns a Follower of a namespace.
+func NewFollower(r *Reader, namespace string) *Follower {
+	return &Follower{Store: r.store(namespace), reader: r}
 }
 
-// NewFollower returns a Follower of a store.
-func NewFollower(s *Store) *Follower { return &Follower{Store: s, events: NewReader(s.conn)} }
-
 // Run follows containerd's events until ctx ends. Without it each inventory is listed.
-func (f *Follower) Run(ctx context.Context) error { return f.events.Follow(ctx) }
+func (f *Follower) Run(ctx context.Context) error { return f.reader.Follow(ctx) }
 
 // Inventory is [Store.Inventory]. The caller must not change the result, nor call this
 // from two goroutines at once.
 func (f *Follower) Inventory(ctx context.Context) (Inventory, error) {
-	if time.Since(f.readAt) < currentFor && f.events.Since(f.mark) && f.snapshottersAnswer(ctx) {
+	answer := f.snapshottersAnswer(ctx)
+	if answer && time.Since(f.readAt) < currentFor && f.reader.Since(f.mark) {
 		return f.last, nil
 	}
-	began, mark := time.Now(), f.events.Mark()
-	inv, err := f.Store.Inventory(ctx)
+	r := f.reader
+	if err := r.mu.take(ctx); err != nil {
+		return Inventory{}, err
+	}
+	defer r.mu.give()
+	began, mark := time.Now(), r.Mark()
+	if r.catchUp(ctx); !answer {
+		clear(r.snapshots)
+	}
+	inv, err := f.readInventory(ctx, func(ctx context.Context, at place) ([]inventory.Snapshot, error) {
+		if time.Since(r.listed[at]) >= currentFor {
+			delete(r.snapshots, at) // views have no events (CTD-92)
+		}
+		err := r.readSnapshots(ctx, at)
+		return slices.Collect(maps.Values(r.snapshots[at])), err
+	})
 	f.last, f.readAt, f.mark = inv, began, mark
 	if err != nil {
 		f.readAt = time.Time{}

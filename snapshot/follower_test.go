@@ -51,7 +51,7 @@ func TestAFollowerListsByNeed(t *testing.T) {
 		snapshotsapi.RegisterSnapshotsServer(server, snapshotters)
 	})
 	r := NewReader(conn)
-	f := &Follower{Store: NewStore(conn, "k8s.io"), events: r}
+	f := NewFollower(r, "k8s.io")
 	for _, step := range []struct {
 		what    string
 		happens func()
@@ -62,13 +62,13 @@ func TestAFollowerListsByNeed(t *testing.T) {
 		{what: "no events are received", listed: true},
 		{what: "they are from now on", happens: func() { r.changes.follow(true) }, listed: true},
 		{what: "nothing has happened"},
-		{what: "an event", happens: func() { r.changes.tell("k8s.io", nil) }, listed: true},
+		{what: "an event that is not about snapshots", happens: func() { r.changes.tell("k8s.io", nil) }},
 		{what: "nothing since"},
-		{what: "views have no events", happens: func() { f.readAt = time.Now().Add(-currentFor) }, listed: true},
+		{what: "views have no events", happens: func() { f.readAt = time.Now().Add(-currentFor); clear(r.listed) }, listed: true},
 		{what: "a layer is gone before its event", happens: func() { snapshotters.gone.Store(true) }, listed: true},
 		{what: "a snapshotter has ended", happens: func() { snapshotters.gone.Store(false); snapshotters.dead.Store(true) }, listed: true, unread: true},
-		{what: "it is still away", listed: true, unread: true},
-		{what: "it is back", happens: func() { snapshotters.dead.Store(false) }, listed: true},
+		{what: "it is still away, and the other one is known by its events", unread: true},
+		{what: "it is back", happens: func() { snapshotters.dead.Store(false) }},
 		{what: "and stays"},
 		{what: "the stream has ended", happens: func() { r.changes.follow(false) }, listed: true},
 	} {

@@ -94,13 +94,20 @@ var ErrUnread = errors.New("a snapshotter can't be read")
 // Inventory is empty.
 func (s *Store) Inventory(ctx context.Context) (Inventory, error) {
 	if s.once == nil {
-		return s.readInventory(ctx)
+		return s.readInventory(ctx, s.list)
 	}
-	s.once.Do(func() { s.once.inventory, s.once.err = s.readInventory(ctx) })
+	s.once.Do(func() { s.once.inventory, s.once.err = s.readInventory(ctx, s.list) })
 	return s.once.inventory, s.once.err
 }
 
-func (s *Store) readInventory(ctx context.Context) (inv Inventory, err error) {
+// listFunc lists the snapshots of a snapshotter in a namespace.
+type listFunc func(ctx context.Context, at place) ([]inventory.Snapshot, error)
+
+func (s *Store) list(ctx context.Context, at place) ([]inventory.Snapshot, error) {
+	return NewStore(s.conn, at.namespace).snapshots(ctx, at.snapshotter)
+}
+
+func (s *Store) readInventory(ctx context.Context, list listFunc) (inv Inventory, err error) {
 	if inv.Snapshotters, inv.ContentRoot, err = s.plugins(ctx); err != nil {
 		return Inventory{}, err
 	}
@@ -108,14 +115,14 @@ func (s *Store) readInventory(ctx context.Context) (inv Inventory, err error) {
 	if err != nil {
 		return Inventory{}, err
 	}
-	type place struct{ snapshotter, key string }
-	owners := make(map[place]*inventory.Container, len(containers))
+	type rootfs struct{ snapshotter, key string }
+	owners := make(map[rootfs]*inventory.Container, len(containers))
 	for i := range containers {
-		owners[place{containers[i].Snapshotter, containers[i].SnapshotKey}] = &containers[i]
+		owners[rootfs{containers[i].Snapshotter, containers[i].SnapshotKey}] = &containers[i]
 	}
 	var errs []error
 	for _, sn := range inv.Snapshotters {
-		snapshots, err := s.snapshots(ctx, sn.Name)
+		snapshots, err := list(ctx, place{s.namespace, sn.Name})
 		if ctx.Err() != nil {
 			return Inventory{}, fmt.Errorf("list snapshots of %s: %w", sn.Name, ctx.Err())
 		}
@@ -125,10 +132,10 @@ func (s *Store) readInventory(ctx context.Context) (inv Inventory, err error) {
 			continue
 		}
 		for i := range snapshots {
-			inv.Layers = append(inv.Layers, layerOf(&snapshots[i], owners[place{sn.Name, snapshots[i].Key}]))
+			inv.Layers = append(inv.Layers, layerOf(&snapshots[i], owners[rootfs{sn.Name, snapshots[i].Key}]))
 		}
 	}
-	inv.Layers = append(inv.Layers, s.foreign(ctx, inv)...)
+	inv.Layers = append(inv.Layers, s.foreign(ctx, inv, list)...)
 	slices.SortFunc(inv.Layers, func(a, b Layer) int {
 		return cmp.Or(cmp.Compare(a.Snapshotter, b.Snapshotter), cmp.Compare(a.Key, b.Key), cmp.Compare(a.Namespace, b.Namespace))
 	})
@@ -137,7 +144,7 @@ func (s *Store) readInventory(ctx context.Context) (inv Inventory, err error) {
 
 // foreign lists the snapshots of the other namespaces, of snapshotters that answer.
 // What can't be read is left out: its bytes are then on a disk without an owner.
-func (s *Store) foreign(ctx context.Context, inv Inventory) (out []Layer) {
+func (s *Store) foreign(ctx context.Context, inv Inventory, list listFunc) (out []Layer) {
 	names, err := s.namespaces(ctx)
 	if err != nil {
 		return nil
@@ -150,7 +157,7 @@ func (s *Store) foreign(ctx context.Context, inv Inventory) (out []Layer) {
 			if slices.Contains(inv.Unread, sn.Name) {
 				continue
 			}
-			snapshots, err := NewStore(s.conn, name).snapshots(ctx, sn.Name)
+			snapshots, err := list(ctx, place{name, sn.Name})
 			if err != nil {
 				continue
 			}

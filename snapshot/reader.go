@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -38,9 +39,11 @@ type Reader struct {
 	platform platforms.MatchComparer
 	changes  *changes
 
+	// following is held by the one call of Follow that is subscribed.
+	following lock
 	// mu serializes readings. It is held while containerd is called: there is
 	// one reading at a time, and no other use of it.
-	mu sync.Mutex
+	mu lock
 	// documents by digest; guarded by mu.
 	documents map[string]inventory.Document
 	// snapshots by place; guarded by mu.
@@ -55,10 +58,26 @@ type Reader struct {
 // place is a snapshotter in a namespace.
 type place struct{ namespace, snapshotter string }
 
+// lock is a mutex for which waiting can be cancelled.
+type lock chan struct{}
+
+func newLock() lock { return make(lock, 1) }
+
+func (l lock) take(ctx context.Context) error {
+	select {
+	case l <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("look at containerd's store: %w", ctx.Err())
+	}
+}
+
+func (l lock) give() { <-l }
+
 // NewReader returns a Reader on a connection to containerd's socket.
 func NewReader(conn grpc.ClientConnInterface) *Reader {
 	return &Reader{
-		conn: conn, platform: platforms.Only(platforms.DefaultSpec()), changes: newChanges(),
+		conn: conn, platform: platforms.Only(platforms.DefaultSpec()), changes: newChanges(), following: newLock(), mu: newLock(),
 		documents: map[string]inventory.Document{}, snapshots: map[place]map[string]inventory.Snapshot{}, listed: map[place]time.Time{},
 	}
 }
@@ -73,20 +92,12 @@ func (r *Reader) store(namespace string) *Store { return NewStore(r.conn, namesp
 //
 // A snapshotter that does not answer is no error but listed in Unread.
 func (r *Reader) Read(ctx context.Context) (*inventory.Contents, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+	if err := r.mu.take(ctx); err != nil {
+		return nil, err
+	}
+	defer r.mu.give()
 	for round := 1; ; round++ {
-		// Events from now on may be about changes after the reading.
-		told := r.changes.take()
-		if !told.following || told.stream != r.stream {
-			clear(r.snapshots)
-			r.stream = told.stream
-		}
-		for at, keys := range told.snapshots {
-			if err := r.renew(ctx, at, keys); err != nil {
-				delete(r.snapshots, at) // listing them reports the error
-			}
-		}
+		told := r.catchUp(ctx)
 		c, err := r.readAll(ctx)
 		if err != nil {
 			return nil, err
@@ -97,6 +108,22 @@ func (r *Reader) Read(ctx context.Context) (*inventory.Contents, error) {
 			return c, nil
 		}
 	}
+}
+
+// catchUp applies the events so far to the known snapshots, and returns them.
+func (r *Reader) catchUp(ctx context.Context) taken {
+	// Events from now on may be about changes after the reading.
+	told := r.changes.take()
+	if !told.following || told.stream != r.stream {
+		clear(r.snapshots)
+		r.stream = told.stream
+	}
+	for at, keys := range told.snapshots {
+		if err := r.renew(ctx, at, keys); err != nil {
+			delete(r.snapshots, at) // listing them reports the error
+		}
+	}
+	return told
 }
 
 func (r *Reader) readAll(ctx context.Context) (*inventory.Contents, error) {
@@ -121,10 +148,7 @@ func (r *Reader) readAll(ctx context.Context) (*inventory.Contents, error) {
 		return nil, err
 	}
 	// The next reading may begin while a picture is made from this one.
-	c.Documents = make(map[string]inventory.Document, len(r.documents))
-	for digest, d := range r.documents {
-		c.Documents[digest] = d
-	}
+	c.Documents = maps.Clone(r.documents)
 	return c, nil
 }
 
@@ -173,9 +197,7 @@ func (r *Reader) readNamespace(ctx context.Context, name string, snapshotters []
 	unread = append(unread, more...)
 	for at, snapshots := range r.snapshots {
 		if at.namespace == name {
-			for _, s := range snapshots {
-				ns.Snapshots = append(ns.Snapshots, s)
-			}
+			ns.Snapshots = slices.AppendSeq(ns.Snapshots, maps.Values(snapshots))
 		}
 	}
 	slices.SortFunc(ns.Snapshots, func(a, b inventory.Snapshot) int {

@@ -6,6 +6,7 @@
 package usage
 
 import (
+	"cmp"
 	"math"
 	"time"
 )
@@ -33,6 +34,16 @@ func (u *Usage) Add(more *Usage) {
 	if more.At.After(u.At) {
 		u.At = more.At
 	}
+}
+
+// Sum adds two usages. It is nil if both are unknown.
+func Sum(a, b *Usage) *Usage {
+	if a == nil || b == nil {
+		return cmp.Or(a, b)
+	}
+	sum := *a
+	sum.Add(b)
+	return &sum
 }
 
 // Plus adds two numbers of bytes or inodes. The sum does not wrap, whatever a broken filesystem

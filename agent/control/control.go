@@ -185,6 +185,9 @@ func ask(ctx context.Context, socket, method, path string, sent io.Reader, into 
 		if response.StatusCode == http.StatusConflict && text != "" {
 			return errors.New(text) // the server's own message says enough
 		}
+		if response.StatusCode == http.StatusNotFound {
+			return fmt.Errorf("%w %w: %s", errStatus, ErrNoRoute, text)
+		}
 		return fmt.Errorf("%w %s: %s", errStatus, response.Status, text)
 	}
 	if into == nil {
@@ -199,6 +202,9 @@ func ask(ctx context.Context, socket, method, path string, sent io.Reader, into 
 	}
 	return nil
 }
+
+// ErrNoRoute says that the running cleave does not have a route: it is older, or the feature is off.
+var ErrNoRoute = errors.New("404 Not Found")
 
 // ErrNoCleave says that no cleave answers on the control socket.
 var ErrNoCleave = errors.New("cleave is not running")

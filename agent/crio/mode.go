@@ -19,7 +19,7 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/crio/rootbind"
 	"github.com/cleave-cri/cleave/agent/kubeletapi"
-	"github.com/cleave-cri/cleave/agent/observe"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/config"
@@ -55,7 +55,7 @@ type Mode struct {
 // Node is the observed node.
 type Node interface {
 	// State is the newest node state.
-	State() *observe.NodeState
+	State() *node.State
 	// Wanted has the node surveyed soon.
 	Wanted()
 }
@@ -157,7 +157,7 @@ func (m *Mode) tidyRoots(ctx context.Context) {
 }
 
 // disksOf returns the disks of images and containers.
-func disksOf(p *observe.NodeState) Disks {
+func disksOf(p *node.State) Disks {
 	missing := false
 	at := func(role fsstats.Role) (Disk, bool) {
 		place, ok := p.Layout.Get(role)
@@ -174,7 +174,7 @@ func disksOf(p *observe.NodeState) Disks {
 }
 
 // capacityOn is the capacity of the filesystem with this device, in bytes.
-func capacityOn(p *observe.NodeState, device string) (uint64, bool) {
+func capacityOn(p *node.State, device string) (uint64, bool) {
 	for _, place := range p.Layout.Places {
 		if place.Filesystem.Device.String() == device {
 			return place.Filesystem.CapacityBytes, true
@@ -320,7 +320,7 @@ type ModeStatus struct {
 	Problems []string `json:"problems,omitempty"`
 }
 
-func (m *Mode) Status(p *observe.NodeState) *ModeStatus {
+func (m *Mode) Status(p *node.State) *ModeStatus {
 	_, _, younger := m.reporter.Named(disksOf(p))
 	s := &ModeStatus{
 		Kubelet: m.reporter.Status(), Endpoint: m.endpoint.Status(), Plugin: m.plugin.Status(),

@@ -2,11 +2,12 @@ package evict
 
 import (
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/evict/pressure"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy"
 	"github.com/cleave-cri/cleave/proxy/admission"
@@ -16,24 +17,33 @@ import (
 // 10 s apart.
 const admissionMaxAge = time.Minute
 
-// Hold has the proxy hold calls: those that name images, whose locks these are; and, where that is
-// configured, those that start new pods of owners whose pods were evicted, containers of a pod that
-// is being evicted, or containers while a disk is full. In mode crio the kubelet sees full disks and
-// refuses pods itself.
-func (d *Evictor) Hold(c *proxy.Config) {
-	if c.Holds == nil {
-		c.Holds = map[string]proxy.HoldFunc{}
-	}
-	for method, hold := range d.names.Holds() {
-		c.Holds[method] = hold
-	}
-	d.pulls.hold(c)
+// Admission keeps pods and containers from starting, where that is configured: new pods of owners whose
+// pods were evicted, containers of a pod that is being evicted, and containers while a disk is full. In
+// mode crio the kubelet sees full disks and refuses pods itself.
+type Admission struct {
+	cfg  config.Config
+	loop *Loop
+	pods *Pods
+	// started is when this process started.
+	started time.Time
+	refused refusedPods
+	// pressure is the result of the last pass, nil before the first.
+	pressure atomic.Pointer[pressure.State]
+}
+
+// NewAdmission returns an Admission that goes by the decisions of a loop.
+func NewAdmission(cfg config.Config, loop *Loop, pods *Pods, started time.Time) *Admission {
+	return &Admission{cfg: cfg, loop: loop, pods: pods, started: started, refused: newRefusedPods()}
+}
+
+// Configure has the proxy hold the calls that start pods and containers.
+func (a *Admission) Configure(c *proxy.Config) {
 	var holds []map[string]admission.Hold
-	if evictsByAPI(d.cfg) {
-		holds = append(holds, admission.Pods(d.refusesPod), admission.Containers(d.runtime.refusesRestart))
+	if evictsByAPI(a.cfg) {
+		holds = append(holds, admission.Pods(a.refusesPod), admission.Containers(a.pods.runtime.refusesRestart))
 	}
-	if d.cfg.Kube.Admission && d.cfg.Mode == config.ModeCRI {
-		holds = append(holds, admission.Containers(d.refusesContainer))
+	if a.cfg.Kube.Admission && a.cfg.Mode == config.ModeCRI {
+		holds = append(holds, admission.Containers(a.refusesContainer))
 	}
 	for _, more := range holds {
 		for method, hold := range more {
@@ -45,34 +55,16 @@ func (d *Evictor) Hold(c *proxy.Config) {
 	}
 }
 
-// passed receives the record of a finished pass.
-func (d *Evictor) passed(r record.Record) {
-	now := d.loop.Status()
-	p := d.book.Passed(r, now.Leaving)
-	d.pressure.Store(&p)
-	d.decidedBy.Store(&r.Config)
-	if c := d.cluster.Load(); c != nil {
-		c.reporter.update(p)
-	}
-	if d.shadow != nil {
-		if now.Held != "" {
-			r.Decision.Victim = nil // it would not have been evicted
-		}
-		d.shadow.Decided(r)
-	}
-}
+// Update sets the present state of the filesystems.
+func (a *Admission) Update(p pressure.State) { a.pressure.Store(&p) }
 
-// refusesContainer decides for the admission interceptor.
-func (d *Evictor) refusesContainer(pod admission.Pod) string {
-	p := d.pressure.Load()
+// refusesContainer says why a pod may not create containers now, "" if it may.
+func (a *Admission) refusesContainer(pod admission.Pod) string {
+	p := a.pressure.Load()
 	if p == nil || len(p.Hard()) == 0 {
 		return ""
 	}
-	c := d.cluster.Load()
-	if c == nil {
-		return "" // it is not known which pods may be refused
-	}
-	return noContainer(*p, c.view(), pod, time.Now())
+	return noContainer(*p, a.pods.kubernetes.Pods(), pod, time.Now())
 }
 
 // noContainer says why a pod may not create containers, empty if it may, also if it is not certain
@@ -83,7 +75,7 @@ func noContainer(p pressure.State, view kube.View, pod admission.Pod, now time.T
 		return ""
 	}
 	known, ok := view.Pod(pod.UID, pod.Namespace, pod.Name)
-	if !ok || known.Age(now) > podsMaxAge || known.Pod.Protected() != "" || known.Pod.ToleratesDiskPressure || view.StaticName(pod.Namespace, pod.Name) {
+	if !ok || known.Age(now) > node.PodsMaxAge || known.Pod.Protected() != "" || known.Pod.ToleratesDiskPressure || view.StaticName(pod.Namespace, pod.Name) {
 		return ""
 	}
 	return fmt.Sprintf("%s is full, so no container is made for pod %s/%s, which does not tolerate %s: %s", hard[0].Role, pod.Namespace, pod.Name, kube.DiskPressure, hard[0].Text)

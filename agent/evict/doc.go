@@ -1,12 +1,11 @@
-// Package evict keeps a node's disks from filling up. It observes, decides, acts and records:
+// Package evict carries out the actions of the controller in engine/control on a real node. It decides
+// nothing, and has no text for people but its errors.
 //
-//   - evict/loop is the loop, evict/input what it decides by; engine makes the decisions.
-//   - Reclaimers delete dead containers, unused images and old logs; an eviction goes through the
-//     API server, or through the container runtime alone (evict/standalone).
-//   - Events, conditions and a taint tell the cluster.
-//   - What decisions need after a restart is in evict/memory, evict/peaks and evict/pressure;
-//     evict/flight records each decision.
+//   - [Loop] feeds the controller and takes its actions. [Pause] stops deletions and evictions.
+//   - [Pods] evicts a pod through the API server, or through the runtime alone (evict/standalone).
+//   - [Admission] keeps pods and containers from starting; [Pulls] makes room for images.
+//   - [Reporter] writes events, conditions and the taint to the cluster.
 //
-// It knows the node by its [observe.NodeState], and the kernel's present figures. Only agent,
-// agent/view and cmd may import it.
+// evict/flight records each decision, and evict/memory saves the controller's state. Only agent and
+// agent/view may import it.
 package evict

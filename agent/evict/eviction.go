@@ -10,72 +10,102 @@ import (
 	"go.uber.org/zap"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/evict/loop"
 	"github.com/cleave-cri/cleave/agent/evict/standalone"
 	"github.com/cleave-cri/cleave/agent/kubeletapi"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/evict"
-	"github.com/cleave-cri/cleave/kube/report"
+	"github.com/cleave-cri/cleave/reclaim"
 )
 
-// Evict implements [loop.Evictor].
-func (d *Evictor) Evict(ctx context.Context, e engine.Eviction, hard bool) (gainedBytes *int64, _ error) {
-	d.keepLogs(ctx, e)
-	if d.cfg.Reclaim.EvictBy == config.EvictStandalone {
-		err := d.standalone.Evict(ctx, e, hard)
+// Kubernetes is the node's kubelet and its pods; [node.Kubernetes] implements it.
+type Kubernetes interface {
+	// Settings and Client are nil while no kubelet, or no API server, is known.
+	Settings() *kubelet.Settings
+	Client() *kube.Client
+	Pods() kube.View
+}
+
+// Messenger tells the cluster, and so the owners of pods, what is done to them.
+type Messenger interface {
+	// Evicting announces an eviction, and returns the reason for the pod's owner. It takes a fraction
+	// of a second at most; the others must not block.
+	Evicting(ctx context.Context, e engine.Eviction) (reason string)
+	// Evicted says that the eviction has begun, Refused that the cluster does not allow it.
+	Evicted(pod *kube.Pod, e engine.Eviction, reason string)
+	Refused(e engine.Eviction, why error)
+	// TurnedAway says that a new pod was evicted before it has started.
+	TurnedAway(pod *kube.Pod, reason string)
+}
+
+// Pods evicts pods.
+type Pods struct {
+	// standalone says that pods are ended through the runtime alone.
+	standalone bool
+	node       node.Live
+	kubernetes Kubernetes
+	runtime    *podRuntime
+	messenger  Messenger
+	// Logs keeps the ends of their logs.
+	Logs *KeptLogs
+	log  *zap.Logger
+}
+
+// NewPods returns an evictor that stops and removes containers with c.
+func NewPods(cfg config.Config, n node.Live, c *reclaim.Containers, m Messenger, log *zap.Logger) *Pods {
+	return &Pods{
+		standalone: cfg.Reclaim.EvictBy == config.EvictStandalone, node: n, kubernetes: n, messenger: m, log: log,
+		runtime: &podRuntime{containers: c, killed: map[string]time.Time{}},
+		Logs:    &KeptLogs{on: cfg.Reclaim.KeepLogs, stateDir: cfg.StateDir, logDir: cfg.Filesystems.Logs, log: log},
+	}
+}
+
+// Evict implements [Evictor].
+func (p *Pods) Evict(ctx context.Context, e engine.Eviction, hard bool) (gainedBytes *int64, _ error) {
+	p.Logs.keep(ctx, e)
+	if p.standalone {
+		err := standalone.Evictor{Runtime: p.runtime.containers.Runtime}.Evict(ctx, e, hard)
 		if errors.Is(err, standalone.ErrGone) {
-			err = fmt.Errorf("%w: %w", loop.ErrGone, err)
+			err = fmt.Errorf("%w: %w", control.ErrGone, err)
 		}
 		return nil, err
 	}
-	c, s := d.cluster.Load(), d.kubelet.Load()
-	if c == nil || s == nil {
+	client, s := p.kubernetes.Client(), p.kubernetes.Settings()
+	if client == nil || s == nil {
 		return nil, errors.New("evict a pod: no API server configured")
 	}
 	if !kubeletapi.Runs(s) {
 		// The API server would mark one pod after the other as deleted, and none would end.
 		return nil, fmt.Errorf("evict %s/%s: the kubelet (process %d) does not run, and only it ends pods", e.Namespace, e.Name, s.PID)
 	}
-	known, ok := c.view().Pod(e.UID, e.Namespace, e.Name)
+	known, ok := p.kubernetes.Pods().Pod(e.UID, e.Namespace, e.Name)
 	if !ok {
 		// It was ranked a moment ago.
-		return nil, fmt.Errorf("evict %s/%s: %w: the API server knows no pod with UID %s any more", e.Namespace, e.Name, loop.ErrGone, e.UID)
+		return nil, fmt.Errorf("evict %s/%s: %w: the API server knows no pod with UID %s any more", e.Namespace, e.Name, control.ErrGone, e.UID)
 	}
-	on := report.Pod(e.Namespace, e.Name, e.UID)
-	note := evictionNote(e, d.verdict, d.usage(ctx, e))
-	d.sendEvent(report.Event{Reason: report.Evicting, Warning: true, On: on, Note: note})
-	evictor := evict.New(c.client, evict.Options{Bytes: d.bytesBack(engine.Signal(e.Cause)), Runtime: d.runtime, Accepted: func() {
-		for _, event := range evictedEvents(known.Pod, engine.Signal(e.Cause).Resource(), c.client.Node(), note) {
-			d.sendEvent(event)
-		}
-	}})
+	note := p.messenger.Evicting(ctx, e)
+	evictor := evict.New(client, evict.Options{
+		Bytes: p.bytesBack(engine.Signal(e.Cause)), Runtime: p.runtime, Accepted: func() { p.messenger.Evicted(known.Pod, e, note) },
+	})
 	outcome, err := evictor.Evict(ctx, evict.Order{Pod: *known.Pod, Hard: hard, MaxGraceSeconds: s.EvictionMaxPodGraceSeconds.Value, Message: note})
 	if errors.Is(err, evict.ErrBudget) || errors.Is(err, evict.ErrGrace) {
-		d.sendEvent(report.Event{Reason: report.EvictionRefused, Warning: true, On: on, Note: err.Error()})
+		p.messenger.Refused(e, err)
 	}
 	if errors.Is(err, evict.ErrNotThis) {
-		err = fmt.Errorf("%w: %w", loop.ErrGone, err)
+		err = fmt.Errorf("%w: %w", control.ErrGone, err)
 	}
-	return d.ended(e, outcome, err)
-}
-
-// usage says where a pod that is about to be evicted has its data on the short filesystem.
-func (d *Evictor) usage(ctx context.Context, e engine.Eviction) string {
-	signal := engine.Signal(e.Cause)
-	f, err := d.free(roleOf(signal))
-	if err != nil || d.podUsage == nil {
-		return ""
-	}
-	return d.podUsage(ctx, e.UID, f.Device, signal.Resource() == engine.Inodes)
+	return p.ended(e, outcome, err)
 }
 
 // ended logs and reports the outcome of an eviction.
-func (d *Evictor) ended(e engine.Eviction, outcome evict.Outcome, err error) (gainedBytes *int64, _ error) {
+func (p *Pods) ended(e engine.Eviction, outcome evict.Outcome, err error) (gainedBytes *int64, _ error) {
 	if err == nil {
-		d.log.Info("pod evicted", zap.String("pod", e.Namespace+"/"+e.Name), zap.Any("outcome", outcome))
+		p.log.Info("pod evicted", zap.String("pod", e.Namespace+"/"+e.Name), zap.Any("outcome", outcome))
 	}
 	if r := outcome.Released; r != nil && r.Measured {
 		gained := toInt64(r.Bytes)
@@ -87,34 +117,35 @@ func (d *Evictor) ended(e engine.Eviction, outcome evict.Outcome, err error) (ga
 // awaitCluster is how long an eviction from before the start waits for the API server to be known.
 const awaitCluster = time.Minute
 
-// Await implements [loop.Evictor].
-func (d *Evictor) Await(ctx context.Context, e engine.Eviction, hard bool) (gainedBytes *int64, _ error) {
-	if d.cfg.Reclaim.EvictBy == config.EvictStandalone {
-		return nil, loop.ErrNotTold // only cleave ends such a pod, and it decides that anew
+// Await implements [Evictor].
+func (p *Pods) Await(ctx context.Context, e engine.Eviction, hard bool) (gainedBytes *int64, _ error) {
+	if p.standalone {
+		return nil, control.ErrNotEvicted // only cleave ends such a pod, and it decides that anew
 	}
 	limit := time.Now().Add(awaitCluster)
-	for d.cluster.Load() == nil {
-		if time.Now().After(limit) || !wait.For(ctx, takeOverEvery, nil) {
+	client := p.kubernetes.Client()
+	for ; client == nil; client = p.kubernetes.Client() {
+		if time.Now().After(limit) || !wait.For(ctx, bytesEvery, nil) {
 			return nil, fmt.Errorf("wait for %s/%s: no API server configured", e.Namespace, e.Name)
 		}
 	}
 	order := evict.Order{Pod: kube.Pod{UID: e.UID, APIUID: e.UID, Namespace: e.Namespace, Name: e.Name, GraceSeconds: &e.GraceSeconds}, Hard: hard, MaxGraceSeconds: math.MaxInt32}
-	outcome, err := evict.New(d.cluster.Load().client, evict.Options{Bytes: d.bytesBack(engine.Signal(e.Cause)), Runtime: d.runtime}).Await(ctx, order)
+	outcome, err := evict.New(client, evict.Options{Bytes: p.bytesBack(engine.Signal(e.Cause)), Runtime: p.runtime}).Await(ctx, order)
 	if errors.Is(err, evict.ErrNotTold) {
-		err = fmt.Errorf("%w: %w", loop.ErrNotTold, err)
+		err = fmt.Errorf("%w: %w", control.ErrNotEvicted, err)
 	}
-	return d.ended(e, outcome, err)
+	return p.ended(e, outcome, err)
 }
 
 // bytesBack measures the space that a pod's eviction frees on the filesystem of a signal, nil if
 // nothing is known of that now.
-func (d *Evictor) bytesBack(signal engine.Signal) evict.Bytes {
-	before, err := d.free(roleOf(signal))
+func (p *Pods) bytesBack(signal engine.Signal) evict.Bytes {
+	before, err := p.node.Filesystem(signal)
 	if err != nil {
 		return nil
 	}
-	return bytesBack{runtime: d.standalone.Runtime, before: before.AvailableBytes, available: func() (uint64, error) {
-		f, err := d.free(roleOf(signal))
+	return bytesBack{runtime: p.runtime.containers.Runtime, before: before.AvailableBytes, available: func() (uint64, error) {
+		f, err := p.node.Filesystem(signal)
 		return f.AvailableBytes, err
 	}}
 }
@@ -138,8 +169,6 @@ type bytesBack struct {
 	before    uint64
 }
 
-var _ evict.Bytes = bytesBack{}
-
 // Await implements [evict.Bytes]. Writes and deletions by other processes are included. Containers
 // that remain are no error, but then nothing is measured.
 func (b bytesBack) Await(ctx context.Context, uid string) (evict.Released, error) {
@@ -150,11 +179,7 @@ func (b bytesBack) Await(ctx context.Context, uid string) (evict.Released, error
 		if err == nil && len(list.GetContainers()) == 0 {
 			break
 		}
-		timer := time.NewTimer(bytesEvery)
-		select {
-		case <-timer.C:
-		case <-limit.Done():
-			timer.Stop()
+		if !wait.For(limit, bytesEvery, nil) {
 			if errors.Is(ctx.Err(), context.Canceled) {
 				return evict.Released{}, ctx.Err()
 			}
@@ -167,3 +192,6 @@ func (b bytesBack) Await(ctx context.Context, uid string) (evict.Released, error
 	}
 	return evict.Released{Bytes: now - min(b.before, now), Measured: true}, nil
 }
+
+// toInt64 turns an amount of bytes into the engine's type.
+func toInt64(n uint64) int64 { return int64(min(n, math.MaxInt64)) } //nolint:gosec // bounded

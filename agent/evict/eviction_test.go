@@ -3,6 +3,8 @@ package evict
 import (
 	"context"
 	"errors"
+	"os"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +12,9 @@ import (
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/config/kubelet"
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/evict"
 )
 
@@ -73,5 +78,34 @@ func TestBytesAreBack(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// emptyCluster is a kubelet and an API server without pods.
+type emptyCluster struct {
+	settings *kubelet.Settings
+	client   *kube.Client
+}
+
+func (c emptyCluster) Settings() *kubelet.Settings { return c.settings }
+func (c emptyCluster) Client() *kube.Client        { return c.client }
+func (emptyCluster) Pods() kube.View               { return kube.View{} }
+
+// Without a kubelet, nothing would end the containers of an evicted pod.
+func TestNoPodIsEvictedWithoutAKubelet(t *testing.T) {
+	t.Parallel()
+	ticks, err := kubelet.Reader{}.Started(os.Getpid())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for want, cluster := range map[string]emptyCluster{
+		"no API server": {},
+		"does not run":  {&kubelet.Settings{PID: os.Getpid(), StartTicks: ticks + 1}, &kube.Client{}},
+		"knows no pod":  {&kubelet.Settings{PID: os.Getpid(), StartTicks: ticks}, &kube.Client{}},
+	} {
+		p := &Pods{kubernetes: cluster, Logs: &KeptLogs{}}
+		if _, err := p.Evict(t.Context(), engine.Eviction{UID: "1", Namespace: "shop", Name: "web"}, true); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want %q", err, want)
+		}
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -28,55 +30,71 @@ const (
 // (kubelet, pkg/kubelet/kuberuntime: buildContainerLogsPath).
 var currentLog = regexp.MustCompile(`^([0-9]{1,9})\.log$`)
 
-// keepLogs keeps the ends of the logs of a pod that is about to be evicted. It delays an eviction
+// KeptLogs keeps the ends of the logs of evicted pods, where that is configured.
+type KeptLogs struct {
+	on               bool
+	stateDir, logDir string
+	log              *zap.Logger
+	// reading is set while the logs of a pod are read.
+	reading atomic.Bool
+
+	mu    sync.Mutex
+	store *lastlogs.Store // guarded by mu; nil until it is opened
+}
+
+// keep keeps the ends of the logs of a pod that is about to be evicted. It delays an eviction
 // by some seconds at most, and prevents none.
-func (d *Evictor) keepLogs(ctx context.Context, e engine.Eviction) {
-	if !d.cfg.Reclaim.KeepLogs {
+func (k *KeptLogs) keep(ctx context.Context, e engine.Eviction) {
+	if !k.on {
 		return
 	}
-	if !d.reading.CompareAndSwap(false, true) {
-		d.log.Warn("logs of an evicted pod not kept: reading another pod's logs still hangs", zap.String("pod", e.Namespace+"/"+e.Name))
+	if !k.reading.CompareAndSwap(false, true) {
+		k.log.Warn("logs of an evicted pod not kept: reading another pod's logs still hangs", zap.String("pod", e.Namespace+"/"+e.Name))
 		return
 	}
 	ended := make(chan error, 1)
 	go func() { // ends when the filesystem of the logs answers; there is one at most
-		defer d.reading.Store(false)
-		ended <- d.readAndKeep(e)
+		defer k.reading.Store(false)
+		ended <- k.readAndKeep(e)
 	}()
-	limit := time.NewTimer(keepLogsTimeout)
-	defer limit.Stop()
 	var err error
 	select {
 	case err = <-ended:
-	case <-limit.C:
+	case <-time.After(keepLogsTimeout):
 		err = fmt.Errorf("they can't be read within %s", keepLogsTimeout)
 	case <-ctx.Done():
 	}
 	if err != nil {
-		d.log.Warn("not all logs of an evicted pod kept", zap.String("pod", e.Namespace+"/"+e.Name), zap.Error(err))
+		k.log.Warn("not all logs of an evicted pod kept", zap.String("pod", e.Namespace+"/"+e.Name), zap.Error(err))
 	}
 }
 
-// openKept opens the store of the ends of logs. It is nil where none are kept.
-func (d *Evictor) openKept() (*lastlogs.Store, error) {
-	d.opening.Lock()
-	defer d.opening.Unlock()
-	if kept := d.kept.Load(); kept != nil || !d.cfg.Reclaim.KeepLogs {
-		return kept, nil
+// Open opens the file of the logs, unless it is open. It returns nil where none are kept.
+func (k *KeptLogs) Open() (_ *lastlogs.Store, err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.store == nil && k.on {
+		k.store, err = lastlogs.Open(filepath.Join(k.stateDir, lastlogs.FileName))
 	}
-	kept, err := lastlogs.Open(filepath.Join(d.cfg.StateDir, lastlogs.FileName))
-	if err == nil {
-		d.kept.Store(kept)
-	}
-	return kept, err
+	return k.store, err
 }
 
-func (d *Evictor) readAndKeep(e engine.Eviction) (err error) {
-	kept, err := d.openKept()
+// Close closes the file, if it is open.
+func (k *KeptLogs) Close() error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.store == nil {
+		return nil
+	}
+	return k.store.Close()
+}
+
+func (k *KeptLogs) readAndKeep(e engine.Eviction) (err error) {
+	kept, err := k.Open()
 	if err != nil {
 		return err
 	}
-	logs, err := readEnds(d.cfg.Filesystems.Logs, e)
+	logs, err := readEnds(k.logDir, e)
 	for _, l := range logs {
 		err = errors.Join(err, kept.Keep(l))
 	}

@@ -10,10 +10,11 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/kube"
-	"github.com/cleave-cri/cleave/kube/report"
 	"github.com/cleave-cri/cleave/proxy/admission"
 )
 
@@ -70,21 +71,21 @@ func (n *refusedPods) sendsBack(p *kube.Pod, gone []engine.Departure, began time
 }
 
 // refusesPod says why a pod may not have a sandbox now, "" if it may.
-func (d *Evictor) refusesPod(pod admission.Pod) string {
-	c, state, by := d.cluster.Load(), d.state.Load(), d.decidedBy.Load()
-	if c == nil || state == nil || by == nil || !anyBarred(*by, *state, time.Now()) || d.pause.Why() != "" || !d.acts.Load() {
+func (a *Admission) refusesPod(pod admission.Pod) string {
+	s := a.loop.Status()
+	if a.pods.kubernetes.Client() == nil || s.Pass == nil || !anyBarred(s.Pass.Config, s.Engine, time.Now()) || a.loop.MayAct() != nil {
 		return ""
 	}
-	view := viewWith(pod, c.view)
+	view := viewWith(pod, a.pods.kubernetes.Pods)
 	now := time.Now()
-	known, bar := barred(*by, *state, view, pod, now)
+	known, bar := barred(s.Pass.Config, s.Engine, view, pod, now)
 	if bar == nil {
 		return ""
 	}
 	why := fmt.Sprintf("an earlier pod of %s was evicted from this node because a disk was short; this one does not start here before %s", known.Owner, bar.Until.UTC().Format(time.RFC3339))
-	if d.refused.sendsBack(known, state.Gone, d.began) {
+	if a.refused.sendsBack(known, s.Engine.Gone, a.started) {
 		select {
-		case d.refused.due <- newPod{*known, why}:
+		case a.refused.due <- newPod{*known, why}:
 		default: // it waits here
 		}
 	}
@@ -113,7 +114,7 @@ func viewWith(pod admission.Pod, current func() kube.View) kube.View {
 // uncertain.
 func barred(by engine.Config, state engine.State, view kube.View, pod admission.Pod, now time.Time) (*kube.Pod, *engine.Bar) {
 	known, ok := view.Pod(pod.UID, pod.Namespace, pod.Name)
-	if !ok || known.Age(now) > podsMaxAge || view.StaticName(pod.Namespace, pod.Name) || !mayWait(known.Pod) {
+	if !ok || known.Age(now) > node.PodsMaxAge || view.StaticName(pod.Namespace, pod.Name) || !mayWait(known.Pod) {
 		return nil, nil
 	}
 	return known.Pod, by.TurnedAway(state, known.Pod.Owner, now)
@@ -125,32 +126,34 @@ func mayWait(p *kube.Pod) bool {
 	return p.Phase == "Pending" && !p.Terminating && p.Owner != "" && p.Protected() == "" && len(p.Faults) == 0
 }
 
-// evictNewPods evicts new pods until ctx ends.
-func (d *Evictor) evictNewPods(ctx context.Context) {
+// Run evicts new pods until ctx ends.
+func (a *Admission) Run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case n := <-d.refused.due:
-			d.evictNewPod(ctx, n)
+		case n := <-a.refused.due:
+			a.evictNewPod(ctx, n)
 		}
 	}
 }
 
-func (d *Evictor) evictNewPod(ctx context.Context, n newPod) {
-	c, pod := d.cluster.Load(), n.pod
-	if c == nil {
+func (a *Admission) evictNewPod(ctx context.Context, n newPod) {
+	client, pod := a.pods.kubernetes.Client(), n.pod
+	if client == nil {
 		return // there is no API server any more
 	}
 	ctx, cancel := context.WithTimeout(ctx, evictNewTimeout)
 	defer cancel()
 	gone := record.Departure{UID: pod.UID, Namespace: pod.Namespace, Name: pod.Name, Cause: engine.CameBack, Told: time.Now()}
-	if err := c.client.EvictPod(ctx, pod.Namespace, pod.Name, pod.APIUID, 1); err != nil {
+	if err := client.EvictPod(ctx, pod.Namespace, pod.Name, pod.APIUID, 1); err != nil {
 		gone.Error = err.Error()
-		d.log.Warn("evicting a new pod before its start failed, it waits here", zap.String("pod", pod.String()), zap.Error(err))
+		a.pods.log.Warn("evicting a new pod before its start failed, it waits here", zap.String("pod", pod.String()), zap.Error(err))
 	} else {
-		d.log.Info("new pod evicted before its start", zap.String("pod", pod.String()), zap.String("reason", n.why))
-		d.sendEvent(report.Event{Reason: report.TurnedAway, On: report.Pod(pod.Namespace, pod.Name, pod.UID), Note: n.why})
+		a.pods.log.Info("new pod evicted before its start", zap.String("pod", pod.String()), zap.String("reason", n.why))
+		a.pods.messenger.TurnedAway(&pod, n.why)
 	}
-	d.record(record.Record{Format: record.Format, Engine: engine.Version, Decider: "cleave", Input: engine.Input{Now: time.Now()}, Departure: &gone}, true)
+	r := a.loop.newRecord()
+	r.Departure = &gone
+	a.loop.Report(control.Report{Record: r, Acted: true, News: true})
 }

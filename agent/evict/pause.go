@@ -2,227 +2,178 @@ package evict
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"io"
-	"net/http"
-	"strings"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
 
-	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/evict/memory"
-	"github.com/cleave-cri/cleave/agent/page"
-	"github.com/cleave-cri/cleave/agent/statelock"
-	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/kube"
 )
-
-// pathPause begins and ends a pause: a [PauseRequest], answered with a [Paused].
-const pathPause = "/v1/pause"
-
-// EventPause is the kind of event that begins or ends a pause.
-const EventPause = "pause"
 
 // markWait is how long after the start nothing is deleted because the node's pause marks are not
 // known yet.
 const markWait = 10 * time.Second
 
-// PauseRequest asks for a pause, or for its end.
-type PauseRequest struct {
-	Pause bool `json:"pause"`
-}
-
-// Paused is the state afterwards.
-type Paused struct {
-	// Why says why nothing is deleted and no pod evicted; empty if cleave is not paused.
-	Why string `json:"why,omitempty"`
-	// Asked says that the request was to begin a pause, not to end one.
-	Asked bool `json:"asked"`
-	// Problem says why the pause will not outlast a restart; empty if it will.
-	Problem string `json:"problem,omitempty"`
-	// Stopped says that no cleave runs: the pause holds for the next one.
-	Stopped bool `json:"stopped,omitempty"`
-}
-
-// pauses are the requests for a pause, by source.
-type pauses struct {
+// PauseState says who wants deletions and evictions paused.
+type PauseState struct {
 	memory.Pause
-	// lost is why it is not known whether there was a pause before the start; empty if it is.
-	lost string
-	// told says that an operator has paused or resumed this process.
-	told bool
-	// known says that the API server has reported the node's marks.
-	known bool
-	// waits says that the start waits for the node's marks.
-	waits bool
+	// Lost is why it is not known whether there was a pause before the start; empty if it is.
+	Lost string
+	// Starting says that the node's marks are still awaited.
+	Starting bool
 }
 
-// wanted says whether a pause was requested, other than by waiting for the marks.
-func (d *Evictor) wanted() bool {
-	d.pausing.Lock()
-	defer d.pausing.Unlock()
-	p := d.pauses
-	p.waits = false
-	return p.why() != ""
+// On says whether there is a pause.
+func (s PauseState) On() bool { return s.Since != nil || s.Node != "" || s.Lost != "" || s.Starting }
+
+// Set is s after an operator has paused or resumed.
+func (s PauseState) Set(on bool, now time.Time) PauseState {
+	if s.Lost = ""; !on {
+		s.Since = nil
+	} else if s.Since == nil {
+		s.Since = &now
+	}
+	return s
 }
 
-// why is the reason, as text.
-func (p pauses) why() string {
-	var reasons []string
-	if p.Since != nil {
-		reasons = append(reasons, fmt.Sprintf("by `cleave pause` since %s; `cleave resume` ends it", p.Since.UTC().Format(time.DateTime+"Z")))
-	}
-	if p.Node != "" {
-		reasons = append(reasons, "by the "+p.Node)
-	}
-	if p.lost != "" {
-		reasons = append(reasons, fmt.Sprintf("because it is not known whether it was before (%s); `cleave resume` ends it", p.lost))
-	}
-	if len(reasons) == 0 && p.waits && !p.known {
-		reasons = append(reasons, "until the API server has said whether the node is marked for it")
-	}
-	return strings.Join(reasons, ", and ")
+// Pause stops a loop's deletions and evictions at once, including those in progress as far as they can
+// be cancelled. The loop continues to decide and to record. Its methods may be called from several
+// goroutines. The zero Pause is off.
+type Pause struct {
+	stateDir string
+	// changed gets each new state that an operator or the node's marks have brought about.
+	changed func(PauseState)
+	log     *zap.Logger
+	// saving is held while the state is saved: the last write has to be the latest state.
+	saving sync.Mutex
+
+	mu sync.Mutex
+	// All of these are guarded by mu. requested says that an operator has paused or resumed this
+	// process, marked that the API server has reported the node's marks, and restored that the saved
+	// state was read.
+	state                       PauseState
+	requested, marked, restored bool
+	cancels                     map[*context.CancelCauseFunc]struct{}
 }
 
-// changePauses changes the requests for a pause, and applies them before it returns.
-func (d *Evictor) changePauses(change func(*pauses)) {
-	d.pausing.Lock()
-	defer d.pausing.Unlock()
-	before := d.pauses.why()
-	change(&d.pauses)
-	if why := d.pauses.why(); why != before {
-		d.pause.Set(why)
-		d.log.Info("pause of reclaim and eviction changed", zap.String("paused", why))
-	}
+// NewPause returns a pause that is on until [Pause.AwaitMarks] ends, or the marks are known.
+func NewPause(stateDir string, changed func(PauseState), log *zap.Logger) *Pause {
+	return &Pause{stateDir: stateDir, changed: changed, log: log, state: PauseState{Starting: true}}
 }
 
-// notePause adds the present state to the timeline.
-func (d *Evictor) notePause() {
-	if d.onAction == nil {
-		return
-	}
-	text := "ended: reclaim and evictions go on"
-	if why := d.pause.Why(); why != "" {
-		text = "nothing is deleted or evicted: paused " + why
-	}
-	d.onAction(explain.Event{At: time.Now(), What: EventPause, Text: text})
+// State is the present state.
+func (p *Pause) State() PauseState {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.state
 }
 
-// keepPauses saves the requests for a pause.
-func (d *Evictor) keepPauses() error {
-	d.keeping.Lock() // the last write has to be the latest state
-	defer d.keeping.Unlock()
-	d.pausing.Lock()
-	now := d.pauses.Pause
-	d.pausing.Unlock()
-	return memory.WritePause(d.cfg.StateDir, now)
-}
-
-// pauseAsked answers the control socket.
-func (d *Evictor) pauseAsked(_ context.Context, r PauseRequest) (any, error) {
-	if d == nil {
-		return nil, errNoReclaim
-	}
-	before := d.pause.Why()
-	d.changePauses(func(p *pauses) {
-		p.told, p.lost = true, ""
-		switch now := time.Now(); {
-		case !r.Pause:
-			p.Since = nil
-		case p.Since == nil:
-			p.Since = &now
+// update changes the state, and applies it before it returns.
+func (p *Pause) update(change func(*PauseState)) (before, after PauseState) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	before = p.state
+	if change(&p.state); p.state.On() {
+		for cancel := range p.cancels {
+			(*cancel)(ErrPaused)
 		}
+	}
+	return before, p.state
+}
+
+// during returns a context that a pause cancels. The caller calls end when it is done.
+func (p *Pause) during(ctx context.Context) (_ context.Context, end func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	p.update(func(*PauseState) {
+		if p.cancels == nil {
+			p.cancels = map[*context.CancelCauseFunc]struct{}{}
+		}
+		p.cancels[&cancel] = struct{}{}
 	})
-	out := Paused{Asked: r.Pause, Why: d.pause.Why()}
-	if out.Why != before {
-		d.notePause()
+	return ctx, func() {
+		p.update(func(*PauseState) { delete(p.cancels, &cancel) })
+		cancel(nil)
 	}
-	if err := d.keepPauses(); err != nil {
-		out.Problem = err.Error()
-	}
-	return out, nil
 }
 
-// endWait ends the wait for the node's marks, which may never arrive. connected says that it is
-// known whether there is an API server.
-func (d *Evictor) endWait(connected bool) {
-	if s := d.kubelet.Load(); s == nil || !(connected && d.cluster.Load() == nil) && time.Since(d.began) < markWait {
-		return
-	}
-	d.changePauses(func(p *pauses) { p.waits = false })
-}
-
-// followMarks pauses and resumes by the node's marks, until ctx ends.
-func (d *Evictor) followMarks(ctx context.Context, client *kube.Client) {
-	said := ""
-	client.WatchPause(ctx, func(mark string, err error) {
-		if err != nil { // the last known marks hold
-			if err.Error() != said {
-				said = err.Error()
-				d.log.Warn("reading the node's pause marks failed", zap.Error(err))
-			}
-			return
-		}
-		said = ""
-		changed := false
-		d.changePauses(func(p *pauses) { changed, p.known, p.Node = p.Node != mark, true, mark })
-		if !changed {
-			return
-		}
-		d.notePause()
-		if err := d.keepPauses(); err != nil {
-			d.log.Warn("the node's pause mark is not saved and ends with the next restart", zap.Error(err))
-		}
-	})
-}
-
-// AskPause begins or ends a pause of reclaim and evictions on this node. If no cleave runs, the
-// pause holds for the next one.
-func AskPause(ctx context.Context, cfg config.Config, pause bool) (out Paused, _ error) {
-	socket := cfg.Control.Endpoint.Path()
-	err := control.Send(ctx, socket, http.MethodPost, pathPause, PauseRequest{Pause: pause}, &out)
-	if !errors.Is(err, control.ErrNotRunning) {
-		return out, control.Asked("pause or resume", socket, err)
-	}
-	lock, err := statelock.Take(cfg.StateDir)
+// Restore reads the saved state. What an operator or the API server has said since the start counts more.
+func (p *Pause) Restore() error {
+	saved, lost, err := memory.ReadPause(p.stateDir)
 	if err != nil {
-		return out, fmt.Errorf("cleave does not answer on %s, and its state can't be changed: %w", socket, err)
+		return err
 	}
-	defer lock.Close() //nolint:errcheck // it ends with the process at the latest
-	p := pauses{}
-	if p.Pause, _, err = memory.ReadPause(cfg.StateDir); err != nil {
-		return out, err
+	var requested bool
+	_, now := p.update(func(s *PauseState) {
+		if p.restored, requested = true, p.requested; !requested {
+			s.Since, s.Lost = saved.Since, lost
+		}
+		if !p.marked {
+			s.Node = saved.Node
+		}
+	})
+	if requested || now.Node != saved.Node { // that could not be saved until now
+		if err := p.save(); err != nil {
+			p.log.Warn("the pause is not saved and ends with the next restart", zap.Error(err))
+		}
 	}
-	if now := time.Now(); !pause {
-		p.Since = nil
-	} else if p.Since == nil {
-		p.Since = &now
-	}
-	if err := memory.WritePause(cfg.StateDir, p.Pause); err != nil {
-		return out, err
-	}
-	return Paused{Why: p.why(), Asked: pause, Stopped: true}, nil
+	return nil
 }
 
-// WriteText prints it for people.
-func (p Paused) WriteText(w io.Writer, _ time.Time) error {
-	out := page.NewWriter(w)
-	if p.Stopped {
-		out.Printf("No cleave runs; this holds for the next one.\n")
+func (p *Pause) save() error {
+	p.saving.Lock()
+	defer p.saving.Unlock()
+	return memory.WritePause(p.stateDir, p.State().Pause)
+}
+
+// Set begins or ends an operator's pause. The error says that it will not outlast a restart.
+func (p *Pause) Set(on bool) (PauseState, error) {
+	before, after := p.update(func(s *PauseState) { p.requested, *s = true, s.Set(on, time.Now()) })
+	if after != before {
+		p.changed(after)
 	}
-	switch {
-	case p.Why == "":
-		out.Printf("Reclaim and evictions go on.\n")
-	case p.Asked:
-		out.Printf("Nothing is deleted, no pod is evicted: paused %s.\n", p.Why)
-	default:
-		out.Printf("Still paused %s.\n", p.Why)
+	return after, p.save()
+}
+
+// AwaitMarks ends the wait for the node's marks, which may never arrive: at once for a kubelet without an
+// API server, and otherwise some seconds after the start.
+func (p *Pause) AwaitMarks(ctx context.Context, k *node.Kubernetes, started time.Time) {
+	select {
+	case <-ctx.Done():
+	case <-k.Found():
+		if k.Standalone() || wait.For(ctx, markWait-time.Since(started), nil) {
+			p.update(func(s *PauseState) { s.Starting = false })
+		}
 	}
-	if p.Problem != "" {
-		out.Printf("! This ends with the next restart: %s\n", p.Problem)
+}
+
+// FollowMarks pauses and resumes by the node's marks, until ctx ends.
+func (p *Pause) FollowMarks(ctx context.Context, client *kube.Client) {
+	logged := ""
+	client.WatchPause(ctx, func(mark string, err error) {
+		if err == nil {
+			logged = ""
+			p.Mark(mark)
+		} else if err.Error() != logged { // the last known marks hold
+			logged = err.Error()
+			p.log.Warn("reading the node's pause marks failed", zap.Error(err))
+		}
+	})
+}
+
+// Mark sets the node's mark that asks for a pause; it is empty if there is none.
+func (p *Pause) Mark(mark string) {
+	var restored bool
+	before, after := p.update(func(s *PauseState) { restored, p.marked, s.Node, s.Starting = p.restored, true, mark, false })
+	if before.Node == after.Node {
+		return
 	}
-	return out.Err()
+	if p.changed(after); !restored {
+		return // saving now would overwrite an operator's pause from before the start
+	}
+	if err := p.save(); err != nil {
+		p.log.Warn("the node's pause mark is not saved and ends with the next restart", zap.Error(err))
+	}
 }

@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sync/errgroup"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/kube/evict"
 	"github.com/cleave-cri/cleave/proxy/admission"
 	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
@@ -25,8 +24,6 @@ type podRuntime struct {
 	// killed has the time at which a pod's containers were killed, by UID; guarded by mu.
 	killed map[string]time.Time
 }
-
-var _ evict.Runtime = (*podRuntime)(nil)
 
 // noRestart is how long a pod whose containers were killed gets no new ones: longer than its deletion
 // is tried. A restart would count against its Job's backoffLimit, and could exit with 0.

@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/evict/loop"
-	"github.com/cleave-cri/cleave/agent/observe"
 	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats/remains"
@@ -17,20 +15,20 @@ const (
 	// remainsWait is how long the rest of a pod is watched: as long as the loop waits for its
 	// space.
 	remainsWait = 30 * time.Second
-	// remainsEvery is the time between two looks.
+	// remainsEvery is the time between two checks.
 	remainsEvery = 500 * time.Millisecond
 )
 
-// remainsOf is for [loop.Parts.Remains]. It is nil if the pod's folders or their filesystem's type
+// Remains implements [Evictor]. It is nil if the pod's folders or their filesystem's type
 // are not all known, or if the filesystem does not answer soon.
-func (d *Evictor) remainsOf(e engine.Eviction) loop.Remains {
-	f, err := d.free(roleOf(engine.Signal(e.Cause)))
+func (p *Pods) Remains(e engine.Eviction) Remains {
+	f, err := p.node.Filesystem(engine.Signal(e.Cause))
 	settles, ok := remains.Settles(f.Type)
 	if err != nil || !ok && !f.FreesAtCommit() {
 		return nil
 	}
-	goes, stays := foldersOf(d.node.State(), e)
-	found := make(chan loop.Remains, 1)
+	goes, stays := p.node.State().FoldersOf(e.UID)
+	found := make(chan Remains, 1)
 	go func() { // ends when the filesystem answers; one per eviction
 		folders, err := remains.Find(f.Mountpoint, goes, stays)
 		if err != nil {
@@ -43,47 +41,12 @@ func (d *Evictor) remainsOf(e engine.Eviction) loop.Remains {
 			return remaining{folders.Gone, settles}.gone(ctx) && f.Commit(ctx) == nil && ok
 		}
 	}()
-	timer := time.NewTimer(findTime)
-	defer timer.Stop()
 	select {
 	case r := <-found:
 		return r
-	case <-timer.C:
+	case <-time.After(findTime):
 		return nil
 	}
-}
-
-// foldersOf lists the folders whose space an eviction frees: the pod's layers and its own volumes,
-// which are deleted, and its logs, whose folder the kubelet removes a minute later. It leaves out
-// mounted volumes, which are not deleted or not on disk. It lists none if they are not all known.
-func foldersOf(s *observe.NodeState, e engine.Eviction) (goes, stays []string) {
-	uppers := map[string]string{} // by container
-	for _, l := range s.Layers {
-		uppers[l.ID] = l.Folder
-	}
-	containers := s.Workloads.Of(e.UID).Containers
-	if len(containers) == 0 {
-		return nil, nil
-	}
-	for _, c := range containers {
-		if uppers[c.ID] == "" {
-			return nil, nil
-		}
-		goes = append(goes, uppers[c.ID])
-	}
-	for _, p := range s.Folders.Pods {
-		for _, v := range p.Volumes {
-			if p.UID == e.UID && !v.Mounted {
-				goes = append(goes, v.Path)
-			}
-		}
-	}
-	for _, l := range s.Folders.Logs {
-		if l.UID == e.UID {
-			stays = append(stays, l.Path)
-		}
-	}
-	return goes, stays
 }
 
 // remaining is what an evicted pod had on the short filesystem.

@@ -1,6 +1,8 @@
 package kubeletapi
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -30,4 +32,22 @@ func NodeName(s kubelet.Settings) (string, error) {
 		name = host
 	}
 	return strings.ToLower(strings.TrimSpace(name)), nil
+}
+
+// Connect returns a client with the identity of a kubeconfig, or else the kubelet's. s is nil if no
+// kubelet is known.
+func Connect(kubeconfig string, s *kubelet.Settings) (*kube.Client, error) {
+	if s == nil {
+		return nil, errors.New("no kubelet was found")
+	}
+	if kubeconfig = cmp.Or(kubeconfig, s.Kubeconfig.Value); kubeconfig == "" {
+		return nil, errors.New("the kubelet has no API server")
+	}
+	return APIServer(kubeconfig, *s)
+}
+
+// Runs says whether the kubelet is the process that s was read from.
+func Runs(s *kubelet.Settings) bool {
+	ticks, err := kubelet.Reader{}.Started(s.PID)
+	return err == nil && ticks == s.StartTicks
 }

@@ -40,8 +40,6 @@ type Client struct {
 	// Kubernetes 1.33), for kubelets that let the API server authorize each call. If empty, the
 	// kubelet's own credentials are tried.
 	TokenFile string
-	// Proc is the path of the proc filesystem; /proc if empty.
-	Proc string
 }
 
 // Summary returns /stats/summary of the kubelet with these settings.
@@ -109,7 +107,7 @@ func (c Client) get(ctx context.Context, s kubelet.Settings, path string) (_ []b
 // reach returns how to connect to the kubelet: without credentials on its read-only port if it has
 // one, otherwise with TLS.
 func (c Client) reach(s kubelet.Settings) (*rest.Config, error) {
-	open, err := listening(c.Proc, s.PID)
+	open, err := listening(s.PID)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNoServer, err)
 	}

@@ -2,7 +2,6 @@ package kubeletapi
 
 import (
 	"bufio"
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -17,10 +16,9 @@ import (
 // listening returns the TCP ports on which a process listens, with the addresses, by its own
 // descriptors (proc_pid_net(5), proc_pid_fd(5)). The process has to be in cleave's network
 // namespace, because its ports can't be reached otherwise.
-func listening(proc string, pid int) (map[int32][]netip.Addr, error) {
-	proc = cmp.Or(proc, "/proc")
+func listening(pid int) (map[int32][]netip.Addr, error) {
 	at := func(who string, elements ...string) string {
-		return filepath.Join(append([]string{proc, who}, elements...)...)
+		return filepath.Join(append([]string{"/proc", who}, elements...)...)
 	}
 	who := strconv.Itoa(pid)
 	ours, err := os.Readlink(at("self", "ns", "net"))

@@ -13,8 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/observe"
-	"github.com/cleave-cri/cleave/agent/observe/ephemeral"
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/agent/wait"
 )
 
@@ -57,7 +57,7 @@ func (m *Meter) Speeds() []Speed {
 }
 
 // Run measures until ctx ends. It may hang on a disk.
-func (m *Meter) Run(ctx context.Context, state func() *observe.NodeState) {
+func (m *Meter) Run(ctx context.Context, state func() *node.State) {
 	for wait.For(ctx, period, nil) {
 		if s := state(); s.Folders.LogRoot != "" {
 			m.sample(s.Folders.LogRoot, s.Workloads, time.Now())
@@ -65,7 +65,7 @@ func (m *Meter) Run(ctx context.Context, state func() *observe.NodeState) {
 	}
 }
 
-func (m *Meter) sample(root string, w observe.Workloads, now time.Time) {
+func (m *Meter) sample(root string, w node.Workloads, now time.Time) {
 	logs := make(map[string]*log, len(m.logs))
 	var speeds []Speed
 	for _, c := range w.Containers {
@@ -86,7 +86,7 @@ func (m *Meter) sample(root string, w observe.Workloads, now time.Time) {
 }
 
 // find finds a running container's log: the one with the highest number of restarts.
-func find(root string, w observe.Workloads, c ephemeral.Container, now time.Time) *log {
+func find(root string, w node.Workloads, c ephemeral.Container, now time.Time) *log {
 	l := &log{at: now}
 	for _, s := range w.Sandboxes {
 		if s.ID != c.SandboxID {

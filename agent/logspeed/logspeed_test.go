@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/observe"
-	"github.com/cleave-cri/cleave/agent/observe/ephemeral"
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/config/kubelet"
 )
 
@@ -20,7 +20,7 @@ func TestSpeeds(t *testing.T) {
 	if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(dir+"/9.log", nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	w := observe.Workloads{
+	w := node.Workloads{
 		Sandboxes:  []ephemeral.Sandbox{{ID: "s", Namespace: "n", Name: "p", UID: "u"}},
 		Containers: []ephemeral.Container{{ID: "old", Name: "c", SandboxID: "s"}, {ID: "new", Name: "c", SandboxID: "s", Running: true}},
 	}

@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"text/tabwriter"
 	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
@@ -83,6 +84,12 @@ func (w *Writer) Write(b []byte) (int, error) {
 // Printf formats and writes. [Writer.Err] returns its error.
 func (w *Writer) Printf(format string, args ...any) {
 	_, _ = fmt.Fprintf(w, format, args...) // the error is kept in w
+}
+
+// Table returns a Writer whose cells end with tabs. flush aligns them and writes them to w.
+func (w *Writer) Table() (table *Writer, flush func()) {
+	columns := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	return NewWriter(columns), func() { _ = columns.Flush() } //nolint:errcheck // the error is kept in w
 }
 
 // Err is the first error, nil if there was none.

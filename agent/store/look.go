@@ -1,6 +1,6 @@
 // Package store turns the picture of containerd's store into what is asked of it:
-// `cleave images` and `cleave orphans` for people, and the facts on which reclaim
-// deletes images. It deletes nothing itself. agent and cmd may import it.
+// `cleave images` and `cleave orphans` for people, and the orphans that reclaim
+// may delete. agent and cmd may import it.
 package store
 
 import (
@@ -31,9 +31,9 @@ func connected(ctx context.Context, cfg config.Config, do func(context.Context, 
 	return errors.Join(do(ctx, conn), conn.Close())
 }
 
-// NewCache returns a cache of the store's picture, on a connection to the runtime.
-func NewCache(conn grpc.ClientConnInterface) *snapshot.Cache {
-	return snapshot.NewCache(conn, disks())
+// NewCache returns a cache of the store's picture as r reads it.
+func NewCache(r *snapshot.Reader) *snapshot.Cache {
+	return snapshot.NewCache(r, disks())
 }
 
 // disks finds the device of a path.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -25,9 +26,7 @@ func sumOf(a inventory.Amount) Sum {
 }
 
 // TotalBytes is the total of all filesystems, as far as it is known.
-func (s Sum) TotalBytes() int64 { return s.bytes() }
-
-func (s Sum) bytes() (sum int64) {
+func (s Sum) TotalBytes() (sum int64) {
 	for _, t := range s.Filesystems {
 		sum += t.Bytes
 	}
@@ -36,7 +35,7 @@ func (s Sum) bytes() (sum int64) {
 
 // String formats the bytes; with "at least" if parts are unknown.
 func (s Sum) String() string {
-	text := page.Bytes(uint64(max(0, s.bytes())))
+	text := page.Bytes(uint64(max(0, s.TotalBytes())))
 	if s.Unknown > 0 {
 		return "≥" + text
 	}
@@ -111,7 +110,7 @@ func ImagesOf(p *inventory.Picture) Images {
 	for _, h := range p.Holdings() {
 		list.Holdings = append(list.Holdings, Holding{Namespace: h.Namespace, Lease: h.Lease, Takes: sumOf(h.Takes)})
 	}
-	slices.SortStableFunc(list.Images, func(a, b Image) int { return int(min(1, max(-1, b.Exclusive.bytes()-a.Exclusive.bytes()))) })
+	slices.SortStableFunc(list.Images, func(a, b Image) int { return cmp.Compare(b.Exclusive.TotalBytes(), a.Exclusive.TotalBytes()) })
 	return list
 }
 
@@ -169,18 +168,14 @@ func (i Image) use() string {
 		return "-"
 	}
 	counts := map[string]int{}
-	var kinds []string
 	for _, u := range i.Users {
 		kind := u.Kind
 		if u.Namespace != i.Namespace {
 			kind += " in " + u.Namespace
 		}
-		if counts[kind] == 0 {
-			kinds = append(kinds, kind)
-		}
 		counts[kind]++
 	}
-	slices.Sort(kinds)
+	kinds := slices.Sorted(maps.Keys(counts))
 	for j, k := range kinds {
 		kinds[j] = fmt.Sprintf("%d %s", counts[k], k)
 	}
@@ -267,8 +262,7 @@ func orphansOf(p *inventory.Picture, orphans []inventory.Orphan, problems []erro
 			o.Since = &from.Since
 		}
 		if from.Takes.Unknown == 0 && from.Kind != inventory.OrphanMount {
-			bytes := from.Takes.Bytes()
-			o.Bytes = &bytes
+			o.Bytes = new(from.Takes.Bytes())
 		}
 		list.Orphans[i] = o
 	}

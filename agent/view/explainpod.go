@@ -4,11 +4,12 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/http"
 	"path/filepath"
 	"strings"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/evict"
+	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/evict/flight"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/explain"
@@ -17,7 +18,9 @@ import (
 // ExplainPod writes where a pod ranks and why, or why it was evicted, by cleave or by the kubelet.
 // Without a pod it writes which one would be evicted first from each disk.
 func ExplainPod(ctx context.Context, w io.Writer, socket, stateDir, pod string) error {
-	answer, err := evict.Explain(ctx, socket, evict.ExplainRequest{Pod: pod})
+	var answer Explained
+	err := control.Send(ctx, socket, http.MethodPost, ExplainPath, ExplainRequest{Pod: pod}, &answer)
+	err = control.Asked("ask for the eviction order", socket, err)
 	if pod == "" || err == nil {
 		if s, err := Look(ctx, socket); err == nil && len(s.Short) > 0 {
 			fmt.Fprintf(w, "%s\n\n", strings.Join(s.Verdict(time.Now()), "\n"))

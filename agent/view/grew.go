@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/page"
@@ -45,9 +44,9 @@ func (s Status) Since(ctx context.Context, socket, stateDir string, from, now ti
 	return s
 }
 
-func (g *Grew) write(out *page.Writer, now time.Time) error {
+func (g *Grew) write(out *page.Writer, now time.Time) {
 	if g == nil {
-		return nil
+		return
 	}
 	if g.Problem != "" {
 		out.Printf("GREW   not known: %s\n", g.Problem)
@@ -58,17 +57,15 @@ func (g *Grew) write(out *page.Writer, now time.Time) error {
 			out.Printf("; fullest at %s, with %s free", clock(f.LeastAt, now), figure(f.Least, more.MostlyInodes(f.Capacity)))
 		}
 		out.Printf("\n")
-		table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+		table, flush := out.Table()
 		for _, c := range notable(f.Owners, f.Capacity) {
 			by := change(c.Amount, f.Capacity)
 			if c.AtLeast {
 				by = "at least " + by
 			}
-			fmt.Fprintf(table, "       %s\t%s, now %s\n", page.Text(c.Name), by, figure(c.Now, c.MostlyInodes(f.Capacity)))
+			table.Printf("       %s\t%s, now %s\n", c.Name, by, figure(c.Now, c.MostlyInodes(f.Capacity)))
 		}
-		if err := table.Flush(); err != nil {
-			return err
-		}
+		flush()
 		var kinds []string
 		for _, c := range notable(f.Kinds, f.Capacity) {
 			kinds = append(kinds, c.Name+" "+change(c.Amount, f.Capacity))
@@ -77,7 +74,6 @@ func (g *Grew) write(out *page.Writer, now time.Time) error {
 			out.Printf("       by kind: %s\n", strings.Join(kinds, ", "))
 		}
 	}
-	return nil
 }
 
 // notable are the first changes, down to a twentieth of the largest.

@@ -1,14 +1,15 @@
 package view
 
 import (
+	"encoding/json"
 	"fmt"
 	"math"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/fsstats"
 )
 
 // Mark is a threshold on a filesystem.
@@ -28,29 +29,52 @@ type Mark struct {
 // Inodes says that it is about inodes, not bytes.
 func (m Mark) Inodes() bool { return m.Signal.Resource() == engine.Inodes }
 
-// Marks are the thresholds, given as text, that apply to a filesystem. coming are those that will
-// be met soon.
-func Marks(f FilesystemStatus, thresholds []string, coming []engine.Coming) (out []Mark) {
-	for _, text := range thresholds {
-		t, ok := readThreshold(text)
-		role, what, _ := strings.Cut(string(t.Signal), ".")
-		if !ok || !slices.Contains(f.Roles, fsstats.Role(role)) {
+// Thresholds are thresholds that JSON has as text, such as "nodefs.available < 10%".
+type Thresholds []engine.Threshold
+
+func (list Thresholds) texts() (out []string) {
+	for _, t := range list {
+		out = append(out, t.String())
+	}
+	return out
+}
+
+func (list Thresholds) String() string { return strings.Join(list.texts(), ", ") }
+
+// MarshalJSON implements [json.Marshaler].
+func (list Thresholds) MarshalJSON() ([]byte, error) { return json.Marshal(list.texts()) }
+
+// UnmarshalJSON implements [json.Unmarshaler].
+func (list *Thresholds) UnmarshalJSON(data []byte) error {
+	var texts []string
+	err := json.Unmarshal(data, &texts)
+	*list = nil
+	for _, text := range texts {
+		if t, ok := readThreshold(text); ok {
+			*list = append(*list, t)
+		} else if signal, inert := strings.CutSuffix(text, ": none"); inert {
+			*list = append(*list, engine.Threshold{Signal: engine.Signal(signal), Inert: true})
+		}
+	}
+	return err
+}
+
+// Marks are the thresholds that apply to a filesystem. coming are those that will be met soon.
+func Marks(f FilesystemStatus, thresholds Thresholds, coming []engine.Coming) (out []Mark) {
+	for _, t := range thresholds {
+		capacity, available := &f.CapacityBytes, &f.AvailableBytes
+		if t.Signal.Resource() == engine.Inodes {
+			capacity, available = f.InodesTotal, f.InodesFree
+		}
+		if t.Inert || !slices.Contains(f.Roles, node.RoleOf(t.Signal)) || capacity == nil || available == nil {
 			continue
 		}
-		capacity, available := f.CapacityBytes, f.AvailableBytes
-		if what == "inodesFree" {
-			if f.InodesTotal == nil || f.InodesFree == nil {
-				continue // it can't be met
-			}
-			capacity, available = *f.InodesTotal, *f.InodesFree
-		}
-		least := t.Value.Of(int64(min(capacity, math.MaxInt64)))
-		m := Mark{Signal: t.Signal, Text: text, Least: uint64(max(least.Value(), 0)), GraceSeconds: t.Grace.Seconds()}
-		m.Met = available < m.Least
+		o := engine.Observation{Available: int64(min(*available, math.MaxInt64)), Capacity: int64(min(*capacity, math.MaxInt64))}
+		least := t.Value.Of(o.Capacity)
+		m := Mark{Signal: t.Signal, Text: t.String(), Least: positive(least.Value()), GraceSeconds: t.Grace.Seconds(), Met: t.Met(o)}
 		for _, c := range coming {
-			if c.Threshold.String() == text {
-				in := c.In.Seconds()
-				m.InSeconds = &in
+			if c.Threshold.String() == m.Text {
+				m.InSeconds = new(c.In.Seconds())
 			}
 		}
 		out = append(out, m)

@@ -1,6 +1,7 @@
 package view
 
 import (
+	"encoding/json"
 	"testing"
 	"time"
 
@@ -8,6 +9,29 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 )
+
+// thresholds parses valid thresholds.
+func thresholds(texts ...string) (list Thresholds) {
+	for _, text := range texts {
+		t, _ := readThreshold(text)
+		list = append(list, t)
+	}
+	return list
+}
+
+// TestThresholdsAreTextInJSON: a client prints the thresholds that it was sent, also one that can't
+// be met.
+func TestThresholdsAreTextInJSON(t *testing.T) {
+	t.Parallel()
+	const want = `["nodefs.available \u003c 12.5% for 1m30s","imagefs.available \u003c 16106127361","containerfs.inodesFree: none"]`
+	var list Thresholds
+	if err := json.Unmarshal([]byte(want), &list); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := json.Marshal(list); err != nil || string(got) != want {
+		t.Errorf("%s, %v", got, err)
+	}
+}
 
 // TestThresholdsAreRead: marks can parse the engine's output.
 func TestThresholdsAreRead(t *testing.T) {

@@ -31,16 +31,10 @@ type Past struct {
 	Problem string `json:"problem,omitempty"`
 }
 
-// FetchPast asks the running cleave for it. It returns [ErrNoCleave] if none answers on the socket.
-func FetchPast(ctx context.Context, socket string) (p Past, err error) {
-	err = control.Ask(ctx, socket, http.MethodGet, PastPath, &p)
-	return p, control.Asked("ask what happened", socket, err)
-}
-
 // ReadPast returns what the running cleave knows and the events of the history. known is false if
 // there is neither.
 func ReadPast(ctx context.Context, socket, stateDir string) (p Past, known bool) {
-	p, unanswered := FetchPast(ctx, socket)
+	unanswered := control.Asked("ask what happened", socket, control.Ask(ctx, socket, http.MethodGet, PastPath, &p))
 	h, unread := history.Read(stateDir, time.Time{}, time.Now())
 	p.Events = append(p.Events, h.Events...)
 	switch {

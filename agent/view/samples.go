@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/observe"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view/history"
 )
 
@@ -35,14 +35,10 @@ func (s Status) Sample(f FilesystemStatus, now time.Time) history.Sample {
 	for _, role := range f.Roles {
 		out.ID, out.Roles = cmp.Or(out.ID, string(role)), append(out.Roles, string(role))
 	}
-	threshold := func(by string, thresholds []string) {
-		least := func(inodes bool) uint64 {
-			if r, _ := room(f, thresholds, inodes); r.Mark != nil {
-				return r.Mark.Least
-			}
-			return 0
-		}
-		out.Thresholds = append(out.Thresholds, history.Threshold{By: by, Amount: Amount(least(false), least(true))})
+	threshold := func(by string, thresholds Thresholds) {
+		space, _ := room(f, thresholds, false)
+		inodes, _ := room(f, thresholds, true)
+		out.Thresholds = append(out.Thresholds, history.Threshold{By: by, Amount: Amount(space.least(), inodes.least())})
 	}
 	if s.Kubelet.found() && s.Kubelet.watches(f) {
 		threshold(ByKubelet, s.Kubelet.Thresholds)
@@ -62,8 +58,8 @@ func (s Status) Sample(f FilesystemStatus, now time.Time) history.Sample {
 	for _, c := range f.Classes {
 		out.Kinds = append(out.Kinds, history.Part{Name: c.Class, Amount: Amount(c.Bytes, c.Inodes)})
 	}
-	if rest, ok := history.Find(out.Owners, observe.HolderNone); ok {
-		out.Kinds = append(out.Kinds, history.Part{Name: observe.HolderNone, Amount: rest})
+	if rest, ok := history.Find(out.Owners, node.HolderNone); ok {
+		out.Kinds = append(out.Kinds, history.Part{Name: node.HolderNone, Amount: rest})
 	}
 	return out
 }

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cleave-cri/cleave/agent/evict"
-	"github.com/cleave-cri/cleave/agent/observe"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/agent/view/gateway"
 	"github.com/cleave-cri/cleave/fsstats"
 )
 
@@ -16,13 +16,13 @@ import (
 type KubeletStatus struct {
 	// PID is its process; 0 if none was found, and then the thresholds are a kubelet's defaults.
 	PID int `json:"pid,omitempty"`
-	// Thresholds are those below which it evicts pods, as text.
-	Thresholds []string `json:"thresholds,omitempty"`
+	// Thresholds are those below which it evicts pods.
+	Thresholds Thresholds `json:"thresholds,omitempty"`
 	// SeesContainerFS says that it tells the disk of writable layers from that of images.
 	SeesContainerFS bool `json:"seesContainerFS,omitempty"`
 	// Next are the pods that it would evict first from each filesystem; none while the node's pods
 	// are not watched.
-	Next []evict.NextPods `json:"next,omitempty"`
+	Next []NextPods `json:"next,omitempty"`
 }
 
 // watches says whether a kubelet that was found measures a filesystem.
@@ -34,16 +34,20 @@ func (k *KubeletStatus) watches(f FilesystemStatus) bool {
 
 func (k *KubeletStatus) found() bool { return k != nil && k.PID != 0 }
 
-func (k *KubeletStatus) thresholds() []string {
+func (k *KubeletStatus) thresholds() Thresholds {
 	if k == nil {
 		return nil
 	}
 	return k.Thresholds
 }
 
-// DefaultThresholds are a kubelet's thresholds for disks without any setting.
-func DefaultThresholds() []string {
-	return []string{"nodefs.available < 10%", "imagefs.available < 15%", "nodefs.inodesFree < 5%", "imagefs.inodesFree < 5%"}
+// KubeletOf is the kubelet of a node state.
+func KubeletOf(k node.Kubelet) *KubeletStatus {
+	s := &KubeletStatus{Thresholds: k.Thresholds}
+	if k.Settings != nil {
+		s.PID, s.SeesContainerFS = k.Settings.PID, k.Settings.SeesContainerFS()
+	}
+	return s
 }
 
 // Short is a filesystem that has less space or inodes available than the kubelet's threshold, or
@@ -60,7 +64,7 @@ type Short struct {
 
 // room is what is available of a filesystem, with the threshold that is met first; ok is false if
 // it has no limit.
-func room(f FilesystemStatus, thresholds []string, inodes bool) (s Short, ok bool) {
+func room(f FilesystemStatus, thresholds Thresholds, inodes bool) (s Short, ok bool) {
 	s = Short{Device: f.Device.String(), Inodes: inodes, Available: f.AvailableBytes, Capacity: f.CapacityBytes}
 	if inodes {
 		if f.InodesTotal == nil || f.InodesFree == nil {
@@ -90,17 +94,21 @@ func compare(a, b bool) int {
 	return 1
 }
 
+// least is what has to be available; 0 without a threshold.
+func (s Short) least() uint64 {
+	if s.Mark == nil {
+		return 0
+	}
+	return s.Mark.Least
+}
+
 // distance is how much more than necessary is available, as a share of the whole.
 func (s Short) distance() float64 {
-	least := uint64(0)
-	if s.Mark != nil {
-		least = s.Mark.Least
-	}
-	return (float64(s.Available) - float64(least)) / float64(max(s.Capacity, 1))
+	return (float64(s.Available) - float64(s.least())) / float64(max(s.Capacity, 1))
 }
 
 // rooms lists what is available of each filesystem, the least first.
-func rooms(filesystems []FilesystemStatus, thresholds []string) (out []Short) {
+func rooms(filesystems []FilesystemStatus, thresholds Thresholds) (out []Short) {
 	for _, f := range filesystems {
 		for _, inodes := range []bool{false, true} {
 			if s, ok := room(f, thresholds, inodes); ok {
@@ -114,7 +122,7 @@ func rooms(filesystems []FilesystemStatus, thresholds []string) (out []Short) {
 
 // Headroom is the share of a filesystem that is available above the kubelet's threshold: of its
 // space or of its inodes, whichever is less. It is 1 for a filesystem without a size.
-func Headroom(f FilesystemStatus, thresholds []string) float64 {
+func Headroom(f FilesystemStatus, thresholds Thresholds) float64 {
 	if all := rooms([]FilesystemStatus{f}, thresholds); len(all) > 0 {
 		return all[0].distance()
 	}
@@ -122,22 +130,22 @@ func Headroom(f FilesystemStatus, thresholds []string) float64 {
 }
 
 // Shortages are the filesystems that are short, the worst first.
-func Shortages(filesystems []FilesystemStatus, thresholds []string) []Short {
+func Shortages(filesystems []FilesystemStatus, thresholds Thresholds) []Short {
 	return slices.DeleteFunc(rooms(filesystems, thresholds), func(s Short) bool { return s.Available > 0 && (s.Mark == nil || !s.Mark.Met) })
 }
 
 // Rank are the holders on the device of a shortage that have most of what is short, at most as many
 // as given. The one that has grown most is among them.
-func (s Short) Rank(holders []observe.Holder, most int) []observe.Holder {
-	list := slices.DeleteFunc(slices.Clone(holders), func(h observe.Holder) bool { return h.Device != s.Device || s.amountOf(h) == 0 })
-	slices.SortFunc(list, func(a, b observe.Holder) int {
+func (s Short) Rank(holders []node.Holder, most int) []node.Holder {
+	list := slices.DeleteFunc(slices.Clone(holders), func(h node.Holder) bool { return h.Device != s.Device || s.amountOf(h) == 0 })
+	slices.SortFunc(list, func(a, b node.Holder) int {
 		return cmp.Or(cmp.Compare(s.amountOf(b), s.amountOf(a)), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 	if len(list) <= most {
 		return list
 	}
-	fastest := slices.MaxFunc(list, func(a, b observe.Holder) int { return cmp.Compare(s.growthOf(a), s.growthOf(b)) })
-	at := slices.IndexFunc(list, func(h observe.Holder) bool { return h.Name == fastest.Name && h.UID == fastest.UID })
+	fastest := slices.MaxFunc(list, func(a, b node.Holder) int { return cmp.Compare(s.growthOf(a), s.growthOf(b)) })
+	at := slices.IndexFunc(list, func(h node.Holder) bool { return h.Name == fastest.Name && h.UID == fastest.UID })
 	if at >= most && s.growthOf(fastest) >= int64(s.amountOf(list[0])/20) { //nolint:gosec // a twentieth of an uint64
 		list[most-1] = fastest
 	}
@@ -146,19 +154,22 @@ func (s Short) Rank(holders []observe.Holder, most int) []observe.Holder {
 
 // Top are the holders to name: those of Rank that have at least a twentieth of what the first one
 // has.
-func (s Short) Top(holders []observe.Holder) []observe.Holder {
+func (s Short) Top(holders []node.Holder) []node.Holder {
 	list := s.Rank(holders, shownHolders)
-	return slices.DeleteFunc(list, func(h observe.Holder) bool { return s.amountOf(h) < s.amountOf(list[0])/20 })
+	return slices.DeleteFunc(list, func(h node.Holder) bool { return s.amountOf(h) < s.amountOf(list[0])/20 })
 }
 
-func (s Short) amountOf(h observe.Holder) uint64 {
+// pick returns the figure of what is short.
+func (s Short) pick(bytes, inodes uint64) uint64 {
 	if s.Inodes {
-		return h.Inodes
+		return inodes
 	}
-	return h.Bytes
+	return bytes
 }
 
-func (s Short) growthOf(h observe.Holder) int64 {
+func (s Short) amountOf(h node.Holder) uint64 { return s.pick(h.Bytes, h.Inodes) }
+
+func (s Short) growthOf(h node.Holder) int64 {
 	switch {
 	case h.Grew == nil:
 		return 0
@@ -228,8 +239,8 @@ func (s Short) In(filesystems []FilesystemStatus, kubelet *KubeletStatus) string
 	return s.text(filesystems[max(i, 0)], kubelet)
 }
 
-// Describe is an [evict.Verdict].
-func (s Status) Describe(role fsstats.Role, inodes bool, available uint64) (text, who string) {
+// describeDisk says how much is available on the disk of a role, and who its largest user is.
+func (s Status) describeDisk(role fsstats.Role, inodes bool, available uint64) (text, who string) {
 	i := slices.IndexFunc(s.Filesystems, func(f FilesystemStatus) bool { return slices.Contains(f.Roles, role) })
 	if i < 0 {
 		return fmt.Sprintf("%s: %s free", role, Short{Inodes: inodes}.amount(available)), ""
@@ -253,14 +264,14 @@ func (s Status) Describe(role fsstats.Role, inodes bool, available uint64) (text
 // PodUsage describes what a pod has on a filesystem, with its largest folders and files, but none
 // below a hundredth of it. partial says that their figures may be too low: the largest is then named
 // in any case.
-func PodUsage(h observe.Holder, inodes, partial bool) string {
+func PodUsage(h node.Holder, inodes, partial bool) string {
 	short, before := Short{Inodes: inodes}, " "
 	if partial {
 		before = " at least "
 	}
 	var largest []string
 	for i, k := range h.Largest {
-		if size := short.amountOf(observe.Holder{Bytes: k.Bytes, Inodes: k.Inodes}); size >= short.amountOf(h)/100 || partial && i == 0 {
+		if size := short.pick(k.Bytes, k.Inodes); size >= short.amountOf(h)/100 || partial && i == 0 {
 			largest = append(largest, k.Path+before+short.amount(size))
 		}
 	}
@@ -276,4 +287,26 @@ func shortly(seconds float64) string {
 		return fmt.Sprintf("%.0f s", seconds)
 	}
 	return fmt.Sprintf("%.0f min", seconds/60)
+}
+
+// Disks lists each filesystem once, the one that is closest to its threshold first.
+func (s Status) Disks() []gateway.Disk {
+	out := []gateway.Disk{}
+	listed := map[string]bool{}
+	for _, r := range rooms(s.Filesystems, s.Kubelet.thresholds()) {
+		if listed[r.Device] {
+			continue
+		}
+		listed[r.Device] = true
+		f := s.Filesystems[slices.IndexFunc(s.Filesystems, func(f FilesystemStatus) bool { return f.Device.String() == r.Device })]
+		d := gateway.Disk{
+			Device: cmp.Or(f.Source, r.Device), Holds: contents(f.Roles), Inodes: r.Inodes, Available: r.Available, Capacity: r.Capacity,
+			Threshold: r.least(), Room: r.distance(), Short: slices.ContainsFunc(s.Short, func(short Short) bool { return short.Device == r.Device }),
+		}
+		if top := r.Top(s.Holders); len(top) > 0 {
+			d.Largest = HolderName(top[0])
+		}
+		out = append(out, d)
+	}
+	return out
 }

@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"github.com/cleave-cri/cleave/agent/control"
-	"github.com/cleave-cri/cleave/agent/observe"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view/du"
 )
 
@@ -27,22 +27,22 @@ type FoldersRequest struct {
 }
 
 // PartName names a part of a holder.
-func PartName(p observe.HeldPart) string {
+func PartName(p node.HeldPart) string {
 	switch p.Class {
-	case observe.ClassContainers:
+	case node.ClassContainers:
 		return "writable layer"
-	case observe.ClassVolumes:
+	case node.ClassVolumes:
 		return place(p)
-	case observe.ClassLogs:
+	case node.ClassLogs:
 		return "logs"
-	case observe.ClassPods:
+	case node.ClassPods:
 		return "other files"
 	}
 	return p.Class
 }
 
 // FetchHolders asks the running cleave for all holders.
-func FetchHolders(ctx context.Context, socket string) (holders []observe.Holder, err error) {
+func FetchHolders(ctx context.Context, socket string) (holders []node.Holder, err error) {
 	err = control.Ask(ctx, socket, http.MethodGet, HoldersPath, &holders)
 	return holders, control.Asked("ask who uses the disks", socket, err)
 }

@@ -14,11 +14,10 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/crio"
-	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/limits"
 	"github.com/cleave-cri/cleave/agent/logspeed"
-	"github.com/cleave-cri/cleave/agent/observe"
-	"github.com/cleave-cri/cleave/agent/observe/ephemeral"
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/proxy"
@@ -66,7 +65,7 @@ type Status struct {
 	// Limits is about limits of writable layers, nil if cleave sets none.
 	Limits *limits.Status `json:"limits,omitempty"`
 	// Reclaim is about reclaim and eviction, nil where these are not configured.
-	Reclaim *evict.Status `json:"reclaim,omitempty"`
+	Reclaim *ReclaimStatus `json:"reclaim,omitempty"`
 	// Logs is how large the fastest log can get, nil while none grows or no kubelet is known.
 	Logs *logspeed.Bound `json:"logs,omitempty"`
 	// CRIO is about mode crio, nil in other modes.
@@ -79,14 +78,14 @@ type Status struct {
 	// first.
 	Short []Short `json:"short,omitempty"`
 	// Holders are those who use most of each filesystem, by space and by inodes.
-	Holders []observe.Holder `json:"holders,omitempty"`
+	Holders []node.Holder `json:"holders,omitempty"`
 	// Last is the last eviction or deletion for a full disk, nil if none is known.
 	Last *LastAction `json:"last,omitempty"`
 	// Grew is what grew, for `cleave status --since`; the control socket does not send it.
 	Grew *Grew `json:"grew,omitempty"`
 
 	// plan is what cleave will delete, if that was asked for; planProblem says why it is not known.
-	plan        evict.Plan
+	plan        Plan
 	planProblem string
 }
 
@@ -157,12 +156,12 @@ type RuntimeStatus struct {
 type FilesystemStatus struct {
 	fsstats.Filesystem
 	Roles []fsstats.Role `json:"roles"`
-	observe.Account
+	node.Account
 }
 
 // Filesystems lists the filesystems of a node state, each once, in the order in
 // which the roles name them.
-func Filesystems(p *observe.NodeState) []FilesystemStatus {
+func Filesystems(p *node.State) []FilesystemStatus {
 	var out []FilesystemStatus
 	for _, place := range p.Layout.Places {
 		i := slices.IndexFunc(out, func(f FilesystemStatus) bool { return f.Device == place.Filesystem.Device })
@@ -179,23 +178,39 @@ func Filesystems(p *observe.NodeState) []FilesystemStatus {
 	return out
 }
 
-// StuckRoles lists the roles of a node state whose place is not up to date.
-func StuckRoles(p *observe.NodeState) (out []StuckRole) {
-	for _, s := range p.Stuck {
-		out = append(out, StuckRole{Role: s.Role, Since: s.ProblemSince, Reason: s.Problem.Error()})
+// RoleNames lists roles with commas.
+func RoleNames(roles []fsstats.Role) string {
+	names := make([]string, len(roles))
+	for i, r := range roles {
+		names[i] = string(r)
 	}
-	return out
+	return strings.Join(names, ", ")
+}
+
+// StatusOf is the part of a status that a node state has, with all its holders.
+func StatusOf(p *node.State) Status {
+	s := Status{
+		Layout: p.Layout.Kind(), Roles: p.Layout.Places, Filesystems: Filesystems(p), Pods: p.Pods, Problem: p.Problem,
+		Kubelet: KubeletOf(p.Kubelet), Holders: p.Holders(),
+	}
+	s.Short = Shortages(s.Filesystems, s.Kubelet.Thresholds)
+	for _, stuck := range p.Stuck {
+		s.Stuck = append(s.Stuck, StuckRole{Role: stuck.Role, Since: stuck.ProblemSince, Reason: stuck.Problem.Error()})
+	}
+	if !p.MeasuredAt.IsZero() {
+		s.MeasuredAt, s.MeasureSeconds = &p.MeasuredAt, p.Cost.Seconds()
+	}
+	if !p.Since.IsZero() {
+		s.FiguresSince = &p.Since
+	}
+	return s
 }
 
 // WriteText prints a status for people.
 func (s Status) WriteText(w io.Writer, now time.Time) error {
 	out := page.NewWriter(w)
-	if err := s.writeVerdict(out, now); err != nil {
-		return err
-	}
-	if err := s.Grew.write(out, now); err != nil {
-		return err
-	}
+	s.writeVerdict(out, now)
+	s.Grew.write(out, now)
 	out.Printf("\ncleave %s, mode %s, pid %d, up %s\n", s.Version, s.Mode, s.PID, now.Sub(s.StartedAt).Round(time.Second))
 	runtime := fmt.Sprintf("%s %s", s.Runtime.Name, s.Runtime.Version)
 	if s.Runtime.Error != "" {
@@ -213,10 +228,9 @@ func (s Status) WriteText(w io.Writer, now time.Time) error {
 		out.Printf("\nLast action: %s\n", s.Last.text(now))
 	}
 	out.Printf("\nLayout: %s\n", s.LayoutText())
-	switch {
-	case s.MeasuredAt == nil:
+	if s.MeasuredAt == nil {
 		out.Printf("Not measured yet.\n")
-	default:
+	} else {
 		out.Printf("Inventory from %s ago, read in %s.\n", now.Sub(*s.MeasuredAt).Round(time.Second), time.Duration(s.MeasureSeconds*float64(time.Second)).Round(time.Millisecond))
 	}
 	if s.Problem != "" {
@@ -244,15 +258,12 @@ func (s Status) WriteText(w io.Writer, now time.Time) error {
 	out.Printf("\n")
 	// Paths are long and come last; figures are printed once for each filesystem,
 	// below.
-	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	tw := page.NewWriter(table)
+	tw, flush := out.Table()
 	tw.Printf("ROLE\tDEVICE\tPATH\n")
 	for _, r := range s.Roles {
 		tw.Printf("%s\t%s\t%s\n", r.Role, r.Filesystem.Device, r.Reported)
 	}
-	if err := table.Flush(); err != nil {
-		return err
-	}
+	flush()
 	for _, r := range s.Roles {
 		if r.Note != "" {
 			out.Printf("! %s: %s\n", r.Role, r.Note)
@@ -263,20 +274,14 @@ func (s Status) WriteText(w io.Writer, now time.Time) error {
 	}
 
 	for _, fs := range s.Filesystems {
-		roles := make([]string, len(fs.Roles))
-		for i, r := range fs.Roles {
-			roles[i] = string(r)
-		}
-		out.Printf("\nDevice %s (%s), %s on %s: %s\n", fs.Device, fs.Source, fs.Type, fs.Mountpoint, strings.Join(roles, ", "))
+		out.Printf("\nDevice %s (%s), %s on %s: %s\n", fs.Device, fs.Source, fs.Type, fs.Mountpoint, RoleNames(fs.Roles))
 		out.Printf("  capacity %s, used %s, available %s, %s\n",
 			page.Bytes(fs.CapacityBytes), page.Bytes(fs.UsedBytes), page.Bytes(fs.AvailableBytes), inodes(fs.Filesystem))
 		if err := writeAccount(out, fs.Account, now); err != nil {
 			return err
 		}
 	}
-	if err := s.writePods(out); err != nil {
-		return err
-	}
+	s.writePods(out)
 	return out.Err()
 }
 
@@ -284,7 +289,7 @@ func (s Status) WriteText(w io.Writer, now time.Time) error {
 const shown = 3
 
 // writeAccount prints the usage by class.
-func writeAccount(out *page.Writer, a observe.Account, now time.Time) error {
+func writeAccount(out *page.Writer, a node.Account, now time.Time) error {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	tw := page.NewWriter(table)
 	for _, c := range a.Classes {
@@ -294,14 +299,11 @@ func writeAccount(out *page.Writer, a observe.Account, now time.Time) error {
 		}
 		tw.Printf("  %s\t%s\t%d inodes\t%s\n", c.Class, page.Bytes(c.Bytes), c.Inodes, note)
 	}
-	rest, inodes := page.Bytes(uint64(max(a.UnattributedBytes, -a.UnattributedBytes))), "-" //nolint:gosec // not below zero
-	if a.UnattributedBytes < 0 {
-		rest = "-" + rest
-	}
+	inodes := "-"
 	if a.UnattributedInodes != nil {
 		inodes = fmt.Sprintf("%d inodes", *a.UnattributedInodes)
 	}
-	tw.Printf("  %s\t%s\t%s\t\n", observe.HolderNone, rest, inodes)
+	tw.Printf("  %s\t%s\t%s\t\n", node.HolderNone, signedBytes(a.UnattributedBytes), inodes)
 	if err := table.Flush(); err != nil {
 		return err
 	}
@@ -328,14 +330,13 @@ func writeAccount(out *page.Writer, a observe.Account, now time.Time) error {
 }
 
 // writePods prints the pods with the highest usage.
-func (s Status) writePods(out *page.Writer) error {
+func (s Status) writePods(out *page.Writer) {
 	if len(s.Pods) == 0 {
-		return nil
+		return
 	}
 	pods := slices.SortedStableFunc(slices.Values(s.Pods), func(a, b ephemeral.Usage) int { return cmp.Compare(b.HeldBytes(), a.HeldBytes()) })
 	out.Printf("\n")
-	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	tw := page.NewWriter(table)
+	tw, flush := out.Table()
 	tw.Printf("LARGEST PODS\tUSED\tTHE KUBELET COUNTS\n")
 	for _, p := range pods[:min(len(pods), shown)] {
 		counts := "nothing"
@@ -348,7 +349,7 @@ func (s Status) writePods(out *page.Writer) error {
 		}
 		tw.Printf("%s/%s\t%s\t%s%s\n", p.Namespace, p.Name, page.Bytes(p.HeldBytes()), counts, note)
 	}
-	return table.Flush()
+	flush()
 }
 
 // LayoutText names the layout and says what it means.
@@ -390,21 +391,51 @@ func writeLimits(out *page.Writer, s limits.Status) {
 	}
 }
 
-// FetchStatus asks the running cleave for its status. It returns [ErrNoCleave] if none answers on
+// FetchStatus asks the running cleave for its status. It returns [control.ErrNoCleave] if none answers on
 // the socket.
 func FetchStatus(ctx context.Context, socket string) (status Status, err error) {
 	err = control.Ask(ctx, socket, http.MethodGet, StatusPath, &status)
 	return status, control.Asked("ask for the status", socket, err)
 }
 
-// PodNames returns the pods of this node and the containers of each, for shell completion.
-func PodNames(ctx context.Context, socket string) ([]string, error) {
+// PodNames returns the pods of this node, for shell completion; none if cleave does not answer.
+func PodNames(ctx context.Context, socket string) (names []string) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	s, err := FetchStatus(ctx, socket)
-	var names []string
-	for _, p := range s.Pods {
-		names = append(names, p.Name)
+	if s, err := FetchStatus(ctx, socket); err == nil {
+		for _, p := range s.Pods {
+			names = append(names, p.Name)
+		}
 	}
-	return names, err
+	return names
+}
+
+// Problems are the reasons why figures or decisions are incomplete.
+func (s Status) Problems(now time.Time) (out []string) {
+	if s.Runtime.Error != "" {
+		out = append(out, "the runtime can't be reached: "+s.Runtime.Error)
+	}
+	switch {
+	case s.MeasuredAt == nil:
+		out = append(out, "nothing was measured yet")
+	case s.Problem != "":
+		out = append(out, "figures are incomplete: "+s.Problem)
+	}
+	for _, r := range s.Stuck {
+		out = append(out, fmt.Sprintf("%s: not updated for %s: %s", r.Role, now.Sub(r.Since).Round(time.Second), r.Reason))
+	}
+	if s.Snapshotter != nil {
+		for _, p := range s.Snapshotter.Problems {
+			out = append(out, "split snapshotter: "+p)
+		}
+	}
+	if r := s.Reclaim; r != nil {
+		if r.Problem != "" {
+			out = append(out, "nothing is decided: "+r.Problem)
+		}
+		if r.Held != "" {
+			out = append(out, "no pod is evicted yet: "+r.Held)
+		}
+	}
+	return out
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/cleave-cri/cleave/agent/limits"
-	"github.com/cleave-cri/cleave/agent/observe"
-	"github.com/cleave-cri/cleave/agent/observe/ephemeral"
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/proxy"
@@ -24,7 +24,7 @@ func TestStatusText(t *testing.T) {
 	now := time.Unix(1_000_000, 0)
 	measured := now.Add(-3 * time.Second)
 	total, free := uint64(1000), uint64(600)
-	node := fsstats.Filesystem{
+	root := fsstats.Filesystem{
 		Device: fsstats.Device{Major: 8, Minor: 1}, Source: "/dev/sda1", Type: "ext4", Mountpoint: "/",
 		CapacityBytes: 64 << 30, AvailableBytes: 40 << 30, UsedBytes: 22 << 30, InodesTotal: &total, InodesFree: &free,
 	}
@@ -38,19 +38,19 @@ func TestStatusText(t *testing.T) {
 		Runtime: RuntimeStatus{Endpoint: "unix:///r.sock", Name: "containerd", Version: "v2.4.2"},
 		Layout:  fsstats.LayoutDedicated,
 		Roles: []fsstats.Place{
-			{Role: fsstats.NodeFS, Reported: "/var/lib/kubelet", Filesystem: node},
+			{Role: fsstats.NodeFS, Reported: "/var/lib/kubelet", Filesystem: root},
 			{Role: fsstats.ImageFS, Reported: "/images/io.containerd.snapshotter.v1.overlayfs", Filesystem: images},
 			{Role: fsstats.ContainerFS, Reported: "/images/io.containerd.snapshotter.v1.overlayfs", Filesystem: images},
-			{Role: fsstats.Logs, Reported: "/var/log", Filesystem: node, Note: "/var/log/pods does not exist"},
+			{Role: fsstats.Logs, Reported: "/var/log", Filesystem: root, Note: "/var/log/pods does not exist"},
 		},
 		Filesystems: []FilesystemStatus{
-			{Filesystem: node, Roles: []fsstats.Role{fsstats.NodeFS, fsstats.Logs}, Account: observe.Account{
-				Classes:           []observe.ClassUsage{{Class: observe.ClassLogs, Bytes: 1 << 30, Inodes: 100}},
+			{Filesystem: root, Roles: []fsstats.Role{fsstats.NodeFS, fsstats.Logs}, Account: node.Account{
+				Classes:           []node.ClassUsage{{Class: node.ClassLogs, Bytes: 1 << 30, Inodes: 100}},
 				UnattributedBytes: 21 << 30, UnattributedInodes: &unowned, ReservedBytes: 2 << 30, Oldest: &oldest, Partial: 1,
-				Known: []observe.KnownUsage{{Path: "/var/log/pods/lost", Bytes: 1 << 20, Inodes: 2}},
+				Known: []node.KnownUsage{{Path: "/var/log/pods/lost", Bytes: 1 << 20, Inodes: 2}},
 			}},
-			{Filesystem: images, Roles: []fsstats.Role{fsstats.ImageFS, fsstats.ContainerFS}, Account: observe.Account{UnattributedBytes: -4096, Classes: []observe.ClassUsage{
-				{Class: observe.ClassImages, Bytes: 2 << 30, Inodes: 12345}, {Class: observe.ClassContainers, Bytes: 5 << 20, Inodes: 6, Unmeasured: 1},
+			{Filesystem: images, Roles: []fsstats.Role{fsstats.ImageFS, fsstats.ContainerFS}, Account: node.Account{UnattributedBytes: -4096, Classes: []node.ClassUsage{
+				{Class: node.ClassImages, Bytes: 2 << 30, Inodes: 12345}, {Class: node.ClassContainers, Bytes: 5 << 20, Inodes: 6, Unmeasured: 1},
 			}}},
 		},
 		Stuck: []StuckRole{{Role: fsstats.ContainerFS, Since: now.Add(-7 * time.Second), Reason: "it does not answer"}},

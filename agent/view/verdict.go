@@ -6,11 +6,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/evict"
-	"github.com/cleave-cri/cleave/agent/observe"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
@@ -36,11 +34,11 @@ func Look(ctx context.Context, socket string) (Status, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, planLimit)
 	defer cancel()
-	return s.WithPlan(evict.FetchPlan(ctx, socket)), nil
+	return s.WithPlan(FetchPlan(ctx, socket)), nil
 }
 
 // WithPlan adds what cleave will delete, or why that is not known.
-func (s Status) WithPlan(plan evict.Plan, err error) Status {
+func (s Status) WithPlan(plan Plan, err error) Status {
 	if s.plan = plan; err != nil {
 		s.planProblem = err.Error()
 	}
@@ -50,9 +48,7 @@ func (s Status) WithPlan(plan evict.Plan, err error) Status {
 // Verdict returns the first lines of `cleave status`.
 func (s Status) Verdict(now time.Time) []string {
 	var text strings.Builder
-	if err := s.writeVerdict(page.NewWriter(&text), now); err != nil {
-		return []string{err.Error()}
-	}
+	s.writeVerdict(page.NewWriter(&text), now)
 	return strings.Split(strings.TrimSuffix(text.String(), "\n"), "\n")
 }
 
@@ -70,10 +66,10 @@ func (s Status) reclaims() bool { return s.Reclaim != nil && s.Mode != string(co
 
 // writeVerdict prints which filesystem is short, who uses it, what will be done and where to look
 // further; one line if none is short.
-func (s Status) writeVerdict(out *page.Writer, now time.Time) error {
+func (s Status) writeVerdict(out *page.Writer, now time.Time) {
 	if len(s.Short) == 0 {
 		s.writeEnough(out)
-		return nil
+		return
 	}
 	for _, short := range s.Short {
 		i := slices.IndexFunc(s.Filesystems, func(f FilesystemStatus) bool { return f.Device.String() == short.Device })
@@ -83,9 +79,7 @@ func (s Status) writeVerdict(out *page.Writer, now time.Time) error {
 		f := s.Filesystems[i]
 		out.Printf("SHORT  %s\n", short.text(f, s.Kubelet))
 		holders := short.Top(s.Holders)
-		if err := s.writeHolders(out, short, f, holders, now); err != nil {
-			return err
-		}
+		s.writeHolders(out, short, f, holders, now)
 		for i, line := range s.next(short, f) {
 			out.Printf("%-5s  %s\n", []string{"NEXT", ""}[min(i, 1)], line)
 		}
@@ -94,7 +88,6 @@ func (s Status) writeVerdict(out *page.Writer, now time.Time) error {
 	if s.Last != nil {
 		out.Printf("LAST   %s\n", s.Last.text(now))
 	}
-	return nil
 }
 
 // writeEnough prints one line about the filesystem that is closest to its threshold.
@@ -108,23 +101,22 @@ func (s Status) writeEnough(out *page.Writer) {
 }
 
 // writeHolders prints who uses a filesystem.
-func (s Status) writeHolders(out *page.Writer, short Short, f FilesystemStatus, holders []observe.Holder, now time.Time) error {
+func (s Status) writeHolders(out *page.Writer, short Short, f FilesystemStatus, holders []node.Holder, now time.Time) {
 	if len(holders) == 0 {
 		out.Printf("WHO    not measured yet\n")
-		return nil
+		return
 	}
-	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	tw := page.NewWriter(table)
+	tw, flush := out.Table()
 	for i, h := range holders {
 		what := []string{"WHO", ""}[min(i, 1)]
 		tw.Printf("%-5s\t%s\t%s%s%s\n", what, HolderName(h), describe(short, h)+s.request(short, f, h), grown(short, h, now), largest(short, h))
 	}
-	return table.Flush()
+	flush()
 }
 
 // request says that a pod is within its request. It compares all that the pod holds: a ranking may
 // count less of it.
-func (s Status) request(short Short, f FilesystemStatus, h observe.Holder) string {
+func (s Status) request(short Short, f FilesystemStatus, h node.Holder) string {
 	if n := s.NextPods(f); n != nil && !short.Inodes && h.Bytes <= n.RequestBytes[h.UID] {
 		return ", within its request"
 	}
@@ -133,7 +125,7 @@ func (s Status) request(short Short, f FilesystemStatus, h observe.Holder) strin
 
 // NextPods are the pods that cleave, or without reclaim the kubelet, would evict from a filesystem
 // first; nil if that is not known.
-func (s Status) NextPods(f FilesystemStatus) *evict.NextPods {
+func (s Status) NextPods(f FilesystemStatus) *NextPods {
 	switch {
 	case s.Reclaim != nil:
 		return nextOn(s.Reclaim.Next, f)
@@ -143,9 +135,9 @@ func (s Status) NextPods(f FilesystemStatus) *evict.NextPods {
 	return nil
 }
 
-func nextOn(all []evict.NextPods, f FilesystemStatus) *evict.NextPods {
+func nextOn(all []NextPods, f FilesystemStatus) *NextPods {
 	for i, n := range all {
-		if role, _, _ := strings.Cut(string(n.Signal), "."); slices.Contains(f.Roles, fsstats.Role(role)) {
+		if slices.Contains(f.Roles, node.RoleOf(n.Signal)) {
 			return &all[i]
 		}
 	}
@@ -153,7 +145,7 @@ func nextOn(all []evict.NextPods, f FilesystemStatus) *evict.NextPods {
 }
 
 // evicts names the first pod of the ranking for a shortage; empty if there is no such ranking.
-func evicts(all []evict.NextPods, f FilesystemStatus, short Short) string {
+func evicts(all []NextPods, f FilesystemStatus, short Short) string {
 	n := nextOn(all, f)
 	if n == nil || (n.Signal.Resource() == engine.Inodes) != short.Inodes {
 		return ""
@@ -166,13 +158,13 @@ func evicts(all []evict.NextPods, f FilesystemStatus, short Short) string {
 		text += " or a pod of equal rank"
 	}
 	if used := n.Pods[0].Used; used != nil {
-		text += ", counted at " + short.amount(uint64(max(*used, 0)))
+		text += ", counted at " + short.amount(positive(*used))
 	}
 	return text
 }
 
 // HolderName is namespace/name of a pod, or the name of another holder, safe to print.
-func HolderName(h observe.Holder) string {
+func HolderName(h node.Holder) string {
 	if h.Namespace != "" {
 		return page.Name(h.Namespace + "/" + h.Name)
 	}
@@ -180,18 +172,13 @@ func HolderName(h observe.Holder) string {
 }
 
 // describe says how much a holder has, and as what.
-func describe(short Short, h observe.Holder) string {
+func describe(short Short, h node.Holder) string {
 	text := short.amount(short.amountOf(h))
 	if h.AtLeast {
 		text = "at least " + text
 	}
-	size := func(p observe.HeldPart) uint64 {
-		if short.Inodes {
-			return p.Inodes
-		}
-		return p.Bytes
-	}
-	parts := slices.SortedStableFunc(slices.Values(h.Parts), func(a, b observe.HeldPart) int { return cmp.Compare(size(b), size(a)) })
+	size := func(p node.HeldPart) uint64 { return short.pick(p.Bytes, p.Inodes) }
+	parts := slices.SortedStableFunc(slices.Values(h.Parts), func(a, b node.HeldPart) int { return cmp.Compare(size(b), size(a)) })
 	if len(parts) == 0 || h.UID == "" {
 		return text
 	}
@@ -203,29 +190,29 @@ func describe(short Short, h observe.Holder) string {
 }
 
 // place is the kind of data as a place.
-func place(p observe.HeldPart) string {
+func place(p node.HeldPart) string {
 	switch p.Class {
-	case observe.ClassContainers:
+	case node.ClassContainers:
 		if p.Count > 1 {
 			return fmt.Sprintf("%d writable layers", p.Count)
 		}
 		return "its writable layer"
-	case observe.ClassDead:
+	case node.ClassDead:
 		return page.Count(p.Count, "dead container")
-	case observe.ClassVolumes:
+	case node.ClassVolumes:
 		return "volume " + page.Name(p.Name)
-	case observe.ClassLogs:
+	case node.ClassLogs:
 		return "its logs"
-	case observe.ClassOpen:
+	case node.ClassOpen:
 		return "deleted files that it has open"
-	case observe.ClassPods:
+	case node.ClassPods:
 		return "the kubelet's files for it"
 	}
 	return p.Class
 }
 
 // grown says how much a holder has grown, if that is much.
-func grown(short Short, h observe.Holder, now time.Time) string {
+func grown(short Short, h node.Holder, now time.Time) string {
 	grew := short.growthOf(h)
 	if grew <= 0 || uint64(grew) < short.amountOf(h)/50 {
 		return ""
@@ -238,13 +225,10 @@ func grown(short Short, h observe.Holder, now time.Time) string {
 }
 
 // largest names the folders and files that take most in a holder.
-func largest(short Short, h observe.Holder) string {
+func largest(short Short, h node.Holder) string {
 	var names []string
 	for _, k := range h.Largest[:min(len(h.Largest), shown)] {
-		size := k.Bytes
-		if short.Inodes {
-			size = k.Inodes
-		}
+		size := short.pick(k.Bytes, k.Inodes)
 		if size < short.amountOf(h)/20 {
 			continue
 		}
@@ -286,7 +270,7 @@ func (s Status) steps(f FilesystemStatus) []string {
 	var named []string
 	count, frees, seen := 0, int64(0), map[string]bool{}
 	for _, p := range s.plan {
-		if role, _, _ := strings.Cut(string(p.Signal), "."); !slices.Contains(f.Roles, fsstats.Role(role)) {
+		if !slices.Contains(f.Roles, node.RoleOf(p.Signal)) {
 			continue
 		}
 		for _, step := range p.Steps {
@@ -299,7 +283,7 @@ func (s Status) steps(f FilesystemStatus) []string {
 				text := p.Name(item.ID)
 				if item.ExpectedBytes != nil {
 					frees += *item.ExpectedBytes
-					text += ", frees " + page.Bytes(uint64(max(*item.ExpectedBytes, 0)))
+					text += ", frees " + page.Bytes(positive(*item.ExpectedBytes))
 				}
 				if count <= shownSteps {
 					named = append(named, "cleave deletes "+text)
@@ -314,13 +298,13 @@ func (s Status) steps(f FilesystemStatus) []string {
 	case count == 0:
 		return []string{"cleave finds nothing to delete (`cleave plan` says why)"}
 	case count > shownSteps:
-		named = append(named, fmt.Sprintf("and %d more (`cleave plan`), in all %s", count-shownSteps, page.Bytes(uint64(max(frees, 0)))))
+		named = append(named, fmt.Sprintf("and %d more (`cleave plan`), in all %s", count-shownSteps, page.Bytes(positive(frees))))
 	}
 	return named
 }
 
 // evictNext says which pod cleave evicts if that is not enough.
-func evictNext(r *evict.Status, f FilesystemStatus, short Short) string {
+func evictNext(r *ReclaimStatus, f FilesystemStatus, short Short) string {
 	if len(r.Leaving) > 0 {
 		return "a pod is being evicted"
 	}
@@ -360,7 +344,7 @@ func (s Status) kubeletNext(short Short, f FilesystemStatus) string {
 }
 
 // commands are the next ones to look further with.
-func (s Status) commands(short Short, f FilesystemStatus, holders []observe.Holder) (out []string) {
+func (s Status) commands(short Short, f FilesystemStatus, holders []node.Holder) (out []string) {
 	inodes := ""
 	if short.Inodes {
 		inodes = " --inodes"
@@ -377,11 +361,11 @@ func (s Status) commands(short Short, f FilesystemStatus, holders []observe.Hold
 			if s.Reclaim != nil || s.NextPods(f) != nil {
 				add("cleave explain " + page.Name(h.Namespace+"/"+h.Name))
 			}
-		case h.Name == observe.HolderImages:
+		case h.Name == node.HolderImages:
 			add("cleave images")
-		case h.Name == observe.HolderNone && short.Inodes:
+		case h.Name == node.HolderNone && short.Inodes:
 			add("du --inodes -x -d 2 " + f.Mountpoint)
-		case h.Name == observe.HolderNone:
+		case h.Name == node.HolderNone:
 			add("du -xh -d 2 " + f.Mountpoint)
 		case strings.HasPrefix(h.Name, "/"):
 			add("du -xh -d 2 " + page.Name(h.Name))

@@ -7,9 +7,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/cleave-cri/cleave/agent/evict"
-	"github.com/cleave-cri/cleave/agent/evict/loop"
-	"github.com/cleave-cri/cleave/agent/observe"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view/history"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
@@ -24,13 +22,13 @@ func fullNode(now time.Time) Status {
 		Filesystems: []FilesystemStatus{{Filesystem: fsstats.Filesystem{
 			Device: fsstats.Device{Major: 8, Minor: 1}, Source: "/dev/sda1", Mountpoint: "/", CapacityBytes: 80 << 30, AvailableBytes: 1 << 30, InodesTotal: &total, InodesFree: &free,
 		}, Roles: []fsstats.Role{fsstats.NodeFS, fsstats.ImageFS, fsstats.ContainerFS, fsstats.Logs}}},
-		Kubelet: &KubeletStatus{PID: 7, Thresholds: []string{"nodefs.available < 10%", "nodefs.inodesFree < 5%", "nodefs.available < 15% for 1m30s"}},
-		Holders: []observe.Holder{
-			{Name: observe.HolderImages, Device: "8:1", Bytes: 12 << 30, Inodes: 50},
-			{Namespace: "media", Name: "thumbs", UID: "u1", Device: "8:1", Bytes: 31 << 30, Inodes: 10, Grew: &observe.Growth{Bytes: 6 << 30, Since: now.Add(-10 * time.Minute)},
-				Parts: []observe.HeldPart{{Class: observe.ClassContainers, Count: 1, Bytes: 30 << 30}, {Class: observe.ClassLogs, Bytes: 1 << 30}}, Largest: []observe.KnownUsage{{Path: "/app/cache/thumbs", Bytes: 30 << 30}}},
-			{Name: observe.HolderNone, Device: "8:1", Bytes: 9 << 30, Inodes: 40, Largest: []observe.KnownUsage{{Path: "/var/log/journal", Bytes: 7 << 30}, {Path: "/home/build", Bytes: 1800 << 20}, {Path: "/opt", Bytes: 1 << 20}}},
-			{Namespace: "shop", Name: "new", UID: "u2", Device: "8:1", Bytes: 5 << 30, Parts: []observe.HeldPart{{Class: observe.ClassVolumes, Name: "data", Bytes: 5 << 30}}, Grew: &observe.Growth{Bytes: 1 << 20, Since: now.Add(-10 * time.Minute)}},
+		Kubelet: &KubeletStatus{PID: 7, Thresholds: thresholds("nodefs.available < 10%", "nodefs.inodesFree < 5%", "nodefs.available < 15% for 1m30s")},
+		Holders: []node.Holder{
+			{Name: node.HolderImages, Device: "8:1", Bytes: 12 << 30, Inodes: 50},
+			{Namespace: "media", Name: "thumbs", UID: "u1", Device: "8:1", Bytes: 31 << 30, Inodes: 10, Grew: &node.Growth{Bytes: 6 << 30, Since: now.Add(-10 * time.Minute)},
+				Parts: []node.HeldPart{{Class: node.ClassContainers, Count: 1, Bytes: 30 << 30}, {Class: node.ClassLogs, Bytes: 1 << 30}}, Largest: []node.KnownUsage{{Path: "/app/cache/thumbs", Bytes: 30 << 30}}},
+			{Name: node.HolderNone, Device: "8:1", Bytes: 9 << 30, Inodes: 40, Largest: []node.KnownUsage{{Path: "/var/log/journal", Bytes: 7 << 30}, {Path: "/home/build", Bytes: 1800 << 20}, {Path: "/opt", Bytes: 1 << 20}}},
+			{Namespace: "shop", Name: "new", UID: "u2", Device: "8:1", Bytes: 5 << 30, Parts: []node.HeldPart{{Class: node.ClassVolumes, Name: "data", Bytes: 5 << 30}}, Grew: &node.Growth{Bytes: 1 << 20, Since: now.Add(-10 * time.Minute)}},
 			{Name: "elsewhere", Device: "8:2", Bytes: 90 << 30},
 		},
 	}
@@ -48,8 +46,8 @@ WHO    media/thumbs  31.0Gi in its writable layer, +6.0Gi in 10 min: /app/cache/
 `
 	gain, used := int64(2<<30), int64(31<<30)
 	reclaims := func(s *Status) {
-		s.Reclaim = &evict.Status{Next: []evict.NextPods{{Signal: engine.NodeFSAvailable, Pods: []evict.NextPod{{Namespace: "media", Name: "thumbs", Used: &used}}}}}
-		s.plan = evict.Plan{{Signal: engine.NodeFSAvailable, Names: map[string]string{"sha256:1": "build:41"}, Steps: []record.Step{{Items: []record.Item{{ID: "sha256:1", ExpectedBytes: &gain}}}}}}
+		s.Reclaim = &ReclaimStatus{Next: []NextPods{{Signal: engine.NodeFSAvailable, Pods: []NextPod{{Namespace: "media", Name: "thumbs", Used: &used}}}}}
+		s.plan = Plan{{Signal: engine.NodeFSAvailable, Names: map[string]string{"sha256:1": "build:41"}, Steps: []record.Step{{Items: []record.Item{{ID: "sha256:1", ExpectedBytes: &gain}}}}}}
 	}
 	for _, tc := range []struct {
 		name   string
@@ -78,7 +76,7 @@ NEXT   cleave deletes build:41, frees 2.0Gi
 LOOK   cleave du new -n shop    cleave explain shop/new
 `},
 		{"the kubelet's victim, and a pod that holds more than it counts", func(s *Status) {
-			s.Kubelet.Next = []evict.NextPods{{Signal: engine.ImageFSAvailable, RequestBytes: map[string]uint64{"u1": 1 << 30}, Pods: []evict.NextPod{{Namespace: "shop", Name: "new", Used: &gain}}}}
+			s.Kubelet.Next = []NextPods{{Signal: engine.ImageFSAvailable, RequestBytes: map[string]uint64{"u1": 1 << 30}, Pods: []NextPod{{Namespace: "shop", Name: "new", Used: &gain}}}}
 		}, who + `NEXT   the kubelet deletes dead containers and unused images, then evicts shop/new, counted at 2.0Gi
 LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
 `},
@@ -90,7 +88,7 @@ LOOK   cleave top
 `},
 		{"cleave spares the pods, the kubelet does not", func(s *Status) {
 			reclaims(s)
-			s.Kubelet.Next = []evict.NextPods{{Signal: engine.NodeFSAvailable, Tied: true, Pods: s.Reclaim.Next[0].Pods}}
+			s.Kubelet.Next = []NextPods{{Signal: engine.NodeFSAvailable, Tied: true, Pods: s.Reclaim.Next[0].Pods}}
 			s.Reclaim.Next[0].NoVictim = "most of the growth belongs to no pod"
 		}, who + `NEXT   cleave deletes build:41, frees 2.0Gi
        then cleave evicts no pod: most of the growth belongs to no pod
@@ -112,7 +110,7 @@ GREW   /dev/sda1 since 03:20: +11.0Gi
        media/thumbs  +10.0Gi, now 41.0Gi
        by kind: no owner +1.0Gi
 `},
-		{"cleave is paused", func(s *Status) { reclaims(s); s.Reclaim.Status = loop.Status{Paused: "by `cleave pause`"} }, who + "NEXT   cleave deletes and evicts nothing: paused by `cleave pause`\n" +
+		{"cleave is paused", func(s *Status) { reclaims(s); s.Reclaim.Paused = "by `cleave pause`" }, who + "NEXT   cleave deletes and evicts nothing: paused by `cleave pause`\n" +
 			`       the kubelet deletes dead containers and unused images, then evicts pods
 LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
 `},
@@ -147,15 +145,15 @@ func TestShortages(t *testing.T) {
 	for _, tc := range []struct {
 		name   string
 		change func(*FilesystemStatus)
-		limits []string
+		limits Thresholds
 		want   []bool // inodes
 	}{
-		{"space", func(*FilesystemStatus) {}, []string{"nodefs.available < 10%"}, []bool{false}},
-		{"only a soft threshold", func(f *FilesystemStatus) { f.AvailableBytes = 9 << 30 }, []string{"nodefs.available < 10%", "nodefs.available < 15% for 1m0s"}, []bool{false}},
-		{"inodes", func(f *FilesystemStatus) { f.AvailableBytes, f.InodesFree = 40<<30, &few }, []string{"nodefs.available < 10%", "nodefs.inodesFree < 5%"}, []bool{true}},
+		{"space", func(*FilesystemStatus) {}, thresholds("nodefs.available < 10%"), []bool{false}},
+		{"only a soft threshold", func(f *FilesystemStatus) { f.AvailableBytes = 9 << 30 }, thresholds("nodefs.available < 10%", "nodefs.available < 15% for 1m0s"), []bool{false}},
+		{"inodes", func(f *FilesystemStatus) { f.AvailableBytes, f.InodesFree = 40<<30, &few }, thresholds("nodefs.available < 10%", "nodefs.inodesFree < 5%"), []bool{true}},
 		{"no threshold", func(*FilesystemStatus) {}, nil, nil},
 		{"no threshold, and full", func(f *FilesystemStatus) { f.AvailableBytes = 0 }, nil, []bool{false}},
-		{"another disk's threshold", func(f *FilesystemStatus) { f.Roles = []fsstats.Role{fsstats.ImageFS} }, []string{"nodefs.available < 10%"}, nil},
+		{"another disk's threshold", func(f *FilesystemStatus) { f.Roles = []fsstats.Role{fsstats.ImageFS} }, thresholds("nodefs.available < 10%"), nil},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
@@ -188,11 +186,11 @@ func TestTheFastestIsNamed(t *testing.T) {
 func TestEventsHaveTheWordsOfTheVerdict(t *testing.T) {
 	t.Parallel()
 	s := fullNode(time.Now())
-	short, who := s.Describe(fsstats.ImageFS, false, 1<<30)
+	short, who := s.describeDisk(fsstats.ImageFS, false, 1<<30)
 	if "SHORT  "+short != s.Verdict(time.Now())[0] || who != "media/thumbs 31.0Gi in its writable layer" {
 		t.Errorf("%q, %q", short, who)
 	}
-	if short, _ = s.Describe(fsstats.NodeFS, true, 60); !strings.HasSuffix(short, "60 inodes free of 1000; the kubelet evicts below 50; cleave acts early") {
+	if short, _ = s.describeDisk(fsstats.NodeFS, true, 60); !strings.HasSuffix(short, "60 inodes free of 1000; the kubelet evicts below 50; cleave acts early") {
 		t.Error(short)
 	}
 }

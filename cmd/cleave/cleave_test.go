@@ -5,12 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
-	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -19,7 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent/observe"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/doctor"
@@ -159,39 +156,6 @@ func TestFlagsAreValidated(t *testing.T) {
 	}
 }
 
-// serveStatus answers as a running cleave would, and returns its socket.
-func serveStatus(t *testing.T, s view.Status) string {
-	t.Helper()
-	dir, err := os.MkdirTemp("", "cmd")
-	if err != nil {
-		t.Fatal(err)
-	}
-	path := filepath.Join(dir, "control.sock")
-	l, err := net.Listen("unix", path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	mux := http.NewServeMux()
-	mux.HandleFunc("GET /v1/status", func(w http.ResponseWriter, _ *http.Request) {
-		if err := json.NewEncoder(w).Encode(s); err != nil {
-			t.Error(err)
-		}
-	})
-	server := &http.Server{Handler: mux, ReadHeaderTimeout: time.Minute}
-	var served sync.WaitGroup
-	served.Go(func() { _ = server.Serve(l) }) //nolint:errcheck // ends with Close
-	t.Cleanup(func() {
-		if err := server.Close(); err != nil {
-			t.Error(err)
-		}
-		served.Wait()
-		if err := os.Remove(dir); err != nil {
-			t.Error(err)
-		}
-	})
-	return path
-}
-
 // TestStatusOutput: -o json is the control socket's answer, and text is the readable form.
 func TestStatusOutput(t *testing.T) {
 	t.Parallel()
@@ -201,9 +165,9 @@ func TestStatusOutput(t *testing.T) {
 		Version: "1.2.3", Mode: "cri", PID: 42, Listen: "unix:///l.sock",
 		Runtime:     view.RuntimeStatus{Endpoint: "unix:///r.sock", Name: "containerd", Version: "v2.4.2"},
 		Roles:       []fsstats.Place{{Role: fsstats.NodeFS, Reported: "/", Filesystem: fs}},
-		Filesystems: []view.FilesystemStatus{{Filesystem: fs, Roles: []fsstats.Role{fsstats.NodeFS}, Account: observe.Account{Classes: []observe.ClassUsage{{Class: "images", Bytes: 1}}}}},
+		Filesystems: []view.FilesystemStatus{{Filesystem: fs, Roles: []fsstats.Role{fsstats.NodeFS}, Account: node.Account{Classes: []node.ClassUsage{{Class: "images", Bytes: 1}}}}},
 	}
-	socket := serveStatus(t, want)
+	socket := answering(t, map[string]any{view.StatusPath: want})
 	file := writeConfig(t, "version: 1\n")
 	out, err := run(t, "status", "--config", file, "--control", socket, "-o", "json")
 	if err != nil {

@@ -35,11 +35,7 @@ shown as \x.`
 		if err != nil || len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
-		names, err := view.PodNames(cmd.Context(), cfg.Control.Endpoint.Path())
-		if err != nil {
-			return nil, cobra.ShellCompDirectiveNoFileComp
-		}
-		return names, cobra.ShellCompDirectiveNoFileComp
+		return view.PodNames(cmd.Context(), cfg.Control.Endpoint.Path()), cobra.ShellCompDirectiveNoFileComp
 	}
 	return cmd
 }

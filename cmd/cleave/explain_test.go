@@ -5,13 +5,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cleave-cri/cleave/agent/evict"
+	"github.com/cleave-cri/cleave/agent/view"
 )
 
 func TestExplainRule(t *testing.T) {
 	t.Parallel()
 	absent := filepath.Join(t.TempDir(), "control.sock")
-	running := answering(t, map[string]any{"/v1/explain": evict.Explained{}})
+	running := answering(t, map[string]any{"/v1/explain": view.Explained{}})
 	for _, tc := range []struct {
 		name, argument, socket, want string
 		fails                        bool

@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent/evict"
+	"github.com/cleave-cri/cleave/agent"
 	"github.com/cleave-cri/cleave/config"
 )
 
@@ -27,6 +27,6 @@ func resumeCommand() *cobra.Command {
 
 func switchCommand(name, short string, pause bool) *cobra.Command {
 	return showCommand(name, short, func(ctx context.Context, cfg config.Config) (page, error) {
-		return evict.AskPause(ctx, cfg, pause)
+		return agent.AskPause(ctx, cfg, pause)
 	}, "control")
 }

@@ -5,13 +5,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent/evict"
+	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 )
 
 func requestsCommand() *cobra.Command {
 	return showCommand("requests", "Show ephemeral storage of this node's workloads: requests, peak usage and recommended requests",
 		func(ctx context.Context, cfg config.Config) (page, error) {
-			return evict.FetchRequests(ctx, cfg.Control.Endpoint.Path())
+			return view.FetchRequests(ctx, cfg.Control.Endpoint.Path())
 		}, "control")
 }

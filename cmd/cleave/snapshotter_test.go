@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -14,18 +13,6 @@ import (
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 )
-
-// cleave runs a command in this process and returns what it printed.
-func cleave(t *testing.T, args ...string) (string, error) {
-	t.Helper()
-	var out bytes.Buffer
-	cmd := root()
-	cmd.SetOut(&out)
-	cmd.SetErr(&out)
-	cmd.SetArgs(args)
-	err := cmd.ExecuteContext(t.Context())
-	return out.String(), err
-}
 
 func write(t *testing.T, path, format string, args ...any) {
 	t.Helper()
@@ -44,7 +31,7 @@ func TestSnapshotterCommandsWithoutRoots(t *testing.T) {
 	} {
 		t.Run(strings.Join(args, " "), func(t *testing.T) {
 			t.Parallel()
-			if _, err := cleave(t, append(args, "--config", file)...); !errors.Is(err, snapshotter.ErrNotConfigured) {
+			if _, err := run(t, append(args, "--config", file)...); !errors.Is(err, snapshotter.ErrNotConfigured) {
 				t.Errorf("got %v, want ErrNotConfigured", err)
 			}
 		})
@@ -57,12 +44,12 @@ func TestSnapshotterNotRunning(t *testing.T) {
 	file := filepath.Join(dir, "config.yaml")
 	write(t, file, "version: 1\nsnapshotter: {statusEndpoint: %s/s.sock}\n", dir)
 	for _, command := range []string{"status", "confirm"} {
-		if _, err := cleave(t, "snapshotter", command, "--config", file); !errors.Is(err, snapshotter.ErrNotRunning) {
+		if _, err := run(t, "snapshotter", command, "--config", file); !errors.Is(err, snapshotter.ErrNotRunning) {
 			t.Errorf("%s: got %v, want ErrNotRunning", command, err)
 		}
 	}
 	for _, command := range []string{"status", "check"} {
-		if _, err := cleave(t, "snapshotter", command, "-o", "xml", "--config", file); err == nil || !strings.Contains(err.Error(), "choose text, json or yaml") {
+		if _, err := run(t, "snapshotter", command, "-o", "xml", "--config", file); err == nil || !strings.Contains(err.Error(), "choose text, json or yaml") {
 			t.Errorf("%s -o xml: %v", command, err)
 		}
 	}
@@ -80,7 +67,7 @@ func TestFlagsThatDoSomething(t *testing.T) {
 		"snapshotter confirm": nil,
 		"containerd-config":   {"state-dir", "write", "drop-in"},
 	} {
-		out, err := cleave(t, append(strings.Fields(command), "--help")...)
+		out, err := run(t, append(strings.Fields(command), "--help")...)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -110,17 +97,17 @@ func TestContainerdConfig(t *testing.T) {
 	args := func(more ...string) []string {
 		return append([]string{"containerd-config", "--config", file, "--containerd", containerd, "--containerd-config", main}, more...)
 	}
-	if _, err := cleave(t, args("--write", "--remove")...); err == nil {
+	if _, err := run(t, args("--write", "--remove")...); err == nil {
 		t.Error("--write and --remove together are taken")
 	}
 
 	write(t, main, "version = 3\n")
-	out, err := cleave(t, args()...)
+	out, err := run(t, args()...)
 	if !errors.Is(err, ctdconfig.ErrConflict) || !strings.Contains(err.Error(), `conf.d/*.toml"]`) || !strings.Contains(out, `root = "/mnt/i"`) {
 		t.Errorf("without imports it prints %q and says %v, want the file and the missing line", out, err)
 	}
 	write(t, main, "version = 3\nimports = [\"%s/conf.d/*.toml\"]\n", dir)
-	out, err = cleave(t, args("--max-concurrent-unpacks", "3")...)
+	out, err = run(t, args("--max-concurrent-unpacks", "3")...)
 	if err != nil || !strings.Contains(out, "is not there yet") || !strings.Contains(out, "max_concurrent_unpacks = 3") || !strings.Contains(out, `capabilities = ["rebase"]`) {
 		t.Errorf("it prints %q and says %v", out, err)
 	}
@@ -130,7 +117,7 @@ func TestContainerdConfig(t *testing.T) {
 	for _, step := range []struct{ flag, want string }{
 		{"--write", "is written"}, {"--write", "nothing was changed"}, {"--remove", "is removed"}, {"--remove", "nothing was changed"},
 	} {
-		if out, err := cleave(t, args(step.flag)...); err != nil || !strings.Contains(out, step.want) {
+		if out, err := run(t, args(step.flag)...); err != nil || !strings.Contains(out, step.want) {
 			t.Errorf("%s prints %q and says %v, want %q", step.flag, out, err, step.want)
 		}
 	}

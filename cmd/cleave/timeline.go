@@ -13,10 +13,10 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/evict/flight"
 	"github.com/cleave-cri/cleave/agent/evict/lastlogs"
-	"github.com/cleave-cri/cleave/agent/evict/shadow"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/live"
 	"github.com/cleave-cri/cleave/agent/view/report"
+	"github.com/cleave-cri/cleave/agent/view/shadow"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/explain"
 )

@@ -11,8 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/cleave-cri/cleave/agent/control"
-	"github.com/cleave-cri/cleave/agent/evict"
-	"github.com/cleave-cri/cleave/agent/observe"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/top"
 	"github.com/cleave-cri/cleave/engine"
@@ -53,15 +52,14 @@ func TestTopWithoutTerminal(t *testing.T) {
 	t.Parallel()
 	frees := int64(1 << 30)
 	socket := answering(t, map[string]any{
-		"/v1/status": view.Status{
-			Version: "1.2.3", Mode: "cri", Reclaim: &evict.Status{},
+		"/v1/top": top.NodeOf(view.Status{
+			Version: "1.2.3", Mode: "cri", Reclaim: &view.ReclaimStatus{},
 			Filesystems: []view.FilesystemStatus{{
 				Filesystem: fsstats.Filesystem{Device: fsstats.Device{Major: 8, Minor: 1}, CapacityBytes: 4 << 30, AvailableBytes: 1 << 30, Mountpoint: "/"},
-				Roles:      []fsstats.Role{fsstats.NodeFS}, Account: observe.Account{UnattributedBytes: 2 << 30},
+				Roles:      []fsstats.Role{fsstats.NodeFS},
 			}},
-		},
-		"/v1/usage": observe.Usage{},
-		"/v1/plan": evict.Plan{{Signal: engine.NodeFSAvailable, Steps: []record.Step{
+		}, &node.State{Accounts: map[fsstats.Device]node.Account{{Major: 8, Minor: 1}: {UnattributedBytes: 2 << 30}}}),
+		"/v1/plan": view.Plan{{Signal: engine.NodeFSAvailable, Steps: []record.Step{
 			{Kind: engine.UnusedImages, Items: []record.Item{{ID: "registry.example/web:1", Rule: "IGC-8", ExpectedBytes: &frees}}},
 		}}},
 	})
@@ -92,5 +90,9 @@ func TestTopWithoutTerminal(t *testing.T) {
 	}
 	if _, err := run(t, "top", "--control", socket, "-o", "xml"); err == nil {
 		t.Error("no error for an output that there is not")
+	}
+	older := answering(t, map[string]any{"/v1/status": map[string]string{"version": "1.0.0"}})
+	if text, err := run(t, "top", "--control", older); err != nil || !strings.Contains(text, "1.0.0") || !strings.Contains(text, "cleave handover") {
+		t.Errorf("of an older cleave: %v, %s", err, text)
 	}
 }

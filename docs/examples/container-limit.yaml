@@ -20,6 +20,8 @@ pods:
       sidecar:
         image: app
         limit: 500Mi
+cleave:
+  options: {WholeContainerLimit: true}
 expect:
   kubelet: {evicted: []}
   cleave: {evicted: [writer]}

@@ -26,6 +26,8 @@ func (p PodLogs) bytes() int64 {
 // kubelet limits each container but not the total. Shares are fair: each pod has the same, and what
 // one pod does not need is shared by the others. For a pod above its share the oldest files are
 // deleted, as many as necessary. Nothing is deleted while all logs together fit.
+//
+// Only the simulator uses it; `cleave serve` has no such budget.
 func LogBudget(pods []PodLogs, budgetBytes int64) []LogFile {
 	var total int64
 	for _, p := range pods {

@@ -83,6 +83,7 @@ type LogPolicy struct {
 	// RenameFirst, an improvement on the kubelet, rotates without needing space: the log is renamed
 	// before anything is compressed, and only files whose compressed copy fits are compressed
 	// (GAP-34).
+	// Only the simulator has it: on a real node the kubelet rotates.
 	RenameFirst bool
 }
 

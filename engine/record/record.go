@@ -86,6 +86,32 @@ func (s Step) Need() (bytes int64, limited bool) {
 	}
 }
 
+// Deleted is how many items of a step were deleted.
+func (s Step) Deleted() (n int) {
+	for _, i := range s.Items {
+		if i.ActualBytes != nil {
+			n++
+		}
+	}
+	return n
+}
+
+// FreedBytes is what the deletions of a step have freed.
+func (s Step) FreedBytes() (bytes int64) {
+	for _, i := range s.Items {
+		if i.ActualBytes != nil {
+			bytes += max(0, *i.ActualBytes)
+		}
+	}
+	return bytes
+}
+
+// Enough says that a step has a need, and has freed that much.
+func (s Step) Enough() bool {
+	need, limited := s.Need()
+	return limited && s.FreedBytes() >= need
+}
+
 // Item is one thing to delete, and the outcome.
 type Item struct {
 	// ID is an image's key, a container's id or a log's path.

@@ -12,20 +12,14 @@ import (
 	"github.com/cleave-cri/cleave/engine/record"
 )
 
-// The kubelet's periods (DEF-9, DEF-10, DEF-12). cleave looks at images as often as it looks at
-// pods.
+// The kubelet's periods (DEF-9, DEF-10, DEF-12).
 const (
 	containerGCPeriod = time.Minute
 	imageGCPeriod     = 5 * time.Minute
-	cleaveImagePeriod = 10 * time.Second
-	// reclaimsAhead is how long before a threshold is met cleave reclaims, if deleting takes long.
-	reclaimsAhead = 10 * time.Second
-	// imageLookPeriod is the longest time between two of cleave's checks of which images are used.
-	imageLookPeriod = time.Minute
-	rotationPeriod  = 10 * time.Second
+	rotationPeriod    = 10 * time.Second
 )
 
-// decider makes decisions: the kubelet, or cleave beside it.
+// decider is what the kubelet and cleave have in common.
 type decider struct {
 	name   string
 	config engine.Config
@@ -38,17 +32,8 @@ type decider struct {
 	whole bool
 	began time.Time // when it was started
 
-	nextPass, nextImages int64
-	looked               int64 // tick of the last look at images
-	// triggers are the amounts below which cleave does not wait for its next pass: it watches the
-	// available space all the time.
-	triggers []trigger
-	// busy is for how many ticks it is deleting; then it continues with resume.
-	busy   int64
-	resume func()
-	// waiting are evicted pods whose end it awaits, at most until waitUntil (SYN-37).
-	waiting   []*pod
-	waitUntil int64
+	// busy is for how many ticks it is deleting.
+	busy int64
 
 	last             *engine.Summary
 	lastUnattributed []engine.Unattributed
@@ -62,60 +47,13 @@ func (n *node) setUpDeciders(profile Profile) {
 	config.Options = engine.Options{}
 	policy := w.Kubelet.Images
 	policy.Options = garbage.ImageOptions{}
-	n.kubelet = &decider{
+	n.kubelet = &kubeletModel{nextPass: ticks(w.Kubelet.FirstPass), nextImages: ticks(w.Kubelet.FirstImages), decider: &decider{
 		name: "kubelet", config: config, policy: policy, images: n.knownImages(), began: began.Add(-7 * 24 * time.Hour),
-		dead: garbage.ContainerPolicy{PerContainer: 1, Total: -1}, nextPass: ticks(w.Kubelet.FirstPass), nextImages: ticks(w.Kubelet.FirstImages),
+		dead: garbage.ContainerPolicy{PerContainer: 1, Total: -1},
+	}}
+	if profile == CleaveProfile {
+		n.startCleave()
 	}
-	if profile != CleaveProfile {
-		return
-	}
-	n.cleave = &decider{
-		name: "cleave", config: config, policy: policy, images: n.knownImages(), whole: true, began: n.kubelet.began,
-		dead: garbage.ContainerPolicy{PerContainer: 1, Total: -1, NoneUnderPressure: true},
-	}
-	n.cleave.policy.Options = garbage.Cleave()
-	c := &n.cleave.config
-	c.Options, c.Horizon = w.Cleave.Options, reclaimsAhead
-	c.OwnerPerHour, c.PerHour, c.HoldShare, c.HoldFloor = w.Cleave.OwnerPerHour, w.Cleave.PerHour, w.Cleave.HoldShare, w.Cleave.HoldFloor
-	n.divide()
-	// cleave has been running for a long time.
-	growth := map[engine.Signal][]engine.GrowthSample{}
-	seen := n.summary(n.cleave).Observe()
-	for _, u := range n.unattributed() {
-		growth[u.Signal] = []engine.GrowthSample{{At: began.Add(-5 * time.Minute), AvailableBytes: seen[u.Signal].Available, NobodysBytes: u.Bytes}}
-	}
-	n.cleave.state.Growth = growth
-}
-
-// or is v, or otherwise if v is the zero value.
-func or[T comparable](v, otherwise T) T {
-	var zero T
-	if v == zero {
-		return otherwise
-	}
-	return v
-}
-
-// divide gives cleave and the kubelet thresholds that don't overlap.
-func (n *node) divide() {
-	layout := n.detected(n.cleave).WithThirdDisk()
-	seen := n.summary(n.cleave).Observe()
-	if last := n.world.Cleave.LastResort; last != nil {
-		n.kubelet.config.Thresholds = last
-	}
-	theirs, _ := engine.WithContainerFS(n.kubelet.config.Thresholds, n.detected(n.kubelet).Layout())
-	if n.world.Cleave.LastResort == nil {
-		ours, _ := engine.WithContainerFS(n.kubelet.config.Thresholds, n.detected(n.cleave).Layout()) // also on a third disk, which the kubelet does not see
-		n.cleave.config.Thresholds, _ = engine.Margin{}.Above(ours, layout, seen)
-		n.cleave.config.HoldFloor = or(n.cleave.config.HoldFloor, 1) // the kubelet evicts a pod there
-		return
-	}
-	ours := n.cleave.config.Thresholds
-	for _, o := range engine.Overlaps(ours, theirs, layout, seen) {
-		n.event(Event{By: "cleave", What: Overlap, Subject: string(o.Ours.Signal), Detail: o.String()})
-		ours = slices.DeleteFunc(slices.Clone(ours), o.Ours.Same)
-	}
-	n.cleave.config.Thresholds = ours
 }
 
 // knownImages are the images as a long-running kubelet knows them.
@@ -156,9 +94,9 @@ func (n *node) decide() {
 		}
 		switch {
 		case f.Kind == KubeletRestart:
-			n.kubelet.restart(n)
+			n.restartKubelet()
 		case f.Kind == CleaveRestart && n.cleave != nil:
-			n.cleave.restart(n)
+			n.restartCleave()
 		}
 	}
 	if n.now%ticks(rotationPeriod) == 0 {
@@ -170,174 +108,25 @@ func (n *node) decide() {
 	if n.now%ticks(containerGCPeriod) == 0 {
 		n.removeOldContainers()
 	}
-	for _, k := range []*decider{n.cleave, n.kubelet} { // cleave first: its thresholds lie above
-		if k == nil || k.whole && n.cleaveAway() {
-			continue
-		}
-		if k.nextImages <= n.now {
-			n.collectImages(k)
-		}
-		if k.resume == nil && len(k.waiting) == 0 && n.near(k) {
-			k.nextPass = n.now
-		}
-		switch {
-		case k.nextPass > n.now:
-		case k.resume != nil:
-			resume := k.resume
-			k.resume = nil
-			resume()
-		case !n.waits(k):
-			n.pass(k)
-		}
+	if n.cleave != nil && !n.cleaveAway() { // first: it looks far more often
+		n.runCleave()
 	}
-}
-
-// cleaveAway says that one cleave process has ended, and the next one does not act yet.
-func (n *node) cleaveAway() bool {
-	for i := range n.world.Faults {
-		if f := &n.world.Faults[i]; (f.Kind == CleaveRestart || f.Kind == CleaveHandover) && n.now >= ticks(f.From) && n.now < ticks(f.Until) {
-			return true
-		}
-	}
-	return false
+	n.runKubelet()
 }
 
 // restart forgets all history.
-func (k *decider) restart(n *node) {
-	k.state, k.images, k.began, k.nextImages, k.looked = engine.State{}, nil, n.time(), n.now, 0
-	k.said, k.held, k.waiting, k.nextPass, k.resume = "", "", nil, n.now, nil
+func (n *node) restart(k *decider) {
+	k.state, k.images, k.began, k.said, k.held = engine.State{}, nil, n.time(), "", ""
 	n.event(Event{By: k.name, What: Restarted})
 }
 
-// waits says whether a decider still waits for pods that it evicted (SYN-37).
-func (n *node) waits(k *decider) bool {
-	if len(k.waiting) == 0 {
-		return false
-	}
-	for _, p := range k.waiting {
-		if p.endsAt > n.now && n.now < k.waitUntil {
-			k.nextPass = n.now + ticks(time.Second)
-			return true
-		}
-	}
-	k.waiting = nil
-	return false
-}
-
-// pass is one pass of a decider: it observes and acts.
-func (n *node) pass(k *decider) {
-	in := n.observe(k)
-	r := record.Record{Format: record.Format, Engine: engine.Version, Decider: k.name, Config: k.config, State: k.state, Input: in}
-	r.Next, r.Decision = k.config.Sync(k.state, in)
-	k.state = r.Next
-	r = r.Postponed(func(kind engine.Reclaim, need int64) []record.Item { return n.plan(k, kind, need).Items })
-	d := r.Decision
-	n.reportChanges(k, in, d)
-	switch d.Outcome {
-	case engine.OverLimit:
-		n.act(k, &r, d.Limits)
-	case engine.Foreseen:
-		n.afterReclaim(k, &r, func() { n.act(k, &r, nil) })
-	case engine.Pressure:
-		var list []engine.Eviction
-		if d.Victim != nil {
-			list = append([]engine.Eviction{*d.Victim}, d.Further...)
-		}
-		if len(d.Reclaim) == 0 {
-			n.act(k, &r, list)
-			return
-		}
-		n.afterReclaim(k, &r, func() {
-			after := n.observe(k)
-			r.After, r.Verdict = after.Summary, &record.Verdict{Freed: k.state.Freed}
-			r.Verdict.Resolved, r.Verdict.Still = k.config.Resolved(k.state, d, after.Summary)
-			if r.Verdict.Resolved {
-				if d.Victim != nil {
-					n.event(Event{By: k.name, What: VictimLives, Subject: d.Victim.Name, Rule: "REC-6", Detail: string(d.Threshold.Signal)})
-				}
-				list = nil
-			}
-			n.act(k, &r, list)
-		})
-	default:
-		n.act(k, &r, nil)
-	}
-}
-
-// afterReclaim carries out a decision's reclaim, and calls then when it has ended.
-func (n *node) afterReclaim(k *decider, r *record.Record, then func()) {
-	k.busy = 0
-	n.reclaim(k, r.Decision, r)
-	if k.busy == 0 {
-		then()
-		return
-	}
-	k.resume, k.nextPass = then, n.now+k.busy
-}
-
-// act evicts pods, and ends a pass.
-func (n *node) act(k *decider, r *record.Record, list []engine.Eviction) {
-	evicted, number := 0, len(n.result.Records)
-	for _, e := range list {
-		if p := n.find(e.UID); p != nil && !p.evicted {
-			n.evict(k, p, e, r, number)
-			evicted++
-		}
-	}
-	n.note(k, *r, evicted)
-	if evicted > 0 {
-		k.waitUntil = n.now + ticks(30*time.Second)
-		k.nextPass = n.now + ticks(time.Second)
-		return
-	}
-	rest := engine.LongestRest
-	if k.whole && r.Input.Summary != nil {
-		rest = k.config.Rest(k.state.Trend, k.state, r.Input.Summary.Observe(), r.Input.Now)
-		k.triggers = n.triggersOf(k)
-	}
-	k.nextPass = n.now + max(1, ticks(rest))
-}
-
-// trigger is an amount of a disk; falling below it triggers a pass.
-type trigger struct {
-	disk, unit int
-	below      int64
-}
-
-// triggersOf returns, for each threshold that is not met, the amount a quarter of the way from the
-// available amount to the threshold.
-func (n *node) triggersOf(k *decider) (out []trigger) {
-	for _, t := range k.config.Thresholds {
-		on := n.diskOf(k, engine.Eviction{Cause: engine.Cause(t.Signal)})
-		g := trigger{disk: slices.Index(n.disks, on)}
-		free, capacity := on.free(), on.spec.CapacityBytes
-		if t.Signal.Resource() == engine.Inodes {
-			g.unit, free, capacity = 1, on.freeInodes(), on.spec.Inodes
-		}
-		line := t.Value.Of(capacity)
-		if at := line.Value(); capacity > 0 && free > at {
-			g.below = free - (free-at)/4
-			out = append(out, g)
-		}
-	}
-	return out
-}
-
-// near says that an available amount has come a quarter of the way closer to a threshold since the
-// last pass.
-func (n *node) near(k *decider) bool {
-	return slices.ContainsFunc(k.triggers, func(g trigger) bool {
-		return [2]int64{n.disks[g.disk].free(), n.disks[g.disk].freeInodes()}[g.unit] < g.below
-	})
-}
-
 // note keeps the record of a pass that decided something new.
-func (n *node) note(k *decider, r record.Record, evicted int) {
+func (n *node) note(k *decider, r record.Record) {
 	picked := 0
 	for _, s := range r.Steps {
 		picked += len(s.Items)
 	}
-	if n.recorded && (evicted > 0 || picked > 0 || r.Decision.NoVictim != "" && k.held != "" && r.Decision.Outcome == engine.Pressure && k.fresh(r.Decision)) {
+	if n.recorded && (len(r.Evicted) > 0 || picked > 0 || r.Decision.NoVictim != "" && k.held != "" && r.Decision.Outcome == engine.Pressure && k.fresh(r.Decision)) {
 		n.result.Records = append(n.result.Records, r)
 	}
 }
@@ -429,12 +218,9 @@ func (n *node) find(uid string) *pod {
 	return nil
 }
 
-// evict ends a pod after its grace period, which its containers use up.
-func (n *node) evict(k *decider, p *pod, e engine.Eviction, r *record.Record, number int) {
-	k.state = k.state.Evicted(e, n.time())
-	if !k.config.Options.BreakStorms {
-		k.state.Gone = nil
-	}
+// evict ends a pod after its grace period, which its containers use up, and then calls ended with the
+// bytes that it had on the short disk. The pass that has decided it is the next one to be noted.
+func (n *node) evict(k *decider, p *pod, e engine.Eviction, rule string, ended func(freedBytes int64)) {
 	p.evicted = true
 	n.fates[p.engine.UID] = garbage.Gone
 	own := int64(30)
@@ -443,40 +229,35 @@ func (n *node) evict(k *decider, p *pod, e engine.Eviction, r *record.Record, nu
 	}
 	_, grace := engine.EffectiveGrace(e.GraceSeconds, own)
 	p.endsAt = n.now + ticks(time.Duration(grace)*time.Second)
-	k.waiting = append(k.waiting, p)
 	p.result.Evictions++
 	n.result.Evicted = append(n.result.Evicted, p.engine.Name)
-	on := n.diskOf(k, e)
-	bytes := n.has(p)[on]
+	on, number := n.diskOf(k, engine.Signal(e.Cause)), len(n.result.Records)
 	n.costs.evicted(n, p, on, e)
-	rule := r.Decision.Rule
-	if r.Decision.Outcome == engine.OverLimit {
-		rule = "LSE-11"
+	if engine.Signal(e.Cause).Resource() == "" {
+		rule = "LSE-11" // a limit of its own
 	}
-	n.event(Event{By: k.name, What: PodEvicted, Subject: p.engine.Name, Bytes: bytes, Rule: rule, Detail: string(e.Cause)})
-	done := record.Evicted{UID: e.UID, At: n.time()}
-	signal, had := r.Decision.Threshold.Signal, r.Decision.UsageOf(e.UID)
-	if signal.Resource() == engine.EphemeralStorage {
-		done.ExpectedBytes = had
-	}
-	r.Evicted = append(r.Evicted, done)
-	place := len(r.Evicted) - 1
+	n.event(Event{By: k.name, What: PodEvicted, Subject: p.engine.Name, Bytes: n.has(p)[on], Rule: rule, Detail: string(e.Cause)})
 	p.ended = func(freed map[*disk]int64) {
-		if k.config.Options.AwaitFreed {
-			k.state = k.state.Freeing(n.signalOf(on), freed[on], on.free(), n.time())
-			if had != nil && signal.Resource() == engine.Inodes {
-				k.state = k.state.Freeing(signal, *had, e.Available, n.time())
+		if number < len(n.result.Records) {
+			list := n.result.Records[number].Evicted
+			if i := slices.IndexFunc(list, func(done record.Evicted) bool { return done.UID == e.UID }); i >= 0 {
+				list[i].ActualBytes = new(freed[on])
 			}
 		}
-		if number < len(n.result.Records) && len(n.result.Records[number].Evicted) > place {
-			n.result.Records[number].Evicted[place].ActualBytes = ptr(freed[on])
-		}
+		ended(freed[on])
 	}
 }
 
-// diskOf is the disk because of which a pod is evicted.
-func (n *node) diskOf(k *decider, e engine.Eviction) *disk {
-	switch engine.Signal(e.Cause) {
+// reportSpared reports a victim that lives because the reclaim was enough.
+func (n *node) reportSpared(k *decider, r record.Record) {
+	if d := r.Decision; r.Verdict != nil && r.Verdict.Resolved && d.Victim != nil {
+		n.event(Event{By: k.name, What: VictimLives, Subject: d.Victim.Name, Rule: "REC-6", Detail: string(d.Threshold.Signal)})
+	}
+}
+
+// diskOf is the disk that a signal is about, as a decider sees it.
+func (n *node) diskOf(k *decider, s engine.Signal) *disk {
+	switch s {
 	case engine.ImageFSAvailable, engine.ImageFSInodesFree:
 		return n.imagefs()
 	case engine.ContainerFSAvailable, engine.ContainerFSInodesFree:
@@ -486,16 +267,5 @@ func (n *node) diskOf(k *decider, e engine.Eviction) *disk {
 		return n.containerfs()
 	default:
 		return n.nodefs()
-	}
-}
-
-func (n *node) signalOf(d *disk) engine.Signal {
-	switch d {
-	case n.nodefs():
-		return engine.NodeFSAvailable
-	case n.imagefs():
-		return engine.ImageFSAvailable
-	default:
-		return engine.ContainerFSAvailable
 	}
 }

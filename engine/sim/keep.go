@@ -17,7 +17,7 @@ func (n *node) kept() map[string]bool {
 // pins are the images that cleave reports to a decider as pinned.
 func (n *node) pins(k *decider) map[string]bool {
 	if k.whole || n.cleave == nil || len(n.world.Cleave.Keep) == 0 || n.faulty(MissingStats, "") ||
-		!engine.DisksClear(k.config.Thresholds, n.summary(n.cleave).Observe()) {
+		!engine.DisksClear(k.config.Thresholds, n.summary(n.cleave.decider).Observe()) {
 		return nil
 	}
 	return n.kept()

@@ -23,12 +23,13 @@ type node struct {
 	// hostPaths are what pods wrote to the host; it stays when they end.
 	hostPaths map[string]*bag
 	// The deciders: the kubelet, and cleave beside it.
-	kubelet, cleave *decider
-	result          *Result
-	byName          map[string]*PodResult
-	serial          int
-	full            map[string]int64 // when a writer last had no space
-	fates           map[string]garbage.PodFate
+	kubelet *kubeletModel
+	cleave  *cleave
+	result  *Result
+	byName  map[string]*PodResult
+	serial  int
+	full    map[string]int64 // when a writer last had no space
+	fates   map[string]garbage.PodFate
 	// coming are pods that a controller or the world creates later, leaving those that have ended
 	// and are deleted later.
 	coming  []scheduledPod
@@ -288,10 +289,6 @@ func (n *node) admitPod(c scheduledPod) {
 		by, rule = n.kubelet.name, why
 	} else if n.cleave != nil && !newcomer.Critical && n.cleave.config.TurnedAway(n.cleave.state, spec.Owner, n.time()) != nil {
 		by, rule = n.cleave.name, "BreakStorms"
-	} else if n.cleave != nil {
-		if ok, why := n.cleave.state.Admit(newcomer); !ok { // it may know of pressure that the kubelet has not seen
-			by, rule = n.cleave.name, why
-		}
 	}
 	if by != "" {
 		result.Rejections++
@@ -617,14 +614,16 @@ func (n *node) write(many int64) {
 
 // noteSpace reports that a writer has no space, if it had some for a minute before.
 func (n *node) noteSpace(who string, short bool) {
-	if !short {
-		return
-	}
-	last, before := n.full[who]
-	n.full[who] = n.now
-	if !before || n.now-last > ticks(time.Minute) {
+	if short && n.begins(who) {
 		n.event(Event{What: NoSpace, Subject: who})
 	}
+}
+
+// begins notes a failure, and says whether it is the first of its name for a minute.
+func (n *node) begins(failure string) bool {
+	last, before := n.full[failure]
+	n.full[failure] = n.now
+	return !before || n.now-last > ticks(time.Minute)
 }
 
 // faulty says whether a fault is active now, for a pod or for all.

@@ -89,7 +89,7 @@ func (n *node) summary(k *decider) *engine.Summary {
 		s.ContainerFS = n.containerfs().stats(layers)
 	}
 	var images map[*pod]int64
-	if k.whole {
+	if k.config.Options.CountImages {
 		images = n.exclusiveImages()
 	}
 	s.Pods = make([]engine.PodStats, 0, len(n.pods))
@@ -99,7 +99,7 @@ func (n *node) summary(k *decider) *engine.Summary {
 		}
 		if st := n.podStats(p, k, now, s.NodeFS); st != nil {
 			if bytes, ok := images[p]; ok {
-				st.Images = &engine.FSStats{Time: now, UsedBytes: ptr(uint64(bytes))}
+				st.Images = &engine.FSStats{Time: now, UsedBytes: new(uint64(bytes))}
 			}
 			s.Pods = append(s.Pods, *st)
 		}
@@ -260,13 +260,11 @@ func (n *node) suspects(on *disk) []engine.Suspect {
 
 func (d *disk) stats(at time.Time) *engine.FSStats {
 	s := &engine.FSStats{
-		Time: at, AvailableBytes: ptr(uint64(d.free())), CapacityBytes: ptr(uint64(d.spec.CapacityBytes)), UsedBytes: ptr(uint64(d.used)),
-		InodesFree: ptr(uint64(0)), Inodes: ptr(uint64(0)), InodesUsed: ptr(uint64(d.inodes)),
+		Time: at, AvailableBytes: new(uint64(d.free())), CapacityBytes: new(uint64(d.spec.CapacityBytes)), UsedBytes: new(uint64(d.used)),
+		InodesFree: new(uint64(0)), Inodes: new(uint64(0)), InodesUsed: new(uint64(d.inodes)),
 	}
 	if d.spec.Inodes > 0 { // OBS-11: 0 of 0 where there is not a limit
-		s.InodesFree, s.Inodes = ptr(uint64(d.freeInodes())), ptr(uint64(d.spec.Inodes))
+		s.InodesFree, s.Inodes = new(uint64(d.freeInodes())), new(uint64(d.spec.Inodes))
 	}
 	return s
 }
-
-func ptr[T any](v T) *T { return &v }

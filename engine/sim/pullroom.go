@@ -1,9 +1,11 @@
 package sim
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
 )
@@ -11,11 +13,11 @@ import (
 // roomFor makes room before a pod's pull begins, and returns what happens to the pull now; pullDone
 // lets it pass. As in the lab, half of a layer's bytes are its download. The estimate is exact.
 func (n *node) roomFor(p *pod, img *image) pullState {
-	k, on := n.cleave, n.imagefs()
-	if k == nil || !n.world.Cleave.RoomBeforePull || p.pulls == img || n.cleaveAway() || n.faulty(MissingStats, "") {
+	if n.cleave == nil || !n.world.Cleave.RoomBeforePull || p.pulls == img || n.cleaveAway() || n.faulty(MissingStats, "") {
 		return pullDone
 	}
-	if k.resume != nil {
+	k, on := n.cleave.decider, n.imagefs()
+	if n.cleave.answer != nil {
 		return pullGoesOn // cleave is deleting
 	}
 	p.pulls = img
@@ -43,13 +45,17 @@ func (n *node) roomFor(p *pod, img *image) pullState {
 		kinds, items = append(kinds, engine.OldLogs), append(items, record.LogChoice{Rotated: n.rotatedLogs(), NeedBytes: garbage.Everything}.Items()...)
 	}
 	for _, i := range items {
-		lacks -= *or(i.ExpectedBytes, new(int64))
+		lacks -= *cmp.Or(i.ExpectedBytes, new(int64))
 	}
 	if lacks > 0 {
 		n.event(Event{By: k.name, What: PullRefused, Subject: img.spec.Name, Bytes: lacks})
 		return pullFailed
 	}
-	n.reclaim(k, engine.Decision{Threshold: engine.Threshold{Signal: engine.ImageFSAvailable}, Reclaim: kinds, NeedBytes: &need}, &record.Record{})
+	for _, kind := range kinds {
+		if need > 0 {
+			need -= n.remove(k, n.plan(k, control.Target{Kind: kind, Signal: engine.ImageFSAvailable, NeedBytes: need, Urgency: control.Pressure}), on)
+		}
+	}
 	if p.retry = n.now + k.busy; k.busy > 0 {
 		return pullGoesOn
 	}

@@ -2,7 +2,7 @@ package sim
 
 import (
 	"math"
-	"time"
+	"slices"
 )
 
 // quiet is the number of ticks from now on in which all writers just continue at the same rate,
@@ -14,8 +14,7 @@ func (n *node) quiet() int64 {
 			next = min(next, tick)
 		}
 	}
-	every := func(period time.Duration) { at((n.now + ticks(period) - 1) / ticks(period) * ticks(period)) }
-	every(runtimeScan) // and with it everything that has a longer period
+	at((n.now + ticks(runtimeScan) - 1) / ticks(runtimeScan) * ticks(runtimeScan)) // and with it everything that has a longer period
 	for _, d := range n.disks {
 		if len(d.arriving) > 0 {
 			at(max(n.now, d.arriving[0].at))
@@ -31,75 +30,80 @@ func (n *node) quiet() int64 {
 		at(ticks(n.world.Faults[i].From))
 		at(ticks(n.world.Faults[i].Until))
 	}
-	for _, k := range []*decider{n.cleave, n.kubelet} {
-		if k != nil {
-			at(max(n.now, min(k.nextPass, k.nextImages)))
-		}
-	}
-	rates := make([]int64, 2*len(n.disks)) // bytes, then inodes, a second
-	flow := func(f *flow) {
-		at(f.from)
-		at(f.until)
-		at(f.unlinkAt)
-		if n.now < f.from || f.until >= 0 && n.now >= f.until {
-			return
-		}
-		for i, d := range n.disks {
-			if d == f.to.on {
-				if f.spec.AtMostBytes == 0 || f.written < f.spec.AtMostBytes {
-					rates[2*i] += f.spec.BytesPerSecond
-				}
-				rates[2*i+1] += f.spec.InodesPerSecond
-			}
-		}
-	}
-	pulls := 0
+	at(max(n.now, min(n.kubelet.nextPass, n.kubelet.nextImages)))
 	for _, p := range n.pods {
 		if p.endsAt >= 0 {
 			at(max(n.now, p.endsAt))
 		}
 		if p.starting {
-			if at(max(n.now, p.retry)); p.retry <= n.now {
-				pulls++
-			}
+			at(max(n.now, p.retry))
 			continue
 		}
 		for i, inst := range p.instances {
-			if inst == nil {
-				if p.next[i] >= 0 {
-					at(max(n.now, p.next[i]))
-				}
-				continue
+			if inst != nil {
+				at(inst.exitsAt)
+			} else if p.next[i] >= 0 {
+				at(max(n.now, p.next[i]))
 			}
-			at(inst.exitsAt)
-			for j := range inst.flows {
-				flow(&inst.flows[j])
+		}
+	}
+	n.eachFlow(func(f *flow) {
+		at(f.from)
+		at(f.until)
+		at(f.unlinkAt)
+	})
+	many := next - n.now
+	if many <= 0 {
+		return 0
+	}
+	rates := n.rates()
+	for i, d := range n.disks {
+		// Each writer may have a fraction of a byte left over from before.
+		if rate := rates[i].bytes; rate > 0 {
+			many = min(many, max(0, d.free()-rate)/(rate/ticksPerSecond+1))
+		}
+		if rate := rates[i].inodes; rate > 0 && d.spec.Inodes > 0 {
+			many = min(many, max(0, d.freeInodes()-rate)/(rate/ticksPerSecond+1))
+		}
+	}
+	return max(0, min(many, n.cleaveQuiet(rates)))
+}
+
+// eachFlow visits all writers.
+func (n *node) eachFlow(visit func(*flow)) {
+	for _, p := range n.pods {
+		for _, inst := range p.instances {
+			if inst != nil {
+				for j := range inst.flows {
+					visit(&inst.flows[j])
+				}
 			}
 		}
 	}
 	for i := range n.hosts {
-		flow(&n.hosts[i].flow)
+		visit(&n.hosts[i].flow)
 	}
-	many := next - n.now
-	if pulls > 0 || many <= 0 {
-		return 0
-	}
-	for i, d := range n.disks {
-		// Each writer may have a fraction of a byte left over from before.
-		if rate := rates[2*i]; rate > 0 {
-			many = min(many, max(0, d.free()-rate)/(rate/ticksPerSecond+1))
+}
+
+// rate is how much is written to a disk in a second.
+type rate struct{ bytes, inodes int64 }
+
+// rates are the present rates of writers and pulls, for each disk.
+func (n *node) rates() []rate {
+	rates := make([]rate, len(n.disks))
+	n.eachFlow(func(f *flow) {
+		if n.now < f.from || f.until >= 0 && n.now >= f.until {
+			return
 		}
-		if rate := rates[2*i+1]; rate > 0 && d.spec.Inodes > 0 {
-			many = min(many, max(0, d.freeInodes()-rate)/(rate/ticksPerSecond+1))
+		r := &rates[slices.Index(n.disks, f.to.on)]
+		if r.inodes += f.spec.InodesPerSecond; f.spec.AtMostBytes == 0 || f.written < f.spec.AtMostBytes {
+			r.bytes += f.spec.BytesPerSecond
+		}
+	})
+	for _, p := range n.pods {
+		if p.starting && p.retry <= n.now {
+			rates[n.world.Image].bytes += n.world.PullBytesPerSecond
 		}
 	}
-	if n.cleave != nil {
-		for _, g := range n.cleave.triggers {
-			free := [2]int64{n.disks[g.disk].free(), n.disks[g.disk].freeInodes()}[g.unit]
-			if rate := rates[2*g.disk+g.unit]; rate > 0 {
-				many = min(many, max(0, free-g.below-rate)/(rate/ticksPerSecond+1))
-			}
-		}
-	}
-	return max(0, many)
+	return rates
 }

@@ -2,60 +2,57 @@ package sim
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
 )
 
 const refused = "the runtime did not delete it"
 
-// reclaim carries out a decision's reclaim, and notes in r what was picked and the outcome.
-func (n *node) reclaim(k *decider, d engine.Decision, r *record.Record) {
-	on := n.diskOf(k, engine.Eviction{Cause: engine.Cause(d.Threshold.Signal)})
-	before := on.free()
-	var freed int64
-	for _, kind := range d.Reclaim {
-		need := garbage.Everything
-		if d.NeedBytes != nil {
-			if need = *d.NeedBytes - freed; need <= 0 {
-				break
+// plan picks the items for a target.
+func (n *node) plan(k *decider, t control.Target) record.Step {
+	step := record.Step{Kind: t.Kind}
+	switch t.Kind {
+	case engine.DeadContainers:
+		step.Containers = new(n.containerChoice(k, t.Urgency != control.Routine))
+		if on := n.diskOf(k, t.Signal); k.whole { // cleave counts what is on the one disk
+			for _, dead := range n.dead {
+				step.Containers.Bytes[dead.id] = dead.bytesOn(on)
 			}
 		}
-		step := n.plan(k, kind, need)
-		switch kind {
-		case engine.DeadContainers:
-			freed += n.removeContainers(k, step.Items, on)
-		case engine.UnusedImages:
-			freed += n.removeImages(k, step.Items, on)
-		case engine.OldLogs:
-			freed += n.removeLogs(k, step.Items, on)
-		}
-		r.Steps = append(r.Steps, step)
-	}
-	if k.config.Options.AwaitFreed {
-		k.state = k.state.Freeing(n.signalOf(on), freed, before, n.time())
-	}
-}
-
-// plan picks the items of one kind of reclaim.
-func (n *node) plan(k *decider, kind engine.Reclaim, need int64) record.Step {
-	step := record.Step{Kind: kind}
-	switch kind {
-	case engine.DeadContainers:
-		step.Containers = ptr(n.containerChoice(k, true))
 		step.Items = step.Containers.Items()
 	case engine.UnusedImages:
-		step.Images = ptr(n.imageChoice(k, need))
+		if t.ByAge != nil && k.policy.MaxAge == 0 {
+			n.look(k, n.time())
+			return record.Step{}
+		}
+		step.Images = new(n.imageChoice(k, t.NeedBytes))
+		step.Images.ByAge = t.ByAge
 		step.Items = step.Images.Items()
 	case engine.OldLogs:
-		step.Logs = &record.LogChoice{Rotated: n.rotatedLogs(), NeedBytes: need}
+		step.Logs = &record.LogChoice{Rotated: n.rotatedLogs(), NeedBytes: t.NeedBytes}
 		step.Items = step.Logs.Items()
 	}
 	return step
+}
+
+// remove deletes the items of a step, and notes the outcome in them. It returns what that frees on a
+// disk.
+func (n *node) remove(k *decider, step record.Step, on *disk) (freed int64) {
+	switch step.Kind {
+	case engine.DeadContainers:
+		return n.removeContainers(k, step.Items, on)
+	case engine.UnusedImages:
+		return n.removeImages(k, step.Items, on)
+	default:
+		return n.removeLogs(k, step.Items, on)
+	}
 }
 
 // deletes is when the bytes that a decider deletes now are gone, after everything that it is
@@ -69,11 +66,7 @@ func (n *node) deletes(k *decider, bytes int64) (tick int64) {
 }
 
 func (n *node) podFates() garbage.Pods {
-	fates := make(map[string]garbage.PodFate, len(n.fates))
-	for uid, fate := range n.fates {
-		fates[uid] = fate
-	}
-	return garbage.Pods{Fate: fates, SourcesReady: true, Synced: true}
+	return garbage.Pods{Fate: maps.Clone(n.fates), SourcesReady: true, Synced: true}
 }
 
 func (n *node) containerChoice(k *decider, pressure bool) record.ContainerChoice {
@@ -95,6 +88,17 @@ func (n *node) containerChoice(k *decider, pressure bool) record.ContainerChoice
 	return c
 }
 
+// bytesOn is what a container has on a disk.
+func (i *instance) bytesOn(on *disk) (bytes int64) {
+	if i.layer.on == on {
+		bytes += i.layer.bytes
+	}
+	if i.log.on == on {
+		bytes += i.logBytes()
+	}
+	return bytes
+}
+
 // removeContainers deletes dead containers; it returns what that freed on a disk.
 func (n *node) removeContainers(k *decider, items []record.Item, on *disk) (freed int64) {
 	for i := range items {
@@ -112,15 +116,11 @@ func (n *node) removeContainers(k *decider, items []record.Item, on *disk) (free
 			items[i].Error = "it is not there"
 			continue
 		}
-		var here int64
-		if n.containerfs() == on {
-			here += dead.layer.bytes
-		}
-		if n.nodefs() == on {
-			here += dead.logBytes()
-		}
+		here := dead.bytesOn(on)
 		bytes, _ := n.removeDead(dead.id, n.deletes(k, dead.layer.bytes))
-		items[i].ActualBytes = &bytes
+		if items[i].ActualBytes = &bytes; k.whole {
+			items[i].ActualBytes = &here
+		}
 		freed += here
 		n.event(Event{By: k.name, What: DeadRemoved, Subject: shortID(dead.id), Bytes: bytes, Rule: items[i].Rule})
 	}
@@ -215,103 +215,27 @@ func (n *node) reportFailures(k *decider, items []record.Item, what string) {
 			count++
 		}
 	}
-	if count == 0 {
-		return
-	}
-	key := k.name + " deletes " + what
-	last, before := n.full[key]
-	n.full[key] = n.now
-	if !before || n.now-last > ticks(time.Minute) {
+	if count > 0 && n.begins(k.name+" deletes "+what) {
 		n.event(Event{By: k.name, What: NotRemoved, Subject: what, Detail: fmt.Sprintf("%d of %d", count, len(items))})
 	}
-}
-
-// collectImages is the periodic collection of images.
-func (n *node) collectImages(k *decider) {
-	period := imageGCPeriod
-	if k.whole {
-		period = cleaveImagePeriod
-	}
-	k.nextImages = n.now + ticks(period)
-	if k.resume == nil {
-		k.busy = 0
-	}
-	if k.looked == 0 || n.now-k.looked >= ticks(imageLookPeriod) {
-		k.looked = n.now
-		n.look(k, n.time())
-	}
-	if !k.policy.Runs() || n.faulty(MissingStats, "") {
-		return
-	}
-	d := n.imagefs()
-	need, err := k.policy.Need(ptr(uint64(d.free())), ptr(uint64(d.spec.CapacityBytes)))
-	if err != nil || k.whole && !need.Over && k.policy.MaxAge == 0 {
-		return
-	}
-	before := d.free()
-	if k.config.Options.AwaitFreed && need.Over {
-		seen := n.summary(k).Observe()
-		if need.Bytes -= k.config.OnItsWay(k.state, engine.ImageFSAvailable, seen, n.time()); need.Bytes <= 0 {
-			return
-		}
-	}
-	choice := n.imageChoice(k, need.Bytes)
-	old, _ := k.policy.TooOld(choice.Known.Unused(choice.InUse), n.time(), k.began)
-	items := make([]record.Item, 0, len(old))
-	for _, image := range old {
-		items = append(items, record.Item{ID: image.Key(), Rule: "IGC-11"})
-	}
-	n.removeImages(k, items, d)
-	if !need.Over {
-		return
-	}
-	if len(old) > 0 {
-		choice = n.imageChoice(k, need.Bytes)
-	}
-	freed := n.removeImages(k, choice.Items(), d)
-	if k.config.Options.AwaitFreed {
-		k.state = k.state.Freeing(engine.ImageFSAvailable, freed, before, n.time())
-	}
-}
-
-// removeOldContainers is the kubelet's periodic collection of containers.
-func (n *node) removeOldContainers() {
-	if len(n.dead) == 0 {
-		return
-	}
-	if n.kubelet.resume == nil {
-		n.kubelet.busy = 0
-	}
-	choice := n.containerChoice(n.kubelet, false)
-	n.removeContainers(n.kubelet, choice.Items(), n.nodefs())
 }
 
 // compressesTo is the divisor for a compressed log: a tenth is left.
 const compressesTo = 10
 
-// rotateAll rotates the logs of running containers, and keeps them within the node's budget if
-// cleave runs there.
+// rotateAll rotates the logs of running containers, and keeps them within the world's budget.
 func (n *node) rotateAll() {
 	policy := n.world.Kubelet.Logs
-	policy.RenameFirst = n.cleave != nil
 	for _, p := range n.pods {
 		for _, inst := range p.instances {
-			if inst != nil && inst.log.bytes > 0 && policy.Due(inst.log.bytes) && !n.rotate(policy, inst) {
-				key := "rotation of " + p.engine.Name
-				last, before := n.full[key]
-				n.full[key] = n.now
-				if !before || n.now-last > ticks(time.Minute) {
-					n.event(Event{By: "kubelet", What: NotRotated, Subject: shortID(inst.id), Rule: "LOG-11"})
-				}
+			if inst != nil && inst.log.bytes > 0 && policy.Due(inst.log.bytes) && !n.rotate(policy, inst) && n.begins("rotation of "+p.engine.Name) {
+				n.event(Event{By: "kubelet", What: NotRotated, Subject: shortID(inst.id), Rule: "LOG-11"})
 			}
 		}
 	}
-	if n.cleave == nil {
-		return
-	}
 	budget := n.world.Cleave.LogBudgetBytes
-	if budget == 0 {
-		budget = n.nodefs().spec.CapacityBytes / 10
+	if n.cleave == nil || budget == 0 {
+		return
 	}
 	var logs []garbage.PodLogs
 	for _, p := range n.pods {
@@ -328,7 +252,7 @@ func (n *node) rotateAll() {
 	for _, f := range garbage.LogBudget(logs, budget) {
 		items = append(items, record.Item{ID: f.Path, Rule: "GAP-36"})
 	}
-	n.removeLogs(n.cleave, items, n.nodefs())
+	n.removeLogs(n.cleave.decider, items, n.nodefs())
 }
 
 // rotate rotates one log; false if a step failed.

@@ -331,10 +331,10 @@ func anyWorld(t *rapid.T) *World {
 		})
 		p.Containers[0].Image = rapid.IntRange(0, 3).Draw(t, "uses")
 		if rapid.Bool().Draw(t, "crashes") {
-			p.Containers[0].ExitsAfter, p.Containers[0].RestartsAfter = 30*time.Second, ptr(10*time.Second)
+			p.Containers[0].ExitsAfter, p.Containers[0].RestartsAfter = 30*time.Second, new(10*time.Second)
 		}
 		if rapid.Bool().Draw(t, "anew") {
-			p.Anew, p.Spec.Owner = ptr(time.Second), "owner"
+			p.Anew, p.Spec.Owner = new(time.Second), "owner"
 		}
 		p.Spec.Static = rapid.IntRange(0, 5).Draw(t, "static") == 0
 		w.Pods = append(w.Pods, p)

@@ -57,14 +57,14 @@ func (w *watcher) look(n *node) {
 		w.tell(n.snapshot())
 		w.next, w.events, w.peak = n.now+max(end/snapshots, 1), len(n.result.Events), nil
 	} else if least < w.least {
-		w.peak = ptr(n.snapshot())
+		w.peak = new(n.snapshot())
 	}
 	w.least = least
 }
 
 func (n *node) snapshot() Snapshot {
 	s := Snapshot{At: n.since()}
-	s.Kubelet, _ = engine.WithContainerFS(n.kubelet.config.Thresholds, n.detected(n.kubelet).Layout())
+	s.Kubelet, _ = engine.WithContainerFS(n.kubelet.config.Thresholds, n.detected(n.kubelet.decider).Layout())
 	if !n.world.Kubelet.CRIO { // it does not see containerfs
 		s.Kubelet = n.kubelet.config.Thresholds
 	}

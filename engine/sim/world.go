@@ -1,6 +1,6 @@
 // Package sim plays a node's disks in virtual time: filesystems that fill up, pods that write, a
-// kubelet with its periods, cleave beside it, and faults that occur on real nodes. The decisions
-// are those of package engine, under either profile; that is its purpose.
+// kubelet with its periods, cleave beside it, and faults that occur on real nodes. cleave is the
+// controller of engine/control, the same that runs on real nodes; the kubelet is a model around engine.
 //
 // It is as pure as engine: no clock, no I/O, no randomness. The same world plays the same each
 // time. Of cleave it imports only engine and the packages below it; the file format of worlds is in
@@ -186,6 +186,9 @@ type Kubelet struct {
 	// FirstPass and FirstImages are when it first checks thresholds and images: its periods are
 	// independent of all others.
 	FirstPass, FirstImages time.Duration
+	// Embedded says that it runs inside another program, as in k3s. cleave does not find such a kubelet,
+	// and decides nothing.
+	Embedded bool
 }
 
 // Cleave is the configuration of cleave beside the kubelet.
@@ -193,10 +196,10 @@ type Cleave struct {
 	// Options are its improvements; engine.Cleave for all of them.
 	Options engine.Options
 	// LastResort are the thresholds that the kubelet has when cleave runs; cleave then acts by
-	// those of Kubelet. nil leaves the kubelet its own, and cleave stays engine.DefaultMargin above
-	// them.
+	// those of Kubelet. nil leaves the kubelet its own, which cleave then uses too, as `cleave serve`
+	// always does.
 	LastResort []engine.Threshold
-	// LogBudgetBytes is for all logs of the node; 0 for a tenth of nodefs.
+	// LogBudgetBytes is a budget for all logs of the node; 0 for none. `cleave serve` has no such budget.
 	LogBudgetBytes int64
 	// Bounds of BreakStorms and HoldFire, as in engine.Config; 0 for defaults.
 	OwnerPerHour, PerHour int

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/observe"
+	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/history"
 	"github.com/cleave-cri/cleave/fsstats"
@@ -21,12 +21,12 @@ func benchHistory(dir string) error {
 	if err != nil {
 		return err
 	}
-	s := view.Status{Kubelet: &view.KubeletStatus{PID: 1, Thresholds: view.DefaultThresholds()}}
+	s := view.Status{Kubelet: &view.KubeletStatus{PID: 1, Thresholds: nodestate.DefaultThresholds()}}
 	for i, role := range []fsstats.Role{fsstats.NodeFS, fsstats.ImageFS} {
 		f := fsstats.Filesystem{Device: fsstats.Device{Major: 8, Minor: uint32(i)}, CapacityBytes: 1 << 40}
 		s.Filesystems = append(s.Filesystems, view.FilesystemStatus{Filesystem: f, Roles: []fsstats.Role{role}})
 		for p := range uint64(pods) {
-			s.Holders = append(s.Holders, observe.Holder{Namespace: "shop", Name: fmt.Sprintf("worker-%x", p*2654435761), Device: f.Device.String(), Bytes: p * 2654435761 % (1 << 30), Inodes: p})
+			s.Holders = append(s.Holders, nodestate.Holder{Namespace: "shop", Name: fmt.Sprintf("worker-%x", p*2654435761), Device: f.Device.String(), Bytes: p * 2654435761 % (1 << 30), Inodes: p})
 		}
 	}
 	now, began := time.Now(), cpuTime()

@@ -22,8 +22,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/evict/flight"
+	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
@@ -618,7 +618,7 @@ func (t *target) ready(ctx context.Context) error {
 		return err
 	}
 	return wait.Until(ctx, "cleave would delete the images", func() error {
-		plan, err := evict.FetchPlan(ctx, t.node.Cleave.Config().Control.Endpoint.Path())
+		plan, err := view.FetchPlan(ctx, t.node.Cleave.Config().Control.Endpoint.Path())
 		if err != nil {
 			return err
 		}

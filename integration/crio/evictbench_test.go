@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/lab/kube"
 	"github.com/cleave-cri/cleave/lab/wait"
 )
@@ -72,16 +73,13 @@ func (c *cluster) evictOne(ctx context.Context, t *testing.T, name string) (time
 			return err
 		}
 		threshold = 0
-		for _, text := range s.Reclaim.Thresholds {
-			var bytes uint64
-			for _, signal := range []string{"nodefs", "containerfs"} { // one disk: whichever is first
-				if _, err := fmt.Sscanf(text, signal+".available < %d", &bytes); err == nil {
-					threshold = max(threshold, bytes)
-				}
+		for _, at := range s.Reclaim.Thresholds {
+			if (at.Signal == engine.NodeFSAvailable || at.Signal == engine.ContainerFSAvailable) && at.Value.Quantity != nil { // one disk: whichever is first
+				threshold = max(threshold, uint64(at.Value.Quantity.Value()))
 			}
 		}
 		if threshold == 0 {
-			return fmt.Errorf("its thresholds are %q", s.Reclaim.Thresholds)
+			return fmt.Errorf("its thresholds are %v", s.Reclaim.Thresholds)
 		}
 		return nil
 	})

@@ -16,8 +16,8 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/evict/flight"
+	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/lab/disk"
@@ -246,7 +246,7 @@ func (k *killedNode) collectAndKill(t *testing.T, after time.Duration) (killed b
 	k.collects(t)
 	ended := make(chan error, 1)
 	go func() {
-		_, err := evict.Collect(k.ctx, k.node.Cleave.Config().Control.Endpoint.Path(), evict.CollectRequest{})
+		_, err := view.Collect(k.ctx, k.node.Cleave.Config().Control.Endpoint.Path(), view.CollectRequest{})
 		ended <- err
 	}()
 	timer := time.NewTimer(after)
@@ -278,7 +278,7 @@ func (k *killedNode) collectAndKill(t *testing.T, after time.Duration) (killed b
 func (k *killedNode) collects(t *testing.T) {
 	t.Helper()
 	wait.Eventually(k.ctx, t, "cleave would collect images", func() error {
-		done, err := evict.Collect(k.ctx, k.node.Cleave.Config().Control.Endpoint.Path(), evict.CollectRequest{DryRun: true})
+		done, err := view.Collect(k.ctx, k.node.Cleave.Config().Control.Endpoint.Path(), view.CollectRequest{DryRun: true})
 		if err != nil {
 			return err
 		}
@@ -299,7 +299,7 @@ func (k *killedNode) completes(t *testing.T, round int) {
 		if available, capacity := k.space(t); available >= capacity*(100-killedLow)/100 {
 			return nil
 		}
-		done, err := evict.Collect(k.ctx, k.node.Cleave.Config().Control.Endpoint.Path(), evict.CollectRequest{})
+		done, err := view.Collect(k.ctx, k.node.Cleave.Config().Control.Endpoint.Path(), view.CollectRequest{})
 		available, capacity := k.space(t)
 		if available >= capacity*(100-killedLow)/100 {
 			return nil

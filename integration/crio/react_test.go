@@ -21,8 +21,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/evict"
-	"github.com/cleave-cri/cleave/agent/observe/ephemeral"
+	"github.com/cleave-cri/cleave/agent/node/ephemeral"
+	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
@@ -337,7 +337,7 @@ func (c *cluster) wouldGo(ctx context.Context, name string, bytes int64) error {
 	if err != nil {
 		return err
 	}
-	i := slices.IndexFunc(s.Reclaim.Next, func(n evict.NextPods) bool {
+	i := slices.IndexFunc(s.Reclaim.Next, func(n view.NextPods) bool {
 		return n.Signal == engine.NodeFSAvailable || n.Signal == engine.ContainerFSAvailable // one disk
 	})
 	if i < 0 {

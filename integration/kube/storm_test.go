@@ -16,9 +16,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/cleave-cri/cleave/agent/evict/input"
-	"github.com/cleave-cri/cleave/agent/evict/loop"
+	agentevict "github.com/cleave-cri/cleave/agent/evict"
+	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/evict"
@@ -84,6 +85,8 @@ type filled struct {
 	evictor *evict.Evictor
 	// maxAge is how old the known pods may be.
 	maxAge atomic.Int64
+	// ownerPerHour is how many pods of one owner may be evicted in an hour.
+	ownerPerHour int
 
 	mu      sync.Mutex
 	records []record.Record // guarded by mu; of all passes
@@ -96,9 +99,10 @@ func (f *filled) figures(pods int) *engine.FSStats {
 	return &engine.FSStats{Time: time.Now(), AvailableBytes: &available, CapacityBytes: &size}
 }
 
-func (f *filled) look(context.Context) (engine.Input, error) {
+// Observe reports a node with a long history: on one that was just found no pod is evicted.
+func (f *filled) Observe() (o nodestate.Observation) {
 	view := kube.Merge(f.source.Pods())
-	pods, _ := input.Pods(view, time.Now(), time.Duration(f.maxAge.Load()))
+	pods, _ := nodestate.Pods(view, time.Now(), time.Duration(f.maxAge.Load()))
 	fs := f.figures(len(view.All()))
 	in := engine.Input{Now: time.Now(), Layout: &engine.Detected{}, Summary: &engine.Summary{NodeFS: fs, ImageFS: fs, ContainerFS: fs}, Pods: pods}
 	for _, p := range pods {
@@ -106,18 +110,21 @@ func (f *filled) look(context.Context) (engine.Input, error) {
 		layer := &engine.FSStats{Time: time.Now(), UsedBytes: &used}
 		in.Summary.Pods = append(in.Summary.Pods, engine.PodStats{UID: p.UID, Containers: []engine.ContainerStats{{Name: "main", RootFS: layer}}, EphemeralStorage: layer})
 	}
-	return in, nil
+	o.Input, o.Config = in, engine.Config{
+		Thresholds: []engine.Threshold{{Signal: engine.NodeFSAvailable, Value: engine.Value{Quantity: resource.NewQuantity(10*gib, resource.BinarySI)}}},
+		Options:    engine.Cleave(), OwnerPerHour: f.ownerPerHour, BackOff: time.Millisecond, FreedWait: time.Second,
+	}
+	return o
 }
 
-func (f *filled) glance(ctx context.Context) (engine.Observations, error) {
-	in, err := f.look(ctx)
-	return in.Summary.Observe(), err
-}
+func (f *filled) Poll() (*engine.Summary, error) { return f.Observe().Input.Summary, nil }
 
-func (f *filled) passed(r record.Record) {
+func (f *filled) report(r control.Report) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.records = append(f.records, r)
+	if r.Main {
+		f.records = append(f.records, r.Record)
+	}
 }
 
 func (f *filled) seen() []record.Record {
@@ -126,37 +133,39 @@ func (f *filled) seen() []record.Record {
 	return slices.Clone(f.records)
 }
 
-// Evict implements [loop.Evictor].
 func (f *filled) Evict(ctx context.Context, e engine.Eviction, hard bool) (*int64, error) {
 	known, ok := kube.Merge(f.source.Pods()).Pod(e.UID, e.Namespace, e.Name)
 	if !ok {
-		return nil, loop.ErrGone
+		return nil, control.ErrGone
 	}
 	_, err := f.evictor.Evict(ctx, evict.Order{Pod: *known.Pod, Hard: hard})
 	if errors.Is(err, evict.ErrNotThis) {
-		err = fmt.Errorf("%w: %w", loop.ErrGone, err)
+		err = fmt.Errorf("%w: %w", control.ErrGone, err)
 	}
 	return nil, err
 }
 
-// Await implements [loop.Evictor]. There is no earlier loop here.
+// Await has nothing to wait for: there is no earlier process.
 func (f *filled) Await(context.Context, engine.Eviction, bool) (*int64, error) {
-	return nil, loop.ErrNotTold
+	return nil, control.ErrNotEvicted
 }
 
+// The node has nothing to reclaim, no files of pods and no state folder.
+func (f *filled) Plan(context.Context, control.Target) (record.Step, error) {
+	return record.Step{}, nil
+}
+func (f *filled) Run(_ context.Context, _ control.Target, s record.Step) (record.Step, error) {
+	return s, nil
+}
+func (f *filled) Remains(engine.Eviction) agentevict.Remains { return nil }
+func (f *filled) Restore() control.Saved                     { return control.Saved{} }
+func (f *filled) Keep(control.Saved)                         {}
+
 // newLoop evicts on such a node, at most ownerPerHour pods of an owner in an hour.
-func (f *filled) newLoop(ownerPerHour int) *loop.Loop {
-	// It has a long history: a loop that has just started evicts no pod.
-	watched := engine.State{Growth: map[engine.Signal][]engine.GrowthSample{engine.NodeFSInodesFree: {{At: time.Now().Add(-time.Hour)}}}}
-	return loop.New(loop.Parts{
-		Restore: func() loop.Carried { return loop.Carried{State: watched} },
-		Decider: "test", Look: f.look, Glance: f.glance, Evictor: f, Passed: f.passed, Log: zap.NewNop(),
-		Config: func(engine.Input) (loop.Setup, error) {
-			return loop.Setup{Config: engine.Config{
-				Thresholds: []engine.Threshold{{Signal: engine.NodeFSAvailable, Value: engine.Value{Quantity: resource.NewQuantity(10*gib, resource.BinarySI)}}},
-				Options:    engine.Cleave(), OwnerPerHour: ownerPerHour, BackOff: time.Millisecond, FreedWait: time.Second,
-			}}, nil
-		},
+func (f *filled) newLoop(ownerPerHour int) *agentevict.Loop {
+	f.ownerPerHour = ownerPerHour
+	return agentevict.NewLoop(agentevict.Parts{
+		Settings: control.Settings{Decider: "test", Evict: true}, Node: f, Reclaimer: f, Evictor: f, Memory: f, Pause: &agentevict.Pause{}, Report: f.report, Log: zap.NewNop(),
 	})
 }
 

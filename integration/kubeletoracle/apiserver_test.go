@@ -19,7 +19,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
-	"github.com/cleave-cri/cleave/agent/evict/input"
+	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/kube"
@@ -43,7 +43,7 @@ const (
 
 // TestPodsOfAnAPIServer takes random pods through a real API server, which fills in defaults. The
 // kubelet's code gets the objects as the server returns them; the engine gets them through
-// kube.Watch and agent/evict/input. In every pass both rank the pods alike, pick the same one, and
+// kube.Watch and agent/node. In every pass both rank the pods alike, pick the same one, and
 // find the same ones above their limits.
 func TestPodsOfAnAPIServer(t *testing.T) {
 	need.Root(t)
@@ -218,7 +218,7 @@ func watchPods(ctx context.Context, t *testing.T, plane *lab.ControlPlane, want 
 	defer tick.Stop()
 	for {
 		snapshot := source.Pods()
-		pods, left := input.Pods(kube.Merge(snapshot), time.Now(), apiPatience)
+		pods, left := nodestate.Pods(kube.Merge(snapshot), time.Now(), apiPatience)
 		if len(pods) == want && len(left) == 0 {
 			return pods
 		}

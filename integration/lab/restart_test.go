@@ -133,6 +133,7 @@ func TestCulpritIsEvictedAfterARestart(t *testing.T) {
 	if s, err := l.status(t.Context()); err != nil || !slices.Equal(names(s), []string{"honest-1", "honest-2", "honest-3"}) {
 		t.Errorf("left are %s, %v", names(s), err)
 	}
+	l.replay(t)
 }
 
 // While cleave is away, the disk becomes short by less than the size of an unused image. The image

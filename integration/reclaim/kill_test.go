@@ -26,6 +26,7 @@ import (
 	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/reclaim/reclaimtest"
 	"github.com/cleave-cri/cleave/reclaim/seen"
+	"github.com/cleave-cri/cleave/snapshot"
 )
 
 const (
@@ -71,10 +72,10 @@ func child(ctx context.Context, dir string) (err error) {
 		return errors.New(recorder.Note())
 	}
 	defer func() { err = errors.Join(err, recorder.Close(ctx), memory.Save(nil, true), memory.Close()) }()
-	all := store.NewCache(client.Conn())
+	all := store.NewCache(snapshot.NewReader(client.Conn()))
 	x := &reclaim.Images{
-		Site: reclaim.Site{Space: space{fsstats.NewProber(), c.Disk}}, CRI: client.Images, Runtime: client.Runtime,
-		Store: store.NewImageStore(client.Conn(), namespace, c.Snapshotter), Lock: reclaimtest.Unlocked{}, Memory: memory,
+		CRI: client.Images, Runtime: client.Runtime,
+		Store: reclaim.NewImageStore(client.Conn(), namespace, c.Snapshotter), Lock: reclaimtest.Unlocked{}, Memory: memory,
 	}
 	for {
 		p, err := all.Picture(ctx, 0, nil)
@@ -85,7 +86,7 @@ func child(ctx context.Context, dir string) (err error) {
 		if err != nil {
 			return err
 		}
-		inventory := store.ForReclaim(p, namespace, f.Device.String())
+		inventory := reclaim.InventoryOf(p, namespace, f.Device.String())
 		choice, err := x.Choice(ctx, garbage.ImagePolicy{Options: garbage.Cleave()}, inventory, 1<<20)
 		if err != nil {
 			return err
@@ -94,7 +95,7 @@ func child(ctx context.Context, dir string) (err error) {
 		if len(step.Items) == 0 {
 			return nil
 		}
-		step, err = x.Run(ctx, step)
+		step, err = x.Run(ctx, reclaim.Site{Space: space{fsstats.NewProber(), c.Disk}}, step)
 		recorder.Append(record.Record{Decider: "child", Steps: []record.Step{step}}, true)
 		if err := errors.Join(err, memory.Save(nil, false)); err != nil {
 			return err

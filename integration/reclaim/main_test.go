@@ -76,7 +76,7 @@ const (
 type realNode struct {
 	*node.Node
 	client *pod.Client
-	store  store.ImageStore
+	store  reclaim.ImageStore
 	stock  *snapshot.Cache
 	space  space
 	// logs is the pods' log directory.
@@ -116,15 +116,15 @@ func start(t *testing.T, kind disk.FS, snapshotter string, diskBytes int64) *rea
 			t.Error(err)
 		}
 	})
-	n.stock = store.NewCache(n.client.Conn())
-	n.store = store.NewImageStore(n.client.Conn(), namespace, snapshotter)
+	n.stock = store.NewCache(snapshot.NewReader(n.client.Conn()))
+	n.store = reclaim.NewImageStore(n.client.Conn(), namespace, snapshotter)
 	n.space = space{fsstats.NewProber(), n.Disks[layersOn].Path()}
 	n.logs = n.Run.Dir() + "/pods"
 	return n
 }
 
 func (n *realNode) images(lock reclaim.ImageLock, memory reclaim.Memory) *reclaim.Images {
-	return &reclaim.Images{Site: reclaim.Site{Space: n.space}, CRI: n.client.Images, Runtime: n.client.Runtime, Store: n.store, Lock: lock, Memory: memory}
+	return &reclaim.Images{CRI: n.client.Images, Runtime: n.client.Runtime, Store: n.store, Lock: lock, Memory: memory}
 }
 
 // world is an empty world for the suite.
@@ -133,8 +133,9 @@ func (n *realNode) world(t *testing.T) *reclaimtest.World {
 	n.empty(t)
 	n.fates = &reclaimtest.Fates{}
 	return &reclaimtest.World{
+		Site:       reclaim.Site{Space: n.space},
 		Images:     n.images(reclaimtest.Unlocked{}, &reclaimtest.Memory{}),
-		Containers: &reclaim.Containers{Site: reclaim.Site{Space: n.space}, Runtime: n.client.Runtime, Pods: n.fates, LogDir: n.logs},
+		Containers: &reclaim.Containers{Runtime: n.client.Runtime, Pods: n.fates, LogDir: n.logs},
 		Fates:      n.fates,
 		Pull:       n.pull,
 		Pin:        n.pin,
@@ -194,7 +195,7 @@ func (n *realNode) inventory(t testing.TB) reclaim.ImageInventory {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return store.ForReclaim(p, namespace, f.Device.String())
+	return reclaim.InventoryOf(p, namespace, f.Device.String())
 }
 
 // pull makes an image of random layers and pulls it.

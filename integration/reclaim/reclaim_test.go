@@ -111,7 +111,7 @@ func randomImages(t *testing.T, n *realNode, random *rand.Rand, count int) {
 			break
 		}
 		began := time.Now()
-		done, err := w.Images.Run(bounded(t), step)
+		done, err := w.Images.Run(bounded(t), w.Site, step)
 		took += time.Since(began)
 		if err != nil {
 			t.Fatalf("%+v: %v", done.Items, err)
@@ -224,7 +224,7 @@ func TestRuntimeAndSnapshotterComeAndGo(t *testing.T) {
 	if err := n.Split.Stop(bounded(t)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.Images.Run(bounded(t), step); !errors.Is(err, reclaim.ErrSurprise) || len(n.list(t)) != 3 {
+	if _, err := w.Images.Run(bounded(t), w.Site, step); !errors.Is(err, reclaim.ErrSurprise) || len(n.list(t)) != 3 {
 		t.Errorf("the snapshotter is away: %v, %d images are left", err, len(n.list(t)))
 	}
 	if err := n.Split.Start(bounded(t)); err != nil {
@@ -237,7 +237,7 @@ func TestRuntimeAndSnapshotterComeAndGo(t *testing.T) {
 			t.Error(err)
 		}
 	})}
-	done, err := w.Images.Run(bounded(t), step)
+	done, err := w.Images.Run(bounded(t), w.Site, step)
 	if err == nil || done.Items[0].ActualBytes == nil || done.Items[2].ActualBytes != nil || done.Items[2].Error != "" {
 		t.Errorf("containerd is away: %v: %+v", err, done.Items)
 	}
@@ -246,7 +246,7 @@ func TestRuntimeAndSnapshotterComeAndGo(t *testing.T) {
 	}
 	w.Images.CRI = n.client.Images
 	n.ready(t)
-	if done, err = w.Images.Run(bounded(t), pick()); err != nil || len(done.Items) != 2 {
+	if done, err = w.Images.Run(bounded(t), w.Site, pick()); err != nil || len(done.Items) != 2 {
 		t.Errorf("the next step: %+v, %v", done.Items, err)
 	}
 }
@@ -298,8 +298,8 @@ func TestDeadPodsAndTheirLogs(t *testing.T) {
 	}
 	w.Fates.Set(gone, garbage.Gone)
 	w.Fates.Set(alive, garbage.Alive)
-	logs := &reclaim.Logs{Site: reclaim.Site{Space: space{n.space.prober, n.Run.Dir()}}, Runtime: n.client.Runtime, Pods: w.Fates, Dir: n.logs}
-	old, _, err := logs.Choice(bounded(t), garbage.Everything)
+	logs := &reclaim.Logs{Runtime: n.client.Runtime, Pods: w.Fates, Dir: n.logs}
+	old, err := logs.Choice(bounded(t), garbage.Everything)
 	if err != nil || len(old.Gone) > 0 {
 		t.Errorf("while the runtime has something of the pod its logs stay: %+v, %v", old.Gone, err)
 	}
@@ -308,7 +308,7 @@ func TestDeadPodsAndTheirLogs(t *testing.T) {
 		t.Fatal(err)
 	}
 	step := record.Step{Kind: engine.DeadContainers, Containers: &choice, Items: choice.Items()}
-	if done, err := w.Containers.Run(bounded(t), step); err != nil || len(done.Items) != 2 {
+	if done, err := w.Containers.Run(bounded(t), w.Site, step); err != nil || len(done.Items) != 2 {
 		t.Errorf("a container and a sandbox: %+v, %v", done.Items, err)
 	}
 	boxes, err := n.client.Runtime.ListPodSandbox(bounded(t), &runtimeapi.ListPodSandboxRequest{})
@@ -318,12 +318,12 @@ func TestDeadPodsAndTheirLogs(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(n.logs, dirs[gone], "app", "0.log.20260101-000000")); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the container's logs did not go with it: %v", err)
 	}
-	old, left, err := logs.Choice(bounded(t), garbage.Everything)
-	if err != nil || len(old.Gone) != 1 || len(old.Rotated) != 1 || len(left) != 1 {
-		t.Fatalf("%+v, left %+v, %v", old, left, err)
+	old, err = logs.Choice(bounded(t), garbage.Everything)
+	if err != nil || len(old.Gone) != 1 || len(old.Rotated) != 1 {
+		t.Fatalf("%+v, %v", old, err)
 	}
 	step = record.Step{Kind: engine.OldLogs, Logs: &old, Items: old.Items()}
-	if done, err := logs.Run(bounded(t), step); err != nil {
+	if done, err := logs.Run(bounded(t), reclaim.Site{Space: space{n.space.prober, n.Run.Dir()}}, step); err != nil {
 		t.Fatalf("%+v: %v", done.Items, err)
 	}
 	for path, there := range map[string]bool{

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/observe"
+	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/wait"
@@ -193,7 +193,7 @@ func (n *fullNode) addPods(t *testing.T, running int) {
 		}
 		holders, err := view.FetchHolders(t.Context(), n.Cleave.Config().Control.Endpoint.Path())
 		must(t, err)
-		measured = len(slices.DeleteFunc(holders, func(h observe.Holder) bool { return h.UID == "" || h.AtLeast }))
+		measured = len(slices.DeleteFunc(holders, func(h nodestate.Holder) bool { return h.UID == "" || h.AtLeast }))
 	}
 }
 

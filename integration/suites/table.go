@@ -160,7 +160,7 @@ func suites() []row {
 		name: "test-lab", alias: "lab-all", about: "All scenarios of docs/lab on real nodes, compared with the simulator",
 		takes: "15 min", root: true, peers: kubernetes(),
 		vars:  []variable{{"SCENARIOS", ".*", "a pattern for their names"}},
-		steps: []step{goTest{name: "lab", env: "CLEAVE_LAB=all", packages: "./integration/lab", flags: "-timeout 60m -parallel 2 -run ^(TestScenarios|TestUpWithAKubelet)$/${SCENARIOS}"}},
+		steps: []step{goTest{name: "lab", env: "CLEAVE_LAB=all", packages: "./integration/lab", flags: "-timeout 60m -parallel 2 -run ^(TestScenarios|TestRecordsReplay|TestUpWithAKubelet)$/${SCENARIOS}"}},
 	}, {
 		name: "test-snapshotter", about: "containerd's own tests of a snapshotter, with every set of options on ext4, xfs and btrfs",
 		takes: "6 min", root: true,
@@ -370,7 +370,7 @@ func benchmarks() []row {
 		steps: []step{command(bench + "-scale ${REACTSCALE} react")},
 	}, {
 		name: "bench-incidents", about: "How random nodes that run short of disk end, with the kubelet alone and with cleave",
-		takes: "20 min",
+		takes: "15 min",
 		vars: []variable{
 			{"INCIDENTS", "5000", "how many"},
 			{"SEED", "1", "the number of the first"},

@@ -14,12 +14,12 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/agent"
-	"github.com/cleave-cri/cleave/agent/evict/loop"
 	"github.com/cleave-cri/cleave/agent/evict/memory"
-	"github.com/cleave-cri/cleave/agent/observe"
+	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/lab/runtime"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 )
@@ -51,7 +51,7 @@ func Watched(stateDir string, since time.Time) error {
 	}
 	// It has the time since when growth was observed, and no bytes.
 	seen := []engine.GrowthSample{{At: since}}
-	store.Keep(loop.Carried{State: engine.State{Growth: map[engine.Signal][]engine.GrowthSample{
+	store.Keep(control.Saved{State: engine.State{Growth: map[engine.Signal][]engine.GrowthSample{
 		engine.NodeFSInodesFree: seen, engine.ImageFSInodesFree: seen, engine.ContainerFSInodesFree: seen,
 	}}}, nil)
 	return store.Close(time.Now())
@@ -227,8 +227,8 @@ func (c *Cleave) Metrics(ctx context.Context) (string, error) {
 }
 
 // Usage asks the control socket for the usage by owner.
-func (c *Cleave) Usage(ctx context.Context) (observe.Usage, error) {
-	return observe.FetchUsage(ctx, c.cfg.Control.Endpoint.Path())
+func (c *Cleave) Usage(ctx context.Context) (nodestate.Usage, error) {
+	return nodestate.FetchUsage(ctx, c.cfg.Control.Endpoint.Path())
 }
 
 // WaitMeasured waits until its figures include everything that containers have written so far.

@@ -22,7 +22,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/cleave-cri/cleave/agent/evict/flight"
-	"github.com/cleave-cri/cleave/agent/observe/owners"
+	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/engine/sim"
@@ -84,7 +84,7 @@ func (r *run) awaitDecisions(ctx context.Context) error {
 			return nil
 		}
 		if !known.IsZero() && err == nil && s.Reclaim.LookedAt != nil && s.Reclaim.LookedAt.After(known) && s.Reclaim.Problem == "" && s.FiguresSince != nil {
-			r.step("cleave decides: %s", strings.Join(s.Reclaim.Thresholds, ", "))
+			r.step("cleave decides: %s", s.Reclaim.Thresholds)
 			return nil
 		}
 		select {
@@ -377,7 +377,7 @@ func (r *run) facts(ctx context.Context) (*facts, error) {
 	}
 	var records []record.Record
 	if r.node.Profile == sim.CleaveProfile {
-		if records, err = r.records(); err != nil {
+		if records, err = Records(filepath.Join(r.node.Cleave.Config().StateDir, flight.FileName)); err != nil {
 			return nil, err
 		}
 	}
@@ -490,9 +490,9 @@ func allocated(dir string) (bytes int64, _ error) {
 	return bytes, nil
 }
 
-// records reads cleave's flight recorder.
-func (r *run) records() (out []record.Record, err error) {
-	file, err := os.Open(filepath.Join(r.node.Cleave.Config().StateDir, flight.FileName))
+// Records reads the file of a flight recorder.
+func Records(path string) (out []record.Record, err error) {
+	file, err := os.Open(path)
 	if err != nil {
 		return nil, fmt.Errorf("read what cleave decided: %w", err)
 	}

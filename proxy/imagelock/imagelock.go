@@ -46,8 +46,8 @@ type Mention struct {
 	At     time.Time
 }
 
-// Book records which images calls have named. Its methods may be called from several goroutines.
-type Book struct {
+// Locks records which images calls have named. Its methods may be called from several goroutines.
+type Locks struct {
 	mu sync.Mutex
 	// named are the mentions, by the name used; inFlight counts the calls in progress.
 	named map[string]*entry // guarded by mu
@@ -73,38 +73,38 @@ type deletion struct {
 
 // New returns an empty book. Earlier calls are unknown: until Window has passed,
 // or Restore is called, no image may be deleted.
-func New() *Book {
+func New() *Locks {
 	first := time.Now().Add(Window)
-	return &Book{named: map[string]*entry{}, deleting: map[*deletion]struct{}{}, blindUntil: first, first: first}
+	return &Locks{named: map[string]*entry{}, deleting: map[*deletion]struct{}{}, blindUntil: first, first: first}
 }
 
 // Restore adds what a predecessor saw. complete says that it saw all calls until
 // its end, because it was the only way to the runtime and has ended regularly.
 // Mentions in the future count as present.
-func (b *Book) Restore(list []Mention, complete bool) {
+func (l *Locks) Restore(list []Mention, complete bool) {
 	now := time.Now()
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	for _, m := range list {
 		if m.At.After(now) {
 			m.At = now
 		}
 		if now.Sub(m.At) < Window {
-			b.noteLocked(m)
+			l.noteLocked(m)
 		}
 	}
-	if complete && b.blindUntil.Equal(b.first) {
-		b.blindUntil = time.Time{}
+	if complete && l.blindUntil.Equal(l.first) {
+		l.blindUntil = time.Time{}
 	}
 }
 
 // Mentions are the mentions within Window, ordered by name.
-func (b *Book) Mentions() []Mention {
+func (l *Locks) Mentions() []Mention {
 	now := time.Now()
-	b.mu.Lock()
-	defer b.mu.Unlock()
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	var out []Mention
-	for _, e := range b.named {
+	for _, e := range l.named {
 		if e.inFlight > 0 {
 			out = append(out, Mention{Name: e.Name, Method: e.Method, At: now})
 		} else if now.Sub(e.At) < Window {
@@ -120,7 +120,7 @@ type Hold = func(ctx context.Context, request []byte) (ended func(), err error)
 
 // Holds returns the holds for calls, by full method name: all are recorded, and
 // wait while an image that they name is being deleted.
-func (b *Book) Holds() map[string]Hold {
+func (l *Locks) Holds() map[string]Hold {
 	return map[string]Hold{
 		runtimeapi.ImageService_ImageStatus_FullMethodName: func(ctx context.Context, request []byte) (func(), error) {
 			var r runtimeapi.ImageStatusRequest
@@ -131,9 +131,9 @@ func (b *Book) Holds() map[string]Hold {
 			// the deletion takes too long, the call is made all the same.
 			const method = "ImageStatus"
 			names := namesOf(r.GetImage())
-			ended, err := b.wait(ctx, method, names)
+			ended, err := l.wait(ctx, method, names)
 			if err != nil {
-				ended = b.hold(method, names)
+				ended = l.hold(method, names)
 			}
 			return ended, nil
 		},
@@ -142,7 +142,7 @@ func (b *Book) Holds() map[string]Hold {
 			if proto.Unmarshal(request, &r) != nil {
 				return nil, nil
 			}
-			return b.wait(ctx, "PullImage", namesOf(r.GetImage()))
+			return l.wait(ctx, "PullImage", namesOf(r.GetImage()))
 		},
 		runtimeapi.RuntimeService_CreateContainer_FullMethodName: func(ctx context.Context, request []byte) (func(), error) {
 			var r runtimeapi.CreateContainerRequest
@@ -153,7 +153,7 @@ func (b *Book) Holds() map[string]Hold {
 			for _, m := range r.GetConfig().GetMounts() {
 				names = append(names, namesOf(m.GetImage())...)
 			}
-			return b.wait(ctx, "CreateContainer", names)
+			return l.wait(ctx, "CreateContainer", names)
 		},
 	}
 }
@@ -163,24 +163,24 @@ func namesOf(s *runtimeapi.ImageSpec) []string {
 }
 
 // hold records names as used by a call in progress.
-func (b *Book) hold(method string, names []string) (ended func()) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.holdLocked(method, names)
+func (l *Locks) hold(method string, names []string) (ended func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.holdLocked(method, names)
 }
 
-func (b *Book) holdLocked(method string, names []string) (ended func()) {
+func (l *Locks) holdLocked(method string, names []string) (ended func()) {
 	now := time.Now()
 	held := make([]*entry, 0, len(names))
 	for _, n := range names {
-		if e := b.noteLocked(Mention{Name: n, Method: method, At: now}); e != nil {
+		if e := l.noteLocked(Mention{Name: n, Method: method, At: now}); e != nil {
 			e.inFlight++
 			held = append(held, e)
 		}
 	}
 	return sync.OnceFunc(func() {
-		b.mu.Lock()
-		defer b.mu.Unlock()
+		l.mu.Lock()
+		defer l.mu.Unlock()
 		for _, e := range held {
 			e.inFlight--
 			e.At = time.Now() // the window begins when the call has ended
@@ -189,16 +189,16 @@ func (b *Book) holdLocked(method string, names []string) (ended func()) {
 }
 
 // wait calls hold as soon as none of the images is being deleted.
-func (b *Book) wait(ctx context.Context, method string, names []string) (ended func(), err error) {
+func (l *Locks) wait(ctx context.Context, method string, names []string) (ended func(), err error) {
 	for {
-		b.mu.Lock()
-		d := b.deletionLocked(names)
+		l.mu.Lock()
+		d := l.deletionLocked(names)
 		if d == nil {
-			ended := b.holdLocked(method, names)
-			b.mu.Unlock()
+			ended := l.holdLocked(method, names)
+			l.mu.Unlock()
 			return ended, nil
 		}
-		b.mu.Unlock()
+		l.mu.Unlock()
 		select {
 		case <-d.done:
 		case <-ctx.Done():
@@ -207,8 +207,8 @@ func (b *Book) wait(ctx context.Context, method string, names []string) (ended f
 	}
 }
 
-func (b *Book) deletionLocked(names []string) *deletion {
-	for d := range b.deleting {
+func (l *Locks) deletionLocked(names []string) *deletion {
+	for d := range l.deleting {
 		if slices.ContainsFunc(names, d.means) {
 			return d
 		}
@@ -218,18 +218,18 @@ func (b *Book) deletionLocked(names []string) *deletion {
 
 // noteLocked records a mention. nil means that there are too many, and that every
 // image therefore counts as named for a while.
-func (b *Book) noteLocked(m Mention) *entry {
-	e := b.named[m.Name]
+func (l *Locks) noteLocked(m Mention) *entry {
+	e := l.named[m.Name]
 	if e == nil {
-		if len(b.named) >= maxNames {
-			maps.DeleteFunc(b.named, func(_ string, e *entry) bool { return e.inFlight == 0 && m.At.Sub(e.At) >= Window })
+		if len(l.named) >= maxNames {
+			maps.DeleteFunc(l.named, func(_ string, e *entry) bool { return e.inFlight == 0 && m.At.Sub(e.At) >= Window })
 		}
-		if len(b.named) >= maxNames {
-			b.blindUntil = m.At.Add(Window)
+		if len(l.named) >= maxNames {
+			l.blindUntil = m.At.Add(Window)
 			return nil
 		}
 		e = &entry{}
-		b.named[m.Name] = e
+		l.named[m.Name] = e
 	}
 	e.Mention = m
 	return e
@@ -237,34 +237,34 @@ func (b *Book) noteLocked(m Mention) *entry {
 
 // Named says why an image must stay, given all its names: ID, tags and digests.
 // The error wraps ErrNamed or ErrBlind.
-func (b *Book) Named(names []string) error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.namedLocked(newDeletion(names))
+func (l *Locks) Named(names []string) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.namedLocked(newDeletion(names))
 }
 
 // Blind says why any image may have been named by a call that was not seen; nil
 // if all calls were seen. The error wraps ErrBlind.
-func (b *Book) Blind() error {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.blindLocked(time.Now())
+func (l *Locks) Blind() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.blindLocked(time.Now())
 }
 
-func (b *Book) blindLocked(now time.Time) error {
-	if left := b.blindUntil.Sub(now); left > 0 {
+func (l *Locks) blindLocked(now time.Time) error {
+	if left := l.blindUntil.Sub(now); left > 0 {
 		return fmt.Errorf("%w; they will be in %s", ErrBlind, left.Round(time.Second))
 	}
 	return nil
 }
 
-func (b *Book) namedLocked(d *deletion) error {
+func (l *Locks) namedLocked(d *deletion) error {
 	now := time.Now()
-	if err := b.blindLocked(now); err != nil {
+	if err := l.blindLocked(now); err != nil {
 		return err
 	}
 	var newest *entry
-	for _, e := range b.named {
+	for _, e := range l.named {
 		if (e.inFlight > 0 || now.Sub(e.At) < Window) && d.means(e.Name) && (newest == nil || newest.inFlight == 0 && e.At.After(newest.At) || e.inFlight > 0) {
 			newest = e
 		}
@@ -281,18 +281,18 @@ func (b *Book) namedLocked(d *deletion) error {
 
 // Delete lets the caller delete the image with these names, unless it must stay
 // (see Named). Until release is called, calls that name it wait.
-func (b *Book) Delete(names []string) (release func(), err error) {
+func (l *Locks) Delete(names []string) (release func(), err error) {
 	d := newDeletion(names)
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if err := b.namedLocked(d); err != nil {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if err := l.namedLocked(d); err != nil {
 		return nil, err
 	}
-	b.deleting[d] = struct{}{}
+	l.deleting[d] = struct{}{}
 	return sync.OnceFunc(func() {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		delete(b.deleting, d)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		delete(l.deleting, d)
 		close(d.done)
 	}), nil
 }

@@ -22,7 +22,7 @@ const (
 var all = []string{id, "docker.io/library/app:latest", "docker.io/library/app:v2", "registry.example:5000/team/app:v2", "docker.io/library/app@" + manifest}
 
 // seeing is a book that has seen all calls.
-func seeing() *Book {
+func seeing() *Locks {
 	b := New()
 	b.Restore(nil, true)
 	return b
@@ -53,10 +53,10 @@ func calls(t *testing.T, name string) map[string][]byte {
 	}
 }
 
-func (b *Book) called(t *testing.T, ctx context.Context, what string, request []byte) (func(), error) {
+func (l *Locks) called(t *testing.T, ctx context.Context, what string, request []byte) (func(), error) {
 	t.Helper()
 	method, _, _ := strings.Cut(what, " ")
-	fn := b.Holds()[method]
+	fn := l.Holds()[method]
 	if fn == nil {
 		t.Fatalf("%s is not seen", method)
 	}

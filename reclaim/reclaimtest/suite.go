@@ -3,6 +3,7 @@ package reclaimtest
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"testing"
@@ -24,17 +25,14 @@ type Fates struct {
 func (f *Fates) Set(uid string, fate garbage.PodFate) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	next := map[string]garbage.PodFate{uid: fate}
-	for k, v := range f.pods.Fate {
-		if k != uid {
-			next[k] = v
-		}
-	}
+	next := map[string]garbage.PodFate{}
+	maps.Copy(next, f.pods.Fate)
+	next[uid] = fate
 	f.pods = garbage.Pods{Fate: next, SourcesReady: true, Synced: true}
 }
 
-// Pods implements [reclaim.PodFates].
-func (f *Fates) Pods(context.Context) (garbage.Pods, error) {
+// Fates implements [reclaim.PodFates].
+func (f *Fates) Fates(context.Context) (garbage.Pods, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.pods, nil
@@ -59,12 +57,16 @@ func (Unlocked) Named([]string) error { return nil }
 // Delete implements [reclaim.ImageLock].
 func (Unlocked) Delete([]string) (func(), error) { return func() {}, nil }
 
+// Blind never objects.
+func (Unlocked) Blind() error { return nil }
+
 // Runs is a layer that images need to be runnable.
 var Runs = garbage.Layer{ID: "runs", Bytes: 2 << 20}
 
 // World is a runtime in which the suite creates its objects. Everything is on one filesystem, to
 // which nothing else writes.
 type World struct {
+	Site       reclaim.Site
 	Images     *reclaim.Images
 	Containers *reclaim.Containers
 	Fates      *Fates
@@ -174,10 +176,7 @@ func Suite(t *testing.T, make func(t *testing.T) *World) {
 		if got := ids(step); !slices.Contains(got, dead) || slices.Contains(got, alive) {
 			t.Fatalf("picked %v, dead is %s, alive %s", got, dead, alive)
 		}
-		if checked, err := w.Containers.Check(t.Context(), step); err != nil {
-			t.Fatalf("a dry run: %v: %+v", err, checked.Items)
-		}
-		if _, err := w.Containers.Run(t.Context(), step); err != nil {
+		if _, err := w.Containers.Run(t.Context(), w.Site, step); err != nil {
 			t.Fatal(err)
 		}
 		left, err := w.Containers.Choice(t.Context(), garbage.ContainerPolicy{PerContainer: 1, Total: -1}, nil, true)
@@ -196,7 +195,7 @@ func Suite(t *testing.T, make func(t *testing.T) *World) {
 		}
 		w.Fates.Set("uid-gone", garbage.Alive)
 		step := record.Step{Kind: engine.DeadContainers, Containers: &choice, Items: choice.Items()}
-		if _, err := w.Containers.Run(t.Context(), step); len(step.Items) == 0 || !errors.Is(err, reclaim.ErrSurprise) {
+		if _, err := w.Containers.Run(t.Context(), w.Site, step); len(step.Items) == 0 || !errors.Is(err, reclaim.ErrSurprise) {
 			t.Errorf("%d picked: %v", len(step.Items), err)
 		}
 		if left, err := w.Containers.Choice(t.Context(), garbage.ContainerPolicy{}, nil, true); err != nil || len(left.Containers) != 1 {
@@ -226,17 +225,11 @@ func (w *World) known(t testing.TB) map[string]bool {
 	return out
 }
 
-// carryOut runs a step, after a dry run with the same result, and checks the invariants.
+// carryOut runs a step and checks the invariants.
 func (w *World) carryOut(t testing.TB, step record.Step, want error) record.Step {
 	t.Helper()
 	before := w.known(t)
-	if _, err := w.Images.Check(t.Context(), step); !errors.Is(err, want) {
-		t.Errorf("a dry run: %v, want %v", err, want)
-	}
-	if after := w.known(t); len(after) != len(before) {
-		t.Errorf("a dry run left %d of %d images", len(after), len(before))
-	}
-	done, err := w.Images.Run(t.Context(), step)
+	done, err := w.Images.Run(t.Context(), w.Site, step)
 	if !errors.Is(err, want) {
 		t.Fatalf("run: %v, want %v: %+v", err, want, done.Items)
 	}

@@ -5,20 +5,21 @@
 // Times are compared with the monotonic clock during the process's life. Times from the file have
 // only the wall clock: a time in the future, because the clock was set back, counts as now.
 //
-// It imports engine/garbage and reclaim/slotfile. Only agent and the lab may import it.
+// It imports engine/garbage and internal/statefile. Only agent and the lab may import it.
 package seen
 
 import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/cleave-cri/cleave/engine/garbage"
-	"github.com/cleave-cri/cleave/reclaim/slotfile"
+	"github.com/cleave-cri/cleave/internal/statefile"
 )
 
 const (
@@ -39,9 +40,9 @@ type Mention struct {
 // Store remembers images. Its methods may be called from several goroutines.
 type Store struct {
 	mu     sync.Mutex
-	images garbage.Images // guarded by mu
-	file   *slotfile.File // guarded by mu
-	kept   kept           // guarded by mu; what Open read
+	images garbage.Images   // guarded by mu
+	file   *statefile.Slots // guarded by mu
+	kept   kept             // guarded by mu; what Open read
 	note   string
 }
 
@@ -66,7 +67,7 @@ func Open(stateDir string) (*Store, error) {
 	s := &Store{images: garbage.Images{}}
 	var note string
 	var err error
-	if s.file, note, err = slotfile.Restore(filepath.Join(stateDir, FileName), slotBytes, version, &s.kept); err != nil {
+	if s.file, note, err = statefile.RestoreSlots(filepath.Join(stateDir, FileName), slotBytes, version, &s.kept); err != nil {
 		return nil, fmt.Errorf("remember images: %w", err)
 	}
 	if note != "" {
@@ -148,11 +149,7 @@ func (s *Store) Save(mentions []Mention, complete bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// An image that does not fit counts as first seen after a restart, so the newest are left out.
-	keys := make([]string, 0, len(s.images))
-	for key := range s.images {
-		keys = append(keys, key)
-	}
-	slices.SortFunc(keys, func(a, b string) int {
+	keys := slices.SortedFunc(maps.Keys(s.images), func(a, b string) int {
 		return cmp.Or(s.images[a].FirstSeen.Compare(s.images[b].FirstSeen), cmp.Compare(a, b))
 	})
 	for {
@@ -174,7 +171,7 @@ func (s *Store) Save(mentions []Mention, complete bool) error {
 		case complete || len(mentions) > 0:
 			mentions, complete = nil, false
 		default:
-			return fmt.Errorf("remember images: %w", slotfile.ErrTooLarge)
+			return fmt.Errorf("remember images: %w", statefile.ErrTooLarge)
 		}
 	}
 }

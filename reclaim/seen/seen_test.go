@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/engine/garbage"
-	"github.com/cleave-cri/cleave/reclaim/slotfile"
+	"github.com/cleave-cri/cleave/internal/statefile"
 	"github.com/cleave-cri/cleave/released"
 )
 
@@ -131,7 +131,7 @@ func TestInvalidFiles(t *testing.T) {
 
 func save(t *testing.T, path string, value []byte, version uint32) {
 	t.Helper()
-	f, err := slotfile.Open(path, slotBytes)
+	f, err := statefile.OpenSlots(path, slotBytes)
 	if err != nil {
 		t.Fatal(err)
 	}

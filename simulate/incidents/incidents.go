@@ -65,6 +65,7 @@ func (m *maker) platform() string {
 	var least map[string]string
 	switch platform {
 	case "k3s":
+		m.w.Kubelet.Embedded = true
 		hard = map[string]string{"nodefs.available": "5%", "imagefs.available": "5%"}
 		least = map[string]string{"nodefs.available": "10%", "imagefs.available": "10%"}
 	case "kubeadm":

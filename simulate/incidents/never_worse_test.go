@@ -15,10 +15,11 @@ import (
 var luck = map[uint64]string{
 	9:   "the writer goes in time, so CI jobs are there that the kubelet had turned away, and go when a hostPath has all space",
 	13:  "pods go for pulls that would have ended seconds later",
+	24:  "a job writes that the kubelet had turned away, and goes before the steady writer",
 	46:  "a job goes that would have ended seconds later, and made room",
-	91:  "a version is pulled that the kubelet had turned away, and its pod goes for a hostPath",
 	108: "two jobs are there that the kubelet had turned away, and go when a hostPath has all space",
 	154: "a pod goes for a pull that would have ended seconds later",
+	171: "the kubelet's evictions for a hostPath end the pressure for a while, so the pods come back and it evicts them again",
 }
 
 // TestNeverWorse is the short form: with cleave no more pods are evicted than without, except in

@@ -11,7 +11,7 @@ images:
   d: {layers: {d: 2Gi}, unusedFor: 2h}
   e: {layers: {e: 2Gi}, unusedFor: 1h}
 pods:
-  w: {containers: {app: {image: app, writes: [{to: layer, from: 150s, bytesPerSecond: 50Mi, atMost: 3400Mi}]}}}
+  w: {containers: {app: {image: app, writes: [{to: layer, from: 150s, bytesPerSecond: 50Mi, atMost: 3540Mi}]}}}
 kubelet: {evictionHard: {nodefs.available: 10%}, evictionMinimumReclaim: {nodefs.available: 10%}, imageGCHighThresholdPercent: 100}
 expect:
   cleave: {evicted: [], imagesRemoved: [a]}

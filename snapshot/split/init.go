@@ -12,6 +12,7 @@ import (
 	"github.com/containerd/errdefs"
 	bolt "go.etcd.io/bbolt"
 
+	"github.com/cleave-cri/cleave/internal/statefile"
 	"github.com/cleave-cri/cleave/snapshot/split/boltfile"
 	"github.com/cleave-cri/cleave/snapshot/split/fault"
 	"github.com/cleave-cri/cleave/snapshot/split/fence"
@@ -184,5 +185,5 @@ func createDatabase(ctx context.Context, opts Options, identity string, recorded
 	if err := os.Rename(temporary, opts.Database); err != nil {
 		return err
 	}
-	return boltfile.SyncDir(filepath.Dir(opts.Database))
+	return statefile.SyncDir(filepath.Dir(opts.Database))
 }

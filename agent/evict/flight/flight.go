@@ -11,7 +11,7 @@
 // once written, others within ten seconds or with the next one. A recorder that
 // can't keep up or can't write counts that and blocks no caller.
 //
-// It imports engine/record and reclaim/slotfile. agent and explain may import it.
+// It imports engine/record and internal/statefile. agent and explain may import it.
 package flight
 
 import (
@@ -28,11 +28,10 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/cleave-cri/cleave/engine/record"
-	"github.com/cleave-cri/cleave/reclaim/slotfile"
+	"github.com/cleave-cri/cleave/internal/statefile"
 )
 
 const (
@@ -62,8 +61,6 @@ const (
 )
 
 var (
-	// ErrLocked says that another process is recording to the file.
-	ErrLocked = errors.New("another process records into it")
 	// ErrTooLarge says that a record takes more than a quarter of the file.
 	ErrTooLarge = errors.New("larger than a quarter of the file")
 )
@@ -100,9 +97,9 @@ type entry struct {
 
 // Open opens a recorder's file, or creates one of sizeBytes bytes. The records in
 // a file of that size stay; Note says if the file was something else. Close stops
-// the writer.
+// the writer. The error wraps [statefile.ErrLocked] while another process records.
 func Open(path string, sizeBytes int64) (_ *Recorder, err error) {
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW, 0o600)
+	f, size, err := statefile.Open(path, true)
 	if err != nil {
 		return nil, fmt.Errorf("open the flight recorder: %w", err)
 	}
@@ -111,25 +108,12 @@ func Open(path string, sizeBytes int64) (_ *Recorder, err error) {
 			err = errors.Join(fmt.Errorf("open the flight recorder %s: %w", path, err), f.Close())
 		}
 	}()
-	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		if errors.Is(err, syscall.EWOULDBLOCK) {
-			err = ErrLocked
-		}
-		return nil, err
-	}
 	r := &Recorder{file: f, size: sizeBytes, queue: make(chan entry, queued), done: make(chan struct{})}
-	info, err := f.Stat()
-	if err != nil {
-		return nil, err
-	}
-	if !info.Mode().IsRegular() {
-		return nil, errors.New("it is no regular file; remove it")
-	}
 	header := append([]byte(fileMark), version, 0, 0, 0)
 	there := make([]byte, len(header))
 	_, readErr := f.ReadAt(there, 0)
-	if info.Size() != sizeBytes || readErr != nil || !bytes.Equal(there, header) {
-		if info.Size() > 0 {
+	if size != sizeBytes || readErr != nil || !bytes.Equal(there, header) {
+		if size > 0 {
 			r.note = "the flight recorder's file had another size or format, and begins anew"
 			if v := binary.LittleEndian.Uint32(there[len(fileMark):]); string(there[:len(fileMark)]) == fileMark && v > version {
 				r.note = fmt.Sprintf("the flight recorder's file had version %d, this cleave knows none above %d, and it begins anew", v, version)
@@ -139,7 +123,7 @@ func Open(path string, sizeBytes int64) (_ *Recorder, err error) {
 			return nil, err
 		}
 	}
-	if err := slotfile.Preallocate(f, sizeBytes); err != nil {
+	if err := statefile.Preallocate(f, sizeBytes); err != nil {
 		return nil, fmt.Errorf("take %d bytes: %w", sizeBytes, err)
 	}
 	if _, err := f.WriteAt(header, 0); err != nil {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/internal/statefile"
 	"github.com/cleave-cri/cleave/released"
 )
 
@@ -190,7 +191,7 @@ func TestFilesOfOthers(t *testing.T) {
 	if !strings.Contains(r.Note(), "begins anew") {
 		t.Errorf("it says %q", r.Note())
 	}
-	if _, err := Open(path, small); !errors.Is(err, ErrLocked) {
+	if _, err := Open(path, small); !errors.Is(err, statefile.ErrLocked) {
 		t.Errorf("a second process: %v", err)
 	}
 	put(t, r, 10, 1)

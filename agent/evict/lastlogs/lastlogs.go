@@ -3,7 +3,7 @@
 // logs needs no space: evictions take place on full disks. Its slots are written in turn, over the
 // oldest. Logs may contain secrets: only root may read the file.
 //
-// It imports agent/page and reclaim/slotfile of this module; agent and cmd may import it.
+// It imports agent/page and internal/statefile of this module; agent and cmd may import it.
 package lastlogs
 
 import (
@@ -20,11 +20,10 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/page"
-	"github.com/cleave-cri/cleave/reclaim/slotfile"
+	"github.com/cleave-cri/cleave/internal/statefile"
 )
 
 const (
@@ -72,7 +71,7 @@ type Store struct {
 
 // Open opens the file, or creates it. A file of another kind is emptied.
 func Open(path string) (_ *Store, err error) {
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW, 0o600)
+	f, size, err := statefile.Open(path, false)
 	if err != nil {
 		return nil, fmt.Errorf("open the logs of evicted pods: %w", err)
 	}
@@ -81,22 +80,15 @@ func Open(path string) (_ *Store, err error) {
 			err = errors.Join(fmt.Errorf("open the logs of evicted pods %s: %w", path, err), f.Close())
 		}
 	}()
-	info, err := f.Stat()
-	if err != nil {
-		return nil, err
-	}
-	if !info.Mode().IsRegular() {
-		return nil, errors.New("it is no regular file; remove it")
-	}
 	if err := f.Chmod(0o600); err != nil { // whatever mode it had
 		return nil, err
 	}
-	if info.Size() != SizeBytes {
+	if size != SizeBytes {
 		if err := f.Truncate(0); err != nil {
 			return nil, err
 		}
 	}
-	if err := slotfile.Preallocate(f, SizeBytes); err != nil {
+	if err := statefile.Preallocate(f, SizeBytes); err != nil {
 		return nil, fmt.Errorf("take %d bytes: %w", SizeBytes, err)
 	}
 	k := &Store{file: f}

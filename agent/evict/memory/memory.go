@@ -6,20 +6,21 @@
 // the background, soon after each change, and at the end before [Store.Close] returns. Only one
 // process at a time may have it open, which the caller has to ensure.
 //
-// It imports agent/evict/loop, engine and reclaim/slotfile. agent and the lab may import it.
+// It imports engine, engine/control and internal/statefile. agent and the lab may import it.
 package memory
 
 import (
 	"encoding/json"
 	"fmt"
+	"math"
 	"path/filepath"
 	"reflect"
 	"sync"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/evict/loop"
 	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/reclaim/slotfile"
+	"github.com/cleave-cri/cleave/engine/control"
+	"github.com/cleave-cri/cleave/internal/statefile"
 )
 
 const (
@@ -36,9 +37,6 @@ const (
 	// saveApart is the shortest time between two writes, each of which waits for a disk that may be
 	// busy.
 	saveApart = time.Second
-	// longestGap is how long the watch may be interrupted and still count as continuous: an
-	// upgrade, a reboot.
-	longestGap = 10 * time.Minute
 )
 
 // Known is the saved state.
@@ -50,8 +48,8 @@ type Known struct {
 	// Disks are the filesystems of the signals. What is known of a signal holds for that filesystem
 	// only.
 	Disks map[engine.Signal]string `json:"disks,omitempty"`
-	// Carried is the loop's state.
-	Carried loop.Carried `json:"carried"`
+	// Carried is the controller's state.
+	Carried control.Saved `json:"carried"`
 	// Kubelet is set when the last process has given its last answer and has no successor: no call
 	// was missed if that kubelet still runs, because it calls no other runtime. It is used once.
 	Kubelet *Process `json:"kubelet,omitempty"`
@@ -75,8 +73,8 @@ type Store struct {
 	mu    sync.Mutex
 	known Known // guarded by mu; SavedAt is when it was read
 
-	writing sync.Mutex     // held during a write
-	file    *slotfile.File // guarded by writing
+	writing sync.Mutex       // held during a write
+	file    *statefile.Slots // guarded by writing
 }
 
 // Open reads the file in the state folder, or creates and allocates it. An unreadable file is no
@@ -84,7 +82,7 @@ type Store struct {
 func Open(stateDir string, now time.Time) (*Store, error) {
 	s := &Store{news: make(chan struct{}, 1)}
 	var err error
-	if s.file, s.note, err = slotfile.Restore(filepath.Join(stateDir, FileName), slotBytes, version, &s.known); err != nil {
+	if s.file, s.note, err = statefile.RestoreSlots(filepath.Join(stateDir, FileName), slotBytes, version, &s.known); err != nil {
 		return nil, fmt.Errorf("remember what decisions go by: %w", err)
 	}
 	if s.note == "" && s.known.SavedAt.After(now) {
@@ -122,13 +120,11 @@ func Last(stateDir string, kubelet Process, now time.Time) error {
 // after is the state that still holds at a time.
 func (k Known) after(now time.Time) Known {
 	gap := now.Sub(k.SavedAt)
-	state := &k.Carried.State
-	if gap > engine.LongestRest { // this holds only without a gap
-		state.Met, state.Trend = nil, nil
+	if k.Since.IsZero() || k.Since.After(now) {
+		gap = math.MaxInt64
 	}
-	if k.Since.IsZero() || k.Since.After(now) || gap > longestGap {
+	if k.Carried = k.Carried.After(gap); gap > control.LongestGap {
 		k.Since, k.Disks = now, nil
-		state.Growth, state.Freed, k.Carried.Leaving = nil, nil, nil
 	}
 	k.SavedAt = now
 	return k
@@ -146,7 +142,7 @@ func (s *Store) Since() time.Time {
 
 // Carried is the state of an earlier process, as far as it is about the present filesystems of the
 // signals.
-func (s *Store) Carried(disks map[engine.Signal]string) loop.Carried {
+func (s *Store) Carried(disks map[engine.Signal]string) control.Saved {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := s.known.Carried
@@ -178,7 +174,7 @@ func (s *Store) Carried(disks map[engine.Signal]string) loop.Carried {
 }
 
 // Keep stores the state for the next process. It does not wait for the disk: [Store.Run] writes.
-func (s *Store) Keep(c loop.Carried, disks map[engine.Signal]string) {
+func (s *Store) Keep(c control.Saved, disks map[engine.Signal]string) {
 	c.State = c.State.WithoutRecent()
 	s.mu.Lock()
 	old := s.known.Carried
@@ -194,7 +190,7 @@ func (s *Store) Keep(c loop.Carried, disks map[engine.Signal]string) {
 }
 
 // lasting is c without the parts that change with each pass.
-func lasting(c loop.Carried) loop.Carried {
+func lasting(c control.Saved) control.Saved {
 	c.State.Trend, c.State.Observed, c.State.ConditionSeen = nil, nil, nil
 	return c
 }

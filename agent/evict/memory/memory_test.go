@@ -9,8 +9,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/cleave-cri/cleave/agent/evict/loop"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
 )
 
 const node, images = engine.NodeFSAvailable, engine.ImageFSAvailable
@@ -28,11 +28,11 @@ func open(t *testing.T, dir string) *Store {
 	return s
 }
 
-func carried(at time.Time) loop.Carried {
+func carried(at time.Time) control.Saved {
 	growth := func(bytes int64) []engine.GrowthSample {
 		return []engine.GrowthSample{{At: at, AvailableBytes: bytes, NobodysBytes: 1}}
 	}
-	return loop.Carried{
+	return control.Saved{
 		State: engine.State{
 			Met:    []engine.MetThreshold{{Threshold: engine.Threshold{Signal: node}, Since: at}},
 			Trend:  engine.Trend{node: {{At: at, Available: 1, Capacity: 2}}},
@@ -40,7 +40,7 @@ func carried(at time.Time) loop.Carried {
 			Gone:   []engine.Departure{{UID: "u", Owner: "o", At: at}},
 			Freed:  []engine.Freed{{Signal: node, Bytes: 5, At: at}},
 		},
-		Leaving: []loop.Leaving{{Eviction: engine.Eviction{UID: "u"}, Hard: true, Told: at, Signal: node}},
+		Leaving: []control.Leaving{{Eviction: engine.Eviction{UID: "u"}, Hard: true, Told: at, Signal: node}},
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/cleave-cri/cleave/reclaim/slotfile"
+	"github.com/cleave-cri/cleave/internal/statefile"
 )
 
 const (
@@ -32,7 +32,7 @@ type Pause struct {
 // note says why the file can't be read: then it is unknown whether there was a pause. Each call
 // opens the file anew, because two processes use it during a handover.
 func ReadPause(stateDir string) (p Pause, note string, _ error) {
-	f, note, err := slotfile.Restore(filepath.Join(stateDir, PauseFile), pauseBytes, pauseVersion, &p)
+	f, note, err := statefile.RestoreSlots(filepath.Join(stateDir, PauseFile), pauseBytes, pauseVersion, &p)
 	if err != nil {
 		return Pause{}, "", fmt.Errorf("read whether it is paused: %w", err)
 	}
@@ -42,7 +42,7 @@ func ReadPause(stateDir string) (p Pause, note string, _ error) {
 // WritePause replaces its content. Once it returns nil, that survives a power failure.
 func WritePause(stateDir string, p Pause) error {
 	var old Pause
-	f, _, err := slotfile.Restore(filepath.Join(stateDir, PauseFile), pauseBytes, pauseVersion, &old)
+	f, _, err := statefile.RestoreSlots(filepath.Join(stateDir, PauseFile), pauseBytes, pauseVersion, &old)
 	if err != nil {
 		return fmt.Errorf("write whether it is paused: %w", err)
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cleave-cri/cleave/reclaim/slotfile"
+	"github.com/cleave-cri/cleave/internal/statefile"
 	"github.com/cleave-cri/cleave/released"
 )
 
@@ -17,7 +17,7 @@ func TestReleased(t *testing.T) {
 	t.Parallel()
 	released.File(t, FileName, func(t *testing.T, path string) {
 		var text json.RawMessage
-		f, note, err := slotfile.Restore(path, slotBytes, version, &text)
+		f, note, err := statefile.RestoreSlots(path, slotBytes, version, &text)
 		if err != nil || note != "" || f.Close() != nil {
 			t.Fatalf("%v: %s", err, note)
 		}

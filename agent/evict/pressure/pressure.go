@@ -1,6 +1,6 @@
 // Package pressure says which of a node's filesystems are short, one by one, by the result of each
 // pass of the engine. The kubelet has one condition for all of them (GAP-39). It does no I/O and
-// reads no clock; only agent/evict may import it.
+// reads no clock; only agent and agent/evict may import it.
 package pressure
 
 import (
@@ -38,9 +38,9 @@ func (p State) Hard() []Filesystem {
 	return slices.DeleteFunc(slices.Clone(p.Filesystems), func(f Filesystem) bool { return !f.Hard })
 }
 
-// Book remembers when each filesystem was last short. The zero Book is ready to use; it is not safe
+// Tracker remembers when each filesystem was last short. The zero Tracker is ready to use; it is not safe
 // for concurrent use.
-type Book struct {
+type Tracker struct {
 	short, hard map[fsstats.Role]time.Time
 	// evicted are the pods that are being evicted, with the signal that was short, until they are
 	// gone.
@@ -59,13 +59,13 @@ var roles = []struct {
 
 // Passed adds a pass and returns the present state of the filesystems. leaving are the UIDs of the
 // pods that are being evicted. A filesystem without figures is left out: its state is unknown.
-func (b *Book) Passed(r record.Record, leaving []string) State {
-	if b.short == nil {
-		b.short, b.hard, b.evicted = map[fsstats.Role]time.Time{}, map[fsstats.Role]time.Time{}, map[string]engine.Signal{}
+func (tr *Tracker) Passed(r record.Record, leaving []string) State {
+	if tr.short == nil {
+		tr.short, tr.hard, tr.evicted = map[fsstats.Role]time.Time{}, map[fsstats.Role]time.Time{}, map[string]engine.Signal{}
 	}
 	for _, e := range r.Evicted {
 		if e.Error == "" {
-			b.evicted[e.UID] = r.Decision.Threshold.Signal
+			tr.evicted[e.UID] = r.Decision.Threshold.Signal
 		}
 	}
 	now := r.Input.Now
@@ -85,27 +85,27 @@ func (b *Book) Passed(r record.Record, leaving []string) State {
 			if t.Signal != of.bytes && t.Signal != of.inodes {
 				continue
 			}
-			b.short[of.role] = now
+			tr.short[of.role] = now
 			if t.Hard() {
-				b.hard[of.role] = now
+				tr.hard[of.role] = now
 			}
 			f.Text = fmt.Sprintf("%s: %s", explain.Rounded(t.String()), explain.Free(t.Signal, seen[t.Signal]))
 			if !slices.ContainsFunc(r.Next.Met, func(m engine.MetThreshold) bool { return m.Threshold.Same(t) }) {
 				f.Text += "; the threshold is the kubelet's plus cleave's margin"
 			}
 		}
-		for _, signal := range b.evicted {
+		for _, signal := range tr.evicted {
 			if r.Next.Layout != nil && r.Next.Layout.WithThirdDisk().Together(of.bytes, signal) {
-				b.short[of.role], b.hard[of.role] = now, now
+				tr.short[of.role], tr.hard[of.role] = now, now
 			}
 		}
-		f.Short, f.Hard = within(b.short, of.role, now, r.Config.TransitionPeriod), within(b.hard, of.role, now, r.Config.TransitionPeriod)
-		if at := b.short[of.role]; f.Short && at.Before(now) {
+		f.Short, f.Hard = within(tr.short, of.role, now, r.Config.TransitionPeriod), within(tr.hard, of.role, now, r.Config.TransitionPeriod)
+		if at := tr.short[of.role]; f.Short && at.Before(now) {
 			f.Text += fmt.Sprintf("; last short at %s, pressure ends %s after that", at.UTC().Format(time.TimeOnly), r.Config.TransitionPeriod)
 		}
 		p.Filesystems = append(p.Filesystems, f)
 	}
-	maps.DeleteFunc(b.evicted, func(uid string, _ engine.Signal) bool { return !slices.Contains(leaving, uid) })
+	maps.DeleteFunc(tr.evicted, func(uid string, _ engine.Signal) bool { return !slices.Contains(leaving, uid) })
 	return p
 }
 
@@ -123,8 +123,7 @@ func below(r record.Record, seen engine.Observations) []engine.Threshold {
 	lines, _ := engine.DefaultMargin().Above(r.Config.Thresholds, layout, seen)
 	lines, _ = engine.WithContainerFS(lines, layout)
 	for _, t := range lines {
-		o, ok := seen[t.Signal]
-		if line := t.Value.Of(o.Capacity); ok && !t.Inert && line.CmpInt64(o.Available) > 0 {
+		if o, ok := seen[t.Signal]; ok && t.Met(o) {
 			out = append(out, t)
 		}
 	}

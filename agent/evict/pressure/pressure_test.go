@@ -46,7 +46,7 @@ func TestEachFilesystemForItself(t *testing.T) {
 	hard := engine.Threshold{Signal: engine.ImageFSAvailable, Value: gib(1)}
 	soft := engine.Threshold{Signal: engine.ImageFSAvailable, Value: gib(2), Grace: time.Minute}
 	inodes := engine.Threshold{Signal: engine.ImageFSInodesFree, Value: gib(1)}
-	var b Book
+	var b Tracker
 	for _, step := range []struct {
 		name        string
 		r           record.Record

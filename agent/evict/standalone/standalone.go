@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/observe/ephemeral"
+	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/engine"
 )
 

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/observe/ephemeral"
+	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/reclaim/reclaimtest"
 )

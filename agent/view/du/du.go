@@ -8,7 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/page"
@@ -150,9 +150,8 @@ const maxProblems = 20
 
 // Searcher searches, one pod at a time. The zero Searcher is ready.
 type Searcher struct {
-	mu sync.Mutex
-	// at is what the present search is looking at, empty if there is none; guarded by mu.
-	at string
+	// at is what the present search is looking at, nil if there is none.
+	at atomic.Pointer[string]
 }
 
 // OpenFunc finds deleted files that are open. With an error it returns what it has found.
@@ -162,7 +161,7 @@ type OpenFunc func(ctx context.Context) ([]OpenFile, error)
 // is nil. The request has to be settled. It returns [ErrBusy] while another search is in progress,
 // even if that hangs.
 func (s *Searcher) Search(ctx context.Context, r Request, report Report, places []Place, open OpenFunc) (Report, error) {
-	if !s.begin() {
+	if !s.at.CompareAndSwap(nil, new("the beginning")) {
 		return report, fmt.Errorf("%w, at %s: ask again when it has ended; if it never does, its filesystem hangs", ErrBusy, s.where())
 	}
 	report.Started, report.Most, report.ByInodes = time.Now(), r.Most, r.ByInodes
@@ -172,7 +171,7 @@ func (s *Searcher) Search(ctx context.Context, r Request, report Report, places 
 	steps, ended := make(chan step), make(chan struct{})
 	defer close(ended)
 	go func() { // ends with its walk; there is at most one
-		defer s.end()
+		defer s.at.Store(nil)
 		defer close(steps)
 		s.search(ctx, r, places, open, func(st step) {
 			select {
@@ -216,28 +215,12 @@ func (r *Report) gather(ctx context.Context, steps <-chan step, where func() str
 	}
 }
 
-func (s *Searcher) begin() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.at != "" {
-		return false
-	}
-	s.at = "the beginning"
-	return true
-}
-
-func (s *Searcher) look(at string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.at = at
-}
-
-func (s *Searcher) end() { s.look("") }
-
+// where is what the present search is looking at, empty if there is none.
 func (s *Searcher) where() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.at
+	if at := s.at.Load(); at != nil {
+		return *at
+	}
+	return ""
 }
 
 // step is the result for one place.
@@ -253,7 +236,7 @@ func (s *Searcher) search(ctx context.Context, r Request, places []Place, open O
 			tell(step{errs: []error{fmt.Errorf("%d places of %d were not looked at: %w", len(places)-i, len(places), overBudget(err))}})
 			break
 		}
-		s.look(p.Path)
+		s.at.Store(&p.Path)
 		tell(lookAt(ctx, r, p))
 	}
 	if open == nil {
@@ -263,7 +246,7 @@ func (s *Searcher) search(ctx context.Context, r Request, places []Place, open O
 		tell(step{errs: []error{fmt.Errorf("deleted files that are open were not looked for: %w", overBudget(err))}})
 		return
 	}
-	s.look("the open files of its processes")
+	s.at.Store(new("the open files of its processes"))
 	files, err := open(ctx)
 	st := step{open: files}
 	if err != nil {

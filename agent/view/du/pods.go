@@ -11,9 +11,9 @@ import (
 	"strings"
 
 	"github.com/cleave-cri/cleave/agent/control"
-	"github.com/cleave-cri/cleave/agent/observe"
-	"github.com/cleave-cri/cleave/agent/observe/ephemeral"
-	"github.com/cleave-cri/cleave/agent/observe/owners"
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/node/ephemeral"
+	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/orphan"
 )
@@ -23,24 +23,25 @@ const Path = "/v1/du"
 
 // Finder finds the largest folders and files of a pod that a request names.
 type Finder struct {
-	state    func() *observe.NodeState
+	state    func() *node.State
 	searcher Searcher
 	// processes lists the processes of a running container; where returns the filesystem of a path.
 	processes func(container string) []int
 	where     func(path string) (fsstats.Filesystem, error)
 }
 
-func NewFinder(state func() *observe.NodeState, processes func(container string) []int, where func(path string) (fsstats.Filesystem, error)) *Finder {
+// NewFinder returns a Finder for the pods of a node state.
+func NewFinder(state func() *node.State, processes func(container string) []int, where func(path string) (fsstats.Filesystem, error)) *Finder {
 	return &Finder{state: state, processes: processes, where: where}
 }
 
 // Find finds them, for the control socket.
-func (l *Finder) Find(ctx context.Context, r Request) (any, error) {
+func (f *Finder) Find(ctx context.Context, r Request) (any, error) {
 	r, err := r.Settled()
 	if err != nil {
 		return nil, fmt.Errorf("look for what takes most: %w", err)
 	}
-	s := l.state()
+	s := f.state()
 	if s.ReadAt.IsZero() || !s.Listed {
 		return nil, errors.New("look for what takes most: it is not known yet which pods there are: ask again in some seconds")
 	}
@@ -49,27 +50,27 @@ func (l *Finder) Find(ctx context.Context, r Request) (any, error) {
 		return nil, err
 	}
 	report := Report{Namespace: who.namespace, Pod: who.name, UID: who.uid, Container: r.Container}
-	return l.searcher.Search(ctx, r, report, placesOf(s, who, r.Container), l.open(who, r))
+	return f.searcher.Search(ctx, r, report, placesOf(s, who, r.Container), f.open(who, r))
 }
 
 // open looks for deleted files that the running containers have open.
-func (l *Finder) open(who podParts, r Request) OpenFunc {
+func (f *Finder) open(who podParts, r Request) OpenFunc {
 	return func(ctx context.Context) (files []OpenFile, _ error) {
 		var holders []orphan.Holder
 		for _, c := range who.Containers {
 			if c.Running && (r.Container == "" || c.Name == r.Container) {
-				holders = append(holders, orphan.Holder{ID: c.Name, PIDs: l.processes(c.ID)})
+				holders = append(holders, orphan.Holder{ID: c.Name, PIDs: f.processes(c.ID)})
 			}
 		}
 		report, err := orphan.Find(ctx, holders, orphan.Options{
 			EntriesPerSecond: r.EntriesPerSecond,
 			DeviceOf: func(path string) (fsstats.Device, error) {
-				f, err := l.where(path)
-				return f.Device, err
+				fs, err := f.where(path)
+				return fs.Device, err
 			},
 		})
-		for _, f := range report.Files[:min(len(report.Files), r.Most)] {
-			files = append(files, OpenFile{Container: f.Holder, Name: f.Name, PID: f.PID, Bytes: f.Bytes, Device: f.Device.String()})
+		for _, file := range report.Files[:min(len(report.Files), r.Most)] {
+			files = append(files, OpenFile{Container: file.Holder, Name: file.Name, PID: file.PID, Bytes: file.Bytes, Device: file.Device.String()})
 		}
 		return files, errors.Join(append(report.Errors, err)...)
 	}
@@ -78,13 +79,13 @@ func (l *Finder) open(who podParts, r Request) OpenFunc {
 // podParts is a pod with its sandboxes and containers.
 type podParts struct {
 	namespace, name, uid string
-	observe.Workloads
+	node.Workloads
 }
 
 // podNamed finds the pod that a request names. A pod that the runtime no longer has is only
 // folders, and is found by its UID. If several pods had the name one after the other, it is the
 // newest.
-func podNamed(s *observe.NodeState, r Request) (podParts, error) {
+func podNamed(s *node.State, r Request) (podParts, error) {
 	var found []ephemeral.Sandbox
 	for _, sandbox := range s.Workloads.Sandboxes {
 		if (sandbox.Name == r.Pod || sandbox.UID == r.Pod) && (r.Namespace == "" || sandbox.Namespace == r.Namespace) {
@@ -103,12 +104,10 @@ func podNamed(s *observe.NodeState, r Request) (podParts, error) {
 	}
 	var namespaces []string
 	for _, sandbox := range found {
-		if !slices.Contains(namespaces, sandbox.Namespace) {
-			namespaces = append(namespaces, sandbox.Namespace)
-		}
+		namespaces = append(namespaces, sandbox.Namespace)
 	}
-	if len(namespaces) > 1 {
-		slices.Sort(namespaces)
+	slices.Sort(namespaces)
+	if namespaces = slices.Compact(namespaces); len(namespaces) > 1 {
 		return podParts{}, fmt.Errorf("look for pod %q: there is one in each of the namespaces %s: choose one with --namespace", r.Pod, strings.Join(namespaces, ", "))
 	}
 	newest := slices.MaxFunc(found, func(a, b ephemeral.Sandbox) int {
@@ -133,13 +132,13 @@ func in(namespace string) string {
 	return " in namespace " + namespace
 }
 
-func hasFolders(s *observe.NodeState, uid string) bool {
+func hasFolders(s *node.State, uid string) bool {
 	return slices.ContainsFunc(s.Folders.Pods, func(p owners.PodFolder) bool { return p.UID == uid }) ||
 		slices.ContainsFunc(s.Folders.Logs, func(l owners.LogFolder) bool { return l.UID == uid })
 }
 
 // placesOf lists the folders of a pod, or of one of its containers. Volumes belong to the pod.
-func placesOf(s *observe.NodeState, who podParts, container string) (places []Place) {
+func placesOf(s *node.State, who podParts, container string) (places []Place) {
 	names := map[string]string{} // by ID
 	for _, c := range who.Containers {
 		if container == "" || c.Name == container {
@@ -192,7 +191,7 @@ func placesOf(s *observe.NodeState, who podParts, container string) (places []Pl
 }
 
 // Fetch asks the running cleave for the largest folders and files of a pod. It returns
-// [ErrNoCleave] if none answers on the socket.
+// [control.ErrNoCleave] if none answers on the socket.
 func Fetch(ctx context.Context, socket string, r Request) (report Report, err error) {
 	err = control.Send(ctx, socket, http.MethodPost, Path, r, &report)
 	return report, control.Asked("ask what takes most", socket, err)

@@ -12,19 +12,19 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/cleave-cri/cleave/agent/control"
-	"github.com/cleave-cri/cleave/agent/observe"
-	"github.com/cleave-cri/cleave/agent/observe/ephemeral"
-	"github.com/cleave-cri/cleave/agent/observe/owners"
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/node/ephemeral"
+	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/fsstats"
 )
 
 // twoPods is a node with the pod "web" in two namespaces, one of them made twice, and the folders
 // of a pod that is gone.
-func twoPods() *observe.NodeState {
+func twoPods() *node.State {
 	now := time.Now()
-	return &observe.NodeState{
-		ReadAt: now, Listed: true,
-		Workloads: observe.Workloads{
+	return &node.State{
+		Progress: node.Progress{ReadAt: now, Listed: true},
+		Workloads: node.Workloads{
 			Sandboxes: []ephemeral.Sandbox{
 				{ID: "s0", Namespace: "default", Name: "web", UID: "old", CreatedAt: now.Add(-time.Hour)},
 				{ID: "s1", Namespace: "default", Name: "web", UID: "u1", Ready: true, CreatedAt: now},
@@ -36,7 +36,7 @@ func twoPods() *observe.NodeState {
 				{ID: "c3", Name: "sidecar", SandboxID: "s1", Running: true}, {ID: "c4", Name: "app", SandboxID: "s2", Running: true},
 			},
 		},
-		Layers: []observe.Layer{
+		Layers: []node.Layer{
 			{ID: "c0", Folder: "/u/c0"}, {ID: "c1", Folder: "/u/c1"}, {ID: "c2", Folder: "/u/c2"},
 			{ID: "c3", Folder: "/u/c3"}, {ID: "c4", Folder: "/u/c4"}, {ID: "s1", Sandbox: true, Folder: "/u/s1"}, {ID: "c5"},
 		},
@@ -96,7 +96,7 @@ func TestPodsThatCantBeTold(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name string
-		s    *observe.NodeState
+		s    *node.State
 		r    Request
 		want string
 	}{
@@ -104,12 +104,12 @@ func TestPodsThatCantBeTold(t *testing.T) {
 		{"no such pod", twoPods(), Request{Pod: "db", Namespace: "default"}, `"db": there is none of that name or UID in namespace default`},
 		{"no such container", twoPods(), Request{Pod: "u1", Container: "db"}, "but: app, sidecar"},
 		{"container of one that is gone", twoPods(), Request{Pod: "gone", Container: "app"}, "only folders are left"},
-		{"not surveyed yet", &observe.NodeState{}, Request{Pod: "web"}, "ask again"},
+		{"not surveyed yet", &node.State{}, Request{Pod: "web"}, "ask again"},
 		{"too much", twoPods(), Request{Pod: "web", Most: 1000}, "1000 is not above 0"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			l := &Finder{state: func() *observe.NodeState { return tc.s }}
+			l := &Finder{state: func() *node.State { return tc.s }}
 			if _, err := l.Find(t.Context(), tc.r); err == nil || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("got %v, want %q in it", err, tc.want)
 			}
@@ -136,9 +136,9 @@ func TestLargestOverTheSocket(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := twoPods()
-	s.Layers = []observe.Layer{{ID: "c4", Folder: dir}}
+	s.Layers = []node.Layer{{ID: "c4", Folder: dir}}
 	l := &Finder{
-		state: func() *observe.NodeState { return s }, where: func(string) (fsstats.Filesystem, error) { return fsstats.Filesystem{}, os.ErrNotExist },
+		state: func() *node.State { return s }, where: func(string) (fsstats.Filesystem, error) { return fsstats.Filesystem{}, os.ErrNotExist },
 		processes: func(id string) []int {
 			if id != "c4" {
 				t.Errorf("processes of %s are asked for", id)

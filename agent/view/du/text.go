@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"text/tabwriter"
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/page"
@@ -31,41 +30,42 @@ func (r Report) WriteText(w io.Writer, _ time.Time) error {
 		out.Printf("! %s\n", p)
 	}
 	out.Printf("\n")
-	if err := r.writePlaces(out); err != nil {
-		return err
+	r.writePlaces(out)
+	tables := []table{
+		r.heldTable("LARGEST FOLDERS", func(f Found) []Held { return f.Folders }),
+		r.heldTable("LARGEST FILES", func(f Found) []Held { return f.Files }),
+		r.openTable(),
 	}
-	folders, files := func(f Found) []Held { return f.Folders }, func(f Found) []Held { return f.Files }
-	sections := []section{
-		{r.largest(folders), func() error { return r.writeHeld(out, "LARGEST FOLDERS", folders) }},
-		{r.largest(files), func() error { return r.writeHeld(out, "LARGEST FILES", files) }},
-		{0, func() error { return r.writeOpen(out) }},
-	}
-	if len(r.Open) > 0 {
-		sections[2].largest = r.weight(r.Open[0].Bytes, 1)
-	}
-	slices.SortStableFunc(sections, func(a, b section) int { return cmp.Compare(b.largest, a.largest) })
-	for _, s := range sections {
-		if err := s.write(); err != nil {
-			return err
-		}
+	slices.SortStableFunc(tables, func(a, b table) int { return cmp.Compare(b.largest, a.largest) })
+	for _, t := range tables {
+		t.write(out, r.Most)
 	}
 	return out.Err()
 }
 
-// section is a table of a report. The one with the largest entry comes first.
-type section struct {
+// table is a table of a report, with tabs between its cells. The one with the largest entry comes
+// first.
+type table struct {
+	title   string
+	rows    []string
 	largest int64
-	write   func() error
 }
 
-// largest is the largest folder or file of all places.
-func (r Report) largest(of func(Found) []Held) (most int64) {
-	for _, f := range r.Places {
-		for _, h := range of(f) {
-			most = max(most, r.weight(h.Bytes, h.Inodes))
-		}
+// write prints the first rows, and nothing if there are none.
+func (t table) write(out *page.Writer, most int) {
+	if len(t.rows) == 0 {
+		return
 	}
-	return most
+	out.Printf("\n")
+	tw, flush := out.Table()
+	tw.Printf("%s\n", t.title)
+	for _, row := range t.rows[:min(len(t.rows), most)] {
+		tw.Printf("%s\n", row)
+	}
+	flush()
+	if n := len(t.rows) - most; n > 0 {
+		out.Printf("and %d more (--output json has all)\n", n)
+	}
 }
 
 // label is the readable name of a place.
@@ -83,29 +83,28 @@ func (r Report) weight(bytes, inodes int64) int64 {
 	return bytes
 }
 
-func (r Report) writePlaces(out *page.Writer) error {
+func (r Report) writePlaces(out *page.Writer) {
 	if len(r.Places) == 0 {
 		out.Printf("It has nothing on disk that cleave knows.\n")
-		return nil
+		return
 	}
 	places := slices.SortedStableFunc(slices.Values(r.Places), func(a, b Found) int {
 		return cmp.Compare(r.weight(b.Bytes, b.Inodes), r.weight(a.Bytes, a.Inodes))
 	})
-	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	tw := page.NewWriter(table)
+	tw, flush := out.Table()
 	tw.Printf("PLACE\tTAKES\tINODES\tPATH\n")
 	for _, f := range places {
-		switch {
-		case f.Gone:
+		if f.Gone {
 			tw.Printf("%s\tis gone\t\t%s\n", f.label(), f.Path)
-		default:
+		} else {
 			tw.Printf("%s\t%s\t%s\t%s\n", f.label(), least(bytesOf(f.Bytes), f.Partial), least(fmt.Sprint(f.Inodes), f.Partial), f.Path)
 		}
 	}
-	return table.Flush()
+	flush()
 }
 
-func (r Report) writeHeld(out *page.Writer, title string, of func(Found) []Held) error {
+// heldTable lists the folders or the files of all places.
+func (r Report) heldTable(title string, of func(Found) []Held) table {
 	var all []Held
 	for _, f := range r.Places {
 		for _, h := range of(f) {
@@ -113,46 +112,27 @@ func (r Report) writeHeld(out *page.Writer, title string, of func(Found) []Held)
 			all = append(all, h)
 		}
 	}
-	if len(all) == 0 {
-		return nil
-	}
 	slices.SortStableFunc(all, func(a, b Held) int {
 		return cmp.Or(cmp.Compare(r.weight(b.Bytes, b.Inodes), r.weight(a.Bytes, a.Inodes)), cmp.Compare(a.Path, b.Path))
 	})
-	out.Printf("\n")
-	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	tw := page.NewWriter(table)
-	tw.Printf("TAKES\tINODES\t%s\n", title)
-	for _, h := range all[:min(len(all), r.Most)] {
-		tw.Printf("%s\t%d\t%s\n", bytesOf(h.Bytes), h.Inodes, h.Path)
+	t := table{title: "TAKES\tINODES\t" + title}
+	for _, h := range all {
+		t.rows = append(t.rows, fmt.Sprintf("%s\t%d\t%s", bytesOf(h.Bytes), h.Inodes, h.Path))
+		t.largest = max(t.largest, r.weight(h.Bytes, h.Inodes))
 	}
-	if err := table.Flush(); err != nil {
-		return err
-	}
-	if n := len(all) - r.Most; n > 0 {
-		out.Printf("and %d more (--output json has all)\n", n)
-	}
-	return nil
+	return t
 }
 
-func (r Report) writeOpen(out *page.Writer) error {
-	if len(r.Open) == 0 {
-		return nil
+// openTable lists the deleted files that are still open.
+func (r Report) openTable() table {
+	t := table{title: "TAKES\tDELETED, STILL OPEN\tPROCESS\tCONTAINER"}
+	for _, f := range r.Open {
+		t.rows = append(t.rows, fmt.Sprintf("%s\t%s\t%d\t%s", bytesOf(f.Bytes), f.Name, f.PID, f.Container))
 	}
-	out.Printf("\n")
-	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	tw := page.NewWriter(table)
-	tw.Printf("TAKES\tDELETED, STILL OPEN\tPROCESS\tCONTAINER\n")
-	for _, f := range r.Open[:min(len(r.Open), r.Most)] {
-		tw.Printf("%s\t%s\t%d\t%s\n", bytesOf(f.Bytes), f.Name, f.PID, f.Container)
+	if len(r.Open) > 0 {
+		t.largest = r.weight(r.Open[0].Bytes, 1)
 	}
-	if err := table.Flush(); err != nil {
-		return err
-	}
-	if n := len(r.Open) - r.Most; n > 0 {
-		out.Printf("and %d more (--output json has all)\n", n)
-	}
-	return nil
+	return t
 }
 
 // least marks a lower bound.

@@ -21,7 +21,7 @@ import (
 
 	"github.com/cleave-cri/cleave/agent"
 	"github.com/cleave-cri/cleave/agent/evict/flight"
-	"github.com/cleave-cri/cleave/agent/observe"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
@@ -78,7 +78,7 @@ func (o Options) parts() []part {
 			return text, errors.Join(err, o.ConfigProblem)
 		}},
 		{"status.json", asJSON(func(ctx context.Context) (any, error) { return view.FetchStatus(ctx, socket) })},
-		{"usage.json", asJSON(func(ctx context.Context) (any, error) { return observe.FetchUsage(ctx, socket) })},
+		{"usage.json", asJSON(func(ctx context.Context) (any, error) { return node.FetchUsage(ctx, socket) })},
 		{"metrics.txt", func(ctx context.Context) ([]byte, error) {
 			text, err := agent.FetchMetrics(ctx, socket)
 			return []byte(text), err

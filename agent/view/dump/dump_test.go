@@ -23,7 +23,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/evict/flight"
 	"github.com/cleave-cri/cleave/agent/evict/lastlogs"
-	"github.com/cleave-cri/cleave/agent/observe"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine/record"
@@ -47,8 +47,8 @@ func write(t *testing.T, path, text string) string {
 	return path
 }
 
-// node is a node whose files have secrets, and whose cleave reports them all.
-func node(t *testing.T) Options {
+// secretNode is a node whose files have secrets, and whose cleave reports them all.
+func secretNode(t *testing.T) Options {
 	t.Helper()
 	dir := t.TempDir()
 	c := config.Default()
@@ -94,7 +94,7 @@ func answer(t *testing.T, o Options) {
 	}
 	server := control.Server(map[string]control.Func{
 		"GET /v1/status": give(view.Status{Version: "1.2.3", Problem: "the API server said no to " + inKube + " and " + opaque}),
-		"GET /v1/usage":  give(observe.Usage{Owners: []observe.OwnerUsage{{Kind: "volume", ID: "/x", Parts: []observe.PartUsage{{Problem: jwt}}}}}),
+		"GET /v1/usage":  give(node.Usage{Owners: []node.OwnerUsage{{Kind: "volume", ID: "/x", Parts: []node.PartUsage{{Problem: jwt}}}}}),
 		"GET /metrics":   give("cleave_up 1"),
 	})
 	ended := make(chan error, 1)
@@ -135,7 +135,7 @@ func unpack(t *testing.T, r io.Reader) (names []string, files map[string]string)
 // TestDump: all parts are there, complete, and without any of the node's secrets.
 func TestDump(t *testing.T) {
 	t.Parallel()
-	o := node(t)
+	o := secretNode(t)
 	answer(t, o)
 	path, err := Create(t.Context(), filepath.Join(t.TempDir(), "report.tar.gz"), o)
 	if err != nil {
@@ -208,7 +208,7 @@ func TestDump(t *testing.T) {
 // TestDumpOfADeadNode: if nothing runs, the dump says so; the journal is read only if requested.
 func TestDumpOfADeadNode(t *testing.T) {
 	t.Parallel()
-	o := node(t)
+	o := secretNode(t)
 	o.JournalSince, o.ConfigProblem = 0, errors.New("line 3: no such key")
 	o.Config.StateDir = filepath.Join(o.Config.StateDir, "none")
 	o.journal = func(context.Context, time.Duration) ([]byte, error) {
@@ -258,7 +258,7 @@ func TestAPartThatHangs(t *testing.T) {
 // TestNothingIsLeft: a dump that is aborted leaves no file, and a full disk is reported.
 func TestNothingIsLeft(t *testing.T) {
 	t.Parallel()
-	o := node(t)
+	o := secretNode(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	o.examine = func(context.Context, config.Config) (any, error) {
 		cancel()
@@ -275,7 +275,7 @@ func TestNothingIsLeft(t *testing.T) {
 	if err != nil {
 		t.Skip("there is no /dev/full: ", err)
 	}
-	if err := errors.Join(Write(t.Context(), full, node(t)), full.Close()); err == nil {
+	if err := errors.Join(Write(t.Context(), full, secretNode(t)), full.Close()); err == nil {
 		t.Error("no error from a disk that is full")
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/statefile"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/need"
@@ -112,7 +113,7 @@ func TestEventsAreKeptOnce(t *testing.T) {
 		if run == 0 {
 			w.next = eventRing().slots - 1 // so that the ring goes round
 		}
-		if _, _, err := Open(dir); !errors.Is(err, ErrLocked) {
+		if _, _, err := Open(dir); !errors.Is(err, statefile.ErrLocked) {
 			t.Errorf("a second writer: %v", err)
 		}
 		for i := range run + 1 {

@@ -10,7 +10,7 @@ import (
 	"syscall"
 
 	"github.com/cleave-cri/cleave/explain"
-	"github.com/cleave-cri/cleave/reclaim/slotfile"
+	"github.com/cleave-cri/cleave/internal/statefile"
 )
 
 const (
@@ -20,9 +20,6 @@ const (
 	// maxTextBytes is how much of an event's text is kept.
 	maxTextBytes = 600
 )
-
-// ErrLocked says that another process writes the history, as during a handover.
-var ErrLocked = errors.New("another process writes it")
 
 // Writer adds to a history. It needs no space and does not sync: a power cut loses what the kernel
 // has not written back. It is not safe for concurrent use.
@@ -39,7 +36,7 @@ type Writer struct {
 // replaced.
 func Open(stateDir string) (_ *Writer, lost string, err error) {
 	path := filepath.Join(stateDir, FileName)
-	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW, 0o600)
+	f, size, err := statefile.Open(path, true)
 	if err != nil {
 		return nil, "", fmt.Errorf("open the history: %w", err)
 	}
@@ -48,24 +45,12 @@ func Open(stateDir string) (_ *Writer, lost string, err error) {
 			err = errors.Join(fmt.Errorf("open the history %s: %w", path, err), f.Close())
 		}
 	}()
-	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
-		return nil, "", ErrLocked
-	} else if err != nil {
-		return nil, "", err
-	}
-	info, err := f.Stat()
-	if err != nil {
-		return nil, "", err
-	}
-	if !info.Mode().IsRegular() {
-		return nil, "", errors.New("it is no regular file; remove it")
-	}
 	wrong := checkHeader(f)
-	if wrong == nil && info.Size() != SizeBytes {
-		wrong = fmt.Errorf("it has %d bytes instead of %d", info.Size(), SizeBytes)
+	if wrong == nil && size != SizeBytes {
+		wrong = fmt.Errorf("it has %d bytes instead of %d", size, SizeBytes)
 	}
 	if wrong != nil {
-		if info.Size() > 0 {
+		if size > 0 {
 			lost = wrong.Error()
 		}
 		if err := create(f); err != nil {
@@ -99,7 +84,7 @@ func create(f *os.File) error {
 	if space.Bavail*uint64(space.Bsize) < leastAvailableBytes {
 		return fmt.Errorf("%w: the history begins when %d MiB are available", syscall.ENOSPC, leastAvailableBytes>>20)
 	}
-	if err := slotfile.Preallocate(f, SizeBytes); err != nil {
+	if err := statefile.Preallocate(f, SizeBytes); err != nil {
 		return err
 	}
 	_, err := f.WriteAt(header(), 0)

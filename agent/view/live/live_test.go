@@ -19,7 +19,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/cleave-cri/cleave/agent/control"
-	"github.com/cleave-cri/cleave/agent/observe"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/du"
 	"github.com/cleave-cri/cleave/agent/view/history"
@@ -167,15 +167,15 @@ func TestChart(t *testing.T) {
 func TestPageSize(t *testing.T) {
 	t.Parallel()
 	now, inodes := time.Now(), uint64(30e6)
-	s := view.Status{Kubelet: &view.KubeletStatus{PID: 1, Thresholds: view.DefaultThresholds()}}
-	for i, classes := range [][]string{{observe.ClassVolumes, observe.ClassLogs, observe.ClassPods}, {observe.ClassContainers, observe.ClassSandboxes}} {
+	s := view.Status{Kubelet: &view.KubeletStatus{PID: 1, Thresholds: node.DefaultThresholds()}}
+	for i, classes := range [][]string{{node.ClassVolumes, node.ClassLogs, node.ClassPods}, {node.ClassContainers, node.ClassSandboxes}} {
 		f := view.FilesystemStatus{Roles: []fsstats.Role{fsstats.NodeFS, fsstats.ImageFS}[i : i+1], Filesystem: fsstats.Filesystem{
 			Device: fsstats.Device{Minor: uint32(i)}, CapacityBytes: 500 << 30, UsedBytes: 300 << 30, AvailableBytes: 200 << 30, InodesTotal: &inodes, InodesFree: &inodes,
 		}}
-		h := observe.Holder{Namespace: "shop", Device: f.Device.String(), Bytes: 600 << 20, Inodes: 3000}
+		h := node.Holder{Namespace: "shop", Device: f.Device.String(), Bytes: 600 << 20, Inodes: 3000}
 		for _, class := range classes {
-			h.Parts = append(h.Parts, observe.HeldPart{Class: class, Name: "data", Bytes: 200 << 20, Inodes: 1000})
-			f.Classes = append(f.Classes, observe.ClassUsage{Class: class, Bytes: 100 << 30, Inodes: 500e3})
+			h.Parts = append(h.Parts, node.HeldPart{Class: class, Name: "data", Bytes: 200 << 20, Inodes: 1000})
+			f.Classes = append(f.Classes, node.ClassUsage{Class: class, Bytes: 100 << 30, Inodes: 500e3})
 		}
 		for p := range 500 {
 			h.Name = fmt.Sprintf("checkout-worker-7d4b9c6f5-%05d", p)

@@ -11,7 +11,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/history"
 	"github.com/cleave-cri/cleave/agent/view/report"
@@ -40,7 +39,7 @@ type Node struct {
 	// cancelled.
 	turn    chan struct{}
 	status  answer[view.Status]
-	plan    answer[evict.Plan]
+	plan    answer[view.Plan]
 	history answer[history.History]
 }
 
@@ -86,10 +85,10 @@ func (n *Node) look(ctx context.Context) (view.Status, error) {
 	if s.Holders = all; s.Reclaim == nil {
 		return s, nil
 	}
-	return s.WithPlan(n.plan.get(planEvery, [2]any{s.Reclaim.Counts.Deleted, len(s.Short)}, func() (evict.Plan, error) {
+	return s.WithPlan(n.plan.get(planEvery, [2]any{s.Reclaim.Counts.Deleted, len(s.Short)}, func() (view.Plan, error) {
 		ctx, cancel := context.WithTimeout(ctx, planLimit)
 		defer cancel()
-		return evict.FetchPlan(ctx, n.socket)
+		return view.FetchPlan(ctx, n.socket)
 	})), nil
 }
 

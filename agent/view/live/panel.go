@@ -4,7 +4,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/observe"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/history"
 	"github.com/cleave-cri/cleave/agent/view/report"
@@ -38,7 +38,7 @@ func Panel(s view.Status, at time.Time, h history.History, from, until time.Time
 // Disk is a filesystem of a status with its owners, the largest first.
 func Disk(s view.Status, f view.FilesystemStatus, at time.Time) report.Disk {
 	d := report.Disk{Sample: s.Sample(f, at), Device: f.Device.String(), Mountpoint: f.Mountpoint}
-	named := map[string][]observe.Holder{} // a pod and its replacement may have one name
+	named := map[string][]node.Holder{} // a pod and its replacement may have one name
 	for _, h := range s.Holders {
 		if name := view.HolderName(h); h.Device == d.Device {
 			named[name] = append(named[name], h)
@@ -54,11 +54,11 @@ func Disk(s view.Status, f view.FilesystemStatus, at time.Time) report.Disk {
 	return d
 }
 
-func addParts(t *report.Tile, h observe.Holder) {
+func addParts(t *report.Tile, h node.Holder) {
 	t.AtLeast = t.AtLeast || h.AtLeast
-	images := t.Name == observe.HolderImages
+	images := t.Name == node.HolderImages
 	switch {
-	case t.Name == observe.HolderNone:
+	case t.Name == node.HolderNone:
 		t.Folders = true
 	case images && len(h.Largest) > 0:
 		t.Rest = "shared layers and other images"
@@ -70,7 +70,7 @@ func addParts(t *report.Tile, h observe.Holder) {
 			t.Tiles = report.Add(t.Tiles, view.Amount(p.Bytes, p.Inodes), view.PartName(p))
 		}
 		for i, part := range t.Tiles {
-			t.Tiles[i].Folders = !images && t.Name != observe.HolderOther && part.Name != observe.ClassOpen && part.Inodes > 1
+			t.Tiles[i].Folders = !images && t.Name != node.HolderOther && part.Name != node.ClassOpen && part.Inodes > 1
 		}
 	}
 }

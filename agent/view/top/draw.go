@@ -10,10 +10,10 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/cleave-cri/cleave/agent/evict"
-	"github.com/cleave-cri/cleave/agent/observe"
-	"github.com/cleave-cri/cleave/agent/observe/owners"
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
@@ -115,7 +115,7 @@ func (f Filesystem) nextPods() string {
 	return "eviction order: " + strings.Join(names, ", ")
 }
 
-func used(s engine.Signal, p evict.NextPod) string {
+func used(s engine.Signal, p view.NextPod) string {
 	switch {
 	case p.Used == nil:
 		return "no figures"
@@ -148,14 +148,6 @@ func (v View) top() (out []line) {
 	return append(out, line{})
 }
 
-func (f Filesystem) roles() string {
-	names := make([]string, len(f.Roles))
-	for i, r := range f.Roles {
-		names[i] = string(r)
-	}
-	return strings.Join(names, ", ")
-}
-
 // lines are the lines of a filesystem: its description, a bar for bytes, one for inodes if that is
 // not green or fuller than the one for bytes, and its thresholds.
 func (f Filesystem) lines(width int) (out []line) {
@@ -163,7 +155,7 @@ func (f Filesystem) lines(width int) (out []line) {
 	if f.Stuck {
 		stuck = "DOES NOT ANSWER, was: "
 	}
-	out = append(out, line{fmt.Sprintf("%s  %s%s of %s used, %s available  %s %s on %s", f.roles(), stuck,
+	out = append(out, line{fmt.Sprintf("%s  %s%s of %s used, %s available  %s %s on %s", view.RoleNames(f.Roles), stuck,
 		page.Bytes(f.UsedBytes), page.Bytes(f.CapacityBytes), page.Bytes(f.AvailableBytes), f.Device, f.Type, page.Name(f.Mountpoint)), bold})
 	out = append(out, f.bar("space ", width, f.CapacityBytes, f.UsedBytes, f.AvailableBytes, "available"))
 	if f.InodesTotal != nil && f.InodesFree != nil {
@@ -181,7 +173,7 @@ func (f Filesystem) lines(width int) (out []line) {
 // marks are the thresholds for bytes, and those for inodes that are met or will be; met ones come
 // first.
 func (f Filesystem) marks() string {
-	rank := func(m Mark) int {
+	rank := func(m view.Mark) int {
 		switch {
 		case m.Met:
 			return 0
@@ -192,7 +184,7 @@ func (f Filesystem) marks() string {
 		}
 	}
 	var out []string
-	for _, m := range slices.SortedStableFunc(slices.Values(f.Marks), func(a, b Mark) int { return cmp.Compare(rank(a), rank(b)) }) {
+	for _, m := range slices.SortedStableFunc(slices.Values(f.Marks), func(a, b view.Mark) int { return cmp.Compare(rank(a), rank(b)) }) {
 		amount := page.Bytes(m.Least)
 		if m.Inodes() {
 			if !m.Met && m.InSeconds == nil {
@@ -281,17 +273,13 @@ func (v View) holderLines() (out [][3]string) {
 		if h.AtLeast {
 			amount = ">=" + amount
 		}
-		device := where[h.Device]
-		if device == "" {
-			device = h.Device
-		}
 		switch h.Kind { // JSON has the released names
 		case notAttributed:
-			h.Kind = observe.HolderNone
+			h.Kind = node.HolderNone
 		case string(owners.Unknown):
 			h.Kind = "folder of no pod"
 		}
-		out = append(out, [3]string{amount, device, strings.TrimSpace(h.Kind + " " + page.Name(h.Name))})
+		out = append(out, [3]string{amount, cmp.Or(where[h.Device], h.Device), strings.TrimSpace(h.Kind + " " + page.Name(h.Name))})
 	}
 	if len(out) == 0 {
 		out = append(out, [3]string{"-", "", "no known pod or file"})
@@ -380,7 +368,7 @@ func (v View) WriteText(w io.Writer, _ time.Time) error {
 		if f.InodesFree != nil {
 			inodes = fmt.Sprint(*f.InodesFree)
 		}
-		roles := f.roles()
+		roles := view.RoleNames(f.Roles)
 		if f.Stuck {
 			roles += " (does not answer)"
 		}
@@ -403,21 +391,16 @@ func (v View) WriteText(w io.Writer, _ time.Time) error {
 			row(explain.Rounded(m.Text), least, f.Device, state)
 		}
 	}
-	row()
-	row("HOLDS", "DEVICE", "WHO")
-	for _, r := range cut(v.holderLines()) {
-		row(r[:]...)
+	list := func(title [3]string, rows [][3]string) {
+		row()
+		row(title[:]...)
+		for _, r := range rows {
+			row(r[:]...)
+		}
 	}
-	row()
-	row("FREES", "KIND", "DELETED FIRST, WHY, FOR WHICH DISK")
-	for _, r := range cut(v.nextLines()) {
-		row(r[:]...)
-	}
-	row()
-	row("HAS", "DEVICE", "EVICTED FIRST, WHY")
-	for _, r := range v.podLines() {
-		row(r[:]...)
-	}
+	list([3]string{"HOLDS", "DEVICE", "WHO"}, cut(v.holderLines()))
+	list([3]string{"FREES", "KIND", "DELETED FIRST, WHY, FOR WHICH DISK"}, cut(v.nextLines()))
+	list([3]string{"HAS", "DEVICE", "EVICTED FIRST, WHY"}, v.podLines())
 	if err := tw.Flush(); err != nil {
 		return err
 	}

@@ -123,7 +123,7 @@ func TestTerminal(t *testing.T) {
 
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			s, u, plan := node()
+			n, plan := shortNode()
 			asked, done, broken := 0, make(chan error, 1), make(chan struct{})
 			go func() {
 				done <- Terminal{Out: screen, Keys: p.path}.Show(ctx, func(context.Context) (View, error) {
@@ -135,10 +135,10 @@ func TestTerminal(t *testing.T) {
 					if asked++; asked > 1 {
 						return View{}, errors.New("cleave is not running")
 					}
-					return New(s, u, plan, now), nil
+					return New(n, plan, now), nil
 				})
 			}()
-			view := New(s, u, plan, now)
+			view := New(n, plan, now)
 			p.sees(t, enter)
 			p.sees(t, view.Screen(80, 24, false)[5]) // the first bar
 			p.sees(t, "! this is of 08:00:00 UTC: cleave is not running")

@@ -1,20 +1,22 @@
 // Package top is `cleave top`: a node's disks on one screen, with the largest users of space, what
 // would be deleted first and which pods would be evicted. View is computed from the control
-// socket's answers and is pure; Terminal keeps a screen up to date. Only cmd may import it.
+// socket's answers and is pure; Terminal keeps a screen up to date. Only agent and cmd may import it.
 package top
 
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/evict"
-	"github.com/cleave-cri/cleave/agent/observe"
-	"github.com/cleave-cri/cleave/agent/observe/owners"
+	"github.com/cleave-cri/cleave/agent/control"
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
@@ -59,16 +61,13 @@ type Filesystem struct {
 	AvailableBytes    uint64 `json:"availableBytes"`
 	UnattributedBytes int64  `json:"unattributedBytes"`
 	// InodesTotal and InodesFree are nil if inodes are not limited.
-	InodesTotal *uint64 `json:"inodesTotal,omitempty"`
-	InodesFree  *uint64 `json:"inodesFree,omitempty"`
-	Marks       []Mark  `json:"marks,omitempty"`
+	InodesTotal *uint64     `json:"inodesTotal,omitempty"`
+	InodesFree  *uint64     `json:"inodesFree,omitempty"`
+	Marks       []view.Mark `json:"marks,omitempty"`
 	// Next are the pods that would be evicted first if it were short and nothing could be
 	// reclaimed; nil if unknown.
-	Next *evict.NextPods `json:"next,omitempty"`
+	Next *view.NextPods `json:"next,omitempty"`
 }
-
-// Mark is a threshold on a filesystem.
-type Mark = view.Mark
 
 // Holder is an owner of bytes on a filesystem.
 type Holder struct {
@@ -100,11 +99,24 @@ type Candidate struct {
 // notAttributed is the kind of usage without a known owner.
 const notAttributed = "not attributed"
 
+// Path returns a [Node].
+const Path = "/v1/top"
+
+// Node is what a view needs of the node, all of the same moment.
+type Node struct {
+	Status  view.Status `json:"status"`
+	Holders []Holder    `json:"holders"`
+}
+
+// NodeOf adds to a status the holders of the node state that it was made of.
+func NodeOf(s view.Status, p *node.State) Node { return Node{Status: s, Holders: holders(p)} }
+
 // New makes a view from the control socket's answers.
-func New(s view.Status, u observe.Usage, plan evict.Plan, now time.Time) View {
+func New(n Node, plan view.Plan, now time.Time) View {
+	s := n.Status
 	v := View{At: now, Version: s.Version, Mode: s.Mode, Layout: s.Layout, Reclaims: s.Reclaim != nil, Problems: s.Problems(now)}
 	var coming []engine.Coming
-	var thresholds []string
+	var thresholds view.Thresholds
 	if k := s.Kubelet; k != nil && k.PID != 0 {
 		thresholds = k.Thresholds
 	}
@@ -118,11 +130,14 @@ func New(s view.Status, u observe.Usage, plan evict.Plan, now time.Time) View {
 		}
 	}
 	for _, f := range s.Filesystems {
-		shown := filesystem(f, s.Stuck, thresholds, coming)
-		shown.Next = s.NextPods(f)
-		v.Filesystems = append(v.Filesystems, shown)
+		v.Filesystems = append(v.Filesystems, Filesystem{
+			Device: f.Device.String(), Type: f.Type, Mountpoint: f.Mountpoint, Roles: f.Roles,
+			Stuck:         slices.ContainsFunc(s.Stuck, func(r view.StuckRole) bool { return slices.Contains(f.Roles, r.Role) }),
+			CapacityBytes: f.CapacityBytes, UsedBytes: f.UsedBytes, AvailableBytes: f.AvailableBytes, UnattributedBytes: f.UnattributedBytes,
+			InodesTotal: f.InodesTotal, InodesFree: f.InodesFree, Marks: view.Marks(f, thresholds, coming), Next: s.NextPods(f),
+		})
 	}
-	v.Holders = holders(s, u)
+	v.Holders = n.Holders
 	v.Next = candidates(plan, v.Filesystems)
 	for _, p := range plan {
 		if p.Problem != "" {
@@ -132,66 +147,34 @@ func New(s view.Status, u observe.Usage, plan evict.Plan, now time.Time) View {
 	return v
 }
 
-func filesystem(f view.FilesystemStatus, stuck []view.StuckRole, thresholds []string, coming []engine.Coming) Filesystem {
-	out := Filesystem{
-		Device: f.Device.String(), Type: f.Type, Mountpoint: f.Mountpoint, Roles: f.Roles,
-		CapacityBytes: f.CapacityBytes, UsedBytes: f.UsedBytes, AvailableBytes: f.AvailableBytes, UnattributedBytes: f.UnattributedBytes,
-		InodesTotal: f.InodesTotal, InodesFree: f.InodesFree,
-	}
-	out.Stuck = slices.ContainsFunc(stuck, func(s view.StuckRole) bool { return slices.Contains(f.Roles, s.Role) })
-	out.Marks = view.Marks(f, thresholds, coming)
-	return out
-}
-
 // holders lists the owners of bytes. A pod includes its containers' layers and the deleted files
 // that they have open.
-func holders(s view.Status, u observe.Usage) []Holder {
+func holders(p *node.State) []Holder {
+	running := map[string]bool{} // by UID
+	for _, pod := range p.Pods {
+		running[pod.UID] = true
+	}
+	totals := node.Group(p.Ledger, func(e *node.Entry) (Holder, bool) {
+		h := Holder{Kind: string(e.Key.Kind), Name: e.Key.ID, Device: e.Device.String()}
+		switch {
+		case running[e.Owner.UID]:
+			h.Kind, h.Name = "pod", e.Owner.Namespace+"/"+e.Owner.Name
+		case e.Key.Kind == owners.Pod:
+			h.Kind = "pod that is gone"
+		}
+		return h, true
+	})
 	out := []Holder{}
-	known := map[string]bool{} // UIDs
-	for _, p := range s.Pods {
-		known[p.UID] = true
-		for _, on := range p.HeldOn {
-			out = append(out, Holder{Kind: "pod", Name: p.Namespace + "/" + p.Name, Device: on.Device, Bytes: on.Bytes, AtLeast: p.Unknown > 0})
-		}
+	for h, t := range totals {
+		h.Bytes, h.AtLeast = t.Bytes, t.AtLeast()
+		out = append(out, h)
 	}
-	for _, o := range u.Owners {
-		kind := o.Kind
-		switch kind {
-		case string(owners.Container), string(owners.Sandbox):
-			continue // counted with their pod
-		case string(owners.Pod):
-			if known[o.ID] {
-				continue
-			}
-			kind = "pod that is gone"
-		}
-		on := map[string]*Holder{}
-		var devices []string
-		whole := true
-		for _, p := range o.Parts {
-			if p.Figure == nil {
-				whole = whole && p.Gone
-				continue
-			}
-			if on[p.Device] == nil {
-				on[p.Device] = &Holder{Kind: kind, Name: o.ID, Device: p.Device}
-				devices = append(devices, p.Device)
-			}
-			on[p.Device].Bytes += positive(p.Figure.Bytes)
-			on[p.Device].AtLeast = on[p.Device].AtLeast || p.Figure.Partial
-		}
-		for _, device := range devices {
-			h := *on[device]
-			h.AtLeast = h.AtLeast || !whole
-			out = append(out, h)
-		}
-	}
-	for _, f := range s.Filesystems {
-		rest := f.UnattributedBytes
-		for _, k := range f.Known { // these have lines of their own
+	for device, a := range p.Accounts {
+		rest := a.UnattributedBytes
+		for _, k := range a.Known { // these have lines of their own
 			rest -= clamped(k.Bytes)
 		}
-		out = append(out, Holder{Kind: notAttributed, Device: f.Device.String(), Bytes: positive(rest)})
+		out = append(out, Holder{Kind: notAttributed, Device: device.String(), Bytes: positive(rest)})
 	}
 	out = slices.DeleteFunc(out, func(h Holder) bool { return h.Bytes == 0 })
 	slices.SortFunc(out, func(a, b Holder) int {
@@ -202,7 +185,7 @@ func holders(s view.Status, u observe.Usage) []Holder {
 
 // candidates merges a plan into one list: each item once, starting with those for the signal that
 // is closest to its threshold.
-func candidates(plan evict.Plan, filesystems []Filesystem) []Candidate {
+func candidates(plan view.Plan, filesystems []Filesystem) []Candidate {
 	out := []Candidate{}
 	// urgency is 0 for a met threshold, otherwise the seconds until it will be met; thresholds that
 	// won't be met come last.
@@ -222,7 +205,7 @@ func candidates(plan evict.Plan, filesystems []Filesystem) []Candidate {
 		return least
 	}
 	plan = slices.Clone(plan)
-	slices.SortStableFunc(plan, func(a, b evict.Planned) int { return cmp.Compare(urgency(a.Signal), urgency(b.Signal)) })
+	slices.SortStableFunc(plan, func(a, b view.Planned) int { return cmp.Compare(urgency(a.Signal), urgency(b.Signal)) })
 	type thing struct {
 		kind engine.Reclaim
 		id   string
@@ -260,7 +243,7 @@ type Source struct {
 	// Socket is its control socket.
 	Socket string
 
-	plan   evict.Plan
+	plan   view.Plan
 	planAt time.Time
 	// problem is the error of the last plan.
 	problem error
@@ -268,25 +251,29 @@ type Source struct {
 
 // Fetch asks for a view.
 func (s *Source) Fetch(ctx context.Context) (View, error) {
-	status, err := view.FetchStatus(ctx, s.Socket)
-	if err != nil {
-		return View{}, err
+	var n Node
+	err := control.Ask(ctx, s.Socket, http.MethodGet, Path, &n)
+	older := errors.Is(err, control.ErrNoRoute)
+	if older {
+		err = control.Ask(ctx, s.Socket, http.MethodGet, view.StatusPath, &n.Status)
 	}
-	usage, err := observe.FetchUsage(ctx, s.Socket)
 	if err != nil {
-		return View{}, err
+		return View{}, control.Asked("ask for the status", s.Socket, err)
 	}
-	if status.Reclaim == nil {
+	if n.Status.Reclaim == nil {
 		s.plan, s.problem = nil, nil
 	} else if time.Since(s.planAt) >= planEvery {
-		s.plan, s.problem = evict.FetchPlan(ctx, s.Socket)
+		s.plan, s.problem = view.FetchPlan(ctx, s.Socket)
 		s.planAt = time.Now()
 	}
-	v := New(status, usage, s.plan, time.Now())
+	v := New(n, s.plan, time.Now())
+	if older {
+		v.Problems = append(v.Problems, "the running cleave is older than this program, so no pods are listed: `cleave handover` replaces it")
+	}
 	if s.problem != nil {
 		v.Problems = append(v.Problems, s.problem.Error())
 		if v.Verdict != nil {
-			v.Verdict = status.WithPlan(nil, s.problem).Verdict(v.At)
+			v.Verdict = n.Status.WithPlan(nil, s.problem).Verdict(v.At)
 		}
 	}
 	return v, nil

@@ -16,17 +16,14 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/cleave-cri/cleave/agent/control"
-	"github.com/cleave-cri/cleave/agent/evict"
-	"github.com/cleave-cri/cleave/agent/evict/loop"
-	"github.com/cleave-cri/cleave/agent/observe"
-	"github.com/cleave-cri/cleave/agent/observe/ephemeral"
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
-	"github.com/cleave-cri/cleave/usage"
 )
 
 var update = flag.Bool("update", false, "write testdata anew")
@@ -53,9 +50,9 @@ func threshold(signal engine.Signal, value string, grace time.Duration) engine.T
 	return t
 }
 
-// node is a node with images on a disk that is running short, writable layers on one that is short,
+// shortNode is a node with images on a disk that is running short, writable layers on one that is short,
 // and a pod's name with control characters.
-func node() (view.Status, observe.Usage, evict.Plan) {
+func shortNode() (Node, view.Plan) {
 	root := fsstats.Filesystem{
 		Device: fsstats.Device{Major: 8, Minor: 1}, Type: "ext4", Mountpoint: "/",
 		CapacityBytes: 64 << 30, UsedBytes: 22 << 30, FreeBytes: 42 << 30, AvailableBytes: 39 << 30, InodesTotal: ptr(uint64(4 << 20)), InodesFree: ptr(uint64(100_000)),
@@ -71,47 +68,47 @@ func node() (view.Status, observe.Usage, evict.Plan) {
 	imagesSoft, imagesHard := threshold(engine.ImageFSAvailable, "25%", 90*time.Second), threshold(engine.ImageFSAvailable, "15%", 0)
 	layersHard, inodesHard := threshold(engine.ContainerFSAvailable, "5Gi", 0), threshold(engine.NodeFSInodesFree, "5%", 0)
 	s := view.Status{
-		Version: "1.2.3", Mode: "cri", Layout: fsstats.LayoutSeparate, MeasuredAt: ptr(now.Add(-time.Second)),
+		Version: "1.2.3", Mode: "cri", Layout: fsstats.LayoutSeparate, MeasuredAt: ptr(now.Add(-time.Second)), Problem: "measure /var/lib/kubelet: permission denied",
 		Filesystems: []view.FilesystemStatus{
-			{Filesystem: root, Roles: []fsstats.Role{fsstats.NodeFS, fsstats.Logs}, Account: observe.Account{UnattributedBytes: 12 << 30, Known: []observe.KnownUsage{{Path: "/var/log/pods/lost", Bytes: 2 << 30}}}},
-			{Filesystem: images, Roles: []fsstats.Role{fsstats.ImageFS, fsstats.Content}, Account: observe.Account{UnattributedBytes: -4096}},
+			{Filesystem: root, Roles: []fsstats.Role{fsstats.NodeFS, fsstats.Logs}, Account: node.Account{UnattributedBytes: 12 << 30, Known: []node.KnownUsage{{Path: "/var/log/pods/lost", Bytes: 2 << 30}}}},
+			{Filesystem: images, Roles: []fsstats.Role{fsstats.ImageFS, fsstats.Content}, Account: node.Account{UnattributedBytes: -4096}},
 			{Filesystem: layers, Roles: []fsstats.Role{fsstats.ContainerFS}},
 		},
 		Stuck: []view.StuckRole{{Role: fsstats.ContainerFS, Since: now.Add(-7 * time.Second), Reason: "it does not answer"}},
-		Pods: []ephemeral.Usage{
-			{Namespace: "shop", Name: "web-7d4b9", UID: "u1", HeldOn: []usage.Usage{{Device: "8:1", Bytes: 3 << 30}, {Device: "8:17", Bytes: 30 << 30}}},
-			{Namespace: "shop", Name: "small\x1b[2J", UID: "u2", HeldOn: []usage.Usage{{Device: "8:1", Bytes: 5 << 20}}, Unknown: 1},
-		},
-		Reclaim: &evict.Status{Status: loop.Status{
+		Reclaim: &view.ReclaimStatus{
 			LookedAt: ptr(now.Add(-time.Second)), Outcome: engine.Pressure, Threshold: layersHard.String(),
-			Thresholds: []string{"memory.available < 100Mi", inodesHard.String(), layersHard.String(), imagesHard.String(), imagesSoft.String(), "containerfs.inodesFree: none"},
+			Thresholds: view.Thresholds{threshold("memory.available", "100Mi", 0), inodesHard, layersHard, imagesHard, imagesSoft, {Signal: engine.ContainerFSInodesFree, Inert: true}},
 			Coming:     []engine.Coming{{Threshold: imagesHard, In: 12*time.Minute + 400*time.Millisecond}},
 			Leaving:    []string{"u9"},
-			Overlaps:   []string{"nodefs.available < 1Gi"},
-		}, Next: []evict.NextPods{
-			{Signal: engine.NodeFSInodesFree, Threshold: inodesHard.String(), Met: true, Count: 7, Pods: []evict.NextPod{
-				{Namespace: "shop", Name: "small\x1b[2J", UID: "u2", Used: ptr(int64(4711)), Why: "It uses 4711 inodes."}, {Namespace: "shop", Name: "new", UID: "u3", Why: "There are no figures of it."},
-			}},
-			{Signal: engine.ImageFSAvailable, Threshold: imagesHard.String(), NoVictim: "none of them has anything there"},
-			{Signal: engine.ContainerFSAvailable, Threshold: layersHard.String(), Met: true, Count: 1, Pods: []evict.NextPod{{Namespace: "shop", Name: "web-7d4b9", UID: "u1", Used: ptr(int64(30 << 30)), Why: "It uses 30.0Gi."}}},
-		}},
+			Next: []view.NextPods{
+				{Signal: engine.NodeFSInodesFree, Threshold: inodesHard.String(), Met: true, Count: 7, Pods: []view.NextPod{
+					{Namespace: "shop", Name: "small\x1b[2J", UID: "u2", Used: ptr(int64(4711)), Why: "It uses 4711 inodes."}, {Namespace: "shop", Name: "new", UID: "u3", Why: "There are no figures of it."},
+				}},
+				{Signal: engine.ImageFSAvailable, Threshold: imagesHard.String(), NoVictim: "none of them has anything there"},
+				{Signal: engine.ContainerFSAvailable, Threshold: layersHard.String(), Met: true, Count: 1, Pods: []view.NextPod{{Namespace: "shop", Name: "web-7d4b9", UID: "u1", Used: ptr(int64(30 << 30)), Why: "It uses 30.0Gi."}}},
+			},
+		},
 	}
-	part := func(device string, bytes int64) []observe.PartUsage {
-		return []observe.PartUsage{{Name: "files", Device: device, Figure: &index.Figure{Bytes: bytes}}}
+	web, small, none := &node.Owner{Namespace: "shop", Name: "web-7d4b9", UID: "u1"}, &node.Owner{Namespace: "shop", Name: "small\x1b[2J", UID: "u2"}, &node.Owner{}
+	entry := func(owner *node.Owner, kind index.Kind, id string, on fsstats.Filesystem, f *index.Figure) node.Entry {
+		return node.Entry{Key: index.Key{Kind: kind, ID: id}, Owner: owner, Device: on.Device, Part: &index.PartView{Figure: f}}
 	}
-	u := observe.Usage{Owners: []observe.OwnerUsage{
-		{Kind: "container", ID: "c1", Parts: part("8:17", 30<<30)}, // the pod's
-		{Kind: "pod", ID: "u1", Parts: part("8:1", 3<<30)},
-		{Kind: "pod", ID: "gone-1", Parts: part("8:1", 1<<30)},
-		{Kind: "image layer", ID: "cleave/7 größe-日本", Parts: part("0:42", 9<<30)},
-		{Kind: "content store", Parts: append(part("0:42", 40<<30), observe.PartUsage{Name: "ingests", Device: "0:42"})},
-		{Kind: "folder of nobody", ID: "/var/log/pods/lost", Parts: part("8:1", 2<<30)},
-		{Kind: "kubelet", Parts: []observe.PartUsage{{Name: "files"}}}, // not measured yet
+	state := &node.State{Pods: []ephemeral.Usage{{UID: "u1"}, {UID: "u2"}}, Accounts: map[fsstats.Device]node.Account{}, Ledger: node.Ledger{
+		entry(web, "container", "c1", layers, &index.Figure{Bytes: 30 << 30}), entry(web, "pod", "u1", root, &index.Figure{Bytes: 3 << 30}),
+		entry(small, "pod", "u2", root, &index.Figure{Bytes: 5 << 20}), entry(small, "pod", "u2", root, nil),
+		entry(none, "pod", "gone-1", root, &index.Figure{Bytes: 1 << 30}),
+		entry(none, "image layer", "cleave/7 größe-日本", images, &index.Figure{Bytes: 9 << 30}),
+		entry(none, "content store", "", images, &index.Figure{Bytes: 40 << 30}), entry(none, "content store", "", images, nil),
+		entry(none, "folder of nobody", "/var/log/pods/lost", root, &index.Figure{Bytes: 2 << 30}),
+		entry(none, "kubelet", "", root, nil), // not measured yet
 	}}
+	for _, f := range s.Filesystems {
+		state.Accounts[f.Device] = f.Account
+	}
 	image := func(id string, bytes int64) record.Item {
 		return record.Item{ID: id, Rule: "IGC-17", ExpectedBytes: &bytes}
 	}
-	plan := evict.Plan{
+	plan := view.Plan{
 		{Signal: engine.NodeFSAvailable, Steps: []record.Step{{Kind: engine.OldLogs, Items: []record.Item{{ID: "/var/log/pods/a/0.log.gz", Rule: "rotated"}}}}},
 		{Signal: engine.ImageFSAvailable, Steps: []record.Step{
 			{Kind: engine.DeadContainers, Items: []record.Item{image("0123456789abcdef", 1<<20)}},
@@ -119,7 +116,7 @@ func node() (view.Status, observe.Usage, evict.Plan) {
 		}},
 		{Signal: engine.ContainerFSAvailable, Steps: []record.Step{{Kind: engine.DeadContainers, Items: []record.Item{image("0123456789abcdef", 1<<20)}}}, Problem: "images: the store is not read yet"},
 	}
-	return s, u, plan
+	return NodeOf(s, state), plan
 }
 
 // compare compares text with a file of testdata.
@@ -144,8 +141,8 @@ func compare(t *testing.T, name, got string) {
 // terminal.
 func TestPictures(t *testing.T) {
 	t.Parallel()
-	s, u, plan := node()
-	view := New(s, u, plan, now)
+	n, plan := shortNode()
+	view := New(n, plan, now)
 	for _, tc := range []struct {
 		name          string
 		width, height int
@@ -186,8 +183,8 @@ func TestPictures(t *testing.T) {
 // TestScreenFits: no terminal is too small, and no line is too wide or contains control characters.
 func TestScreenFits(t *testing.T) {
 	t.Parallel()
-	s, u, plan := node()
-	for _, view := range []View{New(s, u, plan, now), New(view.Status{}, observe.Usage{}, nil, now)} {
+	n, plan := shortNode()
+	for _, view := range []View{New(n, plan, now), New(Node{}, nil, now)} {
 		for width := 1; width < 220; width += 3 {
 			for _, height := range []int{1, 2, 5, 10, 24, 100} {
 				lines := view.Screen(width, height, false)
@@ -210,8 +207,8 @@ func TestScreenFits(t *testing.T) {
 // TestSmallScreens: a title has at least one row below it.
 func TestSmallScreens(t *testing.T) {
 	t.Parallel()
-	s, u, plan := node()
-	view := New(s, u, plan, now)
+	n, plan := shortNode()
+	view := New(n, plan, now)
 	for height := 1; height < 40; height++ {
 		lines := view.Screen(80, height, false)
 		last := strings.TrimSpace(lines[len(lines)-1])
@@ -228,8 +225,8 @@ func TestSmallScreens(t *testing.T) {
 // shown, but not the pods that would be evicted.
 func TestNextPodsGiveWay(t *testing.T) {
 	t.Parallel()
-	s, u, plan := node()
-	view := New(s, u, plan, now)
+	n, plan := shortNode()
+	view := New(n, plan, now)
 	for height, want := range map[int]bool{24: false, 40: true} {
 		screen := strings.Join(view.Screen(120, height, false), "\n")
 		if got := strings.Contains(screen, "  eviction order: shop/web-7d4b9 (30.0Gi)\n"); got != want || !strings.Contains(screen, "HOLDS") || !strings.Contains(screen, "FREES") {
@@ -241,9 +238,9 @@ func TestNextPodsGiveWay(t *testing.T) {
 // TestNoReclaim: where cleave does not reclaim there are figures, no marks, and the reason.
 func TestNoReclaim(t *testing.T) {
 	t.Parallel()
-	s, u, _ := node()
-	s.Reclaim = nil
-	screen := strings.Join(New(s, u, nil, now).Screen(200, 50, false), "\n")
+	n, _ := shortNode()
+	n.Status.Reclaim = nil
+	screen := strings.Join(New(n, nil, now).Screen(200, 50, false), "\n")
 	if !strings.Contains(screen, "this cleave does not reclaim (reclaim.enabled)") || strings.Contains(screen, "<") || strings.Contains(screen, "|") {
 		t.Error(screen)
 	}
@@ -252,7 +249,7 @@ func TestNoReclaim(t *testing.T) {
 // TestMarksAndBars: a threshold is drawn where the bar is when it is met.
 func TestMarksAndBars(t *testing.T) {
 	t.Parallel()
-	f := Filesystem{CapacityBytes: 1000, Marks: []Mark{{Signal: engine.NodeFSAvailable, Least: 250}, {Signal: engine.NodeFSAvailable, Least: 500, GraceSeconds: 1}, {Signal: engine.NodeFSInodesFree, Least: 900}}}
+	f := Filesystem{CapacityBytes: 1000, Marks: []view.Mark{{Signal: engine.NodeFSAvailable, Least: 250}, {Signal: engine.NodeFSAvailable, Least: 500, GraceSeconds: 1}, {Signal: engine.NodeFSInodesFree, Least: 900}}}
 	for _, tc := range []struct {
 		name            string
 		used, available uint64

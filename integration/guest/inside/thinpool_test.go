@@ -8,7 +8,7 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/observe"
+	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/lab/pod"
@@ -70,7 +70,7 @@ func TestThinPool(t *testing.T) {
 		var layers uint64
 		for _, f := range s.Filesystems {
 			for _, c := range f.Classes {
-				if c.Class == observe.ClassImages || c.Class == observe.ClassContainers || c.Class == observe.ClassSandboxes {
+				if c.Class == nodestate.ClassImages || c.Class == nodestate.ClassContainers || c.Class == nodestate.ClassSandboxes {
 					layers += c.Bytes
 				}
 			}

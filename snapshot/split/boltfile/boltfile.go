@@ -214,15 +214,6 @@ func Allocated(path string) (sizeBytes, blockBytes int64, err error) {
 	return st.Size, st.Blocks * 512, nil
 }
 
-// SyncDir makes the names in a folder survive a power failure.
-func SyncDir(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
-}
-
 // Exists reports whether there is a file at path.
 func Exists(path string) (bool, error) {
 	_, err := os.Lstat(path)

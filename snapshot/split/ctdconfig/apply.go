@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/cleave-cri/cleave/internal/statefile"
 )
 
 // dumpTimeout bounds one `containerd config dump`, which takes milliseconds.
@@ -404,25 +406,14 @@ func replaceFile(path string, content []byte) (err error) {
 	if err := os.Rename(f.Name(), path); err != nil {
 		return err
 	}
-	return syncDir(filepath.Dir(path))
+	return statefile.SyncDir(filepath.Dir(path))
 }
 
 func removeFile(path string) error {
 	if err := os.Remove(path); err != nil {
 		return fmt.Errorf("remove the drop-in: %w", err)
 	}
-	return syncDir(filepath.Dir(path))
-}
-
-func syncDir(path string) error {
-	d, err := os.Open(path)
-	if err != nil {
-		return fmt.Errorf("sync the folder %s: %w", path, err)
-	}
-	if err := errors.Join(d.Sync(), d.Close()); err != nil {
-		return fmt.Errorf("sync the folder %s: %w", path, err)
-	}
-	return nil
+	return statefile.SyncDir(filepath.Dir(path))
 }
 
 func ignoreMissing(err error) error {

@@ -14,6 +14,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cleave-cri/cleave/internal/statefile"
 )
 
 const (
@@ -280,15 +282,7 @@ func rename(from, to string, flags uint) error {
 	if err := unix.Renameat2(unix.AT_FDCWD, from, unix.AT_FDCWD, to, flags); err != nil {
 		return &os.LinkError{Op: "rename", Old: from, New: to, Err: err}
 	}
-	return syncDir(filepath.Dir(to))
-}
-
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return statefile.SyncDir(filepath.Dir(to))
 }
 
 // unstage removes the file beside another, but only if this edit put it there. It may be the
@@ -310,7 +304,7 @@ func (s *store) unstage(e Edit) error {
 	if err := os.Remove(swap); err != nil {
 		return err
 	}
-	return syncDir(filepath.Dir(swap))
+	return statefile.SyncDir(filepath.Dir(swap))
 }
 
 // writeJournal writes the planned steps, and a progress file of full size.
@@ -357,7 +351,7 @@ func (s *store) write(name string, text []byte) (err error) {
 	if err != nil {
 		return errors.Join(err, os.Remove(path+".new"))
 	}
-	return syncDir(s.place.Dir)
+	return statefile.SyncDir(s.place.Dir)
 }
 
 func (s *store) mark(i int, st state) error {
@@ -453,7 +447,7 @@ func (s *store) keepJournal(name string) error {
 	if err := os.Rename(filepath.Join(s.place.Dir, journalName), filepath.Join(s.place.Dir, name)); err != nil {
 		return fmt.Errorf("keep the journal: %w", err)
 	}
-	return syncDir(s.place.Dir)
+	return statefile.SyncDir(s.place.Dir)
 }
 
 // dropJournal removes the journal. That completes the transaction.
@@ -464,7 +458,7 @@ func (s *store) dropJournal() error {
 			errs = append(errs, err)
 		}
 	}
-	return errors.Join(append(errs, syncDir(s.place.Dir))...)
+	return errors.Join(append(errs, statefile.SyncDir(s.place.Dir))...)
 }
 
 // forget removes the record of a finished transaction.
@@ -472,5 +466,5 @@ func (s *store) forget(name string) error {
 	if err := os.Remove(filepath.Join(s.place.Dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove the record: %w", err)
 	}
-	return syncDir(s.place.Dir)
+	return statefile.SyncDir(s.place.Dir)
 }

@@ -1,0 +1,62 @@
+package agent
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/cleave-cri/cleave/agent/evict"
+	"github.com/cleave-cri/cleave/agent/view"
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/kube"
+	"github.com/cleave-cri/cleave/kube/report"
+)
+
+// messenger sends events to the cluster, in the words of package view. It implements [evict.Messenger].
+type messenger struct {
+	inspector *inspector
+	// reporter is nil while no API server is known; events are dropped then.
+	reporter atomic.Pointer[evict.Reporter]
+}
+
+func (m *messenger) send(events ...report.Event) {
+	for _, e := range events {
+		m.reporter.Load().Send(e)
+	}
+}
+
+// news reports what is short, why no pod is evicted for it, and which images were deleted.
+func (m *messenger) news(r record.Record, evicts bool) {
+	for _, step := range r.Steps {
+		if e := view.RemovedEvent(step); e != nil && step.Kind == engine.UnusedImages {
+			m.send(*e)
+		}
+	}
+	if r.Decision.Outcome == engine.Pressure {
+		m.send(view.StatusOf(m.inspector.node.State()).PassEvents(r, evicts)...)
+	}
+}
+
+func (m *messenger) Evicting(ctx context.Context, e engine.Eviction) (reason string) {
+	s, signal, usage := view.StatusOf(m.inspector.node.State()), engine.Signal(e.Cause), ""
+	if f, err := m.inspector.node.Filesystem(signal); err == nil {
+		usage = m.inspector.podUsage(ctx, s.Holders, e.UID, f.Device, signal.Resource() == engine.Inodes)
+	}
+	reason = s.EvictionNote(e, usage)
+	m.send(report.Event{Reason: report.Evicting, Warning: true, On: report.Pod(e.Namespace, e.Name, e.UID), Note: reason})
+	return reason
+}
+
+func (m *messenger) Evicted(pod *kube.Pod, e engine.Eviction, reason string) {
+	if client := m.inspector.node.Client(); client != nil {
+		m.send(view.EvictedEvents(pod, engine.Signal(e.Cause).Resource(), client.Node(), reason)...)
+	}
+}
+
+func (m *messenger) Refused(e engine.Eviction, why error) {
+	m.send(report.Event{Reason: report.EvictionRefused, Warning: true, On: report.Pod(e.Namespace, e.Name, e.UID), Note: why.Error()})
+}
+
+func (m *messenger) TurnedAway(pod *kube.Pod, reason string) {
+	m.send(report.Event{Reason: report.TurnedAway, On: report.Pod(pod.Namespace, pod.Name, pod.UID), Note: reason})
+}

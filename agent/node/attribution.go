@@ -1,0 +1,147 @@
+package node
+
+import (
+	"path/filepath"
+	"strings"
+
+	"github.com/cleave-cri/cleave/agent/node/owners"
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/fsstats/index"
+)
+
+// lookups are what each node state looks up in a survey.
+type lookups struct {
+	// layers are the snapshots, by their keys in the index.
+	layers map[index.Key]*surveyed
+	// pods are the pods of containers, sandboxes and folders: by the ID of each, and by UID.
+	pods map[string]*Owner
+	// filesystems are those of the layers, as last seen.
+	filesystems map[index.FS]fsstats.Filesystem
+	// ended are the containers and pods that have ended, by ID and UID.
+	ended map[string]bool
+}
+
+// lookUp returns a survey's lookups. One that has ended has them ready.
+func (s *survey) lookUp() *lookups {
+	if s.lookups != nil {
+		return s.lookups
+	}
+	out := &lookups{layers: make(map[index.Key]*surveyed, len(s.layers)), pods: podsByID(s), filesystems: map[index.FS]fsstats.Filesystem{}, ended: endedOf(s)}
+	for i := range s.layers {
+		l := &s.layers[i]
+		out.layers[l.key] = l
+		if l.filesystem != nil {
+			if fs := fsOf(*l.filesystem); out.filesystems[fs].MeasuredAt.Before(l.filesystem.MeasuredAt) {
+				out.filesystems[fs] = *l.filesystem
+			}
+		}
+	}
+	return out
+}
+
+// endedOf are the containers that don't run and the pods without a running one, by ID and UID; none
+// until the runtime has answered.
+func endedOf(s *survey) map[string]bool {
+	ended := map[string]bool{}
+	if !s.asked {
+		return ended
+	}
+	alive := map[string]bool{}
+	uids := map[string]string{}
+	for _, sandbox := range s.workloads.Sandboxes {
+		uids[sandbox.ID] = sandbox.UID
+		alive[sandbox.UID] = alive[sandbox.UID] || sandbox.Ready
+	}
+	for _, c := range s.workloads.Containers {
+		ended[c.ID] = !c.Running
+		alive[uids[c.SandboxID]] = alive[uids[c.SandboxID]] || c.Running
+	}
+	for _, p := range s.folders.Pods {
+		ended[p.UID] = !alive[p.UID]
+	}
+	for _, l := range s.folders.Logs {
+		ended[l.UID] = !alive[l.UID]
+	}
+	return ended
+}
+
+// classOf names the class of a part.
+func (l *lookups) classOf(key index.Key) string {
+	if layer := l.layers[key]; layer != nil && layer.layer.Namespace != "" {
+		return ClassForeign
+	}
+	switch key.Kind {
+	case owners.Unknown:
+		return ""
+	case owners.Image:
+		return ClassImages
+	case owners.Unpacking:
+		return ClassUnpacking
+	case owners.Sandbox:
+		return ClassSandboxes
+	case owners.Content:
+		return ClassContent
+	case owners.Kubelet:
+		return ClassKubelet
+	case owners.Volume:
+		return ClassLocal
+	case owners.Container:
+		switch {
+		case strings.HasPrefix(key.Part, owners.OpenDeleted):
+			return ClassOpen
+		case l.ended[key.ID]:
+			return ClassDead
+		}
+		return ClassContainers
+	case owners.Pod:
+		if l.ended[key.ID] {
+			return ClassDeadPods
+		}
+		return podPart(key.Part).Class
+	}
+	return ClassOther
+}
+
+func podsByID(s *survey) map[string]*Owner {
+	pods := map[string]*Owner{}
+	for _, f := range s.folders.Logs { // of pods that the runtime no longer has, too
+		if namespace, name, uid, ok := owners.ParseLogFolder(filepath.Base(f.Path)); ok {
+			pods[uid] = &Owner{Namespace: namespace, Name: name, UID: uid}
+		}
+	}
+	for _, sandbox := range s.workloads.Sandboxes {
+		pod := &Owner{Namespace: sandbox.Namespace, Name: sandbox.Name, UID: sandbox.UID}
+		pods[sandbox.ID], pods[sandbox.UID] = pod, pod
+	}
+	for _, c := range s.workloads.Containers {
+		if pod, ok := pods[c.SandboxID]; ok {
+			pods[c.ID] = pod
+		}
+	}
+	return pods
+}
+
+// The owners that are no pods, and of which there is only one.
+var (
+	imagesOwner  = &Owner{Name: HolderImages}
+	kubeletOwner = &Owner{Name: HolderKubelet}
+	otherOwner   = &Owner{Name: HolderOther}
+)
+
+// ownerOf says to whom one of the index's owners belongs: a container to its pod, for example.
+func (l *lookups) ownerOf(kind index.Kind, id string) *Owner {
+	switch kind {
+	case owners.Image, owners.Unpacking, owners.Content:
+		return imagesOwner
+	case owners.Kubelet:
+		return kubeletOwner
+	case owners.Volume:
+		return &Owner{Name: id}
+	case owners.Container, owners.Sandbox, owners.Pod:
+		if pod := l.pods[id]; pod != nil && pod.Name != "" {
+			return pod
+		}
+		return &Owner{Name: string(kind) + " " + id}
+	}
+	return otherOwner
+}

@@ -1,0 +1,101 @@
+package node
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/fsstats/index"
+)
+
+// filesystems asks the kernel; fsstats.Prober implements it.
+type filesystems interface {
+	FilesystemOf(path string) (fsstats.Filesystem, error)
+	Resolve(paths map[fsstats.Role]string) (fsstats.Layout, error)
+	Mounts(do func(fsstats.Mount)) error
+}
+
+// layouts keeps the roles' places up to date; fsstats.Watcher implements it.
+type layouts interface {
+	SetPaths(paths map[fsstats.Role]string)
+	View() *fsstats.View
+	Moved() <-chan struct{}
+	Run(ctx context.Context) error
+	Close() error
+}
+
+// disks knows the node's filesystems.
+type disks struct {
+	filesystems filesystems
+	// layouts is nil where the mount table is not watched; watched says that it is kept up to date.
+	layouts layouts
+	watched atomic.Bool
+
+	mu sync.Mutex
+	// places are the filesystems that the index knows; guarded by mu.
+	places map[index.FS]fsstats.Filesystem
+}
+
+// fsOf names a filesystem for the index.
+func fsOf(f fsstats.Filesystem) index.FS { return index.FS(f.ID()) }
+
+// space returns the usage of a path's filesystem, for the index.
+func (d *disks) space(path string) (index.Space, error) {
+	f, err := d.filesystems.FilesystemOf(path)
+	if err != nil {
+		return index.Space{}, err
+	}
+	s := index.Space{FS: fsOf(f), UsedBytes: signed(f.UsedBytes), At: f.MeasuredAt}
+	if used, ok := f.InodesUsed(); ok {
+		s.UsedInodes = new(signed(used))
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.places[s.FS] = f
+	return s, nil
+}
+
+// FilesystemOf asks the kernel for the filesystem of a path, now.
+func (d *disks) FilesystemOf(path string) (fsstats.Filesystem, error) {
+	return d.filesystems.FilesystemOf(path)
+}
+
+// layoutOf is the newest known place of each of a survey's roles, and the roles
+// that do not answer.
+func (d *disks) layoutOf(s *survey) (good fsstats.Layout, stuck []fsstats.Standing) {
+	if d.layouts == nil || !d.watched.Load() {
+		return s.layout, nil
+	}
+	v := d.layouts.View()
+	for role, path := range s.paths {
+		if path == "" {
+			continue
+		}
+		standing, ok := v.Standing(role)
+		if !ok || standing.Configured != path || standing.Last == nil && standing.Problem == nil {
+			return s.layout, nil // the watcher has not looked at these paths yet
+		}
+		if standing.Problem != nil {
+			stuck = append(stuck, standing)
+		}
+	}
+	return v.LastGood, stuck
+}
+
+// known are all filesystems that figures may be on, as last seen.
+func (d *disks) known(s *survey) map[index.FS]fsstats.Filesystem {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	out := maps.Clone(d.places)
+	for _, p := range s.layout.Places {
+		out[fsOf(p.Filesystem)] = p.Filesystem
+	}
+	for fs, f := range s.lookUp().filesystems {
+		if out[fs].MeasuredAt.Before(f.MeasuredAt) {
+			out[fs] = f
+		}
+	}
+	return out
+}

@@ -1,0 +1,205 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/snapshot"
+	"github.com/cleave-cri/cleave/snapshot/inventory"
+)
+
+// fakeNode is everything that an observer looks at, controlled by the test.
+type fakeNode struct {
+	mu     sync.Mutex
+	layers []snapshot.Layer // guarded by mu
+	bytes  map[string]int64 // by folder; guarded by mu
+	fail   error            // of the store; guarded by mu
+	walks  map[string]int   // guarded by mu
+	read   int              // how often the store was read; guarded by mu
+	asked  int              // how often usage was requested; guarded by mu
+	moved  uint64           // bytes used on each filesystem besides; guarded by mu
+	broken bool             // a measurement panics; guarded by mu
+	stuck  string           // a path that does not answer; guarded by mu
+	hold   chan struct{}    // if not nil, a walk waits for it; guarded by mu
+	took   time.Duration    // reading the store takes that long; guarded by mu
+	lower  string           // a container's lower layer; constant
+	// walkFails are errors of walks by folder; guarded by mu
+	walkFails map[string]error
+	unread    []string          // snapshotters that can't be read; guarded by mu
+	roots     map[string]string // of snapshotters, by name; constant
+	// inPool says that layers are devices without folders; constant
+	inPool bool
+	// places answers for single paths; constant
+	places map[string]func() (fsstats.Filesystem, error)
+}
+
+func (n *fakeNode) Inventory(context.Context) (snapshot.Inventory, error) {
+	n.mu.Lock()
+	n.read++
+	took := n.took
+	n.mu.Unlock()
+	if took > 0 {
+		time.Sleep(took) //nolint:forbidigo // time is the bubble's
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	inv := snapshot.Inventory{
+		Snapshotters: []snapshot.Snapshotter{{Name: "overlayfs", Root: "/images"}},
+		ContentRoot:  "/images/content",
+		Unread:       n.unread,
+	}
+	for name, root := range n.roots {
+		inv.Snapshotters = append(inv.Snapshotters, snapshot.Snapshotter{Name: name, Root: root})
+	}
+	for _, l := range n.layers {
+		if !slices.Contains(n.unread, l.Snapshotter) {
+			inv.Layers = append(inv.Layers, l)
+		}
+	}
+	if n.fail == nil && len(n.unread) > 0 {
+		return inv, fmt.Errorf("%w: %s", snapshot.ErrUnread, n.unread)
+	}
+	return inv, n.fail
+}
+
+func (n *fakeNode) Folders(_ context.Context, l snapshot.Layer) (snapshot.Folders, error) {
+	if n.inPool {
+		return snapshot.Folders{}, nil
+	}
+	return snapshot.Folders{Upper: "/layers/" + l.Key, Lower: n.lower}, nil
+}
+
+func (n *fakeNode) Usage(context.Context, snapshot.Layer) (inventory.Figure, error) {
+	n.mu.Lock()
+	n.asked++
+	n.mu.Unlock()
+	return inventory.Figure{Bytes: 1000, Inodes: 10}, nil
+}
+
+// walked returns how often a folder was walked.
+func (n *fakeNode) walked(folder string) int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.walks[folder]
+}
+
+// set sets the result of a folder's walk.
+func (n *fakeNode) set(folder string, bytes int64) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.bytes[folder] = bytes
+}
+
+// write changes the usage of all filesystems.
+func (n *fakeNode) write() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.moved += 4096
+}
+
+func (n *fakeNode) FilesystemOf(path string) (fsstats.Filesystem, error) {
+	if f, ok := n.places[path]; ok {
+		return f()
+	}
+	n.mu.Lock()
+	moved, stuck := n.moved, n.stuck
+	n.mu.Unlock()
+	if path == stuck {
+		return fsstats.Filesystem{}, fsstats.ErrNoAnswer
+	}
+	fs := fsstats.Filesystem{Device: imagesDevice, Mountpoint: "/images", CapacityBytes: 1 << 30, UsedBytes: 1<<20 + moved, MeasuredAt: time.Now()}
+	if len(path) > 8 && path[:8] == "/layers/" || path == "/layers" {
+		fs.Device, fs.Mountpoint = containersDevice, "/layers"
+	}
+	return fs, nil
+}
+
+func (n *fakeNode) Resolve(paths map[fsstats.Role]string) (fsstats.Layout, error) {
+	var l fsstats.Layout
+	var errs []error
+	for _, role := range fsstats.Roles() {
+		if paths[role] == "" {
+			continue
+		}
+		fs, err := n.FilesystemOf(paths[role])
+		if err != nil {
+			errs = append(errs, err)
+			continue
+		}
+		l.Places = append(l.Places, fsstats.Place{Role: role, Configured: paths[role], Path: paths[role], Reported: paths[role], Filesystem: fs})
+	}
+	return l, errors.Join(errs...)
+}
+
+func (n *fakeNode) Mounts(func(fsstats.Mount)) error { return nil }
+
+func (n *fakeNode) measure(ctx context.Context, what index.Subject) (index.Figure, error) {
+	root, began := what.Path, time.Now()
+	n.mu.Lock()
+	n.walks[root]++
+	hold, bytes, fail, broken := n.hold, n.bytes[root], n.walkFails[root], n.broken
+	n.mu.Unlock()
+	if broken {
+		panic("bug")
+	}
+	if fail != nil {
+		return index.Figure{}, fail
+	}
+	if hold != nil {
+		select {
+		case <-hold:
+		case <-ctx.Done():
+			return index.Figure{}, ctx.Err()
+		}
+	}
+	return index.Figure{Bytes: bytes, Inodes: 3, Started: began, Finished: time.Now(), How: index.Walked}, nil
+}
+
+func observerOf(t *testing.T, n *fakeNode) *Observer {
+	t.Helper()
+	n.walks, n.bytes = map[string]int{}, map[string]int64{}
+	cfg := config.Default()
+	cfg.Measure = config.Measure{Period: 10 * time.Second, MaxCorePercent: 50}
+	return made(t, cfg, sources{
+		store:       n,
+		filesystems: n,
+		mountpoints: func(context.Context) ([]string, []string, error) { return []string{"/images"}, nil, nil },
+		measure:     n.measure,
+	})
+}
+
+func made(t *testing.T, cfg config.Config, parts sources) *Observer {
+	t.Helper()
+	o, err := newObserver(cfg, parts, zap.NewNop())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return o
+}
+
+func container(id string) snapshot.Layer {
+	return snapshot.Layer{Snapshotter: "overlayfs", Key: id, Class: snapshot.Container, ContainerID: id, CreatedAt: time.Unix(1, 0)}
+}
+
+// start primes and runs an observer in a bubble of fake time.
+func start(t *testing.T, o *Observer) {
+	t.Helper()
+	o.prime()
+	ctx, cancel := context.WithCancel(t.Context())
+	var done sync.WaitGroup
+	done.Go(func() { o.Run(ctx) })
+	t.Cleanup(func() { cancel(); done.Wait() })
+	time.Sleep(settled) //nolint:forbidigo // time is the bubble's
+	synctest.Wait()
+}

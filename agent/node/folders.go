@@ -1,0 +1,263 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/cleave-cri/cleave/agent/node/owners"
+	"github.com/cleave-cri/cleave/fsstats"
+)
+
+// foldersTimeout is how long listing the pods' folders may take. If it takes longer the filesystem
+// hangs, and the last list stays.
+const foldersTimeout = 2 * time.Second
+
+// folderLister lists the pods' folders, at most one list at a time. One goroutine uses it.
+type folderLister struct {
+	mounts func(do func(fsstats.Mount)) error
+	last   owners.Folders
+	// running delivers the result of the list in progress, nil if there is none.
+	running chan listed
+	since   time.Time
+}
+
+type listed struct {
+	folders owners.Folders
+	err     error
+}
+
+// list lists the folders below the kubelet's root and the log folder. With an error it returns the
+// last good list.
+func (l *folderLister) list(ctx context.Context, kubeletRoot, logRoot string, local map[fsstats.Device]bool) (owners.Folders, error) {
+	if l.running == nil {
+		l.running, l.since = make(chan listed, 1), time.Now()
+		results := l.running
+		go func() { // ends when the filesystem answers; there is one at most
+			folders, err := listFolders(kubeletRoot, logRoot, local, l.mounts)
+			results <- listed{folders, err}
+		}()
+	}
+	select {
+	case r := <-l.running:
+		l.running = nil
+		if r.err != nil {
+			return l.last, r.err
+		}
+		l.last = r.folders
+		return l.last, nil
+	case <-time.After(foldersTimeout):
+		return l.last, fmt.Errorf("list the folders of pods below %s and %s: %w since %s", kubeletRoot, logRoot,
+			fsstats.ErrNoAnswer, l.since.UTC().Format("2006-01-02 15:04:05Z"))
+	case <-ctx.Done():
+		return l.last, ctx.Err()
+	}
+}
+
+// listFolders lists the pods' folders. An empty root is skipped. local are the filesystems that may
+// hold the source folders of volumes.
+func listFolders(kubeletRoot, logRoot string, local map[fsstats.Device]bool, mounts func(func(fsstats.Mount)) error) (owners.Folders, error) {
+	f := owners.Folders{KubeletRoot: kubeletRoot, LogRoot: logRoot}
+	mounted, err := readVolumes(filepath.Join(kubeletRoot, "pods"), local, mounts)
+	if err != nil {
+		return f, err
+	}
+	if kubeletRoot != "" {
+		pods := filepath.Join(kubeletRoot, "pods")
+		uids, err := foldersIn(pods)
+		if err != nil {
+			return f, err
+		}
+		for _, uid := range uids {
+			p, err := podFolder(filepath.Join(pods, uid), uid, mounted)
+			if err != nil {
+				return f, err
+			}
+			f.Pods = append(f.Pods, p)
+		}
+	}
+	if logRoot == "" || logRoot == kubeletRoot {
+		return f, nil
+	}
+	names, err := foldersIn(logRoot)
+	if err != nil {
+		return f, err
+	}
+	for _, name := range names {
+		l := owners.LogFolder{Path: filepath.Join(logRoot, name)}
+		_, _, l.UID, _ = owners.ParseLogFolder(name)
+		if l.UID != "" {
+			if l.Containers, err = foldersIn(l.Path); err != nil {
+				return f, err
+			}
+		}
+		f.Logs = append(f.Logs, l)
+	}
+	return f, nil
+}
+
+// volumesFolder is where a pod's volumes are, by plugin and name.
+const volumesFolder = "volumes"
+
+func podFolder(path, uid string, mounted volumeMounts) (owners.PodFolder, error) {
+	p := owners.PodFolder{UID: uid, Path: path}
+	plugins, err := foldersIn(filepath.Join(path, volumesFolder))
+	if err != nil {
+		return p, err
+	}
+	for _, plugin := range plugins {
+		folder := filepath.Join(path, volumesFolder, plugin)
+		names, err := foldersIn(folder)
+		if err != nil {
+			return p, err
+		}
+		for _, name := range names {
+			v := owners.VolumeFolder{Plugin: plugin, Name: name, Path: filepath.Join(folder, name)}
+			// CSI drivers get a folder "mount" in the volume's.
+			for _, at := range []string{v.Path, filepath.Join(v.Path, "mount")} {
+				if m, ok := mounted.at[at]; ok {
+					v.Mounted, v.Source = true, mounted.source(m)
+					break
+				}
+			}
+			p.Volumes = append(p.Volumes, v)
+		}
+	}
+	return p, nil
+}
+
+// mostFolders is how many entries of one folder are listed: a node has some hundred pods, but any
+// process that may write to the log folder, such as a log collector, can create any number there.
+const mostFolders = 20_000
+
+// foldersIn lists the folders in a folder by name, without following symlinks; a missing folder has
+// none. Filesystems mounted in it are not touched.
+func foldersIn(path string) (names []string, err error) {
+	// os.Open would try to poll it, with five more system calls.
+	fd, err := syscall.Open(path, syscall.O_RDONLY|syscall.O_DIRECTORY|syscall.O_CLOEXEC, 0)
+	if errors.Is(err, syscall.EINTR) {
+		return foldersIn(path)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, &fs.PathError{Op: "open", Path: path, Err: err}
+	}
+	dir := os.NewFile(uintptr(fd), path)
+	defer dir.Close() //nolint:errcheck // only read
+	for {
+		entries, err := dir.ReadDir(1000)
+		for _, e := range entries {
+			if e.IsDir() {
+				names = append(names, e.Name())
+			}
+		}
+		switch {
+		case len(names) > mostFolders:
+			return nil, fmt.Errorf("list the folders in %s: there are more than %d", path, mostFolders)
+		case errors.Is(err, io.EOF):
+			slices.Sort(names)
+			return names, nil
+		case err != nil:
+			return nil, err
+		}
+	}
+}
+
+// spot is a folder of a filesystem, independent of where that is mounted.
+type spot struct {
+	device fsstats.Device
+	folder string
+}
+
+// volumeMounts knows the mounted volumes of pods, and the paths of folders that may be their sources.
+// The mount table may have any length; no more than that is kept of it.
+type volumeMounts struct {
+	// at are the mounts in pods' folders, by mountpoint.
+	at map[string]spot
+	// shown is the shortest path to each folder that may hold a volume.
+	shown map[spot]string
+}
+
+// readVolumes reads the mounts below the pods' folder. local are the filesystems that may hold the
+// source folders of volumes.
+func readVolumes(pods string, local map[fsstats.Device]bool, mounts func(func(fsstats.Mount)) error) (volumeMounts, error) {
+	b := volumeMounts{at: map[string]spot{}, shown: map[spot]string{}}
+	err := mounts(func(m fsstats.Mount) {
+		// POD/volumes/PLUGIN/NAME, where CSI drivers get a folder "mount". Mounts that a pod makes
+		// inside its volumes don't count.
+		below, ok := strings.CutPrefix(m.Mountpoint, pods+"/")
+		if below = strings.TrimSuffix(below, "/mount"); ok && strings.Count(below, "/") == 3 && inVolumes(m) {
+			b.at[strings.Clone(m.Mountpoint)] = spot{m.Device, strings.Clone(m.Root)} // the last mount covers the earlier ones
+		}
+	})
+	if err != nil {
+		return b, err
+	}
+	for _, at := range b.at {
+		for folder := at.folder; local[at.device]; folder = filepath.Dir(folder) {
+			b.shown[spot{at.device, folder}] = ""
+			if folder == filepath.Dir(folder) {
+				break
+			}
+		}
+	}
+	if len(b.shown) == 0 {
+		return b, nil
+	}
+	return b, mounts(func(m fsstats.Mount) {
+		path, wanted := b.shown[spot{m.Device, m.Root}]
+		if wanted && !inVolumes(m) && (path == "" || shorter(m.Mountpoint, path)) {
+			b.shown[spot{m.Device, strings.Clone(m.Root)}] = strings.Clone(m.Mountpoint)
+		}
+	})
+}
+
+func inVolumes(m fsstats.Mount) bool { return strings.Contains(m.Mountpoint, "/"+volumesFolder+"/") }
+
+func shorter(x, y string) bool { return cmp.Or(cmp.Compare(len(x), len(y)), strings.Compare(x, y)) < 0 }
+
+// source finds the node's folder behind a mount: the shortest path to the same folder through
+// another mount of the filesystem. It is empty if there is none or the filesystem is not one of the
+// node's.
+func (v volumeMounts) source(m spot) string {
+	best := ""
+	for folder := m.folder; ; folder = filepath.Dir(folder) {
+		if at := v.shown[spot{m.device, folder}]; at != "" {
+			rel := strings.TrimPrefix(m.folder, folder)
+			if path := filepath.Join(at, rel); best == "" || shorter(path, best) {
+				best = path
+			}
+		}
+		if folder == filepath.Dir(folder) {
+			return best
+		}
+	}
+}
+
+// devicesOf are the filesystems of a layout.
+func devicesOf(l fsstats.Layout) map[fsstats.Device]bool {
+	out := map[fsstats.Device]bool{}
+	for _, p := range l.Places {
+		out[p.Filesystem.Device] = true
+	}
+	return out
+}
+
+// pathOf is the resolved path of a role's folder, empty if it is missing.
+func pathOf(l fsstats.Layout, role fsstats.Role) string {
+	if place, ok := l.Get(role); ok && !place.Missing {
+		return place.Path
+	}
+	return ""
+}

@@ -1,0 +1,67 @@
+package node
+
+import "time"
+
+// growthOver is the longest time over which growth is reported; the shortest is half of it.
+const growthOver = 10 * time.Minute
+
+// growth has two earlier samples of what each holder had. It is immutable.
+type growth struct {
+	older, newer holderSample
+	// began is when the first sample was due.
+	began time.Time
+}
+
+// holderSample is what the holders had at one time.
+type holderSample struct {
+	at   time.Time
+	held map[HolderID]holderUsage
+}
+
+type holderUsage struct {
+	bytes, inodes uint64
+	known         bool
+}
+
+// due says whether it is time for a new sample.
+func (g growth) due(now time.Time) bool { return now.Sub(g.newer.at) >= growthOver/2 }
+
+// with adds a sample.
+func (g growth) with(now time.Time, list []Holder) growth {
+	sample := holderSample{now, make(map[HolderID]holderUsage, len(list))}
+	for _, h := range list {
+		sample.held[h.ID()] = holderUsage{h.Bytes, h.Inodes, !h.AtLeast}
+	}
+	if g.older, g.newer = g.newer, sample; g.older.at.IsZero() {
+		g.older = sample
+	}
+	return g
+}
+
+// sampled adds a sample of a state if one is due. It waits a while for all usage to be measured.
+func (g growth) sampled(s *State, now time.Time) growth {
+	if s.MeasuredAt.IsZero() || !s.Listed || !g.due(now) {
+		return g
+	}
+	if g.began.IsZero() {
+		g.began = now
+	}
+	for _, a := range s.Accounts {
+		if a.Unmeasured > 0 && now.Sub(g.began) < passSlow {
+			return g
+		}
+	}
+	return g.with(now, s.Holders())
+}
+
+// of is a holder's growth, nil if it is not known. A holder that was not there has grown from
+// nothing.
+func (g growth) of(h Holder) *Growth {
+	for _, then := range []holderSample{g.older, g.newer} {
+		was, there := then.held[h.ID()]
+		if !then.at.IsZero() && (was.known || !there) {
+			return &Growth{Bytes: signed(h.Bytes) - signed(was.bytes), Inodes: signed(h.Inodes) - signed(was.inodes), Since: then.at}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,176 @@
+package node
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cleave-cri/cleave/agent/node/ephemeral"
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/garbage"
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/kube"
+	"github.com/cleave-cri/cleave/usage"
+)
+
+// Detected converts the layout for the engine; nil if a role's place is unknown.
+func Detected(layout fsstats.Layout) *engine.Detected {
+	node, okNode := layout.Get(fsstats.NodeFS)
+	images, okImages := layout.Get(fsstats.ImageFS)
+	containers, okContainers := layout.Get(fsstats.ContainerFS)
+	if !okNode || !okImages || !okContainers || node.Missing || images.Missing || containers.Missing {
+		return nil
+	}
+	n, i, c := node.Filesystem.Device, images.Filesystem.Device, containers.Filesystem.Device
+	return &engine.Detected{ImageApart: i != n, ContainerApart: c != i, ContainerOffNode: c != n}
+}
+
+// Filesystem is a filesystem's own figures.
+func Filesystem(f fsstats.Filesystem) *engine.FSStats {
+	out := &engine.FSStats{Time: f.MeasuredAt, AvailableBytes: &f.AvailableBytes, CapacityBytes: &f.CapacityBytes, UsedBytes: &f.UsedBytes}
+	if used, ok := f.InodesUsed(); ok {
+		out.Inodes, out.InodesFree, out.InodesUsed = f.InodesTotal, f.InodesFree, &used
+	}
+	return out
+}
+
+// Pods are the known pods that are active (SYN-4), if their source answered within maxAge. left
+// lists the others, each with the reason.
+func Pods(view kube.View, now time.Time, maxAge time.Duration) (pods []engine.Pod, left []string) {
+	for _, known := range view.All() {
+		p := known.Pod
+		switch {
+		case p.Phase == "Succeeded" || p.Phase == "Failed":
+		case p.UID == "":
+			left = append(left, fmt.Sprintf("%s: UID unknown", p))
+		case known.Age(now) > maxAge:
+			left = append(left, fmt.Sprintf("%s: known from %s ago", p, known.Age(now).Round(time.Second)))
+		case len(p.Faults) > 0:
+			left = append(left, fmt.Sprintf("%s: %s", p, strings.Join(p.Faults, ", ")))
+		default:
+			pods = append(pods, Pod(p, view.StaticName(p.Namespace, p.Name)))
+		}
+	}
+	return pods, left
+}
+
+// Sandboxes are the running pods as the runtime knows them, for nodes without an API server: with
+// no requests and no priority. Static pods are never evicted. Pods of kube-system are left out,
+// because their priority, which protects most of them, is unknown.
+func Sandboxes(sandboxes []ephemeral.Sandbox, list []ephemeral.Container) (pods []engine.Pod) {
+	for _, s := range sandboxes {
+		if !s.Ready || s.UID == "" || s.Namespace == "kube-system" {
+			continue
+		}
+		pod := engine.Pod{UID: s.UID, Namespace: s.Namespace, Name: s.Name, Static: s.Static}
+		for _, c := range list {
+			if c.SandboxID == s.ID && c.Running {
+				pod.Containers = append(pod.Containers, engine.Container{Name: c.Name})
+			}
+		}
+		pods = append(pods, pod)
+	}
+	return pods
+}
+
+// Pod converts a pod for the engine. static says that a manifest file creates a pod of that name.
+func Pod(p *kube.Pod, static bool) engine.Pod {
+	return engine.Pod{
+		UID: p.UID, Namespace: p.Namespace, Name: p.Name, Owner: p.Owner, Priority: p.Priority, Static: p.Static || static, Mirror: p.Mirror,
+		GraceSeconds: p.GraceSeconds, Overhead: p.Overhead, PodLevel: p.PodLevel, PodLevelMemory: p.PodLevelMemory,
+		Containers: p.Containers, InitContainers: p.InitContainers, Volumes: p.Volumes,
+	}
+}
+
+// Complete says whether all pods of this node are known: every source has answered within maxAge,
+// without a problem or an unreadable pod, and the UID of each static pod, given as namespace/name,
+// is known. Otherwise a pod that is not known does not count as gone. The kubelet's own list is
+// neither necessary, as it often may not be read, nor sufficient: a kubelet that has just started
+// does not know all pods yet.
+func Complete(view kube.View, static []string, now time.Time, maxAge time.Duration) bool {
+	sources := slices.DeleteFunc(slices.Clone(view.Sources), func(s kube.SourceState) bool { return s.Name == kube.SourceKubelet })
+	if len(sources) == 0 {
+		return false
+	}
+	for _, s := range sources {
+		if s.AsOf == nil || now.Sub(*s.AsOf) > maxAge || s.Problem != "" {
+			return false
+		}
+	}
+	known := map[string]bool{}
+	for _, k := range view.All() {
+		// Any other pod may have the same name, as long as there is no mirror pod.
+		known[k.Pod.String()] = known[k.Pod.String()] || k.Pod.Mirror || k.Pod.APIUID == ""
+	}
+	return !slices.ContainsFunc(static, func(name string) bool { return !known[name] })
+}
+
+// Fates decide what happens to the remains of pods. Unless all pods are known, none counts as gone.
+func Fates(view kube.View, complete bool) garbage.Pods {
+	fates := garbage.Pods{Fate: map[string]garbage.PodFate{}, SourcesReady: complete, Synced: complete}
+	all := view.All()
+	for _, known := range all {
+		fate := garbage.Alive
+		if known.Pod.Phase == "Succeeded" || known.Pod.Phase == "Failed" {
+			fate = garbage.Ended
+		}
+		fates.Fate[known.Pod.UID] = fate
+	}
+	for _, known := range all {
+		// It may be the mirror of a static pod whose manifest is not in a folder. That protects it
+		// from no eviction, but the remains of that static pod must not be deleted because it is
+		// unknown.
+		if _, ok := fates.Fate[known.Pod.StandsFor]; !ok && known.Pod.StandsFor != "" {
+			fates.Fate[known.Pod.StandsFor] = garbage.Alive
+		}
+	}
+	return fates
+}
+
+// PodStats is a pod's usage as the kubelet counts it, of running containers only (ACC-3), plus the
+// deleted files that they have open, which the kubelet does not see (ACC-16): an eviction frees
+// them, and without them a pod with less usage would be evicted. Files on the filesystem of the
+// container's layer are added to the layer, others, such as an emptyDir's, to the logs, which are
+// on nodefs like volumes. Dead containers don't count: they are deleted before any pod is evicted,
+// except for the newest instance, for whose bytes no pod is evicted.
+func PodStats(p ephemeral.PodParts) engine.PodStats {
+	out := engine.PodStats{UID: p.UID}
+	for _, c := range p.Containers {
+		if !c.Running {
+			continue
+		}
+		layer, logs := use(c.Layer), use(c.LogFiles)
+		for _, u := range c.OpenDeleted {
+			if c.Layer != nil && c.Layer.Device == u.Device {
+				layer = with(layer, u)
+			} else {
+				logs = with(logs, u)
+			}
+		}
+		out.Containers = append(out.Containers, engine.ContainerStats{Name: c.Name, RootFS: layer, Logs: logs})
+	}
+	for _, v := range p.Volumes {
+		if u := use(v.Use); u != nil {
+			out.Volumes = append(out.Volumes, engine.VolumeStats{Name: v.Name, FSStats: *u})
+		}
+	}
+	out.EphemeralStorage = use(ephemeral.Of(p).Kubelet)
+	return out
+}
+
+// with adds a usage to f, which may be unknown.
+func with(f *engine.FSStats, u usage.Usage) *engine.FSStats {
+	if f == nil {
+		return use(&u)
+	}
+	bytes, inodes := *f.UsedBytes+u.Bytes, *f.InodesUsed+u.Inodes
+	return &engine.FSStats{Time: f.Time, UsedBytes: &bytes, InodesUsed: &inodes}
+}
+
+func use(u *usage.Usage) *engine.FSStats {
+	if u == nil {
+		return nil
+	}
+	return &engine.FSStats{Time: u.At, UsedBytes: &u.Bytes, InodesUsed: &u.Inodes}
+}

@@ -1,0 +1,133 @@
+package node
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/cleave-cri/cleave/agent/node/owners"
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/usage"
+)
+
+// Ledger says who holds which bytes. Accounts, holders, pods, metrics and the history are groupings
+// of it.
+type Ledger []Entry
+
+// Entry is what one owner has in one place, such as a writable layer or a volume.
+type Entry struct {
+	Key index.Key
+	// Part has its figure.
+	Part *index.PartView
+	// FS and Device identify its filesystem. Until it is Located, that is where its kind usually is.
+	FS      index.FS
+	Device  fsstats.Device
+	Located bool
+	Owner   *Owner
+	// Class is the kind of data. It is empty for a folder without a known owner.
+	Class string
+	// Folder has its files; empty if it has none, or if that is unknown.
+	Folder string
+}
+
+// Owner is a pod, or something else that uses space.
+type Owner struct {
+	// Namespace and UID are empty unless it is a pod.
+	Namespace, Name, UID string
+}
+
+// Total is the sum of some entries.
+type Total struct {
+	Bytes, Inodes uint64
+	// Measured entries have a figure, Partial ones among them only a lower bound.
+	Measured, Unmeasured, Partial int
+	// Oldest is the time up to which all figures are known to hold; zero without a figure.
+	Oldest time.Time
+}
+
+// AtLeast says that the sum is a lower bound.
+func (t Total) AtLeast() bool { return t.Unmeasured > 0 || t.Partial > 0 }
+
+func (t Total) plus(more Total) Total {
+	if t.Measured == 0 || more.Measured > 0 && more.Oldest.Before(t.Oldest) {
+		t.Oldest = more.Oldest
+	}
+	t.Bytes, t.Inodes = usage.Plus(t.Bytes, more.Bytes), usage.Plus(t.Inodes, more.Inodes)
+	t.Measured, t.Unmeasured, t.Partial = t.Measured+more.Measured, t.Unmeasured+more.Unmeasured, t.Partial+more.Partial
+	return t
+}
+
+func (e *Entry) total() Total {
+	f := e.Part.Figure
+	if f == nil {
+		return Total{Unmeasured: 1}
+	}
+	t := Total{Bytes: unsigned(f.Bytes), Inodes: unsigned(f.Inodes), Measured: 1, Oldest: e.Part.Unmoved}
+	if f.Partial {
+		t.Partial = 1
+	}
+	return t
+}
+
+// Group adds up the entries that have the same key. It leaves out those whose folder is gone, and
+// those for which key returns false.
+func Group[K comparable](l Ledger, key func(*Entry) (K, bool)) map[K]Total {
+	totals := map[K]Total{}
+	for i := range l {
+		if e := &l[i]; !e.Part.Gone {
+			if k, ok := key(e); ok {
+				totals[k] = totals[k].plus(e.total())
+			}
+		}
+	}
+	return totals
+}
+
+// of returns the entries of one of the index's owners. A ledger is in the index's order.
+func (l Ledger) of(kind index.Kind, id string) Ledger {
+	from, _ := slices.BinarySearchFunc(l, index.Key{Kind: kind, ID: id}, func(e Entry, k index.Key) int {
+		return cmp.Or(cmp.Compare(e.Key.Kind, k.Kind), cmp.Compare(e.Key.ID, k.ID))
+	})
+	to := from
+	for to < len(l) && l[to].Key.Kind == kind && l[to].Key.ID == id {
+		to++
+	}
+	return l[from:to]
+}
+
+// newLedger gives each part of the index its filesystem, its owner and its class. images and
+// containers are the filesystems of these roles.
+func newLedger(o observation, images, containers index.FS) Ledger {
+	known := o.survey.lookUp()
+	nodefs := o.filesystemOf(fsstats.NodeFS, containers)
+	usual := map[index.Kind]index.FS{
+		owners.Image: images, owners.Unpacking: images, owners.Content: o.filesystemOf(fsstats.Content, images),
+		owners.Container: containers, owners.Sandbox: containers, owners.Other: containers,
+	}
+	count := 0
+	for _, owner := range o.view.Owners {
+		count += len(owner.Parts)
+	}
+	l := make(Ledger, 0, count)
+	for _, owner := range o.view.Owners {
+		who := known.ownerOf(owner.Kind, owner.ID)
+		for i := range owner.Parts {
+			p := &owner.Parts[i]
+			e := Entry{Key: index.Key{Kind: owner.Kind, ID: owner.ID, Part: p.Name}, Part: p, FS: p.FS, Owner: who, Folder: p.Path}
+			layer := known.layers[e.Key]
+			if _, e.Located = o.filesystems[p.FS]; !e.Located {
+				e.FS = cmp.Or(usual[owner.Kind], nodefs)
+				if layer != nil && layer.filesystem != nil {
+					e.FS = fsOf(*layer.filesystem)
+				}
+			}
+			if layer != nil {
+				e.Folder = cmp.Or(p.Path, layer.folders.Upper)
+			}
+			e.Device, e.Class = o.filesystems[e.FS].Device, known.classOf(e.Key)
+			l = append(l, e)
+		}
+	}
+	return l
+}

@@ -1,0 +1,182 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/cleave-cri/cleave/agent/node/ephemeral"
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
+	"github.com/cleave-cri/cleave/fsstats"
+)
+
+// Source has the newest state of a node, and can ask its kernel. An [Observer] is one.
+type Source interface {
+	State() *State
+	// FilesystemOf asks the kernel for the filesystem of a path, now.
+	FilesystemOf(path string) (fsstats.Filesystem, error)
+}
+
+// Live is the node as it is now: its newest state, its kernel, its kubelet and its pods.
+type Live struct {
+	Source
+	*Kubernetes
+}
+
+var errNoLayout = errors.New("the filesystem layout is unknown")
+
+// RoleOf is the role whose filesystem a signal is about.
+func RoleOf(s engine.Signal) fsstats.Role {
+	role, _, _ := strings.Cut(string(s), ".")
+	return fsstats.Role(role)
+}
+
+// Filesystem asks the kernel about the filesystem of a signal. It fails for one that does not answer,
+// or was replaced since the node state was made.
+func (l Live) Filesystem(signal engine.Signal) (fsstats.Filesystem, error) {
+	s, role := l.State(), RoleOf(signal)
+	place, ok := s.Layout.Get(role)
+	if !ok || place.Missing {
+		return fsstats.Filesystem{}, fmt.Errorf("the location of %s is unknown", role)
+	}
+	for _, stuck := range s.Stuck {
+		if stuck.Role == role {
+			return fsstats.Filesystem{}, fmt.Errorf("%s does not answer: %w", role, stuck.Problem)
+		}
+	}
+	f, err := l.FilesystemOf(place.Path)
+	if err == nil && f.Device != place.Filesystem.Device {
+		err = fmt.Errorf("%s is another filesystem now", place.Path)
+	}
+	return f, err
+}
+
+// Poll measures nodefs, imagefs and containerfs, which takes some microseconds.
+func (l Live) Poll() (*engine.Summary, error) {
+	var stats [3]*engine.FSStats
+	for i, signal := range [...]engine.Signal{engine.NodeFSAvailable, engine.ImageFSAvailable, engine.ContainerFSAvailable} {
+		f, err := l.Filesystem(signal)
+		if err != nil {
+			return nil, err
+		}
+		stats[i] = Filesystem(f)
+	}
+	return &engine.Summary{NodeFS: stats[0], ImageFS: stats[1], ContainerFS: stats[2]}, nil
+}
+
+// Observation is the controller's input, with the signals and pods that were left out of it.
+type Observation struct {
+	control.Observed
+	// Missing are the signals that have no threshold at the moment.
+	Missing []engine.Signal
+	// LeftOut are the pods that are not ranked, each with the reason.
+	LeftOut []string
+}
+
+// Observe answers the controller, except for its policy for images and the time since which the node is
+// watched. With fromRuntime the pods are the runtime's, and not those of Kubernetes.
+func (l Live) Observe(fromRuntime bool) (o Observation) {
+	s := l.State()
+	if o.Input, o.Err = l.input(s); o.Err != nil {
+		o.Err = fmt.Errorf("observe the node: %w", o.Err)
+		return o
+	}
+	switch {
+	case s.Outdated(o.Input.Now):
+	case fromRuntime:
+		o.Input.Pods = Sandboxes(ephemeral.Current(s.Workloads.Sandboxes), s.Workloads.Containers)
+	default:
+		o.Input.Pods, o.LeftOut = Pods(l.Pods(), o.Input.Now, PodsMaxAge)
+	}
+	if err := s.Kubelet.Known(); err != nil {
+		o.Err = fmt.Errorf("read the thresholds: %w", err)
+		return o
+	}
+	k := s.Kubelet.Settings
+	kubelet := engine.Config{Thresholds: s.Kubelet.Thresholds, TransitionPeriod: k.EvictionPressureTransition.Value, MaxPodGraceSeconds: int64(k.EvictionMaxPodGraceSeconds.Value)}
+	o.Config, o.Missing = control.Configure(kubelet, *o.Input.Layout, o.Input.Summary.Observe())
+	o.Incomplete = s.Incomplete()
+	return o
+}
+
+// input is the engine's input without the pods' specifications: the filesystems now, and the pods'
+// usage as of s. Usage that is outdated is left out, so that no pod is ranked by it.
+func (l Live) input(s *State) (in engine.Input, err error) {
+	in = engine.Input{Now: time.Now(), Layout: Detected(s.Layout)}
+	if s.Facts.Images.Guessed {
+		return in, errors.New("the runtime has not reported its image filesystem yet")
+	}
+	if in.Layout == nil {
+		return in, errNoLayout
+	}
+	if in.Summary, err = l.Poll(); err != nil || s.Outdated(in.Now) {
+		return in, err
+	}
+	for _, pod := range s.Held {
+		in.Summary.Pods = append(in.Summary.Pods, PodStats(pod))
+	}
+	if s.Incomplete() != "" {
+		return in, nil // an owner that is not known yet would count as no one
+	}
+	for _, f := range []struct {
+		bytes, inodes engine.Signal
+		now           *engine.FSStats
+	}{
+		{engine.NodeFSAvailable, engine.NodeFSInodesFree, in.Summary.NodeFS},
+		{engine.ImageFSAvailable, engine.ImageFSInodesFree, in.Summary.ImageFS},
+		{engine.ContainerFSAvailable, engine.ContainerFSInodesFree, in.Summary.ContainerFS},
+	} {
+		place, _ := s.Layout.Get(RoleOf(f.bytes))
+		account := s.Accounts[place.Filesystem.Device]
+		in.Unattributed = append(in.Unattributed, engine.Unattributed{Signal: f.bytes, Bytes: unattributed(*f.now.UsedBytes, account)})
+		if account.UnattributedInodes != nil {
+			in.Unattributed = append(in.Unattributed, engine.Unattributed{Signal: f.inodes, Bytes: *account.UnattributedInodes})
+		}
+	}
+	return in, nil
+}
+
+// Outdated says that the pods' usage is too old to rank them by it.
+func (s *State) Outdated(now time.Time) bool { return now.Sub(s.ReadAt) > PodsMaxAge }
+
+// unattributed is how much of the present usage is unattributed. The account is slightly older: what was
+// written since, and what has no figure yet, counts as unattributed until it is measured, so that
+// no pod is evicted for bytes whose owner is not known.
+func unattributed(usedBytes uint64, a Account) int64 {
+	return max(signed(usedBytes)-signed(a.OwnedBytes), 0)
+}
+
+// Has says whether a role is on the filesystem of a signal.
+func (l Live) Has(signal engine.Signal, role fsstats.Role) bool {
+	layout := l.State().Layout
+	at, okA := layout.Get(RoleOf(signal))
+	with, okB := layout.Get(role)
+	return okA && okB && !at.Missing && !with.Missing && at.Filesystem.Device == with.Filesystem.Device
+}
+
+// LayerBytes is the usage of containers and sandboxes on the filesystem of a signal, by ID.
+func (l Live) LayerBytes(signal engine.Signal) map[string]int64 {
+	s, out := l.State(), map[string]int64{}
+	place, ok := s.Layout.Get(RoleOf(signal))
+	for _, layer := range s.Layers {
+		if ok && layer.Bytes != nil && layer.Filesystem == place.Filesystem.ID() {
+			out[layer.ID] = *layer.Bytes
+		}
+	}
+	return out
+}
+
+// DiskIDs maps signals to the names of their filesystems.
+func (s *State) DiskIDs() map[engine.Signal]string {
+	out := map[engine.Signal]string{}
+	for _, signal := range []engine.Signal{
+		engine.NodeFSAvailable, engine.NodeFSInodesFree, engine.ImageFSAvailable, engine.ImageFSInodesFree, engine.ContainerFSAvailable, engine.ContainerFSInodesFree,
+	} {
+		if place, ok := s.Layout.Get(RoleOf(signal)); ok && !place.Missing {
+			out[signal] = place.Filesystem.ID()
+		}
+	}
+	return out
+}

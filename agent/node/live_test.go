@@ -1,0 +1,131 @@
+package node
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/cleave-cri/cleave/agent/node/ephemeral"
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/proxy/diskstats"
+)
+
+// fixedNode is a node in one state, with its filesystems by path.
+type fixedNode struct {
+	state  *State
+	kernel map[string]fsstats.Filesystem
+}
+
+func (n fixedNode) State() *State { return n.state }
+
+func (n fixedNode) FilesystemOf(path string) (fsstats.Filesystem, error) {
+	f, ok := n.kernel[path]
+	if !ok {
+		return f, errors.New(path + " is not there")
+	}
+	return f, nil
+}
+
+// oneDisk is a node with a kubelet and one disk; each role's path is its name.
+func oneDisk() (Live, fixedNode) {
+	n := fixedNode{&State{Facts: &diskstats.Facts{}, Progress: Progress{ReadAt: time.Now(), Listed: true}}, map[string]fsstats.Filesystem{}}
+	for _, role := range fsstats.Roles() {
+		n.kernel[string(role)] = fsstats.Filesystem{Device: imagesDevice, AvailableBytes: 1 << 30, CapacityBytes: 10 << 30, MeasuredAt: time.Now()}
+		n.state.Layout.Places = append(n.state.Layout.Places, fsstats.Place{Role: role, Path: string(role), Filesystem: n.kernel[string(role)]})
+	}
+	n.state.Kubelet = KubeletOn(new(settings(map[string]string{"nodefs.available": "10%"})), n.state.Layout)
+	return Live{Source: n}, n
+}
+
+// Nothing is decided by the figures of a filesystem that was replaced, or does not answer.
+func TestNothingIsDecidedByAnotherDisk(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(fixedNode){
+		"another disk is mounted there": func(n fixedNode) { n.kernel["imagefs"] = fsstats.Filesystem{Device: containersDevice} },
+		"the path is gone":              func(n fixedNode) { delete(n.kernel, "imagefs") },
+		"its place is missing":          func(n fixedNode) { n.state.Layout.Places = nil },
+		"its filesystem does not answer": func(n fixedNode) {
+			n.state.Stuck = []fsstats.Standing{{Role: fsstats.ImageFS, Problem: fsstats.ErrNoAnswer}}
+		},
+	} {
+		l, n := oneDisk()
+		if err := l.Observe(false).Err; err != nil {
+			t.Fatal(err)
+		}
+		change(n)
+		_, polled := l.Poll()
+		_, measured := l.Filesystem(engine.ImageFSAvailable)
+		if observed := l.Observe(false).Err; observed == nil || polled == nil || measured == nil {
+			t.Errorf("%s: observed: %v, polled: %v, measured: %v; want three errors", name, observed, polled, measured)
+		}
+	}
+}
+
+func TestNothingIsDecidedWithoutTheKubeletsSettings(t *testing.T) {
+	t.Parallel()
+	l, n := oneDisk()
+	n.state.Kubelet = KubeletOn(nil, n.state.Layout)
+	if err := l.Observe(false).Err; !errors.Is(err, ErrNoKubelet) {
+		t.Errorf("got %v", err)
+	}
+}
+
+// No pod is ranked by outdated usage.
+func TestNoPodIsRankedByOldFigures(t *testing.T) {
+	t.Parallel()
+	for age, want := range map[time.Duration]int{time.Second: 1, PodsMaxAge + time.Second: 0} {
+		l, n := oneDisk()
+		n.state.ReadAt, n.state.Held = time.Now().Add(-age), []ephemeral.PodParts{{UID: "1"}}
+		o := l.Observe(false)
+		if o.Err != nil || o.Input.Summary.NodeFS == nil || len(o.Input.Summary.Pods) != want || len(o.Input.Pods) != 0 {
+			t.Errorf("figures of %s ago: %+v, %v; want %d pods", age, o.Input.Summary, o.Err, want)
+		}
+	}
+}
+
+// An observation says whether it lacks what is measured last, such as a deleted file that fills the
+// disk, so that no pod is evicted by its ranking.
+func TestAnEarlyObservationIsIncomplete(t *testing.T) {
+	t.Parallel()
+	l, n := oneDisk()
+	early := l.Observe(false)
+	n.state.OpenCounted = true
+	if next := l.Observe(false); early.Incomplete == "" || next.Incomplete != "" {
+		t.Errorf("incomplete before deleted files are counted: %q, and afterwards: %q", early.Incomplete, next.Incomplete)
+	}
+}
+
+func TestRolesOfSignals(t *testing.T) {
+	t.Parallel()
+	for signal, role := range map[engine.Signal]fsstats.Role{
+		engine.NodeFSAvailable: fsstats.NodeFS, engine.NodeFSInodesFree: fsstats.NodeFS,
+		engine.ImageFSAvailable: fsstats.ImageFS, engine.ImageFSInodesFree: fsstats.ImageFS,
+		engine.ContainerFSAvailable: fsstats.ContainerFS, engine.ContainerFSInodesFree: fsstats.ContainerFS,
+	} {
+		if got := RoleOf(signal); got != role {
+			t.Errorf("%s is about %s, want %s", signal, got, role)
+		}
+	}
+}
+
+// Bytes that were written after the account was made, and bytes without a figure, are unattributed:
+// it is not known yet whether they are a pod's.
+func TestUnattributedIsWhatIsNotKnownYet(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name string
+		used uint64
+		of   Account
+		want int64
+	}{
+		{"the account is of now", 100, Account{OwnedBytes: 60, UnattributedBytes: 40}, 40},
+		{"30 were written since", 130, Account{OwnedBytes: 60, UnattributedBytes: 40}, 70},
+		{"something has no figure", 100, Account{OwnedBytes: 60, UnattributedBytes: 40, Unmeasured: 1}, 40},
+		{"more is owned than used", 50, Account{OwnedBytes: 60, UnattributedBytes: -10}, 0},
+	} {
+		if got := unattributed(tc.used, tc.of); got != tc.want {
+			t.Errorf("%s: %d bytes, want %d", tc.name, got, tc.want)
+		}
+	}
+}

@@ -1,0 +1,87 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/fsstats/index"
+)
+
+// meter measures the owners that a survey has found.
+type meter struct {
+	index    *index.Index
+	seen     *seenFiles
+	writers  *writers
+	reported *reportedUsage
+	open     *openFiles
+	// projects says that the split snapshotter's figures are the kernel's counters of projects.
+	projects bool
+	// naming is held while the index gets its owners.
+	naming sync.Mutex
+}
+
+// hotOftener is how many times more often owners that have written are measured
+// than the others.
+const hotOftener = 10
+
+// newMeter returns a meter that calls changed when it has new figures from outside the index.
+func newMeter(cfg config.Config, parts sources, d *disks, changed func()) (_ *meter, err error) {
+	seen := &seenFiles{measure: parts.measure, seen: map[index.Key]index.Figure{}}
+	m := &meter{writers: newWriters(), seen: seen, projects: cfg.Snapshotter.Enabled() && cfg.Snapshotter.ProjectQuota}
+	m.index, err = index.New(index.Options{
+		Space:        d.space,
+		Measure:      m.seen.Measure,
+		Written:      m.writers.written,
+		Writing:      m.writers.writing,
+		HotEvery:     max(cfg.Measure.Period/hotOftener, time.Second),
+		SuspectEvery: cfg.Measure.Period,
+		CorePercent:  float64(cfg.Measure.MaxCorePercent),
+		StateFile:    parts.stateFile,
+	})
+	if err != nil {
+		return nil, err
+	}
+	m.reported = newReportedUsage(parts.store, parts.usages, cfg.Snapshotter.UsageMaxAge, cfg.Measure.Period, m.index, changed)
+	m.open = &openFiles{processes: m.writers.processesOf, where: d.FilesystemOf}
+	return m, nil
+}
+
+// Processes lists the processes of a running container.
+func (m *meter) Processes(container string) []int { return m.writers.processesOf(container) }
+
+// problemsOf lists why figures of an index are incomplete. A removed owner is no
+// problem.
+func problemsOf(v *index.View, now time.Time) (problems []error) {
+	if v.Problem != "" {
+		problems = append(problems, indexError(v.Problem))
+	}
+	for _, owner := range v.Owners {
+		for _, p := range owner.Parts {
+			switch {
+			case p.Gone:
+			case p.Problem != "":
+				problems = append(problems, fmt.Errorf("measure %s: %w", p.Path, indexError(p.Problem)))
+			case !p.Measuring.IsZero() && now.Sub(p.Measuring) > passSlow:
+				problems = append(problems, fmt.Errorf("the measurement of %s that began %s has not ended: it is very large, or its filesystem does not answer",
+					p.Path, p.Measuring.UTC().Format("2006-01-02 15:04:05Z")))
+			}
+		}
+	}
+	return problems
+}
+
+// indexError is the error of a problem that an index reports as text. A lack of file
+// descriptors stays recognizable.
+func indexError(problem string) error {
+	for _, lack := range []error{syscall.EMFILE, syscall.ENFILE} {
+		if what, ok := strings.CutSuffix(problem, lack.Error()); ok {
+			return fmt.Errorf("%s%w", what, lack)
+		}
+	}
+	return errors.New(problem)
+}

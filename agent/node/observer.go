@@ -1,0 +1,359 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+
+	"github.com/cleave-cri/cleave/agent/wait"
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/proxy/diskstats"
+	"github.com/cleave-cri/cleave/proxy/unixsock"
+	"github.com/cleave-cri/cleave/snapshot"
+	"github.com/cleave-cri/cleave/snapshot/inventory"
+)
+
+const (
+	// storeTimeout bounds reading the runtime's store in one pass.
+	storeTimeout = 30 * time.Second
+
+	// passGapMin is the shortest time between the starts of two passes, however many
+	// callers want figures.
+	passGapMin = time.Second
+
+	// passSlow is how long a pass or a measurement may take before that is reported.
+	passSlow = 30 * time.Second
+
+	// publishPeriod is how often a node state is published even if nothing was measured:
+	// filesystems fill all the same. publishGap is the shortest time between two.
+	publishPeriod = time.Second
+	publishGap    = 200 * time.Millisecond
+	// afterBeat is how long after the full second that is, when the watcher has new figures.
+	afterBeat = 2 * time.Millisecond
+
+	// fallbackImages is containerd's default data folder; used until the runtime has
+	// reported its own.
+	fallbackImages = "/var/lib/containerd"
+
+	// indexFile is where the usage index keeps its figures, in the state folder.
+	indexFile = "usage.json"
+)
+
+// store is the runtime's store; snapshot.Store implements it.
+type store interface {
+	Inventory(ctx context.Context) (snapshot.Inventory, error)
+	Folders(ctx context.Context, l snapshot.Layer) (snapshot.Folders, error)
+	Usage(ctx context.Context, l snapshot.Layer) (inventory.Figure, error)
+}
+
+// mountpointsFunc asks the runtime for the mountpoints in ImageFsInfo, in its
+// order: of images, of containers.
+type mountpointsFunc func(ctx context.Context) (images, containers []string, err error)
+
+// Observer keeps the newest node state ready. Its surveyor finds the owners of bytes, and its meter
+// measures each of them when needed.
+type Observer struct {
+	*disks
+	*meter
+	surveyor *surveyor
+	// kubernetes and follow, which receives containerd's events, are nil where there is none.
+	kubernetes *Kubernetes
+	follow     func(context.Context) error
+	pace       config.Measure
+	log        *zap.Logger
+
+	newest   atomic.Pointer[State]
+	surveyed atomic.Pointer[survey]
+	// wanted brings the next survey forward, news the next node state.
+	wanted, news chan struct{}
+
+	publishing sync.Mutex
+}
+
+// sources are what an observer looks at.
+type sources struct {
+	store store
+	// follow receives the store's events; nil if it has none.
+	follow      func(context.Context) error
+	filesystems filesystems
+	layouts     layouts
+	mountpoints mountpointsFunc
+	workloads   workloadsFunc
+	pid         pidFunc
+	kubernetes  *Kubernetes
+	// usages are the split snapshotter's figures; nil without one.
+	usages usagesFunc
+	// measure measures a part of the index.
+	measure index.MeasureFunc
+	// stateFile is where the index saves its figures; empty for nowhere.
+	stateFile string
+}
+
+// sourcesAt are the sources of the node whose runtime is at conn.
+func sourcesAt(cfg config.Config, conn *grpc.ClientConn, store *snapshot.Follower, k *Kubernetes, prober *fsstats.Prober) sources {
+	return sources{
+		store: store, follow: store.Run, filesystems: prober, kubernetes: k, mountpoints: Mountpoints(conn),
+		workloads: askWorkloads(conn), pid: askPID(conn, cfg.Runtime.Namespace), usages: splitUsages(cfg), measure: index.Walk,
+	}
+}
+
+// New returns an observer of the node whose runtime is at conn, with a first node state from the
+// configured paths. The caller runs k.
+func New(cfg config.Config, conn *grpc.ClientConn, store *snapshot.Reader, k *Kubernetes, log *zap.Logger) (*Observer, error) {
+	watcher, err := fsstats.NewWatcher()
+	if err != nil {
+		return nil, err
+	}
+	parts := sourcesAt(cfg, conn, snapshot.NewFollower(store, cfg.Runtime.Namespace), k, watcher.Prober())
+	parts.layouts, parts.stateFile = watcher, filepath.Join(cfg.StateDir, indexFile)
+	o, err := newObserver(cfg, parts, log)
+	if err != nil {
+		return nil, errors.Join(err, watcher.Close())
+	}
+	o.prime()
+	return o, nil
+}
+
+// Once measures the node and returns its state. It needs no running cleave and no state folder, and
+// writes nothing. If ctx ends first, the state is [State.Incomplete]. sockets are those that the
+// node's kubelet may use, besides the runtime's.
+func Once(ctx context.Context, cfg config.Config, conn *grpc.ClientConn, sockets []string) (*State, error) {
+	cfg.Reclaim.Enabled = false // the pods are listed once, not watched
+	k := NewKubernetes(cfg, sockets, zap.NewNop())
+	store := snapshot.NewFollower(snapshot.NewReader(conn), cfg.Runtime.Namespace)
+	o, err := newObserver(cfg, sourcesAt(cfg, conn, store, k, fsstats.NewProber()), zap.NewNop())
+	if err != nil {
+		return nil, err
+	}
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	go k.Run(ctx, nil)
+	go o.Run(ctx) // not waited for: a measurement may hang on a disk
+	k.WantPods(ctx, askTimeout)
+	for o.State().Incomplete() != "" && wait.For(ctx, publishGap, nil) {
+	}
+	o.publish()
+	return o.State(), nil
+}
+
+// Locate finds the filesystems of the node's roles once, with a store that may have
+// been read before.
+func Locate(ctx context.Context, cfg config.Config, conn *grpc.ClientConn, store *snapshot.Store) (fsstats.Layout, error) {
+	o, err := newObserver(cfg, sources{store: store, filesystems: fsstats.NewProber(), mountpoints: Mountpoints(conn)}, zap.NewNop())
+	if err != nil {
+		return fsstats.Layout{}, err
+	}
+	return o.surveyor.locate(ctx)
+}
+
+// newObserver returns an observer with an empty node state.
+func newObserver(cfg config.Config, parts sources, log *zap.Logger) (_ *Observer, err error) {
+	o := &Observer{
+		disks:      &disks{filesystems: parts.filesystems, layouts: parts.layouts, places: map[index.FS]fsstats.Filesystem{}},
+		kubernetes: parts.kubernetes, follow: parts.follow, pace: cfg.Measure, log: log, wanted: make(chan struct{}, 1), news: make(chan struct{}, 1),
+	}
+	if o.meter, err = newMeter(cfg, parts, o.disks, func() { wake(o.news) }); err != nil {
+		return nil, err
+	}
+	o.surveyor = newSurveyor(cfg, parts, o.disks, o.writers, log)
+	o.newest.Store(emptyState())
+	o.surveyed.Store(&survey{})
+	return o, nil
+}
+
+// wake signals a loop that waits on c, and never blocks.
+func wake(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default: // one signal is enough
+	}
+}
+
+// emptyState is a state in which nothing is known.
+func emptyState() *State {
+	return &State{Kubelet: Kubelet{Thresholds: DefaultThresholds()}, Facts: &diskstats.Facts{Images: diskstats.Store{Guessed: true}, Containers: diskstats.Store{Guessed: true}}}
+}
+
+// State is the newest node state.
+func (o *Observer) State() *State { return o.newest.Load() }
+
+// Facts implements [diskstats.Source].
+func (o *Observer) Facts() *diskstats.Facts { return o.newest.Load().Facts }
+
+// Wanted implements [diskstats.Source]: it brings the next pass forward. New owners
+// are measured at once.
+func (o *Observer) Wanted() { wake(o.wanted) }
+
+var _ diskstats.Source = (*Observer)(nil)
+
+// prime publishes a first node state from the configured paths alone. A missing path
+// stands for its parent. If the filesystem of images or of containers does not
+// answer, the node state is empty, and the runtime's own answers pass through.
+func (o *Observer) prime() {
+	s := &survey{paths: o.surveyor.paths(o.surveyor.named, "", ""), guessed: o.surveyor.guessed()}
+	var err error
+	if s.layout, err = o.filesystems.Resolve(s.paths); err != nil {
+		s.problems = []error{err}
+	}
+	if o.layouts != nil {
+		o.layouts.SetPaths(s.paths)
+	}
+	o.surveyed.Store(s)
+	o.publish()
+}
+
+// Run observes until ctx ends. It may be called once.
+func (o *Observer) Run(ctx context.Context) {
+	if o.layouts != nil {
+		defer o.layouts.Close() //nolint:errcheck // it was only read
+	}
+	var parts sync.WaitGroup
+	defer parts.Wait()
+	parts.Go(func() {
+		if err := o.index.Run(ctx); err != nil {
+			o.log.Warn("closing the usage index failed", zap.Error(err))
+		}
+	})
+	var moved <-chan struct{}
+	if o.layouts != nil {
+		moved = o.layouts.Moved()
+		o.watched.Store(true)
+		parts.Go(func() {
+			err := o.layouts.Run(ctx)
+			o.watched.Store(false)
+			if err != nil && ctx.Err() == nil {
+				o.log.Warn("watching the mount table failed, changes are noticed later", zap.Error(err))
+			}
+		})
+	}
+	if o.follow != nil {
+		parts.Go(func() {
+			if err := o.follow(ctx); err != nil {
+				o.log.Warn("following containerd's events failed, its store is listed in each pass", zap.Error(err))
+			}
+		})
+	}
+	parts.Go(func() { o.survey(ctx) })
+	parts.Go(func() { o.reported.run(ctx, o.surveyed.Load) })
+	parts.Go(func() { o.watchGap(ctx) })
+	for last := (time.Time{}); ; last = time.Now() {
+		select {
+		case <-ctx.Done():
+			return
+		case <-moved:
+			o.index.Moved()
+			o.Wanted() // owners on it may have moved, too
+		case <-o.index.Changed():
+		case <-o.news:
+		case <-time.After(wait.Beat(publishPeriod) + afterBeat):
+		}
+		if !wait.For(ctx, publishGap-time.Since(last), nil) {
+			return
+		}
+		o.publish()
+	}
+}
+
+// publish creates and publishes the present node state.
+func (o *Observer) publish() {
+	o.publishing.Lock()
+	defer o.publishing.Unlock()
+	old := o.newest.Load()
+	counted := o.open.counted.Load() // before the figures are read, so that they include what was counted
+	p, err := o.assembleSafely(old)
+	// An owner that was just created has no figure for a moment.
+	keepSum(&p.Facts.Images, old.Facts.Images)
+	keepSum(&p.Facts.Containers, old.Facts.Containers)
+	p.OpenCounted = counted
+	p.Problem = ""
+	if err != nil {
+		p.Problem = err.Error()
+	}
+	switch {
+	case p.Problem == old.Problem:
+	case p.Problem == "":
+		o.log.Info("all usage figures are up to date again")
+	default:
+		o.log.Warn("usage figures incomplete, keeping the last good ones", zap.String("problem", p.Problem))
+	}
+	p.WasComplete = old.WasComplete || p.Incomplete() == ""
+	p.Kubelet, p.KubePods = old.Kubelet.updated(o.kubernetes.Settings(), p.Layout), o.kubernetes.Pods()
+	p.growth = old.growth.sampled(p, time.Now())
+	o.newest.Store(p)
+}
+
+// sumKept is how long an old sum stands in while a new owner has no figure.
+const sumKept = 10 * time.Second
+
+// keepSum keeps a store's old sum while there is no new one.
+func keepSum(s *diskstats.Store, old diskstats.Store) {
+	if s.Used == nil && old.Used != nil && s.Device == old.Device && time.Since(old.Used.At) < sumKept {
+		s.Used = old.Used
+	}
+}
+
+// assembleSafely creates the present state. What can't be created stays as it was in the old
+// one, and figures carry their age; the error says what is missing.
+func (o *Observer) assembleSafely(old *State) (p *State, err error) {
+	kept := *old
+	defer func() {
+		if r := recover(); r != nil {
+			p, err = &kept, fmt.Errorf("adding up the usage failed, report this as a bug of cleave: %v", r)
+		}
+	}()
+	s, v := o.surveyed.Load(), o.index.View()
+	in := observation{survey: s, view: v, seen: o.seen.of, filesystems: o.known(s)}
+	in.layout, in.stuck = o.layoutOf(s)
+	problems := append(slices.Clone(s.problems), problemsOf(v, time.Now())...)
+	for _, standing := range in.stuck {
+		problems = append(problems, fmt.Errorf("%s: %w", standing.Role, standing.Problem))
+	}
+	if p = assemble(in); p == nil {
+		p = &kept
+		if s.ended.IsZero() {
+			p = emptyState()
+			p.Layout = in.layout
+		}
+	}
+	p.Listed, p.Workloads, p.Folders, p.Layers, p.Entries = s.asked, s.workloads, s.folders, s.writable(v), v.Entries
+	return p, summary(problems)
+}
+
+// maxProblems is how many different problems are listed.
+const maxProblems = 3
+
+// summary joins errors in a stable order: messages that are logged only when they
+// change must not change by chance.
+func summary(problems []error) error {
+	texts := make([]string, 0, len(problems))
+	for _, err := range problems {
+		texts = append(texts, unixsock.Shortage(err).Error())
+	}
+	slices.Sort(texts)
+	texts = slices.Compact(texts)
+	if len(texts) == 0 {
+		return nil
+	}
+	if more := len(texts) - maxProblems; more > 0 {
+		texts = append(texts[:maxProblems], fmt.Sprintf("and %d more", more))
+	}
+	return errors.New(strings.Join(texts, "; "))
+}
+
+// unsigned turns a count, which is never negative, into the CRI's type.
+func unsigned(n int64) uint64 { return uint64(max(n, 0)) }
+
+// signed turns an amount of bytes or inodes into the index's type.
+func signed(n uint64) int64 { return int64(min(n, math.MaxInt64)) } //nolint:gosec // bounded

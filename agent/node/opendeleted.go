@@ -1,0 +1,238 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/cleave-cri/cleave/agent/node/owners"
+	"github.com/cleave-cri/cleave/agent/wait"
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/fsstats/orphan"
+	"github.com/cleave-cri/cleave/snapshot"
+)
+
+const (
+	// openGap is by how much a filesystem's unattributed usage has to change before
+	// deleted files that are still open are searched for.
+	openGap = 32 << 20
+	// openEvery is the shortest time between two searches.
+	openEvery = 10 * time.Second
+	// openSettle is how long such a change has to last: a file that was just
+	// written is in no owner's figure yet.
+	openSettle = 2 * time.Second
+	// openMaxAge is when a search that found something is repeated even without a sign.
+	openMaxAge = 5 * time.Minute
+	// openEntriesPerSecond is how many open files are examined per second.
+	openEntriesPerSecond = 50_000
+	// openTimeout bounds a search; what was found until then counts.
+	openTimeout = 30 * time.Second
+)
+
+// openFiles finds deleted files that containers still have open, when a filesystem's
+// unattributed usage has changed.
+type openFiles struct {
+	processes func(container string) []int
+	where     func(path string) (fsstats.Filesystem, error)
+
+	// counted says that the index has the figures of a complete search.
+	counted atomic.Bool
+
+	mu     sync.Mutex
+	report orphan.Report // of the last search; guarded by mu
+
+	// Used by one goroutine only.
+	searched time.Time
+	// gaps are the unattributed bytes at the last search, by filesystem.
+	gaps map[index.FS]int64
+	// moved is since when a gap differs from then.
+	moved time.Time
+	// grew says that the last search found much more than the one before: the files may have grown
+	// since, by less than openGap.
+	grew bool
+}
+
+// held lists the containers that hold such files and the filesystems of these, in the
+// order of container and filesystem.
+func (o *openFiles) held() (out []owners.OpenFile) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for place, sum := range o.report.Sums {
+		if sum.Bytes > 0 {
+			out = append(out, owners.OpenFile{Container: place.Holder, Device: place.Device.String()})
+		}
+	}
+	slices.SortFunc(out, func(x, y owners.OpenFile) int {
+		return cmp.Or(cmp.Compare(x.Container, y.Container), cmp.Compare(x.Device, y.Device))
+	})
+	return out
+}
+
+// due says whether to search now, given the unattributed bytes. The first search needs no sign.
+func (o *openFiles) due(now time.Time, gaps map[index.FS]int64) bool {
+	if !o.counted.Load() && (o.searched.IsZero() || now.Sub(o.searched) >= openEvery) {
+		return true
+	}
+	moved := false
+	for fs, gap := range gaps {
+		if d := gap - o.gaps[fs]; d >= openGap || d <= -openGap {
+			moved = true
+		}
+	}
+	switch {
+	case !moved:
+		o.moved = time.Time{}
+	case o.moved.IsZero():
+		o.moved = now
+	}
+	if now.Sub(o.searched) < openEvery {
+		return false
+	}
+	return o.grew || moved && now.Sub(o.moved) >= openSettle || len(o.held()) > 0 && now.Sub(o.searched) >= openMaxAge
+}
+
+// search looks through the processes of containers. The report leaves out files that
+// counted says are in another figure already.
+func (o *openFiles) search(ctx context.Context, containers []string, counted map[orphan.Place]bool) (orphan.Report, error) {
+	var holders []orphan.Holder
+	for _, id := range containers {
+		if pids := o.processes(id); len(pids) > 0 {
+			holders = append(holders, orphan.Holder{ID: id, PIDs: pids})
+		}
+	}
+	limited, cancel := context.WithTimeout(ctx, openTimeout)
+	defer cancel()
+	report, err := orphan.Find(limited, holders, orphan.Options{
+		EntriesPerSecond: openEntriesPerSecond,
+		DeviceOf: func(path string) (fsstats.Device, error) {
+			f, err := o.where(path)
+			return f.Device, err
+		},
+	})
+	if ctx.Err() != nil {
+		return report, ctx.Err()
+	}
+	leaveOut(&report, counted)
+	o.searched, o.moved = time.Now(), time.Time{}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.grew = bytesIn(report)-bytesIn(o.report) >= openGap
+	o.report = report
+	return report, err
+}
+
+// bytesIn is the sum of a report.
+func bytesIn(report orphan.Report) (bytes int64) {
+	for _, sum := range report.Sums {
+		bytes += sum.Bytes
+	}
+	return bytes
+}
+
+// leaveOut subtracts from a report's sums the files in writable layers that are
+// counted already: the kernel's counter of a project includes those of its layer, but
+// not those in volumes.
+func leaveOut(report *orphan.Report, counted map[orphan.Place]bool) {
+	for place, layer := range report.Overlays {
+		if !counted[place] {
+			continue
+		}
+		sum := report.Sums[place]
+		sum.Bytes, sum.Files = sum.Bytes-layer.Bytes, sum.Files-layer.Files
+		if report.Sums[place] = sum; sum.Files <= 0 {
+			delete(report.Sums, place)
+		}
+	}
+}
+
+// gapsOf are the unattributed bytes, by filesystem.
+func gapsOf(p *State) map[index.FS]int64 {
+	out := map[index.FS]int64{}
+	for _, place := range p.Layout.Places {
+		out[fsOf(place.Filesystem)] = p.Accounts[place.Filesystem.Device].UnattributedBytes
+	}
+	return out
+}
+
+// watchGap searches for deleted files that are still open when there is a sign of any,
+// until ctx ends.
+func (o *Observer) watchGap(ctx context.Context) {
+	for wait.For(ctx, wait.Beat(publishPeriod), nil) {
+		// Only once the containers are known.
+		if o.surveyed.Load().asked && o.open.due(time.Now(), gapsOf(o.newest.Load())) {
+			o.searchOpen(ctx)
+		}
+	}
+}
+
+// counted says for which containers' layers the figures include deleted files, on a node with
+// projects: those that are the kernel's counters. A layer without a project is walked, and a walk
+// does not see them.
+func (s *survey) counted(v *index.View) map[orphan.Place]bool {
+	layers := map[orphan.Place]bool{}
+	for _, l := range s.layers {
+		if l.layer.Class != snapshot.Container || !l.reported || l.filesystem == nil {
+			continue
+		}
+		if f := figureIn(v, l.key).Figure; f == nil || f.How != index.Walked && f.How != index.Updated {
+			layers[orphan.Place{Holder: l.layer.ContainerID, Device: l.filesystem.Device}] = true
+		}
+	}
+	return layers
+}
+
+// newestOf maps device numbers to filesystems. If two had the same number one after
+// the other, it is the one seen last.
+func newestOf(known map[index.FS]fsstats.Filesystem) map[fsstats.Device]index.FS {
+	out := map[fsstats.Device]index.FS{}
+	for fs, f := range known {
+		if other, taken := out[f.Device]; !taken || known[other].MeasuredAt.Before(f.MeasuredAt) {
+			out[f.Device] = fs
+		}
+	}
+	return out
+}
+
+// searchOpen searches for them and passes the result to the index.
+func (o *Observer) searchOpen(ctx context.Context) {
+	s := o.surveyed.Load()
+	var running []string
+	for _, c := range s.workloads.Containers {
+		if c.Running {
+			running = append(running, c.ID)
+		}
+	}
+	var counted map[orphan.Place]bool
+	if o.projects {
+		counted = s.counted(o.index.View())
+	}
+	report, err := o.open.search(ctx, running, counted)
+	if ctx.Err() != nil {
+		return
+	}
+	if err != nil {
+		o.log.Warn("not all open files were checked", zap.Error(err))
+	}
+	o.setOwners()
+	filesystems := newestOf(o.known(s))
+	var figures []index.Put
+	for place, sum := range report.Sums {
+		key := index.Key{Kind: owners.Container, ID: place.Holder, Part: owners.OpenDeletedOn(place.Device.String())}
+		figures = append(figures, index.Put{Key: key, FS: filesystems[place.Device], Figure: index.Figure{
+			Bytes: sum.Bytes, Inodes: sum.Files, Started: report.Started, Finished: report.Finished,
+			How: "open files", Partial: report.Partial,
+		}})
+	}
+	o.index.PutAll(figures)
+	if err == nil && !report.Partial {
+		o.open.counted.Store(true)
+	}
+	o.publish()
+	o.open.gaps = gapsOf(o.newest.Load())
+}

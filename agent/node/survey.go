@@ -1,0 +1,213 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/cleave-cri/cleave/agent/node/owners"
+	"github.com/cleave-cri/cleave/agent/wait"
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/snapshot"
+)
+
+// survey finds the owners of bytes, again and again until ctx ends.
+func (o *Observer) survey(ctx context.Context) {
+	var last time.Duration
+	for {
+		began := time.Now()
+		asked := o.pass(ctx)
+		cost := time.Since(began)
+		if !asked {
+			cost = 0 // it was spent waiting
+		}
+		// Rest long enough that surveys take no more than their share of a core. One pass that
+		// took far longer than the one before waited for something, such as a runtime that was
+		// frozen. So may the first, at a boot.
+		rest := max(min(cost, last)*100/time.Duration(max(o.pace.MaxCorePercent, 1)), passGapMin)
+		last = cost
+		if !wait.For(ctx, rest, nil) {
+			return
+		}
+		// Until the runtime has answered, everything waits for it.
+		if !o.surveyor.confirmed || !asked {
+			continue
+		}
+		if !wait.For(ctx, o.pace.Period-rest, o.wanted) {
+			return
+		}
+	}
+}
+
+// survey is the result of one pass: the owners and where their bytes are, not how
+// many. It is immutable once published.
+type survey struct {
+	// began and ended are the pass's times, zero before the first.
+	began, ended time.Time
+	// readAt is when the store was read, zero before that.
+	readAt time.Time
+	// guessed says that the place of images is not confirmed.
+	guessed bool
+	// paths are the roles' paths, layout is where they were.
+	paths  map[fsstats.Role]string
+	layout fsstats.Layout
+	layers []surveyed
+	// pool is where images and containers are if that is a thin pool, else nil.
+	pool *fsstats.Filesystem
+	// caches are the folders with the files of layers that were read, by snapshotter.
+	caches map[string]string
+	// stored says that there is a content store.
+	stored bool
+	// devices are the filesystems of the paths that the runtime names.
+	devices map[string]string
+	folders owners.Folders
+	// asked says that the runtime has listed its pods.
+	asked     bool
+	workloads Workloads
+	problems  []error
+	lookups   *lookups
+}
+
+// surveyed is a layer in a survey.
+type surveyed struct {
+	layerState
+	reported bool
+	// theirs says that it belongs to the split snapshotter.
+	theirs bool
+	key    index.Key
+}
+
+// pass surveys once and publishes a new node state. It returns false if the runtime did not answer.
+func (o *Observer) pass(ctx context.Context) (asked bool) {
+	began := time.Now()
+	slow := time.AfterFunc(passSlow, func() { o.tellSlow(began) })
+	s, err := o.lookSafely(ctx, began)
+	slow.Stop()
+	if ctx.Err() != nil {
+		return false
+	}
+	asked = !errors.Is(err, errNoRuntime)
+	if s == nil {
+		// Keep the previous owners; figures carry their age.
+		old := *o.surveyed.Load()
+		old.problems = []error{err}
+		s = &old
+	} else {
+		s.began, s.ended, s.lookups = began, time.Now(), s.lookUp()
+	}
+	o.surveyed.Store(s)
+	o.setOwners()
+	wake(o.reported.kicks)
+	o.publish()
+	return asked
+}
+
+// setOwners passes the owners to the index.
+func (o *Observer) setOwners() {
+	o.naming.Lock()
+	defer o.naming.Unlock()
+	s := o.surveyed.Load()
+	if s.readAt.IsZero() {
+		return // the index would forget its figures from before a restart
+	}
+	list := owners.List(s.known(o.open.held()))
+	if err := o.index.SetOwners(list); err != nil {
+		o.log.Debug("some owners are left out", zap.Error(err))
+	}
+	v := o.index.View()
+	o.seen.forget(func(k index.Key) bool { return figureIn(v, k).Name != "" })
+}
+
+// known converts a survey's owners for package owners.
+func (s *survey) known(open []owners.OpenFile) owners.Known {
+	k := owners.Known{Folders: s.folders, Open: open, Snapshots: make([]owners.Snapshot, 0, len(s.layers))}
+	if s.stored {
+		k.ContentRoot = pathOf(s.layout, fsstats.Content)
+	}
+	for _, l := range s.layers {
+		if l.layer.Class == snapshot.View {
+			continue // it has no bytes of its own
+		}
+		k.Snapshots = append(k.Snapshots, l.snapshot(l.reported))
+	}
+	for name, folder := range s.caches {
+		k.Snapshots = append(k.Snapshots, owners.Snapshot{Kind: owners.Image, ID: "cache of " + name, Folder: folder})
+	}
+	for _, role := range []fsstats.Role{fsstats.ImageFS, fsstats.ContainerFS} {
+		if path := pathOf(s.layout, role); path != "" {
+			k.Foreign = append(k.Foreign, path)
+		}
+	}
+	return k
+}
+
+// tellSlow publishes what a pass is waiting for while it is still running.
+func (o *Observer) tellSlow(began time.Time) {
+	old := o.surveyed.Load() // first of all: a survey that ends later is newer than this one
+	what := "something"
+	if doing := o.surveyor.doing.Load(); doing != nil {
+		what = *doing
+	}
+	problem := fmt.Errorf("the survey of pods and layers that began %s still waits for %s: there are very many, or the filesystem does not answer",
+		began.UTC().Format("2006-01-02 15:04:05Z"), what)
+	o.log.Warn("survey takes long, keeping the last good figures", zap.Error(problem))
+	told := *old
+	told.problems = append(slices.Clone(old.problems), problem)
+	if o.surveyed.CompareAndSwap(old, &told) { // not if the pass has just ended
+		wake(o.news)
+	}
+}
+
+// lookSafely turns a panic into an error: the observer must not take the proxy down.
+func (o *Observer) lookSafely(ctx context.Context, now time.Time) (s *survey, err error) {
+	defer func() {
+		if r := recover(); r != nil {
+			s, err = nil, fmt.Errorf("the survey of pods and layers failed, report this as a bug of cleave: %v", r)
+		}
+	}()
+	return o.surveyor.look(ctx, o.surveyed.Load(), now)
+}
+
+// walkedLayers are containers' writable layers that are walked, by container.
+func (s *survey) walkedLayers() map[string]walkedLayer {
+	out := map[string]walkedLayer{}
+	for _, l := range s.layers {
+		if l.layer.Class == snapshot.Container && !l.reported {
+			out[l.layer.ContainerID] = walkedLayer{l.folders.Upper, l.layer.CreatedAt}
+		}
+	}
+	return out
+}
+
+// keepPlaces takes the places of roles that do not answer from the last survey, so
+// that owners of bytes there are not forgotten.
+func (s *survey) keepPlaces(last *survey) {
+	for _, role := range fsstats.Roles() {
+		if _, ok := s.layout.Get(role); ok || s.paths[role] == "" || last.paths[role] != s.paths[role] {
+			continue
+		}
+		if place, ok := last.layout.Get(role); ok {
+			s.layout.Places = append(s.layout.Places, place)
+		}
+	}
+}
+
+// writable are the writable layers of containers and sandboxes.
+func (s *survey) writable(v *index.View) (out []Layer) {
+	for _, l := range s.layers {
+		if !ofContainer(l.layer) {
+			continue
+		}
+		layer := Layer{ID: l.layer.ContainerID, Sandbox: l.layer.Class == snapshot.Sandbox, Folder: l.folders.Upper}
+		if part := figureIn(v, l.key); part.Figure != nil {
+			layer.Filesystem, layer.Bytes = string(part.FS), &part.Figure.Bytes
+		}
+		out = append(out, layer)
+	}
+	return out
+}

@@ -1,0 +1,170 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/fsstats"
+)
+
+// surveyor finds the owners of bytes and their places. One goroutine uses it.
+type surveyor struct {
+	configured  config.Filesystems
+	disks       *disks
+	mountpoints mountpointsFunc
+	workloads   workloadsFunc // nil without
+	layers      *layerCache
+	folders     *folderLister
+	pids        *firstProcesses
+	writers     *writers
+	// named is the runtime's path for images, a guess until confirmed.
+	named     string
+	confirmed bool
+	// splitContainers is the split snapshotter's root for writable layers, empty without one:
+	// containers' layers will be there, even before the first one exists.
+	splitContainers string
+	// doing is what the current survey is looking at. Other goroutines may read it.
+	doing atomic.Pointer[string]
+}
+
+func newSurveyor(cfg config.Config, parts sources, d *disks, w *writers, log *zap.Logger) *surveyor {
+	sv := &surveyor{
+		configured: cfg.Filesystems, disks: d, mountpoints: parts.mountpoints, workloads: parts.workloads, writers: w, named: fallbackImages,
+		folders: &folderLister{mounts: parts.filesystems.Mounts}, pids: &firstProcesses{ask: parts.pid},
+	}
+	sv.layers = &layerCache{store: parts.store, filesystems: parts.filesystems, log: log, at: sv.at, layers: map[layerID]*layerState{}}
+	if cfg.Snapshotter.Enabled() {
+		sv.named, sv.splitContainers = cfg.Snapshotter.ImageRoot, cfg.Snapshotter.ContainerRoot
+		sv.layers.theirs = []string{cfg.Snapshotter.ImageRoot, cfg.Snapshotter.ContainerRoot}
+	}
+	return sv
+}
+
+func (sv *surveyor) at(what string) { sv.doing.Store(&what) }
+
+// guessed reports whether neither the configuration nor the runtime has named the
+// place of images.
+func (sv *surveyor) guessed() bool { return sv.configured.ImageFS == "" && !sv.confirmed }
+
+// errNoRuntime says that the runtime did not answer the first question of a pass.
+var errNoRuntime = errors.New("ask the runtime where images are")
+
+// look makes a survey. If it can't, the error says why.
+func (sv *surveyor) look(ctx context.Context, last *survey, now time.Time) (*survey, error) {
+	sv.at("the runtime's ImageFsInfo")
+	images, containers, err := sv.mountpoints(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", errNoRuntime, err)
+	}
+	if len(images) > 0 {
+		sv.named, sv.confirmed = images[0], true
+	}
+	// Without the store, the layers known so far are still there, and mountpoints are
+	// still right.
+	s := &survey{problems: sv.layers.refresh(ctx, now), guessed: sv.guessed()}
+	s.readAt, s.stored = sv.layers.readAt, sv.layers.contentRoot != ""
+
+	s.pool, s.caches = sv.layers.poolOf(sv.named), sv.layers.caches
+	imagePath := sv.layers.imagePath(sv.named)
+	sv.at("the filesystems of all roles")
+	s.paths = sv.paths(imagePath, sv.layers.containerPath(imagePath), sv.layers.contentRoot)
+	if s.layout, err = sv.disks.filesystems.Resolve(s.paths); err != nil {
+		s.problems = append(s.problems, err)
+		s.keepPlaces(last)
+	}
+	if sv.disks.layouts != nil {
+		sv.disks.layouts.SetPaths(s.paths)
+	}
+	s.devices = sv.devices(slices.Concat(images, containers))
+	s.layers = make([]surveyed, 0, len(sv.layers.layers))
+	for _, l := range sv.layers.sorted() {
+		given := sv.layers.given(l)
+		s.layers = append(s.layers, surveyed{layerState: *l, reported: given, theirs: sv.layers.split(l), key: l.snapshot(given).Key()})
+	}
+	sv.writers.setLayers(s.walkedLayers())
+	sv.lookAtPods(ctx, s, last)
+	return s, ctx.Err()
+}
+
+// lookAtPods adds pods, containers and their folders to a survey. Where that fails,
+// the previous ones stay.
+func (sv *surveyor) lookAtPods(ctx context.Context, s, last *survey) {
+	s.asked, s.workloads = last.asked, last.workloads
+	if sv.workloads != nil {
+		sv.at("the runtime's pods and containers")
+		if w, err := sv.workloads(ctx); err != nil {
+			s.problems = append(s.problems, err)
+		} else {
+			s.asked, s.workloads = true, w
+			sv.writers.set(sv.pids.of(ctx, w), podsOf(w))
+		}
+	}
+	sv.at("the folders of pods")
+	var err error
+	s.folders, err = sv.folders.list(ctx, pathOf(s.layout, fsstats.NodeFS), pathOf(s.layout, fsstats.Logs), devicesOf(s.layout))
+	if err != nil {
+		s.problems = append(s.problems, err)
+	}
+}
+
+// ErrImagesUnknown says that the place of images is unknown: neither the runtime nor the
+// configuration names it.
+var ErrImagesUnknown = errors.New("neither the runtime nor the configuration says where images are")
+
+// locate finds the places of all roles, without measuring anything. Guessed paths
+// are not used.
+func (sv *surveyor) locate(ctx context.Context) (fsstats.Layout, error) {
+	images, _, err := sv.mountpoints(ctx)
+	if len(images) > 0 {
+		sv.named, sv.confirmed = images[0], true
+	} else if sv.guessed() && sv.splitContainers == "" {
+		return fsstats.Layout{}, errors.Join(ErrImagesUnknown, err)
+	}
+	// A store that can't be read has a check of its own.
+	_ = sv.layers.readStore(ctx, time.Now())
+	sv.layers.findCommitted()
+	sv.layers.findUppers()
+	imagePath := sv.layers.imagePath(sv.named)
+	return sv.disks.filesystems.Resolve(sv.paths(imagePath, sv.layers.containerPath(imagePath), sv.layers.contentRoot))
+}
+
+// paths are the paths of all roles. containers and content are the detected ones,
+// empty while unknown.
+func (sv *surveyor) paths(images, containers, content string) map[fsstats.Role]string {
+	images = cmp.Or(sv.configured.ImageFS, images)
+	return map[fsstats.Role]string{
+		fsstats.NodeFS:      sv.configured.NodeFS,
+		fsstats.Logs:        sv.configured.Logs,
+		fsstats.ImageFS:     images,
+		fsstats.ContainerFS: cmp.Or(sv.configured.ContainerFS, containers, sv.splitContainers, images),
+		fsstats.Content:     content,
+	}
+}
+
+// devices returns the filesystem of each path that the runtime names. A path that
+// does not answer is left out: nothing is known of it.
+func (sv *surveyor) devices(paths []string) map[string]string {
+	devices := make(map[string]string, len(paths))
+	for _, path := range paths {
+		sv.at("the filesystem of " + path)
+		fs, err := sv.disks.filesystems.FilesystemOf(path)
+		switch {
+		case err == nil:
+			devices[path] = fs.Device.String()
+		case errors.Is(err, fsstats.ErrNoAnswer):
+		default:
+			// A path that does not exist is on no filesystem: reporting it to the
+			// kubelet would be wrong (CTD-4).
+			devices[path] = ""
+		}
+	}
+	return devices
+}

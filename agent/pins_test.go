@@ -1,0 +1,70 @@
+package agent
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/proxy"
+)
+
+func TestPinsHoldOnlyWhileDisksAreClear(t *testing.T) {
+	t.Parallel()
+	thresholds, err := engine.Parse(engine.Settings{
+		Hard: map[string]string{"imagefs.available": "10", "memory.available": "1Gi"}, MinReclaim: map[string]string{"imagefs.available": "5"},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	answer, err := proto.Marshal(&runtimeapi.ListImagesResponse{Images: []*runtimeapi.Image{{RepoTags: []string{"kept:1"}}, {RepoTags: []string{"other:1"}}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		const unknown, hangs = -1, -2
+		var available atomic.Int64
+		p := newPins([]string{"kept"}, node.Live{})
+		p.look = func() (bool, bool) {
+			n := available.Load()
+			if n == hangs {
+				<-t.Context().Done()
+			}
+			return engine.DisksClear(thresholds, engine.Observations{engine.ImageFSAvailable: {Available: n, Capacity: 100}}), n != unknown
+		}
+		c := proxy.Config{Interceptors: map[string]proxy.AnswerFunc{}}
+		p.Configure(&c)
+		go p.Run(t.Context())
+		for _, step := range []struct {
+			name      string
+			available int64
+			wait      time.Duration
+			want      bool
+		}{
+			{"no facts", unknown, 0, false},
+			{"clear", 15, 0, true},
+			{"short this moment", 9, 0, false},
+			{"within the minimum reclaim", 14, 2 * pinsAfter, false},
+			{"clear for a short time", 50, pinsAfter / 2, false},
+			{"clear for long", 50, pinsAfter, true},
+			{"a disk hangs", hangs, 0, false},
+		} {
+			available.Store(step.available)
+			<-time.After(step.wait)
+			const method = runtimeapi.ImageService_ListImages_FullMethodName
+			if err := c.Gates[method](t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			better, err := c.Interceptors[method](t.Context(), answer)
+			var got runtimeapi.ListImagesResponse
+			if err != nil || proto.Unmarshal(better, &got) != nil || (better != nil) != step.want || step.want && (!got.Images[0].Pinned || got.Images[1].Pinned) {
+				t.Errorf("%s: %v, %v", step.name, &got, err)
+			}
+		}
+	})
+}

@@ -1,0 +1,195 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/cleave-cri/cleave/agent/evict"
+	"github.com/cleave-cri/cleave/agent/evict/pressure"
+	"github.com/cleave-cri/cleave/agent/node"
+	imagestore "github.com/cleave-cri/cleave/agent/store"
+	"github.com/cleave-cri/cleave/agent/view"
+	"github.com/cleave-cri/cleave/agent/view/shadow"
+	"github.com/cleave-cri/cleave/agent/wait"
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
+	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/kube"
+	"github.com/cleave-cri/cleave/proxy"
+	"github.com/cleave-cri/cleave/proxy/imagelock"
+	"github.com/cleave-cri/cleave/reclaim"
+	"github.com/cleave-cri/cleave/snapshot"
+)
+
+// How often old termination messages and orphans are deleted. Verifying orphans reads all of the store.
+const messagesEvery, orphansEvery = 10 * time.Second, time.Hour
+
+// reclaiming wires reclaim and eviction: the node, the controller's loop, and where its reports go.
+type reclaiming struct {
+	cfg       config.Config
+	node      node.Live
+	store     *snapshot.Cache
+	files     *reclaimFiles
+	loop      *evict.Loop
+	pods      *evict.Pods
+	admission *evict.Admission
+	messenger *messenger
+	history   *historyKeeper
+	// pressure is used only for the reports of passes, which come one after the other.
+	pressure pressure.Tracker
+}
+
+// openReclaim creates the parts, which do nothing until they are run, and has the proxy hold the calls
+// that they need to.
+func (a *agent) openReclaim(c *proxy.Config, store *snapshot.Cache) {
+	cfg, n, log := a.cfg, a.inspector.node, a.log.Named("reclaim")
+	r := &reclaiming{cfg: cfg, node: n, store: store, messenger: &messenger{inspector: a.inspector}, history: a.inspector.history}
+	runtime, locks := runtimeapi.NewRuntimeServiceClient(a.upstream), imagelock.New()
+	reclaimer := &reclaim.Reclaimer{
+		Node: n, Store: store, Namespace: cfg.Runtime.Namespace, NodeFS: cfg.Filesystems.NodeFS,
+		Images: &reclaim.Images{
+			CRI: runtimeapi.NewImageServiceClient(a.upstream), Runtime: runtime, Lock: locks, Keep: cfg.Images.Keep,
+			Store: reclaim.NewImageStore(a.upstream, cfg.Runtime.Namespace, snapshotterOf(cfg)),
+		},
+		Containers: &reclaim.Containers{Runtime: runtime, Pods: n, LogDir: cfg.Filesystems.Logs},
+		Logs:       &reclaim.Logs{Runtime: runtime, Pods: n, Dir: cfg.Filesystems.Logs},
+		Messages:   &reclaim.Messages{Runtime: runtime},
+		Orphans: reclaim.Orphans{Find: func(ctx context.Context) ([]reclaim.Orphan, error) {
+			var folders imagestore.KubeletFolders // without a known kubelet no log folder is judged
+			if s := n.Settings(); s != nil {
+				folders = imagestore.FoldersOf(*s)
+			}
+			return imagestore.OrphansToDelete(ctx, a.upstream, cfg.Runtime.Namespace, folders)
+		}},
+	}
+	r.files = &reclaimFiles{
+		cfg: cfg, locked: a.lock != nil, started: a.startedAt, node: n, log: log,
+		images: &imageHistory{locks: locks, images: reclaimer.Images, kubernetes: n.Kubernetes, stateDir: cfg.StateDir, log: log},
+	}
+	r.pods = evict.NewPods(cfg, n, reclaimer.Containers, r.messenger, log)
+	r.loop = evict.NewLoop(evict.Parts{
+		Settings: control.Settings{Decider: "cleave", DryRun: cfg.Mode == config.ModeObserve, Evict: cfg.Reclaim.Evict},
+		Node:     r, Reclaimer: reclaimer, Evictor: r.pods, Memory: r.files, Pause: evict.NewPause(cfg.StateDir, r.pauseChanged, log), Report: r.report, Log: log,
+	})
+	if cfg.Reclaim.Leftovers {
+		r.loop.Leftovers = map[engine.Reclaim]time.Duration{reclaim.OldMessages: messagesEvery, reclaim.OldOrphans: orphansEvery}
+	}
+	maps.Copy(c.Holds, locks.Holds())
+	if cfg.Images.RoomBeforePull {
+		evict.NewPulls(r.loop, n, store, a.upstream, cfg.Runtime.Namespace, snapshotterOf(cfg)).Configure(c)
+	}
+	r.admission = evict.NewAdmission(cfg, r.loop, r.pods, a.startedAt)
+	r.admission.Configure(c)
+	r.files.open(r.loop.Pause)
+	a.reclaim, a.inspector.reclaim = r, r
+}
+
+// Poll implements [evict.Node].
+func (r *reclaiming) Poll() (*engine.Summary, error) { return r.node.Poll() }
+
+// Observe implements [evict.Node].
+func (r *reclaiming) Observe() node.Observation {
+	o := r.node.Observe(r.cfg.Reclaim.EvictBy == config.EvictStandalone)
+	if s := r.node.Settings(); s != nil {
+		o.Images = reclaim.ImagePolicy(*s)
+	}
+	o.Since = r.files.since()
+	return o
+}
+
+// run reclaims and evicts until ctx ends. It calls disconnect, which ends its reports to the cluster,
+// before the next process may act.
+func (r *reclaiming) run(ctx context.Context, disconnect func()) error {
+	files, log := r.files, r.loop.Log
+	for files.err() != nil {
+		if !wait.For(ctx, retryFilesEvery, nil) {
+			return nil
+		}
+		files.open(r.loop.Pause)
+	}
+	var parts sync.WaitGroup
+	parts.Go(func() { r.loop.Pause.AwaitMarks(ctx, r.node.Kubernetes, files.started) })
+	parts.Go(func() { files.images.keepSaving(ctx) })
+	parts.Go(func() { files.peaks.Watch(ctx, r.node.State, log) })
+	parts.Go(func() { r.admission.Run(ctx) })
+	if files.shadow != nil {
+		collect := func(ctx context.Context) ([]record.Step, error) { return r.loop.Collect(ctx, true) }
+		parts.Go(func() {
+			files.shadow.Watch(ctx, shadow.Sources{State: r.node.State, Collect: collect, Images: files.images.store.Sizes}, log)
+		})
+	}
+	parts.Go(func() {
+		if err := r.store.Run(ctx); err != nil {
+			log.Warn("following containerd's store ended", zap.Error(err))
+		}
+	})
+	if files.takeOver(ctx) {
+		if _, err := r.pods.Logs.Open(); err != nil { // now, while there is space for it
+			log.Warn("logs of evicted pods will not be kept", zap.Error(err))
+		}
+		ended := make(chan struct{})
+		parts.Go(func() { files.writeMemory(ended) })
+		parts.Go(func() { files.retryRecorder(ctx) })
+		parts.Go(func() { files.images.trust(ctx, files.memory.Load()) })
+		r.loop.Run(ctx)
+		close(ended)
+	}
+	disconnect()
+	parts.Wait()
+	return errors.Join(r.pods.Logs.Close(), files.close(ctx))
+}
+
+// connected reports to the cluster and follows the node's pause marks, until ctx ends.
+func (r *reclaiming) connected(ctx context.Context, client *kube.Client) {
+	reporter := evict.NewReporter(client, r.cfg, r.loop.Log.Named("kube"))
+	r.messenger.reporter.Store(reporter)
+	defer r.messenger.reporter.Store(nil)
+	var parts sync.WaitGroup
+	defer parts.Wait()
+	parts.Go(func() { r.loop.Pause.FollowMarks(ctx, client) })
+	reporter.Run(ctx)
+}
+
+// evicts says whether cleave may evict pods.
+func (r *reclaiming) evicts() bool { return r.loop.Settings.Evict && !r.loop.Settings.DryRun }
+
+// report passes a report of the loop to the flight recorder, the history and the cluster.
+func (r *reclaiming) report(report control.Report) {
+	rec := report.Record
+	if report.News {
+		if recorder := r.files.recorder.Load(); recorder != nil {
+			recorder.Append(rec, report.Acted)
+		}
+		r.messenger.news(rec, r.evicts())
+	}
+	if report.Acted {
+		for _, e := range explain.Events(rec) {
+			r.history.note(e)
+		}
+	}
+	if !report.Main {
+		return
+	}
+	p := r.pressure.Passed(rec, r.loop.Status().Leaving)
+	r.admission.Update(p)
+	r.messenger.reporter.Load().Update(p)
+	if r.files.shadow != nil {
+		if report.Held != "" {
+			rec.Decision.Victim = nil // it would not have been evicted
+		}
+		r.files.shadow.Decided(rec)
+	}
+}
+
+func (r *reclaiming) pauseChanged(p evict.PauseState) {
+	r.loop.Log.Info("pause of reclaim and eviction changed", zap.String("paused", view.PauseReason(p)))
+	r.history.note(view.PauseEvent(p, time.Now()))
+}

@@ -1,0 +1,119 @@
+package view
+
+import (
+	"fmt"
+
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/kube"
+	"github.com/cleave-cri/cleave/kube/report"
+)
+
+// shortage describes the disk of a signal with so much available, as the first lines of `cleave status`
+// do. who is its largest user, empty if unknown.
+func (s Status) shortage(signal engine.Signal, available int64) (text, who string) {
+	text, who = s.describeDisk(node.RoleOf(signal), signal.Resource() == engine.Inodes, positive(available))
+	return fmt.Sprintf("%s (%s).", text, signal), who
+}
+
+// PassEvents are the events of a pass that has news: what is short, and why no pod is evicted for it.
+// evicts says that cleave may evict.
+func (s Status) PassEvents(r record.Record, evicts bool) (out []report.Event) {
+	d, signal := r.Decision, r.Decision.Threshold.Signal
+	if d.Outcome != engine.Pressure || r.Input.Summary == nil {
+		return nil
+	}
+	note, who := s.shortage(signal, r.Input.Summary.Observe()[signal].Available)
+	if who != "" {
+		note += " Largest: " + who + "."
+	}
+	out = append(out, report.Event{Reason: report.ThresholdMet, Warning: true, About: string(signal), Note: note})
+	if why := heldBecause(d, evicts); why != "" && (r.Verdict == nil || !r.Verdict.Resolved) {
+		out = append(out, report.Event{Reason: report.HeldFire, Warning: true, About: string(signal), Note: "No pod is evicted: " + why + ". " + note})
+	}
+	return out
+}
+
+// heldBecause says why no pod is evicted. It is empty for reasons that pass within seconds, such as
+// late figures.
+func heldBecause(d engine.Decision, evicts bool) string {
+	if d.Victim != nil && !evicts {
+		return fmt.Sprintf("cleave only reports; it would evict %s/%s", d.Victim.Namespace, d.Victim.Name)
+	}
+	why := explain.NoVictim(d)
+	switch d.NoVictim {
+	case "BreakStorms", "SYN-24", "SYN-28", "OnlyWhoHelps":
+	case "HoldFire":
+		if d.Hold.OnlyLate() {
+			return ""
+		}
+		if h := d.Hold; h != nil && h.Holds && d.Threshold.Signal.Resource() == engine.EphemeralStorage {
+			why += fmt.Sprintf(" (%s of %s)", page.Bytes(positive(h.NobodysBytes)), page.Bytes(positive(h.GrewBytes)))
+		}
+	default:
+		return ""
+	}
+	if len(d.Barred) > 0 {
+		why += "; " + explain.RateLimit(d.Barred[0])
+	}
+	return why
+}
+
+func positive(n int64) uint64 { return uint64(max(n, 0)) } //nolint:gosec // not below zero
+
+// EvictionNote says why a pod is evicted. It names no other pod: the event is in this one's
+// namespace. usage is the result of [PodUsage].
+func (s Status) EvictionNote(e engine.Eviction, usage string) string {
+	signal, note := engine.Signal(e.Cause), explain.OverLimit(e)+"."
+	if what := signal.Resource(); what == engine.EphemeralStorage || what == engine.Inodes {
+		note, _ = s.shortage(signal, e.Available)
+	}
+	if usage != "" {
+		note += " The pod has " + usage + "."
+	}
+	for _, o := range e.Offenders {
+		note += fmt.Sprintf(" Container %s uses %s and requests %s.", o.Name, page.Bytes(positive(o.Usage.Value())), page.Bytes(positive(o.Request.Value())))
+	}
+	return "Evicted by cleave: " + note
+}
+
+// EvictedEvents tell a pod's owner of its eviction: on the pod, and on its controllers, which outlive
+// it.
+func EvictedEvents(p *kube.Pod, starved engine.Resource, node, note string) []report.Event {
+	out := []report.Event{{Reason: report.Evicted, Warning: true, On: report.Pod(p.Namespace, p.Name, p.UID), Note: note, Starved: string(starved)}}
+	for _, c := range p.Controllers {
+		on := &report.Object{APIVersion: c.APIVersion, Kind: c.Kind, Namespace: p.Namespace, Name: c.Name, UID: c.UID}
+		out = append(out, report.Event{Reason: report.Evicted, Warning: true, On: on, About: p.UID, Note: fmt.Sprintf("Pod %s on node %s: %s", p.Name, node, note)})
+	}
+	return out
+}
+
+// RemovedEvent reports removed images, with exact bytes; nil if none were removed.
+func RemovedEvent(step record.Step) *report.Event {
+	var images int
+	var expected, actual int64
+	known := true
+	for _, i := range step.Items {
+		if i.ActualBytes == nil {
+			continue
+		}
+		images++
+		actual += *i.ActualBytes
+		if i.ExpectedBytes == nil {
+			known = false
+			continue
+		}
+		expected += *i.ExpectedBytes
+	}
+	if images == 0 {
+		return nil
+	}
+	note := fmt.Sprintf("Deleted %s: %s freed (%d bytes", page.Count(images, "image"), page.Bytes(positive(actual)), actual)
+	if known {
+		note += fmt.Sprintf("; %d expected", expected)
+	}
+	return &report.Event{Reason: report.ImagesRemoved, Note: note + ")."}
+}

@@ -1,0 +1,44 @@
+package control
+
+import (
+	"testing"
+	"time"
+
+	"github.com/cleave-cri/cleave/engine/garbage"
+)
+
+// collectAbove has images collected while more than a percentage of their disk is used.
+func collectAbove(percent int) func(*Observed) {
+	return func(o *Observed) { o.Images = garbage.ImagePolicy{HighPercent: percent, LowPercent: percent} }
+}
+
+// A collection ends between two items when a disk gets short, and for a pause. What it did is recorded.
+func TestACollectionGivesWay(t *testing.T) {
+	t.Parallel()
+	for want, interrupt := range map[string]func(*world){
+		"pod greedy": func(w *world) { w.available, w.images = 2*gib, nil },
+		"":           func(w *world) { w.handle(Pause{true}) },
+	} {
+		w := begin(t, world{available: 50 * gib, images: sizes{"a": gib, "b": gib}, pods: sizes{"greedy": 30 * gib}, slow: time.Second, observed: collectAbove(40)})
+		w.run(CollectPeriod + PollPeriod)
+		interrupt(w)
+		if w.run(0); want == "" {
+			w.did("image a")
+		} else {
+			w.did("image a", want)
+		}
+		if r := w.records[0]; w.state.Collecting() || r.Collection == nil || len(r.Steps[0].Items) != 2 || r.Steps[0].Deleted() != 1 {
+			t.Errorf("recorded %+v", r)
+		}
+	}
+}
+
+func TestWhatIsSearchedInVainIsSearchedLessOften(t *testing.T) {
+	t.Parallel()
+	for unsearched, want := range map[bool][2]int{true: {50, 60}, false: {9, 11}} {
+		w := begin(t, world{available: 50 * gib, unsearched: unsearched, observed: collectAbove(40)})
+		if w.run(10 * time.Minute); w.imagePlans < want[0] || w.imagePlans > want[1] {
+			t.Errorf("%d plans in 10 min, want %d to %d", w.imagePlans, want[0], want[1])
+		}
+	}
+}

@@ -1,0 +1,146 @@
+package control
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/record"
+)
+
+const (
+	// firstBackoff is the pause after an eviction that failed; it doubles with each further one up to
+	// longestBackoff.
+	firstBackoff, longestBackoff = time.Second, time.Minute
+	// growthFor is how long growth has to be watched before it can be attributed.
+	growthFor = 2 * time.Minute
+)
+
+// evictions are the evictions in progress, and the back-off after those that failed.
+type evictions struct {
+	// leaving is in the order in which they began.
+	leaving []Leaving
+	// failures counts the evictions that failed in a row; no other begins until notBefore.
+	failures  int
+	notBefore time.Time
+	// softFailed says that the last one failed, and was for a soft threshold.
+	softFailed bool
+}
+
+// Leaving are the UIDs of the pods that are being evicted.
+func (s State) Leaving() (uids []string) {
+	for _, l := range s.evictions.leaving {
+		uids = append(uids, l.Eviction.UID)
+	}
+	return uids
+}
+
+func (c *controller) mayEvict() bool {
+	return c.settings.Evict && !c.dryRun() && !c.now.Before(c.evictions.notBefore)
+}
+
+// evict evicts the pods of the pass's decision, unless a fact is missing or a pod of another decision is
+// being evicted.
+func (c *controller) evict(pods []engine.Eviction) {
+	p, ev := &c.pass, &c.evictions
+	p.held = cmp.Or(p.incomplete, unattributable(p.record, c.since))
+	if p.unsure = p.held != ""; p.unsure || c.dryRun() {
+		return
+	}
+	leaving := c.Leaving()
+	for _, uid := range leaving {
+		if !slices.ContainsFunc(pods, func(e engine.Eviction) bool { return e.UID == uid }) {
+			return
+		}
+	}
+	d := p.record.Decision
+	hard := d.Outcome == engine.OverLimit || d.Threshold.Hard()
+	if hard && ev.softFailed { // what keeps a pod from a soft eviction does not keep it from a hard one
+		*ev = evictions{leaving: ev.leaving}
+	}
+	for _, e := range pods {
+		if !c.mayEvict() || slices.Contains(leaving, e.UID) {
+			continue
+		}
+		l := Leaving{Eviction: e, Hard: hard, Told: c.now, Signal: d.Threshold.Signal, HadBytes: d.UsageOf(e.UID), AvailableBytes: e.Available}
+		p.record.Evicted = append(slices.Clip(p.record.Evicted), record.Evicted{UID: e.UID, At: c.now, ExpectedBytes: l.expectedBytes()})
+		ev.leaving, c.engine = append(slices.Clip(ev.leaving), l), c.engine.Evicted(e, c.now)
+		c.do(Evict{Leaving: l, Rule: d.Rule})
+	}
+}
+
+// evictionEnded records that a pod is gone, or that its eviction failed. A failed eviction does not
+// count towards the limits of evictions: otherwise some failures would forbid all evictions of the next
+// hour.
+func (c *controller) evictionEnded(e EvictionEnded) {
+	ev := &c.evictions
+	i := slices.Index(c.Leaving(), e.UID)
+	if i < 0 {
+		return
+	}
+	l := ev.leaving[i]
+	ev.leaving, c.reclaims.empty = slices.Concat(ev.leaving[:i], ev.leaving[i+1:]), nil
+	if e.Err != nil {
+		c.engine.Gone = withoutLast(c.engine.Gone, e.UID)
+	}
+	if errors.Is(e.Err, ErrNotEvicted) {
+		return
+	}
+	failed := e.Err != nil && !errors.Is(e.Err, ErrGone)
+	r, pod := c.newRecord(engine.Input{Now: c.now}), l.Eviction
+	r.Departure = &record.Departure{UID: pod.UID, Namespace: pod.Namespace, Name: pod.Name, Cause: pod.Cause, Told: l.Told, ExpectedBytes: l.expectedBytes(), ActualBytes: e.GainedBytes}
+	ev.softFailed = failed && !l.Hard
+	switch {
+	case failed:
+		r.Departure.Error = e.Err.Error()
+		ev.notBefore = c.now.Add(min(firstBackoff<<min(ev.failures, 6), longestBackoff))
+		ev.failures++
+	case e.Err != nil: // it ended by itself, which the list of pods will show in a moment
+		ev.failures, ev.notBefore = 0, c.now.Add(firstBackoff)
+	default:
+		ev.failures = 0
+		c.passNow()
+	}
+	if !failed && l.HadBytes != nil && !slices.ContainsFunc(c.engine.Freed, func(f engine.Freed) bool { return f.Of == e.UID }) {
+		c.engine = c.engine.FreeingOf(e.UID, l.Signal, *l.HadBytes, l.AvailableBytes, c.now)
+	}
+	c.do(Report{Record: r, Acted: true, News: true})
+}
+
+// withoutLast removes only a pod's newest eviction. A stale list of pods can have an evicted pod chosen
+// again, and its first eviction must still count.
+func withoutLast(gone []engine.Departure, uid string) []engine.Departure {
+	for i, g := range slices.Backward(gone) {
+		if g.UID == uid {
+			return slices.Concat(gone[:i], gone[i+1:])
+		}
+	}
+	return gone
+}
+
+// unattributable says why the growth that led to a pass's pressure can't be attributed, on a node that is
+// watched since a time; empty if it can. If space was already short when the watch began, at least
+// that much has to grow again: pods must not be evicted for what was written before.
+func unattributable(r record.Record, since time.Time) string {
+	d, now := r.Decision, r.Input.Now
+	if d.Outcome != engine.Pressure || r.Input.Summary == nil {
+		return ""
+	}
+	if left := growthFor - now.Sub(since); left > 0 {
+		return fmt.Sprintf("usage history began at %s and needs another %s", since.UTC().Format("15:04:05Z"), left.Round(time.Second))
+	}
+	for _, m := range r.Next.Met {
+		if m.Threshold.Signal == d.Threshold.Signal && m.Since.Sub(since) >= growthFor {
+			return ""
+		}
+	}
+	seen := r.Input.Summary.Observe()[d.Threshold.Signal]
+	at := d.Threshold.Value.Of(seen.Capacity)
+	if short := at.Value() - seen.Available; d.Hold != nil && d.Hold.GrewBytes >= short-d.Hold.GrewBytes {
+		return ""
+	}
+	return fmt.Sprintf("%s was short already when the usage history began, so the cause is unknown", d.Threshold.Signal)
+}

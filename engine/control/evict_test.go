@@ -1,0 +1,183 @@
+package control
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/record"
+)
+
+func TestSYN29_APodGoesIfReclaimWasNotEnough(t *testing.T) {
+	t.Parallel()
+	w := begin(t, world{available: 2 * gib, images: sizes{"a": gib}, pods: sizes{"greedy": 30 * gib, "modest": gib}, holds: true})
+	w.run(5 * time.Second)
+	w.did("image a", "pod greedy") // and no other pod meanwhile
+	w.is(engine.Pressure, "greedy")
+	w.holds = false
+	w.run(time.Minute)
+	w.did("image a", "pod greedy")
+	w.is(engine.Calm)
+}
+
+// With the kubelet's defaults a soft threshold gives no more grace than a hard one, but it respects
+// disruption budgets.
+func TestSYN29_ASoftEvictionIsRequestedAsOne(t *testing.T) {
+	t.Parallel()
+	for grace, hard := range map[time.Duration]bool{0: true, time.Second: false} {
+		w := begin(t, world{available: 2 * gib, pods: sizes{"greedy": 30 * gib}, observed: func(o *Observed) { o.Config.Thresholds[0].Grace = grace }})
+		w.run(time.Minute)
+		if w.did("pod greedy"); w.evictions[0].Hard != hard {
+			t.Errorf("with a grace of %s: %+v", grace, w.evictions)
+		}
+	}
+}
+
+// A reclaim takes minutes, and the ranking is from before it.
+func TestNoPodIsEvictedByAnOldRanking(t *testing.T) {
+	t.Parallel()
+	w := begin(t, world{available: 2 * gib, images: sizes{"a": gib}, pods: sizes{"greedy": 30 * gib, "modest": gib}, slow: time.Minute})
+	w.run(time.Second)
+	w.pods = sizes{"greedy": gib, "modest": 30 * gib}
+	w.run(time.Minute)
+	w.did("image a", "pod modest")
+}
+
+func TestAPodThatStaysIsEvictedAgain(t *testing.T) {
+	t.Parallel()
+	w := begin(t, world{available: 2 * gib, pods: sizes{"greedy": 30 * gib}, evictError: errors.New("the API server is away")})
+	w.observed = func(o *Observed) { o.Config.Options.BreakStorms = false }
+	if w.run(3 * time.Second); len(w.done) < 2 {
+		t.Errorf("done %q", w.done)
+	}
+	w.evictError = nil
+	if w.run(time.Minute); len(w.pods) != 0 {
+		t.Error("the pod is still there")
+	}
+	var ends []record.Departure
+	for _, r := range w.departures() {
+		d := *r.Departure
+		if r.Pass() || r.Input.Now.Before(d.Told) || d.Told.IsZero() || d.UID != "greedy" || d.Namespace != "shop" || d.ExpectedBytes == nil || *d.ExpectedBytes != 30*gib {
+			t.Errorf("recorded %+v", r)
+		}
+		ends = append(ends, d)
+	}
+	if n := len(ends); n < 3 || ends[0].Error != "the API server is away" || ends[0].ActualBytes != nil || ends[n-1].Error != "" || *ends[n-1].ActualBytes != 30*gib {
+		t.Errorf("recorded %+v", ends)
+	}
+}
+
+// Failed evictions are retried less and less often, and don't count towards the limits: otherwise
+// thirty of them, within moments, would forbid all evictions of the next hour.
+func TestEvictionsThatFailDontUseUpTheBounds(t *testing.T) {
+	t.Parallel()
+	w := begin(t, world{available: 2 * gib, pods: sizes{"greedy": 30 * gib, "modest": gib}, evictError: errors.New("not allowed to")})
+	if w.run(30 * time.Minute); len(w.done) < 20 || len(w.done) > 45 || slices.Contains(w.done, "pod modest") {
+		t.Errorf("%d evictions were tried in 30 min: %q", len(w.done), w.done)
+	}
+	w.evictError = nil
+	if w.run(2 * time.Minute); len(w.pods) != 1 || w.pods["modest"] == 0 {
+		t.Errorf("pods that stay: %v", w.pods)
+	}
+}
+
+// A budget or a grace period keeps a pod from soft evictions, which are tried less and less often.
+// The hard threshold does not wait for the next try.
+func TestAHardEvictionDoesNotWaitForSoftOnes(t *testing.T) {
+	t.Parallel()
+	w := begin(t, world{available: 2 * gib, pods: sizes{"greedy": 30 * gib}, evictError: errors.New("a disruption budget refuses")})
+	w.observed = func(o *Observed) {
+		o.Config.Thresholds[0].Grace = time.Second
+		o.Config.Thresholds = append(o.Config.Thresholds, threshold(engine.NodeFSAvailable, gib))
+	}
+	w.run(5 * time.Minute)
+	for tries := len(w.done); len(w.done) == tries; {
+		w.run(time.Second)
+	}
+	w.available, w.evictError = gib/2, nil
+	if w.run(10 * time.Second); len(w.pods) > 0 || !w.evictions[len(w.evictions)-1].Hard {
+		t.Errorf("pods that stay: %v; evictions: %+v", w.pods, w.evictions)
+	}
+}
+
+// A pod that ended by itself counts neither as a failed nor as a successful eviction, and its space
+// is awaited like any other's.
+func TestGAP17_APodThatWentByItself(t *testing.T) {
+	t.Parallel()
+	w := begin(t, world{available: 5 * gib, pods: sizes{"first": 60 * gib, "second": 20 * gib}, evictError: fmt.Errorf("evict it: %w", ErrGone)})
+	w.run(time.Second)
+	delete(w.pods, "first")
+	w.run(20 * time.Second)
+	w.did("pod first")
+	if ends := w.departures(); len(ends) != 1 || ends[0].Departure.Error != "" || ends[0].Departure.UID != "first" {
+		t.Errorf("recorded %+v", ends)
+	}
+}
+
+// The list of pods lags, so a pod that was just evicted is chosen once more and found gone. Its
+// eviction still counts towards the limits on evictions.
+func TestASecondAttemptDoesNotEraseAnEviction(t *testing.T) {
+	t.Parallel()
+	w := begin(t, world{available: gib, pods: sizes{"greedy": 30 * gib}})
+	w.run(time.Second)
+	w.did("pod greedy")
+	w.available, w.pods["greedy"], w.evictError = gib, 30*gib, ErrGone
+	if w.run(time.Minute); len(w.done) < 2 {
+		t.Error("it was not chosen again")
+	}
+	w.available, w.pods = 50*gib, nil
+	if w.run(time.Minute); len(w.state.Saved().State.Gone) != 1 {
+		t.Errorf("the evictions of the last hour are %+v, want one", w.state.Saved().State.Gone)
+	}
+}
+
+// While a necessary fact is missing, images are deleted but no pods evicted.
+func TestNoPodGoesWhileAFactIsMissing(t *testing.T) {
+	t.Parallel()
+	for why, observed := range map[string]func(*Observed){
+		"not measured yet": func(o *Observed) { o.Incomplete = "not measured yet" },
+		"usage history began at 12:00:00Z and needs another 1m0s": func(o *Observed) { o.Since = start },
+	} {
+		w := begin(t, world{available: 2 * gib, images: sizes{"a": gib}, pods: sizes{"greedy": 30 * gib}, observed: observed})
+		w.run(time.Minute)
+		if w.did("image a"); w.last.Held != why || w.observations < 50 || w.observations > 200 {
+			t.Errorf("held by %q, %d observations in a minute", w.last.Held, w.observations)
+		}
+		w.observed = nil
+		w.run(2 * time.Second)
+		w.did("image a", "pod greedy")
+	}
+}
+
+// Growth can be attributed if it was watched; pods must not be evicted for what was written before.
+func TestUnattributable(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name           string
+		watched, short time.Duration // for how long
+		available      int64
+		hold           *engine.Hold
+		known          bool
+	}{
+		{"watched for an hour, short since a moment", time.Hour, time.Second, 9 * gib, nil, true},
+		{"watched for a minute", time.Minute, time.Second, 9 * gib, &engine.Hold{GrewBytes: 5 * gib}, false},
+		{"short from the beginning, and nothing grew", time.Hour, time.Hour, 8 * gib, &engine.Hold{}, false},
+		{"short from the beginning, and a little grew", time.Hour, time.Hour, 7 * gib, &engine.Hold{GrewBytes: gib}, false},
+		{"short from the beginning, and as much grew again", time.Hour, time.Hour, 6 * gib, &engine.Hold{GrewBytes: 2 * gib}, true},
+		{"short soon after the beginning", time.Hour, 59 * time.Minute, 9 * gib, &engine.Hold{GrewBytes: 3 * gib}, true},
+		{"short from the beginning, and it is not known what grew", time.Hour, time.Hour, 8 * gib, nil, false},
+	} {
+		at := threshold(engine.NodeFSAvailable, short)
+		r := record.Record{
+			Input:    (&world{now: start, available: tc.available}).observe().Input,
+			Next:     engine.State{Met: []engine.MetThreshold{{Threshold: at, Since: start.Add(-tc.short)}}},
+			Decision: engine.Decision{Outcome: engine.Pressure, Threshold: at, Hold: tc.hold},
+		}
+		if why := unattributable(r, start.Add(-tc.watched)); (why == "") != tc.known {
+			t.Errorf("%s: %q, want it to be known: %t", tc.name, why, tc.known)
+		}
+	}
+}

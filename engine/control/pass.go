@@ -1,0 +1,268 @@
+package control
+
+import (
+	"errors"
+	"time"
+
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/record"
+)
+
+const (
+	// blindRest is the pause after a pass that could not observe the node, or lacked a fact: a disk
+	// may be filling up.
+	blindRest = time.Second
+	// retries is how often in a row a reclaim that failed is repeated before pods may be evicted
+	// instead.
+	retries = 3
+	// rankedFor is how old a ranking may be for an eviction: deleting takes minutes, and the pod
+	// with the highest usage may have ended since.
+	rankedFor = 10 * time.Second
+)
+
+// stage says which answer a pass waits for.
+type stage int
+
+const (
+	idle stage = iota
+	observing
+	// sizing finds out whether a reclaim could take the place of an early eviction.
+	sizing
+	checkingPulls
+	reclaiming
+	// verifying observes the node after a reclaim.
+	verifying
+	// observingOthers and reclaimingOthers are for other short filesystems than the pass's own.
+	observingOthers
+	reclaimingOthers
+)
+
+// pass is one round of observing, deciding and acting.
+type pass struct {
+	stage  stage
+	record record.Record
+	// incomplete is [Observed.Incomplete].
+	incomplete string
+	// sized are the plans of the stage sizing so far, and sizingNow is the kind that it waits for.
+	sized     map[engine.Reclaim][]record.Item
+	sizingNow engine.Reclaim
+	reclaim   reclaim
+	// held is [Report.Held]; unsure says that the reason is a fact that is not known yet.
+	held   string
+	unsure bool
+	// outrun says that the deletions should have been enough, but the disk is still short.
+	outrun bool
+}
+
+func (c *controller) beginPass() {
+	c.pass, c.polls.lastPass = pass{stage: observing}, c.now
+	c.do(Observe{})
+}
+
+func (c *controller) observed(e Observed) {
+	switch c.pass.stage {
+	case verifying:
+		c.verified(e)
+	case observingOthers:
+		c.reclaimOthers(e)
+	default:
+		c.decide(e)
+	}
+}
+
+// decide asks the engine about a new observation.
+func (c *controller) decide(e Observed) {
+	if e.Err != nil {
+		c.polls.lines = nil // they are outdated, and would have every poll start a pass
+		c.pass, c.polls.nextPass = pass{}, c.polls.lastPass.Add(blindRest)
+		return
+	}
+	c.config, c.images, c.since = c.reclaims.leading(e.Config, c.now), e.Images, e.Since
+	r, trend := c.newRecord(e.Input), c.engine.Trend
+	if r.Config, r.State = c.config, c.engine; c.comingIn(e.Input) {
+		r.State.Trend = c.polls.trend // polls notice it sooner than passes
+	}
+	r.Next, r.Decision = c.config.Sync(r.State, r.Input)
+	if c.engine = r.Next; c.config.Options.Forecast && r.Input.Summary != nil {
+		c.engine.Trend = trend.Add(r.Input.Summary.Observe(), r.Input.Now) // a forecast for the day needs more than the last second
+	}
+	c.pass = pass{stage: sizing, record: r, incomplete: e.Incomplete}
+	c.size()
+}
+
+// size postpones an early eviction if the reclaim will be enough, see [record.Record.Postponed]. It
+// requests the plans for that one by one. A kind that has just failed or found nothing does not count.
+func (c *controller) size() {
+	var missing *Target
+	signal := c.pass.record.Decision.Threshold.Signal
+	r := c.pass.record.Postponed(func(kind engine.Reclaim, needBytes int64) []record.Item {
+		items, planned := c.pass.sized[kind]
+		if key := (source{signal, kind}); !planned && missing == nil && !c.reclaims.failed[key] && !c.reclaims.foundNothing(key, c.now) {
+			missing = &Target{Kind: kind, Signal: signal, NeedBytes: needBytes, Urgency: Pressure}
+		}
+		return items
+	})
+	if missing != nil {
+		c.pass.sizingNow = missing.Kind
+		c.do(Plan{*missing})
+		return
+	}
+	c.pass.record = r
+	c.act()
+}
+
+func (c *controller) sized(e Planned) {
+	p := &c.pass
+	if e.Err != nil {
+		e.Step.Items = nil // the reclaim meets the error, too
+	} else if len(e.Step.Items) == 0 {
+		c.reclaims.empty = with(c.reclaims.empty, source{p.record.Decision.Threshold.Signal, p.sizingNow}, c.now)
+	}
+	p.sized = with(p.sized, p.sizingNow, e.Step.Items)
+	c.size()
+}
+
+// act begins to carry out the pass's decision.
+func (c *controller) act() {
+	d := c.pass.record.Decision
+	if c.do(Decided{c.pass.record.Input, d}); d.Outcome != engine.Pressure {
+		c.reclaims.failures = 0 // nothing has to be repeated
+	}
+	switch d.Outcome {
+	case engine.OverLimit:
+		c.evict(d.Limits)
+		c.report()
+	case engine.Foreseen:
+		c.pass.stage = checkingPulls
+		c.do(CheckPulls{d.Threshold.Signal})
+	case engine.Pressure:
+		c.beginReclaim(reclaiming, c.pass.record)
+	default:
+		c.report()
+	}
+}
+
+func (c *controller) pullsChecked(fit bool) {
+	if fit {
+		c.report()
+		return
+	}
+	c.beginReclaim(reclaiming, c.pass.record)
+}
+
+// reclaimed continues a pass after its reclaim.
+func (c *controller) reclaimed() {
+	p, done := &c.pass, c.pass.reclaim
+	if p.stage == reclaimingOthers {
+		c.do(Report{Record: done.record, Acted: done.acted(), News: done.acted()})
+		c.endPass()
+		return
+	}
+	p.record = done.record
+	switch d := p.record.Decision; {
+	case d.Outcome != engine.Pressure: // what has failed is retried when the disk is short
+		c.report()
+	case errors.Is(done.err, ErrUnknown) || done.err != nil && c.reclaims.failures < retries:
+		c.reclaims.failures++
+		p.held = done.err.Error() // no pod is evicted because a plan failed, or because there is none
+		c.report()
+	case len(d.Reclaim) > 0 && !c.dryRun():
+		c.reclaims.failures, p.stage = 0, verifying
+		c.do(Observe{})
+	default:
+		c.reclaims.failures = 0
+		c.stillShort()
+	}
+}
+
+// verified decides by a second observation whether the reclaim was enough.
+func (c *controller) verified(e Observed) {
+	r := &c.pass.record
+	if e.Err == nil {
+		r.After = e.Input.Summary
+	}
+	r.Verdict = &record.Verdict{Freed: c.engine.Freed}
+	if r.Verdict.Resolved, r.Verdict.Still = c.config.Resolved(c.engine, r.Decision, r.After); r.Verdict.Resolved {
+		c.report()
+		return
+	}
+	c.stillShort()
+}
+
+// stillShort evicts the decision's victim, unless the next pass may know better.
+func (c *controller) stillShort() {
+	p, d := &c.pass, c.pass.record.Decision
+	p.outrun = p.reclaim.err == nil && d.NeedBytes != nil && promised(p.record.Steps) >= *d.NeedBytes
+	stale := p.reclaim.acted() && c.now.Sub(p.record.Input.Now) > rankedFor
+	if d.Victim != nil && !p.outrun && !stale {
+		c.evict(append([]engine.Eviction{*d.Victim}, d.Further...))
+	}
+	c.report()
+}
+
+// verdict is the part of a pass's outcome whose change is news.
+type verdict struct {
+	outcome        engine.Outcome
+	rule, noVictim string
+	about          engine.Signal
+	grace          time.Duration
+	resolved       bool
+}
+
+// report reports the pass, and turns to other short filesystems.
+func (c *controller) report() {
+	r, last := c.pass.record, c.reported
+	d := r.Decision
+	// The value of a threshold that is about to be met changes with each pass, and is no news. Nor is
+	// it which of the signals of one disk comes first.
+	this := verdict{d.Outcome, d.Rule, d.NoVictim, d.Threshold.Signal, d.Threshold.Grace, r.Verdict != nil && r.Verdict.Resolved}
+	if r.Next.Layout != nil && this.about.Resource() == last.about.Resource() && r.Next.Layout.WithThirdDisk().Together(this.about, last.about) {
+		this.about = last.about
+	}
+	acted := c.pass.reclaim.acted() || len(r.Evicted) > 0
+	c.reported = this
+	c.do(Report{Record: r, Acted: acted, News: acted || this != last && (last != verdict{} || d.Outcome != engine.Calm), Main: true, Held: c.pass.held})
+	if _, _, ok := r.Config.Elsewhere(r.State, d); !ok {
+		c.endPass()
+		return
+	}
+	c.pass.stage = observingOthers
+	c.do(Observe{})
+}
+
+// reclaimOthers reclaims on other short filesystems than the pass's own, by the present figures. It
+// evicts no pod: that waits until the first filesystem is no longer short, or less so.
+func (c *controller) reclaimOthers(e Observed) {
+	if e.Err != nil {
+		c.endPass() // the next pass reports it
+		return
+	}
+	first, r := c.pass.record, c.newRecord(e.Input)
+	r.Config, r.State, _ = first.Config.Elsewhere(first.State, first.Decision) // the state before the pass: the engine ignores figures that it has seen
+	r.Input.Pods, r.State.Freed = nil, c.engine.Freed
+	if r.Next, r.Decision = r.Config.Sync(r.State, r.Input); r.Decision.Outcome != engine.Pressure {
+		c.endPass()
+		return
+	}
+	c.beginReclaim(reclaimingOthers, r)
+}
+
+// endPass schedules the next pass.
+func (c *controller) endPass() {
+	p, rest := c.pass, engine.LongestRest
+	if in := p.record.Input; in.Summary != nil {
+		seen := in.Summary.Observe()
+		if c.polls.lines = linesOf(c.config, seen); p.record.After != nil { // the threshold that was met is a line again
+			c.polls.lines = linesOf(c.config, p.record.After.Observe())
+		}
+		switch hold := p.record.Decision.Hold; {
+		case p.unsure, p.held != "" && c.reclaims.failures > retries:
+			rest = blindRest
+		case c.reclaims.failures > 0, p.outrun, hold != nil && hold.Late:
+			rest = engine.ShortestRest
+		default:
+			rest = c.config.Rest(c.engine.Trend, c.engine, seen, in.Now)
+		}
+	}
+	c.pass, c.polls.nextPass = pass{}, c.polls.lastPass.Add(rest)
+}

@@ -1,0 +1,168 @@
+package control
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/cleave-cri/cleave/engine"
+)
+
+const (
+	// PollPeriod is how often the filesystems are polled: one statfs(2) for each, some microseconds.
+	PollPeriod = 100 * time.Millisecond
+	// shortestPoll is the period while a disk fills up so fast that a threshold may be met before the
+	// next poll.
+	shortestPoll = 5 * time.Millisecond
+	// trendApart is the least time between the polls that a forecast is made from.
+	trendApart = 50 * time.Millisecond
+	// trendSpan is how many seconds of polls a forecast looks at.
+	trendSpan = 7 * time.Second
+)
+
+// polls is what the controller knows between two passes, and when it wants the next.
+type polls struct {
+	// next is the time of the next poll, nextPass that of the next pass at the latest. lastPass is
+	// when the last one began.
+	next, nextPass, lastPass time.Time
+	// lines are the thresholds that the last pass did not find met.
+	lines []line
+	last  sample
+	trend engine.Trend
+}
+
+// line is a threshold that is not met yet, as an amount of space or inodes.
+type line struct {
+	signal engine.Signal
+	// at is the amount, seen what was available in the last pass.
+	at, seen int64
+}
+
+// trigger is the amount below which a pass should not wait: more than a quarter of the space above the
+// line has been used since the last one.
+func (l line) trigger() int64 { return l.seen - (l.seen-l.at)/4 }
+
+// linesOf are the amounts at which the thresholds will be met that are not met yet.
+func linesOf(c engine.Config, seen engine.Observations) (lines []line) {
+	for _, t := range c.Thresholds {
+		if o, ok := seen[t.Signal]; ok && !t.Inert && !t.Met(o) {
+			at := t.Value.Of(o.Capacity)
+			lines = append(lines, line{t.Signal, at.Value(), o.Available})
+		}
+	}
+	return lines
+}
+
+// near says whether a poll has passed the trigger of any line.
+func near(lines []line, seen engine.Observations) bool {
+	return slices.ContainsFunc(lines, func(l line) bool {
+		o, ok := seen[l.signal]
+		return ok && o.Available < l.trigger()
+	})
+}
+
+// sample is the result of a poll, with its time.
+type sample struct {
+	at   time.Time
+	seen engine.Observations
+}
+
+// pollInterval is half of the time until a line is met at the speed between two polls, from
+// shortestPoll to PollPeriod.
+func pollInterval(lines []line, before, now sample) time.Duration {
+	wait := PollPeriod
+	for _, l := range lines {
+		was, ok := before.seen[l.signal]
+		is, ok2 := now.seen[l.signal]
+		if fell := was.Available - is.Available; ok && ok2 && fell > 0 && is.Available >= l.at {
+			left := float64(is.Available-l.at) / float64(fell) * float64(now.at.Sub(before.at))
+			wait = min(wait, time.Duration(min(left, float64(time.Minute))/2))
+		}
+	}
+	return max(wait, shortestPoll)
+}
+
+// NextPoll is when an idle controller wants the next [Polled].
+func (s State) NextPoll() time.Time { return s.polls.next }
+
+// Quiet is how long from now the controller has no use for polls while a signal falls from available at
+// a speed, in its unit per second: no pass or collection is due, and no line is near. A simulation
+// skips them.
+func (s State) Quiet(now time.Time, signal engine.Signal, available int64, speed float64) time.Duration {
+	if s.collection.active {
+		return 0
+	}
+	quiet := min(s.polls.nextPass.Sub(now), s.collection.next.Sub(now)).Seconds()
+	for _, l := range s.polls.lines {
+		switch {
+		case l.signal != signal:
+		case available < l.trigger():
+			return 0
+		case speed > 0: // a forecast needs the polls of the seconds before it
+			quiet = min(quiet, float64(available-l.trigger())/speed, float64(available-l.at)/speed-(s.horizon()+trendSpan).Seconds())
+		}
+	}
+	return time.Duration(max(0, quiet) * float64(time.Second))
+}
+
+func (c *controller) polled(seen engine.Observations) {
+	p := &c.polls
+	p.next = c.now.Add(PollPeriod)
+	calm := false
+	if seen != nil { // after a failed poll the next pass finds out why
+		isNear := near(p.lines, seen)
+		isComing := !isNear && c.coming(seen)
+		if calm = !isNear && !isComing; isNear || isComing && c.now.Sub(p.lastPass) >= engine.ShortestRest {
+			p.nextPass = c.now
+		}
+		this := sample{c.now, seen}
+		p.next, p.last = c.now.Add(pollInterval(p.lines, p.last, this)), this
+	}
+	switch {
+	case c.collection.active && calm:
+		c.collect()
+		return
+	case c.collection.active:
+		c.endCollection()
+	}
+	if !c.now.Before(p.nextPass) {
+		c.beginPass()
+	} else if !c.now.Before(c.collection.next) {
+		c.beginCollection(calm)
+	}
+}
+
+// passNow has the next pass begin at once.
+func (c *controller) passNow() { c.polls.next, c.polls.nextPass = c.now, c.now }
+
+// coming adds a poll to the trend, and says whether a threshold will be met before a deletion or an
+// eviction that starts now would end.
+func (c *controller) coming(seen engine.Observations) bool {
+	if len(c.config.Thresholds) == 0 || !c.config.Options.Forecast {
+		return false
+	}
+	for _, list := range c.polls.trend {
+		if c.now.Sub(list[len(list)-1].At) < trendApart {
+			return false
+		}
+	}
+	seen = maps.Clone(seen)
+	for signal, o := range seen {
+		o.Time = c.now // the same time for all
+		seen[signal] = o
+	}
+	c.polls.trend = c.polls.trend.Add(seen, c.now)
+	return len(c.config.Coming(c.polls.trend, c.engine, seen, c.now, c.horizon())) > 0
+}
+
+// comingIn is the same forecast for the input of a pass. It leaves the trend as it is.
+func (c *controller) comingIn(in engine.Input) bool {
+	if in.Summary == nil || !c.config.Options.Forecast {
+		return false
+	}
+	seen := in.Summary.Observe()
+	return len(c.config.Coming(c.polls.trend.Add(seen, in.Now), c.engine, seen, in.Now, c.horizon())) > 0
+}
+
+// horizon is how long before a threshold a pass may have something to do.
+func (s State) horizon() time.Duration { return max(s.config.Horizon, engine.EvictionLead) }

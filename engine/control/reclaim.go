@@ -1,0 +1,166 @@
+package control
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/garbage"
+	"github.com/cleave-cri/cleave/engine/record"
+)
+
+// shortestLead and longestLead bound how long before a threshold is met a reclaim begins, once the
+// duration of deletions is known; it is remembered for leadFor. The first deletion on a disk that has
+// just begun to fill up takes longest.
+const (
+	shortestLead, longestLead = 500 * time.Millisecond, 10 * time.Second
+	leadFor                   = 30 * time.Second
+)
+
+// source is a kind of reclaim for a signal.
+type source struct {
+	signal engine.Signal
+	kind   engine.Reclaim
+}
+
+// reclaims is what earlier reclaims have shown.
+type reclaims struct {
+	// failures counts the passes in a row whose reclaim has failed.
+	failures int
+	// empty is when each source last had nothing to delete; a deletion or the end of a pod clears it.
+	empty map[source]time.Time
+	// failed are the sources whose last reclaim has failed.
+	failed map[source]bool
+	// took estimates the duration of one deletion; measured is when it was last updated.
+	took     time.Duration
+	measured time.Time
+}
+
+// foundNothing says that a source had nothing to delete a moment ago.
+func (r reclaims) foundNothing(s source, now time.Time) bool {
+	last, ok := r.empty[s]
+	return ok && now.Sub(last) < CollectPeriod
+}
+
+// leading is c with a forecast as long as a deletion takes on this node, if that is known.
+func (r reclaims) leading(c engine.Config, now time.Time) engine.Config {
+	if c.Horizon > 0 && now.Sub(r.measured) < leadFor {
+		c.Horizon = min(max(r.took, shortestLead), longestLead)
+	}
+	return c
+}
+
+// reclaim is the reclaim of one decision: its kinds in order, until the needed space has come free.
+type reclaim struct {
+	// record has the decision, and the steps so far.
+	record record.Record
+	// kinds are those that were not begun yet; target is the present one, since began.
+	kinds  []engine.Reclaim
+	target Target
+	began  time.Time
+	// exhaustive says that an eviction may follow, so that every kind is tried. Otherwise, with passes
+	// a second apart, a kind that found nothing is retried only as often as the kubelet does (REC-9).
+	exhaustive bool
+	// err has the errors so far. What came free despite them counts.
+	err error
+}
+
+func (r reclaim) acted() bool {
+	return slices.ContainsFunc(r.record.Steps, func(s record.Step) bool { return s.Deleted() > 0 })
+}
+
+func (c *controller) beginReclaim(s stage, r record.Record) {
+	d := r.Decision
+	target := Target{Signal: d.Threshold.Signal, Urgency: Forecast}
+	if slices.ContainsFunc(c.engine.Met, func(m engine.MetThreshold) bool { return m.Threshold.Signal == target.Signal }) {
+		target.Urgency = Pressure
+	}
+	c.pass.stage = s
+	c.pass.reclaim = reclaim{record: r, kinds: d.Reclaim, target: target, exhaustive: d.Victim != nil && c.mayEvict() && len(c.evictions.leaving) == 0}
+	c.reclaimNext()
+}
+
+// reclaimNext requests the plan for the next kind, or ends the reclaim.
+func (c *controller) reclaimNext() {
+	r := &c.pass.reclaim
+	var freed, coming int64
+	for _, step := range r.record.Steps {
+		freed, coming = freed+step.FreedBytes(), coming+comingFrom(step)
+	}
+	if r.target.NeedBytes = garbage.Everything; r.record.Decision.NeedBytes != nil {
+		r.target.NeedBytes = *r.record.Decision.NeedBytes - freed
+	}
+	for len(r.kinds) > 0 && r.target.NeedBytes > 0 {
+		r.target.Kind, r.kinds = r.kinds[0], r.kinds[1:]
+		if r.exhaustive || !c.reclaims.foundNothing(source{r.target.Signal, r.target.Kind}, c.now) {
+			c.do(Plan{r.target})
+			return
+		}
+	}
+	if signal := r.target.Signal; coming > 0 && signal.Resource() == engine.EphemeralStorage {
+		c.engine = c.engine.Freeing(signal, coming, r.record.Input.Summary.Observe()[signal].Available+freed, c.now)
+	}
+	c.reclaimed()
+}
+
+func (c *controller) reclaimPlanned(e Planned) {
+	r := &c.pass.reclaim
+	switch {
+	case e.Err != nil:
+		c.stepEnded(record.Step{Kind: r.target.Kind}, fmt.Errorf("plan to reclaim %s: %w", r.target.Kind, e.Err))
+	case c.dryRun() || len(e.Step.Items) == 0:
+		c.stepEnded(e.Step, nil)
+	default:
+		r.began = c.now
+		c.do(Delete{r.target, e.Step})
+	}
+}
+
+func (c *controller) reclaimDeleted(e Deleted) {
+	if n := e.Step.Deleted(); n > 0 {
+		c.reclaims.took = max(c.now.Sub(c.pass.reclaim.began)/time.Duration(n), c.reclaims.took/2)
+		c.reclaims.measured, c.reclaims.empty = c.now, nil
+	}
+	c.stepEnded(e.Step, e.Err)
+}
+
+// stepEnded records the outcome of one kind of reclaim, and continues with the next.
+func (c *controller) stepEnded(step record.Step, err error) {
+	r, past := &c.pass.reclaim, &c.reclaims
+	key := source{r.target.Signal, r.target.Kind}
+	if past.empty = without(past.empty, key); err == nil && len(step.Items) == 0 {
+		past.empty = with(past.empty, key, c.now)
+	}
+	if past.failed = without(past.failed, key); err != nil {
+		past.failed, r.err = with(past.failed, key, true), errors.Join(r.err, err)
+	}
+	if step.Kind != "" {
+		r.record.Steps = append(slices.Clip(r.record.Steps), step)
+	}
+	c.reclaimNext()
+}
+
+// comingFrom is the space that a step has freed but that had not come back when it ended, and may
+// still do so. Space that others used meanwhile does not count.
+func comingFrom(step record.Step) (bytes int64) {
+	for _, i := range step.Items {
+		if i.ActualBytes != nil && i.ExpectedBytes != nil && !i.OthersWrote {
+			bytes += max(0, *i.ExpectedBytes-max(0, *i.ActualBytes))
+		}
+	}
+	return bytes
+}
+
+// promised is how much the deleted items were expected to free.
+func promised(steps []record.Step) (bytes int64) {
+	for _, step := range steps {
+		for _, i := range step.Items {
+			if i.ActualBytes != nil && i.ExpectedBytes != nil {
+				bytes += *i.ExpectedBytes
+			}
+		}
+	}
+	return bytes
+}

@@ -1,0 +1,226 @@
+package reclaim_test
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cleave-cri/cleave/config/kubelet"
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
+	"github.com/cleave-cri/cleave/engine/garbage"
+	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/reclaim"
+	"github.com/cleave-cri/cleave/reclaim/reclaimtest"
+	"github.com/cleave-cri/cleave/snapshot/inventory"
+)
+
+// oneDisk is a node whose only disk is that of an in-memory runtime. It is also that runtime's store.
+type oneDisk struct {
+	reclaim.Node
+	runtime  *reclaimtest.Runtime
+	settings *kubelet.Settings
+	// socket is cleave's.
+	socket string
+	// logsApart says that logs are on another disk.
+	logsApart bool
+	storeErr  error
+}
+
+func (n *oneDisk) Settings() *kubelet.Settings              { return n.settings }
+func (n *oneDisk) Has(_ engine.Signal, r fsstats.Role) bool { return r != fsstats.Logs || !n.logsApart }
+func (*oneDisk) Forget(context.Context)                     {}
+
+func (n *oneDisk) Proxied(s kubelet.Settings) bool {
+	return kubelet.Reader{}.Uses(s, []string{n.socket})
+}
+
+func (n *oneDisk) Filesystem(engine.Signal) (fsstats.Filesystem, error) {
+	available, err := n.runtime.AvailableBytes(context.Background())
+	return fsstats.Filesystem{AvailableBytes: uint64(max(available, 0))}, err
+}
+
+// Picture has each image as a manifest that refers to a blob for each layer.
+func (n *oneDisk) Picture(context.Context, time.Duration, func(*inventory.Picture) bool) (*inventory.Picture, error) {
+	c, space, sizes := &inventory.Contents{Documents: map[string]inventory.Document{}}, inventory.Namespace{Name: "k8s.io"}, blobSizes{}
+	pulled := map[string]string{inventory.LabelSource + "registry.example": "a"}
+	for id, layers := range n.runtime.Inventory().Layers {
+		manifest := inventory.Blob{Digest: "manifest-" + id, Labels: map[string]string{inventory.LabelSource + "registry.example": "a", "containerd.io/gc.ref.content.config": id}}
+		for _, l := range layers {
+			manifest.Labels["containerd.io/gc.ref.content.l."+l.ID] = l.ID
+			if sizes[l.ID] == 0 {
+				space.Blobs, sizes[l.ID] = append(space.Blobs, inventory.Blob{Digest: l.ID, Labels: pulled}), l.Bytes
+			}
+		}
+		c.Documents[manifest.Digest], c.Documents[id] = inventory.Document{Config: id}, inventory.Document{}
+		space.Blobs = append(space.Blobs, manifest, inventory.Blob{Digest: id, Labels: pulled})
+		space.Images = append(space.Images, inventory.Record{Name: "registry.example/a@" + manifest.Digest, Target: manifest.Digest})
+	}
+	c.Namespaces = []inventory.Namespace{space}
+	return inventory.Build(c, sizes), n.storeErr
+}
+
+// blobSizes are the figures of blobs, by digest.
+type blobSizes map[string]int64
+
+func (s blobSizes) Blob(b *inventory.Blob) (inventory.Figure, bool) {
+	return inventory.Figure{Filesystem: fsstats.Device{}.String(), Bytes: s[b.Digest]}, true
+}
+
+func (blobSizes) Snapshot(string, *inventory.Snapshot) (_ inventory.Figure, _ bool) { return }
+func (blobSizes) Ingest(*inventory.Ingest) (_ inventory.Figure, _ bool)             { return }
+
+func reclaimer(t *testing.T) (*reclaim.Reclaimer, *oneDisk) {
+	t.Helper()
+	w, runtime := fake(t)
+	n := &oneDisk{runtime: runtime, settings: &kubelet.Settings{PID: os.Getpid()}, socket: t.TempDir()} // any file will do
+	n.settings.RuntimeEndpoint.Value = n.socket
+	return &reclaim.Reclaimer{Node: n, Store: n, Namespace: "k8s.io", Images: w.Images, Containers: w.Containers}, n
+}
+
+func everything(kind engine.Reclaim) control.Target {
+	return control.Target{Kind: kind, Signal: engine.NodeFSAvailable, NeedBytes: garbage.Everything, Urgency: control.Pressure}
+}
+
+// Logs on a separate disk are no help to another one.
+func TestLogsGoForTheirOwnDiskOnly(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	app := filepath.Join(dir, "shop_web_"+uidB, "app")
+	err := os.MkdirAll(app, 0o755)
+	for _, name := range []string{"0.log", "0.log.20260101-000000", "0.log.20260102-000000"} {
+		err = errors.Join(err, os.WriteFile(filepath.Join(app, name), []byte("a line\n"), 0o600))
+	}
+	before := time.Now().Add(-time.Hour)
+	if err := errors.Join(err, os.Chtimes(filepath.Join(app, "0.log.20260101-000000"), before, before)); err != nil {
+		t.Fatal(err)
+	}
+	for apart, want := range map[bool]int{false: 1, true: 0} {
+		r, n := reclaimer(t)
+		r.Logs, n.logsApart = &reclaim.Logs{Runtime: n.runtime.Containers, Pods: &reclaimtest.Fates{}, Dir: dir}, apart
+		if step, err := r.Plan(t.Context(), everything(engine.OldLogs)); err != nil || len(step.Items) != want || step.Kind != engine.OldLogs {
+			t.Errorf("logs on another disk: %t: %+v, %v; want %d items", apart, step.Items, err, want)
+		}
+	}
+}
+
+func TestWithoutSettingsNothingIsPlanned(t *testing.T) {
+	t.Parallel()
+	r, n := reclaimer(t)
+	n.settings = nil
+	for _, target := range []control.Target{
+		everything(engine.DeadContainers), everything(engine.UnusedImages), {Kind: engine.DeadContainers}, {Kind: engine.UnusedImages, ByAge: new(time.Now())},
+	} {
+		if step, err := r.Plan(t.Context(), target); !errors.Is(err, control.ErrUnknown) || !strings.Contains(err.Error(), "kubelet settings unknown") {
+			t.Errorf("%+v: %+v, %v", target, step, err)
+		}
+	}
+}
+
+// KSS-22: only a kubelet's calls show which images it is about to use. Where only the kubelet may delete
+// images, evictions wait for it; but not if there are no images to delete.
+func TestKSS22_NoImageGoesIfTheKubeletAsksPastCleave(t *testing.T) {
+	t.Parallel()
+	const past = "does not use cleave for images"
+	away := errors.New("containerd is away")
+	ours, other := t.TempDir(), t.TempDir()
+	for _, tc := range []struct {
+		name, runtime, images string
+		used                  bool
+		storeErr              error
+		items                 int
+		problem               string
+	}{
+		{"through cleave", ours, "", false, nil, 1, ""},
+		{"through cleave, images unknown", ours, ours, false, away, 0, away.Error()},
+		{"past cleave", other, "", false, nil, 0, past},
+		{"past cleave for images", ours, other, false, nil, 0, past},
+		{"past cleave, images unknown", "", "", false, away, 0, past},
+		{"past cleave, no unused image", other, "", true, nil, 0, ""},
+	} {
+		r, n := reclaimer(t)
+		n.socket, n.storeErr, n.settings.RuntimeEndpoint.Value, n.settings.ImageEndpoint.Value = ours, tc.storeErr, tc.runtime, tc.images
+		if id := n.runtime.Pull("app:1", layer("app", gib)); tc.used {
+			n.runtime.RunContainer("u1", "app", id)
+		}
+		step, err := r.Plan(t.Context(), everything(engine.UnusedImages))
+		if len(step.Items) != tc.items || (err == nil) != (tc.problem == "") || err != nil && (!errors.Is(err, control.ErrUnknown) || !strings.Contains(err.Error(), tc.problem)) {
+			t.Errorf("%s: %+v, %v", tc.name, step.Items, err)
+		}
+	}
+}
+
+// aging is a node whose images are deleted after maxAge without use. plan plans that after a time.
+func aging(t *testing.T, maxAge time.Duration) (_ *reclaim.Reclaimer, _ *reclaimtest.Runtime, _ control.Target, plan func(after time.Duration) record.Step) {
+	t.Helper()
+	r, n := reclaimer(t)
+	n.settings.ImageMinimumGCAge.Value, n.settings.ImageMaximumGCAge.Value = 2*time.Minute, maxAge
+	target := control.RoutineTargets(reclaim.ImagePolicy(*n.settings), nil, time.Now())[0][0]
+	return r, n.runtime, target, func(after time.Duration) record.Step {
+		t.Helper()
+		time.Sleep(after) //nolint:forbidigo // in synctest
+		step, err := r.Plan(t.Context(), target)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return step
+	}
+}
+
+// IGC-12: images that were unused for the kubelet's maximum age are deleted, and no others; none is
+// deleted before it was watched for that long.
+func TestIGC12_ImagesGoByAge(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, runtime, target, plan := aging(t, 24*time.Hour)
+		old := runtime.Pull("old:1", layer("base", 10<<20), layer("old", 5<<20))
+		runtime.RunContainer("u1", "app", runtime.Pull("used:1", layer("base", 10<<20), layer("used", 1<<20)))
+		runtime.Pin(runtime.Pull("pinned:1", layer("pinned", 1<<20)))
+		briefly := runtime.RunContainer("u1", "job", runtime.Pull("lately:1", layer("lately", 1<<20)))
+		if step := plan(0); len(step.Items) > 0 {
+			t.Fatalf("at the beginning %+v go", step.Items)
+		}
+		plan(12 * time.Hour)
+		runtime.Exit(briefly)
+		if err := reclaimtest.Remove(t.Context(), runtime, briefly); err != nil {
+			t.Fatal(err)
+		}
+		if step := plan(11 * time.Hour); len(step.Items) > 0 {
+			t.Fatalf("after 23 h %+v go", step.Items)
+		}
+		step := plan(2 * time.Hour)
+		if len(step.Items) != 1 || step.Items[0].ID != old || step.Items[0].Rule != "IGC-12" || *step.Items[0].ExpectedBytes != 5<<20 {
+			t.Fatalf("after 25 h %+v go, want only %s, and what it alone has", step.Items, old)
+		}
+		step, err := r.Run(t.Context(), target, step)
+		if err != nil || step.Items[0].ActualBytes == nil || *step.Items[0].ActualBytes != 5<<20 {
+			t.Fatalf("%+v, %v", step.Items, err)
+		}
+		if differences, err := record.Replay(record.Record{Format: record.Format, Steps: []record.Step{step}, Collection: &record.Collection{Name: string(step.Kind)}}); err != nil || len(differences) > 0 {
+			t.Errorf("made again: %v, %v", differences, err)
+		}
+		if step := plan(2 * time.Minute); len(step.Items) > 0 {
+			t.Errorf("a second time %+v go", step.Items)
+		}
+	})
+}
+
+// 0 is the kubelet's default: for ever.
+func TestIGC12_WithoutAMaximumAgeNoneGoes(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		_, runtime, _, plan := aging(t, 0)
+		runtime.Pull("old:1", layer("old", 5<<20))
+		for range 3 {
+			if step := plan(1000 * time.Hour); len(step.Items) > 0 {
+				t.Errorf("%+v go", step.Items)
+			}
+		}
+	})
+}

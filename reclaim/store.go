@@ -1,0 +1,71 @@
+package reclaim
+
+import (
+	"context"
+	"fmt"
+
+	"google.golang.org/grpc"
+
+	"github.com/cleave-cri/cleave/engine/garbage"
+	"github.com/cleave-cri/cleave/snapshot"
+	"github.com/cleave-cri/cleave/snapshot/inventory"
+)
+
+// containerdStore is containerd's store as it is needed just before and after an
+// image is deleted.
+type containerdStore struct {
+	*snapshot.Store
+
+	snapshotter string
+}
+
+// NewImageStore returns an ImageStore on a connection to containerd's socket.
+// namespace is the CRI's, snapshotter the one that its images are unpacked to.
+func NewImageStore(conn grpc.ClientConnInterface, namespace, snapshotter string) ImageStore {
+	return containerdStore{snapshot.NewStore(conn, namespace), snapshotter}
+}
+
+// Image implements [ImageStore].
+func (s containerdStore) Image(ctx context.Context, names []string) (ImageFacts, error) {
+	image, err := s.Store.Image(ctx, names)
+	return factsOf(&image), err
+}
+
+// Ready implements [ImageStore].
+func (s containerdStore) Ready(ctx context.Context) error { return s.Store.Ready(ctx, s.snapshotter) }
+
+func factsOf(image *inventory.Image) ImageFacts {
+	facts := ImageFacts{Names: image.Names, Pinned: image.Pinned, NotPullable: image.NotRepullable}
+	for _, u := range image.Users {
+		facts.Users = append(facts.Users, fmt.Sprintf("%s %s of namespace %s", u.Kind, u.ID, u.Namespace))
+	}
+	return facts
+}
+
+// InventoryOf returns the facts for choosing images to free space on one filesystem, named
+// by its device, "major:minor". An image of the CRI that the picture does not have
+// is left out, so that it is kept. Unread parts of the store don't keep all images:
+// a layer that was not read counts as freeing nothing, and an image's users are
+// checked again just before it is deleted.
+func InventoryOf(p *inventory.Picture, namespace, filesystem string) ImageInventory {
+	out := ImageInventory{Facts: map[string]ImageFacts{}, Layers: map[string][]garbage.Layer{}}
+	for i, parts := range p.AllParts() {
+		image := &p.Images[i]
+		if image.Namespace != namespace || !image.Resolved {
+			continue
+		}
+		layers := []garbage.Layer{}
+		for _, part := range parts {
+			if part.Held || part.Known && part.Figure.Filesystem != filesystem {
+				continue
+			}
+			layer := garbage.Layer{ID: part.ID}
+			if part.Known { // otherwise the space that it frees is unknown, but it is shared all the same
+				layer.Bytes = part.Figure.Bytes
+			}
+			layers = append(layers, layer)
+		}
+		out.Facts[image.ID], out.Layers[image.ID] = factsOf(image), layers
+	}
+	return out
+}
