@@ -178,7 +178,7 @@ func (f *reclaimFiles) writeMemory(ended <-chan struct{}) {
 
 // close saves the rest, and releases the recorder for the next process.
 func (f *reclaimFiles) close(ctx context.Context) error {
-	err := errors.Join(f.images.save(), f.peaks.Close())
+	err := errors.Join(f.save(), f.peaks.Close())
 	if r := f.recorder.Load(); r != nil {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flightGrace)
 		defer cancel()

@@ -99,7 +99,6 @@ func (f *filled) figures(pods int) *engine.FSStats {
 	return &engine.FSStats{Time: time.Now(), AvailableBytes: &available, CapacityBytes: &size}
 }
 
-// Observe reports a node with a long history: on one that was just found no pod is evicted.
 func (f *filled) Observe() (o nodestate.Observation) {
 	view := kube.Merge(f.source.Pods())
 	pods, _ := nodestate.Pods(view, time.Now(), time.Duration(f.maxAge.Load()))
@@ -158,8 +157,12 @@ func (f *filled) Run(_ context.Context, _ control.Target, s record.Step) (record
 	return s, nil
 }
 func (f *filled) Remains(engine.Eviction) agentevict.Remains { return nil }
-func (f *filled) Restore() control.Saved                     { return control.Saved{} }
 func (f *filled) Keep(control.Saved)                         {}
+
+// Restore gives the loop a long history of growth: without one it evicts no pod.
+func (f *filled) Restore() control.Saved {
+	return control.Saved{State: engine.State{Growth: map[engine.Signal][]engine.GrowthSample{engine.NodeFSInodesFree: {{At: time.Now().Add(-time.Hour)}}}}}
+}
 
 // newLoop evicts on such a node, at most ownerPerHour pods of an owner in an hour.
 func (f *filled) newLoop(ownerPerHour int) *agentevict.Loop {
