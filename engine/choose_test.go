@@ -556,3 +556,25 @@ func TestNoBystanderGoesAtOnceForAnotherPodsSteadyFill(t *testing.T) {
 		}
 	}
 }
+
+// A neighbour's own burst, some seconds before, does not make it the cause of another pod's spike.
+func TestNoPodGoesForASpikeAfterItsOwnBurst(t *testing.T) {
+	t.Parallel()
+	for lasts, want := range map[int64]string{3: "none", 20: "neighbour"} {
+		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+		n.pods = []Pod{{UID: "neighbour"}, request("writer", "1Gi")}
+		for i := int64(0); i <= 200; i += 10 {
+			n.attributed(time.Duration(i)*time.Second, 12*gib, usage("neighbour", 0), usage("writer", 0))
+		}
+		got := "none"
+		for i := range lasts {
+			d := n.attributed(time.Duration(205+i)*time.Second, 10*gib-30*mib, usage("neighbour", 2*gib-100*mib), usage("writer", 130*mib))
+			if d.Victim != nil {
+				got = victim(d)
+			}
+		}
+		if got != want {
+			t.Errorf("the spike lasts %d s: %s is evicted, want %s", lasts, got, want)
+		}
+	}
+}

@@ -24,12 +24,27 @@ func mayBeSpike(s State, d Decision, victim string, recent recentGrowth, short i
 	if daemon := d.Hold != nil && d.Hold.Holds && speed > 0; daemon || len(d.Ranking) == 1 {
 		return false
 	}
-	if recent.unexplained() >= max(float64(short), recent.of[victim].steady*recent.seconds)/causeShare {
+	// An earlier burst of the victim's does not make it the cause of this one.
+	own := max(float64(short), recent.of[victim].steady*recent.seconds)
+	if others := (recent.sum - recent.of[victim].mean) * recent.seconds; others >= own || recent.unexplained() >= own/causeShare {
 		return true
 	}
 	// Space that was freed in the last seconds hides as much of a burst.
+	if met >= accountsLate || d.Hold == nil {
+		return false
+	}
 	first := d.Ranking[slices.IndexFunc(d.Ranking, func(r Ranked) bool { return !r.Critical })]
-	return first.UID != victim && met < accountsLate && d.Hold != nil && d.Hold.NobodysBytes >= short
+	return first.UID != victim && d.Hold.NobodysBytes >= short || recent.unexplained() <= -own && float64(s.newlyUnattributed(d)) >= own
+}
+
+// newlyUnattributed is by how much the usage without an owner has grown since its last sample, which is
+// from before d's threshold was met.
+func (s State) newlyUnattributed(d Decision) int64 {
+	list := s.Growth[d.Threshold.Signal]
+	if len(list) == 0 {
+		return 0
+	}
+	return d.Hold.NobodysBytes + list[0].NobodysBytes - list[len(list)-1].NobodysBytes
 }
 
 // anotherGrew says whether a ranked pod other than uid has grown by more than least since its last
