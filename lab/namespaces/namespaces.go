@@ -164,11 +164,12 @@ func (n *Namespaces) remember(c net.Conn) bool {
 	return true
 }
 
+// forget closes a connection. It does so under the lock, so that Close never finds it closed.
 func (n *Namespaces) forget(c net.Conn) {
-	_ = c.Close() //nolint:errcheck // both ends have finished
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delete(n.open, c)
+	_ = c.Close() //nolint:errcheck // both ends have finished
 }
 
 // Close ends the forwarding and releases the namespaces: they disappear with the last process in
