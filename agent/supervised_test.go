@@ -320,7 +320,6 @@ func alive(n note) bool { return n.has("WATCHDOG=1") }
 // TestServiceLife is a service's life under its manager: started with a socket,
 // replaced, killed, started again while a caller waits, ended.
 func TestServiceLife(t *testing.T) {
-	t.Parallel()
 	m := newManager(t)
 	first := m.start()
 	n := m.ready(first)
@@ -399,7 +398,6 @@ func monotonic(t *testing.T) uint64 {
 // TestReloadWithBrokenConfiguration: the old process continues, and the caller of
 // the handover gets the reason.
 func TestReloadWithBrokenConfiguration(t *testing.T) {
-	t.Parallel()
 	m := newManager(t)
 	pid := m.start()
 	m.ready(pid)
@@ -418,7 +416,6 @@ func TestReloadWithBrokenConfiguration(t *testing.T) {
 // becomes the main process again, so that the manager notices its end and starts
 // another.
 func TestSuccessorDies(t *testing.T) {
-	t.Parallel()
 	m := newManager(t)
 	first := m.start()
 	m.ready(first)

@@ -14,7 +14,6 @@ import (
 // path it used and the file has now; this process is not listed, nor are processes
 // connected elsewhere.
 func TestCallers(t *testing.T) {
-	t.Parallel()
 	dir := t.TempDir()
 	path := filepath.Join(dir, "one")
 	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})

@@ -13,7 +13,6 @@ import (
 )
 
 func TestLackOfDescriptorsIsFound(t *testing.T) {
-	t.Parallel()
 	program := filepath.Join(t.TempDir(), "cleave")
 	if err := os.Symlink("/bin/sleep", program); err != nil {
 		t.Fatal(err)

@@ -28,7 +28,6 @@ func TestHelperListens(t *testing.T) {
 }
 
 func TestFrozen(t *testing.T) {
-	t.Parallel()
 	path := filepath.Join(t.TempDir(), "socket")
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestHelperListens$") //nolint:gosec // this program
 	cmd.Env = append(os.Environ(), "CLEAVE_TEST_LISTEN="+path)

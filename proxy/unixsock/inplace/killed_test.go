@@ -37,7 +37,6 @@ func TestExchanger(t *testing.T) {
 // another moment, with a runtime that recreates its socket in between. No socket loses
 // its last name: the next process finds both.
 func TestKilledAnywhere(t *testing.T) {
-	t.Parallel()
 	program, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
