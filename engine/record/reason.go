@@ -4,7 +4,7 @@ package record
 func (i Item) Reason() string {
 	switch i.Rule {
 	case "CGC-4", "CGC-10":
-		return "its pod is gone"
+		return "its pod has ended"
 	case "CGC-6", "GAP-33":
 		return "an old instance"
 	case "CGC-7":
