@@ -240,18 +240,9 @@ func (p *planner) units(w Wish) error {
 	if config != nil {
 		edits = append(edits, *config)
 	}
-	var steps []transaction.Step
-	for _, e := range edits {
-		s, err := p.edit(e)
-		if err != nil {
-			return err
-		}
-		if s != nil {
-			steps = append(steps, *s)
-		}
-	}
-	if len(steps) == 0 {
-		return nil
+	steps, err := p.edits(edits)
+	if err != nil || len(steps) == 0 {
+		return err
 	}
 	// When undoing, systemd reads its units after all of them are restored.
 	read := append(do(VerbDaemonReload), restartUnits(w.States)...)
@@ -284,6 +275,20 @@ func restartUnits(states map[string]UnitState) []transaction.Action {
 
 func newFile(path string, content []byte, purpose string) transaction.Edit {
 	return transaction.Edit{Path: path, After: &content, Mode: 0o644, Purpose: purpose}
+}
+
+// edits returns the steps of those edits that change a file.
+func (p *planner) edits(edits []transaction.Edit) (steps []transaction.Step, _ error) {
+	for _, e := range edits {
+		s, err := p.edit(e)
+		if err != nil {
+			return nil, err
+		}
+		if s != nil {
+			steps = append(steps, *s)
+		}
+	}
+	return steps, nil
 }
 
 // edit makes a step of an edit whose Before is not set yet; nil if the file already has the right
@@ -361,18 +366,9 @@ func (p *planner) containerd(w Wish) error {
 		edits = append(edits, newFile(w.ContainerdPath, w.ContainerdDropIn, purposeContainerd))
 		without, with = append(without, "stop using the split snapshotter"), append(with, "use the split snapshotter")
 	}
-	var steps []transaction.Step
-	for _, e := range edits {
-		s, err := p.edit(e)
-		if err != nil {
-			return err
-		}
-		if s != nil {
-			steps = append(steps, *s)
-		}
-	}
-	if len(steps) == 0 {
-		return nil
+	steps, err := p.edits(edits)
+	if err != nil || len(steps) == 0 {
+		return err
 	}
 	restart := func(socket string) []transaction.Action {
 		return append(do(VerbRestart, w.ContainerdUnit), check(CheckRuntime, socket)...)
