@@ -16,7 +16,7 @@ func full() (Config, Input) {
 	in := Input{Now: start, Layout: &Detected{}, Summary: &Summary{}}
 	for i := range 500 {
 		uid := fmt.Sprintf("pod-%03d", i)
-		p := Pod{UID: uid, Priority: ptr(int32(r.IntN(3))), Volumes: []Volume{{Name: "v", Kind: EmptyDirDisk, SizeLimit: q("100Gi")}}}
+		p := Pod{UID: uid, Priority: new(int32(r.IntN(3))), Volumes: []Volume{{Name: "v", Kind: EmptyDirDisk, SizeLimit: q("100Gi")}}}
 		st := PodStats{UID: uid, Volumes: []VolumeStats{{Name: "v", FSStats: FSStats{UsedBytes: bytes(r.Int64N(gib)), InodesUsed: bytes(5)}}}}
 		for _, name := range []string{"a", "b"} {
 			p.Containers = append(p.Containers, Container{

@@ -20,7 +20,7 @@ func TestFewestEvictions(t *testing.T) {
 		{"two are needed, the larger first", 4*gib - 1, "last"},
 	} {
 		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
-		n.pods = []Pod{{UID: "first"}, {UID: "second"}, {UID: "last", Priority: ptr(int32(9))}}
+		n.pods = []Pod{{UID: "first"}, {UID: "second"}, {UID: "last", Priority: new(int32(9))}}
 		n.stats = []PodStats{usage("first", gib), usage("second", gib/2), usage("last", tc.last)}
 		if d := n.disk(0, 6*gib); victim(d) != tc.want || tc.want == "none" && d.NoVictim != "OnlyWhoHelps" {
 			t.Errorf("%s: %s goes, %s", tc.name, victim(d), d.NoVictim)
@@ -34,7 +34,7 @@ func TestPriorityDecidesBetweenSimilarPods(t *testing.T) {
 	t.Parallel()
 	for minor, want := range map[int64]string{3 * gib: "minor", 2 * gib: "minor", gib + gib/2: "important"} {
 		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
-		n.pods = []Pod{{UID: "minor"}, {UID: "important", Priority: ptr(int32(1000))}}
+		n.pods = []Pod{{UID: "minor"}, {UID: "important", Priority: new(int32(1000))}}
 		n.stats = []PodStats{usage("minor", minor), usage("important", 5*gib)}
 		if d := n.disk(0, 6*gib); victim(d) != want {
 			t.Errorf("with %d bytes in the minor pod %s is evicted, want %s", minor, victim(d), want)
@@ -384,7 +384,7 @@ func TestAWriterIsNotSparedAtTheCostOfAProtectedPod(t *testing.T) {
 		"half as fast":  func(s int64) int64 { return s * speed / 2 },
 	} {
 		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
-		n.pods = []Pod{{UID: "neighbour", Priority: ptr(int32(1000))}, {UID: "writer"}}
+		n.pods = []Pod{{UID: "neighbour", Priority: new(int32(1000))}, {UID: "writer"}}
 		got := "none"
 		for i := int64(0); i < 2*began && got == "none"; i++ {
 			own := written(max(0, i-began))
@@ -402,7 +402,7 @@ func TestNoBystanderGoesForASpikeThatTheKubeletMayMiss(t *testing.T) {
 	const began = 170
 	for lasts, want := range map[int64]int64{3: -1, 9: -1, 60: 10} {
 		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
-		n.pods = []Pod{{UID: "neighbour"}, {UID: "writer", Priority: ptr(int32(1000))}}
+		n.pods = []Pod{{UID: "neighbour"}, {UID: "writer", Priority: new(int32(1000))}}
 		got := int64(-1)
 		for i := int64(0); i < began+30 && got < 0; i++ {
 			file, logs := int64(0), i<<10
@@ -429,7 +429,7 @@ func TestABurstIsAttributedBeforeAPodIsEvicted(t *testing.T) {
 		{1, 40 * mib, 0, 1}, {4, 40 * mib, 0, 1}, {2, mib, 200 << 10, 1}, {2, 30 * mib, 6 * mib, 1}, {2, 40 * mib, 0, began - 3},
 	} {
 		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
-		n.pods, n.HoldFloor = []Pod{{UID: "neighbour", Priority: ptr(int32(1000))}, {UID: "writer"}}, 1
+		n.pods, n.HoldFloor = []Pod{{UID: "neighbour", Priority: new(int32(1000))}, {UID: "writer"}}, 1
 		got := "none"
 		for i := int64(0); i < began+30 && got == "none"; i++ {
 			held, written, measured := min(i/tc.neighbourBegan, 1)*20*gib+i*tc.neighbourSpeed, int64(0), int64(0)
@@ -476,7 +476,7 @@ func TestNoEarlyEvictionForRoomThatAPodOfLowerPriorityHasTaken(t *testing.T) {
 	const began, speed = 170, 4 * mib
 	for taken, want := range map[int64]string{86 * mib: "none", 0: "writer"} {
 		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
-		n.pods = []Pod{{UID: "minor"}, {UID: "writer", Priority: ptr(int32(1000))}}
+		n.pods = []Pod{{UID: "minor"}, {UID: "writer", Priority: new(int32(1000))}}
 		got := "none"
 		for i := int64(0); i < began+60 && got == "none"; i++ {
 			written, file := min(max(0, i-began), 19)*speed, min(i/began, 1)*taken

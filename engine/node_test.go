@@ -10,9 +10,7 @@ import (
 // start is when stories begin.
 var start = time.Date(2026, 1, 5, 12, 0, 0, 0, time.UTC)
 
-func ptr[T any](v T) *T { return &v }
-
-func bytes(v int64) *uint64 { return ptr(uint64(v)) }
+func bytes(v int64) *uint64 { return new(uint64(v)) }
 
 // disk is a filesystem of 100 GiB with the given bytes available.
 func disk(available int64) *FSStats {

@@ -162,7 +162,7 @@ func anyInput(t *rapid.T) Input {
 	s := &Summary{
 		NodeFS: filesystem().Draw(t, "nodefs"), ImageFS: filesystem().Draw(t, "imagefs"), ContainerFS: filesystem().Draw(t, "containerfs"),
 		Memory:    &MemoryStats{Time: moment().Draw(t, "memoryTime"), AvailableBytes: figure().Draw(t, "memory"), WorkingSetBytes: figure().Draw(t, "workingSet")},
-		Processes: &ProcessLimits{MaxPID: ptr(rapid.Int64().Draw(t, "maxPID")), RunningCount: ptr(rapid.Int64().Draw(t, "running"))},
+		Processes: &ProcessLimits{MaxPID: new(rapid.Int64().Draw(t, "maxPID")), RunningCount: new(rapid.Int64().Draw(t, "running"))},
 	}
 	for i := range rapid.IntRange(0, 5).Draw(t, "pods") {
 		p := anyPod(i).Draw(t, "pod")

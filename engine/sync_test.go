@@ -192,7 +192,7 @@ func TestSYN19_SYN21_OneThresholdAtATime(t *testing.T) {
 func TestSYN20_MemoryFirstElseAny(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, "nodefs.available<10Gi,imagefs.available<10Gi,memory.available<1Gi,nodefs.inodesFree<10,pid.available<10")
-	full := Summary{NodeFS: disk(gib), ImageFS: disk(gib), Processes: &ProcessLimits{MaxPID: ptr[int64](100), RunningCount: ptr[int64](99)}}
+	full := Summary{NodeFS: disk(gib), ImageFS: disk(gib), Processes: &ProcessLimits{MaxPID: new(int64(100)), RunningCount: new(int64(99))}}
 	full.NodeFS.InodesFree, full.NodeFS.Inodes = bytes(1), bytes(100)
 	if d := n.pass(0, full); len(d.Choices) != 4 || len(n.Alternatives(n.State, Input{Now: start, Pods: n.pods, Summary: &full}, d)) != 4 {
 		t.Errorf("choices %v, want all of disks and pids", d.Choices)
@@ -245,8 +245,8 @@ func TestSYN27_SYN28_SYN33_CriticalPodsAreNeverEvicted(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, "nodefs.available<10Gi")
 	n.pods = []Pod{
-		{UID: "static", Static: true}, {UID: "mirror", Mirror: true}, {UID: "critical", Priority: ptr(SystemCritical)},
-		{UID: "a", Priority: ptr(SystemCritical - 1)}, {UID: "b", Priority: ptr(SystemCritical - 1)},
+		{UID: "static", Static: true}, {UID: "mirror", Mirror: true}, {UID: "critical", Priority: new(SystemCritical)},
+		{UID: "a", Priority: new(SystemCritical - 1)}, {UID: "b", Priority: new(SystemCritical - 1)},
 	}
 	n.stats = []PodStats{usage("static", 50*gib), usage("mirror", 40*gib), usage("critical", 30*gib), usage("a", 2*gib), usage("b", gib)}
 	d := n.disk(0, gib)
@@ -309,7 +309,7 @@ func TestSYN32_SoftMayWinOverHard(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, "nodefs.available<10Gi", "nodefs.available<30Gi", "nodefs.available=1m")
 	n.MaxPodGraceSeconds = 60
-	n.pods[0].GraceSeconds = ptr[int64](300)
+	n.pods[0].GraceSeconds = new(int64(300))
 	n.disk(0, gib)
 	d := n.disk(60, gib)
 	grace := map[int64]bool{}

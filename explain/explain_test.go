@@ -28,8 +28,6 @@ const gib = 1 << 30
 
 var noon = time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC)
 
-func ptr[T any](v T) *T { return &v }
-
 // full is a node on which one pod is evicted and each other one stays for a
 // different reason.
 func full(t *testing.T, options engine.Options) record.Record {
@@ -38,7 +36,7 @@ func full(t *testing.T, options engine.Options) record.Record {
 	if err != nil {
 		t.Fatal(err)
 	}
-	disk := &engine.FSStats{Time: noon, AvailableBytes: ptr(uint64(5 * gib)), CapacityBytes: ptr(uint64(100 * gib))}
+	disk := &engine.FSStats{Time: noon, AvailableBytes: new(uint64(5 * gib)), CapacityBytes: new(uint64(100 * gib))}
 	r := record.Record{
 		Decider: "cleave", Config: engine.Config{Thresholds: thresholds, Options: options},
 		Input: engine.Input{Now: noon, Layout: &engine.Detected{ImageApart: true}, Summary: &engine.Summary{NodeFS: disk}},
@@ -71,9 +69,9 @@ func full(t *testing.T, options engine.Options) record.Record {
 func TestWhyThisOneAndNotThatOne(t *testing.T) {
 	t.Parallel()
 	r := full(t, engine.Options{})
-	r.Evicted = []record.Evicted{{UID: "greedy", ExpectedBytes: ptr(int64(30 * gib)), ActualBytes: ptr(int64(29 * gib))}}
+	r.Evicted = []record.Evicted{{UID: "greedy", ExpectedBytes: new(int64(30 * gib)), ActualBytes: new(int64(29 * gib))}}
 	cleave := full(t, engine.Cleave())
-	cleave.Steps = []record.Step{{Kind: engine.OldLogs, Logs: &record.LogChoice{}, Items: []record.Item{{ID: "0.log.1", Rule: "GAP-1", ExpectedBytes: ptr(int64(gib)), ActualBytes: ptr(int64(gib))}, {ID: "b", Rule: "GAP-1", Error: "read-only file system"}}}}
+	cleave.Steps = []record.Step{{Kind: engine.OldLogs, Logs: &record.LogChoice{}, Items: []record.Item{{ID: "0.log.1", Rule: "GAP-1", ExpectedBytes: new(int64(gib)), ActualBytes: new(int64(gib))}, {ID: "b", Rule: "GAP-1", Error: "read-only file system"}}}}
 	cleave.Verdict = &record.Verdict{Resolved: true}
 	held := cleave
 	held.Steps, held.Verdict = nil, &record.Verdict{Still: held.Decision.Due}
@@ -84,12 +82,12 @@ func TestWhyThisOneAndNotThatOne(t *testing.T) {
 	barred.Decision.Barred = []engine.Bar{{UID: "greedy", Owner: "ReplicaSet shop/greedy", Why: engine.OwnerPerHour, Went: 4, Until: noon.Add(time.Hour)}}
 	limit := record.Record{Decider: "kubelet", Input: r.Input, Decision: engine.Decision{Outcome: engine.OverLimit, Rule: "SYN-18", Limits: []engine.Eviction{{UID: "last", Cause: engine.EmptyDirLimit, Subject: "v", Limit: *quantity(t, "1Gi")}}}}
 	early := full(t, engine.Cleave())
-	early.Input.Summary.NodeFS.AvailableBytes, early.Decision.Threshold.Value = ptr(uint64(11*gib)), engine.Value{Quantity: quantity(t, "12884901889")}
+	early.Input.Summary.NodeFS.AvailableBytes, early.Decision.Threshold.Value = new(uint64(11*gib)), engine.Value{Quantity: quantity(t, "12884901889")}
 	inodes := full(t, engine.Options{})
 	inodes.Config.Thresholds = []engine.Threshold{{Signal: engine.NodeFSInodesFree, Value: engine.Value{Share: 0.05}}}
-	inodes.Input.Summary.NodeFS.Inodes, inodes.Input.Summary.NodeFS.InodesFree = ptr(uint64(1000)), ptr(uint64(7))
+	inodes.Input.Summary.NodeFS.Inodes, inodes.Input.Summary.NodeFS.InodesFree = new(uint64(1000)), new(uint64(7))
 	for _, p := range inodes.Input.Summary.Pods {
-		p.Volumes[0].InodesUsed = ptr(*p.Volumes[0].UsedBytes / gib)
+		p.Volumes[0].InodesUsed = new(*p.Volumes[0].UsedBytes / gib)
 	}
 	inodes.Next, inodes.Decision = inodes.Config.Sync(inodes.State, inodes.Input)
 	var out strings.Builder
@@ -122,7 +120,7 @@ func TestWhyThisOneAndNotThatOne(t *testing.T) {
 func TestIfShort(t *testing.T) {
 	t.Parallel()
 	r := full(t, engine.Cleave())
-	r.Input.Summary.NodeFS.AvailableBytes = ptr(uint64(40 * gib))
+	r.Input.Summary.NodeFS.AvailableBytes = new(uint64(40 * gib))
 	r.Next, r.Decision = r.Config.Sync(r.State, r.Input)
 	list := r.Config.IfShort(r.Next, r.Input)
 	if r.Decision.Outcome != engine.Calm || len(list) != 1 {
@@ -275,7 +273,7 @@ func quantity(t *testing.T, s string) *resource.Quantity {
 func TestForeseenWithoutAFigure(t *testing.T) {
 	t.Parallel()
 	r := full(t, engine.Cleave())
-	r.Input.Summary.NodeFS.AvailableBytes = ptr(uint64(11 * gib))
+	r.Input.Summary.NodeFS.AvailableBytes = new(uint64(11 * gib))
 	r.Decision = engine.Decision{Outcome: engine.Foreseen, Threshold: r.Config.Thresholds[0]}
 	got := Sentences(r, "")
 	if len(got) == 0 || !strings.Contains(got[0], "below 10.0Gi, expected soon") {
@@ -303,7 +301,7 @@ func TestInodesLessBytes_RANK16(t *testing.T) {
 		r.Input = engine.Input{
 			Now: noon, Layout: &engine.Detected{},
 			Summary: &engine.Summary{
-				NodeFS: &engine.FSStats{Time: noon, InodesFree: ptr(uint64(1)), Inodes: ptr(uint64(9000))},
+				NodeFS: &engine.FSStats{Time: noon, InodesFree: new(uint64(1)), Inodes: new(uint64(9000))},
 				Pods:   []engine.PodStats{{UID: "a", Containers: inodes(5000)}, {UID: "b", Containers: inodes(4000)}},
 			},
 			Pods: []engine.Pod{

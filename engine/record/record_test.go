@@ -22,8 +22,6 @@ var update = flag.Bool("update", false, "write testdata/pressure.jsonl again")
 
 var noon = time.Date(2026, time.March, 1, 12, 0, 0, 0, time.UTC)
 
-func ptr[T any](v T) *T { return &v }
-
 // pressure is a node of two pods on a full disk; after its images are deleted a pod still has to be
 // evicted.
 func pressure(t testing.TB) Record {
@@ -37,10 +35,10 @@ func pressure(t testing.TB) Record {
 	}
 	const gib = 1 << 30
 	disk := func(available uint64) *engine.FSStats {
-		return &engine.FSStats{Time: noon, AvailableBytes: ptr(available), CapacityBytes: ptr(uint64(100 * gib)), InodesFree: ptr(uint64(1000)), Inodes: ptr(uint64(6000))}
+		return &engine.FSStats{Time: noon, AvailableBytes: new(available), CapacityBytes: new(uint64(100 * gib)), InodesFree: new(uint64(1000)), Inodes: new(uint64(6000))}
 	}
 	usage := func(uid string, used uint64) engine.PodStats {
-		return engine.PodStats{UID: uid, Containers: []engine.ContainerStats{{Name: "app", RootFS: &engine.FSStats{UsedBytes: ptr(used)}}}}
+		return engine.PodStats{UID: uid, Containers: []engine.ContainerStats{{Name: "app", RootFS: &engine.FSStats{UsedBytes: new(used)}}}}
 	}
 	r := Record{
 		Decider: "cleave",
@@ -77,11 +75,11 @@ func pressure(t testing.TB) Record {
 		{Kind: engine.OldLogs, Logs: &logs, Items: logs.Items()},
 		{Kind: engine.UnusedImages, Images: &images, Items: images.Items()},
 	}
-	r.Steps[0].Items[0].ActualBytes = ptr(int64(4096))
+	r.Steps[0].Items[0].ActualBytes = new(int64(4096))
 	r.Steps[2].Items[0].Error = "read-only file system"
 	r.Verdict = &Verdict{}
 	r.Verdict.Resolved, r.Verdict.Still = r.Config.Resolved(r.Next, r.Decision, r.After)
-	r.Evicted = []Evicted{{UID: "2", At: noon, ExpectedBytes: ptr(int64(30 * gib)), ActualBytes: ptr(int64(29 * gib))}}
+	r.Evicted = []Evicted{{UID: "2", At: noon, ExpectedBytes: new(int64(30 * gib)), ActualBytes: new(int64(29 * gib))}}
 	return r
 }
 

@@ -137,7 +137,7 @@ func withinLimits(s *engine.Summary, pods []engine.Pod) {
 			p.Containers[j].RootFS, p.Containers[j].Logs = nil, nil
 		}
 		for j := range p.Volumes {
-			p.Volumes[j].UsedBytes = ptr[uint64](0)
+			p.Volumes[j].UsedBytes = new(uint64(0))
 		}
 	}
 }

@@ -59,8 +59,6 @@ func (d dice) chance(percent int) bool { return d.IntN(100) < percent }
 
 func pick[T any](d dice, from ...T) T { return from[d.IntN(len(from))] }
 
-func ptr[T any](v T) *T { return &v }
-
 // maybe is nil in the given percentage of cases.
 func maybe[T any](d dice, percentNil int, v T) *T {
 	if d.chance(percentNil) {
@@ -243,12 +241,12 @@ func (d dice) podStats(p *engine.Pod) engine.PodStats {
 	for _, v := range p.Volumes {
 		// The kubelet panics on a volume without used bytes, which its own figures never have
 		// (SUM-8): there is nothing to compare.
-		record := engine.VolumeStats{Name: v.Name, FSStats: engine.FSStats{UsedBytes: ptr(d.used()), InodesUsed: maybe(d, 5, d.count())}}
+		record := engine.VolumeStats{Name: v.Name, FSStats: engine.FSStats{UsedBytes: new(d.used()), InodesUsed: maybe(d, 5, d.count())}}
 		if d.chance(80) {
 			st.Volumes = append(st.Volumes, record)
 		}
 		if d.chance(3) {
-			record.UsedBytes = ptr(d.used())
+			record.UsedBytes = new(d.used())
 			st.Volumes = append(st.Volumes, record)
 		}
 	}
@@ -264,7 +262,7 @@ func (d dice) pod(i int) engine.Pod {
 		Mirror:       d.chance(3),
 	}
 	if d.chance(4) {
-		p.Priority = ptr(pick(d, engine.SystemCritical, engine.SystemCritical-1, engine.SystemCritical+1))
+		p.Priority = new(pick(d, engine.SystemCritical, engine.SystemCritical-1, engine.SystemCritical+1))
 	}
 	limits := d.chance(25)
 	container := func(name string) engine.Container {

@@ -18,8 +18,6 @@ import (
 	"github.com/cleave-cri/cleave/simulate"
 )
 
-func ptr[T any](v T) *T { return &v }
-
 // TestTell: records become the events that the simulator would have reported.
 func TestTell(t *testing.T) {
 	t.Parallel()
@@ -30,8 +28,8 @@ func TestTell(t *testing.T) {
 	}
 	first := at(1, engine.Decision{Outcome: engine.Pressure, Threshold: short, Rule: "SYN-21"})
 	first.Steps = []record.Step{
-		{Kind: engine.DeadContainers, Items: []record.Item{{ID: "c1", ActualBytes: ptr(int64(5))}, {ID: "c2", Error: "it runs"}}},
-		{Kind: engine.OldLogs, Items: []record.Item{{ID: "l", ActualBytes: ptr(int64(7))}}},
+		{Kind: engine.DeadContainers, Items: []record.Item{{ID: "c1", ActualBytes: new(int64(5))}, {ID: "c2", Error: "it runs"}}},
+		{Kind: engine.OldLogs, Items: []record.Item{{ID: "l", ActualBytes: new(int64(7))}}},
 	}
 	second := at(2, engine.Decision{Outcome: engine.Pressure, Threshold: short, Rule: "SYN-21"})
 	second.Evicted = []record.Evicted{{UID: "u1"}}
@@ -72,7 +70,7 @@ func TestCheck(t *testing.T) {
 	s := &scenario.Scenario{
 		Expect: map[string]scenario.Expect{"cleave": {Evicted: &[]string{"greedy"}, ImagesRemoved: &[]string{"old"}}},
 		Lab: &scenario.LabExpect{
-			Layout: "split", DeadRemovedAtLeast: ptr(2), UnattributedAtLeast: map[string]int64{"node": 50}, OpenDeletedAtLeast: map[string]int64{"web": 60},
+			Layout: "split", DeadRemovedAtLeast: new(2), UnattributedAtLeast: map[string]int64{"node": 50}, OpenDeletedAtLeast: map[string]int64{"web": 60},
 			LogsAtMost: map[string]int64{"web": 70}, Running: []string{"web"}, Says: []string{"Layout"},
 		},
 	}

@@ -147,12 +147,12 @@ func TestEveryKey(t *testing.T) {
 			{Name: "app", Layers: []Layer{{Name: "base", Bytes: 1 << 20}, {Name: "own", Bytes: 5, Inodes: 6}}, ReportedBytes: 9, Pinned: true, UnusedFor: time.Hour},
 		},
 		Pods: []Pod{{
-			Name: "web", Namespace: "shop", Priority: 7, Static: true, Owner: "ReplicaSet web", AnewAfter: ptr(time.Second), Grace: ptr(time.Minute), Starts: 2 * time.Second,
+			Name: "web", Namespace: "shop", Priority: 7, Static: true, Owner: "ReplicaSet web", AnewAfter: new(time.Second), Grace: new(time.Minute), Starts: 2 * time.Second,
 			PodLevelMemoryBytes: 3, Volumes: []Volume{{Name: "data", Kind: engine.EmptyDirDisk, SizeLimitBytes: 4}, {Name: "host", Kind: engine.HostPath}},
 			Containers: []Container{{
-				Name: "app", Image: "app", RequestBytes: ptr(int64(0)), LimitBytes: ptr(int64(8)), ExitsAfter: 3 * time.Second, RestartsAfter: ptr(time.Duration(0)),
+				Name: "app", Image: "app", RequestBytes: new(int64(0)), LimitBytes: new(int64(8)), ExitsAfter: 3 * time.Second, RestartsAfter: new(time.Duration(0)),
 				Writes: []Write{
-					{To: "layer", AtOnceBytes: 1, AtOnceInodes: 2, BytesPerSecond: 3, InodesPerSecond: 4, From: time.Second, Until: time.Minute, AtMostBytes: 5, UnlinksAfter: ptr(time.Second)},
+					{To: "layer", AtOnceBytes: 1, AtOnceInodes: 2, BytesPerSecond: 3, InodesPerSecond: 4, From: time.Second, Until: time.Minute, AtMostBytes: 5, UnlinksAfter: new(time.Second)},
 					{To: "volume data", BytesPerSecond: 1},
 				},
 			}},
@@ -165,12 +165,12 @@ func TestEveryKey(t *testing.T) {
 		},
 		Cleave: Cleave{LastResort: last, Options: map[string]bool{"Batch": true}, LogBudgetBytes: 6, OwnerPerHour: 2, PerHour: 3},
 		Expect: map[string]Expect{"cleave": {
-			Evicted: new([]string), NotEvicted: []string{"web"}, EvictionsAtLeast: ptr(0), EvictionsAtMost: ptr(1), PressureAtLeast: ptr(2), PressureAtMost: ptr(3),
+			Evicted: new([]string), NotEvicted: []string{"web"}, EvictionsAtLeast: new(0), EvictionsAtMost: new(1), PressureAtLeast: new(2), PressureAtMost: new(3),
 			ImagesRemoved: &[]string{"app"}, ImagesKept: []string{"app"}, NoSpaceAtLeast: map[string]time.Duration{"web": 0}, NoSpaceAtMost: map[string]time.Duration{"backup": time.Second},
 			AvailableAtLeast: map[string]int64{"root": 1}, HeldBackBy: []string{"HoldFire"},
 		}},
 		Lab: &LabExpect{
-			Layout: "split", DeadRemovedAtLeast: ptr(1), UnattributedAtLeast: map[string]int64{"root": 2}, OpenDeletedAtLeast: map[string]int64{"web": 3},
+			Layout: "split", DeadRemovedAtLeast: new(1), UnattributedAtLeast: map[string]int64{"root": 2}, OpenDeletedAtLeast: map[string]int64{"web": 3},
 			LogsAtMost: map[string]int64{"web": 4}, Running: []string{"web"}, Says: []string{"Layout"},
 		},
 	}
@@ -178,8 +178,6 @@ func TestEveryKey(t *testing.T) {
 		t.Error(diff)
 	}
 }
-
-func ptr[T any](v T) *T { return &v }
 
 func TestDefaults(t *testing.T) {
 	t.Parallel()
