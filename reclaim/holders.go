@@ -78,13 +78,13 @@ func (h holders) look(ctx context.Context, kind string, item record.Item, missin
 	var unknown []error
 	left := missingBytes
 	if kind == "image" {
-		text, bytes, err := h.inStore(ctx, item.ID, h.device.String())
+		text, bytes, err := h.inStore(ctx, item.ID)
 		found, left = append(found, text...), left-bytes
 		unknown = append(unknown, err)
 	}
 	if left > leastHeldBytes {
 		pids, err := orphan.AllProcesses()
-		text, bytes, err2 := h.open(ctx, h.device, pids)
+		text, bytes, err2 := h.open(ctx, pids)
 		found, left = append(found, text...), left-bytes
 		unknown = append(unknown, err, err2)
 	}
@@ -102,7 +102,7 @@ func (h holders) look(ctx context.Context, kind string, item record.Item, missin
 }
 
 // inStore is what containerd's store still has of a deleted image.
-func (h holders) inStore(ctx context.Context, id, filesystem string) (found []string, bytes int64, _ error) {
+func (h holders) inStore(ctx context.Context, id string) (found []string, bytes int64, _ error) {
 	ids := make([]string, 0, len(h.layers[id]))
 	for _, l := range h.layers[id] {
 		ids = append(ids, l.ID)
@@ -112,7 +112,7 @@ func (h holders) inStore(ctx context.Context, id, filesystem string) (found []st
 	if err != nil {
 		return nil, 0, err
 	}
-	left := p.Leftover(ids)
+	left, filesystem := p.Leftover(ids), h.device.String()
 	if b := left.Uncollected.On(filesystem).Bytes; b > 0 {
 		found = append(found, "containerd has not collected "+held(b)+" yet")
 	}
@@ -134,8 +134,8 @@ func nameOf(p *inventory.Picture, k inventory.GCRoot) string {
 	return k.ID
 }
 
-// open looks for deleted files on a filesystem that processes still have open.
-func (h holders) open(ctx context.Context, device fsstats.Device, pids []int) (found []string, bytes int64, _ error) {
+// open looks for deleted files on the filesystem that processes still have open.
+func (h holders) open(ctx context.Context, pids []int) (found []string, bytes int64, _ error) {
 	processes := make([]orphan.Holder, 0, len(pids))
 	for _, pid := range pids {
 		processes = append(processes, orphan.Holder{ID: strconv.Itoa(pid), PIDs: []int{pid}})
@@ -153,7 +153,7 @@ func (h holders) open(ctx context.Context, device fsstats.Device, pids []int) (f
 	}
 	var list []holder
 	for at, sum := range report.Sums {
-		if at.Device == device && sum.Bytes >= leastHeldBytes {
+		if at.Device == h.device && sum.Bytes >= leastHeldBytes {
 			list = append(list, holder{at.Holder, sum.Bytes})
 			bytes += sum.Bytes
 		}

@@ -45,9 +45,9 @@ func TestHoldersOfDeletedFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := holders{Reclaimer: &Reclaimer{Node: onKernel{prober: prober}}}
+	h := holders{Reclaimer: &Reclaimer{Node: onKernel{prober: prober}}, device: place.Device}
 	ask := func() (string, int64) {
-		found, bytes, err := h.open(t.Context(), place.Device, []int{os.Getpid()})
+		found, bytes, err := h.open(t.Context(), []int{os.Getpid()})
 		if err != nil {
 			t.Error(err)
 		}

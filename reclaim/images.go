@@ -234,58 +234,56 @@ func nonEmpty(names ...string) []string {
 // Run deletes the images of a step. The returned step has the outcome of each; it is valid even
 // with an error.
 func (x *Images) Run(ctx context.Context, site Site, step record.Step) (record.Step, error) {
-	return site.run(ctx, step, x.examine(step))
+	return site.run(ctx, step, func(ctx context.Context, item record.Item) (removal, error) { return x.examine(ctx, step, item) })
 }
 
-func (x *Images) examine(step record.Step) examine {
-	return func(ctx context.Context, item record.Item) (_ removal, err error) {
-		defer func() { x.refuse(item.ID, err) }()
-		choice := step.Images
-		if choice == nil {
-			return removal{}, errors.New("the step has no choice of images")
-		}
-		known, ok := choice.Known[item.ID]
-		if !ok {
-			return removal{}, errors.New("it is not among the candidates")
-		}
-		if age := time.Since(known.FirstSeen); age < choice.Policy.MinAge {
-			return removal{}, fmt.Errorf("%w: it was first seen %s ago", errYoung, age.Round(time.Second))
-		}
-		ask, cancel := context.WithTimeout(ctx, askTimeout)
-		defer cancel()
-		if err := x.Store.Ready(ask); err != nil {
-			return removal{}, fmt.Errorf("deleting it now would not free space: %w", err)
-		}
-		// The lock needs the image's names. Once it is held, no call through the proxy can begin to
-		// use the image, and unused checks it again.
-		image, err := x.status(ask, known.ID)
-		if err != nil {
-			return removal{}, err
-		}
-		facts, err := x.Store.Image(ask, namesOf(image))
-		if err != nil {
-			return removal{}, fmt.Errorf("read it from containerd's store: %w", err)
-		}
-		names := slices.Concat(namesOf(image), facts.Names)
-		release, err := x.Lock.Delete(names)
-		if err != nil {
-			return removal{}, err
-		}
-		defer func() {
-			if err != nil {
-				release()
-			}
-		}()
-		if err := x.unused(ask, known.ID, names); err != nil {
-			return removal{}, err
-		}
-		return removal{
-			what:    "image",
-			delete:  func(ctx context.Context) error { return x.remove(ctx, known.ID) },
-			hurry:   x.Store.Collect,
-			release: release,
-		}, nil
+func (x *Images) examine(ctx context.Context, step record.Step, item record.Item) (_ removal, err error) {
+	defer func() { x.refuse(item.ID, err) }()
+	choice := step.Images
+	if choice == nil {
+		return removal{}, errors.New("the step has no choice of images")
 	}
+	known, ok := choice.Known[item.ID]
+	if !ok {
+		return removal{}, errors.New("it is not among the candidates")
+	}
+	if age := time.Since(known.FirstSeen); age < choice.Policy.MinAge {
+		return removal{}, fmt.Errorf("%w: it was first seen %s ago", errYoung, age.Round(time.Second))
+	}
+	ask, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	if err := x.Store.Ready(ask); err != nil {
+		return removal{}, fmt.Errorf("deleting it now would not free space: %w", err)
+	}
+	// The lock needs the image's names. Once it is held, no call through the proxy can begin to
+	// use the image, and unused checks it again.
+	image, err := x.status(ask, known.ID)
+	if err != nil {
+		return removal{}, err
+	}
+	facts, err := x.Store.Image(ask, namesOf(image))
+	if err != nil {
+		return removal{}, fmt.Errorf("read it from containerd's store: %w", err)
+	}
+	names := slices.Concat(namesOf(image), facts.Names)
+	release, err := x.Lock.Delete(names)
+	if err != nil {
+		return removal{}, err
+	}
+	defer func() {
+		if err != nil {
+			release()
+		}
+	}()
+	if err := x.unused(ask, known.ID, names); err != nil {
+		return removal{}, err
+	}
+	return removal{
+		what:    "image",
+		delete:  func(ctx context.Context) error { return x.remove(ctx, known.ID) },
+		hurry:   x.Store.Collect,
+		release: release,
+	}, nil
 }
 
 // refuse remembers that an image is undeletable, if the error says so.

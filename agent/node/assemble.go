@@ -64,7 +64,7 @@ func assemble(o observation) *State {
 	p.ReadAt, p.MeasuredAt, p.Cost, p.IndexedAt = s.readAt, s.ended, s.ended.Sub(s.began), o.view.At
 	classes := p.Ledger.byClass()
 	p.Accounts = p.Ledger.accounts(classes, o.layout)
-	if s.stored && pathOf(o.layout, fsstats.Content) == "" {
+	if s.paths[fsstats.Content] != "" && pathOf(o.layout, fsstats.Content) == "" {
 		// The content store exists, but its place and size are unknown. That leaves no sum of images,
 		// and is shown, but the account does not wait for it.
 		place, ok := o.layout.Get(fsstats.Content)

@@ -81,9 +81,7 @@ func (n *fakeNode) Folders(_ context.Context, l snapshot.Layer) (snapshot.Folder
 }
 
 func (n *fakeNode) Usage(context.Context, snapshot.Layer) (inventory.Figure, error) {
-	n.mu.Lock()
-	n.asked++
-	n.mu.Unlock()
+	n.change(func() { n.asked++ })
 	return inventory.Figure{Bytes: 1000, Inodes: 10}, nil
 }
 
@@ -94,19 +92,18 @@ func (n *fakeNode) walked(folder string) int {
 	return n.walks[folder]
 }
 
-// set sets the result of a folder's walk.
-func (n *fakeNode) set(folder string, bytes int64) {
+// change changes the node while it is observed.
+func (n *fakeNode) change(do func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.bytes[folder] = bytes
+	do()
 }
 
+// set sets the result of a folder's walk.
+func (n *fakeNode) set(folder string, bytes int64) { n.change(func() { n.bytes[folder] = bytes }) }
+
 // write changes the usage of all filesystems.
-func (n *fakeNode) write() {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.moved += 4096
-}
+func (n *fakeNode) write() { n.change(func() { n.moved += 4096 }) }
 
 func (n *fakeNode) FilesystemOf(path string) (fsstats.Filesystem, error) {
 	if f, ok := n.places[path]; ok {
@@ -166,27 +163,37 @@ func (n *fakeNode) measure(ctx context.Context, what index.Subject) (index.Figur
 	return index.Figure{Bytes: bytes, Inodes: 3, Started: began, Finished: time.Now(), How: index.Walked}, nil
 }
 
-func observerOf(t *testing.T, n *fakeNode) *Observer {
-	t.Helper()
-	n.walks, n.bytes = map[string]int{}, map[string]int64{}
-	cfg := config.Default()
-	cfg.Measure = config.Measure{Period: 10 * time.Second, MaxCorePercent: 50}
-	return made(t, cfg, sources{
-		store:       n,
-		filesystems: n,
-		mountpoints: func(context.Context) ([]string, []string, error) { return []string{"/images"}, nil, nil },
-		measure:     n.measure,
-	})
+// names returns a runtime's answer to the question where images are.
+func names(images []string, err error) mountpointsFunc {
+	return func(context.Context) ([]string, []string, error) { return images, nil, err }
 }
 
-func made(t *testing.T, cfg config.Config, parts sources) *Observer {
+func observerOf(t *testing.T, n *fakeNode) *Observer {
 	t.Helper()
-	o, err := newObserver(cfg, parts, zap.NewNop())
+	cfg := config.Default()
+	cfg.Measure = config.Measure{Period: 10 * time.Second, MaxCorePercent: 50}
+	return made(t, cfg, n)
+}
+
+// splitObserverOf observes a node with the split snapshotter.
+func splitObserverOf(t *testing.T, n *fakeNode) *Observer {
+	t.Helper()
+	cfg := config.Default()
+	cfg.Snapshotter.ImageRoot, cfg.Snapshotter.ContainerRoot = "/images", "/layers"
+	return made(t, cfg, n)
+}
+
+func made(t *testing.T, cfg config.Config, n *fakeNode) *Observer {
+	t.Helper()
+	n.walks, n.bytes = map[string]int{}, map[string]int64{}
+	o, err := newObserver(cfg, sources{store: n, filesystems: n, mountpoints: names([]string{"/images"}, nil), measure: n.measure}, zap.NewNop())
 	if err != nil {
 		t.Fatal(err)
 	}
 	return o
 }
+
+var imageLayer = snapshot.Layer{Snapshotter: "overlayfs", Key: "image", Class: snapshot.Image}
 
 func container(id string) snapshot.Layer {
 	return snapshot.Layer{Snapshotter: "overlayfs", Key: id, Class: snapshot.Container, ContainerID: id, CreatedAt: time.Unix(1, 0)}
@@ -200,6 +207,21 @@ func start(t *testing.T, o *Observer) {
 	var done sync.WaitGroup
 	done.Go(func() { o.Run(ctx) })
 	t.Cleanup(func() { cancel(); done.Wait() })
-	time.Sleep(settled) //nolint:forbidigo // time is the bubble's
+	sleep(settled)
+}
+
+// startWithA starts an observer of a node with the container "a", whose layer takes 5000 bytes.
+func startWithA(t *testing.T, others ...snapshot.Layer) (*fakeNode, *Observer) {
+	t.Helper()
+	n := &fakeNode{layers: append([]snapshot.Layer{container("a")}, others...)}
+	o := observerOf(t, n)
+	n.set("/layers/a", 5000)
+	start(t, o)
+	return n, o
+}
+
+// sleep lets time pass in a bubble, and waits for what is due by then.
+func sleep(d time.Duration) {
+	time.Sleep(d) //nolint:forbidigo // time is the bubble's
 	synctest.Wait()
 }

@@ -50,11 +50,10 @@ func (l *folderLister) list(ctx context.Context, kubeletRoot, logRoot string, lo
 	select {
 	case r := <-l.running:
 		l.running = nil
-		if r.err != nil {
-			return l.last, r.err
+		if r.err == nil {
+			l.last = r.folders
 		}
-		l.last = r.folders
-		return l.last, nil
+		return l.last, r.err
 	case <-time.After(foldersTimeout):
 		return l.last, fmt.Errorf("list the folders of pods below %s and %s: %w since %s", kubeletRoot, logRoot,
 			fsstats.ErrNoAnswer, l.since.UTC().Format("2006-01-02 15:04:05Z"))

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"context"
 	"fmt"
 	"io/fs"
 	"slices"
@@ -94,7 +93,7 @@ func TestImagesAreWhereLayersAre(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				n := &fakeNode{
-					layers: []snapshot.Layer{container("a"), {Snapshotter: "overlayfs", Key: "image", Class: snapshot.Image}},
+					layers: []snapshot.Layer{container("a"), imageLayer},
 					places: tc.places, lower: tc.lower,
 				}
 				o := observerOf(t, n)
@@ -118,7 +117,7 @@ func TestCTD14_LayersOfASecondSnapshotterAreWhereThatIs(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := &fakeNode{
-			layers: []snapshot.Layer{{Snapshotter: "overlayfs", Key: "image", Class: snapshot.Image}, {Snapshotter: "second", Key: "image", Class: snapshot.Image}},
+			layers: []snapshot.Layer{imageLayer, {Snapshotter: "second", Key: "image", Class: snapshot.Image}},
 			roots:  map[string]string{"second": "/second"},
 			places: map[string]func() (fsstats.Filesystem, error){
 				"/second/snapshots": on(containersDevice, "/second"), "/second": on(containersDevice, "/second"),
@@ -138,7 +137,7 @@ func TestThinPoolIsNoPartOfTheDisk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := &fakeNode{
-			layers: []snapshot.Layer{{Snapshotter: "overlayfs", Key: "image", Class: snapshot.Image}, {Snapshotter: "devmapper", Key: "image", Class: snapshot.Image}},
+			layers: []snapshot.Layer{imageLayer, {Snapshotter: "devmapper", Key: "image", Class: snapshot.Image}},
 			roots:  map[string]string{"devmapper": "/images"},
 		}
 		o := observerOf(t, n)
@@ -156,7 +155,7 @@ func TestLazyLayers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		missing := says(fs.ErrNotExist)
 		n := &fakeNode{
-			layers: []snapshot.Layer{{Snapshotter: "overlayfs", Key: "image", Class: snapshot.Image}, {Snapshotter: "lazy", Key: "image", Class: snapshot.Image}},
+			layers: []snapshot.Layer{imageLayer, {Snapshotter: "lazy", Key: "image", Class: snapshot.Image}},
 			roots:  map[string]string{"lazy": "/images/lazy"},
 			places: map[string]func() (fsstats.Filesystem, error){"/images/stargz": missing, "/images/soci": missing, "/images/lazy/soci": missing},
 		}
@@ -169,8 +168,7 @@ func TestLazyLayers(t *testing.T) {
 		n.mu.Lock()
 		asked := n.asked
 		n.mu.Unlock()
-		time.Sleep(2 * reportedMaxAge) //nolint:forbidigo // time is the bubble's
-		synctest.Wait()
+		sleep(2 * reportedMaxAge)
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		if again := n.asked - asked; again < 1 || again > 3 {
@@ -191,7 +189,7 @@ func TestThinPoolOfAllPods(t *testing.T) {
 			inPool: true,
 		}
 		o := observerOf(t, n)
-		o.surveyor.mountpoints = func(context.Context) ([]string, []string, error) { return []string{"/images/pool"}, nil, nil }
+		o.surveyor.mountpoints = names([]string{"/images/pool"}, nil)
 		start(t, o)
 		f := o.Facts()
 		if f.Images.Used == nil || f.Images.Used.Bytes != 1000 || f.Containers.Used == nil || f.Containers.Used.Bytes != 1000 {
@@ -264,8 +262,7 @@ func TestLayersOfASnapshotterThatCantBeReadAreKept(t *testing.T) {
 		n.unread = []string{"second"}
 		n.layers = []snapshot.Layer{other}
 		n.mu.Unlock()
-		time.Sleep(30 * time.Second) //nolint:forbidigo // time is the bubble's
-		synctest.Wait()
+		sleep(30 * time.Second)
 		layers := o.Facts().Layers
 		if got := layers["b"].Used; got == nil || got.Bytes != 7000 {
 			t.Errorf("the layer of the snapshotter that can't be read: %+v, want 7000 bytes", got)

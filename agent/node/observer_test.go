@@ -50,10 +50,7 @@ func TestFactsAreThereBeforeTheFirstMeasurement(t *testing.T) {
 func TestLayersAreMeasuredByNeed(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		n := &fakeNode{layers: []snapshot.Layer{container("a"), {Snapshotter: "overlayfs", Key: "image", Class: snapshot.Image}}}
-		o := observerOf(t, n)
-		n.set("/layers/a", 5000)
-		start(t, o)
+		n, o := startWithA(t, imageLayer)
 		check := func(bytes uint64) {
 			t.Helper()
 			got := o.Facts().Layers["a"]
@@ -71,8 +68,7 @@ func TestLayersAreMeasuredByNeed(t *testing.T) {
 			}
 		}
 		check(5000)
-		time.Sleep(100 * time.Second) //nolint:forbidigo // time is the bubble's
-		synctest.Wait()
+		sleep(100 * time.Second)
 		// Time stands still in a bubble: a change that was seen when the first walk
 		// began may have happened after it.
 		if got := n.walked("/layers/a"); got > 2 {
@@ -81,8 +77,7 @@ func TestLayersAreMeasuredByNeed(t *testing.T) {
 		check(5000)
 		n.set("/layers/a", 6000)
 		n.write()
-		time.Sleep(12 * time.Second) //nolint:forbidigo // time is the bubble's
-		synctest.Wait()
+		sleep(12 * time.Second)
 		check(6000)
 	})
 }
@@ -93,14 +88,11 @@ func TestANewContainerIsMeasuredSoonWhenWanted(t *testing.T) {
 		n := &fakeNode{layers: []snapshot.Layer{container("a")}}
 		o := observerOf(t, n)
 		start(t, o)
-		n.mu.Lock()
-		n.layers = append(n.layers, container("b"))
-		n.mu.Unlock()
+		n.change(func() { n.layers = append(n.layers, container("b")) })
 		for range 100 {
 			o.Wanted() // never blocks
 		}
-		time.Sleep(2 * passGapMin) //nolint:forbidigo // time is the bubble's
-		synctest.Wait()
+		sleep(2 * passGapMin)
 		if o.Facts().Layers["b"].Used == nil {
 			t.Error("the new container is not measured")
 		}
@@ -179,8 +171,7 @@ func TestAfterAFreezeMeasuringGoesOn(t *testing.T) {
 				n.layers = append(n.layers, container("b"))
 				n.mu.Unlock()
 				o.Wanted()
-				time.Sleep(askTimeout + 3*passGapMin) //nolint:forbidigo // time is the bubble's
-				synctest.Wait()
+				sleep(askTimeout + 3*passGapMin)
 				if o.Facts().Layers["b"].Used == nil {
 					t.Error("the new container is not measured")
 				}
@@ -192,26 +183,17 @@ func TestAfterAFreezeMeasuringGoesOn(t *testing.T) {
 func TestLastGoodFiguresStayWhileTheStoreFails(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		n := &fakeNode{layers: []snapshot.Layer{container("a")}}
-		o := observerOf(t, n)
-		n.set("/layers/a", 5000)
-		start(t, o)
-		n.mu.Lock()
-		n.fail = errors.New("runtime is down")
-		n.mu.Unlock()
-		time.Sleep(30 * time.Second) //nolint:forbidigo // time is the bubble's
-		synctest.Wait()
+		n, o := startWithA(t)
+		n.change(func() { n.fail = errors.New("runtime is down") })
+		sleep(30 * time.Second)
 		if got := o.Facts().Layers["a"].Used; got == nil || got.Bytes != 5000 {
 			t.Errorf("facts %+v, want the last good ones", got)
 		}
 		if p := o.newest.Load(); p.Problem != "runtime is down" {
 			t.Errorf("problem %q", p.Problem)
 		}
-		n.mu.Lock()
-		n.fail, n.layers = nil, nil
-		n.mu.Unlock()
-		time.Sleep(30 * time.Second) //nolint:forbidigo // time is the bubble's
-		synctest.Wait()
+		n.change(func() { n.fail, n.layers = nil, nil })
+		sleep(30 * time.Second)
 		if got, ok := o.Facts().Layers["a"]; ok {
 			t.Errorf("a container that is gone is still told of: %+v", got)
 		}
@@ -281,10 +263,7 @@ func TestASumWithoutOneFigureIsNoSum(t *testing.T) {
 func TestAViewTakesNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		n := &fakeNode{layers: []snapshot.Layer{container("a"), {Snapshotter: "overlayfs", Key: "look", Class: snapshot.View}}}
-		o := observerOf(t, n)
-		n.set("/layers/a", 5000)
-		start(t, o)
+		_, o := startWithA(t, snapshot.Layer{Snapshotter: "overlayfs", Key: "look", Class: snapshot.View})
 		if got := o.Facts().Containers.Used; got == nil || got.Bytes != 5000 {
 			t.Errorf("containers use %+v beside a view, want 5000", got)
 		}
@@ -295,16 +274,10 @@ func TestAViewTakesNothing(t *testing.T) {
 func TestAPanicWhileMeasuringIsAProblemNotTheEnd(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		n := &fakeNode{layers: []snapshot.Layer{container("a")}}
-		o := observerOf(t, n)
-		n.set("/layers/a", 5000)
-		start(t, o)
-		n.mu.Lock()
-		n.broken = true
-		n.mu.Unlock()
+		n, o := startWithA(t)
+		n.change(func() { n.broken = true })
 		n.write()
-		time.Sleep(30 * time.Second) //nolint:forbidigo // time is the bubble's
-		synctest.Wait()
+		sleep(30 * time.Second)
 		if got := o.Facts().Layers["a"].Used; got == nil || got.Bytes != 5000 {
 			t.Errorf("facts %+v, want the last good ones", got)
 		}
@@ -372,18 +345,12 @@ func TestProblemsAreToldTheSameWayEachTime(t *testing.T) {
 func TestAMeasurementThatHangsIsTold(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		n := &fakeNode{layers: []snapshot.Layer{container("a")}}
-		o := observerOf(t, n)
-		n.set("/layers/a", 5000)
-		start(t, o)
+		n, o := startWithA(t)
 		hold := make(chan struct{})
-		n.mu.Lock()
-		n.hold = hold
-		n.mu.Unlock()
+		n.change(func() { n.hold = hold })
 		held := time.Now()
 		n.write()
-		time.Sleep(2 * passSlow) //nolint:forbidigo // time is the bubble's
-		synctest.Wait()
+		sleep(2 * passSlow)
 		if n.walked("/layers/a") != 2 {
 			t.Fatalf("%d walks, want a second one that is held", n.walked("/layers/a"))
 		}
@@ -402,12 +369,9 @@ func TestAMeasurementThatHangsIsTold(t *testing.T) {
 		if age := time.Since(p.MeasuredAt); age > 11*time.Second {
 			t.Errorf("the survey is from %s ago: it waits for the measurement", age)
 		}
-		n.mu.Lock()
-		n.hold = nil
-		n.mu.Unlock()
+		n.change(func() { n.hold = nil })
 		close(hold)
-		time.Sleep(settled) //nolint:forbidigo // time is the bubble's
-		synctest.Wait()
+		sleep(settled)
 		if p := o.newest.Load(); p.Problem != "" {
 			t.Errorf("problem %q after it was over", p.Problem)
 		}
@@ -418,24 +382,15 @@ func TestAMeasurementThatHangsIsTold(t *testing.T) {
 func TestAStoreThatHangsIsTold(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		n := &fakeNode{layers: []snapshot.Layer{container("a")}}
-		o := observerOf(t, n)
-		n.set("/layers/a", 5000)
-		start(t, o)
-		n.mu.Lock()
-		n.took = 10 * passSlow
-		n.mu.Unlock()
-		time.Sleep(2 * passSlow) //nolint:forbidigo // time is the bubble's
-		synctest.Wait()
+		n, o := startWithA(t)
+		n.change(func() { n.took = 10 * passSlow })
+		sleep(2 * passSlow)
 		p := o.newest.Load()
 		if !strings.Contains(p.Problem, "containerd's store") || p.Facts.Layers["a"].Used == nil {
 			t.Errorf("problem %q and figures %+v, want one that names the store, and the last good figures", p.Problem, p.Facts.Layers["a"].Used)
 		}
-		n.mu.Lock()
-		n.took = 0
-		n.mu.Unlock()
-		time.Sleep(200 * passSlow) //nolint:forbidigo // time is the bubble's
-		synctest.Wait()
+		n.change(func() { n.took = 0 })
+		sleep(200 * passSlow)
 		if p := o.newest.Load(); p.Problem != "" {
 			t.Errorf("problem %q after it was over", p.Problem)
 		}
@@ -446,13 +401,8 @@ func TestAStoreThatHangsIsTold(t *testing.T) {
 // that it sees (LAY-8), so it must not hear of one disk while nothing runs yet.
 func TestASplitNodeIsSplitBeforeItsFirstContainer(t *testing.T) {
 	t.Parallel()
-	n := &fakeNode{layers: []snapshot.Layer{{Snapshotter: "overlayfs", Key: "image", Class: snapshot.Image}}, walks: map[string]int{}, bytes: map[string]int64{}}
-	cfg := config.Default()
-	cfg.Snapshotter.ImageRoot, cfg.Snapshotter.ContainerRoot = "/images", "/layers"
-	o := made(t, cfg, sources{
-		store: n, filesystems: n, measure: n.measure,
-		mountpoints: func(context.Context) ([]string, []string, error) { return []string{"/images"}, nil, nil },
-	})
+	n := &fakeNode{layers: []snapshot.Layer{imageLayer}}
+	o := splitObserverOf(t, n)
 	for _, step := range []func(){o.prime, func() { o.pass(t.Context()) }} {
 		step()
 		f := o.Facts()
@@ -468,7 +418,7 @@ func TestAContentStoreThatCantBeFoundIsNotNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		places := map[string]func() (fsstats.Filesystem, error){}
-		n := &fakeNode{layers: []snapshot.Layer{{Snapshotter: "overlayfs", Key: "image", Class: snapshot.Image}}, places: places}
+		n := &fakeNode{layers: []snapshot.Layer{imageLayer}, places: places}
 		o := observerOf(t, n)
 		places["/images/content"] = says(fsstats.ErrNoAnswer)
 		start(t, o)
@@ -485,9 +435,6 @@ func TestAContentStoreThatCantBeFoundIsNotNothing(t *testing.T) {
 // configuration, the containers' place from their layers.
 func TestLocateGuessesNothing(t *testing.T) {
 	t.Parallel()
-	says := func(images []string, err error) mountpointsFunc {
-		return func(context.Context) ([]string, []string, error) { return images, nil, err }
-	}
 	down := errors.New("the runtime does not answer")
 	for _, tc := range []struct {
 		name        string
@@ -497,12 +444,12 @@ func TestLocateGuessesNothing(t *testing.T) {
 		images      string // empty: not known
 		containers  string
 	}{
-		{"the runtime says it", says([]string{"/images"}, nil), func(*Observer) {}, []snapshot.Layer{container("c")}, "/images", "/layers"},
-		{"no container yet", says([]string{"/images"}, nil), func(*Observer) {}, nil, "/images", "/images"},
-		{"the runtime is down", says(nil, down), func(*Observer) {}, nil, "", ""},
-		{"it is down, the configuration says it", says(nil, down), func(o *Observer) { o.surveyor.configured.ImageFS = "/images/here" }, nil, "/images/here", "/images/here"},
-		{"it is down, the split snapshotter has roots", says(nil, down), func(o *Observer) { o.surveyor.named, o.surveyor.splitContainers = "/images", "/layers" }, nil, "/images", "/layers"},
-		{"it names nothing", says(nil, nil), func(*Observer) {}, nil, "", ""},
+		{"the runtime says it", names([]string{"/images"}, nil), func(*Observer) {}, []snapshot.Layer{container("c")}, "/images", "/layers"},
+		{"no container yet", names([]string{"/images"}, nil), func(*Observer) {}, nil, "/images", "/images"},
+		{"the runtime is down", names(nil, down), func(*Observer) {}, nil, "", ""},
+		{"it is down, the configuration says it", names(nil, down), func(o *Observer) { o.surveyor.configured.ImageFS = "/images/here" }, nil, "/images/here", "/images/here"},
+		{"it is down, the split snapshotter has roots", names(nil, down), func(o *Observer) { o.surveyor.named, o.surveyor.splitContainers = "/images", "/layers" }, nil, "/images", "/layers"},
+		{"it names nothing", names(nil, nil), func(*Observer) {}, nil, "", ""},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
@@ -552,19 +499,13 @@ func TestSlowPassThatEndsWhileItIsTold(t *testing.T) {
 func TestLayersOfTheSplitSnapshotterAreAskedForNotWalked(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		n := &fakeNode{layers: []snapshot.Layer{container("a")}, walks: map[string]int{}, bytes: map[string]int64{}}
-		cfg := config.Default()
-		cfg.Snapshotter.ImageRoot, cfg.Snapshotter.ContainerRoot = "/images", "/layers"
-		o := made(t, cfg, sources{
-			store: n, filesystems: n, measure: n.measure,
-			mountpoints: func(context.Context) ([]string, []string, error) { return []string{"/images"}, nil, nil },
-		})
+		n := &fakeNode{layers: []snapshot.Layer{container("a")}}
+		o := splitObserverOf(t, n)
 		start(t, o)
 		if got := o.Facts().Layers["a"].Used; got == nil || got.Bytes != 1000 {
 			t.Errorf("the layer takes %+v, want the 1000 that its snapshotter says", got)
 		}
-		time.Sleep(5 * time.Minute) //nolint:forbidigo // time is the bubble's
-		synctest.Wait()
+		sleep(5 * time.Minute)
 		n.mu.Lock()
 		quiet := n.asked
 		n.mu.Unlock()
@@ -572,8 +513,7 @@ func TestLayersOfTheSplitSnapshotterAreAskedForNotWalked(t *testing.T) {
 			t.Errorf("asked %d times in 5 min in which nothing moved", quiet)
 		}
 		n.write()
-		time.Sleep(25 * time.Second) //nolint:forbidigo // time is the bubble's
-		synctest.Wait()
+		sleep(25 * time.Second)
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		if n.asked == quiet {
@@ -602,13 +542,10 @@ func TestWhoIsOnADiskThatHangsIsNotForgotten(t *testing.T) {
 		if f := content(); f == nil || f.Bytes != 7000 {
 			t.Fatalf("the content store takes %+v, want 7000", f)
 		}
-		n.mu.Lock()
-		n.stuck = "/images/content"
-		n.mu.Unlock()
+		n.change(func() { n.stuck = "/images/content" })
 		n.set("/layers/a", 9000)
 		n.write()
-		time.Sleep(time.Minute) //nolint:forbidigo // time is the bubble's
-		synctest.Wait()
+		sleep(time.Minute)
 		if f := content(); f == nil || f.Bytes != 7000 {
 			t.Errorf("the content store takes %+v while its disk hangs, want the last 7000", f)
 		}

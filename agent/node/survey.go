@@ -61,8 +61,6 @@ type survey struct {
 	pool *fsstats.Filesystem
 	// caches are the folders with the files of layers that were read, by snapshotter.
 	caches map[string]string
-	// stored says that there is a content store.
-	stored bool
 	// devices are the filesystems of the paths that the runtime names.
 	devices map[string]string
 	folders owners.Folders
@@ -125,10 +123,7 @@ func (o *Observer) setOwners() {
 
 // known converts a survey's owners for package owners.
 func (s *survey) known(open []owners.OpenFile) owners.Known {
-	k := owners.Known{Folders: s.folders, Open: open, Snapshots: make([]owners.Snapshot, 0, len(s.layers))}
-	if s.stored {
-		k.ContentRoot = pathOf(s.layout, fsstats.Content)
-	}
+	k := owners.Known{Folders: s.folders, Open: open, ContentRoot: pathOf(s.layout, fsstats.Content), Snapshots: make([]owners.Snapshot, 0, len(s.layers))}
 	for _, l := range s.layers {
 		if l.layer.Class == snapshot.View {
 			continue // it has no bytes of its own

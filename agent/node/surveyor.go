@@ -70,7 +70,7 @@ func (sv *surveyor) look(ctx context.Context, last *survey, now time.Time) (*sur
 	// Without the store, the layers known so far are still there, and mountpoints are
 	// still right.
 	s := &survey{problems: sv.layers.refresh(ctx, now), guessed: sv.guessed()}
-	s.readAt, s.stored = sv.layers.readAt, sv.layers.contentRoot != ""
+	s.readAt = sv.layers.readAt
 
 	s.pool, s.caches = sv.layers.poolOf(sv.named), sv.layers.caches
 	imagePath := sv.layers.imagePath(sv.named)

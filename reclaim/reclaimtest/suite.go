@@ -168,20 +168,15 @@ func Suite(t *testing.T, make func(t *testing.T) *World) {
 		alive := w.Run(t, "uid-alive", "app", image)
 		dead := w.Run(t, "uid-gone", "app", image)
 		w.End(t, dead)
-		choice, err := w.Containers.Choice(t.Context(), garbage.ContainerPolicy{PerContainer: 1, Total: -1}, nil, true)
-		if err != nil {
-			t.Fatal(err)
-		}
-		step := record.Step{Kind: engine.DeadContainers, Containers: &choice, Items: choice.Items()}
+		step := w.pickDead(t)
 		if got := ids(step); !slices.Contains(got, dead) || slices.Contains(got, alive) {
 			t.Fatalf("picked %v, dead is %s, alive %s", got, dead, alive)
 		}
 		if _, err := w.Containers.Run(t.Context(), w.Site, step); err != nil {
 			t.Fatal(err)
 		}
-		left, err := w.Containers.Choice(t.Context(), garbage.ContainerPolicy{PerContainer: 1, Total: -1}, nil, true)
-		if err != nil || len(left.Containers) != 1 || left.Containers[0].ID != alive || left.Containers[0].State != garbage.Running {
-			t.Errorf("left are %+v (%v)", left.Containers, err)
+		if left := w.pickDead(t).Containers.Containers; len(left) != 1 || left[0].ID != alive || left[0].State != garbage.Running {
+			t.Errorf("left are %+v", left)
 		}
 	})
 	t.Run("a step ends when a pod is alive after all", func(t *testing.T) {
@@ -189,12 +184,8 @@ func Suite(t *testing.T, make func(t *testing.T) *World) {
 		image := w.Pull(t, "registry.example/revived/app:1", Runs)
 		w.Fates.Set("uid-gone", garbage.Gone)
 		w.End(t, w.Run(t, "uid-gone", "app", image))
-		choice, err := w.Containers.Choice(t.Context(), garbage.ContainerPolicy{PerContainer: 1, Total: -1}, nil, true)
-		if err != nil {
-			t.Fatal(err)
-		}
+		step := w.pickDead(t)
 		w.Fates.Set("uid-gone", garbage.Alive)
-		step := record.Step{Kind: engine.DeadContainers, Containers: &choice, Items: choice.Items()}
 		if _, err := w.Containers.Run(t.Context(), w.Site, step); len(step.Items) == 0 || !errors.Is(err, reclaim.ErrSurprise) {
 			t.Errorf("%d picked: %v", len(step.Items), err)
 		}
@@ -213,6 +204,15 @@ func (w *World) pickFor(t testing.TB, need int64) record.Step {
 		t.Fatal(err)
 	}
 	return record.Step{Kind: engine.UnusedImages, Images: &choice, Items: choice.Items()}
+}
+
+func (w *World) pickDead(t testing.TB) record.Step {
+	t.Helper()
+	choice, err := w.Containers.Choice(t.Context(), garbage.ContainerPolicy{PerContainer: 1, Total: -1}, nil, true)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return record.Step{Kind: engine.DeadContainers, Containers: &choice, Items: choice.Items()}
 }
 
 // known are the existing images.

@@ -55,13 +55,9 @@ func Current(all []Sandbox) []Sandbox {
 	}
 	var out []Sandbox
 	for _, group := range groups {
-		ready := slices.DeleteFunc(slices.Clone(group), func(s Sandbox) bool { return !s.Ready })
-		switch {
-		case len(group) == 1:
-			out = append(out, group[0])
-		case len(ready) > 0:
+		if ready := slices.DeleteFunc(slices.Clone(group), func(s Sandbox) bool { return !s.Ready }); len(ready) > 0 {
 			out = append(out, ready...)
-		default:
+		} else {
 			out = append(out, slices.MaxFunc(group, func(a, b Sandbox) int {
 				return cmp.Or(a.CreatedAt.Compare(b.CreatedAt), cmp.Compare(a.ID, b.ID))
 			}))
