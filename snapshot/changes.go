@@ -13,7 +13,6 @@ import (
 	"github.com/containerd/containerd/api/types"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/emptypb"
 
@@ -158,12 +157,10 @@ func (r *Reader) Follow(ctx context.Context) error {
 	for ctx.Err() == nil {
 		_ = r.follow(ctx) //nolint:errcheck // it is retried, and readings don't rely on it meanwhile
 		r.changes.follow(false)
-		timer := time.NewTimer(followAgain)
 		select {
 		case <-ctx.Done():
-		case <-timer.C:
+		case <-time.After(followAgain):
 		}
-		timer.Stop()
 	}
 	return nil
 }
@@ -206,9 +203,6 @@ func (r *Reader) follow(ctx context.Context) (err error) {
 // mark sends an event until it arrives.
 func (r *Reader) mark(ctx context.Context, topic string, arrived <-chan struct{}) error {
 	event := &anypb.Any{TypeUrl: string((&emptypb.Empty{}).ProtoReflect().Descriptor().FullName())}
-	if value, err := proto.Marshal(&emptypb.Empty{}); err == nil {
-		event.Value = value
-	}
 	tick := time.NewTicker(markEvery)
 	defer tick.Stop()
 	for {
@@ -236,13 +230,11 @@ func ReadContents(ctx context.Context, conn grpc.ClientConnInterface) (*inventor
 	following, cancel := context.WithCancel(ctx)
 	ended := make(chan error, 1)
 	go func() { ended <- r.Follow(following) }()
-	timer := time.NewTimer(followTimeout)
 	select {
 	case <-r.changes.whenReady():
-	case <-timer.C: // it reads without events, and reports the contents as unsettled
+	case <-time.After(followTimeout): // it reads without events, and reports the contents as unsettled
 	case <-ctx.Done():
 	}
-	timer.Stop()
 	c, err := r.Read(ctx)
 	cancel()
 	return c, errors.Join(err, <-ended)

@@ -53,11 +53,7 @@ func (s *Store) CompressedLayers(ctx context.Context) (*CompressedLayers, error)
 		if manifest.Config == nil || sizes[manifest.Config.Digest] > maxDocumentBytes {
 			continue
 		}
-		var config struct {
-			RootFS struct {
-				DiffIDs []string `json:"diff_ids"`
-			} `json:"rootfs"`
-		}
+		var config imageConfig
 		if err := s.readDocument(ctx, manifest.Config.Digest, &config); err != nil {
 			return nil, err
 		}

@@ -39,7 +39,12 @@ type imageDocument struct {
 	Manifests []descriptor `json:"manifests"`
 	Config    *descriptor  `json:"config"`
 	Layers    []descriptor `json:"layers"`
-	RootFS    struct {
+	imageConfig
+}
+
+// imageConfig has the relevant fields of an image's configuration.
+type imageConfig struct {
+	RootFS struct {
 		DiffIDs []string `json:"diff_ids"`
 	} `json:"rootfs"`
 }
@@ -57,11 +62,7 @@ func parseDocument(content []byte, kind documentKind, platform platforms.MatchCo
 	var d imageDocument
 	if kind == configuration {
 		// A configuration also has a "config", of another type.
-		var c struct {
-			RootFS struct {
-				DiffIDs []string `json:"diff_ids"`
-			} `json:"rootfs"`
-		}
+		var c imageConfig
 		if err := json.Unmarshal(content, &c); err != nil {
 			return inventory.Document{}, err
 		}

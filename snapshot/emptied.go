@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -29,7 +30,7 @@ const compareTime = 7 * time.Second
 
 // usedLayer is a layer below a container.
 type usedLayer struct {
-	snapshotter, chainID, folder string
+	chainID, folder string
 	// image is the image of one of the containers.
 	image string
 }
@@ -98,11 +99,7 @@ func judgeEmptied(layers, unknown int, broken []string, images map[string]bool) 
 	if len(broken) == 0 {
 		return doctor.Passed("no truncated files; %d layers in use are older than this boot%s", layers, rest)
 	}
-	var names []string
-	for name := range images {
-		names = append(names, name)
-	}
-	slices.Sort(names)
+	names := slices.Sorted(maps.Keys(images))
 	return doctor.Warned(fmt.Sprintf("%d files of image layers are shorter than in their images, as after a power cut, first %s%s", len(broken), broken[0], rest),
 		"remove the containers and then the images that use these layers, and pull them again: "+strings.Join(names, ", "))
 }
@@ -141,7 +138,7 @@ func (s *Store) usedLayers(ctx context.Context, before time.Time) ([]usedLayer, 
 		}
 		lowers := lowersOf(mounts.GetMounts())
 		for chainID := top; chainID != "" && len(lowers) > 0; chainID, lowers = snapshots[name][chainID].Parent, lowers[1:] {
-			l := usedLayer{snapshotter: name, chainID: chainID, folder: lowers[0], image: c.Image}
+			l := usedLayer{chainID: chainID, folder: lowers[0], image: c.Image}
 			if !seen[[2]string{name, l.folder}] && snapshots[name][chainID].CreatedAt.Before(before) {
 				layers = append(layers, l)
 			}

@@ -115,7 +115,7 @@ func (s *Store) containers(ctx context.Context) (out []inventory.Container, _ er
 			c := m.GetContainer()
 			out = append(out, inventory.Container{
 				ID: c.GetID(), Image: c.GetImage(), Snapshotter: c.GetSnapshotter(), SnapshotKey: c.GetSnapshotKey(),
-				SandboxID: c.GetSandbox(), Labels: thatMatter(c.GetLabels()),
+				Labels: thatMatter(c.GetLabels()),
 			})
 		})
 	}
@@ -176,8 +176,8 @@ func (s *Store) ingests(ctx context.Context) (out []inventory.Ingest, _ error) {
 	}
 	for _, in := range list.GetStatuses() {
 		out = append(out, inventory.Ingest{
-			Ref: in.GetRef(), OffsetBytes: in.GetOffset(), TotalBytes: in.GetTotal(), Expected: in.GetExpected(),
-			StartedAt: in.GetStartedAt().AsTime(), UpdatedAt: in.GetUpdatedAt().AsTime(),
+			Ref: in.GetRef(), OffsetBytes: in.GetOffset(), Expected: in.GetExpected(),
+			UpdatedAt: in.GetUpdatedAt().AsTime(),
 		})
 	}
 	return out, nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -127,10 +128,7 @@ func (m *Measurer) Measure(ctx context.Context, c *inventory.Contents) (figures 
 		d.content = device
 	}
 	problems = append(problems, m.askUsage(ctx, c, d.usage)...)
-	m.usage = map[layer]inventory.Figure{}
-	for at, usage := range d.usage {
-		m.usage[at] = usage
-	}
+	m.usage = maps.Clone(d.usage)
 	return d, problems
 }
 

@@ -6,7 +6,6 @@ import (
 	"math"
 	"os"
 	"path/filepath"
-	"strings"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -119,16 +118,12 @@ type quotaState struct {
 // quotactl is quotactl_fd(2), Linux 5.14, for project quota. Unlike quotactl(2) it needs no path of
 // a block device.
 func (f *FS) quotactl(command int, id uint32, addr unsafe.Pointer) error {
-	for {
-		_, _, errno := unix.Syscall6(unix.SYS_QUOTACTL_FD, f.dir.Fd(), uintptr(command<<8|projectQuota), uintptr(id), uintptr(addr), 0, 0)
-		switch errno {
-		case 0:
-			return nil
-		case unix.EINTR:
-		default:
+	return retry(func() error {
+		if _, _, errno := unix.Syscall6(unix.SYS_QUOTACTL_FD, f.dir.Fd(), uintptr(command<<8|projectQuota), uintptr(id), uintptr(addr), 0, 0); errno != 0 {
 			return errno
 		}
-	}
+		return nil
+	})
 }
 
 // kernelHasQuotactl says whether the system call exists: with an invalid descriptor it then fails
@@ -260,16 +255,12 @@ type fileAttributes struct {
 }
 
 func ioctl(file *os.File, request uintptr, argument unsafe.Pointer) error {
-	for {
-		_, _, errno := unix.Syscall(unix.SYS_IOCTL, file.Fd(), request, uintptr(argument))
-		switch errno {
-		case 0:
-			return nil
-		case unix.EINTR:
-		default:
+	return retry(func() error {
+		if _, _, errno := unix.Syscall(unix.SYS_IOCTL, file.Fd(), request, uintptr(argument)); errno != 0 {
 			return errno
 		}
-	}
+		return nil
+	})
 }
 
 // projectOf reads the project of an open file.
@@ -307,9 +298,14 @@ func (f *FS) openTree(name string) (*os.File, error) {
 		Flags:   unix.O_RDONLY | unix.O_DIRECTORY | unix.O_NOFOLLOW | unix.O_CLOEXEC,
 		Resolve: unix.RESOLVE_BENEATH | unix.RESOLVE_NO_SYMLINKS | unix.RESOLVE_NO_XDEV | unix.RESOLVE_NO_MAGICLINKS,
 	}
+	return openAs(path, func() (int, error) { return unix.Openat2(int(f.dir.Fd()), name, &how) })
+}
+
+// openAs makes a system call that opens a file. path is its name, also in an error.
+func openAs(path string, open func() (int, error)) (*os.File, error) {
 	var fd int
 	err := retry(func() (err error) {
-		fd, err = unix.Openat2(int(f.dir.Fd()), name, &how)
+		fd, err = open()
 		return err
 	})
 	if err != nil {
@@ -347,28 +343,16 @@ func inodeOf(fd uintptr) (inode, error) {
 
 // openPlace opens an entry of a folder with O_PATH, which touches no device (open(2)).
 func openPlace(dir *os.File, name string) (*os.File, error) {
-	var fd int
-	err := retry(func() (err error) {
-		fd, err = unix.Openat(int(dir.Fd()), name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
-		return err
+	return openAs(filepath.Join(dir.Name(), name), func() (int, error) {
+		return unix.Openat(int(dir.Fd()), name, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	})
-	if err != nil {
-		return nil, &os.PathError{Op: "open", Path: filepath.Join(dir.Name(), name), Err: err}
-	}
-	return os.NewFile(uintptr(fd), filepath.Join(dir.Name(), name)), nil
 }
 
 // reopen opens the same file for reading.
 func reopen(place *os.File) (*os.File, error) {
-	var fd int
-	err := retry(func() (err error) {
-		fd, err = unix.Open(fmt.Sprintf("/proc/self/fd/%d", place.Fd()), unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
-		return err
+	return openAs(place.Name(), func() (int, error) {
+		return unix.Open(fmt.Sprintf("/proc/self/fd/%d", place.Fd()), unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	})
-	if err != nil {
-		return nil, &os.PathError{Op: "open", Path: place.Name(), Err: err}
-	}
-	return os.NewFile(uintptr(fd), place.Name()), nil
 }
 
 // readAttribute reads an extended attribute; found is false if there is none.
@@ -400,16 +384,13 @@ func writeAttribute(file *os.File, name, value string) error {
 func (f *FS) tryLock() (unlock func() error, taken bool, err error) {
 	// A file description of its own: flock(2) locks belong to the description, so two in one
 	// process exclude each other, too.
-	var fd int
-	err = retry(func() (err error) {
-		fd, err = unix.Openat(int(f.dir.Fd()), ".", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
-		return err
+	file, err := openAs(f.Path(), func() (int, error) {
+		return unix.Openat(int(f.dir.Fd()), ".", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	})
 	if err != nil {
-		return nil, false, &os.PathError{Op: "open", Path: f.Path(), Err: err}
+		return nil, false, err
 	}
-	file := os.NewFile(uintptr(fd), f.Path())
-	err = retry(func() error { return unix.Flock(fd, unix.LOCK_EX|unix.LOCK_NB) })
+	err = retry(func() error { return unix.Flock(int(file.Fd()), unix.LOCK_EX|unix.LOCK_NB) })
 	if errors.Is(err, unix.EWOULDBLOCK) {
 		return nil, false, file.Close()
 	}
@@ -425,8 +406,7 @@ func kernelRelease() string {
 	if err := unix.Uname(&u); err != nil {
 		return "of unknown version"
 	}
-	release, _, _ := strings.Cut(string(u.Release[:]), "\x00")
-	return release
+	return unix.ByteSliceToString(u.Release[:])
 }
 
 func retry(call func() error) error {

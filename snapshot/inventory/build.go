@@ -2,6 +2,7 @@ package inventory
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 )
 
@@ -147,15 +148,11 @@ func (p *Picture) sum() {
 			duplicates[node] = true
 		}
 	}
-	all, twice := []int32(nil), []int32(nil)
-	for node := range p.store.objects {
-		n := int32(node)
-		all = append(all, n)
-		if duplicates[n] {
-			twice = append(twice, n)
-		}
+	all := make([]int32, len(p.store.objects))
+	for node := range all {
+		all[node] = int32(node)
 	}
-	p.Total, p.Duplicate = p.store.amount(all), p.store.amount(twice)
+	p.Total, p.Duplicate = p.store.amount(all), p.store.amount(slices.Collect(maps.Keys(duplicates)))
 	p.mortal = make([]bool, len(p.store.objects))
 	for i := range p.groups {
 		if i > 0 && p.Images[i].Namespace != p.Images[i-1].Namespace {

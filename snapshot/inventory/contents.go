@@ -75,11 +75,11 @@ type Blob struct {
 // Ingest is a download, running or interrupted.
 type Ingest struct {
 	Ref string
-	// OffsetBytes have been downloaded, of TotalBytes; 0 if that is unknown.
-	OffsetBytes, TotalBytes int64
+	// OffsetBytes have been downloaded.
+	OffsetBytes int64
 	// Expected is the digest of the complete download, if known.
-	Expected             string
-	StartedAt, UpdatedAt time.Time
+	Expected  string
+	UpdatedAt time.Time
 }
 
 // Lease protects objects from the garbage collector.
@@ -123,9 +123,7 @@ type Container struct {
 	// longer exist.
 	Image                    string
 	Snapshotter, SnapshotKey string
-	// SandboxID is its sandbox, if any.
-	SandboxID string
-	Labels    map[string]string
+	Labels                   map[string]string
 }
 
 // Sandbox is an entry of containerd's sandbox store.

@@ -170,45 +170,12 @@ func (p *Picture) Image(k Key) (Image, bool) {
 // Freed is what comes free by removing images together: it includes layers that
 // only they share. Images that the picture does not have free nothing.
 func (p *Picture) Freed(images ...Key) Amount {
-	r := p.Removal()
+	death := p.store.graph.death()
+	var dead []int32
 	for _, k := range images {
-		r.Remove(k)
+		if i, ok := p.byKey[k]; ok {
+			dead = append(dead, death.remove(p.groups[i].records)...)
+		}
 	}
-	return r.Freed()
-}
-
-// Removal removes images one after the other, for a planner. The picture is not
-// changed. It is not safe for concurrent use.
-type Removal struct {
-	picture *Picture
-	death   *death
-	removed map[Key]bool
-	freed   Amount
-}
-
-// Removal returns a Removal without any removed image.
-func (p *Picture) Removal() *Removal {
-	return &Removal{picture: p, death: p.store.graph.death(), removed: map[Key]bool{}}
-}
-
-// Remove removes one more image and returns what that frees beyond those
-// before. The second removal of an image frees nothing, and neither does an
-// image that the picture does not have.
-func (r *Removal) Remove(k Key) Amount {
-	i, ok := r.picture.byKey[k]
-	if !ok || r.removed[k] {
-		return Amount{}
-	}
-	r.removed[k] = true
-	more := r.picture.store.amount(r.death.remove(r.picture.groups[i].records))
-	for _, f := range more.PerFilesystem {
-		r.freed.add(f)
-	}
-	r.freed.Unknown += more.Unknown
-	return more
-}
-
-// Freed is what all removals so far free.
-func (r *Removal) Freed() Amount {
-	return Amount{PerFilesystem: slices.Clone(r.freed.PerFilesystem), Unknown: r.freed.Unknown}
+	return p.store.amount(dead)
 }

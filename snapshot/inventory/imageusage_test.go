@@ -108,11 +108,8 @@ func TestExclusiveBytesOfImagesAndSets(t *testing.T) {
 	takes(t, "a and b: the shared layer goes too", p.Freed(a, b), 8, 4)
 	takes(t, "a twice", p.Freed(a, a), 3, 1)
 	takes(t, "an image that is not there", p.Freed(Key{"k8s.io", "x"}), 0, 0)
-
-	r := p.Removal()
-	takes(t, "first b", r.Remove(b), 4, 2)
-	takes(t, "then a, the last with base", r.Remove(a), 4, 2)
-	takes(t, "both", r.Freed(), 8, 4)
+	takes(t, "b alone", p.Freed(b), 4, 2)
+	takes(t, "b, then a, the last with base", p.Freed(b, a), 8, 4)
 	takes(t, "the picture stays", p.Freed(a), 3, 1)
 
 	var ids []string

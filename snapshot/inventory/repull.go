@@ -1,6 +1,9 @@
 package inventory
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // notRepullable says why an image can't be pulled again; empty if it can. reached
 // are the nodes that its records lead to. Deletions depend on it, so a single doubt
@@ -87,15 +90,7 @@ func (b *Blob) pulled() bool {
 
 // from says whether a blob was pulled from a repository.
 func (b *Blob) from(host, repository string) bool {
-	if b == nil {
-		return false
-	}
-	for from := range strings.SplitSeq(b.Labels[LabelSource+host], ",") {
-		if from == repository {
-			return true
-		}
-	}
-	return false
+	return b != nil && slices.Contains(strings.Split(b.Labels[LabelSource+host], ","), repository)
 }
 
 // repositoryOf splits a name such as host:5000/path/name:tag, with or without tag

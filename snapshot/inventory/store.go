@@ -344,9 +344,7 @@ func (s *store) linkFlat(from, n int32, t target) {
 		return // objects attached to a name are not held by a flat reference
 	}
 	switch o := s.objects[to]; o.kind {
-	case nodeBlob:
-		s.edge(from, s.flatOf(to))
-	case nodeSnapshot:
+	case nodeBlob, nodeSnapshot:
 		s.edge(from, s.flatOf(to))
 	case nodeRecord:
 		blob, ok := s.find(n, target{kind: nodeBlob, key: s.contents.Namespaces[o.namespace].Images[o.index].Target})

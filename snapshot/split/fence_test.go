@@ -92,10 +92,7 @@ func TestFenceOnDisks(t *testing.T) {
 			}
 			restart := func() {
 				t.Helper()
-				if err := s.Close(); err != nil {
-					t.Fatal(err)
-				}
-				s = opened(t, o)
+				s = restarted(t, s, o)
 			}
 			image := func() { sh(t, "mount", p.image.Device(), p.image.Path()) }
 			container := func() { sh(t, "mount", p.container.Device(), p.container.Path()) }

@@ -65,6 +65,20 @@ func fillUp(t *testing.T, dir string) {
 	}
 }
 
+// removeFillers undoes fillUp.
+func removeFillers(t *testing.T, dir string) {
+	t.Helper()
+	names, err := filepath.Glob(filepath.Join(dir, "filler*"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range names {
+		if err := os.Remove(name); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 func freeOf(t *testing.T, path string) int64 {
 	t.Helper()
 	free, err := boltfile.Free(path)
@@ -112,10 +126,7 @@ func TestFullRoots(t *testing.T) {
 			for n := range count {
 				if n == count/2 {
 					// A snapshotter starts on full disks, and works.
-					if err := s.Close(); err != nil {
-						t.Fatal(err)
-					}
-					s = opened(t, o)
+					s = restarted(t, s, o)
 				}
 				if err := errors.Join(s.Remove(t.Context(), containerKey(100+n)), s.Remove(t.Context(), layerName(n)), s.Cleanup(t.Context())); err != nil {
 					t.Fatal(err)
@@ -130,15 +141,7 @@ func TestFullRoots(t *testing.T) {
 				}
 			}
 			for _, root := range []string{o.ImageRoot, o.ContainerRoot} {
-				names, err := filepath.Glob(filepath.Join(root, "filler*"))
-				if err != nil {
-					t.Fatal(err)
-				}
-				for _, name := range names {
-					if err := os.Remove(name); err != nil {
-						t.Fatal(err)
-					}
-				}
+				removeFillers(t, root)
 			}
 			_ = s.Remove(t.Context(), containerKey(999)) //nolint:errcheck // xfs may have had room for it
 			settle(t, s)
@@ -180,9 +183,7 @@ func TestFullDatabaseDisk(t *testing.T) {
 			}
 			fillUp(t, d.Path())
 			for n := range 5 {
-				if err := s.Remove(t.Context(), containerKey(n)); err != nil {
-					t.Fatal(err)
-				}
+				mustRemove(t, s, containerKey(n))
 			}
 			if released.Load() != 0 {
 				t.Error("the ballast was released although space was reserved")
@@ -199,9 +200,7 @@ func TestFullDatabaseDisk(t *testing.T) {
 				t.Fatalf("the ballast was released %d times after %d snapshots", released.Load(), n-1000)
 			}
 			for n := 5; n < 10; n++ {
-				if err := s.Remove(t.Context(), containerKey(n)); err != nil {
-					t.Fatal(err)
-				}
+				mustRemove(t, s, containerKey(n))
 			}
 			// Without any space left a creation fails and changes nothing; removals still work.
 			fillUp(t, d.Path())
@@ -229,15 +228,7 @@ func TestFullDatabaseDisk(t *testing.T) {
 				t.Errorf("status: %+v, %v", st.Database, err)
 			}
 			// With free space again the ballast is restored.
-			names, err := filepath.Glob(filepath.Join(d.Path(), "filler*"))
-			if err != nil {
-				t.Fatal(err)
-			}
-			for _, name := range names {
-				if err := os.Remove(name); err != nil {
-					t.Fatal(err)
-				}
-			}
+			removeFillers(t, d.Path())
 			for range 100 {
 				unix.Sync() // xfs frees space late, but a sync speeds it up
 				if s.db.maintain(); s.db.ballast.Bytes() >= o.BallastBytes {
@@ -271,9 +262,7 @@ func TestRenameFails(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := s.Remove(t.Context(), key); err != nil {
-		t.Fatal(err)
-	}
+	mustRemove(t, s, key)
 	if !exists(upper) {
 		t.Fatal("it is gone without a trash")
 	}
@@ -311,9 +300,7 @@ func TestOwnRemovalsRaiseNoAlarm(t *testing.T) {
 		})
 	}
 	for n := range 20 {
-		if err := s.Remove(t.Context(), containerKey(n)); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, s, containerKey(n))
 	}
 	noted := func(s *Snapshotter) (n int) {
 		t.Helper()
@@ -365,9 +352,7 @@ func TestOneStrayHoldsUpNoOther(t *testing.T) {
 	s := initialised(t, o)
 	for n := range 8 {
 		addContainer(t, s, n, "")
-		if err := s.Remove(t.Context(), containerKey(n)); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, s, containerKey(n))
 	}
 	settle(t, s)
 	stray := func(id int) string { return filepath.Join(o.ContainerRoot, snapshotsDir, fmt.Sprint(id)) }
@@ -428,9 +413,7 @@ func TestAlarm(t *testing.T) {
 	s = opened(t, o)
 	old := map[string]bool{}
 	for n := range 20 {
-		if err := s.Remove(t.Context(), containerKey(n)); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, s, containerKey(n))
 	}
 	settle(t, s)
 	for n := 1; n <= 20; n++ {
@@ -454,10 +437,7 @@ func TestAlarm(t *testing.T) {
 		}
 		allThere()
 	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
-	s = opened(t, o)
+	s = restarted(t, s, o)
 	allThere()
 	st, err := s.Status(t.Context())
 	if err != nil || st.Alarm == nil || len(st.Alarm.Folders) != 20 || st.Alarm.Total != 30 {
@@ -572,9 +552,7 @@ func TestDeletionIsPaced(t *testing.T) {
 		}
 	}
 	began := time.Now()
-	if err := s.Remove(t.Context(), key); err != nil {
-		t.Fatal(err)
-	}
+	mustRemove(t, s, key)
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	if err := s.WaitIdle(ctx); err == nil {

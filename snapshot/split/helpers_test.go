@@ -100,6 +100,28 @@ func opened(t *testing.T, o Options) *Snapshotter {
 	return s
 }
 
+// restarted closes a snapshotter and opens it again.
+func restarted(t *testing.T, s *Snapshotter, o Options) *Snapshotter {
+	t.Helper()
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	return opened(t, o)
+}
+
+// closedDatabase closes a snapshotter and returns a copy of its database.
+func closedDatabase(t *testing.T, s *Snapshotter, o Options) []byte {
+	t.Helper()
+	if err := s.Close(); err != nil {
+		t.Fatal(err)
+	}
+	database, err := os.ReadFile(o.Database)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return database
+}
+
 // extraction returns the key under which containerd unpacks a layer, and the labels.
 func extraction(n int, parent string) (key string, opt snapshots.Opt) {
 	chain := layerDigest(n)
@@ -149,6 +171,13 @@ func addContainer(t *testing.T, s *Snapshotter, n int, parent string) (key, uppe
 		t.Fatal(err)
 	}
 	return key, upperOf(t, mounts)
+}
+
+func mustRemove(t *testing.T, s *Snapshotter, key string) {
+	t.Helper()
+	if err := s.Remove(t.Context(), key); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // upperOf returns the writable folder.

@@ -260,17 +260,12 @@ func TestUsagesTellsAll(t *testing.T) {
 			return u.Kind == "layer" || u.Figure == nil || u.Name != same.Name || u.Folder != same.Folder || u.Figure.Bytes != same.Figure.Bytes
 		})
 	})
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
-	s = opened(t, o)
+	s = restarted(t, s, o)
 	eventually(t, "the figure is there again", func() bool {
 		f := all()["writable"].Figure
 		return f != nil && f.Bytes == was.Bytes && !f.Finished.Before(was.Finished)
 	})
-	if err := s.Remove(t.Context(), key); err != nil {
-		t.Fatal(err)
-	}
+	mustRemove(t, s, key)
 	if list, err := s.Usages(t.Context()); err != nil || len(list) != 3 {
 		t.Errorf("got %+v, %v", list, err)
 	}

@@ -184,10 +184,7 @@ func TestProjectsOfWritableLayers(t *testing.T) {
 		t.Errorf("the figure is %+v, and should be by quota", f)
 	}
 
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
-	s = opened(t, o)
+	s = restarted(t, s, o)
 	if now := limits(); now[ownName(first)].LimitBytes != 8<<20 || now[ownName(second)].Project != two.Project {
 		t.Errorf("after a restart: %+v", now)
 	}
@@ -197,9 +194,7 @@ func TestProjectsOfWritableLayers(t *testing.T) {
 	}
 
 	// The files are deleted and the limit still exists: the ID must not be assigned.
-	if err := s.Remove(t.Context(), first); err != nil {
-		t.Fatal(err)
-	}
+	mustRemove(t, s, first)
 	settle(t, s)
 	fourth, _ := addContainer(t, s, 7, base)
 	if now := limits()[ownName(fourth)]; now.Project == one.Project || now.LimitBytes != 0 {

@@ -116,9 +116,7 @@ func TestPlacement(t *testing.T) {
 
 			// And everything is removed again.
 			for _, k := range []string{containerKey(7), volume, "k8s.io/5/view", "k8s.io/6/built", top, base} {
-				if err := s.Remove(t.Context(), k); err != nil {
-					t.Fatal(err)
-				}
+				mustRemove(t, s, k)
 			}
 			settle(t, s)
 			r := mustBeClean(t, s, o)
@@ -323,10 +321,7 @@ func TestUsageEqualsDu(t *testing.T) {
 			same(container, filepath.Dir(cUpper))
 
 			// A layer's figure is stored: it is the same after a restart, and needs no walk.
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
-			}
-			s = opened(t, o)
+			s = restarted(t, s, o)
 			s.meter.measure = func(context.Context, subject) (figure, error) {
 				return figure{}, errors.New("a layer was measured again")
 			}
@@ -549,10 +544,7 @@ func TestContainerd(t *testing.T) {
 	if err := s.ConfirmContainerd(t.Context(), ""); !errdefs.IsInvalidArgument(err) {
 		t.Errorf("no containerd: %v", err)
 	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
-	s = opened(t, o)
+	s = restarted(t, s, o)
 	refused()
 	if err := s.ConfirmContainerd(t.Context(), "two"); err == nil {
 		t.Error("the pin did not survive a restart")

@@ -11,6 +11,14 @@ import (
 	"github.com/containerd/errdefs"
 )
 
+// putBack replaces the database with a copy.
+func putBack(t *testing.T, o Options, database []byte) {
+	t.Helper()
+	if err := os.WriteFile(o.Database, database, 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // TestOlderDatabaseTakesNoFolders: with a database from before there were
 // snapshots, IDs are assigned again whose folders exist. These belong to earlier
 // snapshots, and creations must not move them.
@@ -18,22 +26,14 @@ func TestOlderDatabaseTakesNoFolders(t *testing.T) {
 	t.Parallel()
 	o := folders(t)
 	s := initialised(t, o)
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
-	older, err := os.ReadFile(o.Database)
-	if err != nil {
-		t.Fatal(err)
-	}
+	older := closedDatabase(t, s, o)
 	s = opened(t, o)
 	if _, err := s.Prepare(t.Context(), "k8s.io/1/gone", ""); err != nil {
 		t.Fatal(err)
 	}
 	base, layer := addLayer(t, s, 1, "")
 	_, upper := addContainer(t, s, 2, base)
-	if err := s.Remove(t.Context(), "k8s.io/1/gone"); err != nil {
-		t.Fatal(err)
-	}
+	mustRemove(t, s, "k8s.io/1/gone")
 	settle(t, s)
 	if err := errors.Join(s.Close(), os.WriteFile(o.Database, older, 0o600)); err != nil {
 		t.Fatal(err)
@@ -93,29 +93,18 @@ func TestOlderDatabaseRemovesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	file := filepath.Join(upperOf(t, mounts), "libc")
-	if err := errors.Join(os.WriteFile(file, []byte("x"), 0o600), s.Close()); err != nil {
+	if err := os.WriteFile(file, []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	older, err := os.ReadFile(o.Database)
-	if err != nil {
-		t.Fatal(err)
-	}
+	older := closedDatabase(t, s, o)
 	s = opened(t, o)
 	if err := s.Commit(t.Context(), layerName(1), key); err != nil {
 		t.Fatal(err)
 	}
 	_, upper := addContainer(t, s, 2, layerName(1))
 	settle(t, s)
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
-	newer, err := os.ReadFile(o.Database)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(o.Database, older, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	newer := closedDatabase(t, s, o)
+	putBack(t, o, older)
 
 	for _, tc := range []struct {
 		name   string
@@ -151,9 +140,7 @@ func TestOlderDatabaseRemovesNothing(t *testing.T) {
 	}
 
 	// With the right database the layer exists.
-	if err := os.WriteFile(o.Database, newer, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	putBack(t, o, newer)
 	s = opened(t, o)
 	if info, err := s.Stat(t.Context(), layerName(1)); err != nil || !exists(file) {
 		t.Errorf("the layer: %v, %v", info, err)
@@ -210,9 +197,7 @@ func TestDatabaseOlderByOneSnapshot(t *testing.T) {
 		{"the one before was removed", func(t *testing.T, s *Snapshotter, base string) string {
 			key, _ := addContainer(t, s, 3, base)
 			_, upper := addContainer(t, s, 2, base)
-			if err := s.Remove(t.Context(), key); err != nil {
-				t.Fatal(err)
-			}
+			mustRemove(t, s, key)
 			return upper
 		}},
 	} {
@@ -222,26 +207,12 @@ func TestDatabaseOlderByOneSnapshot(t *testing.T) {
 			s := initialised(t, o)
 			base, layer := addLayer(t, s, 1, "")
 			settle(t, s)
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
-			}
-			older, err := os.ReadFile(o.Database)
-			if err != nil {
-				t.Fatal(err)
-			}
+			older := closedDatabase(t, s, o)
 			s = opened(t, o)
 			folder := tc.make(t, s, base)
 			settle(t, s)
-			if err := s.Close(); err != nil {
-				t.Fatal(err)
-			}
-			newer, err := os.ReadFile(o.Database)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := os.WriteFile(o.Database, older, 0o600); err != nil {
-				t.Fatal(err)
-			}
+			newer := closedDatabase(t, s, o)
+			putBack(t, o, older)
 
 			s = opened(t, o)
 			settle(t, s)
@@ -275,9 +246,7 @@ func TestDatabaseOlderByOneSnapshot(t *testing.T) {
 			// With the right database everything is as before; on request the
 			// folder is removed.
 			if tc.name == "layer" {
-				if err := os.WriteFile(o.Database, newer, 0o600); err != nil {
-					t.Fatal(err)
-				}
+				putBack(t, o, newer)
 				mustBeClean(t, opened(t, o), o)
 				return
 			}
@@ -301,22 +270,10 @@ func TestMarkComesBack(t *testing.T) {
 	t.Parallel()
 	o := folders(t)
 	s := initialised(t, o)
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
-	older, err := os.ReadFile(o.Database)
-	if err != nil {
-		t.Fatal(err)
-	}
+	older := closedDatabase(t, s, o)
 	s = opened(t, o)
 	_, layer := addLayer(t, s, 1, "")
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
-	newer, err := os.ReadFile(o.Database)
-	if err != nil {
-		t.Fatal(err)
-	}
+	newer := closedDatabase(t, s, o)
 	folder := filepath.Dir(layer)
 	if err := errors.Join(os.Chmod(folder, 0o700|os.ModeSticky), os.WriteFile(o.Database, older, 0o600)); err != nil {
 		t.Fatal(err)

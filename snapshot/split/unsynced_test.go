@@ -125,6 +125,14 @@ func whole(upper string, n int) bool {
 	return err == nil && len(content) == 10_000
 }
 
+// timeIsUp ends the time for which containers are refused because of doubtful layers.
+func timeIsUp(ctx context.Context, s *Snapshotter) {
+	s.unsynced.mu.Lock()
+	s.unsynced.refused = time.Now().Add(-doubtLimit)
+	s.unsynced.mu.Unlock()
+	s.keepOverdue(ctx)
+}
+
 func unsyncedOf(t *testing.T, s *Snapshotter) (layers int, p PowerCutStatus) {
 	t.Helper()
 	st, err := s.Status(t.Context())
@@ -214,10 +222,7 @@ func TestACrashOfTheProcessAloneLosesNothing(t *testing.T) {
 	m := newMachine(t)
 	s := initialised(t, m.o)
 	layer, _ := addLayer(t, s, 1, "")
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
-	s = opened(t, m.o)
+	s = restarted(t, s, m.o)
 	if n, p := unsyncedOf(t, s); n != 1 || p != (PowerCutStatus{}) {
 		t.Errorf("%d unsynced, %+v; want the one from before, and no doubt", n, p)
 	}
@@ -314,10 +319,7 @@ func TestALayerThatIsUsedIsNotReplaced(t *testing.T) {
 	s = m.cut(s, upper)
 	u := unpacker{}
 	if err := s.Remake(t.Context(), func(ctx context.Context, namespace, chainID string, mounts []*types.Mount) error {
-		s.unsynced.mu.Lock()
-		s.unsynced.refused = time.Now().Add(-doubtLimit)
-		s.unsynced.mu.Unlock()
-		s.keepOverdue(ctx)
+		timeIsUp(ctx, s)
 		return u.unpack(ctx, namespace, chainID, mounts)
 	}, pinned); err != nil {
 		t.Error(err)
@@ -337,9 +339,7 @@ func TestDoubtfulLayersAreRemoved(t *testing.T) {
 	one, _ := addLayer(t, s, 1, "")
 	two, _ := addLayer(t, s, 2, "")
 	s = m.cut(s)
-	if err := s.Remove(t.Context(), one); err != nil {
-		t.Fatal(err)
-	}
+	mustRemove(t, s, one)
 	u := unpacker{}
 	if err := s.Remake(t.Context(), func(ctx context.Context, namespace, chainID string, mounts []*types.Mount) error {
 		return errors.Join(u.unpack(ctx, namespace, chainID, mounts), s.Remove(ctx, two))
@@ -451,10 +451,7 @@ func TestRecordsOfAnOlderVersion(t *testing.T) {
 	if err := s.db.run(t.Context(), write{do: func(_ context.Context, b *bolt.Bucket) error { return b.Delete(doubtedKey) }}); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
-	s = opened(t, m.o)
+	s = restarted(t, s, m.o)
 	if n, p := unsyncedOf(t, s); n != 0 || p != (PowerCutStatus{}) {
 		t.Errorf("%d unsynced, %+v: layers are replaced below containers that an older version has started", n, p)
 	}
@@ -478,10 +475,7 @@ func TestALayerWithoutItsBlobIsDropped(t *testing.T) {
 		{"with its child", func(context.Context, *Snapshotter) error { return nil }, false, PowerCutStatus{Dropped: 1}},
 		{"the store can't be read", func(context.Context, *Snapshotter) error { return errdefs.ErrUnavailable }, true, PowerCutStatus{Doubtful: 2}},
 		{"the time is up", func(ctx context.Context, s *Snapshotter) error {
-			s.unsynced.mu.Lock()
-			s.unsynced.refused = time.Now().Add(-doubtLimit)
-			s.unsynced.mu.Unlock()
-			s.keepOverdue(ctx)
+			timeIsUp(ctx, s)
 			return nil
 		}, false, PowerCutStatus{Dropped: 1}},
 		{"it was pulled again", func(ctx context.Context, s *Snapshotter) error {

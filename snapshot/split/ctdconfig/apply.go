@@ -126,7 +126,7 @@ func (t Target) facts(ctx context.Context, dropIn string) (Facts, error) {
 		return f, fmt.Errorf("read the drop-in: %w", err)
 	}
 	without := overlay(t.With)
-	if state, _ := inspect(f.DropIn); state == written || state == edited {
+	if state := inspect(f.DropIn); state == written || state == edited {
 		without = t.with(dropIn, nil)
 	}
 	// Before containerd itself is asked, whose messages are less helpful.
@@ -338,7 +338,7 @@ func Remove(path string) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("remove the drop-in: %w", err)
 	}
-	switch state, _ := inspect(file); state {
+	switch inspect(file) {
 	case foreign, absent:
 		return false, fmt.Errorf("remove %s: %w: it was not written by cleave; look at it and remove it by hand", path, ErrNotOurs)
 	case edited:

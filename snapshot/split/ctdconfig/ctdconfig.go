@@ -184,15 +184,7 @@ func Make(f Facts, o Options) (Plan, error) {
 	if err := o.check(); err != nil {
 		return Plan{}, err
 	}
-	effective, err := parse("containerd config dump", f.Dump)
-	if err != nil {
-		return Plan{}, err
-	}
-	main, err := parse(f.MainPath, f.Main)
-	if err != nil {
-		return Plan{}, err
-	}
-	version, err := f.version(main, effective)
+	main, effective, version, err := f.trees()
 	if err != nil {
 		return Plan{}, err
 	}
@@ -205,7 +197,7 @@ func Make(f Facts, o Options) (Plan, error) {
 	p.Conflicts = append(conflicts(effective, f.DropIn, o), f.Faults...)
 	p.Notes = append(notes(effective, o), f.Notes...)
 	p.ImportLine, p.ImportHint = f.importLine(main, o.DropIn)
-	switch state, _ := inspect(f.DropIn); {
+	switch state := inspect(f.DropIn); {
 	case slices.Equal(f.DropIn, p.Content):
 		p.Unchanged = true
 	case state == foreign:
@@ -216,10 +208,16 @@ func Make(f Facts, o Options) (Plan, error) {
 	return p, nil
 }
 
-// version is the version for the drop-in.
-func (f Facts) version(main, effective tree) (int, error) {
-	version, err := versionFor(f.MainPath, main, effective)
-	return cmp.Or(f.Version, version), err
+// trees parses the main file and containerd's output; version is the one for the drop-in.
+func (f Facts) trees() (main, effective tree, version int, err error) {
+	if effective, err = parse("containerd config dump", f.Dump); err != nil {
+		return nil, nil, 0, err
+	}
+	if main, err = parse(f.MainPath, f.Main); err != nil {
+		return nil, nil, 0, err
+	}
+	version, err = versionFor(f.MainPath, main, effective)
+	return main, effective, cmp.Or(f.Version, version), err
 }
 
 func (o Options) check() error {
@@ -339,7 +337,7 @@ func switchedOff(id string) Conflict {
 
 // ours reports whether a proxy plugin is exactly the one in our own drop-in.
 func ours(there tree, dropIn []byte) bool {
-	if state, _ := inspect(dropIn); state != written {
+	if inspect(dropIn) != written {
 		return false
 	}
 	own, err := parse("", dropIn)
@@ -494,19 +492,19 @@ const (
 	written
 )
 
-func inspect(file []byte) (state, string) {
+func inspect(file []byte) state {
 	if file == nil {
-		return absent, ""
+		return absent
 	}
 	first, rest, _ := strings.Cut(string(file), "\n")
 	sum, ok := strings.CutPrefix(first, mark)
 	switch {
 	case !ok:
-		return foreign, ""
+		return foreign
 	case sum != checksum(rest):
-		return edited, rest
+		return edited
 	default:
-		return written, rest
+		return written
 	}
 }
 

@@ -104,7 +104,7 @@ differ = 'walking'
 			if _, err := parse("", p.Content); err != nil {
 				t.Error(err)
 			}
-			if state, _ := inspect(p.Content); state != written {
+			if state := inspect(p.Content); state != written {
 				t.Errorf("the drop-in is not taken for our own: %v", state)
 			}
 		})

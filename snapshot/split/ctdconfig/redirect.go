@@ -1,6 +1,7 @@
 package ctdconfig
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path/filepath"
@@ -65,15 +66,7 @@ func ExamineRedirect(ctx context.Context, t Target, dropIn string) (Redirect, Pl
 // MakeRedirect plans it from containerd's present configuration. The error is as
 // with [Make].
 func MakeRedirect(f Facts, dropIn string) (Redirect, Plan, error) {
-	effective, err := parse("containerd config dump", f.Dump)
-	if err != nil {
-		return Redirect{}, Plan{}, err
-	}
-	main, err := parse(f.MainPath, f.Main)
-	if err != nil {
-		return Redirect{}, Plan{}, err
-	}
-	version, err := f.version(main, effective)
+	main, effective, version, err := f.trees()
 	if err != nil {
 		return Redirect{}, Plan{}, err
 	}
@@ -113,18 +106,12 @@ func servers(effective tree) (grpc, ttrpc server) {
 	}
 	if dumped, _ := effective.integer("version"); dumped >= serverVersion {
 		grpc, ttrpc = read("plugins", pluginGRPC), read("plugins", pluginTTRPC)
-		if grpc.address == "" {
-			grpc.address = standardSocket
-		}
-		if ttrpc.address == "" {
-			ttrpc.address = standardSocket + ttrpcSuffix
-		}
+		grpc.address = cmp.Or(grpc.address, standardSocket)
+		ttrpc.address = cmp.Or(ttrpc.address, standardSocket+ttrpcSuffix)
 		return grpc, ttrpc
 	}
 	grpc, ttrpc = read("grpc"), read("ttrpc")
-	if grpc.address == "" {
-		grpc.address = standardSocket
-	}
+	grpc.address = cmp.Or(grpc.address, standardSocket)
 	if ttrpc.address == "" {
 		// containerd 2.0, cmd/containerd/command/main.go: with the other socket's
 		// owner.
