@@ -626,7 +626,7 @@ func TestParseBytes(t *testing.T) {
 	} {
 		t.Run(tc.in, func(t *testing.T) {
 			t.Parallel()
-			got, err := ParseBytes(tc.in)
+			got, err := strict.ParseBytes(tc.in)
 			message := ""
 			if err != nil {
 				message = strings.TrimPrefix(err.Error(), fmt.Sprintf("%q ", tc.in))
@@ -643,14 +643,14 @@ func FuzzParseBytes(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		n, err := ParseBytes(s)
+		n, err := strict.ParseBytes(s)
 		if err != nil {
 			return
 		}
 		if n < 0 {
 			t.Errorf("%q is %d", s, n)
 		}
-		again, err := ParseBytes(strict.FormatBytes(n))
+		again, err := strict.ParseBytes(strict.FormatBytes(n))
 		if err != nil || again != n {
 			t.Errorf("%q is %d, written as %q, which is %d, %v", s, n, strict.FormatBytes(n), again, err)
 		}

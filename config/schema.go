@@ -175,16 +175,11 @@ func (v bytesValue) encode() *yaml.Node {
 type endpointValue struct{ to *Endpoint }
 
 func (v endpointValue) decode(n *yaml.Node) error {
-	var s string
-	if err := (textValue{&s}).decode(n); err != nil {
-		return err
-	}
-	e, err := ParseEndpoint(s)
+	s, err := strict.Text(n)
 	if err != nil {
 		return err
 	}
-	*v.to = e
-	return nil
+	return v.to.Set(s)
 }
 
 func (v endpointValue) encode() *yaml.Node {

@@ -1,7 +1,6 @@
 package kube
 
 import (
-	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -11,12 +10,8 @@ import (
 
 func decodePod(t *testing.T, meta, spec string) *Pod {
 	t.Helper()
-	var w wirePod
 	text := fmt.Sprintf(`{"metadata":{"name":"p","namespace":"n","uid":"u","creationTimestamp":"2026-03-01T12:00:03Z"%s},"spec":{%s}}`, meta, spec)
-	if err := json.Unmarshal([]byte(text), &w); err != nil {
-		t.Fatal(err)
-	}
-	p, err := w.pod(SourceAPIServer)
+	p, err := decode(t, SourceAPIServer, text)
 	if err != nil {
 		t.Fatal(err)
 	}

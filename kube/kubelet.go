@@ -51,11 +51,9 @@ func (k *KubeletPods) Run(ctx context.Context) error {
 		if pause = min(2*pause, max(kubeletLongestRest, k.o.Every)); k.ask(ctx) {
 			pause = k.o.Every
 		}
-		timer := time.NewTimer(pause)
 		select {
-		case <-timer.C:
+		case <-time.After(pause):
 		case <-ctx.Done():
-			timer.Stop()
 			return context.Cause(ctx)
 		}
 	}

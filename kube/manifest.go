@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -163,10 +164,7 @@ func staticName(file, node string) (_ string, err error) {
 	if pod.Kind != "Pod" || pod.Metadata.Name == "" {
 		return "", fmt.Errorf("it is not a pod with a name (kind %q)", pod.Kind)
 	}
-	namespace := pod.Metadata.Namespace
-	if namespace == "" {
-		namespace = metav1.NamespaceDefault
-	}
+	namespace := cmp.Or(pod.Metadata.Namespace, metav1.NamespaceDefault)
 	// The kubelet appends the node's name to the pod's (pkg/kubelet/config/common.go).
 	return namespace + "/" + pod.Metadata.Name + "-" + strings.ToLower(node), nil
 }

@@ -72,11 +72,9 @@ func (c *Client) WatchPause(ctx context.Context, tell func(mark string, err erro
 		} else {
 			backOff = nodeAgain
 		}
-		timer := time.NewTimer(again/2 + rand.N(again)) //nolint:gosec // so that nodes don't all ask at once
 		select {
-		case <-timer.C:
+		case <-time.After(again/2 + rand.N(again)): //nolint:gosec // so that nodes don't all ask at once
 		case <-ctx.Done():
-			timer.Stop()
 		}
 	}
 }

@@ -18,10 +18,7 @@ func nodeJSON(name, marks string) string {
 // marks collects the reported marks of a node until there are enough.
 func marks(t *testing.T, s *httptest.Server, enough int) (out []string) {
 	t.Helper()
-	client, err := NewClientFor(&rest.Config{Host: s.URL}, "node-1", true)
-	if err != nil {
-		t.Fatal(err)
-	}
+	client := connect(t, &rest.Config{Host: s.URL})
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	client.WatchPause(ctx, func(mark string, err error) {
@@ -69,10 +66,7 @@ func TestMarksWithoutTheRightToWatch(t *testing.T) {
 		get  func(http.ResponseWriter)
 		want string
 	}{
-		{"it may get nodes", func(w http.ResponseWriter) {
-			w.Header().Set("Content-Type", "application/json")
-			fmt.Fprint(w, nodeJSON("node-1", `"labels":{"cleave-cri.github.io/pause":"yes"}`))
-		}, "label cleave-cri.github.io/pause of node node-1"},
+		{"it may get nodes", answerJSON(http.StatusOK, nodeJSON("node-1", `"labels":{"cleave-cri.github.io/pause":"yes"}`)), "label cleave-cri.github.io/pause of node node-1"},
 		{"it may not", status(http.StatusForbidden, "Forbidden"), "error"},
 		{"the server is ill", status(http.StatusInternalServerError, "InternalError"), "error"},
 	} {

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -107,16 +109,9 @@ func (w *Watch) Pods() Snapshot {
 		return s
 	}
 	s.AsOf = w.alive
-	s.Pods = make([]*Pod, 0, len(w.pods))
-	for _, p := range w.pods {
-		s.Pods = append(s.Pods, p)
-	}
+	s.Pods = slices.AppendSeq(make([]*Pod, 0, len(w.pods)), maps.Values(w.pods))
 	if s.Problem == "" && len(w.odd) > 0 {
-		list := make([]string, 0, len(w.odd))
-		for _, why := range w.odd {
-			list = append(list, why)
-		}
-		s.Problem = "left out: " + problems(list)
+		s.Problem = "left out: " + problems(slices.Collect(maps.Values(w.odd)))
 	}
 	return s
 }

@@ -54,9 +54,7 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		list(w)
 	case q.Get("sendInitialEvents") != "":
 		// An older API server: client-go falls back to a list.
-		w.Header().Set("Content-Type", "application/json")
-		w.WriteHeader(http.StatusUnprocessableEntity)
-		fmt.Fprint(w, `{"kind":"Status","apiVersion":"v1","status":"Failure","reason":"Invalid","code":422}`)
+		status(http.StatusUnprocessableEntity, "Invalid")(w)
 	default:
 		w.Header().Set("Content-Type", "application/json")
 		flusher, ok := w.(http.Flusher)
@@ -94,29 +92,37 @@ func podJSON(name, uid string) string {
 	return fmt.Sprintf(`{"apiVersion":"v1","kind":"Pod","metadata":{"name":%q,"namespace":"n","uid":%q,"resourceVersion":"5"},"spec":{"nodeName":"node-1","containers":[{"name":"c"}]}}`, name, uid)
 }
 
-func pods(list ...string) func(http.ResponseWriter) {
-	return func(w http.ResponseWriter) {
-		w.Header().Set("Content-Type", "application/json")
-		fmt.Fprintf(w, `{"apiVersion":"v1","kind":"PodList","metadata":{"resourceVersion":"5"},"items":[%s]}`, strings.Join(list, ","))
-	}
-}
-
-func status(code int, reason string) func(http.ResponseWriter) {
+// answerJSON answers with a text that is said to be JSON.
+func answerJSON(code int, text string) func(http.ResponseWriter) {
 	return func(w http.ResponseWriter) {
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(code)
-		fmt.Fprintf(w, `{"kind":"Status","apiVersion":"v1","status":"Failure","reason":%q,"message":"no","code":%d}`, reason, code)
+		fmt.Fprint(w, text)
 	}
 }
 
-// start runs a Watch until the test ends.
-func start(t *testing.T, cfg *rest.Config) *Watch {
+func pods(list ...string) func(http.ResponseWriter) {
+	return answerJSON(http.StatusOK, `{"apiVersion":"v1","kind":"PodList","metadata":{"resourceVersion":"5"},"items":[`+strings.Join(list, ",")+`]}`)
+}
+
+func status(code int, reason string) func(http.ResponseWriter) {
+	return answerJSON(code, fmt.Sprintf(`{"kind":"Status","apiVersion":"v1","status":"Failure","reason":%q,"message":"no","code":%d}`, reason, code))
+}
+
+// connect returns a service account's client of node-1.
+func connect(t testing.TB, cfg *rest.Config) *Client {
 	t.Helper()
 	client, err := NewClientFor(cfg, "node-1", true)
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := NewWatch(client)
+	return client
+}
+
+// start runs a Watch until the test ends.
+func start(t *testing.T, cfg *rest.Config) *Watch {
+	t.Helper()
+	w := NewWatch(connect(t, cfg))
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() {
@@ -235,14 +241,8 @@ func TestWatchInTrouble(t *testing.T) {
 		{"overloaded", status(429, "TooManyRequests"), "no"},
 		{"broken", status(500, "InternalError"), "no"},
 		{"a page", func(w http.ResponseWriter) { fmt.Fprint(w, "<html>") }, "API server"},
-		{"garbage", func(w http.ResponseWriter) {
-			w.Header().Set("Content-Type", "application/json")
-			fmt.Fprint(w, `{"kind":"PodList","apiVersion":"v1","items":[{"metadata":7}]}`)
-		}, "API server"},
-		{"another kind", func(w http.ResponseWriter) {
-			w.Header().Set("Content-Type", "application/json")
-			fmt.Fprint(w, `{"kind":"NodeList","apiVersion":"v1","items":[]}`)
-		}, "API server"},
+		{"garbage", answerJSON(http.StatusOK, `{"kind":"PodList","apiVersion":"v1","items":[{"metadata":7}]}`), "API server"},
+		{"another kind", answerJSON(http.StatusOK, `{"kind":"NodeList","apiVersion":"v1","items":[]}`), "API server"},
 		{"half an answer", func(w http.ResponseWriter) {
 			w.Header().Set("Content-Length", "1000")
 			w.Header().Set("Content-Type", "application/json")
@@ -320,10 +320,7 @@ func TestServerThatHangs(t *testing.T) {
 	events := <-s.streams
 	events <- `{"type":"ERROR","object":{"kind":"Status","apiVersion":"v1","status":"Failure","reason":"Expired","message":"too old","code":410}}`
 	<-asked // for a list
-	client, err := NewClientFor(&rest.Config{Host: s.URL}, "node-1", true)
-	if err != nil {
-		t.Fatal(err)
-	}
+	client := connect(t, &rest.Config{Host: s.URL})
 	if p, err := client.Pod(t.Context(), "n", "a"); !errors.Is(err, context.DeadlineExceeded) || Denied(err) {
 		t.Errorf("of a pod it is said %+v, %v", p, err)
 	}
@@ -476,10 +473,7 @@ func BenchmarkThousandPods(b *testing.B) {
 			}
 			pods(list...)(w)
 		}))
-		client, err := NewClientFor(&rest.Config{Host: server.URL}, "node-1", true)
-		if err != nil {
-			b.Fatal(err)
-		}
+		client := connect(b, &rest.Config{Host: server.URL})
 		w := NewWatch(client)
 		before := heap()
 		ctx, cancel := context.WithCancel(b.Context())

@@ -290,8 +290,7 @@ func (p *wirePod) pod(source string) (*Pod, error) {
 	// The API server sets the priority of these classes; a kubelet without an API server may not
 	// have it.
 	if out.Priority == nil && (p.Spec.PriorityClass == "system-node-critical" || p.Spec.PriorityClass == "system-cluster-critical") {
-		critical := engine.SystemCritical
-		out.Priority = &critical
+		out.Priority = new(engine.SystemCritical)
 	}
 	out.Containers = r.containers(p.Spec.Containers, p.Status.Containers)
 	out.InitContainers = r.containers(p.Spec.InitContainers, p.Status.InitContainers)

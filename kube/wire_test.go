@@ -17,26 +17,23 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 )
 
-func quantity(text string) *resource.Quantity {
-	q := resource.MustParse(text)
-	return &q
-}
+func quantity(text string) *resource.Quantity { return new(resource.MustParse(text)) }
 
 // decode decodes one pod like all sources do.
-func decode(t testing.TB, text string) (*Pod, error) {
+func decode(t testing.TB, source, text string) (*Pod, error) {
 	t.Helper()
 	var w wirePod
 	if err := json.Unmarshal([]byte(text), &w); err != nil {
 		t.Fatal(err)
 	}
-	return w.pod(SourceAPIServer)
+	return w.pod(source)
 }
 
 var sameQuantity = cmp.Comparer(func(a, b resource.Quantity) bool { return a.Cmp(b) == 0 })
 
 func TestPodIsReadWhole(t *testing.T) {
 	t.Parallel()
-	got, err := decode(t, `{"apiVersion":"v1","kind":"Pod",
+	got, err := decode(t, SourceAPIServer, `{"apiVersion":"v1","kind":"Pod",
 "metadata":{"name":"web-1","namespace":"shop","uid":"u1","resourceVersion":"7","deletionTimestamp":"2026-01-01T00:00:00Z",
   "annotations":{"other":"x"},"managedFields":[{"manager":"m","fieldsV1":{"f:spec":{}}}],
   "ownerReferences":[{"apiVersion":"v1","kind":"Thing","name":"no","uid":"1"},{"apiVersion":"apps/v1","kind":"ReplicaSet","name":"web","uid":"2","controller":true}]},
@@ -91,12 +88,8 @@ func TestProtectedPods(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			var w wirePod
 			text := fmt.Sprintf(`{"metadata":{"name":"p","namespace":"n","uid":"u","annotations":%s},"spec":{"containers":[{"name":"c"}],%s}}`, tc.annotations, tc.spec)
-			if err := json.Unmarshal([]byte(text), &w); err != nil {
-				t.Fatal(err)
-			}
-			p, err := w.pod(tc.source)
+			p, err := decode(t, tc.source, text)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -162,7 +155,7 @@ func TestAbsurdAmounts(t *testing.T) {
 	} {
 		t.Run(tc.text[:min(20, len(tc.text))], func(t *testing.T) {
 			t.Parallel()
-			p, err := decode(t, `{"metadata":{"name":"p","namespace":"n","uid":"u"},"spec":{"containers":[{"name":"c","resources":{"requests":{"ephemeral-storage":`+tc.text+`,"memory":"1Mi"}}}]}}`)
+			p, err := decode(t, SourceAPIServer, `{"metadata":{"name":"p","namespace":"n","uid":"u"},"spec":{"containers":[{"name":"c","resources":{"requests":{"ephemeral-storage":`+tc.text+`,"memory":"1Mi"}}}]}}`)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -183,7 +176,7 @@ func TestAbsurdAmounts(t *testing.T) {
 func TestPodsWithoutNames(t *testing.T) {
 	t.Parallel()
 	for _, meta := range []string{`{"name":"p","namespace":"n"}`, `{"name":"p","uid":"u"}`, `{"namespace":"n","uid":"u"}`, `{}`} {
-		if p, err := decode(t, `{"metadata":`+meta+`,"spec":{"containers":[{"name":"c"}]}}`); err == nil {
+		if p, err := decode(t, SourceAPIServer, `{"metadata":`+meta+`,"spec":{"containers":[{"name":"c"}]}}`); err == nil {
 			t.Errorf("%s is taken for %+v", meta, p)
 		}
 	}

@@ -2,7 +2,6 @@ package web
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -55,6 +54,26 @@ func putKnown[T int64 | uint64 | float64](put putter, value *T, labels ...string
 	}
 }
 
+// putEach puts the values of a map, each with its key as the last label.
+func putEach[T int64 | uint64 | float64](put putter, values map[string]T, labels ...string) {
+	for key, value := range values {
+		put.value(float64(value), append(slices.Clip(labels), key)...)
+	}
+}
+
+// ofPart returns a function that makes metrics of a part of the values. They are missing while the
+// part is nil.
+func ofPart[T any](part func(*Values) *T) func(metric, func(*T, putter)) metric {
+	return func(m metric, collect func(*T, putter)) metric {
+		m.collect = func(v *Values, put putter) {
+			if p := part(v); p != nil {
+				collect(p, put)
+			}
+		}
+		return m
+	}
+}
+
 func boolValue(b bool) float64 {
 	if b {
 		return 1
@@ -63,6 +82,7 @@ func boolValue(b bool) float64 {
 }
 
 func general() []metric {
+	ofSurvey := ofPart(func(v *Values) *Survey { return v.Survey })
 	return []metric{
 		{
 			kind: gauge, name: "cleave_build_info", help: "Always 1; the label is cleave's version.", labels: []string{"version"},
@@ -83,37 +103,15 @@ func general() []metric {
 				}
 			},
 		},
-		{
-			kind: gauge, name: "cleave_survey_age_seconds", help: "Time since images, containers and pods were last listed.",
-			collect: func(v *Values, put putter) {
-				if v.Survey != nil {
-					putKnown(put, v.Survey.AgeSeconds)
-				}
-			},
-		},
-		{
-			kind: gauge, name: "cleave_survey_seconds", help: "How long the last listing of images, containers and pods took.",
-			collect: func(v *Values, put putter) {
-				if v.Survey != nil {
-					putKnown(put, v.Survey.Seconds)
-				}
-			},
-		},
-		{
-			kind: counter, name: "cleave_walk_entries_total", help: "Inodes checked to measure disk usage, by reason.", labels: []string{"reason"},
-			collect: func(v *Values, put putter) {
-				if v.Survey != nil {
-					byName(v.Survey.Entries, func(name string, n int64) { put.value(float64(n), name) })
-				}
-			},
-		},
-	}
-}
-
-// byName iterates over a map in the order of names.
-func byName[V any](m map[string]V, do func(name string, v V)) {
-	for _, name := range slices.Sorted(maps.Keys(m)) {
-		do(name, m[name])
+		ofSurvey(metric{kind: gauge, name: "cleave_survey_age_seconds", help: "Time since images, containers and pods were last listed."}, func(s *Survey, put putter) {
+			putKnown(put, s.AgeSeconds)
+		}),
+		ofSurvey(metric{kind: gauge, name: "cleave_survey_seconds", help: "How long the last listing of images, containers and pods took."}, func(s *Survey, put putter) {
+			putKnown(put, s.Seconds)
+		}),
+		ofSurvey(metric{kind: counter, name: "cleave_walk_entries_total", help: "Inodes checked to measure disk usage, by reason.", labels: []string{"reason"}}, func(s *Survey, put putter) {
+			putEach(put, s.Entries)
+		}),
 	}
 }
 
@@ -130,7 +128,7 @@ func filesystem(name, help string, value func(*Filesystem) *float64) metric {
 	}
 }
 
-func known[T int | int64 | uint64](n T) *float64 { f := float64(n); return &f }
+func known[T int | int64 | uint64](n T) *float64 { return new(float64(n)) }
 
 func ifKnown[T int64 | uint64](n *T) *float64 {
 	if n == nil {
@@ -163,8 +161,7 @@ func ofFilesystems() []metric {
 		filesystem("open_deleted_bytes", "Space used by deleted files that containers still have open.", func(f *Filesystem) *float64 { return ifKnown(f.OpenDeletedBytes) }),
 		filesystem("reserved_bytes", "Space reserved for root on the filesystem of a role.", func(f *Filesystem) *float64 { return known(f.ReservedBytes) }),
 		filesystem("stuck", "1 if the filesystem of a role does not respond or is missing, so that its figures are old; else 0.", func(f *Filesystem) *float64 {
-			x := boolValue(f.Stuck)
-			return &x
+			return new(boolValue(f.Stuck))
 		}),
 		filesystem("unattributed_bytes", "Used space without a known owner on the filesystem of a role. Below zero if files share extents.", func(f *Filesystem) *float64 {
 			return ifKnown(f.UnattributedBytes)
@@ -217,14 +214,7 @@ func ofOwners() []metric {
 }
 
 func ofProxy() []metric {
-	of := func(m metric, collect func(p *Proxy, put putter)) metric {
-		m.collect = func(v *Values, put putter) {
-			if v.Proxy != nil {
-				collect(v.Proxy, put)
-			}
-		}
-		return m
-	}
+	of := ofPart(func(v *Values) *Proxy { return v.Proxy })
 	return []metric{
 		of(metric{
 			kind: histogram, name: "cleave_proxy_call_duration_seconds", labels: []string{"method"},
@@ -249,7 +239,7 @@ func ofProxy() []metric {
 			help: "Completed CRI calls, by method and gRPC status. Method other is for methods outside the CRI, code none for aborted calls.",
 		}, func(p *Proxy, put putter) {
 			for _, m := range p.Methods {
-				byName(m.Codes, func(code string, n int64) { put.value(float64(n), m.Method, code) })
+				putEach(put, m.Codes, m.Method)
 			}
 		}),
 		of(metric{kind: gauge, name: "cleave_proxy_connections", help: "Open connections to cleave's CRI socket."}, func(p *Proxy, put putter) {
@@ -269,14 +259,7 @@ func ofProxy() []metric {
 func count(n int64) uint64 { return uint64(max(n, 0)) } //nolint:gosec // not below zero
 
 func ofReclaim() []metric {
-	of := func(m metric, collect func(r *Reclaim, put putter)) metric {
-		m.collect = func(v *Values, put putter) {
-			if v.Reclaim != nil {
-				collect(v.Reclaim, put)
-			}
-		}
-		return m
-	}
+	of := ofPart(func(v *Values) *Reclaim { return v.Reclaim })
 	deletion := func(name, help string, value func(Deletion) int64) metric {
 		return of(metric{kind: counter, name: "cleave_deletion" + name, help: help, labels: []string{"kind", "rule"}}, func(r *Reclaim, put putter) {
 			for _, d := range r.Deletions {
@@ -292,7 +275,7 @@ func ofReclaim() []metric {
 			put.value(boolValue(r.Paused))
 		}),
 		of(metric{kind: counter, name: "cleave_decisions_total", labels: []string{"outcome"}, help: "Decisions about the disks, by outcome; missing if reclaim is off."}, func(r *Reclaim, put putter) {
-			byName(r.Decisions, func(outcome string, n int64) { put.value(float64(n), outcome) })
+			putEach(put, r.Decisions)
 		}),
 		deletion("_expected_bytes_total", "Space that deletions were expected to free, by kind and rule.", func(d Deletion) int64 { return d.ExpectedBytes }),
 		deletion("_gained_bytes_total", "Space that deletions freed, as reported by the filesystem.", func(d Deletion) int64 { return max(0, d.GainedBytes) }),
@@ -302,49 +285,42 @@ func ofReclaim() []metric {
 			put.value(float64(r.EvictionsFailed))
 		}),
 		of(metric{kind: counter, name: "cleave_evictions_total", labels: []string{"reason"}, help: "Evicted pods, by signal or limit."}, func(r *Reclaim, put putter) {
-			byName(r.Evictions, func(reason string, n int64) { put.value(float64(n), reason) })
+			putEach(put, r.Evictions)
 		}),
 		of(metric{
 			kind: gauge, name: "cleave_forecast_seconds", labels: []string{"signal"},
 			help: "Seconds until a hard threshold of cleave is met at the current rate; missing if the value does not fall, or for more than a day.",
 		}, func(r *Reclaim, put putter) {
-			byName(r.Forecast, func(signal string, seconds float64) { put.value(seconds, signal) })
+			putEach(put, r.Forecast)
 		}),
 		of(metric{
 			kind: counter, name: "cleave_records_total", labels: []string{"result"},
 			help: "Records of decisions, by result: written, dropped because of a full queue, or failed.",
 		}, func(r *Reclaim, put putter) {
-			byName(r.Records, func(result string, n uint64) { put.value(float64(n), result) })
+			putEach(put, r.Records)
 		}),
 	}
 }
 
 func ofKubelet() []metric {
-	of := func(name, help string, value func(Kubelet) (float64, bool)) metric {
-		return metric{kind: gauge, name: "cleave_kubelet_" + name, help: help, collect: func(v *Values, put putter) {
-			if v.Kubelet == nil {
-				return
-			}
-			if x, ok := value(*v.Kubelet); ok {
-				put.value(x)
-			}
-		}}
+	part := ofPart(func(v *Values) *Kubelet { return v.Kubelet })
+	of := func(name, help string, collect func(*Kubelet, putter)) metric {
+		return part(metric{kind: gauge, name: "cleave_kubelet_" + name, help: help}, collect)
 	}
 	return []metric{
-		of("problems", "In mode crio: number of problems that give the kubelet a wrong view of the disks. `cleave status` lists them.", func(k Kubelet) (float64, bool) {
-			return float64(k.Problems), true
+		of("problems", "In mode crio: number of problems that give the kubelet a wrong view of the disks. `cleave status` lists them.", func(k *Kubelet, put putter) {
+			put.value(float64(k.Problems))
 		}),
-		of("summary_right", "In mode crio: 1 if the kubelet's summary shows the disks correctly, 0 if not; missing while unknown.", func(k Kubelet) (float64, bool) {
-			if k.SummaryRight == nil {
-				return 0, false
+		of("summary_right", "In mode crio: 1 if the kubelet's summary shows the disks correctly, 0 if not; missing while unknown.", func(k *Kubelet, put putter) {
+			if k.SummaryRight != nil {
+				put.value(boolValue(*k.SummaryRight))
 			}
-			return boolValue(*k.SummaryRight), true
 		}),
-		of("told_split", "In mode crio: 1 if cleave reported separate disks for images and containers to the kubelet, 0 if it reported one.", func(k Kubelet) (float64, bool) {
-			return boolValue(k.Split), true
+		of("told_split", "In mode crio: 1 if cleave reported separate disks for images and containers to the kubelet, 0 if it reported one.", func(k *Kubelet, put putter) {
+			put.value(boolValue(k.Split))
 		}),
-		of("unmeasured_containers", "In mode crio: containers that the kubelet does not measure until they are recreated.", func(k Kubelet) (float64, bool) {
-			return float64(k.Unmeasured), true
+		of("unmeasured_containers", "In mode crio: containers that the kubelet does not measure until they are recreated.", func(k *Kubelet, put putter) {
+			put.value(float64(k.Unmeasured))
 		}),
 	}
 }

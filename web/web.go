@@ -6,7 +6,6 @@
 package web
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -121,24 +120,7 @@ func Document(w io.Writer) error {
 	return err
 }
 
-// Names are the names of all metrics, as used in queries: a histogram has three series.
-func Names() (names []string) {
-	for _, m := range metrics() {
-		if m.kind != histogram {
-			names = append(names, m.name)
-			continue
-		}
-		for _, suffix := range []string{"_bucket", "_count", "_sum"} {
-			names = append(names, m.name+suffix)
-		}
-	}
-	return names
-}
-
-// errNone says that there is no such metric.
-var errNone = errors.New("there is no such metric")
-
-// LabelsOf are the labels of a metric with a name from [Names].
+// LabelsOf are the labels of a metric, by its name in queries: a histogram has three series.
 func LabelsOf(name string) ([]string, error) {
 	for _, m := range metrics() {
 		switch {
@@ -150,5 +132,5 @@ func LabelsOf(name string) ([]string, error) {
 			return m.labels, nil
 		}
 	}
-	return nil, fmt.Errorf("%w: %s", errNone, name)
+	return nil, fmt.Errorf("there is no such metric: %s", name)
 }

@@ -40,20 +40,19 @@ cleave_series_left_out{kind="pod"} 0`
 
 func TestMetrics(t *testing.T) {
 	t.Parallel()
-	right, wrong := true, false
 	for _, tc := range []struct {
 		name string
 		v    Values
 		want string
 	}{
 		{"another mode", Values{Version: "v1"}, "cleave_build_info{version=\"v1\"} 1\n" + leftOut},
-		{"split and right", Values{Version: "v1", Kubelet: &Kubelet{Split: true, SummaryRight: &right}}, `cleave_build_info{version="v1"} 1
+		{"split and right", Values{Version: "v1", Kubelet: &Kubelet{Split: true, SummaryRight: new(true)}}, `cleave_build_info{version="v1"} 1
 cleave_kubelet_problems 0
 cleave_kubelet_summary_right 1
 cleave_kubelet_told_split 1
 cleave_kubelet_unmeasured_containers 0
 ` + leftOut},
-		{"wrong", Values{Version: "v1", Kubelet: &Kubelet{Problems: 2, SummaryRight: &wrong, Unmeasured: 3}}, `cleave_build_info{version="v1"} 1
+		{"wrong", Values{Version: "v1", Kubelet: &Kubelet{Problems: 2, SummaryRight: new(false), Unmeasured: 3}}, `cleave_build_info{version="v1"} 1
 cleave_kubelet_problems 2
 cleave_kubelet_summary_right 0
 cleave_kubelet_told_split 0
@@ -74,22 +73,20 @@ cleave_kubelet_unmeasured_containers 0
 	}
 }
 
-func ptr[T any](v T) *T { return &v }
-
 // full has a value for everything.
 func full() Values {
 	return Values{
-		Version: "v1", HeapBytes: ptr(uint64(5)),
-		Kubelet: &Kubelet{SummaryRight: ptr(true)},
+		Version: "v1", HeapBytes: new(uint64(5)),
+		Kubelet: &Kubelet{SummaryRight: new(true)},
 		Filesystems: []Filesystem{
 			{
-				Role: "nodefs", Device: "8:1", Mountpoint: "/", CapacityBytes: 100, AvailableBytes: 40, UsedBytes: 55, ReservedBytes: 5, Inodes: ptr(uint64(10)), InodesFree: ptr(uint64(4)),
-				Classes: []Class{{"pods' logs", 7, 2}}, UnattributedBytes: ptr(int64(-3)), OpenDeletedBytes: ptr(uint64(6)), Unmeasured: 1, OldestSeconds: ptr(2.5),
+				Role: "nodefs", Device: "8:1", Mountpoint: "/", CapacityBytes: 100, AvailableBytes: 40, UsedBytes: 55, ReservedBytes: 5, Inodes: new(uint64(10)), InodesFree: new(uint64(4)),
+				Classes: []Class{{"pods' logs", 7, 2}}, UnattributedBytes: new(int64(-3)), OpenDeletedBytes: new(uint64(6)), Unmeasured: 1, OldestSeconds: new(2.5),
 			},
 			{Role: "imagefs", Device: "8:2", Mountpoint: "/odd\xff", CapacityBytes: 100, Stuck: true},
 		},
-		Containers: []Container{{"default", "web", "u1", "app", ptr(uint64(8)), ptr(uint64(9)), nil}, {"default", "web", "u1", "new", nil, nil, ptr(uint64(1))}},
-		Pods:       []Pod{{"default", "web", "u1", 17, ptr(uint64(3)), ptr(uint64(9)), nil}, {"default", "web", "u2", 17, nil, nil, ptr(uint64(4))}},
+		Containers: []Container{{"default", "web", "u1", "app", new(uint64(8)), new(uint64(9)), nil}, {"default", "web", "u1", "new", nil, nil, new(uint64(1))}},
+		Pods:       []Pod{{"default", "web", "u1", 17, new(uint64(3)), new(uint64(9)), nil}, {"default", "web", "u2", 17, nil, nil, new(uint64(4))}},
 		Images:     []Image{{"registry.example/app:1", 1000}},
 		Proxy: &Proxy{
 			InFlight: 1, Connections: 2, Bounds: []float64{0.1, 1},
@@ -100,7 +97,7 @@ func full() Values {
 			Decisions: map[string]int64{"calm": 10, "pressure": 1}, Deletions: []Deletion{{"images", "GAP-25", 2, 1, 100, 90}},
 			Evictions: map[string]int64{"nodefs.available": 1}, EvictionsFailed: 0, Forecast: map[string]float64{"imagefs.available": 30}, Records: map[string]uint64{"written": 2, "dropped": 0, "failed": 0},
 		},
-		Survey: &Survey{Entries: map[string]int64{"first": 100, "refresh": 5}, Seconds: ptr(0.5), AgeSeconds: ptr(3.0)},
+		Survey: &Survey{Entries: map[string]int64{"first": 100, "refresh": 5}, Seconds: new(0.5), AgeSeconds: new(3.0)},
 	}
 }
 
@@ -182,7 +179,7 @@ func TestSeriesAreCapped(t *testing.T) {
 	t.Parallel()
 	v := Values{}
 	for i := range MaxContainers + 5 {
-		v.Containers = append(v.Containers, Container{Container: fmt.Sprint(i), RootFSBytes: ptr(uint64(i))})
+		v.Containers = append(v.Containers, Container{Container: fmt.Sprint(i), RootFSBytes: new(uint64(i))})
 	}
 	for i := range MaxPods + 3 {
 		v.Pods = append(v.Pods, Pod{UID: fmt.Sprint(i)})
@@ -286,9 +283,15 @@ func TestServerHasMetricsOnly(t *testing.T) {
 
 func TestNamesHaveLabels(t *testing.T) {
 	t.Parallel()
-	for _, name := range Names() {
-		if _, err := LabelsOf(name); err != nil {
-			t.Error(err)
+	for _, m := range metrics() {
+		suffixes := []string{""}
+		if m.kind == histogram {
+			suffixes = []string{"_bucket", "_count", "_sum"}
+		}
+		for _, suffix := range suffixes {
+			if _, err := LabelsOf(m.name + suffix); err != nil {
+				t.Error(err)
+			}
 		}
 	}
 	if labels, err := LabelsOf("cleave_proxy_call_duration_seconds_bucket"); err != nil || !cmp.Equal(labels, []string{"le", "method"}) {

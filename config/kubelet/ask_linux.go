@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -125,12 +124,7 @@ func (r Reader) mayAsk(pid int, program *os.File) error {
 
 // userIDs are the real, effective, saved and filesystem user ID of a process (proc_pid_status(5)).
 func (r Reader) userIDs(pid int) ([]string, error) {
-	f, err := os.Open(filepath.Join(r.path(strconv.Itoa(pid)), "status"))
-	if err != nil {
-		return nil, gone(err)
-	}
-	defer f.Close() //nolint:errcheck // only read
-	data, err := readAll(f, maxStatBytes)
+	data, err := readFile(r.path(strconv.Itoa(pid), "status"), maxStatBytes)
 	if err != nil {
 		return nil, gone(err)
 	}

@@ -19,42 +19,21 @@ func TestAskVersionRunsOnlyRootsProgram(t *testing.T) {
 	for _, tc := range []struct {
 		name       string
 		attributes *syscall.SysProcAttr
-		change     func(t *testing.T, program string)
+		change     func(program string) error
 		refused    string
 	}{
 		{name: "root's own"},
 		{name: "another mount namespace, as a container has", attributes: &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS}, refused: "another mnt namespace"},
 		{name: "another user", attributes: &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}, refused: "does not run as root"},
-		{name: "others may write", change: func(t *testing.T, program string) {
-			t.Helper()
-			if err := os.Chmod(program, 0o757); err != nil {
-				t.Fatal(err)
-			}
-		}, refused: "users other than root may write"},
-		{name: "another owner", change: func(t *testing.T, program string) {
-			t.Helper()
-			if err := os.Chown(program, 65534, 0); err != nil {
-				t.Fatal(err)
-			}
-		}, refused: "users other than root may write"},
+		{name: "others may write", change: func(program string) error { return os.Chmod(program, 0o757) }, refused: "users other than root may write"},
+		{name: "another owner", change: func(program string) error { return os.Chown(program, 65534, 0) }, refused: "users other than root may write"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			dir, err := os.MkdirTemp("", "cleave-kubelet-")
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(func() {
-				if err := os.RemoveAll(dir); err != nil {
-					t.Error(err)
-				}
-			})
-			if err := os.Chmod(dir, 0o755); err != nil { // for the other user
-				t.Fatal(err)
-			}
+			dir := publicDir(t)
 			cmd := standAsKubelet(t, dir, tc.attributes)
 			if tc.change != nil {
-				tc.change(t, filepath.Join(dir, "kubelet"))
+				must(t, tc.change(filepath.Join(dir, "kubelet")))
 			}
 			s, err := Reader{}.Read(cmd.pid())
 			if err != nil {

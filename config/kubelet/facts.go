@@ -96,14 +96,12 @@ func (r Reader) Surroundings(ctx context.Context, pid int, f *Facts) {
 	theirs, err := os.Readlink(r.path(strconv.Itoa(pid), "ns", "mnt"))
 	ours, ownErr := os.Readlink(r.path("self", "ns", "mnt"))
 	if err == nil && ownErr == nil {
-		same := theirs == ours
-		f.SameMounts = &same
+		f.SameMounts = new(theirs == ours)
 	}
 	run, err := r.statInRoot(pid, "/run")
 	varRun, varErr := r.statInRoot(pid, "/var/run")
 	if err == nil && (varErr == nil || errors.Is(varErr, fs.ErrNotExist)) {
-		same := varErr == nil && os.SameFile(run, varRun)
-		f.VarRunIsRun = &same
+		f.VarRunIsRun = new(varErr == nil && os.SameFile(run, varRun))
 	}
 	if pids, err := r.Named(ctx, "crio"); err == nil {
 		f.RunsCRIO = pids

@@ -89,6 +89,16 @@ func (r *root) read(path string, limit int64) (data []byte, modified time.Time, 
 	return data, info.ModTime(), err
 }
 
+// readFile reads a file of /proc, up to a limit.
+func readFile(path string, limit int64) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close() //nolint:errcheck // only read
+	return readAll(f, limit)
+}
+
 func readAll(r io.Reader, limit int64) ([]byte, error) {
 	data, err := io.ReadAll(io.LimitReader(r, limit+1))
 	if err == nil && int64(len(data)) > limit {

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"regexp"
 	"slices"
 	"strconv"
@@ -58,12 +57,7 @@ func inPod(ours, theirs string) bool {
 // cgroups are the cgroups of a process by hierarchy (cgroups(7), /proc/PID/cgroup):
 // "9:name=systemd:/init.scope", "0::/init.scope".
 func (r Reader) cgroups(pid string) (map[string]string, error) {
-	f, err := os.Open(r.path(pid, "cgroup"))
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close() //nolint:errcheck // only read
-	data, err := readAll(f, maxStatBytes)
+	data, err := readFile(r.path(pid, "cgroup"), maxStatBytes)
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package kubelet
 
 import (
+	"cmp"
 	"context"
 	"debug/buildinfo"
 	"errors"
@@ -64,11 +65,7 @@ type Choice struct {
 }
 
 func (r Reader) path(elements ...string) string {
-	proc := r.Proc
-	if proc == "" {
-		proc = "/proc"
-	}
-	return filepath.Join(append([]string{proc}, elements...)...)
+	return filepath.Join(append([]string{cmp.Or(r.Proc, "/proc")}, elements...)...)
 }
 
 // Find reads the settings of the kubelet that choice selects.
@@ -251,12 +248,7 @@ func (r Reader) ofNode(pid int) bool {
 }
 
 func (r Reader) args(pid int) ([]string, error) {
-	f, err := os.Open(r.path(strconv.Itoa(pid), "cmdline"))
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close() //nolint:errcheck // only read
-	data, err := readAll(f, maxArgsBytes)
+	data, err := readFile(r.path(strconv.Itoa(pid), "cmdline"), maxArgsBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -369,12 +361,7 @@ func (r Reader) rootOf(pid int) (*root, error) {
 // identifies it uniquely: field 22 of /proc/PID/stat. The name before it may contain anything,
 // including parentheses.
 func (r Reader) Started(pid int) (uint64, error) {
-	f, err := os.Open(r.path(strconv.Itoa(pid), "stat"))
-	if err != nil {
-		return 0, gone(err)
-	}
-	defer f.Close() //nolint:errcheck // only read
-	data, err := readAll(f, maxStatBytes)
+	data, err := readFile(r.path(strconv.Itoa(pid), "stat"), maxStatBytes)
 	if err != nil {
 		return 0, gone(err)
 	}
@@ -397,12 +384,7 @@ func parseStarted(stat string) (uint64, error) {
 
 // timeOf converts ticks since boot to a time of day.
 func (r Reader) timeOf(ticks uint64) (time.Time, error) {
-	f, err := os.Open(r.path("stat"))
-	if err != nil {
-		return time.Time{}, fmt.Errorf("time of boot: %w", err)
-	}
-	defer f.Close()                       //nolint:errcheck // only read
-	data, err := readAll(f, maxFileBytes) // a line for each processor and interrupt
+	data, err := readFile(r.path("stat"), maxFileBytes) // a line for each processor and interrupt
 	if err != nil {
 		return time.Time{}, fmt.Errorf("time of boot: %w", err)
 	}

@@ -45,6 +45,27 @@ func TestMain(m *testing.M) {
 	os.Exit(0)
 }
 
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// publicDir returns a temporary folder that other users may enter.
+func publicDir(t *testing.T) string {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "cleave-kubelet-")
+	must(t, err)
+	t.Cleanup(func() {
+		if err := os.RemoveAll(dir); err != nil {
+			t.Error(err)
+		}
+	})
+	must(t, os.Chmod(dir, 0o755))
+	return dir
+}
+
 // fakeNode is a /proc with invented processes, and the file trees that they see.
 type fakeNode struct {
 	t   *testing.T
@@ -63,22 +84,14 @@ func (n fakeNode) path(name string) string { return filepath.Join(n.dir, name) }
 
 func (n fakeNode) write(name, content string) {
 	n.t.Helper()
-	if err := os.MkdirAll(filepath.Dir(n.path(name)), 0o755); err != nil {
-		n.t.Fatal(err)
-	}
-	if err := os.WriteFile(n.path(name), []byte(content), 0o644); err != nil {
-		n.t.Fatal(err)
-	}
+	must(n.t, os.MkdirAll(filepath.Dir(n.path(name)), 0o755))
+	must(n.t, os.WriteFile(n.path(name), []byte(content), 0o644))
 }
 
 func (n fakeNode) link(name, to string) {
 	n.t.Helper()
-	if err := os.MkdirAll(filepath.Dir(n.path(name)), 0o755); err != nil {
-		n.t.Fatal(err)
-	}
-	if err := os.Symlink(to, n.path(name)); err != nil {
-		n.t.Fatal(err)
-	}
+	must(n.t, os.MkdirAll(filepath.Dir(n.path(name)), 0o755))
+	must(n.t, os.Symlink(to, n.path(name)))
 }
 
 // process creates a process; its file tree is the folder root/PID.
@@ -90,9 +103,7 @@ func (n fakeNode) process(pid int, args ...string) {
 	// The name in parentheses may contain anything.
 	n.write(p+"/stat", fmt.Sprintf("%d (a) b) S 1 1 1 0 -1 4194560 1 0 0 0 1 1 0 0 20 0 9 0 %d 1 1 1", pid, 100*pid))
 	tree := "root/" + strconv.Itoa(pid)
-	if err := os.MkdirAll(n.path(tree), 0o755); err != nil {
-		n.t.Fatal(err)
-	}
+	must(n.t, os.MkdirAll(n.path(tree), 0o755))
 	n.link(p+"/root", n.path(tree))
 	n.link(p+"/cwd", n.path(tree)+"/srv")
 }
@@ -114,9 +125,7 @@ func TestRead(t *testing.T) {
 	n.write("root/42/etc/kubelet.conf.d/10-a/z.conf", head+"cgroupRoot: /first\nimageServiceEndpoint: unix:///i.sock\n")
 	n.write("root/42/etc/kubelet.conf.d/30-not-me.yaml", "[")
 	s, err := n.find(Choice{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	var sources []string
 	for _, source := range s.Sources {
 		sources = append(sources, source.Path)
@@ -149,16 +158,12 @@ func TestReadBadFiles(t *testing.T) {
 	}{
 		{"missing", func(fakeNode) {}, "no such file"},
 		{"a pipe without a writer", func(n fakeNode) {
-			if err := syscall.Mkfifo(n.path("root/42/c"), 0o600); err != nil {
-				t.Fatal(err)
-			}
+			must(t, syscall.Mkfifo(n.path("root/42/c"), 0o600))
 		}, "not a regular file"},
 		{"a folder", func(n fakeNode) { n.write("root/42/c/x", "") }, "not a regular file"},
 		{"a gigabyte", func(n fakeNode) {
 			n.write("root/42/c", "")
-			if err := os.Truncate(n.path("root/42/c"), 1<<30); err != nil {
-				t.Fatal(err)
-			}
+			must(t, os.Truncate(n.path("root/42/c"), 1<<30))
 		}, "larger than 1048576 bytes"},
 		{"a link out of the tree", func(n fakeNode) { n.link("root/42/c", "../../../../../../../etc/passwd") }, "no such file"},
 		{"a link to itself", func(n fakeNode) { n.link("root/42/c", "/c") }, "too many levels"},
@@ -239,14 +244,10 @@ func TestFind(t *testing.T) {
 	socket := n.path("root/6/run/inside.sock")
 	n.write("root/6/run/x", "")
 	l, err := net.Listen("unix", socket)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	defer l.Close() //nolint:errcheck // ends with the test
 	ours := n.path("cleave.sock")
-	if err := os.Link(socket, ours); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.Link(socket, ours))
 	if _, err := n.find(Choice{}); !errors.Is(err, ErrSeveral) || !strings.Contains(err.Error(), "process 5") || !strings.Contains(err.Error(), "unix:///run/inside.sock") {
 		t.Errorf("two, and no socket to tell them apart: %v", err)
 	}
@@ -288,9 +289,7 @@ func TestProcessEndsMeanwhile(t *testing.T) {
 			t.Parallel()
 			n := newFakeNode(t)
 			n.process(42, "kubelet")
-			if err := os.Remove(n.path("proc/42/" + missing)); err != nil {
-				t.Fatal(err)
-			}
+			must(t, os.Remove(n.path("proc/42/"+missing)))
 			if _, err := (Reader{Proc: n.path("proc")}).Read(42); !errors.Is(err, ErrGone) {
 				t.Errorf("got %v", err)
 			}
@@ -314,12 +313,8 @@ func TestNumberIsReused(t *testing.T) {
 	t.Parallel()
 	n := newFakeNode(t)
 	n.process(42, "kubelet")
-	if err := os.Remove(n.path("proc/42/cmdline")); err != nil {
-		t.Fatal(err)
-	}
-	if err := syscall.Mkfifo(n.path("proc/42/cmdline"), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.Remove(n.path("proc/42/cmdline")))
+	must(t, syscall.Mkfifo(n.path("proc/42/cmdline"), 0o600))
 	done := make(chan error, 1)
 	go func() {
 		_, err := (Reader{Proc: n.path("proc")}).Read(42)
@@ -327,9 +322,7 @@ func TestNumberIsReused(t *testing.T) {
 	}()
 	// Opening waits for the reader, which has read the start time by then.
 	args, err := os.OpenFile(n.path("proc/42/cmdline"), os.O_WRONLY, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	n.write("proc/42/stat", "42 (kubelet) S 1 1 1 0 -1 4194560 1 0 0 0 1 1 0 0 20 0 9 0 9999 1 1 1")
 	if _, err := args.WriteString("kubelet\x00"); err != nil {
 		t.Fatal(err)
@@ -347,9 +340,7 @@ func TestArgumentsWithoutEnd(t *testing.T) {
 	t.Parallel()
 	n := newFakeNode(t)
 	n.process(42, "kubelet")
-	if err := os.Truncate(n.path("proc/42/cmdline"), 1<<30); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.Truncate(n.path("proc/42/cmdline"), 1<<30))
 	if _, err := (Reader{Proc: n.path("proc")}).Read(42); err == nil || !strings.Contains(err.Error(), "larger than") {
 		t.Errorf("got %v", err)
 	}
@@ -379,32 +370,22 @@ func (s standing) end(t *testing.T) {
 func standAsKubelet(t *testing.T, dir string, attributes *syscall.SysProcAttr, args ...string) standing {
 	t.Helper()
 	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	program, err := os.ReadFile(self)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	name := filepath.Join(dir, "kubelet")
 	// While it is open for writing no other test may fork: the child would inherit the descriptor,
 	// and the kernel would not run the file (ETXTBSY).
 	syscall.ForkLock.RLock()
 	err = os.WriteFile(name, program, 0o755)
 	syscall.ForkLock.RUnlock()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	cmd := exec.CommandContext(t.Context(), name, args...)
 	cmd.Env, cmd.Dir, cmd.SysProcAttr = append(os.Environ(), asKubelet+"=1"), dir, attributes
 	stop, err := cmd.StdinPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	out, err := cmd.StdoutPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
@@ -418,23 +399,17 @@ func standAsKubelet(t *testing.T, dir string, attributes *syscall.SysProcAttr, a
 func TestRealProcess(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "c.yaml"), []byte(head+"podLogsDir: logs\nevictionHard: {nodefs.available: 7%}\n"), 0o644); err != nil {
-		t.Fatal(err)
-	}
+	must(t, os.WriteFile(filepath.Join(dir, "c.yaml"), []byte(head+"podLogsDir: logs\nevictionHard: {nodefs.available: 7%}\n"), 0o644))
 	before := time.Now()
 	cmd := standAsKubelet(t, dir, nil, "--config", "c.yaml", "--container-runtime-endpoint=unix:///run/cleave test.sock", "--eviction-soft", "", "-v=2")
 	// Other kubelets may run here; this one is found among them.
 	found, err := Reader{}.Named(t.Context(), "kubelet")
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	if os.Geteuid() == 0 && !slices.Contains(found, cmd.pid()) { // a kubelet is root
 		t.Errorf("process %d is not among %v", cmd.pid(), found)
 	}
 	s, err := Reader{}.Find(t.Context(), Choice{PID: cmd.pid()})
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
 	got := []string{s.RuntimeEndpoint.Value, s.PodLogsDir.Value, fmt.Sprint(s.EvictionHard.Values()), s.EvictionSoft.From.String(), s.EvictionHard.From.String()}
 	want := []string{"unix:///run/cleave test.sock", filepath.Join(dir, "logs"), "map[nodefs.available:7%]", "flag --eviction-soft", filepath.Join(dir, "c.yaml") + ":4"}
 	if diff := cmp.Diff(want, got); diff != "" {
@@ -466,23 +441,10 @@ func TestOthersAreNotTheKubelet(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			dir, err := os.MkdirTemp("", "cleave-kubelet-")
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(func() {
-				if err := os.RemoveAll(dir); err != nil {
-					t.Error(err)
-				}
-			})
-			if err := os.Chmod(dir, 0o755); err != nil { // for the other user
-				t.Fatal(err)
-			}
+			dir := publicDir(t)
 			cmd := standAsKubelet(t, dir, attributes, "--container-runtime-endpoint=unix:///run/crio/crio.sock")
 			found, err := Reader{}.Named(t.Context(), "kubelet")
-			if err != nil {
-				t.Fatal(err)
-			}
+			must(t, err)
 			if slices.Contains(found, cmd.pid()) {
 				t.Errorf("process %d is taken for the node's kubelet", cmd.pid())
 			}

@@ -1,6 +1,7 @@
 package kubelet
 
 import (
+	"cmp"
 	"encoding/csv"
 	"errors"
 	"fmt"
@@ -146,10 +147,7 @@ func find(fields []field, key string, folded bool) (field, bool) {
 }
 
 func mismatch(n *node, want kind) error {
-	got := string(n.kind)
-	if n.text != "" {
-		got = n.text
-	}
+	got := cmp.Or(n.text, string(n.kind))
 	advice := ""
 	switch {
 	case want == text && (n.kind == number || n.kind == boolean):

@@ -2,6 +2,7 @@ package kubelet
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -221,7 +222,6 @@ func (r *reader) mapping(n *yaml.Node, depth int) (*node, error) {
 		return nil, err
 	}
 	written := map[string]int{}
-	put := func(key string, value *node) { out.set(key, value) }
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		k, v := n.Content[i], n.Content[i+1]
 		for k.Kind == yaml.AliasNode {
@@ -229,7 +229,7 @@ func (r *reader) mapping(n *yaml.Node, depth int) (*node, error) {
 		}
 		if k.Kind == yaml.ScalarNode && k.Value == "<<" && k.Style&(yaml.SingleQuotedStyle|yaml.DoubleQuotedStyle) == 0 && (k.Tag == "" || k.Tag == "!" || k.ShortTag() == "!!merge") {
 			// Merged entries take the place of the merge key: later keys win.
-			if err := r.mergeKey(v, depth, put); err != nil {
+			if err := r.mergeKey(v, depth, out); err != nil {
 				return nil, err
 			}
 			continue
@@ -252,13 +252,13 @@ func (r *reader) mapping(n *yaml.Node, depth int) (*node, error) {
 		if err != nil {
 			return nil, err
 		}
-		put(key, value)
+		out.set(key, value)
 	}
 	return out, nil
 }
 
 // mergeKey adds the entries of <<, a map or a list of maps of which the first wins.
-func (r *reader) mergeKey(v *yaml.Node, depth int, put func(string, *node)) error {
+func (r *reader) mergeKey(v *yaml.Node, depth int, into *node) error {
 	merged, err := r.fromYAML(v, depth+1)
 	if err != nil {
 		return err
@@ -273,7 +273,7 @@ func (r *reader) mergeKey(v *yaml.Node, depth int, put func(string, *node)) erro
 			return r.fault(v.Line, "", "<< must name a map or a list of maps")
 		}
 		for _, e := range m.entries {
-			put(e.key, e.value)
+			into.set(e.key, e.value)
 		}
 	}
 	return nil
@@ -465,7 +465,7 @@ func (r *reader) jsonObject(d *json.Decoder, lines *lineCounter, line, depth int
 		token, err := d.Token()
 		key, ok := token.(string)
 		if err != nil || !ok {
-			return nil, r.fault(lines.at(d), "", "not JSON: %w", cmpErr(err, "a key must be a name"))
+			return nil, r.fault(lines.at(d), "", "not JSON: %w", cmp.Or(err, errors.New("a key must be a name")))
 		}
 		if seen[key] && r.strict {
 			return nil, r.fault(lines.at(d), key, "is given twice, which the kubelet refuses in a drop-in")
@@ -485,13 +485,6 @@ func (r *reader) closing(d *json.Decoder, lines *lineCounter) error {
 		return r.fault(lines.at(d), "", "not JSON: %w", err)
 	}
 	return nil
-}
-
-func cmpErr(err error, otherwise string) error {
-	if err != nil {
-		return err
-	}
-	return errors.New(otherwise)
 }
 
 // merge merges a drop-in into the settings so far: JSON merge patch (RFC 7396), in which null

@@ -101,10 +101,8 @@ func (f *fakeAPI) call(ctx context.Context, verb, uid string, grace int64, answe
 		return errors.New("a pod without grace is forgotten while it still runs")
 	}
 	if f.slow > 0 {
-		timer := time.NewTimer(f.slow)
-		defer timer.Stop()
 		select {
-		case <-timer.C:
+		case <-time.After(f.slow):
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -269,17 +267,11 @@ func TestGrace(t *testing.T) {
 }
 
 // released frees bytes after a while.
-type released struct {
-	after time.Duration
-	gone  *time.Time
-}
+type released struct{ after time.Duration }
 
 func (r released) Await(ctx context.Context, uid string) (Released, error) {
-	timer := time.NewTimer(r.after)
-	defer timer.Stop()
 	select {
-	case <-timer.C:
-		*r.gone = time.Now()
+	case <-time.After(r.after):
 		return Released{Bytes: uint64(len(uid)), Measured: true}, nil
 	case <-ctx.Done():
 		return Released{}, ctx.Err()
@@ -291,13 +283,12 @@ func TestBytesAreAwaited(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		p := pod()
-		var at time.Time
 		began := time.Now()
-		out, err := New(&fakeAPI{pod: &p, lingers: 2 * time.Second}, Options{Bytes: released{7 * time.Second, &at}}).Evict(t.Context(), Order{Pod: p, Hard: true})
+		out, err := New(&fakeAPI{pod: &p, lingers: 2 * time.Second}, Options{Bytes: released{7 * time.Second}}).Evict(t.Context(), Order{Pod: p, Hard: true})
 		if err != nil || out.Released == nil || out.Released.Bytes != 1 || time.Since(began) < 9*time.Second {
 			t.Errorf("after %s: %+v, %v", time.Since(began), out, err)
 		}
-		out, err = New(&fakeAPI{pod: &p}, Options{Bytes: released{time.Hour, &at}}).Evict(t.Context(), Order{Pod: p, Hard: true})
+		out, err = New(&fakeAPI{pod: &p}, Options{Bytes: released{time.Hour}}).Evict(t.Context(), Order{Pod: p, Hard: true})
 		if !errors.Is(err, context.DeadlineExceeded) || out.Released != nil || out.GoneAt == nil {
 			t.Errorf("bytes that stay: %+v, %v", out, err)
 		}

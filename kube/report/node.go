@@ -11,6 +11,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/cleave-cri/cleave/kube"
 )
 
 // NodeAPI is the part of the API server's interface that conditions and the taint need; kube.Client
@@ -100,7 +102,7 @@ func (c *Conditions) Set(ctx context.Context, f Filesystem, pressure bool, messa
 	switch {
 	case err == nil:
 		c.written[f] = n
-	case denied(err):
+	case kube.Denied(err):
 		c.off = time.Now().Add(restAfterDenial)
 	}
 	return err
@@ -127,8 +129,6 @@ func (c *Conditions) Clear(ctx context.Context) error {
 	clear(c.written)
 	return nil
 }
-
-func denied(err error) bool { return apierrors.IsForbidden(err) || apierrors.IsUnauthorized(err) }
 
 // TaintKey is the key of the taint, with the effect NoSchedule. It is not the kubelet's: the node
 // controller removes that one unless the kubelet's condition matches.

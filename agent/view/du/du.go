@@ -205,9 +205,7 @@ func (r *Report) gather(ctx context.Context, steps <-chan step, where func() str
 			}
 		case <-over:
 			over = nil
-			timer := time.NewTimer(hangGrace)
-			defer timer.Stop()
-			hung = timer.C
+			hung = time.After(hangGrace)
 		case <-hung:
 			r.problem(fmt.Errorf("%s does not answer, so neither it nor what comes after it was looked at", where()))
 			return

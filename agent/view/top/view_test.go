@@ -30,8 +30,6 @@ var update = flag.Bool("update", false, "write testdata anew")
 
 var now = time.Unix(1_800_000_000, 0)
 
-func ptr[T any](v T) *T { return &v }
-
 func threshold(signal engine.Signal, value string, grace time.Duration) engine.Threshold {
 	t := engine.Threshold{Signal: signal, Grace: grace}
 	if share, ok := strings.CutSuffix(value, "%"); ok {
@@ -55,7 +53,7 @@ func threshold(signal engine.Signal, value string, grace time.Duration) engine.T
 func shortNode() (Node, view.Plan) {
 	root := fsstats.Filesystem{
 		Device: fsstats.Device{Major: 8, Minor: 1}, Type: "ext4", Mountpoint: "/",
-		CapacityBytes: 64 << 30, UsedBytes: 22 << 30, FreeBytes: 42 << 30, AvailableBytes: 39 << 30, InodesTotal: ptr(uint64(4 << 20)), InodesFree: ptr(uint64(100_000)),
+		CapacityBytes: 64 << 30, UsedBytes: 22 << 30, FreeBytes: 42 << 30, AvailableBytes: 39 << 30, InodesTotal: new(uint64(4 << 20)), InodesFree: new(uint64(100_000)),
 	}
 	images := fsstats.Filesystem{
 		Device: fsstats.Device{Minor: 42}, Type: "btrfs", Mountpoint: "/images",
@@ -63,12 +61,12 @@ func shortNode() (Node, view.Plan) {
 	}
 	layers := fsstats.Filesystem{
 		Device: fsstats.Device{Major: 8, Minor: 17}, Type: "xfs", Mountpoint: "/var/lib/containers",
-		CapacityBytes: 50 << 30, UsedBytes: 47 << 30, FreeBytes: 3 << 30, AvailableBytes: 3 << 30, InodesTotal: ptr(uint64(1000)), InodesFree: ptr(uint64(990)),
+		CapacityBytes: 50 << 30, UsedBytes: 47 << 30, FreeBytes: 3 << 30, AvailableBytes: 3 << 30, InodesTotal: new(uint64(1000)), InodesFree: new(uint64(990)),
 	}
 	imagesSoft, imagesHard := threshold(engine.ImageFSAvailable, "25%", 90*time.Second), threshold(engine.ImageFSAvailable, "15%", 0)
 	layersHard, inodesHard := threshold(engine.ContainerFSAvailable, "5Gi", 0), threshold(engine.NodeFSInodesFree, "5%", 0)
 	s := view.Status{
-		Version: "1.2.3", Mode: "cri", Layout: fsstats.LayoutSeparate, MeasuredAt: ptr(now.Add(-time.Second)), Problem: "measure /var/lib/kubelet: permission denied",
+		Version: "1.2.3", Mode: "cri", Layout: fsstats.LayoutSeparate, MeasuredAt: new(now.Add(-time.Second)), Problem: "measure /var/lib/kubelet: permission denied",
 		Filesystems: []view.FilesystemStatus{
 			{Filesystem: root, Roles: []fsstats.Role{fsstats.NodeFS, fsstats.Logs}, Account: node.Account{UnattributedBytes: 12 << 30, Known: []node.KnownUsage{{Path: "/var/log/pods/lost", Bytes: 2 << 30}}}},
 			{Filesystem: images, Roles: []fsstats.Role{fsstats.ImageFS, fsstats.Content}, Account: node.Account{UnattributedBytes: -4096}},
@@ -76,16 +74,16 @@ func shortNode() (Node, view.Plan) {
 		},
 		Stuck: []view.StuckRole{{Role: fsstats.ContainerFS, Since: now.Add(-7 * time.Second), Reason: "it does not answer"}},
 		Reclaim: &view.ReclaimStatus{
-			LookedAt: ptr(now.Add(-time.Second)), Outcome: engine.Pressure, Threshold: layersHard.String(),
+			LookedAt: new(now.Add(-time.Second)), Outcome: engine.Pressure, Threshold: layersHard.String(),
 			Thresholds: view.Thresholds{threshold("memory.available", "100Mi", 0), inodesHard, layersHard, imagesHard, imagesSoft, {Signal: engine.ContainerFSInodesFree, Inert: true}},
 			Coming:     []engine.Coming{{Threshold: imagesHard, In: 12*time.Minute + 400*time.Millisecond}},
 			Leaving:    []string{"u9"},
 			Next: []view.NextPods{
 				{Signal: engine.NodeFSInodesFree, Threshold: inodesHard.String(), Met: true, Count: 7, Pods: []view.NextPod{
-					{Namespace: "shop", Name: "small\x1b[2J", UID: "u2", Used: ptr(int64(4711)), Why: "It uses 4711 inodes."}, {Namespace: "shop", Name: "new", UID: "u3", Why: "There are no figures of it."},
+					{Namespace: "shop", Name: "small\x1b[2J", UID: "u2", Used: new(int64(4711)), Why: "It uses 4711 inodes."}, {Namespace: "shop", Name: "new", UID: "u3", Why: "There are no figures of it."},
 				}},
 				{Signal: engine.ImageFSAvailable, Threshold: imagesHard.String(), NoVictim: "none of them has anything there"},
-				{Signal: engine.ContainerFSAvailable, Threshold: layersHard.String(), Met: true, Count: 1, Pods: []view.NextPod{{Namespace: "shop", Name: "web-7d4b9", UID: "u1", Used: ptr(int64(30 << 30)), Why: "It uses 30.0Gi."}}},
+				{Signal: engine.ContainerFSAvailable, Threshold: layersHard.String(), Met: true, Count: 1, Pods: []view.NextPod{{Namespace: "shop", Name: "web-7d4b9", UID: "u1", Used: new(int64(30 << 30)), Why: "It uses 30.0Gi."}}},
 			},
 		},
 	}

@@ -3,6 +3,7 @@
 package cgroup
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"math"
@@ -29,12 +30,7 @@ type Reader struct {
 // System is the reader for this machine.
 func System() Reader { return Reader{Unified: cgroups.Mode() == cgroups.Unified} }
 
-func (r Reader) mount() string {
-	if r.Mount == "" {
-		return "/sys/fs/cgroup"
-	}
-	return r.Mount
-}
+func (r Reader) mount() string { return cmp.Or(r.Mount, "/sys/fs/cgroup") }
 
 // Read reads one cgroup by its path from the root.
 func (r Reader) Read(name string) *allocatable.Cgroup {
