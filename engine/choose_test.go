@@ -195,6 +195,18 @@ func TestTheKubeletsEvictionIsAwaited(t *testing.T) {
 	}
 }
 
+// The large pod has ended before the shortage, and another one has used its space since.
+func TestSpaceThatWasUsedAgainIsNotAwaited(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+	n.pods, n.stats = []Pod{{UID: "next"}}, []PodStats{usage("next", 21*gib)}
+	n.Growth[growthKey(NodeFSAvailable, Single, "large")] = []GrowthSample{{At: start.Add(-time.Minute), NobodysBytes: 20 * gib}}
+	n.disk(0, 11*gib)
+	if d := n.disk(2, 9*gib); victim(d) != "next" {
+		t.Errorf("%s is evicted, %s", victim(d), d.NoVictim)
+	}
+}
+
 // 2 GiB a second are written, and no pod can be evicted. Images stay until the threshold is less
 // than twice the margin of 2 GiB away.
 func TestReclaimBeginsNearTheThreshold(t *testing.T) {

@@ -77,6 +77,20 @@ func (c Config) awaitEnded(s State, in Input) State {
 	return s
 }
 
+// forgetEnded drops the samples of pods that have ended while nothing is short. Their space is not
+// awaited in a later shortage, because it may have come back and be in use again.
+func (s State) forgetEnded(pods []Pod) State {
+	if len(s.Met) > 0 || len(pods) == 0 {
+		return s
+	}
+	s.Growth = maps.Clone(s.Growth)
+	maps.DeleteFunc(s.Growth, func(key Signal, _ []GrowthSample) bool {
+		_, uid, ofPod := strings.Cut(string(key), beforeUID)
+		return ofPod && uid != "" && !slices.ContainsFunc(pods, func(p Pod) bool { return p.UID == uid })
+	})
+	return s
+}
+
 // lastFreed is when space was last freed.
 func (s State) lastFreed() time.Time {
 	if len(s.Freed) == 0 {

@@ -20,6 +20,9 @@ const (
 // go on at that speed for a minute.
 const fillsAfter = 3 * time.Second
 
+// beforeUID separates a filesystem from a pod's UID in a key.
+const beforeUID = " of "
+
 // growthKey is the key of a pod's share of a filesystem in the remembered growth, beside the
 // signals.
 func growthKey(t Signal, layout Layout, uid string) Signal {
@@ -27,7 +30,7 @@ func growthKey(t Signal, layout Layout, uid string) Signal {
 }
 
 func growthPrefix(t Signal, layout Layout) string {
-	return t.disk(layout) + " " + string(t.Resource()) + " of "
+	return t.disk(layout) + " " + string(t.Resource()) + beforeUID
 }
 
 // podShare is what a pod uses of a filesystem.

@@ -59,7 +59,7 @@ const (
 // counts is the growth before and since.
 func (c Config) remember(s State, seen Observations, in Input, stats podStats) State {
 	if c.Options.AwaitFreed {
-		s = c.awaitEnded(s, in)
+		s = c.awaitEnded(s.forgetEnded(in.Pods), in)
 	}
 	if c.Options.Forecast {
 		s.Trend = s.Trend.Add(seen, in.Now)

@@ -26,7 +26,7 @@ func recentKey(signal Signal, layout Layout, uid string) Signal {
 	return recentPrefix + growthKey(signal, layout, uid)
 }
 
-// WithoutRecent is s without the pods' usage of the last seconds, which is not worth saving.
+// WithoutRecent is s without the pods' usage of the last seconds, which changes with almost each pass.
 func (s State) WithoutRecent() State {
 	s.Growth = maps.Clone(s.Growth)
 	maps.DeleteFunc(s.Growth, func(key Signal, _ []GrowthSample) bool { return strings.HasPrefix(string(key), recentPrefix) })
