@@ -175,7 +175,6 @@ func (s *Store) Carried(disks map[engine.Signal]string) control.Saved {
 
 // Keep stores the state for the next process. It does not wait for the disk: [Store.Run] writes.
 func (s *Store) Keep(c control.Saved, disks map[engine.Signal]string) {
-	c.State = c.State.WithoutRecent()
 	s.mu.Lock()
 	old := s.known.Carried
 	s.known.Carried, s.known.Disks = c, disks
@@ -191,6 +190,7 @@ func (s *Store) Keep(c control.Saved, disks map[engine.Signal]string) {
 
 // lasting is c without the parts that change with each pass.
 func lasting(c control.Saved) control.Saved {
+	c.State = c.State.WithoutRecent()
 	c.State.Trend, c.State.Observed, c.State.ConditionSeen = nil, nil, nil
 	return c
 }

@@ -15,8 +15,8 @@ import (
 
 const node, images = engine.NodeFSAvailable, engine.ImageFSAvailable
 
-// ofPod is the key of a pod's growth.
-const ofPod engine.Signal = "nodefs ephemeral-storage of u"
+// ofPod is the key of a pod's growth in the last seconds.
+const ofPod engine.Signal = "recent nodefs ephemeral-storage of u"
 
 func open(t *testing.T, dir string) *Store {
 	t.Helper()
