@@ -189,8 +189,7 @@ func amountsOf(list corev1.ResourceList) *allocatable.Amounts {
 		if !ok {
 			return nil
 		}
-		bytes := q.Value()
-		return &bytes
+		return new(q.Value())
 	}
 	return &allocatable.Amounts{MemoryBytes: get(corev1.ResourceMemory), EphemeralStorageBytes: get(corev1.ResourceEphemeralStorage)}
 }
@@ -239,8 +238,7 @@ func lookAtCgroups(ctx context.Context, cfg config.Config, s kubelet.Settings, i
 	}
 	in.KubeUsedBytes = &kubeUsed
 	if c := r.Read(system); c.UsedBytes != nil {
-		rest := *c.UsedBytes - min(*c.UsedBytes, inSystem)
-		in.SystemUsedBytes = &rest
+		in.SystemUsedBytes = new(*c.UsedBytes - min(*c.UsedBytes, inSystem))
 	}
 }
 

@@ -13,10 +13,9 @@ import (
 	"github.com/cleave-cri/cleave/kube/allocatable"
 )
 
-func TestNodeMemory(t *testing.T) {
-	t.Parallel()
-	root := t.TempDir()
-	write := func(name, text string) {
+// writerIn returns a function that writes a file below root, with its folders.
+func writerIn(t *testing.T, root string) func(name, text string) {
+	return func(name, text string) {
 		t.Helper()
 		path := filepath.Join(root, name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
@@ -26,6 +25,12 @@ func TestNodeMemory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+}
+
+func TestNodeMemory(t *testing.T) {
+	t.Parallel()
+	root := t.TempDir()
+	write := writerIn(t, root)
 	expect := func(total, huge uint64, ok bool) {
 		t.Helper()
 		gotTotal, gotHuge, err := nodeMemory(root)

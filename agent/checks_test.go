@@ -99,15 +99,7 @@ func TestExamineKubelet(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	proc := filepath.Join(dir, "proc")
-	write := func(name, content string) {
-		path := filepath.Join(dir, name)
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(path, []byte(content), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
+	write := writerIn(t, dir)
 	cfg := config.Default()
 	cfg.Control.Endpoint = config.Endpoint(filepath.Join(dir, "control.sock"))
 	cfg.Filesystems = config.Filesystems{NodeFS: dir, Logs: dir, ImageFS: dir, ContainerFS: dir}
@@ -167,10 +159,7 @@ func TestOwnerOf(t *testing.T) {
 	if _, answers := ownerOf(t.Context(), kubelet.Reader{}, socket); answers {
 		t.Error("a socket that does not exist answers")
 	}
-	l, err := net.Listen("unix", socket)
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := listen(t, socket)
 	owner, answers := ownerOf(t.Context(), kubelet.Reader{}, socket)
 	if !answers || owner != filepath.Base(os.Args[0]) {
 		t.Errorf("got %q, %v, want this program, %q", owner, answers, os.Args[0])

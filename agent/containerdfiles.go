@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -64,9 +65,6 @@ func runningContainerd(process string) (t ctdconfig.Target, _ error) {
 	}
 	// If the program was upgraded since, a restart would start the new one.
 	t.Containerd = strings.TrimSuffix(program, " (deleted)")
-	t.MainFile = ctdconfig.MainFileOf(strings.Split(string(arguments), "\x00"))
-	if t.MainFile == "" {
-		t.MainFile = ctdconfig.DefaultMainFile
-	}
+	t.MainFile = cmp.Or(ctdconfig.MainFileOf(strings.Split(string(arguments), "\x00")), ctdconfig.DefaultMainFile)
 	return t, nil
 }

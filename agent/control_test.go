@@ -27,14 +27,51 @@ import (
 	"github.com/cleave-cri/cleave/released"
 )
 
-// onSocket serves HTTP on a unix socket and returns its path.
-func onSocket(t *testing.T, handler http.Handler) string {
+func listen(t *testing.T, path string) net.Listener {
 	t.Helper()
-	path := filepath.Join(t.TempDir(), "control.sock")
 	l, err := net.Listen("unix", path)
 	if err != nil {
 		t.Fatal(err)
 	}
+	return l
+}
+
+// shortDir is a folder for sockets. The test's own contains the test's name, which is too long for
+// a socket.
+func shortDir(t *testing.T) string {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "agent")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := os.RemoveAll(dir); err != nil {
+			t.Error(err)
+		}
+	})
+	return dir
+}
+
+// serveRuntime serves a runtime on a socket until the test ends.
+func serveRuntime(t *testing.T, path string, runtime runtimeapi.RuntimeServiceServer) {
+	t.Helper()
+	l, server := listen(t, path), grpc.NewServer()
+	runtimeapi.RegisterRuntimeServiceServer(server, runtime)
+	served := make(chan error, 1)
+	go func() { served <- server.Serve(l) }()
+	t.Cleanup(func() {
+		server.Stop()
+		if err := <-served; err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// onSocket serves HTTP on a unix socket and returns its path.
+func onSocket(t *testing.T, handler http.Handler) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "control.sock")
+	l := listen(t, path)
 	server := &http.Server{Handler: handler, ReadHeaderTimeout: control.Timeout}
 	var served sync.WaitGroup
 	served.Go(func() { _ = server.Serve(l) }) //nolint:errcheck // ends with Close
@@ -97,10 +134,7 @@ func (brokenListener) Accept() (net.Conn, error) { return nil, errBroken }
 // TestControlSocketThatBreaksIsTold: the proxy continues without it.
 func TestControlSocketThatBreaksIsTold(t *testing.T) {
 	t.Parallel()
-	l, err := net.Listen("unix", filepath.Join(t.TempDir(), "control.sock"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := listen(t, filepath.Join(t.TempDir(), "control.sock"))
 	logs, seen := zaptest.New(zap.ErrorLevel)
 	serveControl(controlServer(nil, http.NotFoundHandler()), brokenListener{l}, zap.New(logs))
 	if seen.Len() != 1 || !strings.Contains(fmt.Sprint(seen.All()[0].ContextMap()["error"]), errBroken.Error()) {
@@ -132,27 +166,8 @@ func TestRuntimeSocketWithOddLetters(t *testing.T) {
 	for _, name := range []string{"100%.sock", "a%41b.sock", "what?.sock", "no#1.sock", "with space.sock"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			// The test's folder contains the test's name, which is too long for
-			// a socket.
-			dir, err := os.MkdirTemp("", "odd")
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(func() {
-				if err := os.RemoveAll(dir); err != nil {
-					t.Error(err)
-				}
-			})
-			path := filepath.Join(dir, name)
-			l, err := net.Listen("unix", path)
-			if err != nil {
-				t.Fatal(err)
-			}
-			server := grpc.NewServer()
-			runtimeapi.RegisterRuntimeServiceServer(server, namedRuntime{})
-			var served sync.WaitGroup
-			served.Go(func() { _ = server.Serve(l) }) //nolint:errcheck // ends with Stop
-			t.Cleanup(func() { server.Stop(); served.Wait() })
+			path := filepath.Join(shortDir(t), name)
+			serveRuntime(t, path, namedRuntime{})
 			conn, err := upstream.Connect(path, upstream.Plain(path))
 			if err != nil {
 				t.Fatal(err)
@@ -171,10 +186,7 @@ func TestWorkMayTakeLong(t *testing.T) {
 	t.Parallel()
 	working, goOn := make(chan struct{}), make(chan struct{})
 	path := filepath.Join(t.TempDir(), "control.sock")
-	l, err := net.Listen("unix", path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := listen(t, path)
 	server := control.Server(map[string]control.Func{
 		"POST /work": control.Without(func(ctx context.Context) (any, error) {
 			close(working)

@@ -54,9 +54,6 @@ func listImages(store *snapshot.Cache) func(context.Context) (imagestore.Images,
 // images are the images with the most exclusive bytes, largest first; nil before they are known. It
 // does not block, and triggers an update.
 func (s *imageSizes) images() []imagestore.Image {
-	if s == nil {
-		return nil
-	}
 	select {
 	case s.asked <- struct{}{}:
 	default:

@@ -29,7 +29,7 @@ func (a *agent) openLimits(c *proxy.Config) {
 
 // limitSource returns the present limits of containers.
 func (a *agent) limitSource() limits.Source {
-	most := uint64(max(a.cfg.Limits.WritableLayerBytes, 0)) //nolint:gosec // not negative
+	most := positive(a.cfg.Limits.WritableLayerBytes)
 	if !a.cfg.Limits.FromPods {
 		return limits.Same(most)
 	}

@@ -32,8 +32,7 @@ func (a *agent) values() web.Values {
 	if a.reclaim != nil {
 		v.Reclaim = reclaimValues(a.reclaim.status(), now)
 	}
-	heap := memoryStatus().HeapBytes
-	v.HeapBytes = &heap
+	v.HeapBytes = new(memoryStatus().HeapBytes)
 	if a.crio != nil {
 		v.Kubelet = a.crio.Status(p).Values()
 	}
@@ -54,8 +53,7 @@ func filesystemValues(p *node.State, now time.Time) (out []web.Filesystem) {
 			x.UnattributedBytes = &account.UnattributedBytes
 		}
 		if account.Oldest != nil {
-			age := max(0, now.Sub(*account.Oldest).Seconds())
-			x.OldestSeconds = &age
+			x.OldestSeconds = new(max(0, now.Sub(*account.Oldest).Seconds()))
 		}
 		if !p.ReadAt.IsZero() {
 			open := uint64(0)
@@ -118,7 +116,7 @@ func imageValues(images []imagestore.Image) (out []web.Image) {
 		}
 		if !seen[name] {
 			seen[name] = true
-			out = append(out, web.Image{Image: name, ExclusiveBytes: uint64(max(i.Exclusive.TotalBytes(), 0))}) //nolint:gosec // not below zero
+			out = append(out, web.Image{Image: name, ExclusiveBytes: positive(i.Exclusive.TotalBytes())})
 		}
 	}
 	return out
@@ -178,8 +176,7 @@ func surveyValues(p *node.State, now time.Time) *web.Survey {
 	e := p.Entries
 	v := &web.Survey{Entries: map[string]int64{"first": e.First, "update": e.Update, "hot": e.Hot, "suspect": e.Suspect, "refresh": e.Refresh}}
 	if !p.MeasuredAt.IsZero() {
-		cost, age := p.Cost.Seconds(), max(0, now.Sub(p.MeasuredAt).Seconds())
-		v.Seconds, v.AgeSeconds = &cost, &age
+		v.Seconds, v.AgeSeconds = new(p.Cost.Seconds()), new(max(0, now.Sub(p.MeasuredAt).Seconds()))
 	}
 	return v
 }
@@ -209,9 +206,7 @@ func serveMetrics(ctx context.Context, address string, values func() web.Values,
 			said = err.Error()
 			log.Warn("serving metrics on the network failed, retrying", zap.String("address", address), zap.Error(err))
 		}
-		if !wait.For(ctx, metricsRetry, nil) {
-			return nil
-		}
+		wait.For(ctx, metricsRetry, nil)
 	}
 	return nil
 }

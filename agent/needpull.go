@@ -89,9 +89,7 @@ func (n *needPull) run(ctx context.Context) {
 			n.conn.Connect()
 		}
 		if state == connectivity.Ready && !n.look(ctx) {
-			if !wait.For(ctx, needPullRetry, nil) {
-				return
-			}
+			wait.For(ctx, needPullRetry, nil)
 			continue
 		}
 		for n.stays(ctx, state) {

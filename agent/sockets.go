@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"sync/atomic"
 
@@ -122,13 +123,7 @@ func newSocket(path string, access unixsock.Access) (*socket, error) {
 
 // sockets are the sockets that this process serves.
 func (ls *listeners) sockets() []*socket {
-	var all []*socket
-	for _, s := range []*socket{ls.listen, ls.control} {
-		if s != nil {
-			all = append(all, s)
-		}
-	}
-	return all
+	return slices.DeleteFunc([]*socket{ls.listen, ls.control}, func(s *socket) bool { return s == nil })
 }
 
 // removeFiles deletes the files of sockets, as far as they still belong to these. The sockets have

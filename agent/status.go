@@ -45,8 +45,7 @@ func (a *agent) status(ctx context.Context, p *node.State) view.Status {
 		s.CRIO = a.crio.Status(p)
 	}
 	if a.limits != nil {
-		kept := a.limits.Status()
-		s.Limits = &kept
+		s.Limits = new(a.limits.Status())
 	}
 	return s
 }

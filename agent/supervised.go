@@ -13,6 +13,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/agent/upstream"
+	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/systemd/notify"
 )
 
@@ -139,13 +140,9 @@ func (s *supervision) close() error {
 // awaitAdoption tells the service manager as soon as the process before this one has ended. Until
 // then a stop would kill this process, and start the pass-through.
 func (s *supervision) awaitAdoption(ctx context.Context) {
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
 	for os.Getppid() == s.parent {
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, 20*time.Millisecond, nil) {
 			return
-		case <-tick.C:
 		}
 	}
 	if err := s.manager.Adopted(ctx); err != nil {
@@ -188,21 +185,14 @@ func (s *supervision) run(ctx context.Context) {
 
 // first checks until a call is answered.
 func (s *supervision) first(ctx context.Context) beat {
-	pause := time.NewTimer(0)
-	defer pause.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return beat{}
-		case <-pause.C:
-		}
-		b := s.pulse.look(ctx)
-		if b.answered {
+	for ctx.Err() == nil {
+		if b := s.pulse.look(ctx); b.answered {
 			return b
 		}
 		s.manager.Status("Starting: no call is answered yet")
-		pause.Reset(firstLookPause)
+		wait.For(ctx, firstLookPause, nil)
 	}
+	return beat{}
 }
 
 func (s *supervision) status(b beat) string {

@@ -118,31 +118,11 @@ func (n note) value(key string) string {
 func newManager(t *testing.T) *manager {
 	t.Helper()
 	need.Root(t)
-	dir, err := os.MkdirTemp("", "svc") // a socket's path is short
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := os.RemoveAll(dir); err != nil {
-			t.Error(err)
-		}
-	})
+	dir := shortDir(t)
 	m := &manager{t: t, dir: dir, cfg: config.Default(), ended: map[int]chan error{},
 		runtime: &slowRuntime{began: make(chan struct{}, 1), release: make(chan struct{})}}
-	runtime, err := net.Listen("unix", filepath.Join(dir, "runtime.sock"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	server := grpc.NewServer()
-	runtimeapi.RegisterRuntimeServiceServer(server, m.runtime)
-	served := make(chan error, 1)
-	go func() { served <- server.Serve(runtime) }()
-	t.Cleanup(func() {
-		server.Stop()
-		if err := <-served; err != nil {
-			t.Error(err)
-		}
-	})
+	serveRuntime(t, filepath.Join(dir, "runtime.sock"), m.runtime)
+	var err error
 
 	if m.notes, err = net.ListenUnixgram("unixgram", &net.UnixAddr{Name: filepath.Join(dir, "notify"), Net: "unixgram"}); err != nil {
 		t.Fatal(err)
@@ -180,9 +160,7 @@ func (m *manager) configure(mode string) {
 	m.cfg.Control.Endpoint = config.Endpoint(filepath.Join(m.dir, "control.sock"))
 	text := fmt.Sprintf("version: 1\nmode: %s\nruntime: {endpoint: %s}\nlisten: {endpoint: %s}\ncontrol: {endpoint: %s}\nstateDir: %s\nfilesystems: {nodefs: %s, logs: %s}\n",
 		mode, filepath.Join(m.dir, "runtime.sock"), m.cfg.Listen.Endpoint.Path(), m.cfg.Control.Endpoint.Path(), filepath.Join(m.dir, "state"), m.dir, m.dir)
-	if err := os.WriteFile(filepath.Join(m.dir, "config.yaml"), []byte(text), 0o600); err != nil {
-		m.t.Fatal(err)
-	}
+	writerIn(m.t, m.dir)("config.yaml", text)
 }
 
 // start starts the service, with the socket, the environment and the watchdog

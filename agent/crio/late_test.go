@@ -34,9 +34,7 @@ func TestAFolderThatIsMissingIsWaitedFor(t *testing.T) {
 					}
 					return before
 				}
-				if _, err := k.Info(t.Context(), proved.PID); err != nil {
-					t.Fatal(err)
-				}
+				askInfo(t, k, proved.PID)
 				if took := time.Since(began); took != tc.took {
 					t.Errorf("answered after %s, want %s", took, tc.took)
 				}

@@ -258,7 +258,7 @@ const ThreeDisksRemedy = "put writable layers on the disk of the kubelet's root 
 func (m *Mode) Source() diskstats.Source { return reported{m.node, m.reporter} }
 
 type reported struct {
-	node     Node
+	Node
 	reporter *Reporter
 }
 
@@ -266,7 +266,7 @@ var _ diskstats.Source = reported{}
 
 // Facts implements [diskstats.Source].
 func (t reported) Facts() *diskstats.Facts {
-	state := t.node.State()
+	state := t.State()
 	facts, now := state.Facts, disksOf(state)
 	images, containers, _ := t.reporter.Named(now)
 	if images == now.Images && containers == now.Containers {
@@ -282,9 +282,6 @@ func (t reported) Facts() *diskstats.Facts {
 	return &changed
 }
 
-// Wanted implements [diskstats.Source].
-func (t reported) Wanted() { t.node.Wanted() }
-
 // Configure adds what mode crio needs to the proxy's configuration.
 func (m *Mode) Configure(c *proxy.Config) {
 	c.Admit = m.endpoint.Admit
@@ -296,10 +293,7 @@ func (m *Mode) Configure(c *proxy.Config) {
 		c.Requests[method] = fn
 	}
 	for method, fn := range podlabel.Answers() {
-		if before := c.Interceptors[method]; before != nil {
-			fn = proxy.Chain(before, fn)
-		}
-		c.Interceptors[method] = fn
+		c.Interceptors[method] = proxy.Chain(c.Interceptors[method], fn)
 	}
 	// Without the plugin a container would never be measured by the kubelet (KSS-6).
 	c.Gates = map[string]proxy.GateFunc{
@@ -340,8 +334,7 @@ func (s *ModeStatus) Values() *web.Kubelet {
 		v.Split = t.Split
 	}
 	if seen := s.Kubelet.Summary; seen != nil && seen.Unknown == "" {
-		right := seen.Wrong == ""
-		v.SummaryRight = &right
+		v.SummaryRight = new(seen.Wrong == "")
 	}
 	return v
 }

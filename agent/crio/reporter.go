@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"slices"
 	"sync"
@@ -14,6 +15,7 @@ import (
 	"github.com/moby/sys/atomicwriter"
 	"go.uber.org/zap"
 
+	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/proxy/criocompat"
 )
@@ -50,16 +52,11 @@ var ErrStranger = errors.New("it is not a kubelet whose runtime is cleave")
 
 // Mounted lists the devices in this process's mount table.
 func Mounted() ([]string, error) {
-	devices := map[fsstats.Device]bool{}
-	if err := fsstats.EachMount(func(m fsstats.Mount) { devices[m.Device] = true }); err != nil {
+	devices := map[string]bool{}
+	if err := fsstats.EachMount(func(m fsstats.Mount) { devices[m.Device.String()] = true }); err != nil {
 		return nil, err
 	}
-	out := make([]string, 0, len(devices))
-	for d := range devices {
-		out = append(out, d.String())
-	}
-	slices.Sort(out)
-	return out, nil
+	return slices.Sorted(maps.Keys(devices)), nil
 }
 
 // Reporter answers a kubelet's question about the node's disks and records the answer, in a file
@@ -178,8 +175,6 @@ const mountGrace = 20 * time.Second
 // waitForDisks waits until the disks are known. A kubelet that has to wait starts a little later;
 // without an answer it has no figures for the rest of its life.
 func (k *Reporter) waitForDisks(ctx context.Context) (Disks, error) {
-	tick := time.NewTicker(100 * time.Millisecond)
-	defer tick.Stop()
 	began := time.Now()
 	for {
 		// A disk that is mounted while the node boots may be some seconds late, and this answer
@@ -187,9 +182,7 @@ func (k *Reporter) waitForDisks(ctx context.Context) (Disks, error) {
 		if d := k.sources.Disks(); d.Known && (!d.Missing || time.Since(began) >= mountGrace) {
 			return d, nil
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+		if !wait.For(ctx, 100*time.Millisecond, nil) {
 			return Disks{}, errors.New("the folders of images and containers are unknown: start the runtime, or set filesystems.imagefs and " +
 				"filesystems.containerfs in the configuration; then restart the kubelet")
 		}

@@ -85,6 +85,14 @@ func reporterOf(t *testing.T, path string, now *Disks, mounted *[]string, runnin
 	}, zap.NewNop())
 }
 
+// askInfo asks for the disks as a process does at its start.
+func askInfo(t *testing.T, k *Reporter, pid int32) {
+	t.Helper()
+	if _, err := k.Info(t.Context(), pid); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // The kubelet does not know a disk that was mounted after its start: reporting it would break the
 // whole summary.
 func TestKSS19_AYoungerFilesystemIsNotNamed(t *testing.T) {
@@ -92,9 +100,7 @@ func TestKSS19_AYoungerFilesystemIsNotNamed(t *testing.T) {
 	now, mounted, running := split, all, []Kubelet{proved}
 	path := filepath.Join(t.TempDir(), "reported.json")
 	k := reporterOf(t, path, &now, &mounted, &running)
-	if _, err := k.Info(t.Context(), proved.PID); err != nil {
-		t.Fatal(err)
-	}
+	askInfo(t, k, proved.PID)
 	now.Images, mounted = diskC, []string{"8:1", "8:2", "8:3"}
 	for _, who := range []struct {
 		name     string
@@ -110,9 +116,7 @@ func TestKSS19_AYoungerFilesystemIsNotNamed(t *testing.T) {
 	}
 	// A kubelet that is started now knows it.
 	running = []Kubelet{{PID: 8, StartTicks: 200}}
-	if _, err := k.Info(t.Context(), 8); err != nil {
-		t.Fatal(err)
-	}
+	askInfo(t, k, 8)
 	if images, _, problems := k.Named(now); images != diskC || len(problems) != 0 {
 		t.Errorf("named %v with %q to the new kubelet", images, problems)
 	}
@@ -146,9 +150,7 @@ func TestKSS19_WhatIsMovedIsSaid(t *testing.T) {
 			t.Parallel()
 			now, running := tc.reported, []Kubelet{tc.kubelet}
 			k := reporterOf(t, filepath.Join(t.TempDir(), "reported.json"), &now, &known, &running)
-			if _, err := k.Info(t.Context(), tc.kubelet.PID); err != nil {
-				t.Fatal(err)
-			}
+			askInfo(t, k, tc.kubelet.PID)
 			images, containers, problems := k.Named(tc.now)
 			if images != tc.images || containers != tc.containers {
 				t.Errorf("named %v and %v, want %v and %v", images, containers, tc.images, tc.containers)
@@ -172,9 +174,7 @@ func TestKSS2_OneDiskToldIsOneDiskNamed(t *testing.T) {
 	old.Refused = "kubelet v1.31.0 is too old"
 	now, mounted, running := split, all, []Kubelet{old}
 	k := reporterOf(t, filepath.Join(t.TempDir(), "reported.json"), &now, &mounted, &running)
-	if _, err := k.Info(t.Context(), old.PID); err != nil {
-		t.Fatal(err)
-	}
+	askInfo(t, k, old.PID)
 	if images, containers, _ := k.Named(now); images != diskA || containers != diskA {
 		t.Errorf("named %v and %v", images, containers)
 	}
@@ -190,9 +190,7 @@ func TestAKubeletWithOtherMountsIsSaid(t *testing.T) {
 	apart.OtherMounts = true
 	now, mounted, running := split, all, []Kubelet{apart}
 	k := reporterOf(t, filepath.Join(t.TempDir(), "reported.json"), &now, &mounted, &running)
-	if _, err := k.Info(t.Context(), apart.PID); err != nil {
-		t.Fatal(err)
-	}
+	askInfo(t, k, apart.PID)
 	k.look(t.Context(), time.Now())
 	if p := k.Status().Problems; len(p) != 1 || !strings.Contains(p[0], "mount namespace") {
 		t.Errorf("the status says %q", p)
@@ -212,9 +210,7 @@ func TestKSS18_AKubeletThatDidNotAskIsTold(t *testing.T) {
 	if p := k.Status().Problems; len(p) != 1 || !strings.Contains(p[0], "restarted") {
 		t.Errorf("after its grace: %q", p)
 	}
-	if _, err := k.Info(t.Context(), proved.PID); err != nil {
-		t.Fatal(err)
-	}
+	askInfo(t, k, proved.PID)
 	k.look(t.Context(), began.Add(2*askGrace))
 	if p := k.Status().Problems; p != nil {
 		t.Errorf("after it asked: %q", p)
@@ -235,9 +231,7 @@ func TestTheOldCleaveWasAsked(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "reported.json")
 	before, after := reporterOf(t, path, &now, &mounted, &running), reporterOf(t, path, &now, &mounted, &running)
 	now = split
-	if _, err := before.Info(t.Context(), proved.PID); err != nil {
-		t.Fatal(err)
-	}
+	askInfo(t, before, proved.PID)
 	began := time.Now()
 	after.look(t.Context(), began)
 	after.look(t.Context(), began.Add(askGrace))
@@ -258,9 +252,7 @@ func TestAskingByHandChangesNothing(t *testing.T) {
 	t.Parallel()
 	now, mounted, running := split, all, []Kubelet{proved}
 	k := reporterOf(t, filepath.Join(t.TempDir(), "reported.json"), &now, &mounted, &running)
-	if _, err := k.Info(t.Context(), proved.PID); err != nil {
-		t.Fatal(err)
-	}
+	askInfo(t, k, proved.PID)
 	info, err := k.Info(t.Context(), 4711)
 	if err != nil || info.Split() {
 		t.Errorf("a stranger gets %+v, %v", info, err)
@@ -293,9 +285,7 @@ func TestKSS2_AKubeletThatCannotBeReadIsNotContradicted(t *testing.T) {
 	t.Parallel()
 	now, mounted, running := split, all, []Kubelet{proved}
 	k := reporterOf(t, filepath.Join(t.TempDir(), "reported.json"), &now, &mounted, &running)
-	if _, err := k.Info(t.Context(), proved.PID); err != nil {
-		t.Fatal(err)
-	}
+	askInfo(t, k, proved.PID)
 	next := Kubelet{PID: 8, StartTicks: 200, Unread: true}
 	running = []Kubelet{next}
 	k.sources.Kubelet = func(context.Context, int32) (Kubelet, error) {

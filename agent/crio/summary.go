@@ -90,10 +90,7 @@ func (l looked) next(now time.Time, reported Answer, capacity func(device string
 // differs says how a summary differs from the reported disks, empty if it does not. A disk with an
 // unknown capacity is not compared.
 func differs(reported Answer, capacity func(device string) (uint64, bool), got Figures) string {
-	if !reported.Split {
-		return differsIn("imageFs", reported.Images, capacity, got.ImagesBytes)
-	}
-	if wrong := differsIn("imageFs", reported.Images, capacity, got.ImagesBytes); wrong != "" {
+	if wrong := differsIn("imageFs", reported.Images, capacity, got.ImagesBytes); wrong != "" || !reported.Split {
 		return wrong
 	}
 	if wrong := differsIn("containerFs", reported.Containers, capacity, got.ContainersBytes); wrong != "" {

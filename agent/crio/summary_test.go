@@ -52,9 +52,7 @@ func TestKSS18_TheSummaryIsLookedAt(t *testing.T) {
 				return tc.figures, tc.err
 			}
 			k.sources.Capacity = func(device string) (uint64, bool) { c, ok := capacities[device]; return c, ok }
-			if _, err := k.Info(t.Context(), tc.kubelet.PID); err != nil {
-				t.Fatal(err)
-			}
+			askInfo(t, k, tc.kubelet.PID)
 			began := time.Now()
 			k.look(t.Context(), began)
 			if p := k.Status().Problems; len(p) > 0 && tc.kubelet.Refused == "" {
@@ -80,9 +78,7 @@ func TestSummaryThatIsNotShownYet(t *testing.T) {
 	k := reporterOf(t, filepath.Join(t.TempDir(), "reported.json"), &now, &mounted, &running)
 	asked := 0
 	k.sources.Summary = func(context.Context, int32) (Figures, error) { asked++; return Figures{}, ErrNotAllowed }
-	if _, err := k.Info(t.Context(), proved.PID); err != nil {
-		t.Fatal(err)
-	}
+	askInfo(t, k, proved.PID)
 	at := time.Now()
 	for range 2 {
 		at = at.Add(WatchPeriod)
@@ -121,9 +117,7 @@ func TestSummaryIsAskedForWhenItMatters(t *testing.T) {
 		}
 	}
 	look(0, 0) // no kubelet has asked
-	if _, err := k.Info(t.Context(), proved.PID); err != nil {
-		t.Fatal(err)
-	}
+	askInfo(t, k, proved.PID)
 	look(time.Second, 1)
 	look(WatchPeriod, 2)
 	figures = Figures{ImagesBytes: 10, ContainersBytes: 10}
@@ -146,9 +140,7 @@ func TestSummaryIsAskedForWhenItMatters(t *testing.T) {
 	}
 	// A restarted kubelet gets a new answer and is checked again.
 	running[0].PID++
-	if _, err := k.Info(t.Context(), running[0].PID); err != nil {
-		t.Fatal(err)
-	}
+	askInfo(t, k, running[0].PID)
 	look(WatchPeriod, 8)
 	if s := k.Status().Summary; s == nil || s.RightAt == nil || !s.RightAt.Equal(at) {
 		t.Errorf("got %+v", s)

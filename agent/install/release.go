@@ -50,12 +50,12 @@ func (n node) store() (*store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newStore(conn, conn), nil
+	return newStore(conn), nil
 }
 
-func newStore(conn grpc.ClientConnInterface, closer io.Closer) *store {
+func newStore(conn *grpc.ClientConn) *store {
 	return &store{
-		conn: closer, namespaces: namespacesapi.NewNamespacesClient(conn), users: containersapi.NewContainersClient(conn),
+		conn: conn, namespaces: namespacesapi.NewNamespacesClient(conn), users: containersapi.NewContainersClient(conn),
 		content: contentapi.NewContentClient(conn), snapshots: snapshotsapi.NewSnapshotsClient(conn),
 		leases: leasesapi.NewLeasesClient(conn),
 	}

@@ -138,7 +138,7 @@ func serveFake(t *testing.T, f *fakeContainerd) *store {
 	if err != nil {
 		t.Fatal(err)
 	}
-	st := newStore(conn, conn)
+	st := newStore(conn)
 	t.Cleanup(func() {
 		if err := st.close(); err != nil {
 			t.Error(err)

@@ -8,7 +8,7 @@
 // a disk is short the caller gets its answer when that is done, after some seconds at most. Nothing
 // is deleted that containerd would not delete itself.
 //
-// It imports nothing else of this module. Only agent may import it.
+// It imports only agent/wait of this module. Only agent may import it.
 package settle
 
 import (
@@ -18,6 +18,8 @@ import (
 
 	"go.uber.org/zap"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/cleave-cri/cleave/agent/wait"
 )
 
 const (
@@ -104,12 +106,7 @@ func (s *Settler) Run(ctx context.Context) {
 		if s.short() {
 			continue
 		}
-		rest := time.NewTimer(restFactor * time.Since(began))
-		select {
-		case <-ctx.Done():
-		case <-rest.C:
-		}
-		rest.Stop()
+		wait.For(ctx, restFactor*time.Since(began), nil)
 	}
 }
 

@@ -51,10 +51,7 @@ type LimitAnswer struct {
 // ErrNotRunning says that no snapshotter answers on the status socket.
 var ErrNotRunning = errors.New("the snapshotter is not running")
 
-// controlServer serves the status socket, to which only root may connect.
-func (p *process) controlServer() *http.Server { return control.Server(p.routes()) }
-
-// routes are all routes of the status socket.
+// routes are all routes of the status socket, to which only root may connect.
 func (p *process) routes() map[string]control.Func {
 	return map[string]control.Func{
 		"GET " + pathStatus:   control.Without(func(ctx context.Context) (any, error) { return p.status(ctx), nil }),

@@ -203,7 +203,7 @@ func (p *process) serve(ctx context.Context, listen, status socket) error {
 		grpc.StreamInterceptor(p.guardStream),
 	)
 	p.backend.Register(server)
-	answers := p.controlServer()
+	answers := control.Server(p.routes())
 	// The parts end when this function returns, not when ctx ends: calls in
 	// flight are still answered after that.
 	work, endWork := context.WithCancel(context.WithoutCancel(ctx))

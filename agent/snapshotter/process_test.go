@@ -299,7 +299,7 @@ type bench struct {
 	cfg     config.Config
 	backend *fakeBackend
 	client  snapshotsapi.SnapshotsClient
-	stop    func() error
+	stop    func()
 	stopped time.Duration // how long shutdown took
 }
 
@@ -328,23 +328,15 @@ func startBenchOn(t *testing.T, cfg config.Config, offered activation.Sockets) *
 	go func() {
 		ended <- run(ctx, cfg, b.backend, offered, Options{Version: "test", Log: zaptest.NewLogger(t), grace: 200 * time.Millisecond})
 	}()
-	stopped := false
-	b.stop = func() error {
-		if stopped {
-			return nil
-		}
-		stopped = true
+	b.stop = sync.OnceFunc(func() {
 		began := time.Now()
 		cancel()
-		err := <-ended
-		b.stopped = time.Since(began)
-		return err
-	}
-	t.Cleanup(func() {
-		if err := b.stop(); err != nil {
+		if err := <-ended; err != nil {
 			t.Error(err)
 		}
+		b.stopped = time.Since(began)
 	})
+	t.Cleanup(b.stop)
 	eventually(t, "the process serves", func() bool {
 		_, err := FetchStatus(ctx, cfg.Snapshotter.StatusEndpoint.Path())
 		return err == nil
@@ -587,9 +579,7 @@ func TestSocketsAreOursAlone(t *testing.T) {
 		t.Errorf("its first socket stayed: %v", err)
 	}
 	b.status(t)
-	if err := b.stop(); err != nil {
-		t.Error(err)
-	}
+	b.stop()
 	for _, path := range []string{cfg.Snapshotter.Endpoint.Path(), cfg.Snapshotter.StatusEndpoint.Path()} {
 		if _, err := os.Lstat(path); !os.IsNotExist(err) {
 			t.Errorf("%s stayed: %v", path, err)
@@ -610,9 +600,7 @@ func TestStopBreaksOffWhatHangs(t *testing.T) {
 		answer <- err
 	}()
 	<-b.backend.hung
-	if err := b.stop(); err != nil {
-		t.Error(err)
-	}
+	b.stop()
 	if b.stopped < 200*time.Millisecond || b.stopped > 10*time.Second {
 		t.Errorf("the end took %v, want the 200ms of grace", b.stopped)
 	}
@@ -640,9 +628,7 @@ func TestOfferedSockets(t *testing.T) {
 	if _, err := b.client.Prepare(t.Context(), &snapshotsapi.PrepareSnapshotRequest{Key: "k"}); err != nil {
 		t.Error(err)
 	}
-	if err := b.stop(); err != nil {
-		t.Error(err)
-	}
+	b.stop()
 	if _, err := os.Lstat(cfg.Snapshotter.Endpoint.Path()); err != nil {
 		t.Errorf("the service manager's socket was taken away: %v", err)
 	}
@@ -665,9 +651,7 @@ func TestServiceManagerIsTold(t *testing.T) {
 	defer manager.Close() //nolint:errcheck // the test is over
 	t.Setenv("NOTIFY_SOCKET", path)
 	b := startBench(t, configFor(t))
-	if err := b.stop(); err != nil {
-		t.Error(err)
-	}
+	b.stop()
 	for _, want := range []string{"READY=1", "STOPPING=1"} {
 		message := make([]byte, 4096)
 		if err := manager.SetReadDeadline(time.Now().Add(10 * time.Second)); err != nil {

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 
+	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/snapshot"
 )
 
@@ -144,12 +145,8 @@ func (w *watcher) retry(ctx context.Context, try func(context.Context) bool) boo
 		if try(ctx) {
 			return true
 		}
-		timer := time.NewTimer(pause)
-		select {
-		case <-ctx.Done():
-			timer.Stop()
+		if !wait.For(ctx, pause, nil) {
 			return false
-		case <-timer.C:
 		}
 		pause = min(2*pause, lastRetry)
 	}

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/page"
@@ -185,8 +184,7 @@ func (i Image) use() string {
 // WriteText writes the list for people.
 func (l Images) WriteText(w io.Writer, _ time.Time) error {
 	out := page.NewWriter(w)
-	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	tw := page.NewWriter(table)
+	tw, flush := out.Table()
 	tw.Printf("ID\tTAKES\tFREES ALONE\tPACKED TOO\tPINNED\tPULLABLE\tUSED BY\tNAMESPACE\tNAME\n")
 	for _, i := range l.Images {
 		pinned, pullable := "-", "no"
@@ -198,9 +196,7 @@ func (l Images) WriteText(w io.Writer, _ time.Time) error {
 		}
 		tw.Printf("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", short(i.ID), i.Nominal, i.Exclusive, i.Duplicate, pinned, pullable, i.use(), i.Namespace, i.name())
 	}
-	if err := table.Flush(); err != nil {
-		return err
-	}
+	flush()
 	out.Printf("\n%d images. All layers, blobs and downloads take %s, of which %s are packed layers that are there unpacked too.\n", len(l.Images), l.Total, l.Duplicate)
 	for _, t := range l.Total.Filesystems {
 		out.Printf("  device %s: %s, %d inodes\n", t.Filesystem, page.Bytes(uint64(max(0, t.Bytes))), t.Inodes)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cleave-cri/cleave/agent"
 	pages "github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/config"
 )
 
 func allocatableCommand() *cobra.Command {
@@ -26,14 +27,8 @@ wrong. Nothing is changed. docs/kube.md explains the terms.`,
 	s := settingsFlags(cmd, "runtime-endpoint", "listen", "control")
 	cmd.Flags().StringVar(&kubeconfig, "kubeconfig", "", "kubeconfig `file` to read the node's published values with; default: the kubelet's")
 	output := outputFlag(cmd)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if err := output.check(); err != nil {
-			return err
-		}
-		cfg, err := s.load()
-		if err != nil {
-			return err
-		}
+	cmd.PreRunE = output.check
+	cmd.RunE = s.loading(func(cmd *cobra.Command, cfg config.Config) error {
 		// There is a report even if settings are wrong.
 		report, err := agent.Allocatable(cmd.Context(), cfg, kubeconfig)
 		if len(report.Resources) == 0 {
@@ -45,6 +40,6 @@ wrong. Nothing is changed. docs/kube.md explains the terms.`,
 			fmt.Fprint(cmd.OutOrStdout(), pages.WithoutRules(text.String()))
 			return err
 		}), err)
-	}
+	})
 	return cmd
 }

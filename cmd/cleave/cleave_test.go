@@ -35,12 +35,20 @@ func run(t *testing.T, args ...string) (string, error) {
 	return out.String(), err
 }
 
+// mustRun is run for a command line that has to succeed.
+func mustRun(t *testing.T, args ...string) string {
+	t.Helper()
+	out, err := run(t, args...)
+	if err != nil {
+		t.Fatal(args, err)
+	}
+	return out
+}
+
 func writeConfig(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "config.yaml")
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	write(t, path, "%s", text)
 	return path
 }
 
@@ -117,10 +125,7 @@ log: {level: warn, format: console}
 			if tc.flag != "" {
 				args = append(args, "--"+tc.flag, tc.value)
 			}
-			out, err := run(t, args...)
-			if err != nil {
-				t.Fatal(err)
-			}
+			out := mustRun(t, args...)
 			got, err := config.Parse("output", []byte(out))
 			if err != nil {
 				t.Fatalf("the output is not a configuration: %v\n%s", err, out)
@@ -169,10 +174,7 @@ func TestStatusOutput(t *testing.T) {
 	}
 	socket := answering(t, map[string]any{view.StatusPath: want})
 	file := writeConfig(t, "version: 1\n")
-	out, err := run(t, "status", "--config", file, "--control", socket, "-o", "json")
-	if err != nil {
-		t.Fatal(err)
-	}
+	out := mustRun(t, "status", "--config", file, "--control", socket, "-o", "json")
 	var got view.Status
 	decoder := json.NewDecoder(strings.NewReader(out))
 	decoder.DisallowUnknownFields()
@@ -182,7 +184,7 @@ func TestStatusOutput(t *testing.T) {
 	if diff := cmp.Diff(want, got, cmpopts.IgnoreUnexported(view.Status{})); diff != "" {
 		t.Errorf("status (-want +got):\n%s", diff)
 	}
-	out, err = run(t, "status", "--config", file, "--control", socket)
+	out, err := run(t, "status", "--config", file, "--control", socket)
 	if err != nil || !strings.Contains(out, "pid 42") || !strings.Contains(out, "v2.4.2") {
 		t.Errorf("for people: %v\n%s", err, out)
 	}

@@ -2,6 +2,8 @@ package main
 
 import (
 	"github.com/spf13/cobra"
+
+	"github.com/cleave-cri/cleave/config"
 )
 
 func configCommand() *cobra.Command {
@@ -13,17 +15,13 @@ file, overridden by flags. The output is a valid configuration file.`,
 		Args: cobra.NoArgs,
 	}
 	s := settingsFlags(cmd)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, err := s.load()
-		if err != nil {
-			return err
-		}
+	cmd.RunE = s.loading(func(cmd *cobra.Command, cfg config.Config) error {
 		text, err := cfg.YAML()
 		if err != nil {
 			return err
 		}
 		_, err = cmd.OutOrStdout().Write(text)
 		return err
-	}
+	})
 	return cmd
 }

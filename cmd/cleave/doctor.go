@@ -7,6 +7,7 @@ import (
 
 	"github.com/cleave-cri/cleave/agent"
 	pages "github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/doctor"
 )
 
@@ -21,14 +22,8 @@ fails. With --output json the reasons name their rules, for "cleave explain".`,
 	}
 	s := settingsFlags(cmd)
 	output := outputFlag(cmd)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if err := output.check(); err != nil {
-			return err
-		}
-		cfg, err := s.load()
-		if err != nil {
-			return err
-		}
+	cmd.PreRunE = output.check
+	cmd.RunE = s.loading(func(cmd *cobra.Command, cfg config.Config) error {
 		results, err := agent.Examine(cmd.Context(), cfg)
 		if err != nil {
 			return err
@@ -43,6 +38,6 @@ fails. With --output json the reasons name their rules, for "cleave explain".`,
 			err = errors.New("doctor: at least one check failed")
 		}
 		return err
-	}
+	})
 	return cmd
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cleave-cri/cleave/agent"
+	"github.com/cleave-cri/cleave/config"
 )
 
 func handoverCommand() *cobra.Command {
@@ -19,17 +20,13 @@ systemctl reload cleave does the same.`,
 		Args: cobra.NoArgs,
 	}
 	s := settingsFlags(cmd, "control")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, err := s.load()
-		if err != nil {
-			return err
-		}
+	cmd.RunE = s.loading(func(cmd *cobra.Command, cfg config.Config) error {
 		pid, err := agent.AskHandover(cmd.Context(), cfg.Control.Endpoint.Path())
 		if err != nil {
 			return err
 		}
 		_, err = fmt.Fprintf(cmd.OutOrStdout(), "Process %d is serving; the old one exits when its calls are answered.\n", pid)
 		return err
-	}
+	})
 	return cmd
 }

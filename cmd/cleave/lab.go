@@ -109,7 +109,7 @@ func labListCommand() *cobra.Command {
 }
 
 func labShellCommand() *cobra.Command {
-	cmd := &cobra.Command{
+	return &cobra.Command{
 		Annotations: map[string]string{asItIs: "yes"},
 		Use:         "shell [-- COMMAND...]",
 		Short:       "Open a shell in which crictl, ctr and cleave use the node",
@@ -117,5 +117,4 @@ func labShellCommand() *cobra.Command {
 			return scenarionode.Shell(cmd.Context(), args, cmd.InOrStdin(), cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
-	return cmd
 }

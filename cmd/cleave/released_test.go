@@ -84,9 +84,7 @@ func TestReleasedExitCodes(t *testing.T) {
 	dir := t.TempDir()
 	file := func(name, text string) string {
 		path := filepath.Join(dir, name)
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
+		write(t, path, "%s", text)
 		return path
 	}
 	good, bad := file("good.yaml", fmt.Sprintf(scenarioText, 0)), file("bad.yaml", fmt.Sprintf(scenarioText, 1))

@@ -99,6 +99,20 @@ func (s *settings) load() (config.Config, error) {
 	return cfg, nil
 }
 
+// runFunc runs a command.
+type runFunc = func(cmd *cobra.Command, args []string) error
+
+// loading runs a command without arguments with the effective configuration.
+func (s *settings) loading(run func(*cobra.Command, config.Config) error) runFunc {
+	return func(cmd *cobra.Command, _ []string) error {
+		cfg, err := s.load()
+		if err != nil {
+			return err
+		}
+		return run(cmd, cfg)
+	}
+}
+
 func (s *settings) override(cfg *config.Config) {
 	set := map[string]func(){
 		"runtime-endpoint": func() { cfg.Runtime.Endpoint = s.over.Runtime.Endpoint },

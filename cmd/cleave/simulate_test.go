@@ -44,9 +44,7 @@ func TestSimulateFails(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "scenario.yaml")
 	text := "version: 1\nlasts: 1m\nfilesystems: {disk: {size: 1Gi}}\nexpect: {cleave: {evictionsAtLeast: 1}}\n"
-	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
+	write(t, file, "%s", text)
 	out, err := run(t, "simulate", file)
 	if !errors.Is(err, simulate.ErrUnexpected) || !strings.Contains(out, "NOT AS EXPECTED (cleave): 0 evictions, expected at least 1") {
 		t.Errorf("%v\n%s", err, out)

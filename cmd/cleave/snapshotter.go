@@ -29,16 +29,11 @@ it; running pods are not affected.`,
 		Args: cobra.NoArgs,
 	}
 	s := settingsFlags(cmd, "runtime-endpoint", "log-level", "log-format")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, log, end, err := s.loadWithLog()
-		if err != nil {
-			return err
-		}
-		defer end()
+	cmd.RunE = s.logging(func(cmd *cobra.Command, cfg config.Config, log *zap.Logger) error {
 		// A closed reader of the log must not end the process.
 		signal.Ignore(syscall.SIGPIPE)
 		return snapshotter.Serve(cmd.Context(), cfg, snapshotter.Options{Version: programVersion(), Log: log.Named("snapshotter")})
-	}
+	})
 	cmd.AddCommand(snapshotterInitCommand(), snapshotterStatusCommand(), snapshotterCheckCommand(),
 		snapshotterConfirmCommand(), snapshotterUnpinCommand())
 	return cmd
@@ -48,14 +43,7 @@ it; running pods are not affected.`,
 func offlineCommand(use, short, long string, run func(cmd *cobra.Command, cfg config.Config, log *zap.Logger) error) *cobra.Command {
 	cmd := &cobra.Command{Use: use, Short: short, Long: long, Args: cobra.NoArgs}
 	s := settingsFlags(cmd, "log-level", "log-format")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, log, end, err := s.loadWithLog()
-		if err != nil {
-			return err
-		}
-		defer end()
-		return run(cmd, cfg, log)
-	}
+	cmd.RunE = s.logging(run)
 	return cmd
 }
 
@@ -94,17 +82,13 @@ This command allows the deletion of exactly those.`,
 		Args: cobra.NoArgs,
 	}
 	s := settingsFlags(cmd, onlyConfig)
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, err := s.load()
-		if err != nil {
-			return err
-		}
+	cmd.RunE = s.loading(func(cmd *cobra.Command, cfg config.Config) error {
 		if err := snapshotter.ConfirmCleanup(cmd.Context(), cfg.Snapshotter.StatusEndpoint.Path()); err != nil {
 			return err
 		}
-		_, err = fmt.Fprintln(cmd.OutOrStdout(), "The clean-up is confirmed: the folders are in the trash and are being deleted.")
+		_, err := fmt.Fprintln(cmd.OutOrStdout(), "The clean-up is confirmed: the folders are in the trash and are being deleted.")
 		return err
-	}
+	})
 	return cmd
 }
 
@@ -129,7 +113,7 @@ code is 1 if there are differences. The snapshotter must be stopped.`,
 		})
 	output = outputFlag(cmd)
 	cmd.Flags().BoolVar(&repair, "repair", false, "move folders that no snapshot uses to the trash")
-	cmd.PreRunE = func(*cobra.Command, []string) error { return output.check() }
+	cmd.PreRunE = output.check
 	return cmd
 }
 
@@ -147,15 +131,14 @@ containerd was reinstalled. The snapshotter must be stopped.`,
 		})
 }
 
-// loadWithLog is load with the configured log; end writes its last lines.
-func (s *settings) loadWithLog() (cfg config.Config, log *zap.Logger, end func(), _ error) {
-	cfg, err := s.load()
-	if err != nil {
-		return config.Config{}, nil, nil, err
-	}
-	log, err = logger.New(cfg.Log)
-	if err != nil {
-		return config.Config{}, nil, nil, err
-	}
-	return cfg, log, func() { _ = log.Sync() }, nil //nolint:errcheck // there is no place to report it
+// logging is loading with the configured log, whose last lines it writes at the end.
+func (s *settings) logging(run func(*cobra.Command, config.Config, *zap.Logger) error) runFunc {
+	return s.loading(func(cmd *cobra.Command, cfg config.Config) error {
+		log, err := logger.New(cfg.Log)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = log.Sync() }() //nolint:errcheck // there is no place to report it
+		return run(cmd, cfg, log)
+	})
 }

@@ -23,8 +23,7 @@ func write(t *testing.T, path, format string, args ...any) {
 
 func TestSnapshotterCommandsWithoutRoots(t *testing.T) {
 	t.Parallel()
-	file := filepath.Join(t.TempDir(), "config.yaml")
-	write(t, file, "version: 1\n")
+	file := writeConfig(t, "version: 1\n")
 	for _, args := range [][]string{
 		{"snapshotter"}, {"snapshotter", "init"}, {"snapshotter", "check"}, {"snapshotter", "unpin"},
 		{"containerd-config"}, {"containerd-config", "--write"},
@@ -67,10 +66,7 @@ func TestFlagsThatDoSomething(t *testing.T) {
 		"snapshotter confirm": nil,
 		"containerd-config":   {"state-dir", "write", "drop-in"},
 	} {
-		out, err := run(t, append(strings.Fields(command), "--help")...)
-		if err != nil {
-			t.Fatal(err)
-		}
+		out := mustRun(t, append(strings.Fields(command), "--help")...)
 		for _, flag := range append(want, "config") {
 			if !strings.Contains(out, "--"+flag+" ") {
 				t.Errorf("%s offers no --%s", command, flag)

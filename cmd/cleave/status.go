@@ -48,7 +48,7 @@ func showOf(use, short string, args cobra.PositionalArgs, fetch func(context.Con
 	s := settingsFlags(cmd, flags...)
 	output := outputFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := output.check(); err != nil {
+		if err := output.check(cmd, args); err != nil {
 			return err
 		}
 		cfg, err := s.load()
@@ -76,16 +76,17 @@ func outputFlag(cmd *cobra.Command) *output {
 	return &o
 }
 
-func (o output) check() error {
-	if o != "text" && o != "json" && o != "yaml" {
-		return fmt.Errorf("--output %q: choose text, json or yaml", string(o))
+// check refuses an unknown format; it can be a command's PreRunE.
+func (o *output) check(*cobra.Command, []string) error {
+	if *o != "text" && *o != "json" && *o != "yaml" {
+		return fmt.Errorf("--output %q: choose text, json or yaml", string(*o))
 	}
 	return nil
 }
 
 // write prints a value in a format for programs, or as text.
-func (o output) write(cmd *cobra.Command, value any, text func() error) error {
-	switch o {
+func (o *output) write(cmd *cobra.Command, value any, text func() error) error {
+	switch *o {
 	case "json":
 		return pages.JSON(cmd.OutOrStdout(), value)
 	case "yaml":

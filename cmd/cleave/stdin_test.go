@@ -11,14 +11,9 @@ import (
 func TestRecordsFromStandardInput(t *testing.T) {
 	dir := t.TempDir()
 	records, html := filepath.Join(dir, "-"), filepath.Join(dir, "page.html")
-	if _, err := run(t, "simulate", "../../docs/examples/inodes.yaml", "--record", records); err != nil {
-		t.Fatal(err)
-	}
+	mustRun(t, "simulate", "../../docs/examples/inodes.yaml", "--record", records)
 	output := func(args ...string) string {
-		out, err := run(t, args...)
-		if err != nil {
-			t.Fatal(args, err)
-		}
+		out := mustRun(t, args...)
 		written, _ := os.ReadFile(html) //nolint:errcheck // only --html writes it
 		return out + string(written)
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cleave-cri/cleave/agent/view/top"
+	"github.com/cleave-cri/cleave/config"
 )
 
 func topCommand() *cobra.Command {
@@ -25,14 +26,8 @@ once, as tables. --no-color or the variable NO_COLOR turns colours off.`,
 	s := settingsFlags(cmd, "control")
 	output := outputFlag(cmd)
 	cmd.Flags().BoolVar(&noColour, "no-color", false, "no colours")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if err := output.check(); err != nil {
-			return err
-		}
-		cfg, err := s.load()
-		if err != nil {
-			return err
-		}
+	cmd.PreRunE = output.check
+	cmd.RunE = s.loading(func(cmd *cobra.Command, cfg config.Config) error {
 		source := top.Source{Socket: cfg.Control.Endpoint.Path()}
 		if screen, ok := top.Drawable(cmd.OutOrStdout(), os.Getenv("TERM")); ok && *output == "text" {
 			return top.Terminal{Out: screen, Keys: top.Keys, Colour: !noColour && os.Getenv("NO_COLOR") == ""}.Show(cmd.Context(), source.Fetch)
@@ -42,6 +37,6 @@ once, as tables. --no-color or the variable NO_COLOR turns colours off.`,
 			return err
 		}
 		return output.write(cmd, view, func() error { return view.WriteText(cmd.OutOrStdout(), time.Now()) })
-	}
+	})
 	return cmd
 }

@@ -63,10 +63,7 @@ func TestTopWithoutTerminal(t *testing.T) {
 			{Kind: engine.UnusedImages, Items: []record.Item{{ID: "registry.example/web:1", Rule: "IGC-8", ExpectedBytes: &frees}}},
 		}}},
 	})
-	text, err := run(t, "top", "--control", socket)
-	if err != nil {
-		t.Fatal(err)
-	}
+	text := mustRun(t, "top", "--control", socket)
 	for _, want := range []string{"8:1     4.0Gi", "no owner", "registry.example/web:1", "! nothing was measured yet"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%q is missing in:\n%s", want, text)
@@ -75,15 +72,12 @@ func TestTopWithoutTerminal(t *testing.T) {
 	if strings.Contains(text, "\x1b") {
 		t.Errorf("it moves the cursor: %q", text)
 	}
-	text, err = run(t, "top", "--control", socket, "-o", "json")
-	if err != nil {
-		t.Fatal(err)
-	}
+	text = mustRun(t, "top", "--control", socket, "-o", "json")
 	var view top.View
 	if err := json.Unmarshal([]byte(text), &view); err != nil || len(view.Filesystems) != 1 || len(view.Next) != 1 || *view.Next[0].ExpectedBytes != frees {
 		t.Errorf("got %v from %s", err, text)
 	}
-	text, err = run(t, "top", "--control", socket, "-o", "yaml")
+	text, err := run(t, "top", "--control", socket, "-o", "yaml")
 	var read map[string]any
 	if err != nil || yaml.Unmarshal([]byte(text), &read) != nil || read["version"] != "1.2.3" {
 		t.Errorf("got %v, %s", err, text)

@@ -4,6 +4,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cleave-cri/cleave/agent/view/live"
+	"github.com/cleave-cri/cleave/config"
 )
 
 func viewCommand() *cobra.Command {
@@ -22,17 +23,13 @@ token: every user of the node and every pod on its network can reach loopback.`,
 	cmd.Flags().StringVar(&socket, "socket", live.DefaultSocket, "`path` of the page's unix socket")
 	cmd.Flags().StringVar(&address, "address", "", "listen on this `host:port` instead; port 0 takes a free one")
 	cmd.MarkFlagsMutuallyExclusive("socket", "address")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		cfg, err := s.load()
-		if err != nil {
-			return err
-		}
+	cmd.RunE = s.loading(func(cmd *cobra.Command, cfg config.Config) error {
 		node := live.NewNode(cfg.Control.Endpoint.Path(), cfg.StateDir)
 		if address != "" {
 			return node.ServeTCP(cmd.Context(), cmd.OutOrStdout(), address)
 		}
 		return node.ServeSocket(cmd.Context(), cmd.OutOrStdout(), socket)
-	}
+	})
 	return cmd
 }
 
