@@ -8,6 +8,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/kube/report"
@@ -99,5 +100,15 @@ func TestEventsHaveTheFigures(t *testing.T) {
 	}
 	if got := (Status{}).EvictionNote(engine.Eviction{Cause: engine.Cause(engine.NodeFSAvailable)}, "1.0Gi in volume data"); !strings.HasSuffix(got, "). The pod has 1.0Gi in volume data.") {
 		t.Errorf("with the pod's usage: %q", got)
+	}
+}
+
+func TestAPodHasNoLessThanItsLargestFolder(t *testing.T) {
+	t.Parallel()
+	for folder, want := range map[uint64]string{64: "80.0Mi; largest: /tmp 64.0Mi", 96: "at least 80.0Mi; largest: /tmp 96.0Mi"} {
+		h := node.Holder{Bytes: 80 << 20, Largest: []node.KnownUsage{{Path: "/tmp", Bytes: folder << 20}}}
+		if got := PodUsage(h, false, false); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
 	}
 }

@@ -273,6 +273,7 @@ func PodUsage(h node.Holder, inodes, partial bool) string {
 	for i, k := range h.Largest {
 		if size := short.pick(k.Bytes, k.Inodes); size >= short.amountOf(h)/100 || partial && i == 0 {
 			largest = append(largest, k.Path+before+short.amount(size))
+			h.AtLeast = h.AtLeast || size > short.amountOf(h) // the folder was measured later than the pod
 		}
 	}
 	if len(largest) == 0 {
