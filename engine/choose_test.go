@@ -590,3 +590,41 @@ func TestNoPodGoesForASpikeAfterItsOwnBurst(t *testing.T) {
 		}
 	}
 }
+
+// Logs trickle, and the burst of a pod is not attributed yet. That is no daemon that fills the disk.
+func TestNoPodGoesForAnUnattributedSpikeBesideATrickle(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+	n.HoldFloor, n.pods = 1, []Pod{{UID: "neighbour"}, request("writer", "1Gi")}
+	for i := int64(0); i <= 200; i += 10 {
+		var burst int64
+		if i == 200 {
+			burst = 130 * mib
+		}
+		s := Summary{NodeFS: disk(10*gib + 100*mib - i<<10 - burst), Pods: []PodStats{usage("neighbour", 2*gib+i<<10), usage("writer", 0)}}
+		in := Input{Now: start.Add(time.Duration(i) * time.Second), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib + burst}}}
+		var d Decision
+		if n.State, d = n.Sync(n.State, in); burst > 0 && d.NoVictim != "Spike" {
+			t.Errorf("%s is evicted, %s", victim(d), d.NoVictim)
+		}
+	}
+}
+
+// Both pods have come since the pods were last sampled, which is every 30 s.
+func TestAWriterOnAnEmptyNodeIsEvicted(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+	n.pods = nil
+	for i := range time.Duration(19) {
+		n.attributed(i*10*time.Second, 12*gib)
+	}
+	n.pods = []Pod{{UID: "neighbour"}, {UID: "writer"}}
+	got := "none"
+	for i := int64(0); i < 28 && got == "none"; i++ {
+		written := max(0, i-6) * 16 * mib
+		got = victim(n.attributed(time.Duration(181+i)*time.Second, 10*gib+150*mib-written, usage("neighbour", gib), usage("writer", written)))
+	}
+	if got != "writer" {
+		t.Errorf("%s is evicted", got)
+	}
+}

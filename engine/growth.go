@@ -80,9 +80,6 @@ func (c Config) expectedGrowth(s State, t Threshold, layout Layout, pods []*Rank
 		}
 	}
 	out := make([]int64, len(pods))
-	if known == 0 {
-		return out // no pod was sampled
-	}
 	// The kubelet would evict that one. What pods behind it will write must not count against them.
 	i := slices.IndexFunc(pods, func(r *Ranked) bool { return recent.writes(r.UID) })
 	if i < 0 || !pods[i].Exceeds {

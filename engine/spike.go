@@ -21,7 +21,8 @@ func mayBeSpike(s State, d Decision, victim string, recent recentGrowth, short i
 	if speed*(met+time.Second).Seconds() >= float64(short) && speed*recent.seconds >= recent.lost/2 {
 		return false
 	}
-	if daemon := d.Hold != nil && d.Hold.Holds && speed > 0; daemon || len(d.Ranking) == 1 {
+	daemon := d.Hold != nil && d.Hold.Holds && speed > 0 && speed*recent.seconds >= recent.lost/causeShare
+	if daemon || len(d.Ranking) == 1 {
 		return false
 	}
 	// An earlier burst of the victim's does not make it the cause of this one.
