@@ -628,3 +628,25 @@ func TestAWriterOnAnEmptyNodeIsEvicted(t *testing.T) {
 		t.Errorf("%s is evicted", got)
 	}
 }
+
+// The neighbour has replaced a pod of its size, which hides the burst in the growth of the last seconds.
+func TestNoPodGoesForAnUnattributedSpikeAfterItReplacedAnother(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+	n.HoldFloor = 1
+	pass := func(second time.Duration, pod string, used, nobodys int64) (d Decision) {
+		n.pods = []Pod{{UID: pod}, request("writer", "1Gi")}
+		s := Summary{NodeFS: disk(12*gib + 100*mib - used - nobodys), Pods: []PodStats{usage(pod, used), usage("writer", 0)}}
+		in := Input{Now: start.Add(second * time.Second), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib + nobodys}}}
+		n.State, d = n.Sync(n.State, in)
+		return d
+	}
+	for i := range time.Duration(18) {
+		pass(10*i, "old", 2*gib, 0)
+	}
+	pass(180, "neighbour", 0, 2*gib)
+	pass(190, "neighbour", 2*gib, 0)
+	if d := pass(194, "neighbour", 2*gib, 130*mib); d.NoVictim != "Spike" {
+		t.Errorf("%s is evicted, %s", victim(d), d.NoVictim)
+	}
+}

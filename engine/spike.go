@@ -35,17 +35,22 @@ func mayBeSpike(s State, d Decision, victim string, recent recentGrowth, short i
 		return false
 	}
 	first := d.Ranking[slices.IndexFunc(d.Ranking, func(r Ranked) bool { return !r.Critical })]
-	return first.UID != victim && d.Hold.NobodysBytes >= short || recent.unexplained() <= -own && float64(s.newlyUnattributed(d)) >= own
+	return first.UID != victim && d.Hold.NobodysBytes >= short || float64(s.lostToOthers(d, layout, stats, victim, now.Add(-met))) >= own
 }
 
-// newlyUnattributed is by how much the usage without an owner has grown since its last sample, which is
-// from before d's threshold was met.
-func (s State) newlyUnattributed(d Decision) int64 {
-	list := s.Growth[d.Threshold.Signal]
-	if len(list) == 0 {
+// lostToOthers is what the filesystem of d's threshold has lost since its last sample before a time,
+// beyond what one of the ranked pods has written.
+func (s State) lostToOthers(d Decision, layout Layout, stats podStats, uid string, before time.Time) int64 {
+	signal := d.Threshold.Signal
+	disk, _ := recentSamples(s.Growth[recentKey(signal, layout, "")], before)
+	trend := s.Trend[signal]
+	if len(disk) == 0 || len(trend) == 0 || stats[uid] == nil {
 		return 0
 	}
-	return d.Hold.NobodysBytes + list[0].NobodysBytes - list[len(list)-1].NobodysBytes
+	last, pod := len(disk)-1, d.Ranking[slices.IndexFunc(d.Ranking, func(r Ranked) bool { return r.UID == uid })].pod
+	used := diskUsage(pod, stats[uid], counted(signal, layout), signal.Resource())
+	had := usageAt(disk, s.Growth[recentKey(signal, layout, uid)])[last].NobodysBytes
+	return more(more(disk[last].AvailableBytes, trend[len(trend)-1].Available), used.Value()-had)
 }
 
 // anotherGrew says whether a ranked pod other than uid has grown by more than least since its last
