@@ -275,7 +275,14 @@ func compareChoice(k *kubelet, config engine.Config, s engine.State, in engine.I
 	if got.uid != first || group[d.Victim.UID] != group[first] {
 		return fmt.Sprintf("victim: kubelet %s, engine %s", got.uid, d.Victim.UID)
 	}
-	if difference := compareEviction(&got, config.EvictionOf(in, d, first), d.Threshold.Signal.Resource()); difference != "" {
+	e := config.EvictionOf(in, d, first)
+	// Of two equal thresholds, such as 10Gi and 10737418240, the kubelet keeps whichever a map yields first (SYN-9).
+	for _, t := range config.Thresholds {
+		if q := t.Value.Quantity; q != nil && t.Value.Equal(d.Threshold.Value) && strings.Contains(got.message, ": "+q.String()+", ") {
+			e.Limit = *q
+		}
+	}
+	if difference := compareEviction(&got, e, d.Threshold.Signal.Resource()); difference != "" {
 		return difference
 	}
 	done.evictions++
