@@ -71,14 +71,14 @@ func holdingOne(t *testing.T, test func(t *testing.T, h *holder, d *fakeDisk)) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		if _, ok := h.fresh(t.Context(), theSnapshot, 10*time.Second); ok {
+			t.Error("a figure was there before anything was measured")
+		}
 		ctx, stop := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		running.Go(func() { h.run(ctx) })
 		defer running.Wait()
 		defer stop()
-		if _, ok := h.fresh(t.Context(), theSnapshot, 10*time.Second); ok {
-			t.Error("a figure was there before anything was measured")
-		}
 		<-time.After(3 * time.Second)
 		if f, ok := h.last(theSnapshot); !ok || f.Bytes != 100 {
 			t.Fatalf("the first figure is %+v, %v", f, ok)
