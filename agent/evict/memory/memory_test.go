@@ -15,8 +15,8 @@ import (
 
 const node, images = engine.NodeFSAvailable, engine.ImageFSAvailable
 
-// ofPod is the key of a pod's growth in the last seconds.
-const ofPod engine.Signal = "recent nodefs ephemeral-storage of u"
+// The keys of a pod's growth: over minutes, and in the last seconds.
+const ofPod, recent engine.Signal = "nodefs ephemeral-storage of u", "recent nodefs ephemeral-storage of u"
 
 func open(t *testing.T, dir string) *Store {
 	t.Helper()
@@ -36,7 +36,7 @@ func carried(at time.Time) control.Saved {
 		State: engine.State{
 			Met:    []engine.MetThreshold{{Threshold: engine.Threshold{Signal: node}, Since: at}},
 			Trend:  engine.Trend{node: {{At: at, Available: 1, Capacity: 2}}},
-			Growth: map[engine.Signal][]engine.GrowthSample{node: growth(7), images: growth(8), ofPod: growth(9)},
+			Growth: map[engine.Signal][]engine.GrowthSample{node: growth(7), images: growth(8), ofPod: growth(9), recent: growth(10)},
 			Gone:   []engine.Departure{{UID: "u", Owner: "o", At: at}},
 			Freed:  []engine.Freed{{Signal: node, Bytes: 5, At: at}},
 		},
@@ -57,8 +57,8 @@ func TestWhatIsKnownAfterABreak(t *testing.T) {
 		since, met, leaving bool
 		growth              []engine.Signal
 	}{
-		{"a handover", time.Second, disks, true, true, true, []engine.Signal{node, images, ofPod}},
-		{"an upgrade", time.Minute, disks, true, false, true, []engine.Signal{node, images, ofPod}},
+		{"a handover", time.Second, disks, true, true, true, []engine.Signal{node, images, ofPod, recent}},
+		{"an upgrade", time.Minute, disks, true, false, true, []engine.Signal{node, images, ofPod, recent}},
 		{"a day off", 24 * time.Hour, disks, false, false, false, nil},
 		{"another disk for images", time.Second, map[engine.Signal]string{node: "a", images: "c"}, false, true, true, []engine.Signal{node}},
 		{"the clock was set back", -time.Hour, disks, false, false, false, nil},
@@ -85,7 +85,7 @@ func TestWhatIsKnownAfterABreak(t *testing.T) {
 					t.Errorf("watched since %s, before that since %s", s.Since(), began)
 				}
 				var growth []engine.Signal
-				for _, signal := range []engine.Signal{node, images, ofPod} {
+				for _, signal := range []engine.Signal{node, images, ofPod, recent} {
 					if cmp.Equal(got.State.Growth[signal], want.State.Growth[signal]) {
 						growth = append(growth, signal)
 					}
