@@ -104,19 +104,22 @@ func (a Access) applyTo(fd int, path string, id ID) error {
 // could bind the path and would lose its socket file. cleave's own processes
 // exclude that with the lock on their state folder.
 //
-// Closing the listener leaves the file; see [Remove]. Listen changes the
-// process's umask for a moment, so it belongs to start-up.
+// Closing the listener leaves the file; see [Remove].
 func Listen(path string, access Access) (*net.UnixListener, error) {
 	if err := makeWay(path); err != nil {
 		return nil, err
 	}
-	// No process may connect before the socket has its owner and mode.
-	umask := syscall.Umask(0o777)
-	l, err := net.ListenUnix("unix", &net.UnixAddr{Name: path, Net: "unix"})
-	syscall.Umask(umask)
+	// No process may connect before the socket has its owner and mode. The file gets
+	// the mode that the socket has when it is bound; a umask would affect all threads.
+	closed := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) (err error) {
+		unusable := c.Control(func(fd uintptr) { err = unix.Fchmod(int(fd), 0) })
+		return errors.Join(unusable, err)
+	}}
+	listener, err := closed.Listen(context.Background(), "unix", path)
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", path, err)
 	}
+	l := listener.(*net.UnixListener)
 	l.SetUnlinkOnClose(false)
 	id, err := IDOf(path)
 	if err != nil {

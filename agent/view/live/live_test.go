@@ -83,8 +83,8 @@ func TestAccess(t *testing.T) {
 	}
 }
 
-// TestSocket is not parallel: listening changes the umask.
 func TestSocket(t *testing.T) {
+	t.Parallel()
 	need.Root(t)
 	n, path := stopped(t), filepath.Join(t.TempDir(), "own", "view.sock")
 	if err := os.Chmod(filepath.Dir(filepath.Dir(path)), 0o700); err != nil {
