@@ -50,7 +50,7 @@ func sample(t *testing.T) string {
 import ("os"; "testing")
 func TestPasses(t *testing.T) {}
 func TestSkips(t *testing.T) { t.Skip() }
-func TestFails(t *testing.T) { t.Run("below", func(t *testing.T) { t.Fail() }) }
+func TestFails(t *testing.T) { t.Run("below", func(t *testing.T) { t.Error("why") }) }
 func TestFailsOnce(t *testing.T) { if os.Mkdir("tried", 0o700) == nil { t.Fail() } }`,
 		"broken/broken_test.go": "package broken\nvar _ = missing",
 	} {
@@ -76,7 +76,7 @@ func TestResultAndSummary(t *testing.T) {
 			"test-it FAILED TIME 1 passed, 1 failed, 0 skipped",
 		}},
 		{"a subtest always fails", ".", "Fails$", true, []string{
-			"FAIL sample TestFails: fails again when run alone", "test-it FAILED TIME 0 passed, 2 failed, 0 skipped",
+			"FAIL sample TestFails: fails again when run alone", "sample_test.go:5: why", "test-it FAILED TIME 0 passed, 2 failed, 0 skipped",
 		}},
 		{"a package does not compile", "./...", "Passes", true, []string{"FAIL sample/broken", "test-it FAILED TIME 1 passed, 1 failed, 0 skipped"}},
 		{"a pattern matches nothing", ".", "Nothing", true, []string{"FAIL test-it: no test matches -count=1 -run Nothing", "test-it FAILED TIME"}},

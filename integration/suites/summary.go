@@ -40,6 +40,8 @@ type failure struct {
 	pkg, test string
 	step      goTest // that ran it
 	diagnosis string
+	// said are its first messages: a long log may be cut where they are.
+	said []string
 }
 
 func (t *tally) add(other tally) {
@@ -61,7 +63,7 @@ func (f failure) String() string {
 	if f.diagnosis != "" {
 		text += ": " + f.diagnosis
 	}
-	return text
+	return strings.Join(append([]string{text}, f.said...), "\n")
 }
 
 // readEvents counts what `go test -json` wrote.
@@ -71,7 +73,7 @@ func readEvents(file string) (tally, error) {
 	if err != nil {
 		return t, fmt.Errorf("read the results: %w", err)
 	}
-	unmatched := map[string]bool{}
+	unmatched, said := map[string]bool{}, map[string][]string{}
 	for line := range bytes.Lines(content) {
 		var e struct{ Action, Package, Test, Output string }
 		if json.Unmarshal(line, &e) != nil {
@@ -80,6 +82,8 @@ func readEvents(file string) (tally, error) {
 		switch {
 		case e.Test == "" && strings.HasSuffix(e.Output, "[no tests to run]\n"):
 			unmatched[e.Package] = true
+		case e.Action == "output" && strings.Contains(e.Output, "_test.go:") && len(said[e.Package+e.Test]) < 4:
+			said[e.Package+e.Test] = append(said[e.Package+e.Test], fmt.Sprintf("    %.400s", strings.TrimSpace(e.Output)))
 		case e.Action == "pass" && e.Test == "":
 			t.matched = t.matched || !unmatched[e.Package]
 		case e.Action == "pass":
@@ -90,7 +94,7 @@ func readEvents(file string) (tally, error) {
 			top, _, _ := strings.Cut(e.Test, "/")
 			known := slices.ContainsFunc(t.failures, func(f failure) bool { return f.pkg == e.Package && (f.test == top || top == "") })
 			if !known {
-				t.failures = append(t.failures, failure{pkg: e.Package, test: top})
+				t.failures = append(t.failures, failure{pkg: e.Package, test: top, said: said[e.Package+e.Test]})
 			}
 			if !known || top != "" {
 				t.failed++
