@@ -43,6 +43,8 @@ type reclaiming struct {
 	admission *evict.Admission
 	messenger *messenger
 	history   *historyKeeper
+	// survey brings the next survey of the node's containers forward.
+	survey func()
 	// pressure is used only for the reports of passes, which come one after the other.
 	pressure pressure.Tracker
 }
@@ -51,7 +53,7 @@ type reclaiming struct {
 // that they need to.
 func (a *agent) openReclaim(c *proxy.Config, store *snapshot.Cache) {
 	cfg, n, log := a.cfg, a.inspector.node, a.log.Named("reclaim")
-	r := &reclaiming{cfg: cfg, node: n, store: store, messenger: &messenger{inspector: a.inspector}, history: a.inspector.history}
+	r := &reclaiming{cfg: cfg, node: n, store: store, messenger: &messenger{inspector: a.inspector}, history: a.inspector.history, survey: a.observer.Wanted}
 	runtime, locks := runtimeapi.NewRuntimeServiceClient(a.upstream), imagelock.New()
 	reclaimer := &reclaim.Reclaimer{
 		Node: n, Store: store, Namespace: cfg.Runtime.Namespace, NodeFS: cfg.Filesystems.NodeFS,
@@ -177,6 +179,9 @@ func (r *reclaiming) report(report control.Report) {
 	}
 	if !report.Main {
 		return
+	}
+	if rec.Decision.Outcome == engine.Pressure || rec.Decision.Outcome == engine.Foreseen {
+		r.survey() // the cause may be a container that has started since the last one
 	}
 	p := r.pressure.Passed(rec, r.loop.Status().Leaving)
 	r.admission.Update(p)

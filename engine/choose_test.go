@@ -51,9 +51,7 @@ func TestWriterIsEvicted(t *testing.T) {
 	var d Decision
 	for i := range int64(25) {
 		has := i * 3 * gib / 2
-		s := Summary{NodeFS: disk(46*gib - has), Pods: []PodStats{usage("large", 30*gib), usage("writer", has)}}
-		in := Input{Now: start.Add(time.Duration(i) * LongestRest), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib}}}
-		if n.State, d = n.Sync(n.State, in); i < 24 && d.Victim != nil {
+		if d = n.attributed(time.Duration(i)*LongestRest, 46*gib-has, usage("large", 30*gib), usage("writer", has)); i < 24 && d.Victim != nil {
 			t.Fatalf("%s goes early", victim(d))
 		}
 	}
@@ -91,9 +89,14 @@ func (n *node) measured(after time.Duration, available, grown int64) Decision {
 }
 
 // attributed runs a pass in which the pods' usage is known, and the rest does not grow.
-func (n *node) attributed(after time.Duration, available int64, pods ...PodStats) (d Decision) {
+func (n *node) attributed(after time.Duration, available int64, pods ...PodStats) Decision {
+	return n.unattributed(after, available, 0, pods...)
+}
+
+// unattributed runs a pass in which the usage outside the pods' figures has grown.
+func (n *node) unattributed(after time.Duration, available, grown int64, pods ...PodStats) (d Decision) {
 	s := Summary{NodeFS: disk(available), Pods: pods}
-	in := Input{Now: start.Add(after), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib}}}
+	in := Input{Now: start.Add(after), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib + grown}}}
 	n.State, d = n.Sync(n.State, in)
 	return d
 }
@@ -452,11 +455,7 @@ func TestABurstIsAttributedBeforeAPodIsEvicted(t *testing.T) {
 				measured = file
 			}
 			available := 30*gib + began*tc.neighbourSpeed + file - tc.below - held - written
-			s := Summary{NodeFS: disk(available), Pods: []PodStats{usage("neighbour", held), usage("writer", measured)}}
-			in := Input{Now: start.Add(time.Duration(i) * time.Second), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: written - measured}}}
-			var d Decision
-			n.State, d = n.Sync(n.State, in)
-			got = victim(d)
+			got = victim(n.unattributed(time.Duration(i)*time.Second, available, written-measured, usage("neighbour", held), usage("writer", measured)))
 		}
 		if got != "writer" {
 			t.Errorf("%+v: %s is evicted", tc, got)
@@ -601,10 +600,7 @@ func TestNoPodGoesForAnUnattributedSpikeBesideATrickle(t *testing.T) {
 		if i == 200 {
 			burst = 130 * mib
 		}
-		s := Summary{NodeFS: disk(10*gib + 100*mib - i<<10 - burst), Pods: []PodStats{usage("neighbour", 2*gib+i<<10), usage("writer", 0)}}
-		in := Input{Now: start.Add(time.Duration(i) * time.Second), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib + burst}}}
-		var d Decision
-		if n.State, d = n.Sync(n.State, in); burst > 0 && d.NoVictim != "Spike" {
+		if d := n.unattributed(time.Duration(i)*time.Second, 10*gib+100*mib-i<<10-burst, burst, usage("neighbour", 2*gib+i<<10), usage("writer", 0)); burst > 0 && d.NoVictim != "Spike" {
 			t.Errorf("%s is evicted, %s", victim(d), d.NoVictim)
 		}
 	}
@@ -629,17 +625,41 @@ func TestAWriterOnAnEmptyNodeIsEvicted(t *testing.T) {
 	}
 }
 
+// A pod writes as soon as it has started, and is measured 8 s later. Its neighbour is idle.
+func TestNoPodGoesForANewPodThatIsNotMeasuredYet(t *testing.T) {
+	t.Parallel()
+	for _, speed := range []int64{10 * mib, 30 * mib, 80 * mib} {
+		for _, unknown := range []PodStats{{}, {UID: "writer"}, {UID: "writer", Containers: []ContainerStats{{Name: "c"}}}} {
+			n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+			n.pods, n.HoldFloor = []Pod{request("neighbour", "30Gi")}, 1
+			for i := range time.Duration(18) {
+				n.attributed(10*i*time.Second, 30*gib+40*mib-min(int64(i), 1)*20*gib, usage("neighbour", min(int64(i), 1)*20*gib))
+			}
+			n.pods = append(n.pods, request("writer", "0"))
+			var d Decision
+			for i := int64(0); i < 10 && d.Victim == nil; i++ {
+				written := min(i*speed, 80*mib)
+				writer, nobodys := unknown, written
+				if i > 8 {
+					writer, nobodys = usage("writer", written), 0
+				}
+				d = n.unattributed(time.Duration(180+i)*time.Second, 10*gib+40*mib-written, nobodys, usage("neighbour", 20*gib), writer)
+			}
+			if victim(d) != "writer" {
+				t.Errorf("%d MiB a second, with the figures %+v: %s is evicted, %s", speed/mib, unknown, victim(d), d.NoVictim)
+			}
+		}
+	}
+}
+
 // The neighbour has replaced a pod of its size, which hides the burst in the growth of the last seconds.
 func TestNoPodGoesForAnUnattributedSpikeAfterItReplacedAnother(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
 	n.HoldFloor = 1
-	pass := func(second time.Duration, pod string, used, nobodys int64) (d Decision) {
+	pass := func(second time.Duration, pod string, used, nobodys int64) Decision {
 		n.pods = []Pod{{UID: pod}, request("writer", "1Gi")}
-		s := Summary{NodeFS: disk(12*gib + 100*mib - used - nobodys), Pods: []PodStats{usage(pod, used), usage("writer", 0)}}
-		in := Input{Now: start.Add(second * time.Second), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib + nobodys}}}
-		n.State, d = n.Sync(n.State, in)
-		return d
+		return n.unattributed(second*time.Second, 12*gib+100*mib-used-nobodys, nobodys, usage(pod, used), usage("writer", 0))
 	}
 	for i := range time.Duration(18) {
 		pass(10*i, "old", 2*gib, 0)

@@ -16,6 +16,9 @@ func mayBeSpike(s State, d Decision, victim string, recent recentGrowth, short i
 	if recent.spares(victim, short) && s.anotherGrew(d, layout, stats, victim, short/causeShare) {
 		return true
 	}
+	if d.Hold != nil && d.Hold.NobodysBytes >= short && !recent.fills(victim) && slices.ContainsFunc(d.Ranking, stats.lacks) {
+		return true
+	}
 	// Any other steady fill will not pass. Waiting would have the kubelet evict, and begin with new pods.
 	speed := s.Trend.speed(d.Threshold.Signal)
 	if speed*(met+time.Second).Seconds() >= float64(short) && speed*recent.seconds >= recent.lost/2 {
@@ -36,6 +39,14 @@ func mayBeSpike(s State, d Decision, victim string, recent recentGrowth, short i
 	}
 	first := d.Ranking[slices.IndexFunc(d.Ranking, func(r Ranked) bool { return !r.Critical })]
 	return first.UID != victim && d.Hold.NobodysBytes >= short || float64(s.lostToOthers(d, layout, stats, victim, now.Add(-met))) >= own
+}
+
+// lacks says that a pod, or one of its containers, is not measured yet, as happens after its start.
+func (stats podStats) lacks(r Ranked) bool {
+	st := stats[r.UID]
+	return st == nil || slices.ContainsFunc(r.pod.Containers, func(c Container) bool {
+		return !slices.ContainsFunc(st.Containers, func(has ContainerStats) bool { return has.Name == c.Name && has.RootFS != nil })
+	})
 }
 
 // lostToOthers is what the filesystem of d's threshold has lost since its last sample before a time,
