@@ -91,21 +91,29 @@ func TestKSS24_TheFillerIsEvictedNotTheInnocent(t *testing.T) {
 	if _, err := c.plane.Run(ctx, script("writer", "dd if=/dev/zero of=/f bs=1M count=300; sleep 100000")); err != nil {
 		t.Fatal(err)
 	}
-	limited := script("limited", "dd if=/dev/zero of=/f bs=1M count=40; sleep 100000")
-	limited.EphemeralStorage = "20Mi"
-	bounded := script("bounded", "dd if=/dev/zero of=/data/f bs=1M count=40; sleep 100000")
-	bounded.EmptyDir, bounded.SizeLimit = "/data", "20Mi"
-	for _, s := range []kube.PodSpec{limited, bounded} {
-		if err := c.plane.Create(ctx, s); err != nil {
+	limited, bounded := script("limited", "sleep 100000"), script("bounded", "sleep 100000")
+	limited.EphemeralStorage, bounded.EmptyDir, bounded.SizeLimit = "20Mi", "/data", "20Mi"
+	writes := map[string]string{} // by container
+	for file, s := range map[string]kube.PodSpec{"/f": limited, "/data/f": bounded} {
+		p, err := c.plane.Run(ctx, s)
+		if err != nil {
 			t.Fatal(err)
 		}
-		// The kubelet may evict it before it reports that it runs.
-		if _, err := c.plane.WaitPod(ctx, s.Name, "start", func(p *corev1.Pod) bool { return kube.Runs(p) || evicted(p) }); err != nil {
-			t.Fatal(err)
-		}
+		_, id, _ := strings.Cut(p.Status.ContainerStatuses[0].ContainerID, "://")
+		writes[id] = file
 	}
-	// A kubelet measures at its start, and then once a minute.
-	if err := errors.Join(c.kubelet.Stop(ctx), c.kubelet.Start(ctx)); err != nil {
+	// A kubelet measures at its start, and then once a minute. The pods write while it is stopped: one
+	// that is stopped during an eviction never reports it.
+	client, err := pod.Dial(c.node.Cleave.Endpoint())
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = c.kubelet.Stop(ctx)
+	for id, file := range writes {
+		_, failed := client.Exec(ctx, id, "dd", "if=/dev/zero", "of="+file, "bs=1M", "count=40")
+		err = errors.Join(err, failed)
+	}
+	if err := errors.Join(err, client.Close(), c.kubelet.Start(ctx)); err != nil {
 		t.Fatal(err)
 	}
 	// The kubelet enforces limits, on the writable layer and on volumes.
