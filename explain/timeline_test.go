@@ -33,17 +33,7 @@ func day(t *testing.T) (file string, noon time.Time) {
 			Evicted:  []record.Evicted{{UID: "u1", At: noon.Add(time.Second), ExpectedBytes: bytes(3 << 30)}, {UID: "u9", At: noon.Add(2 * time.Second)}},
 		},
 	}
-	var text []byte
-	for _, r := range records {
-		var err error
-		if text, err = record.Append(text, r); err != nil {
-			t.Fatal(err)
-		}
-	}
-	file = filepath.Join(t.TempDir(), "records")
-	if err := os.WriteFile(file, text, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	file, _ = written(t, records...)
 	return file, noon
 }
 

@@ -167,12 +167,7 @@ func everyMethodAnswersAsDirectly(t *testing.T, cfg proxy.Config) {
 
 func TestT24_ContentSubtypeOfTheCallerGoesOn(t *testing.T) {
 	t.Parallel()
-	for name, cfg := range bothWays() {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			contentSubtypeOfTheCallerGoesOn(t, newWorld(t, cfg))
-		})
-	}
+	inBothWays(t, contentSubtypeOfTheCallerGoesOn)
 }
 
 func contentSubtypeOfTheCallerGoesOn(t *testing.T, w *world) {
@@ -194,12 +189,7 @@ func contentSubtypeOfTheCallerGoesOn(t *testing.T, w *world) {
 // end with a status of grpc-go's own.
 func TestMetadataThatGrpcRefusesPasses(t *testing.T) {
 	t.Parallel()
-	for name, cfg := range bothWays() {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			metadataThatGrpcRefusesPasses(t, newWorld(t, cfg))
-		})
-	}
+	inBothWays(t, metadataThatGrpcRefusesPasses)
 }
 
 func metadataThatGrpcRefusesPasses(t *testing.T, w *world) {
@@ -233,12 +223,7 @@ func metadataThatGrpcRefusesPasses(t *testing.T, w *world) {
 
 func TestT22_LargeMessagesBothWays(t *testing.T) {
 	t.Parallel()
-	for name, cfg := range bothWays() {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			largeMessagesBothWays(t, newWorld(t, cfg))
-		})
-	}
+	inBothWays(t, largeMessagesBothWays)
 }
 
 func largeMessagesBothWays(t *testing.T, w *world) {
@@ -678,5 +663,16 @@ func TestCallsAreCountedByMethodAndCode(t *testing.T) {
 			t.Fatal(diff)
 		}
 		runtime.Gosched()
+	}
+}
+
+// inBothWays runs a test in a world of each way.
+func inBothWays(t *testing.T, test func(*testing.T, *world)) {
+	t.Helper()
+	for name, cfg := range bothWays() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			test(t, newWorld(t, cfg))
+		})
 	}
 }

@@ -447,7 +447,7 @@ func (t *target) round(ctx context.Context) (_ reaction, err error) {
 	}
 	syscall.Sync()
 	// Wait for the kubelet's first pass, and for all start-up work.
-	if err := rest(ctx, 12*time.Second); err != nil {
+	if err := pause(ctx, 12*time.Second); err != nil {
 		return reaction{}, err
 	}
 	_, available, err := space(t.disk())

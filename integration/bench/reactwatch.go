@@ -225,15 +225,3 @@ func every(ctx context.Context, pace time.Duration, do func() error) error {
 		}
 	}
 }
-
-// rest waits for a time.
-func rest(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}

@@ -7,12 +7,12 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/lab/scenario"
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 // reference is the name by which an image of the scenario is pulled.
@@ -152,18 +152,10 @@ func (l *look) start(ctx context.Context, w workload) (running, error) {
 func (l *look) waitWritten(ctx context.Context, r running) error {
 	ctx, cancel := context.WithTimeout(ctx, writeLimit)
 	defer cancel()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		if _, err := os.Stat(filepath.Join(r.upper, doneFile)); err == nil {
-			return nil
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return fmt.Errorf("wait until pod %s has written everything: %w", r.name, ctx.Err())
-		}
-	}
+	return wait.Until(ctx, "pod "+r.name+" has written everything", func() error {
+		_, err := os.Stat(filepath.Join(r.upper, doneFile))
+		return err
+	})
 }
 
 // randomText returns bytes that don't compress, the same every time.

@@ -2,13 +2,13 @@ package kube
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"strings"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -17,6 +17,8 @@ import (
 	apiruntime "k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes/scheme"
 	"k8s.io/client-go/tools/remotecommand"
+
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 // Namespace is the namespace of the lab's pods.
@@ -127,23 +129,20 @@ func (c *ControlPlane) Pod(ctx context.Context, name string) (*corev1.Pod, error
 }
 
 // WaitPod waits until ok returns true for a pod; what describes that condition in errors.
-func (c *ControlPlane) WaitPod(ctx context.Context, name, what string, ok func(*corev1.Pod) bool) (*corev1.Pod, error) {
-	tick := time.NewTicker(100 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		pod, err := c.Pod(ctx, name)
-		if err == nil && ok(pod) {
-			return pod, nil
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			if pod != nil {
-				err = errors.Join(err, fmt.Errorf("it is %s: %s %s", pod.Status.Phase, pod.Status.Reason, statusesOf(pod)))
+func (c *ControlPlane) WaitPod(ctx context.Context, name, what string, ok func(*corev1.Pod) bool) (pod *corev1.Pod, _ error) {
+	err := wait.Until(ctx, fmt.Sprintf("pod %s is seen to %s", name, what), func() error {
+		now, err := c.Pod(ctx, name)
+		if err == nil {
+			if pod = now; ok(pod) {
+				return nil
 			}
-			return pod, fmt.Errorf("pod %s does not %s: %w (%w)", name, what, ctx.Err(), err)
 		}
-	}
+		if pod == nil {
+			return err
+		}
+		return errors.Join(err, fmt.Errorf("it is %s: %s %s", pod.Status.Phase, pod.Status.Reason, statusesOf(pod)))
+	})
+	return pod, err
 }
 
 func statusesOf(p *corev1.Pod) string {
@@ -165,18 +164,12 @@ func (c *ControlPlane) Delete(ctx context.Context, name string) error {
 	if err != nil && !apierrors.IsNotFound(err) {
 		return fmt.Errorf("delete pod %s: %w", name, err)
 	}
-	tick := time.NewTicker(100 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		if _, err := c.Pod(ctx, name); apierrors.IsNotFound(err) {
-			return nil
+	return wait.Until(ctx, "pod "+name+" is gone", func() error {
+		if _, err := c.Pod(ctx, name); !apierrors.IsNotFound(err) {
+			return cmp.Or(err, errors.New("it is still there"))
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return fmt.Errorf("pod %s is not gone: %w", name, ctx.Err())
-		}
-	}
+		return nil
+	})
 }
 
 // Exec runs a command in a pod's container through the API server and the kubelet, and returns what
