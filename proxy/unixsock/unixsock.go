@@ -115,11 +115,11 @@ func Listen(path string, access Access) (*net.UnixListener, error) {
 		unusable := c.Control(func(fd uintptr) { err = unix.Fchmod(int(fd), 0) })
 		return errors.Join(unusable, err)
 	}}
-	listener, err := closed.Listen(context.Background(), "unix", path)
+	listener, err := closed.Listen(context.Background(), "unix", path) //nolint:forbidigo // nothing is resolved or waited for
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w", path, err)
 	}
-	l := listener.(*net.UnixListener)
+	l := listener.(*net.UnixListener) //nolint:errcheck // the type for this network
 	l.SetUnlinkOnClose(false)
 	id, err := IDOf(path)
 	if err != nil {
