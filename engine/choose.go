@@ -180,7 +180,7 @@ func (c Config) choose(d Decision, s State, in Input, stats podStats, seen Obser
 		}
 		return d
 	}
-	may = largestFirst(may[:enough], gains)
+	may = largestFirst(may[:enough], gains, max(shortNow, short.Value()/3))
 	if outgrown(d, gains, in.Now) {
 		d.NoVictim = "HoldFire"
 		return d
@@ -217,8 +217,8 @@ func (c Config) choose(d Decision, s State, in Input, stats podStats, seen Obser
 
 // largestFirst orders ranked pods by what their eviction frees. That is partly a forecast, so it
 // overrules a request or a priority only by a wide margin: a pod that ranks ahead of the largest for
-// one of these, and frees at least a third as much, comes first.
-func largestFirst(ranked []*Ranked, gains map[*Ranked]resource.Quantity) []*Ranked {
+// one of these comes first if it frees at least a third as much, or an amount that is ample.
+func largestFirst(ranked []*Ranked, gains map[*Ranked]resource.Quantity, ample int64) []*Ranked {
 	out := slices.Clone(ranked)
 	slices.SortStableFunc(out, func(a, b *Ranked) int {
 		x, y := gains[a], gains[b]
@@ -227,7 +227,7 @@ func largestFirst(ranked []*Ranked, gains map[*Ranked]resource.Quantity) []*Rank
 	largest, most := out[0], gains[out[0]]
 	ahead := ranked[:slices.Index(ranked, largest)]
 	for i, r := range out {
-		if gain := gains[r]; gain.Value() >= most.Value()/3 && (r.Priority < largest.Priority || r.Exceeds != largest.Exceeds) && slices.Contains(ahead, r) {
+		if gain := gains[r]; gain.Value() >= min(most.Value()/3, ample) && (r.Priority < largest.Priority || r.Exceeds != largest.Exceeds) && slices.Contains(ahead, r) {
 			return slices.Insert(slices.Delete(out, i, i+1), 0, r)
 		}
 	}

@@ -652,6 +652,36 @@ func TestNoPodGoesForANewPodThatIsNotMeasuredYet(t *testing.T) {
 	}
 }
 
+// A pod without a request crosses the threshold by 40 MiB with one file. Its eviction is enough,
+// whatever the usage outside of pods did in the minutes before.
+func TestAProtectedPodStaysWhereAnotherIsEnough(t *testing.T) {
+	t.Parallel()
+	for name, nobodys := range map[string]func(sample int64) int64{
+		"a deleted pod was still counted":  func(i int64) int64 { return -600 * mib * (1 - min(i%5, 1)) },
+		"a new pod was not counted yet":    func(i int64) int64 { return 2 * gib * (1 - min(i%5, 1)) },
+		"one large file was written":       func(i int64) int64 { return gib * min(i/7, 1) },
+		"the host's logs have grown a bit": func(i int64) int64 { return 15 * mib * min(i, 9) },
+	} {
+		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+		n.pods, n.HoldFloor, n.Growth = []Pod{request("neighbour", "30Gi")}, 1, nil
+		for i := range int64(10) {
+			n.unattributed(time.Duration(i)*growthApart, 10*gib+40*mib, nobodys(i), usage("neighbour", 20*gib))
+		}
+		n.pods = append(n.pods, Pod{UID: "writer"})
+		var d Decision
+		for i := time.Duration(0); i < 12 && d.Victim == nil; i++ {
+			writer, late := usage("writer", 80*mib), int64(0)
+			if i < 9 {
+				writer, late = PodStats{}, 80*mib
+			}
+			d = n.unattributed((280+i)*time.Second, 10*gib-40*mib, nobodys(9)+late, usage("neighbour", 20*gib), writer)
+		}
+		if victim(d) != "writer" {
+			t.Errorf("%s: %s is evicted, %s", name, victim(d), d.NoVictim)
+		}
+	}
+}
+
 // The neighbour has replaced a pod of its size, which hides the burst in the growth of the last seconds.
 func TestNoPodGoesForAnUnattributedSpikeAfterItReplacedAnother(t *testing.T) {
 	t.Parallel()

@@ -3,6 +3,7 @@ package engine
 import (
 	"cmp"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -43,6 +44,11 @@ type Hold struct {
 	Late bool `json:",omitempty"`
 	// Who lists the users of the filesystem outside all pods.
 	Who []Suspect `json:",omitempty"`
+
+	// most is what NobodysBytes would be by the lowest sample.
+	most int64
+	// steady bounds the speed at which that growth is expected to go on: one large file has none.
+	steady float64
 }
 
 // accountsLate is how long attribution may lag behind what a filesystem shows: three looks of the
@@ -127,14 +133,28 @@ func (c Config) hold(s State, in Input, t Threshold, layout Layout, seen Observa
 		if !ok || len(list) == 0 || u.Signal.Resource() != t.Signal.Resource() || !together(u.Signal, t.Signal, layout) {
 			continue
 		}
-		base := list[0]
-		h := &Hold{Since: base.At, GrewBytes: base.AvailableBytes - o.Available, NobodysBytes: u.Bytes + c.protectedUsage(u.Signal, layout, in.Pods, stats) - base.NobodysBytes, Who: u.Who}
+		base, present := baseline(list), GrowthSample{At: in.Now, NobodysBytes: u.Bytes + c.protectedUsage(u.Signal, layout, in.Pods, stats)}
+		h := &Hold{Since: base.At, GrewBytes: base.AvailableBytes - o.Available, NobodysBytes: present.NobodysBytes - base.NobodysBytes, Who: u.Who}
+		h.most, h.steady = present.NobodysBytes-slices.MinFunc(list, byBytes).NobodysBytes, math.MaxInt64
+		if len(list) > 1 {
+			h.steady = 2 * max(secondSpeed(append(slices.Clone(list), present)), s.Trend.speed(t.Signal))
+		}
 		// If usage as a whole did not grow, pods freed more than others used.
 		h.Holds = h.NobodysBytes > 0 && float64(h.NobodysBytes) > cmp.Or(c.HoldShare, 0.5)*max(0, float64(h.GrewBytes))
 		return h
 	}
 	return nil
 }
+
+// baseline is the sample from which growth counts: the median of the older half. Any one sample may
+// have been taken between a large write or deletion and its attribution.
+func baseline(list []GrowthSample) GrowthSample {
+	older := slices.SortedStableFunc(slices.Values(list[:(len(list)+1)/2]), byBytes)
+	first, _ := slices.BinarySearchFunc(older, older[(len(older)-1)/2], byBytes)
+	return older[first]
+}
+
+func byBytes(a, b GrowthSample) int { return cmp.Compare(a.NobodysBytes, b.NobodysBytes) }
 
 // late says whether the pod that would be evicted first may be the wrong one, because the latest
 // writes are not attributed yet. That is so only between pods that rank by bytes, and only until
@@ -169,7 +189,7 @@ func (h *Hold) growth(now time.Time, ahead time.Duration) int64 {
 	if h == nil || h.NobodysBytes <= 0 || !h.Since.Before(now) {
 		return 0
 	}
-	return truncate(float64(h.NobodysBytes) * min(1, ahead.Seconds()/now.Sub(h.Since).Seconds()))
+	return truncate(min(float64(h.NobodysBytes)*min(1, ahead.Seconds()/now.Sub(h.Since).Seconds()), h.steady*ahead.Seconds()))
 }
 
 // OnlyLate says that late attribution is the only reason to hold fire: in a moment it will have

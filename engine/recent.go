@@ -172,6 +172,11 @@ func (g recentGrowth) fills(uid string) bool {
 // unexplained is what the filesystem has lost beyond the growth of pods.
 func (g recentGrowth) unexplained() float64 { return g.lost - g.sum*g.seconds }
 
+// caused says that a pod is known to have caused a shortage of this size, steadily or at once.
+func (g recentGrowth) caused(uid string, short int64) bool {
+	return g.fills(uid) || g.of[uid].mean*g.seconds >= float64(short) && g.unexplained() < float64(short)
+}
+
 // spares says that a pod is known not to have caused a shortage of this size.
 func (g recentGrowth) spares(uid string, short int64) bool {
 	return g.of != nil && (!g.writes(uid) || g.of[uid].mean*g.seconds < max(float64(short), g.unexplained())/causeShare)

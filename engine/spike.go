@@ -16,7 +16,7 @@ func mayBeSpike(s State, d Decision, victim string, recent recentGrowth, short i
 	if recent.spares(victim, short) && s.anotherGrew(d, layout, stats, victim, short/causeShare) {
 		return true
 	}
-	if d.Hold != nil && d.Hold.NobodysBytes >= short && !recent.fills(victim) && slices.ContainsFunc(d.Ranking, stats.lacks) {
+	if d.Hold != nil && d.Hold.most >= short && !recent.caused(victim, short) && slices.ContainsFunc(d.Ranking, stats.lacks) {
 		return true
 	}
 	// Any other steady fill will not pass. Waiting would have the kubelet evict, and begin with new pods.
