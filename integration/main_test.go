@@ -76,16 +76,7 @@ func stopAtEnd(t testing.TB, c *node.Cleave) {
 
 func dial(t testing.TB, endpoint string) *pod.Client {
 	t.Helper()
-	c, err := pod.Dial(endpoint)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := c.Close(); err != nil {
-			t.Error(err)
-		}
-	})
-	return c
+	return testnode.Dial(t, endpoint)
 }
 
 // twoDisks are small filesystems for images and for containers.

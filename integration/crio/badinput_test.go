@@ -12,11 +12,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
-	"github.com/cleave-cri/cleave/lab/pod"
 )
 
 // plain is a node with containerd alone, without kubelet.
@@ -145,11 +145,7 @@ func TestInvalidDataBlocksNoOtherClient(t *testing.T) {
 	for _, text := range []string{"GET /inf", "\x00\xff\x16\x03\x01", "PRI * HTTP/2.0\r\n", "POST /info HTTP/1.1\r\n\r\n"} {
 		silent = append(silent, say(text))
 	}
-	client, err := pod.Dial(c.Endpoint())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close() //nolint:errcheck // read-only calls
+	client := testnode.Dial(t, c.Endpoint())
 	if _, err := client.Pull(ctx, node.BusyboxImage); err != nil {
 		t.Errorf("a call between: %v", err)
 	}

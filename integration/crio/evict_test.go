@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/kube"
 	"github.com/cleave-cri/cleave/lab/need"
@@ -104,16 +105,13 @@ func TestKSS24_TheFillerIsEvictedNotTheInnocent(t *testing.T) {
 	}
 	// A kubelet measures at its start, and then once a minute. The pods write while it is stopped: one
 	// that is stopped during an eviction never reports it.
-	client, err := pod.Dial(c.node.Cleave.Endpoint())
-	if err != nil {
-		t.Fatal(err)
-	}
-	err = c.kubelet.Stop(ctx)
+	client := testnode.Dial(t, c.node.Cleave.Endpoint())
+	err := c.kubelet.Stop(ctx)
 	for id, file := range writes {
 		_, failed := client.Exec(ctx, id, "dd", "if=/dev/zero", "of="+file, "bs=1M", "count=40")
 		err = errors.Join(err, failed)
 	}
-	if err := errors.Join(err, client.Close(), c.kubelet.Start(ctx)); err != nil {
+	if err := errors.Join(err, c.kubelet.Start(ctx)); err != nil {
 		t.Fatal(err)
 	}
 	// The kubelet enforces limits, on the writable layer and on volumes.
@@ -227,11 +225,7 @@ func TestKSS5_UnusedImagesGoBeforeAnyPod(t *testing.T) {
 	if _, err := c.plane.Run(ctx, innocent()); err != nil {
 		t.Fatal(err)
 	}
-	client, err := pod.Dial(c.node.Cleave.Endpoint())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close() //nolint:errcheck // only asked
+	client := testnode.Dial(t, c.node.Cleave.Endpoint())
 	// The kubelet removes only images that it has seen before, and it lists them when it starts and
 	// then every five minutes.
 	c.fillImages(ctx, t, client, "old", 3)

@@ -17,7 +17,7 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/upstream"
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/lab/pod"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/runtime"
 	"github.com/cleave-cri/cleave/snapshot"
 )
@@ -147,9 +147,7 @@ func TestVolumesOfEndedPodsStay(t *testing.T) {
 		t.Errorf("a running pod's volume is listed:\n%s", out)
 	}
 	check(t, n.Kubelet.Stop(t.Context()))
-	client, err := pod.Dial(n.Runtime.Endpoint())
-	check(t, err)
-	t.Cleanup(func() { check(t, client.Close()) })
+	client := testnode.Dial(t, n.Runtime.Endpoint())
 	sandboxes, err := client.Runtime.ListPodSandbox(t.Context(), &runtimeapi.ListPodSandboxRequest{})
 	check(t, err)
 	for _, s := range sandboxes.GetItems() {

@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/lab/scenarionode"
@@ -48,10 +49,7 @@ func (n node) push(name string, bytes int64) string {
 
 func (n node) dial(endpoint string) *pod.Client {
 	n.t.Helper()
-	c, err := pod.Dial(endpoint)
-	check(n.t, err)
-	n.t.Cleanup(func() { check(n.t, c.Close()) })
-	return c
+	return testnode.Dial(n.t, endpoint)
 }
 
 // unused pulls images past cleave, each of which takes some bytes. It returns a check that enough

@@ -107,15 +107,7 @@ func start(t *testing.T, kind disk.FS, snapshotter string, diskBytes int64) *rea
 		o.Split = &node.SplitOptions{Images: layersOn, Containers: "containers"}
 	}
 	n := &realNode{Node: testnode.Start(t, o), pods: map[string]*pod.Pod{}}
-	var err error
-	if n.client, err = pod.Dial(n.Runtime.Endpoint()); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := n.client.Close(); err != nil {
-			t.Error(err)
-		}
-	})
+	n.client = testnode.Dial(t, n.Runtime.Endpoint())
 	n.stock = store.NewCache(snapshot.NewReader(n.client.Conn()))
 	n.store = reclaim.NewImageStore(n.client.Conn(), namespace, snapshotter)
 	n.space = space{fsstats.NewProber(), n.Disks[layersOn].Path()}

@@ -103,15 +103,7 @@ func startWith(t *testing.T, configure func(*config.Config), disks ...string) *f
 	})}
 	n.api = podapi.NewClient(access)
 	t.Cleanup(n.api.Close)
-	var err error
-	if n.client, err = pod.Dial(n.Cleave.Endpoint()); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := n.client.Close(); err != nil {
-			t.Error(err)
-		}
-	})
+	n.client = testnode.Dial(t, n.Cleave.Endpoint())
 	if _, err := n.client.Pull(t.Context(), node.BusyboxImage); err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
+	"github.com/cleave-cri/cleave/lab/pod"
 )
 
 // patience limits the start of a node and its end: far longer than they should take on a busy
@@ -69,4 +70,19 @@ func NoRace(t testing.TB, log string) {
 	if _, race, found := strings.Cut(string(text), "WARNING: DATA RACE"); found {
 		t.Errorf("data race, in %s:\n%s", log, race)
 	}
+}
+
+// Dial connects to a CRI endpoint until the test ends.
+func Dial(t testing.TB, endpoint string) *pod.Client {
+	t.Helper()
+	c, err := pod.Dial(endpoint)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := c.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return c
 }

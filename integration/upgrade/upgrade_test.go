@@ -30,6 +30,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/evict/lastlogs"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine/garbage"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/fakekubelet"
@@ -200,16 +201,7 @@ func podOf(name, ref, request, script string) *corev1.Pod {
 
 func (n *rollout) dial() *pod.Client {
 	n.t.Helper()
-	c, err := pod.Dial(n.Cleave.Endpoint())
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	n.t.Cleanup(func() {
-		if err := c.Close(); err != nil {
-			n.t.Error(err)
-		}
-	})
-	return c
+	return testnode.Dial(n.t, n.Cleave.Endpoint())
 }
 
 // eventually repeats a function until it returns no error.
@@ -439,11 +431,7 @@ func (n *rollout) restartSnapshotter() {
 // younger.
 func (n *rollout) ages() {
 	n.t.Helper()
-	answer, err := pod.Dial(n.Runtime.Endpoint())
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	defer answer.Close() //nolint:errcheck // it has answered
+	answer := testnode.Dial(n.t, n.Runtime.Endpoint())
 	images, err := answer.Images.ListImages(n.ctx, &runtimeapi.ListImagesRequest{})
 	if err != nil {
 		n.t.Fatal(err)
