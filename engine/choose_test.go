@@ -682,6 +682,26 @@ func TestAProtectedPodStaysWhereAnotherIsEnough(t *testing.T) {
 	}
 }
 
+// A pod has written a burst in a container that has ended, so the bytes are in no pod's figures, and not
+// unattributed either. The kubelet would evict it, and not its protected neighbour.
+func TestAProtectedPodWaitsForTheKubeletToTryTheOthers(t *testing.T) {
+	t.Parallel()
+	for _, writer := range []PodStats{{UID: "writer"}, usage("writer", 4096)} {
+		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+		n.pods, n.HoldFloor = []Pod{request("neighbour", "30Gi"), request("writer", "0")}, 1
+		second := int64(-180)
+		for ; second < 60; second++ {
+			burst := min(max(second+1, 0), 1) * 80 * mib
+			if n.attributed(time.Duration(180+second)*time.Second, 10*gib+40*mib-burst, usage("neighbour", 20*gib), writer).Victim != nil {
+				break
+			}
+		}
+		if second != 30 {
+			t.Errorf("with the figures %+v a pod is evicted after %d s, want 30", writer, second)
+		}
+	}
+}
+
 // The neighbour has replaced a pod of its size, which hides the burst in the growth of the last seconds.
 func TestNoPodGoesForAnUnattributedSpikeAfterItReplacedAnother(t *testing.T) {
 	t.Parallel()

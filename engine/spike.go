@@ -38,10 +38,25 @@ func mayBeSpike(s State, d Decision, victim string, recent recentGrowth, short i
 		return false
 	}
 	first := d.Ranking[slices.IndexFunc(d.Ranking, func(r Ranked) bool { return !r.Critical })]
-	return first.UID != victim && d.Hold.NobodysBytes >= short || float64(s.lostToOthers(d, layout, stats, victim, now.Add(-met))) >= own
+	return first.UID != victim && d.Hold.most >= short || float64(s.lostToOthers(d, layout, stats, victim, now.Add(-met))) >= own
 }
 
-// lacks says that a pod, or one of its containers, is not measured yet, as happens after its start.
+// othersMayDo says that the victim's request or priority protects it, and that evicting a pod without
+// that protection may be enough: one that lacks figures, or any that ranks ahead when a burst that is
+// not the victim's has crossed the threshold. Its figures may not have all that it holds. The kubelet
+// gets the time to try it.
+func othersMayDo(s State, d Decision, victim *Ranked, recent recentGrowth, short int64, stats podStats, now time.Time) bool {
+	met := now.Sub(s.since(d.Threshold, now))
+	if !s.isMet(d.Threshold) || met >= 3*kubeletDelay || recent.fills(victim.UID) {
+		return false
+	}
+	burst := recent.spares(victim.UID, short) && s.Trend.speed(d.Threshold.Signal)*(met+time.Second).Seconds() < float64(short)
+	return slices.ContainsFunc(d.Ranking, func(r Ranked) bool {
+		return !r.Critical && r.UID != victim.UID && (r.Priority < victim.Priority || !victim.Exceeds) && (stats.lacks(r) || burst && r.Group < victim.Group)
+	})
+}
+
+// lacks says that a pod has a container without figures: it has just started, or does not run.
 func (stats podStats) lacks(r Ranked) bool {
 	st := stats[r.UID]
 	return st == nil || slices.ContainsFunc(r.pod.Containers, func(c Container) bool {
