@@ -190,7 +190,8 @@ func (r *Reclaimer) Run(ctx context.Context, t control.Target, step record.Step)
 			r.Store.Forget(ctx) // the picture has proved outdated
 		}
 	case engine.OldLogs:
-		step, err = runPart(ctx, step, func(i record.Item) bool { return !hurried(t) || worthwhile(i) },
+		all := !hurried(t, step)
+		step, err = runPart(ctx, step, func(i record.Item) bool { return all || worthwhile(i) },
 			func(ctx context.Context, part record.Step) (record.Step, error) { return r.Logs.Run(ctx, site, part) })
 	case OldMessages:
 		step, err = r.runMessages(ctx, step)
@@ -205,7 +206,7 @@ func (r *Reclaimer) Run(ctx context.Context, t control.Target, step record.Step)
 
 func (r *Reclaimer) runContainers(ctx context.Context, t control.Target, site Site, step record.Step) (record.Step, error) {
 	pick := func(record.Item) bool { return true }
-	if hurried(t) {
+	if hurried(t, step) {
 		listing, cancel := context.WithTimeout(ctx, listTimeout)
 		defer cancel()
 		if picture, err := r.Store.Picture(listing, PictureMaxAge, func(*inventory.Picture) bool { return true }); err == nil {

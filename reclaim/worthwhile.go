@@ -16,9 +16,18 @@ import (
 // use up the time in which the writer can be stopped.
 const worthwhileBytes = 1 << 20
 
-// hurried says whether small items are left for later. How many inodes an item frees is not known.
-func hurried(t control.Target) bool {
-	return t.Urgency == control.Forecast && t.Signal.Resource() == engine.EphemeralStorage
+// hurried says whether a step's small items are left for later: ahead of a threshold, and below it if
+// all of them would free next to nothing, and only delay an eviction. How many inodes an item frees is
+// not known.
+func hurried(t control.Target, step record.Step) bool {
+	var small int64
+	for _, item := range step.Items {
+		if !worthwhile(item) {
+			small += *item.ExpectedBytes
+		}
+	}
+	futile := t.Urgency == control.Pressure && t.NeedBytes != garbage.Everything && small < t.NeedBytes/100
+	return (t.Urgency == control.Forecast || futile) && t.Signal.Resource() == engine.EphemeralStorage
 }
 
 // worthwhile says whether an item frees enough, or may do so.

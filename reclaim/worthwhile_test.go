@@ -7,6 +7,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
@@ -45,5 +47,15 @@ func TestOnlyContainersThatHelpAreDeletedAheadOfAThreshold(t *testing.T) {
 	}
 	if diff := cmp.Diff([]string{"large", "unmeasured", "last user 1", "last user 2"}, deleted); diff != "" {
 		t.Errorf("deleted (-want +got):\n%s", diff)
+	}
+}
+
+func TestSmallItemsDelayNoEvictionUnlessTheyAddUp(t *testing.T) {
+	t.Parallel()
+	step := record.Step{Items: slices.Repeat([]record.Item{{ExpectedBytes: new(int64(20 << 10))}}, 100)}
+	for need, want := range map[int64]bool{1 << 30: true, 100 << 20: false, garbage.Everything: false} {
+		if got := hurried(control.Target{Signal: engine.NodeFSAvailable, Urgency: control.Pressure, NeedBytes: need}, step); got != want {
+			t.Errorf("2 MB are skipped for a need of %d bytes: %t, want %t", need, got, want)
+		}
 	}
 }
