@@ -628,25 +628,28 @@ func TestAWriterOnAnEmptyNodeIsEvicted(t *testing.T) {
 // A pod writes as soon as it has started, and is measured 8 s later. Its neighbour is idle.
 func TestNoPodGoesForANewPodThatIsNotMeasuredYet(t *testing.T) {
 	t.Parallel()
-	for _, speed := range []int64{10 * mib, 30 * mib, 80 * mib} {
+	for _, c := range []struct {
+		speed            int64
+		request, evicted string
+	}{{10 * mib, "30Gi", "writer"}, {30 * mib, "30Gi", "writer"}, {80 * mib, "30Gi", "writer"}, {30 * mib, "0", "none"}} {
 		for _, unknown := range []PodStats{{}, {UID: "writer"}, {UID: "writer", Containers: []ContainerStats{{Name: "c"}}}} {
 			n := newNode(t, "nodefs.available<10Gi").with(Cleave())
-			n.pods, n.HoldFloor = []Pod{request("neighbour", "30Gi")}, 1
+			n.pods, n.HoldFloor = []Pod{request("neighbour", c.request)}, 1
 			for i := range time.Duration(18) {
 				n.attributed(10*i*time.Second, 30*gib+40*mib-min(int64(i), 1)*20*gib, usage("neighbour", min(int64(i), 1)*20*gib))
 			}
 			n.pods = append(n.pods, request("writer", "0"))
 			var d Decision
 			for i := int64(0); i < 10 && d.Victim == nil; i++ {
-				written := min(i*speed, 80*mib)
+				written := min(i*c.speed, 80*mib)
 				writer, nobodys := unknown, written
 				if i > 8 {
 					writer, nobodys = usage("writer", written), 0
 				}
 				d = n.unattributed(time.Duration(180+i)*time.Second, 10*gib+40*mib-written, nobodys, usage("neighbour", 20*gib), writer)
 			}
-			if victim(d) != "writer" {
-				t.Errorf("%d MiB a second, with the figures %+v: %s is evicted, %s", speed/mib, unknown, victim(d), d.NoVictim)
+			if victim(d) != c.evicted {
+				t.Errorf("%+v, with the figures %+v: %s is evicted, %s", c, unknown, victim(d), d.NoVictim)
 			}
 		}
 	}
@@ -682,22 +685,36 @@ func TestAProtectedPodStaysWhereAnotherIsEnough(t *testing.T) {
 	}
 }
 
-// A pod has written a burst in a container that has ended, so the bytes are in no pod's figures, and not
-// unattributed either. The kubelet would evict it, and not its protected neighbour.
-func TestAProtectedPodWaitsForTheKubeletToTryTheOthers(t *testing.T) {
+// A burst is in no pod's figures, and not unattributed either. The kubelet would first evict the pod that
+// may hold it. If that pod lists a container without figures, the neighbour stays for good.
+func TestANeighbourWaitsForTheKubeletToTryTheOthers(t *testing.T) {
 	t.Parallel()
-	for _, writer := range []PodStats{{UID: "writer"}, usage("writer", 4096)} {
+	const never = 600
+	ended, afterInit := PodStats{UID: "writer", Containers: []ContainerStats{{Name: "c"}}}, usage("writer", 4096)
+	afterInit.Containers = append(afterInit.Containers, ContainerStats{Name: "init"})
+	for _, c := range []struct {
+		request string
+		writer  PodStats
+		want    int64
+	}{
+		{"30Gi", PodStats{UID: "writer"}, 30},
+		{"30Gi", usage("writer", 4096), 30},
+		{"30Gi", afterInit, never},
+		{"30Gi", ended, never},
+		{"0", ended, never},
+		{"0", afterInit, 5}, // the kubelet, too, would begin with the neighbour
+	} {
 		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
-		n.pods, n.HoldFloor = []Pod{request("neighbour", "30Gi"), request("writer", "0")}, 1
+		n.pods, n.HoldFloor = []Pod{request("neighbour", c.request), request("writer", "0")}, 1
 		second := int64(-180)
-		for ; second < 60; second++ {
+		for ; second < never; second++ {
 			burst := min(max(second+1, 0), 1) * 80 * mib
-			if n.attributed(time.Duration(180+second)*time.Second, 10*gib+40*mib-burst, usage("neighbour", 20*gib), writer).Victim != nil {
+			if n.attributed(time.Duration(180+second)*time.Second, 10*gib+40*mib-burst, usage("neighbour", 20*gib), c.writer).Victim != nil {
 				break
 			}
 		}
-		if second != 30 {
-			t.Errorf("with the figures %+v a pod is evicted after %d s, want 30", writer, second)
+		if second != c.want {
+			t.Errorf("%+v: a pod is evicted after %d s", c, second)
 		}
 	}
 }

@@ -56,6 +56,20 @@ func othersMayDo(s State, d Decision, victim *Ranked, recent recentGrowth, short
 	})
 }
 
+// uncountedMayDo says that the victim is not known to have caused the shortage, and that the kubelet
+// would first evict a pod with a layer that is in no figures, which may be enough. That is left to the
+// kubelet. It begins with pods that have no figures at all, and takes protected pods last.
+func uncountedMayDo(d Decision, victim *Ranked, recent recentGrowth, short int64, stats podStats) bool {
+	bare := func(c ContainerStats) bool { return c.RootFS == nil && c.Logs == nil }
+	return !recent.caused(victim.UID, short) && slices.ContainsFunc(d.Ranking, func(r Ranked) bool {
+		st := stats[r.UID]
+		if st == nil || r.Critical || r.UID == victim.UID || !slices.ContainsFunc(st.Containers, bare) {
+			return false
+		}
+		return r.Priority < victim.Priority || !victim.Exceeds || !slices.ContainsFunc(st.Containers, func(c ContainerStats) bool { return !bare(c) })
+	})
+}
+
 // lacks says that a pod has a container without figures: it has just started, or does not run.
 func (stats podStats) lacks(r Ranked) bool {
 	st := stats[r.UID]

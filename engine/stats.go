@@ -42,7 +42,8 @@ type ProcessLimits struct {
 // PodStats is one pod's measured usage.
 type PodStats struct {
 	UID string
-	// Containers are the running ones (ACC-3).
+	// Containers are the running ones (ACC-3). One that has ended may be listed without figures, to say
+	// that an eviction frees more than the figures show.
 	Containers []ContainerStats
 	Volumes    []VolumeStats
 	// EphemeralStorage is the pod's whole usage (ACC-1); PodUsage computes it.

@@ -178,7 +178,7 @@ func NoVictim(d engine.Decision) string {
 	case "Forecast":
 		return "the threshold is not reached yet"
 	case "Spike":
-		return "the first candidate is not the writer, and the shortage may pass within seconds"
+		return "the first candidate is not known to be the cause, and the shortage may end without its eviction"
 	default:
 		return d.NoVictim // of a later engine
 	}

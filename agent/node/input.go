@@ -128,16 +128,24 @@ func Fates(view kube.View, complete bool) garbage.Pods {
 	return fates
 }
 
+// From this size on, the layer of a container that has ended may decide whether a disk is short.
+const largeLayerBytes, largeLayerInodes = 1 << 20, 1000
+
 // PodStats is a pod's usage as the kubelet counts it, of running containers only (ACC-3), plus the
 // deleted files that they have open, which the kubelet does not see (ACC-16): an eviction frees
 // them, and without them a pod with less usage would be evicted. Files on the filesystem of the
 // container's layer are added to the layer, others, such as an emptyDir's, to the logs, which are
 // on nodefs like volumes. Dead containers don't count: they are deleted before any pod is evicted,
-// except for the newest instance, for whose bytes no pod is evicted.
+// except for the newest instance, for whose bytes no pod is evicted. If its layer may be large, it is
+// listed without figures, so that no other pod is evicted for it either.
 func PodStats(p ephemeral.PodParts) engine.PodStats {
 	out := engine.PodStats{UID: p.UID}
 	for _, c := range p.Containers {
 		if !c.Running {
+			replaced := slices.ContainsFunc(p.Containers, func(o ephemeral.ContainerUse) bool { return o.Running && o.Name == c.Name })
+			if !replaced && (c.Layer == nil || c.Layer.Bytes >= largeLayerBytes || c.Layer.Inodes >= largeLayerInodes) {
+				out.Containers = append(out.Containers, engine.ContainerStats{Name: c.Name})
+			}
 			continue
 		}
 		layer, logs := use(c.Layer), use(c.LogFiles)
