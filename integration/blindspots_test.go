@@ -78,9 +78,7 @@ func TestCTD14_SecondSnapshotterIsMeasured(t *testing.T) {
 	n := startNode(t, node.Options{Runtime: otherRuntime})
 	ctx := bounded(t)
 	through, direct := dial(t, n.Cleave.Endpoint()), dial(t, n.Runtime.Endpoint())
-	if _, err := through.Pull(ctx, node.BusyboxImage); err != nil {
-		t.Fatal(err)
-	}
+	pull(ctx, t, through, node.BusyboxImage)
 	p, err := through.Run(ctx, n.PodSpec("usual"))
 	if err != nil {
 		t.Fatal(err)
@@ -202,9 +200,7 @@ func TestEventsSoonAfterTheRuntimesReturn(t *testing.T) {
 		t.Fatal(err)
 	}
 	back := <-answers
-	if _, err := direct.Pull(ctx, node.BusyboxImage); err != nil {
-		t.Fatal(err)
-	}
+	pull(ctx, t, direct, node.BusyboxImage)
 	// A stream that is open by now reports the first pod.
 	var got firstEvent
 	for i := 0; got.event == nil && got.err == nil; i++ {

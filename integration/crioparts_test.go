@@ -138,9 +138,7 @@ func TestCrioPartsBeforeContainerd(t *testing.T) {
 	n := testnode.Start(t, node.Options{})
 	ctx := bounded(t)
 	direct := dial(t, n.Runtime.Endpoint())
-	if _, err := direct.Pull(ctx, node.BusyboxImage); err != nil {
-		t.Fatal(err)
-	}
+	pull(ctx, t, direct, node.BusyboxImage)
 	sleeper := pod.ContainerSpec{Name: "app", Image: node.BusyboxImage, Command: []string{"sleep", "1000"}}
 
 	before, err := direct.Run(ctx, n.PodSpec("before"))

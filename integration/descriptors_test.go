@@ -26,10 +26,7 @@ func TestALackOfDescriptorsIsCleavesOwn(t *testing.T) {
 	if got := proxytest.Do(ctx, before, version); got.Code != codes.Unavailable {
 		t.Fatalf("without a runtime: %v %s", got.Code, got.Message)
 	}
-	s, err := c.Status(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := statusOf(ctx, t, c)
 	var limit unix.Rlimit
 	if err := unix.Prlimit(s.PID, unix.RLIMIT_NOFILE, nil, &limit); err != nil {
 		t.Fatal(err)

@@ -119,9 +119,7 @@ func TestDiscardedLayers(t *testing.T) {
 	if _, err := p.Start(ctx, spec); err == nil {
 		t.Error("a container starts without a pull: nothing is shown here")
 	}
-	if _, err := client.Pull(ctx, own); err != nil {
-		t.Fatal(err)
-	}
+	pull(ctx, t, client, own)
 	if !present(kubelet) {
 		t.Error("absent after the pull")
 	}

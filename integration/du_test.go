@@ -31,9 +31,7 @@ func TestDU(t *testing.T) {
 	})
 	ctx := bounded(t)
 	through := dial(t, n.Cleave.Endpoint())
-	if _, err := through.Pull(ctx, node.BusyboxImage); err != nil {
-		t.Fatal(err)
-	}
+	pull(ctx, t, through, node.BusyboxImage)
 	write(t, filepath.Join(k.volume("kubernetes.io~empty-dir", "cache"), "odd\xffname"), 9<<20)
 	write(t, filepath.Join(k.podLogs("greedy"), "writer", "0.log"), 5<<20)
 	spec := n.PodSpec("greedy")

@@ -52,9 +52,7 @@ func startFenceNode(t *testing.T) *fenceNode {
 	n.store = snapshot.NewStore(n.client.Conn(), "k8s.io")
 	ctx := bounded(t)
 	n.hold(ctx, t)
-	if _, err := n.client.Pull(ctx, node.BusyboxImage); err != nil {
-		t.Fatal(err)
-	}
+	pull(ctx, t, n.client, node.BusyboxImage)
 	n.witness = startWitness(ctx, t, n.Node, n.client, node.BusyboxImage)
 	return n
 }

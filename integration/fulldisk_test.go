@@ -83,9 +83,7 @@ func TestFullDisksUnderContainerd(t *testing.T) {
 		}
 	}
 	for _, ref := range []string{node.BusyboxImage, random(0)} {
-		if _, err := n.client.Pull(ctx, ref); err != nil {
-			t.Fatal(err)
-		}
+		pull(ctx, t, n.client, ref)
 	}
 	stays := n.run(ctx, t, "stays")
 	n.fullContainers(ctx, t, stays)

@@ -52,9 +52,7 @@ func TestAPodWithoutEnd(t *testing.T) {
 		},
 	})
 	through := dial(t, n.Cleave.Endpoint())
-	if _, err := through.Pull(ctx, node.BusyboxImage); err != nil {
-		t.Fatal(err)
-	}
+	pull(ctx, t, through, node.BusyboxImage)
 	run := func(name string, k kubeletFolder, script string) string {
 		spec := n.PodSpec(name)
 		spec.UID = k.uid
@@ -104,10 +102,7 @@ func TestAPodWithoutEnd(t *testing.T) {
 	})
 	made = time.Time{}
 	eventually(ctx, t, "the modest one's volume is as it was", func() (string, bool) { return volume(modest, 5<<20, 2) })
-	s, err := n.Cleave.Status(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := statusOf(ctx, t, n.Cleave)
 	sumsHold(t, s)
 	resident := peakOf(t, s.PID)
 	t.Logf("cleave took %d MiB at most", resident>>20)

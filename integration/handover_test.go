@@ -45,10 +45,7 @@ const (
 func longCalls(ctx context.Context, t *testing.T, n *node.Node, id string) (pull, stop <-chan error) {
 	t.Helper()
 	c := dial(t, n.Cleave.Endpoint())
-	before, err := n.Cleave.Status(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	before := statusOf(ctx, t, n.Cleave)
 	pulled, stopped := make(chan error, 1), make(chan error, 1)
 	go func() {
 		_, err := c.Pull(ctx, slowImage)
@@ -141,20 +138,11 @@ func TestHandoverToABrokenConfigurationIsNone(t *testing.T) {
 	need.Root(t)
 	ctx := bounded(t)
 	c := startAlone(t, need.Lab(t), "/nonexistent/runtime.sock")
-	before, err := c.Status(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	before := statusOf(ctx, t, c)
 	if err := os.WriteFile(c.ConfigFile(), []byte("version: 1\nmode: perpetual motion\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := c.Signal(ctx, syscall.SIGHUP); err != nil {
-		t.Fatal(err)
-	}
-	eventually(ctx, t, "the log", func() (string, bool) {
-		log := c.LogTail(10)
-		return log, strings.Contains(log, "no new process took over") && strings.Contains(log, "config.yaml:2:7")
-	})
+	handoverFails(ctx, t, c, "config.yaml:2:7")
 	after, err := c.Status(ctx)
 	if err != nil || after.PID != before.PID {
 		t.Errorf("process %d answers (%v), want the old one, %d", after.PID, err, before.PID)

@@ -6,7 +6,6 @@ import (
 	"net"
 	"path/filepath"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -31,16 +30,8 @@ func beforeEcho(t *testing.T) (*cleanup.Run, *node.Cleave) {
 	need.Root(t)
 	run := need.Lab(t)
 	socket := filepath.Join(run.Dir(), "echo.sock")
-	l, err := unixsock.Listen(socket, unixsock.RootOnly)
-	if err != nil {
-		t.Fatal(err)
-	}
-	echo := proxytest.NewEchoRuntime()
-	var served sync.WaitGroup
-	served.Go(func() { _ = echo.Serve(l) }) //nolint:errcheck // ends with Stop
-	t.Cleanup(func() { echo.Stop(); served.Wait() })
-	c := startAlone(t, run, socket)
-	return run, c
+	runtimeComes(t, socket, unixsock.RootOnly)
+	return run, startAlone(t, run, socket)
 }
 
 func rawDial(t *testing.T, c *node.Cleave) *grpc.ClientConn {
@@ -107,10 +98,7 @@ func TestDescriptorsRunOutAndComeBack(t *testing.T) {
 	t.Parallel()
 	_, c := beforeEcho(t)
 	ctx := bounded(t)
-	s, err := c.Status(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := statusOf(ctx, t, c)
 	few := &unix.Rlimit{Cur: 64, Max: 64}
 	if err := unix.Prlimit(s.PID, unix.RLIMIT_NOFILE, few, nil); err != nil {
 		t.Fatal(err)

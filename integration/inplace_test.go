@@ -95,10 +95,7 @@ func TestInPlaceOverRestarts(t *testing.T) {
 		t.Fatal(err)
 	}
 	taken(ctx, t, c)
-	s, err := c.Status(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := statusOf(ctx, t, c)
 	if past := s.InPlaceOf.Past; len(past) != 1 || past[0].PID != os.Getpid() {
 		t.Errorf("connected past cleave: %v, want this process", past)
 	}
@@ -136,6 +133,7 @@ func TestInPlaceOverRestarts(t *testing.T) {
 	quicker := 0
 	for i := range restarts {
 		steady.Store(0)
+		var err error
 		if i%2 == 0 {
 			err = n.Runtime.Stop(ctx)
 		} else {
@@ -156,10 +154,7 @@ func TestInPlaceOverRestarts(t *testing.T) {
 				return fmt.Sprint(now - before), now > before+1
 			})
 		}
-		if s, err = c.Status(ctx); err != nil {
-			t.Fatal(err)
-		}
-		if len(s.InPlaceOf.Past) > 0 {
+		if s = statusOf(ctx, t, c); len(s.InPlaceOf.Past) > 0 {
 			quicker++
 		}
 		steady.Store(int64(i) + 2)

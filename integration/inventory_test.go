@@ -184,9 +184,7 @@ func (n *shelfNode) fill(t *testing.T, images []v1.Image) {
 		if _, err := n.Registry.Push(ctx, ref, made); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := n.client.Pull(ctx, ref); err != nil {
-			t.Fatal(err)
-		}
+		pull(ctx, t, n.client, ref)
 	}
 	if n.running, err = n.client.Pull(ctx, node.BusyboxImage); err != nil {
 		t.Fatal(err)

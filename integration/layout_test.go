@@ -47,10 +47,7 @@ func TestLayersBelowAMountAreWhereTheyAre(t *testing.T) {
 			t.Fatal(err)
 		}
 		eventually(ctx, t, when+": images and containers on one disk", func() (string, bool) {
-			status, err := n.Cleave.Status(ctx)
-			if err != nil {
-				t.Fatal(err)
-			}
+			status := statusOf(ctx, t, n.Cleave)
 			layout := fsstats.Layout{Places: status.Roles}
 			images, _ := layout.Get(fsstats.ImageFS)
 			return string(status.Layout), images.Filesystem.Device == want.Device && layout.Kind() == fsstats.LayoutDedicated

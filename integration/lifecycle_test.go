@@ -59,10 +59,7 @@ func TestChangedStateFolderAtHandover(t *testing.T) {
 // returns when it is in flight. end cancels it.
 func held(ctx context.Context, t *testing.T, c *node.Cleave, method string) (done <-chan proxytest.Outcome, end func()) {
 	t.Helper()
-	before, err := c.Status(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	before := statusOf(ctx, t, c)
 	conn := rawDial(t, c)
 	ctx, end = context.WithCancel(ctx)
 	outcome := make(chan proxytest.Outcome, 1)
@@ -85,10 +82,7 @@ func TestLockGoesWithTheSuccessor(t *testing.T) {
 	t.Parallel()
 	_, c := beforeEcho(t)
 	ctx := bounded(t)
-	first, err := c.Status(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	first := statusOf(ctx, t, c)
 	// A call whose answer is corrected stays with the old process; any other is passed on.
 	long, end := held(ctx, t, c, runtimeapi.RuntimeService_ListContainerStats_FullMethodName)
 	defer end()
@@ -98,10 +92,7 @@ func TestLockGoesWithTheSuccessor(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	second, err := c.Status(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	second := statusOf(ctx, t, c)
 	eventually(ctx, t, "the lock's note", func() (string, bool) {
 		note := lockNote(t, c.Config().StateDir)
 		return fmt.Sprint(note), note == second.PID
@@ -144,10 +135,7 @@ func TestOrphanedSuccessorServes(t *testing.T) {
 	t.Parallel()
 	_, c := beforeEcho(t)
 	ctx := bounded(t)
-	before, err := c.Status(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	before := statusOf(ctx, t, c)
 	// The successor gets as far as its configuration.
 	opens, release := hangs(t, c.ConfigFile())
 	if err := syscall.Kill(before.PID, syscall.SIGHUP); err != nil {
@@ -228,10 +216,7 @@ func TestHungMeasurementDoesNotDelayTheStop(t *testing.T) {
 		return fmt.Sprint(err), err == nil
 	})
 	opens, _ := hangs(t, filepath.Join(upperOf(ctx, t, n, id), "hung"))
-	running, err := n.Cleave.Status(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	running := statusOf(ctx, t, n.Cleave)
 	for pid := 0; pid != running.PID; { // containerd measures the layer, too
 		select {
 		case pid = <-opens:

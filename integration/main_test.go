@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/program"
 	"github.com/cleave-cri/cleave/integration/testnode"
@@ -77,6 +78,22 @@ func stopAtEnd(t testing.TB, c *node.Cleave) {
 func dial(t testing.TB, endpoint string) *pod.Client {
 	t.Helper()
 	return testnode.Dial(t, endpoint)
+}
+
+func pull(ctx context.Context, t testing.TB, c *pod.Client, image string) {
+	t.Helper()
+	if _, err := c.Pull(ctx, image); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func statusOf(ctx context.Context, t testing.TB, c *node.Cleave) view.Status {
+	t.Helper()
+	s, err := c.Status(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
 }
 
 // twoDisks are small filesystems for images and for containers.

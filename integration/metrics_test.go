@@ -21,9 +21,7 @@ func TestSeriesEndWithTheirContainer(t *testing.T) {
 	n := startNode(t, node.Options{})
 	ctx := bounded(t)
 	through := dial(t, n.Cleave.Endpoint())
-	if _, err := through.Pull(ctx, node.BusyboxImage); err != nil {
-		t.Fatal(err)
-	}
+	pull(ctx, t, through, node.BusyboxImage)
 	start := func(name string) (*pod.Pod, string) {
 		p, err := through.Run(ctx, n.PodSpec(name))
 		if err != nil {

@@ -117,9 +117,7 @@ func compareWithDisk(t *testing.T, n *node.Node, d *disk.Disk, snapshotter strin
 	}
 	empty := usedBytes(t, d)
 	for _, name := range []string{ref, node.BusyboxImage, node.PauseImage} {
-		if _, err := through.Pull(ctx, name); err != nil {
-			t.Fatal(err)
-		}
+		pull(ctx, t, through, name)
 	}
 	pulled := usedBytes(t, d)
 	p, err := through.Run(ctx, n.PodSpec("writer"))

@@ -90,15 +90,21 @@ func TestRuntimeEndpointThatLeadsBackToCleave(t *testing.T) {
 				t.Errorf("%d calls go round, %v", s.Proxy.CallsInFlight, err)
 			}
 			// A successor would start with that endpoint, and is refused.
-			if err := c.Signal(ctx, syscall.SIGHUP); err != nil {
-				t.Fatal(err)
-			}
-			eventually(ctx, t, "the log", func() (string, bool) {
-				log := c.LogTail(10)
-				return log, strings.Contains(log, "no new process took over") && strings.Contains(log, wrong)
-			})
+			handoverFails(ctx, t, c, wrong)
 		})
 	}
+}
+
+// handoverFails asks for a handover, and waits until the log gives the reason for its failure.
+func handoverFails(ctx context.Context, t *testing.T, c *node.Cleave, reason string) {
+	t.Helper()
+	if err := c.Signal(ctx, syscall.SIGHUP); err != nil {
+		t.Fatal(err)
+	}
+	eventually(ctx, t, "the log", func() (string, bool) {
+		log := c.LogTail(10)
+		return log, strings.Contains(log, "no new process took over") && strings.Contains(log, reason)
+	})
 }
 
 // liveAt starts another program's server at a path.
@@ -164,10 +170,7 @@ func TestRemovedSocketsComeBackWithHandover(t *testing.T) {
 	t.Parallel()
 	_, c := beforeEcho(t)
 	ctx := bounded(t)
-	before, err := c.Status(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	before := statusOf(ctx, t, c)
 	for _, path := range []string{c.Socket(), c.Config().Control.Endpoint.Path()} {
 		if err := os.Remove(path); err != nil {
 			t.Fatal(err)
@@ -217,13 +220,7 @@ func TestForeignServerOnTheSocketPath(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := c.Signal(ctx, syscall.SIGHUP); err != nil {
-		t.Fatal(err)
-	}
-	eventually(ctx, t, "the log", func() (string, bool) {
-		log := c.LogTail(10)
-		return log, strings.Contains(log, "no new process took over") && strings.Contains(log, "in use by a running server")
-	})
+	handoverFails(ctx, t, c, "in use by a running server")
 	if got := proxytest.Do(ctx, caller, version); got.Code != codes.OK {
 		t.Errorf("a caller from before: %v %s", got.Code, got.Message)
 	}
@@ -256,10 +253,7 @@ func lockNote(t *testing.T, stateDir string) int {
 // status of the successor, which ends with the test.
 func reconfigure(ctx context.Context, t *testing.T, c *node.Cleave, cfg config.Config) view.Status {
 	t.Helper()
-	before, err := c.Status(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	before := statusOf(ctx, t, c)
 	text, err := cfg.YAML()
 	if err != nil {
 		t.Fatal(err)

@@ -292,9 +292,7 @@ func (n *splitNode) writer(ctx context.Context, t *testing.T, name string, mib i
 
 func (n *splitNode) pull(ctx context.Context, t *testing.T, ref string) {
 	t.Helper()
-	if _, err := n.client.Pull(ctx, ref); err != nil {
-		t.Fatal(err)
-	}
+	pull(ctx, t, n.client, ref)
 }
 
 // checkOffline runs `cleave snapshotter check`, which refuses to run beside the snapshotter and

@@ -22,9 +22,7 @@ func onImagesDisk(o *runtime.Options, disks map[string]*disk.Disk) {
 
 func startWriter(ctx context.Context, t *testing.T, n *node.Node, c *pod.Client, name string, script string) string {
 	t.Helper()
-	if _, err := c.Pull(ctx, node.BusyboxImage); err != nil {
-		t.Fatal(err)
-	}
+	pull(ctx, t, c, node.BusyboxImage)
 	p, err := c.Run(ctx, n.PodSpec(name))
 	if err != nil {
 		t.Fatal(err)

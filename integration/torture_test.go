@@ -243,9 +243,7 @@ func startTorture(t *testing.T, kind disk.FS, random *rand.Rand, counts *tally) 
 	}
 	// Record each image's content.
 	for _, ref := range refs {
-		if _, err := x.client.Pull(ctx, ref); err != nil {
-			t.Fatal(err)
-		}
+		pull(ctx, t, x.client, ref)
 	}
 	p, err := x.client.Run(ctx, x.PodSpec("first"))
 	if err != nil {

@@ -302,10 +302,7 @@ func TestAbandonedStreamsLeaveNoDescriptor(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, node.Options{})
 	ctx := bounded(t)
-	s, err := n.Cleave.Status(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := statusOf(ctx, t, n.Cleave)
 	before := descriptors(t, s.PID)
 	for range 10 {
 		c, err := pod.Dial(n.Cleave.Endpoint())
@@ -367,10 +364,7 @@ func TestFiftyHandoversInARow(t *testing.T) {
 	need.Root(t)
 	ctx := bounded(t)
 	c := startAlone(t, need.Lab(t), "/nonexistent/runtime.sock")
-	before, err := c.Status(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	before := statusOf(ctx, t, c)
 	for range 50 {
 		if err := c.Signal(ctx, syscall.SIGHUP); err != nil {
 			t.Fatal(err)

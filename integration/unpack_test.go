@@ -135,9 +135,7 @@ func TestUnpackedImagesEqualOverlayfs(t *testing.T) {
 	if _, err := plain.Registry.Push(ctx, awkward(seed), img); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := client.Pull(ctx, awkward(seed)); err != nil {
-		t.Fatal(err)
-	}
+	pull(ctx, t, client, awkward(seed))
 	want := rootfs(t, plain.Runtime, runOf(ctx, t, plain, client, seed)())
 	if marks := layersOf(want); len(want) < 300 || len(marks) != count-1 {
 		t.Fatalf("%d names and the layers %v, which is not the image", len(want), marks)

@@ -19,6 +19,7 @@ import (
 	"github.com/cleave-cri/cleave/lab/fuse"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
+	"github.com/cleave-cri/cleave/proxy/proxytest"
 )
 
 // partsOf returns the parts of an owner whose names have a prefix.
@@ -76,10 +77,7 @@ func TestADeletedFileThatIsOpenIsItsContainers(t *testing.T) {
 		return fmt.Sprintf("%+v, %v", open, err), len(open) == 1 && open[0].Figure != nil && open[0].Figure.Bytes == size &&
 			open[0].Figure.Inodes == 1 && open[0].Device != "" && open[0].Device == device
 	})
-	s, err := n.Cleave.Status(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := statusOf(ctx, t, n.Cleave)
 	sumsHold(t, s)
 	for _, p := range s.Pods {
 		if p.Name != "holder" {
@@ -150,9 +148,7 @@ func TestPodsAreCountedAsTheKubeletDoes(t *testing.T) {
 	})
 	ctx := bounded(t)
 	through := dial(t, n.Cleave.Endpoint())
-	if _, err := through.Pull(ctx, node.BusyboxImage); err != nil {
-		t.Fatal(err)
-	}
+	pull(ctx, t, through, node.BusyboxImage)
 	emptyDir := k.volume("kubernetes.io~empty-dir", "cache")
 	write(t, filepath.Join(emptyDir, "deep", "file"), 3<<20)
 	write(t, filepath.Join(k.volume("kubernetes.io~configmap", "conf"), "key"), 100)
@@ -202,10 +198,7 @@ func TestPodsAreCountedAsTheKubeletDoes(t *testing.T) {
 	if n := inVolume.Asked(); n > 0 {
 		t.Errorf("the filesystem in the volume was asked %d times", n)
 	}
-	s, err := n.Cleave.Status(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	s := statusOf(ctx, t, n.Cleave)
 	for _, f := range s.Filesystems {
 		if f.Roles[0] == fsstats.NodeFS && (len(f.Known) != 1 || f.Known[0].Bytes < 1<<20 || filepath.Base(f.Known[0].Path) != "stray") {
 			t.Errorf("folders without an owner: %+v, want the one among the logs", f.Known)
@@ -223,10 +216,7 @@ func (k kubeletFolder) logsVanish(ctx context.Context, t *testing.T, n *node.Nod
 		t.Fatal(err)
 	}
 	place := func() (fsstats.Place, view.Status) {
-		s, err := n.Cleave.Status(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
+		s := statusOf(ctx, t, n.Cleave)
 		sumsHold(t, s)
 		p, _ := fsstats.Layout{Places: s.Roles}.Get(fsstats.Logs)
 		return p, s
@@ -263,5 +253,34 @@ func closeFUSE(t *testing.T, m *fuse.Mount) {
 	t.Helper()
 	if err := m.Close(); err != nil {
 		t.Error(err)
+	}
+}
+
+// TestTheNodeIsMeasuredOnceWithoutADaemon: no cleave runs, and no state folder is made.
+func TestTheNodeIsMeasuredOnceWithoutADaemon(t *testing.T) {
+	t.Parallel()
+	n, ctx := startNode(t, node.Options{}), bounded(t)
+	direct, cfg := dial(t, n.Runtime.Endpoint()), n.Cleave.Config()
+	if err := n.Cleave.Stop(ctx); err != nil {
+		t.Fatal(err)
+	}
+	id := startWriter(ctx, t, n, direct, "once", "dd if=/dev/zero of=/f bs=1M count=2; sync")
+	if _, err := direct.Wait(ctx, id); err != nil {
+		t.Fatal(err)
+	}
+	cfg.StateDir = filepath.Join(t.TempDir(), "state")
+	conn, err := proxytest.Dial(cfg.Runtime.Endpoint.Path())
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := nodestate.Once(ctx, cfg, conn, nil)
+	if err = errors.Join(err, conn.Close()); err != nil {
+		t.Fatal(err)
+	}
+	if s.Incomplete() != "" || len(s.Pods) != 1 || s.Pods[0].HeldBytes() < 2<<20 {
+		t.Errorf("pods %+v, want one with 2 MiB: %s", s.Pods, s.Incomplete())
+	}
+	if _, err := os.Stat(cfg.StateDir); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the state folder: %v, want none", err)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/lab/wait"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 )
 
@@ -45,19 +46,19 @@ func startHelper(ctx context.Context, env []string, socket, name string, args ..
 		_ = cmd.Wait() //nolint:errcheck // killed
 		return nil
 	}
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for range 500 {
-		if _, err := os.Stat(socket); err == nil {
-			return stop, nil
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return nil, errors.Join(ctx.Err(), stop())
-		}
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	if err := awaitFile(ctx, socket, 10*time.Millisecond); err != nil {
+		return nil, errors.Join(fmt.Errorf("start %s: no socket: %w", name, err), stop())
 	}
-	return nil, errors.Join(fmt.Errorf("start %s: no socket", name), stop())
+	return stop, nil
+}
+
+func awaitFile(ctx context.Context, path string, interval time.Duration) error {
+	return wait.Poll(ctx, interval, nil, func() bool {
+		_, err := os.Stat(path)
+		return err == nil
+	})
 }
 
 // typedRelay is a typical handwritten proxy, for comparison: it decodes and encodes every message.

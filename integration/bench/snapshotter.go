@@ -331,18 +331,7 @@ func (s *side) waitDone(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		if _, err := os.Stat(filepath.Join(upper, "done")); err == nil {
-			return nil
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
+	return awaitFile(ctx, filepath.Join(upper, "done"), 20*time.Millisecond)
 }
 
 // benchUnmount unmounts a container's root filesystem right after a large image has been unpacked:

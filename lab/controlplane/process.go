@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/lab/runtime"
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 const (
@@ -64,21 +65,11 @@ func (p *process) start(ctx context.Context, answers func(context.Context) error
 	}()
 	ctx, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		err := answers(ctx)
-		if err == nil {
-			return nil
-		}
-		select {
-		case <-tick.C:
-		case <-end:
-			return fmt.Errorf("%s ended at its start with %s:\n%s", p.name(), cmd.ProcessState, p.tail())
-		case <-ctx.Done():
-			return fmt.Errorf("%s does not answer: %w (%w)\n%s", p.name(), ctx.Err(), err, p.tail())
-		}
+	var last error
+	if err := wait.Poll(ctx, 50*time.Millisecond, end, func() bool { last = answers(ctx); return last == nil }); err != nil {
+		return fmt.Errorf("%s does not answer: %w (%w)\n%s", p.name(), err, last, p.tail())
 	}
+	return nil
 }
 
 // signal sends a signal and waits for the end of the process.

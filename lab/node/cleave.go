@@ -21,6 +21,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/lab/runtime"
+	"github.com/cleave-cri/cleave/lab/wait"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 )
 
@@ -190,20 +191,10 @@ func (c *Cleave) Release() error {
 func (c *Cleave) waitFor(ctx context.Context, pid int, end <-chan struct{}) error {
 	ctx, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		if c.answers(ctx, pid) {
-			return nil
-		}
-		select {
-		case <-tick.C:
-		case <-end:
-			return fmt.Errorf("cleave ended at its start:\n%s", c.LogTail(20))
-		case <-ctx.Done():
-			return fmt.Errorf("cleave does not answer: %w\n%s", ctx.Err(), c.LogTail(20))
-		}
+	if err := wait.Poll(ctx, 10*time.Millisecond, end, func() bool { return c.answers(ctx, pid) }); err != nil {
+		return fmt.Errorf("cleave does not answer: %w\n%s", err, c.LogTail(20))
 	}
+	return nil
 }
 
 func (c *Cleave) answers(ctx context.Context, pid int) bool {
@@ -238,75 +229,51 @@ func (c *Cleave) WaitMeasured(ctx context.Context) (view.Status, error) {
 
 // WaitMeasuredAfter waits until its figures include everything that containers wrote before a
 // moment.
-func (c *Cleave) WaitMeasuredAfter(ctx context.Context, moment time.Time) (view.Status, error) {
-	tick := time.NewTicker(50 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		s, err := c.Status(ctx)
-		if err == nil && s.FiguresSince != nil && s.FiguresSince.After(moment) {
-			return s, nil
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return s, fmt.Errorf("wait for cleave's next measurement: %w", errors.Join(ctx.Err(), err))
-		}
+func (c *Cleave) WaitMeasuredAfter(ctx context.Context, moment time.Time) (s view.Status, last error) {
+	if err := wait.Poll(ctx, 50*time.Millisecond, nil, func() bool {
+		s, last = c.Status(ctx)
+		return last == nil && s.FiguresSince != nil && s.FiguresSince.After(moment)
+	}); err != nil {
+		return s, fmt.Errorf("wait for cleave's next measurement: %w", errors.Join(err, last))
 	}
+	return s, nil
 }
 
 // HandOver sends SIGHUP and waits until another process answers the control socket. The old process
 // continues until its calls are answered; the returned function waits for that.
 func (c *Cleave) HandOver(ctx context.Context) (waitOld func(context.Context) error, _ error) {
-	pid, end := c.serving(ctx)
+	pid := c.serving(ctx)
 	if err := syscall.Kill(pid, syscall.SIGHUP); err != nil {
 		return nil, fmt.Errorf("hand cleave over: %w", err)
 	}
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		if s, err := c.Status(ctx); err == nil && s.PID != pid {
-			break
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return nil, fmt.Errorf("the new cleave process does not answer: %w\n%s", ctx.Err(), c.LogTail(20))
-		}
+	if err := wait.Poll(ctx, 5*time.Millisecond, nil, func() bool {
+		s, err := c.Status(ctx)
+		return err == nil && s.PID != pid
+	}); err != nil {
+		return nil, fmt.Errorf("the new cleave process does not answer: %w\n%s", err, c.LogTail(20))
 	}
-	return func(ctx context.Context) error { return waitGone(ctx, pid, end) }, nil
+	return func(ctx context.Context) error { return waitGone(ctx, pid) }, nil
 }
 
 // waitGone waits for the end of a process, whether it is a child or not.
-func waitGone(ctx context.Context, pid int, end <-chan struct{}) error {
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		if errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {
-			return nil
-		}
-		select {
-		case <-tick.C:
-		case <-end:
-			end = nil
-		case <-ctx.Done():
-			return fmt.Errorf("process %d has not ended: %w", pid, ctx.Err())
-		}
+func waitGone(ctx context.Context, pid int) error {
+	if err := wait.Poll(ctx, 10*time.Millisecond, nil, func() bool { return errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) }); err != nil {
+		return fmt.Errorf("process %d has not ended: %w", pid, err)
 	}
+	return nil
 }
 
-// serving returns the process that serves now, which may be a successor of the one started here,
-// and the channel that is closed when the latter has ended.
-func (c *Cleave) serving(ctx context.Context) (pid int, end <-chan struct{}) {
-	pid = c.cmd.Process.Pid
+// serving returns the process that serves now, which may be a successor of the one started here.
+func (c *Cleave) serving(ctx context.Context) (pid int) {
 	if s, err := c.Status(ctx); err == nil {
-		pid = s.PID
+		return s.PID
 	}
-	return pid, c.end
+	return c.cmd.Process.Pid
 }
 
 // Signal sends a signal to the process that serves now.
 func (c *Cleave) Signal(ctx context.Context, sig syscall.Signal) error {
-	pid, _ := c.serving(ctx)
+	pid := c.serving(ctx)
 	if err := syscall.Kill(pid, sig); err != nil && !errors.Is(err, syscall.ESRCH) {
 		return fmt.Errorf("signal cleave: %w", err)
 	}
@@ -314,27 +281,27 @@ func (c *Cleave) Signal(ctx context.Context, sig syscall.Signal) error {
 }
 
 // WaitGone waits for the end of the process that was started last.
-func (c *Cleave) WaitGone(ctx context.Context) error { return waitGone(ctx, c.cmd.Process.Pid, c.end) }
+func (c *Cleave) WaitGone(ctx context.Context) error { return waitGone(ctx, c.cmd.Process.Pid) }
 
 // Stop ends the process with SIGTERM and waits for it.
 func (c *Cleave) Stop(ctx context.Context) error {
 	if c.cmd == nil {
 		return nil
 	}
-	pid, end := c.serving(ctx)
+	pid := c.serving(ctx)
 	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil && !errors.Is(err, syscall.ESRCH) {
 		return fmt.Errorf("stop cleave: %w", err)
 	}
-	return waitGone(ctx, pid, end)
+	return waitGone(ctx, pid)
 }
 
 // Kill ends the process that serves now with SIGKILL and waits for it.
 func (c *Cleave) Kill(ctx context.Context) error {
-	pid, end := c.serving(ctx)
+	pid := c.serving(ctx)
 	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
 		return fmt.Errorf("kill cleave: %w", err)
 	}
-	return waitGone(ctx, pid, end)
+	return waitGone(ctx, pid)
 }
 
 // Endpoint is the endpoint for a kubelet.

@@ -17,6 +17,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/runtime"
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 // SplitOptions configure the split snapshotter of a node.
@@ -158,21 +159,15 @@ const knownLimit = 3 * time.Minute
 func (s *Split) wait(ctx context.Context, limit time.Duration, what string, ok func(snapshotter.Status) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	tick := time.NewTicker(50 * time.Millisecond) // a status reads all snapshots
-	defer tick.Stop()
-	for {
-		st, err := s.Status(ctx)
-		if err == nil && ok(st) {
-			return nil
-		}
-		select {
-		case <-tick.C:
-		case <-s.end:
-			return fmt.Errorf("the snapshotter ended at its start:\n%s", s.LogTail(20))
-		case <-ctx.Done():
-			return fmt.Errorf("the snapshotter does not %s: %w (%+v, %w)\n%s", what, ctx.Err(), st.Containerd, err, s.LogTail(20))
-		}
+	var st snapshotter.Status
+	var last error
+	if err := wait.Poll(ctx, 50*time.Millisecond, s.end, func() bool { // a status reads all snapshots
+		st, last = s.Status(ctx)
+		return last == nil && ok(st)
+	}); err != nil {
+		return fmt.Errorf("the snapshotter does not %s: %w (%+v, %w)\n%s", what, err, st.Containerd, last, s.LogTail(20))
 	}
+	return nil
 }
 
 // Status asks the snapshotter for its status.

@@ -4,6 +4,7 @@ package wait
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 )
@@ -13,20 +14,28 @@ const pace = 100 * time.Millisecond
 
 // Until calls try until it succeeds. If ctx ends first, the error includes the last one of try.
 // what completes "wait until ...".
-func Until(ctx context.Context, what string, try func() error) error {
-	tick := time.NewTicker(pace)
+func Until(ctx context.Context, what string, try func() error) (last error) {
+	if Poll(ctx, pace, nil, func() bool { last = try(); return last == nil }) != nil {
+		return fmt.Errorf("wait until %s: %w", what, last)
+	}
+	return nil
+}
+
+// Poll calls done at intervals until it returns true, ctx ends, or exited is closed: that is the end
+// of the process that is waited for, and may be nil.
+func Poll(ctx context.Context, interval time.Duration, exited <-chan struct{}, done func() bool) error {
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
-	for {
-		err := try()
-		if err == nil {
-			return nil
-		}
+	for !done() {
 		select {
 		case <-tick.C:
+		case <-exited:
+			return errors.New("the process has ended")
 		case <-ctx.Done():
-			return fmt.Errorf("wait until %s: %w", what, err)
+			return ctx.Err()
 		}
 	}
+	return nil
 }
 
 // Test is the part of testing.TB that Eventually needs.
