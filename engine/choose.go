@@ -189,8 +189,7 @@ func (c Config) choose(d Decision, s State, in Input, stats podStats, seen Obser
 		d.NoVictim = "Forecast"
 		return d
 	}
-	if mayBeSpike(s, d, may[0].UID, recent, shortNow, stats, layout, in.Now) || othersMayDo(s, d, may[0], recent, shortNow, stats, in.Now) ||
-		s.isMet(t) && uncountedMayDo(d, may[0], recent, shortNow, stats) {
+	if mayBeSpike(s, d, may[0].UID, recent, shortNow, stats, layout, in.Now) || othersMayDo(s, d, may[0], recent, shortNow, stats, in.Now) {
 		d.NoVictim = "Spike"
 		return d
 	}

@@ -685,36 +685,44 @@ func TestAProtectedPodStaysWhereAnotherIsEnough(t *testing.T) {
 	}
 }
 
-// A burst is in no pod's figures, and not unattributed either. The kubelet would first evict the pod that
-// may hold it. If that pod lists a container without figures, the neighbour stays for good.
+// A burst is in no pod's figures. The kubelet would first evict the pod that may hold it. If that pod
+// lists a container without figures, the neighbour stays for good, unless it fills the disk itself.
 func TestANeighbourWaitsForTheKubeletToTryTheOthers(t *testing.T) {
 	t.Parallel()
 	const never = 600
 	ended, afterInit := PodStats{UID: "writer", Containers: []ContainerStats{{Name: "c"}}}, usage("writer", 4096)
 	afterInit.Containers = append(afterInit.Containers, ContainerStats{Name: "init"})
-	for _, c := range []struct {
+	for name, c := range map[string]struct {
 		request string
 		writer  PodStats
-		want    int64
+		// The neighbour writes speed a second from the burst on, and is found to have written file then.
+		speed, file, nobodys, want int64
 	}{
-		{"30Gi", PodStats{UID: "writer"}, 30},
-		{"30Gi", usage("writer", 4096), 30},
-		{"30Gi", afterInit, never},
-		{"30Gi", ended, never},
-		{"0", ended, never},
-		{"0", afterInit, 5}, // the kubelet, too, would begin with the neighbour
+		"not measured":       {request: "30Gi", writer: PodStats{UID: "writer"}, want: 30},
+		"measured too early": {request: "30Gi", writer: usage("writer", 4096), want: 30},
+		"being deleted":      {request: "30Gi", nobodys: 80 * mib, want: 30},
+		"init container":     {request: "30Gi", writer: afterInit, want: never},
+		"beside a trickle":   {request: "30Gi", writer: afterInit, speed: mib / 4, want: never},
+		"after a large file": {request: "30Gi", writer: afterInit, file: 200 * mib, want: never},
+		"beside a fill":      {request: "30Gi", writer: afterInit, speed: 50 * mib, want: 4},
+		"crashed":            {request: "0", writer: ended, want: never},
+		"no protection":      {request: "0", writer: afterInit, want: 5},
 	} {
 		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
 		n.pods, n.HoldFloor = []Pod{request("neighbour", c.request), request("writer", "0")}, 1
 		second := int64(-180)
 		for ; second < never; second++ {
-			burst := min(max(second+1, 0), 1) * 80 * mib
-			if n.attributed(time.Duration(180+second)*time.Second, 10*gib+40*mib-burst, usage("neighbour", 20*gib), c.writer).Victim != nil {
+			begun, written := min(max(second+1, 0), 1), max(second, 0)*c.speed
+			if begun > 0 && c.writer.UID == "" {
+				n.pods = n.pods[:1]
+			}
+			neighbour := usage("neighbour", 20*gib+written+begun*c.file)
+			if n.unattributed(time.Duration(180+second)*time.Second, 10*gib+(40-80*begun)*mib-written, begun*c.nobodys, neighbour, c.writer).Victim != nil {
 				break
 			}
 		}
 		if second != c.want {
-			t.Errorf("%+v: a pod is evicted after %d s", c, second)
+			t.Errorf("%s: a pod is evicted after %d s, want %d", name, second, c.want)
 		}
 	}
 }

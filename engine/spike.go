@@ -41,33 +41,38 @@ func mayBeSpike(s State, d Decision, victim string, recent recentGrowth, short i
 	return first.UID != victim && d.Hold.most >= short || float64(s.lostToOthers(d, layout, stats, victim, now.Add(-met))) >= own
 }
 
-// othersMayDo says that the victim's request or priority protects it, and that evicting a pod without
-// that protection may be enough: one that lacks figures, or any that ranks ahead when a burst that is
-// not the victim's has crossed the threshold. Its figures may not have all that it holds. The kubelet
-// gets the time to try it.
+// othersMayDo says that the victim's steady writes don't explain the shortage, and that the kubelet may
+// end it without that pod: it begins with pods that have no figures, and comes last to those that a
+// request or a priority protects. A layer that is in no figures is left to it for good. For a pod that
+// is not measured yet, a burst, or a layer that is being deleted, it gets the time to try.
 func othersMayDo(s State, d Decision, victim *Ranked, recent recentGrowth, short int64, stats podStats, now time.Time) bool {
 	met := now.Sub(s.since(d.Threshold, now))
-	if !s.isMet(d.Threshold) || met >= 3*kubeletDelay || recent.fills(victim.UID) {
+	if !s.isMet(d.Threshold) || recent.fills(victim.UID) && recent.of[victim.UID].steady*(met.Seconds()+recent.seconds) >= float64(short) {
 		return false
 	}
-	burst := recent.spares(victim.UID, short) && s.Trend.speed(d.Threshold.Signal)*(met+time.Second).Seconds() < float64(short)
+	early, burst := met < 3*kubeletDelay, s.Trend.speed(d.Threshold.Signal)*(met+time.Second).Seconds() < float64(short)
+	if early && burst && d.Hold != nil && d.Hold.most >= short && (!victim.Exceeds || victim.Priority > 0) {
+		return true // a layer is unattributed from its container's removal until it is deleted
+	}
 	return slices.ContainsFunc(d.Ranking, func(r Ranked) bool {
-		return !r.Critical && r.UID != victim.UID && (r.Priority < victim.Priority || !victim.Exceeds) && (stats.lacks(r) || burst && r.Group < victim.Group)
+		if r.Critical || r.UID == victim.UID {
+			return false
+		}
+		some, all := stats.uncounted(r)
+		mayDo := some || early && (stats.lacks(r) || burst && recent.spares(victim.UID, short) && r.Group < victim.Group)
+		return all || mayDo && (r.Priority < victim.Priority || !victim.Exceeds)
 	})
 }
 
-// uncountedMayDo says that the victim is not known to have caused the shortage, and that the kubelet
-// would first evict a pod with a layer that is in no figures, which may be enough. That is left to the
-// kubelet. It begins with pods that have no figures at all, and takes protected pods last.
-func uncountedMayDo(d Decision, victim *Ranked, recent recentGrowth, short int64, stats podStats) bool {
+// uncounted says whether some, and whether all, of a pod's containers are listed without figures.
+func (stats podStats) uncounted(r Ranked) (some, all bool) {
+	st := stats[r.UID]
+	if st == nil {
+		return false, false
+	}
 	bare := func(c ContainerStats) bool { return c.RootFS == nil && c.Logs == nil }
-	return !recent.caused(victim.UID, short) && slices.ContainsFunc(d.Ranking, func(r Ranked) bool {
-		st := stats[r.UID]
-		if st == nil || r.Critical || r.UID == victim.UID || !slices.ContainsFunc(st.Containers, bare) {
-			return false
-		}
-		return r.Priority < victim.Priority || !victim.Exceeds || !slices.ContainsFunc(st.Containers, func(c ContainerStats) bool { return !bare(c) })
-	})
+	some = slices.ContainsFunc(st.Containers, bare)
+	return some, some && !slices.ContainsFunc(st.Containers, func(c ContainerStats) bool { return !bare(c) })
 }
 
 // lacks says that a pod has a container without figures: it has just started, or does not run.
