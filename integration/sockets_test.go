@@ -118,7 +118,7 @@ func liveAt(t *testing.T, path string) {
 }
 
 // runtimeComes starts an echo runtime on a socket with its own owner and mode.
-func runtimeComes(t *testing.T, socket string, access unixsock.Access) {
+func runtimeComes(t *testing.T, socket string, access unixsock.Access) (stop func()) {
 	t.Helper()
 	l, err := unixsock.Listen(socket, access)
 	if err != nil {
@@ -127,7 +127,9 @@ func runtimeComes(t *testing.T, socket string, access unixsock.Access) {
 	echo := proxytest.NewEchoRuntime()
 	var served sync.WaitGroup
 	served.Go(func() { _ = echo.Serve(l) }) //nolint:errcheck // ends with Stop
-	t.Cleanup(func() { echo.Stop(); served.Wait() })
+	stop = sync.OnceFunc(func() { echo.Stop(); served.Wait() })
+	t.Cleanup(stop)
+	return stop
 }
 
 // TestAccessOfAnothersFileStays replaces cleave's socket by a symlink to a foreign file; then the

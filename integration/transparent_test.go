@@ -342,19 +342,12 @@ func TestSocketFollowsTheRuntimesAccess(t *testing.T) {
 		t.Errorf("without a runtime: %v %v, want %v", got, err, unixsock.RootOnly)
 	}
 	for _, want := range []unixsock.Access{{UID: 0, GID: 1234, Mode: 0o660}, {UID: 4321, GID: 0, Mode: 0o600}} {
-		l, err := unixsock.Listen(socket, want)
-		if err != nil {
-			t.Fatal(err)
-		}
-		echo := proxytest.NewEchoRuntime()
-		var served sync.WaitGroup
-		served.Go(func() { _ = echo.Serve(l) }) //nolint:errcheck // ends with Stop
+		stop := runtimeComes(t, socket, want)
 		eventually(ctx, t, "the socket's access", func() (string, bool) {
 			got, err := unixsock.AccessOf(c.Socket())
 			return fmt.Sprint(got, err), err == nil && got == want
 		})
-		echo.Stop()
-		served.Wait()
+		stop()
 	}
 }
 

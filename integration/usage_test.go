@@ -10,6 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
 	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
@@ -19,7 +22,6 @@ import (
 	"github.com/cleave-cri/cleave/lab/fuse"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
-	"github.com/cleave-cri/cleave/proxy/proxytest"
 )
 
 // partsOf returns the parts of an owner whose names have a prefix.
@@ -269,7 +271,7 @@ func TestTheNodeIsMeasuredOnceWithoutADaemon(t *testing.T) {
 		t.Fatal(err)
 	}
 	cfg.StateDir = filepath.Join(t.TempDir(), "state")
-	conn, err := proxytest.Dial(cfg.Runtime.Endpoint.Path())
+	conn, err := grpc.NewClient(n.Runtime.Endpoint(), grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)
 	}
