@@ -189,7 +189,8 @@ func (c Config) choose(d Decision, s State, in Input, stats podStats, seen Obser
 		d.NoVictim = "Forecast"
 		return d
 	}
-	if mayBeSpike(s, d, may[0].UID, recent, shortNow, stats, layout, in.Now) || othersMayDo(s, d, may[0], recent, shortNow, stats, in.Now) {
+	if mayBeSpike(s, d, may[0].UID, recent, shortNow, stats, layout, in.Now) || othersMayDo(s, d, may[0], recent, shortNow, stats, in.Now) ||
+		(s.isMet(t) || c.own(t, *s.Layout)) && endedMayDo(d, may[0], recent, shortNow, stats, layout) {
 		d.NoVictim = "Spike"
 		return d
 	}

@@ -685,13 +685,14 @@ func TestAProtectedPodStaysWhereAnotherIsEnough(t *testing.T) {
 	}
 }
 
-// A burst is in no pod's figures. The kubelet would first evict the pod that may hold it. If that pod
-// lists a container without figures, the neighbour stays for good, unless it fills the disk itself.
+// A burst is in no pod's figures. The kubelet would first evict the pod that may hold it. If it is in
+// that pod's ended containers, the neighbour stays for good, unless it fills the disk itself.
 func TestANeighbourWaitsForTheKubeletToTryTheOthers(t *testing.T) {
 	t.Parallel()
 	const never = 600
-	ended, afterInit := PodStats{UID: "writer", Containers: []ContainerStats{{Name: "c"}}}, usage("writer", 4096)
-	afterInit.Containers = append(afterInit.Containers, ContainerStats{Name: "init"})
+	layers := []VolumeStats{{Name: EndedLayers, FSStats: FSStats{UsedBytes: bytes(80 * mib)}}}
+	ended, afterInit := PodStats{UID: "writer", Volumes: layers}, usage("writer", 4096)
+	afterInit.Volumes = layers
 	for name, c := range map[string]struct {
 		request string
 		writer  PodStats
@@ -703,6 +704,7 @@ func TestANeighbourWaitsForTheKubeletToTryTheOthers(t *testing.T) {
 		"being deleted":      {request: "30Gi", nobodys: 80 * mib, want: 30},
 		"init container":     {request: "30Gi", writer: afterInit, want: never},
 		"beside a trickle":   {request: "30Gi", writer: afterInit, speed: mib / 4, want: never},
+		"beside a slow fill": {request: "30Gi", writer: afterInit, speed: 5 * mib, want: 56}, // until the layer is a quarter of the shortfall
 		"after a large file": {request: "30Gi", writer: afterInit, file: 200 * mib, want: never},
 		"beside a fill":      {request: "30Gi", writer: afterInit, speed: 50 * mib, want: 4},
 		"crashed":            {request: "0", writer: ended, want: never},

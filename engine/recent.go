@@ -169,6 +169,11 @@ func (g recentGrowth) fills(uid string) bool {
 	return g.fastest > 0 && g.of[uid].steady >= g.fastest*3/4 && g.steady*g.seconds >= g.lost/causeShare
 }
 
+// soon is what a pod writes at its steady speed until the kubelet looks again.
+func (g recentGrowth) soon(uid string) int64 {
+	return truncate(g.of[uid].steady * kubeletDelay.Seconds())
+}
+
 // unexplained is what the filesystem has lost beyond the growth of pods.
 func (g recentGrowth) unexplained() float64 { return g.lost - g.sum*g.seconds }
 

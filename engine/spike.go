@@ -3,6 +3,8 @@ package engine
 import (
 	"slices"
 	"time"
+
+	"k8s.io/apimachinery/pkg/api/resource"
 )
 
 // mayBeSpike says that d's threshold is met, but that the kubelet may not have seen it yet, and that
@@ -41,38 +43,43 @@ func mayBeSpike(s State, d Decision, victim string, recent recentGrowth, short i
 	return first.UID != victim && d.Hold.most >= short || float64(s.lostToOthers(d, layout, stats, victim, now.Add(-met))) >= own
 }
 
-// othersMayDo says that the victim's steady writes don't explain the shortage, and that the kubelet may
-// end it without that pod: it begins with pods that have no figures, and comes last to those that a
-// request or a priority protects. A layer that is in no figures is left to it for good. For a pod that
-// is not measured yet, a burst, or a layer that is being deleted, it gets the time to try.
+// othersMayDo says that the victim's request or priority protects it, and that the shortage may end
+// without it: the bytes may be those of a pod that is not measured yet, or of a layer that is being
+// deleted. The kubelet, which comes last to protected pods, gets the time to try the others.
 func othersMayDo(s State, d Decision, victim *Ranked, recent recentGrowth, short int64, stats podStats, now time.Time) bool {
 	met := now.Sub(s.since(d.Threshold, now))
-	if !s.isMet(d.Threshold) || recent.fills(victim.UID) && recent.of[victim.UID].steady*(met.Seconds()+recent.seconds) >= float64(short) {
+	if !s.isMet(d.Threshold) || met >= 3*kubeletDelay {
 		return false
 	}
-	early, burst := met < 3*kubeletDelay, s.Trend.speed(d.Threshold.Signal)*(met+time.Second).Seconds() < float64(short)
-	if early && burst && d.Hold != nil && d.Hold.most >= short && (!victim.Exceeds || victim.Priority > 0) {
-		return true // a layer is unattributed from its container's removal until it is deleted
+	fills, burst := recent.fills(victim.UID), s.Trend.speed(d.Threshold.Signal)*(met+time.Second).Seconds() < float64(short)
+	if (burst || fills) && d.Hold != nil && d.Hold.most >= max(short, recent.soon(victim.UID)) && (!victim.Exceeds || victim.Priority > 0) {
+		return true
+	}
+	if fills && recent.of[victim.UID].steady*(met.Seconds()+recent.seconds) >= float64(short) {
+		return false
 	}
 	return slices.ContainsFunc(d.Ranking, func(r Ranked) bool {
-		if r.Critical || r.UID == victim.UID {
-			return false
-		}
-		some, all := stats.uncounted(r)
-		mayDo := some || early && (stats.lacks(r) || burst && recent.spares(victim.UID, short) && r.Group < victim.Group)
-		return all || mayDo && (r.Priority < victim.Priority || !victim.Exceeds)
+		return !r.Critical && r.UID != victim.UID && (r.Priority < victim.Priority || !victim.Exceeds) &&
+			(stats.lacks(r) || burst && recent.spares(victim.UID, short) && r.Group < victim.Group)
 	})
 }
 
-// uncounted says whether some, and whether all, of a pod's containers are listed without figures.
-func (stats podStats) uncounted(r Ranked) (some, all bool) {
-	st := stats[r.UID]
-	if st == nil {
-		return false, false
+// endedMayDo says that pods which the kubelet evicts before the victim hold a fair share of the shortage
+// in [EndedLayers], and more than the victim writes between two looks of the kubelet. That is left to
+// the kubelet. It begins with pods in which nothing runs.
+func endedMayDo(d Decision, victim *Ranked, recent recentGrowth, short int64, stats podStats, layout Layout) bool {
+	if counted(d.Threshold.Signal, layout)&rootFS == 0 {
+		return false
 	}
-	bare := func(c ContainerStats) bool { return c.RootFS == nil && c.Logs == nil }
-	some = slices.ContainsFunc(st.Containers, bare)
-	return some, some && !slices.ContainsFunc(st.Containers, func(c ContainerStats) bool { return !bare(c) })
+	var held resource.Quantity
+	layers := &Pod{Volumes: []Volume{{Name: EndedLayers, Kind: EmptyDirDisk}}}
+	for _, r := range d.Ranking {
+		st := stats[r.UID]
+		if st != nil && !r.Critical && r.UID != victim.UID && (len(st.Containers) == 0 || r.Group < victim.Group || r.Priority < victim.Priority || !victim.Exceeds) {
+			held.Add(diskUsage(layers, st, volumes, d.Threshold.Signal.Resource()))
+		}
+	}
+	return held.CmpInt64(max(short/causeShare, recent.soon(victim.UID))) > 0
 }
 
 // lacks says that a pod has a container without figures: it has just started, or does not run.

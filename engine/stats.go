@@ -39,11 +39,14 @@ type ProcessLimits struct {
 	RunningCount *int64
 }
 
+// EndedLayers names an entry of [PodStats.Volumes] with the layers of ended containers that stay as
+// long as the pod. No volume can have that name, so it counts in no ranking.
+const EndedLayers = "layers of ended containers"
+
 // PodStats is one pod's measured usage.
 type PodStats struct {
 	UID string
-	// Containers are the running ones (ACC-3). One that has ended may be listed without figures, to say
-	// that an eviction frees more than the figures show.
+	// Containers are the running ones (ACC-3).
 	Containers []ContainerStats
 	Volumes    []VolumeStats
 	// EphemeralStorage is the pod's whole usage (ACC-1); PodUsage computes it.

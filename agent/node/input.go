@@ -128,23 +128,20 @@ func Fates(view kube.View, complete bool) garbage.Pods {
 	return fates
 }
 
-// From this size on, the layer of a container that has ended may decide whether a disk is short.
-const largeLayerBytes, largeLayerInodes = 1 << 20, 1000
-
 // PodStats is a pod's usage as the kubelet counts it, of running containers only (ACC-3), plus the
 // deleted files that they have open, which the kubelet does not see (ACC-16): an eviction frees
 // them, and without them a pod with less usage would be evicted. Files on the filesystem of the
 // container's layer are added to the layer, others, such as an emptyDir's, to the logs, which are
 // on nodefs like volumes. Dead containers don't count: they are deleted before any pod is evicted,
-// except for the newest instance, for whose bytes no pod is evicted. If its layer may be large, it is
-// listed without figures, so that no other pod is evicted for it either.
+// except for the newest instance, for whose bytes no pod is evicted. Those layers are listed as
+// [engine.EndedLayers], so that no other pod is evicted for them either.
 func PodStats(p ephemeral.PodParts) engine.PodStats {
 	out := engine.PodStats{UID: p.UID}
+	var ended *usage.Usage
 	for _, c := range p.Containers {
 		if !c.Running {
-			replaced := slices.ContainsFunc(p.Containers, func(o ephemeral.ContainerUse) bool { return o.Running && o.Name == c.Name })
-			if !replaced && (c.Layer == nil || c.Layer.Bytes >= largeLayerBytes || c.Layer.Inodes >= largeLayerInodes) {
-				out.Containers = append(out.Containers, engine.ContainerStats{Name: c.Name})
+			if !slices.ContainsFunc(p.Containers, func(o ephemeral.ContainerUse) bool { return o.Running && o.Name == c.Name }) {
+				ended = usage.Sum(ended, c.Layer)
 			}
 			continue
 		}
@@ -162,6 +159,9 @@ func PodStats(p ephemeral.PodParts) engine.PodStats {
 		if u := use(v.Use); u != nil {
 			out.Volumes = append(out.Volumes, engine.VolumeStats{Name: v.Name, FSStats: *u})
 		}
+	}
+	if ended != nil {
+		out.Volumes = append(out.Volumes, engine.VolumeStats{Name: engine.EndedLayers, FSStats: *use(ended)})
 	}
 	out.EphemeralStorage = use(ephemeral.Of(p).Kubelet)
 	return out

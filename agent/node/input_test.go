@@ -155,7 +155,7 @@ func TestLSE8_APodKeepsWhatItSays(t *testing.T) {
 	}
 }
 
-// ACC-3: dead containers don't count, but a large one that stays is listed. A missing figure stays missing.
+// ACC-3: dead containers don't count, but the layers that stay are listed. A missing figure stays missing.
 func TestACC3_PodStats(t *testing.T) {
 	t.Parallel()
 	use := func(bytes uint64) *usage.Usage {
@@ -167,19 +167,19 @@ func TestACC3_PodStats(t *testing.T) {
 			{Name: "app", Running: true, Layer: use(5), LogFiles: use(2)},
 			{Name: "dead", Layer: use(100)},
 			{Name: "new", Running: true},
-			{Name: "app", Layer: use(largeLayerBytes)},
-			{Name: "init", Layer: use(largeLayerBytes)},
+			{Name: "app", Layer: use(1000)},
+			{Name: "init", Layer: use(20)},
 		},
 		Volumes: []ephemeral.VolumeUse{{Name: "cache", Counted: true, Use: use(3)}, {Name: "unmeasured", Counted: true}},
 	})
-	if got.UID != "1" || len(got.Containers) != 3 || len(got.Volumes) != 1 {
+	if got.UID != "1" || len(got.Containers) != 2 || len(got.Volumes) != 2 {
 		t.Fatalf("%+v", got)
 	}
 	if app := got.Containers[0]; *app.RootFS.UsedBytes != 5 || *app.Logs.UsedBytes != 2 || *app.RootFS.InodesUsed != 1 || !app.RootFS.Time.Equal(noon) {
 		t.Errorf("%+v", app)
 	}
-	if rest := got.Containers[1:]; !slices.Equal(rest, []engine.ContainerStats{{Name: "new"}, {Name: "init"}}) {
-		t.Errorf("%+v", rest)
+	if c, v := got.Containers[1], got.Volumes[1]; c.RootFS != nil || c.Logs != nil || v.Name != engine.EndedLayers || *v.UsedBytes != 120 {
+		t.Errorf("%+v, %+v", c, v)
 	}
 	if e := got.EphemeralStorage; e == nil || *e.UsedBytes != 10 {
 		t.Errorf("the pod as a whole: %+v", e)

@@ -99,7 +99,11 @@ func usedOn(roles []string, p engine.PodStats) (sum history.Amount) {
 		add("nodefs", c.Logs)
 	}
 	for _, v := range p.Volumes {
-		add("nodefs", &v.FSStats)
+		if v.Name == engine.EndedLayers {
+			add("containerfs", &v.FSStats)
+		} else {
+			add("nodefs", &v.FSStats)
+		}
 	}
 	return sum
 }
