@@ -79,10 +79,7 @@ func TestCTD14_SecondSnapshotterIsMeasured(t *testing.T) {
 	ctx := bounded(t)
 	through, direct := dial(t, n.Cleave.Endpoint()), dial(t, n.Runtime.Endpoint())
 	pull(ctx, t, through, node.BusyboxImage)
-	p, err := through.Run(ctx, n.PodSpec("usual"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	p := sandbox(ctx, t, through, n.PodSpec("usual"))
 	cfg, ok := proto.Clone(p.Config).(*runtimeapi.PodSandboxConfig)
 	if !ok {
 		t.Fatal("the clone of a sandbox's configuration is none")

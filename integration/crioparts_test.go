@@ -141,10 +141,7 @@ func TestCrioPartsBeforeContainerd(t *testing.T) {
 	pull(ctx, t, direct, node.BusyboxImage)
 	sleeper := pod.ContainerSpec{Name: "app", Image: node.BusyboxImage, Command: []string{"sleep", "1000"}}
 
-	before, err := direct.Run(ctx, n.PodSpec("before"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	before := sandbox(ctx, t, direct, n.PodSpec("before"))
 	old, err := before.Start(ctx, sleeper)
 	if err != nil {
 		t.Fatal(err)
@@ -162,10 +159,7 @@ func TestCrioPartsBeforeContainerd(t *testing.T) {
 	}
 	spec := n.PodSpec("after")
 	spec.Labels = map[string]string{"io.kubernetes.pod.name": "after"}
-	after, err := parts.through.Run(ctx, spec)
-	if err != nil {
-		t.Fatal(err)
-	}
+	after := sandbox(ctx, t, parts.through, spec)
 	labelled := sleeper
 	labelled.Labels = map[string]string{podlabel.Label: "app"}
 	id, err := after.Start(ctx, labelled)

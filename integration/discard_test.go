@@ -38,10 +38,7 @@ func TestDiscardedLayers(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.pull(ctx, t, own)
-	old, err := n.client.Run(ctx, n.PodSpec("old")) // which pulls the sandboxes' image
-	if err != nil {
-		t.Fatal(err)
-	}
+	old := sandbox(ctx, t, n.client, n.PodSpec("old")) // which pulls the sandboxes' image
 	if err := old.Remove(ctx); err != nil {
 		t.Fatal(err)
 	}

@@ -36,10 +36,7 @@ func TestDU(t *testing.T) {
 	write(t, filepath.Join(k.podLogs("greedy"), "writer", "0.log"), 5<<20)
 	spec := n.PodSpec("greedy")
 	spec.UID = k.uid
-	p, err := through.Run(ctx, spec)
-	if err != nil {
-		t.Fatal(err)
-	}
+	p := sandbox(ctx, t, through, spec)
 	id, err := p.Start(ctx, pod.ContainerSpec{Name: "writer", Image: node.BusyboxImage, Command: []string{"/bin/sh", "-c",
 		"mkdir -p /var/dump; dd if=/dev/zero of=/var/dump/core bs=1M count=7; ln -s / /var/dump/way-out;" +
 			"dd if=/dev/zero of=/gone bs=1M count=11; exec 3<>/gone; rm /gone; sync; touch /ready; sleep 1000"}})

@@ -118,11 +118,9 @@ type splitOnly struct {
 // run runs a pod with a container that has written a note.
 func (n *splitOnly) run(ctx context.Context, t *testing.T, name string) (id string) {
 	t.Helper()
-	p, err := n.client.Run(ctx, n.PodSpec(name))
+	p := sandbox(ctx, t, n.client, n.PodSpec(name))
+	id, err := p.Start(ctx, pod.ContainerSpec{Name: "c", Image: node.BusyboxImage, Command: []string{"sh", "-c", "echo there > /note; exec sleep 100000"}})
 	if err != nil {
-		t.Fatal(err)
-	}
-	if id, err = p.Start(ctx, pod.ContainerSpec{Name: "c", Image: node.BusyboxImage, Command: []string{"sh", "-c", "echo there > /note; exec sleep 100000"}}); err != nil {
 		t.Fatal(err)
 	}
 	if n.pods == nil {

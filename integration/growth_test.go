@@ -56,10 +56,7 @@ func TestAPodWithoutEnd(t *testing.T) {
 	run := func(name string, k kubeletFolder, script string) string {
 		spec := n.PodSpec(name)
 		spec.UID = k.uid
-		p, err := through.Run(ctx, spec)
-		if err != nil {
-			t.Fatal(err)
-		}
+		p := sandbox(ctx, t, through, spec)
 		id, err := p.Start(ctx, pod.ContainerSpec{Name: "writer", Image: node.BusyboxImage, Command: []string{"/bin/sh", "-c", script}})
 		if err != nil {
 			t.Fatal(err)

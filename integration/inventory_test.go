@@ -189,10 +189,7 @@ func (n *shelfNode) fill(t *testing.T, images []v1.Image) {
 	if n.running, err = n.client.Pull(ctx, node.BusyboxImage); err != nil {
 		t.Fatal(err)
 	}
-	p, err := n.client.Run(ctx, n.PodSpec("runs"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	p := sandbox(ctx, t, n.client, n.PodSpec("runs"))
 	if _, err := p.Start(ctx, pod.ContainerSpec{Name: "c", Image: node.BusyboxImage, Command: []string{"sleep", "100000"}}); err != nil {
 		t.Fatal(err)
 	}

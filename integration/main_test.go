@@ -87,6 +87,15 @@ func pull(ctx context.Context, t testing.TB, c *pod.Client, image string) {
 	}
 }
 
+func sandbox(ctx context.Context, t testing.TB, c *pod.Client, spec pod.Spec) *pod.Pod {
+	t.Helper()
+	p, err := c.Run(ctx, spec)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
 func statusOf(ctx context.Context, t testing.TB, c *node.Cleave) view.Status {
 	t.Helper()
 	s, err := c.Status(ctx)

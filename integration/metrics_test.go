@@ -23,10 +23,7 @@ func TestSeriesEndWithTheirContainer(t *testing.T) {
 	through := dial(t, n.Cleave.Endpoint())
 	pull(ctx, t, through, node.BusyboxImage)
 	start := func(name string) (*pod.Pod, string) {
-		p, err := through.Run(ctx, n.PodSpec(name))
-		if err != nil {
-			t.Fatal(err)
-		}
+		p := sandbox(ctx, t, through, n.PodSpec(name))
 		id, err := p.Start(ctx, pod.ContainerSpec{Name: "writer", Image: node.BusyboxImage, Command: []string{"/bin/sh", "-c", "dd if=/dev/zero of=/f bs=1M count=2; exec sleep 1000"}})
 		if err != nil {
 			t.Fatal(err)

@@ -120,10 +120,7 @@ func compareWithDisk(t *testing.T, n *node.Node, d *disk.Disk, snapshotter strin
 		pull(ctx, t, through, name)
 	}
 	pulled := usedBytes(t, d)
-	p, err := through.Run(ctx, n.PodSpec("writer"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	p := sandbox(ctx, t, through, n.PodSpec("writer"))
 	sandboxed := usedBytes(t, d)
 	id, err := p.Start(ctx, pod.ContainerSpec{Name: "writer", Image: node.BusyboxImage, Command: []string{"/bin/sh", "-c", "dd if=/dev/urandom of=/big bs=1M count=20; sync; touch /done; sleep 1000"}})
 	if err != nil {

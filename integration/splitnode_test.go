@@ -276,10 +276,7 @@ func waitFreed(ctx context.Context, t *testing.T, d *disk.Disk, before int64) {
 // writer runs a pod with a container that has written this many MiB.
 func (n *splitNode) writer(ctx context.Context, t *testing.T, name string, mib int) (*pod.Pod, string) {
 	t.Helper()
-	p, err := n.client.Run(ctx, n.PodSpec(name))
-	if err != nil {
-		t.Fatal(err)
-	}
+	p := sandbox(ctx, t, n.client, n.PodSpec(name))
 	id, err := p.Start(ctx, pod.ContainerSpec{Name: "c", Image: node.BusyboxImage, Command: []string{"sh", "-c", "exec sleep 100000"}})
 	if err != nil {
 		t.Fatal(err)

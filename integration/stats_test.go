@@ -23,10 +23,7 @@ func onImagesDisk(o *runtime.Options, disks map[string]*disk.Disk) {
 func startWriter(ctx context.Context, t *testing.T, n *node.Node, c *pod.Client, name string, script string) string {
 	t.Helper()
 	pull(ctx, t, c, node.BusyboxImage)
-	p, err := c.Run(ctx, n.PodSpec(name))
-	if err != nil {
-		t.Fatal(err)
-	}
+	p := sandbox(ctx, t, c, n.PodSpec(name))
 	id, err := p.Start(ctx, pod.ContainerSpec{Name: "writer", Image: node.BusyboxImage, Command: []string{"/bin/sh", "-c", script}})
 	if err != nil {
 		t.Fatal(err)

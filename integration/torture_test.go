@@ -245,10 +245,7 @@ func startTorture(t *testing.T, kind disk.FS, random *rand.Rand, counts *tally) 
 	for _, ref := range refs {
 		pull(ctx, t, x.client, ref)
 	}
-	p, err := x.client.Run(ctx, x.PodSpec("first"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	p := sandbox(ctx, t, x.client, x.PodSpec("first"))
 	for i, ref := range refs {
 		id, err := p.Start(ctx, pod.ContainerSpec{Name: fmt.Sprint("c", i), Image: ref, Command: []string{"sh", "-c", "exec sleep 100000"}})
 		if err != nil {

@@ -196,10 +196,7 @@ func TestUnpackedImagesEqualOverlayfs(t *testing.T) {
 // container of a difficult image in it.
 func runOf(ctx context.Context, t *testing.T, n *node.Node, client *pod.Client, seed uint64) (start func() (id string)) {
 	t.Helper()
-	p, err := client.Run(ctx, n.PodSpec(fmt.Sprintf("p%d", seed)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	p := sandbox(ctx, t, client, n.PodSpec(fmt.Sprintf("p%d", seed)))
 	return func() string {
 		t.Helper()
 		id, err := p.Start(ctx, pod.ContainerSpec{Name: "c", Image: awkward(seed), Command: []string{"sh", "-c", "exec sleep 100000"}})

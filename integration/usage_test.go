@@ -173,10 +173,7 @@ func TestPodsAreCountedAsTheKubeletDoes(t *testing.T) {
 	t.Cleanup(func() { closeFUSE(t, inVolume) })
 	spec := n.PodSpec("counted")
 	spec.UID = k.uid
-	p, err := through.Run(ctx, spec)
-	if err != nil {
-		t.Fatal(err)
-	}
+	p := sandbox(ctx, t, through, spec)
 	id, err := p.Start(ctx, pod.ContainerSpec{Name: "writer", Image: node.BusyboxImage, Command: []string{"/bin/sh", "-c", "dd if=/dev/zero of=/f bs=1M count=2; sync; sleep 1000"}})
 	if err != nil {
 		t.Fatal(err)

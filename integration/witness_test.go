@@ -31,11 +31,9 @@ type witness struct {
 
 func startWitness(ctx context.Context, t *testing.T, n *node.Node, client *pod.Client, ref string) witness {
 	t.Helper()
-	p, err := client.Run(ctx, n.PodSpec("witness"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	p := sandbox(ctx, t, client, n.PodSpec("witness"))
 	w := witness{client: client, pod: p.ID}
+	var err error
 	w.id, err = p.Start(ctx, pod.ContainerSpec{Name: "c", Image: ref, Command: []string{"sh", "-c",
 		"i=0; while :; do i=$((i+1)); echo $i > /next; mv /next /count; sleep 0.2; done"}})
 	if err != nil {
