@@ -747,3 +747,21 @@ func TestNoPodGoesForAnUnattributedSpikeAfterItReplacedAnother(t *testing.T) {
 		t.Errorf("%s is evicted, %s", victim(d), d.NoVictim)
 	}
 }
+
+// The neighbour writes fast and slows down. Then a new pod's init container crosses the threshold.
+func TestANeighbourThatHasJustWrittenFastWaitsForANewPodsBurst(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+	n.pods, n.HoldFloor = []Pod{request("neighbour", "30Gi"), request("writer", "0")}, 1
+	for second := int64(-180); second < 60; second++ {
+		written, burst := 20*mib*min(max(second+10, 0), 10)+max(second, 0)*mib, min(max(second+1, 0), 1)*122*mib
+		writer, nobodys := PodStats{}, burst
+		if second > 1 {
+			writer, nobodys = usage("writer", 4096), 0
+			writer.Volumes = []VolumeStats{{Name: EndedLayers, FSStats: FSStats{UsedBytes: bytes(burst)}}}
+		}
+		if d := n.unattributed(time.Duration(180+second)*time.Second, 10*gib+318*mib-written-burst, nobodys, usage("neighbour", 20*gib+written), writer); d.Victim != nil {
+			t.Fatalf("%s is evicted after %d s", victim(d), second)
+		}
+	}
+}

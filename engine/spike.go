@@ -52,21 +52,20 @@ func othersMayDo(s State, d Decision, victim *Ranked, recent recentGrowth, short
 		return false
 	}
 	fills, burst := recent.fills(victim.UID), s.Trend.speed(d.Threshold.Signal)*(met+time.Second).Seconds() < float64(short)
-	if (burst || fills) && d.Hold != nil && d.Hold.most >= max(short, recent.soon(victim.UID)) && (!victim.Exceeds || victim.Priority > 0) {
+	unattributed := d.Hold != nil && d.Hold.most >= short
+	if unattributed && (burst || fills) && d.Hold.most >= recent.soon(victim.UID) && (!victim.Exceeds || victim.Priority > 0) {
 		return true
 	}
-	if fills && recent.of[victim.UID].steady*(met.Seconds()+recent.seconds) >= float64(short) {
-		return false
-	}
+	steady := fills && recent.of[victim.UID].steady*(met.Seconds()+recent.seconds) >= float64(short)
 	return slices.ContainsFunc(d.Ranking, func(r Ranked) bool {
 		return !r.Critical && r.UID != victim.UID && (r.Priority < victim.Priority || !victim.Exceeds) &&
-			(stats.lacks(r) || burst && recent.spares(victim.UID, short) && r.Group < victim.Group)
+			(stats.lacks(r) && (unattributed || !steady) || !steady && burst && recent.spares(victim.UID, short) && r.Group < victim.Group)
 	})
 }
 
-// endedMayDo says that pods which the kubelet evicts before the victim hold a fair share of the shortage
-// in [EndedLayers], and more than the victim writes between two looks of the kubelet. That is left to
-// the kubelet. It begins with pods in which nothing runs.
+// endedMayDo says that pods which the kubelet evicts before the victim hold all that is short in
+// [EndedLayers], or a fair share that the victim would not use up at once. That is left to the kubelet,
+// which begins with pods in which nothing runs. A victim that keeps writing outgrows those layers.
 func endedMayDo(d Decision, victim *Ranked, recent recentGrowth, short int64, stats podStats, layout Layout) bool {
 	if counted(d.Threshold.Signal, layout)&rootFS == 0 {
 		return false
@@ -79,7 +78,7 @@ func endedMayDo(d Decision, victim *Ranked, recent recentGrowth, short int64, st
 			held.Add(diskUsage(layers, st, volumes, d.Threshold.Signal.Resource()))
 		}
 	}
-	return held.CmpInt64(max(short/causeShare, recent.soon(victim.UID))) > 0
+	return held.CmpInt64(min(short, max(short/causeShare, recent.soon(victim.UID)))) > 0
 }
 
 // lacks says that a pod has a container without figures: it has just started, or does not run.
