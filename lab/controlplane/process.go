@@ -67,6 +67,9 @@ func (p *process) start(ctx context.Context, answers func(context.Context) error
 	defer cancel()
 	var last error
 	if err := wait.Poll(ctx, 50*time.Millisecond, end, func() bool { last = answers(ctx); return last == nil }); err != nil {
+		if errors.Is(err, wait.ErrExited) {
+			return fmt.Errorf("%s ended at its start with %s:\n%s", p.name(), cmd.ProcessState, p.tail())
+		}
 		return fmt.Errorf("%s does not answer: %w (%w)\n%s", p.name(), err, last, p.tail())
 	}
 	return nil

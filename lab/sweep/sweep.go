@@ -7,6 +7,7 @@
 package sweep
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 // MarkEnv is the environment variable that marks a process as the lab's: its value is the folder
@@ -104,20 +107,10 @@ func (s Scope) holds(path string) bool {
 func until(ctx context.Context, done func() (left string, err error)) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		left, err := done()
-		if left == "" && err == nil {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			if err != nil {
-				return err
-			}
-			return fmt.Errorf("%s: %w", left, ctx.Err())
-		case <-tick.C:
-		}
+	var left string
+	var last error
+	if err := wait.Poll(ctx, 20*time.Millisecond, nil, func() bool { left, last = done(); return left == "" && last == nil }); err != nil {
+		return cmp.Or(last, fmt.Errorf("%s: %w", left, err))
 	}
+	return nil
 }

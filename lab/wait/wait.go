@@ -21,6 +21,9 @@ func Until(ctx context.Context, what string, try func() error) (last error) {
 	return nil
 }
 
+// ErrExited says that the process has ended for which [Poll] was waiting.
+var ErrExited = errors.New("the process has ended")
+
 // Poll calls done at intervals until it returns true, ctx ends, or exited is closed: that is the end
 // of the process that is waited for, and may be nil.
 func Poll(ctx context.Context, interval time.Duration, exited <-chan struct{}, done func() bool) error {
@@ -30,7 +33,7 @@ func Poll(ctx context.Context, interval time.Duration, exited <-chan struct{}, d
 		select {
 		case <-tick.C:
 		case <-exited:
-			return errors.New("the process has ended")
+			return ErrExited
 		case <-ctx.Done():
 			return ctx.Err()
 		}
