@@ -93,6 +93,15 @@ func TestResultAndSummary(t *testing.T) {
 	}
 }
 
+func TestAStepThatOnlySkipsFailsAsRoot(t *testing.T) {
+	t.Parallel()
+	table := []row{{name: "test-it", steps: []step{goTest{name: "it", module: sample(t), packages: ".", flags: "-run Skips"}}}}
+	out, err := runTable(t.Context(), t, table, "test-it", map[string]string{"RESULTS": t.TempDir(), "CLEAVE_REQUIRE_ROOT_TESTS": "1"})
+	if err == nil || !strings.Contains(out, "all tests of it were skipped") {
+		t.Errorf("%v, want a failure that says why:\n%s", err, out)
+	}
+}
+
 func TestSummaryOfTheLastRun(t *testing.T) {
 	t.Parallel()
 	vars := map[string]string{"RESULTS": t.TempDir()}

@@ -114,6 +114,9 @@ func (g goTest) run(ctx context.Context, j *job) error {
 	if err == nil && readErr == nil && !tests.matched {
 		return fmt.Errorf("no test matches %s", process{args: j.words(g.flags)})
 	}
+	if err == nil && readErr == nil && tests.passed == 0 && j.getenv("CLEAVE_REQUIRE_ROOT_TESTS") == "1" {
+		return fmt.Errorf("all tests of %s were skipped; their output says what they need", g.name)
+	}
 	return errors.Join(err, readErr)
 }
 
