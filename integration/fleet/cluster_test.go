@@ -127,7 +127,7 @@ func startCluster(t *testing.T) *cluster {
 // setAPIServer starts or stops the API server, a static pod, and waits until that shows.
 func (c *cluster) setAPIServer(t *testing.T, on bool) {
 	t.Helper()
-	from, to := c.ControlPlane.Path("/etc/kubernetes/manifests/kube-apiserver.yaml"), c.ControlPlane.Path("/root/kube-apiserver.yaml")
+	from, to := c.ControlPlane.Path("/etc/kubernetes/manifests/kube-apiserver.yaml"), c.ControlPlane.Path("/etc/kubernetes/kube-apiserver.yaml")
 	if on {
 		from, to = to, from
 	}

@@ -49,8 +49,8 @@ func TestRollout(t *testing.T) {
 	before := map[*node][]string{}
 	for _, n := range nodes {
 		for _, image := range images {
-			check(t, n.Put(rootfs.Files{"/root/image.tar": {From: image}}))
-			n.sh(t, "ctr -n k8s.io images import --base-name="+repository+" /root/image.tar")
+			check(t, n.Put(rootfs.Files{"/image.tar": {From: image}}))
+			n.sh(t, "ctr -n k8s.io images import --base-name="+repository+" /image.tar")
 		}
 		n.join(t)
 	}

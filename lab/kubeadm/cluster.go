@@ -141,7 +141,7 @@ func (c *Cluster) configure() error {
 	files := rootfs.Files{
 		initConfig:                       {Content: config.String()},
 		"/etc/kubeadm/audit/policy.yaml": nodeFile("audit.yaml"),
-		"/root/.kube/config":             {Link: adminConfig},
+		"/root/.kube/config":             {Link: adminConfig}, // where kubectl looks for it on the node
 	}
 	// On a busy host probes fail, and the restarts make it busier.
 	for name := range c.components() {
