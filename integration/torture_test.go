@@ -330,7 +330,8 @@ func (x *torture) crash(ctx context.Context, t *testing.T, what string, point fa
 	}
 
 	// The load continues until the crash, and each worker's round to its end.
-	calls, finish := x.load(ctx, dead)
+	// Layers are synced only if some are still there when the sync is due.
+	calls, finish := x.load(ctx, dead, point == fault.LayersSynced)
 	containerd := x.random.IntN(8) // 0: killed under load; 1, 2: after the crash
 	killAt := 0
 	if point == killed {
@@ -420,8 +421,8 @@ func (x *torture) startContainerd(ctx context.Context, t *testing.T) {
 // load pulls images, runs containers that write, reads their usage and removes everything again, in
 // parallel. calls receives a value for each call that has ended. A round is the last one if dead
 // was closed before its end; finish waits for that. Calls may fail: only the state afterwards
-// counts.
-func (x *torture) load(ctx context.Context, dead <-chan struct{}) (calls <-chan struct{}, finish func() error) {
+// counts. With keepOne the first worker leaves its image in place.
+func (x *torture) load(ctx context.Context, dead <-chan struct{}, keepOne bool) (calls <-chan struct{}, finish func() error) {
 	ended := make(chan struct{})
 	var (
 		workers sync.WaitGroup
@@ -447,7 +448,7 @@ func (x *torture) load(ctx context.Context, dead <-chan struct{}) (calls <-chan 
 		x.rounds += 1000
 		workers.Go(func() {
 			for round := first; ctx.Err() == nil; round++ {
-				x.round(fmt.Sprintf("load-%d-%d", w, round), ref, call)
+				x.round(fmt.Sprintf("load-%d-%d", w, round), ref, keepOne && w == 0, call)
 				select {
 				case <-dead:
 					return
@@ -465,7 +466,7 @@ func (x *torture) load(ctx context.Context, dead <-chan struct{}) (calls <-chan 
 }
 
 // round is one round of a worker.
-func (x *torture) round(name, ref string, call func(func(context.Context) error)) {
+func (x *torture) round(name, ref string, keepImage bool, call func(func(context.Context) error)) {
 	var p *pod.Pod
 	var id string
 	call(func(ctx context.Context) error { _, err := x.client.Pull(ctx, ref); return err })
@@ -487,6 +488,9 @@ func (x *torture) round(name, ref string, call func(func(context.Context) error)
 	}
 	if p != nil {
 		call(p.Remove)
+	}
+	if keepImage {
+		return
 	}
 	call(func(ctx context.Context) error {
 		_, err := x.client.Images.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: ref}})
