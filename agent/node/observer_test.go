@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -102,39 +103,36 @@ func TestANewContainerIsMeasuredSoonWhenWanted(t *testing.T) {
 	})
 }
 
-// TestLookingKeepsToItsShare: a store that takes long to read is read less often.
-func TestLookingKeepsToItsShare(t *testing.T) {
+// TestSurveysKeepToTheirShare: work makes surveys rare. Waiting for a busy runtime does not, or a new
+// pod could fill a disk unseen.
+func TestSurveysKeepToTheirShare(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		n := &fakeNode{layers: []snapshot.Layer{container("a")}, took: 20 * time.Second}
-		o := observerOf(t, n)
-		o.pace.MaxCorePercent = 10
-		start(t, o)
-		time.Sleep(1000 * time.Second) //nolint:forbidigo // time is the bubble's
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		// With a tenth of a core there is one pass every 220 s.
-		if n.read < 4 || n.read > 6 {
-			t.Errorf("%d passes of 20 s in 1000 s with 10 %% of a core", n.read)
-		}
-	})
-}
-
-// On a busy node the first pass took 21 s, and no new pod was known for the next seven minutes.
-func TestASlowFirstPassIsNoReasonToRest(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		n := &fakeNode{layers: []snapshot.Layer{container("a")}, took: 20 * time.Second}
-		o := observerOf(t, n)
-		o.pace.MaxCorePercent = config.Default().Measure.MaxCorePercent
-		start(t, o)
-		time.Sleep(41*time.Second + o.pace.Period) //nolint:forbidigo // time is the bubble's
-		n.mu.Lock()
-		defer n.mu.Unlock()
-		if n.read < 2 {
-			t.Errorf("%d passes", n.read)
-		}
-	})
+	for _, c := range []struct {
+		works       time.Duration
+		least, most int
+	}{
+		{works: 200 * time.Millisecond, least: 2, most: 4}, // one every 20 s
+		{least: 5, most: 7}, // one in each period
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := &fakeNode{layers: []snapshot.Layer{container("a")}, took: 2 * time.Second}
+			o := observerOf(t, n)
+			o.pace.MaxCorePercent = 1
+			o.surveyor.workloads = func(context.Context) (Workloads, error) {
+				for worked := time.Duration(0); worked < c.works; {
+					worked += index.CostOf(func() { sha256.Sum256(make([]byte, 1<<16)) })
+				}
+				return Workloads{}, nil
+			}
+			start(t, o)
+			time.Sleep(time.Minute) //nolint:forbidigo // time is the bubble's
+			n.change(func() {
+				if n.read < c.least || n.read > c.most {
+					t.Errorf("%d surveys in a minute with %+v", n.read, c)
+				}
+			})
+		})
+	}
 }
 
 // TestAfterAFreezeMeasuringGoesOn: time that a pass spent waiting for a frozen runtime is no

@@ -18,27 +18,18 @@ import (
 
 // survey finds the owners of bytes, again and again until ctx ends.
 func (o *Observer) survey(ctx context.Context) {
-	var last time.Duration
+	percent := time.Duration(max(o.pace.MaxCorePercent, 1))
 	for {
-		began := time.Now()
-		asked := o.pass(ctx)
-		cost := time.Since(began)
-		if !asked {
-			cost = 0 // it was spent waiting
+		began, asked := time.Now(), false
+		cost := index.CostOf(func() { asked = o.pass(ctx) })
+		// Rest long enough that surveys take no more than their share of a core. Time spent waiting may
+		// be the runtime's work, but counts only up to a limit: a busy node must not hide new pods.
+		limit := max(cost*100/percent, o.pace.Period/2)
+		rest, period := max(min(time.Since(began)*100/percent, limit), passGapMin), o.pace.Period
+		if !o.surveyor.confirmed || !asked { // until the runtime has answered, everything waits for it
+			rest, period = passGapMin, 0
 		}
-		// Rest long enough that surveys take no more than their share of a core. One pass that
-		// took far longer than the one before waited for something, such as a runtime that was
-		// frozen. So may the first, at a boot.
-		rest := max(min(cost, last)*100/time.Duration(max(o.pace.MaxCorePercent, 1)), passGapMin)
-		last = cost
-		if !wait.For(ctx, rest, nil) {
-			return
-		}
-		// Until the runtime has answered, everything waits for it.
-		if !o.surveyor.confirmed || !asked {
-			continue
-		}
-		if !wait.For(ctx, o.pace.Period-rest, o.wanted) {
+		if !wait.For(ctx, rest, nil) || !wait.For(ctx, period-rest, o.wanted) {
 			return
 		}
 	}
