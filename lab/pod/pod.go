@@ -6,6 +6,7 @@
 package pod
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -24,6 +25,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 const (
@@ -258,22 +261,16 @@ func (c *Client) Stats(ctx context.Context, containerID string) (*runtimeapi.Con
 func (c *Client) Wait(ctx context.Context, containerID string) (int32, error) {
 	ctx, cancel := context.WithTimeout(ctx, callLimit)
 	defer cancel()
-	tick := time.NewTicker(100 * time.Millisecond)
-	defer tick.Stop()
-	for {
-		answer, err := c.Runtime.ContainerStatus(ctx, &runtimeapi.ContainerStatusRequest{ContainerId: containerID})
-		if err != nil && status.Code(err) != codes.Unavailable {
-			return 0, fmt.Errorf("wait for container %s: %w", containerID, err)
-		}
-		if err == nil && answer.GetStatus().GetState() == runtimeapi.ContainerState_CONTAINER_EXITED {
-			return answer.GetStatus().GetExitCode(), nil
-		}
-		select {
-		case <-ctx.Done():
-			return 0, fmt.Errorf("wait for container %s: %w", containerID, ctx.Err())
-		case <-tick.C:
-		}
+	var answer *runtimeapi.ContainerStatusResponse
+	var failed error
+	err := wait.Poll(ctx, 100*time.Millisecond, nil, func() bool {
+		answer, failed = c.Runtime.ContainerStatus(ctx, &runtimeapi.ContainerStatusRequest{ContainerId: containerID})
+		return failed != nil && status.Code(failed) != codes.Unavailable || answer.GetStatus().GetState() == runtimeapi.ContainerState_CONTAINER_EXITED
+	})
+	if err := cmp.Or(err, failed); err != nil {
+		return 0, fmt.Errorf("wait for container %s: %w", containerID, err)
 	}
+	return answer.GetStatus().GetExitCode(), nil
 }
 
 // RemoveContainer ends a container at once and removes it.

@@ -28,6 +28,7 @@ import (
 	"github.com/cleave-cri/cleave/engine/sim"
 	"github.com/cleave-cri/cleave/lab/scenario"
 	"github.com/cleave-cri/cleave/lab/scenarionode"
+	"github.com/cleave-cri/cleave/lab/wait"
 	"github.com/cleave-cri/cleave/lab/writer"
 )
 
@@ -71,32 +72,29 @@ type run struct {
 func (r *run) awaitDecisions(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, decisionsLimit)
 	defer cancel()
-	tick := time.NewTicker(100 * time.Millisecond)
-	defer tick.Stop()
 	var known time.Time // when it knew its own kubelet's settings, not those of another lab on this machine
-	for {
+	err := wait.Until(ctx, "cleave makes decisions about the disks", func() error {
 		s, err := r.node.Cleave.Status(ctx)
-		if known.IsZero() && err == nil && s.Reclaim != nil && s.Reclaim.KubeletPID == r.node.KubeletPID() {
-			known = time.Now()
-		}
-		if err == nil && r.node.Profile == sim.KubeletProfile && s.FiguresSince != nil {
+		switch {
+		case err != nil:
+			return err
+		case r.node.Profile == sim.KubeletProfile && s.FiguresSince != nil:
 			r.step("the kubelet decides, cleave has figures")
 			return nil
-		}
-		if !known.IsZero() && err == nil && s.Reclaim.LookedAt != nil && s.Reclaim.LookedAt.After(known) && s.Reclaim.Problem == "" && s.FiguresSince != nil {
+		case s.Reclaim == nil:
+			return errors.New("it does not watch them")
+		case known.IsZero() && s.Reclaim.KubeletPID == r.node.KubeletPID():
+			known = time.Now()
+		case !known.IsZero() && s.Reclaim.LookedAt != nil && s.Reclaim.LookedAt.After(known) && s.Reclaim.Problem == "" && s.FiguresSince != nil:
 			r.step("cleave decides: %s", s.Reclaim.Thresholds)
 			return nil
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			problem := ""
-			if err == nil && s.Reclaim != nil {
-				problem = fmt.Sprintf("it found the kubelet with pid %d; %s", s.Reclaim.KubeletPID, s.Reclaim.Problem)
-			}
-			return fmt.Errorf("cleave makes no decisions about the disks: %w (%s)\n%s", errors.Join(ctx.Err(), err), problem, r.node.Cleave.LogTail(20))
-		}
+		return fmt.Errorf("it found the kubelet with pid %d; %s", s.Reclaim.KubeletPID, s.Reclaim.Problem)
+	})
+	if err != nil {
+		return fmt.Errorf("%w\n%s", err, r.node.Cleave.LogTail(20))
 	}
+	return nil
 }
 
 // perform plays the scenario until its end.

@@ -27,6 +27,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/lab/sweep"
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 const (
@@ -267,28 +268,21 @@ func (c *Containerd) ready(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, conn.Close()) }()
 	client := runtimeapi.NewRuntimeServiceClient(conn)
-	tick := time.NewTicker(20 * time.Millisecond)
-	defer tick.Stop()
 	last := errors.New("it did not answer")
-	for {
+	err = wait.Poll(ctx, 20*time.Millisecond, c.exited, func() bool {
 		answer, err := client.Status(ctx, &runtimeapi.StatusRequest{})
-		if err == nil {
-			if runtimeReady(answer) {
-				return nil
-			}
-			err = fmt.Errorf("the runtime is not ready: %v", answer.GetStatus().GetConditions())
-		}
 		if ctx.Err() == nil {
-			last = err
+			last = cmp.Or(err, fmt.Errorf("the runtime is not ready: %v", answer.GetStatus().GetConditions()))
 		}
-		select {
-		case <-c.exited:
-			return fmt.Errorf("it ended with %s", c.cmd.ProcessState)
-		case <-ctx.Done():
-			return fmt.Errorf("wait for it: %w (%w)", ctx.Err(), last)
-		case <-tick.C:
-		}
+		return runtimeReady(answer)
+	})
+	if errors.Is(err, wait.ErrExited) {
+		return fmt.Errorf("it ended with %s", c.cmd.ProcessState)
 	}
+	if err != nil {
+		return fmt.Errorf("wait for it: %w (%w)", err, last)
+	}
+	return nil
 }
 
 func runtimeReady(answer *runtimeapi.StatusResponse) bool {

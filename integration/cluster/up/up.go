@@ -18,6 +18,7 @@ import (
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/kubeadm"
 	"github.com/cleave-cri/cleave/lab/nspawn"
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 type options struct {
@@ -82,18 +83,8 @@ func run(ctx context.Context, args []string, out io.Writer) (err error) {
 	}
 	fmt.Fprintf(out, "The cluster is up; try %s get nodes. Pods can use the image %s. Interrupt process %d to remove it all.\n",
 		filepath.Join(o.dir, "kubectl"), kubeadm.Busybox, os.Getpid())
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-			if err := s.follow(nodes); err != nil {
-				return err
-			}
-		}
-	}
+	_ = wait.Poll(ctx, time.Second, nil, func() bool { err = s.follow(nodes); return err != nil }) //nolint:errcheck // the interrupt is the normal end
+	return err
 }
 
 // join adds the workers and returns all nodes. cleave is built in dir.
