@@ -214,6 +214,9 @@ func (d *Disk) Device() string { return d.device }
 // FS is the filesystem's type.
 func (d *Disk) FS() FS { return d.fs }
 
+// Sync writes the filesystem's cached data to the device.
+func (d *Disk) Sync(ctx context.Context) error { return run(ctx, "sync", "-f", d.Path()) }
+
 // Close unmounts the filesystem, frees the device and removes the files. Processes that still use
 // it are not ended: then the filesystem is detached, and Close waits some seconds for the device to
 // become free.

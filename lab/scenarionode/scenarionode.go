@@ -203,7 +203,8 @@ func (n *Node) fill(ctx context.Context, started *node.Node) error {
 			return err
 		}
 	}
-	if err := n.remember(); err != nil {
+	// btrfs counts data only once it is written back, which for old images is long ago.
+	if err := errors.Join(n.Disks[n.Scenario.Layout.ImageFS].Sync(ctx), n.remember()); err != nil {
 		return err
 	}
 	if n.o.Kubelet {
