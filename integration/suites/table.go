@@ -153,7 +153,7 @@ func suites() []row {
 		steps: []step{goTest{name: "evictors", env: "CLEAVE_CRIO=long CLEAVE_KSS24_RUNS=${RUNS}", packages: "./integration/crio", flags: "-timeout 300m -run ^TestKSS24_CleaveEvictsTheFiller$/${WAYS}"}},
 	}, {
 		name: "test-restarts", about: "cleave is restarted, killed and handed over on a full disk: no bystander is evicted",
-		takes: "15 min", root: true, peers: containerd(),
+		takes: "35 min", root: true, peers: containerd(),
 		vars:  []variable{runs},
 		steps: []step{goTest{name: "restarts", packages: "./integration/lab", flags: "-timeout 120m -count=${RUNS} -parallel 3 -run ^Test.*After(A)?Restarts?$"}},
 	}, {
