@@ -140,7 +140,7 @@ func (a *agent) open(ctx context.Context, inherited *handover.Inheritance) error
 		access = unixsock.RootOnly
 	}
 	if a.reclaim != nil {
-		a.heard, _ = inherited.Take(fileCalls)
+		a.callsIn, _ = inherited.Take(fileCalls)
 	}
 	if a.listen, err = a.takeOrListen(inherited, fileListen, a.cfg.Listen.Endpoint.Path(), access); err != nil {
 		return err
@@ -276,8 +276,8 @@ func (a *agent) serve(ctx context.Context, inherited *handover.Inheritance) erro
 	if a.observer != nil {
 		parts.Go(func() error { return a.runKubernetes(work) })
 	}
-	if a.heard != nil {
-		parts.Go(func() error { a.reclaim.files.images.hear(work, a.heard); return nil })
+	if a.callsIn != nil {
+		parts.Go(func() error { a.reclaim.files.images.receive(work, a.callsIn); return nil })
 	}
 	if a.observer != nil && a.cfg.Metrics.Address != "" {
 		parts.Go(func() error { return serveMetrics(work, a.cfg.Metrics.Address, a.values, a.log) })
@@ -300,11 +300,11 @@ func (a *agent) serve(ctx context.Context, inherited *handover.Inheritance) erro
 		// The old process has died meanwhile; this one serves alone.
 		a.log.Warn("the old process was not told that this one serves", zap.Error(err))
 	}
-	a.removeLeft()
+	a.removeUnused()
 	if a.lock != nil {
 		statefile.WriteOwner(a.lock)
 	}
-	a.refuseOffered()
+	a.closeUnconfigured()
 	if supervised != nil {
 		parts.Go(func() error { supervised.run(work); return supervised.close() })
 	}
@@ -317,7 +317,7 @@ func (a *agent) serve(ctx context.Context, inherited *handover.Inheritance) erro
 	orphaned, orphan := context.WithCancelCause(ctx)
 	defer orphan(nil)
 	if successor != nil {
-		a.follow(successor, orphan)
+		a.watchSuccessor(successor, orphan)
 	} else {
 		a.manager.Stopping(fmt.Sprintf("Calls in flight have %s", stopGrace))
 		// While the sockets are open, no other socket can reuse their inode numbers.
@@ -337,7 +337,7 @@ func (a *agent) serve(ctx context.Context, inherited *handover.Inheritance) erro
 	}
 	err = parts.Wait()
 	if a.reclaim != nil {
-		a.reclaim.files.images.passOn(drained == nil, successor != nil, a.say)
+		a.reclaim.files.images.passOn(drained == nil, successor != nil, a.callsOut)
 	}
 	if ctx.Err() == nil && orphaned.Err() != nil {
 		err = errors.Join(err, context.Cause(orphaned))
@@ -390,7 +390,7 @@ func (a *agent) waitForEnd(ctx, work context.Context) (grace time.Duration, _ *h
 			tell(outcome{err: err})
 			continue // a stop at the same time takes precedence
 		}
-		successor, err := a.succeed(ctx)
+		successor, err := a.startSuccessor(ctx)
 		if err != nil {
 			tell(outcome{err: err})
 			continue

@@ -92,7 +92,7 @@ func examineKubelet(ctx context.Context, cfg config.Config, reader kubelet.Reade
 		if err == nil {
 			s = crio.Versioned(ctx, reader, s)
 			checks := append(kubelet.Checks(s, kubeletFacts(ctx, cfg, reader, s, locate)), rightsChecks(cfg, s)...)
-			found <- append(checks, disks(&s), pageCheck(kubeletapi.Client{TokenFile: cfg.CRIO.KubeletTokenFile}, s))
+			found <- append(checks, disks(&s), kubeletPodsCheck(kubeletapi.Client{TokenFile: cfg.CRIO.KubeletTokenFile}, s))
 		}
 		return kubelet.Found(s, err)
 	}}})
@@ -138,9 +138,9 @@ func checkDisks(ctx context.Context, control string, locate locateFunc, s *kubel
 	return doctor.Passed("no disk is short of space or inodes")
 }
 
-// pageCheck is whether the kubelet's server lists its pods. Most kubelets
+// kubeletPodsCheck is whether the kubelet's server lists its pods. Most kubelets
 // don't allow that to their own identity, and little is lost then.
-func pageCheck(client kubeletapi.Client, s kubelet.Settings) doctor.Check {
+func kubeletPodsCheck(client kubeletapi.Client, s kubelet.Settings) doctor.Check {
 	return doctor.Check{Name: "pods of the kubelet", Run: func(ctx context.Context) doctor.Result {
 		const lost = "cleave's evictions stop if the API server is unreachable for 5 minutes"
 		switch _, err := client.Pods(ctx, s); {

@@ -202,7 +202,7 @@ func TestPagesThatCantBeRead(t *testing.T) {
 		{"no server", kubelet.Settings{PID: os.Getpid(), Port: kubelet.Setting[int32]{Value: 1}}, doctor.Pass, "is not asked for its pods"},
 		{"broken", answer(http.StatusInternalServerError), doctor.Warn, "it answers 500"},
 	} {
-		if got := pageCheck(kubeletapi.Client{}, tc.s).Run(t.Context()); got.Level != tc.level || !strings.Contains(got.Reason, tc.want) {
+		if got := kubeletPodsCheck(kubeletapi.Client{}, tc.s).Run(t.Context()); got.Level != tc.level || !strings.Contains(got.Reason, tc.want) {
 			t.Errorf("%s: %+v", tc.name, got)
 		}
 	}

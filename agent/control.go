@@ -42,7 +42,7 @@ func controlServer(routes map[string]control.Func, metrics http.Handler) *http.S
 	return server
 }
 
-// routes are all routes that answer in JSON. Those about reclaim also answer where there is none.
+// routes are all routes that answer in JSON. Reclaim routes fail if reclaim is disabled.
 func (a *agent) routes() map[string]control.Func {
 	in := a.inspector
 	return map[string]control.Func{

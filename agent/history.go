@@ -118,14 +118,14 @@ func (in *inspector) addHistory(ctx context.Context) (err error) {
 		}
 		h.remember(h.writer.LastAction())
 	}
-	p := in.node.State()
-	s := view.StatusOf(p)
+	state := in.node.State()
+	s := view.StatusOf(state)
 	s.Mode, s.Reclaim = string(in.cfg.Mode), in.reclaim.status()
-	if h.measured = p.Incomplete() == "" || time.Since(in.startedAt) > firstFigures; !h.measured {
+	if h.measured = state.Incomplete() == "" || time.Since(in.startedAt) > firstFigures; !h.measured {
 		s.Holders = nil
 	}
 	// Only a new process is dialled: connections to a frozen one would pile up.
-	if p.Listed && (h.runtimeStart.IsZero() || !startOf(h.runtime).Equal(h.runtimeStart)) {
+	if state.Listed && (h.runtimeStart.IsZero() || !startOf(h.runtime).Equal(h.runtimeStart)) {
 		h.runtime = peerOf(ctx, in.cfg.Runtime.Endpoint.Path())
 		h.runtimeStart = startOf(h.runtime)
 	}

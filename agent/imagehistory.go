@@ -19,7 +19,7 @@ import (
 	"github.com/cleave-cri/cleave/reclaim/seen"
 )
 
-// saveImagesEvery is how often it is saved when each image was seen and named.
+// saveImagesEvery is how often the image history is written to the state folder.
 const saveImagesEvery = 30 * time.Second
 
 // imageHistory knows which images calls have named, and passes that from one process to the next: no
@@ -91,31 +91,31 @@ func (h *imageHistory) trust(ctx context.Context, m *memory.Store) {
 // passOnTime is how long a successor may take to read which images calls have named.
 const passOnTime = 5 * time.Second
 
-// calls are what a process saw of calls until its last answer: which images they named. It saw all
-// of them.
+// calls is the message to the successor: the images that CRI calls have named. It is sent only
+// if this process has seen every call.
 type calls struct {
 	Mentions []imagelock.Mention `json:"mentions"`
 }
 
 // passOn runs when a process ends; drained says that its last call was answered. The next process
 // learns which images were named, so that it need not watch calls for a while first. A successor
-// gets this through the pipe say; without one it is saved.
-func (h *imageHistory) passOn(drained, succeeded bool, say *os.File) {
+// gets this through callsOut; without one it is saved.
+func (h *imageHistory) passOn(drained, hasSuccessor bool, callsOut *os.File) {
 	if h.store == nil {
-		if say != nil {
-			_ = say.Close() //nolint:errcheck // nothing was written
+		if callsOut != nil {
+			_ = callsOut.Close() //nolint:errcheck // nothing was written
 		}
 		return
 	}
 	all := drained && h.locks.Blind() == nil
 	var err error
 	switch {
-	case succeeded && say != nil:
+	case hasSuccessor && callsOut != nil:
 		if all {
-			err = errors.Join(say.SetWriteDeadline(time.Now().Add(passOnTime)), json.NewEncoder(say).Encode(calls{h.locks.Mentions()}))
+			err = errors.Join(callsOut.SetWriteDeadline(time.Now().Add(passOnTime)), json.NewEncoder(callsOut).Encode(calls{h.locks.Mentions()}))
 		}
-		err = errors.Join(err, say.Close())
-	case !succeeded:
+		err = errors.Join(err, callsOut.Close())
+	case !hasSuccessor:
 		err = h.save()
 		if k := h.proxiedKubelet(); all && err == nil && k != nil {
 			err = memory.Last(h.stateDir, *k, time.Now())
@@ -126,15 +126,15 @@ func (h *imageHistory) passOn(drained, succeeded bool, say *os.File) {
 	}
 }
 
-// hearGrace is how long a process that ends still waits for its predecessor: after two handovers in
+// receiveGrace is how long a process that ends still waits for its predecessor: after two handovers in
 // a row it has to pass on what that one saw.
-const hearGrace = 3 * time.Second
+const receiveGrace = 3 * time.Second
 
-// hear waits for the images that the predecessor's calls have named.
-func (h *imageHistory) hear(ctx context.Context, said *os.File) {
-	longer, cancel := kube.Outlast(ctx, hearGrace)
+// receive waits for the images that the predecessor's calls have named.
+func (h *imageHistory) receive(ctx context.Context, pipe *os.File) {
+	longer, cancel := kube.Outlast(ctx, receiveGrace)
 	defer cancel()
-	text, err := handover.Hear(longer, said)
+	text, err := handover.Hear(longer, pipe)
 	if err != nil || len(text) == 0 {
 		return // the predecessor did not know them, or died: this process watches calls for a while first
 	}

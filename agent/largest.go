@@ -27,9 +27,9 @@ const (
 	largestListed = 30
 	// largestLimit is how long a search may take.
 	largestLimit = 5 * time.Minute
-	// largestMaxAge is when folders are looked for again although nothing has changed, largestGap
-	// by how much a holder has to change. largestMinAge is when that is if most of the holder's
-	// usage was not found: it may have been moving.
+	// A cached search expires after largestMaxAge, or when the holder's size has changed by the
+	// fraction largestGap. It expires after largestMinAge if it found less than half of the
+	// holder's bytes: files may have been moved meanwhile.
 	largestMaxAge, largestGap = 10 * time.Minute, 0.1
 	largestMinAge             = time.Minute
 	// entriesPerPercent is how many entries are examined per second with one percent of a core.

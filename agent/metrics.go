@@ -85,17 +85,19 @@ func ownerValues(p *node.State) (containers []web.Container, pods []web.Pod) {
 		total uint64
 	}
 	var list []sized
-	for i, pod := range p.Held {
-		pods = append(pods, web.Pod{
-			Namespace: pod.Namespace, Pod: pod.Name, UID: pod.UID, HeldBytes: p.Pods[i].HeldBytes(),
-			KubeletBytes: bytesOf(p.Pods[i].Kubelet), EmptyDirBytes: bytesOf(pod.EmptyDirs()), LogsBytes: bytesOf(pod.Logs()),
-		})
+	for _, pod := range p.Pods {
+		logs := pod.LogFiles
 		for _, c := range pod.Running() {
+			logs = slices.Concat(logs, c.LogFiles)
 			list = append(list, sized{web.Container{
 				Namespace: pod.Namespace, Pod: pod.Name, UID: pod.UID, Container: c.Name,
-				RootFSBytes: bytesOf(c.Layers), LogsBytes: bytesOf(c.Logs), OpenDeletedBytes: bytesOf(c.OpenDeleted),
-			}, c.Bytes()})
+				RootFSBytes: bytesOf(c.Layer.Sum()), LogsBytes: bytesOf(c.LogFiles.Sum()), OpenDeletedBytes: bytesOf(c.OpenDeleted.Sum()),
+			}, cmp.Or(slices.Concat(c.Layer, c.LogFiles, c.OpenDeleted).Sum(), &usage.Usage{}).Bytes})
 		}
+		pods = append(pods, web.Pod{
+			Namespace: pod.Namespace, Pod: pod.Name, UID: pod.UID, HeldBytes: pod.HeldBytes(),
+			KubeletBytes: bytesOf(pod.Kubelet), EmptyDirBytes: bytesOf(pod.EmptyDirs().Sum()), LogsBytes: bytesOf(logs.Sum()),
+		})
 	}
 	slices.SortStableFunc(list, func(a, b sized) int { return cmp.Compare(b.total, a.total) })
 	for _, c := range list {

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -19,19 +20,19 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
+	"github.com/cleave-cri/cleave/agent/node/owners"
 	imagestore "github.com/cleave-cri/cleave/agent/store"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/proxy"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
-	"github.com/cleave-cri/cleave/usage"
 	"github.com/cleave-cri/cleave/web"
 )
 
-func use(bytes uint64) *usage.Usage {
-	return &usage.Usage{Device: "8:1", Bytes: bytes, Inodes: 1, At: time.Now()}
+func use(bytes int) node.Ledger {
+	return node.Ledger{{Part: &index.PartView{Figure: &index.Figure{Bytes: int64(bytes), Inodes: 1}}}}
 }
 
 // crowded is a node with this many running containers, five in each pod, a volume in each pod, and
@@ -47,23 +48,19 @@ func crowded(containers int) *node.State {
 		Classes: []node.ClassUsage{{Class: node.ClassContainers, Bytes: 1000, Inodes: 10}, {Class: node.ClassOpen, Bytes: 5}, {Class: node.ClassLogs, Bytes: 100, Inodes: 3}},
 		Oldest:  &oldest, UnattributedBytes: 12,
 	}}
-	for i := range containers {
-		if i%5 == 0 {
-			n := i / 5
-			p.Held = append(p.Held, ephemeral.PodParts{
-				Namespace: fmt.Sprintf("namespace-of-team-%d", n%7), Name: fmt.Sprintf("deployment-with-a-name-%d-7d9f8b6c5d-%05d", n, n), UID: fmt.Sprintf("%08d-1111-2222-3333-444444444444", n),
-				Volumes: []ephemeral.VolumeUse{{Counted: true, EmptyDir: true, Name: "cache", Use: use(uint64(100 * n))}, {Counted: true, Name: "conf", Use: use(7)}}, LogFiles: use(3),
-			})
+	for n := range (containers + 4) / 5 {
+		pod := node.PodEntries{Volumes: slices.Concat(use(100*n), use(7)), LogFiles: use(3)}
+		pod.Volumes[0].Key.Part, pod.Volumes[1].Key.Part = owners.PluginEmptyDir+"/cache", owners.PluginConfigMap+"/conf"
+		for i := 5 * n; i < min(5*n+5, containers); i++ {
+			name := fmt.Sprintf("container-%d", i%5)
+			pod.Containers = append(pod.Containers, node.ContainerEntries{Name: name, Running: true, Layer: use(1000 * i), LogFiles: use(50), OpenDeleted: slices.Concat(use(1), use(2))})
+			if i%10 == 0 {
+				pod.Containers = append(pod.Containers, node.ContainerEntries{Name: name, Layer: use(5), LogFiles: use(50)}, node.ContainerEntries{Name: "job", Layer: use(9)})
+			}
 		}
-		pod := &p.Held[len(p.Held)-1]
-		name := fmt.Sprintf("container-%d", i%5)
-		pod.Containers = append(pod.Containers, ephemeral.ContainerUse{Name: name, Running: true, Layer: use(uint64(1000 * i)), LogFiles: use(50), OpenDeleted: []usage.Usage{*use(1), *use(2)}})
-		if i%10 == 0 {
-			pod.Containers = append(pod.Containers, ephemeral.ContainerUse{Name: name, Layer: use(5), LogFiles: use(50)}, ephemeral.ContainerUse{Name: "job", Layer: use(9)})
-		}
-	}
-	for _, pod := range p.Held {
-		p.Pods = append(p.Pods, ephemeral.Of(pod))
+		p.Pods = append(p.Pods, pod.Usage(node.Sandbox{
+			Namespace: fmt.Sprintf("namespace-of-team-%d", n%7), Name: fmt.Sprintf("deployment-with-a-name-%d-7d9f8b6c5d-%05d", n, n), UID: fmt.Sprintf("%08d-1111-2222-3333-444444444444", n),
+		}))
 	}
 	return p
 }

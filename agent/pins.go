@@ -17,9 +17,9 @@ import (
 const (
 	// pinsEvery is how often the disks are checked for pins, and how long a call waits for that.
 	pinsEvery = time.Second
-	// pinsFor is how long one check counts.
+	// pinsFor is how long the result of a check stays valid.
 	pinsFor = 5 * time.Second
-	// pinsAfter is how long after a shortage pins return: the kubelet's figures can be that old.
+	// pinsAfter is how long images stay unpinned after a shortage: the kubelet's figures lag.
 	pinsAfter = time.Minute
 )
 

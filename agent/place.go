@@ -25,7 +25,7 @@ func (a *agent) openPlace() error {
 	if want := inplace.Behind(place); a.cfg.Runtime.Endpoint.Path() != want {
 		return fmt.Errorf("take the place of %s: runtime.endpoint has to be %s, and is %s", place, want, a.cfg.Runtime.Endpoint)
 	}
-	if !a.listen.kept {
+	if !a.listen.activated {
 		a.log.Warn("callers bypass cleave: its place is taken only with a socket of the service manager's, which outlasts this process; start cleave.socket, then cleave.service",
 			zap.String("socket", place))
 		return nil

@@ -39,7 +39,7 @@ type reclaiming struct {
 	store     *snapshot.Cache
 	files     *reclaimFiles
 	loop      *evict.Loop
-	pods      *evict.Pods
+	pods      *evict.PodEvictor
 	admission *evict.Admission
 	messenger *messenger
 	history   *historyKeeper
@@ -76,7 +76,7 @@ func (a *agent) openReclaim(c *proxy.Config, store *snapshot.Cache) {
 		cfg: cfg, locked: a.lock != nil, started: a.startedAt, node: n, log: log,
 		images: &imageHistory{locks: locks, images: reclaimer.Images, kubernetes: n.Kubernetes, stateDir: cfg.StateDir, log: log},
 	}
-	r.pods = evict.NewPods(cfg, n, reclaimer.Containers, r.messenger, log)
+	r.pods = evict.NewPodEvictor(cfg, n, reclaimer.Containers, r.messenger, log)
 	r.loop = evict.NewLoop(evict.Parts{
 		Settings: control.Settings{Decider: "cleave", DryRun: cfg.Mode == config.ModeObserve, Evict: cfg.Reclaim.Evict},
 		Node:     r, Reclaimer: reclaimer, Evictor: r.pods, Memory: r.files, Pause: evict.NewPause(cfg.StateDir, r.pauseChanged, log), Report: r.report, Log: log,

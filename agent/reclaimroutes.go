@@ -21,8 +21,8 @@ import (
 // errNoReclaim says that this cleave does not reclaim.
 var errNoReclaim = errors.New("reclaim is disabled: set reclaim.enabled in the configuration and restart cleave")
 
-// works returns why this process decides nothing; nil if it does. r may be nil.
-func (r *reclaiming) works() error {
+// unavailable returns why reclaim can't run; nil if it can. r may be nil.
+func (r *reclaiming) unavailable() error {
 	if r == nil {
 		return errNoReclaim
 	}
@@ -37,7 +37,7 @@ func (r *reclaiming) status() *view.ReclaimStatus {
 	s, pause := view.ReclaimOf(r.loop.Status()), r.loop.Pause.State()
 	pause.Starting = false // it is over in moments, and nobody has asked for it
 	s.Paused, s.ReportsOnly, s.Kube = view.PauseReason(pause), !r.evicts(), r.messenger.reporter.Load().Status()
-	if err := r.works(); err != nil {
+	if err := r.unavailable(); err != nil {
 		s.Problem = err.Error()
 	}
 	if k := r.node.Settings(); k != nil {
@@ -53,7 +53,7 @@ func (r *reclaiming) status() *view.ReclaimStatus {
 }
 
 func (r *reclaiming) explain(request view.ExplainRequest) (view.Explained, error) {
-	if err := r.works(); err != nil {
+	if err := r.unavailable(); err != nil {
 		return view.Explained{}, err
 	}
 	e, err := view.ExplainRanking(r.loop.Status(), request)
@@ -63,7 +63,7 @@ func (r *reclaiming) explain(request view.ExplainRequest) (view.Explained, error
 
 // plan says for each signal of bytes what would be reclaimed now.
 func (r *reclaiming) plan(ctx context.Context) (any, error) {
-	if err := r.works(); err != nil {
+	if err := r.unavailable(); err != nil {
 		return nil, err
 	}
 	detected := node.Detected(r.node.State().Layout)
@@ -96,7 +96,7 @@ func (r *reclaiming) plan(ctx context.Context) (any, error) {
 }
 
 func (r *reclaiming) collect(ctx context.Context, request view.CollectRequest) (any, error) {
-	if err := r.works(); err != nil {
+	if err := r.unavailable(); err != nil {
 		return nil, err
 	}
 	steps, err := r.loop.Collect(ctx, request.DryRun)
@@ -126,7 +126,7 @@ func (r *reclaiming) pause(_ context.Context, request view.PauseRequest) (any, e
 }
 
 func (r *reclaiming) requests(context.Context) (any, error) {
-	if err := r.works(); err != nil {
+	if err := r.unavailable(); err != nil {
 		return nil, err
 	}
 	out := view.Requests{}

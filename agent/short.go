@@ -24,13 +24,13 @@ const (
 )
 
 // status is the status of a node state, with who uses the filesystems and who would be evicted.
-func (in *inspector) status(ctx context.Context, p *node.State) view.Status {
-	s := view.StatusOf(p)
-	s.Last, s.Reclaim, s.Logs = in.history.last.Load(), in.reclaim.status(), logspeed.BoundOf(in.logs.Speeds(), p.Kubelet.Settings)
+func (in *inspector) status(ctx context.Context, state *node.State) view.Status {
+	s := view.StatusOf(state)
+	s.Last, s.Reclaim, s.Logs = in.history.last.Load(), in.reclaim.status(), logspeed.BoundOf(in.logs.Speeds(), state.Kubelet.Settings)
 	if len(s.Short) > 0 && in.reclaim == nil {
 		in.node.WantPods(ctx, lookWait)
 	}
-	if ranking, err := view.RankAsKubelet(p, in.node.Pods(), time.Now()); err == nil { // `cleave explain` shows the error
+	if ranking, err := view.RankAsKubelet(state, in.node.Pods(), time.Now()); err == nil { // `cleave explain` shows the error
 		s.Kubelet.Next = ranking.Next()
 	}
 	if s.Holders = ranked(s); len(s.Short) == 0 {
@@ -76,8 +76,8 @@ func largestImages(images []imagestore.Image, device string, most int) (out []no
 func (in *inspector) watchShort(ctx context.Context) {
 	var next time.Time
 	for was := 0; ; {
-		p := in.node.State()
-		short := view.Shortages(view.Filesystems(p), p.Kubelet.Thresholds)
+		state := in.node.State()
+		short := view.Shortages(view.Filesystems(state), state.Kubelet.Thresholds)
 		if len(short) > was {
 			in.history.wake() // the peak may be over before the next sample
 			next = time.Time{}
@@ -85,7 +85,7 @@ func (in *inspector) watchShort(ctx context.Context) {
 		if was = len(short); was > 0 {
 			in.node.WantPods(ctx, 0) // the watch outlasts the shortage, which ends before the pod has failed
 		}
-		if in.evicted.due(p.KubePods) {
+		if in.evicted.due(state.KubePods) {
 			_, _ = in.evicted.ask(ctx, in.cfg.Reclaim.Kubeconfig, in.node.Settings()) //nolint:errcheck // it is due again
 		}
 		for _, e := range in.evicted.fresh() {
@@ -94,7 +94,7 @@ func (in *inspector) watchShort(ctx context.Context) {
 		if time.Now().After(next) {
 			next = time.Now().Add(searchEvery)
 			if len(short) > 0 {
-				in.lookIntoLargest(ctx, short, ranked(view.StatusOf(p)))
+				in.lookIntoLargest(ctx, short, ranked(view.StatusOf(state)))
 			}
 		}
 		if !wait.For(ctx, wait.Beat(shortEvery), nil) {

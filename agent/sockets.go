@@ -27,8 +27,8 @@ type listeners struct {
 	// offered are the service manager's sockets that were not taken yet.
 	offered         activation.Sockets
 	listen, control *socket
-	// left are the predecessor's that this process does not serve.
-	left []*socket
+	// unused are the predecessor's that this process does not serve.
+	unused []*socket
 	// place is nil if no socket is renamed.
 	place *inplace.Redirector
 	// listening says that cleave's socket exists and still belongs to this process.
@@ -43,18 +43,18 @@ type socket struct {
 	id   unixsock.ID
 	// made says that this process created it and did not inherit it.
 	made bool
-	// kept says that its file belongs to the service manager, which keeps
+	// activated says that its file belongs to systemd (socket activation), which keeps
 	// listening while no cleave does: connections wait there for the next one.
-	kept bool
+	activated bool
 }
 
-// keptMark follows the id in the note of a kept socket.
-const keptMark = " kept"
+// activatedSuffix follows the id in the note of a kept socket.
+const activatedSuffix = " kept"
 
 // note is what a successor needs to know about the socket.
 func (s *socket) note() string {
-	if s.kept {
-		return s.id.String() + keptMark
+	if s.activated {
+		return s.id.String() + activatedSuffix
 	}
 	return s.id.String()
 }
@@ -72,14 +72,14 @@ func (ls *listeners) takeOrListen(inherited *handover.Inheritance, name, path st
 			old.path = path // the spelling may have changed
 			return old, nil
 		}
-		ls.left = append(ls.left, old)
+		ls.unused = append(ls.unused, old)
 	}
 	if l := ls.offered.Take(path); l != nil {
 		id, err := unixsock.IDOf(path)
 		if err != nil {
 			return nil, errors.Join(err, l.Close())
 		}
-		return &socket{UnixListener: l, path: path, id: id, kept: true}, nil
+		return &socket{UnixListener: l, path: path, id: id, activated: true}, nil
 	}
 	return newSocket(path, access)
 }
@@ -94,7 +94,7 @@ func takeSocket(inherited *handover.Inheritance, name string) (*socket, error) {
 	if err = errors.Join(err, f.Close()); err != nil {
 		return nil, fmt.Errorf("take over the %s socket: %w", name, err)
 	}
-	note, kept := strings.CutSuffix(note, keptMark)
+	note, activated := strings.CutSuffix(note, activatedSuffix)
 	id, err := unixsock.ParseID(note)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("take over the %s socket: %w", name, err), l.Close())
@@ -103,7 +103,7 @@ func takeSocket(inherited *handover.Inheritance, name string) (*socket, error) {
 	if !ok {
 		return nil, errors.Join(fmt.Errorf("take over the %s socket: it is a %s socket", name, l.Addr().Network()), l.Close())
 	}
-	return &socket{UnixListener: ul, path: ul.Addr().String(), id: id, kept: kept}, nil
+	return &socket{UnixListener: ul, path: ul.Addr().String(), id: id, activated: activated}, nil
 }
 
 func newSocket(path string, access unixsock.Access) (*socket, error) {
@@ -131,7 +131,7 @@ func (ls *listeners) sockets() []*socket {
 func removeFiles(sockets []*socket) error {
 	var errs []error
 	for _, s := range sockets {
-		if !s.kept {
+		if !s.activated {
 			errs = append(errs, unixsock.Remove(s.path, s.id))
 		}
 	}
@@ -147,15 +147,15 @@ func (ls *listeners) giveUp() error {
 		}
 		errs = append(errs, s.Close())
 	}
-	for _, s := range ls.left {
+	for _, s := range ls.unused {
 		errs = append(errs, s.Close())
 	}
 	return errors.Join(errs...)
 }
 
-// refuseOffered closes sockets of the service manager that are not in the configuration. The
+// closeUnconfigured closes sockets of the service manager that are not in the configuration. The
 // manager keeps listening there, and clients that connect get no answer.
-func (ls *listeners) refuseOffered() {
+func (ls *listeners) closeUnconfigured() {
 	for path := range ls.offered {
 		ls.log.Warn("the service manager listens on a socket that the configuration does not name, and who connects there gets no answer: "+
 			"make ListenStream of cleave.socket and listen.endpoint the same, then restart cleave.socket", zap.String("socket", path))
@@ -166,17 +166,17 @@ func (ls *listeners) refuseOffered() {
 	ls.offered = nil
 }
 
-// removeLeft deletes the files of the predecessor's sockets that this process does not serve, now
+// removeUnused deletes the files of the predecessor's sockets that this process does not serve, now
 // that it serves its own.
-func (ls *listeners) removeLeft() {
-	err := removeFiles(ls.left)
-	for _, s := range ls.left {
+func (ls *listeners) removeUnused() {
+	err := removeFiles(ls.unused)
+	for _, s := range ls.unused {
 		err = errors.Join(err, s.Close())
 	}
 	if err != nil {
 		ls.log.Warn("removing a socket of the old process failed", zap.Error(err))
 	}
-	ls.left = nil
+	ls.unused = nil
 }
 
 // dialRuntime connects to the runtime, for the proxy and for the agent's own calls. It refuses a

@@ -22,16 +22,16 @@ const firstSurvey = time.Second
 // state is the newest node state. Right after a start or a handover, when the place of images is only
 // guessed, it waits a moment for a better one.
 func (a *agent) state(ctx context.Context) *node.State {
-	p := a.observer.State()
-	for p.MeasuredAt.IsZero() && p.Problem == "" && time.Since(a.startedAt) < firstSurvey && wait.For(ctx, firstSurvey/100, nil) {
-		p = a.observer.State()
+	state := a.observer.State()
+	for state.MeasuredAt.IsZero() && state.Problem == "" && time.Since(a.startedAt) < firstSurvey && wait.For(ctx, firstSurvey/100, nil) {
+		state = a.observer.State()
 	}
-	return p
+	return state
 }
 
 // status is the status of the node and of this process.
-func (a *agent) status(ctx context.Context, p *node.State) view.Status {
-	s := a.inspector.status(ctx, p)
+func (a *agent) status(ctx context.Context, state *node.State) view.Status {
+	s := a.inspector.status(ctx, state)
 	s.Version, s.Mode, s.PID, s.StartedAt, s.Listen = a.opt.Version, a.mode(), os.Getpid(), a.startedAt, a.cfg.Listen.Endpoint.String()
 	s.Runtime, s.Proxy, s.Memory = runtimeStatus(ctx, a.upstream, a.cfg.Runtime.Endpoint.String()), a.proxy.Counters(), memoryStatus()
 	if a.place != nil {
@@ -42,7 +42,7 @@ func (a *agent) status(ctx context.Context, p *node.State) view.Status {
 		s.WithoutRootsAway()
 	}
 	if a.crio != nil {
-		s.CRIO = a.crio.Status(p)
+		s.CRIO = a.crio.Status(state)
 	}
 	if a.limits != nil {
 		s.Limits = new(a.limits.Status())

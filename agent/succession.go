@@ -32,8 +32,8 @@ type succession struct {
 	requests chan handoverRequest
 	// handedOver is closed when a successor has taken over.
 	handedOver chan struct{}
-	// heard is the predecessor's end of fileCalls, say the successor's; nil if there is none.
-	heard, say *os.File
+	// callsIn reads fileCalls from the predecessor, callsOut writes to the successor; may be nil.
+	callsIn, callsOut *os.File
 	// pass is this process's end of filePassed, for its successor; nil if there is none.
 	pass *net.UnixConn
 }
@@ -71,8 +71,8 @@ func (a *agent) requestHandover(ctx context.Context) (any, error) {
 	}
 }
 
-// succeed starts a successor and reports it to the service manager.
-func (a *agent) succeed(ctx context.Context) (*handover.Successor, error) {
+// startSuccessor starts a successor and reports it to the service manager.
+func (a *agent) startSuccessor(ctx context.Context) (*handover.Successor, error) {
 	a.manager.Reloading("A new process takes over")
 	successor, err := a.handOver(ctx)
 	if err != nil {
@@ -88,7 +88,7 @@ func (a *agent) succeed(ctx context.Context) (*handover.Successor, error) {
 // follow calls died if a successor ends unexpectedly. systemd does not notice
 // that while this process is the successor's parent; so this process becomes the
 // main process again, and ends soon.
-func (a *agent) follow(successor *handover.Successor, died func(error)) {
+func (a *agent) watchSuccessor(successor *handover.Successor, died func(error)) {
 	go func() { // it ends with the process; nothing waits for it
 		if err := successor.Wait(); err != nil {
 			a.log.Error("the new process is gone; this one ends soon, so that another is started", zap.Error(err))
@@ -150,15 +150,15 @@ func (a *agent) handOver(ctx context.Context) (*handover.Successor, error) {
 	if a.reclaim == nil {
 		return a.start(ctx, files, pass)
 	}
-	said, say, err := handover.Pipe(fileCalls)
+	pipe, callsOut, err := handover.Pipe(fileCalls)
 	if err != nil {
 		return nil, errors.Join(err, pass.Close())
 	}
-	successor, err := a.start(ctx, append(files, said), pass)
-	if err = errors.Join(err, said.File.Close()); err != nil {
-		return nil, errors.Join(err, say.Close())
+	successor, err := a.start(ctx, append(files, pipe), pass)
+	if err = errors.Join(err, pipe.File.Close()); err != nil {
+		return nil, errors.Join(err, callsOut.Close())
 	}
-	a.say = say
+	a.callsOut = callsOut
 	return successor, nil
 }
 

@@ -18,13 +18,13 @@ import (
 )
 
 const (
-	// lookPeriod is how often calls are checked without a watchdog.
-	lookPeriod = 10 * time.Second
-	// looksPerWatchdog is how many checks fit into the watchdog's time, so that
+	// probePeriod is how often calls are checked without a watchdog.
+	probePeriod = 10 * time.Second
+	// probesPerWatchdog is how many checks fit into the watchdog's time, so that
 	// one failure by chance does no harm.
-	looksPerWatchdog = 3
-	// firstLookPause is the pause between checks until calls are answered.
-	firstLookPause = 100 * time.Millisecond
+	probesPerWatchdog = 3
+	// startupProbePause is the pause between checks until calls are answered.
+	startupProbePause = 100 * time.Millisecond
 )
 
 // asker makes one small call and returns when it is answered, whatever the
@@ -43,36 +43,36 @@ func askVersion(conn grpc.ClientConnInterface) asker {
 	}
 }
 
-// pulse checks whether calls are answered.
-type pulse struct {
+// probe is the liveness check for systemd's watchdog: it checks whether calls are answered.
+type probe struct {
 	// through calls the runtime through cleave's own socket, direct without cleave.
 	through, direct asker
 	// limit bounds each of the two calls.
 	limit time.Duration
 }
 
-// beat is the result of a check. cleave is at fault if a call through it gets no
+// probeResult is the result of a check. cleave is at fault if a call through it gets no
 // answer while the runtime gives one; a runtime that is down or hangs is no
 // reason to restart cleave.
-type beat struct {
+type probeResult struct {
 	// answered says that cleave is not at fault.
 	answered bool
 	// runtime says what is wrong with the runtime, nil if nothing is.
 	runtime error
 }
 
-func (p pulse) look(ctx context.Context) beat {
+func (p probe) check(ctx context.Context) probeResult {
 	err := p.ask(ctx, p.through)
 	if err == nil || !errors.Is(err, context.DeadlineExceeded) {
-		return beat{answered: true, runtime: err}
+		return probeResult{answered: true, runtime: err}
 	}
 	if err := p.ask(ctx, p.direct); err != nil {
-		return beat{answered: true, runtime: err}
+		return probeResult{answered: true, runtime: err}
 	}
-	return beat{}
+	return probeResult{}
 }
 
-func (p pulse) ask(ctx context.Context, ask asker) error {
+func (p probe) ask(ctx context.Context, ask asker) error {
 	ctx, cancel := context.WithTimeout(ctx, p.limit)
 	defer cancel()
 	return ask(ctx)
@@ -81,15 +81,15 @@ func (p pulse) ask(ctx context.Context, ask asker) error {
 // supervision is what cleave reports to the service manager while it serves.
 type supervision struct {
 	manager *notify.Notifier
-	pulse   pulse
+	probe   probe
 	period  time.Duration
-	// well is the status text while all is well.
-	well string
-	log  *zap.Logger
+	// okStatus is the status text while all is well.
+	okStatus string
+	log      *zap.Logger
 	// conns are the pulse's connections.
 	conns []*grpc.ClientConn
 	// parent is the PID of the process that this one took over from, 0 if there
-	// is none or its end was dealt with.
+	// is none.
 	parent int
 }
 
@@ -103,21 +103,21 @@ func (a *agent) supervise(successor bool) (*supervision, error) {
 		return nil, err
 	}
 	s := &supervision{
-		manager: a.manager,
-		period:  lookPeriod,
-		well:    fmt.Sprintf("Serving the kubelet on %s, mode %s", a.cfg.Listen.Endpoint.Path(), a.mode()),
-		log:     a.log.Named("supervision"),
+		manager:  a.manager,
+		period:   probePeriod,
+		okStatus: fmt.Sprintf("Serving the kubelet on %s, mode %s", a.cfg.Listen.Endpoint.Path(), a.mode()),
+		log:      a.log.Named("supervision"),
 	}
 	if successor {
 		s.parent = os.Getppid()
 	}
 	if watchdog > 0 {
-		s.period = watchdog / looksPerWatchdog
+		s.period = watchdog / probesPerWatchdog
 	}
-	s.pulse.limit = s.period / 2
+	s.probe.limit = s.period / 2
 	for to, dial := range map[*asker]upstream.DialFunc{
-		&s.pulse.through: upstream.Plain(a.listen.path),
-		&s.pulse.direct:  upstream.Plain(a.cfg.Runtime.Endpoint.Path()),
+		&s.probe.through: upstream.Plain(a.listen.path),
+		&s.probe.direct:  upstream.Plain(a.cfg.Runtime.Endpoint.Path()),
 	} {
 		conn, err := upstream.Connect(a.cfg.Runtime.Endpoint.Path(), dial)
 		if err != nil {
@@ -177,30 +177,30 @@ func (s *supervision) run(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		if b = s.pulse.look(ctx); ctx.Err() != nil {
+		if b = s.probe.check(ctx); ctx.Err() != nil {
 			return
 		}
 	}
 }
 
 // first checks until a call is answered.
-func (s *supervision) first(ctx context.Context) beat {
+func (s *supervision) first(ctx context.Context) probeResult {
 	for ctx.Err() == nil {
-		if b := s.pulse.look(ctx); b.answered {
+		if b := s.probe.check(ctx); b.answered {
 			return b
 		}
 		s.manager.Status("Starting: no call is answered yet")
-		wait.For(ctx, firstLookPause, nil)
+		wait.For(ctx, startupProbePause, nil)
 	}
-	return beat{}
+	return probeResult{}
 }
 
-func (s *supervision) status(b beat) string {
+func (s *supervision) status(b probeResult) string {
 	switch {
 	case !b.answered:
 		return "Calls get no answer, while the runtime itself answers"
 	case b.runtime != nil:
-		return s.well + "; the container runtime does not answer: " + b.runtime.Error()
+		return s.okStatus + "; the container runtime does not answer: " + b.runtime.Error()
 	}
-	return s.well
+	return s.okStatus
 }

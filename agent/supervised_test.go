@@ -439,7 +439,7 @@ func TestWhoIsToBlame(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				b := pulse{through: tc.through, direct: tc.direct, limit: time.Second}.look(t.Context())
+				b := probe{through: tc.through, direct: tc.direct, limit: time.Second}.check(t.Context())
 				if b.answered != tc.answered || (b.runtime != nil) != tc.runtime {
 					t.Errorf("got %+v, want answered %v and a runtime with an error %v", b, tc.answered, tc.runtime)
 				}

@@ -196,8 +196,8 @@ type Coming struct {
 }
 
 // Coming lists the hard thresholds of disks that will be met within horizon at the present speed,
-// soonest first. One burst has no speed, so that it does not clear a node of its images, nor has a
-// fill that has stopped. The latest sample has to be the latest observation: one that Add rejected
+// soonest first. Neither a single burst, which would clear a node of its images, nor a fill that has
+// stopped establishes a rate. The latest sample has to be the latest observation: one that Add rejected
 // predicts nothing. The time since then counts.
 func (c Config) Coming(t Trend, s State, seen Observations, now time.Time, horizon time.Duration) []Coming {
 	if s.Layout == nil {

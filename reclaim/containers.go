@@ -15,6 +15,7 @@ import (
 
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
 const (
@@ -28,7 +29,6 @@ const (
 
 // Labels that the kubelet sets on its containers and sandboxes (kubelet, pkg/types).
 const (
-	uidLabel  = "io.kubernetes.pod.uid"
 	nameLabel = "io.kubernetes.container.name"
 )
 
@@ -49,27 +49,27 @@ type Containers struct {
 // Choice reads the candidates. bytes is the usage of containers and sandboxes on the filesystem in
 // question, by ID, as far as it is known. Containers without the kubelet's labels are not the
 // kubelet's, and are left out.
-func (x *Containers) Choice(ctx context.Context, policy garbage.ContainerPolicy, bytes map[string]int64, pressure bool) (record.ContainerChoice, error) {
+func (cs *Containers) Choice(ctx context.Context, policy garbage.ContainerPolicy, bytes map[string]int64, pressure bool) (record.ContainerChoice, error) {
 	c := record.ContainerChoice{Policy: policy, Pressure: pressure, Bytes: bytes}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	// Pods first: then the pods of all listed containers are already known.
 	var err error
-	if c.Pods, err = x.Pods.Fates(ctx); err != nil {
+	if c.Pods, err = cs.Pods.Fates(ctx); err != nil {
 		return c, fmt.Errorf("get the state of pods: %w", err)
 	}
-	containers, err := x.Runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{})
+	containers, err := cs.Runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{})
 	if err != nil {
 		return c, fmt.Errorf("list containers: %w", err)
 	}
-	sandboxes, err := x.Runtime.ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{})
+	sandboxes, err := cs.Runtime.ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{})
 	if err != nil {
 		return c, fmt.Errorf("list sandboxes: %w", err)
 	}
 	c.Now = time.Now()
 	for _, r := range containers.GetContainers() {
 		listed := garbage.Container{
-			ID: r.GetId(), PodUID: r.GetLabels()[uidLabel], Name: r.GetLabels()[nameLabel], SandboxID: r.GetPodSandboxId(),
+			ID: r.GetId(), PodUID: r.GetLabels()[inventory.LabelPodUID], Name: r.GetLabels()[nameLabel], SandboxID: r.GetPodSandboxId(),
 			State: stateOf(r.GetState()), CreatedAt: time.Unix(0, r.GetCreatedAt()),
 		}
 		foreign := listed.PodUID == "" || listed.Name == ""
@@ -84,7 +84,7 @@ func (x *Containers) Choice(ctx context.Context, policy garbage.ContainerPolicy,
 		garbage.KeepLast(c.Containers, c.Pods)
 	}
 	for _, r := range sandboxes.GetItems() {
-		if r.GetMetadata().GetUid() == "" || r.GetLabels()[uidLabel] == "" {
+		if r.GetMetadata().GetUid() == "" || r.GetLabels()[inventory.LabelPodUID] == "" {
 			continue
 		}
 		c.Sandboxes = append(c.Sandboxes, garbage.Sandbox{
@@ -109,20 +109,20 @@ func stateOf(s runtimeapi.ContainerState) garbage.ContainerState {
 
 // Run deletes the containers and sandboxes of a step. The returned step has the outcome of each; it
 // is valid even with an error.
-func (x *Containers) Run(ctx context.Context, site Site, step record.Step) (record.Step, error) {
+func (cs *Containers) Run(ctx context.Context, site Site, step record.Step) (record.Step, error) {
 	return site.run(ctx, step, func(ctx context.Context, item record.Item) (removal, error) {
-		return x.examine(ctx, step, item)
+		return cs.examine(ctx, step, item)
 	})
 }
 
 // examine repeats the choice with the present state: an item may be deleted only if it would be
 // picked by the same rule.
-func (x *Containers) examine(ctx context.Context, step record.Step, item record.Item) (removal, error) {
+func (cs *Containers) examine(ctx context.Context, step record.Step, item record.Item) (removal, error) {
 	planned := step.Containers
 	if planned == nil {
 		return removal{}, errors.New("the step has no choice of containers")
 	}
-	now, err := x.Choice(ctx, planned.Policy, nil, planned.Pressure)
+	now, err := cs.Choice(ctx, planned.Policy, nil, planned.Pressure)
 	if err != nil {
 		return removal{}, err
 	}
@@ -138,7 +138,7 @@ func (x *Containers) examine(ctx context.Context, step record.Step, item record.
 		case !picked:
 			return removal{}, fmt.Errorf("rule %s no longer applies", item.Rule)
 		}
-		return removal{what: "container", late: true, delete: func(ctx context.Context) error { return x.removeContainer(ctx, now.Containers[i]) }}, nil
+		return removal{what: "container", late: true, delete: func(ctx context.Context) error { return cs.removeContainer(ctx, now.Containers[i]) }}, nil
 	}
 	isSandbox := func(s garbage.Sandbox) bool { return s.ID == item.ID }
 	if slices.ContainsFunc(planned.Sandboxes, isSandbox) {
@@ -148,37 +148,37 @@ func (x *Containers) examine(ctx context.Context, step record.Step, item record.
 		case !picked:
 			return removal{}, fmt.Errorf("rule %s no longer applies", item.Rule)
 		}
-		return removal{what: "sandbox", late: true, delete: func(ctx context.Context) error { return x.removeSandbox(ctx, item.ID) }}, nil
+		return removal{what: "sandbox", late: true, delete: func(ctx context.Context) error { return cs.removeSandbox(ctx, item.ID) }}, nil
 	}
 	return removal{}, errors.New("it is not among the candidates")
 }
 
 // RemoveExited removes one container that has exited, with its logs. It is for the containers of a
 // pod that was evicted, and needs no plan.
-func (x *Containers) RemoveExited(ctx context.Context, id string) error {
-	return x.removeContainer(ctx, garbage.Container{ID: id, State: garbage.Exited})
+func (cs *Containers) RemoveExited(ctx context.Context, id string) error {
+	return cs.removeContainer(ctx, garbage.Container{ID: id, State: garbage.Exited})
 }
 
 // removeContainer takes the same steps as the kubelet (CGC-8) and stops at the first failure.
-func (x *Containers) removeContainer(ctx context.Context, c garbage.Container) error {
+func (cs *Containers) removeContainer(ctx context.Context, c garbage.Container) error {
 	if c.State == garbage.Unknown {
-		if _, err := x.Runtime.StopContainer(ctx, &runtimeapi.StopContainerRequest{ContainerId: c.ID, Timeout: stopSeconds}); err != nil {
+		if _, err := cs.Runtime.StopContainer(ctx, &runtimeapi.StopContainerRequest{ContainerId: c.ID, Timeout: stopSeconds}); err != nil {
 			return fmt.Errorf("stop the container, whose state is unknown: %w", err)
 		}
 	}
 	// Just before the removal: the runtime would kill a running container to remove it.
-	answer, err := x.Runtime.ContainerStatus(ctx, &runtimeapi.ContainerStatusRequest{ContainerId: c.ID})
+	answer, err := cs.Runtime.ContainerStatus(ctx, &runtimeapi.ContainerStatusRequest{ContainerId: c.ID})
 	if err != nil {
 		return fmt.Errorf("get the container's status: %w", err)
 	}
 	s := answer.GetStatus()
 	if s.GetState() == runtimeapi.ContainerState_CONTAINER_RUNNING || s.GetId() != c.ID {
-		return fmt.Errorf("%w: the container is running", ErrSurprise)
+		return fmt.Errorf("%w: the container is running", ErrStalePlan)
 	}
-	if err := x.removeLogs(s.GetLogPath()); err != nil {
+	if err := cs.removeLogs(s.GetLogPath()); err != nil {
 		return fmt.Errorf("remove the container's logs: %w", err)
 	}
-	if _, err := x.Runtime.RemoveContainer(ctx, &runtimeapi.RemoveContainerRequest{ContainerId: c.ID}); err != nil {
+	if _, err := cs.Runtime.RemoveContainer(ctx, &runtimeapi.RemoveContainerRequest{ContainerId: c.ID}); err != nil {
 		return fmt.Errorf("remove the container: %w", err)
 	}
 	return nil
@@ -186,13 +186,13 @@ func (x *Containers) removeContainer(ctx context.Context, c garbage.Container) e
 
 // removeLogs removes the files of one container's log, current and rotated (LOG-16). Files outside
 // the pods' log directory, and files that are not regular ones, stay.
-func (x *Containers) removeLogs(path string) error {
-	rel, ok := strings.CutPrefix(filepath.Clean(path), filepath.Clean(x.LogDir)+"/")
+func (cs *Containers) removeLogs(path string) error {
+	rel, ok := strings.CutPrefix(filepath.Clean(path), filepath.Clean(cs.LogDir)+"/")
 	parts := strings.Split(rel, "/")
-	if !ok || x.LogDir == "" || len(parts) != 3 || !podDir.MatchString(parts[0]) || !currentLog.MatchString(parts[2]) {
+	if !ok || cs.LogDir == "" || len(parts) != 3 || !podDir.MatchString(parts[0]) || !currentLog.MatchString(parts[2]) {
 		return nil
 	}
-	root, err := openLogs(x.LogDir)
+	root, err := openLogs(cs.LogDir)
 	if err != nil {
 		return err
 	}
@@ -201,19 +201,19 @@ func (x *Containers) removeLogs(path string) error {
 }
 
 // removeSandbox stops a sandbox and removes it; if it can't be stopped it stays (CGC-9).
-func (x *Containers) removeSandbox(ctx context.Context, id string) error {
-	if _, err := x.Runtime.StopPodSandbox(ctx, &runtimeapi.StopPodSandboxRequest{PodSandboxId: id}); err != nil {
+func (cs *Containers) removeSandbox(ctx context.Context, id string) error {
+	if _, err := cs.Runtime.StopPodSandbox(ctx, &runtimeapi.StopPodSandboxRequest{PodSandboxId: id}); err != nil {
 		return fmt.Errorf("stop the sandbox: %w", err)
 	}
 	// The runtime removes a sandbox's containers with it.
-	list, err := x.Runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{Filter: &runtimeapi.ContainerFilter{PodSandboxId: id}})
+	list, err := cs.Runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{Filter: &runtimeapi.ContainerFilter{PodSandboxId: id}})
 	if err != nil {
 		return fmt.Errorf("list the sandbox's containers: %w", err)
 	}
 	if n := len(list.GetContainers()); n > 0 {
-		return fmt.Errorf("%w: the sandbox has %d new containers", ErrSurprise, n)
+		return fmt.Errorf("%w: the sandbox has %d new containers", ErrStalePlan, n)
 	}
-	if _, err := x.Runtime.RemovePodSandbox(ctx, &runtimeapi.RemovePodSandboxRequest{PodSandboxId: id}); err != nil && status.Code(err) != codes.NotFound {
+	if _, err := cs.Runtime.RemovePodSandbox(ctx, &runtimeapi.RemovePodSandboxRequest{PodSandboxId: id}); err != nil && status.Code(err) != codes.NotFound {
 		return fmt.Errorf("remove the sandbox: %w", err)
 	}
 	return nil

@@ -214,7 +214,7 @@ func TestContainersThatStay(t *testing.T) {
 			if now := pickDead(t, w, kubelets, nil, true); len(now.Items) > 0 {
 				t.Errorf("picked: %+v", now.Items)
 			}
-			if _, err := w.Containers.Run(t.Context(), w.Site, planned); !errors.Is(err, reclaim.ErrSurprise) {
+			if _, err := w.Containers.Run(t.Context(), w.Site, planned); !errors.Is(err, reclaim.ErrStalePlan) {
 				t.Errorf("a step that has it: %v", err)
 			}
 			if len(r.Calls()) > 0 {

@@ -89,7 +89,7 @@ func (h holders) look(ctx context.Context, kind string, item record.Item, missin
 		unknown = append(unknown, err, err2)
 	}
 	if kind == "image" && left > leastHeldBytes {
-		text, err := mountsOnNothing()
+		text, err := staleOverlays()
 		found, unknown = append(found, text...), append(unknown, err)
 	}
 	if err := errors.Join(unknown...); err != nil {
@@ -114,14 +114,14 @@ func (h holders) inStore(ctx context.Context, id string) (found []string, bytes 
 	}
 	left, filesystem := p.Leftover(ids), h.device.String()
 	if b := left.Uncollected.On(filesystem).Bytes; b > 0 {
-		found = append(found, "containerd has not collected "+held(b)+" yet")
+		found = append(found, "containerd has not collected "+formatBytes(b)+" yet")
 	}
 	for i, k := range left.GCRoots {
 		if i == namedHolders {
 			found = append(found, fmt.Sprintf("%d more", len(left.GCRoots)-i))
 			break
 		}
-		found = append(found, fmt.Sprintf("%s %s of namespace %s keeps %s", k.Kind, nameOf(p, k), k.Namespace, held(k.Kept.On(filesystem).Bytes)))
+		found = append(found, fmt.Sprintf("%s %s of namespace %s keeps %s", k.Kind, nameOf(p, k), k.Namespace, formatBytes(k.Kept.On(filesystem).Bytes)))
 	}
 	return found, left.There.On(filesystem).Bytes, nil
 }
@@ -164,7 +164,7 @@ func (h holders) open(ctx context.Context, pids []int) (found []string, bytes in
 			found = append(found, fmt.Sprintf("%d more processes", len(list)-i))
 			break
 		}
-		found = append(found, fmt.Sprintf("%s (process %s) has deleted files open, %s", commandOf(l.pid), l.pid, held(l.bytes)))
+		found = append(found, fmt.Sprintf("%s (process %s) has deleted files open, %s", commandOf(l.pid), l.pid, formatBytes(l.bytes)))
 	}
 	return found, bytes, err
 }
@@ -178,9 +178,9 @@ func commandOf(pid string) string {
 	return page.Name(strings.TrimSpace(string(name)))
 }
 
-// mountsOnNothing lists overlays with a lower folder that no longer exists: while they are mounted,
+// staleOverlays lists overlay mounts with a lowerdir that no longer exists: while they are mounted,
 // its files that are in use take space.
-func mountsOnNothing() (found []string, _ error) {
+func staleOverlays() (found []string, _ error) {
 	gone := 0
 	err := fsstats.EachMount(func(m fsstats.Mount) {
 		if m.Type != "overlay" {
@@ -214,4 +214,4 @@ func missing(path string) bool {
 	return errors.Is(err, os.ErrNotExist)
 }
 
-func held(bytes int64) string { return page.Bytes(uint64(max(bytes, 0))) } //nolint:gosec // not below zero
+func formatBytes(bytes int64) string { return page.Bytes(uint64(max(bytes, 0))) } //nolint:gosec // not below zero

@@ -54,7 +54,7 @@ type ImageStore interface {
 type ImageLock interface {
 	// Named says why an image must stay because of calls that named it.
 	Named(names []string) error
-	// Delete does the same, and otherwise delays such calls until release.
+	// Delete deletes nothing: it fails like Named, or else blocks such calls until release.
 	Delete(names []string) (release func(), err error)
 	// Blind says why no image may be deleted yet: calls were not watched for long enough.
 	Blind() error
@@ -105,13 +105,13 @@ type ImageInventory struct {
 }
 
 // Choice reads the candidates.
-func (x *Images) Choice(ctx context.Context, policy garbage.ImagePolicy, inventory ImageInventory, needBytes int64) (record.ImageChoice, error) {
+func (im *Images) Choice(ctx context.Context, policy garbage.ImagePolicy, inventory ImageInventory, needBytes int64) (record.ImageChoice, error) {
 	began := time.Now()
-	list, err := x.list(ctx)
+	list, err := im.list(ctx)
 	if err != nil {
 		return record.ImageChoice{}, err
 	}
-	users, err := x.users(ctx)
+	users, err := im.users(ctx)
 	if err != nil {
 		return record.ImageChoice{}, err
 	}
@@ -121,24 +121,24 @@ func (x *Images) Choice(ctx context.Context, policy garbage.ImagePolicy, invento
 	}
 	users = byID(users, list)
 	c := record.ImageChoice{Policy: policy, Layers: inventory.Layers, NeedBytes: needBytes, Began: began, Kept: map[string]string{}}
-	c.Known, c.InUse = x.Memory.Look(listed, users, began, time.Now())
+	c.Known, c.InUse = im.Memory.Look(listed, users, began, time.Now())
 	last := map[string]bool{}
 	for _, image := range list {
 		id := image.GetId()
 		if c.InUse[id] || image.GetPinned() {
 			continue
 		}
-		if x.Keep.Matches(namesOf(image)[1:]...) {
+		if im.Keep.Matches(namesOf(image)[1:]...) {
 			last[id] = true
 		}
 		facts, ok := inventory.Facts[id]
-		err := x.refusal(id)
+		err := im.refusal(id)
 		switch {
 		case err != nil:
 		case !ok:
 			err = errors.New("it is missing in containerd's store")
 		default:
-			err = stays(facts, x.Lock.Named(slices.Concat(namesOf(image), facts.Names)))
+			err = stays(facts, im.Lock.Named(slices.Concat(namesOf(image), facts.Names)))
 		}
 		if err != nil {
 			c.InUse[id], c.Kept[id] = true, err.Error()
@@ -190,10 +190,10 @@ func namesOf(image *runtimeapi.Image) []string {
 	return slices.Concat([]string{image.GetId()}, image.GetRepoTags(), image.GetRepoDigests())
 }
 
-func (x *Images) list(ctx context.Context) ([]*runtimeapi.Image, error) {
+func (im *Images) list(ctx context.Context) ([]*runtimeapi.Image, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	answer, err := x.CRI.ListImages(ctx, &runtimeapi.ListImagesRequest{})
+	answer, err := im.CRI.ListImages(ctx, &runtimeapi.ListImagesRequest{})
 	if err != nil {
 		return nil, fmt.Errorf("list images: %w", err)
 	}
@@ -202,14 +202,14 @@ func (x *Images) list(ctx context.Context) ([]*runtimeapi.Image, error) {
 
 // users are the CRI's containers in any state, with a separate user for each name that a container
 // has for its image.
-func (x *Images) users(ctx context.Context) ([]garbage.ImageUser, error) {
+func (im *Images) users(ctx context.Context) ([]garbage.ImageUser, error) {
 	listing, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	answer, err := x.Runtime.ListContainers(listing, &runtimeapi.ListContainersRequest{})
+	answer, err := im.Runtime.ListContainers(listing, &runtimeapi.ListContainersRequest{})
 	if err != nil {
 		return nil, fmt.Errorf("list containers: %w", err)
 	}
-	volumes, err := x.volumes.of(ctx, x.Runtime, answer.GetContainers(), mountedImage)
+	volumes, err := im.volumes.of(ctx, im.Runtime, answer.GetContainers(), mountedImage)
 	if err != nil {
 		return nil, err
 	}
@@ -233,12 +233,12 @@ func nonEmpty(names ...string) []string {
 
 // Run deletes the images of a step. The returned step has the outcome of each; it is valid even
 // with an error.
-func (x *Images) Run(ctx context.Context, site Site, step record.Step) (record.Step, error) {
-	return site.run(ctx, step, func(ctx context.Context, item record.Item) (removal, error) { return x.examine(ctx, step, item) })
+func (im *Images) Run(ctx context.Context, site Site, step record.Step) (record.Step, error) {
+	return site.run(ctx, step, func(ctx context.Context, item record.Item) (removal, error) { return im.examine(ctx, step, item) })
 }
 
-func (x *Images) examine(ctx context.Context, step record.Step, item record.Item) (_ removal, err error) {
-	defer func() { x.refuse(item.ID, err) }()
+func (im *Images) examine(ctx context.Context, step record.Step, item record.Item) (_ removal, err error) {
+	defer func() { im.refuse(item.ID, err) }()
 	choice := step.Images
 	if choice == nil {
 		return removal{}, errors.New("the step has no choice of images")
@@ -252,21 +252,21 @@ func (x *Images) examine(ctx context.Context, step record.Step, item record.Item
 	}
 	ask, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	if err := x.Store.Ready(ask); err != nil {
+	if err := im.Store.Ready(ask); err != nil {
 		return removal{}, fmt.Errorf("deleting it now would not free space: %w", err)
 	}
 	// The lock needs the image's names. Once it is held, no call through the proxy can begin to
 	// use the image, and unused checks it again.
-	image, err := x.status(ask, known.ID)
+	image, err := im.status(ask, known.ID)
 	if err != nil {
 		return removal{}, err
 	}
-	facts, err := x.Store.Image(ask, namesOf(image))
+	facts, err := im.Store.Image(ask, namesOf(image))
 	if err != nil {
 		return removal{}, fmt.Errorf("read it from containerd's store: %w", err)
 	}
 	names := slices.Concat(namesOf(image), facts.Names)
-	release, err := x.Lock.Delete(names)
+	release, err := im.Lock.Delete(names)
 	if err != nil {
 		return removal{}, err
 	}
@@ -275,51 +275,51 @@ func (x *Images) examine(ctx context.Context, step record.Step, item record.Item
 			release()
 		}
 	}()
-	if err := x.unused(ask, known.ID, names); err != nil {
+	if err := im.unused(ask, known.ID, names); err != nil {
 		return removal{}, err
 	}
 	return removal{
 		what:    "image",
-		delete:  func(ctx context.Context) error { return x.remove(ctx, known.ID) },
-		hurry:   x.Store.Collect,
+		delete:  func(ctx context.Context) error { return im.remove(ctx, known.ID) },
+		runGC:   im.Store.Collect,
 		release: release,
 	}, nil
 }
 
 // refuse remembers that an image is undeletable, if the error says so.
-func (x *Images) refuse(id string, why error) {
+func (im *Images) refuse(id string, why error) {
 	if !errors.Is(why, errPinned) && !errors.Is(why, errInUse) && !errors.Is(why, errNotPullable) && !errors.Is(why, errChanged) {
 		return
 	}
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if x.refused == nil {
-		x.refused = map[string]refusal{}
+	im.mu.Lock()
+	defer im.mu.Unlock()
+	if im.refused == nil {
+		im.refused = map[string]refusal{}
 	}
-	maps.DeleteFunc(x.refused, func(_ string, r refusal) bool { return time.Since(r.at) >= refusedFor })
-	x.refused[id] = refusal{time.Now(), why}
+	maps.DeleteFunc(im.refused, func(_ string, r refusal) bool { return time.Since(r.at) >= refusedFor })
+	im.refused[id] = refusal{time.Now(), why}
 }
 
 // refusal is why an image turned out to be undeletable in the last minute; nil if it did not.
-func (x *Images) refusal(id string) error {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if r, ok := x.refused[id]; ok && time.Since(r.at) < refusedFor {
+func (im *Images) refusal(id string) error {
+	im.mu.Lock()
+	defer im.mu.Unlock()
+	if r, ok := im.refused[id]; ok && time.Since(r.at) < refusedFor {
 		return fmt.Errorf("it could not be deleted at %s: %w", r.at.UTC().Format(time.TimeOnly), r.why)
 	}
 	return nil
 }
 
 // unused returns nil if an image is unchanged and has no users.
-func (x *Images) unused(ctx context.Context, id string, names []string) error {
-	image, err := x.status(ctx, id)
+func (im *Images) unused(ctx context.Context, id string, names []string) error {
+	image, err := im.status(ctx, id)
 	if err != nil {
 		return err
 	}
 	if image.GetPinned() {
 		return errPinned
 	}
-	facts, err := x.Store.Image(ctx, namesOf(image))
+	facts, err := im.Store.Image(ctx, namesOf(image))
 	if err != nil {
 		return fmt.Errorf("read it from containerd's store: %w", err)
 	}
@@ -331,7 +331,7 @@ func (x *Images) unused(ctx context.Context, id string, names []string) error {
 	if err := stays(facts, nil); err != nil {
 		return err
 	}
-	users, err := x.users(ctx)
+	users, err := im.users(ctx)
 	if err != nil {
 		return err
 	}
@@ -343,8 +343,8 @@ func (x *Images) unused(ctx context.Context, id string, names []string) error {
 	return nil
 }
 
-func (x *Images) status(ctx context.Context, id string) (*runtimeapi.Image, error) {
-	answer, err := x.CRI.ImageStatus(ctx, &runtimeapi.ImageStatusRequest{Image: &runtimeapi.ImageSpec{Image: id}})
+func (im *Images) status(ctx context.Context, id string) (*runtimeapi.Image, error) {
+	answer, err := im.CRI.ImageStatus(ctx, &runtimeapi.ImageStatusRequest{Image: &runtimeapi.ImageSpec{Image: id}})
 	if err != nil {
 		return nil, fmt.Errorf("get its status: %w", err)
 	}
@@ -360,17 +360,17 @@ func (x *Images) status(ctx context.Context, id string) (*runtimeapi.Image, erro
 
 // remove deletes an image by its ID: all its tags are removed, and the runtime returns when its
 // garbage is collected (CTD-82).
-func (x *Images) remove(ctx context.Context, id string) error {
-	if _, err := x.CRI.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: id}}); err != nil {
+func (im *Images) remove(ctx context.Context, id string) error {
+	if _, err := im.CRI.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: id}}); err != nil {
 		return fmt.Errorf("remove the image: %w", err)
 	}
-	_, err := x.status(ctx, id)
+	_, err := im.status(ctx, id)
 	switch {
 	case errors.Is(err, errGone):
 		return nil
 	case err != nil:
 		return fmt.Errorf("it was deleted, but then: %w", err)
 	default:
-		return fmt.Errorf("%w: the runtime reported it as deleted, but still has it", ErrSurprise)
+		return fmt.Errorf("%w: the runtime reported it as deleted, but still has it", ErrStalePlan)
 	}
 }

@@ -207,7 +207,7 @@ func TestNeverACandidate(t *testing.T) {
 			}
 			tc.happen(t, w, r, id)
 			done, err := w.Images.Run(t.Context(), w.Site, step)
-			if !errors.Is(err, reclaim.ErrSurprise) || !strings.Contains(done.Items[0].Error, tc.why) {
+			if !errors.Is(err, reclaim.ErrStalePlan) || !strings.Contains(done.Items[0].Error, tc.why) {
 				t.Errorf("a step that has it: %v", err)
 			}
 			again := pick(t, w, plain, garbage.Everything)
@@ -252,7 +252,7 @@ func TestStepsThatDoNotHold(t *testing.T) {
 			step := pick(t, w, plain, garbage.Everything)
 			tc.happen(w, r, &step)
 			done, err := w.Images.Run(t.Context(), w.Site, step)
-			if !errors.Is(err, reclaim.ErrSurprise) || !strings.Contains(done.Items[0].Error, tc.why) {
+			if !errors.Is(err, reclaim.ErrStalePlan) || !strings.Contains(done.Items[0].Error, tc.why) {
 				t.Errorf("%v: %+v", err, done.Items)
 			}
 			if calls := r.Calls(); len(calls) > 0 {
@@ -438,7 +438,7 @@ func TestRefusedImageIsNotPickedAgain(t *testing.T) {
 		r.UsedBy(first, "container c of namespace other")
 		w.Inventory = func(testing.TB) reclaim.ImageInventory { return old }
 		done, err := w.Images.Run(t.Context(), w.Site, pick(t, w, plain, garbage.Everything))
-		if !errors.Is(err, reclaim.ErrSurprise) || len(r.Calls()) > 0 {
+		if !errors.Is(err, reclaim.ErrStalePlan) || len(r.Calls()) > 0 {
 			t.Fatalf("%+v, %v, calls %v", done.Items, err, r.Calls())
 		}
 		step := pick(t, w, plain, garbage.Everything)

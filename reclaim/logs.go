@@ -15,6 +15,7 @@ import (
 
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/snapshot/inventory"
 	"github.com/cleave-cri/cleave/snapshot/split/rootdir"
 )
 
@@ -52,13 +53,13 @@ type Logs struct {
 // Choice reads the candidates. Paths are relative to the pods' log directory; a deleted pod is one
 // item, its folder. Of rotated logs the newest of each container stays, and one that is being
 // compressed. So do entries with an unexpected name or type, and those that can't be read.
-func (x *Logs) Choice(ctx context.Context, needBytes int64) (c record.LogChoice, _ error) {
+func (ls *Logs) Choice(ctx context.Context, needBytes int64) (c record.LogChoice, _ error) {
 	c.NeedBytes = needBytes
-	gone, err := x.gone(ctx)
+	gone, err := ls.gone(ctx)
 	if err != nil {
 		return c, err
 	}
-	root, err := openLogs(x.Dir)
+	root, err := openLogs(ls.Dir)
 	if err != nil {
 		return c, err
 	}
@@ -87,14 +88,14 @@ func (x *Logs) Choice(ctx context.Context, needBytes int64) (c record.LogChoice,
 
 // gone returns a function that recognises folders of deleted pods: the kubelet's rule has to apply,
 // and the runtime must not have anything of the pod.
-func (x *Logs) gone(ctx context.Context) (func(name string) bool, error) {
+func (ls *Logs) gone(ctx context.Context) (func(name string) bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	pods, err := x.Pods.Fates(ctx)
+	pods, err := ls.Pods.Fates(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("get the state of pods: %w", err)
 	}
-	there, _, err := listPods(ctx, x.Runtime)
+	there, _, err := listPods(ctx, ls.Runtime)
 	if err != nil {
 		return nil, err
 	}
@@ -116,26 +117,26 @@ func listPods(ctx context.Context, runtime runtimeapi.RuntimeServiceClient) (pod
 	}
 	pods = map[string]bool{}
 	for _, s := range sandboxes.GetItems() {
-		pods[s.GetMetadata().GetUid()], pods[s.GetLabels()[uidLabel]] = true, true
+		pods[s.GetMetadata().GetUid()], pods[s.GetLabels()[inventory.LabelPodUID]] = true, true
 	}
 	for _, c := range containers.GetContainers() {
-		pods[c.GetLabels()[uidLabel]] = true
+		pods[c.GetLabels()[inventory.LabelPodUID]] = true
 	}
 	return pods, containers.GetContainers(), nil
 }
 
 // Run deletes the logs of a step. The returned step has the outcome of each; it is valid even with
 // an error.
-func (x *Logs) Run(ctx context.Context, site Site, step record.Step) (record.Step, error) {
-	root, err := openLogs(x.Dir)
+func (ls *Logs) Run(ctx context.Context, site Site, step record.Step) (record.Step, error) {
+	root, err := openLogs(ls.Dir)
 	if err != nil {
-		return step, fmt.Errorf("reclaim %s: %w: %w", step.Kind, ErrSurprise, err)
+		return step, fmt.Errorf("reclaim %s: %w: %w", step.Kind, ErrStalePlan, err)
 	}
 	defer root.close()
-	return site.run(ctx, step, func(ctx context.Context, item record.Item) (removal, error) { return x.examine(ctx, root, step, item) })
+	return site.run(ctx, step, func(ctx context.Context, item record.Item) (removal, error) { return ls.examine(ctx, root, step, item) })
 }
 
-func (x *Logs) examine(ctx context.Context, root *logRoot, step record.Step, item record.Item) (removal, error) {
+func (ls *Logs) examine(ctx context.Context, root *logRoot, step record.Step, item record.Item) (removal, error) {
 	if step.Logs == nil {
 		return removal{}, errors.New("the step has no choice of logs")
 	}
@@ -153,7 +154,7 @@ func (x *Logs) examine(ctx context.Context, root *logRoot, step record.Step, ite
 		return nil
 	}
 	if then, ok := planned(step.Logs.Gone); ok {
-		gone, err := x.gone(ctx)
+		gone, err := ls.gone(ctx)
 		if err != nil {
 			return removal{}, err
 		}
@@ -320,18 +321,18 @@ func (l *logRoot) rotated(pod string) (out []garbage.LogFile) {
 			}
 		}
 		for _, files := range byLog {
-			out = append(out, spare(files, names)...)
+			out = append(out, deletable(files, names)...)
 		}
 	}
 	slices.SortFunc(out, func(a, b garbage.LogFile) int { return strings.Compare(a.Path, b.Path) })
 	return out
 }
 
-// spare returns those of one log's rotated files that may be deleted. names are all names in the
+// deletable returns the rotated files of one log that may be deleted. names are all names in the
 // folder. The newest stays: readers may still be using it (LOG-10). Names contain local time, which
 // can go back (LOG-14), so the newest by name and the last one written both stay. So does one that
 // is being compressed.
-func spare(files []garbage.LogFile, names []string) []garbage.LogFile {
+func deletable(files []garbage.LogFile, names []string) []garbage.LogFile {
 	var byName, byTime garbage.LogFile
 	for _, f := range files {
 		if f.Path > byName.Path {
@@ -358,7 +359,7 @@ func (l *logRoot) remove(name string) error {
 		return err
 	}
 	if !p.IsFile() {
-		return fmt.Errorf("%w: %s is not a regular file", ErrSurprise, name)
+		return fmt.Errorf("%w: %s is not a regular file", ErrStalePlan, name)
 	}
 	return l.root.RemoveFile(name)
 }

@@ -208,7 +208,7 @@ func TestUnknownThingsAmongLogsStay(t *testing.T) {
 			for _, item := range step.Logs.Items() {
 				one := step
 				one.Items = []record.Item{item}
-				if _, err := x.Run(t.Context(), reclaim.Site{Space: &onDisk{dir: x.Dir}}, one); !errors.Is(err, reclaim.ErrSurprise) {
+				if _, err := x.Run(t.Context(), reclaim.Site{Space: &onDisk{dir: x.Dir}}, one); !errors.Is(err, reclaim.ErrStalePlan) {
 					t.Errorf("%s: %v", item.ID, err)
 				}
 			}
@@ -283,7 +283,7 @@ func TestLogStepsThatDoNotHold(t *testing.T) {
 			step.Items = slices.DeleteFunc(step.Items, func(i record.Item) bool { return i.ID != tc.item })
 			tc.happen(t, dir, fates, r)
 			before := tree(t, dir)
-			if _, err := x.Run(t.Context(), reclaim.Site{Space: &onDisk{dir: x.Dir}}, step); !errors.Is(err, reclaim.ErrSurprise) {
+			if _, err := x.Run(t.Context(), reclaim.Site{Space: &onDisk{dir: x.Dir}}, step); !errors.Is(err, reclaim.ErrStalePlan) {
 				t.Errorf("run: %v", err)
 			}
 			if diff := cmp.Diff(before, tree(t, dir)); diff != "" {

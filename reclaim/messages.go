@@ -49,9 +49,9 @@ type messageUsers struct {
 }
 
 // Plan lists the folders with messages that can be deleted, and changes nothing.
-func (x *Messages) Plan(ctx context.Context) (record.Step, error) {
+func (ms *Messages) Plan(ctx context.Context) (record.Step, error) {
 	step := record.Step{Kind: OldMessages}
-	root, err := rootdir.Open(x.Dir)
+	root, err := rootdir.Open(ms.Dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return step, nil
 	}
@@ -66,7 +66,7 @@ func (x *Messages) Plan(ctx context.Context) (record.Step, error) {
 			if found, err := visitMessages(ctx, root, folder, nil, func(*rootdir.Root, string) error { return fs.SkipAll }); err != nil || found.files == 0 {
 				continue
 			}
-			if users, err = x.users(ctx); err != nil {
+			if users, err = ms.users(ctx); err != nil {
 				return step, err
 			}
 		}
@@ -83,25 +83,25 @@ func (x *Messages) Plan(ctx context.Context) (record.Step, error) {
 
 // Run deletes the messages in the folders of a step. It asks the runtime again for each folder, and
 // looks at each file just before it deletes it. The returned step is valid even with an error.
-func (x *Messages) Run(ctx context.Context, step record.Step) (record.Step, error) {
+func (ms *Messages) Run(ctx context.Context, step record.Step) (record.Step, error) {
 	step.Items = append([]record.Item(nil), step.Items...)
-	root, err := rootdir.Open(x.Dir)
+	root, err := rootdir.Open(ms.Dir)
 	if err != nil {
 		return step, err
 	}
 	defer root.Close() //nolint:errcheck // nothing was written through it
 	for i := range step.Items {
 		item := &step.Items[i]
-		users, err := x.users(ctx)
+		users, err := ms.users(ctx)
 		if err == nil && !users.pods[podOfFolder(item.ID)] {
 			err = errGone
 		}
 		if err != nil {
-			return surprise(step, i, err)
+			return stalePlan(step, i, err)
 		}
 		gone, err := visitMessages(ctx, root, item.ID, users.mounted, func(folder *rootdir.Root, name string) error {
-			if x.Pace != nil {
-				if err := x.Pace(ctx); err != nil {
+			if ms.Pace != nil {
+				if err := ms.Pace(ctx); err != nil {
 					return err
 				}
 			}
@@ -120,14 +120,14 @@ func (x *Messages) Run(ctx context.Context, step record.Step) (record.Step, erro
 
 // users asks the runtime for its pods, and for the mounts of all its containers, ended ones
 // included: the kubelet reads a message through the mounts in a container's status.
-func (x *Messages) users(ctx context.Context) (*messageUsers, error) {
+func (ms *Messages) users(ctx context.Context) (*messageUsers, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	pods, containers, err := listPods(ctx, x.Runtime)
+	pods, containers, err := listPods(ctx, ms.Runtime)
 	if err != nil {
 		return nil, err
 	}
-	mounts, err := x.mounts.of(ctx, x.Runtime, containers, mountedMessage)
+	mounts, err := ms.mounts.of(ctx, ms.Runtime, containers, mountedMessage)
 	if err != nil {
 		return nil, err
 	}

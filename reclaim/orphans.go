@@ -44,9 +44,9 @@ type Orphans struct {
 }
 
 // Plan lists the orphans that can be deleted, each with its proof, and changes nothing.
-func (x Orphans) Plan(ctx context.Context) (record.Step, error) {
+func (ors Orphans) Plan(ctx context.Context) (record.Step, error) {
 	step := record.Step{Kind: OldOrphans}
-	found, err := x.old(ctx)
+	found, err := ors.old(ctx)
 	for _, o := range found {
 		step.Items = append(step.Items, record.Item{ID: o.Name, Rule: "GAP-46", ExpectedBytes: o.Bytes, Note: o.Proof})
 	}
@@ -55,7 +55,7 @@ func (x Orphans) Plan(ctx context.Context) (record.Step, error) {
 
 // Run deletes the orphans of a step, each with a fresh proof. The returned step is valid even with
 // an error.
-func (x Orphans) Run(ctx context.Context, step record.Step) (record.Step, error) {
+func (ors Orphans) Run(ctx context.Context, step record.Step) (record.Step, error) {
 	step.Items = append([]record.Item(nil), step.Items...)
 	var found []Orphan
 	var proved time.Time
@@ -64,8 +64,8 @@ func (x Orphans) Run(ctx context.Context, step record.Step) (record.Step, error)
 		item := &step.Items[i]
 		if time.Since(proved) > proofAge {
 			var err error
-			if found, err = x.old(ctx); err != nil {
-				return surprise(step, i, err)
+			if found, err = ors.old(ctx); err != nil {
+				return stalePlan(step, i, err)
 			}
 			proved = time.Now()
 		}
@@ -93,8 +93,8 @@ func (x Orphans) Run(ctx context.Context, step record.Step) (record.Step, error)
 
 // old are the orphans that are old enough. A log folder is as young as its newest file, and stays
 // if it has anything that the kubelet does not create.
-func (x Orphans) old(ctx context.Context) (out []Orphan, _ error) {
-	found, err := x.Find(ctx)
+func (ors Orphans) old(ctx context.Context) (out []Orphan, _ error) {
+	found, err := ors.Find(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -43,7 +43,7 @@ func TestOrphansGoAfterADay(t *testing.T) {
 	}
 
 	x.Find = func(context.Context) ([]reclaim.Orphan, error) { return found, errors.New("containerd is away") }
-	if _, err := x.Run(t.Context(), step); !errors.Is(err, reclaim.ErrSurprise) || len(deleted) != 2 {
+	if _, err := x.Run(t.Context(), step); !errors.Is(err, reclaim.ErrStalePlan) || len(deleted) != 2 {
 		t.Errorf("without a proof: %v, tried %v", err, deleted)
 	}
 }

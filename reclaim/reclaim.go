@@ -1,12 +1,12 @@
 // Package reclaim deletes what the engine has picked: dead containers and sandboxes, unused images,
-// logs of deleted pods and rotated logs. It makes no decisions. A [Reclaimer] plans for a target, and
+// logs of deleted pods and rotated logs. It may skip items. A [Reclaimer] plans for a target, and
 // runs a plan. A plan is a value, a step of engine/record: the candidates and the picked items. It is
 // carried out item by item:
 //
 //   - Just before deleting an item it checks the item again. Any difference from
-//     the plan is a surprise, and ends the step (ErrSurprise): a new plan is
+//     the plan makes it stale, and ends the step (ErrStalePlan): a new plan is
 //     needed.
-//   - A missing fact is a surprise, too. Nothing is deleted merely because no
+//   - So does a missing fact. Nothing is deleted merely because no
 //     reason against it is known.
 //   - After each deletion it waits for the space, for some seconds in total, and
 //     records how much was freed. A shortfall is explained if possible.
@@ -34,8 +34,8 @@ const (
 	// filesystem.
 	pollFirst = time.Millisecond
 	pollLast  = 100 * time.Millisecond
-	// hurryAfter is the pause from which hurry is called even if most of the space has been freed.
-	hurryAfter = 16 * time.Millisecond
+	// runGCAfter is the pause from which hurry is called even if most of the space has been freed.
+	runGCAfter = 16 * time.Millisecond
 	// commitEvery is how often a filesystem is asked to commit while space is missing.
 	commitEvery = 250 * time.Millisecond
 	// watchEvery is how often the filesystem is checked during a deletion.
@@ -59,9 +59,9 @@ const (
 	explainTimeout = 10 * time.Second
 )
 
-// ErrSurprise says that something differs from the plan, or could not be checked. The following
+// ErrStalePlan says that something differs from the plan, or could not be checked. The following
 // items were not tried.
-var ErrSurprise = errors.New("the plan is outdated")
+var ErrStalePlan = errors.New("the plan is outdated")
 
 // Space is the filesystem on which a step frees space. It is safe for concurrent use.
 type Space interface {
@@ -88,10 +88,10 @@ type Site struct {
 type removal struct {
 	// what is its type for messages and for Holders: "image", "container".
 	what string
-	// delete deletes it. nil: there is nothing to do.
+	// delete deletes the item. It is required.
 	delete func(ctx context.Context) error
-	// hurry, if set, is called once if the space is not freed at once.
-	hurry func(ctx context.Context) error
+	// runGC, if set, starts the runtime's garbage collection, once, if the space is not free yet.
+	runGC func(ctx context.Context) error
 	// late says that the space is freed after delete has returned (CTD-31), and that this can't be
 	// hurried.
 	late bool
@@ -99,12 +99,12 @@ type removal struct {
 	release func()
 }
 
-// examine checks an item just before its deletion. Its error is a surprise.
+// examine checks an item just before its deletion. Its error makes the plan stale.
 type examine func(ctx context.Context, item record.Item) (removal, error)
 
-func surprise(step record.Step, i int, err error) (record.Step, error) {
+func stalePlan(step record.Step, i int, err error) (record.Step, error) {
 	step.Items[i].Error = err.Error()
-	return step, fmt.Errorf("reclaim %s: %w: %s: %w", step.Kind, ErrSurprise, step.Items[i].ID, err)
+	return step, fmt.Errorf("reclaim %s: %w: %s: %w", step.Kind, ErrStalePlan, step.Items[i].ID, err)
 }
 
 // run carries out a step and returns it with the outcome of each item. It ends early when the
@@ -124,7 +124,7 @@ func (s Site) run(ctx context.Context, step record.Step, look examine) (record.S
 		}
 		r, err := look(ctx, *item)
 		if err != nil {
-			return surprise(step, i, err)
+			return stalePlan(step, i, err)
 		}
 		err = s.remove(ctx, item, r, &left)
 		if r.release != nil {
@@ -146,7 +146,7 @@ func (s Site) remove(ctx context.Context, item *record.Item, r removal, left *ti
 	before, err := s.Space.AvailableBytes(ctx)
 	if err != nil {
 		// Without this figure the freed space would be unknown.
-		return fmt.Errorf("%w: read the free space: %w", ErrSurprise, err)
+		return fmt.Errorf("%w: read the free space: %w", ErrStalePlan, err)
 	}
 	deleting, cancel := context.WithTimeout(ctx, deleteTimeout)
 	defer cancel()
@@ -236,7 +236,7 @@ func (s Site) watched(ctx context.Context, came *rise, do func(context.Context) 
 // meanwhile: then it waits only as long as there is progress, or a start of it. others says that
 // they wrote.
 func (s Site) settle(ctx context.Context, before int64, came *rise, expected *int64, r removal, left *time.Duration) (gain int64, others bool, _ error) {
-	pause, hurry := pollFirst, r.hurry
+	pause, runGC := pollFirst, r.runGC
 	last, first := int64(0), true
 	rose, committed := time.Now(), time.Time{}
 	for {
@@ -263,11 +263,11 @@ func (s Site) settle(ctx context.Context, before int64, came *rise, expected *in
 		// others write it is not called at all: the freed amount is uncertain, hurry takes seconds
 		// on such a busy disk, and the next deletion has the same effect.
 		most := gain >= *expected/2
-		if hurry != nil && !others && (!most || pause > hurryAfter) {
-			if err := hurry(ctx); err != nil {
+		if runGC != nil && !others && (!most || pause > runGCAfter) {
+			if err := runGC(ctx); err != nil {
 				return gain, others, nil // then the space is freed later
 			}
-			hurry, last, first, committed = nil, now, false, time.Time{}
+			runGC, last, first, committed = nil, now, false, time.Time{}
 			continue
 		}
 		atMost := othersWait

@@ -37,9 +37,9 @@ const (
 
 var (
 	errNoKubelet = errors.New("kubelet settings unknown")
-	// errPastCleave: between ImageStatus and CreateContainer only the calls show that an image will be
+	// errBypassed: only the kubelet's calls, from ImageStatus on, show that an image is about to be
 	// used (KSS-22).
-	errPastCleave = errors.New("no image is deleted: the kubelet is restarting or does not use cleave for images, so the images that it needs next are unknown")
+	errBypassed = errors.New("no image is deleted: the kubelet is restarting or does not use cleave for images, so the images that it needs next are unknown")
 )
 
 // Node is what a Reclaimer has to know about the node.
@@ -144,7 +144,7 @@ func (r *Reclaimer) planImages(ctx context.Context, s kubelet.Settings, t contro
 	// If the kubelet bypasses cleave, the error blocks evictions while there are images to delete. The
 	// kubelet deletes them at its threshold, which ends the block.
 	if !r.Node.Proxied(s) && (err != nil || len(choice.Items()) > 0) {
-		err = fmt.Errorf("%w: process %d had the runtime %q; set containerRuntimeEndpoint to cleave's socket, and no imageServiceEndpoint", errPastCleave, s.PID, s.RuntimeEndpoint.Value)
+		err = fmt.Errorf("%w: process %d had the runtime %q; set containerRuntimeEndpoint to cleave's socket, and no imageServiceEndpoint", errBypassed, s.PID, s.RuntimeEndpoint.Value)
 	}
 	if err == nil && len(choice.Kept) > 0 && t.Urgency != control.Routine {
 		err = r.Images.Lock.Blind() // images may be enough once they may be deleted
@@ -190,7 +190,7 @@ func (r *Reclaimer) Run(ctx context.Context, t control.Target, step record.Step)
 			r.Store.Forget(ctx) // the picture has proved outdated
 		}
 	case engine.OldLogs:
-		all := !hurried(t, step)
+		all := !skipsSmall(t, step)
 		step, err = runPart(ctx, step, func(i record.Item) bool { return all || worthwhile(i) },
 			func(ctx context.Context, part record.Step) (record.Step, error) { return r.Logs.Run(ctx, site, part) })
 	case OldMessages:
@@ -206,7 +206,7 @@ func (r *Reclaimer) Run(ctx context.Context, t control.Target, step record.Step)
 
 func (r *Reclaimer) runContainers(ctx context.Context, t control.Target, site Site, step record.Step) (record.Step, error) {
 	pick := func(record.Item) bool { return true }
-	if hurried(t, step) {
+	if skipsSmall(t, step) {
 		listing, cancel := context.WithTimeout(ctx, listTimeout)
 		defer cancel()
 		if picture, err := r.Store.Picture(listing, PictureMaxAge, func(*inventory.Picture) bool { return true }); err == nil {

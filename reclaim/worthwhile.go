@@ -16,10 +16,10 @@ import (
 // use up the time in which the writer can be stopped.
 const worthwhileBytes = 1 << 20
 
-// hurried says whether a step's small items are left for later: ahead of a threshold, and below it if
+// skipsSmall says whether small items are skipped: before a threshold is met, and after that if
 // all of them would free next to nothing, and only delay an eviction. How many inodes an item frees is
 // not known.
-func hurried(t control.Target, step record.Step) bool {
+func skipsSmall(t control.Target, step record.Step) bool {
 	var small int64
 	for _, item := range step.Items {
 		if !worthwhile(item) {

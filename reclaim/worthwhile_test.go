@@ -54,7 +54,7 @@ func TestSmallItemsDelayNoEvictionUnlessTheyAddUp(t *testing.T) {
 	t.Parallel()
 	step := record.Step{Items: slices.Repeat([]record.Item{{ExpectedBytes: new(int64(20 << 10))}}, 100)}
 	for need, want := range map[int64]bool{1 << 30: true, 100 << 20: false, garbage.Everything: false} {
-		if got := hurried(control.Target{Signal: engine.NodeFSAvailable, Urgency: control.Pressure, NeedBytes: need}, step); got != want {
+		if got := skipsSmall(control.Target{Signal: engine.NodeFSAvailable, Urgency: control.Pressure, NeedBytes: need}, step); got != want {
 			t.Errorf("2 MB are skipped for a need of %d bytes: %t, want %t", need, got, want)
 		}
 	}

@@ -5,11 +5,7 @@
 // the rest of cleave needs of it.
 package usage
 
-import (
-	"cmp"
-	"math"
-	"time"
-)
+import "time"
 
 // Usage is what something uses of a filesystem. A nil *Usage is unknown, which is not zero.
 type Usage struct {
@@ -22,35 +18,4 @@ type Usage struct {
 	Inodes uint64 `json:"inodes"`
 	// At is when it was measured; for a sum, when the latest part was.
 	At time.Time `json:"at"`
-}
-
-// Add adds more to u. An unknown usage adds nothing.
-func (u *Usage) Add(more *Usage) {
-	if more == nil {
-		return
-	}
-	u.Bytes = Plus(u.Bytes, more.Bytes)
-	u.Inodes = Plus(u.Inodes, more.Inodes)
-	if more.At.After(u.At) {
-		u.At = more.At
-	}
-}
-
-// Sum adds two usages. It is nil if both are unknown.
-func Sum(a, b *Usage) *Usage {
-	if a == nil || b == nil {
-		return cmp.Or(a, b)
-	}
-	sum := *a
-	sum.Add(b)
-	return &sum
-}
-
-// Plus adds two numbers of bytes or inodes. The sum does not wrap, whatever a broken filesystem
-// reports.
-func Plus(a, b uint64) uint64 {
-	if b > math.MaxUint64-a {
-		return math.MaxUint64
-	}
-	return a + b
 }

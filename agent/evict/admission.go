@@ -23,7 +23,7 @@ const admissionMaxAge = time.Minute
 type Admission struct {
 	cfg  config.Config
 	loop *Loop
-	pods *Pods
+	pods *PodEvictor
 	// started is when this process started.
 	started time.Time
 	refused refusedPods
@@ -32,7 +32,7 @@ type Admission struct {
 }
 
 // NewAdmission returns an Admission that goes by the decisions of a loop.
-func NewAdmission(cfg config.Config, loop *Loop, pods *Pods, started time.Time) *Admission {
+func NewAdmission(cfg config.Config, loop *Loop, pods *PodEvictor, started time.Time) *Admission {
 	return &Admission{cfg: cfg, loop: loop, pods: pods, started: started, refused: newRefusedPods()}
 }
 

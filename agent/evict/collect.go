@@ -72,8 +72,8 @@ func (l *Loop) Collect(ctx context.Context, dryRun bool) (steps []record.Step, f
 	return steps, failed
 }
 
-// Ahead reclaims for a need that no threshold shows yet. why completes the name of its record.
-func (l *Loop) Ahead(ctx context.Context, t control.Target, why string) (record.Step, error) {
+// ReclaimNow frees space on request, as before a pull. why is appended to the record's name.
+func (l *Loop) ReclaimNow(ctx context.Context, t control.Target, why string) (record.Step, error) {
 	if err := l.MayAct(); err != nil {
 		return record.Step{}, err
 	}
@@ -83,10 +83,10 @@ func (l *Loop) Ahead(ctx context.Context, t control.Target, why string) (record.
 // collect carries out the first of some targets whose plan has items. It deletes one item at a time, so
 // that a pass that has to act gets in between, and only as long as allowed says so.
 func (l *Loop) collect(ctx context.Context, as record.Collection, allowed func() bool, targets ...control.Target) (step record.Step, err error) {
-	if err := l.collecting.Acquire(ctx, 1); err != nil {
+	if err := l.collectLock.Acquire(ctx, 1); err != nil {
 		return step, err
 	}
-	defer l.collecting.Release(1)
+	defer l.collectLock.Release(1)
 	var t control.Target
 	for _, t = range targets {
 		if step, err = l.Reclaimer.Plan(ctx, t); err != nil || len(step.Items) > 0 {
@@ -105,10 +105,10 @@ func (l *Loop) collect(ctx context.Context, as record.Collection, allowed func()
 
 // deleteItem deletes one item of a step, and writes the outcome into it.
 func (l *Loop) deleteItem(ctx context.Context, t control.Target, step record.Step, i int) error {
-	if err := l.acting.Acquire(ctx, 1); err != nil {
+	if err := l.deleteLock.Acquire(ctx, 1); err != nil {
 		return err
 	}
-	defer l.acting.Release(1) // also after a panic, which callers recover from
+	defer l.deleteLock.Release(1) // also after a panic, which callers recover from
 	step.Items = step.Items[i : i+1]
 	done, err := l.run(ctx, t, step)
 	copy(step.Items, done.Items)
@@ -132,10 +132,10 @@ func (l *Loop) keepSweeping(ctx context.Context, kind engine.Reclaim, every time
 
 // sweep plans one collection of leftovers, and with run carries it out.
 func (l *Loop) sweep(ctx context.Context, as record.Collection, run bool) (record.Step, error) {
-	if err := l.sweeping.Acquire(ctx, 1); err != nil {
+	if err := l.sweepLock.Acquire(ctx, 1); err != nil {
 		return record.Step{}, err
 	}
-	defer l.sweeping.Release(1)
+	defer l.sweepLock.Release(1)
 	t := control.Target{Kind: engine.Reclaim(as.Name), Signal: engine.NodeFSAvailable}
 	step, err := l.Reclaimer.Plan(ctx, t)
 	if err != nil || !run || len(step.Items) == 0 {

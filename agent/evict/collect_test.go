@@ -77,7 +77,7 @@ func TestCollectionsNeedPermission(t *testing.T) {
 			if n.pause(errors.Is(want, ErrPaused)); errors.Is(want, ErrNotActing) {
 				n.stop()
 			}
-			_, ahead := n.loop.Ahead(n.t.Context(), oneImage, "")
+			_, ahead := n.loop.ReclaimNow(n.t.Context(), oneImage, "")
 			if _, err := n.loop.Collect(n.t.Context(), false); !errors.Is(err, want) || !errors.Is(ahead, want) {
 				t.Errorf("%v and %v, want %v", err, ahead, want)
 			}
@@ -101,9 +101,9 @@ func TestAPanicInACollectionLeavesNoLock(t *testing.T) {
 		defer cancel()
 		func() {
 			defer func() { n.deleting = nil; t.Log(recover()) }()
-			t.Error(n.loop.Ahead(ctx, oneImage, ""))
+			t.Error(n.loop.ReclaimNow(ctx, oneImage, ""))
 		}()
-		if _, err := n.loop.Ahead(ctx, oneImage, "(before a pull)"); err != nil {
+		if _, err := n.loop.ReclaimNow(ctx, oneImage, "(before a pull)"); err != nil {
 			t.Error(err)
 		}
 		n.after(0, "image a")

@@ -1,8 +1,9 @@
-// Package evict carries out the actions of the controller in engine/control on a real node. It decides
-// nothing, and has no text for people but its errors.
+// Package evict carries out the actions of the controller in engine/control on a real node. It
+// decides only which pods may start. Its only texts for people are errors, the reasons
+// for refusals, and log messages.
 //
 //   - [Loop] feeds the controller and takes its actions. [Pause] stops deletions and evictions.
-//   - [Pods] evicts a pod through the API server, or through the runtime alone (evict/standalone).
+//   - [PodEvictor] evicts a pod through the API server, or through the runtime alone ([Standalone]).
 //   - [Admission] keeps pods and containers from starting; [Pulls] makes room for images.
 //   - [Reporter] writes events, conditions and the taint to the cluster.
 //

@@ -10,7 +10,6 @@ import (
 	"go.uber.org/zap"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/evict/standalone"
 	"github.com/cleave-cri/cleave/agent/kubeletapi"
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/wait"
@@ -43,8 +42,8 @@ type Messenger interface {
 	TurnedAway(pod *kube.Pod, reason string)
 }
 
-// Pods evicts pods.
-type Pods struct {
+// PodEvictor evicts pods, through the API server or through the runtime alone.
+type PodEvictor struct {
 	// standalone says that pods are ended through the runtime alone.
 	standalone bool
 	node       node.Live
@@ -56,9 +55,9 @@ type Pods struct {
 	log  *zap.Logger
 }
 
-// NewPods returns an evictor that stops and removes containers with c.
-func NewPods(cfg config.Config, n node.Live, c *reclaim.Containers, m Messenger, log *zap.Logger) *Pods {
-	return &Pods{
+// NewPodEvictor returns an evictor that stops and removes containers with c.
+func NewPodEvictor(cfg config.Config, n node.Live, c *reclaim.Containers, m Messenger, log *zap.Logger) *PodEvictor {
+	return &PodEvictor{
 		standalone: cfg.Reclaim.EvictBy == config.EvictStandalone, node: n, kubernetes: n, messenger: m, log: log,
 		runtime: &podRuntime{containers: c, killed: map[string]time.Time{}},
 		Logs:    &KeptLogs{on: cfg.Reclaim.KeepLogs, stateDir: cfg.StateDir, logDir: cfg.Filesystems.Logs, log: log},
@@ -66,14 +65,10 @@ func NewPods(cfg config.Config, n node.Live, c *reclaim.Containers, m Messenger,
 }
 
 // Evict implements [Evictor].
-func (p *Pods) Evict(ctx context.Context, e engine.Eviction, hard bool) (gainedBytes *int64, _ error) {
+func (p *PodEvictor) Evict(ctx context.Context, e engine.Eviction, hard bool) (gainedBytes *int64, _ error) {
 	p.Logs.keep(ctx, e)
 	if p.standalone {
-		err := standalone.Evictor{Runtime: p.runtime.containers.Runtime}.Evict(ctx, e, hard)
-		if errors.Is(err, standalone.ErrGone) {
-			err = fmt.Errorf("%w: %w", control.ErrGone, err)
-		}
-		return nil, err
+		return nil, Standalone{p.runtime.containers.Runtime}.Evict(ctx, e)
 	}
 	client, s := p.kubernetes.Client(), p.kubernetes.Settings()
 	if client == nil || s == nil {
@@ -102,8 +97,8 @@ func (p *Pods) Evict(ctx context.Context, e engine.Eviction, hard bool) (gainedB
 	return p.ended(e, outcome, err)
 }
 
-// ended logs and reports the outcome of an eviction.
-func (p *Pods) ended(e engine.Eviction, outcome evict.Outcome, err error) (gainedBytes *int64, _ error) {
+// ended logs a successful eviction, and returns the space that it freed if that was measured.
+func (p *PodEvictor) ended(e engine.Eviction, outcome evict.Outcome, err error) (gainedBytes *int64, _ error) {
 	if err == nil {
 		p.log.Info("pod evicted", zap.String("pod", e.Namespace+"/"+e.Name), zap.Any("outcome", outcome))
 	}
@@ -118,7 +113,7 @@ func (p *Pods) ended(e engine.Eviction, outcome evict.Outcome, err error) (gaine
 const awaitCluster = time.Minute
 
 // Await implements [Evictor].
-func (p *Pods) Await(ctx context.Context, e engine.Eviction, hard bool) (gainedBytes *int64, _ error) {
+func (p *PodEvictor) Await(ctx context.Context, e engine.Eviction, hard bool) (gainedBytes *int64, _ error) {
 	if p.standalone {
 		return nil, control.ErrNotEvicted // only cleave ends such a pod, and it decides that anew
 	}
@@ -139,7 +134,7 @@ func (p *Pods) Await(ctx context.Context, e engine.Eviction, hard bool) (gainedB
 
 // bytesBack measures the space that a pod's eviction frees on the filesystem of a signal, nil if
 // nothing is known of that now.
-func (p *Pods) bytesBack(signal engine.Signal) evict.Bytes {
+func (p *PodEvictor) bytesBack(signal engine.Signal) evict.Bytes {
 	before, err := p.node.Filesystem(signal)
 	if err != nil {
 		return nil

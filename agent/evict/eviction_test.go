@@ -103,7 +103,7 @@ func TestNoPodIsEvictedWithoutAKubelet(t *testing.T) {
 		"does not run":  {&kubelet.Settings{PID: os.Getpid(), StartTicks: ticks + 1}, &kube.Client{}},
 		"knows no pod":  {&kubelet.Settings{PID: os.Getpid(), StartTicks: ticks}, &kube.Client{}},
 	} {
-		p := &Pods{kubernetes: cluster, Logs: &KeptLogs{}}
+		p := &PodEvictor{kubernetes: cluster, Logs: &KeptLogs{}}
 		if _, err := p.Evict(t.Context(), engine.Eviction{UID: "1", Namespace: "shop", Name: "web"}, true); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}

@@ -26,13 +26,13 @@ func writeFile(t *testing.T, path, text string) {
 }
 
 // standalonePods returns an evictor for a node without an API server, and a pod of its runtime.
-func standalonePods(t *testing.T) (*Pods, *reclaimtest.Runtime, engine.Eviction) {
+func standalonePods(t *testing.T) (*PodEvictor, *reclaimtest.Runtime, engine.Eviction) {
 	t.Helper()
 	cfg := config.Config{StateDir: t.TempDir(), Reclaim: config.Reclaim{EvictBy: config.EvictStandalone, KeepLogs: true}}
 	cfg.Filesystems.Logs = t.TempDir()
 	runtime := reclaimtest.NewRuntime()
 	runtime.RunContainer("u1", "app", runtime.Pull("app:1"))
-	p := NewPods(cfg, node.Live{}, &reclaim.Containers{Runtime: runtime.Containers}, nil, zap.NewNop())
+	p := NewPodEvictor(cfg, node.Live{}, &reclaim.Containers{Runtime: runtime.Containers}, nil, zap.NewNop())
 	sandboxes, err := runtime.Containers.ListPodSandbox(t.Context(), nil)
 	if err != nil {
 		t.Fatal(err)
@@ -46,7 +46,7 @@ func standalonePods(t *testing.T) (*Pods, *reclaimtest.Runtime, engine.Eviction)
 	return p, runtime, engine.Eviction{UID: m.GetUid(), Namespace: m.GetNamespace(), Name: m.GetName()}
 }
 
-func keptLogs(t *testing.T, p *Pods) (out map[string]string) {
+func keptLogs(t *testing.T, p *PodEvictor) (out map[string]string) {
 	t.Helper()
 	f, err := os.Open(filepath.Join(p.Logs.stateDir, lastlogs.FileName))
 	if err != nil {
@@ -95,11 +95,11 @@ func TestStandaloneEvictionKeepsLogs(t *testing.T) {
 // An eviction continues if no log can be kept.
 func TestEvictionWithoutLogs(t *testing.T) {
 	t.Parallel()
-	for name, spoil := range map[string]func(*Pods){
-		"no logs":              func(*Pods) {},
-		"no folder":            func(p *Pods) { p.Logs.logDir = "/does/not/exist" },
-		"no state folder":      func(p *Pods) { p.Logs.stateDir = "/does/not/exist" },
-		"another one is stuck": func(p *Pods) { p.Logs.reading.Store(true) },
+	for name, spoil := range map[string]func(*PodEvictor){
+		"no logs":              func(*PodEvictor) {},
+		"no folder":            func(p *PodEvictor) { p.Logs.logDir = "/does/not/exist" },
+		"no state folder":      func(p *PodEvictor) { p.Logs.stateDir = "/does/not/exist" },
+		"another one is stuck": func(p *PodEvictor) { p.Logs.reading.Store(true) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

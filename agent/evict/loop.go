@@ -30,7 +30,7 @@ type Reclaimer interface {
 	Run(ctx context.Context, t control.Target, step record.Step) (record.Step, error)
 }
 
-// Evictor evicts pods; [Pods] implements it.
+// Evictor evicts pods; [PodEvictor] implements it.
 type Evictor interface {
 	// Evict evicts a pod and returns when it is gone, or when it is clear that it stays. The results are
 	// those of a [control.EvictionEnded]; hard is as in [control.Leaving].
@@ -74,14 +74,14 @@ type Parts struct {
 // Loop runs the controller against a node. Its methods may be called from several goroutines.
 type Loop struct {
 	Parts
-	// acting is held during deletions: for a whole pass, or for one item of a collection.
-	acting *semaphore.Weighted
-	// collecting is held during a collection, from the plan to the end; acting may be taken while it is
+	// deleteLock is held during deletions: for a whole pass, or for one item of a collection.
+	deleteLock *semaphore.Weighted
+	// collectLock is held during a collection, from the plan to the end; deleteLock may be taken while it is
 	// held.
-	collecting *semaphore.Weighted
-	// sweeping is held during a collection of leftovers, and no other lock with it.
-	sweeping *semaphore.Weighted
-	// events are those that come by themselves.
+	collectLock *semaphore.Weighted
+	// sweepLock is held during a collection of leftovers, and no other lock with it.
+	sweepLock *semaphore.Weighted
+	// events carries EvictionEnded and SpaceFreed from background evictions to Run.
 	events chan control.Event
 	// running says that this process acts, and not its predecessor or successor.
 	running atomic.Bool
@@ -94,7 +94,7 @@ type Loop struct {
 func NewLoop(p Parts) *Loop {
 	return &Loop{
 		Parts: p, events: make(chan control.Event),
-		acting: semaphore.NewWeighted(1), collecting: semaphore.NewWeighted(1), sweeping: semaphore.NewWeighted(1),
+		deleteLock: semaphore.NewWeighted(1), collectLock: semaphore.NewWeighted(1), sweepLock: semaphore.NewWeighted(1),
 	}
 }
 
@@ -104,8 +104,8 @@ type driver struct {
 	state control.State
 	// restored says that state includes that of an earlier process.
 	restored bool
-	// acts and collects say which of the loop's locks it holds.
-	acts, collects bool
+	// holdsDelete and holdsCollect say whether the driver holds deleteLock and collectLock.
+	holdsDelete, holdsCollect bool
 	// observation is the first one of the pass in progress.
 	observation *node.Observation
 	// logged is the last error of each kind of reclaim for each signal: passes are a second apart, and
@@ -155,16 +155,16 @@ func (d *driver) handle(ctx context.Context, e control.Event) {
 		d.state, _ = control.Step(d.state, time.Now(), control.Pause{On: d.Pause.State().On() || ctx.Err() != nil})
 		e = d.step(ctx, e)
 	}
-	if d.observation = nil; d.acts {
+	if d.observation = nil; d.holdsDelete {
 		d.save()
 	}
 }
 
 // release gives back the lock on deletions, if the driver holds it.
 func (d *driver) release() {
-	if d.acts {
-		d.acts = false
-		d.acting.Release(1)
+	if d.holdsDelete {
+		d.holdsDelete = false
+		d.deleteLock.Release(1)
 	}
 }
 
@@ -172,9 +172,9 @@ func (d *driver) release() {
 func (d *driver) step(ctx context.Context, e control.Event) (answer control.Event) {
 	var actions []control.Action
 	d.state, actions = control.Step(d.state, time.Now(), e)
-	if d.collects && !d.state.Collecting() {
-		d.collects = false
-		d.collecting.Release(1)
+	if d.holdsCollect && !d.state.Collecting() {
+		d.holdsCollect = false
+		d.collectLock.Release(1)
 	}
 	for _, a := range actions {
 		switch a := a.(type) {
@@ -198,17 +198,17 @@ func (d *driver) step(ctx context.Context, e control.Event) (answer control.Even
 	return answer
 }
 
-// act takes the lock on deletions, until the controller is idle.
-func (d *driver) act(ctx context.Context) (err error) {
-	if !d.acts {
-		err = d.acting.Acquire(ctx, 1)
-		d.acts = err == nil
+// lockDeletes takes the lock on deletions, until the controller is idle.
+func (d *driver) lockDeletes(ctx context.Context) (err error) {
+	if !d.holdsDelete {
+		err = d.deleteLock.Acquire(ctx, 1)
+		d.holdsDelete = err == nil
 	}
 	return err
 }
 
 func (d *driver) observe(ctx context.Context) control.Observed {
-	if err := cmp.Or(d.act(ctx), ctx.Err()); err != nil {
+	if err := cmp.Or(d.lockDeletes(ctx), ctx.Err()); err != nil {
 		return control.Observed{Err: err}
 	}
 	o := d.Node.Observe()
@@ -226,8 +226,8 @@ func (d *driver) observe(ctx context.Context) control.Observed {
 }
 
 func (d *driver) plan(ctx context.Context, t control.Target) control.Planned {
-	if d.state.Collecting() && !d.collects {
-		if d.collects = d.collecting.TryAcquire(1); !d.collects {
+	if d.state.Collecting() && !d.holdsCollect {
+		if d.holdsCollect = d.collectLock.TryAcquire(1); !d.holdsCollect {
 			return control.Planned{Err: control.ErrBusy}
 		}
 	}
@@ -239,7 +239,7 @@ func (d *driver) plan(ctx context.Context, t control.Target) control.Planned {
 }
 
 func (d *driver) delete(ctx context.Context, a control.Delete) control.Deleted {
-	if err := d.act(ctx); err != nil {
+	if err := d.lockDeletes(ctx); err != nil {
 		return control.Deleted{Step: a.Step, Err: err}
 	}
 	step, err := d.run(ctx, a.Target, a.Step)

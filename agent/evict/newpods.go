@@ -47,26 +47,26 @@ func newRefusedPods() refusedPods {
 	return refusedPods{answered: map[string]time.Time{}, due: make(chan newPod, 16)}
 }
 
-// sendsBack says whether a refused pod is evicted, so that the scheduler may place its replacement
+// shouldReschedule says whether a refused pod is evicted, so that the scheduler may place its replacement
 // elsewhere: only if that is free for its owner, and once for each eviction since this process
 // began. A scheduler that chooses this node again would do so every time.
-func (n *refusedPods) sendsBack(p *kube.Pod, gone []engine.Departure, began time.Time) bool {
+func (r *refusedPods) shouldReschedule(p *kube.Pod, gone []engine.Departure, began time.Time) bool {
 	if !p.ReplacedForFree() || p.Pinned {
 		return false
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	last := map[string]time.Time{}
 	for _, d := range gone {
 		if d.At.After(began) && d.At.After(last[d.Owner]) {
 			last[d.Owner] = d.At
 		}
 	}
-	maps.DeleteFunc(n.answered, func(owner string, _ time.Time) bool { return last[owner].IsZero() })
-	if !last[p.Owner].After(n.answered[p.Owner]) {
+	maps.DeleteFunc(r.answered, func(owner string, _ time.Time) bool { return last[owner].IsZero() })
+	if !last[p.Owner].After(r.answered[p.Owner]) {
 		return false
 	}
-	n.answered[p.Owner] = last[p.Owner]
+	r.answered[p.Owner] = last[p.Owner]
 	return true
 }
 
@@ -82,8 +82,8 @@ func (a *Admission) refusesPod(pod admission.Pod) string {
 	if bar == nil {
 		return ""
 	}
-	why := fmt.Sprintf("an earlier pod of %s was evicted from this node because a disk was short; this one does not start here before %s", known.Owner, bar.Until.UTC().Format(time.RFC3339))
-	if a.refused.sendsBack(known, s.Engine.Gone, a.started) {
+	why := fmt.Sprintf("an earlier pod of %s was evicted from this node for disk pressure; this pod cannot start here before %s", known.Owner, bar.Until.UTC().Format(time.RFC3339))
+	if a.refused.shouldReschedule(known, s.Engine.Gone, a.started) {
 		select {
 		case a.refused.due <- newPod{*known, why}:
 		default: // it waits here
@@ -126,7 +126,7 @@ func mayWait(p *kube.Pod) bool {
 	return p.Phase == "Pending" && !p.Terminating && p.Owner != "" && p.Protected() == "" && len(p.Faults) == 0
 }
 
-// Run evicts new pods until ctx ends.
+// Run evicts the refused pods that refusesPod has queued for rescheduling, until ctx ends.
 func (a *Admission) Run(ctx context.Context) {
 	for {
 		select {

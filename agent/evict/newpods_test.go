@@ -90,11 +90,11 @@ func TestWhoIsSentBack(t *testing.T) {
 		if step.evicted != 0 {
 			gone = append(gone, engine.Departure{Owner: step.pod.Owner, At: began.Add(step.evicted)})
 		}
-		if got := n.sendsBack(step.pod, gone, began); got != step.want {
+		if got := n.shouldReschedule(step.pod, gone, began); got != step.want {
 			t.Errorf("%s: sent back: %t", step.name, got)
 		}
 	}
-	if n.sendsBack(web, nil, began) || len(n.answered) > 0 {
+	if n.shouldReschedule(web, nil, began) || len(n.answered) > 0 {
 		t.Errorf("owners without evictions are not forgotten: %v", n.answered)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/kube"
 )
 
-// markWait is how long after the start nothing is deleted because the node's pause marks are not
+// markWait is how long deletions wait at startup while the pause label or annotation (mark) is not
 // known yet.
 const markWait = 10 * time.Second
 
@@ -47,8 +47,8 @@ type Pause struct {
 	// changed gets each new state that an operator or the node's marks have brought about.
 	changed func(PauseState)
 	log     *zap.Logger
-	// saving is held while the state is saved: the last write has to be the latest state.
-	saving sync.Mutex
+	// saveMu is held while the state is saved: the last write has to be the latest state.
+	saveMu sync.Mutex
 
 	mu sync.Mutex
 	// All of these are guarded by mu. requested says that an operator has paused or resumed this
@@ -123,8 +123,8 @@ func (p *Pause) Restore() error {
 }
 
 func (p *Pause) save() error {
-	p.saving.Lock()
-	defer p.saving.Unlock()
+	p.saveMu.Lock()
+	defer p.saveMu.Unlock()
 	return memory.WritePause(p.stateDir, p.State().Pause)
 }
 

@@ -43,7 +43,7 @@ type Pulls struct {
 func NewPulls(loop *Loop, n node.Live, pictures reclaim.Pictures, runtime *grpc.ClientConn, namespace, snapshotter string) *Pulls {
 	p := &Pulls{loop: loop, node: n, pictures: pictures, store: snapshot.NewStore(runtime, namespace), registry: registry.New(), namespace: namespace, snapshotter: snapshotter}
 	p.room = pullroom.New(pullroom.Parts{
-		Acts: func() bool { return loop.MayAct() == nil }, Disks: p.disks, Store: p.missing, Layers: p.layers, Reclaimable: p.reclaimable, Free: p.free, Log: loop.Log,
+		Acts: func() bool { return loop.MayAct() == nil }, Disks: p.disks, Store: p.missing, Layers: p.layers, Reclaimable: p.removeDeadAndEstimate, Free: p.free, Log: loop.Log,
 	})
 	loop.Fits = p.room.Fits
 	return p
@@ -141,11 +141,11 @@ func (p *Pulls) kinds(on engine.Signal) []engine.Reclaim {
 	})
 }
 
-func (p *Pulls) reclaimable(ctx context.Context, on engine.Signal) (bytes int64, _ error) {
+func (p *Pulls) removeDeadAndEstimate(ctx context.Context, on engine.Signal) (bytes int64, _ error) {
 	for _, kind := range p.kinds(on) {
 		target := control.Target{Kind: kind, Signal: on, NeedBytes: garbage.Everything, Urgency: control.Pressure}
 		if kind == engine.DeadContainers { // the images that they use count only when they are gone
-			if _, err := p.loop.Ahead(ctx, target, "(before a pull)"); err != nil {
+			if _, err := p.loop.ReclaimNow(ctx, target, "(before a pull)"); err != nil {
 				return 0, err
 			}
 			continue
@@ -166,7 +166,7 @@ func (p *Pulls) free(ctx context.Context, on engine.Signal, needBytes int64, why
 		if bytes >= needBytes {
 			break
 		}
-		step, err := p.loop.Ahead(ctx, control.Target{Kind: kind, Signal: on, NeedBytes: needBytes - bytes, Urgency: control.Pressure}, why)
+		step, err := p.loop.ReclaimNow(ctx, control.Target{Kind: kind, Signal: on, NeedBytes: needBytes - bytes, Urgency: control.Pressure}, why)
 		if err != nil {
 			return bytes, err
 		}

@@ -21,7 +21,7 @@ const (
 
 // Remains implements [Evictor]. It is nil if the pod's folders or their filesystem's type
 // are not all known, or if the filesystem does not answer soon.
-func (p *Pods) Remains(e engine.Eviction) Remains {
+func (p *PodEvictor) Remains(e engine.Eviction) Remains {
 	f, err := p.node.Filesystem(engine.Signal(e.Cause))
 	settles, ok := remains.Settles(f.Type)
 	if err != nil || !ok && !f.FreesAtCommit() {
@@ -37,7 +37,7 @@ func (p *Pods) Remains(e engine.Eviction) Remains {
 		}
 		found <- func(ctx context.Context) bool {
 			// Without the commit the kubelet would see a short disk, and evict another pod. The
-			// space stays awaited: the kernel may still have been deleting.
+			// result is still false on btrfs (!ok): the kernel may not have finished deleting.
 			return remaining{folders.Gone, settles}.gone(ctx) && f.Commit(ctx) == nil && ok
 		}
 	}()

@@ -169,7 +169,7 @@ func (l *Loop) report(report control.Report) {
 			s.Counts.Causes = plus(s.Counts.Causes, causeOf(r.Decision, e.UID))
 		}
 		for _, step := range r.Steps {
-			if s.Counts.add(step); l.Leftovers[step.Kind] == 0 { // a leftover's note is its proof
+			if s.Counts.add(step); l.Leftovers[step.Kind] == 0 { // leftovers' notes are no warnings
 				s.note(step)
 			}
 		}

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/agent/wait"
 )
 
@@ -86,7 +85,7 @@ func (m *Meter) sample(root string, w node.Workloads, now time.Time) {
 }
 
 // find finds a running container's log: the one with the highest number of restarts.
-func find(root string, w node.Workloads, c ephemeral.Container, now time.Time) *log {
+func find(root string, w node.Workloads, c node.Container, now time.Time) *log {
 	l := &log{at: now}
 	for _, s := range w.Sandboxes {
 		if s.ID != c.SandboxID {

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/config/kubelet"
 )
 
@@ -21,8 +20,8 @@ func TestSpeeds(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := node.Workloads{
-		Sandboxes:  []ephemeral.Sandbox{{ID: "s", Namespace: "n", Name: "p", UID: "u"}},
-		Containers: []ephemeral.Container{{ID: "old", Name: "c", SandboxID: "s"}, {ID: "new", Name: "c", SandboxID: "s", Running: true}},
+		Sandboxes:  []node.Sandbox{{ID: "s", Namespace: "n", Name: "p", UID: "u"}},
+		Containers: []node.Container{{ID: "old", Name: "c", SandboxID: "s"}, {ID: "new", Name: "c", SandboxID: "s", Running: true}},
 	}
 	var m Meter
 	now := time.Now()

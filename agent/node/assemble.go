@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/proxy/diskstats"
@@ -21,8 +20,8 @@ type observation struct {
 	stuck  []fsstats.Standing
 	// filesystems are the filesystems that figures may be on.
 	filesystems map[index.FS]fsstats.Filesystem
-	// seen returns the figure of a part's files, as the kubelet counts them.
-	seen func(index.Key) (index.Figure, bool)
+	// files returns the figure of a part's files, as the kubelet counts them.
+	files func(index.Key) (index.Figure, bool)
 }
 
 // filesystemOf is the filesystem of a role, or the other one while that is unknown.
@@ -91,10 +90,7 @@ func assemble(o observation) *State {
 		facts.Images.Used = classes.usage(imagesOn, ClassImages, ClassUnpacking, ClassContent)
 		facts.Containers.Used = classes.usage(containersOn, ClassContainers, ClassDead, ClassSandboxes, ClassOther)
 	}
-	p.Held = p.Ledger.pods(s.workloads, o.seen)
-	for _, pod := range p.Held {
-		p.Pods = append(p.Pods, ephemeral.Of(pod))
-	}
+	p.Pods = p.Ledger.pods(s.workloads, o.files)
 	return p
 }
 

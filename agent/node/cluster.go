@@ -18,10 +18,10 @@ import (
 )
 
 const (
-	// pagePeriod is how often the kubelet is asked for its pods; the API server usually reports
+	// kubeletPodsEvery is how often the kubelet is asked for its pods; the API server usually reports
 	// changes sooner.
-	pagePeriod = 30 * time.Second
-	// apiSilent is how long the API server may be silent before the kubelet's page counts; it sends
+	kubeletPodsEvery = 30 * time.Second
+	// apiSilent is how long the API server may be silent before the kubelet's list counts; it sends
 	// something each minute.
 	apiSilent = 2 * time.Minute
 	// PodsMaxAge is how old the knowledge of pods may be for ranking and evicting them.
@@ -33,8 +33,8 @@ type cluster struct {
 	client *kube.Client
 	watch  *kube.Watch
 	static *kube.Manifests
-	// page is the kubelet's own list; nil without reclaim, which alone needs it.
-	page *kube.KubeletPods
+	// kubeletPods polls the kubelet's /pods endpoint; nil without reclaim, which alone needs it.
+	kubeletPods *kube.KubeletPods
 
 	as identity
 	// end stops all that runs.
@@ -52,24 +52,24 @@ type identity struct {
 }
 
 func (c *cluster) view() kube.View {
-	if c.page == nil {
+	if c.kubeletPods == nil {
 		return kube.Merge(c.watch.Pods(), c.static.Pods())
 	}
-	return viewOf(c.watch.Pods(), c.page.Pods(), c.static.Pods(), time.Now())
+	return viewOf(c.watch.Pods(), c.kubeletPods.Pods(), c.static.Pods(), time.Now())
 }
 
 // viewOf merges what the sources know of pods. While the API server is reachable, the kubelet's
-// page adds only which pods are static, and may still list a deleted pod: a pod evicted a moment
-// ago would be evicted again. An old page adds nothing either.
-func viewOf(api, page, static kube.Snapshot, now time.Time) kube.View {
+// list adds only which pods are static, and may still list a deleted pod: a pod evicted a moment
+// ago would be evicted again. An old list adds nothing either.
+func viewOf(api, kubeletPods, static kube.Snapshot, now time.Time) kube.View {
 	heard := !api.AsOf.IsZero() && now.Sub(api.AsOf) < apiSilent
 	switch {
-	case now.Sub(page.AsOf) > PodsMaxAge:
-		page.Pods = nil
+	case now.Sub(kubeletPods.AsOf) > PodsMaxAge:
+		kubeletPods.Pods = nil
 	case heard:
-		page.Pods = slices.DeleteFunc(slices.Clone(page.Pods), func(p *kube.Pod) bool { return !p.Static })
+		kubeletPods.Pods = slices.DeleteFunc(slices.Clone(kubeletPods.Pods), func(p *kube.Pod) bool { return !p.Static })
 	}
-	return kube.Merge(api, page, static)
+	return kube.Merge(api, kubeletPods, static)
 }
 
 // connect starts watching this node's pods, and starts again when the kubelet has another cluster or
@@ -95,10 +95,10 @@ func (k *Kubernetes) connect(ctx context.Context, s *kubelet.Settings, connected
 	c.watch, c.static = kube.NewWatch(c.client), kube.NewManifests(c.as.staticPodPath, name, kubeletEvery)
 	sources := []func(context.Context) error{c.watch.Run, c.static.Run}
 	if k.cfg.Reclaim.Enabled {
-		if c.page, err = kube.NewKubeletPods(kube.KubeletPodsOptions{Ask: k.askPods, Every: pagePeriod}); err != nil {
+		if c.kubeletPods, err = kube.NewKubeletPods(kube.KubeletPodsOptions{Ask: k.askPods, Every: kubeletPodsEvery}); err != nil {
 			return err
 		}
-		sources = append(sources, c.page.Run)
+		sources = append(sources, c.kubeletPods.Run)
 	}
 	if old != nil {
 		k.log.Info("the kubelet's API server or node has changed, watching pods again", zap.String("kubeconfig", kubeconfig), zap.String("node", name))

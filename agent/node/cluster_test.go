@@ -88,9 +88,9 @@ func TestTheKubeletsPageStandsIn(t *testing.T) {
 		return []*kube.Pod{{UID: uid, APIUID: uid, Namespace: "shop", Name: "web-" + uid}}
 	}
 	for _, tc := range []struct {
-		name      string
-		api, page time.Duration // ago; below 0: never
-		want      []string
+		name             string
+		api, kubeletPods time.Duration // ago; below 0: never
+		want             []string
 	}{
 		{"both are fresh", time.Minute, time.Second, []string{"api"}},
 		{"the API server is silent", 3 * time.Minute, time.Second, []string{"api", "page"}},
@@ -104,7 +104,7 @@ func TestTheKubeletsPageStandsIn(t *testing.T) {
 			}
 			return t
 		}
-		v := viewOf(kube.Snapshot{Source: kube.SourceAPIServer, AsOf: at(tc.api), Pods: pod("api")}, kube.Snapshot{Source: kube.SourceKubelet, AsOf: at(tc.page), Pods: pod("page")}, kube.Snapshot{Source: kube.SourceManifests, AsOf: now}, now)
+		v := viewOf(kube.Snapshot{Source: kube.SourceAPIServer, AsOf: at(tc.api), Pods: pod("api")}, kube.Snapshot{Source: kube.SourceKubelet, AsOf: at(tc.kubeletPods), Pods: pod("page")}, kube.Snapshot{Source: kube.SourceManifests, AsOf: now}, now)
 		var got []string
 		for _, k := range v.All() {
 			got = append(got, k.Pod.UID)
@@ -122,7 +122,7 @@ func TestCGC4_WithoutAPIServerNoPodIsGone(t *testing.T) {
 	if f, err := k.Fates(t.Context()); err != nil || f.SourcesReady || f.Synced || len(f.Fate) != 0 {
 		t.Errorf("%+v, %v", f, err)
 	}
-	k.cluster.Store(&cluster{page: &kube.KubeletPods{}, watch: kube.NewWatch(nil), static: kube.NewManifests(t.TempDir(), "n1", time.Second)})
+	k.cluster.Store(&cluster{kubeletPods: &kube.KubeletPods{}, watch: kube.NewWatch(nil), static: kube.NewManifests(t.TempDir(), "n1", time.Second)})
 	if f, err := k.Fates(t.Context()); err != nil || f.SourcesReady || f.Synced {
 		t.Errorf("before the first answer: %+v, %v", f, err)
 	}

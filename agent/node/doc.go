@@ -2,5 +2,5 @@
 // much of each disk. A [State] has all of that for one moment, and is immutable. An [Observer] keeps
 // one current; [Once] makes one without a daemon.
 //
-// Only agent and the packages below it may import it.
+// Only agent, the packages below it, lab/node and the integration tests may import it.
 package node

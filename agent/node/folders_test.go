@@ -103,7 +103,7 @@ func TestLogFilesAsTheKubeletCountsThem(t *testing.T) {
 	if err != nil || one < 5000 {
 		t.Fatalf("%d bytes for a file of 5000, %v", one, err)
 	}
-	s := &seenFiles{measure: index.Walk, seen: map[index.Key]index.Figure{}}
+	s := &kubeletFiles{measure: index.Walk, figures: map[index.Key]index.Figure{}}
 	key := index.Key{Kind: owners.Pod, ID: "u", Part: owners.ContainerLogs("c")}
 	whole, err := s.Measure(t.Context(), index.Subject{Key: key, Path: dir})
 	if err != nil || whole.Bytes < 1<<20 || whole.Inodes != 5 {

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/fsstats"
@@ -58,7 +57,7 @@ func Pods(view kube.View, now time.Time, maxAge time.Duration) (pods []engine.Po
 // Sandboxes are the running pods as the runtime knows them, for nodes without an API server: with
 // no requests and no priority. Static pods are never evicted. Pods of kube-system are left out,
 // because their priority, which protects most of them, is unknown.
-func Sandboxes(sandboxes []ephemeral.Sandbox, list []ephemeral.Container) (pods []engine.Pod) {
+func Sandboxes(sandboxes []Sandbox, list []Container) (pods []engine.Pod) {
 	for _, s := range sandboxes {
 		if !s.Ready || s.UID == "" || s.Namespace == "kube-system" {
 			continue
@@ -135,48 +134,41 @@ func Fates(view kube.View, complete bool) garbage.Pods {
 // on nodefs like volumes. Dead containers don't count: they are deleted before any pod is evicted,
 // except for the newest instance, for whose bytes no pod is evicted. Those layers are listed as
 // [engine.EndedLayers], so that no other pod is evicted for them either.
-func PodStats(p ephemeral.PodParts) engine.PodStats {
-	out := engine.PodStats{UID: p.UID}
-	var ended *usage.Usage
+func PodStats(p PodUsage) engine.PodStats {
+	out := engine.PodStats{UID: p.UID, EphemeralStorage: statsOf(p.Kubelet)}
+	var ended Ledger
 	for _, c := range p.Containers {
-		if !c.Running {
-			if !slices.ContainsFunc(p.Containers, func(o ephemeral.ContainerUse) bool { return o.Running && o.Name == c.Name }) {
-				ended = usage.Sum(ended, c.Layer)
-			}
-			continue
+		if c.Running {
+			inLayer := func(e *Entry) bool { return c.Layer.Sum() != nil && c.Layer[0].Device == e.Device }
+			layer, logs := c.OpenDeleted.where(inLayer), c.OpenDeleted.where(func(e *Entry) bool { return !inLayer(e) })
+			out.Containers = append(out.Containers, engine.ContainerStats{Name: c.Name, RootFS: statsWith(c.Layer, layer), Logs: statsWith(c.LogFiles, logs)})
+		} else if !p.runs(c.Name) {
+			ended = append(ended, c.Layer...)
 		}
-		layer, logs := use(c.Layer), use(c.LogFiles)
-		for _, u := range c.OpenDeleted {
-			if c.Layer != nil && c.Layer.Device == u.Device {
-				layer = with(layer, u)
-			} else {
-				logs = with(logs, u)
-			}
+	}
+	addVolume := func(name string, entries Ledger) {
+		if stats := statsOf(entries.Sum()); stats != nil {
+			out.Volumes = append(out.Volumes, engine.VolumeStats{Name: name, FSStats: *stats})
 		}
-		out.Containers = append(out.Containers, engine.ContainerStats{Name: c.Name, RootFS: layer, Logs: logs})
 	}
 	for _, v := range p.Volumes {
-		if u := use(v.Use); u != nil {
-			out.Volumes = append(out.Volumes, engine.VolumeStats{Name: v.Name, FSStats: *u})
-		}
+		addVolume(podPart(v.Key.Part).Name, Ledger{v})
 	}
-	if ended != nil {
-		out.Volumes = append(out.Volumes, engine.VolumeStats{Name: engine.EndedLayers, FSStats: *use(ended)})
-	}
-	out.EphemeralStorage = use(ephemeral.Of(p).Kubelet)
+	addVolume(engine.EndedLayers, ended)
 	return out
 }
 
-// with adds a usage to f, which may be unknown.
-func with(f *engine.FSStats, u usage.Usage) *engine.FSStats {
-	if f == nil {
-		return use(&u)
+// statsWith is the usage of some files and of deleted ones. Its time is that of the files, if they
+// are measured.
+func statsWith(files, deleted Ledger) *engine.FSStats {
+	sum := slices.Concat(files, deleted).Sum()
+	if own := files.Sum(); own != nil {
+		sum.At = own.At
 	}
-	bytes, inodes := *f.UsedBytes+u.Bytes, *f.InodesUsed+u.Inodes
-	return &engine.FSStats{Time: f.Time, UsedBytes: &bytes, InodesUsed: &inodes}
+	return statsOf(sum)
 }
 
-func use(u *usage.Usage) *engine.FSStats {
+func statsOf(u *usage.Usage) *engine.FSStats {
 	if u == nil {
 		return nil
 	}

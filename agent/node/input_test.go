@@ -7,14 +7,14 @@ import (
 
 	"k8s.io/apimachinery/pkg/api/resource"
 
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
+	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/kube"
-	"github.com/cleave-cri/cleave/usage"
 )
 
 var noon = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
@@ -158,20 +158,17 @@ func TestLSE8_APodKeepsWhatItSays(t *testing.T) {
 // ACC-3: dead containers don't count, but the layers that stay are listed. A missing figure stays missing.
 func TestACC3_PodStats(t *testing.T) {
 	t.Parallel()
-	use := func(bytes uint64) *usage.Usage {
-		return &usage.Usage{Device: "8:1", Bytes: bytes, Inodes: 1, At: noon}
-	}
-	got := PodStats(ephemeral.PodParts{
-		UID: "1",
-		Containers: []ephemeral.ContainerUse{
+	use := func(bytes int64) Ledger { return entry(imagesDevice, bytes, 1, 0) }
+	got := PodStats(PodEntries{
+		Containers: []ContainerEntries{
 			{Name: "app", Running: true, Layer: use(5), LogFiles: use(2)},
 			{Name: "dead", Layer: use(100)},
 			{Name: "new", Running: true},
 			{Name: "app", Layer: use(1000)},
 			{Name: "init", Layer: use(20)},
 		},
-		Volumes: []ephemeral.VolumeUse{{Name: "cache", Counted: true, Use: use(3)}, {Name: "unmeasured", Counted: true}},
-	})
+		Volumes: Ledger{asVolume(owners.PluginEmptyDir, use(3)), asVolume(owners.PluginEmptyDir, Ledger{{Part: &index.PartView{}}})},
+	}.Usage(Sandbox{UID: "1"}))
 	if got.UID != "1" || len(got.Containers) != 2 || len(got.Volumes) != 2 {
 		t.Fatalf("%+v", got)
 	}
@@ -184,7 +181,7 @@ func TestACC3_PodStats(t *testing.T) {
 	if e := got.EphemeralStorage; e == nil || *e.UsedBytes != 10 {
 		t.Errorf("the pod as a whole: %+v", e)
 	}
-	if e := PodStats(ephemeral.PodParts{UID: "2"}).EphemeralStorage; e != nil {
+	if e := PodStats(PodEntries{}.Usage(Sandbox{})).EphemeralStorage; e != nil {
 		t.Errorf("of a pod without figures: %+v", e)
 	}
 }
@@ -193,19 +190,17 @@ func TestACC3_PodStats(t *testing.T) {
 // the usage that the kubelet reports.
 func TestACC16_DeletedFilesThatAreOpenCountForTheRanking(t *testing.T) {
 	t.Parallel()
-	on := func(device string, bytes uint64) *usage.Usage {
-		return &usage.Usage{Device: device, Bytes: bytes, Inodes: 1, At: noon}
-	}
-	got := PodStats(ephemeral.PodParts{UID: "1", Containers: []ephemeral.ContainerUse{
-		{Name: "app", Running: true, Layer: on("8:17", 5), LogFiles: on("8:1", 2), OpenDeleted: []usage.Usage{*on("8:17", 8<<30), *on("8:1", 1<<30)}},
-		{Name: "bare", Running: true, OpenDeleted: []usage.Usage{*on("8:1", 7)}},
-		{Name: "dead", Layer: on("8:17", 100), OpenDeleted: []usage.Usage{*on("8:17", 9)}},
-	}})
+	layers, logs := containersDevice, imagesDevice
+	got := PodStats(PodEntries{Containers: []ContainerEntries{
+		{Name: "app", Running: true, Layer: entry(layers, 5, 1, 0), LogFiles: entry(logs, 2, 1, 0), OpenDeleted: slices.Concat(entry(layers, 8<<30, 1, 9), entry(logs, 1<<30, 1, 9))},
+		{Name: "bare", Running: true, OpenDeleted: entry(logs, 7, 1, 0)},
+		{Name: "dead", Layer: entry(layers, 100, 1, 0), OpenDeleted: entry(layers, 9, 1, 0)},
+	}}.Usage(Sandbox{}))
 	if len(got.Containers) != 2 {
 		t.Fatalf("%+v", got)
 	}
 	app, bare := got.Containers[0], got.Containers[1]
-	if *app.RootFS.UsedBytes != 8<<30+5 || *app.RootFS.InodesUsed != 2 || *app.Logs.UsedBytes != 1<<30+2 || bare.RootFS != nil || *bare.Logs.UsedBytes != 7 {
+	if *app.RootFS.UsedBytes != 8<<30+5 || *app.RootFS.InodesUsed != 2 || !app.RootFS.Time.Equal(noon) || *app.Logs.UsedBytes != 1<<30+2 || bare.RootFS != nil || *bare.Logs.UsedBytes != 7 {
 		t.Errorf("%+v", got.Containers)
 	}
 	if e := got.EphemeralStorage; e == nil || *e.UsedBytes != 7 {

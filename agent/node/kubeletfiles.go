@@ -16,33 +16,33 @@ import (
 	"github.com/cleave-cri/cleave/fsstats/index"
 )
 
-// seenFiles are the figures of single files as the kubelet counts them: those
+// kubeletFiles caches the usage of single files as the kubelet counts them: those
 // directly in log folders (ACC-9, ACC-10) and the pods' etc-hosts (ACC-22). They
 // are measured together with the part that they belong to.
-type seenFiles struct {
+type kubeletFiles struct {
 	measure index.MeasureFunc
 
-	mu   sync.Mutex
-	seen map[index.Key]index.Figure // guarded by mu
+	mu      sync.Mutex
+	figures map[index.Key]index.Figure // guarded by mu
 }
 
 // of returns the figure of a part's files; ok is false if there is none.
-func (s *seenFiles) of(key index.Key) (f index.Figure, ok bool) {
+func (s *kubeletFiles) of(key index.Key) (f index.Figure, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	f, ok = s.seen[key]
+	f, ok = s.figures[key]
 	return f, ok
 }
 
 // forget drops the figures of parts that are gone.
-func (s *seenFiles) forget(there func(index.Key) bool) {
+func (s *kubeletFiles) forget(there func(index.Key) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	maps.DeleteFunc(s.seen, func(key index.Key, _ index.Figure) bool { return !there(key) })
+	maps.DeleteFunc(s.figures, func(key index.Key, _ index.Figure) bool { return !there(key) })
 }
 
 // Measure is the index's MeasureFunc.
-func (s *seenFiles) Measure(ctx context.Context, what index.Subject) (index.Figure, error) {
+func (s *kubeletFiles) Measure(ctx context.Context, what index.Subject) (index.Figure, error) {
 	f, err := s.measure(ctx, what)
 	if err != nil || what.Key.Kind != owners.Pod {
 		return f, err
@@ -68,7 +68,7 @@ func (s *seenFiles) Measure(ctx context.Context, what index.Subject) (index.Figu
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.seen[what.Key] = index.Figure{Bytes: bytes, Inodes: inodes, Started: f.Started, Finished: f.Finished, How: f.How}
+	s.figures[what.Key] = index.Figure{Bytes: bytes, Inodes: inodes, Started: f.Started, Finished: f.Finished, How: f.How}
 	return f, nil
 }
 

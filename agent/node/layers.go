@@ -31,8 +31,8 @@ func layerIDOf(l snapshot.Layer) layerID {
 	return layerID{l.Namespace, l.Snapshotter, l.Key, l.CreatedAt}
 }
 
-func (a layerID) compare(b layerID) int {
-	return cmp.Or(cmp.Compare(a.snapshotter, b.snapshotter), cmp.Compare(a.key, b.key), cmp.Compare(a.namespace, b.namespace), a.created.Compare(b.created))
+func (id layerID) compare(other layerID) int {
+	return cmp.Or(cmp.Compare(id.snapshotter, other.snapshotter), cmp.Compare(id.key, other.key), cmp.Compare(id.namespace, other.namespace), id.created.Compare(other.created))
 }
 
 // layerState is what is remembered of a snapshot between two passes.
@@ -50,12 +50,12 @@ type layerState struct {
 // snapshot identifies a layer for the index. Its folder is empty where the figure is not
 // measured by a walk: containerd reports it for a committed layer, the owner of the
 // files for others.
-func (l *layerState) snapshot(given bool) owners.Snapshot {
+func (l *layerState) snapshot(reported bool) owners.Snapshot {
 	s := owners.Snapshot{Kind: kindOf(l.layer.Class), ID: l.layer.ContainerID}
 	if s.ID == "" {
 		s.ID = path.Join(l.layer.Namespace, l.layer.Snapshotter) + "/" + l.layer.Key
 	}
-	if !given {
+	if !reported {
 		s.Folder = l.folders.Upper
 	}
 	return s
@@ -88,9 +88,9 @@ type layerCache struct {
 	store       store
 	filesystems filesystems
 	log         *zap.Logger
-	// theirs are the roots of the split snapshotter, which measures its layers itself: for
+	// splitRoots are the roots of the split snapshotter, which measures its layers itself: for
 	// images, and for all else.
-	theirs []string
+	splitRoots []string
 	// at reports what is being looked at, for the status while a pass is slow.
 	at func(what string)
 
@@ -123,16 +123,16 @@ func (c *layerCache) refresh(ctx context.Context, now time.Time) []error {
 	return problems
 }
 
-// given says that this process does not walk a layer: it is committed, its path is
+// reported says that this process does not walk a layer: it is committed, its path is
 // unknown, or its snapshotter measures it.
-func (c *layerCache) given(l *layerState) bool {
+func (c *layerCache) reported(l *layerState) bool {
 	return l.layer.Class == snapshot.Image || l.folders.Upper == "" ||
-		slices.ContainsFunc(c.theirs, func(root string) bool { return owners.Within(l.folders.Upper, root) })
+		slices.ContainsFunc(c.splitRoots, func(root string) bool { return owners.Within(l.folders.Upper, root) })
 }
 
 // split says that a layer belongs to the split snapshotter.
 func (c *layerCache) split(l *layerState) bool {
-	return slices.ContainsFunc(c.theirs, func(root string) bool {
+	return slices.ContainsFunc(c.splitRoots, func(root string) bool {
 		return l.folders.Upper != "" && owners.Within(l.folders.Upper, root) || owners.Within(c.committed[l.layer.Snapshotter].path, root)
 	})
 }
@@ -235,7 +235,7 @@ func (c *layerCache) findCommitted() {
 		on[name] = &where.filesystem
 	}
 	beside := sync.OnceValue(func() *fsstats.Filesystem {
-		if fs, err := c.filesystemOf(c.theirs[1]); err == nil {
+		if fs, err := c.filesystemOf(c.splitRoots[1]); err == nil {
 			return &fs
 		}
 		return nil
@@ -284,7 +284,7 @@ func (c *layerCache) filesystemOf(path string) (fsstats.Filesystem, error) {
 
 // findUppers finds the filesystem of each writable layer, as far as it answers. One
 // without a path is where its snapshotter's committed layers are. After
-// one that does not, the other layers last seen on the same filesystem are not tried and
+// one lookup hangs, the other layers last seen on the same filesystem are not tried and
 // keep their place: each would run into the timeout, and block a thread for as long as
 // the disk hangs. Layers that were never seen are skipped for the whole snapshotter.
 func (c *layerCache) findUppers() {

@@ -235,7 +235,7 @@ func TestACommittedSnapshotStaysOnTheContainerRoot(t *testing.T) {
 		n.layers = append(n.layers, snapshot.Layer{Snapshotter: "cleave", Key: key, Class: snapshot.Image})
 	}
 	b := observerOf(t, n).surveyor.layers
-	b.theirs = []string{"/i", "/c"}
+	b.splitRoots = []string{"/i", "/c"}
 	if problems := b.refresh(t.Context(), time.Now()); len(problems) > 0 || len(b.layers) != len(want) {
 		t.Fatal(problems, b.layers)
 	}

@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 
@@ -12,7 +13,7 @@ import (
 )
 
 // Ledger says who holds which bytes. Accounts, holders, pods, metrics and the history are groupings
-// of it.
+// of it: they choose entries, and only this file adds them up.
 type Ledger []Entry
 
 // Entry is what one owner has in one place, such as a writable layer or a volume.
@@ -42,8 +43,9 @@ type Total struct {
 	Bytes, Inodes uint64
 	// Measured entries have a figure, Partial ones among them only a lower bound.
 	Measured, Unmeasured, Partial int
-	// Oldest is the time up to which all figures are known to hold; zero without a figure.
-	Oldest time.Time
+	// Oldest is the time up to which all figures are known to hold, and Newest is when the last one
+	// was measured. Both are zero without a figure.
+	Oldest, Newest time.Time
 }
 
 // AtLeast says that the sum is a lower bound.
@@ -53,7 +55,12 @@ func (t Total) plus(more Total) Total {
 	if t.Measured == 0 || more.Measured > 0 && more.Oldest.Before(t.Oldest) {
 		t.Oldest = more.Oldest
 	}
-	t.Bytes, t.Inodes = usage.Plus(t.Bytes, more.Bytes), usage.Plus(t.Inodes, more.Inodes)
+	if more.Newest.After(t.Newest) {
+		t.Newest = more.Newest
+	}
+	// The sum does not wrap, whatever a broken filesystem reports.
+	t.Bytes += min(more.Bytes, math.MaxUint64-t.Bytes)
+	t.Inodes += min(more.Inodes, math.MaxUint64-t.Inodes)
 	t.Measured, t.Unmeasured, t.Partial = t.Measured+more.Measured, t.Unmeasured+more.Unmeasured, t.Partial+more.Partial
 	return t
 }
@@ -63,7 +70,7 @@ func (e *Entry) total() Total {
 	if f == nil {
 		return Total{Unmeasured: 1}
 	}
-	t := Total{Bytes: unsigned(f.Bytes), Inodes: unsigned(f.Inodes), Measured: 1, Oldest: e.Part.Unmoved}
+	t := Total{Bytes: unsigned(f.Bytes), Inodes: unsigned(f.Inodes), Measured: 1, Oldest: e.Part.Unmoved, Newest: f.Finished}
 	if f.Partial {
 		t.Partial = 1
 	}
@@ -82,6 +89,48 @@ func Group[K comparable](l Ledger, key func(*Entry) (K, bool)) map[K]Total {
 		}
 	}
 	return totals
+}
+
+func (l Ledger) total() Total {
+	return Group(l, func(*Entry) (bool, bool) { return true, true })[true]
+}
+
+// Sum is the usage of all entries, on whatever filesystem; nil if none is measured.
+func (l Ledger) Sum() *usage.Usage { return l.total().usageOn("") }
+
+func (t Total) usageOn(device string) *usage.Usage {
+	if t.Measured == 0 {
+		return nil
+	}
+	return &usage.Usage{Device: device, Bytes: t.Bytes, Inodes: t.Inodes, At: t.Newest}
+}
+
+// byDevice is the usage of the measured entries on each filesystem, ordered by device.
+func (l Ledger) byDevice() (out []usage.Usage) {
+	for device, t := range Group(l, func(e *Entry) (fsstats.Device, bool) { return e.Device, e.Part.Figure != nil }) {
+		out = append(out, *t.usageOn(device.String()))
+	}
+	slices.SortFunc(out, func(a, b usage.Usage) int { return cmp.Compare(a.Device, b.Device) })
+	return out
+}
+
+// HeldBytes is what the pod holds on all filesystems. It also works for a client, which gets no entries.
+func (p PodUsage) HeldBytes() uint64 {
+	var sum Total
+	for _, on := range p.HeldOn {
+		sum = sum.plus(Total{Bytes: on.Bytes})
+	}
+	return sum.Bytes
+}
+
+// where copies the entries that match, except those whose folder is gone.
+func (l Ledger) where(match func(*Entry) bool) (out Ledger) {
+	for i := range l {
+		if !l[i].Part.Gone && match(&l[i]) {
+			out = append(out, l[i])
+		}
+	}
+	return out
 }
 
 // of returns the entries of one of the index's owners. A ledger is in the index's order.

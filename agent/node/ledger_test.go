@@ -7,7 +7,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
@@ -22,8 +21,8 @@ func TestGroupingsAgree(t *testing.T) {
 	}
 	s := assemble(observation{
 		survey: &survey{asked: true, readAt: time.Now(), workloads: Workloads{
-			Sandboxes:  []ephemeral.Sandbox{{ID: "s1", Name: "web", UID: "u1", Ready: true}},
-			Containers: []ephemeral.Container{{ID: "c1", Name: "app", SandboxID: "s1"}, {ID: "c2", Name: "app", SandboxID: "s1", Running: true}},
+			Sandboxes:  []Sandbox{{ID: "s1", Name: "web", UID: "u1", Ready: true}},
+			Containers: []Container{{ID: "c1", Name: "app", SandboxID: "s1"}, {ID: "c2", Name: "app", SandboxID: "s1", Running: true}},
 		}},
 		view: &index.View{Owners: []index.OwnerView{
 			{Kind: owners.Container, ID: "c1", Parts: []index.PartView{on(images, owners.Layer, 1)}},
@@ -37,7 +36,7 @@ func TestGroupingsAgree(t *testing.T) {
 		}},
 		layout:      fsstats.Layout{Places: []fsstats.Place{{Role: fsstats.NodeFS, Filesystem: rest}, {Role: fsstats.ImageFS, Filesystem: images}, {Role: fsstats.ContainerFS, Filesystem: images}}},
 		filesystems: map[index.FS]fsstats.Filesystem{fsOf(images): images, fsOf(rest): rest},
-		seen:        func(index.Key) (index.Figure, bool) { return index.Figure{}, false },
+		files:       func(index.Key) (index.Figure, bool) { return index.Figure{}, false },
 	})
 	s.Listed = true
 	got := map[string]uint64{}
@@ -66,8 +65,8 @@ func TestGroupingsAgree(t *testing.T) {
 func leaving() *State {
 	return &State{
 		Workloads: Workloads{
-			Sandboxes: []ephemeral.Sandbox{{ID: "s1", Name: "web", UID: "u1"}, {ID: "s2", Name: "web", UID: "u2"}},
-			Containers: []ephemeral.Container{
+			Sandboxes: []Sandbox{{ID: "s1", Name: "web", UID: "u1"}, {ID: "s2", Name: "web", UID: "u2"}},
+			Containers: []Container{
 				{ID: "c1", Name: "app", SandboxID: "s1"}, {ID: "c2", Name: "app", SandboxID: "s1"}, {ID: "c3", Name: "sidecar", SandboxID: "s1"}, {ID: "c4", Name: "app", SandboxID: "s2"},
 			},
 		},

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/fsstats"
@@ -75,8 +74,8 @@ type Observation struct {
 	LeftOut []string
 }
 
-// Observe answers the controller, except for its policy for images and the time since which the node is
-// watched. With fromRuntime the pods are the runtime's, and not those of Kubernetes.
+// Observe returns the controller's input; the caller fills in Images and Since. With fromRuntime
+// the pods come from the runtime, and not from Kubernetes.
 func (l Live) Observe(fromRuntime bool) (o Observation) {
 	s := l.State()
 	if o.Input, o.Err = l.input(s); o.Err != nil {
@@ -86,7 +85,7 @@ func (l Live) Observe(fromRuntime bool) (o Observation) {
 	switch {
 	case s.Outdated(o.Input.Now):
 	case fromRuntime:
-		o.Input.Pods = Sandboxes(ephemeral.Current(s.Workloads.Sandboxes), s.Workloads.Containers)
+		o.Input.Pods = Sandboxes(s.Workloads.current(), s.Workloads.Containers)
 	default:
 		o.Input.Pods, o.LeftOut = Pods(l.Pods(), o.Input.Now, PodsMaxAge)
 	}
@@ -114,7 +113,7 @@ func (l Live) input(s *State) (in engine.Input, err error) {
 	if in.Summary, err = l.Poll(); err != nil || s.Outdated(in.Now) {
 		return in, err
 	}
-	for _, pod := range s.Held {
+	for _, pod := range s.Pods {
 		in.Summary.Pods = append(in.Summary.Pods, PodStats(pod))
 	}
 	if s.Incomplete() != "" {

@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/proxy/diskstats"
@@ -76,7 +75,7 @@ func TestNoPodIsRankedByOldFigures(t *testing.T) {
 	t.Parallel()
 	for age, want := range map[time.Duration]int{time.Second: 1, PodsMaxAge + time.Second: 0} {
 		l, n := oneDisk()
-		n.state.ReadAt, n.state.Held = time.Now().Add(-age), []ephemeral.PodParts{{UID: "1"}}
+		n.state.ReadAt, n.state.Pods = time.Now().Add(-age), []PodUsage{{UID: "1"}}
 		o := l.Observe(false)
 		if o.Err != nil || o.Input.Summary.NodeFS == nil || len(o.Input.Summary.Pods) != want || len(o.Input.Pods) != 0 {
 			t.Errorf("figures of %s ago: %+v, %v; want %d pods", age, o.Input.Summary, o.Err, want)

@@ -15,14 +15,14 @@ import (
 // meter measures the owners that a survey has found.
 type meter struct {
 	index    *index.Index
-	seen     *seenFiles
+	files    *kubeletFiles
 	writers  *writers
 	reported *reportedUsage
 	open     *openFiles
 	// projects says that the split snapshotter's figures are the kernel's counters of projects.
 	projects bool
-	// naming is held while the index gets its owners.
-	naming sync.Mutex
+	// ownersMu serializes setOwners.
+	ownersMu sync.Mutex
 }
 
 // hotOftener is how many times more often owners that have written are measured
@@ -31,11 +31,11 @@ const hotOftener = 10
 
 // newMeter returns a meter that calls changed when it has new figures from outside the index.
 func newMeter(cfg config.Config, parts sources, d *disks, changed func()) (_ *meter, err error) {
-	seen := &seenFiles{measure: parts.measure, seen: map[index.Key]index.Figure{}}
-	m := &meter{writers: newWriters(), seen: seen, projects: cfg.Snapshotter.Enabled() && cfg.Snapshotter.ProjectQuota}
+	files := &kubeletFiles{measure: parts.measure, figures: map[index.Key]index.Figure{}}
+	m := &meter{writers: newWriters(), files: files, projects: cfg.Snapshotter.Enabled() && cfg.Snapshotter.ProjectQuota}
 	m.index, err = index.New(index.Options{
 		Space:        d.space,
-		Measure:      m.seen.Measure,
+		Measure:      m.files.Measure,
 		Written:      m.writers.written,
 		Writing:      m.writers.writing,
 		HotEvery:     max(cfg.Measure.Period/hotOftener, time.Second),

@@ -40,7 +40,7 @@ const (
 	// filesystems fill all the same. publishGap is the shortest time between two.
 	publishPeriod = time.Second
 	publishGap    = 200 * time.Millisecond
-	// afterBeat is how long after the full second that is, when the watcher has new figures.
+	// afterBeat delays publishing past the full second, so that the watcher has new figures.
 	afterBeat = 2 * time.Millisecond
 
 	// fallbackImages is containerd's default data folder; used until the runtime has
@@ -79,7 +79,7 @@ type Observer struct {
 	// wanted brings the next survey forward, news the next node state.
 	wanted, news chan struct{}
 
-	publishing sync.Mutex
+	publishMu sync.Mutex
 }
 
 // sources are what an observer looks at.
@@ -130,7 +130,7 @@ func New(cfg config.Config, conn *grpc.ClientConn, store *snapshot.Reader, k *Ku
 // writes nothing. If ctx ends first, the state is [State.Incomplete]. sockets are those that the
 // node's kubelet may use, besides the runtime's.
 func Once(ctx context.Context, cfg config.Config, conn *grpc.ClientConn, sockets []string) (*State, error) {
-	cfg.Reclaim.Enabled = false // the pods are listed once, not watched
+	cfg.Reclaim.Enabled = false // pods are then watched only on demand
 	k := NewKubernetes(cfg, sockets, zap.NewNop())
 	store := snapshot.NewFollower(snapshot.NewReader(conn), cfg.Runtime.Namespace)
 	o, err := newObserver(cfg, sourcesAt(cfg, conn, store, k, fsstats.NewProber()), zap.NewNop())
@@ -247,7 +247,7 @@ func (o *Observer) Run(ctx context.Context) {
 	}
 	parts.Go(func() { o.survey(ctx) })
 	parts.Go(func() { o.reported.run(ctx, o.surveyed.Load) })
-	parts.Go(func() { o.watchGap(ctx) })
+	parts.Go(func() { o.watchOpenDeleted(ctx) })
 	for last := (time.Time{}); ; last = time.Now() {
 		select {
 		case <-ctx.Done():
@@ -268,8 +268,8 @@ func (o *Observer) Run(ctx context.Context) {
 
 // publish creates and publishes the present node state.
 func (o *Observer) publish() {
-	o.publishing.Lock()
-	defer o.publishing.Unlock()
+	o.publishMu.Lock()
+	defer o.publishMu.Unlock()
 	old := o.newest.Load()
 	counted := o.open.counted.Load() // before the figures are read, so that they include what was counted
 	p, err := o.assembleSafely(old)
@@ -314,7 +314,7 @@ func (o *Observer) assembleSafely(old *State) (p *State, err error) {
 		}
 	}()
 	s, v := o.surveyed.Load(), o.index.View()
-	in := observation{survey: s, view: v, seen: o.seen.of, filesystems: o.known(s)}
+	in := observation{survey: s, view: v, files: o.files.of, filesystems: o.known(s)}
 	in.layout, in.stuck = o.layoutOf(s)
 	problems := append(slices.Clone(s.problems), problemsOf(v, time.Now())...)
 	for _, standing := range in.stuck {

@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	// openGap is by how much a filesystem's unattributed usage has to change before
+	// openMinChange is by how much a filesystem's unattributed usage has to change before
 	// deleted files that are still open are searched for.
-	openGap = 32 << 20
+	openMinChange = 32 << 20
 	// openEvery is the shortest time between two searches.
 	openEvery = 10 * time.Second
 	// openSettle is how long such a change has to last: a file that was just
@@ -49,12 +49,12 @@ type openFiles struct {
 
 	// Used by one goroutine only.
 	searched time.Time
-	// gaps are the unattributed bytes at the last search, by filesystem.
-	gaps map[index.FS]int64
+	// unattributed are the unattributed bytes at the last search, by filesystem.
+	unattributed map[index.FS]int64
 	// moved is since when a gap differs from then.
 	moved time.Time
 	// grew says that the last search found much more than the one before: the files may have grown
-	// since, by less than openGap.
+	// since, by less than openMinChange.
 	grew bool
 }
 
@@ -75,13 +75,13 @@ func (o *openFiles) held() (out []owners.OpenFile) {
 }
 
 // due says whether to search now, given the unattributed bytes. The first search needs no sign.
-func (o *openFiles) due(now time.Time, gaps map[index.FS]int64) bool {
+func (o *openFiles) due(now time.Time, unattributed map[index.FS]int64) bool {
 	if !o.counted.Load() && (o.searched.IsZero() || now.Sub(o.searched) >= openEvery) {
 		return true
 	}
 	moved := false
-	for fs, gap := range gaps {
-		if d := gap - o.gaps[fs]; d >= openGap || d <= -openGap {
+	for fs, gap := range unattributed {
+		if d := gap - o.unattributed[fs]; d >= openMinChange || d <= -openMinChange {
 			moved = true
 		}
 	}
@@ -122,7 +122,7 @@ func (o *openFiles) search(ctx context.Context, containers []string, counted map
 	o.searched, o.moved = time.Now(), time.Time{}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.grew = bytesIn(report)-bytesIn(o.report) >= openGap
+	o.grew = bytesIn(report)-bytesIn(o.report) >= openMinChange
 	o.report = report
 	return report, err
 }
@@ -151,8 +151,8 @@ func leaveOut(report *orphan.Report, counted map[orphan.Place]bool) {
 	}
 }
 
-// gapsOf are the unattributed bytes, by filesystem.
-func gapsOf(p *State) map[index.FS]int64 {
+// unattributedOf are the unattributed bytes, by filesystem.
+func unattributedOf(p *State) map[index.FS]int64 {
 	out := map[index.FS]int64{}
 	for _, place := range p.Layout.Places {
 		out[fsOf(place.Filesystem)] = p.Accounts[place.Filesystem.Device].UnattributedBytes
@@ -160,12 +160,12 @@ func gapsOf(p *State) map[index.FS]int64 {
 	return out
 }
 
-// watchGap searches for deleted files that are still open when there is a sign of any,
+// watchOpenDeleted searches for deleted files that are still open when openFiles.due says so,
 // until ctx ends.
-func (o *Observer) watchGap(ctx context.Context) {
+func (o *Observer) watchOpenDeleted(ctx context.Context) {
 	for wait.For(ctx, wait.Beat(publishPeriod), nil) {
 		// Only once the containers are known.
-		if o.surveyed.Load().asked && o.open.due(time.Now(), gapsOf(o.newest.Load())) {
+		if o.surveyed.Load().asked && o.open.due(time.Now(), unattributedOf(o.newest.Load())) {
 			o.searchOpen(ctx)
 		}
 	}
@@ -234,5 +234,5 @@ func (o *Observer) searchOpen(ctx context.Context) {
 		o.open.counted.Store(true)
 	}
 	o.publish()
-	o.open.gaps = gapsOf(o.newest.Load())
+	o.open.unattributed = unattributedOf(o.newest.Load())
 }

@@ -41,7 +41,7 @@ func TestWhenOpenFilesAreLookedAt(t *testing.T) {
 			b := &openFiles{}
 			b.counted.Store(true)
 			began := time.Unix(1_000_000, 0)
-			b.gaps = map[index.FS]int64{"fs": 100 * mib}
+			b.unattributed = map[index.FS]int64{"fs": 100 * mib}
 			if tc.report != nil {
 				b.report, b.searched = *tc.report, began
 			}
@@ -63,7 +63,7 @@ func TestWhenOpenFilesAreLookedAt(t *testing.T) {
 		}
 	}
 	b.counted.Store(true)
-	b.gaps = map[index.FS]int64{}
+	b.unattributed = map[index.FS]int64{}
 	for second, want := range map[int]bool{3: false, 9: false, 10: true} {
 		b.moved = b.searched
 		if got := b.due(b.searched.Add(time.Duration(second)*time.Second), map[index.FS]int64{"fs": 1 << 40}); got != want {

@@ -30,11 +30,11 @@ type reportedUsage struct {
 	// kicks announce new surveys.
 	kicks chan struct{}
 
-	// Used only by the goroutine of run. theirsAfter is when the split snapshotter may be asked
+	// Used only by the goroutine of run. nextSplitPoll is when the split snapshotter may be asked
 	// again: answering may take no more than a twentieth of the time.
-	theirsAfter time.Time
-	figures     map[layerID]index.Figure
-	spaces      map[fsstats.Device]reportedSpace
+	nextSplitPoll time.Time
+	figures       map[layerID]index.Figure
+	spaces        map[fsstats.Device]reportedSpace
 }
 
 // reportedSpace is the usage of a filesystem, and when it was last seen to change.
@@ -56,18 +56,18 @@ func newReportedUsage(store store, usages usagesFunc, maxAge, period time.Durati
 	}
 }
 
-// theirsEvery is how often the split snapshotter is asked, and theirsRest how many
+// splitPollEvery is how often the split snapshotter is asked, and splitPauseFactor how many
 // times as long as an answer took it is then left alone.
 const (
-	theirsEvery = 2 * time.Second
-	theirsRest  = 20
+	splitPollEvery   = 2 * time.Second
+	splitPauseFactor = 20
 )
 
 // run asks after each kick, and periodically for figures that take no measuring, until ctx ends.
 func (r *reportedUsage) run(ctx context.Context, newest func() *survey) {
 	var tick <-chan time.Time
 	if r.usages != nil {
-		ticker := time.NewTicker(theirsEvery)
+		ticker := time.NewTicker(splitPollEvery)
 		defer ticker.Stop()
 		tick = ticker.C
 	}
@@ -80,7 +80,7 @@ func (r *reportedUsage) run(ctx context.Context, newest func() *survey) {
 			r.round(ctx, s.layers)
 			r.forget(s.layers)
 		case <-tick:
-			if !time.Now().Before(r.theirsAfter) {
+			if !time.Now().Before(r.nextSplitPoll) {
 				r.round(ctx, newest().changing())
 			}
 		}
@@ -111,7 +111,7 @@ func (r *reportedUsage) round(ctx context.Context, layers []surveyed) {
 	asked := false
 	figures := make([]index.Put, 0, len(layers))
 	put := time.Now()
-	theirs := r.theirs(ctx)
+	split := r.splitFigures(ctx)
 	for i := range layers {
 		l := &layers[i]
 		if time.Since(put) >= publishPeriod { // a slow answer does not delay other figures
@@ -126,11 +126,11 @@ func (r *reportedUsage) round(ctx context.Context, layers []surveyed) {
 			return
 		}
 		figure, known := r.figures[id]
-		if own, ok := theirs[l.layer.Key]; ok && l.theirs && !isOfTheFuture(own) && (own.Started.After(figure.Started) || isOfTheFuture(figure)) {
+		if own, ok := split[l.layer.Key]; ok && l.split && !isOfTheFuture(own) && (own.Started.After(figure.Started) || isOfTheFuture(figure)) {
 			figure, known, asked = own, true, true
 			r.figures[id] = own
 		}
-		// For containerd the snapshotter measures a figure that is too old anew.
+		// Ask containerd: that makes the snapshotter measure again if its figure is too old.
 		if !known || r.due(l, figure) {
 			got, err := r.ask(ctx, l.layer, l.folders.Image)
 			if err == nil {
@@ -186,15 +186,15 @@ func figureOf(f split.SnapshotFigure) index.Figure {
 	return out
 }
 
-// theirs are the split snapshotter's figures; none if it does not answer, then containerd is asked.
-func (r *reportedUsage) theirs(ctx context.Context) map[string]index.Figure {
+// splitFigures are the split snapshotter's figures; none if it does not answer, then containerd is asked.
+func (r *reportedUsage) splitFigures(ctx context.Context) map[string]index.Figure {
 	began := time.Now()
-	if r.usages == nil || began.Before(r.theirsAfter) {
+	if r.usages == nil || began.Before(r.nextSplitPoll) {
 		return nil
 	}
 	defer func() {
-		if took := time.Since(began); took*theirsRest > theirsEvery {
-			r.theirsAfter = time.Now().Add(theirsRest * took)
+		if took := time.Since(began); took*splitPauseFactor > splitPollEvery {
+			r.nextSplitPoll = time.Now().Add(splitPauseFactor * took)
 		}
 	}()
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
@@ -217,12 +217,12 @@ func (r *reportedUsage) due(l *surveyed, f index.Figure) bool {
 		return true
 	}
 	if l.layer.Class == snapshot.Image {
-		return !l.theirs && snapshot.MayGrow(l.layer.Snapshotter) && age >= reportedMaxAge
+		return !l.split && snapshot.MayGrow(l.layer.Snapshotter) && age >= reportedMaxAge
 	}
 	if age < r.period {
 		return false
 	}
-	if l.theirs && r.usages != nil {
+	if l.split && r.usages != nil {
 		return time.Since(f.Started) > r.maxAge // the snapshotter would report a younger time if nothing had changed
 	}
 	return age >= reportedMaxAge || l.filesystem == nil || l.filesystem.CapacityBytes == 0 || !r.movedAt(*l.filesystem).Before(f.Started)

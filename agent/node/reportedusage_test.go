@@ -40,7 +40,7 @@ func TestTheSnapshottersOwnFigures(t *testing.T) {
 		t.Fatal(err)
 	}
 	layers := []surveyed{
-		{layerState: layerState{layer: snapshot.Layer{Snapshotter: "cleave", Key: "a", Class: snapshot.Container, ContainerID: "a"}}, reported: true, theirs: true},
+		{layerState: layerState{layer: snapshot.Layer{Snapshotter: "cleave", Key: "a", Class: snapshot.Container, ContainerID: "a"}}, reported: true, split: true},
 		{layerState: layerState{layer: snapshot.Layer{Snapshotter: "overlayfs", Key: "a", Class: snapshot.Image}}, reported: true},
 	}
 	var owners []index.Owner
@@ -73,7 +73,7 @@ func TestTheSnapshottersOwnFigures(t *testing.T) {
 // TestTheClockWasSetBackSinceAFigureWasGiven: the next figure counts, though its time is earlier.
 func TestTheClockWasSetBackSinceAFigureWasGiven(t *testing.T) {
 	t.Parallel()
-	l := surveyed{layerState: layerState{layer: snapshot.Layer{Snapshotter: "cleave", Key: "a", Class: snapshot.Container, ContainerID: "a"}}, reported: true, theirs: true}
+	l := surveyed{layerState: layerState{layer: snapshot.Layer{Snapshotter: "cleave", Key: "a", Class: snapshot.Container, ContainerID: "a"}}, reported: true, split: true}
 	l.key = l.snapshot(true).Key()
 	x, err := index.New(index.Options{Space: func(string) (index.Space, error) { return index.Space{}, errors.New("not asked") }})
 	if err != nil {

@@ -11,8 +11,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
-
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 )
 
 // askTimeout bounds a single question to the runtime.
@@ -67,14 +65,14 @@ func askWorkloads(conn grpc.ClientConnInterface) workloadsFunc {
 		var w Workloads
 		for _, s := range sandboxes.GetItems() {
 			m := s.GetMetadata()
-			w.Sandboxes = append(w.Sandboxes, ephemeral.Sandbox{
+			w.Sandboxes = append(w.Sandboxes, Sandbox{
 				ID: s.GetId(), Namespace: m.GetNamespace(), Name: m.GetName(), UID: m.GetUid(),
 				Ready: s.GetState() == runtimeapi.PodSandboxState_SANDBOX_READY, CreatedAt: time.Unix(0, s.GetCreatedAt()),
-				Static: ephemeral.Static(s.GetAnnotations()),
+				Static: Static(s.GetAnnotations()),
 			})
 		}
 		for _, c := range containers.GetContainers() {
-			w.Containers = append(w.Containers, ephemeral.Container{
+			w.Containers = append(w.Containers, Container{
 				ID: c.GetId(), Name: c.GetMetadata().GetName(), SandboxID: c.GetPodSandboxId(),
 				Running: c.GetState() == runtimeapi.ContainerState_CONTAINER_RUNNING,
 			})

@@ -7,8 +7,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 )
 
 // TestShimsThatHang: a survey waits for one question at most, and responsive shims are
@@ -20,12 +18,12 @@ func TestShimsThatHang(t *testing.T) {
 		const hanging = 3
 		var w Workloads
 		for i := range hanging {
-			w.Containers = append(w.Containers, ephemeral.Container{ID: fmt.Sprintf("hangs %d", i), Running: true})
+			w.Containers = append(w.Containers, Container{ID: fmt.Sprintf("hangs %d", i), Running: true})
 		}
 		for i := range 50 {
-			w.Containers = append(w.Containers, ephemeral.Container{ID: fmt.Sprintf("good %d", i), Running: true})
+			w.Containers = append(w.Containers, Container{ID: fmt.Sprintf("good %d", i), Running: true})
 		}
-		w.Containers = append(w.Containers, ephemeral.Container{ID: "late", Running: true})
+		w.Containers = append(w.Containers, Container{ID: "late", Running: true})
 		asked, begun := 0, false
 		b := &firstProcesses{ask: func(ctx context.Context, id string) (int, bool) {
 			asked++
@@ -51,7 +49,7 @@ func TestShimsThatHang(t *testing.T) {
 			t.Errorf("%d processes are known, want all 51 that answer: %v", len(got), got)
 		}
 		asked = 0
-		w.Containers = append(w.Containers, ephemeral.Container{ID: "good and new", Running: true})
+		w.Containers = append(w.Containers, Container{ID: "good and new", Running: true})
 		if got = b.of(t.Context(), w); got["good and new"] != 7 || asked != 2 {
 			t.Errorf("a new one has process %d after %d questions, want 7 before one that hangs", got["good and new"], asked)
 		}

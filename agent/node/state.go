@@ -1,10 +1,8 @@
 package node
 
 import (
-	"slices"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
@@ -27,9 +25,8 @@ type State struct {
 	Ledger Ledger
 	// Accounts group the ledger by filesystem and class.
 	Accounts map[fsstats.Device]Account
-	// Held groups the ledger by pod; Pods has each pod's total.
-	Held []ephemeral.PodParts
-	Pods []ephemeral.Usage
+	// Pods group the ledger by pod.
+	Pods []PodUsage
 
 	// Workloads are the runtime's pods and containers, Folders the pods' folders.
 	Workloads Workloads
@@ -67,12 +64,6 @@ type Progress struct {
 	Problem string
 }
 
-// Workloads are the runtime's pods and containers.
-type Workloads struct {
-	Sandboxes  []ephemeral.Sandbox
-	Containers []ephemeral.Container
-}
-
 // Layer is the writable layer of a container or a sandbox.
 type Layer struct {
 	// ID is the container's or sandbox's.
@@ -103,19 +94,4 @@ func (s *State) Incomplete() string {
 		return "deleted files that are still open have not been counted since the start"
 	}
 	return ""
-}
-
-// Of returns the sandboxes and containers of a pod, by its UID.
-func (w Workloads) Of(uid string) (of Workloads) {
-	for _, sandbox := range w.Sandboxes {
-		if sandbox.UID == uid {
-			of.Sandboxes = append(of.Sandboxes, sandbox)
-		}
-	}
-	for _, c := range w.Containers {
-		if slices.ContainsFunc(of.Sandboxes, func(s ephemeral.Sandbox) bool { return s.ID == c.SandboxID }) {
-			of.Containers = append(of.Containers, c)
-		}
-	}
-	return of
 }

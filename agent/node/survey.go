@@ -66,9 +66,9 @@ type survey struct {
 type surveyed struct {
 	layerState
 	reported bool
-	// theirs says that it belongs to the split snapshotter.
-	theirs bool
-	key    index.Key
+	// split says that it belongs to the split snapshotter.
+	split bool
+	key   index.Key
 }
 
 // pass surveys once and publishes a new node state. It returns false if the runtime did not answer.
@@ -98,8 +98,8 @@ func (o *Observer) pass(ctx context.Context) (asked bool) {
 
 // setOwners passes the owners to the index.
 func (o *Observer) setOwners() {
-	o.naming.Lock()
-	defer o.naming.Unlock()
+	o.ownersMu.Lock()
+	defer o.ownersMu.Unlock()
 	s := o.surveyed.Load()
 	if s.readAt.IsZero() {
 		return // the index would forget its figures from before a restart
@@ -109,7 +109,7 @@ func (o *Observer) setOwners() {
 		o.log.Debug("some owners are left out", zap.Error(err))
 	}
 	v := o.index.View()
-	o.seen.forget(func(k index.Key) bool { return figureIn(v, k).Name != "" })
+	o.files.forget(func(k index.Key) bool { return figureIn(v, k).Name != "" })
 }
 
 // known converts a survey's owners for package owners.

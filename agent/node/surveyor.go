@@ -43,7 +43,7 @@ func newSurveyor(cfg config.Config, parts sources, d *disks, w *writers, log *za
 	sv.layers = &layerCache{store: parts.store, filesystems: parts.filesystems, log: log, at: sv.at, layers: map[layerID]*layerState{}}
 	if cfg.Snapshotter.Enabled() {
 		sv.named, sv.splitContainers = cfg.Snapshotter.ImageRoot, cfg.Snapshotter.ContainerRoot
-		sv.layers.theirs = []string{cfg.Snapshotter.ImageRoot, cfg.Snapshotter.ContainerRoot}
+		sv.layers.splitRoots = []string{cfg.Snapshotter.ImageRoot, cfg.Snapshotter.ContainerRoot}
 	}
 	return sv
 }
@@ -86,8 +86,8 @@ func (sv *surveyor) look(ctx context.Context, last *survey, now time.Time) (*sur
 	s.devices = sv.devices(slices.Concat(images, containers))
 	s.layers = make([]surveyed, 0, len(sv.layers.layers))
 	for _, l := range sv.layers.sorted() {
-		given := sv.layers.given(l)
-		s.layers = append(s.layers, surveyed{layerState: *l, reported: given, theirs: sv.layers.split(l), key: l.snapshot(given).Key()})
+		reported := sv.layers.reported(l)
+		s.layers = append(s.layers, surveyed{layerState: *l, reported: reported, split: sv.layers.split(l), key: l.snapshot(reported).Key()})
 	}
 	sv.writers.setLayers(s.walkedLayers())
 	sv.lookAtPods(ctx, s, last)

@@ -12,7 +12,7 @@ import (
 // UsagePath returns a [Usage].
 const UsagePath = "/v1/usage"
 
-// Usage is all known usage, owner by owner: what Status adds up.
+// Usage lists the disk usage of each owner. `cleave status` shows the sums of these figures.
 type Usage struct {
 	At     time.Time    `json:"at"`
 	Owners []OwnerUsage `json:"owners"`

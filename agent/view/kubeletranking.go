@@ -49,7 +49,7 @@ func RankAsKubelet(state *node.State, pods kube.View, now time.Time) (k KubeletR
 	} else {
 		in.Layout = &engine.Detected{ImageApart: in.Layout.ImageApart}
 	}
-	for _, pod := range state.Held {
+	for _, pod := range state.Pods {
 		pod.Containers = slices.Clone(pod.Containers)
 		for i := range pod.Containers {
 			pod.Containers[i].OpenDeleted = nil // ACC-16

@@ -6,12 +6,11 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/kube"
-	"github.com/cleave-cri/cleave/usage"
 )
 
 // TestRankAsKubelet: on a split node the kubelet counts writable layers against nodefs only in mode
@@ -26,11 +25,12 @@ func TestRankAsKubelet(t *testing.T) {
 		state.Layout.Places = append(state.Layout.Places, fsstats.Place{Role: role, Filesystem: disk})
 	}
 	api := kube.Snapshot{Source: kube.SourceAPIServer, AsOf: now}
-	for name, c := range map[string]ephemeral.ContainerUse{
-		"logs": {LogFiles: &usage.Usage{Bytes: 1 << 20}}, "layer": {Layer: &usage.Usage{Bytes: 2 << 20}}, "deleted": {OpenDeleted: []usage.Usage{{Bytes: 3 << 20}}},
-	} {
+	use := func(bytes int64) node.Ledger {
+		return node.Ledger{{Part: &index.PartView{Figure: &index.Figure{Bytes: bytes}}}}
+	}
+	for name, c := range map[string]node.ContainerEntries{"logs": {LogFiles: use(1 << 20)}, "layer": {Layer: use(2 << 20)}, "deleted": {OpenDeleted: use(3 << 20)}} {
 		c.Name, c.Running = "c", true
-		state.Held = append(state.Held, ephemeral.PodParts{UID: name, Containers: []ephemeral.ContainerUse{c}})
+		state.Pods = append(state.Pods, node.PodEntries{Containers: []node.ContainerEntries{c}}.Usage(node.Sandbox{UID: name}))
 		api.Pods = append(api.Pods, &kube.Pod{UID: name, Namespace: "shop", Name: name, Containers: []engine.Container{{Name: "c"}}})
 	}
 	s.EvictionHard.Entries = map[string]kubelet.Setting[string]{"nodefs.available": {Value: "20%"}}

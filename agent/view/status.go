@@ -17,7 +17,6 @@ import (
 	"github.com/cleave-cri/cleave/agent/limits"
 	"github.com/cleave-cri/cleave/agent/logspeed"
 	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/proxy"
@@ -49,7 +48,7 @@ type Status struct {
 	// Filesystems are the roles' filesystems, each once.
 	Filesystems []FilesystemStatus `json:"filesystems"`
 	// Pods are the pods that the kubelet counts, with the usage of each.
-	Pods []ephemeral.Usage `json:"pods,omitempty"`
+	Pods []node.PodUsage `json:"pods,omitempty"`
 	// MeasuredAt is the end of the last survey of owners, nil before the first.
 	// Figures have their own times.
 	MeasuredAt *time.Time `json:"measuredAt,omitempty"`
@@ -334,7 +333,7 @@ func (s Status) writePods(out *page.Writer) {
 	if len(s.Pods) == 0 {
 		return
 	}
-	pods := slices.SortedStableFunc(slices.Values(s.Pods), func(a, b ephemeral.Usage) int { return cmp.Compare(b.HeldBytes(), a.HeldBytes()) })
+	pods := slices.SortedStableFunc(slices.Values(s.Pods), func(a, b node.PodUsage) int { return cmp.Compare(b.HeldBytes(), a.HeldBytes()) })
 	out.Printf("\n")
 	tw, flush := out.Table()
 	tw.Printf("LARGEST PODS\tUSED\tTHE KUBELET COUNTS\n")

@@ -10,7 +10,6 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/limits"
 	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/proxy"
@@ -54,7 +53,7 @@ func TestStatusText(t *testing.T) {
 			}}},
 		},
 		Stuck: []StuckRole{{Role: fsstats.ContainerFS, Since: now.Add(-7 * time.Second), Reason: "it does not answer"}},
-		Pods: []ephemeral.Usage{
+		Pods: []node.PodUsage{
 			{Namespace: "a", Name: "small", HeldOn: []usage.Usage{{Bytes: 1 << 10}}},
 			{Namespace: "b", Name: "large", HeldOn: []usage.Usage{{Bytes: 1 << 20}, {Bytes: 1 << 20}}, Kubelet: &usage.Usage{Bytes: 1 << 20}, Unknown: 1},
 		},

@@ -7,14 +7,9 @@ import (
 	"github.com/cleave-cri/cleave/engine/record"
 )
 
-// Action is something to do: a [Request], an [Evict], a [Decided] or a [Report].
+// Action is something to do: a request whose answer the controller waits for ([Observe], [CheckPulls],
+// [Plan], [Delete]), an [Evict], a [Decided] or a [Report].
 type Action interface{ action() }
-
-// Request is an action whose answer the controller waits for.
-type Request interface {
-	Action
-	request()
-}
 
 // Observe asks for the state of the node.
 type Observe struct{}
@@ -69,11 +64,6 @@ func (Delete) action()     {}
 func (Evict) action()      {}
 func (Decided) action()    {}
 func (Report) action()     {}
-
-func (Observe) request()    {}
-func (CheckPulls) request() {}
-func (Plan) request()       {}
-func (Delete) request()     {}
 
 // Target says what to reclaim, where, and how much.
 type Target struct {

@@ -22,6 +22,6 @@ func Configure(kubelet engine.Config, layout engine.Detected, seen engine.Observ
 	return engine.Config{
 		Thresholds: thresholds, TransitionPeriod: kubelet.TransitionPeriod, MaxPodGraceSeconds: kubelet.MaxPodGraceSeconds,
 		Options: engine.Cleave(), Horizon: firstHorizon,
-		HoldFloor: 1, // at its threshold the kubelet evicts a pod, even if cleave holds fire
+		HoldFloor: 1, // at the hard threshold the kubelet evicts anyway, so never wait below it
 	}, missing
 }

@@ -9,7 +9,7 @@
 //     A pass begins when available space nears a threshold, or when the engine's rest is over.
 //   - Under pressure a pass reclaims, kind by kind. Then it observes the node again, and only if that
 //     was not enough it evicts a pod.
-//   - Other short filesystems are reclaimed in the same pass: evicting a pod for one disk takes
+//   - A second short filesystem is reclaimed in the same pass: evicting a pod for one disk takes
 //     minutes, and must not delay the reclaim on another.
 //   - While an eviction is in progress no other begins, but passes still decide and report.
 //   - Between passes it collects images and dead containers by the kubelet's settings.
@@ -53,7 +53,7 @@ type State struct {
 	pass       pass
 	collection collection
 	// reported is what the last pass decided.
-	reported verdict
+	reported reportKey
 }
 
 // New returns the state of a controller that starts now, without any history.
@@ -69,7 +69,7 @@ func (s State) Collecting() bool { return s.collection.active }
 
 // Step applies an event that happened now.
 //
-// The actions are to be taken in order. If the last one is a [Request], its answer has to be the next
+// The actions are to be taken in order. If the last one is a request, its answer has to be the next
 // event; only [Pause] and [Restore] may come before it. Otherwise the controller is idle, and wants a
 // [Polled] at [State.NextPoll].
 func Step(s State, now time.Time, e Event) (State, []Action) {
@@ -120,8 +120,8 @@ func (c *controller) planned(e Planned) {
 	switch {
 	case c.collection.active:
 		c.collectionPlanned(e)
-	case c.pass.stage == sizing:
-		c.sized(e)
+	case c.pass.stage == estimating:
+		c.estimated(e)
 	default:
 		c.reclaimPlanned(e)
 	}

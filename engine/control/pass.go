@@ -26,8 +26,8 @@ type stage int
 const (
 	idle stage = iota
 	observing
-	// sizing finds out whether a reclaim could take the place of an early eviction.
-	sizing
+	// estimating plans the reclaim, to see whether it would make an early eviction unnecessary.
+	estimating
 	checkingPulls
 	reclaiming
 	// verifying observes the node after a reclaim.
@@ -43,10 +43,10 @@ type pass struct {
 	record record.Record
 	// incomplete is [Observed.Incomplete].
 	incomplete string
-	// sized are the plans of the stage sizing so far, and sizingNow is the kind that it waits for.
-	sized     map[engine.Reclaim][]record.Item
-	sizingNow engine.Reclaim
-	reclaim   reclaim
+	// estimated are the plans of the stage estimating so far, and estimatingKind is the kind that it waits for.
+	estimated      map[engine.Reclaim][]record.Item
+	estimatingKind engine.Reclaim
+	reclaim        reclaim
 	// held is [Report.Held]; unsure says that the reason is a fact that is not known yet.
 	held   string
 	unsure bool
@@ -73,11 +73,11 @@ func (c *controller) observed(e Observed) {
 // decide asks the engine about a new observation.
 func (c *controller) decide(e Observed) {
 	if e.Err != nil {
-		c.polls.lines = nil // they are outdated, and would have every poll start a pass
+		c.polls.watermarks = nil // they are outdated, and would have every poll start a pass
 		c.pass, c.polls.nextPass = pass{}, c.polls.lastPass.Add(blindRest)
 		return
 	}
-	c.config, c.images, c.since = c.reclaims.leading(e.Config, c.now), e.Images, e.Since
+	c.config, c.images, c.since = c.reclaims.withHorizon(e.Config, c.now), e.Images, e.Since
 	r, trend := c.newRecord(e.Input), c.engine.Trend
 	if r.Config, r.State = c.config, c.engine; c.comingIn(e.Input) {
 		r.State.Trend = c.polls.trend // polls notice it sooner than passes
@@ -86,24 +86,24 @@ func (c *controller) decide(e Observed) {
 	if c.engine = r.Next; c.config.Options.Forecast && r.Input.Summary != nil {
 		c.engine.Trend = trend.Add(r.Input.Summary.Observe(), r.Input.Now) // a forecast for the day needs more than the last second
 	}
-	c.pass = pass{stage: sizing, record: r, incomplete: e.Incomplete}
-	c.size()
+	c.pass = pass{stage: estimating, record: r, incomplete: e.Incomplete}
+	c.estimate()
 }
 
-// size postpones an early eviction if the reclaim will be enough, see [record.Record.Postponed]. It
+// estimate postpones an early eviction if the reclaim will be enough, see [record.Record.Postponed]. It
 // requests the plans for that one by one. A kind that has just failed or found nothing does not count.
-func (c *controller) size() {
+func (c *controller) estimate() {
 	var missing *Target
 	signal := c.pass.record.Decision.Threshold.Signal
 	r := c.pass.record.Postponed(func(kind engine.Reclaim, needBytes int64) []record.Item {
-		items, planned := c.pass.sized[kind]
+		items, planned := c.pass.estimated[kind]
 		if key := (source{signal, kind}); !planned && missing == nil && !c.reclaims.failed[key] && !c.reclaims.foundNothing(key, c.now) {
 			missing = &Target{Kind: kind, Signal: signal, NeedBytes: needBytes, Urgency: Pressure}
 		}
 		return items
 	})
 	if missing != nil {
-		c.pass.sizingNow = missing.Kind
+		c.pass.estimatingKind = missing.Kind
 		c.do(Plan{*missing})
 		return
 	}
@@ -111,15 +111,15 @@ func (c *controller) size() {
 	c.act()
 }
 
-func (c *controller) sized(e Planned) {
+func (c *controller) estimated(e Planned) {
 	p := &c.pass
 	if e.Err != nil {
 		e.Step.Items = nil // the reclaim meets the error, too
 	} else if len(e.Step.Items) == 0 {
-		c.reclaims.empty = with(c.reclaims.empty, source{p.record.Decision.Threshold.Signal, p.sizingNow}, c.now)
+		c.reclaims.empty = with(c.reclaims.empty, source{p.record.Decision.Threshold.Signal, p.estimatingKind}, c.now)
 	}
-	p.sized = with(p.sized, p.sizingNow, e.Step.Items)
-	c.size()
+	p.estimated = with(p.estimated, p.estimatingKind, e.Step.Items)
+	c.estimate()
 }
 
 // act begins to carry out the pass's decision.
@@ -200,8 +200,8 @@ func (c *controller) stillShort() {
 	c.report()
 }
 
-// verdict is the part of a pass's outcome whose change is news.
-type verdict struct {
+// reportKey is the part of a pass's outcome that is compared to see whether a report is new.
+type reportKey struct {
 	outcome        engine.Outcome
 	rule, noVictim string
 	about          engine.Signal
@@ -215,13 +215,13 @@ func (c *controller) report() {
 	d := r.Decision
 	// The value of a threshold that is about to be met changes with each pass, and is no news. Nor is
 	// it which of the signals of one disk comes first.
-	this := verdict{d.Outcome, d.Rule, d.NoVictim, d.Threshold.Signal, d.Threshold.Grace, r.Verdict != nil && r.Verdict.Resolved}
+	this := reportKey{d.Outcome, d.Rule, d.NoVictim, d.Threshold.Signal, d.Threshold.Grace, r.Verdict != nil && r.Verdict.Resolved}
 	if r.Next.Layout != nil && this.about.Resource() == last.about.Resource() && r.Next.Layout.WithThirdDisk().Together(this.about, last.about) {
 		this.about = last.about
 	}
 	acted := c.pass.reclaim.acted() || len(r.Evicted) > 0
 	c.reported = this
-	c.do(Report{Record: r, Acted: acted, News: acted || this != last && (last != verdict{} || d.Outcome != engine.Calm), Main: true, Held: c.pass.held})
+	c.do(Report{Record: r, Acted: acted, News: acted || this != last && (last != reportKey{} || d.Outcome != engine.Calm), Main: true, Held: c.pass.held})
 	if _, _, ok := r.Config.Elsewhere(r.State, d); !ok {
 		c.endPass()
 		return
@@ -252,8 +252,8 @@ func (c *controller) endPass() {
 	p, rest := c.pass, engine.LongestRest
 	if in := p.record.Input; in.Summary != nil {
 		seen := in.Summary.Observe()
-		if c.polls.lines = linesOf(c.config, seen); p.record.After != nil { // the threshold that was met is a line again
-			c.polls.lines = linesOf(c.config, p.record.After.Observe())
+		if c.polls.watermarks = watermarksOf(c.config, seen); p.record.After != nil { // figures after the reclaim
+			c.polls.watermarks = watermarksOf(c.config, p.record.After.Observe())
 		}
 		switch hold := p.record.Decision.Hold; {
 		case p.unsure, p.held != "" && c.reclaims.failures > retries:

@@ -25,37 +25,37 @@ type polls struct {
 	// next is the time of the next poll, nextPass that of the next pass at the latest. lastPass is
 	// when the last one began.
 	next, nextPass, lastPass time.Time
-	// lines are the thresholds that the last pass did not find met.
-	lines []line
-	last  sample
-	trend engine.Trend
+	// watermarks are the thresholds that the last pass did not find met.
+	watermarks []watermark
+	last       sample
+	trend      engine.Trend
 }
 
-// line is a threshold that is not met yet, as an amount of space or inodes.
-type line struct {
+// watermark is a threshold that is not met yet, as an absolute amount of space or inodes.
+type watermark struct {
 	signal engine.Signal
 	// at is the amount, seen what was available in the last pass.
 	at, seen int64
 }
 
 // trigger is the amount below which a pass should not wait: more than a quarter of the space above the
-// line has been used since the last one.
-func (l line) trigger() int64 { return l.seen - (l.seen-l.at)/4 }
+// watermark has been used since the last one.
+func (l watermark) trigger() int64 { return l.seen - (l.seen-l.at)/4 }
 
-// linesOf are the amounts at which the thresholds will be met that are not met yet.
-func linesOf(c engine.Config, seen engine.Observations) (lines []line) {
+// watermarksOf are the amounts at which the thresholds will be met that are not met yet.
+func watermarksOf(c engine.Config, seen engine.Observations) (watermarks []watermark) {
 	for _, t := range c.Thresholds {
 		if o, ok := seen[t.Signal]; ok && !t.Inert && !t.Met(o) {
 			at := t.Value.Of(o.Capacity)
-			lines = append(lines, line{t.Signal, at.Value(), o.Available})
+			watermarks = append(watermarks, watermark{t.Signal, at.Value(), o.Available})
 		}
 	}
-	return lines
+	return watermarks
 }
 
-// near says whether a poll has passed the trigger of any line.
-func near(lines []line, seen engine.Observations) bool {
-	return slices.ContainsFunc(lines, func(l line) bool {
+// near says whether a poll has passed the trigger of any watermark.
+func near(watermarks []watermark, seen engine.Observations) bool {
+	return slices.ContainsFunc(watermarks, func(l watermark) bool {
 		o, ok := seen[l.signal]
 		return ok && o.Available < l.trigger()
 	})
@@ -67,11 +67,11 @@ type sample struct {
 	seen engine.Observations
 }
 
-// pollInterval is half of the time until a line is met at the speed between two polls, from
+// pollInterval is half of the time until a watermark is met at the speed between two polls, from
 // shortestPoll to PollPeriod.
-func pollInterval(lines []line, before, now sample) time.Duration {
+func pollInterval(watermarks []watermark, before, now sample) time.Duration {
 	wait := PollPeriod
-	for _, l := range lines {
+	for _, l := range watermarks {
 		was, ok := before.seen[l.signal]
 		is, ok2 := now.seen[l.signal]
 		if fell := was.Available - is.Available; ok && ok2 && fell > 0 && is.Available >= l.at {
@@ -86,14 +86,14 @@ func pollInterval(lines []line, before, now sample) time.Duration {
 func (s State) NextPoll() time.Time { return s.polls.next }
 
 // Quiet is how long from now the controller has no use for polls while a signal falls from available at
-// a speed, in its unit per second: no pass or collection is due, and no line is near. A simulation
+// a speed, in its unit per second: no pass or collection is due, and no watermark is near. A simulation
 // skips them.
 func (s State) Quiet(now time.Time, signal engine.Signal, available int64, speed float64) time.Duration {
 	if s.collection.active {
 		return 0
 	}
 	quiet := min(s.polls.nextPass.Sub(now), s.collection.next.Sub(now)).Seconds()
-	for _, l := range s.polls.lines {
+	for _, l := range s.polls.watermarks {
 		switch {
 		case l.signal != signal:
 		case available < l.trigger():
@@ -110,13 +110,13 @@ func (c *controller) polled(seen engine.Observations) {
 	p.next = c.now.Add(PollPeriod)
 	calm := false
 	if seen != nil { // after a failed poll the next pass finds out why
-		isNear := near(p.lines, seen)
+		isNear := near(p.watermarks, seen)
 		isComing := !isNear && c.coming(seen)
 		if calm = !isNear && !isComing; isNear || isComing && c.now.Sub(p.lastPass) >= engine.ShortestRest {
 			p.nextPass = c.now
 		}
 		this := sample{c.now, seen}
-		p.next, p.last = c.now.Add(pollInterval(p.lines, p.last, this)), this
+		p.next, p.last = c.now.Add(pollInterval(p.watermarks, p.last, this)), this
 	}
 	switch {
 	case c.collection.active && calm:

@@ -61,7 +61,7 @@ func TestAFastFillIsSeenComing(t *testing.T) {
 }
 
 // After pressure has ended, a reclaim that failed in the last pass is no reason for frequent passes,
-// and neither is an old line.
+// and neither is an old watermark.
 func TestTheHurryEnds(t *testing.T) {
 	t.Parallel()
 	w := begin(t, world{available: 9 * gib, images: sizes{"a": 5 * gib}, deleteError: errors.New("it is in use now")})
@@ -85,21 +85,21 @@ func availableAt(available int64) engine.Observations {
 // The closer a threshold, the smaller the changes that trigger a pass.
 func TestNear(t *testing.T) {
 	t.Parallel()
-	lines := []line{{engine.NodeFSAvailable, 10, 50}}
+	watermarks := []watermark{{engine.NodeFSAvailable, 10, 50}}
 	for available, want := range map[int64]bool{50: false, 41: false, 39: true, 10: true, 9: true, 60: false} {
-		if got := near(lines, availableAt(available)); got != want {
+		if got := near(watermarks, availableAt(available)); got != want {
 			t.Errorf("%d available: %v, want %v", available, got, want)
 		}
 	}
-	if near(lines, engine.Observations{}) || near(nil, availableAt(0)) {
+	if near(watermarks, engine.Observations{}) || near(nil, availableAt(0)) {
 		t.Error("what is not seen is near")
 	}
 }
 
-// The sooner a line is met at the present speed, the sooner the next poll.
+// The sooner a watermark is met at the present speed, the sooner the next poll.
 func TestPollInterval(t *testing.T) {
 	t.Parallel()
-	lines := []line{{engine.NodeFSAvailable, 1000, 9000}}
+	watermarks := []watermark{{engine.NodeFSAvailable, 1000, 9000}}
 	for _, tc := range []struct {
 		name          string
 		before, after int64
@@ -112,11 +112,11 @@ func TestPollInterval(t *testing.T) {
 		{"at any moment", 3000, 1001, shortestPoll},
 		{"it is met", 3000, 900, PollPeriod},
 	} {
-		if got := pollInterval(lines, sample{start, availableAt(tc.before)}, sample{start.Add(60 * time.Millisecond), availableAt(tc.after)}); got != tc.want {
+		if got := pollInterval(watermarks, sample{start, availableAt(tc.before)}, sample{start.Add(60 * time.Millisecond), availableAt(tc.after)}); got != tc.want {
 			t.Errorf("%s: %s, want %s", tc.name, got, tc.want)
 		}
 	}
-	if got := pollInterval(lines, sample{}, sample{start, availableAt(1001)}); got != PollPeriod {
+	if got := pollInterval(watermarks, sample{}, sample{start, availableAt(1001)}); got != PollPeriod {
 		t.Errorf("after the first poll: %s", got)
 	}
 }

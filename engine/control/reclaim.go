@@ -44,8 +44,8 @@ func (r reclaims) foundNothing(s source, now time.Time) bool {
 	return ok && now.Sub(last) < CollectPeriod
 }
 
-// leading is c with a forecast as long as a deletion takes on this node, if that is known.
-func (r reclaims) leading(c engine.Config, now time.Time) engine.Config {
+// withHorizon sets c's forecast horizon to the time a deletion takes here, if that is known.
+func (r reclaims) withHorizon(c engine.Config, now time.Time) engine.Config {
 	if c.Horizon > 0 && now.Sub(r.measured) < leadFor {
 		c.Horizon = min(max(r.took, shortestLead), longestLead)
 	}

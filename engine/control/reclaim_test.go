@@ -146,7 +146,7 @@ func TestTheLeadIsWhatADeletionTook(t *testing.T) {
 		if w.run(0); w.last.Record.Config.Horizon != firstHorizon {
 			t.Errorf("before the first: horizon %s", w.last.Record.Config.Horizon)
 		}
-		if c := w.state.reclaims.leading(engine.Config{Horizon: firstHorizon}, w.now.Add(tc.ago)); c.Horizon != tc.want {
+		if c := w.state.reclaims.withHorizon(engine.Config{Horizon: firstHorizon}, w.now.Add(tc.ago)); c.Horizon != tc.want {
 			t.Errorf("%s after one that took %s: horizon %s, want %s", tc.ago, tc.took, c.Horizon, tc.want)
 		}
 	}

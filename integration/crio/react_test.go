@@ -21,7 +21,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
+	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
@@ -388,7 +388,7 @@ func TestFullNodeAdmitsNoPods(t *testing.T) {
 	})
 	wait.Eventually(ctx, t, "cleave knows what the innocent has", func() error {
 		s, err := c.node.Cleave.Status(ctx)
-		if err == nil && !slices.ContainsFunc(s.Pods, func(u ephemeral.Usage) bool {
+		if err == nil && !slices.ContainsFunc(s.Pods, func(u nodestate.PodUsage) bool {
 			return u.Name == "innocent" && u.Kubelet != nil && u.Kubelet.Bytes >= 100<<20
 		}) {
 			err = fmt.Errorf("it knows %+v", s.Pods)

@@ -224,7 +224,7 @@ func TestRuntimeAndSnapshotterComeAndGo(t *testing.T) {
 	if err := n.Split.Stop(bounded(t)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.Images.Run(bounded(t), w.Site, step); !errors.Is(err, reclaim.ErrSurprise) || len(n.list(t)) != 3 {
+	if _, err := w.Images.Run(bounded(t), w.Site, step); !errors.Is(err, reclaim.ErrStalePlan) || len(n.list(t)) != 3 {
 		t.Errorf("the snapshotter is away: %v, %d images are left", err, len(n.list(t)))
 	}
 	if err := n.Split.Start(bounded(t)); err != nil {

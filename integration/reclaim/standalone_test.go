@@ -7,7 +7,7 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/evict/standalone"
+	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/reclaim/reclaimtest"
@@ -22,7 +22,7 @@ func TestStandaloneEviction(t *testing.T) {
 	id := w.Pull(t, "registry.example/standalone/app:1", reclaimtest.Runs)
 	greedy, innocent := w.Run(t, "uid-greedy", "app", id), w.Run(t, "uid-innocent", "app", id)
 	ctx := bounded(t)
-	v := standalone.Evictor{Runtime: n.client.Runtime}
+	v := evict.Standalone{Runtime: n.client.Runtime}
 	var e engine.Eviction
 	boxes, err := n.client.Runtime.ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{})
 	if err != nil {
@@ -35,10 +35,10 @@ func TestStandaloneEviction(t *testing.T) {
 	}
 	other := e
 	other.UID = "uid-before"
-	if err := v.Evict(ctx, other, true); err == nil || !strings.Contains(err.Error(), "no pod with UID") {
+	if err := v.Evict(ctx, other); err == nil || !strings.Contains(err.Error(), "no pod with UID") {
 		t.Errorf("a pod of that name that was there before: %v", err)
 	}
-	if err := v.Evict(ctx, e, true); err != nil {
+	if err := v.Evict(ctx, e); err != nil {
 		t.Fatal(err)
 	}
 	containers, err := n.client.Runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{})

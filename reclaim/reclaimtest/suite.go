@@ -150,7 +150,7 @@ func Suite(t *testing.T, make func(t *testing.T) *World) {
 				t.Fatalf("picked %v", ids(step))
 			}
 			happen(t, w, step.Items[0].ID)
-			done := w.carryOut(t, step, reclaim.ErrSurprise)
+			done := w.carryOut(t, step, reclaim.ErrStalePlan)
 			if done.Items[0].Error == "" || done.Items[1].Error != "" || done.Items[1].ActualBytes != nil {
 				t.Errorf("outcomes: %+v", done.Items)
 			}
@@ -186,7 +186,7 @@ func Suite(t *testing.T, make func(t *testing.T) *World) {
 		w.End(t, w.Run(t, "uid-gone", "app", image))
 		step := w.pickDead(t)
 		w.Fates.Set("uid-gone", garbage.Alive)
-		if _, err := w.Containers.Run(t.Context(), w.Site, step); len(step.Items) == 0 || !errors.Is(err, reclaim.ErrSurprise) {
+		if _, err := w.Containers.Run(t.Context(), w.Site, step); len(step.Items) == 0 || !errors.Is(err, reclaim.ErrStalePlan) {
 			t.Errorf("%d picked: %v", len(step.Items), err)
 		}
 		if left, err := w.Containers.Choice(t.Context(), garbage.ContainerPolicy{}, nil, true); err != nil || len(left.Containers) != 1 {

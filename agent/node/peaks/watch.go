@@ -9,10 +9,8 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/kube"
-	"github.com/cleave-cri/cleave/usage"
 )
 
 const (
@@ -36,7 +34,7 @@ func (s *Store) Watch(ctx context.Context, state func() *node.State, log *zap.Lo
 		case now := <-look.C:
 			if p := state(); p != last {
 				last = p
-				s.Add(uses(p.Held, p.KubePods), now)
+				s.Add(uses(p.Pods, p.KubePods), now)
 			}
 		case <-save.C:
 			if err := s.Save(); err != nil {
@@ -48,15 +46,14 @@ func (s *Store) Watch(ctx context.Context, state func() *node.State, log *zap.Lo
 
 // uses combines pods' usage with their specifications. Pods that are unknown or not measured are
 // left out.
-func uses(held []ephemeral.PodParts, view kube.View) (out []Use) {
+func uses(held []node.PodUsage, view kube.View) (out []Use) {
 	for _, pod := range held {
 		known, ok := view.Pod(pod.UID, pod.Namespace, pod.Name)
-		measured := ephemeral.Of(pod)
-		if !ok || len(known.Pod.Faults) > 0 || measured.Kubelet == nil {
+		if !ok || len(known.Pod.Faults) > 0 || pod.Kubelet == nil {
 			continue
 		}
 		spec := node.Pod(known.Pod, false)
-		u := Use{Workload: cmp.Or(known.Pod.Owner, "Pod "+known.Pod.String()), Bytes: measured.Kubelet.Bytes, Containers: map[string]uint64{}}
+		u := Use{Workload: cmp.Or(known.Pod.Owner, "Pod "+known.Pod.String()), Bytes: pod.Kubelet.Bytes, Containers: map[string]uint64{}}
 		if requests(&spec) {
 			request := spec.Request(engine.EphemeralStorage)
 			u.RequestBytes = new(request.Value())
@@ -64,11 +61,15 @@ func uses(held []ephemeral.PodParts, view kube.View) (out []Use) {
 		if limit := spec.Limit(); limit != nil {
 			u.LimitBytes = new(limit.Value())
 		}
+		running := map[string]node.Ledger{}
 		for _, c := range pod.Containers {
-			for _, part := range []*usage.Usage{c.Layer, c.LogFiles} {
-				if part != nil && c.Running {
-					u.Containers[c.Name] += part.Bytes
-				}
+			if c.Running {
+				running[c.Name] = slices.Concat(running[c.Name], c.Layer, c.LogFiles)
+			}
+		}
+		for name, entries := range running {
+			if sum := entries.Sum(); sum != nil {
+				u.Containers[name] = sum.Bytes
 			}
 		}
 		out = append(out, u)

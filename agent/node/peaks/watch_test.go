@@ -7,24 +7,28 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"k8s.io/apimachinery/pkg/api/resource"
 
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/kube"
-	"github.com/cleave-cri/cleave/usage"
 )
 
 func TestWhatPodsUseOfWhatTheyRequest(t *testing.T) {
 	t.Parallel()
 	quantity := func(text string) *resource.Quantity { q := resource.MustParse(text); return &q }
 	now := time.Now()
-	use := func(bytes uint64) *usage.Usage { return &usage.Usage{Device: "8:1", Bytes: bytes, At: now} }
-	held := []ephemeral.PodParts{
-		{UID: "1", Namespace: "shop", Name: "web-1", Containers: []ephemeral.ContainerUse{
-			{Name: "main", Running: true, Layer: use(100), LogFiles: use(10)}, {Name: "main", Layer: use(7)},
-		}, Volumes: []ephemeral.VolumeUse{{Name: "data", Counted: true, Use: use(1000)}}},
-		{UID: "2", Namespace: "shop", Name: "bare", Containers: []ephemeral.ContainerUse{{Name: "main", Running: true, Layer: use(5)}}},
-		{UID: "3", Namespace: "shop", Name: "unmeasured", Containers: []ephemeral.ContainerUse{{Name: "main", Running: true}}},
-		{UID: "4", Namespace: "shop", Name: "unknown", Containers: []ephemeral.ContainerUse{{Name: "main", Running: true, Layer: use(5)}}},
+	use := func(bytes int64) node.Ledger {
+		return node.Ledger{{Key: index.Key{Part: owners.PluginEmptyDir + "/data"}, Part: &index.PartView{Figure: &index.Figure{Bytes: bytes}}}}
+	}
+	pod := func(uid, name string, volumes node.Ledger, c ...node.ContainerEntries) node.PodUsage {
+		return node.PodEntries{Containers: c, Volumes: volumes}.Usage(node.Sandbox{UID: uid, Namespace: "shop", Name: name})
+	}
+	held := []node.PodUsage{
+		pod("1", "web-1", use(1000), node.ContainerEntries{Name: "main", Running: true, Layer: use(100), LogFiles: use(10)}, node.ContainerEntries{Name: "main", Layer: use(7)}),
+		pod("2", "bare", nil, node.ContainerEntries{Name: "main", Running: true, Layer: use(5)}),
+		pod("3", "unmeasured", nil, node.ContainerEntries{Name: "main", Running: true}),
+		pod("4", "unknown", nil, node.ContainerEntries{Name: "main", Running: true, Layer: use(5)}),
 	}
 	spec := func(uid, name, owner string, c ...engine.Container) *kube.Pod {
 		return &kube.Pod{UID: uid, Namespace: "shop", Name: name, Owner: owner, Containers: c}

@@ -12,7 +12,6 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/orphan"
@@ -86,7 +85,7 @@ type podParts struct {
 // folders, and is found by its UID. If several pods had the name one after the other, it is the
 // newest.
 func podNamed(s *node.State, r Request) (podParts, error) {
-	var found []ephemeral.Sandbox
+	var found []node.Sandbox
 	for _, sandbox := range s.Workloads.Sandboxes {
 		if (sandbox.Name == r.Pod || sandbox.UID == r.Pod) && (r.Namespace == "" || sandbox.Namespace == r.Namespace) {
 			found = append(found, sandbox)
@@ -110,7 +109,7 @@ func podNamed(s *node.State, r Request) (podParts, error) {
 	if namespaces = slices.Compact(namespaces); len(namespaces) > 1 {
 		return podParts{}, fmt.Errorf("look for pod %q: there is one in each of the namespaces %s: choose one with --namespace", r.Pod, strings.Join(namespaces, ", "))
 	}
-	newest := slices.MaxFunc(found, func(a, b ephemeral.Sandbox) int {
+	newest := slices.MaxFunc(found, func(a, b node.Sandbox) int {
 		return cmp.Or(a.CreatedAt.Compare(b.CreatedAt), cmp.Compare(a.ID, b.ID))
 	})
 	who := podParts{namespace: newest.Namespace, name: newest.Name, uid: newest.UID, Workloads: s.Workloads.Of(newest.UID)}
@@ -151,7 +150,7 @@ func placesOf(s *node.State, who podParts, container string) (places []Place) {
 		case l.Folder == "":
 		case !l.Sandbox && ours:
 			places = append(places, Place{What: "writable layer", Container: name, Path: l.Folder})
-		case l.Sandbox && container == "" && slices.ContainsFunc(who.Sandboxes, func(s ephemeral.Sandbox) bool { return s.ID == l.ID }):
+		case l.Sandbox && container == "" && slices.ContainsFunc(who.Sandboxes, func(s node.Sandbox) bool { return s.ID == l.ID }):
 			places = append(places, Place{What: "sandbox's writable layer", Path: l.Folder})
 		}
 	}

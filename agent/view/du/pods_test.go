@@ -13,7 +13,6 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/fsstats"
 )
@@ -25,12 +24,12 @@ func twoPods() *node.State {
 	return &node.State{
 		Progress: node.Progress{ReadAt: now, Listed: true},
 		Workloads: node.Workloads{
-			Sandboxes: []ephemeral.Sandbox{
+			Sandboxes: []node.Sandbox{
 				{ID: "s0", Namespace: "default", Name: "web", UID: "old", CreatedAt: now.Add(-time.Hour)},
 				{ID: "s1", Namespace: "default", Name: "web", UID: "u1", Ready: true, CreatedAt: now},
 				{ID: "s2", Namespace: "other", Name: "web", UID: "u2", Ready: true, CreatedAt: now},
 			},
-			Containers: []ephemeral.Container{
+			Containers: []node.Container{
 				{ID: "c0", Name: "app", SandboxID: "s0"},
 				{ID: "c1", Name: "app", SandboxID: "s1"}, {ID: "c2", Name: "app", SandboxID: "s1", Running: true},
 				{ID: "c3", Name: "sidecar", SandboxID: "s1", Running: true}, {ID: "c4", Name: "app", SandboxID: "s2", Running: true},

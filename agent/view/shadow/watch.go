@@ -8,7 +8,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/kube"
@@ -64,7 +63,7 @@ func (s *Store) Watch(ctx context.Context, from Sources, log *zap.Logger) {
 }
 
 // seenPods are the API server's pods, each with its usage.
-func seenPods(view kube.View, used []ephemeral.Usage) (out []Pod) {
+func seenPods(view kube.View, used []node.PodUsage) (out []Pod) {
 	bytes := map[string]*int64{}
 	for _, u := range used {
 		if u.Kubelet != nil {

@@ -17,7 +17,6 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/engine"
@@ -91,7 +90,7 @@ func shortNode() (Node, view.Plan) {
 	entry := func(owner *node.Owner, kind index.Kind, id string, on fsstats.Filesystem, f *index.Figure) node.Entry {
 		return node.Entry{Key: index.Key{Kind: kind, ID: id}, Owner: owner, Device: on.Device, Part: &index.PartView{Figure: f}}
 	}
-	state := &node.State{Pods: []ephemeral.Usage{{UID: "u1"}, {UID: "u2"}}, Accounts: map[fsstats.Device]node.Account{}, Ledger: node.Ledger{
+	state := &node.State{Pods: []node.PodUsage{{UID: "u1"}, {UID: "u2"}}, Accounts: map[fsstats.Device]node.Account{}, Ledger: node.Ledger{
 		entry(web, "container", "c1", layers, &index.Figure{Bytes: 30 << 30}), entry(web, "pod", "u1", root, &index.Figure{Bytes: 3 << 30}),
 		entry(small, "pod", "u2", root, &index.Figure{Bytes: 5 << 20}), entry(small, "pod", "u2", root, nil),
 		entry(none, "pod", "gone-1", root, &index.Figure{Bytes: 1 << 30}),

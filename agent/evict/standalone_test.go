@@ -1,4 +1,4 @@
-package standalone
+package evict
 
 import (
 	"context"
@@ -10,8 +10,9 @@ import (
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/node/ephemeral"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/reclaim/reclaimtest"
 )
 
@@ -36,8 +37,8 @@ func (m marked) StopContainer(ctx context.Context, in *runtimeapi.StopContainerR
 	return m.RuntimeServiceClient.StopContainer(ctx, in)
 }
 
-// eviction is an eviction of a container's pod.
-func eviction(t *testing.T, r *reclaimtest.Runtime, container string) engine.Eviction {
+// evictionOf is an eviction of a container's pod.
+func evictionOf(t *testing.T, r *reclaimtest.Runtime, container string) engine.Eviction {
 	t.Helper()
 	sandboxes, err := r.Containers.ListPodSandbox(t.Context(), nil)
 	if err != nil {
@@ -53,16 +54,16 @@ func eviction(t *testing.T, r *reclaimtest.Runtime, container string) engine.Evi
 	return engine.Eviction{}
 }
 
-func TestEvict(t *testing.T) {
+func TestStandaloneEviction(t *testing.T) {
 	t.Parallel()
 	r := reclaimtest.NewRuntime()
 	image := r.Pull("app:1")
 	greedy, dead, innocent := r.RunContainer("u1", "app", image), r.RunContainer("u1", "old", image), r.RunContainer("u2", "app", image)
 	r.SetState(dead, runtimeapi.ContainerState_CONTAINER_EXITED)
-	e := eviction(t, r, greedy)
+	e := evictionOf(t, r, greedy)
 	var grace []int64
-	v := Evictor{Runtime: marked{r.Containers, map[string]string{ephemeral.ConfigSource: "api"}, &grace}}
-	if err := v.Evict(t.Context(), e, true); err != nil {
+	v := Standalone{marked{r.Containers, map[string]string{node.ConfigSource: "api"}, &grace}}
+	if err := v.Evict(t.Context(), e); err != nil {
 		t.Fatal(err)
 	}
 	sandboxes, err := r.Containers.ListPodSandbox(t.Context(), nil)
@@ -79,13 +80,13 @@ func TestEvict(t *testing.T) {
 	if !slices.Equal(grace, []int64{2}) {
 		t.Errorf("grace %v, want the least of 2 s", grace)
 	}
-	if err := v.Evict(t.Context(), e, true); err == nil || !strings.Contains(err.Error(), "no pod with UID u1") {
+	if err := v.Evict(t.Context(), e); !errors.Is(err, control.ErrGone) {
 		t.Errorf("a second time: %v", err)
 	}
 }
 
 // A new pod with the same name is not evicted, and neither is a static pod.
-func TestWhoStays(t *testing.T) {
+func TestStandaloneSparesOtherAndStaticPods(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		name        string
@@ -96,20 +97,20 @@ func TestWhoStays(t *testing.T) {
 	}{
 		{"another UID", nil, func(e *engine.Eviction) { e.UID = "u0" }, "no pod with UID u0", false},
 		{"another namespace", nil, func(e *engine.Eviction) { e.Namespace = "kube-system" }, "no pod with UID", false},
-		{"static", map[string]string{ephemeral.ConfigSource: "file"}, nil, "a file of the node", true},
-		{"static, from a page", map[string]string{ephemeral.ConfigSource: "http"}, nil, "a file of the node", true},
+		{"static", map[string]string{node.ConfigSource: "file"}, nil, "a static pod", true},
+		{"static, from a page", map[string]string{node.ConfigSource: "http"}, nil, "a static pod", true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
 			r := reclaimtest.NewRuntime()
-			e := eviction(t, r, r.RunContainer("u1", "app", r.Pull("app:1")))
+			e := evictionOf(t, r, r.RunContainer("u1", "app", r.Pull("app:1")))
 			if tc.change != nil {
 				tc.change(&e)
 			}
 			before := len(r.Calls())
 			var grace []int64
-			err := Evictor{Runtime: marked{r.Containers, tc.annotations, &grace}}.Evict(t.Context(), e, false)
-			if err == nil || !strings.Contains(err.Error(), tc.want) || errors.Is(err, ErrProtected) != tc.protected {
+			err := Standalone{marked{r.Containers, tc.annotations, &grace}}.Evict(t.Context(), e)
+			if err == nil || !strings.Contains(err.Error(), tc.want) || errors.Is(err, errStatic) != tc.protected {
 				t.Errorf("got %v, want %q in it", err, tc.want)
 			}
 			if calls := r.Calls()[before:]; len(calls) > 0 {
@@ -120,7 +121,7 @@ func TestWhoStays(t *testing.T) {
 }
 
 // A container that can't be stopped is not removed.
-func TestStopThatFails(t *testing.T) {
+func TestStandaloneStopThatFails(t *testing.T) {
 	t.Parallel()
 	r := reclaimtest.NewRuntime()
 	app := r.RunContainer("u1", "app", r.Pull("app:1"))
@@ -131,7 +132,7 @@ func TestStopThatFails(t *testing.T) {
 		}
 		return nil
 	})
-	if err := (Evictor{Runtime: r.Containers}).Evict(t.Context(), eviction(t, r, app), true); !errors.Is(err, stuck) {
+	if err := (Standalone{r.Containers}).Evict(t.Context(), evictionOf(t, r, app)); !errors.Is(err, stuck) {
 		t.Errorf("got %v", err)
 	}
 	if calls := strings.Join(r.Calls(), "\n"); strings.Contains(calls, "PodSandbox") {
