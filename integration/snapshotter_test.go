@@ -381,12 +381,13 @@ func TestOfferedSocketBridgesARestart(t *testing.T) {
 	connected := time.Now()
 	n.start(ctx, t)
 	away := time.Since(connected)
+	const late = 800 * time.Millisecond
 	var failed error
 	if !refused {
 		// containerd gives a connection a second (its grpc.ConnectParams have no
 		// MinConnectTimeout).
 		failed = <-ran
-		refused = failed != nil && status.Code(failed) == codes.Unavailable && away > 800*time.Millisecond
+		refused = failed != nil && status.Code(failed) == codes.Unavailable && away > late
 		t.Logf("the snapshotter was away for %s: %v", away.Round(time.Millisecond), failed)
 	}
 	if refused {
@@ -415,7 +416,7 @@ func TestOfferedSocketBridgesARestart(t *testing.T) {
 		got, err := n.client.Images.ImageStatus(ctx, &runtimeapi.ImageStatusRequest{Image: &runtimeapi.ImageSpec{Image: node.BusyboxImage}})
 		return fmt.Sprint(got, err), got.GetImage() != nil
 	}
-	if away > 800*time.Millisecond { // containerd may have given up; then the snapshotter brings the image back
+	if away > late { // containerd may have given up; then the snapshotter brings the image back
 		eventually(ctx, t, "the list of images", listed)
 		return
 	}

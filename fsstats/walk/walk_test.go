@@ -197,7 +197,7 @@ func TestMeasureEqualsDu(t *testing.T) {
 			path := filepath.Join(dir, "file")
 			write(t, path, 1)
 			if err := unix.Setxattr(path, "user.big", bytes.Repeat([]byte{'x'}, 3000), 0); err != nil {
-				t.Skipf("no extended attributes here: %v", err)
+				need.Skip(t, "no extended attributes here: %v", err)
 			}
 		}, 0},
 	} {

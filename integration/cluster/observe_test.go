@@ -13,6 +13,8 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/cleave-cri/cleave/lab/kubeadm"
 )
 
 // observe notes the outcome, from what the API server and the pods themselves have said.
@@ -125,7 +127,7 @@ func (p *play) saveEvidence(t *testing.T) {
 	}
 	section("steps", strings.Join(p.steps, "\n"), nil)
 	for _, ns := range []string{p.writers(), p.bystanders()} {
-		events, err := p.ControlPlane.Run(ctx, "kubectl", "get", "events", "--namespace", ns, "--sort-by=.metadata.creationTimestamp", "--output",
+		events, err := p.ControlPlane.Run(ctx, "kubectl", "--kubeconfig", kubeadm.AdminConfig, "get", "events", "--namespace", ns, "--sort-by=.metadata.creationTimestamp", "--output",
 			"custom-columns=TIME:.metadata.creationTimestamp,FROM:.source.component,KIND:.involvedObject.kind,NAME:.involvedObject.name,REASON:.reason,MESSAGE:.message")
 		section("events in "+ns, events, err)
 		requests, err := p.Requests(ns)

@@ -49,7 +49,7 @@ func sample(t *testing.T) string {
 		"sample_test.go": `package sample
 import ("os"; "testing")
 func TestPasses(t *testing.T) {}
-func TestSkips(t *testing.T) { t.Skip() }
+func TestSkips(t *testing.T) { t.Skip("a step of skipped tests must fail") }
 func TestFails(t *testing.T) { t.Run("below", func(t *testing.T) { t.Error("why") }) }
 func TestFailsOnce(t *testing.T) { if os.Mkdir("tried", 0o700) == nil { t.Fail() } }`,
 		"broken/broken_test.go": "package broken\nvar _ = missing",

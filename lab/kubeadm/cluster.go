@@ -32,7 +32,8 @@ const (
 
 	sandboxImage = "images.test/sandbox:1"
 	initConfig   = "/etc/kubeadm/init.yaml"
-	adminConfig  = "/etc/kubernetes/admin.conf"
+	// AdminConfig is the administrator's kubeconfig on the control plane.
+	AdminConfig = "/etc/kubernetes/admin.conf"
 )
 
 // Programs are the paths of statically linked programs.
@@ -115,7 +116,7 @@ func (c *Cluster) init(ctx context.Context) error {
 	if _, err := node.Run(ctx, "kubeadm", "init", "--config", initConfig); err != nil {
 		return node.explain(ctx, err)
 	}
-	config, err := clientcmd.BuildConfigFromFlags("", node.Path(adminConfig))
+	config, err := clientcmd.BuildConfigFromFlags("", node.Path(AdminConfig))
 	if err != nil {
 		return fmt.Errorf("read kubeadm's kubeconfig: %w", err)
 	}
@@ -141,7 +142,6 @@ func (c *Cluster) configure() error {
 	files := rootfs.Files{
 		initConfig:                       {Content: config.String()},
 		"/etc/kubeadm/audit/policy.yaml": nodeFile("audit.yaml"),
-		"/root/.kube/config":             {Link: adminConfig}, // where kubectl looks for it on the node
 	}
 	// On a busy host probes fail, and the restarts make it busier.
 	for name := range c.components() {
@@ -202,5 +202,5 @@ func (c *Cluster) apiServer(m *nspawn.Machine) string {
 // Outside returns the arguments that run a program of the host, such as kubectl or helm, as the
 // cluster's administrator: in the network of the nodes, with KUBECONFIG set.
 func (c *Cluster) Outside(args ...string) []string {
-	return c.network.Args("env", append([]string{"KUBECONFIG=" + c.ControlPlane.Path(adminConfig), "NO_PROXY=*"}, args...)...)
+	return c.network.Args("env", append([]string{"KUBECONFIG=" + c.ControlPlane.Path(AdminConfig), "NO_PROXY=*"}, args...)...)
 }

@@ -27,6 +27,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/lab/need"
 )
 
 // Secrets of a node: each has to be found in a different way.
@@ -273,7 +274,7 @@ func TestNothingIsLeft(t *testing.T) {
 	}
 	full, err := os.OpenFile("/dev/full", os.O_WRONLY, 0)
 	if err != nil {
-		t.Skip("there is no /dev/full: ", err)
+		need.Skip(t, "there is no /dev/full: %v", err)
 	}
 	if err := errors.Join(Write(t.Context(), full, secretNode(t)), full.Close()); err == nil {
 		t.Error("no error from a disk that is full")

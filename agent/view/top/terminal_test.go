@@ -14,6 +14,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
+
+	"github.com/cleave-cri/cleave/lab/need"
 )
 
 // patience is how long a test waits for what has to come.
@@ -40,7 +42,7 @@ func newPTY(t *testing.T) *pty {
 	t.Helper()
 	user, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
 	if err != nil {
-		t.Skip("this machine gives no terminals: ", err)
+		need.Skip(t, "this machine gives no terminals: %v", err)
 	}
 	closed(t, user)
 	var number int
