@@ -293,6 +293,11 @@ func benchmarks() []row {
 		takes: "minutes",
 		steps: []step{command("go test -run ^$ -bench . -benchmem ./...")},
 	}, {
+		name: "bench-structure", about: "Lines, the largest type of agent, the places that sum usage, the packages on three paths",
+		takes: "seconds",
+		vars:  []variable{{"BEFORE", "", "a commit to compare with"}},
+		steps: []step{benchTest{env: "CLEAVE_BEFORE=${BEFORE}", packages: ".", flags: "-run ^TestStructure$"}},
+	}, {
 		name: "bench-proxy", about: "What the proxy costs: direct and through cleave, interleaved",
 		takes: "minutes", root: true, build: true, peers: containerd(), vars: []variable{program},
 		steps: []step{command(bench + "proxy")},
