@@ -225,8 +225,8 @@ func TestKernel_BtrfsSubvolumesAreOneFilesystem(t *testing.T) {
 	if got := l.Kind(); got != LayoutSingle {
 		t.Errorf("Kind() = %q, want single", got)
 	}
-	if diff := cmp.Diff([]Role{NodeFS, ImageFS, ContainerFS, Logs}, l.Sharing(NodeFS)); diff != "" {
-		t.Errorf("roles sharing (-want +got):\n%s", diff)
+	if !l.SameFilesystem(NodeFS, Logs) {
+		t.Errorf("logs should be on nodefs: %+v", l)
 	}
 	f := filesystemOf(t, one)
 	if whole := filesystemOf(t, mnt); !f.Same(whole) || f.FSID == "" {

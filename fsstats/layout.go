@@ -97,18 +97,6 @@ func (l Layout) SameFilesystem(a, b Role) bool {
 	return okA && okB && pa.Filesystem.Device == pb.Filesystem.Device
 }
 
-// Sharing returns the roles that are on one filesystem with r, r itself included, in the order of
-// Roles; none if r is unknown.
-func (l Layout) Sharing(r Role) []Role {
-	var out []Role
-	for _, p := range l.Places {
-		if l.SameFilesystem(r, p.Role) {
-			out = append(out, p.Role)
-		}
-	}
-	return out
-}
-
 // Kind classifies the layout by devices.
 func (l Layout) Kind() LayoutKind {
 	for _, r := range []Role{NodeFS, ImageFS, ContainerFS} {

@@ -233,8 +233,8 @@ func TestT25_OneDiskHasOneSetOfFigures(t *testing.T) {
 	if logs.Filesystem.Mountpoint != "/srv/images" {
 		t.Errorf("logs' mountpoint = %q, want that of its own mount", logs.Filesystem.Mountpoint)
 	}
-	if diff := cmp.Diff([]Role{NodeFS, Logs}, l.Sharing(Logs)); diff != "" {
-		t.Errorf("sharing with logs (-want +got):\n%s", diff)
+	if !l.SameFilesystem(Logs, NodeFS) || l.SameFilesystem(Logs, ImageFS) || l.SameFilesystem(Logs, ContainerFS) {
+		t.Errorf("logs should share only nodefs: %+v", l)
 	}
 }
 
