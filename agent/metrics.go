@@ -86,9 +86,7 @@ func ownerValues(p *node.State) (containers []web.Container, pods []web.Pod) {
 	}
 	var list []sized
 	for _, pod := range p.Pods {
-		logs := pod.LogFiles
 		for _, c := range pod.Running() {
-			logs = slices.Concat(logs, c.LogFiles)
 			list = append(list, sized{web.Container{
 				Namespace: pod.Namespace, Pod: pod.Name, UID: pod.UID, Container: c.Name,
 				RootFSBytes: bytesOf(c.Layer.Sum()), LogsBytes: bytesOf(c.LogFiles.Sum()), OpenDeletedBytes: bytesOf(c.OpenDeleted.Sum()),
@@ -96,7 +94,7 @@ func ownerValues(p *node.State) (containers []web.Container, pods []web.Pod) {
 		}
 		pods = append(pods, web.Pod{
 			Namespace: pod.Namespace, Pod: pod.Name, UID: pod.UID, HeldBytes: pod.HeldBytes(),
-			KubeletBytes: bytesOf(pod.Kubelet), EmptyDirBytes: bytesOf(pod.EmptyDirs().Sum()), LogsBytes: bytesOf(logs.Sum()),
+			KubeletBytes: bytesOf(pod.Kubelet), EmptyDirBytes: bytesOf(pod.EmptyDirs().Sum()), LogsBytes: bytesOf(pod.Logs().Sum()),
 		})
 	}
 	slices.SortStableFunc(list, func(a, b sized) int { return cmp.Compare(b.total, a.total) })

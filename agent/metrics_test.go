@@ -55,7 +55,7 @@ func crowded(containers int) *node.State {
 			name := fmt.Sprintf("container-%d", i%5)
 			pod.Containers = append(pod.Containers, node.ContainerEntries{Name: name, Running: true, Layer: use(1000 * i), LogFiles: use(50), OpenDeleted: slices.Concat(use(1), use(2))})
 			if i%10 == 0 {
-				pod.Containers = append(pod.Containers, node.ContainerEntries{Name: name, Layer: use(5), LogFiles: use(50)}, node.ContainerEntries{Name: "job", Layer: use(9)})
+				pod.Containers = append(pod.Containers, node.ContainerEntries{Name: name, Layer: use(5), LogFiles: use(50)}, node.ContainerEntries{Name: "job", Layer: use(9), LogFiles: use(20)})
 			}
 		}
 		p.Pods = append(p.Pods, pod.Usage(node.Sandbox{
@@ -105,6 +105,9 @@ func TestValuesOfOwners(t *testing.T) {
 		if c.Container == "job" {
 			t.Errorf("one that has ended has series: %+v", c)
 		}
+	}
+	if got := *pods[1].LogsBytes; got != 3+50+20 {
+		t.Errorf("logs of a pod with a restarted and an ended container: %d", got)
 	}
 	wantPod := web.Pod{
 		Namespace: "namespace-of-team-1", Pod: "deployment-with-a-name-1-7d9f8b6c5d-00001", UID: uid(1),

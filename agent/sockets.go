@@ -27,7 +27,7 @@ type listeners struct {
 	// offered are the service manager's sockets that were not taken yet.
 	offered         activation.Sockets
 	listen, control *socket
-	// unused are the predecessor's that this process does not serve.
+	// unused are the predecessor's sockets that this process does not serve.
 	unused []*socket
 	// place is nil if no socket is renamed.
 	place *inplace.Redirector
@@ -48,7 +48,7 @@ type socket struct {
 	activated bool
 }
 
-// activatedSuffix follows the id in the note of a kept socket.
+// activatedSuffix follows the id in the note of an activated socket.
 const activatedSuffix = " kept"
 
 // note is what a successor needs to know about the socket.

@@ -1,6 +1,5 @@
 // Package evict carries out the actions of the controller in engine/control on a real node. It
-// decides only which pods may start. Its only texts for people are errors, the reasons
-// for refusals, and log messages.
+// decides only which pods may start. Its only texts are errors, refusals and log messages.
 //
 //   - [Loop] feeds the controller and takes its actions. [Pause] stops deletions and evictions.
 //   - [PodEvictor] evicts a pod through the API server, or through the runtime alone ([Standalone]).

@@ -76,8 +76,8 @@ type Loop struct {
 	Parts
 	// deleteLock is held during deletions: for a whole pass, or for one item of a collection.
 	deleteLock *semaphore.Weighted
-	// collectLock is held during a collection, from the plan to the end; deleteLock may be taken while it is
-	// held.
+	// collectLock is held during a collection, from the plan to the end. deleteLock may be taken
+	// while it is held.
 	collectLock *semaphore.Weighted
 	// sweepLock is held during a collection of leftovers, and no other lock with it.
 	sweepLock *semaphore.Weighted

@@ -130,17 +130,17 @@ func Fates(view kube.View, complete bool) garbage.Pods {
 // PodStats is a pod's usage as the kubelet counts it, of running containers only (ACC-3), plus the
 // deleted files that they have open, which the kubelet does not see (ACC-16): an eviction frees
 // them, and without them a pod with less usage would be evicted. Files on the filesystem of the
-// container's layer are added to the layer, others, such as an emptyDir's, to the logs, which are
-// on nodefs like volumes. Dead containers don't count: they are deleted before any pod is evicted,
+// container's layer are added to the layer, and others on nodefs, such as an emptyDir's, to the logs.
+// Files on other disks don't count. Nor do dead containers: they are deleted before any pod is evicted,
 // except for the newest instance, for whose bytes no pod is evicted. Those layers are listed as
 // [engine.EndedLayers], so that no other pod is evicted for them either.
-func PodStats(p PodUsage) engine.PodStats {
+func PodStats(p PodUsage, nodefs fsstats.Device) engine.PodStats {
 	out := engine.PodStats{UID: p.UID, EphemeralStorage: statsOf(p.Kubelet)}
 	var ended Ledger
 	for _, c := range p.Containers {
 		if c.Running {
 			inLayer := func(e *Entry) bool { return c.Layer.Sum() != nil && c.Layer[0].Device == e.Device }
-			layer, logs := c.OpenDeleted.where(inLayer), c.OpenDeleted.where(func(e *Entry) bool { return !inLayer(e) })
+			layer, logs := c.OpenDeleted.where(inLayer), c.OpenDeleted.where(func(e *Entry) bool { return !inLayer(e) && e.Device == nodefs })
 			out.Containers = append(out.Containers, engine.ContainerStats{Name: c.Name, RootFS: statsWith(c.Layer, layer), Logs: statsWith(c.LogFiles, logs)})
 		} else if !p.runs(c.Name) {
 			ended = append(ended, c.Layer...)

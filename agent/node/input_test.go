@@ -168,7 +168,7 @@ func TestACC3_PodStats(t *testing.T) {
 			{Name: "init", Layer: use(20)},
 		},
 		Volumes: Ledger{asVolume(owners.PluginEmptyDir, use(3)), asVolume(owners.PluginEmptyDir, Ledger{{Part: &index.PartView{}}})},
-	}.Usage(Sandbox{UID: "1"}))
+	}.Usage(Sandbox{UID: "1"}), imagesDevice)
 	if got.UID != "1" || len(got.Containers) != 2 || len(got.Volumes) != 2 {
 		t.Fatalf("%+v", got)
 	}
@@ -181,7 +181,7 @@ func TestACC3_PodStats(t *testing.T) {
 	if e := got.EphemeralStorage; e == nil || *e.UsedBytes != 10 {
 		t.Errorf("the pod as a whole: %+v", e)
 	}
-	if e := PodStats(PodEntries{}.Usage(Sandbox{})).EphemeralStorage; e != nil {
+	if e := PodStats(PodEntries{}.Usage(Sandbox{}), imagesDevice).EphemeralStorage; e != nil {
 		t.Errorf("of a pod without figures: %+v", e)
 	}
 }
@@ -193,9 +193,9 @@ func TestACC16_DeletedFilesThatAreOpenCountForTheRanking(t *testing.T) {
 	layers, logs := containersDevice, imagesDevice
 	got := PodStats(PodEntries{Containers: []ContainerEntries{
 		{Name: "app", Running: true, Layer: entry(layers, 5, 1, 0), LogFiles: entry(logs, 2, 1, 0), OpenDeleted: slices.Concat(entry(layers, 8<<30, 1, 9), entry(logs, 1<<30, 1, 9))},
-		{Name: "bare", Running: true, OpenDeleted: entry(logs, 7, 1, 0)},
+		{Name: "bare", Running: true, OpenDeleted: slices.Concat(entry(logs, 7, 1, 0), entry(fsstats.Device{Major: 9}, 1<<30, 1, 0))},
 		{Name: "dead", Layer: entry(layers, 100, 1, 0), OpenDeleted: entry(layers, 9, 1, 0)},
-	}}.Usage(Sandbox{}))
+	}}.Usage(Sandbox{}), logs)
 	if len(got.Containers) != 2 {
 		t.Fatalf("%+v", got)
 	}

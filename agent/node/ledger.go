@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"slices"
 	"time"
@@ -175,6 +176,10 @@ func newLedger(o observation, images, containers index.FS) Ledger {
 				e.Folder = cmp.Or(p.Path, layer.folders.Upper)
 			}
 			e.Device, e.Class = o.filesystems[e.FS].Device, known.classOf(e.Key)
+			if e.Class == ClassOpen && !e.Located { // on a disk without a role, such as that of a hostPath
+				e.FS, e.Device = "", fsstats.Device{}
+				_, _ = fmt.Sscanf(p.Name, owners.OpenDeletedOn("%d:%d"), &e.Device.Major, &e.Device.Minor) //nolint:errcheck // then it is on no known disk
+			}
 			l = append(l, e)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 )
 
 // TestGroupingsAgree: kinds, holders and pods are groupings of one ledger, so their sums agree.
+// The pod has a dead container in an old sandbox, and a deleted file on a disk without a role.
 func TestGroupingsAgree(t *testing.T) {
 	t.Parallel()
 	images, rest := fsstats.Filesystem{Device: imagesDevice, UsedBytes: 1000}, fsstats.Filesystem{Device: containersDevice, UsedBytes: 1000}
@@ -21,12 +22,14 @@ func TestGroupingsAgree(t *testing.T) {
 	}
 	s := assemble(observation{
 		survey: &survey{asked: true, readAt: time.Now(), workloads: Workloads{
-			Sandboxes:  []Sandbox{{ID: "s1", Name: "web", UID: "u1", Ready: true}},
-			Containers: []Container{{ID: "c1", Name: "app", SandboxID: "s1"}, {ID: "c2", Name: "app", SandboxID: "s1", Running: true}},
+			Sandboxes:  []Sandbox{{ID: "s1", Name: "web", UID: "u1", Ready: true}, {ID: "s0", Name: "web", UID: "u1"}},
+			Containers: []Container{{ID: "c1", Name: "app", SandboxID: "s0"}, {ID: "c2", Name: "app", SandboxID: "s1", Running: true}},
 		}},
 		view: &index.View{Owners: []index.OwnerView{
 			{Kind: owners.Container, ID: "c1", Parts: []index.PartView{on(images, owners.Layer, 1)}},
-			{Kind: owners.Container, ID: "c2", Parts: []index.PartView{on(images, owners.Layer, 2), on(rest, owners.OpenDeleted, 4)}},
+			{Kind: owners.Container, ID: "c2", Parts: []index.PartView{
+				on(images, owners.Layer, 2), on(rest, owners.OpenDeletedOn("8:17"), 4), {Name: owners.OpenDeletedOn("9:0"), Figure: &index.Figure{Bytes: 512}},
+			}},
 			{Kind: owners.Unknown, ID: "/lost", Parts: []index.PartView{on(rest, owners.Files, 8)}},
 			{Kind: owners.Image, ID: "i1", Parts: []index.PartView{on(images, owners.Layer, 16)}},
 			{Kind: owners.Pod, ID: "u1", Parts: []index.PartView{
@@ -54,6 +57,7 @@ func TestGroupingsAgree(t *testing.T) {
 	want := map[string]uint64{
 		"pod 8:1": 259, "holder web 8:1": 259, "holder images 8:1": 16, "kinds 8:1": 259 + 16, "holder no owner 8:1": 1000 - 259 - 16,
 		"pod 8:17": 100, "holder web 8:17": 100, "kinds 8:17": 100, "holder no owner 8:17": 1000 - 100,
+		"pod 9:0": 512, "holder web 9:0": 512,
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)

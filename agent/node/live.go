@@ -113,8 +113,9 @@ func (l Live) input(s *State) (in engine.Input, err error) {
 	if in.Summary, err = l.Poll(); err != nil || s.Outdated(in.Now) {
 		return in, err
 	}
+	nodefs, _ := s.Layout.Get(fsstats.NodeFS)
 	for _, pod := range s.Pods {
-		in.Summary.Pods = append(in.Summary.Pods, PodStats(pod))
+		in.Summary.Pods = append(in.Summary.Pods, PodStats(pod, nodefs.Filesystem.Device))
 	}
 	if s.Incomplete() != "" {
 		return in, nil // an owner that is not known yet would count as no one

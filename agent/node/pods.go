@@ -15,7 +15,7 @@ type PodEntries struct {
 	Containers []ContainerEntries
 	// Volumes are those in the pod's folder.
 	Volumes Ledger
-	// Rest are its sandbox's layer, its log folders, and the rest of its folder.
+	// Rest are its sandboxes, the containers of older ones, its log folders, and the rest of its folder.
 	Rest Ledger
 	// LogFiles and EtcHosts are what the kubelet counts of Rest: the files directly in the pod's log
 	// folder (ACC-10), and its etc-hosts (ACC-22).
@@ -67,7 +67,8 @@ func (p PodEntries) Usage(of Sandbox) PodUsage {
 	}
 	if out.HeldOn = held.byDevice(); counted != nil { // ACC-4
 		counted = slices.Concat(counted, p.LogFiles, p.EtcHosts, p.EmptyDirs(), p.volumesOf(owners.PluginConfigMap)) // ACC-2
-		out.Kubelet, out.KubeletOn = counted.Sum(), counted.byDevice()                                               // with the inodes of logs (ACC-23), at the latest time (ACC-7)
+		// The sum includes the inodes of logs (ACC-23), and has the time of its latest part (ACC-7).
+		out.Kubelet, out.KubeletOn = counted.Sum(), counted.byDevice()
 	}
 	return out
 }
@@ -77,6 +78,17 @@ func (p PodEntries) EmptyDirs() Ledger { return p.volumesOf(owners.PluginEmptyDi
 
 func (p PodEntries) volumesOf(plugin string) Ledger {
 	return p.Volumes.where(func(e *Entry) bool { return strings.HasPrefix(e.Key.Part, plugin+"/") })
+}
+
+// Logs are the log files of the pod and of its containers, ended ones included.
+func (p PodEntries) Logs() Ledger {
+	logs := slices.Clone(p.LogFiles)
+	for i, c := range p.Containers {
+		if slices.IndexFunc(p.Containers, func(o ContainerEntries) bool { return o.Name == c.Name }) == i {
+			logs = append(logs, c.LogFiles...)
+		}
+	}
+	return logs
 }
 
 // runs says whether an instance of a container runs.
@@ -131,6 +143,15 @@ func (l Ledger) pods(w Workloads, files func(index.Key) (index.Figure, bool)) (o
 			})
 		}
 		pods[s.UID] = pod
+	}
+	for _, s := range w.Sandboxes { // what is left in older sandboxes is held, but not counted
+		if pod, ok := pods[s.UID]; ok && !slices.ContainsFunc(sandboxes, func(c Sandbox) bool { return c.ID == s.ID }) {
+			pod.Rest = append(pod.Rest, l.of(owners.Sandbox, s.ID)...)
+			for _, c := range containers[s.ID] {
+				pod.Rest = append(pod.Rest, l.of(owners.Container, c.ID)...)
+			}
+			pods[s.UID] = pod
+		}
 	}
 	for _, s := range sandboxes {
 		if pod, ok := pods[s.UID]; ok {

@@ -52,9 +52,9 @@ func RankAsKubelet(state *node.State, pods kube.View, now time.Time) (k KubeletR
 	for _, pod := range state.Pods {
 		pod.Containers = slices.Clone(pod.Containers)
 		for i := range pod.Containers {
-			pod.Containers[i].OpenDeleted = nil // ACC-16
+			pod.Containers[i].OpenDeleted = nil // ACC-16; so it does not matter which disk is nodefs
 		}
-		in.Summary.Pods = append(in.Summary.Pods, node.PodStats(pod))
+		in.Summary.Pods = append(in.Summary.Pods, node.PodStats(pod, fsstats.Device{}))
 	}
 	in.Pods, k.left = node.Pods(pods, now, node.PodsMaxAge)
 	thresholds, err := node.Thresholds(*s, in.Layout.Layout())

@@ -43,7 +43,7 @@ type pass struct {
 	record record.Record
 	// incomplete is [Observed.Incomplete].
 	incomplete string
-	// estimated are the plans of the stage estimating so far, and estimatingKind is the kind that it waits for.
+	// estimated are the plans made so far for the estimate; estimatingKind is the one awaited.
 	estimated      map[engine.Reclaim][]record.Item
 	estimatingKind engine.Reclaim
 	reclaim        reclaim
