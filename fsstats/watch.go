@@ -36,9 +36,6 @@ type Standing struct {
 	ProblemSince time.Time `json:"problemSince,omitzero"`
 }
 
-// Good says whether the last question was answered.
-func (s Standing) Good() bool { return s.Problem == nil && s.Last != nil }
-
 // Stuck says whether the filesystem does not answer at all.
 func (s Standing) Stuck() bool { return errors.Is(s.Problem, ErrNoAnswer) }
 

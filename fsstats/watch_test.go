@@ -107,7 +107,7 @@ func standing(t *testing.T, w *Watcher, r Role) Standing {
 func TestWatcherKeepsFiguresFresh(t *testing.T) {
 	watching(t, func(t *testing.T, w *Watcher, _ *changingSource, _ func()) {
 		first := standing(t, w, NodeFS)
-		if !first.Good() || w.View().Layout.SameFilesystem(NodeFS, ImageFS) {
+		if first.Problem != nil || first.Last == nil || w.View().Layout.SameFilesystem(NodeFS, ImageFS) {
 			t.Fatalf("standing = %+v, want a good one, apart from imagefs", first)
 		}
 		pass(10*watchPeriod + watchPeriod/2)
@@ -133,7 +133,7 @@ func TestWatcherMarksAHungFilesystem(t *testing.T) {
 		good := standing(t, w, ImageFS).Last.Filesystem.MeasuredAt
 		pass(time.Minute)
 		s := standing(t, w, ImageFS)
-		if !s.Stuck() || s.Good() || s.Last == nil || !s.Last.Filesystem.MeasuredAt.Equal(good) {
+		if !s.Stuck() || s.Last == nil || !s.Last.Filesystem.MeasuredAt.Equal(good) {
 			t.Errorf("standing = %+v, want a stuck one with figures of %v", s, good)
 		}
 		if since := s.ProblemSince.Sub(good); since < probeLimit || since > watchPeriod+probeLimit {
@@ -153,7 +153,7 @@ func TestWatcherMarksAHungFilesystem(t *testing.T) {
 		src.change(func(*fakeSource) { delete(src.hangs, "/mnt/b") })
 		close(hang)
 		pass(2 * watchPeriod)
-		if s := standing(t, w, ImageFS); !s.Good() {
+		if s := standing(t, w, ImageFS); s.Problem != nil || s.Last == nil {
 			t.Errorf("after it answers again: %+v", s)
 		}
 	})
@@ -223,7 +223,7 @@ func TestWatcherForgetsPaths(t *testing.T) {
 		}
 		w.SetPaths(map[Role]string{NodeFS: "relative"})
 		pass(3 * watchPeriod)
-		if s := standing(t, w, NodeFS); s.Good() || s.Stuck() || s.Last != nil || s.Problem == nil {
+		if s := standing(t, w, NodeFS); s.Stuck() || s.Last != nil || s.Problem == nil {
 			t.Errorf("standing = %+v, want a problem and nothing of the old path", s)
 		}
 	})
@@ -310,7 +310,7 @@ func TestWatcherOnThisKernel(t *testing.T) {
 	before := time.Now()
 	until(t, "fresh figures of the others", func() bool {
 		s, _ := w.View().Standing(ImageFS)
-		return s.Good() && s.Last.Filesystem.MeasuredAt.After(before)
+		return s.Problem == nil && s.Last != nil && s.Last.Filesystem.MeasuredAt.After(before)
 	})
 	p, ok := w.View().Layout.Get(Logs)
 	if !ok || p.Reported != dir || !strings.Contains(p.Note, "without capacity") {
