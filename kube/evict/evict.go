@@ -454,7 +454,7 @@ func (a *attempt) await(ctx context.Context) error {
 		// threshold, and the kubelet would reject and evict other pods.
 		_ = a.o.Runtime.Stop(ctx, p.UID, a.out.GraceSeconds) //nolint:errcheck // the kubelet stops them too
 	}
-	began, phase := time.Now(), ""
+	began, phase, remove := time.Now(), "", true
 	for {
 		var last error
 		if a.out.Way == ByKill {
@@ -466,11 +466,7 @@ func (a *attempt) await(ctx context.Context) error {
 			break
 		}
 		if err == nil && ended(found) {
-			a.out.EndedAt = now()
-			if a.out.Way == ByKill && found.Phase == "Failed" {
-				// The kubelet removes them too, but not reliably (pkg/kubelet, HandlePodReconcile).
-				_ = a.o.Runtime.Remove(ctx, p.UID) //nolint:errcheck // it may be ahead of us; Bytes reports what stays
-			}
+			a.out.EndedAt, remove = now(), found.Terminating || a.out.Way == ByKill && found.Phase == "Failed"
 			break
 		}
 		if err == nil {
@@ -479,6 +475,10 @@ func (a *attempt) await(ctx context.Context) error {
 		if waitErr := rest(ctx, lookEvery); waitErr != nil {
 			return fmt.Errorf("%w within %s: %w", ErrStays, limit, errors.Join(last, err, waitErr))
 		}
+	}
+	if remove && a.o.Runtime != nil {
+		// The kubelet removes them too (CGC-4), but at times only in its next collection, a minute later.
+		_ = a.o.Runtime.Remove(ctx, p.UID) //nolint:errcheck // it may be ahead of us; Bytes reports what stays
 	}
 	if a.o.Bytes == nil {
 		return nil

@@ -70,9 +70,10 @@ func TestPodsThatCanComplete(t *testing.T) {
 		calls   string
 	}{
 		{name: "Never", order: Order{Pod: never, Hard: true}, way: ByKill, calls: "may mark kill remove"},
-		{name: "OnFailure", order: Order{Pod: onFailure, Hard: true}, way: ByEviction, calls: "may kill evict"},
-		{name: "Always", order: Order{Pod: pod(restarts(corev1.RestartPolicyAlways)), Hard: true}, way: ByEviction, calls: "evict stop"},
-		{name: "Always, soft", order: Order{Pod: pod(restarts(corev1.RestartPolicyAlways)), MaxGraceSeconds: 30}, way: ByEviction, calls: "evict"},
+		{name: "OnFailure", order: Order{Pod: onFailure, Hard: true}, way: ByEviction, calls: "may kill evict remove"},
+		{name: "Always", order: Order{Pod: pod(restarts(corev1.RestartPolicyAlways)), Hard: true}, way: ByEviction, calls: "evict stop remove"},
+		{name: "Always, with a finalizer", order: Order{Pod: pod(restarts(corev1.RestartPolicyAlways)), Hard: true}, api: fakeAPI{held: true}, way: ByEviction, calls: "evict stop remove"},
+		{name: "Always, soft", order: Order{Pod: pod(restarts(corev1.RestartPolicyAlways)), MaxGraceSeconds: 30}, way: ByEviction, calls: "evict remove"},
 		{name: "it has just ended", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{exited: true}, want: ErrNotThis, calls: "may"},
 		{name: "its containers are unknown", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{listErr: errDown}, want: ErrUnknown, calls: "may"},
 		{name: "soft, without a grace period", order: Order{Pod: never}, way: ByKill, calls: "may mark kill remove"},
@@ -80,12 +81,12 @@ func TestPodsThatCanComplete(t *testing.T) {
 		{name: "soft, a budget refuses", order: Order{Pod: never}, api: fakeAPI{evictions: []error{errRefused}}, want: ErrBudget, calls: "may"},
 		{name: "hard, a budget refuses", order: Order{Pod: never, Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, way: ByKill, calls: "may may may may mark kill remove"},
 		{name: "a budget holds without the right to delete", order: Order{Pod: never, Hard: true}, api: fakeAPI{evictions: []error{errRefused}, deletions: []error{errNoRight}}, want: ErrDenied, calls: "may may may may"},
-		{name: "it waits for its next container", order: Order{Pod: pending, Hard: true}, runtime: fakeRuntime{exited: true}, way: ByEviction, calls: "may kill evict"},
-		{name: "OnFailure, a budget refuses", order: Order{Pod: onFailure, Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, way: ByDeletion, calls: "may may may may kill mark delete"},
-		{name: "without the right to mark", order: Order{Pod: never, Hard: true}, api: fakeAPI{mark: errNoRight}, way: ByEviction, calls: "may mark kill evict"},
+		{name: "it waits for its next container", order: Order{Pod: pending, Hard: true}, runtime: fakeRuntime{exited: true}, way: ByEviction, calls: "may kill evict remove"},
+		{name: "OnFailure, a budget refuses", order: Order{Pod: onFailure, Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, way: ByDeletion, calls: "may may may may kill mark delete remove"},
+		{name: "without the right to mark", order: Order{Pod: never, Hard: true}, api: fakeAPI{mark: errNoRight}, way: ByEviction, calls: "may mark kill evict remove"},
 		{name: "the answer to the mark is lost", order: Order{Pod: never, Hard: true}, api: fakeAPI{mark: errLost}, way: ByKill, calls: "may mark kill remove"},
 		{name: "the API server is away", order: Order{Pod: never, Hard: true}, api: fakeAPI{get: errDown}, want: ErrUnreachable},
-		{name: "only a sidecar ran", order: Order{Pod: pending, Hard: true}, runtime: fakeRuntime{survives: true}, way: ByDeletion, calls: "may mark kill delete"},
+		{name: "only a sidecar ran", order: Order{Pod: pending, Hard: true}, runtime: fakeRuntime{survives: true}, way: ByDeletion, calls: "may mark kill delete remove"},
 		{name: "the kubelet is slow", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{survives: true}, want: ErrStays, way: ByKill, calls: "may mark kill"},
 		{name: "the runtime goes away", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{err: errDown}, want: ErrStays, way: ByKill, calls: "may mark kill"},
 		{name: "OnFailure, the runtime is away", order: Order{Pod: onFailure, Hard: true}, runtime: fakeRuntime{err: errDown}, want: errDown, calls: "may kill"},
@@ -108,17 +109,17 @@ func TestPodsThatCanComplete(t *testing.T) {
 }
 
 // A process that ended after it had marked a pod leaves the rest to the next one, which kills no
-// other pod.
+// other pod, and leaves the containers and logs of one that has completed.
 func TestAwaitFinishesAMarkedPod(t *testing.T) {
 	t.Parallel()
-	for marked, want := range map[bool]string{true: "kill remove", false: ""} {
+	for state, want := range map[string]string{"marked": "kill remove", "Running": "", "Succeeded": ""} {
 		synctest.Test(t, func(t *testing.T) {
 			now := pod(restarts(corev1.RestartPolicyNever))
-			now.Marked = marked
+			now.Marked, now.Phase = state == "marked", strings.Replace(state, "marked", "Running", 1)
 			api := &fakeAPI{pod: &now}
 			_, err := New(api, Options{Runtime: fakeRuntime{api: api}}).Await(t.Context(), Order{Pod: pod(), Hard: true})
-			if calls := strings.Join(api.calls, " "); calls != want || errors.Is(err, ErrNotTold) == marked || marked && err != nil {
-				t.Errorf("marked %t: %q, %v", marked, calls, err)
+			if calls := strings.Join(api.calls, " "); calls != want || (err != nil) != (state == "Running") || err != nil && !errors.Is(err, ErrNotTold) {
+				t.Errorf("%s: %q, %v", state, calls, err)
 			}
 		})
 	}
