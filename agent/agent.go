@@ -199,6 +199,7 @@ func (a *agent) proxyConfig() (proxy.Config, error) {
 	if a.observer, err = node.New(a.cfg, a.upstream, reader, kubernetes, a.log.Named("observer")); err != nil {
 		return c, err
 	}
+	c.Pulls = a.observer.Pulling
 	store := imagestore.NewCache(reader)
 	a.openInspector(node.Live{Source: a.observer, Kubernetes: kubernetes}, store)
 	if a.cfg.Reclaim.Enabled {
@@ -227,11 +228,10 @@ func (a *agent) proxyConfig() (proxy.Config, error) {
 	a.openLimits(&c)
 	a.openNeedPull(&c)
 	a.openSettler(&c)
-	if keep := a.cfg.Images.Keep; len(keep) > 0 {
-		p := newPins(keep, a.inspector.node)
-		p.Configure(&c)
-		a.diskLoops = append(a.diskLoops, p.Run)
-	}
+	pinned := newPins(a.cfg.Images.Keep, a.inspector.node, a.inspector.unpullable)
+	pinned.deletes = a.reclaim.deletes
+	pinned.Configure(&c)
+	a.diskLoops = append(a.diskLoops, pinned.Run)
 	return c, nil
 }
 

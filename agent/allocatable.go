@@ -44,7 +44,7 @@ func Allocatable(ctx context.Context, cfg config.Config, kubeconfig string) (all
 	if in.MemoryBytes, in.HugePagesBytes, err = nodeMemory("/"); err != nil {
 		return allocatable.Report{}, err
 	}
-	if in.Filesystems, err = nodeFilesystems(ctx, cfg); err != nil {
+	if in.Filesystems, err = nodeFilesystems(ctx, cfg, s); err != nil {
 		unknown = append(unknown, fmt.Sprintf("the filesystems could not be looked at: %v", err))
 	}
 	if in.Capacity, in.Published, err = publishedAmounts(ctx, cmp.Or(kubeconfig, s.Kubeconfig.Value), s); err != nil {
@@ -115,13 +115,13 @@ func nodeMemory(root string) (total, huge uint64, _ error) {
 }
 
 // nodeFilesystems are the filesystems of nodefs, imagefs and containerfs, each once.
-func nodeFilesystems(ctx context.Context, cfg config.Config) ([]allocatable.Filesystem, error) {
+func nodeFilesystems(ctx context.Context, cfg config.Config, k kubelet.Settings) ([]allocatable.Filesystem, error) {
 	conn, err := upstream.Connect(cfg.Runtime.Endpoint.Path(), upstream.Plain(cfg.Runtime.Endpoint.Path()))
 	if err != nil {
 		return nil, err
 	}
 	store := snapshot.NewStore(conn, cfg.Runtime.Namespace).ReadOnce()
-	locate := func(ctx context.Context) (fsstats.Layout, error) { return node.Locate(ctx, cfg, conn, store) }
+	locate := func(ctx context.Context) (fsstats.Layout, error) { return node.Locate(ctx, cfg, conn, store, &k) }
 	layout, _, err := layoutNow(ctx, cfg.Control.Endpoint.Path(), locate)
 	out := byDevice(layout)
 	if len(out) > 0 {

@@ -54,7 +54,13 @@ func Examine(ctx context.Context, cfg config.Config) ([]doctor.Result, error) {
 	if place != nil {
 		checks = append(checks, doctor.Check{Name: "runtime's place", Run: func(context.Context) doctor.Result { return judgePlace(*place) }})
 	}
-	locate := func(ctx context.Context) (fsstats.Layout, error) { return node.Locate(ctx, cfg, conn, store) }
+	locate := func(ctx context.Context) (fsstats.Layout, error) {
+		var k *kubelet.Settings
+		if s, err := (kubelet.Reader{}).Find(ctx, kubelet.Choice{Endpoints: []string{own, crio.Endpoint}, Behind: runtime}); err == nil {
+			k = &s
+		}
+		return node.Locate(ctx, cfg, conn, store, k)
+	}
 	var split *view.SnapshotterStatus
 	if cfg.Snapshotter.Enabled() {
 		split = snapshotterStatus(ctx, cfg.Snapshotter.StatusEndpoint)
@@ -84,7 +90,7 @@ func examineKubelet(ctx context.Context, cfg config.Config, reader kubelet.Reade
 	found := make(chan []doctor.Check, 1)
 	disks := func(s *kubelet.Settings) doctor.Check {
 		return doctor.Check{Name: "disks", Run: func(ctx context.Context) doctor.Result {
-			return checkDisks(ctx, cfg.Control.Endpoint.Path(), locate, s)
+			return checkDisks(ctx, cfg, locate, s)
 		}}
 	}
 	results := doctor.Run(ctx, []doctor.Check{{Name: "kubelet", Run: func(ctx context.Context) doctor.Result {
@@ -114,28 +120,6 @@ func examineLogs(ctx context.Context, control string) []doctor.Result {
 		return nil // another check reports a cleave that does not answer
 	}
 	return []doctor.Result{s.Logs.Result()}
-}
-
-// checkDisks fails if a disk is full, or has less available than the kubelet's thresholds.
-func checkDisks(ctx context.Context, control string, locate locateFunc, s *kubelet.Settings) doctor.Result {
-	layout, _, err := layoutNow(ctx, control, locate)
-	if err != nil {
-		return doctor.Warned("usage of the disks unknown: "+err.Error(), "start the runtime and `cleave serve`")
-	}
-	var thresholds view.Thresholds
-	theirs := view.KubeletOf(node.KubeletOn(s, layout))
-	if s != nil {
-		thresholds = theirs.Thresholds
-	}
-	filesystems := view.Filesystems(&node.State{Layout: layout})
-	var full []string
-	for _, short := range view.Shortages(filesystems, thresholds) {
-		full = append(full, short.In(filesystems, theirs))
-	}
-	if len(full) > 0 {
-		return doctor.Failed(strings.Join(full, "; "), "`cleave status` says what fills it")
-	}
-	return doctor.Passed("no disk is short of space or inodes")
 }
 
 // kubeletPodsCheck is whether the kubelet's server lists its pods. Most kubelets

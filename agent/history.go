@@ -34,6 +34,9 @@ type historyKeeper struct {
 	// last is the newest deletion or eviction, also from before the start; nil if none is known.
 	last atomic.Pointer[view.LastAction]
 
+	// recent has the last hours, for forecasts; nil before the first sample.
+	recent atomic.Pointer[history.Trend]
+
 	// Only keepHistory uses these.
 	writer   *history.Writer
 	measured bool
@@ -66,6 +69,13 @@ func (h *historyKeeper) remember(e explain.Event) {
 			return
 		}
 	}
+}
+
+func (h *historyKeeper) trend() history.Trend {
+	if t := h.recent.Load(); t != nil {
+		return *t
+	}
+	return nil
 }
 
 func (h *historyKeeper) wake() {
@@ -108,6 +118,20 @@ func (in *inspector) addHistory(ctx context.Context) (err error) {
 		}
 	}()
 	h := in.history
+	state := in.node.State()
+	s := view.StatusOf(state)
+	s.Mode, s.Reclaim = string(in.cfg.Mode), in.reclaim.status()
+	if h.measured = state.Incomplete() == "" || time.Since(in.startedAt) > firstFigures; !h.measured {
+		s.Holders = nil
+	}
+	samples := s.Samples(time.Now())
+	if h.recent.Load() == nil {
+		earlier, _ := history.Read(in.cfg.StateDir, time.Now().Add(-history.TrendPeriod), time.Now()) //nolint:errcheck // then forecasts begin now
+		h.recent.Store(new(history.Trend{}.With(earlier.Samples)))
+	}
+	if h.measured {
+		h.recent.Store(new(h.trend().With(samples)))
+	}
 	if h.writer == nil {
 		var lost string
 		if h.writer, lost, err = history.Open(in.cfg.StateDir); lost != "" {
@@ -118,18 +142,12 @@ func (in *inspector) addHistory(ctx context.Context) (err error) {
 		}
 		h.remember(h.writer.LastAction())
 	}
-	state := in.node.State()
-	s := view.StatusOf(state)
-	s.Mode, s.Reclaim = string(in.cfg.Mode), in.reclaim.status()
-	if h.measured = state.Incomplete() == "" || time.Since(in.startedAt) > firstFigures; !h.measured {
-		s.Holders = nil
-	}
 	// Only a new process is dialled: connections to a frozen one would pile up.
 	if state.Listed && (h.runtimeStart.IsZero() || !startOf(h.runtime).Equal(h.runtimeStart)) {
 		h.runtime = peerOf(ctx, in.cfg.Runtime.Endpoint.Path())
 		h.runtimeStart = startOf(h.runtime)
 	}
-	return errors.Join(h.writer.Add(s.Samples(time.Now())), h.writeEvents(in.starts(h.runtime)))
+	return errors.Join(h.writer.Add(samples), h.writeEvents(in.starts(h.runtime)))
 }
 
 // writeEvents writes these events and the queued ones.

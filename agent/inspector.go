@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/agent/logspeed"
 	"github.com/cleave-cri/cleave/agent/node"
@@ -24,26 +25,31 @@ type inspector struct {
 	log       *zap.Logger
 	startedAt time.Time
 	node      node.Live
-	// processes lists the processes of a running container.
-	processes func(container string) []int
+	observer  *node.Observer
 	// reclaim is nil where cleave does not reclaim.
 	reclaim *reclaiming
 
-	history *historyKeeper
-	images  *imageSizes
-	evicted evictedPods
-	largest largestCache
-	logs    logspeed.Meter
+	history    *historyKeeper
+	images     *imageSizes
+	unpullable *unpullable
+	evicted    evictedPods
+	lastUsage  lastUsage
+	largest    largestCache
+	logs       logspeed.Meter
 	// searcher finds the folders that the page asks for.
 	searcher du.Searcher
 }
 
 func (a *agent) openInspector(n node.Live, store *snapshot.Cache) {
 	in := &inspector{
-		cfg: a.cfg, log: a.log, startedAt: a.startedAt, node: n, processes: a.observer.Processes,
+		cfg: a.cfg, log: a.log, startedAt: a.startedAt, node: n, observer: a.observer,
 		history: newHistoryKeeper(), images: newImageSizes(listImages(store), a.log.Named("images")),
 	}
-	a.inspector, a.loops = in, append(a.loops, in.watchShort, in.images.run)
+	in.unpullable = &unpullable{
+		cri: runtimeapi.NewImageServiceClient(a.upstream), read: snapshot.NewStore(a.upstream, a.cfg.Runtime.Namespace).Image,
+		lost: in.history.note, changed: make(chan struct{}, 1),
+	}
+	a.inspector, a.loops = in, append(a.loops, in.watchShort, in.images.run, in.unpullable.run)
 	a.diskLoops = append(a.diskLoops, a.observer.Run, func(ctx context.Context) { in.logs.Run(ctx, n.State) })
 	if a.lock != nil {
 		a.diskLoops = append(a.diskLoops, in.keepHistory)

@@ -3,21 +3,16 @@ package agent
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/du"
 	"github.com/cleave-cri/cleave/fsstats"
-	"github.com/cleave-cri/cleave/fsstats/orphan"
 )
 
 const (
@@ -32,6 +27,8 @@ const (
 	// holder's bytes: files may have been moved meanwhile.
 	largestMaxAge, largestGap = 10 * time.Minute, 0.1
 	largestMinAge             = time.Minute
+	// largestRest is after how many times its duration a quick search of the host's files expires.
+	largestRest = 20
 	// entriesPerPercent is how many entries are examined per second with one percent of a core.
 	entriesPerPercent = 5_000
 	// lastSearchLimit is how long the search in a pod may delay its eviction, lastSearchPerSecond
@@ -63,6 +60,8 @@ type largestFound struct {
 	// size is what the holder had then.
 	size uint64
 	list []node.KnownUsage
+	// took is how long the search took.
+	took time.Duration
 }
 
 // of returns what was found in a holder; ok says that nothing newer has to be looked for.
@@ -81,6 +80,9 @@ func (c *largestCache) of(h node.Holder, inodes bool) (list []node.KnownUsage, o
 	if !inodes && sum < size/2 {
 		age = largestMinAge
 	}
+	if h.UID == "" { // the host's files are deleted by hand
+		age = min(age, max(searchEvery, largestRest*f.took))
+	}
 	return f.list, there && time.Since(f.at) < age && change < largestGap
 }
 
@@ -91,9 +93,9 @@ func sizeOf(h node.Holder, inodes bool) uint64 {
 	return h.Bytes
 }
 
-// look begins a search in a holder unless one is under way. The channel is closed when it has
-// ended.
-func (c *largestCache) look(ctx context.Context, h node.Holder, inodes bool, perSecond int, places []du.Place, open du.OpenFunc) <-chan struct{} {
+// look begins a search in a holder unless one is under way; choose picks from its result. The channel
+// is closed when it has ended.
+func (c *largestCache) look(ctx context.Context, h node.Holder, inodes bool, perSecond int, places []du.Place, choose func(du.Report) []node.KnownUsage) <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ended != nil || len(places) == 0 {
@@ -103,7 +105,8 @@ func (c *largestCache) look(ctx context.Context, h node.Holder, inodes bool, per
 	c.ended = ended
 	go func() { // ends with its search, which has a limit
 		began := time.Now()
-		report, err := c.searcher.Search(ctx, du.Request{Most: largestListed, EntriesPerSecond: perSecond, Limit: largestLimit, ByInodes: inodes}, du.Report{}, places, open)
+		report, err := c.searcher.Search(ctx, du.Request{Most: largestListed, EntriesPerSecond: perSecond, Limit: largestLimit, ByInodes: inodes}, du.Report{}, places, nil)
+		list := choose(report)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if err == nil {
@@ -111,7 +114,7 @@ func (c *largestCache) look(ctx context.Context, h node.Holder, inodes bool, per
 				c.found = map[largestOf]largestFound{}
 			}
 			maps.DeleteFunc(c.found, func(_ largestOf, f largestFound) bool { return began.Sub(f.at) > 2*largestMaxAge })
-			c.found[largestOf{h.ID(), inodes}] = largestFound{began, sizeOf(h, inodes), mostOf(report, h.UID != "")}
+			c.found[largestOf{h.ID(), inodes}] = largestFound{began, sizeOf(h, inodes), list, time.Since(began)}
 		}
 		c.ended = nil
 		close(ended)
@@ -119,24 +122,22 @@ func (c *largestCache) look(ctx context.Context, h node.Holder, inodes bool, per
 	return ended
 }
 
-// mostOf chooses the folders and files that say most: none contains another, and a folder gives way
-// to what is in it if that is nearly all. Paths are as a pod sees them, or as the node does.
-func mostOf(r du.Report, asInPod bool) []node.KnownUsage {
-	var all []node.KnownUsage
+// pathsOf lists the folders and files of a report. rename turns the folder of a place and a path below it
+// into the path to show.
+func pathsOf(r du.Report, rename func(place du.Found, below string) string) (all []node.KnownUsage) {
 	for _, p := range r.Places {
-		root := strings.TrimSuffix(p.Path, "/")
-		if asInPod {
-			root = ""
-		}
 		for _, h := range slices.Concat(p.Folders, p.Files) {
-			all = append(all, node.KnownUsage{Path: root + h.Path, Bytes: positive(h.Bytes), Inodes: positive(h.Inodes)})
+			all = append(all, node.KnownUsage{Path: rename(p, h.Path), Bytes: positive(h.Bytes), Inodes: positive(h.Inodes)})
 		}
 	}
-	for _, f := range r.Open {
-		all = append(all, node.KnownUsage{Path: fmt.Sprintf("%s (deleted, open in %s, process %d)", f.Name, f.Container, f.PID), Bytes: positive(f.Bytes), Inodes: 1})
-	}
+	return all
+}
+
+// mostOf chooses the folders and files that say most: none contains another, and a folder gives way
+// to what is in it if that is nearly all.
+func mostOf(all []node.KnownUsage, inodes bool) []node.KnownUsage {
 	size := func(k node.KnownUsage) uint64 {
-		if r.ByInodes {
+		if inodes {
 			return k.Inodes
 		}
 		return k.Bytes
@@ -154,7 +155,7 @@ func disjoint(all []node.KnownUsage, size func(node.KnownUsage) uint64) (out []n
 		first := all[0]
 		var inside, others []node.KnownUsage
 		for _, k := range all[1:] {
-			if owners.Within(k.Path, first.Path) {
+			if fsstats.Within(k.Path, first.Path) {
 				inside = append(inside, k)
 			} else {
 				others = append(others, k)
@@ -182,25 +183,43 @@ func (in *inspector) entriesPerSecond() int {
 
 // lookInto begins a search for the largest folders in a holder.
 func (in *inspector) lookInto(ctx context.Context, h node.Holder, inodes bool) <-chan struct{} {
+	state := in.node.State()
 	if h.Name == node.HolderNone {
-		return in.largest.look(ctx, h, inodes, in.entriesPerSecond(), in.unowned(h.Device), in.openOnHost(h.Device))
+		return in.largest.look(ctx, h, inodes, in.entriesPerSecond(), unowned(state, h.Device), func(r du.Report) []node.KnownUsage {
+			return mostUnowned(in.node.State(), h.Device, r)
+		})
 	}
-	return in.largest.look(ctx, h, inodes, in.entriesPerSecond(), largestPlaces(h, inodes), nil)
+	return in.largest.look(ctx, h, inodes, in.entriesPerSecond(), largestPlaces(h, inodes), func(r du.Report) []node.KnownUsage { return mostHeld(state, h, r) })
 }
 
-// podUsage describes what a pod has on a filesystem; empty if that is unknown. The pod's files are about
-// to be deleted, so it searches at once.
-func (in *inspector) podUsage(ctx context.Context, holders []node.Holder, uid string, device fsstats.Device, inodes bool) string {
-	i := slices.IndexFunc(holders, func(h node.Holder) bool { return h.UID == uid && h.Device == device.String() })
-	if i < 0 {
-		return ""
+// mostHeld is mostOf for a holder. Paths are as a pod sees them where it sees them.
+func mostHeld(state *node.State, h node.Holder, r du.Report) []node.KnownUsage {
+	list := mostOf(pathsOf(r, func(p du.Found, below string) string {
+		switch {
+		case p.What == node.ClassImageVolumes:
+			return state.Host.InContainer(below)
+		case h.UID == "", p.What == node.ClassLogs, p.What == node.ClassLocal:
+			return p.Path + below
+		}
+		return below
+	}), r.ByInodes)
+	for i, k := range list { // containerd's folders are named after containers
+		for _, sandbox := range state.Workloads.Sandboxes {
+			has := func(c node.Container) bool { return c.SandboxID == sandbox.ID && strings.Contains(k.Path, c.ID) }
+			if h.Name == node.HolderRuntime && (strings.Contains(k.Path, sandbox.ID) || slices.ContainsFunc(state.Workloads.Containers, has)) {
+				list[i].Note = "for " + sandbox.Namespace + "/" + sandbox.Name
+			}
+		}
 	}
-	h := holders[i]
+	return list
+}
+
+// podUsage describes what a pod has on a filesystem. The pod's files may be about to be deleted, so it
+// searches at once.
+func (in *inspector) podUsage(ctx context.Context, h node.Holder, inodes bool) string {
 	search := du.Request{Most: largestListed, EntriesPerSecond: lastSearchPerSecond, Limit: lastSearchLimit, ByInodes: inodes}
-	places := largestPlaces(h, inodes)
-	report, err := in.largest.last.Search(ctx, search, du.Report{}, places, nil)
-	logs := slices.ContainsFunc(places, func(p du.Place) bool { return p.What == node.ClassLogs })
-	h.Largest = mostOf(report, !logs) // logs have a path only on the node
+	report, err := in.largest.last.Search(ctx, search, du.Report{}, largestPlaces(h, inodes), nil)
+	h.Largest = mostHeld(in.node.State(), h, report)
 	partial := err != nil || report.Partial
 	if earlier, _ := in.largest.of(h, inodes); partial && len(earlier) > 0 {
 		h.Largest = earlier
@@ -208,16 +227,25 @@ func (in *inspector) podUsage(ctx context.Context, holders []node.Holder, uid st
 	return view.PodUsage(h, inodes, partial)
 }
 
-// largestPlaces are the folders of a pod's largest part.
+// largestPart is the part of a holder that has most.
+func largestPart(h node.Holder, inodes bool) (part node.HeldPart) {
+	for _, p := range h.Parts {
+		if inodes && p.Inodes > part.Inodes || !inodes && p.Bytes > part.Bytes {
+			part = p
+		}
+	}
+	return part
+}
+
+// largestPlaces are the folders to search for a holder: those of its largest part, unless that says itself
+// where most of it is, or is of images.
 func largestPlaces(h node.Holder, inodes bool) []du.Place {
-	if len(h.Parts) == 0 || h.UID == "" {
+	switch part := largestPart(h, inodes); {
+	case len(part.Largest) > 0, slices.Contains([]string{node.ClassImages, node.ClassContent, node.ClassUnpacking, node.ClassOther, node.ClassForeign}, part.Class):
 		return nil
+	default:
+		return placesOf(h, part)
 	}
-	part := h.Parts[0]
-	if inodes {
-		part = slices.MaxFunc(h.Parts, func(a, b node.HeldPart) int { return cmp.Compare(a.Inodes, b.Inodes) })
-	}
-	return placesOf(h, part)
 }
 
 // placesOf are the folders of a part, each without the holder's other folders in it.
@@ -226,7 +254,7 @@ func placesOf(h node.Holder, part node.HeldPart) (places []du.Place) {
 		place := du.Place{What: part.Class, Path: folder}
 		for _, p := range h.Parts {
 			for _, other := range p.Folders {
-				if other != folder && owners.Within(other, folder) {
+				if other != folder && fsstats.Within(other, folder) {
 					place.Without = append(place.Without, other)
 				}
 			}
@@ -234,79 +262,6 @@ func placesOf(h node.Holder, part node.HeldPart) (places []du.Place) {
 		places = append(places, place)
 	}
 	return places
-}
-
-// unowned is a filesystem without the folders that have an owner.
-func (in *inspector) unowned(device string) []du.Place {
-	state := in.node.State()
-	at := slices.IndexFunc(state.Layout.Places, func(p fsstats.Place) bool { return p.Filesystem.Device.String() == device })
-	if at < 0 {
-		return nil
-	}
-	root := state.Layout.Places[at].Filesystem.Mountpoint
-	var owned []string
-	for _, role := range []fsstats.Role{fsstats.ImageFS, fsstats.ContainerFS} { // layers are counted one by one, by their snapshots
-		if place, ok := state.Layout.Get(role); ok && !place.Missing && place.Path != root {
-			owned = append(owned, place.Path)
-		}
-	}
-	for _, e := range state.Ledger {
-		if p := e.Part; e.Class != "" && p.Path != "" && !p.Gone && p.Path != root {
-			owned = append(owned, p.Path)
-		}
-	}
-	for _, l := range state.Layers {
-		if l.Folder != "" {
-			owned = append(owned, l.Folder)
-		}
-	}
-	return []du.Place{{What: node.HolderNone, Path: root, Without: outermost(owned)}}
-}
-
-// outermost leaves out the folders that are in another one of the list.
-func outermost(paths []string) (out []string) {
-	slices.Sort(paths)
-	for _, p := range paths {
-		if len(out) == 0 || !owners.Within(p, out[len(out)-1]) {
-			out = append(out, p)
-		}
-	}
-	return out
-}
-
-// openOnHost finds the deleted files on a filesystem that processes outside of containers have
-// open.
-func (in *inspector) openOnHost(device string) du.OpenFunc {
-	return func(ctx context.Context) (files []du.OpenFile, _ error) {
-		inPods := map[int]bool{}
-		for _, c := range in.node.State().Workloads.Containers {
-			for _, pid := range in.processes(c.ID) {
-				inPods[pid] = true
-			}
-		}
-		pids, err := orphan.AllProcesses()
-		if err != nil {
-			return nil, err
-		}
-		var holders []orphan.Holder
-		for _, pid := range pids {
-			if !inPods[pid] {
-				holders = append(holders, orphan.Holder{ID: strconv.Itoa(pid), PIDs: []int{pid}})
-			}
-		}
-		report, err := orphan.Find(ctx, holders, orphan.Options{EntriesPerSecond: in.entriesPerSecond()})
-		for _, f := range report.Files {
-			if f.Device.String() != device {
-				continue
-			}
-			name, err := os.ReadFile("/proc/" + f.Holder + "/comm")
-			if err != nil {
-				continue // it has ended
-			}
-			files = append(files, du.OpenFile{Container: strings.TrimSpace(string(name)), Name: f.Name, PID: f.PID, Bytes: f.Bytes, Device: device})
-		}
-		return files, err
-	}
 }
 
 // positive is n, or 0 if it is negative.

@@ -2,9 +2,13 @@ package agent
 
 import (
 	"context"
+	"math"
+	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/cleave-cri/cleave/agent/evict"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
@@ -30,6 +34,7 @@ func (m *messenger) news(r record.Record, evicts bool) {
 	for _, step := range r.Steps {
 		if e := view.RemovedEvent(step); e != nil && step.Kind == engine.UnusedImages {
 			m.send(*e)
+			m.inspector.unpullable.refresh()
 		}
 	}
 	if r.Decision.Outcome == engine.Pressure {
@@ -40,7 +45,10 @@ func (m *messenger) news(r record.Record, evicts bool) {
 func (m *messenger) Evicting(ctx context.Context, e engine.Eviction) (reason string) {
 	s, signal, usage := view.StatusOf(m.inspector.node.State()), engine.Signal(e.Cause), ""
 	if f, err := m.inspector.node.Filesystem(signal); err == nil {
-		usage = m.inspector.podUsage(ctx, s.Holders, e.UID, f.Device, signal.Resource() == engine.Inodes)
+		if i := slices.IndexFunc(s.Holders, func(h node.Holder) bool { return h.UID == e.UID && h.Device == f.Device.String() }); i >= 0 {
+			usage = m.inspector.podUsage(ctx, view.Evictable(s.Holders[i]), signal.Resource() == engine.Inodes)
+			m.inspector.lastUsage.set(e.UID, podUsage{text: usage, size: math.MaxUint64, at: time.Now()})
+		}
 	}
 	reason = s.EvictionNote(e, usage)
 	m.send(report.Event{Reason: report.Evicting, Warning: true, On: report.Pod(e.Namespace, e.Name, e.UID), Note: reason})
@@ -48,6 +56,9 @@ func (m *messenger) Evicting(ctx context.Context, e engine.Eviction) (reason str
 }
 
 func (m *messenger) Evicted(pod *kube.Pod, e engine.Eviction, reason string) {
+	if usage := m.inspector.lastUsage.of(e.UID).text; usage != "" {
+		m.inspector.history.note(view.HeldEvent(time.Now(), pod.String(), e.UID, usage))
+	}
 	if client := m.inspector.node.Client(); client != nil {
 		m.send(view.EvictedEvents(pod, engine.Signal(e.Cause).Resource(), client.Node(), reason)...)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/node"
 	imagestore "github.com/cleave-cri/cleave/agent/store"
 	"github.com/cleave-cri/cleave/agent/view"
+	"github.com/cleave-cri/cleave/agent/view/history"
 	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
@@ -25,7 +26,7 @@ import (
 // values are the present values of the metrics. It does not block.
 func (a *agent) values() web.Values {
 	now, p := time.Now(), a.observer.State()
-	v := web.Values{Version: a.opt.Version, Filesystems: filesystemValues(p, now), Survey: surveyValues(p, now)}
+	v := web.Values{Version: a.opt.Version, Filesystems: filesystemValues(p, a.inspector.history.trend(), now), Survey: surveyValues(p, now)}
 	v.Containers, v.Pods = ownerValues(p)
 	v.Images = imageValues(a.inspector.images.images())
 	v.Proxy = proxyValues(a.proxy.Counters())
@@ -40,14 +41,23 @@ func (a *agent) values() web.Values {
 }
 
 // filesystemValues are the filesystems of a node state, each once for each of its roles.
-func filesystemValues(p *node.State, now time.Time) (out []web.Filesystem) {
+func filesystemValues(p *node.State, trend history.Trend, now time.Time) (out []web.Filesystem) {
+	s := view.StatusOf(p)
+	s.WithForecasts(trend, now)
 	for _, place := range p.Layout.Places {
 		f, account := place.Filesystem, p.Accounts[place.Filesystem.Device]
+		status := s.Filesystems[slices.IndexFunc(s.Filesystems, func(other view.FilesystemStatus) bool { return other.Device == f.Device })]
 		x := web.Filesystem{
 			Role: string(place.Role), Device: f.Device.String(), Mountpoint: f.Mountpoint,
 			CapacityBytes: f.CapacityBytes, AvailableBytes: f.AvailableBytes, UsedBytes: f.UsedBytes, Inodes: f.InodesTotal, InodesFree: f.InodesFree,
 			ReservedBytes: account.ReservedBytes, Unmeasured: account.Unmeasured,
-			Stuck: place.Missing || slices.ContainsFunc(p.Stuck, func(s fsstats.Standing) bool { return s.Role == place.Role }),
+			Stuck: place.Missing || slices.ContainsFunc(p.Stuck, func(s fsstats.Standing) bool {
+				return s.Role == place.Role && (!s.Role.Further() || s.Configured == place.Configured)
+			}),
+			Short: slices.ContainsFunc(s.Short, func(short view.Short) bool { return short.Device == f.Device.String() }),
+		}
+		if c := status.Forecast; c != nil {
+			x.ShortInSeconds, x.Grower = &c.InSeconds, c.Grower
 		}
 		if !p.ReadAt.IsZero() && account.Unmeasured == 0 {
 			x.UnattributedBytes = &account.UnattributedBytes
@@ -124,6 +134,9 @@ func imageValues(images []imagestore.Image) (out []web.Image) {
 
 func proxyValues(c proxy.Counters) *web.Proxy {
 	v := &web.Proxy{InFlight: c.CallsInFlight, Connections: c.Connections, Bounds: proxy.LatencyBounds()}
+	if c.NoSpace != nil {
+		v.NoSpace = c.NoSpace.Count
+	}
 	for _, m := range c.Methods {
 		v.Methods = append(v.Methods, web.Method{Method: m.Method, Codes: m.ByCode, Seconds: m.Seconds, Within: m.Within})
 	}

@@ -8,6 +8,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/proxy"
@@ -15,43 +16,64 @@ import (
 )
 
 const (
-	// pinsEvery is how often the disks are checked for pins, and how long a call waits for that.
+	// pinsEvery is how often the disks are checked while there is an image to pin, and how long a call
+	// waits for a check.
 	pinsEvery = time.Second
 	// pinsFor is how long the result of a check stays valid.
 	pinsFor = 5 * time.Second
 	// pinsAfter is how long images stay unpinned after a shortage: the kubelet's figures lag.
 	pinsAfter = time.Minute
+	// collectAhead is how far the growth of the disk of images is projected where only the kubelet deletes
+	// them: it collects every five minutes. Growth counts once it has lasted two periods of growthOver.
+	collectAhead, growthOver = 10 * time.Minute, 30 * time.Second
 )
 
-// pins reports the images of images.keep as pinned, while it is certain that none of the kubelet's
-// thresholds is met: the kubelet would evict pods instead of deleting them. It works without reclaim, too.
+// pins reports the images of images.keep, and those that can't be pulled again, as pinned while it is
+// certain that none of the kubelet's thresholds is met: the kubelet would evict pods instead of deleting
+// them. It works without reclaim, too.
 type pins struct {
-	keep garbage.Keep
-	// look says whether all disks are clear of the thresholds.
-	look func() (clear, known bool)
+	keep       garbage.Keep
+	unpullable *unpullable
+	// look says whether all disks are clear of the thresholds, and how far the disk of images is from
+	// being short.
+	look func() (clear, known bool, roomBytes int64)
+	// deletes says whether cleave deletes images itself before a disk is short.
+	deletes func() bool
 	// asks has requests for a check; each is closed after it.
 	asks chan chan struct{}
 	// clearAt is when the last check began; nil if it allows no pins.
 	clearAt atomic.Pointer[time.Time]
+	// filling says that the kubelet needs the images that can't be pulled again to prevent a shortage.
+	filling atomic.Bool
 }
 
 // newPins returns pins that pin nothing until run.
-func newPins(keep []string, n node.Live) *pins {
-	return &pins{keep: keep, asks: make(chan chan struct{}), look: func() (bool, bool) {
+func newPins(keep []string, n node.Live, u *unpullable) *pins {
+	p := &pins{keep: keep, unpullable: u, asks: make(chan chan struct{}), look: func() (bool, bool, int64) {
 		s := n.State()
 		now, err := n.Poll()
 		if err != nil || s.Kubelet.Known() != nil || s.Facts.Images.Guessed {
-			return false, false
+			return false, false, 0
 		}
-		return engine.DisksClear(s.Kubelet.Thresholds, now.Observe()), true
+		return engine.DisksClear(s.Kubelet.Thresholds, now.Observe()), true, -n.Lacks(engine.ImageFSAvailable)
 	}}
+	u.protected = func() bool {
+		s := n.Settings()
+		return s != nil && n.Proxied(*s) && p.clearAt.Load() != nil && !p.filling.Load()
+	}
+	return p
 }
 
 // Configure adds the corrections to the proxy.
 func (p *pins) Configure(c *proxy.Config) {
-	for method, fn := range imagepin.Rewrites(p.pinned) {
+	for method, fn := range imagepin.Rewrites(p.pinned, len(p.keep) > 0) {
 		c.Interceptors[method] = proxy.Chain(c.Interceptors[method], fn)
 	}
+	const remove = runtimeapi.ImageService_RemoveImage_FullMethodName
+	c.Interceptors[remove] = proxy.Chain(c.Interceptors[remove], func(context.Context, []byte) ([]byte, error) {
+		p.unpullable.refresh()
+		return nil, nil
+	})
 	if c.Gates == nil {
 		c.Gates = map[string]proxy.GateFunc{}
 	}
@@ -59,14 +81,20 @@ func (p *pins) Configure(c *proxy.Config) {
 	c.Gates[runtimeapi.ImageService_StreamImages_FullMethodName] = p.refresh
 }
 
-func (p *pins) pinned(names ...string) bool {
-	at := p.clearAt.Load()
-	return at != nil && time.Since(*at) < pinsFor && p.keep.Matches(names...)
+func (p *pins) pinned(id string, names []string) bool {
+	at, unpullable := p.clearAt.Load(), p.unpullable.has(id)
+	return at != nil && time.Since(*at) < pinsFor && (p.keep.Matches(names...) || unpullable && !p.filling.Load())
 }
+
+// needed says whether there may be an image to pin.
+func (p *pins) needed() bool { return len(p.keep) > 0 || p.unpullable.any() }
 
 // refresh waits for a new check: the kubelet lists images right after it has found a threshold met,
 // which may be news to cleave.
 func (p *pins) refresh(ctx context.Context) error {
+	if !p.needed() {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, pinsEvery)
 	defer cancel()
 	done := make(chan struct{})
@@ -84,21 +112,29 @@ func (p *pins) refresh(ctx context.Context) error {
 
 // Run checks the disks until ctx ends. It may hang on one.
 func (p *pins) Run(ctx context.Context) {
-	tick := time.NewTicker(pinsEvery)
-	defer tick.Stop()
 	var short time.Time
+	var room roomTrend
 	for {
-		done := make(chan struct{})
+		done, every := make(chan struct{}), pinsEvery
+		if len(p.keep) == 0 { // only lists are corrected, and each asks for a check
+			every = searchEvery
+		}
 		select {
 		case <-ctx.Done():
 			return
 		case done = <-p.asks:
-		case <-tick.C:
+		case <-time.After(wait.Beat(every)):
+			if !p.needed() {
+				continue
+			}
 		}
 		now := time.Now()
-		ok, known := p.look()
+		ok, known, roomBytes := p.look()
 		if known && !ok {
 			short = now
+		}
+		if known {
+			p.filling.Store(room.runsOut(now, roomBytes) && !p.deletes())
 		}
 		if known && now.Sub(short) >= pinsAfter {
 			p.clearAt.Store(&now)
@@ -107,4 +143,20 @@ func (p *pins) Run(ctx context.Context) {
 		}
 		close(done)
 	}
+}
+
+// roomTrend has the room of a disk at the ends of the last two periods, and at the beginning of the first.
+type roomTrend [3]struct {
+	at    time.Time
+	bytes int64
+}
+
+// runsOut adds a figure, and says whether the room is used up now or within collectAhead.
+func (t *roomTrend) runsOut(now time.Time, bytes int64) bool {
+	if now.Sub(t[2].at) >= growthOver {
+		t[0], t[1] = t[1], t[2]
+		t[2].at, t[2].bytes = now, bytes
+	}
+	speed := func(i int) float64 { return float64(t[i].bytes-t[i+1].bytes) / t[i+1].at.Sub(t[i].at).Seconds() }
+	return bytes <= 0 || !t[0].at.IsZero() && min(speed(0), speed(1))*collectAhead.Seconds() > float64(bytes)
 }

@@ -29,13 +29,14 @@ func TestPinsHoldOnlyWhileDisksAreClear(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const unknown, hangs = -1, -2
 		var available atomic.Int64
-		p := newPins([]string{"kept"}, node.Live{})
-		p.look = func() (bool, bool) {
+		p := newPins([]string{"kept"}, node.Live{}, &unpullable{})
+		p.deletes = func() bool { return false }
+		p.look = func() (bool, bool, int64) {
 			n := available.Load()
 			if n == hangs {
 				<-t.Context().Done()
 			}
-			return engine.DisksClear(thresholds, engine.Observations{engine.ImageFSAvailable: {Available: n, Capacity: 100}}), n != unknown
+			return engine.DisksClear(thresholds, engine.Observations{engine.ImageFSAvailable: {Available: n, Capacity: 100}}), n != unknown, n
 		}
 		c := proxy.Config{Interceptors: map[string]proxy.AnswerFunc{}}
 		p.Configure(&c)

@@ -61,8 +61,8 @@ func (a *agent) openReclaim(c *proxy.Config, store *snapshot.Cache) {
 			CRI: runtimeapi.NewImageServiceClient(a.upstream), Runtime: runtime, Lock: locks, Keep: cfg.Images.Keep,
 			Store: reclaim.NewImageStore(a.upstream, cfg.Runtime.Namespace, snapshotterOf(cfg)),
 		},
-		Containers: &reclaim.Containers{Runtime: runtime, Pods: n, LogDir: cfg.Filesystems.Logs},
-		Logs:       &reclaim.Logs{Runtime: runtime, Pods: n, Dir: cfg.Filesystems.Logs},
+		Containers: &reclaim.Containers{Runtime: runtime, Pods: n, LogDir: n.LogDir},
+		Logs:       &reclaim.Logs{Runtime: runtime, Pods: n, Dir: n.LogDir},
 		Messages:   &reclaim.Messages{Runtime: runtime},
 		Orphans: reclaim.Orphans{Find: func(ctx context.Context) ([]reclaim.Orphan, error) {
 			var folders imagestore.KubeletFolders // without a known kubelet no log folder is judged
@@ -159,6 +159,9 @@ func (r *reclaiming) connected(ctx context.Context, client *kube.Client) {
 	parts.Go(func() { r.loop.Pause.FollowMarks(ctx, client) })
 	reporter.Run(ctx)
 }
+
+// deletes says whether cleave deletes images now when a disk needs it. r may be nil.
+func (r *reclaiming) deletes() bool { return r != nil && r.loop.MayAct() == nil }
 
 // evicts says whether cleave may evict pods.
 func (r *reclaiming) evicts() bool { return r.loop.Settings.Evict && !r.loop.Settings.DryRun }

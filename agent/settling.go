@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/settle"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/fsstats"
@@ -33,6 +34,7 @@ const (
 func evictionNear(filesystems []view.FilesystemStatus, thresholds view.Thresholds) bool {
 	return slices.ContainsFunc(filesystems, func(f view.FilesystemStatus) bool {
 		written := slices.Contains(f.Roles, fsstats.ContainerFS) || slices.Contains(f.Roles, fsstats.NodeFS)
+		f.Lines = node.Lines{}
 		return written && (view.Headroom(f, thresholds) < nearShare || view.Headroom(f, nil) < lowShare)
 	})
 }

@@ -27,6 +27,8 @@ const (
 func (in *inspector) status(ctx context.Context, state *node.State) view.Status {
 	s := view.StatusOf(state)
 	s.Last, s.Reclaim, s.Logs = in.history.last.Load(), in.reclaim.status(), logspeed.BoundOf(in.logs.Speeds(), state.Kubelet.Settings)
+	s.Unpullable = in.unpullable.unused(state.Workloads)
+	s.WithForecasts(in.history.trend(), time.Now())
 	if len(s.Short) > 0 && in.reclaim == nil {
 		in.node.WantPods(ctx, lookWait)
 	}
@@ -43,6 +45,8 @@ func (in *inspector) status(ctx context.Context, state *node.State) view.Status 
 		for _, short := range s.Short {
 			switch {
 			case short.Device != h.Device:
+			case len(largestPart(h, short.Inodes).Largest) > 0:
+				s.Holders[i].Largest = largestPart(h, short.Inodes).Largest
 			case h.Name != node.HolderImages:
 				s.Holders[i].Largest, _ = in.largest.of(h, short.Inodes)
 			case !short.Inodes && slices.ContainsFunc(short.Top(s.Holders), func(top node.Holder) bool { return top.Name == h.Name }):
@@ -90,16 +94,37 @@ func (in *inspector) watchShort(ctx context.Context) {
 		}
 		for _, e := range in.evicted.fresh() {
 			in.history.note(e)
-		}
-		if time.Now().After(next) {
-			next = time.Now().Add(searchEvery)
-			if len(short) > 0 {
-				in.lookIntoLargest(ctx, short, ranked(view.StatusOf(state)))
+			if usage := in.lastUsage.of(e.UID).text; usage != "" {
+				in.history.note(view.HeldEvent(e.At, e.Pod, e.UID, usage))
 			}
+		}
+		if len(short) > 0 {
+			due := time.Now().After(next)
+			if due {
+				next = time.Now().Add(searchEvery)
+			}
+			in.lookAtShort(ctx, state, short, due)
 		}
 		if !wait.For(ctx, wait.Beat(shortEvery), nil) {
 			return
 		}
+	}
+}
+
+// lookAtShort notes what pods have on short filesystems. With search it also has their writers and their
+// largest folders searched for.
+func (in *inspector) lookAtShort(ctx context.Context, state *node.State, short []view.Short, search bool) {
+	status, running := view.StatusOf(state), map[string]bool{}
+	for _, pod := range state.Pods {
+		running[pod.UID] = len(pod.Running()) > 0
+	}
+	for _, s := range short {
+		if in.rememberUsage(ctx, s, status.Holders, running); search {
+			in.observer.Investigate(s.Device)
+		}
+	}
+	if search {
+		in.lookIntoLargest(ctx, short, ranked(status))
 	}
 }
 

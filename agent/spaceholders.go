@@ -28,13 +28,13 @@ func (in *inspector) holders(ctx context.Context) (any, error) {
 // folders searches a part of a holder, with the limits of `cleave du`.
 func (in *inspector) folders(ctx context.Context, r view.FoldersRequest) (any, error) {
 	var places []du.Place
-	var open du.OpenFunc
-	for _, h := range in.node.State().Holders() {
+	state := in.node.State()
+	for _, h := range state.Holders() {
 		if h.Device != r.Device || view.HolderName(h) != r.Holder {
 			continue
 		}
 		if h.Name == node.HolderNone {
-			places, open = in.unowned(h.Device), in.openOnHost(h.Device)
+			places = unowned(state, h.Device)
 		} else if i := slices.IndexFunc(h.Parts, func(p node.HeldPart) bool { return view.PartName(p) == r.Part }); i >= 0 {
 			places = append(places, placesOf(h, h.Parts[i])...)
 		}
@@ -43,5 +43,9 @@ func (in *inspector) folders(ctx context.Context, r view.FoldersRequest) (any, e
 		return nil, fmt.Errorf("search %q of %q on device %q: cleave knows no folder of it; `cleave top` lists who uses the disk now", r.Part, r.Holder, r.Device)
 	}
 	search := du.Request{Most: listedMost, EntriesPerSecond: du.DefaultEntriesPerSecond, Limit: du.DefaultLimit, ByInodes: r.ByInodes}
-	return in.searcher.Search(ctx, search, du.Report{}, places, open)
+	report, err := in.searcher.Search(ctx, search, du.Report{}, places, nil)
+	for i, p := range report.Places {
+		report.Places[i].Path = onHost(state.Host, p.Path)
+	}
+	return report, err
 }

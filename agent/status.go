@@ -22,7 +22,7 @@ const firstSurvey = time.Second
 // state is the newest node state. Right after a start or a handover, when the place of images is only
 // guessed, it waits a moment for a better one.
 func (a *agent) state(ctx context.Context) *node.State {
-	state := a.observer.State()
+	state := a.observer.Fresh(ctx, lookWait)
 	for state.MeasuredAt.IsZero() && state.Problem == "" && time.Since(a.startedAt) < firstSurvey && wait.For(ctx, firstSurvey/100, nil) {
 		state = a.observer.State()
 	}

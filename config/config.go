@@ -146,9 +146,10 @@ type Control struct {
 // Filesystems are paths whose filesystems cleave watches. Paths are absolute and need not be
 // mountpoints: the device that a path is on counts.
 type Filesystems struct {
-	// NodeFS is the kubelet's root directory. Must be given. Default: /var/lib/kubelet.
+	// NodeFS is the kubelet's root directory, until a running kubelet names its own. Must be given.
+	// Default: /var/lib/kubelet.
 	NodeFS string
-	// Logs is the folder of containers' logs. Must be given. Default: /var/log/pods.
+	// Logs is the folder of containers' logs, likewise. Must be given. Default: /var/log/pods.
 	Logs string
 	// ImageFS is where image layers are. Empty means the root folder of containerd's snapshotter,
 	// which cleave detects. Default: empty.
@@ -156,6 +157,10 @@ type Filesystems struct {
 	// ContainerFS is where writable layers are. Empty means the real location of the containers'
 	// upper directories, which cleave detects. Default: empty.
 	ContainerFS string
+	// MinAvailablePercent and MinInodesFreePercent are the shares of its space and of its inodes below
+	// which a filesystem is reported as short if the kubelet has no threshold for it: 0 to 99. No pod
+	// is evicted for them. Defaults: 10 and 5.
+	MinAvailablePercent, MinInodesFreePercent int
 }
 
 // Measure limits what measuring may cost.
@@ -331,7 +336,7 @@ func Default() Config {
 		Listen:      Listen{Endpoint: listenDefault},
 		Control:     Control{Endpoint: "/run/cleave/control.sock"},
 		StateDir:    "/var/lib/cleave",
-		Filesystems: Filesystems{NodeFS: "/var/lib/kubelet", Logs: "/var/log/pods"},
+		Filesystems: Filesystems{NodeFS: "/var/lib/kubelet", Logs: "/var/log/pods", MinAvailablePercent: 10, MinInodesFreePercent: 5},
 		Measure:     Measure{Period: 10 * time.Second, MaxCorePercent: 5},
 		Memory:      Memory{LimitBytes: 128 << 20},
 		Log:         Log{Level: "info", Format: "json"},

@@ -100,15 +100,20 @@ stateDir: /var/lib/cleave
 # Paths whose filesystems cleave watches. They are absolute and need not be
 # mountpoints.
 filesystems:
-  # The kubelet's root directory (its --root-dir). Must not be empty.
+  # The kubelet's root directory (its --root-dir). Must not be empty. If a running
+  # kubelet has another one, cleave follows it and watches this one, too.
   nodefs: /var/lib/kubelet
-  # The folder of containers' logs (the kubelet's podLogsDir). Must not be empty.
+  # The folder of containers' logs (the kubelet's podLogsDir), likewise.
   logs: /var/log/pods
   # Where image layers are. Empty: the root folder of containerd's snapshotter.
   imagefs: ""
   # Where containers' writable layers are. Empty: the folder of the containers'
   # upper directories.
   containerfs: ""
+  # A filesystem for which the kubelet has no threshold is reported as short below
+  # these shares of its space and of its inodes: 0 to 99. No pod is evicted for them.
+  # minAvailablePercent: 10
+  # minInodesFreePercent: 5
 
 # Limits for the cost of measuring disk usage.
 measure:

@@ -76,6 +76,8 @@ func schema(c *Config) section {
 			{key: "logs", value: textValue{&c.Filesystems.Logs}},
 			{key: "imagefs", value: textValue{&c.Filesystems.ImageFS}},
 			{key: "containerfs", value: textValue{&c.Filesystems.ContainerFS}},
+			{key: "minAvailablePercent", fresh: true, value: intValue{&c.Filesystems.MinAvailablePercent}},
+			{key: "minInodesFreePercent", fresh: true, value: intValue{&c.Filesystems.MinInodesFreePercent}},
 		}},
 		{key: "measure", sub: section{
 			{key: "period", value: durationValue{&c.Measure.Period}},

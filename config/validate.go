@@ -130,6 +130,12 @@ func (c Config) faults() Faults {
 		}
 	}
 
+	if n := c.Filesystems.MinAvailablePercent; n < 0 || n > 99 {
+		fault("filesystems.minAvailablePercent", "must be from 0 to 99, not %d", n)
+	}
+	if n := c.Filesystems.MinInodesFreePercent; n < 0 || n > 99 {
+		fault("filesystems.minInodesFreePercent", "must be from 0 to 99, not %d", n)
+	}
 	if c.Measure.Period < minPeriod {
 		fault("measure.period", "must be at least %v, not %v", minPeriod, c.Measure.Period)
 	}

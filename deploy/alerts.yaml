@@ -10,6 +10,26 @@ groups:
         annotations:
           summary: "{{ $labels.signal }} on {{ $labels.instance }} will be short in {{ $value | humanizeDuration }}"
           description: At the present speed cleave begins to reclaim then. cleave status shows who holds most, cleave plan what would go.
+      - alert: CleaveFilesystemShortWithinHours
+        expr: min by (instance, device, grower) (cleave_filesystem_short_in_seconds) < 6 * 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Device {{ $labels.device }} on {{ $labels.instance }} will be short in {{ $value | humanizeDuration }}
+          description: That is at the rate of the last hours, and {{ $labels.grower }} grows most. cleave status --since 6h shows what grew.
+      - alert: CleaveFilesystemShort
+        expr: max by (instance, device) (cleave_filesystem_short) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Device {{ $labels.device }} on {{ $labels.instance }} is short of space or inodes
+          description: The kubelet may not watch this disk. cleave status shows who fills it, and whether anything is deleted or evicted for it.
+      - alert: CleaveCallsFailForSpace
+        expr: sum by (instance) (increase(cleave_proxy_no_space_total[10m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Calls to the container runtime on {{ $labels.instance }} fail for lack of space
+          description: Pods may not start there. cleave status has the runtime's message.
       - alert: CleaveFilesystemStuck
         expr: max by (instance, role, mountpoint) (cleave_filesystem_stuck) == 1
         for: 2m

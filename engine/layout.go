@@ -69,6 +69,16 @@ func (d Detected) WithThirdDisk() Layout {
 	}
 }
 
+// ThresholdLayout is the layout from which cleave derives the thresholds of containerfs. Where only
+// writable layers are apart the kubelet has none for their disk. They would be on nodefs otherwise,
+// and keep its thresholds.
+func (d Detected) ThresholdLayout() Layout {
+	if l := d.Layout(); l != Odd {
+		return l
+	}
+	return Split
+}
+
 // WithContainerFS adds the thresholds of containerfs. They can't be configured: hard and soft,
 // bytes and inodes are those of the filesystem on which the layout has containerfs (THR-20). What
 // was written for containerfs is overwritten in its place; overwritten names those signals. The

@@ -16,14 +16,21 @@ func DisksClear(kubelet []Threshold, seen Observations) bool {
 // PullLine is how much should still be available after a pull on the filesystem of a signal of
 // bytes: the highest of the kubelet's thresholds there, and a margin for a wrong estimate.
 func PullLine(kubelet []Threshold, signal Signal, layout Layout, seen Observations) (bytes int64) {
+	bytes, _ = Line(kubelet, signal, layout, seen)
+	return bytes
+}
+
+// Line is the highest of the kubelet's thresholds for the space or the inodes of a signal's filesystem,
+// plus the [DefaultMargin]. has is false if the kubelet has none there.
+func Line(kubelet []Threshold, signal Signal, layout Layout, seen Observations) (line int64, has bool) {
 	capacity := seen[signal].Capacity
 	for _, t := range kubelet {
-		if !t.Inert && t.Signal.Resource() == EphemeralStorage && together(t.Signal, signal, layout) {
+		if !t.Inert && t.Signal.Resource() == signal.Resource() && together(t.Signal, signal, layout) {
 			value := t.Value.Of(capacity)
-			bytes = max(bytes, value.Value())
+			line, has = max(line, value.Value()), true
 		}
 	}
-	return bytes + DefaultMargin().of(signal, capacity)
+	return line + DefaultMargin().of(signal, capacity), has
 }
 
 // AmpleBytes above the PullLine are taken to be enough for a pull, without asking for its size.

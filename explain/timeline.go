@@ -47,7 +47,27 @@ func (e Event) Key() EventKey {
 }
 
 // Marked says that it changed the node: a deletion, an eviction or a start.
-func (e Event) Marked() bool { return e.What == "evicted" || e.What == "started" || e.Deleted > 0 }
+func (e Event) Marked() bool {
+	return e.What == "evicted" || e.What == "started" || e.What == Lost || e.Deleted > 0
+}
+
+// Kinds of events that come from no record.
+const (
+	// Held says what an evicted pod had on the disk.
+	Held = "held"
+	// Lost says that an image which can't be pulled again was deleted.
+	Lost = "lost"
+)
+
+// HeldBy says what the evicted pod with a UID had, by a list of events; empty if it is not known.
+func HeldBy(events []Event, uid string) string {
+	for _, e := range slices.Backward(events) {
+		if e.What == Held && e.UID == uid {
+			return e.Text
+		}
+	}
+	return ""
+}
 
 // Timeline is a list of events, the oldest first.
 type Timeline struct {
@@ -113,7 +133,7 @@ func Events(r record.Record) (out []Event) {
 		for _, i := range s.Items {
 			if i.ActualBytes != nil {
 				out[len(out)-1].Deleted++
-				out[len(out)-1].FreedBytes += max(0, *i.ActualBytes)
+				out[len(out)-1].FreedBytes += i.FreedBytes()
 			}
 		}
 	}
@@ -150,7 +170,7 @@ func stepText(s record.Step) string {
 	for _, i := range s.Items {
 		if i.ActualBytes != nil {
 			gone++
-			gained += *i.ActualBytes
+			gained += i.FreedBytes()
 		}
 		if i.Error != "" {
 			failed++

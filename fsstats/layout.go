@@ -26,7 +26,27 @@ const (
 	Content Role = "content"
 )
 
-// Roles returns all roles in their order.
+// The roles of further filesystems, on which none of the roles above is. A Layout may have several
+// places for each, after the others.
+const (
+	// Runtime is containerd's database, and its files for pods and containers.
+	Runtime Role = "runtime"
+	// RuntimeState is containerd's state folder, usually below /run.
+	RuntimeState Role = "state"
+	// Snapshots are further layers, or a snapshotter's own files.
+	Snapshots Role = "snapshots"
+	// Volume is a volume of pods.
+	Volume Role = "volume"
+	// HostPath is a folder of the host that a pod may write to.
+	HostPath Role = "hostPath"
+	// Configured is a path of cleave's configuration that the kubelet does not use.
+	Configured Role = "configured"
+)
+
+// Further says whether it is the role of a further filesystem.
+func (r Role) Further() bool { return !slices.Contains(Roles(), r) }
+
+// Roles returns the roles that every node has, in their order.
 func Roles() []Role { return []Role{NodeFS, ImageFS, ContainerFS, Logs, Content} }
 
 // LayoutKind names how nodefs, imagefs and containerfs share filesystems.
@@ -151,6 +171,11 @@ func (p *Prober) Resolve(paths map[Role]string) (Layout, error) {
 		l.Places = append(l.Places, place)
 	}
 	return unify(l), errors.Join(errs...)
+}
+
+// Locate is Resolve for one path.
+func (p *Prober) Locate(path string) (Place, error) {
+	return ask(p, path, func() (Place, error) { return (&session{src: p.src, now: p.now}).locate(path) })
 }
 
 // unify makes the figures of one filesystem equal. Places on one filesystem were measured one after

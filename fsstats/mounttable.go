@@ -30,8 +30,10 @@ type Mount struct {
 // mountpoint the one mounted last comes last. It asks no filesystem and keeps nothing: a user who
 // may mount may make a hundred thousand mounts. The strings share one buffer, so clone what you
 // keep.
-func EachMount(do func(Mount)) error {
-	f, err := os.Open("/proc/self/mountinfo")
+func EachMount(do func(Mount)) error { return eachMountOf("self", do) }
+
+func eachMountOf(process string, do func(Mount)) error {
+	f, err := os.Open("/proc/" + process + "/mountinfo")
 	if err != nil {
 		return fmt.Errorf("read mount table: %w", err)
 	}
@@ -42,8 +44,13 @@ func EachMount(do func(Mount)) error {
 	return nil
 }
 
-// Mounts is [EachMount], for callers that have a Prober.
-func (p *Prober) Mounts(do func(Mount)) error { return EachMount(do) }
+// Mounts is [EachMount] for the mount table of a process; 0 stands for this one.
+func (p *Prober) Mounts(pid int, do func(Mount)) error {
+	if pid == 0 {
+		return EachMount(do)
+	}
+	return eachMountOf(strconv.Itoa(pid), do)
+}
 
 // ReadMounts is [EachMount] for any mount table. Lines may be of any length: those of overlays with
 // hundreds of layers are long. A line that it can't parse is skipped, because a pod may have

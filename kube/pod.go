@@ -45,6 +45,8 @@ type Pod struct {
 	PodLevel       bool
 	PodLevelMemory *resource.Quantity
 	Volumes        []engine.Volume
+	// Claims are the names of the claims that its containers mount.
+	Claims map[MountPoint]string
 	// QoS is Guaranteed, Burstable or BestEffort; empty if unknown. It does not affect the ranking
 	// (RANK-14).
 	QoS string
@@ -62,6 +64,9 @@ type Pod struct {
 	// count as one without requests.
 	Faults []string
 }
+
+// MountPoint is a path in a container.
+type MountPoint struct{ Container, Path string }
 
 // Protected says why the pod must never be evicted (SYN-33), empty if it may be.
 func (p *Pod) Protected() string {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -101,6 +102,10 @@ type wireContainer struct {
 	RestartPolicy string        `json:"restartPolicy"`
 	RestartRules  []struct{}    `json:"restartPolicyRules"`
 	Resources     wireResources `json:"resources"`
+	Mounts        []struct {
+		Name string `json:"name"`
+		Path string `json:"mountPath"`
+	} `json:"volumeMounts"`
 }
 
 type wireResources struct {
@@ -117,6 +122,10 @@ type wireVolume struct {
 	ConfigMap *struct{} `json:"configMap"`
 	GitRepo   *struct{} `json:"gitRepo"`
 	HostPath  *struct{} `json:"hostPath"`
+	Ephemeral *struct{} `json:"ephemeral"`
+	Claim     *struct {
+		Name string `json:"claimName"`
+	} `json:"persistentVolumeClaim"`
 }
 
 type wireToleration struct {
@@ -299,8 +308,31 @@ func (p *wirePod) pod(source string) (*Pod, error) {
 	for i := range p.Spec.Volumes {
 		out.Volumes = append(out.Volumes, r.volume(&p.Spec.Volumes[i]))
 	}
-	out.Faults = r.faults
+	out.Claims, out.Faults = p.claims(), r.faults
 	return out, nil
+}
+
+// claims are the claims that the pod's containers mount. That of an ephemeral volume is named after the pod.
+func (p *wirePod) claims() (out map[MountPoint]string) {
+	byVolume := map[string]string{}
+	for _, v := range p.Spec.Volumes {
+		if v.Claim != nil {
+			byVolume[v.Name] = v.Claim.Name
+		} else if v.Ephemeral != nil {
+			byVolume[v.Name] = p.Metadata.Name + "-" + v.Name
+		}
+	}
+	for _, c := range slices.Concat(p.Spec.Containers, p.Spec.InitContainers) {
+		for _, m := range c.Mounts {
+			if claim, ok := byVolume[m.Name]; ok {
+				if out == nil {
+					out = map[MountPoint]string{}
+				}
+				out[MountPoint{c.Name, path.Join("/", m.Path)}] = claim
+			}
+		}
+	}
+	return out
 }
 
 func (r *reader) add(format string, args ...any) {

@@ -86,18 +86,15 @@ func (nodes Nodes) WriteText(w io.Writer) error {
 	fmt.Fprintln(table, "NODE\tDISK\tSTATE\tFREE\tOF\tTHRESHOLD\tMOST USED BY\tHOLDS")
 	for _, n := range nodes {
 		for _, d := range n.Disks {
-			amount, state, threshold := page.Bytes, "ok", "none"
+			amount, threshold := page.Bytes, "none"
 			if d.Inodes {
 				amount = func(n uint64) string { return strconv.FormatUint(n, 10) + " inodes" }
-			}
-			if d.Short {
-				state = "SHORT"
 			}
 			if d.Threshold > 0 {
 				threshold = amount(d.Threshold)
 			}
 			fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
-				n.Name, page.Name(d.Device), state, amount(d.Available), amount(d.Capacity), threshold, page.Name(cmp.Or(d.Largest, "-")), page.Name(d.Holds))
+				n.Name, page.Name(d.Device), stateOf(d), amount(d.Available), amount(d.Capacity), threshold, page.Name(cmp.Or(d.Largest, "-")), page.Name(d.Holds))
 		}
 	}
 	err := table.Flush()
@@ -107,4 +104,21 @@ func (nodes Nodes) WriteText(w io.Writer) error {
 		}
 	}
 	return err
+}
+
+// stateOf says whether a disk is short, or when it will be and who grows.
+func stateOf(d gateway.Disk) string {
+	switch {
+	case d.Short:
+		return "SHORT"
+	case d.Stuck:
+		return "STUCK"
+	case d.Failing:
+		return "FAILING"
+	case d.ShortInSeconds == nil:
+		return "ok"
+	case d.Grower == "":
+		return "short in " + page.Roughly(*d.ShortInSeconds)
+	}
+	return fmt.Sprintf("short in %s (%s)", page.Roughly(*d.ShortInSeconds), page.Name(d.Grower))
 }

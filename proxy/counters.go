@@ -2,9 +2,13 @@ package proxy
 
 import (
 	"cmp"
+	"net/url"
+	"path"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"google.golang.org/grpc"
@@ -28,6 +32,17 @@ type Counters struct {
 	// Methods are the calls that have ended, by method; all methods outside of the CRI are counted
 	// as "other".
 	Methods []MethodCalls `json:"methods,omitempty"`
+	// NoSpace is the last call that failed for lack of space; nil if none has.
+	NoSpace *NoSpace `json:"noSpace,omitempty"`
+}
+
+// NoSpace is a call that the runtime has answered with ENOSPC or EDQUOT.
+type NoSpace struct {
+	At      time.Time `json:"at"`
+	Method  string    `json:"method"`
+	Message string    `json:"message"`
+	// Count is how many there were.
+	Count int64 `json:"count"`
 }
 
 // MethodCalls are the calls of one method that have ended.
@@ -72,6 +87,7 @@ type counters struct {
 
 	mu        sync.Mutex
 	fallbacks map[fallbackKey]int64 // guarded by mu
+	noSpace   *NoSpace              // guarded by mu
 }
 
 // methodCounters count the calls of one method.
@@ -172,6 +188,29 @@ func (c *counters) begin(method string) func(code int) {
 	}
 }
 
+// failed notes an error of the runtime if it is for lack of space. Only its text says so. A lack of
+// inotify watches has the same text.
+func (c *counters) failed(method, message string) {
+	const kept = 400 // bytes; the path and the cause are at the end
+	if text, err := url.PathUnescape(message); err == nil {
+		message = text
+	}
+	lower := strings.ToLower(message)
+	if !strings.Contains(lower, syscall.ENOSPC.Error()) && !strings.Contains(lower, syscall.EDQUOT.Error()) || strings.Contains(lower, "inotify") {
+		return
+	}
+	if len(message) > kept {
+		message = "…" + strings.ToValidUTF8(message[len(message)-kept:], "")
+	}
+	now := &NoSpace{At: time.Now(), Method: path.Base(method), Message: message, Count: 1}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.noSpace != nil {
+		now.Count += c.noSpace.Count
+	}
+	c.noSpace = now
+}
+
 // fallBack counts a fallback and reports whether it is the first of its kind.
 func (c *counters) fallBack(method, reason string) (first bool) {
 	c.mu.Lock()
@@ -198,6 +237,7 @@ func (c *counters) snapshot() Counters {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	out.NoSpace = c.noSpace
 	for key, count := range c.fallbacks {
 		out.Fallbacks = append(out.Fallbacks, Fallback{Method: key.method, Reason: key.reason, Count: count})
 	}

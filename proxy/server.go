@@ -55,6 +55,8 @@ type Config struct {
 	Holds map[string]HoldFunc
 	// HoldLimits replace [GateLimit] for some methods.
 	HoldLimits map[string]time.Duration
+	// Pulls, if set, is told of each pull.
+	Pulls PullFunc
 	// Dial, if set, connects to the runtime instead of a plain dial of
 	// Upstream. Callers get its error in the message of an Unavailable.
 	Dial func(ctx context.Context) (net.Conn, error)
@@ -102,6 +104,8 @@ func New(cfg Config) *Server {
 		Intercept: newGuard(cfg, s.counters, log).intercept,
 		Endless:   func(method string) bool { return endlessMethods[method] },
 		Begin:     s.counters.begin,
+		Peek:      cfg.Pulls.peek,
+		Failed:    s.counters.failed,
 		Peer:      "container runtime at unix://" + cfg.Upstream,
 		Log:       log,
 	})

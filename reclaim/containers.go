@@ -43,7 +43,7 @@ type Containers struct {
 	Pods    PodFates
 	// LogDir is the pods' log directory, the kubelet's podLogsDir. A container's logs in it are
 	// deleted with the container (LOG-16).
-	LogDir string
+	LogDir func() string
 }
 
 // Choice reads the candidates. bytes is the usage of containers and sandboxes on the filesystem in
@@ -187,12 +187,16 @@ func (cs *Containers) removeContainer(ctx context.Context, c garbage.Container) 
 // removeLogs removes the files of one container's log, current and rotated (LOG-16). Files outside
 // the pods' log directory, and files that are not regular ones, stay.
 func (cs *Containers) removeLogs(path string) error {
-	rel, ok := strings.CutPrefix(filepath.Clean(path), filepath.Clean(cs.LogDir)+"/")
+	dir := ""
+	if cs.LogDir != nil {
+		dir = cs.LogDir()
+	}
+	rel, ok := strings.CutPrefix(filepath.Clean(path), filepath.Clean(dir)+"/")
 	parts := strings.Split(rel, "/")
-	if !ok || cs.LogDir == "" || len(parts) != 3 || !podDir.MatchString(parts[0]) || !currentLog.MatchString(parts[2]) {
+	if !ok || dir == "" || len(parts) != 3 || !podDir.MatchString(parts[0]) || !currentLog.MatchString(parts[2]) {
 		return nil
 	}
-	root, err := openLogs(cs.LogDir)
+	root, err := openLogs(dir)
 	if err != nil {
 		return err
 	}

@@ -39,7 +39,7 @@ func TestT29_DeadContainersAreDeletedFirst(t *testing.T) {
 	w.Fates.Set(uidA, garbage.Alive)
 	w.Fates.Set(uidB, garbage.Alive)
 	dir := logDir(t, podA+"/app/0.log", podA+"/app/0.log.20260101-000000", podA+"/app/1.log", podA+"/app/notes.txt", podA+"/app/0.logs")
-	w.Containers.LogDir = dir
+	w.Containers.LogDir = func() string { return dir }
 	loop := w.Run(t, uidA, "app", "image")
 	living := w.Run(t, uidB, "app", "image")
 	now := time.Now()
@@ -167,7 +167,7 @@ func TestLogsElsewhereStay(t *testing.T) {
 			}
 			before := tree(t, base)
 			w, r := fake(t)
-			w.Containers.LogDir = filepath.Join(base, "pods")
+			w.Containers.LogDir = func() string { return filepath.Join(base, "pods") }
 			w.Fates.Set(uidA, garbage.Gone)
 			id := w.Run(t, uidA, "app", "image")
 			w.End(t, id)

@@ -102,6 +102,9 @@ type ImageInventory struct {
 	// Layers are the layers and blobs of each image that take space on the filesystem in question,
 	// by ID.
 	Layers map[string][]garbage.Layer
+	// Short says that the filesystem is short, or about to be. Only then are images picked that can't
+	// be pulled again, after all others.
+	Short bool
 }
 
 // Choice reads the candidates.
@@ -122,7 +125,7 @@ func (im *Images) Choice(ctx context.Context, policy garbage.ImagePolicy, invent
 	users = byID(users, list)
 	c := record.ImageChoice{Policy: policy, Layers: inventory.Layers, NeedBytes: needBytes, Began: began, Kept: map[string]string{}}
 	c.Known, c.InUse = im.Memory.Look(listed, users, began, time.Now())
-	last := map[string]bool{}
+	last, veryLast := map[string]bool{}, map[string]bool{}
 	for _, image := range list {
 		id := image.GetId()
 		if c.InUse[id] || image.GetPinned() {
@@ -132,6 +135,9 @@ func (im *Images) Choice(ctx context.Context, policy garbage.ImagePolicy, invent
 			last[id] = true
 		}
 		facts, ok := inventory.Facts[id]
+		if inventory.Short && facts.NotPullable != "" {
+			veryLast[id], facts.NotPullable = true, ""
+		}
 		err := im.refusal(id)
 		switch {
 		case err != nil:
@@ -144,7 +150,7 @@ func (im *Images) Choice(ctx context.Context, policy garbage.ImagePolicy, invent
 			c.InUse[id], c.Kept[id] = true, err.Error()
 		}
 	}
-	c.Known = c.Known.Last(last, began)
+	c.Known = c.Known.Last(last, began.Add(-time.Duration(len(veryLast)))).Last(veryLast, began)
 	return c, nil
 }
 
@@ -234,10 +240,12 @@ func nonEmpty(names ...string) []string {
 // Run deletes the images of a step. The returned step has the outcome of each; it is valid even
 // with an error.
 func (im *Images) Run(ctx context.Context, site Site, step record.Step) (record.Step, error) {
-	return site.run(ctx, step, func(ctx context.Context, item record.Item) (removal, error) { return im.examine(ctx, step, item) })
+	return site.run(ctx, step, func(ctx context.Context, item record.Item) (removal, error) {
+		return im.examine(ctx, step, item, site.Short)
+	})
 }
 
-func (im *Images) examine(ctx context.Context, step record.Step, item record.Item) (_ removal, err error) {
+func (im *Images) examine(ctx context.Context, step record.Step, item record.Item, short func() bool) (_ removal, err error) {
 	defer func() { im.refuse(item.ID, err) }()
 	choice := step.Images
 	if choice == nil {
@@ -275,7 +283,7 @@ func (im *Images) examine(ctx context.Context, step record.Step, item record.Ite
 			release()
 		}
 	}()
-	if err := im.unused(ask, known.ID, names); err != nil {
+	if err := im.unused(ask, known.ID, names, short); err != nil {
 		return removal{}, err
 	}
 	return removal{
@@ -310,8 +318,9 @@ func (im *Images) refusal(id string) error {
 	return nil
 }
 
-// unused returns nil if an image is unchanged and has no users.
-func (im *Images) unused(ctx context.Context, id string, names []string) error {
+// unused returns nil if an image is unchanged and has no users. One that can't be pulled again also
+// needs short to be true.
+func (im *Images) unused(ctx context.Context, id string, names []string, short func() bool) error {
 	image, err := im.status(ctx, id)
 	if err != nil {
 		return err
@@ -326,6 +335,11 @@ func (im *Images) unused(ctx context.Context, id string, names []string) error {
 	for _, name := range slices.Concat(namesOf(image), facts.Names) {
 		if !slices.Contains(names, name) {
 			return fmt.Errorf("%w: it has the new name %q", errChanged, name)
+		}
+	}
+	if facts.NotPullable != "" && short != nil {
+		if facts.NotPullable = ""; !short() {
+			return errEnough
 		}
 	}
 	if err := stays(facts, nil); err != nil {

@@ -47,7 +47,7 @@ type Logs struct {
 	Runtime runtimeapi.RuntimeServiceClient
 	Pods    PodFates
 	// Dir is the pods' log directory, the kubelet's podLogsDir.
-	Dir string
+	Dir func() string
 }
 
 // Choice reads the candidates. Paths are relative to the pods' log directory; a deleted pod is one
@@ -59,7 +59,7 @@ func (ls *Logs) Choice(ctx context.Context, needBytes int64) (c record.LogChoice
 	if err != nil {
 		return c, err
 	}
-	root, err := openLogs(ls.Dir)
+	root, err := openLogs(ls.Dir())
 	if err != nil {
 		return c, err
 	}
@@ -128,7 +128,7 @@ func listPods(ctx context.Context, runtime runtimeapi.RuntimeServiceClient) (pod
 // Run deletes the logs of a step. The returned step has the outcome of each; it is valid even with
 // an error.
 func (ls *Logs) Run(ctx context.Context, site Site, step record.Step) (record.Step, error) {
-	root, err := openLogs(ls.Dir)
+	root, err := openLogs(ls.Dir())
 	if err != nil {
 		return step, fmt.Errorf("reclaim %s: %w: %w", step.Kind, ErrStalePlan, err)
 	}

@@ -85,7 +85,7 @@ func logs(dir string) (*reclaim.Logs, *reclaimtest.Fates, *reclaimtest.Runtime) 
 	fates := &reclaimtest.Fates{}
 	fates.Set(uidA, garbage.Gone)
 	fates.Set(uidB, garbage.Alive)
-	return &reclaim.Logs{Runtime: r.Containers, Pods: fates, Dir: dir}, fates, r
+	return &reclaim.Logs{Runtime: r.Containers, Pods: fates, Dir: func() string { return dir }}, fates, r
 }
 
 // onDisk counts the usage of a folder: the filesystem's other users do not matter.
@@ -129,7 +129,7 @@ func TestDeletedLogs(t *testing.T) {
 	if diff := cmp.Diff(want, paths(step)); diff != "" {
 		t.Fatalf("picked (-want +got):\n%s", diff)
 	}
-	done, err := x.Run(t.Context(), reclaim.Site{Space: &onDisk{dir: x.Dir}}, step)
+	done, err := x.Run(t.Context(), reclaim.Site{Space: &onDisk{dir: x.Dir()}}, step)
 	if err != nil {
 		t.Fatalf("%+v: %v", done.Items, err)
 	}
@@ -208,7 +208,7 @@ func TestUnknownThingsAmongLogsStay(t *testing.T) {
 			for _, item := range step.Logs.Items() {
 				one := step
 				one.Items = []record.Item{item}
-				if _, err := x.Run(t.Context(), reclaim.Site{Space: &onDisk{dir: x.Dir}}, one); !errors.Is(err, reclaim.ErrStalePlan) {
+				if _, err := x.Run(t.Context(), reclaim.Site{Space: &onDisk{dir: x.Dir()}}, one); !errors.Is(err, reclaim.ErrStalePlan) {
 					t.Errorf("%s: %v", item.ID, err)
 				}
 			}
@@ -283,7 +283,7 @@ func TestLogStepsThatDoNotHold(t *testing.T) {
 			step.Items = slices.DeleteFunc(step.Items, func(i record.Item) bool { return i.ID != tc.item })
 			tc.happen(t, dir, fates, r)
 			before := tree(t, dir)
-			if _, err := x.Run(t.Context(), reclaim.Site{Space: &onDisk{dir: x.Dir}}, step); !errors.Is(err, reclaim.ErrStalePlan) {
+			if _, err := x.Run(t.Context(), reclaim.Site{Space: &onDisk{dir: x.Dir()}}, step); !errors.Is(err, reclaim.ErrStalePlan) {
 				t.Errorf("run: %v", err)
 			}
 			if diff := cmp.Diff(before, tree(t, dir)); diff != "" {

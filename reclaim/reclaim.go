@@ -63,6 +63,9 @@ const (
 // items were not tried.
 var ErrStalePlan = errors.New("the plan is outdated")
 
+// errEnough ends a step whose remaining items are only for a filesystem that is short.
+var errEnough = errors.New("enough was freed")
+
 // Space is the filesystem on which a step frees space. It is safe for concurrent use.
 type Space interface {
 	// AvailableBytes asks the kernel (statfs(2), f_bavail).
@@ -82,6 +85,8 @@ type Site struct {
 	Holders Holders
 	// Commit makes deleted space available on a filesystem that would do so only later.
 	Commit func(ctx context.Context) error
+	// Short says whether the filesystem is short, or about to be; nil for a routine step.
+	Short func() bool
 }
 
 // removal is an item that was checked and may be deleted.
@@ -123,6 +128,9 @@ func (s Site) run(ctx context.Context, step record.Step, look examine) (record.S
 			return step, fmt.Errorf("reclaim %s: %w", step.Kind, err)
 		}
 		r, err := look(ctx, *item)
+		if errors.Is(err, errEnough) {
+			break
+		}
 		if err != nil {
 			return stalePlan(step, i, err)
 		}

@@ -50,6 +50,8 @@ type Node interface {
 	FilesystemOf(path string) (fsstats.Filesystem, error)
 	// LayerBytes is the usage of containers and sandboxes on the filesystem of a signal, by ID.
 	LayerBytes(engine.Signal) map[string]int64
+	// Lacks is above 0 while the filesystem of a signal is short, or about to be.
+	Lacks(engine.Signal) int64
 	// Has says whether a role is on the filesystem of a signal.
 	Has(engine.Signal, fsstats.Role) bool
 	// Settings are the kubelet's; nil while none is known.
@@ -175,13 +177,18 @@ func (r *Reclaimer) imageChoice(ctx context.Context, s kubelet.Settings, t contr
 	if err != nil {
 		return record.ImageChoice{}, err
 	}
-	return r.Images.Choice(ctx, ImagePolicy(s), InventoryOf(picture, r.Namespace, f.Device.String()), t.NeedBytes)
+	known := InventoryOf(picture, r.Namespace, f.Device.String())
+	known.Short = t.Urgency != control.Routine && r.Node.Lacks(t.Signal) > 0
+	return r.Images.Choice(ctx, ImagePolicy(s), known, t.NeedBytes)
 }
 
 // Run carries out a step that was planned for a target, and returns it with the outcome of each item,
 // also with an error. The error wraps [control.ErrUnknown] if the runtime does not answer.
 func (r *Reclaimer) Run(ctx context.Context, t control.Target, step record.Step) (_ record.Step, err error) {
 	site := r.site(t.Signal, step)
+	if t.Urgency != control.Routine {
+		site.Short = func() bool { return r.Node.Lacks(t.Signal) > 0 }
+	}
 	switch t.Kind {
 	case engine.DeadContainers:
 		step, err = r.runContainers(ctx, t, site, step)

@@ -31,6 +31,15 @@ type oneDisk struct {
 	// logsApart says that logs are on another disk.
 	logsApart bool
 	storeErr  error
+	// lineBytes is what has to be available for the disk not to be short; imported are the images that
+	// came from no registry.
+	lineBytes int64
+	imported  map[string]bool
+}
+
+func (n *oneDisk) Lacks(engine.Signal) int64 {
+	available, _ := n.runtime.AvailableBytes(context.Background()) //nolint:errcheck // it is in memory
+	return n.lineBytes - available
 }
 
 func (n *oneDisk) Settings() *kubelet.Settings              { return n.settings }
@@ -57,6 +66,9 @@ func (n *oneDisk) Picture(context.Context, time.Duration, func(*inventory.Pictur
 			if sizes[l.ID] == 0 {
 				space.Blobs, sizes[l.ID] = append(space.Blobs, inventory.Blob{Digest: l.ID, Labels: pulled}), l.Bytes
 			}
+		}
+		if n.imported[id] {
+			delete(manifest.Labels, inventory.LabelSource+"registry.example")
 		}
 		c.Documents[manifest.Digest], c.Documents[id] = inventory.Document{Config: id}, inventory.Document{}
 		space.Blobs = append(space.Blobs, manifest, inventory.Blob{Digest: id, Labels: pulled})
@@ -103,7 +115,7 @@ func TestLogsGoForTheirOwnDiskOnly(t *testing.T) {
 	}
 	for apart, want := range map[bool]int{false: 1, true: 0} {
 		r, n := reclaimer(t)
-		r.Logs, n.logsApart = &reclaim.Logs{Runtime: n.runtime.Containers, Pods: &reclaimtest.Fates{}, Dir: dir}, apart
+		r.Logs, n.logsApart = &reclaim.Logs{Runtime: n.runtime.Containers, Pods: &reclaimtest.Fates{}, Dir: func() string { return dir }}, apart
 		if step, err := r.Plan(t.Context(), everything(engine.OldLogs)); err != nil || len(step.Items) != want || step.Kind != engine.OldLogs {
 			t.Errorf("logs on another disk: %t: %+v, %v; want %d items", apart, step.Items, err, want)
 		}

@@ -127,7 +127,6 @@ ProtectControlGroups=no
 ProtectClock=no
 ProtectHostname=no
 ReadWritePaths=
-CapabilityBoundingSet=CAP_SYS_ADMIN
 SystemCallFilter=@mount
 `
 

@@ -160,6 +160,18 @@ func ofFilesystems() []metric {
 		filesystem("inodes_free", "Free inodes of the filesystem of a role; missing if it has no limit.", func(f *Filesystem) *float64 { return ifKnown(f.InodesFree) }),
 		filesystem("open_deleted_bytes", "Space used by deleted files that containers still have open.", func(f *Filesystem) *float64 { return ifKnown(f.OpenDeletedBytes) }),
 		filesystem("reserved_bytes", "Space reserved for root on the filesystem of a role.", func(f *Filesystem) *float64 { return known(f.ReservedBytes) }),
+		filesystem("short", "1 if the filesystem of a role has less space or inodes available than the kubelet's threshold, or else than cleave's line; else 0.", func(f *Filesystem) *float64 {
+			return new(boolValue(f.Short))
+		}),
+		{
+			kind: gauge, name: "cleave_filesystem_short_in_seconds", labels: append(slices.Clip(filesystemLabels), "grower"),
+			help: "Time until the filesystem of a role is short at the rate of the last hours, with the owner that grows most; missing if that is not in sight.",
+			collect: func(v *Values, put putter) {
+				for _, f := range v.Filesystems {
+					putKnown(put, f.ShortInSeconds, f.Role, f.Device, f.Mountpoint, f.Grower)
+				}
+			},
+		},
 		filesystem("stuck", "1 if the filesystem of a role does not respond or is missing, so that its figures are old; else 0.", func(f *Filesystem) *float64 {
 			return new(boolValue(f.Stuck))
 		}),
@@ -230,6 +242,9 @@ func ofProxy() []metric {
 				}
 				put.histogram(count(m.Within[len(p.Bounds)]), m.Seconds, buckets, m.Method)
 			}
+		}),
+		of(metric{kind: counter, name: "cleave_proxy_no_space_total", help: "CRI calls that the runtime has failed for lack of space."}, func(p *Proxy, put putter) {
+			put.value(float64(p.NoSpace))
 		}),
 		of(metric{kind: gauge, name: "cleave_proxy_calls_in_flight", help: "CRI calls in flight."}, func(p *Proxy, put putter) {
 			put.value(float64(p.InFlight))

@@ -47,6 +47,11 @@ type Filesystem struct {
 	OldestSeconds *float64
 	// Stuck says that it does not answer, or is missing.
 	Stuck bool
+	// Short says that it is below its threshold. ShortInSeconds is when it will be, nil if that is not in
+	// sight; Grower is the owner that grows most.
+	Short          bool
+	ShortInSeconds *float64
+	Grower         string
 }
 
 // Class is the usage of one class of things.
@@ -84,6 +89,8 @@ type Proxy struct {
 	Fallbacks             []Fallback
 	// Bounds are the upper bounds of Method.Within, in seconds.
 	Bounds []float64
+	// NoSpace counts the calls that failed for lack of space.
+	NoSpace int64
 }
 
 // Method has the counters of one method. Codes are gRPC's, by name.

@@ -60,7 +60,7 @@ func NewPodEvictor(cfg config.Config, n node.Live, c *reclaim.Containers, m Mess
 	return &PodEvictor{
 		standalone: cfg.Reclaim.EvictBy == config.EvictStandalone, node: n, kubernetes: n, messenger: m, log: log,
 		runtime: &podRuntime{containers: c, killed: map[string]time.Time{}},
-		Logs:    &KeptLogs{on: cfg.Reclaim.KeepLogs, stateDir: cfg.StateDir, logDir: cfg.Filesystems.Logs, log: log},
+		Logs:    &KeptLogs{on: cfg.Reclaim.KeepLogs, stateDir: cfg.StateDir, logDir: n.LogDir, log: log},
 	}
 }
 
@@ -68,7 +68,12 @@ func NewPodEvictor(cfg config.Config, n node.Live, c *reclaim.Containers, m Mess
 func (p *PodEvictor) Evict(ctx context.Context, e engine.Eviction, hard bool) (gainedBytes *int64, _ error) {
 	p.Logs.keep(ctx, e)
 	if p.standalone {
-		return nil, Standalone{p.runtime.containers.Runtime}.Evict(ctx, e)
+		note := p.messenger.Evicting(ctx, e)
+		err := Standalone{p.runtime.containers.Runtime}.Evict(ctx, e)
+		if err == nil {
+			p.messenger.Evicted(&kube.Pod{UID: e.UID, Namespace: e.Namespace, Name: e.Name}, e, note)
+		}
+		return nil, err
 	}
 	client, s := p.kubernetes.Client(), p.kubernetes.Settings()
 	if client == nil || s == nil {
@@ -85,7 +90,7 @@ func (p *PodEvictor) Evict(ctx context.Context, e engine.Eviction, hard bool) (g
 	}
 	note := p.messenger.Evicting(ctx, e)
 	evictor := evict.New(client, evict.Options{
-		Bytes: p.bytesBack(engine.Signal(e.Cause)), Runtime: p.runtime, Accepted: func() { p.messenger.Evicted(known.Pod, e, note) },
+		Bytes: p.bytesBack(e), Runtime: p.runtime, Accepted: func() { p.messenger.Evicted(known.Pod, e, note) },
 	})
 	outcome, err := evictor.Evict(ctx, evict.Order{Pod: *known.Pod, Hard: hard, MaxGraceSeconds: s.EvictionMaxPodGraceSeconds.Value, Message: note})
 	if errors.Is(err, evict.ErrBudget) || errors.Is(err, evict.ErrGrace) {
@@ -125,24 +130,18 @@ func (p *PodEvictor) Await(ctx context.Context, e engine.Eviction, hard bool) (g
 		}
 	}
 	order := evict.Order{Pod: kube.Pod{UID: e.UID, APIUID: e.UID, Namespace: e.Namespace, Name: e.Name, GraceSeconds: &e.GraceSeconds}, Hard: hard, MaxGraceSeconds: math.MaxInt32}
-	outcome, err := evict.New(client, evict.Options{Bytes: p.bytesBack(engine.Signal(e.Cause)), Runtime: p.runtime}).Await(ctx, order)
+	outcome, err := evict.New(client, evict.Options{Bytes: p.bytesBack(e), Runtime: p.runtime}).Await(ctx, order)
 	if errors.Is(err, evict.ErrNotTold) {
 		err = fmt.Errorf("%w: %w", control.ErrNotEvicted, err)
 	}
 	return p.ended(e, outcome, err)
 }
 
-// bytesBack measures the space that a pod's eviction frees on the filesystem of a signal, nil if
-// nothing is known of that now.
-func (p *PodEvictor) bytesBack(signal engine.Signal) evict.Bytes {
-	before, err := p.node.Filesystem(signal)
-	if err != nil {
-		return nil
-	}
-	return bytesBack{runtime: p.runtime.containers.Runtime, before: before.AvailableBytes, available: func() (uint64, error) {
-		f, err := p.node.Filesystem(signal)
-		return f.AvailableBytes, err
-	}}
+// bytesBack reports the space that a pod's eviction frees on the filesystem that it is evicted for.
+func (p *PodEvictor) bytesBack(e engine.Eviction) evict.Bytes {
+	b := &bytesBack{runtime: p.runtime.containers.Runtime, held: func() (uint64, bool) { return p.node.HeldOn(engine.Signal(e.Cause), e.UID) }}
+	b.look()
+	return b
 }
 
 const (
@@ -154,25 +153,30 @@ const (
 	bytesEvery = 250 * time.Millisecond
 )
 
-// bytesBack waits until the runtime has no container of a pod any more, and reports how much
-// available space the filesystem has gained.
+// bytesBack waits until the runtime has no container of a pod any more, and reports what the pod had
+// when it ended. The change of the available space would include what others wrote and deleted.
 type bytesBack struct {
 	runtime runtimeapi.RuntimeServiceClient
-	// available returns the space available on the filesystem that the pod was evicted for; before
-	// is the value when the eviction began.
-	available func() (uint64, error)
-	before    uint64
+	// held is what the pod has on the filesystem, most the most that was seen of that.
+	held func() (uint64, bool)
+	most evict.Released
 }
 
-// Await implements [evict.Bytes]. Writes and deletions by other processes are included. Containers
-// that remain are no error, but then nothing is measured.
-func (b bytesBack) Await(ctx context.Context, uid string) (evict.Released, error) {
+func (b *bytesBack) look() {
+	if bytes, ok := b.held(); ok {
+		b.most = evict.Released{Bytes: max(bytes, b.most.Bytes), Measured: true}
+	}
+}
+
+// Await implements [evict.Bytes]. Containers that remain are no error, but then nothing is measured.
+func (b *bytesBack) Await(ctx context.Context, uid string) (evict.Released, error) {
 	limit, cancel := context.WithTimeout(ctx, bytesWait)
 	defer cancel()
 	for {
+		b.look()
 		list, err := b.runtime.ListContainers(limit, containersOf(uid))
 		if err == nil && len(list.GetContainers()) == 0 {
-			break
+			return b.most, nil
 		}
 		if !wait.For(limit, bytesEvery, nil) {
 			if errors.Is(ctx.Err(), context.Canceled) {
@@ -181,11 +185,6 @@ func (b bytesBack) Await(ctx context.Context, uid string) (evict.Released, error
 			return evict.Released{}, nil // also when the time for the whole eviction is up: the pod is gone
 		}
 	}
-	now, err := b.available()
-	if err != nil {
-		return evict.Released{}, nil //nolint:nilerr // the pod is gone; only the freed space is unknown
-	}
-	return evict.Released{Bytes: now - min(b.before, now), Measured: true}, nil
 }
 
 // toInt64 turns an amount of bytes into the engine's type.

@@ -43,23 +43,27 @@ func TestBytesAreBack(t *testing.T) {
 	for _, tc := range []struct {
 		name           string
 		answers, empty time.Duration
-		available      uint64
-		broken         error
-		want           evict.Released
-		after          time.Duration
+		// held is what the pod has in each second; then it is unknown.
+		held  []uint64
+		want  evict.Released
+		after time.Duration
 	}{
-		{"gone at once", 0, 0, 700, nil, evict.Released{Bytes: 600, Measured: true}, 0},
-		{"gone after a while", 0, 3 * time.Second, 700, nil, evict.Released{Bytes: 600, Measured: true}, 3 * time.Second},
-		{"a runtime that is busy says nothing", 2 * time.Second, 0, 700, nil, evict.Released{Bytes: 600, Measured: true}, 2 * time.Second},
-		{"others wrote more", 0, 0, 50, nil, evict.Released{Measured: true}, 0},
-		{"the disk does not answer", 0, 0, 0, errors.New("stuck"), evict.Released{}, 0},
-		{"they stay", 0, time.Hour, 700, nil, evict.Released{}, bytesWait},
+		{"gone at once", 0, 0, []uint64{600}, evict.Released{Bytes: 600, Measured: true}, 0},
+		{"it wrote until its end", 0, 3 * time.Second, []uint64{500, 600, 40}, evict.Released{Bytes: 600, Measured: true}, 3 * time.Second},
+		{"a runtime that is busy says nothing", 2 * time.Second, 0, []uint64{600}, evict.Released{Bytes: 600, Measured: true}, 2 * time.Second},
+		{"it was gone before this process measured it", 0, 0, nil, evict.Released{}, 0},
+		{"they stay", 0, time.Hour, []uint64{600}, evict.Released{}, bytesWait},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				began := time.Now()
-				b := bytesBack{runtime: goingRuntime{answers: began.Add(tc.answers), empty: began.Add(tc.empty)}, available: func() (uint64, error) { return tc.available, tc.broken }, before: 100}
+				b := bytesBack{runtime: goingRuntime{answers: began.Add(tc.answers), empty: began.Add(tc.empty)}, held: func() (uint64, bool) {
+					if second := int(time.Since(began).Seconds()); second < len(tc.held) {
+						return tc.held[second], true
+					}
+					return 0, false
+				}}
 				got, err := b.Await(t.Context(), "u")
 				if got != tc.want || err != nil || time.Since(began) != tc.after {
 					t.Errorf("after %s: %+v, %v; want %+v after %s", time.Since(began), got, err, tc.want, tc.after)

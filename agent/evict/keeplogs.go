@@ -32,9 +32,10 @@ var currentLog = regexp.MustCompile(`^([0-9]{1,9})\.log$`)
 
 // KeptLogs keeps the ends of the logs of evicted pods, where that is configured.
 type KeptLogs struct {
-	on               bool
-	stateDir, logDir string
-	log              *zap.Logger
+	on       bool
+	stateDir string
+	logDir   func() string
+	log      *zap.Logger
 	// reading is set while the logs of a pod are read.
 	reading atomic.Bool
 
@@ -94,7 +95,7 @@ func (k *KeptLogs) readAndKeep(e engine.Eviction) (err error) {
 	if err != nil {
 		return err
 	}
-	logs, err := readEnds(k.logDir, e)
+	logs, err := readEnds(k.logDir(), e)
 	for _, l := range logs {
 		err = errors.Join(err, kept.Keep(l))
 	}

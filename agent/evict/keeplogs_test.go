@@ -69,7 +69,7 @@ func keptLogs(t *testing.T, p *PodEvictor) (out map[string]string) {
 func TestStandaloneEvictionKeepsLogs(t *testing.T) {
 	t.Parallel()
 	p, runtime, e := standalonePods(t)
-	folder := filepath.Join(p.Logs.logDir, strings.Join([]string{e.Namespace, e.Name, e.UID}, "_"))
+	folder := filepath.Join(p.Logs.logDir(), strings.Join([]string{e.Namespace, e.Name, e.UID}, "_"))
 	long := strings.Repeat("0123456789abcde\n", 2*lastlogs.MaxBytes/16)
 	writeFile(t, filepath.Join(folder, "app", "9.log"), "the newest but one")
 	writeFile(t, filepath.Join(folder, "app", "10.log"), long)

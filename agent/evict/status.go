@@ -82,8 +82,8 @@ func (c *Counts) add(step record.Step) {
 		}
 		c.Deleted++
 		rule.Deleted++
-		c.GainedBytes += *i.ActualBytes
-		rule.GainedBytes += max(0, *i.ActualBytes)
+		c.GainedBytes += i.FreedBytes()
+		rule.GainedBytes += i.FreedBytes()
 		if i.ExpectedBytes != nil {
 			c.ExpectedBytes += *i.ExpectedBytes
 			rule.ExpectedBytes += *i.ExpectedBytes

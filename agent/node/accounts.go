@@ -12,22 +12,39 @@ import (
 
 // The classes by which usage is counted.
 const (
-	ClassImages     = "image layers"
-	ClassUnpacking  = "layers being unpacked"
-	ClassContainers = "container layers"
-	ClassDead       = "layers of ended containers"
-	ClassSandboxes  = "sandbox layers"
-	ClassOther      = "other snapshots"
-	ClassForeign    = "snapshots of other containerd namespaces"
-	ClassContent    = "content store"
-	ClassLogs       = "pods' logs"
-	ClassVolumes    = "pods' volumes"
-	ClassPods       = "pods' other files"
-	ClassDeadPods   = "pods that have ended"
-	ClassKubelet    = "the kubelet's own files"
-	ClassLocal      = "local volumes"
-	ClassOpen       = "deleted files, still open"
+	ClassImages       = "image layers"
+	ClassUnpacking    = "layers being unpacked"
+	ClassContainers   = "container layers"
+	ClassDead         = "layers of ended containers"
+	ClassSandboxes    = "sandbox layers"
+	ClassOther        = "other snapshots"
+	ClassForeign      = "snapshots of other containerd namespaces"
+	ClassContent      = "content store"
+	ClassLogs         = "pods' logs"
+	ClassVolumes      = "pods' volumes"
+	ClassPods         = "pods' other files"
+	ClassDeadPods     = "pods that have ended"
+	ClassKubelet      = "the kubelet's own files"
+	ClassLocal        = "local volumes"
+	ClassOpen         = "deleted files, still open"
+	ClassImageVolumes = "volumes that images declare"
+	ClassCheckpoints  = "checkpoints"
+	ClassDatabase     = "containerd's database"
+	ClassState        = "containerd's state"
+	ClassRuntime      = "containerd's other files"
+	ClassHostPath     = "written to hostPaths"
+	ClassHost         = "written by the host"
+	ClassHostOpen     = "deleted files, open on the host"
 )
+
+// apart says that neither reclaim nor an eviction frees a class, and that no decision needs its figures.
+func apart(class string) bool {
+	switch class {
+	case ClassLocal, ClassCheckpoints, ClassDatabase, ClassState, ClassRuntime, ClassHostPath, ClassHost, ClassHostOpen:
+		return true
+	}
+	return false
+}
 
 // ClassUsage is the usage of one class on a filesystem.
 type ClassUsage struct {
@@ -64,13 +81,18 @@ type Account struct {
 	Partial    int `json:"partial,omitempty"`
 	// Oldest is the time up to which all figures are known to hold; nil without any.
 	Oldest *time.Time `json:"oldest,omitempty"`
+
+	// indexed is the owned usage without what writers were found to have.
+	indexed amount
 }
 
-// KnownUsage is a folder without an owner.
+// KnownUsage is a folder or a file.
 type KnownUsage struct {
 	Path   string `json:"path"`
 	Bytes  uint64 `json:"bytes"`
 	Inodes uint64 `json:"inodes"`
+	// Note is what else is known of it, such as who has it open.
+	Note string `json:"note,omitempty"`
 }
 
 // classOn is a class on a filesystem.
@@ -128,6 +150,8 @@ func (l Ledger) account(classes classTotals, f fsstats.Filesystem) (a Account) {
 		a.Oldest = &all.Oldest
 	}
 	a.OwnedBytes, a.OwnedInodes = owned.Bytes, owned.Inodes
+	written := classes[classOn{on, ClassHostPath}].plus(classes[classOn{on, ClassHost}]).plus(classes[classOn{on, ClassHostOpen}])
+	a.indexed = amount{signed(owned.Bytes - written.Bytes), signed(owned.Inodes - written.Inodes)}
 	a.UnattributedBytes = signed(f.UsedBytes) - signed(owned.Bytes)
 	if used, ok := f.InodesUsed(); ok {
 		a.UnattributedInodes = new(signed(used) - signed(owned.Inodes))

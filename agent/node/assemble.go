@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/proxy/diskstats"
@@ -22,6 +23,9 @@ type observation struct {
 	filesystems map[index.FS]fsstats.Filesystem
 	// files returns the figure of a part's files, as the kubelet counts them.
 	files func(index.Key) (index.Figure, bool)
+	// written is what the trackers have found, pulls are those in progress.
+	written Ledger
+	pulls   []*pull
 }
 
 // filesystemOf is the filesystem of a role, or the other one while that is unknown.
@@ -30,6 +34,26 @@ func (o observation) filesystemOf(role fsstats.Role, other index.FS) index.FS {
 		return fsOf(place.Filesystem)
 	}
 	return other
+}
+
+// wholeVolumes are the entries of the volumes that have a filesystem to themselves: all that is used of it.
+func (o observation) wholeVolumes(known *lookups) (out Ledger) {
+	for _, v := range o.survey.host.volumes {
+		i := slices.IndexFunc(o.layout.Places, func(p fsstats.Place) bool { return p.Role == fsstats.Volume && p.Filesystem.Device == v.spot.Device })
+		if !v.whole || i < 0 {
+			continue
+		}
+		f := o.layout.Places[i].Filesystem
+		inodes, _ := f.InodesUsed()
+		part := &index.PartView{Name: owners.Files, FS: fsOf(f), Unmoved: f.MeasuredAt, Figure: &index.Figure{
+			Bytes: signed(f.UsedBytes), Inodes: signed(inodes), Started: f.MeasuredAt, Finished: f.MeasuredAt, How: "statfs",
+		}}
+		out = append(out, Entry{
+			Key: index.Key{Kind: owners.WholeVolume, ID: v.path, Part: part.Name}, Part: part, FS: part.FS, Device: f.Device, Located: true,
+			Owner: known.ownerOf(owners.WholeVolume, v.path), Class: ClassLocal, Name: v.label(), Folder: v.path,
+		})
+	}
+	return out
 }
 
 // A layer is measured when it is created, before its container has run. So a figure that shows it

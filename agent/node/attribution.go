@@ -1,7 +1,9 @@
 package node
 
 import (
+	"cmp"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/cleave-cri/cleave/agent/node/owners"
@@ -19,6 +21,8 @@ type lookups struct {
 	filesystems map[index.FS]fsstats.Filesystem
 	// ended are the containers and pods that have ended, by ID and UID.
 	ended map[string]bool
+	// volumes are the local volumes, by path.
+	volumes map[string]*volume
 }
 
 // lookUp returns a survey's lookups. One that has ended has them ready.
@@ -27,6 +31,10 @@ func (s *survey) lookUp() *lookups {
 		return s.lookups
 	}
 	out := &lookups{layers: make(map[index.Key]*surveyed, len(s.layers)), pods: podsByID(s), filesystems: map[index.FS]fsstats.Filesystem{}, ended: endedOf(s)}
+	out.volumes = make(map[string]*volume, len(s.host.volumes))
+	for _, v := range s.host.volumes {
+		out.volumes[v.path] = v
+	}
 	for i := range s.layers {
 		l := &s.layers[i]
 		out.layers[l.key] = l
@@ -82,13 +90,20 @@ func (l *lookups) classOf(key index.Key) string {
 	case owners.Content:
 		return ClassContent
 	case owners.Kubelet:
+		if key.Part == owners.Checkpoints {
+			return ClassCheckpoints
+		}
 		return ClassKubelet
+	case owners.Runtime:
+		return runtimeClass(key.Part)
 	case owners.Volume:
 		return ClassLocal
 	case owners.Container:
 		switch {
 		case strings.HasPrefix(key.Part, owners.OpenDeleted):
 			return ClassOpen
+		case key.Part == owners.ImageVolumes:
+			return ClassImageVolumes
 		case l.ended[key.ID]:
 			return ClassDead
 		}
@@ -100,6 +115,16 @@ func (l *lookups) classOf(key index.Key) string {
 		return podPart(key.Part).Class
 	}
 	return ClassOther
+}
+
+func runtimeClass(part string) string {
+	switch part {
+	case owners.Database:
+		return ClassDatabase
+	case owners.State:
+		return ClassState
+	}
+	return ClassRuntime
 }
 
 func podsByID(s *survey) map[string]*Owner {
@@ -125,6 +150,7 @@ func podsByID(s *survey) map[string]*Owner {
 var (
 	imagesOwner  = &Owner{Name: HolderImages}
 	kubeletOwner = &Owner{Name: HolderKubelet}
+	runtimeOwner = &Owner{Name: HolderRuntime}
 	otherOwner   = &Owner{Name: HolderOther}
 )
 
@@ -135,7 +161,12 @@ func (l *lookups) ownerOf(kind index.Kind, id string) *Owner {
 		return imagesOwner
 	case owners.Kubelet:
 		return kubeletOwner
-	case owners.Volume:
+	case owners.Runtime:
+		return runtimeOwner
+	case owners.Volume, owners.WholeVolume:
+		if v := l.volumes[id]; v != nil {
+			return new(oneOf(slices.Clone(v.writers), id))
+		}
 		return &Owner{Name: id}
 	case owners.Container, owners.Sandbox, owners.Pod:
 		if pod := l.pods[id]; pod != nil && pod.Name != "" {
@@ -144,4 +175,28 @@ func (l *lookups) ownerOf(kind index.Kind, id string) *Owner {
 		return &Owner{Name: string(kind) + " " + id}
 	}
 	return otherOwner
+}
+
+// label names a local volume by its claim, or else by its own name or its folder.
+func (v *volume) label() string {
+	if v.claim != "" {
+		return "claim " + v.claim
+	}
+	return "volume " + cmp.Or(v.name, v.path)
+}
+
+// nameOf is the name of a part among its owner's others of its class, if it needs one.
+func (l *lookups) nameOf(key index.Key, host Host) string {
+	if v := l.volumes[key.ID]; v != nil && key.Kind == owners.Volume {
+		return v.label()
+	}
+	if key.Part != owners.ImageVolumes {
+		return ""
+	}
+	var paths []string
+	for _, m := range host.imageVolumes[key.ID] {
+		paths = append(paths, m.at)
+	}
+	slices.Sort(paths)
+	return strings.Join(firstNames(paths), ", ")
 }

@@ -14,7 +14,8 @@ import (
 type filesystems interface {
 	FilesystemOf(path string) (fsstats.Filesystem, error)
 	Resolve(paths map[fsstats.Role]string) (fsstats.Layout, error)
-	Mounts(do func(fsstats.Mount)) error
+	Locate(path string) (fsstats.Place, error)
+	Mounts(pid int, do func(fsstats.Mount)) error
 }
 
 // layouts keeps the roles' places up to date; fsstats.Watcher implements it.
@@ -51,10 +52,15 @@ func (d *disks) space(path string) (index.Space, error) {
 	if used, ok := f.InodesUsed(); ok {
 		s.UsedInodes = new(signed(used))
 	}
+	d.note(f)
+	return s, nil
+}
+
+// note keeps the newest figures of a filesystem.
+func (d *disks) note(f fsstats.Filesystem) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.places[s.FS] = f
-	return s, nil
+	d.places[fsOf(f)] = f
 }
 
 // FilesystemOf asks the kernel for the filesystem of a path, now.
@@ -91,6 +97,11 @@ func (d *disks) known(s *survey) map[index.FS]fsstats.Filesystem {
 	out := maps.Clone(d.places)
 	for _, p := range s.layout.Places {
 		out[fsOf(p.Filesystem)] = p.Filesystem
+	}
+	for _, p := range s.host.further {
+		if fs := fsOf(p.Filesystem); out[fs].MeasuredAt.Before(p.Filesystem.MeasuredAt) {
+			out[fs] = p.Filesystem
+		}
 	}
 	for fs, f := range s.lookUp().filesystems {
 		if out[fs].MeasuredAt.Before(f.MeasuredAt) {

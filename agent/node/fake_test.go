@@ -139,7 +139,12 @@ func (n *fakeNode) Resolve(paths map[fsstats.Role]string) (fsstats.Layout, error
 	return l, errors.Join(errs...)
 }
 
-func (n *fakeNode) Mounts(func(fsstats.Mount)) error { return nil }
+func (n *fakeNode) Locate(path string) (fsstats.Place, error) {
+	fs, err := n.FilesystemOf(path)
+	return fsstats.Place{Configured: path, Path: path, Reported: path, Filesystem: fs}, err
+}
+
+func (n *fakeNode) Mounts(int, func(fsstats.Mount)) error { return nil }
 
 func (n *fakeNode) measure(ctx context.Context, what index.Subject) (index.Figure, error) {
 	root, began := what.Path, time.Now()

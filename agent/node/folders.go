@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
@@ -24,8 +22,7 @@ const foldersTimeout = 2 * time.Second
 
 // folderLister lists the pods' folders, at most one list at a time. One goroutine uses it.
 type folderLister struct {
-	mounts func(do func(fsstats.Mount)) error
-	last   owners.Folders
+	last owners.Folders
 	// running delivers the result of the list in progress, nil if there is none.
 	running chan listed
 	since   time.Time
@@ -38,12 +35,12 @@ type listed struct {
 
 // list lists the folders below the kubelet's root and the log folder. With an error it returns the
 // last good list.
-func (l *folderLister) list(ctx context.Context, kubeletRoot, logRoot string, local map[fsstats.Device]bool) (owners.Folders, error) {
+func (l *folderLister) list(ctx context.Context, kubeletRoot, logRoot string, mounted mounts, usual map[fsstats.Device]bool) (owners.Folders, error) {
 	if l.running == nil {
 		l.running, l.since = make(chan listed, 1), time.Now()
 		results := l.running
 		go func() { // ends when the filesystem answers; there is one at most
-			folders, err := listFolders(kubeletRoot, logRoot, local, l.mounts)
+			folders, err := listFolders(kubeletRoot, logRoot, mounted, usual)
 			results <- listed{folders, err}
 		}()
 	}
@@ -62,22 +59,20 @@ func (l *folderLister) list(ctx context.Context, kubeletRoot, logRoot string, lo
 	}
 }
 
-// listFolders lists the pods' folders. An empty root is skipped. local are the filesystems that may
-// hold the source folders of volumes.
-func listFolders(kubeletRoot, logRoot string, local map[fsstats.Device]bool, mounts func(func(fsstats.Mount)) error) (owners.Folders, error) {
+// listFolders lists the pods' folders. An empty root is skipped. usual are the filesystems of the usual roles.
+func listFolders(kubeletRoot, logRoot string, mounted mounts, usual map[fsstats.Device]bool) (owners.Folders, error) {
 	f := owners.Folders{KubeletRoot: kubeletRoot, LogRoot: logRoot}
-	mounted, err := readVolumes(filepath.Join(kubeletRoot, "pods"), local, mounts)
-	if err != nil {
-		return f, err
-	}
 	if kubeletRoot != "" {
+		if info, err := os.Lstat(filepath.Join(kubeletRoot, owners.Checkpoints)); err == nil {
+			f.HasCheckpoints = info.IsDir()
+		}
 		pods := filepath.Join(kubeletRoot, "pods")
 		uids, err := foldersIn(pods)
 		if err != nil {
 			return f, err
 		}
 		for _, uid := range uids {
-			p, err := podFolder(filepath.Join(pods, uid), uid, mounted)
+			p, err := podFolder(filepath.Join(pods, uid), uid, mounted, usual)
 			if err != nil {
 				return f, err
 			}
@@ -104,10 +99,10 @@ func listFolders(kubeletRoot, logRoot string, local map[fsstats.Device]bool, mou
 	return f, nil
 }
 
-// volumesFolder is where a pod's volumes are, by plugin and name.
-const volumesFolder = "volumes"
+// volumesFolder is where a pod's volumes are, by plugin and name; subpathsFolder, where parts of them are mounted.
+const volumesFolder, subpathsFolder = "volumes", "volume-subpaths"
 
-func podFolder(path, uid string, mounted volumeMounts) (owners.PodFolder, error) {
+func podFolder(path, uid string, mounted mounts, usual map[fsstats.Device]bool) (owners.PodFolder, error) {
 	p := owners.PodFolder{UID: uid, Path: path}
 	plugins, err := foldersIn(filepath.Join(path, volumesFolder))
 	if err != nil {
@@ -121,12 +116,9 @@ func podFolder(path, uid string, mounted volumeMounts) (owners.PodFolder, error)
 		}
 		for _, name := range names {
 			v := owners.VolumeFolder{Plugin: plugin, Name: name, Path: filepath.Join(folder, name)}
-			// CSI drivers get a folder "mount" in the volume's.
-			for _, at := range []string{v.Path, filepath.Join(v.Path, "mount")} {
-				if m, ok := mounted.at[at]; ok {
-					v.Mounted, v.Source = true, mounted.source(m)
-					break
-				}
+			m, ok := mounted.ofVolume(v.Path)
+			if v.Mounted = ok; ok && onDisk(m) && (m.Root != "/" || usual[m.Device]) { // or else it has a filesystem to itself
+				v.Source = mounted.host.PathOf(m.Spot())
 			}
 			p.Volumes = append(p.Volumes, v)
 		}
@@ -169,77 +161,6 @@ func foldersIn(path string) (names []string, err error) {
 			return names, nil
 		case err != nil:
 			return nil, err
-		}
-	}
-}
-
-// spot is a folder of a filesystem, independent of where that is mounted.
-type spot struct {
-	device fsstats.Device
-	folder string
-}
-
-// volumeMounts knows the mounted volumes of pods, and the paths of folders that may be their sources.
-// The mount table may have any length; no more than that is kept of it.
-type volumeMounts struct {
-	// at are the mounts in pods' folders, by mountpoint.
-	at map[string]spot
-	// shown is the shortest path to each folder that may hold a volume.
-	shown map[spot]string
-}
-
-// readVolumes reads the mounts below the pods' folder. local are the filesystems that may hold the
-// source folders of volumes.
-func readVolumes(pods string, local map[fsstats.Device]bool, mounts func(func(fsstats.Mount)) error) (volumeMounts, error) {
-	b := volumeMounts{at: map[string]spot{}, shown: map[spot]string{}}
-	err := mounts(func(m fsstats.Mount) {
-		// POD/volumes/PLUGIN/NAME, where CSI drivers get a folder "mount". Mounts that a pod makes
-		// inside its volumes don't count.
-		below, ok := strings.CutPrefix(m.Mountpoint, pods+"/")
-		if below = strings.TrimSuffix(below, "/mount"); ok && strings.Count(below, "/") == 3 && inVolumes(m) {
-			b.at[strings.Clone(m.Mountpoint)] = spot{m.Device, strings.Clone(m.Root)} // the last mount covers the earlier ones
-		}
-	})
-	if err != nil {
-		return b, err
-	}
-	for _, at := range b.at {
-		for folder := at.folder; local[at.device]; folder = filepath.Dir(folder) {
-			b.shown[spot{at.device, folder}] = ""
-			if folder == filepath.Dir(folder) {
-				break
-			}
-		}
-	}
-	if len(b.shown) == 0 {
-		return b, nil
-	}
-	return b, mounts(func(m fsstats.Mount) {
-		path, wanted := b.shown[spot{m.Device, m.Root}]
-		if wanted && !inVolumes(m) && (path == "" || shorter(m.Mountpoint, path)) {
-			b.shown[spot{m.Device, strings.Clone(m.Root)}] = strings.Clone(m.Mountpoint)
-		}
-	})
-}
-
-func inVolumes(m fsstats.Mount) bool { return strings.Contains(m.Mountpoint, "/"+volumesFolder+"/") }
-
-func shorter(x, y string) bool { return cmp.Or(cmp.Compare(len(x), len(y)), strings.Compare(x, y)) < 0 }
-
-// source finds the node's folder behind a mount: the shortest path to the same folder through
-// another mount of the filesystem. It is empty if there is none or the filesystem is not one of the
-// node's.
-func (v volumeMounts) source(m spot) string {
-	best := ""
-	for folder := m.folder; ; folder = filepath.Dir(folder) {
-		if at := v.shown[spot{m.device, folder}]; at != "" {
-			rel := strings.TrimPrefix(m.folder, folder)
-			if path := filepath.Join(at, rel); best == "" || shorter(path, best) {
-				best = path
-			}
-		}
-		if folder == filepath.Dir(folder) {
-			return best
 		}
 	}
 }

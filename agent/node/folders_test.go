@@ -48,11 +48,18 @@ func TestFoldersOfPods(t *testing.T) {
 			{Device: node, Mountpoint: volumes + "kubernetes.io~local-volume/near", Root: at("data/near")},
 			{Device: node, Mountpoint: volumes + "kubernetes.io~empty-dir/cache/of/the/pod", Root: "/"},
 		} {
+			if m.Type = "ext4"; m.Device == memory {
+				m.Type = "tmpfs"
+			}
 			do(m)
 		}
 		return nil
 	}
-	got, err := listFolders(at("k"), at("logs"), map[fsstats.Device]bool{node: true}, table)
+	mounted, err := readMounts(at("k/pods"), table)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := listFolders(at("k"), at("logs"), mounted, map[fsstats.Device]bool{node: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,9 +84,8 @@ func TestFoldersOfPods(t *testing.T) {
 // TestFoldersThatAreNotThere: a node on which no pod ever ran.
 func TestFoldersThatAreNotThere(t *testing.T) {
 	t.Parallel()
-	none := func(func(fsstats.Mount)) error { return nil }
 	for _, root := range []string{"", filepath.Join(t.TempDir(), "missing")} {
-		got, err := listFolders(root, root, nil, none)
+		got, err := listFolders(root, root, mounts{}, nil)
 		if diff := cmp.Diff(owners.Folders{KubeletRoot: root, LogRoot: root}, got); diff != "" || err != nil {
 			t.Errorf("%q: %v, (-want +got):\n%s", root, err, diff)
 		}

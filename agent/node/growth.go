@@ -16,6 +16,8 @@ type growth struct {
 type holderSample struct {
 	at   time.Time
 	held map[HolderID]holderUsage
+	// unindexed is what each filesystem had outside of the index's folders, by device.
+	unindexed map[string]amount
 }
 
 type holderUsage struct {
@@ -28,7 +30,7 @@ func (g growth) due(now time.Time) bool { return now.Sub(g.newer.at) >= growthOv
 
 // with adds a sample.
 func (g growth) with(now time.Time, list []Holder) growth {
-	sample := holderSample{now, make(map[HolderID]holderUsage, len(list))}
+	sample := holderSample{at: now, held: make(map[HolderID]holderUsage, len(list)), unindexed: map[string]amount{}}
 	for _, h := range list {
 		sample.held[h.ID()] = holderUsage{h.Bytes, h.Inodes, !h.AtLeast}
 	}
@@ -51,7 +53,26 @@ func (g growth) sampled(s *State, now time.Time) growth {
 			return g
 		}
 	}
-	return g.with(now, s.Holders())
+	g = g.with(now, s.Holders())
+	for _, p := range s.Layout.Places {
+		g.newer.unindexed[p.Filesystem.Device.String()] = unindexed(p.Filesystem, s.Accounts[p.Filesystem.Device])
+	}
+	return g
+}
+
+// limitWriters limits the growth of the host's writers to that of all unindexed usage: a file that is
+// found to be a writer's may have been there for long.
+func (g growth) limitWriters(holders []Holder, s *State) {
+	for _, p := range s.Layout.Places {
+		device := p.Filesystem.Device
+		then, known := g.older.unindexed[device.String()]
+		most := unindexed(p.Filesystem, s.Accounts[device]).minus(then)
+		for _, h := range holders {
+			if known && h.Device == device.String() && h.Grew != nil && len(h.Parts) > 0 && len(h.Parts[0].Largest) > 0 {
+				h.Grew.Bytes, h.Grew.Inodes = min(h.Grew.Bytes, most.bytes), min(h.Grew.Inodes, most.inodes)
+			}
+		}
+	}
 }
 
 // of is a holder's growth, nil if it is not known. A holder that was not there has grown from

@@ -36,6 +36,9 @@ const (
 	HolderImages  = "images"
 	HolderKubelet = "the kubelet"
 	HolderOther   = "other snapshots"
+	HolderRuntime = "containerd"
+	// HolderUnknown has the files that were written by processes which ended at once.
+	HolderUnknown = "unknown writer"
 	// HolderNone is what no known owner has.
 	HolderNone = "no owner"
 )
@@ -44,7 +47,7 @@ const (
 type HeldPart struct {
 	// Class is the kind of data, as in [ClassUsage].
 	Class string `json:"class"`
-	// Name is the volume's, for volumes.
+	// Name is that of a volume, a claim or a hostPath.
 	Name   string `json:"name,omitempty"`
 	Bytes  uint64 `json:"bytes"`
 	Inodes uint64 `json:"inodes"`
@@ -54,6 +57,8 @@ type HeldPart struct {
 	Path string `json:"path,omitempty"`
 	// Folders are all of its folders, for searches.
 	Folders []string `json:"-"`
+	// Largest says where most of it is, if that is known without a search.
+	Largest []KnownUsage `json:"largest,omitempty"`
 }
 
 // Growth is a change between Since and now.
@@ -91,14 +96,17 @@ func (s *State) Holders() (out []Holder) {
 		device      fsstats.Device
 		class, name string
 	}
-	folders := map[heldPart][]string{}
+	folders, largest := map[heldPart][]string{}, map[heldPart][]KnownUsage{}
 	parts := Group(s.Ledger, func(e *Entry) (heldPart, bool) {
-		part := HeldPart{Class: e.Class}
+		part := HeldPart{Class: e.Class, Name: e.Name}
 		if e.Key.Kind == owners.Pod {
 			part = podPart(e.Key.Part)
 		}
 		key := heldPart{*e.Owner, e.Device, part.Class, part.Name}
-		if e.Folder != "" && e.Part.Figure != nil && e.Class != ClassOpen {
+		if e.Key.Kind == owners.Writer {
+			largest[key] = append(largest[key], e.Largest...)
+		}
+		if e.Folder != "" && e.Part.Figure != nil && e.Class != ClassOpen && e.Key.Kind != owners.WholeVolume { // a search would delay its unmounting
 			folders[key] = append(folders[key], e.Folder)
 		}
 		return key, e.Class != ""
@@ -109,7 +117,7 @@ func (s *State) Holders() (out []Holder) {
 		if totals[holder] = totals[holder].plus(t); t.Measured == 0 {
 			continue
 		}
-		part := HeldPart{Class: key.class, Name: key.name, Bytes: t.Bytes, Inodes: t.Inodes, Count: t.Measured, Folders: folders[key]}
+		part := HeldPart{Class: key.class, Name: key.name, Bytes: t.Bytes, Inodes: t.Inodes, Count: t.Measured, Folders: folders[key], Largest: largest[key]}
 		if part.Count == 1 && len(part.Folders) == 1 {
 			part.Path = part.Folders[0]
 		}
@@ -134,5 +142,6 @@ func (s *State) Holders() (out []Holder) {
 	for i := range out {
 		out[i].Grew = s.growth.of(out[i])
 	}
+	s.growth.limitWriters(out, s)
 	return out
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -127,21 +128,15 @@ func Fates(view kube.View, complete bool) garbage.Pods {
 	return fates
 }
 
-// PodStats is a pod's usage as the kubelet counts it, of running containers only (ACC-3), plus the
-// deleted files that they have open, which the kubelet does not see (ACC-16): an eviction frees
-// them, and without them a pod with less usage would be evicted. Files on the filesystem of the
-// container's layer are added to the layer, and others on nodefs, such as an emptyDir's, to the logs.
-// Files on other disks don't count. Nor do dead containers: they are deleted before any pod is evicted,
-// except for the newest instance, for whose bytes no pod is evicted. Those layers are listed as
-// [engine.EndedLayers], so that no other pod is evicted for them either.
-func PodStats(p PodUsage, nodefs fsstats.Device) engine.PodStats {
+// PodStats is a pod's usage as the kubelet counts it, of running containers only (ACC-3). Dead containers
+// are deleted before any pod is evicted, except for the newest instance, for whose bytes no pod is evicted.
+// Those layers are listed as [engine.EndedLayers], so that no other pod is evicted for them either.
+func PodStats(p PodUsage) engine.PodStats {
 	out := engine.PodStats{UID: p.UID, EphemeralStorage: statsOf(p.Kubelet)}
 	var ended Ledger
 	for _, c := range p.Containers {
 		if c.Running {
-			inLayer := func(e *Entry) bool { return c.Layer.Sum() != nil && c.Layer[0].Device == e.Device }
-			layer, logs := c.OpenDeleted.where(inLayer), c.OpenDeleted.where(func(e *Entry) bool { return !inLayer(e) && e.Device == nodefs })
-			out.Containers = append(out.Containers, engine.ContainerStats{Name: c.Name, RootFS: statsWith(c.Layer, layer), Logs: statsWith(c.LogFiles, logs)})
+			out.Containers = append(out.Containers, engine.ContainerStats{Name: c.Name, RootFS: statsOf(c.Layer.Sum()), Logs: statsOf(c.LogFiles.Sum())})
 		} else if !p.runs(c.Name) {
 			ended = append(ended, c.Layer...)
 		}
@@ -158,10 +153,32 @@ func PodStats(p PodUsage, nodefs fsstats.Device) engine.PodStats {
 	return out
 }
 
-// statsWith is the usage of some files and of deleted ones. Its time is that of the files, if they
+// podStatsOn is [PodStats] by what an eviction frees on each disk. That includes deleted files that are open
+// (ACC-16) and the volumes that images declare, which the kubelet does not see: without them a pod with
+// less usage would be evicted. What a container has on containerfs counts as its layer, what it has on
+// nodefs as its logs, and the rest not at all, such as a layer from before the disks were split.
+func podStatsOn(p PodUsage, nodefs, containerfs fsstats.Device) engine.PodStats {
+	out, i := PodStats(p), 0
+	for _, c := range p.Containers {
+		if !c.Running {
+			continue
+		}
+		stats, all := &out.Containers[i], slices.Concat(c.Layer, c.OpenDeleted, c.ImageVolumes)
+		i++
+		stats.Logs = statsWith(c.LogFiles, all.where(func(e *Entry) bool { return e.Device == nodefs && nodefs != containerfs }))
+		if layer := c.Layer.Sum(); layer != nil {
+			sum := cmp.Or(all.where(func(e *Entry) bool { return e.Device == containerfs }).Sum(), &usage.Usage{})
+			sum.At = layer.At
+			stats.RootFS = statsOf(sum)
+		}
+	}
+	return out
+}
+
+// statsWith is the usage of some files and of further ones. Its time is that of the first, if they
 // are measured.
-func statsWith(files, deleted Ledger) *engine.FSStats {
-	sum := slices.Concat(files, deleted).Sum()
+func statsWith(files, more Ledger) *engine.FSStats {
+	sum := slices.Concat(files, more).Sum()
 	if own := files.Sum(); own != nil {
 		sum.At = own.At
 	}

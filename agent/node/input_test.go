@@ -168,7 +168,7 @@ func TestACC3_PodStats(t *testing.T) {
 			{Name: "init", Layer: use(20)},
 		},
 		Volumes: Ledger{asVolume(owners.PluginEmptyDir, use(3)), asVolume(owners.PluginEmptyDir, Ledger{{Part: &index.PartView{}}})},
-	}.Usage(Sandbox{UID: "1"}), imagesDevice)
+	}.Usage(Sandbox{UID: "1"}))
 	if got.UID != "1" || len(got.Containers) != 2 || len(got.Volumes) != 2 {
 		t.Fatalf("%+v", got)
 	}
@@ -181,7 +181,7 @@ func TestACC3_PodStats(t *testing.T) {
 	if e := got.EphemeralStorage; e == nil || *e.UsedBytes != 10 {
 		t.Errorf("the pod as a whole: %+v", e)
 	}
-	if e := PodStats(PodEntries{}.Usage(Sandbox{}), imagesDevice).EphemeralStorage; e != nil {
+	if e := PodStats(PodEntries{}.Usage(Sandbox{})).EphemeralStorage; e != nil {
 		t.Errorf("of a pod without figures: %+v", e)
 	}
 }
@@ -191,11 +191,11 @@ func TestACC3_PodStats(t *testing.T) {
 func TestACC16_DeletedFilesThatAreOpenCountForTheRanking(t *testing.T) {
 	t.Parallel()
 	layers, logs := containersDevice, imagesDevice
-	got := PodStats(PodEntries{Containers: []ContainerEntries{
+	got := podStatsOn(PodEntries{Containers: []ContainerEntries{
 		{Name: "app", Running: true, Layer: entry(layers, 5, 1, 0), LogFiles: entry(logs, 2, 1, 0), OpenDeleted: slices.Concat(entry(layers, 8<<30, 1, 9), entry(logs, 1<<30, 1, 9))},
 		{Name: "bare", Running: true, OpenDeleted: slices.Concat(entry(logs, 7, 1, 0), entry(fsstats.Device{Major: 9}, 1<<30, 1, 0))},
 		{Name: "dead", Layer: entry(layers, 100, 1, 0), OpenDeleted: entry(layers, 9, 1, 0)},
-	}}.Usage(Sandbox{}), logs)
+	}}.Usage(Sandbox{}), logs, layers)
 	if len(got.Containers) != 2 {
 		t.Fatalf("%+v", got)
 	}
@@ -205,6 +205,29 @@ func TestACC16_DeletedFilesThatAreOpenCountForTheRanking(t *testing.T) {
 	}
 	if e := got.EphemeralStorage; e == nil || *e.UsedBytes != 7 {
 		t.Errorf("the pod as a whole: %+v", e)
+	}
+}
+
+// A pod ranks on each disk by what its eviction frees there, also by what the kubelet does not see.
+func TestPodsCountWhereTheirBytesAre(t *testing.T) {
+	t.Parallel()
+	nodefs, containerfs, other := imagesDevice, containersDevice, fsstats.Device{Major: 9}
+	for _, tc := range []struct {
+		name                 string
+		layer, imageVolume   fsstats.Device
+		wantRootFS, wantLogs uint64
+	}{
+		{"both with the layers", containerfs, containerfs, 110, 1},
+		{"the image's volume on nodefs", containerfs, nodefs, 10, 101},
+		{"a layer from before the split", nodefs, nodefs, 0, 111},
+		{"on a third disk", other, other, 0, 1},
+	} {
+		got := podStatsOn(PodEntries{Containers: []ContainerEntries{
+			{Name: "app", Running: true, Layer: entry(tc.layer, 10, 1, 0), ImageVolumes: entry(tc.imageVolume, 100, 1, 0), LogFiles: entry(nodefs, 1, 1, 0)},
+		}}.Usage(Sandbox{}), nodefs, containerfs)
+		if c := got.Containers[0]; *c.RootFS.UsedBytes != tc.wantRootFS || *c.Logs.UsedBytes != tc.wantLogs || *got.EphemeralStorage.UsedBytes != 11 {
+			t.Errorf("%s: %d on containerfs, %d on nodefs, %d for its limit", tc.name, *c.RootFS.UsedBytes, *c.Logs.UsedBytes, *got.EphemeralStorage.UsedBytes)
+		}
 	}
 }
 

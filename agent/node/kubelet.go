@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
@@ -21,6 +22,26 @@ type Kubelet struct {
 	Problem error
 
 	layout engine.Layout
+}
+
+// Lines say below which shares of its space and of its inodes a filesystem is short, in percent.
+type Lines struct {
+	AvailablePercent  int `json:"availablePercent"`
+	InodesFreePercent int `json:"inodesFreePercent"`
+}
+
+// LinesOf are the configured lines.
+func LinesOf(cfg config.Config) Lines {
+	return Lines{cfg.Filesystems.MinAvailablePercent, cfg.Filesystems.MinInodesFreePercent}
+}
+
+// Of is the line at a capacity of space or of inodes.
+func (l Lines) Of(capacity uint64, inodes bool) uint64 {
+	percent := l.AvailablePercent
+	if inodes {
+		percent = l.InodesFreePercent
+	}
+	return uint64(float64(capacity) * float64(percent) / 100)
 }
 
 // DefaultThresholds are a kubelet's thresholds for disks without any setting.
@@ -55,10 +76,10 @@ func (k Kubelet) updated(s *kubelet.Settings, layout fsstats.Layout) Kubelet {
 	return KubeletOn(s, layout)
 }
 
-// layoutOf is the engine's name of a layout; empty while it is unknown.
+// layoutOf is the layout that decides the thresholds of containerfs; empty while it is unknown.
 func layoutOf(layout fsstats.Layout) engine.Layout {
 	if d := Detected(layout); d != nil {
-		return d.Layout()
+		return d.ThresholdLayout()
 	}
 	return ""
 }

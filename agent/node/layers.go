@@ -127,13 +127,13 @@ func (c *layerCache) refresh(ctx context.Context, now time.Time) []error {
 // unknown, or its snapshotter measures it.
 func (c *layerCache) reported(l *layerState) bool {
 	return l.layer.Class == snapshot.Image || l.folders.Upper == "" ||
-		slices.ContainsFunc(c.splitRoots, func(root string) bool { return owners.Within(l.folders.Upper, root) })
+		slices.ContainsFunc(c.splitRoots, func(root string) bool { return fsstats.Within(l.folders.Upper, root) })
 }
 
 // split says that a layer belongs to the split snapshotter.
 func (c *layerCache) split(l *layerState) bool {
 	return slices.ContainsFunc(c.splitRoots, func(root string) bool {
-		return l.folders.Upper != "" && owners.Within(l.folders.Upper, root) || owners.Within(c.committed[l.layer.Snapshotter].path, root)
+		return l.folders.Upper != "" && fsstats.Within(l.folders.Upper, root) || fsstats.Within(c.committed[l.layer.Snapshotter].path, root)
 	})
 }
 
@@ -389,13 +389,15 @@ func (c *layerCache) imagePath(named string) string {
 	return named
 }
 
-// containerPath is a path on the filesystem that holds most writable layers, empty if
-// there are none. If that is also the filesystem of images, it is their path.
-func (c *layerCache) containerPath(imagePath string) string {
+// containerPath is a path on the filesystem that new writable layers go to, by most of those that the
+// runtime's default snapshotter has; empty if it has none. If that is also the filesystem of images, it
+// is their path. named is the runtime's path for that snapshotter.
+func (c *layerCache) containerPath(imagePath, named string) string {
+	usual := c.snapshotterOf(named)
 	counts := map[fsstats.Device]int{}
 	places := map[fsstats.Device]string{}
 	for _, l := range c.layers {
-		if l.filesystem == nil || l.layer.Snapshotter == snapshot.ThinPool || !ofContainer(l.layer) {
+		if l.filesystem == nil || l.layer.Snapshotter == snapshot.ThinPool || !ofContainer(l.layer) || usual >= 0 && l.layer.Snapshotter != c.snapshotters[usual].Name {
 			continue
 		}
 		device, mountpoint := l.filesystem.Device, l.filesystem.Mountpoint

@@ -40,7 +40,7 @@ func TestContainersAreWhereMostLayersAre(t *testing.T) {
 				l := container(fmt.Sprint(i))
 				o.surveyor.layers.layers[layerID{key: l.Key}] = &layerState{layer: l, filesystem: f}
 			}
-			if got := o.surveyor.layers.containerPath("/images"); got != tc.want {
+			if got := o.surveyor.layers.containerPath("/images", "/images"); got != tc.want {
 				t.Errorf("containers are at %q, want %q", got, tc.want)
 			}
 		})

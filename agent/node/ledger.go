@@ -31,12 +31,24 @@ type Entry struct {
 	Class string
 	// Folder has its files; empty if it has none, or if that is unknown.
 	Folder string
+	// Name tells it from its owner's other entries of the class, such as a claim or a hostPath.
+	Name string
+	// Largest says where a writer's bytes are. Its Folder may have the files of others, too.
+	Largest []KnownUsage
 }
 
 // Owner is a pod, or something else that uses space.
 type Owner struct {
 	// Namespace and UID are empty unless it is a pod.
 	Namespace, Name, UID string
+}
+
+// String is namespace/name of a pod, or the name of another owner.
+func (o Owner) String() string {
+	if o.Namespace == "" {
+		return o.Name
+	}
+	return o.Namespace + "/" + o.Name
 }
 
 // Total is the sum of some entries.
@@ -92,8 +104,13 @@ func Group[K comparable](l Ledger, key func(*Entry) (K, bool)) map[K]Total {
 	return totals
 }
 
-func (l Ledger) total() Total {
-	return Group(l, func(*Entry) (bool, bool) { return true, true })[true]
+func (l Ledger) total() (sum Total) {
+	for i := range l {
+		if !l[i].Part.Gone {
+			sum = sum.plus(l[i].total())
+		}
+	}
+	return sum
 }
 
 // Sum is the usage of all entries, on whatever filesystem; nil if none is measured.
@@ -159,7 +176,7 @@ func newLedger(o observation, images, containers index.FS) Ledger {
 	for _, owner := range o.view.Owners {
 		count += len(owner.Parts)
 	}
-	l := make(Ledger, 0, count)
+	l, pulling := make(Ledger, 0, count+len(o.written)), pullOwner(o.pulls)
 	for _, owner := range o.view.Owners {
 		who := known.ownerOf(owner.Kind, owner.ID)
 		for i := range owner.Parts {
@@ -175,13 +192,20 @@ func newLedger(o observation, images, containers index.FS) Ledger {
 			if layer != nil {
 				e.Folder = cmp.Or(p.Path, layer.folders.Upper)
 			}
-			e.Device, e.Class = o.filesystems[e.FS].Device, known.classOf(e.Key)
+			e.Device, e.Class, e.Name = o.filesystems[e.FS].Device, known.classOf(e.Key), known.nameOf(e.Key, o.survey.host)
 			if e.Class == ClassOpen && !e.Located { // on a disk without a role, such as that of a hostPath
 				e.FS, e.Device = "", fsstats.Device{}
 				_, _ = fmt.Sscanf(p.Name, owners.OpenDeletedOn("%d:%d"), &e.Device.Major, &e.Device.Minor) //nolint:errcheck // then it is on no known disk
 			}
+			if pulling != nil && who == imagesOwner {
+				l = append(l, pulled(&e, layer, o.pulls[0], pulling)...)
+			}
 			l = append(l, e)
 		}
 	}
-	return l
+	unindexed := append(o.wholeVolumes(known), o.written...)
+	slices.SortFunc(unindexed, func(a, b Entry) int { // their kinds come last
+		return cmp.Or(cmp.Compare(a.Key.Kind, b.Key.Kind), cmp.Compare(a.Key.ID, b.Key.ID), cmp.Compare(a.Key.Part, b.Key.Part), cmp.Compare(a.FS, b.FS))
+	})
+	return append(l, unindexed...)
 }

@@ -1,11 +1,14 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/fsstats"
@@ -50,6 +53,39 @@ func (l Live) Filesystem(signal engine.Signal) (fsstats.Filesystem, error) {
 		err = fmt.Errorf("%s is another filesystem now", place.Path)
 	}
 	return f, err
+}
+
+// Lacks is how much more of its space or inodes a signal's filesystem needs to be a margin above the
+// kubelet's threshold, or else above cleave's line. It is 0 or less if it is that far, or not known.
+func (l Live) Lacks(signal engine.Signal) int64 {
+	s := l.State()
+	now, err := l.Poll()
+	detected := Detected(s.Layout)
+	if err != nil || detected == nil {
+		return 0
+	}
+	seen := now.Observe()
+	line, has := engine.Line(s.Kubelet.Thresholds, signal, detected.WithThirdDisk(), seen)
+	if !has {
+		line += signed(s.Lines.Of(unsigned(seen[signal].Capacity), signal.Resource() == engine.Inodes))
+	}
+	return line - seen[signal].Available
+}
+
+// LogDir is the folder of the pods' logs.
+func (l Live) LogDir() string {
+	place, _ := l.State().Layout.Get(fsstats.Logs)
+	return place.Configured
+}
+
+// HeldOn is what the removal of a pod would free on a signal's filesystem; ok is false if that is not known.
+func (l Live) HeldOn(signal engine.Signal, uid string) (bytes uint64, ok bool) {
+	s := l.State()
+	place, known := s.Layout.Get(RoleOf(signal))
+	t := Group(s.Ledger, func(e *Entry) (bool, bool) {
+		return true, known && e.Owner.UID == uid && e.Device == place.Filesystem.Device && !apart(e.Class)
+	})[true]
+	return t.Bytes, t.Measured > 0 && t.Unmeasured == 0
 }
 
 // Poll measures nodefs, imagefs and containerfs, which takes some microseconds.
@@ -114,12 +150,18 @@ func (l Live) input(s *State) (in engine.Input, err error) {
 		return in, err
 	}
 	nodefs, _ := s.Layout.Get(fsstats.NodeFS)
+	containerfs, _ := s.Layout.Get(fsstats.ContainerFS)
 	for _, pod := range s.Pods {
-		in.Summary.Pods = append(in.Summary.Pods, PodStats(pod, nodefs.Filesystem.Device))
+		in.Summary.Pods = append(in.Summary.Pods, podStatsOn(pod, nodefs.Filesystem.Device, containerfs.Filesystem.Device))
 	}
 	if s.Incomplete() != "" {
 		return in, nil // an owner that is not known yet would count as no one
 	}
+	// For the engine, usage is unattributed unless it can be reclaimed or counts for a pod.
+	beyond := s.Ledger.where(func(e *Entry) bool {
+		ofContainer := e.Class == ClassContainers || e.Class == ClassOpen || e.Class == ClassImageVolumes
+		return apart(e.Class) || ofContainer && e.Device != nodefs.Filesystem.Device && e.Device != containerfs.Filesystem.Device
+	})
 	for _, f := range []struct {
 		bytes, inodes engine.Signal
 		now           *engine.FSStats
@@ -130,12 +172,26 @@ func (l Live) input(s *State) (in engine.Input, err error) {
 	} {
 		place, _ := s.Layout.Get(RoleOf(f.bytes))
 		account := s.Accounts[place.Filesystem.Device]
-		in.Unattributed = append(in.Unattributed, engine.Unattributed{Signal: f.bytes, Bytes: unattributed(*f.now.UsedBytes, account)})
+		there := beyond.where(func(e *Entry) bool { return e.Device == place.Filesystem.Device })
+		sum := there.total()
+		account.OwnedBytes -= min(sum.Bytes, account.OwnedBytes)
+		in.Unattributed = append(in.Unattributed, engine.Unattributed{Signal: f.bytes, Bytes: unattributed(*f.now.UsedBytes, account), Who: suspects(there)})
 		if account.UnattributedInodes != nil {
-			in.Unattributed = append(in.Unattributed, engine.Unattributed{Signal: f.inodes, Bytes: *account.UnattributedInodes})
+			in.Unattributed = append(in.Unattributed, engine.Unattributed{Signal: f.inodes, Bytes: *account.UnattributedInodes + signed(sum.Inodes)})
 		}
 	}
 	return in, nil
+}
+
+// suspects are the largest writers among some entries.
+func suspects(l Ledger) (out []engine.Suspect) {
+	for owner, t := range Group(l, func(e *Entry) (Owner, bool) { return *e.Owner, e.Key.Kind == owners.Writer || e.Class == ClassLocal }) {
+		out = append(out, engine.Suspect{Name: owner.String(), Bytes: signed(t.Bytes)})
+	}
+	slices.SortFunc(out, func(a, b engine.Suspect) int {
+		return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), cmp.Compare(a.Name, b.Name))
+	})
+	return out[:min(len(out), 3)]
 }
 
 // Outdated says that the pods' usage is too old to rank them by it.

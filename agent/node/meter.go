@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats/index"
 )
@@ -19,6 +20,7 @@ type meter struct {
 	writers  *writers
 	reported *reportedUsage
 	open     *openFiles
+	pulls    pulls
 	// projects says that the split snapshotter's figures are the kernel's counters of projects.
 	projects bool
 	// ownersMu serializes setOwners.
@@ -36,7 +38,7 @@ func newMeter(cfg config.Config, parts sources, d *disks, changed func()) (_ *me
 	m.index, err = index.New(index.Options{
 		Space:        d.space,
 		Measure:      m.files.Measure,
-		Written:      m.writers.written,
+		Written:      m.written,
 		Writing:      m.writers.writing,
 		HotEvery:     max(cfg.Measure.Period/hotOftener, time.Second),
 		SuspectEvery: cfg.Measure.Period,
@@ -49,6 +51,17 @@ func newMeter(cfg config.Config, parts sources, d *disks, changed func()) (_ *me
 	m.reported = newReportedUsage(parts.store, parts.usages, cfg.Snapshotter.UsageMaxAge, cfg.Measure.Period, m.index, changed)
 	m.open = &openFiles{processes: m.writers.processesOf, where: d.FilesystemOf}
 	return m, nil
+}
+
+// written is the index's hint whether an owner has written.
+func (m *meter) written(kind index.Kind, id string) (counter uint64, ok bool) {
+	switch kind {
+	case owners.Unpacking, owners.Content:
+		return m.pulls.written()
+	case owners.Volume:
+		return m.writers.ofVolume(id)
+	}
+	return m.writers.written(kind, id)
 }
 
 // Processes lists the processes of a running container.

@@ -17,6 +17,7 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/proxy/diskstats"
@@ -80,6 +81,8 @@ type Observer struct {
 	wanted, news chan struct{}
 
 	publishMu sync.Mutex
+	trackers  trackers
+	lines     Lines
 }
 
 // sources are what an observer looks at.
@@ -92,6 +95,7 @@ type sources struct {
 	mountpoints mountpointsFunc
 	workloads   workloadsFunc
 	pid         pidFunc
+	runtime     runtimeFacts
 	kubernetes  *Kubernetes
 	// usages are the split snapshotter's figures; nil without one.
 	usages usagesFunc
@@ -105,7 +109,8 @@ type sources struct {
 func sourcesAt(cfg config.Config, conn *grpc.ClientConn, store *snapshot.Follower, k *Kubernetes, prober *fsstats.Prober) sources {
 	return sources{
 		store: store, follow: store.Run, filesystems: prober, kubernetes: k, mountpoints: Mountpoints(conn),
-		workloads: askWorkloads(conn), pid: askPID(conn, cfg.Runtime.Namespace), usages: splitUsages(cfg), measure: index.Walk,
+		workloads: askWorkloads(conn), pid: askPID(conn, cfg.Runtime.Namespace), runtime: containerd{conn, cfg.Runtime.Namespace},
+		usages: splitUsages(cfg), measure: index.Walk,
 	}
 }
 
@@ -149,12 +154,16 @@ func Once(ctx context.Context, cfg config.Config, conn *grpc.ClientConn, sockets
 }
 
 // Locate finds the filesystems of the node's roles once, with a store that may have
-// been read before.
-func Locate(ctx context.Context, cfg config.Config, conn *grpc.ClientConn, store *snapshot.Store) (fsstats.Layout, error) {
-	o, err := newObserver(cfg, sources{store: store, filesystems: fsstats.NewProber(), mountpoints: Mountpoints(conn)}, zap.NewNop())
+// been read before. k is the node's kubelet, nil if none is known.
+func Locate(ctx context.Context, cfg config.Config, conn *grpc.ClientConn, store *snapshot.Store, k *kubelet.Settings) (fsstats.Layout, error) {
+	o, err := newObserver(cfg, sources{
+		store: store, filesystems: fsstats.NewProber(), mountpoints: Mountpoints(conn),
+		workloads: askWorkloads(conn), pid: askPID(conn, cfg.Runtime.Namespace), runtime: containerd{conn, cfg.Runtime.Namespace},
+	}, zap.NewNop())
 	if err != nil {
 		return fsstats.Layout{}, err
 	}
+	o.surveyor.kubelet = func() *kubelet.Settings { return k }
 	return o.surveyor.locate(ctx)
 }
 
@@ -162,7 +171,8 @@ func Locate(ctx context.Context, cfg config.Config, conn *grpc.ClientConn, store
 func newObserver(cfg config.Config, parts sources, log *zap.Logger) (_ *Observer, err error) {
 	o := &Observer{
 		disks:      &disks{filesystems: parts.filesystems, layouts: parts.layouts, places: map[index.FS]fsstats.Filesystem{}},
-		kubernetes: parts.kubernetes, follow: parts.follow, pace: cfg.Measure, log: log, wanted: make(chan struct{}, 1), news: make(chan struct{}, 1),
+		kubernetes: parts.kubernetes, follow: parts.follow, pace: cfg.Measure, lines: LinesOf(cfg), log: log,
+		wanted: make(chan struct{}, 1), news: make(chan struct{}, 1),
 	}
 	if o.meter, err = newMeter(cfg, parts, o.disks, func() { wake(o.news) }); err != nil {
 		return nil, err
@@ -219,6 +229,7 @@ func (o *Observer) Run(ctx context.Context) {
 	if o.layouts != nil {
 		defer o.layouts.Close() //nolint:errcheck // it was only read
 	}
+	o.trackers.start(ctx)
 	var parts sync.WaitGroup
 	defer parts.Wait()
 	parts.Go(func() {
@@ -289,9 +300,21 @@ func (o *Observer) publish() {
 		o.log.Warn("usage figures incomplete, keeping the last good ones", zap.String("problem", p.Problem))
 	}
 	p.WasComplete = old.WasComplete || p.Incomplete() == ""
-	p.Kubelet, p.KubePods = old.Kubelet.updated(o.kubernetes.Settings(), p.Layout), o.kubernetes.Pods()
+	p.Kubelet, p.KubePods, p.Lines = old.Kubelet.updated(o.settled(old.Kubelet.Settings), p.Layout), o.kubernetes.Pods(), o.lines
 	p.growth = old.growth.sampled(p, time.Now())
 	o.newest.Store(p)
+	o.trackers.follow(o, p)
+}
+
+// settled are the kubelet's settings, once a survey has looked at its folders; until then the old ones.
+// Its thresholds must not be applied to the disk of a folder that it does not use.
+func (o *Observer) settled(old *kubelet.Settings) *kubelet.Settings {
+	k, s := o.kubernetes.Settings(), o.surveyed.Load()
+	if k == nil || k == s.kubelet || k.RootDir.Value == s.paths[fsstats.NodeFS] && k.PodLogsDir.Value == s.paths[fsstats.Logs] {
+		return k
+	}
+	o.Wanted()
+	return old
 }
 
 // sumKept is how long an old sum stands in while a new owner has no figure.
@@ -314,8 +337,9 @@ func (o *Observer) assembleSafely(old *State) (p *State, err error) {
 		}
 	}()
 	s, v := o.surveyed.Load(), o.index.View()
-	in := observation{survey: s, view: v, files: o.files.of, filesystems: o.known(s)}
+	in := observation{survey: s, view: v, files: o.files.of, filesystems: o.known(s), written: o.trackers.entries(), pulls: o.pulls.now()}
 	in.layout, in.stuck = o.layoutOf(s)
+	in.layout, in.stuck = s.host.withFurther(o.surveyor.noted(in.layout), in.filesystems), append(in.stuck, s.host.stuck...)
 	problems := append(slices.Clone(s.problems), problemsOf(v, time.Now())...)
 	for _, standing := range in.stuck {
 		problems = append(problems, fmt.Errorf("%s: %w", standing.Role, standing.Problem))
@@ -328,6 +352,7 @@ func (o *Observer) assembleSafely(old *State) (p *State, err error) {
 		}
 	}
 	p.Listed, p.Workloads, p.Folders, p.Layers, p.Entries = s.asked, s.workloads, s.folders, s.writable(v), v.Entries
+	p.Host = s.host
 	return p, summary(problems)
 }
 

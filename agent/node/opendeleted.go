@@ -20,7 +20,7 @@ import (
 
 const (
 	// openMinChange is by how much a filesystem's unattributed usage has to change before
-	// deleted files that are still open are searched for.
+	// deleted files that are still open are searched for; on a small one, a fiftieth of it.
 	openMinChange = 32 << 20
 	// openEvery is the shortest time between two searches.
 	openEvery = 10 * time.Second
@@ -56,6 +56,8 @@ type openFiles struct {
 	// grew says that the last search found much more than the one before: the files may have grown
 	// since, by less than openMinChange.
 	grew bool
+	// least is the change that counts; 0 stands for openMinChange.
+	least int64
 }
 
 // held lists the containers that hold such files and the filesystems of these, in the
@@ -81,7 +83,7 @@ func (o *openFiles) due(now time.Time, unattributed map[index.FS]int64) bool {
 	}
 	moved := false
 	for fs, gap := range unattributed {
-		if d := gap - o.unattributed[fs]; d >= openMinChange || d <= -openMinChange {
+		if d := gap - o.unattributed[fs]; max(d, -d) >= cmp.Or(o.least, openMinChange) {
 			moved = true
 		}
 	}
@@ -122,7 +124,7 @@ func (o *openFiles) search(ctx context.Context, containers []string, counted map
 	o.searched, o.moved = time.Now(), time.Time{}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.grew = bytesIn(report)-bytesIn(o.report) >= openMinChange
+	o.grew = bytesIn(report)-bytesIn(o.report) >= cmp.Or(o.least, openMinChange)
 	o.report = report
 	return report, err
 }
@@ -164,6 +166,12 @@ func unattributedOf(p *State) map[index.FS]int64 {
 // until ctx ends.
 func (o *Observer) watchOpenDeleted(ctx context.Context) {
 	for wait.For(ctx, wait.Beat(publishPeriod), nil) {
+		o.open.least = openMinChange
+		for _, p := range o.newest.Load().Layout.Places {
+			if !p.Role.Further() {
+				o.open.least = min(o.open.least, max(signed(p.Filesystem.CapacityBytes/50), 1<<20))
+			}
+		}
 		// Only once the containers are known.
 		if o.surveyed.Load().asked && o.open.due(time.Now(), unattributedOf(o.newest.Load())) {
 			o.searchOpen(ctx)

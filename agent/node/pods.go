@@ -28,6 +28,8 @@ type ContainerEntries struct {
 	Running bool
 	// Layer is its writable layer (ACC-8), OpenDeleted the deleted files that it has open (ACC-16).
 	Layer, OpenDeleted Ledger
+	// ImageVolumes are the volumes that its image declares. The kubelet does not count them.
+	ImageVolumes Ledger
 	// LogFiles are the files directly in its log folder (ACC-9), which all instances share.
 	LogFiles Ledger
 }
@@ -57,7 +59,7 @@ func (p PodEntries) Usage(of Sandbox) PodUsage {
 	out := PodUsage{Namespace: of.Namespace, Name: of.Name, UID: of.UID, PodEntries: p, Unknown: p.Volumes.total().Unmeasured}
 	held, counted := slices.Concat(p.Volumes, p.Rest), Ledger(nil)
 	for _, c := range p.Containers {
-		held = append(append(held, c.Layer...), c.OpenDeleted...)
+		held = append(append(append(held, c.Layer...), c.OpenDeleted...), c.ImageVolumes...)
 		switch {
 		case c.Layer.total().Measured == 0: // the kubelet leaves out the logs, too
 			out.Unknown++
@@ -138,14 +140,19 @@ func (l Ledger) pods(w Workloads, files func(index.Key) (index.Figure, bool)) (o
 			own := l.of(owners.Container, c.ID)
 			pod.Containers = append(pod.Containers, ContainerEntries{
 				Name: c.Name, Running: c.Running, LogFiles: filesIn(owners.ContainerLogs(c.Name)),
-				Layer:       own.where(func(e *Entry) bool { return e.Key.Part == owners.Layer }),
-				OpenDeleted: own.where(func(e *Entry) bool { return e.Class == ClassOpen }),
+				Layer:        own.where(func(e *Entry) bool { return e.Key.Part == owners.Layer }),
+				ImageVolumes: own.where(func(e *Entry) bool { return e.Class == ClassImageVolumes }),
+				OpenDeleted:  own.where(func(e *Entry) bool { return e.Class == ClassOpen }),
 			})
 		}
 		pods[s.UID] = pod
 	}
+	current := make(map[string]bool, len(sandboxes))
+	for _, s := range sandboxes {
+		current[s.ID] = true
+	}
 	for _, s := range w.Sandboxes { // what is left in older sandboxes is held, but not counted
-		if pod, ok := pods[s.UID]; ok && !slices.ContainsFunc(sandboxes, func(c Sandbox) bool { return c.ID == s.ID }) {
+		if pod, ok := pods[s.UID]; ok && !current[s.ID] {
 			pod.Rest = append(pod.Rest, l.of(owners.Sandbox, s.ID)...)
 			for _, c := range containers[s.ID] {
 				pod.Rest = append(pod.Rest, l.of(owners.Container, c.ID)...)
@@ -179,6 +186,9 @@ func (s *State) FoldersOf(uid string) (goes, stays []string) {
 			return nil, nil
 		}
 		goes = append(goes, uppers[c.ID])
+		for _, v := range s.Host.imageVolumes[c.ID] {
+			goes = append(goes, v.source)
+		}
 	}
 	for _, p := range s.Folders.Pods {
 		for _, v := range p.Volumes {

@@ -74,7 +74,8 @@ func askWorkloads(conn grpc.ClientConnInterface) workloadsFunc {
 		for _, c := range containers.GetContainers() {
 			w.Containers = append(w.Containers, Container{
 				ID: c.GetId(), Name: c.GetMetadata().GetName(), SandboxID: c.GetPodSandboxId(),
-				Running: c.GetState() == runtimeapi.ContainerState_CONTAINER_RUNNING,
+				Running: c.GetState() == runtimeapi.ContainerState_CONTAINER_RUNNING, CreatedAt: time.Unix(0, c.GetCreatedAt()),
+				ImageID: cmp.Or(c.GetImageId(), c.GetImageRef()),
 			})
 		}
 		return w, nil

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"slices"
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/node/owners"
@@ -14,11 +15,14 @@ import (
 type State struct {
 	// Facts are for corrected answers to the kubelet.
 	Facts *diskstats.Facts
-	// Layout has each role's last good place; Stuck are the roles that do not answer:
+	// Layout has each role's last good place, and those of further filesystems; Stuck are the roles that do not answer:
 	// nothing may be deleted on the basis of their places.
 	Layout  fsstats.Layout
 	Stuck   []fsstats.Standing
 	Kubelet Kubelet
+	// Lines apply to filesystems for which the kubelet has no threshold.
+	Lines Lines
+	Host  Host
 	// KubePods are the pods as Kubernetes knows them, as far as they are being watched.
 	KubePods kube.View
 
@@ -86,7 +90,7 @@ func (s *State) Incomplete() string {
 	}
 	for _, role := range []fsstats.Role{fsstats.NodeFS, fsstats.ImageFS, fsstats.ContainerFS} {
 		place, ok := s.Layout.Get(role)
-		if !ok || s.Accounts[place.Filesystem.Device].Unmeasured > 0 {
+		if !ok || slices.ContainsFunc(s.Accounts[place.Filesystem.Device].Classes, func(c ClassUsage) bool { return c.Unmeasured > 0 && !apart(c.Class) }) {
 			return "not all usage is measured yet"
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/agent/wait"
+	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/snapshot"
@@ -38,8 +40,7 @@ func (o *Observer) survey(ctx context.Context) {
 // survey is the result of one pass: the owners and where their bytes are, not how
 // many. It is immutable once published.
 type survey struct {
-	// began and ended are the pass's times, zero before the first.
-	began, ended time.Time
+	span
 	// readAt is when the store was read, zero before that.
 	readAt time.Time
 	// guessed says that the place of images is not confirmed.
@@ -55,11 +56,18 @@ type survey struct {
 	// devices are the filesystems of the paths that the runtime names.
 	devices map[string]string
 	folders owners.Folders
+	host    Host
 	// asked says that the runtime has listed its pods.
 	asked     bool
 	workloads Workloads
 	problems  []error
 	lookups   *lookups
+}
+
+// span are the times of a pass, zero before the first, and the kubelet that was known when it began.
+type span struct {
+	began, ended time.Time
+	kubelet      *kubelet.Settings
 }
 
 // surveyed is a layer in a survey.
@@ -73,7 +81,7 @@ type surveyed struct {
 
 // pass surveys once and publishes a new node state. It returns false if the runtime did not answer.
 func (o *Observer) pass(ctx context.Context) (asked bool) {
-	began := time.Now()
+	began, settings := time.Now(), o.kubernetes.Settings()
 	slow := time.AfterFunc(passSlow, func() { o.tellSlow(began) })
 	s, err := o.lookSafely(ctx, began)
 	slow.Stop()
@@ -89,7 +97,10 @@ func (o *Observer) pass(ctx context.Context) (asked bool) {
 	} else {
 		s.began, s.ended, s.lookups = began, time.Now(), s.lookUp()
 	}
-	o.surveyed.Store(s)
+	s.kubelet = settings
+	if old := o.surveyed.Swap(s); !s.host.sameDisks(old.host) {
+		o.index.Moved()
+	}
 	o.setOwners()
 	wake(o.reported.kicks)
 	o.publish()
@@ -120,6 +131,17 @@ func (s *survey) known(open []owners.OpenFile) owners.Known {
 			continue // it has no bytes of its own
 		}
 		k.Snapshots = append(k.Snapshots, l.snapshot(l.reported))
+	}
+	k.ImageVolumes = make(map[string]string, len(s.host.imageVolumes))
+	for container := range s.host.imageVolumes {
+		if files := s.folders.Runtime.Files; files != "" {
+			k.ImageVolumes[container] = filepath.Join(files, "containers", container, "volumes")
+		}
+	}
+	for _, v := range s.host.volumes {
+		if !v.whole {
+			k.Volumes = append(k.Volumes, v.path)
+		}
 	}
 	for name, folder := range s.caches {
 		k.Snapshots = append(k.Snapshots, owners.Snapshot{Kind: owners.Image, ID: "cache of " + name, Folder: folder})

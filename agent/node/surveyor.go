@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/fsstats"
 )
 
@@ -25,12 +27,17 @@ type surveyor struct {
 	folders     *folderLister
 	pids        *firstProcesses
 	writers     *writers
+	host        *hostLister
+	// kubelet returns the kubelet's settings, nil while none is known.
+	kubelet func() *kubelet.Settings
 	// named is the runtime's path for images, a guess until confirmed.
 	named     string
 	confirmed bool
 	// splitContainers is the split snapshotter's root for writable layers, empty without one:
 	// containers' layers will be there, even before the first one exists.
 	splitContainers string
+	// snapshotterDatabase is the folder of its database.
+	snapshotterDatabase string
 	// doing is what the current survey is looking at. Other goroutines may read it.
 	doing atomic.Pointer[string]
 }
@@ -38,11 +45,13 @@ type surveyor struct {
 func newSurveyor(cfg config.Config, parts sources, d *disks, w *writers, log *zap.Logger) *surveyor {
 	sv := &surveyor{
 		configured: cfg.Filesystems, disks: d, mountpoints: parts.mountpoints, workloads: parts.workloads, writers: w, named: fallbackImages,
-		folders: &folderLister{mounts: parts.filesystems.Mounts}, pids: &firstProcesses{ask: parts.pid},
+		folders: &folderLister{}, pids: &firstProcesses{ask: parts.pid},
+		host: &hostLister{runtime: parts.runtime, pods: parts.kubernetes.Pods}, kubelet: parts.kubernetes.Settings,
 	}
 	sv.layers = &layerCache{store: parts.store, filesystems: parts.filesystems, log: log, at: sv.at, layers: map[layerID]*layerState{}}
 	if cfg.Snapshotter.Enabled() {
 		sv.named, sv.splitContainers = cfg.Snapshotter.ImageRoot, cfg.Snapshotter.ContainerRoot
+		sv.snapshotterDatabase = filepath.Dir(cfg.Snapshotter.Database)
 		sv.layers.splitRoots = []string{cfg.Snapshotter.ImageRoot, cfg.Snapshotter.ContainerRoot}
 	}
 	return sv
@@ -75,7 +84,7 @@ func (sv *surveyor) look(ctx context.Context, last *survey, now time.Time) (*sur
 	s.pool, s.caches = sv.layers.poolOf(sv.named), sv.layers.caches
 	imagePath := sv.layers.imagePath(sv.named)
 	sv.at("the filesystems of all roles")
-	s.paths = sv.paths(imagePath, sv.layers.containerPath(imagePath), sv.layers.contentRoot)
+	s.paths = sv.paths(imagePath, sv.layers.containerPath(imagePath, sv.named), sv.layers.contentRoot)
 	if s.layout, err = sv.disks.filesystems.Resolve(s.paths); err != nil {
 		s.problems = append(s.problems, err)
 		s.keepPlaces(last)
@@ -91,6 +100,7 @@ func (sv *surveyor) look(ctx context.Context, last *survey, now time.Time) (*sur
 	}
 	sv.writers.setLayers(s.walkedLayers())
 	sv.lookAtPods(ctx, s, last)
+	sv.findFurther(s, last)
 	return s, ctx.Err()
 }
 
@@ -108,11 +118,18 @@ func (sv *surveyor) lookAtPods(ctx context.Context, s, last *survey) {
 		}
 	}
 	sv.at("the folders of pods")
-	var err error
-	s.folders, err = sv.folders.list(ctx, pathOf(s.layout, fsstats.NodeFS), pathOf(s.layout, fsstats.Logs), devicesOf(s.layout))
+	root := pathOf(s.layout, fsstats.NodeFS)
+	mounted, hostRoot, err := sv.host.mounts(ctx, filepath.Join(root, "pods"), sv.disks.filesystems.Mounts)
+	if s.folders = last.folders; err == nil {
+		s.folders, err = sv.folders.list(ctx, root, pathOf(s.layout, fsstats.Logs), mounted, devicesOf(s.layout))
+	}
 	if err != nil {
 		s.problems = append(s.problems, err)
 	}
+	sv.at("the mounts of containers")
+	s.host = sv.host.list(ctx, s, mounted)
+	s.host.Root = hostRoot
+	sv.writers.setVolumes(s.host.volumes)
 }
 
 // ErrImagesUnknown says that the place of images is unknown: neither the runtime nor the
@@ -133,20 +150,70 @@ func (sv *surveyor) locate(ctx context.Context) (fsstats.Layout, error) {
 	sv.layers.findCommitted()
 	sv.layers.findUppers()
 	imagePath := sv.layers.imagePath(sv.named)
-	return sv.disks.filesystems.Resolve(sv.paths(imagePath, sv.layers.containerPath(imagePath), sv.layers.contentRoot))
+	s := &survey{paths: sv.paths(imagePath, sv.layers.containerPath(imagePath, sv.named), sv.layers.contentRoot)}
+	if s.layout, err = sv.disks.filesystems.Resolve(s.paths); err != nil {
+		return s.layout, err
+	}
+	for _, l := range sv.layers.sorted() {
+		s.layers = append(s.layers, surveyed{layerState: *l})
+	}
+	sv.lookAtPods(ctx, s, &survey{})
+	sv.findFurther(s, &survey{})
+	return s.host.withFurther(sv.noted(s.layout), nil), nil
 }
 
 // paths are the paths of all roles. containers and content are the detected ones,
 // empty while unknown.
 func (sv *surveyor) paths(images, containers, content string) map[fsstats.Role]string {
 	images = cmp.Or(sv.configured.ImageFS, images)
+	nodefs, logs := sv.configured.NodeFS, sv.configured.Logs
+	if k := sv.kubelet(); k != nil {
+		nodefs, logs = sv.kubelets(k.RootDir.Value, nodefs), sv.kubelets(k.PodLogsDir.Value, logs)
+	}
 	return map[fsstats.Role]string{
-		fsstats.NodeFS:      sv.configured.NodeFS,
-		fsstats.Logs:        sv.configured.Logs,
+		fsstats.NodeFS:      nodefs,
+		fsstats.Logs:        logs,
 		fsstats.ImageFS:     images,
 		fsstats.ContainerFS: cmp.Or(sv.configured.ContainerFS, containers, sv.splitContainers, images),
 		fsstats.Content:     content,
 	}
+}
+
+// kubelets is the kubelet's own folder, unless that does not exist here: it may have other mounts.
+func (sv *surveyor) kubelets(own, configured string) string {
+	if own == "" || filepath.Clean(own) == filepath.Clean(configured) {
+		return configured
+	}
+	if _, err := sv.disks.filesystems.FilesystemOf(own); err != nil && !errors.Is(err, fsstats.ErrNoAnswer) {
+		return configured
+	}
+	return own
+}
+
+// noted says in a layout where the configured folders are not the kubelet's. Other goroutines may call it.
+func (sv *surveyor) noted(l fsstats.Layout) fsstats.Layout {
+	k := sv.kubelet()
+	if k == nil {
+		return l
+	}
+	for i, p := range l.Places {
+		own, configured, setting := k.RootDir.Value, sv.configured.NodeFS, "--root-dir"
+		if p.Role == fsstats.Logs {
+			own, configured, setting = k.PodLogsDir.Value, sv.configured.Logs, "podLogsDir"
+		} else if p.Role != fsstats.NodeFS {
+			continue
+		}
+		if own == "" || filepath.Clean(own) == filepath.Clean(configured) || p.Path == filepath.Clean(own) && p.Configured == configured || p.Path == configured && p.Configured == own {
+			continue
+		}
+		how := "cleave follows the kubelet, and watches both"
+		if p.Configured != own {
+			how = "cleave can't see the kubelet's folder"
+		}
+		l.Places = slices.Clone(l.Places)
+		l.Places[i].Note = fmt.Sprintf("the kubelet's %s is %s, but filesystems.%s is %s: %s", setting, own, p.Role, configured, how)
+	}
+	return l
 }
 
 // devices returns the filesystem of each path that the runtime names. A path that

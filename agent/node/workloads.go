@@ -27,6 +27,8 @@ type Container struct {
 	// SandboxID is the ID of its pod's sandbox.
 	SandboxID string
 	Running   bool
+	CreatedAt time.Time
+	ImageID   string
 }
 
 // ConfigSource is the annotation with the source from which the kubelet has a pod

@@ -45,6 +45,8 @@ type writers struct {
 	groups map[string]group
 	// pods are the containers of each pod, by UID; guarded by mu.
 	pods map[string][]string
+	// volumes are the pods that may write to each local volume, by its path; guarded by mu.
+	volumes map[string][]Owner
 	// hints are the last hints, by container; guarded by mu.
 	hints map[string]lastHint
 	// layers are writable layers, by container; guarded by mu.
@@ -157,6 +159,29 @@ func (w *writers) written(kind index.Kind, id string) (counter uint64, ok bool) 
 	return sum.Sum64(), ok
 }
 
+// setVolumes sets the local volumes.
+func (w *writers) setVolumes(list []*volume) {
+	volumes := make(map[string][]Owner, len(list))
+	for _, v := range list {
+		volumes[v.path] = v.writers
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.volumes = volumes
+}
+
+// ofVolume is the hint whether a pod that has a local volume mounted has written.
+func (w *writers) ofVolume(path string) (counter uint64, ok bool) {
+	w.mu.Lock()
+	pods := w.volumes[path]
+	w.mu.Unlock()
+	for _, pod := range pods {
+		n, known := w.written(owners.Pod, pod.UID)
+		counter, ok = counter+n, ok || known
+	}
+	return counter, ok
+}
+
 // hint changes when a container may have written something. The kernel counts bytes only when they
 // get to the disk, seconds later; a new container writes much, so that for it each second counts.
 func (w *writers) hint(id string) (counter uint64, ok bool) {
@@ -261,6 +286,14 @@ func namesIn(folder string, most int) (_ []string, err error) {
 		err = nil
 	}
 	return names, err
+}
+
+// firstOf is the first process of a running container.
+func (w *writers) firstOf(id string) (pid int, ok bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	g, ok := w.groups[id]
+	return g.pid, ok
 }
 
 // processesOf lists the processes of a running container.

@@ -220,3 +220,16 @@ func unflow(n *yaml.Node) {
 		unflow(child)
 	}
 }
+
+// Roughly is a time in one unit, such as "40 min" or "3 h".
+func Roughly(seconds float64) string {
+	switch {
+	case seconds < 100:
+		return fmt.Sprintf("%.0f s", seconds)
+	case seconds < 100*60:
+		return fmt.Sprintf("%.0f min", seconds/60)
+	case seconds < 48*3600:
+		return fmt.Sprintf("%.0f h", seconds/3600)
+	}
+	return fmt.Sprintf("%.0f days", seconds/(24*3600))
+}

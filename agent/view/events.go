@@ -101,7 +101,7 @@ func RemovedEvent(step record.Step) *report.Event {
 			continue
 		}
 		images++
-		actual += *i.ActualBytes
+		actual += i.FreedBytes()
 		if i.ExpectedBytes == nil {
 			known = false
 			continue

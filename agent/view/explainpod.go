@@ -46,7 +46,11 @@ func writeEvictions(ctx context.Context, w io.Writer, socket, stateDir, pod stri
 	past, _ := ReadPast(ctx, socket, stateDir)
 	for _, e := range (explain.Timeline{}).With(past.Events, time.Time{}, pod).Events {
 		known = true
-		fmt.Fprintf(w, "%s: %s was %s %s\n", e.At.UTC().Format(time.RFC3339), page.Name(e.Pod), e.What, page.Name(e.Text))
+		what := "was " + e.What
+		if e.What == explain.Held {
+			what = "had"
+		}
+		fmt.Fprintf(w, "%s: %s %s %s\n", e.At.UTC().Format(time.RFC3339), page.Name(e.Pod), what, page.Name(e.Text))
 	}
 	return known
 }

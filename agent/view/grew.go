@@ -8,17 +8,30 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/agent/view/history"
+	"github.com/cleave-cri/cleave/explain"
 )
 
-// shownChanges is how many owners and kinds of data that grew are named.
-const shownChanges = 5
+// shownChanges is how many owners and kinds of data that grew are named, shownEvictions how many
+// evicted pods.
+const shownChanges, shownEvictions = 5, 10
 
 // Grew is what grew in a period, by the history.
 type Grew struct {
 	// Filesystems are those of which the history has a sample in the period.
 	Filesystems []history.Growth `json:"filesystems"`
-	// Problem says why there are none.
+	// Evicted are the pods that were evicted in the period, and so have nothing now.
+	Evicted []EvictedPod `json:"evicted,omitempty"`
+	// Problem says why there are no filesystems.
 	Problem string `json:"problem,omitempty"`
+}
+
+// EvictedPod is a pod that cleave or the kubelet has evicted.
+type EvictedPod struct {
+	At  time.Time `json:"at"`
+	Pod string    `json:"pod"`
+	By  string    `json:"by"`
+	// Had is what it had on the disk, with its largest folders; empty if that is not known.
+	Had string `json:"had,omitempty"`
 }
 
 // Since adds what grew from a time on. Without a history the rest of the status is still of use.
@@ -32,6 +45,11 @@ func (s Status) Since(ctx context.Context, socket, stateDir string, from, now ti
 	if err != nil {
 		s.Grew.Problem = err.Error()
 		return s
+	}
+	for _, e := range h.Events {
+		if e.What == "evicted" {
+			s.Grew.Evicted = append(s.Grew.Evicted, EvictedPod{At: e.At, Pod: e.Pod, By: ActionOf(e).By, Had: explain.HeldBy(h.Events, e.UID)})
+		}
 	}
 	for _, sample := range whole.Samples(now) {
 		if g, ok := h.Growth(sample); ok {
@@ -73,6 +91,13 @@ func (g *Grew) write(out *page.Writer, now time.Time) {
 		if len(kinds) > 0 {
 			out.Printf("       by kind: %s\n", strings.Join(kinds, ", "))
 		}
+	}
+	earlier := max(len(g.Evicted)-shownEvictions, 0)
+	for _, e := range g.Evicted[earlier:] {
+		out.Printf("GONE   %s %s evicted %s%s\n", clock(e.At, now), e.By, page.Name(e.Pod), strings.TrimSuffix(": "+page.Name(e.Had), ": "))
+	}
+	if earlier > 0 {
+		out.Printf("       and %d before (`cleave timeline`)\n", earlier)
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/node"
@@ -50,11 +49,7 @@ func RankAsKubelet(state *node.State, pods kube.View, now time.Time) (k KubeletR
 		in.Layout = &engine.Detected{ImageApart: in.Layout.ImageApart}
 	}
 	for _, pod := range state.Pods {
-		pod.Containers = slices.Clone(pod.Containers)
-		for i := range pod.Containers {
-			pod.Containers[i].OpenDeleted = nil // ACC-16; so it does not matter which disk is nodefs
-		}
-		in.Summary.Pods = append(in.Summary.Pods, node.PodStats(pod, fsstats.Device{}))
+		in.Summary.Pods = append(in.Summary.Pods, node.PodStats(pod))
 	}
 	in.Pods, k.left = node.Pods(pods, now, node.PodsMaxAge)
 	thresholds, err := node.Thresholds(*s, in.Layout.Layout())

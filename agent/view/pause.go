@@ -81,5 +81,8 @@ func PauseEvent(p evict.PauseState, now time.Time) explain.Event {
 	return explain.Event{At: now, What: eventPause, Text: text}
 }
 
-// InHistory says whether the history keeps an event: a deletion, an eviction, or a change of the pause.
-func InHistory(e explain.Event) bool { return e.Marked() || e.What == eventPause }
+// InHistory says whether the history keeps an event: a deletion, an eviction and what its pod had,
+// or a change of the pause.
+func InHistory(e explain.Event) bool {
+	return e.Marked() || e.What == explain.Held || e.What == eventPause
+}

@@ -195,8 +195,8 @@ func writeStep(out *page.Writer, step record.Step, names map[string]string) {
 		}
 		out.Printf("  %s  %s  %s", cmp.Or(names[item.ID], item.ID), item.Reason(), size)
 		if item.ActualBytes != nil {
-			actual += *item.ActualBytes
-			out.Printf("  freed %s", signedBytes(*item.ActualBytes))
+			actual += item.FreedBytes()
+			out.Printf("  freed %s", signedBytes(item.FreedBytes()))
 		}
 		if item.Error != "" {
 			out.Printf("  not deleted: %s", item.Error)

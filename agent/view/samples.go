@@ -3,7 +3,6 @@ package view
 import (
 	"cmp"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/node"
@@ -14,7 +13,7 @@ import (
 // left out: its figures are old.
 func (s Status) Samples(now time.Time) (out []history.Sample) {
 	for _, f := range s.Filesystems {
-		if !slices.ContainsFunc(s.Stuck, func(r StuckRole) bool { return slices.Contains(f.Roles, r.Role) }) {
+		if !s.IsStuck(f) {
 			out = append(out, s.Sample(f, now))
 		}
 	}
@@ -35,16 +34,23 @@ func (s Status) Sample(f FilesystemStatus, now time.Time) history.Sample {
 	for _, role := range f.Roles {
 		out.ID, out.Roles = cmp.Or(out.ID, string(role)), append(out.Roles, string(role))
 	}
+	if len(f.Roles) > 0 && f.Roles[0].Further() { // several may have that role
+		out.ID += " " + cmp.Or(f.FSID, f.Mountpoint)
+	}
 	threshold := func(by string, thresholds Thresholds) {
 		space, _ := room(f, thresholds, false)
 		inodes, _ := room(f, thresholds, true)
 		out.Thresholds = append(out.Thresholds, history.Threshold{By: by, Amount: Amount(space.least(), inodes.least())})
 	}
+	lines := f.Lines
 	if s.Kubelet.found() && s.Kubelet.watches(f) {
+		f.Lines = node.Lines{}
 		threshold(ByKubelet, s.Kubelet.Thresholds)
 	}
-	if s.reclaims() {
+	if f.Lines = lines; s.reclaims() {
 		threshold(ByCleave, s.Reclaim.Thresholds)
+	} else if out.Thresholds == nil && s.Kubelet.found() {
+		threshold(ByCleave, s.Kubelet.Thresholds)
 	}
 	device := f.Device.String()
 	for _, h := range s.Holders {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/page"
@@ -20,6 +21,8 @@ type KubeletStatus struct {
 	Thresholds Thresholds `json:"thresholds,omitempty"`
 	// SeesContainerFS says that it tells the disk of writable layers from that of images.
 	SeesContainerFS bool `json:"seesContainerFS,omitempty"`
+	// ImageGCHighPercent is how full the disk of images gets before it deletes some.
+	ImageGCHighPercent int32 `json:"imageGCHighPercent,omitempty"`
 	// Next are the pods that it would evict first from each filesystem; none while the node's pods
 	// are not watched.
 	Next []NextPods `json:"next,omitempty"`
@@ -45,13 +48,13 @@ func (k *KubeletStatus) thresholds() Thresholds {
 func KubeletOf(k node.Kubelet) *KubeletStatus {
 	s := &KubeletStatus{Thresholds: k.Thresholds}
 	if k.Settings != nil {
-		s.PID, s.SeesContainerFS = k.Settings.PID, k.Settings.SeesContainerFS()
+		s.PID, s.SeesContainerFS, s.ImageGCHighPercent = k.Settings.PID, k.Settings.SeesContainerFS(), k.Settings.ImageGCHighPercent.Value
 	}
 	return s
 }
 
 // Short is a filesystem that has less space or inodes available than the kubelet's threshold, or
-// none.
+// than cleave's line, or none.
 type Short struct {
 	Device string `json:"device"`
 	// Inodes says that inodes are short, not space.
@@ -60,6 +63,8 @@ type Short struct {
 	Capacity  uint64 `json:"capacity"`
 	// Mark is the kubelet's threshold; nil if it has none for this.
 	Mark *Mark `json:"mark,omitempty"`
+	// Line is what has to be available without a Mark.
+	Line uint64 `json:"line,omitempty"`
 }
 
 // room is what is available of a filesystem, with the threshold that is met first; ok is false if
@@ -79,6 +84,8 @@ func room(f FilesystemStatus, thresholds Thresholds, inodes bool) (s Short, ok b
 			return cmp.Or(-compare(a.Met, b.Met), compare(a.GraceSeconds > 0, b.GraceSeconds > 0), cmp.Compare(b.Least, a.Least))
 		})
 		s.Mark = &first
+	} else {
+		s.Line = f.Lines.Of(s.Capacity, inodes)
 	}
 	return s, s.Capacity > 0
 }
@@ -94,10 +101,10 @@ func compare(a, b bool) int {
 	return 1
 }
 
-// least is what has to be available; 0 without a threshold.
+// least is what has to be available.
 func (s Short) least() uint64 {
 	if s.Mark == nil {
-		return 0
+		return s.Line
 	}
 	return s.Mark.Least
 }
@@ -131,7 +138,7 @@ func Headroom(f FilesystemStatus, thresholds Thresholds) float64 {
 
 // Shortages are the filesystems that are short, the worst first.
 func Shortages(filesystems []FilesystemStatus, thresholds Thresholds) []Short {
-	return slices.DeleteFunc(rooms(filesystems, thresholds), func(s Short) bool { return s.Available > 0 && (s.Mark == nil || !s.Mark.Met) })
+	return slices.DeleteFunc(rooms(filesystems, thresholds), func(s Short) bool { return s.Available > 0 && s.Available >= s.Line && (s.Mark == nil || !s.Mark.Met) })
 }
 
 // Rank are the holders on the device of a shortage that have most of what is short, at most as many
@@ -146,17 +153,40 @@ func (s Short) Rank(holders []node.Holder, most int) []node.Holder {
 	}
 	fastest := slices.MaxFunc(list, func(a, b node.Holder) int { return cmp.Compare(s.growthOf(a), s.growthOf(b)) })
 	at := slices.IndexFunc(list, func(h node.Holder) bool { return h.Name == fastest.Name && h.UID == fastest.UID })
-	if at >= most && s.growthOf(fastest) >= int64(s.amountOf(list[0])/20) { //nolint:gosec // a twentieth of an uint64
+	if at >= most && positive(s.growthOf(fastest)) >= max(min(s.amountOf(list[0])/20, s.Capacity/50), 1) {
 		list[most-1] = fastest
 	}
 	return list[:most]
 }
 
 // Top are the holders to name: those of Rank that have at least a twentieth of what the first one
-// has.
+// has. The one that has grown most comes first if it has taken more than all others together, and a
+// fiftieth of the disk.
 func (s Short) Top(holders []node.Holder) []node.Holder {
 	list := s.Rank(holders, shownHolders)
-	return slices.DeleteFunc(list, func(h node.Holder) bool { return s.amountOf(h) < s.amountOf(list[0])/20 })
+	if len(list) == 0 {
+		return nil
+	}
+	largest := s.amountOf(list[0])
+	first := slices.MaxFunc(list, func(a, b node.Holder) int { return cmp.Compare(s.growthOf(a), s.growthOf(b)) })
+	others := int64(0)
+	for _, h := range list {
+		if h.ID() != first.ID() {
+			others += max(s.growthOf(h), 0)
+		}
+	}
+	if grew := s.growthOf(first); grew <= others || positive(grew) < s.Capacity/50 {
+		first = list[0]
+	}
+	return append([]node.Holder{first}, slices.DeleteFunc(list, func(h node.Holder) bool { return h.ID() == first.ID() || s.amountOf(h) < largest/20 })...)
+}
+
+// largest is the holder that has most; ok is false if none is known.
+func (s Short) largest(holders []node.Holder) (_ node.Holder, ok bool) {
+	if list := s.Rank(holders, len(holders)); len(list) > 0 {
+		return list[0], true
+	}
+	return node.Holder{}, false
 }
 
 // pick returns the figure of what is short.
@@ -193,7 +223,11 @@ func contents(roles []fsstats.Role) string {
 	for _, of := range []struct {
 		role fsstats.Role
 		what string
-	}{{fsstats.NodeFS, "volumes"}, {fsstats.ImageFS, "images"}, {fsstats.ContainerFS, "writable layers"}, {fsstats.Logs, "logs"}} {
+	}{
+		{fsstats.NodeFS, "volumes"}, {fsstats.ImageFS, "images"}, {fsstats.ContainerFS, "writable layers"}, {fsstats.Logs, "logs"},
+		{fsstats.Runtime, "containerd's files"}, {fsstats.RuntimeState, "containerd's state"}, {fsstats.Snapshots, "snapshots"},
+		{fsstats.Volume, "local volumes"}, {fsstats.HostPath, "hostPaths"}, {fsstats.Configured, "a configured folder"},
+	} {
 		if slices.Contains(roles, of.role) {
 			out = append(out, of.what)
 		}
@@ -202,6 +236,18 @@ func contents(roles []fsstats.Role) string {
 		return "image content"
 	}
 	return strings.Join(out, ", ")
+}
+
+// name names a filesystem, with what is on it. Those in memory have no device to tell them apart.
+func (f FilesystemStatus) name() string {
+	return fmt.Sprintf("%s (%s)", f.source(), contents(f.Roles))
+}
+
+func (f FilesystemStatus) source() string {
+	if f.Type == "tmpfs" {
+		return "tmpfs on " + page.Name(f.Mountpoint)
+	}
+	return cmp.Or(f.Source, f.Device.String())
 }
 
 // text says how much is available, and below what the kubelet acts.
@@ -213,6 +259,11 @@ func (s Short) text(f FilesystemStatus, kubelet *KubeletStatus) string {
 	acts := "the kubelet has no threshold for it"
 	if !kubelet.found() {
 		acts = "no kubelet was found"
+	} else if !kubelet.watches(f) {
+		acts = "the kubelet does not watch this disk"
+	}
+	if s.Line > 0 {
+		acts += "; it is short below " + strings.TrimSuffix(s.amount(s.Line), " inodes")
 	}
 	if m := s.Mark; m != nil {
 		least := page.Bytes(m.Least)
@@ -227,10 +278,10 @@ func (s Short) text(f FilesystemStatus, kubelet *KubeletStatus) string {
 		}
 		acts = who + " below " + least
 		if m.GraceSeconds > 0 {
-			acts += " after " + shortly(m.GraceSeconds)
+			acts += " after " + page.Roughly(m.GraceSeconds)
 		}
 	}
-	return fmt.Sprintf("%s (%s): %s; %s", cmp.Or(f.Source, f.Device.String()), contents(f.Roles), free, acts)
+	return fmt.Sprintf("%s: %s; %s", f.name(), free, acts)
 }
 
 // In says how much is available on its filesystem, which is one of these.
@@ -255,10 +306,24 @@ func (s Status) describeDisk(role fsstats.Role, inodes bool, available uint64) (
 	if text = short.text(f, s.Kubelet); short.Mark != nil && !short.Mark.Met {
 		text += "; cleave acts early"
 	}
-	if top := short.Top(s.Holders); len(top) > 0 {
-		who = HolderName(top[0]) + " " + describe(short, top[0])
+	if h, ok := short.largest(s.Holders); ok {
+		who = HolderName(h) + " " + describe(short, h)
 	}
 	return text, who
+}
+
+// Evictable is a pod without the parts that outlast it.
+func Evictable(h node.Holder) node.Holder {
+	parts := h.Parts
+	h.Parts = nil
+	for _, p := range parts {
+		if p.Class == node.ClassHostPath || p.Class == node.ClassLocal {
+			h.Bytes, h.Inodes = h.Bytes-min(p.Bytes, h.Bytes), h.Inodes-min(p.Inodes, h.Inodes)
+		} else {
+			h.Parts = append(h.Parts, p)
+		}
+	}
+	return h
 }
 
 // PodUsage describes what a pod has on a filesystem, with its largest folders and files, but none
@@ -282,14 +347,6 @@ func PodUsage(h node.Holder, inodes, partial bool) string {
 	return describe(short, h) + "; largest: " + strings.Join(largest, ", ")
 }
 
-// shortly is a time as a word or two.
-func shortly(seconds float64) string {
-	if seconds < 100 {
-		return fmt.Sprintf("%.0f s", seconds)
-	}
-	return fmt.Sprintf("%.0f min", seconds/60)
-}
-
 // Disks lists each filesystem once, the one that is closest to its threshold first.
 func (s Status) Disks() []gateway.Disk {
 	out := []gateway.Disk{}
@@ -301,11 +358,14 @@ func (s Status) Disks() []gateway.Disk {
 		listed[r.Device] = true
 		f := s.Filesystems[slices.IndexFunc(s.Filesystems, func(f FilesystemStatus) bool { return f.Device.String() == r.Device })]
 		d := gateway.Disk{
-			Device: cmp.Or(f.Source, r.Device), Holds: contents(f.Roles), Inodes: r.Inodes, Available: r.Available, Capacity: r.Capacity,
-			Threshold: r.least(), Room: r.distance(), Short: slices.ContainsFunc(s.Short, func(short Short) bool { return short.Device == r.Device }),
+			Device: f.source(), Holds: contents(f.Roles), Inodes: r.Inodes, Available: r.Available, Capacity: r.Capacity,
+			Threshold: r.least(), Room: r.distance(), Short: s.isShort(f),
 		}
-		if top := r.Top(s.Holders); len(top) > 0 {
-			d.Largest = HolderName(top[0])
+		if h, ok := r.largest(s.Holders); ok {
+			d.Largest = HolderName(h)
+		}
+		if d.Stuck, d.Failing = s.IsStuck(f), len(out) == 0 && s.RecentFailure(time.Now()) != nil; f.Forecast != nil {
+			d.ShortInSeconds, d.Grower = &f.Forecast.InSeconds, f.Forecast.Grower
 		}
 		out = append(out, d)
 	}

@@ -31,7 +31,7 @@ func PartName(p node.HeldPart) string {
 	switch p.Class {
 	case node.ClassContainers:
 		return "writable layer"
-	case node.ClassVolumes:
+	case node.ClassVolumes, node.ClassImageVolumes, node.ClassLocal, node.ClassHostPath:
 		return place(p)
 	case node.ClassLogs:
 		return "logs"

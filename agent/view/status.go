@@ -18,6 +18,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/logspeed"
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/agent/view/history"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/proxy"
 )
@@ -78,6 +79,8 @@ type Status struct {
 	Short []Short `json:"short,omitempty"`
 	// Holders are those who use most of each filesystem, by space and by inodes.
 	Holders []node.Holder `json:"holders,omitempty"`
+	// Unpullable are the unused images that can't be pulled again; nil if there are none.
+	Unpullable *Unpullable `json:"unpullable,omitempty"`
 	// Last is the last eviction or deletion for a full disk, nil if none is known.
 	Last *LastAction `json:"last,omitempty"`
 	// Grew is what grew, for `cleave status --since`; the control socket does not send it.
@@ -93,6 +96,15 @@ type StuckRole struct {
 	Role   fsstats.Role `json:"role"`
 	Since  time.Time    `json:"since"`
 	Reason string       `json:"reason"`
+	// Device is its last known filesystem, if it has one.
+	Device string `json:"device,omitempty"`
+}
+
+// IsStuck says whether a filesystem does not answer, so that its figures are old.
+func (s Status) IsStuck(f FilesystemStatus) bool {
+	return slices.ContainsFunc(s.Stuck, func(r StuckRole) bool {
+		return slices.Contains(f.Roles, r.Role) && (r.Device == "" || r.Device == f.Device.String())
+	})
 }
 
 // SnapshotterStatus is a short status of the split snapshotter; its own status
@@ -156,6 +168,12 @@ type FilesystemStatus struct {
 	fsstats.Filesystem
 	Roles []fsstats.Role `json:"roles"`
 	node.Account
+	// Lines say when it is short where the kubelet has no threshold.
+	Lines node.Lines `json:"lines"`
+	// Top is the mountpoint that shows most of it.
+	Top string `json:"top,omitempty"`
+	// Forecast is when it will be short; nil if that is not in sight, or if it is short.
+	Forecast *history.Forecast `json:"forecast,omitempty"`
 }
 
 // Filesystems lists the filesystems of a node state, each once, in the order in
@@ -172,6 +190,7 @@ func Filesystems(p *node.State) []FilesystemStatus {
 			Filesystem: place.Filesystem,
 			Roles:      []fsstats.Role{place.Role},
 			Account:    p.Accounts[place.Filesystem.Device],
+			Lines:      p.Lines,
 		})
 	}
 	return out
@@ -193,8 +212,17 @@ func StatusOf(p *node.State) Status {
 		Kubelet: KubeletOf(p.Kubelet), Holders: p.Holders(),
 	}
 	s.Short = Shortages(s.Filesystems, s.Kubelet.Thresholds)
+	for i, f := range s.Filesystems {
+		if tops := p.Host.Mounts.Tops(f.Device); len(tops) > 0 {
+			s.Filesystems[i].Top = tops[0]
+		}
+	}
 	for _, stuck := range p.Stuck {
-		s.Stuck = append(s.Stuck, StuckRole{Role: stuck.Role, Since: stuck.ProblemSince, Reason: stuck.Problem.Error()})
+		role := StuckRole{Role: stuck.Role, Since: stuck.ProblemSince, Reason: stuck.Problem.Error()}
+		if stuck.Last != nil {
+			role.Device = stuck.Last.Filesystem.Device.String()
+		}
+		s.Stuck = append(s.Stuck, role)
 	}
 	if !p.MeasuredAt.IsZero() {
 		s.MeasuredAt, s.MeasureSeconds = &p.MeasuredAt, p.Cost.Seconds()
@@ -260,7 +288,7 @@ func (s Status) WriteText(w io.Writer, now time.Time) error {
 	tw, flush := out.Table()
 	tw.Printf("ROLE\tDEVICE\tPATH\n")
 	for _, r := range s.Roles {
-		tw.Printf("%s\t%s\t%s\n", r.Role, r.Filesystem.Device, r.Reported)
+		tw.Printf("%s\t%s\t%s\n", r.Role, r.Filesystem.Device, page.Name(r.Reported))
 	}
 	flush()
 	for _, r := range s.Roles {
@@ -273,7 +301,7 @@ func (s Status) WriteText(w io.Writer, now time.Time) error {
 	}
 
 	for _, fs := range s.Filesystems {
-		out.Printf("\nDevice %s (%s), %s on %s: %s\n", fs.Device, fs.Source, fs.Type, fs.Mountpoint, RoleNames(fs.Roles))
+		out.Printf("\nDevice %s (%s), %s on %s: %s\n", fs.Device, fs.Source, fs.Type, page.Name(cmp.Or(fs.Top, fs.Mountpoint)), RoleNames(fs.Roles))
 		out.Printf("  capacity %s, used %s, available %s, %s\n",
 			page.Bytes(fs.CapacityBytes), page.Bytes(fs.UsedBytes), page.Bytes(fs.AvailableBytes), inodes(fs.Filesystem))
 		if err := writeAccount(out, fs.Account, now); err != nil {

@@ -68,7 +68,8 @@ func (s Status) reclaims() bool { return s.Reclaim != nil && s.Mode != string(co
 // further; one line if none is short.
 func (s Status) writeVerdict(out *page.Writer, now time.Time) {
 	if len(s.Short) == 0 {
-		s.writeEnough(out)
+		s.writeEnough(out, now)
+		s.writeWarnings(out, now)
 		return
 	}
 	for _, short := range s.Short {
@@ -85,19 +86,26 @@ func (s Status) writeVerdict(out *page.Writer, now time.Time) {
 		}
 		out.Printf("LOOK   %s\n", strings.Join(s.commands(short, f, holders), "    "))
 	}
+	s.writeWarnings(out, now)
 	if s.Last != nil {
 		out.Printf("LAST   %s\n", s.Last.text(now))
 	}
 }
 
 // writeEnough prints one line about the filesystem that is closest to its threshold.
-func (s Status) writeEnough(out *page.Writer) {
+func (s Status) writeEnough(out *page.Writer, now time.Time) {
 	all := rooms(s.Filesystems, s.Kubelet.thresholds())
 	if len(all) == 0 {
 		out.Printf("It is not known yet how full the disks are.\n")
 		return
 	}
-	out.Printf("No disk is short. Closest: %s\n", all[0].In(s.Filesystems, s.Kubelet))
+	verdict := "No disk is short."
+	if s.RecentFailure(now) != nil {
+		verdict = "Calls have failed for lack of space, though no known disk is below its threshold now."
+	} else if len(s.Stuck) > 0 {
+		verdict = "Of the disks that answer none is short."
+	}
+	out.Printf("%s Closest: %s\n", verdict, all[0].In(s.Filesystems, s.Kubelet))
 }
 
 // writeHolders prints who uses a filesystem.
@@ -109,15 +117,24 @@ func (s Status) writeHolders(out *page.Writer, short Short, f FilesystemStatus, 
 	tw, flush := out.Table()
 	for i, h := range holders {
 		what := []string{"WHO", ""}[min(i, 1)]
-		tw.Printf("%-5s\t%s\t%s%s%s\n", what, HolderName(h), describe(short, h)+s.request(short, f, h), grown(short, h, now), largest(short, h))
+		tw.Printf("%-5s\t%s\t%s%s%s\n", what, HolderName(h), describe(short, h)+onNodeDisk(f, h)+s.request(short, f, h), grown(short, h, now), largest(short, h))
 	}
 	flush()
+}
+
+// onNodeDisk says that a holder's persistent volume takes the space of the node's own disk, whatever its
+// claim says about its size.
+func onNodeDisk(f FilesystemStatus, h node.Holder) string {
+	if len(h.Parts) > 0 && h.Parts[0].Class == node.ClassLocal && len(f.Roles) > 0 && !f.Roles[0].Further() {
+		return ", a persistent volume on the node's own disk"
+	}
+	return ""
 }
 
 // request says that a pod is within its request. It compares all that the pod holds: a ranking may
 // count less of it.
 func (s Status) request(short Short, f FilesystemStatus, h node.Holder) string {
-	if n := s.NextPods(f); n != nil && !short.Inodes && h.Bytes <= n.RequestBytes[h.UID] {
+	if n := s.NextPods(f); n != nil && !short.Inodes && h.UID != "" && h.Bytes <= n.RequestBytes[h.UID] {
 		return ", within its request"
 	}
 	return ""
@@ -179,7 +196,7 @@ func describe(short Short, h node.Holder) string {
 	}
 	size := func(p node.HeldPart) uint64 { return short.pick(p.Bytes, p.Inodes) }
 	parts := slices.SortedStableFunc(slices.Values(h.Parts), func(a, b node.HeldPart) int { return cmp.Compare(size(b), size(a)) })
-	if len(parts) == 0 || h.UID == "" {
+	if len(parts) == 0 || h.UID == "" && !slices.Contains(namedClasses(), parts[0].Class) {
 		return text
 	}
 	text += " in " + place(parts[0])
@@ -187,6 +204,11 @@ func describe(short Short, h node.Holder) string {
 		text += " and " + place(parts[1])
 	}
 	return text
+}
+
+// namedClasses are the kinds of data that are named even if their holder is no pod.
+func namedClasses() []string {
+	return []string{node.ClassLocal, node.ClassHostOpen, node.ClassCheckpoints, node.ClassDatabase, node.ClassState}
 }
 
 // place is the kind of data as a place.
@@ -203,7 +225,19 @@ func place(p node.HeldPart) string {
 		return "volume " + page.Name(p.Name)
 	case node.ClassLogs:
 		return "its logs"
-	case node.ClassOpen:
+	case node.ClassImageVolumes:
+		return "its image's volume " + page.Name(p.Name)
+	case node.ClassLocal:
+		return page.Name(cmp.Or(p.Name, "a local volume"))
+	case node.ClassHostPath:
+		return strings.TrimSpace("hostPath " + page.Name(p.Name))
+	case node.ClassDatabase:
+		return "its database"
+	case node.ClassState:
+		return "its state folder"
+	case node.ClassRuntime:
+		return "its other files"
+	case node.ClassOpen, node.ClassHostOpen:
 		return "deleted files that it has open"
 	case node.ClassPods:
 		return "the kubelet's files for it"
@@ -221,7 +255,7 @@ func grown(short Short, h node.Holder, now time.Time) string {
 	if over < time.Second {
 		return ""
 	}
-	return fmt.Sprintf(", +%s in %s", short.amount(uint64(grew)), shortly(over.Seconds()))
+	return fmt.Sprintf(", +%s in %s", short.amount(uint64(grew)), page.Roughly(over.Seconds()))
 }
 
 // largest names the folders and files that take most in a holder.
@@ -232,7 +266,11 @@ func largest(short Short, h node.Holder) string {
 		if size < short.amountOf(h)/20 {
 			continue
 		}
-		names = append(names, page.Name(k.Path)+" "+strings.TrimSuffix(short.amount(size), " inodes"))
+		name := page.Name(k.Path) + " " + strings.TrimSuffix(short.amount(size), " inodes")
+		if k.Note != "" {
+			name += " (" + page.Name(k.Note) + ")"
+		}
+		names = append(names, name)
 	}
 	if len(names) == 0 {
 		return ""
@@ -243,6 +281,9 @@ func largest(short Short, h node.Holder) string {
 // next says what cleave will do, or the kubelet where cleave does nothing.
 func (s Status) next(short Short, f FilesystemStatus) []string {
 	r := s.Reclaim
+	if len(f.Roles) > 0 && f.Roles[0].Further() {
+		return []string{"nothing is deleted and no pod is evicted for this disk"}
+	}
 	if !s.reclaims() {
 		return []string{s.kubeletNext(short, f)}
 	}
@@ -254,6 +295,9 @@ func (s Status) next(short Short, f FilesystemStatus) []string {
 	}
 	if r.ReportsOnly {
 		return append(s.steps(f), "cleave evicts no pod (reclaim.evict is off)", s.kubeletNext(short, f))
+	}
+	if short.Mark == nil {
+		return append(s.steps(f), "no pod is evicted: the kubelet has no threshold for this disk")
 	}
 	lines := append(s.steps(f), evictNext(r, f, short))
 	if n := nextOn(r.Next, f); len(r.Leaving) == 0 && (r.Held != "" || n != nil && n.NoVictim != "") {
@@ -349,6 +393,12 @@ func (s Status) commands(short Short, f FilesystemStatus, holders []node.Holder)
 	if short.Inodes {
 		inodes = " --inodes"
 	}
+	du := func(folder string) string {
+		if short.Inodes {
+			return "du --inodes -x -d 2 " + page.Name(folder)
+		}
+		return "du -xh -d 2 " + page.Name(folder)
+	}
 	add := func(command string) {
 		if !slices.Contains(out, command) && len(out) < shownCommands {
 			out = append(out, command)
@@ -358,17 +408,19 @@ func (s Status) commands(short Short, f FilesystemStatus, holders []node.Holder)
 		switch {
 		case h.UID != "":
 			add("cleave du " + page.Name(h.Name) + " -n " + page.Name(h.Namespace) + inodes)
-			if s.Reclaim != nil || s.NextPods(f) != nil {
+			if (s.Reclaim != nil || s.NextPods(f) != nil) && short.amountOf(Evictable(h)) > short.amountOf(h)/2 {
 				add("cleave explain " + page.Name(h.Namespace+"/"+h.Name))
 			}
 		case h.Name == node.HolderImages:
 			add("cleave images")
-		case h.Name == node.HolderNone && short.Inodes:
-			add("du --inodes -x -d 2 " + f.Mountpoint)
 		case h.Name == node.HolderNone:
-			add("du -xh -d 2 " + f.Mountpoint)
+			add(du(cmp.Or(f.Top, f.Mountpoint)))
+		case len(h.Parts) > 0 && h.Parts[0].Class == node.ClassHostOpen:
+			add("lsof +L1")
+		case len(h.Parts) > 0 && h.Parts[0].Path != "":
+			add(du(h.Parts[0].Path))
 		case strings.HasPrefix(h.Name, "/"):
-			add("du -xh -d 2 " + page.Name(h.Name))
+			add(du(h.Name))
 		}
 	}
 	if len(out) == 0 {

@@ -259,7 +259,7 @@ func Thresholds(s Settings, f Facts) doctor.Result {
 	case len(doubtful) > 0:
 		return doctor.Warned(all, remedy)
 	}
-	return doctor.Passed("every disk is watched, and all thresholds are valid (%s)", s.EvictionHard.From)
+	return doctor.Passed("the kubelet has thresholds for its own disk and for that of images, and all are valid (%s)", s.EvictionHard.From)
 }
 
 // firstMerge is the first minor version known to have mergeDefaultEvictionSettings (k8s.io/kubelet

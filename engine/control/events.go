@@ -49,7 +49,7 @@ type Deleted struct {
 // EvictionEnded says that an evicted pod is gone, or with Err that it stays.
 type EvictionEnded struct {
 	UID string
-	// GainedBytes is by how much the available space has grown, nil if that was not measured.
+	// GainedBytes is what its removal has freed, nil if that is not known.
 	GainedBytes *int64
 	Err         error
 }

@@ -96,7 +96,7 @@ func (s Step) Deleted() (n int) {
 	return n
 }
 
-// FreedBytes is what the deletions of a step have freed.
+// FreedBytes is what came free during the deletions of a step, whoever freed it.
 func (s Step) FreedBytes() (bytes int64) {
 	for _, i := range s.Items {
 		if i.ActualBytes != nil {
@@ -131,6 +131,19 @@ type Item struct {
 	OthersWrote bool `json:",omitempty"`
 }
 
+// FreedBytes is what the deletion of the item has freed, 0 if it was not deleted. Where the filesystem
+// gained far more than the item had, others have deleted the rest meanwhile.
+func (i Item) FreedBytes() int64 {
+	const slack = 1 << 20
+	switch {
+	case i.ActualBytes == nil:
+		return 0
+	case i.ExpectedBytes != nil && *i.ActualBytes-*i.ExpectedBytes > max(*i.ExpectedBytes/4, slack):
+		return *i.ExpectedBytes
+	}
+	return max(*i.ActualBytes, 0)
+}
+
 // Verdict says whether the reclaim was enough (engine.Config.Resolved).
 type Verdict struct {
 	Resolved bool
@@ -157,9 +170,8 @@ type Departure struct {
 	Cause                engine.Cause
 	// Told is when the eviction was requested.
 	Told time.Time
-	// ExpectedBytes is what it used where space was short. ActualBytes is how much more was
-	// available there after it had ended, including what others wrote and deleted meanwhile; nil
-	// while unknown.
+	// ExpectedBytes is what it used where space was short. ActualBytes is what it had there when
+	// it ended and was removed; nil if that is not known.
 	ExpectedBytes, ActualBytes *int64 `json:",omitempty"`
 	// Error is why the pod stays; empty if it has ended.
 	Error string `json:",omitempty"`

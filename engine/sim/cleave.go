@@ -63,7 +63,7 @@ func (n *node) startCleave() {
 // the world wants otherwise.
 func (n *node) configureCleave(seen engine.Observations) {
 	w, kubelet, layout := n.world.Cleave, n.kubelet.config, *n.detected(n.cleave.decider)
-	kubelet.Thresholds, _ = engine.WithContainerFS(kubelet.Thresholds, layout.Layout())
+	kubelet.Thresholds, _ = engine.WithContainerFS(kubelet.Thresholds, layout.ThresholdLayout())
 	c, _ := control.Configure(kubelet, layout, seen)
 	if w.LastResort != nil {
 		c.Thresholds, c.HoldFloor = n.kubelet.config.Thresholds, 0

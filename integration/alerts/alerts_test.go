@@ -113,6 +113,19 @@ func trials() map[string]trial {
 			silent: `cleave_forecast_seconds{instance="n1",signal="imagefs.available"} 3000x60`,
 			says:   "imagefs.available on n1 will be short in 5m",
 		},
+		"CleaveFilesystemShortWithinHours": {
+			fires:  `cleave_filesystem_short_in_seconds{instance="n1",role="nodefs",device="8:1",mountpoint="/",grower="shop/db"} 7200x60`,
+			silent: `cleave_filesystem_short_in_seconds{instance="n1",role="nodefs",device="8:1",mountpoint="/",grower="shop/db"} 90000x60`,
+			says:   "8:1 on n1 will be short in 2h",
+		},
+		"CleaveFilesystemShort": {
+			fires:  `cleave_filesystem_short{instance="n1",role="state",device="0:25",mountpoint="/run"} 1x60`,
+			silent: `cleave_filesystem_short{instance="n1",role="state",device="0:25",mountpoint="/run"} 0x57 1x2`, // not for long enough
+			says:   "0:25 on n1",
+		},
+		"CleaveCallsFailForSpace": {
+			fires: `cleave_proxy_no_space_total{instance="n1"} 0x55 1x4`, silent: `cleave_proxy_no_space_total{instance="n1"} 3x60`, says: "on n1",
+		},
 		"CleaveFilesystemStuck": {
 			fires:  `cleave_filesystem_stuck{instance="n1",role="imagefs",device="8:1",mountpoint="/images"} 1x60`,
 			silent: `cleave_filesystem_stuck{instance="n1",role="imagefs",device="8:1",mountpoint="/images"} 0x60`,

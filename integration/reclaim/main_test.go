@@ -127,7 +127,7 @@ func (n *realNode) world(t *testing.T) *reclaimtest.World {
 	return &reclaimtest.World{
 		Site:       reclaim.Site{Space: n.space},
 		Images:     n.images(reclaimtest.Unlocked{}, &reclaimtest.Memory{}),
-		Containers: &reclaim.Containers{Runtime: n.client.Runtime, Pods: n.fates, LogDir: n.logs},
+		Containers: &reclaim.Containers{Runtime: n.client.Runtime, Pods: n.fates, LogDir: func() string { return n.logs }},
 		Fates:      n.fates,
 		Pull:       n.pull,
 		Pin:        n.pin,

@@ -298,7 +298,7 @@ func TestDeadPodsAndTheirLogs(t *testing.T) {
 	}
 	w.Fates.Set(gone, garbage.Gone)
 	w.Fates.Set(alive, garbage.Alive)
-	logs := &reclaim.Logs{Runtime: n.client.Runtime, Pods: w.Fates, Dir: n.logs}
+	logs := &reclaim.Logs{Runtime: n.client.Runtime, Pods: w.Fates, Dir: func() string { return n.logs }}
 	old, err := logs.Choice(bounded(t), garbage.Everything)
 	if err != nil || len(old.Gone) > 0 {
 		t.Errorf("while the runtime has something of the pod its logs stay: %+v, %v", old.Gone, err)

@@ -94,6 +94,8 @@ type stream struct {
 	// counted ends the counting of the call, once, with status.
 	counted func(code int)
 	status  int
+	// peeked says that the beginning of the request was shown to Config.Peek.
+	peeked bool
 
 	// interceptor is nil for a call that is only forwarded. The answers of others
 	// are held for it, and the requests if it wants them, otherwise they are nil.
@@ -504,6 +506,9 @@ func (c *caller) takeData(f dataFrame) error {
 	c.mayUpload -= f.size
 	s := c.streams[f.id]
 	ended := s != nil && s.requestedLocked()
+	if s != nil && !s.peeked {
+		c.peekLocked(s, f)
+	}
 	c.mu.Unlock()
 	switch {
 	case ended:
@@ -525,6 +530,21 @@ func (c *caller) takeData(f dataFrame) error {
 		c.takePieces(s, one)
 	}
 	return nil
+}
+
+// peekLocked shows the first frame of a request to Config.Peek. Preconditions: c.mu is held.
+func (c *caller) peekLocked(s *stream, f dataFrame) {
+	peek, counted := c.relay.cfg.Peek, s.counted
+	if s.peeked = true; peek == nil || counted == nil {
+		return
+	}
+	data := f.payload
+	if f.run != nil {
+		data = f.run[frameHeaderBytes:][:payloadBytes(f.run)]
+	}
+	if ended := peek(s.method, data); ended != nil {
+		s.counted = func(code int) { ended(); counted(code) }
+	}
 }
 
 // takePieces forwards one frame of a request.

@@ -54,6 +54,12 @@ type Config struct {
 	// it, with the status that the caller got, NoStatus if there was none. Both are
 	// called under a lock: they must not block, nor call the relay.
 	Begin func(method string) func(code int)
+	// Peek, unless nil, gets the first bytes of each call's request, which it must not keep. It may
+	// return a function to call when the call has ended here. Both are called as Begin is.
+	Peek func(method string, data []byte) (ended func())
+	// Failed, unless nil, gets the message of each error that the server answers with, still
+	// percent-encoded. It is called as Begin is.
+	Failed func(method, message string)
 	// Peer is the name of the server behind in messages, for instance "container
 	// runtime at unix:///run/containerd/containerd.sock".
 	Peer string

@@ -309,6 +309,9 @@ func (s *server) takeHeaders(f *http2.MetaHeadersFrame) {
 		c.mu.Unlock()
 		return
 	}
+	if failed := c.relay.cfg.Failed; failed != nil && f.StreamEnded() && statusIn(f.Fields) > 0 {
+		failed(st.method, valueOf(f.Fields, "grpc-message"))
+	}
 	if st.answers != nil {
 		st.answers.takeHeader(f.Fields, f.StreamEnded())
 		c.changed.Broadcast()

@@ -11,21 +11,25 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// Judge says whether the image with these tags and digests is pinned now. It must not block.
-type Judge func(names ...string) bool
+// Judge says whether the image with this ID and these tags and digests is pinned now. It must not block.
+type Judge func(id string, names []string) bool
 
 // Rewrite has the type of the proxy's AnswerFunc.
 type Rewrite = func(ctx context.Context, answer []byte) ([]byte, error)
 
-// Rewrites returns the corrections by full method name. They never take a pin away.
-func Rewrites(pinned Judge) map[string]Rewrite {
-	return map[string]Rewrite{
+// Rewrites returns the corrections by full method name. They never take a pin away. The kubelet's garbage
+// collection reads only lists; status says whether to correct the status of single images, too.
+func Rewrites(pinned Judge, status bool) map[string]Rewrite {
+	out := map[string]Rewrite{
 		runtimeapi.ImageService_ListImages_FullMethodName:   rewrite(pinned, (*runtimeapi.ListImagesResponse).GetImages),
 		runtimeapi.ImageService_StreamImages_FullMethodName: rewrite(pinned, (*runtimeapi.StreamImagesResponse).GetImages),
-		runtimeapi.ImageService_ImageStatus_FullMethodName: rewrite(pinned, func(r *runtimeapi.ImageStatusResponse) []*runtimeapi.Image {
-			return []*runtimeapi.Image{r.GetImage()}
-		}),
 	}
+	if status {
+		out[runtimeapi.ImageService_ImageStatus_FullMethodName] = rewrite(pinned, func(r *runtimeapi.ImageStatusResponse) []*runtimeapi.Image {
+			return []*runtimeapi.Image{r.GetImage()}
+		})
+	}
+	return out
 }
 
 func rewrite[T any, M interface {
@@ -38,7 +42,7 @@ func rewrite[T any, M interface {
 			return nil, fmt.Errorf("decode images: %w", err)
 		}
 		for _, i := range images(message) {
-			if i != nil && !i.GetPinned() && pinned(slices.Concat(i.GetRepoTags(), i.GetRepoDigests())...) {
+			if i != nil && !i.GetPinned() && pinned(i.GetId(), slices.Concat(i.GetRepoTags(), i.GetRepoDigests())) {
 				i.Pinned, changed = true, true
 			}
 		}

@@ -1,7 +1,7 @@
 // Package owners determines the owners of bytes on a node: from containerd's
 // snapshots, the CRI's lists and the names of folders it creates the owners of a
 // usage index. It is pure and does no I/O. Only agent may import it; it imports
-// fsstats/index.
+// fsstats and fsstats/index.
 //
 // Rules in brackets (ACC-9) are those of docs/rules.md.
 package owners
@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
 )
 
@@ -39,6 +40,13 @@ const (
 	// Volume: a folder of this node that a local volume or a CSI driver gives to
 	// pods, by its path.
 	Volume index.Kind = "local volume"
+	// Runtime: containerd, of which there is one. Its files other than layers and blobs.
+	Runtime index.Kind = "runtime"
+	// WholeVolume: a volume that has a filesystem to itself, by its path. It is not in the index.
+	WholeVolume index.Kind = "whole volume"
+	// Writer: a pod's UID or another writer's name. What it has written outside of all these folders,
+	// which is not in the index either.
+	Writer index.Kind = "writer"
 	// Unknown: a folder, by its path, among the pods' log folders whose name is
 	// not a pod's. It counts as unattributed.
 	Unknown index.Kind = "folder of nobody"
@@ -57,6 +65,12 @@ const (
 	Ingests = "ingests"
 	// Blobs is the rest of the content store.
 	Blobs = "blobs"
+	// ImageVolumes are the volumes that a container's image declares.
+	ImageVolumes = "image volumes"
+	// Checkpoints are the kubelet's checkpoints of containers, in its folder of that name.
+	Checkpoints = "checkpoints"
+	// Database and State are containerd's.
+	Database, State = "database", "state"
 	// Files is the only part of some owners.
 	Files = "files"
 	// OpenDeleted are deleted files that are still open; the filesystem is appended.
@@ -101,7 +115,7 @@ type VolumeFolder struct {
 	Path         string
 	// Mounted says that a filesystem is mounted on it, or below it where the
 	// plugin does so. Source is then the folder of this node that is mounted,
-	// empty if it is none or is on no filesystem of the node's roles.
+	// empty if it is none, or a filesystem that only this volume is on.
 	Mounted bool
 	Source  string
 }
@@ -121,6 +135,13 @@ type Folders struct {
 	KubeletRoot, LogRoot string
 	Pods                 []PodFolder
 	Logs                 []LogFolder
+	HasCheckpoints       bool
+	Runtime              RuntimeFolders
+}
+
+// RuntimeFolders are containerd's, without symlinks; each is empty while unknown.
+type RuntimeFolders struct {
+	Database, Files, State string
 }
 
 // OpenFile says that a container has deleted files open on a filesystem.
@@ -138,6 +159,10 @@ type Known struct {
 	Foreign []string
 	Folders Folders
 	Open    []OpenFile
+	// ImageVolumes is the folder of each container that has such volumes.
+	ImageVolumes map[string]string
+	// Volumes are the folders of persistent volumes that the kubelet does not mount.
+	Volumes []string
 }
 
 // ParseLogFolder splits the name of a pod's log folder: <namespace>_<name>_<uid>
@@ -168,6 +193,12 @@ func List(k Known) []index.Owner {
 		l.addLogs(f)
 	}
 	l.addKubelet(k)
+	l.addRuntime(k)
+	for _, path := range k.Volumes {
+		if !k.holds(path) {
+			l.add(Volume, path, Files, path)
+		}
+	}
 	for _, o := range k.Open {
 		l.add(Container, o.Container, OpenDeletedOn(o.Device), "")
 	}
@@ -248,7 +279,7 @@ func (l *list) addLogs(f LogFolder) {
 // example if it is the whole node.
 func (k Known) holds(folder string) bool {
 	inside := append([]string{k.Folders.KubeletRoot, k.Folders.LogRoot, k.ContentRoot}, k.Foreign...)
-	return slices.ContainsFunc(inside, func(path string) bool { return path != "" && Within(path, folder) })
+	return slices.ContainsFunc(inside, func(path string) bool { return path != "" && fsstats.Within(path, folder) })
 }
 
 // addKubelet adds the kubelet's own files. If its root contains folders that are
@@ -259,7 +290,10 @@ func (l *list) addKubelet(k Known) {
 	if root == "" {
 		return
 	}
-	if !slices.ContainsFunc(k.Foreign, func(f string) bool { return Within(f, root) }) {
+	if k.Folders.HasCheckpoints {
+		l.add(Kubelet, "", Checkpoints, filepath.Join(root, Checkpoints))
+	}
+	if !slices.ContainsFunc(k.Foreign, func(f string) bool { return fsstats.Within(f, root) }) {
 		l.add(Kubelet, "", Files, root)
 		return
 	}
@@ -268,10 +302,17 @@ func (l *list) addKubelet(k Known) {
 	}
 }
 
-// Within says whether a path is the same as another or below it, by path elements.
-func Within(path, above string) bool {
-	rel, err := filepath.Rel(above, path)
-	return err == nil && filepath.IsLocal(rel)
+// addRuntime adds containerd's own files, and the volumes that it makes for images.
+func (l *list) addRuntime(k Known) {
+	for container, folder := range k.ImageVolumes {
+		l.add(Container, container, ImageVolumes, folder)
+	}
+	r := k.Folders.Runtime
+	for _, part := range []index.Part{{Name: Database, Path: r.Database}, {Name: Files, Path: r.Files}, {Name: State, Path: r.State}} {
+		if part.Path != "" && !k.holds(part.Path) {
+			l.add(Runtime, "", part.Name, part.Path)
+		}
+	}
 }
 
 func (l *list) sorted() []index.Owner {

@@ -98,6 +98,8 @@ type Report struct {
 	Places   []Found  `json:"places"`
 	// Open are deleted files that still take space because a process has them open, largest first.
 	Open []OpenFile `json:"openDeleted,omitempty"`
+	// Notes say what is left out on purpose.
+	Notes []string `json:"notes,omitempty"`
 	// Most and ByInodes are the request's.
 	Most     int  `json:"most"`
 	ByInodes bool `json:"byInodes,omitempty"`

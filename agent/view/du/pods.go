@@ -13,6 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/node/owners"
+	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/orphan"
 )
@@ -49,7 +50,35 @@ func (f *Finder) Find(ctx context.Context, r Request) (any, error) {
 		return nil, err
 	}
 	report := Report{Namespace: who.namespace, Pod: who.name, UID: who.uid, Container: r.Container}
+	if r.Container == "" {
+		report.addHostPaths(s)
+	}
 	return f.searcher.Search(ctx, r, report, placesOf(s, who, r.Container), f.open(who, r))
+}
+
+// addHostPaths adds what the pod is known to have written to its hostPaths. They are not searched:
+// others may have written the rest.
+func (r *Report) addHostPaths(s *node.State) {
+	for _, e := range s.Ledger {
+		if e.Owner.UID != r.UID || e.Class != node.ClassHostPath {
+			continue
+		}
+		found := Found{What: page.Name(strings.TrimSpace("written to hostPath " + e.Name)), Path: page.Name(e.Folder), Bytes: e.Part.Figure.Bytes, Inodes: e.Part.Figure.Inodes}
+		for _, k := range e.Largest {
+			held := Held{Path: page.Name(strings.TrimPrefix(k.Path, e.Folder)), Bytes: int64(k.Bytes), Inodes: int64(k.Inodes)} //nolint:gosec // they were signed
+			if k.Inodes == 1 {
+				found.Files = append(found.Files, held)
+			} else {
+				found.Folders = append(found.Folders, held)
+			}
+		}
+		r.Places = append(r.Places, found)
+	}
+	for _, p := range s.Host.HostPaths {
+		if note := fmt.Sprintf("Of hostPath %s only what the pod was seen to write is listed.", page.Name(p.Path)); p.Pod.UID == r.UID && !slices.Contains(r.Notes, note) {
+			r.Notes = append(r.Notes, note)
+		}
+	}
 }
 
 // open looks for deleted files that the running containers have open.
@@ -180,11 +209,20 @@ func placesOf(s *node.State, who podParts, container string) (places []Place) {
 			case !v.Mounted:
 				rest.Without = append(rest.Without, v.Path)
 				places = append(places, Place{What: "volume " + v.Name, Path: v.Path})
-			case v.Source != "": // a folder of this node; other volumes don't take space on the node's disks
+			case v.Source != "": // a folder of this node
 				places = append(places, Place{What: "local volume " + v.Name, Path: v.Source})
 			}
 		}
 		places = append(places, rest)
+	}
+	for _, e := range s.Ledger {
+		name, ours := names[e.Key.ID]
+		switch {
+		case e.Class == node.ClassImageVolumes && ours:
+			places = append(places, Place{What: "image's volume " + e.Name, Container: name, Path: e.Folder})
+		case e.Class == node.ClassLocal && e.Owner.UID == who.uid && container == "" && !slices.ContainsFunc(places, func(p Place) bool { return p.Path == e.Folder }):
+			places = append(places, Place{What: e.Name, Path: e.Folder})
+		}
 	}
 	return places
 }

@@ -31,6 +31,9 @@ func (r Report) WriteText(w io.Writer, _ time.Time) error {
 	}
 	out.Printf("\n")
 	r.writePlaces(out)
+	for _, note := range r.Notes {
+		out.Printf("%s\n", note)
+	}
 	tables := []table{
 		r.heldTable("LARGEST FOLDERS", func(f Found) []Held { return f.Folders }),
 		r.heldTable("LARGEST FILES", func(f Found) []Held { return f.Files }),

@@ -55,6 +55,13 @@ type Disk struct {
 	Short bool    `json:"short,omitempty"`
 	// Largest is the pod or other holder that has most of it.
 	Largest string `json:"largest,omitempty"`
+	// ShortInSeconds is when it will be short at the rate of the last hours, Grower who grows most.
+	ShortInSeconds *float64 `json:"shortInSeconds,omitempty"`
+	Grower         string   `json:"grower,omitempty"`
+	// Stuck says that it does not answer. Failing says that calls to the runtime have just failed for
+	// lack of space, and that this is the node's fullest disk.
+	Stuck   bool `json:"stuck,omitempty"`
+	Failing bool `json:"failing,omitempty"`
 }
 
 // Proxy passes GET requests on through a transport, with their host name and all else that the page

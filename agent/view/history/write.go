@@ -19,6 +19,8 @@ const (
 	leastAvailableBytes = 64 << 20
 	// maxTextBytes is how much of an event's text is kept.
 	maxTextBytes = 600
+	// mostFilesystems is how many filesystems a slot has room for.
+	mostFilesystems = 8
 )
 
 // Writer adds to a history. It needs no space and does not sync: a power cut loses what the kernel
@@ -97,7 +99,7 @@ func (w *Writer) Add(samples []Sample) error {
 	if len(samples) == 0 {
 		return nil
 	}
-	samples = largest(samples, KeptOwners)
+	samples = largest(samples[:min(len(samples), mostFilesystems)], KeptOwners)
 	for _, r := range sampleRings() {
 		if err := w.add(r, samples); err != nil {
 			return fmt.Errorf("add a sample to %s: %w", w.file.Name(), err)
@@ -117,9 +119,9 @@ func (w *Writer) add(r ring, samples []Sample) error {
 	}
 	changed := false
 	for _, s := range samples {
-		if i := slices.IndexFunc(kept, func(k Sample) bool { return k.ID == s.ID }); i < 0 {
+		if i := slices.IndexFunc(kept, func(k Sample) bool { return k.ID == s.ID }); i < 0 && len(kept) < mostFilesystems {
 			kept, changed = append(kept, s), true
-		} else if s.Fuller(kept[i]) {
+		} else if i >= 0 && s.Fuller(kept[i]) {
 			kept[i], changed = s, true
 		}
 	}

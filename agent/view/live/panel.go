@@ -26,9 +26,11 @@ func Panel(s view.Status, at time.Time, h history.History, from, until time.Time
 	p := report.NewPanel(h, from, until, disks)
 	p.Layout, p.Problems = s.LayoutText(), s.Problems(at)
 	for _, line := range s.Verdict(at) {
-		label := ""
-		if len(s.Short) > 0 {
-			label, line, _ = strings.Cut(line, " ")
+		label, rest, _ := strings.Cut(line, " ")
+		if label == strings.ToUpper(label) {
+			line = rest
+		} else {
+			label = ""
 		}
 		p.Summary = append(p.Summary, report.Line{Label: label, Text: strings.TrimSpace(line)})
 	}
@@ -70,7 +72,7 @@ func addParts(t *report.Tile, h node.Holder) {
 			t.Tiles = report.Add(t.Tiles, view.Amount(p.Bytes, p.Inodes), view.PartName(p))
 		}
 		for i, part := range t.Tiles {
-			t.Tiles[i].Folders = !images && t.Name != node.HolderOther && part.Name != node.ClassOpen && part.Inodes > 1
+			t.Tiles[i].Folders = !images && t.Name != node.HolderOther && part.Name != node.ClassOpen && part.Name != node.ClassHostOpen && part.Inodes > 1
 		}
 	}
 }

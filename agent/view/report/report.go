@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/view/history"
+	"github.com/cleave-cri/cleave/explain"
 )
 
 // Page is all that a page shows. Its JSON is for page.js only.
@@ -89,12 +90,15 @@ func NewPanel(h history.History, from, until time.Time, disks []Disk) Panel {
 			continue
 		}
 		kind := e.What
-		if e.Deleted > 0 {
+		if e.Deleted > 0 || kind == explain.Lost {
 			kind = "deleted"
 		}
 		if count[kind]++; count[kind] > mostEvents {
 			p.OmittedEvents++
 			continue
+		}
+		if held := explain.HeldBy(h.Events, e.UID); held != "" && kind == "evicted" {
+			e.Text = strings.TrimSuffix(e.Text, ".") + ". It had " + held
 		}
 		p.Events = append(p.Events, Event{At: e.At.UnixMilli(), Kind: kind, Text: strings.TrimSpace(e.Pod + " " + e.Text)})
 	}

@@ -132,7 +132,7 @@ func New(n Node, plan view.Plan, now time.Time) View {
 	for _, f := range s.Filesystems {
 		v.Filesystems = append(v.Filesystems, Filesystem{
 			Device: f.Device.String(), Type: f.Type, Mountpoint: f.Mountpoint, Roles: f.Roles,
-			Stuck:         slices.ContainsFunc(s.Stuck, func(r view.StuckRole) bool { return slices.Contains(f.Roles, r.Role) }),
+			Stuck:         s.IsStuck(f),
 			CapacityBytes: f.CapacityBytes, UsedBytes: f.UsedBytes, AvailableBytes: f.AvailableBytes, UnattributedBytes: f.UnattributedBytes,
 			InodesTotal: f.InodesTotal, InodesFree: f.InodesFree, Marks: view.Marks(f, thresholds, coming), Next: s.NextPods(f),
 		})

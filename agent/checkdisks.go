@@ -1,0 +1,70 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/cleave-cri/cleave/agent/control"
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/view"
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/config/kubelet"
+	"github.com/cleave-cri/cleave/doctor"
+	"github.com/cleave-cri/cleave/fsstats"
+)
+
+// checkDisks judges how full the disks are, by the running cleave if there is one.
+func checkDisks(ctx context.Context, cfg config.Config, locate locateFunc, k *kubelet.Settings) doctor.Result {
+	s, err := view.FetchStatus(ctx, cfg.Control.Endpoint.Path())
+	if errors.Is(err, control.ErrNoCleave) {
+		var layout fsstats.Layout
+		layout, err = locate(ctx)
+		s = view.Status{Roles: layout.Places, Filesystems: view.Filesystems(&node.State{Layout: layout, Lines: node.LinesOf(cfg)})}
+	}
+	if err != nil {
+		return doctor.Warned("usage of the disks unknown: "+err.Error(), "start the runtime and `cleave serve`")
+	}
+	if s.Kubelet = view.KubeletOf(node.KubeletOn(k, fsstats.Layout{Places: s.Roles})); k == nil {
+		s.Kubelet.Thresholds = nil
+	}
+	return judgeDisks(s, time.Now())
+}
+
+// judgeDisks fails if a disk is short, and warns of one that may become so unnoticed.
+func judgeDisks(s view.Status, now time.Time) doctor.Result {
+	var full, warnings []string
+	for _, short := range view.Shortages(s.Filesystems, s.Kubelet.Thresholds) {
+		full = append(full, short.In(s.Filesystems, s.Kubelet))
+	}
+	if f := s.RecentFailure(now); f != nil {
+		full = append(full, "a call has failed for lack of space: "+view.FailureText(*f, now))
+	}
+	if len(full) > 0 {
+		return doctor.Failed(strings.Join(full, "; "), "`cleave status` says what fills it")
+	}
+	remedy := "`cleave status` says more"
+	for _, f := range s.Filesystems {
+		if f.Forecast != nil {
+			warnings = append(warnings, f.ForecastText(now))
+		}
+		if s.IsStuck(f) {
+			warnings = append(warnings, f.Mountpoint+" does not answer")
+		}
+	}
+	if text := s.ImageWarning(); text != "" {
+		warnings, remedy = append(warnings, "some images are "+text), "push them to a registry, or free space"
+	}
+	unwatched := ""
+	if names := s.Unwatched(); len(names) > 0 {
+		unwatched = "; the kubelet does not watch " + strings.Join(names, ", ")
+	}
+	if s.LayersUnguarded() {
+		warnings, remedy = append(warnings, "no pod is evicted when the disk of writable layers is full"), "set reclaim.enabled and reclaim.evict"
+	}
+	if len(warnings) > 0 {
+		return doctor.Warned(strings.Join(warnings, "; ")+unwatched, remedy)
+	}
+	return doctor.Passed("no disk is short of space or inodes%s", unwatched)
+}

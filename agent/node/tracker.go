@@ -1,0 +1,287 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/cleave-cri/cleave/agent/wait"
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/fsstats/writes"
+)
+
+const (
+	// traceRound is how long one trace lasts. Traces go on for traceFor after growth that nothing
+	// explains, and while known writers go on there is one every traceEvery: others may have joined.
+	traceRound, traceFor, traceEvery = time.Second, 4 * time.Second, 30 * time.Second
+	// calmAfter is how long a disk has to stay the same for its tracker to rest. It then measures
+	// every restingEvery.
+	calmAfter, restingEvery = 5 * time.Second, time.Minute
+	// searchAfter is how long growth has to stay unexplained before open files and hostPaths are
+	// searched for it, searchEvery the shortest time between two such searches.
+	searchAfter, searchEvery = 2 * time.Second, 10 * time.Second
+	// measureRest and searchRest are the pauses after that work, as multiples of its processor time.
+	// With the traces that is less than a twentieth of a core.
+	measureRest, searchRest = 60, 100
+)
+
+// amount is space and inodes.
+type amount struct{ bytes, inodes int64 }
+
+func (a amount) minus(b amount) amount { return amount{a.bytes - b.bytes, a.inodes - b.inodes} }
+
+// exceeds says whether a is at least a step above b, in either unit.
+func (a amount) exceeds(b, step amount) bool {
+	return a.bytes-b.bytes >= step.bytes || a.inodes-b.inodes >= step.inodes
+}
+
+func (a amount) differs(b, step amount) bool { return a.exceeds(b, step) || b.exceeds(a, step) }
+
+// stepOf is the least change of a filesystem that counts: a two-hundredth of it, up to a limit.
+func stepOf(f fsstats.Filesystem) amount {
+	step := amount{max(min(signed(f.CapacityBytes/200), 16<<20), 64<<10), 2000}
+	if f.InodesTotal != nil {
+		step.inodes = max(min(signed(*f.InodesTotal/200), step.inodes), 16)
+	}
+	return step
+}
+
+// unindexed is what is used of a filesystem outside of the index's folders.
+func unindexed(f fsstats.Filesystem, a Account) amount {
+	inodes, limited := f.InodesUsed()
+	if !limited {
+		return amount{bytes: signed(f.UsedBytes) - a.indexed.bytes}
+	}
+	return amount{signed(f.UsedBytes), signed(inodes)}.minus(a.indexed)
+}
+
+// trackers has a tracker for each filesystem, so that one that hangs delays no other.
+type trackers struct {
+	mu sync.Mutex
+	// ctx ends them; nil until they may start.
+	ctx context.Context       //nolint:containedctx // they start later, one by one
+	all map[index.FS]*tracker // guarded by mu
+}
+
+// tracker finds out who writes to a filesystem outside of the folders that have an owner. It rests
+// unless that usage changes.
+type tracker struct {
+	o    *Observer
+	fs   index.FS
+	wake chan struct{}
+	stop context.CancelFunc
+	// woken is the usage at which it was last woken; guarded by trackers.mu.
+	woken amount
+	// wanted asks for a search; entries are its results.
+	wanted  atomic.Bool
+	entries atomic.Pointer[Ledger]
+
+	// Only its goroutine uses these.
+	written
+	pace
+}
+
+// pace is when a tracker does what.
+type pace struct {
+	// traced and searched are the unexplained usage up to which that was done, moved the last usage
+	// that differed from the one before.
+	traced, searched, moved amount
+	movedAt, tracedAt       time.Time
+	traceUntil              time.Time
+	// unexplainedAt is since when there is more unexplained usage than was searched for.
+	unexplainedAt           time.Time
+	nextMeasure, nextSearch time.Time
+}
+
+// start lets trackers run until ctx ends.
+func (ts *trackers) start(ctx context.Context) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	ts.ctx = ctx
+}
+
+// follow starts and ends trackers as filesystems come and go, and wakes those whose usage has changed.
+func (ts *trackers) follow(o *Observer, s *State) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	if ts.ctx == nil || !s.Listed || len(s.Host.Mounts) == 0 {
+		return
+	}
+	all := make(map[index.FS]*tracker, len(ts.all))
+	for _, p := range s.Layout.Places {
+		fs, device := fsOf(p.Filesystem), p.Filesystem.Device
+		if all[fs] != nil || p.Role == fsstats.Volume && !slices.ContainsFunc(s.Host.volumes, func(v *volume) bool { return !v.whole && v.spot.Device == device }) {
+			continue // the kubelet must be able to unmount a volume at any time
+		}
+		t, now := ts.all[fs], unindexed(p.Filesystem, s.Accounts[device])
+		if t == nil {
+			t = &tracker{o: o, fs: fs, wake: make(chan struct{}, 1), woken: now, pace: pace{traced: now, searched: now, moved: now}}
+			var ctx context.Context
+			ctx, t.stop = context.WithCancel(ts.ctx)
+			go t.run(ctx) // not waited for: it may hang on its disk
+		}
+		if all[fs] = t; now.differs(t.woken, stepOf(p.Filesystem)) {
+			t.woken = now
+			wake(t.wake)
+		}
+	}
+	for fs, t := range ts.all {
+		if all[fs] == nil {
+			t.stop()
+		}
+	}
+	ts.all = all
+}
+
+// entries are the results of all trackers.
+func (ts *trackers) entries() (out Ledger) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	for _, t := range ts.all {
+		if l := t.entries.Load(); l != nil {
+			out = append(out, *l...)
+		}
+	}
+	return out
+}
+
+// Investigate has the writers of a short filesystem searched for, even if it no longer changes. It does not
+// block.
+func (o *Observer) Investigate(device string) {
+	for _, p := range o.State().Layout.Places {
+		o.trackers.mu.Lock()
+		t := o.trackers.all[fsOf(p.Filesystem)]
+		o.trackers.mu.Unlock()
+		if t != nil && p.Filesystem.Device.String() == device {
+			t.wanted.Store(true)
+			wake(t.wake)
+		}
+	}
+}
+
+// place is the tracker's filesystem in a state.
+func (t *tracker) place(s *State) (p fsstats.Place, ok bool) {
+	i := slices.IndexFunc(s.Layout.Places, func(p fsstats.Place) bool { return fsOf(p.Filesystem) == t.fs })
+	if i < 0 {
+		return p, false
+	}
+	return s.Layout.Places[i], true
+}
+
+func (t *tracker) run(ctx context.Context) {
+	defer func() {
+		if r := recover(); r != nil {
+			t.o.log.Error("writers are no longer tracked, report this as a bug of cleave", zap.String("filesystem", string(t.fs)), zap.Any("panic", r))
+		}
+	}()
+	for measured := time.Now(); ; {
+		rest := restingEvery
+		if p, ok := t.place(t.o.State()); ok && p.Role.Further() && !t.indexed() {
+			rest = wait.Beat(publishPeriod) // nothing else asks for its figures each second
+			_, _ = t.o.space(p.Path)        //nolint:errcheck // the survey reports it
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.wake:
+		case <-time.After(rest):
+			if t.files.Empty() && len(t.deleted) == 0 || time.Since(measured) < restingEvery {
+				continue
+			}
+		}
+		for t.step(ctx) {
+		}
+		measured = time.Now()
+	}
+}
+
+// indexed says whether the index has a folder on the filesystem.
+func (t *tracker) indexed() bool {
+	return slices.ContainsFunc(t.o.State().Ledger, func(e Entry) bool { return e.FS == t.fs && e.Part.Path != "" })
+}
+
+// step works for about a second, and says whether there is more to do.
+func (t *tracker) step(ctx context.Context) (more bool) {
+	began, s := time.Now(), t.o.State()
+	place, ok := t.place(s)
+	if !ok {
+		return false
+	}
+	f, err := t.o.FilesystemOf(place.Path)
+	if err != nil || fsOf(f) != t.fs {
+		return false
+	}
+	if place.Role.Further() {
+		t.o.note(f)
+	}
+	disk, step, usage := s.Host.Disk(f.Device), stepOf(f), unindexed(f, s.Accounts[f.Device])
+	if usage.differs(t.moved, step) {
+		t.moved, t.movedAt = usage, began
+	}
+	measured := t.refresh(ctx, s, disk)
+	unexplained := usage.minus(t.explained)
+	if unexplained.exceeds(t.traced, step) {
+		t.traced, t.traceUntil = unexplained, began.Add(traceFor)
+		t.o.Wanted() // it may be a new container's
+	}
+	if !unexplained.exceeds(t.searched, step) {
+		t.unexplainedAt = time.Time{}
+	} else if t.unexplainedAt.IsZero() {
+		t.unexplainedAt = began
+	}
+	overdue := !t.unexplainedAt.IsZero() && began.Sub(t.unexplainedAt) >= searchAfter
+	if began.After(t.nextSearch) && (t.wanted.Swap(false) || overdue || len(t.deleted) > 0) {
+		cost := index.CostOf(func() { t.search(ctx, s, disk, step.bytes) })
+		t.nextSearch, t.unexplainedAt = time.Now().Add(max(searchEvery, searchRest*cost)), time.Time{}
+		measured = t.refresh(ctx, s, disk)
+		t.searched = usage.minus(t.explained)
+	}
+	moving := began.Sub(t.movedAt) < calmAfter
+	tracing := began.Before(t.traceUntil) || moving && began.Sub(t.tracedAt) >= traceEvery
+	if tracing {
+		t.tracedAt = began
+		t.trace(ctx, s, disk)
+	}
+	if more = tracing || moving || !measured || !t.unexplainedAt.IsZero(); !more {
+		t.traced, t.searched = unexplained, unexplained // from now on a smaller rise counts, too
+	}
+	return more && wait.For(ctx, traceRound-time.Since(began), nil)
+}
+
+// refresh measures the known files and publishes them, unless measuring has to rest.
+func (t *tracker) refresh(ctx context.Context, s *State, disk writes.Disk) (measured bool) {
+	if time.Now().Before(t.nextMeasure) {
+		return false
+	}
+	var entries Ledger
+	cost := index.CostOf(func() { entries = t.measure(ctx, t.o.surveyed.Load().lookUp(), s.Host, disk, t.fs) })
+	t.nextMeasure = time.Now().Add(measureRest * cost)
+	if old := t.entries.Swap(&entries); len(entries) > 0 || old != nil && len(*old) > 0 {
+		wake(t.o.news)
+	}
+	return true
+}
+
+// trace traces the disk's writes for one round.
+func (t *tracker) trace(ctx context.Context, s *State, disk writes.Disk) {
+	var mounts []writes.Mount
+	for _, p := range s.Host.HostPaths {
+		if p.Spot.Device != disk.Device || !p.Container.Running {
+			continue
+		}
+		if pid, ok := t.o.writers.firstOf(p.Container.ID); ok {
+			mounts = append(mounts, writes.Mount{Container: p.Container.ID, PID: pid, Path: p.At})
+		}
+	}
+	err := disk.Trace(ctx, &t.files, mounts, traceRound)
+	if problem := fmt.Sprint(err); err != nil && problem != t.problem {
+		t.problem = problem
+		t.o.log.Warn("writes are not traced, writers are found by their open files and counters only", zap.Error(err))
+	}
+}

@@ -1,0 +1,229 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/cleave-cri/cleave/agent/node/owners"
+	"github.com/cleave-cri/cleave/fsstats/hint"
+	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/fsstats/orphan"
+	"github.com/cleave-cri/cleave/fsstats/writes"
+)
+
+// leastWritten is what a writer has to have to be named: nearly every process writes something.
+var leastWritten = amount{bytes: 256 << 10, inodes: 64}
+
+// written is what a tracker has found on its filesystem.
+type written struct {
+	files writes.Files
+	// deleted are the deleted files that processes outside of pods have open, by writer.
+	deleted map[writes.Writer]deletedFiles
+	// pods are those of the containers that have written, which they outlast.
+	pods map[string]Owner
+	// explained is what known writers had at the last measurement.
+	explained amount
+	// problem is why the last trace failed.
+	problem string
+}
+
+type deletedFiles struct {
+	orphan.Sum
+	largest []KnownUsage
+}
+
+// share tells the entries of a filesystem's writers apart.
+type share struct {
+	owner Owner
+	class string
+	// hostPath is the one that a pod has written through.
+	hostPath string
+}
+
+// measure measures what the writers have, and returns it as entries of the ledger.
+func (w *written) measure(ctx context.Context, known *lookups, host Host, disk writes.Disk, fs index.FS) (out Ledger) {
+	began, pods := time.Now(), map[string]Owner{}
+	ownerOf := func(writer writes.Writer) (_ Owner, gone bool) {
+		if pod := known.pods[writer.Container]; pod != nil && writer.Container != "" {
+			pods[writer.Container] = *pod
+			return *pod, false
+		}
+		pod, was := w.pods[writer.Container]
+		if !was {
+			return Owner{Name: nameOf(writer)}, false
+		}
+		if pods[writer.Container] = pod; known.pods[pod.UID] != nil && !known.ended[pod.UID] {
+			return pod, false
+		}
+		return Owner{Name: pod.String() + " (gone)"}, true
+	}
+	usages, _ := writes.Measure(ctx, &w.files, disk, func(folder string, writers []writes.Writer) share { //nolint:errcheck // only at the end
+		var present, gone []Owner
+		s := share{class: ClassHost}
+		for _, writer := range writers {
+			if owner, isGone := ownerOf(writer); isGone {
+				gone = append(gone, owner)
+			} else {
+				present = append(present, owner)
+			}
+			if _, ofPod := pods[writer.Container]; ofPod {
+				s.class = ClassHostPath
+			}
+		}
+		if len(present) == 0 { // otherwise a pod has taken over from its predecessor
+			present = gone
+		}
+		s.owner = oneOf(present, HolderUnknown)
+		for _, p := range host.MountersOf(folder) {
+			if p.Pod == s.owner {
+				s.hostPath = cmp.Or(s.hostPath, p.Path)
+			}
+		}
+		return s
+	})
+	add := func(s share, folder string, has amount, largest []KnownUsage) {
+		part := &index.PartView{Name: strings.TrimSpace(s.class + " " + s.hostPath), FS: fs, Unmoved: time.Now()}
+		part.Figure = &index.Figure{Bytes: has.bytes, Inodes: has.inodes, Started: began, Finished: part.Unmoved, How: "writers"}
+		if has.exceeds(amount{}, leastWritten) {
+			out = append(out, Entry{
+				Key: index.Key{Kind: owners.Writer, ID: cmp.Or(s.owner.UID, s.owner.Name), Part: part.Name}, Part: part, FS: fs, Device: disk.Device, Located: true,
+				Owner: &s.owner, Class: s.class, Name: s.hostPath, Folder: folder, Largest: largest,
+			})
+		}
+	}
+	for s, u := range usages {
+		var largest []KnownUsage
+		for _, item := range u.Largest {
+			largest = append(largest, KnownUsage{Path: item.Path, Bytes: unsigned(item.Bytes), Inodes: unsigned(item.Inodes)})
+		}
+		add(s, u.Path, amount{u.Bytes, u.Inodes}, largest)
+	}
+	for writer, files := range w.deleted {
+		add(share{owner: Owner{Name: nameOf(writer)}, class: ClassHostOpen}, "", amount{files.Bytes, files.Files}, files.largest)
+	}
+	named := out.where(func(e *Entry) bool { return e.Owner.Name != HolderUnknown }).total()
+	w.pods, w.explained = pods, amount{signed(named.Bytes), signed(named.Inodes)}
+	return out
+}
+
+// nameOf names a writer that is no pod.
+func nameOf(w writes.Writer) string {
+	switch {
+	case w.Container != "":
+		return "container " + w.Container[:min(len(w.Container), 12)]
+	case w.Command == "":
+		return cmp.Or(w.Unit, HolderUnknown)
+	case w.Unit == "":
+		return "process " + w.Command
+	}
+	return "process " + w.Command + " in " + w.Unit
+}
+
+// oneOf is the owner of what any of some owners may have written, or the one of that name if there are none.
+func oneOf(list []Owner, otherwise string) Owner {
+	slices.SortFunc(list, func(a, b Owner) int { return cmp.Or(cmp.Compare(a.String(), b.String()), cmp.Compare(a.UID, b.UID)) })
+	switch list = slices.Compact(list); len(list) {
+	case 0:
+		return Owner{Name: otherwise}
+	case 1:
+		return list[0]
+	}
+	var names []string
+	for _, o := range list {
+		names = append(names, o.String())
+	}
+	return Owner{Name: "one of " + strings.Join(firstNames(names), ", ")}
+}
+
+// firstNames shortens a list of names.
+func firstNames(names []string) []string {
+	const most = 3
+	if len(names) <= most {
+		return names
+	}
+	return append(names[:most-1:most-1], fmt.Sprintf("%d more", len(names)-most+1))
+}
+
+// search looks for the writers that no trace has seen: by open files, and by what pods have written
+// in all. Less than leastBytes is not looked for.
+func (t *tracker) search(ctx context.Context, s *State, disk writes.Disk, leastBytes int64) {
+	all, _ := orphan.AllProcesses() //nolint:errcheck // then none is found
+	inPods := map[int]bool{os.Getpid(): true}
+	for _, c := range s.Workloads.Containers {
+		for _, pid := range t.o.Processes(c.ID) {
+			inPods[pid] = true
+		}
+	}
+	ofHost := slices.DeleteFunc(all, func(pid int) bool { return inPods[pid] })
+	disk.Open(ctx, &t.files, ofHost)
+	t.deleted = deletedOn(ctx, disk, ofHost)
+	t.claimHostPaths(ctx, s, disk, leastBytes)
+}
+
+// deletedOn finds the deleted files on a disk that processes have open, unless these are a container's.
+func deletedOn(ctx context.Context, disk writes.Disk, pids []int) map[writes.Writer]deletedFiles {
+	byWriter := map[writes.Writer][]int{}
+	for _, pid := range pids {
+		if w := writes.WriterOf(pid); w.Container == "" {
+			byWriter[w] = append(byWriter[w], pid)
+		}
+	}
+	// A file that several have open counts for the first: the oldest, which passed it on.
+	writers := slices.SortedFunc(maps.Keys(byWriter), func(a, b writes.Writer) int { return cmp.Compare(slices.Min(byWriter[a]), slices.Min(byWriter[b])) })
+	holders := make([]orphan.Holder, len(writers))
+	for i, w := range writers {
+		holders[i] = orphan.Holder{ID: strconv.Itoa(i), PIDs: byWriter[w]}
+	}
+	report, _ := orphan.Find(ctx, holders, orphan.Options{}) //nolint:errcheck // only at the end
+	out := map[writes.Writer]deletedFiles{}
+	for i, w := range writers {
+		place := orphan.Place{Holder: holders[i].ID, Device: disk.Device}
+		found := deletedFiles{Sum: report.Sums[place]}
+		for _, f := range report.Files {
+			if f.Place == place && len(found.largest) < 3 {
+				found.largest = append(found.largest, KnownUsage{Path: f.Name, Bytes: unsigned(f.Bytes), Inodes: 1, Note: fmt.Sprintf("deleted, open in process %d", f.PID)})
+			}
+		}
+		if found.Bytes >= leastWritten.bytes {
+			out[w] = found
+		}
+	}
+	return out
+}
+
+// claimHostPaths gives the new files in a hostPath to the containers that have it mounted and have
+// written that much which is found nowhere else (write_bytes, proc_pid_io(5)).
+func (t *tracker) claimHostPaths(ctx context.Context, s *State, disk writes.Disk, leastBytes int64) {
+	held := Group(s.Ledger, func(e *Entry) (string, bool) { return e.Owner.UID, e.Owner.UID != "" })
+	type claim struct {
+		container string
+		files     []writes.Item
+	}
+	var claims []claim
+	for _, p := range s.Host.HostPaths {
+		if p.Spot.Device != disk.Device || !p.Container.Running {
+			continue
+		}
+		wrote, _ := hint.OfProcesses(t.o.Processes(p.Container.ID))
+		spare := signed(wrote) - signed(held[p.Pod.UID].Bytes)
+		if spare < leastBytes {
+			continue
+		}
+		// A block that is hardly used takes as much space as a full one.
+		if files, bytes := disk.Unclaimed(ctx, &t.files, p.Path, p.Container.CreatedAt); bytes >= leastBytes && bytes <= spare+spare/10 {
+			claims = append(claims, claim{p.Container.ID, files})
+		}
+	}
+	for _, c := range claims { // only now, so that several containers can claim a file
+		for _, file := range c.files {
+			t.files.Add(disk, file.Path, writes.Writer{Container: c.container})
+		}
+	}
+}

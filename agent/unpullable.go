@@ -1,0 +1,154 @@
+package agent
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/view"
+	"github.com/cleave-cri/cleave/agent/wait"
+	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/snapshot/inventory"
+)
+
+const (
+	// unpullableEvery is how often images are listed without a sign of a change, unpullableGap the
+	// shortest time between two lists.
+	unpullableEvery, unpullableGap = 5 * time.Minute, 2 * time.Second
+	// unpullableTimeout bounds a question about one image, or the list.
+	unpullableTimeout = 15 * time.Second
+)
+
+// unpullable knows which of the node's images can't be pulled again, and reports their loss.
+type unpullable struct {
+	cri runtimeapi.ImageServiceClient
+	// read reads an image from containerd's store, by its names.
+	read func(ctx context.Context, names []string) (inventory.Image, error)
+	lost func(explain.Event)
+
+	// images are all of them, by ID; nil before the first list.
+	images  atomic.Pointer[map[string]imageOrigin]
+	changed chan struct{}
+	// protected says whether the kubelet is told that they are pinned; nil where it never is.
+	protected func() bool
+}
+
+type imageOrigin struct {
+	// names are its tags and digests: with others it may have another origin.
+	names      []string
+	unpullable bool
+	// pinned says that the runtime itself pins it.
+	pinned bool
+}
+
+// has says whether an image can't be pulled again. One that is not known yet is looked up: the kubelet
+// deletes none that is new to it. It does not block.
+func (u *unpullable) has(id string) bool {
+	var image imageOrigin
+	images, known := u.images.Load(), false
+	if images != nil {
+		image, known = (*images)[id]
+	}
+	if !known {
+		u.refresh()
+	}
+	return image.unpullable
+}
+
+// any says whether there is such an image that the runtime does not pin itself.
+func (u *unpullable) any() bool {
+	if images := u.images.Load(); images != nil {
+		for _, image := range *images {
+			if image.unpullable && !image.pinned {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// refresh brings the next list forward.
+func (u *unpullable) refresh() {
+	select {
+	case u.changed <- struct{}{}:
+	default:
+	}
+}
+
+// unused returns those that no container uses; nil if there are none.
+func (u *unpullable) unused(w node.Workloads) *view.Unpullable {
+	images := u.images.Load()
+	if images == nil {
+		return nil
+	}
+	var names []string
+	for id, image := range *images {
+		uses := func(c node.Container) bool { return c.ImageID == id || slices.Contains(image.names, c.ImageID) }
+		if image.unpullable && !image.pinned && !slices.ContainsFunc(w.Containers, uses) {
+			names = append(names, image.names[0])
+		}
+	}
+	if names == nil {
+		return nil
+	}
+	slices.Sort(names)
+	return &view.Unpullable{Images: names, Protected: u.protected != nil && u.protected()}
+}
+
+// run keeps the images up to date until ctx ends.
+func (u *unpullable) run(ctx context.Context) {
+	for {
+		rest := unpullableEvery
+		if !u.list(ctx) {
+			rest = unpullableGap
+		}
+		if !wait.For(ctx, unpullableGap, nil) || !wait.For(ctx, rest, u.changed) {
+			return
+		}
+	}
+}
+
+// list lists the images, and reads the new ones. An image without a name is left to the kubelet: nothing
+// can ask for it.
+func (u *unpullable) list(ctx context.Context) (ok bool) {
+	listing, cancel := context.WithTimeout(ctx, unpullableTimeout)
+	defer cancel()
+	answer, err := u.cri.ListImages(listing, &runtimeapi.ListImagesRequest{})
+	if err != nil {
+		return false
+	}
+	before, now := map[string]imageOrigin{}, map[string]imageOrigin{}
+	if old := u.images.Load(); old != nil {
+		before = maps.Clone(*old)
+	}
+	for _, listed := range answer.GetImages() {
+		image, known := before[listed.GetId()]
+		delete(before, listed.GetId())
+		names := slices.Concat(listed.GetRepoTags(), listed.GetRepoDigests())
+		if !known || !slices.Equal(names, image.names) {
+			image = imageOrigin{names: names}
+			if len(listed.GetRepoTags()) > 0 {
+				reading, cancel := context.WithTimeout(ctx, unpullableTimeout)
+				found, err := u.read(reading, append([]string{listed.GetId()}, names...))
+				if cancel(); err != nil {
+					continue // the next list tries again
+				}
+				image.unpullable = found.NotRepullable != ""
+			}
+		}
+		image.pinned = listed.GetPinned()
+		now[listed.GetId()] = image
+	}
+	u.images.Store(&now)
+	for _, image := range before {
+		if image.unpullable {
+			u.lost(view.LostImage(time.Now(), image.names[0]))
+		}
+	}
+	return true
+}

@@ -1,0 +1,128 @@
+package view
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/agent/view/history"
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/proxy"
+)
+
+// failedFor is how long a call that failed for lack of space is shown.
+const failedFor = 5 * time.Minute
+
+// Unpullable are the unused images that no registry has, such as imported ones.
+type Unpullable struct {
+	Images []string `json:"images"`
+	// Protected says that the kubelet's garbage collection leaves them alone at the moment.
+	Protected bool `json:"protected"`
+}
+
+// WithForecasts says of each filesystem that is not short when it will be.
+func (s *Status) WithForecasts(t history.Trend, now time.Time) {
+	for i, f := range s.Filesystems {
+		if s.isShort(f) || s.IsStuck(f) {
+			continue
+		}
+		space, _ := room(f, s.Kubelet.thresholds(), false)
+		inodes, _ := room(f, s.Kubelet.thresholds(), true)
+		s.Filesystems[i].Forecast = t.Forecast(s.Sample(f, now), Amount(space.least(), inodes.least()))
+	}
+}
+
+func (s Status) isShort(f FilesystemStatus) bool {
+	return slices.ContainsFunc(s.Short, func(short Short) bool { return short.Device == f.Device.String() })
+}
+
+// RecentFailure is the last call that failed for lack of space, if that was a moment ago; else nil.
+func (s Status) RecentFailure(now time.Time) *proxy.NoSpace {
+	if f := s.Proxy.NoSpace; f != nil && now.Sub(f.At) < failedFor {
+		return f
+	}
+	return nil
+}
+
+// FailureText words a call that failed for lack of space.
+func FailureText(f proxy.NoSpace, now time.Time) string {
+	return fmt.Sprintf("%s %s: %s (%s since the start)", clock(f.At, now), f.Method, page.Name(f.Message), page.Count(int(f.Count), "such call"))
+}
+
+// writeWarnings prints what is not a shortage, but may be or become one.
+func (s Status) writeWarnings(out *page.Writer, now time.Time) {
+	if f := s.RecentFailure(now); f != nil {
+		out.Printf("FAILED %s\n", FailureText(*f, now))
+	}
+	for _, f := range s.Filesystems {
+		if f.Forecast != nil {
+			out.Printf("SOON   %s\n", f.ForecastText(now))
+		}
+	}
+	for _, f := range s.Filesystems {
+		if s.IsStuck(f) {
+			out.Printf("STUCK  %s does not answer, and may be full\n", f.name())
+		}
+	}
+	if text := s.ImageWarning(); text != "" {
+		out.Printf("IMAGES %s\n", text)
+	}
+}
+
+// ForecastText says when a filesystem with a forecast will be short, and who grows.
+func (f FilesystemStatus) ForecastText(now time.Time) string {
+	c := f.Forecast
+	rate := func(n int64) string { return "+" + Short{Inodes: c.Inodes}.amount(positive(n)) + " an hour" }
+	text := fmt.Sprintf("%s will be short in %s: %s over the last %s", f.name(), page.Roughly(c.InSeconds), rate(c.PerHour), page.Roughly(now.Sub(c.Since).Seconds()))
+	if c.Grower != "" {
+		text += fmt.Sprintf(", most of all %s (%s)", page.Name(c.Grower), rate(c.GrowerPerHour))
+	}
+	return text
+}
+
+// ImageWarning says which images would be lost for good, once their disk is full enough for images to be
+// deleted soon; else it is empty.
+func (s Status) ImageWarning() string {
+	const ahead = 0.05 // of the disk
+	i := slices.IndexFunc(s.Filesystems, func(f FilesystemStatus) bool { return slices.Contains(f.Roles, fsstats.ImageFS) })
+	if s.Unpullable == nil || i < 0 || !s.Kubelet.found() {
+		return ""
+	}
+	f := s.Filesystems[i]
+	used := 1 - float64(f.AvailableBytes)/float64(max(f.CapacityBytes, 1))
+	if f.Forecast == nil && Headroom(f, s.Kubelet.Thresholds) > ahead && used+ahead < float64(s.Kubelet.ImageGCHighPercent)/100 {
+		return ""
+	}
+	names := s.Unpullable.Images
+	if len(names) > shown {
+		names = append(names[:shown:shown], fmt.Sprintf("%d more", len(names)-shown))
+	}
+	fate := "deleted last, before the disk is short"
+	if !s.Unpullable.Protected {
+		fate = "the kubelet may delete them at any time"
+	}
+	return fmt.Sprintf("unused, and can't be pulled again: %s; %s", page.Name(strings.Join(names, ", ")), fate)
+}
+
+// Unwatched names the filesystems for which the kubelet evicts no pod, because it does not measure them.
+func (s Status) Unwatched() (names []string) {
+	for _, f := range s.Filesystems {
+		if s.Kubelet.found() && !s.Kubelet.watches(f) {
+			names = append(names, f.name())
+		}
+	}
+	return names
+}
+
+// LayersUnguarded says that a pod can fill the disk of writable layers, and neither the kubelet nor
+// cleave evicts it.
+func (s Status) LayersUnguarded() bool {
+	if !s.Kubelet.found() || s.PID == 0 || s.reclaims() && !s.Reclaim.ReportsOnly {
+		return false
+	}
+	return slices.ContainsFunc(s.Filesystems, func(f FilesystemStatus) bool {
+		return slices.Contains(f.Roles, fsstats.ContainerFS) && !s.Kubelet.watches(f)
+	})
+}

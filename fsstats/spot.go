@@ -1,0 +1,97 @@
+package fsstats
+
+import (
+	"cmp"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// Spot is a file or folder of a filesystem, wherever that is mounted. Through bind mounts one spot
+// has several paths.
+type Spot struct {
+	Device Device
+	// Path starts at the root of the filesystem.
+	Path string
+}
+
+// Within says whether s is a folder, or below it.
+func (s Spot) Within(folder Spot) bool {
+	return s.Device == folder.Device && Within(s.Path, folder.Path)
+}
+
+// Within says whether a clean, absolute path is a folder, or below it.
+func Within(path, folder string) bool {
+	rest, ok := strings.CutPrefix(path, strings.TrimSuffix(folder, "/"))
+	return ok && folder != "" && path != "" && (rest == "" || rest[0] == '/')
+}
+
+// Spot is the folder that is mounted.
+func (m Mount) Spot() Spot { return Spot{m.Device, m.Root} }
+
+// Local says whether the mount is of a writable filesystem whose space is this node's: on a disk or
+// in memory. Asking any other kind may hang.
+func (m Mount) Local() bool {
+	switch m.Type {
+	case "ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs", "tmpfs":
+		return m.Options != "ro" && !strings.HasPrefix(m.Options, "ro,")
+	}
+	return false
+}
+
+// MountTable translates between paths and spots without asking any filesystem. Paths must be clean,
+// absolute and without symlinks.
+type MountTable []Mount
+
+// Of returns the mount that a path is on; the zero value if there is none.
+func (t MountTable) Of(path string) (on Mount) {
+	for i := range t {
+		if len(t[i].Mountpoint) >= len(on.Mountpoint) && Within(path, t[i].Mountpoint) {
+			on = t[i]
+		}
+	}
+	return on
+}
+
+// Locate returns the spot of a path.
+func (t MountTable) Locate(path string) Spot {
+	m := t.Of(path)
+	return Spot{m.Device, filepath.Join(m.Root, strings.TrimPrefix(path, m.Mountpoint))}
+}
+
+// PathOf returns a path to a spot, through the mount that shows most of its filesystem; empty if no
+// mount shows it.
+func (t MountTable) PathOf(s Spot) string {
+	for _, m := range t.widestFirst(s.Device) {
+		if !s.Within(m.Spot()) {
+			continue
+		}
+		if path := filepath.Join(m.Mountpoint, strings.TrimPrefix(s.Path, m.Root)); t.Locate(path) == s {
+			return path
+		}
+	}
+	return ""
+}
+
+// Tops returns the mountpoints from which walks that stay on their mount see a filesystem once, as
+// far as it is mounted. The first shows most of it.
+func (t MountTable) Tops(device Device) (tops []string) {
+	for _, m := range t.widestFirst(device) {
+		if t.PathOf(m.Spot()) == m.Mountpoint && !slices.Contains(tops, m.Mountpoint) {
+			tops = append(tops, m.Mountpoint)
+		}
+	}
+	return tops
+}
+
+func (t MountTable) widestFirst(device Device) (mounts []Mount) {
+	for i := range t {
+		if t[i].Device == device {
+			mounts = append(mounts, t[i])
+		}
+	}
+	slices.SortStableFunc(mounts, func(a, b Mount) int {
+		return cmp.Or(cmp.Compare(len(a.Root), len(b.Root)), cmp.Compare(len(a.Mountpoint), len(b.Mountpoint)))
+	})
+	return mounts
+}

@@ -1,0 +1,113 @@
+package writes
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/cleave-cri/cleave/fsstats"
+)
+
+// Disk is a filesystem as the host sees it. Its methods hang if it does.
+type Disk struct {
+	Device fsstats.Device
+	// Root leads to the host's root folder, such as /proc/1/root; empty if this process has the same
+	// mounts. Mounts are the host's, and so are all paths.
+	Root   string
+	Mounts fsstats.MountTable
+	// Owned are the folders whose files have an owner already, and are left out.
+	Owned []fsstats.Spot
+}
+
+func (d Disk) owned(path string) bool {
+	spot := d.Mounts.Locate(path)
+	return spot.Device != d.Device || slices.ContainsFunc(d.Owned, spot.Within)
+}
+
+// Shared says whether a folder is one that many programs use, such as /var/log.
+func (d Disk) Shared(folder string) bool {
+	spot := d.Mounts.Locate(folder)
+	if slices.ContainsFunc(d.Owned, func(o fsstats.Spot) bool { return o.Within(spot) }) {
+		return true
+	}
+	system := strings.Fields("/ /etc /home /mnt /opt /root /run /srv /tmp /usr /var /var/cache /var/lib /var/log /var/run /var/tmp")
+	return slices.Contains(system, folder) || spot.Path != "/" && slices.Contains(system, spot.Path)
+}
+
+// openIn opens a folder below a root without following any symlink: pods can replace folders.
+func openIn(root, path string, flags uint64) (int, error) {
+	top, err := unix.Open(root+"/", unix.O_PATH|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return -1, &fs.PathError{Op: "open", Path: root, Err: err}
+	}
+	defer unix.Close(top) //nolint:errcheck // opened with O_PATH
+	fd, err := unix.Openat2(top, path, &unix.OpenHow{Flags: flags | unix.O_DIRECTORY | unix.O_CLOEXEC, Resolve: unix.RESOLVE_IN_ROOT | unix.RESOLVE_NO_SYMLINKS})
+	if errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ENOTDIR) {
+		err = fs.ErrNotExist
+	}
+	if err != nil {
+		return -1, &fs.PathError{Op: "open", Path: path, Err: err}
+	}
+	return fd, nil
+}
+
+// entry is a regular file or a folder.
+type entry struct {
+	name  string
+	bytes int64
+	// changed is when its content or attributes last changed; born is zero if it is not known.
+	changed, born time.Time
+}
+
+// list visits the wanted files of a folder, and its subfolders on this disk unless subfolder is nil.
+func (d Disk) list(ctx context.Context, dir string, want func(name string) bool, file, subfolder func(entry)) error {
+	fd, err := openIn(d.Root, dir, unix.O_RDONLY)
+	if err != nil {
+		return err
+	}
+	f := os.NewFile(uintptr(fd), dir)
+	defer f.Close() //nolint:errcheck // only read
+	for ctx.Err() == nil {
+		entries, err := f.ReadDir(512)
+		for _, e := range entries {
+			visit := file
+			if e.IsDir() && subfolder != nil && !d.owned(filepath.Join(dir, e.Name())) {
+				visit = subfolder
+			} else if !e.Type().IsRegular() || !want(e.Name()) {
+				continue
+			}
+			if found, ok := statAt(fd, e.Name()); ok {
+				visit(found)
+			}
+		}
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// statAt examines an entry of a folder. Each name of a file counts its share.
+func statAt(dir int, name string) (e entry, ok bool) {
+	var st unix.Statx_t
+	const flags = unix.AT_SYMLINK_NOFOLLOW | unix.AT_NO_AUTOMOUNT | unix.AT_STATX_DONT_SYNC
+	if unix.Statx(dir, name, flags, unix.STATX_BLOCKS|unix.STATX_NLINK|unix.STATX_CTIME|unix.STATX_BTIME, &st) != nil || st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
+		return e, false
+	}
+	e = entry{name: name, bytes: int64(st.Blocks) * 512 / int64(max(st.Nlink, 1)), changed: time.Unix(st.Ctime.Sec, int64(st.Ctime.Nsec))} //nolint:gosec // no file is that large
+	if st.Mask&unix.STATX_BTIME != 0 {
+		e.born = time.Unix(st.Btime.Sec, int64(st.Btime.Nsec))
+	}
+	return e, true
+}

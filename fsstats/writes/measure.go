@@ -1,0 +1,139 @@
+package writes
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"slices"
+
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/fsstats/walk"
+)
+
+// named is how many files or folders a Usage names.
+const named = 3
+
+// Item is a file, or the files of one writer in a folder.
+type Item struct {
+	Path          string
+	Bytes, Inodes int64
+}
+
+// Usage is what some writers have.
+type Usage struct {
+	// Item has the sum, and the folder that holds all of it.
+	Item
+	// Largest says where most of it is: in a few files, else in a few folders, else in that folder.
+	Largest []Item
+
+	files, folders []Item
+}
+
+// Measure adds up the files whose writers are known, in the groups that group names. It forgets
+// files that are gone.
+func Measure[K comparable](ctx context.Context, f *Files, d Disk, group func(folder string, writers []Writer) K) (map[K]*Usage, error) {
+	out := map[K]*Usage{}
+	add := func(dir string, ws []Writer, in *Usage) {
+		key := group(dir, ws)
+		if out[key] == nil {
+			out[key] = &Usage{Item: Item{Path: dir}}
+		}
+		u := out[key]
+		for !fsstats.Within(dir, u.Path) {
+			u.Path = filepath.Dir(u.Path)
+		}
+		u.Bytes, u.Inodes = u.Bytes+in.Bytes, u.Inodes+in.Inodes
+		u.files, u.folders = largest(u.files, in.files...), largest(u.folders, Item{dir, in.Bytes, in.Inodes})
+	}
+	f.names = 0
+	for dir, in := range f.folders {
+		err := fs.ErrNotExist
+		if !d.owned(dir) {
+			err = in.measure(ctx, d, dir, add)
+		}
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		if errors.Is(err, fs.ErrNotExist) {
+			delete(f.folders, dir)
+		}
+		f.names += len(in.byName)
+	}
+	f.makeRoom()
+	for _, u := range out {
+		u.Largest = u.most()
+	}
+	return out, nil
+}
+
+// measure passes the usage of each set of writers in the folder to add.
+func (in *folder) measure(ctx context.Context, d Disk, dir string, add func(string, []Writer, *Usage)) error {
+	if in.tree != nil {
+		tree, err := walk.Measure(ctx, d.Root+dir, walk.Options{})
+		if in.bytes = tree.Bytes; err == nil {
+			add(dir, []Writer{*in.tree}, &Usage{Item: Item{Bytes: tree.Bytes, Inodes: tree.Inodes}})
+		}
+		return err
+	}
+	shares, there := map[[mostWriters]Writer]*Usage{}, map[string]bool{}
+	in.bytes = 0
+	err := d.list(ctx, dir, func(name string) bool { return len(in.writersOf(name)) > 0 }, func(e entry) {
+		var key [mostWriters]Writer
+		if copy(key[:], in.writersOf(e.name)); shares[key] == nil {
+			shares[key] = &Usage{}
+		}
+		u := shares[key]
+		u.Bytes, u.Inodes, in.bytes = u.Bytes+e.bytes, u.Inodes+1, in.bytes+e.bytes
+		if len(u.files) < named || e.bytes > u.files[named-1].Bytes {
+			u.files = largest(u.files, Item{filepath.Join(dir, e.name), e.bytes, 1})
+		}
+		if in.byName[e.name] != nil {
+			there[e.name] = true
+		}
+	}, nil)
+	if err != nil {
+		return err
+	}
+	if maps.DeleteFunc(in.byName, func(name string, _ writers) bool { return !there[name] }); len(shares) == 0 {
+		return fs.ErrNotExist
+	}
+	for key, u := range shares {
+		add(dir, slices.DeleteFunc(key[:], func(w Writer) bool { return w == Writer{} }), u)
+	}
+	return nil
+}
+
+// makeRoom forgets the smaller half of the folders if no more fit.
+func (f *Files) makeRoom() {
+	if len(f.folders) < mostFolders {
+		return
+	}
+	bySize := slices.SortedFunc(maps.Keys(f.folders), func(a, b string) int { return cmp.Compare(f.folders[a].bytes, f.folders[b].bytes) })
+	for _, dir := range bySize[:mostFolders/2] {
+		delete(f.folders, dir)
+	}
+}
+
+// largest returns the largest few of a list and of further items.
+func largest(list []Item, more ...Item) []Item {
+	list = append(list, more...)
+	slices.SortFunc(list, func(a, b Item) int { return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), cmp.Compare(a.Path, b.Path)) })
+	return list[:min(len(list), named)]
+}
+
+// most returns the files, or else the folders, that have four fifths of the usage.
+func (u *Usage) most() []Item {
+	for _, list := range [][]Item{u.files, u.folders} {
+		var bytes int64
+		for _, item := range list {
+			bytes += item.Bytes
+		}
+		if bytes > u.Bytes/5*4 {
+			return list
+		}
+	}
+	return []Item{u.Item}
+}
