@@ -2,7 +2,8 @@
 // only that: the place that is effective, and that an upgrade of the node does not overwrite. It
 // reads files and writes none.
 //
-// It imports only systemd, for the names of folders. install may import it.
+// It imports only systemd, for the names of folders. install may import it, and config/kubelet for
+// the command of a service.
 package endpoint
 
 import (

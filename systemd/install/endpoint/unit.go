@@ -39,6 +39,8 @@ type service struct {
 	// execFile is the file of that ExecStart, exec its value as written.
 	execFile string
 	exec     string
+	// variables are the environment that the unit sets.
+	variables map[string]word
 }
 
 // tree is the node's files; changed are files with hypothetical content, by path.
@@ -138,6 +140,8 @@ func (t tree) service(name string) (service, error) {
 // overridden by those of EnvironmentFile (systemd.exec(5)).
 func (s *service) command(t tree) {
 	variables := map[string]word{}
+	s.variables = variables
+	specifiers := strings.NewReplacer("%n", s.name, "%N", strings.TrimSuffix(s.name, ".service"))
 	var environmentFiles []string
 	for _, f := range s.files {
 		for _, a := range assignments(f.text) {
@@ -157,7 +161,7 @@ func (s *service) command(t tree) {
 				if a.value == "" {
 					environmentFiles = nil
 				} else {
-					environmentFiles = append(environmentFiles, t.glob(strings.TrimPrefix(a.value, "-"))...)
+					environmentFiles = append(environmentFiles, t.glob(specifiers.Replace(strings.TrimPrefix(a.value, "-")))...)
 				}
 			}
 		}
