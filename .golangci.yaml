@@ -252,6 +252,7 @@ linters:
             - $gostd
             - github.com/cleave-cri/cleave/doctor
             - github.com/cleave-cri/cleave/config/strict
+            - github.com/cleave-cri/cleave/systemd/install/endpoint
             - github.com/spf13/pflag
             - go.yaml.in/yaml/v3
             - golang.org/x/sys/unix

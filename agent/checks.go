@@ -73,7 +73,7 @@ func Examine(ctx context.Context, cfg config.Config) ([]doctor.Result, error) {
 	if place != nil {
 		cfg.Listen.Endpoint = config.Endpoint(place.Socket) // the kubelet is configured with this path
 	}
-	results = append(results, examineKubelet(ctx, cfg, kubelet.Reader{}, locate)...)
+	results = append(results, examineKubelet(ctx, cfg, kubeletapi.Client{TokenFile: cfg.CRIO.KubeletTokenFile}.Reader(ctx), locate)...)
 	results = append(results, examineLogs(ctx, control)...)
 	return results, conn.Close()
 }

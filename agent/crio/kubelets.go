@@ -33,6 +33,9 @@ func asking(listen string) func(context.Context, int32) (Kubelet, error) {
 func identify(ctx context.Context, reader kubelet.Reader, listen string, pid int32, deviceOf func(path string) (string, error)) (Kubelet, error) {
 	settings, err := reader.Read(int(pid))
 	switch {
+	case err == nil && settings.Program != "" && isRuntimeOf(settings, listen):
+		// It first asks before its settings can be read, and has to get the same answer later.
+		return unread(reader, int(pid)), fmt.Errorf("%w, %s: use mode cri", kubelet.ErrEmbedded, settings.Program)
 	case err == nil && isRuntimeOf(settings, listen):
 		k := kubeletOf(Versioned(ctx, reader, settings))
 		var around kubelet.Facts

@@ -218,7 +218,7 @@ func (i *Installer) proveKubelet(ctx context.Context, r transaction.Record) erro
 // of another program.
 func (i *Installer) nodeReady(ctx context.Context) error {
 	s, err := kubelet.Reader{}.Find(ctx, kubelet.Choice{Endpoints: []string{i.cfg.Listen.Endpoint.Path()}})
-	if errors.Is(err, kubelet.ErrEmbedded) || err != nil && endpoint.OwnContainerd("/") != nil || err == nil && s.Kubeconfig.Value == "" {
+	if errors.Is(err, kubelet.ErrEmbedded) || err != nil && endpoint.OwnContainerd("/") != nil || err == nil && (s.Kubeconfig.Value == "" || s.Program != "") {
 		return nil
 	}
 	if err != nil {

@@ -36,9 +36,9 @@ const maxAnswerBytes = 64 << 20
 
 // Client calls one kubelet. The zero value is ready to use.
 type Client struct {
-	// TokenFile holds a token that may get nodes/stats and nodes/pods (nodes/proxy before
-	// Kubernetes 1.33), for kubelets that let the API server authorize each call. If empty, the
-	// kubelet's own credentials are tried.
+	// TokenFile holds a token that may get nodes/stats, nodes/pods and nodes/configz (nodes/proxy
+	// before Kubernetes 1.33), for kubelets that let the API server authorize each call. If empty,
+	// the kubelet's own credentials are tried.
 	TokenFile string
 }
 

@@ -165,7 +165,8 @@ func (k *Kubernetes) find(ctx context.Context) error {
 	if alive && k.Proxied(*old) {
 		return nil
 	}
-	s, err := kubelet.Reader{}.Find(ctx, kubelet.Choice{Endpoints: k.sockets, Behind: k.cfg.Runtime.Endpoint.Path()})
+	reader := kubeletapi.Client{TokenFile: k.cfg.CRIO.KubeletTokenFile}.Reader(ctx)
+	s, err := reader.Find(ctx, kubelet.Choice{Endpoints: k.sockets, Behind: k.cfg.Runtime.Endpoint.Path()})
 	if (errors.Is(err, kubelet.ErrNotRunning) || errors.Is(err, kubelet.ErrOther)) && old != nil || err != nil && alive {
 		return nil // it is restarting, or there are several candidates: keep the old settings
 	}

@@ -41,6 +41,9 @@ func (r Reader) AskVersion(ctx context.Context, s Settings) (_ Version, err erro
 	if r.Proc != "" {
 		return fail(fmt.Errorf("%w: it is not a process of this node", ErrNotAsked))
 	}
+	if s.Program != "" {
+		return fail(fmt.Errorf("%w: it is %s, not a kubelet", ErrNotAsked, s.Program))
+	}
 	program, err := os.Open(r.path(strconv.Itoa(s.PID), "exe"))
 	if err != nil {
 		return fail(gone(err))

@@ -53,13 +53,18 @@ func Found(s Settings, err error) doctor.Result {
 		return doctor.Warned(err.Error(), "the kubelet is being restarted; run `cleave doctor` again")
 	case errors.As(err, &inFile):
 		return doctor.Warned(err.Error(), "correct the file: the kubelet will not start again with it")
+	case errors.Is(err, errUntold):
+		return doctor.Warned(err.Error(), "docs/kubelet.md says how they are found; until then cleave neither deletes nor evicts")
 	case err != nil:
 		return doctor.Warned(err.Error(), "run `cleave doctor` as root, in the host's PID namespace")
 	}
 	reason := fmt.Sprintf("process %d, %s, since %s", s.PID, s.Version, s.Started.Format("2006-01-02 15:04:05"))
+	if s.Program != "" {
+		reason = fmt.Sprintf("inside %s, %s", s.Program, reason)
+	}
 	if changed := s.ChangedSince(); len(changed) > 0 {
 		return doctor.Warned(fmt.Sprintf("%s; %s changed since, so its running settings may differ", reason, strings.Join(changed, ", ")),
-			"restart the kubelet")
+			"restart "+cmp.Or(string(s.Program), "the kubelet"))
 	}
 	if len(s.UnknownFlags) > 0 {
 		reason += "; unknown flags: " + strings.Join(s.UnknownFlags, ", ")
@@ -101,8 +106,11 @@ func ModeCRI(s Settings, f Facts) doctor.Result {
 	case f.Mode != "cri":
 		return doctor.Passed("possible here; cleave is configured for mode %s", f.Mode)
 	case withoutVar(endpoint) != withoutVar(f.Socket):
-		return doctor.Warned(fmt.Sprintf("the kubelet is connected to %s (%s), not to cleave: it gets no corrected figures", strict.Shown(s.RuntimeEndpoint.Value), s.RuntimeEndpoint.From),
-			fmt.Sprintf("run `cleave install --yes`, or set containerRuntimeEndpoint: unix://%s in the kubelet's configuration and restart it", f.Socket))
+		remedy := fmt.Sprintf("run `cleave install --yes`, or set containerRuntimeEndpoint: unix://%s in the kubelet's configuration and restart it", f.Socket)
+		if s.Program != "" {
+			remedy = "run `cleave install --redirect --yes`"
+		}
+		return doctor.Warned(fmt.Sprintf("the kubelet is connected to %s (%s), not to cleave: it gets no corrected figures", strict.Shown(s.RuntimeEndpoint.Value), s.RuntimeEndpoint.From), remedy)
 	case withoutVar(images) != withoutVar(f.Socket):
 		return doctor.Warned(fmt.Sprintf("imageServiceEndpoint is %s (%s): the kubelet gets image filesystem figures there, bypassing cleave", strict.Shown(s.ImageEndpoint.Value), s.ImageEndpoint.From),
 			"remove imageServiceEndpoint from its configuration and restart it")
@@ -125,6 +133,8 @@ func ModeCRIO(s Settings, f Facts) doctor.Result {
 	uses := strings.HasSuffix(s.RuntimeEndpoint.Value, crioSuffix)
 
 	switch {
+	case s.Program != "":
+		no("", "not tested with a kubelet inside %s", s.Program)
 	case !s.Version.Known():
 		no("", "the kubelet's version can't be read from its program")
 	case !s.Version.AtLeast(1, firstSplit):

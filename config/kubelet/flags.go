@@ -32,6 +32,9 @@ enable-controller-attach-detach enable-debugging-handlers enable-server exit-on-
 kernel-memcg-notification log-json-split-stream log-text-split-stream make-iptables-util-chains protect-kernel-defaults
 register-node rotate-certificates rotate-server-certificates runonce seccomp-default serialize-image-pulls version`
 
+// formerFlags are unused flags of earlier kubelets that k3s, rke2, k0s and microk8s pass.
+const formerFlags = `cloud-config containerd pod-infra-container-image`
+
 // commandLine are a kubelet's arguments that concern its files.
 type commandLine struct {
 	// config and configDir are the flags of those names; empty means none.
@@ -61,7 +64,7 @@ func parseArgs(args []string, fields []field) (commandLine, error) {
 			added.NoOptDefVal = "true"
 		}
 	}
-	for name := range strings.FieldsSeq(otherFlags) {
+	for name := range strings.FieldsSeq(otherFlags + " " + formerFlags) {
 		flags.Var(ignored{}, name, "")
 	}
 	for name := range strings.FieldsSeq(otherSwitches) {

@@ -1,8 +1,9 @@
 // Package kubelet reads the settings that the node's kubelet really runs with: the arguments of its
 // process, the file and the drop-ins that they name, and the kubelet's own defaults, combined as
-// the kubelet does. It also has the checks of `cleave doctor` for them. It changes nothing, and
-// runs nothing but the kubelet's program for its version (AskVersion). Of this module it imports
-// only doctor and config/strict; agent may import it.
+// the kubelet does. For a kubelet inside k3s or microk8s it works out the arguments from that
+// program's files. It also has the checks of `cleave doctor` for them. It changes nothing, and runs
+// nothing but the kubelet's program for its version (AskVersion). Of this module it imports only
+// doctor, config/strict and systemd/install/endpoint; agent may import it.
 //
 // It has its own parser for the keys that it needs, based on yaml nodes: the kubelet's types
 // (k8s.io/kubelet) would bring in the whole Kubernetes API, and have no line numbers.
@@ -32,12 +33,14 @@ type Settings struct {
 	StartTicks uint64
 	// Started is StartTicks as a time of day, exact to about a second.
 	Started time.Time
+	// Program is the program that the kubelet is part of; empty if it has a process of its own.
+	Program Program
 	// Version is the kubelet's version, as far as its program contains it.
 	Version Version
 	// Sources are the files that were read, in the order of their precedence.
 	Sources []Source
-	// UnknownFlags are flags that kubelet v1.37 does not have. They belong to another version;
-	// their effect is unknown.
+	// UnknownFlags are flags that kubelet v1.37 does not have, except for harmless ones of earlier
+	// versions. Their effect is unknown.
 	UnknownFlags []string
 
 	// RuntimeEndpoint is containerRuntimeEndpoint, as written: its text alone decides about the
@@ -165,6 +168,10 @@ const (
 	File Kind = "file"
 	// DropIn is a file below the folder that --config-dir names.
 	DropIn Kind = "drop-in"
+	// Arguments is a file from which a Program makes its kubelet's arguments.
+	Arguments Kind = "arguments"
+	// Running is what the running kubelet says or is seen to use.
+	Running Kind = "running"
 )
 
 // Origin is where a value was set.
@@ -186,6 +193,8 @@ func (o Origin) String() string {
 		return "not set"
 	case o.Kind == Default:
 		return "the kubelet's default"
+	case o.Kind == Running:
+		return "the running kubelet"
 	case o.Kind == Flag:
 		return "flag " + o.Name
 	case o.Line == 0:
@@ -197,12 +206,14 @@ func (o Origin) String() string {
 
 // Source is a file that settings came from.
 type Source struct {
-	// Kind is File or DropIn.
+	// Kind is File, DropIn or Arguments.
 	Kind Kind
 	// Path is the path in the kubelet's view.
 	Path string
 	// Modified is the file's time of last modification.
 	Modified time.Time
+	// ReadBy is when the kubelet had read the file; zero means at the start of the process.
+	ReadBy time.Time
 }
 
 // startedWithin is how inexact Started may be: the time of boot is known only to a second, and
@@ -214,7 +225,7 @@ const startedWithin = 2 * time.Second
 func (s Settings) ChangedSince() []string {
 	var out []string
 	for _, source := range s.Sources {
-		if source.Modified.After(s.Started.Add(startedWithin)) {
+		if source.Modified.After(cmp.Or(source.ReadBy, s.Started).Add(startedWithin)) {
 			out = append(out, source.Path)
 		}
 	}

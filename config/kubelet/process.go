@@ -27,9 +27,9 @@ var (
 	ErrSeveral = errors.New("several kubelets run on this node")
 	// ErrGone says that the process ended, or its number was reused, while its settings were read.
 	ErrGone = errors.New("the process ended while its settings were read")
-	// ErrEmbedded says that the kubelet runs inside another program's process: its settings can't
-	// be read from there.
-	ErrEmbedded = errors.New("the kubelet is part of another program, whose arguments are not the kubelet's")
+	// ErrEmbedded says that the kubelet runs inside another program's process, and that its
+	// settings could not be read. It comes with ErrNotRunning if that program runs no kubelet now.
+	ErrEmbedded = errors.New("the kubelet is part of another program")
 	// ErrInPod says that the process runs in a pod, where any program may call itself a kubelet.
 	ErrInPod = errors.New("the process runs in a pod, and a node's kubelet does not")
 )
@@ -50,11 +50,14 @@ const (
 type Reader struct {
 	// Proc is where the proc file system is; /proc if empty.
 	Proc string
+	// Configz, unless nil, returns /configz of the kubelet in a process. It is called only if files
+	// don't tell the settings.
+	Configz func(pid int) ([]byte, error)
 }
 
 // Choice selects a kubelet.
 type Choice struct {
-	// PID selects the process; needed if its name is not kubelet. 0 means any.
+	// PID selects the process; needed if it is neither named kubelet nor a Program. 0 means any.
 	PID int
 	// Endpoints are cleave's own CRI sockets, as paths. Of several kubelets the one that uses one
 	// of them is selected.
@@ -90,14 +93,12 @@ func (r Reader) find(ctx context.Context, choice Choice) (Settings, error) {
 	if choice.PID != 0 {
 		return r.Read(choice.PID)
 	}
-	pids, err := r.Named(ctx, "kubelet")
-	switch {
-	case err != nil:
+	all, err := r.kubelets(ctx)
+	if err != nil {
 		return Settings{}, err
-	case len(pids) == 0:
-		return Settings{}, ErrNotRunning
-	case len(pids) == 1:
-		s, err := r.Read(pids[0])
+	}
+	if len(all) == 1 {
+		s, err := all[0].settings, all[0].err
 		if err == nil && choice.Behind != "" && !r.uses(s, append(slices.Clip(choice.Endpoints), choice.Behind)) {
 			return Settings{}, fmt.Errorf("%w: process %d has %s, which belongs neither to cleave nor to the runtime behind it", ErrOther, s.PID, s.RuntimeEndpoint.Value)
 		}
@@ -105,8 +106,8 @@ func (r Reader) find(ctx context.Context, choice Choice) (Settings, error) {
 	}
 	var ours, behind []Settings
 	var seen []string
-	for _, pid := range pids {
-		s, err := r.Read(pid)
+	for _, k := range all {
+		pid, s, err := k.pid, k.settings, k.err
 		switch {
 		case errors.Is(err, ErrGone):
 			return Settings{}, err
@@ -136,6 +137,35 @@ func (r Reader) find(ctx context.Context, choice Choice) (Settings, error) {
 		which = fmt.Sprintf("%d of them use a socket of cleave's", len(ours))
 	}
 	return Settings{}, fmt.Errorf("%w, and %s: %s", ErrSeveral, which, strings.Join(seen, ", "))
+}
+
+// candidate is the result of reading one process.
+type candidate struct {
+	pid      int
+	settings Settings
+	err      error
+}
+
+// kubelets reads all of the node's kubelets; there is at least one. A Program that runs none does
+// not count.
+func (r Reader) kubelets(ctx context.Context) ([]candidate, error) {
+	pids, err := r.matching(ctx, func(name string) bool { return filepath.Base(name) == "kubelet" || programOf(name) != "" })
+	if err != nil {
+		return nil, err
+	}
+	var out []candidate
+	none := ErrNotRunning
+	for _, pid := range pids {
+		if s, err := r.Read(pid); errors.Is(err, ErrNotRunning) {
+			none = err
+		} else {
+			out = append(out, candidate{pid, s, err})
+		}
+	}
+	if len(out) == 0 {
+		return nil, none
+	}
+	return out, nil
 }
 
 // Uses says whether all of the kubelet's calls to a runtime, including those for images, go to one
@@ -208,6 +238,11 @@ func SocketPath(endpoint string) string {
 // take a gibibyte to read. A kubelet runs as root, and in the PID namespace of the node, like CRI-O
 // and cleave.
 func (r Reader) Named(ctx context.Context, name string) ([]int, error) {
+	return r.matching(ctx, func(first string) bool { return filepath.Base(first) == name })
+}
+
+// matching is Named for any test of argv[0].
+func (r Reader) matching(ctx context.Context, matches func(string) bool) ([]int, error) {
 	entries, err := os.ReadDir(r.path())
 	if err != nil {
 		return nil, fmt.Errorf("list processes: %w", err)
@@ -223,7 +258,7 @@ func (r Reader) Named(ctx context.Context, name string) ([]int, error) {
 		}
 		args, err := r.args(pid)
 		// A process that has ended does not count; a kernel thread and a zombie have no arguments.
-		if err == nil && len(args) > 0 && filepath.Base(args[0]) == name && r.ofNode(pid) {
+		if err == nil && len(args) > 0 && matches(args[0]) && r.ofNode(pid) {
 			out = append(out, pid)
 		}
 	}
@@ -265,7 +300,7 @@ func splitArgs(data []byte) []string {
 }
 
 // Read reads the settings of one process, which the caller believes to be a kubelet, or hyperkube
-// running one. A process in a pod gives ErrInPod.
+// or a Program running one. A process in a pod gives ErrInPod.
 func (r Reader) Read(pid int) (Settings, error) {
 	s, err := r.read(pid)
 	if err != nil {
@@ -289,16 +324,12 @@ func (r Reader) read(pid int) (Settings, error) {
 	if len(args) == 0 {
 		return Settings{}, ErrGone // a zombie; a kernel thread has a process ID but is never a kubelet
 	}
-	if args, err = kubeletArgs(args); err != nil {
-		return Settings{}, err
-	}
 	tree, err := r.rootOf(pid)
 	if err != nil {
 		return Settings{}, gone(err)
 	}
 	defer tree.close() //nolint:errcheck // only read
-	s, err := assemble(args, tree)
-	version := r.version(pid)
+	s, err := r.settings(pid, args, tree)
 	// The results are valid only if it is still the same process.
 	if after, againErr := r.Started(pid); againErr != nil || after != before {
 		return Settings{}, ErrGone
@@ -306,7 +337,7 @@ func (r Reader) read(pid int) (Settings, error) {
 	if err != nil {
 		return Settings{}, err
 	}
-	s.PID, s.StartTicks, s.Version = pid, before, version
+	s.PID, s.StartTicks = pid, before
 	s.RootDir.Value = filepath.Clean(tree.abs(s.RootDir.Value))
 	if s.Kubeconfig.Value != "" {
 		s.Kubeconfig.Value = filepath.Clean(tree.abs(s.Kubeconfig.Value))
@@ -315,6 +346,20 @@ func (r Reader) read(pid int) (Settings, error) {
 		return Settings{}, err
 	}
 	return s, nil
+}
+
+// settings reads the settings of a process with these arguments and files.
+func (r Reader) settings(pid int, argv []string, tree *root) (Settings, error) {
+	if programOf(argv[0]) != "" {
+		return r.embedded(pid, argv, tree)
+	}
+	args, err := kubeletArgs(argv)
+	if err != nil {
+		return Settings{}, err
+	}
+	s, err := assemble(args, tree)
+	s.Version = r.version(pid)
+	return s, err
 }
 
 // gone converts the errors for an ended process to ErrGone.
@@ -332,7 +377,7 @@ func kubeletArgs(argv []string) ([]string, error) {
 	word, _, _ := strings.Cut(name, " ")
 	for _, program := range []string{"k3s", "rke2", "k0s", "microk8s", "minikube"} {
 		if word == program || strings.HasPrefix(word, program+"-") {
-			return nil, fmt.Errorf("%w: %s; see its own configuration", ErrEmbedded, word)
+			return nil, fmt.Errorf("%w, %s, whose arguments are not the kubelet's", ErrEmbedded, word)
 		}
 	}
 	if name != "kubelet" && len(rest) > 0 && rest[0] == "kubelet" {
