@@ -34,7 +34,7 @@ import (
 // Allocatable explains this node's Node Allocatable. kubeconfig has the identity for asking the API
 // server what the node publishes; empty means the kubelet's. Nothing on the node is changed.
 func Allocatable(ctx context.Context, cfg config.Config, kubeconfig string) (allocatable.Report, error) {
-	reader := kubelet.Reader{}
+	reader := kubeletapi.Client{TokenFile: cfg.CRIO.KubeletTokenFile}.Reader(ctx)
 	s, err := reader.Find(ctx, kubelet.Choice{Endpoints: []string{cfg.Listen.Endpoint.Path(), crio.Endpoint}})
 	if err != nil {
 		return allocatable.Report{}, fmt.Errorf("read the settings of the kubelet: %w", err)

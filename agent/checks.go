@@ -56,7 +56,8 @@ func Examine(ctx context.Context, cfg config.Config) ([]doctor.Result, error) {
 	}
 	locate := func(ctx context.Context) (fsstats.Layout, error) {
 		var k *kubelet.Settings
-		if s, err := (kubelet.Reader{}).Find(ctx, kubelet.Choice{Endpoints: []string{own, crio.Endpoint}, Behind: runtime}); err == nil {
+		reader := kubeletapi.Client{TokenFile: cfg.CRIO.KubeletTokenFile}.Reader(ctx)
+		if s, err := reader.Find(ctx, kubelet.Choice{Endpoints: []string{own, crio.Endpoint}, Behind: runtime}); err == nil {
 			k = &s
 		}
 		return node.Locate(ctx, cfg, conn, store, k)

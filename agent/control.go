@@ -56,7 +56,7 @@ func (a *agent) routes() map[string]control.Func {
 		"GET " + view.HoldersPath:  control.Without(in.holders),
 		"POST " + view.FoldersPath: control.With(in.folders),
 		"POST " + view.ExplainPath: control.With(in.explain),
-		"POST " + du.Path:          control.With(du.NewFinder(in.node.State, in.observer.Processes, in.node.FilesystemOf).Find),
+		"POST " + du.Path:          control.With(du.NewFinder(in.node.State, func(container string) []int { return in.observer.Processes(container) }, in.node.FilesystemOf).Find),
 		"POST " + pathHandover:     control.Without(a.requestHandover),
 		"GET " + view.PlanPath:     control.Without(a.reclaim.plan),
 		"GET " + view.RequestsPath: control.Without(a.reclaim.requests),

@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// pinsEvery is how often the disks are checked while there is an image to pin, and how long a call
-	// waits for a check.
-	pinsEvery = time.Second
+	// pinsEvery is how often the disks are checked while there is an image to pin, pinsWait how long a
+	// list waits for a check of its own.
+	pinsEvery, pinsWait = 4 * time.Second, time.Second
 	// pinsFor is how long the result of a check stays valid.
 	pinsFor = 5 * time.Second
 	// pinsAfter is how long images stay unpinned after a shortage: the kubelet's figures lag.
@@ -66,7 +66,7 @@ func newPins(keep []string, n node.Live, u *unpullable) *pins {
 
 // Configure adds the corrections to the proxy.
 func (p *pins) Configure(c *proxy.Config) {
-	for method, fn := range imagepin.Rewrites(p.pinned, len(p.keep) > 0) {
+	for method, fn := range imagepin.Rewrites(p.pinned) {
 		c.Interceptors[method] = proxy.Chain(c.Interceptors[method], fn)
 	}
 	const remove = runtimeapi.ImageService_RemoveImage_FullMethodName
@@ -95,7 +95,7 @@ func (p *pins) refresh(ctx context.Context) error {
 	if !p.needed() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, pinsEvery)
+	ctx, cancel := context.WithTimeout(ctx, pinsWait)
 	defer cancel()
 	done := make(chan struct{})
 	select {
@@ -115,15 +115,12 @@ func (p *pins) Run(ctx context.Context) {
 	var short time.Time
 	var room roomTrend
 	for {
-		done, every := make(chan struct{}), pinsEvery
-		if len(p.keep) == 0 { // only lists are corrected, and each asks for a check
-			every = searchEvery
-		}
+		done := make(chan struct{})
 		select {
 		case <-ctx.Done():
 			return
 		case done = <-p.asks:
-		case <-time.After(wait.Beat(every)):
+		case <-time.After(wait.Beat(pinsEvery)):
 			if !p.needed() {
 				continue
 			}

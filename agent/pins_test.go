@@ -69,3 +69,26 @@ func TestPinsHoldOnlyWhileDisksAreClear(t *testing.T) {
 		}
 	})
 }
+
+// Without reclaim only the kubelet's collection can prevent a shortage, so it gets the images in time.
+func TestRoomRunsOut(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		room []int64 // every growthOver
+		want bool
+	}{
+		"none left":      {[]int64{0}, true},
+		"one large file": {[]int64{1000, 1000, 10}, false},
+		"slow growth":    {[]int64{1000, 990, 980}, false},
+		"fast growth":    {[]int64{1000, 900, 800}, true},
+	} {
+		var trend roomTrend
+		var got bool
+		for i, bytes := range tc.room {
+			got = trend.runsOut(time.Unix(1e9, 0).Add(time.Duration(i)*growthOver), bytes)
+		}
+		if got != tc.want {
+			t.Errorf("%s: %t", name, got)
+		}
+	}
+}

@@ -66,34 +66,36 @@ func onHost(host node.Host, place string) string {
 	return filepath.Clean("/" + strings.TrimPrefix(place, host.Root))
 }
 
-// mostUnowned is mostOf for what has no owner: without what writers are known to have, and with the pods that
-// may have written it.
+// mostUnowned is mostOf for what has no owner: without what writers are known to have. It names the pod
+// of a hostPath that neither another pod nor the system uses.
 func mostUnowned(state *node.State, device string, r du.Report) []node.KnownUsage {
 	all := pathsOf(r, func(p du.Found, below string) string { return filepath.Join(onHost(state.Host, p.Path), below) })
+	var written []string // the folders in which writers are known
 	for _, e := range state.Ledger {
 		if e.Device.String() != device || e.Class != node.ClassHost && e.Class != node.ClassHostPath {
 			continue
 		}
-		for _, written := range e.Largest {
+		written = append(written, e.Folder)
+		for _, w := range e.Largest {
 			for i, k := range all {
-				if fsstats.Within(written.Path, k.Path) {
-					all[i].Bytes, all[i].Inodes = k.Bytes-min(written.Bytes, k.Bytes), k.Inodes-min(written.Inodes, k.Inodes)
-				} else if fsstats.Within(k.Path, written.Path) && written.Inodes > 1 && k.Bytes <= written.Bytes/2 {
-					all[i] = node.KnownUsage{} // probably one of many there
+				switch {
+				case k.Path == w.Path && k.Inodes == 1, k.Path != w.Path && fsstats.Within(k.Path, w.Path) && k.Bytes <= w.Bytes+w.Bytes/4:
+					all[i] = node.KnownUsage{} // it is that file, or probably among the files there
+				case fsstats.Within(w.Path, k.Path):
+					all[i].Bytes, all[i].Inodes = k.Bytes-min(w.Bytes, k.Bytes), k.Inodes-min(w.Inodes, k.Inodes)
 				}
 			}
 		}
 	}
 	list := mostOf(slices.DeleteFunc(all, func(k node.KnownUsage) bool { return k.Bytes == 0 && k.Inodes == 0 }), r.ByInodes)
 	for i, k := range list {
-		var pods []string
-		for _, p := range state.Host.MountersOf(k.Path) {
-			if !slices.Contains(pods, p.Pod.String()) && len(pods) < largestShown && !state.Host.Disk(p.Spot.Device).Shared(p.Path) {
-				pods = append(pods, p.Pod.String())
-			}
+		mounters := state.Host.MountersOf(k.Path)
+		if len(mounters) == 0 || slices.ContainsFunc(written, func(folder string) bool { return fsstats.Within(k.Path, folder) || fsstats.Within(folder, k.Path) }) {
+			continue
 		}
-		if len(pods) > 0 {
-			list[i].Note = "writer unknown; a hostPath of " + strings.Join(pods, ", ")
+		only := mounters[0]
+		if !state.Host.Disk(only.Spot.Device).Shared(only.Path) && !slices.ContainsFunc(mounters, func(p node.HostPath) bool { return p.Pod != only.Pod && !state.Host.Disk(p.Spot.Device).Shared(p.Path) }) {
+			list[i].Note = "writer unknown; a hostPath of " + only.Pod.String()
 		}
 	}
 	return list

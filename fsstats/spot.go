@@ -2,6 +2,7 @@ package fsstats
 
 import (
 	"cmp"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -30,13 +31,13 @@ func Within(path, folder string) bool {
 func (m Mount) Spot() Spot { return Spot{m.Device, m.Root} }
 
 // Local says whether the mount is of a writable filesystem whose space is this node's: on a disk or
-// in memory. Asking any other kind may hang.
+// in memory.
 func (m Mount) Local() bool {
-	switch m.Type {
-	case "ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs", "tmpfs":
-		return m.Options != "ro" && !strings.HasPrefix(m.Options, "ro,")
-	}
-	return false
+	return m.stores() && m.Options != "ro" && !strings.HasPrefix(m.Options, "ro,")
+}
+
+func (m Mount) stores() bool {
+	return slices.Contains([]string{"ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs", "tmpfs"}, m.Type)
 }
 
 // MountTable translates between paths and spots without asking any filesystem. Paths must be clean,
@@ -51,6 +52,28 @@ func (t MountTable) Of(path string) (on Mount) {
 		}
 	}
 	return on
+}
+
+// Resolve follows the symlinks of any absolute path, below a root such as /proc/1/root. Unlike the
+// other methods it asks filesystems, but none that has a server, which may hang.
+func (t MountTable) Resolve(root, path string) string {
+	done, rest := "/", strings.Split(path, "/")
+	for links := 0; len(rest) > 0 && links < maxLinks; {
+		next := filepath.Join(done, rest[0])
+		if m := t.Of(next); !m.stores() && !slices.Contains([]string{"overlay", "squashfs", "erofs"}, m.Type) {
+			break
+		}
+		target, err := os.Readlink(root + next)
+		if rest = rest[1:]; err != nil {
+			done = next
+			continue
+		}
+		if links++; filepath.IsAbs(target) {
+			done = "/"
+		}
+		rest = append(strings.Split(target, "/"), rest...)
+	}
+	return filepath.Join(append([]string{done}, rest...)...)
 }
 
 // Locate returns the spot of a path.

@@ -315,3 +315,16 @@ func TestStaticPods(t *testing.T) {
 		t.Error("Run went on after its context")
 	}
 }
+
+func TestClaims(t *testing.T) {
+	t.Parallel()
+	p, err := decode(t, SourceAPIServer, `{"metadata": {"namespace": "n", "name": "db", "uid": "u"}, "spec": {
+		"containers": [{"name": "c", "volumeMounts": [{"name": "a", "mountPath": "/data/"}, {"name": "b", "mountPath": "/tmp"}, {"name": "c", "mountPath": "/host"}]}],
+		"volumes": [{"name": "a", "persistentVolumeClaim": {"claimName": "tables"}}, {"name": "b", "ephemeral": {}}, {"name": "c", "hostPath": {}}]}}`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if diff := cmp.Diff(map[MountPoint]string{{"c", "/data"}: "tables", {"c", "/tmp"}: "db-b"}, p.Claims); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}

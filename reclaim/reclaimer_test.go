@@ -236,3 +236,42 @@ func TestIGC12_WithoutAMaximumAgeNoneGoes(t *testing.T) {
 		}
 	})
 }
+
+// An image that no registry has goes after all others, and only while the disk is still short.
+func TestImportedImagesGoLast(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name       string
+		urgency    control.Urgency
+		lacksBytes int64
+		want       int
+	}{
+		{"routine collection", control.Routine, 10 * gib, 1},
+		{"the disk is not short", control.Pressure, -1, 1},
+		{"the other image is enough", control.Pressure, gib / 2, 1},
+		{"one of them is needed", control.Forecast, 3 * gib / 2, 2},
+		{"all are needed", control.Pressure, 10 * gib, 3},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			r, n := reclaimer(t)
+			n.imported = map[string]bool{}
+			for _, name := range []string{"built", "imported"} {
+				id := n.runtime.Pull(name, layer(name, gib))
+				n.runtime.NotPullable(id)
+				n.imported[id] = true
+			}
+			pulled := n.runtime.Pull("pulled", layer("pulled", gib))
+			n.lineBytes = tc.lacksBytes - n.Lacks("")
+			target := everything(engine.UnusedImages)
+			target.Urgency = tc.urgency
+			step, err := r.Plan(t.Context(), target)
+			if err == nil {
+				step, err = r.Run(t.Context(), target, step)
+			}
+			if err != nil || step.Deleted() != tc.want || step.Items[0].ID != pulled {
+				t.Errorf("%+v, %v; want %d deleted, first %s", step.Items, err, tc.want, pulled)
+			}
+		})
+	}
+}

@@ -83,7 +83,7 @@ func full() Values {
 				Role: "nodefs", Device: "8:1", Mountpoint: "/", CapacityBytes: 100, AvailableBytes: 40, UsedBytes: 55, ReservedBytes: 5, Inodes: new(uint64(10)), InodesFree: new(uint64(4)),
 				Classes: []Class{{"pods' logs", 7, 2}}, UnattributedBytes: new(int64(-3)), OpenDeletedBytes: new(uint64(6)), Unmeasured: 1, OldestSeconds: new(2.5),
 			},
-			{Role: "imagefs", Device: "8:2", Mountpoint: "/odd\xff", CapacityBytes: 100, Stuck: true},
+			{Role: "imagefs", Device: "8:2", Mountpoint: "/odd\xff", CapacityBytes: 100, Stuck: true, ShortInSeconds: new(60.0), Grower: "shop/db"},
 		},
 		Containers: []Container{{"default", "web", "u1", "app", new(uint64(8)), new(uint64(9)), nil}, {"default", "web", "u1", "new", nil, nil, new(uint64(1))}},
 		Pods:       []Pod{{"default", "web", "u1", 17, new(uint64(3)), new(uint64(9)), nil}, {"default", "web", "u2", 17, nil, nil, new(uint64(4))}},
@@ -129,6 +129,9 @@ cleave_filesystem_inodes_free{device="8:1",mountpoint="/",role="nodefs"} 4
 cleave_filesystem_open_deleted_bytes{device="8:1",mountpoint="/",role="nodefs"} 6
 cleave_filesystem_reserved_bytes{device="8:1",mountpoint="/",role="nodefs"} 5
 cleave_filesystem_reserved_bytes{device="8:2",mountpoint="/odd�",role="imagefs"} 0
+cleave_filesystem_short{device="8:1",mountpoint="/",role="nodefs"} 0
+cleave_filesystem_short{device="8:2",mountpoint="/odd�",role="imagefs"} 0
+cleave_filesystem_short_in_seconds{device="8:2",grower="shop/db",mountpoint="/odd�",role="imagefs"} 60
 cleave_filesystem_stuck{device="8:1",mountpoint="/",role="nodefs"} 0
 cleave_filesystem_stuck{device="8:2",mountpoint="/odd�",role="imagefs"} 1
 cleave_filesystem_unattributed_bytes{device="8:1",mountpoint="/",role="nodefs"} -3
@@ -159,6 +162,7 @@ cleave_proxy_calls_total{code="none",method="GetContainerEvents"} 1
 cleave_proxy_calls_total{code="none",method="Version"} 1
 cleave_proxy_connections 2
 cleave_proxy_fallbacks_total{method="ListContainers",reason="slow"} 2
+cleave_proxy_no_space_total 0
 cleave_records_total{result="dropped"} 0
 cleave_records_total{result="failed"} 0
 cleave_records_total{result="written"} 2

@@ -1,6 +1,7 @@
 package evict
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/reclaim/reclaimtest"
 )
@@ -29,10 +31,11 @@ func writeFile(t *testing.T, path, text string) {
 func standalonePods(t *testing.T) (*PodEvictor, *reclaimtest.Runtime, engine.Eviction) {
 	t.Helper()
 	cfg := config.Config{StateDir: t.TempDir(), Reclaim: config.Reclaim{EvictBy: config.EvictStandalone, KeepLogs: true}}
-	cfg.Filesystems.Logs = t.TempDir()
+	logs := t.TempDir()
 	runtime := reclaimtest.NewRuntime()
 	runtime.RunContainer("u1", "app", runtime.Pull("app:1"))
-	p := NewPodEvictor(cfg, node.Live{}, &reclaim.Containers{Runtime: runtime.Containers}, nil, zap.NewNop())
+	p := NewPodEvictor(cfg, node.Live{}, &reclaim.Containers{Runtime: runtime.Containers}, silent{}, zap.NewNop())
+	p.Logs.logDir = func() string { return logs }
 	sandboxes, err := runtime.Containers.ListPodSandbox(t.Context(), nil)
 	if err != nil {
 		t.Fatal(err)
@@ -45,6 +48,12 @@ func standalonePods(t *testing.T) (*PodEvictor, *reclaimtest.Runtime, engine.Evi
 	})
 	return p, runtime, engine.Eviction{UID: m.GetUid(), Namespace: m.GetNamespace(), Name: m.GetName()}
 }
+
+// silent is a Messenger without a cluster.
+type silent struct{ Messenger }
+
+func (silent) Evicting(context.Context, engine.Eviction) string { return "" }
+func (silent) Evicted(*kube.Pod, engine.Eviction, string)       {}
 
 func keptLogs(t *testing.T, p *PodEvictor) (out map[string]string) {
 	t.Helper()
@@ -97,7 +106,7 @@ func TestEvictionWithoutLogs(t *testing.T) {
 	t.Parallel()
 	for name, spoil := range map[string]func(*PodEvictor){
 		"no logs":              func(*PodEvictor) {},
-		"no folder":            func(p *PodEvictor) { p.Logs.logDir = "/does/not/exist" },
+		"no folder":            func(p *PodEvictor) { p.Logs.logDir = func() string { return "/does/not/exist" } },
 		"no state folder":      func(p *PodEvictor) { p.Logs.stateDir = "/does/not/exist" },
 		"another one is stuck": func(p *PodEvictor) { p.Logs.reading.Store(true) },
 	} {

@@ -81,9 +81,6 @@ type Account struct {
 	Partial    int `json:"partial,omitempty"`
 	// Oldest is the time up to which all figures are known to hold; nil without any.
 	Oldest *time.Time `json:"oldest,omitempty"`
-
-	// indexed is the owned usage without what writers were found to have.
-	indexed amount
 }
 
 // KnownUsage is a folder or a file.
@@ -150,8 +147,6 @@ func (l Ledger) account(classes classTotals, f fsstats.Filesystem) (a Account) {
 		a.Oldest = &all.Oldest
 	}
 	a.OwnedBytes, a.OwnedInodes = owned.Bytes, owned.Inodes
-	written := classes[classOn{on, ClassHostPath}].plus(classes[classOn{on, ClassHost}]).plus(classes[classOn{on, ClassHostOpen}])
-	a.indexed = amount{signed(owned.Bytes - written.Bytes), signed(owned.Inodes - written.Inodes)}
 	a.UnattributedBytes = signed(f.UsedBytes) - signed(owned.Bytes)
 	if used, ok := f.InodesUsed(); ok {
 		a.UnattributedInodes = new(signed(used) - signed(owned.Inodes))

@@ -29,7 +29,7 @@ type runtimeFolders struct {
 
 // specMount is a bind mount of a container.
 type specMount struct {
-	// source is the host's path, without symlinks; at is the container's.
+	// source is the host's path; at is the container's.
 	source, at string
 	writable   bool
 }

@@ -113,8 +113,8 @@ type hostLister struct {
 // runtimeEvery is how often containerd is asked for its folders while its process stays the same.
 const runtimeEvery = 10 * time.Minute
 
-// mounts reads containerd's mount table, or else this process's, and returns the path to its root.
-func (l *hostLister) mounts(ctx context.Context, pods string, each func(int, func(fsstats.Mount)) error) (m mounts, root string, err error) {
+// mounts reads containerd's mount table, or else this process's.
+func (l *hostLister) mounts(ctx context.Context, pods string, each func(int, func(fsstats.Mount)) error) (m mounts, err error) {
 	of := func(pid int) (mounts, error) {
 		return readMounts(pods, func(do func(fsstats.Mount)) error { return each(pid, do) })
 	}
@@ -128,17 +128,17 @@ func (l *hostLister) mounts(ctx context.Context, pods string, each func(int, fun
 			break
 		}
 		if m, err = of(l.folders.pid); err == nil {
-			return m, "/proc/" + strconv.Itoa(l.folders.pid) + "/root", nil
+			m.root = "/proc/" + strconv.Itoa(l.folders.pid) + "/root"
+			return m, nil
 		}
 		l.folders.pid, l.askedAt = 0, time.Time{}
 	}
-	m, err = of(0)
-	return m, "", err
+	return of(0)
 }
 
 // list finds the volumes and hostPaths of a survey's containers.
 func (l *hostLister) list(ctx context.Context, s *survey, m mounts) (h Host) {
-	h = Host{Mounts: m.host, imageVolumes: map[string][]specMount{}}
+	h = Host{Root: m.root, Mounts: m.host, imageVolumes: map[string][]specMount{}}
 	for _, p := range s.folders.Pods {
 		for _, v := range p.Volumes {
 			if mount, ok := m.ofVolume(v.Path); ok && onDisk(mount) && h.volumeAt(mount.Spot()) == nil && (v.Source != "" || mount.Root == "/") {
@@ -246,8 +246,10 @@ func classify(spec []specMount, container, pod string, f owners.Folders, m mount
 			}
 			out.others = append(out.others, hostMount{specMount: s, spot: mount.Spot()})
 		case fsstats.Within(s.source, "/sys"), fsstats.Within(s.source, "/dev") && !fsstats.Within(s.source, "/dev/shm"):
-		case m.host.Of(s.source).Local() || s.source == "/":
-			out.others = append(out.others, hostMount{specMount: s, spot: m.host.Locate(s.source)})
+		default:
+			if s.source = m.host.Resolve(m.root, s.source); m.host.Of(s.source).Local() || s.source == "/" {
+				out.others = append(out.others, hostMount{specMount: s, spot: m.host.Locate(s.source)})
+			}
 		}
 	}
 	return out

@@ -12,6 +12,8 @@ const mostMounts = 2048
 
 // mounts is the mount table, without what containers have mounted.
 type mounts struct {
+	// root leads to the root folder of the process whose table it is; empty for this one.
+	root string
 	host fsstats.MountTable
 	// volumes are the pods' mounted volumes and subpaths, by mountpoint.
 	volumes map[string]fsstats.Mount

@@ -483,7 +483,7 @@ func TestSlowPassThatEndsWhileItIsTold(t *testing.T) {
 	t.Parallel()
 	o := observerOf(t, &fakeNode{})
 	o.prime()
-	newer := &survey{ended: time.Now()}
+	newer := &survey{span: span{ended: time.Now()}}
 	o.log = zap.New(zapcore.NewCore(zapcore.NewJSONEncoder(zapcore.EncoderConfig{}), zapcore.AddSync(io.Discard), zap.WarnLevel),
 		zap.Hooks(func(zapcore.Entry) error { o.surveyed.Store(newer); return nil }))
 	o.tellSlow(time.Now())

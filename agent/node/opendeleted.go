@@ -58,6 +58,8 @@ type openFiles struct {
 	grew bool
 	// least is the change that counts; 0 stands for openMinChange.
 	least int64
+	// watched are the filesystems of the layout, of which some may be in memory.
+	watched []fsstats.Device
 }
 
 // held lists the containers that hold such files and the filesystems of these, in the
@@ -112,6 +114,7 @@ func (o *openFiles) search(ctx context.Context, containers []string, counted map
 	defer cancel()
 	report, err := orphan.Find(limited, holders, orphan.Options{
 		EntriesPerSecond: openEntriesPerSecond,
+		Memory:           o.watched,
 		DeviceOf: func(path string) (fsstats.Device, error) {
 			f, err := o.where(path)
 			return f.Device, err
@@ -166,9 +169,9 @@ func unattributedOf(p *State) map[index.FS]int64 {
 // until ctx ends.
 func (o *Observer) watchOpenDeleted(ctx context.Context) {
 	for wait.For(ctx, wait.Beat(publishPeriod), nil) {
-		o.open.least = openMinChange
+		o.open.least, o.open.watched = openMinChange, o.open.watched[:0]
 		for _, p := range o.newest.Load().Layout.Places {
-			if !p.Role.Further() {
+			if o.open.watched = append(o.open.watched, p.Filesystem.Device); !p.Role.Further() {
 				o.open.least = min(o.open.least, max(signed(p.Filesystem.CapacityBytes/50), 1<<20))
 			}
 		}

@@ -119,7 +119,7 @@ func (sv *surveyor) lookAtPods(ctx context.Context, s, last *survey) {
 	}
 	sv.at("the folders of pods")
 	root := pathOf(s.layout, fsstats.NodeFS)
-	mounted, hostRoot, err := sv.host.mounts(ctx, filepath.Join(root, "pods"), sv.disks.filesystems.Mounts)
+	mounted, err := sv.host.mounts(ctx, filepath.Join(root, "pods"), sv.disks.filesystems.Mounts)
 	if s.folders = last.folders; err == nil {
 		s.folders, err = sv.folders.list(ctx, root, pathOf(s.layout, fsstats.Logs), mounted, devicesOf(s.layout))
 	}
@@ -128,7 +128,6 @@ func (sv *surveyor) lookAtPods(ctx context.Context, s, last *survey) {
 	}
 	sv.at("the mounts of containers")
 	s.host = sv.host.list(ctx, s, mounted)
-	s.host.Root = hostRoot
 	sv.writers.setVolumes(s.host.volumes)
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/fsstats/hint"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/fsstats/writes"
 )
@@ -55,10 +56,16 @@ func stepOf(f fsstats.Filesystem) amount {
 // unindexed is what is used of a filesystem outside of the index's folders.
 func unindexed(f fsstats.Filesystem, a Account) amount {
 	inodes, limited := f.InodesUsed()
-	if !limited {
-		return amount{bytes: signed(f.UsedBytes) - a.indexed.bytes}
+	rest := amount{signed(f.UsedBytes), signed(inodes)}
+	for _, c := range a.Classes {
+		if c.Class != ClassHostPath && c.Class != ClassHost && c.Class != ClassHostOpen {
+			rest = rest.minus(amount{signed(c.Bytes), signed(c.Inodes)})
+		}
 	}
-	return amount{signed(f.UsedBytes), signed(inodes)}.minus(a.indexed)
+	if !limited {
+		rest.inodes = 0
+	}
+	return rest
 }
 
 // trackers has a tracker for each filesystem, so that one that hangs delays no other.
@@ -97,6 +104,8 @@ type pace struct {
 	// unexplainedAt is since when there is more unexplained usage than was searched for.
 	unexplainedAt           time.Time
 	nextMeasure, nextSearch time.Time
+	// dirty is how much the node had not written to its disks at the last poll.
+	dirty int64
 }
 
 // start lets trackers run until ctx ends.
@@ -182,9 +191,8 @@ func (t *tracker) run(ctx context.Context) {
 	}()
 	for measured := time.Now(); ; {
 		rest := restingEvery
-		if p, ok := t.place(t.o.State()); ok && p.Role.Further() && !t.indexed() {
-			rest = wait.Beat(publishPeriod) // nothing else asks for its figures each second
-			_, _ = t.o.space(p.Path)        //nolint:errcheck // the survey reports it
+		if p, ok := t.place(t.o.State()); ok && t.poll(p) {
+			rest = wait.Beat(publishPeriod)
 		}
 		select {
 		case <-ctx.Done():
@@ -199,6 +207,25 @@ func (t *tracker) run(ctx context.Context) {
 		}
 		measured = time.Now()
 	}
+}
+
+// poll looks at a filesystem whose growth would be noticed late otherwise, and says whether it is one.
+func (t *tracker) poll(p fsstats.Place) (needed bool) {
+	if needed = p.Role.Further() && !t.indexed(); needed {
+		_, _ = t.o.space(p.Path) //nolint:errcheck // the survey reports it
+	}
+	if !p.Filesystem.FreesAtCommit() {
+		return needed
+	}
+	// Nor does it count new data before they are written to the disk.
+	if dirty, ok := hint.Dirty(); ok {
+		if signed(dirty)-t.dirty >= stepOf(p.Filesystem).bytes {
+			t.traceUntil = time.Now().Add(traceFor)
+			wake(t.wake)
+		}
+		t.dirty = signed(dirty)
+	}
+	return true
 }
 
 // indexed says whether the index has a folder on the filesystem.
@@ -225,6 +252,9 @@ func (t *tracker) step(ctx context.Context) (more bool) {
 		t.moved, t.movedAt = usage, began
 	}
 	measured := t.refresh(ctx, s, disk)
+	if f.InodesTotal == nil {
+		t.explained.inodes = 0
+	}
 	unexplained := usage.minus(t.explained)
 	if unexplained.exceeds(t.traced, step) {
 		t.traced, t.traceUntil = unexplained, began.Add(traceFor)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/node/owners"
+	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/hint"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/fsstats/orphan"
@@ -162,7 +163,12 @@ func (t *tracker) search(ctx context.Context, s *State, disk writes.Disk, leastB
 		}
 	}
 	ofHost := slices.DeleteFunc(all, func(pid int) bool { return inPods[pid] })
-	disk.Open(ctx, &t.files, ofHost)
+	disk.Open(ctx, &t.files, ofHost, "/", "/")
+	for _, p := range s.Host.HostPaths {
+		if p.Spot.Device == disk.Device {
+			disk.Open(ctx, &t.files, t.o.Processes(p.Container.ID), p.Path, p.At)
+		}
+	}
 	t.deleted = deletedOn(ctx, disk, ofHost)
 	t.claimHostPaths(ctx, s, disk, leastBytes)
 }
@@ -181,7 +187,7 @@ func deletedOn(ctx context.Context, disk writes.Disk, pids []int) map[writes.Wri
 	for i, w := range writers {
 		holders[i] = orphan.Holder{ID: strconv.Itoa(i), PIDs: byWriter[w]}
 	}
-	report, _ := orphan.Find(ctx, holders, orphan.Options{}) //nolint:errcheck // only at the end
+	report, _ := orphan.Find(ctx, holders, orphan.Options{Memory: []fsstats.Device{disk.Device}}) //nolint:errcheck // only at the end
 	out := map[writes.Writer]deletedFiles{}
 	for i, w := range writers {
 		place := orphan.Place{Holder: holders[i].ID, Device: disk.Device}

@@ -245,7 +245,7 @@ func (f FilesystemStatus) name() string {
 
 func (f FilesystemStatus) source() string {
 	if f.Type == "tmpfs" {
-		return "tmpfs on " + page.Name(f.Mountpoint)
+		return "tmpfs on " + page.Name(cmp.Or(f.Top, f.Mountpoint))
 	}
 	return cmp.Or(f.Source, f.Device.String())
 }

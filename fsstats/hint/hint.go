@@ -15,6 +15,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 )
 
 // maxBytes is how much of a kernel file is read: io.stat has a line for each disk.
@@ -92,4 +93,15 @@ func read(path string, buffer []byte) ([]byte, error) {
 		err = nil
 	}
 	return buffer[:n], err
+}
+
+// Dirty is how much was written to all disks together and is still in memory (proc_meminfo(5)).
+func Dirty() (bytes uint64, ok bool) {
+	content, err := read("/proc/meminfo", make([]byte, maxBytes))
+	_, rest, found := strings.Cut(string(content), "\nDirty:")
+	if err != nil || !found {
+		return 0, false
+	}
+	kibibytes, ok := field([]byte(strings.TrimLeft(rest, " ")), "")
+	return kibibytes << 10, ok
 }

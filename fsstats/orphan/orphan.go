@@ -20,8 +20,8 @@
 //
 // Files that only the kernel holds (the backing file of a loop device, a swap file), files in
 // flight over a unix socket, and files of processes that the caller did not name. Files in memory
-// (memfd, tmpfs, SysV) are left out. The size of a file that is only mapped is known only with
-// CAP_SYS_ADMIN or CAP_CHECKPOINT_RESTORE.
+// (memfd, tmpfs, SysV) are left out, except for [Options.Memory]. The size of a file that is only mapped
+// is known only with CAP_SYS_ADMIN or CAP_CHECKPOINT_RESTORE.
 package orphan
 
 import (
@@ -71,6 +71,8 @@ type Options struct {
 	// DeviceOf says on which filesystem a path of this mount namespace is. It is called for the
 	// upper folders of overlays. Without it files of overlays are Unplaced.
 	DeviceOf func(path string) (fsstats.Device, error)
+	// Memory are the filesystems in memory whose files count like those of a disk.
+	Memory []fsstats.Device
 }
 
 // Place is an owner on a filesystem.
@@ -284,9 +286,9 @@ func (s *search) place(p *process, a attributes) (fsstats.Device, storageKind, e
 		return a.device, onDisk, nil
 	case !ok: // unmounted lazily, or before Linux 5.8
 		return fsstats.Device{}, unknown, nil
-	case m.kind == memory:
+	case m.kind == memory && !slices.Contains(s.opt.Memory, m.device):
 		return fsstats.Device{}, inMemory, nil
-	case m.kind == onDevice:
+	case m.kind == onDevice, m.kind == memory:
 		return m.device, onDisk, nil
 	case upper == "" || s.opt.DeviceOf == nil:
 		return fsstats.Device{}, unknown, nil

@@ -32,6 +32,14 @@ func (d Disk) owned(path string) bool {
 	return spot.Device != d.Device || slices.ContainsFunc(d.Owned, spot.Within)
 }
 
+// usual is the path by which [Files] knows a file, whichever mount leads to it; empty if it has an owner.
+func (d Disk) usual(path string) string {
+	if d.owned(path) {
+		return ""
+	}
+	return d.Mounts.PathOf(d.Mounts.Locate(path))
+}
+
 // Shared says whether a folder is one that many programs use, such as /var/log.
 func (d Disk) Shared(folder string) bool {
 	spot := d.Mounts.Locate(folder)

@@ -17,8 +17,8 @@ const (
 	// mostShapes is for one folder, mostWriters for one file or shape.
 	mostShapes, mostWriters = 64, 4
 	// treeFrom is in how many folders below another one a writer has to be seen, and no other
-	// writer, for that whole tree to count as its own.
-	treeFrom = 16
+	// writer, for that whole tree to count as its own; numberedFrom, if these are numbered.
+	treeFrom, numberedFrom = 16, 4
 )
 
 // Files remembers who has written the files of one filesystem. The zero value knows none. One
@@ -129,11 +129,18 @@ func (f *Files) findTrees(d Disk) {
 	type below struct {
 		folders int
 		writers writers
+		// shape is that of all subfolders that lead to them, unless they are mixed.
+		shape, last    string
+		mixed, several bool
 	}
 	all := map[string]below{}
 	for dir, in := range f.folders {
-		for ; dir != "/"; dir = filepath.Dir(dir) {
+		for name := ""; dir != "/"; name, dir = filepath.Base(dir), filepath.Dir(dir) {
 			b := all[dir]
+			if name != "" {
+				b.mixed, b.several = b.mixed || b.last != "" && shapeOf(name) != b.shape, b.several || b.last != "" && name != b.last
+				b.shape, b.last = shapeOf(name), name
+			}
 			if in.tree != nil {
 				b.writers = b.writers.with(*in.tree)
 			}
@@ -148,7 +155,7 @@ func (f *Files) findTrees(d Disk) {
 	}
 	for _, root := range slices.SortedFunc(maps.Keys(all), func(a, b string) int { return cmp.Or(len(b)-len(a), cmp.Compare(a, b)) }) {
 		b := all[root]
-		if b.folders < treeFrom || len(b.writers) != 1 || !b.writers.known() || d.Shared(root) {
+		if enough := b.folders >= treeFrom || b.folders >= numberedFrom && b.several && !b.mixed; !enough || len(b.writers) != 1 || !b.writers.known() || d.Shared(root) {
 			continue
 		}
 		maps.DeleteFunc(f.folders, func(dir string, _ *folder) bool { return fsstats.Within(dir, root) })

@@ -48,7 +48,9 @@ func Measure[K comparable](ctx context.Context, f *Files, d Disk, group func(fol
 		u.Bytes, u.Inodes = u.Bytes+in.Bytes, u.Inodes+in.Inodes
 		u.files, u.folders = largest(u.files, in.files...), largest(u.folders, Item{dir, in.Bytes, in.Inodes})
 	}
-	f.names = 0
+	if f.names = 0; f.added > 0 {
+		f.findTrees(d)
+	}
 	for dir, in := range f.folders {
 		err := fs.ErrNotExist
 		if !d.owned(dir) {

@@ -5,7 +5,10 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"time"
+
+	"github.com/cleave-cri/cleave/fsstats"
 )
 
 const (
@@ -17,8 +20,9 @@ const (
 )
 
 // Open gives the large files that some processes have open for writing to these processes, unless
-// their writer is known.
-func (d Disk) Open(ctx context.Context, f *Files, pids []int) {
+// their writer is known. The processes have the host's folder at a path of their own; both are / for
+// those of the host.
+func (d Disk) Open(ctx context.Context, f *Files, pids []int, hostFolder, at string) {
 	for _, pid := range pids {
 		folder := "/proc/" + strconv.Itoa(pid) + "/fd/"
 		dir, err := os.Open(folder)
@@ -29,8 +33,11 @@ func (d Disk) Open(ctx context.Context, f *Files, pids []int) {
 		_ = dir.Close()                      //nolint:errcheck // only read
 		for _, fd := range fds {
 			path, err := os.Readlink(folder + fd)
-			if err == nil && filepath.IsAbs(path) && !d.owned(path) && !f.known(filepath.Dir(path), filepath.Base(path)) && d.writable(folder+fd, path) {
-				f.Add(d, d.Mounts.PathOf(d.Mounts.Locate(path)), WriterOf(pid))
+			if err != nil || !fsstats.Within(path, at) {
+				continue
+			}
+			if path = d.usual(filepath.Join(hostFolder, strings.TrimPrefix(path, at))); path != "" && !f.known(filepath.Dir(path), filepath.Base(path)) && d.writable(folder+fd, path) {
+				f.Add(d, path, WriterOf(pid))
 			}
 		}
 	}
@@ -56,6 +63,9 @@ func (d Disk) writable(descriptor, path string) bool {
 func (d Disk) Unclaimed(ctx context.Context, f *Files, folder string, since time.Time) (files []Item, bytes int64) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+	if folder = d.Mounts.PathOf(d.Mounts.Locate(folder)); folder == "" {
+		return nil, 0
+	}
 	left := mostEntries
 	count := func() {
 		if left--; left == 0 {

@@ -69,6 +69,8 @@ func run(ctx context.Context, args []string) error {
 		return benchWalk(ctx, *scale)
 	case "idle":
 		return benchIdle(ctx, *scale)
+	case "fill":
+		return benchFill(ctx, *cleave, *also, *scale)
 	case "react":
 		return benchReact(ctx, *cleave, *scale, parts(*only, "kubelet,cleave"))
 	case "page":
@@ -82,7 +84,7 @@ func run(ctx context.Context, args []string) error {
 	case helperReplay:
 		return serveReplay(ctx, flags.Arg(1))
 	default:
-		return errors.New("say what to measure: proxy, redirect, snapshotter, store, records, walk, idle or react")
+		return errors.New("say what to measure: proxy, redirect, snapshotter, store, records, walk, idle, fill or react")
 	}
 }
 

@@ -73,9 +73,8 @@ func startWith(t *testing.T, configure func(*config.Config), disks ...string) *f
 		specs[i] = disk.Spec{Name: name, SizeBytes: 512 << 20, MkfsArgs: []string{"-m", "0"}}
 	}
 	last := disks[len(disks)-1] // has the images
-	var access podapi.Access
-	n := &fullNode{Node: testnode.Start(t, node.Options{
-		Cleave: cleave.Path(t), Disks: specs,
+	return startNode(t, node.Options{
+		Disks: specs,
 		Runtime: func(o *runtime.Options, disks map[string]*disk.Disk) {
 			o.Root = filepath.Join(disks[last].Path(), "containerd")
 		},
@@ -83,24 +82,32 @@ func startWith(t *testing.T, configure func(*config.Config), disks ...string) *f
 			c.Filesystems.NodeFS, c.Filesystems.Logs = filepath.Join(disks["node"].Path(), "kubelet"), filepath.Join(disks["node"].Path(), "pods")
 			configure(c)
 		},
-		Before: func(ctx context.Context, n *node.Node) error {
-			cfg := n.Cleave.Config()
-			k, err := fakekubelet.Start(ctx, fakekubelet.Options{
-				Dir: filepath.Join(n.Run.Dir(), "kubelet"), Endpoint: n.Cleave.Endpoint(), CgroupParent: n.Runtime.CgroupParent(), Env: n.Run.Env(),
-				RootDir: cfg.Filesystems.NodeFS, PodLogsDir: cfg.Filesystems.Logs,
-				Settings: map[string]any{"evictionHard": map[string]string{"nodefs.available": "40%", "imagefs.available": "40%", "nodefs.inodesFree": "40%"}},
+	}, func(c config.Config) (string, string) { return c.Filesystems.NodeFS, c.Filesystems.Logs })
+}
+
+// startNode starts a node with cleave and a kubelet, whose folders follow from cleave's configuration.
+func startNode(t *testing.T, o node.Options, folders func(config.Config) (root, logs string)) *fullNode {
+	t.Helper()
+	var access podapi.Access
+	o.Cleave = cleave.Path(t)
+	o.Before = func(ctx context.Context, n *node.Node) error {
+		root, logs := folders(n.Cleave.Config())
+		k, err := fakekubelet.Start(ctx, fakekubelet.Options{
+			Dir: filepath.Join(n.Run.Dir(), "kubelet"), Endpoint: n.Cleave.Endpoint(), CgroupParent: n.Runtime.CgroupParent(), Env: n.Run.Env(),
+			RootDir: root, PodLogsDir: logs,
+			Settings: map[string]any{"evictionHard": map[string]string{"nodefs.available": "40%", "imagefs.available": "40%", "nodefs.inodesFree": "40%"}},
+		})
+		if err == nil {
+			t.Cleanup(func() {
+				if err := k.Stop(context.WithoutCancel(ctx)); err != nil {
+					t.Error(err)
+				}
 			})
-			if err == nil {
-				t.Cleanup(func() {
-					if err := k.Stop(context.WithoutCancel(ctx)); err != nil {
-						t.Error(err)
-					}
-				})
-				access, err = podapi.ReadKubeconfig(k.Kubeconfig())
-			}
-			return err
-		},
-	})}
+			access, err = podapi.ReadKubeconfig(k.Kubeconfig())
+		}
+		return err
+	}
+	n := &fullNode{Node: testnode.Start(t, o)}
 	n.api = podapi.NewClient(access)
 	t.Cleanup(n.api.Close)
 	n.client = testnode.Dial(t, n.Cleave.Endpoint())

@@ -134,6 +134,11 @@ func suites() []row {
 		takes: "3 min", root: true,
 		steps: []step{goTest{name: "status", env: "CLEAVE_STATUS=long", packages: "./integration/status", flags: "-timeout 30m"}},
 	}, {
+		name: "test-fills", about: "Random writers fill the disks of random layouts: the disk is short, the writer is named, and no other pod",
+		takes: "15 min", root: true, peers: containerd(),
+		vars:  []variable{{"SEEDS", "200", "how many; 1@57 is seed 57 alone"}},
+		steps: []step{goTest{name: "fills", env: "CLEAVE_FILLS=${SEEDS}", packages: "./integration/status", flags: "-timeout 90m -parallel 6 -run ^TestFills$", noRace: true}},
+	}, {
 		name: "test-options", about: "What docs/options.md describes, on and off, with a real kubelet",
 		takes: "25 min", root: true, needs: "12 GiB", build: true,
 		steps: []step{goTest{name: "options", env: "CLEAVE_OPTIONS=${CURDIR}/bin/cleave", packages: "./integration/options", flags: "-timeout 90m", noRace: true}},
@@ -224,6 +229,10 @@ func suites() []row {
 		},
 		prepare: function(guestPackages),
 		steps:   []step{goTest{name: "systemd-vm", env: "CLEAVE_GUEST=1 CLEAVE_GUEST_PARTS=${PARTS} CLEAVE_GUEST_PACKAGES=${CURDIR}/dist/guest", packages: "./integration/guest", flags: "-timeout 120m -run ^Test(${COURSES})$/${LAYOUTS}"}},
+	}, {
+		name: "test-cluster-disks", about: "In a cluster by kubeadm, disks fill that the kubelet does not watch, and the host writes",
+		takes: "8 min", root: true, distro: "nspawn", peers: containerd("etcd"),
+		steps: []step{goTest{name: "cluster-disks", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestDisks$", noRace: true}},
 	}, {
 		name: "test-cluster", about: "Workloads fill disks in a cluster by kubeadm, with cleave and without: no other workload fares worse",
 		takes: "25 min", root: true, distro: "nspawn", peers: containerd("etcd"),
@@ -317,6 +326,10 @@ func benchmarks() []row {
 		name: "bench-idle", about: "What the history and the usage index take of a core, with a million inodes",
 		takes: "5 min", root: true,
 		steps: []step{command("go run ./integration/bench idle")},
+	}, {
+		name: "bench-fill", about: "What cleave takes of a core at rest and while the host fills a disk, and how much it slows that writer",
+		takes: "6 min", root: true, build: true, peers: containerd(), vars: []variable{program, {"ALSO", "", "another build, measured at rest beside it"}},
+		steps: []step{command(bench + "-also=${ALSO} fill")},
 	}, {
 		name: "bench-walk", about: "What measuring 200 000 files costs, beside containerd's walk, Go's and du",
 		takes: "minutes", root: true,

@@ -62,6 +62,17 @@ type Disk struct {
 	fs     FS
 }
 
+// Memory mounts a tmpfs on a folder, which it creates. It is unmounted with the run.
+func Memory(folder string, sizeBytes int64) error {
+	if err := os.MkdirAll(folder, 0o711); err != nil {
+		return fmt.Errorf("mount a tmpfs: %w", err)
+	}
+	if err := syscall.Mount("lab", folder, "tmpfs", 0, fmt.Sprint("size=", sizeBytes)); err != nil {
+		return fmt.Errorf("mount a tmpfs on %s: %w", folder, err)
+	}
+	return nil
+}
+
 // Make makes and mounts a filesystem below dir, in a new folder of the Spec's name. If a step
 // fails, the steps before it are undone.
 func Make(ctx context.Context, dir string, spec Spec) (*Disk, error) {

@@ -49,6 +49,8 @@ type Config struct {
 	Programs map[string]string
 	// SetUID are programs by absolute path that always run as root (mode 4755, owner root).
 	SetUID map[string][]byte
+	// Volumes are the folders that the image declares as volumes.
+	Volumes []string
 	// Labels of the image.
 	Labels map[string]string
 }
@@ -86,6 +88,12 @@ func Busybox(ctx context.Context, c Config) (v1.Image, error) {
 	file.Config = v1.Config{
 		User: c.User, Entrypoint: c.Entrypoint, Cmd: c.Cmd, Labels: c.Labels,
 		Env: append([]string{"PATH=/bin"}, c.Env...),
+	}
+	for _, folder := range c.Volumes {
+		if file.Config.Volumes == nil {
+			file.Config.Volumes = map[string]struct{}{}
+		}
+		file.Config.Volumes[folder] = struct{}{}
 	}
 	if len(c.Entrypoint) == 0 && len(c.Cmd) == 0 {
 		file.Config.Cmd = []string{"sh"}

@@ -33,8 +33,9 @@ type Registry struct {
 	served chan error
 	sizes  registry.BlobStatHandler
 
-	mu   sync.Mutex
-	slow map[string]time.Duration // guarded by mu; by repository path
+	mu      sync.Mutex
+	slow    map[string]time.Duration // guarded by mu; by repository path
+	stalled string                   // guarded by mu
 }
 
 // Serve starts an empty registry on a free port. Images are kept in memory.
@@ -100,6 +101,13 @@ func (r *Registry) Slow(ref string, layerTime time.Duration) error {
 	return nil
 }
 
+// Stall makes downloads of the blob with a digest wait until their client gives up.
+func (r *Registry) Stall(digest string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.stalled = digest
+}
+
 // WriteHosts makes dir a hosts.toml folder (containerd's registry config_path) that sends every
 // pull, whatever the registry's name, to this registry and nowhere else.
 func (r *Registry) WriteHosts(dir string) error {
@@ -155,8 +163,12 @@ func (r *Registry) handler(next http.Handler) http.Handler {
 		if isBlob && request.Method == http.MethodGet {
 			request = r.closeRange(request, repository, digest)
 			r.mu.Lock()
-			total := r.slow[repository]
+			total, stalled := r.slow[repository], r.stalled == digest
 			r.mu.Unlock()
+			if stalled {
+				<-request.Context().Done()
+				return
+			}
 			if total > 0 {
 				w = &slowWriter{ResponseWriter: w, ctx: request.Context(), total: total}
 			}

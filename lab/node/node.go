@@ -7,6 +7,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"path/filepath"
@@ -32,6 +33,8 @@ type Options struct {
 	Containerd, Shim string
 	// Disks are created first; Layout names them.
 	Disks []disk.Spec
+	// StateBytes is the size of the tmpfs for containerd's state on a node with disks; 0 means ample.
+	StateBytes int64
 	// Runtime changes the options of containerd; nil means no change. The disks already exist, by
 	// name.
 	Runtime func(*runtime.Options, map[string]*disk.Disk)
@@ -178,8 +181,11 @@ func (n *Node) makeRuntime(o Options) error {
 		return err
 	}
 	var err error
-	n.Runtime, err = runtime.New(r)
-	return err
+	if n.Runtime, err = runtime.New(r); err != nil || len(o.Disks) == 0 {
+		return err
+	}
+	// As on real nodes. Otherwise the machine's own disk would be one of this node's.
+	return disk.Memory(n.Runtime.State(), cmp.Or(o.StateBytes, 256<<20))
 }
 
 // config is cleave's configuration for this node.

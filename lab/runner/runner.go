@@ -8,13 +8,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine/sim"
 	"github.com/cleave-cri/cleave/lab/cleanup"
+	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/scenario"
 	"github.com/cleave-cri/cleave/lab/scenarionode"
 	"github.com/cleave-cri/cleave/simulate"
@@ -94,7 +94,7 @@ func (r *run) play(ctx context.Context, lab *cleanup.Run, o Options) (*report, e
 	if r.node, err = scenarionode.Start(ctx, lab, r.Scenario, o.Node); err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(r.notes(), 0o755); err != nil {
+	if err := disk.Memory(r.notes(), 256<<20); err != nil {
 		return nil, fmt.Errorf("make a folder for what containers note: %w", err)
 	}
 	if err := r.awaitDecisions(ctx); err != nil {

@@ -17,19 +17,15 @@ type Judge func(id string, names []string) bool
 // Rewrite has the type of the proxy's AnswerFunc.
 type Rewrite = func(ctx context.Context, answer []byte) ([]byte, error)
 
-// Rewrites returns the corrections by full method name. They never take a pin away. The kubelet's garbage
-// collection reads only lists; status says whether to correct the status of single images, too.
-func Rewrites(pinned Judge, status bool) map[string]Rewrite {
-	out := map[string]Rewrite{
+// Rewrites returns the corrections by full method name. They never take a pin away.
+func Rewrites(pinned Judge) map[string]Rewrite {
+	return map[string]Rewrite{
 		runtimeapi.ImageService_ListImages_FullMethodName:   rewrite(pinned, (*runtimeapi.ListImagesResponse).GetImages),
 		runtimeapi.ImageService_StreamImages_FullMethodName: rewrite(pinned, (*runtimeapi.StreamImagesResponse).GetImages),
-	}
-	if status {
-		out[runtimeapi.ImageService_ImageStatus_FullMethodName] = rewrite(pinned, func(r *runtimeapi.ImageStatusResponse) []*runtimeapi.Image {
+		runtimeapi.ImageService_ImageStatus_FullMethodName: rewrite(pinned, func(r *runtimeapi.ImageStatusResponse) []*runtimeapi.Image {
 			return []*runtimeapi.Image{r.GetImage()}
-		})
+		}),
 	}
-	return out
 }
 
 func rewrite[T any, M interface {

@@ -1,0 +1,155 @@
+package status
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/cleave-cri/cleave/agent/view"
+	"github.com/cleave-cri/cleave/agent/view/gateway"
+	"github.com/cleave-cri/cleave/integration/toolchain/bin"
+	"github.com/cleave-cri/cleave/lab/disk"
+	"github.com/cleave-cri/cleave/lab/fuse"
+	"github.com/cleave-cri/cleave/lab/image"
+	"github.com/cleave-cri/cleave/lab/node"
+)
+
+var oneDisk = layout{disks: []disk.FS{disk.Ext4}}
+
+// TestRuntimeStateIsFull: containerd's state folder is a small tmpfs, as /run is, and a container's
+// log of the runtime fills it. No pod starts.
+func TestRuntimeStateIsFull(t *testing.T) {
+	t.Parallel()
+	n := startLaidOut(t, layout{disks: oneDisk.disks, stateBytes: 8 << 20})
+	n.start(t, "probed", node.BusyboxImage, "exec sleep 1000")
+	list, err := n.client.Runtime.ListContainers(t.Context(), &runtimeapi.ListContainersRequest{})
+	must(t, err)
+	log := filepath.Join(n.Runtime.State(), "io.containerd.runtime.v2.task", "k8s.io", list.GetContainers()[0].GetId(), "log.json")
+	if err := os.WriteFile(log, make([]byte, 8<<20), 0o600); !errors.Is(err, syscall.ENOSPC) {
+		t.Fatalf("filling the state folder: %v", err)
+	}
+	if _, err := n.client.Run(t.Context(), n.PodSpec("next")); err == nil {
+		t.Fatal("a pod has started")
+	}
+	n.prints(t, `(?s)^SHORT  tmpfs on \S+ \(containerd's state\).*WHO    containerd .*log\.json \S+ \(for shop/probed\).*FAILED \S+ RunPodSandbox: .*no space left`, "status")
+	if out, err := n.command(t.Context(), t, "doctor"); err == nil || !regexp.MustCompile(`fail +disks +tmpfs on`).MatchString(out) {
+		t.Errorf("cleave doctor: %v\n%s", err, out)
+	}
+}
+
+// TestKubeletHasAnotherRoot: cleave follows the kubelet to its disk and says so; doctor does that alone, too.
+func TestKubeletHasAnotherRoot(t *testing.T) {
+	t.Parallel()
+	n := startLaidOut(t, layout{disks: []disk.FS{disk.Ext4, disk.Ext4}, on: map[area]int{kubeletRoot: 1}, misconfigured: true})
+	n.start(t, "etl", node.BusyboxImage, "fallocate -l 220M /scratch/spill"+stay)
+	n.prints(t, `(?s)^SHORT .*WHO    shop/etl .*! nodefs: the kubelet's --root-dir is \S+, but filesystems.nodefs is`, "status")
+	for range 2 {
+		if out, _ := n.command(t.Context(), t, "doctor"); !regexp.MustCompile(`(?s)warn +layout .*--root-dir.*fail +disks`).MatchString(out) { //nolint:errcheck // it fails
+			t.Errorf("cleave doctor:\n%s", out)
+		}
+		must(t, n.Cleave.Stop(t.Context()))
+	}
+}
+
+// TestVolumeWithItsOwnDisk: a volume as TopoLVM makes one is watched, and is not the node's own disk.
+func TestVolumeWithItsOwnDisk(t *testing.T) {
+	t.Parallel()
+	n := startLaidOut(t, layout{disks: []disk.FS{disk.Ext4, disk.XFS}})
+	at := filepath.Join(n.volumeOf("db", "kubernetes.io~csi", "pv-7"), "mount")
+	n.mount(t, n.tops[1], at, "", syscall.MS_BIND, "")
+	n.start(t, "db", node.BusyboxImage, "fallocate -l 200M /data/table"+stay, &runtimeapi.Mount{HostPath: at, ContainerPath: "/data"})
+	n.prints(t, `^SHORT  \S+ \(local volumes\).* does not watch this disk.*\nWHO    shop/db +\S+ in volume pv-7(, \+.*)?\nNEXT   nothing is deleted`, "status")
+	n.prints(t, `/mount/table`, "du", "db")
+}
+
+// TestHostPathThatHangs: a pod's hostPath has a filesystem in it that never answers. The disk around it
+// is still explained, and nothing asks that filesystem.
+func TestHostPathThatHangs(t *testing.T) {
+	t.Parallel()
+	n := startLaidOut(t, oneDisk)
+	folder := filepath.Join(n.paths[hostData], "cache")
+	must(t, os.MkdirAll(filepath.Join(folder, "remote"), 0o755))
+	n.start(t, "cache", node.BusyboxImage, "until [ -e /data/go ]; do sleep 0.2; done; dd if=/dev/zero of=/data/blob bs=1M count=190"+stay,
+		&runtimeapi.Mount{HostPath: folder, ContainerPath: "/data"})
+	hung, err := fuse.New(filepath.Join(folder, "remote"), fuse.Hangs)
+	must(t, err, os.WriteFile(filepath.Join(folder, "go"), nil, 0o600))
+	defer func() { must(t, hung.Close()) }()
+	n.prints(t, `WHO    shop/cache +190.0Mi in hostPath`, "status")
+	n.prints(t, `written to hostPath \S+ +190.0Mi`, "du", "cache")
+	if asked := hung.Asked(); asked > 0 {
+		t.Errorf("it was asked %d times", asked)
+	}
+}
+
+// TestImportedImage: an image that no registry has is pinned for the kubelet until its disk is nearly short.
+// The status warns before, and the timeline has the loss.
+func TestImportedImage(t *testing.T) {
+	t.Parallel()
+	const name = "registry.lab/built-here:dev"
+	n, ctx := startLaidOut(t, oneDisk), t.Context()
+	built, err := image.Payload("runner", []image.Layer{{Name: "tool", Bytes: 1 << 20}})
+	must(t, err)
+	archive := filepath.Join(t.TempDir(), "image.tar")
+	ctr, err := bin.Get(ctx, os.Stderr, "ctr")
+	must(t, err, image.Save(archive, name, built))
+	if out, err := exec.CommandContext(ctx, ctr[0], "--address", n.Runtime.Socket(), "--namespace", "k8s.io", "images", "import", "--all-platforms", archive).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	pinned := func(want bool) {
+		t.Helper()
+		_, err := n.until(t, patience, func(view.Status) error {
+			list, err := n.client.Images.ListImages(ctx, &runtimeapi.ListImagesRequest{})
+			for _, i := range list.GetImages() {
+				if imported := slices.Contains(i.GetRepoTags(), name); i.GetPinned() != (imported && want) {
+					err = fmt.Errorf("%v: pinned is %t", i.GetRepoTags(), i.GetPinned())
+				}
+			}
+			return err
+		})
+		must(t, err)
+	}
+	pinned(true)
+	n.leave(t, containerdRoot, 10<<20)
+	n.prints(t, `(?s)^No disk is short.*IMAGES unused, and can't be pulled again: `+name+`; deleted last`, "status")
+	pinned(true)
+	must(t, os.WriteFile(filepath.Join(n.tops[0], "more"), make([]byte, 7<<20), 0o600))
+	pinned(false)
+	n.prints(t, `(?s)^No disk is short.*the kubelet may delete them`, "status")
+	_, err = n.client.Images.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: name}})
+	must(t, err)
+	n.prints(t, `lost +image `+name+` was deleted`, "timeline")
+}
+
+// TestForecast: a service writes slowly and steadily.
+func TestForecast(t *testing.T) {
+	t.Parallel()
+	if os.Getenv(longEnv) == "" {
+		t.Skip("takes minutes: `make test-status` runs it")
+	}
+	n := startLaidOut(t, oneDisk)
+	n.service(t, "leak.service", "while :; do dd if=/dev/zero bs=128k count=1 2>/dev/null; sleep 1; done >"+n.paths[hostData]+"/trace.log")
+	soon := regexp.MustCompile(`SOON   \S+ \(.*\) will be short in [12]\d min: \+4\d\d\.\dMi an hour over the last . min, most of all leak\.service`)
+	_, err := n.until(t, 2*patience, func(s view.Status) error {
+		if text := strings.Join(s.Verdict(time.Now()), "\n"); !soon.MatchString(text) {
+			return errors.New(text)
+		}
+		if disks := s.Disks(); !slices.ContainsFunc(disks, func(d gateway.Disk) bool { return d.Grower == "leak.service" && d.ShortInSeconds != nil }) {
+			return fmt.Errorf("kubectl cleave gets %+v", disks)
+		}
+		return nil
+	})
+	must(t, err)
+	if metrics, err := n.Cleave.Metrics(t.Context()); err != nil || !regexp.MustCompile(`cleave_filesystem_short_in_seconds\{.*grower="leak.service"`).MatchString(metrics) {
+		t.Errorf("no forecast among the metrics: %v", err)
+	}
+}
