@@ -29,8 +29,8 @@ const (
 )
 
 // pins reports the images of images.keep, and those that can't be pulled again, as pinned while it is
-// certain that none of the kubelet's thresholds is met: the kubelet would evict pods instead of deleting
-// them. It works without reclaim, too.
+// certain that none of the kubelet's thresholds is met: otherwise the kubelet would evict pods
+// instead of deleting them. It works without reclaim, too.
 type pins struct {
 	keep       garbage.Keep
 	unpullable *unpullable

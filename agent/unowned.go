@@ -66,8 +66,8 @@ func onHost(host node.Host, place string) string {
 	return filepath.Clean("/" + strings.TrimPrefix(place, host.Root))
 }
 
-// mostUnowned is mostOf for what has no owner: without what writers are known to have. It names the pod
-// of a hostPath that neither another pod nor the system uses.
+// mostUnowned returns the largest files and folders without an owner, after subtracting those of
+// known writers. It names the pod of a hostPath that neither another pod nor the system uses.
 func mostUnowned(state *node.State, device string, r du.Report) []node.KnownUsage {
 	all := pathsOf(r, func(p du.Found, below string) string { return filepath.Join(onHost(state.Host, p.Path), below) })
 	var written []string // the folders in which writers are known

@@ -46,8 +46,8 @@ type imageOrigin struct {
 	pinned bool
 }
 
-// has says whether an image can't be pulled again. One that is not known yet is looked up: the kubelet
-// deletes none that is new to it. It does not block.
+// has says whether an image can't be pulled again. For an unknown image it returns false and
+// requests a new list: the kubelet deletes none that is new to it. It does not block.
 func (u *unpullable) has(id string) bool {
 	var image imageOrigin
 	images, known := u.images.Load(), false
@@ -113,7 +113,7 @@ func (u *unpullable) run(ctx context.Context) {
 	}
 }
 
-// list lists the images, and reads the new ones. An image without a name is left to the kubelet: nothing
+// list lists the images, and reads the new ones. An image without a tag is left to the kubelet: nothing
 // can ask for it.
 func (u *unpullable) list(ctx context.Context) (ok bool) {
 	listing, cancel := context.WithTimeout(ctx, unpullableTimeout)

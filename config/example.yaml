@@ -101,9 +101,9 @@ stateDir: /var/lib/cleave
 # mountpoints.
 filesystems:
   # The kubelet's root directory (its --root-dir). Must not be empty. If a running
-  # kubelet has another one, cleave follows it and watches this one, too.
+  # kubelet uses a different directory, cleave uses that and still watches this one.
   nodefs: /var/lib/kubelet
-  # The folder of containers' logs (the kubelet's podLogsDir), likewise.
+  # The folder of containers' logs (the kubelet's podLogsDir). The same rule applies.
   logs: /var/log/pods
   # Where image layers are. Empty: the root folder of containerd's snapshotter.
   imagefs: ""

@@ -16,7 +16,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Device {{ $labels.device }} on {{ $labels.instance }} will be short in {{ $value | humanizeDuration }}
-          description: That is at the rate of the last hours, and {{ $labels.grower }} grows most. cleave status --since 6h shows what grew.
+          description: This assumes that its recent growth continues.{{ if $labels.grower }} {{ $labels.grower }} is growing fastest.{{ end }} cleave status --since 6h shows what grew.
       - alert: CleaveFilesystemShort
         expr: max by (instance, device) (cleave_filesystem_short) == 1
         for: 5m

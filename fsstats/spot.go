@@ -16,12 +16,12 @@ type Spot struct {
 	Path string
 }
 
-// Within says whether s is a folder, or below it.
+// Within says whether s is the given folder or lies below it.
 func (s Spot) Within(folder Spot) bool {
 	return s.Device == folder.Device && Within(s.Path, folder.Path)
 }
 
-// Within says whether a clean, absolute path is a folder, or below it.
+// Within says whether a clean, absolute path is the given folder or lies below it.
 func Within(path, folder string) bool {
 	rest, ok := strings.CutPrefix(path, strings.TrimSuffix(folder, "/"))
 	return ok && folder != "" && path != "" && (rest == "" || rest[0] == '/')
@@ -96,8 +96,8 @@ func (t MountTable) PathOf(s Spot) string {
 	return ""
 }
 
-// Tops returns the mountpoints from which walks that stay on their mount see a filesystem once, as
-// far as it is mounted. The first shows most of it.
+// Tops returns the mountpoints to walk, without crossing mounts, to visit each mounted part of a
+// filesystem once. The first covers the most.
 func (t MountTable) Tops(device Device) (tops []string) {
 	for _, m := range t.widestFirst(device) {
 		if t.PathOf(m.Spot()) == m.Mountpoint && !slices.Contains(tops, m.Mountpoint) {

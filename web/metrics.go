@@ -160,12 +160,12 @@ func ofFilesystems() []metric {
 		filesystem("inodes_free", "Free inodes of the filesystem of a role; missing if it has no limit.", func(f *Filesystem) *float64 { return ifKnown(f.InodesFree) }),
 		filesystem("open_deleted_bytes", "Space used by deleted files that containers still have open.", func(f *Filesystem) *float64 { return ifKnown(f.OpenDeletedBytes) }),
 		filesystem("reserved_bytes", "Space reserved for root on the filesystem of a role.", func(f *Filesystem) *float64 { return known(f.ReservedBytes) }),
-		filesystem("short", "1 if the filesystem of a role has less space or inodes available than the kubelet's threshold, or else than cleave's line; else 0.", func(f *Filesystem) *float64 {
+		filesystem("short", "1 if the filesystem of a role has less space or inodes available than the kubelet's threshold, or, if it has none, than filesystems.minAvailablePercent or minInodesFreePercent; else 0.", func(f *Filesystem) *float64 {
 			return new(boolValue(f.Short))
 		}),
 		{
 			kind: gauge, name: "cleave_filesystem_short_in_seconds", labels: append(slices.Clip(filesystemLabels), "grower"),
-			help: "Time until the filesystem of a role is short at the rate of the last hours, with the owner that grows most; missing if that is not in sight.",
+			help: "Time until the filesystem of a role is short at its recent rate of growth, with the fastest-growing owner; missing if no shortage is forecast.",
 			collect: func(v *Values, put putter) {
 				for _, f := range v.Filesystems {
 					putKnown(put, f.ShortInSeconds, f.Role, f.Device, f.Mountpoint, f.Grower)

@@ -88,7 +88,7 @@ func (sv *surveyor) findFurther(s, last *survey) {
 	}
 }
 
-// has says whether a filesystem needs no place for a role: it has that one, or one of the usual ones.
+// has says whether a filesystem is already listed with this role, or with one of fsstats.Roles.
 func (f furtherFinder) has(role fsstats.Role, device fsstats.Device) bool {
 	on := func(p fsstats.Place) bool {
 		return p.Filesystem.Device == device && (p.Role == role || !p.Role.Further())

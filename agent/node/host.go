@@ -18,7 +18,7 @@ import (
 // Host is the node as containerd sees it, and what pods mount of it. cleave's own view differs: its
 // unit hides /tmp, and makes /var/log a mount of its own.
 type Host struct {
-	// Root leads to the host's root folder; empty if this process has to do with its own.
+	// Root leads to the host's root folder; empty if this process must use its own root.
 	Root   string
 	Mounts fsstats.MountTable
 	// HostPaths are the folders that containers may write to, except for volumes.
@@ -61,7 +61,8 @@ func (h Host) MountersOf(path string) (out []HostPath) {
 	return out
 }
 
-// InContainer is a container's path for one below the folder of its image's volumes.
+// InContainer translates a path below a container's folder of image volumes to the path that the
+// container sees.
 func (h Host) InContainer(below string) string {
 	id, rest, _ := strings.Cut(strings.TrimPrefix(below, "/"), "/")
 	for _, mounts := range h.imageVolumes {

@@ -104,7 +104,7 @@ type pace struct {
 	// unexplainedAt is since when there is more unexplained usage than was searched for.
 	unexplainedAt           time.Time
 	nextMeasure, nextSearch time.Time
-	// dirty is how much the node had not written to its disks at the last poll.
+	// dirty is the size of the node's dirty pages at the last poll.
 	dirty int64
 }
 
@@ -209,7 +209,8 @@ func (t *tracker) run(ctx context.Context) {
 	}
 }
 
-// poll looks at a filesystem whose growth would be noticed late otherwise, and says whether it is one.
+// poll checks a filesystem whose growth would otherwise be noticed late, and says whether this one
+// needs polling.
 func (t *tracker) poll(p fsstats.Place) (needed bool) {
 	if needed = p.Role.Further() && !t.indexed(); needed {
 		_, _ = t.o.space(p.Path) //nolint:errcheck // the survey reports it
@@ -217,7 +218,7 @@ func (t *tracker) poll(p fsstats.Place) (needed bool) {
 	if !p.Filesystem.FreesAtCommit() {
 		return needed
 	}
-	// Nor does it count new data before they are written to the disk.
+	// btrfs does not count new data as used until writeback, so watch the dirty pages.
 	if dirty, ok := hint.Dirty(); ok {
 		if signed(dirty)-t.dirty >= stepOf(p.Filesystem).bytes {
 			t.traceUntil = time.Now().Add(traceFor)

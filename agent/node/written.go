@@ -27,7 +27,7 @@ type written struct {
 	files writes.Files
 	// deleted are the deleted files that processes outside of pods have open, by writer.
 	deleted map[writes.Writer]deletedFiles
-	// pods are those of the containers that have written, which they outlast.
+	// pods maps each container that has written to its pod, also after the container is gone.
 	pods map[string]Owner
 	// explained is what known writers had at the last measurement.
 	explained amount
@@ -163,10 +163,10 @@ func (t *tracker) search(ctx context.Context, s *State, disk writes.Disk, leastB
 		}
 	}
 	ofHost := slices.DeleteFunc(all, func(pid int) bool { return inPods[pid] })
-	disk.Open(ctx, &t.files, ofHost, "/", "/")
+	disk.AddOpenFiles(ctx, &t.files, ofHost, "/", "/")
 	for _, p := range s.Host.HostPaths {
 		if p.Spot.Device == disk.Device {
-			disk.Open(ctx, &t.files, t.o.Processes(p.Container.ID), p.Path, p.At)
+			disk.AddOpenFiles(ctx, &t.files, t.o.Processes(p.Container.ID), p.Path, p.At)
 		}
 	}
 	t.deleted = deletedOn(ctx, disk, ofHost)
@@ -205,7 +205,7 @@ func deletedOn(ctx context.Context, disk writes.Disk, pids []int) map[writes.Wri
 }
 
 // claimHostPaths gives the new files in a hostPath to the containers that have it mounted and have
-// written that much which is found nowhere else (write_bytes, proc_pid_io(5)).
+// written at least that much beyond their pod's known usage (write_bytes, proc_pid_io(5)).
 func (t *tracker) claimHostPaths(ctx context.Context, s *State, disk writes.Disk, leastBytes int64) {
 	held := Group(s.Ledger, func(e *Entry) (string, bool) { return e.Owner.UID, e.Owner.UID != "" })
 	type claim struct {

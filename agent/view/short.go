@@ -54,7 +54,7 @@ func KubeletOf(k node.Kubelet) *KubeletStatus {
 }
 
 // Short is a filesystem that has less space or inodes available than the kubelet's threshold, or
-// than cleave's line, or none.
+// than cleave's own minimum (see Line), or has nothing left at all.
 type Short struct {
 	Device string `json:"device"`
 	// Inodes says that inodes are short, not space.
@@ -63,7 +63,8 @@ type Short struct {
 	Capacity  uint64 `json:"capacity"`
 	// Mark is the kubelet's threshold; nil if it has none for this.
 	Mark *Mark `json:"mark,omitempty"`
-	// Line is what has to be available without a Mark.
+	// Line is the minimum from filesystems.minAvailablePercent or minInodesFreePercent; 0 if there is
+	// a Mark.
 	Line uint64 `json:"line,omitempty"`
 }
 
@@ -263,7 +264,7 @@ func (s Short) text(f FilesystemStatus, kubelet *KubeletStatus) string {
 		acts = "the kubelet does not watch this disk"
 	}
 	if s.Line > 0 {
-		acts += "; it is short below " + strings.TrimSuffix(s.amount(s.Line), " inodes")
+		acts += "; it counts as short below " + strings.TrimSuffix(s.amount(s.Line), " inodes")
 	}
 	if m := s.Mark; m != nil {
 		least := page.Bytes(m.Least)
@@ -274,7 +275,7 @@ func (s Short) text(f FilesystemStatus, kubelet *KubeletStatus) string {
 		if !kubelet.found() {
 			who = "no kubelet was found; by default it evicts"
 		} else if !kubelet.watches(f) {
-			who = "the kubelet does not watch this disk; it is short"
+			who = "the kubelet does not watch this disk; it counts as short"
 		}
 		acts = who + " below " + least
 		if m.GraceSeconds > 0 {

@@ -103,7 +103,7 @@ func (s Status) writeEnough(out *page.Writer, now time.Time) {
 	if s.RecentFailure(now) != nil {
 		verdict = "Calls have failed for lack of space, though no known disk is below its threshold now."
 	} else if len(s.Stuck) > 0 {
-		verdict = "Of the disks that answer none is short."
+		verdict = "None of the disks that respond is short."
 	}
 	out.Printf("%s Closest: %s\n", verdict, all[0].In(s.Filesystems, s.Kubelet))
 }
@@ -297,7 +297,7 @@ func (s Status) next(short Short, f FilesystemStatus) []string {
 		return append(s.steps(f), "cleave evicts no pod (reclaim.evict is off)", s.kubeletNext(short, f))
 	}
 	if short.Mark == nil {
-		return append(s.steps(f), "no pod is evicted: the kubelet has no threshold for this disk")
+		return append(s.steps(f), "no pod is evicted: none of the kubelet's thresholds covers this shortage")
 	}
 	lines := append(s.steps(f), evictNext(r, f, short))
 	if n := nextOn(r.Next, f); len(r.Leaving) == 0 && (r.Held != "" || n != nil && n.NoVictim != "") {
@@ -364,7 +364,7 @@ func (s Status) kubeletNext(short Short, f FilesystemStatus) string {
 		return "no kubelet was found, and cleave only reports: nothing is deleted or evicted"
 	}
 	if short.Mark == nil || !s.Kubelet.watches(f) {
-		return "the kubelet does nothing: it has no threshold for this disk"
+		return "the kubelet does nothing: none of its thresholds covers this shortage"
 	}
 	layout := map[fsstats.LayoutKind]engine.Layout{
 		fsstats.LayoutSingle: engine.Single, fsstats.LayoutDedicated: engine.Dedicated, fsstats.LayoutSplit: engine.Split, fsstats.LayoutSeparate: engine.Separate,

@@ -81,9 +81,9 @@ LOOK   cleave du new -n shop    cleave explain shop/new
 LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
 `},
 		{"a disk that the kubelet does not see", func(s *Status) { s.Filesystems[0].Roles, s.Holders = []fsstats.Role{fsstats.ContainerFS}, nil },
-			`SHORT  /dev/sda1 (writable layers): 1.0Gi free of 80.0Gi; the kubelet does not watch this disk; it is short below 8.0Gi
+			`SHORT  /dev/sda1 (writable layers): 1.0Gi free of 80.0Gi; the kubelet does not watch this disk; it counts as short below 8.0Gi
 WHO    not measured yet
-NEXT   the kubelet does nothing: it has no threshold for this disk
+NEXT   the kubelet does nothing: none of its thresholds covers this shortage
 LOOK   cleave top
 `},
 		{"cleave spares the pods, the kubelet does not", func(s *Status) {

@@ -48,7 +48,7 @@ func (s Status) RecentFailure(now time.Time) *proxy.NoSpace {
 
 // FailureText words a call that failed for lack of space.
 func FailureText(f proxy.NoSpace, now time.Time) string {
-	return fmt.Sprintf("%s %s: %s (%s since the start)", clock(f.At, now), f.Method, page.Name(f.Message), page.Count(int(f.Count), "such call"))
+	return fmt.Sprintf("%s %s: %s (%s since cleave started)", clock(f.At, now), f.Method, page.Name(f.Message), page.Count(int(f.Count), "such call"))
 }
 
 // writeWarnings prints what is not a shortage, but may be or become one.
@@ -77,7 +77,7 @@ func (f FilesystemStatus) ForecastText(now time.Time) string {
 	rate := func(n int64) string { return "+" + Short{Inodes: c.Inodes}.amount(positive(n)) + " an hour" }
 	text := fmt.Sprintf("%s will be short in %s: %s over the last %s", f.name(), page.Roughly(c.InSeconds), rate(c.PerHour), page.Roughly(now.Sub(c.Since).Seconds()))
 	if c.Grower != "" {
-		text += fmt.Sprintf(", most of all %s (%s)", page.Name(c.Grower), rate(c.GrowerPerHour))
+		text += fmt.Sprintf("; growing fastest: %s (%s)", page.Name(c.Grower), rate(c.GrowerPerHour))
 	}
 	return text
 }
@@ -99,7 +99,7 @@ func (s Status) ImageWarning() string {
 	if len(names) > shown {
 		names = append(names[:shown:shown], fmt.Sprintf("%d more", len(names)-shown))
 	}
-	fate := "deleted last, before the disk is short"
+	fate := "they are deleted last, when the disk is almost short"
 	if !s.Unpullable.Protected {
 		fate = "the kubelet may delete them at any time"
 	}

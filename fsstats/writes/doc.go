@@ -5,7 +5,7 @@
 // [Files] remembers writers. It learns of them in three ways, the most exact first:
 //
 //   - [Disk.Trace] has the kernel report writes for a moment (fanotify(7)).
-//   - [Disk.Open] finds the files that processes have open for writing.
+//   - [Disk.AddOpenFiles] finds the files that processes have open for writing.
 //   - [Disk.Unclaimed] lists the other new files of a folder, for a caller that has other evidence.
 //
 // Writes are sampled, so a file whose writer was not seen counts for the writer of the files in its

@@ -16,8 +16,8 @@ const (
 	mostNames   = 16_384
 	// mostShapes is for one folder, mostWriters for one file or shape.
 	mostShapes, mostWriters = 64, 4
-	// treeFrom is in how many folders below another one a writer has to be seen, and no other
-	// writer, for that whole tree to count as its own; numberedFrom, if these are numbered.
+	// A tree counts as one writer's once that writer, and no other, was seen in treeFrom of its
+	// folders, or in numberedFrom if their names differ only in numbers.
 	treeFrom, numberedFrom = 16, 4
 )
 

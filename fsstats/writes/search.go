@@ -19,10 +19,10 @@ const (
 	leastOpenBytes = 1 << 20
 )
 
-// Open gives the large files that some processes have open for writing to these processes, unless
-// their writer is known. The processes have the host's folder at a path of their own; both are / for
-// those of the host.
-func (d Disk) Open(ctx context.Context, f *Files, pids []int, hostFolder, at string) {
+// AddOpenFiles records the given processes as the writers of the large files they have open for
+// writing, unless their writer is known. The processes see hostFolder at the path at; both are /
+// for those of the host.
+func (d Disk) AddOpenFiles(ctx context.Context, f *Files, pids []int, hostFolder, at string) {
 	for _, pid := range pids {
 		folder := "/proc/" + strconv.Itoa(pid) + "/fd/"
 		dir, err := os.Open(folder)

@@ -211,7 +211,7 @@ func TestTraceAndOpen(t *testing.T) {
 	if !f.known(dir, "busy") || !f.known(dir, "rare") || f.known(dir, "open") {
 		t.Errorf("after the trace: %v", blocksOf(t, f, d))
 	}
-	if d.Open(t.Context(), f, []int{holder}, "/", "/"); !f.known(dir, "open") || f.known(dir, "read") {
+	if d.AddOpenFiles(t.Context(), f, []int{holder}, "/", "/"); !f.known(dir, "open") || f.known(dir, "read") {
 		t.Errorf("with open files: %v", blocksOf(t, f, d))
 	}
 }

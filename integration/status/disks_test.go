@@ -138,7 +138,7 @@ func TestForecast(t *testing.T) {
 	}
 	n := startLaidOut(t, oneDisk)
 	n.service(t, "leak.service", "while :; do dd if=/dev/zero bs=128k count=1 2>/dev/null; sleep 1; done >"+n.paths[hostData]+"/trace.log")
-	soon := regexp.MustCompile(`SOON   \S+ \(.*\) will be short in [12]\d min: \+4\d\d\.\dMi an hour over the last . min, most of all leak\.service`)
+	soon := regexp.MustCompile(`SOON   \S+ \(.*\) will be short in [12]\d min: \+4\d\d\.\dMi an hour over the last . min; growing fastest: leak\.service`)
 	_, err := n.until(t, 2*patience, func(s view.Status) error {
 		if text := strings.Join(s.Verdict(time.Now()), "\n"); !soon.MatchString(text) {
 			return errors.New(text)
