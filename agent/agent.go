@@ -199,9 +199,9 @@ func (a *agent) proxyConfig() (proxy.Config, error) {
 	if a.observer, err = node.New(a.cfg, a.upstream, reader, kubernetes, a.log.Named("observer")); err != nil {
 		return c, err
 	}
-	c.Pulls = a.observer.Pulling
 	store := imagestore.NewCache(reader)
 	a.openInspector(node.Live{Source: a.observer, Kubernetes: kubernetes}, store)
+	c.Pulls, c.Kills = a.observer.Pulling, a.inspector.lastUsage.killed
 	if a.cfg.Reclaim.Enabled {
 		a.openReclaim(&c, store)
 	}

@@ -44,13 +44,14 @@ func (a *agent) openInspector(n node.Live, store *snapshot.Cache) {
 	in := &inspector{
 		cfg: a.cfg, log: a.log, startedAt: a.startedAt, node: n, observer: a.observer,
 		history: newHistoryKeeper(), images: newImageSizes(listImages(store), a.log.Named("images")),
+		lastUsage: lastUsage{kills: make(chan string, killsQueued)},
 	}
 	in.unpullable = &unpullable{
 		cri: runtimeapi.NewImageServiceClient(a.upstream), read: snapshot.NewStore(a.upstream, a.cfg.Runtime.Namespace).Image,
 		lost: in.history.note, changed: make(chan struct{}, 1),
 	}
 	a.inspector, a.loops = in, append(a.loops, in.watchShort, in.images.run, in.unpullable.run)
-	a.diskLoops = append(a.diskLoops, a.observer.Run, func(ctx context.Context) { in.logs.Run(ctx, n.State) })
+	a.diskLoops = append(a.diskLoops, a.observer.Run, in.watchKills, func(ctx context.Context) { in.logs.Run(ctx, n.State) })
 	if a.lock != nil {
 		a.diskLoops = append(a.diskLoops, in.keepHistory)
 	}

@@ -11,14 +11,21 @@ import (
 	"github.com/cleave-cri/cleave/agent/view"
 )
 
-// lastUsageFor is how long a pod's usage is remembered: the kubelet's eviction of it may be noticed late.
-const lastUsageFor = time.Hour
+const (
+	// lastUsageFor is how long a pod's usage is remembered: the kubelet's eviction of it may be noticed late.
+	lastUsageFor = time.Hour
+	// killsQueued is how many killed containers may wait for a look at their pods. A pod that has less
+	// than leastKilledBytes is not looked at.
+	killsQueued, leastKilledBytes = 64, 1 << 20
+)
 
-// lastUsage remembers what pods had on a short disk, for the record of their eviction by the kubelet. By
-// the time that is known their files are gone.
+// lastUsage remembers what pods had on a short disk or when they were killed, for the record of their
+// eviction by the kubelet. By the time that is known their files are gone.
 type lastUsage struct {
 	mu   sync.Mutex
 	pods map[string]podUsage // by UID; guarded by mu
+	// kills are the IDs of containers that are being killed.
+	kills chan string
 }
 
 type podUsage struct {
@@ -71,4 +78,46 @@ func (in *inspector) rememberUsage(ctx context.Context, short view.Short, holder
 		}
 		in.lastUsage.set(h.UID, now)
 	}
+}
+
+// killed queues a container that is being killed. It does not block.
+func (l *lastUsage) killed(container string) {
+	select {
+	case l.kills <- container:
+	default:
+	}
+}
+
+// watchKills notes what pods have when they are killed, until ctx ends. The kubelet may be evicting them
+// for a limit, or for a shortage that has only just begun.
+func (in *inspector) watchKills(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case container := <-in.lastUsage.kills:
+			h := mostOfPod(in.node.State(), container)
+			if h.Bytes < leastKilledBytes || time.Since(in.lastUsage.of(h.UID).at) < time.Minute {
+				continue
+			}
+			now := time.Now()
+			in.lastUsage.set(h.UID, podUsage{text: in.podUsage(ctx, h, false), size: h.Bytes, at: now, searched: now})
+			in.node.WantPods(ctx, 0) // its status will say whether this is an eviction
+		}
+	}
+}
+
+// mostOfPod is what a container's pod has on the filesystem where it has most; zero if it is unknown.
+func mostOfPod(state *node.State, container string) (most node.Holder) {
+	i := slices.IndexFunc(state.Workloads.Containers, func(c node.Container) bool { return c.ID == container })
+	j := slices.IndexFunc(state.Workloads.Sandboxes, func(s node.Sandbox) bool { return i >= 0 && s.ID == state.Workloads.Containers[i].SandboxID })
+	if j < 0 {
+		return most
+	}
+	for _, h := range state.Holders() {
+		if h.UID == state.Workloads.Sandboxes[j].UID && view.Evictable(h).Bytes > most.Bytes {
+			most = view.Evictable(h)
+		}
+	}
+	return most
 }

@@ -21,7 +21,7 @@ import (
 // evictedEvery is how often the API server is asked for evicted pods at most.
 const evictedEvery = 10 * time.Second
 
-// evictedPods has the pods that the kubelet has evicted because a disk was short, as far as the API
+// evictedPods has the pods that the kubelet has evicted for disk space or inodes, as far as the API
 // server still has them.
 type evictedPods struct {
 	mu    sync.Mutex
@@ -71,7 +71,7 @@ func (p *evictedPods) due(pods kube.View) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return time.Since(p.asked) >= evictedEvery && slices.ContainsFunc(pods.All(), func(k kube.Known) bool {
-		return k.Pod.Evicted && !slices.ContainsFunc(p.list, func(e kube.Evicted) bool { return e.UID == k.Pod.APIUID })
+		return (k.Pod.Evicted || k.Pod.OverLimit) && !slices.ContainsFunc(p.list, func(e kube.Evicted) bool { return e.UID == k.Pod.APIUID })
 	})
 }
 

@@ -53,8 +53,9 @@ type Pod struct {
 	// Phase is status.phase, empty if unknown. Terminating says that the pod is being deleted.
 	Phase       string
 	Terminating bool
-	// Evicted says that the kubelet has evicted the pod because a disk was short.
-	Evicted bool
+	// Evicted says that the kubelet has evicted the pod because a disk was short, OverLimit that it
+	// has done so for a limit of ephemeral storage.
+	Evicted, OverLimit bool
 	// Marked says that cleave has begun to evict it: see [Client.MarkPod].
 	Marked bool
 	// ToleratesDiskPressure says that the pod tolerates the taint node.kubernetes.io/disk-pressure

@@ -263,6 +263,14 @@ func (s wireStatus) evicted() bool {
 	return s.Phase == "Failed" && s.Reason == reasonEvicted && low && (strings.HasPrefix(what, "ephemeral-storage") || strings.HasPrefix(what, "inodes"))
 }
 
+// overLimit says whether the kubelet has evicted the pod for a limit of ephemeral storage: its own, a
+// container's or an emptyDir's (pkg/kubelet/eviction/helpers.go).
+func (s wireStatus) overLimit() bool {
+	has := func(words string) bool { return strings.Contains(s.Message, words) }
+	return s.Phase == "Failed" && s.Reason == reasonEvicted &&
+		(has("Pod ephemeral local storage usage exceeds") || has("exceeded its local ephemeral storage limit") || has("Usage of EmptyDir volume"))
+}
+
 // reader converts one wirePod into a Pod and collects faults.
 type reader struct{ faults []string }
 
@@ -278,7 +286,7 @@ func (p *wirePod) pod(source string) (*Pod, error) {
 		UID: m.UID, APIUID: m.UID, Namespace: m.Namespace, Name: m.Name,
 		Owner: m.owner(), Controllers: m.controllers(), RestartPolicy: p.Spec.restartPolicy(), Pinned: p.Spec.NodeSelector.Hostname != "",
 		Marked: p.Status.disruption().Reason == DisruptionReason, Priority: p.Spec.Priority, GraceSeconds: p.Spec.Grace,
-		QoS: p.Status.QoS, Phase: p.Status.Phase, Evicted: p.Status.evicted(), Terminating: m.DeletionTimestamp != nil,
+		QoS: p.Status.QoS, Phase: p.Status.Phase, Evicted: p.Status.evicted(), OverLimit: p.Status.overLimit(), Terminating: m.DeletionTimestamp != nil,
 		ToleratesDiskPressure: slices.ContainsFunc(p.Spec.Tolerations, wireToleration.diskPressure),
 	}
 	if from, ok := m.Annotations[annotationSource]; ok && from != "api" && source == SourceKubelet {

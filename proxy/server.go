@@ -57,6 +57,8 @@ type Config struct {
 	HoldLimits map[string]time.Duration
 	// Pulls, if set, is told of each pull.
 	Pulls PullFunc
+	// Kills, if set, is told of each container that is killed.
+	Kills KillFunc
 	// Dial, if set, connects to the runtime instead of a plain dial of
 	// Upstream. Callers get its error in the message of an Unavailable.
 	Dial func(ctx context.Context) (net.Conn, error)
@@ -104,7 +106,7 @@ func New(cfg Config) *Server {
 		Intercept: newGuard(cfg, s.counters, log).intercept,
 		Endless:   func(method string) bool { return endlessMethods[method] },
 		Begin:     s.counters.begin,
-		Peek:      cfg.Pulls.peek,
+		Peek:      cfg.peek,
 		Failed:    s.counters.failed,
 		Peer:      "container runtime at unix://" + cfg.Upstream,
 		Log:       log,

@@ -84,11 +84,14 @@ func ActionOf(e explain.Event) *LastAction {
 	case !strings.HasPrefix(e.Text, kubeletSaid):
 		return &LastAction{At: e.At, By: ByCleave, Text: "evicted " + e.Pod + " " + e.Text}
 	}
-	short := "space" // the kubelet's message names the resource, not the signal
-	if strings.Contains(e.Text, "resource: inodes") {
-		short = "inodes"
+	why := "short of space" // the kubelet's message names the resource, not the signal
+	switch {
+	case strings.Contains(e.Text, "resource: inodes"):
+		why = "short of inodes"
+	case strings.Contains(e.Text, " exceed"):
+		why = "over its limit"
 	}
-	return &LastAction{At: e.At, By: ByKubelet, Text: fmt.Sprintf("evicted %s (short of %s)", e.Pod, short)}
+	return &LastAction{At: e.At, By: ByKubelet, Text: fmt.Sprintf("evicted %s (%s)", e.Pod, why)}
 }
 
 func (l LastAction) text(now time.Time) string {

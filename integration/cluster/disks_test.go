@@ -53,7 +53,7 @@ func TestDisks(t *testing.T) {
 			n.fillLayers()
 		}},
 		{"host", diskNode.fillFromHost},
-		{"kubelet-evicts", diskNode.leaveToKubelet},
+		{"kubelet-evicts", func(n diskNode) { n.leaveToKubelet(); n.exceedLimit() }},
 	}, func(_ int, c diskCase) {
 		t.Run(c.name, func(t *testing.T) {
 			node, err := b.Join(t.Context(), kubeadm.NodeOptions{Name: c.name, RootBytes: 4 << 30, Disks: map[string]disk.Spec{secondDisk: {SizeBytes: 512 << 20}}})
@@ -200,4 +200,24 @@ func (n diskNode) leaveToKubelet() {
 	n.says("cleave explain "+n.Name+"/worker", `worker had `+had)
 	n.says("cleave status --since 1h", `GONE   \S+ the kubelet evicted `+n.Name+`/worker: `+had)
 	n.says("cleave timeline --html /tmp/page.html; cat /tmp/page.html", `It had `+had)
+}
+
+// exceedLimit has the kubelet evict a pod for the limit of its emptyDir while no disk is short.
+func (n diskNode) exceedLimit() {
+	n.t.Helper()
+	n.sh("rm /var/ballast; systemctl restart kubelet") // which ends DiskPressure at once
+	n.await("DiskPressure has ended", func() error {
+		node, err := n.b.Client.CoreV1().Nodes().Get(n.t.Context(), n.Name, metav1.GetOptions{})
+		if err == nil && slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeDiskPressure }) {
+			err = errors.New("the node is tainted")
+		}
+		return err
+	})
+	n.sh("systemctl restart cleave")
+	scratch := corev1.Volume{Name: "scratch", VolumeSource: corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{SizeLimit: new(resource.MustParse("20Mi"))}}}
+	n.pod("greedy", "mkdir /scratch/cache; for i in 1 2 3; do fallocate -l 10M /scratch/cache/$i; done; "+idle, scratch)
+	n.awaitPod("greedy", "is evicted", pod.ended)
+	n.says("cleave status", `the kubelet evicted `+n.Name+`/greedy \(over its limit\)`)
+	must(n.t, n.b.Client.CoreV1().Pods(n.Name).Delete(n.t.Context(), "greedy", metav1.DeleteOptions{}))
+	n.says("cleave explain "+n.Name+"/greedy", `greedy had [^\n]*30\.0Mi in volume scratch; largest: \S*cache`)
 }

@@ -9,7 +9,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-func pullRequest(t testing.TB, r *runtimeapi.PullImageRequest) []byte {
+func withPrefix(t testing.TB, r proto.Message) []byte {
 	t.Helper()
 	request, err := proto.Marshal(r)
 	if err != nil {
@@ -29,22 +29,33 @@ func TestPullsAreNamed(t *testing.T) {
 		"":             {},
 	} {
 		got := ""
-		PullFunc(func(image, pod string) func() { got = image + " " + pod; return nil }).peek(runtimeapi.ImageService_PullImage_FullMethodName, pullRequest(t, r))
+		Config{Pulls: func(image, pod string) func() { got = image + " " + pod; return nil }}.peek(runtimeapi.ImageService_PullImage_FullMethodName, withPrefix(t, r))
 		if got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}
 }
 
+func TestKillsAreNamed(t *testing.T) {
+	t.Parallel()
+	for seconds, want := range map[int64]string{0: "c", 2: "c", 3: "", 30: ""} {
+		got, request := "", withPrefix(t, &runtimeapi.StopContainerRequest{ContainerId: "c", Timeout: seconds})
+		Config{Kills: func(id string) { got = id }}.peek(runtimeapi.RuntimeService_StopContainer_FullMethodName, request)
+		if got != want {
+			t.Errorf("a grace period of %d s: %q, want %q", seconds, got, want)
+		}
+	}
+}
+
 func FuzzPulls(f *testing.F) {
-	f.Add(pullRequest(f, &runtimeapi.PullImageRequest{Image: &runtimeapi.ImageSpec{Image: "a"}}))
+	f.Add(withPrefix(f, &runtimeapi.PullImageRequest{Image: &runtimeapi.ImageSpec{Image: "a"}}))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		PullFunc(func(image, _ string) func() {
+		Config{Pulls: func(image, _ string) func() {
 			if !strings.Contains(string(data), image) {
 				t.Errorf("%q is not in the request", image)
 			}
 			return nil
-		}).peek(runtimeapi.ImageService_PullImage_FullMethodName, data)
+		}}.peek(runtimeapi.ImageService_PullImage_FullMethodName, data)
 	})
 }
 
