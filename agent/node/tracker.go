@@ -28,8 +28,9 @@ const (
 	// searched for it, searchEvery the shortest time between two such searches.
 	searchAfter, searchEvery = 2 * time.Second, 10 * time.Second
 	// measureRest and searchRest are the pauses after that work, as multiples of its processor time.
-	// With the traces that is less than a twentieth of a core.
-	measureRest, searchRest = 60, 100
+	// With the traces that is less than a twentieth of a core. calmRest is the pause after measuring a
+	// disk that does not change.
+	measureRest, searchRest, calmRest = 60, 100, 5000
 )
 
 // amount is space and inodes.
@@ -104,6 +105,8 @@ type pace struct {
 	// unexplainedAt is since when there is more unexplained usage than was searched for.
 	unexplainedAt           time.Time
 	nextMeasure, nextSearch time.Time
+	// cost is the processor time of the last measurement.
+	cost time.Duration
 	// dirty is the size of the node's dirty pages at the last poll.
 	dirty int64
 }
@@ -199,7 +202,7 @@ func (t *tracker) run(ctx context.Context) {
 			return
 		case <-t.wake:
 		case <-time.After(rest):
-			if t.files.Empty() && len(t.deleted) == 0 || time.Since(measured) < restingEvery {
+			if t.files.Empty() && len(t.deleted) == 0 || time.Since(measured) < max(restingEvery, calmRest*t.cost) {
 				continue
 			}
 		}
@@ -291,8 +294,8 @@ func (t *tracker) refresh(ctx context.Context, s *State, disk writes.Disk) (meas
 		return false
 	}
 	var entries Ledger
-	cost := index.CostOf(func() { entries = t.measure(ctx, t.o.surveyed.Load().lookUp(), s.Host, disk, t.fs) })
-	t.nextMeasure = time.Now().Add(measureRest * cost)
+	t.cost = index.CostOf(func() { entries = t.measure(ctx, t.o.surveyed.Load().lookUp(), s.Host, disk, t.fs) })
+	t.nextMeasure = time.Now().Add(measureRest * t.cost)
 	if old := t.entries.Swap(&entries); len(entries) > 0 || old != nil && len(*old) > 0 {
 		wake(t.o.news)
 	}

@@ -120,7 +120,7 @@ func TestImportedImage(t *testing.T) {
 	}
 	pinned(true)
 	n.leave(t, containerdRoot, 10<<20)
-	n.prints(t, `(?s)^No disk is short.*IMAGES unused, and can't be pulled again: `+name+`; deleted last`, "status")
+	n.prints(t, `(?s)^No disk is short.*IMAGES unused, and can't be pulled again: `+name+`; they are deleted last`, "status")
 	pinned(true)
 	must(t, os.WriteFile(filepath.Join(n.tops[0], "more"), make([]byte, 7<<20), 0o600))
 	pinned(false)
