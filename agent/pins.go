@@ -57,9 +57,9 @@ func newPins(keep []string, n node.Live, u *unpullable) *pins {
 		}
 		return engine.DisksClear(s.Kubelet.Thresholds, now.Observe()), true, -n.Lacks(engine.ImageFSAvailable)
 	}}
-	u.protected = func() bool {
-		s := n.Settings()
-		return s != nil && n.Proxied(*s) && p.clearAt.Load() != nil && !p.filling.Load()
+	u.protected = func() (bool, bool) {
+		s, filling := n.Settings(), p.filling.Load()
+		return s != nil && n.Proxied(*s) && p.clearAt.Load() != nil && !filling, filling
 	}
 	return p
 }

@@ -34,8 +34,9 @@ type unpullable struct {
 	// images are all of them, by ID; nil before the first list.
 	images  atomic.Pointer[map[string]imageOrigin]
 	changed chan struct{}
-	// protected says whether the kubelet is told that they are pinned; nil where it never is.
-	protected func() bool
+	// protected says whether the kubelet is told that they are pinned, and whether that has ended because
+	// their disk is filling; nil where it never is.
+	protected func() (pinned, filling bool)
 }
 
 type imageOrigin struct {
@@ -97,7 +98,11 @@ func (u *unpullable) unused(w node.Workloads) *view.Unpullable {
 		return nil
 	}
 	slices.Sort(names)
-	return &view.Unpullable{Images: names, Protected: u.protected != nil && u.protected()}
+	out := &view.Unpullable{Images: names}
+	if u.protected != nil {
+		out.Protected, out.Filling = u.protected()
+	}
+	return out
 }
 
 // run keeps the images up to date until ctx ends.

@@ -61,6 +61,7 @@ func (sv *surveyor) findFurther(s, last *survey) {
 	if s.folders.KubeletRoot != "" {
 		owned = append(owned, f.probe(fsstats.Volume, filepath.Join(s.folders.KubeletRoot, "pods")))
 	}
+	f.keepVolumes()
 	for _, v := range h.volumes {
 		owned = append(owned, v.path)
 		f.probeOn(fsstats.Volume, v.path, v.spot.Device)
@@ -81,9 +82,38 @@ func (sv *surveyor) findFurther(s, last *survey) {
 			f.probeBelow(fsstats.HostPath, p.Path)
 		}
 	}
+	f.keepShort()
 	for role, path := range map[fsstats.Role]string{fsstats.NodeFS: sv.configured.NodeFS, fsstats.Logs: sv.configured.Logs} {
 		if s.paths[role] != path {
 			f.probe(fsstats.Configured, path)
+		}
+	}
+}
+
+// keepVolumes keeps the volumes that no pod uses any more, as long as their folders exist.
+func (f furtherFinder) keepVolumes() {
+	h := &f.s.host
+	for _, v := range f.last.host.volumes {
+		overlaps := func(spot fsstats.Spot) bool { return spot.Within(v.spot) || v.spot.Within(spot) }
+		if v.whole || h.Mounts.Locate(v.path) != v.spot || slices.ContainsFunc(h.volumes, func(o *volume) bool { return overlaps(o.spot) }) ||
+			slices.ContainsFunc(h.HostPaths, func(p HostPath) bool { return p.Spot.Within(v.spot) }) {
+			continue
+		}
+		if f.hangs[v.spot.Device] || f.probe(fsstats.Volume, v.path) != "" {
+			h.volumes = append(h.volumes, &volume{name: v.name, claim: v.claim, path: v.path, spot: v.spot})
+		}
+	}
+}
+
+// keepShort keeps the disks of hostPaths that no pod uses any more, as long as they are short: the next pod
+// may fail there before it has a container.
+func (f furtherFinder) keepShort() {
+	lines := Lines{f.configured.MinAvailablePercent, f.configured.MinInodesFreePercent}
+	for _, p := range f.last.host.further {
+		was := p.Filesystem
+		short := was.AvailableBytes <= lines.Of(was.CapacityBytes, false) || was.InodesTotal != nil && *was.InodesFree <= lines.Of(*was.InodesTotal, true)
+		if p.Role == fsstats.HostPath && short && f.s.host.Mounts.Of(was.Mountpoint).Device == was.Device {
+			f.probeOn(p.Role, was.Mountpoint, was.Device)
 		}
 	}
 }

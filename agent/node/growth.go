@@ -1,6 +1,9 @@
 package node
 
-import "time"
+import (
+	"maps"
+	"time"
+)
 
 // growthOver is the longest time over which growth is reported; the shortest is half of it.
 const growthOver = 10 * time.Minute
@@ -16,7 +19,8 @@ type growth struct {
 type holderSample struct {
 	at   time.Time
 	held map[HolderID]holderUsage
-	// unindexed is what each filesystem had outside of the index's folders, by device.
+	// unindexed is the least that each filesystem has had outside of the index's folders since then, by
+	// device.
 	unindexed map[string]amount
 }
 
@@ -42,8 +46,11 @@ func (g growth) with(now time.Time, list []Holder) growth {
 
 // sampled adds a sample of a state if one is due. It waits a while for all usage to be measured.
 func (g growth) sampled(s *State, now time.Time) growth {
-	if s.MeasuredAt.IsZero() || !s.Listed || !g.due(now) {
+	if s.MeasuredAt.IsZero() || !s.Listed {
 		return g
+	}
+	if !g.due(now) {
+		return g.followed(s)
 	}
 	if g.began.IsZero() {
 		g.began = now
@@ -56,6 +63,32 @@ func (g growth) sampled(s *State, now time.Time) growth {
 	g = g.with(now, s.Holders())
 	for _, p := range s.Layout.Places {
 		g.newer.unindexed[p.Filesystem.Device.String()] = unindexed(p.Filesystem, s.Accounts[p.Filesystem.Device])
+	}
+	return g
+}
+
+// followed lowers the samples' unindexed usage to a state's, and adds the filesystems that are new to them:
+// what is on these has not grown from nothing.
+func (g growth) followed(s *State) growth {
+	for _, p := range s.Layout.Places {
+		account, device := s.Accounts[p.Filesystem.Device], p.Filesystem.Device.String()
+		now, step := unindexed(p.Filesystem, account), stepOf(p.Filesystem)
+		for _, sample := range []*holderSample{&g.older, &g.newer} {
+			least, known := sample.unindexed[device]
+			if account.Unmeasured > 0 || known && !least.exceeds(now, step) {
+				continue
+			}
+			if !known {
+				least, sample.held = now, maps.Clone(sample.held)
+				for _, h := range s.Holders() {
+					if h.Device == device {
+						sample.held[h.ID()] = holderUsage{h.Bytes, h.Inodes, !h.AtLeast}
+					}
+				}
+			}
+			sample.unindexed = maps.Clone(sample.unindexed)
+			sample.unindexed[device] = amount{min(least.bytes, now.bytes), min(least.inodes, now.inodes)}
+		}
 	}
 	return g
 }

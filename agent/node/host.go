@@ -23,6 +23,8 @@ type Host struct {
 	Mounts fsstats.MountTable
 	// HostPaths are the folders that containers may write to, except for volumes.
 	HostPaths []HostPath
+	// mountedAt are the paths at which each container has hostPaths, also read-only ones.
+	mountedAt map[string][]string
 	// volumes are the persistent volumes on this node's disks.
 	volumes []*volume
 	// imageVolumes are the folders of the volumes that images declare, each with its path in its
@@ -59,6 +61,12 @@ func (h Host) MountersOf(path string) (out []HostPath) {
 	}
 	slices.SortStableFunc(out, func(a, b HostPath) int { return len(b.Path) - len(a.Path) })
 	return out
+}
+
+// onlyReads says whether a container only reads a file of the host that it has open under a name. Such a
+// file is not the container's: others may have it open too, and then no eviction frees it.
+func (h Host) onlyReads(container, name string, forWriting bool) bool {
+	return !forWriting && slices.ContainsFunc(h.mountedAt[container], func(at string) bool { return fsstats.Within(name, at) })
 }
 
 // InContainer translates a path below a container's folder of image volumes to the path that the
@@ -139,7 +147,7 @@ func (l *hostLister) mounts(ctx context.Context, pods string, each func(int, fun
 
 // list finds the volumes and hostPaths of a survey's containers.
 func (l *hostLister) list(ctx context.Context, s *survey, m mounts) (h Host) {
-	h = Host{Root: m.root, Mounts: m.host, imageVolumes: map[string][]specMount{}}
+	h = Host{Root: m.root, Mounts: m.host, imageVolumes: map[string][]specMount{}, mountedAt: map[string][]string{}}
 	for _, p := range s.folders.Pods {
 		for _, v := range p.Volumes {
 			if mount, ok := m.ofVolume(v.Path); ok && onDisk(mount) && h.volumeAt(mount.Spot()) == nil && (v.Source != "" || mount.Root == "/") {
@@ -185,7 +193,7 @@ func (h *Host) add(c Container, pod Owner, m hostMount) {
 		} else if m.claim != "" {
 			v = &volume{path: m.source, spot: m.spot}
 		} else {
-			if m.writable {
+			if h.mountedAt[c.ID] = append(h.mountedAt[c.ID], m.at); m.writable {
 				h.HostPaths = append(h.HostPaths, HostPath{Container: c, Pod: pod, Path: m.source, At: m.at, Spot: m.spot})
 			}
 			return

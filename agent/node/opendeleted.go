@@ -103,7 +103,7 @@ func (o *openFiles) due(now time.Time, unattributed map[index.FS]int64) bool {
 
 // search looks through the processes of containers. The report leaves out files that
 // counted says are in another figure already.
-func (o *openFiles) search(ctx context.Context, containers []string, counted map[orphan.Place]bool) (orphan.Report, error) {
+func (o *openFiles) search(ctx context.Context, containers []string, host Host, counted map[orphan.Place]bool) (orphan.Report, error) {
 	var holders []orphan.Holder
 	for _, id := range containers {
 		if pids := o.processes(id); len(pids) > 0 {
@@ -115,6 +115,7 @@ func (o *openFiles) search(ctx context.Context, containers []string, counted map
 	report, err := orphan.Find(limited, holders, orphan.Options{
 		EntriesPerSecond: openEntriesPerSecond,
 		Memory:           o.watched,
+		Skip:             host.onlyReads,
 		DeviceOf: func(path string) (fsstats.Device, error) {
 			f, err := o.where(path)
 			return f.Device, err
@@ -223,7 +224,7 @@ func (o *Observer) searchOpen(ctx context.Context) {
 	if o.projects {
 		counted = s.counted(o.index.View())
 	}
-	report, err := o.open.search(ctx, running, counted)
+	report, err := o.open.search(ctx, running, s.host, counted)
 	if ctx.Err() != nil {
 		return
 	}

@@ -102,7 +102,7 @@ func TestAFileThatWasStillGrowingIsLookedAtAgain(t *testing.T) {
 		if _, err := file.Write(random); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := b.search(t.Context(), []string{"c"}, nil); err != nil {
+		if _, err := b.search(t.Context(), []string{"c"}, Host{}, nil); err != nil {
 			t.Fatal(err)
 		}
 		if got := b.due(b.searched.Add(openEvery), nil); got != step.again {

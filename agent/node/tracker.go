@@ -31,6 +31,8 @@ const (
 	// With the traces that is less than a twentieth of a core. calmRest is the pause after measuring a
 	// disk that does not change.
 	measureRest, searchRest, calmRest = 60, 100, 5000
+	// emptyBytes is the mean size below which new files count as empty.
+	emptyBytes = 512
 )
 
 // amount is space and inodes.
@@ -109,6 +111,8 @@ type pace struct {
 	cost time.Duration
 	// dirty is the size of the node's dirty pages at the last poll.
 	dirty int64
+	// emptyFiles says that the last unexplained growth was of inodes, with hardly any bytes.
+	emptyFiles bool
 }
 
 // start lets trackers run until ctx ends.
@@ -261,6 +265,8 @@ func (t *tracker) step(ctx context.Context) (more bool) {
 	}
 	unexplained := usage.minus(t.explained)
 	if unexplained.exceeds(t.traced, step) {
+		grown := unexplained.minus(t.traced)
+		t.emptyFiles = grown.inodes >= step.inodes && grown.bytes < grown.inodes*emptyBytes
 		t.traced, t.traceUntil = unexplained, began.Add(traceFor)
 		t.o.Wanted() // it may be a new container's
 	}
@@ -313,6 +319,7 @@ func (t *tracker) trace(ctx context.Context, s *State, disk writes.Disk) {
 			mounts = append(mounts, writes.Mount{Container: p.Container.ID, PID: pid, Path: p.At})
 		}
 	}
+	disk.EmptyFiles = t.emptyFiles
 	err := disk.Trace(ctx, &t.files, mounts, traceRound)
 	if problem := fmt.Sprint(err); err != nil && problem != t.problem {
 		t.problem = problem

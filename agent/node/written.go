@@ -4,15 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/node/owners"
-	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/hint"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/fsstats/orphan"
@@ -25,7 +22,8 @@ var leastWritten = amount{bytes: 256 << 10, inodes: 64}
 // written is what a tracker has found on its filesystem.
 type written struct {
 	files writes.Files
-	// deleted are the deleted files that processes outside of pods have open, by writer.
+	// deleted are the deleted files that processes outside of pods have open, or that containers only
+	// read, by who has them open.
 	deleted map[writes.Writer]deletedFiles
 	// pods maps each container that has written to its pod, also after the container is gone.
 	pods map[string]Owner
@@ -33,11 +31,6 @@ type written struct {
 	explained amount
 	// problem is why the last trace failed.
 	problem string
-}
-
-type deletedFiles struct {
-	orphan.Sum
-	largest []KnownUsage
 }
 
 // share tells the entries of a filesystem's writers apart.
@@ -107,7 +100,11 @@ func (w *written) measure(ctx context.Context, known *lookups, host Host, disk w
 		add(s, u.Path, amount{u.Bytes, u.Inodes}, largest)
 	}
 	for writer, files := range w.deleted {
-		add(share{owner: Owner{Name: nameOf(writer)}, class: ClassHostOpen}, "", amount{files.Bytes, files.Files}, files.largest)
+		name := nameOf(writer)
+		if pod := known.pods[writer.Container]; pod != nil && writer.Container != "" {
+			name = pod.String() + " (only reads)"
+		}
+		add(share{owner: Owner{Name: name}, class: ClassHostOpen}, "", amount{files.Bytes, files.Files}, files.largest)
 	}
 	named := out.where(func(e *Entry) bool { return e.Owner.Name != HolderUnknown }).total()
 	w.pods, w.explained = pods, amount{signed(named.Bytes), signed(named.Inodes)}
@@ -169,39 +166,8 @@ func (t *tracker) search(ctx context.Context, s *State, disk writes.Disk, leastB
 			disk.AddOpenFiles(ctx, &t.files, t.o.Processes(p.Container.ID), p.Path, p.At)
 		}
 	}
-	t.deleted = deletedOn(ctx, disk, ofHost)
+	t.deleted = t.deletedOn(ctx, s.Host, disk, ofHost)
 	t.claimHostPaths(ctx, s, disk, leastBytes)
-}
-
-// deletedOn finds the deleted files on a disk that processes have open, unless these are a container's.
-func deletedOn(ctx context.Context, disk writes.Disk, pids []int) map[writes.Writer]deletedFiles {
-	byWriter := map[writes.Writer][]int{}
-	for _, pid := range pids {
-		if w := writes.WriterOf(pid); w.Container == "" {
-			byWriter[w] = append(byWriter[w], pid)
-		}
-	}
-	// A file that several have open counts for the first: the oldest, which passed it on.
-	writers := slices.SortedFunc(maps.Keys(byWriter), func(a, b writes.Writer) int { return cmp.Compare(slices.Min(byWriter[a]), slices.Min(byWriter[b])) })
-	holders := make([]orphan.Holder, len(writers))
-	for i, w := range writers {
-		holders[i] = orphan.Holder{ID: strconv.Itoa(i), PIDs: byWriter[w]}
-	}
-	report, _ := orphan.Find(ctx, holders, orphan.Options{Memory: []fsstats.Device{disk.Device}}) //nolint:errcheck // only at the end
-	out := map[writes.Writer]deletedFiles{}
-	for i, w := range writers {
-		place := orphan.Place{Holder: holders[i].ID, Device: disk.Device}
-		found := deletedFiles{Sum: report.Sums[place]}
-		for _, f := range report.Files {
-			if f.Place == place && len(found.largest) < 3 {
-				found.largest = append(found.largest, KnownUsage{Path: f.Name, Bytes: unsigned(f.Bytes), Inodes: 1, Note: fmt.Sprintf("deleted, open in process %d", f.PID)})
-			}
-		}
-		if found.Bytes >= leastWritten.bytes {
-			out[w] = found
-		}
-	}
-	return out
 }
 
 // claimHostPaths gives the new files in a hostPath to the containers that have it mounted and have

@@ -3,9 +3,11 @@ package view
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/agent/view/history"
 	"github.com/cleave-cri/cleave/explain"
@@ -53,13 +55,26 @@ func (s Status) Since(ctx context.Context, socket, stateDir string, from, now ti
 	}
 	for _, sample := range whole.Samples(now) {
 		if g, ok := h.Growth(sample); ok {
-			s.Grew.Filesystems = append(s.Grew.Filesystems, g)
+			s.Grew.Filesystems = append(s.Grew.Filesystems, withoutMoves(g, h, sample, whole.Holders))
 		}
 	}
 	if len(s.Grew.Filesystems) == 0 {
 		s.Grew.Problem = "the history has no sample in this period yet: choose a longer one, or ask again in a minute"
 	}
 	return s
+}
+
+// withoutMoves leaves out of a growth what has only changed owners: files of the host get one when they are
+// written, and lose it when cleave restarts.
+func withoutMoves(g history.Growth, h history.History, now history.Sample, holders []node.Holder) history.Growth {
+	kinds := []string{node.HolderNone, node.ClassHost, node.ClassHostPath, node.ClassHostOpen}
+	names := slices.Clone(kinds)
+	for _, holder := range holders {
+		if holder.UID == "" && len(holder.Parts) > 0 && slices.Contains(kinds, holder.Parts[0].Class) {
+			names = append(names, HolderName(holder))
+		}
+	}
+	return g.Limited(names, h.GrowthOf(now, kinds))
 }
 
 func (g *Grew) write(out *page.Writer, now time.Time) {

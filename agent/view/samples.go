@@ -28,7 +28,7 @@ func (s Status) Sample(f FilesystemStatus, now time.Time) history.Sample {
 		total, free = *f.InodesTotal, *f.InodesFree
 	}
 	out := history.Sample{
-		At: now, Name: cmp.Or(f.Source, f.Device.String()),
+		At: now, Name: f.source(),
 		Capacity: Amount(f.CapacityBytes, total), Used: Amount(f.UsedBytes, used), Available: Amount(f.AvailableBytes, free),
 	}
 	for _, role := range f.Roles {

@@ -20,6 +20,8 @@ type Unpullable struct {
 	Images []string `json:"images"`
 	// Protected says that the kubelet's garbage collection leaves them alone at the moment.
 	Protected bool `json:"protected"`
+	// Filling says that they are no longer pinned because their disk is filling.
+	Filling bool `json:"filling,omitempty"`
 }
 
 // WithForecasts says of each filesystem that is not short when it will be.
@@ -92,14 +94,14 @@ func (s Status) ImageWarning() string {
 	}
 	f := s.Filesystems[i]
 	used := 1 - float64(f.AvailableBytes)/float64(max(f.CapacityBytes, 1))
-	if f.Forecast == nil && Headroom(f, s.Kubelet.Thresholds) > ahead && used+ahead < float64(s.Kubelet.ImageGCHighPercent)/100 {
+	if f.Forecast == nil && !s.Unpullable.Filling && Headroom(f, s.Kubelet.Thresholds) > ahead && used+ahead < float64(s.Kubelet.ImageGCHighPercent)/100 {
 		return ""
 	}
 	names := s.Unpullable.Images
 	if len(names) > shown {
 		names = append(names[:shown:shown], fmt.Sprintf("%d more", len(names)-shown))
 	}
-	fate := "they are deleted last, when the disk is almost short"
+	fate := "they are deleted last"
 	if !s.Unpullable.Protected {
 		fate = "the kubelet may delete them at any time"
 	}

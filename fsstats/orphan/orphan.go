@@ -73,6 +73,9 @@ type Options struct {
 	DeviceOf func(path string) (fsstats.Device, error)
 	// Memory are the filesystems in memory whose files count like those of a disk.
 	Memory []fsstats.Device
+	// Skip, if set, leaves out a file that a holder has open under a name. It may still count for
+	// another descriptor or a later holder.
+	Skip func(holder, name string, forWriting bool) bool
 }
 
 // Place is an owner on a filesystem.
@@ -212,7 +215,7 @@ func (s *search) look(p *process, holder, link, name string, mapped bool) error 
 		return nil
 	}
 	id := identity{a.device, a.inode}
-	if a.links > 0 || !a.regular || s.seen[id] {
+	if a.links > 0 || !a.regular || s.seen[id] || s.opt.Skip != nil && s.opt.Skip(holder, name, p.forWriting(link)) {
 		return nil
 	}
 	device, where, err := s.place(p, a)

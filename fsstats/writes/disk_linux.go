@@ -25,6 +25,8 @@ type Disk struct {
 	Mounts fsstats.MountTable
 	// Owned are the folders whose files have an owner already, and are left out.
 	Owned []fsstats.Spot
+	// EmptyFiles has a trace note files that were only opened for writing, too. They take inodes.
+	EmptyFiles bool
 }
 
 func (d Disk) owned(path string) bool {

@@ -89,7 +89,14 @@ func (t *trace) listen(dir int, scope uint, container string) error {
 		return os.NewSyscallError("fanotify_init", err)
 	}
 	t.groups, t.containers = append(t.groups, unix.PollFd{Fd: int32(group), Events: unix.POLLIN}), append(t.containers, container)
-	return os.NewSyscallError("fanotify_mark", unix.FanotifyMark(group, unix.FAN_MARK_ADD|scope, unix.FAN_MODIFY, dir, "."))
+	return os.NewSyscallError("fanotify_mark", unix.FanotifyMark(group, unix.FAN_MARK_ADD|scope, t.events(), dir, "."))
+}
+
+func (t *trace) events() uint64 {
+	if t.EmptyFiles {
+		return unix.FAN_MODIFY | unix.FAN_CLOSE_WRITE
+	}
+	return unix.FAN_MODIFY
 }
 
 func (t *trace) close() {
@@ -171,8 +178,8 @@ func (t *trace) pathOf(e event) string {
 func (t *trace) mute(group int, e event) {
 	if dir, err := t.open(e); err == nil {
 		const ignore = unix.FAN_MARK_ADD | unix.FAN_MARK_IGNORED_MASK | unix.FAN_MARK_IGNORED_SURV_MODIFY | unix.FAN_MARK_DONT_FOLLOW
-		_ = unix.FanotifyMark(int(t.groups[group].Fd), ignore, unix.FAN_MODIFY, dir, e.name) //nolint:errcheck // then the trace ends early
-		_ = unix.Close(dir)                                                                  //nolint:errcheck // opened with O_PATH
+		_ = unix.FanotifyMark(int(t.groups[group].Fd), ignore, t.events(), dir, e.name) //nolint:errcheck // then the trace ends early
+		_ = unix.Close(dir)                                                             //nolint:errcheck // opened with O_PATH
 	}
 }
 

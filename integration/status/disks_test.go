@@ -153,3 +153,50 @@ func TestForecast(t *testing.T) {
 		t.Errorf("no forecast among the metrics: %v", err)
 	}
 }
+
+// TestReaderOfDeletedFile: a log shipper still reads a deleted log. That is the file of the service that writes
+// it, and never the shipper's own.
+func TestReaderOfDeletedFile(t *testing.T) {
+	t.Parallel()
+	n := startLaidOut(t, oneDisk)
+	logs := filepath.Join(n.paths[hostData], "log")
+	must(t, os.MkdirAll(logs, 0o755), os.WriteFile(filepath.Join(logs, "syslog"), nil, 0o600))
+	n.start(t, "shipper", node.BusyboxImage, "exec 3</logs/syslog"+stay, &runtimeapi.Mount{HostPath: logs, ContainerPath: "/logs", Readonly: true})
+	n.service(t, "logger.service", "cd "+logs+"; sleep 1; exec 4>>syslog; rm syslog; dd if=/dev/zero bs=1M count=190 >&4; until [ -e stop ]; do sleep 0.2; done")
+	never := regexp.MustCompile(`shop/shipper +[\d.]+Mi`)
+	for _, who := range []string{`logger\.service`, `shop/shipper \(only reads\)`} {
+		want := regexp.MustCompile(`WHO    ` + who + ` +190\.0Mi in deleted files`)
+		_, err := n.until(t, patience, func(s view.Status) error {
+			text := strings.Join(s.Verdict(time.Now()), "\n")
+			if never.MatchString(text) {
+				t.Fatalf("the reader is charged:\n%s", text)
+			}
+			if !want.MatchString(text) {
+				return errors.New(text)
+			}
+			return nil
+		})
+		must(t, err, os.WriteFile(filepath.Join(logs, "stop"), nil, 0o600))
+	}
+}
+
+// TestEmptyFiles: a service uses up the inodes of a hostPath's disk. The disk, and a volume on it, stay known
+// after their pod is gone.
+func TestEmptyFiles(t *testing.T) {
+	t.Parallel()
+	n := startLaidOut(t, layout{disks: []disk.FS{disk.Ext4, disk.Ext4, disk.Ext4}, on: map[area]int{hostData: 1, volumeData: 2}})
+	queue, volume := filepath.Join(n.paths[hostData], "queue"), filepath.Join(n.paths[volumeData], "pvc-0f1e2d3c-4b5a-6978-8796-a5b4c3d2e1f0_shop_data")
+	must(t, os.MkdirAll(queue, 0o755), os.MkdirAll(volume, 0o755))
+	n.start(t, "db", node.BusyboxImage, "fallocate -l 200M /data/table"+stay,
+		&runtimeapi.Mount{HostPath: n.paths[hostData], ContainerPath: "/host"}, &runtimeapi.Mount{HostPath: volume, ContainerPath: "/data"})
+	n.prints(t, `(?s)WHO    shop/db +200.0Mi in claim shop/data.*\nhostPath `, "status")
+	n.service(t, "mail.service", "cd "+queue+"; i=0; while true >msg$i; do i=$((i+1)); [ $((i%4000)) = 0 ] && sleep 0.3; done")
+	const short = `(?s)inodes free[^\n]*\nWHO    mail\.service +\d+ inodes`
+	n.prints(t, short, "status")
+	pods, err := n.client.Runtime.ListPodSandbox(t.Context(), &runtimeapi.ListPodSandboxRequest{})
+	must(t, err)
+	_, err = n.client.Runtime.RemovePodSandbox(t.Context(), &runtimeapi.RemovePodSandboxRequest{PodSandboxId: pods.GetItems()[0].GetId()})
+	must(t, err)
+	n.prints(t, `WHO    /\S+ +200.0Mi in claim shop/data`, "status")
+	n.prints(t, short, "status")
+}

@@ -82,11 +82,19 @@ func TestUpgrade(t *testing.T) {
 				if pauses {
 					n.resume()
 				}
+				unread := map[string]bool{}
+				for key := range before.recorded { // af5211d reads no history, but has to leave it whole
+					if next.program == old && commit == "af5211d" && strings.HasPrefix(key, "event held ") {
+						unread[key] = true
+						delete(before.recorded, key)
+					}
+				}
 				n.keeps(before)
 				if next.fills != "" {
 					n.fill(next.fills)
 				}
 				before = n.known()
+				maps.Copy(before.recorded, unread)
 			}
 		})
 	}

@@ -75,10 +75,10 @@ func (t Trend) Forecast(now Sample, line Amount) (soonest *Forecast) {
 			all = all[1:]
 		}
 		period := now.At.Sub(all[0].At)
-		if len(all) <= 3 || period < shortestTrend || of(now.Available) < of(line) {
+		if len(all) <= 3 || period < shortestTrend || !steady(all, of) || of(now.Available) < of(line) {
 			continue
 		}
-		perHour := float64(of(all[0].Available)-of(now.Available)) / period.Hours()
+		perHour := speeds(all, of)[1] * 3600 // the median, which one large file does not change
 		f := &Forecast{InSeconds: float64(of(now.Available)-of(line)) / perHour * 3600, Inodes: inodes, PerHour: int64(perHour), Since: all[0].At}
 		if f.InSeconds <= min(reach*period, farthest).Seconds() && (soonest == nil || f.InSeconds < soonest.InSeconds) {
 			var by int64
@@ -91,17 +91,24 @@ func (t Trend) Forecast(now Sample, line Amount) (soonest *Forecast) {
 
 // steady says whether the available amount fell in each third of a period, at similar speeds.
 func steady(all []Sample, of func(Amount) int64) bool {
+	s := speeds(all, of)
+	return s[0] > 0 && s[2] <= unsteady*s[0]
+}
+
+// speeds are by how much the available amount fell per second in each third of a period, the lowest first;
+// zero if there are too few samples.
+func speeds(all []Sample, of func(Amount) int64) (out [3]float64) {
 	from, period := all[0], all[len(all)-1].At.Sub(all[0].At)
-	var speeds []float64
 	for third := range time.Duration(3) {
 		end := all[0].At.Add(period * (third + 1) / 3)
 		to := slices.MinFunc(all, func(a, b Sample) int { return cmp.Compare(a.At.Sub(end).Abs(), b.At.Sub(end).Abs()) })
 		if !to.At.After(from.At) {
-			return false
+			return [3]float64{}
 		}
-		speeds, from = append(speeds, float64(of(from.Available)-of(to.Available))/to.At.Sub(from.At).Seconds()), to
+		out[third], from = float64(of(from.Available)-of(to.Available))/to.At.Sub(from.At).Seconds(), to
 	}
-	return slices.Min(speeds) > 0 && slices.Max(speeds) <= unsteady*slices.Min(speeds)
+	slices.Sort(out[:])
+	return out
 }
 
 // grower is the owner that grew most from sample to sample. What one has when it first shows is no

@@ -34,13 +34,12 @@ type Change struct {
 
 // Growth compares a filesystem with its oldest sample that has owners; ok is false without one.
 func (h History) Growth(now Sample) (g Growth, ok bool) {
-	samples := h.Of(now.ID)
-	first := slices.IndexFunc(samples, func(s Sample) bool { return len(s.Owners) > 0 })
-	if first < 0 {
+	samples := h.compared(now)
+	if len(samples) == 0 {
 		return g, false
 	}
-	then, fullest := samples[first], now
-	for _, s := range samples[first:] {
+	then, fullest := samples[0], now
+	for _, s := range samples {
 		if s.Fuller(fullest) {
 			fullest = s
 		}
@@ -51,6 +50,45 @@ func (h History) Growth(now Sample) (g Growth, ok bool) {
 		Owners: grown(then.Owners, now.Owners, then.Unlisted, now.Capacity),
 		Kinds:  grown(then.Kinds, now.Kinds, Amount{}, now.Capacity),
 	}, true
+}
+
+// compared are the samples of a filesystem from the first that has owners. Those of another disk that had
+// its role before are left out.
+func (h History) compared(now Sample) []Sample {
+	samples := slices.DeleteFunc(h.Of(now.ID), func(s Sample) bool { return s.Name != now.Name && s.Capacity.Bytes != now.Capacity.Bytes })
+	if first := slices.IndexFunc(samples, func(s Sample) bool { return len(s.Owners) > 0 }); first >= 0 {
+		return samples[first:]
+	}
+	return nil
+}
+
+// GrowthOf is by how much some kinds of data have grown together, in the period of [History.Growth].
+func (h History) GrowthOf(now Sample, kinds []string) (by Amount) {
+	if samples := h.compared(now); len(samples) > 0 {
+		for _, kind := range kinds {
+			has, _ := Find(now.Kinds, kind)
+			had, _ := Find(samples[0].Kinds, kind)
+			by = by.Plus(has.Minus(had))
+		}
+	}
+	return Amount{max(by.Bytes, 0), max(by.Inodes, 0)}
+}
+
+// Limited returns the growth with that of the named owners and kinds limited to an amount.
+func (g Growth) Limited(names []string, most Amount) Growth {
+	limit := func(all []Change) (out []Change) {
+		for _, c := range all {
+			if slices.Contains(names, c.Name) {
+				c.Amount = Amount{min(c.Bytes, most.Bytes), min(c.Inodes, most.Inodes)}
+			}
+			if c.Amount != (Amount{}) {
+				out = append(out, c)
+			}
+		}
+		return mostFirst(out, g.Capacity)
+	}
+	g.Owners, g.Kinds = limit(g.Owners), limit(g.Kinds)
+	return g
 }
 
 func grown(then, now []Part, unlisted, capacity Amount) (out []Change) {
@@ -64,6 +102,10 @@ func grown(then, now []Part, unlisted, capacity Amount) (out []Change) {
 			out = append(out, Change{Part: Part{p.Name, by}, Now: p.Amount, AtLeast: !listed && had != Amount{}})
 		}
 	}
+	return mostFirst(out, capacity)
+}
+
+func mostFirst(out []Change, capacity Amount) []Change {
 	slices.SortFunc(out, func(a, b Change) int {
 		return cmp.Or(cmp.Compare(b.Share(capacity), a.Share(capacity)), cmp.Compare(a.Name, b.Name))
 	})
