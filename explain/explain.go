@@ -191,7 +191,7 @@ func (t *explainer) evictions() {
 		}
 	}
 	if h := d.Hold; h != nil {
-		t.say("Usage grew by %s since %s; %s of that belongs to no pod or image%s.", amount(d.Threshold.Signal, max(0, h.GrewBytes)), h.Since.UTC().Format(time.TimeOnly), amount(d.Threshold.Signal, max(0, h.NobodysBytes)), suspects(h.Who))
+		t.say("Usage grew by %s since %s; %s of that is neither images nor pods' ephemeral storage%s.", amount(d.Threshold.Signal, max(0, h.GrewBytes)), h.Since.UTC().Format(time.TimeOnly), amount(d.Threshold.Signal, max(0, h.NobodysBytes)), suspects(h.Who))
 	}
 	for _, b := range d.Barred {
 		if t.about(b.UID) {

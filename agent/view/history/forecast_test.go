@@ -21,6 +21,7 @@ func TestForecast(t *testing.T) {
 	}{
 		{"a steady leak", 8, steadily(2), 17},
 		{"with noise", 8, func(h float64) float64 { return 2*h + 0.3*math.Sin(40*h) }, 17},
+		{"beside one large file", 8, func(h float64) float64 { return h + 5.5*math.Floor(h/7) }, 36.5},
 		{"that began an hour ago", 8, func(h float64) float64 { return 5 * max(h-7, 0) }, 9},
 		{"that has stopped", 8, func(h float64) float64 { return 5 * min(h, 4) }, 0},
 		{"one large file", 8, func(h float64) float64 { return 30 * math.Floor(h/5) }, 0},
@@ -49,7 +50,7 @@ func TestForecast(t *testing.T) {
 			case len(trend["nodefs"]) > 200:
 				t.Errorf("%d samples are kept", len(trend["nodefs"]))
 			case got == nil && tc.wantHours == 0:
-			case got == nil || math.Abs(got.InSeconds/3600-tc.wantHours) > tc.wantHours/2 || got.Grower != "shop/db":
+			case got == nil || math.Abs(got.InSeconds/3600-tc.wantHours) > tc.wantHours/3 || got.Grower != "shop/db":
 				t.Errorf("%+v, want %v hours", got, tc.wantHours)
 			}
 		})

@@ -234,6 +234,23 @@ func TestGrowth(t *testing.T) {
 	}
 }
 
+// What had a writer and has lost it is no growth, and the disk that had a role before is no measure.
+func TestGrowthWithoutMoves(t *testing.T) {
+	t.Parallel()
+	other, then, now := sample(0, 1), sample(time.Minute, 100), sample(time.Hour, 130)
+	other.Name, other.Capacity.Bytes, other.Owners = "other", 7, []Part{{"none", Amount{}}}
+	then.Owners, then.Kinds = []Part{{"logger", Amount{Bytes: 100}}}, []Part{{"host", Amount{Bytes: 100}}}
+	now.Kinds = []Part{{"none", Amount{Bytes: 110}}, {"layers", Amount{Bytes: 20}}}
+	now.Owners = []Part{{"none", Amount{Bytes: 110}}, {"pod", Amount{Bytes: 20}}}
+	h := History{Samples: []Sample{other, then}}
+	g, _ := h.Growth(now)
+	g = g.Limited([]string{"none"}, h.GrowthOf(now, []string{"none", "host"}))
+	want := []Change{{Part{"pod", Amount{Bytes: 20}}, Amount{Bytes: 20}, false}, {Part{"none", Amount{Bytes: 10}}, Amount{Bytes: 110}, false}}
+	if diff := cmp.Diff(want, g.Owners); diff != "" || !g.Since.Equal(then.At) {
+		t.Errorf("since %v (-want +got):\n%s", g.Since, diff)
+	}
+}
+
 func FuzzSlot(f *testing.F) {
 	f.Add(bytes.Repeat([]byte{17, 0, 0, 0}, 8))
 	f.Fuzz(func(_ *testing.T, slot []byte) {
