@@ -288,7 +288,7 @@ func (c *layerCache) filesystemOf(path string) (fsstats.Filesystem, error) {
 // keep their place: each would run into the timeout, and block a thread for as long as
 // the disk hangs. Layers that were never seen are skipped for the whole snapshotter.
 func (c *layerCache) findUppers() {
-	hangs := map[string]bool{}
+	hangs, confirmed := map[string]bool{}, map[string]*fsstats.Filesystem{}
 	for _, state := range c.sorted() { // in a stable order
 		if state.layer.Class == snapshot.Image {
 			continue
@@ -307,10 +307,18 @@ func (c *layerCache) findUppers() {
 		if upper == "" || hangs[where] {
 			continue
 		}
+		// Layers that were together move together, so one lookup serves them all.
+		together := state.layer.Snapshotter + " " + where
+		if fs := confirmed[together]; fs != nil {
+			state.filesystem = fs
+			continue
+		}
 		fs, err := c.filesystemOf(upper)
 		switch {
 		case err == nil:
-			state.filesystem = &fs
+			if state.filesystem = &fs; fs.ID() == where {
+				confirmed[together] = &fs
+			}
 		case errors.Is(err, fsstats.ErrNoAnswer):
 			hangs[where] = true
 		}

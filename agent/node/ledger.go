@@ -141,10 +141,18 @@ func (p PodUsage) HeldBytes() uint64 {
 	return sum.Bytes
 }
 
-// where copies the entries that match, except those whose folder is gone.
+// where returns the entries that match, except those whose folder is gone. They must not be changed:
+// adjacent ones are not copied.
 func (l Ledger) where(match func(*Entry) bool) (out Ledger) {
+	from := 0
 	for i := range l {
-		if !l[i].Part.Gone && match(&l[i]) {
+		switch {
+		case l[i].Part.Gone || !match(&l[i]):
+		case out == nil:
+			out, from = l[i:i+1:i+1], i
+		case from+len(out) == i:
+			out = l[from : i+1 : i+1]
+		default:
 			out = append(out, l[i])
 		}
 	}

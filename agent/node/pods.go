@@ -123,8 +123,9 @@ func (l Ledger) pods(w Workloads, files func(index.Key) (index.Figure, bool)) (o
 		filesIn := func(part string) Ledger {
 			if found := folders.where(func(e *Entry) bool { return e.Key.Part == part }); found != nil {
 				if f, ok := files(found[0].Key); ok {
-					found[0].Part = &index.PartView{Figure: &f}
-					return found
+					entry := found[0]
+					entry.Part = &index.PartView{Figure: &f}
+					return Ledger{entry}
 				}
 			}
 			return nil

@@ -65,18 +65,42 @@ func benchFill(ctx context.Context, cleave, also string, scale float64) (err err
 	if err := measureRest(ctx, n, also, configure, 2*long); err != nil {
 		return err
 	}
-	for _, perFile := range []int{math.MaxInt, 16} {
-		name := map[bool]string{true: "fill.one_file", false: "fill.small_files"}[perFile == math.MaxInt]
-		var took [2]time.Duration
+	return measureWriter(ctx, n, [2]string{filepath.Join(root, "host"), filepath.Join(n.Disks["unknown"].Path(), "host")}, long)
+}
+
+// measureWriter writes to a watched folder and to one on another disk, with cleave and then without it: the
+// two disks are not equally fast to begin with.
+func measureWriter(ctx context.Context, n *node.Node, folders [2]string, long time.Duration) error {
+	styles := []struct {
+		name    string
+		perFile int
+		with    float64
+	}{{name: "fill.one_file", perFile: math.MaxInt}, {name: "fill.small_files", perFile: 16}}
+	write := func(name string, perFile int) (float64, error) {
+		in := [2]string{filepath.Join(folders[0], name), filepath.Join(folders[1], name)}
+		took, err := writeInTurn(ctx, in, perFile, long)
+		return took[0].Seconds() / took[1].Seconds(), errors.Join(err, os.RemoveAll(in[0]), os.RemoveAll(in[1]))
+	}
+	for i, s := range styles {
 		shares, err := coreShares(ctx, []*node.Cleave{n.Cleave}, func() (err error) {
-			took, err = writeInTurn(ctx, [2]string{filepath.Join(root, "host", name), filepath.Join(n.Disks["unknown"].Path(), "host", name)}, perFile, long)
+			styles[i].with, err = write(s.name, s.perFile)
 			return err
 		})
 		if err != nil {
 			return err
 		}
-		report(name+".core_percent", shares[0], "% of one core")
-		report(name+".write_ratio", took[0].Seconds()/took[1].Seconds(), "times the time on a disk that cleave does not know")
+		report(s.name+".core_percent", shares[0], "% of one core")
+	}
+	if err := n.Cleave.Stop(ctx); err != nil {
+		return err
+	}
+	for _, s := range styles {
+		without, err := write(s.name, s.perFile)
+		if err != nil {
+			return err
+		}
+		report(s.name+".disk_ratio", without, "times the time on the other disk, without cleave")
+		report(s.name+".write_ratio", s.with/without, "times the time without cleave")
 	}
 	return nil
 }

@@ -135,7 +135,7 @@ func suites() []row {
 		steps: []step{goTest{name: "status", env: "CLEAVE_STATUS=long", packages: "./integration/status", flags: "-timeout 30m"}},
 	}, {
 		name: "test-fills", about: "Random writers fill the disks of random layouts: the disk is short, the writer is named, and no other pod",
-		takes: "15 min", root: true, peers: containerd(),
+		takes: "6 min", root: true, peers: containerd(),
 		vars:  []variable{{"SEEDS", "200", "how many; 1@57 is seed 57 alone"}},
 		steps: []step{goTest{name: "fills", env: "CLEAVE_FILLS=${SEEDS}", packages: "./integration/status", flags: "-timeout 90m -parallel 6 -run ^TestFills$", noRace: true}},
 	}, {
@@ -231,7 +231,7 @@ func suites() []row {
 		steps:   []step{goTest{name: "systemd-vm", env: "CLEAVE_GUEST=1 CLEAVE_GUEST_PARTS=${PARTS} CLEAVE_GUEST_PACKAGES=${CURDIR}/dist/guest", packages: "./integration/guest", flags: "-timeout 120m -run ^Test(${COURSES})$/${LAYOUTS}"}},
 	}, {
 		name: "test-cluster-disks", about: "In a cluster by kubeadm, disks fill that the kubelet does not watch, and the host writes",
-		takes: "8 min", root: true, distro: "nspawn", peers: containerd("etcd"),
+		takes: "5 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		steps: []step{goTest{name: "cluster-disks", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestDisks$", noRace: true}},
 	}, {
 		name: "test-cluster", about: "Workloads fill disks in a cluster by kubeadm, with cleave and without: no other workload fares worse",
@@ -328,7 +328,7 @@ func benchmarks() []row {
 		steps: []step{command("go run ./integration/bench idle")},
 	}, {
 		name: "bench-fill", about: "What cleave takes of a core at rest and while the host fills a disk, and how much it slows that writer",
-		takes: "6 min", root: true, build: true, peers: containerd(), vars: []variable{program, {"ALSO", "", "another build, measured at rest beside it"}},
+		takes: "8 min", root: true, build: true, peers: containerd(), vars: []variable{program, {"ALSO", "", "another build, measured at rest beside it"}},
 		steps: []step{command(bench + "-also=${ALSO} fill")},
 	}, {
 		name: "bench-walk", about: "What measuring 200 000 files costs, beside containerd's walk, Go's and du",
