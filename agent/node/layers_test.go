@@ -308,8 +308,8 @@ func TestADiskThatHangsIsAskedOnceForAllItsLayers(t *testing.T) {
 		lower, its, of int // how often the lower layer, and the layers of each disk, are asked for in total
 	}{
 		{"all is well", false, 1, 10, 10},
-		{"the disk hangs", true, 1, 1, 10},
-		{"it answers again", false, 1, 10, 10},
+		{"the disk hangs", true, 1, 1, 1},
+		{"it answers again", false, 1, 1, 1},
 	} {
 		clear(asked)
 		hanging = round.hanging
