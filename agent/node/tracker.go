@@ -21,6 +21,8 @@ const (
 	// traceRound is how long one trace lasts. Traces go on for traceFor after growth that nothing
 	// explains, and while known writers go on there is one every traceEvery: others may have joined.
 	traceRound, traceFor, traceEvery = time.Second, 4 * time.Second, 30 * time.Second
+	// staleFor is how long after a trace the next one waits for known files to be measured.
+	staleFor = 10 * time.Second
 	// calmAfter is how long a disk has to stay the same for its tracker to rest. It then measures
 	// every restingEvery.
 	calmAfter, restingEvery = 5 * time.Second, time.Minute
@@ -30,7 +32,7 @@ const (
 	// measureRest and searchRest are the pauses after that work, as multiples of its processor time.
 	// With the traces that is less than a twentieth of a core. calmRest is the pause after measuring a
 	// disk that does not change.
-	measureRest, searchRest, calmRest = 60, 100, 5000
+	measureRest, searchRest, calmRest = 80, 100, 5000
 	// emptyBytes is the mean size below which new files count as empty.
 	emptyBytes = 512
 )
@@ -264,7 +266,8 @@ func (t *tracker) step(ctx context.Context) (more bool) {
 		t.explained.inodes = 0
 	}
 	unexplained := usage.minus(t.explained)
-	if unexplained.exceeds(t.traced, step) {
+	// While measuring rests, what known writers add looks unexplained, too.
+	if unexplained.exceeds(t.traced, step) && (measured || began.Sub(t.tracedAt) >= staleFor) {
 		grown := unexplained.minus(t.traced)
 		t.emptyFiles = grown.inodes >= step.inodes && grown.bytes < grown.inodes*emptyBytes
 		t.traced, t.traceUntil = unexplained, began.Add(traceFor)
@@ -272,7 +275,7 @@ func (t *tracker) step(ctx context.Context) (more bool) {
 	}
 	if !unexplained.exceeds(t.searched, step) {
 		t.unexplainedAt = time.Time{}
-	} else if t.unexplainedAt.IsZero() {
+	} else if t.unexplainedAt.IsZero() && measured {
 		t.unexplainedAt = began
 	}
 	overdue := !t.unexplainedAt.IsZero() && began.Sub(t.unexplainedAt) >= searchAfter
