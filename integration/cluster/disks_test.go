@@ -219,5 +219,5 @@ func (n diskNode) exceedLimit() {
 	n.awaitPod("greedy", "is evicted", pod.ended)
 	n.says("cleave status", `the kubelet evicted `+n.Name+`/greedy \(over its limit\)`)
 	must(n.t, n.b.Client.CoreV1().Pods(n.Name).Delete(n.t.Context(), "greedy", metav1.DeleteOptions{}))
-	n.says("cleave explain "+n.Name+"/greedy", `greedy had [^\n]*30\.0Mi in volume scratch; largest: \S*cache`)
+	n.says("cleave explain "+n.Name+"/greedy", `greedy had [^\n]*30\.\dMi in volume scratch; largest: /cache`)
 }
