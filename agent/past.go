@@ -18,15 +18,16 @@ import (
 	"github.com/cleave-cri/cleave/kube"
 )
 
-// evictedEvery is how often the API server is asked for evicted pods at most.
-const evictedEvery = 10 * time.Second
+// evictedEvery is how often the API server is asked for evicted pods at most: their objects may be
+// deleted soon. evictedRetry is the pause after an error.
+const evictedEvery, evictedRetry = 2 * time.Second, 10 * time.Second
 
 // evictedPods has the pods that the kubelet has evicted for disk space or inodes, as far as the API
 // server still has them.
 type evictedPods struct {
-	mu    sync.Mutex
-	asked time.Time // guarded by mu
-	list  []kube.Evicted
+	mu   sync.Mutex
+	next time.Time // guarded by mu
+	list []kube.Evicted
 	// noted are the UIDs in list that fresh has returned; guarded by mu.
 	noted map[string]bool
 }
@@ -58,8 +59,8 @@ func (p *evictedPods) ask(ctx context.Context, kubeconfig string, s *kubelet.Set
 	list, err := client.Evicted(ctx)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.asked = time.Now()
-	if err != nil {
+	if p.next = time.Now().Add(evictedEvery); err != nil {
+		p.next = time.Now().Add(evictedRetry)
 		return nil, fmt.Errorf("ask the API server which pods the kubelet has evicted: %w", err)
 	}
 	p.list = list
@@ -70,7 +71,7 @@ func (p *evictedPods) ask(ctx context.Context, kubeconfig string, s *kubelet.Set
 func (p *evictedPods) due(pods kube.View) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return time.Since(p.asked) >= evictedEvery && slices.ContainsFunc(pods.All(), func(k kube.Known) bool {
+	return time.Now().After(p.next) && slices.ContainsFunc(pods.All(), func(k kube.Known) bool {
 		return (k.Pod.Evicted || k.Pod.OverLimit) && !slices.ContainsFunc(p.list, func(e kube.Evicted) bool { return e.UID == k.Pod.APIUID })
 	})
 }

@@ -38,7 +38,7 @@ func (c *Client) Evicted(ctx context.Context) (out []Evicted, _ error) {
 		if !p.Status.evicted() && !p.Status.overLimit() {
 			continue
 		}
-		e := Evicted{Namespace: p.Metadata.Namespace, Name: p.Metadata.Name, UID: p.Metadata.UID, Message: p.Status.Message}
+		e := Evicted{Namespace: p.Metadata.Namespace, Name: p.Metadata.Name, UID: p.Metadata.UID, Message: p.Status.evictionMessage()}
 		if c := p.Status.disruption(); c.Reason == corev1.PodReasonTerminationByKubelet {
 			e.At = c.LastTransitionTime
 		}

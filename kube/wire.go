@@ -149,6 +149,7 @@ type wireCondition struct {
 	Type               corev1.PodConditionType `json:"type"`
 	Status             corev1.ConditionStatus  `json:"status"`
 	Reason             string                  `json:"reason"`
+	Message            string                  `json:"message"`
 	LastTransitionTime time.Time               `json:"lastTransitionTime"`
 }
 
@@ -259,16 +260,27 @@ func (s wireStatus) disruption() wireCondition {
 // evicted says whether the kubelet has evicted the pod because a disk was short
 // (pkg/kubelet/eviction/helpers.go, nodeLowMessageFmt).
 func (s wireStatus) evicted() bool {
-	what, low := strings.CutPrefix(s.Message, "The node was low on resource: ")
-	return s.Phase == "Failed" && s.Reason == reasonEvicted && low && (strings.HasPrefix(what, "ephemeral-storage") || strings.HasPrefix(what, "inodes"))
+	what, low := strings.CutPrefix(s.evictionMessage(), "The node was low on resource: ")
+	return low && (strings.HasPrefix(what, "ephemeral-storage") || strings.HasPrefix(what, "inodes"))
+}
+
+// evictionMessage is why the kubelet has ended the pod; empty if it has not. A pod whose containers exit
+// with 0 at an eviction counts as Succeeded, and only its condition has the message.
+func (s wireStatus) evictionMessage() string {
+	switch c := s.disruption(); {
+	case s.Phase == "Failed" && s.Reason == reasonEvicted:
+		return s.Message
+	case (s.Phase == "Succeeded" || s.Phase == "Failed") && c.Reason == corev1.PodReasonTerminationByKubelet:
+		return c.Message
+	}
+	return ""
 }
 
 // overLimit says whether the kubelet has evicted the pod for a limit of ephemeral storage: its own, a
 // container's or an emptyDir's (pkg/kubelet/eviction/helpers.go).
 func (s wireStatus) overLimit() bool {
-	has := func(words string) bool { return strings.Contains(s.Message, words) }
-	return s.Phase == "Failed" && s.Reason == reasonEvicted &&
-		(has("Pod ephemeral local storage usage exceeds") || has("exceeded its local ephemeral storage limit") || has("Usage of EmptyDir volume"))
+	has := func(words string) bool { return strings.Contains(s.evictionMessage(), words) }
+	return has("Pod ephemeral local storage usage exceeds") || has("exceeded its local ephemeral storage limit") || has("Usage of EmptyDir volume")
 }
 
 // reader converts one wirePod into a Pod and collects faults.

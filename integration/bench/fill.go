@@ -19,6 +19,7 @@ import (
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/lab/runtime"
+	"github.com/cleave-cri/cleave/lab/sweep"
 )
 
 const (
@@ -79,7 +80,7 @@ func measureWriter(ctx context.Context, n *node.Node, folders [2]string, long ti
 	write := func(name string, perFile int) (float64, error) {
 		in := [2]string{filepath.Join(folders[0], name), filepath.Join(folders[1], name)}
 		took, err := writeInTurn(ctx, in, perFile, long)
-		return took[0].Seconds() / took[1].Seconds(), errors.Join(err, os.RemoveAll(in[0]), os.RemoveAll(in[1]))
+		return took[0].Seconds() / took[1].Seconds(), errors.Join(err, sweep.Files(sweep.Scope{Dir: in[0]}), sweep.Files(sweep.Scope{Dir: in[1]}))
 	}
 	for i, s := range styles {
 		shares, err := coreShares(ctx, []*node.Cleave{n.Cleave}, func() (err error) {

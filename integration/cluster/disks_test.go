@@ -185,14 +185,14 @@ func (n diskNode) fillFromHost() {
 	}
 }
 
-// leaveToKubelet has the kubelet evict a pod, and asks afterwards.
+// leaveToKubelet has the kubelet evict a pod, which then exits with 0, and asks afterwards.
 func (n diskNode) leaveToKubelet() {
 	n.t.Helper()
 	must(n.t, n.InstallCleave(n.t.Context(), n.cleave, "version: 1\n"))
 	left, err := stepsLeft(n.Node)
 	must(n.t, err)
 	n.sh(fmt.Sprint("fallocate --length ", (left-stepsToThreshold)*stepBytes, " /var/ballast"))
-	n.pod("worker", fmt.Sprintf("mkdir -p /src/reports; for i in $(seq 24); do fallocate -l %d /src/reports/$i; sleep 1; done; %s", stepBytes, idle))
+	n.pod("worker", fmt.Sprintf("trap 'exit 0' TERM; mkdir -p /src/reports; for i in $(seq 24); do fallocate -l %d /src/reports/$i; sleep 1; done; sleep 9999 & wait", stepBytes))
 	n.awaitPod("worker", "is evicted", pod.ended)
 	n.says("cleave status", `(?s)^No disk is short.*the kubelet evicted`)
 	must(n.t, n.b.Client.CoreV1().Pods(n.Name).Delete(n.t.Context(), "worker", metav1.DeleteOptions{}))
