@@ -22,6 +22,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/program"
 	"github.com/cleave-cri/cleave/integration/testnode"
@@ -218,6 +219,7 @@ func (n *fullNode) normal(ctx context.Context, text string) (string, error) {
 			}
 		}
 	}
+	text = regexp.MustCompile(`[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`).ReplaceAllString(text, "UID")
 	text = times.ReplaceAllString(sizes.ReplaceAllString(text, "#Mi"), "in # s")
 	text = many.ReplaceAllString(text, "#")
 	text = strings.ReplaceAll(text, ".log.#-#", ".log") // it may have been rotated already
@@ -310,6 +312,13 @@ func TestOneDisk(t *testing.T) {
 	n := start(t, "node")
 	ctx := t.Context()
 	n.enough(ctx, t)
+	_, err := n.until(t, patience, func(s view.Status) error {
+		if len(s.Holders) == 0 || s.Holders[0].Grew == nil {
+			return errors.New("growth is not measured yet")
+		}
+		return nil
+	})
+	must(t, err)
 	backup := filepath.Join(n.Disks["node"].Path(), "srv", "backup")
 	if err := os.MkdirAll(backup, 0o700); err != nil {
 		t.Fatal(err)
