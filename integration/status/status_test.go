@@ -312,13 +312,7 @@ func TestOneDisk(t *testing.T) {
 	n := start(t, "node")
 	ctx := t.Context()
 	n.enough(ctx, t)
-	_, err := n.until(t, patience, func(s view.Status) error {
-		if len(s.Holders) == 0 || s.Holders[0].Grew == nil {
-			return errors.New("growth is not measured yet")
-		}
-		return nil
-	})
-	must(t, err)
+	must(t, n.Cleave.Stop(ctx)) // or it may see who writes
 	backup := filepath.Join(n.Disks["node"].Path(), "srv", "backup")
 	if err := os.MkdirAll(backup, 0o700); err != nil {
 		t.Fatal(err)
@@ -328,6 +322,14 @@ func TestOneDisk(t *testing.T) {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}
+	must(t, n.Cleave.Start(ctx))
+	_, err := n.until(t, patience, func(s view.Status) error {
+		if len(s.Holders) == 0 || s.Holders[0].Grew == nil {
+			return errors.New("growth is not measured yet")
+		}
+		return nil
+	})
+	must(t, err)
 	n.shows(ctx, t, "host-process")
 	if err := clear(backup); err != nil {
 		t.Fatal(err)
