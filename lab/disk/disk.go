@@ -233,7 +233,7 @@ func (d *Disk) Sync(ctx context.Context) error { return run(ctx, "sync", "-f", d
 // become free.
 func (d *Disk) Close(ctx context.Context) error {
 	s := sweep.Scope{Dir: d.dir}
-	if err := errors.Join(sweep.Mounts(ctx, s), sweep.Loops(ctx, s)); err != nil {
+	if err := errors.Join(sweep.Mountpoints(ctx, s), sweep.Loops(ctx, s)); err != nil {
 		return fmt.Errorf("remove the disk in %s: %w", d.dir, err)
 	}
 	return sweep.Files(s)

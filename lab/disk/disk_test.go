@@ -2,7 +2,9 @@ package disk_test
 
 import (
 	"context"
+	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -80,6 +82,31 @@ func TestCloseWhileInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := <-closed; err != nil {
+		t.Fatal(err)
+	}
+	assertGone(t, filepath.Dir(d.Image()))
+}
+
+// A mount namespace that another test makes has a copy of every mount.
+func TestCloseWhileAnotherNamespaceHasIt(t *testing.T) {
+	t.Parallel()
+	need.Loop(t)
+	run := need.Lab(t)
+	d, err := disk.Make(t.Context(), run.Dir(), disk.Spec{Name: "d", SizeBytes: 32 << 20})
+	if err != nil {
+		t.Fatal(err)
+	}
+	bound := filepath.Join(run.Dir(), "bound")
+	if err := errors.Join(os.Mkdir(bound, 0o700), syscall.Mount(d.Path(), bound, "", syscall.MS_BIND, "")); err != nil {
+		t.Fatal(err)
+	}
+	other := exec.CommandContext(t.Context(), "sleep", "1000")
+	other.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS}
+	if err := other.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = other.Wait() }) //nolint:errcheck // it is killed
+	if err := d.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	assertGone(t, filepath.Dir(d.Image()))

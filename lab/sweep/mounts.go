@@ -22,7 +22,15 @@ type mount struct {
 // Mounts unmounts what is mounted in the scope's folder, and filesystems on the scope's loop
 // devices wherever they are mounted. A busy mount is detached: its processes have been ended by
 // then, so nothing keeps it for long.
-func Mounts(ctx context.Context, s Scope) error {
+func Mounts(ctx context.Context, s Scope) error { return unmount(ctx, s, func(string) {}) }
+
+// Mountpoints does what [Mounts] does, and removes the empty mountpoints. That also ends the copies
+// which other mount namespaces have of these mounts (mount_namespaces(7)), and which keep a device busy.
+func Mountpoints(ctx context.Context, s Scope) error {
+	return unmount(ctx, s, func(path string) { _ = unix.Rmdir(path) }) //nolint:errcheck // [Loops] reports a busy device
+}
+
+func unmount(ctx context.Context, s Scope, unmounted func(path string)) error {
 	return until(ctx, func() (string, error) {
 		loops, err := loopsOf(s)
 		if err != nil {
@@ -42,6 +50,7 @@ func Mounts(ctx context.Context, s Scope) error {
 			if err != nil && !errors.Is(err, syscall.EINVAL) && !errors.Is(err, syscall.ENOENT) {
 				return "", fmt.Errorf("unmount %s: %w", m.path, err)
 			}
+			unmounted(m.path)
 		}
 		return fmt.Sprintf("unmount %d filesystems of %s, the last is %s", len(mounts), s.Dir, mounts[len(mounts)-1].path), nil
 	})
