@@ -108,12 +108,19 @@ func (f furtherFinder) keepVolumes() {
 // keepShort keeps the disks of hostPaths that no pod uses any more, as long as they are short: the next pod
 // may fail there before it has a container.
 func (f furtherFinder) keepShort() {
-	lines := Lines{f.configured.MinAvailablePercent, f.configured.MinInodesFreePercent}
+	h, lines := &f.s.host, Lines{f.configured.MinAvailablePercent, f.configured.MinInodesFreePercent}
+	short := func(fs fsstats.Filesystem) bool {
+		return fs.AvailableBytes <= lines.Of(fs.CapacityBytes, false) || fs.InodesTotal != nil && *fs.InodesFree <= lines.Of(*fs.InodesTotal, true)
+	}
 	for _, p := range f.last.host.further {
 		was := p.Filesystem
-		short := was.AvailableBytes <= lines.Of(was.CapacityBytes, false) || was.InodesTotal != nil && *was.InodesFree <= lines.Of(*was.InodesTotal, true)
-		if p.Role == fsstats.HostPath && short && f.s.host.Mounts.Of(was.Mountpoint).Device == was.Device {
-			f.probeOn(p.Role, was.Mountpoint, was.Device)
+		if p.Role != fsstats.HostPath || h.Mounts.Of(was.Mountpoint).Device != was.Device {
+			continue
+		}
+		// It is measured again: the pod may have filled it and gone since the last survey.
+		known := len(h.further)
+		if f.probeOn(p.Role, was.Mountpoint, was.Device); len(h.further) > known && !f.hangs[was.Device] && !short(h.further[known].Filesystem) {
+			h.further = h.further[:known]
 		}
 	}
 }
