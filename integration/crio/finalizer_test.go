@@ -47,9 +47,14 @@ func TestTheNodesMarkAndAFinalizer(t *testing.T) {
 		})
 		t.Logf("the mark %s was known after %s", mark, time.Since(began).Round(10*time.Millisecond))
 	}
-	// It uses most of the space from the start, and then writes so slowly that it is evicted before
-	// the kubelet notices anything.
-	writer := script("writer", "fallocate -l 850M /base; while [ ! -e /go ]; do sleep 0.1; done; while true; do dd if=/dev/zero bs=1M count=10 2>/dev/null >>/f; sleep 1; done")
+	// It uses most of the space from the start, and then heads for the threshold but never meets it. If the
+	// kubelet saw it met, however briefly, it would reject the next pod itself.
+	writer := script("writer", `fallocate -l 850M /base; while [ ! -e /go ]; do sleep 0.1; done
+		while true; do
+			set -- $(stat -f -c '%a %b %S' /)
+			[ $(($1 - $2*89/100)) -gt $((16*1024*1024/$3)) ] || truncate -s $(($(stat -c %s /f) - 100*1024*1024)) /f
+			dd if=/dev/zero bs=1M count=10 2>/dev/null >>/f; sleep 1
+		done`)
 	writer.ReplicaSet, writer.Once = "thumbs", false // it restarts, so an eviction deletes it
 	if _, err := c.plane.Run(ctx, writer); err != nil {
 		t.Fatal(err)
@@ -109,10 +114,13 @@ func TestTheNodesMarkAndAFinalizer(t *testing.T) {
 		if apierrors.IsNotFound(err) {
 			return nil
 		}
-		if err == nil && kube.Runs(p) {
-			t.Fatal("it runs")
+		if err != nil {
+			return err
 		}
-		return errors.Join(err, errors.New("it is there"))
+		if kube.Runs(p) || p.Status.Phase == corev1.PodFailed && p.DeletionTimestamp == nil {
+			t.Fatalf("it is %s: %s", p.Status.Phase, p.Status.Message)
+		}
+		return fmt.Errorf("its status is %+v", p.Status)
 	})
 	if event := c.event(ctx, t, report.TurnedAway, next.Name); !strings.Contains(event.Note, "an earlier pod of ReplicaSet "+kube.Namespace+"/thumbs was evicted") {
 		t.Errorf("the event is %+v", event)
