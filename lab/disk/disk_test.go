@@ -12,6 +12,7 @@ import (
 
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/need"
+	"github.com/cleave-cri/cleave/lab/sweep"
 )
 
 func TestMakeAndClose(t *testing.T) {
@@ -107,6 +108,33 @@ func TestCloseWhileAnotherNamespaceHasIt(t *testing.T) {
 	}
 	t.Cleanup(func() { _ = other.Wait() }) //nolint:errcheck // it is killed
 	if err := d.Close(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	assertGone(t, filepath.Dir(d.Image()))
+}
+
+// A container's root filesystem keeps the disk of its layers busy, and so does its copy in another namespace.
+func TestCloseWhileAnotherNamespaceHasAnOverlayOnIt(t *testing.T) {
+	t.Parallel()
+	need.Loop(t)
+	run := need.Lab(t)
+	d, err := disk.Make(t.Context(), run.Dir(), disk.Spec{Name: "d", SizeBytes: 32 << 20})
+	if err != nil {
+		t.Fatal(err)
+	}
+	runtime := sweep.Scope{Dir: filepath.Join(run.Dir(), "runtime")}
+	rootfs, one, two := filepath.Join(runtime.Dir, "rootfs"), filepath.Join(d.Path(), "one"), filepath.Join(d.Path(), "two")
+	if err := errors.Join(os.MkdirAll(rootfs, 0o700), os.Mkdir(one, 0o700), os.Mkdir(two, 0o700),
+		syscall.Mount("overlay", rootfs, "overlay", 0, "lowerdir="+one+":"+two)); err != nil {
+		t.Fatal(err)
+	}
+	other := exec.CommandContext(t.Context(), "sleep", "1000")
+	other.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS}
+	if err := other.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = other.Wait() }) //nolint:errcheck // it is killed
+	if err := errors.Join(sweep.All(t.Context(), runtime), d.Close(t.Context())); err != nil {
 		t.Fatal(err)
 	}
 	assertGone(t, filepath.Dir(d.Image()))

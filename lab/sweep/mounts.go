@@ -26,9 +26,9 @@ func Mounts(ctx context.Context, s Scope) error { return unmount(ctx, s, func(st
 
 // Mountpoints does what [Mounts] does, and removes the empty mountpoints. That also ends the copies
 // which other mount namespaces have of these mounts (mount_namespaces(7)), and which keep a device busy.
-func Mountpoints(ctx context.Context, s Scope) error {
-	return unmount(ctx, s, func(path string) { _ = unix.Rmdir(path) }) //nolint:errcheck // [Loops] reports a busy device
-}
+func Mountpoints(ctx context.Context, s Scope) error { return unmount(ctx, s, removeMountpoint) }
+
+func removeMountpoint(path string) { _ = unix.Rmdir(path) } //nolint:errcheck // [Loops] reports a busy device
 
 func unmount(ctx context.Context, s Scope, unmounted func(path string)) error {
 	return until(ctx, func() (string, error) {

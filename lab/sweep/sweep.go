@@ -39,12 +39,18 @@ type Scope struct {
 }
 
 // All ends the processes of the scope, then its mounts, loop devices and cgroups. It continues
-// after a failure and reports all of them. Files stay.
+// after a failure and reports all of them. Files stay; the empty mountpoints in the folder go, for the
+// reason that [Mountpoints] gives.
 func All(ctx context.Context, s Scope) error {
 	if err := s.check(); err != nil {
 		return err
 	}
-	return errors.Join(Processes(ctx, s), Mounts(ctx, s), Loops(ctx, s), Cgroups(ctx, s))
+	unmounted := func(path string) {
+		if path != s.Dir && s.holds(path) {
+			removeMountpoint(path)
+		}
+	}
+	return errors.Join(Processes(ctx, s), unmount(ctx, s, unmounted), Loops(ctx, s), Cgroups(ctx, s))
 }
 
 // Files removes the scope's folder. It refuses while anything is mounted below it: removing a tree
