@@ -32,6 +32,8 @@ const callers = 8
 
 // lost is a call that failed.
 type lost struct {
+	// previous is when the caller began the call before this one.
+	previous     time.Time
 	began, ended time.Time
 	method       string
 	err          error
@@ -65,8 +67,9 @@ func startLoad(ctx context.Context, t *testing.T, endpoint string) *load {
 }
 
 func (l *load) call(ctx context.Context, c *pod.Client, served *atomic.Int64) {
+	var one lost
 	for n := 0; !l.done.Load() && ctx.Err() == nil; n++ {
-		one := lost{began: time.Now()}
+		one = lost{previous: one.began, began: time.Now()}
 		switch n % 4 {
 		case 0:
 			one.method = "Version"
@@ -281,7 +284,8 @@ func TestKillLosesOnlyWhatIsInFlight(t *testing.T) {
 		}
 		inFlight := false
 		for _, d := range deaths {
-			inFlight = inFlight || one.began.Before(d.to) && one.ended.After(d.from)
+			// A caller that was still reading its last answer sends one more call on the dead connection.
+			inFlight = inFlight || one.previous.Before(d.to) && one.ended.After(d.from)
 		}
 		if !inFlight {
 			t.Errorf("lost while cleave was not killed: %v", one)
