@@ -2,6 +2,7 @@ package status
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -58,6 +59,8 @@ type layout struct {
 	misconfigured bool
 	// stateBytes is the size of containerd's state folder; 0 means ample.
 	stateBytes int64
+	// configure, unless nil, changes cleave's configuration, given the paths of the areas.
+	configure func(*config.Config, map[area]string)
 }
 
 func areas() []area { return []area{kubeletRoot, podLogs, containerdRoot, hostData, volumeData} }
@@ -122,6 +125,9 @@ func startLaidOut(t *testing.T, l layout) *laidOut {
 				c.Filesystems.NodeFS, c.Filesystems.Logs = filepath.Join(n.tops[0], "unused"), filepath.Join(n.tops[0], "unused")
 				must(t, os.Mkdir(c.Filesystems.NodeFS, 0o755))
 			}
+			if l.configure != nil {
+				l.configure(c, n.paths)
+			}
 		},
 	}, func(config.Config) (string, string) { return n.paths[kubeletRoot], n.paths[podLogs] })
 	t.Cleanup(func() { // before the disks are removed
@@ -158,11 +164,17 @@ func (n *laidOut) lead(t *testing.T, folder, other string, w way) string {
 	return folder
 }
 
-// filesystem is that of an area, now.
-func (n *laidOut) filesystem(t *testing.T, a area) fsstats.Filesystem {
+// filesystem is that of an area, now. Unlike cleave, a test waits for a disk that is slow to answer.
+func (n *laidOut) filesystem(t *testing.T, a area) (f fsstats.Filesystem) {
 	t.Helper()
-	f, err := fsstats.NewProber().FilesystemOf(n.paths[a])
-	must(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	var err error
+	gaveUp := wait.Poll(ctx, time.Second, nil, func() bool {
+		f, err = fsstats.NewProber().FilesystemOf(n.paths[a])
+		return !errors.Is(err, fsstats.ErrNoAnswer)
+	})
+	must(t, err, gaveUp)
 	return f
 }
 
