@@ -96,6 +96,7 @@ func (s *Snapshotter) create(ctx context.Context, kind snapshots.Kind, key, pare
 		finalID string
 	)
 	err = s.db.run(ctx, write{
+		adds: true,
 		do: func(ctx context.Context, b *bolt.Bucket) error {
 			snap, err := storage.CreateSnapshot(ctx, kind, key, parent, opts...)
 			if err != nil {
@@ -316,7 +317,7 @@ func (s *Snapshotter) commit(ctx context.Context, name, key string, opts []snaps
 		id       string
 		unsynced bool
 	)
-	err := s.db.run(ctx, write{before: fault.CommitOpen, do: func(ctx context.Context, b *bolt.Bucket) error {
+	err := s.db.run(ctx, write{adds: true, before: fault.CommitOpen, do: func(ctx context.Context, b *bolt.Bucket) error {
 		var err error
 		if id, err = storage.CommitActive(ctx, key, name, snapshots.Usage{}, opts...); err != nil || s.opts.SyncOnCommit {
 			return err

@@ -162,11 +162,17 @@ func (d *database) begin(ctx context.Context, writable bool) (_ context.Context,
 	return ctx, tx, nil
 }
 
+// removalRoom is the allocated space that new records must leave in the database's file. bbolt copies
+// the pages that it changes, so a removal needs new ones too: about ten.
+const removalRoom = 256 << 10
+
 // write is one change of the database with the related changes on disk.
 type write struct {
 	// do runs in the transaction. It runs a second time if the disk was full at
 	// the commit, after undo.
 	do func(ctx context.Context, b *bolt.Bucket) error
+	// adds says that the change makes the database larger. It must leave removalRoom.
+	adds bool
 	// undo reverts the changes of do on disk; nil: nothing. It is called only if
 	// the transaction is certainly not in the database.
 	undo func()
@@ -245,6 +251,11 @@ func (d *database) attempt(ctx context.Context, w write) (committing bool, err e
 	}
 	if err != nil {
 		return false, errors.Join(err, tx.Rollback())
+	}
+	if w.adds {
+		if err := boltfile.KeepRoom(d.path, tx.Size(), removalRoom); err != nil {
+			return true, errors.Join(err, tx.Rollback())
+		}
 	}
 	if w.before != "" {
 		d.faults(w.before)

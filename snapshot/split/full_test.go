@@ -204,15 +204,29 @@ func TestFullDatabaseDisk(t *testing.T) {
 			}
 			// Without any space left a creation fails and changes nothing; removals still work.
 			fillUp(t, d.Path())
-			var full error
-			for ; n < 6000 && full == nil; n++ {
-				_, full = s.Prepare(t.Context(), containerKey(n), "", label)
-			}
-			if !errors.Is(full, unix.ENOSPC) {
-				t.Errorf("on a disk with nothing left: %v", full)
+			// Ever smaller records, to take every page that a creation can get.
+			for _, size := range []int{30_000, 3000, 0} {
+				label := snapshots.WithLabels(map[string]string{"x": string(make([]byte, size))})
+				var full error
+				for ; n < 6000 && full == nil; n++ {
+					_, full = s.Prepare(t.Context(), containerKey(n), "", label)
+				}
+				if !errors.Is(full, unix.ENOSPC) {
+					t.Errorf("on a disk with nothing left: %v", full)
+				}
 			}
 			if _, err := s.Stat(t.Context(), containerKey(n-1)); err == nil {
 				t.Error("the snapshot that could not be made is there")
+			}
+			// How many new pages a removal needs depends on the readers of the moment.
+			if err := s.db.read(t.Context(), func(_ context.Context, b *bolt.Bucket) error {
+				_, allocated, err := boltfile.Allocated(o.Database)
+				if left := allocated - b.Tx().Size(); left < removalRoom/2 {
+					t.Errorf("creations left %d bytes of the database for removals", left)
+				}
+				return err
+			}); err != nil {
+				t.Fatal(err)
 			}
 			if err := s.Remove(t.Context(), containerKey(1000)); err != nil {
 				t.Errorf("remove on a disk with nothing left: %v", err)

@@ -87,12 +87,30 @@ func Reserve(path string, sizeBytes int64) (err error) {
 	if err != nil {
 		return err
 	}
-	return allocate(f, max(sizeBytes, info.Size()))
+	return allocate(f, 0, max(sizeBytes, info.Size()))
 }
 
-func allocate(f *os.File, sizeBytes int64) error {
+// KeepRoom makes sure that roomBytes are allocated behind the first usedBytes of the file at path. On a
+// filesystem that can't allocate in advance it does nothing.
+func KeepRoom(path string, usedBytes, roomBytes int64) (err error) {
+	if _, allocated, err := Allocated(path); err != nil || allocated >= usedBytes+roomBytes {
+		return err
+	}
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	// Twice as much, so that the next calls find it there.
+	if err := allocate(f, usedBytes, 2*roomBytes); !errors.Is(err, errors.ErrUnsupported) {
+		return err
+	}
+	return nil
+}
+
+func allocate(f *os.File, offset, sizeBytes int64) error {
 	for {
-		err := unix.Fallocate(int(f.Fd()), 0, 0, sizeBytes)
+		err := unix.Fallocate(int(f.Fd()), 0, offset, sizeBytes)
 		switch {
 		case errors.Is(err, unix.EINTR):
 			continue
@@ -185,7 +203,7 @@ func (b Ballast) Fill() (err error) {
 	if err := f.Chmod(fileMode); err != nil {
 		return fmt.Errorf("make the ballast: %w", err)
 	}
-	if err := allocate(f, b.sizeBytes); err != nil {
+	if err := allocate(f, 0, b.sizeBytes); err != nil {
 		return errors.Join(fmt.Errorf("make the ballast: %w", err), f.Truncate(0))
 	}
 	return nil

@@ -5,7 +5,7 @@
 // RESOLVE_NO_XDEV (Linux 5.6): no symlink is followed and no mount is crossed.
 //
 // It imports nothing else of this module. Only snapshot/split, the packages below
-// it, agent/crio/rootbind and reclaim may import it.
+// it, agent/crio/rootbind, reclaim and reclaim/hostfiles may import it.
 package rootdir
 
 import (
@@ -45,6 +45,9 @@ type Place struct {
 	Links  uint32
 	// SizeBytes is the file's length.
 	SizeBytes int64
+	// Immutable says that it is immutable or append-only (chattr(1)): neither it nor an entry of it can
+	// be removed.
+	Immutable bool
 }
 
 // Same reports whether both are the same folder on the same mount.
@@ -503,6 +506,7 @@ func statx(dir int, name string, flags int) (Place, error) {
 	if stx.Mask&unix.STATX_MNT_ID != 0 {
 		p.Mount = stx.Mnt_id
 	}
+	p.Immutable = stx.Attributes&(unix.STATX_ATTR_IMMUTABLE|unix.STATX_ATTR_APPEND) != 0
 	p.IsMountRootKnown = stx.Attributes_mask&unix.STATX_ATTR_MOUNT_ROOT != 0
 	p.IsMountRoot = p.IsMountRootKnown && stx.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
 	return p, nil
