@@ -53,6 +53,9 @@ func judgeDisks(s view.Status, now time.Time) doctor.Result {
 			warnings = append(warnings, f.Mountpoint+" does not answer")
 		}
 	}
+	for _, r := range s.RefusedPulls() {
+		warnings = append(warnings, r.String())
+	}
 	if text := s.ImageWarning(); text != "" {
 		warnings, remedy = append(warnings, "some images are "+text), "push them to a registry, or free space"
 	}

@@ -81,6 +81,7 @@ func Examine(ctx context.Context, cfg config.Config) ([]doctor.Result, error) {
 		cfg.Listen.Endpoint = config.Endpoint(place.Socket) // the kubelet is configured with this path
 	}
 	results = append(results, examineKubelet(ctx, cfg, kubeletapi.Client{TokenFile: cfg.CRIO.KubeletTokenFile}.Reader(ctx), locate)...)
+	results = append(results, doctor.Run(ctx, []doctor.Check{{Name: "host files", Run: func(ctx context.Context) doctor.Result { return checkHostFiles(ctx, cfg, locate) }}})...)
 	results = append(results, examineLogs(ctx, control)...)
 	return results, conn.Close()
 }

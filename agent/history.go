@@ -49,7 +49,7 @@ func newHistoryKeeper() *historyKeeper {
 	return &historyKeeper{events: make(chan explain.Event, queuedEvents), early: make(chan struct{}, 1)}
 }
 
-// note queues a deletion, an eviction, or a change of the pause. It does not block.
+// note queues an event that the history keeps. It does not block.
 func (h *historyKeeper) note(e explain.Event) {
 	if !view.InHistory(e) {
 		return

@@ -29,13 +29,14 @@ type inspector struct {
 	// reclaim is nil where cleave does not reclaim.
 	reclaim *reclaiming
 
-	history    *historyKeeper
-	images     *imageSizes
-	unpullable *unpullable
-	evicted    evictedPods
-	lastUsage  lastUsage
-	largest    largestCache
-	logs       logspeed.Meter
+	history     *historyKeeper
+	images      *imageSizes
+	unpullable  *unpullable
+	evicted     evictedPods
+	lastUsage   lastUsage
+	largest     largestCache
+	logs        logspeed.Meter
+	hostWriters hostWriters
 	// searcher finds the folders that the page asks for.
 	searcher du.Searcher
 }

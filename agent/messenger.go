@@ -46,7 +46,11 @@ func (m *messenger) Evicting(ctx context.Context, e engine.Eviction) (reason str
 	s, signal, usage := view.StatusOf(m.inspector.node.State()), engine.Signal(e.Cause), ""
 	if f, err := m.inspector.node.Filesystem(signal); err == nil {
 		if i := slices.IndexFunc(s.Holders, func(h node.Holder) bool { return h.UID == e.UID && h.Device == f.Device.String() }); i >= 0 {
-			usage = m.inspector.podUsage(ctx, view.Evictable(s.Holders[i]), signal.Resource() == engine.Inodes)
+			holder := s.Holders[i]
+			if !e.LeavesData() {
+				holder = view.Evictable(holder)
+			}
+			usage = m.inspector.podUsage(ctx, holder, signal.Resource() == engine.Inodes)
 			m.inspector.lastUsage.set(e.UID, podUsage{text: usage, size: math.MaxUint64, at: time.Now()})
 		}
 	}

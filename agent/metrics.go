@@ -27,6 +27,11 @@ import (
 func (a *agent) values() web.Values {
 	now, p := time.Now(), a.observer.State()
 	v := web.Values{Version: a.opt.Version, Filesystems: filesystemValues(p, a.inspector.history.trend(), now), Survey: surveyValues(p, now)}
+	for i, f := range v.Filesystems {
+		if w, ok := a.inspector.hostWriters.of(f.Device); ok {
+			v.Filesystems[i].HostWriter = &web.HostWriter{Name: w.Name, Path: w.Path, Bytes: w.Bytes}
+		}
+	}
 	v.Containers, v.Pods = ownerValues(p)
 	v.Images = imageValues(a.inspector.images.images())
 	v.Proxy = proxyValues(a.proxy.Counters())

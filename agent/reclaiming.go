@@ -12,6 +12,7 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/evict/pressure"
+	"github.com/cleave-cri/cleave/agent/evict/pullroom"
 	"github.com/cleave-cri/cleave/agent/node"
 	imagestore "github.com/cleave-cri/cleave/agent/store"
 	"github.com/cleave-cri/cleave/agent/view"
@@ -41,8 +42,11 @@ type reclaiming struct {
 	loop      *evict.Loop
 	pods      *evict.PodEvictor
 	admission *evict.Admission
+	pulls     *evict.Pulls
 	messenger *messenger
 	history   *historyKeeper
+	// hostFiles is nil without reclaim.hostFiles.
+	hostFiles *reclaim.HostFiles
 	// survey brings the next survey of the node's containers forward.
 	survey func()
 	// pressure is used only for the reports of passes, which come one after the other.
@@ -72,21 +76,24 @@ func (a *agent) openReclaim(c *proxy.Config, store *snapshot.Cache) {
 			return imagestore.OrphansToDelete(ctx, a.upstream, cfg.Runtime.Namespace, folders)
 		}},
 	}
+	r.hostFiles = newHostFiles(cfg, n)
+	reclaimer.HostFiles = r.hostFiles
 	r.files = &reclaimFiles{
 		cfg: cfg, locked: a.lock != nil, started: a.startedAt, node: n, log: log,
 		images: &imageHistory{locks: locks, images: reclaimer.Images, kubernetes: n.Kubernetes, stateDir: cfg.StateDir, log: log},
 	}
 	r.pods = evict.NewPodEvictor(cfg, n, reclaimer.Containers, r.messenger, log)
 	r.loop = evict.NewLoop(evict.Parts{
-		Settings: control.Settings{Decider: "cleave", DryRun: cfg.Mode == config.ModeObserve, Evict: cfg.Reclaim.Evict},
+		Settings: control.Settings{Decider: "cleave", DryRun: cfg.Mode == config.ModeObserve, Evict: cfg.Reclaim.Evict, HostFiles: r.hostFiles != nil},
 		Node:     r, Reclaimer: reclaimer, Evictor: r.pods, Memory: r.files, Pause: evict.NewPause(cfg.StateDir, r.pauseChanged, log), Report: r.report, Log: log,
 	})
 	if cfg.Reclaim.Leftovers {
 		r.loop.Leftovers = map[engine.Reclaim]time.Duration{reclaim.OldMessages: messagesEvery, reclaim.OldOrphans: orphansEvery}
 	}
 	maps.Copy(c.Holds, locks.Holds())
-	if cfg.Images.RoomBeforePull {
-		evict.NewPulls(r.loop, n, store, a.upstream, cfg.Runtime.Namespace, snapshotterOf(cfg)).Configure(c)
+	r.pulls = evict.NewPulls(cfg, r.loop, n, store, a.upstream, snapshotterOf(cfg), func(p pullroom.Refusal) { r.history.note(view.RefusedEvent(p)) })
+	if cfg.Mode != config.ModeObserve {
+		r.pulls.Configure(c)
 	}
 	r.admission = evict.NewAdmission(cfg, r.loop, r.pods, a.startedAt)
 	r.admission.Configure(c)
@@ -99,7 +106,7 @@ func (r *reclaiming) Poll() (*engine.Summary, error) { return r.node.Poll() }
 
 // Observe implements [evict.Node].
 func (r *reclaiming) Observe() node.Observation {
-	o := r.node.Observe(r.cfg.Reclaim.EvictBy == config.EvictStandalone)
+	o := r.node.Observe(node.Observing{FromRuntime: r.cfg.Reclaim.EvictBy == config.EvictStandalone, HostPaths: !r.cfg.Reclaim.SpareHostPathWriters})
 	if s := r.node.Settings(); s != nil {
 		o.Images = reclaim.ImagePolicy(*s)
 	}
@@ -122,6 +129,7 @@ func (r *reclaiming) run(ctx context.Context, disconnect func()) error {
 	parts.Go(func() { files.images.keepSaving(ctx) })
 	parts.Go(func() { files.peaks.Watch(ctx, r.node.State, log) })
 	parts.Go(func() { r.admission.Run(ctx) })
+	parts.Go(func() { r.pulls.Run(ctx) })
 	if files.shadow != nil {
 		collect := func(ctx context.Context) ([]record.Step, error) { return r.loop.Collect(ctx, true) }
 		parts.Go(func() {

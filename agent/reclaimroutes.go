@@ -37,6 +37,7 @@ func (r *reclaiming) status() *view.ReclaimStatus {
 	s, pause := view.ReclaimOf(r.loop.Status()), r.loop.Pause.State()
 	pause.Starting = false // it is over in moments, and nobody has asked for it
 	s.Paused, s.ReportsOnly, s.Kube = view.PauseReason(pause), !r.evicts(), r.messenger.reporter.Load().Status()
+	s.RefusedPulls = r.pulls.Refusals()
 	if err := r.unavailable(); err != nil {
 		s.Problem = err.Error()
 	}
@@ -85,6 +86,7 @@ func (r *reclaiming) plan(ctx context.Context) (any, error) {
 				p.Steps = append(p.Steps, step)
 			}
 		}
+		failed = errors.Join(failed, r.planHostFiles(ctx, &p))
 		if p.Names = r.namesIn(ctx, p.Steps); failed != nil {
 			p.Problem = failed.Error()
 		}

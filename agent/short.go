@@ -75,8 +75,8 @@ func largestImages(images []imagestore.Image, device string, most int) (out []no
 	return out[:min(len(out), most)]
 }
 
-// watchShort looks for the largest folders on filesystems that are short, and for the kubelet's
-// evictions, until ctx ends.
+// watchShort looks for the largest folders on filesystems that are short, for writers of the host and for
+// the kubelet's evictions, until ctx ends.
 func (in *inspector) watchShort(ctx context.Context) {
 	var next time.Time
 	for was := 0; ; {
@@ -98,6 +98,7 @@ func (in *inspector) watchShort(ctx context.Context) {
 				in.history.note(view.HeldEvent(e.At, e.Pod, e.UID, usage))
 			}
 		}
+		in.nameHostWriters(state, time.Now())
 		if len(short) > 0 {
 			due := time.Now().After(next)
 			if due {

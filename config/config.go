@@ -222,6 +222,9 @@ type Reclaim struct {
 	// Evict allows cleave to evict pods through the Kubernetes API if there is nothing else to
 	// free. Default: false.
 	Evict bool
+	// SpareHostPathWriters evicts no pod for what it writes to a hostPath or a local volume. Such an eviction
+	// frees nothing, but stops the writer while the other pods still fit. Default: false.
+	SpareHostPathWriters bool
 	// EvictBy is how a pod is ended: kubernetes, through the API server; or standalone, by cleave
 	// itself through the runtime, for labs without an API server. Default: kubernetes.
 	EvictBy EvictBy
@@ -232,6 +235,9 @@ type Reclaim struct {
 	// Leftovers deletes old termination messages, and after a day the downloads, snapshots and log
 	// folders that have no owner. It needs Enabled. Default: false.
 	Leftovers bool
+	// HostFiles are the files of the host that may be deleted when their filesystem is short. It needs
+	// Enabled. Default: none.
+	HostFiles []HostFiles
 	// Kubeconfig is the identity for the API server: an absolute path of a file with a service
 	// account's token. Empty means the kubelet's identity. Default: empty.
 	Kubeconfig string

@@ -74,7 +74,8 @@ func TestEveryFieldIsInTheSchema(t *testing.T) {
 		case reflect.Bool:
 			v.SetBool(!v.Bool())
 		case reflect.Slice:
-			v.Set(reflect.Append(v, reflect.ValueOf("x")))
+			v.Set(reflect.Append(v, reflect.Zero(v.Type().Elem())))
+			change(v.Index(v.Len() - 1))
 		default:
 			v.SetInt(v.Int() + 1)
 		}
@@ -85,6 +86,8 @@ func TestEveryFieldIsInTheSchema(t *testing.T) {
 	c.Filesystems.ImageFS, c.Filesystems.ContainerFS = "/images", "/layers"
 	c.Snapshotter.ImageRoot, c.Snapshotter.ContainerRoot = "/images", "/layers"
 	c.Limits.WritableLayerBytes = 1 << 30
+	c.Snapshotter.Namespaces = []string{"other"}
+	c.Reclaim.HostFiles = []HostFiles{{"/var/log/*.[0-9]", time.Hour}, {"/var/crash/*", time.Minute}}
 	c.Metrics.Address, c.Reclaim.EvictBy = "[::1]:9753", EvictStandalone
 	text, err := c.YAML()
 	if err != nil {

@@ -46,12 +46,15 @@ crio:
   kubeletTokenFile: ""
 
 # Whether cleave frees space before the kubelet has to: dead containers, unused
-# images and old logs. It uses the kubelet's settings and acts a margin earlier.
+# images and old logs. It uses the kubelet's settings, and stops pulls that do
+# not fit.
 reclaim:
   # In mode observe it only decides and records.
   enabled: false
-  # Evict pods if nothing else can be freed.
+  # Evict the pod that fills a disk if nothing else can be freed.
   evict: false
+  # Evict no pod for what it writes to a hostPath or a local PersistentVolume.
+  # spareHostPathWriters: false
   # How a pod is ended: kubernetes, through the API server; or standalone, by cleave
   # through the runtime, for labs without an API server.
   evictBy: kubernetes
@@ -65,14 +68,18 @@ reclaim:
   # Delete the termination messages of containers that are gone, and after a day the
   # downloads, snapshots and log folders that cleave orphans lists.
   # leftovers: false
+  # Files of the host that may be deleted when their disk is short: the oldest first,
+  # and none that is open or was written to within minAge. An entry looks like
+  # {pattern: "/var/log/*.gz", minAge: 24h}; cleave doctor suggests some.
+  # hostFiles: []
 
 # Options for images.
 # images:
 #   # Images that are deleted last, and by the kubelet only for an eviction
 #   # threshold. * stands for any text: ["*/ml/model", "busybox:1.*"].
 #   keep: []
-#   # Reclaim what a pull needs before it begins, and refuse a pull whose download
-#   # can't fit. cleave then contacts registries. It needs reclaim.enabled.
+#   # Ask the registry for the size of a pull, so that room is made, or the pull
+#   # refused, before it begins. It needs reclaim.enabled.
 #   roomBeforePull: false
 
 # What cleave reports to the cluster about this node's disks, and how it keeps new

@@ -11,8 +11,8 @@ type Images struct {
 	// Keep are patterns for names of images that are deleted last, and by the kubelet only for an
 	// eviction threshold. A star stands for any text. Default: none.
 	Keep []string
-	// RoomBeforePull reclaims what a pull needs before it begins, and refuses one whose download
-	// can't fit. It needs Reclaim.Enabled. Default: false.
+	// RoomBeforePull asks the registry for a pull's size, so that room is made, or the pull refused,
+	// before it begins. It needs Reclaim.Enabled. Default: false.
 	RoomBeforePull bool
 }
 
@@ -32,5 +32,6 @@ func (c Config) optionFaults() (out Faults) {
 	}
 	deletes("images.roomBeforePull", c.Images.RoomBeforePull)
 	deletes("reclaim.leftovers", c.Reclaim.Leftovers)
-	return out
+	deletes("reclaim.hostFiles", len(c.Reclaim.HostFiles) > 0)
+	return append(out, c.hostFileFaults()...)
 }

@@ -110,6 +110,8 @@ func (p *parser) section(n *yaml.Node, s, all section, path string) {
 			p.section(value, f.sub, all, keyPath)
 		case f.list != nil:
 			p.list(value, f.list, keyPath)
+		case f.hostFiles != nil:
+			p.hostFiles(value, f.hostFiles, keyPath)
 		default:
 			p.value(value, f.value, keyPath)
 		}
@@ -131,16 +133,40 @@ func (p *parser) value(n *yaml.Node, v value, path string) {
 	}
 }
 
-// list decodes a list of texts, each once; an empty one is nil.
-func (p *parser) list(n *yaml.Node, to *[]string, path string) {
+// isList says whether n is a list, and reports a fault if not.
+func (p *parser) isList(n *yaml.Node, path, example string) bool {
 	switch {
 	case !p.Plain(n, path):
-		return
 	case strict.IsNull(n):
 		p.Fault(n, path, "has no value; leave the key out for the default, or write [] for an empty list")
-		return
 	case n.Kind != yaml.SequenceNode:
-		p.Fault(n, path, "must be a list, such as [a, b], not %s", strict.KindOf(n))
+		p.Fault(n, path, "must be a list, such as %s, not %s", example, strict.KindOf(n))
+	default:
+		return true
+	}
+	return false
+}
+
+// hostFiles decodes the entries of reclaim.hostFiles.
+func (p *parser) hostFiles(n *yaml.Node, to *[]HostFiles, path string) {
+	if !p.isList(n, path, "["+hostFilesExample+"]") {
+		return
+	}
+	*to = append(*to, make([]HostFiles, len(n.Content))...)
+	for i, element := range n.Content {
+		entry, before := fmt.Sprintf("%s[%d]", path, i), len(p.Faults)
+		if element.Kind == yaml.ScalarNode {
+			p.Fault(element, entry, "must be a pattern with a minimum age, such as %s", hostFilesExample)
+		} else {
+			p.section(element, (*to)[i].schema(), nil, entry)
+		}
+		p.places[entry] = place{line: element.Line, column: element.Column, bad: len(p.Faults) > before}
+	}
+}
+
+// list decodes a list of texts, each once; an empty one is nil.
+func (p *parser) list(n *yaml.Node, to *[]string, path string) {
+	if !p.isList(n, path, "[a, b]") {
 		return
 	}
 	var list []string

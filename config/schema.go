@@ -13,12 +13,13 @@ import (
 // section is a mapping of the file: its keys in the order in which they are written.
 type section []field
 
-// field is a key: a section, a list of texts, or a value.
+// field is a key: a section, a list of texts or of host files, or a value.
 type field struct {
-	key   string
-	sub   section
-	list  *[]string
-	value value
+	key       string
+	sub       section
+	list      *[]string
+	hostFiles *[]HostFiles
+	value     value
 	// fresh says that a release does not know the key. It rejects a file that has it, and a node
 	// may be downgraded to it: so the key is written only if it is set, and example.yaml has it in
 	// a comment.
@@ -56,9 +57,11 @@ func schema(c *Config) section {
 			{key: "enabled", value: boolValue{&c.Reclaim.Enabled}},
 			{key: "evict", value: boolValue{&c.Reclaim.Evict}},
 			{key: "evictBy", value: textValue{(*string)(&c.Reclaim.EvictBy)}},
+			{key: "spareHostPathWriters", value: boolValue{&c.Reclaim.SpareHostPathWriters}, fresh: true},
 			{key: "keepLogs", value: boolValue{&c.Reclaim.KeepLogs}},
 			{key: "kubeconfig", value: textValue{&c.Reclaim.Kubeconfig}},
 			{key: "leftovers", value: boolValue{&c.Reclaim.Leftovers}, fresh: true},
+			{key: "hostFiles", hostFiles: &c.Reclaim.HostFiles, fresh: true},
 		}},
 		{key: "images", fresh: true, sub: section{
 			{key: "keep", list: &c.Images.Keep},
@@ -115,6 +118,11 @@ func schema(c *Config) section {
 			{key: "cleanupMaxPercent", value: intValue{&c.Snapshotter.CleanupMaxPercent}},
 		}},
 	}
+}
+
+// schema is the keys of one entry of reclaim.hostFiles.
+func (h *HostFiles) schema() section {
+	return section{{key: "pattern", value: textValue{&h.Pattern}}, {key: "minAge", value: durationValue{&h.MinAge}}}
 }
 
 // set decodes a scalar with read.
@@ -215,6 +223,12 @@ func (f field) encode(standard field) *yaml.Node {
 		return f.sub.encode(standard.sub)
 	case f.list != nil:
 		return encodeList(*f.list)
+	case f.hostFiles != nil:
+		n := &yaml.Node{Kind: yaml.SequenceNode, Tag: "!!seq"}
+		for _, h := range *f.hostFiles {
+			n.Content = append(n.Content, h.schema().encode(h.schema()))
+		}
+		return n
 	default:
 		return f.value.encode()
 	}

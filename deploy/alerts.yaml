@@ -17,6 +17,12 @@ groups:
         annotations:
           summary: Device {{ $labels.device }} on {{ $labels.instance }} will be short in {{ $value | humanizeDuration }}
           description: This assumes that its recent growth continues.{{ if $labels.grower }} {{ $labels.grower }} is growing fastest.{{ end }} cleave status --since 6h shows what grew.
+      - alert: CleaveHostFillsFilesystem
+        expr: max by (instance, device, writer, path) (cleave_filesystem_host_writer_bytes)
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.writer }} is filling device {{ $labels.device }} on {{ $labels.instance }}{{ if $labels.path }} with {{ $labels.path }}{{ end }}"
+          description: It has {{ $value | humanize1024 }}B there, and evicting pods does not stop it. Stop it, or let cleave delete its old files with reclaim.hostFiles.
       - alert: CleaveFilesystemShort
         expr: max by (instance, device) (cleave_filesystem_short) == 1
         for: 5m

@@ -28,7 +28,8 @@ limits:
 containerd:
   path: ""
   config: ""
-# Any other keys of /etc/cleave/config.yaml. They override the values above.
+# Any other keys of /etc/cleave/config.yaml. They override the values above. For example:
+#   config: {reclaim: {hostFiles: [{pattern: "/var/log/*.gz", minAge: 24h}]}}
 config: {}
 
 rollout:

@@ -64,14 +64,15 @@ type Decision struct {
 	Ranking []Ranked
 	// Victim is evicted if the reclaim was not enough. It is nil if no pod can be evicted.
 	Victim *Eviction
-	// NoVictim is the rule or the option because of which Victim is nil, or "Spike" while another
-	// pod's writes may prove short-lived.
+	// NoVictim is the rule or the option because of which Victim is nil; "Spike" while the writes of
+	// others may prove short-lived, "Protected" if the cause is a pod of Barred, and "Priority" if a pod
+	// of lower priority than the cause has a share in it.
 	NoVictim string
 	// Further are evicted together with Victim under the option Batch.
 	Further []Eviction `json:",omitempty"`
 	// Hold says how much of the growth is unattributed, if HoldFire looked at it.
 	Hold *Hold `json:",omitempty"`
-	// Barred are pods that BreakStorms passed over or waits for.
+	// Barred are pods that BreakStorms passed over or waits for, or causes that may not be evicted.
 	Barred []Bar `json:",omitempty"`
 	// AwaitedBytes were freed and are not available yet; because of them NoVictim is AwaitFreed.
 	// For a threshold of inodes it is their number.
@@ -105,8 +106,8 @@ type Eviction struct {
 	// GraceSeconds is the requested grace period; the pod worker and the runtime have minimums of
 	// their own, see EffectiveGrace.
 	GraceSeconds int64
-	// Subject is the volume or container that is above its limit; empty for the pod as a whole and
-	// for thresholds.
+	// Subject is the volume or container that is above its limit; empty for the pod as a whole. For a
+	// threshold it is empty, or the [LastingData] that the pod is evicted for.
 	Subject string
 	// Limit is what Subject or the pod exceeds, in bytes; for a threshold the amount that has to be
 	// available, in the signal's unit.

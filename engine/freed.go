@@ -69,25 +69,11 @@ func (c Config) awaitEnded(s State, in Input) State {
 				slices.ContainsFunc(s.Gone, func(d Departure) bool { return d.UID == uid }) {
 				continue
 			}
-			s = s.FreeingOf(uid, t.Signal, samples[len(samples)-1].NobodysBytes, before[len(before)-1].Available, in.Now)
+			s = s.FreeingOf(uid, t.Signal, samples[len(samples)-1].evictable(), before[len(before)-1].Available, in.Now)
 			s.Growth = maps.Clone(s.Growth)
 			delete(s.Growth, key)
 		}
 	}
-	return s
-}
-
-// forgetEnded drops the samples of pods that have ended while nothing is short. Their space is not
-// awaited in a later shortage, because it may have come back and be in use again.
-func (s State) forgetEnded(pods []Pod) State {
-	if len(s.Met) > 0 || len(pods) == 0 {
-		return s
-	}
-	s.Growth = maps.Clone(s.Growth)
-	maps.DeleteFunc(s.Growth, func(key Signal, _ []GrowthSample) bool {
-		_, uid, ofPod := strings.Cut(string(key), beforeUID)
-		return ofPod && uid != "" && !slices.ContainsFunc(pods, func(p Pod) bool { return p.UID == uid })
-	})
 	return s
 }
 
@@ -107,12 +93,31 @@ type pool struct {
 
 func (s Signal) pool(layout Layout) pool { return pool{s.disk(layout), s.Resource()} }
 
+// diskSignals are in the order in which they name a filesystem with several roles.
+var diskSignals = []Signal{NodeFSAvailable, ImageFSAvailable, ContainerFSAvailable, NodeFSInodesFree, ImageFSInodesFree, ContainerFSInodesFree}
+
+// pools has one signal for the bytes, and one for the inodes, of each filesystem.
+func pools(layout Layout) []Signal {
+	return slices.DeleteFunc(slices.Clone(diskSignals), func(s Signal) bool { return s.first(layout) != s })
+}
+
+// first is the first signal that is about the same as s.
+func (s Signal) first(layout Layout) Signal {
+	for _, other := range diskSignals {
+		if other.pool(layout) == s.pool(layout) {
+			return other
+		}
+	}
+	return s
+}
+
 // pendingFrees drops what has become available, and what is no longer awaited. On each filesystem
 // the newly available space is shared out among all that was freed, oldest first, so that it counts
 // once. What remains counts from the present available space: space that arrived is not awaited
-// again when others use it.
+// again when others use it. Writes may hide its arrival, and nobody reports that of a deletion. So a deletion's
+// space is awaited only until as much has been written.
 func (c Config) pendingFrees(s State, layout Layout, seen Observations, now time.Time) []Freed {
-	arrived, before := map[pool]int64{}, map[pool]int64{}
+	arrived, written, before := map[pool]int64{}, map[pool]int64{}, map[pool]int64{}
 	for _, f := range s.Freed {
 		disk := f.Signal.pool(layout)
 		if first, ok := before[disk]; !ok || f.AvailableBytes < first {
@@ -120,13 +125,17 @@ func (c Config) pendingFrees(s State, layout Layout, seen Observations, now time
 		}
 		if o, ok := seen[f.Signal]; ok {
 			arrived[disk] = max(arrived[disk], more(o.Available, before[disk]))
+			written[disk] = more(before[disk], o.Available)
 		}
 	}
 	var out []Freed
 	for _, f := range s.Freed {
 		disk := f.Signal.pool(layout)
 		part := min(f.Bytes, arrived[disk])
-		arrived[disk] -= part
+		if arrived[disk] -= part; f.Of == "" {
+			hidden := min(f.Bytes-part, written[disk])
+			part, written[disk] = part+hidden, written[disk]-hidden
+		}
 		if f.Arrived || now.Before(f.At) || now.Sub(f.At) >= cmp.Or(c.FreedWait, 30*time.Second) || part == f.Bytes {
 			continue
 		}
@@ -232,80 +241,10 @@ func (c Config) need(due []Threshold, t Threshold, layout Layout, seen Observati
 	return &bytes
 }
 
-// foresee plans the reclaim for a shortage expected soon, if there are figures newer than last: a
-// second look at the same figures plans nothing.
-func (c Config) foresee(d Decision, s State, seen Observations, last map[Signal]time.Time, now time.Time) Decision {
-	if !c.Options.Forecast {
-		return d
-	}
-	news := make(Observations, len(seen))
-	for signal, o := range seen {
-		if o.fresh(last, signal) {
-			news[signal] = o
-		}
-	}
-	d.Coming = append(c.ownMet(s, news, now), c.nearlyMet(s, news, now)...)
-	d.Coming = append(d.Coming, c.graceEnds(s, news, now)...)
-	if len(d.Coming) == 0 || len(d.Coming[0].Reclaim) == 0 {
-		return d
-	}
-	t := d.Coming[0].Threshold
-	d.Outcome, d.Rule, d.NoVictim = Foreseen, "Forecast", "Forecast"
-	d.Threshold, d.Reclaim = t, d.Coming[0].Reclaim
-	// What is needed is the shortage at that time: the margin, as long as nothing is short.
-	if !s.isMet(t) {
-		t.MinReclaim = nil // the kubelet wants it only once the threshold is met
-	}
-	if need := c.need(nil, t, c.Options.layout(*s.Layout), seen, c.OnItsWay(s, t.Signal, seen, now)); need != nil {
-		*need = max(*need, DefaultMargin().of(t.Signal, seen[t.Signal].Capacity))
-		d.NeedBytes = need
-	}
-	return d
-}
-
-// nearlyMet are the thresholds that will be met within the horizon. A horizon of seconds is for
-// fast writers, which may stop at any moment: a threshold then also has to be less than twice the
-// margin away, which bounds what is deleted for nothing.
-func (c Config) nearlyMet(s State, seen Observations, now time.Time) []Coming {
-	horizon := cmp.Or(c.Horizon, time.Minute)
-	coming := c.Coming(s.Trend, s, seen, now, horizon)
-	if horizon > kubeletDelay {
-		return coming
-	}
-	return slices.DeleteFunc(coming, func(next Coming) bool {
-		t := next.Threshold
-		o := c.afterFrees(seen[t.Signal], s, t.Signal, seen, now)
-		o.Available -= 2 * DefaultMargin().of(t.Signal, o.Capacity)
-		return !t.met(o, false)
-	})
-}
-
-// graceEnds are the soft thresholds that have been met for so long that pods will be evicted for
-// them within a minute.
-func (c Config) graceEnds(s State, seen Observations, now time.Time) (out []Coming) {
-	layout := c.Options.layout(*s.Layout)
-	for _, m := range s.Met {
-		o, ok := seen[m.Threshold.Signal]
-		if !ok || m.Acting || m.Threshold.Signal.disk(layout) == "" {
-			continue
-		}
-		o = c.afterFrees(o, s, m.Threshold.Signal, seen, now)
-		if in := m.Since.Add(m.Threshold.Grace).Sub(now); in <= time.Minute && m.Threshold.met(o, true) {
-			out = append(out, Coming{Threshold: m.Threshold, In: in, Reclaim: c.Options.reclaim(m.Threshold.Signal, layout)})
-		}
-	}
-	return out
-}
-
-// ownMet are cleave's own lines that are already met.
-func (c Config) ownMet(s State, seen Observations, now time.Time) (out []Coming) {
-	layout := c.Options.layout(*s.Layout)
-	all := c.all(*s.Layout)
-	for _, t := range c.reclaimed(layout, all, seen)[len(all):] {
-		o := c.afterFrees(seen[t.Signal], s, t.Signal, seen, now)
-		if t.met(o, false) {
-			out = append(out, Coming{Threshold: t, Reclaim: c.Options.reclaim(t.Signal, layout)})
-		}
-	}
-	return out
+// Relieved says whether a reclaim for t can end: its value, its minimum reclaim and the default margin are
+// available.
+func (t Threshold) Relieved(seen Observations) bool {
+	o, ok := seen[t.Signal]
+	o.Available -= DefaultMargin().of(t.Signal, o.Capacity)
+	return ok && !t.met(o, true)
 }

@@ -2,127 +2,264 @@ package engine
 
 import (
 	"cmp"
-	"maps"
-	"math"
 	"slices"
 	"strings"
 	"time"
 )
 
-// How much of pods' own growth is remembered: some two minutes, of the pods that use most on each
-// filesystem. The others use too little to fill it.
-const (
-	largest    = 10
-	podSamples = 5
-)
+// recentSpan is the time over which present rates are measured. It is longer than the pauses of a writer that
+// works in bursts.
+const recentSpan = 5 * time.Second
 
-// A pod that has just written what its disk loses in fillsAfter is what fills it, and is expected to
-// go on at that speed for a minute.
-const fillsAfter = 3 * time.Second
-
-// beforeUID separates a filesystem from a pod's UID in a key.
-const beforeUID = " of "
-
-// growthKey is the key of a pod's share of a filesystem in the remembered growth, beside the
-// signals.
-func growthKey(t Signal, layout Layout, uid string) Signal {
-	return Signal(growthPrefix(t, layout) + uid)
+// Unattributed is usage of a filesystem that belongs to no known pod or image.
+type Unattributed struct {
+	// Signal of the filesystem's bytes, or of its inodes: then Bytes is their number.
+	Signal Signal
+	Bytes  int64
+	// Who lists the likely owners, most bytes first.
+	Who []Suspect `json:",omitempty"`
 }
 
-func growthPrefix(t Signal, layout Layout) string {
-	return t.disk(layout) + " " + string(t.Resource()) + beforeUID
+// Suspect is a user of a filesystem outside all pods, such as a daemon.
+type Suspect struct {
+	Name  string
+	Bytes int64
 }
 
-// podShare is what a pod uses of a filesystem.
-type podShare struct {
-	uid  string
-	used int64
+// Hold says how much of a filesystem's growth is unattributed.
+type Hold struct {
+	// Holds says that the unattributed share of the growth is above Config.HoldShare.
+	Holds bool
+	// Since is when growth begins to count: about an hour before the pressure.
+	Since time.Time
+	// GrewBytes is by how much available space fell, NobodysBytes how much of that is unattributed.
+	GrewBytes, NobodysBytes int64
+	// Late is set only in records of earlier engines: the latest writes were not attributed yet.
+	Late bool `json:",omitempty"`
+	// Who lists the users of the filesystem outside all pods.
+	Who []Suspect `json:",omitempty"`
 }
 
-// largestPods are the pods that use most on the filesystem of a signal and may be evicted, the
-// largest first.
-func largestPods(signal Signal, layout Layout, pods []Pod, stats podStats) (list []podShare) {
-	for i := range pods {
-		if st := stats[pods[i].UID]; st != nil && !pods[i].Critical() {
-			used := diskUsage(&pods[i], st, counted(signal, layout), signal.Resource())
-			list = append(list, podShare{pods[i].UID, used.Value()})
+// OnlyLate says that late attribution is the only reason to hold fire: in a moment it will have
+// caught up.
+func (h *Hold) OnlyLate() bool { return h != nil && h.Late && !h.Holds }
+
+// unattributedOn is the unattributed usage on the filesystem of a signal. Which of several entries counts does
+// not depend on the caller's order.
+func unattributedOn(signal Signal, layout Layout, in Input) (u Unattributed, known bool) {
+	for _, other := range in.Unattributed {
+		if other.Signal.pool(layout) == signal.pool(layout) && (!known || cmp.Or(cmp.Compare(other.Signal.rank(), u.Signal.rank()), cmp.Compare(u.Bytes, other.Bytes)) < 0) {
+			u, known = other, true
 		}
 	}
-	slices.SortFunc(list, func(a, b podShare) int { return cmp.Or(cmp.Compare(b.used, a.used), cmp.Compare(a.uid, b.uid)) })
-	return list[:min(len(list), largest)]
+	return u, known
 }
 
-// rememberPods samples the usage of the largest pods on the filesystem of a signal.
-func (c Config) rememberPods(growth map[Signal][]GrowthSample, signal Signal, layout Layout, in Input, stats podStats) {
-	list := largestPods(signal, layout, in.Pods, stats)
-	maps.DeleteFunc(growth, func(key Signal, _ []GrowthSample) bool {
-		uid, ofPod := strings.CutPrefix(string(key), growthPrefix(signal, layout))
-		return ofPod && !slices.ContainsFunc(list, func(s podShare) bool { return s.uid == uid })
-	})
-	for _, s := range list {
-		key := growthKey(signal, layout, s.uid)
-		before := growth[key]
-		if len(before) > 0 && !in.Now.After(before[len(before)-1].At) {
-			continue // sampled by another signal of the same filesystem
-		}
-		growth[key] = append(slices.Clone(before[max(0, len(before)+1-podSamples):]), GrowthSample{At: in.Now, NobodysBytes: s.used})
+// growth is who has filled the bytes or the inodes of a filesystem. Amounts are in the signal's unit, rates in
+// that per second.
+type growth struct {
+	// disk are the filesystem's samples, the present last.
+	disk []GrowthSample
+	// pods are those that use enough to count, in the order of the ranking.
+	pods []podGrowth
+	who  []Suspect
+}
+
+type podGrowth struct {
+	*Ranked
+	// usage has a sample for each of the filesystem's.
+	usage []GrowthSample
+	// rate is how fast it keeps writing: 0 after a single burst, and once it has stopped.
+	rate float64
+}
+
+// growthOn returns the growth on the filesystem of a signal; ok is false without a history.
+func (s State) growthOn(signal Signal, layout Layout, o Observation, in Input, ranking []Ranked, stats podStats) (g growth, ok bool) {
+	signal = signal.first(layout)
+	u, known := unattributedOn(signal, layout, in)
+	disk := s.samplesUntil(signal, GrowthSample{At: in.Now, AvailableBytes: o.Available, NobodysBytes: u.Bytes})
+	if !known || len(disk) == 1 {
+		return g, false
 	}
-}
-
-// expectedGrowth is what each of the pods will have written on the filesystem of t after the time
-// ahead, if it continues as observed. It is 0 for all but the first pod that is writing now, and for
-// that one, too, while it is within its request.
-func (c Config) expectedGrowth(s State, t Threshold, layout Layout, pods []*Ranked, stats podStats, recent recentGrowth, now time.Time, ahead time.Duration) []int64 {
-	known, least := 0, int64(math.MaxInt64)
+	g.disk, g.who = disk, u.Who
+	sampled, prefix := map[string][]GrowthSample{}, growthPrefix(signal, layout)
 	for key, list := range s.Growth {
-		if strings.HasPrefix(string(key), growthPrefix(t.Signal, layout)) {
-			known, least = known+1, min(least, list[0].NobodysBytes)
+		if uid, ofPod := strings.CutPrefix(string(key), prefix); ofPod && len(list) > 0 {
+			sampled[uid] = list
 		}
 	}
-	out := make([]int64, len(pods))
-	// The kubelet would evict that one. What pods behind it will write must not count against them.
-	i := slices.IndexFunc(pods, func(r *Ranked) bool { return recent.writes(r.UID) })
-	if i < 0 || !pods[i].Exceeds {
-		return out
+	unsampled, least := mostUnsampled(sampled), DefaultMargin().of(signal, o.Capacity)/trackedShare
+	for i := range ranking {
+		p := podGrowth{Ranked: &ranking[i]}
+		now := usageOf(p.pod, stats[p.UID], signal, layout)
+		if now.total() <= least {
+			continue
+		}
+		for _, at := range g.disk[:len(g.disk)-1] {
+			p.usage = append(p.usage, usageAt(sampled[p.UID], at.At, unsampled))
+		}
+		if p.usage = append(p.usage, now); !g.onlyWavers(p) {
+			p.rate = max(g.rateOf(p, 0), g.rateOf(p, lateness(stats[p.UID], signal.Resource(), in.Now)))
+			g.pods = append(g.pods, p)
+		}
 	}
-	r, steady := pods[i], recent.of[pods[i].UID].steady
-	used := diskUsage(r.pod, stats[r.UID], counted(t.Signal, layout), t.Signal.Resource())
-	had, since := int64(0), respites[0]
-	list := s.Growth[growthKey(t.Signal, layout, r.UID)]
-	switch {
-	case len(list) > 0:
-		had, since = list[0].NobodysBytes, max(time.Second, now.Sub(list[0].At))
-	case known >= largest:
-		had = least // it used no more, or it would have been sampled
-	}
-	mean := float64(max(0, used.Value()-had)) * min(1, ahead.Seconds()/since.Seconds())
-	out[i] = truncate(min(mean, 2*steady*ahead.Seconds()))
-	// A mean over minutes hides a writer that has just begun.
-	if speed := s.Trend.speed(t.Signal); steady*recent.seconds >= speed*fillsAfter.Seconds() {
-		out[i] += truncate(min(speed*min(ahead, time.Minute).Seconds(), math.MaxInt64/4))
-	}
-	return out
+	return g, true
 }
 
-// lowerPriorityGrew says whether a pod that ranks ahead of the victim by its priority has taken, in the
-// last minutes, a fair share of what is about to be written.
-func (s State) lowerPriorityGrew(d Decision, layout Layout, stats podStats, victim *Ranked) bool {
-	return slices.ContainsFunc(d.Ranking, func(r Ranked) bool {
-		sinceFirst, _ := s.grown(d.Threshold.Signal, layout, r, stats)
-		return r.Exceeds && r.Priority < victim.Priority && sinceFirst > s.Trend.ahead(d.Threshold.Signal)/causeShare
-	})
+// samplesUntil are the samples of a filesystem, with the present one last.
+func (s State) samplesUntil(signal Signal, now GrowthSample) []GrowthSample {
+	return append(slices.DeleteFunc(slices.Clone(s.Growth[signal]), func(s GrowthSample) bool { return !s.At.Before(now.At) }), now)
 }
 
-// grown is by how much a pod has grown since the first and since the last of its samples. Without a
-// sample all its usage counts as growth.
-func (s State) grown(signal Signal, layout Layout, r Ranked, stats podStats) (sinceFirst, sinceLast int64) {
-	if stats[r.UID] == nil {
-		return 0, 0
+// since is the index of the newest sample that is at least so old, or else of the oldest.
+func (g growth) since(age time.Duration) (i int) {
+	now := g.disk[len(g.disk)-1].At
+	for j, s := range g.disk {
+		if now.Sub(s.At) >= age {
+			i = j
+		}
 	}
-	used := diskUsage(r.pod, stats[r.UID], counted(signal, layout), signal.Resource())
-	list := s.Growth[growthKey(signal, layout, r.UID)]
-	if len(list) == 0 {
-		return used.Value(), used.Value()
+	return i
+}
+
+// seconds is the time from a sample until now.
+func (g growth) seconds(from int) float64 {
+	return g.disk[len(g.disk)-1].At.Sub(g.disk[from].At).Seconds()
+}
+
+// lost is by how much less is available than at a sample.
+func (g growth) lost(from int) int64 {
+	return g.disk[from].AvailableBytes - g.disk[len(g.disk)-1].AvailableBytes
+}
+
+// steadyRate is how fast the filesystem has lost space: the lower of its rates in the last seconds, and in the
+// slowLead before them.
+func (g growth) steadyRate() float64 {
+	recent, earlier := g.since(recentSpan), g.since(recentSpan+slowLead)
+	if recent == earlier {
+		return 0
 	}
-	return used.Value() - list[0].NobodysBytes, used.Value() - list[len(list)-1].NobodysBytes
+	return min(float64(g.lost(recent))/g.seconds(recent), float64(g.lost(earlier)-g.lost(recent))/(g.seconds(earlier)-g.seconds(recent)))
+}
+
+// written is what the filesystem has lost since a sample, without counting what came free meanwhile.
+func (g growth) written(from int) (sum int64) {
+	for i := from + 1; i < len(g.disk); i++ {
+		sum += more(g.disk[i-1].AvailableBytes, g.disk[i].AvailableBytes)
+	}
+	return sum
+}
+
+// outside is by how much the unattributed usage has grown since a sample.
+func (g growth) outside(from int) int64 {
+	return g.disk[len(g.disk)-1].NobodysBytes - g.disk[from].NobodysBytes
+}
+
+func (p podGrowth) now() GrowthSample { return p.usage[len(p.usage)-1] }
+
+// grown is by how much the pod has grown since a sample.
+func (p podGrowth) grown(from int) int64 { return p.now().total() - p.usage[from].total() }
+
+// leavesData says that most of the pod's growth stays after its eviction.
+func (p podGrowth) leavesData(from int) bool {
+	return 2*(p.now().lasting()-p.usage[from].lasting()) > max(0, p.grown(from))
+}
+
+// onlyWavers says that a pod's figure is inexact, and has not risen by more than that explains. It is inexact if
+// it has fallen although its filesystem gained no space.
+func (g growth) onlyWavers(p podGrowth) bool {
+	const fallShare = 100
+	now, least, inexact := p.now().total(), p.usage[0].total(), false
+	for i := 1; i < len(p.usage); i++ {
+		fall, gain := more(p.usage[i-1].total(), p.usage[i].total()), more(g.disk[i].AvailableBytes, g.disk[i-1].AvailableBytes)
+		least, inexact = min(least, p.usage[i].total()), inexact || fall-gain > now/fallShare
+	}
+	return inexact && now-least < now/causeShare
+}
+
+// rateOf is a pod's rate in the last seconds. One that writes only now and then has that of its whole history,
+// right after it has written. No pod is much faster than its filesystem has lost space: a figure also rises when
+// it was wrong, or when old files get an owner. The last seconds of a figure that is late are those before it.
+func (g growth) rateOf(p podGrowth, late time.Duration) float64 {
+	recent, measured := g.since(recentSpan), g.since(recentSpan+late)
+	steady := func(from int) float64 { return 2 * g.secondHighestRate(p, from) }
+	mean := func(from int) float64 { return float64(p.grown(from)) / g.seconds(from) }
+	before := max(0, recent-1)
+	lost := max(float64(g.written(recent))/g.seconds(recent), float64(g.written(before))/g.seconds(before))
+	return max(0, min(mean(measured), 2*lost, max(steady(max(0, measured-1)), min(mean(0), steady(0)))))
+}
+
+// lateness is how long ago the largest part of a pod was measured, or 0 if that is more than latest. On a busy node
+// that takes many seconds, in which a writer has not stopped.
+func lateness(st *PodStats, resource Resource, now time.Time) (late time.Duration) {
+	const latest = 15 * time.Second
+	var most int64
+	see := func(part *FSStats) {
+		amount := part.usedBytes()
+		if resource == Inodes {
+			amount = part.inodesUsed()
+		}
+		if amount > most {
+			most, late = amount, now.Sub(part.Time)
+		}
+	}
+	for i := range st.Containers {
+		see(st.Containers[i].RootFS)
+	}
+	for i := range st.Volumes {
+		see(&st.Volumes[i].FSStats)
+	}
+	if late < 0 || late > latest {
+		return 0
+	}
+	return late
+}
+
+// secondHighestRate is a pod's second highest rate between two samples in a row: a single burst has none. Usage is
+// measured about once a second, so no interval counts as shorter.
+func (g growth) secondHighestRate(p podGrowth, from int) float64 {
+	var first, second float64
+	for i := from + 1; i < len(g.disk); i++ {
+		rate := (float64(p.usage[i].total()) - float64(p.usage[i-1].total())) / max(1, g.disk[i].At.Sub(g.disk[i-1].At).Seconds())
+		first, second = max(first, rate), max(second, min(first, rate))
+	}
+	return second
+}
+
+// Grown is by how much a pod of d's ranking has grown on the filesystem of its threshold, [LastingData] included,
+// and since when; 0 if that is not known. s is the state that Sync returned with d and in.
+func (c Config) Grown(s State, in Input, d Decision, uid string) (amount int64, since time.Time) {
+	if g, p, ok := c.growthOf(s, in, d, uid); ok {
+		return max(0, p.grown(0)), g.disk[0].At
+	}
+	return 0, since
+}
+
+// Floods says that a pod of d's ranking writes so fast that it is a cause, whatever happened before the history
+// began. s is the state that Sync returned with d and in.
+func (c Config) Floods(s State, in Input, d Decision, uid string) bool {
+	g, p, ok := c.growthOf(s, in, d, uid)
+	signal := d.Threshold.Signal
+	return ok && g.seconds(0) >= kubeletDelay.Seconds() && p.fast(DefaultMargin().of(signal, in.Summary.Observe()[signal].Capacity))
+}
+
+// growthOf is the growth on the filesystem of d's threshold, and that of one pod there.
+func (c Config) growthOf(s State, in Input, d Decision, uid string) (g growth, p podGrowth, ok bool) {
+	if s.Layout == nil || in.Summary == nil {
+		return g, p, false
+	}
+	signal, layout, stats := d.Threshold.Signal, c.Options.layout(*s.Layout), c.Options.credible(in.Summary)
+	g, _ = s.growthOn(signal, layout, in.Summary.Observe()[signal], in, c.Options.rank(signal, layout, in.Pods, stats), stats)
+	if i := slices.IndexFunc(g.pods, func(p podGrowth) bool { return p.UID == uid }); i >= 0 {
+		return g, g.pods[i], true
+	}
+	return g, p, false
+}
+
+// hold sums up the unattributed growth; share is Config.HoldShare.
+func (g growth) hold(share float64) *Hold {
+	h := &Hold{Since: g.disk[0].At, GrewBytes: g.lost(0), NobodysBytes: g.outside(0), Who: g.who}
+	// If usage as a whole did not grow, pods freed more than others used.
+	h.Holds = h.NobodysBytes > 0 && float64(h.NobodysBytes) > cmp.Or(share, 0.5)*max(0, float64(h.GrewBytes))
+	return h
 }

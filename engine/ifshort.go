@@ -8,7 +8,8 @@ import "slices"
 // it is not changed, and no pod is evicted.
 //
 // HoldFire and AwaitFreed count only for a threshold that is met: before that, the bytes that will
-// be missing can't be attributed.
+// be missing can't be attributed. If no pod is known to fill the filesystem by then, the victim is the first of
+// the ranking.
 func (c Config) IfShort(s State, in Input) []Decision {
 	if s.Layout == nil || s.Layout.Refused || in.Summary == nil {
 		return nil
@@ -25,13 +26,29 @@ func (c Config) IfShort(s State, in Input) []Decision {
 	out := make([]Decision, 0, len(disks))
 	for _, list := range disks {
 		t := byUrgency(list, seen)[0]
-		with := c
-		if !t.met(seen[t.Signal], false) {
-			with.Options.HoldFire, with.Options.AwaitFreed = false, false
-		}
-		due := []Threshold{t}
-		out = append(out, with.relieve(Decision{Due: due, Choices: due}, s, in, stats, seen, t))
+		out = append(out, c.ifShort(s, in, stats, seen, t))
 	}
 	slices.SortFunc(out, func(a, b Decision) int { return compareThresholds(a.Threshold, b.Threshold) })
 	return out
+}
+
+func (c Config) ifShort(s State, in Input, stats podStats, seen Observations, t Threshold) Decision {
+	due, o := Decision{Due: []Threshold{t}, Choices: []Threshold{t}}, seen[t.Signal]
+	if t.met(o, false) {
+		return c.relieve(due, s, in, stats, seen, t)
+	}
+	onlyCauses := c.Options.onlyCauses()
+	c.Options.HoldFire, c.Options.AwaitFreed = false, false
+	d := c.relieve(due, s, in, stats, seen, t)
+	if !onlyCauses {
+		return d
+	}
+	g, _ := s.growthOn(t.Signal, c.Options.layout(*s.Layout), o, in, d.Ranking, stats)
+	for _, p := range g.writers(DefaultMargin().of(t.Signal, o.Capacity)) {
+		if g.protected(p) == nil {
+			d.Victim, d.NoVictim, d.Barred = c.evict(p.pod, t, stats[p.UID], o), "", nil
+			break
+		}
+	}
+	return d
 }

@@ -130,7 +130,7 @@ func WithContainerFS(list []Threshold, layout Layout) (out []Threshold, overwrit
 // thresholds don't (THR-23).
 func (c Config) effective(d Detected, detectedNow bool) []Threshold {
 	all := c.all(d)
-	if detectedNow && !c.Options.ContainerFSAtOnce {
+	if detectedNow && !c.Options.guards().ContainerFSAtOnce {
 		return all[:len(c.Thresholds)]
 	}
 	return all

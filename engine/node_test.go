@@ -79,6 +79,9 @@ func (n *node) pass(seconds int, s Summary) Decision {
 		s.Pods = n.stats
 	}
 	in := Input{Now: start.Add(time.Duration(seconds) * time.Second), Layout: &n.layout, Pods: n.pods, Summary: &s}
+	for _, signal := range diskSignals {
+		in.Unattributed = append(in.Unattributed, Unattributed{Signal: signal})
+	}
 	if n.failed {
 		in.Summary = nil
 	}

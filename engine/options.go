@@ -5,9 +5,10 @@ import (
 	"slices"
 )
 
-// Options are improvements on the kubelet; each can be switched on separately. With all of them off
-// the decisions are the kubelet's. The GAP named at each is the kubelet's fault that it fixes;
-// docs/engine.md has an example of each.
+// Options are improvements on the kubelet. With all of them off the decisions are the kubelet's. The GAP named at
+// each is the kubelet's fault that it fixes. HoldFire and OnlyWhoHelps together are cleave's policy, and imply
+// those that only guard against faults: MostUrgentFirst to JudgeOwnFilesystem, and NoInodesNoThreshold to
+// FollowLayout.
 type Options struct {
 	// DisksOnly leaves memory and process ids to the kubelet: their thresholds are watched but
 	// never handled, and so never keep disks waiting.
@@ -56,9 +57,8 @@ type Options struct {
 	// is 0. Only the simulator has it: `cleave serve` does not measure images by pod.
 	CountImages bool
 	// HoldFire lets pods live while most of the growth on the filesystem under pressure is
-	// unattributed: a hostPath, a daemon, deleted files that are still open (GAP-9). For at most
-	// three seconds it also lets them live while the bytes not attributed yet exceed the first
-	// pod's lead over the second. See Config.HoldShare and Config.HoldFloor.
+	// unattributed: a daemon, deleted files that are still open (GAP-9). See Config.HoldShare and
+	// Config.HoldFloor. Together with OnlyWhoHelps, only a pod that has caused the shortage is evicted.
 	HoldFire bool
 	// BreakStorms limits how often pods of one owner, and pods in all, are evicted: evicting what a
 	// controller recreates frees nothing for long. See Config.OwnerPerHour, Config.PerHour and
@@ -70,7 +70,7 @@ type Options struct {
 	// StopAtTarget limits how much reclaim frees, instead of freeing as much as possible (GAP-24).
 	StopAtTarget bool
 	// Forecast begins a hard threshold's reclaim when it will be met within Config.Horizon
-	// (GAP-28). A pod is evicted at most EvictionLead before a threshold is due.
+	// (GAP-28). A writer is evicted before the threshold is due.
 	Forecast bool
 	// OnlyWhoHelps spares pods that have nothing on the filesystem under pressure, or whose usage
 	// there is unknown: evicting them would free nothing (GAP-18).
@@ -92,12 +92,25 @@ func Cleave() Options {
 	}
 }
 
+// onlyCauses says that only a pod that has caused a shortage is evicted for it.
+func (o Options) onlyCauses() bool { return o.HoldFire && o.OnlyWhoHelps }
+
+// guards returns the options with those that only guard against faults. They are plain behaviour wherever
+// onlyCauses holds, and can be chosen one by one only to try them on the kubelet's policy.
+func (o Options) guards() Options {
+	if o.onlyCauses() {
+		o.MostUrgentFirst, o.InodesByInodes, o.UnmeasuredIsZero, o.KeepRequests, o.JudgeOwnFilesystem = true, true, true, true, true
+		o.NoInodesNoThreshold, o.DoubtImpossible, o.ContainerFSAtOnce, o.FollowLayout = true, true, true, true
+	}
+	return o
+}
+
 // believed drops observations that the options reject.
 func (o Options) believed(seen Observations) Observations {
 	for signal, v := range seen {
 		inodes := signal.Resource() == Inodes
-		if o.NoInodesNoThreshold && inodes && v.Capacity == 0 ||
-			o.DoubtImpossible && (v.Available < 0 || v.Available > v.Capacity || v.Capacity == 0 && !inodes) {
+		if o.guards().NoInodesNoThreshold && inodes && v.Capacity == 0 ||
+			o.guards().DoubtImpossible && (v.Available < 0 || v.Available > v.Capacity || v.Capacity == 0 && !inodes) {
 			delete(seen, signal)
 		}
 	}
@@ -113,7 +126,7 @@ const doubtful = 8
 // as it is.
 func (o Options) credible(s *Summary) podStats {
 	stats := s.podStats()
-	if !o.DoubtImpossible {
+	if !o.guards().DoubtImpossible {
 		return stats
 	}
 	var bytes, inodes float64 // no overflow
@@ -207,7 +220,7 @@ func (o Options) choices(due []Threshold, seen Observations) []Threshold {
 	if len(memory) > 0 {
 		due = memory
 	}
-	if !o.MostUrgentFirst || len(due) == 0 {
+	if !o.guards().MostUrgentFirst || len(due) == 0 {
 		return due
 	}
 	return byUrgency(due, seen)[:1]

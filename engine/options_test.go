@@ -41,10 +41,13 @@ func (n *node) with(o Options) *node {
 	return n
 }
 
-// seenForLong is a history without growth.
+// seenForLong is a history in which no pod has used anything.
 func seenForLong() map[Signal][]GrowthSample {
-	long := []GrowthSample{{At: start.Add(-2 * time.Hour)}}
-	return map[Signal][]GrowthSample{NodeFSInodesFree: long, ImageFSInodesFree: long, ContainerFSInodesFree: long}
+	history := map[Signal][]GrowthSample{}
+	for _, signal := range diskSignals {
+		history[signal] = []GrowthSample{{At: start.Add(-historySpan)}}
+	}
+	return history
 }
 
 func TestOptionDisksOnly(t *testing.T) {

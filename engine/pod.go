@@ -1,6 +1,11 @@
 package engine
 
-import "k8s.io/apimachinery/pkg/api/resource"
+import (
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/api/resource"
+)
 
 // SystemCritical is the priority from which on a pod is never evicted.
 const SystemCritical int32 = 2_000_000_000
@@ -196,4 +201,10 @@ func larger(a, b sum) sum {
 func compare(a, b *resource.Quantity) int {
 	q := *a
 	return q.Cmp(*b)
+}
+
+// serves says that the pod's owner keeps it running for good. Any other pod may be a job that ends by itself.
+func (p *Pod) serves() bool {
+	kind, _, _ := strings.Cut(p.Owner, " ")
+	return slices.Contains([]string{"Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet"}, kind)
 }

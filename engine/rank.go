@@ -117,7 +117,7 @@ func arrange[T any](list []T, order []int) {
 func (o Options) placed(s Signal, layout Layout, pod *Pod, st *PodStats) Ranked {
 	r := Ranked{UID: pod.UID, Priority: pod.priority(), Critical: pod.Critical(), pod: pod, Measured: st != nil}
 	if st == nil {
-		if !o.UnmeasuredIsZero {
+		if !o.guards().UnmeasuredIsZero {
 			return r
 		}
 		r.Measured, st = true, &PodStats{}
@@ -133,10 +133,10 @@ func (o Options) placed(s Signal, layout Layout, pod *Pod, st *PodStats) Ranked 
 	default:
 		r.Usage = diskUsage(pod, st, o.counted(s, layout), what)
 	}
-	request := pod.request(what, o.KeepRequests)
+	request := pod.request(what, o.guards().KeepRequests)
 	r.Exceeds = r.Usage.Cmp(request) > 0
-	if what == Inodes && !o.InodesByInodes {
-		request = pod.request(EphemeralStorage, o.KeepRequests)
+	if what == Inodes && !o.guards().InodesByInodes {
+		request = pod.request(EphemeralStorage, o.guards().KeepRequests)
 	}
 	r.Over = r.Usage.DeepCopy()
 	r.Over.Sub(request)

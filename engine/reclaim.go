@@ -14,6 +14,9 @@ const (
 	// OldLogs removes log directories of deleted pods and rotated logs, oldest first, as far as
 	// needed; the kubelet never does (GAP-1).
 	OldLogs Reclaim = "old logs"
+	// HostFiles removes files of the host that the operator has allowed, oldest first, as far as
+	// needed (GAP-49). No Decision lists it: the controller adds it.
+	HostFiles Reclaim = "host files"
 )
 
 // ReclaimFor lists what the kubelet reclaims for a signal before it evicts a pod, in order. Bytes
@@ -63,7 +66,7 @@ func (c Config) Resolved(s State, d Decision, after *Summary) (ok bool, still []
 	if len(d.Reclaim) == 0 || s.Layout == nil { // REC-8
 		return false, slices.Clone(d.Due)
 	}
-	if c.Options.JudgeOwnFilesystem {
+	if c.Options.guards().JudgeOwnFilesystem {
 		layout := c.Options.layout(*s.Layout)
 		elsewhere := func(t Threshold) bool { return !together(t.Signal, d.Threshold.Signal, layout) }
 		if after != nil {

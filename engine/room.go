@@ -33,5 +33,17 @@ func Line(kubelet []Threshold, signal Signal, layout Layout, seen Observations) 
 	return line + DefaultMargin().of(signal, capacity), has
 }
 
+// PullStop is where a pull is stopped that found so much available: half a margin above the highest threshold that
+// is not met, of the highest hard one and the highest of all. A pull that finds less than a margin may use half
+// of it, and on a disk that is short already, half of what is left.
+func PullStop(hard, highest, margin, found int64) int64 {
+	for _, threshold := range []int64{highest, hard} {
+		if found >= threshold {
+			return threshold + min(margin, found-threshold)/2
+		}
+	}
+	return found / 2
+}
+
 // AmpleBytes above the PullLine are taken to be enough for a pull, without asking for its size.
 const AmpleBytes = 32 << 30

@@ -24,12 +24,15 @@ type State struct {
 
 	// Trend has the latest observations (Forecast).
 	Trend Trend `json:",omitempty"`
-	// Growth has the latest samples of unattributed bytes (HoldFire).
+	// Growth has the last hour's usage of each filesystem and of its largest pods (HoldFire).
 	Growth map[Signal][]GrowthSample `json:",omitempty"`
 	// Gone are the pods evicted within the last hour (BreakStorms).
 	Gone []Departure `json:",omitempty"`
 	// Freed is space that was freed and may not be available yet (AwaitFreed).
 	Freed []Freed `json:",omitempty"`
+	// Waiting are the owners whose pods wait for room on the filesystem of a signal (BreakStorms). No decision
+	// depends on it, so records don't have it.
+	Waiting map[string]Signal `json:"-"`
 }
 
 // MetThreshold is a threshold that is met, and since when.

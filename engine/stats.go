@@ -1,6 +1,10 @@
 package engine
 
-import "time"
+import (
+	"slices"
+	"strings"
+	"time"
+)
 
 // Summary is what was measured on a node at one moment. A nil pointer means unknown, never zero.
 type Summary struct {
@@ -42,6 +46,27 @@ type ProcessLimits struct {
 // EndedLayers names an entry of [PodStats.Volumes] with the layers of ended containers that stay as
 // long as the pod. No volume can have that name, so it counts in no ranking.
 const EndedLayers = "layers of ended containers"
+
+// LastingData names an entry of [PodStats.Volumes] with what a pod has written to hostPaths and local volumes on
+// the filesystem of a signal. That stays after an eviction, and counts in no ranking.
+func LastingData(s Signal, layout Layout) string { return lastingPrefix + s.disk(layout) }
+
+// LastingOn returns the filesystem in a name of [LastingData], such as nodefs; ok is false for any other name.
+func LastingOn(name string) (filesystem string, ok bool) {
+	return strings.CutPrefix(name, lastingPrefix)
+}
+
+const lastingPrefix = "hostPaths and local volumes on "
+
+// hasLasting says whether any pod has [LastingData].
+func hasLasting(stats podStats) bool {
+	for _, st := range stats {
+		if slices.ContainsFunc(st.Volumes, func(v VolumeStats) bool { return strings.HasPrefix(v.Name, lastingPrefix) }) {
+			return true
+		}
+	}
+	return false
+}
 
 // PodStats is one pod's measured usage.
 type PodStats struct {

@@ -2,7 +2,9 @@ package engine
 
 import (
 	"cmp"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -13,7 +15,7 @@ type Departure struct {
 	At    time.Time
 }
 
-// Bar is a pod that is not evicted because of too many recent evictions.
+// Bar is a pod that is not evicted although it has caused a shortage, or one that may not start.
 type Bar struct {
 	UID   string
 	Owner string `json:",omitempty"`
@@ -27,7 +29,7 @@ type Bar struct {
 	Node bool `json:",omitempty"`
 }
 
-// Bound is a limit that keeps evictions from becoming a storm.
+// Bound is the reason for a [Bar]: mostly a limit that keeps evictions from becoming a storm.
 type Bound string
 
 // The bounds.
@@ -35,13 +37,39 @@ const (
 	BackOff      Bound = "back-off"
 	OwnerPerHour Bound = "owner's cap"
 	PerHour      Bound = "node's cap"
+	// CriticalPod and WithinRequest have no end, and no count.
+	CriticalPod   Bound = "static or critical"
+	WithinRequest Bound = "within its request"
+	// NoRoom lasts until the disk has room again on which the owner's last pod has left its data.
+	NoRoom Bound = "no room"
 )
 
 // Evicted is the state after a pod was evicted. The code that evicts calls it, because only actual
 // evictions count.
 func (s State) Evicted(e Eviction, now time.Time) State {
 	s.Gone = append(slices.Clone(s.Gone), Departure{UID: e.UID, Owner: e.Owner, At: now})
+	if e.LeavesData() && e.Owner != "" {
+		waiting := map[string]Signal{}
+		maps.Copy(waiting, s.Waiting)
+		waiting[e.Owner] = Signal(e.Cause)
+		s.Waiting = waiting
+	}
 	return s
+}
+
+// LeavesData says that the pod is evicted for its [LastingData].
+func (e Eviction) LeavesData() bool { return strings.HasPrefix(e.Subject, lastingPrefix) }
+
+// stillWaiting are the owners whose disk is not two margins above its thresholds yet. With less their next pod
+// would be evicted at once, and each would leave less for the others.
+func (c Config) stillWaiting(s State, seen Observations) map[string]Signal {
+	waiting := maps.Clone(s.Waiting)
+	maps.DeleteFunc(waiting, func(_ string, signal Signal) bool {
+		o, ok := seen[signal]
+		line, _ := Line(c.Thresholds, signal, c.Options.layout(*s.Layout), seen)
+		return ok && o.Available >= line+DefaultMargin().of(signal, o.Capacity)
+	})
+	return waiting
 }
 
 // recent drops entries older than an hour. Entries in the future, because the clock was set back,
@@ -96,7 +124,8 @@ func (c Config) barred(s State, pod *Pod, now time.Time) *Bar {
 // TurnedAway says until when no pod of an owner starts, because one was evicted from this node: the
 // next one would fill the same disk. It lasts as long as the kubelet reports pressure after an
 // eviction, which it never sees if cleave is in time, and doubles with each further eviction within
-// the hour. The evictions of other owners never count. nil if the pod may start.
+// the hour. If the pod has left its data, it also lasts until there is room ([NoRoom]). The evictions of other
+// owners never count. nil if the pod may start.
 func (c Config) TurnedAway(s State, owner string, now time.Time) *Bar {
 	if !c.Options.BreakStorms {
 		return nil
@@ -109,7 +138,9 @@ func (c Config) TurnedAway(s State, owner string, now time.Time) *Bar {
 			rest *= 2
 		}
 	}
-	if !bar.Until.After(now) {
+	if _, waits := s.Waiting[owner]; waits {
+		bar.Why = NoRoom
+	} else if !bar.Until.After(now) {
 		return nil
 	}
 	return &bar

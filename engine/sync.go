@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
@@ -28,7 +29,7 @@ func (c Config) Sync(s State, in Input) (State, Decision) {
 	}
 	var d Decision
 	detectedNow := s.Layout == nil
-	if detectedNow || c.Options.FollowLayout {
+	if detectedNow || c.Options.guards().FollowLayout {
 		if in.Layout == nil {
 			return s, Decision{Outcome: LayoutUnknown, Rule: "LAY-8"}
 		}
@@ -77,7 +78,7 @@ func (c Config) Sync(s State, in Input) (State, Decision) {
 		return s, c.foresee(d, s, seen, last, in.Now)
 	}
 	first := c.relieve(d, s, in, stats, seen, d.Choices[0])
-	if !c.Options.MostUrgentFirst || first.Victim != nil {
+	if !c.Options.guards().MostUrgentFirst || first.Victim != nil {
 		return s, first
 	}
 	layout := c.Options.layout(*s.Layout)
@@ -141,7 +142,7 @@ func both(before, next Decision) (list []Reclaim, needBytes *int64) {
 // watch advances the state by the observations (SYN-7 … SYN-15).
 func (c Config) watch(s State, seen Observations, thresholds []Threshold, now time.Time) State {
 	next := State{
-		Layout: s.Layout, Trend: s.Trend, Growth: s.Growth, Gone: s.Gone, Freed: s.Freed,
+		Layout: s.Layout, Trend: s.Trend, Growth: s.Growth, Gone: s.Gone, Freed: s.Freed, Waiting: s.Waiting,
 		ConditionSeen: make(map[Condition]time.Time, len(conditions)),
 		Observed:      make(map[Signal]time.Time, len(seen)),
 	}
@@ -166,7 +167,7 @@ func (c Config) watch(s State, seen Observations, thresholds []Threshold, now ti
 	for signal, o := range seen {
 		next.Observed[signal] = o.Time
 	}
-	if !c.Options.DoubtImpossible {
+	if !c.Options.guards().DoubtImpossible {
 		return next
 	}
 	for signal, at := range s.Observed { // an observation is new only once, whatever came in between
@@ -191,31 +192,38 @@ func (c Config) relieve(d Decision, s State, in Input, stats podStats, seen Obse
 		return d
 	}
 	d.Ranking = c.Options.rank(t.Signal, layout, in.Pods, stats)
-	d.Hold = c.hold(s, in, t, layout, seen, stats)
+	g, known := s.growthOn(t.Signal, layout, seen[t.Signal], in, d.Ranking, stats)
+	if known && c.Options.HoldFire {
+		d.Hold = g.hold(c.HoldShare)
+	}
 	low := c.belowFloor(t, *s.Layout, seen)
-	if late(s, d, in.Now) {
-		d.Hold.Late = true
-	}
-	if d.Hold != nil && (d.Hold.Holds && !low || d.Hold.Late && !(low && s.isMet(t))) {
-		d.NoVictim = "HoldFire"
-		return d
-	}
-	if d.AwaitedBytes = c.awaited(s, t, layout, seen, in.Now); d.AwaitedBytes > 0 {
+	switch d.AwaitedBytes = c.awaited(s, t, layout, seen, in.Now); {
+	case d.AwaitedBytes > 0:
 		d.NoVictim = "AwaitFreed"
-		return d
-	}
-	if !c.growthKnown(s, t, layout, in.Now) {
+	case !known && c.Options.HoldFire:
 		d.NoVictim = "SYN-43"
-		return d
+	case c.Options.onlyCauses():
+		return c.choose(d, s, g, in, stats, seen)
+	case d.Hold != nil && d.Hold.Holds && !low:
+		d.NoVictim = "HoldFire"
+	default:
+		return c.firstRanked(d, s, in, stats, seen, low)
 	}
-	if c.Options.OnlyWhoHelps {
-		return c.choose(d, s, in, stats, seen, low)
-	}
+	return d
+}
+
+// firstRanked picks the first pod of d's ranking that may be evicted, as the kubelet does.
+func (c Config) firstRanked(d Decision, s State, in Input, stats podStats, seen Observations, low bool) Decision {
+	t := d.Threshold
 	short := c.short(t, seen[t.Signal])
 	for i := range d.Ranking {
 		r := &d.Ranking[i]
 		helps := r.Usage.Sign() > 0
 		if r.Critical || d.Victim != nil && !helps {
+			continue
+		}
+		if c.Options.OnlyWhoHelps && !helps {
+			d.NoVictim = cmp.Or(d.NoVictim, "OnlyWhoHelps")
 			continue
 		}
 		if bar := c.barred(s, r.pod, in.Now); bar != nil && d.Victim == nil {

@@ -51,6 +51,8 @@ const (
 // the others.
 func (t Trend) Add(seen Observations, now time.Time) Trend {
 	next := make(Trend, len(seen))
+	oldest, newest := now.Add(-trendFor), now.Add(clockSlack)
+	unfit := func(s Sample) bool { return s.At.After(newest) || s.At.Before(oldest) }
 	for signal, o := range seen {
 		at := o.Time
 		if at.IsZero() {
@@ -59,8 +61,7 @@ func (t Trend) Add(seen Observations, now time.Time) Trend {
 		// A record has no monotonic clock, whose seconds are a little longer or shorter; a replay
 		// has to give the same result.
 		at = at.Round(0)
-		unfit := func(s Sample) bool { return s.At.After(now.Add(clockSlack)) || now.Sub(s.At) > trendFor }
-		list := slices.DeleteFunc(slices.Clone(t[signal]), unfit)
+		list := slices.DeleteFunc(append(make([]Sample, 0, len(t[signal])+1), t[signal]...), unfit)
 		sample := Sample{At: at, Available: o.Available, Capacity: o.Capacity}
 		switch {
 		case unfit(sample):
@@ -78,10 +79,10 @@ func (t Trend) Add(seen Observations, now time.Time) Trend {
 
 // thinned drops the samples that are not needed, in place.
 func thinned(list []Sample) []Sample {
-	latest, out := list[len(list)-1].At, list[:0]
+	oldest, out := list[len(list)-1].At.Add(-thinFor), list[:0]
 	for i, s := range list {
-		if i >= len(list)-remembered || latest.Sub(s.At) <= thinFor && (len(out) == 0 || s.At.Sub(out[len(out)-1].At) >= thinApart) {
-			out = append(out, s)
+		if i >= len(list)-remembered || !s.At.Before(oldest) {
+			out, oldest = append(out, s), s.At.Add(thinApart)
 		}
 	}
 	return out
@@ -96,6 +97,9 @@ func (s Sample) fallTo(later Sample) float64 {
 // latest if that is less, because a fill may have stopped; or the speed of repeated bursts. It
 // needs at least four speeds, so that one burst has none.
 func (t Trend) speed(s Signal) float64 {
+	if list := t[s]; !slices.ContainsFunc(list, func(earlier Sample) bool { return earlier.Available > list[len(list)-1].Available }) {
+		return 0 // most signals stand still
+	}
 	falls := t.falls(s)
 	if len(falls) < 4 {
 		return 0
@@ -111,11 +115,12 @@ func (t Trend) bursts(s Signal) float64 {
 	list := t[s]
 	latest := list[len(list)-1]
 	end, slowest, found := latest, math.Inf(1), 0
+	oldest, newest := latest.At.Add(-thinFor), latest.At.Add(-window)
 	for _, begin := range slices.Backward(list) {
-		if end.At.Sub(begin.At) < window || latest.At.Sub(begin.At) > thinFor {
+		if begin.At.After(newest) || begin.At.Before(oldest) {
 			continue
 		}
-		end, slowest = begin, min(slowest, begin.fallTo(end))
+		end, slowest, newest = begin, min(slowest, begin.fallTo(end)), begin.At.Add(-window)
 		if found++; found == windows {
 			return min(begin.fallTo(latest), 2*slowest)
 		}
@@ -123,10 +128,10 @@ func (t Trend) bursts(s Signal) float64 {
 	return 0
 }
 
-// ahead is how much of a signal will be used within EvictionLead. A fill that has only just begun
+// Ahead is how much of a signal will be used within EvictionLead. A fill that has only just begun
 // may be one large file. So it is at most what was used during the samples, and at most four times
 // the part of that which is four seconds old.
-func (t Trend) ahead(s Signal) int64 {
+func (t Trend) Ahead(s Signal) int64 {
 	var used, older float64
 	for i, list := 1, t[s]; i < len(list); i++ {
 		used += float64(more(list[i-1].Available, list[i].Available))
@@ -140,8 +145,7 @@ func (t Trend) ahead(s Signal) int64 {
 // falls are the speeds at which a signal fell between its last samples, in its unit per second;
 // negative where it rose.
 func (t Trend) falls(s Signal) []float64 {
-	var out []float64
-	list := t[s]
+	out, list := make([]float64, 0, remembered), t[s]
 	for i := max(1, len(list)+1-remembered); i < len(list); i++ {
 		if list[i].At.After(list[i-1].At) {
 			out = append(out, list[i-1].fallTo(list[i]))
@@ -205,7 +209,7 @@ func (c Config) Coming(t Trend, s State, seen Observations, now time.Time, horiz
 	}
 	layout := c.Options.layout(*s.Layout)
 	var out []Coming
-	for _, th := range c.reclaimed(layout, c.all(*s.Layout), seen) {
+	for _, th := range c.reclaimLines(layout, c.all(*s.Layout), seen) {
 		o, ok := seen[th.Signal]
 		speed := t.speed(th.Signal)
 		if !ok || speed == 0 || th.Inert || !th.Hard() || th.met(o, false) || th.Signal.disk(layout) == "" {

@@ -79,6 +79,18 @@ func IfShort(r record.Record, pod string) []string {
 	return t.out
 }
 
+// Barred names the first pod that a record's decision has spared, and says why; empty if there is none.
+func Barred(r record.Record) string {
+	if len(r.Decision.Barred) == 0 {
+		return ""
+	}
+	t, b := newExplainer(r), r.Decision.Barred[0]
+	if b.UID == "" {
+		return RateLimit(b)
+	}
+	return t.name(b.UID) + " stays: " + RateLimit(b)
+}
+
 // Standing says why a pod has its place in the ranking of a record; empty for a pod that is not
 // ranked.
 func Standing(r record.Record, uid string) string {
@@ -190,8 +202,8 @@ func (t *explainer) evictions() {
 			t.say("%s is evicted: %s.", t.name(e.UID), OverLimit(e))
 		}
 	}
-	if h := d.Hold; h != nil {
-		t.say("Usage grew by %s since %s; %s of that is neither images nor pods' ephemeral storage%s.", amount(d.Threshold.Signal, max(0, h.GrewBytes)), h.Since.UTC().Format(time.TimeOnly), amount(d.Threshold.Signal, max(0, h.NobodysBytes)), suspects(h.Who))
+	if h := d.Hold; h != nil && h.NobodysBytes > 0 {
+		t.say("Usage grew by %s since %s; %s of that is neither images nor a pod's%s.", amount(d.Threshold.Signal, max(0, h.GrewBytes)), h.Since.UTC().Format(time.TimeOnly), amount(d.Threshold.Signal, h.NobodysBytes), suspects(h.Who))
 	}
 	for _, b := range d.Barred {
 		if t.about(b.UID) {
@@ -232,9 +244,7 @@ func (t *explainer) evictions() {
 			verb = "would be evicted first"
 		}
 		t.say("%s %s (rank %d of %d). %s", t.name(victim.UID), verb, i+1, len(d.Ranking), t.standing(victim))
-		if victim.Measured && !victim.Exceeds && i > 0 {
-			t.out[len(t.out)-1] += " The pods that rank higher are never evicted, or would free too little."
-		}
+		t.out[len(t.out)-1] += t.growth(*d.Victim)
 	}
 	shown := 0
 	for j, o := range d.Ranking {
@@ -253,6 +263,20 @@ func (t *explainer) evictions() {
 		}
 	}
 }
+
+// growth says what the victim has written, if that is known.
+func (t *explainer) growth(victim engine.Eviction) (text string) {
+	if grown, since := t.r.Config.Grown(t.r.Next, t.r.Input, t.r.Decision, victim.UID); grown > 0 && t.r.Engine >= writersEngine {
+		text = fmt.Sprintf(" It has grown by %s since %s.", amount(t.r.Decision.Threshold.Signal, grown), since.UTC().Format(time.TimeOnly))
+	}
+	if victim.LeavesData() {
+		text += " It keeps writing to a hostPath or a local volume; that data stays."
+	}
+	return text
+}
+
+// writersEngine is the first version of the engine whose records have the history that [engine.Config.Grown] reads.
+const writersEngine = 7
 
 func (t *explainer) about(uid string) bool { return len(t.only) == 0 || slices.Contains(t.only, uid) }
 
@@ -303,7 +327,7 @@ func (t *explainer) why(victim, o engine.Ranked, before bool) string {
 	case before && slices.ContainsFunc(t.r.Decision.Barred, func(b engine.Bar) bool { return b.UID == o.UID }):
 		return "its owner has reached the eviction rate limit."
 	case before && o.Usage.Sign() > 0:
-		return fmt.Sprintf("it uses %s; evicting %s helps more.", t.usage(o), t.name(victim.UID))
+		return fmt.Sprintf("it uses %s, but %s fills the disk.", t.usage(o), t.name(victim.UID))
 	case before:
 		return "it has no measured usage on this filesystem."
 	case !victim.Measured && o.Measured:

@@ -125,7 +125,7 @@ func Events(r record.Record) (out []Event) {
 		out = append(out, Event{At: r.Input.Now, What: string(d.Outcome), Text: situation(r) + spared(r), Rule: d.Rule})
 	}
 	for _, s := range r.Steps {
-		text := stepText(s)
+		text := stepText(s) + deletedFiles(s)
 		if i := slices.IndexFunc(s.Items, func(i record.Item) bool { return i.Error != "" }); i >= 0 {
 			text += ": " + s.Items[i].Error
 		}
@@ -187,6 +187,25 @@ func stepText(s record.Step) string {
 		text += fmt.Sprintf(", %d failed", failed)
 	}
 	return text
+}
+
+// deletedFiles names the first files of the host that a step has deleted: unlike images, they can't be
+// fetched again.
+func deletedFiles(s record.Step) string {
+	const most = 3
+	if s.Kind != engine.HostFiles || s.Deleted() == 0 {
+		return ""
+	}
+	var names []string
+	for _, i := range s.Items {
+		if i.ActualBytes != nil && len(names) < most {
+			names = append(names, i.ID)
+		}
+	}
+	if more := s.Deleted() - most; more > 0 {
+		names = append(names, fmt.Sprintf("%d more", more))
+	}
+	return " (" + strings.Join(names, ", ") + ")"
 }
 
 func evictionText(r record.Record, gone record.Evicted) string {

@@ -218,3 +218,15 @@ func TestManyForeseenAreOneLine(t *testing.T) {
 		t.Errorf("got\n%s", out.String())
 	}
 }
+
+func TestTimelineNamesDeletedHostFiles(t *testing.T) {
+	t.Parallel()
+	step := record.Step{Kind: engine.HostFiles}
+	for _, path := range []string{"/l/1", "/l/2", "/l/3", "/l/4", "/l/5"} {
+		step.Items = append(step.Items, record.Item{ID: path, ActualBytes: new(int64(1 << 20))})
+	}
+	step.Items = append(step.Items, record.Item{ID: "/l/stays"})
+	if got := Events(record.Record{Steps: []record.Step{step}})[1].Text; !strings.HasPrefix(got, "host files: 5 of 6 deleted") || !strings.HasSuffix(got, "(/l/1, /l/2, /l/3, 2 more)") {
+		t.Error(got)
+	}
+}

@@ -168,7 +168,11 @@ func NoVictim(d engine.Decision) string {
 	case "AwaitFreed":
 		return fmt.Sprintf("the filesystem is still releasing %s", amount(d.Threshold.Signal, d.AwaitedBytes))
 	case "OnlyWhoHelps":
-		return "evicting all candidates would not free enough"
+		return "no pod is known to have caused the shortage"
+	case "Priority":
+		return "a pod of lower priority than the largest writer has written, too, so the kubelet's order decides"
+	case "Protected":
+		return "the pod that has caused the shortage may not be evicted"
 	case "JudgeOwnFilesystem":
 		return "the disk is above the threshold again"
 	case "SYN-43":
@@ -178,14 +182,20 @@ func NoVictim(d engine.Decision) string {
 	case "Forecast":
 		return "the threshold is not reached yet"
 	case "Spike":
-		return "the first candidate is not known to be the cause, and the shortage may end without its eviction"
+		return "others have written in the last seconds, and the shortage may end without an eviction"
 	default:
 		return d.NoVictim // of a later engine
 	}
 }
 
-// RateLimit says which rate limit protects a pod, and until when.
+// RateLimit says what protects a pod: its kind, its request, or a rate limit and until when.
 func RateLimit(b engine.Bar) string {
+	switch b.Why {
+	case engine.CriticalPod:
+		return "it fills the disk, but static and critical pods are never evicted"
+	case engine.WithinRequest:
+		return "it fills the disk, but uses no more than it requests"
+	}
 	of := cmp.Or(b.Owner, "this owner")
 	if b.Node {
 		of = "this node"

@@ -37,6 +37,10 @@ type GateFunc func(ctx context.Context) error
 // of a call.
 type HoldFunc = func(ctx context.Context, request []byte) (ended func(), err error)
 
+// WatchFunc is a [HoldFunc] that can also end the call after it was made. The first error that is sent
+// on abort, which does not block, is the caller's answer, and the runtime sees a cancellation.
+type WatchFunc func(ctx context.Context, request []byte, abort chan<- error) (ended func(), err error)
+
 // Chain returns an AnswerFunc that applies two: the second gets the answer of the first, or the
 // original answer if the first failed. The first may be nil.
 func Chain(first, second AnswerFunc) AnswerFunc {
@@ -66,8 +70,11 @@ func Chain(first, second AnswerFunc) AnswerFunc {
 }
 
 // ChainHolds combines two HoldFuncs: the second is called if the first allows the call. If the
-// second panics, the call is made and the first is not told of its end.
+// second panics, the call is made and the first is not told of its end. The first may be nil.
 func ChainHolds(first, second HoldFunc) HoldFunc {
+	if first == nil {
+		return second
+	}
 	return func(ctx context.Context, request []byte) (func(), error) {
 		ended, err := first(ctx, request)
 		if err != nil {
@@ -131,6 +138,7 @@ type guard struct {
 	requests  map[string]RequestFunc
 	gates     map[string]GateFunc
 	holds     map[string]HoldFunc
+	watches   map[string]WatchFunc
 	limits    map[string]time.Duration
 
 	counters *counters
@@ -142,18 +150,24 @@ type guard struct {
 
 func newGuard(cfg Config, c *counters, log *zap.Logger) *guard {
 	return &guard{
-		answers: cfg.Interceptors, fallbacks: cfg.Fallbacks, requests: cfg.Requests, gates: cfg.Gates, holds: cfg.Holds, limits: cfg.HoldLimits,
-		counters: c, log: log, slots: make(chan struct{}, interceptsAtOnce),
+		answers: cfg.Interceptors, fallbacks: cfg.Fallbacks, requests: cfg.Requests, gates: cfg.Gates, holds: cfg.Holds, watches: cfg.Watches,
+		limits: cfg.HoldLimits, counters: c, log: log, slots: make(chan struct{}, interceptsAtOnce),
 	}
 }
 
 // intercept returns what changes or delays one call of a method, nil if nothing does.
 func (g *guard) intercept(method string) *h2relay.Interceptor {
 	answer, ask, gate, hold := g.answers[method], g.requests[method], g.gates[method], g.holds[method]
-	if answer == nil && ask == nil && gate == nil && hold == nil {
+	watch := g.watches[method]
+	if answer == nil && ask == nil && gate == nil && hold == nil && watch == nil {
 		return nil
 	}
 	call := &h2relay.Interceptor{}
+	if watch != nil {
+		abort := make(chan error, 1)
+		call.Abort = abort
+		hold = ChainHolds(hold, func(ctx context.Context, request []byte) (func(), error) { return watch(ctx, request, abort) })
+	}
 	if answer != nil {
 		call.Answer = func(ctx context.Context, message []byte) []byte {
 			return g.change(ctx, method, "", answer, g.fallbacks[method], message)

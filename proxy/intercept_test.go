@@ -283,3 +283,28 @@ func TestHoldsInARow(t *testing.T) {
 		})
 	}
 }
+
+// A watch ends a call that the runtime is working on.
+func TestWatchAbortsACall(t *testing.T) {
+	t.Parallel()
+	const method = "/runtime.v1.ImageService/PullImage"
+	aborts, ended := make(chan chan<- error, 1), make(chan struct{})
+	w := newProxy(t, proxy.Config{Watches: map[string]proxy.WatchFunc{method: func(_ context.Context, r []byte, abort chan<- error) (func(), error) {
+		aborts <- abort
+		return func() { close(ended) }, wrongRequest(r)
+	}}})
+	seen, echo := make(chan context.Context, 1), proxytest.NewEchoRuntime()
+	echo.Seen = func(ctx context.Context, _ string) { seen <- ctx }
+	w.startRuntime(t, echo)
+	done := make(chan proxytest.Outcome, 1)
+	go func() {
+		done <- proxytest.Do(t.Context(), w.through, proxytest.Call{Method: method, Requests: [][]byte{[]byte("request")}, Metadata: map[string][]string{proxytest.Hold: {"1h"}}})
+	}()
+	atRuntime := <-seen
+	<-aborts <- status.Error(codes.ResourceExhausted, "no room")
+	if got := <-done; got.Code != codes.ResourceExhausted || got.Message != "no room" {
+		t.Errorf("answered %v %q", got.Code, got.Message)
+	}
+	<-atRuntime.Done() // or the test times out
+	<-ended
+}

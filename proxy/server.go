@@ -53,6 +53,8 @@ type Config struct {
 	Gates map[string]GateFunc
 	// Holds may delay a call depending on its request.
 	Holds map[string]HoldFunc
+	// Watches come after Holds, and may also end the call later.
+	Watches map[string]WatchFunc
 	// HoldLimits replace [GateLimit] for some methods.
 	HoldLimits map[string]time.Duration
 	// Pulls, if set, is told of each pull.

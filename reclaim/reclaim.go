@@ -12,7 +12,7 @@
 //     records how much was freed. A shortfall is explained if possible.
 //
 // Leftovers, which are termination messages and orphans, are found here and not by the engine; their
-// items count blocks instead of waiting for them.
+// items count blocks instead of waiting for them. Files of the host are found here, too.
 //
 // Only agent and the packages below it may import it.
 package reclaim

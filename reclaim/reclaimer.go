@@ -80,6 +80,8 @@ type Reclaimer struct {
 	Logs       *Logs
 	Messages   *Messages
 	Orphans    Orphans
+	// HostFiles is needed only for targets of that kind.
+	HostFiles *HostFiles
 
 	// explaining is set while the holders of space that did not come free are searched for.
 	explaining atomic.Bool
@@ -88,11 +90,13 @@ type Reclaimer struct {
 // Plan picks the items for a target, and changes nothing. A step without a kind says that there was
 // nothing to search. An error for images or dead containers wraps [control.ErrUnknown], which blocks
 // evictions: deleting them might have been enough, and the kubelet would do so. Only cleave deletes
-// logs, so an error for them blocks evictions only while it is retried.
+// logs and files of the host, so an error for them blocks evictions only while it is retried.
 func (r *Reclaimer) Plan(ctx context.Context, t control.Target) (step record.Step, err error) {
 	switch t.Kind {
 	case engine.OldLogs:
 		return r.planLogs(ctx, t)
+	case engine.HostFiles:
+		return r.HostFiles.Plan(ctx, t)
 	case OldOrphans:
 		return r.Orphans.Plan(ctx)
 	case OldMessages:
@@ -200,6 +204,8 @@ func (r *Reclaimer) Run(ctx context.Context, t control.Target, step record.Step)
 		all := !skipsSmall(t, step)
 		step, err = runPart(ctx, step, func(i record.Item) bool { return all || worthwhile(i) },
 			func(ctx context.Context, part record.Step) (record.Step, error) { return r.Logs.Run(ctx, site, part) })
+	case engine.HostFiles:
+		step, err = r.HostFiles.Run(ctx, t.Signal, site, step)
 	case OldMessages:
 		step, err = r.runMessages(ctx, step)
 	case OldOrphans:

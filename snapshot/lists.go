@@ -177,7 +177,7 @@ func (s *Store) ingests(ctx context.Context) (out []inventory.Ingest, _ error) {
 	for _, in := range list.GetStatuses() {
 		out = append(out, inventory.Ingest{
 			Ref: in.GetRef(), OffsetBytes: in.GetOffset(), Expected: in.GetExpected(),
-			UpdatedAt: in.GetUpdatedAt().AsTime(),
+			StartedAt: in.GetStartedAt().AsTime(), UpdatedAt: in.GetUpdatedAt().AsTime(),
 		})
 	}
 	return out, nil

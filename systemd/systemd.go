@@ -90,6 +90,8 @@ type Setting struct {
 	PodLogs string
 	// KubeletDir is the kubelet's root folder, if cleave deletes leftovers there.
 	KubeletDir string
+	// HostFolders are the folders in which cleave deletes files of the host.
+	HostFolders []string
 	// Roots are the roots of the split snapshotter; none without it.
 	Roots []string
 	// SnapshotterSockets are the sockets of the split snapshotter.
@@ -130,10 +132,14 @@ ReadWritePaths=
 SystemCallFilter=@mount
 `
 
+// HostFileCapabilities is the line that lets the service delete files of the host in folders of other
+// users, and take the lease that shows whether such a file is open.
+const HostFileCapabilities = "CapabilityBoundingSet=CAP_DAC_OVERRIDE CAP_LEASE"
+
 // DropIns returns the drop-ins for a setting, in the order of their names; none for the default
 // one.
 func DropIns(s Setting) ([]File, error) {
-	paths := slices.Concat([]string{s.Listen, cmp.Or(s.PodLogs, usualLogs)}, s.Roots, s.SnapshotterSockets)
+	paths := slices.Concat([]string{s.Listen, cmp.Or(s.PodLogs, usualLogs)}, s.Roots, s.SnapshotterSockets, s.HostFolders)
 	if s.Place != "" {
 		paths = append(paths, s.Place, s.Behind)
 	}
@@ -157,13 +163,17 @@ func DropIns(s Setting) ([]File, error) {
 			add(SnapshotterSocket, listenLines(s.SnapshotterSockets))
 		}
 	}
+	var capabilities string
+	if len(s.HostFolders) > 0 {
+		capabilities = HostFileCapabilities + "\n"
+	}
 	switch writes := s.writes(); {
 	case s.HostMounts:
-		add(Service, roots+hostMounts)
+		add(Service, roots+hostMounts+capabilities)
 	case s.Place != "":
-		add(Service, inPlace(s))
-	case len(writes) > 0:
-		add(Service, "\n[Service]\n"+writable(writes))
+		add(Service, inPlace(s)+capabilities)
+	case len(writes) > 0 || capabilities != "":
+		add(Service, "\n[Service]\n"+writable(writes)+capabilities)
 	}
 	var text string
 	if s.Listen != defaultListen {
@@ -233,6 +243,11 @@ func (s Setting) writes() []string {
 	}
 	if s.KubeletDir != "" {
 		out = append(out, s.KubeletDir)
+	}
+	for _, folder := range s.HostFolders {
+		if !strings.HasPrefix(folder+"/", usualLogs+"/") {
+			out = append(out, folder)
+		}
 	}
 	return out
 }

@@ -246,3 +246,27 @@ func TestPodLogs(t *testing.T) {
 		t.Errorf("%s", both[0].Content)
 	}
 }
+
+// TestHostFolders: however cleave is installed, it may delete in the folders of reclaim.hostFiles.
+func TestHostFolders(t *testing.T) {
+	t.Parallel()
+	const capabilities = "CapabilityBoundingSet=CAP_DAC_OVERRIDE CAP_LEASE\n"
+	both := []string{"/var/crash", "/var/log/journal"}
+	for name, tc := range map[string]struct {
+		setting systemd.Setting
+		want    string
+	}{
+		"below /var/log": {systemd.Setting{HostFolders: []string{"/var/log"}}, "[Service]\n" + capabilities},
+		"elsewhere":      {systemd.Setting{HostFolders: both}, "[Service]\nReadWritePaths=-/var/crash\n" + capabilities},
+		"in place":       {systemd.Setting{HostFolders: both, Place: "/run/k3s/c.sock", Behind: "/run/k3s/d.sock"}, "ReadWritePaths=-/var/crash\n" + capabilities},
+		"mode crio":      {systemd.Setting{HostFolders: both, HostMounts: true}, "SystemCallFilter=@mount\n" + capabilities},
+	} {
+		tc.setting.Listen = "/run/cleave/cleave.sock"
+		if got := must(systemd.DropIns(tc.setting))[0]; !strings.HasPrefix(got.Name, systemd.Service) || !strings.HasSuffix(string(got.Content), tc.want) {
+			t.Errorf("%s: %s has\n%s\nwant at its end\n%s", name, got.Name, got.Content, tc.want)
+		}
+	}
+	if _, err := systemd.DropIns(systemd.Setting{Listen: "/run/cleave/cleave.sock", HostFolders: []string{"/data/old logs"}}); err == nil {
+		t.Error("systemd would take a folder with a blank for two")
+	}
+}

@@ -172,6 +172,17 @@ func ofFilesystems() []metric {
 				}
 			},
 		},
+		{
+			kind: gauge, name: "cleave_filesystem_host_writer_bytes", labels: append(slices.Clip(filesystemLabels), "writer", "path"),
+			help: "Space used by the service or process of the host that is filling the filesystem of a role, with its largest file or folder; missing if there is none.",
+			collect: func(v *Values, put putter) {
+				for _, f := range v.Filesystems {
+					if w := f.HostWriter; w != nil {
+						put.value(float64(w.Bytes), f.Role, f.Device, f.Mountpoint, w.Name, w.Path)
+					}
+				}
+			},
+		},
 		filesystem("stuck", "1 if the filesystem of a role does not respond or is missing, so that its figures are old; else 0.", func(f *Filesystem) *float64 {
 			return new(boolValue(f.Stuck))
 		}),

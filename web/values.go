@@ -52,6 +52,14 @@ type Filesystem struct {
 	Short          bool
 	ShortInSeconds *float64
 	Grower         string
+	// HostWriter is nil unless the host is filling it.
+	HostWriter *HostWriter
+}
+
+// HostWriter is a service or a process of the host, with its largest file or folder.
+type HostWriter struct {
+	Name, Path string
+	Bytes      uint64
 }
 
 // Class is the usage of one class of things.

@@ -83,7 +83,7 @@ func full() Values {
 				Role: "nodefs", Device: "8:1", Mountpoint: "/", CapacityBytes: 100, AvailableBytes: 40, UsedBytes: 55, ReservedBytes: 5, Inodes: new(uint64(10)), InodesFree: new(uint64(4)),
 				Classes: []Class{{"pods' logs", 7, 2}}, UnattributedBytes: new(int64(-3)), OpenDeletedBytes: new(uint64(6)), Unmeasured: 1, OldestSeconds: new(2.5),
 			},
-			{Role: "imagefs", Device: "8:2", Mountpoint: "/odd\xff", CapacityBytes: 100, Stuck: true, ShortInSeconds: new(60.0), Grower: "shop/db"},
+			{Role: "imagefs", Device: "8:2", Mountpoint: "/odd\xff", CapacityBytes: 100, Stuck: true, ShortInSeconds: new(60.0), Grower: "shop/db", HostWriter: &HostWriter{"rsyslog.service", "/var/log/syslog", 7}},
 		},
 		Containers: []Container{{"default", "web", "u1", "app", new(uint64(8)), new(uint64(9)), nil}, {"default", "web", "u1", "new", nil, nil, new(uint64(1))}},
 		Pods:       []Pod{{"default", "web", "u1", 17, new(uint64(3)), new(uint64(9)), nil}, {"default", "web", "u2", 17, nil, nil, new(uint64(4))}},
@@ -124,6 +124,7 @@ cleave_filesystem_capacity_bytes{device="8:2",mountpoint="/odd�",role="imagefs
 cleave_filesystem_class_used_bytes{class="pods' logs",device="8:1",role="nodefs"} 7
 cleave_filesystem_class_used_inodes{class="pods' logs",device="8:1",role="nodefs"} 2
 cleave_filesystem_figures_age_seconds{device="8:1",mountpoint="/",role="nodefs"} 2.5
+cleave_filesystem_host_writer_bytes{device="8:2",mountpoint="/odd�",path="/var/log/syslog",role="imagefs",writer="rsyslog.service"} 7
 cleave_filesystem_inodes{device="8:1",mountpoint="/",role="nodefs"} 10
 cleave_filesystem_inodes_free{device="8:1",mountpoint="/",role="nodefs"} 4
 cleave_filesystem_open_deleted_bytes{device="8:1",mountpoint="/",role="nodefs"} 6

@@ -47,10 +47,7 @@ func (a *Admission) Configure(c *proxy.Config) {
 	}
 	for _, more := range holds {
 		for method, hold := range more {
-			if before := c.Holds[method]; before != nil {
-				hold = proxy.ChainHolds(before, hold)
-			}
-			c.Holds[method] = hold
+			c.Holds[method] = proxy.ChainHolds(c.Holds[method], hold)
 		}
 	}
 }

@@ -3,7 +3,7 @@
 //
 //   - [Loop] feeds the controller and takes its actions. [Pause] stops deletions and evictions.
 //   - [PodEvictor] evicts a pod through the API server, or through the runtime alone ([Standalone]).
-//   - [Admission] keeps pods and containers from starting; [Pulls] makes room for images.
+//   - [Admission] keeps pods and containers from starting; [Pulls] keeps pulls from filling a disk.
 //   - [Reporter] writes events, conditions and the taint to the cluster.
 //
 // evict/flight records each decision, and evict/memory saves the controller's state. Only agent and

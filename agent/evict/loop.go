@@ -61,7 +61,7 @@ type Parts struct {
 	Evictor   Evictor
 	Memory    Memory
 	Pause     *Pause
-	// Fits answers [control.CheckPulls]; nil where no room is made for pulls.
+	// Fits answers [control.CheckPulls]; nil where pulls are not guarded.
 	Fits func(context.Context, engine.Signal) bool
 	// Leftovers are the kinds that are collected beside the controller, each with the pause between two
 	// collections.

@@ -17,6 +17,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
+	"github.com/cleave-cri/cleave/engine/enginetest"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
 )
@@ -133,7 +134,7 @@ func (n *loopNode) Observe() (o node.Observation) {
 	if o.Err = cmp.Or(err, n.observeError); o.Err != nil {
 		return o
 	}
-	o.Input = engine.Input{Now: time.Now(), Layout: &engine.Detected{}, Summary: summary}
+	o.Input = engine.Input{Now: time.Now(), Layout: &engine.Detected{}, Summary: summary, Unattributed: enginetest.Attributed()}
 	for uid, size := range n.pods {
 		used := &engine.FSStats{Time: time.Now(), UsedBytes: new(uint64(size << 30))}
 		o.Input.Pods = append(o.Input.Pods, engine.Pod{UID: uid, Namespace: "shop", Name: uid, Containers: []engine.Container{{Name: "c"}}})
@@ -220,13 +221,14 @@ func (n *loopNode) end(ctx context.Context, how, uid string) (*int64, error) {
 
 func (n *loopNode) Remains(engine.Eviction) Remains { return n.remains }
 
-// Restore returns what was kept, or else growth that shows only that the node has long been watched.
+// Restore returns what was kept, or else a history in which the pods have filled the disk.
 func (n *loopNode) Restore() (s control.Saved) {
-	long := []engine.GrowthSample{{At: time.Now().AddDate(-1, 0, 0)}}
-	if s.State.Growth = (map[engine.Signal][]engine.GrowthSample{engine.NodeFSInodesFree: long, engine.ImageFSInodesFree: long}); n.saved != nil {
+	if n.saved != nil {
 		if err := json.Unmarshal(n.saved, &s); err != nil {
 			n.t.Error(err)
 		}
+	} else if o := n.Observe(); o.Err == nil {
+		s.State = enginetest.Filled(o.Config, o.Input)
 	}
 	return s
 }

@@ -83,6 +83,9 @@ func (a *Admission) refusesPod(pod admission.Pod) string {
 		return ""
 	}
 	why := fmt.Sprintf("an earlier pod of %s was evicted from this node for disk pressure; this pod cannot start here before %s", known.Owner, bar.Until.UTC().Format(time.RFC3339))
+	if bar.Why == engine.NoRoom {
+		why = fmt.Sprintf("an earlier pod of %s was evicted from this node for filling a hostPath or a local volume; this pod cannot start here until space is freed on %s", known.Owner, node.RoleOf(s.Engine.Waiting[known.Owner]))
+	}
 	if a.refused.shouldReschedule(known, s.Engine.Gone, a.started) {
 		select {
 		case a.refused.due <- newPod{*known, why}:
@@ -94,7 +97,7 @@ func (a *Admission) refusesPod(pod admission.Pod) string {
 
 // anyBarred says whether the new pods of any owner are refused.
 func anyBarred(by engine.Config, state engine.State, now time.Time) bool {
-	return slices.ContainsFunc(state.Gone, func(d engine.Departure) bool { return by.TurnedAway(state, d.Owner, now) != nil })
+	return len(state.Waiting) > 0 || slices.ContainsFunc(state.Gone, func(d engine.Departure) bool { return by.TurnedAway(state, d.Owner, now) != nil })
 }
 
 // viewWith returns the first view that has the pod, or the one after watchLag.

@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -15,10 +16,13 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/evict/pullroom"
 	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/garbage"
+	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy"
 	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/snapshot"
@@ -27,8 +31,12 @@ import (
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 )
 
-// Pulls makes room for an image before it is pulled (images.roomBeforePull).
+// contentRootFor is how long the place of containerd's content store is not asked for again.
+const contentRootFor = time.Minute
+
+// Pulls connects a [pullroom.Guard] to the node, to containerd and to the proxy.
 type Pulls struct {
+	*pullroom.Guard
 	loop     *Loop
 	node     node.Live
 	pictures reclaim.Pictures
@@ -36,24 +44,46 @@ type Pulls struct {
 	registry *registry.Client
 	// namespace is the CRI's in containerd, snapshotter the one that pods get.
 	namespace, snapshotter string
-	room                   *pullroom.Maker
+	contentRoot            atomic.Pointer[contentRoot]
 }
 
-// NewPulls returns Pulls that delete with a loop, and tells the loop of them.
-func NewPulls(loop *Loop, n node.Live, pictures reclaim.Pictures, runtime *grpc.ClientConn, namespace, snapshotter string) *Pulls {
-	p := &Pulls{loop: loop, node: n, pictures: pictures, store: snapshot.NewStore(runtime, namespace), registry: registry.New(), namespace: namespace, snapshotter: snapshotter}
-	p.room = pullroom.New(pullroom.Parts{
-		Acts: func() bool { return loop.MayAct() == nil }, Disks: p.disks, Store: p.missing, Layers: p.layers, Reclaimable: p.removeDeadAndEstimate, Free: p.free, Log: loop.Log,
-	})
-	loop.Fits = p.room.Fits
+type contentRoot struct {
+	path string
+	at   time.Time
+}
+
+// NewPulls returns Pulls that delete with a loop, and tells the loop of them. They ask registries only
+// with images.roomBeforePull. refused is [pullroom.Parts.Refused].
+func NewPulls(cfg config.Config, loop *Loop, n node.Live, pictures reclaim.Pictures, runtime *grpc.ClientConn, snapshotter string, refused func(pullroom.Refusal)) *Pulls {
+	namespace := cfg.Runtime.Namespace
+	p := &Pulls{loop: loop, node: n, pictures: pictures, store: snapshot.NewStore(runtime, namespace), namespace: namespace, snapshotter: snapshotter}
+	parts := pullroom.Parts{
+		Acts: func() bool { return loop.MayAct() == nil }, Exempt: func(pod *runtimeapi.PodSandboxConfig) bool { return exempt(n.Pods(), pod) },
+		Disks: p.disks, Estimator: p.estimator, Runtime: p.store, Reclaimable: p.reclaimable, Free: p.free, Refused: refused, Log: loop.Log,
+	}
+	if cfg.Images.RoomBeforePull {
+		p.registry, parts.Layers = registry.New(), p.layers
+	}
+	p.Guard = pullroom.New(parts)
+	loop.Fits = p.Fits
 	return p
 }
 
-// Configure has pulls wait for room, after they have locked their own image.
+// Configure has the proxy show pulls to the guard, after they have locked their own image.
 func (p *Pulls) Configure(c *proxy.Config) {
 	const method = runtimeapi.ImageService_PullImage_FullMethodName
-	c.Holds[method] = proxy.ChainHolds(c.Holds[method], p.room.Hold)
+	c.Watches = map[string]proxy.WatchFunc{method: p.Hold}
 	c.HoldLimits = map[string]time.Duration{method: pullroom.Limit}
+}
+
+// exempt says whether a pull is for a pod that is critical or static, or may be so.
+func exempt(pods kube.View, pod *runtimeapi.PodSandboxConfig) bool {
+	m := pod.GetMetadata()
+	if m.GetUid() == "" {
+		return false // it is for no pod
+	}
+	known, ok := pods.Pod(m.GetUid(), m.GetNamespace(), m.GetName())
+	return !ok || known.Pod.Protected() != ""
 }
 
 func (p *Pulls) layers(ctx context.Context, r *runtimeapi.PullImageRequest) ([]inventory.PullLayer, error) {
@@ -80,34 +110,59 @@ func (p *Pulls) configPath(ctx context.Context) (string, error) {
 	return ctdconfig.RegistryConfigPath(cmp.Or(ctdconfig.MainFileOf(strings.Split(string(arguments), "\x00")), ctdconfig.DefaultMainFile))
 }
 
-func (p *Pulls) missing(ctx context.Context) (pullroom.Missing, error) {
+func (p *Pulls) estimator(ctx context.Context, from time.Time) (inventory.Pulls, error) {
 	p.pictures.Forget(ctx) // downloads have no events (CTD-92)
 	picture, err := p.pictures.Picture(ctx, 0, nil)
 	if err != nil {
-		return nil, err
+		return inventory.Pulls{}, err
 	}
-	estimate, err := picture.Pulls(p.namespace, p.snapshotter)
-	return estimate.Missing, err
+	return picture.Pulls(p.namespace, p.snapshotter, from)
 }
 
-// disks are imagefs, and the filesystem of the content store if it has another role.
+// contentStore is the filesystem of containerd's downloads.
+func (p *Pulls) contentStore(ctx context.Context) (fsstats.Filesystem, error) {
+	root := p.contentRoot.Load()
+	if root == nil || time.Since(root.at) > contentRootFor {
+		path, err := p.store.ContentRoot(ctx)
+		if err != nil || path == "" {
+			return fsstats.Filesystem{}, cmp.Or(err, errors.New("containerd does not say where its content store is"))
+		}
+		root = &contentRoot{path, time.Now()}
+		p.contentRoot.Store(root)
+	}
+	return p.node.FilesystemOf(root.path)
+}
+
+// disks are the space and the inodes of imagefs, and the space of the content store's filesystem if that
+// has another role.
 func (p *Pulls) disks(ctx context.Context) (out []pullroom.Disk, _ error) {
-	state, last := p.node.State(), p.loop.Status().Pass
-	layout := node.Detected(state.Layout)
-	if layout == nil || last == nil || state.Facts.Images.Guessed {
+	state := p.node.State()
+	detected := node.Detected(state.Layout)
+	if detected == nil || state.Kubelet.Known() != nil || state.Facts.Images.Guessed {
 		return nil, errors.New("the filesystem layout or the kubelet's thresholds are unknown")
+	}
+	content, err := p.contentStore(ctx)
+	if err != nil {
+		return nil, err
 	}
 	now, err := p.node.Poll()
 	if err != nil {
 		return nil, err
 	}
-	root, err := p.store.ContentRoot(ctx)
-	if err != nil || root == "" {
-		return nil, cmp.Or(err, errors.New("containerd does not say where its content store is"))
-	}
-	content, err := p.node.FilesystemOf(root)
-	if err != nil {
-		return nil, err
+	layout, seen, all := detected.WithThirdDisk(), now.Observe(), state.Kubelet.Thresholds
+	hard := slices.DeleteFunc(slices.Clone(all), func(t engine.Threshold) bool { return t.Grace > 0 })
+	disk := func(signal engine.Signal, f fsstats.Filesystem) pullroom.Disk {
+		margin, _ := engine.Line(nil, signal, layout, seen)
+		hardLine, _ := engine.Line(hard, signal, layout, seen)
+		line, has := engine.Line(all, signal, layout, seen)
+		d := pullroom.Disk{
+			Signal: signal, Mountpoint: f.Mountpoint, Available: seen[signal].Available, Hard: hardLine - margin, Highest: line - margin, Margin: margin,
+			Guarded: has || p.node.Has(signal, fsstats.NodeFS) || p.node.Has(signal, fsstats.ContainerFS) || p.node.Has(signal, fsstats.Logs),
+		}
+		if signal.Resource() == engine.EphemeralStorage {
+			d.Downloads, d.Layers, d.Reserved = f.Device == content.Device, signal == engine.ImageFSAvailable, toInt64(f.FreeBytes)-toInt64(f.AvailableBytes)
+		}
+		return d
 	}
 	signals := []engine.Signal{engine.ImageFSAvailable, engine.NodeFSAvailable, engine.ContainerFSAvailable}
 	for _, signal := range signals {
@@ -115,20 +170,16 @@ func (p *Pulls) disks(ctx context.Context) (out []pullroom.Disk, _ error) {
 		if err != nil {
 			return nil, err
 		}
-		d := pullroom.Disk{
-			Signal: signal, Mountpoint: f.Mountpoint, Downloads: f.Device == content.Device, Layers: signal == engine.ImageFSAvailable,
-			FreeBytes: toInt64(f.FreeBytes), RoomBytes: toInt64(f.AvailableBytes) - engine.PullLine(last.Config.Thresholds, signal, layout.WithThirdDisk(), now.Observe()),
+		d := disk(signal, f)
+		d.Signals = slices.DeleteFunc(slices.Clone(signals), func(other engine.Signal) bool { return !p.node.Has(signal, node.RoleOf(other)) })
+		if d.Layers || d.Downloads {
+			out = append(out, d)
 		}
-		for _, other := range signals {
-			if p.node.Has(signal, node.RoleOf(other)) {
-				d.Signals = append(d.Signals, other)
-			}
+		if d.Layers && seen[engine.ImageFSInodesFree].Capacity > 0 {
+			out = append(out, disk(engine.ImageFSInodesFree, f))
 		}
 		if d.Downloads {
-			return append(out, d), nil
-		}
-		if d.Layers {
-			out = append(out, d)
+			break
 		}
 	}
 	return out, nil
@@ -141,24 +192,43 @@ func (p *Pulls) kinds(on engine.Signal) []engine.Reclaim {
 	})
 }
 
-func (p *Pulls) removeDeadAndEstimate(ctx context.Context, on engine.Signal) (bytes int64, _ error) {
+func (p *Pulls) reclaimable(ctx context.Context, on engine.Signal) (bytes int64, _ error) {
 	for _, kind := range p.kinds(on) {
-		target := control.Target{Kind: kind, Signal: on, NeedBytes: garbage.Everything, Urgency: control.Pressure}
-		if kind == engine.DeadContainers { // the images that they use count only when they are gone
-			if _, err := p.loop.ReclaimNow(ctx, target, "(before a pull)"); err != nil {
-				return 0, err
-			}
-			continue
-		}
-		step, err := p.loop.Reclaimer.Plan(ctx, target)
+		step, err := p.loop.Reclaimer.Plan(ctx, control.Target{Kind: kind, Signal: on, NeedBytes: garbage.Everything, Urgency: control.Pressure})
 		if err != nil {
 			return 0, err
 		}
 		for _, i := range step.Items {
 			bytes += *cmp.Or(i.ExpectedBytes, new(int64))
 		}
+		if kind != engine.DeadContainers || len(step.Items) == 0 {
+			continue
+		}
+		f, err := p.node.Filesystem(on)
+		if err != nil {
+			return 0, err
+		}
+		picture, err := p.pictures.Picture(ctx, 0, nil)
+		if err != nil {
+			return 0, err
+		}
+		bytes += heldByDead(picture.Images, step.Items, f.Device.String())
 	}
 	return bytes, nil
+}
+
+// heldByDead is what the images take on a filesystem that only these dead containers use. No plan has them
+// until the containers are gone.
+func heldByDead(images []inventory.Image, dead []record.Item, filesystem string) (bytes int64) {
+	lives := func(u inventory.User) bool {
+		return !slices.ContainsFunc(dead, func(i record.Item) bool { return i.ID == u.ID })
+	}
+	for _, image := range images {
+		if len(image.Users) > 0 && !image.Pinned && !slices.ContainsFunc(image.Users, lives) {
+			bytes += image.Nominal.On(filesystem).Bytes
+		}
+	}
+	return bytes
 }
 
 func (p *Pulls) free(ctx context.Context, on engine.Signal, needBytes int64, why string) (bytes int64, _ error) {

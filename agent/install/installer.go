@@ -193,6 +193,7 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 			return install.Plan{}, err
 		}
 	}
+	w.Setting.HostFolders = cfg.Reclaim.HostFolders()
 	if cfg.Reclaim.Leftovers {
 		w.Setting.KubeletDir = cfg.Filesystems.NodeFS
 		if w.Place != nil {

@@ -41,6 +41,8 @@ const (
 	HolderUnknown = "unknown writer"
 	// HolderNone is what no known owner has.
 	HolderNone = "no owner"
+	// OnlyReads follows the name of a pod that keeps deleted files of the host open for reading.
+	OnlyReads = " (only reads)"
 )
 
 // HeldPart is a part of what a holder uses.

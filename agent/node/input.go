@@ -129,8 +129,8 @@ func Fates(view kube.View, complete bool) garbage.Pods {
 }
 
 // PodStats is a pod's usage as the kubelet counts it, of running containers only (ACC-3). Dead containers
-// are deleted before any pod is evicted, except for the newest instance, for whose bytes no pod is evicted.
-// Those layers are listed as [engine.EndedLayers], so that no other pod is evicted for them either.
+// are deleted before any pod is evicted, except for the newest instance. Those layers are listed as
+// [engine.EndedLayers], so that no other pod is evicted for them.
 func PodStats(p PodUsage) engine.PodStats {
 	out := engine.PodStats{UID: p.UID, EphemeralStorage: statsOf(p.Kubelet)}
 	var ended Ledger
@@ -171,6 +171,27 @@ func podStatsOn(p PodUsage, nodefs, containerfs fsstats.Device) engine.PodStats 
 			sum.At = layer.At
 			stats.RootFS = statsOf(sum)
 		}
+	}
+	return out
+}
+
+// lasts says that an entry is known to be one pod's, and stays when that is evicted.
+func (e *Entry) lasts() bool {
+	return (e.Class == ClassHostPath || e.Class == ClassLocal) && e.Owner.UID != ""
+}
+
+// lastingData returns some entries as the [engine.LastingData] of their pods, by UID.
+func (l Ledger) lastingData(layout fsstats.Layout) map[string][]engine.VolumeStats {
+	out, done := map[string][]engine.VolumeStats{}, map[fsstats.Device]bool{}
+	for _, signal := range []engine.Signal{engine.NodeFSAvailable, engine.ImageFSAvailable, engine.ContainerFSAvailable} {
+		place, _ := layout.Get(RoleOf(signal))
+		device := place.Filesystem.Device
+		for uid, t := range Group(l, func(e *Entry) (string, bool) { return e.Owner.UID, e.Device == device && !done[device] }) {
+			if stats := statsOf(t.usageOn("")); stats != nil {
+				out[uid] = append(out[uid], engine.VolumeStats{Name: engine.LastingData(signal, Detected(layout).WithThirdDisk()), FSStats: *stats})
+			}
+		}
+		done[device] = true
 	}
 	return out
 }

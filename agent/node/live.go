@@ -110,17 +110,24 @@ type Observation struct {
 	LeftOut []string
 }
 
-// Observe returns the controller's input; the caller fills in Images and Since. With fromRuntime
-// the pods come from the runtime, and not from Kubernetes.
-func (l Live) Observe(fromRuntime bool) (o Observation) {
+// Observing says what the controller is told of pods.
+type Observing struct {
+	// FromRuntime takes the pods from the runtime, and not from Kubernetes.
+	FromRuntime bool
+	// HostPaths counts what a pod alone has written to hostPaths and local volumes as its own.
+	HostPaths bool
+}
+
+// Observe returns the controller's input; the caller fills in Images and Since.
+func (l Live) Observe(how Observing) (o Observation) {
 	s := l.State()
-	if o.Input, o.Err = l.input(s); o.Err != nil {
+	if o.Input, o.Err = l.input(s, how.HostPaths); o.Err != nil {
 		o.Err = fmt.Errorf("observe the node: %w", o.Err)
 		return o
 	}
 	switch {
 	case s.Outdated(o.Input.Now):
-	case fromRuntime:
+	case how.FromRuntime:
 		o.Input.Pods = Sandboxes(s.Workloads.current(), s.Workloads.Containers)
 	default:
 		o.Input.Pods, o.LeftOut = Pods(l.Pods(), o.Input.Now, PodsMaxAge)
@@ -138,7 +145,7 @@ func (l Live) Observe(fromRuntime bool) (o Observation) {
 
 // input is the engine's input without the pods' specifications: the filesystems now, and the pods'
 // usage as of s. Usage that is outdated is left out, so that no pod is ranked by it.
-func (l Live) input(s *State) (in engine.Input, err error) {
+func (l Live) input(s *State, hostPaths bool) (in engine.Input, err error) {
 	in = engine.Input{Now: time.Now(), Layout: Detected(s.Layout)}
 	if s.Facts.Images.Guessed {
 		return in, errors.New("the runtime has not reported its image filesystem yet")
@@ -151,8 +158,12 @@ func (l Live) input(s *State) (in engine.Input, err error) {
 	}
 	nodefs, _ := s.Layout.Get(fsstats.NodeFS)
 	containerfs, _ := s.Layout.Get(fsstats.ContainerFS)
+	lasts := func(e *Entry) bool { return hostPaths && e.lasts() }
+	lasting := s.Ledger.where(lasts).lastingData(s.Layout)
 	for _, pod := range s.Pods {
-		in.Summary.Pods = append(in.Summary.Pods, podStatsOn(pod, nodefs.Filesystem.Device, containerfs.Filesystem.Device))
+		stats := podStatsOn(pod, nodefs.Filesystem.Device, containerfs.Filesystem.Device)
+		stats.Volumes = append(stats.Volumes, lasting[pod.UID]...)
+		in.Summary.Pods = append(in.Summary.Pods, stats)
 	}
 	if s.Incomplete() != "" {
 		return in, nil // an owner that is not known yet would count as no one
@@ -160,7 +171,7 @@ func (l Live) input(s *State) (in engine.Input, err error) {
 	// For the engine, usage is unattributed unless it can be reclaimed or counts for a pod.
 	beyond := s.Ledger.where(func(e *Entry) bool {
 		ofContainer := e.Class == ClassContainers || e.Class == ClassOpen || e.Class == ClassImageVolumes
-		return apart(e.Class) || ofContainer && e.Device != nodefs.Filesystem.Device && e.Device != containerfs.Filesystem.Device
+		return apart(e.Class) && !lasts(e) || ofContainer && e.Device != nodefs.Filesystem.Device && e.Device != containerfs.Filesystem.Device
 	})
 	for _, f := range []struct {
 		bytes, inodes engine.Signal

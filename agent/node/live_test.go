@@ -49,13 +49,13 @@ func TestNothingIsDecidedByAnotherDisk(t *testing.T) {
 		},
 	} {
 		l, n := oneDisk()
-		if err := l.Observe(false).Err; err != nil {
+		if err := l.Observe(Observing{}).Err; err != nil {
 			t.Fatal(err)
 		}
 		change(n)
 		_, polled := l.Poll()
 		_, measured := l.Filesystem(engine.ImageFSAvailable)
-		if observed := l.Observe(false).Err; observed == nil || polled == nil || measured == nil {
+		if observed := l.Observe(Observing{}).Err; observed == nil || polled == nil || measured == nil {
 			t.Errorf("%s: observed: %v, polled: %v, measured: %v; want three errors", name, observed, polled, measured)
 		}
 	}
@@ -65,7 +65,7 @@ func TestNothingIsDecidedWithoutTheKubeletsSettings(t *testing.T) {
 	t.Parallel()
 	l, n := oneDisk()
 	n.state.Kubelet = KubeletOn(nil, n.state.Layout)
-	if err := l.Observe(false).Err; !errors.Is(err, ErrNoKubelet) {
+	if err := l.Observe(Observing{}).Err; !errors.Is(err, ErrNoKubelet) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -76,7 +76,7 @@ func TestNoPodIsRankedByOldFigures(t *testing.T) {
 	for age, want := range map[time.Duration]int{time.Second: 1, PodsMaxAge + time.Second: 0} {
 		l, n := oneDisk()
 		n.state.ReadAt, n.state.Pods = time.Now().Add(-age), []PodUsage{{UID: "1"}}
-		o := l.Observe(false)
+		o := l.Observe(Observing{})
 		if o.Err != nil || o.Input.Summary.NodeFS == nil || len(o.Input.Summary.Pods) != want || len(o.Input.Pods) != 0 {
 			t.Errorf("figures of %s ago: %+v, %v; want %d pods", age, o.Input.Summary, o.Err, want)
 		}
@@ -88,9 +88,9 @@ func TestNoPodIsRankedByOldFigures(t *testing.T) {
 func TestAnEarlyObservationIsIncomplete(t *testing.T) {
 	t.Parallel()
 	l, n := oneDisk()
-	early := l.Observe(false)
+	early := l.Observe(Observing{})
 	n.state.OpenCounted = true
-	if next := l.Observe(false); early.Incomplete == "" || next.Incomplete != "" {
+	if next := l.Observe(Observing{}); early.Incomplete == "" || next.Incomplete != "" {
 		t.Errorf("incomplete before deleted files are counted: %q, and afterwards: %q", early.Incomplete, next.Incomplete)
 	}
 }

@@ -102,7 +102,7 @@ func (w *written) measure(ctx context.Context, known *lookups, host Host, disk w
 	for writer, files := range w.deleted {
 		name := nameOf(writer)
 		if pod := known.pods[writer.Container]; pod != nil && writer.Container != "" {
-			name = pod.String() + " (only reads)"
+			name = pod.String() + OnlyReads
 		}
 		add(share{owner: Owner{Name: name}, class: ClassHostOpen}, "", amount{files.Bytes, files.Files}, files.largest)
 	}

@@ -122,7 +122,7 @@ func (c change) inTheWay() string {
 // snapshotter's data depends on. A handover can't change them.
 func ofInstall(c config.Config) any {
 	s := c.Snapshotter
-	return []any{c.Listen, c.Runtime.Endpoint, c.StateDir, c.Filesystems, c.Reclaim.Leftovers, s.ImageRoot, s.ContainerRoot, s.Database, s.Endpoint, s.StatusEndpoint}
+	return []any{c.Listen, c.Runtime.Endpoint, c.StateDir, c.Filesystems, c.Reclaim.Leftovers, c.Reclaim.HostFolders(), s.ImageRoot, s.ContainerRoot, s.Database, s.Endpoint, s.StatusEndpoint}
 }
 
 // ofSnapshotter are the settings that the snapshotter reads when it starts.

@@ -31,7 +31,7 @@ func (s Status) PassEvents(r record.Record, evicts bool) (out []report.Event) {
 		note += " Largest: " + who + "."
 	}
 	out = append(out, report.Event{Reason: report.ThresholdMet, Warning: true, About: string(signal), Note: note})
-	if why := heldBecause(d, evicts); why != "" && (r.Verdict == nil || !r.Verdict.Resolved) {
+	if why := heldBecause(r, evicts); why != "" && (r.Verdict == nil || !r.Verdict.Resolved) {
 		out = append(out, report.Event{Reason: report.HeldFire, Warning: true, About: string(signal), Note: "No pod is evicted: " + why + ". " + note})
 	}
 	return out
@@ -39,13 +39,14 @@ func (s Status) PassEvents(r record.Record, evicts bool) (out []report.Event) {
 
 // heldBecause says why no pod is evicted. It is empty for reasons that pass within seconds, such as
 // late figures.
-func heldBecause(d engine.Decision, evicts bool) string {
+func heldBecause(r record.Record, evicts bool) string {
+	d := r.Decision
 	if d.Victim != nil && !evicts {
 		return fmt.Sprintf("cleave only reports; it would evict %s/%s", d.Victim.Namespace, d.Victim.Name)
 	}
 	why := explain.NoVictim(d)
 	switch d.NoVictim {
-	case "BreakStorms", "SYN-24", "SYN-28", "OnlyWhoHelps":
+	case "BreakStorms", "SYN-24", "SYN-28", "OnlyWhoHelps", "Protected", "Priority":
 	case "HoldFire":
 		if d.Hold.OnlyLate() {
 			return ""
@@ -57,7 +58,7 @@ func heldBecause(d engine.Decision, evicts bool) string {
 		return ""
 	}
 	if len(d.Barred) > 0 {
-		why += "; " + explain.RateLimit(d.Barred[0])
+		why += "; " + explain.Barred(r)
 	}
 	return why
 }
@@ -73,6 +74,9 @@ func (s Status) EvictionNote(e engine.Eviction, usage string) string {
 	}
 	if usage != "" {
 		note += " The pod has " + usage + "."
+	}
+	if e.LeavesData() {
+		return "Evicted by cleave: " + note + " That data stays, and the pod was evicted to stop it from writing more."
 	}
 	for _, o := range e.Offenders {
 		note += fmt.Sprintf(" Container %s uses %s and requests %s.", o.Name, page.Bytes(positive(o.Usage.Value())), page.Bytes(positive(o.Request.Value())))

@@ -49,7 +49,7 @@ func TestNewsForTheCluster(t *testing.T) {
 		}, []string{short, "DiskEvictionHeld imagefs.available: No pod is evicted: most of the growth belongs to no pod (3.0Gi of 4.0Gi). "}},
 		{"accounts are late, and it is no matter", func(r *record.Record) {
 			r.Decision.NoVictim, r.Decision.Hold = "OnlyWhoHelps", &engine.Hold{Holds: true, Late: true, GrewBytes: 4 << 30, NobodysBytes: 3 << 30}
-		}, []string{short, "DiskEvictionHeld imagefs.available: No pod is evicted: evicting all candidates would not free enough. "}},
+		}, []string{short, "DiskEvictionHeld imagefs.available: No pod is evicted: no pod is known to have caused the shortage. "}},
 		{"too many went", func(r *record.Record) {
 			r.Decision.NoVictim, r.Decision.Barred = "BreakStorms", []engine.Bar{{Why: engine.OwnerPerHour, Went: 4, Until: time.Date(2026, 1, 1, 13, 0, 0, 0, time.UTC)}}
 		}, []string{short, "DiskEvictionHeld imagefs.available: No pod is evicted: the eviction rate limit is reached; 4 pods of this owner evicted in the last hour, the next not before 13:00:00. "}},

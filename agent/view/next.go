@@ -57,6 +57,9 @@ func nextPods(records []record.Record) (out []NextPods) {
 	for _, r := range records {
 		d := r.Decision
 		n := NextPods{Signal: d.Threshold.Signal, Threshold: d.Threshold.String(), NoVictim: explain.NoVictim(d), RequestBytes: map[string]uint64{}}
+		if d.NoVictim == "Protected" {
+			n.NoVictim = explain.Barred(r)
+		}
 		if o, ok := r.Input.Summary.Observe()[n.Signal]; ok {
 			n.Met = d.Threshold.Met(o)
 		}
@@ -64,7 +67,7 @@ func nextPods(records []record.Record) (out []NextPods) {
 		for i := range r.Input.Pods {
 			pods[r.Input.Pods[i].UID] = &r.Input.Pods[i]
 		}
-		// The victim is not always the first in rank: cleave skips pods that would free too little.
+		// The victim is not always the first in rank: a pod that fills the disk goes before the others.
 		ranking := d.Ranking
 		if i := slices.IndexFunc(ranking, func(r engine.Ranked) bool { return d.Victim != nil && r.UID == d.Victim.UID }); i > 0 {
 			ranking = slices.Concat(ranking[i:i+1], ranking[:i], ranking[i+1:])
@@ -77,7 +80,8 @@ func nextPods(records []record.Record) (out []NextPods) {
 			if within {
 				n.RequestBytes[ranked.UID] = positive(ranked.Usage.Value() - ranked.Over.Value())
 			}
-			if ranked.Critical || r.Config.Options.OnlyWhoHelps && ranked.Usage.Sign() <= 0 || pod == nil {
+			isVictim := d.Victim != nil && d.Victim.UID == ranked.UID
+			if ranked.Critical || r.Config.Options.OnlyWhoHelps && ranked.Usage.Sign() <= 0 && !isVictim || pod == nil {
 				continue
 			}
 			if n.Count++; n.Count > shownPods {
@@ -187,6 +191,8 @@ func (e Explained) WriteText(w io.Writer, now time.Time) error {
 		out.Printf("Its own figures are up to a minute older, so it can pick another pod.\n")
 	} else if e.ReportsOnly {
 		out.Printf("%s\n", reportsOnly)
+	} else {
+		out.Printf("cleave evicts only a pod that has filled the disk, and leaves all others to the kubelet.\n")
 	}
 	for _, f := range e.Filesystems {
 		for i, s := range f.Sentences {

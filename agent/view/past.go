@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/control"
+	"github.com/cleave-cri/cleave/agent/evict/pullroom"
 	"github.com/cleave-cri/cleave/agent/view/history"
 	"github.com/cleave-cri/cleave/explain"
 )
@@ -70,6 +71,14 @@ func HeldEvent(at time.Time, pod, uid, usage string) explain.Event {
 // LostImage is the event for the deletion of an image that can't be pulled again.
 func LostImage(at time.Time, name string) explain.Event {
 	return explain.Event{At: at, What: explain.Lost, Text: "image " + name + " was deleted, and can't be pulled again"}
+}
+
+// eventRefused is the kind of the event for a pull that was refused or cancelled.
+const eventRefused = "refused"
+
+// RefusedEvent is the event for a pull that was refused or cancelled.
+func RefusedEvent(r pullroom.Refusal) explain.Event {
+	return explain.Event{At: r.At, What: eventRefused, Pod: r.Pod, UID: r.UID, Text: r.String()}
 }
 
 const kubeletSaid = "by " + ByKubelet + ": "

@@ -82,7 +82,7 @@ func PauseEvent(p evict.PauseState, now time.Time) explain.Event {
 }
 
 // InHistory says whether the history keeps an event: a deletion, an eviction and what its pod had,
-// or a change of the pause.
+// a refused pull, or a change of the pause.
 func InHistory(e explain.Event) bool {
-	return e.Marked() || e.What == explain.Held || e.What == eventPause
+	return e.Marked() || e.What == explain.Held || e.What == eventRefused || e.What == eventPause
 }

@@ -39,7 +39,19 @@ type Planned struct {
 	Short engine.Signal `json:"short,omitempty"`
 	// Paused says why nothing is deleted now; empty if there is no pause.
 	Paused string `json:"paused,omitempty"`
+	// Skipped are the entries of reclaim.hostFiles of which files are left out.
+	Skipped []Skipped `json:"skipped,omitempty"`
 }
+
+// Skipped says why files of a pattern in reclaim.hostFiles can't be deleted, and what to do about it.
+type Skipped struct {
+	Pattern string `json:"pattern"`
+	Reason  string `json:"reason"`
+	Remedy  string `json:"remedy"`
+}
+
+// Text is the pattern with the reason, safe to print.
+func (s Skipped) Text() string { return page.Name(s.Pattern + " is skipped: " + s.Reason) }
 
 // Name is the name of an item, or its ID.
 func (p Planned) Name(id string) string { return cmp.Or(p.Names[id], id) }
@@ -116,6 +128,9 @@ func (p Planned) writeSteps(out *page.Writer, now time.Time) {
 			out.Printf("  %s\n", reason)
 		}
 	}
+	for _, s := range p.Skipped {
+		out.Printf("! %s; %s\n", s.Text(), s.Remedy)
+	}
 	if p.Problem != "" {
 		out.Printf("! %s\n", p.Problem)
 	}
@@ -159,6 +174,8 @@ func (p Planned) stays(s record.Step, now time.Time) (out []string) {
 		out = append(out, fmt.Sprintf("kept: %s; the last instance of a container stays until its pod is deleted", page.Count(ended, "dead container")))
 	case s.Kind == engine.OldLogs:
 		out = append(out, "this disk has no rotated logs and no logs of deleted pods")
+	case s.Kind == engine.HostFiles:
+		out = append(out, "this disk has no file of reclaim.hostFiles that is old enough and not open")
 	}
 	return out
 }
@@ -193,7 +210,7 @@ func writeStep(out *page.Writer, step record.Step, names map[string]string) {
 			size = signedBytes(*item.ExpectedBytes)
 			expected += *item.ExpectedBytes
 		}
-		out.Printf("  %s  %s  %s", cmp.Or(names[item.ID], item.ID), item.Reason(), size)
+		out.Printf("  %s  %s  %s", cmp.Or(names[item.ID], page.Name(item.ID)), item.Reason(), size)
 		if item.ActualBytes != nil {
 			actual += item.FreedBytes()
 			out.Printf("  freed %s", signedBytes(item.FreedBytes()))

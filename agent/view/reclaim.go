@@ -7,6 +7,7 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/evict/flight"
+	"github.com/cleave-cri/cleave/agent/evict/pullroom"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
@@ -45,6 +46,9 @@ type ReclaimStatus struct {
 	// Notes are the last deletions that did not free the expected space, with what holds it as far
 	// as that is known; newest last.
 	Notes []evict.Note `json:"notes,omitempty"`
+	// RefusedPulls are the pulls that were refused or cancelled in the last minutes, unless their image
+	// was let through since; newest last.
+	RefusedPulls []pullroom.Refusal `json:"refusedPulls,omitempty"`
 	// Coming are the hard thresholds that will be met within a day at the present speed, soonest
 	// first.
 	Coming []engine.Coming `json:"coming,omitempty"`
@@ -97,7 +101,7 @@ func ifShort(s evict.Status) (out []record.Record) {
 		return nil
 	}
 	for _, d := range s.Pass.Config.IfShort(s.Engine, s.Pass.Input) {
-		out = append(out, record.Record{Decider: s.Pass.Decider, Config: s.Pass.Config, Input: s.Pass.Input, Next: s.Engine, Decision: d})
+		out = append(out, record.Record{Engine: s.Pass.Engine, Decider: s.Pass.Decider, Config: s.Pass.Config, Input: s.Pass.Input, Next: s.Engine, Decision: d})
 	}
 	return out
 }

@@ -308,7 +308,9 @@ func (s Status) describeDisk(role fsstats.Role, inodes bool, available uint64) (
 		text += "; cleave acts early"
 	}
 	if h, ok := short.largest(s.Holders); ok {
-		who = HolderName(h) + " " + describe(short, h)
+		if who = HolderName(h) + " " + describe(short, h); ofHost(h) && short.largestPath(h) != "" {
+			who += " (" + short.largestPath(h) + ")"
+		}
 	}
 	return text, who
 }

@@ -102,6 +102,8 @@ func (s Status) writeEnough(out *page.Writer, now time.Time) {
 	verdict := "No disk is short."
 	if s.RecentFailure(now) != nil {
 		verdict = "Calls have failed for lack of space, though no known disk is below its threshold now."
+	} else if len(s.RefusedPulls()) > 0 {
+		verdict = "An image does not fit, though no known disk is below its threshold now."
 	} else if len(s.Stuck) > 0 {
 		verdict = "None of the disks that respond is short."
 	}
@@ -324,7 +326,7 @@ func (s Status) steps(f FilesystemStatus) []string {
 				}
 				seen[item.ID] = true
 				count++
-				text := p.Name(item.ID)
+				text := page.Name(p.Name(item.ID))
 				if item.ExpectedBytes != nil {
 					frees += *item.ExpectedBytes
 					text += ", frees " + page.Bytes(positive(*item.ExpectedBytes))

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cleave-cri/cleave/agent/evict/pullroom"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/agent/view/history"
 	"github.com/cleave-cri/cleave/fsstats"
@@ -53,10 +54,25 @@ func FailureText(f proxy.NoSpace, now time.Time) string {
 	return fmt.Sprintf("%s %s: %s (%s since cleave started)", clock(f.At, now), f.Method, page.Name(f.Message), page.Count(int(f.Count), "such call"))
 }
 
+// RefusedPulls are those of the last minutes that have not fitted; newest last.
+func (s Status) RefusedPulls() []pullroom.Refusal {
+	if s.Reclaim == nil {
+		return nil
+	}
+	return s.Reclaim.RefusedPulls
+}
+
 // writeWarnings prints what is not a shortage, but may be or become one.
 func (s Status) writeWarnings(out *page.Writer, now time.Time) {
 	if f := s.RecentFailure(now); f != nil {
 		out.Printf("FAILED %s\n", FailureText(*f, now))
+	}
+	refused := s.RefusedPulls()
+	for _, r := range refused[max(0, len(refused)-shown):] {
+		out.Printf("PULL   %s %s\n", clock(r.At, now), r)
+	}
+	if len(refused) > shown {
+		out.Printf("       and %d more (`cleave timeline`)\n", len(refused)-shown)
 	}
 	for _, f := range s.Filesystems {
 		if f.Forecast != nil {

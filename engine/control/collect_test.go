@@ -16,7 +16,7 @@ func collectAbove(percent int) func(*Observed) {
 func TestACollectionGivesWay(t *testing.T) {
 	t.Parallel()
 	for want, interrupt := range map[string]func(*world){
-		"pod greedy": func(w *world) { w.available, w.images = 2*gib, nil },
+		"pod greedy": func(w *world) { w.available, w.pods["greedy"], w.images = 2*gib, 78*gib, nil },
 		"":           func(w *world) { w.handle(Pause{true}) },
 	} {
 		w := begin(t, world{available: 50 * gib, images: sizes{"a": gib, "b": gib}, pods: sizes{"greedy": 30 * gib}, slow: time.Second, observed: collectAbove(40)})

@@ -34,6 +34,8 @@ type Settings struct {
 	DryRun bool
 	// Evict allows evictions.
 	Evict bool
+	// HostFiles ends each reclaim with [engine.HostFiles].
+	HostFiles bool
 }
 
 // State is what a controller remembers between two steps. It is immutable.

@@ -15,7 +15,8 @@ const (
 	// firstBackoff is the pause after an eviction that failed; it doubles with each further one up to
 	// longestBackoff.
 	firstBackoff, longestBackoff = time.Second, time.Minute
-	// growthFor is how long growth has to be watched before it can be attributed.
+	// growthFor is how long growth has to be watched before it can be attributed. By then images may be
+	// deleted, too.
 	growthFor = 2 * time.Minute
 )
 
@@ -40,6 +41,10 @@ func (s State) Leaving() (uids []string) {
 
 func (c *controller) mayEvict() bool {
 	return c.settings.Evict && !c.dryRun() && !c.now.Before(c.evictions.notBefore)
+}
+
+func (c *controller) evictionMayFollow(d engine.Decision) bool {
+	return d.Victim != nil && c.mayEvict() && len(c.evictions.leaving) == 0
 }
 
 // evict evicts the pods of the pass's decision, unless a fact is missing or a pod of another decision is
@@ -85,6 +90,9 @@ func (c *controller) evictionEnded(e EvictionEnded) {
 	ev.leaving, c.reclaims.empty = slices.Concat(ev.leaving[:i], ev.leaving[i+1:]), nil
 	if e.Err != nil {
 		c.engine.Gone = withoutLast(c.engine.Gone, e.UID)
+		if l.Eviction.LeavesData() {
+			c.engine.Waiting = without(c.engine.Waiting, l.Eviction.Owner)
+		}
 	}
 	if errors.Is(e.Err, ErrNotEvicted) {
 		return
@@ -121,26 +129,12 @@ func withoutLast(gone []engine.Departure, uid string) []engine.Departure {
 	return gone
 }
 
-// unattributable says why the growth that led to a pass's pressure can't be attributed, on a node that is
-// watched since a time; empty if it can. If space was already short when the watch began, at least
-// that much has to grow again: pods must not be evicted for what was written before.
+// unattributable says why it is too early to evict for a pass's pressure, on a node that is watched since a
+// time; empty if it is not. A pod that floods the disk right now needs no long history.
 func unattributable(r record.Record, since time.Time) string {
-	d, now := r.Decision, r.Input.Now
-	if d.Outcome != engine.Pressure || r.Input.Summary == nil {
-		return ""
-	}
-	if left := growthFor - now.Sub(since); left > 0 {
+	left, d := growthFor-r.Input.Now.Sub(since), r.Decision
+	if left > 0 && d.Outcome == engine.Pressure && !r.Config.Floods(r.Next, r.Input, d, d.Victim.UID) {
 		return fmt.Sprintf("usage history began at %s and needs another %s", since.UTC().Format("15:04:05Z"), left.Round(time.Second))
 	}
-	for _, m := range r.Next.Met {
-		if m.Threshold.Signal == d.Threshold.Signal && m.Since.Sub(since) >= growthFor {
-			return ""
-		}
-	}
-	seen := r.Input.Summary.Observe()[d.Threshold.Signal]
-	at := d.Threshold.Value.Of(seen.Capacity)
-	if short := at.Value() - seen.Available; d.Hold != nil && d.Hold.GrewBytes >= short-d.Hold.GrewBytes {
-		return ""
-	}
-	return fmt.Sprintf("%s was short already when the usage history began, so the cause is unknown", d.Threshold.Signal)
+	return ""
 }

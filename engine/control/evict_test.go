@@ -97,7 +97,7 @@ func TestAHardEvictionDoesNotWaitForSoftOnes(t *testing.T) {
 	for tries := len(w.done); len(w.done) == tries; {
 		w.run(time.Second)
 	}
-	w.available, w.evictError = gib/2, nil
+	w.available, w.pods["greedy"], w.evictError = gib/2, 30*gib+3*gib/2, nil
 	if w.run(10 * time.Second); len(w.pods) > 0 || !w.evictions[len(w.evictions)-1].Hard {
 		t.Errorf("pods that stay: %v; evictions: %+v", w.pods, w.evictions)
 	}
@@ -152,32 +152,60 @@ func TestNoPodGoesWhileAFactIsMissing(t *testing.T) {
 	}
 }
 
-// Growth can be attributed if it was watched; pods must not be evicted for what was written before.
-func TestUnattributable(t *testing.T) {
+// cleave starts without a history while a pod floods the disk.
+func TestAFloodNeedsNoLongHistory(t *testing.T) {
 	t.Parallel()
-	for _, tc := range []struct {
-		name           string
-		watched, short time.Duration // for how long
-		available      int64
-		hold           *engine.Hold
-		known          bool
-	}{
-		{"watched for an hour, short since a moment", time.Hour, time.Second, 9 * gib, nil, true},
-		{"watched for a minute", time.Minute, time.Second, 9 * gib, &engine.Hold{GrewBytes: 5 * gib}, false},
-		{"short from the beginning, and nothing grew", time.Hour, time.Hour, 8 * gib, &engine.Hold{}, false},
-		{"short from the beginning, and a little grew", time.Hour, time.Hour, 7 * gib, &engine.Hold{GrewBytes: gib}, false},
-		{"short from the beginning, and as much grew again", time.Hour, time.Hour, 6 * gib, &engine.Hold{GrewBytes: 2 * gib}, true},
-		{"short soon after the beginning", time.Hour, 59 * time.Minute, 9 * gib, &engine.Hold{GrewBytes: 3 * gib}, true},
-		{"short from the beginning, and it is not known what grew", time.Hour, time.Hour, 8 * gib, nil, false},
-	} {
-		at := threshold(engine.NodeFSAvailable, short)
-		r := record.Record{
-			Input:    (&world{now: start, available: tc.available}).observe().Input,
-			Next:     engine.State{Met: []engine.MetThreshold{{Threshold: at, Since: start.Add(-tc.short)}}},
-			Decision: engine.Decision{Outcome: engine.Pressure, Threshold: at, Hold: tc.hold},
+	const mib = 1 << 20
+	w := begin(t, world{available: short + gib, pods: sizes{"writer": gib}})
+	began := w.now
+	w.observed = func(o *Observed) { o.Config.Options.Forecast, o.Since = true, began }
+	for w.available > short && w.pods["writer"] > 0 {
+		w.available, w.pods["writer"] = w.available-5*mib, w.pods["writer"]+5*mib
+		w.run(PollPeriod)
+	}
+	w.did("pod writer")
+}
+
+// A pod writes 18 MiB a second. 40 MiB of images would gain two seconds, and take longer to delete.
+func TestAnEvictionDoesNotWaitForWhatCantHelp(t *testing.T) {
+	t.Parallel()
+	const mib = 1 << 20
+	for size, want := range map[int64][]string{40 * mib: {"pod writer", "image a"}, gib: {"image a", "pod writer"}} {
+		w := begin(t, world{available: short + gib, pods: sizes{"writer": gib}, observed: func(o *Observed) { o.Config.Options.Forecast = true }})
+		for i := 0; i < 2000 && w.pods["writer"] > 0; i++ {
+			w.available, w.pods["writer"] = w.available-18*mib/10, w.pods["writer"]+18*mib/10
+			if w.images == nil && w.available < short+225*mib { // it becomes unused after the last search that found nothing
+				w.images = sizes{"a": size}
+			}
+			w.run(PollPeriod)
 		}
-		if why := unattributable(r, start.Add(-tc.watched)); (why == "") != tc.known {
-			t.Errorf("%s: %q, want it to be known: %t", tc.name, why, tc.known)
+		w.did(want...)
+	}
+}
+
+// The owner of a pod that has left its data waits for room, also after a restart, unless the eviction has failed.
+func TestAnOwnerKeepsWaitingForRoom(t *testing.T) {
+	t.Parallel()
+	for _, failure := range []error{nil, errors.New("not allowed to")} {
+		w := begin(t, world{available: short + 3*gib, pods: sizes{"db": 0}, holds: true})
+		written := uint64(0)
+		w.observed = func(o *Observed) {
+			o.Config.Options.Forecast = true
+			for i := range o.Input.Pods {
+				o.Input.Pods[i].Owner = "StatefulSet db"
+				o.Input.Summary.Pods[i].Volumes = []engine.VolumeStats{{Name: engine.LastingData(engine.NodeFSAvailable, engine.Single), FSStats: engine.FSStats{UsedBytes: new(written)}}}
+			}
+		}
+		for i := 0; i < 1000 && len(w.leaving) == 0; i++ {
+			w.available, written = w.available-1<<22, written+1<<22
+			w.run(PollPeriod)
+		}
+		w.did("pod db")
+		w.endEviction(failure)
+		w.restart()
+		w.run(2 * time.Hour)
+		if bar := w.state.config.TurnedAway(w.state.Engine(), "StatefulSet db", w.now); (bar == nil) != (failure != nil) {
+			t.Errorf("after the error %v: %+v", failure, bar)
 		}
 	}
 }

@@ -26,7 +26,7 @@ type stage int
 const (
 	idle stage = iota
 	observing
-	// estimating plans the reclaim, to see whether it would make an early eviction unnecessary.
+	// estimating plans the reclaim, to see whether an eviction should wait for it.
 	estimating
 	checkingPulls
 	reclaiming
@@ -43,10 +43,8 @@ type pass struct {
 	record record.Record
 	// incomplete is [Observed.Incomplete].
 	incomplete string
-	// estimated are the plans made so far for the estimate; estimatingKind is the one awaited.
-	estimated      map[engine.Reclaim][]record.Item
-	estimatingKind engine.Reclaim
-	reclaim        reclaim
+	estimate   estimate
+	reclaim    reclaim
 	// held is [Report.Held]; unsure says that the reason is a fact that is not known yet.
 	held   string
 	unsure bool
@@ -60,6 +58,10 @@ func (c *controller) beginPass() {
 }
 
 func (c *controller) observed(e Observed) {
+	if c.pass.reclaim.counting {
+		c.counted(e)
+		return
+	}
 	switch c.pass.stage {
 	case verifying:
 		c.verified(e)
@@ -87,39 +89,7 @@ func (c *controller) decide(e Observed) {
 		c.engine.Trend = trend.Add(r.Input.Summary.Observe(), r.Input.Now) // a forecast for the day needs more than the last second
 	}
 	c.pass = pass{stage: estimating, record: r, incomplete: e.Incomplete}
-	c.estimate()
-}
-
-// estimate postpones an early eviction if the reclaim will be enough, see [record.Record.Postponed]. It
-// requests the plans for that one by one. A kind that has just failed or found nothing does not count.
-func (c *controller) estimate() {
-	var missing *Target
-	signal := c.pass.record.Decision.Threshold.Signal
-	r := c.pass.record.Postponed(func(kind engine.Reclaim, needBytes int64) []record.Item {
-		items, planned := c.pass.estimated[kind]
-		if key := (source{signal, kind}); !planned && missing == nil && !c.reclaims.failed[key] && !c.reclaims.foundNothing(key, c.now) {
-			missing = &Target{Kind: kind, Signal: signal, NeedBytes: needBytes, Urgency: Pressure}
-		}
-		return items
-	})
-	if missing != nil {
-		c.pass.estimatingKind = missing.Kind
-		c.do(Plan{*missing})
-		return
-	}
-	c.pass.record = r
-	c.act()
-}
-
-func (c *controller) estimated(e Planned) {
-	p := &c.pass
-	if e.Err != nil {
-		e.Step.Items = nil // the reclaim meets the error, too
-	} else if len(e.Step.Items) == 0 {
-		c.reclaims.empty = with(c.reclaims.empty, source{p.record.Decision.Threshold.Signal, p.estimatingKind}, c.now)
-	}
-	p.estimated = with(p.estimated, p.estimatingKind, e.Step.Items)
-	c.estimate()
+	c.estimateNext()
 }
 
 // act begins to carry out the pass's decision.
@@ -136,6 +106,9 @@ func (c *controller) act() {
 		c.pass.stage = checkingPulls
 		c.do(CheckPulls{d.Threshold.Signal})
 	case engine.Pressure:
+		if c.pass.estimate.futile {
+			c.evictVictim()
+		}
 		c.beginReclaim(reclaiming, c.pass.record)
 	default:
 		c.report()
@@ -160,7 +133,7 @@ func (c *controller) reclaimed() {
 	}
 	p.record = done.record
 	switch d := p.record.Decision; {
-	case d.Outcome != engine.Pressure: // what has failed is retried when the disk is short
+	case d.Outcome != engine.Pressure, len(p.record.Evicted) > 0: // what has failed is retried when the disk is short
 		c.report()
 	case errors.Is(done.err, ErrUnknown) || done.err != nil && c.reclaims.failures < retries:
 		c.reclaims.failures++
@@ -195,9 +168,14 @@ func (c *controller) stillShort() {
 	p.outrun = p.reclaim.err == nil && d.NeedBytes != nil && promised(p.record.Steps) >= *d.NeedBytes
 	stale := p.reclaim.acted() && c.now.Sub(p.record.Input.Now) > rankedFor
 	if d.Victim != nil && !p.outrun && !stale {
-		c.evict(append([]engine.Eviction{*d.Victim}, d.Further...))
+		c.evictVictim()
 	}
 	c.report()
+}
+
+func (c *controller) evictVictim() {
+	d := c.pass.record.Decision
+	c.evict(append([]engine.Eviction{*d.Victim}, d.Further...))
 }
 
 // reportKey is the part of a pass's outcome that is compared to see whether a report is new.
@@ -252,13 +230,14 @@ func (c *controller) endPass() {
 	p, rest := c.pass, engine.LongestRest
 	if in := p.record.Input; in.Summary != nil {
 		seen := in.Summary.Observe()
-		if c.polls.watermarks = watermarksOf(c.config, seen); p.record.After != nil { // figures after the reclaim
-			c.polls.watermarks = watermarksOf(c.config, p.record.After.Observe())
+		lines := c.config.Lines(c.engine, seen)
+		if c.polls.watermarks = watermarksOf(lines, seen); p.record.After != nil { // figures after the reclaim
+			c.polls.watermarks = watermarksOf(lines, p.record.After.Observe())
 		}
-		switch hold := p.record.Decision.Hold; {
+		switch {
 		case p.unsure, p.held != "" && c.reclaims.failures > retries:
 			rest = blindRest
-		case c.reclaims.failures > 0, p.outrun, hold != nil && hold.Late:
+		case c.reclaims.failures > 0, p.outrun:
 			rest = engine.ShortestRest
 		default:
 			rest = c.config.Rest(c.engine.Trend, c.engine, seen, in.Now)

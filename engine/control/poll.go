@@ -43,8 +43,8 @@ type watermark struct {
 func (l watermark) trigger() int64 { return l.seen - (l.seen-l.at)/4 }
 
 // watermarksOf are the amounts at which the thresholds will be met that are not met yet.
-func watermarksOf(c engine.Config, seen engine.Observations) (watermarks []watermark) {
-	for _, t := range c.Thresholds {
+func watermarksOf(lines []engine.Threshold, seen engine.Observations) (watermarks []watermark) {
+	for _, t := range lines {
 		if o, ok := seen[t.Signal]; ok && !t.Inert && !t.Met(o) {
 			at := t.Value.Of(o.Capacity)
 			watermarks = append(watermarks, watermark{t.Signal, at.Value(), o.Available})

@@ -36,6 +36,8 @@ type reclaims struct {
 	// took estimates the duration of one deletion; measured is when it was last updated.
 	took     time.Duration
 	measured time.Time
+	// lost is when inodes last ran out faster than a reclaim freed them.
+	lost time.Time
 }
 
 // foundNothing says that a source had nothing to delete a moment ago.
@@ -65,6 +67,11 @@ type reclaim struct {
 	exhaustive bool
 	// err has the errors so far. What came free despite them counts.
 	err error
+	// step is the present plan for inodes, of which tried items were requested. counting says that the node is
+	// being observed after them.
+	step     record.Step
+	tried    int
+	counting bool
 }
 
 func (r reclaim) acted() bool {
@@ -78,8 +85,16 @@ func (c *controller) beginReclaim(s stage, r record.Record) {
 		target.Urgency = Pressure
 	}
 	c.pass.stage = s
-	c.pass.reclaim = reclaim{record: r, kinds: d.Reclaim, target: target, exhaustive: d.Victim != nil && c.mayEvict() && len(c.evictions.leaving) == 0}
+	c.pass.reclaim = reclaim{record: r, kinds: c.kindsFor(d), target: target, exhaustive: c.evictionMayFollow(d)}
 	c.reclaimNext()
+}
+
+// kindsFor lists what is reclaimed for a decision, in order.
+func (c *controller) kindsFor(d engine.Decision) []engine.Reclaim {
+	if c.settings.HostFiles {
+		return append(slices.Clip(d.Reclaim), engine.HostFiles)
+	}
+	return d.Reclaim
 }
 
 // reclaimNext requests the plan for the next kind, or ends the reclaim.
@@ -94,6 +109,11 @@ func (c *controller) reclaimNext() {
 	}
 	for len(r.kinds) > 0 && r.target.NeedBytes > 0 {
 		r.target.Kind, r.kinds = r.kinds[0], r.kinds[1:]
+		if r.target.Kind == engine.HostFiles && r.record.Decision.NeedBytes != nil {
+			if r.target.NeedBytes -= coming; r.target.NeedBytes <= 0 { // unlike images, they can't be fetched again
+				break
+			}
+		}
 		if r.exhaustive || !c.reclaims.foundNothing(source{r.target.Signal, r.target.Kind}, c.now) {
 			c.do(Plan{r.target})
 			return
@@ -112,6 +132,9 @@ func (c *controller) reclaimPlanned(e Planned) {
 		c.stepEnded(record.Step{Kind: r.target.Kind}, fmt.Errorf("plan to reclaim %s: %w", r.target.Kind, e.Err))
 	case c.dryRun() || len(e.Step.Items) == 0:
 		c.stepEnded(e.Step, nil)
+	case r.target.Signal.Resource() == engine.Inodes && c.config.Options.StopAtTarget:
+		r.step, r.tried = e.Step, 0
+		c.deleteForInodes()
 	default:
 		r.began = c.now
 		c.do(Delete{r.target, e.Step})
@@ -122,6 +145,10 @@ func (c *controller) reclaimDeleted(e Deleted) {
 	if n := e.Step.Deleted(); n > 0 {
 		c.reclaims.took = max(c.now.Sub(c.pass.reclaim.began)/time.Duration(n), c.reclaims.took/2)
 		c.reclaims.measured, c.reclaims.empty = c.now, nil
+	}
+	if c.pass.reclaim.step.Kind != "" {
+		c.deletedForInodes(e)
+		return
 	}
 	c.stepEnded(e.Step, e.Err)
 }

@@ -12,6 +12,8 @@ type Saved struct {
 	State engine.State `json:"state"`
 	// Leaving are the evicted pods that are not gone yet, by the time of their eviction.
 	Leaving []Leaving `json:"leaving,omitempty"`
+	// Waiting is [engine.State.Waiting].
+	Waiting map[string]engine.Signal `json:"waiting,omitempty"`
 }
 
 // Leaving is a pod that is being evicted.
@@ -39,7 +41,9 @@ func (l Leaving) expectedBytes() *int64 {
 }
 
 // Saved returns what the next controller needs.
-func (s State) Saved() Saved { return Saved{State: s.engine, Leaving: s.evictions.leaving} }
+func (s State) Saved() Saved {
+	return Saved{State: s.engine, Leaving: s.evictions.leaving, Waiting: s.engine.Waiting}
+}
 
 // LongestGap is how long no controller may run, and the node still count as watched without a break:
 // enough for an upgrade or a reboot.
@@ -57,6 +61,7 @@ func (s Saved) After(gap time.Duration) Saved {
 }
 
 func (c *controller) restore(s Saved) {
+	s.State.Waiting = s.Waiting
 	if c.engine = s.State; c.settings.DryRun || !c.settings.Evict {
 		return // it evicts no pods, so it waits for none
 	}

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/enginetest"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
 )
@@ -41,6 +42,8 @@ type world struct {
 	// eats is how much is written after each deletion, and slow how long a deletion takes.
 	eats int64
 	slow time.Duration
+	// late keeps the space of deleted images from coming back.
+	late bool
 	// fits answers [CheckPulls]; unsearched has plans say that there was nothing to search.
 	fits, unsearched bool
 	// holds keeps evicted pods on the node while it is set.
@@ -64,13 +67,14 @@ type world struct {
 	observations, imagePlans int
 }
 
-// begin starts a controller on a node that has long been watched. When the test ends, each record has to
+// begin starts a controller on a node that its pods have filled. When the test ends, each record has to
 // replay.
 func begin(t *testing.T, w world) *world {
 	t.Helper()
 	w.t, w.now = t, start
-	long := []engine.GrowthSample{{At: start.AddDate(-1, 0, 0)}}
-	w.resume(Saved{State: engine.State{Growth: map[engine.Signal][]engine.GrowthSample{engine.NodeFSInodesFree: long, engine.ImageFSInodesFree: long}}})
+	before := world{available: w.available, pods: w.pods, imageFS: w.imageFS, now: start}
+	o := before.observe()
+	w.resume(Saved{State: enginetest.Filled(o.Config, o.Input)})
 	t.Cleanup(func() {
 		for _, r := range w.records {
 			if differences, err := record.Replay(r); err != nil || len(differences) > 0 {
@@ -183,7 +187,7 @@ func (w *world) observe() Observed {
 	}
 	apart := w.imageFS != nil
 	o := Observed{
-		Input:  engine.Input{Now: w.now, Layout: &engine.Detected{ImageApart: apart, ContainerOffNode: apart}, Summary: w.summary()},
+		Input:  engine.Input{Now: w.now, Layout: &engine.Detected{ImageApart: apart, ContainerOffNode: apart}, Summary: w.summary(), Unattributed: enginetest.Attributed()},
 		Config: engine.Config{Thresholds: []engine.Threshold{threshold(engine.NodeFSAvailable, short)}, TransitionPeriod: 5 * time.Minute, Options: engine.Cleave()},
 		Images: garbage.ImagePolicy{HighPercent: 100}, Since: start.Add(-time.Hour),
 	}
@@ -232,6 +236,9 @@ func (w *world) delete(a Delete) Deleted {
 		return Deleted{a.Step, w.deleteError}
 	}
 	for i, item := range a.Step.Items {
+		if w.late {
+			w.images[item.ID] = 0
+		}
 		a.Step.Items[i].ActualBytes = new(w.images[item.ID])
 		*w.imageDisk() += w.images[item.ID] - w.eats
 		delete(w.images, item.ID)

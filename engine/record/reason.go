@@ -23,6 +23,8 @@ func (i Item) Reason() string {
 		return "of containers that are gone"
 	case "GAP-46":
 		return "without an owner"
+	case "GAP-49":
+		return "an old file of the host"
 	default:
 		return i.Rule // of a later engine
 	}

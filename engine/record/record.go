@@ -114,7 +114,7 @@ func (s Step) Enough() bool {
 
 // Item is one thing to delete, and the outcome.
 type Item struct {
-	// ID is an image's key, a container's id or a log's path.
+	// ID is an image's key, a container's id or a file's path.
 	ID string
 	// Rule is the rule by which it is deleted.
 	Rule string

@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/enginetest"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/released"
 )
@@ -49,8 +50,9 @@ func pressure(t testing.TB) Record {
 			Summary: &engine.Summary{NodeFS: disk(6 * gib), ImageFS: disk(6 * gib), ContainerFS: disk(6 * gib), Pods: []engine.PodStats{usage("1", gib), usage("2", 30*gib)}},
 		},
 		After: &engine.Summary{NodeFS: disk(7 * gib), ImageFS: disk(7 * gib), ContainerFS: disk(7 * gib)},
-		State: engine.State{Growth: map[engine.Signal][]engine.GrowthSample{engine.NodeFSAvailable: {{At: noon.Add(-time.Hour), AvailableBytes: 30 * gib}}}},
 	}
+	r.Input.Unattributed = []engine.Unattributed{{Signal: engine.NodeFSAvailable}}
+	r.State = enginetest.Filled(r.Config, r.Input)
 	r.Next, r.Decision = r.Config.Sync(r.State, r.Input)
 	if r.Decision.Victim == nil || r.Decision.Victim.UID != "2" {
 		t.Fatalf("%+v", r.Decision)
@@ -169,7 +171,7 @@ func TestWhatIsRefused(t *testing.T) {
 		{"a later format", `{"Format":3,"Engine":1}` + "\n", "line 1: unknown format 3, this cleave reads 1 to 2", ErrFormat},
 		{"no format", `{"Engine":1}` + "\n", "no Format and Engine", ErrFormat},
 		{"an unknown key", strings.Replace(good, `"Decider"`, `"Who":1,"Decider"`, 1), `unknown field "Who"`, nil},
-		{"an unknown key of a later engine", `{"Format":1,"Engine":99,"Later":true}` + "\n", `engine 99 wrote "Later", which engine 6 does not know`, nil},
+		{"an unknown key of a later engine", `{"Format":1,"Engine":99,"Later":true}` + "\n", `engine 99 wrote "Later", which engine 7 does not know`, nil},
 		{"another kind of value", strings.Replace(good, `"kubelet"`, `7`, 1), "not a record", nil},
 		{"no JSON", "disk full\n", "not a record", nil},
 		{"an amount without end", `{"Format":1,"Engine":1,"Decision":{"Victim":{"Limit":"1e-100000000"}}}` + "\n", `"1e-100000000" is not an amount`, nil},

@@ -15,6 +15,8 @@ import (
 const (
 	// patience is how long a deletion by cleave waits for its space.
 	patience = 5 * time.Second
+	// busyPatience is that for each item on a disk to which others write more than busyRate bytes a second.
+	busyPatience, busyRate = time.Second, 1 << 20
 	// settles is how long after the files of an evicted pod are gone cleave takes its space to be back.
 	settles = 2 * time.Second
 )
@@ -33,6 +35,8 @@ type cleave struct {
 	inbox []timedEvent
 	// away is since when it does not run; < 0 while it does.
 	away int64
+	// spares says that it evicts no pod from now on.
+	spares bool
 }
 
 type timedEvent struct {
@@ -40,7 +44,10 @@ type timedEvent struct {
 	event control.Event
 }
 
-var errRefused = errors.New(refused)
+var (
+	errRefused = errors.New(refused)
+	errBudget  = errors.New("its disruption budget forbids the eviction")
+)
 
 // startCleave adds a cleave that has been running for a long time.
 func (n *node) startCleave() {
@@ -50,13 +57,8 @@ func (n *node) startCleave() {
 		dead: garbage.ContainerPolicy{PerContainer: 1, Total: -1, NoneUnderPressure: true},
 	}}
 	n.cleave.policy.Options = garbage.Cleave()
-	seen := n.summary(n.cleave.decider).Observe()
-	n.configureCleave(seen)
-	growth := map[engine.Signal][]engine.GrowthSample{}
-	for _, u := range n.unattributed() {
-		growth[u.Signal] = []engine.GrowthSample{{At: began.Add(-5 * time.Minute), AvailableBytes: seen[u.Signal].Available, NobodysBytes: u.Bytes}}
-	}
-	n.newController(control.Saved{State: engine.State{Growth: growth}})
+	n.configureCleave(n.summary(n.cleave.decider).Observe())
+	n.newController(control.Saved{})
 }
 
 // configureCleave derives cleave's configuration from the kubelet's, as on a real node, and applies what
@@ -189,13 +191,17 @@ func (n *node) cleaveDeletes(a control.Delete) control.Event {
 	c, done := n.cleave, control.Deleted{Step: a.Step}
 	on := n.diskOf(c.decider, a.Target.Signal)
 	done.Step.Items, c.busy = slices.Clone(a.Step.Items), 0
+	wait := patience
+	if n.rates()[slices.Index(n.disks, on)].bytes > busyRate {
+		wait = min(wait, time.Duration(len(done.Step.Items))*busyPatience)
+	}
 	if n.remove(c.decider, done.Step, on) > 0 {
-		c.busy += ticks(min(on.spec.FreesAfter, patience))
+		c.busy += ticks(min(on.spec.FreesAfter, wait))
 	}
 	for i := range done.Step.Items {
 		if item := &done.Step.Items[i]; item.Error != "" {
 			done.Err = errRefused
-		} else if on.spec.FreesAfter > patience {
+		} else if on.spec.FreesAfter > wait {
 			item.ActualBytes = new(int64)
 		}
 	}
@@ -217,6 +223,10 @@ func (n *node) cleaveEvicts(a control.Evict) {
 		later(0, control.EvictionEnded{UID: uid, Err: control.ErrGone})
 	case p.evicted: // by the kubelet
 		later(time.Duration(p.endsAt-n.now)*Tick, control.EvictionEnded{UID: uid, Err: control.ErrGone})
+	case c.spares:
+		later(0, control.EvictionEnded{UID: uid, Err: errRefused})
+	case p.spec.Budget && !a.Hard:
+		later(0, control.EvictionEnded{UID: uid, Err: errBudget})
 	default:
 		n.evict(c.decider, p, a.Eviction, a.Rule, func(freedBytes int64) {
 			if later(0, control.EvictionEnded{UID: uid, GainedBytes: &freedBytes}); !n.deletionFails(ContainersStay) {

@@ -16,6 +16,9 @@ const (
 	historyPeriod = time.Minute
 )
 
+// The harm of an eviction and of a rejection, beside the time in which the pod does not run.
+const evictionHarm, rejectionHarm = 2 * time.Minute, 30 * time.Second
+
 // costs adds up the costs of a play.
 type costs struct {
 	disks     []diskCosts // by the number of the filesystem
@@ -172,6 +175,8 @@ func (c *costs) evicted(n *node, p *pod, on *disk, e engine.Eviction) {
 		return
 	}
 	n.result.Costs.Evicted++
+	p.result.ForThreshold++
+	p.result.Harm += evictionHarm + p.lostWork(n.now)
 	s := thresholdEviction{unit: unit, at: n.now}
 	for i, d := range n.disks {
 		if d == on {
@@ -195,6 +200,31 @@ func (c *costs) evicted(n *node, p *pod, on *disk, e engine.Eviction) {
 	}
 	s.small = innocentShare*grew < e.Limit.Value()-e.Available
 	c.evictions = append(c.evictions, s)
+}
+
+// lostWork is how long a job has run: a pod without an owner that ends by itself.
+func (p *pod) lostWork(now int64) (lost time.Duration) {
+	for _, i := range p.instances {
+		if i != nil && p.engine.Owner == "" && i.exitsAt >= 0 && i.spec.RestartsAfter == nil {
+			lost = max(lost, time.Duration(now-i.created)*Tick)
+		}
+	}
+	return lost
+}
+
+// suffer adds some ticks to the harm of the pods that wait to run, or run on a full disk.
+func (n *node) suffer(many int64) {
+	full := n.nodefs().full() || n.containerfs().full()
+	for _, p := range n.pods {
+		if full || p.starting {
+			p.result.Harm += time.Duration(many) * Tick
+		}
+	}
+	for _, c := range n.coming {
+		if c.recreate {
+			n.byName[c.spec.Spec.Name].Harm += time.Duration(many) * Tick
+		}
+	}
 }
 
 // usageOf is what a pod uses and has written on nodefs and containerfs, including what stays there

@@ -182,6 +182,8 @@ func (n *node) reportChanges(k *decider, in engine.Input, d engine.Decision) {
 			who = append(who, w.Name)
 		}
 		detail = cmp.Or(strings.Join(who, ", "), "an unknown writer")
+	case d.NoVictim == "Protected":
+		held, detail = d.NoVictim+d.Barred[0].UID, "it fills the disk, but is "+string(d.Barred[0].Why)
 	case len(d.Barred) > 0 && d.Victim == nil && len(d.Limits) == 0:
 		b := d.Barred[0]
 		held = "BreakStorms" + b.UID
@@ -193,7 +195,7 @@ func (n *node) reportChanges(k *decider, in engine.Input, d engine.Decision) {
 	if held != "" && held != k.held {
 		e := Event{By: k.name, What: HeldBack, Rule: d.NoVictim, Detail: detail}
 		if len(d.Barred) > 0 && d.NoVictim != "HoldFire" {
-			if e.Rule = "BreakStorms"; n.find(d.Barred[0].UID) != nil {
+			if e.Rule = cmp.Or(d.NoVictim, "BreakStorms"); n.find(d.Barred[0].UID) != nil {
 				e.Subject = n.find(d.Barred[0].UID).engine.Name
 			}
 		} else {

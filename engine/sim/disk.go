@@ -29,6 +29,8 @@ func newDisk(f *Filesystem) *disk {
 func (d *disk) free() int64       { return d.spec.CapacityBytes - d.used }
 func (d *disk) freeInodes() int64 { return d.spec.Inodes - d.inodes }
 
+func (d *disk) full() bool { return d.free() == 0 || d.spec.Inodes > 0 && d.freeInodes() == 0 }
+
 // take takes as much as is free; ok says that everything fitted.
 func (d *disk) take(bytes, inodes int64) (gotBytes, gotInodes int64, ok bool) {
 	gotBytes, gotInodes = min(bytes, d.free()), inodes
@@ -85,6 +87,8 @@ type bag struct {
 	hiddenBytes int64
 	// seenBytes and seenInodes are what the kubelet's last walk found.
 	seenBytes, seenInodes int64
+	// measuredBytes and measuredInodes are cleave's figures until the tick measuredUntil.
+	measuredBytes, measuredInodes, measuredUntil int64
 }
 
 func (b *bag) walk() { b.seenBytes, b.seenInodes = b.bytes, b.inodes }

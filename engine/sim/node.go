@@ -38,6 +38,8 @@ type node struct {
 	costs costs
 	// scanned is when the runtime last measured writable layers.
 	scanned int64
+	// noise is the state of the errors in cleave's figures.
+	noise float64
 	// recorded says that records are kept.
 	recorded bool
 	// watcher takes snapshots; nil if none are wanted.
@@ -49,6 +51,9 @@ type image struct {
 	here bool
 	// partial is what has been downloaded of an unfinished pull.
 	partial bag
+	// found is the most that its pull has seen available since it had downloaded before. tooLittle is the room
+	// with which cleave last cancelled it.
+	found, before, tooLittle int64
 }
 
 type layer struct {
@@ -291,7 +296,9 @@ func (n *node) admitPod(c scheduledPod) {
 		by, rule = n.cleave.name, "BreakStorms"
 	}
 	if by != "" {
-		result.Rejections++
+		if result.Rejections++; result.Rejections == 1 {
+			result.Harm += rejectionHarm
+		}
 		n.result.Costs.TurnedAway++
 		n.event(Event{By: by, What: PodRejected, Subject: spec.Name, Rule: rule})
 		n.recreate(c.spec)
@@ -340,7 +347,10 @@ func (n *node) pull(p *pod) {
 		if img.here {
 			continue
 		}
-		state := n.roomFor(p, img)
+		state := n.guard(p, img)
+		if state == pullDone {
+			state = n.roomFor(p, img)
+		}
 		if state == pullDone {
 			state = n.arrived(img)
 		}
@@ -610,6 +620,7 @@ func (n *node) write(many int64) {
 	if lacks {
 		n.result.Costs.NoSpace += time.Duration(many) * Tick
 	}
+	n.suffer(many)
 }
 
 // noteSpace reports that a writer has no space, if it had some for a minute before.

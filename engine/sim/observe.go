@@ -2,6 +2,7 @@ package sim
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 
@@ -112,7 +113,11 @@ func (n *node) podStats(p *pod, k *decider, now time.Time, nodefs *engine.FSStat
 	st := &engine.PodStats{UID: p.engine.UID, Containers: make([]engine.ContainerStats, 0, len(p.instances))}
 	figures := func(b *bag) *engine.FSStats {
 		if k.whole {
-			return used(now, b.bytes+b.hiddenBytes, b.inodes)
+			bytes, inodes := n.measure(b)
+			if b.measuredUntil > 0 {
+				return used(began.Add(time.Duration(b.measuredUntil-max(1, ticks(n.world.Cleave.FiguresLate)))*Tick), bytes, inodes)
+			}
+			return used(now, bytes, inodes)
 		}
 		return used(now, b.seenBytes, b.seenInodes)
 	}
@@ -129,17 +134,41 @@ func (n *node) podStats(p *pod, k *decider, now time.Time, nodefs *engine.FSStat
 		return nil
 	}
 	parts := engine.UsageParts{NodeFS: *nodefs, Containers: st.Containers}
+	var lastingBytes, lastingInodes int64
 	for i, v := range p.engine.Volumes {
-		if !v.Kind.Ephemeral() { // hostPaths are not measured
+		if v.Kind == engine.HostPath && k.whole && !p.spec.SharesHostPaths {
+			bytes, inodes := n.measure(p.volumes[i])
+			lastingBytes, lastingInodes = lastingBytes+bytes, lastingInodes+inodes
+		}
+		if !v.Kind.Ephemeral() { // the kubelet does not measure hostPaths
 			continue
 		}
 		vs := engine.VolumeStats{Name: v.Name, FSStats: *figures(p.volumes[i])}
 		st.Volumes = append(st.Volumes, vs)
 		parts.Volumes = append(parts.Volumes, vs)
 	}
+	if lastingBytes > 0 || lastingInodes > 0 {
+		name := engine.LastingData(engine.NodeFSAvailable, engine.Single)
+		st.Volumes = append(st.Volumes, engine.VolumeStats{Name: name, FSStats: *used(now, lastingBytes, lastingInodes)})
+	}
 	usage := engine.PodUsage(parts)
 	st.EphemeralStorage = &usage
 	return st
+}
+
+// measure returns cleave's figures of a layer or a volume.
+func (n *node) measure(b *bag) (bytes, inodes int64) {
+	w := &n.world.Cleave
+	if w.FiguresLate == 0 && w.FiguresOff == 0 {
+		return b.bytes + b.hiddenBytes, b.inodes
+	}
+	if n.now >= b.measuredUntil {
+		n.noise = math.Mod(n.noise+math.Phi, 2) // evenly spread, and the same in each play
+		factor := 1 + w.FiguresOff*(n.noise-1)
+		b.measuredBytes, b.measuredInodes = int64(factor*float64(b.bytes+b.hiddenBytes)), int64(factor*float64(b.inodes))
+		b.measuredUntil = n.now + max(1, ticks(w.FiguresLate))
+	}
+	return b.measuredBytes, b.measuredInodes
 }
 
 // used are figures of which only the usage is known, in one allocation: there are very many.
@@ -196,10 +225,14 @@ func (n *node) unattributed() []engine.Unattributed {
 	for _, img := range n.images {
 		known[n.imagefs()] += img.partial.bytes
 	}
+	add := func(b *bag) {
+		bytes, count := n.measure(b)
+		known[b.on] += bytes
+		inodes[b.on] += count
+	}
 	instance := func(i *instance) {
 		if i != nil {
-			known[n.containerfs()] += i.layer.bytes + i.layer.hiddenBytes
-			inodes[n.containerfs()] += i.layer.inodes
+			add(&i.layer)
 			known[n.nodefs()] += i.logBytes()
 		}
 	}
@@ -208,9 +241,8 @@ func (n *node) unattributed() []engine.Unattributed {
 			instance(i)
 		}
 		for i, v := range p.engine.Volumes {
-			if v.Kind != engine.HostPath {
-				known[n.nodefs()] += p.volumes[i].bytes + p.volumes[i].hiddenBytes
-				inodes[n.nodefs()] += p.volumes[i].inodes
+			if v.Kind != engine.HostPath || !p.spec.SharesHostPaths {
+				add(p.volumes[i])
 			}
 		}
 	}

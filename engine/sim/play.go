@@ -23,11 +23,7 @@ func play(w *World, profile Profile, recorded bool, watch *watcher) (*Result, er
 	n.recorded, n.watcher = recorded, watch
 	for end := ticks(w.Lasts); n.now < end; {
 		n.watcher.look(n)
-		n.step()
-		if rest := min(n.quiet(), end-n.now); rest > 0 {
-			n.write(rest)
-			n.now += rest
-		}
+		n.advance(end)
 	}
 	n.watcher.look(n)
 	n.costs.settle(n)
@@ -48,6 +44,15 @@ func play(w *World, profile Profile, recorded bool, watch *watcher) (*Result, er
 		r.Filesystems = append(r.Filesystems, f)
 	}
 	return r, nil
+}
+
+// advance plays one tick, and the quiet ones after it up to the end.
+func (n *node) advance(end int64) {
+	n.step()
+	if rest := min(n.quiet(), end-n.now); rest > 0 {
+		n.write(rest)
+		n.now += rest
+	}
 }
 
 // Validate returns everything that makes a world unplayable, as joined errors.

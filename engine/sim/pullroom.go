@@ -11,7 +11,7 @@ import (
 )
 
 // roomFor makes room before a pod's pull begins, and returns what happens to the pull now; pullDone
-// lets it pass. As in the lab, half of a layer's bytes are its download. The estimate is exact.
+// lets it pass. The estimate is exact.
 func (n *node) roomFor(p *pod, img *image) pullState {
 	if n.cleave == nil || !n.world.Cleave.RoomBeforePull || p.pulls == img || n.cleaveAway() || n.faulty(MissingStats, "") {
 		return pullDone
@@ -34,32 +34,125 @@ func (n *node) roomFor(p *pod, img *image) pullState {
 	if need <= 0 || n.missing(img) == 0 || room >= int64(len(all))*engine.AmpleBytes {
 		return pullDone
 	}
-	k.busy = 0
-	lacks := n.missing(img)/2 - on.free() - coming
-	if n.containerfs() == on {
-		freed := n.removeContainers(k, n.containerChoice(k, true).Items(), on)
-		need, lacks = need-freed, lacks-freed
-	}
-	kinds, items := []engine.Reclaim{engine.UnusedImages}, n.imageChoice(k, garbage.Everything).Items()
-	if n.nodefs() == on {
-		kinds, items = append(kinds, engine.OldLogs), append(items, record.LogChoice{Rotated: n.rotatedLogs(), NeedBytes: garbage.Everything}.Items()...)
-	}
-	for _, i := range items {
-		lacks -= *cmp.Or(i.ExpectedBytes, new(int64))
-	}
-	if lacks > 0 {
-		n.event(Event{By: k.name, What: PullRefused, Subject: img.spec.Name, Bytes: lacks})
-		return pullFailed
-	}
-	for _, kind := range kinds {
-		if need > 0 {
-			need -= n.remove(k, n.plan(k, control.Target{Kind: kind, Signal: engine.ImageFSAvailable, NeedBytes: need, Urgency: control.Pressure}), on)
-		}
-	}
+	n.makeRoom(need)
 	if p.retry = n.now + k.busy; k.busy > 0 {
 		return pullGoesOn
 	}
 	return pullDone
+}
+
+// makeRoom deletes on imagefs for a pull, and says whether there was anything to delete.
+func (n *node) makeRoom(need int64) (some bool) {
+	k, on := n.cleave.decider, n.imagefs()
+	k.busy = 0
+	var kinds []engine.Reclaim
+	if n.containerfs() == on {
+		kinds = append(kinds, engine.DeadContainers)
+	}
+	if kinds = append(kinds, engine.UnusedImages); n.nodefs() == on {
+		kinds = append(kinds, engine.OldLogs)
+	}
+	left := need
+	for _, kind := range kinds {
+		if left > 0 {
+			left -= n.remove(k, n.plan(k, control.Target{Kind: kind, Signal: engine.ImageFSAvailable, NeedBytes: left, Urgency: control.Pressure}), on)
+		}
+	}
+	return left < need
+}
+
+// guard refuses a pull that can't fit, and cancels the largest one if pulls take their disk to
+// [engine.PullStop] and nothing is left to delete. The estimate is exact.
+func (n *node) guard(p *pod, img *image) pullState {
+	if n.cleave == nil || n.cleaveAway() || n.faulty(MissingStats, "") || p.engine.Critical() {
+		return pullDone
+	}
+	on := n.imagefs()
+	hard, highest, margin := n.pullLines()
+	if highest == 0 && on != n.containerfs() && on != n.nodefs() {
+		return pullDone // no pod suffers
+	}
+	line := func(found int64) int64 { return engine.PullStop(hard, highest, margin, found) }
+	room := func(found int64) int64 { return found - line(found) }
+	if img.partial.bytes == 0 {
+		img.found, img.before = on.free(), 0
+		found := on.free()
+		for _, other := range n.running() {
+			found = max(found, other.found)
+		}
+		if need := max(n.missing(img), img.tooLittle+img.tooLittle/10); need > room(found) && need > room(found+n.reclaimable()) {
+			return n.refuse(img, need)
+		}
+	}
+	img.found = max(img.found, on.free())
+	left := on.free() - line(img.found)
+	if left >= min(n.missing(img), n.world.PullBytesPerSecond/ticksPerSecond) {
+		return pullDone
+	}
+	var written int64
+	for _, other := range n.running() {
+		if written += other.partial.bytes - other.before; other.partial.bytes+n.missing(other) > img.partial.bytes+n.missing(img) {
+			return pullDone
+		}
+	}
+	if written*blameShare < img.found-on.free() { // others fill the disk
+		img.found, img.before = on.free(), img.partial.bytes
+		return pullDone
+	}
+	if coming, _ := on.onItsWay(); on.free() >= line(img.found)/2 && (n.cleave.answer != nil || coming > 0 || n.makeRoom(margin/2)) {
+		return pullDone
+	}
+	img.tooLittle = img.partial.bytes + max(0, left)
+	img.partial.clear(n.now)
+	return n.refuse(img, img.tooLittle)
+}
+
+// blameShare says that pulls fill a disk if they have written a third of what it has lost.
+const blameShare = 3
+
+func (n *node) refuse(img *image, need int64) pullState {
+	n.event(Event{By: n.cleave.name, What: PullRefused, Subject: img.spec.Name, Bytes: need})
+	return pullFailed
+}
+
+// pullLines are the kubelet's highest hard threshold on imagefs, its highest of all, and the margin there.
+func (n *node) pullLines() (hard, highest, margin int64) {
+	k, on := n.cleave.decider, n.imagefs()
+	for _, t := range n.world.Kubelet.Config.Thresholds {
+		if t.Signal.Resource() == engine.EphemeralStorage && n.diskOf(k, t.Signal) == on {
+			at := t.Value.Of(on.spec.CapacityBytes)
+			highest = max(highest, at.Value())
+		}
+	}
+	margin, _ = engine.Line(nil, engine.ImageFSAvailable, engine.Single, engine.Observations{engine.ImageFSAvailable: {Capacity: on.spec.CapacityBytes}})
+	return n.costs.disks[n.world.Image].line[0], highest, margin
+}
+
+// running are the images that are partly downloaded.
+func (n *node) running() (list []*image) {
+	for _, img := range n.images {
+		if img.partial.bytes > 0 {
+			list = append(list, img)
+		}
+	}
+	return list
+}
+
+// reclaimable is what cleave could delete on imagefs, and what is on its way back.
+func (n *node) reclaimable() int64 {
+	k, on := n.cleave.decider, n.imagefs()
+	items := n.imageChoice(k, garbage.Everything).Items()
+	if n.containerfs() == on {
+		items = append(items, n.containerChoice(k, true).Items()...)
+	}
+	if n.nodefs() == on {
+		items = append(items, record.LogChoice{Rotated: n.rotatedLogs(), NeedBytes: garbage.Everything}.Items()...)
+	}
+	bytes, _ := on.onItsWay()
+	for _, i := range items {
+		bytes += *cmp.Or(i.ExpectedBytes, new(int64))
+	}
+	return bytes
 }
 
 // missing is what the pulls of some images have yet to write.

@@ -92,6 +92,11 @@ type PodResult struct {
 	Evictions, Rejections int `json:",omitempty"`
 	// NoSpace is how long it tried to write without space.
 	NoSpace time.Duration `json:",omitempty"`
+	// ForThreshold counts the evictions that were for a disk's threshold, not for a limit of its own.
+	ForThreshold int `json:",omitempty"`
+	// Harm is the time in which it waited to run or ran on a full disk, plus two minutes for each eviction
+	// for a threshold, the run time that a job lost by it, and half a minute if it was ever rejected.
+	Harm time.Duration `json:",omitempty"`
 	// Runs says that it is running at the end.
 	Runs bool
 }

@@ -88,6 +88,11 @@ type Pod struct {
 	// RemovedAfter is how long after the end of all its containers the pod is deleted, with
 	// everything that they left; nil for never.
 	RemovedAfter *time.Duration
+	// Budget says that a PodDisruptionBudget forbids its eviction. That stops only cleave, and only for a
+	// soft threshold.
+	Budget bool
+	// SharesHostPaths says that other pods write to the same files, so cleave does not know whose they are.
+	SharesHostPaths bool
 	// Containers says what the containers of Spec do, by name.
 	Containers []Container
 }
@@ -186,8 +191,8 @@ type Kubelet struct {
 	// FirstPass and FirstImages are when it first checks thresholds and images: its periods are
 	// independent of all others.
 	FirstPass, FirstImages time.Duration
-	// Embedded says that it runs inside another program, as in k3s. cleave does not find such a kubelet,
-	// and decides nothing.
+	// Embedded says that it runs inside another program, from which cleave can't read its settings.
+	// cleave then decides nothing.
 	Embedded bool
 }
 
@@ -210,6 +215,10 @@ type Cleave struct {
 	RoomBeforePull bool
 	// Leftovers is reclaim.leftovers.
 	Leftovers bool
+	// FiguresLate is the time between two measurements of a layer or a volume; 0 for figures of the
+	// moment. Each measurement is off by up to the share FiguresOff, in either direction.
+	FiguresLate time.Duration
+	FiguresOff  float64
 }
 
 // Profile says whose decisions are played.

@@ -118,6 +118,11 @@ func trials() map[string]trial {
 			silent: `cleave_filesystem_short_in_seconds{instance="n1",role="nodefs",device="8:1",mountpoint="/",grower="shop/db"} 90000x60`,
 			says:   "8:1 on n1 will be short in 2h",
 		},
+		"CleaveHostFillsFilesystem": {
+			fires:  `cleave_filesystem_host_writer_bytes{instance="n1",role="nodefs",device="8:1",mountpoint="/",writer="rsyslog.service",path="/var/log/syslog"} _x58 1000x1`,
+			silent: `cleave_filesystem_host_writer_bytes{instance="n1",role="nodefs",device="8:1",mountpoint="/",writer="rsyslog.service",path="/var/log/syslog"} 1000x30 stale`,
+			says:   "rsyslog.service is filling device 8:1 on n1 with /var/log/syslog",
+		},
 		"CleaveFilesystemShort": {
 			fires:  `cleave_filesystem_short{instance="n1",role="state",device="0:25",mountpoint="/run"} 1x60`,
 			silent: `cleave_filesystem_short{instance="n1",role="state",device="0:25",mountpoint="/run"} 0x57 1x2`, // not for long enough

@@ -27,11 +27,10 @@ func (p *play) observe(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("list events: %w", err)
 	}
-	journal, err := p.node.Run(ctx, "journalctl", "--unit=kubelet", fmt.Sprint("--since=@", p.began.Unix()))
-	if err != nil {
+	p.outcome.events = events.Items
+	if p.outcome.pressure, err = p.sawPressure(ctx); err != nil {
 		return err
 	}
-	p.outcome.events, p.outcome.pressure = events.Items, strings.Contains(journal, "Eviction manager: attempting to reclaim")
 	for _, name := range slices.Compact(slices.Clone(p.testCase.writers)) {
 		p.outcome.writers = append(p.outcome.writers, p.observeWriter(name, touched))
 	}
@@ -39,6 +38,12 @@ func (p *play) observe(ctx context.Context) error {
 		p.outcome.bystanders = append(p.outcome.bystanders, p.observeBystander(name, touched))
 	}
 	return nil
+}
+
+// sawPressure says whether the kubelet has seen a threshold met during the play.
+func (p *play) sawPressure(ctx context.Context) (bool, error) {
+	journal, err := p.node.Run(ctx, "journalctl", "--unit=kubelet", fmt.Sprint("--since=@", p.began.Unix()))
+	return strings.Contains(journal, "Eviction manager: attempting to reclaim"), err
 }
 
 func (p *play) observeWriter(name string, touched map[types.UID]bool) writerOutcome {

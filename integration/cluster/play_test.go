@@ -32,7 +32,7 @@ type play struct {
 	node         *kubeadm.Node
 	began, ended time.Time
 	// name is unique in the cluster. It names the play's namespaces, its folder of marks, and the
-	// label of the nodes that its writers may use.
+	// label of the other nodes that its writers may use.
 	name string
 
 	bystanderJobs []string
@@ -80,10 +80,10 @@ func (p *play) prepare(ctx context.Context) error {
 			return err
 		}
 	}
-	return errors.Join(os.Mkdir(p.mark(""), 0o755), p.allow(ctx, p.node.Name))
+	return os.Mkdir(p.mark(""), 0o755)
 }
 
-// allow lets the writers' pods run on a node.
+// allow lets the writers' pods run on another node, too.
 func (p *play) allow(ctx context.Context, node string) error {
 	label := fmt.Appendf(nil, `{"metadata": {"labels": {%q: "yes"}}}`, p.name)
 	_, err := p.Client.CoreV1().Nodes().Patch(ctx, node, types.MergePatchType, label, metav1.PatchOptions{})

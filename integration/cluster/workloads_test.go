@@ -81,11 +81,21 @@ func (p *play) template(name, script string, never bool) corev1.PodTemplateSpec 
 	}
 }
 
+// allowedNodes are the play's node and those of allow. The former needs no new label: a kubelet that has just
+// started may learn of one later than of the pod, and would reject that.
+func (p *play) allowedNodes() *corev1.Affinity {
+	labelled := func(key, value string) corev1.NodeSelectorTerm {
+		return corev1.NodeSelectorTerm{MatchExpressions: []corev1.NodeSelectorRequirement{{Key: key, Operator: corev1.NodeSelectorOpIn, Values: []string{value}}}}
+	}
+	terms := []corev1.NodeSelectorTerm{labelled(corev1.LabelHostname, p.node.Name), labelled(p.name, "yes")}
+	return &corev1.Affinity{NodeAffinity: &corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: &corev1.NodeSelector{NodeSelectorTerms: terms}}}
+}
+
 // createWriter creates a writer of the case's kind.
 func (p *play) createWriter(ctx context.Context, name string) error {
 	c, ns := p.testCase, p.writers()
 	pod := p.template(name, writerScript(c, name), c.never)
-	pod.Spec.NodeSelector = map[string]string{p.name: "yes"} // see allow
+	pod.Spec.NodeSelector, pod.Spec.Affinity = nil, p.allowedNodes()
 	if c.onFailure {
 		pod.Spec.RestartPolicy = corev1.RestartPolicyOnFailure
 	}

@@ -20,6 +20,7 @@ import (
 	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
+	"github.com/cleave-cri/cleave/engine/enginetest"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/evict"
@@ -103,7 +104,7 @@ func (f *filled) Observe() (o nodestate.Observation) {
 	view := kube.Merge(f.source.Pods())
 	pods, _ := nodestate.Pods(view, time.Now(), time.Duration(f.maxAge.Load()))
 	fs := f.figures(len(view.All()))
-	in := engine.Input{Now: time.Now(), Layout: &engine.Detected{}, Summary: &engine.Summary{NodeFS: fs, ImageFS: fs, ContainerFS: fs}, Pods: pods}
+	in := engine.Input{Now: time.Now(), Layout: &engine.Detected{}, Summary: &engine.Summary{NodeFS: fs, ImageFS: fs, ContainerFS: fs}, Pods: pods, Unattributed: enginetest.Attributed()}
 	for _, p := range pods {
 		used := uint64(2 * gib)
 		layer := &engine.FSStats{Time: time.Now(), UsedBytes: &used}
@@ -159,9 +160,10 @@ func (f *filled) Run(_ context.Context, _ control.Target, s record.Step) (record
 func (f *filled) Remains(engine.Eviction) agentevict.Remains { return nil }
 func (f *filled) Keep(control.Saved)                         {}
 
-// Restore gives the loop a long history of growth: without one it evicts no pod.
+// Restore gives the loop a history in which the disk had no pod: without one it evicts none.
 func (f *filled) Restore() control.Saved {
-	return control.Saved{State: engine.State{Growth: map[engine.Signal][]engine.GrowthSample{engine.NodeFSInodesFree: {{At: time.Now().Add(-time.Hour)}}}}}
+	empty := engine.GrowthSample{At: time.Now().Add(-30 * time.Minute), AvailableBytes: 11 * gib}
+	return control.Saved{State: engine.State{Growth: map[engine.Signal][]engine.GrowthSample{engine.NodeFSAvailable: {empty}}}}
 }
 
 // newLoop evicts on such a node, at most ownerPerHour pods of an owner in an hour.

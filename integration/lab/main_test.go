@@ -18,14 +18,14 @@ import (
 
 	"github.com/cleave-cri/cleave/integration/program"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
-	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/guestnode"
 	"github.com/cleave-cri/cleave/lab/need"
+	"github.com/cleave-cri/cleave/lab/scenarionode"
 	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 func TestMain(m *testing.M) {
-	cleanup.Main()
+	scenarionode.Main()
 	os.Exit(program.Run(m, cleave))
 }
 

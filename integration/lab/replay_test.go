@@ -94,8 +94,8 @@ func feed(r record.Record, leaving []control.Leaving) (actions []string, _ []con
 	if r.Verdict != nil {
 		observations = append(observations, control.Observed{Input: engine.Input{Summary: r.After}})
 	}
-	var failure error // a reclaim under pressure that has no verdict has failed
-	if d.Outcome == engine.Pressure && r.Verdict == nil {
+	var failure error // a reclaim under pressure that has no verdict has failed, unless an eviction did not wait for it
+	if d.Outcome == engine.Pressure && r.Verdict == nil && len(r.Evicted) == 0 {
 		failure = control.ErrUnknown
 	}
 	recorded := func(kind engine.Reclaim) record.Step {

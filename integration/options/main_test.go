@@ -115,9 +115,8 @@ func (n node) await(what string, limit time.Duration, done func() bool) {
 	})
 }
 
-// run starts a pod whose container "app" runs a script, and waits until that has started.
-func (n node) run(name, script string, change ...func(*corev1.PodSpec)) *corev1.Pod {
-	n.t.Helper()
+// podOf is a pod whose container "app" runs a script.
+func podOf(name, script string, change ...func(*corev1.PodSpec)) *corev1.Pod {
 	p := &corev1.Pod{
 		TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"}, ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: "default"},
 		Spec: corev1.PodSpec{
@@ -128,7 +127,13 @@ func (n node) run(name, script string, change ...func(*corev1.PodSpec)) *corev1.
 	for _, f := range change {
 		f(&p.Spec)
 	}
-	p, err := n.API.Create(n.t.Context(), p)
+	return p
+}
+
+// run starts [podOf] its arguments, and waits until that has started.
+func (n node) run(name, script string, change ...func(*corev1.PodSpec)) *corev1.Pod {
+	n.t.Helper()
+	p, err := n.API.Create(n.t.Context(), podOf(name, script, change...))
 	check(n.t, err)
 	n.await(name+" has started", 2*time.Minute, func() bool { return n.pod(name).Status.Phase != corev1.PodPending })
 	return p

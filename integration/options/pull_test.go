@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -134,20 +135,43 @@ func TestThirtyPulls(t *testing.T) {
 	exactlyEnough()
 }
 
-// Without the option, and during a pause, a pull fills the disk.
-func TestPullFailsAsAlways(t *testing.T) {
-	for name, on := range map[string]bool{"off": false, "paused": true} {
+// A pod's image can be downloaded, but not unpacked. The kubelet's retries cost no image and no pod, with the
+// option and without it.
+func TestPodWhoseImageDoesNotFit(t *testing.T) {
+	for name, on := range map[string]bool{"refused": true, "cancelled": false} {
 		t.Run(name, func(t *testing.T) {
-			o := options(t)
-			n := pullNode(t, o, 256<<20, on)
-			large := n.push("large", 150<<20)
-			if n.leave(100 << 20); on {
-				n.refused(large)
-				n.says("pause")
-			}
-			if _, err := n.dial(n.Cleave.Endpoint()).Pull(t.Context(), large); err == nil || !strings.Contains(err.Error(), "no space left") {
-				t.Errorf("the pull ended with %v", err)
+			const size = 400 << 20
+			n := pullNode(t, options(t), size, on)
+			model := n.push("model", 180<<20)
+			check(t, n.Registry.Slow(model, 10*time.Second))
+			n.unused(1, 20<<20, size)
+			n.leave(310 << 20)
+			_, err := n.API.Create(t.Context(), podOf("llm", "", func(p *corev1.PodSpec) { p.Containers[0].Image = model }))
+			check(t, err)
+			n.await("the pod says why it waits", 2*time.Minute, func() bool {
+				return slices.ContainsFunc(n.pod("llm").Status.ContainerStatuses, func(c corev1.ContainerStatus) bool {
+					return c.State.Waiting != nil && strings.Contains(c.State.Waiting.Message, "it needs at least 342.")
+				})
+			})
+			n.survives("bystander")
+			n.says("timeline", "pull of "+model+" for default/llm "+name)
+			n.says("status", "pull of "+model+" for default/llm")
+			n.says("plan", "unused images: 1 to delete")
+			if available, _ := n.available(); available < 300<<20 {
+				t.Errorf("%d MiB are available", available>>20)
 			}
 		})
+	}
+}
+
+// During a pause a pull fills the disk.
+func TestPullDuringAPause(t *testing.T) {
+	n := pullNode(t, options(t), 256<<20, true)
+	large := n.push("large", 150<<20)
+	n.leave(100 << 20)
+	n.refused(large)
+	n.says("pause")
+	if _, err := n.dial(n.Cleave.Endpoint()).Pull(t.Context(), large); err == nil || !strings.Contains(err.Error(), "no space left") {
+		t.Errorf("the pull ended with %v", err)
 	}
 }

@@ -18,7 +18,7 @@ func TestScenarios(t *testing.T) {
 		{"keep", "keep: [model]", "images removed are model, expected old"},
 		{"leftovers", "leftovers: true", "evicted are tenant, expected none"},
 		{name: "log-size"},
-		{name: "pull-room"}, // without the option, reclaim races the pull: see TestPullFailsAsAlways
+		{name: "pull-room"}, // without the option, reclaim races the pull
 	} {
 		file := "../../docs/lab/" + tc.name + ".yaml"
 		t.Run(tc.name+" on", func(t *testing.T) { check(t, runner.Run(t.Context(), t.Output(), file, o)) })

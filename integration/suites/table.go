@@ -47,9 +47,14 @@ func oracleSeed() variable {
 // readers are the containerds that read configuration files by other rules.
 func readers() []string { return []string{"containerd-2.1", "containerd-2.3.4"} }
 
-// unitTests are those of all packages but integration.
+// unitTests are those of all packages but integration and the simulator's.
 func unitTests(name, env string) step {
-	return goTest{name: name, env: env, packages: "./...", except: "/cleave/integration", flags: "-timeout 15m -p 3", brief: true}
+	return goTest{name: name, env: env, packages: "./...", except: "/cleave/(integration|engine/sim$|simulate)", flags: "-timeout 15m -p 3", brief: true}
+}
+
+// simulatorTests run without the race detector: a simulation has one goroutine, and would take ten times as long.
+func simulatorTests(name, env string) step {
+	return goTest{name: name, env: "GOGC=400 " + env, packages: "./engine/sim ./simulate/...", flags: "-timeout 15m", noRace: true, brief: true}
 }
 
 // integrationTests mostly wait, so three groups run side by side. A test program has one kubelet at
@@ -79,9 +84,9 @@ func quickTests() []row {
 		takes: "5 min", peers: containerd(readers()...), diagnose: true,
 		steps: []step{
 			unitTests("unit", "CLEAVE_QUICK=1"),
-			// The race detector would falsify the first, and make the second take minutes.
+			simulatorTests("simulator", "CLEAVE_QUICK=1 CLEAVE_PINNED_INCIDENTS=1"),
+			// The race detector would falsify these.
 			goTest{name: "allocations", packages: "./proxy", flags: "-run ^TestAllocation", noRace: true},
-			goTest{name: "never-worse", packages: "./simulate/incidents", flags: "-run ^TestNeverWorse$", noRace: true, brief: true},
 		},
 	}, {
 		name: "test-integration", about: "Tests against real containerd, runc, critest and kubelets",
@@ -108,7 +113,7 @@ func suites() []row {
 	return []row{{
 		name: "test-long", about: "The unit and integration tests with all that `make test` leaves out",
 		takes: "20 min", root: true, peers: append(kubernetes("critest"), readers()...), diagnose: true,
-		steps: []step{unitTests("long-unit", ""), integrationTests("long", "")},
+		steps: []step{unitTests("long-unit", ""), simulatorTests("long-simulator", ""), integrationTests("long", "")},
 	}, {
 		name: "test-api", about: "The Go packages that others may import, compared with each release by apidiff",
 		takes: "1 min", needs: "git history",
@@ -233,6 +238,20 @@ func suites() []row {
 		name: "test-cluster-disks", about: "In a cluster by kubeadm, disks fill that the kubelet does not watch, and the host writes",
 		takes: "5 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		steps: []step{goTest{name: "cluster-disks", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestDisks$", noRace: true}},
+	}, {
+		name: "test-cluster-writers", about: "In a cluster by kubeadm, a writer fills a disk beside eight bystanders, with cleave and without; prints the counts",
+		takes: "30 min", root: true, distro: "nspawn", peers: containerd("etcd"),
+		vars: []variable{
+			{"RUNS", "5", "how often each case runs at each speed"},
+			{"NODES", "4", "how many play side by side"},
+			{"CASES", "layer|hostpath|image-volume|third-disk|host-unit", "a pattern for where the writer writes"},
+			{"SPEEDS", "fast|slow", "a pattern for its speeds: 16 and 2 MiB a second"},
+			{"SIDES", "with|without", "a pattern for the nodes: with cleave, and without"},
+		},
+		steps: []step{goTest{
+			name: "cluster-writers", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=${RUNS} CLEAVE_CLUSTER_NODES=${NODES}", packages: "./integration/cluster", noRace: true,
+			flags: "-timeout 3h -artifacts -outputdir ${RESULTS} -run ^TestWriters$/^(${CASES})$/^(${SIDES})$/^(${SPEEDS})$",
+		}},
 	}, {
 		name: "test-cluster", about: "Workloads fill disks in a cluster by kubeadm, with cleave and without: no other workload fares worse",
 		takes: "25 min", root: true, distro: "nspawn", peers: containerd("etcd"),
@@ -388,13 +407,14 @@ func benchmarks() []row {
 		steps: []step{command(bench + "-scale ${REACTSCALE} react")},
 	}, {
 		name: "bench-incidents", about: "How random nodes that run short of disk end, with the kubelet alone and with cleave",
-		takes: "15 min",
+		takes: "50 min",
 		vars: []variable{
-			{"INCIDENTS", "5000", "how many"},
-			{"SEED", "1", "the number of the first"},
+			{"INCIDENTS", "5000", "how many of each set"},
+			{"SEED", "1", "draws other incidents"},
+			{"SETS", "plain hard", "the sets of docs/incidents.md"},
 			{"OPTIONS", "", "options of docs/options.md, such as keep; each is compared with cleave without it"},
 		},
-		steps: []step{benchTest{env: "CLEAVE_BENCH_INCIDENTS=${INCIDENTS} CLEAVE_BENCH_SEED=${SEED} CLEAVE_BENCH_OPTIONS=${OPTIONS}", packages: "./simulate/incidents", flags: "-timeout 5h -run ^TestBenchIncidents$"}},
+		steps: []step{benchTest{env: "GOGC=800 CLEAVE_BENCH_SETS=${SETS} CLEAVE_BENCH_INCIDENTS=${INCIDENTS} CLEAVE_BENCH_SEED=${SEED} CLEAVE_BENCH_OPTIONS=${OPTIONS}", packages: "./simulate/incidents", flags: "-timeout 5h -run ^TestBenchIncidents$"}},
 	}, {
 		name: "bench-cluster", about: "What many nodes ask of a real API server: at a restart, at rest, in an outage, in a roll-out",
 		takes: "30 min", root: true,

@@ -36,6 +36,8 @@ const (
 	DisksUnseen Reason = "DisksUnseen"
 	// ThresholdMet: a filesystem is short of bytes or inodes. On the node.
 	ThresholdMet Reason = "DiskThresholdMet"
+	// HostWriter: a service or a process of the host is filling a filesystem. On the node.
+	HostWriter Reason = "DiskFilledByHost"
 	// Evicting: a pod is being evicted. On the pod.
 	Evicting Reason = "DiskEvicting"
 	// EvictionRefused: a disruption budget or its grace period keeps a pod. On the pod.
@@ -54,7 +56,7 @@ const watching = "Watching"
 
 // The action of each reason's events.
 var actions = map[Reason]string{
-	DisksUnseen: watching, ThresholdMet: watching, HeldFire: "Holding", ImagesRemoved: "Reclaiming",
+	DisksUnseen: watching, ThresholdMet: watching, HostWriter: watching, HeldFire: "Holding", ImagesRemoved: "Reclaiming",
 	Evicted: "Evicting", Evicting: "Evicting", EvictionRefused: "Evicting", TurnedAway: "Evicting",
 }
 

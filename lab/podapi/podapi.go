@@ -158,6 +158,15 @@ func (c *Client) Delete(ctx context.Context, namespace, name string, graceSecond
 	return nil
 }
 
+// Events lists the events of a namespace; those of nodes are in "default".
+func (c *Client) Events(ctx context.Context, namespace string) ([]corev1.Event, error) {
+	var list corev1.EventList
+	if err := c.call(ctx, http.MethodGet, "/api/v1/namespaces/"+namespace+"/events", nil, &list); err != nil {
+		return nil, fmt.Errorf("list events: %w", err)
+	}
+	return list.Items, nil
+}
+
 // Close ends idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 

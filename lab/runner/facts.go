@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -153,7 +154,7 @@ func eventsOf(records []record.Record, began time.Time, nameOf func(uid string) 
 		case d.NoVictim == "HoldFire":
 			rule = d.NoVictim
 		case len(d.Barred) > 0 && d.Victim == nil && len(d.Limits) == 0:
-			rule = "BreakStorms"
+			rule = cmp.Or(d.NoVictim, "BreakStorms")
 		}
 		if rule != "" && rule != held {
 			event(sim.Event{What: sim.HeldBack, Rule: rule})

@@ -115,6 +115,9 @@ func sentence(e sim.Event) string {
 		if e.Rule == "HoldFire" {
 			return "no pod is evicted: most of the growth belongs to no pod"
 		}
+		if e.Rule == "Protected" {
+			return "no pod is evicted: the one that fills the disk is static, critical or within its request"
+		}
 		return "no pod is evicted: too many were already"
 	default:
 		return fmt.Sprintf("%s: %s freed", e.What, size(e.Bytes))

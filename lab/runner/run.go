@@ -22,6 +22,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/cleave-cri/cleave/agent/evict/flight"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/engine/record"
@@ -282,6 +283,17 @@ func (r *run) watch(ctx context.Context) {
 	}
 }
 
+// outsidePods is what has no owner, and what a process of the host has written.
+func outsidePods(a node.Account) int64 {
+	bytes := a.UnattributedBytes
+	for _, c := range a.Classes {
+		if c.Class == node.ClassHost || c.Class == node.ClassHostOpen {
+			bytes += int64(c.Bytes) //nolint:gosec // of a small disk
+		}
+	}
+	return bytes
+}
+
 // observe records the relevant parts of a status.
 func (r *run) observe(ctx context.Context, s view.Status) {
 	deleted := r.deleted(ctx)
@@ -295,7 +307,7 @@ func (r *run) observe(ctx context.Context, s view.Status) {
 		for _, have := range s.Filesystems {
 			// A kubelet mounts its folder on itself.
 			if have.Mountpoint == path || strings.HasPrefix(have.Mountpoint, path+"/") {
-				r.unattributed[f.Name] = max(r.unattributed[f.Name], have.UnattributedBytes)
+				r.unattributed[f.Name] = max(r.unattributed[f.Name], outsidePods(have.Account))
 			}
 		}
 		var st syscall.Statfs_t

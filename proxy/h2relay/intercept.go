@@ -28,6 +28,8 @@ type Interceptor struct {
 	// End, if not nil, is called once when the call has ended. The caller gets the end of the
 	// answer when it returns. Request may set it.
 	End func()
+	// Abort ends the call on both sides, with the status of the first error that is sent on it.
+	Abort <-chan error
 }
 
 const (
@@ -263,6 +265,16 @@ func (c *caller) intercept(ctx context.Context, s *stream) {
 			for c.passRequest(ctx, s) { //nolint:revive // until the last one
 			}
 			s.server.out.flush()
+		})
+	}
+	if abort := s.interceptor.Abort; abort != nil {
+		c.start(func() {
+			select {
+			case err := <-abort:
+				why := status.Convert(err)
+				c.endHere(s, why.Code(), why.Message())
+			case <-ctx.Done():
+			}
 		})
 	}
 	for {

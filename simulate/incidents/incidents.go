@@ -30,7 +30,21 @@ type Incident struct {
 	Kinds []string
 	// Platform is the platform whose thresholds the node has.
 	Platform string
+	// Writers has the names of the pods that are made as a cause. All others are bystanders.
+	Writers map[string]bool
+	// BeginsShort says that a threshold is met from the beginning.
+	BeginsShort bool
 }
+
+// Set is a kind of incidents.
+type Set string
+
+// The sets.
+const (
+	Plain Set = "plain"
+	// Hard has the incidents of Plain, with writers that are harder to find or to evict.
+	Hard Set = "hard"
+)
 
 // maker generates one incident.
 type maker struct {
@@ -40,12 +54,16 @@ type maker struct {
 	bases []sim.Layer
 	// headroom is how much can still be written to each filesystem before a hard threshold of the
 	// kubelet's is met: bytes, then inodes.
-	headroom [][2]int64
+	headroom    [][2]int64
+	beginsShort bool
+	writers     map[string]bool
+	// jobs are the numbers of the pods of CI.
+	jobs []int
 }
 
 // New generates one of a seed's incidents, by its number.
-func New(seed, number uint64) Incident {
-	m := &maker{chance: newChance(seed, number), w: &sim.World{}}
+func (s Set) New(seed, number uint64) Incident {
+	m := &maker{chance: newChance(seed, number), w: &sim.World{}, writers: map[string]bool{}}
 	m.w.Lasts = m.within(40*time.Minute, 110*time.Minute)
 	platform := m.platform()
 	m.disks(platform)
@@ -55,7 +73,10 @@ func New(seed, number uint64) Incident {
 		m.addEvent()
 	}
 	m.addFault()
-	return Incident{World: m.w, Kinds: m.kinds, Platform: platform}
+	if s == Hard {
+		m.harden()
+	}
+	return Incident{World: m.w, Kinds: m.kinds, Platform: platform, Writers: m.writers, BeginsShort: m.beginsShort}
 }
 
 // platform configures the kubelet.
@@ -65,7 +86,6 @@ func (m *maker) platform() string {
 	var least map[string]string
 	switch platform {
 	case "k3s":
-		m.w.Kubelet.Embedded = true
 		hard = map[string]string{"nodefs.available": "5%", "imagefs.available": "5%"}
 		least = map[string]string{"nodefs.available": "10%", "imagefs.available": "10%"}
 	case "kubeadm":
@@ -300,7 +320,11 @@ func (m *maker) room() {
 			if t.Signal.Resource() == engine.Inodes {
 				unit, capacity = 1, f.Inodes
 			}
-			if at := t.Value.Of(capacity); on == i && t.Hard() && t.Signal.Resource() != engine.Memory {
+			if on != i || t.Signal.Resource() == engine.Memory || capacity == 0 {
+				continue
+			}
+			at := t.Value.Of(capacity)
+			if m.beginsShort = m.beginsShort || left[unit] < at.Value(); t.Hard() {
 				line[unit] = max(line[unit], at.Value())
 			}
 		}

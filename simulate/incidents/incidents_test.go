@@ -20,6 +20,33 @@ func number(t *testing.T, name string, otherwise int) int {
 	return n
 }
 
+// TestPinnedCounts is the short form of the benchmark. Any change of the policy shows in it: judge the change by
+// `make bench-incidents`, and then pin the new counts.
+func TestPinnedCounts(t *testing.T) {
+	if os.Getenv("CLEAVE_PINNED_INCIDENTS") == "" {
+		t.Skip("too slow with the race detector: `make test` runs it without")
+	}
+	type counts struct{ kubeletHarm, harm, kubeletBystanders, bystanders, hurt, worse, stopped, needless int }
+	for _, tc := range []struct {
+		set  Set
+		many int
+		want counts
+	}{
+		{Plain, 40, counts{kubeletHarm: 157120, harm: 112400, kubeletBystanders: 108, bystanders: 11, stopped: 11, needless: 1}},
+		{Hard, 20, counts{kubeletHarm: 128089, harm: 114848, kubeletBystanders: 60, bystanders: 20, hurt: 2, worse: 1, stopped: 4, needless: 1}},
+	} {
+		outcomes, err := tc.set.Play(100, tc.many)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s := Sum(outcomes)
+		got := counts{int(s.Kubelet.Harm.Seconds()), int(s.Cleave.Harm.Seconds()), s.Kubelet.Bystanders, s.Cleave.Bystanders, s.Hurt, s.Worse, s.Stopped, s.Needless}
+		if got != tc.want {
+			t.Errorf("%s: got %+v, want %+v", tc.set, got, tc.want)
+		}
+	}
+}
+
 // TestBenchIncidents plays many incidents and prints the outcomes.
 func TestBenchIncidents(t *testing.T) {
 	many := number(t, "CLEAVE_BENCH_INCIDENTS", 0)
@@ -30,14 +57,21 @@ func TestBenchIncidents(t *testing.T) {
 		benchOptions(t, uint64(number(t, "CLEAVE_BENCH_SEED", 1)), uint64(many), options)
 		return
 	}
-	outcomes, err := Play(uint64(number(t, "CLEAVE_BENCH_SEED", 1)), many)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i := range outcomes {
-		if o := &outcomes[i]; o.Worse() {
-			t.Logf("worse: %d (%s: %s): the kubelet alone evicts %d, with cleave %d go: %s", o.Number, o.Incident.Platform, strings.Join(o.Incident.Kinds, ", "), o.Kubelet.Evicted, o.Cleave.Evicted, o.Why)
+	for _, set := range strings.Fields(os.Getenv("CLEAVE_BENCH_SETS")) {
+		if Set(set) != Plain && Set(set) != Hard {
+			t.Fatalf("there is no set %q, only %s and %s", set, Plain, Hard)
 		}
+		outcomes, err := Set(set).Play(uint64(number(t, "CLEAVE_BENCH_SEED", 1)), many)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i := range outcomes {
+			if o := &outcomes[i]; o.Worse() {
+				t.Log("worse:", set, o)
+			} else if o.Hurts() && Set(set) == Plain {
+				t.Log("hurt:", set, o)
+			}
+		}
+		Sum(outcomes).Report(os.Stdout, Set(set))
 	}
-	Report(os.Stdout, outcomes)
 }

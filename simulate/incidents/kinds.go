@@ -45,7 +45,7 @@ func speed(bytes int64, in time.Duration) int64 {
 // writer adds a new pod that writes, to its layer or a volume.
 func (m *maker) writer(name string) (p *sim.Pod, to sim.Writer, disk int) {
 	p = m.pod(name, "ReplicaSet "+name, m.image(name, true, m.base(), m.own(name, 120*mib, 1.2)))
-	p.Starts, p.Anew = m.starts(), m.recreate()
+	p.Starts, p.Anew, m.writers[name] = m.starts(), m.recreate(), true
 	if m.happens(0.5) {
 		return p, sim.Writer{To: sim.WritableLayer}, m.w.Container
 	}
@@ -92,6 +92,7 @@ func (m *maker) ci(name string) {
 		if last < 0 || !m.happens(0.3) {
 			last = m.image(id, true, m.base(), m.own(id, 500*mib, 0.9))
 		}
+		m.jobs = append(m.jobs, len(m.w.Pods))
 		p := m.pod(id, "", last)
 		p.Starts, p.RemovedAfter = at+time.Duration(i)*between, &removed
 		p.Containers[0].ExitsAfter = m.within(time.Minute, 12*time.Minute)
@@ -162,6 +163,7 @@ func (m *maker) finished(name string) {
 	each := m.amount(m.w.Container) / int64(jobs)
 	for i := range jobs {
 		p := m.pod(fmt.Sprintf("%s-%d", name, i), "", image)
+		m.writers[p.Spec.Name] = true
 		p.Starts = at + time.Duration(i)*(m.w.Lasts-at)/time.Duration(jobs)
 		runs := m.within(time.Minute, 12*time.Minute)
 		p.Containers[0].ExitsAfter = runs

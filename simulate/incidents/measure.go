@@ -3,148 +3,191 @@ package incidents
 import (
 	"fmt"
 	"io"
-	"maps"
 	"runtime"
 	"slices"
-	"sync"
+	"strings"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
+	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/sim"
 )
+
+// writerShare says that the harm of a writer counts a tenth.
+const writerShare = 10
+
+// Costs are those of one play of an incident, or of several.
+type Costs struct {
+	sim.Costs
+	Harm time.Duration
+	// Bystanders counts their evictions for a threshold.
+	Bystanders int
+}
+
+func (i Incident) costs(r *sim.Result) Costs {
+	c := Costs{Costs: r.Costs}
+	for _, p := range r.Pods {
+		if i.Writers[p.Name] {
+			c.Harm += p.Harm / writerShare
+		} else {
+			c.Harm, c.Bystanders = c.Harm+p.Harm, c.Bystanders+p.ForThreshold
+		}
+	}
+	return c
+}
+
+func (c *Costs) add(more Costs) {
+	c.Harm += more.Harm
+	c.Bystanders += more.Bystanders
+	c.Evicted += more.Evicted
+	c.NoSpace += more.NoSpace
+	c.BeyondNeedBytes += more.BeyondNeedBytes
+	c.PulledAgain += more.PulledAgain
+}
 
 // Outcome is the outcome of one incident.
 type Outcome struct {
 	Number   uint64
 	Incident Incident
 	// Kubelet are the costs with the kubelet alone, Cleave those with cleave beside it.
-	Kubelet, Cleave sim.Costs
-	// Bound is the least number of pods that have to be evicted, if Possible.
-	Bound    int
-	Possible bool
-	// Why is what sets an incident apart that is worse with cleave.
-	Why Reason
-	// byMarks says that with cleave no threshold was ever met or near.
-	byMarks bool
+	Kubelet, Cleave Costs
+	// Stopped is how many writers cleave has evicted, Needless how many of them for nothing.
+	Stopped, Needless int
+	// ShiftedBystanders are those that the kubelet alone evicts if its passes come half a period later: how much
+	// of a difference is chance.
+	ShiftedBystanders int
 }
 
-// Worse says that more pods were evicted with cleave than without it.
-func (o *Outcome) Worse() bool { return o.Cleave.Evicted > o.Kubelet.Evicted }
+// Worse says that more bystanders were evicted with cleave than without it.
+func (o *Outcome) Worse() bool { return o.Cleave.Bystanders > o.Kubelet.Bystanders }
 
-// Play plays the first incidents of a seed.
-func Play(seed uint64, many int) ([]Outcome, error) {
-	out, faults := make([]Outcome, many), make([]error, many)
-	var wg sync.WaitGroup
-	workers := runtime.GOMAXPROCS(0)
-	for w := range workers {
-		wg.Go(func() {
-			for i := w; i < many; i += workers {
-				out[i], faults[i] = one(seed, uint64(i))
+// Hurts says that a bystander was evicted with cleave, although no daemon of the host wrote.
+func (o *Outcome) Hurts() bool { return len(o.Incident.World.Host) == 0 && o.Cleave.Bystanders > 0 }
+
+func (o *Outcome) String() string {
+	return fmt.Sprintf("%d (%s: %s): bystanders evicted: %d by the kubelet alone, %d with cleave; harm %.0f and %.0f s",
+		o.Number, o.Incident.Platform, strings.Join(o.Incident.Kinds, ", "), o.Kubelet.Bystanders, o.Cleave.Bystanders, o.Kubelet.Harm.Seconds(), o.Cleave.Harm.Seconds())
+}
+
+// First returns a seed's first incidents that don't begin short, not played yet.
+func (s Set) First(seed uint64, many int) (out []Outcome) {
+	for number := uint64(0); len(out) < many; number++ {
+		if i := s.New(seed, number); !i.BeginsShort {
+			out = append(out, Outcome{Number: number, Incident: i})
+		}
+	}
+	return out
+}
+
+// Play plays a seed's [Set.First] incidents.
+func (s Set) Play(seed uint64, many int) ([]Outcome, error) {
+	out := s.First(seed, many)
+	var all errgroup.Group
+	all.SetLimit(runtime.GOMAXPROCS(0))
+	for i := range out {
+		all.Go(func() error {
+			if err := out[i].play(); err != nil {
+				return fmt.Errorf("incident %d of seed %d: %w", out[i].Number, seed, err)
 			}
+			return nil
 		})
 	}
-	wg.Wait()
-	for i, err := range faults {
-		if err != nil {
-			return nil, fmt.Errorf("incident %d of seed %d: %w", i, seed, err)
-		}
-	}
-	return out, nil
+	return out, all.Wait()
 }
 
-func one(seed, number uint64) (Outcome, error) {
-	o := Outcome{Number: number, Incident: New(seed, number)}
-	results := map[sim.Profile]*sim.Result{}
-	for profile, costs := range map[sim.Profile]*sim.Costs{sim.KubeletProfile: &o.Kubelet, sim.CleaveProfile: &o.Cleave} {
-		r, err := sim.Play(o.Incident.World, profile)
-		if err != nil {
-			return o, err
-		}
-		*costs, results[profile] = r.Costs, r
+func (o *Outcome) play() error {
+	w := o.Incident.World
+	alone, err := sim.Play(w, sim.KubeletProfile)
+	if err != nil {
+		return err
 	}
-	o.byMarks = byMarks(results[sim.CleaveProfile])
-	var err error
-	o.Bound, o.Possible, err = sim.Bound(o.Incident.World)
-	if o.Worse() {
-		o.Why = o.reason(results[sim.KubeletProfile], results[sim.CleaveProfile])
+	with, err := sim.Play(w, sim.CleaveProfile)
+	if err != nil {
+		return err
 	}
-	return o, err
-}
-
-// Report writes the outcomes of all incidents, as lines of figures.
-func Report(w io.Writer, outcomes []Outcome) {
-	type sum struct {
-		sim.Costs
-		avoidable, inVain, noNeed int
-		// noNeedThird is the part of noNeed on a third disk.
-		noNeedThird int
+	later := *w
+	later.Kubelet.FirstPass += engine.LongestRest / 2
+	shifted, err := sim.Play(&later, sim.KubeletProfile)
+	if err != nil {
+		return err
 	}
-	var kubelet, cleave sum
-	worse, better, bound, some, none := 0, 0, 0, 0, 0
-	reasons := map[Reason]int{}
-	for i := range outcomes {
-		o := &outcomes[i]
-		for of, costs := range map[*sum]sim.Costs{&kubelet: o.Kubelet, &cleave: o.Cleave} {
-			of.Evicted += costs.Evicted
-			of.Innocent += costs.Innocent
-			of.NoSpace += costs.NoSpace
-			of.BeyondNeedBytes += costs.BeyondNeedBytes
-			of.PulledAgain += costs.PulledAgain
-			of.TurnedAway += costs.TurnedAway
-			switch {
-			case !o.Possible:
-				of.inVain += costs.Evicted
-			case o.Bound == 0:
-				of.noNeed += costs.Evicted
-				if o.Why == ThirdDisk {
-					of.noNeedThird += costs.Evicted
-				}
-				of.avoidable += costs.Evicted
-			default:
-				of.avoidable += max(0, costs.Evicted-o.Bound)
+	o.Kubelet, o.Cleave, o.ShiftedBystanders = o.Incident.costs(alone), o.Incident.costs(with), o.Incident.costs(shifted).Bystanders
+	var stopped []string
+	for _, e := range with.Events {
+		if e.What == sim.PodEvicted && e.By == "cleave" && engine.Signal(e.Detail).Valid() && o.Incident.Writers[e.Subject] && !slices.Contains(stopped, e.Subject) {
+			if stopped = append(stopped, e.Subject); sim.Needless(w, e) {
+				o.Needless++
 			}
 		}
-		switch {
-		case !o.Possible:
-			none++
-		case o.Bound > 0:
-			some++
-			bound += o.Bound
+	}
+	o.Stopped = len(stopped)
+	return nil
+}
+
+// Totals are the sums of some outcomes.
+type Totals struct {
+	Kubelet, Cleave                                      Costs
+	Count, WithoutDaemon, Hurt, Worse, Stopped, Needless int
+	// WorseByChance counts the incidents in which the kubelet alone does worse if its passes are shifted.
+	WorseByChance int
+	// DaemonKubelet and DaemonCleave are the parts of Kubelet and Cleave from incidents with a daemon of the host.
+	DaemonKubelet, DaemonCleave Costs
+}
+
+// Sum adds up outcomes.
+func Sum(outcomes []Outcome) (t Totals) {
+	for i := range outcomes {
+		o := &outcomes[i]
+		t.Kubelet.add(o.Kubelet)
+		t.Cleave.add(o.Cleave)
+		t.Count, t.Stopped, t.Needless = t.Count+1, t.Stopped+o.Stopped, t.Needless+o.Needless
+		if len(o.Incident.World.Host) == 0 {
+			t.WithoutDaemon++
+		} else {
+			t.DaemonKubelet.add(o.Kubelet)
+			t.DaemonCleave.add(o.Cleave)
+		}
+		if o.Hurts() {
+			t.Hurt++
 		}
 		if o.Worse() {
-			worse++
-			reasons[o.Why]++
-		} else if o.Cleave.Evicted < o.Kubelet.Evicted {
-			better++
+			t.Worse++
+		}
+		if o.ShiftedBystanders > o.Kubelet.Bystanders {
+			t.WorseByChance++
 		}
 	}
+	return t
+}
+
+// Report writes the totals of a set, as lines of figures.
+func (t Totals) Report(w io.Writer, s Set) {
 	line := func(name string, value any, unit string) {
-		fmt.Fprintf(w, "BENCH incidents.%s %v %s\n", name, value, unit)
+		fmt.Fprintf(w, "BENCH incidents.%s.%s %v %s\n", s, name, value, unit)
 	}
-	line("count", len(outcomes), "incidents")
-	line("worse", worse, "incidents")
-	for _, why := range slices.Sorted(maps.Keys(reasons)) {
-		line("worse."+string(why), reasons[why], "incidents")
+	share := func(name string, part, of int) {
+		line(name, fmt.Sprintf("%.2f", 100*float64(part)/float64(max(of, 1))), "%")
 	}
-	line("better", better, "incidents")
-	line("bound.some_must_go", some, "incidents")
-	line("bound.none_would_do", none, "incidents")
-	line("bound.evicted", bound, "pods")
+	line("count", t.Count, "incidents")
+	share("harm", int(t.Cleave.Harm.Seconds()), int(t.Kubelet.Harm.Seconds()))
+	share("bystanders_evicted", t.Cleave.Bystanders, t.Kubelet.Bystanders)
+	share("harm_without_daemon", int((t.Cleave.Harm - t.DaemonCleave.Harm).Seconds()), int((t.Kubelet.Harm - t.DaemonKubelet.Harm).Seconds()))
+	share("bystanders_without_daemon", t.Cleave.Bystanders-t.DaemonCleave.Bystanders, t.Kubelet.Bystanders-t.DaemonKubelet.Bystanders)
+	share("hurt_without_daemon", t.Hurt, t.WithoutDaemon)
+	share("worse", t.Worse, t.Count)
+	share("worse_by_chance", t.WorseByChance, t.Count)
+	share("stopped_for_nothing", t.Needless, t.Stopped)
+	line("stopped", t.Stopped, "writers")
 	for _, of := range []struct {
 		name string
-		sum  sum
-	}{{"kubelet", kubelet}, {"cleave", cleave}} {
-		line(of.name+".evicted", of.sum.Evicted, "pods")
-		line(of.name+".avoidable", of.sum.avoidable, "pods")
-		line(of.name+".though_reclaim_would_do", of.sum.noNeed, "pods")
-		line(of.name+".though_reclaim_would_do.third_disk", of.sum.noNeedThird, "pods")
-		line(of.name+".in_vain", of.sum.inVain, "pods")
-		line(of.name+".innocent", of.sum.Innocent, "pods")
-		line(of.name+".no_space", int(of.sum.NoSpace/time.Second), "seconds")
-		line(of.name+".beyond_need", of.sum.BeyondNeedBytes/gib, "GiB")
-		line(of.name+".pulled_again", of.sum.PulledAgain, "images")
-		line(of.name+".turned_away", of.sum.TurnedAway, "pods")
-	}
-	for _, l := range limits() {
-		l.report(w, outcomes)
+		Costs
+	}{{"kubelet", t.Kubelet}, {"cleave", t.Cleave}} {
+		line(of.name+".harm", int(of.Harm.Seconds()), "seconds")
+		line(of.name+".evicted", of.Evicted, "pods")
+		line(of.name+".bystanders", of.Bystanders, "pods")
+		line(of.name+".no_space", int(of.NoSpace.Seconds()), "seconds")
+		line(of.name+".beyond_need", of.BeyondNeedBytes/gib, "GiB")
+		line(of.name+".pulled_again", of.PulledAgain, "images")
 	}
 }

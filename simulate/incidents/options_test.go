@@ -13,7 +13,7 @@ import (
 // are joined by + are switched on together.
 func benchOptions(t *testing.T, seed, many uint64, options []string) {
 	play := func(number uint64, option string) sim.Costs {
-		w := New(seed, number).World
+		w := Plain.New(seed, number).World
 		// With and without options, each crash loop has left 200 000 termination messages.
 		for _, p := range w.Pods {
 			for i, c := range p.Containers {

@@ -12,7 +12,6 @@ pods:
     volumes: {data: {kind: hostPath}}
     containers: {db: {image: app, writes: [{to: volume data, atOnce: 50Gi, bytesPerSecond: 3Mi, from: 8m, atMost: 60Gi}]}}
   api: {count: 5, containers: {app: {image: app, writes: [{to: layer, atOnce: 90Mi}]}}}
-cleave:
-  lastResort: {nodefs.available: 3%, imagefs.available: 3%}
 expect:
-  cleave: {notEvicted: [api-1, api-2, api-3, api-4, api-5], heldBackBy: [HoldFire]}
+  kubelet: {evictionsAtLeast: 6}
+  cleave: {evicted: [database]}

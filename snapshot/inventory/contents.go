@@ -78,8 +78,8 @@ type Ingest struct {
 	// OffsetBytes have been downloaded.
 	OffsetBytes int64
 	// Expected is the digest of the complete download, if known.
-	Expected  string
-	UpdatedAt time.Time
+	Expected             string
+	StartedAt, UpdatedAt time.Time
 }
 
 // Lease protects objects from the garbage collector.

@@ -9,52 +9,47 @@ import (
 	"testing/synctest"
 	"time"
 
-	"go.uber.org/zap"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
+	"github.com/google/go-cmp/cmp"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
-// node has one disk with a line of 10. Each image downloads 100 and unpacks 200.
-type node struct {
-	mu                  sync.Mutex
-	free, unused, freed int64
-}
-
-func (n *node) parts() Parts {
-	return Parts{
-		Acts: func() bool { return true }, Log: zap.NewNop(),
-		Disks: func(context.Context) ([]Disk, error) {
-			n.mu.Lock()
-			defer n.mu.Unlock()
-			return []Disk{{Downloads: true, Layers: true, FreeBytes: n.free + n.freed, RoomBytes: n.free + n.freed - 10}}, nil
-		},
-		Store: func(context.Context) (Missing, error) { return inventory.Pulls{Ratio: 2}.Missing, nil },
-		Layers: func(_ context.Context, r *runtimeapi.PullImageRequest) ([]inventory.PullLayer, error) {
-			return []inventory.PullLayer{{Descriptor: inventory.Descriptor{Digest: r.Image.Image, SizeBytes: 100}, ChainID: r.Image.Image}}, nil
-		},
-		Reclaimable: func(context.Context, engine.Signal) (int64, error) { return n.unused - n.freed, nil },
-		Free: func(_ context.Context, _ engine.Signal, need int64, _ string) (int64, error) {
-			n.mu.Lock()
-			defer n.mu.Unlock()
-			need = min(need, n.unused-n.freed)
-			n.freed += need
-			return need, nil
-		},
+// disks changes what a node says of its disk.
+func disks(change func(Disk) []Disk) func(*Parts) {
+	return func(p *Parts) {
+		read := p.Disks
+		p.Disks = func(ctx context.Context) ([]Disk, error) {
+			all, err := read(ctx)
+			return change(all[0]), err
+		}
 	}
 }
 
-func hold(t *testing.T, k *Maker, image int) (func(), error) {
-	request, err := proto.Marshal(&runtimeapi.PullImageRequest{Image: &runtimeapi.ImageSpec{Image: fmt.Sprint(image)}})
-	if err != nil {
-		t.Error(err)
+// slow makes each deletion take some time.
+func slow(takes time.Duration) func(*Parts) {
+	return func(p *Parts) {
+		free := p.Free
+		p.Free = func(ctx context.Context, on engine.Signal, need int64, why string) (int64, error) {
+			if !wait.For(ctx, takes, nil) {
+				return 0, ctx.Err()
+			}
+			return free(ctx, on, need, why)
+		}
 	}
-	return k.Hold(t.Context(), request)
 }
+
+func soft(at int64) func(*Parts) {
+	return disks(func(d Disk) []Disk {
+		d.Highest = at * mib
+		return []Disk{d}
+	})
+}
+
+// about allows a margin more to be deleted, if anything is.
+func about(freed, want int64) bool { return freed >= want-margin/2 && freed <= want+min(want, margin) }
 
 func TestOnePull(t *testing.T) {
 	t.Parallel()
@@ -64,69 +59,249 @@ func TestOnePull(t *testing.T) {
 			return nil, ctx.Err()
 		}
 	}
+	// Each takes at least 190, and 300 by the estimate.
+	usual, dense, zeros := image{"app", 100, 300}, image{"app", 100, 200}, image{"app", 100, 9999}
 	for _, tc := range []struct {
-		name                string
-		free, unused, freed int64
-		change              func(*Parts)
-		code                codes.Code
-		takes               time.Duration
+		name              string
+		image             image
+		available, unused int64
+		noRegistry        bool
+		change            func(*Parts)
+		want              string
+		// freed is deleted for it, and the disk never has less than lowest.
+		freed, lowest int64
 	}{
-		{name: "fits", free: 310, unused: 500},
-		{name: "exactly enough goes", free: 50, unused: 500, freed: 260},
-		{name: "only the download fits", free: 50, unused: 50, freed: 50},
-		{name: "refused, and nothing goes", free: 50, unused: 49, code: codes.ResourceExhausted},
-		{name: "paused", unused: 49, change: func(p *Parts) { p.Acts = func() bool { return false } }},
-		{name: "silent registry", unused: 500, change: silent, takes: 2 * time.Second},
-		{name: "not asked with ample room", free: engine.AmpleBytes + 10, change: silent},
-		{name: "panic", unused: 500, change: func(p *Parts) { p.Store = nil }},
-		{name: "garbage unknown", unused: 49, change: func(p *Parts) {
+		{name: "fits", image: usual, available: 420, unused: 500, want: "pulled", lowest: 120},
+		{name: "exactly enough goes", image: usual, available: 200, unused: 500, want: "pulled", freed: 220, lowest: 120},
+		{name: "only its download fits", image: usual, available: 250, unused: 49, want: "refused", lowest: 250},
+		{name: "unsure, and fits", image: dense, available: 320, unused: 50, want: "pulled", lowest: 120},
+		{name: "unsure, and does not fit", image: usual, available: 320, unused: 50, want: "cancelled", freed: 50, lowest: threshold},
+		{name: "far above its estimate", image: zeros, available: 900, want: "cancelled", lowest: threshold},
+		{name: "no registry, fits", image: usual, available: 420, noRegistry: true, want: "pulled", lowest: 120},
+		{name: "no registry, can't fit", image: usual, available: 250, unused: 49, noRegistry: true, want: "cancelled", lowest: 245},
+		{name: "no registry, fits once images are deleted", image: usual, available: 250, unused: 500, noRegistry: true, want: "pulled", freed: 170, lowest: threshold},
+		{name: "deleting is slow", image: usual, available: 250, unused: 500, noRegistry: true, change: slow(15 * step), want: "pulled", freed: 150, lowest: 55},
+		{name: "deleting hangs", image: usual, available: 250, unused: 500, noRegistry: true, change: slow(time.Hour), want: "cancelled", lowest: 55},
+		{name: "a soft threshold", image: zeros, available: 900, want: "cancelled", lowest: 300, change: soft(300)},
+		{name: "a soft threshold that is met already", image: zeros, available: 500, want: "cancelled", lowest: threshold, change: soft(600)},
+		{name: "silent registry", image: usual, available: 420, change: silent, want: "pulled", lowest: 120},
+		{name: "critical", image: image{"critical", 100, 300}, available: 250, want: "full"},
+		{name: "paused", image: usual, available: 250, change: func(p *Parts) { p.Acts = func() bool { return false } }, want: "full"},
+		{name: "a sandbox's image at the threshold", image: image{"pause", 1, 3}, available: 101, want: "pulled", lowest: 98},
+		{name: "small, on a disk that others have filled", image: image{"app", 10, 30}, available: 80, want: "pulled", lowest: 50},
+		{name: "large, on a disk that others have filled", image: usual, available: 80, want: "refused", lowest: 80},
+		{name: "present already", image: image{"app", 0, 0}, available: 1, unused: 500, want: "pulled", lowest: 1},
+		{name: "panic", image: usual, available: 420, change: func(p *Parts) { p.Estimator = nil }, want: "pulled", lowest: 120},
+		{name: "disks unknown", image: usual, available: 250, want: "full", change: func(p *Parts) {
+			p.Disks = func(context.Context) ([]Disk, error) { return nil, os.ErrClosed }
+		}},
+		{name: "garbage unknown", image: usual, available: 405, want: "pulled", lowest: 105, change: func(p *Parts) {
+			p.Free = func(context.Context, engine.Signal, int64, string) (int64, error) { return 0, os.ErrClosed }
 			p.Reclaimable = func(context.Context, engine.Signal) (int64, error) { return 0, os.ErrClosed }
 		}},
-		{name: "present already", unused: 500, change: func(p *Parts) {
-			p.Store = func(context.Context) (Missing, error) {
-				return func([]inventory.PullLayer) (int64, int64) { return 0, 0 }, nil
+		{name: "a disk of images without a threshold", image: usual, available: 250, want: "full", change: disks(func(d Disk) []Disk {
+			d.Guarded, d.Hard, d.Highest = false, 0, 0
+			return []Disk{d}
+		})},
+		{name: "a disk of pods without a threshold", image: usual, available: 250, want: "cancelled", lowest: 1, change: disks(func(d Disk) []Disk {
+			d.Hard, d.Highest = 0, 0
+			return []Disk{d}
+		})},
+		{name: "two disks, and space comes late", image: usual, available: 999, unused: 500, want: "pulled", freed: 180 + 1, lowest: 699, change: disks(func(Disk) []Disk {
+			return []Disk{
+				{Signal: engine.ImageFSAvailable, Layers: true, Available: 20 * mib}, {Signal: engine.NodeFSAvailable, Downloads: true, Available: 100 * mib, Margin: mib},
 			}
-		}},
-		{name: "two disks, and space comes late", unused: 500, freed: 180 + 1, change: func(p *Parts) {
-			p.Disks = func(context.Context) ([]Disk, error) {
-				return []Disk{{Layers: true, RoomBytes: 20}, {Downloads: true, FreeBytes: 100, RoomBytes: 99}}, nil
-			}
-		}},
+		})},
 	} {
-		synctest.Test(t, func(t *testing.T) {
-			n, began := &node{free: tc.free, unused: tc.unused}, time.Now()
-			p := n.parts()
-			if tc.change != nil {
-				tc.change(&p)
-			}
-			if _, err := hold(t, New(p), 0); status.Code(err) != tc.code || n.freed != tc.freed || time.Since(began) != tc.takes {
-				t.Errorf("%s: freed %d in %s, %v", tc.name, n.freed, time.Since(began), err)
-			}
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				registry := []image{tc.image}
+				if tc.noRegistry {
+					registry = nil
+				}
+				n := start(t, tc.available, tc.unused, registry, tc.change)
+				got := n.pull(tc.image)
+				synctest.Wait()
+				if got != tc.want || n.freed != tc.freed && !(tc.noRegistry && about(n.freed, tc.freed)) || n.lowest < tc.lowest {
+					t.Errorf("%s; %d were freed, and the disk went down to %d", got, n.freed, n.lowest)
+				}
+				if got == "cancelled" && n.available != tc.available+n.freed {
+					t.Errorf("%d are available afterwards", n.available)
+				}
+			})
 		})
 	}
+}
+
+func TestRegistryIsNotAskedWithAmpleRoom(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t, engine.AmpleBytes/mib+threshold+margin, 0, nil, func(p *Parts) {
+			p.Layers = func(context.Context, *runtimeapi.PullImageRequest) ([]inventory.PullLayer, error) {
+				t.Error("asked")
+				return nil, nil
+			}
+		})
+		n.pull(image{"app", 1, 1})
+	})
 }
 
 func TestPullsAddUpUntilTheyEnd(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		n := &node{free: 10, unused: 1e6}
-		k := New(n.parts())
-		for round := range 2 { // the pulls write nothing, so the second round has room
+		var images []image
+		for i := range 30 {
+			images = append(images, image{fmt.Sprint("app", i), 100, 1})
+		}
+		n := start(t, threshold+margin, 1e6, images, nil)
+		for round := range 2 { // the pulls write next to nothing, so the second round has room
 			var pulls sync.WaitGroup
 			for i := range 30 {
 				pulls.Go(func() {
-					ended, err := hold(t, k, 100*round+i%15)
-					if err != nil {
-						t.Error(err)
-						return
+					if got := n.pull(images[15*round+i%15]); got != "pulled" {
+						t.Error(got)
 					}
-					<-time.After(time.Second)
-					ended()
 				})
 			}
 			if pulls.Wait(); n.freed != 15*300 {
 				t.Errorf("freed %d for 15 images", n.freed)
 			}
+			n.take(-30)
 		}
 	})
+}
+
+// The kubelet's retries of a cancelled pull neither refill the disk nor delete anything.
+func TestRetries(t *testing.T) {
+	t.Parallel()
+	model := image{"model", 100, 400}
+	for _, tc := range []struct {
+		name string
+		// then happens after the first retries.
+		then  func(*node)
+		want  string
+		freed int64
+	}{
+		{name: "a little more room", then: func(n *node) { n.take(-10) }, want: "refused"},
+		{name: "clearly more room", then: func(n *node) { n.take(-100) }, want: "pulled"},
+		{name: "more to delete", then: func(n *node) { n.unused = 500 }, want: "pulled", freed: 70},
+		{name: "forgotten", then: func(*node) { <-time.After(rememberedFor) }, want: "cancelled"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				n := start(t, 460, 0, nil, nil)
+				got := []string{n.pull(model), n.pull(model), n.pull(model)}
+				if diff := cmp.Diff([]string{"cancelled", "refused", "refused"}, got); diff != "" {
+					t.Fatal(diff)
+				}
+				const said = "pull of model for shop/model %s: it needs at least 352.0Mi and has room for 350.0Mi on /disk"
+				if diff := cmp.Diff([]string{fmt.Sprintf(said, "cancelled")}, n.reported); diff != "" {
+					t.Error(diff)
+				}
+				if shown := n.Refusals(); len(shown) != 1 || shown[0].String() != fmt.Sprintf(said, "refused") {
+					t.Errorf("shown are %v", shown)
+				}
+				tc.then(n)
+				if got := n.pull(model); got != tc.want || !about(n.freed, tc.freed) || n.lowest < threshold {
+					t.Errorf("%s; %d were freed, and the disk went down to %d", got, n.freed, n.lowest)
+				}
+				if shown := n.Refusals(); (len(shown) == 0) != (tc.want == "pulled") {
+					t.Errorf("shown are %v", shown)
+				}
+			})
+		})
+	}
+}
+
+// Beside a pull that takes 40, something else fills the disk.
+func TestOnlyTheCauseIsCancelled(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name  string
+		other func(*node) string
+		want  string
+		// after is when the small pull begins.
+		after time.Duration
+	}{
+		{name: "a larger pull", after: 360 * step, want: "cancelled", other: func(n *node) string { return n.pull(image{"model", 100, 999}) }},
+		{name: "a pod or the host", after: 30 * step, want: "written", other: func(n *node) string {
+			for range 45 {
+				<-time.After(step)
+				n.take(9)
+			}
+			return "written"
+		}},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				n, other := start(t, 500, 0, nil, nil), make(chan string)
+				go func() { other <- tc.other(n) }()
+				<-time.After(tc.after)
+				if small, other := n.pull(image{"app:small", 15, 40}), <-other; small != "pulled" || other != tc.want {
+					t.Errorf("the small one is %s, the other %s: %s", small, other, n.reported)
+				}
+			})
+		})
+	}
+}
+
+// Two tags of a repository begin together, and the first gets its lease after the second has begun. The
+// small one is never taken for the large one.
+func TestTwoTags(t *testing.T) {
+	t.Parallel()
+	large, small := image{"app:large", 100, 450}, image{"app:small", 15, 40}
+	for name, tc := range map[string]struct {
+		registry []image
+		want     string
+	}{
+		"their layers are known":   {registry: []image{large, small}, want: "cancelled"},
+		"nothing tells them apart": {want: "pulled"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				n, other := start(t, 500, 0, tc.registry, nil), make(chan string)
+				n.leaseAfter = map[string]time.Duration{large.name: 30 * step, small.name: 20 * step}
+				go func() { other <- n.pull(large) }()
+				<-time.After(20 * step)
+				if small, large := n.pull(small), <-other; small != "pulled" || large != tc.want {
+					t.Errorf("the small one is %s, the large one %s: %s", small, large, n.reported)
+				}
+			})
+		})
+	}
+}
+
+// The controller deletes nothing early for a pull that has its room.
+func TestFits(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		app := image{"app", 100, 300}
+		n, pulled := start(t, 420, 0, []image{app}, nil), make(chan string)
+		go func() { pulled <- n.pull(app) }()
+		<-time.After(100 * step)
+		if !n.Fits(t.Context(), engine.ImageFSAvailable) || n.Fits(t.Context(), engine.NodeFSAvailable) {
+			t.Error("it fits on imagefs, and is not on nodefs")
+		}
+		if <-pulled; !n.Fits(t.Context(), engine.ImageFSAvailable) {
+			t.Error("its writes are still in the forecast")
+		}
+		if <-time.After(fitsAfter); n.Fits(t.Context(), engine.ImageFSAvailable) {
+			t.Error("it has ended")
+		}
+	})
+}
+
+func TestRepositoryOf(t *testing.T) {
+	t.Parallel()
+	for image, want := range map[string]string{
+		"busybox": "docker.io/library/busybox", "example.org:5000/ml/model:1": "example.org/ml/model", "[::1]:5000/a": "::1/a", "Not A Name": "",
+	} {
+		if got := repositoryOf(image); got != want {
+			t.Errorf("%s: %q, want %q", image, got, want)
+		}
+	}
 }

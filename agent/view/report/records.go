@@ -101,6 +101,8 @@ func usedOn(roles []string, p engine.PodStats) (sum history.Amount) {
 	for _, v := range p.Volumes {
 		if v.Name == engine.EndedLayers {
 			add("containerfs", &v.FSStats)
+		} else if role, lasts := engine.LastingOn(v.Name); lasts {
+			add(role, &v.FSStats)
 		} else {
 			add("nodefs", &v.FSStats)
 		}

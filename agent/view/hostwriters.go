@@ -1,0 +1,97 @@
+package view
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/kube/report"
+)
+
+const (
+	// hostWriterAhead is how long before a forecast shortage a writer is named. Without a forecast it is
+	// named when hostWriterReach times its growth of the last minutes would take the remaining room.
+	hostWriterAhead, hostWriterReach = 6 * time.Hour, 4
+	// longestPath bounds a path in a label or an event, in bytes.
+	longestPath = 256
+)
+
+// HostWriter is a service or a process of the host that is filling a filesystem.
+type HostWriter struct {
+	Device string
+	// Name is the writer's, and Path its largest file or folder; both are safe to print.
+	Name, Path string
+	Bytes      uint64
+	Event      report.Event
+}
+
+// ofHost says whether a holder is a known writer that is no pod.
+func ofHost(h node.Holder) bool {
+	if h.UID != "" || h.Name == node.HolderUnknown || strings.HasSuffix(h.Name, node.OnlyReads) || len(h.Parts) == 0 {
+		return false
+	}
+	return h.Parts[0].Class == node.ClassHost || h.Parts[0].Class == node.ClassHostOpen
+}
+
+// largestPath is the file or folder in which a writer of the host has most of what is short; empty if unknown.
+func (s Short) largestPath(h node.Holder) string {
+	var all []node.KnownUsage
+	for _, p := range h.Parts {
+		all = append(all, p.Largest...)
+	}
+	if len(all) == 0 {
+		return ""
+	}
+	path := page.Name(slices.MaxFunc(all, func(a, b node.KnownUsage) int {
+		return cmp.Compare(s.pick(a.Bytes, a.Inodes), s.pick(b.Bytes, b.Inodes))
+	}).Path)
+	if len(path) > longestPath {
+		return strings.ToValidUTF8(path[:longestPath], "") + "…"
+	}
+	return path
+}
+
+// HostWriters are the writers of the host that will make a filesystem short, or have done so: at most one
+// for each. It goes by the forecasts of [Status.WithForecasts], and by recent growth, which needs no minutes.
+func (s Status) HostWriters(now time.Time) (out []HostWriter) {
+	for _, f := range s.Filesystems {
+		for _, r := range rooms([]FilesystemStatus{f}, s.Kubelet.thresholds()) {
+			h, ok := r.filler(f, s.Holders)
+			if !ok || !ofHost(h) || s.IsStuck(f) {
+				continue
+			}
+			w := HostWriter{Device: r.Device, Name: HolderName(h), Path: r.largestPath(h), Bytes: h.Bytes}
+			note := fmt.Sprintf("%s is filling %s. It has %s%s", w.Name, r.text(f, s.Kubelet), describe(r, h), grown(r, h, now))
+			if w.Path != "" {
+				note += "; largest: " + w.Path
+			}
+			w.Event = report.Event{Reason: report.HostWriter, Warning: true, About: w.Device + " " + w.Name, Note: note + ". Evicting pods does not stop it."}
+			out = append(out, w)
+			break
+		}
+	}
+	return out
+}
+
+// filler is the holder whose growth takes the room of a filesystem; ok is false if there is room enough.
+func (s Short) filler(f FilesystemStatus, holders []node.Holder) (_ node.Holder, ok bool) {
+	list := s.Rank(holders, len(holders))
+	if len(list) == 0 {
+		return node.Holder{}, false
+	}
+	fastest := slices.MaxFunc(list, func(a, b node.Holder) int { return cmp.Compare(s.growthOf(a), s.growthOf(b)) })
+	if grew := positive(s.growthOf(fastest)); grew > s.Capacity/200 && s.Available <= s.least()+hostWriterReach*grew {
+		return fastest, true
+	}
+	if c := f.Forecast; c != nil && c.Inodes == s.Inodes && c.InSeconds < hostWriterAhead.Seconds() && c.GrowerPerHour > c.PerHour/4 {
+		if i := slices.IndexFunc(list, func(h node.Holder) bool { return HolderName(h) == c.Grower }); i >= 0 {
+			return list[i], true
+		}
+	}
+	// There is no forecast once it is short, and a slow writer may have taken days for that.
+	return list[0], s.Available < s.least()
+}

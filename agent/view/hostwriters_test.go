@@ -1,0 +1,66 @@
+package view
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/view/history"
+	"github.com/cleave-cri/cleave/fsstats"
+)
+
+func TestHostWriters(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	// The disk has 8 GiB of room above the kubelet's hard threshold.
+	start := func() (Status, *node.Holder) {
+		s := fullNode(now)
+		s.Filesystems[0].AvailableBytes, s.Holders[1].Grew = 16<<30, nil
+		s.Holders = append(s.Holders, node.Holder{
+			Name: "rsyslog.service", Device: "8:1", Bytes: 4 << 30, Inodes: 9, Grew: &node.Growth{Bytes: 3 << 30, Since: now.Add(-5 * time.Minute)},
+			Parts: []node.HeldPart{{Class: node.ClassHost, Largest: []node.KnownUsage{{Path: "/var/log/sys\nlog", Bytes: 3 << 30, Inodes: 1}, {Path: "/var/spool", Bytes: 1 << 30, Inodes: 8}}}},
+		})
+		return s, &s.Holders[len(s.Holders)-1]
+	}
+	forecast := func(in time.Duration) func(Status, *node.Holder) {
+		return func(s Status, h *node.Holder) {
+			h.Grew, s.Filesystems[0].Forecast = nil, &history.Forecast{InSeconds: in.Seconds(), PerHour: 100, Grower: h.Name, GrowerPerHour: 90}
+		}
+	}
+	const log = `/var/log/sys\nlog`
+	for name, tc := range map[string]struct {
+		change func(Status, *node.Holder)
+		path   string
+	}{
+		"fast":            {func(Status, *node.Holder) {}, log},
+		"room enough":     {func(_ Status, h *node.Holder) { h.Grew.Bytes = 1 << 30 }, ""},
+		"a pod is faster": {func(s Status, _ *node.Holder) { s.Holders[1].Grew = &node.Growth{Bytes: 5 << 30} }, ""},
+		"unknown":         {func(_ Status, h *node.Holder) { h.Name = node.HolderUnknown }, ""},
+		"a reader":        {func(_ Status, h *node.Holder) { h.Name = "shop/shipper" + node.OnlyReads }, ""},
+		"in hours":        {forecast(5 * time.Hour), log},
+		"in days":         {forecast(48 * time.Hour), ""},
+		"inodes":          {func(_ Status, h *node.Holder) { h.Grew.Bytes, h.Grew.Inodes = 0, 300 }, "/var/spool"},
+		"short, and largest": {func(s Status, h *node.Holder) {
+			h.Grew, h.Bytes, s.Filesystems[0].AvailableBytes = nil, 40<<30, 1<<30
+		}, log},
+		"short, and small": {func(s Status, h *node.Holder) { h.Grew, s.Filesystems[0].AvailableBytes = nil, 1<<30 }, ""},
+	} {
+		s, h := start()
+		tc.change(s, h)
+		if got := s.HostWriters(now); len(got) != min(len(tc.path), 1) || len(got) > 0 && (got[0].Name != h.Name || got[0].Path != tc.path) {
+			t.Errorf("%s: %+v, want the path %q", name, got, tc.path)
+		}
+	}
+
+	s, h := start()
+	const want = "rsyslog.service is filling /dev/sda1 (volumes, images, writable layers, logs): 16.0Gi free of 80.0Gi; the kubelet evicts below 8.0Gi. " +
+		"It has 4.0Gi, +3.0Gi in 5 min; largest: " + log + ". Evicting pods does not stop it."
+	if got := s.HostWriters(now)[0].Event.Note; got != want {
+		t.Errorf("the event says\n%s\nwant\n%s", got, want)
+	}
+	h.Bytes = 40 << 30
+	if _, who := s.describeDisk(fsstats.NodeFS, false, 0); !strings.HasSuffix(who, "40.0Gi ("+log+")") {
+		t.Errorf("the largest user is %s", who)
+	}
+}

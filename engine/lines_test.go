@@ -1,0 +1,255 @@
+package engine
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+// TestInMoments: 100 MiB a second are written. A pod is evicted five seconds before the threshold;
+// earlier only images are deleted.
+func TestInMoments(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+	const second = 100 << 20
+	went := int64(-1)
+	for left := int64(20); left > 0 && went < 0; left-- {
+		if d := n.measured(time.Duration(20-left)*time.Second, 10*gib+left*second, (20-left)*second); d.Victim != nil {
+			went = left
+			if line := d.Threshold.Value.Of(100 * gib); line.Value() <= 10*gib+left*second {
+				t.Errorf("it goes for %s, which is not short", d.Threshold)
+			}
+		}
+	}
+	if went != 5 {
+		t.Errorf("a pod goes %d s before the threshold is met", went)
+	}
+}
+
+// measured runs a pass in which all usage is known, and the node's only pod has grown.
+func (n *node) measured(after time.Duration, available, grown int64) Decision {
+	return n.attributed(after, available, usage("pod", 40*gib+grown))
+}
+
+// attributed runs a pass in which the pods' usage is known, and the rest does not grow.
+func (n *node) attributed(after time.Duration, available int64, pods ...PodStats) Decision {
+	return n.unattributed(after, available, 0, pods...)
+}
+
+// unattributed runs a pass in which the usage outside the pods' figures has grown.
+func (n *node) unattributed(after time.Duration, available, grown int64, pods ...PodStats) (d Decision) {
+	s := Summary{NodeFS: disk(available), Pods: pods}
+	in := Input{Now: start.Add(after), Layout: &n.layout, Pods: n.pods, Summary: &s, Unattributed: []Unattributed{{Signal: NodeFSAvailable, Bytes: gib + grown}}}
+	n.State, d = n.Sync(n.State, in)
+	return d
+}
+
+// leftAtEviction looks ten times a second at a disk with 1 GiB above its threshold, of which
+// written(ms) is used, by the pod or by a pull. It returns what is left of that when the pod is evicted,
+// or -1.
+func leftAtEviction(n *node, byPod bool, written func(ms int64) int64) int64 {
+	for ms := int64(0); ms < 30_000 && written(ms) <= gib; ms += 100 {
+		grown := int64(0)
+		if byPod {
+			grown = written(ms)
+		}
+		if d := n.measured(time.Duration(ms)*time.Millisecond, 11*gib-written(ms), grown); d.Victim != nil {
+			return gib - written(ms)
+		}
+	}
+	return -1
+}
+
+// A writer that pauses between its bursts has no speed at most looks. It is evicted while there is
+// room for the bursts of its last three seconds.
+func TestBurstsAreSeenComing(t *testing.T) {
+	t.Parallel()
+	for _, period := range []int64{300, 700, 1000, 1100, 1300} {
+		burst := 90 * mib * period / 1000
+		left := leftAtEviction(newNode(t, "nodefs.available<10Gi").with(Cleave()), true, func(ms int64) int64 { return ms / period * burst })
+		if left < (3000/period+1)*burst || left > 6*90*mib {
+			t.Errorf("%d MiB every %d ms: evicted with %d MiB left", burst/mib, period, left/mib)
+		}
+	}
+}
+
+func TestOneLargeFileIsNoFill(t *testing.T) {
+	t.Parallel()
+	for name, written := range map[string]func(int64) int64{
+		"at once":          func(ms int64) int64 { return min(1, ms/8000) * 900 * mib },
+		"in a second":      func(ms int64) int64 { return min(1000, max(0, ms-8000)) * mib },
+		"in three seconds": func(ms int64) int64 { return min(3000, max(0, ms-8000)) * mib / 4 },
+		"in half a second": func(ms int64) int64 { return min(500, max(0, ms-8000)) * mib },
+	} {
+		if left := leftAtEviction(newNode(t, "nodefs.available<10Gi").with(Cleave()), true, written); left >= 0 {
+			t.Errorf("%s: evicted with %d MiB left", name, left/mib)
+		}
+	}
+}
+
+// A pull ends just above the threshold. The largest pod has not grown, and stays.
+func TestNoBystanderIsEvictedEarly(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+	if left := leftAtEviction(n, false, func(ms int64) int64 { return min(ms/10, 1000) * mib }); left >= 0 {
+		t.Errorf("evicted with %d MiB left", left/mib)
+	}
+}
+
+// The kubelet's grace ends when cleave's does. If both evicted then, two pods could go.
+func TestSoftEvictionIsAheadOfTheKubelet(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, "", "nodefs.available<10Gi", "nodefs.available=1m").with(Cleave())
+	for _, seconds := range []int{0, 54, 55} {
+		if d := n.disk(seconds, 9*gib); (d.Victim != nil) != (seconds == 55) || d.Victim != nil && d.Threshold.Hard() {
+			t.Errorf("after %d s %s is evicted for %s", seconds, victim(d), d.Threshold)
+		}
+	}
+}
+
+// Deleting a million files takes a while: no second pod is evicted for the inodes of the first.
+// Bytes that are on their way are no inodes.
+func TestInodesAreAwaited(t *testing.T) {
+	t.Parallel()
+	for freed, want := range map[Signal]string{NodeFSInodesFree: "none", NodeFSAvailable: "pod"} {
+		n := newNode(t, "nodefs.inodesFree<1000").with(Cleave())
+		n.stats = []PodStats{usage("pod", 500)}
+		n.State = n.FreeingOf("first", freed, 5000, 900, start)
+		d := n.pass(2, Summary{NodeFS: &FSStats{InodesFree: bytes(900), Inodes: bytes(9000)}, Pods: n.stats})
+		if victim(d) != want || want == "none" && d.NoVictim != "AwaitFreed" {
+			t.Errorf("%s is on its way: %s is evicted, %s", freed, victim(d), d.NoVictim)
+		}
+	}
+}
+
+// The kubelet has evicted the large pod, and its files are still being deleted.
+func TestTheKubeletsEvictionIsAwaited(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+	n.pods, n.stats = []Pod{{UID: "small"}, {UID: "large"}}, []PodStats{usage("small", 2*gib), usage("large", 20*gib)}
+	n.Growth[growthKey(NodeFSAvailable, Single, "large")] = []GrowthSample{{At: start.Add(-time.Minute), NobodysBytes: 20 * gib}}
+	n.disk(0, 9*gib)
+	n.pods, n.stats = n.pods[:1], n.stats[:1]
+	if d := n.disk(2, 9*gib); d.NoVictim != "AwaitFreed" {
+		t.Errorf("%s is evicted, %s", victim(d), d.NoVictim)
+	}
+	if d := n.disk(32, 9*gib); victim(d) != "small" {
+		t.Errorf("the space did not come, and %s is evicted: %s", victim(d), d.NoVictim)
+	}
+}
+
+// The large pod has ended before the shortage, and another one has used its space since.
+func TestSpaceThatWasUsedAgainIsNotAwaited(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+	n.pods, n.stats = []Pod{{UID: "next"}}, []PodStats{usage("next", 21*gib)}
+	n.Growth[growthKey(NodeFSAvailable, Single, "large")] = []GrowthSample{{At: start.Add(-time.Minute), NobodysBytes: 20 * gib}}
+	n.disk(0, 11*gib)
+	if d := n.disk(2, 9*gib); victim(d) != "next" {
+		t.Errorf("%s is evicted, %s", victim(d), d.NoVictim)
+	}
+}
+
+// The GiB of an image may have arrived unseen, among a writer's own.
+func TestADeletionIsAwaitedUntilAsMuchIsWritten(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+	n.disk(0, 20*gib)
+	n.State = n.Freeing(NodeFSAvailable, gib, 20*gib, start)
+	for i, want := range []int64{gib / 2, 0} {
+		available := 20*gib - int64(i+1)*gib/2
+		n.disk(i+1, available)
+		if got := n.OnItsWay(n.State, NodeFSAvailable, Observations{NodeFSAvailable: {Available: available}}, start.Add(3*time.Second)); got != want {
+			t.Errorf("with %d MiB available %d are awaited, want %d", available/mib, got/mib, want/mib)
+		}
+	}
+}
+
+// 2 GiB a second are written, and no pod can be evicted. Images stay until the threshold is less
+// than twice the margin of 2 GiB away.
+func TestReclaimBeginsNearTheThreshold(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+	n.Horizon, n.pods = 10*time.Second, nil
+	for i := range 10 {
+		available := int64(31 - 2*i)
+		if d := n.disk(i, available*gib); (len(d.Reclaim) > 0) != (available == 13) {
+			t.Errorf("with %d GiB: %s, %v", available, d.Outcome, d.Reclaim)
+		}
+	}
+}
+
+// TestADiskWithoutAThreshold is reclaimed from cleave's own line on, long before a pod is evicted for it.
+func TestADiskWithoutAThreshold(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, "nodefs.available<10Gi").with(Cleave()).settled(Detected{ImageApart: true})
+	for available, want := range map[int64]Outcome{11 * gib: Calm, 9 * gib: Foreseen} {
+		d := n.pass(0, Summary{NodeFS: disk(50 * gib), ImageFS: disk(available)})
+		if d.Outcome != want || d.Victim != nil || want == Foreseen && (!slices.Contains(d.Reclaim, UnusedImages) || *d.NeedBytes <= 0) {
+			t.Errorf("%d GiB: %s, %s, %v", available/gib, d.Outcome, victim(d), d.Reclaim)
+		}
+	}
+}
+
+// TestMinimumReclaimEvictsNoPod before the kubelet can have seen that a threshold was met: it would
+// not ask for more either.
+func TestMinimumReclaimEvictsNoPod(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, "nodefs.available<10Gi", "", "", "nodefs.available=10Gi").with(Cleave())
+	if d := n.disk(0, 9*gib); victim(d) != "pod" {
+		t.Fatalf("%s goes", victim(d))
+	}
+	if d := n.disk(2, 11*gib); d.Victim != nil || d.NoVictim != "JudgeOwnFilesystem" {
+		t.Errorf("%s goes for a minimum reclaim, %s", victim(d), d.NoVictim)
+	}
+	if d := n.disk(12, 11*gib); victim(d) != "pod" {
+		t.Errorf("%s is evicted where the kubelet would evict another pod", victim(d))
+	}
+}
+
+func TestTurnedAway(t *testing.T) {
+	t.Parallel()
+	c := Config{Options: Cleave(), TransitionPeriod: 5 * time.Minute}
+	gone := func(owners ...string) (s State) {
+		for i, owner := range owners {
+			s = s.Evicted(Eviction{UID: owner, Owner: owner}, start.Add(time.Duration(i)*time.Second))
+		}
+		return s
+	}
+	for _, tc := range []struct {
+		name  string
+		s     State
+		owner string
+		until time.Duration // 0 for not at all
+	}{
+		{"no eviction", State{}, "ReplicaSet a", 0},
+		{"its last pod went", gone("ReplicaSet a"), "ReplicaSet a", 5 * time.Minute},
+		{"twice", gone("ReplicaSet a", "ReplicaSet a"), "ReplicaSet a", 10*time.Minute + time.Second},
+		{"another's went", gone("ReplicaSet a"), "ReplicaSet b", 0},
+		{"those of two went", gone("ReplicaSet a", "ReplicaSet b"), "ReplicaSet c", 0},
+		{"two without an owner went", gone("", ""), "Job c", 0},
+		{"it has no other place, and waits", gone("DaemonSet a"), "DaemonSet a", 5 * time.Minute},
+		{"no owner", gone(""), "", 0},
+	} {
+		bar := c.TurnedAway(tc.s, tc.owner, start.Add(2*time.Second))
+		if (bar != nil) != (tc.until > 0) || bar != nil && !bar.Until.Equal(start.Add(tc.until)) {
+			t.Errorf("%s: %+v", tc.name, bar)
+		}
+		if late := c.TurnedAway(tc.s, tc.owner, start.Add(tc.until+time.Second)); late != nil {
+			t.Errorf("%s: for ever: %+v", tc.name, late)
+		}
+	}
+}
+
+// TestSoftThresholdAddsNoHardOne: on one disk a soft threshold of the kubelet's lies above the hard
+// one, and waits.
+func TestSoftThresholdAddsNoHardOne(t *testing.T) {
+	t.Parallel()
+	ours, _ := Margin{}.Above(thresholds(t, "nodefs.available<10Gi,imagefs.available<12Gi", "nodefs.available<20Gi", "nodefs.available=5m"), Single,
+		Observations{NodeFSAvailable: {Capacity: 100 * gib}, ImageFSAvailable: {Capacity: 100 * gib}})
+	for _, o := range ours {
+		if want := map[bool]int64{true: 12 * gib, false: 20 * gib}[o.Hard()]; o.Value.Quantity.Value() != want {
+			t.Errorf("%s", o)
+		}
+	}
+}

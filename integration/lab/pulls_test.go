@@ -1,0 +1,226 @@
+package lab
+
+import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	leasesapi "github.com/containerd/containerd/api/services/leases/v1"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"golang.org/x/sys/unix"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/cleave-cri/cleave/integration/testnode"
+	"github.com/cleave-cri/cleave/integration/toolchain/bin"
+	"github.com/cleave-cri/cleave/lab/image"
+	"github.com/cleave-cri/cleave/lab/need"
+	"github.com/cleave-cri/cleave/lab/scenario"
+	"github.com/cleave-cri/cleave/lab/scenarionode"
+	"github.com/cleave-cri/cleave/lab/wait"
+)
+
+// pullNode has room for about 130 MiB, less an unused image, and 3000 inodes on the disk called images. Its
+// thresholds are so high that no image of the test can fill it, however late cleave is.
+const pullNode = `
+version: 1
+lasts: 1s
+filesystems: {images: {size: 700Mi, inodes: 16000}, node: {size: 100Mi}}
+layout: %s
+images: {warm: {layers: {warm: %s}, unusedFor: 1h}}
+kubelet:
+  evictionHard: {imagefs.available: 560Mi, imagefs.inodesFree: 12500}
+  imageGCHighThresholdPercent: 100
+  imageGCLowThresholdPercent: 99
+cleave: {roomBeforePull: %t}`
+
+// zeros is an image whose manifest gives no idea of its size: 192 MiB of zeros on top of 8 MiB.
+var zeros = sync.OnceValues(func() (v1.Image, error) {
+	const files, fileBytes = 192, 1 << 20
+	var packed bytes.Buffer
+	for i := range files { // gzip streams can be concatenated
+		zip, err := gzip.NewWriterLevel(&packed, gzip.BestSpeed)
+		if err != nil {
+			return nil, err
+		}
+		archive := tar.NewWriter(zip)
+		err = archive.WriteHeader(&tar.Header{Name: fmt.Sprint(i), Size: fileBytes, Mode: 0o644})
+		_, unwritten := archive.Write(make([]byte, fileBytes))
+		if err := errors.Join(err, unwritten, archive.Flush(), zip.Close()); err != nil {
+			return nil, err
+		}
+	}
+	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(packed.Bytes())), nil })
+	if err != nil {
+		return nil, err
+	}
+	base, err := image.Payload("zeros", []image.Layer{{Name: "below the zeros", Bytes: 8 << 20}})
+	if err != nil {
+		return nil, err
+	}
+	return mutate.AppendLayers(base, layer)
+})
+
+func must[T any](value T, err error) func(*testing.T) T {
+	return func(t *testing.T) T {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return value
+	}
+}
+
+// A pull that does not fit is stopped, leaves nothing in containerd, and is refused from then on.
+// containerd pulls with its transfer service for overlayfs, and with its client for the split snapshotter.
+func TestPullsThatDoNotFit(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name, layout   string
+		roomBeforePull bool
+	}{
+		{"single", "{nodefs: images}", false},
+		{"split", "{nodefs: node, imagefs: images, containerfs: node}", true},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			if tc.roomBeforePull {
+				need.Long(t)
+			}
+			n := startPullNode(t, fmt.Sprintf(pullNode, tc.layout, "8Mi", tc.roomBeforePull))
+			large := must(image.Payload("large", []image.Layer{{Name: "runtime", Bytes: 10 << 20}, {Name: "weights", Bytes: 70 << 20}}))(t)
+			n.doesNotFit(t, "large", large, "it needs at least 152.")
+			if s := must(n.Cleave.Status(t.Context()))(t); s.Reclaim.Counts.Deleted > 0 {
+				t.Errorf("deleted for it: %+v", s.Reclaim.Counts.Rules)
+			}
+			n.doesNotFit(t, "zeros", withTop(t, must(zeros())(t)), "cancelled: it needs at least")
+			n.doesNotFit(t, "files", withTop(t, must(image.Payload("files", []image.Layer{{Name: "files", Files: 5000}}))(t)), "inodes")
+			if err := n.pull(t, "small", must(image.Payload("small", []image.Layer{{Name: "small", Bytes: 10 << 20}}))(t)); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+}
+
+// A pull that fits once an unused image is deleted is not cancelled, also without images.roomBeforePull.
+func TestPullThatFitsAfterReclaim(t *testing.T) {
+	t.Parallel()
+	need.Long(t)
+	n := startPullNode(t, fmt.Sprintf(pullNode, "{nodefs: images}", "100Mi", false))
+	if err := n.pull(t, "app", must(image.Payload("app", []image.Layer{{Name: "app", Bytes: 30 << 20}}))(t)); err != nil {
+		t.Error(err)
+	}
+}
+
+// withTop adds a small layer.
+func withTop(t *testing.T, below v1.Image) v1.Image {
+	t.Helper()
+	top := must(image.Payload("top", []image.Layer{{Name: "top", Bytes: 1 << 10}}))(t)
+	return must(mutate.AppendLayers(below, must(top.Layers())(t)...))(t)
+}
+
+type pullingNode struct{ *scenarionode.Node }
+
+func startPullNode(t *testing.T, text string) pullingNode {
+	t.Helper()
+	need.Loop(t)
+	need.Tools(t, "runc", "mkfs.ext4")
+	peers := must(bin.Get(t.Context(), os.Stderr, "containerd", "shim"))(t)
+	o := scenarionode.Options{Programs: scenarionode.Programs{Cleave: cleave.Path(t), Dir: filepath.Dir(peers[0])}}
+	s := must(scenario.Parse(t.Name(), []byte(text)))(t)
+	if err := scenarionode.Ready(s, &o); err != nil {
+		t.Fatal(err)
+	}
+	n := pullingNode{must(scenarionode.Start(t.Context(), need.Lab(t), s, o))(t)}
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(n.Cleave.LogTail(25))
+		}
+		if err := errors.Join(n.Cleave.Stop(context.Background()), n.Close(context.Background())); err != nil {
+			t.Log("left to the cleanup process:", err)
+		}
+	})
+	n.await(t, "cleave can delete the unused image", func() error { return n.says(t, "plan", "unused images: 1 to delete") })
+	return n
+}
+
+func (n pullingNode) await(t *testing.T, what string, done func() error) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	wait.Eventually(ctx, t, what, done)
+}
+
+func (n pullingNode) says(t *testing.T, command, text string) error {
+	out, err := exec.CommandContext(t.Context(), n.Cleave.Binary(), command, "--config", n.Cleave.ConfigFile()).CombinedOutput()
+	if !strings.Contains(string(out), text) {
+		return fmt.Errorf("cleave %s does not say %q (%w):\n%s", command, text, err, out)
+	}
+	return nil
+}
+
+// pull pushes an image unless that is nil, and pulls it through cleave.
+func (n pullingNode) pull(t *testing.T, name string, built v1.Image) error {
+	t.Helper()
+	if built != nil {
+		must(n.Registry.Push(t.Context(), scenarionode.Reference(name), built))(t)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	_, err := testnode.Dial(t, n.Cleave.Endpoint()).Pull(ctx, scenarionode.Reference(name))
+	return err
+}
+
+func (n pullingNode) available(t *testing.T) (bytes int64, inodes uint64) {
+	var st unix.Statfs_t
+	if err := unix.Statfs(n.Disks["images"].Path(), &st); err != nil {
+		t.Error(err)
+	}
+	return int64(st.Bavail) * st.Bsize, st.Ffree //nolint:gosec // of a small disk
+}
+
+// doesNotFit pulls an image whose last layer never arrives, so that only cleave can end the pull.
+func (n pullingNode) doesNotFit(t *testing.T, name string, built v1.Image, text string) {
+	t.Helper()
+	bytesBefore, inodesBefore := n.available(t)
+	layers := must(built.Layers())(t)
+	n.Registry.Stall(must(layers[len(layers)-1].Digest())(t).String())
+	defer n.Registry.Stall("")
+	err := n.pull(t, name, built)
+	t.Log(err)
+	if status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), text) {
+		t.Fatalf("%s: want %q, got %v", name, text, err)
+	}
+	leases := leasesapi.NewLeasesClient(testnode.Dial(t, n.Runtime.Endpoint()).Conn())
+	n.await(t, "the space of "+name+" is back", func() error {
+		left, err := leases.List(metadata.AppendToOutgoingContext(t.Context(), "containerd-namespace", "k8s.io"), &leasesapi.ListRequest{})
+		if bytes, inodes := n.available(t); err != nil || len(left.GetLeases()) > 0 || bytes < bytesBefore-1<<20 || inodes < inodesBefore-10 {
+			return fmt.Errorf("%d of %d bytes, %d of %d inodes, leases %v, %w", bytes, bytesBefore, inodes, inodesBefore, left, err)
+		}
+		return nil
+	})
+	ref := scenarionode.Reference(name)
+	n.await(t, "a retry of "+name+" is refused", func() error {
+		if err := n.pull(t, name, nil); status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), ref+" refused") {
+			return fmt.Errorf("it has ended with: %w", err)
+		}
+		return nil
+	})
+	for _, command := range []string{"status", "timeline"} {
+		n.await(t, command+" names it", func() error { return n.says(t, command, "pull of "+ref) })
+	}
+}
