@@ -152,6 +152,22 @@ func TestNoPodGoesWhileAFactIsMissing(t *testing.T) {
 	}
 }
 
+// A calm node is observed again as soon as its usage may be measured: a pod that fills the disk before the
+// first sample has not grown.
+func TestTheHistoryBeginsAtOnce(t *testing.T) {
+	t.Parallel()
+	w := &world{t: t, now: start, available: 50 * gib, pods: sizes{"greedy": gib}}
+	w.resume(Saved{})
+	w.observed = func(o *Observed) { o.Incomplete, o.Input.Unattributed = "not measured yet", nil }
+	w.run(time.Second)
+	w.observed = nil
+	w.run(2 * time.Second)
+	w.restart()
+	w.available, w.pods["greedy"] = 2*gib, 49*gib
+	w.run(time.Minute)
+	w.did("pod greedy")
+}
+
 // cleave starts without a history while a pod floods the disk.
 func TestAFloodNeedsNoLongHistory(t *testing.T) {
 	t.Parallel()

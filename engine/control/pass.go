@@ -242,6 +242,9 @@ func (c *controller) endPass() {
 		default:
 			rest = c.config.Rest(c.engine.Trend, c.engine, seen, in.Now)
 		}
+		if p.incomplete != "" { // the history of usage begins with the first complete observation
+			rest = min(rest, blindRest)
+		}
 	}
 	c.pass, c.polls.nextPass = pass{}, c.polls.lastPass.Add(rest)
 }

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/lab/need"
@@ -65,18 +66,38 @@ func (l *lab) until(t *testing.T, what string, said func(view.Status) bool) {
 	defer cancel()
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
+	var last view.Status
 	for {
 		s, err := l.status(ctx)
-		if err == nil && s.Reclaim != nil && said(s) {
-			return
+		if err == nil && s.Reclaim != nil {
+			if last = s; said(s) {
+				return
+			}
 		}
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			log, _ := exec.Command("sh", "-c", "tail -n 30 "+l.tmp+"/cleave-lab/*/cleave/log").Output() //nolint:errcheck,gosec,noctx // only for the message
-			t.Fatalf("%s: not within %s; it says %+v, %v\n%s", what, patience, s.Reclaim, err, log)
+			t.Fatalf("%s: not within %s; it last had %s and said %+v; then %v\n%s", what, patience, names(last), last.Reclaim, err, log)
 		}
 	}
+}
+
+// awaitHistory waits until cleave has a sample of all usage, the deleted open file included. Growth counts from there.
+func (l *lab) awaitHistory(t *testing.T) {
+	t.Helper()
+	l.until(t, "all usage is measured", func(s view.Status) bool {
+		var classes []node.ClassUsage
+		for _, f := range s.Filesystems {
+			classes = append(classes, f.Classes...)
+		}
+		return slices.ContainsFunc(classes, func(c node.ClassUsage) bool { return c.Class == node.ClassOpen }) &&
+			!slices.ContainsFunc(classes, func(c node.ClassUsage) bool { return c.Unmeasured > 0 })
+	})
+	measured := time.Now()
+	l.until(t, "it has decided since", func(s view.Status) bool {
+		return s.Reclaim.Problem == "" && s.Reclaim.LookedAt != nil && s.Reclaim.LookedAt.After(measured)
+	})
 }
 
 // names are the names of a status's pods.
@@ -121,6 +142,7 @@ func TestCulpritIsEvictedAfterARestart(t *testing.T) {
 	t.Parallel()
 	l := kept(t, "testdata/leaks.yaml")
 	file := l.deletedFile(t)
+	l.awaitHistory(t)
 	l.sh(t, fmt.Sprintf(stop, "TERM"))
 	grow(t, file, 350<<20)
 	l.sh(t, start)
@@ -168,6 +190,7 @@ func TestAPauseOutlivesRestarts(t *testing.T) {
 	need.Long(t)
 	l := kept(t, "testdata/leaks.yaml")
 	file := l.deletedFile(t)
+	l.awaitHistory(t)
 	l.sh(t, fmt.Sprintf(stop, "TERM")+"\ncleave pause --config \"$CLEAVE_CONFIG\"")
 	grow(t, file, 350<<20)
 	l.sh(t, start)
