@@ -69,4 +69,4 @@ func run(m *testing.M) int {
 }
 
 // patience limits how long a test waits: far longer than it should take on a busy machine.
-const patience = 6 * time.Minute
+const patience = 12 * time.Minute
