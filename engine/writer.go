@@ -21,7 +21,8 @@ const (
 // writers are the pods that keep filling the filesystem, in the order of the ranking.
 // A writer is at least half as fast as the fastest pod. It is either fast, or it is large and its rate
 // explains a fair share of the last hour: every pod writes a little. While others have taken the room, a job may
-// write up to a margin: else each one on such a disk would be evicted in turn.
+// write up to a margin: else each one on such a disk would be evicted in turn. So may any pod while a protected one
+// has taken it.
 func (g growth) writers(margin int64) (list []podGrowth) {
 	all := g.rate()
 	if all == 0 {
@@ -29,8 +30,9 @@ func (g growth) writers(margin int64) (list []podGrowth) {
 	}
 	recent, most := g.since(recentSpan), g.most()
 	fair := float64(max(g.lost(0), most)) / causeShare
+	byProtected := slices.ContainsFunc(g.pods, func(p podGrowth) bool { return p.grown(0) == most && g.protected(p) != nil })
 	pods := slices.DeleteFunc(slices.Clone(g.pods), func(p podGrowth) bool {
-		return !p.pod.serves() && !p.leavesData(recent) && p.grown(0) < min(margin, most/causeShare)
+		return (byProtected || !p.pod.serves()) && !p.leavesData(recent) && p.grown(0) < min(margin, most/causeShare)
 	})
 	var fastest float64
 	for _, p := range pods {
@@ -105,12 +107,14 @@ func grownSince(pods []podGrowth, from int) (sum int64) {
 }
 
 // outranks says that a pod of lower priority than p has lately taken all that is short, and a fair share of what p
-// writes. The kubelet would evict such pods first, and that would be enough.
+// writes. The kubelet would evict such pods first, and that would be enough. Against a fast writer one that has
+// stopped does not count: its space would last only moments.
 func (g growth) outranks(p podGrowth, margin, short int64) bool {
 	from := g.since(lately)
 	least := max(short, min(p.grown(from), truncate(p.rate*lately.Seconds()))/causeShare, margin/trackedShare)
 	return slices.ContainsFunc(g.pods, func(other podGrowth) bool {
-		return other.Priority < p.Priority && other.Exceeds && !other.leavesData(from) && other.grown(from) >= least
+		return other.Priority < p.Priority && other.Exceeds && !other.leavesData(from) && other.grown(from) >= least &&
+			(other.rate > 0 || !p.fast(margin))
 	})
 }
 

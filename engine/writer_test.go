@@ -144,13 +144,22 @@ func TestOnlyACauseIsEvicted(t *testing.T) {
 		story
 		want string
 	}{
-		"a writer":                        {story{room: 5 * gib, pods: []actor{large, {Pod: named("writer"), layer: fast}}}, "writer"},
-		"of high priority":                {story{room: 5 * gib, pods: []actor{large, {Pod: important("writer"), layer: fast}}}, "writer"},
-		"measured late":                   {story{room: 5 * gib, pods: []actor{large, {Pod: named("writer"), layer: fast, late: 8}}}, "writer"},
-		"beside a filler":                 {story{room: 25 * gib, pods: []actor{filler, {Pod: named("writer"), layer: fast}}}, "writer"},
-		"to a hostPath, with a request":   {story{room: 5 * gib, pods: []actor{large, {Pod: request("writer", "30Gi"), hostPath: fast}}}, "writer"},
-		"of two, the less important":      {story{room: 5 * gib, pods: []actor{{Pod: important("a"), layer: fast}, {Pod: named("b"), layer: steadily(40*mib, 200, forever)}}}, "b"},
-		"a static writer":                 {story{room: 5 * gib, pods: []actor{large, {Pod: Pod{UID: "writer", Static: true}, layer: fast}}}, "Protected"},
+		"a writer":         {story{room: 5 * gib, pods: []actor{large, {Pod: named("writer"), layer: fast}}}, "writer"},
+		"of high priority": {story{room: 5 * gib, pods: []actor{large, {Pod: important("writer"), layer: fast}}}, "writer"},
+		"of high priority, after a job's one file": {
+			story{room: 7 * gib, pods: []actor{{Pod: job, layer: file(2*gib, 220, forever)}, {Pod: important("writer"), layer: fast}}}, "writer",
+		},
+		"measured late":                 {story{room: 5 * gib, pods: []actor{large, {Pod: named("writer"), layer: fast, late: 8}}}, "writer"},
+		"beside a filler":               {story{room: 25 * gib, pods: []actor{filler, {Pod: named("writer"), layer: fast}}}, "writer"},
+		"to a hostPath, with a request": {story{room: 5 * gib, pods: []actor{large, {Pod: request("writer", "30Gi"), hostPath: fast}}}, "writer"},
+		"of two, the less important":    {story{room: 5 * gib, pods: []actor{{Pod: important("a"), layer: fast}, {Pod: named("b"), layer: steadily(40*mib, 200, forever)}}}, "b"},
+		"a static writer":               {story{room: 5 * gib, pods: []actor{large, {Pod: Pod{UID: "writer", Static: true}, layer: fast}}}, "Protected"},
+		"a small writer after a static one has stopped": {
+			story{room: 5 * gib, pods: []actor{
+				{Pod: Pod{UID: "static", Static: true}, layer: steadily(50*mib, 200, 300)}, {Pod: named("small"), layer: steadily(4*mib, 250, forever)},
+			}},
+			"Protected",
+		},
 		"a writer within its request":     {story{room: 5 * gib, pods: []actor{large, {Pod: request("writer", "30Gi"), layer: fast}}}, "Protected"},
 		"the same beside a filler":        {story{room: 25 * gib, pods: []actor{filler, {Pod: request("writer", "30Gi"), layer: fast}}}, "Protected"},
 		"a writer that is never measured": {story{room: 5 * gib, pods: []actor{large, {Pod: named("writer"), layer: fast, measuredFrom: forever}}}, "HoldFire"},
