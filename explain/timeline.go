@@ -158,6 +158,8 @@ func spared(r record.Record) string {
 	case d.Outcome != engine.Pressure, len(r.Evicted) > 0, r.Verdict != nil && r.Verdict.Resolved:
 	case d.Victim != nil:
 		return fmt.Sprintf("; %s/%s would be evicted", d.Victim.Namespace, d.Victim.Name)
+	case d.NoVictim == "Protected":
+		return "; no pod is evicted: " + NoVictim(d) + "; " + Barred(r)
 	case d.NoVictim != "":
 		return "; no pod is evicted: " + NoVictim(d)
 	}

@@ -2,6 +2,7 @@ package view
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/page"
@@ -32,7 +33,11 @@ func (s Status) PassEvents(r record.Record, evicts bool) (out []report.Event) {
 	}
 	out = append(out, report.Event{Reason: report.ThresholdMet, Warning: true, About: string(signal), Note: note})
 	if why := heldBecause(r, evicts); why != "" && (r.Verdict == nil || !r.Verdict.Resolved) {
-		out = append(out, report.Event{Reason: report.HeldFire, Warning: true, About: string(signal), Note: "No pod is evicted: " + why + ". " + note})
+		about := []string{string(signal), d.NoVictim} // another reason or pod needs a new event: a note can't be changed
+		for _, bar := range d.Barred {
+			about = append(about, bar.UID)
+		}
+		out = append(out, report.Event{Reason: report.HeldFire, Warning: true, About: strings.TrimSpace(strings.Join(about, " ")), Note: "No pod is evicted: " + why + ". " + note})
 	}
 	return out
 }
@@ -52,7 +57,7 @@ func heldBecause(r record.Record, evicts bool) string {
 			return ""
 		}
 		if h := d.Hold; h != nil && h.Holds && d.Threshold.Signal.Resource() == engine.EphemeralStorage {
-			why += fmt.Sprintf(" (%s of %s)", page.Bytes(positive(h.NobodysBytes)), page.Bytes(positive(h.GrewBytes)))
+			why += fmt.Sprintf(" (%s of %s)", page.Bytes(positive(h.NobodysBytes)), page.Bytes(positive(max(h.GrewBytes, h.NobodysBytes))))
 		}
 	default:
 		return ""

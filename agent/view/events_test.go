@@ -40,19 +40,23 @@ func TestNewsForTheCluster(t *testing.T) {
 		}},
 		{"held", func(r *record.Record) {
 			r.Decision.NoVictim, r.Decision.Hold = "HoldFire", &engine.Hold{Holds: true, GrewBytes: 4 << 30, NobodysBytes: 3 << 30}
-		}, []string{short, "DiskEvictionHeld imagefs.available: No pod is evicted: most of the growth belongs to no pod (3.0Gi of 4.0Gi). "}},
+		}, []string{short, "DiskEvictionHeld imagefs.available HoldFire: No pod is evicted: most of the growth belongs to no pod (3.0Gi of 4.0Gi). "}},
 		{"accounts are late", func(r *record.Record) {
 			r.Decision.NoVictim, r.Decision.Hold = "HoldFire", &engine.Hold{Late: true, GrewBytes: 4 << 30, NobodysBytes: 1 << 30}
 		}, []string{short}},
 		{"accounts are late, and most has no owner", func(r *record.Record) {
 			r.Decision.NoVictim, r.Decision.Hold = "HoldFire", &engine.Hold{Holds: true, Late: true, GrewBytes: 4 << 30, NobodysBytes: 3 << 30}
-		}, []string{short, "DiskEvictionHeld imagefs.available: No pod is evicted: most of the growth belongs to no pod (3.0Gi of 4.0Gi). "}},
+		}, []string{short, "DiskEvictionHeld imagefs.available HoldFire: No pod is evicted: most of the growth belongs to no pod (3.0Gi of 4.0Gi). "}},
 		{"accounts are late, and it is no matter", func(r *record.Record) {
 			r.Decision.NoVictim, r.Decision.Hold = "OnlyWhoHelps", &engine.Hold{Holds: true, Late: true, GrewBytes: 4 << 30, NobodysBytes: 3 << 30}
-		}, []string{short, "DiskEvictionHeld imagefs.available: No pod is evicted: no pod is known to have caused the shortage. "}},
+		}, []string{short, "DiskEvictionHeld imagefs.available OnlyWhoHelps: No pod is evicted: no pod is known to have caused the shortage. "}},
 		{"too many went", func(r *record.Record) {
 			r.Decision.NoVictim, r.Decision.Barred = "BreakStorms", []engine.Bar{{Why: engine.OwnerPerHour, Went: 4, Until: time.Date(2026, 1, 1, 13, 0, 0, 0, time.UTC)}}
-		}, []string{short, "DiskEvictionHeld imagefs.available: No pod is evicted: the eviction rate limit is reached; 4 pods of this owner evicted in the last hour, the next not before 13:00:00. "}},
+		}, []string{short, "DiskEvictionHeld imagefs.available BreakStorms: No pod is evicted: the eviction rate limit is reached; 4 pods of this owner evicted in the last hour, the next not before 13:00:00. "}},
+		{"a static pod fills it", func(r *record.Record) {
+			r.Input.Pods = []engine.Pod{{UID: "u1", Namespace: "kube-system", Name: "etcd"}}
+			r.Decision.NoVictim, r.Decision.Barred = "Protected", []engine.Bar{{UID: "u1", Why: engine.CriticalPod}}
+		}, []string{short, "DiskEvictionHeld imagefs.available Protected u1: No pod is evicted: the pod that has caused the shortage may not be evicted; kube-system/etcd stays"}},
 		{"images were enough", func(r *record.Record) {
 			r.Decision.NoVictim, r.Verdict = "OnlyWhoHelps", &record.Verdict{Resolved: true}
 		}, []string{short}},
