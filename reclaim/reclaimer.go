@@ -153,7 +153,9 @@ func (r *Reclaimer) planImages(ctx context.Context, s kubelet.Settings, t contro
 		err = fmt.Errorf("%w: process %d had the runtime %q; set containerRuntimeEndpoint to cleave's socket, and no imageServiceEndpoint", errBypassed, s.PID, s.RuntimeEndpoint.Value)
 	}
 	if err == nil && len(choice.Kept) > 0 && t.Urgency != control.Routine {
-		err = r.Images.Lock.Blind() // images may be enough once they may be deleted
+		if blind := r.Images.Lock.Blind(); blind != nil { // images may be enough once they may be deleted
+			err = fmt.Errorf("%w: %w", control.ErrTooEarly, blind)
+		}
 	}
 	choice.ByAge = t.ByAge
 	return record.Step{Kind: t.Kind, Images: &choice, Items: choice.Items()}, err

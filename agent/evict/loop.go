@@ -259,6 +259,9 @@ func (l *Loop) run(ctx context.Context, t control.Target, step record.Step) (rec
 
 // logOutcome logs the error of a reclaim, unless it is the same as the last one.
 func (d *driver) logOutcome(ctx context.Context, t control.Target, err error) {
+	if errors.Is(err, control.ErrTooEarly) {
+		err = control.ErrTooEarly // without the time that is left, which changes with each pass
+	}
 	if key := (control.Target{Kind: t.Kind, Signal: t.Signal}); err == nil {
 		delete(d.logged, key)
 	} else if ctx.Err() == nil && err.Error() != d.logged[key] {

@@ -78,6 +78,9 @@ var (
 	// ErrUnknown says that it can't be determined what may be deleted, as while the runtime does not
 	// answer. No pod is evicted meanwhile, however long that takes.
 	ErrUnknown = errors.New("reclaimable items unknown")
+	// ErrTooEarly says that images may not be deleted yet, shortly after a start. It comes with ErrUnknown, but
+	// a pod that floods the disk does not wait for it.
+	ErrTooEarly = errors.New("images may not be deleted yet")
 	// ErrBusy says that a routine collection has to give way to one that a user or a pull asked for.
 	ErrBusy = errors.New("another collection is in progress")
 	// ErrGone says that a pod is gone without having been evicted.

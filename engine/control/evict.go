@@ -132,9 +132,15 @@ func withoutLast(gone []engine.Departure, uid string) []engine.Departure {
 // unattributable says why it is too early to evict for a pass's pressure, on a node that is watched since a
 // time; empty if it is not. A pod that floods the disk right now needs no long history.
 func unattributable(r record.Record, since time.Time) string {
-	left, d := growthFor-r.Input.Now.Sub(since), r.Decision
-	if left > 0 && d.Outcome == engine.Pressure && !r.Config.Floods(r.Next, r.Input, d, d.Victim.UID) {
+	left := growthFor - r.Input.Now.Sub(since)
+	if left > 0 && r.Decision.Outcome == engine.Pressure && !floods(r) {
 		return fmt.Sprintf("usage history began at %s and needs another %s", since.UTC().Format("15:04:05Z"), left.Round(time.Second))
 	}
 	return ""
+}
+
+// floods says that a pass has a victim, and that this is flooding the disk.
+func floods(r record.Record) bool {
+	d := r.Decision
+	return d.Victim != nil && r.Config.Floods(r.Next, r.Input, d, d.Victim.UID)
 }

@@ -168,18 +168,30 @@ func TestTheHistoryBeginsAtOnce(t *testing.T) {
 	w.did("pod greedy")
 }
 
-// cleave starts without a history while a pod floods the disk.
+// cleave starts without a history while a pod floods the disk. It may not delete images yet.
 func TestAFloodNeedsNoLongHistory(t *testing.T) {
 	t.Parallel()
 	const mib = 1 << 20
-	w := begin(t, world{available: short + gib, pods: sizes{"writer": gib}})
-	began := w.now
-	w.observed = func(o *Observed) { o.Config.Options.Forecast, o.Since = true, began }
-	for w.available > short && w.pods["writer"] > 0 {
-		w.available, w.pods["writer"] = w.available-5*mib, w.pods["writer"]+5*mib
-		w.run(PollPeriod)
+	for _, err := range []error{nil, errors.Join(ErrUnknown, ErrTooEarly)} {
+		w := begin(t, world{available: short + gib, pods: sizes{"writer": gib}, planError: err})
+		began := w.now
+		w.observed = func(o *Observed) { o.Config.Options.Forecast, o.Since = true, began }
+		for w.available > short && w.pods["writer"] > 0 {
+			w.available, w.pods["writer"] = w.available-5*mib, w.pods["writer"]+5*mib
+			w.run(PollPeriod)
+		}
+		w.did("pod writer")
 	}
-	w.did("pod writer")
+}
+
+// Deleting images may be enough for a pod that has stopped writing.
+func TestOnlyAFloodGoesBeforeImagesMayBeDeleted(t *testing.T) {
+	t.Parallel()
+	w := begin(t, world{available: 9 * gib, images: sizes{"a": 5 * gib}, pods: sizes{"greedy": 30 * gib}, planError: errors.Join(ErrUnknown, ErrTooEarly)})
+	w.run(time.Minute)
+	w.planError = nil
+	w.run(2 * time.Second)
+	w.did("image a")
 }
 
 // A pod writes 18 MiB a second. 40 MiB of images would gain two seconds, and take longer to delete.
