@@ -276,6 +276,12 @@ func (a *agent) serve(ctx context.Context, inherited *handover.Inheritance) erro
 	if a.observer != nil {
 		parts.Go(func() error { return a.runKubernetes(work) })
 	}
+	// Pulls are guarded until the last call has ended.
+	calls, endCalls := context.WithCancel(context.WithoutCancel(ctx))
+	defer endCalls()
+	if a.reclaim != nil {
+		parts.Go(func() error { a.reclaim.pulls.Run(calls); return nil })
+	}
 	if a.callsIn != nil {
 		parts.Go(func() error { a.reclaim.files.images.receive(work, a.callsIn); return nil })
 	}
@@ -323,6 +329,9 @@ func (a *agent) serve(ctx context.Context, inherited *handover.Inheritance) erro
 		// While the sockets are open, no other socket can reuse their inode numbers.
 		removed = removeFiles(a.sockets())
 	}
+	if a.reclaim != nil {
+		a.reclaim.pulls.Drain()
+	}
 	endWork()
 	drain, cancel := drainContext(orphaned, grace)
 	defer cancel()
@@ -335,6 +344,7 @@ func (a *agent) serve(ctx context.Context, inherited *handover.Inheritance) erro
 	if drained != nil {
 		a.log.Warn("calls were broken off", zap.Error(drained))
 	}
+	endCalls()
 	err = parts.Wait()
 	if a.reclaim != nil {
 		a.reclaim.files.images.passOn(drained == nil, successor != nil, a.callsOut)
@@ -415,6 +425,9 @@ func drainContext(ctx context.Context, grace time.Duration) (context.Context, co
 
 func (a *agent) close() error {
 	errs := []error{a.offered.Close()}
+	if a.observer != nil {
+		errs = append(errs, a.observer.Close())
+	}
 	if a.upstream != nil {
 		errs = append(errs, a.upstream.Close())
 	}

@@ -129,7 +129,6 @@ func (r *reclaiming) run(ctx context.Context, disconnect func()) error {
 	parts.Go(func() { files.images.keepSaving(ctx) })
 	parts.Go(func() { files.peaks.Watch(ctx, r.node.State, log) })
 	parts.Go(func() { r.admission.Run(ctx) })
-	parts.Go(func() { r.pulls.Run(ctx) })
 	if files.shadow != nil {
 		collect := func(ctx context.Context) ([]record.Step, error) { return r.loop.Collect(ctx, true) }
 		parts.Go(func() {

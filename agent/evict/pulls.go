@@ -45,6 +45,8 @@ type Pulls struct {
 	// namespace is the CRI's in containerd, snapshotter the one that pods get.
 	namespace, snapshotter string
 	contentRoot            atomic.Pointer[contentRoot]
+	// draining is set by [Pulls.Drain].
+	draining atomic.Bool
 }
 
 type contentRoot struct {
@@ -58,8 +60,9 @@ func NewPulls(cfg config.Config, loop *Loop, n node.Live, pictures reclaim.Pictu
 	namespace := cfg.Runtime.Namespace
 	p := &Pulls{loop: loop, node: n, pictures: pictures, store: snapshot.NewStore(runtime, namespace), namespace: namespace, snapshotter: snapshotter}
 	parts := pullroom.Parts{
-		Acts: func() bool { return loop.MayAct() == nil }, Exempt: func(pod *runtimeapi.PodSandboxConfig) bool { return exempt(n.Pods(), pod) },
-		Disks: p.disks, Estimator: p.estimator, Runtime: p.store, Reclaimable: p.reclaimable, Free: p.free, Refused: refused, Log: loop.Log,
+		Acts:   func() bool { return loop.MayAct() == nil || p.draining.Load() },
+		Exempt: func(pod *runtimeapi.PodSandboxConfig) bool { return exempt(n.Pods(), pod) },
+		Disks:  p.disks, Estimator: p.estimator, Runtime: p.store, Reclaimable: p.reclaimable, Free: p.free, Refused: refused, Log: loop.Log,
 	}
 	if cfg.Images.RoomBeforePull {
 		p.registry, parts.Layers = registry.New(), p.layers
@@ -75,6 +78,10 @@ func (p *Pulls) Configure(c *proxy.Config) {
 	c.Watches = map[string]proxy.WatchFunc{method: p.Hold}
 	c.HoldLimits = map[string]time.Duration{method: pullroom.Limit}
 }
+
+// Drain is called before the loop ends. If pulls are stopped now, those in flight still are afterwards: a
+// successor does not see them. Nothing more is deleted for them.
+func (p *Pulls) Drain() { p.draining.Store(p.loop.MayAct() == nil) }
 
 // exempt says whether a pull is for a pod that is critical or static, or may be so.
 func exempt(pods kube.View, pod *runtimeapi.PodSandboxConfig) bool {
@@ -195,7 +202,7 @@ func (p *Pulls) kinds(on engine.Signal) []engine.Reclaim {
 func (p *Pulls) reclaimable(ctx context.Context, on engine.Signal) (bytes int64, _ error) {
 	for _, kind := range p.kinds(on) {
 		step, err := p.loop.Reclaimer.Plan(ctx, control.Target{Kind: kind, Signal: on, NeedBytes: garbage.Everything, Urgency: control.Pressure})
-		if err != nil {
+		if err != nil && !errors.Is(err, control.ErrTooEarly) {
 			return 0, err
 		}
 		for _, i := range step.Items {
@@ -237,7 +244,7 @@ func (p *Pulls) free(ctx context.Context, on engine.Signal, needBytes int64, why
 			break
 		}
 		step, err := p.loop.ReclaimNow(ctx, control.Target{Kind: kind, Signal: on, NeedBytes: needBytes - bytes, Urgency: control.Pressure}, why)
-		if err != nil {
+		if err != nil && !errors.Is(err, control.ErrTooEarly) && !errors.Is(err, ErrNotActing) { // a retry within seconds would not help
 			return bytes, err
 		}
 		for _, i := range step.Items {

@@ -196,6 +196,9 @@ func emptyState() *State {
 	return &State{Kubelet: Kubelet{Thresholds: DefaultThresholds()}, Facts: &diskstats.Facts{Images: diskstats.Store{Guessed: true}, Containers: diskstats.Store{Guessed: true}}}
 }
 
+// Close frees what [New] has opened. Until then filesystems can be read, also after Run has returned.
+func (o *Observer) Close() error { return o.layouts.Close() }
+
 // State is the newest node state.
 func (o *Observer) State() *State { return o.newest.Load() }
 
@@ -226,9 +229,6 @@ func (o *Observer) prime() {
 
 // Run observes until ctx ends. It may be called once.
 func (o *Observer) Run(ctx context.Context) {
-	if o.layouts != nil {
-		defer o.layouts.Close() //nolint:errcheck // it was only read
-	}
 	o.trackers.start(ctx)
 	var parts sync.WaitGroup
 	defer parts.Wait()

@@ -32,6 +32,7 @@ import (
 	"github.com/cleave-cri/cleave/lab/scenario"
 	"github.com/cleave-cri/cleave/lab/scenarionode"
 	"github.com/cleave-cri/cleave/lab/wait"
+	"github.com/cleave-cri/cleave/reclaim/seen"
 )
 
 // pullNode has room for about 130 MiB, less an unused image, and 3000 inodes on the disk called images. Its
@@ -126,6 +127,48 @@ func TestPullThatFitsAfterReclaim(t *testing.T) {
 	}
 }
 
+// For two minutes after a start without saved state no image may be deleted. A pull must not wait for that beyond its line.
+func TestPullAfterARestart(t *testing.T) {
+	t.Parallel()
+	n := startPullNode(t, fmt.Sprintf(pullNode, "{nodefs: images}", "8Mi", false))
+	if err := errors.Join(n.Cleave.Kill(t.Context()), os.Remove(filepath.Join(n.Cleave.Config().StateDir, seen.FileName)), n.Cleave.Start(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+	n.await(t, "it may not delete images", func() error { return n.says(t, "plan", "not all calls of the last minutes were seen") })
+	n.doesNotFit(t, "zeros", withTop(t, must(zeros())(t)), "cancelled: it needs at least")
+}
+
+// A pull is passed on by the process that it began with, which has to guard it to its end.
+func TestPullDuringAHandover(t *testing.T) {
+	t.Parallel()
+	n := startPullNode(t, fmt.Sprintf(pullNode, "{nodefs: images}", "8Mi", false))
+	built, ref := withTop(t, must(zeros())(t)), scenarionode.Reference("zeros")
+	layers := must(built.Layers())(t)
+	must(n.Registry.Push(t.Context(), ref, built))(t)
+	if err := n.Registry.Slow(ref, 8*time.Second); err != nil {
+		t.Fatal(err)
+	}
+	n.Registry.Stall(must(layers[len(layers)-1].Digest())(t).String())
+	pulled := make(chan error, 1)
+	go func() { pulled <- n.pull(t, "zeros", nil) }()
+	n.await(t, "the pull has begun", func() error {
+		if leases, err := n.leases(t); len(leases) == 0 {
+			return fmt.Errorf("no lease: %w", err)
+		}
+		return nil
+	})
+	waitOld := must(n.Cleave.HandOver(t.Context()))(t)
+	if err := <-pulled; status.Code(err) != codes.ResourceExhausted {
+		t.Errorf("the pull has ended with: %v", err)
+	}
+	if err := waitOld(t.Context()); err != nil {
+		t.Error(err)
+	}
+	if leases, err := n.leases(t); err != nil || len(leases) > 0 {
+		t.Errorf("left are the leases %v, %v", leases, err)
+	}
+}
+
 // withTop adds a small layer.
 func withTop(t *testing.T, below v1.Image) v1.Image {
 	t.Helper()
@@ -193,6 +236,12 @@ func (n pullingNode) available(t *testing.T) (bytes int64, inodes uint64) {
 	return int64(st.Bavail) * st.Bsize, st.Ffree //nolint:gosec // of a small disk
 }
 
+func (n pullingNode) leases(t *testing.T) ([]*leasesapi.Lease, error) {
+	client := leasesapi.NewLeasesClient(testnode.Dial(t, n.Runtime.Endpoint()).Conn())
+	list, err := client.List(metadata.AppendToOutgoingContext(t.Context(), "containerd-namespace", "k8s.io"), &leasesapi.ListRequest{})
+	return list.GetLeases(), err
+}
+
 // doesNotFit pulls an image whose last layer never arrives, so that only cleave can end the pull.
 func (n pullingNode) doesNotFit(t *testing.T, name string, built v1.Image, text string) {
 	t.Helper()
@@ -205,10 +254,9 @@ func (n pullingNode) doesNotFit(t *testing.T, name string, built v1.Image, text 
 	if status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), text) {
 		t.Fatalf("%s: want %q, got %v", name, text, err)
 	}
-	leases := leasesapi.NewLeasesClient(testnode.Dial(t, n.Runtime.Endpoint()).Conn())
 	n.await(t, "the space of "+name+" is back", func() error {
-		left, err := leases.List(metadata.AppendToOutgoingContext(t.Context(), "containerd-namespace", "k8s.io"), &leasesapi.ListRequest{})
-		if bytes, inodes := n.available(t); err != nil || len(left.GetLeases()) > 0 || bytes < bytesBefore-1<<20 || inodes < inodesBefore-10 {
+		left, err := n.leases(t)
+		if bytes, inodes := n.available(t); err != nil || len(left) > 0 || bytes < bytesBefore-1<<20 || inodes < inodesBefore-10 {
 			return fmt.Errorf("%d of %d bytes, %d of %d inodes, leases %v, %w", bytes, bytesBefore, inodes, inodesBefore, left, err)
 		}
 		return nil

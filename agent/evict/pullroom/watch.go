@@ -352,11 +352,12 @@ func (g *Guard) cancel(p *pull, r Refusal, a attempt) (running bool) {
 	return running
 }
 
-// discard deletes what a cancelled pull has written.
+// discard deletes what a cancelled pull has written. It tries once even if ctx has ended: after a handover,
+// the end of the last pull ends the process.
 func (g *Guard) discard(ctx context.Context, image string, stored snapshot.Pull) {
 	var err error
-	for try := 0; try < discardTries && wait.For(ctx, time.Duration(try)*retryRest, nil); try++ {
-		if _, err = within(ctx, Limit, func(ctx context.Context) (none struct{}, _ error) {
+	for try := 0; try < discardTries && (try == 0 || wait.For(ctx, time.Duration(try)*retryRest, nil)); try++ {
+		if _, err = within(context.WithoutCancel(ctx), Limit, func(ctx context.Context) (none struct{}, _ error) {
 			return none, g.parts.Runtime.DiscardPull(ctx, stored)
 		}); err == nil {
 			return
