@@ -109,6 +109,8 @@ type pace struct {
 	// unexplainedAt is since when there is more unexplained usage than was searched for.
 	unexplainedAt           time.Time
 	nextMeasure, nextSearch time.Time
+	// nextActive is when active folders may be measured again, while measuring all of them rests.
+	nextActive time.Time
 	// cost is the processor time of the last measurement.
 	cost time.Duration
 	// dirty is the size of the node's dirty pages at the last poll.
@@ -297,18 +299,25 @@ func (t *tracker) step(ctx context.Context) (more bool) {
 	return more && wait.For(ctx, traceRound-time.Since(began), nil)
 }
 
-// refresh measures the known files and publishes them, unless measuring has to rest.
+// refresh measures the known files and publishes them, and says whether that was all of them. During a long
+// rest it measures only active folders: many files of one writer must not hide the next one.
 func (t *tracker) refresh(ctx context.Context, s *State, disk writes.Disk) (measured bool) {
-	if time.Now().Before(t.nextMeasure) {
+	rest := time.Until(t.nextMeasure)
+	all := rest <= 0
+	if !all && (rest < 2*traceRound || time.Now().Before(t.nextActive)) {
 		return false
 	}
 	var entries Ledger
-	t.cost = index.CostOf(func() { entries = t.measure(ctx, t.o.surveyed.Load().lookUp(), s.Host, disk, t.fs) })
-	t.nextMeasure = time.Now().Add(measureRest * t.cost)
+	cost := index.CostOf(func() { entries = t.measure(ctx, t.o.surveyed.Load().lookUp(), s.Host, disk, t.fs, all) })
+	if next := time.Now().Add(measureRest * cost); all {
+		t.cost, t.nextMeasure = cost, next
+	} else {
+		t.nextActive = next
+	}
 	if old := t.entries.Swap(&entries); len(entries) > 0 || old != nil && len(*old) > 0 {
 		wake(t.o.news)
 	}
-	return true
+	return all
 }
 
 // trace traces the disk's writes for one round.

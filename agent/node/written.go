@@ -41,8 +41,12 @@ type share struct {
 	hostPath string
 }
 
-// measure measures what the writers have, and returns it as entries of the ledger.
-func (w *written) measure(ctx context.Context, known *lookups, host Host, disk writes.Disk, fs index.FS) (out Ledger) {
+// measure measures what the writers have, all or only in active folders, and returns it as entries of the ledger.
+func (w *written) measure(ctx context.Context, known *lookups, host Host, disk writes.Disk, fs index.FS, all bool) (out Ledger) {
+	measure := writes.MeasureActive[share]
+	if all {
+		measure = writes.Measure[share]
+	}
 	began, pods := time.Now(), map[string]Owner{}
 	ownerOf := func(writer writes.Writer) (_ Owner, gone bool) {
 		if pod := known.pods[writer.Container]; pod != nil && writer.Container != "" {
@@ -58,7 +62,7 @@ func (w *written) measure(ctx context.Context, known *lookups, host Host, disk w
 		}
 		return Owner{Name: pod.String() + " (gone)"}, true
 	}
-	usages, _ := writes.Measure(ctx, &w.files, disk, func(folder string, writers []writes.Writer) share { //nolint:errcheck // only at the end
+	usages, _ := measure(ctx, &w.files, disk, func(folder string, writers []writes.Writer) share { //nolint:errcheck // only at the end
 		var present, gone []Owner
 		s := share{class: ClassHost}
 		for _, writer := range writers {

@@ -36,8 +36,18 @@ type folder struct {
 	byName, byShape map[string]writers
 	// tree is the writer of everything below; nil if files are told apart.
 	tree *Writer
-	// bytes is what they had when they were last measured.
-	bytes int64
+	// shares are the result of the last measurement, bytes and inodes their sum.
+	shares        []share
+	bytes, inodes int64
+	// active says that it was written since then, or had changed by then.
+	active bool
+}
+
+// share is what a set of writers has in a folder.
+type share struct {
+	dir     string
+	writers []Writer
+	usage   *Usage
 }
 
 // writers are those of a file, the latest last. An unknown one is alone.
@@ -63,6 +73,7 @@ func (f *Files) Add(d Disk, path string, w Writer) {
 	dir, name := filepath.Dir(path), filepath.Base(path)
 	if root, tree := f.treeOf(dir); tree != nil {
 		if w == *tree || w == (Writer{}) {
+			f.folders[root].active = true
 			return
 		}
 		delete(f.folders, root) // it is shared after all
@@ -83,6 +94,7 @@ func (f *Files) Add(d Disk, path string, w Writer) {
 		in = &folder{byName: map[string]writers{}, byShape: map[string]writers{}}
 		f.folders[dir] = in
 	}
+	in.active = true
 	if shape := shapeOf(name); len(in.byShape) < mostShapes || in.byShape[shape] != nil {
 		in.byShape[shape] = in.byShape[shape].with(w)
 	}
@@ -158,8 +170,14 @@ func (f *Files) findTrees(d Disk) {
 		if enough := b.folders >= treeFrom || b.folders >= numberedFrom && b.several && !b.mixed; !enough || len(b.writers) != 1 || !b.writers.known() || d.Shared(root) {
 			continue
 		}
-		maps.DeleteFunc(f.folders, func(dir string, _ *folder) bool { return fsstats.Within(dir, root) })
-		f.folders[root] = &folder{tree: &b.writers[0]}
+		tree := &folder{tree: &b.writers[0], active: true}
+		for dir, in := range f.folders {
+			if fsstats.Within(dir, root) {
+				tree.shares, tree.inodes = append(tree.shares, in.shares...), tree.inodes+in.inodes
+				delete(f.folders, dir)
+			}
+		}
+		f.folders[root] = tree
 		f.findTrees(d)
 		return
 	}

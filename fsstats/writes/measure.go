@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io/fs"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 
@@ -15,6 +16,9 @@ import (
 
 // named is how many files or folders a Usage names.
 const named = 3
+
+// quickInodes is the most that a folder has which [MeasureActive] measures.
+const quickInodes = 2000
 
 // Item is a file, or the files of one writer in a folder.
 type Item struct {
@@ -35,6 +39,16 @@ type Usage struct {
 // Measure adds up the files whose writers are known, in the groups that group names. It forgets
 // files that are gone.
 func Measure[K comparable](ctx context.Context, f *Files, d Disk, group func(folder string, writers []Writer) K) (map[K]*Usage, error) {
+	return measure(ctx, f, d, group, func(*folder) bool { return true })
+}
+
+// MeasureActive is a quick [Measure]: folders that are large, or were not seen to change, keep their last
+// figures as long as they exist.
+func MeasureActive[K comparable](ctx context.Context, f *Files, d Disk, group func(folder string, writers []Writer) K) (map[K]*Usage, error) {
+	return measure(ctx, f, d, group, func(in *folder) bool { return in.active && in.inodes <= quickInodes })
+}
+
+func measure[K comparable](ctx context.Context, f *Files, d Disk, group func(string, []Writer) K, anew func(*folder) bool) (map[K]*Usage, error) {
 	out := map[K]*Usage{}
 	add := func(dir string, ws []Writer, in *Usage) {
 		key := group(dir, ws)
@@ -52,15 +66,24 @@ func Measure[K comparable](ctx context.Context, f *Files, d Disk, group func(fol
 		f.findTrees(d)
 	}
 	for dir, in := range f.folders {
-		err := fs.ErrNotExist
-		if !d.owned(dir) {
-			err = in.measure(ctx, d, dir, add)
+		var err error
+		switch {
+		case d.owned(dir):
+			err = fs.ErrNotExist
+		case anew(in):
+			err = in.update(ctx, d, dir)
+		default:
+			_, err = os.Lstat(d.Root + dir)
 		}
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
 		if errors.Is(err, fs.ErrNotExist) {
 			delete(f.folders, dir)
+		} else if err == nil {
+			for _, s := range in.shares {
+				add(s.dir, s.writers, s.usage)
+			}
 		}
 		f.names += len(in.byName)
 	}
@@ -69,6 +92,17 @@ func Measure[K comparable](ctx context.Context, f *Files, d Disk, group func(fol
 		u.Largest = u.most()
 	}
 	return out, nil
+}
+
+// update measures the folder, and keeps the result.
+func (in *folder) update(ctx context.Context, d Disk, dir string) error {
+	bytes, inodes := in.bytes, in.inodes
+	in.shares, in.inodes = nil, 0
+	err := in.measure(ctx, d, dir, func(dir string, ws []Writer, u *Usage) {
+		in.shares, in.inodes = append(in.shares, share{dir, ws, u}), in.inodes+u.Inodes
+	})
+	in.active = in.bytes != bytes || in.inodes != inodes
+	return err
 }
 
 // measure passes the usage of each set of writers in the folder to add.

@@ -102,6 +102,38 @@ func TestWhoseFiles(t *testing.T) {
 	}
 }
 
+func TestMeasureActive(t *testing.T) {
+	t.Parallel()
+	d, f := folderAsDisk(t, "/many/0", "/calm/0", "/growing/0", "/gone/0"), &Files{}
+	for i := range quickInodes {
+		must(t, os.WriteFile(fmt.Sprint(d.Root, "/many/", i+1), nil, 0o600))
+	}
+	write := func(dirs ...string) {
+		for _, dir := range dirs {
+			must(t, os.MkdirAll(d.Root+dir, 0o700), os.WriteFile(d.Root+dir+"/0", make([]byte, 2*block), 0o600))
+		}
+	}
+	for _, dir := range []string{"/many", "/calm", "/growing", "/gone"} {
+		f.Add(d, dir+"/0", Writer{Unit: dir})
+	}
+	blocksOf(t, f, d)
+	write("/growing")
+	blocksOf(t, f, d)
+
+	write("/many", "/calm", "/new")
+	f.Add(d, "/many/0", Writer{Unit: "/many"})
+	f.Add(d, "/new/0", Writer{Unit: "/new"})
+	must(t, os.RemoveAll(d.Root+"/gone"), os.WriteFile(d.Root+"/growing/0", make([]byte, 3*block), 0o600))
+	all, err := MeasureActive(t.Context(), f, d, func(dir string, _ []Writer) string { return dir })
+	got := map[string]int64{}
+	for dir, u := range all {
+		got[dir] = u.Bytes / block
+	}
+	if diff := cmp.Diff(map[string]int64{"/many": 1, "/calm": 1, "/growing": 3, "/new": 2}, got); diff != "" || err != nil {
+		t.Errorf("%v; blocks (-want +got):\n%s", err, diff)
+	}
+}
+
 // A writer in many folders has their tree, until another one shows there. A folder of the system is never one.
 func TestTrees(t *testing.T) {
 	t.Parallel()
