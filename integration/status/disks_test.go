@@ -15,6 +15,7 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/gateway"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
@@ -199,4 +200,33 @@ func TestEmptyFiles(t *testing.T) {
 	must(t, err)
 	n.prints(t, `WHO    /\S+ +200.0Mi in claim shop/data`, "status")
 	n.prints(t, short, "status")
+}
+
+// TestWriterAfterManyFiles: measuring a service's many files is followed by a long rest. A pod that begins to
+// write meanwhile is found all the same.
+func TestWriterAfterManyFiles(t *testing.T) {
+	t.Parallel()
+	if os.Getenv(longEnv) == "" {
+		t.Skip("takes minutes: `make test-status` runs it")
+	}
+	n := startLaidOut(t, layout{disks: []disk.FS{disk.Ext4, memory}, on: map[area]int{hostData: 1}})
+	queue, cache := filepath.Join(n.paths[hostData], "queue"), filepath.Join(n.paths[hostData], "cache")
+	must(t, os.MkdirAll(queue, 0o755), os.MkdirAll(cache, 0o755))
+	n.start(t, "writer", node.BusyboxImage, "cd /data; until [ -e go ]; do sleep 0.2; done; for i in $(seq 38); do dd if=/dev/zero of=part$i bs=1M count=5; sleep 0.5; done"+stay,
+		&runtimeapi.Mount{HostPath: cache, ContainerPath: "/data"})
+	n.service(t, "mail.service", "cd "+queue+"; i=0; while [ $i -lt 300000 ]; do true >msg$i; i=$((i+1)); [ $((i%20000)) = 0 ] && sleep 1; done")
+	has := func(class string, bytes, inodes uint64) func(view.Status) error {
+		return func(s view.Status) error {
+			for _, f := range s.Filesystems {
+				if slices.ContainsFunc(f.Classes, func(c nodestate.ClassUsage) bool { return c.Class == class && c.Bytes >= bytes && c.Inodes >= inodes }) {
+					return nil
+				}
+			}
+			return fmt.Errorf("too little is %s: %+v", class, s.Filesystems)
+		}
+	}
+	_, err := n.until(t, patience, has(nodestate.ClassHost, 0, 200_000))
+	must(t, err, os.WriteFile(filepath.Join(cache, "go"), nil, 0o600))
+	_, err = n.until(t, findLimit, has(nodestate.ClassHostPath, 100<<20, 0))
+	must(t, err)
 }
