@@ -72,7 +72,7 @@ func integrationTests(name, env string) step {
 func quickTests() []row {
 	return []row{{
 		name: "test", about: "Lint and all quick tests, against real programs; CI runs this",
-		takes: "12 min", root: true, peers: append(kubernetes("critest"), readers()...), diagnose: true,
+		takes: "15 min", root: true, peers: append(kubernetes("critest"), readers()...), diagnose: true,
 		prepare: function(clearResults),
 		parts:   []string{"lint", "test-unit", "test-integration", "test-oracle", "test-alerts"},
 	}, {
