@@ -114,7 +114,7 @@ func (s Signal) first(layout Layout) Signal {
 // pendingFrees drops what has become available, and what is no longer awaited. On each filesystem
 // the newly available space is shared out among all that was freed, oldest first, so that it counts
 // once. What remains counts from the present available space: space that arrived is not awaited
-// again when others use it. Writes may hide its arrival, and nobody reports that of a deletion. So a deletion's
+// again when others use it. Writes may hide its arrival, and no event reports that of a deletion. So a deletion's
 // space is awaited only until as much has been written.
 func (c Config) pendingFrees(s State, layout Layout, seen Observations, now time.Time) []Freed {
 	arrived, written, before := map[pool]int64{}, map[pool]int64{}, map[pool]int64{}

@@ -14,7 +14,7 @@ var ErrInUse = errors.New("it is open or mapped")
 
 // IfUnused calls do with the facts of a regular file, unless the file is open or mapped anywhere: in a
 // process of any namespace, in flight over a socket, or as a loop device. The kernel grants a write lease
-// only then, and has whoever opens the file wait until do has returned (fcntl(2), "Leases"). That needs
+// only then, and blocks any open of the file until do has returned (fcntl(2), "Leases"). That needs
 // CAP_LEASE for files of other users.
 func (r *Root) IfUnused(name string, do func(Place) error) error {
 	return r.on("check", name, func(dir int, base string) error {
