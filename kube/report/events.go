@@ -106,8 +106,8 @@ func Pod(namespace, name, uid string) *Object {
 	return &Object{APIVersion: "v1", Kind: "Pod", Namespace: namespace, Name: name, UID: uid}
 }
 
-// Events sends events. Events that differ only in their figures are counted as one; if there are
-// too many, some are dropped.
+// Events sends events. Identical ones are counted as one. Of those that differ only in their notes, the
+// newest is sent once a minute. If there are too many, some are dropped.
 type Events struct {
 	api  EventAPI
 	node string
@@ -121,7 +121,7 @@ type Events struct {
 	wake    chan struct{}
 }
 
-// key is what events have in common that are counted as one.
+// key is what events have in common that are sent at most once a minute.
 type key struct {
 	reason  Reason
 	warning bool
@@ -186,11 +186,11 @@ func (e *Events) tellLocked(v Event, now time.Time) {
 	}
 	t := e.known[k]
 	if t != nil && now.Sub(t.first) < window && !t.refused {
+		if t.event.Note != shorten(v.Note) { // a note can't be changed, so a new event is sent instead of the update
+			t.event, t.count, t.created = e.make(v, now), 0, false
+		}
 		t.count++
 		t.seen = now
-		if t.said.IsZero() {
-			t.event.Note = shorten(v.Note) // the API server does not allow changing it later
-		}
 	} else {
 		if len(e.waiting) >= maxWaiting {
 			e.dropped++
@@ -364,10 +364,15 @@ func (e *Events) say(ctx context.Context, t *trackedEvent) {
 	if !again && apierrors.IsAlreadyExists(err) {
 		err = nil // the answer to an earlier attempt was lost
 	}
-	t.created = t.created || err == nil
 	if err != nil {
 		e.failed++
 		e.last = fmt.Errorf("send event %s: %w", event.Reason, err)
+	}
+	if t.event.Name != event.Name {
+		return // one with a newer note has taken its place meanwhile
+	}
+	t.created = t.created || err == nil
+	if err != nil {
 		// An event that was deleted, or was never created, has to be created again.
 		t.refused = !again || apierrors.IsNotFound(err)
 		if t.failures++; !again && event.Reason == string(Evicted) && t.failures < maxAttempts && !t.queued && len(e.waiting) < maxWaiting {

@@ -135,6 +135,27 @@ func TestEventsAreCounted(t *testing.T) {
 	})
 }
 
+// TestEventsHaveTheNoteOfTheirTime: new figures make a new event, but no more requests.
+func TestEventsHaveTheNoteOfTheirTime(t *testing.T) {
+	t.Parallel()
+	tell(t, func(t *testing.T, e *Events, api *fakeEvents) {
+		note := func(at time.Time) string { return "as of " + at.Format(time.TimeOnly) }
+		for range 30 { // 5 minutes
+			e.Tell(Event{Reason: HostWriter, Note: note(time.Now())})
+			pass(10 * time.Second)
+		}
+		created, patched := api.sent()
+		if len(created) != 6 || len(patched) != 0 {
+			t.Fatalf("created %d, patched %d", len(created), len(patched))
+		}
+		for _, event := range created {
+			if event.Note != note(event.EventTime.Time) || event.Series != nil {
+				t.Errorf("at %s: %q, %+v", event.EventTime, event.Note, event.Series)
+			}
+		}
+	})
+}
+
 // TestEventsAreLimited: many different events don't flood the API server, and dropped ones are
 // counted.
 func TestEventsAreLimited(t *testing.T) {
