@@ -26,6 +26,27 @@ type hostWriters struct {
 	current atomic.Pointer[[]view.HostWriter]
 	// named is the last writer of each filesystem, by device.
 	named map[string]namedWriter
+	// usage is what each holder had at the last look.
+	usage map[node.HolderID]holderUsage
+}
+
+type holderUsage struct {
+	bytes, inodes uint64
+	grewAt        time.Time
+}
+
+// observe notes which holders have grown since the last call, and returns for how long each has not.
+func (hw *hostWriters) observe(holders []node.Holder, now time.Time) (idle func(node.Holder) time.Duration) {
+	usage := make(map[node.HolderID]holderUsage, len(holders))
+	for _, h := range holders {
+		last, known := hw.usage[h.ID()]
+		if !known || h.Bytes > last.bytes || h.Inodes > last.inodes {
+			last.grewAt = now
+		}
+		usage[h.ID()] = holderUsage{h.Bytes, h.Inodes, last.grewAt}
+	}
+	hw.usage = usage
+	return func(h node.Holder) time.Duration { return now.Sub(usage[h.ID()].grewAt) }
 }
 
 type namedWriter struct {
@@ -82,7 +103,7 @@ func (in *inspector) nameHostWriters(state *node.State, now time.Time) {
 	if slices.ContainsFunc(state.Ledger, func(e node.Entry) bool { return e.Key.Kind == owners.Writer }) {
 		s := view.StatusOf(state)
 		s.WithForecasts(in.history.trend(), now)
-		writers = s.HostWriters(now)
+		writers = s.HostWriters(now, in.hostWriters.observe(s.Holders, now))
 	}
 	if events := in.hostWriters.update(writers, now); in.reclaim != nil {
 		in.reclaim.messenger.send(events...)

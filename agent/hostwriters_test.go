@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 )
 
@@ -48,5 +49,20 @@ func TestAnEarlierWriterHidesNoLaterOne(t *testing.T) {
 	events := hw.update([]view.HostWriter{{Device: "8:1", Name: "app.service"}}, now.Add(time.Second))
 	if w, _ := hw.of("8:1"); w.Name != "app.service" || len(events) != 1 {
 		t.Errorf("%q is named, with %d events", w.Name, len(events))
+	}
+}
+
+func TestHowLongAHolderHasNotGrown(t *testing.T) {
+	t.Parallel()
+	var hw hostWriters
+	now := time.Now()
+	for i, step := range []struct {
+		bytes, inodes uint64
+		idle          time.Duration
+	}{{5, 1, 0}, {5, 1, time.Minute}, {4, 1, 2 * time.Minute}, {5, 1, 0}, {5, 2, 0}} {
+		h := node.Holder{Name: "app.service", Bytes: step.bytes, Inodes: step.inodes}
+		if got := hw.observe([]node.Holder{h}, now.Add(time.Duration(i)*time.Minute))(h); got != step.idle {
+			t.Errorf("step %d: %s, want %s", i, got, step.idle)
+		}
 	}
 }

@@ -16,6 +16,11 @@ const (
 	// hostWriterAhead is how long before a forecast shortage a writer is named. Without a forecast it is
 	// named when hostWriterReach times its growth of the last minutes would take the remaining room.
 	hostWriterAhead, hostWriterReach = 6 * time.Hour, 4
+	// A writer has stopped if it has not grown for fastPause, or for slowPause if it is named for its growth
+	// over hours.
+	fastPause, slowPause = 2 * time.Minute, 15 * time.Minute
+	// fairShare says that a writer has to explain a quarter of what a filesystem has lost.
+	fairShare = 4
 	// longestPath bounds a path in a label or an event, in bytes.
 	longestPath = 256
 )
@@ -35,6 +40,12 @@ func ofHost(h node.Holder) bool {
 		return false
 	}
 	return h.Parts[0].Class == node.ClassHost || h.Parts[0].Class == node.ClassHostOpen
+}
+
+// isCleave says whether a holder is this process, or the other one in a handover. Their files are allocated
+// once, and never grow.
+func isCleave(h node.Holder) bool {
+	return h.UID == "" && (h.Name == "process cleave" || h.Name == "cleave.service")
 }
 
 // largestPath is the file or folder in which a writer of the host has most of what is short; empty if unknown.
@@ -57,10 +68,11 @@ func (s Short) largestPath(h node.Holder) string {
 
 // HostWriters are the writers of the host that will make a filesystem short, or have done so: at most one
 // for each. It goes by the forecasts of [Status.WithForecasts], and by recent growth, which needs no minutes.
-func (s Status) HostWriters(now time.Time) (out []HostWriter) {
+// idle says for how long a holder has not grown.
+func (s Status) HostWriters(now time.Time, idle func(node.Holder) time.Duration) (out []HostWriter) {
 	for _, f := range s.Filesystems {
 		for _, r := range rooms([]FilesystemStatus{f}, s.Kubelet.thresholds()) {
-			h, ok := r.filler(f, s.Holders)
+			h, ok := r.filler(f, s.Holders, idle)
 			if !ok || !ofHost(h) || s.IsStuck(f) {
 				continue
 			}
@@ -77,21 +89,44 @@ func (s Status) HostWriters(now time.Time) (out []HostWriter) {
 	return out
 }
 
-// filler is the holder whose growth takes the room of a filesystem; ok is false if there is room enough.
-func (s Short) filler(f FilesystemStatus, holders []node.Holder) (_ node.Holder, ok bool) {
-	list := s.Rank(holders, len(holders))
+// filler is the holder whose growth takes the room of a filesystem; ok is false if there is room enough, or
+// if no holder explains a fair share and is still growing.
+func (s Short) filler(f FilesystemStatus, holders []node.Holder, idle func(node.Holder) time.Duration) (_ node.Holder, ok bool) {
+	list := slices.DeleteFunc(s.Rank(holders, len(holders)), isCleave)
 	if len(list) == 0 {
 		return node.Holder{}, false
 	}
-	fastest := slices.MaxFunc(list, func(a, b node.Holder) int { return cmp.Compare(s.growthOf(a), s.growthOf(b)) })
-	if grew := positive(s.growthOf(fastest)); grew > s.Capacity/200 && s.Available <= s.least()+hostWriterReach*grew {
-		return fastest, true
+	grows := func(h node.Holder, pause time.Duration) bool {
+		return idle(h) < pause || s.Available <= s.Capacity/200 // nothing can grow on a full disk
 	}
-	if c := f.Forecast; c != nil && c.Inodes == s.Inodes && c.InSeconds < hostWriterAhead.Seconds() && c.GrowerPerHour > c.PerHour/4 {
+	fastest, fair := s.fastest(list)
+	if grew := positive(s.growthOf(fastest)); grew > s.Capacity/200 && s.Available <= s.least()+hostWriterReach*grew {
+		if fair && grows(fastest, fastPause) {
+			return fastest, true
+		}
+		if s.Available < s.least() {
+			return node.Holder{}, false
+		}
+	}
+	if c := f.Forecast; c != nil && c.Inodes == s.Inodes && c.InSeconds < hostWriterAhead.Seconds() && c.GrowerPerHour > c.PerHour/fairShare {
 		if i := slices.IndexFunc(list, func(h node.Holder) bool { return HolderName(h) == c.Grower }); i >= 0 {
-			return list[i], true
+			return list[i], grows(list[i], slowPause)
 		}
 	}
 	// There is no forecast once it is short, and a slow writer may have taken days for that.
-	return list[0], s.Available < s.least()
+	used := s.Capacity - min(s.Available, s.Capacity)
+	return list[0], s.Available < s.least() && s.amountOf(list[0]) >= used/fairShare && grows(list[0], slowPause)
+}
+
+// fastest is the one of some holders that has grown most in the last minutes. fair says that it explains a
+// fair share of the growth of all.
+func (s Short) fastest(list []node.Holder) (h node.Holder, fair bool) {
+	var all int64
+	for _, other := range list {
+		all += max(0, s.growthOf(other))
+		if s.growthOf(other) > s.growthOf(h) {
+			h = other
+		}
+	}
+	return h, all > 0 && s.growthOf(h) >= all/fairShare
 }

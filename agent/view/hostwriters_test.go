@@ -28,6 +28,9 @@ func TestHostWriters(t *testing.T) {
 			h.Grew, s.Filesystems[0].Forecast = nil, &history.Forecast{InSeconds: in.Seconds(), PerHour: 100, Grower: h.Name, GrowerPerHour: 90}
 		}
 	}
+	idle := func(d time.Duration) func(node.Holder) time.Duration {
+		return func(node.Holder) time.Duration { return d }
+	}
 	const log = `/var/log/sys\nlog`
 	for name, tc := range map[string]struct {
 		change func(Status, *node.Holder)
@@ -37,10 +40,16 @@ func TestHostWriters(t *testing.T) {
 		"room enough":     {func(_ Status, h *node.Holder) { h.Grew.Bytes = 1 << 30 }, ""},
 		"a pod is faster": {func(s Status, _ *node.Holder) { s.Holders[1].Grew = &node.Growth{Bytes: 5 << 30} }, ""},
 		"unknown":         {func(_ Status, h *node.Holder) { h.Name = node.HolderUnknown }, ""},
-		"a reader":        {func(_ Status, h *node.Holder) { h.Name = "shop/shipper" + node.OnlyReads }, ""},
-		"in hours":        {forecast(5 * time.Hour), log},
-		"in days":         {forecast(48 * time.Hour), ""},
-		"inodes":          {func(_ Status, h *node.Holder) { h.Grew.Bytes, h.Grew.Inodes = 0, 300 }, "/var/spool"},
+		"cleave":          {func(_ Status, h *node.Holder) { h.Name = "process cleave" }, ""},
+		"one of many": {func(s Status, _ *node.Holder) {
+			for i := range 4 {
+				s.Holders[i].Grew = &node.Growth{Bytes: 2900 << 20}
+			}
+		}, ""},
+		"a reader": {func(_ Status, h *node.Holder) { h.Name = "shop/shipper" + node.OnlyReads }, ""},
+		"in hours": {forecast(5 * time.Hour), log},
+		"in days":  {forecast(48 * time.Hour), ""},
+		"inodes":   {func(_ Status, h *node.Holder) { h.Grew.Bytes, h.Grew.Inodes = 0, 300 }, "/var/spool"},
 		"short, and largest": {func(s Status, h *node.Holder) {
 			h.Grew, h.Bytes, s.Filesystems[0].AvailableBytes = nil, 40<<30, 1<<30
 		}, log},
@@ -48,15 +57,23 @@ func TestHostWriters(t *testing.T) {
 	} {
 		s, h := start()
 		tc.change(s, h)
-		if got := s.HostWriters(now); len(got) != min(len(tc.path), 1) || len(got) > 0 && (got[0].Name != h.Name || got[0].Path != tc.path) {
+		if got := s.HostWriters(now, idle(0)); len(got) != min(len(tc.path), 1) || len(got) > 0 && (got[0].Name != h.Name || got[0].Path != tc.path) {
 			t.Errorf("%s: %+v, want the path %q", name, got, tc.path)
 		}
 	}
 
 	s, h := start()
+	if got := s.HostWriters(now, idle(3*time.Minute)); got != nil {
+		t.Errorf("it has stopped: %+v", got)
+	}
+	if s.Filesystems[0].AvailableBytes = 0; len(s.HostWriters(now, idle(3*time.Minute))) != 1 {
+		t.Error("a writer that a full disk has stopped is not named")
+	}
+
+	s, h = start()
 	const want = "rsyslog.service is filling /dev/sda1 (volumes, images, writable layers, logs): 16.0Gi free of 80.0Gi; the kubelet evicts below 8.0Gi. " +
 		"It has 4.0Gi, +3.0Gi in 5 min; largest: " + log + ". Evicting pods does not stop it."
-	if got := s.HostWriters(now)[0].Event.Note; got != want {
+	if got := s.HostWriters(now, idle(0))[0].Event.Note; got != want {
 		t.Errorf("the event says\n%s\nwant\n%s", got, want)
 	}
 	h.Bytes = 40 << 30
