@@ -240,6 +240,8 @@ func (t *explainer) evictions() {
 		switch {
 		case lives:
 			verb = "would have been next"
+		case t.would && t.onlyIfCause():
+			verb = "would be evicted only if it caused the shortage"
 		case t.would, len(t.r.Evicted) == 0:
 			verb = "would be evicted first"
 		}
@@ -262,6 +264,13 @@ func (t *explainer) evictions() {
 			t.say("Evicting %s freed %s (%s expected).", t.name(e.UID), size(*e.ActualBytes), size(*e.ExpectedBytes))
 		}
 	}
+}
+
+// onlyIfCause says that the victim of a hypothetical decision may be a bystander: while the threshold is not met,
+// it is the first of the ranking unless a pod is known to fill the disk.
+func (t *explainer) onlyIfCause() bool {
+	o, threshold := t.r.Config.Options, t.r.Decision.Threshold
+	return o.HoldFire && o.OnlyWhoHelps && !threshold.Met(t.r.Input.Summary.Observe()[threshold.Signal])
 }
 
 // growth says what the victim has written, if that is known.

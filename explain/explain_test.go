@@ -130,7 +130,7 @@ func TestIfShort(t *testing.T) {
 	}
 	r.Decision = list[0]
 	for pod, want := range map[string][]string{
-		"":             {"nodefs.available: 40.0Gi free of 100.0Gi; pods are evicted below 10.0Gi.", "shop/greedy would be evicted first (rank 2 of 7). It uses 30.0Gi"},
+		"":             {"nodefs.available: 40.0Gi free of 100.0Gi; pods are evicted below 10.0Gi.", "shop/greedy would be evicted only if it caused the shortage (rank 2 of 7). It uses 30.0Gi"},
 		"shop/behaved": {"nodefs.available: 40.0Gi", "shop/behaved stays (rank 7): it uses 50.0Gi, within its request."},
 		"static":       {"nodefs.available: 40.0Gi", "shop/static stays (rank 1): static and critical"},
 	} {

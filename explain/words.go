@@ -138,7 +138,7 @@ func Outcome(o engine.Outcome) string {
 		engine.LayoutUnknown: "the filesystem layout is unknown",
 		engine.Refused:       "a split filesystem needs the feature gate KubeletSeparateDiskGC",
 		engine.Blind:         "the disks could not be measured",
-		engine.Calm:          "no action needed",
+		engine.Calm:          "no deletion or eviction is due yet",
 		engine.OverLimit:     "pods exceed their storage limits",
 		engine.Pressure:      "a disk is short",
 		engine.Foreseen:      "a disk will be short soon",

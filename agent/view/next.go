@@ -37,6 +37,8 @@ type NextPods struct {
 	Tied bool `json:"tied,omitempty"`
 	// NoVictim is the reason why no pod would be evicted. It is empty if the first of Pods would be.
 	NoVictim string `json:"nobody,omitempty"`
+	// OnlyIfCause says that Pods are only an order: cleave evicts none of them unless it causes the shortage.
+	OnlyIfCause bool `json:"onlyIfCause,omitempty"`
 }
 
 // NextPod is one of them.
@@ -63,6 +65,7 @@ func nextPods(records []record.Record) (out []NextPods) {
 		if o, ok := r.Input.Summary.Observe()[n.Signal]; ok {
 			n.Met = d.Threshold.Met(o)
 		}
+		n.OnlyIfCause = !n.Met && r.Config.Options.HoldFire && r.Config.Options.OnlyWhoHelps
 		pods := map[string]*engine.Pod{}
 		for i := range r.Input.Pods {
 			pods[r.Input.Pods[i].UID] = &r.Input.Pods[i]
@@ -121,6 +124,11 @@ func (n NextPods) writeText(out *page.Writer) {
 	}
 	if more := n.Count - 1 - len(names); more > 0 {
 		names = append(names, fmt.Sprintf("%d more", more))
+	}
+	if n.OnlyIfCause {
+		names = slices.Insert(names, 0, page.Name(n.Pods[0].Namespace+"/"+n.Pods[0].Name))
+		out.Printf("  %s, cleave would evict only a pod that has caused that. The order among such pods: %s.\n", state, strings.Join(names, ", "))
+		return
 	}
 	then := ""
 	if len(names) > 0 {

@@ -53,10 +53,28 @@ func TestTheNextPodsToGo(t *testing.T) {
 	}
 	var text strings.Builder
 	s.Write(page.NewWriter(&text), time.Now())
-	want := "  if nodefs.available < 10Gi, shop/web-11\\x1b[2J would be evicted first. It uses 11.0Gi without a request, at priority 0." +
-		" Then shop/web-10\\x1b[2J, shop/web-9\\x1b[2J, 8 more.\n  cleave only reports: no pod is evicted"
+	want := "  if nodefs.available < 10Gi, cleave would evict only a pod that has caused that. The order among such pods:" +
+		" shop/web-11\\x1b[2J, shop/web-10\\x1b[2J, shop/web-9\\x1b[2J, 8 more.\n  cleave only reports: no pod is evicted"
 	if !strings.Contains(text.String(), want) {
 		t.Errorf("%s", &text)
+	}
+	if got := evicts(s.Next, fullNode(time.Now()).Filesystems[0], Short{}); strings.Contains(got, "web") {
+		t.Errorf("an idle pod is named: cleave %s", got)
+	}
+}
+
+func TestADiskThatWillSoonBeShortIsNotCalm(t *testing.T) {
+	t.Parallel()
+	for in, want := range map[time.Duration]string{
+		3 * time.Second: "Reclaim: nodefs.available will be short in 3s at the present speed (",
+		time.Hour:       "Reclaim: no deletion or eviction is due yet (",
+	} {
+		s := ReclaimOf(shortNode())
+		s.Coming = []engine.Coming{{Threshold: s.Thresholds[0], In: in}}
+		var text strings.Builder
+		if s.Write(page.NewWriter(&text), time.Now()); !strings.HasPrefix(text.String(), want) {
+			t.Errorf("%s", &text)
+		}
 	}
 }
 
@@ -66,7 +84,7 @@ func TestExplainAPod(t *testing.T) {
 	s := shortNode()
 	s.LeftOut = []string{"shop/old: known from 6m0s ago"}
 	for _, tc := range []struct{ pod, want string }{
-		{"", "would be evicted first"},
+		{"", "would be evicted only if it caused the shortage"},
 		{"web-3\x1b[2J", "(rank 10): it uses 3.0Gi"},
 		{"shop/web-12\x1b[2J", "never evicted"},
 		{"old", "cleave neither ranks nor evicts shop/old: known from 6m0s ago"},

@@ -19,6 +19,9 @@ import (
 // forecastFor is how far ahead shortages are predicted.
 const forecastFor = 24 * time.Hour
 
+// soon is how far ahead a predicted shortage says more than that nothing is due.
+const soon = 10 * time.Minute
+
 // ReclaimStatus is the state of reclaim and eviction.
 type ReclaimStatus struct {
 	// LookedAt is when the last pass took place, nil before the first.
@@ -128,6 +131,9 @@ func (s *ReclaimStatus) Write(out *page.Writer, now time.Time) {
 		what := explain.Outcome(s.Outcome)
 		if signal, _, ok := strings.Cut(s.Threshold, " "); ok { // its value is raised for an early eviction
 			what += ", " + signal
+		}
+		if s.Outcome == engine.Calm && len(s.Coming) > 0 && s.Coming[0].In < soon {
+			what = fmt.Sprintf("%s will be short in %s at the present speed", s.Coming[0].Threshold.Signal, s.Coming[0].In.Round(time.Second))
 		}
 		out.Printf("Reclaim: %s (%s ago); since the start %s deleted, %s freed, %s evicted.\n", what, now.Sub(*s.LookedAt).Round(time.Second),
 			page.Count(s.Counts.Deleted, "item"), page.Bytes(positive(s.Counts.GainedBytes)), page.Count(s.Counts.Evicted, "pod"))

@@ -172,6 +172,9 @@ func evicts(all []NextPods, f FilesystemStatus, short Short) string {
 	if n.NoVictim != "" || len(n.Pods) == 0 {
 		return "evicts no pod: " + cmp.Or(n.NoVictim, "none uses this disk")
 	}
+	if n.OnlyIfCause {
+		return "evicts a pod only if it has caused the shortage"
+	}
 	text := "evicts " + page.Name(n.Pods[0].Namespace+"/"+n.Pods[0].Name)
 	if n.Tied {
 		text += " or a pod of equal rank"

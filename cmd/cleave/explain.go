@@ -28,10 +28,10 @@ reclaimed, which pod was evicted and why that one. FILE is written by
 With RULE, such as RANK-9, print the rule: what the kubelet or containerd do
 about disks, and how that was verified. --rules lists all rules.
 
-Without an argument, the running cleave says which pod would be evicted first
-from each disk: by cleave, or without reclaim by the kubelet. With POD, a name or
-namespace/name, it says where that pod ranks and why, or why it was evicted.
-Nothing is changed.`,
+Without an argument, the running cleave shows the eviction order of each disk: its
+own, or without reclaim the kubelet's. cleave evicts only a pod that has caused a
+shortage. With POD, a name or namespace/name, it says where that pod ranks and
+why, or why it was evicted. Nothing is changed.`,
 		Args: cobra.MaximumNArgs(1),
 	}
 	s := settingsFlags(cmd, "control", "state-dir")

@@ -330,7 +330,7 @@ func (c *cluster) conditions(ctx context.Context, node, images, containers corev
 	return err
 }
 
-// wouldGo fails unless the status and `cleave explain` say that a pod would be evicted first on the
+// wouldGo fails unless the status and `cleave explain` say that a pod is first in the order on the
 // disk of writable layers. That is only a ranking: nothing is short.
 func (c *cluster) wouldGo(ctx context.Context, name string, bytes int64) error {
 	s, err := c.node.Cleave.Status(ctx)
@@ -348,7 +348,7 @@ func (c *cluster) wouldGo(ctx context.Context, name string, bytes int64) error {
 		return fmt.Errorf("it is said %+v", n)
 	}
 	out, err := exec.CommandContext(ctx, c.node.Cleave.Binary(), "explain", name, "--config", c.node.Cleave.ConfigFile()).CombinedOutput() //nolint:gosec // our own
-	if err != nil || !strings.Contains(string(out), "/"+name+" would be evicted first (rank 1 of 1).") {
+	if err != nil || !strings.Contains(string(out), "/"+name+" would be evicted only if it caused the shortage (rank 1 of 1).") {
 		return fmt.Errorf("cleave explain says %s: %w", out, err)
 	}
 	return nil

@@ -112,6 +112,9 @@ func (f Filesystem) nextPods() string {
 	if more := f.Next.Count - len(pods); more > 0 {
 		names = append(names, fmt.Sprintf("%d more", more))
 	}
+	if f.Next.OnlyIfCause {
+		return "eviction order, if they cause a shortage: " + strings.Join(names, ", ")
+	}
 	return "eviction order: " + strings.Join(names, ", ")
 }
 
@@ -319,6 +322,9 @@ func (v View) podLines() (out [][3]string) {
 		if f.Next.NoVictim != "" {
 			out = append(out, [3]string{"-", device, "none: " + page.Name(f.Next.NoVictim)})
 			continue
+		}
+		if f.Next.OnlyIfCause && len(f.Next.Pods) > 0 {
+			out = append(out, [3]string{"-", device, "none, unless it causes a shortage; the order is:"})
 		}
 		for _, p := range f.Next.Pods[:min(len(f.Next.Pods), shownPods)] {
 			out = append(out, [3]string{used(f.Next.Signal, p), device, page.Name(p.Namespace+"/"+p.Name) + "  " + page.Name(p.Why)})
