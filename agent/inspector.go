@@ -61,7 +61,11 @@ func (a *agent) openInspector(n node.Live, store *snapshot.Cache) {
 // explain says which pod would be evicted first: by cleave, or without reclaim by the kubelet.
 func (in *inspector) explain(ctx context.Context, r view.ExplainRequest) (any, error) {
 	if in.reclaim != nil {
-		return in.reclaim.explain(r)
+		e, err := in.reclaim.explain(r)
+		if err == nil && in.cfg.Reclaim.SpareHostPathWriters {
+			e.WithSparedWriters(in.reclaimStatus(in.node.State(), nil))
+		}
+		return e, err
 	}
 	in.node.WantPods(ctx, explainWait)
 	ranking, err := view.RankAsKubelet(in.node.State(), in.node.Pods(), time.Now())

@@ -38,7 +38,7 @@ func (m *messenger) news(r record.Record, evicts bool) {
 		}
 	}
 	if r.Decision.Outcome == engine.Pressure {
-		m.send(view.StatusOf(m.inspector.node.State()).PassEvents(r, evicts)...)
+		m.send(m.inspector.reclaimStatus(m.inspector.node.State(), nil).PassEvents(r, evicts)...)
 	}
 }
 

@@ -25,8 +25,8 @@ const (
 
 // status is the status of a node state, with who uses the filesystems and who would be evicted.
 func (in *inspector) status(ctx context.Context, state *node.State) view.Status {
-	s := view.StatusOf(state)
-	s.Last, s.Reclaim, s.Logs = in.history.last.Load(), in.reclaim.status(), logspeed.BoundOf(in.logs.Speeds(), state.Kubelet.Settings)
+	s := in.reclaimStatus(state, in.reclaim.status())
+	s.Last, s.Logs = in.history.last.Load(), logspeed.BoundOf(in.logs.Speeds(), state.Kubelet.Settings)
 	s.Unpullable = in.unpullable.unused(state.Workloads)
 	s.WithForecasts(in.history.trend(), time.Now())
 	if len(s.Short) > 0 && in.reclaim == nil {
@@ -53,6 +53,16 @@ func (in *inspector) status(ctx context.Context, state *node.State) view.Status 
 				s.Holders[i].Largest = largestImages(in.images.images(), h.Device, largestShown)
 			}
 		}
+	}
+	return s
+}
+
+// reclaimStatus is the status of a node state with that of reclaim, which may be nil, and with the pods that the
+// configuration spares.
+func (in *inspector) reclaimStatus(state *node.State, reclaim *view.ReclaimStatus) view.Status {
+	s := view.StatusOf(state)
+	if s.Reclaim = reclaim; in.cfg.Reclaim.SpareHostPathWriters {
+		s.WithSparedWriters()
 	}
 	return s
 }

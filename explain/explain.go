@@ -202,8 +202,10 @@ func (t *explainer) evictions() {
 			t.say("%s is evicted: %s.", t.name(e.UID), OverLimit(e))
 		}
 	}
-	if h := d.Hold; h != nil && h.NobodysBytes > 0 {
-		t.say("Usage grew by %s since %s; %s of that is neither images nor a pod's%s.", amount(d.Threshold.Signal, max(0, h.GrewBytes)), h.Since.UTC().Format(time.TimeOnly), amount(d.Threshold.Signal, h.NobodysBytes), suspects(h.Who))
+	if h := d.Hold; h != nil && h.NobodysBytes > max(0, h.GrewBytes) {
+		t.say("Usage that is neither images nor a pod's grew by %s since %s, while other usage shrank%s.", amount(d.Threshold.Signal, h.NobodysBytes), h.Since.UTC().Format(time.TimeOnly), suspects(h.Who))
+	} else if h != nil && h.NobodysBytes > 0 {
+		t.say("Usage grew by %s since %s; %s of that is neither images nor a pod's%s.", amount(d.Threshold.Signal, h.GrewBytes), h.Since.UTC().Format(time.TimeOnly), amount(d.Threshold.Signal, h.NobodysBytes), suspects(h.Who))
 	}
 	for _, b := range d.Barred {
 		if t.about(b.UID) {

@@ -329,3 +329,12 @@ func TestInodesLessBytes_RANK16(t *testing.T) {
 		t.Errorf("the profile does without:\n%s", got)
 	}
 }
+
+func TestAPartIsNoLargerThanItsWhole(t *testing.T) {
+	t.Parallel()
+	r := full(t, engine.Cleave())
+	r.Decision.Hold = &engine.Hold{Holds: true, GrewBytes: 1 << 30, NobodysBytes: 2 << 30}
+	if got := strings.Join(Sentences(r, ""), "\n"); strings.Contains(got, "of that") || !strings.Contains(got, "grew by 2.0Gi") {
+		t.Error(got)
+	}
+}

@@ -33,9 +33,12 @@ func (s Status) PassEvents(r record.Record, evicts bool) (out []report.Event) {
 	}
 	out = append(out, report.Event{Reason: report.ThresholdMet, Warning: true, About: string(signal), Note: note})
 	if why := heldBecause(r, evicts); why != "" && (r.Verdict == nil || !r.Verdict.Resolved) {
-		about := []string{string(signal), d.NoVictim} // another reason or pod needs a new event: a note can't be changed
+		about := []string{string(signal), d.NoVictim} // another reason or pod is reported at once
 		for _, bar := range d.Barred {
 			about = append(about, bar.UID)
+		}
+		if uid, spared := s.sparedWriter(signal); spared != "" && findsNoCause(explain.NoVictim(d)) {
+			about, why = append(about, uid), spared
 		}
 		out = append(out, report.Event{Reason: report.HeldFire, Warning: true, About: strings.TrimSpace(strings.Join(about, " ")), Note: "No pod is evicted: " + why + ". " + note})
 	}

@@ -100,7 +100,7 @@ func (s Short) filler(f FilesystemStatus, holders []node.Holder, idle func(node.
 		return idle(h) < pause || s.Available <= s.Capacity/200 // nothing can grow on a full disk
 	}
 	fastest, fair := s.fastest(list)
-	if grew := positive(s.growthOf(fastest)); grew > s.Capacity/200 && s.Available <= s.least()+hostWriterReach*grew {
+	if s.threatenedBy(positive(s.growthOf(fastest))) {
 		if fair && grows(fastest, fastPause) {
 			return fastest, true
 		}
@@ -116,6 +116,11 @@ func (s Short) filler(f FilesystemStatus, holders []node.Holder, idle func(node.
 	// There is no forecast once it is short, and a slow writer may have taken days for that.
 	used := s.Capacity - min(s.Available, s.Capacity)
 	return list[0], s.Available < s.least() && s.amountOf(list[0]) >= used/fairShare && grows(list[0], slowPause)
+}
+
+// threatenedBy says that a growth of the last minutes is large, and will soon take the room if it goes on.
+func (s Short) threatenedBy(grew uint64) bool {
+	return grew > s.Capacity/200 && s.Available <= s.least()+hostWriterReach*grew
 }
 
 // fastest is the one of some holders that has grown most in the last minutes. fair says that it explains a

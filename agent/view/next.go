@@ -39,6 +39,9 @@ type NextPods struct {
 	NoVictim string `json:"nobody,omitempty"`
 	// OnlyIfCause says that Pods are only an order: cleave evicts none of them unless it causes the shortage.
 	OnlyIfCause bool `json:"onlyIfCause,omitempty"`
+	// Spared names the pod that fills the filesystem, and stays because of reclaim.spareHostPathWriters; empty if
+	// there is none.
+	Spared string `json:"spared,omitempty"`
 }
 
 // NextPod is one of them.
@@ -110,6 +113,9 @@ func (n NextPods) writeText(out *page.Writer) {
 	state := "if " + explain.Rounded(n.Threshold)
 	if n.Met {
 		state = "now that " + explain.Rounded(n.Threshold)
+	}
+	if n.Spared != "" && n.Spared != n.NoVictim {
+		out.Printf("! Reclaim: %s\n", n.Spared)
 	}
 	if n.NoVictim != "" {
 		out.Printf("  %s, no pod would be evicted: %s\n", state, n.NoVictim)

@@ -89,6 +89,8 @@ type Status struct {
 	// plan is what cleave will delete, if that was asked for; planProblem says why it is not known.
 	plan        Plan
 	planProblem string
+	// spares says that reclaim.spareHostPathWriters is on. Clients do not learn of it.
+	spares bool
 }
 
 // StuckRole is a role whose place is not up to date.
