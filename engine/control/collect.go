@@ -122,6 +122,7 @@ func (c *controller) deleteItem() {
 }
 
 func (c *controller) collectionDeleted(e Deleted) {
+	c.reclaims.noteDelay(e.Step)
 	col := &c.collection
 	col.step.Items = slices.Clone(col.step.Items)
 	copy(col.step.Items[col.tried-1:col.tried], e.Step.Items)
@@ -135,7 +136,9 @@ func (c *controller) collectionDeleted(e Deleted) {
 func (c *controller) endKind(fruitless bool) {
 	col, step := &c.collection, c.collection.step
 	kind := col.targets[0].Kind
-	if col.fruitless = without(col.fruitless, kind); fruitless {
+	// Space that others' writes may have hidden is not awaited. After the pause it shows whether more has to go.
+	unseen := kind == engine.UnusedImages && step.FreedBytes()+comingFrom(step) < promised([]record.Step{step})/2
+	if col.fruitless = without(col.fruitless, kind); fruitless || unseen {
 		col.fruitless = with(col.fruitless, kind, c.now)
 	}
 	if kind == engine.UnusedImages {

@@ -19,6 +19,9 @@ const (
 	leadFor                   = 30 * time.Second
 )
 
+// lateLead is the lead while deleted space comes back late. Only a deletion of lateBytes or more can show that.
+const lateLead, lateBytes = 30 * time.Second, 16 << 20
+
 // source is a kind of reclaim for a signal.
 type source struct {
 	signal engine.Signal
@@ -36,6 +39,8 @@ type reclaims struct {
 	// took estimates the duration of one deletion; measured is when it was last updated.
 	took     time.Duration
 	measured time.Time
+	// late says that most of the last large deletion's space had not come back when it ended.
+	late bool
 	// lost is when inodes last ran out faster than a reclaim freed them.
 	lost time.Time
 }
@@ -48,10 +53,25 @@ func (r reclaims) foundNothing(s source, now time.Time) bool {
 
 // withHorizon sets c's forecast horizon to the time a deletion takes here, if that is known.
 func (r reclaims) withHorizon(c engine.Config, now time.Time) engine.Config {
-	if c.Horizon > 0 && now.Sub(r.measured) < leadFor {
+	switch {
+	case c.Horizon == 0:
+	case r.late:
+		c.Horizon = lateLead
+	case now.Sub(r.measured) < leadFor:
 		c.Horizon = min(max(r.took, shortestLead), longestLead)
 	}
 	return c
+}
+
+// noteDelay notes whether the space of a deletion has come back in time. Others' writes can hide that it has.
+func (r *reclaims) noteDelay(step record.Step) {
+	switch expected := promised([]record.Step{step}); {
+	case expected < lateBytes:
+	case step.FreedBytes() >= expected/2:
+		r.late = false
+	case comingFrom(step) > expected/2:
+		r.late = true
+	}
 }
 
 // reclaim is the reclaim of one decision: its kinds in order, until the needed space has come free.
@@ -142,6 +162,7 @@ func (c *controller) reclaimPlanned(e Planned) {
 }
 
 func (c *controller) reclaimDeleted(e Deleted) {
+	c.reclaims.noteDelay(e.Step)
 	if n := e.Step.Deleted(); n > 0 {
 		c.reclaims.took = max(c.now.Sub(c.pass.reclaim.began)/time.Duration(n), c.reclaims.took/2)
 		c.reclaims.measured, c.reclaims.empty = c.now, nil

@@ -151,3 +151,18 @@ func TestTheLeadIsWhatADeletionTook(t *testing.T) {
 		}
 	}
 }
+
+func TestTheLeadIsLongWhileSpaceComesBackLate(t *testing.T) {
+	t.Parallel()
+	w := begin(t, world{available: 9 * gib, images: sizes{"a": 5 * gib}, late: true, observed: forecast(firstHorizon)})
+	w.run(0)
+	w.available += 5 * gib
+	if w.run(time.Hour); w.last.Record.Config.Horizon != lateLead {
+		t.Errorf("an hour after a late deletion: horizon %s", w.last.Record.Config.Horizon)
+	}
+	w.late, w.available, w.images["b"] = false, 9*gib, 5*gib
+	if w.run(time.Minute); w.last.Record.Config.Horizon != firstHorizon {
+		t.Errorf("after a prompt one: horizon %s", w.last.Record.Config.Horizon)
+	}
+	w.did("image a", "image b")
+}

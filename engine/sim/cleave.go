@@ -15,7 +15,8 @@ import (
 const (
 	// patience is how long a deletion by cleave waits for its space.
 	patience = 5 * time.Second
-	// busyPatience is that for each item on a disk to which others write more than busyRate bytes a second.
+	// busyPatience is that for each container on a disk to which others write more than busyRate bytes a second.
+	// Other items are not waited for there.
 	busyPatience, busyRate = time.Second, 1 << 20
 	// settles is how long after the files of an evicted pod are gone cleave takes its space to be back.
 	settles = 2 * time.Second
@@ -191,9 +192,11 @@ func (n *node) cleaveDeletes(a control.Delete) control.Event {
 	c, done := n.cleave, control.Deleted{Step: a.Step}
 	on := n.diskOf(c.decider, a.Target.Signal)
 	done.Step.Items, c.busy = slices.Clone(a.Step.Items), 0
-	wait := patience
-	if n.rates()[slices.Index(n.disks, on)].bytes > busyRate {
+	wait, busy := patience, n.rates()[slices.Index(n.disks, on)].bytes > busyRate
+	if busy && a.Step.Kind == engine.DeadContainers {
 		wait = min(wait, time.Duration(len(done.Step.Items))*busyPatience)
+	} else if busy {
+		wait = 0
 	}
 	if n.remove(c.decider, done.Step, on) > 0 {
 		c.busy += ticks(min(on.spec.FreesAfter, wait))
@@ -202,7 +205,7 @@ func (n *node) cleaveDeletes(a control.Delete) control.Event {
 		if item := &done.Step.Items[i]; item.Error != "" {
 			done.Err = errRefused
 		} else if on.spec.FreesAfter > wait {
-			item.ActualBytes = new(int64)
+			item.ActualBytes, item.OthersWrote = new(int64), busy
 		}
 	}
 	if c.busy == 0 {
