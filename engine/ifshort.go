@@ -44,8 +44,9 @@ func (c Config) ifShort(s State, in Input, stats podStats, seen Observations, t 
 		return d
 	}
 	g, _ := s.growthOn(t.Signal, c.Options.layout(*s.Layout), o, in, d.Ranking, stats)
-	for _, p := range g.writers(DefaultMargin().of(t.Signal, o.Capacity)) {
-		if g.protected(p) == nil {
+	margin := DefaultMargin().of(t.Signal, o.Capacity)
+	for _, p := range g.writers(margin) {
+		if g.protected(p, margin) == nil {
 			d.Victim, d.NoVictim, d.Barred = c.evict(p.pod, t, stats[p.UID], o), "", nil
 			break
 		}

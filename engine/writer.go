@@ -12,6 +12,8 @@ const (
 	logShare = 16
 	// fastWithin is the time in which a fast writer uses up the margin.
 	fastWithin = 10 * time.Minute
+	// floodWithin is that time for a writer that is a cause even on a disk that others have filled.
+	floodWithin = time.Minute
 	// lately is the time in which a pod of lower priority has to have written to come first.
 	lately = 2 * time.Minute
 	// kubeletDelay is the time within which the kubelet notices that a threshold is met.
@@ -21,8 +23,8 @@ const (
 // writers are the pods that keep filling the filesystem, in the order of the ranking.
 // A writer is at least half as fast as the fastest pod. It is either fast, or it is large and its rate
 // explains a fair share of the last hour: every pod writes a little. While others have taken the room, a job may
-// write up to a margin: else each one on such a disk would be evicted in turn. So may any pod while a protected one
-// has taken it.
+// write up to a margin: else each one on such a disk would be evicted in turn. So may any pod while the host or a
+// protected pod has taken it, unless it needs only floodWithin for that.
 func (g growth) writers(margin int64) (list []podGrowth) {
 	all := g.rate()
 	if all == 0 {
@@ -30,9 +32,10 @@ func (g growth) writers(margin int64) (list []podGrowth) {
 	}
 	recent, most := g.since(recentSpan), g.most()
 	fair := float64(max(g.lost(0), most)) / causeShare
-	byProtected := slices.ContainsFunc(g.pods, func(p podGrowth) bool { return p.grown(0) == most && g.protected(p) != nil })
+	unstoppable := g.outside(0) == most || slices.ContainsFunc(g.pods, func(p podGrowth) bool { return p.grown(0) == most && g.protected(p, margin) != nil })
 	pods := slices.DeleteFunc(slices.Clone(g.pods), func(p podGrowth) bool {
-		return (byProtected || !p.pod.serves()) && !p.leavesData(recent) && p.grown(0) < min(margin, most/causeShare)
+		modest := unstoppable && p.rate*floodWithin.Seconds() < float64(margin)
+		return (modest || !p.pod.serves()) && !p.leavesData(recent) && p.grown(0) < min(margin, most/causeShare)
 	})
 	var fastest float64
 	for _, p := range pods {
@@ -119,15 +122,27 @@ func (g growth) outranks(p podGrowth, margin, short int64) bool {
 }
 
 // protected says why a pod that fills a filesystem is not evicted for it; nil if it may be. A request does not
-// cover data that outlasts the pod.
-func (g growth) protected(p podGrowth) *Bar {
+// cover data that outlasts the pod, nor a writer for which the disk has no room.
+func (g growth) protected(p podGrowth, margin int64) *Bar {
 	switch {
 	case p.Critical:
 		return &Bar{UID: p.UID, Owner: p.pod.Owner, Why: CriticalPod}
-	case !p.Exceeds && !p.leavesData(g.since(recentSpan)):
+	case !p.Exceeds && !p.leavesData(g.since(recentSpan)) && !g.overbooked(p, margin):
 		return &Bar{UID: p.UID, Owner: p.pod.Owner, Why: WithinRequest}
 	}
 	return nil
+}
+
+// overbooked says that p is a fast writer, and that the rest of its request would not fit even if the kubelet evicted
+// all pods that are above theirs. A burst does not count: p has lately written the margin, or for most of that time.
+func (g growth) overbooked(p podGrowth, margin int64) bool {
+	rest := -p.Over.AsApproximateFloat64()
+	for _, other := range g.pods {
+		if other.Exceeds && !other.Critical {
+			rest -= float64(other.now().evictable())
+		}
+	}
+	return rest > 0 && p.fast(margin) && p.grown(g.since(lately)) >= min(margin, truncate(p.rate*lately.Seconds()*3/4))
 }
 
 // causes returns the pods that may be evicted for a shortage, or else why there are none, with the causes that are
@@ -139,7 +154,7 @@ func (g growth) causes(margin, short int64) (list []podGrowth, none string, prot
 		list = g.fillers(margin, short)
 	}
 	list = slices.DeleteFunc(list, func(p podGrowth) bool {
-		bar := g.protected(p)
+		bar := g.protected(p, margin)
 		if bar != nil {
 			protected = append(protected, *bar)
 		}

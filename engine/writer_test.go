@@ -160,8 +160,10 @@ func TestOnlyACauseIsEvicted(t *testing.T) {
 			}},
 			"Protected",
 		},
-		"a writer within its request":     {story{room: 5 * gib, pods: []actor{large, {Pod: request("writer", "30Gi"), layer: fast}}}, "Protected"},
-		"the same beside a filler":        {story{room: 25 * gib, pods: []actor{filler, {Pod: request("writer", "30Gi"), layer: fast}}}, "Protected"},
+		"a writer within its request":     {story{room: 5 * gib, pods: []actor{large, {Pod: request("writer", "20Gi"), layer: fast}}}, "Protected"},
+		"the same beside a filler":        {story{room: 25 * gib, pods: []actor{filler, {Pod: request("writer", "20Gi"), layer: fast}}}, "Protected"},
+		"whose request can't fit":         {story{room: 5 * gib, pods: []actor{large, {Pod: request("writer", "30Gi"), layer: fast}}}, "writer"},
+		"the same after a short burst":    {story{room: gib, pods: []actor{large, {Pod: request("writer", "30Gi"), layer: steadily(50*mib, 200, 225)}}}, "Protected"},
 		"a writer that is never measured": {story{room: 5 * gib, pods: []actor{large, {Pod: named("writer"), layer: fast, measuredFrom: forever}}}, "HoldFire"},
 		"a daemon":                        {story{room: 5 * gib, pods: []actor{large}, host: fast}, "HoldFire"},
 		"a daemon's one file":             {story{room: 100 * mib, pods: []actor{large}, host: file(200*mib, 200, forever)}, "HoldFire"},
@@ -171,6 +173,9 @@ func TestOnlyACauseIsEvicted(t *testing.T) {
 		},
 		"a job where a daemon has taken the room": {
 			story{room: 20*gib + 500*mib, seconds: 230, pods: []actor{{Pod: job, layer: fast}}, host: file(20*gib, 10, forever)}, "HoldFire",
+		},
+		"a small writer there": {
+			story{room: 20*gib + 500*mib, seconds: 400, pods: []actor{{Pod: named("small"), layer: steadily(4*mib, 200, forever)}}, host: file(20*gib, 10, forever)}, "HoldFire",
 		},
 		"a job that goes on there": {story{room: 20*gib + 500*mib, pods: []actor{{Pod: job, layer: fast}}, host: file(20*gib, 10, forever)}, "job"},
 		"a service there": {
