@@ -62,7 +62,7 @@ func TestHostWriters(t *testing.T) {
 		}
 	}
 
-	s, h := start()
+	s, _ := start()
 	if got := s.HostWriters(now, idle(3*time.Minute)); got != nil {
 		t.Errorf("it has stopped: %+v", got)
 	}
@@ -70,7 +70,7 @@ func TestHostWriters(t *testing.T) {
 		t.Error("a writer that a full disk has stopped is not named")
 	}
 
-	s, h = start()
+	s, h := start()
 	const want = "rsyslog.service is filling /dev/sda1 (volumes, images, writable layers, logs): 16.0Gi free of 80.0Gi; the kubelet evicts below 8.0Gi. " +
 		"It has 4.0Gi, +3.0Gi in 5 min; largest: " + log + ". Evicting pods does not stop it."
 	if got := s.HostWriters(now, idle(0))[0].Event.Note; got != want {
