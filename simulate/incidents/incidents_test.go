@@ -26,21 +26,21 @@ func TestPinnedCounts(t *testing.T) {
 	if os.Getenv("CLEAVE_PINNED_INCIDENTS") == "" {
 		t.Skip("too slow with the race detector: `make test` runs it without")
 	}
-	type counts struct{ kubeletHarm, harm, kubeletBystanders, bystanders, hurt, worse, stopped, needless int }
+	type counts struct{ kubeletHarm, harm, daemonHarm, kubeletBystanders, bystanders, hurt, worse, stopped, needless int }
 	for _, tc := range []struct {
 		set  Set
 		many int
 		want counts
 	}{
-		{Plain, 40, counts{kubeletHarm: 157120, harm: 112400, kubeletBystanders: 108, bystanders: 11, stopped: 11, needless: 1}},
-		{Hard, 20, counts{kubeletHarm: 128089, harm: 114848, kubeletBystanders: 60, bystanders: 20, hurt: 2, worse: 1, stopped: 4, needless: 1}},
+		{Plain, 40, counts{kubeletHarm: 157120, harm: 112400, daemonHarm: 102646, kubeletBystanders: 108, bystanders: 11, stopped: 11, needless: 1}},
+		{Hard, 20, counts{kubeletHarm: 128089, harm: 114848, daemonHarm: 102646, kubeletBystanders: 60, bystanders: 20, hurt: 2, worse: 1, stopped: 4, needless: 1}},
 	} {
 		outcomes, err := tc.set.Play(100, tc.many)
 		if err != nil {
 			t.Fatal(err)
 		}
 		s := Sum(outcomes)
-		got := counts{int(s.Kubelet.Harm.Seconds()), int(s.Cleave.Harm.Seconds()), s.Kubelet.Bystanders, s.Cleave.Bystanders, s.Hurt, s.Worse, s.Stopped, s.Needless}
+		got := counts{int(s.Kubelet.Harm.Seconds()), int(s.Cleave.Harm.Seconds()), int(s.DaemonHarm.Seconds()), s.Kubelet.Bystanders, s.Cleave.Bystanders, s.Hurt, s.Worse, s.Stopped, s.Needless}
 		if got != tc.want {
 			t.Errorf("%s: got %+v, want %+v", tc.set, got, tc.want)
 		}

@@ -57,6 +57,8 @@ type Outcome struct {
 	// ShiftedBystanders are those that the kubelet alone evicts if its passes come half a period later: how much
 	// of a difference is chance.
 	ShiftedBystanders int
+	// DaemonHarm is the harm that the incident's daemons do by themselves. No eviction or deletion prevents it.
+	DaemonHarm time.Duration
 }
 
 // Worse says that more bystanders were evicted with cleave than without it.
@@ -122,7 +124,24 @@ func (o *Outcome) play() error {
 		}
 	}
 	o.Stopped = len(stopped)
-	return nil
+	if len(w.Host) == 0 {
+		return nil
+	}
+	r, err := sim.Play(daemonsOnly(*w), sim.KubeletProfile)
+	if err == nil {
+		o.DaemonHarm = o.Incident.costs(r).Harm
+	}
+	return err
+}
+
+// daemonsOnly is a world as if all unused images had been deleted, and no new pod ever came.
+func daemonsOnly(w sim.World) *sim.World {
+	w.Pods = slices.DeleteFunc(slices.Clone(w.Pods), func(p sim.Pod) bool { return p.Starts > 0 })
+	w.Images = slices.Clone(w.Images)
+	for i := range w.Images {
+		w.Images[i].Absent = !slices.ContainsFunc(w.Pods, func(p sim.Pod) bool { return p.Containers[0].Image == i })
+	}
+	return &w
 }
 
 // Totals are the sums of some outcomes.
@@ -133,6 +152,8 @@ type Totals struct {
 	WorseByChance int
 	// DaemonKubelet and DaemonCleave are the parts of Kubelet and Cleave from incidents with a daemon of the host.
 	DaemonKubelet, DaemonCleave Costs
+	// DaemonHarm is the sum of [Outcome.DaemonHarm].
+	DaemonHarm time.Duration
 }
 
 // Sum adds up outcomes.
@@ -147,6 +168,7 @@ func Sum(outcomes []Outcome) (t Totals) {
 		} else {
 			t.DaemonKubelet.add(o.Kubelet)
 			t.DaemonCleave.add(o.Cleave)
+			t.DaemonHarm += o.DaemonHarm
 		}
 		if o.Hurts() {
 			t.Hurt++
@@ -171,6 +193,7 @@ func (t Totals) Report(w io.Writer, s Set) {
 	}
 	line("count", t.Count, "incidents")
 	share("harm", int(t.Cleave.Harm.Seconds()), int(t.Kubelet.Harm.Seconds()))
+	share("harm_by_daemons_alone", int(t.DaemonHarm.Seconds()), int(t.Kubelet.Harm.Seconds()))
 	share("bystanders_evicted", t.Cleave.Bystanders, t.Kubelet.Bystanders)
 	share("harm_without_daemon", int((t.Cleave.Harm - t.DaemonCleave.Harm).Seconds()), int((t.Kubelet.Harm - t.DaemonKubelet.Harm).Seconds()))
 	share("bystanders_without_daemon", t.Cleave.Bystanders-t.DaemonCleave.Bystanders, t.Kubelet.Bystanders-t.DaemonKubelet.Bystanders)
