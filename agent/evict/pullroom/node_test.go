@@ -39,6 +39,8 @@ type node struct {
 	reported                         []string
 	// leaseAfter is how long containerd takes to make the lease of an image.
 	leaseAfter map[string]time.Duration
+	// manyFiles says that no pull can be measured in time.
+	manyFiles bool
 }
 
 // image is pulled for a pod of its name. Its pull writes takes in all.
@@ -154,6 +156,9 @@ func (n *node) Pulls(_ context.Context, wanted func(string, time.Time) bool) ([]
 func (n *node) Written(_ context.Context, p snapshot.Pull) (inventory.PullSize, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if n.manyFiles {
+		return inventory.PullSize{Partial: true}, nil
+	}
 	return inventory.PullSize{UnpackBytes: n.written[p.Lease] * mib}, nil
 }
 

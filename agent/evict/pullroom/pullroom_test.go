@@ -248,6 +248,19 @@ func TestOnlyTheCauseIsCancelled(t *testing.T) {
 	}
 }
 
+func TestAPullThatCannotBeMeasured(t *testing.T) {
+	t.Parallel()
+	for takes, want := range map[int64]string{350: "pulled", 999: "cancelled"} {
+		synctest.Test(t, func(t *testing.T) {
+			n := start(t, 500, 0, nil, nil)
+			n.manyFiles = true
+			if got := n.pull(image{"modules", 10, takes}); got != want || n.lowest < threshold {
+				t.Errorf("a pull of %d is %s, and the disk went down to %d", takes, got, n.lowest)
+			}
+		})
+	}
+}
+
 // Two tags of a repository begin together, and the first gets its lease after the second has begun. The
 // small one is never taken for the large one.
 func TestTwoTags(t *testing.T) {

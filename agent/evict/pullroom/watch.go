@@ -249,11 +249,11 @@ func (g *Guard) judgeRunning(ctx context.Context, p seen, stored snapshot.Pull) 
 	}
 }
 
-// cause returns the largest pull if pulls are what takes a disk to its line; otherwise nil.
+// cause returns the largest pull if pulls are what takes a disk to its line; otherwise nil. Close to the hard
+// threshold, a pull with too many files to be measured in time is taken for the cause.
 func (w *watcher) cause(ctx context.Context, all []seen, d Disk) (*seen, error) {
-	var largest *seen
+	var largest, unmeasured *seen
 	var written int64
-	partial := false
 	size := func(p *seen) int64 { return max(d.of(p.written), d.of(p.likely)) }
 	counted := map[string]bool{}
 	for i := range all {
@@ -266,7 +266,10 @@ func (w *watcher) cause(ctx context.Context, all []seen, d Disk) (*seen, error) 
 		if err != nil {
 			return nil, err
 		}
-		if p.written, partial = now, partial || now.Partial; d.of(now) == 0 {
+		if now.Partial {
+			unmeasured = p
+		}
+		if p.written = now; d.of(now) == 0 {
 			continue
 		}
 		if !counted[p.image] {
@@ -279,8 +282,11 @@ func (w *watcher) cause(ctx context.Context, all []seen, d Disk) (*seen, error) 
 		}
 	}
 	if largest == nil || written*blameShare < largest.found[d.Signal]-d.Available {
-		if !partial {
+		switch {
+		case unmeasured == nil:
 			w.startOver(slices.DeleteFunc(slices.Clone(all), func(p seen) bool { return !p.atLine(d) }), d)
+		case unmeasured.atLine(d) && d.Available-w.ahead(d) < d.Hard+d.Margin/4:
+			return unmeasured, nil
 		}
 		return nil, nil
 	}
