@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/distribution/reference"
@@ -85,6 +86,9 @@ type pull struct {
 	image, repository string
 	pod               *runtimeapi.PodSandboxConfig
 	abort             chan<- error
+
+	// ordinary says that its pod has been found not to be exempt.
+	ordinary atomic.Bool
 
 	known // guarded by Guard.mu
 	// verdict is nil until it was judged before its start; guarded by Guard.turn.
@@ -233,7 +237,16 @@ func (g *Guard) change(do func()) {
 
 // exempt says whether an image is being pulled for a pod whose pulls are never stopped.
 func (g *Guard) exempt(image string, all []seen) bool {
-	return slices.ContainsFunc(all, func(p seen) bool { return p.image == image && g.parts.Exempt(p.pod) })
+	return slices.ContainsFunc(all, func(p seen) bool { return p.image == image && g.podExempt(p.pull) })
+}
+
+// podExempt says whether a pull's pod is exempt. Once it is not, that holds even if the pod is forgotten, as all are
+// during a handover.
+func (g *Guard) podExempt(p *pull) bool {
+	if !p.ordinary.Load() && !g.parts.Exempt(p.pod) {
+		p.ordinary.Store(true)
+	}
+	return !p.ordinary.Load()
 }
 
 // risen returns found with each disk's present figure where that is higher.

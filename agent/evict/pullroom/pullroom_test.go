@@ -248,6 +248,20 @@ func TestOnlyTheCauseIsCancelled(t *testing.T) {
 	}
 }
 
+// A process that has handed over no longer watches pods, and an unknown pod is exempt.
+func TestAPullWhosePodIsForgotten(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		forgotten := time.Now().Add(10 * step)
+		n := start(t, 500, 0, nil, func(p *Parts) {
+			p.Exempt = func(*runtimeapi.PodSandboxConfig) bool { return time.Now().After(forgotten) }
+		})
+		if got := n.pull(image{"model", 10, 999}); got != "cancelled" || n.lowest < threshold {
+			t.Errorf("it is %s, and the disk went down to %d", got, n.lowest)
+		}
+	})
+}
+
 func TestAPullThatCannotBeMeasured(t *testing.T) {
 	t.Parallel()
 	for takes, want := range map[int64]string{350: "pulled", 999: "cancelled"} {

@@ -78,6 +78,9 @@ func (g *Guard) Run(ctx context.Context) {
 			rest, w.last, w.problem = time.Hour, nil, ""
 			continue
 		}
+		for _, p := range all {
+			g.podExempt(p.pull) // while the pods are known
+		}
 		if rest = pollMost; !g.parts.Acts() {
 			continue
 		}
