@@ -218,7 +218,9 @@ func evictionText(r record.Record, gone record.Evicted) string {
 			text = "for " + string(e.Cause)
 		}
 	}
-	if gone.ExpectedBytes != nil {
+	if d.Victim != nil && d.Victim.UID == gone.UID && d.Victim.LeavesData() {
+		text += ", to stop its writes to a hostPath or local volume"
+	} else if gone.ExpectedBytes != nil {
 		text += fmt.Sprintf(", used %s", size(*gone.ExpectedBytes))
 	}
 	if gone.Error != "" {

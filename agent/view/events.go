@@ -2,6 +2,7 @@ package view
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/cleave-cri/cleave/agent/node"
@@ -52,6 +53,9 @@ func heldBecause(r record.Record, evicts bool) string {
 	if d.Victim != nil && !evicts {
 		return fmt.Sprintf("cleave only reports; it would evict %s/%s", d.Victim.Namespace, d.Victim.Name)
 	}
+	if len(d.Barred) > 0 && slices.ContainsFunc(r.State.Gone, func(gone engine.Departure) bool { return gone.UID == d.Barred[0].UID }) {
+		return "" // it has been evicted, and is still ending
+	}
 	why := explain.NoVictim(d)
 	switch d.NoVictim {
 	case "BreakStorms", "SYN-24", "SYN-28", "OnlyWhoHelps", "Protected", "Priority":
@@ -84,12 +88,25 @@ func (s Status) EvictionNote(e engine.Eviction, usage string) string {
 		note += " The pod has " + usage + "."
 	}
 	if e.LeavesData() {
-		return "Evicted by cleave: " + note + " That data stays, and the pod was evicted to stop it from writing more."
+		return "Evicted by cleave: " + note + " That data stays, and the pod was evicted to stop it from writing more." + s.softAhead(signal, e.Available)
 	}
 	for _, o := range e.Offenders {
 		note += fmt.Sprintf(" Container %s uses %s and requests %s.", o.Name, page.Bytes(positive(o.Usage.Value())), page.Bytes(positive(o.Request.Value())))
 	}
 	return "Evicted by cleave: " + note
+}
+
+// softAhead names the soft threshold on a signal's filesystem if that is not met yet; it is empty otherwise.
+func (s Status) softAhead(signal engine.Signal, available int64) string {
+	unit := Short{Inodes: signal.Resource() == engine.Inodes}
+	for _, f := range s.Filesystems {
+		for _, m := range Marks(f, s.Kubelet.thresholds(), nil) {
+			if slices.Contains(f.Roles, node.RoleOf(signal)) && m.Inodes() == unit.Inodes && m.GraceSeconds > 0 && m.Least <= positive(available) {
+				return " The kubelet's soft threshold is " + unit.amount(m.Least) + "."
+			}
+		}
+	}
+	return ""
 }
 
 // EvictedEvents tell a pod's owner of its eviction: on the pod, and on its controllers, which outlive

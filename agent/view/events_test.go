@@ -53,6 +53,10 @@ func TestNewsForTheCluster(t *testing.T) {
 		{"too many went", func(r *record.Record) {
 			r.Decision.NoVictim, r.Decision.Barred = "BreakStorms", []engine.Bar{{Why: engine.OwnerPerHour, Went: 4, Until: time.Date(2026, 1, 1, 13, 0, 0, 0, time.UTC)}}
 		}, []string{short, "DiskEvictionHeld imagefs.available BreakStorms: No pod is evicted: the eviction rate limit is reached; 4 pods of this owner evicted in the last hour, the next not before 13:00:00. "}},
+		{"it is ending", func(r *record.Record) {
+			r.State.Gone = []engine.Departure{{UID: "u1"}}
+			r.Decision.NoVictim, r.Decision.Barred = "BreakStorms", []engine.Bar{{UID: "u1", Why: engine.BackOff}}
+		}, []string{short}},
 		{"a static pod fills it", func(r *record.Record) {
 			r.Input.Pods = []engine.Pod{{UID: "u1", Namespace: "kube-system", Name: "etcd"}}
 			r.Decision.NoVictim, r.Decision.Barred = "Protected", []engine.Bar{{UID: "u1", Why: engine.CriticalPod}}
@@ -104,6 +108,16 @@ func TestEventsHaveTheFigures(t *testing.T) {
 	}
 	if got := (Status{}).EvictionNote(engine.Eviction{Cause: engine.Cause(engine.NodeFSAvailable)}, "1.0Gi in volume data"); !strings.HasSuffix(got, "). The pod has 1.0Gi in volume data.") {
 		t.Errorf("with the pod's usage: %q", got)
+	}
+}
+
+func TestAnEvictionAboveASoftThresholdNamesIt(t *testing.T) {
+	t.Parallel()
+	s := fullNode(time.Now())
+	for available, want := range map[int64]string{13 << 30: " The kubelet's soft threshold is 12.0Gi.", 9 << 30: ""} {
+		if got := s.softAhead(engine.NodeFSAvailable, available); got != want {
+			t.Errorf("with %d bytes: %q, want %q", available, got, want)
+		}
 	}
 }
 
