@@ -12,6 +12,8 @@ import (
 const EvictionLead = 5 * time.Second
 
 const (
+	// evictionTakes is the time from one eviction to the next.
+	evictionTakes = 3 * time.Second
 	// lastingLead is how long before a threshold a pod may be evicted whose data stays.
 	lastingLead = time.Hour
 	// slowLead is that for any other writer, as long as it costs at most a slowShare of the margin. What a slow
@@ -75,7 +77,7 @@ func (c Config) hardLine(s State, signal Signal, seen Observations) (t Threshold
 
 // writerLine is where the first writer on a filesystem is evicted; 0 if there is none. If its data stays, the
 // space does not come back, so the other pods need room above all thresholds: what the writer would use within
-// lastingLead, up to the margin.
+// lastingLead, up to the margin. Several writers are evicted one after the other, and go on writing until their turn.
 func (c Config) writerLine(s State, g growth, signal Signal, seen Observations) int64 {
 	margin := DefaultMargin().of(signal, seen[signal].Capacity)
 	writers := g.writers(margin)
@@ -92,7 +94,11 @@ func (c Config) writerLine(s State, g growth, signal Signal, seen Observations) 
 	if !has {
 		line += margin / 2
 	}
-	return line + truncate(min(0, rate*lastingLead.Seconds()-float64(margin))+min(rate*EvictionLead.Seconds(), float64(seen[signal].Capacity)))
+	var ahead float64
+	for i, p := range writers {
+		ahead += p.rate * (EvictionLead + time.Duration(i)*evictionTakes).Seconds()
+	}
+	return line + truncate(min(0, rate*lastingLead.Seconds()-float64(margin))+min(ahead, float64(seen[signal].Capacity)))
 }
 
 // beforeDue decides while no threshold is due. Only an eviction needs EvictionLead: reclaim alone

@@ -269,6 +269,69 @@ func TestAWriterGoesEarlierForASoftThreshold(t *testing.T) {
 	}
 }
 
+// The soft threshold's grace is 90 s, and the kubelet grants pods 60 s to end.
+func TestASoftEvictionCostsNoOtherPod(t *testing.T) {
+	t.Parallel()
+	idle, fast := actor{Pod: named("idle"), layer: always(100 * mib)}, steadily(50*mib, 200, forever)
+	for name, tc := range map[string]struct {
+		story
+		// graceSeconds is 0 if no pod is evicted.
+		graceSeconds int64
+	}{
+		"the kubelet would take the writer, too": {story{room: 500 * mib, pods: []actor{idle, {Pod: named("writer"), layer: fast}}}, 60},
+		"it would take another pod":              {story{room: 500 * mib, pods: []actor{idle, {Pod: important("writer"), layer: fast}}}, 25},
+		"the host's file alone meets it": {
+			story{room: 500 * mib, pods: []actor{{Pod: named("writer"), layer: steadily(40*mib, 200, forever)}}, host: file(4*gib, 205, 290)}, 0,
+		},
+	} {
+		n := newNode(t, "", "nodefs.available<10Gi", "nodefs.available=90s")
+		n.Options, n.HoldFloor, n.MaxPodGraceSeconds = Cleave(), 1, 60
+		var got int64
+		for second := int64(0); second < 290 && got == 0; second++ {
+			var d Decision
+			if n.State, d = n.Sync(n.State, tc.input(n, second)); d.Victim != nil {
+				got = d.Victim.GraceSeconds
+			}
+		}
+		if got != tc.graceSeconds {
+			t.Errorf("%s: a grace period of %d s, want %d", name, got, tc.graceSeconds)
+		}
+	}
+}
+
+// A replica of the writer has just been evicted.
+func TestAnOwnersLimitCostsNoOtherPod(t *testing.T) {
+	t.Parallel()
+	for priority, want := range map[int32]string{0: "none", 1000: "writer"} {
+		n, writer := newNode(t, "", "nodefs.available<10Gi", "nodefs.available=90s"), named("writer")
+		n.Options, n.HoldFloor, writer.Priority = Cleave(), 0.5, &priority
+		st := story{room: 500 * mib, pods: []actor{{Pod: named("idle"), layer: always(100 * mib)}, {Pod: writer, layer: steadily(50*mib, 200, forever)}}}
+		var d Decision
+		for second := range int64(301) {
+			if second == 260 {
+				n.Gone = []Departure{{UID: "replica", Owner: writer.Owner, At: start.Add(260 * time.Second)}}
+			}
+			n.State, d = n.Sync(n.State, st.input(n, second))
+		}
+		if victim(d) != want {
+			t.Errorf("at priority %d: %s is evicted (%s), want %s", priority, victim(d), d.NoVictim, want)
+		}
+	}
+}
+
+func TestTheLastOfManyHostPathWritersLeavesTheMargin(t *testing.T) {
+	t.Parallel()
+	const many, rate = 5, 50 * mib
+	st := story{room: 15 * gib}
+	for i := range many {
+		st.pods = append(st.pods, actor{Pod: named(fmt.Sprint("writer", i)), hostPath: steadily(rate, 200, forever)})
+	}
+	// The first writes for 2 s more, the second for 4 s, and so on.
+	if _, d, room := st.play(t); d.Victim == nil || room-many*(many+1)*rate < 2*gib {
+		t.Errorf("%s is evicted with %d MiB of room", victim(d), room/mib)
+	}
+}
+
 // The owner of a pod whose data stays waits until there is room, however long that takes.
 func TestAnOwnerWaitsForRoom(t *testing.T) {
 	t.Parallel()

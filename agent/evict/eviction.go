@@ -92,7 +92,8 @@ func (p *PodEvictor) Evict(ctx context.Context, e engine.Eviction, hard bool) (g
 	evictor := evict.New(client, evict.Options{
 		Bytes: p.bytesBack(e), Runtime: p.runtime, Accepted: func() { p.messenger.Evicted(known.Pod, e, note) },
 	})
-	outcome, err := evictor.Evict(ctx, evict.Order{Pod: *known.Pod, Hard: hard, MaxGraceSeconds: s.EvictionMaxPodGraceSeconds.Value, Message: note})
+	grace := int32(min(int64(s.EvictionMaxPodGraceSeconds.Value), max(0, e.GraceSeconds))) //nolint:gosec // at most an int32
+	outcome, err := evictor.Evict(ctx, evict.Order{Pod: *known.Pod, Hard: hard, MaxGraceSeconds: grace, Message: note})
 	if errors.Is(err, evict.ErrBudget) || errors.Is(err, evict.ErrGrace) {
 		p.messenger.Refused(e, err)
 	}

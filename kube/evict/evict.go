@@ -97,7 +97,7 @@ type Order struct {
 	// Hard is an eviction for a hard threshold or a local limit: 1 s of grace (SYN-29), and budgets
 	// are checked but don't delay it for long.
 	Hard bool
-	// MaxGraceSeconds is evictionMaxPodGracePeriod, for soft evictions.
+	// MaxGraceSeconds is evictionMaxPodGracePeriod or less, for soft evictions.
 	MaxGraceSeconds int32
 	// Message says why, for the pod's status.
 	Message string
