@@ -42,6 +42,14 @@ type amount struct{ bytes, inodes int64 }
 
 func (a amount) minus(b amount) amount { return amount{a.bytes - b.bytes, a.inodes - b.inodes} }
 
+func (a amount) atMost(b amount) amount {
+	return amount{min(a.bytes, b.bytes), min(a.inodes, b.inodes)}
+}
+
+func (a amount) atLeast(b amount) amount {
+	return amount{max(a.bytes, b.bytes), max(a.inodes, b.inodes)}
+}
+
 // exceeds says whether a is at least a step above b, in either unit.
 func (a amount) exceeds(b, step amount) bool {
 	return a.bytes-b.bytes >= step.bytes || a.inodes-b.inodes >= step.inodes
@@ -106,6 +114,8 @@ type pace struct {
 	traced, searched, moved amount
 	movedAt, tracedAt       time.Time
 	traceUntil              time.Time
+	// recent is the unexplained usage in the last steps, the newest last.
+	recent []amount
 	// unexplainedAt is since when there is more unexplained usage than was searched for.
 	unexplainedAt           time.Time
 	nextMeasure, nextSearch time.Time
@@ -117,6 +127,19 @@ type pace struct {
 	dirty int64
 	// emptyFiles says that the last unexplained growth was of inodes, with hardly any bytes.
 	emptyFiles bool
+}
+
+// followDown lowers the marks to the most that was unexplained in the last steps: freed space must not hide the
+// next writer. A shorter dip is only the index catching up.
+func (p *pace) followDown(unexplained amount) {
+	const steps = 3
+	if p.recent = append(p.recent, unexplained); len(p.recent) < steps {
+		return
+	}
+	for _, earlier := range p.recent {
+		unexplained = unexplained.atLeast(earlier)
+	}
+	p.traced, p.searched, p.recent = p.traced.atMost(unexplained), p.searched.atMost(unexplained), p.recent[1:]
 }
 
 // start lets trackers run until ctx ends.
@@ -268,6 +291,7 @@ func (t *tracker) step(ctx context.Context) (more bool) {
 		t.explained.inodes = 0
 	}
 	unexplained := usage.minus(t.explained)
+	t.followDown(unexplained)
 	// While measuring rests, what known writers add looks unexplained, too.
 	if unexplained.exceeds(t.traced, step) && (measured || began.Sub(t.tracedAt) >= staleFor) {
 		grown := unexplained.minus(t.traced)

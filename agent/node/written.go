@@ -115,11 +115,14 @@ func (w *written) measure(ctx context.Context, known *lookups, host Host, disk w
 	return out
 }
 
+// ContainerPrefix begins the name of a writer that is a container of no known pod.
+const ContainerPrefix = "container "
+
 // nameOf names a writer that is no pod.
 func nameOf(w writes.Writer) string {
 	switch {
 	case w.Container != "":
-		return "container " + w.Container[:min(len(w.Container), 12)]
+		return ContainerPrefix + w.Container[:min(len(w.Container), 12)]
 	case w.Command == "":
 		return cmp.Or(w.Unit, HolderUnknown)
 	case w.Unit == "":

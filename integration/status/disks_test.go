@@ -215,18 +215,36 @@ func TestWriterAfterManyFiles(t *testing.T) {
 	n.start(t, "writer", node.BusyboxImage, "cd /data; until [ -e go ]; do sleep 0.2; done; for i in $(seq 38); do dd if=/dev/zero of=part$i bs=1M count=5; sleep 0.5; done"+stay,
 		&runtimeapi.Mount{HostPath: cache, ContainerPath: "/data"})
 	n.service(t, "mail.service", "cd "+queue+"; i=0; while [ $i -lt 300000 ]; do true >msg$i; i=$((i+1)); [ $((i%20000)) = 0 ] && sleep 1; done")
-	has := func(class string, bytes, inodes uint64) func(view.Status) error {
-		return func(s view.Status) error {
-			for _, f := range s.Filesystems {
-				if slices.ContainsFunc(f.Classes, func(c nodestate.ClassUsage) bool { return c.Class == class && c.Bytes >= bytes && c.Inodes >= inodes }) {
-					return nil
-				}
-			}
-			return fmt.Errorf("too little is %s: %+v", class, s.Filesystems)
-		}
-	}
-	_, err := n.until(t, patience, has(nodestate.ClassHost, 0, 200_000))
+	_, err := n.until(t, patience, hasClass(nodestate.ClassHost, 0, 200_000))
 	must(t, err, os.WriteFile(filepath.Join(cache, "go"), nil, 0o600))
-	_, err = n.until(t, findLimit, has(nodestate.ClassHostPath, 100<<20, 0))
+	_, err = n.until(t, findLimit, hasClass(nodestate.ClassHostPath, 100<<20, 0))
 	must(t, err)
+}
+
+// TestWriterAfterSpaceWasFreed: a pod writes less than the host has just deleted.
+func TestWriterAfterSpaceWasFreed(t *testing.T) {
+	t.Parallel()
+	if os.Getenv(longEnv) == "" {
+		t.Skip("`make test-status` runs it")
+	}
+	n := startLaidOut(t, layout{disks: []disk.FS{disk.Ext4, memory}, on: map[area]int{hostData: 1}})
+	old, cache := filepath.Join(n.paths[hostData], "old"), filepath.Join(n.paths[hostData], "cache")
+	must(t, os.MkdirAll(cache, 0o755))
+	n.start(t, "writer", node.BusyboxImage, "cd /data; until [ -e go ]; do sleep 0.2; done; for i in $(seq 24); do dd if=/dev/zero of=part$i bs=1M count=5; sleep 0.5; done"+stay,
+		&runtimeapi.Mount{HostPath: cache, ContainerPath: "/data"})
+	n.service(t, "burst.service", "fallocate -l 150M "+old+"; sleep 7; rm "+old+"; touch "+filepath.Join(cache, "go"))
+	_, err := n.until(t, patience, hasClass(nodestate.ClassHostPath, 60<<20, 0))
+	must(t, err)
+}
+
+// hasClass checks that some filesystem has so much of a class of data.
+func hasClass(class string, bytes, inodes uint64) func(view.Status) error {
+	return func(s view.Status) error {
+		for _, f := range s.Filesystems {
+			if slices.ContainsFunc(f.Classes, func(c nodestate.ClassUsage) bool { return c.Class == class && c.Bytes >= bytes && c.Inodes >= inodes }) {
+				return nil
+			}
+		}
+		return fmt.Errorf("too little is %s: %+v", class, s.Filesystems)
+	}
 }
