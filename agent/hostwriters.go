@@ -2,6 +2,7 @@ package agent
 
 import (
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +16,9 @@ import (
 // writer stays for at least keepWriter, and its path, which changes with each rotation, for keepPath.
 // An event is repeated after keepWriter.
 const keepWriter, keepPath = time.Minute, 10 * time.Minute
+
+// listedWithin is the time in which a new container's pod becomes known.
+const listedWithin = 10 * time.Second
 
 // quickChanges is how many writers in a row may take another's place before keepWriter is over: one large file
 // must not hide the service that fills the disk next.
@@ -32,7 +36,7 @@ type hostWriters struct {
 
 type holderUsage struct {
 	bytes, inodes uint64
-	grewAt        time.Time
+	grewAt, since time.Time
 }
 
 // observe notes which holders have grown since the last call, and returns for how long each has not.
@@ -40,13 +44,22 @@ func (hw *hostWriters) observe(holders []node.Holder, now time.Time) (idle func(
 	usage := make(map[node.HolderID]holderUsage, len(holders))
 	for _, h := range holders {
 		last, known := hw.usage[h.ID()]
+		if !known {
+			last.since = now
+		}
 		if !known || h.Bytes > last.bytes || h.Inodes > last.inodes {
 			last.grewAt = now
 		}
-		usage[h.ID()] = holderUsage{h.Bytes, h.Inodes, last.grewAt}
+		usage[h.ID()] = holderUsage{h.Bytes, h.Inodes, last.grewAt, last.since}
 	}
 	hw.usage = usage
 	return func(h node.Holder) time.Duration { return now.Sub(usage[h.ID()].grewAt) }
+}
+
+// mayBePod says that a writer is a container that is so new that its pod may not be known yet.
+func (hw *hostWriters) mayBePod(w view.HostWriter, now time.Time) bool {
+	since := hw.usage[node.Holder{Device: w.Device, Name: w.Name}.ID()].since
+	return strings.HasPrefix(w.Name, node.ContainerPrefix) && now.Sub(since) < listedWithin
 }
 
 type namedWriter struct {
@@ -104,6 +117,7 @@ func (in *inspector) nameHostWriters(state *node.State, now time.Time) {
 		s := view.StatusOf(state)
 		s.WithForecasts(in.history.trend(), now)
 		writers = s.HostWriters(now, in.hostWriters.observe(s.Holders, now))
+		writers = slices.DeleteFunc(writers, func(w view.HostWriter) bool { return in.hostWriters.mayBePod(w, now) })
 	}
 	if events := in.hostWriters.update(writers, now); in.reclaim != nil {
 		in.reclaim.messenger.send(events...)

@@ -66,3 +66,19 @@ func TestHowLongAHolderHasNotGrown(t *testing.T) {
 		}
 	}
 }
+
+func TestANewContainerMayBeAPod(t *testing.T) {
+	t.Parallel()
+	var hw hostWriters
+	now := time.Now()
+	container, service := node.Holder{Device: "8:1", Name: "container 277340cf137e"}, node.Holder{Device: "8:1", Name: "app.service"}
+	for _, after := range []time.Duration{0, listedWithin / 2, listedWithin} {
+		hw.observe([]node.Holder{container, service}, now.Add(after))
+		for _, h := range []node.Holder{container, service} {
+			want := h.Name == container.Name && after < listedWithin
+			if got := hw.mayBePod(view.HostWriter{Device: h.Device, Name: h.Name}, now.Add(after)); got != want {
+				t.Errorf("%s after %s: %t", h.Name, after, got)
+			}
+		}
+	}
+}
