@@ -232,7 +232,7 @@ func TestWriterAfterSpaceWasFreed(t *testing.T) {
 	must(t, os.MkdirAll(cache, 0o755))
 	n.start(t, "writer", node.BusyboxImage, "cd /data; until [ -e go ]; do sleep 0.2; done; for i in $(seq 24); do dd if=/dev/zero of=part$i bs=1M count=5; sleep 0.5; done"+stay,
 		&runtimeapi.Mount{HostPath: cache, ContainerPath: "/data"})
-	n.service(t, "burst.service", "fallocate -l 150M "+old+"; sleep 7; rm "+old+"; touch "+filepath.Join(cache, "go"))
+	n.service(t, "burst.service", "sleep 8; fallocate -l 150M "+old+"; sleep 7; rm "+old+"; touch "+filepath.Join(cache, "go"))
 	_, err := n.until(t, patience, hasClass(nodestate.ClassHostPath, 60<<20, 0))
 	must(t, err)
 }
