@@ -68,7 +68,7 @@ type Decision struct {
 	// others may prove short-lived, "Protected" if the cause is a pod of Barred, and "Priority" if a pod
 	// of lower priority than the cause has a share in it.
 	NoVictim string
-	// Further are evicted together with Victim under the option Batch.
+	// Further are evicted together with Victim: fast writers whose data stays, or any under the option Batch.
 	Further []Eviction `json:",omitempty"`
 	// Hold says how much of the growth is unattributed, if HoldFire looked at it.
 	Hold *Hold `json:",omitempty"`

@@ -12,8 +12,6 @@ import (
 const EvictionLead = 5 * time.Second
 
 const (
-	// evictionTakes is the time from one eviction to the next.
-	evictionTakes = 3 * time.Second
 	// lastingLead is how long before a threshold a pod may be evicted whose data stays.
 	lastingLead = time.Hour
 	// slowLead is that for any other writer, as long as it costs at most a slowShare of the margin. What a slow
@@ -77,7 +75,7 @@ func (c Config) hardLine(s State, signal Signal, seen Observations) (t Threshold
 
 // writerLine is where the first writer on a filesystem is evicted; 0 if there is none. If its data stays, the
 // space does not come back, so the other pods need room above all thresholds: what the writer would use within
-// lastingLead, up to the margin. Several writers are evicted one after the other, and go on writing until their turn.
+// lastingLead, up to the margin.
 func (c Config) writerLine(s State, g growth, signal Signal, seen Observations) int64 {
 	margin := DefaultMargin().of(signal, seen[signal].Capacity)
 	writers := g.writers(margin)
@@ -95,8 +93,8 @@ func (c Config) writerLine(s State, g growth, signal Signal, seen Observations) 
 		line += margin / 2
 	}
 	var ahead float64
-	for i, p := range writers {
-		ahead += p.rate * (EvictionLead + time.Duration(i)*evictionTakes).Seconds()
+	for _, p := range writers {
+		ahead += p.rate * EvictionLead.Seconds()
 	}
 	return line + truncate(min(0, rate*lastingLead.Seconds()-float64(margin))+min(ahead, float64(seen[signal].Capacity)))
 }

@@ -24,6 +24,12 @@ func (c Config) choose(d Decision, s State, g growth, in Input, stats podStats, 
 	if d.NoVictim == "OnlyWhoHelps" && d.Hold.Holds {
 		d.NoVictim = "HoldFire" // and the reason is known
 	}
+	// Evicting one of these frees nothing, so the others would follow, and write until their turn.
+	stays := func(p podGrowth) bool { return p.leavesData(g.since(recentSpan)) && p.fast(margin) }
+	together := len(causes) > 0 && stays(causes[0])
+	if together {
+		causes = slices.DeleteFunc(causes, func(p podGrowth) bool { return !stays(p) })
+	}
 	for _, p := range causes {
 		urgent := !t.Hard() && !d.kubeletTakes(p.UID) // the kubelet would evict other pods when the grace period ends
 		if bar := c.barred(s, p.pod, in.Now); bar != nil && (bar.Node || !low && !urgent) {
@@ -45,7 +51,7 @@ func (c Config) choose(d Decision, s State, g growth, in Input, stats podStats, 
 		} else {
 			d.Further = append(d.Further, *e)
 		}
-		if short -= p.now().evictable(); !c.Options.Batch || short <= 0 {
+		if short -= p.now().evictable(); !together && (!c.Options.Batch || short <= 0) {
 			return d
 		}
 		s = s.Evicted(*e, in.Now) // the bounds count it as evicted

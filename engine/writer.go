@@ -35,7 +35,7 @@ func (g growth) writers(margin int64) (list []podGrowth) {
 	unstoppable := g.outside(0) == most || slices.ContainsFunc(g.pods, func(p podGrowth) bool { return p.grown(0) == most && g.protected(p, margin) != nil })
 	pods := slices.DeleteFunc(slices.Clone(g.pods), func(p podGrowth) bool {
 		modest := unstoppable && p.rate*floodWithin.Seconds() < float64(margin)
-		return (modest || !p.pod.serves()) && !p.leavesData(recent) && p.grown(0) < min(margin, most/causeShare)
+		return (modest || !p.pod.serves() && !p.leavesData(recent)) && p.grown(0) < min(margin, most/causeShare)
 	})
 	var fastest float64
 	for _, p := range pods {

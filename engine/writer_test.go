@@ -177,6 +177,9 @@ func TestOnlyACauseIsEvicted(t *testing.T) {
 		"a small writer there": {
 			story{room: 20*gib + 500*mib, seconds: 400, pods: []actor{{Pod: named("small"), layer: steadily(4*mib, 200, forever)}}, host: file(20*gib, 10, forever)}, "HoldFire",
 		},
+		"a small writer to a hostPath there": {
+			story{room: 20*gib + 500*mib, seconds: 400, pods: []actor{{Pod: named("db"), hostPath: steadily(4*mib, 200, forever)}}, host: file(20*gib, 10, forever)}, "HoldFire",
+		},
 		"a job that goes on there": {story{room: 20*gib + 500*mib, pods: []actor{{Pod: job, layer: fast}}, host: file(20*gib, 10, forever)}, "job"},
 		"a service there": {
 			story{room: 20*gib + 500*mib, seconds: 230, pods: []actor{{Pod: named("writer"), layer: fast}}, host: file(20*gib, 10, forever)}, "writer",
@@ -319,16 +322,17 @@ func TestAnOwnersLimitCostsNoOtherPod(t *testing.T) {
 	}
 }
 
-func TestTheLastOfManyHostPathWritersLeavesTheMargin(t *testing.T) {
+func TestFastHostPathWritersGoTogether(t *testing.T) {
 	t.Parallel()
 	const many, rate = 5, 50 * mib
 	st := story{room: 15 * gib}
 	for i := range many {
-		st.pods = append(st.pods, actor{Pod: named(fmt.Sprint("writer", i)), hostPath: steadily(rate, 200, forever)})
+		st.pods = append(st.pods, actor{Pod: named(fmt.Sprint("writer", i)), layer: always(mib), hostPath: steadily(rate, 200, forever)})
 	}
-	// The first writes for 2 s more, the second for 4 s, and so on.
-	if _, d, room := st.play(t); d.Victim == nil || room-many*(many+1)*rate < 2*gib {
-		t.Errorf("%s is evicted with %d MiB of room", victim(d), room/mib)
+	st.pods = append(st.pods, actor{Pod: named("db"), hostPath: steadily(mib, 0, forever)}, actor{Pod: important("layer"), layer: steadily(rate, 200, forever)})
+	// Each writes for 3 s more.
+	if _, d, room := st.play(t); d.Victim == nil || len(d.Further) != many-1 || room-3*many*rate < 2*gib {
+		t.Errorf("%s and %d more are evicted with %d MiB of room", victim(d), len(d.Further), room/mib)
 	}
 }
 

@@ -256,6 +256,10 @@ func (t *explainer) evictions() {
 			continue
 		}
 		shown++
+		if slices.ContainsFunc(d.Further, func(e engine.Eviction) bool { return e.UID == o.UID }) {
+			t.say("%s goes together with %s (rank %d).", t.name(o.UID), t.name(victim.UID), j+1)
+			continue
+		}
 		t.say("%s stays (rank %d): %s", t.name(o.UID), j+1, t.why(victim, o, j < i))
 	}
 	if left := len(d.Ranking) - 1 - shown; left > 0 && len(t.only) == 0 {

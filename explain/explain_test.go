@@ -118,6 +118,15 @@ func TestWhyThisOneAndNotThatOne(t *testing.T) {
 	}
 }
 
+func TestAFurtherVictimDoesNotStay(t *testing.T) {
+	t.Parallel()
+	r := full(t, engine.Cleave())
+	r.Decision.Further = []engine.Eviction{{UID: "behaved"}}
+	if got := strings.Join(IfShort(r, "shop/behaved"), "\n"); !strings.Contains(got, "shop/behaved goes together with shop/greedy (rank 7).") {
+		t.Error(got)
+	}
+}
+
 // TestIfShort checks the sentences about a hypothetical shortage.
 func TestIfShort(t *testing.T) {
 	t.Parallel()

@@ -212,13 +212,13 @@ func deletedFiles(s record.Step) string {
 
 func evictionText(r record.Record, gone record.Evicted) string {
 	d := r.Decision
-	text := "for " + string(d.Threshold.Signal)
+	text, stays := "for "+string(d.Threshold.Signal), d.Victim != nil && d.Victim.UID == gone.UID && d.Victim.LeavesData()
 	for _, e := range slices.Concat(d.Limits, d.Further) {
 		if e.UID == gone.UID {
-			text = "for " + string(e.Cause)
+			text, stays = "for "+string(e.Cause), e.LeavesData()
 		}
 	}
-	if d.Victim != nil && d.Victim.UID == gone.UID && d.Victim.LeavesData() {
+	if stays {
 		text += ", to stop its writes to a hostPath or local volume"
 	} else if gone.ExpectedBytes != nil {
 		text += fmt.Sprintf(", used %s", size(*gone.ExpectedBytes))
