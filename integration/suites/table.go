@@ -240,7 +240,7 @@ func suites() []row {
 		steps: []step{goTest{name: "cluster-disks", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestDisks$", noRace: true}},
 	}, {
 		name: "test-cluster-writers", about: "In a cluster by kubeadm, a writer fills a disk beside eight bystanders, with cleave and without; prints the counts",
-		takes: "30 min", root: true, distro: "nspawn", peers: containerd("etcd"),
+		takes: "45 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		vars: []variable{
 			{"RUNS", "5", "how often each case runs at each speed"},
 			{"NODES", "4", "how many play side by side"},
