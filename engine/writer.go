@@ -135,7 +135,13 @@ func (g growth) protected(p podGrowth, margin int64) *Bar {
 
 // overbooked says that p is a fast writer, and that the rest of its request would not fit even if the kubelet evicted
 // all pods that are above theirs. A burst does not count: p has lately written the margin, or for most of that time.
+// Nor does a pod that shrinks now and then, as by rotating its logs: it may never need the rest.
 func (g growth) overbooked(p podGrowth, margin int64) bool {
+	for i := g.since(lately) + 1; i < len(p.usage); i++ {
+		if before := p.usage[i-1].total(); before-p.usage[i].total() > before/causeShare {
+			return false
+		}
+	}
 	rest := -p.Over.AsApproximateFloat64()
 	for _, other := range g.pods {
 		if other.Exceeds && !other.Critical {
