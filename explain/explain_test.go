@@ -256,7 +256,7 @@ func TestFilesAsSaved(t *testing.T) {
 		{"cut", string(text[:len(text)-2]), "1 decisions made again, 0 otherwise\n"},
 		{"cut in the first", string(text[:100]), "there is no record"},
 		{"nothing", "", "there is no record"},
-		{"an empty line between", "\n" + string(text), "line 1: not a record"},
+		{"an empty line first", "\n" + string(text), "2 decisions made again, 0 otherwise\n"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			if err := os.WriteFile(file, []byte(tc.text), 0o600); err != nil {
