@@ -106,14 +106,14 @@ func ModeCRI(s Settings, f Facts) doctor.Result {
 	case f.Mode != "cri":
 		return doctor.Passed("possible here; cleave is configured for mode %s", f.Mode)
 	case withoutVar(endpoint) != withoutVar(f.Socket):
-		remedy := fmt.Sprintf("run `cleave install --yes`, or set containerRuntimeEndpoint: unix://%s in the kubelet's configuration and restart it", f.Socket)
+		remedy := fmt.Sprintf("run `cleave install --yes`, or %s and restart the kubelet", s.setRemedy("containerRuntimeEndpoint", "unix://"+f.Socket, s.RuntimeEndpoint.From))
 		if s.Program != "" {
 			remedy = "run `cleave install --redirect --yes`"
 		}
 		return doctor.Warned(fmt.Sprintf("the kubelet is connected to %s (%s), not to cleave: it gets no corrected figures", strict.Shown(s.RuntimeEndpoint.Value), s.RuntimeEndpoint.From), remedy)
 	case withoutVar(images) != withoutVar(f.Socket):
 		return doctor.Warned(fmt.Sprintf("imageServiceEndpoint is %s (%s): the kubelet gets image filesystem figures there, bypassing cleave", strict.Shown(s.ImageEndpoint.Value), s.ImageEndpoint.From),
-			"remove imageServiceEndpoint from its configuration and restart it")
+			s.removeRemedy("imageServiceEndpoint", s.ImageEndpoint.From)+" and restart the kubelet")
 	case !s.Version.Known():
 		return doctor.Warned(fmt.Sprintf("the kubelet's version can't be read from its program; a version before 1.%d would treat a split filesystem as an image filesystem (KSS-2)", firstSplit),
 			"check it with `kubelet --version`")
@@ -145,18 +145,18 @@ func ModeCRIO(s Settings, f Facts) doctor.Result {
 	fromCRI, known := s.Gate(GateStatsFromCRI)
 	switch {
 	case !known:
-		no("set the feature gate "+GateStatsFromCRI+" to false", "the state of the feature gate %s is unknown", GateStatsFromCRI)
+		no(s.gateRemedy(GateStatsFromCRI, false), "the state of the feature gate %s is unknown", GateStatsFromCRI)
 	case fromCRI:
-		no("set the feature gate "+GateStatsFromCRI+" to false", "the feature gate %s is on (%s), so that the kubelet does not use split figures (KSS-1)", GateStatsFromCRI, s.gateFrom(GateStatsFromCRI))
+		no(s.gateRemedy(GateStatsFromCRI, false), "the feature gate %s is on (%s), so that the kubelet does not use split figures (KSS-1)", GateStatsFromCRI, s.gateFrom(GateStatsFromCRI))
 	}
 	if separate, known := s.Gate(GateSeparateDiskGC); known && !separate {
-		no("set the feature gate "+GateSeparateDiskGC+" to true", "the feature gate %s is off (%s): with it off, a kubelet evicts nothing on a split filesystem (LAY-14)", GateSeparateDiskGC, s.gateFrom(GateSeparateDiskGC))
+		no(s.gateRemedy(GateSeparateDiskGC, true), "the feature gate %s is off (%s): with it off, a kubelet evicts nothing on a split filesystem (LAY-14)", GateSeparateDiskGC, s.gateFrom(GateSeparateDiskGC))
 	}
 	if !s.LocalStorageCapacityIsolation.Value {
-		no("set localStorageCapacityIsolation to true", "localStorageCapacityIsolation is false (%s): the kubelet then measures no disk (OBS-12)", s.LocalStorageCapacityIsolation.From)
+		no(s.setRemedy("localStorageCapacityIsolation", "true", s.LocalStorageCapacityIsolation.From), "localStorageCapacityIsolation is false (%s): the kubelet then measures no disk (OBS-12)", s.LocalStorageCapacityIsolation.From)
 	}
 	if s.ImageEndpoint.Value != "" && withoutVar(SocketPath(s.ImageEndpoint.Value)) != withoutVar(crioSocket) {
-		no("remove imageServiceEndpoint", "imageServiceEndpoint is %s (%s): the kubelet gets image filesystem figures there", strict.Shown(s.ImageEndpoint.Value), s.ImageEndpoint.From)
+		no(s.removeRemedy("imageServiceEndpoint", s.ImageEndpoint.From), "imageServiceEndpoint is %s (%s): the kubelet gets image filesystem figures there", strict.Shown(s.ImageEndpoint.Value), s.ImageEndpoint.From)
 	}
 	if len(f.RunsCRIO) > 0 {
 		no("mode crio is for nodes without CRI-O", "a real CRI-O runs on this node (process %d)", f.RunsCRIO[0])
@@ -171,7 +171,7 @@ func ModeCRIO(s Settings, f Facts) doctor.Result {
 		no("make /var/run a link to /run", "/var/run is not /run: the kubelet asks %s about the storage and that can't be configured (KSS-4)", crioSocket)
 	}
 	if f.Mode == "crio" && !uses {
-		no("set containerRuntimeEndpoint: unix:///"+crioSuffix, "the kubelet's endpoint is %s (%s), which does not end in %s (KSS-1)", strict.Shown(s.RuntimeEndpoint.Value), s.RuntimeEndpoint.From, crioSuffix)
+		no(s.setRemedy("containerRuntimeEndpoint", "unix:///"+crioSuffix, s.RuntimeEndpoint.From), "the kubelet's endpoint is %s (%s), which does not end in %s (KSS-1)", strict.Shown(s.RuntimeEndpoint.Value), s.RuntimeEndpoint.From, crioSuffix)
 	}
 
 	switch {
@@ -184,7 +184,7 @@ func ModeCRIO(s Settings, f Facts) doctor.Result {
 	case uses && fromCRI && len(f.RunsCRIO) == 0:
 		// The mode was configured before an upgrade of the kubelet.
 		return doctor.Failed(strings.Join(against, "; ")+"; but its endpoint ends in "+crioSuffix+", so it ranks pods for a split filesystem that it does not see (LAY-15)",
-			remedy(remedies, "change the kubelet's endpoint"))
+			remedy(remedies, "change the kubelet's endpoint in "+s.placeOf(s.RuntimeEndpoint.From)))
 	}
 	return doctor.Passed("not in use, and would not work here: %s", strings.Join(against, "; "))
 }
@@ -209,18 +209,31 @@ func (s Settings) gateFrom(name string) Origin {
 // Thresholds reports disks that the kubelet does not watch, and thresholds that can't work.
 func Thresholds(s Settings, f Facts) doctor.Result {
 	var broken, doubtful []string
-	remedy := "correct it in the kubelet's configuration and restart the kubelet; docs/kubelet.md says how"
+	var remedies []string
+	correct := func(from Origin) {
+		if remedy := "correct it in " + s.placeOf(from); len(remedies) < strict.MaxListed && !slices.Contains(remedies, remedy) {
+			remedies = append(remedies, remedy)
+		}
+	}
+	report := func(to *[]string, from Origin, format string, args ...any) {
+		*to = append(*to, fmt.Sprintf(format, args...))
+		correct(from)
+	}
 	if missing := unwatched(s, f); len(missing) > 0 {
 		why := fmt.Sprintf("evictionHard (%s) replaces the kubelet's defaults (THR-15, THR-18)", s.EvictionHard.From)
 		switch {
 		case !s.EvictionHard.From.IsSet():
 			why = "evictionHard is not set, and a kubelet without --config has no defaults (THR-14)"
+		case s.EvictionHard.From.Kind == Flag:
+			why = "the flag --eviction-hard replaces evictionHard of the kubelet's files, and the defaults (THR-18)"
 		case s.MergeDefaultEviction.Value && s.MergeDefaultEviction.From.Kind == DropIn:
 			why = fmt.Sprintf("evictionHard (%s) replaces the defaults; mergeDefaultEvictionSettings has no effect in a drop-in (%s) (THR-17)", s.EvictionHard.From, s.MergeDefaultEviction.From)
 		}
 		doubtful = append(doubtful, fmt.Sprintf("no eviction threshold for %s: %s", strings.Join(missing, ", "), why))
 		if file := s.mergeable(); file != "" {
-			remedy = "write mergeDefaultEvictionSettings: true in " + file + " and restart the kubelet"
+			remedies = append(remedies, "write mergeDefaultEvictionSettings: true in "+file)
+		} else {
+			correct(s.EvictionHard.From)
 		}
 	}
 	for _, setting := range []struct {
@@ -230,39 +243,44 @@ func Thresholds(s Settings, f Facts) doctor.Result {
 		for _, signal := range setting.m.Keys() {
 			e := setting.m.Entries[signal]
 			if doubt := strict.Doubt(e.Value, strings.HasSuffix(signal, ".inodesFree")); doubt != "" && signal != "pid.available" {
-				doubtful = append(doubtful, fmt.Sprintf("%s %s (%s) %s", setting.name, signal, e.From, doubt))
+				report(&doubtful, e.From, "%s %s (%s) %s", setting.name, signal, e.From, doubt)
 			}
 			what := fmt.Sprintf("%s %s<%s (%s)", setting.name, signal, e.Value, e.From)
 			if _, ok := s.EvictionSoftGracePeriod.Entries[signal]; !ok && setting.name == "evictionSoft" && e.Value != "0%" && e.Value != "100%" {
-				broken = append(broken, what+": has no evictionSoftGracePeriod, the kubelet will not start again with it (THR-10)")
+				lacks, from := "evictionSoftGracePeriod", cmp.Or(s.EvictionSoftGracePeriod.From, e.From)
+				if s.EvictionSoftGracePeriod.From.Kind == Flag {
+					lacks = "grace period in the " + from.String()
+				}
+				report(&broken, from, "%s: has no %s, the kubelet will not start again with it (THR-10)", what, lacks)
 			}
 			disk, inodes, isDisk := f.diskOf(signal)
 			if !isDisk {
 				if !isSignal(signal) {
-					broken = append(broken, what+": there is no such signal, the kubelet will not start again with it")
+					report(&broken, e.From, "%s: there is no such signal, the kubelet will not start again with it", what)
 				}
 				continue
 			}
 			if strings.HasPrefix(signal, "containerfs.") {
-				doubtful = append(doubtful, what+": ignored, the kubelet uses the threshold of nodefs or imagefs (THR-20)")
+				report(&doubtful, e.From, "%s: ignored, the kubelet uses the threshold of nodefs or imagefs (THR-20)", what)
 				continue
 			}
 			capacity, attainable, known := measure(disk, inodes)
 			v, err := judge(e.Value, capacity, attainable)
 			switch {
 			case err != nil:
-				broken = append(broken, fmt.Sprintf("%s: %v, the kubelet will not start again with it", what, err))
+				report(&broken, e.From, "%s: %v, the kubelet will not start again with it", what, err)
 			case !known:
 			case v == always:
-				broken = append(broken, fmt.Sprintf("%s: is met even by an empty disk, where %s of %s are available", what, amount(attainable, inodes), amount(capacity, inodes)))
+				report(&broken, e.From, "%s: is met even by an empty disk, where %s of %s are available", what, amount(attainable, inodes), amount(capacity, inodes))
 			case v == never && e.From.Kind != Default && (!inodes || disk.Inodes != nil):
-				doubtful = append(doubtful, what+": can never be met")
+				report(&doubtful, e.From, "%s: can never be met", what)
 			}
 		}
 	}
 	if s.EvictionPressureTransition.Value == 0 {
-		doubtful = append(doubtful, fmt.Sprintf("evictionPressureTransitionPeriod is 0 (%s): pods are evicted, but DiskPressure is never reported (SYN-13)", s.EvictionPressureTransition.From))
+		report(&doubtful, s.EvictionPressureTransition.From, "evictionPressureTransitionPeriod is 0 (%s): pods are evicted, but DiskPressure is never reported (SYN-13)", s.EvictionPressureTransition.From)
 	}
+	remedy := strings.Join(remedies, ", ") + " and restart the kubelet; docs/kubelet.md says how"
 	switch all := strings.Join(append(broken, doubtful...), "; "); {
 	case len(broken) > 0:
 		return doctor.Failed(all, remedy)

@@ -332,3 +332,43 @@ func FuzzThreshold(f *testing.F) {
 		}
 	})
 }
+
+// TestRemedyNamesWhatCounts: an operator who changes the file of --config gains nothing if a flag
+// or a drop-in overrides it.
+func TestRemedyNamesWhatCounts(t *testing.T) {
+	t.Parallel()
+	const (
+		cleave = "--container-runtime-endpoint=/run/cleave/cleave.sock"
+		crio   = "--container-runtime-endpoint=/run/crio/crio.sock"
+	)
+	for _, tc := range []struct {
+		name, mode, args, file, dropIn string
+		check                          func(Settings, Facts) doctor.Result
+		reason, remedy                 string
+	}{
+		{name: "endpoint by flag", mode: "cri", check: ModeCRI, args: "--container-runtime-endpoint=/run/x.sock", file: "containerRuntimeEndpoint: /run/cleave/cleave.sock",
+			reason: "flag --container-runtime-endpoint", remedy: "set the flag --container-runtime-endpoint=unix:///run/cleave/cleave.sock (it overrides"},
+		{name: "endpoint by drop-in", mode: "cri", check: ModeCRI, dropIn: "containerRuntimeEndpoint: /run/x.sock",
+			reason: "/d/0.conf:3", remedy: "set containerRuntimeEndpoint: unix:///run/cleave/cleave.sock in /d/0.conf"},
+		{name: "image endpoint", mode: "cri", check: ModeCRI, args: cleave + " --image-service-endpoint=/run/x.sock", remedy: "remove the flag --image-service-endpoint"},
+		{name: "image endpoint in mode crio", mode: "crio", check: ModeCRIO, args: crio + " --image-service-endpoint=/run/x.sock", remedy: "remove the flag --image-service-endpoint"},
+		{name: "endpoint in mode crio", mode: "crio", check: ModeCRIO, args: cleave, remedy: "set the flag --container-runtime-endpoint=unix:///run/crio/crio.sock"},
+		{name: "gate", mode: "crio", check: ModeCRIO, args: crio + " --feature-gates=" + GateStatsFromCRI + "=true", remedy: "to false in the flag --feature-gates"},
+		{name: "gate of the file beside a flag", mode: "crio", check: ModeCRIO, args: crio + " --feature-gates=Other=true", file: "featureGates: {" + GateStatsFromCRI + ": true}", remedy: "to false in /c"},
+		{name: "isolation", mode: "crio", check: ModeCRIO, args: crio + " --local-storage-capacity-isolation=false", remedy: "set the flag --local-storage-capacity-isolation=true"},
+		{name: "thresholds are missing", check: Thresholds, args: "--eviction-hard=memory.available<1Gi", file: "evictionHard: {nodefs.available: 10%}", dropIn: "mergeDefaultEvictionSettings: true",
+			reason: "the flag --eviction-hard replaces evictionHard of the kubelet's files", remedy: "correct it in the flag --eviction-hard (it overrides"},
+		{name: "grace periods", check: Thresholds, args: "--eviction-soft-grace-period=memory.available=1m", file: "evictionSoft: {nodefs.available: 20%}\nevictionSoftGracePeriod: {nodefs.available: 1m}",
+			reason: "has no grace period in the flag --eviction-soft-grace-period", remedy: "correct it in the flag --eviction-soft-grace-period"},
+		{name: "a file and a flag", check: Thresholds, args: "--eviction-pressure-transition-period=0", file: "evictionHard: {memory.available: 1Gi}",
+			remedy: "write mergeDefaultEvictionSettings: true in /c, correct it in the flag --eviction-pressure-transition-period"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			s := settingsOf(t, strings.Fields("--config=/c --config-dir=/d "+tc.args), written{base: head + tc.file, folder: []string{head + tc.dropIn}})
+			if got := tc.check(s, plainNode(tc.mode)); !strings.Contains(got.Reason, tc.reason) || !strings.Contains(got.Remedy, tc.remedy) {
+				t.Errorf("%s -> %s\nwant %s -> %s", got.Reason, got.Remedy, tc.reason, tc.remedy)
+			}
+		})
+	}
+}

@@ -1,0 +1,49 @@
+package kubelet
+
+import "fmt"
+
+// placeOf names where a setting with this origin has to be changed for the change to count.
+func (s Settings) placeOf(from Origin) string {
+	switch from.Kind {
+	case Flag:
+		return fmt.Sprintf("the flag %s (%s)", from.Name, s.flagNote())
+	case File, DropIn:
+		return from.Name
+	default:
+		return "the kubelet's configuration"
+	}
+}
+
+// flagNote says why a remedy names a flag, and where a Program has its kubelet's flags.
+func (s Settings) flagNote() string {
+	const note = "it overrides the kubelet's files"
+	switch s.Program {
+	case K3s:
+		return note + "; set it with kubelet-arg of k3s"
+	case Kubelite:
+		return note + "; it is in args/kubelet of microk8s"
+	default:
+		return note
+	}
+}
+
+// setRemedy says how to give a setting another value.
+func (s Settings) setRemedy(key, value string, from Origin) string {
+	if from.Kind == Flag {
+		return fmt.Sprintf("set the flag %s=%s (%s)", from.Name, value, s.flagNote())
+	}
+	return fmt.Sprintf("set %s: %s in %s", key, value, s.placeOf(from))
+}
+
+// removeRemedy says how to remove a setting.
+func (s Settings) removeRemedy(key string, from Origin) string {
+	if from.Kind == Flag {
+		return "remove " + s.placeOf(from)
+	}
+	return fmt.Sprintf("remove %s from %s", key, s.placeOf(from))
+}
+
+// gateRemedy says how to switch a feature gate.
+func (s Settings) gateRemedy(name string, on bool) string {
+	return fmt.Sprintf("set the feature gate %s to %t in %s", name, on, s.placeOf(s.gateFrom(name)))
+}
