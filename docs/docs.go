@@ -1,8 +1,8 @@
-// Package docs has the pages that the program shows itself: that of rules.
+// Package docs has the parts of the manual that are built into the program: rules and scenarios.
 package docs
 
 import (
-	_ "embed"
+	"embed"
 	"fmt"
 	"regexp"
 	"strings"
@@ -10,6 +10,11 @@ import (
 
 //go:embed rules.md
 var rules string
+
+// Scenarios has the scenario files of the folders examples and lab.
+//
+//go:embed examples/*.yaml lab/*.yaml
+var Scenarios embed.FS
 
 // Rule is a fact about the kubelet or containerd that code, messages and pages cite by its name.
 type Rule struct{ Name, Text, Checked string }

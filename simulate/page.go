@@ -23,6 +23,8 @@ type Options struct {
 	Compare bool
 	// JSON shows results as JSON.
 	JSON bool
+	// YAML shows results as YAML, with the keys of JSON.
+	YAML bool
 	// Record, if not nil, receives the records of the decisions.
 	Record io.Writer
 	// HTML, if not empty, is the file to write the page to.
@@ -58,8 +60,8 @@ func play(s *scenario.Scenario, profile sim.Profile, with func(*sim.World, sim.P
 	return Outcome{Result: result, Expected: ok, Unexpected: Check(expect, result), Doubts: s.Doubts}, nil
 }
 
-// Run plays a scenario file and shows the outcome. The error is ErrUnexpected if that differs from
-// the file's expectations.
+// Run plays a scenario file or a built-in example, and shows the outcome. The error is
+// ErrUnexpected if that differs from the scenario's expectations.
 func Run(w io.Writer, file string, o Options) error {
 	profiles := []sim.Profile{sim.Profile(o.Profile)}
 	switch {
@@ -68,7 +70,7 @@ func Run(w io.Writer, file string, o Options) error {
 	case o.Profile != string(sim.KubeletProfile) && o.Profile != string(sim.CleaveProfile):
 		return fmt.Errorf("--profile %q: choose kubelet or cleave", o.Profile)
 	}
-	s, err := scenario.Load(file)
+	s, err := scenario.SimulatorExamples.Load(file)
 	if err != nil {
 		return err
 	}
@@ -96,7 +98,7 @@ func Run(w io.Writer, file string, o Options) error {
 	}
 	out := page.NewWriter(w)
 	for _, doubt := range s.Doubts {
-		if !o.JSON {
+		if !o.JSON && !o.YAML {
 			out.Printf("WARNING: %s\n\n", page.Name(doubt))
 		}
 	}
@@ -105,6 +107,10 @@ func Run(w io.Writer, file string, o Options) error {
 		encoder := json.NewEncoder(out)
 		encoder.SetIndent("", "  ")
 		if err := encoder.Encode(outcomes); err != nil {
+			return fmt.Errorf("show results: %w", err)
+		}
+	case o.YAML:
+		if err := page.YAML(out, outcomes); err != nil {
 			return fmt.Errorf("show results: %w", err)
 		}
 	case o.Compare:

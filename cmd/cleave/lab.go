@@ -1,12 +1,15 @@
 package main
 
 import (
+	"errors"
+
 	"github.com/spf13/cobra"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine/sim"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/runner"
+	"github.com/cleave-cri/cleave/lab/scenario"
 	"github.com/cleave-cri/cleave/lab/scenarionode"
 )
 
@@ -74,22 +77,35 @@ func labDownCommand() *cobra.Command {
 func labRunCommand() *cobra.Command {
 	var o runner.Options
 	cmd := &cobra.Command{
-		Use:   "run SCENARIO",
+		Use:   "run [FILE | EXAMPLE]",
 		Short: "Play a scenario on a test node and check the outcome",
-		Long: `Create the node that a scenario file describes (docs/lab), play the file's pods,
-writes and faults on it in real time, and compare the outcome with the file's
-expectations. The exit code is 1 if it differs. Afterwards everything is
-removed.
+		Long: `Create the node that a scenario describes, play its pods, writes and faults in
+real time, and compare the outcome with its expectations. The exit code is 1 if
+it differs. Afterwards everything is removed. "cleave simulate" plays the same
+files in virtual time.
 
-The same file is played by "cleave simulate" in virtual time.`,
-		Args: cobra.ExactArgs(1),
+Without an argument, list the built-in examples; that needs no root. A file wins
+over an example of the same name.`,
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: completeExamples(scenario.LabExamples),
 	}
 	made := labFlags(cmd)
 	cmd.Flags().StringVar((*string)(&made.Profile), "profile", string(sim.CleaveProfile), "who deletes and evicts: cleave, or kubelet (needs --kubelet)")
 	cmd.Flags().BoolVar(&o.AgainstSim, "against-sim", false, "also play it in the simulator, and fail if that evicts other pods or deletes other images")
 	htmlFlag(cmd, &o.HTML)
 	cmd.Flags().BoolVar(&o.Keep, "keep", false, "leave the node running until cleave lab down")
+	format := outputFlag(cmd)
+	cmd.PreRunE = format.check
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			return listExamples(cmd, scenario.LabExamples, format)
+		}
+		if *format != "text" {
+			return errors.New("--output is for the list of examples: leave it out to play a scenario")
+		}
+		if err := scenario.LabExamples.Check(args[0]); err != nil {
+			return err
+		}
 		if here, err := scenarionode.Enter(*made); err != nil || !here {
 			return err
 		}
@@ -100,12 +116,24 @@ The same file is played by "cleave simulate" in virtual time.`,
 }
 
 func labListCommand() *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use:   "ls",
 		Short: "List running nodes",
 		Args:  cobra.NoArgs,
-		RunE:  func(cmd *cobra.Command, _ []string) error { return scenarionode.List(cmd.OutOrStdout()) },
 	}
+	format := outputFlag(cmd)
+	cmd.PreRunE = format.check
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		labs, err := scenarionode.List()
+		if err != nil {
+			return err
+		}
+		return format.write(cmd, labs, func() error {
+			labs.Write(cmd.OutOrStdout())
+			return nil
+		})
+	}
+	return cmd
 }
 
 func labShellCommand() *cobra.Command {

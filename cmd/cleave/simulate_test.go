@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -59,7 +60,66 @@ func TestSimulateFails(t *testing.T) {
 	if _, err := os.Stat(records); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a file without records is left: %v", err)
 	}
-	if _, err := run(t, "simulate"); err == nil {
-		t.Error("no file is taken for one")
+	if _, err := run(t, "simulate", "--record", records); err == nil || !strings.Contains(err.Error(), "`cleave simulate` lists") {
+		t.Errorf("--record without a scenario: %v", err)
+	}
+}
+
+// TestBuiltInExamples: someone who has only the program can list the examples and play them.
+func TestBuiltInExamples(t *testing.T) {
+	t.Chdir(t.TempDir())
+	write(t, "storm", "version: 1\ntitle: My own storm\nlasts: 1m\nfilesystems: {disk: {size: 1Gi}}\n")
+	if err := os.Mkdir("inodes", 0o700); err != nil {
+		t.Fatal(err)
+	}
+	const title = "Inodes run out, and the pod with the fewest files is evicted"
+	for _, tc := range []struct{ args, out, err string }{
+		{args: "simulate", out: title},
+		{args: "simulate -o json", out: `"Name": "host-process"`},
+		{args: "simulate --json", out: `"Title": "` + title},
+		{args: "simulate inodes", out: title},
+		{args: "simulate inodes.yaml", out: title},
+		{args: "simulate ./docs/examples/inodes.yaml", out: title},
+		{args: "simulate docs/lab/greedy-split.yaml", out: "as expected"},
+		{args: "simulate storm", out: "My own storm"},
+		{args: "simulate inodes -o json", out: `"Expected": true`},
+		{args: "simulate inodes -o yaml", out: "Expected: true"},
+		{args: "simulate inodes -o xml", err: "choose text, json or yaml"},
+		{args: "simulate indoes", err: `did you mean "inodes"?`},
+		{args: "simulate other/inodes.yaml", err: "`cleave simulate` lists"},
+		{args: "lab run", out: "greedy-split"},
+		{args: "lab run -o json", out: `"Name": "greedy-split"`},
+		{args: "lab run --keep", err: "`cleave lab run` lists"},
+		{args: "lab run --kubelet unheard-of", err: "`cleave lab run` lists"},
+		{args: "lab run unheard-of -o json", err: "--output is for the list"},
+	} {
+		t.Run(tc.args, func(t *testing.T) {
+			out, err := run(t, strings.Fields(tc.args)...)
+			if (err != nil) != (tc.err != "") || !strings.Contains(fmt.Sprint(err), tc.err) || !strings.Contains(out, tc.out) {
+				t.Errorf("%v, want %q and the error %q\n%.1000s", err, tc.out, tc.err, out)
+			}
+		})
+	}
+}
+
+func TestLabListAsJSON(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())
+	if out := mustRun(t, "lab", "ls", "-o", "json"); out != "[]\n" {
+		t.Errorf("without a lab: %s", out)
+	}
+	dir := filepath.Join(os.TempDir(), "cleave-lab", "0a1b2c3d")
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for name, text := range map[string]string{"keep": "", "lock": "", "lab.json": `{"Layout": "split", "Pids": {"containerd": -1}}`} {
+		write(t, filepath.Join(dir, name), "%s", text)
+	}
+	var labs []struct {
+		Layout string
+		Ended  []string
+	}
+	out := mustRun(t, "lab", "ls", "-o", "json")
+	if err := json.Unmarshal([]byte(out), &labs); err != nil || fmt.Sprint(labs) != "[{split [containerd]}]" {
+		t.Errorf("%v\n%s", err, out)
 	}
 }

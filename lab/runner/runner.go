@@ -38,10 +38,10 @@ var ErrUnexpected = errors.New("the outcome differs from the scenario's expectat
 // closeLimit limits the clean-up.
 const closeLimit = 2 * time.Minute
 
-// Run plays a scenario file and writes progress and a report. Everything is cleaned up again,
-// unless it is to be kept.
+// Run plays a scenario file or a built-in example, and writes progress and a report. Everything is
+// cleaned up again, unless it is to be kept.
 func Run(ctx context.Context, out io.Writer, file string, o Options) (err error) {
-	s, err := scenario.Load(file)
+	s, err := scenario.LabExamples.Load(file)
 	if err != nil {
 		return err
 	}

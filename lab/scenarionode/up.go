@@ -192,20 +192,38 @@ func Down(ctx context.Context, out io.Writer) error {
 	return err
 }
 
-// List shows the running nodes.
-func List(out io.Writer) error {
+// Lab is a kept lab as it is now.
+type Lab struct {
+	About
+	// Ended names its processes that no longer run.
+	Ended []string `json:",omitempty"`
+}
+
+// Labs is the answer of `cleave lab ls`.
+type Labs []Lab
+
+// List returns the running nodes; without an error it is never nil.
+func List() (Labs, error) {
 	kept, err := Kept()
 	if err != nil {
-		return err
+		return nil, err
 	}
+	labs := make(Labs, len(kept))
 	for i, a := range kept {
+		labs[i] = Lab{a, a.Broken()}
+	}
+	return labs, nil
+}
+
+// Write prints the labs.
+func (labs Labs) Write(out io.Writer) {
+	for i, lab := range labs {
 		if i > 0 {
 			fmt.Fprintln(out, strings.Repeat("-", 3))
 		}
-		a.Write(out)
+		lab.Write(out)
 	}
-	if len(kept) == 0 {
+	if len(labs) == 0 {
 		fmt.Fprintln(out, "no lab is running")
 	}
-	return nil
 }
