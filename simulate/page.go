@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/config/strict"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/engine/sim"
 	"github.com/cleave-cri/cleave/lab/scenario"
@@ -123,7 +124,7 @@ func Run(w io.Writer, file string, o Options) error {
 	}
 	for _, outcome := range outcomes {
 		if len(outcome.Unexpected) > 0 {
-			return fmt.Errorf("%s under the %s profile: %w: %s", file, outcome.Result.Profile, ErrUnexpected, strings.Join(outcome.Unexpected, "; "))
+			return fmt.Errorf("%s under the %s profile: %w: %s", file, outcome.Result.Profile, ErrUnexpected, strings.Join(strict.Abridge(outcome.Unexpected), "; "))
 		}
 	}
 	return nil
@@ -173,7 +174,7 @@ func writeExpectations(w *page.Writer, outcomes []Outcome) {
 	for _, o := range outcomes {
 		switch {
 		case len(o.Unexpected) > 0:
-			for _, line := range o.Unexpected {
+			for _, line := range strict.Abridge(o.Unexpected) {
 				w.Printf("\nNOT AS EXPECTED (%s): %s\n", o.Result.Profile, line)
 			}
 		case o.Expected:

@@ -65,6 +65,20 @@ func TestSimulateFails(t *testing.T) {
 	}
 }
 
+func TestSimulateListsTheFirstDifferences(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "scenario.yaml")
+	rules := make([]string, 50)
+	for i := range rules {
+		rules[i] = fmt.Sprint("rule", i)
+	}
+	write(t, file, "version: 1\nlasts: 1m\nfilesystems: {disk: {size: 1Gi}}\nexpect: {cleave: {heldBackBy: [%s]}}\n", strings.Join(rules, ", "))
+	out, err := run(t, "simulate", file)
+	if err == nil || !strings.HasSuffix(err.Error(), "rule19; and 30 more") || !strings.HasSuffix(out, "and 30 more\n") {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
 // TestBuiltInExamples: someone who has only the program can list the examples and play them.
 func TestBuiltInExamples(t *testing.T) {
 	t.Chdir(t.TempDir())

@@ -281,7 +281,7 @@ func Thresholds(s Settings, f Facts) doctor.Result {
 		report(&doubtful, s.EvictionPressureTransition.From, "evictionPressureTransitionPeriod is 0 (%s): pods are evicted, but DiskPressure is never reported (SYN-13)", s.EvictionPressureTransition.From)
 	}
 	remedy := strings.Join(remedies, ", ") + " and restart the kubelet; docs/kubelet.md says how"
-	switch all := strings.Join(append(broken, doubtful...), "; "); {
+	switch all := strings.Join(strict.Abridge(append(broken, doubtful...)), "; "); {
 	case len(broken) > 0:
 		return doctor.Failed(all, remedy)
 	case len(doubtful) > 0:

@@ -372,3 +372,12 @@ func TestRemedyNamesWhatCounts(t *testing.T) {
 		})
 	}
 }
+
+func TestManyWrongThresholds(t *testing.T) {
+	t.Parallel()
+	text := head + "mergeDefaultEvictionSettings: true\nevictionHard:\n"
+	for i := range 50 {
+		text += fmt.Sprintf("  signal%d: 5%%\n", i)
+	}
+	expect(t, Thresholds(settingsOf(t, []string{"--config=/c"}, written{base: text}), plainNode("cri")), doctor.Fail, "; and 30 more -> ")
+}

@@ -47,13 +47,24 @@ func (f Fault) String() string {
 // Faults are all faults of a file, in the order of the file. As an error it is never empty.
 type Faults []Fault
 
-// Error returns one line for each fault.
+// Error returns one line for each fault, abridged.
 func (f Faults) Error() string {
 	lines := make([]string, len(f))
 	for i, fault := range f {
 		lines[i] = fault.String()
 	}
-	return strings.Join(lines, "\n")
+	return strings.Join(Abridge(lines), "\n")
+}
+
+// MaxListed is the number of faults after which a list for people ends.
+const MaxListed = 20
+
+// Abridge returns the first MaxListed messages, followed by "and N more" if there are others.
+func Abridge(messages []string) []string {
+	if len(messages) <= MaxListed {
+		return messages
+	}
+	return append(messages[:MaxListed:MaxListed], fmt.Sprintf("and %d more", len(messages)-MaxListed))
 }
 
 // Sorted returns f in the order of the file.

@@ -1,6 +1,7 @@
 package strict
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -50,5 +51,27 @@ func TestClosest(t *testing.T) {
 		if got := Closest(key, known); got != want {
 			t.Errorf("%s: %q, want %q", key, got, want)
 		}
+	}
+}
+
+// TestLongListOfFaults: a file with a thousand faults does not push the first ones off the screen.
+func TestLongListOfFaults(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name          string
+		faults, lines int
+		last          string
+	}{
+		{"as many as are listed", 20, 20, "wrong"},
+		{"one more", 21, 21, "and 1 more"},
+		{"many more", 1000, 21, "and 980 more"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			lines := strings.Split(slices.Repeat(Faults{{Message: "wrong"}}, tc.faults).Error(), "\n")
+			if last := lines[len(lines)-1]; len(lines) != tc.lines || last != tc.last {
+				t.Errorf("%d lines up to %q, want %d up to %q", len(lines), last, tc.lines, tc.last)
+			}
+		})
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/config/strict"
 	"github.com/cleave-cri/cleave/engine/sim"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/lab/scenario"
@@ -80,10 +81,10 @@ func (r *report) write(w io.Writer) {
 		}
 	}
 	_ = t.Flush() //nolint:errcheck // only output
-	for _, line := range r.unexpected {
+	for _, line := range strict.Abridge(r.unexpected) {
 		fmt.Fprintf(w, "\nNOT AS EXPECTED: %s\n", line)
 	}
-	for _, line := range r.against {
+	for _, line := range strict.Abridge(r.against) {
 		fmt.Fprintf(w, "\nNOT AS IN THE SIMULATOR: %s\n", line)
 	}
 	switch {

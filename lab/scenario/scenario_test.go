@@ -27,7 +27,10 @@ func TestAllFaultsTogether(t *testing.T) {
 	if !errors.As(err, &faults) {
 		t.Fatal(err)
 	}
-	got := err.Error() + "\n"
+	got := ""
+	for _, f := range faults {
+		got += f.String() + "\n"
+	}
 	if *update {
 		if err := os.WriteFile("testdata/wrong.golden", []byte(got), 0o644); err != nil {
 			t.Fatal(err)

@@ -46,10 +46,10 @@ func least(fs disk.FS) int64 {
 	}
 }
 
-// Playable returns everything in a scenario that a real node can't do, as joined errors.
+// Playable returns an error that lists what a real node can't do in a scenario.
 func Playable(s *scenario.Scenario, standard disk.FS) error {
-	var faults []error
-	fault := func(format string, args ...any) { faults = append(faults, fmt.Errorf(format, args...)) }
+	var faults []string
+	fault := func(format string, args ...any) { faults = append(faults, fmt.Sprintf(format, args...)) }
 	if s.Lasts > mostLasts {
 		fault("lasts: %s is longer than %s, the lab's limit", s.Lasts, mostLasts)
 	}
@@ -112,16 +112,15 @@ func Playable(s *scenario.Scenario, standard disk.FS) error {
 	}
 	faults = append(faults, names(s)...)
 	if len(faults) > 0 {
-		return fmt.Errorf("this scenario can't be played on a real node:\n%w", errors.Join(faults...))
+		return fmt.Errorf("this scenario can't be played on a real node:\n%s", strings.Join(strict.Abridge(faults), "\n"))
 	}
 	return nil
 }
 
-// playableBy returns everything in a scenario that is impossible with a real kubelet, as joined
-// errors.
+// playableBy returns an error that lists what is impossible in a scenario with a real kubelet.
 func playableBy(s *scenario.Scenario, profile sim.Profile) error {
-	var faults []error
-	fault := func(format string, args ...any) { faults = append(faults, fmt.Errorf(format, args...)) }
+	var faults []string
+	fault := func(format string, args ...any) { faults = append(faults, fmt.Sprintf(format, args...)) }
 	if profile == sim.CleaveProfile && s.Cleave.LastResort != nil {
 		fault("cleave.lastResort: a real kubelet uses the thresholds that cleave reads, and would evict pods itself")
 	}
@@ -133,7 +132,7 @@ func playableBy(s *scenario.Scenario, profile sim.Profile) error {
 		}
 	}
 	if len(faults) > 0 {
-		return fmt.Errorf("this scenario can't be played with a real kubelet, leave --kubelet out:\n%w", errors.Join(faults...))
+		return fmt.Errorf("this scenario can't be played with a real kubelet, leave --kubelet out:\n%s", strings.Join(strict.Abridge(faults), "\n"))
 	}
 	return nil
 }
@@ -142,10 +141,10 @@ func playableBy(s *scenario.Scenario, profile sim.Profile) error {
 var own = []string{"account.kubeconfig", "certs", "cleave", "ctd", "janitor.log", "keep", "kubelet", aboutFile, "lock", "notes", "passthrough", "plane", "tmp"}
 
 // names checks that names can be used for folders, or for Kubernetes objects.
-func names(s *scenario.Scenario) (faults []error) {
+func names(s *scenario.Scenario) (faults []string) {
 	check := func(where, what, name string, rule func(string) []string) {
 		for _, text := range rule(name) {
-			faults = append(faults, fmt.Errorf("%s: the %s %q is invalid on a real node: %s", where, what, name, text))
+			faults = append(faults, fmt.Sprintf("%s: the %s %q is invalid on a real node: %s", where, what, name, text))
 		}
 	}
 	element := func(name string) []string {
@@ -162,7 +161,7 @@ func names(s *scenario.Scenario) (faults []error) {
 			return element(name)
 		})
 		if slices.Contains(own, f.Name) {
-			faults = append(faults, fmt.Errorf("filesystems.%s: the lab uses this name itself: choose another", f.Name))
+			faults = append(faults, fmt.Sprintf("filesystems.%s: the lab uses this name itself: choose another", f.Name))
 		}
 	}
 	pulled := map[string]string{}
@@ -175,7 +174,7 @@ func names(s *scenario.Scenario) (faults []error) {
 			return nil
 		})
 		if other, ok := pulled[ref]; ok {
-			faults = append(faults, fmt.Errorf("%s: registries ignore case, so this is the image %q: choose another name", where, other))
+			faults = append(faults, fmt.Sprintf("%s: registries ignore case, so this is the image %q: choose another name", where, other))
 		}
 		pulled[ref] = i.Name
 	}

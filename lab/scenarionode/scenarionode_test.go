@@ -116,3 +116,14 @@ func TestTakingInodesEnds(t *testing.T) {
 		t.Errorf("%v, %d made", err, len(files))
 	}
 }
+
+func TestPlayableListsTheFirstFaults(t *testing.T) {
+	t.Parallel()
+	s, err := scenario.Parse("f", []byte("version: 1\nlasts: 1m\nfilesystems: {disk: {size: 500Mi}}\nimages: {a: {}}\npods: {p: {count: 50, static: true, containers: {c: {image: a}}}}\n"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := Playable(s, disk.Ext4); err == nil || !strings.HasSuffix(err.Error(), "pods.p-20: static pods are for the simulator\nand 30 more") {
+		t.Error(err)
+	}
+}
