@@ -62,19 +62,21 @@ func (c Config) ProtectedFolders() map[string]string {
 }
 
 func (c Config) hostFileFaults() (out Faults) {
+	protected, listed := c.ProtectedFolders(), map[string]bool{}
 	for i, h := range c.Reclaim.HostFiles {
 		entry := fmt.Sprintf("reclaim.hostFiles[%d]", i)
 		fault := func(key, message string) {
 			out = append(out, Fault{Key: entry + "." + key, Message: message, Other: entry})
 		}
-		switch message := c.patternFault(h); {
+		switch message := h.patternFault(protected); {
 		case h.Pattern == "":
 			fault("pattern", "is missing; an entry looks like "+hostFilesExample)
 		case message != "":
 			fault("pattern", strict.Shown(h.Pattern)+" "+message)
-		case slices.ContainsFunc(c.Reclaim.HostFiles[:i], func(other HostFiles) bool { return other.Pattern == h.Pattern }):
+		case listed[h.Pattern]:
 			fault("pattern", strict.Shown(h.Pattern)+" is listed twice")
 		}
+		listed[h.Pattern] = true
 		if h.MinAge < leastHostFileAge {
 			fault("minAge", "must be 1m or more: say how long a file is kept after its last write, such as 24h")
 		}
@@ -83,7 +85,7 @@ func (c Config) hostFileFaults() (out Faults) {
 }
 
 // patternFault says why a pattern is dangerous or can't be what was meant; empty if it is neither.
-func (c Config) patternFault(h HostFiles) string {
+func (h HostFiles) patternFault(protected map[string]string) string {
 	pattern, folder := h.Pattern, h.Folder()
 	malformed := slices.ContainsFunc(strings.Split(pattern, "/"), func(element string) bool {
 		_, err := path.Match(element, "")
@@ -107,7 +109,6 @@ func (c Config) patternFault(h HostFiles) string {
 	case slices.Contains([]string{"/", "/home", "/mnt", "/opt", "/srv", "/var", "/var/lib"}, folder):
 		return fmt.Sprintf("is too wide: name a folder below %s before the first wildcard", folder)
 	}
-	protected := c.ProtectedFolders()
 	for above := folder; above != "/"; above = path.Dir(above) {
 		if owner, ok := protected[above]; ok {
 			return fmt.Sprintf("is in %s, which belongs to %s: remove the entry", above, owner)

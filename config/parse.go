@@ -2,7 +2,6 @@ package config
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -170,16 +169,17 @@ func (p *parser) list(n *yaml.Node, to *[]string, path string) {
 		return
 	}
 	var list []string
+	listed := map[string]bool{}
 	for _, element := range n.Content {
 		var text string
 		before := len(p.Faults)
 		p.value(element, textValue{&text}, path)
 		switch {
 		case len(p.Faults) > before:
-		case slices.Contains(list, text):
+		case listed[text]:
 			p.Fault(element, path, "%s is listed twice", strict.Shown(text))
 		default:
-			list = append(list, text)
+			list, listed[text] = append(list, text), true
 		}
 	}
 	*to = list

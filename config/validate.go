@@ -14,15 +14,14 @@ import (
 
 // Limits of values; see the fields of Config.
 const (
-	minPeriod        = time.Second
-	minMemoryBytes   = 32 << 20
-	maxNamespace     = 76
-	maxPathBytes     = 4095 // PATH_MAX without the zero byte (limits.h)
-	minCorePercent   = 1
-	maxCorePercent   = 100
-	minUsageAge      = time.Second
-	maxUsageAge      = time.Hour
-	namespacePattern = `^[A-Za-z0-9]+([._-][A-Za-z0-9]+)*$`
+	minPeriod      = time.Second
+	minMemoryBytes = 32 << 20
+	maxNamespace   = 76
+	maxPathBytes   = 4095 // PATH_MAX without the zero byte (limits.h)
+	minCorePercent = 1
+	maxCorePercent = 100
+	minUsageAge    = time.Second
+	maxUsageAge    = time.Hour
 )
 
 // MinLayerBytes is the lowest sensible limit of a writable layer: a container can't start with
@@ -258,9 +257,11 @@ func (s Snapshotter) faults() Faults {
 // ownMountOptions are the overlay options that define which layers are mounted.
 var ownMountOptions = []string{"lowerdir", "upperdir", "workdir", "datadir", "lowerdir+", "datadir+", "uidmap", "gidmap", "ro", "rw", "remount", "bind"}
 
+var namespacePattern = regexp.MustCompile(`^[A-Za-z0-9]+([._-][A-Za-z0-9]+)*$`)
+
 // namespaceFault checks containerd's rule for identifiers; containerd rejects others.
 func namespaceFault(namespace string) string {
-	if len(namespace) <= maxNamespace && regexp.MustCompile(namespacePattern).MatchString(namespace) {
+	if len(namespace) <= maxNamespace && namespacePattern.MatchString(namespace) {
 		return ""
 	}
 	return fmt.Sprintf("%s is not a containerd namespace: letters, digits and single . _ - between them, %d at most", strict.Shown(namespace), maxNamespace)

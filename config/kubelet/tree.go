@@ -49,7 +49,10 @@ type node struct {
 	items []*node
 	// entries may have one name twice (JSON files only).
 	entries []entry
-	from    Origin
+	// index has the position of each name in entries, once one was looked up. From then on only set
+	// and remove may change entries.
+	index map[string]int
+	from  Origin
 }
 
 type entry struct {
@@ -57,28 +60,43 @@ type entry struct {
 	value *node
 }
 
+// position returns where the last entry with exactly this name is.
+func (n *node) position(key string) (int, bool) {
+	if n.index == nil {
+		n.index = make(map[string]int, len(n.entries))
+		for i, e := range n.entries {
+			n.index[e.key] = i
+		}
+	}
+	i, ok := n.index[key]
+	return i, ok
+}
+
 // get returns the value of the last entry with exactly this name, or nil.
 func (n *node) get(key string) *node {
-	for _, e := range slices.Backward(n.entries) {
-		if e.key == key {
-			return e.value
-		}
+	if i, ok := n.position(key); ok {
+		return n.entries[i].value
 	}
 	return nil
 }
 
 func (n *node) set(key string, value *node) {
-	for i := range n.entries {
-		if n.entries[i].key == key {
-			n.entries[i].value = value
-			return
-		}
+	if i, ok := n.position(key); ok {
+		n.entries[i].value = value
+		return
 	}
+	n.index[key] = len(n.entries)
 	n.entries = append(n.entries, entry{key, value})
 }
 
+// remove puts the last entry in the place of the one with this name.
 func (n *node) remove(key string) {
-	n.entries = slices.DeleteFunc(n.entries, func(e entry) bool { return e.key == key })
+	if i, ok := n.position(key); ok {
+		last := len(n.entries) - 1
+		n.entries[i], n.index[n.entries[last].key] = n.entries[last], i
+		n.entries = n.entries[:last]
+		delete(n.index, key)
+	}
 }
 
 // FileError says what is wrong with one of the kubelet's files.
@@ -488,7 +506,7 @@ func (r *reader) closing(d *json.Decoder, lines *lineCounter) error {
 }
 
 // merge merges a drop-in into the settings so far: JSON merge patch (RFC 7396), in which null
-// removes a key.
+// removes a key. It changes base.
 func merge(base, patch *node) *node {
 	if patch.kind != object {
 		return patch
@@ -496,17 +514,15 @@ func merge(base, patch *node) *node {
 	if base == nil || base.kind != object {
 		return pruned(patch)
 	}
-	out := *base
-	out.entries = slices.Clone(base.entries)
-	out.from = patch.from
+	base.from = patch.from
 	for _, e := range patch.entries {
 		if e.value.kind == null {
-			out.remove(e.key)
+			base.remove(e.key)
 			continue
 		}
-		out.set(e.key, merge(out.get(e.key), e.value))
+		base.set(e.key, merge(base.get(e.key), e.value))
 	}
-	return &out
+	return base
 }
 
 // pruned leaves out the entries that are null.
@@ -514,7 +530,7 @@ func pruned(n *node) *node {
 	switch n.kind {
 	case object:
 		out := *n
-		out.entries = nil
+		out.entries, out.index = nil, nil
 		for _, e := range n.entries {
 			if e.value.kind != null {
 				out.entries = append(out.entries, entry{e.key, pruned(e.value)})

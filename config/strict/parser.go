@@ -125,8 +125,12 @@ func Invisible(r rune) bool {
 func Closest(key string, known []string) string {
 	const far = 3
 	best, distance := "", far
+	if len(key) > 60 {
+		return ""
+	}
+	typed := []rune(strings.ToLower(key))
 	for _, k := range known {
-		if d := editDistance(strings.ToLower(key), strings.ToLower(k)); d < distance && d <= (len(k)+1)/3 {
+		if d := editDistance(typed, []rune(strings.ToLower(k)), distance); d < distance && d <= (len(k)+1)/3 {
 			best, distance = k, d
 		}
 	}
@@ -134,33 +138,19 @@ func Closest(key string, known []string) string {
 }
 
 // editDistance is how many letters have to be inserted, deleted or replaced to turn a into b
-// (Levenshtein); swapped neighbours count once.
-func editDistance(a, b string) int {
-	if len(a) > 60 {
-		return len(a)
+// (Levenshtein); swapped neighbours count once. It stops counting at limit.
+func editDistance(a, b []rune, limit int) int {
+	for len(a) > 0 && len(b) > 0 && a[0] == b[0] {
+		a, b = a[1:], b[1:]
 	}
-	x, y := []rune(a), []rune(b)
-	d := make([][]int, len(x)+1)
-	for i := range d {
-		d[i] = make([]int, len(y)+1)
-		d[i][0] = i
+	if len(a) == 0 || len(b) == 0 || limit == 0 {
+		return min(len(a)+len(b), limit)
 	}
-	for j := range d[0] {
-		d[0][j] = j
+	rest := min(editDistance(a[1:], b, limit-1), editDistance(a, b[1:], limit-1), editDistance(a[1:], b[1:], limit-1))
+	if len(a) > 1 && len(b) > 1 && a[0] == b[1] && a[1] == b[0] {
+		rest = min(rest, editDistance(a[2:], b[2:], limit-1))
 	}
-	for i := 1; i <= len(x); i++ {
-		for j := 1; j <= len(y); j++ {
-			cost := 1
-			if x[i-1] == y[j-1] {
-				cost = 0
-			}
-			d[i][j] = min(d[i-1][j]+1, d[i][j-1]+1, d[i-1][j-1]+cost)
-			if i > 1 && j > 1 && x[i-1] == y[j-2] && x[i-2] == y[j-1] {
-				d[i][j] = min(d[i][j], d[i-2][j-2]+1)
-			}
-		}
-	}
-	return d[len(x)][len(y)]
+	return 1 + rest
 }
 
 // Keys iterates over the mapping n: it calls visit once for each key when it occurs for the first

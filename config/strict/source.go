@@ -56,8 +56,10 @@ func (p *Parser) source(data []byte) []byte {
 }
 
 // valid returns the error of the YAML library for all documents of a text.
-func valid(text []byte) error {
-	decoder := yaml.NewDecoder(bytes.NewReader(text))
+func valid(text []byte) error { return validFrom(bytes.NewReader(text)) }
+
+func validFrom(r io.Reader) error {
+	decoder := yaml.NewDecoder(r)
 	for {
 		if err := decoder.Decode(new(yaml.Node)); errors.Is(err, io.EOF) {
 			return nil
@@ -73,14 +75,21 @@ func syntaxError(text []byte, err error) (line, column int, message string) {
 	lines := bytes.SplitAfter(text, []byte("\n"))
 	upTo := func(n int) []byte { return bytes.Join(lines[:n], nil) }
 	// Later lines don't matter after the one where the library noticed.
-	noticed := 1 + sort.Search(len(lines)-1, func(i int) bool {
-		got := valid(upTo(i + 1))
+	fails := func(n int) bool {
+		got := valid(upTo(n))
 		return got != nil && got.Error() == err.Error()
-	})
+	}
+	// That is seldom far from where it stopped reading, which saves parsing a long text many times.
+	const near = 4
+	first, last := 1, linesRead(text)
+	if last > near && !fails(last-near) {
+		first = last - near + 1
+	}
+	noticed := first + sort.Search(last-first, func(i int) bool { return fails(first + i) })
 	// The cause is on the first line after the last good text: a quote or a bracket may be open
 	// since then.
 	line = noticed
-	const most = 16 << 20 // bytes that are parsed in search of it
+	const most = 2 << 20 // bytes that are parsed in search of it
 	for parsed := 0; line > 1 && valid(upTo(line-1)) != nil; line-- {
 		if parsed += len(upTo(line - 1)); parsed > most {
 			line = noticed
@@ -97,6 +106,21 @@ func syntaxError(text []byte, err error) (line, column int, message string) {
 	indent := content[:len(content)-len(strings.TrimLeftFunc(content, unicode.IsSpace))]
 	return line, 1 + utf8.RuneCountInString(indent), cause(upTo(line-1), indent, content[len(indent):], strings.TrimPrefix(err.Error(), "yaml: "))
 }
+
+// linesRead is the number of lines that the YAML library reads of a text before it gives up.
+func linesRead(text []byte) int {
+	unread := bytes.NewReader(text)
+	if validFrom(byteByByte{unread}) == nil {
+		unread.Reset(nil)
+	}
+	return 1 + bytes.Count(text[:len(text)-unread.Len()], []byte("\n"))
+}
+
+// byteByByte keeps its caller from reading ahead.
+type byteByByte struct{ r io.Reader }
+
+// Read implements [io.Reader].
+func (r byteByByte) Read(b []byte) (int, error) { return r.r.Read(b[:min(1, len(b))]) }
 
 // visible has plain spaces for invisible characters.
 func visible(text []byte) []byte {

@@ -40,7 +40,7 @@ func Load(file string) (*Scenario, error) {
 // Parse reads a scenario from data; name stands for the file in messages. Errors are of type
 // strict.Faults, which has all faults.
 func Parse(name string, data []byte) (*Scenario, error) {
-	p := &parser{Parser: strict.Parser{File: name}, places: map[string]*yaml.Node{}}
+	p := &parser{Parser: strict.Parser{File: name}, places: map[string]*yaml.Node{}, volumesOf: map[string]map[string]bool{}}
 	s := p.parse(data)
 	if len(p.Faults) > 0 {
 		return nil, p.Faults.Sorted()
@@ -53,6 +53,8 @@ type parser struct {
 	// places is where names were used that are checked after everything is read.
 	places map[string]*yaml.Node
 	uses   []use
+	// volumesOf has the names of volumes, by the name of their pod as the file has it.
+	volumesOf map[string]map[string]bool
 	// doubts are values that probably mean something else than was meant.
 	doubts []string
 	// tooManyPods says that there are more than maxPods; the rest is not created.
@@ -164,10 +166,15 @@ func (p *parser) keys(n *yaml.Node, path string, known keys) {
 // blamed says whether a fault was reported already for one of these keys below path, or for one
 // that is spelled nearly like it: then the value is not missing as well.
 func (p *parser) blamed(path string, names ...string) bool {
-	return slices.ContainsFunc(p.Faults, func(f strict.Fault) bool {
-		key, ok := strings.CutPrefix(f.Key, path+".")
-		return ok && (slices.Contains(names, key) || strict.Closest(key, names) != "")
-	})
+	for _, f := range slices.Backward(p.Faults) {
+		if !strings.HasPrefix(f.Key, path) {
+			break // path was read last, so its faults are the last ones
+		}
+		if key, ok := strings.CutPrefix(f.Key, path+"."); ok && (slices.Contains(names, key) || strict.Closest(key, names) != "") {
+			return true
+		}
+	}
+	return false
 }
 
 // scalar reads one value with read, and checks it.
@@ -301,6 +308,7 @@ func (p *parser) list(each func(n *yaml.Node, path string)) func(*yaml.Node, str
 
 // names reads a list of references to things of a kind.
 func (p *parser) names(to *[]string, kind string) func(*yaml.Node, string) {
+	listed := map[string]bool{}
 	return p.list(func(n *yaml.Node, path string) {
 		var name string
 		before := len(p.Faults)
@@ -308,11 +316,11 @@ func (p *parser) names(to *[]string, kind string) func(*yaml.Node, string) {
 		if len(p.Faults) > before {
 			return
 		}
-		if slices.Contains(*to, name) {
+		if listed[name] {
 			p.Fault(n, path, "%s is listed twice", strict.Shown(name))
 			return
 		}
-		*to = append(*to, name)
+		*to, listed[name] = append(*to, name), true
 		p.use(n, path, kind, name)
 	})
 }

@@ -82,6 +82,11 @@ func (p *parser) layoutDefaults(s *Scenario) {
 }
 
 func (p *parser) images(s *Scenario) func(*yaml.Node, string) {
+	type firstUse struct {
+		layer Layer
+		image string
+	}
+	layers := map[string]firstUse{}
 	return p.named(func(name, n *yaml.Node, path string) {
 		i := Image{Name: name.Value, OnNode: true}
 		p.keys(n, path, keys{
@@ -92,12 +97,10 @@ func (p *parser) images(s *Scenario) func(*yaml.Node, string) {
 				} else {
 					p.bytes(&l.Bytes)(n, path)
 				}
-				for _, other := range s.Images {
-					for _, o := range other.Layers {
-						if o.Name == l.Name && o != l {
-							p.Fault(n, path, "has another size in image %s; layers with the same name are the same layer", other.Name)
-						}
-					}
+				if first, ok := layers[l.Name]; !ok {
+					layers[l.Name] = firstUse{l, i.Name}
+				} else if first.layer != l {
+					p.Fault(n, path, "has another size in image %s; layers with the same name are the same layer", first.image)
 				}
 				i.Layers = append(i.Layers, l)
 			})},
@@ -161,6 +164,8 @@ func (p *parser) pods(s *Scenario) func(*yaml.Node, string) {
 
 func (p *parser) volumes(pod *Pod) func(*yaml.Node, string) {
 	kinds := []engine.VolumeKind{engine.EmptyDirDisk, engine.HostPath}
+	names := map[string]bool{}
+	p.volumesOf[pod.Name] = names
 	return p.named(func(name, n *yaml.Node, path string) {
 		v := Volume{Name: name.Value, Kind: engine.EmptyDirDisk}
 		p.keys(n, path, keys{
@@ -172,7 +177,7 @@ func (p *parser) volumes(pod *Pod) func(*yaml.Node, string) {
 			})},
 			{"sizeLimit", p.bytes(&v.SizeLimitBytes)},
 		})
-		pod.Volumes = append(pod.Volumes, v)
+		pod.Volumes, names[v.Name] = append(pod.Volumes, v), true
 	})
 }
 
@@ -365,13 +370,6 @@ func (p *parser) times(to *map[string]time.Duration) func(*yaml.Node, string) {
 // resolve checks that all references exist.
 func (p *parser) resolve(s *Scenario) {
 	known := map[string]map[string]bool{"filesystem": {}, "image": {}, "pod": {}, "pod or process": {}, "volume": {}}
-	volumes := map[string]map[string]bool{} // by pod
-	has := func(pod, volume string) {
-		if volumes[pod] == nil {
-			volumes[pod] = map[string]bool{}
-		}
-		volumes[pod][volume] = true
-	}
 	add := func(kind, name string) {
 		if known[kind][name] {
 			p.Fault(&yaml.Node{Line: 1, Column: 1}, kind, "%s is defined twice", strict.Shown(name))
@@ -387,22 +385,21 @@ func (p *parser) resolve(s *Scenario) {
 	for _, pod := range s.Pods {
 		add("pod", pod.Name)
 		add("pod or process", pod.Name)
-		for _, v := range pod.Volumes {
-			has(pod.Name, v.Name)
-			if i := strings.LastIndexByte(pod.Name, '-'); i > 0 {
-				has(pod.Name[:i], v.Name) // with a count: written with the common name
-			}
-		}
 	}
 	for _, h := range s.Host {
 		add("pod or process", h.Name)
 	}
+	missing := 0
 	for _, u := range p.uses {
 		names, ok := known[u.kind]
 		if u.kind == "volume" {
-			names = volumes[u.pod]
+			names = p.volumesOf[u.pod]
 		}
 		if !ok || names[u.name] {
+			continue
+		}
+		if missing++; missing > strict.MaxListed { // it is not shown, and a hint takes a pass over all names
+			p.Fault(u.node, u.path, "there is no %s %s", u.kind, strict.Shown(u.name))
 			continue
 		}
 		some := slices.Sorted(maps.Keys(names))
