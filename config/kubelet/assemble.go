@@ -99,10 +99,14 @@ func (s *Settings) overlay(fields []field, dropIns []file) error {
 			base.entries = append(base.entries, entry{f.key, n})
 		}
 	}
+	values := 0
 	for _, f := range dropIns {
 		patch, err := f.tree()
 		if err != nil {
 			return err
+		}
+		if values += patch.size(); values > maxNodes {
+			return f.fault(0, "", "the drop-ins up to this one have more than %d values, which is more than cleave reads", maxNodes)
 		}
 		base = merge(base, patch)
 	}

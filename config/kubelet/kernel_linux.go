@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cleave-cri/cleave/config/strict"
 )
 
 // errNotRegular says that a path names a pipe, a device or the like.
@@ -122,6 +124,7 @@ func (r *root) file(kind Kind, path string) (file, error) {
 // Limits of a folder of drop-ins.
 const (
 	maxDropIns      = 1_000
+	maxDropInBytes  = 4 << 20 // of all together
 	maxDropInDepth  = 32
 	maxFolderWidth  = 10_000
 	dropInExtension = ".conf"
@@ -132,6 +135,7 @@ const (
 // without following symlinks (mergeKubeletConfigurations, filepath.WalkDir).
 func (r *root) dropIns(folder string) ([]file, error) {
 	var out []file
+	var totalBytes int
 	var walk func(path string, depth int) error
 	one := func(path string) error {
 		if filepath.Ext(path) != dropInExtension {
@@ -141,6 +145,9 @@ func (r *root) dropIns(folder string) ([]file, error) {
 			return fmt.Errorf("more than %d drop-ins", maxDropIns)
 		}
 		f, err := r.file(DropIn, path)
+		if totalBytes += len(f.data); totalBytes > maxDropInBytes {
+			return fmt.Errorf("together they are larger than %s, which is more than cleave reads", strict.FormatBytes(maxDropInBytes))
+		}
 		out = append(out, f)
 		return err
 	}

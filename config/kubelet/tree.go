@@ -99,6 +99,18 @@ func (n *node) remove(key string) {
 	}
 }
 
+// size is the number of values in n, with n itself.
+func (n *node) size() int {
+	size := 1
+	for _, item := range n.items {
+		size += item.size()
+	}
+	for _, e := range n.entries {
+		size += e.value.size()
+	}
+	return size
+}
+
 // FileError says what is wrong with one of the kubelet's files.
 type FileError struct {
 	// Path is the path in the kubelet's view.
