@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"strings"
@@ -85,6 +86,18 @@ func TestArrangements(t *testing.T) {
 				t.Errorf("%v, want %d records and the note %q\n%s", err, tc.records, tc.note, out)
 			}
 		})
+	}
+}
+
+// TestNumberThatJqHasRounded: jq 1.6 rounds the largest int64, which stands for "as much as there
+// is", to a number that does not fit.
+func TestNumberThatJqHasRounded(t *testing.T) {
+	t.Parallel()
+	for _, space := range []string{"", " "} {
+		r, err := newScanner(strings.NewReader(`{"Format":1,"Engine":8,"Steps":[{"Logs":{"NeedBytes":` + space + `9223372036854776000}}]}`)).next()
+		if err != nil || r.Steps[0].Logs.NeedBytes != math.MaxInt64 {
+			t.Errorf("%+v, %v", r.Steps, err)
+		}
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 
 	"github.com/cleave-cri/cleave/engine/record"
 )
@@ -147,9 +148,16 @@ func (s *scanner) syntaxError() error {
 	return fmt.Errorf("not a record: %w; correct or remove it", syntax)
 }
 
+// roundedLargest matches a value that was the largest int64 before jq 1.6 took it for a float64.
+// Records have that number for "as much as there is".
+var roundedLargest = regexp.MustCompile(`": ?9223372036854776000\b`)
+
 // decode reads a record that may be spread over several lines.
 func decode(text []byte) (record.Record, error) {
 	line := append(bytes.ReplaceAll(text, []byte("\n"), []byte(" ")), '\n')
+	if bytes.Contains(line, []byte("9223372036854776000")) { // much faster than the expression
+		line = roundedLargest.ReplaceAllLiteral(line, []byte(`":9223372036854775807`))
+	}
 	r, err := record.NewReader(bytes.NewReader(line)).Next()
 	return r, cmp.Or(errors.Unwrap(err), err) // without the reader's line, which is always 1
 }
