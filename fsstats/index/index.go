@@ -243,6 +243,9 @@ type Options struct {
 	// CorePercent is how much of one core measuring may take, in percent, not counting first
 	// figures and the slow refresh. Default 2.7.
 	CorePercent float64
+	// FirstAtOnce is for a caller that waits for the first figures: so many are measured at a time on
+	// each filesystem, without a rest. By default it is one, with a quarter of a core.
+	FirstAtOnce int
 	// RefreshEntriesPerSecond is the speed of the slow refresh; 1 000 take about 0.15 % of a core.
 	// Default 1 000, or as much as MaxAge needs.
 	RefreshEntriesPerSecond int

@@ -129,7 +129,9 @@ func (b *book) charge(r result, now time.Time) {
 		return
 	case first:
 		percent = firstPercent
-		b.entries.First += r.figure.Inodes
+		if b.entries.First += r.figure.Inodes; b.opt.FirstAtOnce > 0 {
+			return
+		}
 	case hot:
 		percent *= hotShare
 		b.entries.Hot += r.figure.Inodes

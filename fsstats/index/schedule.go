@@ -117,14 +117,18 @@ func (b *book) old(p *part) urgency {
 // longer than all of them may delays only its own filesystem.
 func (b *book) next(now time.Time) (jobs []job, wait time.Duration) {
 	wait = b.asked.Add(b.opt.Period).Sub(now)
-	busy := map[lane]bool{}
+	busy := map[lane]int{}
 	for _, p := range b.onDisk {
 		for why, began := range p.running {
-			busy[b.laneOf(p, why, now.Sub(began))] = true
+			busy[b.laneOf(p, why, now.Sub(began))]++
 		}
 	}
 	free := func(u urgency) bool {
-		return !busy[b.laneOf(u.part, u.why, 0)] && !busy[lane{u.part.fs, u.why}] && !u.part.isMeasured(u.why)
+		width := 1
+		if u.why == first {
+			width = max(b.opt.FirstAtOnce, 1)
+		}
+		return busy[b.laneOf(u.part, u.why, 0)] < width && busy[lane{u.part.fs, u.why}] < width && !u.part.isMeasured(u.why)
 	}
 	var due [refresh + 1][]urgency
 	consider := func(u urgency) {
@@ -153,19 +157,19 @@ func (b *book) next(now time.Time) (jobs []job, wait time.Duration) {
 		}
 	}
 	for _, list := range due {
-		for { // once for each filesystem
+		for { // until the lanes of all filesystems are busy
 			if list = slices.DeleteFunc(list, func(u urgency) bool { return !free(u) }); len(list) == 0 {
 				break
 			}
 			u := slices.MinFunc(list, b.compare)
-			busy[b.laneOf(u.part, u.why, 0)] = true
+			busy[b.laneOf(u.part, u.why, 0)]++
 			jobs = append(jobs, b.begin(u, now))
 		}
 	}
 	return jobs, max(wait, time.Millisecond)
 }
 
-// lane is where one measurement runs at a time.
+// lane is where one measurement runs at a time, or [Options.FirstAtOnce] first ones.
 type lane struct {
 	fs  FS
 	why reason

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 )
@@ -42,9 +44,8 @@ const (
 	ByInodes
 )
 
-// FindLargest walks like [Measure], with one worker, and lists the most largest folders and files.
-// When ctx ends it returns ctx's error with the results so far; a folder's figures are then a lower
-// bound.
+// FindLargest walks like [Measure], and lists the most largest folders and files. When ctx ends it
+// returns ctx's error with the results so far; a folder's figures are then a lower bound.
 func FindLargest(ctx context.Context, root string, opt Options, order Order, most int) (Largest, error) {
 	return findLargest(ctx, root, opt, order, most, kernelLister{})
 }
@@ -53,25 +54,61 @@ func findLargest(ctx context.Context, root string, opt Options, order Order, mos
 	if most < 0 || most > mostHoldings {
 		return Largest{}, errors.New("list the largest: the number must be from 0 to 1000")
 	}
-	opt.Workers = 1
 	rank := &ranking{order: order, most: most}
 	usage, err := measureInto(ctx, root, opt, list, maxLinked, nil, rank)
-	return Largest{Result: usage, Folders: sorted(rank.folders, order), Files: sorted(rank.files, order)}, err
+	return Largest{Result: usage, Folders: rank.folders, Files: rank.files}, err
 }
 
-// ranking keeps the largest things that a walk finds. A nil pointer keeps nothing.
+// ranking keeps the largest things that the workers of a walk find. A nil pointer keeps nothing.
 type ranking struct {
-	order          Order
-	most           int
-	levels         []sum // of the directories on the walker's stack
+	order Order
+	most  int
+	// leastFile is the size of the last of files once that list is full, so that most files need no lock.
+	leastFile atomic.Int64
+
+	// mu guards the lists, and the sums of all subtrees.
+	mu             sync.Mutex
 	folders, files []Holding
 }
 
-// sum is the usage found so far in a directory that is being walked.
+// sum is the usage found so far in a directory.
 type sum struct {
 	bytes, inodes int64
 	// most is the value, in the chosen order, of the largest single thing in it.
 	most int64
+}
+
+func (s *sum) add(more sum) {
+	s.bytes, s.inodes, s.most = s.bytes+more.bytes, s.inodes+more.inodes, max(s.most, more.most)
+}
+
+// subtree is a directory that is being walked, or of which a subdirectory is.
+type subtree struct {
+	// parent is nil for the root.
+	parent *subtree
+	name   string
+	sum
+	// users are the workers that have it on their stack, and its unfinished subdirectories.
+	users atomic.Int32
+}
+
+// use adds a user. t may be nil.
+func (t *subtree) use() *subtree {
+	if t != nil {
+		t.users.Add(1)
+	}
+	return t
+}
+
+// path is relative to the root.
+func (t *subtree) path() (path string) {
+	for level := 0; t.parent != nil; t, level = t.parent, level+1 {
+		if level == namedLevels {
+			return "/…" + path
+		}
+		path = "/" + t.name + path
+	}
+	return path
 }
 
 func (r *ranking) of(bytes, inodes int64) int64 {
@@ -81,55 +118,50 @@ func (r *ranking) of(bytes, inodes int64) int64 {
 	return bytes
 }
 
-// enter is called when a directory is pushed on the stack.
-func (r *ranking) enter(a *attributes) {
-	if r != nil {
-		r.levels = append(r.levels, sum{bytes: int64(a.blocks) * 512, inodes: 1})
+// enter returns the subtree of a directory that is pushed on a stack.
+func (r *ranking) enter(parent *subtree, name []byte, a *attributes) *subtree {
+	if r == nil {
+		return nil
 	}
+	t := &subtree{parent: parent.use(), name: unix.ByteSliceToString(name), sum: sum{bytes: int64(a.blocks) * 512, inodes: 1}}
+	return t.use()
 }
 
-// leave is called just before the directory at the top of the walker's stack is popped.
-func (r *ranking) leave(w *walker) {
-	if r == nil || len(r.levels) == 0 {
-		return // the root could not be read
-	}
-	level := len(r.levels) - 1
-	s := r.levels[level]
-	r.levels = r.levels[:level]
-	if level == 0 {
+// leave is called when a worker is done with a directory. It ranks the subtrees that are finished by that.
+func (r *ranking) leave(d *dir) {
+	if d.subtree == nil {
 		return
 	}
-	value := r.of(s.bytes, s.inodes)
-	above := &r.levels[level-1]
-	above.bytes += s.bytes
-	above.inodes += s.inodes
-	above.most = max(above.most, value)
-	if s.most < value-value/10 && r.fits(r.folders, value) {
-		r.folders = r.insert(r.folders, Holding{Path: w.below(level), Bytes: s.bytes, Inodes: s.inodes})
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	d.subtree.add(d.files)
+	for t := d.subtree; t.users.Add(-1) == 0 && t.parent != nil; t = t.parent {
+		value := r.of(t.bytes, t.inodes)
+		t.parent.add(sum{t.bytes, t.inodes, value})
+		if t.most < value-value/10 && r.fits(r.folders, value) {
+			r.folders = r.insert(r.folders, Holding{Path: t.path(), Bytes: t.bytes, Inodes: t.inodes})
+		}
 	}
 }
 
-// end leaves the directories that an interrupted walk has not left.
-func (r *ranking) end(w *walker) {
-	for r != nil && len(r.levels) > 0 {
-		r.leave(w)
-	}
-}
-
-// file notes an entry that is not a directory, in the directory at the top. name ends with a zero
-// byte.
-func (r *ranking) file(w *walker, name []byte, a *attributes) {
+// file notes an entry of d that is not a directory. name ends with a zero byte.
+func (r *ranking) file(d *dir, name []byte, a *attributes) {
 	if r == nil {
 		return
 	}
-	level := len(r.levels) - 1
-	s := &r.levels[level]
 	bytes := int64(a.blocks) * 512
-	s.bytes += bytes
-	s.inodes++
-	s.most = max(s.most, r.of(bytes, 1))
-	if r.order == ByBytes && r.fits(r.files, bytes) {
-		r.files = r.insert(r.files, Holding{Path: w.below(level) + "/" + unix.ByteSliceToString(name), Bytes: bytes, Inodes: 1})
+	d.files.add(sum{bytes, 1, r.of(bytes, 1)})
+	if r.order != ByBytes || bytes <= r.leastFile.Load() {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.fits(r.files, bytes) {
+		return
+	}
+	r.files = r.insert(r.files, Holding{Path: d.subtree.path() + "/" + unix.ByteSliceToString(name), Bytes: bytes, Inodes: 1})
+	if len(r.files) == r.most {
+		r.leastFile.Store(r.files[r.most-1].Bytes)
 	}
 }
 
@@ -141,24 +173,11 @@ func (r *ranking) fits(list []Holding, value int64) bool {
 	return len(list) < r.most || value > r.of(list[len(list)-1].Bytes, list[len(list)-1].Inodes)
 }
 
-// insert keeps the list sorted, the largest first, and within its maximum length.
+// insert keeps the list within its maximum length, and sorted: the largest first, then by path.
 func (r *ranking) insert(list []Holding, h Holding) []Holding {
-	value := r.of(h.Bytes, h.Inodes)
-	at, _ := slices.BinarySearchFunc(list, value, func(l Holding, v int64) int {
-		if r.of(l.Bytes, l.Inodes) >= v {
-			return -1
-		}
-		return 1
+	at, _ := slices.BinarySearchFunc(list, h, func(a, b Holding) int {
+		return cmp.Or(cmp.Compare(r.of(b.Bytes, b.Inodes), r.of(a.Bytes, a.Inodes)), cmp.Compare(a.Path, b.Path))
 	})
 	list = slices.Insert(list, at, h)
 	return list[:min(len(list), r.most)]
-}
-
-// sorted sorts by size, and things of the same size by path.
-func sorted(list []Holding, order Order) []Holding {
-	r := &ranking{order: order}
-	slices.SortFunc(list, func(a, b Holding) int {
-		return cmp.Or(cmp.Compare(r.of(b.Bytes, b.Inodes), r.of(a.Bytes, a.Inodes)), cmp.Compare(a.Path, b.Path))
-	})
-	return list
 }

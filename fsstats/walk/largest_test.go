@@ -208,3 +208,30 @@ func (f failingOn) statAt(at int, name *byte, a *attributes) error {
 	}
 	return err
 }
+
+// Many workers find the same folders and files as one, and report all that they count.
+func TestFindLargestWithManyWorkers(t *testing.T) {
+	t.Parallel()
+	root := t.TempDir()
+	for i := range 40 {
+		folder := filepath.Join(root, fmt.Sprint("a", i%3), fmt.Sprint("b", i%7), fmt.Sprint("c", i))
+		makeDir(t, folder)
+		write(t, filepath.Join(folder, "data"), (i+1)<<13)
+		for j := range 5 * i {
+			write(t, filepath.Join(folder, fmt.Sprint("empty-file-", j)), 0)
+		}
+	}
+	for _, order := range []Order{ByBytes, ByInodes} {
+		want, err := FindLargest(t.Context(), root, Options{}, order, 100)
+		must(t, err)
+		var progress Progress
+		got, err := FindLargest(t.Context(), root, Options{Workers: 16, Progress: &progress}, order, 100)
+		must(t, err)
+		if diff := cmp.Diff(want.Folders, got.Folders) + cmp.Diff(want.Files, got.Files); diff != "" || len(want.Folders) < 20 {
+			t.Errorf("order %d, %d folders (-one worker +many):\n%s", order, len(want.Folders), diff)
+		}
+		if progress.Bytes.Load() != want.Bytes || progress.Inodes.Load() != want.Inodes {
+			t.Errorf("the progress ends at %d bytes and %d inodes, want %d and %d", progress.Bytes.Load(), progress.Inodes.Load(), want.Bytes, want.Inodes)
+		}
+	}
+}

@@ -87,7 +87,7 @@ func (w *walker) give(ctx context.Context, level int, g handoff) bool {
 		w.release()
 		return false
 	}
-	g.fd, g.id, g.path = fd, d.id, w.path(level)
+	g.fd, g.id, g.path, g.subtree = fd, d.id, w.path(level), d.subtree.use()
 	g.entries, g.names = bytes.Clone(g.entries), bytes.Clone(g.names)
 	w.start(ctx, g)
 	return true

@@ -30,8 +30,8 @@
 // each inode that has more than one name and is not a directory, up to maxLinked of those; [Result]
 // says what happens beyond that. At most maxOpen + 3 descriptors are open per worker at any depth.
 //
-// A second worker halves the time if the tree is cached or the disk answers in parallel. It costs
-// as much processor time again: leave it out if nothing waits for the figure.
+// Further workers shorten the time if there are cores for them, or if the tree is not cached and the
+// disk answers in parallel. They cost processor time: leave them out if nothing waits for the figure.
 package walk
 
 import (
@@ -67,9 +67,10 @@ const (
 	// maxLinked is how many inodes with several names are remembered: some 5 MiB of memory. Several
 	// trees may be walked at a time.
 	maxLinked = 1 << 18
-	// maxWorkers is how many workers a tree can have: more than two gain nothing from the disk's
-	// queue and the kernel's locks (CTD-113).
-	maxWorkers = 2
+	// maxWorkers is how many workers a tree can have.
+	maxWorkers = 64
+	// namedLevels is how many levels of a path are named.
+	namedLevels = 64
 )
 
 var (
@@ -85,15 +86,22 @@ type Options struct {
 	// than about a tenth of a second. 0 or less means no limit. An entry costs about 1.6 µs of one
 	// core if its inode is cached, and a disk access if not. It is one budget for all workers.
 	EntriesPerSecond int
-	// Workers is how many workers walk the tree at the same time, 1 or 2. Less
-	// means 1, more means 2. Only a tree that is large enough is divided.
+	// Workers is how many workers walk the tree at the same time, from 1 to 64. Each has at most one
+	// request waiting for the disk. Only a tree that is large enough is divided.
 	Workers int
+	// Progress, unless nil, is updated during the walk. Several walks may share it.
+	Progress *Progress
+	// Changes has [Measure] find [Result.Changed].
+	Changes bool
 	// Without are the paths of directories inside the tree that are left out, with everything below
 	// them, because they are counted elsewhere. They are looked up when the walk begins; one that
 	// does not exist then, or is not a directory, is ignored. Unlike the root they may be reached
 	// through symlinks.
 	Without []string
 }
+
+// Progress is what walks have counted so far.
+type Progress struct{ Bytes, Inodes atomic.Int64 }
 
 // Result is what a tree used between Started and Finished.
 type Result struct {
@@ -105,6 +113,8 @@ type Result struct {
 	// were checked one after the other.
 	Started  time.Time `json:"started"`
 	Finished time.Time `json:"finished"`
+	// Changed is the latest change of anything in the tree (st_ctime); zero without [Options.Changes].
+	Changed time.Time `json:"-"`
 
 	// Partial says that the figures are a lower bound, because something in the tree could not be
 	// read or the walk was cancelled. Entries that disappeared do not make a Result partial.
@@ -137,7 +147,11 @@ type Result struct {
 // To set a deadline, use ctx. Cancellation is noticed within 256 entries, or at once while the walk
 // waits for its budget, but not while the kernel itself hangs on a dead disk.
 func Measure(ctx context.Context, root string, opt Options) (Result, error) {
-	return measure(ctx, root, opt, kernelLister{}, maxLinked)
+	var list kernelLister
+	if opt.Changes {
+		list.mask = timesMask
+	}
+	return measure(ctx, root, opt, list, maxLinked)
 }
 
 // lister is the part of the kernel that lists directories.
@@ -158,7 +172,7 @@ func measureInto(ctx context.Context, root string, opt Options, list lister, mos
 	started := time.Now()
 	s := &survey{
 		list: list, linked: inodeSet{most: most}, budget: pace.NewBudget(opt.EntriesPerSecond),
-		without: withoutOf(opt.Without), memory: memory, rank: rank,
+		without: withoutOf(opt.Without), memory: memory, rank: rank, progress: opt.Progress,
 	}
 	s.idle.Store(int32(min(max(opt.Workers, 1), maxWorkers) - 1))
 
@@ -167,13 +181,14 @@ func measureInto(ctx context.Context, root string, opt Options, list lister, mos
 	err := first.run(ctx)
 	s.release() // helpers that are still at work share it with another one
 	s.helpers.Wait()
-	rank.end(first)
 	s.retire(first, err)
 	if s.panicked != nil {
 		panic(s.panicked)
 	}
 	usage := s.usage
-	usage.Started, usage.Finished = started, time.Now()
+	if usage.Started, usage.Finished = started, time.Now(); opt.Changes {
+		usage.Changed = time.Unix(0, s.changed)
+	}
 	if err == nil {
 		err = s.err
 	}
@@ -211,8 +226,9 @@ type survey struct {
 	without map[identity]bool
 	// memory remembers the tree; nil if that is not wanted. It has one worker.
 	memory *Memory
-	// rank lists the largest things found; nil if that is not wanted. It has one worker.
-	rank *ranking
+	// rank lists the largest things found; nil if that is not wanted.
+	rank     *ranking
+	progress *Progress
 	// idle is how many more workers can be started. A worker with much to do gives half of it away
 	// if idle is above 0.
 	idle    atomic.Int32
@@ -222,6 +238,7 @@ type survey struct {
 	usage    Result // guarded by mu: the sum of what retired workers counted
 	err      error  // guarded by mu: the first error of a helper
 	panicked any    // guarded by mu
+	changed  int64  // guarded by mu: the latest of the workers'
 	// The sums of the shares; guarded by mu.
 	shareBytes, shareInodes float64
 	// spare are idle workers, kept for their buffers; guarded by mu.
@@ -242,10 +259,12 @@ func (s *survey) worker() *walker {
 
 // retire adds up what a walker counted and keeps the walker for later.
 func (s *survey) retire(w *walker, err error) {
-	for i := range w.stack {
+	for i := range w.stack { // of a walk that was interrupted
 		w.closeDir(&w.stack[i])
+		w.rank.leave(&w.stack[i])
 	}
 	w.stack, w.names = w.stack[:0], w.names[:0]
+	w.report()
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -263,7 +282,8 @@ func (s *survey) retire(w *walker, err error) {
 	if s.err == nil {
 		s.err = err
 	}
-	w.usage, w.shareBytes, w.shareInodes = Result{}, 0, 0
+	s.changed = max(s.changed, w.latest)
+	w.usage, w.shareBytes, w.shareInodes, w.reportedBytes, w.reportedInodes = Result{}, 0, 0, 0, 0
 	s.spare = append(s.spare, w)
 }
 
@@ -278,6 +298,8 @@ type handoff struct {
 	entries []byte
 	// names are directories that were counted and still have to be visited.
 	names []byte
+	// subtree is the directory's in the ranking, nil without one.
+	subtree *subtree
 }
 
 // claim says whether a worker is idle, and reserves it; it then has to get a gift, or be released.
@@ -322,6 +344,10 @@ type walker struct {
 	usage Result
 	// Sums of shares of inodes that have other names; see Result.Apportioned.
 	shareBytes, shareInodes float64
+	// reportedBytes and reportedInodes are the part of usage that the progress has.
+	reportedBytes, reportedInodes int64
+	// latest is the latest change that it has seen, in nanoseconds since 1970.
+	latest int64
 
 	stack []dir
 	pace  *pace.Worker
@@ -348,6 +374,10 @@ type dir struct {
 	atEnd  bool
 	// folder is what is remembered of the directory, nil for nothing.
 	folder *folder
+	// subtree is the directory in the ranking, nil without one; files are those that this worker has
+	// found directly in it.
+	subtree *subtree
+	files   sum
 }
 
 func (w *walker) run(ctx context.Context) error {
@@ -364,7 +394,7 @@ func (w *walker) run(ctx context.Context) error {
 	d.folder = w.memory.enter(nil, nil, &w.attr)
 	w.survey.top = d.id
 	w.count(&w.attr)
-	w.rank.enter(&w.attr)
+	d.subtree = w.rank.enter(nil, nil, &w.attr)
 	return w.visit(ctx)
 }
 
@@ -373,7 +403,7 @@ func (w *walker) runHandoff(ctx context.Context, g handoff) error {
 	w.root = g.path
 	w.push(g.fd, 0)
 	d := w.last()
-	d.id, d.atEnd = g.id, true
+	d.id, d.atEnd, d.subtree = g.id, true, g.subtree
 	w.names = append(w.names, g.names...)
 	if err := w.lookAll(ctx, d, g.entries); err != nil {
 		return err
@@ -417,7 +447,7 @@ func (w *walker) push(fd, name int) {
 
 // pop leaves the directory at the top, and opens its parent if that is closed.
 func (w *walker) pop() {
-	w.rank.leave(w)
+	w.rank.leave(w.last())
 	done := *w.last()
 	w.stack = w.stack[:len(w.stack)-1]
 	w.names = w.names[:done.first]
@@ -430,7 +460,7 @@ func (w *walker) pop() {
 		if parent.next < parent.end || !parent.atEnd {
 			w.unreadable(len(w.stack)-1, "open", err)
 		}
-		w.rank.leave(w)
+		w.rank.leave(parent)
 		w.names = w.names[:parent.first]
 		w.stack = w.stack[:len(w.stack)-1]
 	}
@@ -539,10 +569,10 @@ func (w *walker) descend(ctx context.Context, d *dir) error {
 		w.usage.MountsSkipped++
 		return nil
 	}
-	parent, end := d.folder, d.next
+	parent, above, end := d.folder, d.subtree, d.next
 	w.push(fd, name)
 	w.last().id = w.attr.identity
-	w.rank.enter(&w.attr)
+	w.last().subtree = w.rank.enter(above, w.names[name:end], &w.attr)
 	if parent != nil {
 		w.last().folder = w.memory.enter(parent, w.names[name:end], &w.attr)
 	}
@@ -606,7 +636,17 @@ func (w *walker) lookAll(ctx context.Context, d *dir, rest []byte) error {
 		}
 	}
 	d.offset = offset
+	w.report()
 	return nil
+}
+
+// report adds what was counted since the last call to the progress.
+func (w *walker) report() {
+	if w.progress != nil {
+		w.progress.Bytes.Add(w.usage.Bytes - w.reportedBytes)
+		w.progress.Inodes.Add(w.usage.Inodes - w.reportedInodes)
+		w.reportedBytes, w.reportedInodes = w.usage.Bytes, w.usage.Inodes
+	}
 }
 
 // look counts one entry of d. name ends with a zero byte.
@@ -654,13 +694,14 @@ func (w *walker) look(ctx context.Context, d *dir, name []byte) error {
 		}
 	}
 	w.count(&w.attr)
-	w.rank.file(w, name, &w.attr)
+	w.rank.file(d, name, &w.attr)
 	return nil
 }
 
 func (w *walker) count(a *attributes) {
 	w.usage.Inodes++
 	w.usage.Bytes += int64(a.blocks) * 512
+	w.latest = max(w.latest, a.changed)
 }
 
 // countShare counts one of the names of an inode that there is no room to remember.
@@ -694,11 +735,10 @@ func (w *walker) path(level int) string { return w.root + w.below(level) }
 
 // below is the path relative to the root.
 func (w *walker) below(level int) string {
-	const most = 64 // levels that are named
 	path := ""
 	from := 1
-	if level > most {
-		path, from = "/…", level-most+1
+	if level > namedLevels {
+		path, from = "/…", level-namedLevels+1
 	}
 	for i := from; i <= level; i++ {
 		path += "/" + w.nameAt(w.stack[i].name)
