@@ -132,7 +132,7 @@ func (s *Store) readInventory(ctx context.Context, list listFunc) (inv Inventory
 			continue
 		}
 		for i := range snapshots {
-			inv.Layers = append(inv.Layers, layerOf(&snapshots[i], owners[rootfs{sn.Name, snapshots[i].Key}]))
+			inv.Layers = append(inv.Layers, LayerOf(&snapshots[i], owners[rootfs{sn.Name, snapshots[i].Key}]))
 		}
 	}
 	inv.Layers = append(inv.Layers, s.foreign(ctx, inv, list)...)
@@ -162,7 +162,7 @@ func (s *Store) foreign(ctx context.Context, inv Inventory, list listFunc) (out 
 				continue
 			}
 			for i := range snapshots {
-				l := layerOf(&snapshots[i], nil)
+				l := LayerOf(&snapshots[i], nil)
 				l.Namespace = name
 				out = append(out, l)
 			}
@@ -171,9 +171,9 @@ func (s *Store) foreign(ctx context.Context, inv Inventory, list listFunc) (out 
 	return out
 }
 
-// layerOf is a snapshot as a layer. owner is the container that runs on it, nil if
+// LayerOf is a snapshot as a layer. owner is the container that runs on it, nil if
 // there is none.
-func layerOf(sn *inventory.Snapshot, owner *inventory.Container) Layer {
+func LayerOf(sn *inventory.Snapshot, owner *inventory.Container) Layer {
 	l := Layer{Snapshotter: sn.Snapshotter, Key: sn.Key, Class: classOf(sn, owner), CreatedAt: sn.CreatedAt}
 	if l.Class == Container || l.Class == Sandbox {
 		l.ContainerID = owner.ID

@@ -1,0 +1,230 @@
+// Package ondisk reads containerd's containers and snapshots from its database files. That works while
+// containerd is down or hangs, and takes one read where its API takes a call for each layer. It takes
+// no lock and changes nothing. Only agent/node may import it.
+//
+// The layout of the files is that of containerd's core/metadata/buckets.go and
+// core/snapshots/storage/bolt.go.
+package ondisk
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/cleave-cri/cleave/snapshot"
+	"github.com/cleave-cri/cleave/snapshot/inventory"
+)
+
+// Database is the path of containerd's main database below its root.
+const Database = "io.containerd.metadata.v1.bolt/meta.db"
+
+// Store is what the files had at one moment.
+type Store struct {
+	// Inventory has the layers of which the snapshotter's database was found. Its Unread names the other
+	// snapshotters.
+	snapshot.Inventory
+	// Containers are those of one namespace, including sandboxes, by ID.
+	Containers map[string]Container
+
+	layers map[layerKey]Layer
+}
+
+type layerKey struct{ namespace, snapshotter, key string }
+
+// Container is a container or a pod's sandbox, running or not.
+type Container struct {
+	inventory.Container
+	CreatedAt time.Time
+	// Spec is its OCI specification, in JSON.
+	Spec []byte
+}
+
+// Layer is what a snapshotter knows of a snapshot.
+type Layer struct {
+	// Folders are empty unless the snapshotter is known to keep files in folders.
+	Folders snapshot.Folders
+	// Usage is set for a committed layer.
+	Usage inventory.Figure
+}
+
+// Layer finds a layer of the inventory.
+func (s *Store) Layer(l snapshot.Layer) (found Layer, ok bool) {
+	found, ok = s.layers[layerKey{l.Namespace, l.Snapshotter, l.Key}]
+	return found, ok
+}
+
+// SnapshotterRoot is the folder of one of containerd's own snapshotters, unless its configuration names another.
+func SnapshotterRoot(root, name string) string {
+	return filepath.Join(root, "io.containerd.snapshotter.v1."+name)
+}
+
+// Read reads the store in containerd's root folder. roots are the folders of those snapshotters that have
+// none at [SnapshotterRoot], as far as they are known.
+func Read(root, namespace string, roots func(Container) string) (*Store, error) {
+	s := &Store{Containers: map[string]Container{}, layers: map[layerKey]Layer{}}
+	s.ContentRoot = filepath.Join(root, "io.containerd.content.v1.content")
+	records := map[string][]record{} // by snapshotter
+	err := view(filepath.Join(root, Database), func(top *bolt.Bucket) {
+		eachBucket(top, func(name string, in *bolt.Bucket) {
+			if name == namespace {
+				eachBucket(in.Bucket([]byte("containers")), func(id string, b *bolt.Bucket) { s.Containers[id] = containerOf(id, b) })
+				name = ""
+			}
+			eachBucket(in.Bucket([]byte("snapshots")), func(snapshotter string, all *bolt.Bucket) {
+				eachBucket(all, func(key string, b *bolt.Bucket) {
+					records[snapshotter] = append(records[snapshotter], record{layerKey{name, snapshotter, key}, text(b, "name"), createdAt(b)})
+				})
+			})
+		})
+	})
+	if err != nil {
+		return nil, err
+	}
+	owners := map[layerKey]*inventory.Container{}
+	for _, c := range s.Containers {
+		owners[layerKey{"", c.Snapshotter, c.SnapshotKey}] = &c.Container
+	}
+	for name, list := range records {
+		at := SnapshotterRoot(root, name)
+		err := s.add(at, list, owners)
+		if errors.Is(err, fs.ErrNotExist) {
+			if at = s.rootOf(name, roots); at != "" {
+				err = s.add(at, list, owners)
+			}
+		}
+		if err != nil {
+			s.Unread = append(s.Unread, name)
+		} else {
+			s.Snapshotters = append(s.Snapshotters, snapshot.Snapshotter{Name: name, Root: at})
+		}
+	}
+	return s, nil
+}
+
+// rootOf is a snapshotter's folder by any of its containers; empty if none tells.
+func (s *Store) rootOf(snapshotter string, roots func(Container) string) string {
+	for _, c := range s.Containers {
+		if c.Snapshotter == snapshotter && roots(c) != "" {
+			return roots(c)
+		}
+	}
+	return ""
+}
+
+// record is a snapshot in the main database.
+type record struct {
+	layerKey
+	// name is its key in the snapshotter's database.
+	name      string
+	createdAt time.Time
+}
+
+// add adds the snapshots that a snapshotter's database has, too.
+func (s *Store) add(root string, records []record, owners map[layerKey]*inventory.Container) error {
+	kinds := map[string]inventory.Kind{"\x01": inventory.View, "\x02": inventory.Active, "\x03": inventory.Committed}
+	return view(filepath.Join(root, "metadata.db"), func(top *bolt.Bucket) {
+		all := top.Bucket([]byte("snapshots"))
+		if all == nil {
+			return
+		}
+		for _, r := range records {
+			b := all.Bucket([]byte(r.name))
+			if b == nil {
+				continue // it was removed between the two reads
+			}
+			sn := inventory.Snapshot{Snapshotter: r.snapshotter, Key: r.key, Kind: kinds[text(b, "kind")], CreatedAt: r.createdAt}
+			var found Layer
+			switch sn.Kind {
+			case inventory.Committed:
+				found.Usage.Bytes, _ = binary.Varint(b.Get([]byte("size")))
+				found.Usage.Inodes, _ = binary.Varint(b.Get([]byte("inodes")))
+			case inventory.Active:
+				found.Folders.Upper = folderOf(root, r.snapshotter, b)
+				found.Folders.Lower = folderOf(root, r.snapshotter, all.Bucket([]byte(text(b, "parent"))))
+			case inventory.View:
+			}
+			l := snapshot.LayerOf(&sn, owners[r.layerKey])
+			l.Namespace = r.namespace
+			s.Layers, s.layers[r.layerKey] = append(s.Layers, l), found
+		}
+	})
+}
+
+// folderOf is the folder with a snapshot's files; empty if b is nil, or they are in an image file or a device.
+func folderOf(root, snapshotter string, b *bolt.Bucket) string {
+	if b == nil || snapshotter == snapshot.Blockfile || snapshotter == snapshot.ThinPool || snapshotter == "btrfs" || snapshotter == "zfs" {
+		return ""
+	}
+	id, _ := binary.Uvarint(b.Get([]byte("id")))
+	folder := filepath.Join(root, "snapshots", strconv.FormatUint(id, 10))
+	if snapshotter == "native" {
+		return folder
+	}
+	return filepath.Join(folder, "fs")
+}
+
+func containerOf(id string, b *bolt.Bucket) Container {
+	c := Container{CreatedAt: createdAt(b), Container: inventory.Container{
+		ID: id, Image: text(b, "image"), Snapshotter: text(b, "snapshotter"), SnapshotKey: text(b, "snapshotKey"), Labels: map[string]string{},
+	}}
+	if labels := b.Bucket([]byte("labels")); labels != nil {
+		cursor := labels.Cursor()
+		for k, v := cursor.First(); k != nil; k, v = cursor.Next() {
+			c.Labels[string(k)] = string(v)
+		}
+	}
+	if spec := (&anypb.Any{}); proto.Unmarshal(b.Get([]byte("spec")), spec) == nil {
+		c.Spec = spec.GetValue()
+	}
+	return c
+}
+
+func text(b *bolt.Bucket, key string) string { return string(b.Get([]byte(key))) }
+
+// createdAt is zero if the bucket has no such time.
+func createdAt(b *bolt.Bucket) (t time.Time) {
+	if t.UnmarshalBinary(b.Get([]byte("createdat"))) != nil {
+		return time.Time{}
+	}
+	return t.UTC()
+}
+
+// eachBucket visits the buckets in b, which may be nil.
+func eachBucket(b *bolt.Bucket, do func(name string, b *bolt.Bucket)) {
+	if b == nil {
+		return
+	}
+	cursor := b.Cursor()
+	for k, _ := cursor.First(); k != nil; k, _ = cursor.Next() {
+		if inner := b.Bucket(k); inner != nil {
+			do(string(k), inner)
+		}
+	}
+}
+
+// errVersion says that a database has another layout than the known one.
+var errVersion = errors.New("it has no bucket v1")
+
+// view calls read with the top bucket of a copy of a database.
+func view(path string, read func(top *bolt.Bucket)) error {
+	err := viewCopy(path, func(tx *bolt.Tx) error {
+		top := tx.Bucket([]byte("v1"))
+		if top == nil {
+			return errVersion
+		}
+		read(top)
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("read %s: %w", path, err)
+	}
+	return nil
+}
