@@ -340,7 +340,8 @@ func (t *explainer) why(victim, o engine.Ranked, before bool) string {
 	case o.Critical: // SYN-33
 		return "static and critical pods are never evicted."
 	case before && slices.ContainsFunc(t.r.Decision.Barred, func(b engine.Bar) bool { return b.UID == o.UID }):
-		return "its owner has reached the eviction rate limit."
+		barred := t.r.Decision.Barred
+		return RateLimit(barred[slices.IndexFunc(barred, func(b engine.Bar) bool { return b.UID == o.UID })]) + "."
 	case before && o.Usage.Sign() > 0:
 		return fmt.Sprintf("it uses %s, but %s fills the disk.", t.usage(o), t.name(victim.UID))
 	case before:

@@ -178,7 +178,10 @@ func NoVictim(d engine.Decision) string {
 	case "SYN-43":
 		return "there is too little usage history since the start"
 	case "BreakStorms":
-		return "the eviction rate limit is reached"
+		if len(d.Barred) == 0 {
+			return "the eviction rate limit is reached"
+		}
+		return pause(d.Barred[len(d.Barred)-1])
 	case "Forecast":
 		return "the threshold is not reached yet"
 	case "Spike":
@@ -186,6 +189,17 @@ func NoVictim(d engine.Decision) string {
 	default:
 		return d.NoVictim // of a later engine
 	}
+}
+
+// pause says why the next eviction has to wait; [RateLimit] has the figures.
+func pause(b engine.Bar) string {
+	switch {
+	case b.Node:
+		return "this node has reached its limit of evictions in an hour"
+	case b.Why == engine.BackOff:
+		return "a pod of the same owner was evicted a moment ago"
+	}
+	return "the pod's owner has reached its limit of evictions in an hour"
 }
 
 // RateLimit says what protects a pod: its kind, its request, or a rate limit and until when.

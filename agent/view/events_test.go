@@ -52,7 +52,7 @@ func TestNewsForTheCluster(t *testing.T) {
 		}, []string{short, "DiskEvictionHeld imagefs.available OnlyWhoHelps: No pod is evicted: no pod is known to have caused the shortage. "}},
 		{"too many went", func(r *record.Record) {
 			r.Decision.NoVictim, r.Decision.Barred = "BreakStorms", []engine.Bar{{Why: engine.OwnerPerHour, Went: 4, Until: time.Date(2026, 1, 1, 13, 0, 0, 0, time.UTC)}}
-		}, []string{short, "DiskEvictionHeld imagefs.available BreakStorms: No pod is evicted: the eviction rate limit is reached; 4 pods of this owner evicted in the last hour, the next not before 13:00:00. "}},
+		}, []string{short, "DiskEvictionHeld imagefs.available BreakStorms: No pod is evicted: the pod's owner has reached its limit of evictions in an hour; 4 pods of this owner evicted in the last hour, the next not before 13:00:00. "}},
 		{"it is ending", func(r *record.Record) {
 			r.State.Gone = []engine.Departure{{UID: "u1"}}
 			r.Decision.NoVictim, r.Decision.Barred = "BreakStorms", []engine.Bar{{UID: "u1", Why: engine.BackOff}}
