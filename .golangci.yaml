@@ -97,6 +97,7 @@ linters:
             - "!**/snapshot/split/boltfile/**"
             - "!**/systemd/install/transaction/**"
             - "!**/snapshot/split/fence/**"
+            - "!**/snapshot/ondisk/copy_linux.go"
             - "!**/snapshot/split/rootdir/**"
             - "!**/lab/namespaces/**"
             - "!**/lab/sweep/**"
@@ -252,6 +253,7 @@ linters:
             - $gostd
             - github.com/cleave-cri/cleave/doctor
             - github.com/cleave-cri/cleave/config/strict
+            - github.com/cleave-cri/cleave/internal/shell
             - github.com/cleave-cri/cleave/systemd/install/endpoint
             - github.com/spf13/pflag
             - go.yaml.in/yaml/v3
@@ -317,6 +319,7 @@ linters:
           allow:
             - github.com/cleave-cri/cleave/agent/page
             - github.com/cleave-cri/cleave/agent/view/gateway
+            - github.com/cleave-cri/cleave/internal/shell
             - github.com/cleave-cri/cleave/kube/lease
           deny:
             - {pkg: github.com/cleave-cri/cleave, desc: the rest builds for Linux only}

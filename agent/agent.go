@@ -194,7 +194,7 @@ func (a *agent) proxyConfig() (proxy.Config, error) {
 		return c, nil
 	}
 	reader := snapshot.NewReader(a.upstream)
-	kubernetes := node.NewKubernetes(a.cfg, []string{a.cfg.Listen.Endpoint.Path(), crio.Endpoint}, a.log.Named("kubelet"))
+	kubernetes := node.NewKubernetes(a.cfg, kubeletSockets(a.cfg), a.log.Named("kubelet"))
 	var err error
 	if a.observer, err = node.New(a.cfg, a.upstream, reader, kubernetes, a.log.Named("observer")); err != nil {
 		return c, err

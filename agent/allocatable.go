@@ -6,8 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
-	"net"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -28,7 +26,6 @@ import (
 	"github.com/cleave-cri/cleave/kube/allocatable/cgroup"
 	"github.com/cleave-cri/cleave/kube/rights"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
-	"github.com/cleave-cri/cleave/snapshot"
 )
 
 // Allocatable explains this node's Node Allocatable. kubeconfig has the identity for asking the API
@@ -120,8 +117,7 @@ func nodeFilesystems(ctx context.Context, cfg config.Config, k kubelet.Settings)
 	if err != nil {
 		return nil, err
 	}
-	store := snapshot.NewStore(conn, cfg.Runtime.Namespace).ReadOnce()
-	locate := func(ctx context.Context) (fsstats.Layout, error) { return node.Locate(ctx, cfg, conn, store, &k) }
+	locate := locator(ctx, node.Found{Config: cfg, Kubelet: &k}, conn)
 	layout, _, err := layoutNow(ctx, cfg.Control.Endpoint.Path(), locate)
 	out := byDevice(layout)
 	if len(out) > 0 {
@@ -216,7 +212,7 @@ func lookAtCgroups(ctx context.Context, cfg config.Config, s kubelet.Settings, i
 
 	// The usage of kubelet and runtime is known only if each is in a cgroup of its own.
 	daemons := map[string]uint64{}
-	for _, pid := range []int{s.PID, peerOf(ctx, cfg.Runtime.Endpoint.Path())} {
+	for _, pid := range []int{s.PID, unixsock.Listener(ctx, cfg.Runtime.Endpoint.Path())} {
 		text, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "cgroup"))
 		path := r.Of(text)
 		if pid <= 0 || err != nil || path == "" || path == "/" {
@@ -251,22 +247,4 @@ func reservedCgroup(driver, path string) string {
 		return path
 	}
 	return cgroup.Slice(strings.TrimSuffix(filepath.Base(path), suffix) + suffix)
-}
-
-// peerOf is the PID of the process that listens on a socket, 0 if it is not known.
-func peerOf(ctx context.Context, socket string) int {
-	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", socket)
-	if err != nil {
-		return 0
-	}
-	defer conn.Close() //nolint:errcheck // nothing was sent
-	unix, ok := conn.(*net.UnixConn)
-	if !ok {
-		return 0
-	}
-	peer, err := unixsock.PeerOf(unix)
-	if err != nil || peer.PID < 0 || int64(peer.PID) > math.MaxInt32 {
-		return 0
-	}
-	return int(peer.PID)
 }

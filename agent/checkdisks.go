@@ -17,7 +17,7 @@ import (
 
 // checkDisks judges how full the disks are, by the running cleave if there is one.
 func checkDisks(ctx context.Context, cfg config.Config, locate locateFunc, k *kubelet.Settings) doctor.Result {
-	s, err := view.FetchStatus(ctx, cfg.Control.Endpoint.Path())
+	s, err := view.FetchStatus(ctx, control.Socket(cfg.Control.Endpoint.Path()))
 	if errors.Is(err, control.ErrNoCleave) {
 		var layout fsstats.Layout
 		layout, err = locate(ctx)

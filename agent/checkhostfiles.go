@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
@@ -28,8 +29,8 @@ const (
 
 // checkHostFiles says which entries of reclaim.hostFiles have no effect, and suggests further ones.
 func checkHostFiles(ctx context.Context, cfg config.Config, locate locateFunc) doctor.Result {
-	control := cfg.Control.Endpoint.Path()
-	layout, _, err := layoutNow(ctx, control, locate)
+	socket := cfg.Control.Endpoint.Path()
+	layout, _, err := layoutNow(ctx, socket, locate)
 	var mounts fsstats.MountTable
 	if err == nil {
 		mounts, err = ownMounts()
@@ -58,7 +59,7 @@ func checkHostFiles(ctx context.Context, cfg config.Config, locate locateFunc) d
 		}
 	}
 	if len(scope.Patterns) > 0 {
-		more, err := skippedByCleave(ctx, control)
+		more, err := skippedByCleave(ctx, socket)
 		if err != nil {
 			return doctor.Warned("it is unknown whether cleave may delete them: "+err.Error(), "start or reload cleave, and try again")
 		}
@@ -68,10 +69,10 @@ func checkHostFiles(ctx context.Context, cfg config.Config, locate locateFunc) d
 }
 
 // skippedByCleave asks the running cleave, which alone knows what its unit allows.
-func skippedByCleave(ctx context.Context, control string) (out []view.Skipped, _ error) {
+func skippedByCleave(ctx context.Context, socket string) (out []view.Skipped, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, hostFilesWait)
 	defer cancel()
-	plan, err := view.FetchPlan(ctx, control)
+	plan, err := view.FetchPlan(ctx, control.Socket(socket))
 	for _, p := range plan {
 		if !slices.ContainsFunc(p.Steps, func(s record.Step) bool { return s.Kind == engine.HostFiles }) {
 			return nil, errors.New(cmp.Or(p.Problem, "the running cleave has no reclaim.hostFiles"))

@@ -1,11 +1,17 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
+	"slices"
 	"strings"
+	"sync"
+
+	"google.golang.org/grpc"
 
 	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/crio"
@@ -24,66 +30,124 @@ import (
 	"github.com/cleave-cri/cleave/snapshot"
 )
 
-// Examine runs all checks of `cleave doctor` for a configuration. Nothing on
-// the node is changed, and no running cleave is needed.
-func Examine(ctx context.Context, cfg config.Config) ([]doctor.Result, error) {
-	conn, err := upstream.Connect(cfg.Runtime.Endpoint.Path(), upstream.Plain(cfg.Runtime.Endpoint.Path()))
+// Examine runs all checks of `cleave doctor` for a configuration. Nothing on the node is changed, and no running
+// cleave is needed. One cause gives one result: the checks that depend on it are skipped. fixedRuntime is as in
+// [LookOptions].
+func Examine(ctx context.Context, cfg config.Config, fixedRuntime bool) ([]doctor.Result, error) {
+	results := doctor.Run(ctx, []doctor.Check{{Name: "root", Run: checkRoot}})
+	if doctor.Worst(results) == doctor.Fail {
+		return results, nil
+	}
+	found, _ := FindNode(ctx, cfg, fixedRuntime) //nolint:errcheck // the check of the runtime's socket reports it
+	socket := cfg.Control.Endpoint.Path()
+	absent := errors.Is(control.Socket(socket).Ping(ctx), control.ErrNotRunning)
+	if absent {
+		cfg = found.Config
+	}
+	runtime, own := cfg.Runtime.Endpoint.Path(), cfg.Listen.Endpoint.Path()
+	conn, err := upstream.Connect(runtime, upstream.Plain(runtime))
 	if err != nil {
 		return nil, err
 	}
-	runtime, own, control := cfg.Runtime.Endpoint.Path(), cfg.Listen.Endpoint.Path(), cfg.Control.Endpoint.Path()
-	results := doctor.Run(ctx, []doctor.Check{
-		{Name: "root", Run: checkRoot},
-		unixsock.CheckAnswers("runtime socket", "the container runtime", runtime, runtimeRemedy(runtime), doctor.Fail),
-	})
-	store := snapshot.NewStore(conn, cfg.Runtime.Namespace).ReadOnce()
-	var checks []doctor.Check
-	// Skip the checks that ask the runtime if it does not answer.
-	if results[len(results)-1].Level == doctor.Pass {
-		checks = append(checks, store.Checks()...)
-		checks = append(checks, store.CheckEmptied(), doctor.Check{Name: "containerd's files", Run: func(ctx context.Context) doctor.Result { return checkContainerdFiles(ctx, store) }})
-	}
-	checks = append(checks,
-		unixsock.CheckAnswers("cleave socket", "cleave", own, "start `cleave serve`", doctor.Warn),
-		unixsock.CheckAnswers("control socket", "cleave", control, "start `cleave serve`", doctor.Warn),
-		unixsock.CheckDescriptors(statefile.Owner(cfg.StateDir)),
-		unixsock.CheckSameAccess("socket access", own, runtime),
-		doctor.Check{Name: "cleave to runtime", Run: func(ctx context.Context) doctor.Result { return checkThrough(ctx, own) }},
-	)
-	place := placeOf(ctx, control)
-	if place != nil {
-		checks = append(checks, doctor.Check{Name: "runtime's place", Run: func(context.Context) doctor.Result { return judgePlace(*place) }})
-	}
-	locate := func(ctx context.Context) (fsstats.Layout, error) {
-		var k *kubelet.Settings
-		reader := kubeletapi.Client{TokenFile: cfg.CRIO.KubeletTokenFile}.Reader(ctx)
-		if s, err := reader.Find(ctx, kubelet.Choice{Endpoints: []string{own, crio.Endpoint}, Behind: runtime}); err == nil {
-			k = &s
+	e := examination{results: results, skipped: map[string]int{}}
+	noRuntime, noCleave := "", ""
+	if e.run(ctx, "", checkRuntime(runtime, conn)) != doctor.Pass {
+		noRuntime = "containerd is not running"
+		if unixsock.Listener(ctx, runtime) > 0 {
+			noRuntime = "containerd does not answer"
 		}
-		return node.Locate(ctx, cfg, conn, store, k)
 	}
+	store := snapshot.NewStore(conn, cfg.Runtime.Namespace).ReadOnce()
+	e.run(ctx, noRuntime, append(store.Checks(), store.CheckEmptied(),
+		doctor.Check{Name: "containerd's files", Run: func(ctx context.Context) doctor.Result { return checkContainerdFiles(ctx, store) }})...)
+	const start = "`cleave install` shows how to install it; `cleave status` works without it"
+	if e.run(ctx, "", unixsock.CheckAnswers("cleave socket", "cleave", own, start, doctor.Warn)) == doctor.Warn && absent {
+		noCleave = "cleave is not running"
+	}
+	e.run(ctx, noCleave, unixsock.CheckAnswers("control socket", "cleave", socket, "start `cleave serve`", doctor.Warn), unixsock.CheckDescriptors(statefile.Owner(cfg.StateDir)))
+	e.run(ctx, cmp.Or(noCleave, noRuntime), unixsock.CheckSameAccess("socket access", own, runtime),
+		doctor.Check{Name: "cleave to runtime", Run: func(ctx context.Context) doctor.Result { return checkThrough(ctx, own) }})
+	place := placeOf(ctx, socket)
+	if place != nil {
+		e.run(ctx, "", doctor.Check{Name: "runtime's place", Run: func(context.Context) doctor.Result { return judgePlace(*place) }})
+	}
+	locate := locator(ctx, found, conn)
 	var split *view.SnapshotterStatus
 	if cfg.Snapshotter.Enabled() {
 		split = snapshotterStatus(ctx, cfg.Snapshotter.StatusEndpoint)
-		checks = append(checks, doctor.Check{Name: "split snapshotter", Run: func(context.Context) doctor.Result { return judgeSnapshotter(split) }})
+		e.run(ctx, "", doctor.Check{Name: "split snapshotter", Run: func(context.Context) doctor.Result { return judgeSnapshotter(split) }})
 	}
-	checks = append(checks, doctor.Check{Name: "layout", Run: func(ctx context.Context) doctor.Result {
-		if split != nil && len(split.Away) > 0 {
-			return judgeAway(split.Away[0])
-		}
-		return checkLayout(ctx, cfg.Mode, control, locate)
-	}})
+	if split != nil && len(split.Away) > 0 {
+		e.run(ctx, "", doctor.Check{Name: "layout", Run: func(context.Context) doctor.Result { return judgeAway(split.Away[0]) }})
+	} else {
+		e.run(ctx, noRuntime, doctor.Check{Name: "layout", Run: func(ctx context.Context) doctor.Result { return checkLayout(ctx, cfg.Mode, socket, locate) }})
+	}
 	if cfg.Mode == config.ModeCRIO {
-		checks = append(checks, nriplugin.CheckEnabled(cfg.CRIO.NRIEndpoint.Path()), criocompat.CheckReached(own))
+		e.run(ctx, noRuntime, nriplugin.CheckEnabled(cfg.CRIO.NRIEndpoint.Path()))
+		e.run(ctx, "", criocompat.CheckReached(own))
 	}
-	results = append(results, doctor.Run(ctx, checks)...)
 	if place != nil {
 		cfg.Listen.Endpoint = config.Endpoint(place.Socket) // the kubelet is configured with this path
 	}
-	results = append(results, examineKubelet(ctx, cfg, kubeletapi.Client{TokenFile: cfg.CRIO.KubeletTokenFile}.Reader(ctx), locate)...)
-	results = append(results, doctor.Run(ctx, []doctor.Check{{Name: "host files", Run: func(ctx context.Context) doctor.Result { return checkHostFiles(ctx, cfg, locate) }}})...)
-	results = append(results, examineLogs(ctx, control)...)
-	return results, conn.Close()
+	for _, r := range examineKubelet(ctx, cfg, kubeletapi.Client{TokenFile: cfg.CRIO.KubeletTokenFile}.Reader(ctx), locate) {
+		if r.Check == "mode cri" && r.Level == doctor.Warn && noCleave != "" { // the kubelet is not connected to it
+			e.skipped[noCleave]++
+		} else {
+			e.results = append(e.results, r)
+		}
+	}
+	e.run(ctx, "", doctor.Check{Name: "host files", Run: func(ctx context.Context) doctor.Result { return checkHostFiles(ctx, cfg, locate) }})
+	e.results = append(e.results, examineLogs(ctx, socket)...)
+	for _, why := range slices.Sorted(maps.Keys(e.skipped)) {
+		e.results = append(e.results, doctor.Skipped(e.skipped[why], why))
+	}
+	return e.results, conn.Close()
+}
+
+// examination has the results of checks, and the number of those that were skipped, by reason.
+type examination struct {
+	results []doctor.Result
+	skipped map[string]int
+}
+
+// run runs checks unless there is a reason to skip them, and returns the worst level.
+func (e *examination) run(ctx context.Context, skip string, checks ...doctor.Check) doctor.Level {
+	if skip != "" {
+		e.skipped[skip] += len(checks)
+		return doctor.Skip
+	}
+	results := doctor.Run(ctx, checks)
+	e.results = append(e.results, results...)
+	return doctor.Worst(results)
+}
+
+// checkRuntime checks that the runtime accepts connections, and answers on them.
+func checkRuntime(socket string, conn grpc.ClientConnInterface) doctor.Check {
+	accepts := unixsock.CheckAnswers("runtime socket", "the container runtime", socket, runtimeRemedy(socket), doctor.Fail)
+	return doctor.Check{Name: accepts.Name, Run: func(ctx context.Context) doctor.Result {
+		r := accepts.Run(ctx)
+		if r.Level != doctor.Pass {
+			return r
+		}
+		if err := upstream.Ping(ctx, conn); err != nil {
+			return doctor.Failed(err.Error(), "`journalctl -u containerd` may say why; a full disk is a common cause")
+		}
+		return r
+	}}
+}
+
+// locator returns a function that surveys the node at its first call. The survey ends with ctx.
+func locator(ctx context.Context, found node.Found, conn *grpc.ClientConn) locateFunc {
+	start := sync.OnceValues(func() (*node.Once, error) {
+		return node.StartOnce(ctx, found, conn, snapshot.NewReader(conn), kubeletSockets(found.Config), false)
+	})
+	return func(ctx context.Context) (fsstats.Layout, error) {
+		once, err := start()
+		if err != nil {
+			return fsstats.Layout{}, err
+		}
+		return once.Locate(ctx)
+	}
 }
 
 // examineKubelet checks the node's kubelet, if there is one.
@@ -114,10 +178,10 @@ func examineKubelet(ctx context.Context, cfg config.Config, reader kubelet.Reade
 }
 
 // examineLogs says how large logs can get, if a running cleave has seen one grow.
-func examineLogs(ctx context.Context, control string) []doctor.Result {
+func examineLogs(ctx context.Context, socket string) []doctor.Result {
 	ctx, cancel := context.WithTimeout(ctx, runtimeTimeout)
 	defer cancel()
-	s, err := view.FetchStatus(ctx, control)
+	s, err := view.FetchStatus(ctx, control.Socket(socket))
 	if err != nil || s.Logs == nil {
 		return nil // another check reports a cleave that does not answer
 	}
@@ -177,7 +241,7 @@ func ownerOf(ctx context.Context, reader kubelet.Reader, path string) (owner str
 	if alive, err := unixsock.Alive(path); err != nil || !alive {
 		return "", false
 	}
-	if pid := peerOf(ctx, path); pid > 0 {
+	if pid := unixsock.Listener(ctx, path); pid > 0 {
 		owner = reader.NameOf(pid)
 	}
 	return owner, true
@@ -202,7 +266,7 @@ func diskOf(fs fsstats.Filesystem) *kubelet.Disk {
 
 func checkRoot(context.Context) doctor.Result {
 	if os.Geteuid() != 0 {
-		return doctor.Failed("not root: most checks can't run", "run `cleave doctor` as root")
+		return doctor.Failed("not root: all other checks need that", "run `cleave doctor` as root")
 	}
 	return doctor.Passed("running as root")
 }
@@ -248,7 +312,7 @@ var errPaths = errors.New("check the configured paths")
 
 // layoutNow asks the running cleave for the layout; if none runs, it looks itself.
 func layoutNow(ctx context.Context, socket string, locate locateFunc) (layout fsstats.Layout, problem string, err error) {
-	status, err := view.FetchStatus(ctx, socket)
+	status, err := view.FetchStatus(ctx, control.Socket(socket))
 	if err == nil {
 		return fsstats.Layout{Places: status.Roles}, status.Problem, nil
 	}

@@ -99,7 +99,7 @@ func TestAnswerThatIsNoStatus(t *testing.T) {
 		}, []string{"500 Internal Server Error", "encode the status: too odd"}, "invalid character"},
 		{"error as JSON", func(w http.ResponseWriter, _ *http.Request) {
 			http.Error(w, `{"pid": 1}`, http.StatusNotFound)
-		}, []string{"404 Not Found"}, ""},
+		}, []string{"is older than this program", "cleave handover"}, "404"},
 		{"not JSON", func(w http.ResponseWriter, _ *http.Request) {
 			_, _ = w.Write([]byte("hello")) //nolint:errcheck // the test fails then
 		}, []string{"read the answer", "invalid character"}, ""},
@@ -108,7 +108,7 @@ func TestAnswerThatIsNoStatus(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
 			path := onSocket(t, tc.handler)
-			_, err := view.FetchStatus(t.Context(), path)
+			_, err := view.FetchStatus(t.Context(), control.Socket(path))
 			if err == nil {
 				t.Fatal("it is taken for a status")
 			}

@@ -14,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/statefile"
+	"github.com/cleave-cri/cleave/proxy/unixsock"
 )
 
 const (
@@ -144,7 +145,7 @@ func (in *inspector) addHistory(ctx context.Context) (err error) {
 	}
 	// Only a new process is dialled: connections to a frozen one would pile up.
 	if state.Listed && (h.runtimeStart.IsZero() || !startOf(h.runtime).Equal(h.runtimeStart)) {
-		h.runtime = peerOf(ctx, in.cfg.Runtime.Endpoint.Path())
+		h.runtime = unixsock.Listener(ctx, in.cfg.Runtime.Endpoint.Path())
 		h.runtimeStart = startOf(h.runtime)
 	}
 	return errors.Join(h.writer.Add(samples), h.writeEvents(in.starts(h.runtime)))

@@ -62,7 +62,7 @@ func spotsOf(mounts fsstats.MountTable, folders []string) (out []fsstats.Spot) {
 }
 
 // planHostFiles adds the files of the host to the plan of a signal.
-func (r *reclaiming) planHostFiles(ctx context.Context, p *view.Planned) error {
+func (r planner) planHostFiles(ctx context.Context, p *view.Planned) error {
 	if r.hostFiles == nil {
 		return nil
 	}

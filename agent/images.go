@@ -73,21 +73,24 @@ func (s *imageSizes) run(ctx context.Context) {
 		case <-s.asked:
 		}
 		began := time.Now()
-		list, err := s.list(ctx)
-		if ctx.Err() != nil {
-			return
-		}
-		if err != nil {
-			s.log.Debug("computing the images' exclusive bytes failed", zap.Error(err))
-		} else {
-			list.At = began
-			slices.SortStableFunc(list.Images, func(a, b imagestore.Image) int {
-				return cmp.Or(cmp.Compare(b.Exclusive.TotalBytes(), a.Exclusive.TotalBytes()), cmp.Compare(a.ID, b.ID))
-			})
-			s.newest.Store(&list)
-		}
+		s.update(ctx)
 		if !wait.For(ctx, max(imageFiguresEvery, imageFiguresShare*time.Since(began)), nil) {
 			return
 		}
 	}
+}
+
+// update computes the figures once.
+func (s *imageSizes) update(ctx context.Context) {
+	began := time.Now()
+	list, err := s.list(ctx)
+	if err != nil {
+		s.log.Debug("computing the images' exclusive bytes failed", zap.Error(err))
+		return
+	}
+	list.At = began
+	slices.SortStableFunc(list.Images, func(a, b imagestore.Image) int {
+		return cmp.Or(cmp.Compare(b.Exclusive.TotalBytes(), a.Exclusive.TotalBytes()), cmp.Compare(a.ID, b.ID))
+	})
+	s.newest.Store(&list)
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/agent/logspeed"
@@ -12,6 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/du"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/snapshot"
 )
 
@@ -28,6 +30,8 @@ type inspector struct {
 	observer  *node.Observer
 	// reclaim is nil where cleave does not reclaim.
 	reclaim *reclaiming
+	// dry plans in its place then.
+	dry planner
 
 	history     *historyKeeper
 	images      *imageSizes
@@ -41,21 +45,42 @@ type inspector struct {
 	searcher du.Searcher
 }
 
-func (a *agent) openInspector(n node.Live, store *snapshot.Cache) {
+func newInspector(cfg config.Config, n node.Live, observer *node.Observer, conn *grpc.ClientConn, store *snapshot.Cache, log *zap.Logger) *inspector {
 	in := &inspector{
-		cfg: a.cfg, log: a.log, startedAt: a.startedAt, node: n, observer: a.observer,
-		history: newHistoryKeeper(), images: newImageSizes(listImages(store), a.log.Named("images")),
+		cfg: cfg, log: log, node: n, observer: observer, dry: dryPlanner(cfg, n, conn, store),
+		history: newHistoryKeeper(), images: newImageSizes(listImages(store), log.Named("images")),
 		lastUsage: lastUsage{kills: make(chan string, killsQueued)},
 	}
 	in.unpullable = &unpullable{
-		cri: runtimeapi.NewImageServiceClient(a.upstream), read: snapshot.NewStore(a.upstream, a.cfg.Runtime.Namespace).Image,
+		cri: runtimeapi.NewImageServiceClient(conn), read: snapshot.NewStore(conn, cfg.Runtime.Namespace).Image,
 		lost: in.history.note, changed: make(chan struct{}, 1),
 	}
+	return in
+}
+
+func (a *agent) openInspector(n node.Live, store *snapshot.Cache) {
+	in := newInspector(a.cfg, n, a.observer, a.upstream, store, a.log)
+	in.startedAt = a.startedAt
 	a.inspector, a.loops = in, append(a.loops, in.watchShort, in.images.run, in.unpullable.run)
 	a.diskLoops = append(a.diskLoops, a.observer.Run, in.watchKills, func(ctx context.Context) { in.logs.Run(ctx, n.State) })
 	if a.lock != nil {
 		a.diskLoops = append(a.diskLoops, in.keepHistory)
 	}
+}
+
+// plan says what would be reclaimed now, also by a cleave that does not reclaim.
+func (in *inspector) plan(ctx context.Context) (any, error) {
+	if in.reclaim != nil {
+		return in.reclaim.plan(ctx)
+	}
+	in.node.WantPods(ctx, explainWait)
+	var met []engine.Signal
+	for _, short := range view.StatusOf(in.node.State()).Short {
+		if short.Mark != nil {
+			met = append(met, short.Mark.Signal)
+		}
+	}
+	return in.dry.plan(ctx, met, view.Planned{Hypothetical: true})
 }
 
 // explain says which pod would be evicted first: by cleave, or without reclaim by the kubelet.

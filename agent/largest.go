@@ -176,8 +176,11 @@ func disjoint(all []node.KnownUsage, size func(node.KnownUsage) uint64) (out []n
 	return out[:min(len(out), largestShown)]
 }
 
-// entriesPerSecond is how many files may be examined with measuring's share of a core.
+// entriesPerSecond is how many files may be examined with measuring's share of a core; 0 is no limit.
 func (in *inspector) entriesPerSecond() int {
+	if in.searcher.Workers > 0 {
+		return 0 // a person is waiting
+	}
 	return max(in.cfg.Measure.MaxCorePercent, 1) * entriesPerPercent
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/kube"
+	"github.com/cleave-cri/cleave/proxy/unixsock"
 )
 
 // evictedEvery is how often the API server is asked for evicted pods at most: their objects may be
@@ -79,16 +80,20 @@ func (p *evictedPods) due(pods kube.View) bool {
 // past answers what happened on the node apart from cleave's decisions: evictions by the kubelet,
 // and the last starts of cleave, the kubelet and containerd.
 func (in *inspector) past(ctx context.Context) view.Past {
-	var p view.Past
-	s := in.node.Settings()
-	evicted, err := in.evicted.ask(ctx, in.cfg.Reclaim.Kubeconfig, s)
+	p := in.evictions(ctx)
+	p.Events = append(p.Events, in.starts(unixsock.Listener(ctx, in.cfg.Runtime.Endpoint.Path()))...)
+	return p
+}
+
+// evictions are the kubelet's.
+func (in *inspector) evictions(ctx context.Context) (p view.Past) {
+	evicted, err := in.evicted.ask(ctx, in.cfg.Reclaim.Kubeconfig, in.node.Settings())
 	if err != nil {
 		p.Problem = "evictions by the kubelet are not known: " + err.Error()
 	}
 	for _, e := range evicted {
 		p.Events = append(p.Events, evictedEvent(e))
 	}
-	p.Events = append(p.Events, in.starts(peerOf(ctx, in.cfg.Runtime.Endpoint.Path()))...)
 	return p
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
@@ -48,8 +49,8 @@ func placeStatus(k *inplace.Redirector) *view.PlaceStatus {
 
 // placeOf asks the running cleave whether it has taken a runtime's place; nil if not, or
 // if none runs.
-func placeOf(ctx context.Context, control string) *view.PlaceStatus {
-	s, err := view.FetchStatus(ctx, control)
+func placeOf(ctx context.Context, socket string) *view.PlaceStatus {
+	s, err := view.FetchStatus(ctx, control.Socket(socket))
 	if err != nil {
 		return nil
 	}

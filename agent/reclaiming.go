@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"go.uber.org/zap"
-	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/evict/pressure"
@@ -35,9 +34,7 @@ const messagesEvery, orphansEvery = 10 * time.Second, time.Hour
 
 // reclaiming wires reclaim and eviction: the node, the controller's loop, and where its reports go.
 type reclaiming struct {
-	cfg       config.Config
-	node      node.Live
-	store     *snapshot.Cache
+	planner
 	files     *reclaimFiles
 	loop      *evict.Loop
 	pods      *evict.PodEvictor
@@ -45,8 +42,6 @@ type reclaiming struct {
 	pulls     *evict.Pulls
 	messenger *messenger
 	history   *historyKeeper
-	// hostFiles is nil without reclaim.hostFiles.
-	hostFiles *reclaim.HostFiles
 	// survey brings the next survey of the node's containers forward.
 	survey func()
 	// pressure is used only for the reports of passes, which come one after the other.
@@ -57,27 +52,16 @@ type reclaiming struct {
 // that they need to.
 func (a *agent) openReclaim(c *proxy.Config, store *snapshot.Cache) {
 	cfg, n, log := a.cfg, a.inspector.node, a.log.Named("reclaim")
-	r := &reclaiming{cfg: cfg, node: n, store: store, messenger: &messenger{inspector: a.inspector}, history: a.inspector.history, survey: a.observer.Wanted}
-	runtime, locks := runtimeapi.NewRuntimeServiceClient(a.upstream), imagelock.New()
-	reclaimer := &reclaim.Reclaimer{
-		Node: n, Store: store, Namespace: cfg.Runtime.Namespace, NodeFS: cfg.Filesystems.NodeFS,
-		Images: &reclaim.Images{
-			CRI: runtimeapi.NewImageServiceClient(a.upstream), Runtime: runtime, Lock: locks, Keep: cfg.Images.Keep,
-			Store: reclaim.NewImageStore(a.upstream, cfg.Runtime.Namespace, snapshotterOf(cfg)),
-		},
-		Containers: &reclaim.Containers{Runtime: runtime, Pods: n, LogDir: n.LogDir},
-		Logs:       &reclaim.Logs{Runtime: runtime, Pods: n, Dir: n.LogDir},
-		Messages:   &reclaim.Messages{Runtime: runtime},
-		Orphans: reclaim.Orphans{Find: func(ctx context.Context) ([]reclaim.Orphan, error) {
-			var folders imagestore.KubeletFolders // without a known kubelet no log folder is judged
-			if s := n.Settings(); s != nil {
-				folders = imagestore.FoldersOf(*s)
-			}
-			return imagestore.OrphansToDelete(ctx, a.upstream, cfg.Runtime.Namespace, folders)
-		}},
+	locks := imagelock.New()
+	reclaimer, planner := newReclaimer(cfg, n, a.upstream, store, locks)
+	reclaimer.Orphans.Find = func(ctx context.Context) ([]reclaim.Orphan, error) {
+		var folders imagestore.KubeletFolders // without a known kubelet no log folder is judged
+		if s := n.Settings(); s != nil {
+			folders = imagestore.FoldersOf(*s)
+		}
+		return imagestore.OrphansToDelete(ctx, a.upstream, cfg.Runtime.Namespace, folders)
 	}
-	r.hostFiles = newHostFiles(cfg, n)
-	reclaimer.HostFiles = r.hostFiles
+	r := &reclaiming{planner: planner, messenger: &messenger{inspector: a.inspector}, history: a.inspector.history, survey: a.observer.Wanted}
 	r.files = &reclaimFiles{
 		cfg: cfg, locked: a.lock != nil, started: a.startedAt, node: n, log: log,
 		images: &imageHistory{locks: locks, images: reclaimer.Images, kubernetes: n.Kubernetes, stateDir: cfg.StateDir, log: log},

@@ -4,18 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 
 	"github.com/cleave-cri/cleave/agent/evict"
-	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/engine/control"
-	"github.com/cleave-cri/cleave/engine/garbage"
-	"github.com/cleave-cri/cleave/engine/record"
-	"github.com/cleave-cri/cleave/reclaim"
-	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
 // errNoReclaim says that this cleave does not reclaim.
@@ -67,34 +59,11 @@ func (r *reclaiming) plan(ctx context.Context) (any, error) {
 	if err := r.unavailable(); err != nil {
 		return nil, err
 	}
-	detected := node.Detected(r.node.State().Layout)
-	if detected == nil {
-		return nil, errors.New("the filesystem layout is unknown")
+	var met []engine.Signal
+	for _, m := range r.loop.Status().Engine.Met {
+		met = append(met, m.Threshold.Signal)
 	}
-	out := view.Plan{}
-	for _, signal := range []engine.Signal{engine.NodeFSAvailable, engine.ImageFSAvailable, engine.ContainerFSAvailable} {
-		p := view.Planned{Signal: signal, Paused: view.PauseReason(r.loop.Pause.State())}
-		for _, m := range slices.Backward(r.loop.Status().Engine.Met) {
-			if node.RoleOf(m.Threshold.Signal) == node.RoleOf(signal) {
-				p.Short = m.Threshold.Signal
-			}
-		}
-		var failed error
-		for _, kind := range engine.ReclaimFor(signal, detected.WithThirdDisk()) {
-			step, err := r.loop.Reclaimer.Plan(ctx, control.Target{Kind: kind, Signal: signal, NeedBytes: garbage.Everything, Urgency: control.Pressure})
-			if failed = errors.Join(failed, err); err == nil {
-				p.Steps = append(p.Steps, step)
-			}
-		}
-		failed = errors.Join(failed, r.planHostFiles(ctx, &p))
-		if p.Names = r.namesIn(ctx, p.Steps); failed != nil {
-			p.Problem = failed.Error()
-		}
-		if len(p.Steps) > 0 || failed != nil {
-			out = append(out, p)
-		}
-	}
-	return out, nil
+	return r.planner.plan(ctx, met, view.Planned{Paused: view.PauseReason(r.loop.Pause.State())})
 }
 
 func (r *reclaiming) collect(ctx context.Context, request view.CollectRequest) (any, error) {
@@ -136,39 +105,4 @@ func (r *reclaiming) requests(context.Context) (any, error) {
 		out = append(out, view.Request{Workload: w, Suggestion: w.Suggest()})
 	}
 	return out, nil
-}
-
-// namesIn are the names of the images, containers and sandboxes in a plan, by ID.
-func (r *reclaiming) namesIn(ctx context.Context, steps []record.Step) map[string]string {
-	names := map[string]string{}
-	w := r.node.State().Workloads
-	for _, s := range w.Sandboxes {
-		names[s.ID], names[s.UID] = "sandbox of "+s.Namespace+"/"+s.Name, s.Namespace+"/"+s.Name
-		for _, c := range w.Containers {
-			if c.SandboxID == s.ID {
-				names[c.ID] = "container " + c.Name + " of " + s.Namespace + "/" + s.Name
-			}
-		}
-	}
-	picture, err := r.store.Picture(ctx, reclaim.PictureMaxAge, nil)
-	out := map[string]string{}
-	for _, s := range steps {
-		for _, i := range s.Items {
-			if name := names[i.ID]; name != "" {
-				out[i.ID] = name
-			}
-			if uid, container, _ := strings.Cut(i.ID, "/containers/"); s.Kind == reclaim.OldMessages && names[uid] != "" {
-				out[i.ID] = "container " + container + " of " + names[uid]
-			}
-		}
-		if s.Images == nil || err != nil {
-			continue // then they keep their IDs
-		}
-		for id := range s.Images.Known {
-			if image, ok := picture.Image(inventory.Key{Namespace: r.cfg.Runtime.Namespace, ID: id}); ok && len(image.Names) > 0 {
-				out[id] = image.Names[0]
-			}
-		}
-	}
-	return out
 }

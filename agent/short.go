@@ -23,24 +23,32 @@ const (
 	lookWait = 300 * time.Millisecond
 )
 
-// status is the status of a node state, with who uses the filesystems and who would be evicted.
+// status is the status of a node state, with who uses the filesystems and who would be evicted. While one is short it
+// waits a moment for the pods and for the largest folders.
 func (in *inspector) status(ctx context.Context, state *node.State) view.Status {
-	s := in.reclaimStatus(state, in.reclaim.status())
-	s.Last, s.Logs = in.history.last.Load(), logspeed.BoundOf(in.logs.Speeds(), state.Kubelet.Settings)
-	s.Unpullable = in.unpullable.unused(state.Workloads)
-	s.WithForecasts(in.history.trend(), time.Now())
-	if len(s.Short) > 0 && in.reclaim == nil {
-		in.node.WantPods(ctx, lookWait)
-	}
-	if ranking, err := view.RankAsKubelet(state, in.node.Pods(), time.Now()); err == nil { // `cleave explain` shows the error
-		s.Kubelet.Next = ranking.Next()
-	}
-	if s.Holders = ranked(s); len(s.Short) == 0 {
+	s := in.known(state)
+	if len(s.Short) == 0 {
 		return s
+	}
+	if in.reclaim == nil {
+		in.node.WantPods(ctx, lookWait)
 	}
 	if ended := in.lookIntoLargest(ctx, s.Short, s.Holders); ended != nil {
 		wait.For(ctx, lookWait, ended)
 	}
+	return in.known(state)
+}
+
+// known is the status with what is known now.
+func (in *inspector) known(state *node.State) view.Status {
+	s := in.reclaimStatus(state, in.reclaim.status())
+	s.Last, s.Logs = in.history.last.Load(), logspeed.BoundOf(in.logs.Speeds(), state.Kubelet.Settings)
+	s.Unpullable = in.unpullable.unused(state.Workloads)
+	s.WithForecasts(in.history.trend(), time.Now())
+	if ranking, err := view.RankAsKubelet(state, in.node.Pods(), time.Now()); err == nil { // `cleave explain` shows the error
+		s.Kubelet.Next = ranking.Next()
+	}
+	s.Holders = ranked(s)
 	for i, h := range s.Holders {
 		for _, short := range s.Short {
 			switch {

@@ -18,6 +18,8 @@ const (
 	Pass Level = "pass"
 	Warn Level = "warn"
 	Fail Level = "fail"
+	// Skip stands for checks that could not run, for a cause that another result reports.
+	Skip Level = "skip"
 )
 
 // Result is the result of a check.
@@ -44,6 +46,15 @@ func Warned(reason, remedy string) Result {
 // Failed is a result with which cleave can't do its work.
 func Failed(reason, remedy string) Result {
 	return Result{Level: Fail, Reason: reason, Remedy: remedy}
+}
+
+// Skipped is the result for some checks that could not run.
+func Skipped(checks int, why string) Result {
+	count := fmt.Sprintf("%d checks", checks)
+	if checks == 1 {
+		count = "1 check"
+	}
+	return Result{Check: "skipped", Level: Skip, Reason: count + " skipped: " + why}
 }
 
 // Check checks one thing. Run changes nothing on the node.
@@ -98,7 +109,7 @@ func Worst(results []Result) Level {
 			return Fail
 		case Warn:
 			worst = Warn
-		case Pass:
+		case Pass, Skip:
 		}
 	}
 	return worst

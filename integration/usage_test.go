@@ -22,6 +22,7 @@ import (
 	"github.com/cleave-cri/cleave/lab/fuse"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
+	"github.com/cleave-cri/cleave/snapshot"
 )
 
 // partsOf returns the parts of an owner whose names have a prefix.
@@ -97,10 +98,7 @@ func TestADeletedFileThatIsOpenIsItsContainers(t *testing.T) {
 		}
 	}
 	// A state that is made once, without the daemon, has the same figure.
-	once, err := nodestate.Once(ctx, n.Cleave.Config(), dial(t, n.Runtime.Endpoint()).Conn(), nil)
-	if err != nil || once.Incomplete() != "" {
-		t.Fatalf("a state without the daemon: %+v, %v", once, err)
-	}
+	once := stateOnce(ctx, t, n.Cleave.Config(), dial(t, n.Runtime.Endpoint()).Conn())
 	byName := nodestate.Group(once.Ledger, func(e *nodestate.Entry) (string, bool) { return e.Owner.Name, true })
 	if held := byName["holder"].Bytes; held < size || held > size+1<<20 {
 		t.Errorf("without the daemon the pod holds %d bytes, want the 8 GiB and next to nothing else", held)
@@ -272,8 +270,8 @@ func TestTheNodeIsMeasuredOnceWithoutADaemon(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := nodestate.Once(ctx, cfg, conn, nil)
-	if err = errors.Join(err, conn.Close()); err != nil {
+	s := stateOnce(ctx, t, cfg, conn)
+	if err := conn.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if s.Incomplete() != "" || len(s.Pods) != 1 || s.Pods[0].HeldBytes() < 2<<20 {
@@ -282,4 +280,23 @@ func TestTheNodeIsMeasuredOnceWithoutADaemon(t *testing.T) {
 	if _, err := os.Stat(cfg.StateDir); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the state folder: %v, want none", err)
 	}
+}
+
+// stateOnce makes a complete node state without a daemon.
+func stateOnce(ctx context.Context, t *testing.T, cfg config.Config, conn *grpc.ClientConn) *nodestate.State {
+	t.Helper()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	found, err := nodestate.Find(ctx, cfg, true, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	once, err := nodestate.StartOnce(ctx, found, conn, snapshot.NewReader(conn), nil, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !once.Measure(ctx) || once.State().Incomplete() != "" {
+		t.Fatalf("a state without the daemon: %s", once.State().Incomplete())
+	}
+	return once.State()
 }

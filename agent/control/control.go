@@ -183,7 +183,7 @@ func ask(ctx context.Context, socket, method, path string, sent io.Reader, into 
 		body, _ := io.ReadAll(io.LimitReader(response.Body, errorBytes)) //nolint:errcheck // see above
 		text := strings.TrimSpace(string(body))
 		if response.StatusCode == http.StatusConflict && text != "" {
-			return errors.New(text) // the server's own message says enough
+			return refusal(text)
 		}
 		if response.StatusCode == http.StatusNotFound {
 			return fmt.Errorf("%w %w: %s", errStatus, ErrNoRoute, text)
@@ -205,18 +205,3 @@ func ask(ctx context.Context, socket, method, path string, sent io.Reader, into 
 
 // ErrNoRoute says that the running cleave does not have a route: it is older, or the feature is off.
 var ErrNoRoute = errors.New("404 Not Found")
-
-// ErrNoCleave says that no cleave answers on the control socket.
-var ErrNoCleave = errors.New("cleave is not running")
-
-// Asked describes why a request to the running cleave got no answer; nil if it got one. The error
-// wraps [ErrNoCleave] if none runs.
-func Asked(what, socket string, err error) error {
-	if errors.Is(err, ErrNotRunning) {
-		err = fmt.Errorf("%w: start `cleave serve`, or name its control socket with --control", ErrNoCleave)
-	}
-	if err != nil {
-		return fmt.Errorf("%s on %s: %w", what, socket, err)
-	}
-	return nil
-}

@@ -5,14 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 
-	"github.com/cleave-cri/cleave/agent/upstream"
+	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 	"github.com/cleave-cri/cleave/proxy/unixsock/inplace"
@@ -23,18 +22,13 @@ import (
 
 // A distribution that starts containerd as its own child, or with its own command, with the socket
 // on the command line or in a generated file: no configuration of ours changes that.
-type distribution struct {
-	name, socket string
-	// nodefs is the kubelet's root folder if it is not the usual one.
-	nodefs string
-}
+type distribution nodestate.Distribution
 
-func distributions() []distribution {
-	return []distribution{
-		{"k3s or rke2", "/run/k3s/containerd/containerd.sock", ""},
-		{"k0s", "/run/k0s/containerd.sock", "/var/lib/k0s/kubelet"},
-		{"microk8s", "/var/snap/microk8s/common/run/containerd.sock", "/var/snap/microk8s/common/var/lib/kubelet"},
+func distributions() (out []distribution) {
+	for _, d := range nodestate.Distributions() {
+		out = append(out, distribution(d))
 	}
+	return out
 }
 
 // kubelets are the process names of kubelets (proc_pid_comm(5)): in k3s it is k3s itself, in
@@ -62,27 +56,27 @@ func (i *Installer) findFixed(ctx context.Context) (*fixedRuntime, error) {
 		return nil, nil
 	}
 	if chosen := i.cfg.Runtime.Endpoint; chosen != config.Default().Runtime.Endpoint {
-		at := slices.IndexFunc(candidates, func(d distribution) bool { return d.socket == chosen.Path() })
+		at := slices.IndexFunc(candidates, func(d distribution) bool { return d.Socket == chosen.Path() })
 		if at < 0 {
-			candidates = []distribution{{"", chosen.Path(), ""}}
+			candidates = []distribution{{Socket: chosen.Path()}}
 		} else {
 			candidates = candidates[at : at+1]
 		}
 	}
 	for _, d := range candidates {
-		pid, err := listener(ctx, d.socket)
-		if err != nil {
+		pid := unixsock.Listener(ctx, d.Socket)
+		if pid == 0 {
 			continue // nothing answers there
 		}
 		args, err := words(filepath.Join("/proc", strconv.Itoa(pid), "cmdline"))
 		if err != nil {
-			return nil, fmt.Errorf("look at the runtime on %s: %w", d.socket, err)
+			return nil, fmt.Errorf("look at the runtime on %s: %w", d.Socket, err)
 		}
 		if !d.fixes(args) {
 			continue
 		}
 		f := &fixedRuntime{distribution: d, parent: parentOf(pid)}
-		callers, err := unixsock.Callers(d.socket)
+		callers, err := unixsock.Callers(d.Socket)
 		if err != nil {
 			f.unknown = err.Error()
 		}
@@ -96,26 +90,11 @@ func (i *Installer) findFixed(ctx context.Context) (*fixedRuntime, error) {
 	return nil, nil
 }
 
-// listener is the process that listens on a socket.
-func listener(ctx context.Context, socket string) (int, error) {
-	conn, err := upstream.Plain(socket)(ctx)
-	if err != nil {
-		return 0, err
-	}
-	defer conn.Close() //nolint:errcheck // nothing was sent
-	unix, ok := conn.(*net.UnixConn)
-	if !ok {
-		return 0, fmt.Errorf("%s is not a unix socket", socket)
-	}
-	peer, err := unixsock.PeerOf(unix)
-	return int(peer.PID), err
-}
-
 // fixes reports whether no configuration of ours can move the socket of a process with these
 // arguments. k3s and rke2 may set it in the file that they generate at each start, and k3s
 // overwrites its child's arguments with "containerd ".
 func (d distribution) fixes(args []string) bool {
-	return hasAddressFlag(args) || d.name != "" && len(args) > 0 && filepath.Base(strings.TrimSpace(args[0])) == "containerd"
+	return hasAddressFlag(args) || d.Name != "" && len(args) > 0 && filepath.Base(strings.TrimSpace(args[0])) == "containerd"
 }
 
 // hasAddressFlag reports whether a containerd has its socket on the command line, which overrides
@@ -171,33 +150,33 @@ func (i *Installer) fixed(o Options, f fixedRuntime, w *install.Wish) error {
 		return errors.New("--redirect keeps the kubelet's endpoint, but mode crio needs " + crioEndpoint + ": use another mode, or leave --redirect out")
 	case o.Split:
 		return fmt.Errorf("another program generates the configuration of the containerd on %s. Install cleave without --snapshotter, "+
-			"then add the output of `cleave containerd-config` to that program's template", f.socket)
+			"then add the output of `cleave containerd-config` to that program's template", f.Socket)
 	}
 	own := config.Default().Listen.Endpoint.Path()
-	if !strings.HasPrefix(f.socket, "/run/") {
-		own = filepath.Join(filepath.Dir(f.socket), "cleave.sock") // a hard link needs the same filesystem
+	if !strings.HasPrefix(f.Socket, "/run/") {
+		own = filepath.Join(filepath.Dir(f.Socket), "cleave.sock") // a hard link needs the same filesystem
 	}
-	behind := inplace.Behind(f.socket)
+	behind := inplace.Behind(f.Socket)
 	moved := i.cfg
 	moved.Mode, moved.Listen.Endpoint, moved.Runtime.Endpoint = o.Mode, config.Endpoint(own), config.Endpoint(behind)
 	if err := moved.Validate(); err != nil {
 		return fmt.Errorf("the resulting configuration is invalid: %w", err)
 	}
-	w.Place = &install.Place{Socket: f.socket, Behind: behind, Kubelet: f.service}
-	if f.nodefs != "" && i.cfg.Filesystems.NodeFS == config.Default().Filesystems.NodeFS {
-		w.Place.NodeFS = f.nodefs
+	w.Place = &install.Place{Socket: f.Socket, Behind: behind, Kubelet: f.service}
+	if f.NodeFS != "" && i.cfg.Filesystems.NodeFS == config.Default().Filesystems.NodeFS {
+		w.Place.NodeFS = f.NodeFS
 	}
 	// A pass-through runs beside the runtime, which has its own name back then.
-	w.Runtime = f.socket
-	w.Setting = systemd.Setting{Listen: own, Place: f.socket, Behind: behind, Program: w.Executable}
-	setter := cmp.Or(f.name, "its command line")
+	w.Runtime = f.Socket
+	w.Setting = systemd.Setting{Listen: own, Place: f.Socket, Behind: behind, Program: w.Executable}
+	setter := cmp.Or(f.Name, "its command line")
 	if f.parent != "" && f.parent != "systemd" {
 		setter = f.parent
 	}
 	w.Notes = append(w.Notes,
 		"containerd's socket can't be moved, because "+setter+" sets it",
 		"each time containerd starts, its socket and cleave's exchange their names",
-		"when cleave.socket stops, "+f.socket+" leads to containerd again",
+		"when cleave.socket stops, "+f.Socket+" leads to containerd again",
 		"to reach containerd directly, use "+behind)
 	switch {
 	case i.offline != nil:

@@ -34,7 +34,7 @@ func TestHasAddressFlag(t *testing.T) {
 // On a distribution's own socket any containerd is that distribution's, whatever its arguments say.
 func TestADistributionFixesItsSocket(t *testing.T) {
 	t.Parallel()
-	k3s, other := distributions()[0], distribution{socket: "/run/other.sock"}
+	k3s, other := distributions()[0], distribution{Socket: "/run/other.sock"}
 	for _, args := range [][]string{{"containerd "}, {"containerd", "-c", "/var/lib/rancher/rke2/agent/etc/containerd/config.toml"}} {
 		if !k3s.fixes(args) || other.fixes(args) {
 			t.Errorf("%q: on k3s's socket %t, on another %t", args, k3s.fixes(args), other.fixes(args))

@@ -19,6 +19,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/snapshotter"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
+	"github.com/cleave-cri/cleave/internal/shell"
 	"github.com/cleave-cri/cleave/proxy/unixsock/inplace"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/systemd"
@@ -91,7 +92,7 @@ func UninstallByHand(cfg config.Config) string {
 // BypassByHand passes calls through, or ends that.
 func BypassByHand(cfg config.Config) string {
 	return fmt.Sprintf(`By hand: stop "cleave serve" and run "cleave serve --passthrough --listen %s --runtime-endpoint %s" in its place.
-To undo that, stop it and run "cleave serve" again.`, cfg.Listen.Endpoint, cfg.Runtime.Endpoint)
+To undo that, stop it and run "cleave serve" again.`, shell.Quote(cfg.Listen.Endpoint.String()), shell.Quote(cfg.Runtime.Endpoint.String()))
 }
 
 // InstallByHand puts cleave between the kubelet and the runtime.
@@ -283,8 +284,8 @@ func (i *Installer) kubelet(ctx context.Context, cfg config.Config) (_ endpoint.
 	}
 	f, err := find("/")
 	if errors.Is(err, endpoint.ErrUnknown) {
-		if fixed, err := i.findFixed(ctx); err == nil && fixed != nil && fixed.name != "" {
-			return f, "", fmt.Errorf("%s starts its own containerd on this node: use `cleave install --redirect`. Nothing was changed", fixed.name)
+		if fixed, err := i.findFixed(ctx); err == nil && fixed != nil && fixed.Name != "" {
+			return f, "", fmt.Errorf("%s starts its own containerd on this node: use `cleave install --redirect`. Nothing was changed", fixed.Name)
 		}
 		return f, "", fmt.Errorf("%w\nNothing was changed. %s", err, InstallByHand(cfg))
 	}

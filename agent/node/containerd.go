@@ -62,19 +62,24 @@ func (c containerd) folders(ctx context.Context) (out runtimeFolders, _ error) {
 
 // mounts reads them from the container's OCI specification. The CRI's status lacks the volumes that
 // the image declares.
-func (c containerd) mounts(ctx context.Context, container string) (out []specMount, _ error) {
+func (c containerd) mounts(ctx context.Context, container string) ([]specMount, error) {
 	ctx = metadata.AppendToOutgoingContext(ctx, "containerd-namespace", c.namespace)
 	answer, err := containersapi.NewContainersClient(c.conn).Get(ctx, &containersapi.GetContainerRequest{ID: container})
 	if err != nil {
 		return nil, fmt.Errorf("ask for the mounts of container %s: %w", container, err)
 	}
+	return mountsIn(container, answer.GetContainer().GetSpec().GetValue())
+}
+
+// mountsIn returns the bind mounts in a container's OCI specification.
+func mountsIn(container string, text []byte) (out []specMount, _ error) {
 	var spec struct {
 		Mounts []struct {
 			Destination, Type, Source string
 			Options                   []string
 		}
 	}
-	if err := json.Unmarshal(answer.GetContainer().GetSpec().GetValue(), &spec); err != nil {
+	if err := json.Unmarshal(text, &spec); err != nil {
 		return nil, fmt.Errorf("read the mounts of container %s: %w", container, err)
 	}
 	for _, m := range spec.Mounts {

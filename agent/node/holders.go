@@ -135,7 +135,7 @@ func (s *State) Holders() (out []Holder) {
 		})
 	}
 	for device, a := range s.Accounts {
-		h := Holder{Name: HolderNone, Device: device.String(), Bytes: unsigned(a.UnattributedBytes), AtLeast: a.Unmeasured > 0}
+		h := Holder{Name: HolderNone, Device: device.String(), Bytes: unsigned(a.UnattributedBytes), AtLeast: a.Unmeasured > 0 || s.Measuring && a.Partial > 0}
 		if a.UnattributedInodes != nil {
 			h.Inodes = unsigned(*a.UnattributedInodes)
 		}

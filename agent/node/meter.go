@@ -43,6 +43,7 @@ func newMeter(cfg config.Config, parts sources, d *disks, changed func()) (_ *me
 		HotEvery:     max(cfg.Measure.Period/hotOftener, time.Second),
 		SuspectEvery: cfg.Measure.Period,
 		CorePercent:  float64(cfg.Measure.MaxCorePercent),
+		FirstAtOnce:  parts.firstAtOnce,
 		StateFile:    parts.stateFile,
 	})
 	if err != nil {

@@ -74,6 +74,8 @@ type Observer struct {
 	follow     func(context.Context) error
 	pace       config.Measure
 	log        *zap.Logger
+	// once is nil unless it observes for a command.
+	once *Once
 
 	newest   atomic.Pointer[State]
 	surveyed atomic.Pointer[survey]
@@ -101,6 +103,8 @@ type sources struct {
 	usages usagesFunc
 	// measure measures a part of the index.
 	measure index.MeasureFunc
+	// firstAtOnce is [index.Options.FirstAtOnce].
+	firstAtOnce int
 	// stateFile is where the index saves its figures; empty for nowhere.
 	stateFile string
 }
@@ -129,42 +133,6 @@ func New(cfg config.Config, conn *grpc.ClientConn, store *snapshot.Reader, k *Ku
 	}
 	o.prime()
 	return o, nil
-}
-
-// Once measures the node and returns its state. It needs no running cleave and no state folder, and
-// writes nothing. If ctx ends first, the state is [State.Incomplete]. sockets are those that the
-// node's kubelet may use, besides the runtime's.
-func Once(ctx context.Context, cfg config.Config, conn *grpc.ClientConn, sockets []string) (*State, error) {
-	cfg.Reclaim.Enabled = false // pods are then watched only on demand
-	k := NewKubernetes(cfg, sockets, zap.NewNop())
-	store := snapshot.NewFollower(snapshot.NewReader(conn), cfg.Runtime.Namespace)
-	o, err := newObserver(cfg, sourcesAt(cfg, conn, store, k, fsstats.NewProber()), zap.NewNop())
-	if err != nil {
-		return nil, err
-	}
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	go k.Run(ctx, nil)
-	go o.Run(ctx) // not waited for: a measurement may hang on a disk
-	k.WantPods(ctx, askTimeout)
-	for o.State().Incomplete() != "" && wait.For(ctx, publishGap, nil) {
-	}
-	o.publish()
-	return o.State(), nil
-}
-
-// Locate finds the filesystems of the node's roles once, with a store that may have
-// been read before. k is the node's kubelet, nil if none is known.
-func Locate(ctx context.Context, cfg config.Config, conn *grpc.ClientConn, store *snapshot.Store, k *kubelet.Settings) (fsstats.Layout, error) {
-	o, err := newObserver(cfg, sources{
-		store: store, filesystems: fsstats.NewProber(), mountpoints: Mountpoints(conn),
-		workloads: askWorkloads(conn), pid: askPID(conn, cfg.Runtime.Namespace), runtime: containerd{conn, cfg.Runtime.Namespace},
-	}, zap.NewNop())
-	if err != nil {
-		return fsstats.Layout{}, err
-	}
-	o.surveyor.kubelet = func() *kubelet.Settings { return k }
-	return o.surveyor.locate(ctx)
 }
 
 // newObserver returns an observer with an empty node state.
@@ -301,7 +269,9 @@ func (o *Observer) publish() {
 	}
 	p.WasComplete = old.WasComplete || p.Incomplete() == ""
 	p.Kubelet, p.KubePods, p.Lines = old.Kubelet.updated(o.settled(old.Kubelet.Settings), p.Layout), o.kubernetes.Pods(), o.lines
-	p.growth = old.growth.sampled(p, time.Now())
+	if p.Rates, p.Measuring = o.once.recentRates(), o.once.measuring(); !p.Measuring {
+		p.growth = old.growth.sampled(p, time.Now())
+	}
 	o.newest.Store(p)
 	o.trackers.follow(o, p)
 }
@@ -337,6 +307,9 @@ func (o *Observer) assembleSafely(old *State) (p *State, err error) {
 		}
 	}()
 	s, v := o.surveyed.Load(), o.index.View()
+	if o.once.measuring() {
+		v = o.once.walks.soFar(v)
+	}
 	in := observation{survey: s, view: v, files: o.files.of, filesystems: o.known(s), written: o.trackers.entries(), pulls: o.pulls.now()}
 	in.layout, in.stuck = o.layoutOf(s)
 	in.layout, in.stuck = s.host.withFurther(o.surveyor.noted(in.layout), in.filesystems), append(in.stuck, s.host.stuck...)

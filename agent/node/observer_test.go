@@ -455,7 +455,9 @@ func TestLocateGuessesNothing(t *testing.T) {
 			o := observerOf(t, n)
 			o.surveyor.mountpoints = tc.mountpoints
 			tc.configure(o)
-			layout, err := o.surveyor.locate(t.Context())
+			o.prime()
+			o.pass(t.Context())
+			layout, err := o.located()
 			if tc.images == "" {
 				if !errors.Is(err, ErrImagesUnknown) || len(layout.Places) > 0 {
 					t.Errorf("%+v, %v, want nothing known", layout, err)

@@ -62,6 +62,16 @@ type openFiles struct {
 	watched []fsstats.Device
 }
 
+// watch sets the filesystems, and the change that counts on them.
+func (o *openFiles) watch(l fsstats.Layout) {
+	o.least, o.watched = openMinChange, o.watched[:0]
+	for _, p := range l.Places {
+		if o.watched = append(o.watched, p.Filesystem.Device); !p.Role.Further() {
+			o.least = min(o.least, max(signed(p.Filesystem.CapacityBytes/50), 1<<20))
+		}
+	}
+}
+
 // held lists the containers that hold such files and the filesystems of these, in the
 // order of container and filesystem.
 func (o *openFiles) held() (out []owners.OpenFile) {
@@ -170,12 +180,7 @@ func unattributedOf(p *State) map[index.FS]int64 {
 // until ctx ends.
 func (o *Observer) watchOpenDeleted(ctx context.Context) {
 	for wait.For(ctx, wait.Beat(publishPeriod), nil) {
-		o.open.least, o.open.watched = openMinChange, o.open.watched[:0]
-		for _, p := range o.newest.Load().Layout.Places {
-			if o.open.watched = append(o.open.watched, p.Filesystem.Device); !p.Role.Further() {
-				o.open.least = min(o.open.least, max(signed(p.Filesystem.CapacityBytes/50), 1<<20))
-			}
-		}
+		o.open.watch(o.newest.Load().Layout)
 		// Only once the containers are known.
 		if o.surveyed.Load().asked && o.open.due(time.Now(), unattributedOf(o.newest.Load())) {
 			o.searchOpen(ctx)

@@ -39,6 +39,8 @@ type State struct {
 	Layers []Layer
 
 	Progress
+	// Rates say who grows, if a [Once] has just found that out; else it is nil.
+	Rates  *Rates
 	growth growth
 }
 
@@ -64,6 +66,8 @@ type Progress struct {
 	// WasComplete says that all usage was measured in this state or an earlier one. A new owner
 	// has no figure for a moment, and that does not make the others' worthless.
 	WasComplete bool
+	// Measuring says that a [Once] has not taken both of its looks yet.
+	Measuring bool
 	// Problem says why figures are missing or old; empty if none is.
 	Problem string
 }

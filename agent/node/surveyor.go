@@ -131,36 +131,6 @@ func (sv *surveyor) lookAtPods(ctx context.Context, s, last *survey) {
 	sv.writers.setVolumes(s.host.volumes)
 }
 
-// ErrImagesUnknown says that the place of images is unknown: neither the runtime nor the
-// configuration names it.
-var ErrImagesUnknown = errors.New("neither the runtime nor the configuration says where images are")
-
-// locate finds the places of all roles, without measuring anything. Guessed paths
-// are not used.
-func (sv *surveyor) locate(ctx context.Context) (fsstats.Layout, error) {
-	images, _, err := sv.mountpoints(ctx)
-	if len(images) > 0 {
-		sv.named, sv.confirmed = images[0], true
-	} else if sv.guessed() && sv.splitContainers == "" {
-		return fsstats.Layout{}, errors.Join(ErrImagesUnknown, err)
-	}
-	// A store that can't be read has a check of its own.
-	_ = sv.layers.readStore(ctx, time.Now())
-	sv.layers.findCommitted()
-	sv.layers.findUppers()
-	imagePath := sv.layers.imagePath(sv.named)
-	s := &survey{paths: sv.paths(imagePath, sv.layers.containerPath(imagePath, sv.named), sv.layers.contentRoot)}
-	if s.layout, err = sv.disks.filesystems.Resolve(s.paths); err != nil {
-		return s.layout, err
-	}
-	for _, l := range sv.layers.sorted() {
-		s.layers = append(s.layers, surveyed{layerState: *l})
-	}
-	sv.lookAtPods(ctx, s, &survey{})
-	sv.findFurther(s, &survey{})
-	return s.host.withFurther(sv.noted(s.layout), nil), nil
-}
-
 // paths are the paths of all roles. containers and content are the detected ones,
 // empty while unknown.
 func (sv *surveyor) paths(images, containers, content string) map[fsstats.Role]string {

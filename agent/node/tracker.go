@@ -95,6 +95,7 @@ type tracker struct {
 	o    *Observer
 	fs   index.FS
 	wake chan struct{}
+	// stop is nil until it runs.
 	stop context.CancelFunc
 	// woken is the usage at which it was last woken; guarded by trackers.mu.
 	woken amount
@@ -159,12 +160,15 @@ func (ts *trackers) follow(o *Observer, s *State) {
 	all := make(map[index.FS]*tracker, len(ts.all))
 	for _, p := range s.Layout.Places {
 		fs, device := fsOf(p.Filesystem), p.Filesystem.Device
-		if all[fs] != nil || p.Role == fsstats.Volume && !slices.ContainsFunc(s.Host.volumes, func(v *volume) bool { return !v.whole && v.spot.Device == device }) {
-			continue // the kubelet must be able to unmount a volume at any time
+		if all[fs] != nil || !tracked(s, p) {
+			continue
 		}
 		t, now := ts.all[fs], unindexed(p.Filesystem, s.Accounts[device])
 		if t == nil {
-			t = &tracker{o: o, fs: fs, wake: make(chan struct{}, 1), woken: now, pace: pace{traced: now, searched: now, moved: now}}
+			t = newTracker(o, fs)
+		}
+		if t.stop == nil {
+			t.woken, t.pace = now, pace{traced: now, searched: now, moved: now}
 			var ctx context.Context
 			ctx, t.stop = context.WithCancel(ts.ctx)
 			go t.run(ctx) // not waited for: it may hang on its disk
@@ -175,11 +179,21 @@ func (ts *trackers) follow(o *Observer, s *State) {
 		}
 	}
 	for fs, t := range ts.all {
-		if all[fs] == nil {
+		if all[fs] == nil && t.stop != nil {
 			t.stop()
 		}
 	}
 	ts.all = all
+}
+
+func newTracker(o *Observer, fs index.FS) *tracker {
+	return &tracker{o: o, fs: fs, wake: make(chan struct{}, 1)}
+}
+
+// tracked says whether a filesystem gets a tracker. One that is a volume does not: the kubelet must be able to unmount it
+// at any time.
+func tracked(s *State, p fsstats.Place) bool {
+	return p.Role != fsstats.Volume || slices.ContainsFunc(s.Host.volumes, func(v *volume) bool { return !v.whole && v.spot.Device == p.Filesystem.Device })
 }
 
 // entries are the results of all trackers.
@@ -315,7 +329,7 @@ func (t *tracker) step(ctx context.Context) (more bool) {
 	tracing := began.Before(t.traceUntil) || moving && began.Sub(t.tracedAt) >= traceEvery
 	if tracing {
 		t.tracedAt = began
-		t.trace(ctx, s, disk)
+		t.trace(ctx, s, disk, traceRound)
 	}
 	if more = tracing || moving || !measured || !t.unexplainedAt.IsZero(); !more {
 		t.traced, t.searched = unexplained, unexplained // from now on a smaller rise counts, too
@@ -344,8 +358,8 @@ func (t *tracker) refresh(ctx context.Context, s *State, disk writes.Disk) (meas
 	return all
 }
 
-// trace traces the disk's writes for one round.
-func (t *tracker) trace(ctx context.Context, s *State, disk writes.Disk) {
+// trace traces the disk's writes for a while.
+func (t *tracker) trace(ctx context.Context, s *State, disk writes.Disk, while time.Duration) {
 	var mounts []writes.Mount
 	for _, p := range s.Host.HostPaths {
 		if p.Spot.Device != disk.Device || !p.Container.Running {
@@ -356,7 +370,7 @@ func (t *tracker) trace(ctx context.Context, s *State, disk writes.Disk) {
 		}
 	}
 	disk.EmptyFiles = t.emptyFiles
-	err := disk.Trace(ctx, &t.files, mounts, traceRound)
+	err := disk.Trace(ctx, &t.files, mounts, while)
 	if problem := fmt.Sprint(err); err != nil && problem != t.problem {
 		t.problem = problem
 		t.o.log.Warn("writes are not traced, writers are found by their open files and counters only", zap.Error(err))

@@ -159,6 +159,12 @@ func firstNames(names []string) []string {
 // search looks for the writers that no trace has seen: by open files, and by what pods have written
 // in all. Less than leastBytes is not looked for.
 func (t *tracker) search(ctx context.Context, s *State, disk writes.Disk, leastBytes int64) {
+	t.searchOpen(ctx, s, disk)
+	t.claimHostPaths(ctx, s, disk, leastBytes)
+}
+
+// searchOpen looks for writers by their open files.
+func (t *tracker) searchOpen(ctx context.Context, s *State, disk writes.Disk) {
 	all, _ := orphan.AllProcesses() //nolint:errcheck // then none is found
 	inPods := map[int]bool{os.Getpid(): true}
 	for _, c := range s.Workloads.Containers {
@@ -174,12 +180,12 @@ func (t *tracker) search(ctx context.Context, s *State, disk writes.Disk, leastB
 		}
 	}
 	t.deleted = t.deletedOn(ctx, s.Host, disk, ofHost)
-	t.claimHostPaths(ctx, s, disk, leastBytes)
 }
 
 // claimHostPaths gives the new files in a hostPath to the containers that have it mounted and have
-// written at least that much beyond their pod's known usage (write_bytes, proc_pid_io(5)).
-func (t *tracker) claimHostPaths(ctx context.Context, s *State, disk writes.Disk, leastBytes int64) {
+// written at least that much beyond their pod's known usage (write_bytes, proc_pid_io(5)). It says whether
+// there were any.
+func (t *tracker) claimHostPaths(ctx context.Context, s *State, disk writes.Disk, leastBytes int64) bool {
 	held := Group(s.Ledger, func(e *Entry) (string, bool) { return e.Owner.UID, e.Owner.UID != "" })
 	type claim struct {
 		container string
@@ -205,4 +211,5 @@ func (t *tracker) claimHostPaths(ctx context.Context, s *State, disk writes.Disk
 			t.files.Add(disk, file.Path, writes.Writer{Container: c.container})
 		}
 	}
+	return len(claims) > 0
 }

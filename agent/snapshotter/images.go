@@ -12,6 +12,7 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/upstream"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/shell"
 	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
@@ -71,16 +72,22 @@ func (c change) check(ctx context.Context, cfg config.Config) error {
 func (c change) remedy(image inventory.Image) string {
 	// A name without a digest is the one that people know.
 	name := image.Names[max(0, slices.IndexFunc(image.Names, func(n string) bool { return !strings.Contains(n, "sha256:") }))]
-	command := func(what, args string) string { return "\n    " + what + ": ctr -n " + image.Namespace + " " + args }
+	command := func(what, args string) string {
+		return "\n    " + what + ": ctr -n " + shell.Quote(image.Namespace) + " " + args
+	}
+	var names []string
+	for _, name := range image.Names {
+		names = append(names, shell.Quote(name))
+	}
 	load := command("import it", "images import --local --no-unpack FILE")
-	remove := command("remove it", "images rm "+strings.Join(image.Names, " "))
+	remove := command("remove it", "images rm "+strings.Join(names, " "))
 	switch sandbox := storedName(c.sandboxImage); {
 	case slices.Contains(image.Names, sandbox):
 		head := "\n  " + sandbox + " is the sandbox image, which every pod needs"
 		if strings.HasPrefix(sandbox, "localhost/") {
 			return head + " (on EKS its file is /etc/eks/pause.tar)" + load
 		}
-		return head + command("fetch it", "content fetch "+sandbox) + load
+		return head + command("fetch it", "content fetch "+shell.Quote(sandbox)) + load
 	case !image.Repullable:
 		return "\n  " + name + " may not be in any registry" + load + remove
 	case !c.kubeletPulls:

@@ -6,6 +6,7 @@ package store
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"google.golang.org/grpc"
@@ -28,7 +29,18 @@ func connected(ctx context.Context, cfg config.Config, do func(context.Context, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
 	defer cancel()
-	return errors.Join(do(ctx, conn), conn.Close())
+	if err = Reachable(ctx, conn); err == nil {
+		err = do(ctx, conn)
+	}
+	return errors.Join(err, conn.Close())
+}
+
+// Reachable returns nil if containerd answers, and else an error for a command that needs it.
+func Reachable(ctx context.Context, conn *grpc.ClientConn) error {
+	if err := upstream.Ping(ctx, conn); err != nil {
+		return fmt.Errorf("%w, and only it knows what can be deleted; `cleave status` and `cleave du` work without it", err)
+	}
+	return nil
 }
 
 // NewCache returns a cache of the store's picture as r reads it.

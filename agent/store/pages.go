@@ -185,7 +185,7 @@ func (i Image) use() string {
 func (l Images) WriteText(w io.Writer, _ time.Time) error {
 	out := page.NewWriter(w)
 	tw, flush := out.Table()
-	tw.Printf("ID\tTAKES\tFREES ALONE\tPACKED TOO\tPINNED\tPULLABLE\tUSED BY\tNAMESPACE\tNAME\n")
+	tw.Printf("ID\tTAKES\tFREES ALONE\tDOWNLOADS KEPT\tPINNED\tPULLABLE\tUSED BY\tNAMESPACE\tNAME\n")
 	for _, i := range l.Images {
 		pinned, pullable := "-", "no"
 		if i.Pinned {
@@ -197,7 +197,7 @@ func (l Images) WriteText(w io.Writer, _ time.Time) error {
 		tw.Printf("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", short(i.ID), i.Nominal, i.Exclusive, i.Duplicate, pinned, pullable, i.use(), i.Namespace, i.name())
 	}
 	flush()
-	out.Printf("\n%d images. All layers, blobs and downloads take %s, of which %s are packed layers that are there unpacked too.\n", len(l.Images), l.Total, l.Duplicate)
+	out.Printf("\n%d images. All layers, blobs and downloads take %s, of which %s are downloads that containerd keeps after unpacking them.\n", len(l.Images), l.Total, l.Duplicate)
 	for _, t := range l.Total.Filesystems {
 		out.Printf("  device %s: %s, %d inodes\n", t.Filesystem, page.Bytes(uint64(max(0, t.Bytes))), t.Inodes)
 	}
@@ -227,6 +227,8 @@ type Orphans struct {
 	// are listed, because an owner could be among them.
 	Unread   bool     `json:"unread"`
 	Problems []string `json:"problems,omitempty"`
+	// OtherBytes is what the node's status has under "no owner", for the text; 0 if that is not known.
+	OtherBytes uint64 `json:"-"`
 }
 
 // Orphan is something without an owner.
@@ -287,7 +289,11 @@ func (l Orphans) WriteText(w io.Writer, now time.Time) error {
 	case l.Unread:
 		out.Printf("Nothing is called an orphan while a part of the store can't be read: its owner could be there.\n")
 	case len(l.Orphans) == 0:
-		out.Printf("Everything has an owner.\n")
+		out.Printf("No leftovers of containerd.")
+		if l.OtherBytes >= 1<<20 {
+			out.Printf(" %s belongs to no pod or image: see `cleave status`.", page.Bytes(l.OtherBytes))
+		}
+		out.Printf("\n")
 	default:
 		out.Printf("\n%d orphans, at least %s. Nothing was removed.\n", len(l.Orphans), page.Bytes(uint64(known)))
 	}

@@ -8,16 +8,15 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/encoding/proto"
 	"google.golang.org/grpc/mem"
-	"google.golang.org/grpc/status"
 
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 )
@@ -58,25 +57,27 @@ func Plain(path string) DialFunc {
 // noticed. path is for messages.
 func Connect(path string, dial DialFunc) (*grpc.ClientConn, error) {
 	dial, frozen := unixsock.Watched(dial)
-	// A call that gets no answer says why, if that is known.
-	explain := func(err error) error {
-		if code := status.Code(err); code == codes.DeadlineExceeded || code == codes.Unavailable {
-			if why := frozen(); why != "" {
-				return status.Error(code, why)
-			}
-		}
-		return err
-	}
+	var dialed atomic.Pointer[error]
+	dialed.Store(new(error))
+	worded := func(err error) error { return explain(err, path, *dialed.Load(), frozen) }
 	// The path is not part of the target, which is parsed as a URL: a % in
 	// it would be decoded.
 	conn, err := grpc.NewClient("passthrough:///localhost",
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			conn, err := dial(ctx)
+			dialed.Store(&err)
 			return conn, unixsock.Shortage(err)
 		}),
 		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, request, answer any, conn *grpc.ClientConn, call grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-			return explain(call(ctx, method, request, answer, conn, opts...))
+			return worded(call(ctx, method, request, answer, conn, opts...))
+		}),
+		grpc.WithStreamInterceptor(func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+			stream, err := open(ctx, desc, conn, method, opts...)
+			if err != nil {
+				return nil, worded(err)
+			}
+			return explainedStream{stream, worded}, nil
 		}),
 		grpc.WithDisableServiceConfig(),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxAnswer), grpc.ForceCodecV2(unpooled{encoding.GetCodecV2(proto.Name)})),

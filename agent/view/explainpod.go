@@ -15,26 +15,30 @@ import (
 	"github.com/cleave-cri/cleave/explain"
 )
 
+// FetchOrder asks where a pod ranks and why; without one, which pods would be evicted first.
+func FetchOrder(ctx context.Context, peer control.Peer, pod string) (answer Explained, err error) {
+	err = peer.Ask(ctx, "ask for the eviction order", http.MethodPost, ExplainPath, ExplainRequest{Pod: pod}, &answer)
+	return answer, err
+}
+
 // ExplainPod writes where a pod ranks and why, or why it was evicted, by cleave or by the kubelet.
 // Without a pod it writes which one would be evicted first from each disk.
-func ExplainPod(ctx context.Context, w io.Writer, socket, stateDir, pod string) error {
-	var answer Explained
-	err := control.Send(ctx, socket, http.MethodPost, ExplainPath, ExplainRequest{Pod: pod}, &answer)
-	err = control.Asked("ask for the eviction order", socket, err)
+func ExplainPod(ctx context.Context, w io.Writer, peer control.Peer, stateDir, pod string) error {
+	answer, err := FetchOrder(ctx, peer, pod)
 	if pod == "" || err == nil {
-		if s, err := Look(ctx, socket); err == nil && len(s.Short) > 0 {
+		if s, err := Look(ctx, peer); err == nil && len(s.Short) > 0 {
 			fmt.Fprintf(w, "%s\n\n", strings.Join(s.Verdict(time.Now()), "\n"))
 		}
 	}
 	switch {
 	case err == nil:
-		if pod != "" && writeEvictions(ctx, w, socket, stateDir, pod) { // a StatefulSet reuses names
+		if pod != "" && writeEvictions(ctx, w, peer, stateDir, pod) { // a StatefulSet reuses names
 			fmt.Fprintln(w)
 		}
 		return answer.WriteText(w, time.Now())
 	case pod != "":
 		recorded := explain.Explain(w, filepath.Join(stateDir, flight.FileName), pod) == nil
-		if writeEvictions(ctx, w, socket, stateDir, pod) || recorded {
+		if writeEvictions(ctx, w, peer, stateDir, pod) || recorded {
 			return nil
 		}
 	}
@@ -42,8 +46,8 @@ func ExplainPod(ctx context.Context, w io.Writer, socket, stateDir, pod string) 
 }
 
 // writeEvictions lists the evictions of pods with a name, and says whether there are any.
-func writeEvictions(ctx context.Context, w io.Writer, socket, stateDir, pod string) (known bool) {
-	past, _ := ReadPast(ctx, socket, stateDir)
+func writeEvictions(ctx context.Context, w io.Writer, peer control.Peer, stateDir, pod string) (known bool) {
+	past, _ := ReadPast(ctx, peer, stateDir)
 	for _, e := range (explain.Timeline{}).With(past.Events, time.Time{}, pod).Events {
 		known = true
 		what := "was " + e.What

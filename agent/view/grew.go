@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/agent/view/history"
@@ -37,12 +38,12 @@ type EvictedPod struct {
 }
 
 // Since adds what grew from a time on. Without a history the rest of the status is still of use.
-func (s Status) Since(ctx context.Context, socket, stateDir string, from, now time.Time) Status {
+func (s Status) Since(ctx context.Context, peer control.Peer, stateDir string, from, now time.Time) Status {
 	s.Grew = &Grew{}
 	whole := s
 	h, err := history.Read(stateDir, from, now)
 	if err == nil {
-		whole.Holders, err = FetchHolders(ctx, socket)
+		whole.Holders, err = FetchHolders(ctx, peer)
 	}
 	if err != nil {
 		s.Grew.Problem = err.Error()

@@ -34,8 +34,8 @@ type Past struct {
 
 // ReadPast returns what the running cleave knows and the events of the history. known is false if
 // there is neither.
-func ReadPast(ctx context.Context, socket, stateDir string) (p Past, known bool) {
-	unanswered := control.Asked("ask what happened", socket, control.Ask(ctx, socket, http.MethodGet, PastPath, &p))
+func ReadPast(ctx context.Context, peer control.Peer, stateDir string) (p Past, known bool) {
+	unanswered := peer.Ask(ctx, "ask what happened", http.MethodGet, PastPath, nil, &p)
 	h, unread := history.Read(stateDir, time.Time{}, time.Now())
 	p.Events = append(p.Events, h.Events...)
 	switch {

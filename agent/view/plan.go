@@ -39,6 +39,8 @@ type Planned struct {
 	Short engine.Signal `json:"short,omitempty"`
 	// Paused says why nothing is deleted now; empty if there is no pause.
 	Paused string `json:"paused,omitempty"`
+	// Hypothetical says that no running cleave reclaims: the plan takes every image to be old enough.
+	Hypothetical bool `json:"hypothetical,omitempty"`
 	// Skipped are the entries of reclaim.hostFiles of which files are left out.
 	Skipped []Skipped `json:"skipped,omitempty"`
 }
@@ -72,14 +74,13 @@ type Collected struct {
 	Problem string            `json:"problem,omitempty"`
 }
 
-// FetchPlan asks the running cleave what would be reclaimed. It returns [control.ErrNoCleave] if none
-// answers on the socket.
-func FetchPlan(ctx context.Context, socket string) (plan Plan, err error) {
-	err = control.Ask(ctx, socket, http.MethodGet, PlanPath, &plan)
+// FetchPlan asks what would be reclaimed.
+func FetchPlan(ctx context.Context, peer control.Peer) (plan Plan, err error) {
+	err = peer.Ask(ctx, "ask what would be reclaimed", http.MethodGet, PlanPath, nil, &plan)
 	if errors.Is(err, context.DeadlineExceeded) {
 		return plan, errors.New("cleave asks containerd for the plan, and had no answer in time: `cleave doctor` checks both")
 	}
-	return plan, control.Asked("ask what would be reclaimed", socket, err)
+	return plan, err
 }
 
 // Collect has the running cleave collect garbage, or report what it would delete. It returns
@@ -114,6 +115,9 @@ func (plan Plan) WriteText(w io.Writer, now time.Time) error {
 		}
 		written[body.String()] = cmp.Or(p.Short, p.Signal)
 		out.Printf("%s\n%s", title, body.String())
+	}
+	if len(plan) > 0 && plan[0].Hypothetical {
+		out.Printf("Nothing is deleted: this is what `cleave serve` would delete with reclaim.enabled.\n")
 	}
 	if len(plan) > 0 && plan[0].Paused != "" {
 		out.Printf("! Nothing is deleted now, cleave is paused: %s\n", plan[0].Paused)

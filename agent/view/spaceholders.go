@@ -41,14 +41,14 @@ func PartName(p node.HeldPart) string {
 	return p.Class
 }
 
-// FetchHolders asks the running cleave for all holders.
-func FetchHolders(ctx context.Context, socket string) (holders []node.Holder, err error) {
-	err = control.Ask(ctx, socket, http.MethodGet, HoldersPath, &holders)
-	return holders, control.Asked("ask who uses the disks", socket, err)
+// FetchHolders asks for all holders.
+func FetchHolders(ctx context.Context, peer control.Peer) (holders []node.Holder, err error) {
+	err = peer.Ask(ctx, "ask who uses the disks", http.MethodGet, HoldersPath, nil, &holders)
+	return holders, err
 }
 
-// FetchFolders has the running cleave search a holder.
-func FetchFolders(ctx context.Context, socket string, r FoldersRequest) (report du.Report, err error) {
-	err = control.Send(ctx, socket, http.MethodPost, FoldersPath, r, &report)
-	return report, control.Asked("ask for the largest folders", socket, err)
+// FetchFolders has a holder searched.
+func FetchFolders(ctx context.Context, peer control.Peer, r FoldersRequest) (report du.Report, err error) {
+	err = peer.Ask(ctx, "ask for the largest folders", http.MethodPost, FoldersPath, r, &report)
+	return report, err
 }

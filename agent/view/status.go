@@ -86,6 +86,9 @@ type Status struct {
 	// Grew is what grew, for `cleave status --since`; the control socket does not send it.
 	Grew *Grew `json:"grew,omitempty"`
 
+	// Direct is set if a command has made the status by itself. The fields about cleave's process are empty then.
+	Direct *Direct `json:"direct,omitempty"`
+
 	// plan is what cleave will delete, if that was asked for; planProblem says why it is not known.
 	plan        Plan
 	planProblem string
@@ -235,16 +238,35 @@ func StatusOf(p *node.State) Status {
 	return s
 }
 
-// WriteText prints a status for people.
+// WriteText prints all of a status for people.
 func (s Status) WriteText(w io.Writer, now time.Time) error {
 	out := page.NewWriter(w)
 	s.writeVerdict(out, now)
 	s.Grew.write(out, now)
-	out.Printf("\ncleave %s, mode %s, pid %d, up %s\n", s.Version, s.Mode, s.PID, now.Sub(s.StartedAt).Round(time.Second))
+	s.writeDaemon(out, now)
+	for _, fs := range s.Filesystems {
+		out.Printf("\nDevice %s (%s), %s on %s: %s\n", fs.Device, fs.Source, fs.Type, page.Name(cmp.Or(fs.Top, fs.Mountpoint)), RoleNames(fs.Roles))
+		out.Printf("  capacity %s, used %s, available %s, %s\n",
+			page.Bytes(fs.CapacityBytes), page.Bytes(fs.UsedBytes), page.Bytes(fs.AvailableBytes), inodes(fs.Filesystem))
+		if err := writeAccount(out, fs.Account, now); err != nil {
+			return err
+		}
+	}
+	s.writePods(out)
+	return out.Err()
+}
+
+// writeProcess prints cleave's process and the runtime.
+func (s Status) writeProcess(out *page.Writer, now time.Time) {
 	runtime := fmt.Sprintf("%s %s", s.Runtime.Name, s.Runtime.Version)
 	if s.Runtime.Error != "" {
 		runtime = "UNREACHABLE: " + s.Runtime.Error
 	}
+	if s.Direct != nil {
+		out.Printf("\ncleave %s, without a daemon\n  runtime is %s (%s)\n", s.Version, s.Runtime.Endpoint, runtime)
+		return
+	}
+	out.Printf("\ncleave %s, mode %s, pid %d, up %s\n", s.Version, s.Mode, s.PID, now.Sub(s.StartedAt).Round(time.Second))
 	out.Printf("  listens on %s\n  runtime is %s (%s)\n", s.Listen, s.Runtime.Endpoint, runtime)
 	if s.InPlaceOf != nil {
 		s.InPlaceOf.Write(out)
@@ -253,6 +275,11 @@ func (s Status) WriteText(w io.Writer, now time.Time) error {
 	for _, f := range s.Proxy.Fallbacks {
 		out.Printf("  ! %d answers of %s went through uncorrected (%s)\n", f.Count, f.Method, f.Reason)
 	}
+}
+
+// writeDaemon prints the state of cleave's parts, and the places of the roles. Each problem has a line that begins with "!".
+func (s Status) writeDaemon(out *page.Writer, now time.Time) {
+	s.writeProcess(out, now)
 	if s.Last != nil && len(s.Short) == 0 { // otherwise the verdict has it
 		out.Printf("\nLast action: %s\n", s.Last.text(now))
 	}
@@ -301,17 +328,6 @@ func (s Status) WriteText(w io.Writer, now time.Time) error {
 	for _, r := range s.Stuck {
 		out.Printf("! %s: not updated for %s: %s\n", r.Role, now.Sub(r.Since).Round(time.Second), r.Reason)
 	}
-
-	for _, fs := range s.Filesystems {
-		out.Printf("\nDevice %s (%s), %s on %s: %s\n", fs.Device, fs.Source, fs.Type, page.Name(cmp.Or(fs.Top, fs.Mountpoint)), RoleNames(fs.Roles))
-		out.Printf("  capacity %s, used %s, available %s, %s\n",
-			page.Bytes(fs.CapacityBytes), page.Bytes(fs.UsedBytes), page.Bytes(fs.AvailableBytes), inodes(fs.Filesystem))
-		if err := writeAccount(out, fs.Account, now); err != nil {
-			return err
-		}
-	}
-	s.writePods(out)
-	return out.Err()
 }
 
 // shown is how many folders and pods a page lists.
@@ -420,31 +436,23 @@ func writeLimits(out *page.Writer, s limits.Status) {
 	}
 }
 
-// FetchStatus asks the running cleave for its status. It returns [control.ErrNoCleave] if none answers on
-// the socket.
-func FetchStatus(ctx context.Context, socket string) (status Status, err error) {
-	err = control.Ask(ctx, socket, http.MethodGet, StatusPath, &status)
-	return status, control.Asked("ask for the status", socket, err)
-}
-
-// PodNames returns the pods of this node, for shell completion; none if cleave does not answer.
-func PodNames(ctx context.Context, socket string) (names []string) {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	if s, err := FetchStatus(ctx, socket); err == nil {
-		for _, p := range s.Pods {
-			names = append(names, p.Name)
-		}
-	}
-	return names
+// FetchStatus asks for the status.
+func FetchStatus(ctx context.Context, peer control.Peer) (status Status, err error) {
+	err = peer.Ask(ctx, "ask for the status", http.MethodGet, StatusPath, nil, &status)
+	return status, err
 }
 
 // Problems are the reasons why figures or decisions are incomplete.
 func (s Status) Problems(now time.Time) (out []string) {
-	if s.Runtime.Error != "" {
+	if s.Runtime.Error != "" && s.Direct != nil {
+		out = append(out, s.Runtime.Error+". Pods and layers are as its files have them; `journalctl -u containerd` may say why")
+	} else if s.Runtime.Error != "" {
 		out = append(out, "the runtime can't be reached: "+s.Runtime.Error)
 	}
 	switch {
+	case s.partial():
+		out = append(out, "not everything is measured yet: the owners' figures are lower bounds")
+	case s.Runtime.Error != "" && strings.HasSuffix(s.Problem, s.Runtime.Error): // the same cause
 	case s.MeasuredAt == nil:
 		out = append(out, "nothing was measured yet")
 	case s.Problem != "":

@@ -8,11 +8,13 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/shell"
 )
 
 const (
@@ -25,16 +27,15 @@ const (
 	planLimit = 2 * time.Second
 )
 
-// Look asks the running cleave for its status and, if a filesystem is short, for what it will
-// delete.
-func Look(ctx context.Context, socket string) (Status, error) {
-	s, err := FetchStatus(ctx, socket)
+// Look asks for the status and, if a filesystem is short, for what cleave will delete.
+func Look(ctx context.Context, peer control.Peer) (Status, error) {
+	s, err := FetchStatus(ctx, peer)
 	if err != nil || len(s.Short) == 0 || !s.reclaims() {
 		return s, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, planLimit)
 	defer cancel()
-	return s.WithPlan(FetchPlan(ctx, socket)), nil
+	return s.WithPlan(FetchPlan(ctx, peer)), nil
 }
 
 // WithPlan adds what cleave will delete, or why that is not known.
@@ -81,6 +82,9 @@ func (s Status) writeVerdict(out *page.Writer, now time.Time) {
 		out.Printf("SHORT  %s\n", short.text(f, s.Kubelet))
 		holders := short.Top(s.Holders)
 		s.writeHolders(out, short, f, holders, now)
+		if text := s.growers(short); text != "" {
+			out.Printf("GROWS  %s\n", text)
+		}
 		for i, line := range s.next(short, f) {
 			out.Printf("%-5s  %s\n", []string{"NEXT", ""}[min(i, 1)], line)
 		}
@@ -104,6 +108,8 @@ func (s Status) writeEnough(out *page.Writer, now time.Time) {
 		verdict = "Calls have failed for lack of space, though no known disk is below its threshold now."
 	} else if len(s.RefusedPulls()) > 0 {
 		verdict = "An image does not fit, though no known disk is below its threshold now."
+	} else if s.MeasuredAt == nil && s.partial() {
+		verdict = "Not all disks are known yet."
 	} else if len(s.Stuck) > 0 {
 		verdict = "None of the disks that respond is short."
 	}
@@ -119,9 +125,15 @@ func (s Status) writeHolders(out *page.Writer, short Short, f FilesystemStatus, 
 	tw, flush := out.Table()
 	for i, h := range holders {
 		what := []string{"WHO", ""}[min(i, 1)]
-		tw.Printf("%-5s\t%s\t%s%s%s\n", what, HolderName(h), describe(short, h)+onNodeDisk(f, h)+s.request(short, f, h), grown(short, h, now), largest(short, h))
+		tw.Printf("%-5s\t%s\t%s%s%s\n", what, s.nameOf(h), s.amountAndPlace(short, h)+onNodeDisk(f, h)+s.request(short, f, h), grown(short, h, now), largest(short, h))
 	}
 	flush()
+}
+
+// amountAndPlace is [describe], but what is left to measure is no lower bound.
+func (s Status) amountAndPlace(short Short, h node.Holder) string {
+	h.AtLeast = h.AtLeast && s.nameOf(h) == HolderName(h)
+	return describe(short, h)
 }
 
 // onNodeDisk says that a holder's persistent volume takes the space of the node's own disk, whatever its
@@ -366,6 +378,9 @@ func evictNext(r *ReclaimStatus, f FilesystemStatus, short Short) string {
 // kubeletNext says what the kubelet does when a filesystem is short.
 func (s Status) kubeletNext(short Short, f FilesystemStatus) string {
 	if !s.Kubelet.found() {
+		if s.Direct != nil {
+			return "no kubelet is running, so nothing is deleted or evicted"
+		}
 		return "no kubelet was found, and cleave only reports: nothing is deleted or evicted"
 	}
 	if short.Mark == nil || !s.Kubelet.watches(f) {
@@ -386,6 +401,15 @@ func (s Status) kubeletNext(short Short, f FilesystemStatus) string {
 		first = append(first, string(r))
 	}
 	then := cmp.Or(evicts(s.Kubelet.Next, f, short), "evicts pods")
+	if n := nextOn(s.Kubelet.Next, f); then != "evicts pods" && n.NoVictim == "" && len(n.Pods) > 0 && n.Pods[0].Used != nil {
+		used, pod := positive(*n.Pods[0].Used), page.Name(n.Pods[0].Namespace+"/"+n.Pods[0].Name)
+		switch blind := !s.Kubelet.SeesContainerFS && s.Layout == fsstats.LayoutSplit && slices.Contains(f.Roles, fsstats.ContainerFS); {
+		case blind && (n.Tied || used < short.Capacity/100):
+			return "the kubelet does not count writable layers here, so it may evict any pod, such as " + pod
+		case n.Tied && used == 0:
+			then = "may evict any pod, such as " + pod + ": it counts nothing here for them"
+		}
+	}
 	if len(first) == 0 {
 		return "the kubelet " + then
 	}
@@ -400,9 +424,9 @@ func (s Status) commands(short Short, f FilesystemStatus, holders []node.Holder)
 	}
 	du := func(folder string) string {
 		if short.Inodes {
-			return "du --inodes -x -d 2 " + page.Name(folder)
+			return "du --inodes -x -d 2 " + shell.Quote(folder)
 		}
-		return "du -xh -d 2 " + page.Name(folder)
+		return "du -xh -d 2 " + shell.Quote(folder)
 	}
 	add := func(command string) {
 		if !slices.Contains(out, command) && len(out) < shownCommands {
@@ -412,9 +436,9 @@ func (s Status) commands(short Short, f FilesystemStatus, holders []node.Holder)
 	for _, h := range holders[:min(len(holders), 2)] {
 		switch {
 		case h.UID != "":
-			add("cleave du " + page.Name(h.Name) + " -n " + page.Name(h.Namespace) + inodes)
+			add("cleave du " + shell.Quote(h.Name) + " -n " + shell.Quote(h.Namespace) + inodes)
 			if (s.Reclaim != nil || s.NextPods(f) != nil) && short.amountOf(Evictable(h)) > short.amountOf(h)/2 {
-				add("cleave explain " + page.Name(h.Namespace+"/"+h.Name))
+				add("cleave explain " + shell.Quote(h.Namespace+"/"+h.Name))
 			}
 		case h.Name == node.HolderImages:
 			add("cleave images")

@@ -184,7 +184,10 @@ func TestStatusOutput(t *testing.T) {
 	if diff := cmp.Diff(want, got, cmpopts.IgnoreUnexported(view.Status{})); diff != "" {
 		t.Errorf("status (-want +got):\n%s", diff)
 	}
-	out, err := run(t, "status", "--config", file, "--control", socket)
+	if out, err := run(t, "status", "--config", file, "--control", socket); err != nil || !strings.Contains(out, "\n/dev/sda1 ") || strings.Contains(out, "pid 42") {
+		t.Errorf("the short form: %v\n%s", err, out)
+	}
+	out, err := run(t, "status", "--all", "--config", file, "--control", socket)
 	if err != nil || !strings.Contains(out, "pid 42") || !strings.Contains(out, "v2.4.2") {
 		t.Errorf("for people: %v\n%s", err, out)
 	}
@@ -211,12 +214,15 @@ func TestDoctorOutput(t *testing.T) {
 	levels := map[string]doctor.Level{}
 	for _, r := range results {
 		levels[r.Check] = r.Level
-		if (r.Level == doctor.Pass) != (r.Remedy == "") || r.Reason == "" {
+		if (r.Level == doctor.Pass || r.Level == doctor.Skip) != (r.Remedy == "") || r.Reason == "" {
 			t.Errorf("%+v: what is not good has a remedy", r)
 		}
 	}
 	if levels["runtime socket"] != doctor.Fail || levels["cleave socket"] != doctor.Warn {
 		t.Errorf("levels %v", levels)
+	}
+	if strings.Count(out, `"fail"`) != 1 || !strings.Contains(out, "6 checks skipped: containerd is not running") || strings.Contains(out, "rpc error") {
+		t.Errorf("one cause has more than one failure:\n%s", out)
 	}
 	text, err := run(t, args...)
 	if err == nil {

@@ -16,7 +16,8 @@ func doctorCommand() *cobra.Command {
 		Use:   "doctor",
 		Short: "Check the node and say how to fix problems",
 		Long: `Check what cleave needs on this node. Each check passes, warns or fails, with
-the reason and the remedy. Nothing is changed. The exit code is 1 if a check
+the reason and the remedy. Checks that need something which is down are skipped.
+Nothing is changed, and cleave need not be running. The exit code is 1 if a check
 fails. With --output json the reasons name their rules, for "cleave explain".`,
 		Args: cobra.NoArgs,
 	}
@@ -24,7 +25,7 @@ fails. With --output json the reasons name their rules, for "cleave explain".`,
 	output := outputFlag(cmd)
 	cmd.PreRunE = output.check
 	cmd.RunE = s.loading(func(cmd *cobra.Command, cfg config.Config) error {
-		results, err := agent.Examine(cmd.Context(), cfg)
+		results, err := agent.Examine(cmd.Context(), cfg, s.fixedRuntime())
 		if err != nil {
 			return err
 		}

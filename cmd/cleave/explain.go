@@ -3,85 +3,119 @@ package main
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 
 	"github.com/spf13/cobra"
 
+	"github.com/cleave-cri/cleave/agent/control"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/docs"
 	"github.com/cleave-cri/cleave/explain"
 )
 
 func explainCommand() *cobra.Command {
-	var pod string
+	var pod, namespace string
 	var rules bool
 	cmd := &cobra.Command{
-		Use:   "explain [FILE | POD | RULE]",
-		Short: "Explain recorded decisions, the next eviction, or a rule",
-		Long: `With FILE, explain recorded decisions: which threshold was met, what was
+		Use:   "explain [[NAMESPACE/]POD | FILE | RULE]",
+		Short: "Say which pod is evicted next and why, or explain recorded decisions or a rule",
+		Long: `Without an argument, show the eviction order of each disk: cleave's own, or
+without reclaim the kubelet's. cleave evicts only a pod that has caused a
+shortage. With POD, say where that pod ranks and why, or why it was evicted.
+
+With FILE, explain recorded decisions: which threshold was met, what was
 reclaimed, which pod was evicted and why that one. FILE is written by
 "cleave simulate --record" or the flight recorder; - is standard input.
 
 With RULE, such as RANK-9, print the rule: what the kubelet or containerd do
-about disks, and how that was verified. --rules lists all rules.
-
-Without an argument, the running cleave shows the eviction order of each disk: its
-own, or without reclaim the kubelet's. cleave evicts only a pod that has caused a
-shortage. With POD, a name or namespace/name, it says where that pod ranks and
-why, or why it was evicted. Nothing is changed.`,
+about disks, and how that was verified. --rules lists all rules.` + withoutDaemon,
 		Args: cobra.MaximumNArgs(1),
 	}
-	s := settingsFlags(cmd, "control", "state-dir")
+	l, output := lookFlags(cmd, "state-dir"), outputFlag(cmd)
 	cmd.Flags().StringVar(&pod, "pod", "", "show only this pod: `name` or namespace/name")
 	cmd.Flags().BoolVar(&rules, "rules", false, "list all rules")
+	namespaceFlag(cmd, l.settings, &namespace)
+	cmd.ValidArgsFunction = firstOnly(completePods(l.settings, &namespace, cobra.ShellCompDirectiveDefault))
+	completeFlag(cmd, "pod", completePods(l.settings, &namespace, cobra.ShellCompDirectiveNoFileComp))
+	cmd.PreRunE = output.check
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if rules {
-			for _, r := range docs.Rules() {
-				fmt.Fprintf(cmd.OutOrStdout(), "%s: %s\n", r.Name, r.Text)
-			}
-			return nil
-		}
-		var rule *docs.Rule
-		if len(args) > 0 {
-			info, err := os.Stat(args[0])
-			switch {
-			case err == nil && info.IsDir() && pod == "" && filepath.IsLocal(args[0]): // a folder with a pod's name
-			case err == nil || args[0] == explain.Stdin:
-				return orInterrupted(cmd.Context(), func() error { return explain.Explain(cmd.OutOrStdout(), args[0], pod) })
-			case pod != "" || !errors.Is(err, fs.ErrNotExist):
-				return fmt.Errorf("explain records: %w", err)
-			}
-			pod = args[0]
-			rule = docs.FindRule(pod)
-			if pod != strings.ToLower(pod) { // no pod has such a name
-				if rule == nil {
-					return fmt.Errorf("%q is neither a file nor a rule; `cleave explain --rules` lists the rules", pod)
+			return output.write(cmd, docs.Rules(), func() error {
+				for _, r := range docs.Rules() {
+					fmt.Fprintf(cmd.OutOrStdout(), "%s: %s\n", r.Name, r.Text)
 				}
-				fmt.Fprintln(cmd.OutOrStdout(), rule)
 				return nil
+			})
+		}
+		if len(args) == 0 {
+			return explainPod(cmd, l, output, pod, namespace)
+		}
+		info, err := os.Stat(args[0])
+		switch {
+		case pod == "" && (namespace != "" || err == nil && info.IsDir() && filepath.IsLocal(args[0])): // or a folder with a pod's name
+		case err == nil || args[0] == explain.Stdin:
+			return explainRecords(cmd, output, args[0], pod, namespace)
+		case pod != "" || filepath.IsAbs(args[0]) || !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR):
+			return fmt.Errorf("explain records: %w", err)
+		}
+		rule := docs.FindRule(args[0])
+		if l.quiet = rule != nil; args[0] == strings.ToLower(args[0]) { // or else no pod has such a name
+			if err = explainPod(cmd, l, output, args[0], namespace); err == nil || rule == nil {
+				return err
 			}
 		}
-		cfg, err := s.load()
+		if rule == nil {
+			return fmt.Errorf("%q is neither a file nor a rule; `cleave explain --rules` lists the rules", args[0])
+		}
+		return output.write(cmd, rule, func() error { _, err := fmt.Fprintln(cmd.OutOrStdout(), rule); return err })
+	}
+	return cmd
+}
+
+func explainRecords(cmd *cobra.Command, output *output, file, pod, namespace string) error {
+	pod, err := inNamespace(pod, namespace)
+	if err != nil {
+		return err
+	}
+	if *output != "text" {
+		return fmt.Errorf("--output %s: records are explained in sentences only; `cleave timeline` lists them for programs", *output)
+	}
+	return orInterrupted(cmd.Context(), func() error { return explain.Explain(cmd.OutOrStdout(), file, pod) })
+}
+
+func explainPod(cmd *cobra.Command, l *looker, output *output, pod, namespace string) error {
+	pod, err := inNamespace(pod, namespace)
+	if err != nil {
+		return err
+	}
+	cfg, err := l.load()
+	if err != nil {
+		return err
+	}
+	err = l.print(cmd, cfg, func(w io.Writer, peer control.Peer) error {
+		if *output == "text" {
+			return view.ExplainPod(cmd.Context(), w, peer, cfg.StateDir, pod)
+		}
+		order, err := view.FetchOrder(cmd.Context(), peer, pod)
 		if err != nil {
 			return err
 		}
-		err = orInterrupted(cmd.Context(), func() error {
-			return view.ExplainPod(cmd.Context(), cmd.OutOrStdout(), cfg.Control.Endpoint.Path(), cfg.StateDir, pod)
-		})
-		switch {
-		case err == nil:
-		case rule != nil:
-			fmt.Fprintln(cmd.OutOrStdout(), rule)
-			return nil
-		case len(args) > 0:
-			return fmt.Errorf("%q is neither a file nor a rule (`cleave explain --rules` lists them), and as a pod: %w", args[0], err)
-		}
-		return err
+		return output.writeTo(w, order, nil)
+	})
+	// The state folder may have been copied from a node.
+	if errors.Is(err, node.ErrNoNode) && pod != "" && view.ExplainPod(cmd.Context(), cmd.OutOrStdout(), control.Routes{}, cfg.StateDir, pod) == nil {
+		return nil
 	}
-	return cmd
+	if pod != "" && (errors.Is(err, node.ErrNoNode) || errors.Is(err, control.ErrNoCleave)) {
+		return fmt.Errorf("%q is neither a file nor a rule (`cleave explain --rules` lists them), and as a pod: %w", pod, err)
+	}
+	return err
 }
 
 func replayCommand() *cobra.Command {

@@ -10,6 +10,8 @@ import (
 	"os/signal"
 	"syscall"
 
+	"github.com/spf13/cobra"
+
 	pages "github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/lab/scenarionode"
 )
@@ -19,6 +21,7 @@ var version string
 
 func main() {
 	scenarionode.Main()
+	cobra.EnableCommandSorting = false // the help has the most needed commands first
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	err := root().ExecuteContext(ctx)
 	stop()

@@ -5,15 +5,24 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 )
 
 func planCommand() *cobra.Command {
-	return showCommand("plan", "Show what would be reclaimed now if a threshold were met, and by which rule",
-		func(ctx context.Context, cfg config.Config) (page, error) {
-			return view.FetchPlan(ctx, cfg.Control.Endpoint.Path())
-		}, "control")
+	cmd := &cobra.Command{
+		Use:   "plan",
+		Short: "Show what would be deleted if a disk were short, and by which rule",
+		Long: `Show which dead containers, logs and images cleave would delete if a threshold
+were met, and how much each would free. Nothing is deleted. It needs containerd
+and root, but no running cleave.`,
+		Args: cobra.NoArgs,
+	}
+	lookCommand(cmd, func(ctx context.Context, _ config.Config, peer control.Peer, _ []string) (page, error) {
+		return view.FetchPlan(ctx, peer)
+	})
+	return cmd
 }
 
 func gcCommand() *cobra.Command {

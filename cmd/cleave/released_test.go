@@ -26,6 +26,7 @@ import (
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/kube/allocatable"
 	"github.com/cleave-cri/cleave/lab/scenario"
+	"github.com/cleave-cri/cleave/lab/scenarionode"
 	"github.com/cleave-cri/cleave/released"
 	"github.com/cleave-cri/cleave/simulate"
 )
@@ -131,6 +132,9 @@ var answers = map[string]any{
 	"cleave simulate":           []simulate.Outcome{},
 	"cleave snapshotter check":  snapshotter.Examination{},
 	"cleave snapshotter status": snapshotter.Status{},
+	"cleave lab ls":             scenarionode.Labs{},
+	"cleave lab run":            []scenario.Example{},
+	"cleave explain":            view.Explained{},
 	"cleave status":             view.Status{},
 	"cleave timeline":           shadow.Timeline{},
 	"cleave timeline --logs":    lastlogs.Logs{},

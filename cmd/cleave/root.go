@@ -16,10 +16,12 @@ import (
 func root() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cleave",
-		Short: "Correct disk figures, image collection and evictions on a Kubernetes node",
-		Long: `cleave runs between the kubelet and containerd. It forwards CRI calls and
-corrects their figures about filesystems: where image layers, writable layers
-and logs really are, and how much space they use.`,
+		Short: "Show who fills the disks of a Kubernetes node, and correct the kubelet's figures",
+		Long: `cleave shows who fills the disks of a Kubernetes node. Run it as root on the node,
+without a command: nothing has to be installed.
+
+Installed between the kubelet and containerd, it corrects their figures about
+filesystems, and can free space before the kubelet evicts pods.`,
 		SilenceUsage:      true,
 		SilenceErrors:     true,
 		DisableAutoGenTag: true,
@@ -32,14 +34,54 @@ and logs really are, and how much space they use.`,
 			cmd.SetOut(pages.NewWriter(cmd.OutOrStdout()))
 		}
 	}
-	cmd.AddCommand(serveCommand(), statusCommand(), configCommand(), doctorCommand(), versionCommand(), handoverCommand(),
-		installCommand(), uninstallCommand(), bypassCommand(), rolloutCommand(), gatewayCommand(),
-		snapshotterCommand(), containerdConfigCommand(),
-		imagesCommand(), orphansCommand(), allocatableCommand(), requestsCommand(), planCommand(), gcCommand(), pauseCommand(), resumeCommand(), duCommand(),
-		simulateCommand(), labCommand(), explainCommand(), replayCommand(), timelineCommand(), topCommand(), viewCommand(), dumpCommand())
+	cmd.RunE = verdict(cmd)
+	group := func(title string, commands ...*cobra.Command) {
+		cmd.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
+		for _, c := range commands {
+			c.GroupID = title
+		}
+		cmd.AddCommand(commands...)
+	}
+	group("When a disk is full", statusCommand(), duCommand(), topCommand(), explainCommand(), imagesCommand(), orphansCommand(), planCommand(), doctorCommand(), viewCommand())
+	group("With a running cleave", timelineCommand(), requestsCommand(), gcCommand(), pauseCommand(), resumeCommand(), handoverCommand(), bypassCommand())
+	group("Install and configure", installCommand(), uninstallCommand(), serveCommand(), configCommand(), allocatableCommand(), snapshotterCommand(), containerdConfigCommand())
+	group("Try it without a node", simulateCommand(), labCommand(), replayCommand())
+	cmd.AddCommand(dumpCommand(), versionCommand())
+	for _, ofPods := range []*cobra.Command{rolloutCommand(), gatewayCommand(), debugPodCommand()} {
+		ofPods.Hidden = true
+		cmd.AddCommand(ofPods)
+	}
 	cmd.AddCommand(moreCommands()...)
+	wordUsageErrors(cmd)
 	return cmd
 }
+
+// wordUsageErrors gives the errors about arguments and flags of a command and its subcommands the next step.
+func wordUsageErrors(cmd *cobra.Command) {
+	cmd.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
+		return fmt.Errorf("%w; `%s --help` lists the flags", err, cmd.CommandPath())
+	})
+	if check := cmd.Args; check != nil {
+		cmd.Args = func(cmd *cobra.Command, args []string) error {
+			var worded usageError
+			switch err := check(cmd, args); {
+			case err == nil || errors.As(err, &worded):
+				return err
+			case len(args) == 0:
+				return fmt.Errorf("an argument is missing: %s", cmd.UseLine())
+			}
+			return fmt.Errorf("%q is one argument too many: %s", args[len(args)-1], cmd.UseLine())
+		}
+	}
+	for _, sub := range cmd.Commands() {
+		wordUsageErrors(sub)
+	}
+}
+
+// usageError is an error about arguments that says what to do.
+type usageError string
+
+func (e usageError) Error() string { return string(e) }
 
 // asItIs marks commands whose output is not text, or that draw on the terminal: they escape control
 // characters themselves.

@@ -2,95 +2,95 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	pages "github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/agent/control"
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
+	"github.com/cleave-cri/cleave/agent/view/live"
 	"github.com/cleave-cri/cleave/config"
 )
 
 func statusCommand() *cobra.Command {
-	var since time.Duration
-	cmd := showCommand("status", "Show where images, writable layers and logs are and how much space they use",
-		func(ctx context.Context, cfg config.Config) (page, error) {
-			if since < 0 {
-				return nil, fmt.Errorf("--since %s: give a positive period, such as 6h", since)
-			}
-			s, err := view.Look(ctx, cfg.Control.Endpoint.Path())
-			if now := time.Now(); err == nil && since > 0 {
-				s = s.Since(ctx, cfg.Control.Endpoint.Path(), cfg.StateDir, now.Add(-since), now)
-			}
-			return s, err
-		}, "control", "state-dir")
-	cmd.Flags().DurationVar(&since, "since", 0, "also show what grew in this last period, such as 6h; the history has 168h")
+	cmd := &cobra.Command{
+		Use:   "status",
+		Short: "Say which disk is short, who fills it, and what happens next",
+		Long: `Say which disk is short of space or inodes, who uses it, what the kubelet or
+cleave will do about it, and which commands show more. Then list the disks.` + withoutDaemon,
+		Args: cobra.NoArgs,
+	}
+	var o statusOptions
+	l, output := lookCommand(cmd, o.fetch, "state-dir")
+	cmd.Flags().DurationVar(&o.since, "since", 0, "also show what grew in this last period, such as 6h; the history has 168h")
+	cmd.Flags().BoolVarP(&o.all, "all", "a", false, "also show cleave's state, the layout, each disk by kind of data, and the largest pods")
+	htmlFlag(cmd, &o.html)
+	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {
+		if o.since < 0 {
+			return fmt.Errorf("--since %s: give a positive period, such as 6h", o.since)
+		}
+		if *output == "text" {
+			l.progress.Early = cmd.OutOrStdout()
+		}
+		return output.check(cmd, args)
+	}
 	return cmd
 }
 
-// page is the output of a status command: as JSON, YAML or text.
-type page interface {
-	WriteText(w io.Writer, now time.Time) error
+type statusOptions struct {
+	since time.Duration
+	all   bool
+	html  string
 }
 
-// showCommand is a command that asks a running process and prints the answer. flags are those that
-// override the configuration.
-func showCommand(use, short string, fetch func(context.Context, config.Config) (page, error), flags ...string) *cobra.Command {
-	cmd, _ := showOf(use, short, cobra.NoArgs, func(ctx context.Context, cfg config.Config, _ []string) (page, error) { return fetch(ctx, cfg) }, flags...)
-	return cmd
-}
-
-// showOf is showCommand for a command with arguments, and also returns its settings.
-func showOf(use, short string, args cobra.PositionalArgs, fetch func(context.Context, config.Config, []string) (page, error), flags ...string) (*cobra.Command, *settings) {
-	cmd := &cobra.Command{Use: use, Short: short, Args: args}
-	s := settingsFlags(cmd, flags...)
-	output := outputFlag(cmd)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := output.check(cmd, args); err != nil {
-			return err
+func (o *statusOptions) fetch(ctx context.Context, cfg config.Config, peer control.Peer, _ []string) (page, error) {
+	s, err := view.Look(ctx, peer)
+	if err != nil {
+		return nil, err
+	}
+	if now := time.Now(); o.since > 0 {
+		s = s.Since(ctx, peer, cfg.StateDir, now.Add(-o.since), now)
+	}
+	if o.html != "" && ctx.Err() == nil {
+		p, err := live.NewNode(peer, cfg.StateDir).Report(ctx, o.since, nil)
+		if err == nil {
+			err = p.WriteFile(o.html)
 		}
-		cfg, err := s.load()
 		if err != nil {
-			return err
+			return nil, err
 		}
-		status, err := fetch(cmd.Context(), cfg, args)
-		if err != nil {
+	}
+	if o.all {
+		return s, nil
+	}
+	return brief{s}, nil
+}
+
+// brief is a status whose text ends after the verdict and the disks.
+type brief struct{ view.Status }
+
+func (b brief) WriteText(w io.Writer, now time.Time) error { return b.WriteBrief(w, now) }
+
+// verdict runs `cleave` without a command: on a node the short status, elsewhere the help.
+func verdict(cmd *cobra.Command) runFunc {
+	l := lookFlags(cmd)
+	return l.loading(func(cmd *cobra.Command, cfg config.Config) error {
+		l.progress.Early = cmd.OutOrStdout()
+		err := l.print(cmd, cfg, func(w io.Writer, peer control.Peer) error {
+			s, err := view.Look(cmd.Context(), peer)
+			if err == nil {
+				err = s.WriteBrief(w, time.Now())
+				fmt.Fprintln(w, "\n`cleave --help` lists all commands.")
+			}
 			return err
+		})
+		if errors.Is(err, node.ErrNoNode) {
+			return cmd.Help()
 		}
-		return output.write(cmd, status, func() error { return status.WriteText(cmd.OutOrStdout(), time.Now()) })
-	}
-	return cmd, s
-}
-
-// output is the format of an answer.
-type output string
-
-// outputFlag adds --output to a command.
-func outputFlag(cmd *cobra.Command) *output {
-	o := output("text")
-	cmd.Flags().StringVarP((*string)(&o), "output", "o", "text", "text, json or yaml")
-	complete := cobra.FixedCompletions([]string{"text", "json", "yaml"}, cobra.ShellCompDirectiveNoFileComp)
-	_ = cmd.RegisterFlagCompletionFunc("output", complete) //nolint:errcheck // the flag is there: it was made above
-	return &o
-}
-
-// check refuses an unknown format; it can be a command's PreRunE.
-func (o *output) check(*cobra.Command, []string) error {
-	if *o != "text" && *o != "json" && *o != "yaml" {
-		return fmt.Errorf("--output %q: choose text, json or yaml", string(*o))
-	}
-	return nil
-}
-
-// write prints a value in a format for programs, or as text.
-func (o *output) write(cmd *cobra.Command, value any, text func() error) error {
-	switch *o {
-	case "json":
-		return pages.JSON(cmd.OutOrStdout(), value)
-	case "yaml":
-		return pages.YAML(cmd.OutOrStdout(), value)
-	}
-	return text()
+		return err
+	})
 }

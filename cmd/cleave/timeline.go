@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/evict/flight"
 	"github.com/cleave-cri/cleave/agent/evict/lastlogs"
 	"github.com/cleave-cri/cleave/agent/view"
@@ -23,7 +24,7 @@ import (
 
 func timelineCommand() *cobra.Command {
 	var since time.Duration
-	var pod, html string
+	var pod, namespace, html string
 	var logs bool
 	write := func(p report.Page, err error) error {
 		if err != nil {
@@ -31,8 +32,12 @@ func timelineCommand() *cobra.Command {
 		}
 		return p.WriteFile(html)
 	}
-	cmd, _ := showOf("timeline [FILE]", "Show decisions, deletions and evictions in order", cobra.MaximumNArgs(1),
+	cmd, s := showOf("timeline [FILE]", "Show decisions, deletions and evictions in order", cobra.MaximumNArgs(1),
 		func(ctx context.Context, cfg config.Config, args []string) (page, error) {
+			pod, err := inNamespace(pod, namespace)
+			if err != nil {
+				return nil, err
+			}
 			var from time.Time
 			if since > 0 {
 				from = time.Now().Add(-since)
@@ -45,7 +50,7 @@ func timelineCommand() *cobra.Command {
 				file = args[0]
 			}
 			var shown explain.Timeline
-			err := orInterrupted(ctx, func() (err error) {
+			err = orInterrupted(ctx, func() (err error) {
 				if len(args) > 0 && html != "" {
 					var p report.Page
 					p, shown, err = report.OfRecords(file, from, pod)
@@ -60,8 +65,12 @@ func timelineCommand() *cobra.Command {
 			if errors.Is(err, fs.ErrPermission) {
 				return nil, fmt.Errorf("%w: run it as root", err)
 			}
-			past, known := view.ReadPast(ctx, cfg.Control.Endpoint.Path(), cfg.StateDir)
-			if errors.Is(err, fs.ErrNotExist) && known { // without reclaim there are no records
+			socket := control.Socket(cfg.Control.Endpoint.Path())
+			past, known := view.ReadPast(ctx, socket, cfg.StateDir)
+			if errors.Is(err, fs.ErrNotExist) && !known {
+				return nil, fmt.Errorf("there are no records in %s: only a running cleave writes them; `cleave status` shows the node as it is now", cfg.StateDir)
+			}
+			if errors.Is(err, fs.ErrNotExist) { // without reclaim there are no records
 				err = nil
 			}
 			if err != nil {
@@ -70,7 +79,7 @@ func timelineCommand() *cobra.Command {
 			shown.Note = strings.TrimSpace(shown.Note + "\n" + past.Problem)
 			all, err := shadow.Beside(shown.With(past.Events, from, pod), cfg.StateDir, from, pod, time.Now())
 			if err == nil && html != "" {
-				err = write(live.NewNode(cfg.Control.Endpoint.Path(), cfg.StateDir).Report(ctx, since, all.Timeline))
+				err = write(live.NewNode(socket, cfg.StateDir).Report(ctx, since, &all.Timeline))
 			}
 			return all, err
 		}, "state-dir", "control")
@@ -83,6 +92,8 @@ the kubelet did beside what cleave would have done, and compares the last seven
 days. FILE may be - for standard input.`
 	cmd.Flags().DurationVar(&since, "since", 0, "show only this last period, such as 2h; 0 for all")
 	cmd.Flags().StringVar(&pod, "pod", "", "show only this pod: `name`, namespace/name or UID")
+	namespaceFlag(cmd, s, &namespace)
+	completeFlag(cmd, "pod", completePods(s, &namespace, cobra.ShellCompDirectiveNoFileComp))
 	cmd.Flags().BoolVar(&logs, "logs", false, "show the last log lines of evicted pods instead; needs reclaim.keepLogs; logs may hold secrets")
 	htmlFlag(cmd, &html)
 	cmd.MarkFlagsMutuallyExclusive("html", "logs")

@@ -20,16 +20,22 @@ func topCommand() *cobra.Command {
 most, and what cleave would delete first. It is updated every second until q or
 Ctrl-C. In a bar # is used, ~ is reserved for root and . is available; | is a
 hard threshold and : a soft one. If the output is not a terminal, it is printed
-once, as tables. --no-color or the variable NO_COLOR turns colours off.`,
+once, as tables. --no-color or the variable NO_COLOR turns colours off.` + withoutDaemon,
 		Args: cobra.NoArgs,
 	}
-	s := settingsFlags(cmd, "control")
+	l := lookFlags(cmd)
 	output := outputFlag(cmd)
 	cmd.Flags().BoolVar(&noColour, "no-color", false, "no colours")
 	cmd.PreRunE = output.check
-	cmd.RunE = s.loading(func(cmd *cobra.Command, cfg config.Config) error {
-		source := top.Source{Socket: cfg.Control.Endpoint.Path()}
-		if screen, ok := top.Drawable(cmd.OutOrStdout(), os.Getenv("TERM")); ok && *output == "text" {
+	cmd.RunE = l.loading(func(cmd *cobra.Command, cfg config.Config) error {
+		screen, draws := top.Drawable(cmd.OutOrStdout(), os.Getenv("TERM"))
+		l.keepCurrent = draws && *output == "text"
+		peer, err := l.reach(cmd, cfg)
+		if err != nil {
+			return err
+		}
+		source := top.Source{Peer: peer}
+		if l.keepCurrent {
 			return top.Terminal{Out: screen, Keys: top.Keys, Colour: !noColour && os.Getenv("NO_COLOR") == ""}.Show(cmd.Context(), source.Fetch)
 		}
 		view, err := source.Fetch(cmd.Context())

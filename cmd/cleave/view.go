@@ -3,8 +3,10 @@ package main
 import (
 	"github.com/spf13/cobra"
 
+	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/view/live"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/systemd"
 )
 
 func viewCommand() *cobra.Command {
@@ -16,15 +18,23 @@ func viewCommand() *cobra.Command {
 treemap down to folders, and what would be deleted or evicted next. It listens
 on a unix socket that only root may use, and prints the ssh command that
 forwards it. With --address it listens on TCP instead, and prints a link with a
-token: every user of the node and every pod on its network can reach loopback.`,
+token: every user of the node and every pod on its network can reach loopback.` + withoutDaemon,
 		Args: cobra.NoArgs,
 	}
-	s := settingsFlags(cmd, "control", "state-dir")
+	l := lookFlags(cmd, "state-dir")
+	l.keepCurrent = true
 	cmd.Flags().StringVar(&socket, "socket", live.DefaultSocket, "`path` of the page's unix socket")
 	cmd.Flags().StringVar(&address, "address", "", "listen on this `host:port` instead; port 0 takes a free one")
 	cmd.MarkFlagsMutuallyExclusive("socket", "address")
-	cmd.RunE = s.loading(func(cmd *cobra.Command, cfg config.Config) error {
-		node := live.NewNode(cfg.Control.Endpoint.Path(), cfg.StateDir)
+	cmd.RunE = l.loading(func(cmd *cobra.Command, cfg config.Config) (err error) {
+		var peer control.Peer = control.Socket(cfg.Control.Endpoint.Path())
+		// cleave's own unit of this command waits for cleave: it must not go on measuring beside it.
+		if !systemd.RunsIn(systemd.View) {
+			if peer, err = l.reach(cmd, cfg); err != nil {
+				return err
+			}
+		}
+		node := live.NewNode(peer, cfg.StateDir)
 		if address != "" {
 			return node.ServeTCP(cmd.Context(), cmd.OutOrStdout(), address)
 		}

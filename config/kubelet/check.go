@@ -10,6 +10,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config/strict"
 	"github.com/cleave-cri/cleave/doctor"
+	"github.com/cleave-cri/cleave/internal/shell"
 )
 
 // firstSplit is the first minor version to which a split may be reported (KSS-2).
@@ -432,7 +433,7 @@ func Labels(_ Settings, f Facts) doctor.Result {
 			wrong = append(wrong, fmt.Sprintf("%s: %v", l.Path, l.Err))
 		case typeOf(l.Label) != typeOf(l.ModelLabel):
 			wrong = append(wrong, fmt.Sprintf("%s is %s, but %s is %s", l.Path, cmp.Or(l.Label, "without a label"), l.Model, cmp.Or(l.ModelLabel, "without a label")))
-			remedies = append(remedies, fmt.Sprintf("semanage fcontext -a -e %s %s && restorecon -R %s", l.Model, l.Path, l.Path))
+			remedies = append(remedies, fmt.Sprintf("semanage fcontext -a -e %s %s && restorecon -R %[2]s", shell.Quote(l.Model), shell.Quote(l.Path)))
 		}
 	}
 	switch {

@@ -143,7 +143,7 @@ func (n diskNode) fillLayers() {
 	<-time.After(warmUp)
 	n.sh("cleave pause")
 	n.pod("writer", "mkdir -p "+writerFolder+"; for i in $(seq 60); do fallocate -l 10M "+writerFolder+"/$i; sleep 0.2; done; "+idle)
-	n.says("cleave status", `(?s)^SHORT  \S+ \(writable layers\): [^\n]*does not watch this disk[^\n]*\nWHO    `+n.Name+`/writer .*Layout: separate`)
+	n.says("cleave status --all", `(?s)^SHORT  \S+ \(writable layers\): [^\n]*does not watch this disk[^\n]*\nWHO    `+n.Name+`/writer .*Layout: separate`)
 	n.says("cleave doctor", `fail +disks +\S+ \(writable layers\)`)
 	n.sh("cleave resume")
 	n.awaitPod("writer", "is evicted", pod.ended)

@@ -146,7 +146,7 @@ func (p *play) saveEvidence(t *testing.T) {
 			section(fmt.Sprintf("pod %s %s: %s", seen.Name, seen.UID, seen.state()), string(status), err)
 		}
 	}
-	timeline, err := p.node.Shell(ctx, "df -h /; if command -v cleave; then cleave timeline; cleave status; fi")
+	timeline, err := p.node.Shell(ctx, "df -h /; if command -v cleave; then cleave timeline; cleave status --all; fi")
 	section("node "+p.node.Name, timeline, err)
 	journal, err := p.node.Run(ctx, "journalctl", "--output=short-iso-precise", "--unit=cleave*", "--unit=kubelet",
 		fmt.Sprint("--since=@", p.began.Unix()), fmt.Sprint("--until=@", p.ended.Unix()+1))

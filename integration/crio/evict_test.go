@@ -157,7 +157,7 @@ func TestKSS24_TheFillerIsEvictedNotTheInnocent(t *testing.T) {
 func (c *cluster) remembersEviction(ctx context.Context, t *testing.T) {
 	t.Helper()
 	const last, event = `\d\d:\d\d the kubelet evicted \S+/writer \(short of space\)`, `by the kubelet: The node was low on resource: ephemeral-storage`
-	c.prints(ctx, t, "Last action: "+last, "status")
+	c.prints(ctx, t, "Last action: "+last, "status", "--all")
 	c.prints(ctx, t, `evicted +\S+/writer `+event, "timeline", "--control", c.node.Cleave.Socket()+".absent") // from the history alone
 	if err := c.plane.Delete(ctx, "writer"); err != nil {
 		t.Fatal(err)

@@ -163,7 +163,7 @@ func (c *cluster) summaryIsUnsplit(ctx context.Context) error {
 
 // noProblem reads `cleave status` like a user: lines about problems begin with an exclamation mark.
 func (c *cluster) noProblem(ctx context.Context, mode config.Mode) error {
-	page, err := c.node.Split.Run(ctx, "status")
+	page, err := c.node.Split.Run(ctx, "status", "--all")
 	if err != nil {
 		return err
 	}

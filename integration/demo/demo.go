@@ -123,8 +123,8 @@ func (d *demo) binary(ctx context.Context) (string, error) {
 // status is the output of the command that an operator would use.
 func (d *demo) status(ctx context.Context) (string, error) {
 	control := d.node.Cleave.Config().Control.Endpoint.Path()
-	fmt.Fprint(d.progress.out, heading("cleave status --control "+control))
-	cmd := exec.CommandContext(ctx, d.node.Cleave.Binary(), "status", "--control", control) //nolint:gosec // our own program
+	fmt.Fprint(d.progress.out, heading("cleave status --all --control "+control))
+	cmd := exec.CommandContext(ctx, d.node.Cleave.Binary(), "status", "--all", "--control", control) //nolint:gosec // our own program
 	text, err := cmd.CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("cleave status: %w\n%s", err, text)

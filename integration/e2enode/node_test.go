@@ -210,7 +210,7 @@ func (b *testbed) start(t *testing.T, j job, logs string) *nspawn.Machine {
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 5*time.Minute)
 		defer cancel()
-		_, err := m.Shell(ctx, "exec >"+reportDir+"/node.log 2>&1; df -h; cleave status || :; cleave timeline || :; journalctl -o short-iso-precise")
+		_, err := m.Shell(ctx, "exec >"+reportDir+"/node.log 2>&1; df -h; cleave status --all || :; cleave timeline || :; journalctl -o short-iso-precise")
 		check(t, errors.Join(err, m.Close(ctx)))
 	})
 	check(t, m.Net.Forward(b.images.address))

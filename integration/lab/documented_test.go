@@ -30,7 +30,9 @@ type typed struct {
 func onNode() []typed {
 	const records = "/var/lib/cleave/flight.rec"
 	return []typed{
-		{"cleave status", "Layout: split", 0},
+		{"cleave status", "MOUNTED ON", 0},
+		{"cleave status --all", "Layout: split", 0},
+		{"cleave status --html report.html", "MOUNTED ON", 0},
 		{"cleave status -o json", `"layout": "split"`, 0},
 		{"cleave status --since 6h", "GREW", 0},
 		{"cleave doctor", "the container runtime answers on", 0},
@@ -47,6 +49,7 @@ func onNode() []typed {
 		{"cleave timeline --since 6h --html report.html", "", 0},
 		{"cleave timeline --logs", "reclaim.keepLogs keeps those of pods", 1},
 		{"cleave du web-7d4b9 --namespace shop", "writable layer", 0},
+		{"cleave du shop/web-7d4b9", "writable layer", 0},
 		{"cleave du web-7d4b9/main", "writable layer", 0},
 		{"cleave du POD", "writable layer", 0},
 		{"cleave du POD[/CONTAINER] [--namespace NS] [--top 10] [--inodes] [--limit 30s] [--entries-per-second 50000] [-o text|json|yaml]", "small-1", 0},
@@ -70,8 +73,10 @@ func onNode() []typed {
 		{"cleave resume", "Reclaim and evictions go on", 0},
 		{"cleave gc", "dead containers: ", 0},
 		{"cleave handover", "is serving", 0},
-		{"cleave simulate docs/examples/host-process.yaml --compare", "as expected (cleave)", 0},
-		{"cleave simulate docs/examples/inodes.yaml --profile kubelet --record /tmp/inodes.jsonl", "as expected (kubelet)", 0},
+		{"cleave simulate host-process --compare", "as expected (cleave)", 0},
+		{"cleave simulate inodes --profile kubelet --record /tmp/inodes.jsonl", "as expected (kubelet)", 0},
+		{"cleave simulate host-process", "as expected (cleave)", 0},
+		{"cleave lab run", "host-process", 0},
 		{"cleave explain /tmp/inodes.jsonl --pod cache", "the kubelet subtracts its request", 0},
 		{"cleave install", "this node does not run systemd", 1},
 		{"cleave uninstall", "this node does not run systemd", 1},
@@ -90,7 +95,7 @@ func elsewhere() map[string][2]string {
 	const systemd, split, splitNode, use, played = "integration/guest/inside/systemd_test.go", "integration/snapshotter_test.go", "integration/splitnode_test.go", "integration/lab/use_test.go", "integration/lab/scenarios_test.go"
 	const page, offline = "integration/status/view_test.go", "integration/offline_test.go"
 	return map[string][2]string{
-		"cleave":                            {"cmd/cleave/cleave_test.go", "root()"}, // an argument of the lab's shell
+		"cleave":                            {"integration/status/nodaemon_test.go", `saysAlone(t, "", works`},
 		"cleave serve":                      {"lab/node/cleave.go", `"serve", "--config"`},
 		"cleave serve --passthrough":        {"lab/node/cleave.go", `"serve", "--passthrough"`},
 		"cleave snapshotter":                {"lab/node/split.go", `"snapshotter", "--config"`},

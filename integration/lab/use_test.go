@@ -34,7 +34,7 @@ func TestUpAndDown(t *testing.T) {
 			t.Errorf("ls: %d: no %q in %s", code, want, out)
 		}
 	}
-	out, code = l.run(t, "shell", "--", "sh", "-c", `cleave status && ctr -n k8s.io images ls -q && echo "$CONTAINER_RUNTIME_ENDPOINT"`)
+	out, code = l.run(t, "shell", "--", "sh", "-c", `cleave status && cleave status --all && ctr -n k8s.io images ls -q && echo "$CONTAINER_RUNTIME_ENDPOINT"`)
 	for _, want := range []string{"Layout: separate", "registry.lab/app:1", "cleave.sock"} {
 		if code != 0 || !strings.Contains(out, want) {
 			t.Errorf("shell: %d: no %q in %s", code, want, out)
@@ -78,7 +78,7 @@ func TestUpWithAKubelet(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	out, code = l.run(t, "shell", "--", "sh", "-ec", `readlink /proc/self/ns/mnt; test -S `+socket+`; cleave allocatable --control "$CLEAVE_CONTROL"; cleave status --control "$CLEAVE_CONTROL"`)
+	out, code = l.run(t, "shell", "--", "sh", "-ec", `readlink /proc/self/ns/mnt; test -S `+socket+`; cleave allocatable --control "$CLEAVE_CONTROL"; cleave status --all --control "$CLEAVE_CONTROL"`)
 	for _, want := range []string{"Layout: split", "node publishes "} {
 		if code != 0 || !strings.Contains(out, want) || strings.Contains(out, own) {
 			t.Errorf("shell: %d: no %q, or the machine's own namespace %s, in %s", code, want, own, out)

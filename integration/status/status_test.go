@@ -261,6 +261,7 @@ func (n *fullNode) shows(ctx context.Context, t *testing.T, name string) {
 		}
 		return nil
 	})
+	n.sameAlone(t, string(want))
 }
 
 // settles writes a golden file when the screen has not changed for some seconds.

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cleave-cri/cleave/agent/control"
 	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/agent/view"
@@ -191,7 +192,7 @@ func (n *fullNode) addPods(t *testing.T, running int) {
 		if !wait.For(ctx, 5*time.Second, nil) {
 			t.Fatalf("%d pods are measured", measured)
 		}
-		holders, err := view.FetchHolders(t.Context(), n.Cleave.Config().Control.Endpoint.Path())
+		holders, err := view.FetchHolders(t.Context(), control.Socket(n.Cleave.Config().Control.Endpoint.Path()))
 		must(t, err)
 		measured = len(slices.DeleteFunc(holders, func(h nodestate.Holder) bool { return h.UID == "" || h.AtLeast }))
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/agent"
+	agentcontrol "github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/evict/memory"
 	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
@@ -203,13 +204,13 @@ func (c *Cleave) answers(ctx context.Context, pid int) bool {
 		conn, err := (&net.Dialer{}).DialContext(ctx, "unix", c.cfg.Listen.Endpoint.Path())
 		return err == nil && conn.Close() == nil
 	}
-	s, err := view.FetchStatus(ctx, c.cfg.Control.Endpoint.Path())
+	s, err := view.FetchStatus(ctx, agentcontrol.Socket(c.cfg.Control.Endpoint.Path()))
 	return err == nil && s.PID == pid
 }
 
 // Status asks the control socket for the status.
 func (c *Cleave) Status(ctx context.Context) (view.Status, error) {
-	return view.FetchStatus(ctx, c.cfg.Control.Endpoint.Path())
+	return view.FetchStatus(ctx, agentcontrol.Socket(c.cfg.Control.Endpoint.Path()))
 }
 
 // Metrics are its metrics for Prometheus.

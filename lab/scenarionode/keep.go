@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/internal/shell"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/scenario"
 )
@@ -174,7 +175,7 @@ func (a About) Write(w io.Writer) {
 
 // Hints prints what can be done with a running lab.
 func (a About) Hints(w io.Writer) {
-	crictl := "crictl --runtime-endpoint " + a.Listen + " ps"
+	crictl := "crictl --runtime-endpoint " + shell.Quote(a.Listen) + " ps"
 	if a.Kubelet {
 		// The node is in namespaces of its own, with that socket at a fixed path there.
 		crictl = "cleave lab shell -- crictl ps"
@@ -184,7 +185,7 @@ func (a About) Hints(w io.Writer) {
   cleave status --control %s
   %s
   cleave lab down                           ends it and removes everything
-`, a.Control, crictl)
+`, shell.Quote(a.Control), crictl)
 }
 
 // down ends and removes all kept labs, and the remains of killed ones. It returns the folders of

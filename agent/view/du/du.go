@@ -152,6 +152,9 @@ const maxProblems = 20
 
 // Searcher searches, one pod at a time. The zero Searcher is ready.
 type Searcher struct {
+	// Workers, unless 0, is for a command that searches by itself: it walks with so many workers, and as fast as it can
+	// unless the request names a speed other than the default.
+	Workers int
 	// at is what the present search is looking at, nil if there is none.
 	at atomic.Pointer[string]
 }
@@ -237,7 +240,7 @@ func (s *Searcher) search(ctx context.Context, r Request, places []Place, open O
 			break
 		}
 		s.at.Store(&p.Path)
-		tell(lookAt(ctx, r, p))
+		tell(s.lookAt(ctx, r, p))
 	}
 	if open == nil {
 		return
@@ -266,12 +269,16 @@ func overBudget(err error) error {
 	return err
 }
 
-func lookAt(ctx context.Context, r Request, p Place) step {
+func (s *Searcher) lookAt(ctx context.Context, r Request, p Place) step {
 	order := walk.ByBytes
 	if r.ByInodes {
 		order = walk.ByInodes
 	}
-	got, err := walk.FindLargest(ctx, p.Path, walk.Options{EntriesPerSecond: r.EntriesPerSecond, Without: p.Without}, order, r.Most)
+	opt := walk.Options{EntriesPerSecond: r.EntriesPerSecond, Without: p.Without, Workers: s.Workers}
+	if s.Workers > 0 && r.EntriesPerSecond == DefaultEntriesPerSecond {
+		opt.EntriesPerSecond = 0
+	}
+	got, err := walk.FindLargest(ctx, p.Path, opt, order, r.Most)
 	// Any process that may create folders there chooses their names, as in pods that mount the log
 	// folder.
 	f := &Found{What: page.Name(p.What), Container: page.Name(p.Container), Path: page.Name(p.Path), Bytes: got.Bytes, Inodes: got.Inodes, Partial: got.Partial}

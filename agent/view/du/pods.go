@@ -23,8 +23,8 @@ const Path = "/v1/du"
 
 // Finder finds the largest folders and files of a pod that a request names.
 type Finder struct {
-	state    func() *node.State
-	searcher Searcher
+	Searcher
+	state func() *node.State
 	// processes lists the processes of a running container; where returns the filesystem of a path.
 	processes func(container string) []int
 	where     func(path string) (fsstats.Filesystem, error)
@@ -45,6 +45,7 @@ func (f *Finder) Find(ctx context.Context, r Request) (any, error) {
 	if s.ReadAt.IsZero() || !s.Listed {
 		return nil, errors.New("look for what takes most: it is not known yet which pods there are: ask again in some seconds")
 	}
+	r = r.among(s)
 	who, err := podNamed(s, r)
 	if err != nil {
 		return nil, err
@@ -53,7 +54,30 @@ func (f *Finder) Find(ctx context.Context, r Request) (any, error) {
 	if r.Container == "" {
 		report.addHostPaths(s)
 	}
-	return f.searcher.Search(ctx, r, report, placesOf(s, who, r.Container), f.open(who, r))
+	return f.Search(ctx, r, report, placesOf(s, who, r.Container), f.open(who, r))
+}
+
+// among takes a pod and a container for a namespace and a pod, if the node has no pod of the first name.
+func (r Request) among(s *node.State) Request {
+	named := func(sandbox node.Sandbox) bool { return sandbox.Name == r.Pod || sandbox.UID == r.Pod }
+	if r.Container == "" || r.Namespace != "" && r.Namespace != r.Pod {
+		return r
+	}
+	inNamespace := func(sandbox node.Sandbox) bool { return sandbox.Namespace == r.Pod && sandbox.Name == r.Container }
+	who, _ := podNamed(s, r) //nolint:errcheck // it has no containers then
+	if slices.ContainsFunc(who.Containers, func(c node.Container) bool { return c.Name == r.Container }) {
+		return r
+	}
+	if slices.ContainsFunc(s.Workloads.Sandboxes, inNamespace) || !slices.ContainsFunc(s.Workloads.Sandboxes, named) && !hasFolders(s, r.Pod) {
+		r.Namespace, r.Pod, r.Container = r.Pod, r.Container, ""
+	}
+	return r
+}
+
+// HasHostPaths says whether the pod of a request has any.
+func HasHostPaths(s *node.State, r Request) bool {
+	who, err := podNamed(s, r.among(s))
+	return err == nil && slices.ContainsFunc(s.Host.HostPaths, func(p node.HostPath) bool { return p.Pod.UID == who.uid })
 }
 
 // addHostPaths adds what the pod is known to have written to its hostPaths. They are not searched:
@@ -111,7 +135,7 @@ type podParts struct {
 }
 
 // podNamed finds the pod that a request names. A pod that the runtime no longer has is only
-// folders, and is found by its UID. If several pods had the name one after the other, it is the
+// folders, and is found by its UID or the name of its log folder. If several pods had the name one after the other, it is the
 // newest.
 func podNamed(s *node.State, r Request) (podParts, error) {
 	var found []node.Sandbox
@@ -122,8 +146,13 @@ func podNamed(s *node.State, r Request) (podParts, error) {
 	}
 	if len(found) == 0 {
 		who := podParts{uid: r.Pod}
+		for _, l := range s.Folders.Logs {
+			if namespace, name, uid, ok := owners.ParseLogFolder(filepath.Base(l.Path)); ok && name == r.Pod && (r.Namespace == "" || namespace == r.Namespace) {
+				who = podParts{namespace: namespace, name: name, uid: uid}
+			}
+		}
 		if !hasFolders(s, who.uid) {
-			return who, fmt.Errorf("look for pod %q: there is none of that name or UID%s: `crictl pods` lists those of this node", r.Pod, in(r.Namespace))
+			return who, fmt.Errorf("look for pod %q: there is none of that name or UID%s on this node: `cleave top` lists the pods", r.Pod, in(r.Namespace))
 		}
 		if r.Container != "" {
 			return who, fmt.Errorf("look for container %q: of pod %s only folders are left: ask for the pod alone", r.Container, r.Pod)
@@ -227,9 +256,8 @@ func placesOf(s *node.State, who podParts, container string) (places []Place) {
 	return places
 }
 
-// Fetch asks the running cleave for the largest folders and files of a pod. It returns
-// [control.ErrNoCleave] if none answers on the socket.
-func Fetch(ctx context.Context, socket string, r Request) (report Report, err error) {
-	err = control.Send(ctx, socket, http.MethodPost, Path, r, &report)
-	return report, control.Asked("ask what takes most", socket, err)
+// Fetch asks for the largest folders and files of a pod.
+func Fetch(ctx context.Context, peer control.Peer, r Request) (report Report, err error) {
+	err = peer.Ask(ctx, "ask what takes most", http.MethodPost, Path, r, &report)
+	return report, err
 }

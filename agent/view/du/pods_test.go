@@ -157,7 +157,7 @@ func TestLargestOverTheSocket(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	report, err := Fetch(t.Context(), socket, Request{Pod: "u2", Container: "app"})
+	report, err := Fetch(t.Context(), control.Socket(socket), Request{Pod: "u2", Container: "app"})
 	if err != nil {
 		t.Fatal(err)
 	}

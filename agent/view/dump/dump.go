@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/agent"
+	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/evict/flight"
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/page"
@@ -66,7 +67,7 @@ type part struct {
 func (o Options) parts() []part {
 	socket := o.Config.Control.Endpoint.Path()
 	if o.examine == nil {
-		o.examine = func(ctx context.Context, cfg config.Config) (any, error) { return agent.Examine(ctx, cfg) }
+		o.examine = func(ctx context.Context, cfg config.Config) (any, error) { return agent.Examine(ctx, cfg, false) }
 	}
 	if o.journal == nil {
 		o.journal = journal
@@ -77,7 +78,7 @@ func (o Options) parts() []part {
 			text, err := o.Config.YAML()
 			return text, errors.Join(err, o.ConfigProblem)
 		}},
-		{"status.json", asJSON(func(ctx context.Context) (any, error) { return view.FetchStatus(ctx, socket) })},
+		{"status.json", asJSON(func(ctx context.Context) (any, error) { return view.FetchStatus(ctx, control.Socket(socket)) })},
 		{"usage.json", asJSON(func(ctx context.Context) (any, error) { return node.FetchUsage(ctx, socket) })},
 		{"metrics.txt", func(ctx context.Context) ([]byte, error) {
 			text, err := agent.FetchMetrics(ctx, socket)

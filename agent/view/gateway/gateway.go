@@ -31,12 +31,15 @@ const (
 const (
 	MetricsPath = "/metrics"
 	// DisksPath answers with a list of [Disk] in JSON.
-	DisksPath  = "/disks"
+	DisksPath = "/disks"
+	// StatusPath takes the parameter all=1.
 	StatusPath = "/status"
 	// DuPath takes the parameters namespace, pod, container, top and unit=inodes.
 	DuPath = "/du"
 	// ExplainPath takes the parameter pod, as namespace/name.
 	ExplainPath = "/explain"
+	// ReadyPath answers with nothing.
+	ReadyPath = "/ready"
 )
 
 // Disk is a filesystem of a node, by space or by inodes, whichever is closer to its threshold.

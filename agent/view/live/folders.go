@@ -14,7 +14,7 @@ import (
 )
 
 func (n *Node) folders(ctx context.Context, r view.FoldersRequest) (report.Tile, error) {
-	found, err := view.FetchFolders(ctx, n.socket, r)
+	found, err := view.FetchFolders(ctx, n.peer, r)
 	return folderTile(found), err
 }
 

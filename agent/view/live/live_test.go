@@ -40,7 +40,7 @@ func stopped(t *testing.T) *Node {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return NewNode(filepath.Join(dir, "absent"), dir)
+	return NewNode(control.Socket(filepath.Join(dir, "absent")), dir)
 }
 
 func TestAccess(t *testing.T) {
@@ -118,7 +118,7 @@ func TestSocket(t *testing.T) {
 
 func TestServeRefuses(t *testing.T) {
 	t.Parallel()
-	n := NewNode(filepath.Join(t.TempDir(), "absent"), t.TempDir())
+	n := NewNode(control.Socket(filepath.Join(t.TempDir(), "absent")), t.TempDir())
 	for address, want := range map[string]string{":0": "give the host", "[::]:0": "give the host", "localhost": "give the host", "localhost:0": control.ErrNoCleave.Error()} {
 		if err := n.ServeTCP(t.Context(), io.Discard, address); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", address, err, want)

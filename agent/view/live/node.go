@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/history"
 	"github.com/cleave-cri/cleave/agent/view/report"
@@ -33,7 +34,8 @@ const (
 
 // Node is a node that pages are made of.
 type Node struct {
-	socket, stateDir string
+	peer     control.Peer
+	stateDir string
 
 	// turn is held while cleave is asked, and guards the answers below. Waiting for it can be
 	// cancelled.
@@ -43,9 +45,9 @@ type Node struct {
 	history answer[history.History]
 }
 
-// NewNode returns the node of a control socket and a state folder.
-func NewNode(socket, stateDir string) *Node {
-	return &Node{socket: socket, stateDir: stateDir, turn: make(chan struct{}, 1)}
+// NewNode returns the node that a peer answers for, with the history in a state folder.
+func NewNode(peer control.Peer, stateDir string) *Node {
+	return &Node{peer: peer, stateDir: stateDir, turn: make(chan struct{}, 1)}
 }
 
 // answer is the last answer to a question.
@@ -67,11 +69,11 @@ func (a *answer[T]) get(maxAge time.Duration, key any, ask func() (T, error)) (T
 
 // look returns the status with all holders and the plan. It needs the turn.
 func (n *Node) look(ctx context.Context) (view.Status, error) {
-	s, err := view.FetchStatus(ctx, n.socket)
+	s, err := view.FetchStatus(ctx, n.peer)
 	if err != nil {
 		return s, err
 	}
-	all, err := view.FetchHolders(ctx, n.socket)
+	all, err := view.FetchHolders(ctx, n.peer)
 	if err != nil {
 		return s, err
 	}
@@ -88,7 +90,7 @@ func (n *Node) look(ctx context.Context) (view.Status, error) {
 	return s.WithPlan(n.plan.get(planEvery, [2]any{s.Reclaim.Counts.Deleted, len(s.Short)}, func() (view.Plan, error) {
 		ctx, cancel := context.WithTimeout(ctx, planLimit)
 		defer cancel()
-		return view.FetchPlan(ctx, n.socket)
+		return view.FetchPlan(ctx, n.peer)
 	})), nil
 }
 
@@ -123,6 +125,9 @@ func (n *Node) page(ctx context.Context, period time.Duration, timeline *explain
 		h.Samples = slices.Concat(h.Samples, present)
 		p = Panel(s, now, h, begin(h, from, now), now)
 	}
+	if s.Direct != nil && unread != nil {
+		unread = errors.New("there is no history: only a running cleave keeps one")
+	}
 	if missing := cmp.Or(unanswered, unread); missing != nil {
 		p.Problems = append(p.Problems, missing.Error())
 	}
@@ -143,15 +148,15 @@ func begin(h history.History, from, first time.Time) time.Time {
 	return first
 }
 
-// Report is the page for a file: a period, or all of the history for 0, with the events of a
-// timeline and the folders of the largest owners.
-func (n *Node) Report(ctx context.Context, period time.Duration, t explain.Timeline) (report.Page, error) {
-	page, err := n.page(ctx, cmp.Or(max(period, 0), history.Kept), &t)
+// Report is the page for a file: a period, or all of the history for 0, with the folders of the
+// largest owners, and the events of a timeline if one is given.
+func (n *Node) Report(ctx context.Context, period time.Duration, t *explain.Timeline) (report.Page, error) {
+	page, err := n.page(ctx, cmp.Or(max(period, 0), history.Kept), t)
 	if err != nil {
 		return page, err
 	}
 	p := &page.Panels[0]
-	if t.Note != "" {
+	if t != nil && t.Note != "" {
 		p.Problems = append(p.Problems, t.Note)
 	}
 	ctx, cancel := context.WithTimeout(ctx, searchLimit)

@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/du"
@@ -25,30 +24,34 @@ func (n *Node) reports(mux *http.ServeMux) {
 			send(w, contentType, func(b []byte) ([]byte, error) { return b, nil }, body.Bytes(), err)
 		})
 	}
+	add(gateway.ReadyPath, text, func(io.Writer, *http.Request) error { return nil })
 	add(gateway.MetricsPath, "text/plain; version=0.0.4; charset=utf-8", func(w io.Writer, r *http.Request) error {
-		return control.Asked("ask for the metrics", n.socket, control.Ask(r.Context(), n.socket, http.MethodGet, gateway.MetricsPath, w))
+		return n.peer.Ask(r.Context(), "ask for the metrics", http.MethodGet, gateway.MetricsPath, nil, w)
 	})
 	add(gateway.DisksPath, "application/json", func(w io.Writer, r *http.Request) error {
-		s, err := view.FetchStatus(r.Context(), n.socket)
+		s, err := view.FetchStatus(r.Context(), n.peer)
 		if err != nil {
 			return err
 		}
-		if s.Holders, err = view.FetchHolders(r.Context(), n.socket); err != nil {
+		if s.Holders, err = view.FetchHolders(r.Context(), n.peer); err != nil {
 			return err
 		}
 		return json.NewEncoder(w).Encode(s.Disks())
 	})
 	add(gateway.StatusPath, text, func(w io.Writer, r *http.Request) error {
-		s, err := view.Look(r.Context(), n.socket)
+		s, err := view.Look(r.Context(), n.peer)
 		if err != nil {
 			return err
+		}
+		if r.URL.Query().Get("all") == "" {
+			return s.WriteBrief(page.NewWriter(w), time.Now())
 		}
 		return s.WriteText(page.NewWriter(w), time.Now())
 	})
 	add(gateway.DuPath, text, func(w io.Writer, r *http.Request) error {
 		q := r.URL.Query()
 		most, _ := strconv.Atoi(q.Get("top")) //nolint:errcheck // 0 is the default
-		found, err := du.Fetch(r.Context(), n.socket, du.Request{
+		found, err := du.Fetch(r.Context(), n.peer, du.Request{
 			Namespace: q.Get("namespace"), Pod: q.Get("pod"), Container: q.Get("container"), Most: most, ByInodes: q.Get("unit") == "inodes",
 		})
 		if err != nil {
@@ -57,6 +60,6 @@ func (n *Node) reports(mux *http.ServeMux) {
 		return found.WriteText(page.NewWriter(w), time.Now())
 	})
 	add(gateway.ExplainPath, text, func(w io.Writer, r *http.Request) error {
-		return view.ExplainPod(r.Context(), page.NewWriter(w), n.socket, n.stateDir, r.URL.Query().Get("pod"))
+		return view.ExplainPod(r.Context(), page.NewWriter(w), n.peer, n.stateDir, r.URL.Query().Get("pod"))
 	})
 }

@@ -15,6 +15,8 @@ import (
 	"golang.org/x/net/netutil"
 
 	"github.com/cleave-cri/cleave/agent/control"
+	"github.com/cleave-cri/cleave/agent/view/gateway"
+	"github.com/cleave-cri/cleave/internal/shell"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 )
 
@@ -45,8 +47,8 @@ func (n *Node) ServeSocket(ctx context.Context, out io.Writer, path string) erro
 		return fmt.Errorf("serve the page: %w; --socket names another path", err)
 	}
 	l.SetUnlinkOnClose(true)
-	fmt.Fprintf(out, "Serving the page until Ctrl-C. On your own machine run\n\n  ssh -N -L 8080:%s root@%s\n\nand open http://localhost:8080/\n", path, page.Title)
-	return n.serve(ctx, l, access{})
+	fmt.Fprintf(out, "Serving the page until Ctrl-C. On your own machine run\n\n  ssh -N -L %s %s\n\nand open http://localhost:8080/\n", shell.Quote("8080:"+path), shell.Quote("root@"+page.Title))
+	return serve(ctx, l, n.handler(access{}))
 }
 
 // ServeTCP serves the page on a TCP address until ctx ends, to requests that have a new token.
@@ -71,12 +73,26 @@ func (n *Node) ServeTCP(ctx context.Context, out io.Writer, address string) erro
 	if !net.ParseIP(ip).IsLoopback() {
 		fmt.Fprintln(out, "\nThe connection is not encrypted. On an untrusted network use the socket with ssh.")
 	}
-	return n.serve(ctx, netutil.LimitListener(l, mostConnections), a)
+	return serve(ctx, netutil.LimitListener(l, mostConnections), n.handler(a))
 }
 
-func (n *Node) serve(ctx context.Context, l net.Listener, a access) error {
+// ServeDebugPod serves the page and the reports on a port of loopback until ctx ends, to requests that have a token.
+func (n *Node) ServeDebugPod(ctx context.Context, port int, token string) error {
+	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", fmt.Sprint("127.0.0.1:", port))
+	if err != nil {
+		return fmt.Errorf("%w; run the command again, which takes another port", err)
+	}
+	handler := n.handler(access{token: token})
+	return serve(ctx, netutil.LimitListener(l, mostConnections), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		limited, cancel := context.WithTimeout(r.Context(), gateway.AnswerWithin)
+		defer cancel()
+		handler.ServeHTTP(w, r.WithContext(limited))
+	}))
+}
+
+func serve(ctx context.Context, l net.Listener, h http.Handler) error {
 	server := &http.Server{
-		Handler: n.handler(a), MaxHeaderBytes: 64 << 10,
+		Handler: h, MaxHeaderBytes: 64 << 10,
 		ReadHeaderTimeout: control.Timeout, IdleTimeout: control.Timeout, ReadTimeout: time.Minute, WriteTimeout: time.Minute,
 	}
 	defer context.AfterFunc(ctx, func() { _ = server.Close() })() //nolint:errcheck // it is over

@@ -120,7 +120,7 @@ func New(n Node, plan view.Plan, now time.Time) View {
 	if k := s.Kubelet; k != nil && k.PID != 0 {
 		thresholds = k.Thresholds
 	}
-	if len(s.Short) > 0 {
+	if len(s.Short) > 0 || s.Direct != nil && len(s.Direct.Growing) > 0 {
 		v.Verdict = s.WithPlan(plan, nil).Verdict(now)
 	}
 	if r := s.Reclaim; r != nil {
@@ -238,10 +238,9 @@ func clamped(n uint64) int64 { return int64(min(n, math.MaxInt64)) }
 // planEvery is how often the plan is requested: making it costs more than the figures.
 const planEvery = 10 * time.Second
 
-// Source asks a running cleave for views.
+// Source asks for views.
 type Source struct {
-	// Socket is its control socket.
-	Socket string
+	Peer control.Peer
 
 	plan   view.Plan
 	planAt time.Time
@@ -252,18 +251,18 @@ type Source struct {
 // Fetch asks for a view.
 func (s *Source) Fetch(ctx context.Context) (View, error) {
 	var n Node
-	err := control.Ask(ctx, s.Socket, http.MethodGet, Path, &n)
+	err := s.Peer.Ask(ctx, "ask for the status", http.MethodGet, Path, nil, &n)
 	older := errors.Is(err, control.ErrNoRoute)
 	if older {
-		err = control.Ask(ctx, s.Socket, http.MethodGet, view.StatusPath, &n.Status)
+		n.Status, err = view.FetchStatus(ctx, s.Peer)
 	}
 	if err != nil {
-		return View{}, control.Asked("ask for the status", s.Socket, err)
+		return View{}, err
 	}
 	if n.Status.Reclaim == nil {
 		s.plan, s.problem = nil, nil
 	} else if time.Since(s.planAt) >= planEvery {
-		s.plan, s.problem = view.FetchPlan(ctx, s.Socket)
+		s.plan, s.problem = view.FetchPlan(ctx, s.Peer)
 		s.planAt = time.Now()
 	}
 	v := New(n, s.plan, time.Now())

@@ -271,7 +271,7 @@ func TestMarksAndBars(t *testing.T) {
 // TestNotRunning: without a running cleave, the message has the remedy.
 func TestNotRunning(t *testing.T) {
 	t.Parallel()
-	source := Source{Socket: filepath.Join(t.TempDir(), "none.sock")}
+	source := Source{Peer: control.Socket(filepath.Join(t.TempDir(), "none.sock"))}
 	if _, err := source.Fetch(t.Context()); !errors.Is(err, control.ErrNoCleave) || !strings.Contains(err.Error(), "cleave serve") {
 		t.Errorf("got %v", err)
 	}

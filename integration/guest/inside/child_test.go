@@ -16,6 +16,7 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/lab/guestnode"
@@ -176,7 +177,7 @@ func leadsTo(t *testing.T, want string) {
 func past(t *testing.T, want ...string) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("%q are connected past cleave", want), func() error {
-		s, err := view.FetchStatus(t.Context(), config.Default().Control.Endpoint.Path())
+		s, err := view.FetchStatus(t.Context(), control.Socket(config.Default().Control.Endpoint.Path()))
 		if err != nil || s.InPlaceOf == nil {
 			return fmt.Errorf("the status has %v: %w", s.InPlaceOf, err)
 		}

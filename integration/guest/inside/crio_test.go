@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
+	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/crio"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
@@ -262,7 +263,7 @@ func (c crioNode) node(ctx context.Context) (*corev1.Node, error) {
 
 // status is cleave's own status for mode crio.
 func (c crioNode) status(ctx context.Context) (crio.ModeStatus, error) {
-	s, err := view.FetchStatus(ctx, config.Default().Control.Endpoint.Path())
+	s, err := view.FetchStatus(ctx, control.Socket(config.Default().Control.Endpoint.Path()))
 	if err != nil {
 		return crio.ModeStatus{}, err
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/snapshotter"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
@@ -132,7 +133,7 @@ func TestQuotaNode(t *testing.T) {
 	})
 	t.Run("cleave's status counts both", func(t *testing.T) {
 		eventually(t, "the status", func() error {
-			s, err := view.FetchStatus(t.Context(), config.Default().Control.Endpoint.Path())
+			s, err := view.FetchStatus(t.Context(), control.Socket(config.Default().Control.Endpoint.Path()))
 			if err == nil && (s.Limits == nil || s.Limits.Limited != 2 || s.Limits.Without != 0 || s.Limits.Problem != "") {
 				err = fmt.Errorf("it is %+v", s.Limits)
 			}

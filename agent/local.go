@@ -1,0 +1,300 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+
+	"github.com/cleave-cri/cleave/agent/control"
+	"github.com/cleave-cri/cleave/agent/crio"
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/node/owners"
+	imagestore "github.com/cleave-cri/cleave/agent/store"
+	"github.com/cleave-cri/cleave/agent/upstream"
+	"github.com/cleave-cri/cleave/agent/view"
+	"github.com/cleave-cri/cleave/agent/view/du"
+	"github.com/cleave-cri/cleave/agent/view/top"
+	"github.com/cleave-cri/cleave/agent/wait"
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/fsstats/pace"
+	"github.com/cleave-cri/cleave/snapshot"
+)
+
+const (
+	// podsWithin is how long after its start a command still waits for the API server, and imagesWithin for the sizes
+	// of single images.
+	podsWithin, imagesWithin = 1500 * time.Millisecond, 10 * time.Second
+	// progressEvery is how often a command is told what is known so far.
+	progressEvery = 100 * time.Millisecond
+)
+
+// ErrNotRoot is the error of a command that would have to look at the node itself.
+var ErrNotRoot = errors.New("only root may read the node's disks and ask containerd: run it again with sudo")
+
+// LookOptions say how a command looks at a node on which cleave is not running.
+type LookOptions struct {
+	Version string
+	// FixedRuntime says that the configured socket is the runtime's, even if it is the default.
+	FixedRuntime bool
+	// KeepCurrent is for a command that asks again and again. Its questions don't wait for the first measurement.
+	KeepCurrent bool
+	// Notice gets the line that says that the command measures by itself.
+	Notice io.Writer
+	// Progress, unless nil, is called with what is known while a question waits for the measurement.
+	Progress func(view.Status)
+}
+
+// kubeletSockets are those that a kubelet uses to reach cleave.
+func kubeletSockets(cfg config.Config) []string {
+	return []string{cfg.Listen.Endpoint.Path(), crio.Endpoint}
+}
+
+// FindNode finds this machine's containerd and kubelet, for a command. fixedRuntime is as in [LookOptions].
+func FindNode(ctx context.Context, cfg config.Config, fixedRuntime bool) (node.Found, error) {
+	f, err := node.Find(ctx, cfg, fixedRuntime, kubeletSockets(cfg))
+	switch {
+	case err != nil:
+		return f, fmt.Errorf("%w: run it on a Kubernetes node, or name another socket than %s with --runtime-endpoint; `cleave simulate` needs no node", err, f.Config.Runtime.Endpoint.Path())
+	case os.Geteuid() != 0:
+		return f, ErrNotRoot
+	}
+	return f, nil
+}
+
+// Reach returns the running cleave. If none answers, it returns routes that answer from a node state that this process
+// makes until ctx ends. These only look: they neither change nor write anything.
+func Reach(ctx context.Context, cfg config.Config, o LookOptions) (control.Peer, error) {
+	socket := control.Socket(cfg.Control.Endpoint.Path())
+	why := "is not running"
+	switch err := socket.Ping(ctx); {
+	case err == nil:
+		return socket, nil
+	case ctx.Err() != nil:
+		return nil, context.Cause(ctx)
+	case errors.Is(err, fs.ErrPermission):
+		return nil, ErrNotRoot
+	case !errors.Is(err, control.ErrNotRunning):
+		why = "does not answer on " + string(socket)
+	}
+	found, err := FindNode(ctx, cfg, o.FixedRuntime)
+	if err != nil {
+		return nil, err
+	}
+	fmt.Fprintf(o.Notice, "cleave %s, so this command measures the node itself. It changes nothing.\n", why)
+	pace.LowerPriority()
+	l, err := startLocal(ctx, found, o)
+	if err != nil {
+		return nil, err
+	}
+	return l.routes(), nil
+}
+
+// local answers a command's questions from the command's own node state.
+type local struct {
+	LookOptions
+	*inspector
+	once *node.Once
+	conn *grpc.ClientConn
+	// searched is closed when the first verdict is complete; search begins the work for that.
+	searched chan struct{}
+	search   func()
+}
+
+func startLocal(ctx context.Context, found node.Found, o LookOptions) (*local, error) {
+	cfg, began := found.Config, time.Now()
+	cfg.Reclaim.Enabled, cfg.Reclaim.SpareHostPathWriters = false, false
+	conn, err := upstream.Connect(cfg.Runtime.Endpoint.Path(), upstream.Plain(cfg.Runtime.Endpoint.Path()))
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(ctx, func() { _ = conn.Close() }) //nolint:errcheck // it is over
+	reader := snapshot.NewReader(conn)
+	once, err := node.StartOnce(ctx, found, conn, reader, kubeletSockets(cfg), o.KeepCurrent)
+	if err != nil {
+		return nil, err
+	}
+	in := newInspector(cfg, once.Live(), once.Observer, conn, imagestore.NewCache(reader), zap.NewNop())
+	in.startedAt, in.largest.searcher.Workers, in.searcher.Workers = began, node.Workers, node.Workers
+	l := &local{LookOptions: o, inspector: in, once: once, conn: conn, searched: make(chan struct{})}
+	l.search = sync.OnceFunc(func() { go l.findVerdict(ctx) }) // ends with ctx, unless it hangs on a disk
+	return l, nil
+}
+
+func (l *local) routes() control.Routes {
+	finder := du.NewFinder(l.once.Now, l.once.Processes, l.node.FilesystemOf)
+	finder.Workers = node.Workers
+	return control.Routes{
+		"GET " + view.StatusPath: control.Without(func(ctx context.Context) (any, error) { return l.status(ctx, l.measured(ctx)), nil }),
+		"GET " + top.Path: control.Without(func(ctx context.Context) (any, error) {
+			state := l.measured(ctx)
+			return top.NodeOf(l.status(ctx, state), state), nil
+		}),
+		"GET " + view.PastPath: control.Without(func(ctx context.Context) (any, error) {
+			ctx, cancel := context.WithTimeout(ctx, explainWait)
+			defer cancel()
+			return l.evictions(ctx), nil
+		}),
+		"GET " + view.HoldersPath:  control.Without(func(ctx context.Context) (any, error) { l.measured(ctx); return l.holders(ctx) }),
+		"POST " + view.FoldersPath: control.With(l.folders),
+		"POST " + view.ExplainPath: control.With(func(ctx context.Context, r view.ExplainRequest) (any, error) {
+			if l.await(ctx); ctx.Err() != nil {
+				return nil, context.Cause(ctx)
+			}
+			return l.explain(ctx, r)
+		}),
+		"POST " + du.Path: control.With(func(ctx context.Context, r du.Request) (any, error) {
+			l.once.Survey(ctx)
+			if du.HasHostPaths(l.once.State(), r) { // who has written there is known only beside all other usage
+				l.once.Measure(ctx)
+			}
+			return finder.Find(ctx, r)
+		}),
+		"GET " + view.PlanPath: control.Without(func(ctx context.Context) (any, error) {
+			if err := imagestore.Reachable(ctx, l.conn); err != nil {
+				return nil, err
+			}
+			l.node.WantPods(ctx, 0)
+			l.once.MeasureOnce(ctx)
+			return l.plan(ctx)
+		}),
+	}
+}
+
+// findVerdict measures the node, and finds what else the verdict names: the largest folders and images, and the kubelet's
+// next victims.
+func (l *local) findVerdict(ctx context.Context) {
+	l.node.WantPods(ctx, 0)
+	l.once.MeasureOnce(ctx)
+	var images sync.WaitGroup
+	if s := view.StatusOf(l.once.State()); len(s.Short) > 0 || l.KeepCurrent {
+		listing, cancel := context.WithTimeout(ctx, imagesWithin)
+		defer cancel()
+		if l.once.Silent() == nil && (l.KeepCurrent || s.Names(node.HolderImages)) {
+			images.Go(func() { l.images.update(listing) })
+			images.Go(func() { l.unpullable.list(listing) })
+		}
+		l.searchLargest(ctx)
+	}
+	l.once.Measure(ctx)
+	l.searchLargest(ctx) // the second look may have changed the order
+	images.Wait()
+	if len(view.StatusOf(l.once.State()).Short) > 0 {
+		l.node.WantPods(ctx, podsWithin-time.Since(l.startedAt))
+	}
+	if ctx.Err() != nil {
+		return
+	}
+	if close(l.searched); l.KeepCurrent {
+		go l.images.run(ctx) // both end with ctx
+		l.watchShort(ctx)
+	}
+}
+
+// searchLargest finds the largest folders of the holders that the verdict names.
+func (l *local) searchLargest(ctx context.Context) {
+	s := view.StatusOf(l.once.State())
+	for _, short := range s.Short {
+		for _, h := range short.Top(s.Holders) {
+			if found, _ := l.largest.of(h, short.Inodes); len(found) > 0 {
+				continue
+			}
+			if ended := l.lookInto(ctx, h, short.Inodes); ended != nil {
+				wait.For(ctx, largestLimit, ended)
+			}
+		}
+	}
+}
+
+// await waits until the verdict is complete, or ctx ends.
+func (l *local) await(ctx context.Context) {
+	for l.search(); !l.complete() && ctx.Err() == nil; wait.For(ctx, progressEvery, l.searched) {
+		if l.Progress != nil {
+			l.Progress(l.soFar(l.once.Now()))
+		}
+	}
+}
+
+func (l *local) complete() bool {
+	select {
+	case <-l.searched:
+		return true
+	default:
+		return false
+	}
+}
+
+// measured is the node state for an answer. It is incomplete if ctx has ended, and at first for a command that asks again.
+func (l *local) measured(ctx context.Context) *node.State {
+	if l.search(); l.KeepCurrent {
+		l.once.Survey(ctx)
+	} else {
+		l.await(ctx)
+	}
+	return l.once.Now()
+}
+
+// status is the status of a node state.
+func (l *local) status(ctx context.Context, state *node.State) view.Status {
+	if !l.complete() {
+		return l.soFar(state)
+	}
+	s := l.known(state)
+	if l.KeepCurrent {
+		s = l.inspector.status(ctx, state)
+	}
+	if l.describe(&s, state); s.Runtime.Error == "" {
+		ctx, cancel := context.WithTimeout(ctx, lookWait)
+		defer cancel()
+		if named := runtimeStatus(ctx, l.conn, s.Runtime.Endpoint); named.Error == "" {
+			s.Runtime = named
+		}
+	}
+	return s
+}
+
+// soFar is the status of a node state that is still being measured. It waits for nothing.
+func (l *local) soFar(state *node.State) view.Status {
+	s := l.known(state)
+	l.describe(&s, state)
+	s.Direct.Partial, s.Direct.Counted = true, l.once.Counted()
+	s.Holders = slices.DeleteFunc(s.Holders, func(node.Holder) bool { return state.MeasuredAt.IsZero() })
+	return s
+}
+
+// describe adds what a status has in place of a daemon's.
+func (l *local) describe(s *view.Status, state *node.State) {
+	s.Version, s.Mode, s.Runtime.Endpoint = l.Version, view.ModeNone, l.cfg.Runtime.Endpoint.String()
+	s.Direct = &view.Direct{Growing: view.Growing(state)}
+	if err := l.once.Silent(); err != nil {
+		s.Runtime.Error = err.Error()
+	}
+}
+
+// PodNames are NAMESPACE/NAME of the node's pods, in order, for shell completion. It measures nothing.
+func PodNames(ctx context.Context, cfg config.Config, fixedRuntime bool) (names []string) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	if s, err := view.FetchStatus(ctx, control.Socket(cfg.Control.Endpoint.Path())); err == nil {
+		for _, p := range s.Pods {
+			names = append(names, p.Namespace+"/"+p.Name)
+		}
+	} else if f, err := FindNode(ctx, cfg, fixedRuntime); err == nil {
+		folders, _ := os.ReadDir(f.Config.Filesystems.Logs) //nolint:errcheck // then there are none
+		for _, folder := range folders {
+			if namespace, name, _, ok := owners.ParseLogFolder(folder.Name()); ok {
+				names = append(names, namespace+"/"+name)
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}

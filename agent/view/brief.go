@@ -1,0 +1,115 @@
+package view
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/page"
+)
+
+// WriteBrief prints the verdict, the disks, and what keeps cleave from knowing or doing its work. [Status.WriteText]
+// prints everything.
+func (s Status) WriteBrief(w io.Writer, now time.Time) error {
+	out := page.NewWriter(w)
+	s.writeVerdict(out, now)
+	if len(s.Short) == 0 { // otherwise the verdict has both
+		if commands := s.commandsAtRest(); len(commands) > 0 {
+			out.Printf("LOOK   %s\n", strings.Join(commands, "    "))
+		}
+		if s.Last != nil {
+			out.Printf("LAST   %s\n", s.Last.text(now))
+		}
+	}
+	s.Grew.write(out, now)
+	s.writeDisks(out)
+	for i, trouble := range s.troubles(now) {
+		out.Printf("%s! %s\n", "\n"[min(i, 1):], trouble)
+	}
+	return out.Err()
+}
+
+// commandsAtRest are the next commands if no disk is short.
+func (s Status) commandsAtRest() []string {
+	all := rooms(s.Filesystems, s.Kubelet.thresholds())
+	if len(all) == 0 || s.Direct == nil {
+		return nil
+	}
+	return append(s.commands(all[0], s.filesystem(all[0].Device), all[0].Top(s.Holders)), "cleave doctor")
+}
+
+// writeDisks prints a line for each filesystem.
+func (s Status) writeDisks(out *page.Writer) {
+	if len(s.Filesystems) == 0 {
+		return
+	}
+	out.Printf("\n")
+	tw, flush := out.Table()
+	defer flush()
+	tw.Printf("DISK\tMOUNTED ON\tSIZE\tUSED\tFREE\tINODES\tLARGEST\n")
+	for _, f := range s.Filesystems {
+		inodes := "-"
+		if used, ok := f.InodesUsed(); ok && *f.InodesTotal > 0 {
+			inodes = fmt.Sprintf("%.0f%%", 100*float64(used)/float64(*f.InodesTotal))
+		}
+		tw.Printf("%s\t%s\t%s\t%s\t%s\t%s\t%s\n", page.Name(cmp.Or(f.Source, f.Device.String())), page.Name(cmp.Or(f.Top, f.Mountpoint)),
+			page.Bytes(f.CapacityBytes), page.Bytes(f.UsedBytes), page.Bytes(f.AvailableBytes), inodes, s.largestOn(f))
+	}
+}
+
+// largestOn names the holders that have most of a filesystem, and the largest pod in any case.
+func (s Status) largestOn(f FilesystemStatus) string {
+	all := Short{Device: f.Device.String()}.Rank(s.Holders, len(s.Holders))
+	pod := slices.IndexFunc(all, func(h node.Holder) bool { return h.UID != "" })
+	var names []string
+	for i, h := range all {
+		if i < shownHolders && h.Bytes >= all[0].Bytes/100 || i == pod {
+			names = append(names, s.nameOf(h)+" "+page.Bytes(h.Bytes))
+		}
+	}
+	return cmp.Or(strings.Join(names, ", "), "-")
+}
+
+// nameOf is [HolderName], but does not say of what is still being measured that it has no owner.
+func (s Status) nameOf(h node.Holder) string {
+	if h.Name == node.HolderNone && s.partial() && h.AtLeast {
+		return "not measured yet"
+	}
+	return HolderName(h)
+}
+
+// troubles are the problems, and what else an operator has to know of the running cleave.
+func (s Status) troubles(now time.Time) []string {
+	out := s.Problems(now)
+	if s.Reclaim != nil && s.Reclaim.Paused != "" {
+		out = append(out, "cleave deletes and evicts nothing: paused "+s.Reclaim.Paused)
+	}
+	// The long form marks each of the others.
+	var all strings.Builder
+	s.writeDaemon(page.NewWriter(&all), now)
+	for line := range strings.Lines(all.String()) {
+		text, marked := strings.CutPrefix(strings.TrimSpace(line), "! ")
+		_, cause, _ := strings.Cut(text, ": ")
+		if marked && !slices.ContainsFunc(out, func(said string) bool { return cause != "" && strings.HasSuffix(said, cause) }) {
+			out = append(out, text)
+		}
+	}
+	return out
+}
+
+// Unowned is the usage without an owner on the disks of the kubelet and of containerd; 0 while some is not measured.
+func (s Status) Unowned() (bytes uint64) {
+	for _, f := range s.Filesystems {
+		if f.Unmeasured > 0 || s.partial() {
+			return 0
+		}
+		if len(f.Roles) > 0 && !f.Roles[0].Further() {
+			bytes += positive(f.UnattributedBytes)
+		}
+	}
+	return bytes
+}

@@ -1,0 +1,51 @@
+package main
+
+import (
+	"fmt"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"github.com/cleave-cri/cleave/agent/view/gateway"
+	"github.com/cleave-cri/cleave/agent/view/live"
+)
+
+func debugPodCommand() *cobra.Command {
+	var port int
+	cmd := &cobra.Command{
+		Use:   gateway.DebugCommand,
+		Short: "Answer kubectl cleave from a short-lived pod",
+		Long: `The container that "kubectl cleave" starts on a node without the Helm chart. It
+changes its root to the node's, which is mounted at ` + gateway.DebugHost + `, and serves the reports
+of "cleave view" on loopback to requests with the token that it reads from
+standard input. It exits when standard input ends or stays silent.`,
+		Args: cobra.NoArgs,
+	}
+	l := lookFlags(cmd, "state-dir")
+	l.quiet = true
+	cmd.Flags().IntVar(&port, "port", 0, "the port on loopback")
+	cmd.Flags().BoolVar(&l.keepCurrent, "keep-current", false, "go on measuring, for the page")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		ctx, token, err := gateway.Attached(cmd.Context(), cmd.InOrStdin())
+		if err != nil {
+			return err
+		}
+		if err := syscall.Chroot(gateway.DebugHost); err != nil {
+			return fmt.Errorf("change the root to %s: %w; this command is for the pod of `kubectl cleave`", gateway.DebugHost, err)
+		}
+		if err := syscall.Chdir("/"); err != nil {
+			return err
+		}
+		cfg, err := l.loadPassingFaults()
+		if err != nil {
+			return err
+		}
+		cmd.SetContext(ctx)
+		peer, err := l.reach(cmd, cfg)
+		if err != nil {
+			return err
+		}
+		return live.NewNode(peer, cfg.StateDir).ServeDebugPod(ctx, port, token)
+	}
+	return cmd
+}

@@ -1,0 +1,113 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/cleave-cri/cleave/agent"
+	"github.com/cleave-cri/cleave/agent/control"
+	"github.com/cleave-cri/cleave/agent/view/top"
+	"github.com/cleave-cri/cleave/config"
+)
+
+// withoutDaemon ends the help of the commands that need none.
+const withoutDaemon = `
+
+If cleave is not running, the command measures the node itself, even while
+containerd or the kubelet is down. It needs root, and changes nothing.`
+
+// errInterrupted ends a command that has printed what it knew at Ctrl-C.
+var errInterrupted = errors.New("interrupted before everything was measured")
+
+// looker has a command's questions answered by the running cleave, or else by this process.
+type looker struct {
+	*settings
+	// keepCurrent is for a command that asks again and again.
+	keepCurrent bool
+	// quiet leaves out the line that says that no cleave is running.
+	quiet    bool
+	progress top.Progress
+}
+
+// lookFlags adds the flags of such a command, and the further ones that are named.
+func lookFlags(cmd *cobra.Command, more ...string) *looker {
+	return &looker{settings: settingsFlags(cmd, append(more, "control", "runtime-endpoint")...)}
+}
+
+// reach returns who answers.
+func (l *looker) reach(cmd *cobra.Command, cfg config.Config) (control.Peer, error) {
+	// With nothing but a socket named, the question is for that process: scripts check it so.
+	if l.flags.Changed("control") && !l.fixedRuntime() && !l.flags.Changed("config") {
+		return control.Socket(cfg.Control.Endpoint.Path()), nil
+	}
+	o := agent.LookOptions{Version: programVersion(), FixedRuntime: l.fixedRuntime(), KeepCurrent: l.keepCurrent, Notice: cmd.ErrOrStderr(), Progress: l.progress.Show}
+	if l.quiet {
+		o.Notice = io.Discard
+	}
+	return agent.Reach(cmd.Context(), cfg, o)
+}
+
+// showProgress has the progress drawn if the output is a terminal.
+func (l *looker) showProgress(cmd *cobra.Command) {
+	_, toTerminal := top.Drawable(os.Stdout, os.Getenv("TERM"))
+	if screen, ok := top.Drawable(cmd.ErrOrStderr(), os.Getenv("TERM")); ok && toTerminal {
+		l.progress.Screen = screen
+	}
+}
+
+// print runs a function that asks and writes text, with the progress until then.
+func (l *looker) print(cmd *cobra.Command, cfg config.Config, write func(io.Writer, control.Peer) error) error {
+	peer, err := l.reach(cmd, cfg)
+	if err != nil {
+		return err
+	}
+	l.showProgress(cmd)
+	var text strings.Builder
+	err = write(&text, peer)
+	if _, unwritten := fmt.Fprint(cmd.OutOrStdout(), l.progress.End(text.String())); err == nil {
+		err = unwritten
+	}
+	if cmd.Context().Err() != nil {
+		return errInterrupted
+	}
+	return err
+}
+
+// lookFunc asks a peer for a command's page.
+type lookFunc func(ctx context.Context, cfg config.Config, peer control.Peer, args []string) (page, error)
+
+// lookCommand makes a command print a page, as text or for programs.
+func lookCommand(cmd *cobra.Command, fetch lookFunc, flags ...string) (*looker, *output) {
+	l, output := lookFlags(cmd, flags...), outputFlag(cmd)
+	cmd.PreRunE = output.check
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		cfg, err := l.load()
+		if err != nil {
+			return err
+		}
+		return l.print(cmd, cfg, func(w io.Writer, peer control.Peer) error {
+			answer, err := fetch(cmd.Context(), cfg, peer, args)
+			if err != nil {
+				return err
+			}
+			return output.writeTo(w, answer, func() error { return answer.WriteText(w, time.Now()) })
+		})
+	}
+	return l, output
+}
+
+// fixedRuntime says that a flag names the runtime's socket.
+func (s *settings) fixedRuntime() bool { return s.flags.Changed("runtime-endpoint") }
+
+// found is the configuration with the sockets and folders of this machine's containerd and kubelet.
+func (s *settings) found(ctx context.Context, cfg config.Config) config.Config {
+	f, _ := agent.FindNode(ctx, cfg, s.fixedRuntime()) //nolint:errcheck // the socket decides who may ask, and its error says more
+	return f.Config
+}
