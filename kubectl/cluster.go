@@ -1,6 +1,7 @@
-// Package kubectl is `kubectl cleave`: it asks the gateway pods of the Helm chart through
-// port-forwards, with the user's own rights. It builds for Linux, macOS and Windows, so of this
-// module it imports only agent/page, agent/view/gateway and kube/lease.
+// Package kubectl is `kubectl cleave`. With the user's own rights it asks the gateway pods of the Helm
+// chart through port-forwards; without the chart it asks the kubelets, or a short-lived pod of its
+// own. It builds for Linux, macOS and Windows, so of this module it imports only agent/page,
+// agent/view/gateway, internal/shell and kube/lease.
 package kubectl
 
 import (
@@ -18,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/client-go/rest"
 
+	"github.com/cleave-cri/cleave/agent/view/gateway"
 	"github.com/cleave-cri/cleave/kube/lease"
 )
 
@@ -27,15 +29,17 @@ const (
 	callLimit    = time.Minute
 )
 
-// Cluster is a cluster with the chart.
+// Cluster is a cluster, with or without the chart.
 type Cluster struct {
+	Debug DebugOptions
+
 	config *rest.Config
 	api    rest.Interface
 	// namespace is the chart's.
 	namespace string
 }
 
-// Connect prepares the client of a cluster that has the chart in a namespace.
+// Connect prepares the client of a cluster that may have the chart in a namespace.
 func Connect(config *rest.Config, namespace string) (*Cluster, error) {
 	api, err := lease.REST(config)
 	return &Cluster{config: config, api: api, namespace: namespace}, err
@@ -53,11 +57,18 @@ func get(ctx context.Context, r *rest.Request, into any) error {
 	return json.Unmarshal(body, into)
 }
 
-// refused says which right is missing, if that is what an error is about.
+// errMayNot begins the error for a missing right.
+var errMayNot = errors.New("you may not")
+
+// forbidden says whether the API server has refused something. A refused stream has the server's words, but not its status.
+func forbidden(err error) bool {
+	return apierrors.IsForbidden(err) || err != nil && strings.Contains(err.Error(), " is forbidden: ")
+}
+
+// refused says which right for the chart is missing, if that is what an error is about.
 func (c *Cluster) refused(what string, err error) error {
-	// A refused port-forward has the server's words, but not its status.
-	if apierrors.IsForbidden(err) || strings.Contains(err.Error(), " is forbidden: ") {
-		return fmt.Errorf("you may not %s in namespace %s: ask for the role cleave-viewer there, or name the chart's namespace with --cleave-namespace", what, c.namespace)
+	if forbidden(err) {
+		return fmt.Errorf("%w %s in namespace %s: ask for the role cleave-viewer there, or name the chart's namespace with --cleave-namespace", errMayNot, what, c.namespace)
 	}
 	return fmt.Errorf("%s in namespace %s: %w", what, c.namespace, err)
 }
@@ -72,15 +83,37 @@ func (c *Cluster) gateways(ctx context.Context, node string) ([]corev1.Pod, erro
 	if err := get(ctx, r, &list); err != nil {
 		return nil, c.refused("list pods", err)
 	}
-	pods := slices.DeleteFunc(list.Items, func(p corev1.Pod) bool { return p.DeletionTimestamp != nil || p.Spec.NodeName == "" })
-	switch {
-	case len(pods) > 0:
-		return pods, nil
-	case node != "":
-		return nil, fmt.Errorf("no pod of cleave in namespace %s runs on a node %q: `kubectl cleave` lists the nodes", c.namespace, node)
-	}
-	return nil, fmt.Errorf("namespace %s has no pod of cleave: name the chart's namespace with --cleave-namespace", c.namespace)
+	return slices.DeleteFunc(list.Items, func(p corev1.Pod) bool { return p.DeletionTimestamp != nil || p.Spec.NodeName == "" }), nil
 }
+
+// forwardTo is the way to one of the chart's pods.
+func (c *Cluster) forwardTo(pod corev1.Pod) forward {
+	return forward{cluster: c, pod: pod, port: gateway.ReportsPort, refused: c.refused}
+}
+
+func (c *Cluster) node(ctx context.Context, name string) (*corev1.Node, error) {
+	var node corev1.Node
+	switch err := get(ctx, c.api.Get().Prefix("api", "v1").Resource("nodes").Name(name), &node); {
+	case apierrors.IsNotFound(err):
+		return nil, fmt.Errorf("there is no node %q: `kubectl cleave` lists the nodes", name)
+	case forbidden(err):
+		return nil, fmt.Errorf("%w get nodes: ask for a cluster role that may", errMayNot)
+	case err != nil:
+		return nil, fmt.Errorf("get node %s: %w", name, err)
+	}
+	return &node, nil
+}
+
+// podsOn lists a node's pods that have not ended, of one namespace or without one of all.
+func (c *Cluster) podsOn(ctx context.Context, namespace, node string) ([]corev1.Pod, error) {
+	var list corev1.PodList
+	selector := fields.OneTermEqualSelector("spec.nodeName", node).String() + ",status.phase!=Succeeded,status.phase!=Failed"
+	err := get(ctx, c.api.Get().Prefix("api", "v1").NamespaceIfScoped(namespace, namespace != "").Resource("pods").Param("fieldSelector", selector), &list)
+	return list.Items, err
+}
+
+// errNoPod says that a namespace has no pod of a name.
+var errNoPod = errors.New("has no pod")
 
 // nodeOf finds the node of a pod.
 func (c *Cluster) nodeOf(ctx context.Context, namespace, name string) (string, error) {
@@ -88,9 +121,9 @@ func (c *Cluster) nodeOf(ctx context.Context, namespace, name string) (string, e
 	err := get(ctx, c.api.Get().Prefix("api", "v1").Namespace(namespace).Resource("pods").Name(name), &p)
 	switch {
 	case apierrors.IsNotFound(err):
-		return "", fmt.Errorf("namespace %s has no pod %s: name its namespace with -n, or the node of a pod that is gone with --node", namespace, name)
+		return "", fmt.Errorf("namespace %s %w %s: name its namespace with -n, or the node of a pod that is gone with --node", namespace, errNoPod, name)
 	case apierrors.IsForbidden(err):
-		return "", fmt.Errorf("you may not get pods in namespace %s: name the pod's node with --node", namespace)
+		return "", fmt.Errorf("%w get pods in namespace %s: name the pod's node with --node", errMayNot, namespace)
 	case err != nil:
 		return "", fmt.Errorf("find the node of pod %s/%s: %w", namespace, name, err)
 	case p.Spec.NodeName == "":

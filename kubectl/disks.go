@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/agent/view/gateway"
@@ -30,6 +31,8 @@ type Node struct {
 	Name    string         `json:"name"`
 	Disks   []gateway.Disk `json:"disks,omitempty"`
 	Problem string         `json:"problem,omitempty"`
+	// DiskPressure is the node's condition. It is read only in a cluster without the chart.
+	DiskPressure bool `json:"diskPressure,omitempty"`
 }
 
 // room is that of its fullest disk. A node that does not answer may be the worst.
@@ -43,25 +46,59 @@ func (n Node) room() float64 {
 // Nodes are in the order of their room, the least first.
 type Nodes []Node
 
-// Disks asks all nodes. It fails only if none answers, and all for the same reason.
+// Disks asks all nodes: the chart's pods, or else the kubelets. With the chart it fails if no node answers, and all for
+// the same reason.
 func (c *Cluster) Disks(ctx context.Context) (Nodes, error) {
 	pods, err := c.gateways(ctx, "")
+	if errors.Is(err, errMayNot) || err == nil && len(pods) == 0 {
+		return c.disksByKubelets(ctx, err)
+	}
 	if err != nil {
 		return nil, err
 	}
 	nodes := make(Nodes, len(pods))
+	for i, p := range pods {
+		nodes[i].Name = p.Spec.NodeName
+	}
+	err = nodes.ask(ctx, func(ctx context.Context, i int) (disks []gateway.Disk, _ error) {
+		body, err := c.forwardTo(pods[i]).get(ctx, gateway.DisksPath, nil)
+		if err == nil {
+			err = json.Unmarshal(body, &disks)
+		}
+		return disks, err
+	})
+	if first := nodes[0].Problem; err == nil && first != "" && !slices.ContainsFunc(nodes, func(n Node) bool { return n.Problem != first }) {
+		return nil, errors.New("no node answers: " + first)
+	}
+	return nodes, err
+}
+
+// disksByKubelets lists the nodes without the chart. noChart is why that can't be used; nil if it is not installed.
+func (c *Cluster) disksByKubelets(ctx context.Context, noChart error) (Nodes, error) {
+	var list corev1.NodeList
+	switch err := get(ctx, c.api.Get().AbsPath("/api/v1/nodes"), &list); {
+	case forbidden(err):
+		return nil, errors.Join(noChart, errors.New("without cleave's chart, you need a cluster role that may list nodes and get nodes/proxy"))
+	case err != nil:
+		return nil, fmt.Errorf("list the nodes: %w", err)
+	}
+	nodes := make(Nodes, len(list.Items))
+	for i := range list.Items {
+		nodes[i] = Node{Name: list.Items[i].Name, DiskPressure: underPressure(&list.Items[i])}
+	}
+	fmt.Fprintln(c.Debug.Notice, "These are the kubelets' figures, which miss some disks and owners. `kubectl cleave NODE` measures one node.")
+	return nodes, nodes.ask(ctx, func(ctx context.Context, i int) ([]gateway.Disk, error) { return c.askKubelet(ctx, list.Items[i].Name) })
+}
+
+// ask gets the disks of all nodes, and sorts the nodes.
+func (nodes Nodes) ask(ctx context.Context, disks func(context.Context, int) ([]gateway.Disk, error)) error {
 	var group errgroup.Group
 	group.SetLimit(nodesAtOnce)
-	for i, p := range pods {
-		group.Go(func() error {
+	for i := range nodes {
+		group.Go(func() (err error) {
 			asking, cancel := context.WithTimeout(ctx, nodeLimit)
 			defer cancel()
-			nodes[i].Name = p.Spec.NodeName
-			body, err := forward{c, p}.get(asking, gateway.DisksPath, nil)
-			if err == nil {
-				err = json.Unmarshal(body, &nodes[i].Disks)
-			}
-			switch {
+			switch nodes[i].Disks, err = disks(asking, i); {
 			case err != nil:
 				nodes[i].Problem = err.Error()
 			case len(nodes[i].Disks) == 0:
@@ -70,14 +107,12 @@ func (c *Cluster) Disks(ctx context.Context) (Nodes, error) {
 			return ctx.Err()
 		})
 	}
-	if err := group.Wait(); err != nil {
-		return nil, err
-	}
-	if first := nodes[0].Problem; first != "" && !slices.ContainsFunc(nodes, func(n Node) bool { return n.Problem != first }) {
-		return nil, errors.New("no node answers: " + first)
-	}
-	slices.SortFunc(nodes, func(a, b Node) int { return cmp.Or(cmp.Compare(a.room(), b.room()), cmp.Compare(a.Name, b.Name)) })
-	return nodes, nil
+	err := group.Wait()
+	calm := func(n Node) int { return map[bool]int{false: 1}[n.DiskPressure] }
+	slices.SortFunc(nodes, func(a, b Node) int {
+		return cmp.Or(cmp.Compare(calm(a), calm(b)), cmp.Compare(a.room(), b.room()), cmp.Compare(a.Name, b.Name))
+	})
+	return err
 }
 
 // WriteText writes a line for each disk, and below them one for each node that did not answer.
@@ -85,7 +120,14 @@ func (nodes Nodes) WriteText(w io.Writer) error {
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(table, "NODE\tDISK\tSTATE\tFREE\tOF\tTHRESHOLD\tMOST USED BY\tHOLDS")
 	for _, n := range nodes {
-		for _, d := range n.Disks {
+		if n.Problem == errNoProxy.Error() || n.DiskPressure && len(n.Disks) == 0 {
+			fmt.Fprintf(table, "%s\t-\t%s\t-\t-\t-\t-\t-\n", n.Name, map[bool]string{true: "DiskPressure", false: "no DiskPressure"}[n.DiskPressure])
+		}
+		for i, d := range n.Disks {
+			state := stateOf(d)
+			if n.DiskPressure && i == 0 && !d.Short { // a soft threshold, or the time after a shortage
+				state = "DiskPressure"
+			}
 			amount, threshold := page.Bytes, "none"
 			if d.Inodes {
 				amount = func(n uint64) string { return strconv.FormatUint(n, 10) + " inodes" }
@@ -94,14 +136,17 @@ func (nodes Nodes) WriteText(w io.Writer) error {
 				threshold = amount(d.Threshold)
 			}
 			fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
-				n.Name, page.Name(d.Device), stateOf(d), amount(d.Available), amount(d.Capacity), threshold, page.Name(cmp.Or(d.Largest, "-")), page.Name(d.Holds))
+				n.Name, page.Name(d.Device), state, amount(d.Available), amount(d.Capacity), threshold, page.Name(cmp.Or(d.Largest, "-")), page.Name(d.Holds))
 		}
 	}
 	err := table.Flush()
 	for _, n := range nodes {
-		if n.Problem != "" {
+		if n.Problem != "" && n.Problem != errNoProxy.Error() {
 			fmt.Fprintf(w, "! %s: %s\n", n.Name, n.Problem)
 		}
+	}
+	if slices.ContainsFunc(nodes, func(n Node) bool { return n.Problem == errNoProxy.Error() }) {
+		fmt.Fprintf(w, "! %s\n", errNoProxy)
 	}
 	return err
 }

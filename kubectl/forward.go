@@ -15,24 +15,32 @@ import (
 	"k8s.io/client-go/tools/portforward"
 	"k8s.io/client-go/transport/spdy"
 	"k8s.io/streaming/pkg/httpstream"
-
-	"github.com/cleave-cri/cleave/agent/view/gateway"
 )
 
 // maxAnswerBytes bounds what is read from a node.
 const maxAnswerBytes = 32 << 20
 
-// forward sends each request through a port-forward of its own to a gateway pod. It opens no local
+// forward sends each request through a port-forward of its own to a pod. It opens no local
 // port.
 type forward struct {
 	cluster *Cluster
 	pod     corev1.Pod
+	// token is empty for the chart's pods, which have a network of their own.
+	port, token string
+	// refused words an error of the API server.
+	refused func(what string, err error) error
 }
 
 // RoundTrip implements [http.RoundTripper].
 func (f forward) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err := notServing(f.pod); err != nil {
 		return nil, err
+	}
+	if f.token != "" {
+		r = r.Clone(r.Context())
+		query := r.URL.Query()
+		query.Set("token", f.token)
+		r.URL.RawQuery = query.Encode()
 	}
 	type result struct {
 		answer *http.Response
@@ -62,7 +70,7 @@ func (f forward) exchange(r *http.Request) (*http.Response, error) {
 	for i, kind := range []string{corev1.StreamTypeError, corev1.StreamTypeData} {
 		headers := http.Header{}
 		headers.Set(corev1.StreamType, kind)
-		headers.Set(corev1.PortHeader, gateway.ReportsPort)
+		headers.Set(corev1.PortHeader, f.port)
 		headers.Set(corev1.PortForwardRequestIDHeader, "0")
 		if streams[i], err = conn.CreateStream(headers); err != nil {
 			return nil, fmt.Errorf("forward a port of pod %s: %w", f.pod.Name, err)
@@ -98,7 +106,7 @@ func ask(stream io.ReadWriter, r *http.Request) (*http.Response, error) {
 // dial connects as kubectl does: by WebSocket, or by SPDY where that is refused.
 func (f forward) dial() (httpstream.Connection, error) {
 	c := f.cluster
-	at := c.api.Post().AbsPath("/api/v1/namespaces", c.namespace, "pods", f.pod.Name, "portforward").URL()
+	at := c.api.Post().AbsPath("/api/v1/namespaces", f.pod.Namespace, "pods", f.pod.Name, "portforward").URL()
 	transport, upgrader, err := spdy.RoundTripperFor(c.config)
 	if err != nil {
 		return nil, err
@@ -110,7 +118,7 @@ func (f forward) dial() (httpstream.Connection, error) {
 	dialer := portforward.NewFallbackDialerForStreaming(websocket, spdy.NewDialerForStreaming(upgrader, &http.Client{Transport: transport}, http.MethodPost, at), func(error) bool { return true })
 	conn, _, err := dialer.Dial(portforward.PortForwardProtocolV1Name)
 	if err != nil {
-		return nil, c.refused("forward ports of pods", err)
+		return nil, f.refused("forward ports of pods", err)
 	}
 	return conn, nil
 }

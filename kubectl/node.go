@@ -4,12 +4,16 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/subtle"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strconv"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/cleave-cri/cleave/agent/view/gateway"
 )
@@ -17,29 +21,51 @@ import (
 // Pod names a pod, and its node if the API server is not to be asked for that.
 type Pod struct{ Namespace, Name, Node string }
 
-func (c *Cluster) gatewayOf(ctx context.Context, node string) (forward, error) {
-	pods, err := c.gateways(ctx, node)
-	if err != nil {
-		return forward{}, err
+// reach returns the way to the pod that answers for a node: the chart's, or else one that it starts. The caller has to call
+// end, unless there is an error.
+func (c *Cluster) reach(ctx context.Context, node string, forPage bool) (_ forward, end func(), _ error) {
+	var noChart error
+	if !c.Debug.Always {
+		var pods []corev1.Pod
+		if pods, noChart = c.gateways(ctx, node); len(pods) > 0 {
+			return c.forwardTo(pods[0]), func() {}, nil
+		}
+		if noChart != nil && !errors.Is(noChart, errMayNot) {
+			return forward{}, nil, noChart
+		}
 	}
-	return forward{c, pods[0]}, nil
+	f, end, err := c.startDebugPod(ctx, node, forPage)
+	if errors.Is(err, errMayNot) && noChart != nil {
+		err = fmt.Errorf("with cleave's chart: %w\nwithout it: %w", noChart, err)
+	}
+	return f, end, err
 }
 
 // report writes a node's answer.
 func (c *Cluster) report(ctx context.Context, w io.Writer, node, path string, query url.Values) error {
-	f, err := c.gatewayOf(ctx, node)
+	f, end, err := c.reach(ctx, node, false)
+	if errors.Is(err, errNotStarted) {
+		if path == gateway.StatusPath {
+			fmt.Fprint(w, c.kubeletsView(ctx, node))
+		}
+		return fmt.Errorf("%w. On the node itself `cleave` works even then", err)
+	}
 	if err != nil {
 		return err
 	}
+	defer end()
 	ctx, cancel := context.WithTimeout(ctx, callLimit)
 	defer cancel()
 	body, err := f.get(ctx, path, query)
 	if err != nil {
 		return fmt.Errorf("node %s: %w", node, err)
 	}
-	_, err = w.Write(body)
+	_, err = w.Write(ownCommands.ReplaceAll(body, []byte("${1}kubectl $2")))
 	return err
 }
+
+// ownCommands finds the commands in a verdict's line LOOK that this plugin has, too.
+var ownCommands = regexp.MustCompile(`(?m)(^LOOK   |\S    )(cleave (?:du|explain) )`)
 
 func (c *Cluster) reportOf(ctx context.Context, w io.Writer, p Pod, path string, query url.Values) (err error) {
 	if p.Node == "" {
@@ -51,12 +77,23 @@ func (c *Cluster) reportOf(ctx context.Context, w io.Writer, p Pod, path string,
 }
 
 // Status writes `cleave status` of a node.
-func (c *Cluster) Status(ctx context.Context, w io.Writer, node string) error {
-	return c.report(ctx, w, node, gateway.StatusPath, nil)
+func (c *Cluster) Status(ctx context.Context, w io.Writer, node string, all bool) error {
+	query := url.Values{}
+	if all {
+		query.Set("all", "1")
+	}
+	return c.report(ctx, w, node, gateway.StatusPath, query)
 }
 
-// Du writes `cleave du` of a pod, or of one of its containers.
+// Du writes `cleave du` of a pod, or of one of its containers. If the namespace has no such pod, the names of pod and
+// container are taken for those of a namespace and a pod.
 func (c *Cluster) Du(ctx context.Context, w io.Writer, p Pod, container string, top int, inodes bool) error {
+	if container != "" {
+		_, unknown := c.nodeOf(ctx, p.Namespace, p.Name)
+		if _, err := c.nodeOf(ctx, p.Name, container); unknown != nil && (err == nil || errors.Is(unknown, errNoPod) && p.Node == "") {
+			p.Namespace, p.Name, container = p.Name, container, ""
+		}
+	}
 	query := url.Values{"namespace": {p.Namespace}, "pod": {p.Name}, "container": {container}, "top": {strconv.Itoa(top)}}
 	if inodes {
 		query.Set("unit", "inodes")
@@ -72,12 +109,13 @@ func (c *Cluster) Explain(ctx context.Context, w io.Writer, p Pod) error {
 // View serves a node's page on a port of the loopback until ctx ends; 0 takes a free one. Other
 // users of this machine reach that port too, so each request needs the token in the printed link.
 func (c *Cluster) View(ctx context.Context, w io.Writer, node string, port int) error {
-	if err := c.Status(ctx, io.Discard, node); err != nil {
-		return err
-	}
-	f, err := c.gatewayOf(ctx, node)
+	f, end, err := c.reach(ctx, node, true)
 	if err != nil {
 		return err
+	}
+	defer end()
+	if _, err := f.get(ctx, gateway.StatusPath, nil); err != nil {
+		return fmt.Errorf("node %s: %w", node, err)
 	}
 	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", "127.0.0.1:"+strconv.Itoa(port))
 	if err != nil {

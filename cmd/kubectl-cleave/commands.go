@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/cleave-cri/cleave/agent/page"
@@ -21,13 +22,19 @@ type session struct {
 func root() *cobra.Command {
 	var s session
 	var chart, output string
+	var debug kubectl.DebugOptions
 	rules, overrides := clientcmd.NewDefaultClientConfigLoadingRules(), &clientcmd.ConfigOverrides{}
 	cmd := &cobra.Command{
 		Use:   "kubectl-cleave [NODE]",
 		Short: "Show the disks of all nodes, the fullest first, or the status of one",
 		Long: `Show the disks of all nodes, the fullest first. With NODE, show "cleave status"
-of that node. It asks the pods of cleave's Helm chart through port-forwards, for
-which the role cleave-viewer has the rights.`,
+of that node: which disk is short, who fills it, and what happens next.
+
+Where cleave's Helm chart is installed, it asks the chart's pods, for which the
+role cleave-viewer has the rights. Without the chart, the list has the kubelets'
+figures, and a question about one node or pod starts a short-lived pod there.
+That pod has root's rights on the node, only reads, pulls no image, and also
+starts under DiskPressure.`,
 		Args: cobra.MaximumNArgs(1), Version: version, SilenceUsage: true, SilenceErrors: true,
 		Annotations:       map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl cleave"},
 		CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true},
@@ -38,6 +45,11 @@ which the role cleave-viewer has the rights.`,
 	flags.StringVar(&overrides.AuthInfo.Impersonate, "as", "", "the `user` to impersonate")
 	flags.StringVarP(&overrides.Context.Namespace, "namespace", "n", "", "the `namespace` of POD")
 	flags.StringVar(&chart, "cleave-namespace", "cleave", "the `namespace` of the Helm chart")
+	flags.StringVar(&debug.Namespace, "debug-namespace", "kube-system", "the `namespace` of the short-lived pod")
+	flags.StringVar(&debug.Image, "image", "", "cleave's `image` for the short-lived pod, or with --program any image; default: one that the node has")
+	flags.StringVar(&debug.Program, "program", "", "the `file` of cleave that is sent to the short-lived pod; default: the one beside this plugin or in PATH")
+	flags.BoolVar(&debug.Always, "debug-pod", false, "start the short-lived pod even if the chart has a pod on the node")
+	all := cmd.Flags().BoolP("all", "a", false, "with NODE: also show the layout, each disk by kind of data, and the largest pods")
 	cmd.Flags().StringVarP(&output, "output", "o", "text", "for all nodes: text or json")
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		cmd.SetOut(page.NewWriter(cmd.OutOrStdout())) // a node's answer must not control the terminal
@@ -55,7 +67,10 @@ which the role cleave-viewer has the rights.`,
 		if err != nil {
 			return fmt.Errorf("read the kubeconfig: %w", err)
 		}
+		config.QPS, config.WarningHandler = -1, rest.NoWarnings{} // it limits its own calls, and says what its pod may do
 		s.Cluster, err = kubectl.Connect(config, chart)
+		debug.Notice = page.NewWriter(cmd.ErrOrStderr())
+		s.Debug = debug
 		return err
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -63,7 +78,7 @@ which the role cleave-viewer has the rights.`,
 			return fmt.Errorf("--output %q: choose text, or for all nodes json", output)
 		}
 		if len(args) > 0 {
-			return s.Status(cmd.Context(), cmd.OutOrStdout(), nodeName(args[0]))
+			return s.Status(cmd.Context(), cmd.OutOrStdout(), nodeName(args[0]), *all)
 		}
 		nodes, err := s.Disks(cmd.Context())
 		switch {
@@ -78,6 +93,16 @@ which the role cleave-viewer has the rights.`,
 	return cmd
 }
 
+// one accepts one argument, and otherwise asks for it.
+func one(what, hint string) cobra.PositionalArgs {
+	return func(_ *cobra.Command, args []string) error {
+		if len(args) != 1 || args[0] == "" {
+			return fmt.Errorf("name one %s: %s", what, hint)
+		}
+		return nil
+	}
+}
+
 // nodeName also takes what `kubectl get nodes -o name` prints.
 func nodeName(arg string) string { return strings.TrimPrefix(arg, "node/") }
 
@@ -86,19 +111,23 @@ func nodeFlag(cmd *cobra.Command) *string {
 }
 
 func (s *session) du() *cobra.Command {
-	cmd := &cobra.Command{Use: "du POD[/CONTAINER]", Short: "Find the largest folders and files of a pod", Args: cobra.ExactArgs(1)}
+	cmd := &cobra.Command{Use: "du [NAMESPACE/]POD[/CONTAINER]", Short: "Find the largest folders and files of a pod", Args: one("pod", "`kubectl cleave NODE` lists the largest")}
 	node := nodeFlag(cmd)
 	top := cmd.Flags().Int("top", 10, "how many folders and files to list for each volume, layer and log folder")
 	inodes := cmd.Flags().Bool("inodes", false, "sort by inodes instead of bytes")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		name, container, _ := strings.Cut(args[0], "/")
-		return s.Du(cmd.Context(), cmd.OutOrStdout(), kubectl.Pod{Namespace: s.namespace, Name: name, Node: *node}, container, *top, *inodes)
+		p, names := kubectl.Pod{Namespace: s.namespace, Node: *node}, strings.SplitN(args[0], "/", 3)
+		if len(names) == 3 {
+			p.Namespace, names = names[0], names[1:]
+		}
+		p.Name = names[0]
+		return s.Du(cmd.Context(), cmd.OutOrStdout(), p, strings.Join(names[1:], ""), *top, *inodes)
 	}
 	return cmd
 }
 
 func (s *session) explain() *cobra.Command {
-	cmd := &cobra.Command{Use: "explain [NAMESPACE/]POD", Short: "Say where a pod ranks for eviction, or why it was evicted", Args: cobra.ExactArgs(1)}
+	cmd := &cobra.Command{Use: "explain [NAMESPACE/]POD", Short: "Say where a pod ranks for eviction, or why it was evicted", Args: one("pod", "`kubectl cleave NODE` lists the largest")}
 	node := nodeFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		p := kubectl.Pod{Namespace: s.namespace, Name: args[0], Node: *node}
@@ -111,7 +140,7 @@ func (s *session) explain() *cobra.Command {
 }
 
 func (s *session) view() *cobra.Command {
-	cmd := &cobra.Command{Use: "view NODE", Short: "Serve a node's page on this machine", Args: cobra.ExactArgs(1)}
+	cmd := &cobra.Command{Use: "view NODE", Short: "Serve a node's page on this machine", Args: one("node", "`kubectl cleave` lists them")}
 	port := cmd.Flags().Int("port", 0, "the local port; 0 takes a free one")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return s.View(cmd.Context(), cmd.OutOrStdout(), nodeName(args[0]), *port)

@@ -253,15 +253,15 @@ func (r rollout) testPlugin(t *testing.T) {
 		}, metav1.CreateOptions{})
 		check(t, err)
 	}
+	r.says(t, "These are the kubelets' figures", "--cleave-namespace", "default")
 	r.says(t, "large-file", "--as", "cleave-viewer", "du", "writer", "--node", "good")
 	for args, want := range map[string]string{
 		"--as stranger":                "you may not list pods in namespace cleave: ask for the role cleave-viewer",
 		"--as lister good":             "you may not forward ports of pods in namespace cleave",
 		"--as cleave-viewer du writer": "you may not get pods in namespace default: name the pod's node with --node",
 		"--as stranger rollout":        "you may not list leases",
-		"nowhere":                      `runs on a node "nowhere"`,
+		"nowhere":                      `there is no node "nowhere"`,
 		"explain gone":                 "has no pod gone",
-		"--cleave-namespace default":   "has no pod of cleave",
 	} {
 		if out, err := r.try(t, append([]string{r.plugin}, strings.Fields(args)...)...); err == nil || !strings.Contains(out, want) {
 			t.Errorf("kubectl cleave %s: want a refusal with %q, got %s", args, want, out)

@@ -30,10 +30,11 @@ func nodeFile(name string) rootfs.File {
 // NodeOptions of one node. Name is required.
 type NodeOptions struct {
 	Name string
-	// RootBytes, Disks and Prepare are as in [nspawn.Options].
-	RootBytes int64
-	Disks     map[string]disk.Spec
-	Prepare   func(root string) error
+	// RootBytes, RootMkfsArgs, Disks and Prepare are as in [nspawn.Options].
+	RootBytes    int64
+	RootMkfsArgs []string
+	Disks        map[string]disk.Spec
+	Prepare      func(root string) error
 }
 
 // A Node is a machine of the cluster, with containerd, ctr, crictl, the kubelet, kubeadm and
@@ -73,7 +74,7 @@ func (c *Cluster) Boot(ctx context.Context, o NodeOptions) (*Node, error) {
 		weight = 20 // all other nodes wait for it
 	}
 	m, err := nspawn.Boot(ctx, c.run, nspawn.Options{
-		System: c.system, Name: o.Name, RootBytes: o.RootBytes, Disks: o.Disks, Network: c.network, Weight: weight,
+		System: c.system, Name: o.Name, RootBytes: o.RootBytes, RootMkfsArgs: o.RootMkfsArgs, Disks: o.Disks, Network: c.network, Weight: weight,
 		Binds: append([]nspawn.Bind{
 			{Host: p.Containerd, Machine: "/usr/local/bin/containerd"},
 			{Host: p.Shim, Machine: "/usr/local/bin/containerd-shim-runc-v2"},

@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/cleave-cri/cleave/kubectl"
 )
 
 // file is an entry of an archive.
@@ -64,11 +66,19 @@ func withLicence(name, program string) (map[string]file, error) {
 	return map[string]file{name: {content, true}, "LICENSE": {content: licence}}, err
 }
 
-// programArchive needs no units: `cleave install` writes them.
-func (r release) programArchive(to, program string) error {
+// programArchive needs no units: `cleave install` writes them. forNodes are the programs that the plugin sends to
+// nodes, by architecture.
+func (r release) programArchive(to, program string, forNodes map[string]string) error {
 	files, err := withLicence(filepath.Base(program), program)
 	if err != nil {
 		return err
+	}
+	for architecture, sent := range forNodes {
+		content, err := os.ReadFile(sent)
+		if err != nil {
+			return err
+		}
+		files[kubectl.ProgramName(architecture)] = file{content, true}
 	}
 	return r.writeArchive(to, files)
 }

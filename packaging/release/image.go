@@ -71,7 +71,7 @@ func (r release) imageOf(architecture, program string) (v1.Image, error) {
 	image, err := mutate.ConfigFile(mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON), &v1.ConfigFile{
 		OS: "linux", Architecture: architecture, Created: v1.Time{Time: r.time}, RootFS: v1.RootFS{Type: "layers"},
 		Config: v1.Config{Entrypoint: []string{"/cleave"}, Labels: map[string]string{
-			ocispec.AnnotationVersion: r.version, ocispec.AnnotationLicenses: "Apache-2.0", ocispec.AnnotationSource: "https://github.com/cleave-cri/cleave",
+			ocispec.AnnotationVersion: r.version, ocispec.AnnotationLicenses: "Apache-2.0", ocispec.AnnotationSource: home,
 		}},
 	})
 	if err != nil {

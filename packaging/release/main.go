@@ -1,5 +1,5 @@
 // Command release makes the files of a release from the programs that `make release` has built:
-// archives, the container image, the Helm chart, bills of materials and checksums. The same inputs
+// archives, the container image, the Helm chart, the krew manifest, bills of materials and checksums. The same inputs
 // give the same bytes.
 package main
 
@@ -38,18 +38,25 @@ func (r release) make() error {
 	if err != nil || len(programs) == 0 || r.version == "" || r.out == "" {
 		return errors.Join(errors.New("give -version, -out, and -programs with at least one program"), err)
 	}
-	forImage := map[string]string{}
+	forNodes := map[string]string{} // by architecture
+	for _, program := range programs {
+		if filepath.Base(program) == "cleave" {
+			forNodes[strings.TrimPrefix(filepath.Base(filepath.Dir(program)), "linux_")] = program
+		}
+	}
+	var platforms, plugins []string
 	for _, program := range programs {
 		name, platform := strings.TrimSuffix(filepath.Base(program), ".exe"), filepath.Base(filepath.Dir(program))
 		base := filepath.Join(r.out, name+"_"+r.version+"_"+platform)
-		if err := errors.Join(r.programArchive(base+".tar.gz", program), r.billOfMaterials(base+".cdx.json", name, program)); err != nil {
+		var sent map[string]string
+		if name == plugin {
+			sent, platforms, plugins = forNodes, append(platforms, platform), append(plugins, base+".tar.gz")
+		}
+		if err := errors.Join(r.programArchive(base+".tar.gz", program, sent), r.billOfMaterials(base+".cdx.json", name, program)); err != nil {
 			return err
 		}
-		if name == "cleave" {
-			forImage[strings.TrimPrefix(platform, "linux_")] = program
-		}
 	}
-	if err := errors.Join(r.image(forImage), r.chart()); err != nil {
+	if err := errors.Join(r.image(forNodes), r.chart(), r.krewManifest(platforms, plugins)); err != nil {
 		return err
 	}
 	return r.checksums()

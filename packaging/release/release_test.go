@@ -32,12 +32,14 @@ func TestFilesOfARelease(t *testing.T) {
 	}
 	r := release{version: "1.2.3+4.gabc", programs: t.TempDir(), out: t.TempDir()}
 	sh(t, r.programs, "mkdir linux_amd64 linux_arm64; ln -s "+own+" linux_amd64/cleave; ln -s "+own+" linux_arm64/cleave")
+	sh(t, r.programs, "mkdir windows_amd64; ln -s "+own+" windows_amd64/kubectl-cleave.exe")
 	if err := r.make(); err != nil {
 		t.Fatal(err)
 	}
 	said := sh(t, r.out, `sha256sum --check SHA256SUMS; tar tvf cleave_*_linux_arm64.tar.gz; tar xOf cleave-*.tgz cleave/Chart.yaml; cat *amd64.cdx.json
-		mkdir image; tar xf cleave_*_image.tar -C image; cat image/index.json`)
-	for _, want := range []string{"-rwxr-xr-x 0/0", "\nversion: 1.2.3+4.gabc\nappVersion: 1.2.3+4.gabc", "pkg:golang/stdlib@1.", `"1.2.3_4.gabc"`} {
+		mkdir image; tar xf cleave_*_image.tar -C image; cat image/index.json
+		tar tf kubectl-cleave_*.tar.gz; grep -A1 "sha256: .$(sha256sum kubectl-cleave_*.tar.gz | cut -c-64)" cleave.krew.yaml`)
+	for _, want := range []string{"cleave_linux_arm64\nkubectl-cleave.exe", "bin: kubectl-cleave.exe", "-rwxr-xr-x 0/0", "\nversion: 1.2.3+4.gabc\nappVersion: 1.2.3+4.gabc", "pkg:golang/stdlib@1.", `"1.2.3_4.gabc"`} {
 		if !strings.Contains(said, want) {
 			t.Errorf("%q is missing in\n%s", want, said)
 		}

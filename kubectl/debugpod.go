@@ -1,0 +1,263 @@
+package kubectl
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	mathrand "math/rand/v2"
+	"net/http"
+	"strings"
+	"time"
+
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/remotecommand"
+
+	"github.com/cleave-cri/cleave/agent/view/gateway"
+)
+
+const (
+	// startWithin is how long the pod may take to start, and then again to get its program and to listen.
+	startWithin = 90 * time.Second
+	pollEvery   = 250 * time.Millisecond
+	// heartbeatEvery is how often the pod is told that the plugin is still there.
+	heartbeatEvery = 250 * time.Millisecond
+	// removeWithin bounds the request that removes the Job.
+	removeWithin = 10 * time.Second
+)
+
+// DebugOptions are the settings of the short-lived pod that answers for a node without the chart.
+type DebugOptions struct {
+	Namespace string
+	// Image and Program are as the flags of these names say; both may be empty.
+	Image, Program string
+	// Always starts the pod even if the chart has one on the node.
+	Always bool
+	// Notice is told what the pod may do.
+	Notice io.Writer
+}
+
+// errNotStarted says that the node has not run the pod, although the cluster has accepted it.
+var errNotStarted = errors.New("the node has not started the pod")
+
+// errEvicted says that the kubelet has refused the pod for DiskPressure.
+var errEvicted = fmt.Errorf("%w: the kubelet has refused it", errNotStarted)
+
+// startDebugPod starts the pod on a node, and returns when it answers. The caller has to call end, unless there is an
+// error. The cluster removes the pod by itself if this process can't.
+func (c *Cluster) startDebugPod(ctx context.Context, name string, forPage bool) (_ forward, end func(), _ error) {
+	node, err := c.node(ctx, name)
+	if err != nil {
+		return forward{}, nil, err
+	}
+	spec := debugSpec{node: node, critical: underPressure(node), forPage: forPage, port: 20000 + mathrand.IntN(10000)} //nolint:gosec // no secret
+	if spec.image, spec.program, err = c.imageAndProgram(ctx, node); err != nil {
+		return forward{}, nil, err
+	}
+	f, end, err := c.runDebugPod(ctx, spec)
+	if errors.Is(err, errEvicted) && !spec.critical { // the node's condition lags behind the kubelet
+		spec.critical = true
+		return c.runDebugPod(ctx, spec)
+	}
+	return f, end, err
+}
+
+func (c *Cluster) runDebugPod(ctx context.Context, spec debugSpec) (_ forward, _ func(), err error) {
+	job := spec.job(c.Debug.Namespace)
+	if err := c.mayRun(ctx, spec, job); err != nil {
+		return forward{}, nil, err
+	}
+	fmt.Fprintln(c.Debug.Notice, spec.notice(job))
+	attached, detach := context.WithCancel(ctx)
+	end := func() { detach(); c.remove(ctx, job) }
+	defer func() {
+		if err != nil {
+			end()
+		}
+	}()
+	if err := c.create(ctx, c.jobs(c.api.Post()), job); err != nil {
+		return forward{}, nil, c.debugRefused("create a Job", err)
+	}
+	f := forward{cluster: c, port: fmt.Sprint(spec.port), token: rand.Text(), refused: c.debugRefused}
+	if f.pod, err = c.awaitRunning(ctx, job); err != nil {
+		return forward{}, nil, err
+	}
+	detached := make(chan error, 1)
+	go func() { detached <- c.attach(attached, f, spec.program) }() // ends with end
+	var unanswered error
+	err = wait.PollUntilContextTimeout(ctx, pollEvery, startWithin, false, func(ctx context.Context) (bool, error) {
+		select {
+		case err := <-detached:
+			return false, err
+		default:
+		}
+		if _, unanswered = f.get(ctx, gateway.ReadyPath, nil); errors.Is(unanswered, errMayNot) {
+			return false, unanswered
+		}
+		return unanswered == nil, nil
+	})
+	if wait.Interrupted(err) && ctx.Err() == nil {
+		err = fmt.Errorf("the pod has not answered within %s: %w", startWithin, cmp.Or(unanswered, err))
+	}
+	return f, end, err
+}
+
+func (c *Cluster) jobs(r *rest.Request) *rest.Request {
+	return r.AbsPath("/apis/batch/v1/namespaces", c.Debug.Namespace, "jobs")
+}
+
+func (c *Cluster) create(ctx context.Context, r *rest.Request, object any) error {
+	body, err := json.Marshal(object)
+	if err != nil {
+		return err
+	}
+	return r.SetHeader("Content-Type", "application/json").Body(body).Timeout(callLimit).Do(ctx).Error()
+}
+
+// mayRun checks that the cluster would accept the Job's pod, which it otherwise reports only in an event, and that the
+// pod would displace no other.
+func (c *Cluster) mayRun(ctx context.Context, spec debugSpec, job *batchv1.Job) error {
+	pod := corev1.Pod{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"}, ObjectMeta: job.ObjectMeta, Spec: job.Spec.Template.Spec}
+	if err := c.create(ctx, c.api.Post().AbsPath("/api/v1/namespaces", job.Namespace, "pods").Param("dryRun", metav1.DryRunAll), pod); err != nil {
+		return c.debugRefused("create a pod", err)
+	}
+	if !spec.critical {
+		return nil
+	}
+	// The kubelet makes room for a critical pod by evicting others (pkg/kubelet/preemption). This one requests only its place.
+	pods, err := c.podsOn(ctx, "", spec.node.Name)
+	switch most := spec.node.Status.Allocatable.Pods().Value(); {
+	case err != nil:
+		return fmt.Errorf("%w: under DiskPressure it has to be a critical pod, which may displace another, so the node's pods have to be counted first: %w", errNotStarted, err)
+	case int64(len(pods)) >= most:
+		return fmt.Errorf("%w: it has %d of %d pods, and its kubelet would evict one to make room", errNotStarted, len(pods), most)
+	}
+	return nil
+}
+
+// debugRefused says what is needed if the cluster refuses something for the pod.
+func (c *Cluster) debugRefused(what string, err error) error {
+	const other = "or name another namespace with --debug-namespace"
+	switch namespace, text := c.Debug.Namespace, err.Error(); {
+	case strings.Contains(text, "violates PodSecurity"):
+		return fmt.Errorf("the Pod Security level of namespace %s forbids a pod that reads the node: label it pod-security.kubernetes.io/enforce=privileged, %s", namespace, other)
+	case strings.Contains(text, " cannot ") && forbidden(err): // RBAC's wording; admission refuses with the same status
+		return fmt.Errorf("%w %s in namespace %s: ask for a role there that may create and delete jobs, create and list pods, and create pods/attach and pods/portforward, %s", errMayNot, what, namespace, other)
+	case forbidden(err):
+		return fmt.Errorf("%s in namespace %s: %w; have that policy exempt it, %s", what, namespace, err, other)
+	}
+	return fmt.Errorf("%s in namespace %s: %w", what, c.Debug.Namespace, err)
+}
+
+// remove deletes the Job and its pod, also after ctx has ended.
+func (c *Cluster) remove(ctx context.Context, job *batchv1.Job) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeWithin)
+	defer cancel()
+	err := c.jobs(c.api.Delete()).Suffix(job.Name).Param("propagationPolicy", string(metav1.DeletePropagationBackground)).Do(ctx).Error()
+	if err != nil && !apierrors.IsNotFound(err) && !forbidden(err) {
+		fmt.Fprintf(c.Debug.Notice, "The Job %s/%s was not deleted (%v). Its pod ends by itself, and the cluster then removes both.\n", job.Namespace, job.Name, err)
+	}
+}
+
+// awaitRunning waits until the Job's pod runs, or will not.
+func (c *Cluster) awaitRunning(ctx context.Context, job *batchv1.Job) (pod corev1.Pod, _ error) {
+	warning := ""
+	err := wait.PollUntilContextTimeout(ctx, pollEvery, startWithin, false, func(ctx context.Context) (bool, error) {
+		var list corev1.PodList
+		if err := get(ctx, c.api.Get().AbsPath("/api/v1/namespaces", job.Namespace, "pods").Param("labelSelector", batchv1.JobNameLabel+"="+job.Name), &list); err != nil {
+			return false, c.debugRefused("list pods", err)
+		}
+		if len(list.Items) == 0 {
+			warning = cmp.Or(c.lastWarning(ctx, job.ObjectMeta), "the Job controller has made no pod")
+			return false, nil
+		}
+		if pod = list.Items[0]; pod.Status.Phase == corev1.PodRunning {
+			return true, nil
+		}
+		warning = cmp.Or(c.lastWarning(ctx, pod.ObjectMeta), "its kubelet has not reported on it")
+		return false, notStarting(pod, warning)
+	})
+	if wait.Interrupted(err) || errors.Is(err, context.DeadlineExceeded) {
+		err = cmp.Or(context.Cause(ctx), fmt.Errorf("%w within %s: %s", errNotStarted, startWithin, warning))
+	}
+	return pod, err
+}
+
+// notStarting says why a pod will not run; nil while it still may.
+func notStarting(pod corev1.Pod, warning string) error {
+	switch {
+	case pod.Status.Reason == "Evicted":
+		return fmt.Errorf("%w: %s", errEvicted, pod.Status.Message)
+	case pod.Status.Reason != "":
+		return fmt.Errorf("%w: %s", errNotStarted, pod.Status.Message)
+	case strings.Contains(warning, "no space left on device"):
+		return fmt.Errorf("%w: not even root can write to its disk", errNotStarted)
+	case strings.Contains(warning, "hostPath type check failed"):
+		return fmt.Errorf("%w: it lacks a folder of the usual programs; name cleave's own image with --image", errNotStarted)
+	}
+	for _, s := range pod.Status.ContainerStatuses {
+		if ended := s.State.Terminated; ended != nil {
+			return fmt.Errorf("%w: %s; --image alone names cleave's own image, and with --program any other", errNotStarted, cmp.Or(strings.TrimSpace(ended.Message), ended.Reason))
+		}
+		if w := s.State.Waiting; w != nil && w.Reason != "ContainerCreating" {
+			return fmt.Errorf("%w: %s: %s; --image names another image", errNotStarted, w.Reason, w.Message)
+		}
+	}
+	return nil
+}
+
+// lastWarning is the last such event of an object; empty if there is none, or it can't be read.
+func (c *Cluster) lastWarning(ctx context.Context, of metav1.ObjectMeta) string {
+	var events corev1.EventList
+	r := c.api.Get().AbsPath("/api/v1/namespaces", of.Namespace, "events").Param("fieldSelector", "type=Warning,involvedObject.name="+of.Name)
+	if get(ctx, r, &events) != nil || len(events.Items) == 0 {
+		return ""
+	}
+	return events.Items[len(events.Items)-1].Message
+}
+
+// attach sends the program to the pod, and then heartbeats until ctx ends. The error says why it has ended.
+func (c *Cluster) attach(ctx context.Context, f forward, program []byte) error {
+	at := c.api.Post().AbsPath("/api/v1/namespaces", f.pod.Namespace, "pods", f.pod.Name, "attach").
+		Param("container", debugContainer).Param("stdin", "true").Param("stderr", "true").URL()
+	websocket, errWebsocket := remotecommand.NewWebSocketExecutor(c.config, http.MethodGet, at.String())
+	spdy, errSPDY := remotecommand.NewSPDYExecutor(c.config, http.MethodPost, at)
+	if err := errors.Join(errWebsocket, errSPDY); err != nil {
+		return err
+	}
+	stdin := bytes.NewReader(program)
+	executor, err := remotecommand.NewFallbackExecutor(websocket, spdy, func(error) bool { return ctx.Err() == nil && stdin.Len() == len(program) })
+	if err != nil {
+		return err
+	}
+	var said strings.Builder
+	beats := heartbeats{done: ctx.Done(), line: "\n" + gateway.HeartbeatPrefix + f.token + "\n"}
+	if err := executor.StreamWithContext(ctx, remotecommand.StreamOptions{Stdin: io.MultiReader(stdin, beats), Stderr: &said}); err != nil {
+		return c.debugRefused("attach to a pod", err)
+	}
+	return fmt.Errorf("the pod has ended: %s", cmp.Or(strings.TrimSpace(said.String()), "it gave no reason"))
+}
+
+// heartbeats reads as one line again and again, with pauses, until done is closed.
+type heartbeats struct {
+	done <-chan struct{}
+	line string
+}
+
+func (h heartbeats) Read(b []byte) (int, error) {
+	select {
+	case <-h.done:
+		return 0, io.EOF
+	case <-time.After(heartbeatEvery):
+		return copy(b, h.line), nil
+	}
+}
