@@ -71,6 +71,8 @@ func run(ctx context.Context, args []string) error {
 		return benchIdle(ctx, *scale)
 	case "fill":
 		return benchFill(ctx, *cleave, *also, *scale)
+	case "first-answer":
+		return benchFirstAnswer(ctx, *cleave, *scale, parts(*only, "ext4,xfs"))
 	case "react":
 		return benchReact(ctx, *cleave, *scale, parts(*only, "kubelet,cleave"))
 	case "page":
@@ -84,7 +86,7 @@ func run(ctx context.Context, args []string) error {
 	case helperReplay:
 		return serveReplay(ctx, flags.Arg(1))
 	default:
-		return errors.New("say what to measure: proxy, redirect, snapshotter, store, records, walk, idle, fill or react")
+		return errors.New("say what to measure: proxy, redirect, snapshotter, store, records, walk, idle, fill, first-answer or react")
 	}
 }
 

@@ -51,7 +51,7 @@ func needs(w row) string {
 	if w.root {
 		all = append(all, "root")
 	}
-	all = append(all, map[string]string{"guest": "qemu", "nspawn": "systemd-nspawn", "browser": "Chromium"}[w.distro], w.needs)
+	all = append(all, map[string]string{"guest": "qemu", "nspawn": "systemd-nspawn", "browser": "Chromium", "gdu": "gdu"}[w.distro], w.needs)
 	if all = slices.DeleteFunc(all, func(s string) bool { return s == "" }); len(all) == 0 {
 		return "-"
 	}

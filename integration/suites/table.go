@@ -10,7 +10,7 @@ type row struct {
 	takes string // on two cores, once the peers are built
 
 	root     bool     // it needs root; missing packages of the distribution are installed first
-	distro   string   // another set of such packages: "guest", "nspawn" or "browser"
+	distro   string   // another set of such packages: "guest", "nspawn", "browser" or "gdu"
 	needs    string   // what else the machine must have
 	peers    []string // what the toolchain builds first
 	build    bool     // bin/cleave is built first
@@ -135,7 +135,7 @@ func suites() []row {
 		takes: "3 min", root: true, peers: []string{"kube-apiserver", "etcd"},
 		steps: []step{goTest{name: "kube", env: "CLEAVE_KUBE=long", packages: "./integration/kube", flags: "-timeout 20m -parallel 4"}},
 	}, {
-		name: "test-status", about: "The first lines of `cleave status` on ten nodes with a full disk, and the history",
+		name: "test-status", about: "The first lines of `cleave status` on ten nodes with a full disk, with a daemon and without, and the history",
 		takes: "3 min", root: true,
 		steps: []step{goTest{name: "status", env: "CLEAVE_STATUS=long", packages: "./integration/status", flags: "-timeout 30m"}},
 	}, {
@@ -238,6 +238,10 @@ func suites() []row {
 		name: "test-cluster-disks", about: "In a cluster by kubeadm, disks fill that the kubelet does not watch, and the host writes",
 		takes: "5 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		steps: []step{goTest{name: "cluster-disks", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestDisks$", noRace: true}},
+	}, {
+		name: "test-cluster-first-answer", about: "In a cluster by kubeadm with nothing installed: kubectl cleave, and cleave on a full node without containerd",
+		takes: "5 min", root: true, distro: "nspawn", peers: containerd("etcd"),
+		steps: []step{goTest{name: "cluster-first-answer", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestFirstAnswer$", noRace: true}},
 	}, {
 		name: "test-cluster-writers", about: "In a cluster by kubeadm, a writer fills a disk beside eight bystanders, with cleave and without; prints the counts",
 		takes: "45 min", root: true, distro: "nspawn", peers: containerd("etcd"),
@@ -349,6 +353,11 @@ func benchmarks() []row {
 		name: "bench-fill", about: "What cleave takes of a core at rest and while the host fills a disk, and how much it slows that writer",
 		takes: "8 min", root: true, build: true, peers: containerd(), vars: []variable{program, {"ALSO", "", "another build, measured at rest beside it"}},
 		steps: []step{command(bench + "-also=${ALSO} fill")},
+	}, {
+		name: "bench-first-answer", about: "How long `cleave status` takes without a daemon, beside du and gdu: 100 pods, 2 million inodes",
+		takes: "20 min", root: true, distro: "gdu", needs: "quiet", build: true, peers: containerd(),
+		vars:  []variable{program, {"FILESYSTEMS", "ext4,xfs", "those of the nodes"}, {"SCALE", "1", "multiplies the inodes"}},
+		steps: []step{command(bench + "-only ${FILESYSTEMS} -scale ${SCALE} first-answer")},
 	}, {
 		name: "bench-walk", about: "What measuring 200 000 files costs, beside containerd's walk, Go's and du",
 		takes: "minutes", root: true,

@@ -9,6 +9,7 @@
 //	go run ./integration/toolchain deps guest                install those that booting a guest needs
 //	go run ./integration/toolchain deps nspawn               install those that booting a machine under systemd-nspawn needs
 //	go run ./integration/toolchain deps browser              install those that tests of the page need
+//	go run ./integration/toolchain deps gdu                  install gdu, for a benchmark
 package main
 
 import (
@@ -36,7 +37,7 @@ func main() {
 }
 
 func run(ctx context.Context, args []string, out, progress io.Writer) error {
-	const usage = "usage: toolchain get NAME... | get all | list | releases | deps [guest|nspawn|browser]"
+	const usage = "usage: toolchain get NAME... | get all | list | releases | deps [guest|nspawn|browser|gdu]"
 	if len(args) == 0 {
 		return fmt.Errorf("%s", usage)
 	}
@@ -60,7 +61,7 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 		return nil
 	case args[0] == "deps" && len(args) == 1:
 		return distro.Tests.Ensure(ctx, progress)
-	case args[0] == "deps" && len(args) == 2 && slices.Contains([]distro.Set{distro.Guest, distro.Nspawn, distro.Browser}, distro.Set(args[1])):
+	case args[0] == "deps" && len(args) == 2 && slices.Contains([]distro.Set{distro.Guest, distro.Nspawn, distro.Browser, distro.Gdu}, distro.Set(args[1])):
 		return distro.Set(args[1]).Ensure(ctx, progress)
 	}
 	return fmt.Errorf("%s; names are %s", usage, strings.Join(bin.Names(), ", "))

@@ -37,9 +37,14 @@ const (
 	Nspawn Set = "nspawn"
 	// Browser is what the tests of the page need in addition.
 	Browser Set = "browser"
+	// Gdu is the program that the first answer is compared with.
+	Gdu Set = "gdu"
 )
 
 func (s Set) needs() []need {
+	if s == Gdu {
+		return []need{{"gdu", "gdu", command("gdu")}}
+	}
 	if s == Browser {
 		return []need{
 			{"chromium", "chromium", command("chromium")},
@@ -154,6 +159,9 @@ func (s Set) who() string {
 	}
 	if s == Browser {
 		return "tests of the page"
+	}
+	if s == Gdu {
+		return "the benchmark of the first answer"
 	}
 	return "tests and demo"
 }
