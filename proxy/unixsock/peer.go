@@ -1,6 +1,7 @@
 package unixsock
 
 import (
+	"context"
 	"fmt"
 	"net"
 
@@ -32,4 +33,19 @@ func PeerOf(conn *net.UnixConn) (Peer, error) {
 		return Peer{}, fmt.Errorf("ask who is at the other end: %w", credErr)
 	}
 	return Peer{PID: cred.Pid, UID: cred.Uid, GID: cred.Gid}, nil
+}
+
+// Listener is the process that listens on a socket; 0 if there is none, or it is in another PID namespace.
+func Listener(ctx context.Context, path string) int {
+	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", path)
+	if err != nil {
+		return 0
+	}
+	defer conn.Close() //nolint:errcheck // nothing was sent
+	unix, ok := conn.(*net.UnixConn)
+	if !ok {
+		return 0
+	}
+	peer, _ := PeerOf(unix) //nolint:errcheck // then it is 0
+	return int(peer.PID)
 }
