@@ -74,7 +74,7 @@ func FindNode(ctx context.Context, cfg config.Config, fixedRuntime bool) (node.F
 // makes until ctx ends. These only look: they neither change nor write anything.
 func Reach(ctx context.Context, cfg config.Config, o LookOptions) (control.Peer, error) {
 	socket := control.Socket(cfg.Control.Endpoint.Path())
-	why := "is not running"
+	why := "No cleave is running here"
 	switch err := socket.Ping(ctx); {
 	case err == nil:
 		return socket, nil
@@ -83,13 +83,13 @@ func Reach(ctx context.Context, cfg config.Config, o LookOptions) (control.Peer,
 	case errors.Is(err, fs.ErrPermission):
 		return nil, ErrNotRoot
 	case !errors.Is(err, control.ErrNotRunning):
-		why = "does not answer on " + string(socket)
+		why = "The cleave on " + string(socket) + " does not answer"
 	}
 	found, err := FindNode(ctx, cfg, o.FixedRuntime)
 	if err != nil {
 		return nil, err
 	}
-	fmt.Fprintf(o.Notice, "cleave %s, so this command measures the node itself. It changes nothing.\n", why)
+	fmt.Fprintf(o.Notice, "%s, so this command measures the node itself. It changes nothing.\n", why)
 	pace.LowerPriority()
 	l, err := startLocal(ctx, found, o)
 	if err != nil {

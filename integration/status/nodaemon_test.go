@@ -59,7 +59,7 @@ func (n *fullNode) saysAlone(t *testing.T, args string, patterns ...string) stri
 const (
 	works  = `^exit status 0\n`
 	fails  = `^exit status 1\n`
-	notice = `\ncleave is not running, so this command measures the node itself[^\n]*\n`
+	notice = `\nNo cleave is running here, so this command measures the node itself[^\n]*\n`
 )
 
 // growth is what only a daemon knows, or only a command without one.
