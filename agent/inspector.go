@@ -11,7 +11,6 @@ import (
 	"github.com/cleave-cri/cleave/agent/logspeed"
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
-	"github.com/cleave-cri/cleave/agent/view/du"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/snapshot"
@@ -41,8 +40,6 @@ type inspector struct {
 	largest     largestCache
 	logs        logspeed.Meter
 	hostWriters hostWriters
-	// searcher finds the folders that the page asks for.
-	searcher du.Searcher
 }
 
 func newInspector(cfg config.Config, n node.Live, observer *node.Observer, conn *grpc.ClientConn, store *snapshot.Cache, log *zap.Logger) *inspector {

@@ -42,6 +42,8 @@ type largestCache struct {
 	searcher du.Searcher
 	// last searches in a pod that is about to be evicted, which waits for no other search.
 	last du.Searcher
+	// forPage finds the folders that the page asks for.
+	forPage du.Searcher
 
 	mu    sync.Mutex
 	found map[largestOf]largestFound // guarded by mu
@@ -178,7 +180,7 @@ func disjoint(all []node.KnownUsage, size func(node.KnownUsage) uint64) (out []n
 
 // entriesPerSecond is how many files may be examined with measuring's share of a core; 0 is no limit.
 func (in *inspector) entriesPerSecond() int {
-	if in.searcher.Workers > 0 {
+	if in.largest.searcher.Workers > 0 {
 		return 0 // a person is waiting
 	}
 	return max(in.cfg.Measure.MaxCorePercent, 1) * entriesPerPercent

@@ -123,7 +123,7 @@ func startLocal(ctx context.Context, found node.Found, o LookOptions) (*local, e
 		return nil, err
 	}
 	in := newInspector(cfg, once.Live(), once.Observer, conn, imagestore.NewCache(reader), zap.NewNop())
-	in.startedAt, in.largest.searcher.Workers, in.searcher.Workers = began, node.Workers, node.Workers
+	in.startedAt, in.largest.searcher.Workers, in.largest.forPage.Workers = began, node.Workers, node.Workers
 	l := &local{LookOptions: o, inspector: in, once: once, conn: conn, searched: make(chan struct{})}
 	l.search = sync.OnceFunc(func() { go l.findVerdict(ctx) }) // ends with ctx, unless it hangs on a disk
 	return l, nil

@@ -74,6 +74,8 @@ type Timeline struct {
 	Events []Event `json:"events"`
 	// Note says why something is missing at the end; empty if nothing is missing.
 	Note string `json:"note,omitempty"`
+	// Unread is why the rest of the file was not read, which Note says too; nil if it was read to its end.
+	Unread error `json:"-"`
 }
 
 // ReadTimeline makes a timeline from a file of records, or a flight recorder's file. since leaves
@@ -97,7 +99,7 @@ func VisitTimeline(file string, since time.Time, pod string, visit func(record.R
 	})
 	if err != nil && len(t.Events) > 0 { // the events before the error are good
 		note.WriteString(err.Error())
-		err = nil
+		t.Unread, err = err, nil
 	}
 	if errors.Is(err, os.ErrNotExist) {
 		err = fmt.Errorf("%w: decisions are recorded only with reclaim.enabled", err)

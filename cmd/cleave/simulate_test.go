@@ -32,6 +32,15 @@ func TestSimulateRecordExplainReplay(t *testing.T) {
 	if _, err := run(t, "simulate", example, "--record", records); !errors.Is(err, fs.ErrExist) {
 		t.Errorf("records are written over: %v", err)
 	}
+	whole, err := os.ReadFile(records)
+	if err != nil {
+		t.Fatal(err)
+	}
+	damaged := filepath.Join(t.TempDir(), "damaged.jsonl")
+	write(t, damaged, "%s<<<<<<<\n%[1]s", whole)
+	if out, err = run(t, "timeline", damaged); err == nil || out != "" {
+		t.Errorf("the timeline shows a part of a damaged file: %v\n%s", err, out)
+	}
 	if out, err = run(t, "simulate", example, "--json", "--compare"); err != nil {
 		t.Error(err)
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -54,13 +55,13 @@ func timelineCommand() *cobra.Command {
 				if len(args) > 0 && html != "" {
 					var p report.Page
 					p, shown, err = report.OfRecords(file, from, pod)
-					return write(p, err)
+					return write(p, cmp.Or(err, shown.Unread))
 				}
 				shown, err = explain.ReadTimeline(file, from, pod)
 				return err
 			})
 			if len(args) > 0 {
-				return shown, err
+				return shown, cmp.Or(err, shown.Unread)
 			}
 			if errors.Is(err, fs.ErrPermission) {
 				return nil, fmt.Errorf("%w: run it as root", err)

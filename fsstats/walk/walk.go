@@ -30,8 +30,8 @@
 // each inode that has more than one name and is not a directory, up to maxLinked of those; [Result]
 // says what happens beyond that. At most maxOpen + 3 descriptors are open per worker at any depth.
 //
-// Further workers shorten the time if there are cores for them, or if the tree is not cached and the
-// disk answers in parallel. They cost processor time: leave them out if nothing waits for the figure.
+// Further workers shorten the time if there are cores for them (CTD-113), or if the tree is not cached
+// and the disk answers in parallel. They cost processor time: leave them out if nothing waits for the figure.
 package walk
 
 import (

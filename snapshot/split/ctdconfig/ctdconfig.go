@@ -3,7 +3,7 @@
 // pure function of containerd's present configuration, and changes nothing else in it.
 //
 // It knows containerd's configuration and nothing of the snapshotter itself. cmd may import
-// it; it imports nothing of this module.
+// it; of this module it imports only config/strict.
 package ctdconfig
 
 import (
@@ -20,6 +20,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/pelletier/go-toml/v2"
+
+	"github.com/cleave-cri/cleave/config/strict"
 )
 
 // Snapshotter is the split snapshotter's name in containerd. It can't be "overlayfs": with
@@ -129,7 +131,7 @@ func (p Plan) Err() error {
 	for _, c := range p.Conflicts {
 		lines = append(lines, "  "+c.String())
 	}
-	if p.ImportLine != "" {
+	if lines = strict.Abridge(lines); p.ImportLine != "" {
 		lines = append(lines, "  "+p.ImportHint+":", "    "+p.ImportLine)
 	}
 	return fmt.Errorf("%w:\n%s", ErrConflict, strings.Join(lines, "\n"))
