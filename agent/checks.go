@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc"
 
@@ -193,7 +194,11 @@ func examineLogs(ctx context.Context, socket string) []doctor.Result {
 func kubeletPodsCheck(client kubeletapi.Client, s kubelet.Settings) doctor.Check {
 	return doctor.Check{Name: "pods of the kubelet", Run: func(ctx context.Context) doctor.Result {
 		const lost = "cleave's evictions stop if the API server is unreachable for 5 minutes"
+		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+		defer cancel()
 		switch _, err := client.Pods(ctx, s); {
+		case ctx.Err() != nil:
+			return doctor.Warned("the kubelet has not listed its pods within 3 s; "+lost, "check the kubelet, and the API server, which it asks who may see them")
 		case err == nil:
 			return doctor.Passed("the kubelet lists its pods, so cleave knows them without the API server")
 		case errors.Is(err, kubeletapi.ErrNotAllowed), errors.Is(err, kubeletapi.ErrNoCredentials), errors.Is(err, kubeletapi.ErrNoServer):

@@ -9,13 +9,16 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/crio"
+	"github.com/cleave-cri/cleave/agent/kubeletapi"
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/node/owners"
 	imagestore "github.com/cleave-cri/cleave/agent/store"
@@ -107,6 +110,8 @@ type local struct {
 	// searched is closed when the first verdict is complete; search begins the work for that.
 	searched chan struct{}
 	search   func()
+	// pressure is since when the node has DiskPressure.
+	pressure atomic.Pointer[time.Time]
 }
 
 func startLocal(ctx context.Context, found node.Found, o LookOptions) (*local, error) {
@@ -131,7 +136,7 @@ func startLocal(ctx context.Context, found node.Found, o LookOptions) (*local, e
 
 func (l *local) routes() control.Routes {
 	finder := du.NewFinder(l.once.Now, l.once.Processes, l.node.FilesystemOf)
-	finder.Workers = node.Workers
+	finder.Workers, finder.WholeHostPaths = node.Workers, true
 	return control.Routes{
 		"GET " + view.StatusPath: control.Without(func(ctx context.Context) (any, error) { return l.status(ctx, l.measured(ctx)), nil }),
 		"GET " + top.Path: control.Without(func(ctx context.Context) (any, error) {
@@ -173,6 +178,8 @@ func (l *local) routes() control.Routes {
 // next victims.
 func (l *local) findVerdict(ctx context.Context) {
 	l.node.WantPods(ctx, 0)
+	asked := make(chan struct{})
+	go func() { defer close(asked); l.askAPIServer(ctx) }() // ends with ctx
 	l.once.MeasureOnce(ctx)
 	var images sync.WaitGroup
 	if s := view.StatusOf(l.once.State()); len(s.Short) > 0 || l.KeepCurrent {
@@ -190,12 +197,33 @@ func (l *local) findVerdict(ctx context.Context) {
 	if len(view.StatusOf(l.once.State()).Short) > 0 {
 		l.node.WantPods(ctx, podsWithin-time.Since(l.startedAt))
 	}
-	if ctx.Err() != nil {
+	if wait.For(ctx, podsWithin-time.Since(l.startedAt), asked); ctx.Err() != nil {
 		return
 	}
 	if close(l.searched); l.KeepCurrent {
 		go l.images.run(ctx) // both end with ctx
 		l.watchShort(ctx)
+	}
+}
+
+// askAPIServer finds out what the disks no longer show once the kubelet has freed space: its condition, and its last eviction.
+// Without an answer the verdict has neither.
+func (l *local) askAPIServer(ctx context.Context) {
+	client, err := kubeletapi.Connect(l.cfg.Reclaim.Kubeconfig, l.node.Settings())
+	if err != nil {
+		return
+	}
+	object, err := client.NodeObject(ctx)
+	if err != nil {
+		return
+	}
+	for _, c := range object.Status.Conditions {
+		if c.Type == corev1.NodeDiskPressure && c.Status == corev1.ConditionTrue && !l.KeepCurrent {
+			l.pressure.Store(&c.LastTransitionTime.Time)
+		}
+	}
+	for _, e := range l.evictions(ctx).Events {
+		l.history.remember(e)
 	}
 }
 
@@ -273,7 +301,7 @@ func (l *local) soFar(state *node.State) view.Status {
 // describe adds what a status has in place of a daemon's.
 func (l *local) describe(s *view.Status, state *node.State) {
 	s.Version, s.Mode, s.Runtime.Endpoint = l.Version, view.ModeNone, l.cfg.Runtime.Endpoint.String()
-	s.Direct = &view.Direct{Growing: view.Growing(state)}
+	s.Direct = &view.Direct{Growing: view.Growing(state), PressureSince: l.pressure.Load()}
 	if err := l.once.Silent(); err != nil {
 		s.Runtime.Error = err.Error()
 	}

@@ -10,12 +10,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/client-go/rest"
 
@@ -32,6 +34,8 @@ const (
 // Cluster is a cluster, with or without the chart.
 type Cluster struct {
 	Debug DebugOptions
+	// JSON has a node's status and du answered in JSON.
+	JSON bool
 
 	config *rest.Config
 	api    rest.Interface
@@ -56,6 +60,12 @@ func get(ctx context.Context, r *rest.Request, into any) error {
 	}
 	return json.Unmarshal(body, into)
 }
+
+// rpcError is how gRPC begins an error, which kubelets pass on.
+var rpcError = regexp.MustCompile(`rpc error: code = \w+ desc = `)
+
+// Plain is a message of the cluster without gRPC's words.
+func Plain(message string) string { return rpcError.ReplaceAllString(message, "") }
 
 // errMayNot begins the error for a missing right.
 var errMayNot = errors.New("you may not")
@@ -110,6 +120,21 @@ func (c *Cluster) podsOn(ctx context.Context, namespace, node string) ([]corev1.
 	selector := fields.OneTermEqualSelector("spec.nodeName", node).String() + ",status.phase!=Succeeded,status.phase!=Failed"
 	err := get(ctx, c.api.Get().Prefix("api", "v1").NamespaceIfScoped(namespace, namespace != "").Resource("pods").Param("fieldSelector", selector), &list)
 	return list.Items, err
+}
+
+// Names lists "nodes", or a namespace's "pods", for completion. It is empty if they can't be listed at once.
+func (c *Cluster) Names(ctx context.Context, namespace, resource string) (names []string) {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	var list metav1.PartialObjectMetadataList
+	r := c.api.Get().Prefix("api", "v1").NamespaceIfScoped(namespace, namespace != "").Resource(resource)
+	if get(ctx, r.SetHeader("Accept", "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"), &list) != nil {
+		return nil
+	}
+	for _, item := range list.Items {
+		names = append(names, item.Name)
+	}
+	return names
 }
 
 // errNoPod says that a namespace has no pod of a name.

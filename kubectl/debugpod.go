@@ -59,6 +59,9 @@ func (c *Cluster) startDebugPod(ctx context.Context, name string, forPage bool) 
 	if err != nil {
 		return forward{}, nil, err
 	}
+	if err := c.kubeletAnswers(ctx, node); err != nil {
+		return forward{}, nil, err
+	}
 	spec := debugSpec{node: node, critical: underPressure(node), forPage: forPage, port: 20000 + mathrand.IntN(10000)} //nolint:gosec // no secret
 	if spec.image, spec.program, err = c.imageAndProgram(ctx, node); err != nil {
 		return forward{}, nil, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"crypto/subtle"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +13,7 @@ import (
 	"net/url"
 	"regexp"
 	"strconv"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -45,7 +47,7 @@ func (c *Cluster) reach(ctx context.Context, node string, forPage bool) (_ forwa
 func (c *Cluster) report(ctx context.Context, w io.Writer, node, path string, query url.Values) error {
 	f, end, err := c.reach(ctx, node, false)
 	if errors.Is(err, errNotStarted) {
-		if path == gateway.StatusPath {
+		if path == gateway.StatusPath && !c.JSON {
 			fmt.Fprint(w, c.kubeletsView(ctx, node))
 		}
 		return fmt.Errorf("%w. On the node itself `cleave` works even then", err)
@@ -56,16 +58,43 @@ func (c *Cluster) report(ctx context.Context, w io.Writer, node, path string, qu
 	defer end()
 	ctx, cancel := context.WithTimeout(ctx, callLimit)
 	defer cancel()
+	if c.JSON {
+		query.Set("format", "json")
+	}
 	body, err := f.get(ctx, path, query)
+	if err == nil && c.JSON && !json.Valid(body) {
+		err = errors.New("its cleave is too old for --output json: upgrade the chart, or give --debug-pod")
+	}
 	if err != nil {
 		return fmt.Errorf("node %s: %w", node, err)
 	}
-	_, err = w.Write(ownCommands.ReplaceAll(body, []byte("${1}kubectl $2")))
+	_, err = io.WriteString(w, lookLine.ReplaceAllStringFunc(string(body), fromAfar))
 	return err
 }
 
-// ownCommands finds the commands in a verdict's line LOOK that this plugin has, too.
-var ownCommands = regexp.MustCompile(`(?m)(^LOOK   |\S    )(cleave (?:du|explain) )`)
+const lookPrefix, commandGap = "LOOK   ", "    "
+
+// lookLine finds a verdict's next commands.
+var lookLine = regexp.MustCompile(`(?m)^` + lookPrefix + `.*$`)
+
+// fromAfar rewrites that line: first the commands that this plugin has, then those to run on the node.
+func fromAfar(line string) string {
+	var own, others, lines []string
+	for command := range strings.SplitSeq(strings.TrimPrefix(line, lookPrefix), commandGap) {
+		if strings.HasPrefix(command, "cleave du ") || strings.HasPrefix(command, "cleave explain ") {
+			own = append(own, "kubectl "+command)
+		} else {
+			others = append(others, command)
+		}
+	}
+	if len(own) > 0 {
+		lines = append(lines, strings.Join(own, commandGap))
+	}
+	if len(others) > 0 {
+		lines = append(lines, "on the node: "+strings.Join(others, commandGap))
+	}
+	return lookPrefix + strings.Join(lines, "\n       ")
+}
 
 func (c *Cluster) reportOf(ctx context.Context, w io.Writer, p Pod, path string, query url.Values) (err error) {
 	if p.Node == "" {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -53,6 +54,8 @@ func (c *Cluster) summary(ctx context.Context, node string) (s summary, _ error)
 	switch err := ask("stats/summary", &s); {
 	case forbidden(err):
 		return s, errNoProxy
+	case err != nil && rpcError.MatchString(err.Error()):
+		return s, errors.New("its kubelet gets no figures from the container runtime: run `cleave` on the node")
 	case err != nil:
 		return s, fmt.Errorf("its kubelet reports no figures: %w", err)
 	case s.Node.FS == nil:
@@ -121,6 +124,18 @@ func thresholdOf(text string, capacity uint64) uint64 {
 		return 0
 	}
 	return uint64(max(q.Value(), 0))
+}
+
+// kubeletAnswers returns an error if a node's kubelet is known to be down, or cut off from the API server.
+func (c *Cluster) kubeletAnswers(ctx context.Context, node *corev1.Node) error {
+	err := c.api.Get().AbsPath("/api/v1/nodes", node.Name, "proxy/healthz").Timeout(3 * time.Second).Do(ctx).Error()
+	silent := slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
+		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionUnknown
+	})
+	if err != nil && (silent || strings.Contains(err.Error(), "connection refused")) {
+		return fmt.Errorf("%w: its kubelet does not answer", errNotStarted)
+	}
+	return nil
 }
 
 func underPressure(node *corev1.Node) bool {

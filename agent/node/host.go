@@ -63,6 +63,13 @@ func (h Host) MountersOf(path string) (out []HostPath) {
 	return out
 }
 
+// Alone says that no other pod has mounted a hostPath or a folder in it, and that it has nothing of the kubelet's or
+// the runtime's.
+func (h Host) Alone(p HostPath) bool {
+	return !slices.ContainsFunc(h.HostPaths, func(other HostPath) bool { return other.Pod != p.Pod && other.Spot.Within(p.Spot) }) &&
+		!slices.ContainsFunc(h.owned, func(owned fsstats.Spot) bool { return owned.Within(p.Spot) || p.Spot.Within(owned) })
+}
+
 // onlyReads says whether a container only reads a file of the host that it has open under a name. Such a
 // file is not the container's: others may have it open too, and then no eviction frees it.
 func (h Host) onlyReads(container, name string, forWriting bool) bool {

@@ -39,8 +39,6 @@ type State struct {
 	Layers []Layer
 
 	Progress
-	// Rates say who grows, if a [Once] has just found that out; else it is nil.
-	Rates  *Rates
 	growth growth
 }
 
@@ -68,6 +66,8 @@ type Progress struct {
 	WasComplete bool
 	// Measuring says that a [Once] has not taken both of its looks yet.
 	Measuring bool
+	// Rates are the result of these looks while it is recent; nil otherwise.
+	Rates *Rates
 	// Problem says why figures are missing or old; empty if none is.
 	Problem string
 }

@@ -153,6 +153,15 @@ func Name(name string) string {
 	return b.String()
 }
 
+// Unname is the name that [Name] has written as text.
+func Unname(text string) string {
+	name, err := strconv.Unquote(`"` + strings.ReplaceAll(text, `"`, `\"`) + `"`)
+	if err != nil {
+		return text
+	}
+	return name
+}
+
 // JSON writes a value as JSON. Characters that [Text] would change are escaped as in JSON, which is
 // the same value.
 func JSON(w io.Writer, value any) error {

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
 	"google.golang.org/grpc"
@@ -37,10 +38,11 @@ func connected(ctx context.Context, cfg config.Config, do func(context.Context, 
 
 // Reachable returns nil if containerd answers, and else an error for a command that needs it.
 func Reachable(ctx context.Context, conn *grpc.ClientConn) error {
-	if err := upstream.Ping(ctx, conn); err != nil {
-		return fmt.Errorf("%w, and only it knows what can be deleted; `cleave status` and `cleave du` work without it", err)
+	err := upstream.Ping(ctx, conn)
+	if err == nil || os.Geteuid() != 0 {
+		return err
 	}
-	return nil
+	return fmt.Errorf("%w. Only containerd knows what can be deleted; `cleave status` and `cleave du` work without it", err)
 }
 
 // NewCache returns a cache of the store's picture as r reads it.

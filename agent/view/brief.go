@@ -16,7 +16,11 @@ import (
 // prints everything.
 func (s Status) WriteBrief(w io.Writer, now time.Time) error {
 	out := page.NewWriter(w)
-	s.writeVerdict(out, now)
+	if s.Kubelet == nil && len(s.Filesystems) > 0 {
+		out.Printf("The running cleave is older than this command, and does not say which disk is short: upgrade it.\n")
+	} else {
+		s.writeVerdict(out, now)
+	}
 	if len(s.Short) == 0 { // otherwise the verdict has both
 		if commands := s.commandsAtRest(); len(commands) > 0 {
 			out.Printf("LOOK   %s\n", strings.Join(commands, "    "))
@@ -63,12 +67,16 @@ func (s Status) writeDisks(out *page.Writer) {
 
 // largestOn names the holders that have most of a filesystem, and the largest pod in any case.
 func (s Status) largestOn(f FilesystemStatus) string {
-	all := Short{Device: f.Device.String()}.Rank(s.Holders, len(s.Holders))
+	by := Short{Device: f.Device.String()}
+	if i := slices.IndexFunc(s.Short, func(short Short) bool { return short.Device == by.Device }); i >= 0 {
+		by.Inodes = s.Short[i].Inodes
+	}
+	all := by.Rank(s.Holders, len(s.Holders))
 	pod := slices.IndexFunc(all, func(h node.Holder) bool { return h.UID != "" })
 	var names []string
 	for i, h := range all {
-		if i < shownHolders && h.Bytes >= all[0].Bytes/100 || i == pod {
-			names = append(names, s.nameOf(h)+" "+page.Bytes(h.Bytes))
+		if i < shownHolders && by.amountOf(h) >= by.amountOf(all[0])/100 || i == pod {
+			names = append(names, s.nameOf(h)+" "+by.amount(by.amountOf(h)))
 		}
 	}
 	return cmp.Or(strings.Join(names, ", "), "-")

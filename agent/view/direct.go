@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/page"
@@ -21,6 +22,8 @@ type Direct struct {
 	Counted int64 `json:"counted,omitempty"`
 	// Growing are the holders that grew between two looks, the fastest first. [node.HolderNone] stands for a whole filesystem.
 	Growing []Grower `json:"growing,omitempty"`
+	// PressureSince is since when the node has the condition DiskPressure; nil if it has not, or that is not known.
+	PressureSince *time.Time `json:"pressureSince,omitempty"`
 }
 
 // Grower is a holder with its growth on a filesystem.
@@ -52,23 +55,43 @@ func Growing(state *node.State) (out []Grower) {
 	return out
 }
 
+// rateOf is a holder's growth in what is short.
+func (s Short) rateOf(g Grower) uint64 {
+	return s.pick(positive(g.BytesPerSecond), positive(g.InodesPerSecond))
+}
+
+// growingOn are those that take what is available of a filesystem, the fastest first.
+func (s Status) growingOn(r Short) []Grower {
+	if s.Direct == nil {
+		return nil
+	}
+	list := slices.DeleteFunc(slices.Clone(s.Direct.Growing), func(g Grower) bool {
+		return g.Device != r.Device || r.rateOf(g) < r.pick(leastBytesPerSecond, leastInodesPerSecond)
+	})
+	slices.SortStableFunc(list, func(a, b Grower) int { return cmp.Compare(r.rateOf(b), r.rateOf(a)) })
+	return list
+}
+
+// growerFirst puts the holder that grows fastest before the others.
+func (s Status) growerFirst(r Short, holders []node.Holder) []node.Holder {
+	for _, g := range s.growingOn(r) {
+		is := func(h node.Holder) bool { return h.Device == g.Device && HolderName(h) == g.Name }
+		if i := slices.IndexFunc(s.Holders, is); i >= 0 && g.Name != node.HolderNone {
+			return append([]node.Holder{s.Holders[i]}, slices.DeleteFunc(slices.Clone(holders), is)...)
+		}
+	}
+	return holders
+}
+
 // growers says who takes what is available of a filesystem, and how long that will last; empty if nothing grows.
 func (s Status) growers(r Short) string {
-	if s.Direct == nil {
-		return ""
-	}
-	rate := func(g Grower) uint64 { return r.pick(positive(g.BytesPerSecond), positive(g.InodesPerSecond)) }
-	list := slices.DeleteFunc(slices.Clone(s.Direct.Growing), func(g Grower) bool {
-		return g.Device != r.Device || rate(g) < r.pick(leastBytesPerSecond, leastInodesPerSecond)
-	})
-	slices.SortStableFunc(list, func(a, b Grower) int { return cmp.Compare(rate(b), rate(a)) })
 	var names []string
 	var whole, named uint64
-	for _, g := range list {
+	for _, g := range s.growingOn(r) {
 		if g.Name == node.HolderNone {
-			whole = rate(g)
-		} else if named += rate(g); len(names) < shownHolders {
-			names = append(names, g.Name+" +"+r.amount(rate(g)))
+			whole = r.rateOf(g)
+		} else if named += r.rateOf(g); len(names) < shownHolders {
+			names = append(names, g.Name+" +"+r.amount(r.rateOf(g)))
 		}
 	}
 	if whole > 2*named {

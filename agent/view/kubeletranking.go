@@ -26,7 +26,7 @@ type KubeletRanking struct {
 func RankAsKubelet(state *node.State, pods kube.View, now time.Time) (k KubeletRanking, _ error) {
 	s := state.Kubelet.Settings
 	if s == nil {
-		return k, errors.New("no kubelet was found")
+		return k, errors.New("no kubelet was found, so no pod is evicted: `cleave status` and `cleave du` work without one")
 	}
 	if err := listed(pods, now); err != nil {
 		return k, err
@@ -68,7 +68,7 @@ func RankAsKubelet(state *node.State, pods kube.View, now time.Time) (k KubeletR
 
 // listed returns an error unless the API server has listed the pods lately.
 func listed(pods kube.View, now time.Time) error {
-	why := "no answer from the API server"
+	why := "no answer"
 	for _, s := range pods.Sources {
 		if s.Name != kube.SourceAPIServer {
 			continue
@@ -78,7 +78,7 @@ func listed(pods kube.View, now time.Time) error {
 		}
 		why = cmp.Or(s.Problem, why)
 	}
-	return fmt.Errorf("requests and priorities of pods are unknown: %s", why)
+	return fmt.Errorf("requests and priorities of pods are unknown: the API server has not listed them (%s); `cleave status` and `cleave du` work without it", why)
 }
 
 // Next are the first pods on each filesystem.

@@ -42,7 +42,7 @@ func TestRankAsKubelet(t *testing.T) {
 		}
 	}
 	api.AsOf, api.Problem = now.Add(-time.Hour), "connection refused"
-	if _, err := RankAsKubelet(state, kube.Merge(api), now); err == nil || !strings.Contains(err.Error(), "unknown: connection refused") {
+	if _, err := RankAsKubelet(state, kube.Merge(api), now); err == nil || !strings.Contains(err.Error(), "unknown: the API server has not listed them (connection refused)") {
 		t.Errorf("with an old list of pods: %v", err)
 	}
 }

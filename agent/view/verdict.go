@@ -114,6 +114,10 @@ func (s Status) writeEnough(out *page.Writer, now time.Time) {
 		verdict = "None of the disks that respond is short."
 	}
 	out.Printf("%s Closest: %s\n", verdict, all[0].In(s.Filesystems, s.Kubelet))
+	if s.Direct != nil && s.Direct.PressureSince != nil {
+		out.Printf("NODE   has DiskPressure since %s: the kubelet keeps it for some minutes after a shortage, and refuses most new pods\n", clock(*s.Direct.PressureSince, now))
+		s.writeHolders(out, all[0], s.filesystem(all[0].Device), all[0].Top(s.Holders), now)
+	}
 }
 
 // writeHolders prints who uses a filesystem.
@@ -283,7 +287,7 @@ func largest(short Short, h node.Holder) string {
 		if size < short.amountOf(h)/20 {
 			continue
 		}
-		name := page.Name(k.Path) + " " + strings.TrimSuffix(short.amount(size), " inodes")
+		name := page.Name(page.Unname(k.Path)) + " " + strings.TrimSuffix(short.amount(size), " inodes") // a search has escaped its paths
 		if k.Note != "" {
 			name += " (" + page.Name(k.Note) + ")"
 		}
@@ -433,6 +437,7 @@ func (s Status) commands(short Short, f FilesystemStatus, holders []node.Holder)
 			out = append(out, command)
 		}
 	}
+	holders = s.growerFirst(short, holders)
 	for _, h := range holders[:min(len(holders), 2)] {
 		switch {
 		case h.UID != "":

@@ -34,7 +34,7 @@ filesystems, and can free space before the kubelet evicts pods.`,
 			cmd.SetOut(pages.NewWriter(cmd.OutOrStdout()))
 		}
 	}
-	cmd.RunE = verdict(cmd)
+	verdict(cmd)
 	group := func(title string, commands ...*cobra.Command) {
 		cmd.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
 		for _, c := range commands {

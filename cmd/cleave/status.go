@@ -24,11 +24,21 @@ func statusCommand() *cobra.Command {
 cleave will do about it, and which commands show more. Then list the disks.` + withoutDaemon,
 		Args: cobra.NoArgs,
 	}
+	statusFlags(cmd, true)
+	return cmd
+}
+
+// statusFlags makes a command print the status. withPast adds the flags for the history and the page.
+func statusFlags(cmd *cobra.Command, withPast bool) *output {
 	var o statusOptions
-	l, output := lookCommand(cmd, o.fetch, "state-dir")
-	cmd.Flags().DurationVar(&o.since, "since", 0, "also show what grew in this last period, such as 6h; the history has 168h")
+	var more []string
+	if withPast {
+		more = append(more, "state-dir")
+		cmd.Flags().DurationVar(&o.since, "since", 0, "also show what grew in this last period, such as 6h; the history has 168h")
+		htmlFlag(cmd, &o.html)
+	}
+	l, output := lookCommand(cmd, o.fetch, more...)
 	cmd.Flags().BoolVarP(&o.all, "all", "a", false, "also show cleave's state, the layout, each disk by kind of data, and the largest pods")
-	htmlFlag(cmd, &o.html)
 	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {
 		if o.since < 0 {
 			return fmt.Errorf("--since %s: give a positive period, such as 6h", o.since)
@@ -38,7 +48,7 @@ cleave will do about it, and which commands show more. Then list the disks.` + w
 		}
 		return output.check(cmd, args)
 	}
-	return cmd
+	return output
 }
 
 type statusOptions struct {
@@ -75,22 +85,18 @@ type brief struct{ view.Status }
 
 func (b brief) WriteText(w io.Writer, now time.Time) error { return b.WriteBrief(w, now) }
 
-// verdict runs `cleave` without a command: on a node the short status, elsewhere the help.
-func verdict(cmd *cobra.Command) runFunc {
-	l := lookFlags(cmd)
-	return l.loading(func(cmd *cobra.Command, cfg config.Config) error {
-		l.progress.Early = cmd.OutOrStdout()
-		err := l.print(cmd, cfg, func(w io.Writer, peer control.Peer) error {
-			s, err := view.Look(cmd.Context(), peer)
-			if err == nil {
-				err = s.WriteBrief(w, time.Now())
-				fmt.Fprintln(w, "\n`cleave --help` lists all commands.")
-			}
-			return err
-		})
-		if errors.Is(err, node.ErrNoNode) {
+// verdict makes `cleave` without a command the status on a node, and the help elsewhere.
+func verdict(cmd *cobra.Command) {
+	output := statusFlags(cmd, false)
+	status := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		err := status(cmd, args)
+		if errors.Is(err, node.ErrNoNode) && *output == "text" {
 			return cmd.Help()
 		}
+		if err == nil && *output == "text" {
+			fmt.Fprintln(cmd.OutOrStdout(), "\n`cleave --help` lists all commands.")
+		}
 		return err
-	})
+	}
 }

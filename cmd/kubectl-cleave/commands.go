@@ -50,11 +50,15 @@ starts under DiskPressure.`,
 	flags.StringVar(&debug.Program, "program", "", "the `file` of cleave that is sent to the short-lived pod; default: the one beside this plugin or in PATH")
 	flags.BoolVar(&debug.Always, "debug-pod", false, "start the short-lived pod even if the chart has a pod on the node")
 	all := cmd.Flags().BoolP("all", "a", false, "with NODE: also show the layout, each disk by kind of data, and the largest pods")
-	cmd.Flags().StringVarP(&output, "output", "o", "text", "for all nodes: text or json")
+	cmd.Flags().StringVarP(&output, "output", "o", "text", "text or json")
+	cmd.ValidArgsFunction = s.complete("nodes")
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		cmd.SetOut(page.NewWriter(cmd.OutOrStdout())) // a node's answer must not control the terminal
-		if cmd.Name() == "help" {
+		if cmd.Name() == "help" || cmd.Name() == cobra.ShellCompRequestCmd {
 			return nil
+		}
+		if output != "text" && output != "json" {
+			return fmt.Errorf("--output %q: choose text or json", output)
 		}
 		loader := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, overrides)
 		config, err := loader.ClientConfig()
@@ -70,13 +74,10 @@ starts under DiskPressure.`,
 		config.QPS, config.WarningHandler = -1, rest.NoWarnings{} // it limits its own calls, and says what its pod may do
 		s.Cluster, err = kubectl.Connect(config, chart)
 		debug.Notice = page.NewWriter(cmd.ErrOrStderr())
-		s.Debug = debug
+		s.Debug, s.JSON = debug, output == "json"
 		return err
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if output != "text" && (output != "json" || len(args) > 0) {
-			return fmt.Errorf("--output %q: choose text, or for all nodes json", output)
-		}
 		if len(args) > 0 {
 			return s.Status(cmd.Context(), cmd.OutOrStdout(), nodeName(args[0]), *all)
 		}
@@ -89,7 +90,10 @@ starts under DiskPressure.`,
 		}
 		return nodes.WriteText(cmd.OutOrStdout())
 	}
-	cmd.AddCommand(s.du(), s.explain(), s.view(), s.rollout())
+	du, explain, view := s.du(), s.explain(), s.view()
+	du.Flags().AddFlag(cmd.Flags().Lookup("output"))
+	du.ValidArgsFunction, explain.ValidArgsFunction, view.ValidArgsFunction = s.complete("pods"), s.complete("pods"), s.complete("nodes")
+	cmd.AddCommand(du, explain, view, s.rollout())
 	return cmd
 }
 

@@ -14,6 +14,7 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/kubectl"
 )
 
 // version is set by the build (-ldflags "-X main.version=...").
@@ -21,14 +22,17 @@ var version = "unknown"
 
 func main() {
 	klog.SetLogger(logr.Discard()) // client-go logs the end of each stream as an error
+	signal.Ignore(syscall.SIGPIPE) // after `| head`, the pod still has to be removed
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
-	err := root().ExecuteContext(ctx)
+	cmd := root()
+	cmd.SetArgs(arguments())
+	err := cmd.ExecuteContext(ctx)
 	if err != nil && ctx.Err() != nil {
 		err = errors.New("interrupted")
 	}
 	stop()
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "kubectl cleave:", page.Text(err.Error()))
+		fmt.Fprintln(os.Stderr, "kubectl cleave:", page.Text(kubectl.Plain(err.Error())))
 		os.Exit(1)
 	}
 }

@@ -17,8 +17,10 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/agent/view"
+	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/wait"
 )
 
@@ -76,6 +78,24 @@ func (n *fullNode) sameAlone(t *testing.T, want string) {
 	if diff := cmp.Diff(growth.ReplaceAllString(want, ""), growth.ReplaceAllString(got, "")); diff != "" {
 		t.Errorf("the verdict (-with a daemon +without):\n%s\n%s", diff, out)
 	}
+}
+
+// TestWritersThatClose: without a daemon, a pod that opens its file in a hostPath for each write is seen to grow, and du
+// finds what another one wrote earlier.
+func TestWritersThatClose(t *testing.T) {
+	t.Parallel()
+	n := startLaidOut(t, oneDisk)
+	for name, script := range map[string]string{
+		"slow": "while :; do head -c 500000 /dev/zero >>/data/log; usleep 400000; done",
+		"done": "fallocate -l 30M /data/blob" + stay,
+	} {
+		folder := filepath.Join(n.paths[hostData], name)
+		must(t, os.MkdirAll(folder, 0o755))
+		n.start(t, name, node.BusyboxImage, script, &runtimeapi.Mount{HostPath: folder, ContainerPath: "/data"})
+	}
+	n.prints(t, `written to hostPath`, "du", "slow")
+	n.saysAlone(t, "status", works, `GROWS  on \S+: shop/slow \+[\d.]+[KM]i a second`, `\nLOOK   cleave du slow -n shop`)
+	n.saysAlone(t, "du done", works, `30\.0Mi +1 +\S+/done/blob\n`)
 }
 
 // TestWithoutDaemon: the commands that only look answer on a node whose disk is full, and then also without containerd.

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/cleave-cri/cleave/agent/control"
@@ -24,7 +25,10 @@ const Path = "/v1/du"
 // Finder finds the largest folders and files of a pod that a request names.
 type Finder struct {
 	Searcher
-	state func() *node.State
+	// WholeHostPaths has the hostPaths searched that only the pod mounts, if it is not known to have written there. That
+	// is for a process that has not traced the past writes.
+	WholeHostPaths bool
+	state          func() *node.State
 	// processes lists the processes of a running container; where returns the filesystem of a path.
 	processes func(container string) []int
 	where     func(path string) (fsstats.Filesystem, error)
@@ -51,10 +55,11 @@ func (f *Finder) Find(ctx context.Context, r Request) (any, error) {
 		return nil, err
 	}
 	report := Report{Namespace: who.namespace, Pod: who.name, UID: who.uid, Container: r.Container}
+	places := placesOf(s, who, r.Container)
 	if r.Container == "" {
-		report.addHostPaths(s)
+		places = append(places, report.addHostPaths(s, f.WholeHostPaths)...)
 	}
-	return f.Search(ctx, r, report, placesOf(s, who, r.Container), f.open(who, r))
+	return f.Search(ctx, r, report, places, f.open(who, r))
 }
 
 // among takes a pod and a container for a namespace and a pod, if the node has no pod of the first name.
@@ -80,13 +85,15 @@ func HasHostPaths(s *node.State, r Request) bool {
 	return err == nil && slices.ContainsFunc(s.Host.HostPaths, func(p node.HostPath) bool { return p.Pod.UID == who.uid })
 }
 
-// addHostPaths adds what the pod is known to have written to its hostPaths. They are not searched:
-// others may have written the rest.
-func (r *Report) addHostPaths(s *node.State) {
+// addHostPaths adds what the pod is known to have written to its hostPaths. Others may have written the rest. With whole
+// it returns those to search all the same.
+func (r *Report) addHostPaths(s *node.State, whole bool) (search []Place) {
+	written := map[string]bool{}
 	for _, e := range s.Ledger {
 		if e.Owner.UID != r.UID || e.Class != node.ClassHostPath {
 			continue
 		}
+		written[e.Name] = true
 		found := Found{What: page.Name(strings.TrimSpace("written to hostPath " + e.Name)), Path: page.Name(e.Folder), Bytes: e.Part.Figure.Bytes, Inodes: e.Part.Figure.Inodes}
 		for _, k := range e.Largest {
 			held := Held{Path: page.Name(strings.TrimPrefix(k.Path, e.Folder)), Bytes: int64(k.Bytes), Inodes: int64(k.Inodes)} //nolint:gosec // they were signed
@@ -99,10 +106,22 @@ func (r *Report) addHostPaths(s *node.State) {
 		r.Places = append(r.Places, found)
 	}
 	for _, p := range s.Host.HostPaths {
-		if note := fmt.Sprintf("Of hostPath %s only what the pod was seen to write is listed.", page.Name(p.Path)); p.Pod.UID == r.UID && !slices.Contains(r.Notes, note) {
-			r.Notes = append(r.Notes, note)
+		if p.Pod.UID != r.UID {
+			continue
+		}
+		note := fmt.Sprintf("Of hostPath %s only what the pod was seen to write is listed.", page.Name(p.Path))
+		alone := whole && !written[p.Path] && s.Host.Alone(p)
+		if alone {
+			note = fmt.Sprintf("No other pod mounts hostPath %s, but the host may have written to it, too.", page.Name(p.Path))
+		}
+		if slices.Contains(r.Notes, note) {
+			continue
+		}
+		if r.Notes = append(r.Notes, note); alone {
+			search = append(search, Place{What: "hostPath " + p.Path, Path: p.Path})
 		}
 	}
+	return search
 }
 
 // open looks for deleted files that the running containers have open.
@@ -259,5 +278,9 @@ func placesOf(s *node.State, who podParts, container string) (places []Place) {
 // Fetch asks for the largest folders and files of a pod.
 func Fetch(ctx context.Context, peer control.Peer, r Request) (report Report, err error) {
 	err = peer.Ask(ctx, "ask what takes most", http.MethodPost, Path, r, &report)
+	if err != nil && r.Namespace == "" && r.Container != "" && strings.HasPrefix(err.Error(), "look for pod "+strconv.Quote(r.Pod)) {
+		r.Namespace, r.Pod, r.Container = r.Pod, r.Container, "" // an older cleave does not try that itself
+		return Fetch(ctx, peer, r)
+	}
 	return report, err
 }

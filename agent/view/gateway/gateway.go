@@ -32,9 +32,9 @@ const (
 	MetricsPath = "/metrics"
 	// DisksPath answers with a list of [Disk] in JSON.
 	DisksPath = "/disks"
-	// StatusPath takes the parameter all=1.
+	// StatusPath takes the parameters all=1 and format=json.
 	StatusPath = "/status"
-	// DuPath takes the parameters namespace, pod, container, top and unit=inodes.
+	// DuPath takes the parameters namespace, pod, container, top, unit=inodes and format=json.
 	DuPath = "/du"
 	// ExplainPath takes the parameter pod, as namespace/name.
 	ExplainPath = "/explain"

@@ -43,6 +43,9 @@ func (n *Node) reports(mux *http.ServeMux) {
 		if err != nil {
 			return err
 		}
+		if r.URL.Query().Get("format") == "json" {
+			return page.JSON(w, s)
+		}
 		if r.URL.Query().Get("all") == "" {
 			return s.WriteBrief(page.NewWriter(w), time.Now())
 		}
@@ -56,6 +59,9 @@ func (n *Node) reports(mux *http.ServeMux) {
 		})
 		if err != nil {
 			return err
+		}
+		if q.Get("format") == "json" {
+			return page.JSON(w, found)
 		}
 		return found.WriteText(page.NewWriter(w), time.Now())
 	})
