@@ -28,6 +28,9 @@ func TestName(t *testing.T) {
 			if got := Name(tc.in); got != tc.want {
 				t.Errorf("got %q, want %q", got, tc.want)
 			}
+			if got := Unname(tc.want); got != tc.in {
+				t.Errorf("back: got %q, want %q", got, tc.in)
+			}
 		})
 	}
 }

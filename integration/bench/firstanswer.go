@@ -152,7 +152,7 @@ func (n *fullNode) startPods(ctx context.Context, client *pod.Client, inodes int
 		spec.UID = fmt.Sprint("uid-", i)
 		spec.LogDir = filepath.Join(n.top, "logs", "default_"+spec.Name+"_"+spec.UID)
 		folder := filepath.Join(n.top, "kubelet", "pods", spec.UID)
-		if err := os.MkdirAll(spec.LogDir, 0o755); err != nil {
+		if err := errors.Join(os.MkdirAll(spec.LogDir, 0o755), os.MkdirAll(folder, 0o755)); err != nil {
 			return err
 		}
 		p, err := client.Run(ctx, spec)
