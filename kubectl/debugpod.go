@@ -46,8 +46,8 @@ type DebugOptions struct {
 	Notice io.Writer
 }
 
-// errNotStarted says that the node has not run the pod, although the cluster has accepted it.
-var errNotStarted = errors.New("the node has not started the pod")
+// errNotStarted says that the node can't run the pod, although the cluster accepts it.
+var errNotStarted = errors.New("no pod was started")
 
 // errEvicted says that the kubelet has refused the pod for DiskPressure.
 var errEvicted = fmt.Errorf("%w: the kubelet has refused it", errNotStarted)
@@ -140,9 +140,9 @@ func (c *Cluster) mayRun(ctx context.Context, spec debugSpec, job *batchv1.Job) 
 	pods, err := c.podsOn(ctx, "", spec.node.Name)
 	switch most := spec.node.Status.Allocatable.Pods().Value(); {
 	case err != nil:
-		return fmt.Errorf("%w: under DiskPressure it has to be a critical pod, which may displace another, so the node's pods have to be counted first: %w", errNotStarted, err)
+		return fmt.Errorf("%w: under DiskPressure it has to be a critical pod, which may displace another, so you need the right to list the pods of all namespaces: %w", errNotStarted, err)
 	case int64(len(pods)) >= most:
-		return fmt.Errorf("%w: it has %d of %d pods, and its kubelet would evict one to make room", errNotStarted, len(pods), most)
+		return fmt.Errorf("%w: the node has %d of %d pods, and its kubelet would evict one to make room", errNotStarted, len(pods), most)
 	}
 	return nil
 }
@@ -152,11 +152,11 @@ func (c *Cluster) debugRefused(what string, err error) error {
 	const other = "or name another namespace with --debug-namespace"
 	switch namespace, text := c.Debug.Namespace, err.Error(); {
 	case strings.Contains(text, "violates PodSecurity"):
-		return fmt.Errorf("the Pod Security level of namespace %s forbids a pod that reads the node: label it pod-security.kubernetes.io/enforce=privileged, %s", namespace, other)
+		return fmt.Errorf("the Pod Security level of namespace %s forbids a pod that reads the node: allow privileged pods to all its users with the label pod-security.kubernetes.io/enforce=privileged, %s", namespace, other)
 	case strings.Contains(text, " cannot ") && forbidden(err): // RBAC's wording; admission refuses with the same status
 		return fmt.Errorf("%w %s in namespace %s: ask for a role there that may create and delete jobs, create and list pods, and create pods/attach and pods/portforward, %s", errMayNot, what, namespace, other)
 	case forbidden(err):
-		return fmt.Errorf("%s in namespace %s: %w; have that policy exempt it, %s", what, namespace, err, other)
+		return fmt.Errorf("%s in namespace %s: %w; ask for an exemption from that policy, %s", what, namespace, err, other)
 	}
 	return fmt.Errorf("%s in namespace %s: %w", what, c.Debug.Namespace, err)
 }
@@ -203,13 +203,13 @@ func notStarting(pod corev1.Pod, warning string) error {
 	case pod.Status.Reason != "":
 		return fmt.Errorf("%w: %s", errNotStarted, pod.Status.Message)
 	case strings.Contains(warning, "no space left on device"):
-		return fmt.Errorf("%w: not even root can write to its disk", errNotStarted)
+		return fmt.Errorf("%w: the node's disk has no space left, not even for root", errNotStarted)
 	case strings.Contains(warning, "hostPath type check failed"):
-		return fmt.Errorf("%w: it lacks a folder of the usual programs; name cleave's own image with --image", errNotStarted)
+		return fmt.Errorf("%w: the node lacks the folders of a shell; name cleave's image with --image", errNotStarted)
 	}
 	for _, s := range pod.Status.ContainerStatuses {
 		if ended := s.State.Terminated; ended != nil {
-			return fmt.Errorf("%w: %s; --image alone names cleave's own image, and with --program any other", errNotStarted, cmp.Or(strings.TrimSpace(ended.Message), ended.Reason))
+			return fmt.Errorf("%w: %s; name cleave's image with --image, or give --program as well for another image", errNotStarted, cmp.Or(strings.TrimSpace(ended.Message), ended.Reason))
 		}
 		if w := s.State.Waiting; w != nil && w.Reason != "ContainerCreating" {
 			return fmt.Errorf("%w: %s: %s; --image names another image", errNotStarted, w.Reason, w.Message)

@@ -133,7 +133,7 @@ func (c *Cluster) kubeletAnswers(ctx context.Context, node *corev1.Node) error {
 		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionUnknown
 	})
 	if err != nil && (silent || strings.Contains(err.Error(), "connection refused")) {
-		return fmt.Errorf("%w: its kubelet does not answer", errNotStarted)
+		return fmt.Errorf("%w: the node's kubelet does not answer", errNotStarted)
 	}
 	return nil
 }

@@ -20,8 +20,8 @@ import (
 // withoutDaemon ends the help of the commands that need none.
 const withoutDaemon = `
 
-If cleave is not running, the command measures the node itself, even while
-containerd or the kubelet is down. It needs root, and changes nothing.`
+If cleave is not running, the command looks at the node directly. It then needs
+root, and changes nothing.`
 
 // errInterrupted ends a command that has printed what it knew at Ctrl-C.
 var errInterrupted = errors.New("interrupted before everything was measured")

@@ -34,7 +34,7 @@ func statusFlags(cmd *cobra.Command, withPast bool) *output {
 	var more []string
 	if withPast {
 		more = append(more, "state-dir")
-		cmd.Flags().DurationVar(&o.since, "since", 0, "also show what grew in this last period, such as 6h; the history has 168h")
+		cmd.Flags().DurationVar(&o.since, "since", 0, "also show what grew in this last period, such as 6h; a running cleave keeps 7 days")
 		htmlFlag(cmd, &o.html)
 	}
 	l, output := lookCommand(cmd, o.fetch, more...)

@@ -26,9 +26,10 @@ func root() *cobra.Command {
 	rules, overrides := clientcmd.NewDefaultClientConfigLoadingRules(), &clientcmd.ConfigOverrides{}
 	cmd := &cobra.Command{
 		Use:   "kubectl-cleave [NODE]",
-		Short: "Show the disks of all nodes, the fullest first, or the status of one",
-		Long: `Show the disks of all nodes, the fullest first. With NODE, show "cleave status"
-of that node: which disk is short, who fills it, and what happens next.
+		Short: "Show the disks of all nodes, or the status of one",
+		Long: `Show the disks of all nodes, the closest to eviction first. With NODE, show
+"cleave status" of that node: which disk is short, who fills it, and what
+happens next.
 
 Where cleave's Helm chart is installed, it asks the chart's pods, for which the
 role cleave-viewer has the rights. Without the chart, the list has the kubelets'
@@ -111,7 +112,7 @@ func one(what, hint string) cobra.PositionalArgs {
 func nodeName(arg string) string { return strings.TrimPrefix(arg, "node/") }
 
 func nodeFlag(cmd *cobra.Command) *string {
-	return cmd.Flags().String("node", "", "the pod's `node`, if the pod is gone or you may not get it")
+	return cmd.Flags().String("node", "", "the pod's `node`, if the pod is gone or you lack the right to get it")
 }
 
 func (s *session) du() *cobra.Command {
@@ -144,7 +145,7 @@ func (s *session) explain() *cobra.Command {
 }
 
 func (s *session) view() *cobra.Command {
-	cmd := &cobra.Command{Use: "view NODE", Short: "Serve a node's page on this machine", Args: one("node", "`kubectl cleave` lists them")}
+	cmd := &cobra.Command{Use: "view NODE", Short: "Show a node's disks in your browser", Args: one("node", "`kubectl cleave` lists them")}
 	port := cmd.Flags().Int("port", 0, "the local port; 0 takes a free one")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return s.View(cmd.Context(), cmd.OutOrStdout(), nodeName(args[0]), *port)

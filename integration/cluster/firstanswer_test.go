@@ -81,7 +81,7 @@ func TestFirstAnswer(t *testing.T) {
 
 	// Now not even root can write, so that no pod starts.
 	n.sh("systemd-run --unit filler sh -c 'while :; do cat /dev/zero >>/srv/backup; sleep 0.05; done 2>/dev/null'; sleep 3")
-	n.asks("full", `(?s)^exit status 1\n.*This is only what the kubelet knows:\nNODE [^\n]*\nfull +nodefs +SHORT .*\nfull/thumbs +500\.\dMi\n.*not even root can write.*On the node itself`)
+	n.asks("full", `(?s)^exit status 1\n.*This is only what the kubelet knows:\nNODE [^\n]*\nfull +nodefs +SHORT .*\nfull/thumbs +500\.\dMi\n.*no space left, not even for root.*On the node itself`)
 	n.sh("systemctl stop filler")
 	n.answers("/opt/cleave", verdict+`(?s).*NEXT   the kubelet deletes`)
 	n.sh("truncate -s 0 /srv/backup")
@@ -92,7 +92,7 @@ func TestFirstAnswer(t *testing.T) {
 	n.answers("/opt/cleave doctor", `(?s)fail  runtime socket .*checks skipped: containerd is not running`)
 	n.sh("systemctl stop kubelet; mount -o bind,ro /etc /etc")
 	n.answers("/opt/cleave", verdict+`(?s).*NEXT   no kubelet is running`)
-	n.asks("full", `^exit status 1\n[^\n]*its kubelet does not answer\. On the node itself`)
+	n.asks("full", `^exit status 1\n[^\n]*the node's kubelet does not answer\. On the node itself`)
 	n.sh("umount /etc; rm /srv/*; test ! -e /var/lib/cleave -a ! -e /run/cleave")
 }
 
