@@ -90,7 +90,7 @@ func TestDU(t *testing.T) {
 	if err != nil || slices.ContainsFunc(one.Places, func(f du.Found) bool { return f.Container != "writer" }) || len(one.Places) != 2 {
 		t.Errorf("of the container: %+v, %v, %s", one, err, said)
 	}
-	if _, said, err := ask("missing"); err == nil || !strings.Contains(said, "crictl pods") {
+	if _, said, err := ask("missing"); err == nil || !strings.Contains(said, "`cleave top` lists the pods") {
 		t.Errorf("a pod that is not there: %v, %s", err, said)
 	}
 }

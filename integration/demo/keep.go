@@ -43,7 +43,7 @@ func (d *demo) howTo(crictl string) string {
 		{"through cleave", crictl + " -r " + d.node.Cleave.Endpoint() + " stats"},
 		{"directly", crictl + " -r " + d.node.Runtime.Endpoint() + " stats"},
 		{"both lists of filesystems (-r as above)", crictl + " -r " + d.node.Cleave.Endpoint() + " imagefsinfo"},
-		{"what cleave sees", program + " status --control " + d.node.Cleave.Config().Control.Endpoint.Path()},
+		{"what cleave sees", program + " status --all --control " + d.node.Cleave.Config().Control.Endpoint.Path()},
 		{"what the snapshotter holds", program + " snapshotter status --config " + d.node.Cleave.ConfigFile()},
 		{"their logs", "tail " + d.node.Cleave.LogFile() + " " + d.node.Split.LogFile() + " " + d.node.Runtime.LogFile()},
 		{"remove it", "make demo DOWN=1"},

@@ -174,7 +174,7 @@ func TestBadInput(t *testing.T) {
 		want         string
 		unprivileged bool
 	}{
-		{"no such file", "", []string{"run", "none.yaml"}, "read scenario: open none.yaml: no such file", false},
+		{"no such file", "", []string{"run", "none.yaml"}, `read scenario "none.yaml": there is no such file or example`, false},
 		{"an unknown key", "", []string{"run", write("key.yaml", good+"pods: {web: {conainers: {}}}\n")}, `key.yaml:5:14: pods.web.conainers: unknown key; did you mean "containers"?`, false},
 		{"a disk that is too small", "", []string{"run", write("small.yaml", strings.Replace(good, "100Mi", "1Mi", 1))}, "filesystems.disk: 1Mi is too small for ext4, which needs at least 32Mi", false},
 		{"a disk that is too small for xfs", "", []string{"run", "--fs", "xfs", plain}, "filesystems.disk: 100Mi is too small for xfs, which needs at least 300Mi", false},
