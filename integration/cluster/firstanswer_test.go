@@ -165,7 +165,7 @@ func (n pluginNode) withOwnImage() {
 	_, err = n.b.Registry.Push(n.t.Context(), name, own)
 	must(n.t, err)
 	n.asks("full --image "+name, `(?s)^exit status 0\n.*\nNo disk is short.*full/thumbs 500\.\dMi`)
-	n.asks("full --image "+kubeadm.Busybox, `(?s)^exit status 1\n.*--image alone names cleave's own image`)
+	n.asks("full --image "+kubeadm.Busybox, `(?s)^exit status 1\n.*name cleave's image with --image`)
 	n.sh("crictl rmi " + name)
 }
 
