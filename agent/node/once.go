@@ -179,15 +179,17 @@ func (o *Once) measure(ctx context.Context) {
 	first.Go(func() { o.open.watch(before.Layout); o.searchOpen(ctx) })
 	var mu sync.Mutex
 	rates := map[HolderID]Rate{}
-	trackers := o.trackers.idle(o.Observer, before)
-	for _, t := range trackers {
+	keep := func(found map[HolderID]Rate) {
+		mu.Lock()
+		defer mu.Unlock()
+		maps.Copy(rates, found)
+	}
+	var all []*looks
+	for _, t := range o.trackers.idle(o.Observer, before) {
+		l := newLooks(t, before)
+		all = append(all, l)
 		first.Add(1)
-		second.Go(func() {
-			found := t.lookTwice(ctx, before, first.Done)
-			mu.Lock()
-			defer mu.Unlock()
-			maps.Copy(rates, found)
-		})
+		second.Go(func() { l.lookTwice(ctx, before, first.Done); keep(l.rates()) })
 	}
 	o.awaitWalks(ctx, false)
 	awaitAll(ctx, &first)
@@ -197,8 +199,8 @@ func (o *Once) measure(ctx context.Context) {
 	wait.For(ctx, lookGap-time.Since(o.surveyed.Load().began), nil)
 	if awaitAll(ctx, &second) {
 		s := o.Now()
-		for _, t := range trackers {
-			second.Go(func() { t.claimOnce(ctx, s) })
+		for _, l := range all {
+			second.Go(func() { l.followUp(ctx, s); keep(l.rates()) })
 		}
 		awaitAll(ctx, &second)
 	}

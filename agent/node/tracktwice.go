@@ -9,12 +9,8 @@ import (
 	"github.com/cleave-cri/cleave/fsstats/index"
 )
 
-const (
-	// firstTrace is how long writes are traced before the first look, and traceSlice between two later ones.
-	firstTrace, traceSlice = 150 * time.Millisecond, 250 * time.Millisecond
-	// longestLook bounds the wait for writers that are found late.
-	longestLook = 2500 * time.Millisecond
-)
+// firstTrace is how long writes are traced before the first look.
+const firstTrace = 150 * time.Millisecond
 
 // idle adds a tracker for each filesystem of a state. They do nothing by themselves until [trackers.start].
 func (ts *trackers) idle(o *Observer, s *State) (out []*tracker) {
@@ -30,47 +26,78 @@ func (ts *trackers) idle(o *Observer, s *State) (out []*tracker) {
 	return out
 }
 
-// lookTwice finds the writers of a filesystem, calls looked, and a moment later returns how fast each is growing.
-func (t *tracker) lookTwice(ctx context.Context, s *State, looked func()) map[HolderID]Rate {
+// looks are what the writers of a filesystem had when each was first seen, and at the last look.
+type looks struct {
+	*tracker
+	// began is the filesystem before the first look.
+	began       fsstats.Place
+	first, last map[HolderID]sighting
+}
+
+// sighting is what a writer had at a look.
+type sighting struct {
+	amount
+	at time.Time
+}
+
+func newLooks(t *tracker, s *State) *looks {
 	place, _ := t.place(s)
-	disk, began := s.Host.Disk(place.Filesystem.Device), time.Now()
-	first, last := map[HolderID]sighting{}, map[HolderID]sighting{}
-	look := func() (foundNew bool) {
-		at := time.Now()
-		t.nextMeasure = time.Time{}
-		t.refresh(ctx, s, disk)
-		clear(last)
-		for id, has := range Group(*t.entries.Load(), func(e *Entry) (HolderID, bool) { return e.holder(), true }) {
-			last[id] = sighting{amount{signed(has.Bytes), signed(has.Inodes)}, at}
-			if _, known := first[id]; !known {
-				first[id], foundNew = last[id], true
-			}
+	return &looks{tracker: t, began: place, first: map[HolderID]sighting{}, last: map[HolderID]sighting{}}
+}
+
+func (l *looks) look(ctx context.Context, s *State) {
+	at := time.Now()
+	l.nextMeasure = time.Time{}
+	l.refresh(ctx, s, s.Host.Disk(l.began.Filesystem.Device))
+	clear(l.last)
+	for id, has := range Group(*l.entries.Load(), func(e *Entry) (HolderID, bool) { return e.holder(), true }) {
+		l.last[id] = sighting{amount{signed(has.Bytes), signed(has.Inodes)}, at}
+		if _, known := l.first[id]; !known {
+			l.first[id] = l.last[id]
 		}
-		return foundNew
 	}
-	t.emptyFiles = true
-	t.trace(ctx, s, disk, firstTrace)
-	t.searchOpen(ctx, s, disk)
-	look()
+}
+
+// lookTwice finds the writers, calls looked, and a moment later measures them again.
+func (l *looks) lookTwice(ctx context.Context, s *State, looked func()) {
+	disk, began := s.Host.Disk(l.began.Filesystem.Device), time.Now()
+	l.emptyFiles = true
+	l.trace(ctx, s, disk, firstTrace)
+	l.searchOpen(ctx, s, disk)
+	l.look(ctx, s)
 	looked()
-	// A writer that closes its file after each write is seen only at its next one, and has grown only at the one after that.
-	for left := max(lookGap-time.Since(began), lookGap/2); left > 0 && ctx.Err() == nil; {
-		round := time.Now()
-		t.trace(ctx, s, disk, min(left, traceSlice))
-		wait.For(ctx, min(left, traceSlice)-time.Since(round), nil)
-		late := t.cost < traceSlice/5 && look()
-		if left -= time.Since(round); late && t.diskRate(place).Bytes > 0 {
-			left = min(lookGap+traceSlice/2, longestLook-time.Since(began))
-		}
+	left := max(lookGap-time.Since(began), lookGap/2)
+	until := time.Now().Add(left)
+	l.trace(ctx, s, disk, left)
+	wait.For(ctx, time.Until(until), nil)
+	if len(l.deleted) > 0 {
+		l.searchOpen(ctx, s, disk)
 	}
-	if len(t.deleted) > 0 {
-		t.searchOpen(ctx, s, disk)
+	l.look(ctx, s)
+}
+
+// followUp looks for what pods have written to hostPaths before they were traced; s has their other usage. A writer that
+// closes its file after each write is found only now, or at the second look. If such a one may be the reason why the
+// filesystem grows, there is a third.
+func (l *looks) followUp(ctx context.Context, s *State) {
+	if l.claimHostPaths(ctx, s, s.Host.Disk(l.began.Filesystem.Device), stepOf(l.began.Filesystem).bytes) {
+		l.look(ctx, s)
 	}
-	look()
-	rates, whole := map[HolderID]Rate{}, t.diskRate(place)
-	for id, now := range last {
-		then := first[id]
-		if now.at.Sub(then.at) < traceSlice {
+	rates, explained := l.rates(), float64(leastWritten.bytes)/8
+	for _, r := range rates {
+		explained += max(r.Bytes, 0)
+	}
+	if len(rates) < len(l.last) && l.diskRate(l.began).Bytes > 2*explained && wait.For(ctx, lookGap+firstTrace, nil) {
+		l.look(ctx, s)
+	}
+}
+
+// rates are those of the writers that have been known for long enough.
+func (l *looks) rates() map[HolderID]Rate {
+	rates, whole := map[HolderID]Rate{}, l.diskRate(l.began)
+	for id, now := range l.last {
+		then := l.first[id]
+		if now.at.Sub(then.at) < lookGap/2 {
 			continue
 		}
 		rate := rateOf(now.minus(then.amount), now.at.Sub(then.at))
@@ -82,12 +109,6 @@ func (t *tracker) lookTwice(ctx context.Context, s *State, looked func()) map[Ho
 	return rates
 }
 
-// sighting is what a writer had at a look.
-type sighting struct {
-	amount
-	at time.Time
-}
-
 // diskRate is how fast a filesystem has grown since it was measured; zero if that is not known.
 func (t *tracker) diskRate(since fsstats.Place) Rate {
 	now, err := t.o.FilesystemOf(since.Path)
@@ -95,14 +116,4 @@ func (t *tracker) diskRate(since fsstats.Place) Rate {
 		return Rate{}
 	}
 	return rateOf(unindexed(now, Account{}).minus(unindexed(since.Filesystem, Account{})), time.Since(since.Filesystem.MeasuredAt))
-}
-
-// claimOnce looks for what pods have written to hostPaths before they were traced. s has their other usage.
-func (t *tracker) claimOnce(ctx context.Context, s *State) {
-	place, _ := t.place(s)
-	disk := s.Host.Disk(place.Filesystem.Device)
-	if t.claimHostPaths(ctx, s, disk, stepOf(place.Filesystem).bytes) {
-		t.nextMeasure = time.Time{}
-		t.refresh(ctx, s, disk)
-	}
 }
