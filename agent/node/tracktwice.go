@@ -83,11 +83,11 @@ func (l *looks) followUp(ctx context.Context, s *State) {
 	if l.claimHostPaths(ctx, s, s.Host.Disk(l.began.Filesystem.Device), stepOf(l.began.Filesystem).bytes) {
 		l.look(ctx, s)
 	}
-	rates, explained := l.rates(), float64(leastWritten.bytes)/8
+	rates, explained := l.rates(), Rate{Bytes: float64(leastWritten.bytes) / 8}
 	for _, r := range rates {
-		explained += max(r.Bytes, 0)
+		explained = explained.plus(Rate{Bytes: max(r.Bytes, 0)})
 	}
-	if len(rates) < len(l.last) && l.diskRate(l.began).Bytes > 2*explained && wait.For(ctx, lookGap+firstTrace, nil) {
+	if len(rates) < len(l.last) && l.diskRate(l.began).Bytes > 2*explained.Bytes && wait.For(ctx, lookGap+firstTrace, nil) {
 		l.look(ctx, s)
 	}
 }
