@@ -92,7 +92,8 @@ func (f *firstWalks) rate(key index.Key) (_ Rate, ok bool) {
 	if w == nil || w.second == nil || w.first.Partial || w.second.Partial {
 		return Rate{}, false
 	}
-	return rateOf(amount{w.second.Bytes - w.first.Bytes, w.second.Inodes - w.first.Inodes}, w.second.Started.Sub(w.first.Started)), true
+	seen := func(r *walk.Result) sighting { return sighting{amount{r.Bytes, r.Inodes}, r.Preallocated, r.Started} }
+	return seen(w.second).since(seen(w.first)), true
 }
 
 func (f *firstWalks) counted() (inodes int64) {

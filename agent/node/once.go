@@ -1,11 +1,9 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -46,22 +44,6 @@ type Once struct {
 	// rates are the result of the two looks; nil before.
 	rates atomic.Pointer[Rates]
 }
-
-// Rates are what has grown between two looks.
-type Rates struct {
-	At time.Time
-	// Holders has the growth of each holder in a second. That of [HolderNone] is the whole filesystem's.
-	Holders map[HolderID]Rate
-}
-
-// Rate is the growth in a second.
-type Rate struct{ Bytes, Inodes float64 }
-
-func rateOf(grown amount, over time.Duration) Rate {
-	return Rate{float64(grown.bytes) / over.Seconds(), float64(grown.inodes) / over.Seconds()}
-}
-
-func (r Rate) plus(more Rate) Rate { return Rate{r.Bytes + more.Bytes, r.Inodes + more.Inodes} }
 
 // StartOnce begins to survey a node. Its work ends with ctx; with keepCurrent it goes on observing after the first
 // measurement. sockets are those that the kubelet may use, besides the runtime's.
@@ -258,28 +240,6 @@ func (o *Once) remeasureDisks() {
 	for _, p := range s.host.further {
 		_, _ = o.space(p.Path) //nolint:errcheck // its last figures stay
 	}
-}
-
-// withWalked adds to the rates of writers those of the owners of folders, and those of the filesystems between two states.
-func (o *Once) withWalked(rates map[HolderID]Rate, before, after *State) map[HolderID]Rate {
-	for _, e := range after.Ledger {
-		if rate, ok := o.walks.rate(e.Key); ok && e.Class != "" {
-			rates[e.holder()] = rates[e.holder()].plus(rate)
-		}
-	}
-	for _, p := range after.Layout.Places {
-		now := p.Filesystem
-		if i := slices.IndexFunc(before.Layout.Places, func(p fsstats.Place) bool { return p.Filesystem.Same(now) }); i >= 0 {
-			if then := before.Layout.Places[i].Filesystem; now.MeasuredAt.After(then.MeasuredAt) {
-				rates[HolderID{now.Device.String(), HolderNone}] = rateOf(unindexed(now, Account{}).minus(unindexed(then, Account{})), now.MeasuredAt.Sub(then.MeasuredAt))
-			}
-		}
-	}
-	return rates
-}
-
-func (e *Entry) holder() HolderID {
-	return HolderID{e.Device.String(), cmp.Or(e.Owner.UID, e.Owner.Name)}
 }
 
 // measuring says that the first measurement has not ended. o may be nil.

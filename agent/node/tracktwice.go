@@ -34,12 +34,6 @@ type looks struct {
 	first, last map[HolderID]sighting
 }
 
-// sighting is what a writer had at a look.
-type sighting struct {
-	amount
-	at time.Time
-}
-
 func newLooks(t *tracker, s *State) *looks {
 	place, _ := t.place(s)
 	return &looks{tracker: t, began: place, first: map[HolderID]sighting{}, last: map[HolderID]sighting{}}
@@ -51,7 +45,7 @@ func (l *looks) look(ctx context.Context, s *State) {
 	l.refresh(ctx, s, s.Host.Disk(l.began.Filesystem.Device))
 	clear(l.last)
 	for id, has := range Group(*l.entries.Load(), func(e *Entry) (HolderID, bool) { return e.holder(), true }) {
-		l.last[id] = sighting{amount{signed(has.Bytes), signed(has.Inodes)}, at}
+		l.last[id] = sighting{amount{signed(has.Bytes), signed(has.Inodes)}, l.preallocated[id.who], at}
 		if _, known := l.first[id]; !known {
 			l.first[id] = l.last[id]
 		}
@@ -100,9 +94,9 @@ func (l *looks) rates() map[HolderID]Rate {
 		if now.at.Sub(then.at) < lookGap/2 {
 			continue
 		}
-		rate := rateOf(now.minus(then.amount), now.at.Sub(then.at))
+		rate := now.since(then)
 		if now.inodes > then.inodes && rate.Bytes > 2*whole.Bytes { // files that were found only later were there all along
-			rate = Rate{whole.Bytes, min(rate.Inodes, whole.Inodes)}
+			rate = Rate{Bytes: whole.Bytes, Inodes: min(rate.Inodes, whole.Inodes)}
 		}
 		rates[id] = rate
 	}
@@ -115,5 +109,5 @@ func (t *tracker) diskRate(since fsstats.Place) Rate {
 	if err != nil {
 		return Rate{}
 	}
-	return rateOf(unindexed(now, Account{}).minus(unindexed(since.Filesystem, Account{})), time.Since(since.Filesystem.MeasuredAt))
+	return rateBetween(since.Filesystem, now)
 }

@@ -29,6 +29,8 @@ type written struct {
 	pods map[string]Owner
 	// explained is what known writers had at the last measurement.
 	explained amount
+	// preallocated is how much of it lay past the ends of their files, by the UID or else the name of each.
+	preallocated map[string]int64
 	// problem is why the last trace failed.
 	problem string
 }
@@ -96,7 +98,9 @@ func (w *written) measure(ctx context.Context, known *lookups, host Host, disk w
 			})
 		}
 	}
+	w.preallocated = map[string]int64{}
 	for s, u := range usages {
+		w.preallocated[cmp.Or(s.owner.UID, s.owner.Name)] += u.Preallocated
 		var largest []KnownUsage
 		for _, item := range u.Largest {
 			largest = append(largest, KnownUsage{Path: item.Path, Bytes: unsigned(item.Bytes), Inodes: unsigned(item.Inodes)})

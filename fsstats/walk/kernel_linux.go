@@ -22,6 +22,7 @@ type identity struct {
 type attributes struct {
 	identity
 	blocks uint64
+	size   uint64
 	links  uint32
 	isDir  bool
 	// changed and modified are st_ctime and st_mtime in nanoseconds since 1970, 0 if they were not
@@ -128,7 +129,7 @@ func (kernelLister) readDir(fd int, buffer []byte) (int, error) {
 // The flags and masks for statx(2). AT_STATX_DONT_SYNC and AT_NO_AUTOMOUNT: a hung FUSE or network
 // mount inside the tree is checked without asking its server.
 const (
-	statMask = unix.STATX_TYPE | unix.STATX_NLINK | unix.STATX_INO | unix.STATX_BLOCKS | unix.STATX_MNT_ID
+	statMask = unix.STATX_TYPE | unix.STATX_NLINK | unix.STATX_INO | unix.STATX_BLOCKS | unix.STATX_SIZE | unix.STATX_MNT_ID
 	// timesMask is requested only when looking for changes: it makes the kernel give the file's
 	// next change a distinct timestamp (multigrain timestamps, Linux 6.13).
 	timesMask = unix.STATX_CTIME | unix.STATX_MTIME
@@ -170,6 +171,7 @@ func statx(at int, name *byte, flags int, mask uint32, a *attributes) error {
 			inode:  stx.Ino,
 		},
 		blocks: stx.Blocks,
+		size:   stx.Size,
 		links:  stx.Nlink,
 		isDir:  stx.Mode&unix.S_IFMT == unix.S_IFDIR,
 	}

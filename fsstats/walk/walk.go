@@ -115,6 +115,8 @@ type Result struct {
 	Finished time.Time `json:"finished"`
 	// Changed is the latest change of anything in the tree (st_ctime); zero without [Options.Changes].
 	Changed time.Time `json:"-"`
+	// Preallocated is the sum of [Preallocated] over its files, which is a part of Bytes.
+	Preallocated int64 `json:"-"`
 
 	// Partial says that the figures are a lower bound, because something in the tree could not be
 	// read or the walk was cancelled. Entries that disappeared do not make a Result partial.
@@ -271,6 +273,7 @@ func (s *survey) retire(w *walker, err error) {
 	sum, add := &s.usage, &w.usage
 	sum.Bytes += add.Bytes
 	sum.Inodes += add.Inodes
+	sum.Preallocated += add.Preallocated
 	sum.Unreadable += add.Unreadable
 	sum.Vanished += add.Vanished
 	sum.MountsSkipped += add.MountsSkipped
@@ -701,7 +704,17 @@ func (w *walker) look(ctx context.Context, d *dir, name []byte) error {
 func (w *walker) count(a *attributes) {
 	w.usage.Inodes++
 	w.usage.Bytes += int64(a.blocks) * 512
+	w.usage.Preallocated += Preallocated(a.blocks, a.size)
 	w.latest = max(w.latest, a.changed)
+}
+
+// Preallocated is how many bytes of a file's st_blocks lie past its end. Less than 64 KiB counts as 0: that may be the
+// rest of its last block.
+func Preallocated(blocks, size uint64) int64 {
+	if blocks*512 < size+64<<10 {
+		return 0
+	}
+	return int64(blocks*512 - size) //nolint:gosec // no file is that large
 }
 
 // countShare counts one of the names of an inode that there is no room to remember.

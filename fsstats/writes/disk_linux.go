@@ -13,6 +13,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cleave-cri/cleave/fsstats/walk"
+
 	"github.com/cleave-cri/cleave/fsstats"
 )
 
@@ -71,8 +73,8 @@ func openIn(root, path string, flags uint64) (int, error) {
 
 // entry is a regular file or a folder.
 type entry struct {
-	name  string
-	bytes int64
+	name                string
+	bytes, preallocated int64
 	// changed is when its content or attributes last changed; born is zero if it is not known.
 	changed, born time.Time
 }
@@ -112,10 +114,11 @@ func (d Disk) list(ctx context.Context, dir string, want func(name string) bool,
 func statAt(dir int, name string) (e entry, ok bool) {
 	var st unix.Statx_t
 	const flags = unix.AT_SYMLINK_NOFOLLOW | unix.AT_NO_AUTOMOUNT | unix.AT_STATX_DONT_SYNC
-	if unix.Statx(dir, name, flags, unix.STATX_BLOCKS|unix.STATX_NLINK|unix.STATX_CTIME|unix.STATX_BTIME, &st) != nil || st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
+	if unix.Statx(dir, name, flags, unix.STATX_BLOCKS|unix.STATX_SIZE|unix.STATX_NLINK|unix.STATX_CTIME|unix.STATX_BTIME, &st) != nil || st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
 		return e, false
 	}
 	e = entry{name: name, bytes: int64(st.Blocks) * 512 / int64(max(st.Nlink, 1)), changed: time.Unix(st.Ctime.Sec, int64(st.Ctime.Nsec))} //nolint:gosec // no file is that large
+	e.preallocated = walk.Preallocated(st.Blocks, st.Size) / int64(max(st.Nlink, 1))
 	if st.Mask&unix.STATX_BTIME != 0 {
 		e.born = time.Unix(st.Btime.Sec, int64(st.Btime.Nsec))
 	}

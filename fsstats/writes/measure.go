@@ -32,6 +32,8 @@ type Usage struct {
 	Item
 	// Largest says where most of it is: in a few files, else in a few folders, else in that folder.
 	Largest []Item
+	// Preallocated is the part of Bytes that lies past the ends of files.
+	Preallocated int64
 
 	files, folders []Item
 }
@@ -59,7 +61,7 @@ func measure[K comparable](ctx context.Context, f *Files, d Disk, group func(str
 		for !fsstats.Within(dir, u.Path) {
 			u.Path = filepath.Dir(u.Path)
 		}
-		u.Bytes, u.Inodes = u.Bytes+in.Bytes, u.Inodes+in.Inodes
+		u.Bytes, u.Inodes, u.Preallocated = u.Bytes+in.Bytes, u.Inodes+in.Inodes, u.Preallocated+in.Preallocated
 		u.files, u.folders = largest(u.files, in.files...), largest(u.folders, Item{dir, in.Bytes, in.Inodes})
 	}
 	if f.names = 0; f.added > 0 {
@@ -110,7 +112,7 @@ func (in *folder) measure(ctx context.Context, d Disk, dir string, add func(stri
 	if in.tree != nil {
 		tree, err := walk.Measure(ctx, d.Root+dir, walk.Options{})
 		if in.bytes = tree.Bytes; err == nil {
-			add(dir, []Writer{*in.tree}, &Usage{Item: Item{Bytes: tree.Bytes, Inodes: tree.Inodes}})
+			add(dir, []Writer{*in.tree}, &Usage{Item: Item{Bytes: tree.Bytes, Inodes: tree.Inodes}, Preallocated: tree.Preallocated})
 		}
 		return err
 	}
@@ -123,6 +125,7 @@ func (in *folder) measure(ctx context.Context, d Disk, dir string, add func(stri
 		}
 		u := shares[key]
 		u.Bytes, u.Inodes, in.bytes = u.Bytes+e.bytes, u.Inodes+1, in.bytes+e.bytes
+		u.Preallocated += e.preallocated
 		if len(u.files) < named || e.bytes > u.files[named-1].Bytes {
 			u.files = largest(u.files, Item{filepath.Join(dir, e.name), e.bytes, 1})
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
@@ -20,6 +21,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/agent/view"
+	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/wait"
 )
@@ -96,6 +98,22 @@ func TestWritersThatClose(t *testing.T) {
 	n.prints(t, `written to hostPath`, "du", "slow")
 	n.saysAlone(t, "status", works, `GROWS  on \S+: shop/slow \+[\d.]+[KM]i a second`, `\nLOOK   cleave du slow -n shop`)
 	n.saysAlone(t, "du done", works, `30\.0Mi +1 +\S+/done/blob\n`)
+}
+
+// TestAppendersOnXFS: xfs reserves blocks far ahead of a file that is appended to, so they do not change between two looks.
+func TestAppendersOnXFS(t *testing.T) {
+	t.Parallel()
+	l := oneDisk
+	l.disks = []disk.FS{disk.XFS}
+	n := startLaidOut(t, l)
+	const appends = "exec >>%s; head -c 33m /dev/zero; while :; do head -c 20000 /dev/zero; usleep 50000; done"
+	folder := filepath.Join(n.paths[hostData], "logs")
+	must(t, os.MkdirAll(folder, 0o755))
+	n.start(t, "host", node.BusyboxImage, fmt.Sprintf(appends, "/data/log"), &runtimeapi.Mount{HostPath: folder, ContainerPath: "/data"})
+	n.start(t, "layer", node.BusyboxImage, fmt.Sprintf(appends, "/log"))
+	n.prints(t, `written to hostPath`, "du", "host")
+	n.prints(t, `\d\d\.\dMi +1 +\S+/log\n`, "du", "layer")
+	n.saysAlone(t, "status", works, `GROWS [^\n]*shop/host \+[\d.]+Ki`, `GROWS [^\n]*shop/layer \+[\d.]+Ki`, `GROWS [^\n]*the disk is full in`)
 }
 
 // TestWithoutDaemon: the commands that only look answer on a node whose disk is full, and then also without containerd.

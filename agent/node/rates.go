@@ -1,0 +1,88 @@
+package node
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/cleave-cri/cleave/fsstats"
+)
+
+// Rates are what has grown between two looks.
+type Rates struct {
+	At time.Time
+	// Holders has the growth of each holder in a second. That of [HolderNone] is the whole filesystem's.
+	Holders map[HolderID]Rate
+}
+
+// Rate is the growth in a second.
+type Rate struct {
+	Bytes, Inodes float64
+	// preallocated is the part of Bytes that lies past the ends of files.
+	preallocated float64
+}
+
+func (r Rate) plus(more Rate) Rate {
+	return Rate{r.Bytes + more.Bytes, r.Inodes + more.Inodes, r.preallocated + more.preallocated}
+}
+
+// sighting is what a holder had at a look.
+type sighting struct {
+	amount
+	preallocated int64
+	at           time.Time
+}
+
+func (s sighting) since(then sighting) Rate {
+	grown, seconds := s.minus(then.amount), s.at.Sub(then.at).Seconds()
+	return Rate{float64(grown.bytes) / seconds, float64(grown.inodes) / seconds, float64(s.preallocated-then.preallocated) / seconds}
+}
+
+// rateBetween is the growth of a filesystem between two measurements; zero unless the second one is later.
+func rateBetween(then, now fsstats.Filesystem) Rate {
+	if !now.MeasuredAt.After(then.MeasuredAt) {
+		return Rate{}
+	}
+	seen := func(f fsstats.Filesystem) sighting {
+		return sighting{amount: unindexed(f, Account{}), at: f.MeasuredAt}
+	}
+	return seen(now).since(seen(then))
+}
+
+// withWalked adds to the rates of writers those of the owners of folders, and those of the filesystems between two states.
+func (o *Once) withWalked(rates map[HolderID]Rate, before, after *State) map[HolderID]Rate {
+	for _, e := range after.Ledger {
+		if rate, ok := o.walks.rate(e.Key); ok && e.Class != "" {
+			rates[e.holder()] = rates[e.holder()].plus(rate)
+		}
+	}
+	for _, p := range after.Layout.Places {
+		now := p.Filesystem
+		i := slices.IndexFunc(before.Layout.Places, func(p fsstats.Place) bool { return p.Filesystem.Same(now) })
+		if id := (HolderID{now.Device.String(), HolderNone}); i >= 0 {
+			rates[id] = rateBetween(before.Layout.Places[i].Filesystem, now)
+		}
+	}
+	return asWritten(rates, after.Layout)
+}
+
+// asWritten replaces the growth of blocks on xfs with that of the data in them. xfs reserves up to gigabytes past the end of
+// a file that is appended to, so a steady writer takes nothing for minutes, and then much at once.
+func asWritten(rates map[HolderID]Rate, layout fsstats.Layout) map[HolderID]Rate {
+	out := map[HolderID]Rate{}
+	for id, r := range rates {
+		out[id] = out[id].plus(r)
+		if slices.ContainsFunc(layout.Places, func(p fsstats.Place) bool {
+			return p.Filesystem.Type == "xfs" && p.Filesystem.Device.String() == id.device
+		}) {
+			for _, id := range []HolderID{id, {id.device, HolderNone}} {
+				out[id] = out[id].plus(Rate{Bytes: -r.preallocated})
+			}
+		}
+	}
+	return out
+}
+
+func (e *Entry) holder() HolderID {
+	return HolderID{e.Device.String(), cmp.Or(e.Owner.UID, e.Owner.Name)}
+}
