@@ -74,13 +74,19 @@ func (c *Cluster) report(ctx context.Context, w io.Writer, node, path string, qu
 
 const lookPrefix, commandGap = "LOOK   ", "    "
 
-// lookLine finds a verdict's next commands.
-var lookLine = regexp.MustCompile(`(?m)^` + lookPrefix + `.*$`)
+// shellWord matches a word as shell.Quote writes it.
+const shellWord = `(?:'[^']*'|\\.|[^ ])+`
+
+// lookLine finds a verdict's next commands, and lookCommand each of them.
+var (
+	lookLine    = regexp.MustCompile(`(?m)^` + lookPrefix + `.*$`)
+	lookCommand = regexp.MustCompile(shellWord + `(?: ` + shellWord + `)*`)
+)
 
 // fromAfar rewrites that line: first the commands that this plugin has, then those to run on the node.
 func fromAfar(line string) string {
 	var own, others, lines []string
-	for command := range strings.SplitSeq(strings.TrimPrefix(line, lookPrefix), commandGap) {
+	for _, command := range lookCommand.FindAllString(strings.TrimPrefix(line, lookPrefix), -1) {
 		if strings.HasPrefix(command, "cleave du ") || strings.HasPrefix(command, "cleave explain ") {
 			own = append(own, "kubectl "+command)
 		} else {
