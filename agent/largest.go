@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/du"
 	"github.com/cleave-cri/cleave/fsstats"
@@ -133,6 +134,15 @@ func pathsOf(r du.Report, rename func(place du.Found, below string) string) (all
 		}
 	}
 	return all
+}
+
+// printable returns the files of a writer with their paths escaped, as a search returns them.
+func printable(written []node.KnownUsage) []node.KnownUsage {
+	out := slices.Clone(written)
+	for i := range out {
+		out[i].Path = page.Name(out[i].Path)
+	}
+	return out
 }
 
 // mostOf chooses the folders and files that say most: none contains another, and a folder gives way

@@ -54,7 +54,7 @@ func (in *inspector) known(state *node.State) view.Status {
 			switch {
 			case short.Device != h.Device:
 			case len(largestPart(h, short.Inodes).Largest) > 0:
-				s.Holders[i].Largest = largestPart(h, short.Inodes).Largest
+				s.Holders[i].Largest = printable(largestPart(h, short.Inodes).Largest)
 			case h.Name != node.HolderImages:
 				s.Holders[i].Largest, _ = in.largest.of(h, short.Inodes)
 			case !short.Inodes && slices.ContainsFunc(short.Top(s.Holders), func(top node.Holder) bool { return top.Name == h.Name }):

@@ -76,7 +76,7 @@ func mostUnowned(state *node.State, device string, r du.Report) []node.KnownUsag
 			continue
 		}
 		written = append(written, e.Folder)
-		for _, w := range e.Largest {
+		for _, w := range printable(e.Largest) {
 			for i, k := range all {
 				switch {
 				case k.Path == w.Path && k.Inodes == 1, k.Path != w.Path && fsstats.Within(k.Path, w.Path) && k.Bytes <= w.Bytes+w.Bytes/4:

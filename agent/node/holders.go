@@ -27,7 +27,7 @@ type Holder struct {
 	// Grew is by how much it has grown; nil while that is not known.
 	Grew *Growth `json:"grew,omitempty"`
 	// Largest are the largest folders and files in it, none of which contains another; empty while
-	// they were not looked for.
+	// they were not looked for. Their paths are escaped for printing.
 	Largest []KnownUsage `json:"largest,omitempty"`
 }
 

@@ -287,7 +287,7 @@ func largest(short Short, h node.Holder) string {
 		if size < short.amountOf(h)/20 {
 			continue
 		}
-		name := page.Name(page.Unname(k.Path)) + " " + strings.TrimSuffix(short.amount(size), " inodes") // a search has escaped its paths
+		name := k.Path + " " + strings.TrimSuffix(short.amount(size), " inodes")
 		if k.Note != "" {
 			name += " (" + page.Name(k.Note) + ")"
 		}
