@@ -26,10 +26,13 @@ func checkDisks(ctx context.Context, cfg config.Config, locate locateFunc, k *ku
 	if err != nil {
 		return doctor.Warned("usage of the disks unknown: "+err.Error(), "start the runtime and `cleave serve`")
 	}
-	if s.Kubelet = view.KubeletOf(node.KubeletOn(k, fsstats.Layout{Places: s.Roles})); k == nil {
-		s.Kubelet.Thresholds = nil
+	s.Kubelet = view.KubeletOf(node.KubeletOn(k, fsstats.Layout{Places: s.Roles}))
+	r := judgeDisks(s, time.Now())
+	// A kubelet's default thresholds are a guess without a kubelet, and alone only a reason to warn.
+	if s.Kubelet.Thresholds = nil; k == nil && r.Level == doctor.Fail && judgeDisks(s, time.Now()).Level != doctor.Fail {
+		r.Level = doctor.Warn
 	}
-	return judgeDisks(s, time.Now())
+	return r
 }
 
 // judgeDisks fails if a disk is short, and warns of one that may become so unnoticed.

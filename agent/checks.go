@@ -29,6 +29,7 @@ import (
 	"github.com/cleave-cri/cleave/proxy/criocompat/nriplugin"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 	"github.com/cleave-cri/cleave/snapshot"
+	"github.com/cleave-cri/cleave/systemd/install/endpoint"
 )
 
 // Examine runs all checks of `cleave doctor` for a configuration. Nothing on the node is changed, and no running
@@ -166,6 +167,11 @@ func examineKubelet(ctx context.Context, cfg config.Config, reader kubelet.Reade
 			s = crio.Versioned(ctx, reader, s)
 			checks := append(kubelet.Checks(s, kubeletFacts(ctx, cfg, reader, s, locate)), rightsChecks(cfg, s)...)
 			found <- append(checks, disks(&s), kubeletPodsCheck(kubeletapi.Client{TokenFile: cfg.CRIO.KubeletTokenFile}, s))
+		}
+		if errors.Is(err, kubelet.ErrNotRunning) {
+			if f, err := endpoint.Find("/"); err == nil && endpoint.Configured("/") {
+				return doctor.Warned(f.Service+" is not running, so nothing is evicted, and its settings are not checked", "`journalctl -u "+f.Service+"` may say why")
+			}
 		}
 		return kubelet.Found(s, err)
 	}}})

@@ -10,9 +10,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/url"
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -51,7 +53,9 @@ func Connect(config *rest.Config, namespace string) (*Cluster, error) {
 
 func get(ctx context.Context, r *rest.Request, into any) error {
 	answer := r.Timeout(callLimit).Do(ctx)
-	if err := answer.Error(); err != nil {
+	if silent, ok := errors.AsType[*url.Error](answer.Error()); ok && (silent.Timeout() || errors.Is(silent, syscall.ECONNREFUSED)) {
+		return fmt.Errorf("the API server does not answer (%w). On a node `cleave` works without it", silent.Err)
+	} else if err := answer.Error(); err != nil {
 		return err
 	}
 	body, err := answer.Raw()

@@ -28,7 +28,9 @@ import (
 const (
 	// startWithin is how long the pod may take to start, and then again to get its program and to listen.
 	startWithin = 90 * time.Second
-	pollEvery   = 250 * time.Millisecond
+	// slowStart is when the user is told that it takes longer than usual.
+	slowStart = 10 * time.Second
+	pollEvery = 250 * time.Millisecond
 	// heartbeatEvery is how often the pod is told that the plugin is still there.
 	heartbeatEvery = 250 * time.Millisecond
 	// removeWithin bounds the request that removes the Job.
@@ -155,6 +157,8 @@ func (c *Cluster) debugRefused(what string, err error) error {
 		return fmt.Errorf("the Pod Security level of namespace %s forbids a pod that reads the node: allow privileged pods to all its users with the label pod-security.kubernetes.io/enforce=privileged, %s", namespace, other)
 	case strings.Contains(text, " cannot ") && forbidden(err): // RBAC's wording; admission refuses with the same status
 		return fmt.Errorf("%w %s in namespace %s: ask for a role there that may create and delete jobs, create and list pods, and create pods/attach and pods/portforward, %s", errMayNot, what, namespace, other)
+	case apierrors.IsNotFound(err) && strings.HasPrefix(text, "namespaces "):
+		return fmt.Errorf("there is no namespace %s: name another one with --debug-namespace", namespace)
 	case forbidden(err):
 		return fmt.Errorf("%s in namespace %s: %w; ask for an exemption from that policy, %s", what, namespace, err, other)
 	}
@@ -174,6 +178,9 @@ func (c *Cluster) remove(ctx context.Context, job *batchv1.Job) {
 // awaitRunning waits until the Job's pod runs, or will not.
 func (c *Cluster) awaitRunning(ctx context.Context, job *batchv1.Job) (pod corev1.Pod, _ error) {
 	warning := ""
+	defer time.AfterFunc(slowStart, func() {
+		fmt.Fprintf(c.Debug.Notice, "The pod has not started yet; containerd may hang. Waiting for up to %s. On the node itself `cleave` works even then.\n", startWithin)
+	}).Stop()
 	err := wait.PollUntilContextTimeout(ctx, pollEvery, startWithin, false, func(ctx context.Context) (bool, error) {
 		var list corev1.PodList
 		if err := get(ctx, c.api.Get().AbsPath("/api/v1/namespaces", job.Namespace, "pods").Param("labelSelector", batchv1.JobNameLabel+"="+job.Name), &list); err != nil {
@@ -246,6 +253,9 @@ func (c *Cluster) attach(ctx context.Context, f forward, program []byte) error {
 	beats := heartbeats{done: ctx.Done(), line: "\n" + gateway.HeartbeatPrefix + f.token + "\n"}
 	if err := executor.StreamWithContext(ctx, remotecommand.StreamOptions{Stdin: io.MultiReader(stdin, beats), Stderr: &said}); err != nil {
 		return c.debugRefused("attach to a pod", err)
+	}
+	if strings.Contains(said.String(), "unknown command") {
+		return errors.New("the cleave that the pod got is older than this plugin: name the one from the plugin's archive with --program, or its image with --image")
 	}
 	return fmt.Errorf("the pod has ended: %s", cmp.Or(strings.TrimSpace(said.String()), "it gave no reason"))
 }

@@ -166,7 +166,7 @@ func (c *Cluster) presentImage(ctx context.Context, node *corev1.Node) (string, 
 		return pods[i].Spec.Containers[0].Image, nil
 	}
 	if len(names) == 0 {
-		return "", fmt.Errorf("node %s lists no image: name cleave's with --image, or any other with --image and --program", node.Name)
+		return "", fmt.Errorf("node %s lists no image: try again in a minute if it is new, or name cleave's with --image, or any other with --image and --program", node.Name)
 	}
 	return names[0], nil
 }

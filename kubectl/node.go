@@ -125,7 +125,7 @@ func (c *Cluster) Status(ctx context.Context, w io.Writer, node string, all bool
 func (c *Cluster) Du(ctx context.Context, w io.Writer, p Pod, container string, top int, inodes bool) error {
 	if container != "" {
 		_, unknown := c.nodeOf(ctx, p.Namespace, p.Name)
-		if _, err := c.nodeOf(ctx, p.Name, container); unknown != nil && (err == nil || errors.Is(unknown, errNoPod) && p.Node == "") {
+		if _, err := c.nodeOf(ctx, p.Name, container); unknown != nil && (err == nil || p.Node == "" && (errors.Is(unknown, errNoPod) || errors.Is(unknown, errMayNot))) {
 			p.Namespace, p.Name, container = p.Name, container, ""
 		}
 	}
@@ -133,7 +133,12 @@ func (c *Cluster) Du(ctx context.Context, w io.Writer, p Pod, container string, 
 	if inodes {
 		query.Set("unit", "inodes")
 	}
-	return c.reportOf(ctx, w, p, gateway.DuPath, query)
+	err := c.reportOf(ctx, w, p, gateway.DuPath, query)
+	var gone corev1.Pod
+	if err != nil && get(ctx, c.api.Get().Prefix("api", "v1").Namespace(p.Namespace).Resource("pods").Name(p.Name), &gone) == nil && gone.Status.Reason == "Evicted" {
+		return fmt.Errorf("pod %[1]s/%[2]s was evicted, and its files are gone: `kubectl cleave explain %[1]s/%[2]s` says why", p.Namespace, p.Name)
+	}
+	return err
 }
 
 // Explain writes `cleave explain` of a pod.

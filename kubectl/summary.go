@@ -126,7 +126,8 @@ func thresholdOf(text string, capacity uint64) uint64 {
 	return uint64(max(q.Value(), 0))
 }
 
-// kubeletAnswers returns an error if a node's kubelet is known to be down, or cut off from the API server.
+// kubeletAnswers returns an error if a node's kubelet or containerd is known to be down, or the node is cut off from
+// the API server.
 func (c *Cluster) kubeletAnswers(ctx context.Context, node *corev1.Node) error {
 	err := c.api.Get().AbsPath("/api/v1/nodes", node.Name, "proxy/healthz").Timeout(3 * time.Second).Do(ctx).Error()
 	silent := slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
@@ -134,6 +135,11 @@ func (c *Cluster) kubeletAnswers(ctx context.Context, node *corev1.Node) error {
 	})
 	if err != nil && (silent || strings.Contains(err.Error(), "connection refused")) {
 		return fmt.Errorf("%w: the node's kubelet does not answer", errNotStarted)
+	}
+	if slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
+		return c.Type == corev1.NodeReady && (strings.Contains(c.Message, "container runtime is down") || strings.Contains(c.Message, "PLEG is not healthy"))
+	}) {
+		return fmt.Errorf("%w: the node's containerd is down or hangs", errNotStarted)
 	}
 	return nil
 }
@@ -146,6 +152,8 @@ func underPressure(node *corev1.Node) bool {
 
 // kubeletsView is the text for a node on which no pod can run; empty if its kubelet can't be asked either.
 func (c *Cluster) kubeletsView(ctx context.Context, node string) string {
+	ctx, cancel := context.WithTimeout(ctx, slowStart) // a kubelet waits for a containerd that hangs
+	defer cancel()
 	s, err := c.summary(ctx, node)
 	if err != nil {
 		return ""

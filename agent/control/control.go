@@ -181,7 +181,7 @@ func ask(ctx context.Context, socket, method, path string, sent io.Reader, into 
 	if response.StatusCode >= http.StatusMultipleChoices {
 		// The body is for the message; that it can't be read changes nothing.
 		body, _ := io.ReadAll(io.LimitReader(response.Body, errorBytes)) //nolint:errcheck // see above
-		text := strings.TrimSpace(string(body))
+		text := strings.TrimSpace(string(plain(body)))
 		if response.StatusCode == http.StatusConflict && text != "" {
 			return refusal(text)
 		}
@@ -197,7 +197,11 @@ func ask(ctx context.Context, socket, method, path string, sent io.Reader, into 
 		_, err := io.Copy(text, io.LimitReader(response.Body, maxAnswerBytes))
 		return err
 	}
-	if err := json.NewDecoder(io.LimitReader(response.Body, maxAnswerBytes)).Decode(into); err != nil {
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxAnswerBytes))
+	if err == nil {
+		err = json.NewDecoder(bytes.NewReader(plain(body))).Decode(into)
+	}
+	if err != nil {
 		return fmt.Errorf("read the answer: %w", err)
 	}
 	return nil

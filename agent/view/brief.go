@@ -37,13 +37,14 @@ func (s Status) WriteBrief(w io.Writer, now time.Time) error {
 	return out.Err()
 }
 
-// commandsAtRest are the next commands if no disk is short.
+// commandsAtRest are the next commands if no disk is short: for one that is filling, or else for the fullest.
 func (s Status) commandsAtRest() []string {
 	all := rooms(s.Filesystems, s.Kubelet.thresholds())
 	if len(all) == 0 || s.Direct == nil {
 		return nil
 	}
-	return append(s.commands(all[0], s.filesystem(all[0].Device), all[0].Top(s.Holders)), "cleave doctor")
+	r := all[max(0, slices.IndexFunc(all, func(r Short) bool { return len(s.growingOn(r)) > 0 }))]
+	return append(s.commands(r, s.filesystem(r.Device), r.Top(s.Holders)), "cleave doctor")
 }
 
 // writeDisks prints a line for each filesystem.
@@ -102,6 +103,9 @@ func (s Status) troubles(now time.Time) []string {
 	for line := range strings.Lines(all.String()) {
 		text, marked := strings.CutPrefix(strings.TrimSpace(line), "! ")
 		_, cause, _ := strings.Cut(text, ": ")
+		if s.Runtime.Error != "" && strings.Contains(text, s.Runtime.Error) {
+			continue
+		}
 		if marked && !slices.ContainsFunc(out, func(said string) bool { return cause != "" && strings.HasSuffix(said, cause) }) {
 			out = append(out, text)
 		}

@@ -447,12 +447,12 @@ func (s Status) Problems(now time.Time) (out []string) {
 	if s.Runtime.Error != "" && s.Direct != nil {
 		out = append(out, s.Runtime.Error+". Pods and layers are as its files have them; `journalctl -u containerd` may say why")
 	} else if s.Runtime.Error != "" {
-		out = append(out, "the runtime can't be reached: "+s.Runtime.Error)
+		out = append(out, "the runtime can't be reached: "+s.Runtime.Error+". `journalctl -u containerd` may say why")
 	}
 	switch {
 	case s.partial():
 		out = append(out, "not everything is measured yet: the owners' figures are lower bounds")
-	case s.Runtime.Error != "" && strings.HasSuffix(s.Problem, s.Runtime.Error): // the same cause
+	case s.Runtime.Error != "" && strings.Contains(s.Problem, s.Runtime.Error): // the same cause
 	case s.MeasuredAt == nil:
 		out = append(out, "nothing was measured yet")
 	case s.Problem != "":

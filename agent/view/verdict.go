@@ -356,7 +356,7 @@ func (s Status) steps(f FilesystemStatus) []string {
 			}
 		}
 		if p.Problem != "" && count == 0 {
-			return []string{"cleave deletes nothing: " + p.Problem}
+			return []string{"cleave deletes nothing: " + strings.ReplaceAll(p.Problem, "\n", "; ")}
 		}
 	}
 	switch {

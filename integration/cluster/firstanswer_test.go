@@ -63,6 +63,8 @@ func TestFirstAnswer(t *testing.T) {
 	})
 	n.asks("full", `(?s)^exit status 0\nStarting the Job kube-system/cleave-debug-\w+ on full, .*It changes nothing\.\nNo disk is short.*full/thumbs 500\.\dMi`)
 	n.refusals()
+	n.asks("full --debug-namespace none", `there is no namespace none: name another`)
+	n.asks("du full/thumbs --as stranger", `you may not get pods in namespace full:`)
 
 	n.withOwnImage()
 	n.sh("mkdir -p /srv; fallocate -l $(($(df -B1 --output=avail / | tail -n 1) + 20000000)) /srv/backup")
@@ -90,8 +92,12 @@ func TestFirstAnswer(t *testing.T) {
 	n.answers("/opt/cleave status", verdict+`(?s).*! containerd is not running`)
 	n.answers("/opt/cleave du full/thumbs", `500\.0Mi +1 +\S+/cache/thumbs\n`)
 	n.answers("/opt/cleave doctor", `(?s)fail  runtime socket .*checks skipped: containerd is not running`)
+	waiting := n.b.Outside("timeout", "--signal=INT", "14", n.plugin, "full")
+	out, _ := exec.CommandContext(ctx, waiting[0], waiting[1:]...).CombinedOutput() //nolint:errcheck // it is interrupted
+	n.judge("kubectl cleave full", string(out), `containerd (may hang|is down or hangs)\..*On the node itself`)
 	n.sh("systemctl stop kubelet; mount -o bind,ro /etc /etc")
 	n.answers("/opt/cleave", verdict+`(?s).*NEXT   no kubelet is running`)
+	n.answers("/opt/cleave doctor", `warn  kubelet +kubelet.service is not running`)
 	n.asks("full", `^exit status 1\n[^\n]*the node's kubelet does not answer\. On the node itself`)
 	n.sh("umount /etc; rm /srv/*; test ! -e /var/lib/cleave -a ! -e /run/cleave")
 }
