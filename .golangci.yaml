@@ -184,6 +184,7 @@ linters:
             - github.com/cleave-cri/cleave/kube
             - github.com/cleave-cri/cleave/engine
             - github.com/cleave-cri/cleave/doctor
+            - github.com/cleave-cri/cleave/internal/bounded
           deny:
             - {pkg: github.com/cleave-cri/cleave, desc: parts meet in agent}
             - {pkg: k8s.io/client-go/kubernetes, desc: its typed clients bring all of the API along (docs/dependencies.md)}

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"time"
@@ -22,6 +21,8 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/transport"
+
+	"github.com/cleave-cri/cleave/internal/bounded"
 )
 
 const (
@@ -117,43 +118,15 @@ func newClient(c *Client, cfg *rest.Config, agent string) (*Client, error) {
 		cfg.BearerToken, cfg.BearerTokenFile = "", ""
 		cfg.Wrap(transport.ResettableTokenSourceWrapTransport(transport.NewCachedFileTokenSource(file)))
 	}
-	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return bounded{next} })
+	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { // client-go bounds each object of a watch
+		return bounded.Transport{Next: next, Bytes: maxAnswer, Endless: func(r *http.Request) bool { return r.URL.Query().Get("watch") != "" }}
+	})
 	cfg.WarningHandler = rest.NoWarnings{}
 	var err error
 	if c.core, err = rest.RESTClientFor(cfg); err != nil {
 		return nil, fmt.Errorf("create a client for the API server: %w", err)
 	}
 	return c, nil
-}
-
-// bounded fails answers that are larger than any expected one. Watches are endless, one object at a
-// time, which client-go bounds.
-type bounded struct{ next http.RoundTripper }
-
-// RoundTrip implements [http.RoundTripper].
-func (b bounded) RoundTrip(r *http.Request) (*http.Response, error) {
-	answer, err := b.next.RoundTrip(r)
-	if err == nil && r.URL.Query().Get("watch") == "" {
-		answer.Body = &boundedBody{ReadCloser: answer.Body, left: maxAnswer}
-	}
-	return answer, err
-}
-
-type boundedBody struct {
-	io.ReadCloser
-	left int64
-}
-
-var errTooLarge = fmt.Errorf("the answer is larger than %d MiB", maxAnswer>>20)
-
-// Read implements [io.Reader].
-func (b *boundedBody) Read(p []byte) (int, error) {
-	if b.left <= 0 {
-		return 0, errTooLarge
-	}
-	n, err := b.ReadCloser.Read(p[:min(int64(len(p)), b.left)])
-	b.left -= int64(n)
-	return n, err
 }
 
 // Node is the name of this node.
@@ -248,6 +221,24 @@ func (c *Client) PatchTaints(ctx context.Context, resourceVersion string, taints
 	body := map[string]any{
 		"metadata": map[string]any{"resourceVersion": resourceVersion},
 		"spec":     map[string]any{"taints": taints},
+	}
+	return call(ctx, c.core.Patch(types.MergePatchType).Resource("nodes").Name(c.node), body, nil)
+}
+
+// Cordon marks this node as unschedulable, unless it is already. With false it takes back only such a mark of its own.
+func (c *Client) Cordon(ctx context.Context, on bool) error {
+	const key = "cleave-cri.github.io/cordoned"
+	n, err := c.NodeObject(ctx)
+	if err != nil || on && n.Spec.Unschedulable || !on && n.Annotations[key] == "" {
+		return err
+	}
+	var mark *string
+	if on {
+		mark = new("true")
+	}
+	body := map[string]any{
+		"metadata": map[string]any{"annotations": map[string]any{key: mark}},
+		"spec":     map[string]any{"unschedulable": on},
 	}
 	return call(ctx, c.core.Patch(types.MergePatchType).Resource("nodes").Name(c.node), body, nil)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -94,27 +95,29 @@ func exempt(pods kube.View, pod *runtimeapi.PodSandboxConfig) bool {
 }
 
 func (p *Pulls) layers(ctx context.Context, r *runtimeapi.PullImageRequest) ([]inventory.PullLayer, error) {
-	path, err := p.configPath(ctx)
+	folders, err := p.hostFolders(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("find containerd's mirrors: %w", err)
 	}
-	return p.registry.Layers(ctx, path, r)
+	return p.registry.Layers(ctx, folders, r)
 }
 
-// configPath asks containerd for its registry.config_path, or else reads its files.
-func (p *Pulls) configPath(ctx context.Context) (string, error) {
-	if path, reported, err := p.store.RegistryConfigPath(ctx); err != nil || reported {
-		return path, err
+// hostFolders asks containerd for its registry.config_path. It reads containerd's files if that is not reported, or may be
+// a list.
+func (p *Pulls) hostFolders(ctx context.Context) ([]string, error) {
+	path, reported, err := p.store.RegistryConfigPath(ctx)
+	if err != nil || reported && !strings.Contains(path, ":") {
+		return filepath.SplitList(path), err
 	}
 	id, err := p.store.Identity(ctx)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	arguments, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", id.PID))
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	return ctdconfig.RegistryConfigPath(cmp.Or(ctdconfig.MainFileOf(strings.Split(string(arguments), "\x00")), ctdconfig.DefaultMainFile))
+	return ctdconfig.RegistryFolders(cmp.Or(ctdconfig.MainFileOf(strings.Split(string(arguments), "\x00")), ctdconfig.DefaultMainFile), path)
 }
 
 func (p *Pulls) estimator(ctx context.Context, from time.Time) (inventory.Pulls, error) {

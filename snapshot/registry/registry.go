@@ -11,7 +11,6 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"path/filepath"
 	"strings"
 	"sync"
 
@@ -29,6 +28,7 @@ import (
 	"golang.org/x/sync/semaphore"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/internal/bounded"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
@@ -56,9 +56,9 @@ func New() *Client {
 	return &Client{slots: semaphore.NewWeighted(atOnce), known: map[string][]inventory.PullLayer{}}
 }
 
-// Layers returns the layers of a pull for this platform. configPath is containerd's.
-func (c *Client) Layers(ctx context.Context, configPath string, pull *runtimeapi.PullImageRequest) ([]inventory.PullLayer, error) {
-	if configPath == "" {
+// Layers returns the layers of a pull for this platform. folders have containerd's hosts.toml files.
+func (c *Client) Layers(ctx context.Context, folders []string, pull *runtimeapi.PullImageRequest) ([]inventory.PullLayer, error) {
+	if len(folders) == 0 {
 		return nil, errors.New("containerd's mirrors are unknown: set its registry.config_path")
 	}
 	ref, err := reference.ParseDockerRef(pull.GetImage().GetImage())
@@ -72,8 +72,12 @@ func (c *Client) Layers(ctx context.Context, configPath string, pull *runtimeapi
 	ctx = quiet(ctx)
 	resolver := docker.NewResolver(docker.ResolverOptions{Hosts: hostconfig.ConfigureHosts(ctx, hostconfig.HostOptions{
 		Credentials: func(host string) (string, string, error) { return credentials(pull.GetAuth(), host) },
+		UpdateClient: func(c *http.Client) error { // that for tokens, too
+			c.Transport = bounded.Transport{Next: c.Transport, Bytes: maxDocumentBytes}
+			return nil
+		},
 		HostDir: func(host string) (string, error) {
-			for _, root := range filepath.SplitList(configPath) {
+			for _, root := range folders {
 				if dir, err := hostconfig.HostDirFromRoot(root)(host); !errdefs.IsNotFound(err) {
 					return dir, err
 				}

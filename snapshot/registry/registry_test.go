@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
@@ -71,12 +72,38 @@ func TestLayersThroughAMirrorWithAPassword(t *testing.T) {
 		{"for another host", "app", &runtimeapi.AuthConfig{Auth: "dTpw", ServerAddress: "http://" + lab.Addr()}, false},
 		{"no answer", "hangs", nil, false},
 	} {
-		got, err := c.Layers(ctx, t.TempDir()+":"+hosts, &runtimeapi.PullImageRequest{Image: &runtimeapi.ImageSpec{Image: "registry.lab/" + tc.image + ":1"}, Auth: tc.auth})
+		got, err := c.Layers(ctx, []string{t.TempDir(), hosts}, &runtimeapi.PullImageRequest{Image: &runtimeapi.ImageSpec{Image: "registry.lab/" + tc.image + ":1"}, Auth: tc.auth})
 		if (err == nil) != tc.ok || tc.ok && (len(got) != 2 || got[1].SizeBytes != manifest.Layers[1].Size) {
 			t.Errorf("%s: %v, %v", tc.name, got, err)
 		}
 	}
 	if n := downloads.Load(); n != 2 {
 		t.Errorf("%d downloads, want the manifest and the configuration once", n)
+	}
+}
+
+// TestAnswersAreBounded: a registry can't make cleave decompress more than a document may have.
+func TestAnswersAreBounded(t *testing.T) {
+	t.Parallel()
+	for encoding, want := range map[string]string{"gzip": "larger than 1 MiB", "zstd": "which was not asked for"} {
+		for _, more := range []string{"", "skip_verify = true"} { // such a host gets a client of its own
+			registry := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path != "/token" {
+					w.Header().Set("WWW-Authenticate", `Bearer realm="http://`+r.Host+`/token",service="lab"`)
+					w.WriteHeader(http.StatusUnauthorized)
+					return
+				}
+				w.Header().Set("Content-Encoding", encoding)
+				packed := gzip.NewWriter(w)
+				fmt.Fprintf(packed, `{"token": "%s"}`, strings.Repeat("a", 2*maxDocumentBytes))
+				_ = packed.Close() //nolint:errcheck // the client hangs up
+			}))
+			hosts := t.TempDir()
+			written := errors.Join(os.Mkdir(hosts+"/_default", 0o700), os.WriteFile(hosts+"/_default/hosts.toml", fmt.Appendf(nil, "server = %q\n%s\n", registry.URL, more), 0o600))
+			_, err := New().Layers(t.Context(), []string{hosts}, &runtimeapi.PullImageRequest{Image: &runtimeapi.ImageSpec{Image: "registry.lab/app:1"}})
+			if registry.Close(); written != nil || err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("%s, %q: got %.300v, %v", encoding, more, err, written)
+			}
+		}
 	}
 }

@@ -1,15 +1,33 @@
 package ctdconfig
 
-// RegistryConfigPath is the CRI's registry.config_path in a main file and its imports; empty if
-// none sets it.
-func RegistryConfigPath(mainFile string) (path string, _ error) {
+import (
+	"cmp"
+	"maps"
+	"path/filepath"
+)
+
+// RegistryFolders are the folders in which the containerd of a main file looks for hosts.toml files when the kubelet
+// pulls; none if it has no registry.config_path. reported is that setting if containerd has reported it.
+//
+// Only the older way of pulling takes the setting for a list. The default one takes it for one folder, colons and all
+// (containerd 2.1 to 2.4, internal/cri/server/images: registryHosts, pullImageWithTransferService).
+func RegistryFolders(mainFile, reported string) ([]string, error) {
 	all, _, err := files(mainFile, nil)
+	if err != nil {
+		return nil, err
+	}
+	images, registry := map[string]any{"use_local_image_pull": false}, tree{}
 	for _, f := range all {
-		for _, plugin := range []string{pluginCRI, pluginImages} {
-			if value, ok := f.tree.text("plugins", plugin, "registry", "config_path"); ok {
-				path = value
-			}
+		for _, t := range []tree{f.tree.table("plugins", pluginCRI), f.tree.table("plugins", pluginCRI, "containerd"), f.tree.table("plugins", pluginImages)} {
+			maps.Copy(images, t)
+			maps.Copy(registry, t.table("registry"))
 		}
 	}
-	return path, err
+	images["registry"] = map[string]any(registry)
+	configured, _ := registry.text("config_path")
+	path := cmp.Or(reported, configured)
+	if path == "" || olderPull(tree{"plugins": map[string]any{pluginImages: images}}) != "" {
+		return filepath.SplitList(path), nil
+	}
+	return []string{path}, nil
 }
