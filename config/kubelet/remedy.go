@@ -1,6 +1,10 @@
 package kubelet
 
-import "fmt"
+import (
+	"fmt"
+
+	"github.com/cleave-cri/cleave/systemd/install/endpoint"
+)
 
 // placeOf names where a setting with this origin has to be changed for the change to count.
 func (s Settings) placeOf(from Origin) string {
@@ -37,6 +41,9 @@ func (s Settings) setRemedy(key, value string, from Origin) string {
 
 // removeRemedy says how to remove a setting.
 func (s Settings) removeRemedy(key string, from Origin) string {
+	if remedy := endpoint.ImageRemedy(s.ImageEndpoint.Value); key == "imageServiceEndpoint" && remedy != endpoint.ImageRemedy("") {
+		return remedy + ": switch that off"
+	}
 	if from.Kind == Flag {
 		return "remove " + s.placeOf(from)
 	}

@@ -147,6 +147,8 @@ func (t Target) facts(ctx context.Context, dropIn string) (Facts, error) {
 	missing = slices.DeleteFunc(missing, func(path string) bool { return path == dropIn }) // it is about to be written
 	f.Faults = append(notThere(missing), findFaults(effective, cgroupV1())...)
 	f.Notes, f.Nodeadm = unconverted(all, effective), hasNodeadm()
+	cache, _ := readFile(nodeadmCache) //nolint:errcheck // other nodes have none
+	f.Faults = append(f.Faults, migrates(cache, f.MainPath, dropIn)...)
 	return f, nil
 }
 

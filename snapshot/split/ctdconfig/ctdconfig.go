@@ -455,7 +455,7 @@ func (f Facts) importLine(main tree, dropIn string) (line, hint string) {
 	by := author(f.MainPath, f.Main)
 	switch {
 	case f.Nodeadm:
-		return line, f.MainPath + " does not import the drop-in, and nodeadm writes it anew at each boot: put this line into spec.containerd.config of the node's NodeConfig, and for now into the file too"
+		return line, f.MainPath + " does not import the drop-in, and nodeadm writes it anew at each boot: " + nodeadmRemedy + ". For this boot put the line into the file too"
 	case by != "":
 		return line, f.MainPath + " does not import the drop-in; it needs this line, and " + by
 	case len(imports) > 0 || main.value("imports") != nil:

@@ -94,16 +94,6 @@ func explainSyntax(err error, text func(path string) []byte) error {
 	return err
 }
 
-// nodeadmMark is a file that nodeadm writes on an EKS node with Amazon Linux 2023: at each
-// boot, like containerd's main file, into which it merges the settings of the NodeConfig
-// (awslabs/amazon-eks-ami, nodeadm/internal: containerd/config.go, kubelet/environment.go).
-const nodeadmMark = "/etc/eks/kubelet/environment"
-
-func hasNodeadm() bool {
-	_, err := os.Stat(nodeadmMark)
-	return err == nil
-}
-
 // Unread says that the main file does not import an existing drop-in, for example because
 // it was regenerated, and which line it needs; empty if all is well.
 func Unread(mainFile, dropIn string) (string, error) {

@@ -118,12 +118,20 @@ func Find(root string) (Finding, error) {
 		return Finding{}, unknown("kubelet.service starts the kubelet through a shell (%s)", s.argv[0].text)
 	}
 	if image, _, ok := s.flag("image-service-endpoint"); ok && image != "" {
-		return Finding{}, unknown("--image-service-endpoint is also set (%s), but cleave has to serve both: remove it first", image)
+		return Finding{}, unknown("--image-service-endpoint is also set (%s), but cleave has to serve both: %s", image, ImageRemedy(image))
 	}
 	if value, file, ok := s.flag(flagName); ok {
 		return t.fromFlag(s, value, file)
 	}
 	return t.fromFiles(s)
+}
+
+// ImageRemedy says how to be rid of a kubelet's separate endpoint for images.
+func ImageRemedy(image string) string {
+	if strings.Contains(image, "soci-snapshotter-grpc") { // awslabs/amazon-eks-ami, nodeadm/internal/kubelet/config.go
+		return "use mode observe, or nodes without that endpoint; on EKS the NodeConfig's feature gate FastImagePull sets it at each boot"
+	}
+	return "remove it first"
 }
 
 func unknown(format string, args ...any) error {
@@ -139,7 +147,7 @@ func (t tree) fromFlag(s service, value, file string) (Finding, error) {
 		f.Notes = append(f.Notes, "kubeadm before 1.36 takes the endpoint from the node's annotation kubeadm.alpha.kubernetes.io/cri-socket at an upgrade: "+
 			"set it to cleave's socket too, and back to the old one after an uninstall")
 	}
-	if file == nodeadmFile {
+	if file == nodeadmFile || file == gceFile && t.exists(gceMark) {
 		return t.persistent(s, f, file), nil
 	}
 	if f.InUnit && !strings.HasPrefix(file, systemd.AdminDir+"/") {
@@ -235,6 +243,10 @@ func (t tree) overrideUnit(s service, old, endpoint string) ([]Change, error) {
 // configuration (awslabs/amazon-eks-ami, nodeadm/internal/kubelet).
 const nodeadmFile = "/etc/eks/kubelet/environment"
 
+// gceFile is rewritten at each boot of a node of GKE, which has gceMark (kubernetes/kubernetes, cluster/gce/gci:
+// start-kubelet in configure-helper.sh).
+const gceFile, gceMark = "/etc/default/kubelet", "/home/kubernetes/kube-env"
+
 // persistent is for a node that rewrites the effective place at each boot: a drop-in of the
 // kubelet's unit stays.
 func (t tree) persistent(s service, f Finding, place string) Finding {
@@ -285,7 +297,7 @@ func (t tree) fromFiles(s service) (Finding, error) {
 		}
 	}
 	if image != "" {
-		return Finding{}, unknown("%s is also set (%s), but cleave has to serve both: remove it first", imageKey, image)
+		return Finding{}, unknown("%s is also set (%s), but cleave has to serve both: %s", imageKey, image, ImageRemedy(image))
 	}
 	f.Endpoint = value
 	if value == "" {

@@ -253,11 +253,14 @@ func TestRewrittenFiles(t *testing.T) {
 			"etc/eks/kubelet/environment": "NODEADM_KUBELET_ARGS=--config-dir=/etc/kubernetes/kubelet/config.json.d --config=/etc/kubernetes/kubelet/config.json", config: `{"containerRuntimeEndpoint": "` + old + `"}`,
 			"etc/kubernetes/kubelet/config.json.d/40-nodeadm.conf": `{"maxPods": 5}`,
 		},
+		"on GKE":    {"etc/default/kubelet": "NODEADM_KUBELET_ARGS=--container-runtime-endpoint=" + old, "home/kubernetes/kube-env": ""},
 		"as a flag": {"etc/eks/kubelet/environment": "NODEADM_KUBELET_ARGS=--container-runtime-endpoint=" + old + " --v=2"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			files[unit] = eksUnit
+			if files[unit] = eksUnit; name == "on GKE" {
+				files[unit] = strings.Replace(eksUnit, "eks/kubelet/environment", "default/kubelet", 1)
+			}
 			root := tree(t, files)
 			f, err := endpoint.Find(root)
 			if err != nil {
