@@ -1,6 +1,7 @@
 package install
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -117,7 +118,7 @@ func (i Installer) Revert(ctx context.Context) (found bool, err error) {
 	}
 	defer func() { err = errors.Join(err, t.Close()) }()
 	if kind := t.Record().Kind; kind == kindUninstall {
-		if installed, err := i.Installed(); err != nil || installed == nil {
+		if installed, err := i.Installed(); err != nil || installed == nil || OnlySnapshotter(*installed) && len(installed.Steps) == t.Record().Kept() {
 			if err == nil {
 				i.Tell("the uninstall was already complete")
 				err = i.run(ctx, t, kind)
@@ -136,23 +137,32 @@ func (i Installer) Revert(ctx context.Context) (found bool, err error) {
 // kubelet's endpoint is restored. inUse are the containers that use the split snapshotter: if there
 // are any, the uninstall is refused.
 func (i Installer) Undo(inUse []string) (Plan, error) {
-	if err := i.Ready(); err != nil {
-		return Plan{}, err
-	}
-	r, err := i.Installed()
+	r, err := i.undoable()
 	if err != nil {
 		return Plan{}, err
-	}
-	if r == nil {
-		return Plan{}, ErrNotInstalled
 	}
 	if err := refused("containers use the split snapshotter; remove their pods (kubectl drain) and try again", inUse); err != nil {
 		return Plan{}, err
 	}
-	p := Plan{kind: kindUninstall, leave: r.Made}
+	return i.reversed(Plan{kind: kindUninstall, leave: r.Made}, r.Steps)
+}
+
+// undoable is the record of the install, if it can be undone now.
+func (i Installer) undoable() (transaction.Record, error) {
+	if err := i.Ready(); err != nil {
+		return transaction.Record{}, err
+	}
+	r, err := i.Installed()
+	if err != nil || r == nil {
+		return transaction.Record{}, cmp.Or(err, ErrNotInstalled)
+	}
+	return *r, nil
+}
+
+// reversed adds to a plan what undoes steps of an install.
+func (i Installer) reversed(p Plan, steps []transaction.Step) (Plan, error) {
 	var reasons []string
-	for n := len(r.Steps) - 1; n >= 0; n-- {
-		s := r.Steps[n]
+	for _, s := range slices.Backward(steps) {
 		step := transaction.Step{Title: s.UndoTitle(), Do: s.Undo, Undo: s.Do}
 		if s.Edit != nil {
 			if s.Edit.Purpose == purposeContainerd {

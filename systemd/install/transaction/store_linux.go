@@ -461,8 +461,21 @@ func (s *store) dropJournal() error {
 	return errors.Join(append(errs, statefile.SyncDir(s.place.Dir))...)
 }
 
-// forget removes the record of a finished transaction.
-func (s *store) forget(name string) error {
+// forget removes the record of a finished transaction, or leaves it only some of its steps.
+func (s *store) forget(name string, kept []Step) error {
+	if len(kept) > 0 {
+		r, err := ReadRecord(s.place, name)
+		if err != nil || r == nil {
+			return err
+		}
+		r.Steps, r.Note = kept, nil
+		r.Made = slices.DeleteFunc(r.Made, func(dir string) bool { return len(s.missing(dir, nil)) > 0 })
+		text, err := json.Marshal(r)
+		if err != nil {
+			return err
+		}
+		return s.write(name, text)
+	}
 	if err := os.Remove(filepath.Join(s.place.Dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove the record: %w", err)
 	}

@@ -134,8 +134,8 @@ func (r Record) Keep(earlier []Step, made []string) Record {
 	return r
 }
 
-// kept is the number of steps from an earlier transaction.
-func (r Record) kept() int {
+// Kept is the number of steps from an earlier transaction.
+func (r Record) Kept() int {
 	n, err := strconv.Atoi(r.Note[keptNote])
 	if err != nil {
 		return 0
@@ -222,7 +222,7 @@ func (t *Transaction) begin() error {
 		return fmt.Errorf("%s: %w", kind, ErrUnfinished)
 	}
 	paths := map[string]bool{}
-	kept := t.record.kept()
+	kept := t.record.Kept()
 	for _, s := range t.record.Steps[kept:] {
 		if s.Edit == nil {
 			continue
@@ -309,7 +309,7 @@ func (t *Transaction) stage() error {
 
 // Run does the steps. If a step fails, or ctx ends, all steps are undone, and the error is a
 // [Failure]. After success keepAs is the name of the record in the folder; empty keeps none. forget
-// is the name of a record that is removed, just before the journal.
+// is the name of a record that is removed just before the journal, except for the steps of [Record.Keep].
 func (t *Transaction) Run(ctx context.Context, p Performer, keepAs, forget string) error {
 	for i := range t.record.Steps {
 		if t.states[i] == undoing || t.states[i] == undone {
@@ -365,7 +365,7 @@ func (t *Transaction) fail(ctx context.Context, p Performer, title string, err e
 // Revert undoes all steps that were begun, the last first, even when ctx has ended. It returns the
 // errors, and continues after each.
 func (t *Transaction) Revert(ctx context.Context, p Performer) (left []error) {
-	for i := len(t.record.Steps) - 1; i >= t.record.kept(); i-- {
+	for i := len(t.record.Steps) - 1; i >= t.record.Kept(); i-- {
 		s := t.record.Steps[i]
 		if t.states[i] == waiting || t.states[i] == undone {
 			continue
@@ -428,7 +428,7 @@ func (t *Transaction) finish(keepAs, forget string) error {
 	}
 	t.store.rmdirs(t.record.Leave)
 	if forget != "" {
-		if err := t.store.forget(forget); err != nil {
+		if err := t.store.forget(forget, t.record.Steps[:t.record.Kept()]); err != nil {
 			return err
 		}
 	}
