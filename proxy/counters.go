@@ -26,7 +26,7 @@ type Counters struct {
 	CallsInFlight int64 `json:"callsInFlight"`
 	// Connections is the number of connections now open.
 	Connections int64 `json:"connections"`
-	// Fallbacks are the answers and requests that went through unchanged because
+	// Fallbacks are the answers and requests that were not corrected because
 	// their interceptor failed, by method and reason, in that order.
 	Fallbacks []Fallback `json:"fallbacks,omitempty"`
 	// Methods are the calls that have ended, by method; all methods outside of the CRI are counted

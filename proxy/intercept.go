@@ -259,7 +259,7 @@ func (g *guard) fallBack(ctx context.Context, method string, fn AnswerFunc, answ
 
 func (g *guard) count(method, reason string, err error) {
 	if first := g.counters.fallBack(method, reason); first {
-		g.log.Warn("a call went through unchanged because its interceptor failed; further ones are only counted",
+		g.log.Warn("an interceptor failed, and the call went on without it; further failures are only counted",
 			zap.String("method", method), zap.String("reason", reason), zap.Error(err))
 	}
 }

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// askTimeout is how long a kubelet's program may take to print its version; it takes a tenth of
-	// a second.
+	// askTimeout is how long a kubelet's program may take to print its version, unless the caller has a deadline. It takes
+	// a tenth of a second on an idle node.
 	askTimeout = 10 * time.Second
 	// maxVersionBytes limits its output.
 	maxVersionBytes = 1 << 10
@@ -56,8 +56,11 @@ func (r Reader) AskVersion(ctx context.Context, s Settings) (_ Version, err erro
 	if ticks, err := r.Started(s.PID); err != nil || ticks != s.StartTicks {
 		return fail(ErrGone)
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
+	if _, limited := ctx.Deadline(); !limited {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, askTimeout)
+		defer cancel()
+	}
 	// Through the descriptor, so that it is the file that was checked.
 	cmd := exec.CommandContext(ctx, "/proc/self/fd/"+strconv.Itoa(int(program.Fd())), "--version")
 	cmd.Args[0], cmd.Env, cmd.Dir = "kubelet", []string{}, "/"

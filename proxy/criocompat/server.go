@@ -57,7 +57,7 @@ type limits struct {
 	closing time.Duration
 	// requests is how many requests are answered concurrently, including held ones.
 	requests int
-	// info bounds the call to the Informer.
+	// info bounds the call to the Informer. The kubelet waits, and keeps the answer for its life.
 	info time.Duration
 	// hold is how long a request for an unknown container is held, holds how many
 	// are.
@@ -75,7 +75,7 @@ type limits struct {
 // next ones for this long, six times over with a kubelet that asks again.
 var usual = limits{
 	waiting: 256, say: 10 * time.Second, closing: time.Second,
-	requests: 512, info: 30 * time.Second,
+	requests: 512, info: 3 * time.Minute,
 	hold: 2 * time.Second, holds: 256,
 	write: 10 * time.Second,
 }
