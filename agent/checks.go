@@ -224,6 +224,9 @@ func kubeletFacts(ctx context.Context, cfg config.Config, reader kubelet.Reader,
 	reader.Surroundings(ctx, s.PID, &f)
 	for _, path := range kubelet.KubeadmSockets() {
 		if owner, answers := ownerOf(ctx, reader, path); answers {
+			if owner == "systemd" && cfg.Mode == config.ModeCRIO && path == criocompat.Socket {
+				owner = "cleave" // the kernel names the process that made the socket, here for cleave.socket
+			}
 			f.Sockets = append(f.Sockets, kubelet.Socket{Path: path, Owner: owner})
 		}
 	}
@@ -232,6 +235,7 @@ func kubeletFacts(ctx context.Context, cfg config.Config, reader kubelet.Reader,
 		prober := fsstats.NewProber()
 		f.NodeFS, f.Logs = diskAt(prober, s.RootDir.Value), diskAt(prober, s.PodLogsDir.Value)
 		if layout, _, err := layoutNow(ctx, cfg.Control.Endpoint.Path(), locate); err == nil {
+			f.WrongLayout = crio.ThreeDisks(layout)
 			if place, ok := layout.Get(fsstats.ImageFS); ok && !place.Missing {
 				f.ImageFS = diskOf(place.Filesystem)
 			}

@@ -38,7 +38,7 @@ func (a *agent) values() web.Values {
 	if a.reclaim != nil {
 		v.Reclaim = reclaimValues(a.reclaim.status(), now)
 	}
-	v.HeapBytes = new(memoryStatus().HeapBytes)
+	v.HeapBytes, v.Undone = new(memoryStatus().HeapBytes), len(a.undone(p)) > 0
 	if a.crio != nil {
 		v.Kubelet = a.crio.Status(p).Values()
 	}

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/agent/install"
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/snapshotter"
 	"github.com/cleave-cri/cleave/agent/view"
@@ -34,6 +35,7 @@ func (a *agent) status(ctx context.Context, state *node.State) view.Status {
 	s := a.inspector.status(ctx, state)
 	s.Version, s.Mode, s.PID, s.StartedAt, s.Listen = a.opt.Version, a.mode(), os.Getpid(), a.startedAt, a.cfg.Listen.Endpoint.String()
 	s.Runtime, s.Proxy, s.Memory = runtimeStatus(ctx, a.upstream, a.cfg.Runtime.Endpoint.String()), a.proxy.Counters(), memoryStatus()
+	s.Undone = a.undone(state)
 	if a.place != nil {
 		s.InPlaceOf = placeStatus(a.place)
 	}
@@ -48,6 +50,11 @@ func (a *agent) status(ctx context.Context, state *node.State) view.Status {
 		s.Limits = new(a.limits.Status())
 	}
 	return s
+}
+
+// undone lists what other programs have taken back of the install.
+func (a *agent) undone(state *node.State) []string {
+	return install.Undone(a.cfg, state.Kubelet.Settings, state.NamedImages)
 }
 
 // snapshotterTimeout bounds the call to the snapshotter, so that one that

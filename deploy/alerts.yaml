@@ -125,3 +125,24 @@ groups:
         annotations:
           summary: Decisions on {{ $labels.instance }} are not recorded
           description: cleave explain and cleave timeline will lack them. The state folder's filesystem is slow or fails.
+      - alert: CleaveUndone
+        expr: max by (instance) (cleave_install_undone == 1 or cleave_rollout_state{state="undone"})
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: cleave is installed on {{ $labels.instance }}, but not at work
+          description: Something has reset the kubelet or containerd, or cleave does not run. cleave doctor there says how to mend it.
+      - alert: CleaveRolloutStopped
+        expr: count(cleave_rollout_state{state=~"failed|stopped"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A failure keeps {{ $value }} nodes from cleave's new version or values
+          description: kubectl cleave rollout has the reason, and with --resume lets the other nodes go on.
+      - alert: CleaveRolloutLeavesNodes
+        expr: count by (state) (cleave_rollout_state{state=~"blocked|unfit"})
+        for: 30m
+        labels: {severity: info}
+        annotations:
+          summary: cleave's roll-out leaves {{ $value }} nodes unchanged that are {{ $labels.state }}
+          description: kubectl cleave rollout names them, with the reasons. Keep unfit nodes out with nodeSelector or affinity.

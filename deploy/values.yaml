@@ -12,7 +12,9 @@ imagePullSecrets: []
 mode: cri
 # Listen on containerd's own socket, and leave the kubelet's endpoint. Needed for k3s and rke2.
 redirect: false
-# Two folders on different disks switch the split snapshotter on. Both disks have to be mounted.
+# A folder on another disk, such as its mount point, switches the split snapshotter on. It has to be empty, and is created
+# if it is missing. The other root defaults to /var/lib/cleave-images or /var/lib/cleave-containers. Mode crio needs the
+# containers on the kubelet's disk.
 roots:
   images: ""
   containers: ""
@@ -37,11 +39,16 @@ rollout:
   leases: 1
   # A node tries each image and configuration once. Change this to make it try again.
   attempt: 1
+  # Evict or restart the pods that a change has to make anew, within their disruption budgets.
+  replacePods: false
+  # How many of the chart's own pods are replaced at once. With less, pods that are not ready hold up the others.
+  maxUnavailable: 100%
 # Take cleave off the nodes. Without this, `helm uninstall` leaves them as they are.
 uninstall: false
 
 nodeSelector:
   kubernetes.io/os: linux
+affinity: {}
 tolerations:
   - operator: Exists
 resources:

@@ -161,14 +161,20 @@ func (c *Cluster) View(ctx context.Context, w io.Writer, node string, port int) 
 	if err != nil {
 		return fmt.Errorf("serve the page: %w; choose another --port", err)
 	}
-	_, taken, _ := net.SplitHostPort(l.Addr().String()) //nolint:errcheck // a listener's address has both
 	token := rand.Text()
-	fmt.Fprintf(w, "Serving the page of %s until Ctrl-C. Keep this link secret:\n\n  http://localhost:%s/?token=%s\n", node, taken, token)
+	// Not localhost: a browser would try ::1 first, where another user may listen.
+	fmt.Fprintf(w, "Serving the page of %s until Ctrl-C. Keep this link secret:\n\n  http://%s/?token=%s\n", node, l.Addr(), token)
 	proxy := gateway.Proxy(f, func(err error) string { return err.Error() })
 	return gateway.Run(ctx, l, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if subtle.ConstantTimeCompare([]byte(r.URL.Query().Get("token")), []byte(token)) != 1 {
 			http.Error(w, "the token is missing or wrong: use the link that `kubectl cleave view` printed", http.StatusForbidden)
 			return
+		}
+		if r.Host == l.Addr().String() { // the node's page accepts only localhost
+			if r.Header.Get("Origin") == "http://"+r.Host {
+				r.Header.Del("Origin")
+			}
+			r.Host = "localhost"
 		}
 		proxy.ServeHTTP(w, r)
 	}))

@@ -102,7 +102,7 @@ func TestVerifyIsNotBlind(t *testing.T) {
 	}
 }
 
-// TestExposure checks that the service keeps the promises of docs/systemd.md.
+// TestExposure checks that the service keeps the promises of docs/install.md.
 func TestExposure(t *testing.T) {
 	t.Parallel()
 	need.Tools(t, "systemd-analyze")

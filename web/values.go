@@ -5,6 +5,8 @@ package web
 type Values struct {
 	// Version is cleave's own version.
 	Version string
+	// Undone says that a part of the install is no longer in effect.
+	Undone bool
 	// Kubelet is about the kubelet in mode crio, nil in other modes.
 	Kubelet *Kubelet
 	// Filesystems are those of the roles; a filesystem is listed once for each of its roles.

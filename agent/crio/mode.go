@@ -248,6 +248,9 @@ func ThreeDisks(layout fsstats.Layout) string {
 		place, _ := layout.Get(role)
 		return fmt.Sprintf("%s (device %s)", place.Reported, place.Filesystem.Device)
 	}
+	if layout.SameFilesystem(fsstats.ImageFS, fsstats.NodeFS) {
+		return fmt.Sprintf("writable layers on %s have a disk of their own, but a kubelet supports that only for images", at(fsstats.ContainerFS))
+	}
 	return fmt.Sprintf("images on %s, writable layers on %s and the kubelet's files on %s are on three disks, but a kubelet supports only two",
 		at(fsstats.ImageFS), at(fsstats.ContainerFS), at(fsstats.NodeFS))
 }

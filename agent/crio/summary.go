@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"math"
 	"time"
+
+	"github.com/cleave-cri/cleave/agent/kubeletapi"
+	"github.com/cleave-cri/cleave/fsstats"
 )
 
 // Figures are the runtime's disks in a kubelet's summary: capacities in bytes, 0 if missing.
@@ -156,4 +159,21 @@ func (l looked) status() *SummaryStatus {
 		s.RightAt = &l.rightAt
 	}
 	return s
+}
+
+// VerifySummary returns how the summary of the kubelet that got an answer differs from that.
+func VerifySummary(ctx context.Context, client kubeletapi.Client, reported Answer) error {
+	got, err := summaryOf(client)(ctx, reported.Kubelet.PID)
+	if err != nil {
+		return err
+	}
+	capacity := func(device string) (uint64, bool) {
+		disk := map[string]Disk{reported.Images.Device: reported.Images, reported.Containers.Device: reported.Containers}[device]
+		fs, err := fsstats.NewProber().FilesystemOf(disk.Mountpoint)
+		return fs.CapacityBytes, err == nil
+	}
+	if wrong := differs(reported, capacity, got); wrong != "" {
+		return errors.New("the kubelet's summary is wrong: " + wrong)
+	}
+	return nil
 }

@@ -1,6 +1,7 @@
 package install
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -113,10 +114,7 @@ func (n node) keepsImages(ctx context.Context, p install.Plan) (install.Plan, er
 	if dropIn == "" {
 		return p, nil
 	}
-	target, err := n.containerd(ctx, ctdconfig.Target{})
-	if err == nil {
-		err = snapshotter.CheckImagesWithout(ctx, n.cfg, target, dropIn)
-	}
+	_, err := n.lostImages(ctx, dropIn)
 	if errors.Is(err, snapshotter.ErrImages) {
 		return p, fmt.Errorf("%w\nNothing was changed", err)
 	}
@@ -124,6 +122,16 @@ func (n node) keepsImages(ctx context.Context, p install.Plan) (install.Plan, er
 		p.Notes = append(p.Notes, "could not check that containerd can unpack its images again: "+err.Error())
 	}
 	return p, nil
+}
+
+// lostImages checks the images for a containerd without a drop-in; empty names the usual one. If pods may be restarted, those
+// that can be pulled again are no error, and it returns their IDs.
+func (n node) lostImages(ctx context.Context, dropIn string) ([]string, error) {
+	target, err := n.containerd(ctx, ctdconfig.Target{})
+	if err != nil {
+		return nil, err
+	}
+	return snapshotter.CheckImagesWithout(ctx, n.cfg, target, cmp.Or(dropIn, ctdconfig.DropInBeside(target.MainFile)), n.restarts != nil)
 }
 
 // edited is the path of the drop-in with a usual one's name that steps change; empty if none.

@@ -14,8 +14,6 @@ import (
 	"path/filepath"
 	"strings"
 
-	"go.uber.org/zap"
-
 	"github.com/cleave-cri/cleave/agent/snapshotter"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
@@ -121,7 +119,7 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 	if err := i.installer().Ready(); err != nil {
 		return install.Plan{}, err
 	}
-	if err := checkSystem(); err != nil {
+	if err := CheckSystem(); err != nil {
 		return install.Plan{}, err
 	}
 	installed, err := i.installer().Installed()
@@ -134,7 +132,11 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 			return install.Plan{}, fmt.Errorf("%w. Nothing was changed", err)
 		}
 	}
-	if installed != nil {
+	partial := installed != nil && install.OnlySnapshotter(*installed)
+	if partial && (!o.Split || o.Redirect) {
+		return install.Plan{}, errors.New("only the split snapshotter is installed on this node: add --snapshotter split and leave --redirect out, or run `cleave uninstall`. Nothing was changed")
+	}
+	if installed != nil && !partial {
 		if undone, err = i.undone(ctx, *installed, o); err != nil {
 			return install.Plan{}, err
 		}
@@ -207,6 +209,9 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 	}
 	if w.States, err = i.node.states(ctx); err != nil {
 		return install.Plan{}, err
+	}
+	if partial {
+		return i.installer().Complete(*installed, w)
 	}
 	if installed != nil {
 		return i.installer().Mend(*installed, w, undone)
@@ -325,6 +330,11 @@ func (i *Installer) split(ctx context.Context, o Options, w *install.Wish) error
 	if _, err := os.Stat(s.Database); err != nil {
 		return fmt.Errorf("the snapshotter's roots are not initialized (%w): run `cleave snapshotter init` first", err)
 	}
+	if o.Mode == config.ModeCRIO && i.offline == nil {
+		if err := i.CheckDisks(ctx); err != nil {
+			return fmt.Errorf("%w. Nothing was changed", err)
+		}
+	}
 	options, err := snapshotter.ContainerdOptions(i.cfg, ctdconfig.DropInBeside(o.Containerd.MainFile), 0)
 	if err != nil {
 		return err
@@ -427,67 +437,6 @@ func orNotInterrupted(found bool, err error) error {
 		return errors.New("there is no interrupted run")
 	}
 	return err
-}
-
-// UninstallPlan returns what an uninstall would do. It refuses while any container uses the split
-// snapshotter, or an image works only there. It changes nothing.
-func (i *Installer) UninstallPlan(ctx context.Context) (install.Plan, error) {
-	if err := i.installer().Ready(); err != nil {
-		return install.Plan{}, err // before containerd is asked, which may not answer in that state
-	}
-	inUse, err := i.inUse(ctx)
-	if err != nil {
-		return install.Plan{}, err
-	}
-	p, err := i.installer().Undo(inUse)
-	if err != nil {
-		return p, err
-	}
-	if err := i.node.servable(ctx, p.Steps); err != nil {
-		return p, err
-	}
-	return i.node.keepsImages(ctx, p)
-}
-
-// Purge deletes the split snapshotter's files on its roots, and its database; with dry it only
-// lists them. See [split.Purge] for when it refuses.
-func (i *Installer) Purge(ctx context.Context, dry bool) error {
-	list, err := snapshotter.Purge(ctx, i.cfg, zap.NewNop(), dry)
-	if err != nil {
-		return err
-	}
-	verb := "deleted"
-	if dry {
-		verb = "to be deleted"
-	}
-	for _, path := range list {
-		fmt.Fprintf(i.out, "%s: %s\n", verb, path)
-	}
-	return nil
-}
-
-// PurgeNote says what a purge would delete after an uninstall: until then the snapshotter runs,
-// and no other process may look.
-func (i *Installer) PurgeNote() (string, error) {
-	s := i.cfg.Snapshotter
-	if !s.Enabled() {
-		return "", fmt.Errorf("nothing to purge: %w", snapshotter.ErrNotConfigured)
-	}
-	return fmt.Sprintf("--purge then deletes the split snapshotter's files in %s and %s, and its database %s", s.ImageRoot, s.ContainerRoot, s.Database), nil
-}
-
-// inUse asks containerd which containers use the split snapshotter, if that was installed.
-func (i *Installer) inUse(ctx context.Context) ([]string, error) {
-	r, err := i.installer().Installed()
-	if err != nil || r == nil || edited(r.Steps, ctdconfig.DefaultDropIn) == "" {
-		return nil, err
-	}
-	st, err := i.node.store()
-	if err != nil {
-		return nil, err
-	}
-	inUse, err := st.containers(ctx)
-	return inUse, errors.Join(err, st.close())
 }
 
 // Bypass replaces cleave with the pass-through, or the pass-through with cleave.

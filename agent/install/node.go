@@ -39,7 +39,11 @@ const (
 )
 
 // node performs actions on this node.
-type node struct{ cfg config.Config }
+type node struct {
+	cfg config.Config
+	// restarts is nil if no pod may be restarted.
+	restarts *Restarts
+}
 
 var _ transaction.Performer = node{}
 
@@ -47,13 +51,14 @@ var _ transaction.Performer = node{}
 func (n node) Perform(ctx context.Context, a transaction.Action) error {
 	switch a.Verb {
 	case install.VerbCheck:
+		if a.Args[0] == install.CheckKubelet {
+			if err := n.restarts.Finish(ctx); err != nil {
+				return err
+			}
+		}
 		return n.check(ctx, a.Args)
 	case install.VerbRelease:
-		st, err := n.store()
-		if err != nil {
-			return err
-		}
-		return errors.Join(st.release(ctx), st.close())
+		return n.release(ctx)
 	case install.VerbRestart:
 		if slices.Contains(a.Args, containerdUnit) {
 			if err := n.servable(ctx, nil); err != nil {
@@ -62,7 +67,19 @@ func (n node) Perform(ctx context.Context, a transaction.Action) error {
 		}
 	}
 	_, err := systemctl(ctx, append([]string{a.Verb}, a.Args...)...)
+	if err != nil && (a.Verb == install.VerbStart || a.Verb == install.VerbRestart) {
+		return fmt.Errorf("%w%s", err, LastWords(ctx, a.Args[0]))
+	}
 	return err
+}
+
+// LastWords are the last lines that a unit's program has logged, to append to an error; empty if there are none.
+func LastWords(ctx context.Context, unit string) string {
+	out, _ := exec.CommandContext(ctx, "journalctl", "--quiet", "--output=cat", "--lines=2", "--since=-5min", "_SYSTEMD_UNIT="+unit).Output() //nolint:errcheck,gosec // then there are none; it is a unit of a plan
+	if len(out) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("\n%s said: %.600s", unit, trimmed(out))
 }
 
 func systemctl(ctx context.Context, args ...string) (string, error) {
@@ -114,7 +131,7 @@ func (n node) check(ctx context.Context, args []string) error {
 			return err
 		}
 	case install.CheckKubelet:
-		look = kubeletRuns(args[1], args[2])
+		look = kubeletRuns(args[1], args[2], sameSocket(args[1], n.cfg.Listen.Endpoint.String()))
 	case install.CheckPlace:
 		look = leadsToCleave(args[1], args[2])
 	default:
@@ -160,8 +177,9 @@ func answers(socket string) func(context.Context) error {
 	}
 }
 
-// kubeletRuns reports whether the same kubelet has been running for some time with an endpoint.
-func kubeletRuns(wanted, service string) func(context.Context) error {
+// kubeletRuns reports whether the same kubelet has been running for some time with an endpoint, and with
+// images also asks for images there.
+func kubeletRuns(wanted, service string, images bool) func(context.Context) error {
 	var since time.Time
 	var pid string
 	return func(ctx context.Context) error {
@@ -179,8 +197,8 @@ func kubeletRuns(wanted, service string) func(context.Context) error {
 		if err != nil && !errors.Is(err, kubelet.ErrEmbedded) && !(errors.Is(err, kubelet.ErrNotRunning) && service != "kubelet.service") {
 			return err
 		}
-		if err == nil && !sameSocket(s.RuntimeEndpoint.Value, wanted) {
-			return fmt.Errorf("the kubelet runs with %s (%s) instead of %s", s.RuntimeEndpoint.Value, s.RuntimeEndpoint.From, wanted)
+		if why := bypasses(s, wanted); err == nil && why != "" && (images || !sameSocket(s.RuntimeEndpoint.Value, wanted)) {
+			return errors.New(why)
 		}
 		if ran := time.Since(since); ran < steady {
 			return fmt.Errorf("%s has been running only for %s", service, ran.Round(time.Second))

@@ -17,6 +17,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/upstream"
 	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/config/kubelet"
+	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/systemd"
 	"github.com/cleave-cri/cleave/systemd/install"
 	"github.com/cleave-cri/cleave/systemd/install/endpoint"
@@ -44,7 +45,7 @@ func (i *Installer) Prove(ctx context.Context) error {
 	if err := i.proveKubelet(ctx, r); err != nil {
 		return err
 	}
-	return i.prove(ctx, "the node is ready", i.nodeReady)
+	return i.Check(ctx, "the node is ready", i.nodeReady)
 }
 
 // FirstBoot checks an offline install, as soon as the node's services start, and uninstalls it if
@@ -80,7 +81,7 @@ func (i *Installer) FirstBoot(ctx context.Context) error {
 	case ctx.Err() != nil:
 		return nil // the node shuts down, and the next boot checks again
 	case err != nil:
-		return fmt.Errorf("%w\n%w", err, cmp.Or(i.TakeBack(ctx, err), errors.New("cleave was uninstalled")))
+		return fmt.Errorf("%w\n%w", err, cmp.Or(i.TakeBack(ctx, err, false), errors.New("cleave was uninstalled")))
 	}
 	fmt.Fprintln(i.out, "The node works with cleave.")
 	_, err = systemctl(ctx, install.VerbDisable, systemd.FirstBoot)
@@ -94,14 +95,17 @@ func (i *Installer) Touched() bool {
 }
 
 // TakeBack uninstalls cleave from a node that does not work, and so checks nothing on the way. If
-// that fails, it starts the pass-through.
-func (i *Installer) TakeBack(ctx context.Context, why error) error {
+// that fails, it starts the pass-through. With keepSnapshotter it is [Installer.UninstallProxy].
+func (i *Installer) TakeBack(ctx context.Context, why error, keepSnapshotter bool) error {
 	fmt.Fprintf(i.out, "Uninstalling cleave: %v\n", why)
 	if _, err := i.forced().Revert(ctx); err != nil || !i.Touched() {
 		return err // an interrupted run
 	}
-	inUse, _ := i.inUse(ctx) //nolint:errcheck // a containerd that does not answer is a reason to go on
-	p, err := i.forced().Undo(inUse)
+	p, err := i.forced().UndoProxy()
+	if !keepSnapshotter {
+		users, _ := i.users(ctx) //nolint:errcheck // a containerd that does not answer is a reason to go on
+		p, err = i.forced().Undo(users)
+	}
 	if err == nil {
 		err = i.forced().Run(ctx, p)
 	}
@@ -172,7 +176,8 @@ func (i *Installer) await(ctx context.Context, what string, done func() bool) er
 	return nil
 }
 
-func (i *Installer) prove(ctx context.Context, what string, look func(context.Context) error) error {
+// Check repeats a check for some minutes, until it passes.
+func (i *Installer) Check(ctx context.Context, what string, look func(context.Context) error) error {
 	fmt.Fprintln(i.out, "check that", what)
 	if err := until(ctx, proofTimeout, look); err != nil {
 		return fmt.Errorf("check that %s: %w", what, err)
@@ -181,11 +186,11 @@ func (i *Installer) prove(ctx context.Context, what string, look func(context.Co
 }
 
 func (i *Installer) provePod(ctx context.Context) error {
-	return i.prove(ctx, "a pod starts through cleave", func(ctx context.Context) error {
+	return i.Check(ctx, "a pod starts through cleave", func(ctx context.Context) error {
 		// The pass-through would start it, too.
 		p, err := properties(ctx, systemd.Service, "ActiveState")
 		if p["ActiveState"] == "failed" {
-			return fmt.Errorf("%w on %s: see `journalctl -u cleave`", errGivenUp, systemd.Service)
+			return fmt.Errorf("%w on %s%s", errGivenUp, systemd.Service, LastWords(ctx, systemd.Service))
 		}
 		if err != nil || p["ActiveState"] != "active" {
 			return errors.Join(err, fmt.Errorf("%s is %s: see `journalctl -u cleave`", systemd.Service, p["ActiveState"]))
@@ -214,18 +219,27 @@ func (i *Installer) proveKubelet(ctx context.Context, r transaction.Record) erro
 	return nil
 }
 
-// nodeReady asks with the kubelet's identity. It accepts a kubelet that has none, or that is part
-// of another program.
-func (i *Installer) nodeReady(ctx context.Context) error {
-	s, err := kubelet.Reader{}.Find(ctx, kubelet.Choice{Endpoints: []string{i.cfg.Listen.Endpoint.Path()}})
+// APIServer returns a client with the kubelet's identity; nil if the kubelet has none, or is part of another program.
+func (i *Installer) APIServer(ctx context.Context) (*kube.Client, error) {
+	s, err := i.Kubelet(ctx)
 	if errors.Is(err, kubelet.ErrEmbedded) || err != nil && endpoint.OwnContainerd("/") != nil || err == nil && (s.Kubeconfig.Value == "" || s.Program != "") {
-		return nil
+		return nil, nil
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
-	client, err := kubeletapi.APIServer(s.Kubeconfig.Value, s)
-	if err != nil {
+	return kubeletapi.APIServer(s.Kubeconfig.Value, s)
+}
+
+// Kubelet returns the settings of the running kubelet.
+func (i *Installer) Kubelet(ctx context.Context) (kubelet.Settings, error) {
+	return kubelet.Reader{}.Find(ctx, kubelet.Choice{Endpoints: []string{i.cfg.Listen.Endpoint.Path()}})
+}
+
+// nodeReady accepts a kubelet without [Installer.APIServer].
+func (i *Installer) nodeReady(ctx context.Context) error {
+	client, err := i.APIServer(ctx)
+	if client == nil {
 		return err
 	}
 	n, err := client.NodeObject(ctx)

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/fieldmaskpb"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/agent/upstream"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
@@ -35,33 +36,32 @@ const namespaceHeader = "containerd-namespace"
 
 // store is containerd's store, as far as the split snapshotter's snapshots are concerned.
 type store struct {
-	conn io.Closer
-
 	namespaces namespacesapi.NamespacesClient
 	users      containersapi.ContainersClient
 	content    contentapi.ContentClient
 	snapshots  snapshotsapi.SnapshotsClient
 	leases     leasesapi.LeasesClient
+	runtime    runtimeapi.RuntimeServiceClient
+	images     runtimeapi.ImageServiceClient
 }
 
-func (n node) store() (*store, error) {
+// withStore connects to containerd for the time of a call.
+func (n node) withStore(use func(*store) error) error {
 	path := n.cfg.Runtime.Endpoint.Path()
 	conn, err := upstream.Connect(path, upstream.Plain(path))
 	if err != nil {
-		return nil, err
+		return err
 	}
-	return newStore(conn), nil
+	return errors.Join(use(newStore(conn)), conn.Close())
 }
 
 func newStore(conn *grpc.ClientConn) *store {
 	return &store{
-		conn: conn, namespaces: namespacesapi.NewNamespacesClient(conn), users: containersapi.NewContainersClient(conn),
+		namespaces: namespacesapi.NewNamespacesClient(conn), users: containersapi.NewContainersClient(conn),
 		content: contentapi.NewContentClient(conn), snapshots: snapshotsapi.NewSnapshotsClient(conn),
-		leases: leasesapi.NewLeasesClient(conn),
+		leases: leasesapi.NewLeasesClient(conn), runtime: runtimeapi.NewRuntimeServiceClient(conn), images: runtimeapi.NewImageServiceClient(conn),
 	}
 }
-
-func (s *store) close() error { return s.conn.Close() }
 
 func withNamespace(ctx context.Context, namespace string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, namespaceHeader, namespace)
@@ -81,34 +81,78 @@ func (s *store) spaces(ctx context.Context) ([]string, error) {
 	return out, nil
 }
 
-// containers lists the containers that use the split snapshotter, each with its namespace.
-func (s *store) containers(ctx context.Context) ([]string, error) {
+// container is one of containerd's, in any namespace.
+type container struct {
+	*containersapi.Container
+	namespace string
+}
+
+func (s *store) all(ctx context.Context) (out []container, _ error) {
 	spaces, err := s.spaces(ctx)
 	if err != nil {
 		return nil, err
 	}
-	var out []string
 	for _, space := range spaces {
 		answer, err := s.users.List(withNamespace(ctx, space), &containersapi.ListContainersRequest{})
 		if err != nil {
 			return nil, fmt.Errorf("list the containers of %s: %w", space, errgrpc.ToNative(err))
 		}
 		for _, c := range answer.GetContainers() {
-			if c.GetSnapshotter() == ctdconfig.Snapshotter {
-				out = append(out, space+": "+c.GetID())
-			}
+			out = append(out, container{c, space})
 		}
 	}
 	return out, nil
+}
+
+// inUse is [ErrInUse] with the names of the users.
+func inUse(users []string) error {
+	return fmt.Errorf("%w by:\n  %s", ErrInUse, strings.Join(users, "\n  "))
+}
+
+// release takes the split snapshotter's pods from it, if that is allowed, and then its snapshots.
+func (n node) release(ctx context.Context) error {
+	return n.withStore(func(s *store) error {
+		if n.restarts == nil {
+			return s.release(ctx)
+		}
+		if err := n.restarts.vacate(ctx, s); err != nil {
+			return err
+		}
+		if err := n.removeLostImages(ctx, s); err != nil {
+			return err
+		}
+		// containerd collects the snapshots of removed containers later.
+		if err := s.collect(withNamespace(ctx, n.cfg.Runtime.Namespace)); err != nil {
+			return fmt.Errorf("run containerd's garbage collection: %w", err)
+		}
+		return s.release(ctx)
+	})
+}
+
+// removeLostImages removes the images that containerd could not unpack for its other snapshotter. The kubelet pulls them again.
+func (n node) removeLostImages(ctx context.Context, s *store) error {
+	lost, _ := n.lostImages(ctx, "") //nolint:errcheck // the plan has checked what it could
+	for _, id := range lost {
+		if _, err := s.images.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: id}}); err != nil {
+			return fmt.Errorf("remove image %s, whose compressed layers are gone: %w", id, err)
+		}
+	}
+	return nil
 }
 
 // release removes the split snapshotter's snapshots through containerd, with the labels that keep
 // them: only image layers, which can be unpacked again. A container, or a snapshot that is being
 // written or viewed, aborts it before anything is removed.
 func (s *store) release(ctx context.Context) error {
-	inUse, err := s.containers(ctx)
+	containers, err := s.all(ctx)
 	if err != nil {
 		return err
+	}
+	var users []string
+	for _, c := range containers {
+		if c.GetSnapshotter() == ctdconfig.Snapshotter {
+			users = append(users, c.namespace+": "+c.GetID())
+		}
 	}
 	spaces, err := s.spaces(ctx)
 	if err != nil {
@@ -122,13 +166,13 @@ func (s *store) release(ctx context.Context) error {
 		}
 		for _, info := range list {
 			if info.GetKind() != snapshotsapi.Kind_COMMITTED {
-				inUse = append(inUse, space+": snapshot "+info.GetName())
+				users = append(users, space+": snapshot "+info.GetName())
 			}
 		}
 		layers[space] = list
 	}
-	if len(inUse) > 0 {
-		return fmt.Errorf("the split snapshotter is in use. No snapshot was removed:\n  %s", strings.Join(inUse, "\n  "))
+	if len(users) > 0 {
+		return fmt.Errorf("%w\nNo snapshot was removed", inUse(users))
 	}
 	for _, space := range spaces {
 		if err := s.unlabel(withNamespace(ctx, space)); err != nil {

@@ -140,7 +140,7 @@ func serveFake(t *testing.T, f *fakeContainerd) *store {
 	}
 	st := newStore(conn)
 	t.Cleanup(func() {
-		if err := st.close(); err != nil {
+		if err := conn.Close(); err != nil {
 			t.Error(err)
 		}
 	})

@@ -2,6 +2,7 @@ package install
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/cleave-cri/cleave/agent/crio"
+	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/systemd"
 )
 
@@ -31,9 +34,10 @@ func lookAt(path string) (folder, error) {
 	return folder{readOnly: s.Flags&readOnly != 0, inMemory: s.Type == tmpfsMagic}, nil
 }
 
-// checkSystem refuses a node whose units and settings can't be changed, or are lost at a reboot:
+// CheckSystem refuses a node whose units and settings can't be changed, or are lost at a reboot:
 // Container-Optimized OS, GKE's default, Bottlerocket, and other image-based systems.
-func checkSystem() error {
+// It also refuses if one of the further folders is read-only.
+func CheckSystem(further ...string) error {
 	units, err := lookAt(systemd.AdminDir)
 	if errors.Is(err, fs.ErrNotExist) {
 		units, err = lookAt("/etc")
@@ -45,7 +49,24 @@ func checkSystem() error {
 	if err != nil {
 		return err
 	}
+	for _, path := range further {
+		other, _ := lookAt(path) //nolint:errcheck // then writing there says why
+		units.readOnly = units.readOnly || other.readOnly
+	}
 	return unfit(units, root, systemName("/"))
+}
+
+// CheckDisks returns why mode crio can't work with the configured roots.
+func (i *Installer) CheckDisks(ctx context.Context) error {
+	s, root := i.cfg.Snapshotter, i.cfg.Filesystems.NodeFS
+	if k, err := i.Kubelet(ctx); err == nil {
+		root = k.RootDir.Value
+	}
+	layout, _ := fsstats.NewProber().Resolve(map[fsstats.Role]string{fsstats.NodeFS: root, fsstats.ImageFS: s.ImageRoot, fsstats.ContainerFS: s.ContainerRoot}) //nolint:errcheck // then its kind is unknown
+	if why := crio.ThreeDisks(layout); why != "" {
+		return fmt.Errorf("mode crio can't work here: %s: %s", why, crio.ThreeDisksRemedy)
+	}
+	return nil
 }
 
 func unfit(units, root folder, name string) error {

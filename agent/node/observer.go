@@ -183,7 +183,7 @@ var _ diskstats.Source = (*Observer)(nil)
 // stands for its parent. If the filesystem of images or of containers does not
 // answer, the node state is empty, and the runtime's own answers pass through.
 func (o *Observer) prime() {
-	s := &survey{paths: o.surveyor.paths(o.surveyor.named, "", ""), guessed: o.surveyor.guessed()}
+	s := &survey{paths: o.surveyor.paths(o.surveyor.named, "", ""), imagesPlace: imagesPlace{guessed: o.surveyor.guessed()}}
 	var err error
 	if s.layout, err = o.filesystems.Resolve(s.paths); err != nil {
 		s.problems = []error{err}
@@ -325,7 +325,7 @@ func (o *Observer) assembleSafely(old *State) (p *State, err error) {
 		}
 	}
 	p.Listed, p.Workloads, p.Folders, p.Layers, p.Entries = s.asked, s.workloads, s.folders, s.writable(v), v.Entries
-	p.Host = s.host
+	p.Host, p.NamedImages = s.host, s.named
 	return p, summary(problems)
 }
 

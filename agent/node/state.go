@@ -46,6 +46,8 @@ type State struct {
 type Progress struct {
 	// ReadAt is when the runtime's store was read, zero before that.
 	ReadAt time.Time
+	// NamedImages is the runtime's own word for the folder of images; empty if it gave none.
+	NamedImages string
 	// Listed says that the runtime has listed its pods and containers.
 	Listed bool
 	// MeasuredAt is the end of the last survey of owners, zero before the first; Cost is how long

@@ -43,8 +43,7 @@ type survey struct {
 	span
 	// readAt is when the store was read, zero before that.
 	readAt time.Time
-	// guessed says that the place of images is not confirmed.
-	guessed bool
+	imagesPlace
 	// paths are the roles' paths, layout is where they were.
 	paths  map[fsstats.Role]string
 	layout fsstats.Layout
@@ -62,6 +61,14 @@ type survey struct {
 	workloads Workloads
 	problems  []error
 	lookups   *lookups
+}
+
+// imagesPlace is what is known of the place of images.
+type imagesPlace struct {
+	// guessed says that it is not confirmed.
+	guessed bool
+	// named is the runtime's own word for it, empty if it gave none.
+	named string
 }
 
 // span are the times of a pass, zero before the first, and the kubelet that was known when it began.

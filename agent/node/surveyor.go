@@ -73,12 +73,14 @@ func (sv *surveyor) look(ctx context.Context, last *survey, now time.Time) (*sur
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNoRuntime, err)
 	}
+	var place imagesPlace
 	if len(images) > 0 {
-		sv.named, sv.confirmed = images[0], true
+		sv.named, sv.confirmed, place.named = images[0], true, images[0]
 	}
+	place.guessed = sv.guessed()
 	// Without the store, the layers known so far are still there, and mountpoints are
 	// still right.
-	s := &survey{problems: sv.layers.refresh(ctx, now), guessed: sv.guessed()}
+	s := &survey{problems: sv.layers.refresh(ctx, now), imagesPlace: place}
 	s.readAt = sv.layers.readAt
 
 	s.pool, s.caches = sv.layers.poolOf(sv.named), sv.layers.caches

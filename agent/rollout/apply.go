@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/systemd"
@@ -20,17 +21,30 @@ import (
 type node interface {
 	// installed reports whether `cleave install` has a record, or was interrupted.
 	installed() bool
+	// admit returns why the node can't have a configuration.
+	admit(ctx context.Context, cfg config.Config) error
+	// mend restores what other programs have undone of an install. During a bypass it fails, unless despiteBypass is set.
+	mend(ctx context.Context, flags []string, despiteBypass bool) error
+	// drain prepares the pods on the split snapshotter for its uninstall, or says which are in the way.
+	drain(ctx context.Context, replace bool) error
 	// install and upgrade put the written files to use, and check that the node works. An upgrade
 	// restarts the snapshotter only if it is told to.
 	install(ctx context.Context, flags []string) error
 	upgrade(ctx context.Context, snapshotter bool) error
 	// uninstall undoes an install. With a reason it does so whether or not the node works.
-	uninstall(ctx context.Context, why error) error
+	uninstall(ctx context.Context, why error, keepSnapshotter bool) error
+	// renew replaces the pods that are older than the change, if it may. It returns a remark on those that are left.
+	renew(ctx context.Context, replace bool) string
+	// finish starts what drain and uninstall have stopped. It returns a remark on the pods that were made anew.
+	finish(ctx context.Context, interrupted bool) (string, error)
 }
+
+const redirectFlag = "--redirect"
 
 // Apply makes the change that a pod has prepared, and records its outcome. It runs on the node.
 func Apply(ctx context.Context, out io.Writer) error {
-	return change{root: "/", dir: Dir, node: host{out}}.run(ctx)
+	defer os.Remove(filepath.Join(Dir, tokenFile)) //nolint:errcheck // it expires
+	return change{root: "/", dir: Dir, node: newHost(out)}.run(ctx)
 }
 
 // change is one attempt on a node.
@@ -48,64 +62,149 @@ func (c change) run(ctx context.Context) error {
 		return errors.Join(err, errors.New("no change is prepared: this is for the Helm chart"))
 	}
 	interrupted := a.Began
-	a.Outcome, err = c.apply(ctx, interrupted, func() error {
+	outcome, err := c.apply(ctx, a, func() error {
 		a.Began = true
 		return a.write(c.dir)
 	})
 	if ctx.Err() != nil {
 		return err // the node shuts down, and the next pod has it go back
 	}
-	if a.State = done; err != nil {
-		a.State, a.Outcome = failed, err.Error()
+	if err == nil && outcome != notHere && outcome != uninstalled {
+		outcome += c.node.renew(ctx, c.wish().ReplacePods)
 	}
-	return errors.Join(err, a.write(c.dir), drop(filepath.Join(c.dir, next)))
+	replaced, unfinished := c.node.finish(ctx, interrupted)
+	a.end(outcome+replaced, errors.Join(err, unfinished))
+	return errors.Join(err, unfinished, a.write(c.dir), drop(filepath.Join(c.dir, next)))
 }
 
-// apply calls begin before it changes anything, and so never for a node whose cleave is not ours.
-func (c change) apply(ctx context.Context, interrupted bool, begin func() error) (outcome string, err error) {
+// wish is that of the version that the node has.
+func (c change) wish() (w Wish) {
+	_ = readJSON(filepath.Join(c.dir, current, wishFile), &w) //nolint:errcheck // then it allows nothing
+	return w
+}
+
+// Outcomes that leave no cleave on the node.
+const notHere, uninstalled = "cleave is not on this node", "cleave was uninstalled"
+
+// A way is how a node gets from one version to the next.
+type way int
+
+const (
+	// anew uninstalls the one and installs the other.
+	anew way = iota
+	// besideSnapshotter does so without the split snapshotter, which pods go on using.
+	besideSnapshotter
+	// inPlace is a handover.
+	inPlace
+)
+
+func (c change) way() way {
+	others := func(w Wish) []string {
+		return slices.DeleteFunc(slices.Clone(w.Flags), func(flag string) bool { return strings.HasPrefix(flag, "--mode=") })
+	}
+	switch {
+	case c.from == nil || c.now.Uninstall || !c.node.installed():
+		return anew
+	case slices.Equal(c.before.Flags, c.now.Flags) && c.same(ofInstall):
+		return inPlace
+	case slices.Contains(c.now.Flags, "--snapshotter=split") && !slices.Contains(c.now.Flags, redirectFlag) && slices.Equal(others(c.before), others(c.now)) && c.same(ofRoots):
+		return besideSnapshotter
+	}
+	return anew
+}
+
+// prepare returns why the node has to stay as it is. It may mend the node and evict pods.
+func (c change) prepare(ctx context.Context, a attempt, how way) error {
+	if c.from == nil && (c.node.installed() || c.inTheWay() != "" && c.now.Uninstall) {
+		return unchanged{foreign, errors.New("the node is unchanged, because its cleave is not from this chart")}
+	}
+	if file := c.inTheWay(); c.from == nil && file != "" {
+		return block(fmt.Errorf("the node is unchanged, because it has %s, which is not from this chart: remove that, and its package", file))
+	}
+	if !c.now.Uninstall {
+		cfg, err := config.Parse(next, c.to[config.DefaultPath])
+		if err == nil {
+			err = c.node.admit(ctx, cfg)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	switch {
+	case c.from == nil:
+		return nil
+	case how == anew:
+		return block(c.node.drain(ctx, c.now.ReplacePods))
+	}
+	return block(c.node.mend(ctx, c.before.Flags, !a.Mends))
+}
+
+// apply calls begin before it changes any file, and so never for a node whose cleave is not ours.
+func (c change) apply(ctx context.Context, a attempt, begin func() error) (outcome string, err error) {
 	if c.from, c.before, err = readVersion(filepath.Join(c.dir, current)); err != nil {
 		return "", err
 	}
 	if c.to, c.now, err = readVersion(filepath.Join(c.dir, next)); err != nil || c.to == nil {
 		return "", errors.Join(errors.New("the new files are missing"), err)
 	}
-	if c.from == nil && !interrupted {
-		switch file := c.inTheWay(); {
-		case c.node.installed(), file != "" && c.now.Uninstall:
-			return "the node is unchanged, because its cleave is not from this chart", nil
-		case file != "":
-			return "", fmt.Errorf("the node is unchanged, because it has %s, which is not from this chart: remove that, and its package", file)
-		}
+	how := c.way()
+	if a.Began {
+		return "", c.goBack(ctx, how, errors.New("the change was interrupted, as by a reboot"))
+	}
+	if err := c.prepare(ctx, a, how); err != nil {
+		return "", err
 	}
 	if err := begin(); err != nil {
 		return "", err
 	}
-	inPlace := c.from != nil && !c.now.Uninstall && slices.Equal(c.before.Flags, c.now.Flags) && c.same(ofInstall) && c.node.installed()
 	switch {
-	case interrupted:
-		return "", c.goBack(ctx, inPlace, errors.New("the change was interrupted, as by a reboot"))
 	case c.now.Uninstall && c.from == nil:
-		return "cleave is not on this node", nil
-	case inPlace:
+		return notHere, nil
+	case how == inPlace && a.Mends:
+		return "cleave was mended", c.upgrade(ctx, c.to)
+	case how == inPlace:
 		if err := c.upgrade(ctx, c.to); err != nil {
-			return "", c.goBack(ctx, true, err)
+			return "", c.goBack(ctx, inPlace, err)
 		}
 		return "cleave was upgraded", c.keep()
-	case c.from != nil:
-		if err := c.node.uninstall(ctx, nil); err != nil {
+	case how == besideSnapshotter:
+		if c.from, err = c.upgradeProgram(ctx); err != nil {
 			return "", err
 		}
-		if err := c.from.remove(c.root); err != nil {
+	}
+	if c.from != nil {
+		if err := c.uninstall(ctx, c.from, how, nil); err != nil {
 			return "", err
 		}
 	}
 	if c.now.Uninstall {
-		return "cleave was uninstalled", drop(filepath.Join(c.dir, current))
+		return uninstalled, drop(filepath.Join(c.dir, current))
 	}
 	if err := c.install(ctx, c.to, c.now); err != nil {
-		return "", c.goBack(ctx, false, err)
+		return "", c.goBack(ctx, how, err)
 	}
 	return "cleave was installed", c.keep()
+}
+
+// upgradeProgram hands over to the new program with the old settings, and returns that version. An older program could not
+// install itself beside the snapshotter, if the node had to go back.
+func (c change) upgradeProgram(ctx context.Context) (version, error) {
+	if bytes.Equal(c.from[systemd.Executable], c.to[systemd.Executable]) {
+		return c.from, nil
+	}
+	between := maps.Clone(c.to)
+	between[config.DefaultPath] = c.from[config.DefaultPath]
+	if err := c.upgrade(ctx, between); err != nil {
+		return nil, c.goBack(ctx, inPlace, err)
+	}
+	return between, between.write(filepath.Join(c.dir, current))
+}
+
+func (c change) uninstall(ctx context.Context, v version, how way, why error) error {
+	if err := c.node.uninstall(ctx, why, how == besideSnapshotter); err != nil || how == besideSnapshotter {
+		return err
+	}
+	return v.remove(c.root)
 }
 
 // inTheWay is one of the new files that the node has already; empty if there is none.
@@ -121,8 +220,13 @@ func (c change) inTheWay() string {
 // ofInstall are the settings that `cleave install` has written into other files, or that the
 // snapshotter's data depends on. A handover can't change them.
 func ofInstall(c config.Config) any {
+	return []any{c.Listen, c.Filesystems, c.Reclaim.Leftovers, c.Reclaim.HostFolders(), ofRoots(c)}
+}
+
+// ofRoots are those of them that concern the split snapshotter.
+func ofRoots(c config.Config) any {
 	s := c.Snapshotter
-	return []any{c.Listen, c.Runtime.Endpoint, c.StateDir, c.Filesystems, c.Reclaim.Leftovers, c.Reclaim.HostFolders(), s.ImageRoot, s.ContainerRoot, s.Database, s.Endpoint, s.StatusEndpoint}
+	return []any{c.Runtime.Endpoint, c.StateDir, s.ImageRoot, s.ContainerRoot, s.Database, s.Endpoint, s.StatusEndpoint}
 }
 
 // ofSnapshotter are the settings that the snapshotter reads when it starts.
@@ -161,7 +265,7 @@ func (c change) keep() error {
 // put replaces the files of an installed cleave. The configuration keeps the paths that
 // `cleave install --redirect` has set.
 func (c change) put(v version) error {
-	if !slices.Contains(c.now.Flags, "--redirect") {
+	if !slices.Contains(c.now.Flags, redirectFlag) {
 		return v.write(c.root)
 	}
 	old, err := config.Load(filepath.Join(c.root, config.DefaultPath))
@@ -182,17 +286,18 @@ func (c change) put(v version) error {
 
 // goBack restores the version before, or the node without cleave. The error has why, and the
 // outcome.
-func (c change) goBack(ctx context.Context, inPlace bool, why error) error {
+func (c change) goBack(ctx context.Context, how way, why error) error {
 	if ctx.Err() != nil {
 		return why
 	}
+	why = errors.New(why.Error()) // the node has changed, whatever this says
 	var err error
-	if inPlace {
-		err = c.upgrade(ctx, c.from)
-	} else if err = c.node.uninstall(ctx, why); err == nil {
-		err = c.to.remove(c.root)
+	if how == anew {
+		_ = c.node.drain(ctx, c.now.ReplacePods) //nolint:errcheck // the uninstall says what is in its way
 	}
-	if err == nil && !inPlace && c.from != nil {
+	if how == inPlace {
+		err = c.upgrade(ctx, c.from)
+	} else if err = c.uninstall(ctx, c.to, how, why); err == nil && c.from != nil {
 		err = c.install(ctx, c.from, c.before)
 	}
 	switch {

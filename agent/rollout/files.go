@@ -1,5 +1,5 @@
-// Package rollout is what the Helm chart's init container does: it brings one node to the wanted
-// version, once, and only while the node holds a lease.
+// Package rollout is what the Helm chart's container of that name does: it brings one node to the
+// wanted version and keeps it there, and changes it only while the node holds a lease.
 //
 // The pod writes the new files into a folder of the node and has systemd run the change there, so
 // that the change does not depend on the pod, the kubelet or containerd, which it restarts. It
@@ -34,6 +34,10 @@ const (
 	next        = "next"
 	current     = "current"
 	wishFile    = "wish.json"
+	// foldersFile lists the folders that were created for the roots.
+	foldersFile = "folders.json"
+	// tokenFile has the pod's token during a change.
+	tokenFile = "token"
 )
 
 // format is the version of attemptFile and wishFile.
@@ -45,52 +49,10 @@ type Wish struct {
 	Uninstall bool `json:"uninstall,omitempty"`
 	// Flags are those of `cleave install`.
 	Flags []string `json:"flags,omitempty"`
+	// ReplacePods allows it to evict and restart pods.
+	ReplacePods bool `json:"replacePods,omitempty"`
 	// Attempt is any text. Another one makes a node try again.
 	Attempt string `json:"attempt,omitempty"`
-}
-
-// The states of an attempt.
-const (
-	running = "running"
-	done    = "done"
-	failed  = "failed"
-)
-
-// attempt is the last change of the node.
-type attempt struct {
-	Version int `json:"version"`
-	// Of identifies the program, configuration and wish.
-	Of    string `json:"of"`
-	State string `json:"state"`
-	// Began says that the change has started on the node.
-	Began bool `json:"began,omitempty"`
-	// Outcome is a sentence about the end.
-	Outcome string `json:"outcome,omitempty"`
-	// Reported says that the node's lease has the outcome.
-	Reported bool `json:"reported,omitempty"`
-}
-
-func readAttempt(dir string) (a attempt, _ error) {
-	path := filepath.Join(dir, attemptFile)
-	err := readJSON(path, &a)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return attempt{}, nil
-	case err != nil:
-		return a, fmt.Errorf("%w; look at the node, then delete that file", err)
-	case a.Version != format:
-		return a, fmt.Errorf("%s has version %d, and this cleave reads %d: use a newer image", path, a.Version, format)
-	}
-	return a, nil
-}
-
-func (a attempt) write(dir string) error {
-	a.Version = format
-	text, err := json.Marshal(a)
-	if err != nil {
-		return err
-	}
-	return writeFile(filepath.Join(dir, attemptFile), text, 0o600)
 }
 
 func readJSON(path string, into any) error {

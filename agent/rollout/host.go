@@ -9,21 +9,40 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 
+	"github.com/cleave-cri/cleave/agent/control"
+	"github.com/cleave-cri/cleave/agent/crio"
 	nodeinstall "github.com/cleave-cri/cleave/agent/install"
+	"github.com/cleave-cri/cleave/agent/kubeletapi"
+	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/systemd"
 )
 
 // host is the node that this process runs on.
-type host struct{ out io.Writer }
+type host struct {
+	out      io.Writer
+	restarts *nodeinstall.Restarts
+	// approved are the UIDs of the pods that may be restarted; restarted names those that were.
+	approved  map[string]bool
+	restarted []string
+	// cordoned says that the node may have been cordoned.
+	cordoned bool
+}
 
-var _ node = host{}
+var _ node = (*host)(nil)
+
+func newHost(out io.Writer) *host {
+	h := &host{out: out, approved: map[string]bool{}}
+	h.restarts = &nodeinstall.Restarts{May: func(p nodeinstall.Pod) bool { return h.approved[p.UID] || alwaysRestarted(p) }}
+	return h
+}
 
 // installer works with the configuration that is on the node now.
-func (h host) installer() (*nodeinstall.Installer, config.Config, error) {
+func (h *host) installer() (*nodeinstall.Installer, config.Config, error) {
 	cfg, err := config.Load(config.DefaultPath)
 	if errors.Is(err, config.ErrMissing) {
 		cfg, err = config.Default(), nil
@@ -32,11 +51,14 @@ func (h host) installer() (*nodeinstall.Installer, config.Config, error) {
 		return nil, cfg, err
 	}
 	in, err := nodeinstall.New(cfg, h.out, nodeinstall.InstallByHand)
+	if err == nil {
+		in.Allow(h.restarts)
+	}
 	return in, cfg, err
 }
 
 // run runs a command. The error has what it wrote to its standard error.
-func (h host) run(ctx context.Context, command ...string) error {
+func (h *host) run(ctx context.Context, command ...string) error {
 	var said bytes.Buffer
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
 	cmd.Stdout, cmd.Stderr = h.out, io.MultiWriter(h.out, &said)
@@ -47,63 +69,155 @@ func (h host) run(ctx context.Context, command ...string) error {
 	return nil
 }
 
-func (h host) installed() bool {
+func isActive(ctx context.Context, unit string) bool {
+	return exec.CommandContext(ctx, "systemctl", "is-active", "--quiet", unit).Run() == nil
+}
+
+func (h *host) installed() bool {
 	in, _, err := h.installer()
 	return err == nil && in.Touched()
 }
 
+func (h *host) admit(ctx context.Context, cfg config.Config) error {
+	if err := nodeinstall.CheckSystem(filepath.Dir(systemd.Executable)); errors.Is(err, nodeinstall.ErrUnfit) {
+		return unchanged{unfit, err}
+	}
+	in, err := nodeinstall.New(cfg, h.out, nodeinstall.InstallByHand)
+	if err != nil || !cfg.Snapshotter.Enabled() {
+		return err
+	}
+	if err = checkRoots(cfg.Snapshotter); err == nil && cfg.Mode == config.ModeCRIO {
+		err = in.CheckDisks(ctx)
+	}
+	return block(err)
+}
+
+func (h *host) mend(ctx context.Context, flags []string, despiteBypass bool) error {
+	in, _, err := h.installer()
+	switch {
+	case err != nil:
+		return err
+	case isActive(ctx, systemd.Passthrough) && !despiteBypass:
+		return errors.New("calls pass through unchanged, after `cleave bypass` or because cleave has failed: see `journalctl -u cleave`, then run `cleave bypass --off`")
+	}
+	undone := in.Undone(ctx)
+	if len(undone) == 0 {
+		return nil
+	}
+	fmt.Fprintln(h.out, "mending the install:", strings.Join(undone, "; "))
+	if err := h.run(ctx, append([]string{systemd.Executable, "install", "--yes"}, flags...)...); err != nil {
+		return fmt.Errorf("%s\nMending that has failed: %w", strings.Join(undone, "; "), err)
+	}
+	return nil
+}
+
 // install runs the installed program, because the units get the path of the one that writes them.
-func (h host) install(ctx context.Context, flags []string) error {
-	_, cfg, err := h.installer()
+func (h *host) install(ctx context.Context, flags []string) error {
+	in, cfg, err := h.installer()
+	if err == nil {
+		err = h.run(ctx, "systemctl", "daemon-reload")
+	}
+	switch {
+	case err != nil:
+	case in.HasSplit(): // it was kept, and may have other settings now
+		err = h.run(ctx, "systemctl", "try-restart", systemd.SnapshotterService)
+	case cfg.Snapshotter.Enabled():
+		err = makeRoots(ctx, cfg)
+	}
+	// Otherwise a kubelet that was stopped stays so until containerd has its new snapshotter.
+	if err == nil && slices.Contains(flags, redirectFlag) {
+		err = h.restarts.Finish(ctx)
+	}
+	if err == nil {
+		err = errors.Join(h.run(ctx, append([]string{systemd.Executable, "install", "--yes"}, flags...)...), h.restarts.Finish(ctx))
+	}
 	if err != nil {
 		return err
 	}
-	commands := [][]string{{"systemctl", "daemon-reload"}}
-	if _, missing := os.Stat(cfg.Snapshotter.Database); cfg.Snapshotter.Enabled() && missing != nil {
-		commands = append(commands, []string{systemd.Executable, "snapshotter", "init"})
-	}
-	return h.prove(ctx, append(commands, append([]string{systemd.Executable, "install", "--yes"}, flags...))...)
+	return h.prove(ctx)
 }
 
-func (h host) upgrade(ctx context.Context, snapshotter bool) error {
+func (h *host) upgrade(ctx context.Context, snapshotter bool) error {
 	// A reload is a handover. It starts a cleave that has failed, which ends the pass-through.
 	commands := [][]string{{"systemctl", "daemon-reload"}, {"systemctl", "reset-failed", systemd.Service}, {"systemctl", "reload-or-restart", systemd.Service}}
 	if snapshotter { // containerd's calls wait at its socket meanwhile
 		commands = append(commands, []string{"systemctl", "try-restart", systemd.SnapshotterService})
 	}
-	return h.prove(ctx, commands...)
-}
-
-// prove runs commands, checks that the node works, and starts the page for the gateway.
-func (h host) prove(ctx context.Context, commands ...[]string) error {
 	for _, command := range commands {
 		if err := h.run(ctx, command...); err != nil {
-			return err
+			return fmt.Errorf("%w%s", err, nodeinstall.LastWords(ctx, command[len(command)-1]))
 		}
 	}
-	in, _, err := h.installer() // the install may have changed the sockets
+	return h.prove(ctx)
+}
+
+// prove checks that the node works, and starts the page for the gateway.
+func (h *host) prove(ctx context.Context) error {
+	in, cfg, err := h.installer() // the install may have changed the sockets
 	if err != nil {
 		return err
 	}
 	if err := in.Prove(ctx); err != nil {
 		return err
 	}
+	if undone := in.Undone(ctx); len(undone) > 0 {
+		return errors.New(strings.Join(undone, "; "))
+	}
+	if cfg.Mode == config.ModeCRIO {
+		if err := in.Check(ctx, "the kubelet's summary has the disks", func(ctx context.Context) error { return seesDisks(ctx, cfg) }); err != nil {
+			return err
+		}
+	}
 	return errors.Join(h.run(ctx, "systemctl", "enable", "--quiet", systemd.View), h.run(ctx, "systemctl", "restart", systemd.View))
 }
 
-func (h host) uninstall(ctx context.Context, why error) error {
-	in, _, err := h.installer()
+// seesDisks checks what a kubelet in mode crio was told, and its summary. Most kubelets show that only to the pod's token.
+func seesDisks(ctx context.Context, cfg config.Config) error {
+	s, err := view.FetchStatus(ctx, control.Socket(cfg.Control.Endpoint.Path()))
+	switch {
+	case err != nil:
+		return err
+	case s.CRIO == nil || s.CRIO.Kubelet.Answer == nil:
+		return errors.New("the kubelet has not asked cleave for its disks")
+	case len(s.CRIO.Problems) > 0:
+		return errors.New(strings.Join(s.CRIO.Problems, "; "))
+	case s.CRIO.Kubelet.Answer.Unsplit != "":
+		return errors.New("the kubelet was told of only one disk: " + s.CRIO.Kubelet.Answer.Unsplit)
+	case s.CRIO.Kubelet.Summary != nil && s.CRIO.Kubelet.Summary.RightAt != nil:
+		return nil
+	}
+	return crio.VerifySummary(ctx, kubeletapi.Client{TokenFile: filepath.Join(Dir, tokenFile)}, *s.CRIO.Kubelet.Answer)
+}
+
+func (h *host) uninstall(ctx context.Context, why error, keepSnapshotter bool) error {
+	in, cfg, err := h.installer()
 	switch {
 	case err != nil:
 		return err
 	case !in.Touched():
-	case why == nil:
-		err = h.run(ctx, systemd.Executable, "uninstall", "--yes")
+	case why != nil:
+		err = in.TakeBack(ctx, why, keepSnapshotter)
+	case keepSnapshotter:
+		err = in.UninstallProxy(ctx)
 	default:
-		err = in.TakeBack(ctx, why)
+		plan, refused := in.UninstallPlan(ctx)
+		if err = block(refused); err == nil {
+			err = in.Run(ctx, plan)
+		}
+		if errors.Is(err, nodeinstall.ErrInUse) {
+			err = block(err) // a pod has come meanwhile, and all was undone
+		}
 	}
-	if _, missing := os.Stat(filepath.Join(systemd.VendorDir, systemd.View)); err != nil || missing != nil {
+	if err != nil || keepSnapshotter {
 		return err
+	}
+	if cfg.Snapshotter.Enabled() {
+		if err := removeRoots(ctx, in); err != nil {
+			fmt.Fprintln(h.out, "the roots stay:", err)
+		}
+	}
+	if _, missing := os.Stat(filepath.Join(systemd.VendorDir, systemd.View)); missing != nil {
+		return nil
 	}
 	return h.run(ctx, "systemctl", "disable", "--quiet", "--now", systemd.View)
 }

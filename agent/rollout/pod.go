@@ -4,120 +4,171 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
+	"runtime/debug"
+	"syscall"
 	"time"
 
-	"github.com/coreos/go-systemd/v22/dbus"
-	"k8s.io/client-go/rest"
-
+	"github.com/cleave-cri/cleave/agent/view/gateway"
 	"github.com/cleave-cri/cleave/agent/wait"
-	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/kube/lease"
-	"github.com/cleave-cri/cleave/systemd"
 )
 
 const (
-	// unit is the transient unit that changes the node.
-	unit = "cleave-rollout.service"
-	// lookEvery is how often the pod looks whether the change has ended.
-	lookEvery = 2 * time.Second
+	// checkEvery is how often the pod checks that the install is in effect. A node that has just booted gets checkAgain more.
+	checkEvery, checkAgain = 30 * time.Second, 10 * time.Second
+	// The pause before another attempt doubles from firstPause. Mending restarts the kubelet, so its pause gets longer.
+	firstPause, lastBlockedPause, lastMendPause = 30 * time.Second, 5 * time.Minute, 2 * time.Hour
 )
-
-// Options are the arguments of the init container.
-type Options struct {
-	// Node is this node's name, Namespace that of the leases.
-	Node, Namespace string
-	// Config is the path of the configuration for the node.
-	Config string
-	Wish   Wish
-}
-
-// Run brings the node to the wanted version, unless that was tried before. The error is that of the
-// attempt, also of an earlier one.
-func Run(ctx context.Context, out io.Writer, o Options) error {
-	if _, err := config.Load(o.Config); err != nil {
-		return fmt.Errorf("the chart's values make an invalid configuration, and the node is unchanged: %w", err)
-	}
-	configuration, err := os.ReadFile(o.Config)
-	if err != nil {
-		return err
-	}
-	program, err := os.ReadFile("/proc/self/exe")
-	if err != nil {
-		return err
-	}
-	wanted, err := newVersion(program, configuration, o.Wish)
-	if err != nil {
-		return err
-	}
-	cfg, err := rest.InClusterConfig()
-	if err != nil {
-		return fmt.Errorf("find this pod's service account: %w; this command is for the Helm chart", err)
-	}
-	api, err := lease.REST(cfg)
-	if err != nil {
-		return err
-	}
-	return pod{dir: Dir, node: o.Node, out: out, leases: lease.Leases{API: api, Namespace: o.Namespace}, change: startUnit}.run(ctx, wanted)
-}
 
 // leases limit how many nodes change at once.
 type leases interface {
-	Take(ctx context.Context, node string, tell func(why string)) error
-	Finish(ctx context.Context, node, failed string, tell func(why string)) error
+	Take(ctx context.Context, node string, tell func(why error)) error
+	Finish(ctx context.Context, node, failed string, tell func(why error)) error
 	Holds(ctx context.Context, node string) (bool, error)
 }
 
+// pod is the chart's container rollout.
 type pod struct {
 	dir, node string
-	out       io.Writer
 	leases    leases
+	// wanted makes the version, which has the whole program and so is not kept. sum identifies it.
+	wanted func() (version, error)
+	sum    string
 	// change has the node run [Apply], or joins one that is running, and returns at its end.
 	change func(ctx context.Context) error
+	// check returns why cleave is not at work on the node; nil if it is not meant to be.
+	check  func(ctx context.Context) error
+	report func(ctx context.Context, s gateway.Rollout)
 }
 
-func (p pod) tell(why string) { fmt.Fprintln(p.out, "waiting:", why) }
-
-func (p pod) run(ctx context.Context, wanted version) error {
-	a, err := p.settle(ctx) // of an earlier pod
-	if sum := wanted.sum(); err == nil && a.Of != sum {
-		if err = p.begin(ctx, wanted, attempt{Of: sum, State: running}); err == nil {
-			a, err = p.settle(ctx)
-		}
-	}
+// once brings the node to the wanted version, unless that has failed or was done before. The error is that of the attempt,
+// also of an earlier one.
+func (p pod) once(ctx context.Context) error {
+	a, err := p.reach(ctx, false)
 	if err != nil {
 		return err
 	}
-	if a.State == failed {
-		a.Outcome += fmt.Sprintf("\nThis node does not try the same version again. `journalctl -u %s` there has each step", unit)
+	if s := a.state(); !s.Ready() {
 		// Once an operator has freed its lease the pod has to start: else it holds up the DaemonSet.
-		if held, err := p.leases.Holds(ctx, p.node); held || err != nil {
-			return errors.Join(errors.New(a.Outcome), err)
+		if held, err := p.leases.Holds(ctx, p.node); held || err != nil || a.Unchanged == blocked {
+			return errors.Join(errors.New(s.Message), err)
 		}
 	}
-	fmt.Fprintln(p.out, a.Outcome)
+	p.report(ctx, a.state())
 	return nil
 }
 
-// begin writes the new files, which change nothing yet, and waits for a lease.
-func (p pod) begin(ctx context.Context, wanted version, a attempt) error {
-	staged := filepath.Join(p.dir, next)
-	if err := errors.Join(drop(staged), wanted.write(staged)); err != nil {
-		return fmt.Errorf("copy cleave to the node: %w", err)
+// stay brings the node to the wanted version, and keeps it there until ctx ends.
+func (p pod) stay(ctx context.Context) error {
+	a, err := p.reach(ctx, false)
+	pause, next := firstPause, time.Time{}
+	for ; err == nil; err = ctx.Err() {
+		s, longest := p.judge(ctx, a)
+		p.report(ctx, s)
+		switch {
+		case longest == 0 && time.Since(next) > lastMendPause:
+			pause = firstPause
+		case longest == 0:
+		case a.Unchanged == blocked && !a.Mends && next.IsZero(): // it has just tried
+			next = time.Now().Add(pause)
+		case time.Now().After(next):
+			if a, err = p.retry(ctx, a, s); err != nil {
+				return err
+			}
+			next, pause = time.Now().Add(min(pause, longest)), min(2*pause, longest)
+			continue
+		}
+		wait.For(ctx, checkEvery, nil)
 	}
-	if err := p.leases.Take(ctx, p.node, p.tell); err != nil {
-		return err
-	}
-	fmt.Fprintln(p.out, "took a lease, changing the node")
-	return a.write(p.dir)
+	return err
 }
 
-// settle waits for the end of the last attempt, and reports it once.
+// judge returns the node's state after an attempt. If that calls for another one, longest is the longest pause before it.
+func (p pod) judge(ctx context.Context, a attempt) (s gateway.Rollout, longest time.Duration) {
+	s = a.state()
+	switch {
+	case a.Unchanged == blocked && !a.Mends:
+		return s, lastBlockedPause
+	case p.check == nil || a.Unchanged == foreign || a.State == failed && !a.Mends:
+		return s, 0
+	}
+	err := p.check(ctx)
+	if err != nil && wait.For(ctx, checkAgain, nil) {
+		err = p.check(ctx)
+	}
+	switch {
+	case err == nil && a.State == failed:
+		return gateway.Rollout{State: gateway.Done, Message: "cleave is at work again"}, 0
+	case err == nil:
+		return s, 0
+	case a.State != failed:
+		s.Message = err.Error()
+	}
+	s.State = gateway.Undone
+	return s, lastMendPause
+}
+
+// retry makes another attempt at the wanted version. The node keeps its state meanwhile.
+func (p pod) retry(ctx context.Context, last attempt, s gateway.Rollout) (attempt, error) {
+	report := p.report
+	p.report = func(ctx context.Context, _ gateway.Rollout) { report(ctx, s) }
+	return p.reach(ctx, last.Mends || last.State == done)
+}
+
+// reach makes an attempt at the wanted version if one is due, or to mend the node, and returns the last one.
+func (p pod) reach(ctx context.Context, mend bool) (attempt, error) {
+	a, err := p.settle(ctx) // of an earlier pod
+	if err != nil || a.Of == p.sum && !mend && (a.Mends || a.Unchanged != blocked && a.Unchanged != unfit) {
+		return a, err
+	}
+	a = attempt{Of: p.sum, State: running, Mends: mend}
+	switch err := p.stage(); {
+	case errors.Is(err, syscall.EROFS), errors.Is(err, os.ErrPermission):
+		a.end("", unchanged{unfit, err})
+		return a, nil
+	case err != nil:
+		a.end("", block(err))
+		return a, nil
+	}
+	if err := p.leases.Take(ctx, p.node, p.waiting(ctx)); err != nil {
+		return a, err
+	}
+	if err := a.write(p.dir); err != nil {
+		return a, errors.Join(err, p.leases.Finish(ctx, p.node, "", p.waiting(ctx)))
+	}
+	return p.settle(ctx)
+}
+
+func (p pod) waiting(ctx context.Context) func(error) {
+	return func(why error) {
+		s := gateway.Rollout{State: gateway.Queued, Message: why.Error()}
+		if errors.Is(why, lease.ErrStopped) {
+			s.State = gateway.Stopped
+		}
+		p.report(ctx, s)
+	}
+}
+
+// stage writes the new files, which change nothing yet.
+func (p pod) stage() error {
+	defer debug.FreeOSMemory()
+	wanted, err := p.wanted()
+	if staged := filepath.Join(p.dir, next); err == nil {
+		err = errors.Join(drop(staged), wanted.write(staged))
+	}
+	if err != nil {
+		return fmt.Errorf("copy cleave to the node: %w", err)
+	}
+	return nil
+}
+
+// settle waits for the end of the last attempt, and reports it to the lease once.
 func (p pod) settle(ctx context.Context) (attempt, error) {
 	a, err := readAttempt(p.dir)
 	if err == nil && a.State == running {
+		p.report(ctx, gateway.Rollout{State: gateway.Changing, Message: "the node has a lease, and is being changed"})
 		stopped := p.change(ctx)
 		if ctx.Err() != nil {
 			return a, ctx.Err() // the next pod goes on waiting
@@ -126,65 +177,29 @@ func (p pod) settle(ctx context.Context) (attempt, error) {
 			if a.Began {
 				return a, errors.Join(errors.New(unit+" was interrupted; the node goes back when this container starts again"), stopped)
 			}
-			a.State, a.Outcome = failed, errors.Join(errors.New(unit+" did not start, and the node is unchanged; is "+Dir+" mounted with noexec?"), stopped).Error()
-			err = a.write(p.dir)
+			a.end("", p.notStarted(stopped))
+			err = errors.Join(a.write(p.dir), drop(filepath.Join(p.dir, next)))
 		}
 	}
 	if err != nil || a.State == "" || a.Reported {
 		return a, err
 	}
 	why := ""
-	if a.State == failed {
+	if a.state().State == gateway.Failed {
 		why = a.Outcome
 	}
-	if err := p.leases.Finish(ctx, p.node, why, p.tell); err != nil {
+	if err := p.leases.Finish(ctx, p.node, why, p.waiting(ctx)); err != nil {
 		return a, err
 	}
 	a.Reported = true
 	return a, a.write(p.dir)
 }
 
-// startUnit runs the new program on the node as a transient unit, and waits for its end.
-func startUnit(ctx context.Context) error {
-	for started := false; ; {
-		active, err := withSystemd(ctx, func(c *dbus.Conn) (bool, error) {
-			state, err := c.GetUnitPropertyContext(ctx, unit, "ActiveState")
-			if err != nil {
-				return false, err
-			}
-			if s := state.Value.Value(); s != "inactive" && s != "failed" {
-				return true, nil
-			}
-			_ = c.ResetFailedUnitContext(ctx, unit) //nolint:errcheck // it may not exist
-			if started {
-				return false, nil
-			}
-			_, err = c.StartTransientUnitContext(ctx, unit, "fail", []dbus.Property{
-				dbus.PropDescription("Install, upgrade or uninstall cleave for its Helm chart"),
-				dbus.PropExecStart([]string{filepath.Join(Dir, next, systemd.Executable), "rollout", "--apply"}, true),
-			}, nil)
-			return true, err
-		})
-		switch {
-		case err != nil && !started:
-			return fmt.Errorf("start %s through the node's systemd: %w", unit, err)
-		case err == nil && !active:
-			return nil
-		}
-		// After the start an error means nothing: systemd drops its clients when it is upgraded.
-		if started = true; !wait.For(ctx, lookEvery, nil) {
-			return ctx.Err()
-		}
+// notStarted is the error of a unit that has ended before it changed anything, and has not said why.
+func (p pod) notStarted(why error) error {
+	err := errors.Join(errors.New(unit+" did not run. The node needs systemd, and has to run programs in "+Dir+", which noexec or a security policy may forbid"), why)
+	if _, missing := os.Stat(filepath.Join(p.dir, current, wishFile)); missing != nil {
+		return unchanged{unfit, err}
 	}
-}
-
-func withSystemd(ctx context.Context, do func(*dbus.Conn) (bool, error)) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	c, err := dbus.NewSystemdConnectionContext(ctx)
-	if err != nil {
-		return false, err
-	}
-	defer c.Close()
-	return do(c)
+	return block(err) // it has run there before
 }

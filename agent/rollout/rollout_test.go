@@ -3,13 +3,15 @@ package rollout
 import (
 	"context"
 	"errors"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/cleave-cri/cleave/agent/view/gateway"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/systemd"
 )
@@ -23,7 +25,10 @@ type fake struct {
 	isOn      bool
 	// stopped says that the lease is held after a failure, stuck that an uninstall fails.
 	stopped, stuck bool
-	config         string
+	// inUse says that pods use the split snapshotter, undone that the kubelet's endpoint was reset.
+	inUse, undone bool
+	refusal       error
+	config        string
 	// cut, if set, is called in the next install or upgrade.
 	cut func()
 }
@@ -49,10 +54,31 @@ func (f *fake) works(ctx context.Context, verb string) error {
 }
 
 func (f *fake) installed() bool                               { return f.isOn }
+func (f *fake) admit(context.Context, config.Config) error    { return f.refusal }
 func (f *fake) install(ctx context.Context, _ []string) error { return f.works(ctx, "install") }
 func (f *fake) upgrade(ctx context.Context, _ bool) error     { return f.works(ctx, "upgrade") }
+func (f *fake) renew(context.Context, bool) string            { return "" }
+func (f *fake) finish(context.Context, bool) (string, error)  { return "", nil }
 
-func (f *fake) uninstall(context.Context, error) error {
+func (f *fake) mend(context.Context, []string, bool) error {
+	if f.undone {
+		f.did, f.undone = append(f.did, "mend"), false
+	}
+	return nil
+}
+
+func (f *fake) drain(_ context.Context, replace bool) error {
+	if f.inUse && !replace {
+		return errors.New("pods are in the way")
+	}
+	return nil
+}
+
+func (f *fake) uninstall(_ context.Context, _ error, keepSnapshotter bool) error {
+	if keepSnapshotter {
+		f.did = append(f.did, "uninstall the proxy")
+		return nil
+	}
 	if f.did, f.isOn = append(f.did, "uninstall"), f.stuck; f.stuck {
 		return errors.New("containers use the split snapshotter")
 	}
@@ -61,29 +87,102 @@ func (f *fake) uninstall(context.Context, error) error {
 
 func (f *fake) Holds(context.Context, string) (bool, error) { return f.stopped, nil }
 
-func (f *fake) Take(context.Context, string, func(string)) error {
+func (f *fake) Take(context.Context, string, func(error)) error {
 	f.did = append(f.did, "take")
 	return nil
 }
 
-func (f *fake) Finish(_ context.Context, _, failed string, _ func(string)) error {
+func (f *fake) Finish(_ context.Context, _, failed string, _ func(error)) error {
 	f.stopped = failed != ""
 	f.did = append(f.did, map[bool]string{true: "free", false: "stop"}[failed == ""])
 	return nil
 }
 
-// pod runs an init container, and returns what it did. ctx is that of the unit on the node.
-func (f *fake) pod(ctx context.Context, program string, w Wish) (did string, _ error) {
+// newPod is the container rollout. ctx is that of the unit on the node.
+func (f *fake) newPod(ctx context.Context, program string, w Wish) pod {
 	f.t.Helper()
 	wanted, err := newVersion([]byte(program), []byte("version: 1\n"+f.config), w)
 	if err != nil {
 		f.t.Fatal(err)
 	}
 	f.did = nil
-	err = pod{dir: f.dir, node: "n", out: io.Discard, leases: f, change: func(context.Context) error {
-		return change{root: f.root, dir: f.dir, node: f}.run(ctx)
-	}}.run(f.t.Context(), wanted) // the pod outlives a unit that is stopped
+	return pod{
+		dir: f.dir, node: "n", leases: f, wanted: func() (version, error) { return wanted, nil }, sum: wanted.sum(),
+		report: func(context.Context, gateway.Rollout) {},
+		change: func(context.Context) error { return change{root: f.root, dir: f.dir, node: f}.run(ctx) },
+	}
+}
+
+// pod makes one attempt, and returns what it did.
+func (f *fake) pod(ctx context.Context, program string, w Wish) (did string, _ error) {
+	f.t.Helper()
+	err := f.newPod(ctx, program, w).once(f.t.Context()) // the pod outlives a unit that is stopped
 	return strings.Join(f.did, ", "), err
+}
+
+// stays runs a pod for a while, and returns what it did and its states. It needs a bubble of synctest.
+func (f *fake) stays(program string, w Wish, while time.Duration) (did, states string) {
+	f.t.Helper()
+	ctx, cancel := context.WithTimeout(f.t.Context(), while)
+	defer cancel()
+	p, all := f.newPod(ctx, program, w), []string{}
+	p.report = func(_ context.Context, s gateway.Rollout) { all = append(all, string(s.State)) }
+	p.check = func(context.Context) error { return map[bool]error{true: errors.New("undone")}[f.undone || !f.isOn] }
+	if err := p.stay(ctx); ctx.Err() == nil {
+		f.t.Error(err)
+	}
+	return strings.Join(f.did, ", "), strings.Join(slices.Compact(all), " ")
+}
+
+func TestAPodThatStays(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake(t)
+		for i, step := range []struct {
+			prepare     func()
+			program     string
+			did, states string
+		}{
+			{func() { f.refusal = unchanged{unfit, errors.New("read-only")} }, "v1", "take, free", "Changing Unfit"},
+			{func() { f.refusal = block(errors.New("no disk")) }, "v1", "take, free, take, free, take, free", "Changing Blocked"},
+			{func() { f.refusal = nil }, "v1", "take, install v1, free", "Changing Done"},
+			{func() {}, "v1", "", "Done"},
+			{func() { f.undone = true }, "v1", "take, mend, upgrade v1, free", "Undone Done"},
+			{func() { f.isOn = false }, "v1", "take, uninstall, install v1, free", "Undone Done"},
+			{func() { f.undone = true }, "v2", "take, mend, upgrade v2, free", "Changing Done"},
+			{func() {}, "bad", "take, upgrade bad, upgrade v2, stop", "Changing Failed"},
+			{func() { f.stopped = false }, "bad", "", "Failed"},
+		} {
+			step.prepare()
+			if did, states := f.stays(step.program, Wish{}, 100*time.Second); did != step.did || states != step.states {
+				t.Fatalf("step %d: did %q in the states %q; want %+v", i, did, states, step)
+			}
+		}
+	})
+}
+
+// TestAnotherModeLeavesPodsAlone: only a change that takes the split snapshotter away needs them gone.
+func TestAnotherModeLeavesPodsAlone(t *testing.T) {
+	t.Parallel()
+	f := newFake(t)
+	f.config, f.inUse = "snapshotter: {imageRoot: /a, containerRoot: /b}\n", true
+	mode := func(name string) Wish { return Wish{Flags: []string{"--mode=" + name, "--snapshotter=split"}} }
+	for i, step := range []struct {
+		program string
+		wish    Wish
+		did     string
+	}{
+		{"v1", mode("cri"), "take, install v1, free"},
+		{"v1", mode("crio"), "take, uninstall the proxy, install v1, free"},
+		{"bad", mode("cri"), "take, upgrade bad, upgrade v1, stop"},
+		{"v2", mode("cri"), "take, upgrade v2, uninstall the proxy, install v2, free"},
+		{"v2", Wish{Uninstall: true}, "take, free"},
+		{"v2", Wish{Uninstall: true, ReplacePods: true}, "take, uninstall, free"},
+	} {
+		if did, err := f.pod(t.Context(), step.program, step.wish); did != step.did {
+			t.Fatalf("step %d: did %q, %v; want %q", i, did, err, step.did)
+		}
+	}
 }
 
 func TestPodsOneAfterTheOther(t *testing.T) {
@@ -149,8 +248,7 @@ func TestAnotherCleaveIsLeftAlone(t *testing.T) {
 		}
 		for _, w := range []Wish{{}, {Uninstall: true}} {
 			// Files without an install are no success: the node has no cleave.
-			want := map[bool]string{true: "take, free", false: "take, stop"}[path == "" || w.Uninstall]
-			if did, err := f.pod(t.Context(), "v1", w); did != want || path != "" && f.read(path) != "theirs" {
+			if did, err := f.pod(t.Context(), "v1", w); did != "take, free" || (err == nil) != (path == "" || w.Uninstall) || path != "" && f.read(path) != "theirs" {
 				t.Errorf("with %q and %+v: did %q, %v", path, w, did, err)
 			}
 		}

@@ -28,44 +28,50 @@ var ErrImages = errors.New("containerd has discarded the compressed layers of so
 // It never pulls an image that it has a record of, even if the layers are gone.
 type change struct {
 	to, sandboxImage string
-	// kubeletPulls says that cleave will report such images to the kubelet as absent.
+	// kubeletPulls says that the kubelet will find such images absent.
 	kubeletPulls bool
 }
 
 // CheckImages checks that the running containerd's images will work on the split snapshotter. The
 // error is [ErrImages] with the remedy for each that will not; any other says why that is unknown.
 func CheckImages(ctx context.Context, cfg config.Config, sandboxImage string) error {
-	return change{ctdconfig.Snapshotter, sandboxImage, cfg.Mode != config.ModeObserve}.check(ctx, cfg)
+	_, err := change{ctdconfig.Snapshotter, sandboxImage, cfg.Mode != config.ModeObserve}.check(ctx, cfg)
+	return err
 }
 
-// CheckImagesWithout is [CheckImages] for the snapshotter that containerd uses without the drop-in.
-func CheckImagesWithout(ctx context.Context, cfg config.Config, t ctdconfig.Target, dropIn string) error {
+// CheckImagesWithout is [CheckImages] for the snapshotter that containerd uses without the drop-in. With removes the
+// caller removes the images that the kubelet can pull again, and gets their IDs.
+func CheckImagesWithout(ctx context.Context, cfg config.Config, t ctdconfig.Target, dropIn string, removes bool) ([]string, error) {
 	to, sandboxImage, err := ctdconfig.Without(ctx, t, dropIn)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return change{to: to, sandboxImage: sandboxImage}.check(ctx, cfg)
+	return change{to, sandboxImage, removes}.check(ctx, cfg)
 }
 
-func (c change) check(ctx context.Context, cfg config.Config) error {
+// check returns the images that the kubelet has to pull again.
+func (c change) check(ctx context.Context, cfg config.Config) (pulled []string, _ error) {
 	contents, err := readContents(ctx, cfg)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	lost := contents.NeedPull(cfg.Runtime.Namespace, c.to)
 	var list strings.Builder
 	for _, image := range inventory.Build(contents, nil).Images {
 		if image.Namespace == cfg.Runtime.Namespace && lost[image.ID] != nil {
 			list.WriteString(c.remedy(image))
+			pulled = append(pulled, image.ID)
 		}
 	}
 	switch {
+	case len(contents.Unread) > 0 && list.Len() == 0: // that snapshotter may have the layers
+		return nil, nil
+	case len(contents.Unread) > 0:
+		return nil, errors.New(contents.Unread[0])
 	case list.Len() == 0:
-		return nil
-	case len(contents.Unread) > 0: // that snapshotter may have the layers
-		return errors.New(contents.Unread[0])
+		return pulled, nil
 	}
-	return fmt.Errorf("%w.\nIt can't unpack them for snapshotter %q, so their pods would not start. Run one command for each image:%s", ErrImages, c.to, &list)
+	return nil, fmt.Errorf("%w.\nIt can't unpack them for snapshotter %q, so their pods would not start. Run one command for each image:%s", ErrImages, c.to, &list)
 }
 
 // remedy names an image without layers, and the commands that help; empty if it needs none.

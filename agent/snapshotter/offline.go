@@ -7,6 +7,7 @@ import (
 	"io"
 	"strings"
 
+	"github.com/containerd/errdefs"
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/config"
@@ -20,6 +21,21 @@ func Init(ctx context.Context, cfg config.Config, log *zap.Logger) error {
 		return err
 	}
 	return split.Init(ctx, o)
+}
+
+// Prepare is [Init] for roots that may be initialised already, or may replace others that have no snapshots.
+func Prepare(ctx context.Context, cfg config.Config, log *zap.Logger) error {
+	o, err := StoreOptions(cfg, log)
+	if err != nil {
+		return err
+	}
+	if err := split.DropOtherDatabase(ctx, o); err != nil {
+		return err
+	}
+	if err := split.Init(ctx, o); !errdefs.IsAlreadyExists(err) {
+		return err
+	}
+	return nil
 }
 
 // Unpin lets the store of a configuration accept another containerd. The

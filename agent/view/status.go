@@ -39,6 +39,8 @@ type Status struct {
 	// InPlaceOf is about the runtime's socket whose name cleave has taken, nil if
 	// none.
 	InPlaceOf *PlaceStatus `json:"inPlaceOf,omitempty"`
+	// Undone lists what `cleave install` has set up and is no longer in effect.
+	Undone []string `json:"undone,omitempty"`
 	// Layout is how nodefs, imagefs and containerfs share filesystems.
 	Layout fsstats.LayoutKind `json:"layout"`
 	// Roles are the roles with their paths and places.
@@ -273,7 +275,7 @@ func (s Status) writeProcess(out *page.Writer, now time.Time) {
 	}
 	out.Printf("  %d calls, %d in flight, %d connections\n", s.Proxy.Calls, s.Proxy.CallsInFlight, s.Proxy.Connections)
 	for _, f := range s.Proxy.Fallbacks {
-		out.Printf("  ! %d answers of %s went through uncorrected (%s)\n", f.Count, f.Method, f.Reason)
+		out.Printf("  ! %d corrections of %s failed (%s)\n", f.Count, f.Method, f.Reason)
 	}
 }
 

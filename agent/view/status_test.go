@@ -68,7 +68,7 @@ cleave 1.2.3, mode cri, pid 7, up 1m30s
   listens on unix:///c.sock
   runtime is unix:///r.sock (containerd v2.4.2)
   12 calls, 1 in flight, 2 connections
-  ! 4 answers of /m went through uncorrected (slow)
+  ! 4 corrections of /m failed (slow)
 
 Layout: dedicated (images and writable layers on one filesystem, the kubelet's files on another)
 Inventory from 3s ago, read in 55ms.

@@ -68,6 +68,9 @@ func (s Status) reclaims() bool { return s.Reclaim != nil && s.Mode != string(co
 // writeVerdict prints which filesystem is short, who uses it, what will be done and where to look
 // further; one line if none is short.
 func (s Status) writeVerdict(out *page.Writer, now time.Time) {
+	for _, what := range s.Undone {
+		out.Printf("UNDONE %s; `cleave doctor` says how to mend it\n", what)
+	}
 	if len(s.Short) == 0 {
 		s.writeEnough(out, now)
 		s.writeWarnings(out, now)

@@ -43,7 +43,7 @@ containerd restarts. Both refuse if an image would stop working, and name it.`,
 		cfg, err := s.load()
 		if remove {
 			if _, missing := os.Stat(dropIn); err == nil && missing == nil {
-				err = snapshotter.CheckImagesWithout(cmd.Context(), cfg, target, dropIn)
+				_, err = snapshotter.CheckImagesWithout(cmd.Context(), cfg, target, dropIn, false)
 			}
 			if err := refuseForImages(cmd, err); err != nil {
 				return err

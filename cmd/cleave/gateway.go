@@ -8,7 +8,7 @@ import (
 )
 
 func gatewayCommand() *cobra.Command {
-	var socket, metrics, reports string
+	var socket, metrics, reports, state string
 	cmd := &cobra.Command{
 		Use:   "gateway",
 		Short: "Pass the node's metrics and read-only page on to a pod's network, for the Helm chart",
@@ -18,11 +18,12 @@ for "kubectl cleave" from loopback, which a port-forward reaches. Run it only in
 a pod with a network of its own.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return gateway.Serve(cmd.Context(), socket, metrics, reports)
+			return gateway.Serve(cmd.Context(), socket, metrics, reports, state)
 		},
 	}
 	cmd.Flags().StringVar(&socket, "socket", live.DefaultSocket, "`path` of the page's unix socket")
 	cmd.Flags().StringVar(&metrics, "metrics", gateway.MetricsAddress, "`address` for /metrics and /healthz")
 	cmd.Flags().StringVar(&reports, "reports", "127.0.0.1:"+gateway.ReportsPort, "`address` for the page and the reports")
+	cmd.Flags().StringVar(&state, "state", "", "the `file` of the container rollout, for /readyz and the metrics")
 	return cmd
 }

@@ -14,10 +14,11 @@ func rolloutCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "rollout [-- INSTALL FLAGS]",
 		Short: "Install, upgrade or uninstall cleave on this pod's node, for the Helm chart",
-		Long: `The init container of the Helm chart. It waits for a lease, then has the node's
-systemd install this program, or upgrade to it. The node checks itself, and goes
-back if it does not work; that stops the roll-out. A node tries each program and
-configuration once.`,
+		Long: `A container of the Helm chart. It waits for a lease, then has the node's systemd
+install this program, or upgrade to it. The node checks itself, and goes back if
+it does not work; that stops the roll-out. A node tries each program and
+configuration once. With --state it keeps running, and mends an install that
+something has undone.`,
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&o.Node, "node", "", "this node's `name`")
@@ -25,6 +26,11 @@ configuration once.`,
 	flags.StringVar(&o.Config, "config", "", "the configuration `file` for the node")
 	flags.BoolVar(&o.Wish.Uninstall, "uninstall", false, "take cleave off the node")
 	flags.StringVar(&o.Wish.Attempt, "attempt", "", "any `text`; another one makes the node try again")
+	flags.BoolVar(&o.Wish.ReplacePods, "replace-pods", false, "evict or restart the pods that the change has to make anew")
+	flags.IntVar(&o.Leases, "leases", 0, "create leases until there are so many")
+	flags.StringVar(&o.State, "state", "", "keep running, and write the node's state to this `file`")
+	flags.StringVar(&o.Pod, "pod", "", "this pod's `name`, for events")
+	flags.StringVar(&o.UID, "pod-uid", "", "this pod's `UID`, for events")
 	flags.BoolVar(&apply, "apply", false, "make the prepared change; systemd runs this on the node")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if apply {

@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -11,7 +12,7 @@ import (
 )
 
 func uninstallCommand() *cobra.Command {
-	var yes, purge bool
+	var yes, purge, restart bool
 	cmd := &cobra.Command{
 		Use:   "uninstall",
 		Short: "Remove cleave from this node and restore all files",
@@ -20,17 +21,23 @@ the kubelet is connected to the runtime again, then cleave stops. In files that
 were edited since the install, only the kubelet's endpoint is restored.
 
 It refuses while a container uses the split snapshotter, and deletes that
-snapshotter's image layers through containerd. The state folder stays. --purge,
-now or later, also deletes the snapshotter's database and its files on both
-roots. It refuses if a snapshot is left, if another disk is mounted there, or if
-there are files that the snapshotter did not create.`,
+snapshotter's image layers through containerd. --restart-pods is for the pods
+that a drain leaves, such as static ones: it stops the kubelet and removes their
+containers, and the kubelet then creates them again. It asks no disruption
+budget.
+
+The state folder stays. --purge, now or later, also deletes the snapshotter's
+database and its files on both roots. It refuses if a snapshot is left, if
+another disk is mounted there, or if there are files that the snapshotter did
+not create.`,
 		Args: cobra.NoArgs,
 	}
 	s := settingsFlags(cmd, onlyConfig)
 	s.ofMachine = true
 	cmd.Flags().BoolVar(&yes, "yes", false, "run the steps instead of only showing them")
 	cmd.Flags().BoolVar(&purge, "purge", false, "also delete the split snapshotter's files and database")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	cmd.Flags().BoolVar(&restart, "restart-pods", false, "restart the pods that use the split snapshotter")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
 		_, configured, err := s.loadForInstall()
 		if err != nil {
 			return err
@@ -39,8 +46,19 @@ there are files that the snapshotter did not create.`,
 		if err != nil {
 			return err
 		}
+		var restarted []string
+		if restart {
+			restarts := &nodeinstall.Restarts{May: func(p nodeinstall.Pod) bool { restarted = append(restarted, p.String()); return true }}
+			in.Allow(restarts)
+			defer func() { err = errors.Join(err, restarts.Finish(cmd.Context())) }()
+		}
 		plan, err := in.UninstallPlan(cmd.Context())
+		if len(restarted) > 0 {
+			plan.Notes = append(plan.Notes, "these pods are restarted: "+strings.Join(restarted, ", "))
+		}
 		switch {
+		case errors.Is(err, nodeinstall.ErrInUse):
+			return fmt.Errorf("%w\nNothing was changed. Drain the node (kubectl drain), and add --restart-pods for the pods that are left", err)
 		case purge && errors.Is(err, install.ErrNotInstalled):
 			// An earlier run has uninstalled it.
 			if err := in.Purge(cmd.Context(), !yes); err != nil || yes {

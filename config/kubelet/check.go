@@ -159,6 +159,9 @@ func ModeCRIO(s Settings, f Facts) doctor.Result {
 	if s.ImageEndpoint.Value != "" && withoutVar(SocketPath(s.ImageEndpoint.Value)) != withoutVar(crioSocket) {
 		no(s.removeRemedy("imageServiceEndpoint", s.ImageEndpoint.From), "imageServiceEndpoint is %s (%s): the kubelet gets image filesystem figures there", strict.Shown(s.ImageEndpoint.Value), s.ImageEndpoint.From)
 	}
+	if f.WrongLayout != "" && f.Mode != "crio" { // otherwise the check of the layout fails
+		no("", "%s", f.WrongLayout)
+	}
 	if len(f.RunsCRIO) > 0 {
 		no("mode crio is for nodes without CRI-O", "a real CRI-O runs on this node (process %d)", f.RunsCRIO[0])
 	}

@@ -22,6 +22,9 @@ type Facts struct {
 	// its pod logs.
 	NodeFS, ImageFS, Logs *Disk
 
+	// WrongLayout says why a kubelet in mode crio can't handle the node's disks; empty if it can.
+	WrongLayout string
+
 	// SameMounts says whether the kubelet sees the same mounts as this process.
 	SameMounts *bool
 	// VarRunIsRun says whether /var/run leads to /run in the kubelet's view.

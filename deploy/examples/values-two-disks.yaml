@@ -1,6 +1,6 @@
 # Nodes with a second disk for writable layers, mounted at /mnt/scratch with project quota.
 nodeSelector: {example.com/scratch-disk: "true"}
-roots: {images: /var/lib/cleave-images, containers: /mnt/scratch}
+roots: {containers: /mnt/scratch}
 reclaim: true
 evict: true
 limits: {writableLayer: 20Gi, fromPods: true}

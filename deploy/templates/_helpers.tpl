@@ -22,12 +22,13 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- define "cleave.config" -}}
 {{- $v := .Values -}}
 {{- if and $v.evict (not $v.reclaim) }}{{ fail "evict needs reclaim: set both" }}{{ end -}}
-{{- if ne (empty $v.roots.images) (empty $v.roots.containers) }}{{ fail "set both roots.images and roots.containers, or neither" }}{{ end -}}
 {{- if and $v.redirect (eq $v.mode "crio") }}{{ fail "mode crio changes the kubelet's endpoint, and redirect keeps it: choose one" }}{{ end -}}
 {{- $config := dict "version" 1 "mode" $v.mode "reclaim" (dict "enabled" $v.reclaim "evict" $v.evict) -}}
 {{- $limited := or $v.limits.fromPods (ne (toString $v.limits.writableLayer) "0") -}}
-{{- if $v.roots.images -}}
-{{- $_ := set $config "snapshotter" (dict "imageRoot" $v.roots.images "containerRoot" $v.roots.containers "projectQuota" $limited) -}}
+{{- if or $v.roots.images $v.roots.containers -}}
+{{- $images := $v.roots.images | default "/var/lib/cleave-images" -}}
+{{- $containers := $v.roots.containers | default "/var/lib/cleave-containers" -}}
+{{- $_ := set $config "snapshotter" (dict "imageRoot" $images "containerRoot" $containers "projectQuota" $limited) -}}
 {{- $_ := set $config "limits" $v.limits -}}
 {{- else if $limited }}{{ fail "limits need the split snapshotter: set roots" }}{{ end -}}
 {{- if hasKey $v.config "mode" }}{{ fail "set mode, not config.mode" }}{{ end -}}

@@ -16,13 +16,16 @@ metadata:
 spec:
   selector:
     matchLabels: {{- include "cleave.selector" . | nindent 6 }}
+  # A kubelet that restarts, as in an install, calls each pod ready until it has probed it again.
+  minReadySeconds: 20
   updateStrategy:
     rollingUpdate:
-      maxUnavailable: {{ .Values.rollout.leases }}
+      maxUnavailable: {{ .Values.rollout.maxUnavailable | default "100%" }}
   template:
     metadata:
       labels: {{- include "cleave.labels" . | nindent 8 }}
       annotations:
+        kubectl.kubernetes.io/default-container: rollout
         cleave-cri.github.io/config: {{ include "cleave.config" . | sha256sum }}
     spec:
       # Without it the kubelet evicts this pod under DiskPressure, when it is needed most.
@@ -32,9 +35,12 @@ spec:
       enableServiceLinks: false
       terminationGracePeriodSeconds: 5
       nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
+      {{- with .Values.affinity }}
+      affinity: {{- toYaml . | nindent 8 }}
+      {{- end }}
       tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
       imagePullSecrets: {{- toYaml .Values.imagePullSecrets | nindent 8 }}
-      initContainers:
+      containers:
         # It has no capability, but the socket of the node's systemd makes it root there.
         - name: rollout
           image: {{ include "cleave.image" . | quote }}
@@ -43,17 +49,24 @@ spec:
             - rollout
             - --node=$(NODE)
             - --namespace={{ .Release.Namespace }}
+            - --pod=$(POD)
+            - --pod-uid=$(POD_UID)
+            - --leases={{ .Values.rollout.leases }}
             - --config=/config/config.yaml
+            - --state=/state/node.json
             - {{ printf "--attempt=%v" .Values.rollout.attempt | quote }}
             {{- if .Values.uninstall }}
             - --uninstall
+            {{- end }}
+            {{- if .Values.rollout.replacePods }}
+            - --replace-pods
             {{- end }}
             - --
             - --mode={{ .Values.mode }}
             {{- if .Values.redirect }}
             - --redirect
             {{- end }}
-            {{- if .Values.roots.images }}
+            {{- if or .Values.roots.images .Values.roots.containers }}
             - --snapshotter=split
             {{- end }}
             {{- with .Values.containerd.path }}
@@ -65,6 +78,10 @@ spec:
           env:
             - name: NODE
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            - name: POD
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: POD_UID
+              valueFrom: {fieldRef: {fieldPath: metadata.uid}}
           terminationMessagePolicy: FallbackToLogsOnError
           resources:
             requests: {{- toYaml (.Values.resources).requests | nindent 14 }}
@@ -74,28 +91,32 @@ spec:
             - {name: rollout, mountPath: /var/lib/cleave/rollout}
             - {name: systemd, mountPath: /run/systemd, readOnly: true}
             - {name: account, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
-      containers:
+            - {name: view, mountPath: /run/cleave-view, readOnly: true}
+            - {name: state, mountPath: /state}
         # Of the node it reaches one socket, which only reads. It has no token.
         - name: gateway
           image: {{ include "cleave.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          args: [gateway]
+          args: [gateway, --state=/state/node.json]
           ports:
             - {name: metrics, containerPort: 9753}
           readinessProbe:
-            httpGet: {path: /healthz, port: metrics}
+            httpGet: {path: /readyz, port: metrics}
             timeoutSeconds: 5
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext: {{- include "cleave.restricted" . | nindent 12 }}
           volumeMounts:
             - {name: view, mountPath: /run/cleave-view, readOnly: true}
+            - {name: state, mountPath: /state, readOnly: true}
       volumes:
+        - name: state
+          emptyDir: {medium: Memory, sizeLimit: 1Mi}
         - name: config
           configMap: {name: cleave}
         - name: rollout
           hostPath: {path: /var/lib/cleave/rollout, type: DirectoryOrCreate}
         - name: systemd
-          hostPath: {path: /run/systemd, type: Directory}
+          hostPath: {path: /run/systemd, type: DirectoryOrCreate}
         - name: view
           hostPath: {path: /run/cleave-view, type: DirectoryOrCreate}
         - name: account

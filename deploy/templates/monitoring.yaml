@@ -8,6 +8,7 @@ metadata:
   labels: {{- include "cleave.labels" . | nindent 4 }}
 spec:
   clusterIP: None
+  publishNotReadyAddresses: true
   selector: {{- include "cleave.selector" . | nindent 4 }}
   ports:
     - {name: metrics, port: 9753, targetPort: metrics}

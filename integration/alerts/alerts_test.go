@@ -108,6 +108,19 @@ type trial struct {
 
 func trials() map[string]trial {
 	return map[string]trial{
+		"CleaveUndone": {
+			fires:  `cleave_install_undone{instance="n1"} 1x60`,
+			silent: `cleave_install_undone{instance="n1"} 0x60` + "\n  " + `cleave_rollout_state{instance="n1",state="done"} 1x60`,
+			says:   "on n1",
+		},
+		"CleaveRolloutStopped": {
+			fires:  `cleave_rollout_state{instance="n1",state="failed"} 1x60` + "\n  " + `cleave_rollout_state{instance="n2",state="stopped"} 1x60`,
+			silent: `cleave_rollout_state{instance="n1",state="queued"} 1x60`,
+			says:   "keeps 2 nodes",
+		},
+		"CleaveRolloutLeavesNodes": {
+			fires: `cleave_rollout_state{instance="n1",state="unfit"} 1x60`, silent: `cleave_rollout_state{instance="n1",state="done"} 1x60`, says: "that are unfit",
+		},
 		"CleaveFilesystemFillsSoon": {
 			fires:  `cleave_forecast_seconds{instance="n1",signal="imagefs.available"} 300x60`,
 			silent: `cleave_forecast_seconds{instance="n1",signal="imagefs.available"} 3000x60`,

@@ -16,6 +16,7 @@ import (
 
 	realcluster "github.com/cleave-cri/cleave/integration/cluster"
 	"github.com/cleave-cri/cleave/lab/cleanup"
+	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/kubeadm"
 	"github.com/cleave-cri/cleave/lab/need"
 )
@@ -110,13 +111,15 @@ type cluster struct {
 	programs kubeadm.Programs
 }
 
-func startCluster(t *testing.T) *cluster {
+// startCluster makes a cluster whose control plane has further disks.
+func startCluster(t *testing.T, disks map[string]disk.Spec) *cluster {
 	t.Helper()
+	t.Parallel() // such tests mostly wait
 	run := requested(t)
 	need.Tools(t, "systemd-nspawn", "mmdebstrap", "ip")
 	programs, err := realcluster.Programs(t.Context(), t.Output(), kubernetes)
 	check(t, err)
-	made, err := kubeadm.Init(t.Context(), run, kubeadm.Options{Programs: programs, Progress: t.Output()})
+	made, err := kubeadm.Init(t.Context(), run, kubeadm.Options{Programs: programs, Disks: disks, Progress: t.Output()})
 	check(t, err)
 	t.Cleanup(func() { check(t, made.Registry.Close()) })
 	_, err = made.Client.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "cleave"}}, metav1.CreateOptions{})

@@ -16,22 +16,34 @@ type node struct {
 	cluster *cluster
 }
 
-// boot boots a node that has not joined yet, and runs until the end of the test. prepare, unless
-// nil, gets the folder of its root before that.
-func (c *cluster) boot(t *testing.T, name string, prepare func(root string) error) *node {
+// boot boots a node that has not joined yet, and runs until the end of the test.
+func (c *cluster) boot(t *testing.T, o kubeadm.NodeOptions) *node {
 	t.Helper()
-	booted, err := c.Boot(t.Context(), kubeadm.NodeOptions{Name: name, RootBytes: 4 << 30, Prepare: prepare})
+	o.RootBytes = 4 << 30
+	booted, err := c.Boot(t.Context(), o)
 	check(t, err)
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), 5*time.Minute)
 		defer cancel()
-		if t.Failed() {
-			out, err := booted.Shell(ctx, "journalctl --no-pager -n 120 -u 'cleave*'; journalctl --no-pager -n 25 -u kubelet | cut -c-400")
-			t.Logf("the journal of %s (%v):\n%s", name, err, out)
-		}
 		check(t, booted.Close(ctx))
 	})
-	return &node{booted, c}
+	return c.watched(t, booted)
+}
+
+func (c *cluster) controlPlane(t *testing.T) *node { t.Helper(); return c.watched(t, c.ControlPlane) }
+
+// watched logs a node's journal if the test fails.
+func (c *cluster) watched(t *testing.T, n *kubeadm.Node) *node {
+	t.Helper()
+	t.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), time.Minute)
+		defer cancel()
+		if t.Failed() {
+			out, err := n.Shell(ctx, "journalctl --no-pager -n 120 -u 'cleave*' | grep -v 'connection accepted' | cut -c-600; journalctl --no-pager -n 15 -u kubelet | cut -c-400")
+			t.Logf("the journal of %s (%v):\n%s", n.Name, err, out)
+		}
+	})
+	return &node{n, c}
 }
 
 // trySh runs a script on the node.
@@ -69,13 +81,13 @@ func (n *node) awaitReady(t *testing.T) {
 	await(t, n.Name+" is ready", func() error { return n.cluster.ready(t, n.Name) })
 }
 
-// files lists all that an install may change, with mode, owner and checksum.
+// files lists all that an install may change, with mode, owner and checksum. It leaves out the API server's audit log.
 func (n *node) files(t *testing.T) []string {
 	t.Helper()
-	const places = "find /etc /usr/lib/systemd/system /usr/bin/cl* /var/lib/kubelet/*.yaml /var/lib/kubelet/*.env "
+	const places = "find /etc /usr/lib/systemd/system /usr/bin/cl* /var/lib/kubelet/*.yaml /var/lib/kubelet/*.env -path /etc/kubeadm/audit -prune -o "
 	return strings.Split(n.sh(t, places+`-printf '%p %M %u %l\n' | sort; `+places+"-type f -exec md5sum {} + | sort"), "\n")
 }
 
 // kubeletUsesCleave is a script that succeeds if a kubelet is connected to cleave's socket.
 const kubeletUsesCleave = `systemctl is-active cleave
-ss -xpH | awk '$5 ~ /cleave.sock$/ { peer[$8] = 1 } /"kubelet"/ { own[$6] = 1 } END { for (s in own) if (s in peer) exit 0; exit 1 }'`
+ss -xpH | awk '$5 ~ /(cleave|crio).sock$/ { peer[$8] = 1 } /"kubelet"/ { own[$6] = 1 } END { for (s in own) if (s in peer) exit 0; exit 1 }'`

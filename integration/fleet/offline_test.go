@@ -5,14 +5,16 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/cleave-cri/cleave/lab/kubeadm"
 )
 
 // TestOffline installs into the root of a node that has not joined a cluster, and boots that.
 func TestOffline(t *testing.T) {
-	c := startCluster(t)
+	c := startCluster(t, nil)
 	cleave := build(t, filepath.Join(c.run.Dir(), "cleave"), "offline", runtime.GOARCH)
 	boot := func(t *testing.T, name, spoil string) *node {
-		return c.boot(t, name, func(root string) error {
+		return c.boot(t, kubeadm.NodeOptions{Name: name, Prepare: func(root string) error {
 			// As in a node's image. A running machine has the host's programs in these places.
 			c.do(t, "install", "-D", c.programs.Containerd, root+"/usr/local/bin/containerd")
 			c.do(t, "install", "-D", c.programs.Kubelet, root+"/usr/bin/kubelet")
@@ -29,7 +31,7 @@ func TestOffline(t *testing.T) {
 			}
 			c.do(t, "sh", "-ec", "cd "+root+"; "+spoil)
 			return nil
-		})
+		}})
 	}
 
 	t.Run("the first boot keeps it", func(t *testing.T) {

@@ -2,109 +2,71 @@ package fleet
 
 import (
 	"bufio"
-	"context"
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os/exec"
-	"path/filepath"
-	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/google/go-cmp/cmp"
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/cleave-cri/cleave/lab/kubeadm"
-	"github.com/cleave-cri/cleave/lab/rootfs"
 )
 
 // rollout is a cluster of two nodes with the chart. On bad, cleave can't start.
 type rollout struct {
-	*cluster
+	charted
 	good, bad *node
-	plugin    string
 }
 
 // TestRollout follows the chart from its install to its uninstall. Its parts build on each other.
 func TestRollout(t *testing.T) {
-	c := startCluster(t)
-	r := rollout{cluster: c, plugin: build(t, filepath.Join(c.run.Dir(), "kubectl-cleave"), "test", runtime.GOARCH)}
-	releases := filepath.Join(c.run.Dir(), "releases")
-	for _, version := range []string{"1.0.0", "1.1.0"} {
-		programs := filepath.Join(c.run.Dir(), version)
-		build(t, filepath.Join(programs, "linux_"+runtime.GOARCH, "cleave"), version, runtime.GOARCH)
-		shell{run: c.run}.do(t, "sh", "-ec", fmt.Sprintf("mkdir -p %[1]s; cd %s; go run ./packaging/release -version %s -programs %s -out %[1]s", releases, checkout, version, programs))
-	}
-	images, err := filepath.Glob(releases + "/*_image.tar")
-	check(t, err)
-	r.good, r.bad = c.boot(t, "good", nil), c.boot(t, "bad", nil)
+	c := startCluster(t, nil)
+	r := rollout{c.release(t, "1.0.0", "1.1.0"), c.boot(t, kubeadm.NodeOptions{Name: "good"}), c.boot(t, kubeadm.NodeOptions{Name: "bad"})}
+	r.bad.sh(t, `mkdir /etc/systemd/system/cleave.service.d; printf '[Service]\nExecStartPre=/bin/sh -c "echo the policy forbids it; false"\n' >/etc/systemd/system/cleave.service.d/policy.conf`)
 	nodes := []*node{r.good, r.bad}
-	before := map[*node][]string{}
-	for _, n := range nodes {
-		for _, image := range images {
-			check(t, n.Put(rootfs.Files{"/image.tar": {From: image}}))
-			n.sh(t, "ctr -n k8s.io images import --base-name="+repository+" /image.tar")
-		}
-		n.join(t)
-	}
-	r.bad.sh(t, `mkdir /etc/systemd/system/cleave.service.d; printf '[Service]\nExecStartPre=/bin/false\n' >/etc/systemd/system/cleave.service.d/policy.conf`)
-	for _, n := range nodes {
-		before[n] = n.files(t)
-	}
-	unchanged := func(t *testing.T, n *node) {
-		t.Helper()
-		if diff := cmp.Diff(before[n], n.files(t)); diff != "" {
-			t.Errorf("the files of %s (-before +now):\n%s", n.Name, diff)
-		}
-	}
+	r.add(t, nodes...)
 	helm := func(t *testing.T, version, set string) {
 		t.Helper()
-		c.do(t, "helm", "upgrade", "--install", "cleave", releases+"/cleave-"+version+".tgz", "-n", "cleave",
-			"--set", "image.repository="+repository+",image.pullPolicy=Never,nodeSelector.cleave=yes,reclaim=true,"+set)
-	}
-	part := func(name string, f func(t *testing.T)) {
-		if !t.Run(name, f) {
-			t.FailNow()
-		}
+		r.helm(t, "upgrade --install", version, "nodeSelector.cleave=yes,reclaim=true,"+set)
 	}
 
-	part("a node that fails goes back and stops the roll-out", func(t *testing.T) {
+	part(t, "a node that fails goes back and stops the roll-out", func(t *testing.T) {
 		r.label(t, r.bad)
 		helm(t, "1.0.0", "rollout.leases=1")
 		r.says(t, "bad has been changing", "rollout")
 		r.label(t, r.good)
 		t.Log(r.says(t, "The roll-out is stopped", "rollout"))
-		contains(t, r.do(t, r.plugin, "rollout"), "bad failed", "went back and runs without cleave")
-		unchanged(t, r.bad)
+		contains(t, r.do(t, r.plugin, "rollout"), "bad failed", "the policy forbids it", "went back and runs without cleave")
+		r.unchanged(t, r.bad)
 		check(t, r.ready(t, "bad"))
 		// With a free lease, too.
 		helm(t, "1.0.0", "rollout.leases=2")
 		await(t, "good waits", func() error { return r.logged(t, r.good, "the roll-out is stopped") })
-		unchanged(t, r.good)
+		r.unchanged(t, r.good)
 	})
-	part("it goes on when an operator has looked", func(t *testing.T) {
+	part(t, "it goes on when an operator has looked", func(t *testing.T) {
 		attempts := "journalctl -u cleave-rollout | grep -c 'Started '"
 		contains(t, r.do(t, r.plugin, "rollout", "--resume"), "goes on")
 		await(t, "good is installed", func() error { return r.serving(t, r.good, "1.0.0") })
 		r.good.sh(t, kubeletUsesCleave)
-		await(t, "bad's pod starts", func() error { return r.serving(t, r.bad, "1.0.0") })
 		check(t, r.logged(t, r.bad, "does not try the same version again"))
-		if p := r.pod(t, r.bad); p.Status.InitContainerStatuses[0].RestartCount == 0 || r.bad.sh(t, attempts) != "1" {
+		if p := r.pod(t, r.bad); r.serving(t, r.bad, "1.0.0") == nil || r.bad.sh(t, attempts) != "1" {
 			t.Errorf("bad made %s attempts; its pod has the status %+v", r.bad.sh(t, attempts), p.Status)
 		}
 		contains(t, r.do(t, r.plugin, "rollout"), "not stopped")
 	})
 	r.writer(t)
-	part("kubectl cleave", r.testPlugin)
-	part("an upgrade under load loses no call and restarts no pod", r.testUpgrade(func(t *testing.T) { t.Helper(); helm(t, "1.1.0", "rollout.leases=2") }))
-	part("a reboot needs no API server", func(t *testing.T) {
+	part(t, "kubectl cleave", r.testPlugin)
+	part(t, "an upgrade under load loses no call and restarts no pod", r.testUpgrade(func(t *testing.T) { t.Helper(); helm(t, "1.1.0", "rollout.leases=2") }))
+	part(t, "a reboot needs no API server", func(t *testing.T) {
 		c.setAPIServer(t, false)
 		check(t, r.good.Reboot(t.Context()))
 		r.good.until(t, "it has rebooted with cleave", kubeletUsesCleave)
@@ -113,18 +75,18 @@ func TestRollout(t *testing.T) {
 		r.says(t, "/dev/", "good")
 		r.good.sh(t, "! journalctl -u cleave-rollout | grep Started")
 	})
-	part("helm uninstall leaves the nodes", func(t *testing.T) {
+	part(t, "helm uninstall leaves the nodes", func(t *testing.T) {
 		c.do(t, "helm", "uninstall", "cleave", "-n", "cleave")
 		r.good.until(t, "the gateway has ended", "! grep -qs '^/cleave.gateway' -a /proc/[0-9]*/cmdline")
 		r.good.sh(t, kubeletUsesCleave)
 	})
-	part("uninstall restores each byte", func(t *testing.T) {
+	part(t, "uninstall restores each byte", func(t *testing.T) {
 		r.label(t, r.bad)
 		helm(t, "1.1.0", "rollout.leases=2,uninstall=true")
 		await(t, "good is uninstalled", func() error { return r.logged(t, r.good, "cleave was uninstalled") })
 		await(t, "bad has nothing to do", func() error { return r.logged(t, r.bad, "cleave is not on this node") })
 		for _, n := range nodes {
-			unchanged(t, n)
+			r.unchanged(t, n)
 			n.awaitReady(t)
 		}
 	})
@@ -134,18 +96,6 @@ func (r rollout) label(t *testing.T, n *node) {
 	t.Helper()
 	_, err := r.Client.CoreV1().Nodes().Patch(t.Context(), n.Name, types.MergePatchType, []byte(`{"metadata":{"labels":{"cleave":"yes"}}}`), metav1.PatchOptions{})
 	check(t, err)
-}
-
-// says waits until the plugin prints a text.
-func (r rollout) says(t *testing.T, text string, args ...string) (out string) {
-	t.Helper()
-	await(t, fmt.Sprintf("kubectl cleave %s says %q", strings.Join(args, " "), text), func() (err error) {
-		if out, err = r.try(t, append([]string{r.plugin}, args...)...); err == nil && !strings.Contains(out, text) {
-			err = errors.New(out)
-		}
-		return err
-	})
-	return out
 }
 
 // pod is the chart's pod on a node; empty if there is none.
@@ -159,7 +109,7 @@ func (r rollout) pod(t *testing.T, n *node) corev1.Pod {
 	return list.Items[0]
 }
 
-// logged returns nil if the init container on a node has written a text.
+// logged returns nil if the container rollout on a node has written a text.
 func (r rollout) logged(t *testing.T, n *node, text string) error {
 	t.Helper()
 	p := r.pod(t, n)
@@ -174,7 +124,7 @@ func (r rollout) logged(t *testing.T, n *node, text string) error {
 func (r rollout) serving(t *testing.T, n *node, version string) error {
 	t.Helper()
 	p := r.pod(t, n)
-	if s := p.Status.ContainerStatuses; len(s) == 0 || !s[0].Ready || !strings.HasSuffix(p.Spec.Containers[0].Image, version) {
+	if s := p.Status.ContainerStatuses; len(s) == 0 || slices.ContainsFunc(s, func(s corev1.ContainerStatus) bool { return !s.Ready }) || !strings.HasSuffix(p.Spec.Containers[0].Image, version) {
 		return r.logged(t, n, "\x00")
 	}
 	return nil
@@ -195,10 +145,7 @@ func (n *node) fetch(t *testing.T, url string) (status int, body string) {
 	t.Helper()
 	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
 	check(t, err)
-	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
-		return n.Net.DialContext(ctx, network, strings.Replace(address, "localhost", "127.0.0.1", 1)) // it resolves no names
-	}
-	answer, err := (&http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}).Do(request)
+	answer, err := (&http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: n.Net.DialContext, DisableKeepAlives: true}}).Do(request)
 	if err != nil {
 		return 0, err.Error()
 	}

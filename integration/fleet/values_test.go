@@ -22,7 +22,7 @@ const (
 
 // TestValues has the API server check the chart with each values file, as a dry run.
 func TestValues(t *testing.T) {
-	c := startCluster(t)
+	c := startCluster(t, nil)
 	create := func(path string, object any, dryRun bool) error {
 		body, err := json.Marshal(object)
 		check(t, err)
@@ -64,7 +64,10 @@ func TestValues(t *testing.T) {
 				if o["apiVersion"] == "v1" {
 					group = "/api/v1"
 				}
-				check(t, create(group+"/namespaces/cleave/"+strings.ToLower(kind)+"s", o, true))
+				if !strings.HasPrefix(kind, "Cluster") {
+					group += "/namespaces/cleave"
+				}
+				check(t, create(group+"/"+strings.ToLower(kind)+"s", o, true))
 				if data, ok := o["data"].(object); ok && data["config.yaml"] != nil {
 					_, err := config.Parse(file, []byte(fmt.Sprint(data["config.yaml"])))
 					check(t, err)
@@ -77,7 +80,7 @@ func TestValues(t *testing.T) {
 	}
 	for set, says := range map[string]string{
 		"image.repository=": "set image.repository", "mode=CRI": "mode", "reclaimm=true": "reclaimm", "evict=true": "evict needs reclaim", "rollout.leases=0": "leases",
-		"roots.images=/a": "set both", "limits.writableLayer=1Gi": "limits need", "redirect=true,mode=crio": "choose one",
+		"roots.images=a": "roots", "limits.writableLayer=1Gi": "limits need", "redirect=true,mode=crio": "choose one",
 	} {
 		out, err := c.try(t, "helm", "template", "cleave", chart, "--set", "image.repository="+repository, "--set", set)
 		if err == nil || !strings.Contains(out, says) {

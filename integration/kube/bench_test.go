@@ -132,7 +132,7 @@ func TestBenchCluster(t *testing.T) {
 	stop()
 
 	held := c.leases(t, cfg, "rollout", coordinationv1.LeaseSpec{HolderIdentity: new("another"), AcquireTime: &metav1.MicroTime{Time: time.Now()}})
-	defer fleet(func(ctx context.Context, i int) { _ = held.Take(ctx, fmt.Sprint("node-", i), func(string) {}) })() //nolint:errcheck // it is ctx's
+	defer fleet(func(ctx context.Context, i int) { _ = held.Take(ctx, fmt.Sprint("node-", i), func(error) {}) })() //nolint:errcheck // it is ctx's
 	_, _, most = seen.during(pass(3 * time.Minute))
 	line("rollout.most_per_second", most, "requests")
 	all, _, _ = seen.during(pass(90 * time.Second))

@@ -12,6 +12,7 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 
 	"github.com/cleave-cri/cleave/kube/lease"
@@ -49,7 +50,7 @@ func (c *cluster) leases(t *testing.T, cfg *rest.Config, namespace string, specs
 func waitsFor(ctx context.Context, l lease.Leases, node string) (why string) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	_ = l.Take(ctx, node, func(told string) { why = told; cancel() }) //nolint:errcheck // it is ctx's
+	_ = l.Take(ctx, node, func(told error) { why = told.Error(); cancel() }) //nolint:errcheck // it is ctx's
 	return why
 }
 
@@ -74,7 +75,7 @@ func (c *cluster) testLeases(t *testing.T) {
 			t.Fatalf("%q hold three leases; the others wait for %q", holders, slices.Compact(whys))
 		}
 	}
-	quiet := func(why string) { t.Error(why) }
+	quiet := func(why error) { t.Error(why) }
 	must(t, l.Finish(t.Context(), holders[0], "", quiet))
 	must(t, l.Finish(t.Context(), holders[1], "no pod starts", quiet))
 	for _, node := range []string{"new", holders[1], holders[2]} {
@@ -96,8 +97,21 @@ func (c *cluster) testLeases(t *testing.T) {
 	lost := c.leases(t, c.adminConfig(), "lost", coordinationv1.LeaseSpec{}, coordinationv1.LeaseSpec{
 		HolderIdentity: new("silent"), AcquireTime: &metav1.MicroTime{Time: time.Now().Add(-time.Hour)},
 	})
+	_, err = c.admin.CoreV1().Nodes().Create(t.Context(), &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "silent"}}, metav1.CreateOptions{})
+	must(t, err)
 	if why := waitsFor(t.Context(), lost, "new"); !strings.Contains(why, "silent failed: it has not finished") {
 		t.Errorf("beside a node that never came back: %q", why)
+	}
+
+	// A node that is deleted frees its lease, but not the third in a row.
+	spot := c.leases(t, c.adminConfig(), "spot", coordinationv1.LeaseSpec{})
+	for i, want := range []string{"", "", "", "spot-2 failed: it was deleted while it changed"} {
+		if why := waitsFor(t.Context(), spot, fmt.Sprint("spot-", i)); (why == "") != (want == "") || !strings.Contains(why, want) {
+			t.Fatalf("after %d deleted nodes: %q, want %q", i, why, want)
+		}
+		earlier := fmt.Appendf(nil, `{"spec":{"acquireTime":%q}}`, time.Now().Add(-time.Minute).UTC().Format(metav1.RFC3339Micro))
+		_, err := c.admin.CoordinationV1().Leases("spot").Patch(t.Context(), "lease-0", types.MergePatchType, earlier, metav1.PatchOptions{})
+		must(t, err)
 	}
 	away, err := lease.REST(&rest.Config{Host: "https://127.0.0.1:1"})
 	must(t, err)

@@ -285,11 +285,11 @@ func suites() []row {
 			packages: "./integration/e2enode", flags: "-timeout 3h -run ^TestNodes$", noRace: true,
 		}},
 	}, {
-		name: "test-fleet", about: "The Helm chart and kubectl cleave on a cluster by kubeadm, an offline install, arm64",
-		takes: "10 min", root: true, distro: "nspawn", needs: "helm", peers: containerd("etcd"),
-		vars:    []variable{{"FLEET", "Values|Rollout|Offline|ARM64", "which tests; Values boots no node"}},
+		name: "test-fleet", about: "The Helm chart and kubectl cleave on a cluster by kubeadm, EKS's boots, an offline install, arm64",
+		takes: "20 min", root: true, distro: "nspawn", needs: "helm", peers: containerd("etcd"),
+		vars:    []variable{{"FLEET", "Values|Rollout|Split|Churn|EKS|Offline|ARM64", "which tests; Values boots no node"}},
 		prepare: function(findHelm),
-		steps:   []step{goTest{name: "fleet", env: "CLEAVE_FLEET=1", packages: "./integration/fleet", flags: "-timeout 90m -run ^Test(${FLEET})$", noRace: true}},
+		steps:   []step{goTest{name: "fleet", env: "CLEAVE_FLEET=1", packages: "./integration/fleet", flags: "-timeout 90m -parallel 2 -run ^Test(${FLEET})$", noRace: true}},
 	}, {
 		name: "test-quota-vm", about: "Project quota and hard limits on ext4 and xfs, in guests whose kernel has them",
 		takes: "8 min", root: true, distro: "guest", peers: containerd(),

@@ -1,8 +1,9 @@
-// Package lease limits how many nodes change at once. The Helm chart creates N leases, and a node
+// Package lease limits how many nodes change at once. There are N leases, and a node
 // holds one while it installs, upgrades or uninstalls cleave.
 //
 // A lease never expires. A node that fails keeps its lease and writes the reason on it; one that
-// does not come back just keeps it. Either stops the roll-out until an operator frees the lease.
+// does not come back just keeps it. Either stops the roll-out until an operator frees the lease. The
+// lease of a node that is deleted before it has failed comes free by itself.
 //
 // agent/rollout and kubectl may import it.
 package lease
@@ -30,8 +31,8 @@ const (
 	// overdue is how long a node may hold a lease before that counts as a failure. An attempt with
 	// all its checks and their undoing takes less.
 	overdue = 30 * time.Minute
-	// firstPause and lastPause bound the pause between two requests. Each is shortened by up to a
-	// half at random, so that nodes that start together spread out.
+	// firstPause and lastPause bound the pause between two requests, which is a quarter of the wait so far.
+	// Each is shortened by up to a half at random, so that nodes that start together spread out.
 	firstPause, lastPause = 10 * time.Second, 2 * time.Minute
 	callLimit             = 10 * time.Second
 	// reasonBytes bounds the reason on a lease, which all waiting nodes read.
@@ -55,22 +56,34 @@ type Leases struct {
 	// API is a client for any group of the API server.
 	API       rest.Interface
 	Namespace string
+	// Count is how many there should be; with 0 those that exist are used.
+	Count int
 }
+
+var leaseType = metav1.TypeMeta{APIVersion: "coordination.k8s.io/v1", Kind: "Lease"}
 
 func (l Leases) path() string {
 	return "/apis/coordination.k8s.io/v1/namespaces/" + l.Namespace + "/leases"
 }
 
-// List reads all leases.
-func (l Leases) List(ctx context.Context) ([]Lease, error) {
-	answer := l.API.Get().AbsPath(l.path()).Param("labelSelector", Label).Timeout(callLimit).MaxRetries(0).Do(ctx)
-	var list coordinationv1.LeaseList
+func (Leases) get(ctx context.Context, r *rest.Request, into any) error {
+	answer := r.Timeout(callLimit).MaxRetries(0).Do(ctx)
 	body, _ := answer.Raw() //nolint:errcheck // Error has it, with the server's own words
 	if err := answer.Error(); err != nil {
-		return nil, fmt.Errorf("list the leases in namespace %s: %w", l.Namespace, err)
+		return err
 	}
-	if err := json.Unmarshal(body, &list); err != nil {
-		return nil, fmt.Errorf("read the leases in namespace %s: %w", l.Namespace, err)
+	return json.Unmarshal(body, into)
+}
+
+func send(ctx context.Context, r *rest.Request, body []byte) error {
+	return r.SetHeader("Content-Type", "application/json").Body(body).Timeout(callLimit).MaxRetries(0).Do(ctx).Error()
+}
+
+// List reads all leases.
+func (l Leases) List(ctx context.Context) ([]Lease, error) {
+	var list coordinationv1.LeaseList
+	if err := l.get(ctx, l.API.Get().AbsPath(l.path()).Param("labelSelector", Label), &list); err != nil {
+		return nil, fmt.Errorf("list the leases in namespace %s: %w", l.Namespace, err)
 	}
 	out := make([]Lease, len(list.Items))
 	for i, o := range list.Items {
@@ -89,22 +102,14 @@ func (l Leases) List(ctx context.Context) ([]Lease, error) {
 	return out, nil
 }
 
-// set writes a lease, unless it has changed since it was read. An empty node frees it.
-func (l Leases) set(ctx context.Context, old Lease, node, failed string) error {
+// update writes a change of a lease, unless the lease has changed since it was read.
+func (l Leases) update(ctx context.Context, old Lease, change func(*coordinationv1.Lease)) error {
 	o := old.object.DeepCopy()
-	o.APIVersion, o.Kind = "coordination.k8s.io/v1", "Lease"
-	delete(o.Annotations, failedKey)
-	switch {
-	case node == "":
-		o.Spec.HolderIdentity, o.Spec.AcquireTime = nil, nil
-	case failed != "":
-		metav1.SetMetaDataAnnotation(&o.ObjectMeta, failedKey, failed[:min(len(failed), reasonBytes)])
-	default:
-		o.Spec.HolderIdentity, o.Spec.AcquireTime = &node, &metav1.MicroTime{Time: time.Now()}
-	}
+	o.TypeMeta = leaseType
+	change(o)
 	body, err := json.Marshal(o)
 	if err == nil {
-		err = l.API.Put().AbsPath(l.path(), old.Name).SetHeader("Content-Type", "application/json").Body(body).Timeout(callLimit).MaxRetries(0).Do(ctx).Error()
+		err = send(ctx, l.API.Put().AbsPath(l.path(), old.Name), body)
 	}
 	if err != nil {
 		return fmt.Errorf("update lease %s: %w", old.Name, err)
@@ -112,8 +117,18 @@ func (l Leases) set(ctx context.Context, old Lease, node, failed string) error {
 	return nil
 }
 
+func free(o *coordinationv1.Lease) {
+	o.Spec.HolderIdentity, o.Spec.AcquireTime = nil, nil
+	delete(o.Annotations, failedKey)
+	delete(o.Annotations, lostKey)
+}
+
+func fail(o *coordinationv1.Lease, why string) {
+	metav1.SetMetaDataAnnotation(&o.ObjectMeta, failedKey, why[:min(len(why), reasonBytes)])
+}
+
 // Free frees a lease, unless it has changed since it was read.
-func (l Leases) Free(ctx context.Context, held Lease) error { return l.set(ctx, held, "", "") }
+func (l Leases) Free(ctx context.Context, held Lease) error { return l.update(ctx, held, free) }
 
 // Holds reports whether a node has a lease.
 func (l Leases) Holds(ctx context.Context, node string) (bool, error) {
@@ -123,25 +138,41 @@ func (l Leases) Holds(ctx context.Context, node string) (bool, error) {
 
 var errAllHeld = errors.New("all leases are held by other nodes")
 
+// ErrStopped says that a node has failed.
+var ErrStopped = errors.New("the roll-out is stopped")
+
 // Take returns when a node holds a lease and no other has failed, or when ctx ends. It tells each
 // new reason for waiting.
-func (l Leases) Take(ctx context.Context, node string, tell func(why string)) error {
-	return retry(ctx, tell, func() error { return l.try(ctx, node) })
+func (l Leases) Take(ctx context.Context, node string, tell func(why error)) error {
+	tries := 0 // Helm creates its leases after the DaemonSet, and fails if they exist
+	return retry(ctx, tell, func() error { tries++; return l.try(ctx, node, tries > 1) })
 }
 
-func (l Leases) try(ctx context.Context, node string) error {
-	// After a lease is taken all are read again: a node may have failed in between.
+func (l Leases) try(ctx context.Context, node string, create bool) error {
+	// After a lease is written all are read again: a node may have failed in between.
 	for {
 		all, err := l.List(ctx)
 		if err != nil {
 			return err
+		}
+		if create && len(all) < l.Count {
+			if err := l.create(ctx, all); err != nil {
+				return err
+			}
+			create = false
+			continue
+		}
+		if found, err := l.freeLost(ctx, all, node); err != nil {
+			return err
+		} else if found {
+			continue
 		}
 		own := slices.IndexFunc(all, func(l Lease) bool { return l.Node == node })
 		if i := slices.IndexFunc(all, func(l Lease) bool { return l.Failed != "" }); i >= 0 {
 			if own >= 0 && all[own].Failed == "" {
 				err = l.Free(ctx, all[own])
 			}
-			return errors.Join(fmt.Errorf("the roll-out is stopped, see `kubectl cleave rollout`: node %s failed: %s", all[i].Node, all[i].Failed), err)
+			return errors.Join(fmt.Errorf("%w, see `kubectl cleave rollout`: node %s failed: %s", ErrStopped, all[i].Node, all[i].Failed), err)
 		}
 		if own >= 0 {
 			return nil
@@ -149,11 +180,15 @@ func (l Leases) try(ctx context.Context, node string) error {
 		if len(all) == 0 {
 			return fmt.Errorf("namespace %s has no lease with the label %s", l.Namespace, Label)
 		}
-		free := slices.DeleteFunc(all, func(l Lease) bool { return l.Node != "" })
-		if len(free) == 0 {
+		open := slices.DeleteFunc(all, func(one Lease) bool { return one.Node != "" || !l.inUse(one) })
+		if len(open) == 0 {
 			return errAllHeld
 		}
-		if err := l.set(ctx, free[rand.N(len(free))], node, ""); apierrors.IsConflict(err) { //nolint:gosec // so that nodes don't all want the same
+		take := func(o *coordinationv1.Lease) {
+			o.Spec.HolderIdentity, o.Spec.AcquireTime = &node, &metav1.MicroTime{Time: time.Now()}
+			delete(o.Annotations, failedKey)
+		}
+		if err := l.update(ctx, open[rand.N(len(open))], take); apierrors.IsConflict(err) { //nolint:gosec // so that nodes don't all want the same
 			return errAllHeld
 		} else if err != nil {
 			return err
@@ -163,7 +198,7 @@ func (l Leases) try(ctx context.Context, node string) error {
 
 // Finish frees a node's lease, or with failed stops the roll-out. It retries until ctx ends. A lease
 // that an operator has freed meanwhile stays free.
-func (l Leases) Finish(ctx context.Context, node, failed string, tell func(why string)) error {
+func (l Leases) Finish(ctx context.Context, node, failed string, tell func(why error)) error {
 	return retry(ctx, tell, func() error {
 		all, err := l.List(ctx)
 		i := slices.IndexFunc(all, func(l Lease) bool { return l.Node == node })
@@ -173,21 +208,21 @@ func (l Leases) Finish(ctx context.Context, node, failed string, tell func(why s
 		case failed == "":
 			return l.Free(ctx, all[i])
 		}
-		return l.set(ctx, all[i], node, failed)
+		return l.update(ctx, all[i], func(o *coordinationv1.Lease) { fail(o, failed) })
 	})
 }
 
-func retry(ctx context.Context, tell func(why string), try func() error) error {
-	said := ""
-	for pause := firstPause; ; pause = min(2*pause, lastPause) {
+func retry(ctx context.Context, tell func(why error), try func() error) error {
+	for began, said := time.Now(), ""; ; {
 		err := try()
 		if err == nil {
 			return nil
 		}
 		if why := err.Error(); why != said && ctx.Err() == nil {
 			said = why
-			tell(why)
+			tell(err)
 		}
+		pause := min(max(time.Since(began)/4, firstPause), lastPause)
 		select {
 		case <-ctx.Done():
 			return ctx.Err()

@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/cleave-cri/cleave/lab/cleanup"
+	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/nspawn"
 	"github.com/cleave-cri/cleave/lab/rootfs"
@@ -48,6 +49,8 @@ type Options struct {
 	Programs Programs
 	// Kubelet are lines of YAML for the KubeletConfiguration of all nodes.
 	Kubelet string
+	// Disks are further disks of the control plane, as in [NodeOptions].
+	Disks map[string]disk.Spec
 	// Binds are seen by all nodes.
 	Binds []nspawn.Bind
 	// Progress is told of steps that take long; nil for none.
@@ -96,7 +99,7 @@ func Init(ctx context.Context, run *cleanup.Run, o Options) (_ *Cluster, err err
 }
 
 func (c *Cluster) init(ctx context.Context) error {
-	node, err := c.Boot(ctx, NodeOptions{Name: ControlPlaneName, RootBytes: 8 << 30})
+	node, err := c.Boot(ctx, NodeOptions{Name: ControlPlaneName, RootBytes: 8 << 30, Disks: c.options.Disks})
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package kubeadm
 
 import (
+	"cmp"
 	"context"
 	"embed"
 	"errors"
@@ -35,6 +36,8 @@ type NodeOptions struct {
 	RootMkfsArgs []string
 	Disks        map[string]disk.Spec
 	Prepare      func(root string) error
+	// Containerd and Shim, unless empty, replace the cluster's programs.
+	Containerd, Shim string
 }
 
 // A Node is a machine of the cluster, with containerd, ctr, crictl, the kubelet, kubeadm and
@@ -76,8 +79,8 @@ func (c *Cluster) Boot(ctx context.Context, o NodeOptions) (*Node, error) {
 	m, err := nspawn.Boot(ctx, c.run, nspawn.Options{
 		System: c.system, Name: o.Name, RootBytes: o.RootBytes, RootMkfsArgs: o.RootMkfsArgs, Disks: o.Disks, Network: c.network, Weight: weight,
 		Binds: append([]nspawn.Bind{
-			{Host: p.Containerd, Machine: "/usr/local/bin/containerd"},
-			{Host: p.Shim, Machine: "/usr/local/bin/containerd-shim-runc-v2"},
+			{Host: cmp.Or(o.Containerd, p.Containerd), Machine: "/usr/local/bin/containerd"},
+			{Host: cmp.Or(o.Shim, p.Shim), Machine: "/usr/local/bin/containerd-shim-runc-v2"},
 			{Host: p.Ctr, Machine: "/usr/local/bin/ctr"},
 			{Host: p.Crictl, Machine: "/usr/bin/crictl"},
 			{Host: p.Kubelet, Machine: "/usr/bin/kubelet"},

@@ -311,3 +311,27 @@ func onlyMarkers(opts Options, role fence.Role, root *rootdir.Root, identity *st
 	*identity = m.Identity
 	return markers, nil
 }
+
+// DropOtherDatabase deletes a database that was made for other roots, so that [Init] can begin anew. It refuses if that
+// database has any snapshot. Without one, or with the right one, it does nothing.
+func DropOtherDatabase(ctx context.Context, opts Options) error {
+	opts = opts.withDefaults()
+	err := offline(ctx, opts, func(ctx context.Context, _ *bolt.Bucket, gate *fence.Gate) error {
+		other := gate.Verify()
+		if other == nil {
+			return nil
+		}
+		ids, err := storage.IDMap(ctx)
+		if err := ignoringEmpty(err); err != nil {
+			return err
+		}
+		if len(ids) > 0 {
+			return fmt.Errorf("the database %s has %d snapshots, and does not fit these roots: %w", opts.Database, len(ids), other)
+		}
+		return (&purge{opts: opts}).removeDatabase()
+	})
+	if errors.Is(err, ErrNotInitialised) {
+		return nil
+	}
+	return err
+}

@@ -391,3 +391,17 @@ func (c *countdown) Err() error {
 	}
 	return c.Context.Err()
 }
+
+// TestDropOtherDatabase: only the database of other roots is deleted.
+func TestDropOtherDatabase(t *testing.T) {
+	t.Parallel()
+	o := purgeable(t)
+	before := left(t, o)
+	if err := DropOtherDatabase(t.Context(), o); err != nil || !slices.Equal(before, left(t, o)) {
+		t.Fatalf("with its own roots: %v, and %q are left", err, left(t, o))
+	}
+	o.ImageRoot, o.ContainerRoot = o.ImageRoot+"-other", o.ContainerRoot+"-other"
+	if err := errors.Join(os.Mkdir(o.ImageRoot, 0o700), os.Mkdir(o.ContainerRoot, 0o700), DropOtherDatabase(t.Context(), o), Init(t.Context(), o)); err != nil {
+		t.Errorf("with other roots: %v", err)
+	}
+}

@@ -12,7 +12,6 @@ import (
 	"net/http/httputil"
 	"time"
 
-	"golang.org/x/net/netutil"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -21,9 +20,6 @@ const (
 	MetricsAddress = ":9753"
 	// ReportsPort is the port on a pod's loopback for everything else.
 	ReportsPort = "9754"
-
-	// mostConnections bounds the memory that callers can take. More wait.
-	mostConnections = 64
 )
 
 // The paths beside the page. All but the first two answer with the text of the command of that
@@ -38,6 +34,8 @@ const (
 	DuPath = "/du"
 	// ExplainPath takes the parameter pod, as namespace/name.
 	ExplainPath = "/explain"
+	// InstalledPath answers with nothing if cleave runs and all of its install is in effect.
+	InstalledPath = "/installed"
 	// ReadyPath answers with nothing.
 	ReadyPath = "/ready"
 )
@@ -82,19 +80,25 @@ func Proxy(transport http.RoundTripper, failed func(error) string) http.Handler 
 }
 
 // Serve passes requests on to a socket until ctx ends: those for metrics from one address, and all
-// from another.
-func Serve(ctx context.Context, socket, metrics, reports string) error {
-	proxy := Proxy(&http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return (&net.Dialer{}).DialContext(ctx, "unix", socket)
-	}}, func(err error) string {
-		return fmt.Sprintf("cleave-view.service does not answer on this node (%v): see the log of this pod's init container", err)
+// from another. state is the file with the node's [Rollout]; empty if there is none.
+func Serve(ctx context.Context, socket, metrics, reports, state string) error {
+	proxy := Proxy(toSocket(socket), func(err error) string {
+		if state != "" {
+			r := readRollout(state)
+			return fmt.Sprintf("cleave-view.service does not answer on this node. %s: %s", r.State, r.Message)
+		}
+		return fmt.Sprintf("cleave-view.service does not answer on this node (%v): see the log of this pod's container rollout", err)
 	})
 	open := http.NewServeMux()
 	open.HandleFunc("GET /healthz", func(http.ResponseWriter, *http.Request) {})
-	open.HandleFunc("GET "+MetricsPath, func(w http.ResponseWriter, r *http.Request) {
-		r.Host = "localhost"
-		proxy.ServeHTTP(w, r)
-	})
+	if state != "" {
+		serveRollout(open, socket, state)
+	} else {
+		open.HandleFunc("GET "+MetricsPath, func(w http.ResponseWriter, r *http.Request) {
+			r.Host = "localhost"
+			proxy.ServeHTTP(w, r)
+		})
+	}
 	group, ctx := errgroup.WithContext(ctx)
 	serve := func(address string, h http.Handler) {
 		group.Go(func() error {
@@ -112,9 +116,12 @@ func Serve(ctx context.Context, socket, metrics, reports string) error {
 
 // Run serves on a listener until ctx ends.
 func Run(ctx context.Context, l net.Listener, h http.Handler) error {
-	server := &http.Server{Handler: h, MaxHeaderBytes: 64 << 10, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 10 * time.Second, WriteTimeout: 2 * time.Minute}
+	server := &http.Server{
+		Handler: h, ConnState: new(connections).track, MaxHeaderBytes: 64 << 10,
+		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 10 * time.Second, WriteTimeout: 2 * time.Minute,
+	}
 	defer context.AfterFunc(ctx, func() { _ = server.Close() })() //nolint:errcheck // it is over
-	if err := server.Serve(netutil.LimitListener(l, mostConnections)); !errors.Is(err, http.ErrServerClosed) {
+	if err := server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 		return err
 	}
 	return nil

@@ -3,9 +3,11 @@ package live
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"io"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/page"
@@ -25,6 +27,16 @@ func (n *Node) reports(mux *http.ServeMux) {
 		})
 	}
 	add(gateway.ReadyPath, text, func(io.Writer, *http.Request) error { return nil })
+	add(gateway.InstalledPath, text, func(_ io.Writer, r *http.Request) error {
+		s, err := view.FetchStatus(r.Context(), n.peer)
+		switch {
+		case err != nil:
+			return err
+		case len(s.Undone) > 0:
+			return errors.New(strings.Join(s.Undone, "; "))
+		}
+		return nil
+	})
 	add(gateway.MetricsPath, "text/plain; version=0.0.4; charset=utf-8", func(w io.Writer, r *http.Request) error {
 		return n.peer.Ask(r.Context(), "ask for the metrics", http.MethodGet, gateway.MetricsPath, nil, w)
 	})

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"golang.org/x/net/netutil"
@@ -67,6 +68,9 @@ func (n *Node) ServeTCP(ctx context.Context, out io.Writer, address string) erro
 	ip, port, err := net.SplitHostPort(l.Addr().String())
 	if err != nil {
 		return errors.Join(err, l.Close())
+	}
+	if strings.EqualFold(host, "localhost") {
+		host = ip // a browser may try ::1 first, where another user may listen
 	}
 	a := access{address: net.JoinHostPort(host, port), token: rand.Text()}
 	fmt.Fprintf(out, "Serving the page until Ctrl-C. Keep this link secret:\n\n  http://%s/?token=%s\n", a.address, a.token)

@@ -1,0 +1,191 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
+	"github.com/cleave-cri/cleave/systemd/install/endpoint"
+)
+
+// What the kubelet writes on sandboxes and containers (k8s.io/kubelet/pkg/types; pkg/kubelet/kuberuntime/labels.go).
+const (
+	uidLabel         = "io.kubernetes.pod.uid"
+	sourceAnnotation = "kubernetes.io/config.source"
+	graceAnnotation  = "io.kubernetes.pod.terminationGracePeriod"
+)
+
+// longestGrace bounds how long a container may take to stop: the kubelet may be down meanwhile.
+const longestGrace = 2 * time.Minute
+
+// ErrInUse says that pods or other containers use the split snapshotter, and may not be stopped.
+var ErrInUse = errors.New("the split snapshotter is in use")
+
+// Pod is a pod that containerd has.
+type Pod struct {
+	Namespace, Name, UID string
+	Labels               map[string]string
+	// Running says that it has a sandbox that is ready. Static says that the kubelet has it from a file or a URL.
+	Running, Static bool
+	// OnSplit says that one of its containers uses the split snapshotter, Elsewhere that its ready sandbox uses another one.
+	OnSplit, Elsewhere bool
+
+	sandboxes []string
+}
+
+// String is namespace/name.
+func (p Pod) String() string { return p.Namespace + "/" + p.Name }
+
+// Pods lists containerd's pods by name, and the containers on the split snapshotter that belong to none.
+func (i *Installer) Pods(ctx context.Context) (pods []Pod, others []string, err error) {
+	err = i.node.withStore(func(s *store) (err error) { pods, others, err = s.pods(ctx); return err })
+	return pods, others, err
+}
+
+func (s *store) pods(ctx context.Context) (_ []Pod, others []string, _ error) {
+	all, err := s.all(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	sandboxes, err := s.runtime.ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{})
+	if err != nil {
+		return nil, nil, fmt.Errorf("list containerd's pods: %w", err)
+	}
+	pods, ready := map[string]Pod{}, map[string]bool{}
+	for _, sandbox := range sandboxes.GetItems() {
+		m := sandbox.GetMetadata()
+		p, source := pods[m.GetUid()], sandbox.GetAnnotations()[sourceAnnotation]
+		ready[sandbox.GetId()] = sandbox.GetState() == runtimeapi.PodSandboxState_SANDBOX_READY
+		pods[m.GetUid()] = Pod{
+			Namespace: m.GetNamespace(), Name: m.GetName(), UID: m.GetUid(), Labels: sandbox.GetLabels(),
+			Running: p.Running || ready[sandbox.GetId()], Static: source == "file" || source == "http", sandboxes: append(p.sandboxes, sandbox.GetId()),
+		}
+	}
+	for _, c := range all {
+		p, known := pods[c.GetLabels()[uidLabel]]
+		switch split := c.GetSnapshotter() == ctdconfig.Snapshotter; {
+		case known:
+			p.OnSplit, p.Elsewhere = p.OnSplit || split, p.Elsewhere || !split && ready[c.GetID()]
+			pods[p.UID] = p
+		case split:
+			others = append(others, "container "+c.GetID()+" in containerd's namespace "+c.namespace)
+		}
+	}
+	return slices.SortedFunc(maps.Values(pods), func(a, b Pod) int { return cmp.Compare(a.String(), b.String()) }), others, nil
+}
+
+// Restart stops pods, each container within its grace period. The kubelet then starts them again, if their restart policy says so.
+func (i *Installer) Restart(ctx context.Context, pods []Pod) error {
+	return i.node.withStore(func(s *store) error { return s.stop(ctx, pods) })
+}
+
+func (s *store) stop(ctx context.Context, pods []Pod) error {
+	var all errgroup.Group
+	for _, p := range pods {
+		for _, id := range p.sandboxes {
+			all.Go(func() error {
+				if err := s.stopSandbox(ctx, id); err != nil && status.Code(err) != codes.NotFound {
+					return fmt.Errorf("stop pod %s: %w", p, err)
+				}
+				return nil
+			})
+		}
+	}
+	return all.Wait()
+}
+
+func (s *store) stopSandbox(ctx context.Context, id string) error {
+	list, err := s.runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{Filter: &runtimeapi.ContainerFilter{PodSandboxId: id}})
+	if err != nil {
+		return err
+	}
+	var all errgroup.Group
+	for _, c := range list.GetContainers() {
+		grace, _ := strconv.ParseInt(c.GetAnnotations()[graceAnnotation], 10, 64) //nolint:errcheck // then it has none
+		all.Go(func() error {
+			_, err := s.runtime.StopContainer(ctx, &runtimeapi.StopContainerRequest{ContainerId: c.GetId(), Timeout: min(grace, int64(longestGrace.Seconds()))})
+			return err
+		})
+	}
+	if err := all.Wait(); err != nil {
+		return err
+	}
+	_, err = s.runtime.StopPodSandbox(ctx, &runtimeapi.StopPodSandboxRequest{PodSandboxId: id})
+	return err
+}
+
+// Restarts let an uninstall take the split snapshotter from pods. It stops the kubelet and removes the pods' containers; the
+// kubelet creates them anew after [Restarts.Finish].
+type Restarts struct {
+	// May says whether a running pod may be restarted. One that has ended loses its containers in any case.
+	May func(Pod) bool
+	// stopped is the kubelet's unit, once that was stopped.
+	stopped string
+}
+
+// Allow lets the installer restart pods. The caller has to call [Restarts.Finish].
+func (i *Installer) Allow(r *Restarts) { i.node.restarts = r }
+
+// Finish starts the kubelet if it was stopped, also after ctx has ended. r may be nil.
+func (r *Restarts) Finish(ctx context.Context) error {
+	if r == nil || r.stopped == "" {
+		return nil
+	}
+	_, err := systemctl(context.WithoutCancel(ctx), "start", r.stopped)
+	return err
+}
+
+// users returns the pods on the split snapshotter that may be removed, and the names of its other users. r may be nil.
+func (r *Restarts) users(ctx context.Context, s *store) (removable []Pod, kept []string, _ error) {
+	pods, kept, err := s.pods(ctx)
+	for _, p := range pods {
+		switch {
+		case !p.OnSplit:
+		case r != nil && (!p.Running || r.May(p)):
+			removable = append(removable, p)
+		case p.Static:
+			kept = append(kept, "static pod "+p.String())
+		default:
+			kept = append(kept, "pod "+p.String())
+		}
+	}
+	return removable, kept, err
+}
+
+// vacate removes the containers of all pods from the split snapshotter, or of none.
+func (r *Restarts) vacate(ctx context.Context, s *store) error {
+	if pods, _, err := r.users(ctx, s); err != nil || len(pods) == 0 {
+		return err
+	}
+	kubelet, _ := endpoint.Find("/") //nolint:errcheck // then it has the usual name
+	r.stopped = cmp.Or(kubelet.Service, "kubelet.service")
+	if _, err := systemctl(ctx, "stop", r.stopped); err != nil {
+		return err
+	}
+	pods, kept, err := r.users(ctx, s) // no new ones come now
+	if err != nil || len(kept) > 0 {
+		return cmp.Or(err, inUse(kept))
+	}
+	if err := s.stop(ctx, pods); err != nil {
+		return err
+	}
+	for _, p := range pods {
+		for _, id := range p.sandboxes {
+			if _, err := s.runtime.RemovePodSandbox(ctx, &runtimeapi.RemovePodSandboxRequest{PodSandboxId: id}); err != nil {
+				return fmt.Errorf("remove the containers of pod %s: %w", p, err)
+			}
+		}
+	}
+	return nil
+}

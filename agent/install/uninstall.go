@@ -1,0 +1,87 @@
+package install
+
+import (
+	"context"
+	"fmt"
+
+	"go.uber.org/zap"
+
+	"github.com/cleave-cri/cleave/agent/snapshotter"
+	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
+	"github.com/cleave-cri/cleave/systemd/install"
+)
+
+// UninstallPlan returns what an uninstall would do. It refuses while a container that may not be
+// restarted uses the split snapshotter, or an image works only there. It changes nothing.
+func (i *Installer) UninstallPlan(ctx context.Context) (install.Plan, error) {
+	if err := i.installer().Ready(); err != nil {
+		return install.Plan{}, err // before containerd is asked, which may not answer in that state
+	}
+	users, err := i.users(ctx)
+	if err != nil {
+		return install.Plan{}, err
+	}
+	if len(users) > 0 {
+		return install.Plan{}, inUse(users)
+	}
+	p, err := i.installer().Undo(nil)
+	if err != nil {
+		return p, err
+	}
+	if err := i.node.servable(ctx, p.Steps); err != nil {
+		return p, err
+	}
+	return i.node.keepsImages(ctx, p)
+}
+
+// Purge deletes the split snapshotter's files on its roots, and its database; with dry it only
+// lists them. See [split.Purge] for when it refuses.
+func (i *Installer) Purge(ctx context.Context, dry bool) error {
+	list, err := snapshotter.Purge(ctx, i.cfg, zap.NewNop(), dry)
+	if err != nil {
+		return err
+	}
+	verb := "deleted"
+	if dry {
+		verb = "to be deleted"
+	}
+	for _, path := range list {
+		fmt.Fprintf(i.out, "%s: %s\n", verb, path)
+	}
+	return nil
+}
+
+// PurgeNote says what a purge would delete after an uninstall: until then the snapshotter runs,
+// and no other process may look.
+func (i *Installer) PurgeNote() (string, error) {
+	s := i.cfg.Snapshotter
+	if !s.Enabled() {
+		return "", fmt.Errorf("nothing to purge: %w", snapshotter.ErrNotConfigured)
+	}
+	return fmt.Sprintf("--purge then deletes the split snapshotter's files in %s and %s, and its database %s", s.ImageRoot, s.ContainerRoot, s.Database), nil
+}
+
+// UninstallProxy uninstalls all but the split snapshotter, so no pod has to be restarted. An install with that snapshotter
+// has to follow.
+func (i *Installer) UninstallProxy(ctx context.Context) error {
+	p, err := i.installer().UndoProxy()
+	if err != nil {
+		return err
+	}
+	return i.Run(ctx, p)
+}
+
+// HasSplit reports whether the install has made containerd use the split snapshotter.
+func (i *Installer) HasSplit() bool {
+	r, err := i.record()
+	return err == nil && edited(r.Steps, ctdconfig.DefaultDropIn) != ""
+}
+
+// users names the pods and containers that keep the split snapshotter from being uninstalled.
+func (i *Installer) users(ctx context.Context) (kept []string, err error) {
+	if !i.HasSplit() {
+		return nil, nil
+	}
+	err = i.node.withStore(func(s *store) (err error) { _, kept, err = i.node.restarts.users(ctx, s); return err })
+	return kept, err
+}

@@ -1,0 +1,69 @@
+package rollout
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"github.com/coreos/go-systemd/v22/dbus"
+	godbus "github.com/godbus/dbus/v5"
+
+	"github.com/cleave-cri/cleave/agent/wait"
+	"github.com/cleave-cri/cleave/systemd"
+)
+
+const (
+	// unit is the transient unit that changes the node.
+	unit = "cleave-rollout.service"
+	// lookEvery is how often the pod looks whether the change has ended.
+	lookEvery = 2 * time.Second
+)
+
+// startUnit runs the new program on the node as a transient unit, and waits for its end.
+func startUnit(ctx context.Context) error {
+	for started := false; ; {
+		active, err := withSystemd(ctx, func(c *dbus.Conn) (bool, error) {
+			state, err := c.GetUnitPropertyContext(ctx, unit, "ActiveState")
+			if err != nil {
+				return false, err
+			}
+			if s := state.Value.Value(); s != "inactive" && s != "failed" {
+				return true, nil
+			}
+			_ = c.ResetFailedUnitContext(ctx, unit) //nolint:errcheck // it may not exist
+			if started {
+				return false, nil
+			}
+			_, err = c.StartTransientUnitContext(ctx, unit, "fail", []dbus.Property{
+				dbus.PropDescription("Install, upgrade or uninstall cleave for its Helm chart"),
+				// SELinux does not let systemd itself run a program below /var/lib. env runs as an unconfined service, which may.
+				dbus.PropExecStart([]string{"/usr/bin/env", filepath.Join(Dir, next, systemd.Executable), "rollout", "--apply"}, true),
+				// The change may be killed while it has the kubelet stopped.
+				{Name: "OnFailure", Value: godbus.MakeVariant([]string{"kubelet.service"})},
+			}, nil)
+			return true, err
+		})
+		switch {
+		case err != nil && !started:
+			return fmt.Errorf("start %s through the node's systemd: %w", unit, err)
+		case err == nil && !active:
+			return nil
+		}
+		// After the start an error means nothing: systemd drops its clients when it is upgraded.
+		if started = true; !wait.For(ctx, lookEvery, nil) {
+			return ctx.Err()
+		}
+	}
+}
+
+func withSystemd(ctx context.Context, do func(*dbus.Conn) (bool, error)) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	c, err := dbus.NewSystemdConnectionContext(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer c.Close()
+	return do(c)
+}

@@ -1,0 +1,103 @@
+package gateway
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+)
+
+// EventSource is the component of the roll-out's events. Their reason is a [State].
+const EventSource = "cleave-rollout"
+
+// State is how far a node is in the chart's roll-out.
+type State string
+
+// The states.
+const (
+	// Queued: it waits for a lease. Stopped: it gets none, since a node has failed.
+	Queued  State = "Queued"
+	Stopped State = "Stopped"
+	// Changing: it has a lease.
+	Changing State = "Changing"
+	// Done: it has what the values say, and was seen to work.
+	Done State = "Done"
+	// Blocked: something is in the way. It is unchanged, and tries again.
+	Blocked State = "Blocked"
+	// Failed: it did not work with the values, and has gone back.
+	Failed State = "Failed"
+	// Undone: it was done, and cleave is no longer at work there.
+	Undone State = "Undone"
+	// Unfit: its operating system can't have cleave.
+	Unfit State = "Unfit"
+)
+
+// Rollout is what the container rollout says of its node.
+type Rollout struct {
+	State   State  `json:"state"`
+	Message string `json:"message"`
+}
+
+// Ready says that the roll-out has nothing left to do on the node.
+func (r Rollout) Ready() bool { return r.State == Done || r.State == Unfit }
+
+func readRollout(file string) Rollout {
+	var r Rollout
+	if text, err := os.ReadFile(file); err != nil || json.Unmarshal(text, &r) != nil {
+		return Rollout{Queued, "the container rollout is starting"}
+	}
+	return r
+}
+
+// toSocket sends all requests to a unix socket.
+func toSocket(socket string) http.RoundTripper {
+	return &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return (&net.Dialer{}).DialContext(ctx, "unix", socket)
+	}}
+}
+
+// fetch copies the answer for a path on the socket of `cleave view`.
+func fetch(ctx context.Context, w io.Writer, socket, path string) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://localhost"+path, nil)
+	if err != nil {
+		return err
+	}
+	answer, err := toSocket(socket).RoundTrip(r)
+	if err != nil {
+		return fmt.Errorf("cleave-view.service does not answer: %w", err)
+	}
+	defer answer.Body.Close() //nolint:errcheck // only read
+	if answer.StatusCode != http.StatusOK {
+		text, _ := io.ReadAll(io.LimitReader(answer.Body, 4096)) //nolint:errcheck // only for the message
+		return errors.New(strings.TrimSpace(string(text)))
+	}
+	_, err = io.Copy(w, answer.Body)
+	return err
+}
+
+// Installed asks the socket of `cleave view` for [InstalledPath].
+func Installed(ctx context.Context, socket string) error {
+	return fetch(ctx, io.Discard, socket, InstalledPath)
+}
+
+// serveRollout answers the readiness probe from the state in a file, and adds that to the node's metrics, if there are any.
+func serveRollout(mux *http.ServeMux, socket, file string) {
+	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
+		if r := readRollout(file); !r.Ready() {
+			http.Error(w, string(r.State), http.StatusServiceUnavailable)
+		}
+	})
+	mux.HandleFunc("GET "+MetricsPath, func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
+		fmt.Fprintf(w, "# TYPE cleave_rollout_state gauge\ncleave_rollout_state{state=%q} 1\n", strings.ToLower(string(readRollout(file).State)))
+		_ = fetch(r.Context(), w, socket, MetricsPath) //nolint:errcheck // the state says why
+	})
+}
