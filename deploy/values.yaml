@@ -39,9 +39,11 @@ rollout:
   leases: 1
   # A node tries each image and configuration once. Change this to make it try again.
   attempt: 1
-  # Evict or restart the pods that a change has to make anew, within their disruption budgets.
+  # Evict or restart the pods that a change has to recreate, if their disruption budgets allow it. It also applies to later
+  # upgrades, so unset it afterwards.
   replacePods: false
-  # How many of the chart's own pods are replaced at once. With less, pods that are not ready hold up the others.
+  # How many of the chart's own pods are replaced at once. leases limits the changes of nodes; with less than 100%
+  # a blocked node stalls the update.
   maxUnavailable: 100%
 # Take cleave off the nodes. Without this, `helm uninstall` leaves them as they are.
 uninstall: false

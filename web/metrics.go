@@ -97,10 +97,6 @@ func general() []metric {
 			collect: func(v *Values, put putter) { put.value(boolValue(v.Undone)) },
 		},
 		{
-			kind: gauge, name: "cleave_rollout_state", help: "Always 1; the label is the node's state in the Helm chart's roll-out. Only the chart's pod adds it.", labels: []string{"state"},
-			collect: func(*Values, putter) {},
-		},
-		{
 			kind: gauge, name: "cleave_series_left_out", help: "Containers, pods and images without their own series, because there are too many; the smallest are left out.", labels: []string{"kind"},
 			collect: func(v *Values, put putter) {
 				for _, of := range []struct {

@@ -122,6 +122,9 @@ func Document(w io.Writer) error {
 
 // LabelsOf are the labels of a metric, by its name in queries: a histogram has three series.
 func LabelsOf(name string) ([]string, error) {
+	if name == "cleave_rollout_state" { // the Helm chart's gateway adds it
+		return []string{"state"}, nil
+	}
 	for _, m := range metrics() {
 		switch {
 		case m.name == name:

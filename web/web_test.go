@@ -45,20 +45,23 @@ func TestMetrics(t *testing.T) {
 		v    Values
 		want string
 	}{
-		{"another mode", Values{Version: "v1"}, "cleave_build_info{version=\"v1\"} 1\n" + leftOut},
+		{"another mode", Values{Version: "v1"}, "cleave_build_info{version=\"v1\"} 1\ncleave_install_undone 0\n" + leftOut},
 		{"split and right", Values{Version: "v1", Kubelet: &Kubelet{Split: true, SummaryRight: new(true)}}, `cleave_build_info{version="v1"} 1
+cleave_install_undone 0
 cleave_kubelet_problems 0
 cleave_kubelet_summary_right 1
 cleave_kubelet_told_split 1
 cleave_kubelet_unmeasured_containers 0
 ` + leftOut},
 		{"wrong", Values{Version: "v1", Kubelet: &Kubelet{Problems: 2, SummaryRight: new(false), Unmeasured: 3}}, `cleave_build_info{version="v1"} 1
+cleave_install_undone 0
 cleave_kubelet_problems 2
 cleave_kubelet_summary_right 0
 cleave_kubelet_told_split 0
 cleave_kubelet_unmeasured_containers 3
 ` + leftOut},
 		{"not known", Values{Version: "v1", Kubelet: &Kubelet{Split: true}}, `cleave_build_info{version="v1"} 1
+cleave_install_undone 0
 cleave_kubelet_problems 0
 cleave_kubelet_told_split 1
 cleave_kubelet_unmeasured_containers 0
@@ -143,6 +146,7 @@ cleave_filesystem_used_bytes{device="8:2",mountpoint="/odd�",role="imagefs"} 0
 cleave_forecast_seconds{signal="imagefs.available"} 30
 cleave_heap_bytes 5
 cleave_image_exclusive_bytes{image="registry.example/app:1"} 1000
+cleave_install_undone 0
 cleave_kubelet_problems 0
 cleave_kubelet_summary_right 1
 cleave_kubelet_told_split 0

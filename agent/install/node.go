@@ -52,7 +52,7 @@ func (n node) Perform(ctx context.Context, a transaction.Action) error {
 	switch a.Verb {
 	case install.VerbCheck:
 		if a.Args[0] == install.CheckKubelet {
-			if err := n.restarts.Finish(ctx); err != nil {
+			if err := n.restarts.StartKubelet(ctx); err != nil {
 				return err
 			}
 		}

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
+	"os/exec"
 	"slices"
 	"strconv"
 	"time"
@@ -36,8 +38,10 @@ var ErrInUse = errors.New("the split snapshotter is in use")
 type Pod struct {
 	Namespace, Name, UID string
 	Labels               map[string]string
-	// Running says that it has a sandbox that is ready. Static says that the kubelet has it from a file or a URL.
-	Running, Static bool
+	// Running says that it has a sandbox that is ready, Started that a container runs in it.
+	Running, Started bool
+	// Static says that the kubelet has it from a file or a URL.
+	Static bool
 	// OnSplit says that one of its containers uses the split snapshotter, Elsewhere that its ready sandbox uses another one.
 	OnSplit, Elsewhere bool
 
@@ -70,6 +74,18 @@ func (s *store) pods(ctx context.Context) (_ []Pod, others []string, _ error) {
 		pods[m.GetUid()] = Pod{
 			Namespace: m.GetNamespace(), Name: m.GetName(), UID: m.GetUid(), Labels: sandbox.GetLabels(),
 			Running: p.Running || ready[sandbox.GetId()], Static: source == "file" || source == "http", sandboxes: append(p.sandboxes, sandbox.GetId()),
+		}
+	}
+	running, err := s.runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{Filter: &runtimeapi.ContainerFilter{
+		State: &runtimeapi.ContainerStateValue{State: runtimeapi.ContainerState_CONTAINER_RUNNING},
+	}})
+	if err != nil {
+		return nil, nil, fmt.Errorf("list containerd's running containers: %w", err)
+	}
+	for _, c := range running.GetContainers() {
+		if p, known := pods[c.GetLabels()[uidLabel]]; known {
+			p.Started = true
+			pods[p.UID] = p
 		}
 	}
 	for _, c := range all {
@@ -126,7 +142,7 @@ func (s *store) stopSandbox(ctx context.Context, id string) error {
 }
 
 // Restarts let an uninstall take the split snapshotter from pods. It stops the kubelet and removes the pods' containers; the
-// kubelet creates them anew after [Restarts.Finish].
+// kubelet creates them anew after [Restarts.StartKubelet].
 type Restarts struct {
 	// May says whether a running pod may be restarted. One that has ended loses its containers in any case.
 	May func(Pod) bool
@@ -134,11 +150,11 @@ type Restarts struct {
 	stopped string
 }
 
-// Allow lets the installer restart pods. The caller has to call [Restarts.Finish].
+// Allow lets the installer restart pods. The caller has to call [Restarts.StartKubelet].
 func (i *Installer) Allow(r *Restarts) { i.node.restarts = r }
 
-// Finish starts the kubelet if it was stopped, also after ctx has ended. r may be nil.
-func (r *Restarts) Finish(ctx context.Context) error {
+// StartKubelet starts the kubelet if it was stopped, also after ctx has ended. r may be nil.
+func (r *Restarts) StartKubelet(ctx context.Context) error {
 	if r == nil || r.stopped == "" {
 		return nil
 	}
@@ -170,6 +186,11 @@ func (r *Restarts) vacate(ctx context.Context, s *store) error {
 	}
 	kubelet, _ := endpoint.Find("/") //nolint:errcheck // then it has the usual name
 	r.stopped = cmp.Or(kubelet.Service, "kubelet.service")
+	// This starts the kubelet even if this process is killed.
+	guard := fmt.Sprintf("while kill -0 %d; do sleep 1; done 2>/dev/null; systemctl start %s", os.Getpid(), r.stopped)
+	if out, err := exec.CommandContext(ctx, "systemd-run", "--quiet", "--collect", "--description=Start the kubelet after cleave's uninstall", "/bin/sh", "-c", guard).CombinedOutput(); err != nil { //nolint:gosec // a number and a known unit
+		return fmt.Errorf("make sure that the kubelet starts again: systemd-run: %w: %s", err, trimmed(out))
+	}
 	if _, err := systemctl(ctx, "stop", r.stopped); err != nil {
 		return err
 	}

@@ -25,7 +25,7 @@ type node interface {
 	admit(ctx context.Context, cfg config.Config) error
 	// mend restores what other programs have undone of an install. During a bypass it fails, unless despiteBypass is set.
 	mend(ctx context.Context, flags []string, despiteBypass bool) error
-	// drain prepares the pods on the split snapshotter for its uninstall, or says which are in the way.
+	// drain cordons the node and evicts the pods on the split snapshotter, or says which are in the way.
 	drain(ctx context.Context, replace bool) error
 	// install and upgrade put the written files to use, and check that the node works. An upgrade
 	// restarts the snapshotter only if it is told to.
@@ -35,7 +35,7 @@ type node interface {
 	uninstall(ctx context.Context, why error, keepSnapshotter bool) error
 	// renew replaces the pods that are older than the change, if it may. It returns a remark on those that are left.
 	renew(ctx context.Context, replace bool) string
-	// finish starts what drain and uninstall have stopped. It returns a remark on the pods that were made anew.
+	// finish starts the kubelet, waits for static pods and uncordons the node. It returns a remark on the recreated pods.
 	finish(ctx context.Context, interrupted bool) (string, error)
 }
 
@@ -53,7 +53,7 @@ type change struct {
 	node      node
 
 	from, to    version // from is nil on a node without cleave
-	before, now Wish
+	before, now Spec
 }
 
 func (c change) run(ctx context.Context) error {
@@ -70,16 +70,20 @@ func (c change) run(ctx context.Context) error {
 		return err // the node shuts down, and the next pod has it go back
 	}
 	if err == nil && outcome != notHere && outcome != uninstalled {
-		outcome += c.node.renew(ctx, c.wish().ReplacePods)
+		outcome += c.node.renew(ctx, c.spec().ReplacePods)
 	}
 	replaced, unfinished := c.node.finish(ctx, interrupted)
-	a.end(outcome+replaced, errors.Join(err, unfinished))
+	if ctx.Err() != nil {
+		return errors.Join(err, unfinished)
+	}
+	a.end(outcome, errors.Join(err, unfinished))
+	a.Outcome += replaced
 	return errors.Join(err, unfinished, a.write(c.dir), drop(filepath.Join(c.dir, next)))
 }
 
-// wish is that of the version that the node has.
-func (c change) wish() (w Wish) {
-	_ = readJSON(filepath.Join(c.dir, current, wishFile), &w) //nolint:errcheck // then it allows nothing
+// spec is that of the version that the node has.
+func (c change) spec() (w Spec) {
+	_ = readJSON(filepath.Join(c.dir, current, specFile), &w) //nolint:errcheck // then it allows nothing
 	return w
 }
 
@@ -90,36 +94,36 @@ const notHere, uninstalled = "cleave is not on this node", "cleave was uninstall
 type way int
 
 const (
-	// anew uninstalls the one and installs the other.
-	anew way = iota
-	// besideSnapshotter does so without the split snapshotter, which pods go on using.
-	besideSnapshotter
-	// inPlace is a handover.
-	inPlace
+	// reinstall uninstalls the one and installs the other.
+	reinstall way = iota
+	// reinstallProxy does so without the split snapshotter, which pods go on using.
+	reinstallProxy
+	// handover passes the calls on to the new process.
+	handover
 )
 
 func (c change) way() way {
-	others := func(w Wish) []string {
+	others := func(w Spec) []string {
 		return slices.DeleteFunc(slices.Clone(w.Flags), func(flag string) bool { return strings.HasPrefix(flag, "--mode=") })
 	}
 	switch {
 	case c.from == nil || c.now.Uninstall || !c.node.installed():
-		return anew
+		return reinstall
 	case slices.Equal(c.before.Flags, c.now.Flags) && c.same(ofInstall):
-		return inPlace
+		return handover
 	case slices.Contains(c.now.Flags, "--snapshotter=split") && !slices.Contains(c.now.Flags, redirectFlag) && slices.Equal(others(c.before), others(c.now)) && c.same(ofRoots):
-		return besideSnapshotter
+		return reinstallProxy
 	}
-	return anew
+	return reinstall
 }
 
 // prepare returns why the node has to stay as it is. It may mend the node and evict pods.
 func (c change) prepare(ctx context.Context, a attempt, how way) error {
 	if c.from == nil && (c.node.installed() || c.inTheWay() != "" && c.now.Uninstall) {
-		return unchanged{foreign, errors.New("the node is unchanged, because its cleave is not from this chart")}
+		return unchanged{unmanaged, errors.New("the node is unchanged, because its cleave is not from this chart")}
 	}
 	if file := c.inTheWay(); c.from == nil && file != "" {
-		return block(fmt.Errorf("the node is unchanged, because it has %s, which is not from this chart: remove that, and its package", file))
+		return block(fmt.Errorf("the node is unchanged, because it has %s, which is not from this chart: remove the file, or the package that owns it", file))
 	}
 	if !c.now.Uninstall {
 		cfg, err := config.Parse(next, c.to[config.DefaultPath])
@@ -133,10 +137,10 @@ func (c change) prepare(ctx context.Context, a attempt, how way) error {
 	switch {
 	case c.from == nil:
 		return nil
-	case how == anew:
+	case how == reinstall:
 		return block(c.node.drain(ctx, c.now.ReplacePods))
 	}
-	return block(c.node.mend(ctx, c.before.Flags, !a.Mends))
+	return block(c.node.mend(ctx, c.before.Flags, !a.mends()))
 }
 
 // apply calls begin before it changes any file, and so never for a node whose cleave is not ours.
@@ -144,8 +148,13 @@ func (c change) apply(ctx context.Context, a attempt, begin func() error) (outco
 	if c.from, c.before, err = readVersion(filepath.Join(c.dir, current)); err != nil {
 		return "", err
 	}
-	if c.to, c.now, err = readVersion(filepath.Join(c.dir, next)); err != nil || c.to == nil {
+	switch c.to, c.now, err = readVersion(filepath.Join(c.dir, next)); {
+	case err == nil && a.Began && c.to == nil && c.from != nil: // it was interrupted after keep
+		return "cleave was installed", nil
+	case err != nil || c.to == nil:
 		return "", errors.Join(errors.New("the new files are missing"), err)
+	case a.Began && c.now.Uninstall && c.from == nil:
+		return uninstalled, nil
 	}
 	how := c.way()
 	if a.Began {
@@ -160,14 +169,14 @@ func (c change) apply(ctx context.Context, a attempt, begin func() error) (outco
 	switch {
 	case c.now.Uninstall && c.from == nil:
 		return notHere, nil
-	case how == inPlace && a.Mends:
+	case how == handover && a.mends():
 		return "cleave was mended", c.upgrade(ctx, c.to)
-	case how == inPlace:
+	case how == handover:
 		if err := c.upgrade(ctx, c.to); err != nil {
-			return "", c.goBack(ctx, inPlace, err)
+			return "", c.goBack(ctx, handover, err)
 		}
 		return "cleave was upgraded", c.keep()
-	case how == besideSnapshotter:
+	case how == reinstallProxy:
 		if c.from, err = c.upgradeProgram(ctx); err != nil {
 			return "", err
 		}
@@ -195,13 +204,13 @@ func (c change) upgradeProgram(ctx context.Context) (version, error) {
 	between := maps.Clone(c.to)
 	between[config.DefaultPath] = c.from[config.DefaultPath]
 	if err := c.upgrade(ctx, between); err != nil {
-		return nil, c.goBack(ctx, inPlace, err)
+		return nil, c.goBack(ctx, handover, err)
 	}
 	return between, between.write(filepath.Join(c.dir, current))
 }
 
 func (c change) uninstall(ctx context.Context, v version, how way, why error) error {
-	if err := c.node.uninstall(ctx, why, how == besideSnapshotter); err != nil || how == besideSnapshotter {
+	if err := c.node.uninstall(ctx, why, how == reinstallProxy); err != nil || how == reinstallProxy {
 		return err
 	}
 	return v.remove(c.root)
@@ -239,7 +248,7 @@ func (c change) same(part func(config.Config) any) bool {
 	return errFrom == nil && errTo == nil && reflect.DeepEqual(part(from), part(to))
 }
 
-func (c change) install(ctx context.Context, v version, w Wish) error {
+func (c change) install(ctx context.Context, v version, w Spec) error {
 	if err := v.write(c.root); err != nil {
 		return err
 	}
@@ -292,10 +301,10 @@ func (c change) goBack(ctx context.Context, how way, why error) error {
 	}
 	why = errors.New(why.Error()) // the node has changed, whatever this says
 	var err error
-	if how == anew {
+	if how == reinstall {
 		_ = c.node.drain(ctx, c.now.ReplacePods) //nolint:errcheck // the uninstall says what is in its way
 	}
-	if how == inPlace {
+	if how == handover {
 		err = c.upgrade(ctx, c.from)
 	} else if err = c.uninstall(ctx, c.to, how, why); err == nil && c.from != nil {
 		err = c.install(ctx, c.from, c.before)

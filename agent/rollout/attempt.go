@@ -1,41 +1,40 @@
 package rollout
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"strings"
 
 	"github.com/cleave-cri/cleave/agent/view/gateway"
 )
 
-// The states of an attempt.
+// The states of an attempt. The last three leave cleave on the node as it was. None of them is a fault of the release, so
+// none stops the roll-out.
 const (
 	running = "running"
 	done    = "done"
 	failed  = "failed"
-)
-
-// The reasons for leaving a node unchanged. None is a fault of the release, so none stops the roll-out.
-const (
 	// blocked: something is in the way, and the node tries again.
 	blocked = "blocked"
-	// unfit: its operating system can't have cleave.
+	// unfit: the node can't have cleave.
 	unfit = "unfit"
-	// foreign: it has a cleave that is not the chart's.
-	foreign = "foreign"
+	// unmanaged: it has a cleave that is not the chart's.
+	unmanaged = "unmanaged"
 )
 
-// unchanged is an error with one of these reasons.
+// unchanged is an error with one of those three states.
 type unchanged struct {
-	reason string
+	state string
 	error
 }
 
 func (u unchanged) Unwrap() error { return u.error }
 
-// block gives an error the reason blocked, unless it is nil.
+// block gives an error the state blocked, unless it is nil.
 func block(err error) error {
 	if err == nil {
 		return nil
@@ -46,41 +45,35 @@ func block(err error) error {
 // attempt is the last change of the node.
 type attempt struct {
 	Version int `json:"version"`
-	// Of identifies the program, configuration and wish.
+	// Of identifies the program, configuration and spec. It ends with mendMark if the node has had them before.
 	Of    string `json:"of"`
 	State string `json:"state"`
 	// Began says that the change has started on the node.
 	Began bool `json:"began,omitempty"`
-	// Mends says that the node has had this version before.
-	Mends bool `json:"mends,omitempty"`
-	// Outcome is a sentence about the end; Unchanged is the reason if the node was left as it was.
-	Outcome   string `json:"outcome,omitempty"`
-	Unchanged string `json:"unchanged,omitempty"`
+	// Outcome is a sentence about the end.
+	Outcome string `json:"outcome,omitempty"`
 	// Reported says that the node's lease has the outcome.
 	Reported bool `json:"reported,omitempty"`
 }
 
+const mendMark = " again"
+
+func (a attempt) mends() bool { return strings.HasSuffix(a.Of, mendMark) }
+
 func (a *attempt) end(outcome string, err error) {
-	if a.State, a.Outcome = done, outcome; err == nil {
-		return
-	}
-	u, _ := errors.AsType[unchanged](err)
-	if a.Outcome, a.Unchanged = err.Error(), u.reason; u.reason != foreign {
-		a.State = failed
+	if a.State, a.Outcome = done, outcome; err != nil {
+		u, _ := errors.AsType[unchanged](err)
+		a.State, a.Outcome = cmp.Or(u.state, failed), err.Error()
 	}
 }
 
 // state is the node's after an attempt that has ended.
 func (a attempt) state() gateway.Rollout {
-	switch {
-	case a.State != failed:
-		return gateway.Rollout{State: gateway.Done, Message: a.Outcome}
-	case a.Mends:
+	if a.mends() && a.State != done {
 		return gateway.Rollout{State: gateway.Undone, Message: a.Outcome}
-	case a.Unchanged == unfit:
-		return gateway.Rollout{State: gateway.Unfit, Message: a.Outcome}
-	case a.Unchanged == blocked:
-		return gateway.Rollout{State: gateway.Blocked, Message: a.Outcome}
+	}
+	if s, ok := map[string]gateway.State{done: gateway.Done, blocked: gateway.Blocked, unfit: gateway.Unfit, unmanaged: gateway.Unmanaged}[a.State]; ok {
+		return gateway.Rollout{State: s, Message: a.Outcome}
 	}
 	return gateway.Rollout{State: gateway.Failed, Message: a.Outcome + "\nThis node does not try the same version again. `journalctl -u " + unit + "` there has each step"}
 }

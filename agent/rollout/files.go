@@ -28,23 +28,23 @@ import (
 const Dir = "/var/lib/cleave/rollout"
 
 // The entries of Dir. next and current are folders with the files of a version, by their paths on
-// the node, and with its wishFile.
+// the node, and with its specFile.
 const (
 	attemptFile = "attempt.json"
 	next        = "next"
 	current     = "current"
-	wishFile    = "wish.json"
+	specFile    = "wish.json"
 	// foldersFile lists the folders that were created for the roots.
 	foldersFile = "folders.json"
 	// tokenFile has the pod's token during a change.
 	tokenFile = "token"
 )
 
-// format is the version of attemptFile and wishFile.
+// format is the version of attemptFile and specFile.
 const format = 1
 
-// Wish is what a node is to have, besides the program and the configuration.
-type Wish struct {
+// Spec is what a node is to have, besides the program and the configuration.
+type Spec struct {
 	// Uninstall takes cleave off the node.
 	Uninstall bool `json:"uninstall,omitempty"`
 	// Flags are those of `cleave install`.
@@ -73,10 +73,10 @@ func writeFile(path string, content []byte, mode fs.FileMode) error {
 	return atomicwriter.WriteFile(path, content, mode)
 }
 
-// version is the files of a node by their absolute paths, and the wish under the name wishFile.
+// version is the files of a node by their absolute paths, and the spec under the name specFile.
 type version map[string][]byte
 
-func newVersion(program, configuration []byte, w Wish) (version, error) {
+func newVersion(program, configuration []byte, w Spec) (version, error) {
 	units, err := systemd.Units(systemd.Executable)
 	if err != nil {
 		return nil, err
@@ -89,20 +89,20 @@ func newVersion(program, configuration []byte, w Wish) (version, error) {
 	for _, u := range append(units, view) {
 		v[filepath.Join(systemd.VendorDir, u.Name)] = u.Content
 	}
-	v[wishFile], err = json.Marshal(w)
+	v[specFile], err = json.Marshal(w)
 	return v, err
 }
 
 // readVersion reads the folder of a version; nil if there is none.
-func readVersion(dir string) (v version, w Wish, _ error) {
-	if err := readJSON(filepath.Join(dir, wishFile), &w); errors.Is(err, fs.ErrNotExist) {
+func readVersion(dir string) (v version, w Spec, _ error) {
+	if err := readJSON(filepath.Join(dir, specFile), &w); errors.Is(err, fs.ErrNotExist) {
 		return nil, w, nil
 	} else if err != nil {
 		return nil, w, err
 	}
 	v = version{}
 	return v, w, fs.WalkDir(os.DirFS(dir), ".", func(name string, e fs.DirEntry, err error) error {
-		if err == nil && e.Type().IsRegular() && name != wishFile {
+		if err == nil && e.Type().IsRegular() && name != specFile {
 			v["/"+name], err = os.ReadFile(filepath.Join(dir, name))
 		}
 		return err
@@ -120,7 +120,7 @@ func (v version) sum() string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// write writes the files below a root, each completely or not at all, and the wish last.
+// write writes the files below a root, each completely or not at all, and the spec last.
 func (v version) write(root string) error {
 	for _, path := range v.paths() {
 		mode := fs.FileMode(0o644)
@@ -145,9 +145,9 @@ func (v version) remove(root string) (err error) {
 	return err
 }
 
-// drop deletes the folder of a version, its wish first: without that it does not count.
+// drop deletes the folder of a version, its spec first: without that it does not count.
 func drop(dir string) error {
-	if err := os.Remove(filepath.Join(dir, wishFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(filepath.Join(dir, specFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return os.RemoveAll(dir) //nolint:forbidigo // it has only the copies that write made

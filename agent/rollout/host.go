@@ -20,15 +20,17 @@ import (
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/systemd"
+	"github.com/cleave-cri/cleave/systemd/install/endpoint"
 )
 
 // host is the node that this process runs on.
 type host struct {
 	out      io.Writer
 	restarts *nodeinstall.Restarts
-	// approved are the UIDs of the pods that may be restarted; restarted names those that were.
-	approved  map[string]bool
-	restarted []string
+	// approved are the UIDs of the pods that may be restarted. recreated names those that were restarted or evicted, and static
+	// the static ones among them.
+	approved          map[string]bool
+	recreated, static []string
 	// cordoned says that the node may have been cordoned.
 	cordoned bool
 }
@@ -83,8 +85,14 @@ func (h *host) admit(ctx context.Context, cfg config.Config) error {
 		return unchanged{unfit, err}
 	}
 	in, err := nodeinstall.New(cfg, h.out, nodeinstall.InstallByHand)
-	if err != nil || !cfg.Snapshotter.Enabled() {
+	if err != nil {
 		return err
+	}
+	if k, err := in.Kubelet(ctx); err == nil && cfg.Mode != config.ModeObserve && endpoint.Socket(k.EffectiveImageEndpoint()) != endpoint.Socket(k.RuntimeEndpoint.Value) {
+		return unchanged{unfit, fmt.Errorf("the kubelet's calls for images go to %s, past cleave: %s", k.ImageEndpoint.Value, endpoint.ImageRemedy(k.ImageEndpoint.Value))}
+	}
+	if !cfg.Snapshotter.Enabled() {
+		return nil
 	}
 	if err = checkRoots(cfg.Snapshotter); err == nil && cfg.Mode == config.ModeCRIO {
 		err = in.CheckDisks(ctx)
@@ -126,10 +134,10 @@ func (h *host) install(ctx context.Context, flags []string) error {
 	}
 	// Otherwise a kubelet that was stopped stays so until containerd has its new snapshotter.
 	if err == nil && slices.Contains(flags, redirectFlag) {
-		err = h.restarts.Finish(ctx)
+		err = h.restarts.StartKubelet(ctx)
 	}
 	if err == nil {
-		err = errors.Join(h.run(ctx, append([]string{systemd.Executable, "install", "--yes"}, flags...)...), h.restarts.Finish(ctx))
+		err = errors.Join(h.run(ctx, append([]string{systemd.Executable, "install", "--yes"}, flags...)...), h.restarts.StartKubelet(ctx))
 	}
 	if err != nil {
 		return err

@@ -19,7 +19,7 @@ const (
 	// checkEvery is how often the pod checks that the install is in effect. A node that has just booted gets checkAgain more.
 	checkEvery, checkAgain = 30 * time.Second, 10 * time.Second
 	// The pause before another attempt doubles from firstPause. Mending restarts the kubelet, so its pause gets longer.
-	firstPause, lastBlockedPause, lastMendPause = 30 * time.Second, 5 * time.Minute, 2 * time.Hour
+	firstPause, longestBlockedPause, longestMendPause = 30 * time.Second, 5 * time.Minute, 2 * time.Hour
 )
 
 // leases limit how many nodes change at once.
@@ -38,7 +38,7 @@ type pod struct {
 	sum    string
 	// change has the node run [Apply], or joins one that is running, and returns at its end.
 	change func(ctx context.Context) error
-	// check returns why cleave is not at work on the node; nil if it is not meant to be.
+	// check returns why cleave is not active on the node. It is nil in an uninstall.
 	check  func(ctx context.Context) error
 	report func(ctx context.Context, s gateway.Rollout)
 }
@@ -46,13 +46,13 @@ type pod struct {
 // once brings the node to the wanted version, unless that has failed or was done before. The error is that of the attempt,
 // also of an earlier one.
 func (p pod) once(ctx context.Context) error {
-	a, err := p.reach(ctx, false)
+	a, err := p.reconcile(ctx, false)
 	if err != nil {
 		return err
 	}
 	if s := a.state(); !s.Ready() {
 		// Once an operator has freed its lease the pod has to start: else it holds up the DaemonSet.
-		if held, err := p.leases.Holds(ctx, p.node); held || err != nil || a.Unchanged == blocked {
+		if held, err := p.leases.Holds(ctx, p.node); held || err != nil || a.State == blocked {
 			return errors.Join(errors.New(s.Message), err)
 		}
 	}
@@ -62,18 +62,18 @@ func (p pod) once(ctx context.Context) error {
 
 // stay brings the node to the wanted version, and keeps it there until ctx ends.
 func (p pod) stay(ctx context.Context) error {
-	a, err := p.reach(ctx, false)
+	a, err := p.reconcile(ctx, false)
 	pause, next := firstPause, time.Time{}
 	for ; err == nil; err = ctx.Err() {
-		s, longest := p.judge(ctx, a)
+		s, longest := p.stateAfter(ctx, a)
 		p.report(ctx, s)
 		switch {
-		case longest == 0 && time.Since(next) > lastMendPause:
+		case longest == 0 && time.Since(next) > longestMendPause:
 			pause = firstPause
 		case longest == 0:
-		case a.Unchanged == blocked && !a.Mends && next.IsZero(): // it has just tried
+		case s.State == gateway.Blocked && next.IsZero(): // it has just tried
 			next = time.Now().Add(pause)
-		case time.Now().After(next):
+		case !time.Now().Before(next):
 			if a, err = p.retry(ctx, a, s); err != nil {
 				return err
 			}
@@ -85,13 +85,13 @@ func (p pod) stay(ctx context.Context) error {
 	return err
 }
 
-// judge returns the node's state after an attempt. If that calls for another one, longest is the longest pause before it.
-func (p pod) judge(ctx context.Context, a attempt) (s gateway.Rollout, longest time.Duration) {
+// stateAfter returns the node's state after an attempt. If that calls for another one, longest is the longest pause before it.
+func (p pod) stateAfter(ctx context.Context, a attempt) (s gateway.Rollout, longest time.Duration) {
 	s = a.state()
 	switch {
-	case a.Unchanged == blocked && !a.Mends:
-		return s, lastBlockedPause
-	case p.check == nil || a.Unchanged == foreign || a.State == failed && !a.Mends:
+	case s.State == gateway.Blocked:
+		return s, longestBlockedPause
+	case p.check == nil || s.State != gateway.Done && s.State != gateway.Undone:
 		return s, 0
 	}
 	err := p.check(ctx)
@@ -99,31 +99,33 @@ func (p pod) judge(ctx context.Context, a attempt) (s gateway.Rollout, longest t
 		err = p.check(ctx)
 	}
 	switch {
-	case err == nil && a.State == failed:
-		return gateway.Rollout{State: gateway.Done, Message: "cleave is at work again"}, 0
+	case err == nil && a.State != done:
+		return gateway.Rollout{State: gateway.Done, Message: "cleave is active again"}, 0
 	case err == nil:
 		return s, 0
-	case a.State != failed:
+	case a.State == done:
 		s.Message = err.Error()
 	}
 	s.State = gateway.Undone
-	return s, lastMendPause
+	return s, longestMendPause
 }
 
 // retry makes another attempt at the wanted version. The node keeps its state meanwhile.
 func (p pod) retry(ctx context.Context, last attempt, s gateway.Rollout) (attempt, error) {
 	report := p.report
 	p.report = func(ctx context.Context, _ gateway.Rollout) { report(ctx, s) }
-	return p.reach(ctx, last.Mends || last.State == done)
+	return p.reconcile(ctx, last.mends() || last.State == done)
 }
 
-// reach makes an attempt at the wanted version if one is due, or to mend the node, and returns the last one.
-func (p pod) reach(ctx context.Context, mend bool) (attempt, error) {
+// reconcile makes an attempt at the wanted version if one is due, or to mend the node, and returns the last one.
+func (p pod) reconcile(ctx context.Context, mend bool) (attempt, error) {
 	a, err := p.settle(ctx) // of an earlier pod
-	if err != nil || a.Of == p.sum && !mend && (a.Mends || a.Unchanged != blocked && a.Unchanged != unfit) {
+	if err != nil || !mend && (a.Of == p.sum+mendMark || a.Of == p.sum && (a.State == done || a.State == failed)) {
 		return a, err
 	}
-	a = attempt{Of: p.sum, State: running, Mends: mend}
+	if a = (attempt{Of: p.sum, State: running}); mend {
+		a.Of += mendMark
+	}
 	switch err := p.stage(); {
 	case errors.Is(err, syscall.EROFS), errors.Is(err, os.ErrPermission):
 		a.end("", unchanged{unfit, err})
@@ -198,7 +200,7 @@ func (p pod) settle(ctx context.Context) (attempt, error) {
 // notStarted is the error of a unit that has ended before it changed anything, and has not said why.
 func (p pod) notStarted(why error) error {
 	err := errors.Join(errors.New(unit+" did not run. The node needs systemd, and has to run programs in "+Dir+", which noexec or a security policy may forbid"), why)
-	if _, missing := os.Stat(filepath.Join(p.dir, current, wishFile)); missing != nil {
+	if _, missing := os.Stat(filepath.Join(p.dir, current, specFile)); missing != nil {
 		return unchanged{unfit, err}
 	}
 	return block(err) // it has run there before

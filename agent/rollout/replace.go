@@ -52,16 +52,13 @@ type replacement struct {
 	refused []string
 }
 
-// note remembers the pods of a plan that is carried out.
-func (h *host) note(r replacement) {
-	for _, p := range r.restarted {
-		h.restarted = append(h.restarted, p.String())
+// note remembers pods that are being restarted.
+func (h *host) note(pods []nodeinstall.Pod) {
+	for _, p := range pods {
+		if h.approved[p.UID], h.recreated = true, append(h.recreated, p.String()); p.Static && p.Started {
+			h.static = append(h.static, p.String())
+		}
 	}
-	for _, p := range r.evicted {
-		h.restarted = append(h.restarted, p.String())
-	}
-	slices.Sort(h.restarted)
-	h.restarted = slices.Compact(h.restarted)
 }
 
 // planReplacement asks the API server about each pod and its budgets. It changes nothing.
@@ -85,7 +82,7 @@ func planReplacement(ctx context.Context, api *kube.Client, pods []nodeinstall.P
 
 func mayReplace(ctx context.Context, api *kube.Client, p nodeinstall.Pod) (*kube.Pod, error) {
 	if api == nil {
-		return nil, errors.New("the API server can't be asked for its budget")
+		return nil, errors.New("cleave has no credentials for the API server here, so drain the node yourself")
 	}
 	spec, err := api.Pod(ctx, p.Namespace, p.Name)
 	switch {
@@ -94,7 +91,7 @@ func mayReplace(ctx context.Context, api *kube.Client, p nodeinstall.Pod) (*kube
 	case spec.UID != p.UID || spec.Terminating:
 		return nil, errors.New("it is being deleted")
 	case spec.RestartPolicy != corev1.RestartPolicyAlways:
-		return nil, errors.New("it would fail, so it is left to finish")
+		return nil, errors.New("its restartPolicy is not Always, so it is left to finish")
 	}
 	err = api.MayEvictPod(ctx, p.Namespace, p.Name, p.UID, graceOf(spec))
 	if apierrors.IsTooManyRequests(err) {
@@ -116,7 +113,7 @@ func (h *host) evict(ctx context.Context, in *nodeinstall.Installer, api *kube.C
 		for _, p := range pods {
 			if !evicted[p.UID] && api.EvictPod(ctx, p.Namespace, p.Name, p.UID, graceOf(p)) == nil {
 				fmt.Fprintln(h.out, "evicted pod", p)
-				evicted[p.UID] = true
+				evicted[p.UID], h.recreated = true, append(h.recreated, p.String())
 			}
 		}
 		if !wait.For(ctx, lookEvery, nil) {
@@ -142,7 +139,7 @@ func (h *host) drain(ctx context.Context, replace bool) error {
 	}
 	pods = slices.DeleteFunc(pods, func(p nodeinstall.Pod) bool { return !p.OnSplit || !p.Running })
 	if kept := slices.DeleteFunc(slices.Clone(pods), alwaysRestarted); len(kept) > 0 && !replace {
-		return fmt.Errorf("these pods use the split snapshotter, and have to be made anew: %s. Set rollout.replacePods, or remove them from the node", nameAll(kept))
+		return fmt.Errorf("these pods use the split snapshotter, and have to be recreated: %s. Set rollout.replacePods, or remove them from the node", nameAll(kept))
 	}
 	api, err := in.APIServer(ctx)
 	if err != nil {
@@ -150,10 +147,7 @@ func (h *host) drain(ctx context.Context, replace bool) error {
 	}
 	plan := planReplacement(ctx, api, pods)
 	if kept := append(plan.refused, others...); len(kept) > 0 {
-		return fmt.Errorf("the split snapshotter is in use by what can't be replaced now: %s", nameAll(kept))
-	}
-	for _, p := range plan.restarted {
-		h.approved[p.UID] = true
+		return fmt.Errorf("these pods or containers use the split snapshotter, and can't be replaced now: %s", nameAll(kept))
 	}
 	// Before a pod is evicted, it has to be known that nothing else is in the way.
 	in.Allow(&nodeinstall.Restarts{May: func(nodeinstall.Pod) bool { return true }})
@@ -166,8 +160,20 @@ func (h *host) drain(ctx context.Context, replace bool) error {
 			return fmt.Errorf("cordon the node: %w", err)
 		}
 	}
-	h.note(plan)
-	return h.evict(ctx, in, api, plan.evicted)
+	_, err = h.carryOut(ctx, in, api, plan)
+	return err
+}
+
+// carryOut evicts the pods of a plan, and returns those to restart, whose budgets it has asked once more.
+func (h *host) carryOut(ctx context.Context, in *nodeinstall.Installer, api *kube.Client, plan replacement) ([]nodeinstall.Pod, error) {
+	if err := h.evict(ctx, in, api, plan.evicted); err != nil {
+		return nil, err
+	}
+	if plan = planReplacement(ctx, api, plan.restarted); len(plan.refused) > 0 {
+		return nil, fmt.Errorf("these pods can't be restarted now: %s", nameAll(plan.refused))
+	}
+	h.note(plan.restarted)
+	return plan.restarted, nil
 }
 
 func (h *host) renew(ctx context.Context, replace bool) string {
@@ -185,7 +191,7 @@ func (h *host) renew(ctx context.Context, replace bool) string {
 		isOld := split && p.Elsewhere || slices.ContainsFunc(unmeasured, func(c nriplugin.Container) bool { return c.Namespace == p.Namespace && c.Pod == p.Name })
 		return !p.Running || !isOld
 	})
-	const old = ". These pods are older than the change, which reaches them only when they are made anew"
+	const old = ". These pods are older than the change, and have to be recreated to use it"
 	if len(pods) == 0 {
 		return ""
 	} else if !replace {
@@ -193,32 +199,56 @@ func (h *host) renew(ctx context.Context, replace bool) string {
 	}
 	api, _ := in.APIServer(ctx) //nolint:errcheck // then its pods are refused
 	plan := planReplacement(ctx, api, pods)
-	if err := errors.Join(h.evict(ctx, in, api, plan.evicted), in.Restart(ctx, plan.restarted)); err != nil {
-		return ". Replacing the older pods has failed: " + err.Error()
+	restarted, err := h.carryOut(ctx, in, api, plan)
+	if err == nil {
+		err = in.Restart(ctx, restarted)
 	}
-	h.note(plan)
+	if err != nil {
+		return old + ": " + err.Error()
+	}
 	if len(plan.refused) > 0 {
 		return old + ": " + nameAll(plan.refused)
 	}
 	return ""
 }
 
-func (h *host) finish(ctx context.Context, interrupted bool) (replaced string, err error) {
-	if len(h.restarted) > 0 {
-		replaced = ". Pods that were made anew: " + nameAll(h.restarted)
+func (h *host) finish(ctx context.Context, interrupted bool) (recreated string, _ error) {
+	if slices.Sort(h.recreated); len(h.recreated) > 0 {
+		recreated = ". Recreated pods: " + nameAll(slices.Compact(h.recreated))
 	}
-	if err := h.restarts.Finish(ctx); err != nil || !h.cordoned && !interrupted {
-		return replaced, err
-	}
+	started := h.restarts.StartKubelet(ctx)
 	in, _, err := h.installer()
 	if err != nil {
-		return replaced, err
+		return recreated, errors.Join(started, err)
 	}
-	return replaced, in.Check(ctx, "the node is not left cordoned", func(ctx context.Context) error {
+	if started == nil && len(h.static) > 0 {
+		started = in.Check(ctx, "the static pods run again", func(ctx context.Context) error { return allStarted(ctx, in, h.static) })
+	}
+	uncordon := func(ctx context.Context) error {
 		api, err := in.APIServer(ctx)
 		if api == nil {
 			return err
 		}
 		return api.Cordon(ctx, false)
+	}
+	if !h.cordoned && !interrupted {
+		_ = uncordon(ctx) //nolint:errcheck // only in case an earlier attempt was interrupted
+		return recreated, started
+	}
+	if err := in.Check(ctx, "the node can be uncordoned", uncordon); err != nil {
+		return recreated, errors.Join(started, fmt.Errorf("%w: run `kubectl uncordon` for it", err))
+	}
+	return recreated, started
+}
+
+// allStarted returns nil if the pods of these names have running containers.
+func allStarted(ctx context.Context, in *nodeinstall.Installer, names []string) error {
+	pods, _, err := in.Pods(ctx)
+	down := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
+		return slices.ContainsFunc(pods, func(p nodeinstall.Pod) bool { return p.String() == name && p.Started })
 	})
+	if err == nil && len(down) > 0 {
+		err = errors.New("these have no running container: " + nameAll(down))
+	}
+	return err
 }

@@ -30,10 +30,13 @@ type fake struct {
 	refusal       error
 	config        string
 	// cut, if set, is called in the next install or upgrade.
-	cut func()
+	cut           func()
+	whileRenewing func()
 }
 
-func newFake(t *testing.T) *fake { return &fake{t: t, root: t.TempDir(), dir: t.TempDir()} }
+func newFake(t *testing.T) *fake {
+	return &fake{t: t, root: t.TempDir(), dir: t.TempDir(), whileRenewing: func() {}}
+}
 
 func (f *fake) read(path string) string {
 	text, _ := os.ReadFile(filepath.Join(f.root, path)) //nolint:errcheck // empty if it is missing
@@ -57,7 +60,7 @@ func (f *fake) installed() bool                               { return f.isOn }
 func (f *fake) admit(context.Context, config.Config) error    { return f.refusal }
 func (f *fake) install(ctx context.Context, _ []string) error { return f.works(ctx, "install") }
 func (f *fake) upgrade(ctx context.Context, _ bool) error     { return f.works(ctx, "upgrade") }
-func (f *fake) renew(context.Context, bool) string            { return "" }
+func (f *fake) renew(context.Context, bool) string            { f.whileRenewing(); return "" }
 func (f *fake) finish(context.Context, bool) (string, error)  { return "", nil }
 
 func (f *fake) mend(context.Context, []string, bool) error {
@@ -99,7 +102,7 @@ func (f *fake) Finish(_ context.Context, _, failed string, _ func(error)) error 
 }
 
 // newPod is the container rollout. ctx is that of the unit on the node.
-func (f *fake) newPod(ctx context.Context, program string, w Wish) pod {
+func (f *fake) newPod(ctx context.Context, program string, w Spec) pod {
 	f.t.Helper()
 	wanted, err := newVersion([]byte(program), []byte("version: 1\n"+f.config), w)
 	if err != nil {
@@ -114,14 +117,14 @@ func (f *fake) newPod(ctx context.Context, program string, w Wish) pod {
 }
 
 // pod makes one attempt, and returns what it did.
-func (f *fake) pod(ctx context.Context, program string, w Wish) (did string, _ error) {
+func (f *fake) pod(ctx context.Context, program string, w Spec) (did string, _ error) {
 	f.t.Helper()
 	err := f.newPod(ctx, program, w).once(f.t.Context()) // the pod outlives a unit that is stopped
 	return strings.Join(f.did, ", "), err
 }
 
 // stays runs a pod for a while, and returns what it did and its states. It needs a bubble of synctest.
-func (f *fake) stays(program string, w Wish, while time.Duration) (did, states string) {
+func (f *fake) stays(program string, w Spec, while time.Duration) (did, states string) {
 	f.t.Helper()
 	ctx, cancel := context.WithTimeout(f.t.Context(), while)
 	defer cancel()
@@ -154,7 +157,7 @@ func TestAPodThatStays(t *testing.T) {
 			{func() { f.stopped = false }, "bad", "", "Failed"},
 		} {
 			step.prepare()
-			if did, states := f.stays(step.program, Wish{}, 100*time.Second); did != step.did || states != step.states {
+			if did, states := f.stays(step.program, Spec{}, 100*time.Second); did != step.did || states != step.states {
 				t.Fatalf("step %d: did %q in the states %q; want %+v", i, did, states, step)
 			}
 		}
@@ -166,18 +169,18 @@ func TestAnotherModeLeavesPodsAlone(t *testing.T) {
 	t.Parallel()
 	f := newFake(t)
 	f.config, f.inUse = "snapshotter: {imageRoot: /a, containerRoot: /b}\n", true
-	mode := func(name string) Wish { return Wish{Flags: []string{"--mode=" + name, "--snapshotter=split"}} }
+	mode := func(name string) Spec { return Spec{Flags: []string{"--mode=" + name, "--snapshotter=split"}} }
 	for i, step := range []struct {
 		program string
-		wish    Wish
+		wish    Spec
 		did     string
 	}{
 		{"v1", mode("cri"), "take, install v1, free"},
 		{"v1", mode("crio"), "take, uninstall the proxy, install v1, free"},
 		{"bad", mode("cri"), "take, upgrade bad, upgrade v1, stop"},
 		{"v2", mode("cri"), "take, upgrade v2, uninstall the proxy, install v2, free"},
-		{"v2", Wish{Uninstall: true}, "take, free"},
-		{"v2", Wish{Uninstall: true, ReplacePods: true}, "take, uninstall, free"},
+		{"v2", Spec{Uninstall: true}, "take, free"},
+		{"v2", Spec{Uninstall: true, ReplacePods: true}, "take, uninstall, free"},
 	} {
 		if did, err := f.pod(t.Context(), step.program, step.wish); did != step.did {
 			t.Fatalf("step %d: did %q, %v; want %q", i, did, err, step.did)
@@ -187,23 +190,23 @@ func TestAnotherModeLeavesPodsAlone(t *testing.T) {
 
 func TestPodsOneAfterTheOther(t *testing.T) {
 	t.Parallel()
-	f, observe := newFake(t), Wish{Flags: []string{"--mode=observe"}}
+	f, observe := newFake(t), Spec{Flags: []string{"--mode=observe"}}
 	for i, step := range []struct {
 		program       string
-		wish          Wish
+		wish          Spec
 		did, has, err string
 	}{
-		{"bad0", Wish{}, "take, install bad0, uninstall, stop", "", "runs without cleave"},
-		{"bad0", Wish{}, "", "", "does not try the same version again"},
-		{"bad0", Wish{Attempt: "2"}, "take, install bad0, uninstall, stop", "", "no pod starts"},
-		{"v1", Wish{}, "take, install v1, free", "v1", ""},
-		{"v1", Wish{}, "", "v1", ""},
-		{"bad2", Wish{}, "take, upgrade bad2, upgrade v1, stop", "v1", "back to the version before"},
-		{"v3", Wish{}, "take, upgrade v3, free", "v3", ""},
+		{"bad0", Spec{}, "take, install bad0, uninstall, stop", "", "runs without cleave"},
+		{"bad0", Spec{}, "", "", "does not try the same version again"},
+		{"bad0", Spec{Attempt: "2"}, "take, install bad0, uninstall, stop", "", "no pod starts"},
+		{"v1", Spec{}, "take, install v1, free", "v1", ""},
+		{"v1", Spec{}, "", "v1", ""},
+		{"bad2", Spec{}, "take, upgrade bad2, upgrade v1, stop", "v1", "back to the version before"},
+		{"v3", Spec{}, "take, upgrade v3, free", "v3", ""},
 		{"bad4", observe, "take, uninstall, install bad4, uninstall, install v3, stop", "v3", "back to the version before"},
 		{"v5", observe, "take, uninstall, install v5, free", "v5", ""},
-		{"v5", Wish{Uninstall: true}, "take, uninstall, free", "", ""},
-		{"v6", Wish{Uninstall: true}, "take, free", "", ""},
+		{"v5", Spec{Uninstall: true}, "take, uninstall, free", "", ""},
+		{"v6", Spec{Uninstall: true}, "take, free", "", ""},
 	} {
 		did, err := f.pod(t.Context(), step.program, step.wish)
 		if has := f.read(systemd.Executable); did != step.did || has != step.has || (err == nil) != (step.err == "") || err != nil && !strings.Contains(err.Error(), step.err) {
@@ -222,18 +225,32 @@ func TestARebootDuringAChangeIsAFailure(t *testing.T) {
 	for before, want := range map[string]string{"": "uninstall, stop", "v1": "upgrade v1, stop"} {
 		f := newFake(t)
 		if before != "" {
-			if _, err := f.pod(t.Context(), before, Wish{}); err != nil {
+			if _, err := f.pod(t.Context(), before, Spec{}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		ctx, cut := context.WithCancel(t.Context())
 		f.cut = cut
-		if did, err := f.pod(ctx, "v2", Wish{}); !errors.Is(err, context.Canceled) || strings.Contains(did, "free") {
+		if did, err := f.pod(ctx, "v2", Spec{}); !errors.Is(err, context.Canceled) || strings.Contains(did, "free") {
 			t.Fatalf("before the reboot: did %q, %v", did, err)
 		}
-		if did, err := f.pod(t.Context(), "v2", Wish{}); did != want || err == nil || f.read(systemd.Executable) != before {
+		if did, err := f.pod(t.Context(), "v2", Spec{}); did != want || err == nil || f.read(systemd.Executable) != before {
 			t.Errorf("from %q: did %q, %v; want %q", before, did, err, want)
 		}
+	}
+}
+
+// TestARebootAfterTheChangeIsNoFailure: replacing pods comes after the node was seen to work, and may take minutes.
+func TestARebootAfterTheChangeIsNoFailure(t *testing.T) {
+	t.Parallel()
+	f := newFake(t)
+	ctx, cut := context.WithCancel(t.Context())
+	f.whileRenewing = cut
+	if did, err := f.pod(ctx, "v1", Spec{}); did != "take, install v1" || err == nil {
+		t.Fatalf("before the reboot: did %q, %v", did, err)
+	}
+	if did, err := f.pod(t.Context(), "v1", Spec{}); did != "free" || err != nil {
+		t.Errorf("did %q, %v", did, err)
 	}
 }
 
@@ -246,7 +263,7 @@ func TestAnotherCleaveIsLeftAlone(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		for _, w := range []Wish{{}, {Uninstall: true}} {
+		for _, w := range []Spec{{}, {Uninstall: true}} {
 			// Files without an install are no success: the node has no cleave.
 			if did, err := f.pod(t.Context(), "v1", w); did != "take, free" || (err == nil) != (path == "" || w.Uninstall) || path != "" && f.read(path) != "theirs" {
 				t.Errorf("with %q and %+v: did %q, %v", path, w, did, err)
@@ -258,11 +275,11 @@ func TestAnotherCleaveIsLeftAlone(t *testing.T) {
 func TestAFailedPodStartsWhenItsLeaseIsFreed(t *testing.T) {
 	t.Parallel()
 	f := newFake(t)
-	if _, err := f.pod(t.Context(), "bad", Wish{}); err == nil {
+	if _, err := f.pod(t.Context(), "bad", Spec{}); err == nil {
 		t.Fatal("no failure")
 	}
 	f.stopped = false
-	if did, err := f.pod(t.Context(), "bad", Wish{}); did != "" || err != nil {
+	if did, err := f.pod(t.Context(), "bad", Spec{}); did != "" || err != nil {
 		t.Errorf("did %q, %v", did, err)
 	}
 }
@@ -271,10 +288,10 @@ func TestANodeThatCouldNotGoBackStaysOurs(t *testing.T) {
 	t.Parallel()
 	f := newFake(t)
 	f.stuck = true
-	if _, err := f.pod(t.Context(), "bad", Wish{}); err == nil || !strings.Contains(err.Error(), "Going back failed") {
+	if _, err := f.pod(t.Context(), "bad", Spec{}); err == nil || !strings.Contains(err.Error(), "Going back failed") {
 		t.Fatal(err)
 	}
-	if did, err := f.pod(t.Context(), "v1", Wish{}); did != "take, upgrade v1, free" || err != nil {
+	if did, err := f.pod(t.Context(), "v1", Spec{}); did != "take, upgrade v1, free" || err != nil {
 		t.Errorf("did %q, %v", did, err)
 	}
 }
@@ -285,11 +302,11 @@ func TestOtherRootsAreNoHandover(t *testing.T) {
 	t.Parallel()
 	f := newFake(t)
 	f.config = "snapshotter: {imageRoot: /a, containerRoot: /b}\n"
-	if _, err := f.pod(t.Context(), "v1", Wish{}); err != nil {
+	if _, err := f.pod(t.Context(), "v1", Spec{}); err != nil {
 		t.Fatal(err)
 	}
 	f.config, f.stuck = "snapshotter: {imageRoot: /a, containerRoot: /other}\n", true
-	if did, err := f.pod(t.Context(), "v1", Wish{}); did != "take, uninstall, stop" || strings.Contains(f.read(config.DefaultPath), "other") {
+	if did, err := f.pod(t.Context(), "v1", Spec{}); did != "take, uninstall, stop" || strings.Contains(f.read(config.DefaultPath), "other") {
 		t.Errorf("did %q, %v", did, err)
 	}
 }
@@ -298,7 +315,7 @@ func TestOtherRootsAreNoHandover(t *testing.T) {
 // upgraded cleave would call itself.
 func TestAnUpgradeKeepsRedirectedSockets(t *testing.T) {
 	t.Parallel()
-	f, w := newFake(t), Wish{Flags: []string{"--redirect"}}
+	f, w := newFake(t), Spec{Flags: []string{"--redirect"}}
 	f.cut = func() {
 		if err := writeFile(filepath.Join(f.root, config.DefaultPath), []byte("version: 1\nruntime: {endpoint: /run/behind.sock}\n"), 0o600); err != nil {
 			t.Error(err)

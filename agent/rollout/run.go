@@ -33,7 +33,7 @@ type Options struct {
 	Leases int
 	// Config is the path of the configuration for the node.
 	Config string
-	Wish   Wish
+	Spec   Spec
 	// State is the file for the node's state, which the gateway reads. Without one the container ends after its attempt.
 	State string
 	// Pod and UID identify this pod, for events.
@@ -67,7 +67,7 @@ func Run(ctx context.Context, out io.Writer, o Options) error {
 	if o.State == "" {
 		return p.once(ctx)
 	}
-	if !o.Wish.Uninstall {
+	if !o.Spec.Uninstall {
 		p.check = func(ctx context.Context) error { return gateway.Installed(ctx, live.DefaultSocket) }
 	}
 	if err := p.stay(ctx); ctx.Err() == nil {
@@ -86,7 +86,7 @@ func (o Options) version() (version, error) {
 	if err := errors.Join(errConfig, errProgram); err != nil {
 		return nil, err
 	}
-	return newVersion(program, configuration, o.Wish)
+	return newVersion(program, configuration, o.Spec)
 }
 
 // withToken lends the node the pod's token for a change. [Apply] removes it too, since the pod may be gone by then.
@@ -129,7 +129,7 @@ func (r *reporter) report(ctx context.Context, s gateway.Rollout) {
 		}
 	}
 	waits := s.State == gateway.Queued || s.State == gateway.Stopped || s.State == gateway.Changing
-	if due := r.eventAt.IsZero() || s.State != gateway.Done && time.Since(r.eventAt) > eventEvery; due && !waits && r.Pod != "" && r.event(ctx, s) == nil {
+	if due := r.eventAt.IsZero() || s.State != gateway.Done && s.State != gateway.Unmanaged && time.Since(r.eventAt) > eventEvery; due && !waits && r.Pod != "" && r.event(ctx, s) == nil {
 		r.eventAt = time.Now()
 	}
 }
@@ -141,7 +141,7 @@ func (r *reporter) event(ctx context.Context, s gateway.Rollout) error {
 		Source:         corev1.EventSource{Component: gateway.EventSource, Host: r.Node}, FirstTimestamp: metav1.Now(), LastTimestamp: metav1.Now(), Count: 1,
 		Type: corev1.EventTypeWarning, Reason: string(s.State), Message: fmt.Sprintf("%.2000s", s.Message),
 	}
-	if s.State == gateway.Done {
+	if s.State == gateway.Done || s.State == gateway.Unmanaged {
 		e.Type = corev1.EventTypeNormal
 	}
 	body, err := json.Marshal(e)

@@ -3,11 +3,11 @@ package rollout
 import (
 	"context"
 	"fmt"
+	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/coreos/go-systemd/v22/dbus"
-	godbus "github.com/godbus/dbus/v5"
 
 	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/systemd"
@@ -22,6 +22,10 @@ const (
 
 // startUnit runs the new program on the node as a transient unit, and waits for its end.
 func startUnit(ctx context.Context) error {
+	program := filepath.Join(Dir, next, systemd.Executable)
+	if _, err := os.Stat(program); err != nil { // the change was interrupted when only its pods were left to do
+		program = filepath.Join(Dir, current, systemd.Executable)
+	}
 	for started := false; ; {
 		active, err := withSystemd(ctx, func(c *dbus.Conn) (bool, error) {
 			state, err := c.GetUnitPropertyContext(ctx, unit, "ActiveState")
@@ -38,9 +42,7 @@ func startUnit(ctx context.Context) error {
 			_, err = c.StartTransientUnitContext(ctx, unit, "fail", []dbus.Property{
 				dbus.PropDescription("Install, upgrade or uninstall cleave for its Helm chart"),
 				// SELinux does not let systemd itself run a program below /var/lib. env runs as an unconfined service, which may.
-				dbus.PropExecStart([]string{"/usr/bin/env", filepath.Join(Dir, next, systemd.Executable), "rollout", "--apply"}, true),
-				// The change may be killed while it has the kubelet stopped.
-				{Name: "OnFailure", Value: godbus.MakeVariant([]string{"kubelet.service"})},
+				dbus.PropExecStart([]string{"/usr/bin/env", program, "rollout", "--apply"}, true),
 			}, nil)
 			return true, err
 		})

@@ -24,9 +24,9 @@ something has undone.`,
 	flags.StringVar(&o.Node, "node", "", "this node's `name`")
 	flags.StringVar(&o.Namespace, "namespace", "", "the `namespace` of the leases")
 	flags.StringVar(&o.Config, "config", "", "the configuration `file` for the node")
-	flags.BoolVar(&o.Wish.Uninstall, "uninstall", false, "take cleave off the node")
-	flags.StringVar(&o.Wish.Attempt, "attempt", "", "any `text`; another one makes the node try again")
-	flags.BoolVar(&o.Wish.ReplacePods, "replace-pods", false, "evict or restart the pods that the change has to make anew")
+	flags.BoolVar(&o.Spec.Uninstall, "uninstall", false, "take cleave off the node")
+	flags.StringVar(&o.Spec.Attempt, "attempt", "", "any `text`; another one makes the node try again")
+	flags.BoolVar(&o.Spec.ReplacePods, "replace-pods", false, "evict or restart the pods that the change has to recreate")
 	flags.IntVar(&o.Leases, "leases", 0, "create leases until there are so many")
 	flags.StringVar(&o.State, "state", "", "keep running, and write the node's state to this `file`")
 	flags.StringVar(&o.Pod, "pod", "", "this pod's `name`, for events")
@@ -39,7 +39,7 @@ something has undone.`,
 		if o.Node == "" || o.Namespace == "" || o.Config == "" {
 			return errors.New("give --node, --namespace and --config; on a node use `cleave install`")
 		}
-		o.Wish.Flags = args
+		o.Spec.Flags = args
 		return rollout.Run(cmd.Context(), cmd.OutOrStdout(), o)
 	}
 	return cmd

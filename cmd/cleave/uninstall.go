@@ -22,9 +22,9 @@ were edited since the install, only the kubelet's endpoint is restored.
 
 It refuses while a container uses the split snapshotter, and deletes that
 snapshotter's image layers through containerd. --restart-pods is for the pods
-that a drain leaves, such as static ones: it stops the kubelet and removes their
-containers, and the kubelet then creates them again. It asks no disruption
-budget.
+that a drain leaves, such as static ones. It stops the kubelet and removes the
+containers of all pods on that snapshotter, also those of Jobs, and asks no
+disruption budget. The kubelet then creates them again.
 
 The state folder stays. --purge, now or later, also deletes the snapshotter's
 database and its files on both roots. It refuses if a snapshot is left, if
@@ -50,7 +50,7 @@ not create.`,
 		if restart {
 			restarts := &nodeinstall.Restarts{May: func(p nodeinstall.Pod) bool { restarted = append(restarted, p.String()); return true }}
 			in.Allow(restarts)
-			defer func() { err = errors.Join(err, restarts.Finish(cmd.Context())) }()
+			defer func() { err = errors.Join(err, restarts.StartKubelet(cmd.Context())) }()
 		}
 		plan, err := in.UninstallPlan(cmd.Context())
 		if len(restarted) > 0 {

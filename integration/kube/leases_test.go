@@ -105,7 +105,7 @@ func (c *cluster) testLeases(t *testing.T) {
 
 	// A node that is deleted frees its lease, but not the third in a row.
 	spot := c.leases(t, c.adminConfig(), "spot", coordinationv1.LeaseSpec{})
-	for i, want := range []string{"", "", "", "spot-2 failed: it was deleted while it changed"} {
+	for i, want := range []string{"", "", "", "spot-2 failed: it was deleted while it held a lease"} {
 		if why := waitsFor(t.Context(), spot, fmt.Sprint("spot-", i)); (why == "") != (want == "") || !strings.Contains(why, want) {
 			t.Fatalf("after %d deleted nodes: %q, want %q", i, why, want)
 		}

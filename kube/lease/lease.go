@@ -28,8 +28,8 @@ const (
 	Label = "cleave-cri.github.io/rollout"
 	// failedKey is the annotation with the reason of a failure.
 	failedKey = "cleave-cri.github.io/failed"
-	// overdue is how long a node may hold a lease before that counts as a failure. An attempt with
-	// all its checks and their undoing takes less.
+	// overdue is how long a node may hold a lease before that counts as a failure. An attempt takes
+	// minutes, unless several evictions and checks run into their limits.
 	overdue = 30 * time.Minute
 	// firstPause and lastPause bound the pause between two requests, which is a quarter of the wait so far.
 	// Each is shortened by up to a half at random, so that nodes that start together spread out.
@@ -180,7 +180,7 @@ func (l Leases) try(ctx context.Context, node string, create bool) error {
 		if len(all) == 0 {
 			return fmt.Errorf("namespace %s has no lease with the label %s", l.Namespace, Label)
 		}
-		open := slices.DeleteFunc(all, func(one Lease) bool { return one.Node != "" || !l.inUse(one) })
+		open := slices.DeleteFunc(all, func(one Lease) bool { return one.Node != "" || !l.withinCount(one) })
 		if len(open) == 0 {
 			return errAllHeld
 		}

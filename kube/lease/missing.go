@@ -23,8 +23,8 @@ const (
 	mostLost = 3
 )
 
-// inUse says that a lease is not one of an earlier, higher [Leases.Count].
-func (l Leases) inUse(one Lease) bool {
+// withinCount says that a lease is not one of an earlier, higher [Leases.Count].
+func (l Leases) withinCount(one Lease) bool {
 	number, err := strconv.Atoi(strings.TrimPrefix(one.Name, namePrefix))
 	return l.Count == 0 || err != nil || number < l.Count
 }
@@ -71,7 +71,7 @@ func (l Leases) freeLost(ctx context.Context, all []Lease, own string) (found bo
 				free(o)
 				metav1.SetMetaDataAnnotation(&o.ObjectMeta, lostKey, strconv.Itoa(lost))
 			} else {
-				fail(o, fmt.Sprintf("it was deleted while it changed, as were the %d nodes before it", lost-1))
+				fail(o, fmt.Sprintf("it was deleted while it held a lease, as were the %d nodes before it", lost-1))
 			}
 		})
 		if err != nil {

@@ -28,14 +28,15 @@ const (
 	Changing State = "Changing"
 	// Done: it has what the values say, and was seen to work.
 	Done State = "Done"
-	// Blocked: something is in the way. It is unchanged, and tries again.
+	// Blocked: something is in the way. Its cleave is unchanged, and it tries again.
 	Blocked State = "Blocked"
-	// Failed: it did not work with the values, and has gone back.
+	// Failed: it did not work with the values, and was rolled back if possible.
 	Failed State = "Failed"
-	// Undone: it was done, and cleave is no longer at work there.
+	// Undone: it was done, and cleave is no longer active there.
 	Undone State = "Undone"
-	// Unfit: its operating system can't have cleave.
-	Unfit State = "Unfit"
+	// Unfit: it can't have cleave. Unmanaged: it has one that is not the chart's.
+	Unfit     State = "Unfit"
+	Unmanaged State = "Unmanaged"
 )
 
 // Rollout is what the container rollout says of its node.
@@ -45,7 +46,7 @@ type Rollout struct {
 }
 
 // Ready says that the roll-out has nothing left to do on the node.
-func (r Rollout) Ready() bool { return r.State == Done || r.State == Unfit }
+func (r Rollout) Ready() bool { return r.State == Done || r.State == Unfit || r.State == Unmanaged }
 
 func readRollout(file string) Rollout {
 	var r Rollout

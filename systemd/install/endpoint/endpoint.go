@@ -245,7 +245,7 @@ const nodeadmFile = "/etc/eks/kubelet/environment"
 
 // gceFile is rewritten at each boot of a node of GKE, which has gceMark (kubernetes/kubernetes, cluster/gce/gci:
 // start-kubelet in configure-helper.sh).
-const gceFile, gceMark = "/etc/default/kubelet", "/home/kubernetes/kube-env"
+const gceFile, gceMark = "/etc/default/kubelet", "/etc/srv/kubernetes"
 
 // persistent is for a node that rewrites the effective place at each boot: a drop-in of the
 // kubelet's unit stays.

@@ -253,7 +253,7 @@ func TestRewrittenFiles(t *testing.T) {
 			"etc/eks/kubelet/environment": "NODEADM_KUBELET_ARGS=--config-dir=/etc/kubernetes/kubelet/config.json.d --config=/etc/kubernetes/kubelet/config.json", config: `{"containerRuntimeEndpoint": "` + old + `"}`,
 			"etc/kubernetes/kubelet/config.json.d/40-nodeadm.conf": `{"maxPods": 5}`,
 		},
-		"on GKE":    {"etc/default/kubelet": "NODEADM_KUBELET_ARGS=--container-runtime-endpoint=" + old, "home/kubernetes/kube-env": ""},
+		"on GKE":    {"etc/default/kubelet": "NODEADM_KUBELET_ARGS=--container-runtime-endpoint=" + old, "etc/srv/kubernetes/pki/ca-certificates.crt": ""},
 		"as a flag": {"etc/eks/kubelet/environment": "NODEADM_KUBELET_ARGS=--container-runtime-endpoint=" + old + " --v=2"},
 	} {
 		t.Run(name, func(t *testing.T) {
