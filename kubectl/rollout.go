@@ -45,7 +45,7 @@ func (c *Cluster) Rollout(ctx context.Context, w io.Writer, resume bool) error {
 			}
 		}
 	}
-	c.writeAttention(ctx, w)
+	c.writeAttention(ctx, w, all)
 	switch stopped := slices.ContainsFunc(all, func(l lease.Lease) bool { return l.Failed != "" }); {
 	case stopped && resume:
 		fmt.Fprintln(w, "The roll-out goes on within five minutes. A node that has failed tries again only for other values, or another rollout.attempt.")
@@ -58,7 +58,7 @@ func (c *Cluster) Rollout(ctx context.Context, w io.Writer, resume bool) error {
 }
 
 // writeAttention names the nodes that are blocked, undone or unfit, by the last event of each pod that the chart has now.
-func (c *Cluster) writeAttention(ctx context.Context, w io.Writer) {
+func (c *Cluster) writeAttention(ctx context.Context, w io.Writer, leases []lease.Lease) {
 	var events corev1.EventList
 	pods, err := c.gateways(ctx, "")
 	if err == nil {
@@ -75,6 +75,9 @@ func (c *Cluster) writeAttention(ctx context.Context, w io.Writer) {
 	}
 	slices.SortFunc(pods, func(a, b corev1.Pod) int { return strings.Compare(a.Spec.NodeName, b.Spec.NodeName) })
 	for _, p := range pods {
+		if slices.ContainsFunc(leases, func(l lease.Lease) bool { return l.Node == p.Spec.NodeName }) {
+			continue // it was named already
+		}
 		e := last[p.UID]
 		if s := gateway.State(e.Reason); s == gateway.Blocked || s == gateway.Undone || s == gateway.Unfit {
 			fmt.Fprintf(w, "%s is %s:\n  %s\n", p.Spec.NodeName, strings.ToLower(e.Reason), strings.ReplaceAll(e.Message, "\n", "\n  "))

@@ -12,11 +12,14 @@ import (
 	"strconv"
 	"time"
 
+	containersapi "github.com/containerd/containerd/api/services/containers/v1"
+	tasksapi "github.com/containerd/containerd/api/services/tasks/v1"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/internal/shell"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/systemd/install/endpoint"
 )
@@ -24,6 +27,8 @@ import (
 // What the kubelet writes on sandboxes and containers (k8s.io/kubelet/pkg/types; pkg/kubelet/kuberuntime/labels.go).
 const (
 	uidLabel         = "io.kubernetes.pod.uid"
+	namespaceLabel   = "io.kubernetes.pod.namespace"
+	nameLabel        = "io.kubernetes.pod.name"
 	sourceAnnotation = "kubernetes.io/config.source"
 	graceAnnotation  = "io.kubernetes.pod.terminationGracePeriod"
 )
@@ -46,6 +51,8 @@ type Pod struct {
 	OnSplit, Elsewhere bool
 
 	sandboxes []string
+	// leftovers are containers that only containerd's store has: the CRI has forgotten them, and they have no process.
+	leftovers []container
 }
 
 // String is namespace/name.
@@ -76,29 +83,53 @@ func (s *store) pods(ctx context.Context) (_ []Pod, others []string, _ error) {
 			Running: p.Running || ready[sandbox.GetId()], Static: source == "file" || source == "http", sandboxes: append(p.sandboxes, sandbox.GetId()),
 		}
 	}
-	running, err := s.runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{Filter: &runtimeapi.ContainerFilter{
-		State: &runtimeapi.ContainerStateValue{State: runtimeapi.ContainerState_CONTAINER_RUNNING},
-	}})
+	containers, err := s.runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{})
 	if err != nil {
-		return nil, nil, fmt.Errorf("list containerd's running containers: %w", err)
+		return nil, nil, fmt.Errorf("list the containers of containerd's pods: %w", err)
 	}
-	for _, c := range running.GetContainers() {
-		if p, known := pods[c.GetLabels()[uidLabel]]; known {
+	listed := map[string]bool{}
+	for _, c := range containers.GetContainers() {
+		listed[c.GetId()] = true
+		if p, known := pods[c.GetLabels()[uidLabel]]; known && c.GetState() == runtimeapi.ContainerState_CONTAINER_RUNNING {
 			p.Started = true
 			pods[p.UID] = p
 		}
 	}
 	for _, c := range all {
-		p, known := pods[c.GetLabels()[uidLabel]]
-		switch split := c.GetSnapshotter() == ctdconfig.Snapshotter; {
-		case known:
+		labels, split := c.GetLabels(), c.GetSnapshotter() == ctdconfig.Snapshotter
+		p, known := pods[labels[uidLabel]]
+		switch {
+		case known && len(p.sandboxes) > 0:
 			p.OnSplit, p.Elsewhere = p.OnSplit || split, p.Elsewhere || !split && ready[c.GetID()]
-			pods[p.UID] = p
-		case split:
-			others = append(others, "container "+c.GetID()+" in containerd's namespace "+c.namespace)
+			if split && !slices.Contains(p.sandboxes, c.GetID()) && !listed[c.GetID()] && !s.hasTask(ctx, c) {
+				p.leftovers = append(p.leftovers, c)
+			}
+		case !split:
+			continue
+		case labels[uidLabel] != "" && !s.hasTask(ctx, c): // its pod was deleted while containerd lacked the snapshotter
+			p = Pod{Namespace: labels[namespaceLabel], Name: labels[nameLabel], UID: labels[uidLabel], OnSplit: true, leftovers: append(p.leftovers, c)}
+		default:
+			others = append(others, c.describe())
+			continue
 		}
+		pods[p.UID] = p
 	}
 	return slices.SortedFunc(maps.Values(pods), func(a, b Pod) int { return cmp.Compare(a.String(), b.String()) }), others, nil
+}
+
+// hasTask reports whether a container has a process, or may have one.
+func (s *store) hasTask(ctx context.Context, c container) bool {
+	_, err := s.tasks.Get(withNamespace(ctx, c.namespace), &tasksapi.GetRequest{ContainerID: c.GetID()})
+	return status.Code(err) != codes.NotFound
+}
+
+// describe names a container that the kubelet does not manage, and says how to remove it.
+func (c container) describe() string {
+	of, ctr, id := "", "ctr -n "+shell.Quote(c.namespace), shell.Quote(c.GetID())
+	if name := c.GetLabels()[nameLabel]; name != "" {
+		of = " of the former pod " + c.GetLabels()[namespaceLabel] + "/" + name
+	}
+	return fmt.Sprintf("a container%[1]s that the kubelet does not know (%[2]s tasks rm -f %[3]s; %[2]s containers rm %[3]s)", of, ctr, id)
 }
 
 // Restart stops pods, each container within its grace period. The kubelet then starts them again, if their restart policy says so.
@@ -205,6 +236,11 @@ func (r *Restarts) vacate(ctx context.Context, s *store) error {
 		for _, id := range p.sandboxes {
 			if _, err := s.runtime.RemovePodSandbox(ctx, &runtimeapi.RemovePodSandboxRequest{PodSandboxId: id}); err != nil {
 				return fmt.Errorf("remove the containers of pod %s: %w", p, err)
+			}
+		}
+		for _, c := range p.leftovers {
+			if _, err := s.users.Delete(withNamespace(ctx, c.namespace), &containersapi.DeleteContainerRequest{ID: c.GetID()}); err != nil && status.Code(err) != codes.NotFound {
+				return fmt.Errorf("remove a leftover container of pod %s: %w", p, err)
 			}
 		}
 	}

@@ -94,6 +94,18 @@ func (i *Installer) Touched() bool {
 	return !errors.Is(err, install.ErrNotInstalled) || i.installer().Ready() != nil
 }
 
+// Recover undoes an interrupted run, and says whether that has restored an install. It completes an install instead if pods
+// have started on its split snapshotter.
+func (i *Installer) Recover(ctx context.Context) (uninstalling bool, err error) {
+	installing := i.installer().Installing()
+	if pods, _, _ := i.Pods(ctx); installing && slices.ContainsFunc(pods, func(p Pod) bool { return p.OnSplit }) { //nolint:errcheck // then none runs
+		_, err := i.forced().Redo(ctx)
+		return false, err
+	}
+	found, err := i.forced().Revert(ctx)
+	return found && !installing && i.Touched(), err
+}
+
 // TakeBack uninstalls cleave from a node that does not work, and so checks nothing on the way. If
 // that fails, it starts the pass-through. With keepSnapshotter it is [Installer.UninstallProxy].
 func (i *Installer) TakeBack(ctx context.Context, why error, keepSnapshotter bool) error {

@@ -13,6 +13,7 @@ import (
 	leasesapi "github.com/containerd/containerd/api/services/leases/v1"
 	namespacesapi "github.com/containerd/containerd/api/services/namespaces/v1"
 	snapshotsapi "github.com/containerd/containerd/api/services/snapshots/v1"
+	tasksapi "github.com/containerd/containerd/api/services/tasks/v1"
 	"github.com/containerd/errdefs"
 	"github.com/containerd/errdefs/pkg/errgrpc"
 	"google.golang.org/grpc"
@@ -41,6 +42,7 @@ type store struct {
 	content    contentapi.ContentClient
 	snapshots  snapshotsapi.SnapshotsClient
 	leases     leasesapi.LeasesClient
+	tasks      tasksapi.TasksClient
 	runtime    runtimeapi.RuntimeServiceClient
 	images     runtimeapi.ImageServiceClient
 }
@@ -59,7 +61,8 @@ func newStore(conn *grpc.ClientConn) *store {
 	return &store{
 		namespaces: namespacesapi.NewNamespacesClient(conn), users: containersapi.NewContainersClient(conn),
 		content: contentapi.NewContentClient(conn), snapshots: snapshotsapi.NewSnapshotsClient(conn),
-		leases: leasesapi.NewLeasesClient(conn), runtime: runtimeapi.NewRuntimeServiceClient(conn), images: runtimeapi.NewImageServiceClient(conn),
+		leases: leasesapi.NewLeasesClient(conn), tasks: tasksapi.NewTasksClient(conn),
+		runtime: runtimeapi.NewRuntimeServiceClient(conn), images: runtimeapi.NewImageServiceClient(conn),
 	}
 }
 

@@ -21,6 +21,8 @@ import (
 type node interface {
 	// installed reports whether `cleave install` has a record, or was interrupted.
 	installed() bool
+	// recover ends an interrupted install or uninstall, and says whether it has undone the latter.
+	recover(ctx context.Context) (uninstalling bool, _ error)
 	// admit returns why the node can't have a configuration.
 	admit(ctx context.Context, cfg config.Config) error
 	// mend restores what other programs have undone of an install. During a bypass it fails, unless despiteBypass is set.
@@ -39,7 +41,7 @@ type node interface {
 	finish(ctx context.Context, interrupted bool) (string, error)
 }
 
-const redirectFlag = "--redirect"
+const redirectFlag, splitFlag = "--redirect", "--snapshotter=split"
 
 // Apply makes the change that a pod has prepared, and records its outcome. It runs on the node.
 func Apply(ctx context.Context, out io.Writer) error {
@@ -111,7 +113,7 @@ func (c change) way() way {
 		return reinstall
 	case slices.Equal(c.before.Flags, c.now.Flags) && c.same(ofInstall):
 		return handover
-	case slices.Contains(c.now.Flags, "--snapshotter=split") && !slices.Contains(c.now.Flags, redirectFlag) && slices.Equal(others(c.before), others(c.now)) && c.same(ofRoots):
+	case slices.Contains(c.now.Flags, splitFlag) && !slices.Contains(c.now.Flags, redirectFlag) && slices.Equal(others(c.before), others(c.now)) && c.same(ofRoots):
 		return reinstallProxy
 	}
 	return reinstall
@@ -156,10 +158,10 @@ func (c change) apply(ctx context.Context, a attempt, begin func() error) (outco
 	case a.Began && c.now.Uninstall && c.from == nil:
 		return uninstalled, nil
 	}
-	how := c.way()
 	if a.Began {
-		return "", c.goBack(ctx, how, errors.New("the change was interrupted, as by a reboot"))
+		return c.afterInterruption(ctx)
 	}
+	how := c.way()
 	if err := c.prepare(ctx, a, how); err != nil {
 		return "", err
 	}
@@ -193,6 +195,31 @@ func (c change) apply(ctx context.Context, a attempt, begin func() error) (outco
 		return "", c.goBack(ctx, how, err)
 	}
 	return "cleave was installed", c.keep()
+}
+
+// afterInterruption rolls the change back. It does not if that would take the split snapshotter from the pods that have started
+// since, and the node works.
+func (c change) afterInterruption(ctx context.Context) (outcome string, _ error) {
+	why := errors.New("the change was interrupted, as by a reboot")
+	uninstalling, err := c.node.recover(ctx)
+	if uninstalling && err == nil && c.from != nil && c.has(c.from) {
+		return "", block(fmt.Errorf("%w, and the node has the version before again", why))
+	}
+	how := c.way()
+	if err == nil && how == reinstall && slices.Contains(c.now.Flags, splitFlag) && !c.now.Uninstall && c.node.installed() && c.has(c.to) {
+		if err = c.node.upgrade(ctx, false); err == nil {
+			return "cleave was installed", c.keep()
+		}
+	}
+	return "", c.goBack(ctx, how, errors.Join(why, err))
+}
+
+// has reports whether the node has the program and the configuration of a version.
+func (c change) has(v version) bool {
+	return !slices.ContainsFunc([]string{config.DefaultPath, systemd.Executable}, func(path string) bool {
+		now, err := os.ReadFile(filepath.Join(c.root, path))
+		return err != nil || !bytes.Equal(now, v[path])
+	})
 }
 
 // upgradeProgram hands over to the new program with the old settings, and returns that version. An older program could not

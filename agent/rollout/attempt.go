@@ -75,7 +75,7 @@ func (a attempt) state() gateway.Rollout {
 	if s, ok := map[string]gateway.State{done: gateway.Done, blocked: gateway.Blocked, unfit: gateway.Unfit, unmanaged: gateway.Unmanaged}[a.State]; ok {
 		return gateway.Rollout{State: s, Message: a.Outcome}
 	}
-	return gateway.Rollout{State: gateway.Failed, Message: a.Outcome + "\nThis node does not try the same version again. `journalctl -u " + unit + "` there has each step"}
+	return gateway.Rollout{State: gateway.Failed, Message: a.Outcome + "\nThis node does not try the same version again, unless you change rollout.attempt. `journalctl -u " + unit + "` there has each step"}
 }
 
 func readAttempt(dir string) (a attempt, _ error) {

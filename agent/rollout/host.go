@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -66,7 +67,7 @@ func (h *host) run(ctx context.Context, command ...string) error {
 	cmd.Stdout, cmd.Stderr = h.out, io.MultiWriter(h.out, &said)
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // an install then undoes itself
 	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("%s %s: %w: %s", filepath.Base(command[0]), command[1], err, strings.TrimSpace(said.String()))
+		return fmt.Errorf("%s %s: %s", filepath.Base(command[0]), command[1], cmp.Or(strings.TrimPrefix(strings.TrimSpace(said.String()), "cleave: "), err.Error()))
 	}
 	return nil
 }
@@ -78,6 +79,14 @@ func isActive(ctx context.Context, unit string) bool {
 func (h *host) installed() bool {
 	in, _, err := h.installer()
 	return err == nil && in.Touched()
+}
+
+func (h *host) recover(ctx context.Context) (uninstalling bool, _ error) {
+	in, _, err := h.installer()
+	if err != nil {
+		return false, err
+	}
+	return in.Recover(ctx)
 }
 
 func (h *host) admit(ctx context.Context, cfg config.Config) error {

@@ -63,6 +63,8 @@ func (f *fake) upgrade(ctx context.Context, _ bool) error     { return f.works(c
 func (f *fake) renew(context.Context, bool) string            { f.whileRenewing(); return "" }
 func (f *fake) finish(context.Context, bool) (string, error)  { return "", nil }
 
+func (f *fake) recover(context.Context) (bool, error) { return false, nil }
+
 func (f *fake) mend(context.Context, []string, bool) error {
 	if f.undone {
 		f.did, f.undone = append(f.did, "mend"), false

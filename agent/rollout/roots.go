@@ -16,6 +16,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/snapshotter"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/snapshot/split/fence"
 )
 
 // missing are a folder and its parents as far as they don't exist, the outermost first.
@@ -26,8 +27,19 @@ func missing(folder string) []string {
 	return append(missing(filepath.Dir(folder)), folder)
 }
 
-// checkRoots refuses to create a root on the filesystem of the other one: that is what a disk looks like that is not mounted.
+// checkRoots refuses a root with others' files. It also refuses to create one on the filesystem of the other: that is what a
+// disk looks like that is not mounted.
 func checkRoots(s config.Snapshotter) error {
+	for _, root := range []string{s.ImageRoot, s.ContainerRoot} {
+		entries, err := os.ReadDir(root)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("look at the root %s: %w", root, err)
+		}
+		entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "lost+found" })
+		if len(entries) > 0 && !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == fence.MarkerName }) {
+			return fmt.Errorf("the root %s is not empty, it has %q: name a new folder below it in the value roots", root, entries[0].Name())
+		}
+	}
 	layout, err := fsstats.NewProber().Resolve(map[fsstats.Role]string{fsstats.ImageFS: s.ImageRoot, fsstats.ContainerFS: s.ContainerRoot})
 	if err == nil && layout.SameFilesystem(fsstats.ImageFS, fsstats.ContainerFS) && len(missing(s.ImageRoot))+len(missing(s.ContainerRoot)) > 0 {
 		return fmt.Errorf("the roots %s and %s would be on the same filesystem: mount the other disk, or correct the value roots", s.ImageRoot, s.ContainerRoot)

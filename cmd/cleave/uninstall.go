@@ -57,7 +57,7 @@ not create.`,
 			plan.Notes = append(plan.Notes, "these pods are restarted: "+strings.Join(restarted, ", "))
 		}
 		switch {
-		case errors.Is(err, nodeinstall.ErrInUse):
+		case errors.Is(err, nodeinstall.ErrInUse) && !restart:
 			return fmt.Errorf("%w\nNothing was changed. Drain the node (kubectl drain), and add --restart-pods for the pods that are left", err)
 		case purge && errors.Is(err, install.ErrNotInstalled):
 			// An earlier run has uninstalled it.

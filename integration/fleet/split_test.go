@@ -67,6 +67,8 @@ func TestSplit(t *testing.T) {
 		contains(t, r.says(t, "worker is blocked", "rollout"), "mode crio can't work here", "is not stopped")
 		set(t, "roots.images=/mnt/none")
 		r.says(t, "would be on the same filesystem", "rollout")
+		set(t, "roots.images=/mnt/a,roots.containers=/etc")
+		r.says(t, "the root /etc is not empty", "rollout")
 		worker.sh(t, kubeletUsesCleave+"\ntest ! -e /mnt/none")
 	})
 	part(t, "two disks in mode crio", func(t *testing.T) {

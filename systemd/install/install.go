@@ -51,6 +51,12 @@ func (i Installer) Ready() error {
 	return explain(err)
 }
 
+// Installing reports whether an install was interrupted, as opposed to an uninstall or nothing.
+func (i Installer) Installing() bool {
+	kind, err := transaction.Unfinished(i.Place)
+	return err == nil && kind == kindInstall
+}
+
 // Run executes a plan of [Make] or [Installer.Undo]. If a step fails, everything is restored
 // ([transaction.Failure]).
 func (i Installer) Run(ctx context.Context, p Plan) (err error) {
@@ -100,12 +106,22 @@ func (i Installer) run(ctx context.Context, t *transaction.Transaction, kind str
 
 // Resume completes an interrupted transaction, after a power cut for example. It reports whether
 // there was one.
-func (i Installer) Resume(ctx context.Context) (found bool, err error) {
+func (i Installer) Resume(ctx context.Context) (found bool, err error) { return i.resume(ctx, false) }
+
+// Redo is [Installer.Resume] also for a transaction that had begun to undo itself, as at a shutdown.
+func (i Installer) Redo(ctx context.Context) (found bool, err error) { return i.resume(ctx, true) }
+
+func (i Installer) resume(ctx context.Context, turn bool) (found bool, err error) {
 	t, err := transaction.Resume(i.Place, i.Tell)
 	if err != nil || t == nil {
 		return false, err
 	}
 	defer func() { err = errors.Join(err, t.Close()) }()
+	if turn {
+		if err := t.Turn(); err != nil {
+			return true, err
+		}
+	}
 	return true, i.run(ctx, t, t.Record().Kind)
 }
 

@@ -55,3 +55,31 @@ func TestAnotherModeBesideTheSnapshotter(t *testing.T) {
 		})
 	}
 }
+
+// TestRedo: an install whose rollback has failed halfway, as at a shutdown, can still be completed and then uninstalled.
+func TestRedo(t *testing.T) {
+	t.Parallel()
+	for name, s := range shapes() {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			whole, n := newNode(t, s.files), newNode(t, s.files)
+			before := n.files()
+			if err := whole.installer().Run(t.Context(), whole.plan()); err != nil {
+				t.Fatal(err)
+			}
+			n.onAction = func() { n.failAt = max(len(whole.did), len(n.did)) } // the last action, and all after it
+			if n.installer().Run(t.Context(), n.plan()) == nil || !n.installer().Installing() {
+				t.Fatal("it was not interrupted")
+			}
+			n.onAction, n.failAt = nil, 0
+			if found, err := n.installer().Redo(t.Context()); !found || err != nil {
+				t.Fatal(found, err)
+			}
+			n.same(whole.files(), "after the redo")
+			if err := n.installer().Run(t.Context(), n.undo()); err != nil {
+				t.Fatal(err)
+			}
+			n.same(before, "after the uninstall")
+		})
+	}
+}

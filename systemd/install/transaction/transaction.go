@@ -343,6 +343,18 @@ func (t *Transaction) Run(ctx context.Context, p Performer, keepAs, forget strin
 	return t.finish(keepAs, forget)
 }
 
+// Turn makes [Transaction.Run] do the steps of an interrupted transaction again that were being undone.
+func (t *Transaction) Turn() error {
+	for i, s := range t.states {
+		if s == undoing || s == undone {
+			if err := t.mark(i, waiting); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 func (t *Transaction) forward(ctx context.Context, p Performer, s Step) error {
 	if s.Edit != nil {
 		if err := t.store.apply(*s.Edit); err != nil {
