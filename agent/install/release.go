@@ -22,6 +22,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/agent/upstream"
+	"github.com/cleave-cri/cleave/internal/shell"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 )
 
@@ -181,15 +182,23 @@ func (s *store) release(ctx context.Context) error {
 		if err := s.unlabel(withNamespace(ctx, space)); err != nil {
 			return fmt.Errorf("remove the labels from the images of %s: %w", space, err)
 		}
+		refused := false
 		for _, info := range childrenFirst(layers[space]) {
 			_, err := s.snapshots.Remove(withNamespace(ctx, space), &snapshotsapi.RemoveSnapshotRequest{Snapshotter: ctdconfig.Snapshotter, Key: info.GetName()})
-			// containerd's own garbage collection may be faster, now that the labels are removed.
-			if err := errgrpc.ToNative(err); err != nil && !errdefs.IsNotFound(err) {
+			// containerd's own garbage collection may be faster, now that the labels are removed. Only that removes a layer whose
+			// child it has collected before: it leaves the link to the child (core/metadata/gc.go, remove).
+			switch err := errgrpc.ToNative(err); {
+			case errdefs.IsFailedPrecondition(err):
+				refused = true
+			case err != nil && !errdefs.IsNotFound(err):
 				return fmt.Errorf("remove the snapshot %s of %s: %w", info.GetName(), space, err)
 			}
 		}
 		if err := s.collect(withNamespace(ctx, space)); err != nil {
 			return fmt.Errorf("run containerd's garbage collection in %s: %w", space, err)
+		}
+		if left, err := s.list(withNamespace(ctx, space)); refused && (err != nil || len(left) > 0) {
+			return errors.Join(fmt.Errorf("containerd keeps %d snapshots of %s: `ctr -n %s leases ls` may show why", len(left), space, shell.Quote(space)), err)
 		}
 	}
 	return nil
