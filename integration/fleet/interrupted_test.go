@@ -35,6 +35,12 @@ func TestInterrupted(t *testing.T) {
 		n.sh(t, "cp /run/config.toml /etc/containerd; systemctl restart containerd")
 		r.rolledOut(t)
 	})
+	part(t, "an uninstall by hand", func(t *testing.T) {
+		contains(t, n.sh(t, "cleave uninstall --yes --restart-pods"), "these pods are restarted", "default/agent-")
+		n.until(t, "the chart has installed it again", kubeletUsesCleave)
+		r.kubectl(t, "delete pods -l app=web") // so that one uses the split snapshotter again
+		r.kubectl(t, "wait --for=condition=Ready --timeout=2m pods -l app=web")
+	})
 	part(t, "the uninstall is killed while the kubelet is stopped", func(t *testing.T) {
 		set(t, "uninstall=true,rollout.replacePods=true")
 		n.sh(t, `until systemctl is-active --quiet cleave-rollout && [ "$(systemctl is-active kubelet)" = inactive ]; do sleep 0.1; done

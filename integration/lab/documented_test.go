@@ -110,6 +110,7 @@ func elsewhere() map[string][2]string {
 		"cleave install --yes --resume":             {"systemd/install/install_test.go", "Resume"},
 		"cleave uninstall --yes":                    {systemd, `"uninstall", "--yes"`},
 		"cleave uninstall --purge":                  {"snapshot/split/purge_test.go", "TestPurge"},
+		"cleave uninstall --yes --restart-pods":     {"integration/fleet/interrupted_test.go", "cleave uninstall --yes --restart-pods"},
 		"cleave bypass --off":                       {systemd, `"bypass", "--off"`},
 		"cleave explain":                            {"integration/lab/documented_test.go", "cleave explain FILE"},
 		"cleave replay":                             {"integration/lab/documented_test.go", "cleave replay FILE"},

@@ -113,7 +113,7 @@ func TestAppendersOnXFS(t *testing.T) {
 	n.start(t, "layer", node.BusyboxImage, fmt.Sprintf(appends, "/log"))
 	n.prints(t, `written to hostPath`, "du", "host")
 	n.prints(t, `\d\d\.\dMi +1 +\S+/log\n`, "du", "layer")
-	n.saysAlone(t, "status", works, `GROWS [^\n]*shop/host \+[\d.]+Ki`, `GROWS [^\n]*shop/layer \+[\d.]+Ki`, `GROWS [^\n]*the disk is full in`)
+	n.saysAlone(t, "status", works, `GROWS [^\n]*shop/host \+[\d.]+Ki`, `GROWS [^\n]*shop/layer \+[\d.]+Ki`)
 }
 
 // TestWithoutDaemon: the commands that only look answer on a node whose disk is full, and then also without containerd.

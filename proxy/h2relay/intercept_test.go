@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -303,7 +304,7 @@ func TestInterceptedErrors(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := cs.SendMsg([]byte("a")); err != nil {
+		if err := cs.SendMsg([]byte("a")); err != nil && !errors.Is(err, io.EOF) { // the server may have ended the call already
 			t.Fatal(err)
 		}
 		for range answers {
