@@ -198,13 +198,13 @@ func (n pluginNode) viewsUntil(signal os.Signal) {
 	must(n.t, cmd.Start())
 	var link []string
 	for lines := bufio.NewScanner(stdout); link == nil && lines.Scan(); {
-		link = regexp.MustCompile(`http://localhost:(\d+)(/\S+)`).FindStringSubmatch(lines.Text())
+		link = regexp.MustCompile(`http://127\.0\.0\.1:(\d+)(/\S+)`).FindStringSubmatch(lines.Text())
 	}
 	if link == nil {
 		n.t.Fatal("kubectl cleave view prints no link: ", cmd.Wait())
 	}
 	n.await("the page names the pod", func() error {
-		fetch := n.b.Outside("bash", "-c", `exec 3<>/dev/tcp/127.0.0.1/$0; printf 'GET %s HTTP/1.0\r\nHost: localhost\r\n\r\n' "$1" >&3; cat <&3`, link[1], link[2])
+		fetch := n.b.Outside("bash", "-c", `exec 3<>/dev/tcp/127.0.0.1/$0; printf 'GET %s HTTP/1.0\r\nHost: 127.0.0.1:%s\r\n\r\n' "$1" "$0" >&3; cat <&3`, link[1], link[2])
 		if out, err := exec.CommandContext(n.t.Context(), fetch[0], fetch[1:]...).Output(); err != nil || !strings.Contains(string(out), "full/thumbs") {
 			return fmt.Errorf("%v: %.300s", err, out) //nolint:errorlint // it may be nil
 		}
