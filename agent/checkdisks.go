@@ -29,7 +29,7 @@ func checkDisks(ctx context.Context, cfg config.Config, locate locateFunc, k *ku
 	s.Kubelet = view.KubeletOf(node.KubeletOn(k, fsstats.Layout{Places: s.Roles}))
 	r := judgeDisks(s, time.Now())
 	// A kubelet's default thresholds are a guess without a kubelet, and alone only a reason to warn.
-	if s.Kubelet.Thresholds = nil; k == nil && r.Level == doctor.Fail && judgeDisks(s, time.Now()).Level != doctor.Fail {
+	if k == nil && r.Level == doctor.Fail && len(view.Shortages(s.Filesystems, nil)) == 0 && s.RecentFailure(time.Now()) == nil {
 		r.Level = doctor.Warn
 	}
 	return r

@@ -11,7 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -64,12 +63,6 @@ func get(ctx context.Context, r *rest.Request, into any) error {
 	}
 	return json.Unmarshal(body, into)
 }
-
-// rpcError is how gRPC begins an error, which kubelets pass on.
-var rpcError = regexp.MustCompile(`rpc error: code = \w+ desc = `)
-
-// Plain is a message of the cluster without gRPC's words.
-func Plain(message string) string { return rpcError.ReplaceAllString(message, "") }
 
 // errMayNot begins the error for a missing right.
 var errMayNot = errors.New("you may not")
@@ -167,7 +160,7 @@ func notServing(p corev1.Pod) error {
 		return nil
 	}
 	logs := fmt.Sprintf("kubectl logs -n %s %s -c rollout", p.Namespace, p.Name)
-	for _, s := range p.Status.InitContainerStatuses {
+	for _, s := range p.Status.InitContainerStatuses { // in older charts rollout is an init container
 		switch last := cmp.Or(s.State.Terminated, s.LastTerminationState.Terminated); {
 		case s.State.Running != nil && last == nil:
 			return errors.New("its pod is waiting for a lease, or changing the node: " + logs)

@@ -54,7 +54,7 @@ func (c *Cluster) summary(ctx context.Context, node string) (s summary, _ error)
 	switch err := ask("stats/summary", &s); {
 	case forbidden(err):
 		return s, errNoProxy
-	case err != nil && rpcError.MatchString(err.Error()):
+	case err != nil && page.WithoutRPC(err.Error()) != err.Error():
 		return s, errors.New("its kubelet gets no figures from the container runtime: run `cleave` on the node")
 	case err != nil:
 		return s, fmt.Errorf("its kubelet reports no figures: %w", err)

@@ -113,11 +113,12 @@ func (i *Installer) TakeBack(ctx context.Context, why error, keepSnapshotter boo
 	if _, err := i.forced().Revert(ctx); err != nil || !i.Touched() {
 		return err // an interrupted run
 	}
-	p, err := i.forced().UndoProxy()
+	plan := i.forced().UndoProxy
 	if !keepSnapshotter {
 		users, _ := i.users(ctx) //nolint:errcheck // a containerd that does not answer is a reason to go on
-		p, err = i.forced().Undo(users)
+		plan = func() (install.Plan, error) { return i.forced().Undo(users) }
 	}
+	p, err := plan()
 	if err == nil {
 		err = i.forced().Run(ctx, p)
 	}

@@ -17,16 +17,22 @@ import (
 // Undone lists what `cleave install` has set up and is no longer in effect. k is the running kubelet and images the runtime's
 // folder of images; they are nil and empty while unknown.
 func Undone(cfg config.Config, k *kubelet.Settings, images string) (out []string) {
+	bypassed := ""
+	if k != nil {
+		bypassed = bypasses(*k, cfg.Listen.Endpoint.String())
+	}
+	elsewhere := cfg.Snapshotter.Enabled() && images != "" && filepath.Clean(images) != filepath.Clean(cfg.Snapshotter.ImageRoot)
+	if bypassed == "" && !elsewhere {
+		return nil // each scrape asks, so a node that works does not read the record
+	}
 	r, err := (&Installer{cfg: cfg, out: io.Discard}).record()
 	if err != nil {
 		return nil
 	}
-	if k != nil && r.Note["kubelet"] != "" {
-		if why := bypasses(*k, cfg.Listen.Endpoint.String()); why != "" {
-			out = append(out, why)
-		}
+	if bypassed != "" && r.Note["kubelet"] != "" {
+		out = append(out, bypassed)
 	}
-	if images != "" && edited(r.Steps, ctdconfig.DefaultDropIn) != "" && filepath.Clean(images) != filepath.Clean(cfg.Snapshotter.ImageRoot) {
+	if elsewhere && edited(r.Steps, ctdconfig.DefaultDropIn) != "" {
 		out = append(out, "containerd unpacks images to "+images+", and does not use the split snapshotter")
 	}
 	return out
@@ -51,11 +57,17 @@ func (i *Installer) Undone(ctx context.Context) []string {
 
 // bypasses says which calls of a kubelet don't go to an endpoint; empty if all do.
 func bypasses(k kubelet.Settings, wanted string) string {
-	switch images := k.EffectiveImageEndpoint(); {
-	case !sameSocket(k.RuntimeEndpoint.Value, wanted):
+	if !sameSocket(k.RuntimeEndpoint.Value, wanted) {
 		return fmt.Sprintf("the kubelet runs with %s (%s) instead of %s", k.RuntimeEndpoint.Value, k.RuntimeEndpoint.From, wanted)
-	case !sameSocket(images, wanted):
-		return fmt.Sprintf("the kubelet's calls for images go to %s (%s), past cleave: %s", images, k.ImageEndpoint.From, endpoint.ImageRemedy(images))
 	}
-	return ""
+	return ImagesBypass(k)
+}
+
+// ImagesBypass says that a kubelet has a separate endpoint for images, and what to do about it; empty if it has none.
+func ImagesBypass(k kubelet.Settings) string {
+	images := k.EffectiveImageEndpoint()
+	if sameSocket(images, k.RuntimeEndpoint.Value) {
+		return ""
+	}
+	return fmt.Sprintf("the kubelet's calls for images go to %s (%s), past cleave: %s", images, k.ImageEndpoint.From, endpoint.ImageRemedy(images))
 }

@@ -242,3 +242,9 @@ func Roughly(seconds float64) string {
 	}
 	return fmt.Sprintf("%.0f days", seconds/(24*3600))
 }
+
+// rpcPrefix is how gRPC begins an error.
+var rpcPrefix = regexp.MustCompile(`rpc error: code = \w+ desc = `)
+
+// WithoutRPC removes gRPC's prefix from the errors in a text, which kubelets and older cleaves pass on as they are.
+func WithoutRPC(text string) string { return rpcPrefix.ReplaceAllString(text, "") }

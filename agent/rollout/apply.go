@@ -71,8 +71,9 @@ func (c change) run(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return err // the node shuts down, and the next pod has it go back
 	}
-	if err == nil && outcome != notHere && outcome != uninstalled {
-		outcome += c.node.renew(ctx, c.spec().ReplacePods)
+	if spec, hasCleave := c.spec(); err == nil && hasCleave {
+		// A mend comes at any time, without an operator at hand, so it only names the pods.
+		outcome += c.node.renew(ctx, spec.ReplacePods && !a.mends())
 	}
 	replaced, unfinished := c.node.finish(ctx, interrupted)
 	if ctx.Err() != nil {
@@ -83,14 +84,13 @@ func (c change) run(ctx context.Context) error {
 	return errors.Join(err, unfinished, a.write(c.dir), drop(filepath.Join(c.dir, next)))
 }
 
-// spec is that of the version that the node has.
-func (c change) spec() (w Spec) {
-	_ = readJSON(filepath.Join(c.dir, current, specFile), &w) //nolint:errcheck // then it allows nothing
-	return w
+// spec is that of the version that the node has, if it has one.
+func (c change) spec() (w Spec, found bool) {
+	err := readJSON(filepath.Join(c.dir, current, specFile), &w)
+	return w, err == nil
 }
 
-// Outcomes that leave no cleave on the node.
-const notHere, uninstalled = "cleave is not on this node", "cleave was uninstalled"
+const uninstalled = "cleave was uninstalled"
 
 // A way is how a node gets from one version to the next.
 type way int
@@ -121,10 +121,11 @@ func (c change) way() way {
 
 // prepare returns why the node has to stay as it is. It may mend the node and evict pods.
 func (c change) prepare(ctx context.Context, a attempt, how way) error {
-	if c.from == nil && (c.node.installed() || c.inTheWay() != "" && c.now.Uninstall) {
+	switch file := c.inTheWay(); {
+	case c.from != nil:
+	case c.node.installed() || file != "" && c.now.Uninstall:
 		return unchanged{unmanaged, errors.New("the node is unchanged, because its cleave is not from this chart")}
-	}
-	if file := c.inTheWay(); c.from == nil && file != "" {
+	case file != "":
 		return block(fmt.Errorf("the node is unchanged, because it has %s, which is not from this chart: remove the file, or the package that owns it", file))
 	}
 	if !c.now.Uninstall {
@@ -170,7 +171,7 @@ func (c change) apply(ctx context.Context, a attempt, begin func() error) (outco
 	}
 	switch {
 	case c.now.Uninstall && c.from == nil:
-		return notHere, nil
+		return "cleave is not on this node", nil
 	case how == handover && a.mends():
 		return "cleave was mended", c.upgrade(ctx, c.to)
 	case how == handover:

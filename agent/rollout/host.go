@@ -21,7 +21,6 @@ import (
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/systemd"
-	"github.com/cleave-cri/cleave/systemd/install/endpoint"
 )
 
 // host is the node that this process runs on.
@@ -97,8 +96,10 @@ func (h *host) admit(ctx context.Context, cfg config.Config) error {
 	if err != nil {
 		return err
 	}
-	if k, err := in.Kubelet(ctx); err == nil && cfg.Mode != config.ModeObserve && endpoint.Socket(k.EffectiveImageEndpoint()) != endpoint.Socket(k.RuntimeEndpoint.Value) {
-		return unchanged{unfit, fmt.Errorf("the kubelet's calls for images go to %s, past cleave: %s", k.ImageEndpoint.Value, endpoint.ImageRemedy(k.ImageEndpoint.Value))}
+	if k, err := in.Kubelet(ctx); err == nil && cfg.Mode != config.ModeObserve {
+		if why := nodeinstall.ImagesBypass(k); why != "" {
+			return unchanged{unfit, errors.New(why)}
+		}
 	}
 	if !cfg.Snapshotter.Enabled() {
 		return nil

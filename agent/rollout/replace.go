@@ -195,7 +195,7 @@ func (h *host) renew(ctx context.Context, replace bool) string {
 	if len(pods) == 0 {
 		return ""
 	} else if !replace {
-		return old + " (rollout.replacePods does that): " + nameAll(pods)
+		return old + " (a roll-out with rollout.replacePods does that): " + nameAll(pods)
 	}
 	api, _ := in.APIServer(ctx) //nolint:errcheck // then its pods are refused
 	plan := planReplacement(ctx, api, pods)

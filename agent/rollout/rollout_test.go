@@ -32,6 +32,8 @@ type fake struct {
 	// cut, if set, is called in the next install or upgrade.
 	cut           func()
 	whileRenewing func()
+	// replaced counts how often older pods were to be replaced.
+	replaced int
 }
 
 func newFake(t *testing.T) *fake {
@@ -60,8 +62,14 @@ func (f *fake) installed() bool                               { return f.isOn }
 func (f *fake) admit(context.Context, config.Config) error    { return f.refusal }
 func (f *fake) install(ctx context.Context, _ []string) error { return f.works(ctx, "install") }
 func (f *fake) upgrade(ctx context.Context, _ bool) error     { return f.works(ctx, "upgrade") }
-func (f *fake) renew(context.Context, bool) string            { f.whileRenewing(); return "" }
 func (f *fake) finish(context.Context, bool) (string, error)  { return "", nil }
+
+func (f *fake) renew(_ context.Context, replace bool) string {
+	if f.whileRenewing(); replace {
+		f.replaced++
+	}
+	return ""
+}
 
 func (f *fake) recover(context.Context) (bool, error) { return false, nil }
 
@@ -162,6 +170,18 @@ func TestAPodThatStays(t *testing.T) {
 			if did, states := f.stays(step.program, Spec{}, 100*time.Second); did != step.did || states != step.states {
 				t.Fatalf("step %d: did %q in the states %q; want %+v", i, did, states, step)
 			}
+		}
+	})
+}
+
+func TestAMendReplacesNoPods(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake(t)
+		f.stays("v1", Spec{ReplacePods: true}, 100*time.Second)
+		f.undone = true
+		if did, _ := f.stays("v1", Spec{ReplacePods: true}, 100*time.Second); !strings.Contains(did, "mend") || f.replaced != 1 {
+			t.Errorf("did %q, and replaced pods %d times; want a mend, and only the install's replacement", did, f.replaced)
 		}
 	})
 }

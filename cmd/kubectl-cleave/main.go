@@ -14,7 +14,6 @@ import (
 	"k8s.io/klog/v2"
 
 	"github.com/cleave-cri/cleave/agent/page"
-	"github.com/cleave-cri/cleave/kubectl"
 )
 
 // version is set by the build (-ldflags "-X main.version=...").
@@ -32,7 +31,7 @@ func main() {
 	}
 	stop()
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "kubectl cleave:", page.Text(kubectl.Plain(err.Error())))
+		fmt.Fprintln(os.Stderr, "kubectl cleave:", page.Text(page.WithoutRPC(err.Error())))
 		os.Exit(1)
 	}
 }

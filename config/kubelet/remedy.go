@@ -41,8 +41,8 @@ func (s Settings) setRemedy(key, value string, from Origin) string {
 
 // removeRemedy says how to remove a setting.
 func (s Settings) removeRemedy(key string, from Origin) string {
-	if remedy := endpoint.ImageRemedy(s.ImageEndpoint.Value); key == "imageServiceEndpoint" && remedy != endpoint.ImageRemedy("") {
-		return remedy + ": switch that off"
+	if key == "imageServiceEndpoint" && endpoint.IsSOCI(s.ImageEndpoint.Value) {
+		return endpoint.ImageRemedy(s.ImageEndpoint.Value) + ": switch that off"
 	}
 	if from.Kind == Flag {
 		return "remove " + s.placeOf(from)

@@ -126,9 +126,14 @@ func Find(root string) (Finding, error) {
 	return t.fromFiles(s)
 }
 
+// IsSOCI reports whether a kubelet's endpoint for images is the SOCI snapshotter's.
+func IsSOCI(image string) bool {
+	return strings.Contains(image, "soci-snapshotter-grpc") // awslabs/amazon-eks-ami, nodeadm/internal/kubelet/config.go
+}
+
 // ImageRemedy says how to be rid of a kubelet's separate endpoint for images.
 func ImageRemedy(image string) string {
-	if strings.Contains(image, "soci-snapshotter-grpc") { // awslabs/amazon-eks-ami, nodeadm/internal/kubelet/config.go
+	if IsSOCI(image) {
 		return "use mode observe, or nodes without that endpoint; on EKS the NodeConfig's feature gate FastImagePull sets it at each boot"
 	}
 	return "remove it first"
