@@ -100,7 +100,7 @@ func (in *inspector) keepHistory(ctx context.Context) {
 		if errors.Is(err, statefile.ErrLocked) || err == nil && !h.measured {
 			h.wake()
 		}
-		if !wait.For(ctx, time.Second, nil) || !wait.For(ctx, history.Step-time.Second, h.early) {
+		if next := time.Now().Add(time.Second); !wait.For(ctx, history.Step, h.early) || !wait.For(ctx, time.Until(next), nil) {
 			break
 		}
 	}

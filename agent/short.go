@@ -124,7 +124,7 @@ func (in *inspector) watchShort(ctx context.Context) {
 			}
 			in.lookAtShort(ctx, state, short, due)
 		}
-		if !wait.For(ctx, wait.Beat(shortEvery), nil) {
+		if !state.AwaitNext(ctx, shortEvery) {
 			return
 		}
 	}

@@ -12,9 +12,11 @@ import (
 )
 
 const (
-	// watchPeriod is how often a Watcher asks for figures. Asking takes a handful of system calls
-	// that touch no disk.
-	watchPeriod = time.Second
+	// watchPeriod is how often a Watcher asks for figures unless it is told to. Asking takes a handful of
+	// system calls that touch no disk.
+	watchPeriod = 20 * time.Second
+	// refreshWait is how long Refresh waits for answers.
+	refreshWait = 20 * time.Millisecond
 	// watchGap is the least time between two questions about one role: starting a pod changes the
 	// mount table about ten times.
 	watchGap = 50 * time.Millisecond
@@ -76,6 +78,8 @@ type Watcher struct {
 	mu    sync.Mutex
 	known map[Role]*Standing // guarded by mu
 	moves uint64             // guarded by mu
+	// answered is closed, and replaced, with each new view; guarded by mu.
+	answered chan struct{}
 }
 
 // NewWatcher returns a Watcher for this process's mount namespace that has no paths yet. Close ends
@@ -95,6 +99,8 @@ func newWatcher(p *Prober, mounts func(context.Context, func()) error) *Watcher 
 		kicks:  map[Role]chan struct{}{},
 		moved:  make(chan struct{}, 1),
 		known:  map[Role]*Standing{},
+
+		answered: make(chan struct{}),
 	}
 	for _, r := range Roles() {
 		w.kicks[r] = make(chan struct{}, 1)
@@ -148,6 +154,25 @@ func (w *Watcher) Kick() {
 	}
 }
 
+// Refresh asks about all roles at once, and waits a moment for the answers of those that have no problem.
+func (w *Watcher) Refresh(ctx context.Context) {
+	asked := w.prober.now()
+	w.Kick()
+	ctx, cancel := context.WithTimeout(ctx, refreshWait)
+	defer cancel()
+	pending := func(s Standing) bool {
+		return s.Problem == nil && (s.Last == nil || asked.Sub(s.Last.Filesystem.MeasuredAt) > watchGap)
+	}
+	for {
+		w.mu.Lock()
+		answered := w.answered
+		w.mu.Unlock()
+		if !slices.ContainsFunc(w.View().Standings, pending) || !wait(ctx, refreshWait, answered) {
+			return
+		}
+	}
+}
+
 func (w *Watcher) kick(r Role) {
 	select {
 	case w.kicks[r] <- struct{}{}:
@@ -177,8 +202,7 @@ func (w *Watcher) look(ctx context.Context, r Role) {
 			layout, err := w.prober.Resolve(map[Role]string{r: path})
 			w.record(r, path, layout, err)
 		}
-		// All roles at the full second: waking up costs more than asking.
-		if !wait(ctx, watchPeriod-time.Duration(time.Now().UnixNano())%watchPeriod, w.kicks[r]) || !wait(ctx, time.Until(began.Add(watchGap)), nil) {
+		if !wait(ctx, watchPeriod, w.kicks[r]) || !wait(ctx, time.Until(began.Add(watchGap)), nil) {
 			return
 		}
 	}
@@ -264,4 +288,6 @@ func (w *Watcher) publishLocked() {
 	}
 	v.Layout, v.LastGood = unify(v.Layout), unify(v.LastGood)
 	w.newest.Store(v)
+	close(w.answered)
+	w.answered = make(chan struct{})
 }

@@ -19,7 +19,7 @@ import (
 const PauseKey = "cleave-cri.github.io/pause"
 
 const (
-	// nodeAgain is the pause after a watch of the node, and doubles up to twice nodeEvery while
+	// nodeAgain is the pause after a watch of the node, and doubles up to longestPause while
 	// watches fail; nodeEvery is how often the node is polled if it may not be watched.
 	nodeAgain = 5 * time.Second
 	nodeEvery = 30 * time.Second
@@ -68,7 +68,7 @@ func (c *Client) WatchPause(ctx context.Context, tell func(mark string, err erro
 		}
 		if err != nil && ctx.Err() == nil {
 			tell("", fmt.Errorf("get this node's labels and annotations from the API server: %w", err))
-			again, backOff = backOff, min(2*backOff, 2*nodeEvery)
+			again, backOff = backOff, min(2*backOff, longestPause)
 		} else {
 			backOff = nodeAgain
 		}

@@ -27,6 +27,7 @@ const SourceAPIServer = "API server"
 // only a [Pod] of each pod.
 type Watch struct {
 	client *Client
+	outage outage
 
 	mu sync.Mutex
 	// guarded by mu
@@ -51,11 +52,13 @@ func (w *Watch) Run(ctx context.Context) error {
 	ctx = klog.NewContext(ctx, quiet)
 	r := cache.NewReflectorWithOptions(&cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (apiruntime.Object, error) {
+			w.outage.wait(ctx)
 			list, err := w.client.listPods(ctx, o)
 			w.heard(&w.list, err)
 			return list, err
 		},
 		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
+			w.outage.wait(ctx)
 			events, err := w.client.watchPods(ctx, o)
 			w.heard(&w.watch, err)
 			if err != nil {
@@ -65,8 +68,6 @@ func (w *Watch) Run(ctx context.Context) error {
 		},
 	}, &wirePod{}, (*watchStore)(w), cache.ReflectorOptions{
 		Name: "cleave", Logger: &quiet,
-		// Soon after a short absence. After a long one all nodes of the cluster are trying, and must
-		// not keep the API server from starting.
 		Backoff: &wait.Backoff{Duration: 500 * time.Millisecond, Cap: 30 * time.Second, Steps: 8, Factor: 2, Jitter: 1},
 	})
 	r.RunWithContext(ctx)
@@ -80,11 +81,13 @@ func (w *Watch) heard(question *string, err error) {
 	switch {
 	case err == nil:
 		w.alive, *question = time.Now(), ""
+		w.outage.note(nil)
 	case apierrors.IsResourceExpired(err) || apierrors.IsGone(err) || apierrors.IsInvalid(err):
 		// The reflector will list again. A server that does not support watch-lists reports them as
 		// invalid.
 	default:
 		*question = fmt.Sprintf("get this node's pods from the API server: %v", err)
+		w.outage.note(err)
 	}
 }
 

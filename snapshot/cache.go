@@ -54,8 +54,6 @@ func NewCache(r *Reader, deviceOf DeviceOf) *Cache {
 func (c *Cache) Run(ctx context.Context) error {
 	following := make(chan error, 1)
 	go func() { following <- c.reader.Follow(ctx) }()
-	tick := time.NewTicker(renewEvery)
-	defer tick.Stop()
 	for next := time.Now(); ctx.Err() == nil; {
 		if now := time.Now(); !now.Before(next) && c.mu.take(ctx) == nil {
 			if !c.currentLocked(now) {
@@ -69,7 +67,7 @@ func (c *Cache) Run(ctx context.Context) error {
 			c.mu.give()
 		}
 		select {
-		case <-tick.C:
+		case <-time.After(time.Until(time.Now().Truncate(renewEvery).Add(renewEvery))): // with the process's other timers
 		case <-ctx.Done():
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
@@ -90,6 +91,9 @@ func Versioned(ctx context.Context, reader kubelet.Reader, s kubelet.Settings) k
 	return s
 }
 
+// searchEvery is how often all processes are searched for another kubelet while the known one runs.
+const searchEvery = time.Minute
+
 // runningKubelets lists the kubelets whose runtime is cleave on a socket, and those whose settings
 // can't be read. It is not safe for concurrent use: it reads each kubelet's settings and version
 // once in its life, since that takes opening its whole program.
@@ -99,15 +103,26 @@ func runningKubelets(listen string) func(context.Context) ([]Kubelet, error) {
 		is    Kubelet
 		ours  bool
 	}
-	known := map[int]seen{}
+	var (
+		known    map[int]seen
+		ours     []Kubelet
+		searched time.Time
+		reader   kubelet.Reader
+	)
+	doubtful := func(k Kubelet) bool {
+		ticks, err := reader.Started(int(k.PID))
+		return err != nil || ticks != k.StartTicks || k.Unread
+	}
 	return func(ctx context.Context) ([]Kubelet, error) {
-		reader := kubelet.Reader{}
+		if len(ours) > 0 && time.Since(searched) < searchEvery && !slices.ContainsFunc(ours, doubtful) {
+			return ours, nil
+		}
 		pids, err := reader.Named(ctx, "kubelet")
 		if err != nil {
 			return nil, err
 		}
 		now := map[int]seen{}
-		var ours []Kubelet
+		ours, searched = nil, time.Now()
 		for _, pid := range pids {
 			ticks, err := reader.Started(pid)
 			if err != nil {

@@ -226,15 +226,8 @@ const (
 // Watch checks the running kubelets until ctx ends: each has to ask for its disks after its start
 // (KSS-18).
 func (k *Reporter) Watch(ctx context.Context) {
-	tick := time.NewTicker(WatchPeriod)
-	defer tick.Stop()
-	for {
+	for k.look(ctx, time.Now()); wait.For(ctx, wait.Beat(WatchPeriod), nil); {
 		k.look(ctx, time.Now())
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
 	}
 }
 

@@ -14,11 +14,10 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/wait"
 )
 
 const (
-	// period is the time between two samples: below the kubelet's shortest interval (LOG-2), so
+	// period is the time between two samples unless the node is at rest: below the kubelet's shortest interval (LOG-2), so
 	// that some have no rotation between them.
 	period = 2 * time.Second
 	// window is how long a peak counts at least; it is forgotten after twice that.
@@ -57,8 +56,8 @@ func (m *Meter) Speeds() []Speed {
 
 // Run measures until ctx ends. It may hang on a disk.
 func (m *Meter) Run(ctx context.Context, state func() *node.State) {
-	for wait.For(ctx, period, nil) {
-		if s := state(); s.Folders.LogRoot != "" {
+	for s := state(); s.AwaitNext(ctx, period); {
+		if s = state(); s.Folders.LogRoot != "" {
 			m.sample(s.Folders.LogRoot, s.Workloads, time.Now())
 		}
 	}

@@ -23,6 +23,7 @@ type layouts interface {
 	SetPaths(paths map[fsstats.Role]string)
 	View() *fsstats.View
 	Moved() <-chan struct{}
+	Refresh(ctx context.Context)
 	Run(ctx context.Context) error
 	Close() error
 }
@@ -33,6 +34,8 @@ type disks struct {
 	// layouts is nil where the mount table is not watched; watched says that it is kept up to date.
 	layouts layouts
 	watched atomic.Bool
+	// activity says whether they are at rest.
+	activity activity
 
 	mu sync.Mutex
 	// places are the filesystems that the index knows; guarded by mu.
@@ -61,6 +64,21 @@ func (d *disks) note(f fsstats.Filesystem) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.places[fsOf(f)] = f
+}
+
+// noted is the newest that note has of a filesystem.
+func (d *disks) noted(f fsstats.Filesystem) (_ fsstats.Filesystem, ok bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	f, ok = d.places[fsOf(f)]
+	return f, ok
+}
+
+// refresh has all roles measured now. It does not wait for one that is slow.
+func (d *disks) refresh(ctx context.Context) {
+	if d.layouts != nil && d.watched.Load() {
+		d.layouts.Refresh(ctx)
+	}
 }
 
 // FilesystemOf asks the kernel for the filesystem of a path, now.

@@ -201,7 +201,7 @@ func (h Host) sameDisks(other Host) bool {
 }
 
 // Fresh returns a state with recent figures of all filesystems, as far as they answer within a time.
-// Otherwise those of volumes that have a filesystem to themselves are as old as the last survey.
+// Otherwise those of a node at rest, and of volumes that have a filesystem to themselves, are as old as the last survey.
 func (o *Observer) Fresh(ctx context.Context, within time.Duration) *State {
 	s := o.State()
 	var asking sync.WaitGroup
@@ -212,9 +212,10 @@ func (o *Observer) Fresh(ctx context.Context, within time.Duration) *State {
 			asking.Go(func() { _, _ = o.space(p.Path) }) //nolint:errcheck // the survey reports it
 		}
 	}
-	if !asked {
+	if !asked && time.Since(s.publishedAt) <= publishPeriod {
 		return s
 	}
+	o.refresh(ctx)
 	answered := make(chan struct{})
 	go func() { asking.Wait(); close(answered) }() // each question has a time limit
 	wait.For(ctx, within, answered)

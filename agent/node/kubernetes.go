@@ -150,7 +150,7 @@ func (k *Kubernetes) Run(ctx context.Context, connected func(context.Context, *k
 		} else if time.Now().Before(early) {
 			rest = kubeletEarly
 		}
-		if !wait.For(ctx, rest, k.wanted) {
+		if !wait.For(ctx, wait.Beat(rest), k.wanted) {
 			return
 		}
 	}

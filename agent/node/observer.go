@@ -37,12 +37,10 @@ const (
 	// passSlow is how long a pass or a measurement may take before that is reported.
 	passSlow = 30 * time.Second
 
-	// publishPeriod is how often a node state is published even if nothing was measured:
-	// filesystems fill all the same. publishGap is the shortest time between two.
+	// publishPeriod is how often a node state is published while the node is not at rest, even if
+	// nothing was measured. publishGap is the shortest time between two.
 	publishPeriod = time.Second
 	publishGap    = 200 * time.Millisecond
-	// afterBeat delays publishing past the full second, so that the watcher has new figures.
-	afterBeat = 2 * time.Millisecond
 
 	// fallbackImages is containerd's default data folder; used until the runtime has
 	// reported its own.
@@ -146,7 +144,7 @@ func newObserver(cfg config.Config, parts sources, log *zap.Logger) (_ *Observer
 		return nil, err
 	}
 	o.surveyor = newSurveyor(cfg, parts, o.disks, o.writers, log)
-	o.newest.Store(emptyState())
+	o.replace(emptyState())
 	o.surveyed.Store(&survey{})
 	return o, nil
 }
@@ -175,7 +173,10 @@ func (o *Observer) Facts() *diskstats.Facts { return o.newest.Load().Facts }
 
 // Wanted implements [diskstats.Source]: it brings the next pass forward. New owners
 // are measured at once.
-func (o *Observer) Wanted() { wake(o.wanted) }
+func (o *Observer) Wanted() {
+	o.activity.note()
+	wake(o.wanted)
+}
 
 var _ diskstats.Source = (*Observer)(nil)
 
@@ -225,7 +226,8 @@ func (o *Observer) Run(ctx context.Context) {
 		})
 	}
 	parts.Go(func() { o.survey(ctx) })
-	parts.Go(func() { o.reported.run(ctx, o.surveyed.Load) })
+	parts.Go(func() { o.watchDisks(ctx) })
+	parts.Go(func() { o.reported.run(ctx, o.surveyed.Load, o.activity.resting) })
 	parts.Go(func() { o.watchOpenDeleted(ctx) })
 	for last := (time.Time{}); ; last = time.Now() {
 		select {
@@ -235,8 +237,10 @@ func (o *Observer) Run(ctx context.Context) {
 			o.index.Moved()
 			o.Wanted() // owners on it may have moved, too
 		case <-o.index.Changed():
+			if o.activity.resting() {
+				continue // the next survey publishes it
+			}
 		case <-o.news:
-		case <-time.After(wait.Beat(publishPeriod) + afterBeat):
 		}
 		if !wait.For(ctx, publishGap-time.Since(last), nil) {
 			return
@@ -272,7 +276,7 @@ func (o *Observer) publish() {
 	if p.Rates, p.Measuring = o.once.recentRates(), o.once.measuring(); !p.Measuring {
 		p.growth = old.growth.sampled(p, time.Now())
 	}
-	o.newest.Store(p)
+	o.replace(p)
 	o.trackers.follow(o, p)
 }
 

@@ -58,8 +58,8 @@ func TestLayersAreMeasuredByNeed(t *testing.T) {
 			if got.Used == nil || got.Used.Bytes != bytes || got.Used.Inodes != 3 || got.Mountpoint != "/layers" || got.CapacityBytes != 1<<30 {
 				t.Fatalf("layer %+v (%+v), want %d bytes", got, got.Used, bytes)
 			}
-			if age := time.Since(got.Used.At); age > 3*time.Second {
-				t.Errorf("the figure is from %s ago, want one that holds now", age)
+			if age := time.Since(got.Used.At); age > o.pace.Period+time.Second {
+				t.Errorf("the figure is from %s ago, want one that held at the last survey", age)
 			}
 			if got := o.Facts().Images.Used; got == nil || got.Bytes != 1000 {
 				t.Errorf("images use %+v, want the committed layer's 1000", got)

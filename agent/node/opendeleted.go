@@ -11,7 +11,6 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/agent/node/owners"
-	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/fsstats/orphan"
@@ -179,10 +178,11 @@ func unattributedOf(p *State) map[index.FS]int64 {
 // watchOpenDeleted searches for deleted files that are still open when openFiles.due says so,
 // until ctx ends.
 func (o *Observer) watchOpenDeleted(ctx context.Context) {
-	for wait.For(ctx, wait.Beat(publishPeriod), nil) {
-		o.open.watch(o.newest.Load().Layout)
+	for s := o.State(); s.AwaitNext(ctx, publishPeriod); {
+		s = o.State()
+		o.open.watch(s.Layout)
 		// Only once the containers are known.
-		if o.surveyed.Load().asked && o.open.due(time.Now(), unattributedOf(o.newest.Load())) {
+		if o.surveyed.Load().asked && o.open.due(time.Now(), unattributedOf(s)) {
 			o.searchOpen(ctx)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/snapshotter"
+	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
@@ -63,15 +64,14 @@ const (
 	splitPauseFactor = 20
 )
 
-// run asks after each kick, and periodically for figures that take no measuring, until ctx ends.
-func (r *reportedUsage) run(ctx context.Context, newest func() *survey) {
-	var tick <-chan time.Time
-	if r.usages != nil {
-		ticker := time.NewTicker(splitPollEvery)
-		defer ticker.Stop()
-		tick = ticker.C
-	}
+// run asks after each kick until ctx ends. Unless the node is at rest, it also asks periodically for figures that take no
+// measuring.
+func (r *reportedUsage) run(ctx context.Context, newest func() *survey, resting func() bool) {
 	for {
+		var tick <-chan time.Time
+		if r.usages != nil {
+			tick = time.After(wait.Beat(splitPollEvery))
+		}
 		select {
 		case <-ctx.Done():
 			return
@@ -80,7 +80,7 @@ func (r *reportedUsage) run(ctx context.Context, newest func() *survey) {
 			r.round(ctx, s.layers)
 			r.forget(s.layers)
 		case <-tick:
-			if !time.Now().Before(r.nextSplitPoll) {
+			if !resting() && !time.Now().Before(r.nextSplitPoll) {
 				r.round(ctx, newest().changing())
 			}
 		}
@@ -108,7 +108,7 @@ func (r *reportedUsage) forget(layers []surveyed) {
 
 // round asks for the figures that are due.
 func (r *reportedUsage) round(ctx context.Context, layers []surveyed) {
-	asked := false
+	changed := false
 	figures := make([]index.Put, 0, len(layers))
 	put := time.Now()
 	split := r.splitFigures(ctx)
@@ -127,14 +127,15 @@ func (r *reportedUsage) round(ctx context.Context, layers []surveyed) {
 		}
 		figure, known := r.figures[id]
 		if own, ok := split[l.layer.Key]; ok && l.split && !isOfTheFuture(own) && (own.Started.After(figure.Started) || isOfTheFuture(figure)) {
-			figure, known, asked = own, true, true
+			changed = changed || !known || differ(figure, own)
+			figure, known = own, true
 			r.figures[id] = own
 		}
 		// Ask containerd: that makes the snapshotter measure again if its figure is too old.
 		if !known || r.due(l, figure) {
 			got, err := r.ask(ctx, l.layer, l.folders.Image)
 			if err == nil {
-				figure, asked = got, true
+				figure, changed = got, changed || !known || differ(figure, got)
 				r.figures[id] = figure
 			} else if !known {
 				continue
@@ -148,10 +149,12 @@ func (r *reportedUsage) round(ctx context.Context, layers []surveyed) {
 		figures = append(figures, index.Put{Key: l.key, FS: fs, Figure: figure})
 	}
 	r.index.PutAll(figures)
-	if asked {
+	if changed {
 		r.tell()
 	}
 }
+
+func differ(a, b index.Figure) bool { return a.Bytes != b.Bytes || a.Inodes != b.Inodes }
 
 // splitUsages asks the configured split snapshotter; nil if there is none.
 func splitUsages(cfg config.Config) usagesFunc {

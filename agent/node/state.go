@@ -72,6 +72,8 @@ type Progress struct {
 	Rates *Rates
 	// Problem says why figures are missing or old; empty if none is.
 	Problem string
+
+	publication
 }
 
 // Layer is the writable layer of a container or a sandbox.

@@ -31,8 +31,12 @@ func (o *Observer) survey(ctx context.Context) {
 		if !o.surveyor.confirmed || !asked { // until the runtime has answered, everything waits for it
 			rest, period = passGapMin, 0
 		}
-		if !wait.For(ctx, rest, nil) || !wait.For(ctx, period-rest, o.wanted) {
+		if next := time.Now().Add(rest); !wait.For(ctx, wait.Beat(max(period, rest)), o.wanted) || !wait.For(ctx, time.Until(next), nil) {
 			return
+		}
+		select {
+		case <-o.wanted: // the next pass serves it
+		default:
 		}
 	}
 }
@@ -105,11 +109,16 @@ func (o *Observer) pass(ctx context.Context) (asked bool) {
 		s.began, s.ended, s.lookups = began, time.Now(), s.lookUp()
 	}
 	s.kubelet = settings
-	if old := o.surveyed.Swap(s); !s.host.sameDisks(old.host) {
+	old := o.surveyed.Swap(s)
+	if !s.host.sameDisks(old.host) {
 		o.index.Moved()
+	}
+	if len(s.folders.Pods) != len(old.folders.Pods) || !slices.EqualFunc(s.layers, old.layers, func(a, b surveyed) bool { return a.key == b.key }) {
+		o.activity.note() // new owners are measured now
 	}
 	o.setOwners()
 	wake(o.reported.kicks)
+	o.refresh(ctx)
 	o.publish()
 	return asked
 }

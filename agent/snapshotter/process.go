@@ -201,6 +201,9 @@ func (p *process) serve(ctx context.Context, listen, status socket) error {
 		grpc.Creds(askCaller{}),
 		grpc.UnaryInterceptor(p.guardUnary),
 		grpc.StreamInterceptor(p.guardStream),
+		// containerd asks about each snapshot every 10 s. Fixed windows save gRPC's pings for these calls, and workers a new
+		// stack for each. A call that finds no worker free gets a goroutine.
+		grpc.StaticStreamWindowSize(1<<20), grpc.StaticConnWindowSize(1<<20), grpc.NumStreamWorkers(1),
 	)
 	p.backend.Register(server)
 	answers := control.Server(p.routes())

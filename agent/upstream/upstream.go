@@ -64,6 +64,8 @@ func Connect(path string, dial DialFunc) (*grpc.ClientConn, error) {
 	// it would be decoded.
 	conn, err := grpc.NewClient("passthrough:///localhost",
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		// With fixed windows gRPC sends no pings to size them.
+		grpc.WithStaticStreamWindowSize(maxAnswer), grpc.WithStaticConnWindowSize(maxAnswer),
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			conn, err := dial(ctx)
 			dialed.Store(&err)

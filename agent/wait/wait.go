@@ -9,7 +9,10 @@ import (
 // For waits for the duration or until early is received from, and reports
 // whether ctx is still good.
 func For(ctx context.Context, d time.Duration, early <-chan struct{}) bool {
-	timer := time.NewTimer(max(d, 0))
+	if d <= 0 {
+		return ctx.Err() == nil
+	}
+	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
 	case <-ctx.Done():

@@ -230,6 +230,7 @@ func TestAnOwnerKeepsWaitingForRoom(t *testing.T) {
 		}
 		w.did("pod db")
 		w.endEviction(failure)
+		w.holds, w.evictError = false, failure // the pod has only just stopped writing, so it may be tried again
 		w.restart()
 		w.run(2 * time.Hour)
 		if bar := w.state.config.TurnedAway(w.state.Engine(), "StatefulSet db", w.now); (bar == nil) != (failure != nil) {

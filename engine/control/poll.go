@@ -9,8 +9,14 @@ import (
 )
 
 const (
-	// PollPeriod is how often the filesystems are polled: one statfs(2) for each, some microseconds.
+	// PollPeriod is how often the filesystems are polled near a threshold: one statfs(2) for each, some microseconds.
 	PollPeriod = 100 * time.Millisecond
+	// longestPoll is the period far from all thresholds, where only fallocate(2) can reach one between two polls.
+	longestPoll = time.Second
+	// fastestBytes and fastestInodes are what a disk is taken to fill with in a second at most.
+	fastestBytes, fastestInodes = 8 << 30, 500_000
+	// farAhead is how long a threshold has to be away at the present speed for polls to be rarer: forecasts need many.
+	farAhead = 10 * time.Minute
 	// shortestPoll is the period while a disk fills up so fast that a threshold may be met before the
 	// next poll.
 	shortestPoll = 5 * time.Millisecond
@@ -25,6 +31,8 @@ type polls struct {
 	// next is the time of the next poll, nextPass that of the next pass at the latest. lastPass is
 	// when the last one began.
 	next, nextPass, lastPass time.Time
+	// safeUntil is how long the next poll can wait if no pass or collection is due.
+	safeUntil time.Time
 	// watermarks are the thresholds that the last pass did not find met.
 	watermarks []watermark
 	last       sample
@@ -82,8 +90,36 @@ func pollInterval(watermarks []watermark, before, now sample) time.Duration {
 	return max(wait, shortestPoll)
 }
 
+// safeUntil is the time before which no writing can meet a watermark, and the next full longestPoll at most: other timers
+// wake the process then. It is zero if that is unknown.
+func safeUntil(watermarks []watermark, before, now sample) time.Time {
+	if len(watermarks) == 0 {
+		return time.Time{}
+	}
+	safe := longestPoll - time.Duration(now.at.UnixNano())%longestPoll
+	for _, l := range watermarks {
+		was, ok := before.seen[l.signal]
+		is, ok2 := now.seen[l.signal]
+		room, fastest := float64(is.Available-l.at), float64(fastestBytes)
+		if l.signal.Resource() == engine.Inodes {
+			fastest = fastestInodes
+		}
+		if !ok || !ok2 || room*now.at.Sub(before.at).Seconds() <= float64(was.Available-is.Available)*farAhead.Seconds() {
+			return time.Time{}
+		}
+		safe = min(safe, time.Duration(min(room/fastest, 1)*float64(time.Second)))
+	}
+	return now.at.Add(safe)
+}
+
 // NextPoll is when an idle controller wants the next [Polled].
-func (s State) NextPoll() time.Time { return s.polls.next }
+func (s State) NextPoll() time.Time {
+	idle := slices.MinFunc([]time.Time{s.polls.safeUntil, s.polls.nextPass, s.collection.next}, time.Time.Compare)
+	if s.collection.active || idle.Before(s.polls.next) {
+		return s.polls.next
+	}
+	return idle
+}
 
 // Quiet is how long from now the controller has no use for polls while a signal falls from available at
 // a speed, in its unit per second: no pass or collection is due, and no watermark is near. A simulation
@@ -107,7 +143,7 @@ func (s State) Quiet(now time.Time, signal engine.Signal, available int64, speed
 
 func (c *controller) polled(seen engine.Observations) {
 	p := &c.polls
-	p.next = c.now.Add(PollPeriod)
+	p.next, p.safeUntil = c.now.Add(PollPeriod), time.Time{}
 	calm := false
 	if seen != nil { // after a failed poll the next pass finds out why
 		isNear := near(p.watermarks, seen)
@@ -116,7 +152,8 @@ func (c *controller) polled(seen engine.Observations) {
 			p.nextPass = c.now
 		}
 		this := sample{c.now, seen}
-		p.next, p.last = c.now.Add(pollInterval(p.watermarks, p.last, this)), this
+		p.next, p.safeUntil = c.now.Add(pollInterval(p.watermarks, p.last, this)), safeUntil(p.watermarks, p.last, this)
+		p.last = this
 	}
 	switch {
 	case c.collection.active && calm:

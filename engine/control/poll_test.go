@@ -33,9 +33,41 @@ func TestAPollSeesAFastFill(t *testing.T) {
 	if w.run(30 * time.Second); w.observations > 10 {
 		t.Errorf("%d passes in 30 s in which nothing happened", w.observations)
 	}
-	w.available = 9 * gib
-	w.run(PollPeriod)
+	w.available = 9 * gib // 51 GiB at once: only fallocate does that
+	w.run(longestPoll)
 	w.did("image a")
+}
+
+// Polls are rare only while no writing could meet a threshold between two of them.
+func TestPollsFollowTheDanger(t *testing.T) {
+	t.Parallel()
+	const mib = 1 << 20
+	for _, tc := range []struct {
+		name            string
+		room, perSecond int64
+		want            time.Duration
+	}{
+		{"far and still", 50 * gib, 0, longestPoll},
+		{"far, with a slow writer", 50 * gib, mib, longestPoll},
+		{"far, with a fast writer", 50 * gib, 500 * mib, PollPeriod},
+		{"4 GiB", 4 * gib, 0, 500 * time.Millisecond},
+		{"near", 500 * mib, 0, PollPeriod},
+	} {
+		w := begin(t, world{available: short + tc.room})
+		w.run(time.Second)
+		longest := time.Duration(0)
+		for i := range 20 {
+			next := later(w.now, w.state.NextPoll())
+			if w.available -= int64(float64(tc.perSecond) * next.Sub(w.now).Seconds()); i > 0 {
+				longest = max(longest, next.Sub(w.now))
+			}
+			w.now = next
+			w.handle(Polled{w.summary().Observe()})
+		}
+		if longest != tc.want {
+			t.Errorf("%s: the longest pause is %s, want %s", tc.name, longest, tc.want)
+		}
+	}
 }
 
 // Polls predict a fast fill, as long before as a deletion takes. A pull that room was made for will end.

@@ -173,27 +173,19 @@ func coreShares(ctx context.Context, all []*node.Cleave, do func() error) ([]flo
 		}
 		pids[i] = s.PID
 	}
+	before := make([]time.Duration, len(pids))
 	for i, pid := range pids {
-		shares[i] = -runTime(pid).Seconds()
+		var err error
+		if before[i], err = runtime.ProcessorTime(pid); err != nil {
+			return nil, err
+		}
 	}
 	began, err := time.Now(), do()
 	for i, pid := range pids {
-		shares[i] = 100 * (shares[i] + runTime(pid).Seconds()) / time.Since(began).Seconds()
+		after, failed := runtime.ProcessorTime(pid)
+		shares[i], err = 100*(after-before[i]).Seconds()/time.Since(began).Seconds(), errors.Join(err, failed)
 	}
 	return shares, err
-}
-
-// runTime is the processor time of a process's threads, more exactly than in ticks.
-func runTime(pid int) (sum time.Duration) {
-	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid)) //nolint:errcheck // the pattern is valid
-	for _, file := range files {
-		var ns time.Duration
-		if text, err := os.ReadFile(file); err == nil {
-			_, _ = fmt.Sscan(string(text), &ns) //nolint:errcheck // it begins with a number
-		}
-		sum += ns
-	}
-	return sum
 }
 
 // writeInTurn writes files of perFile blocks into two folders, and returns how long that took in each. The

@@ -83,6 +83,8 @@ func run(ctx context.Context, args []string) error {
 		return serveTypedRelay(ctx, flags.Arg(1), flags.Arg(2))
 	case helperBytes:
 		return serveByteRelay(ctx, flags.Arg(1), flags.Arg(2))
+	case "least":
+		return serveLeast(ctx, flags.Arg(1), flags.Arg(2))
 	case helperReplay:
 		return serveReplay(ctx, flags.Arg(1))
 	default:

@@ -94,7 +94,7 @@ func TestReleasedTargets(t *testing.T) {
 		"bench-redirect CLEAVE=/c":                               "-cleave /c redirect",
 		"bench-snapshotter CLEAVE=/c":                            "-cleave /c snapshotter",
 		"bench-react REACTSCALE=2":                               "/bin/cleave'? -scale 2 react",
-		"bench-crio BENCHTIME=9s CLEAVE=c":                       "CLEAVE_BENCH_CRIO=9s CLEAVE_TEST_BINARY='?/.*/c'? ",
+		"bench-crio BENCHTIME=9s CLEAVE=c":                       "CLEAVE_BENCH_NODE=9s CLEAVE_TEST_BINARY='?/.*/c'? ",
 		"bench-view BENCHTIME=9s RUNNING=7":                      "CLEAVE_BENCH_VIEW=9s CLEAVE_BENCH_RUNNING=7 ",
 		"bench-evict EVICTIONS=7":                                "CLEAVE_BENCH_EVICT=7 ",
 		"bench-incidents INCIDENTS=7 SEED=8 OPTIONS=keep":        "CLEAVE_BENCH_INCIDENTS=7 CLEAVE_BENCH_SEED=8 CLEAVE_BENCH_OPTIONS=keep ",

@@ -315,7 +315,7 @@ func benchmarks() []row {
 		name: "bench-report", about: "Measure what cleave costs and write docs/performance.md",
 		takes: "35 min", root: true, needs: "quiet",
 		vars: []variable{
-			{"BENCHES", "proxy redirect crio store idle walk snapshotter engine inventory kube records view", "the sections of the page"},
+			{"BENCHES", "proxy redirect node store idle walk snapshotter engine inventory kube records view", "the sections of the page"},
 			{"BEFORE", "", "a commit to compare with, which takes twice as long"},
 			{benchTime.name, "1m", benchTime.about},
 		},
@@ -338,9 +338,13 @@ func benchmarks() []row {
 		takes: "minutes", root: true, build: true, peers: containerd(), vars: []variable{program},
 		steps: []step{command(bench + "redirect")},
 	}, {
-		name: "bench-crio", about: "What the kubelet and cleave take of a core with 30 idle pods, in each mode",
-		takes: "22 min", root: true, build: true, peers: kubernetes(), vars: []variable{program, benchTime},
-		steps: []step{benchTest{env: "CLEAVE_BENCH_CRIO=${BENCHTIME} CLEAVE_TEST_BINARY=${CLEAVE}", packages: "./integration/crio", flags: "-timeout 90m -run ^TestBenchCRIO$"}},
+		name: "bench-node", alias: "bench-crio", about: "What the kubelet, containerd and cleave take of a core, on nodes side by side with cleave and without",
+		takes: "25 min", root: true, distro: "nspawn", needs: "12 GiB", build: true, peers: containerd("etcd"),
+		vars: []variable{
+			program, {benchTime.name, "1m", "how long each of three windows takes"},
+			{"LOADS", "empty|files|ci|many|away", "a pattern: 30 idle pods; with files; a pod a second; 250 idle pods; no API server"},
+		},
+		steps: []step{benchTest{env: "CGO_ENABLED=0 CLEAVE_BENCH_NODE=${BENCHTIME} CLEAVE_TEST_BINARY=${CLEAVE}", packages: "./integration/cluster", flags: "-timeout 90m -run ^TestBenchNode$/${LOADS}"}},
 	}, {
 		name: "bench-store", about: "What images, orphans and plan take with 300 images and 1 500 layers",
 		takes: "3 min", root: true, build: true, vars: []variable{program},

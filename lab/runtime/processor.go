@@ -1,35 +1,18 @@
 package runtime
 
 import (
-	"bytes"
 	"fmt"
-	"os"
-	"strconv"
-	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
-// ProcessorTime is the time that a process has run, in user mode and in the kernel
-// (proc_pid_stat(5): utime and stime, in hundredths of a second on every supported architecture).
+// ProcessorTime is the time that all threads of a process have run, in user mode and in the kernel.
 func ProcessorTime(pid int) (time.Duration, error) {
-	path := fmt.Sprintf("/proc/%d/stat", pid)
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return 0, err
+	const scheduled = 2 // with the PID it makes the process's clock, as in clock_getcpuclockid(3)
+	var now unix.Timespec
+	if err := unix.ClockGettime(int32(^pid<<3|scheduled), &now); err != nil { //nolint:gosec // a PID has 22 bits
+		return 0, fmt.Errorf("read the processor time of process %d: %w", pid, err)
 	}
-	// The second field is the name, in parentheses, and may contain any character.
-	fields := strings.Fields(string(text[bytes.LastIndexByte(text, ')')+1:]))
-	const utime, stime = 14 - 3, 15 - 3
-	if len(fields) <= stime {
-		return 0, fmt.Errorf("read %s: it has %d fields after the name", path, len(fields))
-	}
-	var ticks time.Duration
-	for _, i := range []int{utime, stime} {
-		n, err := strconv.ParseInt(fields[i], 10, 64)
-		if err != nil {
-			return 0, fmt.Errorf("read %s: %w", path, err)
-		}
-		ticks += time.Duration(n)
-	}
-	return ticks * 10 * time.Millisecond, nil
+	return time.Duration(now.Nano()), nil
 }

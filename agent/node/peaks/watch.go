@@ -23,23 +23,15 @@ const (
 
 // Watch records the peaks of pods' usage until ctx ends.
 func (s *Store) Watch(ctx context.Context, state func() *node.State, log *zap.Logger) {
-	look, save := time.NewTicker(sampleEvery), time.NewTicker(saveEvery)
-	defer look.Stop()
-	defer save.Stop()
-	var last *node.State
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case now := <-look.C:
-			if p := state(); p != last {
-				last = p
-				s.Add(uses(p.Pods, p.KubePods), now)
-			}
-		case <-save.C:
-			if err := s.Save(); err != nil {
-				log.Warn("saving the peak usage of workloads failed", zap.Error(err))
-			}
+	for p, saved := state(), time.Now(); p.AwaitNext(ctx, sampleEvery); {
+		p = state()
+		s.Add(uses(p.Pods, p.KubePods), time.Now())
+		if time.Since(saved) < saveEvery {
+			continue
+		}
+		saved = time.Now()
+		if err := s.Save(); err != nil {
+			log.Warn("saving the peak usage of workloads failed", zap.Error(err))
 		}
 	}
 }

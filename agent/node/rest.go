@@ -1,0 +1,96 @@
+package node
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/cleave-cri/cleave/agent/wait"
+	"github.com/cleave-cri/cleave/fsstats"
+)
+
+// A node is at rest while its disks hardly change. Then only surveys publish node states, and what follows these rests too.
+// One look at each disk every second ends the rest.
+const (
+	// restAfter is how long after its last change a node is at rest.
+	restAfter = 10 * time.Second
+	// noticeBytes and noticeInodes are the change of a disk that ends the rest. On a disk that is nearly full it is a hundredth
+	// of what is left.
+	noticeBytes, noticeInodes = 1 << 20, 100
+	// longestRest is how old a node state gets if surveys are slow.
+	longestRest = 15 * time.Second
+)
+
+// activity knows when a node last changed.
+type activity struct{ changedAt atomic.Pointer[time.Time] }
+
+func (a *activity) note() { a.changedAt.Store(new(time.Now())) }
+
+func (a *activity) resting() bool {
+	at := a.changedAt.Load()
+	return at == nil || time.Since(*at) >= restAfter
+}
+
+// noticeable says whether a filesystem has changed by enough to end the rest.
+func noticeable(was, is fsstats.Filesystem) bool {
+	differs := func(a, b, left, most uint64) bool { return max(a, b)-min(a, b) >= max(min(most, left/100), 1) }
+	return differs(was.UsedBytes, is.UsedBytes, is.AvailableBytes, noticeBytes) || differs(was.AvailableBytes, is.AvailableBytes, is.AvailableBytes, noticeBytes) ||
+		was.InodesFree != nil && is.InodesFree != nil && differs(*was.InodesFree, *is.InodesFree, *is.InodesFree, noticeInodes)
+}
+
+// watchDisks looks at the disks every second until ctx ends, and notes when they differ from the node state.
+func (o *Observer) watchDisks(ctx context.Context) {
+	for wait.For(ctx, wait.Beat(publishPeriod), nil) {
+		if s := o.State(); o.once != nil || s.Problem != "" || !s.WasComplete || o.differFrom(s.Layout) {
+			o.activity.note()
+		}
+		if !o.activity.resting() || time.Since(o.State().publishedAt) > longestRest {
+			o.refresh(ctx)
+			wake(o.news)
+		}
+	}
+}
+
+// differFrom says whether a disk has changed since a layout was measured, or does not answer. The further filesystems are
+// measured by the index and the trackers.
+func (d *disks) differFrom(l fsstats.Layout) bool {
+	asked := map[fsstats.Device]bool{}
+	for _, p := range l.Places {
+		if !p.Role.Further() && !asked[p.Filesystem.Device] {
+			asked[p.Filesystem.Device] = true
+			if now, err := d.space(p.Path); err != nil || now.FS != fsOf(p.Filesystem) {
+				return true
+			}
+		}
+		if now, ok := d.noted(p.Filesystem); ok && now.MeasuredAt.After(p.Filesystem.MeasuredAt) && noticeable(p.Filesystem, now) {
+			return true
+		}
+	}
+	return false
+}
+
+// AwaitNext waits for a state that is newer than s, so that a loop over states rests with the node. It returns no sooner than
+// about a period after s was published, and reports whether ctx is still good.
+func (s *State) AwaitNext(ctx context.Context, period time.Duration) bool {
+	return wait.For(ctx, longestRest, s.replaced) && wait.For(ctx, period*9/10-time.Since(s.publishedAt), nil)
+}
+
+// publication is when a state became the newest, and when it ceases to be.
+type publication struct {
+	publishedAt time.Time
+	replaced    chan struct{}
+}
+
+// replace makes a state the newest. The caller holds publishMu.
+func (o *Observer) replace(s *State) {
+	s.publication = publication{time.Now(), make(chan struct{})}
+	old := o.newest.Swap(s)
+	if old == nil {
+		return
+	}
+	close(old.replaced)
+	if !slices.EqualFunc(old.Layout.Places, s.Layout.Places, func(was, is fsstats.Place) bool { return !noticeable(was.Filesystem, is.Filesystem) }) {
+		o.activity.note()
+	}
+}

@@ -1,0 +1,63 @@
+package node
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/snapshot"
+)
+
+// statesIn counts the node states that are published in a time.
+func statesIn(o *Observer, d time.Duration) (count int) {
+	for end := time.After(d); ; count++ {
+		select {
+		case <-o.State().replaced:
+		case <-end:
+			return count
+		}
+	}
+}
+
+func TestANodeRestsUntilADiskChanges(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var used atomic.Uint64
+		var hangs atomic.Bool
+		images := func() (fsstats.Filesystem, error) {
+			if hangs.Load() {
+				return fsstats.Filesystem{}, fsstats.ErrNoAnswer
+			}
+			return fsstats.Filesystem{Device: imagesDevice, CapacityBytes: 1 << 30, UsedBytes: used.Load(), AvailableBytes: 1<<30 - used.Load(), MeasuredAt: time.Now()}, nil
+		}
+		n := &fakeNode{layers: []snapshot.Layer{container("a")}, places: map[string]func() (fsstats.Filesystem, error){}}
+		o := observerOf(t, n)
+		for _, path := range []string{"/images", "/images/content", o.surveyor.configured.NodeFS, o.surveyor.configured.Logs} {
+			n.places[path] = images
+		}
+		o.surveyor.workloads = func(context.Context) (Workloads, error) { return Workloads{}, nil }
+		start(t, o)
+		for _, c := range []struct {
+			name   string
+			change func()
+			rests  bool
+		}{
+			{"nothing", func() {}, true},
+			{"a line of a log", func() { used.Add(4096) }, true},
+			{"2 MiB", func() { used.Add(2 << 20) }, false},
+			{"all but 100 KiB", func() { used.Store(1<<30 - 100<<10) }, false},
+			{"a line of a log on that disk", func() { used.Add(4096) }, false},
+			{"a new container", o.Wanted, false},
+			{"a disk that hangs", func() { hangs.Store(true) }, false},
+		} {
+			sleep(time.Minute)
+			c.change()
+			if states := statesIn(o, 5*time.Second); states > 1 && c.rests || states < 4 && !c.rests {
+				t.Errorf("%d node states in the 5 s after %s", states, c.name)
+			}
+		}
+	})
+}
