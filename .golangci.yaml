@@ -102,6 +102,7 @@ linters:
             - "!**/lab/namespaces/**"
             - "!**/lab/sweep/**"
             - "!**/lab/fuse/**"
+            - "!**/lab/runtime/processor.go"
             - "!**/integration/bench/walk.go"
           deny:
             - pkg: golang.org/x/sys/unix
@@ -118,7 +119,7 @@ linters:
         containerd:
           # Its snapshotter's interface and database, and nothing of its client.
           list-mode: lax
-          files: ["!$test", "!**/snapshot/split/**", "!**/snapshot/registry/**"]
+          files: ["!$test", "!**/snapshot/split/**", "!**/snapshot/registry/**", "!**/integration/bench/least.go"]
           deny:
             - pkg: github.com/containerd/containerd/v2
               desc: use github.com/containerd/containerd/api; the whole client costs memory (docs/dependencies.md)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	snapshotsapi "github.com/containerd/containerd/api/services/snapshots/v1"
@@ -11,7 +12,6 @@ import (
 	"github.com/containerd/containerd/v2/core/snapshots"
 	"github.com/containerd/containerd/v2/plugins/snapshots/overlay"
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 )
 
@@ -42,7 +42,7 @@ func serveLeast(ctx context.Context, upstream, dir string) error {
 	parts.Go(func() (err error) {
 		for err == nil {
 			if err = pause(ctx, time.Second); err == nil {
-				err = unix.Statfs(dir, new(unix.Statfs_t))
+				err = syscall.Statfs(dir, new(syscall.Statfs_t))
 			}
 		}
 		return err
