@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -18,6 +19,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/kube"
+	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/systemd"
 	"github.com/cleave-cri/cleave/systemd/install"
 	"github.com/cleave-cri/cleave/systemd/install/endpoint"
@@ -94,11 +96,25 @@ func (i *Installer) Touched() bool {
 	return !errors.Is(err, install.ErrNotInstalled) || i.installer().Ready() != nil
 }
 
-// Recover undoes an interrupted run, and says whether that has restored an install. It completes an install instead if pods
-// have started on its split snapshotter.
+// ErrBusy says that another install or uninstall is running.
+var ErrBusy = transaction.ErrBusy
+
+// splitInUse reports whether pods use the split snapshotter, or may at any moment because containerd has its drop-in.
+func (i *Installer) splitInUse(ctx context.Context) bool {
+	if target, err := i.node.containerd(ctx, ctdconfig.Target{}); err == nil {
+		if _, err := os.Stat(ctdconfig.DropInBeside(target.MainFile)); err == nil {
+			return true
+		}
+	}
+	pods, _, _ := i.Pods(ctx) //nolint:errcheck // then none runs
+	return slices.ContainsFunc(pods, func(p Pod) bool { return p.OnSplit })
+}
+
+// Recover undoes an interrupted run, and says whether that has restored an install. It completes an install instead if its
+// split snapshotter is in use.
 func (i *Installer) Recover(ctx context.Context) (uninstalling bool, err error) {
 	installing := i.installer().Installing()
-	if pods, _, _ := i.Pods(ctx); installing && slices.ContainsFunc(pods, func(p Pod) bool { return p.OnSplit }) { //nolint:errcheck // then none runs
+	if installing && i.splitInUse(ctx) {
 		_, err := i.forced().Redo(ctx)
 		return false, err
 	}

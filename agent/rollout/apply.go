@@ -59,21 +59,29 @@ type change struct {
 }
 
 func (c change) run(ctx context.Context) error {
+	defer func() {
+		if ctx.Err() == nil {
+			c.disarmResume()
+		}
+	}()
 	a, err := readAttempt(c.dir)
 	if err != nil || a.State != running {
 		return errors.Join(err, errors.New("no change is prepared: this is for the Helm chart"))
 	}
 	interrupted := a.Began
 	outcome, err := c.apply(ctx, a, func() error {
+		if err := c.armResume(); err != nil {
+			return err
+		}
 		a.Began = true
 		return a.write(c.dir)
 	})
 	if ctx.Err() != nil {
-		return err // the node shuts down, and the next pod has it go back
+		return err // the node shuts down, and the next boot resumes the change
 	}
 	if spec, hasCleave := c.spec(); err == nil && hasCleave {
 		// A mend comes at any time, without an operator at hand, so it only names the pods.
-		outcome += c.node.renew(ctx, spec.ReplacePods && !a.mends())
+		c.unlessSuperseded(ctx, func(ctx context.Context) { outcome += c.node.renew(ctx, spec.ReplacePods && !a.mends()) })
 	}
 	replaced, unfinished := c.node.finish(ctx, interrupted)
 	if ctx.Err() != nil {
@@ -120,7 +128,7 @@ func (c change) way() way {
 }
 
 // prepare returns why the node has to stay as it is. It may mend the node and evict pods.
-func (c change) prepare(ctx context.Context, a attempt, how way) error {
+func (c change) prepare(ctx context.Context, a attempt, how way) (err error) {
 	switch file := c.inTheWay(); {
 	case c.from != nil:
 	case c.node.installed() || file != "" && c.now.Uninstall:
@@ -141,7 +149,12 @@ func (c change) prepare(ctx context.Context, a attempt, how way) error {
 	case c.from == nil:
 		return nil
 	case how == reinstall:
-		return block(c.node.drain(ctx, c.now.ReplacePods))
+		c.unlessSuperseded(ctx, func(ctx context.Context) {
+			if err = c.node.drain(ctx, c.now.ReplacePods); ctx.Err() != nil {
+				err = context.Cause(ctx)
+			}
+		})
+		return block(err)
 	}
 	return block(c.node.mend(ctx, c.before.Flags, !a.mends()))
 }

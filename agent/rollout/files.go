@@ -38,6 +38,8 @@ const (
 	foldersFile = "folders.json"
 	// tokenFile has the pod's token during a change.
 	tokenFile = "token"
+	// supersededFile is empty, and says that the running change is for values that the chart no longer has.
+	supersededFile = "superseded"
 )
 
 // format is the version of attemptFile and specFile.

@@ -19,6 +19,7 @@ import (
 	nodeinstall "github.com/cleave-cri/cleave/agent/install"
 	"github.com/cleave-cri/cleave/agent/kubeletapi"
 	"github.com/cleave-cri/cleave/agent/view"
+	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/systemd"
 )
@@ -64,7 +65,13 @@ func (h *host) run(ctx context.Context, command ...string) error {
 	var said bytes.Buffer
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
 	cmd.Stdout, cmd.Stderr = h.out, io.MultiWriter(h.out, &said)
-	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // an install then undoes itself
+	cmd.Cancel = func() error {
+		// An install undoes itself at SIGTERM. In a shutdown it would get only halfway, so the next boot resumes it instead.
+		if state, _ := exec.CommandContext(context.WithoutCancel(ctx), "systemctl", "is-system-running").Output(); strings.TrimSpace(string(state)) == "stopping" { //nolint:errcheck // it fails for that state
+			return cmd.Process.Kill()
+		}
+		return cmd.Process.Signal(syscall.SIGTERM)
+	}
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%s %s: %s", filepath.Base(command[0]), command[1], cmp.Or(strings.TrimPrefix(strings.TrimSpace(said.String()), "cleave: "), err.Error()))
 	}
@@ -85,7 +92,12 @@ func (h *host) recover(ctx context.Context) (uninstalling bool, _ error) {
 	if err != nil {
 		return false, err
 	}
-	return in.Recover(ctx)
+	for {
+		// Someone may be resuming or reverting it by hand.
+		if uninstalling, err := in.Recover(ctx); !errors.Is(err, nodeinstall.ErrBusy) || !wait.For(ctx, lookEvery, nil) {
+			return uninstalling, err
+		}
+	}
 }
 
 func (h *host) admit(ctx context.Context, cfg config.Config) error {
@@ -106,6 +118,9 @@ func (h *host) admit(ctx context.Context, cfg config.Config) error {
 	}
 	if err = checkRoots(cfg.Snapshotter); err == nil && cfg.Mode == config.ModeCRIO {
 		err = in.CheckDisks(ctx)
+	}
+	if err == nil && !in.HasSplit() {
+		err = in.PrepareImages(ctx)
 	}
 	return block(err)
 }

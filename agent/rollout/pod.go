@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"strings"
 	"syscall"
 	"time"
 
@@ -170,6 +171,11 @@ func (p pod) stage() error {
 func (p pod) settle(ctx context.Context) (attempt, error) {
 	a, err := readAttempt(p.dir)
 	if err == nil && a.State == running {
+		if superseded := filepath.Join(p.dir, supersededFile); strings.TrimSuffix(a.Of, mendMark) == p.sum {
+			_ = os.Remove(superseded) //nolint:errcheck // usually there is none
+		} else if err := writeFile(superseded, nil, 0o600); err != nil {
+			return a, err
+		}
 		p.report(ctx, gateway.Rollout{State: gateway.Changing, Message: "the node has a lease, and is being changed"})
 		stopped := p.change(ctx)
 		if ctx.Err() != nil {

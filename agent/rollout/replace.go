@@ -85,11 +85,13 @@ func mayReplace(ctx context.Context, api *kube.Client, p nodeinstall.Pod) (*kube
 		return nil, errors.New("cleave has no credentials for the API server here, so drain the node yourself")
 	}
 	spec, err := api.Pod(ctx, p.Namespace, p.Name)
+	// To a kubelet, a pod that is gone is forbidden (plugin/pkg/auth/authorizer/node).
+	gone := apierrors.IsNotFound(err) || apierrors.IsForbidden(err) && strings.Contains(err.Error(), "no relationship found")
 	switch {
+	case gone || err == nil && (spec.UID != p.UID || spec.Terminating):
+		return nil, errors.New("it is being deleted")
 	case err != nil:
 		return nil, err
-	case spec.UID != p.UID || spec.Terminating:
-		return nil, errors.New("it is being deleted")
 	case spec.RestartPolicy != corev1.RestartPolicyAlways:
 		return nil, errors.New("its restartPolicy is not Always, so it is left to finish")
 	}
@@ -117,6 +119,9 @@ func (h *host) evict(ctx context.Context, in *nodeinstall.Installer, api *kube.C
 			}
 		}
 		if !wait.For(ctx, lookEvery, nil) {
+			if why := context.Cause(ctx); errors.Is(why, errSuperseded) {
+				return why
+			}
 			return fmt.Errorf("after %s these pods are still running, or their disruption budgets refuse: %s", evictWithin, nameAll(pods))
 		}
 		if now, _, err := in.Pods(ctx); err == nil {

@@ -174,6 +174,26 @@ func TestAPodThatStays(t *testing.T) {
 	})
 }
 
+func TestTheNextBootResumesAChange(t *testing.T) {
+	t.Parallel()
+	f := newFake(t)
+	file, link := change{root: f.root}.resumeFiles()
+	armed := func() bool {
+		_, noFile := os.Stat(file)
+		_, noLink := os.Lstat(link)
+		return noFile == nil && noLink == nil
+	}
+	ctx, shutDown := context.WithCancel(t.Context())
+	f.cut = shutDown
+	if _, err := f.pod(ctx, "v1", Spec{}); err == nil || !armed() {
+		t.Fatalf("after a shutdown in the install: %v, the unit is enabled: %t", err, armed())
+	}
+	err := change{root: f.root, dir: f.dir, node: f}.run(t.Context())
+	if a, _ := readAttempt(f.dir); a.State == running || armed() { //nolint:errcheck // then it has no state
+		t.Errorf("after the boot: %v, %+v, the unit is enabled: %t", err, a, armed())
+	}
+}
+
 func TestAMendReplacesNoPods(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

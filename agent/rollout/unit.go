@@ -16,6 +16,8 @@ import (
 const (
 	// unit is the transient unit that changes the node.
 	unit = "cleave-rollout.service"
+	// restartWhen has systemd start it again if it is killed. The pod can't while the kubelet is down.
+	restartWhen = "on-abnormal"
 	// lookEvery is how often the pod looks whether the change has ended.
 	lookEvery = 2 * time.Second
 )
@@ -43,6 +45,8 @@ func startUnit(ctx context.Context) error {
 				dbus.PropDescription("Install, upgrade or uninstall cleave for its Helm chart"),
 				// SELinux does not let systemd itself run a program below /var/lib. env runs as an unconfined service, which may.
 				dbus.PropExecStart([]string{"/usr/bin/env", program, "rollout", "--apply"}, true),
+				property("Restart", restartWhen),
+				property("KillMode", "mixed"), // it decides itself how the install ends
 			}, nil)
 			return true, err
 		})
@@ -57,6 +61,11 @@ func startUnit(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
+}
+
+// property is a unit's setting whose value is a string.
+func property(name, value string) dbus.Property {
+	return dbus.Property{Name: name, Value: dbus.PropDescription(value).Value}
 }
 
 func withSystemd(ctx context.Context, do func(*dbus.Conn) (bool, error)) (bool, error) {

@@ -24,6 +24,15 @@ const lookTimeout = time.Minute
 // ErrImages says that pods would not start after containerd changes its snapshotter.
 var ErrImages = errors.New("containerd has discarded the compressed layers of some images (discard_unpacked_layers)")
 
+// LostSandboxImage is an [ErrImages] that includes the sandbox image, if a registry has that.
+type LostSandboxImage struct {
+	error
+	Name string
+}
+
+// Unwrap returns the error with all images.
+func (l LostSandboxImage) Unwrap() error { return l.error }
+
 // A change is containerd's change to another snapshotter, for which it unpacks each image again.
 // It never pulls an image that it has a record of, even if the layers are gone.
 type change struct {
@@ -71,7 +80,13 @@ func (c change) check(ctx context.Context, cfg config.Config) (pulled []string, 
 	case list.Len() == 0:
 		return pulled, nil
 	}
-	return nil, fmt.Errorf("%w.\nIt can't unpack them for snapshotter %q, so their pods would not start. Run one command for each image:%s", ErrImages, c.to, &list)
+	err = fmt.Errorf("%w.\nIt can't unpack them for snapshotter %q, so their pods would not start. Run one command for each image:%s", ErrImages, c.to, &list)
+	for _, names := range lost {
+		if sandbox := storedName(c.sandboxImage); slices.Contains(names, sandbox) && !strings.HasPrefix(sandbox, "localhost/") {
+			return nil, LostSandboxImage{err, sandbox}
+		}
+	}
+	return nil, err
 }
 
 // remedy names an image without layers, and the commands that help; empty if it needs none.

@@ -326,7 +326,7 @@ func DropOtherDatabase(ctx context.Context, opts Options) error {
 			return err
 		}
 		if len(ids) > 0 {
-			return fmt.Errorf("the database %s has %d snapshots, and does not fit these roots: %w", opts.Database, len(ids), other)
+			return fmt.Errorf("the database %s has %d snapshots, and does not fit these roots: %w\nIf it is of an earlier install, install with its roots again, and change them then", opts.Database, len(ids), other)
 		}
 		return (&purge{opts: opts}).removeDatabase()
 	})
