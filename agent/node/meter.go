@@ -40,6 +40,7 @@ func newMeter(cfg config.Config, parts sources, d *disks, changed func()) (_ *me
 		Measure:      m.files.Measure,
 		Written:      m.written,
 		Writing:      m.writers.writing,
+		Resting:      d.activity.resting,
 		HotEvery:     max(cfg.Measure.Period/hotOftener, time.Second),
 		SuspectEvery: cfg.Measure.Period,
 		CorePercent:  float64(cfg.Measure.MaxCorePercent),

@@ -44,7 +44,7 @@ func startUnit(ctx context.Context) error {
 			_, err = c.StartTransientUnitContext(ctx, unit, "fail", []dbus.Property{
 				dbus.PropDescription("Install, upgrade or uninstall cleave for its Helm chart"),
 				// SELinux does not let systemd itself run a program below /var/lib. env runs as an unconfined service, which may.
-				dbus.PropExecStart([]string{"/usr/bin/env", program, "rollout", "--apply"}, true),
+				dbus.PropExecStart([]string{"/usr/bin/env", program, "rollout", "--apply"}, false), // true would ignore its failures
 				property("Restart", restartWhen),
 				property("KillMode", "mixed"), // it decides itself how the install ends
 			}, nil)

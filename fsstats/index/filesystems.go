@@ -79,7 +79,7 @@ func (p *part) betterToAsk(q *part) bool {
 
 // answer processes the answer to a question.
 func (b *book) answer(q question, got Space, err error, now time.Time) {
-	b.hinted = false
+	b.hinted = b.hinted && b.opt.Resting != nil && b.opt.Resting()
 	if q.fs == "" {
 		b.answerPlace(q, got, err, now)
 		return

@@ -218,6 +218,9 @@ type Options struct {
 	// written for half a minute and is now written again is then found at once, instead of by the
 	// next measurement. It must be quick. nil means that no such files are known.
 	Writing func(o Kind, id string) []string
+	// Resting says that the filesystems hardly change. Written is then asked only after a kick or a
+	// new list of owners, and not in each Period. nil means never.
+	Resting func() bool
 	// Known returns named parts of the unattributed usage of a filesystem, for reports. It is called
 	// by [Index.View], and must not call that.
 	Known func(fs FS) []Known
