@@ -158,6 +158,8 @@ type cachedSource struct {
 	// watched is an open mountinfo of its own: the kernel remembers per open file which changes it
 	// has reported (proc_pid_mounts(5)).
 	watched *os.File
+	// reading is held while the table is read: all roles ask at the same moment, and one reading serves them.
+	reading sync.Mutex
 
 	mu     sync.Mutex
 	table  map[uint64]mount // guarded by mu; nil: has to be read
@@ -186,6 +188,8 @@ func (c *cachedSource) close() error {
 // mount checks each time whether the table has changed, which is exact and takes less than a
 // microsecond.
 func (c *cachedSource) mount(id uint64) (mount, bool, error) {
+	c.reading.Lock()
+	defer c.reading.Unlock()
 	c.mu.Lock()
 	err := c.forgetChangedLocked()
 	if m, ok := c.table[id]; err != nil || c.table != nil && c.asked[id] {
@@ -271,6 +275,7 @@ func watchMounts(ctx context.Context, changed func()) (err error) {
 		}
 		if is {
 			changed()
+			wait(ctx, mountsGap, nil) // the changes meanwhile count as one
 		}
 	}
 	return nil

@@ -17,9 +17,11 @@ const (
 	watchPeriod = 20 * time.Second
 	// refreshWait is how long Refresh waits for answers.
 	refreshWait = 20 * time.Millisecond
-	// watchGap is the least time between two questions about one role: starting a pod changes the
-	// mount table about ten times.
+	// watchGap is the least time between two questions about one role.
 	watchGap = 50 * time.Millisecond
+	// mountsGap is the least time between two readings of the mount table for its changes: starting a
+	// pod makes about ten.
+	mountsGap = 500 * time.Millisecond
 )
 
 // Standing is the state of one role's filesystem.
@@ -66,7 +68,7 @@ func (v *View) Standing(r Role) (s Standing, ok bool) {
 
 // Watcher keeps the figures of all roles fresh. Each role has a worker of its own: one whose
 // filesystem hangs is marked as stuck and holds up no other. A change of the mount table is noticed
-// at once, so that the layout is always current.
+// within half a second, so that the layout is always current.
 type Watcher struct {
 	prober *Prober
 	// mounts calls changed after each change of the mount table, until ctx ends.

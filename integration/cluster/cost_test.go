@@ -53,7 +53,7 @@ func TestBenchNode(t *testing.T) {
 	window, err := time.ParseDuration(os.Getenv(costEnv))
 	must(t, err)
 	direct, reclaim := &costNode{name: "direct"}, &costNode{name: "reclaim", mode: "cri", reclaim: true}
-	nodes := []*costNode{direct, reclaim, {name: "cri", mode: "cri"}, {name: "crio", mode: "crio"}, {name: "least", mode: "least"}}
+	nodes := []*costNode{direct, reclaim, {name: "least", mode: "least"}, {name: "cri", mode: "cri"}, {name: "crio", mode: "crio"}}
 	c := newCostCluster(t, nodes)
 	c.startPods(t, nodes, fewPods)
 
@@ -69,10 +69,10 @@ func TestBenchNode(t *testing.T) {
 		})
 		reportCosts(t, "files", nodes, window)
 	})
-	for _, n := range nodes[2:] {
+	for _, n := range nodes[3:] {
 		must(t, n.Close(t.Context()))
 	}
-	nodes = nodes[:2]
+	nodes = nodes[:3]
 	t.Run("ci", func(t *testing.T) {
 		c.pullImages(t, nodes)
 		ctx, stop := context.WithCancel(t.Context())

@@ -87,6 +87,9 @@ func reportCosts(t *testing.T, phase string, nodes []*costNode, window time.Dura
 			report(phase+"."+m.node+"."+m.program+".core_percent", 100*(m.readings[costWindows]-m.readings[0])/took, "%")
 		}
 	}
+	if nodes[0].mode != "" {
+		return
+	}
 	for _, n := range nodes[1:] {
 		var ratios []float64
 		for w := range costWindows {
