@@ -119,6 +119,9 @@ func (i *Installer) Recover(ctx context.Context) (uninstalling bool, err error) 
 		return false, err
 	}
 	found, err := i.forced().Revert(ctx)
+	if installing && err == nil && !i.Touched() { // the boot has started what was only enabled
+		_, _ = systemctl(ctx, install.VerbStop, systemd.Socket, systemd.Service, systemd.SnapshotterSocket, systemd.SnapshotterService) //nolint:errcheck // some may not exist
+	}
 	return found && !installing && i.Touched(), err
 }
 

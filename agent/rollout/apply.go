@@ -46,7 +46,22 @@ const redirectFlag, splitFlag = "--redirect", "--snapshotter=split"
 // Apply makes the change that a pod has prepared, and records its outcome. It runs on the node.
 func Apply(ctx context.Context, out io.Writer) error {
 	defer os.Remove(filepath.Join(Dir, tokenFile)) //nolint:errcheck // it expires
-	return change{root: "/", dir: Dir, node: newHost(out)}.run(ctx)
+	work, undo := context.WithCancel(context.WithoutCancel(ctx))
+	defer undo()
+	ended := make(chan error, 1)
+	go func() { ended <- change{root: "/", dir: Dir, node: newHost(out)}.run(work) }()
+	select {
+	case err := <-ended:
+		return err
+	case <-ctx.Done():
+	}
+	if shuttingDown(work) {
+		// No unit starts now, so undoing would get only halfway. systemd kills the rest of this unit, as a power cut would.
+		fmt.Fprintln(out, "the node shuts down, and resumes the change at its next boot")
+		return nil
+	}
+	undo()
+	return <-ended
 }
 
 // change is one attempt on a node.
@@ -77,7 +92,7 @@ func (c change) run(ctx context.Context) error {
 		return a.write(c.dir)
 	})
 	if ctx.Err() != nil {
-		return err // the node shuts down, and the next boot resumes the change
+		return err // it was stopped, and the next pod or boot resumes the change
 	}
 	if spec, hasCleave := c.spec(); err == nil && hasCleave {
 		// A mend comes at any time, without an operator at hand, so it only names the pods.
@@ -216,11 +231,17 @@ func (c change) apply(ctx context.Context, a attempt, begin func() error) (outco
 func (c change) afterInterruption(ctx context.Context) (outcome string, _ error) {
 	why := errors.New("the change was interrupted, as by a reboot")
 	uninstalling, err := c.node.recover(ctx)
-	if uninstalling && err == nil && c.from != nil && c.has(c.from) {
+	if uninstalling && err == nil && c.from != nil && c.has(c.from, c.before) {
 		return "", block(fmt.Errorf("%w, and the node has the version before again", why))
 	}
+	if err == nil && c.now.Uninstall && !c.node.installed() { // only its files are left
+		if err := c.uninstall(ctx, c.from, reinstall, nil); err != nil {
+			return "", err
+		}
+		return uninstalled, drop(filepath.Join(c.dir, current))
+	}
 	how := c.way()
-	if err == nil && how == reinstall && slices.Contains(c.now.Flags, splitFlag) && !c.now.Uninstall && c.node.installed() && c.has(c.to) {
+	if err == nil && how == reinstall && slices.Contains(c.now.Flags, splitFlag) && !c.now.Uninstall && c.node.installed() && c.has(c.to, c.now) {
 		if err = c.node.upgrade(ctx, false); err == nil {
 			return "cleave was installed", c.keep()
 		}
@@ -229,11 +250,22 @@ func (c change) afterInterruption(ctx context.Context) (outcome string, _ error)
 }
 
 // has reports whether the node has the program and the configuration of a version.
-func (c change) has(v version) bool {
-	return !slices.ContainsFunc([]string{config.DefaultPath, systemd.Executable}, func(path string) bool {
-		now, err := os.ReadFile(filepath.Join(c.root, path))
-		return err != nil || !bytes.Equal(now, v[path])
-	})
+func (c change) has(v version, w Spec) bool {
+	program, errProgram := os.ReadFile(filepath.Join(c.root, systemd.Executable))
+	now, errNow := config.Load(filepath.Join(c.root, config.DefaultPath))
+	wanted, errWanted := c.configOf(v, w)
+	return errors.Join(errProgram, errNow, errWanted) == nil && bytes.Equal(program, v[systemd.Executable]) && reflect.DeepEqual(now, wanted)
+}
+
+// configOf is a version's configuration, with the paths that `cleave install --redirect` has set on the node.
+func (c change) configOf(v version, w Spec) (config.Config, error) {
+	cfg, err := config.Parse(config.DefaultPath, v[config.DefaultPath])
+	if err != nil || !slices.Contains(w.Flags, redirectFlag) {
+		return cfg, err
+	}
+	old, err := config.Load(filepath.Join(c.root, config.DefaultPath))
+	cfg.Runtime.Endpoint, cfg.Listen.Endpoint, cfg.Filesystems.NodeFS = old.Runtime.Endpoint, old.Listen.Endpoint, old.Filesystems.NodeFS
+	return cfg, err
 }
 
 // upgradeProgram hands over to the new program with the old settings, and returns that version. An older program could not
@@ -312,21 +344,15 @@ func (c change) keep() error {
 	return os.Rename(filepath.Join(c.dir, next), kept)
 }
 
-// put replaces the files of an installed cleave. The configuration keeps the paths that
-// `cleave install --redirect` has set.
+// put replaces the files of an installed cleave.
 func (c change) put(v version) error {
 	if !slices.Contains(c.now.Flags, redirectFlag) {
 		return v.write(c.root)
 	}
-	old, err := config.Load(filepath.Join(c.root, config.DefaultPath))
+	cfg, err := c.configOf(v, c.now)
 	if err != nil {
 		return err
 	}
-	cfg, err := config.Parse(config.DefaultPath, v[config.DefaultPath])
-	if err != nil {
-		return err
-	}
-	cfg.Runtime.Endpoint, cfg.Listen.Endpoint, cfg.Filesystems.NodeFS = old.Runtime.Endpoint, old.Listen.Endpoint, old.Filesystems.NodeFS
 	v = maps.Clone(v)
 	if v[config.DefaultPath], err = cfg.YAML(); err != nil {
 		return err

@@ -65,13 +65,7 @@ func (h *host) run(ctx context.Context, command ...string) error {
 	var said bytes.Buffer
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
 	cmd.Stdout, cmd.Stderr = h.out, io.MultiWriter(h.out, &said)
-	cmd.Cancel = func() error {
-		// An install undoes itself at SIGTERM. In a shutdown it would get only halfway, so the next boot resumes it instead.
-		if state, _ := exec.CommandContext(context.WithoutCancel(ctx), "systemctl", "is-system-running").Output(); strings.TrimSpace(string(state)) == "stopping" { //nolint:errcheck // it fails for that state
-			return cmd.Process.Kill()
-		}
-		return cmd.Process.Signal(syscall.SIGTERM)
-	}
+	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // an install then undoes itself
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%s %s: %s", filepath.Base(command[0]), command[1], cmp.Or(strings.TrimPrefix(strings.TrimSpace(said.String()), "cleave: "), err.Error()))
 	}

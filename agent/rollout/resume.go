@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"strings"
 
 	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/systemd"
@@ -52,6 +54,11 @@ func (c change) armResume() error {
 func (c change) disarmResume() {
 	file, link := c.resumeFiles()
 	_, _ = os.Remove(link), os.Remove(file) //nolint:errcheck // without a change that is running the unit does nothing
+}
+
+func shuttingDown(ctx context.Context) bool {
+	state, _ := exec.CommandContext(ctx, "systemctl", "is-system-running").Output() //nolint:errcheck // it fails for that state
+	return strings.TrimSpace(string(state)) == "stopping"
 }
 
 // errSuperseded is why a change stops replacing pods.

@@ -46,7 +46,7 @@ func startUnit(ctx context.Context) error {
 				// SELinux does not let systemd itself run a program below /var/lib. env runs as an unconfined service, which may.
 				dbus.PropExecStart([]string{"/usr/bin/env", program, "rollout", "--apply"}, false), // true would ignore its failures
 				property("Restart", restartWhen),
-				property("KillMode", "mixed"), // it decides itself how the install ends
+				property("KillMode", "mixed"), // SIGTERM would have the install undo itself, also in a shutdown
 			}, nil)
 			return true, err
 		})

@@ -28,7 +28,18 @@ func TestInterrupted(t *testing.T) {
 		r.helm(t, "upgrade --install", "1.0.0", "nodeSelector.cleave=yes,mode=crio,roots.images=/mnt/a,"+values)
 	}
 
-	part(t, "a reboot during the install", func(t *testing.T) {
+	part(t, "a reboot early in the install", func(t *testing.T) {
+		const slow = "/run/systemd/system/cleave-snapshotter.socket.d"
+		n.sh(t, "mkdir -p "+slow+"; printf '[Socket]\\nExecStartPre=/bin/sleep 60\\n' >"+slow+"/slow.conf")
+		set(t, "rollout.attempt=early")
+		n.until(t, "the snapshotter is enabled", "systemctl is-enabled cleave-snapshotter.service")
+		check(t, n.Reboot(t.Context()))
+		r.says(t, "went back and runs without cleave", "rollout")
+		r.unchanged(t, n)
+		n.sh(t, `test "$(ls -A /mnt/a)" = lost+found`)
+		r.do(t, r.plugin, "rollout", "--resume")
+	})
+	part(t, "a reboot late in the install", func(t *testing.T) {
 		set(t, "")
 		n.until(t, "the kubelet is being connected", "systemctl is-active cleave; grep crio.sock /var/lib/kubelet/config.yaml")
 		n.sh(t, "ctr -n k8s.io images rm $(ctr -n k8s.io images ls --quiet | grep "+repository+"); test -e /var/lib/cleave/install/journal.json")
