@@ -179,7 +179,7 @@ func TestInstall(t *testing.T) {
 			t.Errorf("the third pod's container %s is not among its snapshots:\n%s", third, got)
 		}
 		out, err := exec.CommandContext(t.Context(), "cleave", "uninstall", "--purge", "--yes").CombinedOutput()
-		if err == nil || !strings.Contains(string(out), "containers use the split snapshotter") || !strings.Contains(string(out), third) {
+		if err == nil || !strings.Contains(string(out), "the split snapshotter is in use") || !strings.Contains(string(out), "static pod default/third-") {
 			t.Errorf("while a pod uses it the uninstall ended with %v: %s", err, out)
 		}
 		kubeletUses(t, cleaveSocket)

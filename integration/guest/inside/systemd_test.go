@@ -315,7 +315,7 @@ func installPackage(t *testing.T, n string) {
 
 func runsVersion(t *testing.T, n string) {
 	t.Helper()
-	if status := run(t, "cleave", "status", "--all"); !strings.Contains(status, "guest-"+n) {
+	if status := run(t, "cleave", "status", "--output", "json"); !strings.Contains(status, "guest-"+n) {
 		t.Errorf("the version that answers is not guest-%s:\n%s", n, status)
 	}
 }
