@@ -291,8 +291,8 @@ func (o *Observer) settled(old *kubelet.Settings) *kubelet.Settings {
 	return old
 }
 
-// sumKept is how long an old sum stands in while a new owner has no figure.
-const sumKept = 10 * time.Second
+// sumKept is the age up to which an old sum stands in while a new owner has no figure. At rest it is 10 s old already.
+const sumKept = 20 * time.Second
 
 // keepSum keeps a store's old sum while there is no new one.
 func keepSum(s *diskstats.Store, old diskstats.Store) {

@@ -183,7 +183,7 @@ func (p pod) settle(ctx context.Context) (attempt, error) {
 		}
 		if a, err = readAttempt(p.dir); err == nil && a.State == running {
 			if a.Began {
-				return a, errors.Join(errors.New(unit+" was interrupted; the node goes back when this container starts again"), stopped)
+				return a, errors.Join(errors.New(unit+" was interrupted; the change is resumed when this container starts again"), stopped)
 			}
 			a.end("", p.notStarted(stopped))
 			err = errors.Join(a.write(p.dir), drop(filepath.Join(p.dir, next)))

@@ -22,12 +22,11 @@ const resumeText = `# Written for one change of cleave's Helm chart, and deleted
 [Unit]
 Description=Resume the change of cleave that a reboot has interrupted
 After=containerd.service kubelet.service
-ConditionPathExists=%[1]s
 
 [Service]
 Type=oneshot
 # It fails if the chart's pod was faster.
-ExecStart=-/usr/bin/env systemd-run --unit=%[2]s --property=Restart=%[3]s --property=KillMode=mixed /usr/bin/env %[1]s rollout --apply
+ExecStart=-/usr/bin/env systemd-run --unit=` + unit + ` --property=Restart=` + restartWhen + ` --property=KillMode=mixed /usr/bin/env sh -c "` + applyScript + `"
 `
 
 func (c change) resumeFiles() (file, link string) {
@@ -39,7 +38,7 @@ func (c change) resumeFiles() (file, link string) {
 func (c change) armResume() error {
 	file, link := c.resumeFiles()
 	err := errors.Join(
-		writeFile(file, fmt.Appendf(nil, resumeText, filepath.Join(Dir, next, systemd.Executable), unit, restartWhen), 0o644),
+		writeFile(file, []byte(resumeText), 0o644),
 		os.MkdirAll(filepath.Dir(link), 0o755),
 	)
 	if err == nil {

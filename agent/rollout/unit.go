@@ -3,8 +3,6 @@ package rollout
 import (
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/coreos/go-systemd/v22/dbus"
@@ -22,12 +20,12 @@ const (
 	lookEvery = 2 * time.Second
 )
 
+// applyScript runs the new program. That is the current one already when only the change's pods are left to do.
+const applyScript = "test -x " + Dir + "/" + next + systemd.Executable + " && exec " + Dir + "/" + next + systemd.Executable + " rollout --apply; " +
+	"exec " + Dir + "/" + current + systemd.Executable + " rollout --apply"
+
 // startUnit runs the new program on the node as a transient unit, and waits for its end.
 func startUnit(ctx context.Context) error {
-	program := filepath.Join(Dir, next, systemd.Executable)
-	if _, err := os.Stat(program); err != nil { // the change was interrupted when only its pods were left to do
-		program = filepath.Join(Dir, current, systemd.Executable)
-	}
 	for started := false; ; {
 		active, err := withSystemd(ctx, func(c *dbus.Conn) (bool, error) {
 			state, err := c.GetUnitPropertyContext(ctx, unit, "ActiveState")
@@ -44,7 +42,7 @@ func startUnit(ctx context.Context) error {
 			_, err = c.StartTransientUnitContext(ctx, unit, "fail", []dbus.Property{
 				dbus.PropDescription("Install, upgrade or uninstall cleave for its Helm chart"),
 				// SELinux does not let systemd itself run a program below /var/lib. env runs as an unconfined service, which may.
-				dbus.PropExecStart([]string{"/usr/bin/env", program, "rollout", "--apply"}, false), // true would ignore its failures
+				dbus.PropExecStart([]string{"/usr/bin/env", "sh", "-c", applyScript}, false), // true would ignore its failures
 				property("Restart", restartWhen),
 				property("KillMode", "mixed"), // SIGTERM would have the install undo itself, also in a shutdown
 			}, nil)
