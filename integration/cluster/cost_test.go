@@ -69,10 +69,10 @@ func TestBenchNode(t *testing.T) {
 		})
 		reportCosts(t, "files", nodes, window)
 	})
-	for _, n := range nodes[3:] {
+	for _, n := range nodes[2:] { // two cores keep up with no more
 		must(t, n.Close(t.Context()))
 	}
-	nodes = nodes[:3]
+	nodes = nodes[:2]
 	t.Run("ci", func(t *testing.T) {
 		c.pullImages(t, nodes)
 		ctx, stop := context.WithCancel(t.Context())
@@ -82,7 +82,7 @@ func TestBenchNode(t *testing.T) {
 		}
 		reportCosts(t, "ci", nodes, window)
 		stop()
-		must(t, churn.Wait())
+		must(t, churn.Wait()) // which voids the figures
 	})
 	t.Run("many", func(t *testing.T) {
 		c.startPods(t, nodes[1:], manyPods)
