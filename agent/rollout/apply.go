@@ -194,12 +194,13 @@ func (c change) apply(ctx context.Context, a attempt, begin func() error) (outco
 	if err := c.prepare(ctx, a, how); err != nil {
 		return "", err
 	}
+	if c.now.Uninstall && c.from == nil {
+		return "cleave is not on this node", nil // whose /etc may be read-only
+	}
 	if err := begin(); err != nil {
 		return "", err
 	}
 	switch {
-	case c.now.Uninstall && c.from == nil:
-		return "cleave is not on this node", nil
 	case how == handover && a.mends():
 		return "cleave was mended", c.upgrade(ctx, c.to)
 	case how == handover:

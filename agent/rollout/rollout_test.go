@@ -194,6 +194,15 @@ func TestTheNextBootResumesAChange(t *testing.T) {
 	}
 }
 
+func TestAnUninstallWritesNothingOnANodeWithoutCleave(t *testing.T) {
+	t.Parallel()
+	f := newFake(t)
+	_, err := f.pod(t.Context(), "v1", Spec{Uninstall: true})
+	if written, _ := os.ReadDir(f.root); err != nil || len(written) > 0 { //nolint:errcheck // it exists
+		t.Errorf("%v; it has written %v", err, written)
+	}
+}
+
 func TestAMendReplacesNoPods(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
