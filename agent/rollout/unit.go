@@ -20,8 +20,9 @@ const (
 	lookEvery = 2 * time.Second
 )
 
-// applyScript runs the new program. That is the current one already when only the change's pods are left to do.
-const applyScript = "test -x " + Dir + "/" + next + systemd.Executable + " && exec " + Dir + "/" + next + systemd.Executable + " rollout --apply; " +
+// applyScript runs the new program. That is the current one already when only the change's pods are left to do. It has no
+// semicolon: systemd puts a backslash before one when it reloads a transient unit.
+const applyScript = "test -x " + Dir + "/" + next + systemd.Executable + " && exec " + Dir + "/" + next + systemd.Executable + " rollout --apply || " +
 	"exec " + Dir + "/" + current + systemd.Executable + " rollout --apply"
 
 // startUnit runs the new program on the node as a transient unit, and waits for its end.
