@@ -19,8 +19,7 @@ import (
 const PauseKey = "cleave-cri.github.io/pause"
 
 const (
-	// nodeAgain is the pause after a watch of the node, and doubles up to longestPause while
-	// watches fail; nodeEvery is how often the node is polled if it may not be watched.
+	// nodeAgain is the pause after a watch of the node; nodeEvery is how often the node is polled if it may not be watched.
 	nodeAgain = 5 * time.Second
 	nodeEvery = 30 * time.Second
 	// nodeWatch is the shortest duration of a watch, which is at most half as much again.
@@ -55,7 +54,8 @@ func (n *wireNode) paused() string {
 // WatchPause reports which mark of this node requests a pause, empty without one: at once, and at
 // each change, until ctx ends. An error means that this is unknown at the moment; it then retries.
 func (c *Client) WatchPause(ctx context.Context, tell func(mark string, err error)) {
-	for backOff := nodeAgain; ctx.Err() == nil; {
+	var outage outage
+	for ; ctx.Err() == nil; outage.wait(ctx) {
 		again := nodeAgain
 		err := c.watchNode(ctx, tell)
 		if Denied(err) || apierrors.IsNotFound(err) || apierrors.IsMethodNotSupported(err) {
@@ -63,14 +63,11 @@ func (c *Client) WatchPause(ctx context.Context, tell func(mark string, err erro
 			var n wireNode
 			if err = call(ctx, c.core.Get().Resource("nodes").Name(c.node).Param("resourceVersion", "0"), nil, &n); err == nil {
 				tell(n.paused(), nil)
-				again = nodeEvery
 			}
+			again = nodeEvery
 		}
-		if err != nil && ctx.Err() == nil {
+		if outage.note(err); err != nil && ctx.Err() == nil {
 			tell("", fmt.Errorf("get this node's labels and annotations from the API server: %w", err))
-			again, backOff = backOff, min(2*backOff, longestPause)
-		} else {
-			backOff = nodeAgain
 		}
 		select {
 		case <-time.After(again/2 + rand.N(again)): //nolint:gosec // so that nodes don't all ask at once

@@ -17,12 +17,12 @@ type outage struct {
 	began, next time.Time // guarded by mu
 }
 
-// note records the result of a request.
+// note records the result of a request. A refusal is no outage: the server has answered.
 func (o *outage) note(err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	now := time.Now()
-	if err == nil {
+	if err == nil || Denied(err) {
 		o.began, o.next = time.Time{}, time.Time{}
 		return
 	}

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 )
 
 func TestTriesGetRarerInAnOutage(t *testing.T) {
@@ -25,10 +27,13 @@ func TestTriesGetRarerInAnOutage(t *testing.T) {
 		if tries := triesIn(time.Hour); tries < 20 || tries > 60 {
 			t.Errorf("%d tries in an hour, want one every 1 to 3 min", tries)
 		}
-		o.note(nil)
-		began := time.Now()
-		if triesIn(time.Nanosecond); time.Since(began) > time.Second {
-			t.Errorf("the first pause of the next outage is %s", time.Since(began))
+		for _, answer := range []error{nil, apierrors.NewUnauthorized("")} {
+			triesIn(5 * time.Minute)
+			o.note(answer)
+			began := time.Now()
+			if triesIn(time.Nanosecond); time.Since(began) > time.Second {
+				t.Errorf("after the answer %v the first pause of the next outage is %s", answer, time.Since(began))
+			}
 		}
 	})
 }

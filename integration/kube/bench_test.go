@@ -124,6 +124,7 @@ func TestBenchCluster(t *testing.T) {
 	pass(time.Minute)()
 	all, _, _ = seen.during(pass(time.Minute))
 	line("away.tries_per_second", all/60, "requests")
+	line("away.tries_per_node_and_minute", all/float64(nodes), "requests")
 	must(t, c.plane.StartServer(t.Context()))
 	began = time.Now()
 	_, _, most = seen.during(allHaveTheirPods(began))
