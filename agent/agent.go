@@ -235,13 +235,10 @@ func (a *agent) proxyConfig() (proxy.Config, error) {
 	return c, nil
 }
 
-// splitSnapshotter is containerd's name for the split snapshotter.
-const splitSnapshotter = "cleave"
-
 // snapshotterOf is containerd's name for the snapshotter that pods get.
 func snapshotterOf(cfg config.Config) string {
 	if cfg.Snapshotter.Enabled() {
-		return splitSnapshotter
+		return snapshot.Split
 	}
 	return "overlayfs"
 }

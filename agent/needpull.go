@@ -77,7 +77,7 @@ func findNeedPull(conn *grpc.ClientConn, cfg config.Config) func(context.Context
 		if len(contents.Unread) > 0 {
 			return nil, fmt.Errorf("%s", contents.Unread[0])
 		}
-		return contents.NeedPull(cfg.Runtime.Namespace, splitSnapshotter), nil
+		return contents.NeedPull(cfg.Runtime.Namespace, snapshot.Split), nil
 	}
 }
 

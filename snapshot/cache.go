@@ -10,6 +10,8 @@ import (
 const (
 	// renewEvery is how often the picture is checked for being outdated.
 	renewEvery = time.Second
+	// settledAfter is how long the store has to stay the same for a new picture.
+	settledAfter = 2 * time.Second
 	// renewRest is the pause between two pictures in the background, as a
 	// multiple of what the last one took: 2 % of a core at most.
 	renewRest = 50
@@ -50,20 +52,26 @@ func NewCache(r *Reader, deviceOf DeviceOf) *Cache {
 }
 
 // Run follows containerd's events and keeps the picture up to date until ctx ends.
-// Without it each picture is made on request.
+// Without it each picture is made on request. While the store keeps changing, a picture
+// is outdated at once: then it makes one each currentFor, so that the next has little to read.
 func (c *Cache) Run(ctx context.Context) error {
 	following := make(chan error, 1)
 	go func() { following <- c.reader.Follow(ctx) }()
-	for next := time.Now(); ctx.Err() == nil; {
-		if now := time.Now(); !now.Before(next) && c.mu.take(ctx) == nil {
-			if !c.currentLocked(now) {
+	var mark Mark
+	for next, changed := time.Now(), time.Now(); ctx.Err() == nil; {
+		now := time.Now()
+		if !c.reader.Since(mark) {
+			mark, changed = c.reader.Mark(), now
+		}
+		if !now.Before(next) && c.mu.take(ctx) == nil {
+			if c.last == nil || now.Sub(c.last.At) >= currentFor || !c.currentLocked(now) && now.Sub(changed) >= settledAfter {
 				_ = c.renewLocked(ctx) //nolint:errcheck // a caller that needs one tries again, and gets the error
+				rest := renewRest * c.took
+				if c.last == nil {
+					rest = min(rest, renewMost)
+				}
+				next = time.Now().Add(rest)
 			}
-			rest := renewRest * c.took
-			if c.last == nil {
-				rest = min(rest, renewMost)
-			}
-			next = time.Now().Add(rest)
 			c.mu.give()
 		}
 		select {

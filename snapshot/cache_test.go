@@ -15,7 +15,7 @@ import (
 type shelf struct {
 	mu       sync.Mutex
 	readings int
-	changed  bool
+	events   uint64
 	err      error
 	takes    time.Duration
 }
@@ -28,16 +28,16 @@ func (s *shelf) Read(context.Context) (*inventory.Contents, error) {
 	if s.err != nil {
 		return nil, s.err
 	}
-	s.changed = false
 	return &inventory.Contents{At: time.Now()}, nil
 }
 
 func (*shelf) Follow(ctx context.Context) error { <-ctx.Done(); return nil }
-func (*shelf) Mark() Mark                       { return Mark{} }
-func (s *shelf) Since(Mark) bool {
+func (s *shelf) Since(m Mark) bool              { return m == s.Mark() }
+
+func (s *shelf) Mark() Mark {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return !s.changed
+	return Mark{s.events}
 }
 
 func (s *shelf) count() int {
@@ -49,7 +49,7 @@ func (s *shelf) count() int {
 func (s *shelf) change() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.changed = true
+	s.events++
 }
 
 // A picture is made when something has changed and the caller does not accept the
@@ -68,9 +68,9 @@ func TestPictureIsMadeByNeed(t *testing.T) {
 		}{
 			{"the first", nil, yes, 1},
 			{"nothing has changed", nil, nil, 1},
-			{"changed, and the last one is not good enough", func() { s.changed = true }, func(*inventory.Picture) bool { return false }, 2},
-			{"changed, and nothing says whether it is", func() { s.changed = true }, nil, 3},
-			{"changed, and it is", func() { s.changed = true }, yes, 3},
+			{"changed, and the last one is not good enough", s.change, func(*inventory.Picture) bool { return false }, 2},
+			{"changed, and nothing says whether it is", s.change, nil, 3},
+			{"changed, and it is", s.change, yes, 3},
 			{"changed, it is, and it is too old", func() { time.Sleep(6 * time.Second) }, yes, 4}, //nolint:forbidigo // time is the bubble's
 			{"it was forgotten", func() { x.Forget(t.Context()) }, yes, 5},
 			{"leases have no events", func() { time.Sleep(2 * time.Minute) }, nil, 6}, //nolint:forbidigo // time is the bubble's
@@ -82,7 +82,8 @@ func TestPictureIsMadeByNeed(t *testing.T) {
 				t.Errorf("%s: %d readings, want %d (%v)", step.what, s.readings, step.readings, err)
 			}
 		}
-		s.err, s.changed = errors.New("containerd is away"), true
+		s.err = errors.New("containerd is away")
+		s.change()
 		if p, err := x.Picture(t.Context(), 0, nil); p != nil || !errors.Is(err, s.err) {
 			t.Errorf("while it is away: %v, %v", p, err)
 		}
@@ -105,12 +106,22 @@ func TestRunKeepsItUpToDate(t *testing.T) {
 		if n := s.count(); n != 1 {
 			t.Errorf("%d readings while nothing changed", n)
 		}
-		for range 60 {
-			s.change()
-			time.Sleep(time.Second) //nolint:forbidigo // time is the bubble's
+		readingsIn := func(d, changeEvery time.Duration) int {
+			before := s.count()
+			for range d / changeEvery {
+				s.change()
+				time.Sleep(changeEvery) //nolint:forbidigo // time is the bubble's
+			}
+			return s.count() - before
 		}
-		if n := s.count(); n < 10 || n > 14 {
-			t.Errorf("%d readings in a minute of changes, each of 0.1 s", n-1)
+		if n := readingsIn(2*time.Minute, time.Second); n != 2 {
+			t.Errorf("%d readings in two minutes of changes, want one a minute", n)
+		}
+		if n := readingsIn(4*time.Second, 4*time.Second); n != 1 {
+			t.Errorf("%d readings after the last change", n)
+		}
+		if n := readingsIn(time.Minute, 4*time.Second); n < 7 || n > 12 {
+			t.Errorf("%d readings of 0.1 s in a minute of changes with pauses", n)
 		}
 		cancel()
 		if err := <-done; err != nil {

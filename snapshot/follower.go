@@ -12,6 +12,7 @@ import (
 // Follower is a [Store] for a caller that wants its inventory again and again. Listing
 // costs containerd a question to the snapshotter for each layer (CTD-6), so it uses the
 // snapshots that a [Reader] keeps up to date, and without an event it returns the last inventory.
+// A view may be missing for resyncAfter: it has no event (CTD-92), and no bytes.
 type Follower struct {
 	*Store
 	reader *Reader
@@ -48,9 +49,6 @@ func (f *Follower) Inventory(ctx context.Context) (Inventory, error) {
 		clear(r.snapshots)
 	}
 	inv, err := f.readInventory(ctx, func(ctx context.Context, at place) ([]inventory.Snapshot, error) {
-		if time.Since(r.listed[at]) >= currentFor {
-			delete(r.snapshots, at) // views have no events (CTD-92)
-		}
 		err := r.readSnapshots(ctx, at)
 		return slices.Collect(maps.Values(r.snapshots[at])), err
 	})

@@ -49,15 +49,18 @@ func NewMeasurer(conn grpc.ClientConnInterface, deviceOf DeviceOf) *Measurer {
 // plugins/snapshots/devmapper). In figures its name stands for the pool's device.
 const ThinPool = "devmapper"
 
+// Split is containerd's name for the split snapshotter.
+const Split = "cleave"
+
 // builtin are containerd's own snapshotters that keep everything in one place. For
 // others only the place of image layers is known.
 var builtin = []string{"overlayfs", "native", "btrfs", "erofs", Blockfile, ThinPool}
 
 // MayGrow says whether the committed layers of a snapshotter may still grow: one that is
-// not containerd's own may fetch the files of a layer only when they are read, and then
-// keep them.
+// neither containerd's nor cleave's may fetch the files of a layer only when they are read,
+// and then keep them.
 func MayGrow(snapshotter string) bool {
-	return !slices.Contains(builtin, snapshotter)
+	return snapshotter != Split && !slices.Contains(builtin, snapshotter)
 }
 
 // disks has the figures for one reading of the store. It implements

@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 
 	snapshotsapi "github.com/containerd/containerd/api/services/snapshots/v1"
@@ -36,5 +37,31 @@ func TestThinPoolIsNotOnTheRootsDisk(t *testing.T) {
 	total := inventory.Build(c, figures).Total
 	if total.On("8:1").Bytes != 1000 || total.Bytes() != 2000 || total.Unknown > 0 {
 		t.Errorf("%+v, want 1000 of 2000 bytes on the disk", total)
+	}
+}
+
+type countedSnapshots struct {
+	equalSnapshots
+	asked atomic.Int64
+}
+
+func (c *countedSnapshots) Usage(ctx context.Context, r *snapshotsapi.UsageRequest) (*snapshotsapi.UsageResponse, error) {
+	c.asked.Add(1)
+	return c.equalSnapshots.Usage(ctx, r)
+}
+
+func TestALayerIsMeasuredOnceUnlessItMayGrow(t *testing.T) {
+	t.Parallel()
+	for snapshotter, want := range map[string]int64{"overlayfs": 1, Split: 1, "stargz": 2} {
+		layers := &countedSnapshots{}
+		m := NewMeasurer(serve(t, func(server *grpc.Server) { snapshotsapi.RegisterSnapshotsServer(server, layers) }), nil)
+		c := &inventory.Contents{Namespaces: []inventory.Namespace{{
+			Name: "k8s.io", Snapshots: []inventory.Snapshot{{Snapshotter: snapshotter, Key: "sha256:1", Kind: inventory.Committed}},
+		}}}
+		m.Measure(t.Context(), c)
+		m.Measure(t.Context(), c)
+		if got := layers.asked.Load(); got != want {
+			t.Errorf("%s was asked %d times, want %d", snapshotter, got, want)
+		}
 	}
 }
