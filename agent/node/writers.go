@@ -320,9 +320,13 @@ func (w *writers) processes(g group) (pids []int) {
 		if err != nil {
 			return nil //nolint:nilerr // as above
 		}
-		pids = append(pids, numbers(content)...)
-		if len(pids) > maxProcesses {
+		if pids = append(pids, numbers(content)...); len(pids) > maxProcesses {
 			return fs.SkipAll
+		}
+		// A cgroup has a link for each one below it, and two more. Listing its files takes longer than all else.
+		var st syscall.Stat_t
+		if syscall.Stat(path, &st) == nil && st.Nlink == 2 {
+			return fs.SkipDir
 		}
 		return nil
 	})

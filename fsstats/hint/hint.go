@@ -9,24 +9,23 @@ package hint
 
 import (
 	"bytes"
-	"errors"
 	"hash/fnv"
-	"io"
-	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 )
 
-// maxBytes is how much of a kernel file is read: io.stat has a line for each disk.
-const maxBytes = 64 << 10
+// usualBytes is enough for most kernel files. maxBytes is about how much of one is read: io.stat has a line for each disk.
+const usualBytes, maxBytes = 4 << 10, 64 << 10
 
 // OfProcesses is the sum of what processes have dirtied in the page cache or written past it:
 // write_bytes of /proc/PID/io (proc_pid_io(5)), stores into mapped files included. What they sent
 // to sockets and pipes does not count. It needs the right to trace them. ok is false if none of
 // them could be read.
 func OfProcesses(pids []int) (counter uint64, ok bool) {
-	var buffer [1024]byte
+	var buffer [usualBytes]byte
 	for _, pid := range pids {
 		content, err := read("/proc/"+strconv.Itoa(pid)+"/io", buffer[:])
 		if err != nil {
@@ -44,9 +43,9 @@ func OfProcesses(pids []int) (counter uint64, ok bool) {
 // (io.stat, counted when the disk is written) and its dirty memory (memory.stat, counted at once).
 // ok is false if the cgroup has neither, as on version 1.
 func OfCgroup(folder string) (counter uint64, ok bool) {
-	buffer := make([]byte, maxBytes)
+	var buffer [usualBytes]byte
 	sum := fnv.New64a()
-	if content, err := read(filepath.Join(folder, "io.stat"), buffer); err == nil {
+	if content, err := read(filepath.Join(folder, "io.stat"), buffer[:]); err == nil {
 		ok = true
 		for line := range bytes.Lines(content) {
 			for _, name := range []string{" wbytes=", " dbytes="} {
@@ -55,7 +54,7 @@ func OfCgroup(folder string) (counter uint64, ok bool) {
 			}
 		}
 	}
-	if content, err := read(filepath.Join(folder, "memory.stat"), buffer); err == nil {
+	if content, err := read(filepath.Join(folder, "memory.stat"), buffer[:]); err == nil {
 		for _, name := range []string{"\nfile_dirty ", "\nfile_writeback "} {
 			n, found := field(content, name)
 			ok = ok || found
@@ -82,22 +81,27 @@ func field(content []byte, name string) (n uint64, found bool) {
 	return n, err == nil
 }
 
+// read reads a kernel file, into buffer if that is large enough. os.Open would try to poll it, which takes longer than the reading.
 func read(path string, buffer []byte) ([]byte, error) {
-	f, err := os.Open(path)
+	fd, err := syscall.Open(path, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close() //nolint:errcheck // only read
-	n, err := io.ReadFull(f, buffer)
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		err = nil
+	defer syscall.Close(fd) //nolint:errcheck // only read
+	for content := buffer[:0]; ; content = slices.Grow(content, 1) {
+		n, err := syscall.Read(fd, content[len(content):cap(content)])
+		if err != nil {
+			return nil, err
+		}
+		if content = content[:len(content)+n]; n == 0 || len(content) >= maxBytes {
+			return content, nil
+		}
 	}
-	return buffer[:n], err
 }
 
 // Dirty is how much was written to all disks together and is still in memory (proc_meminfo(5)).
 func Dirty() (bytes uint64, ok bool) {
-	content, err := read("/proc/meminfo", make([]byte, maxBytes))
+	content, err := read("/proc/meminfo", make([]byte, usualBytes))
 	_, rest, found := strings.Cut(string(content), "\nDirty:")
 	if err != nil || !found {
 		return 0, false

@@ -56,6 +56,7 @@ type ownerState struct {
 // part is the state of a part.
 type part struct {
 	key     Key
+	owner   *ownerState
 	listing uint64
 	path    string // empty: its figures are given
 	without []string
@@ -141,7 +142,7 @@ func (b *book) setOwners(owners []Owner) error {
 				continue
 			}
 			added = b.keep(key, path) || added
-			b.parts[key].listing = b.listing
+			b.parts[key].owner, b.parts[key].listing = state, b.listing
 		}
 	}
 	maps.DeleteFunc(b.parts, func(_ Key, p *part) bool { return p.listing != b.listing })

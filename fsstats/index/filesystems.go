@@ -227,7 +227,11 @@ func equalInodes(a, b *int64) bool {
 // measured completely. Updating a figure closes no gate.
 func (b *book) gateOpen(p *part) bool {
 	s := b.spaces[p.fs]
-	return s != nil && (p.figure == nil || !s.changed.Before(p.figure.ProvenAt()))
+	return s != nil && s.changedSince(p)
+}
+
+func (s *space) changedSince(p *part) bool {
+	return p.figure == nil || !s.changed.Before(p.figure.ProvenAt())
 }
 
 // unmoved is until when a part's figure is known to be still valid.

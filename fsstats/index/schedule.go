@@ -51,7 +51,8 @@ type urgency struct {
 
 // due says why, and from when on, a part has to be measured.
 func (b *book) due(p *part) (urgency, bool) {
-	if p.path == "" || p.gone || p.fs == "" || b.spaces[p.fs] == nil {
+	s := b.spaces[p.fs]
+	if p.path == "" || p.gone || s == nil {
 		return urgency{}, false
 	}
 	if p.figure == nil || p.stale {
@@ -61,18 +62,17 @@ func (b *book) due(p *part) (urgency, bool) {
 		}
 		return urgency{p, first, at}, true
 	}
-	if b.gateOpen(p) {
-		o := b.owners[owner{p.key.Kind, p.key.ID}]
-		switch {
-		case o != nil && o.known && o.writes > p.writes && p.memory != nil:
-			return urgency{p, hot, p.tried.Add(b.proveAfter(p))}, true
-		case o != nil && o.known && o.writes > p.writes:
-			return urgency{p, hot, p.tried.Add(b.opt.HotEvery)}, true
-		default:
-			return urgency{p, suspect, p.tried.Add(b.patience(p))}, true
-		}
+	switch wrote := p.owner.known && p.owner.writes > p.writes; {
+	case !s.changedSince(p):
+		return b.old(p), true
+	case wrote && p.memory != nil:
+		return urgency{p, hot, p.tried.Add(b.proveAfter(p))}, true
+	case wrote:
+		return urgency{p, hot, p.tried.Add(b.opt.HotEvery)}, true
+	case s.overdrawn:
+		return urgency{p, suspect, p.tried.Add(min(p.doubt, p.interval))}, true
 	}
-	return b.old(p), true
+	return urgency{p, suspect, p.tried.Add(p.interval)}, true
 }
 
 // proofRest is the time between two measurements of a part whose figure is updated in between, as a
@@ -84,23 +84,14 @@ func (b *book) proveAfter(p *part) time.Duration {
 	return min(max(proofRest*p.cost, b.opt.ProveEvery), 2*b.opt.ProveEvery)
 }
 
-// patience is the time from a part's last measurement to the next one as a suspect.
-func (b *book) patience(p *part) time.Duration {
-	if b.spaces[p.fs].overdrawn {
-		return min(p.doubt, p.interval)
-	}
-	return p.interval
-}
-
 // behind says from when on a figure has to be updated. ok is false if it does not have to be.
 func (b *book) behind(p *part) (u urgency, ok bool) {
-	o, s := b.owners[owner{p.key.Kind, p.key.ID}], b.spaces[p.fs]
 	switch {
 	case p.memory == nil || p.stale:
 		return urgency{}, false
 	case p.moving: // it needs no hint, and is early enough that the figure never gets HotEvery old
 		return urgency{p, updating, p.updated.Add(b.opt.HotEvery * 9 / 10)}, true
-	case o == nil || !o.known || o.writes <= p.seen || s.changed.Before(p.figure.Started):
+	case !p.owner.known || p.owner.writes <= p.seen || b.spaces[p.fs].changed.Before(p.figure.Started):
 		return urgency{}, false
 	}
 	return urgency{p, updating, p.updated.Add(b.opt.HotEvery)}, true
@@ -161,7 +152,7 @@ func (b *book) next(now time.Time) (jobs []job, wait time.Duration) {
 			if list = slices.DeleteFunc(list, func(u urgency) bool { return !free(u) }); len(list) == 0 {
 				break
 			}
-			u := slices.MinFunc(list, b.compare)
+			u := slices.MinFunc(list, urgency.compare)
 			busy[b.laneOf(u.part, u.why, 0)]++
 			jobs = append(jobs, b.begin(u, now))
 		}
@@ -197,22 +188,16 @@ func (p *part) isMeasured(why reason) bool {
 }
 
 // compare orders by urgency; for the same reason, by what is known to matter most.
-func (b *book) compare(x, y urgency) int {
-	rank := func(p *part) int {
-		if o := b.owners[owner{p.key.Kind, p.key.ID}]; o != nil {
-			return o.rank
-		}
-		return 0
-	}
+func (x urgency) compare(y urgency) int {
 	c := cmp.Compare(x.why, y.why)
 	switch {
 	case c != 0:
 	case x.why == first:
-		c = cmp.Or(cmp.Compare(rank(y.part), rank(x.part)), x.at.Compare(y.at))
+		c = cmp.Or(cmp.Compare(y.part.owner.rank, x.part.owner.rank), x.at.Compare(y.at))
 	case x.why == refresh, x.why == updating: // in turn
 		c = x.at.Compare(y.at)
 	default:
-		c = cmp.Or(cmp.Compare(y.part.growth, x.part.growth), cmp.Compare(rank(y.part), rank(x.part)), x.at.Compare(y.at))
+		c = cmp.Or(cmp.Compare(y.part.growth, x.part.growth), cmp.Compare(y.part.owner.rank, x.part.owner.rank), x.at.Compare(y.at))
 	}
 	return cmp.Or(c, x.part.key.compare(y.part.key))
 }
@@ -224,9 +209,7 @@ func (b *book) begin(u urgency, now time.Time) job {
 		subject: Subject{Key: p.key, Path: p.path, Without: p.without},
 		why:     u.why,
 		fs:      p.fs,
-	}
-	if o := b.owners[owner{p.key.Kind, p.key.ID}]; o != nil {
-		j.writes = o.writes
+		writes:  p.owner.writes,
 	}
 	switch {
 	case u.why == updating:
