@@ -37,6 +37,8 @@ const (
 	stopGrace = 10 * time.Second
 	// observerGrace is how long shutdown waits for a measurement to stop.
 	observerGrace = 2 * time.Second
+	// gcPercent is below Go's 100: that saves about a tenth of the memory, and cleave allocates little.
+	gcPercent = 70
 )
 
 // Options are the settings of a serving process that are not in its configuration file.
@@ -95,6 +97,9 @@ func Serve(ctx context.Context, cfg config.Config, opt Options) error {
 	}
 	if cfg.Memory.LimitBytes > 0 {
 		debug.SetMemoryLimit(cfg.Memory.LimitBytes)
+	}
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(gcPercent)
 	}
 	offered, err := activation.Offered()
 	if err != nil {
