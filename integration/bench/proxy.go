@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -78,10 +79,9 @@ func interleave(ctx context.Context, ways []*way, calls int, do call) error {
 			}
 		}
 	}
-	for i := range calls {
-		for j := range ways {
-			// Each way follows each other one equally often.
-			w := ways[(i+j)%len(ways)]
+	for range calls {
+		for _, j := range rand.Perm(len(ways)) { // a call's time depends on the one before it
+			w := ways[j]
 			began := time.Now()
 			if err := do(ctx, w.conn); err != nil {
 				return fmt.Errorf("%s: %w", w.name, err)
