@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -36,59 +37,61 @@ const (
 	ciImages          = 300
 )
 
-// A costNode is a node whose programs are measured. Without a mode it has no cleave; with the mode least it has the least
-// program in cleave's place, under cleave's name.
+// A costNode is a node whose programs are measured. Its kind is direct, without cleave; least, with the least program in
+// cleave's place and under cleave's name; one of cleave's modes; or reclaim, which is mode cri with reclaim.
 type costNode struct {
-	name, mode string
-	reclaim    bool
+	kind, name string
 	*kubeadm.Node
 }
 
-// TestBenchNode measures the kubelet, containerd and cleave on nodes that run side by side with the same pods. One has no
-// cleave; the others have it with the split snapshotter, installed as the manual says.
+// TestBenchNode measures the kubelet, containerd and cleave on nodes that run side by side with the same pods. cleave has the
+// split snapshotter, and is installed as the manual says.
 func TestBenchNode(t *testing.T) {
 	if os.Getenv(costEnv) == "" {
 		t.Skip("boots a cluster: make bench-node runs it")
 	}
 	window, err := time.ParseDuration(os.Getenv(costEnv))
 	must(t, err)
-	direct, reclaim := &costNode{name: "direct"}, &costNode{name: "reclaim", mode: "cri", reclaim: true}
-	nodes := []*costNode{direct, reclaim, {name: "least", mode: "least"}, {name: "cri", mode: "cri"}, {name: "crio", mode: "crio"}}
-	c := newCostCluster(t, nodes)
-	c.startPods(t, nodes, fewPods)
+	c := newCostCluster(t)
 
-	t.Run("empty", func(t *testing.T) {
-		reportCosts(t, "empty", nodes, window)
+	t.Run("idle", func(t *testing.T) {
+		nodes := c.join(t, defaultStatsPeriod, "direct", "reclaim", "least", "cri", "crio")
+		c.startPods(t, nodes, fewPods)
+		measureCosts(t, nodes, window).report("empty")
 		reportWakeUps(t, nodes[1:], window/2)
-	})
-	t.Run("files", func(t *testing.T) {
 		onEach(t, nodes, func(n *costNode) error {
 			_, err := n.Shell(t.Context(), fmt.Sprintf(`for c in $(crictl ps --quiet); do
 				crictl exec $c sh -c 'mkdir /f; for i in $(seq %d); do : >/f/$i; done'; done`, layerFiles))
 			return err
 		})
-		reportCosts(t, "files", nodes, window)
+		measureCosts(t, nodes, window).report("files")
 	})
-	for _, n := range nodes[2:] { // two cores keep up with no more
-		must(t, n.Close(t.Context()))
-	}
-	nodes = nodes[:2]
 	t.Run("ci", func(t *testing.T) {
+		nodes := c.join(t, defaultStatsPeriod, "direct", "reclaim", "least")
 		c.pullImages(t, nodes)
-		ctx, stop := context.WithCancel(t.Context())
-		var churn errgroup.Group
-		for _, n := range nodes {
-			churn.Go(func() error { return c.churn(ctx, n) })
+		for _, n := range nodes[1:] { // two cores keep up with two such nodes
+			t.Run(n.kind, func(t *testing.T) {
+				pair := []*costNode{nodes[0], n}
+				ctx, stop := context.WithCancel(t.Context())
+				defer stop()
+				var churn errgroup.Group
+				for _, n := range pair {
+					churn.Go(func() error { return c.churn(ctx, n) })
+				}
+				costs := measureCosts(t, pair, window/3)
+				stop()
+				must(t, churn.Wait())
+				costs.report("ci_" + n.kind)
+			})
 		}
-		reportCosts(t, "ci", nodes, window)
-		stop()
-		must(t, churn.Wait()) // which voids the figures
 	})
 	t.Run("many", func(t *testing.T) {
-		c.startPods(t, nodes[1:], manyPods)
-		reportCosts(t, "many", nodes[1:], window)
+		nodes := c.join(t, nil, "reclaim", "least") // containerd's statistics of processor time would take both cores
+		c.startPods(t, nodes, manyPods)
+		measureCosts(t, nodes, window/3).report("many")
 	})
 	t.Run("away", func(t *testing.T) {
+		direct := c.join(t, nil, "direct")[0]
 		_, err := c.ControlPlane.Shell(t.Context(), "systemctl stop kubelet; crictl stop $(crictl ps --quiet --name kube-apiserver)")
 		must(t, err)
 		<-time.After(time.Minute)
@@ -98,7 +101,10 @@ func TestBenchNode(t *testing.T) {
 	})
 }
 
-type costCluster struct{ *kubeadm.Cluster }
+type costCluster struct {
+	*kubeadm.Cluster
+	cleave string
+}
 
 func onEach(t *testing.T, nodes []*costNode, do func(*costNode) error) {
 	t.Helper()
@@ -109,38 +115,56 @@ func onEach(t *testing.T, nodes []*costNode, do func(*costNode) error) {
 	must(t, all.Wait())
 }
 
-func newCostCluster(t *testing.T, nodes []*costNode) costCluster {
+func newCostCluster(t *testing.T) (c costCluster) {
 	t.Helper()
 	need.Loop(t)
 	need.Tools(t, "systemd-nspawn", "mmdebstrap", "ip")
-	cleave, err := cluster.Cleave(t.Context(), t.TempDir())
-	must(t, err)
 	programs, err := cluster.Programs(t.Context(), t.Output(), "1.34")
 	must(t, err)
-	var c costCluster
+	c.cleave, err = cluster.Cleave(t.Context(), t.TempDir())
+	must(t, err)
 	c.Cluster, err = kubeadm.Init(t.Context(), need.Lab(t), kubeadm.Options{Programs: programs, Kubelet: "maxPods: 400\n", Progress: t.Output()})
 	must(t, err)
 	t.Cleanup(func() { must(t, c.Registry.Close()) })
+	return c
+}
+
+// join adds a node of each kind, until the test ends.
+func (c costCluster) join(t *testing.T, prepare func(root string) error, kinds ...string) (nodes []*costNode) {
+	t.Helper()
+	for _, kind := range kinds {
+		nodes = append(nodes, &costNode{kind: kind, name: path.Base(t.Name()) + "-" + kind})
+	}
 	onEach(t, nodes, func(n *costNode) (err error) {
 		n.Node, err = c.Join(t.Context(), kubeadm.NodeOptions{
-			Name: n.name, RootBytes: 100 << 30, Disks: map[string]disk.Spec{secondDisk: {SizeBytes: 100 << 30}}, Prepare: defaultStatsPeriod,
+			Name: n.name, RootBytes: 100 << 30, Disks: map[string]disk.Spec{secondDisk: {SizeBytes: 100 << 30}}, Prepare: prepare,
 		})
-		if err != nil || n.mode == "" {
+		if err != nil {
 			return err
 		}
-		if n.mode == "least" {
+		t.Cleanup(func() { must(t, n.Close(context.WithoutCancel(t.Context()))) })
+		switch n.kind {
+		case "direct":
+			return nil
+		case "least":
 			return n.installLeast(t.Context(), t.TempDir())
+		case "reclaim":
+			return n.install(t.Context(), c.cleave, "cri", true)
 		}
-		config := fmt.Sprintf("version: 1\nmode: %s\nreclaim: {enabled: %t, evict: %[2]t}\nsnapshotter: {imageRoot: %s/images, containerRoot: /var/lib/layers}\n", n.mode, n.reclaim, secondDisk)
-		if err := n.Put(rootfs.Files{"/usr/local/bin/cleave": {From: cleave}, "/etc/cleave/config.yaml": {Content: config}}); err != nil {
-			return err
-		}
-		if _, err := n.Shell(t.Context(), "mkdir "+secondDisk+"/images /var/lib/layers; cleave snapshotter init"); err != nil {
-			return err
-		}
-		return n.InstallCleave(t.Context(), cleave, config, "--snapshotter=split", "--mode="+n.mode)
+		return n.install(t.Context(), c.cleave, n.kind, false)
 	})
-	return c
+	return nodes
+}
+
+func (n *costNode) install(ctx context.Context, cleave, mode string, reclaim bool) error {
+	config := fmt.Sprintf("version: 1\nmode: %s\nreclaim: {enabled: %t, evict: %[2]t}\nsnapshotter: {imageRoot: %s/images, containerRoot: /var/lib/layers}\n", mode, reclaim, secondDisk)
+	if err := n.Put(rootfs.Files{"/usr/local/bin/cleave": {From: cleave}, "/etc/cleave/config.yaml": {Content: config}}); err != nil {
+		return err
+	}
+	if _, err := n.Shell(ctx, "mkdir "+secondDisk+"/images /var/lib/layers; cleave snapshotter init"); err != nil {
+		return err
+	}
+	return n.InstallCleave(ctx, cleave, config, "--snapshotter=split", "--mode="+mode)
 }
 
 // installLeast builds `bench least` in dir, and has containerd and the kubelet use it.
@@ -158,7 +182,7 @@ plugins.'io.containerd.cri.v1.images' = {snapshotter = "least", use_local_image_
 `},
 	})
 	if err == nil {
-		_, err = n.Shell(ctx, `systemctl stop kubelet; systemd-run cleave least /run/containerd/containerd.sock /var/lib/least
+		_, err = n.Shell(ctx, `systemctl stop kubelet; systemd-run -p TimerSlackNSec=1ms cleave least /run/containerd/containerd.sock /var/lib/least
 			until [ -e /var/lib/least/cri.sock ]; do sleep 0.1; done; systemctl restart containerd; systemctl start kubelet`)
 	}
 	return err
@@ -227,18 +251,18 @@ func (c costCluster) pullImages(t *testing.T, nodes []*costNode) {
 // churn starts a pod each second and deletes those that have ended, until ctx ends. It fails if the node does not keep up.
 func (c costCluster) churn(ctx context.Context, n *costNode) error {
 	const mostBehind = 30
-	tick, steady := time.NewTicker(time.Second), context.WithoutCancel(ctx)
+	tick, steady, began := time.NewTicker(time.Second), context.WithoutCancel(ctx), time.Now().Unix()
 	defer tick.Stop()
 	for made, deleted := 0, []string(nil); ; <-tick.C {
 		if ctx.Err() == nil {
-			if err := c.createPod(steady, n, fmt.Sprint("job-", made), "true"); err != nil {
+			if err := c.createPod(steady, n, fmt.Sprint("job-", began, "-", made), "true"); err != nil {
 				return err
 			}
 			made++
 		}
 		ended, err := c.podsIn(steady, n, corev1.PodSucceeded)
 		for _, p := range ended {
-			if err == nil && !slices.Contains(deleted, p.Name) {
+			if err == nil && p.DeletionTimestamp == nil && !slices.Contains(deleted, p.Name) {
 				deleted, err = append(deleted, p.Name), c.Client.CoreV1().Pods("default").Delete(steady, p.Name, metav1.DeleteOptions{})
 			}
 		}

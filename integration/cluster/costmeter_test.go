@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -15,8 +16,8 @@ import (
 	"github.com/cleave-cri/cleave/lab/runtime"
 )
 
-// The programs that are measured. cleave is `cleave serve` and the snapshotter.
-const kubeletProgram, containerdProgram, cleaveProgram = "kubelet", "containerd", "cleave"
+// The programs that are measured. cleave is serve and the snapshotter together.
+const kubeletProgram, containerdProgram, cleaveProgram, serveProgram = "kubelet", "containerd", "cleave", "serve"
 
 func report(name string, value float64, unit string) {
 	fmt.Printf("BENCH %s %.4g %s\n", name, value, unit)
@@ -33,31 +34,52 @@ func (n *costNode) pids(t *testing.T, program string) (out []int) {
 	must(t, err)
 	for _, dir := range all {
 		name, _ := os.ReadFile(dir + "/comm")        //nolint:errcheck // it has ended
+		command, _ := os.ReadFile(dir + "/cmdline")  //nolint:errcheck // likewise
 		namespace, _ := os.Readlink(dir + "/ns/pid") //nolint:errcheck // likewise
-		if pid, err := strconv.Atoi(filepath.Base(dir)); err == nil && namespace == own && strings.TrimSpace(string(name)) == program {
+		matches := strings.TrimSpace(string(name)) == program || strings.Contains(string(command), "/cleave\x00"+program+"\x00")
+		if pid, err := strconv.Atoi(filepath.Base(dir)); err == nil && namespace == own && matches {
 			out = append(out, pid)
 		}
 	}
-	if len(out) == 0 && (program != cleaveProgram || n.mode != "") {
+	if len(out) == 0 {
 		t.Fatalf("%s runs no %s", n.name, program)
 	}
 	return out
 }
 
-// reportCosts measures the nodes in the same windows. A node's ratio is to the first one, if that has no cleave: of all windows
-// together, and the lowest and highest of one window.
-func reportCosts(t *testing.T, phase string, nodes []*costNode, window time.Duration) {
+// programs are those that a node runs.
+func (n *costNode) programs() []string {
+	all := []string{kubeletProgram, containerdProgram, cleaveProgram, serveProgram}
+	switch n.kind {
+	case "direct":
+		return all[:2]
+	case "least":
+		return all[:3]
+	}
+	return all
+}
+
+// costs are readings of processor time, in seconds, before the first window and after each.
+type costs struct {
+	nodes  []*costNode
+	meters []meter
+	took   time.Duration
+}
+
+type meter struct {
+	kind, program string
+	pids          []int
+	readings      []float64
+}
+
+// measureCosts measures the nodes in the same windows.
+func measureCosts(t *testing.T, nodes []*costNode, window time.Duration) costs {
 	t.Helper()
 	<-time.After(settle)
-	type meter struct {
-		node, program string
-		pids          []int
-		readings      []float64
-	}
 	var meters []meter
 	for _, n := range nodes {
-		for _, program := range []string{kubeletProgram, containerdProgram, cleaveProgram} {
-			meters = append(meters, meter{node: n.name, program: program, pids: n.pids(t, program)})
+		for _, program := range n.programs() {
+			meters = append(meters, meter{kind: n.kind, program: program, pids: n.pids(t, program)})
 		}
 	}
 	began := time.Now()
@@ -73,31 +95,37 @@ func reportCosts(t *testing.T, phase string, nodes []*costNode, window time.Dura
 			meters[i].readings = append(m.readings, sum.Seconds())
 		}
 	}
-	took := time.Since(began).Seconds()
-	spent := func(node string, from, to int) (sum float64) {
-		for _, m := range meters {
-			if m.node == node {
-				sum += m.readings[to] - m.readings[from]
-			}
-		}
-		return sum
-	}
-	for _, m := range meters {
-		if len(m.pids) > 0 {
-			report(phase+"."+m.node+"."+m.program+".core_percent", 100*(m.readings[costWindows]-m.readings[0])/took, "%")
+	return costs{nodes, meters, time.Since(began)}
+}
+
+// ratio is what a kind of node has spent between two readings, relative to the node without cleave.
+func (c costs) ratio(kind string, from, to int) float64 {
+	spent := map[string]float64{}
+	for _, m := range c.meters {
+		if m.program != serveProgram {
+			spent[m.kind] += m.readings[to] - m.readings[from]
 		}
 	}
-	if nodes[0].mode != "" {
+	return spent[kind] / spent["direct"]
+}
+
+// report prints each program's share of a core. If the first node has no cleave, it also prints the others' ratios: of all
+// windows together, and the lowest and highest of one window.
+func (c costs) report(load string) {
+	for _, m := range c.meters {
+		report(load+"."+m.kind+"."+m.program+".core_percent", 100*(m.readings[costWindows]-m.readings[0])/c.took.Seconds(), "%")
+	}
+	if c.nodes[0].kind != "direct" {
 		return
 	}
-	for _, n := range nodes[1:] {
+	for _, n := range c.nodes[1:] {
 		var ratios []float64
 		for w := range costWindows {
-			ratios = append(ratios, spent(n.name, w, w+1)/spent(nodes[0].name, w, w+1))
+			ratios = append(ratios, c.ratio(n.kind, w, w+1))
 		}
-		report(phase+"."+n.name+".ratio", spent(n.name, 0, costWindows)/spent(nodes[0].name, 0, costWindows), "ratio")
-		report(phase+"."+n.name+".ratio_low", slices.Min(ratios), "ratio")
-		report(phase+"."+n.name+".ratio_high", slices.Max(ratios), "ratio")
+		report(load+"."+n.kind+".ratio", c.ratio(n.kind, 0, costWindows), "ratio")
+		report(load+"."+n.kind+".ratio_low", slices.Min(ratios), "ratio")
+		report(load+"."+n.kind+".ratio_high", slices.Max(ratios), "ratio")
 	}
 }
 
@@ -128,14 +156,16 @@ func reportWakeUps(t *testing.T, nodes []*costNode, window time.Duration) {
 		kubelet := n.pids(t, kubeletProgram)[0]
 		must(t, syscall.Kill(kubelet, syscall.SIGSTOP))
 		defer func() { must(t, syscall.Kill(kubelet, syscall.SIGCONT)) }()
-		pids[n.name] = n.pids(t, cleaveProgram)
+		for _, program := range n.programs()[2:] {
+			pids["empty."+n.kind+"."+program+".wakeups"] = n.pids(t, program)
+		}
 	}
-	for _, n := range nodes {
-		before[n.name] = wakeUps(t, pids[n.name])
+	for name := range pids {
+		before[name] = wakeUps(t, pids[name])
 	}
 	<-time.After(window)
-	for _, n := range nodes {
-		report("empty."+n.name+".wakeups", (wakeUps(t, pids[n.name])-before[n.name])/window.Seconds(), "a second")
+	for _, name := range slices.Sorted(maps.Keys(pids)) {
+		report(name, (wakeUps(t, pids[name])-before[name])/window.Seconds(), "a second")
 	}
 }
 

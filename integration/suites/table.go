@@ -313,9 +313,9 @@ func benchmarks() []row {
 	const bench = "go run ./integration/bench -cleave ${CLEAVE} "
 	return []row{{
 		name: "bench-report", about: "Measure what cleave costs and write docs/performance.md",
-		takes: "45 min", root: true, needs: "quiet",
+		takes: "70 min", root: true, needs: "quiet",
 		vars: []variable{
-			{"BENCHES", "proxy redirect node store idle walk snapshotter engine inventory kube records view", "the sections of the page"},
+			{"BENCHES", "proxy redirect node store react idle walk snapshotter engine inventory kube records view", "the sections of the page"},
 			{"BEFORE", "", "a commit to compare with, which takes twice as long"},
 			{benchTime.name, "1m", benchTime.about},
 		},
@@ -339,12 +339,12 @@ func benchmarks() []row {
 		steps: []step{command(bench + "redirect")},
 	}, {
 		name: "bench-node", alias: "bench-crio", about: "What the kubelet, containerd and cleave take of a core, on nodes side by side with cleave and without",
-		takes: "25 min", root: true, distro: "nspawn", needs: "12 GiB", build: true, peers: containerd("etcd"),
+		takes: "30 min", root: true, distro: "nspawn", needs: "12 GiB", build: true, peers: containerd("etcd"),
 		vars: []variable{
-			program, {benchTime.name, "1m", "how long each of three windows takes"},
-			{"LOADS", "empty|files|ci|many|away", "a pattern: 30 idle pods; with files; a pod a second; 250 idle pods; no API server"},
+			program, {benchTime.name, "1m", "how long each of three windows takes; a third of it for ci and many"},
+			{"LOADS", "idle|ci|many|away", "a pattern: 30 idle pods, without files and with; a pod a second; 250 idle pods; no API server"},
 		},
-		steps: []step{benchTest{env: "CGO_ENABLED=0 CLEAVE_BENCH_NODE=${BENCHTIME} CLEAVE_TEST_BINARY=${CLEAVE}", packages: "./integration/cluster", flags: "-timeout 90m -run ^TestBenchNode$/${LOADS}"}},
+		steps: []step{benchTest{env: "CGO_ENABLED=0 CLEAVE_BENCH_NODE=${BENCHTIME} CLEAVE_TEST_BINARY=${CLEAVE}", packages: "./integration/cluster", flags: "-timeout 90m -run ^TestBenchNode$/^(${LOADS})$"}},
 	}, {
 		name: "bench-store", about: "What images, orphans and plan take with 300 images and 1 500 layers",
 		takes: "3 min", root: true, build: true, vars: []variable{program},
