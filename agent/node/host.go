@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/writes"
 	"github.com/cleave-cri/cleave/kube"
@@ -106,6 +105,8 @@ type volume struct {
 type containerMounts struct {
 	imageVolumes []specMount
 	others       []hostMount
+	// view is that of the mount table by which they were classified.
+	view mountView
 }
 
 type hostMount struct {
@@ -122,7 +123,7 @@ type hostLister struct {
 	// folders are containerd's, as of askedAt.
 	folders runtimeFolders
 	askedAt time.Time
-	// containers are the mounts of each container; they never change.
+	// containers are the mounts of each container.
 	containers map[string]*containerMounts
 }
 
@@ -223,7 +224,8 @@ func (h *Host) volumeAt(spot fsstats.Spot) *volume {
 }
 
 // refresh asks for the mounts of new containers, and returns the containers whose mounts are known.
-// All questions together get the timeout of one.
+// It asks again when the view changes: the first survey may come before the kubelet's root or containerd's
+// process is known. All questions together get the timeout of one.
 func (l *hostLister) refresh(ctx context.Context, s *survey, pods map[string]*Owner, m mounts) (known []Container) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -231,9 +233,10 @@ func (l *hostLister) refresh(ctx context.Context, s *survey, pods map[string]*Ow
 	l.containers = make(map[string]*containerMounts, len(before))
 	for _, c := range s.workloads.Containers {
 		mounted := before[c.ID]
-		if mounted == nil && pods[c.ID] != nil && l.runtime != nil {
+		outdated := mounted == nil || mounted.view != m.mountView
+		if outdated && m.pods != "" && pods[c.ID] != nil && l.runtime != nil {
 			if spec, err := l.runtime.mounts(ctx, c.ID); err == nil {
-				mounted = classify(spec, c.ID, pods[c.ID].UID, s.folders, m)
+				mounted = classify(spec, c.ID, pods[c.ID].UID, m)
 			}
 		}
 		if mounted != nil && pods[c.ID] != nil {
@@ -244,8 +247,8 @@ func (l *hostLister) refresh(ctx context.Context, s *survey, pods map[string]*Ow
 }
 
 // classify sorts the mounts of a container.
-func classify(spec []specMount, container, pod string, f owners.Folders, m mounts) *containerMounts {
-	out := &containerMounts{}
+func classify(spec []specMount, container, pod string, m mounts) *containerMounts {
+	out := &containerMounts{view: m.mountView}
 	for _, s := range spec {
 		_, inPod, ofPod := strings.Cut(s.source, "/"+pod+"/")
 		switch {
@@ -253,7 +256,7 @@ func classify(spec []specMount, container, pod string, f owners.Folders, m mount
 			out.imageVolumes = append(out.imageVolumes, s)
 		case strings.Contains(s.source, "/"+criFolder+"/"):
 		case ofPod:
-			mount, ok := m.volumes[filepath.Join(f.KubeletRoot, "pods", pod, inPod)]
+			mount, ok := m.volumes[filepath.Join(m.pods, pod, inPod)]
 			if !ok || !onDisk(mount) || strings.Contains(mount.Root, "/"+volumesFolder+"/kubernetes.io~") {
 				continue // an emptyDir or the like, or a subpath of one
 			}

@@ -12,11 +12,18 @@ const mostMounts = 2048
 
 // mounts is the mount table, without what containers have mounted.
 type mounts struct {
-	// root leads to the root folder of the process whose table it is; empty for this one.
-	root string
+	mountView
 	host fsstats.MountTable
 	// volumes are the pods' mounted volumes and subpaths, by mountpoint.
 	volumes map[string]fsstats.Mount
+}
+
+// mountView says how a mount table was read. It is zero if the reading failed.
+type mountView struct {
+	// root leads to the root folder of the process whose table it is; empty for this one.
+	root string
+	// pods is the kubelet's folder of pods.
+	pods string
 }
 
 // readMounts reads a mount table. pods is the kubelet's folder of pods.
@@ -35,6 +42,9 @@ func readMounts(pods string, each func(func(fsstats.Mount)) error) (mounts, erro
 			out.host = append(out.host, cloned(m))
 		}
 	})
+	if err == nil {
+		out.pods = pods
+	}
 	return out, err
 }
 
