@@ -64,7 +64,8 @@ func (c *Cache) Run(ctx context.Context) error {
 			mark, changed = c.reader.Mark(), now
 		}
 		if !now.Before(next) && c.mu.take(ctx) == nil {
-			if c.last == nil || now.Sub(c.last.At) >= currentFor || !c.currentLocked(now) && now.Sub(changed) >= settledAfter {
+			settled := now.Sub(changed) >= settledAfter
+			if c.expiredLocked(now) || settled && !c.currentLocked(now) {
 				_ = c.renewLocked(ctx) //nolint:errcheck // a caller that needs one tries again, and gets the error
 				rest := renewRest * c.took
 				if c.last == nil {
@@ -82,8 +83,12 @@ func (c *Cache) Run(ctx context.Context) error {
 	return <-following
 }
 
+func (c *Cache) expiredLocked(now time.Time) bool {
+	return c.last == nil || now.Sub(c.last.At) >= currentFor
+}
+
 func (c *Cache) currentLocked(now time.Time) bool {
-	return c.last != nil && now.Sub(c.last.At) < currentFor && c.reader.Since(c.mark)
+	return !c.expiredLocked(now) && c.reader.Since(c.mark)
 }
 
 // renewLocked makes a new picture.
