@@ -143,7 +143,8 @@ func (n diskNode) fillLayers() {
 	<-time.After(warmUp)
 	n.sh("cleave pause")
 	n.pod("writer", "mkdir -p "+writerFolder+"; for i in $(seq 60); do fallocate -l 10M "+writerFolder+"/$i; sleep 0.2; done; "+idle)
-	n.says("cleave status --all", `(?s)^SHORT  \S+ \(writable layers\): [^\n]*does not watch this disk[^\n]*\nWHO    `+n.Name+`/writer .*Layout: separate`)
+	// What an eviction has freed is the pod's last figure, which follows a fast writer by seconds.
+	n.says("cleave status --all", `(?s)^SHORT  \S+ \(writable layers\): [^\n]*does not watch this disk[^\n]*\nWHO    `+n.Name+`/writer +4\d\d\.\dMi .*Layout: separate`)
 	n.says("cleave doctor", `fail +disks +\S+ \(writable layers\)`)
 	n.sh("cleave resume")
 	n.awaitPod("writer", "is evicted", pod.ended)
