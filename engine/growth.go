@@ -71,6 +71,8 @@ type podGrowth struct {
 	usage []GrowthSample
 	// rate is how fast it keeps writing: 0 after a single burst, and once it has stopped.
 	rate float64
+	// logs is how much of its present usage is logs.
+	logs int64
 }
 
 // growthOn returns the growth on the filesystem of a signal; ok is false without a history.
@@ -95,6 +97,8 @@ func (s State) growthOn(signal Signal, layout Layout, o Observation, in Input, r
 		if now.total() <= least {
 			continue
 		}
+		inLogs := diskUsage(p.pod, stats[p.UID], counted(signal, layout)&logs, signal.Resource())
+		p.logs = inLogs.Value()
 		for _, at := range g.disk[:len(g.disk)-1] {
 			p.usage = append(p.usage, usageAt(sampled[p.UID], at.At, unsampled))
 		}

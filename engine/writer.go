@@ -135,8 +135,12 @@ func (g growth) protected(p podGrowth, margin int64) *Bar {
 
 // overbooked says that p is a fast writer, and that the rest of its request would not fit even if the kubelet evicted
 // all pods that are above theirs. A burst does not count: p has lately written the margin, or for most of that time.
-// Nor does a pod that shrinks now and then, as by rotating its logs: it may never need the rest.
+// Nor does a pod that may never need the rest: one that shrinks now and then, or has mostly logs. These are rotated,
+// often between two samples.
 func (g growth) overbooked(p podGrowth, margin int64) bool {
+	if p.logs > p.now().total()/2 {
+		return false
+	}
 	for i := g.since(lately) + 1; i < len(p.usage); i++ {
 		if before := p.usage[i-1].total(); before-p.usage[i].total() > before/causeShare {
 			return false

@@ -41,7 +41,7 @@ const forever = 1 << 30
 // actor is a pod of a story. Its figures are late by some seconds, and are missing before measuredFrom.
 type actor struct {
 	Pod
-	layer, hostPath, ended curve
+	layer, logs, hostPath, ended curve
 	// off is the error of its layer's figure.
 	off                curve
 	late, measuredFrom int64
@@ -63,7 +63,7 @@ type story struct {
 func (st story) input(n *node, second int64) Input {
 	used := func(s int64) (sum int64) {
 		for _, p := range st.pods {
-			sum += p.layer.at(s) + p.hostPath.at(s) + p.ended.at(s)
+			sum += p.layer.at(s) + p.logs.at(s) + p.hostPath.at(s) + p.ended.at(s)
 		}
 		return sum + st.host.at(s)
 	}
@@ -77,6 +77,9 @@ func (st story) input(n *node, second int64) Input {
 		at := max(0, second-p.late)
 		at -= at % max(1, p.every)
 		stats := usage(p.UID, p.layer.at(at)+p.off.at(at))
+		if p.logs != nil {
+			stats.Containers[0].Logs = &FSStats{UsedBytes: bytes(p.logs.at(at))}
+		}
 		if p.every > 0 {
 			stats.Containers[0].RootFS.Time = start.Add(time.Duration(at) * time.Second)
 		}
@@ -84,7 +87,7 @@ func (st story) input(n *node, second int64) Input {
 			{Name: LastingData(NodeFSAvailable, Single), FSStats: FSStats{UsedBytes: bytes(p.hostPath.at(at))}},
 			{Name: EndedLayers, FSStats: FSStats{UsedBytes: bytes(p.ended.at(at))}},
 		}
-		in.Summary.Pods, unattributed = append(in.Summary.Pods, stats), unattributed-p.layer.at(at)-p.off.at(at)-p.hostPath.at(at)-p.ended.at(at)
+		in.Summary.Pods, unattributed = append(in.Summary.Pods, stats), unattributed-p.layer.at(at)-p.off.at(at)-p.logs.at(at)-p.hostPath.at(at)-p.ended.at(at)
 	}
 	in.Unattributed = []Unattributed{{Signal: NodeFSAvailable, Bytes: unattributed}}
 	return in
@@ -160,9 +163,14 @@ func TestOnlyACauseIsEvicted(t *testing.T) {
 			}},
 			"Protected",
 		},
-		"a writer within its request":     {story{room: 5 * gib, pods: []actor{large, {Pod: request("writer", "20Gi"), layer: fast}}}, "Protected"},
-		"the same beside a filler":        {story{room: 25 * gib, pods: []actor{filler, {Pod: request("writer", "20Gi"), layer: fast}}}, "Protected"},
-		"whose request can't fit":         {story{room: 5 * gib, pods: []actor{large, {Pod: request("writer", "30Gi"), layer: fast}}}, "writer"},
+		"a writer within its request":  {story{room: 5 * gib, pods: []actor{large, {Pod: request("writer", "20Gi"), layer: fast}}}, "Protected"},
+		"the same beside a filler":     {story{room: 25 * gib, pods: []actor{filler, {Pod: request("writer", "20Gi"), layer: fast}}}, "Protected"},
+		"whose request can't fit":      {story{room: 5 * gib, pods: []actor{large, {Pod: request("writer", "30Gi"), layer: fast}}}, "writer"},
+		"the same if it writes logs":   {story{room: 5 * gib, pods: []actor{large, {Pod: request("writer", "30Gi"), logs: fast}}}, "Protected"},
+		"the same beside its few logs": {story{room: 5 * gib, pods: []actor{large, {Pod: request("writer", "30Gi"), layer: fast, logs: always(gib)}}}, "writer"},
+		"the same if it deletes its files": {
+			story{room: 5 * gib, seconds: 300, pods: []actor{large, {Pod: request("writer", "30Gi"), layer: fast.and(file(-2*gib, 290, forever).and(steadily(400*mib, 291, 296)))}}}, "Protected",
+		},
 		"the same after a short burst":    {story{room: gib, pods: []actor{large, {Pod: request("writer", "30Gi"), layer: steadily(50*mib, 200, 225)}}}, "Protected"},
 		"a writer that is never measured": {story{room: 5 * gib, pods: []actor{large, {Pod: named("writer"), layer: fast, measuredFrom: forever}}}, "HoldFire"},
 		"a daemon":                        {story{room: 5 * gib, pods: []actor{large}, host: fast}, "HoldFire"},
