@@ -114,7 +114,8 @@ func TestViewOfAFillingNode(t *testing.T) {
 	must(t, syscall.Statfs(root, &st))
 	free, capacity := st.Bavail*uint64(st.Bsize), st.Blocks*uint64(st.Bsize)
 	b.Shows(".short", fmt.Sprintf("%s free of %s the kubelet evicts below %s", page.Bytes(free), page.Bytes(capacity), page.Bytes(capacity*4/10)))
-	b.Until(`document.querySelectorAll('.mark.started[title*="cleave"]').length === 2 && document.querySelector('polyline.kubelet')`)
+	const plot = `document.querySelector('.plot')` // the first: containerd's state has a chart too
+	b.Until(plot + `.querySelectorAll('.mark.started[title*="cleave"]').length === 2 && ` + plot + `.querySelector('polyline.kubelet')`)
 	screenshots(t, b, "view")
 
 	for _, tile := range []string{"shop/thumbs", "writable layer", "app", "cache 200.0Mi"} {
