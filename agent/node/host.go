@@ -101,19 +101,22 @@ type volume struct {
 	writers []Owner
 }
 
-// containerMounts are the mounts of a container that can take space outside of its pod's folder.
+// containerMounts are the mounts of a container.
 type containerMounts struct {
+	// spec has all of them. It never changes.
+	spec []specMount
+	// claims are the pod's, once they are known. They are kept because pods may be watched only on demand.
+	claims map[kube.MountPoint]string
+	// imageVolumes and others can take space outside of the pod's folder.
 	imageVolumes []specMount
 	others       []hostMount
-	// view is that of the mount table by which they were classified.
-	view mountView
+	// origin is that of the mount table by which they were classified.
+	origin mountOrigin
 }
 
 type hostMount struct {
 	specMount
 	spot fsstats.Spot
-	// claim is the name of the claim that it is of, once that is known.
-	claim string
 }
 
 // hostLister finds what containers mount. One goroutine uses it.
@@ -173,12 +176,11 @@ func (l *hostLister) list(ctx context.Context, s *survey, m mounts) (h Host) {
 		if len(mounted.imageVolumes) > 0 {
 			h.imageVolumes[c.ID] = mounted.imageVolumes
 		}
-		for i := range mounted.others {
-			mount := &mounted.others[i]
-			if known, ok := view.Pod(pod.UID, pod.Namespace, pod.Name); ok && mount.claim == "" {
-				mount.claim = known.Pod.Claims[kube.MountPoint{Container: c.Name, Path: mount.at}]
-			}
-			h.add(c, pod, *mount)
+		if known, ok := view.Pod(pod.UID, pod.Namespace, pod.Name); ok && len(known.Pod.Claims) > 0 {
+			mounted.claims = known.Pod.Claims
+		}
+		for _, mount := range mounted.others {
+			h.add(c, pod, mount, mounted.claims[kube.MountPoint{Container: c.Name, Path: mount.at}])
 		}
 	}
 	return h
@@ -188,8 +190,8 @@ func (l *hostLister) list(ctx context.Context, s *survey, m mounts) (h Host) {
 // volume, and perhaps the namespace and name of its claim.
 var provisioned = regexp.MustCompile(`(pvc-[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})(?:_([^_/]+)_([^_/]+))?(?:/|$)`)
 
-// add adds a container's mount to its volume, or else as a hostPath.
-func (h *Host) add(c Container, pod Owner, m hostMount) {
+// add adds a container's mount to its volume, or else as a hostPath. claim is the name of the mount's claim, if any.
+func (h *Host) add(c Container, pod Owner, m hostMount, claim string) {
 	v := h.volumeAt(m.spot)
 	if v == nil {
 		// The kubelet mounts no volume whose type is hostPath.
@@ -198,7 +200,7 @@ func (h *Host) add(c Container, pod Owner, m hostMount) {
 			if v = (&volume{name: m.source[at[2]:at[3]], path: path, spot: h.Mounts.Locate(path)}); at[4] >= 0 {
 				v.claim = m.source[at[4]:at[5]] + "/" + m.source[at[6]:at[7]]
 			}
-		} else if m.claim != "" {
+		} else if claim != "" {
 			v = &volume{path: m.source, spot: m.spot}
 		} else {
 			if h.mountedAt[c.ID] = append(h.mountedAt[c.ID], m.at); m.writable {
@@ -208,8 +210,8 @@ func (h *Host) add(c Container, pod Owner, m hostMount) {
 		}
 		h.volumes = append(h.volumes, v)
 	}
-	if m.claim != "" {
-		v.claim = pod.Namespace + "/" + m.claim
+	if claim != "" {
+		v.claim = pod.Namespace + "/" + claim
 	}
 	if m.writable && !slices.Contains(v.writers, pod) {
 		v.writers = append(v.writers, pod)
@@ -224,36 +226,41 @@ func (h *Host) volumeAt(spot fsstats.Spot) *volume {
 }
 
 // refresh asks for the mounts of new containers, and returns the containers whose mounts are known.
-// It asks again when the view changes: the first survey may come before the kubelet's root or containerd's
-// process is known. All questions together get the timeout of one.
+// All questions together get the timeout of one.
 func (l *hostLister) refresh(ctx context.Context, s *survey, pods map[string]*Owner, m mounts) (known []Container) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	before := l.containers
 	l.containers = make(map[string]*containerMounts, len(before))
 	for _, c := range s.workloads.Containers {
-		mounted := before[c.ID]
-		outdated := mounted == nil || mounted.view != m.mountView
-		if outdated && m.pods != "" && pods[c.ID] != nil && l.runtime != nil {
-			if spec, err := l.runtime.mounts(ctx, c.ID); err == nil {
-				mounted = classify(spec, c.ID, pods[c.ID].UID, m)
+		mounted, pod := before[c.ID], pods[c.ID]
+		if pod == nil || l.runtime == nil {
+			continue
+		}
+		if mounted == nil {
+			spec, err := l.runtime.mounts(ctx, c.ID)
+			if err != nil {
+				continue
 			}
+			mounted = &containerMounts{spec: spec}
 		}
-		if mounted != nil && pods[c.ID] != nil {
-			l.containers[c.ID], known = mounted, append(known, c)
+		// The first survey may come before the kubelet's root or containerd's process is known.
+		if m.complete && mounted.origin != m.mountOrigin {
+			mounted.classify(c.ID, pod.UID, m)
 		}
+		l.containers[c.ID], known = mounted, append(known, c)
 	}
 	return known
 }
 
-// classify sorts the mounts of a container.
-func classify(spec []specMount, container, pod string, m mounts) *containerMounts {
-	out := &containerMounts{view: m.mountView}
-	for _, s := range spec {
+// classify sorts the mounts by a mount table.
+func (c *containerMounts) classify(container, pod string, m mounts) {
+	c.imageVolumes, c.others, c.origin = nil, nil, m.mountOrigin
+	for _, s := range c.spec {
 		_, inPod, ofPod := strings.Cut(s.source, "/"+pod+"/")
 		switch {
 		case strings.Contains(s.source, "/"+criFolder+"/containers/"+container+"/volumes/"):
-			out.imageVolumes = append(out.imageVolumes, s)
+			c.imageVolumes = append(c.imageVolumes, s)
 		case strings.Contains(s.source, "/"+criFolder+"/"):
 		case ofPod:
 			mount, ok := m.volumes[filepath.Join(m.pods, pod, inPod)]
@@ -263,13 +270,12 @@ func classify(spec []specMount, container, pod string, m mounts) *containerMount
 			if path := m.host.PathOf(mount.Spot()); path != "" {
 				s.source = path
 			}
-			out.others = append(out.others, hostMount{specMount: s, spot: mount.Spot()})
+			c.others = append(c.others, hostMount{specMount: s, spot: mount.Spot()})
 		case fsstats.Within(s.source, "/sys"), fsstats.Within(s.source, "/dev") && !fsstats.Within(s.source, "/dev/shm"):
 		default:
 			if s.source = m.host.Resolve(m.root, s.source); m.host.Of(s.source).Local() || s.source == "/" {
-				out.others = append(out.others, hostMount{specMount: s, spot: m.host.Locate(s.source)})
+				c.others = append(c.others, hostMount{specMount: s, spot: m.host.Locate(s.source)})
 			}
 		}
 	}
-	return out
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -16,8 +17,10 @@ import (
 type oneVolume struct {
 	// pid is containerd's, 0 while that is unknown.
 	pid int
-	// tableFails and specFails are the errors of reading the mount table and the container's spec.
-	tableFails, specFails error
+	// tableFails is the error of reading the mount table.
+	tableFails error
+	// source is the host's path in the container's spec.
+	source string
 	// asked counts the questions for the spec.
 	asked int
 }
@@ -36,7 +39,7 @@ func (n *oneVolume) folders(context.Context) (runtimeFolders, error) {
 
 func (n *oneVolume) mounts(context.Context, string) ([]specMount, error) {
 	n.asked++
-	return []specMount{{source: volumeFolder, at: "/data", writable: true}}, n.specFails
+	return []specMount{{source: n.source, at: "/data", writable: true}}, nil
 }
 
 // table is a mount table. Only containerd's has the volume.
@@ -49,8 +52,8 @@ func (n *oneVolume) table(pid int, do func(fsstats.Mount)) error {
 	return n.tableFails
 }
 
-// writers makes a survey with that folder of pods, and returns the pods that write to the volume.
-func (n *oneVolume) writers(t *testing.T, l *hostLister, pods string) []Owner {
+// survey makes one with that folder of pods.
+func (n *oneVolume) survey(t *testing.T, l *hostLister, pods string) Host {
 	t.Helper()
 	m, err := l.mounts(t.Context(), pods, n.table)
 	if !errors.Is(err, n.tableFails) {
@@ -59,11 +62,17 @@ func (n *oneVolume) writers(t *testing.T, l *hostLister, pods string) []Owner {
 	s := &survey{
 		workloads: Workloads{
 			Sandboxes:  []Sandbox{{ID: "s", Namespace: "shop", Name: "writer", UID: "u"}},
-			Containers: []Container{{ID: "c", SandboxID: "s", Running: true}},
+			Containers: []Container{{ID: "c", Name: "main", SandboxID: "s", Running: true}},
 		},
 		folders: owners.Folders{KubeletRoot: "/kubelet", Pods: []owners.PodFolder{{UID: "u", Volumes: []owners.VolumeFolder{{Name: "pv-1", Path: volumeFolder, Source: volumeSource}}}}},
 	}
-	for _, v := range l.list(t.Context(), s, m).volumes {
+	return l.list(t.Context(), s, m)
+}
+
+// writers makes a survey, and returns the pods that write to the volume.
+func (n *oneVolume) writers(t *testing.T, l *hostLister, pods string) []Owner {
+	t.Helper()
+	for _, v := range n.survey(t, l, pods).volumes {
 		return v.writers
 	}
 	return nil
@@ -84,25 +93,50 @@ func TestVolumeOfAPodAfterAPoorSurvey(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			n := &c.node
+			n.source = volumeFolder
 			l := &hostLister{runtime: n, pods: func() kube.View { return kube.View{} }}
 			if got := n.writers(t, l, c.pods); got != nil {
 				t.Fatalf("the first survey has found %v, so it is not a poor one", got)
 			}
-			expect := func(when string, questions int) {
+			expect := func(when string) {
 				t.Helper()
-				n.asked = 0
-				if diff := cmp.Diff([]Owner{{Namespace: "shop", Name: "writer", UID: "u"}}, n.writers(t, l, pods)); diff != "" || n.asked != questions {
-					t.Errorf("%s: %d questions, want %d; the volume's writers (-want +got):\n%s", when, n.asked, questions, diff)
+				if diff := cmp.Diff([]Owner{{Namespace: "shop", Name: "writer", UID: "u"}}, n.writers(t, l, pods)); diff != "" {
+					t.Errorf("%s, the volume's writers (-want +got):\n%s", when, diff)
 				}
 			}
-			*n = oneVolume{pid: 7}
-			expect("in a good survey", 1)
-			expect("in the next one", 0)
+			n.pid, n.tableFails = 7, nil
+			expect("in a good survey")
 
 			n.tableFails = errors.New("no memory")
 			n.writers(t, l, pods)
-			*n = oneVolume{pid: 8, specFails: errors.New("containerd is busy")}
-			expect("after a restart of containerd, which does not answer", 1)
+			n.pid, n.tableFails = 8, nil
+			expect("after a restart of containerd")
+			if n.asked != 1 {
+				t.Errorf("containerd was asked %d times for the container's spec, want once", n.asked)
+			}
 		})
 	}
+}
+
+// TestClaimOutlastsARestartOfContainerd: only the pod tells a claim of type hostPath from a plain hostPath, and
+// without reclaim pods are watched only on demand.
+func TestClaimOutlastsARestartOfContainerd(t *testing.T) {
+	t.Parallel()
+	n := &oneVolume{pid: 7, source: "/srv/shop"}
+	view := kube.Merge(kube.Snapshot{AsOf: time.Now(), Pods: []*kube.Pod{{
+		Namespace: "shop", Name: "writer", UID: "u", Claims: map[kube.MountPoint]string{{Container: "main", Path: "/data"}: "orders"},
+	}}})
+	l := &hostLister{runtime: n, pods: func() kube.View { return view }}
+	expect := func(when string) {
+		t.Helper()
+		h := n.survey(t, l, "/kubelet/pods")
+		if v := h.volumeAt(h.Mounts.Locate(n.source)); v == nil || v.claim != "shop/orders" || len(h.HostPaths) > 0 {
+			t.Errorf("%s: the volume is %+v and the hostPaths are %+v, want the claim shop/orders alone", when, v, h.HostPaths)
+		}
+	}
+	expect("while pods are watched")
+	view = kube.View{}
+	expect("after the watch has ended")
+	n.pid, l.askedAt = 8, time.Time{}
+	expect("after a restart of containerd")
 }

@@ -12,14 +12,16 @@ const mostMounts = 2048
 
 // mounts is the mount table, without what containers have mounted.
 type mounts struct {
-	mountView
-	host fsstats.MountTable
+	mountOrigin
+	// complete says that the table was read to its end.
+	complete bool
+	host     fsstats.MountTable
 	// volumes are the pods' mounted volumes and subpaths, by mountpoint.
 	volumes map[string]fsstats.Mount
 }
 
-// mountView says how a mount table was read. It is zero if the reading failed.
-type mountView struct {
+// mountOrigin says whose mount table was read, and for which kubelet.
+type mountOrigin struct {
 	// root leads to the root folder of the process whose table it is; empty for this one.
 	root string
 	// pods is the kubelet's folder of pods.
@@ -28,7 +30,7 @@ type mountView struct {
 
 // readMounts reads a mount table. pods is the kubelet's folder of pods.
 func readMounts(pods string, each func(func(fsstats.Mount)) error) (mounts, error) {
-	out := mounts{volumes: map[string]fsstats.Mount{}}
+	out := mounts{mountOrigin: mountOrigin{pods: pods}, volumes: map[string]fsstats.Mount{}}
 	err := each(func(m fsstats.Mount) {
 		below, ofPod := strings.CutPrefix(m.Mountpoint, pods+"/")
 		switch {
@@ -42,9 +44,7 @@ func readMounts(pods string, each func(func(fsstats.Mount)) error) (mounts, erro
 			out.host = append(out.host, cloned(m))
 		}
 	})
-	if err == nil {
-		out.pods = pods
-	}
+	out.complete = err == nil
 	return out, err
 }
 
