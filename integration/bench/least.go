@@ -22,7 +22,7 @@ func (unmeasured) Usage(context.Context, string) (snapshots.Usage, error) {
 	return snapshots.Usage{}, nil
 }
 
-// serveLeast is the least program in cleave's place on a node. It copies the kubelet's bytes, serves containerd's own overlayfs
+// serveLeast is a minimal stand-in for cleave on a node. It copies the kubelet's bytes, serves containerd's own overlayfs
 // snapshotter without measuring anything, and looks at one disk each second. Its sockets and layers are in dir.
 func serveLeast(ctx context.Context, upstream, dir string) error {
 	layers, err := overlay.NewSnapshotter(dir)

@@ -37,7 +37,7 @@ const (
 	ciImages          = 300
 )
 
-// A costNode is a node whose programs are measured. Its kind is direct, without cleave; least, with the least program in
+// A costNode is a node whose programs are measured. Its kind is direct, without cleave; least, with a minimal stand-in in
 // cleave's place and under cleave's name; one of cleave's modes; or reclaim, which is mode cri with reclaim.
 type costNode struct {
 	kind, name string
@@ -171,7 +171,7 @@ func (n *costNode) install(ctx context.Context, cleave, mode string, reclaim boo
 func (n *costNode) installLeast(ctx context.Context, dir string) error {
 	program := filepath.Join(dir, "bench")
 	if out, err := exec.CommandContext(ctx, "go", "build", "-o", program, "../bench").CombinedOutput(); err != nil {
-		return fmt.Errorf("build the least program: %w\n%s", err, out)
+		return fmt.Errorf("build the minimal stand-in: %w\n%s", err, out)
 	}
 	err := n.Put(rootfs.Files{
 		"/usr/local/bin/cleave": {From: program},

@@ -390,7 +390,7 @@ func benchmarks() []row {
 		name: "bench-kube", about: "What 1 000 pods of 50 KB take of the heap",
 		takes: "seconds",
 		steps: []step{goBench{packages: "./kube", flags: "-bench ^BenchmarkThousandPods$ -benchtime 3x", figures: []figure{
-			{"BenchmarkThousandPods", "heap-bytes", 1, "kube.pods_1000.heap_bytes %.0f bytes"},
+			{"BenchmarkThousandPods", "heap-bytes", 1 << 20, "kube.pods_1000.heap_mib %.1f MiB"},
 		}}},
 	}, {
 		name: "bench-metrics", about: "What one answer with the metrics of 500 containers costs",
