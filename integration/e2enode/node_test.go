@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -82,27 +83,38 @@ func TestNodes(t *testing.T) {
 		t.Fatalf("%s is %q, want a number of nodes", nodesEnv, os.Getenv(nodesEnv))
 	}
 	b := newTestbed(t)
-	// Not t.Parallel, which keeps no order, and runs only as many as there are processors.
-	var nodes sync.WaitGroup
-	free := make(chan struct{}, maxNodes)
 	var publishing sync.Mutex
-	for _, j := range all {
-		free <- struct{}{}
+	run := func(t *testing.T, j job) {
+		results := b.runJob(t, j)
+		for _, o := range results {
+			t.Logf("%s %s after %d s", o.Spec, o.State, o.Seconds)
+			if err := surprise(o); err != nil {
+				t.Error(err)
+			}
+		}
+		// Now, so that a run that is interrupted is not lost.
+		publishing.Lock()
+		defer publishing.Unlock()
+		check(t, publish(checkout, results))
+	}
+	// Not t.Parallel, which keeps no order, and runs only as many as there are processors. Heavy jobs have a queue of
+	// their own, with one for each core: together they would slow the nodes down until races end differently.
+	var nodes sync.WaitGroup
+	running := make(chan struct{}, maxNodes)
+	for heavy, most := range map[bool]int{true: runtime.NumCPU(), false: maxNodes} {
+		ofKind := make(chan struct{}, most)
 		nodes.Go(func() {
-			defer func() { <-free }()
-			t.Run(j.name(), func(t *testing.T) {
-				results := b.runJob(t, j)
-				for _, o := range results {
-					t.Logf("%s %s after %d s", o.Spec, o.State, o.Seconds)
-					if err := surprise(o); err != nil {
-						t.Error(err)
-					}
+			for _, j := range all {
+				if j.heavy() != heavy {
+					continue
 				}
-				// Now, so that a run that is interrupted is not lost.
-				publishing.Lock()
-				defer publishing.Unlock()
-				check(t, publish(checkout, results))
-			})
+				ofKind <- struct{}{}
+				running <- struct{}{}
+				nodes.Go(func() {
+					defer func() { <-running; <-ofKind }()
+					t.Run(j.name(), func(t *testing.T) { run(t, j) })
+				})
+			}
 		})
 	}
 	nodes.Wait()

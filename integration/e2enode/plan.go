@@ -53,6 +53,8 @@ type spec struct {
 	disks int
 	// manyFiles says that it needs 10 000 inodes of nodefs back from unused images.
 	manyFiles bool
+	// heavy says that it creates and walks so many files that it needs most of a core.
+	heavy bool
 	// evictsOnTwo says that it also runs with reclaim on two disks. With reclaim the others run on
 	// one disk only, to save time.
 	evictsOnTwo bool
@@ -75,9 +77,9 @@ func specs() []spec {
 		{name: "LocalStorageSoftEvictionNotOverwriteTerminationGracePeriodSeconds", focus: `\] LocalStorageSoftEvictionNotOverwrite`, takes: 12 * minute},
 		{name: "PriorityLocalStorageEvictionOrdering", focus: `\] PriorityLocalStorageEvictionOrdering `, takes: 12 * minute},
 		{name: "LocalStorageCapacityIsolationEviction", focus: `\] LocalStorageCapacityIsolationEviction `, takes: 5 * minute, evictsOnTwo: true},
-		{name: "InodeEviction", focus: `\] InodeEviction `, takes: 8 * minute},
-		{name: "ImageGCNoEviction", focus: `\] ImageGCNoEviction `, takes: 8 * minute, disks: 1, manyFiles: true},
-		{name: "ImageGCTerminatedPodsContainersCleanup", focus: `\] ImageGCTerminatedPodsContainersCleanup `, takes: 6 * minute},
+		{name: "InodeEviction", focus: `\] InodeEviction `, takes: 8 * minute, heavy: true},
+		{name: "ImageGCNoEviction", focus: `\] ImageGCNoEviction `, takes: 8 * minute, disks: 1, manyFiles: true, heavy: true},
+		{name: "ImageGCTerminatedPodsContainersCleanup", focus: `\] ImageGCTerminatedPodsContainersCleanup `, takes: 6 * minute, heavy: true},
 		{name: "ImageGarbageCollect: unused images", focus: images + "should GC unused", node: "ImageGarbageCollect", takes: 6 * minute},
 		{name: "ImageGarbageCollect: not too early", focus: images + "prematurely", node: "ImageGarbageCollect", takes: 6 * minute},
 		{name: "GarbageCollect: one container", focus: containers + "One ", node: "GarbageCollect", takes: 2 * minute},
@@ -106,6 +108,8 @@ type job struct {
 func (j job) name() string {
 	return j.setup.name + "/" + strings.ReplaceAll(j.node, ": ", "-")
 }
+
+func (j job) heavy() bool { return slices.ContainsFunc(j.specs, func(p spec) bool { return p.heavy }) }
 
 func (j job) takes() (sum time.Duration) {
 	for _, p := range j.specs {

@@ -278,7 +278,7 @@ func suites() []row {
 		vars: []variable{
 			{"SETUPS", "crio,cri,crio-evict,cri-evict", "the table's columns; containerd is a node without cleave"},
 			{"SPECS", ".*", "a pattern for the table's rows, such as Eviction"},
-			{"NODES", "14", "how many run side by side; each takes about 0.06 of a core"},
+			{"NODES", "12", "how many run side by side; most take about 0.1 of a core"},
 		},
 		steps: []step{goTest{
 			name: "e2e-node", env: "CGO_ENABLED=0 CLEAVE_E2E_NODE=1 CLEAVE_E2E_NODE_SETUPS=${SETUPS} CLEAVE_E2E_NODE_SPECS=${SPECS} CLEAVE_E2E_NODE_NODES=${NODES}",
