@@ -58,6 +58,8 @@ type ImageLock interface {
 	Delete(names []string) (release func(), err error)
 	// Blind says why no image may be deleted yet: calls were not watched for long enough.
 	Blind() error
+	// Removing says whether another program, such as the kubelet, is removing an image.
+	Removing() bool
 }
 
 // Memory remembers images between two looks.

@@ -157,8 +157,17 @@ func (r *Reclaimer) planImages(ctx context.Context, s kubelet.Settings, t contro
 			err = fmt.Errorf("%w: %w", control.ErrTooEarly, blind)
 		}
 	}
+	if err == nil && len(choice.Items()) == 0 && r.othersRemove(t) {
+		err = control.ErrOthersRemove
+	}
 	choice.ByAge = t.ByAge
 	return record.Step{Kind: t.Kind, Images: &choice, Items: choice.Items()}, err
+}
+
+// othersRemove says that an eviction for a target has to wait, because another program is removing images: their
+// space may be enough.
+func (r *Reclaimer) othersRemove(t control.Target) bool {
+	return t.Urgency != control.Routine && r.Images.Lock.Removing()
 }
 
 // imageChoice reads the candidates: the images, with their layers and blobs as far as these are on the
@@ -189,7 +198,8 @@ func (r *Reclaimer) imageChoice(ctx context.Context, s kubelet.Settings, t contr
 }
 
 // Run carries out a step that was planned for a target, and returns it with the outcome of each item,
-// also with an error. The error wraps [control.ErrUnknown] if the runtime does not answer.
+// also with an error. The error wraps [control.ErrUnknown] if the runtime does not answer, or if another
+// program is removing the same images.
 func (r *Reclaimer) Run(ctx context.Context, t control.Target, step record.Step) (_ record.Step, err error) {
 	site := r.site(t.Signal, step)
 	if t.Urgency != control.Routine {
@@ -201,6 +211,9 @@ func (r *Reclaimer) Run(ctx context.Context, t control.Target, step record.Step)
 	case engine.UnusedImages:
 		if step, err = r.Images.Run(ctx, site, step); err != nil {
 			r.Store.Forget(ctx) // the picture has proved outdated
+			if r.othersRemove(t) {
+				err = fmt.Errorf("%w: %w: %w", control.ErrUnknown, control.ErrOthersRemove, err)
+			}
 		}
 	case engine.OldLogs:
 		all := !skipsSmall(t, step)

@@ -10,12 +10,15 @@ import (
 	"testing/synctest"
 	"time"
 
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/proxy/imagelock"
 	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/reclaim/reclaimtest"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
@@ -120,6 +123,60 @@ func TestLogsGoForTheirOwnDiskOnly(t *testing.T) {
 			t.Errorf("logs on another disk: %t: %+v, %v; want %d items", apart, step.Items, err, want)
 		}
 	}
+}
+
+// CTD-82: an image that the kubelet is removing is no longer listed, but its space is still to come.
+func TestEvictionsWaitWhileOthersRemoveImages(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, n := reclaimer(t)
+		locks := imagelock.New()
+		locks.Restore(nil, true)
+		r.Images.Lock = locks
+		target := everything(engine.UnusedImages)
+		expect := func(when string, err error, waits bool) {
+			t.Helper()
+			if errors.Is(err, control.ErrUnknown) != waits || errors.Is(err, control.ErrOthersRemove) != waits {
+				t.Errorf("%s: the error is %v; should evictions wait: %t", when, err, waits)
+			}
+		}
+		n.runtime.Pull("app:1", layer("app", gib))
+		beginRemoval := func() (ended func()) {
+			ended, err := locks.Holds()[runtimeapi.ImageService_RemoveImage_FullMethodName](t.Context(), nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return ended
+		}
+		ended := beginRemoval()
+		step, err := r.Plan(t.Context(), target)
+		if err != nil || len(step.Items) != 1 {
+			t.Fatalf("the plan has %+v, %v; want the unused image", step.Items, err)
+		}
+		if _, err := n.runtime.Images.RemoveImage(t.Context(), &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: step.Items[0].ID}}); err != nil {
+			t.Fatal(err)
+		}
+		_, err = r.Run(t.Context(), target, step)
+		expect("the kubelet was first to remove the image", err, true)
+
+		time.Sleep(time.Minute)
+		_, err = r.Plan(t.Context(), target)
+		expect("its call has not returned", err, true)
+		_, err = r.Plan(t.Context(), control.Target{Kind: engine.UnusedImages})
+		expect("in a routine collection", err, false)
+
+		ended()
+		_, err = r.Plan(t.Context(), target)
+		expect("its next call may follow", err, true)
+		time.Sleep(time.Second)
+		_, err = r.Plan(t.Context(), target)
+		expect("it has finished", err, false)
+
+		beginRemoval()
+		time.Sleep(2 * time.Minute)
+		_, err = r.Plan(t.Context(), target)
+		expect("a call hangs", err, false)
+	})
 }
 
 func TestWithoutSettingsNothingIsPlanned(t *testing.T) {

@@ -168,11 +168,12 @@ func TestTheHistoryBeginsAtOnce(t *testing.T) {
 	w.did("pod greedy")
 }
 
-// cleave starts without a history while a pod floods the disk. It may not delete images yet.
+// cleave starts without a history while a pod floods the disk. It may not delete images yet, or the kubelet is
+// removing some.
 func TestAFloodNeedsNoLongHistory(t *testing.T) {
 	t.Parallel()
 	const mib = 1 << 20
-	for _, err := range []error{nil, errors.Join(ErrUnknown, ErrTooEarly)} {
+	for _, err := range []error{nil, errors.Join(ErrUnknown, ErrTooEarly), errors.Join(ErrUnknown, ErrOthersRemove)} {
 		w := begin(t, world{available: short + gib, pods: sizes{"writer": gib}, planError: err})
 		began := w.now
 		w.observed = func(o *Observed) { o.Config.Options.Forecast, o.Since = true, began }

@@ -135,7 +135,7 @@ func (c *controller) reclaimed() {
 	switch d := p.record.Decision; {
 	case d.Outcome != engine.Pressure, len(p.record.Evicted) > 0: // what has failed is retried when the disk is short
 		c.report()
-	case errors.Is(done.err, ErrTooEarly) && floods(p.record) && !c.dryRun():
+	case (errors.Is(done.err, ErrTooEarly) || errors.Is(done.err, ErrOthersRemove)) && floods(p.record) && !c.dryRun():
 		p.stage = verifying
 		c.do(Observe{})
 	case errors.Is(done.err, ErrUnknown) || done.err != nil && c.reclaims.failures < retries:

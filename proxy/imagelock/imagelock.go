@@ -58,6 +58,8 @@ type Locks struct {
 	// first is the initial value of blindUntil: only that one may be lifted by a predecessor's
 	// record.
 	first time.Time
+
+	removals removals // guarded by mu
 }
 
 type entry struct {
@@ -119,9 +121,10 @@ func (l *Locks) Mentions() []Mention {
 type Hold = func(ctx context.Context, request []byte) (ended func(), err error)
 
 // Holds returns the holds for calls, by full method name: all are recorded, and
-// wait while an image that they name is being deleted.
+// those that need an image wait while it is being deleted.
 func (l *Locks) Holds() map[string]Hold {
 	return map[string]Hold{
+		runtimeapi.ImageService_RemoveImage_FullMethodName: l.noteRemoval,
 		runtimeapi.ImageService_ImageStatus_FullMethodName: func(ctx context.Context, request []byte) (func(), error) {
 			var r runtimeapi.ImageStatusRequest
 			if proto.Unmarshal(request, &r) != nil {

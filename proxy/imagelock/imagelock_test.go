@@ -110,7 +110,9 @@ func TestOtherImagesGo(t *testing.T) {
 	}
 	// Requests that can't be decoded are left to the runtime.
 	b := seeing()
-	for method, fn := range b.Holds() {
+	holds := b.Holds()
+	delete(holds, runtimeapi.ImageService_RemoveImage_FullMethodName) // its request is not read
+	for method, fn := range holds {
 		if ended, err := fn(t.Context(), []byte("\xff\xff")); ended != nil || err != nil {
 			t.Errorf("%s: %v", method, err)
 		}

@@ -60,6 +60,9 @@ func (Unlocked) Delete([]string) (func(), error) { return func() {}, nil }
 // Blind never objects.
 func (Unlocked) Blind() error { return nil }
 
+// Removing implements [reclaim.ImageLock].
+func (Unlocked) Removing() bool { return false }
+
 // Runs is a layer that images need to be runnable.
 var Runs = garbage.Layer{ID: "runs", Bytes: 2 << 20}
 
