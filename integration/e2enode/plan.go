@@ -53,7 +53,7 @@ type spec struct {
 	disks int
 	// manyFiles says that it needs 10 000 inodes of nodefs back from unused images.
 	manyFiles bool
-	// heavy says that it creates and walks so many files that it needs most of a core.
+	// heavy says that it needs most of a core, for its many files or pods.
 	heavy bool
 	// evictsOnTwo says that it also runs with reclaim on two disks. With reclaim the others run on
 	// one disk only, to save time.
@@ -76,7 +76,7 @@ func specs() []spec {
 		{name: "LocalStorageSoftEviction", focus: `\] LocalStorageSoftEviction `, takes: 13 * minute},
 		{name: "LocalStorageSoftEvictionNotOverwriteTerminationGracePeriodSeconds", focus: `\] LocalStorageSoftEvictionNotOverwrite`, takes: 12 * minute},
 		{name: "PriorityLocalStorageEvictionOrdering", focus: `\] PriorityLocalStorageEvictionOrdering `, takes: 12 * minute},
-		{name: "LocalStorageCapacityIsolationEviction", focus: `\] LocalStorageCapacityIsolationEviction `, takes: 5 * minute, evictsOnTwo: true},
+		{name: "LocalStorageCapacityIsolationEviction", focus: `\] LocalStorageCapacityIsolationEviction `, takes: 5 * minute, heavy: true, evictsOnTwo: true},
 		{name: "InodeEviction", focus: `\] InodeEviction `, takes: 8 * minute, heavy: true},
 		{name: "ImageGCNoEviction", focus: `\] ImageGCNoEviction `, takes: 8 * minute, disks: 1, manyFiles: true, heavy: true},
 		{name: "ImageGCTerminatedPodsContainersCleanup", focus: `\] ImageGCTerminatedPodsContainersCleanup `, takes: 6 * minute, heavy: true},
