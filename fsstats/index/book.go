@@ -36,6 +36,8 @@ type book struct {
 	// rest is until when nothing is measured for a reason, so that measuring takes no more than its
 	// share.
 	rest [refresh + 1]time.Time
+	// expressRest is the same for small trees during a long rest.
+	expressRest time.Time
 }
 
 type owner struct {

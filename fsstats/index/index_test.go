@@ -3,6 +3,7 @@ package index
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -132,6 +133,59 @@ func TestUnexplainedUsageEndsLongPauses(t *testing.T) {
 			}
 		}
 	})
+}
+
+// TestLargeTreesStarveNoOtherPart: logs have a low rank and give no hint. Their growth makes suspects of all parts
+// again and again, and the pause after a large tree lasts until that is due again.
+func TestLargeTreesStarveNoOtherPart(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		// The first tree is large, and has the highest rank; the second one grows.
+		largeInodes, inodes int64
+		hints               bool
+		within              int // seconds
+	}{
+		"a log beside an idle tree":          {largeInodes: 400_000, inodes: 5, within: 12},
+		"a tree beside an idle one":          {largeInodes: 40_000, inodes: 5_000, within: 70},
+		"a new writer beside a growing tree": {largeInodes: 1_000_000, inodes: 5, hints: true, within: 4},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(w *world) ([]Owner, Options) {
+				owners := slices.Concat(w.add("8:1", 1, c.largeInodes), w.add("8:1", 1, c.inodes))
+				owners[0].Rank = 1
+				return owners, w.options()
+			}, func(t *testing.T, w *world, x *Index) {
+				grow := func(path string) {
+					if w.trees[path].bytes += 15 << 20; c.hints {
+						w.trees[path].written++
+					}
+				}
+				second := func(growing ...string) {
+					w.do(func() {
+						for _, path := range growing {
+							grow(path)
+						}
+						if w.unowned["8:1"] ^= 8 << 20; c.hints {
+							grow("/c000")
+						}
+					})
+					pass(time.Second)
+				}
+				for range 100 {
+					second()
+				}
+				for range 10 {
+					before := w.bytes("c001")
+					for range c.within {
+						second("/c001")
+					}
+					if got := bytesOf(t, x, "c001"); got <= before {
+						t.Fatalf("its figure is %d bytes, after it has grown from %d for %d s", got, before, c.within)
+					}
+				}
+			})
+		})
+	}
 }
 
 // TestBusyFilesystemWithoutHints: parts are measured less and less often while their figures stay

@@ -142,7 +142,14 @@ func (b *book) charge(r result, now time.Time) {
 		b.entries.Refresh += r.figure.Inodes
 		return // it has a pace of its own
 	}
-	b.rest[r.job.why] = now.Add(rest(percent))
+	switch why := r.job.why; {
+	case !r.job.express:
+		b.rest[why] = now.Add(rest(percent))
+	case r.figure.Inodes <= smallTree:
+		b.expressRest = now.Add(rest(b.opt.CorePercent * expressShare))
+	default: // it is no longer small
+		b.rest[why] = b.rest[why].Add(rest(percent))
+	}
 }
 
 // give stores a figure measured by the caller, and says whether it is new.

@@ -18,13 +18,18 @@ const (
 )
 
 // Shares of CorePercent, and what first figures may use instead of it. Updating figures is paid for
-// from hotShare.
+// from hotShare, and measuring small trees during the pause after a large one from expressShare.
 const (
-	hotShare      = 0.90
+	hotShare      = 0.87
+	expressShare  = 0.05
 	updatingShare = 0.75
 	suspectShare  = 0.08
 	firstPercent  = 25.0
 )
+
+// smallTree is the most inodes of a tree that need not wait during the pause after a large one. Logs, and most
+// writable layers, have fewer.
+const smallTree = 200
 
 // entryCost is the processor time for checking an inode in memory, for measurements that don't know
 // their cost.
@@ -35,6 +40,8 @@ type job struct {
 	subject Subject
 	why     reason
 	fs      FS
+	// express says that it began during the pause for its reason.
+	express bool
 	// writes is the owner's count when the job began.
 	writes uint64
 	// memory is the memory to update from, figure the previous figure.
@@ -124,7 +131,7 @@ func (b *book) next(now time.Time) (jobs []job, wait time.Duration) {
 	var due [refresh + 1][]urgency
 	consider := func(u urgency) {
 		at := u.at
-		if rest := b.rest[u.why]; at.Before(rest) {
+		if rest := b.restFor(u, now); at.Before(rest) {
 			at = rest
 		}
 		switch {
@@ -158,6 +165,15 @@ func (b *book) next(now time.Time) (jobs []job, wait time.Duration) {
 		}
 	}
 	return jobs, max(wait, time.Millisecond)
+}
+
+// restFor is until when a measurement has to wait, so that measuring takes no more than its share.
+func (b *book) restFor(u urgency, now time.Time) time.Time {
+	rest := b.rest[u.why]
+	if (u.why == hot || u.why == suspect) && u.part.figure.Inodes <= smallTree && rest.Sub(now) > b.opt.Period && b.expressRest.Before(rest) {
+		return b.expressRest
+	}
+	return rest
 }
 
 // lane is where one measurement runs at a time, or [Options.FirstAtOnce] first ones.
@@ -196,8 +212,8 @@ func (x urgency) compare(y urgency) int {
 		c = cmp.Or(cmp.Compare(y.part.owner.rank, x.part.owner.rank), x.at.Compare(y.at))
 	case x.why == refresh, x.why == updating: // in turn
 		c = x.at.Compare(y.at)
-	default:
-		c = cmp.Or(cmp.Compare(y.part.growth, x.part.growth), cmp.Compare(y.part.owner.rank, x.part.owner.rank), x.at.Compare(y.at))
+	default: // parts that don't grow take turns, whatever their rank: a higher one may be due again after each pause
+		c = cmp.Or(cmp.Compare(max(y.part.growth, 0), max(x.part.growth, 0)), x.at.Compare(y.at))
 	}
 	return cmp.Or(c, x.part.key.compare(y.part.key))
 }
@@ -209,6 +225,7 @@ func (b *book) begin(u urgency, now time.Time) job {
 		subject: Subject{Key: p.key, Path: p.path, Without: p.without},
 		why:     u.why,
 		fs:      p.fs,
+		express: now.Before(b.rest[u.why]),
 		writes:  p.owner.writes,
 	}
 	switch {
