@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"slices"
 	"strings"
@@ -45,10 +46,24 @@ func fuzz(ctx context.Context, j *job) error {
 		case len(words) > 1 && words[0] == "ok": // follows the names of its package
 			for _, target := range targets {
 				fmt.Fprintf(j.errs, "fuzz: %s %s for %s\n", words[1], target, j.vars["FUZZTIME"])
-				err = errors.Join(err, j.each(ctx, "go test -run ^$ -fuzz ^"+target+"$ -fuzztime ${FUZZTIME} "+words[1]))
+				err = errors.Join(err, fuzzOne(ctx, j, words[1], target))
 			}
 			targets = nil
 		}
+	}
+	return err
+}
+
+// fuzzTimeUp is how go test may report that -fuzztime is over: it sees its deadline before it has cancelled its workers.
+// A real failure has a file and a line, and names the failing input.
+var fuzzTimeUp = regexp.MustCompile(`\n--- FAIL: Fuzz\w+ \(.*\)\n +context deadline exceeded\nFAIL\n`)
+
+func fuzzOne(ctx context.Context, j *job, pkg, target string) error {
+	var out bytes.Buffer
+	err := j.exec(ctx, process{args: j.words("go test -run ^$ -fuzz ^" + target + "$ -fuzztime ${FUZZTIME} " + pkg), out: io.MultiWriter(j.out, &out)})
+	if err != nil && fuzzTimeUp.Match(out.Bytes()) {
+		fmt.Fprintf(j.errs, "fuzz: %s found nothing; go test took the end of its time for a failure\n", target)
+		return nil
 	}
 	return err
 }
