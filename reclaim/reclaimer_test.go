@@ -159,7 +159,7 @@ func TestEvictionsWaitWhileOthersRemoveImages(t *testing.T) {
 		_, err = r.Run(t.Context(), target, step)
 		expect("the kubelet was first to remove the image", err, true)
 
-		time.Sleep(time.Minute)
+		<-time.After(time.Minute)
 		_, err = r.Plan(t.Context(), target)
 		expect("its call has not returned", err, true)
 		_, err = r.Plan(t.Context(), control.Target{Kind: engine.UnusedImages})
@@ -168,12 +168,12 @@ func TestEvictionsWaitWhileOthersRemoveImages(t *testing.T) {
 		ended()
 		_, err = r.Plan(t.Context(), target)
 		expect("its next call may follow", err, true)
-		time.Sleep(time.Second)
+		<-time.After(time.Second)
 		_, err = r.Plan(t.Context(), target)
 		expect("it has finished", err, false)
 
 		beginRemoval()
-		time.Sleep(2 * time.Minute)
+		<-time.After(2 * time.Minute)
 		_, err = r.Plan(t.Context(), target)
 		expect("a call hangs", err, false)
 	})

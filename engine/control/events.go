@@ -81,8 +81,8 @@ var (
 	// ErrTooEarly says that images may not be deleted yet, shortly after a start. It comes with ErrUnknown, but
 	// a pod that floods the disk does not wait for it.
 	ErrTooEarly = errors.New("images may not be deleted yet")
-	// ErrOthersRemove says that another program is removing images, whose space is still to come. It is treated like
-	// ErrTooEarly.
+	// ErrOthersRemove says that another program is removing images, whose space is still to come. It comes with
+	// ErrUnknown, and a pod that floods the disk does not wait for it either.
 	ErrOthersRemove = errors.New("another program is removing images")
 	// ErrBusy says that a routine collection has to give way to one that a user or a pull asked for.
 	ErrBusy = errors.New("another collection is in progress")
