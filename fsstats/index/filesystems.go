@@ -152,7 +152,7 @@ func (b *book) suspectAll(fs FS, unowned int64, speed float64) {
 	s.unowned = unowned
 	for _, p := range b.onDisk {
 		if p.fs == fs && p.problem == "" {
-			p.interval = b.opt.SuspectEvery
+			p.interval = min(p.interval, b.opt.SuspectEvery)
 		}
 	}
 }

@@ -238,7 +238,7 @@ type Options struct {
 	MostFolders int
 	// SuspectEvery is the shortest time between two measurements of any other part while the usage
 	// of its filesystem changes. It doubles, up to SuspectMax, each time that the figure has not
-	// changed. Defaults 10 s and 5 min.
+	// changed. A small tree that grows by a MiB or more is measured each HotEvery. Defaults 10 s and 5 min.
 	SuspectEvery, SuspectMax time.Duration
 	// MaxAge is the time within which every figure is measured again, plus the time that the slow
 	// refresh takes. Default 1 h.

@@ -188,6 +188,34 @@ func TestLargeTreesStarveNoOtherPart(t *testing.T) {
 	}
 }
 
+// TestALogFloodIsFollowedClosely: logs give no hint, but can fill a disk within SuspectEvery.
+func TestALogFloodIsFollowedClosely(t *testing.T) {
+	inBubble(t, func(w *world) ([]Owner, Options) {
+		return w.add("8:1", 10, 5), w.options()
+	}, func(t *testing.T, w *world, x *Index) {
+		write := func(seconds int, bytes int64) {
+			for range seconds {
+				w.do(func() { w.trees["/c003"].bytes += bytes })
+				pass(time.Second)
+			}
+		}
+		const flood = 12 << 20
+		write(12, flood)
+		for range 60 {
+			write(1, flood)
+			if behind := w.bytes("c003") - bytesOf(t, x, "c003"); behind > 2*flood {
+				t.Fatalf("its figure is %d s behind, want at most 2", behind/flood)
+			}
+		}
+		write(20, 4096)
+		before := w.read()["/c003"]
+		write(100, 4096)
+		if n := w.read()["/c003"] - before; n > 10 {
+			t.Errorf("it was measured %d times in 100 s of a trickle, want each 10 s", n)
+		}
+	})
+}
+
 // TestBusyFilesystemWithoutHints: parts are measured less and less often while their figures stay
 // the same, and the one that grows comes first.
 func TestBusyFilesystemWithoutHints(t *testing.T) {

@@ -96,11 +96,16 @@ func (b *book) accept(p *part, r result, now time.Time) {
 	case before.Bytes == f.Bytes && before.Inodes == f.Inodes:
 		p.growth = 0
 		p.slower(b.opt)
+	case f.Inodes <= smallTree && f.Bytes-before.Bytes >= surge:
+		p.growth, p.interval = growth(*before, f), min(b.opt.HotEvery, b.opt.SuspectEvery)
 	default:
-		p.growth = growth(*before, f)
-		p.interval = b.opt.SuspectEvery
+		p.growth, p.interval = growth(*before, f), min(2*p.interval, b.opt.SuspectEvery)
 	}
 }
+
+// surge is the growth between two measurements from which a small tree is measured as often as if its owner had given
+// a hint. Logs give none: the runtime writes them.
+const surge = 1 << 20
 
 func (p *part) slower(opt Options) { p.interval = min(2*p.interval, opt.SuspectMax) }
 
