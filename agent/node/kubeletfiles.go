@@ -14,6 +14,7 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/fsstats/walk"
 )
 
 // kubeletFiles caches the usage of single files as the kubelet counts them: those
@@ -47,29 +48,56 @@ func (s *kubeletFiles) Measure(ctx context.Context, what index.Subject) (index.F
 	if err != nil || what.Key.Kind != owners.Pod {
 		return f, err
 	}
+	if f.Memory != nil && isContainerLogs(what.Key.Part) {
+		f.Memory = &logMemory{Memory: f.Memory, files: s, what: what}
+	}
+	return f, s.count(what, f)
+}
+
+func isContainerLogs(part string) bool { return strings.HasPrefix(part, owners.ContainerLogs("")) }
+
+// count measures the files of a pod's part, if it has such. Their figure gets the times of f.
+func (s *kubeletFiles) count(what index.Subject, f index.Figure) (err error) {
 	var names []string
 	switch part := what.Key.Part; {
 	case part == owners.Rest:
 		names = []string{etcHosts}
-	case part == owners.Logs || strings.HasPrefix(part, owners.ContainerLogs("")):
+	case part == owners.Logs || isContainerLogs(part):
 		names, err = filesIn(what.Path)
 		if errors.Is(err, fs.ErrNotExist) { // it was removed after it was listed
-			return f, nil
+			return nil
 		}
 		if err != nil {
-			return f, err
+			return err
 		}
 	default:
-		return f, nil
+		return nil
 	}
 	bytes, inodes, err := eachFile(what.Path, names)
 	if err != nil {
-		return f, fmt.Errorf("look at the files of %s: %w", what.Path, err)
+		return fmt.Errorf("look at the files of %s: %w", what.Path, err)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.figures[what.Key] = index.Figure{Bytes: bytes, Inodes: inodes, Started: f.Started, Finished: f.Finished, How: f.How}
-	return f, nil
+	return nil
+}
+
+// logMemory is the memory of a container's log folder. Each update of the folder also measures its files: evictions
+// go by their figure.
+type logMemory struct {
+	index.Memory
+	files *kubeletFiles
+	what  index.Subject
+}
+
+// Again implements [index.Memory].
+func (m *logMemory) Again(ctx context.Context, opt walk.Options, look []string) (walk.Fresh, error) {
+	f, err := m.Memory.Again(ctx, opt, look)
+	if err != nil {
+		return f, err
+	}
+	return f, m.files.count(m.what, index.Figure{Started: f.Started, Finished: f.Finished, How: index.Updated})
 }
 
 // etcHosts is the kubelet's file for a pod, in the pod's folder.
