@@ -59,7 +59,7 @@ func (a *agent) openInspector(n node.Live, store *snapshot.Cache) {
 	in := newInspector(a.cfg, n, a.observer, a.upstream, store, a.log)
 	in.startedAt = a.startedAt
 	a.inspector, a.loops = in, append(a.loops, in.watchShort, in.images.run, in.unpullable.run)
-	a.diskLoops = append(a.diskLoops, a.observer.Run, in.watchKills, func(ctx context.Context) { in.logs.Run(ctx, n.State) })
+	a.diskLoops = append(a.diskLoops, a.observer.Run, in.watchKills, func(ctx context.Context) { in.logs.Run(ctx, n.State, a.observer.LogGrew) })
 	if a.lock != nil {
 		a.diskLoops = append(a.diskLoops, in.keepHistory)
 	}

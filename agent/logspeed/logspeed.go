@@ -1,6 +1,6 @@
 // Package logspeed says how large a container's log can get between two looks of the kubelet
-// (LOG-12), at the speed at which this node's containers write. It only reads lengths of files.
-// agent and agent/view may import it.
+// (LOG-12), at the speed at which this node's containers write. It only reads lengths of files,
+// and so is the first to see a quiet log begin to flood. agent and agent/view may import it.
 package logspeed
 
 import (
@@ -40,6 +40,7 @@ type Meter struct {
 
 type log struct {
 	name, path string
+	podUID     string
 	last       fs.FileInfo
 	at, since  time.Time
 	// peak is of the window that began at since, before of the one before it.
@@ -54,16 +55,19 @@ func (m *Meter) Speeds() []Speed {
 	return nil
 }
 
+// GrewFunc is told by how many bytes a container's log has grown since the last sample.
+type GrewFunc func(podUID, container string, bytes int64)
+
 // Run measures until ctx ends. It may hang on a disk.
-func (m *Meter) Run(ctx context.Context, state func() *node.State) {
+func (m *Meter) Run(ctx context.Context, state func() *node.State, grew GrewFunc) {
 	for s := state(); s.AwaitNext(ctx, period); {
 		if s = state(); s.Folders.LogRoot != "" {
-			m.sample(s.Folders.LogRoot, s.Workloads, time.Now())
+			m.sample(s.Folders.LogRoot, s.Workloads, time.Now(), grew)
 		}
 	}
 }
 
-func (m *Meter) sample(root string, w node.Workloads, now time.Time) {
+func (m *Meter) sample(root string, w node.Workloads, now time.Time, grew GrewFunc) {
 	logs := make(map[string]*log, len(m.logs))
 	var speeds []Speed
 	for _, c := range w.Containers {
@@ -75,7 +79,10 @@ func (m *Meter) sample(root string, w node.Workloads, now time.Time) {
 			l = find(root, w, c, now)
 		}
 		logs[c.ID] = l
-		if speed := l.sample(now); speed > 0 {
+		if grown := l.sample(now); grown > 0 {
+			grew(l.podUID, c.Name, grown)
+		}
+		if speed := max(l.peak, l.before); speed > 0 {
 			speeds = append(speeds, Speed{l.name, speed})
 		}
 	}
@@ -90,6 +97,7 @@ func find(root string, w node.Workloads, c node.Container, now time.Time) *log {
 		if s.ID != c.SandboxID {
 			continue
 		}
+		l.podUID = s.UID
 		dir, highest := filepath.Join(root, s.Namespace+"_"+s.Name+"_"+s.UID, c.Name), -1
 		entries, _ := os.ReadDir(dir) //nolint:errcheck // then it has no path, and is looked for again
 		for _, e := range entries {
@@ -102,13 +110,14 @@ func find(root string, w node.Workloads, c node.Container, now time.Time) *log {
 	return l
 }
 
-func (l *log) sample(now time.Time) (bytesPerSecond int64) {
+// sample reads the log's length, and returns by how much it has grown.
+func (l *log) sample(now time.Time) (grown int64) {
 	if now.Sub(l.since) >= window {
 		l.before, l.peak, l.since = l.peak, 0, now
 	}
 	if info, err := os.Lstat(l.path); err == nil {
 		if l.last != nil {
-			grown := info.Size() // at least that, after a rotation
+			grown = info.Size() // at least that, after a rotation
 			if os.SameFile(l.last, info) {
 				grown -= l.last.Size()
 			}
@@ -116,5 +125,5 @@ func (l *log) sample(now time.Time) (bytesPerSecond int64) {
 		}
 		l.last, l.at = info, now
 	}
-	return max(l.peak, l.before)
+	return grown
 }

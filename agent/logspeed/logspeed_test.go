@@ -26,11 +26,15 @@ func TestSpeeds(t *testing.T) {
 	var m Meter
 	now := time.Now()
 	for _, step := range []struct {
-		name       string
-		after      time.Duration
-		size, want int64
+		name              string
+		after             time.Duration
+		size, grown, want int64
 	}{
-		{"first sight", 0, 5000, 0}, {"grows", period, 5200, 100}, {"rotated", period, 600, 300}, {"quiet", window, 600, 300}, {"quiet for long", window, 600, 0},
+		{"first sight", 0, 5000, 0, 0},
+		{"grows", period, 5200, 200, 100},
+		{"rotated", period, 600, 600, 300},
+		{"quiet", window, 600, 0, 300},
+		{"quiet for long", window, 600, 0, 0},
 	} {
 		var err error
 		if step.name == "rotated" {
@@ -40,7 +44,11 @@ func TestSpeeds(t *testing.T) {
 			t.Fatal(err)
 		}
 		now = now.Add(step.after)
-		m.sample(root, w, now)
+		grown := map[string]int64{}
+		m.sample(root, w, now, func(pod, container string, bytes int64) { grown[pod+"/"+container] += bytes })
+		if grown["u/c"] != step.grown {
+			t.Errorf("%s: the reported growth is %v, want %d for u/c", step.name, grown, step.grown)
+		}
 		if got := m.Speeds(); !slices.Equal(got, []Speed{{"n/p/c", step.want}}[:min(1, step.want)]) {
 			t.Errorf("%s: %v, want %d", step.name, got, step.want)
 		}

@@ -469,6 +469,20 @@ func (x *Index) Want(key Key) {
 	x.Kick()
 }
 
+// Grew is a hint for one part: the caller has seen it grow by so many bytes. From a MiB on, the part is
+// measured once its figure is HotEvery old, as far as CorePercent allows.
+func (x *Index) Grew(key Key, bytes int64) {
+	if bytes < surge {
+		return
+	}
+	x.mu.Lock()
+	if p := x.book.parts[key]; p != nil {
+		p.interval, p.moving = min(p.interval, x.opt.HotEvery), true
+	}
+	x.mu.Unlock()
+	x.Kick()
+}
+
 // Kick has the index check at once whether there is something to do.
 func (x *Index) Kick() {
 	select {

@@ -216,6 +216,29 @@ func TestALogFloodIsFollowedClosely(t *testing.T) {
 	})
 }
 
+// TestGrewEndsAPause: a log that was measured just before its flood began would wait for SuspectEvery.
+func TestGrewEndsAPause(t *testing.T) {
+	inBubble(t, func(w *world) ([]Owner, Options) {
+		return w.add("8:1", 10, 5), w.options()
+	}, func(t *testing.T, w *world, x *Index) {
+		grow := func(bytes int64) (seen bool) {
+			w.do(func() { w.trees["/c003"].bytes += bytes })
+			x.Grew(Key{"container", "c003", "writable"}, bytes)
+			pass(2 * time.Second)
+			return bytesOf(t, x, "c003") == w.bytes("c003")
+		}
+		for measured := false; !measured; {
+			measured = grow(4096)
+		}
+		if grow(surge - 1) {
+			t.Error("a trickle has ended the pause")
+		}
+		if !grow(surge) {
+			t.Error("2 s after the hint the figure is still the old one")
+		}
+	})
+}
+
 // TestBusyFilesystemWithoutHints: parts are measured less and less often while their figures stay
 // the same, and the one that grows comes first.
 func TestBusyFilesystemWithoutHints(t *testing.T) {

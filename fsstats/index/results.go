@@ -103,8 +103,8 @@ func (b *book) accept(p *part, r result, now time.Time) {
 	}
 }
 
-// surge is the growth between two measurements from which a small tree is measured as often as if its owner had given
-// a hint. Logs give none: the runtime writes them.
+// surge is the growth from which a small tree is measured as often as if its owner had given a hint. The owner of a log
+// gives none: the runtime writes it.
 const surge = 1 << 20
 
 func (p *part) slower(opt Options) { p.interval = min(2*p.interval, opt.SuspectMax) }
