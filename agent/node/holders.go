@@ -79,7 +79,7 @@ func (h Holder) ID() HolderID { return HolderID{h.Device, cmp.Or(h.UID, h.Name)}
 // podPart is the class of a part of a pod's folders, whether or not the pod has ended.
 func podPart(name string) HeldPart {
 	switch {
-	case name == owners.Logs, strings.HasPrefix(name, owners.ContainerLogs("")):
+	case name == owners.Logs, isContainerLogs(name):
 		return HeldPart{Class: ClassLogs}
 	case name == owners.Rest:
 		return HeldPart{Class: ClassPods}

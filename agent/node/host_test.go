@@ -19,9 +19,11 @@ type oneVolume struct {
 	pid int
 	// tableFails is the error of reading the mount table.
 	tableFails error
+	// specFails is the error of a question for the container's spec.
+	specFails error
 	// source is the host's path in the container's spec.
 	source string
-	// asked counts the questions for the spec.
+	// asked counts the answered questions for the spec.
 	asked int
 }
 
@@ -38,6 +40,9 @@ func (n *oneVolume) folders(context.Context) (runtimeFolders, error) {
 }
 
 func (n *oneVolume) mounts(context.Context, string) ([]specMount, error) {
+	if n.specFails != nil {
+		return nil, n.specFails
+	}
 	n.asked++
 	return []specMount{{source: n.source, at: "/data", writable: true}}, nil
 }
@@ -89,6 +94,7 @@ func TestVolumeOfAPodAfterAPoorSurvey(t *testing.T) {
 		"the kubelet's root is not the configured one": {oneVolume{pid: 7}, "/configured/pods"},
 		"containerd's process is unknown":              {oneVolume{}, pods},
 		"the mount table can't be read":                {oneVolume{pid: 7, tableFails: errors.New("no memory")}, pods},
+		"containerd does not tell the spec":            {oneVolume{pid: 7, specFails: errors.New("too busy")}, pods},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -104,7 +110,7 @@ func TestVolumeOfAPodAfterAPoorSurvey(t *testing.T) {
 					t.Errorf("%s, the volume's writers (-want +got):\n%s", when, diff)
 				}
 			}
-			n.pid, n.tableFails = 7, nil
+			n.pid, n.tableFails, n.specFails = 7, nil, nil
 			expect("in a good survey")
 
 			n.tableFails = errors.New("no memory")

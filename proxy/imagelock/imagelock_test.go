@@ -110,12 +110,14 @@ func TestOtherImagesGo(t *testing.T) {
 	}
 	// Requests that can't be decoded are left to the runtime.
 	b := seeing()
-	holds := b.Holds()
-	delete(holds, runtimeapi.ImageService_RemoveImage_FullMethodName) // its request is not read
-	for method, fn := range holds {
-		if ended, err := fn(t.Context(), []byte("\xff\xff")); ended != nil || err != nil {
-			t.Errorf("%s: %v", method, err)
+	for method, fn := range b.Holds() {
+		followed := method == runtimeapi.ImageService_RemoveImage_FullMethodName // whatever its request says
+		if ended, err := fn(t.Context(), []byte("\xff\xff")); (ended != nil) != followed || err != nil {
+			t.Errorf("%s: followed to its end: %t, want %t; error %v", method, ended != nil, followed, err)
 		}
+	}
+	if _, err := b.Delete(all); err != nil {
+		t.Errorf("a request that can't be decoded keeps it: %v", err)
 	}
 }
 
