@@ -111,7 +111,7 @@ func shortage(r record.Record) string {
 	case d.Outcome == engine.Foreseen:
 		text += ", expected soon"
 	case !t.Same(d.Threshold):
-		text += fmt.Sprintf(", expected within %s: cleave acts early", engine.EvictionLead)
+		text += ", which is still ahead: cleave acts early"
 	case t.MinReclaim != nil && slices.ContainsFunc(r.Next.Met, func(m engine.MetThreshold) bool { return m.Threshold.Same(t) }):
 		more := t.MinReclaim.Of(o.Capacity)
 		text += ", plus a minimum reclaim of " + figure(t.Signal, more.Value())
