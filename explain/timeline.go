@@ -158,6 +158,8 @@ func Events(r record.Record) (out []Event) {
 func spared(r record.Record) string {
 	switch d := r.Decision; {
 	case d.Outcome != engine.Pressure, len(r.Evicted) > 0, r.Verdict != nil && r.Verdict.Resolved:
+	case d.Victim != nil && slices.ContainsFunc(r.State.Gone, func(g engine.Departure) bool { return g.UID == d.Victim.UID }):
+		return fmt.Sprintf("; %s/%s is already being evicted", d.Victim.Namespace, d.Victim.Name)
 	case d.Victim != nil:
 		return fmt.Sprintf("; %s/%s would be evicted", d.Victim.Namespace, d.Victim.Name)
 	case d.NoVictim == "Protected":

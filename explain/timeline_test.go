@@ -107,6 +107,20 @@ func TestTimelineOfOddFiles(t *testing.T) {
 	}
 }
 
+// TestAVictimThatIsLeaving: passes go on while an evicted pod ends, and choose it again.
+func TestAVictimThatIsLeaving(t *testing.T) {
+	t.Parallel()
+	for gone, want := range map[string]string{"u1": "shop/web is already being evicted", "u2": "shop/web would be evicted"} {
+		r := record.Record{
+			State:    engine.State{Gone: []engine.Departure{{UID: gone}}},
+			Decision: engine.Decision{Outcome: engine.Pressure, Victim: &engine.Eviction{UID: "u1", Namespace: "shop", Name: "web"}},
+		}
+		if got := Events(r)[0].Text; !strings.HasSuffix(got, want) {
+			t.Errorf("after the eviction of %s it says %q, want %q", gone, got, want)
+		}
+	}
+}
+
 // TestDepartures: the timeline and explain say how an eviction ended, for the pod concerned.
 func TestDepartures(t *testing.T) {
 	t.Parallel()
