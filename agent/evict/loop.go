@@ -187,6 +187,7 @@ func (d *driver) step(ctx context.Context, e control.Event) (answer control.Even
 		case control.Delete:
 			answer = d.delete(ctx, a)
 		case control.Evict:
+			d.save() // the pod's replacement may arrive before the pass ends
 			d.background.Go(func() { d.evict(ctx, a) })
 		case control.Report:
 			if a.Main {
@@ -309,7 +310,7 @@ func (l *Loop) send(ctx context.Context, e control.Event) bool {
 // save publishes the controller's state, and keeps it for the next process.
 func (d *driver) save() {
 	if d.restored {
-		d.update(func(s *Status) { s.Engine, s.Leaving = d.state.Engine(), d.state.Leaving() })
+		d.update(func(s *Status) { s.follow(d.state) })
 		d.Memory.Keep(d.state.Saved())
 	}
 }

@@ -73,12 +73,12 @@ func (r *refusedPods) shouldReschedule(p *kube.Pod, gone []engine.Departure, beg
 // refusesPod says why a pod may not have a sandbox now, "" if it may.
 func (a *Admission) refusesPod(pod admission.Pod) string {
 	s := a.loop.Status()
-	if a.pods.kubernetes.Client() == nil || s.Pass == nil || !anyBarred(s.Pass.Config, s.Engine, time.Now()) || a.loop.MayAct() != nil {
+	if a.pods.kubernetes.Client() == nil || !anyBarred(s.Config, s.Engine, time.Now()) || a.loop.MayAct() != nil {
 		return ""
 	}
 	view := viewWith(pod, a.pods.kubernetes.Pods)
 	now := time.Now()
-	known, bar := barred(s.Pass.Config, s.Engine, view, pod, now)
+	known, bar := barred(s.Config, s.Engine, view, pod, now)
 	if bar == nil {
 		return ""
 	}

@@ -22,7 +22,9 @@ type Status struct {
 	Missing []engine.Signal
 	LeftOut []string
 	Held    string
-	// Engine is the engine's present state, and Leaving are the pods that are being evicted.
+	// Config and Engine are the engine's present configuration and state, and Leaving are the pods that are being evicted.
+	// They may be newer than Pass.
+	Config  engine.Config
 	Engine  engine.State
 	Leaving []string
 	// Problem says why nothing could be decided since that pass; empty if something was.
@@ -153,10 +155,14 @@ func (l *Loop) notePass(r control.Report, o node.Observation, state control.Stat
 	}
 	l.update(func(s *Status) {
 		s.Pass, s.Missing, s.LeftOut, s.Held, s.Problem = &r.Record, o.Missing, o.LeftOut, r.Held, ""
-		s.Engine, s.Leaving = state.Engine(), state.Leaving()
+		s.follow(state)
 		s.Counts.Passes++
 		s.Counts.Outcomes = plus(s.Counts.Outcomes, r.Record.Decision.Outcome)
 	})
+}
+
+func (s *Status) follow(state control.State) {
+	s.Config, s.Engine, s.Leaving = state.Config(), state.Engine(), state.Leaving()
 }
 
 // report counts and logs a report, and passes it on.

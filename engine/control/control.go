@@ -66,6 +66,9 @@ func New(s Settings, now time.Time) State {
 // Engine is the engine's state after the last pass, with what was deleted and evicted since.
 func (s State) Engine() engine.State { return s.engine }
 
+// Config is the engine's configuration in the last decision; the zero value before the first.
+func (s State) Config() engine.Config { return s.config }
+
 // Collecting says that a routine collection is in progress.
 func (s State) Collecting() bool { return s.collection.active }
 
