@@ -66,7 +66,7 @@ func (m *meter) written(kind index.Kind, id string) (counter uint64, ok bool) {
 	return m.writers.written(kind, id)
 }
 
-// LogGrew says that a container's log has grown by so many bytes. A log that floods is then measured at once.
+// LogGrew says that a container's log has grown by so many bytes. A log that floods is then measured each second.
 func (m *meter) LogGrew(podUID, container string, bytes int64) {
 	m.index.Grew(index.Key{Kind: owners.Pod, ID: podUID, Part: owners.ContainerLogs(container)}, bytes)
 }

@@ -227,8 +227,10 @@ func TestGrewEndsAPause(t *testing.T) {
 			pass(2 * time.Second)
 			return bytesOf(t, x, "c003") == w.bytes("c003")
 		}
-		for measured := false; !measured; {
-			measured = grow(4096)
+		for began := time.Now(); !grow(4096); {
+			if time.Since(began) > 10*time.Minute {
+				t.Fatal("a trickle is never measured")
+			}
 		}
 		if grow(surge - 1) {
 			t.Error("a trickle has ended the pause")

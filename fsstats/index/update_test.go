@@ -106,6 +106,24 @@ func TestUpdatesProveNothing(t *testing.T) {
 	})
 }
 
+// TestGrewUpdatesARememberedTree: a large tree does not wait for the pause after its last walk.
+func TestGrewUpdatesARememberedTree(t *testing.T) {
+	inBubble(t, func(w *world) ([]Owner, Options) {
+		w.remembered = true
+		return w.add("8:1", 3, 100_000), w.options()
+	}, func(t *testing.T, w *world, x *Index) {
+		pass(5 * time.Minute)
+		w.do(func() { w.trees["/c001"].written++; w.trees["/c001"].bytes++ })
+		pass(time.Minute)
+		w.do(func() { w.trees["/c001"].bytes += surge })
+		x.Grew(Key{"container", "c001", "writable"}, surge)
+		pass(100 * time.Millisecond)
+		if f, want := partOf(t, x, "c001").Figure, w.bytes("c001"); f.Bytes != want || f.How != Updated {
+			t.Errorf("figure = %+v, want %d bytes from an update", f, want)
+		}
+	})
+}
+
 // TestAMemoryThatForgets: the tree is measured like one without a memory.
 func TestAMemoryThatForgets(t *testing.T) {
 	inBubble(t, func(w *world) ([]Owner, Options) {
