@@ -34,8 +34,7 @@ import (
 // servesEnv is how many times the long form kills `cleave serve`; `make torture-reclaim` sets it.
 const servesEnv = "CLEAVE_RECLAIM_SERVES"
 
-// The disk for collecting images, and the kubelet's high and low marks. The kubelet itself would
-// start two percentage points later than cleave, and checks only every five minutes.
+// The disk for collecting images, and the kubelet's high and low marks.
 const (
 	killedDiskBytes = 1 << 30
 	killedHigh      = 80
@@ -59,7 +58,7 @@ func TestServeIsKilledMidReclaim(t *testing.T) {
 	k := startKilled(t)
 	killed := 0
 	for i := range kills {
-		k.fill(t, i)
+		k.makeDue(t)
 		if k.collectAndKill(t, rand.N(k.whole)) {
 			killed++
 		}
@@ -83,6 +82,8 @@ type killedNode struct {
 	keep map[string]string
 	// whole is roughly how long a collection takes.
 	whole time.Duration
+	// pulled counts the unused images.
+	pulled int
 }
 
 func startKilled(t *testing.T) *killedNode {
@@ -228,22 +229,25 @@ func (k *killedNode) ballast(t *testing.T) {
 	}
 }
 
-// fill pulls images until the disk is above the high mark.
-func (k *killedNode) fill(t *testing.T, round int) {
+// atHighMark says whether a collection is due. The kubelet rounds the used share up to a whole percent.
+func (k *killedNode) atHighMark(t *testing.T) bool {
 	t.Helper()
-	for n := 0; ; n++ {
-		if available, capacity := k.space(t); available < capacity*(100-killedHigh+1)/100 {
-			return
-		}
-		k.pull(t, fmt.Sprintf("registry.example/killed/unused:%d-%d", round, n))
-	}
+	available, capacity := k.space(t)
+	return available*100/capacity <= 100-killedHigh
+}
+
+// eventually bounds one wait, so that a long run fails soon.
+func (k *killedNode) eventually(t *testing.T, what string, try func() error) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(k.ctx, patience)
+	defer cancel()
+	wait.Eventually(ctx, t, what, try)
 }
 
 // collectAndKill makes cleave collect, and kills it after a time. It says whether the collection
 // was interrupted.
 func (k *killedNode) collectAndKill(t *testing.T, after time.Duration) (killed bool) {
 	t.Helper()
-	k.collects(t)
 	ended := make(chan error, 1)
 	go func() {
 		_, err := view.Collect(k.ctx, k.node.Cleave.Config().Control.Endpoint.Path(), view.CollectRequest{})
@@ -274,10 +278,14 @@ func (k *killedNode) collectAndKill(t *testing.T, after time.Duration) (killed b
 	return killed
 }
 
-// collects waits until cleave would delete images.
-func (k *killedNode) collects(t *testing.T) {
+// makeDue pulls images until cleave would delete some. A periodic collection, cleave's or the
+// kubelet's, may empty the disk in between.
+func (k *killedNode) makeDue(t *testing.T) {
 	t.Helper()
-	wait.Eventually(k.ctx, t, "cleave would collect images", func() error {
+	k.eventually(t, "cleave would collect images", func() error {
+		for ; !k.atHighMark(t); k.pulled++ {
+			k.pull(t, fmt.Sprintf("registry.example/killed/unused:%d", k.pulled))
+		}
 		done, err := view.Collect(k.ctx, k.node.Cleave.Config().Control.Endpoint.Path(), view.CollectRequest{DryRun: true})
 		if err != nil {
 			return err
@@ -295,7 +303,7 @@ func (k *killedNode) collects(t *testing.T) {
 func (k *killedNode) completes(t *testing.T, round int) {
 	t.Helper()
 	began := time.Now()
-	wait.Eventually(k.ctx, t, fmt.Sprintf("the run after kill %d completes", round), func() error {
+	k.eventually(t, fmt.Sprintf("the run after kill %d completes", round), func() error {
 		if available, capacity := k.space(t); available >= capacity*(100-killedLow)/100 {
 			return nil
 		}
@@ -306,7 +314,7 @@ func (k *killedNode) completes(t *testing.T, round int) {
 		}
 		// Below the high mark nothing is due: the killed process had freed enough. Collection
 		// continues when it is needed.
-		if err == nil && done.Problem == "" && available >= capacity*(100-killedHigh+2)/100 {
+		if err == nil && done.Problem == "" && !k.atHighMark(t) {
 			return nil
 		}
 		return fmt.Errorf("%d of %d bytes are available, %+v, %w", available, capacity, done, err)
