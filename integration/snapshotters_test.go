@@ -99,6 +99,21 @@ func TestForeignSnapshotter(t *testing.T) {
 	})
 	t.Cleanup(end) // before the disk is removed
 	compareWithDisk(t, n, n.Disks["images"], name)
+
+	// Pulls would hang if cleave asked for the mounts of a layer that has just been committed (CTD-146).
+	ctx := bounded(t)
+	through := dial(t, n.Cleave.Endpoint())
+	for i := range int64(15) {
+		ref := fmt.Sprintf("example.org/deep:%d", i)
+		deep, err := image.Random(100+i, 20, 100<<10)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := n.Registry.Push(ctx, ref, deep); err != nil {
+			t.Fatal(err)
+		}
+		pull(ctx, t, through, ref)
+	}
 }
 
 // compareWithDisk pulls an image, writes to a container, and compares the figures with how

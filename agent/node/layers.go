@@ -165,7 +165,7 @@ func (c *layerCache) follow(ctx context.Context, inv snapshot.Inventory) (proble
 			c.layers[id], c.order = state, nil
 		}
 		state.layer, state.reading = l, c.reading // a snapshot's owner may be created after it
-		if l.Class == snapshot.Image || l.Class == snapshot.View || state.asked {
+		if l.Class == snapshot.Image || l.Class == snapshot.View || state.asked || unsafeToAsk(l) {
 			continue
 		}
 		folders, err := c.store.Folders(ctx, l)
@@ -185,6 +185,12 @@ func (c *layerCache) follow(ctx context.Context, inv snapshot.Inventory) (proble
 		}
 	}
 	return problems
+}
+
+// unsafeToAsk says that asking for a layer's folders can hang its snapshotter: fuse-overlayfs does not
+// survive the question about a snapshot that is being committed (CTD-146). Those of containers never are.
+func unsafeToAsk(l snapshot.Layer) bool {
+	return l.Snapshotter == "fuse-overlayfs" && !ofContainer(l)
 }
 
 // sorted returns the layers in the order of snapshotter and key, so that each pass has
@@ -298,8 +304,8 @@ func (c *layerCache) findUppers() {
 			where = state.filesystem.ID()
 		}
 		upper := cmp.Or(state.folders.Upper, state.folders.Image)
-		if upper == "" && state.asked {
-			// The layer is a device or a subvolume, which only its snapshotter knows.
+		if upper == "" && (state.asked || unsafeToAsk(state.layer)) {
+			// Only its snapshotter knows where the layer is, for instance on a device or in a subvolume.
 			if where, ok := c.committed[state.layer.Snapshotter]; ok {
 				state.filesystem = &where.filesystem
 			}

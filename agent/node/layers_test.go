@@ -131,6 +131,29 @@ func TestCTD14_LayersOfASecondSnapshotterAreWhereThatIs(t *testing.T) {
 	})
 }
 
+// TestCTD146_FuseOverlayfsIsNotAskedForFoldersWhileItUnpacks: the layer counts all the same, by its
+// snapshotter's figure.
+func TestCTD146_FuseOverlayfsIsNotAskedForFoldersWhileItUnpacks(t *testing.T) {
+	t.Parallel()
+	for snapshotter, want := range map[string]uint64{"fuse-overlayfs": 2000, "native": 6000} {
+		synctest.Test(t, func(t *testing.T) {
+			n := &fakeNode{
+				layers: []snapshot.Layer{imageLayer, {Snapshotter: snapshotter, Key: "extract", Class: snapshot.Extraction}},
+				roots:  map[string]string{snapshotter: "/images"},
+				places: map[string]func() (fsstats.Filesystem, error){
+					"/images/stargz": says(fs.ErrNotExist), "/images/soci": says(fs.ErrNotExist), "/layers/extract": on(imagesDevice, "/images"),
+				},
+			}
+			o := observerOf(t, n)
+			n.set("/layers/extract", 5000)
+			start(t, o)
+			if got := o.Facts().Images.Used; got == nil || got.Bytes != want {
+				t.Errorf("%s: images use %+v, want %d: the snapshotter reports 1000 for the layer, and its folder has 5000", snapshotter, got, want)
+			}
+		})
+	}
+}
+
 // TestThinPoolIsNoPartOfTheDisk: below its root devmapper has only its database, so its
 // layers take nothing of that disk.
 func TestThinPoolIsNoPartOfTheDisk(t *testing.T) {
