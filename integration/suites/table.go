@@ -154,11 +154,11 @@ func suites() []row {
 		steps:   []step{goTest{name: "view", env: "CLEAVE_VIEW=${CURDIR}/dist/view", packages: "./integration/status", flags: "-timeout 30m -run ^TestView"}},
 	}, {
 		name: "test-crio", about: "Mode crio with a real kubelet: all restarts in all orders, fast and slow fills",
-		takes: "15 min", root: true, peers: kubernetes(),
+		takes: "25 min", root: true, peers: kubernetes(),
 		steps: []step{goTest{name: "crio", env: "CLEAVE_CRIO=long", packages: "./integration/crio", flags: "-timeout 60m"}},
 	}, {
 		name: "test-evictors", about: "A disk is filled in nine ways: the kubelet or cleave evicts the writer, and no other (KSS-24)",
-		takes: "3 h", root: true, peers: kubernetes(),
+		takes: "2 h", root: true, peers: kubernetes(),
 		vars:  []variable{runs, {"WAYS", ".*", "a pattern for 'MODE, LAYOUT, by EVICTOR, N MiB a second' with _ for each space, such as '^cri,_separate'"}},
 		steps: []step{goTest{name: "evictors", env: "CLEAVE_CRIO=long CLEAVE_KSS24_RUNS=${RUNS}", packages: "./integration/crio", flags: "-timeout 300m -run ^TestKSS24_CleaveEvictsTheFiller$/${WAYS}"}},
 	}, {
@@ -274,7 +274,7 @@ func suites() []row {
 		},
 	}, {
 		name: "test-e2e-node", about: "Kubernetes' own node tests of disks, evictions, GC and logs; writes docs/compatibility.md",
-		takes: "35 min", root: true, distro: "nspawn", needs: "12 GiB", peers: containerd("kubelet", "e2e_node.test"),
+		takes: "1 h", root: true, distro: "nspawn", needs: "12 GiB", peers: containerd("kubelet", "e2e_node.test"),
 		vars: []variable{
 			{"SETUPS", "crio,cri,crio-evict,cri-evict", "the table's columns; containerd is a node without cleave"},
 			{"SPECS", ".*", "a pattern for the table's rows, such as Eviction"},
