@@ -82,7 +82,8 @@ type killedNode struct {
 	keep map[string]string
 	// whole is roughly how long a collection takes.
 	whole time.Duration
-	// pulled counts the unused images.
+	// pushed are the names in the registry; pulled counts the pulls of unused images.
+	pushed map[string]bool
 	pulled int
 }
 
@@ -111,7 +112,7 @@ func startKilled(t *testing.T) *killedNode {
 	if err != nil {
 		t.Fatal(err)
 	}
-	k := &killedNode{ctx: ctx, keep: map[string]string{}, whole: 2 * time.Second}
+	k := &killedNode{ctx: ctx, keep: map[string]string{}, pushed: map[string]bool{}, whole: 2 * time.Second}
 	k.node, err = node.Start(ctx, run, node.Options{
 		Containerd: p.containerd, Shim: p.shim, Cleave: hasty,
 		Disks: []disk.Spec{{Name: diskImages, FS: disk.Ext4, SizeBytes: killedDiskBytes, MkfsArgs: []string{"-m", "0"}}},
@@ -188,16 +189,21 @@ func (k *killedNode) images(t *testing.T) []*runtimeapi.Image {
 	return answer.GetImages()
 }
 
+// pull pulls an image, which is random the first time that its name is used.
 func (k *killedNode) pull(t *testing.T, name string) (id string) {
 	t.Helper()
-	img, err := image.Random(time.Now().UnixNano(), 1, killedLayer)
+	if !k.pushed[name] {
+		img, err := image.Random(time.Now().UnixNano(), 1, killedLayer)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := k.node.Registry.Push(k.ctx, name, img); err != nil {
+			t.Fatal(err)
+		}
+		k.pushed[name] = true
+	}
+	id, err := k.client.Pull(k.ctx, name)
 	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := k.node.Registry.Push(k.ctx, name, img); err != nil {
-		t.Fatal(err)
-	}
-	if id, err = k.client.Pull(k.ctx, name); err != nil {
 		t.Fatal(err)
 	}
 	return id
@@ -284,7 +290,8 @@ func (k *killedNode) makeDue(t *testing.T) {
 	t.Helper()
 	k.eventually(t, "cleave would collect images", func() error {
 		for ; !k.atHighMark(t); k.pulled++ {
-			k.pull(t, fmt.Sprintf("registry.example/killed/unused:%d", k.pulled))
+			// Names repeat, because the registry keeps every image in memory.
+			k.pull(t, fmt.Sprintf("registry.example/killed/unused:%d", k.pulled%(2*killedImages)))
 		}
 		done, err := view.Collect(k.ctx, k.node.Cleave.Config().Control.Endpoint.Path(), view.CollectRequest{DryRun: true})
 		if err != nil {
