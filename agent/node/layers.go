@@ -187,8 +187,8 @@ func (c *layerCache) follow(ctx context.Context, inv snapshot.Inventory) (proble
 	return problems
 }
 
-// unsafeToAsk says that asking for a layer's folders can hang its snapshotter: fuse-overlayfs does not
-// survive the question about a snapshot that is being committed (CTD-146). Those of containers never are.
+// unsafeToAsk says that asking for a layer's folders can hang its snapshotter. fuse-overlayfs hangs if the
+// layer is committed at that moment (CTD-146), which does not happen to the layers of containers.
 func unsafeToAsk(l snapshot.Layer) bool {
 	return l.Snapshotter == "fuse-overlayfs" && !ofContainer(l)
 }
