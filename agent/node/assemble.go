@@ -105,7 +105,6 @@ func assemble(o observation) *State {
 			facts.Layers[l.layer.ContainerID] = factOf(*l.filesystem, usageOf(l.layer, figureIn(o.view, l.key)), images, containers)
 		}
 	}
-	p.Since = sinceOf(s, o.view)
 	if !s.readAt.IsZero() {
 		imagesOn, containersOn := images.Filesystem, containers.Filesystem
 		if s.pool != nil {
@@ -113,6 +112,9 @@ func assemble(o observation) *State {
 		}
 		facts.Images.Used = classes.usage(imagesOn, ClassImages, ClassUnpacking, ClassContent)
 		facts.Containers.Used = classes.usage(containersOn, ClassContainers, ClassDead, ClassSandboxes, ClassOther)
+	}
+	if facts.Containers.Used != nil { // otherwise an older sum stands in, for instance until a new sandbox is measured
+		p.Since = sinceOf(s, o.view)
 	}
 	p.Pods = p.Ledger.pods(s.workloads, o.files)
 	return p

@@ -256,6 +256,33 @@ func TestASumWithoutOneFigureIsNoSum(t *testing.T) {
 	}
 }
 
+// TestFiguresAreNotCurrentWhileAnOldSumStandsIn: the sum of writable layers needs more figures than those of containers.
+func TestFiguresAreNotCurrentWhileAnOldSumStandsIn(t *testing.T) {
+	t.Parallel()
+	for _, class := range []snapshot.Class{snapshot.Sandbox, snapshot.Other} {
+		synctest.Test(t, func(t *testing.T) {
+			n, o := startWithA(t)
+			late := container("late")
+			late.Class = class
+			n.set("/layers/late", 70)
+			n.set("/layers/b", 300)
+			n.change(func() {
+				n.layers, n.walkFails = append(n.layers, container("b"), late), map[string]error{"/layers/late": errors.New("not yet")}
+			})
+			o.Wanted()
+			sleep(2 * time.Second)
+			if s := o.State(); s.Facts.Layers["b"].Used == nil || s.Facts.Containers.Used.Bytes != 5000 || !s.Since.IsZero() {
+				t.Errorf("%v without a figure: b has %v, the sum is %v, current since %v; want a figure, the old sum, and no time", class, s.Facts.Layers["b"].Used, s.Facts.Containers.Used, s.Since)
+			}
+			n.change(func() { n.walkFails = nil })
+			sleep(time.Minute)
+			if s := o.State(); s.Facts.Containers.Used.Bytes != 5370 || s.Since.IsZero() {
+				t.Errorf("%v with a figure: the sum is %v, current since %v; want 5370 bytes and a time", class, s.Facts.Containers.Used, s.Since)
+			}
+		})
+	}
+}
+
 // TestAViewTakesNothing: a view of an image must not make the containers' figure
 // unknown.
 func TestAViewTakesNothing(t *testing.T) {
