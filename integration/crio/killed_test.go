@@ -289,7 +289,10 @@ func (k *killedNode) collectAndKill(t *testing.T, after time.Duration) (killed b
 func (k *killedNode) makeDue(t *testing.T) {
 	t.Helper()
 	k.eventually(t, "cleave would collect images", func() error {
-		for ; !k.atHighMark(t); k.pulled++ {
+		for first := k.pulled; !k.atHighMark(t); k.pulled++ {
+			if k.pulled-first == 2*killedImages {
+				return fmt.Errorf("%d pulls did not fill the disk to the high mark", k.pulled-first)
+			}
 			// Names repeat, because the registry keeps every image in memory.
 			k.pull(t, fmt.Sprintf("registry.example/killed/unused:%d", k.pulled%(2*killedImages)))
 		}
