@@ -128,7 +128,7 @@ func suites() []row {
 		steps: []step{goTest{name: "handover", env: "CLEAVE_HANDOVERS=long", packages: "./integration", flags: "-timeout 30m -run ^Test(HandoverLosesNothing|KillLosesOnlyWhatIsInFlight)$"}},
 	}, {
 		name: "test-growth", about: "A pod with ten million hard links and 90 000 mounts: at most 100 MiB, all figures right",
-		takes: "15 min", root: true, peers: containerd(),
+		takes: "25 min", root: true, peers: containerd(),
 		steps: []step{goTest{name: "growth", env: "CLEAVE_GROWTH=long", packages: "./integration", flags: "-timeout 60m -run ^TestAPodWithoutEnd$"}},
 	}, {
 		name: "test-kube", about: "What cleave asks of a real API server, with the server away for a minute",
@@ -292,7 +292,7 @@ func suites() []row {
 		steps:   []step{goTest{name: "fleet", env: "CLEAVE_FLEET=1", packages: "./integration/fleet", flags: "-timeout 90m -parallel 2 -run ^Test(${FLEET})$", noRace: true}},
 	}, {
 		name: "test-quota-vm", about: "Project quota and hard limits on ext4 and xfs, in guests whose kernel has them",
-		takes: "8 min", root: true, distro: "guest", peers: containerd(),
+		takes: "15 min", root: true, distro: "guest", peers: containerd(),
 		steps: []step{goTest{name: "quota-vm", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 60m -run ^TestQuota(Node)?$"}},
 	}, {
 		name: "test-power-cuts", about: "Power cuts during and after pulls, with the split snapshotter and with overlayfs",
