@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -290,6 +291,9 @@ func FuzzConfiguration(f *testing.F) {
 	f.Add("kind: KubeletConfiguration\ncontainerRuntimeEndpoint: " + old + "\n")
 	f.Add("{\"containerRuntimeEndpoint\": \"" + old + "\"}")
 	f.Add("a: &x 1\r\nb: *x")
+	f.Add("{\"kind\": \"KubeletConfiguration\"}")
+	f.Add("kind: KubeletConfiguration\n...\n")
+	f.Add("containerRuntimeEndpoint: null # unset\n")
 	f.Fuzz(func(t *testing.T, text string) {
 		found, err := endpoint.Find(tree(t, map[string]string{unit: withFile, file: text}))
 		if err != nil {
@@ -300,9 +304,13 @@ func FuzzConfiguration(f *testing.F) {
 			return
 		}
 		after := changes[0].After
+		if now, err := endpoint.Find(tree(t, map[string]string{unit: withFile, file: after})); err != nil || now.Endpoint != wanted {
+			t.Errorf("%q became %q, which has the endpoint %q (%v)", text, after, now.Endpoint, err)
+		}
 		if changes[0].Old == "" {
-			if !strings.HasPrefix(after, text) {
-				t.Errorf("%q became %q", text, after)
+			// The endpoint is inserted in one place, where it may replace an empty value.
+			if lost := strings.TrimLeft(replaced(text, after), " \t"); !slices.Contains([]string{"", "~", "null", "Null", "NULL"}, lost) {
+				t.Errorf("%q became %q, without %q", text, after, lost)
 			}
 			return
 		}
@@ -310,6 +318,17 @@ func FuzzConfiguration(f *testing.F) {
 			t.Errorf("%q became %q", text, after)
 		}
 	})
+}
+
+// replaced is what is left of before without the beginning and the end that it shares with after.
+func replaced(before, after string) string {
+	for before != "" && after != "" && before[0] == after[0] {
+		before, after = before[1:], after[1:]
+	}
+	for before != "" && after != "" && before[len(before)-1] == after[len(after)-1] {
+		before, after = before[:len(before)-1], after[:len(after)-1]
+	}
+	return before
 }
 
 func TestPodLogsDir(t *testing.T) {
