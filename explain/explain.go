@@ -189,6 +189,9 @@ func items(list []record.Item) string {
 		if item.Note != "" {
 			why += ": " + item.Note
 		}
+		if item.Error != "" {
+			why += "; failed: " + item.Error
+		}
 		parts = append(parts, item.ID+" ("+why+")")
 	}
 	return strings.Join(parts, ", ")
@@ -220,7 +223,7 @@ func (t *explainer) evictions() {
 		if t.would {
 			sentence = "No pod would be evicted: %s."
 		}
-		t.say(sentence, NoVictim(d))
+		t.say(sentence, noVictimOf(t.r))
 		for i, r := range d.Ranking {
 			if slices.Contains(t.only, r.UID) {
 				t.say("%s has rank %d of %d. %s", t.name(r.UID), i+1, len(d.Ranking), t.standing(r))

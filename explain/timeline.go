@@ -165,7 +165,7 @@ func spared(r record.Record) string {
 	case d.NoVictim == "Protected":
 		return "; no pod is evicted: " + NoVictim(d) + "; " + Barred(r)
 	case d.NoVictim != "":
-		return "; no pod is evicted: " + NoVictim(d)
+		return "; no pod is evicted: " + noVictimOf(r)
 	}
 	return ""
 }

@@ -121,6 +121,34 @@ func TestAVictimThatIsLeaving(t *testing.T) {
 	}
 }
 
+// TestGrowthOfAPodThatIsLeaving: just after an eviction, growth without an owner may be the evicted pod's.
+func TestGrowthOfAPodThatIsLeaving(t *testing.T) {
+	t.Parallel()
+	evicted := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
+	for after, want := range map[time.Duration]string{
+		2 * time.Second: "most of the growth belongs to the pod evicted at 12:00:00, or to no pod",
+		2 * time.Minute: "most of the growth belongs to no pod",
+	} {
+		r := record.Record{
+			State:    engine.State{Gone: []engine.Departure{{UID: "earlier", At: evicted.Add(-time.Minute)}, {UID: "u1", At: evicted}}},
+			Input:    engine.Input{Now: evicted.Add(after)},
+			Decision: engine.Decision{Outcome: engine.Pressure, NoVictim: "HoldFire", Hold: &engine.Hold{Holds: true}},
+		}
+		if got := Events(r)[0].Text; !strings.HasSuffix(got, want) {
+			t.Errorf("%s after an eviction it says %q, want %q", after, got, want)
+		}
+	}
+}
+
+// TestAFailedDeletionSaysWhy: explain names the error of an item, as the timeline does.
+func TestAFailedDeletionSaysWhy(t *testing.T) {
+	t.Parallel()
+	const why = "the container is running"
+	if got := items([]record.Item{{ID: "c1", Error: why}}); !strings.Contains(got, "failed: "+why) {
+		t.Errorf("it says %q, want the error", got)
+	}
+}
+
 // TestDepartures: the timeline and explain say how an eviction ended, for the pod concerned.
 func TestDepartures(t *testing.T) {
 	t.Parallel()

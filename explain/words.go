@@ -150,6 +150,16 @@ func Outcome(o engine.Outcome) string {
 // Deprecated: use NoVictim.
 func Nobody(d engine.Decision) string { return NoVictim(d) }
 
+// noVictimOf is [NoVictim] for a record. While an evicted pod ends, its data can count as that
+// of no pod.
+func noVictimOf(r record.Record) string {
+	d, gone := r.Decision, r.State.Gone
+	if d.NoVictim != "HoldFire" || d.Hold.OnlyLate() || len(gone) == 0 || r.Input.Now.Sub(gone[len(gone)-1].At) > time.Minute {
+		return NoVictim(d)
+	}
+	return "most of the growth belongs to the pod evicted at " + gone[len(gone)-1].At.UTC().Format(time.TimeOnly) + ", or to no pod"
+}
+
 // NoVictim says why a decision has no victim; empty if it has one.
 func NoVictim(d engine.Decision) string {
 	if d.Victim != nil {
