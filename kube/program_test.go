@@ -48,8 +48,11 @@ func TestProgramsOfKubeconfigs(t *testing.T) {
 			dir := t.TempDir()
 			config, program := filepath.Join(dir, "config"), filepath.Join(dir, "bin/plugin")
 			ran := filepath.Join(dir, "ran")
-			err := errors.Join(os.Mkdir(filepath.Dir(program), 0o755),
-				os.WriteFile(program, []byte("#!/bin/sh\n: >"+ran+"\n"), 0o755),
+			if err := os.Mkdir(filepath.Dir(program), 0o755); err != nil {
+				t.Fatal(err)
+			}
+			need.Program(t, program, []byte("#!/bin/sh\n: >"+ran+"\n"))
+			err := errors.Join(
 				os.WriteFile(config, []byte(`{apiVersion: v1, kind: Config, current-context: c, contexts: [{name: c, context: {cluster: c, user: u}}],
   clusters: [{name: c, cluster: {server: "https://127.0.0.1:1"}}],
   users: [{name: u, user: {exec: {apiVersion: client.authentication.k8s.io/v1, interactiveMode: Never, command: `+program+`}}}]}`), 0o600),

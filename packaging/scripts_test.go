@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/cleave-cri/cleave/lab/need"
 )
 
 // fakeSystemctl records its arguments; the units in $ACTIVE are active, and what is in $FAILS
@@ -27,9 +29,7 @@ func run(t *testing.T, script, arg, active, fails string, files ...string) (did 
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(path, []byte(fakeSystemctl), 0o755); err != nil { //nolint:gosec // one of them is a program
-			t.Fatal(err)
-		}
+		need.Program(t, path, []byte(fakeSystemctl))
 	}
 	text, err := os.ReadFile(filepath.Join("scripts", script+".sh"))
 	if err != nil {

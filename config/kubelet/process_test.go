@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/cleave-cri/cleave/lab/need"
 )
 
 // asKubelet makes this test program wait like an idle kubelet: it is copied under that name and
@@ -374,12 +376,7 @@ func standAsKubelet(t *testing.T, dir string, attributes *syscall.SysProcAttr, a
 	program, err := os.ReadFile(self)
 	must(t, err)
 	name := filepath.Join(dir, "kubelet")
-	// While it is open for writing no other test may fork: the child would inherit the descriptor,
-	// and the kernel would not run the file (ETXTBSY).
-	syscall.ForkLock.RLock()
-	err = os.WriteFile(name, program, 0o755)
-	syscall.ForkLock.RUnlock()
-	must(t, err)
+	need.Program(t, name, program)
 	cmd := exec.CommandContext(t.Context(), name, args...)
 	cmd.Env, cmd.Dir, cmd.SysProcAttr = append(os.Environ(), asKubelet+"=1"), dir, attributes
 	stop, err := cmd.StdinPipe()

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/cleave-cri/cleave/lab/need"
 )
 
 // A node is made, inspected, and removed, as in docs/lab.md; meanwhile a second one is refused, and
@@ -164,10 +166,8 @@ func TestBadInput(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	full := t.TempDir()                                                                                                                                                 // a mount that finds no loop device
-	if err := os.WriteFile(filepath.Join(full, "mount"), []byte("#!/bin/sh\necho 'mount: failed to setup loop device for image.' >&2\nexit 32\n"), 0o700); err != nil { //nolint:gosec // a program
-		t.Fatal(err)
-	}
+	full := t.TempDir() // a mount that finds no loop device
+	need.Program(t, filepath.Join(full, "mount"), []byte("#!/bin/sh\necho 'mount: failed to setup loop device for image.' >&2\nexit 32\n"))
 	for _, tc := range []struct {
 		name, path   string
 		args         []string

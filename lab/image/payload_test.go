@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/cleave-cri/cleave/lab/image"
+	"github.com/cleave-cri/cleave/lab/need"
 )
 
 // The program in the sandboxes' image runs on this machine, waits, and does not exit without a
@@ -40,9 +41,7 @@ func TestWaitingWaits(t *testing.T) {
 		t.Fatal(err)
 	}
 	path := filepath.Join(t.TempDir(), "pause")
-	if err := os.WriteFile(path, program, 0o700); err != nil {
-		t.Fatal(err)
-	}
+	need.Program(t, path, program)
 	if f, err := elf.Open(path); err != nil || f.Type != elf.ET_EXEC {
 		t.Fatalf("no program: %v", err)
 	} else if err := f.Close(); err != nil {

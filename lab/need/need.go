@@ -7,6 +7,7 @@ import (
 	"context"
 	"os"
 	"os/exec"
+	"syscall"
 	"testing"
 	"time"
 
@@ -53,6 +54,17 @@ func Tools(t testing.TB, names ...string) {
 		if _, err := exec.LookPath(name); err != nil {
 			Skip(t, "needs %s: run `make deps`, which installs it", name)
 		}
+	}
+}
+
+// Program writes a file that the test will run. No other test forks meanwhile: its child would
+// inherit the descriptor, and the kernel runs no file that is open for writing (ETXTBSY).
+func Program(t testing.TB, path string, content []byte) {
+	t.Helper()
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	if err := os.WriteFile(path, content, 0o755); err != nil { //nolint:gosec // a program is executable
+		t.Fatal(err)
 	}
 }
 
