@@ -194,18 +194,22 @@ func TestWorkMayTakeLong(t *testing.T) {
 			return nil, ctx.Err()
 		}),
 		"GET /question": control.Without(func(ctx context.Context) (any, error) {
-			ctx, cancel := context.WithTimeout(ctx, 300*time.Millisecond) // three times the limit
+			ctx, cancel := context.WithTimeout(ctx, 3*time.Second) // three times the limit
 			defer cancel()
 			<-ctx.Done()
 			return nil, nil
 		}),
 	})
-	server.ReadTimeout, server.WriteTimeout = 100*time.Millisecond, 100*time.Millisecond
+	server.ReadTimeout, server.WriteTimeout = time.Second, time.Second
 	served := make(chan error, 1)
 	go func() { served <- control.Serve(server, l) }()
 	worked := make(chan error, 1)
 	go func() { worked <- control.Ask(t.Context(), path, http.MethodPost, "/work", nil) }()
-	<-working
+	select {
+	case <-working:
+	case err := <-worked:
+		t.Fatalf("the work did not begin: %v", err)
+	}
 	// The question begins later and is cancelled; the work is not.
 	if err := control.Ask(t.Context(), path, http.MethodGet, "/question", nil); err == nil {
 		t.Error("a question that takes long was answered")

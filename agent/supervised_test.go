@@ -27,6 +27,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/upstream"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/lab/need"
+	"github.com/cleave-cri/cleave/lab/wait"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 )
 
@@ -282,6 +283,27 @@ func (m *manager) waitEnd(pid int) error {
 	}
 }
 
+// kill ends a process that need not be a child, and waits until all its threads have ended.
+func (m *manager) kill(pid int) {
+	m.t.Helper()
+	fd, err := unix.PidfdOpen(pid, 0)
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	defer unix.Close(fd) //nolint:errcheck // nothing is written to it
+	if err := syscall.Kill(pid, syscall.SIGKILL); err != nil {
+		m.t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(m.t.Context(), patience)
+	defer cancel()
+	wait.Eventually(ctx, m.t, "the killed process has ended", func() error {
+		if n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0); n != 1 {
+			return errors.Join(errors.New("it still runs"), err)
+		}
+		return nil
+	})
+}
+
 func (m *manager) handOver() int {
 	m.t.Helper()
 	ctx, cancel := context.WithTimeout(m.t.Context(), patience)
@@ -338,9 +360,7 @@ func TestServiceLife(t *testing.T) {
 	m.hear("the successor as main process again", func(n note) bool { return n.pid == second && n.value("MAINPID") == strconv.Itoa(second) })
 
 	// No process serves, and a caller waits on the manager's socket.
-	if err := syscall.Kill(second, syscall.SIGKILL); err != nil {
-		t.Fatal(err)
-	}
+	m.kill(second)
 	waiting := make(chan error, 1)
 	go func() { waiting <- m.version() }()
 	third := m.start()

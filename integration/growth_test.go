@@ -75,7 +75,8 @@ func TestAPodWithoutEnd(t *testing.T) {
 		t.Fatal(err)
 	}
 	made := time.Now() // from here on the volume stays as it is; measuring it again would take most of an hour
-	if err := moreMounts(ctx, processOf(t, writer), mounts); err != nil {
+	shell, _ := (&witness{client: through, id: writer}).process(ctx, t)
+	if err := moreMounts(ctx, shell, mounts); err != nil {
 		t.Fatal(err)
 	}
 	t.Logf("%d names and %d mounts after %s", names, mounts, time.Since(began).Round(time.Second))
@@ -170,27 +171,6 @@ func moreMounts(ctx context.Context, pid, mounts int) error {
 		}()
 	}()
 	return <-done
-}
-
-// processOf finds a container's first process by its cgroup, whose name contains the container's
-// ID.
-func processOf(t *testing.T, id string) int {
-	t.Helper()
-	entries, err := os.ReadDir("/proc")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, e := range entries {
-		pid, err := strconv.Atoi(e.Name())
-		if err != nil {
-			continue
-		}
-		if group, err := os.ReadFile(filepath.Join("/proc", e.Name(), "cgroup")); err == nil && strings.Contains(string(group), id) {
-			return pid
-		}
-	}
-	t.Fatalf("container %s has no process", id)
-	return 0
 }
 
 // peakOf is a process's peak memory (proc_pid_status(5), VmHWM).

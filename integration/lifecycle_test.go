@@ -158,9 +158,10 @@ func TestOrphanedSuccessorServes(t *testing.T) {
 		return fmt.Sprint(s.PID, err), err == nil && s.PID == successor
 	})
 	callOK(ctx, t, c.Socket())
-	if log := c.LogTail(20); !strings.Contains(log, "the old process was not told that this one serves") {
-		t.Errorf("the old process was notified, so it was killed too late:\n%s", log)
-	}
+	eventually(ctx, t, "the log of a successor whose old process was killed in time", func() (string, bool) {
+		log := c.LogTail(20)
+		return log, strings.Contains(log, "the old process was not told that this one serves")
+	})
 	if !locked(t, c.Config().StateDir) {
 		t.Error("the successor has no lock")
 	}

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
-	_ "k8s.io/cri-api/pkg/apis/runtime/v1" // registers the messages looked up by name
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
@@ -34,7 +34,22 @@ func TestEveryMethodEqualsContainerd(t *testing.T) {
 	n := startNode(t, node.Options{})
 	ctx := bounded(t)
 	c := dial(t, n.Runtime.Endpoint())
+	// Each event is sent once, so those of the start are consumed here.
+	listening, stop := context.WithCancel(ctx)
+	defer stop()
+	events, err := c.Runtime.GetContainerEvents(listening, eventsRequest)
+	if err != nil {
+		t.Fatal(err)
+	}
 	id := startWriter(ctx, t, n, c, "equal", "sleep 1000")
+	for started := false; !started; {
+		event, err := events.Recv()
+		if err != nil {
+			t.Fatal(err)
+		}
+		started = event.GetContainerId() == id && event.GetContainerEventType() == runtimeapi.ContainerEventType_CONTAINER_STARTED_EVENT
+	}
+	stop()
 	passthrough, err := n.Passthrough(ctx, cleave.Path(t))
 	if err != nil {
 		t.Fatal(err)
@@ -72,9 +87,8 @@ func TestEveryMethodEqualsContainerd(t *testing.T) {
 	for i, call := range calls {
 		t.Run(fmt.Sprintf("%d%s", i, strings.ReplaceAll(call.Method, "/", "_")), func(t *testing.T) {
 			call.Metadata = metadata.MD{"x-test": {"1"}}
-			if strings.HasSuffix(call.Method, "/GetContainerEvents") {
+			if strings.HasSuffix(call.Method, "/GetContainerEvents") && len(call.Requests) > 0 {
 				call.Deadline = 300 * time.Millisecond // it has no other end
-				proxytest.Do(ctx, direct, call)        // each event is sent once; consume those of the start
 			}
 			want := proxytest.Do(ctx, direct, call)
 			got := proxytest.Do(ctx, through, call)

@@ -162,7 +162,8 @@ func TestReaderOfDeletedFile(t *testing.T) {
 	n := startLaidOut(t, oneDisk)
 	logs := filepath.Join(n.paths[hostData], "log")
 	must(t, os.MkdirAll(logs, 0o755), os.WriteFile(filepath.Join(logs, "syslog"), nil, 0o600))
-	n.start(t, "shipper", node.BusyboxImage, "exec 3</logs/syslog"+stay, &runtimeapi.Mount{HostPath: logs, ContainerPath: "/logs", Readonly: true})
+	n.start(t, "shipper", node.BusyboxImage, "exec 3</logs/syslog; touch /scratch/ready"+stay, &runtimeapi.Mount{HostPath: logs, ContainerPath: "/logs", Readonly: true})
+	n.awaitReady(t, "shipper")
 	n.service(t, "logger.service", "cd "+logs+"; sleep 1; exec 4>>syslog; rm syslog; dd if=/dev/zero bs=1M count=190 >&4; until [ -e stop ]; do sleep 0.2; done")
 	never := regexp.MustCompile(`shop/shipper +[\d.]+Mi`)
 	for _, who := range []string{`logger\.service`, `shop/shipper \(only reads\)`} {

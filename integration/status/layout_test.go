@@ -253,3 +253,20 @@ func (n *fullNode) until(t *testing.T, within time.Duration, check func(view.Sta
 	})
 	return s, fault
 }
+
+// awaitFile waits until a script has made a file.
+func awaitFile(t *testing.T, path string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	wait.Eventually(ctx, t, path+" is there", func() error {
+		_, err := os.Stat(path)
+		return err
+	})
+}
+
+// awaitReady waits until the script of a pod has made /scratch/ready.
+func (n *laidOut) awaitReady(t *testing.T, name string) {
+	t.Helper()
+	awaitFile(t, filepath.Join(n.volumeOf(name, "kubernetes.io~empty-dir", "scratch"), "ready"))
+}

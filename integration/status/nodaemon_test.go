@@ -89,12 +89,13 @@ func TestWritersThatClose(t *testing.T) {
 	n := startLaidOut(t, oneDisk)
 	for name, script := range map[string]string{
 		"slow": "while :; do head -c 500000 /dev/zero >>/data/log; usleep 400000; done",
-		"done": "fallocate -l 30M /data/blob" + stay,
+		"done": "fallocate -l 30M /data/blob; touch /scratch/ready" + stay,
 	} {
 		folder := filepath.Join(n.paths[hostData], name)
 		must(t, os.MkdirAll(folder, 0o755))
 		n.start(t, name, node.BusyboxImage, script, &runtimeapi.Mount{HostPath: folder, ContainerPath: "/data"})
 	}
+	n.awaitReady(t, "done")
 	n.prints(t, `written to hostPath`, "du", "slow")
 	n.saysAlone(t, "status", works, `GROWS  on \S+: shop/slow \+[\d.]+[KM]i a second`, `\nLOOK   cleave du slow -n shop`)
 	n.saysAlone(t, "du done", works, `30\.0Mi +1 +\S+/done/blob\n`)
@@ -106,11 +107,13 @@ func TestAppendersOnXFS(t *testing.T) {
 	l := oneDisk
 	l.disks = []disk.FS{disk.XFS}
 	n := startLaidOut(t, l)
-	const appends = "exec >>%s; head -c 33m /dev/zero; while :; do head -c 20000 /dev/zero; usleep 50000; done"
+	const appends = "exec >>%s; head -c 33m /dev/zero; touch /scratch/ready; while :; do head -c 20000 /dev/zero; usleep 50000; done"
 	folder := filepath.Join(n.paths[hostData], "logs")
 	must(t, os.MkdirAll(folder, 0o755))
 	n.start(t, "host", node.BusyboxImage, fmt.Sprintf(appends, "/data/log"), &runtimeapi.Mount{HostPath: folder, ContainerPath: "/data"})
 	n.start(t, "layer", node.BusyboxImage, fmt.Sprintf(appends, "/log"))
+	n.awaitReady(t, "host")
+	n.awaitReady(t, "layer")
 	n.prints(t, `written to hostPath`, "du", "host")
 	n.prints(t, `\d\d\.\dMi +1 +\S+/log\n`, "du", "layer")
 	n.saysAlone(t, "status", works, `GROWS [^\n]*shop/host \+[\d.]+Ki`, `GROWS [^\n]*shop/layer \+[\d.]+Ki`)
@@ -125,7 +128,8 @@ func TestWithoutDaemon(t *testing.T) {
 	n.schedule(t, "thumbs", "0", "mkdir -p /app/cache; fallocate -l 250M /app/cache/thumbs"+stay)
 	n.run(ctx, t, "crashing", "fallocate -l 10M /core")
 	n.run(ctx, t, "growing", "until [ -e /data/stop ]; do head -c 20000 /dev/zero >>/data/log; usleep 20000; done"+stay)
-	n.run(ctx, t, "leaking", "fallocate -l 40M /gone; exec 3<>/gone; rm /gone"+stay)
+	n.run(ctx, t, "leaking", "fallocate -l 40M /gone; exec 3<>/gone; rm /gone; touch /data/ready"+stay)
+	awaitFile(t, filepath.Join(n.Cleave.Config().Filesystems.NodeFS, "pods/leaking-0123/volumes/kubernetes.io~empty-dir/data/ready"))
 	n.prints(t, `WHO    shop/thumbs`, "status")
 
 	const thumbs = `\nWHO    shop/thumbs +250\.\dMi in its writable layer: /app/cache/thumbs 250\.0Mi\n`

@@ -52,7 +52,11 @@ func TestBrokenServers(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			limit := time.Second
+			if errors.Is(tc.want, ErrNotThis) { // the answer ends the call, so it must arrive
+				limit = time.Minute
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), limit)
 			defer cancel()
 			out, err := New(client, Options{}).Evict(ctx, Order{Pod: pod(), Hard: true})
 			if !errors.Is(err, tc.want) || out.Way != "" || out.Calls != 0 || changes.Load() != 0 || strings.Contains(fmt.Sprint(err), "welcome") {

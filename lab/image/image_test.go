@@ -179,7 +179,7 @@ func TestSlowLayer(t *testing.T) {
 	if err := r.Slow("registry.k8s.io/slow", time.Hour); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+r.Addr()+path, nil)
 	if err != nil {
@@ -190,7 +190,8 @@ func TestSlowLayer(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = response.Body.Close() }() //nolint:errcheck // its context has ended
-	if _, err := io.Copy(io.Discard, response.Body); !errors.Is(err, context.DeadlineExceeded) {
+	defer time.AfterFunc(100*time.Millisecond, cancel).Stop()
+	if _, err := io.Copy(io.Discard, response.Body); !errors.Is(err, context.Canceled) {
 		t.Errorf("a client that gave up got %v", err)
 	}
 }

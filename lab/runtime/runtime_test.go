@@ -2,6 +2,7 @@ package runtime_test
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +18,7 @@ import (
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/lab/runtime"
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 const (
@@ -210,9 +212,14 @@ func TestCloseEndsPodsThatStillRun(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if n := count(t, unique); n < 4 {
-		t.Fatalf("%d processes run, want 4", n)
-	}
+	starting, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	wait.Eventually(starting, t, "both shells have forked", func() error {
+		if n := count(t, unique); n < 4 {
+			return fmt.Errorf("%d processes run, want 4", n)
+		}
+		return nil
+	})
 	if err := c.Close(ctx); err != nil {
 		t.Fatal(err)
 	}

@@ -332,11 +332,11 @@ func TestSilentAndHalf(t *testing.T) {
 	h := start(t, &node{info: split()}, l)
 	for _, first := range []string{"", "P", http2.ClientPreface[:20], "GET /info HT", "GET /info HTTP/1.1\r\nHost: x\r\n"} {
 		conn := h.dial(t)
-		write(t, conn, first)
+		_, _ = io.WriteString(conn, first) //nolint:errcheck // its time may be up already
 		closed(t, conn)
 	}
 	conn := h.dial(t)
-	write(t, conn, "PRI")
+	_, _ = io.WriteString(conn, "PRI") //nolint:errcheck // as above
 	if err := conn.CloseWrite(); err != nil {
 		t.Fatal(err)
 	}

@@ -1,13 +1,18 @@
 package unixsock
 
 import (
+	"context"
+	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 // TestCallers: another connected process is found by the socket's file, whatever
@@ -78,5 +83,21 @@ func TestCallers(t *testing.T) {
 	if err := os.Rename(path, moved); err != nil {
 		t.Fatal(err)
 	}
+	awaitName(t, cmd.Process.Pid, "cat")
 	check(moved, []Caller{{PID: cmd.Process.Pid, Name: "cat"}})
+}
+
+// awaitName waits until a process has its program's name, which the kernel may set after
+// [exec.Cmd.Start] has returned.
+func awaitName(t *testing.T, pid int, name string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	wait.Eventually(ctx, t, "the process is called "+name, func() error {
+		got, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
+		if err == nil && string(got) != name+"\n" {
+			err = fmt.Errorf("it is called %q", got)
+		}
+		return err
+	})
 }

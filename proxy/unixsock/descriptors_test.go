@@ -22,6 +22,7 @@ func TestLackOfDescriptorsIsFound(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { t.Log(errors.Join(cmd.Process.Kill(), cmd.Wait())) }()
+	awaitName(t, cmd.Process.Pid, "cleave")
 	for limit, want := range map[uint64]doctor.Level{100: doctor.Pass, 10: doctor.Fail} {
 		if err := unix.Prlimit(cmd.Process.Pid, unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: limit, Max: 100}, nil); err != nil {
 			t.Fatal(err)
