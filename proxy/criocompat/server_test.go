@@ -15,6 +15,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -330,13 +331,17 @@ func TestSilentAndHalf(t *testing.T) {
 	l := usual
 	l.say = 50 * time.Millisecond
 	h := start(t, &node{info: split()}, l)
-	for _, first := range []string{"", "P", http2.ClientPreface[:20], "GET /info HT", "GET /info HTTP/1.1\r\nHost: x\r\n"} {
+	begin := func(first string) *net.UnixConn {
 		conn := h.dial(t)
-		_, _ = io.WriteString(conn, first) //nolint:errcheck // its time may be up already
-		closed(t, conn)
+		if _, err := io.WriteString(conn, first); err != nil && !errors.Is(err, syscall.EPIPE) { // its time may be up already
+			t.Fatal(err)
+		}
+		return conn
 	}
-	conn := h.dial(t)
-	_, _ = io.WriteString(conn, "PRI") //nolint:errcheck // as above
+	for _, first := range []string{"", "P", http2.ClientPreface[:20], "GET /info HT", "GET /info HTTP/1.1\r\nHost: x\r\n"} {
+		closed(t, begin(first))
+	}
+	conn := begin("PRI")
 	if err := conn.CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
