@@ -243,6 +243,8 @@ func (t *explainer) evictions() {
 	if t.about(victim.UID) {
 		verb := "is evicted"
 		switch {
+		case t.r.Leaving(victim.UID):
+			verb = "is already being evicted"
 		case lives:
 			verb = "would have been next"
 		case t.would && t.onlyIfCause():
@@ -298,15 +300,16 @@ const writersEngine = 7
 
 func (t *explainer) about(uid string) bool { return len(t.only) == 0 || slices.Contains(t.only, uid) }
 
+// suspects names the users of a disk outside pods. Their figures are all that they hold, not their growth.
 func suspects(list []engine.Suspect) string {
 	if len(list) == 0 {
 		return ""
 	}
 	names := make([]string, len(list))
 	for i, s := range list {
-		names[i] = fmt.Sprintf("%s with %s", s.Name, size(s.Bytes))
+		names[i] = fmt.Sprintf("%s holds %s", s.Name, size(s.Bytes))
 	}
-	return ": " + strings.Join(names, ", ")
+	return ". In total, " + strings.Join(names, ", ")
 }
 
 // standing says why a pod has its place.

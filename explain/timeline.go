@@ -158,7 +158,7 @@ func Events(r record.Record) (out []Event) {
 func spared(r record.Record) string {
 	switch d := r.Decision; {
 	case d.Outcome != engine.Pressure, len(r.Evicted) > 0, r.Verdict != nil && r.Verdict.Resolved:
-	case d.Victim != nil && slices.ContainsFunc(r.State.Gone, func(g engine.Departure) bool { return g.UID == d.Victim.UID }):
+	case d.Victim != nil && r.Leaving(d.Victim.UID):
 		return fmt.Sprintf("; %s/%s is already being evicted", d.Victim.Namespace, d.Victim.Name)
 	case d.Victim != nil:
 		return fmt.Sprintf("; %s/%s would be evicted", d.Victim.Namespace, d.Victim.Name)
@@ -171,7 +171,7 @@ func spared(r record.Record) string {
 }
 
 func stepText(s record.Step) string {
-	var gone, failed int
+	var gone, failed, small int
 	var expected, gained int64
 	for _, i := range s.Items {
 		if i.ActualBytes != nil {
@@ -180,6 +180,9 @@ func stepText(s record.Step) string {
 		}
 		if i.Error != "" {
 			failed++
+		}
+		if i.Note == record.TooSmall {
+			small++
 		}
 		if i.ExpectedBytes != nil {
 			expected += *i.ExpectedBytes
@@ -191,6 +194,9 @@ func stepText(s record.Step) string {
 	text := fmt.Sprintf("%s: %d of %d deleted, %s freed, %s expected", s.Kind, gone, len(s.Items), size(gained), size(expected))
 	if failed > 0 {
 		text += fmt.Sprintf(", %d failed", failed)
+	}
+	if small > 0 {
+		text += fmt.Sprintf(", %d %s", small, record.TooSmall)
 	}
 	return text
 }

@@ -107,6 +107,14 @@ func TestTimelineOfOddFiles(t *testing.T) {
 	}
 }
 
+func TestAStepSaysWhatItSkipped(t *testing.T) {
+	t.Parallel()
+	step := record.Step{Kind: engine.OldLogs, Items: []record.Item{{ID: "a", Note: record.TooSmall}, {ID: "b"}}}
+	if got, want := stepText(step), "old logs: 0 of 2 deleted, 0 freed, 0 expected, 1 skipped as too small to help"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 // TestAVictimThatIsLeaving: passes go on while an evicted pod ends, and choose it again.
 func TestAVictimThatIsLeaving(t *testing.T) {
 	t.Parallel()
@@ -117,6 +125,13 @@ func TestAVictimThatIsLeaving(t *testing.T) {
 		}
 		if got := Events(r)[0].Text; !strings.HasSuffix(got, want) {
 			t.Errorf("after the eviction of %s it says %q, want %q", gone, got, want)
+		}
+		r.Input.Pods = []engine.Pod{{UID: "u1", Namespace: "shop", Name: "web"}}
+		r.Decision.Ranking = []engine.Ranked{{UID: "u1"}}
+		for _, sentences := range [][]string{Sentences(r, "web"), IfShort(r, "web")} {
+			if got := strings.Join(sentences, " "); !strings.Contains(got, want) {
+				t.Errorf("after the eviction of %s it explains %q, want %q", gone, got, want)
+			}
 		}
 	}
 }

@@ -57,15 +57,21 @@ func worthwhileContainers(step record.Step, images []inventory.Image) func(recor
 }
 
 // runPart carries out the items of a step that pick accepts. The others stay in the returned step,
-// as not tried.
+// noted as too small.
 func runPart(ctx context.Context, step record.Step, pick func(record.Item) bool, run func(context.Context, record.Step) (record.Step, error)) (record.Step, error) {
 	part := step
-	part.Items = slices.DeleteFunc(slices.Clone(step.Items), func(i record.Item) bool { return !pick(i) })
+	part.Items, step.Items = nil, slices.Clone(step.Items)
+	for i, item := range step.Items {
+		if pick(item) {
+			part.Items = append(part.Items, item)
+		} else {
+			step.Items[i].Note = record.TooSmall
+		}
+	}
 	if len(part.Items) == 0 {
 		return step, nil
 	}
 	part, err := run(ctx, part)
-	step.Items = slices.Clone(step.Items)
 	for _, done := range part.Items {
 		step.Items[slices.IndexFunc(step.Items, func(i record.Item) bool { return i.ID == done.ID })] = done
 	}

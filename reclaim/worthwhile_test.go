@@ -42,8 +42,13 @@ func TestOnlyContainersThatHelpAreDeletedAheadOfAThreshold(t *testing.T) {
 		t.Fatalf("%d of %d items are in the record: %v", len(done.Items), len(step.Items), err)
 	}
 	var deleted []string
-	for _, item := range slices.DeleteFunc(done.Items, func(i record.Item) bool { return i.ActualBytes == nil }) {
-		deleted = append(deleted, item.ID)
+	for _, item := range done.Items {
+		if item.ActualBytes != nil {
+			deleted = append(deleted, item.ID)
+		}
+		if skipped := item.ActualBytes == nil; skipped != (item.Note == record.TooSmall) {
+			t.Errorf("%s has the note %q; skipped: %t", item.ID, item.Note, skipped)
+		}
 	}
 	if diff := cmp.Diff([]string{"large", "unmeasured", "last user 1", "last user 2"}, deleted); diff != "" {
 		t.Errorf("deleted (-want +got):\n%s", diff)

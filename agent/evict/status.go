@@ -195,10 +195,10 @@ func (l *Loop) report(report control.Report) {
 	l.Report(report)
 }
 
-// note adds the notes of a step. Differences due to other writers are left out.
+// note adds the notes of a step. Differences due to other writers are left out, and so are skipped items.
 func (s *Status) note(step record.Step) {
 	for _, i := range step.Items {
-		if i.Note != "" && !i.OthersWrote {
+		if i.Note != "" && i.Note != record.TooSmall && !i.OthersWrote {
 			s.Notes = append(slices.Clone(s.Notes[max(0, len(s.Notes)+1-keptNotes):]), Note{At: time.Now(), Kind: step.Kind, ID: i.ID, Text: i.Note})
 		}
 	}

@@ -53,7 +53,7 @@ func heldBecause(r record.Record, evicts bool) string {
 	if d.Victim != nil && !evicts {
 		return fmt.Sprintf("cleave only reports; it would evict %s/%s", d.Victim.Namespace, d.Victim.Name)
 	}
-	if len(d.Barred) > 0 && slices.ContainsFunc(r.State.Gone, func(gone engine.Departure) bool { return gone.UID == d.Barred[0].UID }) {
+	if len(d.Barred) > 0 && r.Leaving(d.Barred[0].UID) {
 		return "" // it has been evicted, and is still ending
 	}
 	why := explain.NoVictim(d)

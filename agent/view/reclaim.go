@@ -104,7 +104,7 @@ func ifShort(s evict.Status) (out []record.Record) {
 		return nil
 	}
 	for _, d := range s.Pass.Config.IfShort(s.Engine, s.Pass.Input) {
-		out = append(out, record.Record{Engine: s.Pass.Engine, Decider: s.Pass.Decider, Config: s.Pass.Config, Input: s.Pass.Input, Next: s.Engine, Decision: d})
+		out = append(out, record.Record{Engine: s.Pass.Engine, Decider: s.Pass.Decider, Config: s.Pass.Config, Input: s.Pass.Input, State: s.Engine, Next: s.Engine, Decision: d})
 	}
 	return out
 }

@@ -56,6 +56,11 @@ type Record struct {
 // Pass says whether the record is of a pass, in which something was decided.
 func (r Record) Pass() bool { return r.Collection == nil && r.Departure == nil }
 
+// Leaving says whether a pod of the record had been evicted before the decision, and was still ending.
+func (r Record) Leaving(uid string) bool {
+	return slices.ContainsFunc(r.State.Gone, func(d engine.Departure) bool { return d.UID == uid })
+}
+
 // Collection is a clean-up without pressure.
 type Collection struct {
 	// Name says what is cleaned up, for display.
@@ -124,12 +129,15 @@ type Item struct {
 	// Error is why the item still exists.
 	ActualBytes *int64 `json:",omitempty"`
 	Error       string `json:",omitempty"`
-	// Note is what else was found: which processes hold space that was not freed.
+	// Note is what else was found: which processes hold space that was not freed, or [TooSmall].
 	Note string `json:",omitempty"`
 	// OthersWrote says that other writers used space during the deletion, so that at least
 	// ActualBytes were freed.
 	OthersWrote bool `json:",omitempty"`
 }
+
+// TooSmall is the note of an item that was skipped because deleting it would have taken time and not helped.
+const TooSmall = "skipped as too small to help"
 
 // FreedBytes is what the deletion of the item has freed, 0 if it was not deleted. Where the filesystem
 // gained far more than the item had, others have deleted the rest meanwhile.
