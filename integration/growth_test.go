@@ -75,7 +75,7 @@ func TestAPodWithoutEnd(t *testing.T) {
 		t.Fatal(err)
 	}
 	made := time.Now() // from here on the volume stays as it is; measuring it again would take most of an hour
-	shell, _ := (&witness{client: through, id: writer}).process(ctx, t)
+	shell, _ := containerProcess(ctx, t, through.Runtime, writer)
 	if err := moreMounts(ctx, shell, mounts); err != nil {
 		t.Fatal(err)
 	}

@@ -42,16 +42,16 @@ func startWitness(ctx context.Context, t *testing.T, n *node.Node, client *pod.C
 	if w.upper, err = n.Runtime.UpperOf(w.id); err != nil {
 		t.Fatal(err)
 	}
-	w.pid, w.started = w.process(ctx, t)
+	w.pid, w.started = containerProcess(ctx, t, w.client.Runtime, w.id)
 	w.advance(ctx, t)
 	return w
 }
 
-// process is its pid according to the CRI, and when that process was started (proc(5), stat, field
-// 22).
-func (w *witness) process(ctx context.Context, t *testing.T) (pid int, started string) {
+// containerProcess is a container's pid according to the CRI, and when that process was started
+// (proc(5), stat, field 22).
+func containerProcess(ctx context.Context, t *testing.T, runtime runtimeapi.RuntimeServiceClient, id string) (pid int, started string) {
 	t.Helper()
-	answer, err := w.client.Runtime.ContainerStatus(ctx, &runtimeapi.ContainerStatusRequest{ContainerId: w.id, Verbose: true})
+	answer, err := runtime.ContainerStatus(ctx, &runtimeapi.ContainerStatusRequest{ContainerId: id, Verbose: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,7 +88,7 @@ func (w *witness) advance(ctx context.Context, t *testing.T) {
 
 func (w *witness) undisturbed(ctx context.Context, t *testing.T) {
 	t.Helper()
-	if pid, started := w.process(ctx, t); pid != w.pid || started != w.started {
+	if pid, started := containerProcess(ctx, t, w.client.Runtime, w.id); pid != w.pid || started != w.started {
 		t.Errorf("the container that stays is process %d, started at %s; it was %d, started at %s", pid, started, w.pid, w.started)
 	}
 	w.advance(ctx, t)
