@@ -88,6 +88,15 @@ func Barred(r record.Record) string {
 	if b.UID == "" {
 		return RateLimit(b)
 	}
+	return t.barred(b)
+}
+
+// barred says why a pod is not evicted. One that is ending is barred, too: its usage is gone, or its own
+// eviction has used up a limit.
+func (t *explainer) barred(b engine.Bar) string {
+	if t.r.Leaving(b.UID) {
+		return t.name(b.UID) + " is already being evicted"
+	}
 	return t.name(b.UID) + " stays: " + RateLimit(b)
 }
 
@@ -212,7 +221,7 @@ func (t *explainer) evictions() {
 	}
 	for _, b := range d.Barred {
 		if t.about(b.UID) {
-			t.say("%s stays: %s.", t.name(b.UID), RateLimit(b))
+			t.say("%s.", t.barred(b))
 		}
 	}
 	if d.Outcome != engine.Pressure {
@@ -263,6 +272,10 @@ func (t *explainer) evictions() {
 		shown++
 		if slices.ContainsFunc(d.Further, func(e engine.Eviction) bool { return e.UID == o.UID }) {
 			t.say("%s goes together with %s (rank %d).", t.name(o.UID), t.name(victim.UID), j+1)
+			continue
+		}
+		if t.r.Leaving(o.UID) {
+			t.say("%s is already being evicted (rank %d).", t.name(o.UID), j+1)
 			continue
 		}
 		t.say("%s stays (rank %d): %s", t.name(o.UID), j+1, t.why(victim, o, j < i))

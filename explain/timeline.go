@@ -162,6 +162,8 @@ func spared(r record.Record) string {
 		return fmt.Sprintf("; %s/%s is already being evicted", d.Victim.Namespace, d.Victim.Name)
 	case d.Victim != nil:
 		return fmt.Sprintf("; %s/%s would be evicted", d.Victim.Namespace, d.Victim.Name)
+	case causeIsLeaving(r):
+		return "; " + Barred(r)
 	case d.NoVictim == "Protected":
 		return "; no pod is evicted: " + NoVictim(d) + "; " + Barred(r)
 	case d.NoVictim != "":

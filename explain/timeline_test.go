@@ -136,6 +136,25 @@ func TestAVictimThatIsLeaving(t *testing.T) {
 	}
 }
 
+// TestABarredPodThatIsLeaving: once its container is gone, an evicted pod uses no more than it requests.
+func TestABarredPodThatIsLeaving(t *testing.T) {
+	t.Parallel()
+	for gone, leaving := range map[string]bool{"u1": true, "u2": false} {
+		r := record.Record{
+			Input:    engine.Input{Pods: []engine.Pod{{UID: "u1", Namespace: "shop", Name: "web"}}},
+			State:    engine.State{Gone: []engine.Departure{{UID: gone}}},
+			Decision: engine.Decision{Outcome: engine.Pressure, NoVictim: "Protected", Barred: []engine.Bar{{UID: "u1", Why: engine.WithinRequest}}},
+		}
+		for _, got := range []string{Events(r)[0].Text, strings.Join(Sentences(r, ""), " ")} {
+			for text, want := range map[string]bool{"shop/web is already being evicted": leaving, "shop/web stays": !leaving, "may not be evicted": !leaving} {
+				if strings.Contains(got, text) != want {
+					t.Errorf("after the eviction of %s it says %q; want %q in it: %t", gone, got, text, want)
+				}
+			}
+		}
+	}
+}
+
 // TestGrowthOfAPodThatIsLeaving: just after an eviction, growth without an owner may be the evicted pod's.
 func TestGrowthOfAPodThatIsLeaving(t *testing.T) {
 	t.Parallel()

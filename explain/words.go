@@ -153,11 +153,20 @@ func Nobody(d engine.Decision) string { return NoVictim(d) }
 // noVictimOf is [NoVictim] for a record. While an evicted pod ends, its data can count as that
 // of no pod.
 func noVictimOf(r record.Record) string {
+	if causeIsLeaving(r) {
+		return "the pod that has caused the shortage is still ending"
+	}
 	d, gone := r.Decision, r.State.Gone
 	if d.NoVictim != "HoldFire" || d.Hold.OnlyLate() || len(gone) == 0 || r.Input.Now.Sub(gone[len(gone)-1].At) > time.Minute {
 		return NoVictim(d)
 	}
 	return "most of the growth belongs to the pod evicted at " + gone[len(gone)-1].At.UTC().Format(time.TimeOnly) + ", or to no pod"
+}
+
+// causeIsLeaving says that the only pod that a decision would have evicted has been evicted already.
+func causeIsLeaving(r record.Record) bool {
+	d := r.Decision
+	return d.Victim == nil && len(d.Barred) == 1 && r.Leaving(d.Barred[0].UID)
 }
 
 // NoVictim says why a decision has no victim; empty if it has one.

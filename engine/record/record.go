@@ -56,9 +56,19 @@ type Record struct {
 // Pass says whether the record is of a pass, in which something was decided.
 func (r Record) Pass() bool { return r.Collection == nil && r.Departure == nil }
 
-// Leaving says whether a pod of the record had been evicted before the decision, and was still ending.
+// Leaving says whether a pod of the record was still ending after an earlier eviction. It is given its grace
+// period and a minute for that: without an API server, the kubelet may run an evicted pod again.
 func (r Record) Leaving(uid string) bool {
-	return slices.ContainsFunc(r.State.Gone, func(d engine.Departure) bool { return d.UID == uid })
+	if slices.ContainsFunc(r.Evicted, func(e Evicted) bool { return e.UID == uid }) {
+		return false
+	}
+	ending := time.Minute
+	for _, p := range r.Input.Pods {
+		if p.UID == uid && p.GraceSeconds != nil {
+			ending += time.Duration(min(*p.GraceSeconds, 3600)) * time.Second // evictions are remembered for an hour
+		}
+	}
+	return slices.ContainsFunc(r.State.Gone, func(d engine.Departure) bool { return d.UID == uid && r.Input.Now.Sub(d.At) <= ending })
 }
 
 // Collection is a clean-up without pressure.

@@ -379,3 +379,28 @@ func TestOneRecordPerLine(t *testing.T) {
 		}
 	}
 }
+
+func TestLeaving(t *testing.T) {
+	t.Parallel()
+	now := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
+	for name, c := range map[string]struct {
+		ago     time.Duration
+		grace   int64
+		evicted []Evicted
+		want    bool
+	}{
+		"just evicted":            {ago: time.Second, want: true},
+		"within its grace period": {ago: 5 * time.Minute, grace: 300, want: true},
+		"running again":           {ago: 5 * time.Minute, grace: 30},
+		"evicted a second time":   {ago: time.Second, evicted: []Evicted{{UID: "a"}}},
+	} {
+		r := Record{
+			Input:   engine.Input{Now: now, Pods: []engine.Pod{{UID: "a", GraceSeconds: &c.grace}}},
+			State:   engine.State{Gone: []engine.Departure{{UID: "a", At: now.Add(-c.ago)}}},
+			Evicted: c.evicted,
+		}
+		if got := r.Leaving("a"); got != c.want || r.Leaving("b") {
+			t.Errorf("%s: leaving is %t, want %t; for another pod %t", name, got, c.want, r.Leaving("b"))
+		}
+	}
+}
