@@ -182,7 +182,7 @@ func (t *explainer) reclaimed() {
 		for i, th := range v.Still {
 			still[i] = string(th.Signal)
 		}
-		t.say("Still short after reclaim: %s.", strings.Join(slices.Compact(still), ", "))
+		t.say("Reclaim was not enough for %s.", strings.Join(slices.Compact(still), ", "))
 	}
 }
 
@@ -195,7 +195,7 @@ func items(list []record.Item) string {
 			break
 		}
 		why := item.Reason()
-		if item.Note != "" {
+		if item.Note != "" && item.Note != record.TooSmall { // the step counts those
 			why += ": " + item.Note
 		}
 		if item.Error != "" {
