@@ -313,9 +313,9 @@ func benchmarks() []row {
 	const bench = "go run ./integration/bench -cleave ${CLEAVE} "
 	return []row{{
 		name: "bench-report", about: "Measure what cleave costs and write docs/performance.md",
-		takes: "70 min", root: true, needs: "quiet",
+		takes: "80 min", root: true, needs: "quiet",
 		vars: []variable{
-			{"BENCHES", "proxy redirect node store react idle walk snapshotter engine inventory kube records view", "the sections of the page"},
+			{"BENCHES", "proxy redirect node chart store react idle walk snapshotter engine inventory kube records view", "the sections of the page"},
 			{"BEFORE", "", "a commit to compare with, which takes twice as long"},
 			{benchTime.name, "1m", benchTime.about},
 		},
@@ -345,6 +345,12 @@ func benchmarks() []row {
 			{"LOADS", "idle|ci|many|away", "a pattern: 30 idle pods, without files and with; a pod a second; 250 idle pods; no API server"},
 		},
 		steps: []step{benchTest{env: "CGO_ENABLED=0 CLEAVE_BENCH_NODE=${BENCHTIME} CLEAVE_TEST_BINARY=${CLEAVE}", packages: "./integration/cluster", flags: "-timeout 90m -run ^TestBenchNode$/^(${LOADS})$"}},
+	}, {
+		name: "bench-chart", about: "What the chart's containers and cleave-view.service take of an idle node",
+		takes: "8 min", root: true, distro: "nspawn", needs: "helm", peers: containerd("etcd"),
+		vars:    []variable{{benchTime.name, "1m", benchTime.about}},
+		prepare: function(findHelm),
+		steps:   []step{benchTest{env: "CLEAVE_FLEET=1 CLEAVE_BENCH_CHART=${BENCHTIME}", packages: "./integration/fleet", flags: "-timeout 60m -run ^TestBenchChart$"}},
 	}, {
 		name: "bench-store", about: "What images, orphans and plan take with 300 images and 1 500 layers",
 		takes: "3 min", root: true, build: true, vars: []variable{program},
