@@ -20,14 +20,12 @@ import (
 func TestALogThatFloodsIsMeasuredAheadOfItsTurn(t *testing.T) {
 	t.Parallel()
 	var k kubeletFolder
-	var log string
 	n := startNode(t, node.Options{
 		Disks: []disk.Spec{{Name: "node", SizeBytes: 2 << 30}, {Name: "images", SizeBytes: 400 << 20}}, Runtime: onImagesDisk,
 		Configure: func(c *config.Config, disks map[string]*disk.Disk) {
 			k = kubeletFolder{root: filepath.Join(disks["node"].Path(), "kubelet"), logs: filepath.Join(disks["node"].Path(), "logs"), uid: "0123-4567"}
 			c.Filesystems.NodeFS, c.Filesystems.Logs, c.Measure.Period = k.root, k.logs, patience+time.Second
 			write(t, filepath.Join(k.root, "pods", k.uid, "etc-hosts"), 300)
-			log = filepath.Join(k.podLogs("quiet"), "writer", "0.log")
 		},
 	})
 	ctx := bounded(t)
@@ -41,6 +39,7 @@ func TestALogThatFloodsIsMeasuredAheadOfItsTurn(t *testing.T) {
 	if _, err := sandbox(ctx, t, direct, spec).Start(ctx, pod.ContainerSpec{Name: "writer", Image: node.BusyboxImage, Command: []string{"/bin/sleep", "1000"}}); err != nil {
 		t.Fatal(err)
 	}
+	log := filepath.Join(k.podLogs("quiet"), "writer", "0.log")
 	write(t, log, 100)
 	<-time.After(31 * time.Second) // a younger container counts as a writer, whatever it does
 	if err := n.Cleave.Start(ctx); err != nil {
