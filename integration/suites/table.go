@@ -313,7 +313,7 @@ func benchmarks() []row {
 	const bench = "go run ./integration/bench -cleave ${CLEAVE} "
 	return []row{{
 		name: "bench-report", about: "Measure what cleave costs and write docs/performance.md",
-		takes: "80 min", root: true, needs: "quiet",
+		takes: "80 min", root: true, needs: "quiet, helm",
 		vars: []variable{
 			{"BENCHES", "proxy redirect node chart store react idle walk snapshotter engine inventory kube records view", "the sections of the page"},
 			{"BEFORE", "", "a commit to compare with, which takes twice as long"},
