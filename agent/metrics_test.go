@@ -26,6 +26,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/internal/tcpport"
 	"github.com/cleave-cri/cleave/proxy"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 	"github.com/cleave-cri/cleave/web"
@@ -258,7 +259,11 @@ func TestImagesAreLookedAtOnRequest(t *testing.T) {
 // Metrics are served where an address is configured, as soon as it is free, until the end.
 func TestMetricsOnTheNetwork(t *testing.T) {
 	t.Parallel()
-	before, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	ports, err := tcpport.Reserve(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	before, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", fmt.Sprint("127.0.0.1:", ports[0]))
 	if err != nil {
 		t.Fatal(err)
 	}

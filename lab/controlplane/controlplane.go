@@ -9,7 +9,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -17,6 +16,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/cleave-cri/cleave/internal/tcpport"
 	"github.com/cleave-cri/cleave/lab/namespaces"
 	"github.com/cleave-cri/cleave/lab/podapi"
 )
@@ -53,7 +53,7 @@ func Start(ctx context.Context, o Options) (_ *ControlPlane, err error) {
 	if err := os.MkdirAll(o.Dir, 0o700); err != nil {
 		return nil, fmt.Errorf("start a control plane: %w", err)
 	}
-	ports, err := freePorts(3)
+	ports, err := tcpport.Reserve(3)
 	if err != nil {
 		return nil, err
 	}
@@ -183,24 +183,6 @@ func writeSecrets(tokens, key string) (token, node string, _ error) {
 		return "", "", fmt.Errorf("write the key for service accounts: %w", err)
 	}
 	return token, node, nil
-}
-
-// freePorts finds different free ports of the loopback.
-func freePorts(n int) ([]int, error) {
-	ports := make([]int, 0, n)
-	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			return nil, fmt.Errorf("find a free port: %w", err)
-		}
-		defer l.Close() //nolint:errcheck // kept open until all are found, or two could be the same
-		address, ok := l.Addr().(*net.TCPAddr)
-		if !ok {
-			return nil, fmt.Errorf("find a free port: %s is none", l.Addr())
-		}
-		ports = append(ports, address.Port)
-	}
-	return ports, nil
 }
 
 // get succeeds if a page answers with 200.

@@ -15,6 +15,7 @@ import (
 	"go.yaml.in/yaml/v3"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
+	"github.com/cleave-cri/cleave/internal/tcpport"
 	"github.com/cleave-cri/cleave/lab/cgroup"
 	"github.com/cleave-cri/cleave/lab/namespaces"
 )
@@ -83,7 +84,7 @@ func NewKubelet(writeKubeconfig func(path string) error, o KubeletOptions) (*Kub
 	if err := linkContainerd(o.Containerd); err != nil {
 		return nil, err
 	}
-	ports, err := freePorts(3)
+	ports, err := tcpport.Reserve(3)
 	if err != nil {
 		return nil, err
 	}

@@ -32,6 +32,7 @@ import (
 	"go.yaml.in/yaml/v3"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/cleave-cri/cleave/internal/tcpport"
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/lab/podapi"
 	"github.com/cleave-cri/cleave/lab/runtime"
@@ -183,7 +184,7 @@ func (k *Kubelet) prepare(o Options) error {
 			return err
 		}
 	}
-	port, err := freePort()
+	ports, err := tcpport.Reserve(1)
 	if err != nil {
 		return err
 	}
@@ -206,7 +207,7 @@ func (k *Kubelet) prepare(o Options) error {
 	if err != nil {
 		return err
 	}
-	for name, text := range map[string][]byte{"config.yaml": config, optionsFile: options, kubeconfigFile: kubeconfig(fmt.Sprintf("127.0.0.1:%d", port), o.Identity)} {
+	for name, text := range map[string][]byte{"config.yaml": config, optionsFile: options, kubeconfigFile: kubeconfig(fmt.Sprintf("127.0.0.1:%d", ports[0]), o.Identity)} {
 		if err := os.WriteFile(k.at(name), text, 0o600); err != nil {
 			return err
 		}
@@ -222,19 +223,6 @@ clusters: [{name: lab, cluster: {server: "https://%s", certificate-authority-dat
 users: [{name: lab, user: {token: %q}}]
 contexts: [{name: lab, context: {cluster: lab, user: lab}}]
 `, address, base64.StdEncoding.EncodeToString(i.CertPEM), i.Token)
-}
-
-// freePort finds a free port of the loopback.
-func freePort() (int, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return 0, err
-	}
-	address, ok := l.Addr().(*net.TCPAddr)
-	if err := l.Close(); err != nil || !ok {
-		return 0, fmt.Errorf("find a free port: %v: %w", l.Addr(), err)
-	}
-	return address.Port, nil
 }
 
 // serve is the main function of the process.

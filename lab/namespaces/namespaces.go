@@ -56,6 +56,10 @@ func New(dir string) (_ *Namespaces, err error) {
 		if err := loopbackUp(); err != nil {
 			return err
 		}
+		// Above the kernel's default range, so that no socket here gets a port that Forward will need.
+		if err := os.WriteFile("/proc/sys/net/ipv4/ip_local_port_range", []byte("61000 65535"), 0o600); err != nil {
+			return err
+		}
 		if err := unix.Mount("/proc/thread-self/ns/net", n.net(), "", unix.MS_BIND, ""); err != nil {
 			return &os.PathError{Op: "mount", Path: n.net(), Err: err}
 		}
