@@ -56,8 +56,9 @@ bench-%: ## Run one benchmark; bench-report writes docs/performance.md
 .DEFAULT:
 	+@$(SUITES) $@
 
-docs: ## Write what is generated: the pages of commands and of metrics, and what is new into the lists in released/
+docs: ## Write what is generated: the pages of commands and of metrics, the examples' tables, and what is new into the lists in released/
 	@CLEAVE_WRITE_DOCS=1 go test -count=1 -run '^Test(Documentation|Released)' ./web ./released ./agent ./agent/snapshotter ./cmd/cleave
+	@go test -count=1 ./simulate -run '^TestExamplesReadme$$' -update
 
 # A version as deb and rpm take one: from a tag, or 0.0.0 with the commit.
 PACKAGE_VERSION ?= $(shell git describe --tags --match 'v[0-9]*' 2>/dev/null | sed 's/^v//; s/-\([0-9]*\)-g/+\1.g/; s/-/~/' | grep . || echo "0.0.0~$$(git rev-parse --short HEAD 2>/dev/null || echo unknown)")

@@ -30,8 +30,11 @@ func examples(t testing.TB) []string {
 	return files
 }
 
-// TestExamples plays each example under both profiles. Each has expectations for both, and the
-// profiles must have different outcomes, or the example would show nothing.
+// unhelped are the examples that show a limit of cleave: the same pods are evicted as without it.
+var unhelped = []string{"container-limit.yaml", "host-process.yaml"}
+
+// TestExamples plays each example under both profiles, with the same settings. Each has expectations
+// for both, and the outcomes must differ unless the example is listed as unhelped.
 func TestExamples(t *testing.T) {
 	t.Parallel()
 	for _, file := range examples(t) {
@@ -51,8 +54,17 @@ func TestExamples(t *testing.T) {
 				if !o.Expected || len(o.Unexpected) > 0 {
 					t.Errorf("%s: expects anything: %t; not as expected: %q", profile, o.Expected, o.Unexpected)
 				}
+				if len(o.Settings) > 0 {
+					t.Errorf("set for %s alone: %q", profile, o.Settings)
+				}
 				results[profile] = o.Result
 				shown = append(shown, fmt.Sprint(facts(o.Result)))
+			}
+			if slices.Contains(unhelped, filepath.Base(file)) {
+				if diff := cmp.Diff(results[sim.KubeletProfile].Evicted, results[sim.CleaveProfile].Evicted); diff != "" {
+					t.Errorf("evicted (-kubelet +cleave):\n%s", diff)
+				}
+				return
 			}
 			if shown[0] == shown[1] {
 				t.Error("both profiles come to the same")
@@ -126,6 +138,9 @@ func TestExamplesReadme(t *testing.T) {
 func TestExamplesCanBeReplayed(t *testing.T) {
 	t.Parallel()
 	for _, file := range examples(t) {
+		if filepath.Base(file) == "container-limit.yaml" { // nothing is decided in it
+			file = "testdata/whole-container-limit.yaml"
+		}
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			t.Parallel()
 			var written bytes.Buffer

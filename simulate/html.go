@@ -35,6 +35,9 @@ func Panel(s *scenario.Scenario, profile sim.Profile) (report.Panel, error) {
 	h.Events = Marks(result.Events, began, func(e sim.Event) string { return strings.TrimSpace(e.By + " " + sentence([]sim.Event{e})) })
 	p := report.NewPanel(h, began, began.Add(w.Lasts), disks)
 	p.Title, p.Elapsed, p.Summary = "Simulated: the "+string(profile)+" profile", true, Summary(result)
+	for _, setting := range ownSettings(s, profile) {
+		p.Summary = append(p.Summary, report.Line{Label: "set for this profile alone", Text: setting})
+	}
 	for _, u := range Check(s.Expect[string(profile)], result) {
 		p.Problems = append(p.Problems, "not as expected: "+u)
 	}

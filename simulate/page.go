@@ -44,6 +44,8 @@ type Outcome struct {
 	Unexpected []string `json:",omitempty"`
 	// Doubts name thresholds in the scenario that are probably not what was meant.
 	Doubts []string `json:",omitempty"`
+	// Settings describe what the scenario sets for this profile alone.
+	Settings []string `json:",omitempty"`
 }
 
 // Play plays a scenario under a profile, and keeps the records of the decisions: on a node of 2,000
@@ -58,7 +60,7 @@ func play(s *scenario.Scenario, profile sim.Profile, with func(*sim.World, sim.P
 		return Outcome{}, err
 	}
 	expect, ok := s.Expect[string(profile)]
-	return Outcome{Result: result, Expected: ok, Unexpected: Check(expect, result), Doubts: s.Doubts}, nil
+	return Outcome{Result: result, Expected: ok, Unexpected: Check(expect, result), Doubts: s.Doubts, Settings: ownSettings(s, profile)}, nil
 }
 
 // Run plays a scenario file or a built-in example, and shows the outcome. The error is
@@ -152,6 +154,7 @@ const mostLines = 80
 func writeTimeline(w *page.Writer, s *scenario.Scenario, o Outcome) {
 	r := o.Result
 	w.Printf("%s\n%s under the %s profile\n\n", page.Name(s.Title), s.Lasts, r.Profile)
+	writeSettings(w, o.Settings)
 	lines := timeline(r.Events)
 	for i, l := range lines {
 		if i == mostLines {
@@ -186,6 +189,7 @@ func writeExpectations(w *page.Writer, outcomes []Outcome) {
 // writeComparison shows where the outcomes of both profiles differ.
 func writeComparison(w *page.Writer, s *scenario.Scenario, outcomes []Outcome) {
 	w.Printf("%s\n\n", page.Name(s.Title))
+	writeSettings(w, outcomes[1].Settings)
 	a, b := facts(outcomes[0].Result), facts(outcomes[1].Result)
 	names := make([]string, 0, len(a))
 	for _, f := range slices.Concat(a, b) {
@@ -205,7 +209,7 @@ func writeComparison(w *page.Writer, s *scenario.Scenario, outcomes []Outcome) {
 	for _, name := range names {
 		width = max(width, len([]rune(value(a, name))))
 	}
-	width = min(width, 44)
+	width = min(width, 48)
 	w.Printf("  %-28s %-*s %s\n", "", width, "kubelet", "cleave")
 	for _, name := range names {
 		mark := " "

@@ -20,8 +20,6 @@ pods:
       sidecar:
         image: app
         limit: 500Mi
-cleave:
-  options: {WholeContainerLimit: true}
 expect:
   kubelet: {evicted: []}
-  cleave: {evicted: [writer]}
+  cleave: {evicted: []}

@@ -22,8 +22,6 @@ kubelet:
   evictionHard: {nodefs.available: 10%, imagefs.available: 15%}
   evictionSoft: {nodefs.available: 20%}
   evictionSoftGracePeriod: {nodefs.available: 1h}
-cleave:
-  lastResort: {nodefs.available: 5%, imagefs.available: 5%}
 expect:
   kubelet: {evicted: [worker]}
   cleave: {evicted: []}

@@ -19,8 +19,6 @@ pods:
 kubelet:
   # Without it the kubelet would reject the pod for five minutes each time.
   evictionPressureTransitionPeriod: 10s
-cleave:
-  lastResort: {nodefs.available: 5%, imagefs.available: 5%}
 expect:
   kubelet: {evictionsAtLeast: 60}
-  cleave: {evictionsAtMost: 8, heldBackBy: [BreakStorms]}
+  cleave: {evictionsAtMost: 17, heldBackBy: [BreakStorms]}

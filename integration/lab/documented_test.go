@@ -73,7 +73,7 @@ func onNode() []typed {
 		{"cleave resume", "Reclaim and evictions go on", 0},
 		{"cleave gc", "dead containers: ", 0},
 		{"cleave handover", "is serving", 0},
-		{"cleave simulate host-process --compare", "as expected (cleave)", 0},
+		{"cleave simulate deleted-open --compare", "as expected (cleave)", 0},
 		{"cleave simulate inodes --profile kubelet --record /tmp/inodes.jsonl", "as expected (kubelet)", 0},
 		{"cleave simulate host-process", "as expected (cleave)", 0},
 		{"cleave lab run", "host-process", 0},
