@@ -36,6 +36,8 @@ type disks struct {
 	watched atomic.Bool
 	// activity says whether they are at rest.
 	activity activity
+	// seen gets the kernel's answers about filesystems, whichever caller has asked.
+	seen func(fsstats.Filesystem)
 
 	mu sync.Mutex
 	// places are the filesystems that the index knows; guarded by mu.
@@ -47,7 +49,7 @@ func fsOf(f fsstats.Filesystem) index.FS { return index.FS(f.ID()) }
 
 // space returns the usage of a path's filesystem, for the index.
 func (d *disks) space(path string) (index.Space, error) {
-	f, err := d.filesystems.FilesystemOf(path)
+	f, err := d.FilesystemOf(path)
 	if err != nil {
 		return index.Space{}, err
 	}
@@ -83,7 +85,11 @@ func (d *disks) refresh(ctx context.Context) {
 
 // FilesystemOf asks the kernel for the filesystem of a path, now.
 func (d *disks) FilesystemOf(path string) (fsstats.Filesystem, error) {
-	return d.filesystems.FilesystemOf(path)
+	f, err := d.filesystems.FilesystemOf(path)
+	if err == nil {
+		d.seen(f)
+	}
+	return f, err
 }
 
 // layoutOf is the newest known place of each of a survey's roles, and the roles

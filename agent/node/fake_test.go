@@ -116,6 +116,7 @@ func (n *fakeNode) FilesystemOf(path string) (fsstats.Filesystem, error) {
 		return fsstats.Filesystem{}, fsstats.ErrNoAnswer
 	}
 	fs := fsstats.Filesystem{Device: imagesDevice, Mountpoint: "/images", CapacityBytes: 1 << 30, UsedBytes: 1<<20 + moved, MeasuredAt: time.Now()}
+	fs.AvailableBytes = fs.CapacityBytes - min(fs.UsedBytes, fs.CapacityBytes)
 	if len(path) > 8 && path[:8] == "/layers/" || path == "/layers" {
 		fs.Device, fs.Mountpoint = containersDevice, "/layers"
 	}

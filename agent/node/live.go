@@ -58,13 +58,18 @@ func (l Live) Filesystem(signal engine.Signal) (fsstats.Filesystem, error) {
 // Lacks is how much more of its space or inodes a signal's filesystem needs to be a margin above the
 // kubelet's threshold, or else above cleave's line. It is 0 or less if it is that far, or not known.
 func (l Live) Lacks(signal engine.Signal) int64 {
-	s := l.State()
 	now, err := l.Poll()
-	detected := Detected(s.Layout)
-	if err != nil || detected == nil {
+	if err != nil {
 		return 0
 	}
-	seen := now.Observe()
+	return l.State().lacks(signal, now.Observe())
+}
+
+func (s *State) lacks(signal engine.Signal, seen engine.Observations) int64 {
+	detected := Detected(s.Layout)
+	if detected == nil {
+		return 0
+	}
 	line, has := engine.Line(s.Kubelet.Thresholds, signal, detected.WithThirdDisk(), seen)
 	if !has {
 		line += signed(s.Lines.Of(unsigned(seen[signal].Capacity), signal.Resource() == engine.Inodes))
@@ -187,8 +192,9 @@ func (l Live) input(s *State, hostPaths bool) (in engine.Input, err error) {
 		sum := there.total()
 		account.OwnedBytes -= min(sum.Bytes, account.OwnedBytes)
 		in.Unattributed = append(in.Unattributed, engine.Unattributed{Signal: f.bytes, Bytes: unattributed(*f.now.UsedBytes, account), Who: suspects(there)})
-		if account.UnattributedInodes != nil {
-			in.Unattributed = append(in.Unattributed, engine.Unattributed{Signal: f.inodes, Bytes: *account.UnattributedInodes + signed(sum.Inodes)})
+		if f.now.InodesUsed != nil {
+			owned := account.OwnedInodes - min(sum.Inodes, account.OwnedInodes)
+			in.Unattributed = append(in.Unattributed, engine.Unattributed{Signal: f.inodes, Bytes: max(signed(*f.now.InodesUsed)-signed(owned), 0)})
 		}
 	}
 	return in, nil

@@ -128,3 +128,15 @@ func TestUnattributedIsWhatIsNotKnownYet(t *testing.T) {
 		}
 	}
 }
+
+func TestInodesAreUnattributedByThePresentFigure(t *testing.T) {
+	t.Parallel()
+	l, n := oneDisk()
+	n.state.WasComplete, n.state.Accounts = true, map[fsstats.Device]Account{imagesDevice: {OwnedInodes: 60, UnattributedInodes: new(int64(40))}}
+	f := n.kernel["nodefs"]
+	f.InodesTotal, f.InodesFree = new(uint64(1000)), new(uint64(870))
+	n.kernel["nodefs"] = f
+	if got := l.Observe(Observing{}).Input.Unattributed[1]; got.Signal != engine.NodeFSInodesFree || got.Bytes != 70 {
+		t.Errorf("%+v, want 70 inodes: 30 were taken since the account was made", got)
+	}
+}

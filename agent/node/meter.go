@@ -21,6 +21,7 @@ type meter struct {
 	reported *reportedUsage
 	open     *openFiles
 	pulls    pulls
+	hurry    *hurry
 	// projects says that the split snapshotter's figures are the kernel's counters of projects.
 	projects bool
 	// ownersMu serializes setOwners.
@@ -34,7 +35,7 @@ const hotOftener = 10
 // newMeter returns a meter that calls changed when it has new figures from outside the index.
 func newMeter(cfg config.Config, parts sources, d *disks, changed func()) (_ *meter, err error) {
 	files := &kubeletFiles{measure: parts.measure, figures: map[index.Key]index.Figure{}}
-	m := &meter{writers: newWriters(), files: files, projects: cfg.Snapshotter.Enabled() && cfg.Snapshotter.ProjectQuota}
+	m := &meter{writers: newWriters(), files: files, hurry: newHurry(), projects: cfg.Snapshotter.Enabled() && cfg.Snapshotter.ProjectQuota}
 	m.index, err = index.New(index.Options{
 		Space:        d.space,
 		Measure:      m.files.Measure,

@@ -143,6 +143,7 @@ func newObserver(cfg config.Config, parts sources, log *zap.Logger) (_ *Observer
 	if o.meter, err = newMeter(cfg, parts, o.disks, func() { wake(o.news) }); err != nil {
 		return nil, err
 	}
+	o.seen = func(f fsstats.Filesystem) { o.hurry.check(o.State(), f) }
 	o.surveyor = newSurveyor(cfg, parts, o.disks, o.writers, log)
 	o.replace(emptyState())
 	o.surveyed.Store(&survey{})
@@ -226,6 +227,7 @@ func (o *Observer) Run(ctx context.Context) {
 		})
 	}
 	parts.Go(func() { o.survey(ctx) })
+	parts.Go(func() { o.hurryRounds(ctx) })
 	parts.Go(func() { o.watchDisks(ctx) })
 	parts.Go(func() { o.reported.run(ctx, o.surveyed.Load, o.activity.resting) })
 	parts.Go(func() { o.watchOpenDeleted(ctx) })

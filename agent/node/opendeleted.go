@@ -21,8 +21,9 @@ const (
 	// openMinChange is by how much a filesystem's unattributed usage has to change before
 	// deleted files that are still open are searched for; on a small one, a fiftieth of it.
 	openMinChange = 32 << 20
-	// openEvery is the shortest time between two searches.
-	openEvery = 10 * time.Second
+	// openEvery is the shortest time between two searches. Near a disk's line it is at most openRest times
+	// as long as the last one took.
+	openEvery, openRest = 10 * time.Second, 20
 	// openSettle is how long such a change has to last: a file that was just
 	// written is in no owner's figure yet.
 	openSettle = 2 * time.Second
@@ -55,6 +56,10 @@ type openFiles struct {
 	// grew says that the last search found much more than the one before: the files may have grown
 	// since, by less than openMinChange.
 	grew bool
+	// urgent says that a disk is near its line: a change then needs no time to settle.
+	urgent bool
+	// took is how long the last search took.
+	took time.Duration
 	// least is the change that counts; 0 stands for openMinChange.
 	least int64
 	// watched are the filesystems of the layout, of which some may be in memory.
@@ -105,9 +110,9 @@ func (o *openFiles) due(now time.Time, unattributed map[index.FS]int64) bool {
 		o.moved = now
 	}
 	if now.Sub(o.searched) < openEvery {
-		return false
+		return o.urgent && moved && now.Sub(o.searched) >= openRest*o.took
 	}
-	return o.grew || moved && now.Sub(o.moved) >= openSettle || len(o.held()) > 0 && now.Sub(o.searched) >= openMaxAge
+	return o.grew || moved && (o.urgent || now.Sub(o.moved) >= openSettle) || len(o.held()) > 0 && now.Sub(o.searched) >= openMaxAge
 }
 
 // search looks through the processes of containers. The report leaves out files that
@@ -134,7 +139,7 @@ func (o *openFiles) search(ctx context.Context, containers []string, host Host, 
 		return report, ctx.Err()
 	}
 	leaveOut(&report, counted)
-	o.searched, o.moved = time.Now(), time.Time{}
+	o.searched, o.moved, o.took = time.Now(), time.Time{}, time.Since(report.Started)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.grew = bytesIn(report)-bytesIn(o.report) >= cmp.Or(o.least, openMinChange)
@@ -181,6 +186,7 @@ func (o *Observer) watchOpenDeleted(ctx context.Context) {
 	for s := o.State(); s.AwaitNext(ctx, publishPeriod); {
 		s = o.State()
 		o.open.watch(s.Layout)
+		o.open.urgent = o.hurry.anyNearLine()
 		// Only once the containers are known.
 		if o.surveyed.Load().asked && o.open.due(time.Now(), unattributedOf(s)) {
 			o.searchOpen(ctx)

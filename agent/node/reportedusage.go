@@ -1,9 +1,13 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/snapshotter"
@@ -30,6 +34,8 @@ type reportedUsage struct {
 	tell   func()
 	// kicks announce new surveys.
 	kicks chan struct{}
+	// hurried says that the next kick can't wait for the split snapshotter to measure.
+	hurried atomic.Bool
 
 	// Used only by the goroutine of run. nextSplitPoll is when the split snapshotter may be asked
 	// again: answering may take no more than a twentieth of the time.
@@ -77,12 +83,35 @@ func (r *reportedUsage) run(ctx context.Context, newest func() *survey, resting 
 			return
 		case <-r.kicks:
 			s := newest()
-			r.round(ctx, s.layers)
+			hurried := r.hurried.Swap(false)
+			if hurried {
+				r.walkSplit(ctx, s.changing())
+			}
+			if r.round(ctx, s.layers); hurried {
+				r.tell()
+			}
 			r.forget(s.layers)
 		case <-tick:
 			if !resting() && !time.Now().Before(r.nextSplitPoll) {
 				r.round(ctx, newest().changing())
 			}
+		}
+	}
+}
+
+// walkSplit walks the split snapshotter's writable layers for a moment, small ones first. It only raises figures:
+// those of projects include deleted files, which a walk misses.
+func (r *reportedUsage) walkSplit(ctx context.Context, layers []surveyed) {
+	ctx, cancel := context.WithTimeout(ctx, hurryEvery/10)
+	defer cancel()
+	known := func(l surveyed) index.Figure { return r.figures[layerIDOf(l.layer)] }
+	layers = slices.DeleteFunc(layers, func(l surveyed) bool { return !l.split || l.layer.Class != snapshot.Container || l.folders.Upper == "" })
+	slices.SortFunc(layers, func(a, b surveyed) int { return cmp.Compare(known(a).Inodes, known(b).Inodes) })
+	for _, l := range layers {
+		f, err := index.Walk(ctx, index.Subject{Path: filepath.Dir(l.folders.Upper)})
+		if old := known(l); err == nil && !f.Partial && f.Bytes >= old.Bytes && differ(f, old) {
+			f.How = old.How
+			r.figures[layerIDOf(l.layer)] = f
 		}
 	}
 }

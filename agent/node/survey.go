@@ -31,11 +31,15 @@ func (o *Observer) survey(ctx context.Context) {
 		if !o.surveyor.confirmed || !asked { // until the runtime has answered, everything waits for it
 			rest, period = passGapMin, 0
 		}
-		if next := time.Now().Add(rest); !wait.For(ctx, wait.Beat(max(period, rest)), o.wanted) || !wait.For(ctx, time.Until(next), nil) {
+		if next := time.Now().Add(rest); !wait.For(ctx, wait.Beat(max(period, rest)), o.wanted) || !wait.For(ctx, time.Until(next), o.hurry.survey) {
 			return
 		}
 		select {
 		case <-o.wanted: // the next pass serves it
+		default:
+		}
+		select {
+		case <-o.hurry.survey:
 		default:
 		}
 	}

@@ -73,6 +73,8 @@ type part struct {
 	figure *Figure
 	// stale says that the figure is shown but does not count as measured.
 	stale bool
+	// hurried is since when it waits for an urgent measurement; zero if it does not.
+	hurried time.Time
 	// interval is the time to the next measurement as a suspect, doubt is the shorter one that
 	// applies while its filesystem is overdrawn.
 	interval, doubt time.Duration

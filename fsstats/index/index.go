@@ -25,8 +25,8 @@
 //     hints say: replacing a file by one of the same size changes no usage. This
 //     limits the age of each figure, and the age is reported.
 //
-// Measuring takes no more than CorePercent of one core, except for first figures. A filesystem that
-// hangs delays no other one: each has its own workers.
+// Measuring takes no more than CorePercent of one core, except for first figures and [Index.Hurry].
+// A filesystem that hangs delays no other one: each has its own workers.
 //
 // # What it costs when nothing happens
 //
@@ -464,6 +464,20 @@ func (x *Index) Want(key Key) {
 	x.mu.Lock()
 	if p := x.book.parts[key]; p != nil {
 		p.stale = true
+	}
+	x.mu.Unlock()
+	x.Kick()
+}
+
+// Hurry has all parts on a filesystem measured now, small trees first, for a caller that waits to learn who took
+// some space. That may take a few seconds of processor time at once, and in the long run CorePercent once more.
+func (x *Index) Hurry(fs FS) {
+	now := time.Now()
+	x.mu.Lock()
+	for _, p := range x.book.onDisk {
+		if p.fs == fs && p.hurried.IsZero() {
+			p.hurried = now
+		}
 	}
 	x.mu.Unlock()
 	x.Kick()

@@ -94,8 +94,9 @@ func (b *book) accept(p *part, r result, now time.Time) {
 	switch {
 	case before == nil:
 	case before.Bytes == f.Bytes && before.Inodes == f.Inodes:
-		p.growth = 0
-		p.slower(b.opt)
+		if p.growth = 0; !r.job.why.isUrgent() {
+			p.slower(b.opt)
+		}
 	case f.Inodes <= smallTree && f.Bytes-before.Bytes >= surge:
 		p.growth, p.interval = growth(*before, f), min(b.opt.HotEvery, b.opt.SuspectEvery)
 	default:
@@ -131,6 +132,12 @@ func (b *book) charge(r result, now time.Time) {
 			b.rest[hot] = now
 		}
 		b.rest[hot] = b.rest[hot].Add(rest(percent * hotShare))
+		return
+	case urgent, urgentLarge:
+		earning := func(d time.Duration) time.Duration { return time.Duration(float64(d) * 100 / (percent * urgentShare)) }
+		cost += time.Duration(len(b.onDisk)) * choiceCost
+		b.rest[r.job.why] = now.Add(max(b.rest[r.job.why].Sub(now), -earning(urgentBurst)) + earning(cost))
+		b.entries.Suspect += r.figure.Inodes
 		return
 	case first:
 		percent = firstPercent

@@ -10,11 +10,13 @@ import (
 type reason int
 
 const (
-	first    reason = iota // it has no valid figure
-	updating               // its owner may have written something, and its tree is remembered
-	hot                    // its owner may have written something
-	suspect                // something has changed on its filesystem
-	refresh                // its figure is getting old
+	first       reason = iota // it has no valid figure
+	urgent                    // see [Index.Hurry]
+	urgentLarge               // the same for a tree of more than urgentTree inodes
+	updating                  // its owner may have written something, and its tree is remembered
+	hot                       // its owner may have written something
+	suspect                   // something has changed on its filesystem
+	refresh                   // its figure is getting old
 )
 
 // Shares of CorePercent, and what first figures may use instead of it. Updating figures is paid for
@@ -26,6 +28,18 @@ const (
 	suspectShare  = 0.08
 	firstPercent  = 25.0
 )
+
+// Urgent measurements of trees of up to urgentTree inodes, and those of larger ones, may each take urgentBurst of
+// processor time at once, and in the long run urgentShare of CorePercent on top of all else.
+const (
+	urgentTree  = 5000
+	urgentBurst = 2 * time.Second
+	urgentShare = 0.5
+	// choiceCost is the processor time, for each part of the index, of choosing one to measure.
+	choiceCost = 200 * time.Nanosecond
+)
+
+func (r reason) isUrgent() bool { return r == urgent || r == urgentLarge }
 
 // smallTree is the most inodes of a tree that need not wait during the pause after a large one. Logs, and most
 // writable layers, have fewer.
@@ -147,6 +161,13 @@ func (b *book) next(now time.Time) (jobs []job, wait time.Duration) {
 			continue
 		}
 		consider(u)
+		switch {
+		case p.hurried.IsZero() || u.why == first:
+		case p.figure.Inodes <= urgentTree:
+			consider(urgency{p, urgent, p.hurried})
+		default:
+			consider(urgency{p, urgentLarge, p.hurried})
+		}
 		if u, ok := b.behind(p); ok {
 			consider(u)
 		}
@@ -210,6 +231,8 @@ func (x urgency) compare(y urgency) int {
 	case c != 0:
 	case x.why == first:
 		c = cmp.Or(cmp.Compare(y.part.owner.rank, x.part.owner.rank), x.at.Compare(y.at))
+	case x.why.isUrgent():
+		c = cmp.Or(x.at.Compare(y.at), cmp.Compare(x.part.figure.Inodes, y.part.figure.Inodes))
 	case x.why == refresh, x.why == updating: // in turn
 		c = x.at.Compare(y.at)
 	default: // parts that don't grow take turns, whatever their rank: a higher one may be due again after each pause
@@ -236,6 +259,8 @@ func (b *book) begin(u urgency, now time.Time) job {
 	}
 	if u.why == refresh {
 		j.subject.EntriesPerSecond = b.refreshPace()
+	} else if u.why != updating {
+		p.hurried = time.Time{}
 	}
 	if u.why == first {
 		p.stale = false // later changes of its borders set it again
