@@ -37,6 +37,8 @@ type Config struct {
 	FreedWait time.Duration
 	// Horizon is how far the option Forecast looks; 0 for the default, 1m.
 	Horizon time.Duration
+	// SpareLastingData evicts no pod for its [LastingData].
+	SpareLastingData bool `json:",omitempty"`
 	// Options are the improvements on the kubelet.
 	Options Options
 }

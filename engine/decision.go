@@ -64,11 +64,10 @@ type Decision struct {
 	Ranking []Ranked
 	// Victim is evicted if the reclaim was not enough. It is nil if no pod can be evicted.
 	Victim *Eviction
-	// NoVictim is the rule or the option because of which Victim is nil; "Spike" while the writes of
-	// others may prove short-lived, "Protected" if the cause is a pod of Barred, and "Priority" if a pod
-	// of lower priority than the cause has a share in it.
+	// NoVictim is the rule or the option because of which Victim is nil, [Measuring], or "Protected" if the
+	// causes are pods of Barred. Records of earlier engines also have "Spike" and "Priority".
 	NoVictim string
-	// Further are evicted together with Victim: fast writers whose data stays, or any under the option Batch.
+	// Further are evicted together with Victim, under the option Batch.
 	Further []Eviction `json:",omitempty"`
 	// Hold says how much of the growth is unattributed, if HoldFire looked at it.
 	Hold *Hold `json:",omitempty"`
@@ -77,7 +76,12 @@ type Decision struct {
 	// AwaitedBytes were freed and are not available yet; because of them NoVictim is AwaitFreed.
 	// For a threshold of inodes it is their number.
 	AwaitedBytes int64 `json:",omitempty"`
+	// Disks are the assessments of all filesystems under cleave's policy, short or not; bytes before inodes.
+	Disks []Assessment `json:",omitempty"`
 }
+
+// Measuring is the reason for no victim in the first seconds of a shortage, until the latest writes have an owner.
+const Measuring = "Measuring"
 
 // Early says that d would evict a pod for a threshold that is not met yet. s is the state that Sync
 // returned with d.
@@ -122,6 +126,10 @@ type Eviction struct {
 	PodOffends *Offender
 	// Disrupts says that the pod gets the condition DisruptionTarget (SYN-36).
 	Disrupts bool
+	// WithinRequest says that cleave's policy evicts the pod although it uses less than it requests.
+	WithinRequest bool `json:",omitempty"`
+	// Pinned is Pod.Pinned.
+	Pinned bool `json:",omitempty"`
 }
 
 // Cause is why a pod is evicted: a Signal's name or one of the limits (LSE-11).

@@ -21,7 +21,7 @@ func (c Config) foresee(d Decision, s State, seen Observations, last map[Signal]
 	d.Coming = append(c.ownMet(s, news, now), c.nearlyMet(s, news, now)...)
 	d.Coming = append(d.Coming, c.graceEnds(s, news, now)...)
 	if len(d.Coming) == 0 {
-		d.Coming = c.steadilyNear(s, news, now)
+		d.Coming = c.steadilyNear(d.Disks, s, news, now)
 	}
 	if len(d.Coming) == 0 || len(d.Coming[0].Reclaim) == 0 {
 		return d
@@ -46,7 +46,7 @@ func (c Config) foresee(d Decision, s State, seen Observations, last map[Signal]
 func (c Config) nearlyMet(s State, seen Observations, now time.Time) []Coming {
 	horizon := cmp.Or(c.Horizon, time.Minute)
 	coming := c.Coming(s.Trend, s, seen, now, horizon)
-	if horizon > kubeletDelay {
+	if horizon > LongestRest {
 		return coming
 	}
 	return slices.DeleteFunc(coming, func(next Coming) bool {
@@ -57,19 +57,22 @@ func (c Config) nearlyMet(s State, seen Observations, now time.Time) []Coming {
 	})
 }
 
-// steadilyNear are the hard thresholds that will be met within slowLead by a fill that has lasted as long, if they
+// steadilyNear are the lines that will be met within half a minute by a fill that has lasted as long, if they
 // are less than half a margin away. Some filesystems take many seconds to give deleted space back.
-func (c Config) steadilyNear(s State, seen Observations, now time.Time) (out []Coming) {
-	layout := c.Options.layout(*s.Layout)
-	for _, signal := range pools(layout) {
-		t, line, ok := c.hardLine(s, signal, seen)
-		o := seen[t.Signal]
-		if !ok || o.Available < line || o.Available-line > DefaultMargin().of(signal, o.Capacity)/2 {
+func (c Config) steadilyNear(disks []Assessment, s State, seen Observations, now time.Time) (out []Coming) {
+	const lead = 30 * time.Second
+	for _, a := range disks {
+		t := a.Threshold
+		o, ok := seen[t.Signal]
+		h := s.historyAt(t.Signal, c.Options.layout(*s.Layout), now)
+		if !ok || h == nil || a.Short() || a.Available-a.Line > a.margin()/2 {
 			continue
 		}
-		rate := growth{disk: s.samplesUntil(signal, GrowthSample{At: now, AvailableBytes: o.Available})}.steadyRate()
-		if in := until(t, c.afterFrees(o, s, t.Signal, seen, now), rate); in <= slowLead {
-			out = append(out, Coming{Threshold: t, In: in, Reclaim: c.Options.reclaim(t.Signal, layout)})
+		recent := h.last(attributionTime)
+		earlier := h[:len(h)-len(recent)+1].last(lead)
+		rate := min(recent.perSecond(recent.lost()), earlier.perSecond(earlier.lost()))
+		if in := until(t, c.afterFrees(o, s, t.Signal, seen, now), rate); in <= lead {
+			out = append(out, Coming{Threshold: t, In: in, Reclaim: a.Reclaim})
 		}
 	}
 	return out

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -58,20 +57,15 @@ func (s State) Arrived(uid string) State {
 func (c Config) awaitEnded(s State, in Input) State {
 	layout := c.Options.layout(*s.Layout)
 	for _, t := range s.acting() {
-		before := s.Trend[t.Signal]
-		if len(before) == 0 || len(in.Pods) == 0 {
+		h := s.History[t.Signal.first(layout)]
+		if len(h) == 0 || len(in.Pods) == 0 {
 			continue
 		}
-		for _, key := range slices.Sorted(maps.Keys(s.Growth)) {
-			uid, ofPod := strings.CutPrefix(string(key), growthPrefix(t.Signal, layout))
-			samples := s.Growth[key]
-			if !ofPod || len(samples) == 0 || slices.ContainsFunc(in.Pods, func(p Pod) bool { return p.UID == uid }) ||
-				slices.ContainsFunc(s.Gone, func(d Departure) bool { return d.UID == uid }) {
-				continue
+		for _, uid := range slices.Sorted(maps.Keys(h.now().Pods)) {
+			if share := h.now().Pods[uid]; !share.Inactive && !slices.ContainsFunc(in.Pods, func(p Pod) bool { return p.UID == uid }) &&
+				!slices.ContainsFunc(s.Gone, func(d Departure) bool { return d.UID == uid }) && !slices.ContainsFunc(s.Freed, func(f Freed) bool { return f.Of == uid }) {
+				s = s.FreeingOf(uid, t.Signal, share.Evictable, h.now().Available, in.Now)
 			}
-			s = s.FreeingOf(uid, t.Signal, samples[len(samples)-1].evictable(), before[len(before)-1].Available, in.Now)
-			s.Growth = maps.Clone(s.Growth)
-			delete(s.Growth, key)
 		}
 	}
 	return s
@@ -200,7 +194,7 @@ func (c Config) awaited(s State, t Threshold, layout Layout, seen Observations, 
 		return 0
 	}
 	o.Available += sum
-	if t.met(o, true) {
+	if t.met(o, c.Options.evictsForMinReclaim()) {
 		return 0
 	}
 	return sum

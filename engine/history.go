@@ -2,51 +2,66 @@ package engine
 
 import (
 	"cmp"
+	"maps"
 	"slices"
-	"strings"
 	"time"
 )
 
-// The history of usage is in State.Growth. For the bytes and the inodes of each filesystem it has the
-// filesystem's own samples under their signal, and those of its largest pods under a growthKey.
 const (
 	// historySpan is how far back growth counts.
 	historySpan = time.Hour
-	// Samples are sampleApart at first, and are thinned out as they age, to at most longestGap.
-	sampleApart, longestGap = 2500 * time.Millisecond, 15 * time.Minute
-	// tracked is how many pods have samples. A pod needs a trackedShare of the margin for it.
+	// Samples are sampleApart for their first attributionTime, and are then thinned out, to at most longestGap.
+	sampleApart, longestGap = time.Second, 10 * time.Minute
+	// A sample lists the tracked largest pods, of those that use more than a trackedShare of the margin.
 	tracked, trackedShare = 16, 64
 )
 
-// GrowthSample is a filesystem's available space and unattributed usage at one moment. In a pod's sample
-// NobodysBytes is what its eviction frees, and AvailableBytes is its [LastingData].
-type GrowthSample struct {
-	At                           time.Time
-	AvailableBytes, NobodysBytes int64
+// History is the last hour's usage of the bytes or the inodes of one filesystem, oldest first.
+type History []UsageSample
+
+// UsageSample says who used a filesystem at one moment, in bytes or in inodes.
+type UsageSample struct {
+	At                      time.Time
+	Available, Unattributed int64
+	// AllPods is the usage of all active pods together.
+	AllPods PodShare `json:",omitzero"`
+	// Pods are the largest ones, by UID. No other pod used more than Unlisted.
+	Pods     map[string]PodShare `json:",omitempty"`
+	Unlisted int64               `json:",omitempty"`
 }
 
-func (s GrowthSample) evictable() int64 { return s.NobodysBytes }
-func (s GrowthSample) lasting() int64   { return s.AvailableBytes }
-func (s GrowthSample) total() int64     { return s.evictable() + s.lasting() }
-
-// growthKey is the key of a pod's samples on the filesystem of a signal.
-func growthKey(t Signal, layout Layout, uid string) Signal {
-	return Signal(growthPrefix(t, layout) + uid)
+// PodShare is a pod's usage of a filesystem: what its eviction frees, and its [LastingData].
+type PodShare struct {
+	Evictable, Lasting int64 `json:",omitempty"`
+	// Inactive says that the pod had ended, or that its specification was not known.
+	Inactive bool `json:",omitempty"`
 }
 
-func growthPrefix(t Signal, layout Layout) string {
-	return t.disk(layout) + " " + string(t.Resource()) + " of "
+func (p PodShare) total() int64 { return p.Evictable + p.Lasting }
+
+func (p *PodShare) add(o PodShare) {
+	p.Evictable += o.Evictable
+	p.Lasting += o.Lasting
+}
+
+// of is a pod's usage, or the most that it can have been.
+func (u UsageSample) of(uid string) PodShare {
+	if share, listed := u.Pods[uid]; listed {
+		return share
+	}
+	return PodShare{Evictable: u.Unlisted}
 }
 
 // WithoutRecent is s without the history of usage, which changes with almost each pass.
 func (s State) WithoutRecent() State {
-	s.Growth = nil
+	s.History, s.Growth = nil, nil
 	return s
 }
 
 // remember keeps what the options need later.
 func (c Config) remember(s State, seen Observations, in Input, stats podStats) State {
 	layout := c.Options.layout(*s.Layout)
+	s = s.migrated(layout)
 	if c.Options.AwaitFreed {
 		s = c.awaitEnded(s, in)
 		s.Freed = c.pendingFrees(s, layout, seen, in.Now)
@@ -55,147 +70,133 @@ func (c Config) remember(s State, seen Observations, in Input, stats podStats) S
 		s.Trend = s.Trend.Add(seen, in.Now)
 	}
 	if c.Options.BreakStorms {
-		s.Gone, s.Waiting = recent(s.Gone, in.Now), c.stillWaiting(s, seen)
+		s.Gone = recent(s.Gone, in.Now)
 	}
-	if !c.Options.HoldFire || len(in.Pods) == 0 && len(stats) > 0 {
-		return s // while the pods are not known, their usage would later pass for growth
+	if !c.Options.HoldFire {
+		return s
 	}
-	next := make(map[Signal][]GrowthSample, len(s.Growth))
+	next := make(map[Signal]History, len(s.History))
 	for _, signal := range pools(layout) {
-		s.sample(next, signal, layout, seen, in, stats)
+		h := s.History[signal]
+		if len(h) > 0 && in.Now.Before(h.now().At) {
+			h = nil // the clock was set back
+		}
+		// While the unattributed usage is unknown, not all is measured yet.
+		if u, known := unattributedOn(signal, layout, in); known && seen[signal].Capacity > 0 {
+			short := slices.ContainsFunc(s.Met, func(m MetThreshold) bool { return m.Threshold.Signal.pool(layout) == signal.pool(layout) })
+			h = h.with(h.sample(signal, layout, seen[signal], u, in, stats), short)
+		}
+		if len(h) > 0 {
+			next[signal] = h
+		}
 	}
-	s.Growth = next
+	s.History = next
 	return s
 }
 
-// sample adds the history of a signal to next: the present usage if a sample is due, without the pods that
-// have ended. While the unattributed usage is unknown, not all is measured yet, and no sample is taken.
-func (s State) sample(next map[Signal][]GrowthSample, signal Signal, layout Layout, seen Observations, in Input, stats podStats) {
-	disk, prefix := s.Growth[signal], growthPrefix(signal, layout)
-	o, observed := seen[signal]
-	if len(disk) > 0 && in.Now.Before(disk[len(disk)-1].At) {
-		return // the clock was set back
-	}
-	pods := map[string][]GrowthSample{}
-	for key, list := range s.Growth {
-		if uid, ok := strings.CutPrefix(string(key), prefix); ok && len(list) > 0 && slices.ContainsFunc(in.Pods, func(p Pod) bool { return p.UID == uid }) {
-			pods[uid] = list
+// sample is the present usage on the filesystem of a signal. A pod that lacks its figures or its specification
+// for a while stays listed: its usage would otherwise pass for growth afterwards.
+func (h History) sample(signal Signal, layout Layout, o Observation, u Unattributed, in Input, stats podStats) UsageSample {
+	out := UsageSample{At: in.Now.Round(0), Available: o.Available, Unattributed: u.Bytes, Pods: map[string]PodShare{}}
+	least, inactive := DefaultMargin().of(signal, o.Capacity)/trackedShare, maps.Clone(stats)
+	list := func(uid string, share PodShare) {
+		if share.total() > least {
+			out.Pods[uid] = share
 		}
 	}
-	if u, known := unattributedOn(signal, layout, in); observed && known && (len(disk) == 0 || in.Now.Sub(disk[len(disk)-1].At) >= sampleApart) {
-		margin := DefaultMargin().of(signal, o.Capacity)
-		short := o.Available < margin || slices.ContainsFunc(s.Met, func(m MetThreshold) bool { return together(m.Threshold.Signal, signal, layout) })
-		disk = thinOut(append(slices.Clone(disk), GrowthSample{At: in.Now, AvailableBytes: o.Available, NobodysBytes: u.Bytes}), short)
-		pods = samplePods(pods, disk, largestPods(signal, layout, in, stats, margin/trackedShare), stats)
-	}
-	if len(disk) > 0 {
-		next[signal] = disk
-	}
-	for uid, list := range pods {
-		next[Signal(prefix+uid)] = list
-	}
-}
-
-// thinOut drops samples, in place, as long as no gap is more than twice its age. Of those beyond historySpan
-// one stays: the oldest while the filesystem is short, so that the cause is not forgotten.
-func thinOut(list []GrowthSample, short bool) []GrowthSample {
-	now := list[len(list)-1].At
-	for i := len(list) - 2; i > 0; i-- {
-		newer := list[i+1].At
-		if gap := newer.Sub(list[i-1].At); gap <= min(2*now.Sub(newer)-recentSpan, longestGap) || short && now.Sub(list[i].At) > historySpan {
-			list = slices.Delete(list, i, i+1)
-		}
-	}
-	for len(list) > 1 && !short && now.Sub(list[1].At) > historySpan {
-		list = list[1:]
-	}
-	return list
-}
-
-// podSample is a pod's usage of a filesystem.
-type podSample struct {
-	uid string
-	GrowthSample
-}
-
-// largestPods are the pods that use most on the filesystem of a signal, and more than least.
-func largestPods(signal Signal, layout Layout, in Input, stats podStats, least int64) (list []podSample) {
 	for i := range in.Pods {
-		if u := usageOf(&in.Pods[i], stats[in.Pods[i].UID], signal, layout); u.total() > least {
-			list = append(list, podSample{in.Pods[i].UID, u})
+		var share PodShare
+		pod := &in.Pods[i]
+		if st := stats[pod.UID]; st != nil {
+			share = shareOf(pod, st, signal, layout)
+		} else if len(h) > 0 {
+			share = h.now().Pods[pod.UID]
+		}
+		out.AllPods.add(share)
+		list(pod.UID, share)
+		delete(inactive, pod.UID)
+	}
+	for uid, st := range inactive {
+		list(uid, shareOf(nil, st, signal, layout))
+	}
+	if len(out.Pods) > tracked {
+		uids := slices.SortedFunc(maps.Keys(out.Pods), func(a, b string) int {
+			return cmp.Or(cmp.Compare(out.Pods[b].total(), out.Pods[a].total()), cmp.Compare(a, b))
+		})
+		out.Unlisted = out.Pods[uids[tracked]].total()
+		for _, uid := range uids[tracked:] {
+			delete(out.Pods, uid)
 		}
 	}
-	slices.SortFunc(list, func(a, b podSample) int { return cmp.Or(cmp.Compare(b.total(), a.total()), cmp.Compare(a.uid, b.uid)) })
-	return list[:min(len(list), tracked)]
+	return out
 }
 
-// usageOf is a pod's usage on the filesystem of a signal, as a sample without a time.
-func usageOf(pod *Pod, st *PodStats, signal Signal, layout Layout) (u GrowthSample) {
-	if st == nil {
-		return u
-	}
+// shareOf is a pod's usage on the filesystem of a signal. Without its specification all its volumes count.
+func shareOf(pod *Pod, st *PodStats, signal Signal, layout Layout) PodShare {
 	parts := counted(signal, layout)
-	used := diskUsage(pod, st, parts, signal.Resource())
-	u.NobodysBytes = used.Value()
+	used := diskUsage(cmp.Or(pod, &Pod{}), st, parts, signal.Resource())
+	share := PodShare{Evictable: used.Value(), Inactive: pod == nil}
 	for i := range st.Volumes {
 		v := &st.Volumes[i]
 		amount := v.usedBytes()
 		if signal.Resource() == Inodes {
 			amount = v.inodesUsed()
 		}
-		if disk, lasts := LastingOn(v.Name); lasts && disk == signal.disk(layout) {
-			u.AvailableBytes = amount
-		} else if v.Name == EndedLayers && parts&rootFS != 0 {
-			u.NobodysBytes += amount
+		switch disk, lasts := LastingOn(v.Name); {
+		case lasts && disk == signal.disk(layout):
+			share.Lasting = amount
+		case v.Name == EndedLayers && parts&rootFS != 0, pod == nil && !lasts && parts&volumes != 0:
+			share.Evictable += amount
 		}
 	}
-	return u
+	return share
 }
 
-// samplePods returns the pods' samples at the times of their filesystem's, with the present usage as the last.
-// A sample that equals the one before is left out. A pod without figures keeps its samples.
-func samplePods(before map[string][]GrowthSample, disk []GrowthSample, largest []podSample, stats podStats) map[string][]GrowthSample {
-	out, unsampled := make(map[string][]GrowthSample, len(largest)), mostUnsampled(before)
-	for uid, list := range before {
-		if stats[uid] == nil {
-			out[uid] = list
+// with appends the present sample, and thins out the others as long as no gap is longer than its age. Of those
+// beyond historySpan one stays: the oldest while the filesystem is short, so that the cause is not forgotten.
+func (h History) with(now UsageSample, short bool) History {
+	h = append(slices.Clip(h), now)
+	for i := len(h) - 2; i > 0; i-- {
+		gap, age := h[i+1].At.Sub(h[i-1].At), now.At.Sub(h[i+1].At)
+		if h[i].At.Sub(h[i-1].At) < sampleApart || gap <= min(age-attributionTime, longestGap) || short && now.At.Sub(h[i].At) > historySpan {
+			h = slices.Delete(h, i, i+1)
 		}
 	}
-	for _, p := range largest {
-		var list []GrowthSample
-		for i, at := range disk {
-			u := p.GrowthSample
-			if i < len(disk)-1 {
-				u = usageAt(before[p.uid], at.At, unsampled)
-			}
-			if last := len(list) - 1; last < 0 || list[last].evictable() != u.evictable() || list[last].lasting() != u.lasting() {
-				u.At = at.At
-				list = append(list, u)
-			}
-		}
-		out[p.uid] = list
+	for len(h) > 1 && !short && now.At.Sub(h[1].At) > historySpan {
+		h = h[1:]
 	}
-	return out
+	return h
 }
 
-// mostUnsampled is the most that a pod without samples can have used: with more it would have some.
-func mostUnsampled(pods map[string][]GrowthSample) (most int64) {
-	if len(pods) < tracked {
-		return 0
+// historyAt is the history of a signal's filesystem; nil unless it has a past, and reaches up to a time.
+func (s State) historyAt(signal Signal, layout Layout, now time.Time) History {
+	if h := s.History[signal.first(layout)]; len(h) > 1 && h.now().At.Equal(now) {
+		return h
 	}
-	for _, list := range pods {
-		if last := list[len(list)-1].total(); most == 0 || last < most {
-			most = last
-		}
-	}
-	return most
+	return nil
 }
 
-// usageAt is a pod's usage at a time, by its samples.
-func usageAt(list []GrowthSample, at time.Time, unsampled int64) GrowthSample {
-	if len(list) == 0 {
-		return GrowthSample{NobodysBytes: unsampled}
+func (h History) now() UsageSample { return h[len(h)-1] }
+
+// from is the end of h that begins with the newest sample for which begins holds, or else all of h.
+func (h History) from(begins func(UsageSample) bool) History {
+	for i := len(h) - 2; i > 0; i-- {
+		if begins(h[i]) {
+			return h[i:]
+		}
 	}
-	later, _ := slices.BinarySearchFunc(list, at.Add(1), func(s GrowthSample, t time.Time) int { return s.At.Compare(t) })
-	return list[max(0, later-1)]
+	return h
+}
+
+// last is the shortest end of h that spans a time.
+func (h History) last(span time.Duration) History {
+	return h.from(func(u UsageSample) bool { return h.now().At.Sub(u.At) >= span })
+}
+
+// lost is by how much less is available at the end of h than at its beginning.
+func (h History) lost() int64 { return h[0].Available - h.now().Available }
+
+// perSecond spreads an amount over the time of h.
+func (h History) perSecond(amount int64) float64 {
+	return float64(amount) / max(h.now().At.Sub(h[0].At), sampleApart).Seconds()
 }

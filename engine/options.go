@@ -70,7 +70,8 @@ type Options struct {
 	// StopAtTarget limits how much reclaim frees, instead of freeing as much as possible (GAP-24).
 	StopAtTarget bool
 	// Forecast begins a hard threshold's reclaim when it will be met within Config.Horizon
-	// (GAP-28). A writer is evicted before the threshold is due.
+	// (GAP-28). With cleave's policy a disk without one gets a line, and a pod is evicted before the line if its
+	// data stays, or if the disk is about to be full.
 	Forecast bool
 	// OnlyWhoHelps spares pods that have nothing on the filesystem under pressure, or whose usage
 	// there is unknown: evicting them would free nothing (GAP-18).
@@ -94,6 +95,10 @@ func Cleave() Options {
 
 // onlyCauses says that only a pod that has caused a shortage is evicted for it.
 func (o Options) onlyCauses() bool { return o.HoldFire && o.OnlyWhoHelps }
+
+// evictsForMinReclaim says that a shortage lasts until its minimum reclaim is available, too. cleave's policy
+// deletes that much, but evicts only below the line: the kubelet wants more only of a threshold that it has seen met.
+func (o Options) evictsForMinReclaim() bool { return !o.onlyCauses() }
 
 // guards returns the options with those that only guard against faults. They are plain behaviour wherever
 // onlyCauses holds, and can be chosen one by one only to try them on the kubelet's policy.

@@ -20,6 +20,8 @@ type Pod struct {
 	Priority *int32
 	// Static and Mirror pods come from a file on the node.
 	Static, Mirror bool
+	// Pinned says that the pod can run on no other node.
+	Pinned bool `json:",omitempty"`
 	// GraceSeconds is the pod's terminationGracePeriodSeconds; nil if unset.
 	GraceSeconds *int64
 	// Containers and InitContainers in the order of the specification.

@@ -72,7 +72,7 @@ func (c Config) Resolved(s State, d Decision, after *Summary) (ok bool, still []
 		if after != nil {
 			due := slices.DeleteFunc(slices.Clone(d.Due), elsewhere)
 			seen := c.Options.believed(after.Observe())
-			still = met(due, seen, true)
+			still = met(due, seen, c.Options.evictsForMinReclaim())
 			if len(still) > 0 && c.awaited(s, d.Threshold, layout, seen, s.lastFreed()) > 0 {
 				still = nil
 			}

@@ -24,14 +24,19 @@ type State struct {
 
 	// Trend has the latest observations (Forecast).
 	Trend Trend `json:",omitempty"`
-	// Growth has the last hour's usage of each filesystem and of its largest pods (HoldFire).
+	// History has the last hour's usage of each filesystem, under the first of its signals (HoldFire).
+	History map[Signal]History `json:",omitempty"`
+	// Growth is that history as engines up to version 9 kept it. Sync converts it, and leaves it empty.
 	Growth map[Signal][]GrowthSample `json:",omitempty"`
 	// Gone are the pods evicted within the last hour (BreakStorms).
 	Gone []Departure `json:",omitempty"`
 	// Freed is space that was freed and may not be available yet (AwaitFreed).
 	Freed []Freed `json:",omitempty"`
-	// Waiting are the owners whose pods wait for room on the filesystem of a signal (BreakStorms). No decision
-	// depends on it, so records don't have it.
+	// Refused is when a disruption budget last refused a pod's eviction, by UID.
+	Refused map[string]time.Time `json:",omitempty"`
+	// Waiting is ignored.
+	//
+	// Deprecated: every hold has an end; see [Config.TurnedAway].
 	Waiting map[string]Signal `json:"-"`
 }
 

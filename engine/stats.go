@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"slices"
 	"strings"
 	"time"
 )
@@ -57,16 +56,6 @@ func LastingOn(name string) (filesystem string, ok bool) {
 }
 
 const lastingPrefix = "hostPaths and local volumes on "
-
-// hasLasting says whether any pod has [LastingData].
-func hasLasting(stats podStats) bool {
-	for _, st := range stats {
-		if slices.ContainsFunc(st.Volumes, func(v VolumeStats) bool { return strings.HasPrefix(v.Name, lastingPrefix) }) {
-			return true
-		}
-	}
-	return false
-}
 
 // PodStats is one pod's measured usage.
 type PodStats struct {

@@ -2,7 +2,6 @@ package engine
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +12,9 @@ type Departure struct {
 	UID   string
 	Owner string `json:",omitempty"`
 	At    time.Time
+	// Signal and Limit say below what it was evicted, if its owner's next pod depends on this node.
+	Signal Signal `json:",omitempty"`
+	Limit  int64  `json:",omitempty"`
 }
 
 // Bar is a pod that is not evicted although it has caused a shortage, or one that may not start.
@@ -37,40 +39,51 @@ const (
 	BackOff      Bound = "back-off"
 	OwnerPerHour Bound = "owner's cap"
 	PerHour      Bound = "node's cap"
-	// CriticalPod and WithinRequest have no end, and no count.
-	CriticalPod   Bound = "static or critical"
-	WithinRequest Bound = "within its request"
-	// NoRoom lasts until the disk has room again on which the owner's last pod has left its data.
+	// The following protect a cause. They have no end, and no count.
+	CriticalPod      Bound = "static or critical"
+	WithinRequest    Bound = "within its request"
+	HigherPriority   Bound = "of higher priority"
+	DisruptionBudget Bound = "covered by a disruption budget"
+	// SparedData is Config.SpareLastingData.
+	SparedData Bound = "spared for data that stays"
+	// FreesNothing is for a pod whose data stays, if it has stopped writing or is not the largest cause.
+	FreesNothing Bound = "of no use to evict"
+	// NoRoom is a hold that ends early once the disk is above the line again.
 	NoRoom Bound = "no room"
 )
+
+// refusedFor is how long the refusal of a disruption budget is taken to stand.
+const refusedFor = time.Minute
 
 // Evicted is the state after a pod was evicted. The code that evicts calls it, because only actual
 // evictions count.
 func (s State) Evicted(e Eviction, now time.Time) State {
-	s.Gone = append(slices.Clone(s.Gone), Departure{UID: e.UID, Owner: e.Owner, At: now})
-	if e.LeavesData() && e.Owner != "" {
-		waiting := map[string]Signal{}
-		maps.Copy(waiting, s.Waiting)
-		waiting[e.Owner] = Signal(e.Cause)
-		s.Waiting = waiting
+	d := Departure{UID: e.UID, Owner: e.Owner, At: now}
+	if e.Pinned || e.LeavesData() {
+		d.Signal, d.Limit = Signal(e.Cause), e.Limit.Value()
 	}
+	s.Gone = append(slices.Clone(s.Gone), d)
 	return s
+}
+
+// BudgetRefused is the state after a disruption budget has refused a pod's eviction.
+func (s State) BudgetRefused(uid string, now time.Time) State {
+	refused := map[string]time.Time{uid: now}
+	for other, at := range s.Refused {
+		if other != uid && s.refuses(other, now) {
+			refused[other] = at
+		}
+	}
+	s.Refused = refused
+	return s
+}
+
+func (s State) refuses(uid string, now time.Time) bool {
+	return now.Sub(s.Refused[uid]).Abs() < refusedFor
 }
 
 // LeavesData says that the pod is evicted for its [LastingData].
 func (e Eviction) LeavesData() bool { return strings.HasPrefix(e.Subject, lastingPrefix) }
-
-// stillWaiting are the owners whose disk is not two margins above its thresholds yet. With less their next pod
-// would be evicted at once, and each would leave less for the others.
-func (c Config) stillWaiting(s State, seen Observations) map[string]Signal {
-	waiting := maps.Clone(s.Waiting)
-	maps.DeleteFunc(waiting, func(_ string, signal Signal) bool {
-		o, ok := seen[signal]
-		line, _ := Line(c.Thresholds, signal, c.Options.layout(*s.Layout), seen)
-		return ok && o.Available >= line+DefaultMargin().of(signal, o.Capacity)
-	})
-	return waiting
-}
 
 // recent drops entries older than an hour. Entries in the future, because the clock was set back,
 // count as of now: their real time is unknown, and a bound must not be forgotten for that.
@@ -123,27 +136,37 @@ func (c Config) barred(s State, pod *Pod, now time.Time) *Bar {
 
 // TurnedAway says until when no pod of an owner starts, because one was evicted from this node: the
 // next one would fill the same disk. It lasts as long as the kubelet reports pressure after an
-// eviction, which it never sees if cleave is in time, and doubles with each further eviction within
-// the hour. If the pod has left its data, it also lasts until there is room ([NoRoom]). The evictions of other
-// owners never count. nil if the pod may start.
+// eviction, and doubles with each further eviction within the hour, up to an hour. A pod that depends on this node
+// gets its first retry as soon as the disk is above the line at which the last one went ([NoRoom]). nil if the pod
+// may start.
 func (c Config) TurnedAway(s State, owner string, now time.Time) *Bar {
-	if !c.Options.BreakStorms {
-		return nil
-	}
-	bar, rest := Bar{Owner: owner, Why: BackOff}, c.TransitionPeriod
+	var last Departure
+	bar, rest := Bar{Owner: owner, Why: BackOff}, min(c.TransitionPeriod, time.Hour)
 	for _, d := range recent(s.Gone, now) {
 		if d.Owner == owner && owner != "" {
 			bar.Went++
-			bar.Until = d.At.Add(rest)
-			rest *= 2
+			last, bar.Until, rest = d, d.At.Add(rest), min(2*rest, time.Hour)
 		}
 	}
-	if _, waits := s.Waiting[owner]; waits {
-		bar.Why = NoRoom
-	} else if !bar.Until.After(now) {
+	if !c.Options.BreakStorms || !bar.Until.After(now) {
 		return nil
 	}
+	if samples := s.Trend[last.Signal]; bar.Went == 1 && len(samples) > 0 {
+		if bar.Why = NoRoom; samples[len(samples)-1].Available >= last.Limit {
+			return nil
+		}
+	}
 	return &bar
+}
+
+// Holds are the owners whose pods are [Config.TurnedAway], in the order of their first evictions.
+func (c Config) Holds(s State, now time.Time) (out []Bar) {
+	for _, d := range s.Gone {
+		if bar := c.TurnedAway(s, d.Owner, now); bar != nil && !slices.Contains(out, *bar) {
+			out = append(out, *bar)
+		}
+	}
+	return out
 }
 
 // withinBounds splits pods above their own limits into those to evict and those that are barred,

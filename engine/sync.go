@@ -69,8 +69,15 @@ func (c Config) Sync(s State, in Input) (State, Decision) {
 			return s, d
 		}
 	}
+	d.Disks = c.assess(s, in, stats, seen)
+	for _, a := range d.Disks {
+		if t := a.EvictsAt(); a.Due() && seen[t.Signal].fresh(last, t.Signal) {
+			d.Due = merge(d.Due, []Threshold{t})
+		}
+	}
 	if len(d.Due) == 0 {
-		return s, c.beforeDue(d, s, in, stats, seen, last)
+		d.Outcome, d.Rule = Calm, "SYN-19"
+		return s, c.foresee(d, s, seen, last, in.Now)
 	}
 	d.Choices = c.Options.choices(d.Due, seen)
 	if len(d.Choices) == 0 {
@@ -84,7 +91,7 @@ func (c Config) Sync(s State, in Input) (State, Decision) {
 	layout := c.Options.layout(*s.Layout)
 	before := first
 	for _, t := range byUrgency(d.Due, seen) {
-		if t.Signal.disk(layout) == "" || together(t.Signal, first.Threshold.Signal, layout) {
+		if t.Signal.disk(layout) == "" || t.Signal.pool(layout) == first.Threshold.Signal.pool(layout) {
 			continue
 		}
 		d.Choices = []Threshold{t}
@@ -142,11 +149,11 @@ func both(before, next Decision) (list []Reclaim, needBytes *int64) {
 // watch advances the state by the observations (SYN-7 … SYN-15).
 func (c Config) watch(s State, seen Observations, thresholds []Threshold, now time.Time) State {
 	next := State{
-		Layout: s.Layout, Trend: s.Trend, Growth: s.Growth, Gone: s.Gone, Freed: s.Freed, Waiting: s.Waiting,
+		Layout: s.Layout, Trend: s.Trend, History: s.History, Growth: s.Growth, Gone: s.Gone, Freed: s.Freed, Refused: s.Refused,
 		ConditionSeen: make(map[Condition]time.Time, len(conditions)),
 		Observed:      make(map[Signal]time.Time, len(seen)),
 	}
-	below := merge(met(thresholds, seen, false), met(s.acting(), seen, true))
+	below := merge(met(thresholds, seen, false), met(s.acting(), seen, c.Options.evictsForMinReclaim()))
 	for _, t := range below {
 		since := s.since(t, now)
 		next.Met = append(next.Met, MetThreshold{Threshold: t, Since: since, Acting: now.Sub(since) >= t.Grace})
@@ -192,18 +199,15 @@ func (c Config) relieve(d Decision, s State, in Input, stats podStats, seen Obse
 		return d
 	}
 	d.Ranking = c.Options.rank(t.Signal, layout, in.Pods, stats)
-	g, known := s.growthOn(t.Signal, layout, seen[t.Signal], in, d.Ranking, stats)
-	if known && c.Options.HoldFire {
-		d.Hold = g.hold(c.HoldShare)
-	}
+	d.Hold, d.AwaitedBytes = c.hold(s, t.Signal, layout, in), c.awaited(s, t, layout, seen, in.Now)
 	low := c.belowFloor(t, *s.Layout, seen)
-	switch d.AwaitedBytes = c.awaited(s, t, layout, seen, in.Now); {
+	switch a := c.Assessed(s, d, t.Signal); {
+	case a != nil:
+		d.Victim, d.NoVictim, d.Further, d.Barred = a.Victim, a.NoVictim, a.Further, a.Barred
 	case d.AwaitedBytes > 0:
 		d.NoVictim = "AwaitFreed"
-	case !known && c.Options.HoldFire:
+	case d.Hold == nil && c.Options.HoldFire:
 		d.NoVictim = "SYN-43"
-	case c.Options.onlyCauses():
-		return c.choose(d, s, g, in, stats, seen)
 	case d.Hold != nil && d.Hold.Holds && !low:
 		d.NoVictim = "HoldFire"
 	default:

@@ -128,6 +128,12 @@ func (t Trend) bursts(s Signal) float64 {
 	return 0
 }
 
+// EvictionLead is the time for which [Trend.Ahead] forecasts. No pod is evicted that long before a threshold.
+const EvictionLead = 5 * time.Second
+
+// rate is how much of a signal keeps being used in a second.
+func (t Trend) rate(s Signal) int64 { return t.Ahead(s) / int64(EvictionLead/time.Second) }
+
 // Ahead is how much of a signal will be used within EvictionLead. A fill that has only just begun
 // may be one large file. So it is at most what was used during the samples, and at most four times
 // the part of that which is four seconds old.

@@ -1,75 +1,207 @@
 package engine
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
-// choose picks the pod to evict for d's threshold under HoldFire and OnlyWhoHelps: the first in the ranking that has
-// caused the shortage. If it can't be evicted, no other pod goes in its place.
-func (c Config) choose(d Decision, s State, g growth, in Input, stats podStats, seen Observations) Decision {
-	t, layout := d.Threshold, c.Options.layout(*s.Layout)
-	o := c.afterFrees(seen[t.Signal], s, t.Signal, seen, in.Now)
-	margin, short := DefaultMargin().of(t.Signal, o.Capacity), c.shortfall(s, t, seen, in.Now)
-	if short <= 0 && s.isMet(t) {
-		d.NoVictim = "JudgeOwnFilesystem"
-		return d
+const (
+	// stopTime is how long an evicted pod goes on writing (SYN-31).
+	stopTime = 2 * time.Second
+	// lookAhead is how long a pod that still writes is taken to go on.
+	lookAhead = 10 * time.Minute
+	// reserveShare says that a quarter of the margin is kept from data that stays.
+	reserveShare = 4
+	// waitedGraceSeconds is the longest grace period that fits into the kubelet's wait.
+	waitedGraceSeconds = 8
+)
+
+// within is how much an owner writes in a time.
+func (g Grower) within(d time.Duration) int64 { return truncate(float64(g.Rate) * d.Seconds()) }
+
+// policy picks the victim of an assessment among its causes. docs/engine.md has the rules in words.
+type policy struct {
+	*Assessment
+	config  Config
+	state   State
+	layout  Layout
+	in      Input
+	stats   podStats
+	seen    Observations
+	history History
+}
+
+// choose sets the victim, or the reason why there is none.
+func (p policy) choose() {
+	victims := p.candidates()
+	if len(victims) > 0 {
+		p.Victim = &victims[0]
 	}
-	if seen[t.Signal].Available < c.writerLine(s, g, t.Signal, seen) {
-		short = max(short, 0)
+	switch {
+	case (p.Short() || p.Due()) && p.config.awaited(p.state, p.EvictsAt(), p.layout, p.seen, p.in.Now) > 0:
+		p.NoVictim = "AwaitFreed"
+	case len(p.in.Pods) == 0:
+		p.NoVictim = "SYN-24"
+	case p.history == nil:
+		p.NoVictim = "SYN-43"
+	case p.unsettled():
+		p.NoVictim = Measuring
+	case p.Victim != nil:
+		p.Further = p.batch(victims)
+		return
+	case slices.ContainsFunc(p.Barred, func(b Bar) bool { return b.Went > 0 }):
+		p.NoVictim = "BreakStorms"
+	case len(p.Barred) > 0:
+		p.NoVictim = "Protected"
+	case len(p.Causes) > 0 && p.Causes[0].Kind == HostGrower:
+		p.NoVictim = "HoldFire"
+	default:
+		p.NoVictim = "OnlyWhoHelps"
 	}
-	low := c.belowFloor(t, *s.Layout, seen)
-	var causes []podGrowth
-	causes, d.NoVictim, d.Barred = g.causes(margin, short)
-	if len(causes) > 0 && !t.Hard() && metWithout(t, o, causes) {
-		causes, d.NoVictim = nil, "OnlyWhoHelps"
+	p.Victim = nil
+}
+
+// candidates are the causes that may be evicted, in the order in which they go. It notes what protects the others.
+func (p policy) candidates() (out []Eviction) {
+	if !slices.ContainsFunc(p.Causes, func(g Grower) bool { return g.Kind == PodGrower }) {
+		return nil
 	}
-	if d.NoVictim == "OnlyWhoHelps" && d.Hold.Holds {
-		d.NoVictim = "HoldFire" // and the reason is known
-	}
-	// Evicting one of these frees nothing, so the others would follow, and write until their turn.
-	stays := func(p podGrowth) bool { return p.leavesData(g.since(recentSpan)) && p.fast(margin) }
-	together := len(causes) > 0 && stays(causes[0])
-	if together {
-		causes = slices.DeleteFunc(causes, func(p podGrowth) bool { return !stays(p) })
-	}
-	for _, p := range causes {
-		urgent := !t.Hard() && !d.kubeletTakes(p.UID) // the kubelet would evict other pods when the grace period ends
-		if bar := c.barred(s, p.pod, in.Now); bar != nil && (bar.Node || !low && !urgent) {
-			if d.Barred = append(d.Barred, *bar); d.Victim == nil {
-				d.NoVictim = "BreakStorms"
-			}
-			return d
+	ranking := p.config.Options.rank(p.Threshold.Signal, p.layout, p.in.Pods, p.stats)
+	evictable := slices.DeleteFunc(slices.Clone(ranking), func(r Ranked) bool { return r.Critical })
+	for _, r := range ranking {
+		i := slices.IndexFunc(p.Causes, Grower{Kind: PodGrower, UID: r.UID}.is)
+		if i < 0 {
+			continue
 		}
-		e := c.evict(p.pod, t, stats[p.UID], seen[t.Signal])
-		if p.leavesData(g.since(recentSpan)) && p.rate > 0 {
-			e.Subject = lastingPrefix + t.Signal.disk(layout)
-		}
-		if urgent { // its space has to be back by then
-			left := s.since(t, in.Now).Add(t.Grace - EvictionLead).Sub(in.Now)
-			e.GraceSeconds = min(e.GraceSeconds, max(1, int64(left.Seconds())))
-		}
-		if d.Victim == nil {
-			d.Victim = e
+		if bar := p.bar(p.Causes[i], r, evictable); bar != nil {
+			p.Barred, p.Causes[i].Protection = append(p.Barred, *bar), bar.Why
 		} else {
-			d.Further = append(d.Further, *e)
+			out = append(out, p.eviction(p.Causes[i], r, evictable))
 		}
-		if short -= p.now().evictable(); !together && (!c.Options.Batch || short <= 0) {
-			return d
-		}
-		s = s.Evicted(*e, in.Now) // the bounds count it as evicted
 	}
-	return d
+	slices.SortStableFunc(out, func(a, b Eviction) int {
+		if p.Short() { // only an eviction that frees space ends the shortage
+			return first(!a.LeavesData(), !b.LeavesData())
+		}
+		return compare(&b.Limit, &a.Limit)
+	})
+	return out
 }
 
-// metWithout says that t would be met even if some pods held nothing. What else has filled the disk may be gone
-// before the grace period ends.
-func metWithout(t Threshold, o Observation, pods []podGrowth) bool {
-	for _, p := range pods {
-		o.Available += p.now().total()
+// bar says why a cause is not evicted; nil if it may be. ranking has the pods that the kubelet may evict.
+func (p policy) bar(g Grower, r Ranked, ranking []Ranked) *Bar {
+	bar := &Bar{UID: r.UID, Owner: r.pod.Owner}
+	switch {
+	case r.Critical:
+		bar.Why = CriticalPod
+	case (g.Lasting || !p.Threshold.Hard()) && p.state.refuses(r.UID, p.in.Now):
+		bar.Why = DisruptionBudget
+	case g.Lasting:
+		bar.Why = p.lastingProtection(g, r, ranking)
+	default:
+		bar.Why = p.rankProtection(g, r, ranking)
 	}
-	return t.met(o, false)
+	if bar.Why != "" {
+		return bar
+	}
+	// An owner's limits hold only where the kubelet would not evict another pod instead.
+	bar = p.config.barred(p.state, r.pod, p.in.Now)
+	if bar != nil && (bar.Node || p.Short() && ranking[0].UID == r.UID && !p.config.belowFloor(p.Threshold, *p.state.Layout, p.seen)) {
+		return bar
+	}
+	return nil
 }
 
-// kubeletTakes says that a pod is the first of d's ranking that may be evicted.
-func (d Decision) kubeletTakes(uid string) bool {
-	i := slices.IndexFunc(d.Ranking, func(r Ranked) bool { return !r.Critical })
-	return i >= 0 && d.Ranking[i].UID == uid
+// rankProtection spares a cause for its request or its priority, unless the kubelet would get to it anyway: the less
+// protected pods hold less than what is missing and what it is going to write.
+func (p policy) rankProtection(g Grower, r Ranked, ranking []Ranked) Bound {
+	why, ahead := HigherPriority, g.within(lookAhead)
+	if !r.Exceeds {
+		why, ahead = WithinRequest, min(ahead, -r.Over.Value())
+	}
+	needed := max(p.Line-p.Available, 1) + ahead
+	for _, other := range ranking {
+		if other.Exceeds == r.Exceeds && other.Priority == r.Priority {
+			break
+		}
+		if needed -= other.Usage.Value(); needed <= 0 {
+			return why
+		}
+	}
+	return ""
+}
+
+// lastingProtection spares a cause whose data stays, unless it is an ordinary pod that still takes most of the room.
+func (p policy) lastingProtection(g Grower, r Ranked, ranking []Ranked) Bound {
+	var others []int32
+	for _, other := range ranking {
+		if other.UID != r.UID {
+			others = append(others, other.Priority)
+		}
+	}
+	var usual int32
+	if slices.Sort(others); len(others) > 0 {
+		usual = others[(len(others)-1)/2]
+	}
+	larger := func(o Grower) bool { return o.Kind == PodGrower && o.Grown > g.Grown }
+	switch {
+	case p.config.SpareLastingData:
+		return SparedData
+	case r.Priority > usual:
+		return HigherPriority
+	case g.Rate == 0 || slices.ContainsFunc(p.Causes, larger) || !slices.ContainsFunc(p.history.lastRoom(p.margin()).leaders(p.in.Pods, 0), g.is):
+		return FreesNothing
+	}
+	return ""
+}
+
+// eviction says when and how a cause is evicted.
+func (p policy) eviction(g Grower, r Ranked, ranking []Ranked) Eviction {
+	t, at := p.Threshold, g.within(stopTime) // below this the disk is full before the pod has stopped
+	if g.Lasting {
+		highest, _ := Line(p.config.Thresholds, t.Signal, p.layout, p.seen)
+		at += max(p.Line, highest-p.margin()) + min(p.margin()/reserveShare, g.within(lookAhead))
+	}
+	if at > p.Line && p.config.Options.Forecast {
+		t = lineAt(t.Signal, at)
+	}
+	e := p.config.evict(r.pod, t, p.stats[r.UID], p.observed())
+	if e.Pinned = r.pod.Pinned; g.Lasting {
+		e.Subject = LastingData(t.Signal, p.layout)
+	} else {
+		e.WithinRequest = !r.Exceeds && r.Over.Sign() < 0
+	}
+	if ranking[0].UID != r.UID { // the kubelet would evict another pod, so this one has to end while it waits
+		if e.GraceSeconds = min(e.GraceSeconds, waitedGraceSeconds); !r.pod.serves() {
+			e.GraceSeconds = min(e.GraceSeconds, 1) // it must not exit with 0 and count as done
+		}
+	}
+	return *e
+}
+
+// unsettled says that the line was crossed a moment ago, and not by the victim. Writes that have no owner yet may
+// be those of a larger cause, and those of another pod may be temporary.
+func (p policy) unsettled() bool {
+	recent := p.history.last(attributionTime)
+	if !p.Short() || recent[0].Available < p.Line || float64(p.Available) < float64(p.Rate)*stopTime.Seconds() {
+		return false
+	}
+	crossed := recent.leaders(p.in.Pods, 0)
+	if p.Victim == nil {
+		return slices.ContainsFunc(crossed, Grower{Kind: HostGrower}.is)
+	}
+	return !slices.ContainsFunc(crossed, Grower{Kind: PodGrower, UID: p.Victim.UID}.is)
+}
+
+// batch are the victims after the first that it takes to make up the shortage, under the option Batch.
+func (p policy) batch(victims []Eviction) (further []Eviction) {
+	s, missing := p.state, p.Line-p.Available
+	for i := 1; p.config.Options.Batch && i < len(victims); i++ {
+		s, missing = s.Evicted(victims[i-1], p.in.Now), missing-p.history.now().Pods[victims[i-1].UID].Evictable
+		if missing <= 0 || p.config.barred(s, &Pod{Owner: victims[i].Owner}, p.in.Now) != nil {
+			break
+		}
+		further = append(further, victims[i])
+	}
+	return further
 }

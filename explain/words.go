@@ -203,6 +203,8 @@ func NoVictim(d engine.Decision) string {
 		return pause(d.Barred[len(d.Barred)-1])
 	case "Forecast":
 		return "the threshold is not reached yet"
+	case engine.Measuring:
+		return "the line was crossed a moment ago, and the latest writes are being measured"
 	case "Spike":
 		return "others have written in the last seconds, and the shortage may end without an eviction"
 	default:

@@ -12,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/config/strict"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/sim"
 	"github.com/cleave-cri/cleave/lab/scenario"
 )
@@ -385,6 +386,11 @@ func sentence(events []sim.Event) string {
 		return fmt.Sprintf("no space to pull %s for %s", who, e.Detail)
 	case sim.NotRotated:
 		return fmt.Sprintf("could not rotate the log of %s", who)
+	case sim.KubeletWaited:
+		if e.Rule == string(control.Relieved) {
+			return "the kubelet has waited " + e.Detail + ", and the shortage is over"
+		}
+		return "the kubelet has waited " + e.Detail + ", and now acts itself"
 	case sim.Blind:
 		return "has no figures and decides nothing"
 	case sim.Restarted:

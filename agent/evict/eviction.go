@@ -90,12 +90,15 @@ func (p *PodEvictor) Evict(ctx context.Context, e engine.Eviction, hard bool) (g
 	}
 	note := p.messenger.Evicting(ctx, e)
 	evictor := evict.New(client, evict.Options{
-		Bytes: p.bytesBack(e), Runtime: p.runtime, Accepted: func() { p.messenger.Evicted(known.Pod, e, note) },
+		Bytes: p.bytesBack(e), Runtime: p.runtime, NoDirectDeletion: e.LeavesData(), Accepted: func() { p.messenger.Evicted(known.Pod, e, note) },
 	})
 	grace := int32(min(int64(s.EvictionMaxPodGraceSeconds.Value), max(0, e.GraceSeconds))) //nolint:gosec // at most an int32
 	outcome, err := evictor.Evict(ctx, evict.Order{Pod: *known.Pod, Hard: hard, MaxGraceSeconds: grace, Message: note})
 	if errors.Is(err, evict.ErrBudget) || errors.Is(err, evict.ErrGrace) {
 		p.messenger.Refused(e, err)
+	}
+	if errors.Is(err, evict.ErrBudget) {
+		err = fmt.Errorf("%w: %w", control.ErrBudget, err)
 	}
 	if errors.Is(err, evict.ErrNotThis) {
 		err = fmt.Errorf("%w: %w", control.ErrGone, err)

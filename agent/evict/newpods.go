@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -73,7 +72,7 @@ func (r *refusedPods) shouldReschedule(p *kube.Pod, gone []engine.Departure, beg
 // refusesPod says why a pod may not have a sandbox now, "" if it may.
 func (a *Admission) refusesPod(pod admission.Pod) string {
 	s := a.loop.Status()
-	if a.pods.kubernetes.Client() == nil || !anyBarred(s.Config, s.Engine, time.Now()) || a.loop.MayAct() != nil {
+	if a.pods.kubernetes.Client() == nil || len(s.Config.Holds(s.Engine, time.Now())) == 0 || a.loop.MayAct() != nil {
 		return ""
 	}
 	view := viewWith(pod, a.pods.kubernetes.Pods)
@@ -84,7 +83,7 @@ func (a *Admission) refusesPod(pod admission.Pod) string {
 	}
 	why := fmt.Sprintf("an earlier pod of %s was evicted from this node for disk pressure; this pod cannot start here before %s", known.Owner, bar.Until.UTC().Format(time.RFC3339))
 	if bar.Why == engine.NoRoom {
-		why = fmt.Sprintf("an earlier pod of %s was evicted from this node for filling a hostPath or a local volume; this pod cannot start here until space is freed on %s", known.Owner, node.RoleOf(s.Engine.Waiting[known.Owner]))
+		why += ", unless the disk has room again"
 	}
 	if a.refused.shouldReschedule(known, s.Engine.Gone, a.started) {
 		select {
@@ -93,11 +92,6 @@ func (a *Admission) refusesPod(pod admission.Pod) string {
 		}
 	}
 	return why
-}
-
-// anyBarred says whether the new pods of any owner are refused.
-func anyBarred(by engine.Config, state engine.State, now time.Time) bool {
-	return len(state.Waiting) > 0 || slices.ContainsFunc(state.Gone, func(d engine.Departure) bool { return by.TurnedAway(state, d.Owner, now) != nil })
 }
 
 // viewWith returns the first view that has the pod, or the one after watchLag.

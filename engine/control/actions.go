@@ -28,7 +28,8 @@ type Delete struct {
 	Step   record.Step
 }
 
-// Evict evicts a pod, in the background. An [EvictionEnded] has to follow.
+// Evict evicts a pod, in the background. An [EvictionEnded] has to follow. Only a hard one that frees space
+// overrides a disruption budget.
 type Evict struct {
 	Leaving
 	// Rule is the rule by which it was decided.

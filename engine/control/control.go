@@ -12,6 +12,7 @@
 //   - A second short filesystem is reclaimed in the same pass: evicting a pod for one disk takes
 //     minutes, and must not delay the reclaim on another.
 //   - While an eviction is in progress no other begins, but passes still decide and report.
+//   - While it is ending a shortage the kubelet waits; see [Wait].
 //   - Between passes it collects images and dead containers by the kubelet's settings.
 //
 // Like engine it has no clock and does no I/O.
@@ -51,6 +52,7 @@ type State struct {
 	polls     polls
 	reclaims  reclaims
 	evictions evictions
+	relief    Relief
 	// At most one of pass and collection is in progress.
 	pass       pass
 	collection collection
@@ -122,14 +124,11 @@ func (c *controller) newRecord(in engine.Input) record.Record {
 }
 
 func (c *controller) planned(e Planned) {
-	switch {
-	case c.collection.active:
+	if c.collection.active {
 		c.collectionPlanned(e)
-	case c.pass.stage == estimating:
-		c.estimated(e)
-	default:
-		c.reclaimPlanned(e)
+		return
 	}
+	c.reclaimPlanned(e)
 }
 
 func (c *controller) deleted(e Deleted) {

@@ -78,16 +78,17 @@ var (
 	// ErrUnknown says that it can't be determined what may be deleted, as while the runtime does not
 	// answer. No pod is evicted meanwhile, however long that takes.
 	ErrUnknown = errors.New("reclaimable items unknown")
-	// ErrTooEarly says that images may not be deleted yet, shortly after a start. It comes with ErrUnknown, but
-	// a pod that floods the disk does not wait for it.
+	// ErrTooEarly says that images may not be deleted yet, shortly after a start. It comes with ErrUnknown.
 	ErrTooEarly = errors.New("images may not be deleted yet")
 	// ErrOthersRemove says that another program is removing images, whose space is still to come. It comes with
-	// ErrUnknown, and a pod that floods the disk does not wait for it either.
+	// ErrUnknown.
 	ErrOthersRemove = errors.New("another program is removing images")
 	// ErrBusy says that a routine collection has to give way to one that a user or a pull asked for.
 	ErrBusy = errors.New("another collection is in progress")
 	// ErrGone says that a pod is gone without having been evicted.
 	ErrGone = errors.New("the pod ended by itself")
+	// ErrBudget says that a disruption budget has refused an eviction.
+	ErrBudget = errors.New("its disruption budget forbids the eviction")
 	// ErrNotEvicted says that an eviction was decided, but stopped before the pod was affected.
 	ErrNotEvicted = errors.New("the eviction did not begin")
 )

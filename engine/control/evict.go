@@ -1,9 +1,7 @@
 package control
 
 import (
-	"cmp"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -15,9 +13,6 @@ const (
 	// firstBackoff is the pause after an eviction that failed; it doubles with each further one up to
 	// longestBackoff.
 	firstBackoff, longestBackoff = time.Second, time.Minute
-	// growthFor is how long growth has to be watched before it can be attributed. By then images may be
-	// deleted, too.
-	growthFor = 2 * time.Minute
 )
 
 // evictions are the evictions in progress, and the back-off after those that failed.
@@ -51,8 +46,7 @@ func (c *controller) evictionMayFollow(d engine.Decision) bool {
 // being evicted.
 func (c *controller) evict(pods []engine.Eviction) {
 	p, ev := &c.pass, &c.evictions
-	p.held = cmp.Or(p.incomplete, unattributable(p.record, c.since))
-	if p.unsure = p.held != ""; p.unsure || c.dryRun() {
+	if p.held = p.incomplete; p.held != "" || c.dryRun() {
 		return
 	}
 	leaving := c.Leaving()
@@ -90,9 +84,6 @@ func (c *controller) evictionEnded(e EvictionEnded) {
 	ev.leaving, c.reclaims.empty = slices.Concat(ev.leaving[:i], ev.leaving[i+1:]), nil
 	if e.Err != nil {
 		c.engine.Gone = withoutLast(c.engine.Gone, e.UID)
-		if l.Eviction.LeavesData() {
-			c.engine.Waiting = without(c.engine.Waiting, l.Eviction.Owner)
-		}
 	}
 	if errors.Is(e.Err, ErrNotEvicted) {
 		return
@@ -102,6 +93,9 @@ func (c *controller) evictionEnded(e EvictionEnded) {
 	r.Departure = &record.Departure{UID: pod.UID, Namespace: pod.Namespace, Name: pod.Name, Cause: pod.Cause, Told: l.Told, ExpectedBytes: l.expectedBytes(), ActualBytes: e.GainedBytes}
 	ev.softFailed = failed && !l.Hard
 	switch {
+	case errors.Is(e.Err, ErrBudget): // the next cause may have none
+		r.Departure.Error, c.engine = e.Err.Error(), c.engine.BudgetRefused(e.UID, c.now)
+		ev.notBefore = c.now.Add(firstBackoff)
 	case failed:
 		r.Departure.Error = e.Err.Error()
 		ev.notBefore = c.now.Add(min(firstBackoff<<min(ev.failures, 6), longestBackoff))
@@ -127,20 +121,4 @@ func withoutLast(gone []engine.Departure, uid string) []engine.Departure {
 		}
 	}
 	return gone
-}
-
-// unattributable says why it is too early to evict for a pass's pressure, on a node that is watched since a
-// time; empty if it is not. A pod that floods the disk right now needs no long history.
-func unattributable(r record.Record, since time.Time) string {
-	left := growthFor - r.Input.Now.Sub(since)
-	if left > 0 && r.Decision.Outcome == engine.Pressure && !floods(r) {
-		return fmt.Sprintf("usage history began at %s and needs another %s", since.UTC().Format("15:04:05Z"), left.Round(time.Second))
-	}
-	return ""
-}
-
-// floods says that a pass has a victim, and that this is flooding the disk.
-func floods(r record.Record) bool {
-	d := r.Decision
-	return d.Victim != nil && r.Config.Floods(r.Next, r.Input, d, d.Victim.UID)
 }

@@ -38,7 +38,7 @@ func (c *controller) counted(e Observed) {
 	if e.Err != nil || e.Input.Summary == nil || r.record.Decision.Threshold.Relieved(e.Input.Summary.Observe()) {
 		r.kinds = nil // without figures nothing more is deleted
 	} else if c.losing(e.Input.Summary.Observe()) {
-		r.kinds, c.reclaims.lost = nil, c.now
+		r.kinds = nil
 	} else if r.tried < len(r.step.Items) && !c.dryRun() {
 		c.deleteForInodes()
 		return

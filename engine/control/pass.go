@@ -2,6 +2,7 @@ package control
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
@@ -12,6 +13,8 @@ const (
 	// blindRest is the pause after a pass that could not observe the node, or lacked a fact: a disk
 	// may be filling up.
 	blindRest = time.Second
+	// measuringRest is the pause while an eviction waits for the next measurement.
+	measuringRest = 300 * time.Millisecond
 	// retries is how often in a row a reclaim that failed is repeated before pods may be evicted
 	// instead.
 	retries = 3
@@ -26,8 +29,6 @@ type stage int
 const (
 	idle stage = iota
 	observing
-	// estimating plans the reclaim, to see whether an eviction should wait for it.
-	estimating
 	checkingPulls
 	reclaiming
 	// verifying observes the node after a reclaim.
@@ -43,13 +44,12 @@ type pass struct {
 	record record.Record
 	// incomplete is [Observed.Incomplete].
 	incomplete string
-	estimate   estimate
 	reclaim    reclaim
-	// held is [Report.Held]; unsure says that the reason is a fact that is not known yet.
-	held   string
-	unsure bool
-	// outrun says that the deletions should have been enough, but the disk is still short.
-	outrun bool
+	// held is [Report.Held].
+	held string
+	// again says that the disk is still short although the deletions should have been enough, or that they have
+	// outlasted the ranking.
+	again bool
 }
 
 func (c *controller) beginPass() {
@@ -76,7 +76,7 @@ func (c *controller) observed(e Observed) {
 func (c *controller) decide(e Observed) {
 	if e.Err != nil {
 		c.polls.watermarks = nil // they are outdated, and would have every poll start a pass
-		c.pass, c.polls.nextPass = pass{}, c.polls.lastPass.Add(blindRest)
+		c.pass, c.relief, c.polls.nextPass = pass{}, Relief{}, c.polls.lastPass.Add(blindRest)
 		return
 	}
 	c.config, c.images, c.since = c.reclaims.withHorizon(e.Config, c.now), e.Images, e.Since
@@ -88,8 +88,9 @@ func (c *controller) decide(e Observed) {
 	if c.engine = r.Next; c.config.Options.Forecast && r.Input.Summary != nil {
 		c.engine.Trend = trend.Add(r.Input.Summary.Observe(), r.Input.Now) // a forecast for the day needs more than the last second
 	}
-	c.pass = pass{stage: estimating, record: r, incomplete: e.Incomplete}
-	c.estimateNext()
+	c.pass = pass{stage: observing, record: r, incomplete: e.Incomplete}
+	c.beginRelief()
+	c.act()
 }
 
 // act begins to carry out the pass's decision.
@@ -106,9 +107,6 @@ func (c *controller) act() {
 		c.pass.stage = checkingPulls
 		c.do(CheckPulls{d.Threshold.Signal})
 	case engine.Pressure:
-		if c.pass.estimate.futile {
-			c.evictVictim()
-		}
 		c.beginReclaim(reclaiming, c.pass.record)
 	default:
 		c.report()
@@ -133,11 +131,8 @@ func (c *controller) reclaimed() {
 	}
 	p.record = done.record
 	switch d := p.record.Decision; {
-	case d.Outcome != engine.Pressure, len(p.record.Evicted) > 0: // what has failed is retried when the disk is short
+	case d.Outcome != engine.Pressure: // what has failed is retried when the disk is short
 		c.report()
-	case (errors.Is(done.err, ErrTooEarly) || errors.Is(done.err, ErrOthersRemove)) && floods(p.record) && !c.dryRun():
-		p.stage = verifying
-		c.do(Observe{})
 	case errors.Is(done.err, ErrUnknown) || done.err != nil && c.reclaims.failures < retries:
 		c.reclaims.failures++
 		p.held = done.err.Error() // no pod is evicted because a plan failed, or because there is none
@@ -168,17 +163,12 @@ func (c *controller) verified(e Observed) {
 // stillShort evicts the decision's victim, unless the next pass may know better.
 func (c *controller) stillShort() {
 	p, d := &c.pass, c.pass.record.Decision
-	p.outrun = p.reclaim.err == nil && d.NeedBytes != nil && promised(p.record.Steps) >= *d.NeedBytes
+	outrun := p.reclaim.err == nil && d.NeedBytes != nil && promised(p.record.Steps) >= *d.NeedBytes
 	stale := p.reclaim.acted() && c.now.Sub(p.record.Input.Now) > rankedFor
-	if d.Victim != nil && !p.outrun && !stale {
-		c.evictVictim()
+	if p.again = outrun || stale; d.Victim != nil && !p.again {
+		c.evict(append([]engine.Eviction{*d.Victim}, d.Further...))
 	}
 	c.report()
-}
-
-func (c *controller) evictVictim() {
-	d := c.pass.record.Decision
-	c.evict(append([]engine.Eviction{*d.Victim}, d.Further...))
 }
 
 // reportKey is the part of a pass's outcome that is compared to see whether a report is new.
@@ -231,19 +221,27 @@ func (c *controller) reclaimOthers(e Observed) {
 // endPass schedules the next pass.
 func (c *controller) endPass() {
 	p, rest := c.pass, engine.LongestRest
+	c.endRelief()
 	if in := p.record.Input; in.Summary != nil {
 		seen := in.Summary.Observe()
-		lines := c.config.Lines(c.engine, seen)
+		lines := slices.Clone(c.config.Thresholds)
+		for _, a := range p.record.Decision.Disks {
+			if lines = append(lines, a.EvictsAt()); a.NoVictim == engine.Measuring {
+				rest = measuringRest
+			} else if a.Short() || a.Due() {
+				rest = min(rest, blindRest)
+			}
+		}
 		if c.polls.watermarks = watermarksOf(lines, seen); p.record.After != nil { // figures after the reclaim
 			c.polls.watermarks = watermarksOf(lines, p.record.After.Observe())
 		}
 		switch {
-		case p.unsure, p.held != "" && c.reclaims.failures > retries:
+		case p.held != "" && c.reclaims.failures > retries:
 			rest = blindRest
-		case c.reclaims.failures > 0, p.outrun:
+		case c.reclaims.failures > 0, p.again:
 			rest = engine.ShortestRest
 		default:
-			rest = c.config.Rest(c.engine.Trend, c.engine, seen, in.Now)
+			rest = min(rest, c.config.Rest(c.engine.Trend, c.engine, seen, in.Now))
 		}
 		if p.incomplete != "" { // the history of usage begins with the first complete observation
 			rest = min(rest, blindRest)

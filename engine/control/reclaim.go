@@ -34,15 +34,11 @@ type reclaims struct {
 	failures int
 	// empty is when each source last had nothing to delete; a deletion or the end of a pod clears it.
 	empty map[source]time.Time
-	// failed are the sources whose last reclaim has failed.
-	failed map[source]bool
 	// took estimates the duration of one deletion; measured is when it was last updated.
 	took     time.Duration
 	measured time.Time
 	// late says that most of the last large deletion's space had not come back when it ended.
 	late bool
-	// lost is when inodes last ran out faster than a reclaim freed them.
-	lost time.Time
 }
 
 // foundNothing says that a source had nothing to delete a moment ago.
@@ -105,16 +101,16 @@ func (c *controller) beginReclaim(s stage, r record.Record) {
 		target.Urgency = Pressure
 	}
 	c.pass.stage = s
-	c.pass.reclaim = reclaim{record: r, kinds: c.kindsFor(d), target: target, exhaustive: c.evictionMayFollow(d)}
+	c.pass.reclaim = reclaim{record: r, kinds: c.settings.Kinds(d.Reclaim), target: target, exhaustive: c.evictionMayFollow(d)}
 	c.reclaimNext()
 }
 
-// kindsFor lists what is reclaimed for a decision, in order.
-func (c *controller) kindsFor(d engine.Decision) []engine.Reclaim {
-	if c.settings.HostFiles {
-		return append(slices.Clip(d.Reclaim), engine.HostFiles)
+// Kinds lists what is deleted for the Reclaim of a decision or an assessment, in order.
+func (s Settings) Kinds(reclaim []engine.Reclaim) []engine.Reclaim {
+	if s.HostFiles {
+		return append(slices.Clip(reclaim), engine.HostFiles)
 	}
-	return d.Reclaim
+	return reclaim
 }
 
 // reclaimNext requests the plan for the next kind, or ends the reclaim.
@@ -181,9 +177,7 @@ func (c *controller) stepEnded(step record.Step, err error) {
 	if past.empty = without(past.empty, key); err == nil && len(step.Items) == 0 {
 		past.empty = with(past.empty, key, c.now)
 	}
-	if past.failed = without(past.failed, key); err != nil {
-		past.failed, r.err = with(past.failed, key, true), errors.Join(r.err, err)
-	}
+	r.err = errors.Join(r.err, err)
 	if step.Kind != "" {
 		r.record.Steps = append(slices.Clip(r.record.Steps), step)
 	}

@@ -12,7 +12,9 @@ type Saved struct {
 	State engine.State `json:"state"`
 	// Leaving are the evicted pods that are not gone yet, by the time of their eviction.
 	Leaving []Leaving `json:"leaving,omitempty"`
-	// Waiting is [engine.State.Waiting].
+	// Waiting is ignored.
+	//
+	// Deprecated: holds follow from the evictions in State.
 	Waiting map[string]engine.Signal `json:"waiting,omitempty"`
 }
 
@@ -42,7 +44,7 @@ func (l Leaving) expectedBytes() *int64 {
 
 // Saved returns what the next controller needs.
 func (s State) Saved() Saved {
-	return Saved{State: s.engine, Leaving: s.evictions.leaving, Waiting: s.engine.Waiting}
+	return Saved{State: s.engine, Leaving: s.evictions.leaving}
 }
 
 // LongestGap is how long no controller may run, and the node still count as watched without a break:
@@ -55,13 +57,13 @@ func (s Saved) After(gap time.Duration) Saved {
 		s.State.Met, s.State.Trend = nil, nil
 	}
 	if gap > LongestGap {
-		s.State.Growth, s.State.Freed, s.Leaving = nil, nil, nil
+		s.State = s.State.WithoutRecent()
+		s.State.Freed, s.Leaving = nil, nil
 	}
 	return s
 }
 
 func (c *controller) restore(s Saved) {
-	s.State.Waiting = s.Waiting
 	if c.engine = s.State; c.settings.DryRun || !c.settings.Evict {
 		return // it evicts no pods, so it waits for none
 	}

@@ -26,5 +26,5 @@ func Filled(c engine.Config, in engine.Input) engine.State {
 	s, _ := c.Sync(engine.State{}, empty) //nolint:forbidigo // only the history is kept
 	in.Now = in.Now.Add(-time.Minute)
 	s, _ = c.Sync(s, in) //nolint:forbidigo // as above
-	return engine.State{Growth: s.Growth}
+	return engine.State{History: s.History}
 }

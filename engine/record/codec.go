@@ -176,14 +176,14 @@ func decode(line []byte) (Record, error) {
 	switch {
 	case head.Format == nil || head.Engine == nil:
 		return Record{}, fmt.Errorf("not a record: it has no Format and Engine: %w", ErrFormat)
-	case *head.Format < Format || *head.Format > newestFormat:
-		return Record{}, fmt.Errorf("%w %d, this cleave reads %d to %d; use the cleave that wrote the file", ErrFormat, *head.Format, Format, newestFormat)
+	case *head.Format < oldestFormat || *head.Format > Format:
+		return Record{}, fmt.Errorf("%w %d, this cleave reads %d to %d; use the cleave that wrote the file", ErrFormat, *head.Format, oldestFormat, Format)
 	}
 	if amount := endless(line); amount != nil {
 		return Record{}, fmt.Errorf("not a record: %s is not an amount", amount)
 	}
 	decoder := json.NewDecoder(bytes.NewReader(line))
-	if *head.Format == Format {
+	if *head.Format == oldestFormat {
 		decoder.DisallowUnknownFields()
 	}
 	var out Record

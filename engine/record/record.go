@@ -15,12 +15,11 @@ import (
 	"github.com/cleave-cri/cleave/engine/garbage"
 )
 
-// Format is the version of the format that this package writes. It reads that, and newestFormat,
-// which differs in one thing: it may have keys that a reader does not know, and skips. Once every
-// release that nodes go back to reads it, it can be written, and records can have new keys.
+// Format is the version of the format that this package writes. It may have keys that a reader does not know, and
+// skips. oldestFormat is read too: it has none such, and has [engine.State.Growth] for the history of usage.
 const (
-	Format       = 1
-	newestFormat = 2
+	Format       = 2
+	oldestFormat = 1
 )
 
 // Record is one pass: the input of a decision and its results.

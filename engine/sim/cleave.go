@@ -27,6 +27,7 @@ const (
 type cleave struct {
 	*decider
 	control control.State
+	wait    control.Wait
 	// since is from when the node is watched.
 	since time.Time
 	// answer is that to a request that takes time, and is due at answerAt.
@@ -45,10 +46,7 @@ type timedEvent struct {
 	event control.Event
 }
 
-var (
-	errRefused = errors.New(refused)
-	errBudget  = errors.New("its disruption budget forbids the eviction")
-)
+var errRefused = errors.New(refused)
 
 // startCleave adds a cleave that has been running for a long time.
 func (n *node) startCleave() {
@@ -228,8 +226,8 @@ func (n *node) cleaveEvicts(a control.Evict) {
 		later(time.Duration(p.endsAt-n.now)*Tick, control.EvictionEnded{UID: uid, Err: control.ErrGone})
 	case c.spares:
 		later(0, control.EvictionEnded{UID: uid, Err: errRefused})
-	case p.spec.Budget && !a.Hard:
-		later(0, control.EvictionEnded{UID: uid, Err: errBudget})
+	case p.spec.Budget && (!a.Hard || a.Eviction.LeavesData()):
+		later(0, control.EvictionEnded{UID: uid, Err: control.ErrBudget})
 	default:
 		n.evict(c.decider, p, a.Eviction, a.Rule, func(freedBytes int64) {
 			if later(0, control.EvictionEnded{UID: uid, GainedBytes: &freedBytes}); !n.deletionFails(ContainersStay) {

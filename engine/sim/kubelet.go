@@ -14,7 +14,7 @@ import (
 type kubeletModel struct {
 	*decider
 	nextPass, nextImages int64
-	// resume continues a pass when its deletions have ended.
+	// resume continues a pass when its wait or its deletions have ended.
 	resume func()
 	// waiting are evicted pods whose end it awaits, at most until waitUntil (SYN-37).
 	waiting   []*pod
@@ -41,14 +41,36 @@ func (n *node) runKubelet() {
 		k.nextPass = n.now + ticks(time.Second)
 	default:
 		k.waiting = nil
-		n.kubeletPass()
+		n.kubeletAsks(n.observe(k.decider))
 	}
 }
 
-// kubeletPass observes, reclaims all that it can, and evicts a pod if that was not enough.
-func (n *node) kubeletPass() {
+// kubeletAsks is the call through cleave with which a pass begins, after it has read its figures.
+func (n *node) kubeletAsks(in engine.Input) {
+	k, c, answer := n.kubelet, n.cleave, control.NotShort
+	waited := n.time().Sub(in.Now)
+	if c != nil && !n.cleaveAway() && n.world.Cleave.LastResort == nil {
+		call := control.Call{Seen: n.poll(), Waiting: waited > 0, Urgent: k.began.Equal(in.Now)}
+		c.wait, answer = c.wait.Ask(n.time(), c.control.Relief(), call)
+	}
+	if waited > 0 && answer != control.Waits {
+		n.event(Event{By: c.name, What: KubeletWaited, Rule: string(answer), Detail: waited.String()})
+	}
+	switch answer {
+	case control.Waits:
+		k.resume, k.nextPass = func() { n.kubeletAsks(in) }, n.now+1
+	case control.Relieved:
+		k.nextPass = n.now + ticks(engine.LongestRest)
+	default:
+		in.Now = n.time()
+		n.kubeletPass(in)
+	}
+}
+
+// kubeletPass reclaims all that it can, and evicts a pod if that was not enough.
+func (n *node) kubeletPass(in engine.Input) {
 	k := n.kubelet
-	r := record.Record{Format: record.Format, Engine: engine.Version, Decider: k.name, Config: k.config, State: k.state, Input: n.observe(k.decider)}
+	r := record.Record{Format: record.Format, Engine: engine.Version, Decider: k.name, Config: k.config, State: k.state, Input: in}
 	r.Next, r.Decision = k.config.Sync(k.state, r.Input)
 	k.state, k.busy = r.Next, 0
 	d := r.Decision

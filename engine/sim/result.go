@@ -29,6 +29,7 @@ const (
 	NotRotated      What = "not rotated"
 	Blind           What = "blind"
 	Restarted       What = "restarted"
+	KubeletWaited   What = "kubelet waited"
 	Overlap         What = "overlap"
 )
 

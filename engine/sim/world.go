@@ -89,7 +89,7 @@ type Pod struct {
 	// everything that they left; nil for never.
 	RemovedAfter *time.Duration
 	// Budget says that a PodDisruptionBudget forbids its eviction. That stops only cleave, and only for a
-	// soft threshold.
+	// soft threshold or for data that stays.
 	Budget bool
 	// SharesHostPaths says that other pods write to the same files, so cleave does not know whose they are.
 	SharesHostPaths bool

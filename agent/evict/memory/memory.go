@@ -12,6 +12,7 @@ package memory
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"math"
 	"path/filepath"
 	"reflect"
@@ -156,13 +157,10 @@ func (s *Store) Carried(disks map[engine.Signal]string) control.Saved {
 			s.known.Since = s.known.SavedAt // the new filesystem was not watched before
 		}
 	}
-	growth := map[engine.Signal][]engine.GrowthSample{}
-	for signal, list := range c.State.Growth {
-		if allSame || same(signal) { // the keys of pods' growth are no signals
-			growth[signal] = list
-		}
+	if !allSame {
+		c.State.History, c.State.Growth = maps.Clone(c.State.History), nil
+		maps.DeleteFunc(c.State.History, func(signal engine.Signal, _ engine.History) bool { return !same(signal) })
 	}
-	c.State.Growth = growth
 	var freed []engine.Freed
 	for _, f := range c.State.Freed {
 		if same(f.Signal) {

@@ -1,0 +1,147 @@
+package control
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/cleave-cri/cleave/engine"
+)
+
+const (
+	// WaitLimit is how long the kubelet waits for one shortage at most.
+	WaitLimit = 15 * time.Second
+	// noticeLimit is how long it waits for the controller to notice a shortage. One that takes longer hangs.
+	noticeLimit = 3 * time.Second
+	// staleFor is how long after a shortage a pass of the kubelet may still have its figures.
+	staleFor = 2 * time.Second
+)
+
+// Relief is what a controller does about the shortages for which the kubelet would evict. The zero value is that of
+// a controller that does nothing.
+type Relief struct {
+	// lines are the kubelet's hard thresholds, and the soft ones whose grace has ended.
+	lines []engine.Threshold
+	// shortAt is when the last pass that found one of them met began or ended.
+	shortAt time.Time
+	// working says that space is being freed, stuck that a shortage was found that the controller can't end.
+	working, stuck bool
+}
+
+// Relief says what the controller is doing about shortages.
+func (s State) Relief() Relief {
+	r := s.relief
+	r.working = r.working || s.collection.active
+	r.stuck = r.stuck || s.paused || s.settings.DryRun
+	return r
+}
+
+// Short says that the kubelet would evict for these figures.
+func (r Relief) Short(seen engine.Observations) bool {
+	return slices.ContainsFunc(r.lines, func(t engine.Threshold) bool {
+		o, ok := seen[t.Signal]
+		return ok && t.Met(o)
+	})
+}
+
+// passIsShort says that the pass in progress has found such figures.
+func (c *controller) passIsShort() bool {
+	summary := c.pass.record.Input.Summary
+	return summary != nil && c.relief.Short(summary.Observe())
+}
+
+// beginRelief follows a pass's decision. A shortage that the last pass could not end stays such until this one ends.
+func (c *controller) beginRelief() {
+	r := &c.relief
+	r.lines = slices.DeleteFunc(slices.Clone(c.config.Thresholds), func(t engine.Threshold) bool {
+		// containerfs is one of the other two, or a disk that the kubelet does not see.
+		return t.Signal == engine.ContainerFSAvailable || t.Signal == engine.ContainerFSInodesFree ||
+			!t.Hard() && !slices.ContainsFunc(c.engine.Met, func(m engine.MetThreshold) bool { return m.Acting && m.Threshold.Same(t) })
+	})
+	short := c.passIsShort()
+	if r.working, r.stuck = true, r.stuck && short; short {
+		r.shortAt = c.now
+	}
+}
+
+// endRelief concludes from a pass whether its shortage is being ended.
+func (c *controller) endRelief() {
+	p, r := c.pass, &c.relief
+	if r.working, r.stuck = false, false; !c.passIsShort() {
+		return
+	}
+	frees := func(l Leaving) bool {
+		return !l.Eviction.LeavesData() && float64(l.Eviction.GraceSeconds) < WaitLimit.Seconds()
+	}
+	d := p.record.Decision
+	deleting := p.again || p.record.Verdict != nil && p.record.Verdict.Resolved || errors.Is(p.reclaim.err, ErrOthersRemove) ||
+		p.reclaim.err != nil && c.reclaims.failures > 0 && c.reclaims.failures <= retries
+	evicting := slices.ContainsFunc(c.evictions.leaving, frees) || d.NoVictim == engine.Measuring && c.mayEvict() && p.held == ""
+	r.working = deleting || evicting || d.NoVictim == "AwaitFreed" || d.AwaitedBytes > 0
+	r.stuck, r.shortAt = !r.working, c.now
+}
+
+// Wait decides about the call with which each eviction pass of the kubelet begins, ImageFsInfo. The kubelet has
+// read the available space before that call. So the call waits while a shortage is being ended, and fails once it
+// has been: the kubelet then drops the pass, and begins the next one 10 s later.
+//
+// Once a call has passed during a shortage, no other waits or fails for it. The kubelet may be deleting then, and
+// evicts if the call after that fails (REC-5). The zero Wait is ready to use.
+type Wait struct {
+	// since is when the first call of this shortage came; passed says that one was let through.
+	since  time.Time
+	passed bool
+}
+
+// Call is a call of the kubelet, and the node at this moment.
+type Call struct {
+	// Seen is what is available; nil if that is unknown.
+	Seen engine.Observations
+	// Waiting says that the call has been answered with [Waits].
+	Waiting bool
+	// Urgent says that the kubelet must not wait: it is starting, or memory or process IDs may be running out.
+	Urgent bool
+}
+
+// Answer says what becomes of a [Call]. With any but Waits and Relieved it is passed on.
+type Answer string
+
+// The answers.
+const (
+	// NotShort is for a call that has no shortage to wait for.
+	NotShort Answer = "not short"
+	// Waits wants to be asked again in a moment.
+	Waits Answer = "waits"
+	// Relieved fails the call.
+	Relieved Answer = "relieved"
+	// Unable, Urgent and TimedOut leave the shortage to the kubelet.
+	Unable   Answer = "unable"
+	Urgent   Answer = "urgent"
+	TimedOut Answer = "timeout"
+)
+
+// Ask answers a call, and returns the Wait for the next question.
+func (w Wait) Ask(now time.Time, r Relief, call Call) (Wait, Answer) {
+	known := call.Seen != nil && len(r.lines) > 0
+	if known && !r.Short(call.Seen) {
+		switch stale := now.Sub(r.shortAt) < staleFor; {
+		case call.Waiting, stale && !w.passed && !r.stuck && !call.Urgent:
+			return Wait{passed: w.passed}, Relieved
+		case stale:
+			return w, NotShort
+		}
+		return Wait{}, NotShort
+	}
+	if w.since.IsZero() {
+		w.since = now
+	}
+	switch waited := now.Sub(w.since); {
+	case call.Urgent:
+		return Wait{passed: true}, Urgent
+	case !known, w.passed, r.stuck, !r.working && waited >= noticeLimit:
+		return Wait{passed: true}, Unable
+	case waited >= WaitLimit:
+		return Wait{passed: true}, TimedOut
+	}
+	return w, Waits
+}
