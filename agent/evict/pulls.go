@@ -20,7 +20,6 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
-	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/kube"
@@ -145,7 +144,7 @@ func (p *Pulls) contentStore(ctx context.Context) (fsstats.Filesystem, error) {
 
 // disks are the space and the inodes of imagefs, and the space of the content store's filesystem if that
 // has another role.
-func (p *Pulls) disks(ctx context.Context) (out []pullroom.Disk, _ error) {
+func (p *Pulls) disks(ctx context.Context) (out []control.PullDisk, _ error) {
 	state := p.node.State()
 	detected := node.Detected(state.Layout)
 	if detected == nil || state.Kubelet.Known() != nil || state.Facts.Images.Guessed {
@@ -159,29 +158,20 @@ func (p *Pulls) disks(ctx context.Context) (out []pullroom.Disk, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	layout, seen, all := detected.WithThirdDisk(), now.Observe(), state.Kubelet.Thresholds
-	hard := slices.DeleteFunc(slices.Clone(all), func(t engine.Threshold) bool { return t.Grace > 0 })
-	disk := func(signal engine.Signal, f fsstats.Filesystem) pullroom.Disk {
-		margin, _ := engine.Line(nil, signal, layout, seen)
-		hardLine, _ := engine.Line(hard, signal, layout, seen)
-		line, has := engine.Line(all, signal, layout, seen)
-		d := pullroom.Disk{
-			Signal: signal, Mountpoint: f.Mountpoint, Available: seen[signal].Available, Hard: hardLine - margin, Highest: line - margin, Margin: margin,
-			Guarded: has || p.node.Has(signal, fsstats.NodeFS) || p.node.Has(signal, fsstats.ContainerFS) || p.node.Has(signal, fsstats.Logs),
-		}
-		if signal.Resource() == engine.EphemeralStorage {
-			d.Downloads, d.Layers, d.Reserved = f.Device == content.Device, signal == engine.ImageFSAvailable, toInt64(f.FreeBytes)-toInt64(f.AvailableBytes)
+	seen := now.Observe()
+	disk := func(signal engine.Signal, f fsstats.Filesystem) control.PullDisk {
+		d := control.NewPullDisk(state.Kubelet.Thresholds, signal, detected.WithThirdDisk(), seen, p.node.Has(signal, fsstats.Logs))
+		if d.Mountpoint = f.Mountpoint; !d.Inodes() {
+			d.Downloads, d.Reserved = f.Device == content.Device, toInt64(f.FreeBytes)-toInt64(f.AvailableBytes)
 		}
 		return d
 	}
-	signals := []engine.Signal{engine.ImageFSAvailable, engine.NodeFSAvailable, engine.ContainerFSAvailable}
-	for _, signal := range signals {
+	for _, signal := range []engine.Signal{engine.ImageFSAvailable, engine.NodeFSAvailable, engine.ContainerFSAvailable} {
 		f, err := p.node.Filesystem(signal)
 		if err != nil {
 			return nil, err
 		}
 		d := disk(signal, f)
-		d.Signals = slices.DeleteFunc(slices.Clone(signals), func(other engine.Signal) bool { return !p.node.Has(signal, node.RoleOf(other)) })
 		if d.Layers || d.Downloads {
 			out = append(out, d)
 		}
@@ -195,26 +185,19 @@ func (p *Pulls) disks(ctx context.Context) (out []pullroom.Disk, _ error) {
 	return out, nil
 }
 
-// kinds are the kinds of reclaim for a pull. Logs are last: they can't be fetched again.
-func (p *Pulls) kinds(on engine.Signal) []engine.Reclaim {
-	return slices.DeleteFunc([]engine.Reclaim{engine.DeadContainers, engine.UnusedImages, engine.OldLogs}, func(kind engine.Reclaim) bool {
-		return kind == engine.DeadContainers && !p.node.Has(on, fsstats.ContainerFS)
-	})
-}
-
-func (p *Pulls) reclaimable(ctx context.Context, on engine.Signal) (bytes int64, _ error) {
-	for _, kind := range p.kinds(on) {
-		step, err := p.loop.Reclaimer.Plan(ctx, control.Target{Kind: kind, Signal: on, NeedBytes: garbage.Everything, Urgency: control.Pressure})
+func (p *Pulls) reclaimable(ctx context.Context, on control.PullDisk) (bytes int64, _ error) {
+	for _, t := range on.Targets() {
+		step, err := p.loop.Reclaimer.Plan(ctx, t)
 		if err != nil && !errors.Is(err, control.ErrTooEarly) {
 			return 0, err
 		}
 		for _, i := range step.Items {
 			bytes += *cmp.Or(i.ExpectedBytes, new(int64))
 		}
-		if kind != engine.DeadContainers || len(step.Items) == 0 {
+		if t.Kind != engine.DeadContainers || len(step.Items) == 0 {
 			continue
 		}
-		f, err := p.node.Filesystem(on)
+		f, err := p.node.Filesystem(on.Signal)
 		if err != nil {
 			return 0, err
 		}
@@ -241,12 +224,12 @@ func heldByDead(images []inventory.Image, dead []record.Item, filesystem string)
 	return bytes
 }
 
-func (p *Pulls) free(ctx context.Context, on engine.Signal, needBytes int64, why string) (bytes int64, _ error) {
-	for _, kind := range p.kinds(on) {
-		if bytes >= needBytes {
+func (p *Pulls) free(ctx context.Context, on control.PullDisk, needBytes int64, why string) (bytes int64, _ error) {
+	for _, t := range on.Targets() {
+		if t.NeedBytes = needBytes - bytes; t.NeedBytes <= 0 {
 			break
 		}
-		step, err := p.loop.ReclaimNow(ctx, control.Target{Kind: kind, Signal: on, NeedBytes: needBytes - bytes, Urgency: control.Pressure}, why)
+		step, err := p.loop.ReclaimNow(ctx, t, why)
 		if err != nil && !errors.Is(err, control.ErrTooEarly) && !errors.Is(err, ErrNotActing) { // a retry within seconds would not help
 			return bytes, err
 		}

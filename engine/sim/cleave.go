@@ -155,7 +155,7 @@ func (n *node) carryOut(a control.Action) control.Event {
 		return control.Observed{Input: n.observe(c.decider), Config: c.config, Images: c.policy, Since: c.since}
 	case control.CheckPulls:
 		pulling := slices.ContainsFunc(n.pods, func(p *pod) bool { return p.pulls != nil && !p.pulls.here })
-		return control.PullsChecked{Fit: pulling && n.diskOf(c.decider, a.Signal) == n.imagefs()}
+		return control.PullsChecked{Fit: pulling && n.pullDisk().Fits(a.Signal)}
 	case control.Plan:
 		return control.Planned{Step: n.plan(c.decider, a.Target)}
 	case control.Delete:

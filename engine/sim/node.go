@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/garbage"
 )
 
@@ -51,9 +52,9 @@ type image struct {
 	here bool
 	// partial is what has been downloaded of an unfinished pull.
 	partial bag
-	// found is the most that its pull has seen available since it had downloaded before. tooLittle is the room
-	// with which cleave last cancelled it.
-	found, before, tooLittle int64
+	// pull is what cleave knows of that pull, and cancelled when it last cancelled one.
+	pull      control.Pull
+	cancelled time.Time
 }
 
 type layer struct {
@@ -349,9 +350,6 @@ func (n *node) pull(p *pod) {
 		}
 		state := n.guard(p, img)
 		if state == pullDone {
-			state = n.roomFor(p, img)
-		}
-		if state == pullDone {
 			state = n.arrived(img)
 		}
 		switch state {
@@ -365,7 +363,7 @@ func (n *node) pull(p *pod) {
 		}
 		return
 	}
-	p.starting = false
+	p.starting, p.pulls = false, nil
 	n.updatePod(p)
 }
 
@@ -381,12 +379,7 @@ const (
 // layers replace the partial download.
 func (n *node) arrived(img *image) pullState {
 	rate := n.world.PullBytesPerSecond / ticksPerSecond
-	var missing int64
-	for _, l := range img.spec.Layers {
-		if have := n.layers[l.ID]; have == nil || have.images == 0 {
-			missing += l.Bytes
-		}
-	}
+	missing := img.partial.bytes + n.missing(img)
 	if rate > 0 && img.partial.bytes < missing {
 		got, _, ok := img.partial.on.take(min(rate, missing-img.partial.bytes), 0)
 		if img.partial.bytes += got; !ok {

@@ -14,6 +14,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
@@ -59,19 +60,19 @@ func start(t *testing.T, available, unused int64, registry []image, change func(
 	p := Parts{
 		Acts: func() bool { return true }, Log: zap.NewNop(), Runtime: n,
 		Exempt: func(pod *runtimeapi.PodSandboxConfig) bool { return pod.GetMetadata().GetName() == "critical" },
-		Disks: func(context.Context) ([]Disk, error) {
-			return []Disk{{
-				Signal: engine.ImageFSAvailable, Signals: []engine.Signal{engine.ImageFSAvailable}, Mountpoint: "/disk", Downloads: true, Layers: true, Guarded: true,
+		Disks: func(context.Context) ([]control.PullDisk, error) {
+			return []control.PullDisk{{
+				Signal: engine.ImageFSAvailable, Layout: engine.Dedicated, Mountpoint: "/disk", Downloads: true, Layers: true, Guarded: true,
 				Available: n.take(0) * mib, Hard: threshold * mib, Highest: threshold * mib, Margin: margin * mib,
 			}}, nil
 		},
 		Estimator: func(context.Context, time.Time) (inventory.Pulls, error) { return inventory.Pulls{Ratio: 2}, nil },
-		Reclaimable: func(context.Context, engine.Signal) (int64, error) {
+		Reclaimable: func(context.Context, control.PullDisk) (int64, error) {
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			return (n.unused - n.freed) * mib, nil
 		},
-		Free: func(_ context.Context, _ engine.Signal, need int64, _ string) (int64, error) {
+		Free: func(_ context.Context, _ control.PullDisk, need int64, _ string) (int64, error) {
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			some := min((need+mib-1)/mib, n.unused-n.freed)

@@ -1,11 +1,12 @@
-// Package pullroom keeps pulls from filling a disk (IGC-24). It has the order of things: when a
-// registry is asked, how pulls add up, and when one is refused or cancelled. Whenever a fact is
-// missing the pull goes on. Only agent and its packages may import it.
+// Package pullroom keeps pulls from filling a disk (IGC-24). It gathers the facts from registries,
+// containerd and the disks, and carries out what engine/control decides. Whenever a fact is missing
+// the pull goes on. Only agent and its packages may import it.
 package pullroom
 
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -18,6 +19,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
@@ -31,8 +33,6 @@ const (
 	fitsAfter = 7 * time.Second
 	// leaseWithin is how soon containerd has made a pull's lease, which is the first thing that it does.
 	leaseWithin = 10 * time.Second
-	// smallBytes is the most that a pull writes which is never stopped, such as that of a sandbox's image.
-	smallBytes = 4 << 20
 )
 
 // Runtime shows and discards what pulls write; [snapshot.Store] implements it.
@@ -50,15 +50,15 @@ type Parts struct {
 	Exempt func(*runtimeapi.PodSandboxConfig) bool
 	// Disks reads the filesystems, Estimator containerd's store, both anew. from is as in
 	// [inventory.Picture.Pulls].
-	Disks     func(context.Context) ([]Disk, error)
+	Disks     func(context.Context) ([]control.PullDisk, error)
 	Estimator func(ctx context.Context, from time.Time) (inventory.Pulls, error)
 	// Layers asks the registry. Without it, a pull's layers are known only once it runs.
 	Layers  func(context.Context, *runtimeapi.PullImageRequest) ([]inventory.PullLayer, error)
 	Runtime Runtime
 	// Reclaimable is the most that Free can free. It deletes nothing.
-	Reclaimable func(context.Context, engine.Signal) (bytes int64, _ error)
+	Reclaimable func(context.Context, control.PullDisk) (bytes int64, _ error)
 	// Free deletes for a need, and returns what that frees, now or soon.
-	Free func(ctx context.Context, on engine.Signal, needBytes int64, why string) (bytes int64, _ error)
+	Free func(ctx context.Context, on control.PullDisk, needBytes int64, why string) (bytes int64, _ error)
 	// Refused is told of each cancellation, and of a pod's first refusal. It must not block.
 	Refused func(Refusal)
 	Log     *zap.Logger
@@ -87,32 +87,24 @@ type pull struct {
 	pod               *runtimeapi.PodSandboxConfig
 	abort             chan<- error
 
-	// ordinary says that its pod has been found not to be exempt.
+	// ordinary says that its pod has been found not to be exempt. That outlasts a handover, which forgets all pods.
 	ordinary atomic.Bool
 
 	known // guarded by Guard.mu
-	// verdict is nil until it was judged before its start; guarded by Guard.turn.
-	verdict *verdict
-	// progress belongs to Run.
-	progress
+	// These say how it was judged before its start; guarded by Guard.turn. Room is made if it fits.
+	judged, fits bool
+	refusal      *control.PullRefusal
+	// stored has no lease until that is found. It belongs to Run.
+	stored snapshot.Pull
 }
 
 // known is what is known of a pull so far.
 type known struct {
+	control.Pull
 	// layers are nil while unknown.
 	layers []inventory.PullLayer
-	// earlier is the cancelled pull of these layers, if any.
-	earlier attempt
 	// began is when it is passed to containerd; zero before that.
 	began time.Time
-	// found is the most that each disk has had available since then, or since others were last found to
-	// fill it. The map is replaced, never changed.
-	found map[engine.Signal]int64
-	// least and likely are estimates of all that it writes.
-	least, likely inventory.PullSize
-	// exhaustedAt is when too little could last be deleted for it, and exhaustedOn where.
-	exhaustedAt time.Time
-	exhaustedOn engine.Signal
 	// rivalled says that another image of its repository began within leaseWithin of it. A lease names no
 	// tag, so only its layers can then show whose it is.
 	rivalled bool
@@ -151,7 +143,7 @@ func (g *Guard) Hold(ctx context.Context, request []byte, abort chan<- error) (e
 		refusal, err := g.prepare(ctx, p, &r)
 		if refusal != nil {
 			ended()
-			return nil, g.refuse(p, *refusal)
+			return nil, g.refuse(p, *refusal, false)
 		}
 		if err != nil && g.parts.Layers != nil {
 			g.parts.Log.Warn("making room for a pull failed, the pull goes on", zap.String("image", p.image), zap.Error(err))
@@ -162,17 +154,18 @@ func (g *Guard) Hold(ctx context.Context, request []byte, abort chan<- error) (e
 }
 
 // prepare finds a pull's layers if room is short, and then judges it and makes room.
-func (g *Guard) prepare(ctx context.Context, p *pull, r *runtimeapi.PullImageRequest) (*Refusal, error) {
+func (g *Guard) prepare(ctx context.Context, p *pull, r *runtimeapi.PullImageRequest) (*control.PullRefusal, error) {
 	disks, err := within(ctx, askLimit, g.parts.Disks)
 	if err != nil {
 		return nil, err
 	}
 	g.mu.Lock()
-	earlier, together := g.earlierLocked(p.image), int64(len(g.pulls))
-	p.found = risen(nil, disks)
+	maps.DeleteFunc(g.attempts, func(_ string, a attempt) bool { return time.Since(a.at) >= control.PullRememberedFor })
+	earlier, together := g.attempts[p.image], len(g.pulls)
+	p.Pull = p.Saw(disks...)
 	g.mu.Unlock()
 	layers := earlier.layers
-	if g.parts.Layers != nil && slices.ContainsFunc(disks, func(d Disk) bool { return !d.inodes() && d.Available-d.aim() < together*engine.AmpleBytes }) {
+	if g.parts.Layers != nil && slices.ContainsFunc(disks, func(d control.PullDisk) bool { return d.Tight(together) }) {
 		var asked []inventory.PullLayer
 		asked, err = within(ctx, askLimit, func(ctx context.Context) ([]inventory.PullLayer, error) { return g.parts.Layers(ctx, r) })
 		if err == nil && !slices.Equal(asked, layers) {
@@ -182,8 +175,8 @@ func (g *Guard) prepare(ctx context.Context, p *pull, r *runtimeapi.PullImageReq
 	if len(layers) == 0 {
 		return nil, err
 	}
-	g.change(func() { p.layers, p.earlier = layers, earlier })
-	refusal, err := within(ctx, Limit, func(ctx context.Context) (*Refusal, error) { return g.await(ctx, p) })
+	g.change(func() { p.layers, p.Earlier = layers, earlier.PullRefusal })
+	refusal, err := within(ctx, Limit, func(ctx context.Context) (*control.PullRefusal, error) { return g.await(ctx, p) })
 	g.change(func() { p.planned = err == nil && refusal == nil })
 	return refusal, err
 }
@@ -208,23 +201,32 @@ func (g *Guard) begin(p *pull) {
 // Fits reports whether a pull for which room was made is in progress or has just ended, and a signal's
 // filesystem is still above the line that was planned for.
 func (g *Guard) Fits(ctx context.Context, signal engine.Signal) bool {
-	planned := slices.ContainsFunc(g.now(), func(p seen) bool { return p.planned })
-	g.change(func() { planned = planned || time.Since(g.plannedEnded) < fitsAfter })
+	g.mu.Lock()
+	planned := time.Since(g.plannedEnded) < fitsAfter || slices.ContainsFunc(g.pulls, func(p *pull) bool { return p.planned && !p.cancelled })
+	g.mu.Unlock()
 	if !planned {
 		return false
 	}
 	disks, err := within(ctx, fitsLimit, g.parts.Disks)
-	return err == nil && slices.ContainsFunc(disks, func(d Disk) bool { return slices.Contains(d.Signals, signal) && d.Available >= d.aim() })
+	return err == nil && slices.ContainsFunc(disks, func(d control.PullDisk) bool { return d.Fits(signal) })
 }
 
-// now returns the pulls in progress that are not cancelled.
+// now returns the pulls in progress that are not cancelled. An image is exempt if any of its pods is.
 func (g *Guard) now() (out []seen) {
 	g.mu.Lock()
-	defer g.mu.Unlock()
 	for _, p := range g.pulls {
 		if !p.cancelled {
 			out = append(out, seen{p, p.known})
 		}
+	}
+	g.mu.Unlock()
+	for _, p := range out {
+		if !p.ordinary.Load() && !g.parts.Exempt(p.pod) {
+			p.ordinary.Store(true)
+		}
+	}
+	for i, p := range out {
+		out[i].Image, out[i].Exempt = p.image, slices.ContainsFunc(out, func(o seen) bool { return o.image == p.image && !o.ordinary.Load() })
 	}
 	return out
 }
@@ -235,25 +237,12 @@ func (g *Guard) change(do func()) {
 	do()
 }
 
-// exempt says whether an image is being pulled for a pod whose pulls are never stopped.
-func (g *Guard) exempt(image string, all []seen) bool {
-	return slices.ContainsFunc(all, func(p seen) bool { return p.image == image && g.podExempt(p.pull) })
-}
-
-// podExempt says whether a pull's pod is exempt. Once it is not, that holds even if the pod is forgotten, as all are
-// during a handover.
-func (g *Guard) podExempt(p *pull) bool {
-	if !p.ordinary.Load() && !g.parts.Exempt(p.pod) {
-		p.ordinary.Store(true)
-	}
-	return !p.ordinary.Load()
-}
-
-// risen returns found with each disk's present figure where that is higher.
-func risen(found map[engine.Signal]int64, disks []Disk) map[engine.Signal]int64 {
-	out := make(map[engine.Signal]int64, len(disks))
-	for _, d := range disks {
-		out[d.Signal] = max(found[d.Signal], d.Available)
+// running returns the facts of those pulls that have begun.
+func running(all []seen) (out []control.Pull) {
+	for _, p := range all {
+		if !p.began.IsZero() {
+			out = append(out, p.Pull)
+		}
 	}
 	return out
 }

@@ -14,14 +14,15 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
 // disks changes what a node says of its disk.
-func disks(change func(Disk) []Disk) func(*Parts) {
+func disks(change func(control.PullDisk) []control.PullDisk) func(*Parts) {
 	return func(p *Parts) {
 		read := p.Disks
-		p.Disks = func(ctx context.Context) ([]Disk, error) {
+		p.Disks = func(ctx context.Context) ([]control.PullDisk, error) {
 			all, err := read(ctx)
 			return change(all[0]), err
 		}
@@ -32,7 +33,7 @@ func disks(change func(Disk) []Disk) func(*Parts) {
 func slow(takes time.Duration) func(*Parts) {
 	return func(p *Parts) {
 		free := p.Free
-		p.Free = func(ctx context.Context, on engine.Signal, need int64, why string) (int64, error) {
+		p.Free = func(ctx context.Context, on control.PullDisk, need int64, why string) (int64, error) {
 			if !wait.For(ctx, takes, nil) {
 				return 0, ctx.Err()
 			}
@@ -42,9 +43,9 @@ func slow(takes time.Duration) func(*Parts) {
 }
 
 func soft(at int64) func(*Parts) {
-	return disks(func(d Disk) []Disk {
+	return disks(func(d control.PullDisk) []control.PullDisk {
 		d.Highest = at * mib
-		return []Disk{d}
+		return []control.PullDisk{d}
 	})
 }
 
@@ -93,22 +94,22 @@ func TestOnePull(t *testing.T) {
 		{name: "present already", image: image{"app", 0, 0}, available: 1, unused: 500, want: "pulled", lowest: 1},
 		{name: "panic", image: usual, available: 420, change: func(p *Parts) { p.Estimator = nil }, want: "pulled", lowest: 120},
 		{name: "disks unknown", image: usual, available: 250, want: "full", change: func(p *Parts) {
-			p.Disks = func(context.Context) ([]Disk, error) { return nil, os.ErrClosed }
+			p.Disks = func(context.Context) ([]control.PullDisk, error) { return nil, os.ErrClosed }
 		}},
 		{name: "garbage unknown", image: usual, available: 405, want: "pulled", lowest: 105, change: func(p *Parts) {
-			p.Free = func(context.Context, engine.Signal, int64, string) (int64, error) { return 0, os.ErrClosed }
-			p.Reclaimable = func(context.Context, engine.Signal) (int64, error) { return 0, os.ErrClosed }
+			p.Free = func(context.Context, control.PullDisk, int64, string) (int64, error) { return 0, os.ErrClosed }
+			p.Reclaimable = func(context.Context, control.PullDisk) (int64, error) { return 0, os.ErrClosed }
 		}},
-		{name: "a disk of images without a threshold", image: usual, available: 250, want: "full", change: disks(func(d Disk) []Disk {
+		{name: "a disk of images without a threshold", image: usual, available: 250, want: "full", change: disks(func(d control.PullDisk) []control.PullDisk {
 			d.Guarded, d.Hard, d.Highest = false, 0, 0
-			return []Disk{d}
+			return []control.PullDisk{d}
 		})},
-		{name: "a disk of pods without a threshold", image: usual, available: 250, want: "cancelled", lowest: 1, change: disks(func(d Disk) []Disk {
+		{name: "a disk of pods without a threshold", image: usual, available: 250, want: "cancelled", lowest: 1, change: disks(func(d control.PullDisk) []control.PullDisk {
 			d.Hard, d.Highest = 0, 0
-			return []Disk{d}
+			return []control.PullDisk{d}
 		})},
-		{name: "two disks, and space comes late", image: usual, available: 999, unused: 500, want: "pulled", freed: 180 + 1, lowest: 699, change: disks(func(Disk) []Disk {
-			return []Disk{
+		{name: "two disks, and space comes late", image: usual, available: 999, unused: 500, want: "pulled", freed: 180 + 1, lowest: 699, change: disks(func(control.PullDisk) []control.PullDisk {
+			return []control.PullDisk{
 				{Signal: engine.ImageFSAvailable, Layers: true, Available: 20 * mib}, {Signal: engine.NodeFSAvailable, Downloads: true, Available: 100 * mib, Margin: mib},
 			}
 		})},
@@ -186,7 +187,7 @@ func TestRetries(t *testing.T) {
 		{name: "a little more room", then: func(n *node) { n.take(-10) }, want: "refused"},
 		{name: "clearly more room", then: func(n *node) { n.take(-100) }, want: "pulled"},
 		{name: "more to delete", then: func(n *node) { n.unused = 500 }, want: "pulled", freed: 70},
-		{name: "forgotten", then: func(*node) { <-time.After(rememberedFor) }, want: "cancelled"},
+		{name: "forgotten", then: func(*node) { <-time.After(control.PullRememberedFor) }, want: "cancelled"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()

@@ -2,7 +2,6 @@ package pullroom
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -11,15 +10,13 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/cleave-cri/cleave/agent/page"
-	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
 const (
 	// shownFor is how long a refusal is shown: the kubelet's retries are at most 5 min apart.
 	shownFor = 10 * time.Minute
-	// rememberedFor is how long a cancelled pull is remembered: its tag may be moved to a smaller image.
-	rememberedFor = 30 * time.Minute
 	// maxKept bounds the refusals, and the cancelled pulls.
 	maxKept = 256
 )
@@ -69,9 +66,7 @@ func (r Refusal) String() string {
 type attempt struct {
 	at     time.Time
 	layers []inventory.PullLayer
-	// tooLittle is what it had written to a disk, which was not all; 0 if an estimate ended the pull.
-	on        engine.Signal
-	tooLittle int64
+	control.PullRefusal
 }
 
 // Refusals returns the recent refusals of images that were not let through since, the newest last.
@@ -83,8 +78,8 @@ func (g *Guard) Refusals() []Refusal {
 
 // refuse notes and reports that a pull does not fit, and returns the caller's answer. Repeated refusals of
 // a pod's retries are reported once.
-func (g *Guard) refuse(p *pull, r Refusal) error {
-	r.At, r.Image = time.Now(), p.image
+func (g *Guard) refuse(p *pull, why control.PullRefusal, cancelled bool) error {
+	r := Refusal{At: time.Now(), Image: p.image, Cancelled: cancelled, Mountpoint: why.On.Mountpoint, Need: why.Need, Room: why.Room, Inodes: why.On.Inodes()}
 	if m := p.pod.GetMetadata(); m.GetName() != "" {
 		r.Pod, r.UID = m.GetNamespace()+"/"+m.GetName(), m.GetUid()
 	}
@@ -102,20 +97,4 @@ func (g *Guard) refuse(p *pull, r Refusal) error {
 		g.parts.Refused(r)
 	}
 	return status.Error(codes.ResourceExhausted, "cleave: "+r.String())
-}
-
-// rememberLocked keeps an attempt for the next pulls of its image.
-func (g *Guard) rememberLocked(image string, a attempt) {
-	maps.DeleteFunc(g.attempts, func(_ string, old attempt) bool { return a.at.Sub(old.at) >= rememberedFor })
-	if _, known := g.attempts[image]; known || len(g.attempts) < maxKept {
-		g.attempts[image] = a
-	}
-}
-
-// earlierLocked is the last cancelled pull of an image; zero if there is none.
-func (g *Guard) earlierLocked(image string) attempt {
-	if a := g.attempts[image]; time.Since(a.at) < rememberedFor {
-		return a
-	}
-	return attempt{}
 }

@@ -5,22 +5,15 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
 // rounds bounds the estimates for one pull: a deleted image may have had layers that it needs.
 const rounds = 3
 
-// verdict is what the estimates say of a pull.
-type verdict struct {
-	// refusal is set if it can't fit.
-	refusal *Refusal
-	// unsure says that it probably does not fit, so that nothing is deleted for its estimate.
-	unsure bool
-}
-
 // inTurn calls do while no other pull is judged.
-func (g *Guard) inTurn(ctx context.Context, do func() (*Refusal, error)) (*Refusal, error) {
+func (g *Guard) inTurn(ctx context.Context, do func() (*control.PullRefusal, error)) (*control.PullRefusal, error) {
 	select {
 	case g.turn <- struct{}{}:
 		defer func() { <-g.turn }()
@@ -31,15 +24,12 @@ func (g *Guard) inTurn(ctx context.Context, do func() (*Refusal, error)) (*Refus
 }
 
 // await makes room for all pulls that wait, unless another one has done so for p.
-func (g *Guard) await(ctx context.Context, p *pull) (*Refusal, error) {
-	return g.inTurn(ctx, func() (_ *Refusal, err error) {
-		if p.verdict == nil {
+func (g *Guard) await(ctx context.Context, p *pull) (*control.PullRefusal, error) {
+	return g.inTurn(ctx, func() (_ *control.PullRefusal, err error) {
+		if !p.judged {
 			err = g.makeRoom(ctx, g.now())
 		}
-		if p.verdict == nil {
-			return nil, err
-		}
-		return p.verdict.refusal, err
+		return p.refusal, err
 	})
 }
 
@@ -58,15 +48,15 @@ func (g *Guard) makeRoom(ctx context.Context, all []seen) error {
 	var layers []inventory.PullLayer
 	why := ""
 	for _, p := range all {
-		if p.verdict == nil && p.layers != nil && p.began.IsZero() {
-			if p.verdict, err = g.judge(ctx, p, all, store, disks); err != nil {
+		if !p.judged && p.layers != nil && p.began.IsZero() {
+			if p.refusal, p.fits, err = g.judge(ctx, p, all, store, disks); err != nil {
 				return err
 			}
-			if v := p.verdict; v.refusal == nil && !v.unsure && store.Missing(p.layers).UnpackBytes > 0 {
+			if p.judged = true; p.fits && store.Missing(p.layers).UnpackBytes > 0 {
 				why = "(before the pull of " + p.image + ")"
 			}
 		}
-		if v := p.verdict; v != nil && v.refusal == nil && !v.unsure {
+		if p.fits {
 			layers = append(layers, p.layers...)
 		}
 	}
@@ -82,20 +72,16 @@ func (g *Guard) makeRoom(ctx context.Context, all []seen) error {
 }
 
 // free frees what is needed on each disk, adds that to its figures, and says whether it was any.
-func (g *Guard) free(ctx context.Context, disks []Disk, missing inventory.PullSize, why string) (some bool, _ error) {
+func (g *Guard) free(ctx context.Context, disks []control.PullDisk, missing inventory.PullSize, why string) (some bool, _ error) {
 	for i := range disks {
 		d := &disks[i]
-		need := d.of(missing)
-		if need == 0 {
-			continue
-		}
 		if some { // a deleted image has freed space on both disks
 			if err := g.rise(ctx, d); err != nil {
 				return false, err
 			}
 		}
-		if lacks := need + d.aim() - d.Available; lacks > 0 {
-			freed, err := g.parts.Free(ctx, d.Signal, lacks, why)
+		if lacks := d.Lacks(control.PullSize(missing)); lacks > 0 {
+			freed, err := g.parts.Free(ctx, *d, lacks, why)
 			if err != nil {
 				return false, err
 			}
@@ -106,59 +92,29 @@ func (g *Guard) free(ctx context.Context, disks []Disk, missing inventory.PullSi
 }
 
 // rise takes a disk's present figure if that is higher.
-func (g *Guard) rise(ctx context.Context, d *Disk) error {
+func (g *Guard) rise(ctx context.Context, d *control.PullDisk) error {
 	now, err := g.parts.Disks(ctx)
-	if i := slices.IndexFunc(now, func(other Disk) bool { return other.Signal == d.Signal }); i >= 0 {
+	if i := slices.IndexFunc(now, func(other control.PullDisk) bool { return other.Signal == d.Signal }); i >= 0 {
 		d.Available = max(d.Available, now[i].Available)
 	}
 	return err
 }
 
-// judge compares a pull with the room that it would have alone, once all is reclaimed that can be.
-func (g *Guard) judge(ctx context.Context, p seen, all []seen, store inventory.Pulls, disks []Disk) (*verdict, error) {
-	least, likely := store.Least().Missing(p.layers), store.Missing(p.layers)
-	g.change(func() { p.pull.least, p.pull.likely = least, likely })
-	v := &verdict{}
-	if likely.UnpackBytes == 0 {
-		return v, nil // it is present
-	}
-	for i := range disks {
-		d, tooLittle := &disks[i], int64(0)
-		if p.earlier.on == d.Signal {
-			tooLittle = p.earlier.tooLittle
-		}
-		need := max(d.of(least), tooLittle+tooLittle/10) // a retry is worth it only with clearly more room
-		want := max(need, d.of(likely))
-		room, err := g.roomFor(ctx, want, d, all)
-		if err != nil {
-			return nil, err
-		}
-		small := tooLittle == 0 && need <= smallBytes
-		if need > room && !small && !g.exempt(p.image, all) {
-			return &verdict{refusal: &Refusal{Mountpoint: d.Mountpoint, Inodes: d.inodes(), Need: max(d.of(least), tooLittle), Room: room}}, nil
-		}
-		v.unsure = v.unsure || want > room
-	}
-	return v, nil
-}
-
-// roomFor is the room on a disk before the running pulls took theirs. If that is less than wanted, it
-// includes what can be reclaimed.
-func (g *Guard) roomFor(ctx context.Context, want int64, d *Disk, all []seen) (int64, error) {
-	found := d.Available
-	for _, p := range all {
-		if !p.began.IsZero() {
-			found = max(found, p.found[d.Signal])
+// judge has a pull judged by its layers. What can be deleted is looked up only where it matters.
+func (g *Guard) judge(ctx context.Context, p seen, all []seen, store inventory.Pulls, disks []control.PullDisk) (_ *control.PullRefusal, fits bool, err error) {
+	p.Least, p.Likely = control.PullSize(store.Least().Missing(p.layers)), control.PullSize(store.Missing(p.layers))
+	g.change(func() { p.pull.Least, p.pull.Likely = p.Least, p.Likely })
+	_, short := control.JudgePull(p.Pull, running(all), disks)
+	for _, i := range short {
+		if d := &disks[i]; !d.Inodes() { // how many inodes a deletion frees is not known
+			if d.Reclaimable, err = g.parts.Reclaimable(ctx, *d); err == nil {
+				err = g.rise(ctx, d) // what was deleted meanwhile is in neither figure
+			}
+			if err != nil {
+				return nil, false, err
+			}
 		}
 	}
-	room := d.room(found)
-	if want <= room || d.inodes() { // how many inodes a deletion frees is not known
-		return room, nil
-	}
-	more, err := g.parts.Reclaimable(ctx, d.Signal)
-	if err != nil {
-		return 0, err
-	}
-	err = g.rise(ctx, d) // what was deleted meanwhile is in neither figure
-	return max(room, d.room(max(found, d.Available)+more)), err
+	refusal, short := control.JudgePull(p.Pull, running(all), disks)
+	return refusal, short == nil, nil
 }

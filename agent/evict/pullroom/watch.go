@@ -1,9 +1,7 @@
 package pullroom
 
 import (
-	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -13,6 +11,7 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
@@ -24,31 +23,15 @@ const (
 	fastestBytes        = 2 << 30
 	// speedOver is how long a disk's speed is measured, and the time between two searches for leases.
 	speedOver = 100 * time.Millisecond
-	// stopTime is how long a pull may go on writing after the poll that cancels it.
-	stopTime = 250 * time.Millisecond
-	// blameShare: pulls fill a disk if they have written one part in so many of what it has lost. xfs
-	// allocates up to twice what a growing file has.
-	blameShare = 3
-	// exhaustedFor is how long a disk is not searched again on which too little could be deleted.
-	exhaustedFor = 10 * time.Second
 	// retryRest follows a deletion that has failed. What a pull has left is tried discardTries times.
 	retryRest, discardTries = time.Second, 3
 )
-
-// progress is what a pull has done in containerd's store.
-type progress struct {
-	// stored has no lease until that is found.
-	stored  snapshot.Pull
-	written inventory.PullSize
-	// before is what it had written to each disk when others were last found to fill it.
-	before map[engine.Signal]int64
-}
 
 // watcher is the state of [Guard.Run].
 type watcher struct {
 	*Guard
 	// last are the disks at lastAt, and speed is what each lost a second before that.
-	last   []Disk
+	last   []control.PullDisk
 	lastAt time.Time
 	speed  map[engine.Signal]int64
 	// problem is the last one that was logged.
@@ -78,9 +61,6 @@ func (g *Guard) Run(ctx context.Context) {
 			rest, w.last, w.problem = time.Hour, nil, ""
 			continue
 		}
-		for _, p := range all {
-			g.podExempt(p.pull) // while the pods are known
-		}
 		if rest = pollMost; !g.parts.Acts() {
 			continue
 		}
@@ -103,13 +83,11 @@ func (w *watcher) poll(ctx context.Context, all []seen) (rest time.Duration, _ e
 	}
 	w.change(func() {
 		for i, p := range all {
-			p.pull.found = risen(p.found, disks)
-			all[i].found = p.pull.found
+			p.pull.Pull, all[i].Pull = p.pull.Saw(disks...), p.Saw(disks...)
 		}
 	})
-	due := w.measure(disks)
-	near := slices.ContainsFunc(disks, func(d Disk) bool { return !d.inodes() && d.Available-d.aim() < engine.AmpleBytes })
-	if due && near || slices.ContainsFunc(disks, func(d Disk) bool { return atLine(all, d) }) {
+	due, pulls := w.measure(disks), running(all)
+	if slices.ContainsFunc(disks, func(d control.PullDisk) bool { return due && d.Tight(1) || d.AtLine(pulls...) }) {
 		judging, err := w.findLeases(ctx, all)
 		if err != nil {
 			return 0, err
@@ -118,43 +96,37 @@ func (w *watcher) poll(ctx context.Context, all []seen) (rest time.Duration, _ e
 	}
 	rest = pollMost
 	for _, d := range disks {
-		if d.Guarded && !d.inodes() {
-			rest = min(rest, time.Duration(float64(d.Available-d.aim())/fastestBytes*float64(time.Second)))
+		if d.Speed = w.speed[d.Signal]; d.Guarded && !d.Inodes() {
+			rest = min(rest, time.Duration(float64(d.Spare())/fastestBytes*float64(time.Second)))
 		}
-		if !atLine(all, d) {
+		if !d.AtLine(pulls...) {
 			continue
 		}
-		// At half of the line nothing is waited for: pods would soon be unable to write.
-		urgent := slices.ContainsFunc(all, func(p seen) bool { return d.Available-w.ahead(d) < d.line(p.found[d.Signal])/2 })
-		if busy && !urgent {
+		if !d.Due(pulls, busy) {
 			return pollLeast, nil
 		}
-		cause, err := w.cause(ctx, all, d)
-		switch {
-		case err != nil:
+		if err := w.measurePulls(ctx, all, pulls); err != nil {
 			return 0, err
-		case cause == nil:
-			continue
-		case urgent || cause.exhaustedOn == d.Signal && time.Since(cause.exhaustedAt) < exhaustedFor:
-			w.stop(ctx, all, *cause, d)
+		}
+		v := control.WatchPulls(time.Now(), pulls, d, disks)
+		for _, i := range v.StartOver {
+			w.change(func() { all[i].pull.Pull = all[i].pull.StartOver(d) })
+		}
+		switch {
+		case v.Cancel != nil:
+			w.stop(ctx, all, all[v.Cause], *v.Cancel)
+		case v.FreeBytes > 0:
+			w.start(func() { w.reclaim(ctx, all[v.Cause].pull, d, v) })
 		default:
-			w.reclaim(ctx, cause.pull, d, disks)
+			continue
 		}
 		return pollLeast, nil
 	}
 	return max(rest, pollLeast), nil
 }
 
-// ahead is what a disk loses until a pull has stopped.
-func (w *watcher) ahead(d Disk) int64 { return w.speed[d.Signal] / int64(time.Second/stopTime) }
-
-// atLine says whether a disk is below the line of any pull.
-func atLine(all []seen, d Disk) bool {
-	return d.Guarded && slices.ContainsFunc(all, func(p seen) bool { return p.atLine(d) })
-}
-
 // measure updates the disks' speeds if that is due, and says whether it was.
-func (w *watcher) measure(disks []Disk) bool {
+func (w *watcher) measure(disks []control.PullDisk) bool {
 	since := time.Since(w.lastAt)
 	if w.last != nil && since < speedOver {
 		return false
@@ -169,8 +141,6 @@ func (w *watcher) measure(disks []Disk) bool {
 	return true
 }
 
-func (p seen) atLine(d Disk) bool { return d.Available < d.line(p.found[d.Signal]) }
-
 // soonAfter says whether the time of a lease suits a pull's.
 func soonAfter(made, began time.Time) bool {
 	return !made.Before(began) && made.Sub(began) < leaseWithin
@@ -179,21 +149,17 @@ func soonAfter(made, began time.Time) bool {
 // findLeases gives each new lease to its pull where there is no doubt about that. It has that pull judged
 // if it was not before its start, and says whether there is such a one.
 func (w *watcher) findLeases(ctx context.Context, all []seen) (judging bool, _ error) {
-	if !slices.ContainsFunc(all, func(p seen) bool { return p.stored.Lease == "" && (!p.rivalled || p.layers != nil) }) {
+	open := slices.DeleteFunc(slices.Clone(all), func(p seen) bool { return p.stored.Lease != "" || p.rivalled && p.layers == nil })
+	if len(open) == 0 {
 		return false, nil
 	}
-	var taken []string
-	var began []time.Time
+	taken := map[string]bool{}
 	for _, p := range all {
-		if p.stored.Lease == "" {
-			began = append(began, p.began)
-		} else {
-			taken = append(taken, p.stored.Lease)
-		}
+		taken[p.stored.Lease] = true
 	}
 	stored, err := within(ctx, askLimit, func(ctx context.Context) ([]snapshot.Pull, error) {
 		return w.parts.Runtime.Pulls(ctx, func(lease string, made time.Time) bool {
-			return !slices.Contains(taken, lease) && slices.ContainsFunc(began, func(t time.Time) bool { return soonAfter(made, t) })
+			return !taken[lease] && slices.ContainsFunc(open, func(p seen) bool { return soonAfter(made, p.began) })
 		})
 	})
 	w.change(func() { // a rival may have begun meanwhile
@@ -211,7 +177,7 @@ func (w *watcher) findLeases(ctx context.Context, all []seen) (judging bool, _ e
 		}
 		owner := &all[i]
 		if owner.stored = s; !slices.Equal(owner.layers, s.Layers) {
-			owner.layers, owner.earlier, judging = s.Layers, attempt{}, true
+			owner.layers, owner.Earlier, judging = s.Layers, control.PullRefusal{}, true
 			w.change(func() { owner.pull.layers = s.Layers })
 			p := *owner
 			w.start(func() { w.judgeRunning(ctx, p, s) })
@@ -222,141 +188,85 @@ func (w *watcher) findLeases(ctx context.Context, all []seen) (judging bool, _ e
 
 // judgeRunning cancels a pull whose manifest shows that it can't fit, before anything is deleted for it.
 func (g *Guard) judgeRunning(ctx context.Context, p seen, stored snapshot.Pull) {
-	refusal, err := within(ctx, Limit, func(ctx context.Context) (*Refusal, error) {
+	refusal, err := within(ctx, Limit, func(ctx context.Context) (*control.PullRefusal, error) {
 		disks, err := g.parts.Disks(ctx)
 		if err != nil {
 			return nil, err
 		}
 		// Most pulls fit even if all their layers are new, and need no reading of the store.
-		most := inventory.Most().Missing(p.layers)
-		if !slices.ContainsFunc(disks, func(d Disk) bool { return d.of(most) > d.room(d.Available) }) {
+		most := control.Pull{Likely: control.PullSize(inventory.Most().Missing(p.layers))}
+		if _, short := control.JudgePull(most, nil, disks); short == nil {
 			return nil, nil
 		}
-		return g.inTurn(ctx, func() (*Refusal, error) {
+		return g.inTurn(ctx, func() (*control.PullRefusal, error) {
 			store, err := g.parts.Estimator(ctx, stored.Began)
 			if err != nil {
 				return nil, err
 			}
-			v, err := g.judge(ctx, p, g.now(), store, disks)
-			if err != nil {
-				return nil, err
-			}
-			return v.refusal, nil
+			all := g.now() // an exempt pod may have asked for the image meanwhile
+			p.Exempt = slices.ContainsFunc(all, func(o seen) bool { return o.image == p.image && o.Exempt })
+			refusal, _, err := g.judge(ctx, p, all, store, disks)
+			return refusal, err
 		})
 	})
 	if err != nil && ctx.Err() == nil {
 		g.parts.Log.Debug("the size of a pull is unknown, it goes on", zap.String("image", p.image), zap.Error(err))
 	}
-	if refusal != nil && g.parts.Acts() && g.cancel(p.pull, *refusal, attempt{layers: p.layers}) {
+	if refusal != nil && g.parts.Acts() && g.cancel(p.pull, *refusal, p.layers) {
 		g.discard(ctx, p.image, stored)
 	}
 }
 
-// cause returns the largest pull if pulls are what takes a disk to its line; otherwise nil. Close to the hard
-// threshold, a pull with too many files to be measured in time is taken for the cause.
-func (w *watcher) cause(ctx context.Context, all []seen, d Disk) (*seen, error) {
-	var largest, unmeasured *seen
-	var written int64
-	size := func(p *seen) int64 { return max(d.of(p.written), d.of(p.likely)) }
-	counted := map[string]bool{}
-	for i := range all {
-		p := &all[i]
-		if p.stored.Lease == "" || w.exempt(p.image, all) {
-			continue
-		}
-		stored := p.stored
-		now, err := within(ctx, askLimit, func(ctx context.Context) (inventory.PullSize, error) { return w.parts.Runtime.Written(ctx, stored) })
-		if err != nil {
-			return nil, err
-		}
-		if now.Partial {
-			unmeasured = p
-		}
-		if p.written = now; d.of(now) == 0 {
-			continue
-		}
-		if !counted[p.image] {
-			counted[p.image] = true
-			written += d.of(now) - p.before[d.Signal]
-		}
-		small := !d.inodes() && max(d.of(now), d.of(p.least)) <= smallBytes
-		if !small && (largest == nil || size(p) > size(largest)) {
-			largest = p
+// measurePulls notes what each pull has written that may be stopped.
+func (w *watcher) measurePulls(ctx context.Context, all []seen, pulls []control.Pull) error {
+	for i, p := range all {
+		if stored := p.stored; stored.Lease != "" && !pulls[i].Exempt {
+			written, err := within(ctx, askLimit, func(ctx context.Context) (inventory.PullSize, error) { return w.parts.Runtime.Written(ctx, stored) })
+			if err != nil {
+				return err
+			}
+			pulls[i].Written = control.PullSize(written)
+			w.change(func() { p.pull.Written = pulls[i].Written })
 		}
 	}
-	if largest == nil || written*blameShare < largest.found[d.Signal]-d.Available {
-		switch {
-		case unmeasured == nil:
-			w.startOver(slices.DeleteFunc(slices.Clone(all), func(p seen) bool { return !p.atLine(d) }), d)
-		case unmeasured.atLine(d) && d.Available-w.ahead(d) < d.Hard+d.Margin/4:
-			return unmeasured, nil
-		}
-		return nil, nil
-	}
-	if !largest.atLine(d) {
-		return nil, nil
-	}
-	return largest, nil
+	return nil
 }
 
-// reclaim begins to delete for a pull that has reached its line. The controller does so only moments before
-// the threshold, which is too late for it.
-func (w *watcher) reclaim(ctx context.Context, p *pull, d Disk, disks []Disk) {
-	on, need := d.Signal, max(d.aim()+w.ahead(d)-d.Available, 1)
-	if i := slices.IndexFunc(disks, func(d Disk) bool { return d.Layers }); d.inodes() && i >= 0 {
-		on, need = disks[i].Signal, disks[i].Margin // how many inodes a deletion frees shows only afterwards
-	}
-	w.start(func() {
-		freed, err := within(ctx, Limit, func(ctx context.Context) (int64, error) {
-			return w.parts.Free(ctx, on, need, "(during the pull of "+p.image+")")
-		})
-		if err != nil {
-			w.parts.Log.Debug("making room for a pull failed, the pull goes on", zap.String("image", p.image), zap.Error(err))
-			wait.For(ctx, retryRest, nil)
-		} else if freed < need {
-			w.change(func() { p.exhaustedOn, p.exhaustedAt = d.Signal, time.Now() })
-		}
+// reclaim deletes for a pull that has reached its line on d.
+func (g *Guard) reclaim(ctx context.Context, p *pull, d control.PullDisk, v control.PullVerdict) {
+	freed, err := within(ctx, Limit, func(ctx context.Context) (int64, error) {
+		return g.parts.Free(ctx, v.FreeOn, v.FreeBytes, "(during the pull of "+p.image+")")
 	})
+	if err != nil {
+		g.parts.Log.Debug("making room for a pull failed, the pull goes on", zap.String("image", p.image), zap.Error(err))
+		wait.For(ctx, retryRest, nil)
+	} else if freed < v.FreeBytes {
+		g.change(func() { p.Pull = p.Exhausted(d, time.Now()) })
+	}
 }
 
 // stop cancels all pulls of the image that has taken a disk to its line.
-func (w *watcher) stop(ctx context.Context, all []seen, largest seen, d Disk) {
-	written := d.of(largest.written)
-	room := max(0, written+d.Available-d.line(largest.found[d.Signal]))
-	refusal := Refusal{Mountpoint: d.Mountpoint, Inodes: d.inodes(), Need: max(d.of(largest.least), written), Room: room}
+func (w *watcher) stop(ctx context.Context, all []seen, cause seen, r control.PullRefusal) {
 	for _, p := range all {
-		if stored := p.stored; p.image == largest.image && w.cancel(p.pull, refusal, attempt{layers: largest.layers, on: d.Signal, tooLittle: written}) && stored.Lease != "" {
+		if stored := p.stored; p.image == cause.image && w.cancel(p.pull, r, cause.layers) && stored.Lease != "" {
 			w.start(func() { w.discard(ctx, p.image, stored) })
 		}
 	}
-	w.startOver(all, d) // the others go on while its space comes back
 	clear(w.speed)
 }
 
-// startOver treats pulls as if they began now, as far as one disk is concerned.
-func (w *watcher) startOver(pulls []seen, d Disk) {
-	for _, p := range pulls {
-		if p.before == nil {
-			p.before = map[engine.Signal]int64{}
-		}
-		p.before[d.Signal] = d.of(p.written)
-		found := maps.Clone(p.found)
-		found[d.Signal] = d.Available
-		w.change(func() { p.pull.found = found })
-	}
-}
-
 // cancel ends a pull and remembers it, and says whether it was still running.
-func (g *Guard) cancel(p *pull, r Refusal, a attempt) (running bool) {
-	a.at, r.Cancelled = time.Now(), true
+func (g *Guard) cancel(p *pull, r control.PullRefusal, layers []inventory.PullLayer) (running bool) {
 	g.change(func() {
 		if running = !p.cancelled && slices.Contains(g.pulls, p); running {
 			p.cancelled = true
-			g.rememberLocked(p.image, a)
+			if delete(g.attempts, p.image); len(g.attempts) < maxKept {
+				g.attempts[p.image] = attempt{at: time.Now(), layers: layers, PullRefusal: r}
+			}
 		}
 	})
 	if running {
-		p.abort <- g.refuse(p, r)
+		p.abort <- g.refuse(p, r, true)
 	}
 	return running
 }
@@ -372,5 +282,5 @@ func (g *Guard) discard(ctx context.Context, image string, stored snapshot.Pull)
 			return
 		}
 	}
-	g.parts.Log.Warn("deleting a cancelled pull's data failed; containerd keeps it for a day", zap.String("image", image), zap.Error(cmp.Or(err, ctx.Err())))
+	g.parts.Log.Warn("deleting a cancelled pull's data failed; containerd keeps it for a day", zap.String("image", image), zap.Error(err))
 }
