@@ -332,6 +332,7 @@ func (a *agent) serve(ctx context.Context, inherited *handover.Inheritance) erro
 		removed = removeFiles(a.sockets())
 	}
 	if a.reclaim != nil {
+		a.reclaim.waits.Stop()
 		a.reclaim.pulls.Drain()
 	}
 	endWork()

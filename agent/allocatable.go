@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -38,7 +37,7 @@ func Allocatable(ctx context.Context, cfg config.Config, kubeconfig string) (all
 	}
 	in := allocatable.Input{Settings: allocatableSettings(s)}
 	var unknown []string
-	if in.MemoryBytes, in.HugePagesBytes, err = nodeMemory("/"); err != nil {
+	if in.MemoryBytes, in.HugePagesBytes, err = cgroup.MachineMemory("/"); err != nil {
 		return allocatable.Report{}, err
 	}
 	if in.Filesystems, err = nodeFilesystems(ctx, cfg, s); err != nil {
@@ -67,48 +66,6 @@ func allocatableSettings(s kubelet.Settings) allocatable.Settings {
 		IgnoreEviction: s.AllocatableIgnoresEviction.Value, Enforce: s.EnforceNodeAllocatable.Value,
 		KubeCgroup: s.KubeReservedCgroup.Value, SystemCgroup: s.SystemReservedCgroup.Value,
 	}
-}
-
-// nodeMemory is the machine's memory and the part of it that is huge pages, as cAdvisor reads them:
-// MemTotal of /proc/meminfo in KiB, and the pools of all sizes.
-func nodeMemory(root string) (total, huge uint64, _ error) {
-	text, err := os.ReadFile(filepath.Join(root, "proc/meminfo"))
-	if err != nil {
-		return 0, 0, fmt.Errorf("read how much memory there is: %w", err)
-	}
-	for line := range bytes.Lines(text) {
-		words := strings.Fields(string(line))
-		if len(words) < 2 || words[0] != "MemTotal:" {
-			continue
-		}
-		if total, err = strconv.ParseUint(words[1], 10, 54); err != nil {
-			return 0, 0, fmt.Errorf("read how much memory there is: %w", err)
-		}
-	}
-	if total == 0 {
-		return 0, 0, errors.New("read how much memory there is: /proc/meminfo does not say")
-	}
-	pools, err := filepath.Glob(filepath.Join(root, "sys/kernel/mm/hugepages/hugepages-*kB"))
-	if err != nil {
-		return 0, 0, err
-	}
-	for _, pool := range pools {
-		name := strings.TrimSuffix(strings.TrimPrefix(filepath.Base(pool), "hugepages-"), "kB")
-		size, err := strconv.ParseUint(name, 10, 32)
-		if err != nil {
-			continue
-		}
-		text, err := os.ReadFile(filepath.Join(pool, "nr_hugepages"))
-		if err != nil {
-			return 0, 0, fmt.Errorf("read how many huge pages there are: %w", err)
-		}
-		count, err := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 32)
-		if err != nil {
-			return 0, 0, fmt.Errorf("read how many huge pages there are: %w", err)
-		}
-		huge += size * count << 10
-	}
-	return total << 10, huge, nil
 }
 
 // nodeFilesystems are the filesystems of nodefs, imagefs and containerfs, each once.
@@ -193,15 +150,8 @@ func amountsOf(list corev1.ResourceList) *allocatable.Amounts {
 // lookAtCgroups reads the cgroups of pods and daemons, and the daemons' usage.
 func lookAtCgroups(ctx context.Context, cfg config.Config, s kubelet.Settings, in *allocatable.Input) {
 	r := cgroup.System()
-	driver := s.CgroupDriver.Value
-	in.Pods = r.Read(cgroup.Pods(driver, s.CgroupRoot.Value))
-	if in.Pods.Exists != nil && !*in.Pods.Exists {
-		// Since 1.36 the kubelet uses the runtime's cgroup driver, whatever is configured.
-		other := map[bool]string{true: "cgroupfs", false: "systemd"}[driver == "systemd"]
-		if c := r.Read(cgroup.Pods(other, s.CgroupRoot.Value)); c.Exists != nil && *c.Exists {
-			in.Pods, driver = c, other
-		}
-	}
+	var driver string
+	in.Pods, driver = r.ReadPods(s.CgroupDriver.Value, s.CgroupRoot.Value)
 	named := func(path string) *allocatable.Cgroup {
 		if path == "" {
 			return nil

@@ -11,6 +11,7 @@ import (
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/kube/allocatable"
+	"github.com/cleave-cri/cleave/kube/allocatable/cgroup"
 )
 
 // writerIn returns a function that writes a file below root, with its folders.
@@ -33,7 +34,7 @@ func TestNodeMemory(t *testing.T) {
 	write := writerIn(t, root)
 	expect := func(total, huge uint64, ok bool) {
 		t.Helper()
-		gotTotal, gotHuge, err := nodeMemory(root)
+		gotTotal, gotHuge, err := cgroup.MachineMemory(root)
 		if gotTotal != total || gotHuge != huge || (err == nil) != ok {
 			t.Errorf("%d, %d, %v; want %d, %d", gotTotal, gotHuge, err, total, huge)
 		}

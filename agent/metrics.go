@@ -154,6 +154,7 @@ func proxyValues(c proxy.Counters) *web.Proxy {
 func reclaimValues(s *view.ReclaimStatus, now time.Time) *web.Reclaim {
 	v := &web.Reclaim{
 		Decisions: map[string]int64{}, Evictions: map[string]int64{}, EvictionsFailed: s.Counts.EvictionsFailed, Forecast: map[string]float64{}, Blind: s.Problem != "", Paused: s.Paused != "",
+		Waits: s.KubeletWaits.Results, WaitSeconds: s.KubeletWaits.Seconds, Waiting: s.KubeletWaits.Waiting,
 	}
 	for outcome, n := range s.Counts.Outcomes {
 		v.Decisions[string(outcome)] = n

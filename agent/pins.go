@@ -74,11 +74,8 @@ func (p *pins) Configure(c *proxy.Config) {
 		p.unpullable.refresh()
 		return nil, nil
 	})
-	if c.Gates == nil {
-		c.Gates = map[string]proxy.GateFunc{}
-	}
-	c.Gates[runtimeapi.ImageService_ListImages_FullMethodName] = p.refresh
-	c.Gates[runtimeapi.ImageService_StreamImages_FullMethodName] = p.refresh
+	c.Gate(runtimeapi.ImageService_ListImages_FullMethodName, p.refresh)
+	c.Gate(runtimeapi.ImageService_StreamImages_FullMethodName, p.refresh)
 }
 
 func (p *pins) pinned(id string, names []string) bool {

@@ -22,6 +22,7 @@ import (
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/kubeletwait"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy"
 	"github.com/cleave-cri/cleave/proxy/imagelock"
@@ -40,6 +41,7 @@ type reclaiming struct {
 	pods      *evict.PodEvictor
 	admission *evict.Admission
 	pulls     *evict.Pulls
+	waits     *kubeletwait.Gate
 	messenger *messenger
 	history   *historyKeeper
 	// survey brings the next survey of the node's containers forward.
@@ -76,7 +78,13 @@ func (a *agent) openReclaim(c *proxy.Config, store *snapshot.Cache) {
 	}
 	maps.Copy(c.Holds, locks.Holds())
 	r.pulls = evict.NewPulls(cfg, r.loop, n, store, a.upstream, snapshotterOf(cfg), func(p pullroom.Refusal) { r.history.note(view.RefusedEvent(p)) })
+	r.waits = kubeletwait.New(kubeletwait.Parts{
+		Kubelet: n.Settings, Relief: r.loop.Relief, Poll: n.Poll,
+		Headroom: func() error { return kubeletwait.Headroom(node.KubeletOn(n.Settings(), n.State().Layout)) },
+		Ended:    func(o kubeletwait.Outcome) { r.history.note(o.Event()) },
+	})
 	if cfg.Mode != config.ModeObserve {
+		r.waits.Configure(c)
 		r.pulls.Configure(c)
 	}
 	r.admission = evict.NewAdmission(cfg, r.loop, r.pods, a.startedAt)

@@ -29,7 +29,7 @@ func (r *reclaiming) status() *view.ReclaimStatus {
 	s, pause := view.ReclaimOf(r.loop.Status()), r.loop.Pause.State()
 	pause.Starting = false // it is over in moments, and nobody has asked for it
 	s.Paused, s.ReportsOnly, s.Kube = view.PauseReason(pause), !r.evicts(), r.messenger.reporter.Load().Status()
-	s.RefusedPulls = r.pulls.Refusals()
+	s.RefusedPulls, s.KubeletWaits = r.pulls.Refusals(), r.waits.Counts()
 	if err := r.unavailable(); err != nil {
 		s.Problem = err.Error()
 	}

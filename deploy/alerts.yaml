@@ -106,7 +106,8 @@ groups:
           summary: Answers of {{ $labels.method }} on {{ $labels.instance }} go through uncorrected
           description: The kubelet gets containerd's own figures, which are wrong on more than one disk. cleave status has the reasons.
       - alert: CleaveRuntimeAway
-        expr: sum by (instance) (rate(cleave_proxy_calls_total{code="Unavailable"}[5m])) > 0.1 * sum by (instance) (rate(cleave_proxy_calls_total[5m]))
+        # cleave itself fails ImageFsInfo after the kubelet has waited.
+        expr: sum by (instance) (rate(cleave_proxy_calls_total{code="Unavailable", method!="ImageFsInfo"}[5m])) > 0.1 * sum by (instance) (rate(cleave_proxy_calls_total[5m]))
         for: 2m
         labels: {severity: critical}
         annotations:

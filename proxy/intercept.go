@@ -28,7 +28,8 @@ type RequestFunc func(ctx context.Context, request []byte) ([]byte, error)
 
 // GateFunc delays a call until it may be made, at most for [GateLimit], when ctx is done. Its error
 // is the answer: code and message of a grpc status are passed on, any other error becomes
-// Unavailable. After a panic the call passes, and that is counted.
+// Unavailable. After a panic the call passes, and that is counted. [h2relay.OriginOf] tells the
+// caller from ctx.
 type GateFunc func(ctx context.Context) error
 
 // HoldFunc delays a call until it may be made, like a [GateFunc], depending on its request, which

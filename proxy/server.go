@@ -75,6 +75,22 @@ type Config struct {
 	Log *zap.Logger
 }
 
+// Gate sets the gate of a method.
+func (c *Config) Gate(method string, fn GateFunc) {
+	if c.Gates == nil {
+		c.Gates = map[string]GateFunc{}
+	}
+	c.Gates[method] = fn
+}
+
+// Limit sets a method's entry of HoldLimits.
+func (c *Config) Limit(method string, limit time.Duration) {
+	if c.HoldLimits == nil {
+		c.HoldLimits = map[string]time.Duration{}
+	}
+	c.HoldLimits[method] = limit
+}
+
 // Server is a transparent proxy. Create it with [New], run [Server.Serve], end
 // it with [Server.Drain].
 type Server struct {

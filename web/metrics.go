@@ -317,6 +317,16 @@ func ofReclaim() []metric {
 		of(metric{kind: counter, name: "cleave_evictions_total", labels: []string{"reason"}, help: "Evicted pods, by signal or limit."}, func(r *Reclaim, put putter) {
 			putEach(put, r.Evictions)
 		}),
+		of(metric{kind: counter, name: "cleave_kubelet_wait_seconds_total", help: "Time that the kubelet's calls of ImageFsInfo have waited for cleave to end a shortage."}, func(r *Reclaim, put putter) {
+			put.value(r.WaitSeconds)
+		}),
+		of(metric{kind: gauge, name: "cleave_kubelet_waiting", help: "Calls of the kubelet that are waiting for cleave to end a shortage."}, func(r *Reclaim, put putter) {
+			put.value(float64(r.Waiting))
+		}),
+		of(metric{
+			kind: counter, name: "cleave_kubelet_waits_total", labels: []string{"result"},
+			help: "Calls of the kubelet that waited or were failed for a shortage, by result: relieved, unable, urgent, timeout, stopped or cancelled.",
+		}, func(r *Reclaim, put putter) { putEach(put, r.Waits) }),
 		of(metric{
 			kind: gauge, name: "cleave_forecast_seconds", labels: []string{"signal"},
 			help: "Seconds until a hard threshold of cleave is met at the current rate; missing if the value does not fall, or for more than a day.",

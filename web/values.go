@@ -134,6 +134,11 @@ type Reclaim struct {
 	Blind bool
 	// Paused says that nothing is deleted and no pod evicted, because an operator has paused it.
 	Paused bool
+	// Waits count the kubelet's calls that have waited or were failed, by result. WaitSeconds is their
+	// total duration, and Waiting how many wait now.
+	Waits       map[string]int64
+	WaitSeconds float64
+	Waiting     int
 	// Records count what was written to the flight recorder, by result; nil while another process
 	// records.
 	Records map[string]uint64

@@ -98,7 +98,7 @@ func full() Values {
 		},
 		Reclaim: &Reclaim{
 			Decisions: map[string]int64{"calm": 10, "pressure": 1}, Deletions: []Deletion{{"images", "GAP-25", 2, 1, 100, 90}},
-			Evictions: map[string]int64{"nodefs.available": 1}, EvictionsFailed: 0, Forecast: map[string]float64{"imagefs.available": 30}, Records: map[string]uint64{"written": 2, "dropped": 0, "failed": 0},
+			Evictions: map[string]int64{"nodefs.available": 1}, Waits: map[string]int64{"relieved": 2}, WaitSeconds: 4.5, Waiting: 1, EvictionsFailed: 0, Forecast: map[string]float64{"imagefs.available": 30}, Records: map[string]uint64{"written": 2, "dropped": 0, "failed": 0},
 		},
 		Survey: &Survey{Entries: map[string]int64{"first": 100, "refresh": 5}, Seconds: new(0.5), AgeSeconds: new(3.0)},
 	}
@@ -151,6 +151,9 @@ cleave_kubelet_problems 0
 cleave_kubelet_summary_right 1
 cleave_kubelet_told_split 0
 cleave_kubelet_unmeasured_containers 0
+cleave_kubelet_wait_seconds_total 4.5
+cleave_kubelet_waiting 1
+cleave_kubelet_waits_total{result="relieved"} 2
 cleave_pod_empty_dir_bytes{namespace="default",pod="web",uid="u1"} 3
 cleave_pod_held_bytes{namespace="default",pod="web",uid="u1"} 17
 cleave_pod_held_bytes{namespace="default",pod="web",uid="u2"} 17

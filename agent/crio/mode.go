@@ -299,10 +299,8 @@ func (m *Mode) Configure(c *proxy.Config) {
 		c.Interceptors[method] = proxy.Chain(c.Interceptors[method], fn)
 	}
 	// Without the plugin a container would never be measured by the kubelet (KSS-6).
-	c.Gates = map[string]proxy.GateFunc{
-		runtimeapi.RuntimeService_CreateContainer_FullMethodName: m.plugin.Wait,
-		runtimeapi.RuntimeService_RestorePod_FullMethodName:      m.plugin.Wait,
-	}
+	c.Gate(runtimeapi.RuntimeService_CreateContainer_FullMethodName, m.plugin.Wait)
+	c.Gate(runtimeapi.RuntimeService_RestorePod_FullMethodName, m.plugin.Wait)
 }
 
 // ModeStatus is the state of mode crio: the disks that were reported to the kubelet, and whether it

@@ -85,6 +85,7 @@ type Loop struct {
 	events chan control.Event
 	// running says that this process acts, and not its predecessor or successor.
 	running atomic.Bool
+	relief  atomic.Pointer[control.Relief]
 
 	mu     sync.Mutex
 	status Status // guarded by mu
@@ -96,6 +97,14 @@ func NewLoop(p Parts) *Loop {
 		Parts: p, events: make(chan control.Event),
 		deleteLock: semaphore.NewWeighted(1), collectLock: semaphore.NewWeighted(1), sweepLock: semaphore.NewWeighted(1),
 	}
+}
+
+// Relief is what the controller is doing about shortages; zero while it may not act. It does not block.
+func (l *Loop) Relief() control.Relief {
+	if r := l.relief.Load(); r != nil && l.MayAct() == nil {
+		return *r
+	}
+	return control.Relief{}
 }
 
 // driver is the state of [Loop.Run].
@@ -172,6 +181,7 @@ func (d *driver) release() {
 func (d *driver) step(ctx context.Context, e control.Event) (answer control.Event) {
 	var actions []control.Action
 	d.state, actions = control.Step(d.state, time.Now(), e)
+	d.relief.Store(new(d.state.Relief()))
 	if d.holdsCollect && !d.state.Collecting() {
 		d.holdsCollect = false
 		d.collectLock.Release(1)

@@ -76,7 +76,7 @@ func NewPulls(cfg config.Config, loop *Loop, n node.Live, pictures reclaim.Pictu
 func (p *Pulls) Configure(c *proxy.Config) {
 	const method = runtimeapi.ImageService_PullImage_FullMethodName
 	c.Watches = map[string]proxy.WatchFunc{method: p.Hold}
-	c.HoldLimits = map[string]time.Duration{method: pullroom.Limit}
+	c.Limit(method, pullroom.Limit)
 }
 
 // Drain is called before the loop ends. If pulls are stopped now, those in flight still are afterwards: a

@@ -9,6 +9,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/kubeletwait"
 )
 
 // PausePath begins and ends a pause: a [PauseRequest], answered with a [Paused].
@@ -82,7 +83,7 @@ func PauseEvent(p evict.PauseState, now time.Time) explain.Event {
 }
 
 // InHistory says whether the history keeps an event: a deletion, an eviction and what its pod had,
-// a refused pull, or a change of the pause.
+// a refused pull, a wait of the kubelet, or a change of the pause.
 func InHistory(e explain.Event) bool {
-	return e.Marked() || e.What == explain.Held || e.What == eventRefused || e.What == eventPause
+	return e.Marked() || e.What == explain.Held || e.What == eventRefused || e.What == eventPause || e.What == kubeletwait.EventKind
 }

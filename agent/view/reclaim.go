@@ -12,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/kubeletwait"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/report"
 )
@@ -57,6 +58,8 @@ type ReclaimStatus struct {
 	Coming []engine.Coming `json:"coming,omitempty"`
 	// Counts are those since the start.
 	Counts evict.Counts `json:"counts"`
+	// KubeletWaits count how often the kubelet has waited for cleave since the start.
+	KubeletWaits kubeletwait.Counts `json:"kubeletWaits,omitzero"`
 	// LeftOut are the pods that are not ranked, and so never evicted, each with the reason; at most
 	// shownPods of them, and LeftOutCount all.
 	LeftOut      []string `json:"leftOut,omitempty"`
@@ -144,6 +147,9 @@ func (s *ReclaimStatus) Write(out *page.Writer, now time.Time) {
 		if s.ReportsOnly {
 			out.Printf("  %s\n", reportsOnly)
 		}
+	}
+	if waits := s.KubeletWaits.String(); waits != "" {
+		out.Printf("  waits of the kubelet: %s\n", waits)
 	}
 	if s.Paused != "" {
 		out.Printf("! Reclaim: nothing is deleted, no pod is evicted: paused %s\n", s.Paused)

@@ -200,6 +200,7 @@ func trials() map[string]trial {
 			fires: `cleave_proxy_calls_total{instance="n1",method="Version",code="OK"} 100x60
   cleave_proxy_calls_total{instance="n1",method="Version",code="Unavailable"} 0+60x60`,
 			silent: `cleave_proxy_calls_total{instance="n1",method="Version",code="OK"} 0+600x60
+  cleave_proxy_calls_total{instance="n1",method="ImageFsInfo",code="Unavailable"} 0+100x60
   cleave_proxy_calls_total{instance="n1",method="Version",code="Unavailable"} 0+1x60`,
 			says: "on n1",
 		},

@@ -67,6 +67,10 @@ type options struct {
 	account bool
 	// audit makes the API server log every request.
 	audit bool
+	// binary is cleave's program; empty means the usual one.
+	binary string
+	// prepare, unless nil, is called before the kubelet starts.
+	prepare func(context.Context, *cluster)
 }
 
 // programs are the paths of the node's programs.
@@ -134,7 +138,7 @@ func (c *cluster) launch(ctx context.Context, t *testing.T, run *cleanup.Run, o 
 	}
 	c.node, err = node.Start(ctx, run, node.Options{
 		Containerd: p.containerd, Shim: p.shim,
-		Cleave: os.Getenv(cleaveEnv), Disks: disks,
+		Cleave: cmp.Or(o.binary, os.Getenv(cleaveEnv)), Disks: disks,
 		Configure: func(cfg *config.Config, disks map[string]*disk.Disk) {
 			cfg.Mode = cmp.Or(o.mode, config.ModeCRIO)
 			cfg.Filesystems.NodeFS = filepath.Join(disks[kubelets].Path(), "kubelet")
@@ -176,6 +180,9 @@ func (c *cluster) launch(ctx context.Context, t *testing.T, run *cleanup.Run, o 
 	})
 	if err != nil {
 		return err
+	}
+	if o.prepare != nil {
+		o.prepare(ctx, c)
 	}
 	return c.kubelet.Start(ctx)
 }

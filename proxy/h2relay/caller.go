@@ -24,6 +24,7 @@ import (
 type caller struct {
 	relay *Relay
 	conn  net.Conn
+	pid   int
 	in    *input
 	out   *output
 	loops sync.WaitGroup
@@ -165,6 +166,7 @@ func bareCaller(r *Relay, conn net.Conn) *caller {
 	c := &caller{
 		relay:        r,
 		conn:         conn,
+		pid:          pidOf(conn),
 		in:           newInput(conn),
 		out:          newOutput(conn),
 		window:       initialWindow,

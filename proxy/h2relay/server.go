@@ -180,7 +180,8 @@ func (s *server) begin(st *stream, fields []hpack.HeaderField) bool {
 	var ctx context.Context
 	if st.interceptor != nil {
 		st.answerRoom = int64(c.streamWindow)
-		ctx, st.cancel = context.WithCancel(c.done)
+		from := Origin{PID: c.pid, Timeout: parseTimeout(valueOf(fields, "grpc-timeout"))}
+		ctx, st.cancel = context.WithCancel(context.WithValue(c.done, originKey{}, from))
 	}
 	end := st.callerDone
 	c.mu.Unlock()

@@ -1,5 +1,6 @@
 // Package cgroup reads the memory limit and usage of a cgroup from the kernel, in both cgroup
-// versions. It imports kube/allocatable for the value; agent may import it. It changes nothing.
+// versions. It imports kube/allocatable for the value; agent and internal/kubeletwait may import it.
+// It changes nothing.
 package cgroup
 
 import (
@@ -29,6 +30,12 @@ type Reader struct {
 
 // System is the reader for this machine.
 func System() Reader { return Reader{Unified: cgroups.Mode() == cgroups.Unified} }
+
+// At is the reader for a mount point, which may be that of another mount namespace.
+func At(mount string) Reader {
+	_, err := os.Stat(filepath.Join(mount, "cgroup.controllers"))
+	return Reader{Mount: mount, Unified: err == nil}
+}
 
 func (r Reader) mount() string { return cmp.Or(r.Mount, "/sys/fs/cgroup") }
 
@@ -63,6 +70,19 @@ func (r Reader) Read(name string) *allocatable.Cgroup {
 	return out
 }
 
+// ReadPods reads the cgroup of all pods, and returns the driver that made it: since 1.36 the kubelet
+// uses the runtime's, whatever is configured.
+func (r Reader) ReadPods(configured, root string) (_ *allocatable.Cgroup, driver string) {
+	pods := r.Read(Pods(configured, root))
+	if pods.Exists != nil && !*pods.Exists {
+		other := map[bool]string{true: "cgroupfs", false: "systemd"}[configured == "systemd"]
+		if c := r.Read(Pods(other, root)); c.Exists != nil && *c.Exists {
+			return c, other
+		}
+	}
+	return pods, configured
+}
+
 // unlimited is the value that version 1 shows without a limit: the largest multiple of a page of 64
 // KiB in an int64 or more. Version 2 shows "max", which the library turns into the largest number.
 const unlimited = math.MaxInt64 - 64<<10 + 1
@@ -83,9 +103,15 @@ func (r Reader) memory(name string) (limit, used uint64, _ error) {
 			return 0, 0, errNoMemory
 		}
 		m2 := stat.GetMemory()
+		if name == "/" && m2.GetUsage() == 0 { // the machine's root has only memory.stat
+			if m2.Usage, m2.UsageLimit = m2.GetAnon()+m2.GetFile(), unlimited; m2.GetUsage() == 0 {
+				return 0, 0, errNoMemory
+			}
+		}
 		return m2.GetUsageLimit(), m2.GetUsage() - min(m2.GetUsage(), m2.GetInactiveFile()), nil
 	}
-	only := func() ([]cgroup1.Subsystem, error) { return []cgroup1.Subsystem{cgroup1.NewMemory(r.mount())}, nil }
+	memory := cgroup1.NewMemory(r.mount(), cgroup1.IgnoreModules("memsw", "kmem", "kmem.tcp")) // a kernel may lack their files
+	only := func() ([]cgroup1.Subsystem, error) { return []cgroup1.Subsystem{memory}, nil }
 	c, err := cgroup1.Load(cgroup1.StaticPath(name), cgroup1.WithHierarchy(only))
 	if err != nil {
 		return 0, 0, err
