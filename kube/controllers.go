@@ -65,6 +65,20 @@ func (m *wireMeta) controllers() []Controller {
 	return out
 }
 
+// SeriesOf names the series of which a Job is one run, by its name and the creation of a pod; empty if there is none.
+// A node may not read Jobs, so only those that a CronJob has scheduled are known to be its own. Other numbered Jobs
+// merely look alike.
+func SeriesOf(namespace, job string, created time.Time) (name string, scheduled bool) {
+	switch i := strings.LastIndexByte(job, '-'); {
+	case i <= 0 || strings.Trim(job[i+1:], "0123456789") != "":
+		return "", false
+	case isSchedule(job[i+1:], created):
+		return "CronJob " + namespace + "/" + job[:i], true
+	default:
+		return "Jobs " + namespace + "/" + job[:i] + "-*", false
+	}
+}
+
 // isSchedule says whether a text is a time in minutes since 1970 for which a pod may have been
 // created: a yearly Job can be a year late.
 func isSchedule(text string, created time.Time) bool {

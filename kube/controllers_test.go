@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 )
@@ -62,6 +63,51 @@ func TestRestartPolicy(t *testing.T) {
 	} {
 		if got := decodePod(t, "", spec).RestartPolicy; got != want {
 			t.Errorf("%s: %q, want %q", spec, got, want)
+		}
+	}
+}
+
+func TestSeriesOf(t *testing.T) {
+	t.Parallel()
+	for job, want := range map[string]string{"backup-29539440": "CronJob n/backup", "backup-7": "Jobs n/backup-*", "backup-now": "", "backup": "", "": ""} {
+		if got, scheduled := SeriesOf("n", job, time.Unix(60*29539440, 0)); got != want || scheduled != strings.HasPrefix(want, "CronJob") {
+			t.Errorf("%q: %q, scheduled: %t; want %q", job, got, scheduled, want)
+		}
+	}
+}
+
+func TestPinned(t *testing.T) {
+	t.Parallel()
+	const (
+		owner    = `,"ownerReferences":[{"kind":%q,"controller":true}]`
+		template = `,"managedFields":[{"fieldsV1":{"f:metadata":{"f:generateName":{}},"f:spec":{%q:{}}}}]`
+	)
+	term := func(key, operator, values string) string {
+		return fmt.Sprintf(`{"matchExpressions":[{"key":%q,"operator":%q,"values":[%s]}]}`, key, operator, values)
+	}
+	affinity := func(terms ...string) string {
+		return `"affinity":{"nodeAffinity":{"requiredDuringSchedulingIgnoredDuringExecution":{"nodeSelectorTerms":[` + strings.Join(terms, ",") + `]}}}`
+	}
+	here := term(corev1.LabelHostname, "In", `"a"`)
+	for _, tc := range []struct {
+		name, meta, spec string
+		want             bool
+	}{
+		{"of a DaemonSet", fmt.Sprintf(owner, "DaemonSet"), "", true},
+		{"of a ReplicaSet", fmt.Sprintf(owner, "ReplicaSet"), "", false},
+		{"nodeName from the template", fmt.Sprintf(template, "f:nodeName"), `"nodeName":"a"`, true},
+		{"nodeName from the scheduler", fmt.Sprintf(template, "f:containers"), `"nodeName":"a"`, false},
+		{"a selector of the hostname", "", `"nodeSelector":{"kubernetes.io/hostname":"a"}`, true},
+		{"a selector of a zone", "", `"nodeSelector":{"zone":"a"}`, false},
+		{"affinity to the hostname", "", affinity(here), true},
+		{"affinity to the name", "", affinity(`{"matchFields":[{"key":"metadata.name","operator":"In","values":["a"]}]}`), true},
+		{"or to a zone", "", affinity(here, term("zone", "In", `"a"`)), false},
+		{"or to another node", "", affinity(here, term(corev1.LabelHostname, "In", `"b"`)), false},
+		{"to two nodes", "", affinity(term(corev1.LabelHostname, "In", `"a","b"`)), false},
+		{"to all but one", "", affinity(term(corev1.LabelHostname, "NotIn", `"b"`)), false},
+	} {
+		if got := decodePod(t, tc.meta, tc.spec).Pinned; got != tc.want {
+			t.Errorf("%s: %t, want %t", tc.name, got, tc.want)
 		}
 	}
 }

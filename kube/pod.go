@@ -24,7 +24,8 @@ type Pod struct {
 	// RestartPolicy is the pod's, empty if unknown. It is OnFailure in place of Never if a container
 	// has rules of its own by which it restarts.
 	RestartPolicy corev1.RestartPolicy
-	// Pinned says that the pod selects its node by name.
+	// Pinned says that the pod's specification allows only this node: it is a DaemonSet's, or names the
+	// node in its template's nodeName, its selector or its required affinity.
 	Pinned bool
 	// Priority is nil if none is set, which counts as 0 (RANK-10).
 	Priority *int32

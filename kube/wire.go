@@ -53,6 +53,7 @@ type wireMeta struct {
 	DeletionTimestamp *string                 `json:"deletionTimestamp"`
 	Annotations       wireAnnotations         `json:"annotations"`
 	OwnerReferences   []metav1.OwnerReference `json:"ownerReferences"`
+	Managers          []wireManager           `json:"managedFields"`
 }
 
 // wireLabels are the labels that matter, of a pod or of its node selector.
@@ -85,6 +86,7 @@ func (a *wireAnnotations) UnmarshalJSON(data []byte) error {
 type wireSpec struct {
 	NodeName       string               `json:"nodeName"`
 	NodeSelector   wireLabels           `json:"nodeSelector"`
+	Affinity       wireAffinity         `json:"affinity"`
 	RestartPolicy  corev1.RestartPolicy `json:"restartPolicy"`
 	Priority       *int32               `json:"priority"`
 	PriorityClass  string               `json:"priorityClassName"`
@@ -296,7 +298,7 @@ func (p *wirePod) pod(source string) (*Pod, error) {
 	m := &p.Metadata
 	out := &Pod{
 		UID: m.UID, APIUID: m.UID, Namespace: m.Namespace, Name: m.Name,
-		Owner: m.owner(), Controllers: m.controllers(), RestartPolicy: p.Spec.restartPolicy(), Pinned: p.Spec.NodeSelector.Hostname != "",
+		Owner: m.owner(), Controllers: m.controllers(), RestartPolicy: p.Spec.restartPolicy(), Pinned: p.pinned(),
 		Marked: p.Status.disruption().Reason == DisruptionReason, Priority: p.Spec.Priority, GraceSeconds: p.Spec.Grace,
 		QoS: p.Status.QoS, Phase: p.Status.Phase, Evicted: p.Status.evicted(), OverLimit: p.Status.overLimit(), Terminating: m.DeletionTimestamp != nil,
 		ToleratesDiskPressure: slices.ContainsFunc(p.Spec.Tolerations, wireToleration.diskPressure),
