@@ -9,6 +9,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/kube"
 )
 
 // lookups are what each node state looks up in a survey.
@@ -23,6 +24,41 @@ type lookups struct {
 	ended map[string]bool
 	// volumes are the local volumes, by path.
 	volumes map[string]*volume
+	// authors are the pods of sandboxes, by UID.
+	authors map[string]author
+}
+
+// author is a pod as the writer of data that outlasts it.
+type author struct {
+	Owner
+	// workload is its CronJob, or else its controller; empty if it has none, or that is not known.
+	workload string
+	// series has its data once it has ended; empty unless it is one of several runs.
+	series string
+}
+
+func (l *lookups) runs(uid string) bool { return l.pods[uid] != nil && !l.ended[uid] }
+
+// authorOf is the owner of what some authors have written, and its workload if they have only one. Those that run have
+// taken over from those that have ended.
+func (l *lookups) authorOf(list []author, otherwise string) (_ Owner, workload string) {
+	ended := func(a author) bool { return a.UID != "" && !l.runs(a.UID) }
+	if running := slices.DeleteFunc(slices.Clone(list), ended); len(running) > 0 {
+		list = running
+	}
+	var all []Owner
+	for _, a := range list {
+		if workload = a.workload; ended(a) {
+			if a.Owner = (Owner{Name: cmp.Or(a.series, a.String()+" (gone)")}); a.series != "" && a.series != workload {
+				workload = ""
+			}
+		}
+		all = append(all, a.Owner)
+	}
+	if slices.ContainsFunc(list, func(a author) bool { return a.workload != workload }) {
+		workload = ""
+	}
+	return oneOf(all, otherwise), workload
 }
 
 // lookUp returns a survey's lookups. One that has ended has them ready.
@@ -34,6 +70,14 @@ func (s *survey) lookUp() *lookups {
 	out.volumes = make(map[string]*volume, len(s.host.volumes))
 	for _, v := range s.host.volumes {
 		out.volumes[v.path] = v
+	}
+	out.authors = make(map[string]author, len(s.workloads.Sandboxes))
+	for _, sandbox := range s.workloads.Sandboxes {
+		a, scheduled := author{Owner: *out.pods[sandbox.ID], workload: s.host.controllers[sandbox.UID]}, false
+		if a.series, scheduled = kube.SeriesOf(sandbox.Namespace, sandbox.Job, sandbox.CreatedAt); scheduled {
+			a.workload = a.series
+		}
+		out.authors[sandbox.UID] = a
 	}
 	for i := range s.layers {
 		l := &s.layers[i]
@@ -164,10 +208,14 @@ func (l *lookups) ownerOf(kind index.Kind, id string) *Owner {
 	case owners.Runtime:
 		return runtimeOwner
 	case owners.Volume, owners.WholeVolume:
+		var users []author
 		if v := l.volumes[id]; v != nil {
-			return new(oneOf(slices.Clone(v.writers), id))
+			for _, pod := range v.writers {
+				users = append(users, l.authors[pod.UID])
+			}
 		}
-		return &Owner{Name: id}
+		owner, _ := l.authorOf(users, id)
+		return &owner
 	case owners.Container, owners.Sandbox, owners.Pod:
 		if pod := l.pods[id]; pod != nil && pod.Name != "" {
 			return pod

@@ -41,8 +41,8 @@ const (
 	HolderUnknown = "unknown writer"
 	// HolderNone is what no known owner has.
 	HolderNone = "no owner"
-	// OnlyReads follows the name of a pod that keeps deleted files of the host open for reading.
-	OnlyReads = " (only reads)"
+	// AndOthers follows the name of a pod whose deleted files other pods have open, too.
+	AndOthers = " and other pods"
 )
 
 // HeldPart is a part of what a holder uses.

@@ -22,8 +22,8 @@ type Host struct {
 	Mounts fsstats.MountTable
 	// HostPaths are the folders that containers may write to, except for volumes.
 	HostPaths []HostPath
-	// mountedAt are the paths at which each container has hostPaths, also read-only ones.
-	mountedAt map[string][]string
+	// controllers are those of the pods, by UID, as far as they are known.
+	controllers map[string]string
 	// volumes are the persistent volumes on this node's disks.
 	volumes []*volume
 	// imageVolumes are the folders of the volumes that images declare, each with its path in its
@@ -69,10 +69,16 @@ func (h Host) Alone(p HostPath) bool {
 		!slices.ContainsFunc(h.owned, func(owned fsstats.Spot) bool { return owned.Within(p.Spot) || p.Spot.Within(owned) })
 }
 
-// onlyReads says whether a container only reads a file of the host that it has open under a name. Such a
-// file is not the container's: others may have it open too, and then no eviction frees it.
-func (h Host) onlyReads(container, name string, forWriting bool) bool {
-	return !forWriting && slices.ContainsFunc(h.mountedAt[container], func(at string) bool { return fsstats.Within(name, at) })
+// pins says whether a pod has claimed a folder of this node's disks, which no other node can mount. A volume with a
+// filesystem to itself may be a cloud disk, and an ephemeral one ends with its pod.
+func (h Host) pins(p *kube.Pod) bool {
+	for _, claim := range p.Claims {
+		local := func(v *volume) bool { return !v.whole && v.claim == p.Namespace+"/"+claim }
+		if !strings.HasPrefix(claim, p.Name+"-") && slices.ContainsFunc(h.volumes, local) {
+			return true
+		}
+	}
+	return false
 }
 
 // InContainer translates a path below a container's folder of image volumes to the path that the
@@ -105,8 +111,9 @@ type volume struct {
 type containerMounts struct {
 	// spec has all of them. It never changes.
 	spec []specMount
-	// claims are the pod's, once they are known. They are kept because pods may be watched only on demand.
-	claims map[kube.MountPoint]string
+	// claims and controller are the pod's, once they are known. They are kept because pods may be watched only on demand.
+	claims     map[kube.MountPoint]string
+	controller string
 	// imageVolumes and others can take space outside of the pod's folder.
 	imageVolumes []specMount
 	others       []hostMount
@@ -158,7 +165,7 @@ func (l *hostLister) mounts(ctx context.Context, pods string, each func(int, fun
 
 // list finds the volumes and hostPaths of a survey's containers.
 func (l *hostLister) list(ctx context.Context, s *survey, m mounts) (h Host) {
-	h = Host{Root: m.root, Mounts: m.host, imageVolumes: map[string][]specMount{}, mountedAt: map[string][]string{}}
+	h = Host{Root: m.root, Mounts: m.host, imageVolumes: map[string][]specMount{}, controllers: map[string]string{}}
 	for _, p := range s.folders.Pods {
 		for _, v := range p.Volumes {
 			if mount, ok := m.ofVolume(v.Path); ok && onDisk(mount) && h.volumeAt(mount.Spot()) == nil && (v.Source != "" || mount.Root == "/") {
@@ -176,9 +183,10 @@ func (l *hostLister) list(ctx context.Context, s *survey, m mounts) (h Host) {
 		if len(mounted.imageVolumes) > 0 {
 			h.imageVolumes[c.ID] = mounted.imageVolumes
 		}
-		if known, ok := view.Pod(pod.UID, pod.Namespace, pod.Name); ok && len(known.Pod.Claims) > 0 {
-			mounted.claims = known.Pod.Claims
+		if known, ok := view.Pod(pod.UID, pod.Namespace, pod.Name); ok {
+			mounted.claims, mounted.controller = known.Pod.Claims, known.Pod.Owner
 		}
+		h.controllers[pod.UID] = mounted.controller
 		for _, mount := range mounted.others {
 			h.add(c, pod, mount, mounted.claims[kube.MountPoint{Container: c.Name, Path: mount.at}])
 		}
@@ -203,7 +211,7 @@ func (h *Host) add(c Container, pod Owner, m hostMount, claim string) {
 		} else if claim != "" {
 			v = &volume{path: m.source, spot: m.spot}
 		} else {
-			if h.mountedAt[c.ID] = append(h.mountedAt[c.ID], m.at); m.writable {
+			if m.writable {
 				h.HostPaths = append(h.HostPaths, HostPath{Container: c, Pod: pod, Path: m.source, At: m.at, Spot: m.spot})
 			}
 			return

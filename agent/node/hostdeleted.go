@@ -18,10 +18,9 @@ type deletedFiles struct {
 	largest []KnownUsage
 }
 
-// deletedOn finds the deleted files on a disk that processes of the host have open, and those in hostPaths
-// that containers only read. A file that several have open counts once: for a container that writes it, else
-// for the host's oldest process, which passed it on, else for a container that reads it.
-func (t *tracker) deletedOn(ctx context.Context, host Host, disk writes.Disk, ofHost []int) map[writes.Writer]deletedFiles {
+// deletedOn finds the deleted files on a disk that no single pod's end frees. Each counts once: for the host's oldest
+// process that has it open, which passed it on, else for the first of the containers of several pods.
+func deletedOn(ctx context.Context, disk writes.Disk, containers []orphan.Holder, ofHost []int) map[writes.Writer]deletedFiles {
 	pids := map[writes.Writer][]int{}
 	for _, pid := range ofHost {
 		if w := writes.WriterOf(pid); w.Container == "" {
@@ -30,15 +29,10 @@ func (t *tracker) deletedOn(ctx context.Context, host Host, disk writes.Disk, of
 	}
 	users := slices.SortedFunc(maps.Keys(pids), func(a, b writes.Writer) int { return cmp.Compare(slices.Min(pids[a]), slices.Min(pids[b])) })
 	var holders []orphan.Holder
-	for _, id := range slices.Sorted(maps.Keys(host.mountedAt)) { // openFiles counts what is found for these
-		w := writes.Writer{Container: id}
-		users, pids[w] = append(users, w), t.o.Processes(id)
-		holders = append(holders, orphan.Holder{ID: id, PIDs: pids[w]})
-	}
 	for i, w := range users {
 		holders = append(holders, orphan.Holder{ID: strconv.Itoa(i), PIDs: pids[w]})
 	}
-	report, _ := orphan.Find(ctx, holders, orphan.Options{Memory: []fsstats.Device{disk.Device}, Skip: host.onlyReads}) //nolint:errcheck // only at the end
+	report, _ := orphan.Find(ctx, append(holders, containers...), orphan.Options{Memory: []fsstats.Device{disk.Device}}) //nolint:errcheck // only at the end
 	out := map[writes.Writer]deletedFiles{}
 	for i, w := range users {
 		place := orphan.Place{Holder: strconv.Itoa(i), Device: disk.Device}
@@ -50,6 +44,11 @@ func (t *tracker) deletedOn(ctx context.Context, host Host, disk writes.Disk, of
 		}
 		if found.Bytes >= leastWritten.bytes {
 			out[w] = found
+		}
+	}
+	for place, sum := range report.Shared {
+		if place.Device == disk.Device && sum.Bytes >= leastWritten.bytes {
+			out[writes.Writer{Container: place.Holder}] = deletedFiles{Sum: sum}
 		}
 	}
 	return out

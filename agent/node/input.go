@@ -10,6 +10,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/usage"
 )
@@ -79,7 +80,7 @@ func Pod(p *kube.Pod, static bool) engine.Pod {
 	return engine.Pod{
 		UID: p.UID, Namespace: p.Namespace, Name: p.Name, Owner: p.Owner, Priority: p.Priority, Static: p.Static || static, Mirror: p.Mirror,
 		GraceSeconds: p.GraceSeconds, Overhead: p.Overhead, PodLevel: p.PodLevel, PodLevelMemory: p.PodLevelMemory,
-		Containers: p.Containers, InitContainers: p.InitContainers, Volumes: p.Volumes,
+		Containers: p.Containers, InitContainers: p.InitContainers, Volumes: p.Volumes, Pinned: p.Pinned,
 	}
 }
 
@@ -175,9 +176,17 @@ func podStatsOn(p PodUsage, nodefs, containerfs fsstats.Device) engine.PodStats 
 	return out
 }
 
-// lasts says that an entry is known to be one pod's, and stays when that is evicted.
-func (e *Entry) lasts() bool {
-	return (e.Class == ClassHostPath || e.Class == ClassLocal) && e.Owner.UID != ""
+// lasts says that an entry stays when its pod is evicted.
+func (e *Entry) lasts() bool { return e.Class == ClassHostPath || e.Class == ClassLocal }
+
+// added returns an entry for what each running pod has added to hostPaths and local volumes on a filesystem.
+func (l Ledger) added() (out Ledger) {
+	for _, e := range l.where(func(e *Entry) bool { return e.added != amount{} }) {
+		all := l.where(func(o *Entry) bool { return o.lasts() && o.FS == e.FS && o.Owner.UID == e.Owner.UID })
+		e.Part = &index.PartView{Figure: &index.Figure{Bytes: e.added.bytes, Inodes: e.added.inodes, Finished: all.total().Newest}}
+		out = append(out, e)
+	}
+	return out
 }
 
 // lastingData returns some entries as the [engine.LastingData] of their pods, by UID.

@@ -35,6 +35,11 @@ type Entry struct {
 	Name string
 	// Largest says where a writer's bytes are. Its Folder may have the files of others, too.
 	Largest []KnownUsage
+
+	// These are for data that outlasts a pod. workload is its [author]'s, and written is all that a writer was seen to add
+	// since it has had the entry. added is the pod's count in [lasting], which only one of its entries on a filesystem has.
+	workload       string
+	written, added amount
 }
 
 // Owner is a pod, or something else that uses space.
@@ -63,6 +68,8 @@ type Total struct {
 
 // AtLeast says that the sum is a lower bound.
 func (t Total) AtLeast() bool { return t.Unmeasured > 0 || t.Partial > 0 }
+
+func (t Total) amount() amount { return amount{signed(t.Bytes), signed(t.Inodes)} }
 
 func (t Total) plus(more Total) Total {
 	if t.Measured == 0 || more.Measured > 0 && more.Oldest.Before(t.Oldest) {
@@ -204,6 +211,9 @@ func newLedger(o observation, images, containers index.FS) Ledger {
 			if e.Class == ClassOpen && !e.Located { // on a disk without a role, such as that of a hostPath
 				e.FS, e.Device = "", fsstats.Device{}
 				_, _ = fmt.Sscanf(p.Name, owners.OpenDeletedOn("%d:%d"), &e.Device.Major, &e.Device.Minor) //nolint:errcheck // then it is on no known disk
+			}
+			if e.Class == ClassLocal {
+				e.workload = known.authors[who.UID].workload
 			}
 			if pulling != nil && who == imagesOwner {
 				l = append(l, pulled(&e, layer, o.pulls[0], pulling)...)

@@ -119,7 +119,7 @@ type Observation struct {
 type Observing struct {
 	// FromRuntime takes the pods from the runtime, and not from Kubernetes.
 	FromRuntime bool
-	// HostPaths counts what a pod alone has written to hostPaths and local volumes as its own.
+	// HostPaths counts what a pod alone has added to hostPaths and local volumes as its own.
 	HostPaths bool
 }
 
@@ -135,7 +135,13 @@ func (l Live) Observe(how Observing) (o Observation) {
 	case how.FromRuntime:
 		o.Input.Pods = Sandboxes(s.Workloads.current(), s.Workloads.Containers)
 	default:
-		o.Input.Pods, o.LeftOut = Pods(l.Pods(), o.Input.Now, PodsMaxAge)
+		view := l.Pods()
+		o.Input.Pods, o.LeftOut = Pods(view, o.Input.Now, PodsMaxAge)
+		for i, p := range o.Input.Pods {
+			if known, ok := view.Pod(p.UID, p.Namespace, p.Name); ok && s.Host.pins(known.Pod) {
+				o.Input.Pods[i].Pinned = true
+			}
+		}
 	}
 	if err := s.Kubelet.Known(); err != nil {
 		o.Err = fmt.Errorf("read the thresholds: %w", err)
@@ -163,8 +169,11 @@ func (l Live) input(s *State, hostPaths bool) (in engine.Input, err error) {
 	}
 	nodefs, _ := s.Layout.Get(fsstats.NodeFS)
 	containerfs, _ := s.Layout.Get(fsstats.ContainerFS)
-	lasts := func(e *Entry) bool { return hostPaths && e.lasts() }
-	lasting := s.Ledger.where(lasts).lastingData(s.Layout)
+	var added Ledger
+	if hostPaths {
+		added = s.Ledger.added()
+	}
+	lasting := added.lastingData(s.Layout)
 	for _, pod := range s.Pods {
 		stats := podStatsOn(pod, nodefs.Filesystem.Device, containerfs.Filesystem.Device)
 		stats.Volumes = append(stats.Volumes, lasting[pod.UID]...)
@@ -176,7 +185,7 @@ func (l Live) input(s *State, hostPaths bool) (in engine.Input, err error) {
 	// For the engine, usage is unattributed unless it can be reclaimed or counts for a pod.
 	beyond := s.Ledger.where(func(e *Entry) bool {
 		ofContainer := e.Class == ClassContainers || e.Class == ClassOpen || e.Class == ClassImageVolumes
-		return apart(e.Class) && !lasts(e) || ofContainer && e.Device != nodefs.Filesystem.Device && e.Device != containerfs.Filesystem.Device
+		return apart(e.Class) || ofContainer && e.Device != nodefs.Filesystem.Device && e.Device != containerfs.Filesystem.Device
 	})
 	for _, f := range []struct {
 		bytes, inodes engine.Signal
@@ -187,14 +196,13 @@ func (l Live) input(s *State, hostPaths bool) (in engine.Input, err error) {
 		{engine.ContainerFSAvailable, engine.ContainerFSInodesFree, in.Summary.ContainerFS},
 	} {
 		place, _ := s.Layout.Get(RoleOf(f.bytes))
-		account := s.Accounts[place.Filesystem.Device]
-		there := beyond.where(func(e *Entry) bool { return e.Device == place.Filesystem.Device })
-		sum := there.total()
-		account.OwnedBytes -= min(sum.Bytes, account.OwnedBytes)
-		in.Unattributed = append(in.Unattributed, engine.Unattributed{Signal: f.bytes, Bytes: unattributed(*f.now.UsedBytes, account), Who: suspects(there)})
+		here := func(e *Entry) bool { return e.Device == place.Filesystem.Device }
+		account, there := s.Accounts[place.Filesystem.Device], beyond.where(here)
+		owned := amount{signed(account.OwnedBytes), signed(account.OwnedInodes)}.minus(there.total().amount()).plus(added.where(here).total().amount())
+		who := suspects(there.where(func(e *Entry) bool { return !hostPaths || e.Owner.UID == "" }))
+		in.Unattributed = append(in.Unattributed, engine.Unattributed{Signal: f.bytes, Bytes: unattributed(*f.now.UsedBytes, owned.bytes), Who: who})
 		if f.now.InodesUsed != nil {
-			owned := account.OwnedInodes - min(sum.Inodes, account.OwnedInodes)
-			in.Unattributed = append(in.Unattributed, engine.Unattributed{Signal: f.inodes, Bytes: max(signed(*f.now.InodesUsed)-signed(owned), 0)})
+			in.Unattributed = append(in.Unattributed, engine.Unattributed{Signal: f.inodes, Bytes: unattributed(*f.now.InodesUsed, owned.inodes)})
 		}
 	}
 	return in, nil
@@ -217,9 +225,7 @@ func (s *State) Outdated(now time.Time) bool { return now.Sub(s.ReadAt) > PodsMa
 // unattributed is how much of the present usage is unattributed. The account is slightly older: what was
 // written since, and what has no figure yet, counts as unattributed until it is measured, so that
 // no pod is evicted for bytes whose owner is not known.
-func unattributed(usedBytes uint64, a Account) int64 {
-	return max(signed(usedBytes)-signed(a.OwnedBytes), 0)
-}
+func unattributed(used uint64, owned int64) int64 { return max(signed(used)-owned, 0) }
 
 // Has says whether a role is on the filesystem of a signal.
 func (l Live) Has(signal engine.Signal, role fsstats.Role) bool {

@@ -22,6 +22,8 @@ type meter struct {
 	open     *openFiles
 	pulls    pulls
 	hurry    *hurry
+	// lasting is guarded by Observer.publishMu.
+	lasting lasting
 	// projects says that the split snapshotter's figures are the kernel's counters of projects.
 	projects bool
 	// ownersMu serializes setOwners.

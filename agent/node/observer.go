@@ -226,6 +226,9 @@ func (o *Observer) Run(ctx context.Context) {
 			}
 		})
 	}
+	if runtime, ok := o.surveyor.host.runtime.(containerd); ok {
+		parts.Go(func() { runtime.watchCreated(ctx, o.containerCreated) })
+	}
 	parts.Go(func() { o.survey(ctx) })
 	parts.Go(func() { o.hurryRounds(ctx) })
 	parts.Go(func() { o.watchDisks(ctx) })
@@ -329,6 +332,8 @@ func (o *Observer) assembleSafely(old *State) (p *State, err error) {
 			p = emptyState()
 			p.Layout = in.layout
 		}
+	} else {
+		o.lasting.update(p.Ledger, s.lookUp().runs, time.Now())
 	}
 	p.Listed, p.Workloads, p.Folders, p.Layers, p.Entries = s.asked, s.workloads, s.folders, s.writable(v), v.Entries
 	p.Host, p.NamedImages = s.host, s.named

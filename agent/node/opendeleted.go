@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -22,8 +23,8 @@ const (
 	// deleted files that are still open are searched for; on a small one, a fiftieth of it.
 	openMinChange = 32 << 20
 	// openEvery is the shortest time between two searches. Near a disk's line it is at most openRest times
-	// as long as the last one took.
-	openEvery, openRest = 10 * time.Second, 20
+	// as long as the last one took, or openCalmRest times without a change.
+	openEvery, openRest, openCalmRest = 10 * time.Second, 20, 50
 	// openSettle is how long such a change has to last: a file that was just
 	// written is in no owner's figure yet.
 	openSettle = 2 * time.Second
@@ -109,27 +110,43 @@ func (o *openFiles) due(now time.Time, unattributed map[index.FS]int64) bool {
 	case o.moved.IsZero():
 		o.moved = now
 	}
+	// Deleting a file that had no owner changes no figure, so near the line a search needs no sign.
+	if since := now.Sub(o.searched); o.urgent && (moved && since >= openRest*o.took || since >= max(openSettle, openCalmRest*o.took)) {
+		return true
+	}
 	if now.Sub(o.searched) < openEvery {
-		return o.urgent && moved && now.Sub(o.searched) >= openRest*o.took
+		return false
 	}
 	return o.grew || moved && (o.urgent || now.Sub(o.moved) >= openSettle) || len(o.held()) > 0 && now.Sub(o.searched) >= openMaxAge
 }
 
-// search looks through the processes of containers. The report leaves out files that
-// counted says are in another figure already.
-func (o *openFiles) search(ctx context.Context, containers []string, host Host, counted map[orphan.Place]bool) (orphan.Report, error) {
-	var holders []orphan.Holder
-	for _, id := range containers {
-		if pids := o.processes(id); len(pids) > 0 {
-			holders = append(holders, orphan.Holder{ID: id, PIDs: pids})
+// holdersOf lists the processes of the running containers, grouped by pod, and all others but this one.
+func holdersOf(w Workloads, processes func(container string) []int) (holders []orphan.Holder, others []int) {
+	// First of all: a process that a container forks in between must not pass for the host's.
+	all, _ := orphan.AllProcesses() //nolint:errcheck // then those of containers can't be read either
+	listed := map[int]bool{os.Getpid(): true}
+	for _, c := range w.Containers {
+		if pids := processes(c.ID); len(pids) > 0 {
+			holders = append(holders, orphan.Holder{ID: c.ID, PIDs: pids, Group: c.SandboxID})
+			for _, pid := range pids {
+				listed[pid] = true
+			}
 		}
 	}
+	slices.SortFunc(holders, func(a, b orphan.Holder) int { return cmp.Compare(a.ID, b.ID) })
+	return holders, slices.DeleteFunc(all, func(pid int) bool { return listed[pid] })
+}
+
+// search finds the files that come free when a pod ends, wherever they were and whatever wrote them. The report leaves
+// out files that counted says are in another figure already.
+func (o *openFiles) search(ctx context.Context, w Workloads, counted map[orphan.Place]bool) (orphan.Report, error) {
+	holders, others := holdersOf(w, o.processes)
 	limited, cancel := context.WithTimeout(ctx, openTimeout)
 	defer cancel()
 	report, err := orphan.Find(limited, holders, orphan.Options{
 		EntriesPerSecond: openEntriesPerSecond,
 		Memory:           o.watched,
-		Skip:             host.onlyReads,
+		Others:           others,
 		DeviceOf: func(path string) (fsstats.Device, error) {
 			f, err := o.where(path)
 			return f.Device, err
@@ -225,17 +242,11 @@ func newestOf(known map[index.FS]fsstats.Filesystem) map[fsstats.Device]index.FS
 // searchOpen searches for them and passes the result to the index.
 func (o *Observer) searchOpen(ctx context.Context) {
 	s := o.surveyed.Load()
-	var running []string
-	for _, c := range s.workloads.Containers {
-		if c.Running {
-			running = append(running, c.ID)
-		}
-	}
 	var counted map[orphan.Place]bool
 	if o.projects {
 		counted = s.counted(o.index.View())
 	}
-	report, err := o.open.search(ctx, running, s.host, counted)
+	report, err := o.open.search(ctx, s.workloads, counted)
 	if ctx.Err() != nil {
 		return
 	}

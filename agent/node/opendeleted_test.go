@@ -102,7 +102,7 @@ func TestAFileThatWasStillGrowingIsLookedAtAgain(t *testing.T) {
 		if _, err := file.Write(random); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := b.search(t.Context(), []string{"c"}, Host{}, nil); err != nil {
+		if _, err := b.search(t.Context(), Workloads{Containers: []Container{{ID: "c"}}}, nil); err != nil {
 			t.Fatal(err)
 		}
 		if got := b.due(b.searched.Add(openEvery), nil); got != step.again {
@@ -123,5 +123,20 @@ func TestADeviceNumberThatIsUsedAgain(t *testing.T) {
 	got := newestOf(known)
 	if want := (map[fsstats.Device]index.FS{{Major: 8}: "t", {Major: 9}: "other"}); !maps.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
+	}
+}
+
+// The host deletes a file without an owner that a pod has open: no figure changes.
+func TestNearTheLineOpenFilesNeedNoSign(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		urgent bool
+		took   time.Duration
+		want   bool
+	}{{true, time.Millisecond, true}, {true, time.Second, false}, {false, time.Millisecond, false}} {
+		b := &openFiles{urgent: tc.urgent, took: tc.took, searched: time.Now()}
+		if b.counted.Store(true); b.due(b.searched.Add(openSettle), nil) != tc.want {
+			t.Errorf("%+v: got the opposite", tc)
+		}
 	}
 }

@@ -143,7 +143,7 @@ func TestWhatAPodUses(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
 			want := PodUsage{PodEntries: tc.pod, Kubelet: tc.kubelet, KubeletOn: tc.on, HeldOn: tc.held, Unknown: tc.unknown}
-			if diff := cmp.Diff(want, tc.pod.Usage(Sandbox{})); diff != "" {
+			if diff := cmp.Diff(want, tc.pod.Usage(Sandbox{}), cmp.AllowUnexported(Entry{}, amount{})); diff != "" {
 				t.Errorf("(-want +got):\n%s", diff)
 			}
 		})

@@ -68,7 +68,7 @@ func askWorkloads(conn grpc.ClientConnInterface) workloadsFunc {
 			w.Sandboxes = append(w.Sandboxes, Sandbox{
 				ID: s.GetId(), Namespace: m.GetNamespace(), Name: m.GetName(), UID: m.GetUid(),
 				Ready: s.GetState() == runtimeapi.PodSandboxState_SANDBOX_READY, CreatedAt: time.Unix(0, s.GetCreatedAt()),
-				Static: Static(s.GetAnnotations()),
+				Static: Static(s.GetAnnotations()), Job: s.GetLabels()["batch.kubernetes.io/job-name"],
 			})
 		}
 		for _, c := range containers.GetContainers() {

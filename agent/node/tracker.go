@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -26,7 +27,7 @@ const (
 	// calmAfter is how long a disk has to stay the same for its tracker to rest. It then measures
 	// every restingEvery.
 	calmAfter, restingEvery = 5 * time.Second, time.Minute
-	// searchAfter is how long growth has to stay unexplained before open files and hostPaths are
+	// searchAfter is how long growth has to stay unexplained before open files are
 	// searched for it, searchEvery the shortest time between two such searches.
 	searchAfter, searchEvery = 2 * time.Second, 10 * time.Second
 	// measureRest and searchRest are the pauses after that work, as multiples of its processor time.
@@ -39,6 +40,8 @@ const (
 
 // amount is space and inodes.
 type amount struct{ bytes, inodes int64 }
+
+func (a amount) plus(b amount) amount { return amount{a.bytes + b.bytes, a.inodes + b.inodes} }
 
 func (a amount) minus(b amount) amount { return amount{a.bytes - b.bytes, a.inodes - b.inodes} }
 
@@ -97,8 +100,11 @@ type tracker struct {
 	wake chan struct{}
 	// stop is nil until it runs.
 	stop context.CancelFunc
-	// woken is the usage at which it was last woken; guarded by trackers.mu.
-	woken amount
+	// woken is the usage at which it was last woken, and mounted are the hostPaths then; guarded by trackers.mu.
+	woken   amount
+	mounted []writes.Mount
+	// created are new containers with a hostPath on it; guarded by trackers.mu.
+	created map[string]time.Time
 	// wanted asks for a search; entries are its results.
 	wanted  atomic.Bool
 	entries atomic.Pointer[Ledger]
@@ -106,6 +112,9 @@ type tracker struct {
 	// Only its goroutine uses these.
 	written
 	pace
+	listener writes.Listener
+	// heard are the containers whose writes up to heardAt were all known at the last measurement.
+	heard []string
 }
 
 // pace is when a tracker does what.
@@ -120,6 +129,7 @@ type pace struct {
 	// unexplainedAt is since when there is more unexplained usage than was searched for.
 	unexplainedAt           time.Time
 	nextMeasure, nextSearch time.Time
+	heardAt                 time.Time
 	// nextActive is when active folders may be measured again, while measuring all of them rests.
 	nextActive time.Time
 	// cost is the processor time of the last measurement.
@@ -173,8 +183,9 @@ func (ts *trackers) follow(o *Observer, s *State) {
 			ctx, t.stop = context.WithCancel(ts.ctx)
 			go t.run(ctx) // not waited for: it may hang on its disk
 		}
-		if all[fs] = t; now.differs(t.woken, stepOf(p.Filesystem)) {
-			t.woken = now
+		mounts := t.mounts(s, device)
+		if all[fs] = t; now.differs(t.woken, stepOf(p.Filesystem)) || !slices.Equal(mounts, t.mounted) || t.outlived() {
+			t.woken, t.mounted = now, mounts
 			wake(t.wake)
 		}
 	}
@@ -186,8 +197,14 @@ func (ts *trackers) follow(o *Observer, s *State) {
 	ts.all = all
 }
 
+// outlived says whether an entry still names a pod that has ended.
+func (t *tracker) outlived() bool {
+	l, known := t.entries.Load(), t.o.surveyed.Load().lookUp()
+	return l != nil && slices.ContainsFunc(*l, func(e Entry) bool { return e.Owner.UID != "" && !known.runs(e.Owner.UID) })
+}
+
 func newTracker(o *Observer, fs index.FS) *tracker {
-	return &tracker{o: o, fs: fs, wake: make(chan struct{}, 1)}
+	return &tracker{o: o, fs: fs, wake: make(chan struct{}, 1), created: map[string]time.Time{}}
 }
 
 // tracked says whether a filesystem gets a tracker. One that is a volume does not: the kubelet must be able to unmount it
@@ -237,6 +254,7 @@ func (t *tracker) run(ctx context.Context) {
 			t.o.log.Error("writers are no longer tracked, report this as a bug of cleave", zap.String("filesystem", string(t.fs)), zap.Any("panic", r))
 		}
 	}()
+	defer t.listener.Close()
 	for measured := time.Now(); ; {
 		rest := restingEvery
 		if p, ok := t.place(t.o.State()); ok && t.poll(p) {
@@ -247,7 +265,7 @@ func (t *tracker) run(ctx context.Context) {
 			return
 		case <-t.wake:
 		case <-time.After(rest):
-			if t.files.Empty() && len(t.deleted) == 0 || time.Since(measured) < max(restingEvery, calmRest*t.cost) {
+			if t.collect(t.o.State()); t.files.Empty() && len(t.deleted) == 0 || time.Since(measured) < max(restingEvery, calmRest*t.cost) {
 				continue
 			}
 		}
@@ -300,7 +318,21 @@ func (t *tracker) step(ctx context.Context) (more bool) {
 	if usage.differs(t.moved, step) {
 		t.moved, t.movedAt = usage, began
 	}
+	if disk.NewAfter = t.newContainers(); len(disk.NewAfter) > 0 {
+		t.traceUntil = began.Add(max(t.traceUntil.Sub(began), traceRound/2))
+		t.o.Wanted()
+	}
+	for _, p := range s.Host.HostPaths {
+		c := p.Container
+		if disk.NewAfter[c.ID] = c.CreatedAt; slices.Contains(t.heard, c.ID) && t.heardAt.After(c.CreatedAt) {
+			disk.NewAfter[c.ID] = t.heardAt
+		}
+	}
 	measured := t.refresh(ctx, s, disk)
+	if t.unproved.exceeds(amount{}, step) { // another writer may have joined, or one that maps its files
+		t.unproved, t.traceUntil = amount{}, began.Add(traceFor)
+		t.wanted.Store(true)
+	}
 	if f.InodesTotal == nil {
 		t.explained.inodes = 0
 	}
@@ -320,7 +352,7 @@ func (t *tracker) step(ctx context.Context) (more bool) {
 	}
 	overdue := !t.unexplainedAt.IsZero() && began.Sub(t.unexplainedAt) >= searchAfter
 	if began.After(t.nextSearch) && (t.wanted.Swap(false) || overdue || len(t.deleted) > 0) {
-		cost := index.CostOf(func() { t.search(ctx, s, disk, step.bytes) })
+		cost := index.CostOf(func() { t.searchOpen(ctx, s, disk) })
 		t.nextSearch, t.unexplainedAt = time.Now().Add(max(searchEvery, searchRest*cost)), time.Time{}
 		measured = t.refresh(ctx, s, disk)
 		t.searched = usage.minus(t.explained)
@@ -346,9 +378,13 @@ func (t *tracker) refresh(ctx context.Context, s *State, disk writes.Disk) (meas
 		return false
 	}
 	var entries Ledger
-	cost := index.CostOf(func() { entries = t.measure(ctx, t.o.surveyed.Load().lookUp(), s.Host, disk, t.fs, all) })
+	began := time.Now()
+	cost := index.CostOf(func() {
+		t.collect(s)
+		entries = t.measure(ctx, t.o.surveyed.Load().lookUp(), s.Host, disk, t.fs, all)
+	})
 	if next := time.Now().Add(measureRest * cost); all {
-		t.cost, t.nextMeasure = cost, next
+		t.cost, t.nextMeasure, t.heard, t.heardAt = cost, next, t.listener.Containers(), began.Add(-traceRound) // a write is reported at its end
 	} else {
 		t.nextActive = next
 	}
@@ -358,21 +394,31 @@ func (t *tracker) refresh(ctx context.Context, s *State, disk writes.Disk) (meas
 	return all
 }
 
-// trace traces the disk's writes for a while.
-func (t *tracker) trace(ctx context.Context, s *State, disk writes.Disk, while time.Duration) {
-	var mounts []writes.Mount
-	for _, p := range s.Host.HostPaths {
-		if p.Spot.Device != disk.Device || !p.Container.Running {
-			continue
-		}
-		if pid, ok := t.o.writers.firstOf(p.Container.ID); ok {
+// mounts are the hostPaths of running containers on a disk, the newest containers first.
+func (t *tracker) mounts(s *State, device fsstats.Device) (mounts []writes.Mount) {
+	for _, p := range slices.SortedStableFunc(slices.Values(s.Host.HostPaths), func(a, b HostPath) int {
+		return cmp.Or(b.Container.CreatedAt.Compare(a.Container.CreatedAt), cmp.Compare(a.Container.ID, b.Container.ID))
+	}) {
+		if pid, ok := t.o.writers.firstOf(p.Container.ID); ok && p.Spot.Device == device {
 			mounts = append(mounts, writes.Mount{Container: p.Container.ID, PID: pid, Path: p.At})
 		}
 	}
+	return mounts
+}
+
+// collect notes what containers have written since the last call, on the disks for which pods are evicted.
+func (t *tracker) collect(s *State) {
+	if p, ok := t.place(s); ok && t.o.once == nil && !p.Role.Further() {
+		t.listener.Collect(s.Host.Disk(p.Filesystem.Device), &t.files, t.mounts(s, p.Filesystem.Device))
+	}
+}
+
+// trace traces the disk's writes for a while.
+func (t *tracker) trace(ctx context.Context, s *State, disk writes.Disk, while time.Duration) {
 	disk.EmptyFiles = t.emptyFiles
-	err := disk.Trace(ctx, &t.files, mounts, while)
+	err := disk.Trace(ctx, &t.files, t.mounts(s, disk.Device), while)
 	if problem := fmt.Sprint(err); err != nil && problem != t.problem {
 		t.problem = problem
-		t.o.log.Warn("writes are not traced, writers are found by their open files and counters only", zap.Error(err))
+		t.o.log.Warn("writes are not traced, writers are found by their open files only", zap.Error(err))
 	}
 }

@@ -70,13 +70,8 @@ func (l *looks) lookTwice(ctx context.Context, s *State, looked func()) {
 	l.look(ctx, s)
 }
 
-// followUp looks for what pods have written to hostPaths before they were traced; s has their other usage. A writer that
-// closes its file after each write is found only now, or at the second look. If such a one may be the reason why the
-// filesystem grows, there is a third.
+// followUp takes a third look if a writer that was found only at the second may be the reason why the filesystem grows.
 func (l *looks) followUp(ctx context.Context, s *State) {
-	if l.claimHostPaths(ctx, s, s.Host.Disk(l.began.Filesystem.Device), stepOf(l.began.Filesystem).bytes) {
-		l.look(ctx, s)
-	}
 	rates, explained := l.rates(), Rate{Bytes: float64(leastWritten.bytes) / 8}
 	for _, r := range rates {
 		explained = explained.plus(Rate{Bytes: max(r.Bytes, 0)})

@@ -19,6 +19,8 @@ type Sandbox struct {
 	CreatedAt                time.Time
 	// Static says that a manifest file of the node creates the pod, and not the API server.
 	Static bool
+	// Job is the name of the pod's Job; empty without one.
+	Job string
 }
 
 // Container is a container in the CRI's list.

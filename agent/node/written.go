@@ -4,15 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/node/owners"
-	"github.com/cleave-cri/cleave/fsstats/hint"
 	"github.com/cleave-cri/cleave/fsstats/index"
-	"github.com/cleave-cri/cleave/fsstats/orphan"
 	"github.com/cleave-cri/cleave/fsstats/writes"
 )
 
@@ -22,11 +19,14 @@ var leastWritten = amount{bytes: 256 << 10, inodes: 64}
 // written is what a tracker has found on its filesystem.
 type written struct {
 	files writes.Files
-	// deleted are the deleted files that processes outside of pods have open, or that containers only
-	// read, by who has them open.
+	// deleted are the deleted files that processes outside of pods have open, or several
+	// pods, by who has them open.
 	deleted map[writes.Writer]deletedFiles
 	// pods maps each container that has written to its pod, also after the container is gone.
-	pods map[string]Owner
+	pods map[string]author
+	// counts are those of the last measurement. unproved is by how much pods' files have grown without a write that was seen.
+	counts   map[share]shareCount
+	unproved amount
 	// explained is what known writers had at the last measurement.
 	explained amount
 	// preallocated is how much of it lay past the ends of their files, by the UID or else the name of each.
@@ -41,6 +41,36 @@ type share struct {
 	class string
 	// hostPath is the one that a pod has written through.
 	hostPath string
+	workload string
+	// unlisted is its container while no survey has found that.
+	unlisted string
+}
+
+// shareCount is what a share has in a folder, and all that its writer was seen to add.
+type shareCount struct {
+	folder       string
+	has, written amount
+}
+
+// count adds a measurement to the counts. What a container wrote before its pod was known goes to that pod.
+func (w *written) count(usages map[share]*writes.Usage, shareOf func(string, []writes.Writer) share) {
+	before := map[share]shareCount{}
+	for s, c := range w.counts {
+		if s.unlisted != "" {
+			s = shareOf(c.folder, []writes.Writer{{Container: s.unlisted}})
+		}
+		before[s] = shareCount{has: before[s].has.plus(c.has), written: before[s].written.plus(c.written)}
+	}
+	w.counts = make(map[share]shareCount, len(usages))
+	for s, u := range usages {
+		was, has, added := before[s], amount{u.Bytes, u.Inodes}, amount{u.AddedBytes, u.AddedInodes}
+		if !was.has.exceeds(amount{}, leastWritten) { // it had no entry
+			was.written = was.written.atMost(was.has)
+		}
+		if w.counts[s] = (shareCount{u.Path, has, was.written.plus(added)}); s.class == ClassHostPath {
+			w.unproved = w.unproved.plus(has.minus(was.has).minus(added).atLeast(amount{}))
+		}
+	}
 }
 
 // measure measures what the writers have, all or only in active folders, and returns it as entries of the ledger.
@@ -49,52 +79,37 @@ func (w *written) measure(ctx context.Context, known *lookups, host Host, disk w
 	if all {
 		measure = writes.Measure[share]
 	}
-	began, pods := time.Now(), map[string]Owner{}
-	ownerOf := func(writer writes.Writer) (_ Owner, gone bool) {
-		if pod := known.pods[writer.Container]; pod != nil && writer.Container != "" {
-			pods[writer.Container] = *pod
-			return *pod, false
-		}
-		pod, was := w.pods[writer.Container]
-		if !was {
-			return Owner{Name: nameOf(writer)}, false
-		}
-		if pods[writer.Container] = pod; known.pods[pod.UID] != nil && !known.ended[pod.UID] {
-			return pod, false
-		}
-		return Owner{Name: pod.String() + " (gone)"}, true
-	}
-	usages, _ := measure(ctx, &w.files, disk, func(folder string, writers []writes.Writer) share { //nolint:errcheck // only at the end
-		var present, gone []Owner
-		s := share{class: ClassHost}
-		for _, writer := range writers {
-			if owner, isGone := ownerOf(writer); isGone {
-				gone = append(gone, owner)
-			} else {
-				present = append(present, owner)
+	began, pods := time.Now(), map[string]author{}
+	shareOf := func(folder string, writers []writes.Writer) share {
+		s, authors := share{class: ClassHost}, make([]author, len(writers))
+		for i, writer := range writers {
+			a, ofPod := w.pods[writer.Container]
+			if pod := known.pods[writer.Container]; pod != nil && writer.Container != "" {
+				a, ofPod = known.authors[pod.UID], true
 			}
-			if _, ofPod := pods[writer.Container]; ofPod {
-				s.class = ClassHostPath
+			if authors[i] = a; ofPod {
+				pods[writer.Container], s.class = a, ClassHostPath
+			} else if authors[i].Name = nameOf(writer); len(writers) == 1 {
+				s.unlisted = writer.Container
 			}
 		}
-		if len(present) == 0 { // otherwise a pod has taken over from its predecessor
-			present = gone
-		}
-		s.owner = oneOf(present, HolderUnknown)
+		s.owner, s.workload = known.authorOf(authors, HolderUnknown)
 		for _, p := range host.MountersOf(folder) {
 			if p.Pod == s.owner {
 				s.hostPath = cmp.Or(s.hostPath, p.Path)
 			}
 		}
 		return s
-	})
+	}
+	usages, _ := measure(ctx, &w.files, disk, shareOf) //nolint:errcheck // only at the end
+	w.count(usages, shareOf)
 	add := func(s share, folder string, has amount, largest []KnownUsage) {
 		part := &index.PartView{Name: strings.TrimSpace(s.class + " " + s.hostPath), FS: fs, Unmoved: time.Now()}
 		part.Figure = &index.Figure{Bytes: has.bytes, Inodes: has.inodes, Started: began, Finished: part.Unmoved, How: "writers"}
 		if has.exceeds(amount{}, leastWritten) {
 			out = append(out, Entry{
 				Key: index.Key{Kind: owners.Writer, ID: cmp.Or(s.owner.UID, s.owner.Name), Part: part.Name}, Part: part, FS: fs, Device: disk.Device, Located: true,
-				Owner: &s.owner, Class: s.class, Name: s.hostPath, Folder: folder, Largest: largest,
+				Owner: &s.owner, Class: s.class, Name: s.hostPath, Folder: folder, Largest: largest, workload: s.workload, written: w.counts[s].written,
 			})
 		}
 	}
@@ -110,12 +125,12 @@ func (w *written) measure(ctx context.Context, known *lookups, host Host, disk w
 	for writer, files := range w.deleted {
 		name := nameOf(writer)
 		if pod := known.pods[writer.Container]; pod != nil && writer.Container != "" {
-			name = pod.String() + OnlyReads
+			name = pod.String() + AndOthers
 		}
 		add(share{owner: Owner{Name: name}, class: ClassHostOpen}, "", amount{files.Bytes, files.Files}, files.largest)
 	}
 	named := out.where(func(e *Entry) bool { return e.Owner.Name != HolderUnknown }).total()
-	w.pods, w.explained = pods, amount{signed(named.Bytes), signed(named.Inodes)}
+	w.pods, w.explained = pods, named.amount()
 	return out
 }
 
@@ -160,60 +175,14 @@ func firstNames(names []string) []string {
 	return append(names[:most-1:most-1], fmt.Sprintf("%d more", len(names)-most+1))
 }
 
-// search looks for the writers that no trace has seen: by open files, and by what pods have written
-// in all. Less than leastBytes is not looked for.
-func (t *tracker) search(ctx context.Context, s *State, disk writes.Disk, leastBytes int64) {
-	t.searchOpen(ctx, s, disk)
-	t.claimHostPaths(ctx, s, disk, leastBytes)
-}
-
-// searchOpen looks for writers by their open files.
+// searchOpen looks for the writers that no trace has seen, by their open files.
 func (t *tracker) searchOpen(ctx context.Context, s *State, disk writes.Disk) {
-	all, _ := orphan.AllProcesses() //nolint:errcheck // then none is found
-	inPods := map[int]bool{os.Getpid(): true}
-	for _, c := range s.Workloads.Containers {
-		for _, pid := range t.o.Processes(c.ID) {
-			inPods[pid] = true
-		}
-	}
-	ofHost := slices.DeleteFunc(all, func(pid int) bool { return inPods[pid] })
+	containers, ofHost := holdersOf(s.Workloads, t.o.Processes)
 	disk.AddOpenFiles(ctx, &t.files, ofHost, "/", "/")
 	for _, p := range s.Host.HostPaths {
 		if p.Spot.Device == disk.Device {
 			disk.AddOpenFiles(ctx, &t.files, t.o.Processes(p.Container.ID), p.Path, p.At)
 		}
 	}
-	t.deleted = t.deletedOn(ctx, s.Host, disk, ofHost)
-}
-
-// claimHostPaths gives the new files in a hostPath to the containers that have it mounted and have
-// written at least that much beyond their pod's known usage (write_bytes, proc_pid_io(5)). It says whether
-// there were any.
-func (t *tracker) claimHostPaths(ctx context.Context, s *State, disk writes.Disk, leastBytes int64) bool {
-	held := Group(s.Ledger, func(e *Entry) (string, bool) { return e.Owner.UID, e.Owner.UID != "" })
-	type claim struct {
-		container string
-		files     []writes.Item
-	}
-	var claims []claim
-	for _, p := range s.Host.HostPaths {
-		if p.Spot.Device != disk.Device || !p.Container.Running {
-			continue
-		}
-		wrote, _ := hint.OfProcesses(t.o.Processes(p.Container.ID))
-		spare := signed(wrote) - signed(held[p.Pod.UID].Bytes)
-		if spare < leastBytes {
-			continue
-		}
-		// A block that is hardly used takes as much space as a full one.
-		if files, bytes := disk.Unclaimed(ctx, &t.files, p.Path, p.Container.CreatedAt); bytes >= leastBytes && bytes <= spare+spare/10 {
-			claims = append(claims, claim{p.Container.ID, files})
-		}
-	}
-	for _, c := range claims { // only now, so that several containers can claim a file
-		for _, file := range c.files {
-			t.files.Add(disk, file.Path, writes.Writer{Container: c.container})
-		}
-	}
-	return len(claims) > 0
+	t.deleted = deletedOn(ctx, disk, containers, ofHost)
 }

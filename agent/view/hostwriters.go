@@ -36,7 +36,7 @@ type HostWriter struct {
 
 // ofHost says whether a holder is a known writer that is no pod.
 func ofHost(h node.Holder) bool {
-	if h.UID != "" || h.Name == node.HolderUnknown || strings.HasSuffix(h.Name, node.OnlyReads) || len(h.Parts) == 0 {
+	if h.UID != "" || h.Name == node.HolderUnknown || strings.HasSuffix(h.Name, node.AndOthers) || len(h.Parts) == 0 {
 		return false
 	}
 	return h.Parts[0].Class == node.ClassHost || h.Parts[0].Class == node.ClassHostOpen

@@ -46,7 +46,7 @@ func TestHostWriters(t *testing.T) {
 				s.Holders[i].Grew = &node.Growth{Bytes: 2900 << 20}
 			}
 		}, ""},
-		"a reader": {func(_ Status, h *node.Holder) { h.Name = "shop/shipper" + node.OnlyReads }, ""},
+		"two pods": {func(_ Status, h *node.Holder) { h.Name = "shop/shipper" + node.AndOthers }, ""},
 		"in hours": {forecast(5 * time.Hour), log},
 		"in days":  {forecast(48 * time.Hour), ""},
 		"inodes":   {func(_ Status, h *node.Holder) { h.Grew.Bytes, h.Grew.Inodes = 0, 300 }, "/var/spool"},

@@ -61,6 +61,9 @@ var (
 type Holder struct {
 	ID   string
 	PIDs []int
+	// Group names the holders that end together, such as a pod's containers. A file that a process outside the
+	// group holds, too, does not come free then, and counts in [Report.Shared]. Empty means that this is not checked.
+	Group string
 }
 
 // Options say how to search.
@@ -73,9 +76,8 @@ type Options struct {
 	DeviceOf func(path string) (fsstats.Device, error)
 	// Memory are the filesystems in memory whose files count like those of a disk.
 	Memory []fsstats.Device
-	// Skip, if set, leaves out a file that a holder has open under a name. It may still count for
-	// another descriptor or a later holder.
-	Skip func(holder, name string, forWriting bool) bool
+	// Others are processes outside all holders. They are searched only for the files that a [Holder.Group] has.
+	Others []int
 }
 
 // Place is an owner on a filesystem.
@@ -113,6 +115,8 @@ type Report struct {
 	// Overlays is the part of Sums in upper folders of overlays: files of a container's writable
 	// layer, and not of a volume.
 	Overlays map[Place]Sum `json:"-"`
+	// Shared is what Sums leave out because of a [Holder.Group].
+	Shared map[Place]Sum `json:"-"`
 	// Files are the largest of them, the largest first.
 	Files []File `json:"files"`
 	// Unplaced are files whose filesystem is unknown.
@@ -132,16 +136,18 @@ type Report struct {
 // other errors are in the Report.
 func Find(ctx context.Context, holders []Holder, opt Options) (Report, error) {
 	s := &search{
-		opt:    opt,
-		pace:   pace.NewBudget(opt.EntriesPerSecond).Worker(),
-		seen:   map[identity]bool{},
-		tables: map[string]mountTable{},
-		uppers: map[string]fsstats.Device{},
+		opt:     opt,
+		pace:    pace.NewBudget(opt.EntriesPerSecond).Worker(),
+		seen:    map[identity]bool{},
+		grouped: map[identity]groupFile{},
+		tables:  map[string]mountTable{},
+		uppers:  map[string]fsstats.Device{},
 	}
 	s.report.Started, s.report.Sums, s.report.Overlays = time.Now(), map[Place]Sum{}, map[Place]Sum{}
+	s.report.Shared = map[Place]Sum{}
 	var err error
 	for _, h := range holders {
-		s.small = 0
+		s.small, s.group = 0, h.Group
 		for _, pid := range h.PIDs {
 			if err = s.process(ctx, h.ID, pid); err != nil {
 				break
@@ -149,6 +155,12 @@ func Find(ctx context.Context, holders []Holder, opt Options) (Report, error) {
 		}
 		if err != nil {
 			break
+		}
+	}
+	s.group, s.outside = "", true
+	for _, pid := range opt.Others {
+		if err == nil && len(s.grouped) > 0 {
+			err = s.process(ctx, "", pid)
 		}
 	}
 	s.trim()
@@ -165,6 +177,14 @@ type identity struct {
 	inode  uint64
 }
 
+// groupFile is a file that only one group is known to hold.
+type groupFile struct {
+	group   string
+	at      Place
+	bytes   int64
+	overlay bool
+}
+
 // search is one call of Find.
 type search struct {
 	opt    Options
@@ -174,6 +194,11 @@ type search struct {
 	// to the present owner.
 	seen  map[identity]bool
 	small int
+	// grouped are those of them that may still turn out to be shared.
+	grouped map[identity]groupFile
+	// group is the present holder's; outside says that the present process is one of [Options.Others].
+	group   string
+	outside bool
 	// tables are mount tables by mount namespace, and mounts is the number of their mounts; uppers
 	// are the filesystems of overlays' upper folders.
 	tables map[string]mountTable
@@ -215,7 +240,14 @@ func (s *search) look(p *process, holder, link, name string, mapped bool) error 
 		return nil
 	}
 	id := identity{a.device, a.inode}
-	if a.links > 0 || !a.regular || s.seen[id] || s.opt.Skip != nil && s.opt.Skip(holder, name, p.forWriting(link)) {
+	if f, ok := s.grouped[id]; ok && f.group != s.group {
+		delete(s.grouped, id)
+		add(s.report.Shared, f.at, f.bytes)
+		if subtract(s.report.Sums, f.at, f.bytes); f.overlay {
+			subtract(s.report.Overlays, f.at, f.bytes)
+		}
+	}
+	if a.links > 0 || !a.regular || s.seen[id] || s.outside {
 		return nil
 	}
 	device, where, err := s.place(p, a)
@@ -242,6 +274,9 @@ func (s *search) look(p *process, holder, link, name string, mapped bool) error 
 		return nil
 	}
 	add(s.report.Sums, at, a.bytes)
+	if s.group != "" && a.bytes > 0 && (a.bytes >= largeBytes || len(s.grouped) < maxSmall) {
+		s.grouped[id] = groupFile{s.group, at, a.bytes, where == inOverlay}
+	}
 	if where == inOverlay {
 		add(s.report.Overlays, at, a.bytes)
 	}
@@ -259,6 +294,12 @@ func add(sums map[Place]Sum, at Place, bytes int64) {
 	sum.Bytes += bytes
 	sum.Files++
 	sums[at] = sum
+}
+
+func subtract(sums map[Place]Sum, at Place, bytes int64) {
+	if sums[at] = (Sum{sums[at].Bytes - bytes, sums[at].Files - 1}); sums[at].Files == 0 {
+		delete(sums, at)
+	}
 }
 
 // trim keeps the largest files.
@@ -358,7 +399,7 @@ func (s *search) keep(p *process, namespace string, table mountTable) {
 // unreadable notes what could not be read, unless the process has just ended or the file was just
 // closed.
 func (s *search) unreadable(pid int, err error) {
-	if errors.Is(err, errGone) {
+	if errors.Is(err, errGone) || s.outside { // others add nothing to the sums
 		return
 	}
 	s.report.Unreadable++

@@ -158,7 +158,7 @@ func TestT14_EightGiBDeletedAndHeld(t *testing.T) {
 			pid, letGo := holder(t, "open", path)
 			must(t, os.Remove(path))
 
-			r := find(t, Holder{"other", []int{os.Getpid()}}, Holder{"X", []int{pid}})
+			r := find(t, Holder{ID: "other", PIDs: []int{os.Getpid()}}, Holder{ID: "X", PIDs: []int{pid}})
 			if got := r.Sums[Place{"X", device}]; got != (Sum{Bytes: 8589934592, Files: 1}) {
 				t.Errorf("X holds %+v, want one file of 8589934592 bytes; all: %v", got, r.Sums)
 			}
@@ -167,7 +167,7 @@ func TestT14_EightGiBDeletedAndHeld(t *testing.T) {
 				t.Errorf("files = %+v, want %s of process %d", r.Files, path, pid)
 			}
 			letGo()
-			if r := find(t, Holder{"X", []int{pid}}); len(r.Sums) != 0 {
+			if r := find(t, Holder{ID: "X", PIDs: []int{pid}}); len(r.Sums) != 0 {
 				t.Errorf("after it was let go: %v", r.Sums)
 			}
 		})
@@ -201,7 +201,7 @@ func TestEachFileOnce(t *testing.T) {
 	}
 
 	sizes := map[string]int64{"shared": 1 << 20, "mapped": 2 << 20, "zero": 0}
-	r := find(t, Holder{"C", []int{three}}, Holder{"A", []int{one, two, four}}, Holder{"B", []int{two}})
+	r := find(t, Holder{ID: "C", PIDs: []int{three}}, Holder{ID: "A", PIDs: []int{one, two, four}}, Holder{ID: "B", PIDs: []int{two}})
 	got := map[string]int64{}
 	for _, f := range r.Files {
 		got[filepath.Base(f.Name)] = f.Bytes
@@ -248,14 +248,14 @@ func TestOverlay(t *testing.T) {
 	defer letThree()
 	must(t, os.Remove(in("in a volume")))
 
-	r := find(t, Holder{"X", []int{one, two, three}})
+	r := find(t, Holder{ID: "X", PIDs: []int{one, two, three}})
 	if diff := cmp.Diff(map[Place]Sum{{"X", device}: {6 << 20, 3}}, r.Sums); diff != "" {
 		t.Errorf("sums (-want +got):\n%s\nfiles: %+v", diff, r.Files)
 	}
 	if diff := cmp.Diff(map[Place]Sum{{"X", device}: {5 << 20, 2}}, r.Overlays); diff != "" {
 		t.Errorf("in overlays (-want +got):\n%s\nfiles: %+v", diff, r.Files)
 	}
-	without, err := Find(t.Context(), []Holder{{"X", []int{one, two}}}, Options{})
+	without, err := Find(t.Context(), []Holder{{ID: "X", PIDs: []int{one, two}}}, Options{})
 	must(t, err)
 	if len(without.Sums) != 0 || without.Unplaced != (Sum{5 << 20, 2}) {
 		t.Errorf("without DeviceOf: %v, unplaced %+v", without.Sums, without.Unplaced)
@@ -275,7 +275,7 @@ func TestHungServer(t *testing.T) {
 	fd, err := unix.Open(dir, unix.O_PATH|unix.O_CLOEXEC, 0)
 	must(t, err)
 	t.Cleanup(func() { must(t, unix.Close(fd)) })
-	find(t, Holder{"X", []int{os.Getpid()}})
+	find(t, Holder{ID: "X", PIDs: []int{os.Getpid()}})
 	// And the same descriptor, checked as a deleted file would be.
 	p, err := openProcess(os.Getpid())
 	must(t, err)
@@ -293,11 +293,11 @@ func TestBudgetAndEnd(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
 	// So few a second that the deadline comes first.
-	r, err := Find(ctx, []Holder{{"X", []int{os.Getpid()}}}, Options{EntriesPerSecond: 1})
+	r, err := Find(ctx, []Holder{{ID: "X", PIDs: []int{os.Getpid()}}}, Options{EntriesPerSecond: 1})
 	if !errors.Is(err, context.DeadlineExceeded) || !r.Partial {
 		t.Errorf("Find = %+v, %v, want a partial report and the deadline", r, err)
 	}
-	r, err = Find(t.Context(), []Holder{{"X", []int{1 << 30}}}, Options{})
+	r, err = Find(t.Context(), []Holder{{ID: "X", PIDs: []int{1 << 30}}}, Options{})
 	if err != nil || r.Partial || r.Entries != 0 {
 		t.Errorf("a process that is gone: %+v, %v, want nothing and no error", r, err)
 	}
@@ -359,7 +359,7 @@ func TestOnOverlay(t *testing.T) {
 	if !slices.Equal(pids, []int{cmd.Process.Pid}) {
 		t.Fatalf("found %v, want %d", pids, cmd.Process.Pid)
 	}
-	r, err := Find(t.Context(), []Holder{{"X", pids}}, Options{})
+	r, err := Find(t.Context(), []Holder{{ID: "X", PIDs: pids}}, Options{})
 	if err != nil || r.Unplaced.Bytes != 3<<20 {
 		t.Errorf("%+v, %v, want 3 MiB", r, err)
 	}
@@ -442,4 +442,31 @@ func FuzzParseMapping(f *testing.F) {
 			t.Errorf("%q: area %q, file %q, name %q", line, area, file, name)
 		}
 	})
+}
+
+// A file counts for a group only if it comes free when that ends.
+func TestGroups(t *testing.T) {
+	t.Parallel()
+	dir, _ := makeDisk(t, disk.Spec{FS: disk.Ext4, SizeBytes: 16 << 20})
+	path := filepath.Join(dir, "log")
+	must(t, os.WriteFile(path, make([]byte, 4096), 0o600))
+	first, _ := holder(t, "open", path)
+	second, _ := holder(t, "map", path)
+	idle, _ := holder(t, "open")
+	must(t, os.Remove(path))
+	for _, tc := range []struct {
+		name   string
+		beside Holder
+		other  int
+		shared int
+	}{
+		{"a sidecar has it, too", Holder{ID: "b", PIDs: []int{second}, Group: "pod"}, idle, 0},
+		{"another pod", Holder{ID: "b", PIDs: []int{second}, Group: "other"}, idle, 1},
+		{"the host", Holder{}, second, 1},
+	} {
+		r, err := Find(t.Context(), []Holder{{ID: "a", PIDs: []int{first}, Group: "pod"}, tc.beside}, Options{Others: []int{tc.other}})
+		if must(t, err); len(r.Shared) != tc.shared || len(r.Sums) != 1-tc.shared {
+			t.Errorf("%s: sums %v, shared %v", tc.name, r.Sums, r.Shared)
+		}
+	}
 }

@@ -94,13 +94,6 @@ func (p *process) stat(link string) (attributes, error) {
 	return a, nil
 }
 
-// forWriting says whether a link's file was opened for writing, which the link's own mode shows
-// (proc_pid_fd(5)).
-func (p *process) forWriting(link string) bool {
-	var st unix.Stat_t
-	return unix.Fstatat(int(p.dir.Fd()), link, &st, unix.AT_SYMLINK_NOFOLLOW) == nil && st.Mode&unix.S_IWUSR != 0
-}
-
 // descriptors calls found for each open file that is deleted, and entry before each open file. It
 // stops at the first error of either.
 func (p *process) descriptors(entry func() error, found func(link, name string, mapped bool) error) error {

@@ -6,7 +6,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -29,6 +28,9 @@ type Disk struct {
 	Owned []fsstats.Spot
 	// EmptyFiles has a trace note files that were only opened for writing, too. They take inodes.
 	EmptyFiles bool
+	// NewAfter has for each container the time after which a file has to be made to count as its own new one: its
+	// creation, or a later moment up to which all its writes are known.
+	NewAfter map[string]time.Time
 }
 
 func (d Disk) owned(path string) bool {
@@ -75,12 +77,13 @@ func openIn(root, path string, flags uint64) (int, error) {
 type entry struct {
 	name                string
 	bytes, preallocated int64
-	// changed is when its content or attributes last changed; born is zero if it is not known.
-	changed, born time.Time
+	id                  fileID
+	// born is zero if it is not known.
+	born time.Time
 }
 
-// list visits the wanted files of a folder, and its subfolders on this disk unless subfolder is nil.
-func (d Disk) list(ctx context.Context, dir string, want func(name string) bool, file, subfolder func(entry)) error {
+// list visits the wanted files of a folder.
+func (d Disk) list(ctx context.Context, dir string, want func(name string) bool, visit func(entry)) error {
 	fd, err := openIn(d.Root, dir, unix.O_RDONLY)
 	if err != nil {
 		return err
@@ -90,10 +93,7 @@ func (d Disk) list(ctx context.Context, dir string, want func(name string) bool,
 	for ctx.Err() == nil {
 		entries, err := f.ReadDir(512)
 		for _, e := range entries {
-			visit := file
-			if e.IsDir() && subfolder != nil && !d.owned(filepath.Join(dir, e.Name())) {
-				visit = subfolder
-			} else if !e.Type().IsRegular() || !want(e.Name()) {
+			if !e.Type().IsRegular() || !want(e.Name()) {
 				continue
 			}
 			if found, ok := statAt(fd, e.Name()); ok {
@@ -110,17 +110,21 @@ func (d Disk) list(ctx context.Context, dir string, want func(name string) bool,
 	return ctx.Err()
 }
 
+// stat examines a folder.
+func (d Disk) stat(dir string) (e entry, ok bool) { return statAt(unix.AT_FDCWD, d.Root+dir) }
+
 // statAt examines an entry of a folder. Each name of a file counts its share.
 func statAt(dir int, name string) (e entry, ok bool) {
 	var st unix.Statx_t
 	const flags = unix.AT_SYMLINK_NOFOLLOW | unix.AT_NO_AUTOMOUNT | unix.AT_STATX_DONT_SYNC
-	if unix.Statx(dir, name, flags, unix.STATX_BLOCKS|unix.STATX_SIZE|unix.STATX_NLINK|unix.STATX_CTIME|unix.STATX_BTIME, &st) != nil || st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
+	if unix.Statx(dir, name, flags, unix.STATX_BLOCKS|unix.STATX_SIZE|unix.STATX_NLINK|unix.STATX_INO|unix.STATX_BTIME, &st) != nil || st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
 		return e, false
 	}
-	e = entry{name: name, bytes: int64(st.Blocks) * 512 / int64(max(st.Nlink, 1)), changed: time.Unix(st.Ctime.Sec, int64(st.Ctime.Nsec))} //nolint:gosec // no file is that large
+	e = entry{name: name, bytes: int64(st.Blocks) * 512 / int64(max(st.Nlink, 1)), id: fileID{inode: st.Ino}} //nolint:gosec // no file is that large
 	e.preallocated = walk.Preallocated(st.Blocks, st.Size) / int64(max(st.Nlink, 1))
 	if st.Mask&unix.STATX_BTIME != 0 {
 		e.born = time.Unix(st.Btime.Sec, int64(st.Btime.Nsec))
+		e.id.born = e.born.UnixNano()
 	}
 	return e, true
 }

@@ -4,9 +4,9 @@
 //
 // [Files] remembers writers. It learns of them in three ways, the most exact first:
 //
+//   - A [Listener] has the kernel keep a list of what containers write through their mounts.
 //   - [Disk.Trace] has the kernel report writes for a moment (fanotify(7)).
-//   - [Disk.AddOpenFiles] finds the files that processes have open for writing.
-//   - [Disk.Unclaimed] lists the other new files of a folder, for a caller that has other evidence.
+//   - [Disk.AddOpenFiles] finds the files that processes have open or mapped for writing.
 //
 // Writes are sampled, so a file whose writer was not seen counts for the writer of the files in its
 // folder whose names differ from its own only in numbers.

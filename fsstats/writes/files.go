@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/cleave-cri/cleave/fsstats"
 )
@@ -41,6 +42,7 @@ type folder struct {
 	bytes, inodes int64
 	// active says that it was written since then, or had changed by then.
 	active bool
+	baseline
 }
 
 // share is what a set of writers has in a folder.
@@ -69,11 +71,14 @@ func (ws writers) known() bool { return len(ws) > 0 && ws[0] != Writer{} }
 func (f *Files) Empty() bool { return len(f.folders) == 0 }
 
 // Add notes that a file of a disk was written.
-func (f *Files) Add(d Disk, path string, w Writer) {
+func (f *Files) Add(d Disk, path string, w Writer) { f.add(d, path, w, time.Now()) }
+
+func (f *Files) add(d Disk, path string, w Writer, until time.Time) {
 	dir, name := filepath.Dir(path), filepath.Base(path)
 	if root, tree := f.treeOf(dir); tree != nil {
 		if w == *tree || w == (Writer{}) {
 			f.folders[root].active = true
+			f.folders[root].wrote("", w, until)
 			return
 		}
 		delete(f.folders, root) // it is shared after all
@@ -82,7 +87,7 @@ func (f *Files) Add(d Disk, path string, w Writer) {
 	if in == nil {
 		if f.added++; f.added >= treeFrom {
 			f.findTrees(d)
-			f.Add(d, path, w)
+			f.add(d, path, w, until)
 			return
 		}
 		if len(f.folders) >= mostFolders {
@@ -97,6 +102,7 @@ func (f *Files) Add(d Disk, path string, w Writer) {
 	in.active = true
 	if shape := shapeOf(name); len(in.byShape) < mostShapes || in.byShape[shape] != nil {
 		in.byShape[shape] = in.byShape[shape].with(w)
+		in.wrote(shape, w, until)
 	}
 	if in.byName[name] == nil {
 		if f.names >= mostNames {
@@ -116,13 +122,15 @@ func (in *folder) writersOf(name string) writers {
 	return own
 }
 
-// known says whether the writer of a file is known.
-func (f *Files) known(dir, name string) bool {
+// writersOf returns the writers of a file; none if it has none.
+func (f *Files) writersOf(dir, name string) writers {
 	if _, tree := f.treeOf(dir); tree != nil {
-		return true
+		return writers{*tree}
 	}
-	in := f.folders[dir]
-	return in != nil && in.writersOf(name).known()
+	if in := f.folders[dir]; in != nil {
+		return in.writersOf(name)
+	}
+	return nil
 }
 
 // treeOf finds the tree that a folder is in.
@@ -171,6 +179,7 @@ func (f *Files) findTrees(d Disk) {
 			continue
 		}
 		tree := &folder{tree: &b.writers[0], active: true}
+		tree.wrote("", b.writers[0], time.Now())
 		for dir, in := range f.folders {
 			if fsstats.Within(dir, root) {
 				tree.shares, tree.inodes = append(tree.shares, in.shares...), tree.inodes+in.inodes

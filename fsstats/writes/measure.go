@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/walk"
@@ -34,6 +35,9 @@ type Usage struct {
 	Largest []Item
 	// Preallocated is the part of Bytes that lies past the ends of files.
 	Preallocated int64
+	// AddedBytes and AddedInodes are what containers are known to have added since the last measurement, before any
+	// deletions. What a file had when its writer was found is no part of them, unless the file was new.
+	AddedBytes, AddedInodes int64
 
 	files, folders []Item
 }
@@ -62,6 +66,8 @@ func measure[K comparable](ctx context.Context, f *Files, d Disk, group func(str
 			u.Path = filepath.Dir(u.Path)
 		}
 		u.Bytes, u.Inodes, u.Preallocated = u.Bytes+in.Bytes, u.Inodes+in.Inodes, u.Preallocated+in.Preallocated
+		u.AddedBytes, u.AddedInodes = u.AddedBytes+in.AddedBytes, u.AddedInodes+in.AddedInodes
+		in.AddedBytes, in.AddedInodes = 0, 0 // its other figures may be used again
 		u.files, u.folders = largest(u.files, in.files...), largest(u.folders, Item{dir, in.Bytes, in.Inodes})
 	}
 	if f.names = 0; f.added > 0 {
@@ -98,11 +104,21 @@ func measure[K comparable](ctx context.Context, f *Files, d Disk, group func(str
 
 // update measures the folder, and keeps the result.
 func (in *folder) update(ctx context.Context, d Disk, dir string) error {
-	bytes, inodes := in.bytes, in.inodes
+	bytes, inodes, began := in.bytes, in.inodes, time.Now()
 	in.shares, in.inodes = nil, 0
 	err := in.measure(ctx, d, dir, func(dir string, ws []Writer, u *Usage) {
 		in.shares, in.inodes = append(in.shares, share{dir, ws, u}), in.inodes+u.Inodes
 	})
+	if in.tree != nil && err == nil && in.written[""].After(in.at) {
+		if u := in.shares[0].usage; !in.at.IsZero() {
+			u.AddedBytes, u.AddedInodes = max(u.Bytes-bytes, 0), max(u.Inodes-inodes, 0)
+		} else if root, ok := d.stat(dir); ok && in.isNew(d, root, writers{*in.tree}) {
+			u.AddedBytes, u.AddedInodes = u.Bytes, u.Inodes
+		}
+	}
+	if in.at = began; err != nil {
+		in.at = time.Time{}
+	}
 	in.active = in.bytes != bytes || in.inodes != inodes
 	return err
 }
@@ -117,10 +133,12 @@ func (in *folder) measure(ctx context.Context, d Disk, dir string, add func(stri
 		return err
 	}
 	shares, there := map[[mostWriters]Writer]*Usage{}, map[string]bool{}
+	sizes, unnamed := map[fileID]int64{}, 0
 	in.bytes = 0
 	err := d.list(ctx, dir, func(name string) bool { return len(in.writersOf(name)) > 0 }, func(e entry) {
 		var key [mostWriters]Writer
-		if copy(key[:], in.writersOf(e.name)); shares[key] == nil {
+		ws := in.writersOf(e.name)
+		if copy(key[:], ws); shares[key] == nil {
 			shares[key] = &Usage{}
 		}
 		u := shares[key]
@@ -132,8 +150,17 @@ func (in *folder) measure(ctx context.Context, d Disk, dir string, add func(stri
 		if in.byName[e.name] != nil {
 			there[e.name] = true
 		}
-	}, nil)
-	if err != nil {
+		if !ws.inContainers() {
+			return
+		}
+		bytes, inodes := in.added(d, e, ws)
+		if u.AddedBytes, u.AddedInodes = u.AddedBytes+bytes, u.AddedInodes+inodes; there[e.name] {
+			sizes[e.id] = e.bytes
+		} else if bytes > 0 && unnamed < mostUnnamed {
+			sizes[e.id], unnamed = e.bytes, unnamed+1
+		}
+	})
+	if in.sizes = sizes; err != nil {
 		return err
 	}
 	if maps.DeleteFunc(in.byName, func(name string, _ writers) bool { return !there[name] }); len(shares) == 0 {

@@ -33,30 +33,41 @@ type Mount struct {
 	Path string
 }
 
+func (m Mount) open() (int, error) {
+	return openIn("/proc/"+strconv.Itoa(m.PID)+"/root", m.Path, unix.O_PATH)
+}
+
 // Trace notes who writes to the disk, for a while or until it has seen enough. A process may have
 // ended by the time that its write is read; those of containers are told by the mount that they
 // write through. It needs Linux 5.9 and CAP_SYS_ADMIN, and does not work in subvolumes of btrfs.
 func (d Disk) Trace(ctx context.Context, f *Files, mounts []Mount, while time.Duration) error {
-	tops := d.Mounts.Tops(d.Device)
-	if len(tops) == 0 {
-		return fmt.Errorf("trace writes to device %s: it is not mounted", d.Device)
-	}
-	top, err := openIn(d.Root, tops[0], unix.O_RDONLY)
+	t, err := d.newTrace(f)
 	if err != nil {
-		return fmt.Errorf("trace writes: %w", err)
+		return err
 	}
-	t := &trace{Disk: d, files: f, top: top, mount: d.Mounts.Of(tops[0]), folders: map[string]string{}, writers: map[int32]Writer{}, seen: map[file]int{}}
 	defer t.close()
-	if err := t.listen(top, unix.FAN_MARK_FILESYSTEM, ""); err != nil {
-		return fmt.Errorf("trace writes to %s: %w", tops[0], err)
+	if err := t.listen(t.top, unix.FAN_MARK_FILESYSTEM, ""); err != nil {
+		return fmt.Errorf("trace writes to %s: %w", t.mount.Mountpoint, err)
 	}
 	for _, m := range mounts[:min(len(mounts), mostMounts)] {
-		if dir, err := openIn("/proc/"+strconv.Itoa(m.PID)+"/root", m.Path, unix.O_PATH); err == nil {
+		if dir, err := m.open(); err == nil {
 			_ = t.listen(dir, unix.FAN_MARK_MOUNT, m.Container) //nolint:errcheck // its processes still tell
 			_ = unix.Close(dir)                                 //nolint:errcheck // opened with O_PATH
 		}
 	}
 	return t.run(ctx, time.Now().Add(while))
+}
+
+func (d Disk) newTrace(f *Files) (*trace, error) {
+	tops := d.Mounts.Tops(d.Device)
+	if len(tops) == 0 {
+		return nil, fmt.Errorf("trace writes to device %s: it is not mounted", d.Device)
+	}
+	top, err := openIn(d.Root, tops[0], unix.O_RDONLY)
+	if err != nil {
+		return nil, fmt.Errorf("trace writes: %w", err)
+	}
+	return &trace{Disk: d, files: f, top: top, mount: d.Mounts.Of(tops[0]), folders: map[string]string{}, writers: map[int32]Writer{}, seen: map[file]int{}}, nil
 }
 
 // trace has one fanotify group for the filesystem, and one for each mount of a container.
@@ -81,10 +92,15 @@ type file struct {
 	handle, name string
 }
 
-// listen adds a group. Its events have handles and no descriptors, so the kernel opens no file for
+// newGroup makes a group. Its events have handles and no descriptors, so the kernel opens no file for
 // them, and they keep neither a file nor a mount busy. No writer waits for them to be read.
+func newGroup() (int, error) {
+	return unix.FanotifyInit(unix.FAN_CLASS_NOTIF|unix.FAN_REPORT_DFID_NAME|unix.FAN_CLOEXEC|unix.FAN_NONBLOCK, unix.O_RDONLY)
+}
+
+// listen adds a group.
 func (t *trace) listen(dir int, scope uint, container string) error {
-	group, err := unix.FanotifyInit(unix.FAN_CLASS_NOTIF|unix.FAN_REPORT_DFID_NAME|unix.FAN_CLOEXEC|unix.FAN_NONBLOCK, unix.O_RDONLY)
+	group, err := newGroup()
 	if err != nil {
 		return os.NewSyscallError("fanotify_init", err)
 	}
@@ -113,19 +129,37 @@ func (t *trace) run(ctx context.Context, until time.Time) error {
 			return fmt.Errorf("trace writes: %w", os.NewSyscallError("poll", err))
 		}
 		for i, g := range t.groups {
-			if g.Revents == 0 {
-				continue
-			}
-			n, _ := unix.Read(int(g.Fd), buffer) //nolint:errcheck // then there are no events
-			for rest := buffer[:max(n, 0)]; len(rest) > 0; left-- {
-				var e event
-				if e, rest = parseEvent(rest); e.name != "" {
-					t.note(i, e)
-				}
+			if g.Revents != 0 {
+				left -= readEvents(int(g.Fd), buffer, func(e event) { t.note(i, e) })
 			}
 		}
 	}
 	return nil
+}
+
+// readEvents reads one buffer of a group's events, and returns their number.
+func readEvents(group int, buffer []byte, note func(event)) (count int) {
+	n, _ := unix.Read(group, buffer) //nolint:errcheck // then there are no events
+	for rest := buffer[:max(n, 0)]; len(rest) > 0; count++ {
+		var e event
+		if e, rest = parseEvent(rest); e.name != "" {
+			note(e)
+		}
+	}
+	return count
+}
+
+// add notes the writer of an event's file, and returns its folder; empty if that is left out.
+func (t *trace) add(e event, w Writer) string {
+	dir, known := t.folders[e.handle]
+	if !known {
+		dir = t.pathOf(e)
+		t.folders[e.handle] = dir
+	}
+	if dir != "" {
+		t.files.Add(t.Disk, filepath.Join(dir, e.name), w)
+	}
+	return dir
 }
 
 func (t *trace) note(group int, e event) {
@@ -137,13 +171,7 @@ func (t *trace) note(group int, e event) {
 			t.writers[e.pid] = writer
 		}
 	}
-	if !known {
-		dir = t.pathOf(e)
-		t.folders[e.handle] = dir
-	}
-	if dir != "" {
-		t.files.Add(t.Disk, filepath.Join(dir, e.name), writer)
-	}
+	dir = t.add(e, writer)
 	key := file{group, e.handle, e.name}
 	if t.seen[key]++; t.seen[key] == muteAfter && (writer != Writer{} || dir == "") {
 		t.mute(group, e)

@@ -180,19 +180,6 @@ func TestNoSymlinks(t *testing.T) {
 	}
 }
 
-func TestUnclaimed(t *testing.T) {
-	t.Parallel()
-	since := time.Now().Add(-time.Minute)
-	d, f := folderAsDisk(t, "/var/log/syslog", "/var/log/buffer/1", "/var/log/app/seen", "/var/lib/kubelet/x"), &Files{}
-	f.Add(d, "/var/log/app/seen", a)
-	if files, bytes := d.Unclaimed(t.Context(), f, "/", since); len(files) != 1 || files[0].Path != "/var/log/buffer/1" || bytes != block {
-		t.Errorf("%+v, %d bytes", files, bytes)
-	}
-	if files, _ := d.Unclaimed(t.Context(), f, "/var/log/buffer", time.Now().Add(time.Minute)); len(files) > 0 {
-		t.Errorf("older than the container: %+v", files)
-	}
-}
-
 func TestWriterIn(t *testing.T) {
 	t.Parallel()
 	id, inner := strings.Repeat("ab", 32), strings.Repeat("cd", 32)
@@ -256,3 +243,5 @@ func FuzzEvents(f *testing.F) {
 		}
 	})
 }
+
+func (f *Files) known(dir, name string) bool { return f.writersOf(dir, name).known() }
