@@ -99,7 +99,7 @@ func Examine(ctx context.Context, cfg config.Config, fixedRuntime bool) ([]docto
 		}
 	}
 	e.run(ctx, "", doctor.Check{Name: "host files", Run: func(ctx context.Context) doctor.Result { return checkHostFiles(ctx, cfg, locate) }})
-	e.results = append(e.results, examineLogs(ctx, socket)...)
+	e.results = append(e.results, examineRunning(ctx, socket)...)
 	for _, why := range slices.Sorted(maps.Keys(e.skipped)) {
 		e.results = append(e.results, doctor.Skipped(e.skipped[why], why))
 	}
@@ -184,15 +184,23 @@ func examineKubelet(ctx context.Context, cfg config.Config, reader kubelet.Reade
 	return results
 }
 
-// examineLogs says how large logs can get, if a running cleave has seen one grow.
-func examineLogs(ctx context.Context, socket string) []doctor.Result {
+// examineRunning says which pods a running cleave holds back, and how large the logs that it has seen grow can get.
+func examineRunning(ctx context.Context, socket string) (out []doctor.Result) {
 	ctx, cancel := context.WithTimeout(ctx, runtimeTimeout)
 	defer cancel()
 	s, err := view.FetchStatus(ctx, control.Socket(socket))
-	if err != nil || s.Logs == nil {
+	if err != nil {
 		return nil // another check reports a cleave that does not answer
 	}
-	return []doctor.Result{s.Logs.Result()}
+	for _, h := range s.HeldBack() {
+		r := doctor.Warned(h.String(), "wait, or lift the hold; `cleave timeline` shows what has led to it")
+		r.Check = "held pod"
+		out = append(out, r)
+	}
+	if s.Logs != nil {
+		out = append(out, s.Logs.Result())
+	}
+	return out
 }
 
 // kubeletPodsCheck is whether the kubelet's server lists its pods. Most kubelets

@@ -11,6 +11,8 @@ import (
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/reclaim/hostfiles"
@@ -61,22 +63,15 @@ func spotsOf(mounts fsstats.MountTable, folders []string) (out []fsstats.Spot) {
 	return out
 }
 
-// planHostFiles adds the files of the host to the plan of a signal.
-func (r planner) planHostFiles(ctx context.Context, p *view.Planned) error {
-	if r.hostFiles == nil {
-		return nil
-	}
-	step, problems, err := r.hostFiles.List(ctx, p.Signal)
-	if err != nil {
-		return err
-	}
-	p.Steps = append(p.Steps, step)
+// listHostFiles lists the files of the host that may be deleted for a signal.
+func (r planner) listHostFiles(ctx context.Context, signal engine.Signal) (_ record.Step, skipped []view.Skipped, _ error) {
+	step, problems, err := r.hostFiles.List(ctx, signal)
 	for _, pattern := range r.hostFiles.Patterns {
 		if err := problems[pattern.Path]; err != nil {
-			p.Skipped = append(p.Skipped, view.Skipped{Pattern: pattern.Path, Reason: err.Error(), Remedy: hostFilesRemedy(pattern.Folder, err)})
+			skipped = append(skipped, view.Skipped{Pattern: pattern.Path, Reason: err.Error(), Remedy: hostFilesRemedy(pattern.Folder, err)})
 		}
 	}
-	return nil
+	return step, skipped, err
 }
 
 // hostFilesRemedy says what to do about a problem in the folder of a pattern.

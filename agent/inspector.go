@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/logspeed"
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
@@ -71,23 +72,19 @@ func (in *inspector) plan(ctx context.Context) (any, error) {
 		return in.reclaim.plan(ctx)
 	}
 	in.node.WantPods(ctx, explainWait)
-	var met []engine.Signal
+	var s evict.Status
 	for _, short := range view.StatusOf(in.node.State()).Short {
 		if short.Mark != nil {
-			met = append(met, short.Mark.Signal)
+			s.Engine.Met = append(s.Engine.Met, engine.MetThreshold{Threshold: engine.Threshold{Signal: short.Mark.Signal}})
 		}
 	}
-	return in.dry.plan(ctx, met, view.Planned{Hypothetical: true})
+	return in.dry.plan(ctx, s, "", true)
 }
 
 // explain says which pod would be evicted first: by cleave, or without reclaim by the kubelet.
 func (in *inspector) explain(ctx context.Context, r view.ExplainRequest) (any, error) {
 	if in.reclaim != nil {
-		e, err := in.reclaim.explain(r)
-		if err == nil && in.cfg.Reclaim.SpareHostPathWriters {
-			e.WithSparedWriters(in.reclaimStatus(in.node.State(), nil))
-		}
-		return e, err
+		return in.reclaim.explain(r)
 	}
 	in.node.WantPods(ctx, explainWait)
 	ranking, err := view.RankAsKubelet(in.node.State(), in.node.Pods(), time.Now())

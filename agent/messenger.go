@@ -12,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/report"
 )
@@ -21,6 +22,8 @@ type messenger struct {
 	inspector *inspector
 	// reporter is nil while no API server is known; events are dropped then.
 	reporter atomic.Pointer[evict.Reporter]
+	// passes is used only for the reports of passes, which come one after the other.
+	passes assessment.Events
 }
 
 func (m *messenger) send(events ...report.Event) {
@@ -29,17 +32,18 @@ func (m *messenger) send(events ...report.Event) {
 	}
 }
 
-// news reports what is short, why no pod is evicted for it, and which images were deleted.
-func (m *messenger) news(r record.Record, evicts bool) {
+// news reports which images were deleted.
+func (m *messenger) news(r record.Record) {
 	for _, step := range r.Steps {
 		if e := view.RemovedEvent(step); e != nil && step.Kind == engine.UnusedImages {
 			m.send(*e)
 			m.inspector.unpullable.refresh()
 		}
 	}
-	if r.Decision.Outcome == engine.Pressure {
-		m.send(m.inspector.reclaimStatus(m.inspector.node.State(), nil).PassEvents(r, evicts)...)
-	}
+}
+
+func (m *messenger) describe(signal engine.Signal, available int64) (text, largest string) {
+	return view.StatusOf(m.inspector.node.State()).Shortage(signal, available)
 }
 
 func (m *messenger) Evicting(ctx context.Context, e engine.Eviction) (reason string) {
@@ -54,12 +58,11 @@ func (m *messenger) Evicting(ctx context.Context, e engine.Eviction) (reason str
 			m.inspector.lastUsage.set(e.UID, podUsage{text: usage, size: math.MaxUint64, at: time.Now()})
 		}
 	}
-	reason = s.EvictionNote(e, usage)
-	m.send(report.Event{Reason: report.Evicting, Warning: true, On: report.Pod(e.Namespace, e.Name, e.UID), Note: reason})
-	return reason
+	return s.EvictionNote(e, usage)
 }
 
 func (m *messenger) Evicted(pod *kube.Pod, e engine.Eviction, reason string) {
+	m.send(report.Event{Reason: report.Evicting, Warning: true, On: report.Pod(e.Namespace, e.Name, e.UID), Note: reason})
 	if usage := m.inspector.lastUsage.of(e.UID).text; usage != "" {
 		m.inspector.history.note(view.HeldEvent(time.Now(), pod.String(), e.UID, usage))
 	}
@@ -69,6 +72,7 @@ func (m *messenger) Evicted(pod *kube.Pod, e engine.Eviction, reason string) {
 }
 
 func (m *messenger) Refused(e engine.Eviction, why error) {
+	m.inspector.lastUsage.set(e.UID, podUsage{}) // it goes on writing
 	m.send(report.Event{Reason: report.EvictionRefused, Warning: true, On: report.Pod(e.Namespace, e.Name, e.UID), Note: why.Error()})
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/proxy"
 	"github.com/cleave-cri/cleave/usage"
 	"github.com/cleave-cri/cleave/web"
@@ -25,8 +26,8 @@ import (
 
 // values are the present values of the metrics. It does not block.
 func (a *agent) values() web.Values {
-	now, p := time.Now(), a.observer.State()
-	v := web.Values{Version: a.opt.Version, Filesystems: filesystemValues(p, a.inspector.history.trend(), now), Survey: surveyValues(p, now)}
+	now, p, reclaim := time.Now(), a.observer.State(), a.reclaim.status()
+	v := web.Values{Version: a.opt.Version, Filesystems: filesystemValues(p, reclaim, a.inspector.history.trend(), now), Survey: surveyValues(p, now)}
 	for i, f := range v.Filesystems {
 		if w, ok := a.inspector.hostWriters.of(f.Device); ok {
 			v.Filesystems[i].HostWriter = &web.HostWriter{Name: w.Name, Path: w.Path, Bytes: w.Bytes}
@@ -36,7 +37,7 @@ func (a *agent) values() web.Values {
 	v.Images = imageValues(a.inspector.images.images())
 	v.Proxy = proxyValues(a.proxy.Counters())
 	if a.reclaim != nil {
-		v.Reclaim = reclaimValues(a.reclaim.status(), now)
+		v.Reclaim = reclaimValues(reclaim, now)
 	}
 	v.HeapBytes, v.Undone = new(memoryStatus().HeapBytes), len(a.undone(p)) > 0
 	if a.crio != nil {
@@ -46,8 +47,9 @@ func (a *agent) values() web.Values {
 }
 
 // filesystemValues are the filesystems of a node state, each once for each of its roles.
-func filesystemValues(p *node.State, trend history.Trend, now time.Time) (out []web.Filesystem) {
+func filesystemValues(p *node.State, reclaim *view.ReclaimStatus, trend history.Trend, now time.Time) (out []web.Filesystem) {
 	s := view.StatusOf(p)
+	s.Reclaim = reclaim
 	s.WithForecasts(trend, now)
 	for _, place := range p.Layout.Places {
 		f, account := place.Filesystem, p.Accounts[place.Filesystem.Device]
@@ -156,6 +158,7 @@ func reclaimValues(s *view.ReclaimStatus, now time.Time) *web.Reclaim {
 		Decisions: map[string]int64{}, Evictions: map[string]int64{}, EvictionsFailed: s.Counts.EvictionsFailed, Forecast: map[string]float64{}, Blind: s.Problem != "", Paused: s.Paused != "",
 		Waits: s.KubeletWaits.Results, WaitSeconds: s.KubeletWaits.Seconds, Waiting: s.KubeletWaits.Waiting,
 	}
+	v.Disks, v.HeldBack = assessment.Metrics(s.Disks, s.HeldBack, now)
 	for outcome, n := range s.Counts.Outcomes {
 		v.Decisions[string(outcome)] = n
 	}

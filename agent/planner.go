@@ -3,13 +3,13 @@ package agent
 import (
 	"context"
 	"errors"
-	"slices"
 	"strings"
 	"time"
 
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
@@ -18,6 +18,7 @@ import (
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/internal/plan"
 	"github.com/cleave-cri/cleave/proxy/imagelock"
 	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/snapshot"
@@ -83,33 +84,22 @@ func (longKnown) Look(list []garbage.Listed, users []garbage.ImageUser, _, now t
 	return garbage.Images{}.Look(list, users, now.AddDate(-1, 0, 0), now)
 }
 
-// plan says for each signal of bytes what would be reclaimed now. met are the signals that are short, the most urgent first.
-func (r planner) plan(ctx context.Context, met []engine.Signal, like view.Planned) (view.Plan, error) {
+// plan says for each signal of bytes what would be reclaimed now. paused and hypothetical are as in [view.Planned].
+func (r planner) plan(ctx context.Context, s evict.Status, paused string, hypothetical bool) (view.Plan, error) {
 	detected := node.Detected(r.node.State().Layout)
 	if detected == nil {
 		return nil, errors.New("the filesystem layout is unknown")
 	}
-	out := view.Plan{}
-	for _, signal := range []engine.Signal{engine.NodeFSAvailable, engine.ImageFSAvailable, engine.ContainerFSAvailable} {
-		p := like
-		p.Signal = signal
-		if i := slices.IndexFunc(met, func(m engine.Signal) bool { return node.RoleOf(m) == node.RoleOf(signal) }); i >= 0 {
-			p.Short = met[i]
+	s.Settings.HostFiles = r.hostFiles != nil
+	out := plan.Of(s, *detected, func(t control.Target) (record.Step, []view.Skipped, error) {
+		if t.Kind == engine.HostFiles {
+			return r.listHostFiles(ctx, t.Signal)
 		}
-		var failed error
-		for _, kind := range engine.ReclaimFor(signal, detected.WithThirdDisk()) {
-			step, err := r.step(ctx, control.Target{Kind: kind, Signal: signal, NeedBytes: garbage.Everything, Urgency: control.Pressure})
-			if failed = errors.Join(failed, err); err == nil {
-				p.Steps = append(p.Steps, step)
-			}
-		}
-		failed = errors.Join(failed, r.planHostFiles(ctx, &p))
-		if p.Names = r.namesIn(ctx, p.Steps); failed != nil {
-			p.Problem = failed.Error()
-		}
-		if len(p.Steps) > 0 || failed != nil {
-			out = append(out, p)
-		}
+		step, err := r.step(ctx, t)
+		return step, nil, err
+	})
+	for i, p := range out {
+		out[i].Names, out[i].Paused, out[i].Hypothetical = r.namesIn(ctx, p.Steps), paused, hypothetical
 	}
 	return out, nil
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/kubeletwait"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy"
@@ -73,6 +74,7 @@ func (a *agent) openReclaim(c *proxy.Config, store *snapshot.Cache) {
 		Settings: control.Settings{Decider: "cleave", DryRun: cfg.Mode == config.ModeObserve, Evict: cfg.Reclaim.Evict, HostFiles: r.hostFiles != nil},
 		Node:     r, Reclaimer: reclaimer, Evictor: r.pods, Memory: r.files, Pause: evict.NewPause(cfg.StateDir, r.pauseChanged, log), Report: r.report, Log: log,
 	})
+	r.messenger.passes = assessment.Events{Settings: r.loop.Settings, Describe: r.messenger.describe}
 	if cfg.Reclaim.Leftovers {
 		r.loop.Leftovers = map[engine.Reclaim]time.Duration{reclaim.OldMessages: messagesEvery, reclaim.OldOrphans: orphansEvery}
 	}
@@ -98,11 +100,11 @@ func (r *reclaiming) Poll() (*engine.Summary, error) { return r.node.Poll() }
 
 // Observe implements [evict.Node].
 func (r *reclaiming) Observe() node.Observation {
-	o := r.node.Observe(node.Observing{FromRuntime: r.cfg.Reclaim.EvictBy == config.EvictStandalone, HostPaths: !r.cfg.Reclaim.SpareHostPathWriters})
+	o := r.node.Observe(node.Observing{FromRuntime: r.cfg.Reclaim.EvictBy == config.EvictStandalone})
 	if s := r.node.Settings(); s != nil {
 		o.Images = reclaim.ImagePolicy(*s)
 	}
-	o.Since = r.files.since()
+	o.Since, o.Config.SpareLastingData = r.files.since(), r.cfg.Reclaim.SpareHostPathWriters
 	return o
 }
 
@@ -172,7 +174,7 @@ func (r *reclaiming) report(report control.Report) {
 		if recorder := r.files.recorder.Load(); recorder != nil {
 			recorder.Append(rec, report.Acted)
 		}
-		r.messenger.news(rec, r.evicts())
+		r.messenger.news(rec)
 	}
 	if report.Acted {
 		for _, e := range explain.Events(rec) {
@@ -185,6 +187,7 @@ func (r *reclaiming) report(report control.Report) {
 	if rec.Decision.Outcome == engine.Pressure || rec.Decision.Outcome == engine.Foreseen {
 		r.survey() // the cause may be a container that has started since the last one
 	}
+	r.messenger.send(r.messenger.passes.Passed(report)...)
 	p := r.pressure.Passed(rec, r.loop.Status().Leaving)
 	r.admission.Update(p)
 	r.messenger.reporter.Load().Update(p)

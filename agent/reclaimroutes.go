@@ -7,7 +7,6 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/view"
-	"github.com/cleave-cri/cleave/engine"
 )
 
 // errNoReclaim says that this cleave does not reclaim.
@@ -30,6 +29,7 @@ func (r *reclaiming) status() *view.ReclaimStatus {
 	pause.Starting = false // it is over in moments, and nobody has asked for it
 	s.Paused, s.ReportsOnly, s.Kube = view.PauseReason(pause), !r.evicts(), r.messenger.reporter.Load().Status()
 	s.RefusedPulls, s.KubeletWaits = r.pulls.Refusals(), r.waits.Counts()
+	s.HeldBack = r.admission.Holds()
 	if err := r.unavailable(); err != nil {
 		s.Problem = err.Error()
 	}
@@ -51,6 +51,11 @@ func (r *reclaiming) explain(request view.ExplainRequest) (view.Explained, error
 	}
 	e, err := view.ExplainRanking(r.loop.Status(), request)
 	e.ReportsOnly = !r.evicts()
+	for _, h := range r.admission.Holds() {
+		if request.Pod == h.Pod.Name || request.Pod == h.Pod.String() {
+			e.HeldBack, err = append(e.HeldBack, h), nil // it may be too new to be ranked
+		}
+	}
 	return e, err
 }
 
@@ -59,11 +64,7 @@ func (r *reclaiming) plan(ctx context.Context) (any, error) {
 	if err := r.unavailable(); err != nil {
 		return nil, err
 	}
-	var met []engine.Signal
-	for _, m := range r.loop.Status().Engine.Met {
-		met = append(met, m.Threshold.Signal)
-	}
-	return r.planner.plan(ctx, met, view.Planned{Paused: view.PauseReason(r.loop.Pause.State())})
+	return r.planner.plan(ctx, r.loop.Status(), view.PauseReason(r.loop.Pause.State()), false)
 }
 
 func (r *reclaiming) collect(ctx context.Context, request view.CollectRequest) (any, error) {

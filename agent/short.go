@@ -41,7 +41,8 @@ func (in *inspector) status(ctx context.Context, state *node.State) view.Status 
 
 // known is the status with what is known now.
 func (in *inspector) known(state *node.State) view.Status {
-	s := in.reclaimStatus(state, in.reclaim.status())
+	s := view.StatusOf(state)
+	s.Reclaim = in.reclaim.status()
 	s.Last, s.Logs = in.history.last.Load(), logspeed.BoundOf(in.logs.Speeds(), state.Kubelet.Settings)
 	s.Unpullable = in.unpullable.unused(state.Workloads)
 	s.WithForecasts(in.history.trend(), time.Now())
@@ -61,16 +62,6 @@ func (in *inspector) known(state *node.State) view.Status {
 				s.Holders[i].Largest = largestImages(in.images.images(), h.Device, largestShown)
 			}
 		}
-	}
-	return s
-}
-
-// reclaimStatus is the status of a node state with that of reclaim, which may be nil, and with the pods that the
-// configuration spares.
-func (in *inspector) reclaimStatus(state *node.State, reclaim *view.ReclaimStatus) view.Status {
-	s := view.StatusOf(state)
-	if s.Reclaim = reclaim; in.cfg.Reclaim.SpareHostPathWriters {
-		s.WithSparedWriters()
 	}
 	return s
 }

@@ -84,6 +84,13 @@ groups:
         annotations:
           summary: cleave evicts pods on {{ $labels.instance }} for {{ $labels.reason }}
           description: cleave timeline shows who went and when, cleave explain why that pod.
+      - alert: CleaveHoldsPod
+        expr: max by (instance, namespace, pod) (cleave_pod_hold_seconds)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: cleave keeps {{ $labels.namespace }}/{{ $labels.pod }} from starting on {{ $labels.instance }} for another {{ $value | humanizeDuration }}
+          description: cleave status and the pod's events say why, and how to lift the hold.
       - alert: CleaveEvictionsFail
         expr: sum by (instance) (increase(cleave_evictions_failed_total[15m])) > 0
         labels: {severity: critical}

@@ -185,6 +185,9 @@ func (o Options) layout(d Detected) Layout {
 	return d.Layout()
 }
 
+// Deletes is [Assessment.Reclaim] for a filesystem that is not assessed.
+func (o Options) Deletes(s Signal, d Detected) []Reclaim { return o.reclaim(s, o.layout(d)) }
+
 // reclaim lists what is reclaimed for a signal, in order. It goes by the disk that nodefs is on,
 // not by the signal's name; dead containers have logs, too.
 func (o Options) reclaim(s Signal, layout Layout) []Reclaim {

@@ -27,7 +27,7 @@ func Sentences(r record.Record, pod string) []string {
 			return nil
 		}
 		_, text := departureText(r)
-		if gone.Cause == engine.CameBack {
+		if gone.Cause == engine.CameBack || gone.Refusable && gone.Error != "" {
 			return []string{fmt.Sprintf("%s, %s: %s: %s", r.Input.Now.UTC().Format(time.RFC3339), r.Decider, name, text)}
 		}
 		return []string{fmt.Sprintf("%s, %s: %s, evicted for %s, %s", r.Input.Now.UTC().Format(time.RFC3339), r.Decider, name, gone.Cause, text)}
@@ -219,8 +219,14 @@ func (t *explainer) evictions() {
 	} else if h != nil && h.NobodysBytes > 0 {
 		t.say("Usage grew by %s since %s; %s of that is neither images nor a pod's%s.", amount(d.Threshold.Signal, h.GrewBytes), h.Since.UTC().Format(time.TimeOnly), amount(d.Threshold.Signal, h.NobodysBytes), suspects(h.Who))
 	}
+	causes, _ := t.causes()
+	for _, g := range causes {
+		if t.about(g.UID) {
+			t.say("Cause: %s.", t.grown(g))
+		}
+	}
 	for _, b := range d.Barred {
-		if t.about(b.UID) {
+		if t.about(b.UID) && d.Victim == nil { // otherwise the ranking has it
 			t.say("%s.", t.barred(b))
 		}
 	}
@@ -232,9 +238,17 @@ func (t *explainer) evictions() {
 		if t.would {
 			sentence = "No pod would be evicted: %s."
 		}
-		t.say(sentence, noVictimOf(t.r))
+		if !causeIsLeaving(t.r) || !t.about(d.Barred[0].UID) {
+			t.say(sentence, NoVictim(d))
+		}
 		for i, r := range d.Ranking {
-			if slices.Contains(t.only, r.UID) {
+			switch asked := slices.Contains(t.only, r.UID); {
+			case !asked && (!t.would || len(t.only) > 0 || i >= others || !t.bystander(r.UID)):
+			case r.Critical && t.bar(r.UID) == nil:
+				t.say("%s stays (rank %d): %s.", t.name(r.UID), i+1, protection(engine.CriticalPod))
+			case t.would && t.bystander(r.UID):
+				t.say("%s would be evicted only if it caused the shortage (rank %d of %d). %s", t.name(r.UID), i+1, len(d.Ranking), t.standing(r))
+			default:
 				t.say("%s has rank %d of %d. %s", t.name(r.UID), i+1, len(d.Ranking), t.standing(r))
 			}
 		}
@@ -256,17 +270,17 @@ func (t *explainer) evictions() {
 			verb = "is already being evicted"
 		case lives:
 			verb = "would have been next"
-		case t.would && t.onlyIfCause():
-			verb = "would be evicted only if it caused the shortage"
 		case t.would, len(t.r.Evicted) == 0:
 			verb = "would be evicted first"
+		case t.r.Evicted[0].Refusable:
+			verb = "is evicted unless a disruption budget forbids it"
 		}
 		t.say("%s %s (rank %d of %d). %s", t.name(victim.UID), verb, i+1, len(d.Ranking), t.standing(victim))
 		t.out[len(t.out)-1] += t.growth(*d.Victim)
 	}
 	shown := 0
 	for j, o := range d.Ranking {
-		if j == i || !t.about(o.UID) || len(t.only) == 0 && shown == others {
+		if j == i || !t.about(o.UID) || len(t.only) == 0 && shown >= others && t.bar(o.UID) == nil {
 			continue
 		}
 		shown++
@@ -290,16 +304,10 @@ func (t *explainer) evictions() {
 	}
 }
 
-// onlyIfCause says that the victim of a hypothetical decision may be a bystander: while the threshold is not met,
-// it is the first of the ranking unless a pod is known to fill the disk.
-func (t *explainer) onlyIfCause() bool {
-	o, threshold := t.r.Config.Options, t.r.Decision.Threshold
-	return o.HoldFire && o.OnlyWhoHelps && !threshold.Met(t.r.Input.Summary.Observe()[threshold.Signal])
-}
-
 // growth says what the victim has written, if that is known.
 func (t *explainer) growth(victim engine.Eviction) (text string) {
-	if grown, since := t.r.Config.Grown(t.r.Next, t.r.Input, t.r.Decision, victim.UID); grown > 0 && t.r.Engine >= writersEngine {
+	_, assessed := t.causes() // then it is listed as a cause
+	if grown, since := t.r.Config.Grown(t.r.Next, t.r.Input, t.r.Decision, victim.UID); grown > 0 && !assessed && t.r.Engine >= writersEngine {
 		text = fmt.Sprintf(" It has grown by %s since %s.", amount(t.r.Decision.Threshold.Signal, grown), since.UTC().Format(time.TimeOnly))
 	}
 	if victim.LeavesData() {
@@ -358,9 +366,10 @@ func (t *explainer) why(victim, o engine.Ranked, before bool) string {
 	switch {
 	case o.Critical: // SYN-33
 		return "static and critical pods are never evicted."
-	case before && slices.ContainsFunc(t.r.Decision.Barred, func(b engine.Bar) bool { return b.UID == o.UID }):
-		barred := t.r.Decision.Barred
-		return RateLimit(barred[slices.IndexFunc(barred, func(b engine.Bar) bool { return b.UID == o.UID })]) + "."
+	case t.bar(o.UID) != nil:
+		return RateLimit(*t.bar(o.UID)) + "."
+	case t.bystander(o.UID):
+		return fmt.Sprintf("it uses %s, and is not a cause.", t.usage(o))
 	case before && o.Usage.Sign() > 0:
 		return fmt.Sprintf("it uses %s, but %s fills the disk.", t.usage(o), t.name(victim.UID))
 	case before:

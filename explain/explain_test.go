@@ -78,6 +78,7 @@ func TestWhyThisOneAndNotThatOne(t *testing.T) {
 	held := cleave
 	held.Steps, held.Verdict = nil, &record.Verdict{Still: held.Decision.Due}
 	held.Decision.Victim, held.Decision.NoVictim = nil, "HoldFire"
+	held.Decision.Disks, held.Decision.Barred = nil, nil // as an earlier engine recorded it
 	held.Decision.Hold = &engine.Hold{Holds: true, Since: noon, GrewBytes: 20 * gib, NobodysBytes: 19 * gib, Who: []engine.Suspect{{Name: "backup", Bytes: 19 * gib}}}
 	barred := held
 	barred.Verdict, barred.Decision.Hold, barred.Decision.NoVictim = nil, nil, "BreakStorms"
@@ -139,11 +140,12 @@ func TestIfShort(t *testing.T) {
 	}
 	r.Decision = list[0]
 	for pod, want := range map[string][]string{
-		"":             {"nodefs.available: 40.0Gi free of 100.0Gi; pods are evicted below 10.0Gi.", "shop/greedy would be evicted only if it caused the shortage (rank 2 of 7). It uses 30.0Gi"},
-		"shop/behaved": {"nodefs.available: 40.0Gi", "shop/behaved stays (rank 7): it uses 50.0Gi, within its request."},
+		"":             {"nodefs.available: 40.0Gi free of 100.0Gi; pods are evicted below 10.0Gi.", "shop/greedy would be evicted first (rank 2 of 7). It uses 30.0Gi"},
+		"shop/behaved": {"nodefs.available: 40.0Gi", "shop/behaved stays (rank 7): it fills the disk, but it uses no more than it requests."},
+		"last":         {"nodefs.available: 40.0Gi", "shop/last stays (rank 5): it uses 1.0Gi without a request, and is not a cause."},
 		"static":       {"nodefs.available: 40.0Gi", "shop/static stays (rank 1): static and critical"},
 	} {
-		got := IfShort(r, pod)
+		got := slices.DeleteFunc(IfShort(r, pod), func(s string) bool { return strings.HasPrefix(s, "Cause: ") }) // the golden file has these
 		if len(got) < len(want) {
 			t.Errorf("%s: %q", pod, got)
 			continue
@@ -189,17 +191,17 @@ func TestReplayFiles(t *testing.T) {
 	if !errors.Is(err, ErrDifferent) || !strings.Contains(err.Error(), "1 of 2 records") {
 		t.Error(err)
 	}
-	want := "record 2, engine 9, cleave: 1 differences\n  Decision.Victim.UID: recorded \"twin\", now \"greedy\"\n2 decisions made again, 1 otherwise\n"
+	want := "record 2, engine 10, cleave: 2 differences\n  Decision.Disks[0].Victim.UID: recorded \"twin\", now \"greedy\"\n  Decision.Victim.UID: recorded \"twin\", now \"greedy\"\n2 decisions made again, 1 otherwise\n"
 	if diff := cmp.Diff(want, out.String()); diff != "" {
 		t.Error(diff)
 	}
 
 	// Another engine, and a truncated file.
-	if err := os.WriteFile(file, bytes.Replace(text[:len(text)-9], []byte(`"Engine":9`), []byte(`"Engine":0`), 1), 0o600); err != nil {
+	if err := os.WriteFile(file, bytes.Replace(text[:len(text)-9], []byte(`"Engine":10`), []byte(`"Engine":0`), 1), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	out.Reset()
-	if err := Replay(&out, file); err != nil || !strings.Contains(out.String(), "is not whole and is left out") || !strings.Contains(out.String(), "1 decisions made again, 0 otherwise; 1 are of another engine than 9") {
+	if err := Replay(&out, file); err != nil || !strings.Contains(out.String(), "is not whole and is left out") || !strings.Contains(out.String(), "1 decisions made again, 0 otherwise; 1 are of another engine than 10") {
 		t.Errorf("%v, %s", err, &out)
 	}
 	out.Reset()

@@ -113,7 +113,11 @@ func VisitTimeline(file string, since time.Time, pod string, visit func(record.R
 func Events(r record.Record) (out []Event) {
 	if gone := r.Departure; gone != nil {
 		what, text := departureText(r)
-		return []Event{{At: r.Input.Now, What: what, UID: gone.UID, Pod: gone.Namespace + "/" + gone.Name, Text: text}}
+		pod := gone.Namespace + "/" + gone.Name
+		if gone.Refusable && gone.Error == "" {
+			out = []Event{{At: gone.Told, What: "evicted", UID: gone.UID, Pod: pod, Text: evictedFor(gone.Cause, gone.LeavesData, gone.ExpectedBytes)}}
+		}
+		return append(out, Event{At: r.Input.Now, What: what, UID: gone.UID, Pod: pod, Text: text})
 	}
 	d := r.Decision
 	add := func(at time.Time, what, text string) { out = append(out, Event{At: at, What: what, Text: text}) }
@@ -144,6 +148,9 @@ func Events(r record.Record) (out []Event) {
 	}
 	for _, gone := range r.Evicted {
 		e := Event{At: gone.At, What: "evicted", UID: gone.UID, Text: evictionText(r, gone)}
+		if gone.Refusable {
+			e.What, e.Text = "requested", "is to be evicted unless a disruption budget forbids it"
+		}
 		for _, p := range r.Input.Pods {
 			if p.UID == gone.UID {
 				e.Pod = p.Namespace + "/" + p.Name
@@ -164,10 +171,8 @@ func spared(r record.Record) string {
 		return fmt.Sprintf("; %s/%s would be evicted", d.Victim.Namespace, d.Victim.Name)
 	case causeIsLeaving(r):
 		return "; " + Barred(r)
-	case d.NoVictim == "Protected":
-		return "; no pod is evicted: " + NoVictim(d) + "; " + Barred(r)
 	case d.NoVictim != "":
-		return "; no pod is evicted: " + noVictimOf(r)
+		return "; no pod is evicted: " + WhyNoVictim(r)
 	}
 	return ""
 }
@@ -224,21 +229,27 @@ func deletedFiles(s record.Step) string {
 
 func evictionText(r record.Record, gone record.Evicted) string {
 	d := r.Decision
-	text, stays := "for "+string(d.Threshold.Signal), d.Victim != nil && d.Victim.UID == gone.UID && d.Victim.LeavesData()
+	cause, stays := engine.Cause(d.Threshold.Signal), d.Victim != nil && d.Victim.UID == gone.UID && d.Victim.LeavesData()
 	for _, e := range slices.Concat(d.Limits, d.Further) {
 		if e.UID == gone.UID {
-			text, stays = "for "+string(e.Cause), e.LeavesData()
+			cause, stays = e.Cause, e.LeavesData()
 		}
 	}
-	if stays {
-		text += ", to stop its writes to a hostPath or local volume"
-	} else if gone.ExpectedBytes != nil {
-		text += fmt.Sprintf(", used %s", size(*gone.ExpectedBytes))
-	}
+	text := evictedFor(cause, stays, gone.ExpectedBytes)
 	if gone.Error != "" {
 		text += ", eviction failed: " + gone.Error
 	}
 	return text
+}
+
+func evictedFor(cause engine.Cause, leavesData bool, usedBytes *int64) string {
+	switch {
+	case leavesData:
+		return fmt.Sprintf("for %s, to stop its writes to a hostPath or local volume", cause)
+	case usedBytes != nil:
+		return fmt.Sprintf("for %s, used %s", cause, size(*usedBytes))
+	}
+	return "for " + string(cause)
 }
 
 // departureText says how an eviction ended.
@@ -249,6 +260,9 @@ func departureText(r record.Record) (what, text string) {
 			return "waits", "held back because its owner's last pod was evicted; evicting it failed: " + gone.Error
 		}
 		return "turned away", "turned away before it started: its owner's last pod was evicted"
+	}
+	if gone.Refusable && gone.Error != "" {
+		return "stays", "keeps running: " + gone.Error
 	}
 	after := fmt.Sprintf("after its eviction at %s", gone.Told.UTC().Format(time.RFC3339))
 	if took := r.Input.Now.Sub(gone.Told); took >= 0 && took < 24*time.Hour { // otherwise the clock was set

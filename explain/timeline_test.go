@@ -155,21 +155,17 @@ func TestABarredPodThatIsLeaving(t *testing.T) {
 	}
 }
 
-// TestGrowthOfAPodThatIsLeaving: just after an eviction, growth without an owner may be the evicted pod's.
-func TestGrowthOfAPodThatIsLeaving(t *testing.T) {
+// An eviction that a budget may refuse is in the timeline only once it has taken place.
+func TestARefusedEvictionIsNone(t *testing.T) {
 	t.Parallel()
-	evicted := time.Date(2026, 5, 1, 12, 0, 0, 0, time.UTC)
-	for after, want := range map[time.Duration]string{
-		2 * time.Second: "most of the growth belongs to the pod evicted at 12:00:00, or to no pod",
-		2 * time.Minute: "most of the growth belongs to no pod",
-	} {
-		r := record.Record{
-			State:    engine.State{Gone: []engine.Departure{{UID: "earlier", At: evicted.Add(-time.Minute)}, {UID: "u1", At: evicted}}},
-			Input:    engine.Input{Now: evicted.Add(after)},
-			Decision: engine.Decision{Outcome: engine.Pressure, NoVictim: "HoldFire", Hold: &engine.Hold{Holds: true}},
+	asked := record.Record{Evicted: []record.Evicted{{UID: "u1", Refusable: true}}}
+	for refusal, want := range map[string]string{"": "requested evicted gone", "its budget forbids it": "requested stays"} {
+		var got []string
+		for _, e := range append(Events(asked)[1:], Events(record.Record{Departure: &record.Departure{UID: "u1", Refusable: true, Error: refusal}})...) {
+			got = append(got, e.What)
 		}
-		if got := Events(r)[0].Text; !strings.HasSuffix(got, want) {
-			t.Errorf("%s after an eviction it says %q, want %q", after, got, want)
+		if strings.Join(got, " ") != want {
+			t.Errorf("%q, want %s", got, want)
 		}
 	}
 }

@@ -150,17 +150,16 @@ func Outcome(o engine.Outcome) string {
 // Deprecated: use NoVictim.
 func Nobody(d engine.Decision) string { return NoVictim(d) }
 
-// noVictimOf is [NoVictim] for a record. While an evicted pod ends, its data can count as that
-// of no pod.
-func noVictimOf(r record.Record) string {
-	if causeIsLeaving(r) {
-		return "the pod that has caused the shortage is still ending"
-	}
-	d, gone := r.Decision, r.State.Gone
-	if d.NoVictim != "HoldFire" || d.Hold.OnlyLate() || len(gone) == 0 || r.Input.Now.Sub(gone[len(gone)-1].At) > time.Minute {
+// WhyNoVictim is [NoVictim] with the first pod that is spared, and what protects it.
+func WhyNoVictim(r record.Record) string {
+	switch d := r.Decision; {
+	case causeIsLeaving(r):
+		return Barred(r)
+	case d.Victim == nil && len(d.Barred) > 0:
+		return NoVictim(d) + "; " + Barred(r)
+	default:
 		return NoVictim(d)
 	}
-	return "most of the growth belongs to the pod evicted at " + gone[len(gone)-1].At.UTC().Format(time.TimeOnly) + ", or to no pod"
 }
 
 // causeIsLeaving says that the only pod that a decision would have evicted has been evicted already.
@@ -185,6 +184,9 @@ func NoVictim(d engine.Decision) string {
 		}
 		return "most of the growth belongs to no pod"
 	case "AwaitFreed":
+		if d.AwaitedBytes == 0 {
+			return "the filesystem is still releasing what was deleted"
+		}
 		return fmt.Sprintf("the filesystem is still releasing %s", amount(d.Threshold.Signal, d.AwaitedBytes))
 	case "OnlyWhoHelps":
 		return "no pod is known to have caused the shortage"
@@ -197,10 +199,12 @@ func NoVictim(d engine.Decision) string {
 	case "SYN-43":
 		return "there is too little usage history since the start"
 	case "BreakStorms":
-		if len(d.Barred) == 0 {
-			return "the eviction rate limit is reached"
+		for _, b := range slices.Backward(d.Barred) {
+			if protection(b.Why) == "" {
+				return pause(b)
+			}
 		}
-		return pause(d.Barred[len(d.Barred)-1])
+		return "the eviction rate limit is reached"
 	case "Forecast":
 		return "the threshold is not reached yet"
 	case engine.Measuring:
@@ -223,13 +227,22 @@ func pause(b engine.Bar) string {
 	return "the pod's owner has reached its limit of evictions in an hour"
 }
 
-// RateLimit says what protects a pod: its kind, its request, or a rate limit and until when.
+// protection says what keeps a cause from being evicted; it is empty for a rate limit.
+func protection(b engine.Bound) string {
+	return map[engine.Bound]string{
+		engine.CriticalPod:      "static and critical pods are never evicted",
+		engine.WithinRequest:    "it uses no more than it requests",
+		engine.HigherPriority:   "its priority is higher than that of other pods",
+		engine.DisruptionBudget: "its disruption budget forbids the eviction",
+		engine.SparedData:       "reclaim.spareHostPathWriters keeps it from being evicted",
+		engine.FreesNothing:     "its data would stay, and it has stopped writing or is not the largest writer",
+	}[b]
+}
+
+// RateLimit says what protects a pod: its kind, request, priority or budget, or a rate limit and until when.
 func RateLimit(b engine.Bar) string {
-	switch b.Why {
-	case engine.CriticalPod:
-		return "it fills the disk, but static and critical pods are never evicted"
-	case engine.WithinRequest:
-		return "it fills the disk, but uses no more than it requests"
+	if why := protection(b.Why); why != "" {
+		return "it fills the disk, but " + why
 	}
 	of := cmp.Or(b.Owner, "this owner")
 	if b.Node {

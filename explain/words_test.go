@@ -45,3 +45,12 @@ func TestEachReasonHasWords(t *testing.T) {
 		t.Error("no reason found in the engine")
 	}
 }
+
+func TestEachProtectionHasWords(t *testing.T) {
+	t.Parallel()
+	for _, why := range []engine.Bound{engine.CriticalPod, engine.WithinRequest, engine.HigherPriority, engine.DisruptionBudget, engine.SparedData, engine.FreesNothing} {
+		if protection(why) == "" {
+			t.Errorf("no words for %q", why)
+		}
+	}
+}

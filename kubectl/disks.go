@@ -160,6 +160,8 @@ func stateOf(d gateway.Disk) string {
 		return "STUCK"
 	case d.Failing:
 		return "FAILING"
+	case d.HeldPods > 0:
+		return "HOLDS " + page.Count(d.HeldPods, "pod")
 	case d.ShortInSeconds == nil:
 		return "ok"
 	case d.Grower == "":

@@ -39,7 +39,7 @@ var (
 
 // metrics are all metrics, in the order of their names.
 func metrics() []metric {
-	all := slices.Concat(general(), ofFilesystems(), ofOwners(), ofProxy(), ofReclaim(), ofKubelet())
+	all := slices.Concat(general(), ofFilesystems(), ofOwners(), ofProxy(), ofReclaim(), ofAssessments(), ofKubelet())
 	slices.SortFunc(all, func(a, b metric) int { return cmp.Compare(a.name, b.name) })
 	for i := range all {
 		all[i].description = prometheus.NewDesc(all[i].name, all[i].help, all[i].labels, nil)
@@ -338,6 +338,35 @@ func ofReclaim() []metric {
 			help: "Records of decisions, by result: written, dropped because of a full queue, or failed.",
 		}, func(r *Reclaim, put putter) {
 			putEach(put, r.Records)
+		}),
+	}
+}
+
+func ofAssessments() []metric {
+	of := ofPart(func(v *Values) *Reclaim { return v.Reclaim })
+	disk := func(name, help string, collect func(Assessment, putter), labels ...string) metric {
+		return of(metric{kind: gauge, name: "cleave_assessment_" + name, help: help, labels: append([]string{"signal"}, labels...)}, func(r *Reclaim, put putter) {
+			for _, a := range r.Disks {
+				collect(a, put)
+			}
+		})
+	}
+	return []metric{
+		disk("room_ratio", "Share of a filesystem's space or inodes that is available above the line at which cleave evicts; negative below it.", func(a Assessment, put putter) {
+			put.value(a.RoomRatio, a.Signal)
+		}),
+		disk("left_seconds", "Time until a filesystem reaches the line at which cleave evicts; missing while it is not filling.", func(a Assessment, put putter) {
+			putKnown(put, a.LeftSeconds, a.Signal)
+		}),
+		disk("cause_ratio", "Share of a filesystem that each of its three largest causes has taken, with what protects a pod from eviction. Kinds are pod, host and runtime.", func(a Assessment, put putter) {
+			for _, c := range a.Causes[:min(len(a.Causes), maxCauses)] {
+				put.value(c.Ratio, a.Signal, c.Kind, c.Namespace, c.Pod, c.UID, c.Protection)
+			}
+		}, "kind", "namespace", "pod", "uid", "protection"),
+		of(metric{kind: gauge, name: "cleave_pod_hold_seconds", labels: podLabels, help: "Time for which cleave still keeps a pod from starting; missing for all other pods."}, func(r *Reclaim, put putter) {
+			for _, h := range r.HeldBack[:min(len(r.HeldBack), MaxPods)] {
+				put.value(h.LeftSeconds, h.Namespace, h.Pod, h.UID)
+			}
 		}),
 	}
 }

@@ -130,6 +130,9 @@ type Reclaim struct {
 	// Forecast are seconds until a threshold is met at the present speed, by signal; without
 	// signals that don't fall.
 	Forecast map[string]float64
+	// Disks are the assessments of the last pass, HeldBack the pods that cleave keeps from starting.
+	Disks    []Assessment
+	HeldBack []Hold
 	// Blind says that nothing can be decided at the moment.
 	Blind bool
 	// Paused says that nothing is deleted and no pod evicted, because an operator has paused it.
@@ -142,6 +145,29 @@ type Reclaim struct {
 	// Records count what was written to the flight recorder, by result; nil while another process
 	// records.
 	Records map[string]uint64
+}
+
+// Assessment is about the bytes or the inodes of a filesystem. Ratios are shares of its capacity.
+type Assessment struct {
+	Signal      string
+	RoomRatio   float64
+	LeftSeconds *float64
+	// Causes are sorted, the largest first; maxCauses are shown.
+	Causes []Cause
+}
+
+const maxCauses = 3
+
+// Cause is an owner that has taken room.
+type Cause struct {
+	Kind, Namespace, Pod, UID, Protection string
+	Ratio                                 float64
+}
+
+// Hold is a pod that may not start.
+type Hold struct {
+	Namespace, Pod, UID string
+	LeftSeconds         float64
 }
 
 // Deletion counts deletions of one kind, by one rule.

@@ -38,6 +38,15 @@ const leftOut = `cleave_series_left_out{kind="container"} 0
 cleave_series_left_out{kind="image"} 0
 cleave_series_left_out{kind="pod"} 0`
 
+func TestCausesAreBounded(t *testing.T) {
+	t.Parallel()
+	a := Assessment{Signal: "nodefs.available", RoomRatio: -0.01, Causes: []Cause{{UID: "a"}, {UID: "b"}, {UID: "c"}, {UID: "d"}}}
+	got := page(t, Values{Reclaim: &Reclaim{Disks: []Assessment{a}}})
+	if strings.Count(got, "cause_ratio") != 3 || strings.Contains(got, "left_seconds") || !strings.Contains(got, `room_ratio{signal="nodefs.available"} -0.01`) {
+		t.Error(got)
+	}
+}
+
 func TestMetrics(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
@@ -97,6 +106,8 @@ func full() Values {
 			Fallbacks: []Fallback{{"ListContainers", "slow", 2}},
 		},
 		Reclaim: &Reclaim{
+			Disks:     []Assessment{{Signal: "nodefs.available", RoomRatio: 0.5, LeftSeconds: new(1.0), Causes: []Cause{{Kind: "host", Ratio: 0.25}}}},
+			HeldBack:  []Hold{{Namespace: "shop", Pod: "db", UID: "u3", LeftSeconds: 60}},
 			Decisions: map[string]int64{"calm": 10, "pressure": 1}, Deletions: []Deletion{{"images", "GAP-25", 2, 1, 100, 90}},
 			Evictions: map[string]int64{"nodefs.available": 1}, Waits: map[string]int64{"relieved": 2}, WaitSeconds: 4.5, Waiting: 1, EvictionsFailed: 0, Forecast: map[string]float64{"imagefs.available": 30}, Records: map[string]uint64{"written": 2, "dropped": 0, "failed": 0},
 		},
@@ -106,7 +117,10 @@ func full() Values {
 
 func TestAllMetrics(t *testing.T) {
 	t.Parallel()
-	want := `cleave_build_info{version="v1"} 1
+	want := `cleave_assessment_cause_ratio{kind="host",namespace="",pod="",protection="",signal="nodefs.available",uid=""} 0.25
+cleave_assessment_left_seconds{signal="nodefs.available"} 1
+cleave_assessment_room_ratio{signal="nodefs.available"} 0.5
+cleave_build_info{version="v1"} 1
 cleave_container_logs_bytes{container="app",namespace="default",pod="web",uid="u1"} 9
 cleave_container_open_deleted_bytes{container="new",namespace="default",pod="web",uid="u1"} 1
 cleave_container_rootfs_bytes{container="app",namespace="default",pod="web",uid="u1"} 8
@@ -157,6 +171,7 @@ cleave_kubelet_waits_total{result="relieved"} 2
 cleave_pod_empty_dir_bytes{namespace="default",pod="web",uid="u1"} 3
 cleave_pod_held_bytes{namespace="default",pod="web",uid="u1"} 17
 cleave_pod_held_bytes{namespace="default",pod="web",uid="u2"} 17
+cleave_pod_hold_seconds{namespace="shop",pod="db",uid="u3"} 60
 cleave_pod_kubelet_bytes{namespace="default",pod="web",uid="u2"} 4
 cleave_pod_logs_bytes{namespace="default",pod="web",uid="u1"} 9
 cleave_proxy_call_duration_seconds_bucket{method="Version",le="0.1"} 2

@@ -1,13 +1,17 @@
 package evict
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/evict/pressure"
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy"
 	"github.com/cleave-cri/cleave/proxy/admission"
@@ -27,6 +31,8 @@ type Admission struct {
 	// started is when this process started.
 	started time.Time
 	refused refusedPods
+	// waiting has the pods whose last sandbox or container was refused, each as a key of type refusal.
+	waiting sync.Map
 	// pressure is the result of the last pass, nil before the first.
 	pressure atomic.Pointer[pressure.State]
 }
@@ -40,16 +46,57 @@ func NewAdmission(cfg config.Config, loop *Loop, pods *PodEvictor, started time.
 func (a *Admission) Configure(c *proxy.Config) {
 	var holds []map[string]admission.Hold
 	if evictsByAPI(a.cfg) {
-		holds = append(holds, admission.Pods(a.refusesPod), admission.Containers(a.pods.runtime.refusesRestart))
+		holds = append(holds, admission.Pods(a.noting(true, a.refusesPod)), admission.Containers(a.pods.runtime.refusesRestart))
 	}
 	if a.cfg.Kube.Admission && a.cfg.Mode == config.ModeCRI {
-		holds = append(holds, admission.Containers(a.refusesContainer))
+		holds = append(holds, admission.Containers(a.noting(false, a.refusesContainer)))
 	}
 	for _, more := range holds {
 		for method, hold := range more {
 			c.Holds[method] = proxy.ChainHolds(c.Holds[method], hold)
 		}
 	}
+}
+
+// refusal is a pod that was refused a sandbox, or else a container.
+type refusal struct {
+	pod     admission.Pod
+	sandbox bool
+}
+
+// noting remembers the pods that a check refuses.
+func (a *Admission) noting(sandbox bool, refuses func(admission.Pod) string) func(admission.Pod) string {
+	return func(pod admission.Pod) string {
+		why := refuses(pod)
+		if a.waiting.Delete(refusal{pod, sandbox}); why != "" {
+			a.Holds() // forgets the pods that are gone
+			a.waiting.Store(refusal{pod, sandbox}, nil)
+		}
+		return why
+	}
+}
+
+// Holds are the pods that were refused and would be refused again, by name.
+func (a *Admission) Holds() (out []assessment.Hold) {
+	s, now, pods := a.loop.Status(), time.Now(), sync.OnceValue(a.pods.kubernetes.Pods)
+	for key := range a.waiting.Range {
+		r := key.(refusal) //nolint:errcheck // there are no other keys
+		h := assessment.Hold{Pod: assessment.Pod{Namespace: r.pod.Namespace, Name: r.pod.Name, UID: r.pod.UID}}
+		if p := a.pressure.Load(); !r.sandbox {
+			if h.Why = noContainer(*p, pods(), r.pod, now); h.Why != "" {
+				h.Until = p.Hard()[0].HardUntil
+			}
+		} else if _, bar := barred(s.Config, s.Engine, pods(), r.pod, now); bar != nil && a.loop.MayAct() == nil {
+			h.Until, h.Why = bar.Until, holdReason(*bar)
+		}
+		if h.Why == "" {
+			a.waiting.Delete(key)
+		} else {
+			out = append(out, h)
+		}
+	}
+	slices.SortFunc(out, func(a, b assessment.Hold) int { return cmp.Compare(a.Pod.String()+a.Pod.UID, b.Pod.String()+b.Pod.UID) })
+	return slices.CompactFunc(out, func(a, b assessment.Hold) bool { return a.Pod == b.Pod })
 }
 
 // Update sets the present state of the filesystems.
@@ -75,5 +122,6 @@ func noContainer(p pressure.State, view kube.View, pod admission.Pod, now time.T
 	if !ok || known.Age(now) > node.PodsMaxAge || known.Pod.Protected() != "" || known.Pod.ToleratesDiskPressure || view.StaticName(pod.Namespace, pod.Name) {
 		return ""
 	}
-	return fmt.Sprintf("%s is full, so no container is made for pod %s/%s, which does not tolerate %s: %s", hard[0].Role, pod.Namespace, pod.Name, kube.DiskPressure, hard[0].Text)
+	return fmt.Sprintf("%s is full, so no container is made for pod %s/%s until %s at least, unless it tolerates %s: %s",
+		hard[0].Role, pod.Namespace, pod.Name, hard[0].HardUntil.UTC().Format(time.RFC3339), kube.DiskPressure, hard[0].Text)
 }

@@ -32,7 +32,7 @@ type Kubernetes interface {
 
 // Messenger tells the cluster, and so the owners of pods, what is done to them.
 type Messenger interface {
-	// Evicting announces an eviction, and returns the reason for the pod's owner. It takes a fraction
+	// Evicting returns the reason of an eviction for the pod's owner, and sends nothing. It takes a fraction
 	// of a second at most; the others must not block.
 	Evicting(ctx context.Context, e engine.Eviction) (reason string)
 	// Evicted says that the eviction has begun, Refused that the cluster does not allow it.
@@ -66,8 +66,8 @@ func NewPodEvictor(cfg config.Config, n node.Live, c *reclaim.Containers, m Mess
 
 // Evict implements [Evictor].
 func (p *PodEvictor) Evict(ctx context.Context, e engine.Eviction, hard bool) (gainedBytes *int64, _ error) {
-	p.Logs.keep(ctx, e)
 	if p.standalone {
+		p.Logs.keep(ctx, e)
 		note := p.messenger.Evicting(ctx, e)
 		err := Standalone{p.runtime.containers.Runtime}.Evict(ctx, e)
 		if err == nil {
@@ -88,12 +88,15 @@ func (p *PodEvictor) Evict(ctx context.Context, e engine.Eviction, hard bool) (g
 		// It was ranked a moment ago.
 		return nil, fmt.Errorf("evict %s/%s: %w: the API server knows no pod with UID %s any more", e.Namespace, e.Name, control.ErrGone, e.UID)
 	}
-	note := p.messenger.Evicting(ctx, e)
+	// The logs of a pod that its budget keeps running would displace those of evicted pods.
+	if p.Logs.on && (hard && !e.LeavesData() || client.MayEvictPod(ctx, e.Namespace, e.Name, known.Pod.APIUID, 1) == nil) {
+		p.Logs.keep(ctx, e)
+	}
 	evictor := evict.New(client, evict.Options{
-		Bytes: p.bytesBack(e), Runtime: p.runtime, NoDirectDeletion: e.LeavesData(), Accepted: func() { p.messenger.Evicted(known.Pod, e, note) },
+		Bytes: p.bytesBack(e), Runtime: p.runtime, NoDirectDeletion: e.LeavesData(), Accepted: func(note string) { p.messenger.Evicted(known.Pod, e, note) },
 	})
 	grace := int32(min(int64(s.EvictionMaxPodGraceSeconds.Value), max(0, e.GraceSeconds))) //nolint:gosec // at most an int32
-	outcome, err := evictor.Evict(ctx, evict.Order{Pod: *known.Pod, Hard: hard, MaxGraceSeconds: grace, Message: note})
+	outcome, err := evictor.Evict(ctx, evict.Order{Pod: *known.Pod, Hard: hard, MaxGraceSeconds: grace, Message: p.messenger.Evicting(ctx, e)})
 	if errors.Is(err, evict.ErrBudget) || errors.Is(err, evict.ErrGrace) {
 		p.messenger.Refused(e, err)
 	}

@@ -94,7 +94,7 @@ type Loop struct {
 // NewLoop returns a loop, which does nothing until it is run.
 func NewLoop(p Parts) *Loop {
 	return &Loop{
-		Parts: p, events: make(chan control.Event),
+		Parts: p, status: Status{Settings: p.Settings}, events: make(chan control.Event),
 		deleteLock: semaphore.NewWeighted(1), collectLock: semaphore.NewWeighted(1), sweepLock: semaphore.NewWeighted(1),
 	}
 }

@@ -81,10 +81,7 @@ func (a *Admission) refusesPod(pod admission.Pod) string {
 	if bar == nil {
 		return ""
 	}
-	why := fmt.Sprintf("an earlier pod of %s was evicted from this node for disk pressure; this pod cannot start here before %s", known.Owner, bar.Until.UTC().Format(time.RFC3339))
-	if bar.Why == engine.NoRoom {
-		why += ", unless the disk has room again"
-	}
+	why := holdReason(*bar)
 	if a.refused.shouldReschedule(known, s.Engine.Gone, a.started) {
 		select {
 		case a.refused.due <- newPod{*known, why}:
@@ -92,6 +89,15 @@ func (a *Admission) refusesPod(pod admission.Pod) string {
 		}
 	}
 	return why
+}
+
+// holdReason says why a pod may not start, until when, and how to lift the hold.
+func holdReason(bar engine.Bar) string {
+	why := fmt.Sprintf("an earlier pod of %s was evicted from this node for disk pressure; this pod cannot start here before %s", bar.Owner, bar.Until.UTC().Format(time.RFC3339))
+	if bar.Why == engine.NoRoom {
+		why += ", unless the disk has room again"
+	}
+	return why + ". To lift the hold, run `cleave pause` on the node, and `cleave resume` once the pod runs"
 }
 
 // viewWith returns the first view that has the pod, or the one after watchLag.

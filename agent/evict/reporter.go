@@ -36,7 +36,7 @@ type Reporter struct {
 	taint      func(ctx context.Context, on bool) error // likewise; nil for an identity without the right
 	// keepConditions and keepTaint say which of the two are configured.
 	keepConditions, keepTaint bool
-	// allEvents says that kube.events is on. Otherwise only owners are told of pods that were ended.
+	// allEvents says that kube.events is on. Otherwise only owners are told, of pods that were ended or fill a disk.
 	allEvents bool
 	log       *zap.Logger
 	woken     chan struct{}
@@ -92,7 +92,7 @@ func NewReporter(client *kube.Client, cfg config.Config, log *zap.Logger) *Repor
 
 // Send queues an event.
 func (r *Reporter) Send(e report.Event) {
-	if r != nil && r.events != nil && (r.allEvents || e.Reason == report.Evicted || e.Reason == report.TurnedAway) {
+	if r != nil && r.events != nil && (r.allEvents || e.Reason == report.Evicted || e.Reason == report.TurnedAway || e.Reason == report.PodWriter) {
 		r.events.Tell(e)
 	}
 }

@@ -16,6 +16,7 @@ import (
 
 // Status is what a loop did last. It is immutable once returned.
 type Status struct {
+	Settings control.Settings
 	// Pass is the record of the last pass, nil before the first; Missing and LeftOut are those of its
 	// [node.Observation], and Held is that of its [control.Report].
 	Pass    *record.Record
@@ -93,6 +94,10 @@ func (c *Counts) add(step record.Step) {
 	}
 }
 
+func (c *Counts) evicted(cause engine.Cause) {
+	c.Evicted, c.Causes = c.Evicted+1, plus(c.Causes, cause)
+}
+
 // rule is the count of a kind and rule, in a copy of the list.
 func (c *Counts) rule(kind engine.Reclaim, rule string) *RuleCount {
 	c.Rules = slices.Clone(c.Rules)
@@ -168,11 +173,15 @@ func (s *Status) follow(state control.State) {
 // report counts and logs a report, and passes it on.
 func (l *Loop) report(report control.Report) {
 	r := report.Record
-	failed := r.Departure != nil && r.Departure.Error != ""
+	failed := r.Departure != nil && r.Departure.Error != "" && !r.Departure.Refused
 	l.update(func(s *Status) {
 		for _, e := range r.Evicted {
-			s.Counts.Evicted++
-			s.Counts.Causes = plus(s.Counts.Causes, causeOf(r.Decision, e.UID))
+			if !e.Refusable {
+				s.Counts.evicted(causeOf(r.Decision, e.UID))
+			}
+		}
+		if d := r.Departure; d != nil && d.Refusable && d.Error == "" {
+			s.Counts.evicted(d.Cause)
 		}
 		for _, step := range r.Steps {
 			if s.Counts.add(step); l.Leftovers[step.Kind] == 0 { // leftovers' notes are no warnings
@@ -189,6 +198,8 @@ func (l *Loop) report(report control.Report) {
 	switch {
 	case failed:
 		l.Log.Error("eviction failed, pod still running", zap.String("uid", r.Departure.UID), zap.String("error", r.Departure.Error))
+	case r.Departure != nil && r.Departure.Refused:
+		l.Log.Warn("a disruption budget refused an eviction", zap.String("uid", r.Departure.UID))
 	case r.Collection != nil && report.Acted:
 		l.Log.Info("garbage collected", zap.String("what", r.Collection.Name), zap.Int("deleted", r.Steps[0].Deleted()), zap.Int64("bytes", r.Steps[0].FreedBytes()))
 	}

@@ -119,14 +119,12 @@ type Observation struct {
 type Observing struct {
 	// FromRuntime takes the pods from the runtime, and not from Kubernetes.
 	FromRuntime bool
-	// HostPaths counts what a pod alone has added to hostPaths and local volumes as its own.
-	HostPaths bool
 }
 
 // Observe returns the controller's input; the caller fills in Images and Since.
 func (l Live) Observe(how Observing) (o Observation) {
 	s := l.State()
-	if o.Input, o.Err = l.input(s, how.HostPaths); o.Err != nil {
+	if o.Input, o.Err = l.input(s); o.Err != nil {
 		o.Err = fmt.Errorf("observe the node: %w", o.Err)
 		return o
 	}
@@ -156,7 +154,7 @@ func (l Live) Observe(how Observing) (o Observation) {
 
 // input is the engine's input without the pods' specifications: the filesystems now, and the pods'
 // usage as of s. Usage that is outdated is left out, so that no pod is ranked by it.
-func (l Live) input(s *State, hostPaths bool) (in engine.Input, err error) {
+func (l Live) input(s *State) (in engine.Input, err error) {
 	in = engine.Input{Now: time.Now(), Layout: Detected(s.Layout)}
 	if s.Facts.Images.Guessed {
 		return in, errors.New("the runtime has not reported its image filesystem yet")
@@ -169,10 +167,7 @@ func (l Live) input(s *State, hostPaths bool) (in engine.Input, err error) {
 	}
 	nodefs, _ := s.Layout.Get(fsstats.NodeFS)
 	containerfs, _ := s.Layout.Get(fsstats.ContainerFS)
-	var added Ledger
-	if hostPaths {
-		added = s.Ledger.added()
-	}
+	added := s.Ledger.added()
 	lasting := added.lastingData(s.Layout)
 	for _, pod := range s.Pods {
 		stats := podStatsOn(pod, nodefs.Filesystem.Device, containerfs.Filesystem.Device)
@@ -199,7 +194,7 @@ func (l Live) input(s *State, hostPaths bool) (in engine.Input, err error) {
 		here := func(e *Entry) bool { return e.Device == place.Filesystem.Device }
 		account, there := s.Accounts[place.Filesystem.Device], beyond.where(here)
 		owned := amount{signed(account.OwnedBytes), signed(account.OwnedInodes)}.minus(there.total().amount()).plus(added.where(here).total().amount())
-		who := suspects(there.where(func(e *Entry) bool { return !hostPaths || e.Owner.UID == "" }))
+		who := suspects(there.where(func(e *Entry) bool { return e.Owner.UID == "" }))
 		in.Unattributed = append(in.Unattributed, engine.Unattributed{Signal: f.bytes, Bytes: unattributed(*f.now.UsedBytes, owned.bytes), Who: who})
 		if f.now.InodesUsed != nil {
 			in.Unattributed = append(in.Unattributed, engine.Unattributed{Signal: f.inodes, Bytes: unattributed(*f.now.InodesUsed, owned.inodes)})

@@ -93,21 +93,39 @@ func (s Status) nameOf(h node.Holder) string {
 
 // troubles are the problems, and what else an operator has to know of the running cleave.
 func (s Status) troubles(now time.Time) []string {
-	out := s.Problems(now)
-	if s.Reclaim != nil && s.Reclaim.Paused != "" {
-		out = append(out, "cleave deletes and evicts nothing: paused "+s.Reclaim.Paused)
+	out := s.faults(now)
+	if s.InPlaceOf != nil {
+		out = append(out, s.InPlaceOf.faults()...)
 	}
-	// The long form marks each of the others.
-	var all strings.Builder
-	s.writeDaemon(page.NewWriter(&all), now)
-	for line := range strings.Lines(all.String()) {
-		text, marked := strings.CutPrefix(strings.TrimSpace(line), "! ")
-		_, cause, _ := strings.Cut(text, ": ")
-		if s.Runtime.Error != "" && strings.Contains(text, s.Runtime.Error) {
-			continue
+	if s.Logs != nil && s.Logs.Remedy != "" {
+		out = append(out, "Logs: "+s.Logs.Text)
+	}
+	if s.CRIO != nil {
+		for _, p := range s.CRIO.Problems {
+			out = append(out, "Kubelet: "+p)
 		}
-		if marked && !slices.ContainsFunc(out, func(said string) bool { return cause != "" && strings.HasSuffix(said, cause) }) {
-			out = append(out, text)
+		if n := len(s.CRIO.Unmeasured); n > 0 {
+			out = append(out, fmt.Sprintf("%d containers are not measured by the kubelet until they are recreated", n))
+		}
+	}
+	return out
+}
+
+// faults are the troubles that have no section of their own in the long form.
+func (s Status) faults(now time.Time) []string {
+	out := s.Problems(now)
+	if s.Reclaim != nil {
+		out = append(out, s.Reclaim.faults()...)
+	}
+	for _, f := range s.Proxy.Fallbacks {
+		out = append(out, fmt.Sprintf("%d corrections of %s failed (%s)", f.Count, f.Method, f.Reason))
+	}
+	if s.Limits != nil && s.Limits.Problem != "" {
+		out = append(out, "Limits of writable layers: "+s.Limits.Problem)
+	}
+	for _, r := range s.Roles {
+		if r.Note != "" {
+			out = append(out, fmt.Sprintf("%s: %s", r.Role, r.Note))
 		}
 	}
 	return out

@@ -3,7 +3,6 @@ package view
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/page"
@@ -14,65 +13,11 @@ import (
 	"github.com/cleave-cri/cleave/kube/report"
 )
 
-// shortage describes the disk of a signal with so much available, as the first lines of `cleave status`
+// Shortage describes the disk of a signal with so much available, as the first lines of `cleave status`
 // do. who is its largest user, empty if unknown.
-func (s Status) shortage(signal engine.Signal, available int64) (text, who string) {
+func (s Status) Shortage(signal engine.Signal, available int64) (text, who string) {
 	text, who = s.describeDisk(node.RoleOf(signal), signal.Resource() == engine.Inodes, positive(available))
 	return fmt.Sprintf("%s (%s).", text, signal), who
-}
-
-// PassEvents are the events of a pass that has news: what is short, and why no pod is evicted for it.
-// evicts says that cleave may evict.
-func (s Status) PassEvents(r record.Record, evicts bool) (out []report.Event) {
-	d, signal := r.Decision, r.Decision.Threshold.Signal
-	if d.Outcome != engine.Pressure || r.Input.Summary == nil {
-		return nil
-	}
-	note, who := s.shortage(signal, r.Input.Summary.Observe()[signal].Available)
-	if who != "" {
-		note += " Largest: " + who + "."
-	}
-	out = append(out, report.Event{Reason: report.ThresholdMet, Warning: true, About: string(signal), Note: note})
-	if why := heldBecause(r, evicts); why != "" && (r.Verdict == nil || !r.Verdict.Resolved) {
-		about := []string{string(signal), d.NoVictim} // another reason or pod is reported at once
-		for _, bar := range d.Barred {
-			about = append(about, bar.UID)
-		}
-		if uid, spared := s.sparedWriter(signal); spared != "" && findsNoCause(explain.NoVictim(d)) {
-			about, why = append(about, uid), spared
-		}
-		out = append(out, report.Event{Reason: report.HeldFire, Warning: true, About: strings.TrimSpace(strings.Join(about, " ")), Note: "No pod is evicted: " + why + ". " + note})
-	}
-	return out
-}
-
-// heldBecause says why no pod is evicted. It is empty for reasons that pass within seconds, such as
-// late figures.
-func heldBecause(r record.Record, evicts bool) string {
-	d := r.Decision
-	if d.Victim != nil && !evicts {
-		return fmt.Sprintf("cleave only reports; it would evict %s/%s", d.Victim.Namespace, d.Victim.Name)
-	}
-	if len(d.Barred) > 0 && r.Leaving(d.Barred[0].UID) {
-		return "" // it has been evicted, and is still ending
-	}
-	why := explain.NoVictim(d)
-	switch d.NoVictim {
-	case "BreakStorms", "SYN-24", "SYN-28", "OnlyWhoHelps", "Protected", "Priority":
-	case "HoldFire":
-		if d.Hold.OnlyLate() {
-			return ""
-		}
-		if h := d.Hold; h != nil && h.Holds && d.Threshold.Signal.Resource() == engine.EphemeralStorage {
-			why += fmt.Sprintf(" (%s of %s)", page.Bytes(positive(h.NobodysBytes)), page.Bytes(positive(max(h.GrewBytes, h.NobodysBytes))))
-		}
-	default:
-		return ""
-	}
-	if len(d.Barred) > 0 {
-		why += "; " + explain.Barred(r)
-	}
-	return why
 }
 
 func positive(n int64) uint64 { return uint64(max(n, 0)) } //nolint:gosec // not below zero
@@ -82,13 +27,16 @@ func positive(n int64) uint64 { return uint64(max(n, 0)) } //nolint:gosec // not
 func (s Status) EvictionNote(e engine.Eviction, usage string) string {
 	signal, note := engine.Signal(e.Cause), explain.OverLimit(e)+"."
 	if what := signal.Resource(); what == engine.EphemeralStorage || what == engine.Inodes {
-		note, _ = s.shortage(signal, e.Available)
+		note, _ = s.Shortage(signal, e.Available)
 	}
 	if usage != "" {
 		note += " The pod has " + usage + "."
 	}
 	if e.LeavesData() {
 		return "Evicted by cleave: " + note + " That data stays, and the pod was evicted to stop it from writing more." + s.softAhead(signal, e.Available)
+	}
+	if e.WithinRequest {
+		note += " The eviction overrode its request: evicting all less protected pods would not have made enough room."
 	}
 	for _, o := range e.Offenders {
 		note += fmt.Sprintf(" Container %s uses %s and requests %s.", o.Name, page.Bytes(positive(o.Usage.Value())), page.Bytes(positive(o.Request.Value())))

@@ -1,7 +1,6 @@
 package view
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -13,74 +12,6 @@ import (
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/kube/report"
 )
-
-func TestNewsForTheCluster(t *testing.T) {
-	t.Parallel()
-	available, size := uint64(1<<29), uint64(10<<30)
-	of := func(change func(*record.Record)) record.Record {
-		fs := &engine.FSStats{Time: time.Now(), AvailableBytes: &available, CapacityBytes: &size}
-		r := record.Record{Input: engine.Input{Summary: &engine.Summary{ImageFS: fs}}, Decision: engine.Decision{
-			Outcome: engine.Pressure, Threshold: engine.Threshold{Signal: engine.ImageFSAvailable, Value: engine.Value{Quantity: resource.NewQuantity(1<<30, resource.BinarySI)}},
-		}}
-		change(&r)
-		return r
-	}
-	s := fullNode(time.Now())
-	const short = "DiskThresholdMet imagefs.available: /dev/sda1 (volumes, images, writable layers, logs): 512.0Mi free of 80.0Gi; the kubelet evicts below 8.0Gi" +
-		" (imagefs.available). Largest: media/thumbs 31.0Gi in its writable layer."
-	for _, tc := range []struct {
-		name   string
-		change func(*record.Record)
-		want   []string
-	}{
-		{"calm", func(r *record.Record) { r.Decision.Outcome = engine.Calm }, nil},
-		{"a pod goes", func(*record.Record) {}, []string{short}},
-		{"a pod would go", func(r *record.Record) { r.Decision.Victim = &engine.Eviction{Namespace: "shop", Name: "web"} }, []string{
-			short, "DiskEvictionHeld imagefs.available: No pod is evicted: cleave only reports; it would evict shop/web. ",
-		}},
-		{"held", func(r *record.Record) {
-			r.Decision.NoVictim, r.Decision.Hold = "HoldFire", &engine.Hold{Holds: true, GrewBytes: 4 << 30, NobodysBytes: 3 << 30}
-		}, []string{short, "DiskEvictionHeld imagefs.available HoldFire: No pod is evicted: most of the growth belongs to no pod (3.0Gi of 4.0Gi). "}},
-		{"accounts are late", func(r *record.Record) {
-			r.Decision.NoVictim, r.Decision.Hold = "HoldFire", &engine.Hold{Late: true, GrewBytes: 4 << 30, NobodysBytes: 1 << 30}
-		}, []string{short}},
-		{"accounts are late, and most has no owner", func(r *record.Record) {
-			r.Decision.NoVictim, r.Decision.Hold = "HoldFire", &engine.Hold{Holds: true, Late: true, GrewBytes: 4 << 30, NobodysBytes: 3 << 30}
-		}, []string{short, "DiskEvictionHeld imagefs.available HoldFire: No pod is evicted: most of the growth belongs to no pod (3.0Gi of 4.0Gi). "}},
-		{"accounts are late, and it is no matter", func(r *record.Record) {
-			r.Decision.NoVictim, r.Decision.Hold = "OnlyWhoHelps", &engine.Hold{Holds: true, Late: true, GrewBytes: 4 << 30, NobodysBytes: 3 << 30}
-		}, []string{short, "DiskEvictionHeld imagefs.available OnlyWhoHelps: No pod is evicted: no pod is known to have caused the shortage. "}},
-		{"too many went", func(r *record.Record) {
-			r.Decision.NoVictim, r.Decision.Barred = "BreakStorms", []engine.Bar{{Why: engine.OwnerPerHour, Went: 4, Until: time.Date(2026, 1, 1, 13, 0, 0, 0, time.UTC)}}
-		}, []string{short, "DiskEvictionHeld imagefs.available BreakStorms: No pod is evicted: the pod's owner has reached its limit of evictions in an hour; 4 pods of this owner evicted in the last hour, the next not before 13:00:00. "}},
-		{"it is ending", func(r *record.Record) {
-			r.State.Gone = []engine.Departure{{UID: "u1"}}
-			r.Decision.NoVictim, r.Decision.Barred = "BreakStorms", []engine.Bar{{UID: "u1", Why: engine.BackOff}}
-		}, []string{short}},
-		{"a static pod fills it", func(r *record.Record) {
-			r.Input.Pods = []engine.Pod{{UID: "u1", Namespace: "kube-system", Name: "etcd"}}
-			r.Decision.NoVictim, r.Decision.Barred = "Protected", []engine.Bar{{UID: "u1", Why: engine.CriticalPod}}
-		}, []string{short, "DiskEvictionHeld imagefs.available Protected u1: No pod is evicted: the pod that has caused the shortage may not be evicted; kube-system/etcd stays"}},
-		{"images were enough", func(r *record.Record) {
-			r.Decision.NoVictim, r.Verdict = "OnlyWhoHelps", &record.Verdict{Resolved: true}
-		}, []string{short}},
-		{"space is on its way", func(r *record.Record) { r.Decision.NoVictim = "AwaitFreed" }, []string{short}},
-		{"without figures", func(r *record.Record) { r.Input.Summary = nil }, nil},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			t.Parallel()
-			got := s.PassEvents(of(tc.change), tc.name != "a pod would go")
-			if len(got) != len(tc.want) {
-				t.Fatalf("%+v", got)
-			}
-			for i, e := range got {
-				if text := fmt.Sprintf("%s %s: %s", e.Reason, e.About, e.Note); !strings.HasPrefix(text, tc.want[i]) || !e.Warning {
-					t.Errorf("%q, want %q", text, tc.want[i])
-				}
-			}
-		})
-	}
-}
 
 func TestEventsHaveTheFigures(t *testing.T) {
 	t.Parallel()
@@ -97,6 +28,9 @@ func TestEventsHaveTheFigures(t *testing.T) {
 		"Evicted by cleave: nodefs: 512.0Mi free (nodefs.available). Container c uses 3.0Gi and requests 1.0Gi.": {
 			Cause: engine.Cause(engine.NodeFSAvailable), Available: 1 << 29, Limit: limit,
 			Offenders: []engine.Offender{{Name: "c", Usage: resource.MustParse("3Gi"), Request: resource.MustParse("1Gi")}},
+		},
+		"Evicted by cleave: nodefs: 0 free (nodefs.available). The eviction overrode its request: evicting all less protected pods would not have made enough room.": {
+			Cause: engine.Cause(engine.NodeFSAvailable), WithinRequest: true,
 		},
 		"Evicted by cleave: nodefs: 3 inodes free (nodefs.inodesFree).": {Cause: engine.Cause(engine.NodeFSInodesFree), Available: 3, Limit: limit},
 		"Evicted by cleave: container c exceeds its limit of 1.0Gi.":    {Cause: engine.ContainerLimit, Subject: "c", Limit: limit},

@@ -26,7 +26,7 @@ func FetchOrder(ctx context.Context, peer control.Peer, pod string) (answer Expl
 func ExplainPod(ctx context.Context, w io.Writer, peer control.Peer, stateDir, pod string) error {
 	answer, err := FetchOrder(ctx, peer, pod)
 	if pod == "" || err == nil {
-		if s, err := Look(ctx, peer); err == nil && len(s.Short) > 0 {
+		if s, err := Look(ctx, peer); err == nil && (len(s.Short) > 0 || pod == "" && len(s.HeldBack()) > 0) {
 			fmt.Fprintf(w, "%s\n\n", strings.Join(s.Verdict(time.Now()), "\n"))
 		}
 	}

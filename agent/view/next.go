@@ -12,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/assessment"
 )
 
 // ExplainPath says which pod would be evicted, and why: an [ExplainRequest], answered with an
@@ -61,14 +62,19 @@ type NextPod struct {
 func nextPods(records []record.Record) (out []NextPods) {
 	for _, r := range records {
 		d := r.Decision
-		n := NextPods{Signal: d.Threshold.Signal, Threshold: d.Threshold.String(), NoVictim: explain.NoVictim(d), RequestBytes: map[string]uint64{}}
-		if d.NoVictim == "Protected" {
-			n.NoVictim = explain.Barred(r)
-		}
+		n := NextPods{Signal: d.Threshold.Signal, Threshold: d.Threshold.String(), NoVictim: explain.WhyNoVictim(r), RequestBytes: map[string]uint64{}}
 		if o, ok := r.Input.Summary.Observe()[n.Signal]; ok {
 			n.Met = d.Threshold.Met(o)
 		}
-		n.OnlyIfCause = !n.Met && r.Config.Options.HoldFire && r.Config.Options.OnlyWhoHelps
+		var causes []engine.Grower
+		if a := r.Config.Assessed(r.Next, d, n.Signal); a != nil {
+			if causes = a.Causes; !n.Met && len(causes) == 0 && len(d.Ranking) > 0 {
+				n.OnlyIfCause, n.NoVictim = true, ""
+			}
+		}
+		if i := slices.IndexFunc(causes, func(g engine.Grower) bool { return g.Protection == engine.SparedData }); i >= 0 {
+			n.Spared = explain.Cause(r, causes[i])
+		}
 		pods := map[string]*engine.Pod{}
 		for i := range r.Input.Pods {
 			pods[r.Input.Pods[i].UID] = &r.Input.Pods[i]
@@ -86,8 +92,8 @@ func nextPods(records []record.Record) (out []NextPods) {
 			if within {
 				n.RequestBytes[ranked.UID] = positive(ranked.Usage.Value() - ranked.Over.Value())
 			}
-			isVictim := d.Victim != nil && d.Victim.UID == ranked.UID
-			if ranked.Critical || r.Config.Options.OnlyWhoHelps && ranked.Usage.Sign() <= 0 && !isVictim || pod == nil {
+			mayGo := slices.ContainsFunc(causes, func(g engine.Grower) bool { return g.UID == ranked.UID && g.Protection == "" })
+			if ranked.Critical || d.Disks != nil && !mayGo && (!n.OnlyIfCause || ranked.Usage.Sign() <= 0) || pod == nil {
 				continue
 			}
 			if n.Count++; n.Count > shownPods {
@@ -113,9 +119,6 @@ func (n NextPods) writeText(out *page.Writer) {
 	state := "if " + explain.Rounded(n.Threshold)
 	if n.Met {
 		state = "now that " + explain.Rounded(n.Threshold)
-	}
-	if n.Spared != "" && n.Spared != n.NoVictim {
-		out.Printf("! Reclaim: %s\n", n.Spared)
 	}
 	if n.NoVictim != "" {
 		out.Printf("  %s, no pod would be evicted: %s\n", state, n.NoVictim)
@@ -162,6 +165,8 @@ type Explained struct {
 	// ByKubelet says that the ranking is the kubelet's, because cleave does not reclaim.
 	ByKubelet   bool          `json:"byKubelet,omitempty"`
 	Filesystems []ExplainedOn `json:"filesystems"`
+	// HeldBack is the hold of the pod that was asked about, if cleave keeps it from starting.
+	HeldBack []assessment.Hold `json:"heldBack,omitempty"`
 }
 
 // ExplainedOn is one filesystem.
@@ -196,6 +201,9 @@ func explained(records []record.Record, left []string, pod string) (out Explaine
 // WriteText prints it for people.
 func (e Explained) WriteText(w io.Writer, now time.Time) error {
 	out := page.NewWriter(w)
+	if writeHolds(out, e.HeldBack); len(e.HeldBack) > 0 && len(e.Filesystems) == 0 {
+		return out.Err()
+	}
 	by := "cleave's"
 	if e.ByKubelet {
 		by = "The kubelet's"

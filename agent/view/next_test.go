@@ -27,7 +27,7 @@ func shortNode() evict.Status {
 	}
 	c := engine.Config{Options: engine.Cleave(), Thresholds: []engine.Threshold{{Signal: engine.NodeFSAvailable, Value: engine.Value{Quantity: resource.NewQuantity(10<<30, resource.BinarySI)}}}}
 	state, decision := c.Sync(engine.State{}, in)
-	return evict.Status{Pass: &record.Record{Config: c, Input: in, Decision: decision}, Engine: state}
+	return evict.Status{Pass: &record.Record{Config: c, Input: in, Decision: decision, Next: state}, Engine: state}
 }
 
 // The next pods are those that may be evicted, at most ten, each with its reason; on a page it is
@@ -58,8 +58,8 @@ func TestTheNextPodsToGo(t *testing.T) {
 	if !strings.Contains(text.String(), want) {
 		t.Errorf("%s", &text)
 	}
-	if got := evicts(s.Next, fullNode(time.Now()).Filesystems[0], Short{}); strings.Contains(got, "web") {
-		t.Errorf("an idle pod is named: cleave %s", got)
+	if len(s.Disks) != 1 || s.Disks[0].Victim != nil {
+		t.Errorf("an idle pod is named: %+v", s.Disks)
 	}
 }
 
@@ -85,7 +85,7 @@ func TestExplainAPod(t *testing.T) {
 	s.LeftOut = []string{"shop/old: known from 6m0s ago"}
 	for _, tc := range []struct{ pod, want string }{
 		{"", "would be evicted only if it caused the shortage"},
-		{"web-3\x1b[2J", "(rank 10): it uses 3.0Gi"},
+		{"web-3\x1b[2J", "only if it caused the shortage (rank 10 of 13). It uses 3.0Gi"},
 		{"shop/web-12\x1b[2J", "never evicted"},
 		{"old", "cleave neither ranks nor evicts shop/old: known from 6m0s ago"},
 		{"shop/old", "known from 6m0s ago"},

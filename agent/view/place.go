@@ -40,16 +40,25 @@ func (s PlaceStatus) Callers() string {
 func (s PlaceStatus) Write(out *page.Writer) {
 	switch {
 	case s.Problem != "":
-		out.Printf("  ! new clients of %s bypass cleave: %s\n", s.Socket, s.Problem)
 	case s.Taken:
 		out.Printf("  serves the runtime's socket %s\n", s.Socket)
 	default:
 		out.Printf("  waits for the runtime to make its socket %s\n", s.Socket)
 	}
+	for _, fault := range s.faults() {
+		out.Printf("  ! %s\n", fault)
+	}
+}
+
+func (s PlaceStatus) faults() (out []string) {
+	if s.Problem != "" {
+		out = append(out, fmt.Sprintf("new clients of %s bypass cleave: %s", s.Socket, s.Problem))
+	}
 	if past := s.Callers(); past != "" {
-		out.Printf("  ! clients that bypass cleave: %s; %s\n", past, RestartCallers)
+		out = append(out, "clients that bypass cleave: "+past+"; "+RestartCallers)
 	}
 	if s.PastUnknown != "" {
-		out.Printf("  ! can't list the clients that bypass cleave: %s\n", s.PastUnknown)
+		out = append(out, "can't list the clients that bypass cleave: "+s.PastUnknown)
 	}
+	return out
 }

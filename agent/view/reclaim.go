@@ -1,7 +1,9 @@
 package view
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/kubeletwait"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/report"
@@ -67,6 +70,10 @@ type ReclaimStatus struct {
 	// Sources are the sources of pods, each with its last answer; none while no API server is
 	// known.
 	Sources []kube.SourceState `json:"sources,omitempty"`
+	// Disks are the last pass's assessments of the bytes and the inodes of each filesystem; none while there is a Problem.
+	Disks []assessment.Disk `json:"disks,omitempty"`
+	// HeldBack are the pods that cleave keeps from starting.
+	HeldBack []assessment.Hold `json:"heldBack,omitempty"`
 	// Next are, for each filesystem, the pods that would be evicted first if it were short.
 	Next []NextPods `json:"next,omitempty"`
 	// ReportsOnly says that cleave evicts no pod, whatever is short.
@@ -93,6 +100,9 @@ func ReclaimOf(s evict.Status) *ReclaimStatus {
 	if out.Outcome == engine.Pressure || out.Outcome == engine.Foreseen {
 		out.Threshold = r.Decision.Threshold.String()
 	}
+	if s.Problem == "" {
+		out.Disks = assessment.Of(*r, s.Settings)
+	}
 	if r.Input.Summary != nil {
 		out.Coming = r.Config.Coming(s.Engine.Trend, s.Engine, r.Input.Summary.Observe(), r.Input.Now, forecastFor)
 	}
@@ -106,8 +116,8 @@ func ifShort(s evict.Status) (out []record.Record) {
 	if s.Pass == nil || s.Problem != "" {
 		return nil
 	}
-	for _, d := range s.Pass.Config.IfShort(s.Engine, s.Pass.Input) {
-		out = append(out, record.Record{Engine: s.Pass.Engine, Decider: s.Pass.Decider, Config: s.Pass.Config, Input: s.Pass.Input, State: s.Engine, Next: s.Engine, Decision: d})
+	for _, d := range s.Pass.Config.IfShort(s.Pass.Next, s.Pass.Input) {
+		out = append(out, record.Record{Engine: s.Pass.Engine, Decider: s.Pass.Decider, Config: s.Pass.Config, Input: s.Pass.Input, State: s.Engine, Next: s.Pass.Next, Decision: d})
 	}
 	return out
 }
@@ -127,7 +137,6 @@ const shownPods = 10
 func (s *ReclaimStatus) Write(out *page.Writer, now time.Time) {
 	switch {
 	case s.Problem != "":
-		out.Printf("! Reclaim: nothing is decided: %s\n", s.Problem)
 	case s.LookedAt == nil:
 		out.Printf("Reclaim: starting.\n")
 	default:
@@ -151,12 +160,6 @@ func (s *ReclaimStatus) Write(out *page.Writer, now time.Time) {
 	if waits := s.KubeletWaits.String(); waits != "" {
 		out.Printf("  waits of the kubelet: %s\n", waits)
 	}
-	if s.Paused != "" {
-		out.Printf("! Reclaim: nothing is deleted, no pod is evicted: paused %s\n", s.Paused)
-	}
-	if s.Held != "" {
-		out.Printf("! Reclaim: no pod is evicted yet, although space is short: %s\n", s.Held)
-	}
 	for _, of := range s.Sources {
 		known := "unknown"
 		if of.AsOf != nil {
@@ -167,33 +170,30 @@ func (s *ReclaimStatus) Write(out *page.Writer, now time.Time) {
 		}
 		out.Printf("  known pods (%s): %s\n", of.Name, known)
 	}
-	if s.LeftOutCount > 0 {
-		out.Printf("! Reclaim: cleave neither ranks nor evicts %s:\n", page.Count(s.LeftOutCount, "pod"))
-		for _, left := range s.LeftOut {
-			out.Printf("    %s\n", left)
-		}
-		if more := s.LeftOutCount - len(s.LeftOut); more > 0 {
-			out.Printf("    and %d more\n", more)
-		}
+	for _, left := range s.LeftOut {
+		out.Printf("  not ranked: %s\n", left)
 	}
 	for _, n := range s.Notes {
 		out.Printf("  %s ago %s %s: %s\n", now.Sub(n.At).Round(time.Second), n.Kind, n.ID, n.Text)
 	}
-	writeReport(out, s.Kube)
 }
 
-func writeReport(out *page.Writer, s *evict.ReportStatus) {
-	if s == nil {
-		return
+// faults are what an operator has to know beside [Status.Problems].
+func (s *ReclaimStatus) faults() (out []string) {
+	if s.Paused != "" {
+		out = append(out, "cleave deletes and evicts nothing: paused "+s.Paused)
 	}
-	if s.Tainted != nil && *s.Tainted {
-		out.Printf("! The node is tainted %s:NoSchedule: a disk is full.\n", report.TaintKey)
+	if s.LeftOutCount > 0 {
+		out = append(out, "cleave neither ranks nor evicts "+page.Count(s.LeftOutCount, "pod"))
 	}
-	problems := s.Problems
-	if s.Events != nil && s.Events.Problem != "" {
-		problems = append(problems[:len(problems):len(problems)], s.Events.Problem)
+	k := cmp.Or(s.Kube, &evict.ReportStatus{})
+	if k.Tainted != nil && *k.Tainted {
+		out = append(out, "The node is tainted "+report.TaintKey+":NoSchedule: a disk is full.")
 	}
-	for _, p := range problems {
-		out.Printf("! Reporting to the cluster failed: %s\n", p)
+	for _, p := range append(slices.Clip(k.Problems), cmp.Or(k.Events, &report.EventCounters{}).Problem) {
+		if p != "" {
+			out = append(out, "Reporting to the cluster failed: "+p)
+		}
 	}
+	return out
 }

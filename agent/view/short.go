@@ -370,6 +370,9 @@ func (s Status) Disks() []gateway.Disk {
 		if d.Stuck, d.Failing = s.IsStuck(f), len(out) == 0 && s.RecentFailure(time.Now()) != nil; f.Forecast != nil {
 			d.ShortInSeconds, d.Grower = &f.Forecast.InSeconds, f.Forecast.Grower
 		}
+		if len(out) == 0 {
+			d.HeldPods = len(s.HeldBack())
+		}
 		out = append(out, d)
 	}
 	return out

@@ -94,8 +94,6 @@ type Status struct {
 	// plan is what cleave will delete, if that was asked for; planProblem says why it is not known.
 	plan        Plan
 	planProblem string
-	// spares says that reclaim.spareHostPathWriters is on. Clients do not learn of it.
-	spares bool
 }
 
 // StuckRole is a role whose place is not up to date.
@@ -274,9 +272,6 @@ func (s Status) writeProcess(out *page.Writer, now time.Time) {
 		s.InPlaceOf.Write(out)
 	}
 	out.Printf("  %d calls, %d in flight, %d connections\n", s.Proxy.Calls, s.Proxy.CallsInFlight, s.Proxy.Connections)
-	for _, f := range s.Proxy.Fallbacks {
-		out.Printf("  ! %d corrections of %s failed (%s)\n", f.Count, f.Method, f.Reason)
-	}
 }
 
 // writeDaemon prints the state of cleave's parts, and the places of the roles. Each problem has a line that begins with "!".
@@ -286,24 +281,14 @@ func (s Status) writeDaemon(out *page.Writer, now time.Time) {
 		out.Printf("\nLast action: %s\n", s.Last.text(now))
 	}
 	out.Printf("\nLayout: %s\n", s.LayoutText())
-	if s.MeasuredAt == nil {
-		out.Printf("Not measured yet.\n")
-	} else {
+	if s.MeasuredAt != nil {
 		out.Printf("Inventory from %s ago, read in %s.\n", now.Sub(*s.MeasuredAt).Round(time.Second), time.Duration(s.MeasureSeconds*float64(time.Second)).Round(time.Millisecond))
 	}
-	if s.Problem != "" {
-		out.Printf("! Figures are incomplete: %s\n", s.Problem)
+	if s.Snapshotter != nil && len(s.Snapshotter.Problems) == 0 {
+		out.Printf("The split snapshotter works (`cleave snapshotter status` has its figures).\n")
 	}
-	if s.Snapshotter != nil {
-		if len(s.Snapshotter.Problems) == 0 {
-			out.Printf("The split snapshotter works (`cleave snapshotter status` has its figures).\n")
-		}
-		for _, p := range s.Snapshotter.Problems {
-			out.Printf("! Split snapshotter: %s\n", p)
-		}
-	}
-	if s.Limits != nil {
-		writeLimits(out, *s.Limits)
+	if l := s.Limits; l != nil && l.Limited+l.Without > 0 {
+		out.Printf("Limits: set on %s, missing on %d\n", page.Count(l.Limited, "writable layer"), l.Without)
 	}
 	s.Logs.Write(out)
 	if s.CRIO != nil {
@@ -322,13 +307,8 @@ func (s Status) writeDaemon(out *page.Writer, now time.Time) {
 		tw.Printf("%s\t%s\t%s\n", r.Role, r.Filesystem.Device, page.Name(r.Reported))
 	}
 	flush()
-	for _, r := range s.Roles {
-		if r.Note != "" {
-			out.Printf("! %s: %s\n", r.Role, r.Note)
-		}
-	}
-	for _, r := range s.Stuck {
-		out.Printf("! %s: not updated for %s: %s\n", r.Role, now.Sub(r.Since).Round(time.Second), r.Reason)
+	for _, fault := range s.faults(now) {
+		out.Printf("! %s\n", fault)
 	}
 }
 
@@ -426,16 +406,6 @@ func inodes(fs fsstats.Filesystem) string {
 		return "inodes without limit"
 	}
 	return fmt.Sprintf("inodes used %d of %d", used, *fs.InodesTotal)
-}
-
-// writeLimits prints the state of the limits.
-func writeLimits(out *page.Writer, s limits.Status) {
-	if s.Limited > 0 || s.Without > 0 {
-		out.Printf("Limits: set on %s, missing on %d\n", page.Count(s.Limited, "writable layer"), s.Without)
-	}
-	if s.Problem != "" {
-		out.Printf("! Limits of writable layers: %s\n", s.Problem)
-	}
 }
 
 // FetchStatus asks for the status.

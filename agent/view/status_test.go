@@ -2,6 +2,7 @@ package view
 
 import (
 	"bytes"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -68,20 +69,20 @@ cleave 1.2.3, mode cri, pid 7, up 1m30s
   listens on unix:///c.sock
   runtime is unix:///r.sock (containerd v2.4.2)
   12 calls, 1 in flight, 2 connections
-  ! 4 corrections of /m failed (slow)
 
 Layout: dedicated (images and writable layers on one filesystem, the kubelet's files on another)
 Inventory from 3s ago, read in 55ms.
-! Figures are incomplete: one layer can't be read
-! Split snapshotter: nothing is made or deleted, image: it is not mounted: mount it
 
 ROLE         DEVICE  PATH
 nodefs       8:1     /var/lib/kubelet
 imagefs      0:42    /images/io.containerd.snapshotter.v1.overlayfs
 containerfs  0:42    /images/io.containerd.snapshotter.v1.overlayfs
 logs         8:1     /var/log
-! logs: /var/log/pods does not exist
+! figures are incomplete: one layer can't be read
 ! containerfs: not updated for 7s: it does not answer
+! split snapshotter: nothing is made or deleted, image: it is not mounted: mount it
+! 4 corrections of /m failed (slow)
+! logs: /var/log/pods does not exist
 
 Device 8:1 (/dev/sda1), ext4 on /: nodefs, logs
   capacity 64.0Gi, used 22.0Gi, available 40.0Gi, inodes used 400 of 1000
@@ -122,8 +123,8 @@ func TestLimitsForPeople(t *testing.T) {
 		{limits.Status{Problem: "it is not running"}, "! Limits of writable layers: it is not running\n"},
 	} {
 		var b bytes.Buffer
-		writeLimits(page.NewWriter(&b), tc.status)
-		if got := b.String(); got != tc.want || strings.Contains(got, "%!") {
+		Status{Limits: &tc.status}.writeDaemon(page.NewWriter(&b), time.Now())
+		if got := strings.Join(regexp.MustCompile(`.*Limits.*\n`).FindAllString(b.String(), -1), ""); got != tc.want || strings.Contains(got, "%!") {
 			t.Errorf("%+v is told as %q, want %q", tc.status, got, tc.want)
 		}
 	}

@@ -71,6 +71,7 @@ func (s Status) writeVerdict(out *page.Writer, now time.Time) {
 	for _, what := range s.Undone {
 		out.Printf("UNDONE %s; `cleave doctor` says how to mend it\n", what)
 	}
+	writeHolds(out, s.HeldBack())
 	if len(s.Short) == 0 {
 		s.writeEnough(out, now)
 		s.writeWarnings(out, now)
@@ -83,19 +84,23 @@ func (s Status) writeVerdict(out *page.Writer, now time.Time) {
 		}
 		f := s.Filesystems[i]
 		out.Printf("SHORT  %s\n", short.text(f, s.Kubelet))
-		holders := short.Top(s.Holders)
+		holders := s.causesFirst(short, f)
 		s.writeHolders(out, short, f, holders, now)
-		if text := s.growers(short); text != "" {
-			out.Printf("GROWS  %s\n", text)
-		}
-		for i, line := range s.next(short, f) {
-			out.Printf("%-5s  %s\n", []string{"NEXT", ""}[min(i, 1)], line)
-		}
+		writeLines(out, "GROWS", s.causes(short, f))
+		writeLines(out, "NEXT", s.next(short, f))
 		out.Printf("LOOK   %s\n", strings.Join(s.commands(short, f, holders), "    "))
 	}
 	s.writeWarnings(out, now)
 	if s.Last != nil {
 		out.Printf("LAST   %s\n", s.Last.text(now))
+	}
+}
+
+// writeLines prints lines, the first with a label.
+func writeLines(out *page.Writer, label string, lines []string) {
+	for _, line := range lines {
+		out.Printf("%-5s  %s\n", label, line)
+		label = ""
 	}
 }
 
@@ -109,6 +114,8 @@ func (s Status) writeEnough(out *page.Writer, now time.Time) {
 	verdict := "No disk is short."
 	if s.RecentFailure(now) != nil {
 		verdict = "Calls have failed for lack of space, though no known disk is below its threshold now."
+	} else if held := s.HeldBack(); len(held) > 0 {
+		verdict = "cleave holds back " + page.Count(len(held), "pod") + ", though no known disk is below its threshold now."
 	} else if len(s.RefusedPulls()) > 0 {
 		verdict = "An image does not fit, though no known disk is below its threshold now."
 	} else if s.MeasuredAt == nil && s.partial() {
@@ -182,7 +189,7 @@ func nextOn(all []NextPods, f FilesystemStatus) *NextPods {
 	return nil
 }
 
-// evicts names the first pod of the ranking for a shortage; empty if there is no such ranking.
+// evicts names the first pod of the kubelet's ranking for a shortage; empty if there is no such ranking.
 func evicts(all []NextPods, f FilesystemStatus, short Short) string {
 	n := nextOn(all, f)
 	if n == nil || (n.Signal.Resource() == engine.Inodes) != short.Inodes {
@@ -190,9 +197,6 @@ func evicts(all []NextPods, f FilesystemStatus, short Short) string {
 	}
 	if n.NoVictim != "" || len(n.Pods) == 0 {
 		return "evicts no pod: " + cmp.Or(n.NoVictim, "none uses this disk")
-	}
-	if n.OnlyIfCause {
-		return "evicts a pod only if it has caused the shortage"
 	}
 	text := "evicts " + page.Name(n.Pods[0].Namespace+"/"+n.Pods[0].Name)
 	if n.Tied {
@@ -316,22 +320,21 @@ func (s Status) next(short Short, f FilesystemStatus) []string {
 		return []string{"cleave deletes and evicts nothing: paused " + r.Paused, s.kubeletNext(short, f)}
 	case r.Problem != "":
 		return []string{"cleave decides nothing: " + r.Problem, s.kubeletNext(short, f)}
+	case r.Outcome == engine.Off:
+		return []string{"cleave deletes and evicts nothing: the kubelet has no threshold for any disk"}
+	case r.ReportsOnly:
+		return append(s.steps(short, f), "cleave evicts no pod (reclaim.evict is off)", s.kubeletNext(short, f))
 	}
-	if r.ReportsOnly {
-		return append(s.steps(f), "cleave evicts no pod (reclaim.evict is off)", s.kubeletNext(short, f))
-	}
-	if short.Mark == nil {
-		return append(s.steps(f), "no pod is evicted: none of the kubelet's thresholds covers this shortage")
-	}
-	lines := append(s.steps(f), evictNext(r, f, short))
-	if n := nextOn(r.Next, f); len(r.Leaving) == 0 && (r.Held != "" || n != nil && n.NoVictim != "") {
+	d := s.assessed(f, short.Inodes)
+	lines := append(s.steps(short, f), evictNext(r, d, short))
+	if len(r.Leaving) == 0 && (r.Held != "" || d == nil || d.Victim == nil) {
 		lines = append(lines, s.kubeletNext(short, f)) // it does not wait for cleave
 	}
 	return lines
 }
 
 // steps says what cleave will delete first.
-func (s Status) steps(f FilesystemStatus) []string {
+func (s Status) steps(short Short, f FilesystemStatus) []string {
 	if s.planProblem != "" {
 		return []string{"cleave's plan is not known: " + s.planProblem}
 	}
@@ -349,7 +352,7 @@ func (s Status) steps(f FilesystemStatus) []string {
 				seen[item.ID] = true
 				count++
 				text := page.Name(p.Name(item.ID))
-				if item.ExpectedBytes != nil {
+				if item.ExpectedBytes != nil && !short.Inodes {
 					frees += *item.ExpectedBytes
 					text += ", frees " + page.Bytes(positive(*item.ExpectedBytes))
 				}
@@ -365,21 +368,12 @@ func (s Status) steps(f FilesystemStatus) []string {
 	switch {
 	case count == 0:
 		return []string{"cleave finds nothing to delete (`cleave plan` says why)"}
+	case count > shownSteps && short.Inodes:
+		named = append(named, fmt.Sprintf("and %d more (`cleave plan`)", count-shownSteps))
 	case count > shownSteps:
 		named = append(named, fmt.Sprintf("and %d more (`cleave plan`), in all %s", count-shownSteps, page.Bytes(positive(frees))))
 	}
 	return named
-}
-
-// evictNext says which pod cleave evicts if that is not enough.
-func evictNext(r *ReclaimStatus, f FilesystemStatus, short Short) string {
-	if len(r.Leaving) > 0 {
-		return "a pod is being evicted"
-	}
-	if r.Held != "" {
-		return "no pod is evicted yet: " + r.Held
-	}
-	return "then cleave " + cmp.Or(evicts(r.Next, f, short), "evicts pods")
 }
 
 // kubeletNext says what the kubelet does when a filesystem is short.

@@ -12,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/assessment"
 )
 
 // fullNode has one disk with 1 of 80 GiB available, below the kubelet's 10 %.
@@ -47,6 +48,10 @@ WHO    media/thumbs  31.0Gi in its writable layer, +6.0Gi in 10 min: /app/cache/
 	gain, used := int64(2<<30), int64(31<<30)
 	reclaims := func(s *Status) {
 		s.Reclaim = &ReclaimStatus{Next: []NextPods{{Signal: engine.NodeFSAvailable, Pods: []NextPod{{Namespace: "media", Name: "thumbs", Used: &used}}}}}
+		thumbs := assessment.Pod{Namespace: "media", Name: "thumbs", UID: "u1"}
+		s.Reclaim.Disks = []assessment.Disk{{
+			Signal: engine.NodeFSAvailable, Causes: []assessment.Cause{{Pod: thumbs, Text: "media/thumbs grew"}}, Victim: &assessment.Victim{Pod: thumbs, Due: true},
+		}}
 		s.plan = Plan{{Signal: engine.NodeFSAvailable, Names: map[string]string{"sha256:1": "build:41"}, Steps: []record.Step{{Items: []record.Item{{ID: "sha256:1", ExpectedBytes: &gain}}}}}}
 	}
 	for _, tc := range []struct {
@@ -61,8 +66,9 @@ WHO    media/thumbs  31.0Gi in its writable layer, +6.0Gi in 10 min: /app/cache/
 LOOK   cleave du thumbs -n media    cleave images
 LAST   09:14 the kubelet evicted shop/web-2
 `},
-		{"cleave reclaims", reclaims, who + `NEXT   cleave deletes build:41, frees 2.0Gi
-       then cleave evicts media/thumbs, counted at 31.0Gi
+		{"cleave reclaims", reclaims, who + `GROWS  media/thumbs grew
+NEXT   cleave deletes build:41, frees 2.0Gi
+       then cleave evicts media/thumbs
 LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
 `},
 		{"within its request", func(s *Status) {
@@ -70,6 +76,7 @@ LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
 			s.Holders, s.Reclaim.ReportsOnly = s.Holders[3:], true
 			s.Reclaim.Next[0].RequestBytes = map[string]uint64{"u2": 6 << 30}
 		}, strings.SplitAfter(who, "\n")[0] + `WHO    shop/new  5.0Gi in volume data, within its request
+GROWS  media/thumbs grew
 NEXT   cleave deletes build:41, frees 2.0Gi
        cleave evicts no pod (reclaim.evict is off)
        the kubelet deletes dead containers and unused images, then evicts pods
@@ -89,9 +96,10 @@ LOOK   cleave top
 		{"cleave spares the pods, the kubelet does not", func(s *Status) {
 			reclaims(s)
 			s.Kubelet.Next = []NextPods{{Signal: engine.NodeFSAvailable, Tied: true, Pods: s.Reclaim.Next[0].Pods}}
-			s.Reclaim.Next[0].NoVictim = "most of the growth belongs to no pod"
-		}, who + `NEXT   cleave deletes build:41, frees 2.0Gi
-       then cleave evicts no pod: most of the growth belongs to no pod
+			s.Reclaim.Disks[0] = assessment.Disk{Signal: engine.NodeFSAvailable, NoVictim: "no pod is a cause"}
+		}, who + `GROWS  nothing was seen to grow much in the last hour
+NEXT   cleave deletes build:41, frees 2.0Gi
+       then cleave evicts no pod: no pod is a cause
        the kubelet deletes dead containers and unused images, then evicts media/thumbs or a pod of equal rank, counted at 31.0Gi
 LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
 `},
@@ -110,7 +118,7 @@ GREW   /dev/sda1 since 03:20: +11.0Gi
        media/thumbs  +10.0Gi, now 41.0Gi
        by kind: no owner +1.0Gi
 `},
-		{"cleave is paused", func(s *Status) { reclaims(s); s.Reclaim.Paused = "by `cleave pause`" }, who + "NEXT   cleave deletes and evicts nothing: paused by `cleave pause`\n" +
+		{"cleave is paused", func(s *Status) { reclaims(s); s.Reclaim.Paused = "by `cleave pause`" }, who + "GROWS  media/thumbs grew\nNEXT   cleave deletes and evicts nothing: paused by `cleave pause`\n" +
 			`       the kubelet deletes dead containers and unused images, then evicts pods
 LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
 `},
@@ -119,6 +127,11 @@ WHO    not measured yet
 NEXT   no kubelet was found, and cleave only reports: nothing is deleted or evicted
 LOOK   cleave top
 `},
+		{"a pod is held back", func(s *Status) {
+			s.Filesystems[0].AvailableBytes, s.Short = 40<<30, nil
+			s.Reclaim = &ReclaimStatus{HeldBack: []assessment.Hold{{Pod: assessment.Pod{Namespace: "shop", Name: "db-0"}, Why: "until noon"}}}
+		}, "HELD   shop/db-0 is held back: until noon\ncleave holds back 1 pod, though no known disk is below its threshold now. " +
+			"Closest: /dev/sda1 (volumes, images, writable layers, logs): 40.0Gi free of 80.0Gi; the kubelet evicts below 8.0Gi\n"},
 		{"nothing is short", func(s *Status) { s.Filesystems[0].AvailableBytes = 40 << 30; s.Short = nil },
 			"No disk is short. Closest: /dev/sda1 (volumes, images, writable layers, logs): 40.0Gi free of 80.0Gi; the kubelet evicts below 8.0Gi\n"},
 	} {
@@ -192,5 +205,29 @@ func TestEventsHaveTheWordsOfTheVerdict(t *testing.T) {
 	}
 	if short, _ = s.describeDisk(fsstats.NodeFS, true, 60); !strings.HasSuffix(short, "60 inodes free of 1000; the kubelet evicts below 50; cleave acts early") {
 		t.Error(short)
+	}
+}
+
+// The disk has lost space for four minutes, and cleave's own files have grown most.
+func TestSoon(t *testing.T) {
+	t.Parallel()
+	now, trend := time.Now(), history.Trend{}
+	s := fullNode(now)
+	s.Short, s.Holders[0].Name = nil, "process cleave"
+	for i := range 5 {
+		s.Filesystems[0].AvailableBytes, s.Holders[0].Bytes = uint64(20-i)<<30, uint64(20+i)<<30
+		trend = trend.With(s.Samples(now.Add(time.Duration(i-4) * time.Minute)))
+	}
+	writer := []assessment.Cause{{Pod: assessment.Pod{Namespace: "shop", Name: "db", UID: "u"}, PerSecond: 1 << 30}}
+	for want, disks := range map[string][]assessment.Disk{
+		"8 min: +60.0Gi an hour over the last 4 min": nil,
+		"": {{Signal: engine.NodeFSAvailable}},
+		"8 s: +3.5Ti an hour; growing fastest: shop/db (+3.5Ti an hour)": {{Signal: engine.NodeFSAvailable, PerSecond: 1 << 30, Causes: writer}},
+	} {
+		s.Reclaim = &ReclaimStatus{Disks: disks}
+		s.WithForecasts(trend, now)
+		if _, got, _ := strings.Cut(strings.Join(s.Verdict(now), "\n"), "will be short in "); got != want {
+			t.Errorf("%q, want %q", got, want)
+		}
 	}
 }

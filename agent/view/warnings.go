@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/agent/view/history"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/proxy"
 )
 
@@ -25,15 +27,46 @@ type Unpullable struct {
 	Filling bool `json:"filling,omitempty"`
 }
 
-// WithForecasts says of each filesystem that is not short when it will be.
+// slowGrowth is the period beyond which the history sees growth that the controller's rate does not.
+const slowGrowth = 15 * time.Minute
+
+// WithForecasts says of each filesystem that is not short when it will be: by the controller's assessment if a pod
+// fills it within an hour, and otherwise by the history.
 func (s *Status) WithForecasts(t history.Trend, now time.Time) {
+	others := *s
+	others.Holders = slices.DeleteFunc(slices.Clone(s.Holders), isCleave)
 	for i, f := range s.Filesystems {
 		if s.isShort(f) || s.IsStuck(f) {
 			continue
 		}
 		space, _ := room(f, s.Kubelet.thresholds(), false)
 		inodes, _ := room(f, s.Kubelet.thresholds(), true)
-		s.Filesystems[i].Forecast = t.Forecast(s.Sample(f, now), Amount(space.least(), inodes.least()))
+		c := t.Forecast(others.Sample(f, now), Amount(space.least(), inodes.least()))
+		if d := s.assessed(f, c != nil && c.Inodes); c != nil && d != nil && d.PerSecond <= 0 && now.Sub(c.Since) < slowGrowth {
+			c = nil
+		}
+		within := time.Hour.Seconds()
+		for _, r := range []Short{space, inodes} {
+			if fill := r.filledBy(s.assessed(f, r.Inodes), now); fill != nil && fill.InSeconds < within {
+				c, within = fill, fill.InSeconds
+			}
+		}
+		s.Filesystems[i].Forecast = c
+	}
+}
+
+// filledBy is the forecast of an assessment whose fastest cause is a pod that still writes; nil for others.
+func (s Short) filledBy(d *assessment.Disk, now time.Time) *history.Forecast {
+	if d == nil || len(d.Causes) == 0 {
+		return nil
+	}
+	c := slices.MaxFunc(d.Causes, func(a, b assessment.Cause) int { return cmp.Compare(a.PerSecond, b.PerSecond) })
+	if c.Pod.UID == "" || c.PerSecond <= 0 {
+		return nil
+	}
+	return &history.Forecast{
+		InSeconds: float64(s.Available-s.least()) / float64(d.PerSecond), Inodes: s.Inodes, PerHour: d.PerSecond * 3600, Since: now,
+		Grower: c.Pod.String(), GrowerPerHour: c.PerSecond * 3600,
 	}
 }
 
@@ -94,7 +127,10 @@ func (s Status) writeWarnings(out *page.Writer, now time.Time) {
 func (f FilesystemStatus) ForecastText(now time.Time) string {
 	c := f.Forecast
 	rate := func(n int64) string { return "+" + Short{Inodes: c.Inodes}.amount(positive(n)) + " an hour" }
-	text := fmt.Sprintf("%s will be short in %s: %s over the last %s", f.name(), page.Roughly(c.InSeconds), rate(c.PerHour), page.Roughly(now.Sub(c.Since).Seconds()))
+	text := fmt.Sprintf("%s will be short in %s: %s", f.name(), page.Roughly(c.InSeconds), rate(c.PerHour))
+	if period := now.Sub(c.Since); period >= time.Minute {
+		text += " over the last " + page.Roughly(period.Seconds())
+	}
 	if c.Grower != "" {
 		text += fmt.Sprintf("; growing fastest: %s (%s)", page.Name(c.Grower), rate(c.GrowerPerHour))
 	}

@@ -65,7 +65,7 @@ func (c *controller) evict(pods []engine.Eviction) {
 			continue
 		}
 		l := Leaving{Eviction: e, Hard: hard, Told: c.now, Signal: d.Threshold.Signal, HadBytes: d.UsageOf(e.UID), AvailableBytes: e.Available}
-		p.record.Evicted = append(slices.Clip(p.record.Evicted), record.Evicted{UID: e.UID, At: c.now, ExpectedBytes: l.expectedBytes()})
+		p.record.Evicted = append(slices.Clip(p.record.Evicted), record.Evicted{UID: e.UID, At: c.now, ExpectedBytes: l.expectedBytes(), Refusable: l.refusable()})
 		ev.leaving, c.engine = append(slices.Clip(ev.leaving), l), c.engine.Evicted(e, c.now)
 		c.do(Evict{Leaving: l, Rule: d.Rule})
 	}
@@ -91,6 +91,7 @@ func (c *controller) evictionEnded(e EvictionEnded) {
 	failed := e.Err != nil && !errors.Is(e.Err, ErrGone)
 	r, pod := c.newRecord(engine.Input{Now: c.now}), l.Eviction
 	r.Departure = &record.Departure{UID: pod.UID, Namespace: pod.Namespace, Name: pod.Name, Cause: pod.Cause, Told: l.Told, ExpectedBytes: l.expectedBytes(), ActualBytes: e.GainedBytes}
+	r.Departure.Refusable, r.Departure.Refused, r.Departure.LeavesData = l.refusable(), errors.Is(e.Err, ErrBudget), pod.LeavesData()
 	ev.softFailed = failed && !l.Hard
 	switch {
 	case errors.Is(e.Err, ErrBudget): // the next cause may have none

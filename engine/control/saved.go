@@ -34,6 +34,9 @@ type Leaving struct {
 	AvailableBytes int64  `json:"availableBytes"`
 }
 
+// refusable says that a disruption budget has the last word.
+func (l Leaving) refusable() bool { return !l.Hard || l.Eviction.LeavesData() }
+
 // expectedBytes is the space that the eviction should free; nil if it is unknown, or for inodes.
 func (l Leaving) expectedBytes() *int64 {
 	if l.Signal.Resource() != engine.EphemeralStorage {

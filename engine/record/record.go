@@ -179,6 +179,8 @@ type Evicted struct {
 	// freed; nil while unknown.
 	ExpectedBytes, ActualBytes *int64 `json:",omitempty"`
 	Error                      string `json:",omitempty"`
+	// Refusable says that a disruption budget may refuse it: it has taken place only if its [Departure] says so.
+	Refusable bool `json:",omitempty"`
 }
 
 // Departure is the end of an eviction: the pod has ended, or stays.
@@ -192,6 +194,8 @@ type Departure struct {
 	ExpectedBytes, ActualBytes *int64 `json:",omitempty"`
 	// Error is why the pod stays; empty if it has ended.
 	Error string `json:",omitempty"`
+	// Refusable is as in [Evicted], Refused says that a budget did refuse, and LeavesData is [engine.Eviction.LeavesData].
+	Refusable, Refused, LeavesData bool `json:",omitempty"`
 }
 
 // ImageChoice is what images were picked from, to free space.

@@ -113,6 +113,11 @@ func trials() map[string]trial {
 			silent: `cleave_install_undone{instance="n1"} 0x60` + "\n  " + `cleave_rollout_state{instance="n1",state="done"} 1x60`,
 			says:   "on n1",
 		},
+		"CleaveHoldsPod": {
+			fires:  `cleave_pod_hold_seconds{instance="n1",namespace="shop",pod="db-0",uid="u"} 240x60`,
+			silent: `cleave_pod_hold_seconds{instance="n1",namespace="shop",pod="db-0",uid="u"} 240 stale`,
+			says:   "keeps shop/db-0 from starting on n1 for another 4m",
+		},
 		"CleaveRolloutStopped": {
 			fires:  `cleave_rollout_state{instance="n1",state="failed"} 1x60` + "\n  " + `cleave_rollout_state{instance="n2",state="stopped"} 1x60`,
 			silent: `cleave_rollout_state{instance="n1",state="queued"} 1x60`,

@@ -64,7 +64,7 @@ func (n observed) chargeOf(name string) (c charge) {
 		}
 		return int64(*s.UsedBytes >> 20)
 	}
-	in := n.live.Observe(nodestate.Observing{FromRuntime: true, HostPaths: true}).Input
+	in := n.live.Observe(nodestate.Observing{FromRuntime: true}).Input
 	if c.complete = len(in.Unattributed) > 0; !c.complete {
 		return c
 	}

@@ -159,8 +159,9 @@ type Options struct {
 	// Runtime ends pods that can complete, and all pods in a hard eviction; nil leaves that to the
 	// kubelet.
 	Runtime Runtime
-	// Accepted, unless nil, is called when Evict has begun to end the pod. It must not block.
-	Accepted func()
+	// Accepted, unless nil, is called when Evict has begun to end the pod, with the order's message and what was
+	// overridden. It must not block.
+	Accepted func(message string)
 }
 
 // Evictor evicts pods. It is safe for concurrent use.
@@ -189,7 +190,7 @@ func (a *attempt) accepted(way Way) {
 		a.out.Why = a.direct
 	}
 	if a.o.Accepted != nil {
-		a.o.Accepted()
+		a.o.Accepted(a.order.Message)
 	}
 }
 
@@ -275,7 +276,11 @@ func (a *attempt) evict(ctx context.Context) error {
 			return err
 		case errors.Is(err, ErrBudget) || errors.Is(err, errNoEviction):
 			if a.direct == "" && a.mayDelete(err, deadline) {
-				a.direct = err.Error()
+				if a.direct = err.Error(); errors.Is(err, ErrBudget) {
+					a.order.Message += " The eviction overrode its disruption budget, as the kubelet's would."
+				} else {
+					a.order.Message += " Its disruption budgets were not checked: cleave may not use the eviction API."
+				}
 				continue
 			}
 			if a.o.NoDirectDeletion && (errors.Is(err, errNoEviction) || a.out.Refusals >= MaxRefusals) {
@@ -419,10 +424,7 @@ func (a *attempt) failure(way Way, err error) error {
 		a.out.Refusals++
 		return fmt.Errorf("%w: %w", ErrBudget, err)
 	case way == ByEviction && severalBudgets(err):
-		if !a.order.Hard {
-			return fmt.Errorf("%w: %w", ErrBudget, err)
-		}
-		return fmt.Errorf("%w: %w", errNoEviction, err)
+		return fmt.Errorf("%w: %w: %w", ErrBudget, errNoEviction, err)
 	case kube.Denied(err) && way == ByEviction && apierrors.IsForbidden(err) && a.order.Hard:
 		return fmt.Errorf("%w: %w pods/eviction (create): %w", errNoEviction, ErrDenied, err)
 	case kube.Denied(err):

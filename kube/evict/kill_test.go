@@ -3,12 +3,14 @@ package evict
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/cleave-cri/cleave/kube"
 )
@@ -96,7 +98,7 @@ func TestPodsThatCanComplete(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				api, runtime, now, told := tc.api, tc.runtime, tc.order.Pod, 0
 				api.pod, runtime.api = &now, &api
-				out, err := New(&api, Options{Runtime: runtime, Accepted: func() { told++ }}).Evict(t.Context(), tc.order)
+				out, err := New(&api, Options{Runtime: runtime, Accepted: func(string) { told++ }}).Evict(t.Context(), tc.order)
 				if calls := strings.Join(api.calls, " "); !errors.Is(err, tc.want) || out.Way != tc.way || calls != tc.calls {
 					t.Errorf("by %q after %q, %v; want by %q after %q, %v", out.Way, calls, err, tc.way, tc.calls, tc.want)
 				}
@@ -134,9 +136,32 @@ func TestAKilledPodIsDeletedAfterAStop(t *testing.T) {
 		now, told := order.Pod, 0
 		api := &fakeAPI{pod: &now, slow: time.Second}
 		ctx, stop := context.WithCancel(t.Context())
-		out, err := New(api, Options{Runtime: fakeRuntime{api: api, killed: stop}, Accepted: func() { told++ }}).Evict(ctx, order)
+		out, err := New(api, Options{Runtime: fakeRuntime{api: api, killed: stop}, Accepted: func(string) { told++ }}).Evict(ctx, order)
 		if out.Way != ByEviction || told != 1 {
 			t.Errorf("evicted by %q after %q and reported %d times: %v", out.Way, api.calls, told, err)
 		}
 	})
+}
+
+// A budget that has the last word leaves the pod untouched. One that is overridden is named to the pod's owner.
+func TestABudgetIsHeededOrNamed(t *testing.T) {
+	t.Parallel()
+	several := apierrors.NewInternalError(errors.New("more than one PodDisruptionBudget"))
+	for _, policy := range []corev1.RestartPolicy{corev1.RestartPolicyAlways, corev1.RestartPolicyOnFailure, corev1.RestartPolicyNever} {
+		for _, answer := range []error{nil, errRefused, several} {
+			for _, heeded := range []bool{false, true} {
+				synctest.Test(t, func(t *testing.T) {
+					now, told := pod(restarts(policy)), ""
+					api := &fakeAPI{pod: &now, evictions: []error{answer}}
+					o := Options{NoDirectDeletion: heeded, Runtime: fakeRuntime{api: api}, Accepted: func(message string) { told = message }}
+					_, err := New(api, o).Evict(t.Context(), Order{Pod: now, Hard: true, Message: "Evicted."})
+					stays := heeded && answer != nil
+					touched := slices.ContainsFunc(api.calls, func(call string) bool { return call != "may" && call != "evict" })
+					if errors.Is(err, ErrBudget) != stays || touched == stays || (told == "") != stays || strings.Contains(told, "overrode its disruption budget") != (answer != nil && !heeded) {
+						t.Errorf("%s, answer %v, heeded %t: told %q after %q: %v", policy, answer, heeded, told, api.calls, err)
+					}
+				})
+			}
+		}
+	}
 }

@@ -38,6 +38,8 @@ const (
 	ThresholdMet Reason = "DiskThresholdMet"
 	// HostWriter: a service or a process of the host is filling a filesystem. On the node.
 	HostWriter Reason = "DiskFilledByHost"
+	// PodWriter: a pod is filling a filesystem, and is protected or its data stays. On the pod.
+	PodWriter Reason = "DiskFilledByPod"
 	// Evicting: a pod is being evicted. On the pod.
 	Evicting Reason = "DiskEvicting"
 	// EvictionRefused: a disruption budget or its grace period keeps a pod. On the pod.
@@ -56,7 +58,7 @@ const watching = "Watching"
 
 // The action of each reason's events.
 var actions = map[Reason]string{
-	DisksUnseen: watching, ThresholdMet: watching, HostWriter: watching, HeldFire: "Holding", ImagesRemoved: "Reclaiming",
+	DisksUnseen: watching, ThresholdMet: watching, HostWriter: watching, PodWriter: watching, HeldFire: "Holding", ImagesRemoved: "Reclaiming",
 	Evicted: "Evicting", Evicting: "Evicting", EvictionRefused: "Evicting", TurnedAway: "Evicting",
 }
 

@@ -23,6 +23,8 @@ type Filesystem struct {
 	// hard one. While a pod is being evicted for it, it counts as below a threshold: the eviction
 	// may begin just before that is met, and the next pod would fill the disk again.
 	Short, Hard bool
+	// HardUntil is when Hard ends at the earliest.
+	HardUntil time.Time
 	// Text has the figures as text.
 	Text string
 }
@@ -64,7 +66,7 @@ func (tr *Tracker) Passed(r record.Record, leaving []string) State {
 		tr.short, tr.hard, tr.evicted = map[fsstats.Role]time.Time{}, map[fsstats.Role]time.Time{}, map[string]engine.Signal{}
 	}
 	for _, e := range r.Evicted {
-		if e.Error == "" {
+		if e.Error == "" && !e.Refusable {
 			tr.evicted[e.UID] = r.Decision.Threshold.Signal
 		}
 	}
@@ -100,6 +102,7 @@ func (tr *Tracker) Passed(r record.Record, leaving []string) State {
 			}
 		}
 		f.Short, f.Hard = within(tr.short, of.role, now, r.Config.TransitionPeriod), within(tr.hard, of.role, now, r.Config.TransitionPeriod)
+		f.HardUntil = tr.hard[of.role].Add(r.Config.TransitionPeriod)
 		if at := tr.short[of.role]; f.Short && at.Before(now) {
 			f.Text += fmt.Sprintf("; last short at %s, pressure ends %s after that", at.UTC().Format(time.TimeOnly), r.Config.TransitionPeriod)
 		}

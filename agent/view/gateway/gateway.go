@@ -63,6 +63,8 @@ type Disk struct {
 	// lack of space, and that this is the node's fullest disk.
 	Stuck   bool `json:"stuck,omitempty"`
 	Failing bool `json:"failing,omitempty"`
+	// HeldPods is how many pods cleave keeps from starting on the node; only its fullest disk has it.
+	HeldPods int `json:"heldPods,omitempty"`
 }
 
 // Proxy passes GET requests on through a transport, with their host name and all else that the page

@@ -75,7 +75,7 @@ func (t Trend) Forecast(now Sample, line Amount) (soonest *Forecast) {
 			all = all[1:]
 		}
 		period := now.At.Sub(all[0].At)
-		if len(all) <= 3 || period < shortestTrend || !steady(all, of) || of(now.Available) < of(line) {
+		if len(all) <= 3 || period < shortestTrend || !steady(all, of) || stopped(all, of) || of(now.Available) < of(line) {
 			continue
 		}
 		perHour := speeds(all, of)[1] * 3600 // the median, which one large file does not change
@@ -93,6 +93,14 @@ func (t Trend) Forecast(now Sample, line Amount) (soonest *Forecast) {
 func steady(all []Sample, of func(Amount) int64) bool {
 	s := speeds(all, of)
 	return s[0] > 0 && s[2] <= unsteady*s[0]
+}
+
+// stopped says that the available amount has hardly fallen in the last sixth of a period.
+func stopped(all []Sample, of func(Amount) int64) bool {
+	now := all[len(all)-1]
+	begin := now.At.Add(-now.At.Sub(all[0].At) / 6)
+	from := all[slices.IndexFunc(all, func(s Sample) bool { return s.At.After(begin) })-1]
+	return unsteady*float64(of(from.Available)-of(now.Available))/now.At.Sub(from.At).Seconds() < speeds(all, of)[0]
 }
 
 // speeds are by how much the available amount fell per second in each third of a period, the lowest first;

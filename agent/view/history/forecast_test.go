@@ -24,6 +24,7 @@ func TestForecast(t *testing.T) {
 		{"beside one large file", 8, func(h float64) float64 { return h + 5.5*math.Floor(h/7) }, 36.5},
 		{"that began an hour ago", 8, func(h float64) float64 { return 5 * max(h-7, 0) }, 9},
 		{"that has stopped", 8, func(h float64) float64 { return 5 * min(h, 4) }, 0},
+		{"that stopped a minute ago", 0.1, func(h float64) float64 { return 200 * min(h, 0.083) }, 0},
 		{"one large file", 8, func(h float64) float64 { return 30 * math.Floor(h/5) }, 0},
 		{"too slow to matter", 8, steadily(0.01), 0},
 		{"too little to go by", 0.02, steadily(100), 0},

@@ -120,7 +120,7 @@ func New(n Node, plan view.Plan, now time.Time) View {
 	if k := s.Kubelet; k != nil && k.PID != 0 {
 		thresholds = k.Thresholds
 	}
-	if len(s.Short) > 0 || s.Direct != nil && len(s.Direct.Growing) > 0 {
+	if len(s.Short) > 0 || len(s.HeldBack()) > 0 || s.Direct != nil && len(s.Direct.Growing) > 0 {
 		v.Verdict = s.WithPlan(plan, nil).Verdict(now)
 	}
 	if r := s.Reclaim; r != nil {

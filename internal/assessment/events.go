@@ -1,0 +1,112 @@
+package assessment
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
+	"github.com/cleave-cri/cleave/kube/report"
+)
+
+const (
+	// A pod that still writes is warned warnAhead before the line, or once warnReach times its growth would take the
+	// remaining room: that gives a slow writer hours.
+	warnAhead, warnReach = 10 * time.Minute, 4
+	// repeatAfter is the pause between two events about the same thing.
+	repeatAfter = 10 * time.Minute
+)
+
+// Events turns the reports of passes into events for the cluster. It is not safe for concurrent use.
+type Events struct {
+	// Describe says how much is available on a disk, and who its largest user is; the latter may be empty.
+	Describe func(signal engine.Signal, available int64) (text, largest string)
+	// Settings are the controller's.
+	Settings control.Settings
+
+	sent map[topic]time.Time
+}
+
+// topic is what an event is about.
+type topic struct {
+	reason report.Reason
+	about  string
+}
+
+// Passed returns the events that are due after a pass: what is short, why no pod is evicted for it, and which pods
+// fill a disk that their eviction may not save.
+func (e *Events) Passed(pass control.Report) (out []report.Event) {
+	r, now := pass.Record, pass.Record.Input.Now
+	if e.sent == nil {
+		e.sent = map[topic]time.Time{}
+	}
+	maps.DeleteFunc(e.sent, func(t topic, at time.Time) bool {
+		return now.Sub(at).Abs() >= repeatAfter || pass.News && t.reason != report.PodWriter
+	})
+	for _, d := range Of(r, e.Settings) {
+		add := func(reason report.Reason, on *report.Object, about, note string) {
+			t := topic{reason, string(d.Signal) + about}
+			if _, sent := e.sent[t]; sent {
+				return
+			}
+			disk, largest := e.Describe(d.Signal, d.Available)
+			if on == nil && largest != "" { // a pod's event names no pod of another namespace
+				disk += " Largest: " + largest + "."
+			}
+			e.sent[t], out = now, append(out, report.Event{Reason: reason, Warning: true, On: on, About: t.about, Note: note + disk})
+		}
+		if d.Short || d.Victim != nil && d.Victim.Due {
+			add(report.ThresholdMet, nil, "", "")
+			if about, why := e.noEviction(d); why != "" && (r.Verdict == nil || !r.Verdict.Resolved) {
+				add(report.HeldFire, nil, about, "No pod is evicted: "+why+". ")
+			}
+		}
+		for _, c := range d.Causes {
+			if note := e.warning(d, c); note != "" {
+				add(report.PodWriter, report.Pod(c.Pod.Namespace, c.Pod.Name, c.Pod.UID), " "+c.Pod.UID+" "+string(c.Protection), note)
+			}
+		}
+	}
+	return out
+}
+
+func (e *Events) evicts() bool { return e.Settings.Evict && !e.Settings.DryRun }
+
+// noEviction says why no pod is evicted for a short disk. It is empty for reasons that pass within seconds.
+func (e *Events) noEviction(d Disk) (about, why string) {
+	if d.Victim != nil && !e.evicts() {
+		return "", "cleave only reports; it would evict " + d.Victim.Pod.String()
+	}
+	if slices.Contains([]string{engine.Measuring, "AwaitFreed", "SYN-43"}, d.Rule) {
+		return "", ""
+	}
+	about = " " + d.Rule
+	for _, c := range d.Causes {
+		if c.Leaving {
+			return "", ""
+		}
+		if c.Protection != "" {
+			about += " " + c.Pod.UID // another pod is reported at once
+		}
+	}
+	return about, d.NoVictim
+}
+
+// warning is the note for a pod that fills a disk, if it is protected or its data stays; else it is empty.
+func (e *Events) warning(d Disk, c Cause) string {
+	filling := c.PerSecond > 0 && d.LeftSeconds != nil && (*d.LeftSeconds <= warnAhead.Seconds() || d.Available-d.Line <= warnReach*c.Grown)
+	if c.Leaving || c.Protection == "" && !c.DataStays || !d.Short && !filling {
+		return ""
+	}
+	note := c.Text + ". The disk is short"
+	if !d.Short {
+		note = fmt.Sprintf("%s. At this rate the disk reaches its eviction threshold in %s", c.Text, page.Roughly(*d.LeftSeconds))
+	}
+	if c.Protection == "" && e.evicts() {
+		note += "; cleave evicts this pod just before that, unless a disruption budget forbids it"
+	}
+	return note + ". Stop its writes, delete data or enlarge the disk. "
+}

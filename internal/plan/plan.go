@@ -1,0 +1,74 @@
+// Package plan lists what the controller would delete on each filesystem, for `cleave plan`. It deletes nothing.
+package plan
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/cleave-cri/cleave/agent/evict"
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/view"
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
+	"github.com/cleave-cri/cleave/engine/garbage"
+	"github.com/cleave-cri/cleave/engine/record"
+)
+
+// Lister lists the items of a target, and the patterns of files that it has to leave out.
+type Lister func(control.Target) (record.Step, []view.Skipped, error)
+
+// Of plans for each role by the controller's last pass. Without one, as where no controller runs, s needs only
+// its settings and the thresholds that are met.
+func Of(s evict.Status, layout engine.Detected, list Lister) view.Plan {
+	out := view.Plan{}
+	for _, signal := range []engine.Signal{engine.NodeFSAvailable, engine.ImageFSAvailable, engine.ContainerFSAvailable} {
+		p := view.Planned{Signal: signal}
+		target := control.Target{Signal: signal, NeedBytes: garbage.Everything, Urgency: control.Pressure}
+		for _, short := range slices.Backward(shortages(s)) {
+			if layout.WithThirdDisk().Together(short, signal) {
+				target.Signal = short // for inodes, other files go than for bytes
+			}
+			if node.RoleOf(short) == node.RoleOf(signal) {
+				p.Short = short
+			}
+		}
+		var failed error
+		for _, target.Kind = range s.Settings.Kinds(deletes(s.Pass, target.Signal, layout)) {
+			step, skipped, err := list(target)
+			if failed = errors.Join(failed, err); err == nil {
+				p.Steps, p.Skipped = append(p.Steps, step), append(p.Skipped, skipped...)
+			}
+		}
+		if failed != nil {
+			p.Problem = failed.Error()
+		}
+		if len(p.Steps) > 0 || failed != nil {
+			out = append(out, p)
+		}
+	}
+	return out
+}
+
+// shortages are the signals that are below a threshold or below cleave's own line.
+func shortages(s evict.Status) (out []engine.Signal) {
+	for _, m := range s.Engine.Met {
+		out = append(out, m.Threshold.Signal)
+	}
+	if s.Pass != nil {
+		for _, a := range s.Pass.Decision.Disks {
+			if a.Short() {
+				out = append(out, a.Threshold.Signal)
+			}
+		}
+	}
+	return out
+}
+
+func deletes(pass *record.Record, signal engine.Signal, layout engine.Detected) []engine.Reclaim {
+	if pass != nil {
+		if a := pass.Config.Assessed(pass.Next, pass.Decision, signal); a != nil {
+			return a.Reclaim
+		}
+	}
+	return engine.Cleave().Deletes(signal, layout)
+}
