@@ -1,9 +1,14 @@
 package node
 
 import (
+	"crypto/rand"
+	"errors"
+	"os"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/cleave-cri/cleave/fsstats/index"
 )
 
 // One fallocate gives no hint. Across the line it has its owner in little more than the second between two looks at the
@@ -57,4 +62,23 @@ func TestADiskThatStaysShortIsNotMeasuredWithoutEnd(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A walk raises the split snapshotter's figure, and never lowers it: that may include deleted files.
+func TestSplitLayersAreWalkedInAHurry(t *testing.T) {
+	t.Parallel()
+	l, content := surveyed{layerState: layerState{layer: container("a")}, split: true}, make([]byte, 1<<20)
+	l.folders.Upper = t.TempDir() + "/fs"
+	rand.Read(content)
+	if err := errors.Join(os.Mkdir(l.folders.Upper, 0o700), os.WriteFile(l.folders.Upper+"/f", content, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) { // so that a busy machine does not end the walk
+		for was, want := range map[int64]int64{0: 1, 5: 5} {
+			r := &reportedUsage{figures: map[layerID]index.Figure{layerIDOf(l.layer): {Bytes: was << 20}}}
+			if r.walkSplit(t.Context(), []surveyed{l}); r.figures[layerIDOf(l.layer)].Bytes>>20 != want {
+				t.Errorf("from %d MiB to %+v, want %d MiB", was, r.figures, want)
+			}
+		}
+	})
 }
