@@ -66,10 +66,10 @@ func TestAnEvictionIsPublishedBeforeItsPassEnds(t *testing.T) {
 	})
 }
 
-// Only a pod that stays counts as a failed eviction, and not one that has ended by itself.
+// Only a pod that stays counts as a failed eviction, and not one that has ended by itself or that its budget keeps.
 func TestFailedEvictionsAreCounted(t *testing.T) {
 	t.Parallel()
-	for err, want := range map[error]int64{errors.New("not allowed to"): 1, control.ErrGone: 0} {
+	for err, want := range map[error]int64{errors.New("not allowed to"): 1, control.ErrGone: 0, control.ErrBudget: 0} {
 		n := &loopNode{available: 2, pods: gibs{"greedy": 30}, evictError: err}
 		n.play(t, func() {
 			n.after(0, "pod greedy")

@@ -43,7 +43,11 @@ func (s Status) causes(short Short, f FilesystemStatus) (lines []string) {
 			return []string{"nothing was seen to grow much in the last hour"}
 		}
 		for _, c := range d.Causes {
-			lines = append(lines, page.Name(c.Text))
+			at := len(lines)
+			if d.Victim != nil && c.Pod == d.Victim.Pod {
+				at = min(at, shown-1) // never among those that are cut
+			}
+			lines = slices.Insert(lines, at, page.Name(c.Text))
 		}
 	} else if text := s.growers(short); text != "" {
 		lines = []string{text}

@@ -47,14 +47,9 @@ func TestTheNodesMarkAndAFinalizer(t *testing.T) {
 		})
 		t.Logf("the mark %s was known after %s", mark, time.Since(began).Round(10*time.Millisecond))
 	}
-	// It uses most of the space from the start, and then heads for the threshold but never meets it. If the
-	// kubelet saw it met, however briefly, it would reject the next pod itself.
+	// The kubelet waits while it is evicted. If the kubelet saw the threshold met, it would reject the next pod itself.
 	writer := script("writer", `fallocate -l 850M /base; while [ ! -e /go ]; do sleep 0.1; done
-		while true; do
-			set -- $(stat -f -c '%a %b %S' /)
-			[ $(($1 - $2*89/100)) -gt $((16*1024*1024/$3)) ] || truncate -s $(($(stat -c %s /f) - 100*1024*1024)) /f
-			dd if=/dev/zero bs=1M count=10 2>/dev/null >>/f; sleep 1
-		done`)
+		while true; do dd if=/dev/zero bs=1M count=10 2>/dev/null >>/f; sleep 1; done`)
 	writer.ReplicaSet, writer.Once = "thumbs", false // it restarts, so an eviction deletes it
 	if _, err := c.plane.Run(ctx, writer); err != nil {
 		t.Fatal(err)

@@ -136,9 +136,9 @@ func (n *randomNode) broken(said [3]announcement, did outcome) string {
 // the pod that NEXT names and no other.
 func TestTheControllerDoesWhatIsAnnounced(t *testing.T) {
 	t.Parallel()
-	const nodes, seconds = 120, 30
+	const firstSeed, nodes, seconds = 800, 120, 30 // in 833 the victim is one of the smallest of five causes
 	seen := map[string]int{}
-	for seed := range uint64(nodes) {
+	for seed := uint64(firstSeed); seed < firstSeed+nodes; seed++ {
 		n := newRandomNode(seed)
 		state := control.New(n.settings, n.now)
 		for second := range seconds {
