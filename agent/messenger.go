@@ -42,8 +42,8 @@ func (m *messenger) news(r record.Record) {
 	}
 }
 
-func (m *messenger) describe(signal engine.Signal, available int64) (text, largest string) {
-	return view.StatusOf(m.inspector.node.State()).Shortage(signal, available)
+func (m *messenger) describe(signal engine.Signal, available int64, acts bool) (text, largest string) {
+	return view.StatusOf(m.inspector.node.State()).Shortage(signal, available, acts)
 }
 
 func (m *messenger) Evicting(ctx context.Context, e engine.Eviction) (reason string) {

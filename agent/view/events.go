@@ -14,9 +14,9 @@ import (
 )
 
 // Shortage describes the disk of a signal with so much available, as the first lines of `cleave status`
-// do. who is its largest user, empty if unknown.
-func (s Status) Shortage(signal engine.Signal, available int64) (text, who string) {
-	text, who = s.describeDisk(node.RoleOf(signal), signal.Resource() == engine.Inodes, positive(available))
+// do. acts says that cleave acts on it now. who is its largest user, empty if unknown.
+func (s Status) Shortage(signal engine.Signal, available int64, acts bool) (text, who string) {
+	text, who = s.describeDisk(node.RoleOf(signal), signal.Resource() == engine.Inodes, positive(available), acts)
 	return fmt.Sprintf("%s (%s).", text, signal), who
 }
 
@@ -27,7 +27,7 @@ func positive(n int64) uint64 { return uint64(max(n, 0)) } //nolint:gosec // not
 func (s Status) EvictionNote(e engine.Eviction, usage string) string {
 	signal, note := engine.Signal(e.Cause), explain.OverLimit(e)+"."
 	if what := signal.Resource(); what == engine.EphemeralStorage || what == engine.Inodes {
-		note, _ = s.Shortage(signal, e.Available)
+		note, _ = s.Shortage(signal, e.Available, true)
 	}
 	if usage != "" {
 		note += " The pod has " + usage + "."

@@ -77,7 +77,7 @@ func TestHostWriters(t *testing.T) {
 		t.Errorf("the event says\n%s\nwant\n%s", got, want)
 	}
 	h.Bytes = 40 << 30
-	if _, who := s.describeDisk(fsstats.NodeFS, false, 0); !strings.HasSuffix(who, "40.0Gi ("+log+")") {
+	if _, who := s.describeDisk(fsstats.NodeFS, false, 0, true); !strings.HasSuffix(who, "40.0Gi ("+log+")") {
 		t.Errorf("the largest user is %s", who)
 	}
 }

@@ -292,7 +292,7 @@ func (s Short) In(filesystems []FilesystemStatus, kubelet *KubeletStatus) string
 }
 
 // describeDisk says how much is available on the disk of a role, and who its largest user is.
-func (s Status) describeDisk(role fsstats.Role, inodes bool, available uint64) (text, who string) {
+func (s Status) describeDisk(role fsstats.Role, inodes bool, available uint64, acts bool) (text, who string) {
 	i := slices.IndexFunc(s.Filesystems, func(f FilesystemStatus) bool { return slices.Contains(f.Roles, role) })
 	if i < 0 {
 		return fmt.Sprintf("%s: %s free", role, Short{Inodes: inodes}.amount(available)), ""
@@ -304,7 +304,7 @@ func (s Status) describeDisk(role fsstats.Role, inodes bool, available uint64) (
 		f.AvailableBytes = available
 	}
 	short, _ := room(f, s.Kubelet.thresholds(), inodes)
-	if text = short.text(f, s.Kubelet); short.Mark != nil && !short.Mark.Met {
+	if text = short.text(f, s.Kubelet); acts && short.Mark != nil && !short.Mark.Met {
 		text += "; cleave acts early"
 	}
 	if h, ok := short.largest(s.Holders); ok {

@@ -199,11 +199,11 @@ func TestTheFastestIsNamed(t *testing.T) {
 func TestEventsHaveTheWordsOfTheVerdict(t *testing.T) {
 	t.Parallel()
 	s := fullNode(time.Now())
-	short, who := s.describeDisk(fsstats.ImageFS, false, 1<<30)
+	short, who := s.describeDisk(fsstats.ImageFS, false, 1<<30, true)
 	if "SHORT  "+short != s.Verdict(time.Now())[0] || who != "media/thumbs 31.0Gi in its writable layer" {
 		t.Errorf("%q, %q", short, who)
 	}
-	if short, _ = s.describeDisk(fsstats.NodeFS, true, 60); !strings.HasSuffix(short, "60 inodes free of 1000; the kubelet evicts below 50; cleave acts early") {
+	if short, _ = s.describeDisk(fsstats.NodeFS, true, 60, true); !strings.HasSuffix(short, "60 inodes free of 1000; the kubelet evicts below 50; cleave acts early") {
 		t.Error(short)
 	}
 }

@@ -23,7 +23,8 @@ const (
 // Events turns the reports of passes into events for the cluster. It is not safe for concurrent use.
 type Events struct {
 	// Describe says how much is available on a disk, and who its largest user is; the latter may be empty.
-	Describe func(signal engine.Signal, available int64) (text, largest string)
+	// acts is false for a mere warning.
+	Describe func(signal engine.Signal, available int64, acts bool) (text, largest string)
 	// Settings are the controller's.
 	Settings control.Settings
 
@@ -52,7 +53,7 @@ func (e *Events) Passed(pass control.Report) (out []report.Event) {
 			if _, sent := e.sent[t]; sent {
 				return
 			}
-			disk, largest := e.Describe(d.Signal, d.Available)
+			disk, largest := e.Describe(d.Signal, d.Available, on == nil)
 			if on == nil && largest != "" { // a pod's event names no pod of another namespace
 				disk += " Largest: " + largest + "."
 			}

@@ -47,7 +47,7 @@ func above(roomGiB, mibPerSecond int64) change {
 }
 
 func newEvents(evict bool) *Events {
-	return &Events{Settings: control.Settings{Evict: evict}, Describe: func(engine.Signal, int64) (string, string) { return "DISK.", "other/pod" }}
+	return &Events{Settings: control.Settings{Evict: evict}, Describe: func(engine.Signal, int64, bool) (string, string) { return "DISK.", "other/pod" }}
 }
 
 func TestEvents(t *testing.T) {
