@@ -91,11 +91,13 @@ func (h *history) jobOf(namespace, workload string) *batchv1.Job {
 	return nil
 }
 
-// tainted says whether the scheduler keeps pods off a node because of its disk.
+// tainted says whether the scheduler keeps pods off a node because of its disk or memory.
 func (h *history) tainted(name string) bool {
 	object, _, err := h.nodes.GetByKey(name)
 	node, ok := object.(*corev1.Node)
-	return err == nil && ok && slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeDiskPressure })
+	return err == nil && ok && slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool {
+		return t.Key == corev1.TaintNodeDiskPressure || t.Key == corev1.TaintNodeMemoryPressure
+	})
 }
 
 // ended says whether the pod has ended, or has been told to.
@@ -109,6 +111,21 @@ func (p pod) disrupted() bool {
 	return slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
 		return c.Type == corev1.DisruptionTarget && c.Status == corev1.ConditionTrue
 	})
+}
+
+// harm is empty for a pod that runs or has completed undisturbed.
+func (p pod) harm() string {
+	switch {
+	case p.disrupted() || p.Status.Reason == "Evicted":
+		return "evicted"
+	case p.Status.Phase == corev1.PodSucceeded:
+		return ""
+	case p.ended():
+		return "ended"
+	case slices.ContainsFunc(p.Status.ContainerStatuses, func(c corev1.ContainerStatus) bool { return c.RestartCount > 0 }):
+		return "restarted"
+	}
+	return ""
 }
 
 // state is "gone", or the phase.

@@ -87,6 +87,7 @@ func must(t *testing.T, err error) {
 type testbed struct {
 	*kubeadm.Cluster
 
+	lab               *cleanup.Run
 	withCleave, plain *pool
 	// marks is a folder that all nodes have at marksPath: pods say there what they have done, and
 	// are told what to do.
@@ -100,10 +101,10 @@ func newTestbed(t *testing.T, version, cleave string, nodes int) *testbed {
 	t.Helper()
 	programs, err := cluster.Programs(t.Context(), t.Output(), version)
 	must(t, err)
-	b := &testbed{marks: t.TempDir()}
+	b := &testbed{marks: t.TempDir(), lab: need.Lab(t)}
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
-	b.Cluster, err = kubeadm.Init(ctx, need.Lab(t), kubeadm.Options{
+	b.Cluster, err = kubeadm.Init(ctx, b.lab, kubeadm.Options{
 		Programs: programs, Kubelet: kubeletConfig, Progress: t.Output(),
 		Binds: []nspawn.Bind{{Host: b.marks, Machine: marksPath, Writable: true}},
 	})

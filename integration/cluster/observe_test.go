@@ -3,6 +3,7 @@ package cluster_test
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -146,6 +147,8 @@ func (p *play) saveEvidence(t *testing.T) {
 			section(fmt.Sprintf("pod %s %s: %s", seen.Name, seen.UID, seen.state()), string(status), err)
 		}
 	}
+	output, err := p.node.Shell(ctx, "find "+filepath.Join(marksPath, p.name)+" -name '*.log' -exec tail -v -n 30 {} +")
+	section("output of the workloads", output, err)
 	timeline, err := p.node.Shell(ctx, "df -h /; if command -v cleave; then cleave timeline; cleave status --all; fi")
 	section("node "+p.node.Name, timeline, err)
 	journal, err := p.node.Run(ctx, "journalctl", "--output=short-iso-precise", "--unit=cleave*", "--unit=kubelet",
@@ -154,4 +157,7 @@ func (p *play) saveEvidence(t *testing.T) {
 	file := filepath.Join(t.ArtifactDir(), p.name+".txt")
 	must(t, os.WriteFile(file, []byte(text.String()), 0o644))
 	t.Log("evidence:", file)
+	if records, err := os.ReadFile(p.node.Path("/var/lib/cleave/flight.rec")); !errors.Is(err, os.ErrNotExist) {
+		must(t, errors.Join(err, os.WriteFile(filepath.Join(t.ArtifactDir(), "flight.rec"), records, 0o644)))
+	}
 }

@@ -213,8 +213,16 @@ func (p *play) writerState(name string) string {
 	return ""
 }
 
-// clear removes the play's workloads. The namespaces stay: removing one is a hundred requests.
-func (p *play) clear(ctx context.Context) (err error) {
+// clear removes the play's workloads, and waits until the node can take the next.
+func (p *play) clear(ctx context.Context) error {
+	if err := p.removeWorkloads(ctx); err != nil {
+		return err
+	}
+	return p.await(ctx, "the node has room again", func() bool { return p.hasRoom() && !p.history.tainted(p.node.Name) })
+}
+
+// removeWorkloads returns when their pods are gone. The namespaces stay: removing one is a hundred requests.
+func (p *play) removeWorkloads(ctx context.Context) (err error) {
 	type collection interface {
 		DeleteCollection(context.Context, metav1.DeleteOptions, metav1.ListOptions) error
 	}
@@ -230,7 +238,7 @@ func (p *play) clear(ctx context.Context) (err error) {
 	}
 	return p.await(ctx, "the node is empty again", func() bool {
 		pods := append(p.history.podsIn(p.writers()), p.history.podsIn(p.bystanders())...)
-		return !slices.ContainsFunc(pods, func(p pod) bool { return !p.gone }) && p.hasRoom() && !p.history.tainted(p.node.Name)
+		return !slices.ContainsFunc(pods, func(p pod) bool { return !p.gone })
 	})
 }
 

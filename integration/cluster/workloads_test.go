@@ -115,11 +115,7 @@ func (p *play) createWriter(ctx context.Context, name string) error {
 	case "CronJob":
 		return p.createCronJob(ctx, name, job)
 	case "StatefulSet":
-		budget := policyv1.PodDisruptionBudgetSpec{MinAvailable: new(intstr.FromInt32(1)), Selector: selector}
-		if err := create(ctx, p.Client.PolicyV1().PodDisruptionBudgets(ns), &policyv1.PodDisruptionBudget{ObjectMeta: meta, Spec: budget}); err != nil {
-			return err
-		}
-		return create(ctx, p.Client.AppsV1().StatefulSets(ns), &appsv1.StatefulSet{ObjectMeta: meta, Spec: appsv1.StatefulSetSpec{Selector: selector, Template: pod}})
+		return p.createStatefulSet(ctx, pod)
 	case "DaemonSet":
 		return create(ctx, p.Client.AppsV1().DaemonSets(ns), &appsv1.DaemonSet{ObjectMeta: meta, Spec: appsv1.DaemonSetSpec{Selector: selector, Template: pod}})
 	case "Step":
@@ -149,6 +145,16 @@ func (p *play) createDeployment(ctx context.Context, namespace string, pod corev
 		ObjectMeta: metav1.ObjectMeta{Name: pod.Labels[workloadLabel]},
 		Spec:       appsv1.DeploymentSpec{Selector: &metav1.LabelSelector{MatchLabels: pod.Labels}, Template: pod},
 	})
+}
+
+// createStatefulSet creates a writer with a budget that allows no disruption.
+func (p *play) createStatefulSet(ctx context.Context, pod corev1.PodTemplateSpec) error {
+	ns, meta, selector := p.writers(), metav1.ObjectMeta{Name: pod.Labels[workloadLabel]}, &metav1.LabelSelector{MatchLabels: pod.Labels}
+	budget := policyv1.PodDisruptionBudgetSpec{MinAvailable: new(intstr.FromInt32(1)), Selector: selector}
+	if err := create(ctx, p.Client.PolicyV1().PodDisruptionBudgets(ns), &policyv1.PodDisruptionBudget{ObjectMeta: meta, Spec: budget}); err != nil {
+		return err
+	}
+	return create(ctx, p.Client.AppsV1().StatefulSets(ns), &appsv1.StatefulSet{ObjectMeta: meta, Spec: appsv1.StatefulSetSpec{Selector: selector, Template: pod}})
 }
 
 // createBystanderJob creates a Job that fails with its first pod.

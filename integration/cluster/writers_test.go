@@ -187,7 +187,6 @@ func (n writerNode) playWriter(t *testing.T, s setup, run int) (c counts) {
 	defer func() {
 		p.ended = time.Now()
 		p.saveEvidence(t)
-		p.saveRecords(t)
 		must(t, p.clear(t.Context()))
 	}()
 	for _, step := range []func(context.Context) error{p.prepare, p.takeRoom, p.start, p.fill} {
@@ -386,18 +385,6 @@ func (p writerPlay) count(ctx context.Context) (c counts, harm []string, _ error
 		c.pressure++
 	}
 	return c, harm, err
-}
-
-// saveRecords adds cleave's records to the artifacts of a test that has failed.
-func (p writerPlay) saveRecords(t *testing.T) {
-	t.Helper()
-	if !t.Failed() || !p.withCleave() {
-		return
-	}
-	records, err := os.ReadFile(p.node.Path("/var/lib/cleave/flight.rec"))
-	if err := errors.Join(err, os.WriteFile(filepath.Join(t.ArtifactDir(), "flight.rec"), records, 0o644)); err != nil {
-		t.Error(err)
-	}
 }
 
 // clear removes the workloads and their files, and waits until their space is free.

@@ -257,6 +257,40 @@ func suites() []row {
 			flags: "-timeout 3h -artifacts -outputdir ${RESULTS} -run ^TestWriters$/^(${CASES})$/^(${SIDES})$/^(${SPEEDS})$",
 		}},
 	}, {
+		name: "test-cluster-apps", about: "In a cluster by kubeadm, real programs come near the threshold or cross it, with cleave and without",
+		takes: "15 min", root: true, distro: "nspawn", peers: containerd("etcd"),
+		vars: []variable{
+			{"RUNS", "3", "how often each case runs"},
+			{"NODES", "5", "how many pairs of nodes play side by side"},
+			{"CASES", ".*", "a pattern for the cases, such as 'unpack.*'"},
+			{"WARMUP", "15", "for how many seconds a new cleave runs before its first case; bef757a6 needs 125"},
+			{"AGAIN", "", "an absolute path for a FIFO: the cluster stays, and plays each pattern of cases that is written there"},
+		},
+		steps: []step{goTest{
+			name: "cluster-apps", packages: "./integration/cluster", noRace: true,
+			env:   "CLEAVE_CLUSTER_RUNS=${RUNS} CLEAVE_CLUSTER_NODES=${NODES} CLEAVE_CLUSTER_CASES=${CASES} CLEAVE_CLUSTER_AGAIN=${AGAIN} CLEAVE_CLUSTER_WARMUP=${WARMUP}",
+			flags: "-timeout 3h -artifacts -outputdir ${RESULTS} -run ^TestApps$",
+		}},
+	}, {
+		name: "test-cluster-wait", about: "In a cluster by kubeadm, a pod crosses the threshold just before the kubelet's pass, which has to wait for cleave",
+		takes: "10 min", root: true, distro: "nspawn", peers: containerd("etcd"),
+		vars: []variable{
+			{"COUNT", "20", "how often the case fallocate runs in each variant"},
+			{"VARIANTS", "(cri|crio)-(single|dedicated)", "a pattern for its modes and layouts"},
+			{"NODES", "2", "how many nodes of each variant share these runs"},
+			{"RUNS", "1", "how often each case runs that disturbs a wait"},
+			{"DISTURBED", "cri-single", "a pattern for the modes and layouts of those"},
+			{"CASES", "fallocate.*|memory|kubelet-restart|handover|kill", "a pattern for the cases"},
+			{"WARMUP", "15", "for how many seconds a new cleave runs before its first case; bef757a6 needs 125"},
+			{"AGAIN", "", "an absolute path for a FIFO: the cluster stays, and plays each pattern of cases that is written there"},
+		},
+		steps: []step{goTest{
+			name: "cluster-wait", packages: "./integration/cluster", noRace: true,
+			env: "CLEAVE_CLUSTER_RUNS=${RUNS} CLEAVE_CLUSTER_NODES=${NODES} CLEAVE_CLUSTER_CASES=${CASES} CLEAVE_CLUSTER_AGAIN=${AGAIN} CLEAVE_CLUSTER_WARMUP=${WARMUP} " +
+				"CLEAVE_CLUSTER_COUNT=${COUNT} CLEAVE_CLUSTER_VARIANTS=${VARIANTS} CLEAVE_CLUSTER_DISTURBED=${DISTURBED}",
+			flags: "-timeout 3h -artifacts -outputdir ${RESULTS} -run ^TestWait$",
+		}},
+	}, {
 		name: "test-cluster", about: "Workloads fill disks in a cluster by kubeadm, with cleave and without: no other workload fares worse",
 		takes: "25 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		vars: []variable{
