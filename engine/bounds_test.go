@@ -390,7 +390,7 @@ func TestHoldFireWhateverTheOrder_GAP9(t *testing.T) {
 		n := newNode(t, "nodefs.available<10Gi")
 		n.Options = Cleave()
 		var d Decision
-		for i, p := range [][2]int64{{30 * gib, 0}, {8 * gib, 20 * gib}} {
+		for i, p := range [][2]int64{{30 * gib, 0}, {8 * gib, 20 * gib}, {8 * gib, 20 * gib}} {
 			in := Input{
 				Now: start.Add(time.Duration(i) * 10 * time.Second), Layout: &n.layout, Pods: n.pods,
 				Summary:      &Summary{NodeFS: disk(p[0]), ImageFS: disk(p[0]), Pods: n.stats},

@@ -55,9 +55,13 @@ func (h History) growthOf(kind GrowerKind, uid string) Grower {
 	case RuntimeGrower:
 		g.Grown = h.lost() - host - (now.AllPods.total() - then.AllPods.total())
 	case PodGrower:
+		var lasting int64
+		for _, u := range h { // from the lowest: the count begins anew after a restart
+			lasting = max(lasting, now.Pods[uid].Lasting-u.Pods[uid].Lasting)
+		}
 		// Old files that pass from the host or from an earlier pod to this one are no growth.
-		lasting := min(now.Pods[uid].Lasting-then.of(uid).Lasting, max(0, host+now.AllPods.Lasting-then.AllPods.Lasting))
-		g.Grown = now.Pods[uid].Evictable - then.of(uid).Evictable + lasting
+		lasting = min(lasting, max(0, host+now.AllPods.Lasting-then.AllPods.Lasting))
+		g.Grown = now.Pods[uid].Evictable - then.evictable(uid) + lasting
 		g.Lasting = 2*lasting > g.Grown
 	}
 	return g
@@ -99,12 +103,16 @@ func (h History) causes(pods []Pod, margin, rate int64) (out []Grower) {
 }
 
 // rateOf is an owner's share of the filesystem's rate, which is known sooner than its own. One that writes in
-// bursts, and so gives the filesystem no rate, has its mean, as far as it has written as much before.
+// bursts, and so gives the filesystem no rate, has its mean, as far as it has written as much before. A single
+// burst counts for neither.
 func (h History) rateOf(g Grower, rate int64) int64 {
 	recent := h.last(writingSpan)
-	grown := recent.growthOf(g.Kind, g.UID).Grown
-	earlier := max(g.Grown, h.growthOf(g.Kind, g.UID).Grown) - grown
-	return truncate(max(0, float64(rate)*float64(grown)/float64(max(recent.lost(), grown, 1)), recent.perSecond(min(grown, earlier))))
+	grown, total, burst := recent.growthOf(g.Kind, g.UID).Grown, max(g.Grown, h.growthOf(g.Kind, g.UID).Grown), int64(0)
+	for i := range len(recent) - 1 {
+		burst = max(burst, recent[i:i+2].growthOf(g.Kind, g.UID).Grown)
+	}
+	share := float64(min(grown, total-burst)) / float64(max(recent.lost(), grown, 1))
+	return truncate(max(0, share*float64(rate), recent.perSecond(min(grown, total-grown))))
 }
 
 // Grown is by how much a pod has grown on the filesystem of d's threshold, [LastingData] included, and since when;

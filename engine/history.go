@@ -44,12 +44,12 @@ func (p *PodShare) add(o PodShare) {
 	p.Lasting += o.Lasting
 }
 
-// of is a pod's usage, or the most that it can have been.
-func (u UsageSample) of(uid string) PodShare {
+// evictable is what a pod's eviction would have freed, or the most that this can have been.
+func (u UsageSample) evictable(uid string) int64 {
 	if share, listed := u.Pods[uid]; listed {
-		return share
+		return share.Evictable
 	}
-	return PodShare{Evictable: u.Unlisted}
+	return u.Unlisted
 }
 
 // WithoutRecent is s without the history of usage, which changes with almost each pass.

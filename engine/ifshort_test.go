@@ -3,7 +3,6 @@ package engine
 import (
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -37,12 +36,8 @@ func TestIfShort(t *testing.T) {
 			if tc.layout == (Detected{}) {
 				in.Summary.ImageFS, in.Summary.ContainerFS = disk(50*gib), disk(50*gib)
 			}
-			// The growth is unattributed: that holds nothing as long as nothing is short.
-			in.Unattributed = []Unattributed{{Signal: NodeFSAvailable, Bytes: 0}}
-			s, d := c.Sync(State{}, in)
-			wantOutcome(t, d, Calm)
-			in.Now, in.Unattributed[0].Bytes = start.Add(time.Second), 49*gib
-			s, d = c.Sync(s, in)
+			in.Unattributed = []Unattributed{{Signal: NodeFSAvailable}, {Signal: ImageFSAvailable}}
+			s, d := c.Sync(State{History: seenForLong()}, in)
 			wantOutcome(t, d, Calm)
 			before, _ := c.Sync(s, in)
 			var got []string

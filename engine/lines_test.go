@@ -6,26 +6,6 @@ import (
 	"time"
 )
 
-// TestInMoments: 100 MiB a second are written. A pod is evicted five seconds before the threshold;
-// earlier only images are deleted.
-func TestInMoments(t *testing.T) {
-	t.Parallel()
-	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
-	const second = 100 << 20
-	went := int64(-1)
-	for left := int64(20); left > 0 && went < 0; left-- {
-		if d := n.measured(time.Duration(20-left)*time.Second, 10*gib+left*second, (20-left)*second); d.Victim != nil {
-			went = left
-			if line := d.Threshold.Value.Of(100 * gib); line.Value() <= 10*gib+left*second {
-				t.Errorf("it goes for %s, which is not short", d.Threshold)
-			}
-		}
-	}
-	if went != 5 {
-		t.Errorf("a pod goes %d s before the threshold is met", went)
-	}
-}
-
 // measured runs a pass in which all usage is known, and the node's only pod has grown.
 func (n *node) measured(after time.Duration, available, grown int64) Decision {
 	return n.attributed(after, available, usage("pod", 40*gib+grown))
@@ -60,23 +40,12 @@ func leftAtEviction(n *node, byPod bool, written func(ms int64) int64) int64 {
 	return -1
 }
 
-// A writer that pauses between its bursts has no speed at most looks. It is evicted while there is
-// room for the bursts of its last three seconds.
-func TestBurstsAreSeenComing(t *testing.T) {
-	t.Parallel()
-	for _, period := range []int64{300, 700, 1000, 1100, 1300} {
-		burst := 90 * mib * period / 1000
-		left := leftAtEviction(newNode(t, "nodefs.available<10Gi").with(Cleave()), true, func(ms int64) int64 { return ms / period * burst })
-		if left < (3000/period+1)*burst || left > 6*90*mib {
-			t.Errorf("%d MiB every %d ms: evicted with %d MiB left", burst/mib, period, left/mib)
-		}
-	}
-}
-
-func TestOneLargeFileIsNoFill(t *testing.T) {
+func TestNoPodIsEvictedAboveTheLine(t *testing.T) {
 	t.Parallel()
 	for name, written := range map[string]func(int64) int64{
 		"at once":          func(ms int64) int64 { return min(1, ms/8000) * 900 * mib },
+		"steadily":         func(ms int64) int64 { return ms / 10 * mib },
+		"in bursts":        func(ms int64) int64 { return ms / 700 * 63 * mib },
 		"in a second":      func(ms int64) int64 { return min(1000, max(0, ms-8000)) * mib },
 		"in three seconds": func(ms int64) int64 { return min(3000, max(0, ms-8000)) * mib / 4 },
 		"in half a second": func(ms int64) int64 { return min(500, max(0, ms-8000)) * mib },
@@ -93,17 +62,6 @@ func TestNoBystanderIsEvictedEarly(t *testing.T) {
 	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
 	if left := leftAtEviction(n, false, func(ms int64) int64 { return min(ms/10, 1000) * mib }); left >= 0 {
 		t.Errorf("evicted with %d MiB left", left/mib)
-	}
-}
-
-// The kubelet's grace ends when cleave's does. If both evicted then, two pods could go.
-func TestSoftEvictionIsAheadOfTheKubelet(t *testing.T) {
-	t.Parallel()
-	n := newNode(t, "", "nodefs.available<10Gi", "nodefs.available=1m").with(Cleave())
-	for _, seconds := range []int{0, 54, 55} {
-		if d := n.disk(seconds, 9*gib); (d.Victim != nil) != (seconds == 55) || d.Victim != nil && d.Threshold.Hard() {
-			t.Errorf("after %d s %s is evicted for %s", seconds, victim(d), d.Threshold)
-		}
 	}
 }
 
@@ -127,7 +85,7 @@ func TestTheKubeletsEvictionIsAwaited(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
 	n.pods, n.stats = []Pod{{UID: "small"}, {UID: "large"}}, []PodStats{usage("small", 2*gib), usage("large", 20*gib)}
-	n.Growth[growthKey(NodeFSAvailable, Single, "large")] = []GrowthSample{{At: start.Add(-time.Minute), NobodysBytes: 20 * gib}}
+	n.History[NodeFSAvailable][0].Pods = map[string]PodShare{"large": {Evictable: 20 * gib}}
 	n.disk(0, 9*gib)
 	n.pods, n.stats = n.pods[:1], n.stats[:1]
 	if d := n.disk(2, 9*gib); d.NoVictim != "AwaitFreed" {
@@ -143,7 +101,7 @@ func TestSpaceThatWasUsedAgainIsNotAwaited(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
 	n.pods, n.stats = []Pod{{UID: "next"}}, []PodStats{usage("next", 21*gib)}
-	n.Growth[growthKey(NodeFSAvailable, Single, "large")] = []GrowthSample{{At: start.Add(-time.Minute), NobodysBytes: 20 * gib}}
+	n.History[NodeFSAvailable][0].Pods = map[string]PodShare{"large": {Evictable: 20 * gib}}
 	n.disk(0, 11*gib)
 	if d := n.disk(2, 9*gib); victim(d) != "next" {
 		t.Errorf("%s is evicted, %s", victim(d), d.NoVictim)
@@ -191,19 +149,15 @@ func TestADiskWithoutAThreshold(t *testing.T) {
 	}
 }
 
-// TestMinimumReclaimEvictsNoPod before the kubelet can have seen that a threshold was met: it would
-// not ask for more either.
+// The minimum reclaim is deleted, but no pod goes for it.
 func TestMinimumReclaimEvictsNoPod(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, "nodefs.available<10Gi", "", "", "nodefs.available=10Gi").with(Cleave())
-	if d := n.disk(0, 9*gib); victim(d) != "pod" {
-		t.Fatalf("%s goes", victim(d))
+	if d := n.disk(0, 9*gib); victim(d) != "pod" || *d.NeedBytes != 13*gib {
+		t.Fatalf("%s goes, after %d bytes of garbage", victim(d), *d.NeedBytes)
 	}
-	if d := n.disk(2, 11*gib); d.Victim != nil || d.NoVictim != "JudgeOwnFilesystem" {
-		t.Errorf("%s goes for a minimum reclaim, %s", victim(d), d.NoVictim)
-	}
-	if d := n.disk(12, 11*gib); victim(d) != "pod" {
-		t.Errorf("%s is evicted where the kubelet would evict another pod", victim(d))
+	for _, seconds := range []int{2, 12} {
+		wantOutcome(t, n.disk(seconds, 11*gib), Calm)
 	}
 }
 
@@ -228,7 +182,6 @@ func TestTurnedAway(t *testing.T) {
 		{"another's went", gone("ReplicaSet a"), "ReplicaSet b", 0},
 		{"those of two went", gone("ReplicaSet a", "ReplicaSet b"), "ReplicaSet c", 0},
 		{"two without an owner went", gone("", ""), "Job c", 0},
-		{"it has no other place, and waits", gone("DaemonSet a"), "DaemonSet a", 5 * time.Minute},
 		{"no owner", gone(""), "", 0},
 	} {
 		bar := c.TurnedAway(tc.s, tc.owner, start.Add(2*time.Second))

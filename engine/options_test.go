@@ -36,16 +36,16 @@ func twice(t *testing.T, option func(*Options), story func(Options) string, kube
 // pod.
 func (n *node) with(o Options) *node {
 	if n.Options = o; o.HoldFire {
-		n.Growth = seenForLong()
+		n.History = seenForLong()
 	}
 	return n
 }
 
 // seenForLong is a history in which no pod has used anything.
-func seenForLong() map[Signal][]GrowthSample {
-	history := map[Signal][]GrowthSample{}
+func seenForLong() map[Signal]History {
+	history := map[Signal]History{}
 	for _, signal := range diskSignals {
-		history[signal] = []GrowthSample{{At: start.Add(-historySpan)}}
+		history[signal] = History{{At: start.Add(-historySpan)}}
 	}
 	return history
 }

@@ -124,7 +124,7 @@ func (p policy) rankProtection(g Grower, r Ranked, ranking []Ranked) Bound {
 		if other.Exceeds == r.Exceeds && other.Priority == r.Priority {
 			break
 		}
-		if needed -= other.Usage.Value(); needed <= 0 {
+		if needed -= max(other.Usage.Value(), p.history.now().Pods[other.UID].Evictable); needed <= 0 {
 			return why
 		}
 	}
@@ -182,11 +182,11 @@ func (p policy) eviction(g Grower, r Ranked, ranking []Ranked) Eviction {
 // unsettled says that the line was crossed a moment ago, and not by the victim. Writes that have no owner yet may
 // be those of a larger cause, and those of another pod may be temporary.
 func (p policy) unsettled() bool {
-	recent := p.history.last(attributionTime)
-	if !p.Short() || recent[0].Available < p.Line || float64(p.Available) < float64(p.Rate)*stopTime.Seconds() {
+	above := func(u UsageSample) bool { return u.Available >= p.Line }
+	if !p.Short() || !above(p.history.last(attributionTime)[0]) || float64(p.Available) < float64(p.Rate)*stopTime.Seconds() {
 		return false
 	}
-	crossed := recent.leaders(p.in.Pods, 0)
+	crossed := p.history.from(above).leaders(p.in.Pods, 0)
 	if p.Victim == nil {
 		return slices.ContainsFunc(crossed, Grower{Kind: HostGrower}.is)
 	}

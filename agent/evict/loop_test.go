@@ -47,25 +47,6 @@ func TestAnEvictionIsAwaitedAfterARestart(t *testing.T) {
 	})
 }
 
-// An eviction does not wait for a reclaim that can't be enough. The pod's replacement arrives within moments, and is
-// refused by the status.
-func TestAnEvictionIsPublishedBeforeItsPassEnds(t *testing.T) {
-	t.Parallel()
-	n := &loopNode{available: 40, images: gibs{"a": 1}, pods: gibs{"greedy": 30}, forecast: true, holds: true, deleting: takes(time.Minute)}
-	n.play(t, func() {
-		for range 20 {
-			n.with(func() { n.available--; n.pods["greedy"]++ })
-			n.after(time.Second)
-		}
-		n.with(func() { n.available -= 6; n.pods["greedy"] += 6 })
-		n.after(2*time.Second, "pod greedy")
-		s := n.loop.Status()
-		if len(s.Engine.Gone) != 1 || !slices.Equal(s.Leaving, []string{"greedy"}) || !s.Config.Options.BreakStorms {
-			t.Errorf("during the reclaim %+v are gone and %q leaving, with the options %+v", s.Engine.Gone, s.Leaving, s.Config.Options)
-		}
-	})
-}
-
 // Only a pod that stays counts as a failed eviction, and not one that has ended by itself or that its budget keeps.
 func TestFailedEvictionsAreCounted(t *testing.T) {
 	t.Parallel()

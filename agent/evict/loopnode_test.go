@@ -28,7 +28,6 @@ type loopNode struct {
 	available    int64
 	images, pods map[string]int64
 	dryRun       bool
-	forecast     bool
 	// collectAbove is the percentage of the disk above which images are collected; 0 for never. A
 	// collection plans all images, and needs only two GiB.
 	collectAbove int
@@ -143,7 +142,7 @@ func (n *loopNode) Observe() (o node.Observation) {
 	}
 	at := engine.Threshold{Signal: engine.NodeFSAvailable, Value: engine.Value{Quantity: resource.NewQuantity(10<<30, resource.BinarySI)}}
 	o.Config = engine.Config{Thresholds: []engine.Threshold{at}, TransitionPeriod: 5 * time.Minute, Options: engine.Cleave()}
-	o.Config.Options.Forecast = n.forecast
+	o.Config.Options.Forecast = false
 	o.Images = garbage.ImagePolicy{HighPercent: cmp.Or(n.collectAbove, 100)}
 	return o
 }

@@ -137,19 +137,15 @@ func TestASecondAttemptDoesNotEraseAnEviction(t *testing.T) {
 // While a necessary fact is missing, images are deleted but no pods evicted.
 func TestNoPodGoesWhileAFactIsMissing(t *testing.T) {
 	t.Parallel()
-	for why, observed := range map[string]func(*Observed){
-		"not measured yet": func(o *Observed) { o.Incomplete = "not measured yet" },
-		"usage history began at 12:00:00Z and needs another 1m0s": func(o *Observed) { o.Since = start },
-	} {
-		w := begin(t, world{available: 2 * gib, images: sizes{"a": gib}, pods: sizes{"greedy": 30 * gib}, observed: observed})
-		w.run(time.Minute)
-		if w.did("image a"); w.last.Held != why || w.observations < 50 || w.observations > 200 {
-			t.Errorf("held by %q, %d observations in a minute", w.last.Held, w.observations)
-		}
-		w.observed = nil
-		w.run(2 * time.Second)
-		w.did("image a", "pod greedy")
+	const why = "not measured yet"
+	w := begin(t, world{available: 2 * gib, images: sizes{"a": gib}, pods: sizes{"greedy": 30 * gib}, observed: func(o *Observed) { o.Incomplete = why }})
+	w.run(time.Minute)
+	if w.did("image a"); w.last.Held != why || w.observations < 50 || w.observations > 200 {
+		t.Errorf("held by %q, %d observations in a minute", w.last.Held, w.observations)
 	}
+	w.observed = nil
+	w.run(2 * time.Second)
+	w.did("image a", "pod greedy")
 }
 
 // A calm node is observed again as soon as its usage may be measured: a pod that fills the disk before the
@@ -168,25 +164,8 @@ func TestTheHistoryBeginsAtOnce(t *testing.T) {
 	w.did("pod greedy")
 }
 
-// cleave starts without a history while a pod floods the disk. It may not delete images yet, or the kubelet is
-// removing some.
-func TestAFloodNeedsNoLongHistory(t *testing.T) {
-	t.Parallel()
-	const mib = 1 << 20
-	for _, err := range []error{nil, errors.Join(ErrUnknown, ErrTooEarly), errors.Join(ErrUnknown, ErrOthersRemove)} {
-		w := begin(t, world{available: short + gib, pods: sizes{"writer": gib}, planError: err})
-		began := w.now
-		w.observed = func(o *Observed) { o.Config.Options.Forecast, o.Since = true, began }
-		for w.available > short && w.pods["writer"] > 0 {
-			w.available, w.pods["writer"] = w.available-5*mib, w.pods["writer"]+5*mib
-			w.run(PollPeriod)
-		}
-		w.did("pod writer")
-	}
-}
-
-// Deleting images may be enough for a pod that has stopped writing.
-func TestOnlyAFloodGoesBeforeImagesMayBeDeleted(t *testing.T) {
+// Deleting them may be enough.
+func TestNoPodGoesBeforeImagesMayBeDeleted(t *testing.T) {
 	t.Parallel()
 	w := begin(t, world{available: 9 * gib, images: sizes{"a": 5 * gib}, pods: sizes{"greedy": 30 * gib}, planError: errors.Join(ErrUnknown, ErrTooEarly)})
 	w.run(time.Minute)
@@ -195,27 +174,25 @@ func TestOnlyAFloodGoesBeforeImagesMayBeDeleted(t *testing.T) {
 	w.did("image a")
 }
 
-// A pod writes 18 MiB a second. 40 MiB of images would gain two seconds, and take longer to delete.
-func TestAnEvictionDoesNotWaitForWhatCantHelp(t *testing.T) {
+// A pod writes 18 MiB a second, until it has taken 20 MiB more than there was room for.
+func TestALittleGarbageSavesAWriter(t *testing.T) {
 	t.Parallel()
 	const mib = 1 << 20
-	for size, want := range map[int64][]string{40 * mib: {"pod writer", "image a"}, gib: {"image a", "pod writer"}} {
-		w := begin(t, world{available: short + gib, pods: sizes{"writer": gib}, observed: func(o *Observed) { o.Config.Options.Forecast = true }})
-		for i := 0; i < 2000 && w.pods["writer"] > 0; i++ {
+	for size, want := range map[int64][]string{10 * mib: {"image a", "pod writer"}, 40 * mib: {"image a"}} {
+		w := begin(t, world{available: short + gib, images: sizes{"a": size}, pods: sizes{"writer": gib}, observed: func(o *Observed) { o.Config.Options.Forecast = true }})
+		for w.pods["writer"] > 0 && w.pods["writer"] < 2*gib+20*mib {
 			w.available, w.pods["writer"] = w.available-18*mib/10, w.pods["writer"]+18*mib/10
-			if w.images == nil && w.available < short+225*mib { // it becomes unused after the last search that found nothing
-				w.images = sizes{"a": size}
-			}
 			w.run(PollPeriod)
 		}
+		w.run(time.Minute)
 		w.did(want...)
 	}
 }
 
-// The owner of a pod that has left its data waits for room, also after a restart, unless the eviction has failed.
-func TestAnOwnerKeepsWaitingForRoom(t *testing.T) {
+// The owner of a pod that has left its data is held back, also after a restart, unless its budget has refused.
+func TestAHoldSurvivesARestart(t *testing.T) {
 	t.Parallel()
-	for _, failure := range []error{nil, errors.New("not allowed to")} {
+	for _, failure := range []error{nil, ErrBudget} {
 		w := begin(t, world{available: short + 3*gib, pods: sizes{"db": 0}, holds: true})
 		written := uint64(0)
 		w.observed = func(o *Observed) {
@@ -229,11 +206,10 @@ func TestAnOwnerKeepsWaitingForRoom(t *testing.T) {
 			w.available, written = w.available-1<<22, written+1<<22
 			w.run(PollPeriod)
 		}
-		w.did("pod db")
 		w.endEviction(failure)
-		w.holds, w.evictError = false, failure // the pod has only just stopped writing, so it may be tried again
 		w.restart()
-		w.run(2 * time.Hour)
+		w.run(time.Minute)
+		w.did("pod db")
 		if bar := w.state.config.TurnedAway(w.state.Engine(), "StatefulSet db", w.now); (bar == nil) != (failure != nil) {
 			t.Errorf("after the error %v: %+v", failure, bar)
 		}

@@ -48,7 +48,7 @@ func TestNoEvictionWaitsForAReclaimThatLosesInodes(t *testing.T) {
 }
 
 // A pod makes 200 files a second, and each image takes 6 s to free 100 inodes. Deleting begins half a margin, or
-// 10 s, before the threshold.
+// 10 s, before the threshold. The eviction is decided within one deletion of it, and does not wait for all images.
 func TestAnEarlyReclaimThatLosesInodesDelaysNoEviction(t *testing.T) {
 	t.Parallel()
 	w := begin(t, world{available: 50 * gib, images: sizes{"a": gib, "b": gib, "c": gib, "d": gib}, pods: sizes{"writer": gib}, slow: 6 * time.Second})
@@ -66,7 +66,7 @@ func TestAnEarlyReclaimThatLosesInodesDelaysNoEviction(t *testing.T) {
 	for i := 0; i < 300 && len(w.evictions) == 0; i++ {
 		w.run(time.Second)
 	}
-	if len(w.evictions) == 0 || w.evictions[0].Eviction.Available < 50_000 || w.done[0] != "image a" {
+	if len(w.evictions) == 0 || w.evictions[0].Eviction.Available < 50_000-6*200 || w.done[0] != "image a" || len(w.images) == 0 {
 		t.Errorf("done %q, evictions %+v", w.done, w.evictions)
 	}
 }

@@ -115,9 +115,8 @@ func TestREC9_AReclaimThatHadNothingRests(t *testing.T) {
 	w.did("image a")
 }
 
-// A pod's writes would meet the threshold within the lead of an eviction. While there are images
-// enough, none is deleted for writes that may never come.
-func TestReclaimDoesNotNeedTheLeadOfAnEviction(t *testing.T) {
+// A fast writer has 8 GiB of room. Nothing is deleted or evicted for writes that never come.
+func TestNothingGoesForWritesThatFit(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		images sizes
@@ -126,7 +125,8 @@ func TestReclaimDoesNotNeedTheLeadOfAnEviction(t *testing.T) {
 	}{
 		{sizes{"a": 3 * gib, "b": 3 * gib, "c": 3 * gib}, 6 * gib, nil},
 		{sizes{"a": 3 * gib, "b": 3 * gib, "c": 3 * gib}, 9 * gib, []string{"image a"}},
-		{nil, 6 * gib, []string{"pod greedy"}},
+		{nil, 8 * gib, nil},
+		{nil, 9 * gib, []string{"pod greedy"}},
 	} {
 		w := begin(t, world{available: short + 8*gib, images: tc.images, pods: sizes{"greedy": 30 * gib}, observed: forecast(time.Second)})
 		w.write(tc.writes, 32<<20) // 640 MiB a second

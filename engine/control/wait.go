@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"time"
@@ -15,6 +16,9 @@ const (
 	noticeLimit = 3 * time.Second
 	// staleFor is how long after a shortage a pass of the kubelet may still have its figures.
 	staleFor = 2 * time.Second
+	// dropLimit is how long one shortage after the other may cost the kubelet all its passes, which also enforce
+	// pods' own limits.
+	dropLimit = time.Minute
 )
 
 // Relief is what a controller does about the shortages for which the kubelet would evict. The zero value is that of
@@ -91,6 +95,8 @@ type Wait struct {
 	// since is when the first call of this shortage came; passed says that one was let through.
 	since  time.Time
 	passed bool
+	// dropping is since when all calls have failed.
+	dropping time.Time
 }
 
 // Call is a call of the kubelet, and the node at this moment.
@@ -122,21 +128,20 @@ const (
 
 // Ask answers a call, and returns the Wait for the next question.
 func (w Wait) Ask(now time.Time, r Relief, call Call) (Wait, Answer) {
-	known := call.Seen != nil && len(r.lines) > 0
+	known := call.Seen != nil && r.lines != nil
+	urgent := call.Urgent || !call.Waiting && !w.dropping.IsZero() && now.Sub(w.dropping) >= dropLimit
 	if known && !r.Short(call.Seen) {
-		switch stale := now.Sub(r.shortAt) < staleFor; {
-		case call.Waiting, stale && !w.passed && !r.stuck && !call.Urgent:
-			return Wait{passed: w.passed}, Relieved
-		case stale:
-			return w, NotShort
+		stale := now.Sub(r.shortAt) < staleFor
+		if call.Waiting || stale && !w.passed && !r.stuck && !urgent {
+			return Wait{passed: w.passed, dropping: cmp.Or(w.dropping, now)}, Relieved
 		}
-		return Wait{}, NotShort
+		return Wait{passed: stale}, NotShort
 	}
 	if w.since.IsZero() {
 		w.since = now
 	}
 	switch waited := now.Sub(w.since); {
-	case call.Urgent:
+	case urgent:
 		return Wait{passed: true}, Urgent
 	case !known, w.passed, r.stuck, !r.working && waited >= noticeLimit:
 		return Wait{passed: true}, Unable

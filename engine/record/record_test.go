@@ -116,6 +116,28 @@ func TestGolden(t *testing.T) {
 	}
 }
 
+// A record of format 1 has other keys for growth. It leads to the same victim, and is written with today's keys.
+func TestFormat1IsConverted(t *testing.T) {
+	t.Parallel()
+	text, err := os.ReadFile("testdata/engine-9.jsonl")
+	if err != nil {
+		t.Fatal(err)
+	}
+	text = bytes.Replace(text, []byte(`"GrewBytes":0,"NobodysBytes":0`), []byte(`"GrewBytes":9,"NobodysBytes":7`), 1)
+	old, err := NewReader(bytes.NewReader(text)).Next()
+	if err != nil {
+		t.Fatal(err)
+	}
+	victim := old.Decision.Victim.UID
+	if grown, _ := old.Config.Grown(old.Next, old.Input, old.Decision, victim); grown != 30<<30 || old.Decision.Hold.NobodysBytes != 7 {
+		t.Errorf("the victim has grown by %d, and the rest is %+v", grown, old.Decision.Hold)
+	}
+	again := Again(old)
+	if again.State = again.Next; again.Decision.Victim == nil || again.Decision.Victim.UID != victim || bytes.Contains(encoded(t, again), []byte("Nobodys")) {
+		t.Errorf("decided again: %s", encoded(t, again))
+	}
+}
+
 // TestRecordsOfEngine4 are read and replayed; the differences in its decisions are reported.
 func TestRecordsOfEngine4(t *testing.T) {
 	t.Parallel()
@@ -170,8 +192,8 @@ func TestWhatIsRefused(t *testing.T) {
 	}{
 		{"a later format", `{"Format":3,"Engine":1}` + "\n", "line 1: unknown format 3, this cleave reads 1 to 2", ErrFormat},
 		{"no format", `{"Engine":1}` + "\n", "no Format and Engine", ErrFormat},
-		{"an unknown key", strings.Replace(good, `"Decider"`, `"Who":1,"Decider"`, 1), `unknown field "Who"`, nil},
-		{"an unknown key of a later engine", `{"Format":1,"Engine":99,"Later":true}` + "\n", `engine 99 wrote "Later", which engine 9 does not know`, nil},
+		{"an unknown key in format 1", `{"Format":1,"Engine":9,"Who":1}` + "\n", `unknown field "Who"`, nil},
+		{"an unknown key of a later engine", `{"Format":1,"Engine":99,"Later":true}` + "\n", `engine 99 wrote "Later", which engine 10 does not know`, nil},
 		{"another kind of value", strings.Replace(good, `"kubelet"`, `7`, 1), "not a record", nil},
 		{"no JSON", "disk full\n", "not a record", nil},
 		{"an amount without end", `{"Format":1,"Engine":1,"Decision":{"Victim":{"Limit":"1e-100000000"}}}` + "\n", `"1e-100000000" is not an amount`, nil},
@@ -321,8 +343,7 @@ func FuzzReader(f *testing.F) {
 	})
 }
 
-// TestReleased: records of releases can be read, and they know every key that is written: with one
-// more, they would refuse the whole file.
+// TestReleased: records of releases can be read, and no key is added or lost unnoticed.
 func TestReleased(t *testing.T) {
 	t.Parallel()
 	released.Stored(t, "records.jsonl", Record{})
@@ -349,7 +370,7 @@ func TestReleased(t *testing.T) {
 	})
 }
 
-// TestNewestFormat: records of the next format are read, without the keys that this cleave does not
+// TestNewestFormat: records of a later engine are read, without the keys that this cleave does not
 // know.
 func TestNewestFormat(t *testing.T) {
 	t.Parallel()

@@ -15,9 +15,6 @@ import (
 
 const node, images = engine.NodeFSAvailable, engine.ImageFSAvailable
 
-// The keys of a pod's growth: over minutes, and in the last seconds.
-const ofPod, recent engine.Signal = "nodefs ephemeral-storage of u", "recent nodefs ephemeral-storage of u"
-
 func open(t *testing.T, dir string) *Store {
 	t.Helper()
 	s, err := Open(dir, time.Now())
@@ -29,16 +26,16 @@ func open(t *testing.T, dir string) *Store {
 }
 
 func carried(at time.Time) control.Saved {
-	growth := func(bytes int64) []engine.GrowthSample {
-		return []engine.GrowthSample{{At: at, AvailableBytes: bytes, NobodysBytes: 1}}
+	growth := func(bytes int64) engine.History {
+		return engine.History{{At: at, Available: bytes, Unattributed: 1, Pods: map[string]engine.PodShare{"pod": {Evictable: 2, Lasting: 3}}}}
 	}
 	return control.Saved{
 		State: engine.State{
-			Met:    []engine.MetThreshold{{Threshold: engine.Threshold{Signal: node}, Since: at}},
-			Trend:  engine.Trend{node: {{At: at, Available: 1, Capacity: 2}}},
-			Growth: map[engine.Signal][]engine.GrowthSample{node: growth(7), images: growth(8), ofPod: growth(9), recent: growth(10)},
-			Gone:   []engine.Departure{{UID: "u", Owner: "o", At: at}},
-			Freed:  []engine.Freed{{Signal: node, Bytes: 5, At: at}},
+			Met:     []engine.MetThreshold{{Threshold: engine.Threshold{Signal: node}, Since: at}},
+			Trend:   engine.Trend{node: {{At: at, Available: 1, Capacity: 2}}},
+			History: map[engine.Signal]engine.History{node: growth(7), images: growth(8)},
+			Gone:    []engine.Departure{{UID: "u", Owner: "o", At: at}},
+			Freed:   []engine.Freed{{Signal: node, Bytes: 5, At: at}},
 		},
 		Leaving: []control.Leaving{{Eviction: engine.Eviction{UID: "u"}, Hard: true, Told: at, Signal: node}},
 	}
@@ -57,8 +54,8 @@ func TestWhatIsKnownAfterABreak(t *testing.T) {
 		since, met, leaving bool
 		growth              []engine.Signal
 	}{
-		{"a handover", time.Second, disks, true, true, true, []engine.Signal{node, images, ofPod, recent}},
-		{"an upgrade", time.Minute, disks, true, false, true, []engine.Signal{node, images, ofPod, recent}},
+		{"a handover", time.Second, disks, true, true, true, []engine.Signal{node, images}},
+		{"an upgrade", time.Minute, disks, true, false, true, []engine.Signal{node, images}},
 		{"a day off", 24 * time.Hour, disks, false, false, false, nil},
 		{"another disk for images", time.Second, map[engine.Signal]string{node: "a", images: "c"}, false, true, true, []engine.Signal{node}},
 		{"the clock was set back", -time.Hour, disks, false, false, false, nil},
@@ -85,8 +82,8 @@ func TestWhatIsKnownAfterABreak(t *testing.T) {
 					t.Errorf("watched since %s, before that since %s", s.Since(), began)
 				}
 				var growth []engine.Signal
-				for _, signal := range []engine.Signal{node, images, ofPod, recent} {
-					if cmp.Equal(got.State.Growth[signal], want.State.Growth[signal]) {
+				for _, signal := range []engine.Signal{node, images} {
+					if cmp.Equal(got.State.History[signal], want.State.History[signal]) {
 						growth = append(growth, signal)
 					}
 				}

@@ -1,0 +1,117 @@
+package control
+
+import (
+	"errors"
+	"testing"
+	"time"
+)
+
+// kubelet calls through a world's cleave.
+type kubelet struct {
+	*world
+	wait   Wait
+	urgent bool
+}
+
+// calls makes a call, and checks its answer and how many whole seconds it has waited. each runs while it waits.
+func (k *kubelet) calls(want Answer, wantSeconds int, each func(waited time.Duration)) {
+	k.t.Helper()
+	for began := k.now; ; each(k.now.Sub(began)) {
+		var got Answer
+		if k.wait, got = k.wait.Ask(k.now, k.state.Relief(), Call{Seen: k.summary().Observe(), Waiting: k.now.After(began), Urgent: k.urgent}); got != Waits {
+			if waited := k.now.Sub(began); got != want || int(waited.Seconds()) != wantSeconds {
+				k.t.Errorf("%q after %s, want %q after %d s", got, waited, want, wantSeconds)
+			}
+			return
+		}
+	}
+}
+
+func (k *kubelet) runs(time.Duration) { k.run(PollPeriod) }
+
+// afterFallocate is a node on which a pod has just crossed the line, unnoticed so far.
+func afterFallocate(t *testing.T, w world) *kubelet {
+	t.Helper()
+	w.available, w.pods = short+gib, sizes{"idle": 0, "writer": 0}
+	k := &kubelet{world: begin(t, w)}
+	k.run(time.Minute)
+	k.calls(NotShort, 0, k.runs)
+	k.available, k.pods["writer"] = short-gib, 2*gib
+	return k
+}
+
+func TestTheKubeletWaitsOnlyWhileTheShortageIsBeingEnded(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		world
+		// then happens after 2 s.
+		then    func(*kubelet)
+		want    Answer
+		seconds int
+	}{
+		"images are enough":     {world: world{images: sizes{"a": 5 * gib}}, want: Relieved},
+		"the writer ends":       {world{holds: true}, func(k *kubelet) { k.holds = false }, Relieved, 2},
+		"it does not end":       {world: world{holds: true}, want: TimedOut, seconds: 15},
+		"its eviction fails":    {world{holds: true}, func(k *kubelet) { k.endEviction(errors.New("not allowed to")) }, Unable, 2},
+		"memory runs short":     {world{holds: true}, func(k *kubelet) { k.urgent = true }, Urgent, 2},
+		"cleave is paused":      {world{holds: true}, func(k *kubelet) { k.handle(Pause{On: true}) }, Unable, 2},
+		"cleave only observes":  {world: world{dryRun: true}, want: Unable},
+		"the writer is static":  {world: world{observed: func(o *Observed) { o.Input.Pods[1].Static = true }}, want: Unable},
+		"usage is not measured": {world: world{observed: func(o *Observed) { o.Incomplete = "not yet" }}, want: Unable},
+		"the runtime is away":   {world: world{planError: ErrUnknown}, want: Unable},
+		"a soft threshold":      {world: world{observed: func(o *Observed) { o.Config.Thresholds[0].Grace = time.Minute }}, want: NotShort},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			k := afterFallocate(t, tc.world)
+			k.calls(tc.want, tc.seconds, func(waited time.Duration) {
+				if tc.then != nil && waited == 2*time.Second {
+					tc.then(k)
+				}
+				k.run(PollPeriod)
+			})
+		})
+	}
+}
+
+func TestAControllerThatHangsDoesNotKeepTheKubelet(t *testing.T) {
+	t.Parallel()
+	k := afterFallocate(t, world{})
+	k.calls(Unable, 3, func(time.Duration) { k.now = k.now.Add(PollPeriod) })
+}
+
+// The kubelet evicts if the call after its own deletions fails.
+func TestREC5_NoCallFailsAfterOneHasPassed(t *testing.T) {
+	t.Parallel()
+	k := afterFallocate(t, world{holds: true})
+	k.calls(TimedOut, 15, k.runs)
+	k.calls(Unable, 0, k.runs)
+	k.available += 2 * gib
+	k.calls(NotShort, 0, k.runs)
+	k.run(10 * time.Second)
+	k.calls(NotShort, 0, k.runs)
+	k.available -= 2 * gib
+	k.calls(TimedOut, 15, k.runs) // a new shortage
+}
+
+// The kubelet reads the available space before it calls.
+func TestACallJustAfterAShortageFails(t *testing.T) {
+	t.Parallel()
+	for after, want := range map[time.Duration]Answer{time.Second: Relieved, 3 * time.Second: NotShort} {
+		k := afterFallocate(t, world{})
+		k.run(after)
+		k.calls(want, 0, k.runs)
+	}
+}
+
+func TestShortagesInARowDontCostAllPasses(t *testing.T) {
+	t.Parallel()
+	k := afterFallocate(t, world{})
+	for range 6 {
+		k.images = sizes{"a": 2 * gib}
+		k.calls(Relieved, 0, k.runs)
+		k.run(10 * time.Second)
+		k.available = short - gib
+	}
+	k.calls(Urgent, 0, k.runs)
+}

@@ -1,0 +1,429 @@
+package engine
+
+import (
+	"cmp"
+	"fmt"
+	"testing"
+	"time"
+)
+
+// curve is how much has been written at a second of a story.
+type curve func(second int64) int64
+
+func (a curve) at(second int64) int64 {
+	if a == nil {
+		return 0
+	}
+	return a(second)
+}
+
+func (a curve) and(b curve) curve { return func(s int64) int64 { return a(s) + b(s) } }
+
+func always(size int64) curve { return func(int64) int64 { return size } }
+
+// steadily writes at a rate from one second to another.
+func steadily(rate, from, until int64) curve {
+	return func(s int64) int64 { return rate * max(0, min(s, until)-from) }
+}
+
+// file is written at once, and deleted at another second.
+func file(size, from, until int64) curve {
+	return func(s int64) int64 {
+		if s < from || s >= until {
+			return 0
+		}
+		return size
+	}
+}
+
+const forever = 1 << 30
+
+// actor is a pod of a story. Its figures are late by some seconds, and are missing before measuredFrom.
+type actor struct {
+	Pod
+	layer, logs, hostPath, ended curve
+	late, measuredFrom           int64
+	// every is how many seconds apart it is measured, if not each second.
+	every int64
+}
+
+// story is a disk of 100 GiB with a threshold of 10 GiB, on which the margin is 2 GiB. room is what is available
+// above the threshold at second 0.
+type story struct {
+	room       int64
+	pods       []actor
+	host, pull curve
+	// seconds is how long it lasts, 400 by default; passes are step seconds apart, 1 by default.
+	seconds, step int64
+	hard          string
+	// spare is Config.SpareLastingData.
+	spare bool
+}
+
+func (st story) input(n *node, second int64) Input {
+	used := func(s int64) (sum int64) {
+		for _, p := range st.pods {
+			sum += p.layer.at(s) + p.logs.at(s) + p.hostPath.at(s) + p.ended.at(s)
+		}
+		return sum + st.host.at(s)
+	}
+	in := Input{Now: start.Add(time.Duration(second) * time.Second), Layout: &n.layout}
+	in.Summary = &Summary{NodeFS: disk(max(0, 10*gib+st.room+used(0)-used(second)-st.pull.at(second)))}
+	unattributed := used(second)
+	for _, p := range st.pods {
+		if in.Pods = append(in.Pods, p.Pod); second < p.measuredFrom {
+			continue
+		}
+		at := max(0, second-p.late)
+		at -= at % max(1, p.every)
+		stats := usage(p.UID, p.layer.at(at))
+		if p.logs != nil {
+			stats.Containers[0].Logs = &FSStats{UsedBytes: bytes(p.logs.at(at))}
+		}
+		if p.every > 0 {
+			stats.Containers[0].RootFS.Time = start.Add(time.Duration(at) * time.Second)
+		}
+		stats.Volumes = []VolumeStats{
+			{Name: LastingData(NodeFSAvailable, Single), FSStats: FSStats{UsedBytes: bytes(p.hostPath.at(at))}},
+			{Name: EndedLayers, FSStats: FSStats{UsedBytes: bytes(p.ended.at(at))}},
+		}
+		in.Summary.Pods, unattributed = append(in.Summary.Pods, stats), unattributed-p.layer.at(at)-p.logs.at(at)-p.hostPath.at(at)-p.ended.at(at)
+	}
+	in.Unattributed = []Unattributed{{Signal: NodeFSAvailable, Bytes: unattributed}}
+	return in
+}
+
+// play returns the node, the first decision with a victim or else the last one, and the room that was left then.
+func (st story) play(t *testing.T) (n *node, d Decision, room int64) {
+	t.Helper()
+	n = newNode(t, cmp.Or(st.hard, "nodefs.available<10Gi"))
+	n.Options, n.HoldFloor, n.SpareLastingData = Cleave(), 1, st.spare
+	for second := int64(0); second < cmp.Or(st.seconds, 400) && d.Victim == nil; second += cmp.Or(st.step, 1) {
+		in := st.input(n, second)
+		n.State, d = n.Sync(n.State, in)
+		room = in.Summary.Observe()[NodeFSAvailable].Available - 10*gib
+	}
+	return n, d, room
+}
+
+func named(uid string) Pod { return Pod{UID: uid, Owner: "ReplicaSet " + uid} }
+
+func important(uid string) Pod { return Pod{UID: uid, Priority: new(int32(1000))} }
+
+// TestWhoIsEvicted: want is the victim, or what protects the cause, or why there is none. It is empty if the disk
+// is not short in the end.
+func TestWhoIsEvicted(t *testing.T) {
+	t.Parallel()
+	// The kubelet would evict this one first in nearly all stories. It only logs.
+	large := actor{Pod: named("large"), layer: always(20 * gib).and(steadily(20<<10, 0, forever))}
+	small := actor{Pod: named("small"), layer: always(100 * mib)}
+	// This one has taken the room some minutes ago.
+	filler := actor{Pod: named("filler"), layer: file(20*gib, 10, forever).and(steadily(1<<10, 0, forever))}
+	fast, slow, tooLarge := steadily(50*mib, 200, forever), steadily(15*mib, 0, forever), file(6*gib, 200, forever)
+	writer := named("writer")
+	with := func(room int64, pods ...actor) story { return story{room: room, pods: pods} }
+	for name, tc := range map[string]struct {
+		story
+		want Bound
+	}{
+		// Only at the line.
+		"a writer":                    {with(5*gib, large, actor{Pod: writer, layer: fast}), "writer"},
+		"one that stops 20 MiB above": {with(5*gib, large, actor{Pod: writer, layer: steadily(50*mib, 200, 302)}), ""},
+		"one file that does not fit":  {with(5*gib, large, actor{Pod: writer, layer: tooLarge}), "writer"},
+		"one file that just fits":     {with(6*gib+mib, actor{Pod: writer, layer: tooLarge}), ""},
+
+		// Only who took the room.
+		"measured late":                    {with(5*gib, large, actor{Pod: writer, layer: fast, late: 8}), "writer"},
+		"measured every 10 s":              {with(5*gib, large, actor{Pod: writer, layer: fast, every: 10}), "writer"},
+		"never measured":                   {with(5*gib, large, actor{Pod: writer, layer: fast, measuredFrom: forever}), "HoldFire"},
+		"a daemon":                         {story{room: 5 * gib, pods: []actor{large}, host: fast}, "HoldFire"},
+		"a daemon and a slower pod":        {story{room: 5 * gib, pods: []actor{{Pod: writer, layer: steadily(15*mib, 200, forever)}}, host: fast}, "HoldFire"},
+		"a pull":                           {story{room: 5 * gib, pods: []actor{large}, pull: fast}, "OnlyWhoHelps"},
+		"logs":                             {with(4*mib, large, actor{Pod: writer, logs: steadily(40<<10, 0, forever)}), "OnlyWhoHelps"},
+		"a filler, and logs take the rest": {with(20*gib+4*mib, large, filler), "filler"},
+		"a filler, and a database takes the rest": {with(20*gib+300*mib, filler, actor{Pod: named("db"), hostPath: steadily(2*mib, 0, forever)}), "filler"},
+		"a little where the host has taken the room": {
+			story{room: 20*gib + 100*mib, pods: []actor{{Pod: writer, layer: steadily(mib, 200, forever)}}, host: file(20*gib, 10, forever)}, "HoldFire",
+		},
+		"the last GiB there":                  {story{room: 22 * gib, pods: []actor{large, {Pod: writer, layer: fast}}, host: file(20*gib, 10, forever)}, "writer"},
+		"a larger file that is measured late": {with(35*gib, filler, actor{Pod: writer, layer: file(21*gib, 200, forever), late: 3}), "writer"},
+		"another pod's spike":                 {with(20*gib+100*mib, filler, actor{Pod: named("spike"), layer: file(130*mib, 200, 204)}), ""},
+		"a spike that stays":                  {with(20*gib+100*mib, filler, actor{Pod: named("spike"), layer: file(130*mib, 200, forever)}), "filler"},
+
+		// The kubelet's order.
+		"of two, the larger":                      {with(5*gib, actor{Pod: named("a"), layer: steadily(40*mib, 200, forever)}, actor{Pod: named("b"), layer: fast}), "b"},
+		"of two, the less important":              {with(5*gib, actor{Pod: important("a"), layer: fast}, actor{Pod: named("b"), layer: steadily(40*mib, 200, forever)}), "b"},
+		"static":                                  {with(5*gib, large, actor{Pod: Pod{UID: "writer", Static: true}, layer: fast}), CriticalPod},
+		"important, and would outgrow the others": {with(5*gib, large, actor{Pod: important("writer"), layer: fast}), "writer"},
+		"important, and would not":                {with(5*gib, large, actor{Pod: important("writer"), layer: slow}), HigherPriority},
+		"important, and has outgrown the others":  {with(5*gib, small, actor{Pod: important("writer"), layer: tooLarge}), "writer"},
+		"important, and has stopped":              {with(5*gib, large, actor{Pod: important("writer"), layer: tooLarge}), HigherPriority},
+		"a request that fits without the others":  {with(5*gib, large, actor{Pod: request("writer", "20Gi"), layer: fast}), WithinRequest},
+		"a request that can't fit":                {with(5*gib, large, actor{Pod: request("writer", "30Gi"), layer: fast}), "writer"},
+		"the same if it has stopped":              {with(5*gib, large, actor{Pod: request("writer", "30Gi"), layer: tooLarge}), WithinRequest},
+		"an ended container's layer":              {with(5*gib, large, actor{Pod: request("crashed", "1Gi"), ended: tooLarge}), WithinRequest},
+
+		// Data that stays.
+		"a hostPath, with a request":         {with(5*gib, large, actor{Pod: request("writer", "30Gi"), hostPath: fast}), "writer"},
+		"one that stops above the reserve":   {with(5*gib, large, actor{Pod: writer, hostPath: steadily(50*mib, 200, 290)}), ""},
+		"one file there, within the reserve": {with(6*gib+100*mib, large, actor{Pod: writer, hostPath: tooLarge}), ""},
+		"one file there that does not fit":   {with(5*gib, large, actor{Pod: writer, hostPath: tooLarge}), FreesNothing},
+		"a database":                         {with(5*gib, large, actor{Pod: important("db"), hostPath: fast}), HigherPriority},
+		"a database alone on its node":       {with(5*gib, actor{Pod: important("db"), hostPath: fast}), HigherPriority},
+		"where all pods are as important":    {with(5*gib, actor{Pod: important("other")}, actor{Pod: important("writer"), hostPath: fast}), "writer"},
+		"a smaller cause than a filler":      {with(25*gib, filler, actor{Pod: writer, hostPath: fast}), "filler"},
+		"spared by the configuration":        {story{room: 5 * gib, spare: true, pods: []actor{{Pod: writer, hostPath: fast}}}, SparedData},
+		"old files get an owner": {
+			story{room: 100 * mib, pods: []actor{{Pod: named("db"), hostPath: steadily(gib, 200, 220)}}, host: always(20 * gib).and(steadily(-gib, 200, 220))}, "",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			_, d, room := tc.play(t)
+			got := Bound(d.NoVictim)
+			if d.Victim != nil {
+				got = Bound(d.Victim.UID)
+			} else if len(d.Barred) > 0 {
+				got = d.Barred[0].Why
+			}
+			if got != tc.want {
+				t.Errorf("%q with %d MiB of room, want %q: %+v", got, room/mib, tc.want, d.Disks)
+			}
+		})
+	}
+}
+
+// TestWhenAWriterIsEvicted: the room that is left then, in MiB.
+func TestWhenAWriterIsEvicted(t *testing.T) {
+	t.Parallel()
+	fast := steadily(50*mib, 200, forever)
+	inBursts := func(s int64) int64 { return fast(s/8*8) / 2 }
+	for name, tc := range map[string]struct {
+		story
+		least, most int64
+	}{
+		"its eviction frees the space": {story{room: 5 * gib, pods: []actor{{Pod: named("writer"), layer: fast}}}, -50, -1},
+		"its data stays":               {story{room: 5 * gib, pods: []actor{{Pod: named("writer"), hostPath: fast}}}, 512 + 50, 512 + 100},
+		"and is written in bursts":     {story{room: 3 * gib, pods: []actor{{Pod: named("writer"), hostPath: inBursts}}}, 512 - 200, 512 + 100},
+		"and is written slowly":        {story{room: gib, seconds: 4000, pods: []actor{{Pod: named("writer"), hostPath: steadily(mib/4, 0, forever)}}}, 149, 151},
+		"a disk without a threshold":   {story{room: -5 * gib, hard: "nodefs.inodesFree<1", pods: []actor{{Pod: named("writer"), layer: fast}}}, -9216 - 50, -9216},
+		"two seconds from a full disk": {story{room: -5 * gib, hard: "nodefs.available<1Mi", pods: []actor{{Pod: named("writer"), layer: fast}}}, -10240 + 50, -10240 + 100},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			if _, d, room := tc.play(t); victim(d) != "writer" || room/mib < tc.least || room/mib > tc.most {
+				t.Errorf("%s is evicted with %d MiB of room, want the writer with %d to %d", victim(d), room/mib, tc.least, tc.most)
+			}
+		})
+	}
+}
+
+// A soft threshold is met at second 211, and its grace ends 90 s later. The kubelet grants pods 60 s to end.
+func TestASoftEviction(t *testing.T) {
+	t.Parallel()
+	service := named("writer")
+	service.Priority = new(int32(1000))
+	for name, tc := range map[string]struct {
+		pod          Pod
+		graceSeconds int64
+	}{
+		"the kubelet would take the writer, too": {named("writer"), 60},
+		"it would take another pod":              {service, waitedGraceSeconds},
+		"the same for a pod that can complete":   {important("writer"), 1},
+	} {
+		n := newNode(t, "", "nodefs.available<10Gi", "nodefs.available=90s")
+		n.Options, n.HoldFloor, n.MaxPodGraceSeconds = Cleave(), 1, 60
+		st := story{room: 500 * mib, pods: []actor{{Pod: named("idle"), layer: always(100 * mib)}, {Pod: tc.pod, layer: steadily(50*mib, 200, forever)}}}
+		for second := range int64(302) {
+			var d Decision
+			if n.State, d = n.Sync(n.State, st.input(n, second)); (d.Victim != nil) != (second == 301) || d.Victim != nil && d.Victim.GraceSeconds != tc.graceSeconds {
+				t.Errorf("%s: at second %d the victim is %+v", name, second, d.Victim)
+			}
+		}
+	}
+}
+
+// A replica of the writer has just been evicted.
+func TestAnOwnersLimitCostsNoOtherPod(t *testing.T) {
+	t.Parallel()
+	for priority, want := range map[int32]string{0: "none", 1000: "writer"} {
+		n, writer := newNode(t, "", "nodefs.available<10Gi", "nodefs.available=90s"), named("writer")
+		n.Options, n.HoldFloor, writer.Priority = Cleave(), 0.5, &priority
+		st := story{room: 500 * mib, pods: []actor{{Pod: named("idle"), layer: always(100 * mib)}, {Pod: writer, layer: steadily(50*mib, 200, forever)}}}
+		var d Decision
+		for second := range int64(302) {
+			if second == 260 {
+				n.Gone = []Departure{{UID: "replica", Owner: writer.Owner, At: start.Add(260 * time.Second)}}
+			}
+			n.State, d = n.Sync(n.State, st.input(n, second))
+		}
+		if victim(d) != want {
+			t.Errorf("at priority %d: %s is evicted (%s), want %s", priority, victim(d), d.NoVictim, want)
+		}
+	}
+}
+
+// A budget protects data that stays, and does not protect against a hard threshold.
+func TestABudgetThatHasRefused(t *testing.T) {
+	t.Parallel()
+	fast := steadily(50*mib, 200, forever)
+	for want, a := range map[string]actor{"none": {Pod: named("writer"), hostPath: fast}, "writer": {Pod: named("writer"), layer: fast}} {
+		st := story{room: 5 * gib, pods: []actor{a}}
+		n, _, _ := st.play(t)
+		n.State = n.BudgetRefused("writer", start.Add(305*time.Second))
+		if _, d := n.Sync(n.State, st.input(n, 310)); victim(d) != want {
+			t.Errorf("%s is evicted, want %s", victim(d), want)
+		}
+		if _, d := n.Sync(n.State, st.input(n, 370)); victim(d) != "writer" {
+			t.Errorf("the budget is not asked again: %s", d.NoVictim)
+		}
+	}
+}
+
+// The transition period is 5 min. The pod went below 10 GiB.
+func TestEveryHoldEnds(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		pinned             bool
+		evictions, seconds int
+		available          int64
+		held               bool
+	}{
+		"a pod that can run elsewhere waits": {false, 1, 10, 20 * gib, true},
+		"one that can't is tried again":      {true, 1, 10, 10 * gib, false},
+		"but not below the line":             {true, 1, 10, 10*gib - 1, true},
+		"until the period has ended":         {true, 1, 300, 9 * gib, false},
+		"the second time it waits":           {true, 2, 599, 20 * gib, true},
+		"twice as long":                      {true, 2, 600, 9 * gib, false},
+		"never more than an hour":            {true, 9, 3600, 9 * gib, false},
+	} {
+		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+		for range tc.evictions {
+			n.State = n.Evicted(Eviction{Owner: "owner", Pinned: tc.pinned, Cause: Cause(NodeFSAvailable), Limit: *quantity(10 * gib)}, start)
+		}
+		n.disk(tc.seconds, tc.available)
+		if holds := n.Holds(n.State, start.Add(time.Duration(tc.seconds)*time.Second)); (len(holds) == 1) != tc.held {
+			t.Errorf("%s: %+v", name, holds)
+		}
+	}
+}
+
+// While the API server is away, or a pod has no figures, its usage must not come to look like growth.
+func TestAGapIsNoGrowth(t *testing.T) {
+	t.Parallel()
+	for name, gap := range map[string]func(*Input){
+		"no specifications": func(in *Input) { in.Pods = nil },
+		"no figures":        func(in *Input) { in.Summary.Pods = nil },
+	} {
+		n := newNode(t, "nodefs.available<10Gi")
+		n.Options = Cleave()
+		st := story{room: gib, pods: []actor{{Pod: named("idle"), layer: always(20 * gib)}}, host: file(2*gib, 200, forever)}
+		for second := range int64(300) {
+			var d Decision
+			in := st.input(n, second)
+			if second > 10 && second < 220 {
+				gap(&in)
+			}
+			if n.State, d = n.Sync(n.State, in); d.Victim != nil {
+				t.Fatalf("%s: %s is evicted at second %d", name, victim(d), second)
+			}
+		}
+	}
+}
+
+// The history that an engine up to version 9 has saved still names the cause.
+func TestAnOldHistoryIsConverted(t *testing.T) {
+	t.Parallel()
+	n, early, late := newNode(t, "nodefs.available<10Gi"), start.Add(-20*time.Minute), start.Add(-time.Minute)
+	n.Options, n.pods, n.stats = Cleave(), []Pod{{UID: "idle"}, {UID: "filler"}}, []PodStats{usage("idle", 30*gib), usage("filler", 6*gib)}
+	n.Growth = map[Signal][]GrowthSample{
+		NodeFSAvailable:                      {{At: early, AvailableBytes: 14 * gib}, {At: late, AvailableBytes: 9 * gib}},
+		"nodefs ephemeral-storage of idle":   {{At: early, NobodysBytes: 30 * gib}},
+		"nodefs ephemeral-storage of filler": {{At: early, NobodysBytes: gib}, {At: late, NobodysBytes: 6 * gib}},
+	}
+	d := n.disk(0, 9*gib)
+	if want := (Grower{Kind: PodGrower, UID: "filler", Grown: 5 * gib, Since: early}); victim(d) != "filler" || len(d.Disks[0].Causes) != 1 || d.Disks[0].Causes[0] != want || n.Growth != nil {
+		t.Errorf("%s is evicted for %+v", victim(d), d.Disks[0].Causes)
+	}
+}
+
+// The history stays small on a full node, and has the cause for as long as the disk is short.
+func TestHistoryIsBoundedAndKeepsTheCause(t *testing.T) {
+	t.Parallel()
+	st := story{room: 5 * gib, seconds: 5 * 3600, step: 10, pods: []actor{{Pod: Pod{UID: "cause", Static: true}, layer: file(6*gib, 200, forever)}}}
+	for i := range 40 {
+		st.pods = append(st.pods, actor{Pod: named(fmt.Sprint(i)), layer: always(100 * mib).and(steadily(100, 0, forever))})
+	}
+	n, d, _ := st.play(t)
+	if d.NoVictim != "Protected" || d.Barred[0].UID != "cause" {
+		t.Errorf("%s is evicted: %s", victim(d), d.NoVictim)
+	}
+	if h := n.History[NodeFSAvailable]; len(h) > 24 || len(h.now().Pods) > tracked {
+		t.Errorf("%d samples, of %d pods", len(h), len(h.now().Pods))
+	}
+}
+
+// TestJustStarted_SYN43: what was written before the history began has no cause.
+func TestJustStarted_SYN43(t *testing.T) {
+	t.Parallel()
+	for seconds, want := range map[int64]string{1: "SYN-43", 400: "OnlyWhoHelps"} {
+		if _, d, _ := (story{room: -gib, seconds: seconds, pods: []actor{{Pod: named("large"), layer: always(40 * gib)}}}).play(t); d.NoVictim != want || len(d.Reclaim) == 0 {
+			t.Errorf("after %d s: %s, %s, %v", seconds, victim(d), d.NoVictim, d.Reclaim)
+		}
+	}
+}
+
+// TestWriterIsEvicted: one pod uses most and is idle, another one writes. Evicting the first would
+// help for a minute.
+func TestWriterIsEvicted(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+	n.pods = []Pod{{UID: "large"}, {UID: "writer"}}
+	var d Decision
+	for i := range int64(26) {
+		has := i * 3 * gib / 2
+		if d = n.attributed(time.Duration(i)*LongestRest, 46*gib-has, usage("large", 30*gib), usage("writer", has)); i < 25 && d.Victim != nil {
+			t.Fatalf("%s goes early", victim(d))
+		}
+	}
+	if victim(d) != "writer" {
+		t.Errorf("%s goes, and the writer writes on", victim(d))
+	}
+}
+
+// The neighbour has replaced a pod of its size, which hides the burst in the growth of the last seconds.
+func TestNoPodGoesForAnUnattributedSpikeAfterItReplacedAnother(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+	n.HoldFloor = 1
+	pass := func(second time.Duration, pod string, used, nobodys int64) Decision {
+		n.pods = []Pod{{UID: pod}, request("writer", "1Gi")}
+		return n.unattributed(second*time.Second, 12*gib+100*mib-used-nobodys, nobodys, usage(pod, used), usage("writer", 0))
+	}
+	for i := range time.Duration(18) {
+		pass(10*i, "old", 2*gib, 0)
+	}
+	pass(180, "neighbour", 0, 2*gib)
+	pass(190, "neighbour", 2*gib, 0)
+	if d := pass(194, "neighbour", 2*gib, 130*mib); d.NoVictim != Measuring {
+		t.Errorf("%s is evicted, %s", victim(d), d.NoVictim)
+	}
+}
+
+// The neighbour writes fast and slows down. Then a new pod's init container crosses the threshold.
+func TestANeighbourThatHasJustWrittenFastWaitsForANewPodsBurst(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
+	n.pods, n.HoldFloor = []Pod{request("neighbour", "30Gi"), request("writer", "0")}, 1
+	for second := int64(-180); second < 5; second++ {
+		written, burst := 20*mib*min(max(second+10, 0), 10)+max(second, 0)*mib, min(max(second+1, 0), 1)*122*mib
+		writer, nobodys := PodStats{}, burst
+		if second > 1 {
+			writer, nobodys = usage("writer", 4096), 0
+			writer.Volumes = []VolumeStats{{Name: EndedLayers, FSStats: FSStats{UsedBytes: bytes(burst)}}}
+		}
+		if d := n.unattributed(time.Duration(180+second)*time.Second, 10*gib+318*mib-written-burst, nobodys, usage("neighbour", 20*gib+written), writer); d.Victim != nil {
+			t.Fatalf("%s is evicted after %d s", victim(d), second)
+		}
+	}
+}
