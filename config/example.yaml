@@ -51,7 +51,8 @@ crio:
 reclaim:
   # In mode observe it only decides and records.
   enabled: false
-  # Evict the pod that fills a disk if nothing else can be freed.
+  # At the kubelet's threshold, evict the pod that has taken the room, if deleting
+  # is not enough. The kubelet waits for that, at most 15 s.
   evict: false
   # Evict no pod for what it writes to a hostPath or a local PersistentVolume.
   # spareHostPathWriters: false

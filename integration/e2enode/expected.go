@@ -19,7 +19,7 @@ type cause struct {
 func causes() []cause {
 	return []cause{{
 		why: "This can't hold with reclaim. It wants the kubelet's condition DiskPressure, and then exactly one event `Evicted`. cleave evicts the\n" +
-			"writer before the hard threshold is met. If the space is back in time, the condition never comes; if not, the kubelet evicts the\n" +
+			"writer while the kubelet waits. If the space is back in time, the condition never comes; if not, the kubelet evicts the\n" +
 			"pod too, and there are two events.",
 		says: "NodeCondition: DiskPressure not encountered|Expected to find 1 eviction event for pod \\S+, got 2",
 		cells: []key{

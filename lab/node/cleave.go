@@ -19,8 +19,6 @@ import (
 	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/lab/runtime"
 	"github.com/cleave-cri/cleave/lab/wait"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
@@ -42,7 +40,7 @@ type Cleave struct {
 }
 
 // Watched writes a history into a state folder, as if cleave had been watching the node since a
-// time: a cleave that is new to a node evicts no pod in the first minutes.
+// time, from which the age of images counts.
 func Watched(stateDir string, since time.Time) error {
 	if err := os.MkdirAll(stateDir, 0o700); err != nil {
 		return fmt.Errorf("prepare cleave: %w", err)
@@ -51,11 +49,6 @@ func Watched(stateDir string, since time.Time) error {
 	if err != nil {
 		return err
 	}
-	// It has the time since when growth was observed, and no bytes.
-	seen := []engine.GrowthSample{{At: since}}
-	store.Keep(control.Saved{State: engine.State{Growth: map[engine.Signal][]engine.GrowthSample{
-		engine.NodeFSInodesFree: seen, engine.ImageFSInodesFree: seen, engine.ContainerFSInodesFree: seen,
-	}}}, nil)
 	return store.Close(time.Now())
 }
 
