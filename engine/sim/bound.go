@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 
@@ -28,11 +29,7 @@ func Bound(w *World) (pods int, ok bool, err error) {
 	n.kubelet.nextPass, n.kubelet.nextImages = math.MaxInt64, math.MaxInt64
 	lines := linesOf(w)
 	for end := ticks(w.Lasts); n.now < end; {
-		n.step()
-		if rest := min(n.quiet(), end-n.now); rest > 0 {
-			n.write(rest)
-			n.now += rest
-		}
+		n.advance(end)
 		if !slices.ContainsFunc(lines, func(l boundLine) bool { return l.used(n) > l.most }) {
 			for i := range lines {
 				lines[i].counts = nil
@@ -53,9 +50,9 @@ const impossible = math.MaxInt32
 // boundLine is one threshold of a disk.
 type boundLine struct {
 	disk, unit int
-	// most is how much may be used.
-	most  int64
-	grace int64
+	// wanted is how much has to be available, most how much may be used.
+	wanted, most int64
+	grace        int64
 	// counts is the history of how many pods have to have ended, for as long as space is short.
 	counts []countAt
 }
@@ -91,7 +88,7 @@ func linesOf(w *World) []boundLine {
 			}
 		}
 		line := t.Value.Of(capacity)
-		l.most = capacity - line.Value()
+		l.wanted, l.most = line.Value(), capacity-line.Value()
 		out = append(out, l)
 	}
 	return out
@@ -106,20 +103,18 @@ type needs struct {
 }
 
 func (n *node) demand() needs {
-	number := map[*disk]int{}
 	d := needs{sum: make([][2]int64, len(n.disks))}
 	for i := range n.disks {
-		number[n.disks[i]] = i
 		d.sum[i] = [2]int64{n.world.Filesystems[i].UsedBytes, n.world.Filesystems[i].UsedInodes}
 	}
+	outside := slices.Collect(maps.Values(n.hostPaths))
 	for i := range n.hosts {
-		b := n.hosts[i].bag
-		d.sum[number[b.on]][0] += b.bytes + b.hiddenBytes
-		d.sum[number[b.on]][1] += b.inodes
+		outside = append(outside, n.hosts[i].bag)
 	}
-	for _, b := range n.hostPaths {
-		d.sum[number[b.on]][0] += b.bytes + b.hiddenBytes
-		d.sum[number[b.on]][1] += b.inodes
+	for _, b := range outside {
+		sum := &d.sum[slices.Index(n.disks, b.on)]
+		sum[0] += b.bytes + b.hiddenBytes
+		sum[1] += b.inodes
 	}
 	users := map[string]int64{}
 	eachLayer := func(p *pod, visit func(*Layer)) {
@@ -137,7 +132,7 @@ func (n *node) demand() needs {
 	for _, p := range n.pods {
 		eachLayer(p, func(l *Layer) { users[l.ID]++ })
 	}
-	images := number[n.imagefs()]
+	images := n.world.Image
 	for _, p := range n.pods {
 		has := make([][2]int64, len(n.disks))
 		own := n.usageOf(p)
@@ -148,13 +143,11 @@ func (n *node) demand() needs {
 			}
 		}
 		for i := range 2 {
-			has[number[n.nodefs()]][i] += own[0][i]
-			has[number[n.containerfs()]][i] += own[1][i]
+			has[n.world.Node][i] += own[0][i]
+			has[n.world.Container][i] += own[1][i]
 		}
-		for _, i := range p.instances {
-			if i != nil { // old logs are not needed
-				has[number[n.nodefs()]][0] -= i.logBytes() - i.log.bytes
-			}
+		for i := range p.running { // old logs are not needed
+			has[n.world.Node][0] -= i.logBytes() - i.log.bytes
 		}
 		eachLayer(p, func(l *Layer) {
 			has[images][0] += l.Bytes / users[l.ID]

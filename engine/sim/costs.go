@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"slices"
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
@@ -58,21 +59,9 @@ func newCosts(n *node) costs {
 	for i := range c.disks {
 		c.disks[i].since = [2]int64{-1, -1}
 	}
-	for _, t := range n.world.Kubelet.Config.Thresholds {
-		on := n.world.Node
-		switch t.Signal {
-		case engine.ImageFSAvailable, engine.ImageFSInodesFree:
-			on = n.world.Image
-		case engine.NodeFSAvailable, engine.NodeFSInodesFree:
-		default:
-			continue
-		}
-		unit, capacity := 0, n.disks[on].spec.CapacityBytes
-		if t.Signal.Resource() == engine.Inodes {
-			unit, capacity = 1, n.disks[on].spec.Inodes
-		}
-		if line := t.Value.Of(capacity); t.Hard() {
-			c.disks[on].line[unit] = max(c.disks[on].line[unit], line.Value())
+	for _, l := range linesOf(n.world) {
+		if l.grace == 0 {
+			c.disks[l.disk].line[l.unit] = max(c.disks[l.disk].line[l.unit], l.wanted)
 		}
 	}
 	return c
@@ -115,12 +104,9 @@ func (c *costs) look(n *node) {
 // another says whether one more pod was evicted for the same threshold soon after.
 func (c *costs) another(i int) bool {
 	s := &c.evictions[i]
-	for _, next := range c.evictions[i+1:] {
-		if next.on == s.on && next.unit == s.unit && next.at-s.at <= ticks(inVainFor) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(c.evictions[i+1:], func(next thresholdEviction) bool {
+		return next.on == s.on && next.unit == s.unit && next.at-s.at <= ticks(inVainFor)
+	})
 }
 
 // need notes how much had to be deleted from a disk by now.
@@ -177,12 +163,7 @@ func (c *costs) evicted(n *node, p *pod, on *disk, e engine.Eviction) {
 	n.result.Costs.Evicted++
 	p.result.ForThreshold++
 	p.result.Harm += evictionHarm + p.lostWork(n.now)
-	s := thresholdEviction{unit: unit, at: n.now}
-	for i, d := range n.disks {
-		if d == on {
-			s.on = i
-		}
-	}
+	s := thresholdEviction{on: slices.Index(n.disks, on), unit: unit, at: n.now}
 	from := n.now
 	if since := c.disks[s.on].since[unit]; since >= 0 {
 		from = since
@@ -204,8 +185,8 @@ func (c *costs) evicted(n *node, p *pod, on *disk, e engine.Eviction) {
 
 // lostWork is how long a job has run: a pod without an owner that ends by itself.
 func (p *pod) lostWork(now int64) (lost time.Duration) {
-	for _, i := range p.instances {
-		if i != nil && p.engine.Owner == "" && i.exitsAt >= 0 && i.spec.RestartsAfter == nil {
+	for i := range p.running {
+		if p.engine.Owner == "" && i.exitsAt >= 0 && i.spec.RestartsAfter == nil {
 			lost = max(lost, time.Duration(now-i.created)*Tick)
 		}
 	}
@@ -238,12 +219,10 @@ func (n *node) usageOf(p *pod) (sum [2][2]int64) {
 		sum[0][0] += v.bytes + v.hiddenBytes
 		sum[0][1] += v.inodes
 	}
-	for _, i := range p.instances {
-		if i != nil {
-			sum[layers][0] += i.layer.bytes + i.layer.hiddenBytes
-			sum[layers][1] += i.layer.inodes
-			sum[0][0] += i.logBytes()
-		}
+	for i := range p.running {
+		sum[layers][0] += i.layer.bytes + i.layer.hiddenBytes
+		sum[layers][1] += i.layer.inodes
+		sum[0][0] += i.logBytes()
 	}
 	return sum
 }

@@ -43,7 +43,7 @@ func (d *disk) take(bytes, inodes int64) (gotBytes, gotInodes int64, ok bool) {
 	return gotBytes, gotInodes, gotBytes == bytes && gotInodes == inodes
 }
 
-// give returns space deleted at a tick; it beis freed now or later.
+// give returns space deleted at a tick; it is freed now or later.
 func (d *disk) give(tick, bytes, inodes int64) {
 	if at := tick + ticks(d.spec.FreesAfter); at > d.now {
 		i := len(d.arriving)
@@ -119,8 +119,6 @@ type flow struct {
 	file int64
 	// left and leftInodes are tenths of bytes and inodes carried over to the next tick.
 	left, leftInodes int64
-	// short says that the last write did not fit.
-	short bool
 }
 
 const ticksPerSecond = int64(time.Second / Tick)
@@ -160,7 +158,6 @@ func (f *flow) step(now, many int64) bool {
 		bytes = min(bytes, w.AtMostBytes-f.written)
 	}
 	if bytes == 0 && inodes == 0 {
-		f.short = false
 		return true
 	}
 	gotBytes, gotInodes, ok := f.to.on.take(bytes, inodes)
@@ -172,6 +169,5 @@ func (f *flow) step(now, many int64) bool {
 		f.to.bytes += gotBytes
 		f.file += gotBytes
 	}
-	f.short = !ok
 	return ok
 }

@@ -128,6 +128,26 @@ type rotated struct {
 	bytes, at int64
 }
 
+// running yields the pod's running containers.
+func (p *pod) running(yield func(*instance) bool) {
+	for _, i := range p.instances {
+		if i != nil && !yield(i) {
+			return
+		}
+	}
+}
+
+// containers yields the running containers of all pods.
+func (n *node) containers(yield func(*instance) bool) {
+	for _, p := range n.pods {
+		for i := range p.running {
+			if !yield(i) {
+				return
+			}
+		}
+	}
+}
+
 func (i *instance) logBytes() int64 {
 	sum := i.log.bytes
 	for _, r := range i.rotated {
@@ -258,7 +278,6 @@ func (n *node) updatePods() {
 		}
 		return l.at <= n.now
 	})
-	gone := false
 	for _, p := range n.pods {
 		switch {
 		case p.endsAt >= 0 && p.endsAt <= n.now:
@@ -268,19 +287,8 @@ func (n *node) updatePods() {
 		default:
 			n.updatePod(p)
 		}
-		gone = gone || p.over
 	}
-	if !gone {
-		return
-	}
-	kept := n.pods[:0]
-	for _, p := range n.pods {
-		if !p.over {
-			kept = append(kept, p)
-		}
-	}
-	clear(n.pods[len(kept):])
-	n.pods = kept
+	n.pods = slices.DeleteFunc(n.pods, func(p *pod) bool { return p.over })
 }
 
 // admitPod handles a pod that is scheduled to the node. The kubelet may not admit it.
@@ -514,17 +522,15 @@ func (i *instance) listed(state garbage.ContainerState) garbage.Container {
 
 // removeDead deletes a dead container, its layer and its logs (LOG-16); their space is free at a
 // tick.
-func (n *node) removeDead(id string, tick int64) (freed int64, what *instance) {
+func (n *node) removeDead(id string, tick int64) (freed int64) {
 	for k, d := range n.dead {
 		if d.id != id {
 			continue
 		}
 		n.dead = append(n.dead[:k], n.dead[k+1:]...)
-		freed = d.layer.clear(tick)
-		freed += d.clearLogs(tick)
-		return freed, d
+		return d.layer.clear(tick) + d.clearLogs(tick)
 	}
-	return 0, nil
+	return 0
 }
 
 func (i *instance) clearLogs(tick int64) (freed int64) {
@@ -565,17 +571,11 @@ func (n *node) has(p *pod) map[*disk]int64 {
 			sum[n.nodefs()] += p.volumes[k].bytes + p.volumes[k].hiddenBytes
 		}
 	}
-	add := func(i *instance) {
+	for _, i := range slices.Concat(p.instances, n.dead) {
 		if i != nil && i.pod == p {
 			sum[n.containerfs()] += i.layer.bytes + i.layer.hiddenBytes
 			sum[n.nodefs()] += i.logBytes()
 		}
-	}
-	for _, i := range p.instances {
-		add(i)
-	}
-	for _, i := range n.dead {
-		add(i)
 	}
 	return sum
 }
@@ -585,10 +585,7 @@ func (n *node) write(many int64) {
 	lacks := false
 	for _, p := range n.pods {
 		short := false
-		for _, inst := range p.instances {
-			if inst == nil {
-				continue
-			}
+		for inst := range p.running {
 			for j := range inst.flows {
 				if !inst.flows[j].step(n.now, many) {
 					short = true
@@ -637,13 +634,8 @@ func (n *node) faulty(kind FaultKind, pod string) bool {
 		if f.Kind != kind || n.now < ticks(f.From) || f.Until > 0 && n.now >= ticks(f.Until) {
 			continue
 		}
-		if len(f.Pods) == 0 {
+		if len(f.Pods) == 0 || slices.Contains(f.Pods, pod) {
 			return true
-		}
-		for _, name := range f.Pods {
-			if name == pod {
-				return true
-			}
 		}
 	}
 	return false

@@ -25,12 +25,8 @@ func (n *node) walk() {
 	}
 	if n.now%ticks(layers) == 0 {
 		n.scanned = n.now
-		for _, p := range n.pods {
-			for _, inst := range p.instances {
-				if inst != nil {
-					inst.layer.walk()
-				}
-			}
+		for inst := range n.containers {
+			inst.layer.walk()
 		}
 	}
 	if n.now%ticks(volumes) == 0 {
@@ -121,10 +117,7 @@ func (n *node) podStats(p *pod, k *decider, now time.Time, nodefs *engine.FSStat
 		}
 		return used(now, b.seenBytes, b.seenInodes)
 	}
-	for _, inst := range p.instances {
-		if inst == nil {
-			continue
-		}
+	for inst := range p.running {
 		st.Containers = append(st.Containers, engine.ContainerStats{
 			Name: inst.spec.Name, RootFS: figures(&inst.layer),
 			Logs: used(now, inst.logBytes(), int64(1+len(inst.rotated))),
@@ -231,13 +224,11 @@ func (n *node) unattributed() []engine.Unattributed {
 		inodes[b.on] += count
 	}
 	instance := func(i *instance) {
-		if i != nil {
-			add(&i.layer)
-			known[n.nodefs()] += i.logBytes()
-		}
+		add(&i.layer)
+		known[n.nodefs()] += i.logBytes()
 	}
 	for _, p := range n.pods {
-		for _, i := range p.instances {
+		for i := range p.running {
 			instance(i)
 		}
 		for i, v := range p.engine.Volumes {

@@ -91,13 +91,8 @@ func (w *World) Validate() error {
 			fault("process %s is on no filesystem", h.Name)
 		}
 	}
-	n := 0
-	for _, i := range w.Images {
-		if !i.Absent {
-			n++
-		}
-	}
-	if len(faults) == 0 && n > 0 && !w.fits() {
+	present := slices.ContainsFunc(w.Images, func(i Image) bool { return !i.Absent })
+	if len(faults) == 0 && present && !w.fits() {
 		fault("images and what is used do not fit on filesystem %s", w.Filesystems[w.Image].Name)
 	}
 	return errors.Join(faults...)

@@ -71,13 +71,9 @@ func (n *node) quiet() int64 {
 
 // eachFlow visits all writers.
 func (n *node) eachFlow(visit func(*flow)) {
-	for _, p := range n.pods {
-		for _, inst := range p.instances {
-			if inst != nil {
-				for j := range inst.flows {
-					visit(&inst.flows[j])
-				}
-			}
+	for inst := range n.containers {
+		for j := range inst.flows {
+			visit(&inst.flows[j])
 		}
 	}
 	for i := range n.hosts {

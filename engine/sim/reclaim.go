@@ -71,12 +71,8 @@ func (n *node) podFates() garbage.Pods {
 
 func (n *node) containerChoice(k *decider, pressure bool) record.ContainerChoice {
 	c := record.ContainerChoice{Policy: k.dead, Pods: n.podFates(), Now: n.time(), Pressure: pressure, Bytes: map[string]int64{}}
-	for _, p := range n.pods {
-		for _, inst := range p.instances {
-			if inst != nil {
-				c.Containers = append(c.Containers, inst.listed(garbage.Running))
-			}
-		}
+	for inst := range n.containers {
+		c.Containers = append(c.Containers, inst.listed(garbage.Running))
 	}
 	for _, d := range n.dead {
 		c.Containers = append(c.Containers, d.listed(garbage.Exited))
@@ -106,18 +102,14 @@ func (n *node) removeContainers(k *decider, items []record.Item, on *disk) (free
 			items[i].Error = refused
 			continue
 		}
-		var dead *instance
-		for _, d := range n.dead {
-			if d.id == items[i].ID {
-				dead = d
-			}
-		}
-		if dead == nil {
+		at := slices.IndexFunc(n.dead, func(d *instance) bool { return d.id == items[i].ID })
+		if at < 0 {
 			items[i].Error = "it is not there"
 			continue
 		}
+		dead := n.dead[at]
 		here := dead.bytesOn(on)
-		bytes, _ := n.removeDead(dead.id, n.deletes(k, dead.layer.bytes))
+		bytes := n.removeDead(dead.id, n.deletes(k, dead.layer.bytes))
 		if items[i].ActualBytes = &bytes; k.whole {
 			items[i].ActualBytes = &here
 		}
@@ -138,23 +130,15 @@ func (n *node) look(k *decider, start time.Time) (inUse map[string]bool) {
 		}
 	}
 	var users []garbage.ImageUser
-	use := func(i *instance) {
-		if i != nil {
-			users = append(users, garbage.ImageUser{ImageID: n.images[i.spec.Image].spec.Name})
-		}
+	for _, i := range append(slices.Collect(n.containers), n.dead...) {
+		users = append(users, garbage.ImageUser{ImageID: n.images[i.spec.Image].spec.Name})
 	}
 	for _, p := range n.pods {
-		for _, i := range p.instances {
-			use(i)
-		}
 		if p.starting && k.whole { // the kubelet does not see that a pod is waiting for the image
 			for i := range p.spec.Containers {
 				users = append(users, garbage.ImageUser{ImageID: n.images[p.spec.Containers[i].Image].spec.Name})
 			}
 		}
-	}
-	for _, d := range n.dead {
-		use(d)
 	}
 	k.images, inUse = k.images.Look(list, users, start, start)
 	return inUse
@@ -226,11 +210,9 @@ const compressesTo = 10
 // rotateAll rotates the logs of running containers, and keeps them within the world's budget.
 func (n *node) rotateAll() {
 	policy := n.world.Kubelet.Logs
-	for _, p := range n.pods {
-		for _, inst := range p.instances {
-			if inst != nil && inst.log.bytes > 0 && policy.Due(inst.log.bytes) && !n.rotate(policy, inst) && n.begins("rotation of "+p.engine.Name) {
-				n.event(Event{By: "kubelet", What: NotRotated, Subject: shortID(inst.id), Rule: "LOG-11"})
-			}
+	for inst := range n.containers {
+		if inst.log.bytes > 0 && policy.Due(inst.log.bytes) && !n.rotate(policy, inst) && n.begins("rotation of "+inst.pod.engine.Name) {
+			n.event(Event{By: "kubelet", What: NotRotated, Subject: shortID(inst.id), Rule: "LOG-11"})
 		}
 	}
 	budget := n.world.Cleave.LogBudgetBytes
@@ -240,11 +222,9 @@ func (n *node) rotateAll() {
 	var logs []garbage.PodLogs
 	for _, p := range n.pods {
 		l := garbage.PodLogs{UID: p.engine.UID}
-		for _, inst := range p.instances {
-			if inst != nil {
-				l.WrittenBytes += inst.log.bytes
-				l.Rotated = append(l.Rotated, inst.rotatedFiles()...)
-			}
+		for inst := range p.running {
+			l.WrittenBytes += inst.log.bytes
+			l.Rotated = append(l.Rotated, inst.rotatedFiles()...)
 		}
 		logs = append(logs, l)
 	}
@@ -316,30 +296,24 @@ func (i *instance) rotatedFiles() []garbage.LogFile {
 
 func (n *node) rotatedLogs() []garbage.LogFile {
 	var out []garbage.LogFile
-	for _, p := range n.pods {
-		for _, inst := range p.instances {
-			if inst != nil {
-				out = append(out, inst.rotatedFiles()...)
-			}
-		}
+	for inst := range n.containers {
+		out = append(out, inst.rotatedFiles()...)
 	}
 	return out
 }
 
 func (n *node) removeLogs(k *decider, items []record.Item, on *disk) (freed int64) {
 	for i := range items {
-		for _, p := range n.pods {
-			for _, inst := range p.instances {
-				if inst == nil || !strings.HasPrefix(items[i].ID, inst.logName()) {
-					continue
-				}
-				bytes := n.dropLog(inst, items[i].ID)
-				items[i].ActualBytes = &bytes
-				if n.nodefs() == on {
-					freed += bytes
-				}
-				n.event(Event{By: k.name, What: LogRemoved, Subject: shortID(inst.logName()), Bytes: bytes, Rule: items[i].Rule})
+		for inst := range n.containers {
+			if !strings.HasPrefix(items[i].ID, inst.logName()) {
+				continue
 			}
+			bytes := n.dropLog(inst, items[i].ID)
+			items[i].ActualBytes = &bytes
+			if n.nodefs() == on {
+				freed += bytes
+			}
+			n.event(Event{By: k.name, What: LogRemoved, Subject: shortID(inst.logName()), Bytes: bytes, Rule: items[i].Rule})
 		}
 	}
 	return freed

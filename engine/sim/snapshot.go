@@ -89,15 +89,13 @@ func (n *node) usage(d *disk) (out []Usage) {
 	}
 	name := func(p *pod) string { return p.engine.Namespace + "/" + p.engine.Name }
 	container := func(i *instance, kind string) {
-		if i != nil {
-			logs := i.log
-			logs.bytes = i.logBytes()
-			add(name(i.pod), kind, i.layer)
-			add(name(i.pod), "pods' logs", logs)
-		}
+		logs := i.log
+		logs.bytes = i.logBytes()
+		add(name(i.pod), kind, i.layer)
+		add(name(i.pod), "pods' logs", logs)
 	}
 	for _, p := range n.pods {
-		for _, i := range p.instances {
+		for i := range p.running {
 			container(i, "container layers")
 		}
 		for i, v := range p.engine.Volumes {
