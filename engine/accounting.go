@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -64,13 +65,9 @@ func PodUsage(p UsageParts) FSStats {
 // total adds two figures; either may be unknown.
 func total(a, b *uint64) *uint64 {
 	if a == nil || b == nil {
-		if a == nil {
-			return b
-		}
-		return a
+		return cmp.Or(a, b)
 	}
-	sum := *a + *b
-	return &sum
+	return new(*a + *b)
 }
 
 // SandboxRecord is a pod's sandbox as the runtime lists it.
@@ -118,11 +115,8 @@ func QuotaSize(podLimit, sizeLimit *resource.Quantity) *resource.Quantity {
 
 // MemoryVolumeSize is how large an emptyDir in memory can grow; the kernel enforces it (ACC-21).
 func MemoryVolumeSize(nodeAllocatable resource.Quantity, podLimit, sizeLimit *resource.Quantity) resource.Quantity {
-	out := &nodeAllocatable
-	for _, q := range []*resource.Quantity{podLimit, sizeLimit} {
-		if q != nil && q.Sign() > 0 && compare(q, out) < 0 {
-			out = q
-		}
+	if limit := QuotaSize(podLimit, sizeLimit); limit != nil && compare(limit, &nodeAllocatable) < 0 {
+		return limit.DeepCopy()
 	}
-	return out.DeepCopy()
+	return nodeAllocatable.DeepCopy()
 }

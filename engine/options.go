@@ -215,9 +215,7 @@ func (o Options) counted(s Signal, layout Layout) part {
 // (SYN-20); under the options only the most urgent.
 func (o Options) choices(due []Threshold, seen Observations) []Threshold {
 	if o.DisksOnly {
-		due = slices.DeleteFunc(slices.Clone(due), func(t Threshold) bool {
-			return t.Signal.Resource() != EphemeralStorage && t.Signal.Resource() != Inodes
-		})
+		due = slices.DeleteFunc(slices.Clone(due), func(t Threshold) bool { return t.Signal.Condition() != DiskPressure })
 	}
 	var memory []Threshold
 	for _, t := range due {

@@ -9,8 +9,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-
-	"k8s.io/apimachinery/pkg/api/resource"
 )
 
 // Settings are the kubelet's eviction settings as written in its configuration file, each a map
@@ -74,11 +72,7 @@ func Parse(s Settings) ([]Threshold, error) {
 
 	var out []Threshold
 	add := func(signal Signal, v Value, grace time.Duration) {
-		t := Threshold{Signal: signal, Value: v, Grace: grace}
-		if r := reclaim[signal]; r != nil {
-			t.MinReclaim = r
-		}
-		out = append(out, t)
+		out = append(out, Threshold{Signal: signal, Value: v, Grace: grace, MinReclaim: reclaim[signal]})
 	}
 	for _, signal := range signals {
 		if v := hard[signal]; v != nil {
@@ -151,14 +145,14 @@ func parseThreshold(text string) (*Value, error) {
 		}
 		return &Value{Share: share}, nil // NaN gets here, as in the kubelet, and is never met (THR-6)
 	}
-	q, err := parseQuantity(text)
+	q, err := ParseQuantity(text)
 	if err != nil {
 		return nil, err
 	}
 	if q.Sign() <= 0 {
 		return nil, ErrNotPositive
 	}
-	return &Value{Quantity: q}, nil
+	return &Value{Quantity: &q}, nil
 }
 
 // parseMinReclaim reads a value of evictionMinimumReclaim. It has no upper bound, and a quantity
@@ -174,14 +168,14 @@ func parseMinReclaim(text string) (*Value, error) {
 		}
 		return &Value{Share: share}, nil
 	}
-	q, err := parseQuantity(text)
+	q, err := ParseQuantity(text)
 	if err != nil {
 		return nil, err
 	}
 	if q.Sign() < 0 {
 		return nil, ErrNegative
 	}
-	return &Value{Quantity: q}, nil
+	return &Value{Quantity: &q}, nil
 }
 
 // parseGrace reads a value of evictionSoftGracePeriod (THR-10).
@@ -204,14 +198,6 @@ func parseShare(text string) (float32, error) {
 		return 0, ErrBadPercentage
 	}
 	return float32(f) / 100, nil
-}
-
-func parseQuantity(text string) (*resource.Quantity, error) {
-	q, err := ParseQuantity(text)
-	if err != nil {
-		return nil, err
-	}
-	return &q, nil
 }
 
 // ParsePairs reads a setting as it is written on the kubelet's command line: pairs separated by

@@ -41,27 +41,19 @@ const (
 	images
 )
 
-// counted says which parts of a pod the kubelet counts on the filesystem of a signal. It never
-// counts image layers (RANK-4).
-func counted(s Signal, layout Layout) part {
-	image := s == ImageFSAvailable || s == ImageFSInodesFree
-	node := s == NodeFSAvailable || s == NodeFSInodesFree
-	switch {
-	case layout == Dedicated && node: // RANK-2
-		return logs | volumes
-	case layout == Dedicated:
-		return rootFS
-	case layout == Split && image: // RANK-3
-		return 0
-	case layout == Separate && image:
-		return 0
-	case layout == Separate && node, layout == ContainersAlone && (node || image):
-		return logs | volumes
-	case layout == Separate, layout == ContainersAlone:
-		return rootFS
-	default: // RANK-1, RANK-3
-		return rootFS | logs | volumes
+// counted says which parts of a pod the kubelet counts on the filesystem of a signal (RANK-1, RANK-2,
+// RANK-3). It never counts image layers (RANK-4).
+func counted(s Signal, layout Layout) (parts part) {
+	if layout == Odd || layout == Inert {
+		layout = Single
 	}
+	if together(s, ContainerFSAvailable, layout) {
+		parts |= rootFS
+	}
+	if together(s, NodeFSAvailable, layout) {
+		parts |= logs | volumes
+	}
+	return parts
 }
 
 // ranked says whether pods are ranked for a signal at all (LAY-14).
@@ -202,13 +194,7 @@ func compareUsage(a, b *Ranked) int {
 // The kubelet subtracts counts; from 2^63 on its differences wrap and its order depends on the
 // initial order; the engine's does not.
 func compareProcesses(a, b *Ranked) int {
-	if c := cmp.Compare(a.Priority, b.Priority); c != 0 {
-		return c
-	}
-	if c := first(!a.Measured, !b.Measured); c != 0 || !a.Measured {
-		return c
-	}
-	return cmp.Compare(b.processes, a.processes)
+	return cmp.Or(cmp.Compare(a.Priority, b.Priority), first(!a.Measured, !b.Measured), cmp.Compare(b.processes, a.processes))
 }
 
 // first puts true before false.

@@ -20,42 +20,23 @@ const (
 )
 
 // ReclaimFor lists what the kubelet reclaims for a signal before it evicts a pod, in order. Bytes
-// and inodes have the same lists.
+// and inodes have the same lists: what is on the signal's filesystem (REC-1, REC-2, REC-3).
 func ReclaimFor(s Signal, layout Layout) []Reclaim {
-	if r := s.Resource(); r != EphemeralStorage && r != Inodes {
-		return nil
-	}
-	image := s == ImageFSAvailable || s == ImageFSInodesFree
-	node := s == NodeFSAvailable || s == NodeFSInodesFree
 	switch layout {
-	case Single, Odd: // REC-1
-		return []Reclaim{DeadContainers, UnusedImages}
-	case Dedicated: // REC-2
-		if node {
-			return nil
-		}
-		return []Reclaim{DeadContainers, UnusedImages}
-	case Split: // REC-3
-		if image {
-			return []Reclaim{UnusedImages}
-		}
-		return []Reclaim{DeadContainers}
-	case Separate:
-		switch {
-		case node:
-			return nil
-		case image:
-			return []Reclaim{UnusedImages}
-		}
-		return []Reclaim{DeadContainers}
-	case ContainersAlone:
-		if node || image {
-			return []Reclaim{UnusedImages}
-		}
-		return []Reclaim{DeadContainers}
+	case Single, Dedicated, Split, Separate, ContainersAlone:
+	case Odd:
+		layout = Single
 	default:
 		return nil
 	}
+	var list []Reclaim
+	if together(s, ContainerFSAvailable, layout) {
+		list = append(list, DeadContainers)
+	}
+	if together(s, ImageFSAvailable, layout) {
+		list = append(list, UnusedImages)
+	}
+	return list
 }
 
 // Resolved says whether a decision's reclaim was enough, so that no pod has to be evicted. after

@@ -6,10 +6,7 @@ import "slices"
 // value and its minimum reclaim available. A signal that was not observed has nothing available.
 func DisksClear(kubelet []Threshold, seen Observations) bool {
 	return !slices.ContainsFunc(kubelet, func(t Threshold) bool {
-		if r := t.Signal.Resource(); t.Inert || r != EphemeralStorage && r != Inodes {
-			return false
-		}
-		return len(met([]Threshold{t}, Observations{t.Signal: seen[t.Signal]}, true)) > 0
+		return t.Signal.Condition() == DiskPressure && t.met(seen[t.Signal], true)
 	})
 }
 

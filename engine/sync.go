@@ -2,6 +2,7 @@ package engine
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 )
@@ -142,8 +143,7 @@ func both(before, next Decision) (list []Reclaim, needBytes *int64) {
 	case before.NeedBytes == nil || next.NeedBytes == nil:
 		return list, nil
 	}
-	most := max(*before.NeedBytes, *next.NeedBytes)
-	return list, &most
+	return list, new(max(*before.NeedBytes, *next.NeedBytes))
 }
 
 // watch advances the state by the observations (SYN-7 … SYN-15).
@@ -160,9 +160,7 @@ func (c Config) watch(s State, seen Observations, thresholds []Threshold, now ti
 	}
 	slices.SortStableFunc(next.Met, func(a, b MetThreshold) int { return compareThresholds(a.Threshold, b.Threshold) })
 
-	for condition, at := range s.ConditionSeen {
-		next.ConditionSeen[condition] = at
-	}
+	maps.Copy(next.ConditionSeen, s.ConditionSeen)
 	for _, t := range below {
 		next.ConditionSeen[t.Signal.Condition()] = now // SYN-11: grace does not matter here
 	}

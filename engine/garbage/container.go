@@ -218,19 +218,13 @@ func Sandboxes(sandboxes []Sandbox, containers []Container, pods Pods, pressure 
 // collection (CGC-13): older dead instances of the same name beyond the per-container maximum,
 // always keeping at least one; or all dead ones of a pod that was evicted or deleted.
 func (p ContainerPolicy) AfterDeath(died string, ofPod []Container, podGone bool) []Container {
-	var name string
-	found := false
-	for _, c := range ofPod {
-		if c.ID == died {
-			name, found = c.Name, true
-		}
-	}
-	if !found && !podGone {
+	at := slices.IndexFunc(ofPod, func(c Container) bool { return c.ID == died })
+	if at < 0 && !podGone {
 		return nil
 	}
 	var dead []Container
 	for _, c := range ofPod {
-		if c.State == Exited && (podGone || c.Name == name) {
+		if c.State == Exited && (podGone || c.Name == ofPod[at].Name) {
 			dead = append(dead, c)
 		}
 	}

@@ -1,11 +1,11 @@
 package garbage
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -107,10 +107,7 @@ func (i Images) Unused(inUse map[string]bool) []Image {
 		if c := a.before(b); c != 0 {
 			return c
 		}
-		if c := strings.Compare(a.ID, b.ID); c != 0 {
-			return c
-		}
-		return strings.Compare(a.Handler, b.Handler)
+		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Handler, b.Handler))
 	})
 	out := make([]Image, len(records))
 	for j, k := range sorted {
@@ -306,9 +303,7 @@ var ErrFreedTooLittle = errors.New("freed less than was needed")
 // are pruned after it (IGC-19).
 func (n Need) Judge(freedBytes int64, removals error) (tidy bool, err error) {
 	switch {
-	case !n.Over:
-		return false, removals
-	case removals != nil:
+	case !n.Over, removals != nil:
 		return false, removals
 	case freedBytes < n.Bytes:
 		return true, fmt.Errorf("%w: %d of %d bytes, %d%% were used", ErrFreedTooLittle, freedBytes, n.Bytes, n.UsedPercent)

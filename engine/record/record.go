@@ -226,13 +226,17 @@ func (c ImageChoice) TooOld() []garbage.Image {
 	return remove
 }
 
+func (c ImageChoice) plan(from []garbage.Image, needBytes int64) garbage.ImagePlan {
+	if c.Layers != nil {
+		return c.Policy.ForSpaceExclusive(c.Known, c.Layers, from, needBytes, c.Began)
+	}
+	return c.Policy.ForSpace(from, needBytes, c.Began)
+}
+
 // aged picks images by age.
 func (c ImageChoice) aged() (out []Item) {
 	old := c.TooOld()
-	plan := c.Policy.ForSpace(old, garbage.Everything, c.Began)
-	if c.Layers != nil {
-		plan = c.Policy.ForSpaceExclusive(c.Known, c.Layers, old, garbage.Everything, c.Began)
-	}
+	plan := c.plan(old, garbage.Everything)
 	gain := map[string]int64{}
 	for i, image := range plan.Remove {
 		gain[image.Key()] = plan.GainBytes[i]
@@ -249,17 +253,13 @@ func (c ImageChoice) Items() []Item {
 	if c.ByAge != nil {
 		return c.aged()
 	}
-	unused := c.Known.Unused(c.InUse)
-	var plan garbage.ImagePlan
+	plan := c.plan(c.Known.Unused(c.InUse), c.NeedBytes)
 	rule := "IGC-17"
 	if c.NeedBytes == garbage.Everything {
 		rule = "IGC-20"
 	}
 	if c.Layers != nil {
-		plan = c.Policy.ForSpaceExclusive(c.Known, c.Layers, unused, c.NeedBytes, c.Began)
 		rule = "GAP-25"
-	} else {
-		plan = c.Policy.ForSpace(unused, c.NeedBytes, c.Began)
 	}
 	out := make([]Item, 0, len(plan.Remove))
 	for i, image := range plan.Remove {
