@@ -1,13 +1,10 @@
 package agent
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"os"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -112,21 +109,8 @@ func (in *inspector) starts(runtime int) (out []explain.Event) {
 	return out
 }
 
-// startOf is when a process started (proc_pid_stat(5), proc_stat(5)); zero if that is not known.
+// startOf is when a process started; zero if that is not known.
 func startOf(pid int) time.Time {
-	ticks, err := kubelet.Reader{}.Started(pid)
-	if err != nil {
-		return time.Time{}
-	}
-	stat, err := os.ReadFile("/proc/stat")
-	if err != nil {
-		return time.Time{}
-	}
-	_, rest, _ := bytes.Cut(stat, []byte("\nbtime "))
-	line, _, _ := strings.Cut(string(rest), "\n")
-	booted, err := strconv.ParseInt(line, 10, 64)
-	if err != nil {
-		return time.Time{}
-	}
-	return time.Unix(booted, 0).Add(time.Duration(min(ticks, 1<<50)) * 10 * time.Millisecond) //nolint:gosec // bounded
+	at, _ := kubelet.Reader{}.StartedAt(pid) //nolint:errcheck // then it is zero
+	return at
 }

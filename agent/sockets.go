@@ -107,16 +107,9 @@ func takeSocket(inherited *handover.Inheritance, name string) (*socket, error) {
 }
 
 func newSocket(path string, access unixsock.Access) (*socket, error) {
-	if err := unixsock.EnsureFolder(path); err != nil {
-		return nil, err
-	}
-	l, err := unixsock.Listen(path, access)
+	l, id, err := unixsock.Create(path, access)
 	if err != nil {
 		return nil, err
-	}
-	id, err := unixsock.IDOf(path)
-	if err != nil {
-		return nil, errors.Join(err, l.Close())
 	}
 	return &socket{UnixListener: l, path: path, id: id, made: true}, nil
 }

@@ -1,7 +1,6 @@
 package snapshotter
 
 import (
-	"errors"
 	"net"
 
 	"github.com/cleave-cri/cleave/proxy/unixsock"
@@ -32,16 +31,9 @@ func takeOrListen(offered activation.Sockets, path string) (socket, error) {
 	if l := offered.Take(path); l != nil {
 		return socket{UnixListener: l, path: path}, nil
 	}
-	if err := unixsock.EnsureFolder(path); err != nil {
-		return socket{}, err
-	}
-	l, err := unixsock.Listen(path, unixsock.RootOnly)
+	l, id, err := unixsock.Create(path, unixsock.RootOnly)
 	if err != nil {
 		return socket{}, err
-	}
-	id, err := unixsock.IDOf(path)
-	if err != nil {
-		return socket{}, errors.Join(err, l.Close())
 	}
 	return socket{UnixListener: l, path: path, id: &id}, nil
 }

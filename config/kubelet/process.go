@@ -413,6 +413,15 @@ func (r Reader) Started(pid int) (uint64, error) {
 	return parseStarted(string(data))
 }
 
+// StartedAt is [Reader.Started] as a time of day.
+func (r Reader) StartedAt(pid int) (time.Time, error) {
+	ticks, err := r.Started(pid)
+	if err != nil {
+		return time.Time{}, err
+	}
+	return r.timeOf(ticks)
+}
+
 func parseStarted(stat string) (uint64, error) {
 	end := strings.LastIndexByte(stat, ')')
 	fields := strings.Fields(stat[end+1:])

@@ -282,3 +282,19 @@ func idOf(path string, stat func(string) (fs.FileInfo, error)) (ID, error) {
 	}
 	return ID{Device: st.Dev, Inode: st.Ino}, nil
 }
+
+// Create is [EnsureFolder] and [Listen]. It also returns the ID of the socket's file, for [Remove].
+func Create(path string, access Access) (*net.UnixListener, ID, error) {
+	if err := EnsureFolder(path); err != nil {
+		return nil, ID{}, err
+	}
+	l, err := Listen(path, access)
+	if err != nil {
+		return nil, ID{}, err
+	}
+	id, err := IDOf(path)
+	if err != nil {
+		return nil, ID{}, errors.Join(err, l.Close())
+	}
+	return l, id, nil
+}
