@@ -103,13 +103,18 @@ func Text(text string) string {
 	if strings.IndexFunc(text, moves) < 0 { // the usual case
 		return text
 	}
+	return escape(text, moves)
+}
+
+// escape writes invalid bytes, and the runes for which unsafe holds, as Go does.
+func escape(text string, unsafe func(rune) bool) string {
 	var b strings.Builder
 	for len(text) > 0 {
 		r, size := utf8.DecodeRuneInString(text)
 		switch {
 		case r == utf8.RuneError && size == 1:
 			fmt.Fprintf(&b, `\x%02x`, text[0])
-		case r != utf8.RuneError && moves(r):
+		case r != utf8.RuneError && unsafe(r):
 			quoted := strconv.QuoteRuneToASCII(r)
 			b.WriteString(quoted[1 : len(quoted)-1])
 		default:
@@ -134,23 +139,7 @@ func moves(r rune) bool {
 // are escaped as in a Go string ("\xff", "\n"), and backslashes are doubled, so that no two names
 // look alike and none changes the terminal.
 func Name(name string) string {
-	var b strings.Builder
-	for len(name) > 0 {
-		r, size := utf8.DecodeRuneInString(name)
-		switch {
-		case r == utf8.RuneError && size == 1:
-			fmt.Fprintf(&b, `\x%02x`, name[0])
-		case r == '\\':
-			b.WriteString(`\\`)
-		case r == utf8.RuneError || unicode.IsPrint(r) && !moves(r):
-			b.WriteRune(r)
-		default:
-			quoted := strconv.QuoteRuneToASCII(r)
-			b.WriteString(quoted[1 : len(quoted)-1])
-		}
-		name = name[size:]
-	}
-	return b.String()
+	return escape(name, func(r rune) bool { return r == '\\' || !unicode.IsPrint(r) || moves(r) })
 }
 
 // Unname is the name that [Name] has written as text.

@@ -218,6 +218,9 @@ func (s Short) amount(n uint64) string {
 	return page.Bytes(n)
 }
 
+// figure is amount without the word for inodes.
+func (s Short) figure(n uint64) string { return strings.TrimSuffix(s.amount(n), " inodes") }
+
 // contents says what is on a filesystem by its roles.
 func contents(roles []fsstats.Role) string {
 	var out []string
@@ -253,10 +256,7 @@ func (f FilesystemStatus) source() string {
 
 // text says how much is available, and below what the kubelet acts.
 func (s Short) text(f FilesystemStatus, kubelet *KubeletStatus) string {
-	free := fmt.Sprintf("%s free of %s", page.Bytes(s.Available), page.Bytes(s.Capacity))
-	if s.Inodes {
-		free = fmt.Sprintf("%d inodes free of %d", s.Available, s.Capacity)
-	}
+	free := s.amount(s.Available) + " free of " + s.figure(s.Capacity)
 	acts := "the kubelet has no threshold for it"
 	if !kubelet.found() {
 		acts = "no kubelet was found"
@@ -264,20 +264,16 @@ func (s Short) text(f FilesystemStatus, kubelet *KubeletStatus) string {
 		acts = "the kubelet does not watch this disk"
 	}
 	if s.Line > 0 {
-		acts += "; it counts as short below " + strings.TrimSuffix(s.amount(s.Line), " inodes")
+		acts += "; it counts as short below " + s.figure(s.Line)
 	}
 	if m := s.Mark; m != nil {
-		least := page.Bytes(m.Least)
-		if s.Inodes {
-			least = fmt.Sprint(m.Least)
-		}
 		who := "the kubelet evicts"
 		if !kubelet.found() {
 			who = "no kubelet was found; by default it evicts"
 		} else if !kubelet.watches(f) {
 			who = "the kubelet does not watch this disk; it counts as short"
 		}
-		acts = who + " below " + least
+		acts = who + " below " + s.figure(m.Least)
 		if m.GraceSeconds > 0 {
 			acts += " after " + page.Roughly(m.GraceSeconds)
 		}
@@ -359,7 +355,7 @@ func (s Status) Disks() []gateway.Disk {
 			continue
 		}
 		listed[r.Device] = true
-		f := s.Filesystems[slices.IndexFunc(s.Filesystems, func(f FilesystemStatus) bool { return f.Device.String() == r.Device })]
+		f := s.filesystem(r.Device)
 		d := gateway.Disk{
 			Device: f.source(), Holds: contents(f.Roles), Inodes: r.Inodes, Available: r.Available, Capacity: r.Capacity,
 			Threshold: r.least(), Room: r.distance(), Short: s.isShort(f),

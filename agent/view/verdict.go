@@ -210,10 +210,7 @@ func evicts(all []NextPods, f FilesystemStatus, short Short) string {
 
 // HolderName is namespace/name of a pod, or the name of another holder, safe to print.
 func HolderName(h node.Holder) string {
-	if h.Namespace != "" {
-		return page.Name(h.Namespace + "/" + h.Name)
-	}
-	return page.Name(h.Name)
+	return page.Name(node.Owner{Namespace: h.Namespace, Name: h.Name}.String())
 }
 
 // describe says how much a holder has, and as what.
@@ -294,7 +291,7 @@ func largest(short Short, h node.Holder) string {
 		if size < short.amountOf(h)/20 {
 			continue
 		}
-		name := k.Path + " " + strings.TrimSuffix(short.amount(size), " inodes")
+		name := k.Path + " " + short.figure(size)
 		if k.Note != "" {
 			name += " (" + page.Name(k.Note) + ")"
 		}
