@@ -80,10 +80,7 @@ func (h *historyKeeper) trend() history.Trend {
 }
 
 func (h *historyKeeper) wake() {
-	select {
-	case h.early <- struct{}{}:
-	default:
-	}
+	wait.Wake(h.early)
 }
 
 // keepHistory writes the history until ctx ends. A failure is logged and tried again.

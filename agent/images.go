@@ -54,10 +54,7 @@ func listImages(store *snapshot.Cache) func(context.Context) (imagestore.Images,
 // images are the images with the most exclusive bytes, largest first; nil before they are known. It
 // does not block, and triggers an update.
 func (s *imageSizes) images() []imagestore.Image {
-	select {
-	case s.asked <- struct{}{}:
-	default:
-	}
+	wait.Wake(s.asked)
 	if list := s.newest.Load(); list != nil && time.Since(list.At) < imageFiguresFor {
 		return list.Images
 	}
@@ -66,12 +63,7 @@ func (s *imageSizes) images() []imagestore.Image {
 
 // run updates the figures until ctx ends.
 func (s *imageSizes) run(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-s.asked:
-		}
+	for wait.On(ctx, s.asked) {
 		began := time.Now()
 		s.update(ctx)
 		if !wait.For(ctx, max(imageFiguresEvery, imageFiguresShare*time.Since(began)), nil) {

@@ -99,9 +99,7 @@ func (p *pins) refresh(ctx context.Context) error {
 	case p.asks <- done:
 	case <-ctx.Done():
 	}
-	select {
-	case <-done:
-	case <-ctx.Done():
+	if !wait.On(ctx, done) {
 		p.clearAt.Store(nil)
 	}
 	return nil

@@ -172,10 +172,8 @@ func (s *supervision) run(ctx context.Context) {
 			s.log.Error("a call got no answer from cleave, while the runtime answers; the watchdog ends cleave if that goes on")
 		}
 		s.manager.Status(s.status(b))
-		select {
-		case <-ctx.Done():
+		if !wait.On(ctx, tick.C) {
 			return
-		case <-tick.C:
 		}
 		if b = s.probe.check(ctx); ctx.Err() != nil {
 			return

@@ -75,10 +75,7 @@ func (u *unpullable) any() bool {
 
 // refresh brings the next list forward.
 func (u *unpullable) refresh() {
-	select {
-	case u.changed <- struct{}{}:
-	default:
-	}
+	wait.Wake(u.changed)
 }
 
 // unused returns those that no container uses; nil if there are none.

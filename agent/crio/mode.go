@@ -148,9 +148,7 @@ func (m *Mode) tidyRoots(ctx context.Context) {
 			m.log.Warn("removing a container's root failed", zap.Error(err))
 		}
 		failing = text
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+		if !wait.On(ctx, tick.C) {
 			return
 		}
 	}

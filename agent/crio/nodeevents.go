@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/agent/kubeletapi"
+	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/kube/report"
 )
@@ -59,10 +60,7 @@ func (n *nodeEvents) set(problems []string) {
 	n.mu.Lock()
 	n.waiting = problems // a problem that is over is not reported late
 	n.mu.Unlock()
-	select {
-	case n.woken <- struct{}{}:
-	default:
-	}
+	wait.Wake(n.woken)
 }
 
 func (n *nodeEvents) take() []string {

@@ -63,26 +63,11 @@ func (r remaining) gone(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, remainsWait)
 	defer cancel()
 	for {
-		answer, unknown := make(chan bool, 1), make(chan struct{})
-		go func() { // ends when the filesystem answers; at most one per eviction
-			is, err := r.allGone()
-			if err != nil {
-				close(unknown)
-				return
-			}
-			answer <- is
-		}()
-		select {
-		case is := <-answer:
-			if is {
-				return wait.For(ctx, r.settles, nil)
-			}
-		case <-unknown:
-			return false
-		case <-ctx.Done():
-			return false
+		is, err := wait.Call(ctx, r.allGone) // at most one hangs per eviction
+		if err == nil && is {
+			return wait.For(ctx, r.settles, nil)
 		}
-		if !wait.For(ctx, remainsEvery, nil) {
+		if err != nil || !wait.For(ctx, remainsEvery, nil) {
 			return false
 		}
 	}

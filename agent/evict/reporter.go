@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/agent/evict/pressure"
+	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/kube"
@@ -105,10 +106,7 @@ func (r *Reporter) Update(p pressure.State) {
 	r.mu.Lock()
 	r.disks = p
 	r.mu.Unlock()
-	select {
-	case r.woken <- struct{}{}:
-	default:
-	}
+	wait.Wake(r.woken)
 }
 
 // Run reports until ctx ends; then it clears what is no longer kept up to date.

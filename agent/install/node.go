@@ -16,6 +16,7 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/snapshotter"
 	"github.com/cleave-cri/cleave/agent/upstream"
+	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/systemd"
@@ -154,10 +155,8 @@ func until(ctx context.Context, limit time.Duration, look func(context.Context) 
 		if err == nil || errors.Is(err, errGivenUp) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.On(ctx, pause.C) {
 			return fmt.Errorf("still failing after %s: %w", limit, err)
-		case <-pause.C:
 		}
 	}
 }

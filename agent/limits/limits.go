@@ -118,10 +118,7 @@ func (k *Controller) Status() Status {
 // Created is called when a container was created. As an interceptor of the proxy it ignores the
 // answer and leaves it unchanged.
 func (k *Controller) Created(context.Context, []byte) ([]byte, error) {
-	select {
-	case k.wake <- struct{}{}:
-	default: // one check is enough for all of them
-	}
+	wait.Wake(k.wake) // one check is enough for all of them
 	return nil, nil
 }
 

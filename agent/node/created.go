@@ -75,7 +75,7 @@ func (o *Observer) containerCreated(c newContainer) {
 		t := o.trackers.all[fsOf(p.Filesystem)]
 		if t != nil {
 			t.created[c.id] = c.at
-			wake(t.wake)
+			wait.Wake(t.wake)
 		}
 		o.trackers.mu.Unlock()
 		if t != nil && c.pid > 0 && !p.Role.Further() {

@@ -87,7 +87,7 @@ func (g growth) followed(s *State) growth {
 				}
 			}
 			sample.unindexed = maps.Clone(sample.unindexed)
-			sample.unindexed[device] = amount{min(least.bytes, now.bytes), min(least.inodes, now.inodes)}
+			sample.unindexed[device] = least.atMost(now)
 		}
 	}
 	return g

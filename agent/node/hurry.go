@@ -41,7 +41,7 @@ func (h *hurry) check(s *State, f fsstats.Filesystem) {
 		delete(h.least, fs)
 	case !was || now.exceeds(least, stepOf(f)):
 		h.least[fs], h.due[fs] = now, true
-		wake(h.wanted)
+		wait.Wake(h.wanted)
 	default:
 		h.least[fs] = least.atMost(now)
 	}
@@ -75,12 +75,12 @@ func (s *State) nearLine(f fsstats.Filesystem) bool {
 
 // hurryRounds starts the rounds until ctx ends.
 func (o *Observer) hurryRounds(ctx context.Context) {
-	for next := time.Now().Add(-hurryBurst * hurryEvery); await(ctx, o.hurry.wanted); {
+	for next := time.Now().Add(-hurryBurst * hurryEvery); wait.On(ctx, o.hurry.wanted); {
 		for fs := range o.hurry.take() {
 			o.index.Hurry(fs)
 		}
 		o.reported.hurried.Store(true)
-		wake(o.hurry.survey) // the owner may be new
+		wait.Wake(o.hurry.survey) // the owner may be new
 		o.Wanted()
 		next = time.Now().Add(max(time.Until(next), -hurryBurst*hurryEvery) + hurryEvery)
 		wait.For(ctx, max(time.Until(next), publishGap), nil)

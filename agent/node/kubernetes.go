@@ -117,7 +117,7 @@ func (k *Kubernetes) Fates(context.Context) (garbage.Pods, error) {
 // error.
 func (k *Kubernetes) WantPods(ctx context.Context, patience time.Duration) {
 	if last := k.wantedAt.Swap(new(time.Now())); last == nil || time.Since(*last) >= watchFor {
-		wake(k.wanted)
+		wait.Wake(k.wanted)
 	}
 	for end := time.Now().Add(patience); time.Now().Before(end) && !k.answered() && wait.For(ctx, listEvery, nil); {
 	}

@@ -140,7 +140,7 @@ func newObserver(cfg config.Config, parts sources, log *zap.Logger) (_ *Observer
 		kubernetes: parts.kubernetes, follow: parts.follow, pace: cfg.Measure, lines: LinesOf(cfg), log: log,
 		wanted: make(chan struct{}, 1), news: make(chan struct{}, 1),
 	}
-	if o.meter, err = newMeter(cfg, parts, o.disks, func() { wake(o.news) }); err != nil {
+	if o.meter, err = newMeter(cfg, parts, o.disks, func() { wait.Wake(o.news) }); err != nil {
 		return nil, err
 	}
 	o.seen = func(f fsstats.Filesystem) { o.hurry.check(o.State(), f) }
@@ -148,14 +148,6 @@ func newObserver(cfg config.Config, parts sources, log *zap.Logger) (_ *Observer
 	o.replace(emptyState())
 	o.surveyed.Store(&survey{})
 	return o, nil
-}
-
-// wake signals a loop that waits on c, and never blocks.
-func wake(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default: // one signal is enough
-	}
 }
 
 // emptyState is a state in which nothing is known.
@@ -176,7 +168,7 @@ func (o *Observer) Facts() *diskstats.Facts { return o.newest.Load().Facts }
 // are measured at once.
 func (o *Observer) Wanted() {
 	o.activity.note()
-	wake(o.wanted)
+	wait.Wake(o.wanted)
 }
 
 var _ diskstats.Source = (*Observer)(nil)

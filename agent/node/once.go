@@ -95,14 +95,14 @@ func (o *Once) Now() *State {
 }
 
 // Survey waits until the state has pods, owners and all disks, or ctx ends.
-func (o *Once) Survey(ctx context.Context) { await(ctx, o.surveyedAll) }
+func (o *Once) Survey(ctx context.Context) { wait.On(ctx, o.surveyedAll) }
 
 // ErrImagesUnknown says that the place of images is unknown: neither the runtime nor its files nor the configuration name it.
 var ErrImagesUnknown = errors.New("neither the runtime nor the configuration says where images are")
 
 // Locate returns the filesystems of all roles, without measuring anything. It guesses none.
 func (o *Once) Locate(ctx context.Context) (fsstats.Layout, error) {
-	if !await(ctx, o.surveyedAll) {
+	if !wait.On(ctx, o.surveyedAll) {
 		return fsstats.Layout{}, ctx.Err()
 	}
 	return o.located()
@@ -119,25 +119,16 @@ func (o *Observer) located() (fsstats.Layout, error) {
 }
 
 // MeasureOnce waits until all owners have a figure, or ctx ends. Those that are growing may get a second one.
-func (o *Once) MeasureOnce(ctx context.Context) { o.begin(); await(ctx, o.measuredOnce) }
+func (o *Once) MeasureOnce(ctx context.Context) { o.begin(); wait.On(ctx, o.measuredOnce) }
 
 // Measure waits until the state also says who grows, or ctx ends. It says whether the state is complete.
-func (o *Once) Measure(ctx context.Context) bool { o.begin(); return await(ctx, o.measured) }
-
-func await(ctx context.Context, closed <-chan struct{}) bool {
-	select {
-	case <-closed:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
+func (o *Once) Measure(ctx context.Context) bool { o.begin(); return wait.On(ctx, o.measured) }
 
 func (o *Once) run(ctx context.Context, keepCurrent bool) {
 	context.AfterFunc(ctx, func() { _ = o.Close() }) //nolint:errcheck // it is over
 	o.pass(ctx)
 	close(o.surveyedAll)
-	if !await(ctx, o.begun) {
+	if !wait.On(ctx, o.begun) {
 		return
 	}
 	indexing, stop := context.WithCancel(ctx)
@@ -148,7 +139,7 @@ func (o *Once) run(ctx context.Context, keepCurrent bool) {
 		return
 	}
 	close(o.measured)
-	if keepCurrent && await(ctx, indexed) {
+	if keepCurrent && wait.On(ctx, indexed) {
 		o.Run(ctx)
 	}
 }
@@ -201,7 +192,7 @@ func awaitAll(ctx context.Context, group *sync.WaitGroup) bool {
 	defer cancel()
 	ended := make(chan struct{})
 	go func() { group.Wait(); close(ended) }() // ends with the process at the latest
-	return await(ctx, ended)
+	return wait.On(ctx, ended)
 }
 
 // awaitWalks waits until each folder was walked once, and with twice those that change a second time. It does not wait

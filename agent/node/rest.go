@@ -47,7 +47,7 @@ func (o *Observer) watchDisks(ctx context.Context) {
 		}
 		if !o.activity.resting() || time.Since(o.State().publishedAt) > longestRest {
 			o.refresh(ctx)
-			wake(o.news)
+			wait.Wake(o.news)
 		}
 	}
 }

@@ -121,7 +121,7 @@ func (o *Observer) pass(ctx context.Context) (asked bool) {
 		o.activity.note() // new owners are measured now
 	}
 	o.setOwners()
-	wake(o.reported.kicks)
+	wait.Wake(o.reported.kicks)
 	o.refresh(ctx)
 	o.publish()
 	return asked
@@ -187,7 +187,7 @@ func (o *Observer) tellSlow(began time.Time) {
 	told := *old
 	told.problems = append(slices.Clone(old.problems), problem)
 	if o.surveyed.CompareAndSwap(old, &told) { // not if the pass has just ended
-		wake(o.news)
+		wait.Wake(o.news)
 	}
 }
 

@@ -186,7 +186,7 @@ func (ts *trackers) follow(o *Observer, s *State) {
 		mounts := t.mounts(s, device)
 		if all[fs] = t; now.differs(t.woken, stepOf(p.Filesystem)) || !slices.Equal(mounts, t.mounted) || t.outlived() {
 			t.woken, t.mounted = now, mounts
-			wake(t.wake)
+			wait.Wake(t.wake)
 		}
 	}
 	for fs, t := range ts.all {
@@ -234,7 +234,7 @@ func (o *Observer) Investigate(device string) {
 		o.trackers.mu.Unlock()
 		if t != nil && p.Filesystem.Device.String() == device {
 			t.wanted.Store(true)
-			wake(t.wake)
+			wait.Wake(t.wake)
 		}
 	}
 }
@@ -288,7 +288,7 @@ func (t *tracker) poll(p fsstats.Place) (needed bool) {
 	if dirty, ok := hint.Dirty(); ok {
 		if signed(dirty)-t.dirty >= stepOf(p.Filesystem).bytes {
 			t.traceUntil = time.Now().Add(traceFor)
-			wake(t.wake)
+			wait.Wake(t.wake)
 		}
 		t.dirty = signed(dirty)
 	}
@@ -389,7 +389,7 @@ func (t *tracker) refresh(ctx context.Context, s *State, disk writes.Disk) (meas
 		t.nextActive = next
 	}
 	if old := t.entries.Swap(&entries); len(entries) > 0 || old != nil && len(*old) > 0 {
-		wake(t.o.news)
+		wait.Wake(t.o.news)
 	}
 	return all
 }

@@ -6,6 +6,7 @@ import (
 	"hash/fnv"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -100,11 +101,10 @@ func (w *writers) set(pids map[string]int, pods map[string][]string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.groups, w.pods = groups, pods
-	for id := range w.hints {
-		if _, ok := groups[id]; !ok {
-			delete(w.hints, id)
-		}
-	}
+	maps.DeleteFunc(w.hints, func(id string, _ lastHint) bool {
+		_, runs := groups[id]
+		return !runs
+	})
 }
 
 // find finds the cgroup of a process (cgroups(7), /proc/PID/cgroup). A process in

@@ -60,10 +60,7 @@ func (s *Settler) ask() *round {
 	defer s.mu.Unlock()
 	if s.next == nil {
 		s.next = &round{done: make(chan struct{})}
-		select {
-		case s.asked <- struct{}{}:
-		default:
-		}
+		wait.Wake(s.asked)
 	}
 	return s.next
 }
@@ -80,12 +77,7 @@ func (s *Settler) begin() *round {
 func (s *Settler) Run(ctx context.Context) {
 	defer close(s.ended)
 	failing := false
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-s.asked:
-		}
+	for wait.On(ctx, s.asked) {
 		began := time.Now()
 		r := s.begin()
 		limited, cancel := context.WithTimeout(ctx, collectTimeout)

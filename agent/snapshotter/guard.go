@@ -1,6 +1,7 @@
 package snapshotter
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"runtime/debug"
@@ -25,10 +26,7 @@ func deletes(method string) bool {
 func mayDelete(pid int32, known knownContainerd) error {
 	switch {
 	case known.pid == 0:
-		reason := known.reason
-		if reason == "" {
-			reason = "it has not been asked yet"
-		}
+		reason := cmp.Or(known.reason, "it has not been asked yet")
 		return status.Errorf(codes.Unavailable, "cleave deletes nothing before it knows which containerd asks for it: %s", reason)
 	case pid != known.pid:
 		return status.Errorf(codes.PermissionDenied, "cleave deletes for containerd (process %d) only, and process %d asks: let it use a snapshotter of its own", known.pid, pid)

@@ -194,10 +194,7 @@ func (s Status) Problems() []string {
 func (s Status) writeContainerd(b *strings.Builder, now time.Time) {
 	c := s.Containerd
 	if c.PID == 0 {
-		reason := c.Reason
-		if reason == "" {
-			reason = "it has not answered yet"
-		}
+		reason := cmp.Or(c.Reason, "it has not answered yet")
 		fmt.Fprintf(b, "containerd:  %s, may not delete: %s\n", c.Endpoint, reason)
 		return
 	}

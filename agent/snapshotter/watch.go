@@ -117,12 +117,7 @@ func (w *watcher) meet(ctx context.Context) {
 	if !w.retry(ctx, w.announceOnce) {
 		return
 	}
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-w.reopened:
-		}
+	for wait.On(ctx, w.reopened) {
 		if !w.retry(ctx, w.pokeOnce) {
 			return
 		}

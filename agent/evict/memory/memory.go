@@ -6,10 +6,12 @@
 // the background, soon after each change, and at the end before [Store.Close] returns. Only one
 // process at a time may have it open, which the caller has to ensure.
 //
-// It imports engine, engine/control and internal/statefile. agent and the lab may import it.
+// It imports agent/wait, engine, engine/control and internal/statefile.
+// agent and the lab may import it.
 package memory
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -19,6 +21,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/internal/statefile"
@@ -180,10 +183,7 @@ func (s *Store) Keep(c control.Saved, disks map[engine.Signal]string) {
 	if reflect.DeepEqual(lasting(old), lasting(c)) {
 		return // this is written with the next change, or after saveEvery
 	}
-	select {
-	case s.news <- struct{}{}:
-	default: // one is enough
-	}
+	wait.Wake(s.news)
 }
 
 // lasting is c without the parts that change with each pass.
@@ -241,8 +241,5 @@ func (s *Store) Close(now time.Time) error {
 	err := s.Save(now)
 	s.writing.Lock()
 	defer s.writing.Unlock()
-	if closeErr := s.file.Close(); err == nil {
-		err = closeErr
-	}
-	return err
+	return cmp.Or(err, s.file.Close())
 }

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/snapshot"
@@ -192,10 +193,7 @@ func (g *Guard) begin(p *pull) {
 		}
 		g.refusals = slices.DeleteFunc(g.refusals, func(r Refusal) bool { return r.Image == p.image })
 	})
-	select {
-	case g.begun <- struct{}{}:
-	default:
-	}
+	wait.Wake(g.begun)
 }
 
 // Fits reports whether a pull for which room was made is in progress or has just ended, and a signal's
@@ -261,25 +259,15 @@ func repositoryOf(image string) string {
 }
 
 // within returns the result of do, or an error if that panics or is late, as on a disk that hangs.
-func within[T any](ctx context.Context, limit time.Duration, do func(context.Context) (T, error)) (none T, _ error) {
+func within[T any](ctx context.Context, limit time.Duration, do func(context.Context) (T, error)) (T, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	var value T
-	done := make(chan error, 1)
-	go func() { // ends with ctx, or when the disk answers
-		var err error
+	return wait.Call(ctx, func() (_ T, err error) {
 		defer func() {
 			if p := recover(); p != nil {
 				err = fmt.Errorf("panic: %v", p)
 			}
-			done <- err
 		}()
-		value, err = do(ctx)
-	}()
-	select {
-	case err := <-done:
-		return value, err
-	case <-ctx.Done():
-		return none, ctx.Err()
-	}
+		return do(ctx)
+	})
 }

@@ -14,6 +14,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/term"
+
+	"github.com/cleave-cri/cleave/agent/wait"
 )
 
 // Keys is the controlling terminal of a process, for Terminal: standard input may be something
@@ -183,12 +185,7 @@ func (t Terminal) size() (width, height int) {
 func poll(ctx context.Context, last View, fetch func(context.Context) (View, error), news chan<- View) {
 	tick := time.NewTicker(redrawEvery)
 	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for wait.On(ctx, tick.C) {
 		view, err := fetch(ctx)
 		if err == nil {
 			last = view
