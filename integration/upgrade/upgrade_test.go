@@ -67,6 +67,7 @@ func TestUpgrade(t *testing.T) {
 			n := start(t, old)
 			n.fill("one")
 			before := n.known()
+			own := maps.Clone(before.recorded)
 			pauses := commit != "af5211d" // it has no such command
 			for _, next := range []struct {
 				takeOver func(program string)
@@ -82,14 +83,20 @@ func TestUpgrade(t *testing.T) {
 				if pauses {
 					n.resume()
 				}
-				unread := map[string]bool{}
-				for key := range before.recorded { // af5211d reads no history, but has to leave it whole
-					if next.program == old && commit == "af5211d" && strings.HasPrefix(key, "event held ") {
+				// af5211d reads neither the history nor records of format 2, but has to leave them whole.
+				unread, tooOld := map[string]bool{}, next.program == old && commit == "af5211d"
+				for key := range before.recorded {
+					if tooOld && strings.HasPrefix(key, "event ") && !own[key] {
 						unread[key] = true
 						delete(before.recorded, key)
 					}
 				}
 				n.keeps(before)
+				if tooOld {
+					n.refusesRecords()
+				} else {
+					n.explains(before)
+				}
 				if next.fills != "" {
 					n.fill(next.fills)
 				}
@@ -363,6 +370,14 @@ func (n *rollout) keeps(before known) {
 	if warning := regexp.MustCompile(`"level":"warn".*"msg":"(saved|earlier) [^"]* lost.*`).Find(log); err != nil || warning != nil {
 		n.t.Errorf("%s could not read a file: %s %v", n.version(), warning, err)
 	}
+	if text, err := n.client.Exec(n.ctx, n.lives, "/bin/cat", "/kept"); err != nil || text != "kept\n" {
+		n.t.Errorf("the pod that stays has %q, %v", text, err)
+	}
+}
+
+// explains fails the test unless the installed program reads the records of the previous ones.
+func (n *rollout) explains(before known) {
+	n.t.Helper()
 	explained := n.run("explain", n.records())
 	for key := range before.recorded {
 		if evicted, ok := strings.CutPrefix(key, "event evicted "); ok && !strings.Contains(explained, strings.Fields(evicted)[0]) {
@@ -375,8 +390,14 @@ func (n *rollout) keeps(before known) {
 	if err != nil && !strings.Contains(string(replay), "are of another engine than") {
 		n.t.Errorf("%s replays: %v\n%s", n.version(), err, replay)
 	}
-	if text, err := n.client.Exec(n.ctx, n.lives, "/bin/cat", "/kept"); err != nil || text != "kept\n" {
-		n.t.Errorf("the pod that stays has %q, %v", text, err)
+}
+
+// refusesRecords fails the test unless the installed program names the format that it can't read.
+func (n *rollout) refusesRecords() {
+	n.t.Helper()
+	out, err := exec.CommandContext(n.ctx, n.Cleave.Binary(), "explain", n.records()).CombinedOutput()
+	if err == nil || !strings.Contains(string(out), "format 2") {
+		n.t.Errorf("%s explains: %v\n%s", n.version(), err, out)
 	}
 }
 

@@ -24,6 +24,7 @@ func Releases() []string {
 	return []string{
 		"af5211d",
 		"2ed99e8",
+		"bef757a6",
 	}
 }
 
