@@ -203,7 +203,7 @@ func TestNamedTargetsExist(t *testing.T) {
 		switch {
 		case err != nil:
 			return err
-		case slices.Contains([]string{".git", "bin", "dist"}, strings.TrimPrefix(file, checkout+"/")):
+		case entry.IsDir() && slices.Contains([]string{".git", "bin", "dist"}, strings.TrimPrefix(file, checkout+"/")):
 			return filepath.SkipDir
 		case !entry.Type().IsRegular():
 			return nil
