@@ -91,13 +91,11 @@ func (h *history) jobOf(namespace, workload string) *batchv1.Job {
 	return nil
 }
 
-// tainted says whether the scheduler keeps pods off a node because of its disk or memory.
+// tainted says whether the scheduler keeps pods off a node because of its disk.
 func (h *history) tainted(name string) bool {
 	object, _, err := h.nodes.GetByKey(name)
 	node, ok := object.(*corev1.Node)
-	return err == nil && ok && slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool {
-		return t.Key == corev1.TaintNodeDiskPressure || t.Key == corev1.TaintNodeMemoryPressure
-	})
+	return err == nil && ok && slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeDiskPressure })
 }
 
 // ended says whether the pod has ended, or has been told to.

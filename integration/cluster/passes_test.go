@@ -17,6 +17,7 @@ const (
 	passIsCalm   = "Eviction manager: no resources are starved"
 	passFails    = "Eviction manager: failed to get summary stats"
 	passActs     = "Eviction manager: attempting to reclaim"
+	anyPressure  = "Eviction manager: node conditions"
 	diskPressure = `"DiskPressure"`
 )
 

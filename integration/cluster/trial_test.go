@@ -66,13 +66,31 @@ func (p *trialPlay) marked(name string) bool {
 // start starts the workloads, which don't begin their work yet.
 func (p *trialPlay) start(ctx context.Context) error {
 	p.on.dirty = true
-	if err := p.await(ctx, "the node takes pods", func() bool { return !p.history.tainted(p.node.Name) }); err != nil {
+	if err := p.awaitAdmission(ctx); err != nil {
 		return err
 	}
 	if err := errors.Join(p.prepare(ctx), os.Mkdir(p.node.Path(p.hostData()), 0o755), p.on.startResidents(ctx)); err != nil {
 		return err
 	}
 	return p.startWorkloads(ctx, p.trial.workloads)
+}
+
+// awaitAdmission waits for a pass in which the kubelet has no pressure. Until then it rejects pods, even before the
+// node has a taint.
+func (p *trialPlay) awaitAdmission(ctx context.Context) error {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	var log kubeletLog
+	all, ctx := errgroup.WithContext(ctx)
+	all.Go(func() error { return log.follow(ctx, p.on) })
+	all.Go(func() error {
+		defer stop()
+		return p.await(ctx, "the kubelet admits pods", func() bool {
+			began := log.first(time.Now().Add(-passPeriod), passBegins)
+			return !began.IsZero() && log.has(began, passIsCalm) && !log.has(began, anyPressure)
+		})
+	})
+	return all.Wait()
 }
 
 // run lets the workloads work until nothing more comes of it, and notes the result.

@@ -44,7 +44,7 @@ func (v variant) dedicated() bool { return v.layout == "dedicated" }
 
 // kubeletFlags shorten the time after a shortage, and make the kubelet log each eviction pass.
 func (v variant) kubeletFlags() (string, error) {
-	const flags = "--eviction-pressure-transition-period=9s --vmodule=eviction_manager=3"
+	const flags = "--eviction-pressure-transition-period=9s --node-status-update-frequency=3s --vmodule=eviction_manager=3"
 	if v.podMemoryBytes == 0 {
 		return flags, nil
 	}

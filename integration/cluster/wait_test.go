@@ -51,12 +51,13 @@ func fallocates(count int) (trials []trial) {
 }
 
 // disturbances happen while the kubelet waits, and on the plain node when that pass has begun. The writer's
-// disruption budget makes the wait last.
+// disruption budget makes the wait last. It is the largest pod even by old figures, or the plain kubelet would evict
+// all bystanders first, and nothing could be worse than that.
 func disturbances() []trial {
 	during := func(name string, disturb func(*trialPlay, context.Context) error, more ...workload) trial {
 		return trial{
 			name: name, short: true, judge: judgeDisturbed,
-			workloads: append([]workload{{name: "writer", kind: "StatefulSet", script: "fallocate", cause: true}}, more...),
+			workloads: append([]workload{{name: "writer", kind: "StatefulSet", script: "fallocate", vars: "HAS=24", cause: true}}, more...),
 			drive: func(p *trialPlay, ctx context.Context) error {
 				if err := p.crossBeforePass(ctx, 400*time.Millisecond); err != nil {
 					return err
