@@ -34,7 +34,8 @@ const (
 
 // Usage returns the disk usage of a snapshot: of its whole folder, as `du` counts it,
 // including the work folder, which has files that are being copied up (CTD-125).
-// Vanishing files are no error. A layer is measured once.
+// Vanishing files are no error. A layer is measured once, but at each call while it is
+// being unpacked: that figure decides whether its pull is what fills a disk.
 //
 // For a writable snapshot it is the index's figure, if that is not older than
 // UsageMaxAge, or if nothing has changed on the filesystem since. If it is older,
@@ -67,9 +68,12 @@ func (s *Snapshotter) Usage(ctx context.Context, key string) (snapshots.Usage, e
 	}
 	what := subject{id: id, root: rec.Root, committed: info.Kind == snapshots.KindCommitted}
 	var f figure
-	if s.opts.UsageMaxAge > newMaxAge && !what.committed && time.Since(info.Created) < newFor {
+	switch {
+	case !what.committed && what.root == fence.Image:
+		f, err = s.meter.get(ctx, what, 0)
+	case !what.committed && s.opts.UsageMaxAge > newMaxAge && time.Since(info.Created) < newFor:
 		f, err = s.meter.get(ctx, what, newMaxAge)
-	} else {
+	default:
 		f, err = s.usageOf(ctx, what)
 	}
 	if err != nil {
