@@ -103,16 +103,17 @@ func (h History) causes(pods []Pod, margin, rate int64) (out []Grower) {
 }
 
 // rateOf is an owner's share of the filesystem's rate, which is known sooner than its own. One that writes in
-// bursts, and so gives the filesystem no rate, has its mean, as far as it has written as much before. A single
-// burst counts for neither.
-func (h History) rateOf(g Grower, rate int64) int64 {
-	recent := h.last(writingSpan)
-	grown, total, burst := recent.growthOf(g.Kind, g.UID).Grown, max(g.Grown, h.growthOf(g.Kind, g.UID).Grown), int64(0)
+// bursts, and so gives the filesystem no rate, has its mean of the last minute or hour. The latest burst counts
+// for neither: it may be the only one.
+func (h History) rateOf(g Grower, diskRate int64) int64 {
+	grown := func(span History) int64 { return span.growthOf(g.Kind, g.UID).Grown }
+	recent, minute, burst := h.last(writingSpan), h.last(time.Minute), int64(0)
 	for i := range len(recent) - 1 {
-		burst = max(burst, recent[i:i+2].growthOf(g.Kind, g.UID).Grown)
+		burst = max(burst, grown(recent[i:i+2]))
 	}
-	share := float64(min(grown, total-burst)) / float64(max(recent.lost(), grown, 1))
-	return truncate(max(0, share*float64(rate), recent.perSecond(min(grown, total-grown))))
+	share := float64(min(grown(recent), grown(minute)-burst)) / float64(max(recent.lost(), grown(recent), 1))
+	mean := max(minute.perSecond(grown(minute)-burst), h.perSecond(grown(h)-burst))
+	return truncate(max(0, share*float64(diskRate), min(mean, recent.perSecond(grown(recent)))))
 }
 
 // Grown is by how much a pod has grown on the filesystem of d's threshold, [LastingData] included, and since when;

@@ -103,6 +103,7 @@ func TestSpaceThatWasUsedAgainIsNotAwaited(t *testing.T) {
 	n.pods, n.stats = []Pod{{UID: "next"}}, []PodStats{usage("next", 21*gib)}
 	n.History[NodeFSAvailable][0].Pods = map[string]PodShare{"large": {Evictable: 20 * gib}}
 	n.disk(0, 11*gib)
+	n.stats = []PodStats{usage("next", 23*gib)}
 	if d := n.disk(2, 9*gib); victim(d) != "next" {
 		t.Errorf("%s is evicted, %s", victim(d), d.NoVictim)
 	}

@@ -48,6 +48,8 @@ const (
 	SparedData Bound = "spared for data that stays"
 	// FreesNothing is for a pod whose data stays, if it has stopped writing or is not the largest cause.
 	FreesNothing Bound = "of no use to evict"
+	// FreesTooLittle is for a pod whose eviction would not end the shortage.
+	FreesTooLittle Bound = "too small to end the shortage"
 	// NoRoom is a hold that ends early once the disk is above the line again.
 	NoRoom Bound = "no room"
 )

@@ -46,11 +46,11 @@ func (p policy) choose() {
 		p.NoVictim = "SYN-43"
 	case p.unsettled():
 		p.NoVictim = Measuring
+	case slices.ContainsFunc(p.Barred, func(b Bar) bool { return b.Went > 0 }): // no other pod goes in its place
+		p.NoVictim = "BreakStorms"
 	case p.Victim != nil:
 		p.Further = p.batch(victims)
 		return
-	case slices.ContainsFunc(p.Barred, func(b Bar) bool { return b.Went > 0 }):
-		p.NoVictim = "BreakStorms"
 	case len(p.Barred) > 0:
 		p.NoVictim = "Protected"
 	case len(p.Causes) > 0 && p.Causes[0].Kind == HostGrower:
@@ -98,6 +98,8 @@ func (p policy) bar(g Grower, r Ranked, ranking []Ranked) *Bar {
 		bar.Why = DisruptionBudget
 	case g.Lasting:
 		bar.Why = p.lastingProtection(g, r, ranking)
+	case ranking[0].UID != r.UID && p.futile(ranking):
+		bar.Why = FreesTooLittle
 	default:
 		bar.Why = p.rankProtection(g, r, ranking)
 	}
@@ -110,6 +112,20 @@ func (p policy) bar(g Grower, r Ranked, ranking []Ranked) *Bar {
 		return bar
 	}
 	return nil
+}
+
+// futile says that the shortage would stay or return without all causes that an eviction removes. The kubelet would
+// then take the first of its ranking as well.
+func (p policy) futile(ranking []Ranked) bool {
+	missing := max(p.Line-p.Available, 0)
+	for _, g := range p.Causes {
+		if !g.Lasting && slices.ContainsFunc(ranking, func(r Ranked) bool { return r.UID == g.UID }) {
+			missing -= p.history.now().Pods[g.UID].Evictable + g.within(lookAhead)
+		} else if g.Kind != RuntimeGrower { // pulls are stopped at the line
+			missing += g.within(lookAhead)
+		}
+	}
+	return missing > 0
 }
 
 // rankProtection spares a cause for its request or its priority, unless the kubelet would get to it anyway: the less
@@ -141,7 +157,8 @@ func (p policy) lastingProtection(g Grower, r Ranked, ranking []Ranked) Bound {
 	}
 	var usual int32
 	if slices.Sort(others); len(others) > 0 {
-		usual = others[(len(others)-1)/2]
+		// A storage system's own pods may be most of those on a node.
+		usual = min(others[(len(others)-1)/2], max(others[0], 0))
 	}
 	larger := func(o Grower) bool { return o.Kind == PodGrower && o.Grown > g.Grown }
 	switch {
@@ -182,11 +199,12 @@ func (p policy) eviction(g Grower, r Ranked, ranking []Ranked) Eviction {
 // unsettled says that the line was crossed a moment ago, and not by the victim. Writes that have no owner yet may
 // be those of a larger cause, and those of another pod may be temporary.
 func (p policy) unsettled() bool {
-	above := func(u UsageSample) bool { return u.Available >= p.Line }
-	if !p.Short() || !above(p.history.last(attributionTime)[0]) || float64(p.Available) < float64(p.Rate)*stopTime.Seconds() {
+	below := p.history.from(func(u UsageSample) bool { return u.Available >= p.Line })
+	young := p.Short() && below[0].Available >= p.Line && p.in.Now.Sub(below[1].At) < attributionTime
+	if !young || float64(p.Available) < float64(p.Rate)*stopTime.Seconds() {
 		return false
 	}
-	crossed := p.history.from(above).leaders(p.in.Pods, 0)
+	crossed := below.leaders(p.in.Pods, 0)
 	if p.Victim == nil {
 		return slices.ContainsFunc(crossed, Grower{Kind: HostGrower}.is)
 	}

@@ -120,7 +120,7 @@ func TestWhoIsEvicted(t *testing.T) {
 	// This one has taken the room some minutes ago.
 	filler := actor{Pod: named("filler"), layer: file(20*gib, 10, forever).and(steadily(1<<10, 0, forever))}
 	fast, slow, tooLarge := steadily(50*mib, 200, forever), steadily(15*mib, 0, forever), file(6*gib, 200, forever)
-	writer := named("writer")
+	writer, api := named("writer"), actor{Pod: named("api"), layer: file(800*mib, 10, forever)}
 	with := func(room int64, pods ...actor) story { return story{room: room, pods: pods} }
 	for name, tc := range map[string]struct {
 		story
@@ -145,10 +145,16 @@ func TestWhoIsEvicted(t *testing.T) {
 		"a little where the host has taken the room": {
 			story{room: 20*gib + 100*mib, pods: []actor{{Pod: writer, layer: steadily(mib, 200, forever)}}, host: file(20*gib, 10, forever)}, "HoldFire",
 		},
-		"the last GiB there":                  {story{room: 22 * gib, pods: []actor{large, {Pod: writer, layer: fast}}, host: file(20*gib, 10, forever)}, "writer"},
-		"a larger file that is measured late": {with(35*gib, filler, actor{Pod: writer, layer: file(21*gib, 200, forever), late: 3}), "writer"},
-		"another pod's spike":                 {with(20*gib+100*mib, filler, actor{Pod: named("spike"), layer: file(130*mib, 200, 204)}), ""},
-		"a spike that stays":                  {with(20*gib+100*mib, filler, actor{Pod: named("spike"), layer: file(130*mib, 200, forever)}), "filler"},
+		"the last GiB there":                         {story{room: 22 * gib, pods: []actor{large, {Pod: writer, layer: fast}}, host: file(20*gib, 10, forever)}, "writer"},
+		"a larger file that is measured late":        {with(35*gib, filler, actor{Pod: writer, layer: file(21*gib, 200, forever), late: 3}), "writer"},
+		"another pod's spike":                        {with(20*gib+100*mib, filler, actor{Pod: named("spike"), layer: file(130*mib, 200, 204)}), ""},
+		"a spike that stays":                         {with(20*gib+100*mib, filler, actor{Pod: named("spike"), layer: file(130*mib, 200, forever)}), "filler"},
+		"a small filler, and the host goes on":       {story{room: 1200 * mib, seconds: 225, pods: []actor{large, api}, host: fast}, FreesTooLittle},
+		"the same if the host has stopped":           {story{room: 1200 * mib, pods: []actor{large, api}, host: file(600*mib, 200, forever)}, "api"},
+		"the same if the kubelet would take it, too": {story{room: 1200 * mib, pods: []actor{small, api}, host: fast}, "api"},
+		"a second crossing that is measured late": {
+			story{room: 1200 * mib, pods: []actor{api, {Pod: writer, layer: file(gib, 206, forever), late: 2}}, host: file(600*mib, 200, 203)}, "writer",
+		},
 
 		// The kubelet's order.
 		"of two, the larger":                      {with(5*gib, actor{Pod: named("a"), layer: steadily(40*mib, 200, forever)}, actor{Pod: named("b"), layer: fast}), "b"},
@@ -168,11 +174,15 @@ func TestWhoIsEvicted(t *testing.T) {
 		"one that stops above the reserve":   {with(5*gib, large, actor{Pod: writer, hostPath: steadily(50*mib, 200, 290)}), ""},
 		"one file there, within the reserve": {with(6*gib+100*mib, large, actor{Pod: writer, hostPath: tooLarge}), ""},
 		"one file there that does not fit":   {with(5*gib, large, actor{Pod: writer, hostPath: tooLarge}), FreesNothing},
-		"a database":                         {with(5*gib, large, actor{Pod: important("db"), hostPath: fast}), HigherPriority},
-		"a database alone on its node":       {with(5*gib, actor{Pod: important("db"), hostPath: fast}), HigherPriority},
-		"where all pods are as important":    {with(5*gib, actor{Pod: important("other")}, actor{Pod: important("writer"), hostPath: fast}), "writer"},
-		"a smaller cause than a filler":      {with(25*gib, filler, actor{Pod: writer, hostPath: fast}), "filler"},
-		"spared by the configuration":        {story{room: 5 * gib, spare: true, pods: []actor{{Pod: writer, hostPath: fast}}}, SparedData},
+		"two files there, minutes apart":     {with(7*gib, large, actor{Pod: writer, hostPath: file(3*gib, 20, forever).and(file(3*gib, 300, forever))}), ""},
+		"a storage system with more pods than tenants": {
+			with(5*gib, small, actor{Pod: important("csi")}, actor{Pod: important("manager")}, actor{Pod: important("replicas"), hostPath: fast}), HigherPriority,
+		},
+		"a database":                      {with(5*gib, large, actor{Pod: important("db"), hostPath: fast}), HigherPriority},
+		"a database alone on its node":    {with(5*gib, actor{Pod: important("db"), hostPath: fast}), HigherPriority},
+		"where all pods are as important": {with(5*gib, actor{Pod: important("other")}, actor{Pod: important("writer"), hostPath: fast}), "writer"},
+		"a smaller cause than a filler":   {with(25*gib, filler, actor{Pod: writer, hostPath: fast}), "filler"},
+		"spared by the configuration":     {story{room: 5 * gib, spare: true, pods: []actor{{Pod: writer, hostPath: fast}}}, SparedData},
 		"old files get an owner": {
 			story{room: 100 * mib, pods: []actor{{Pod: named("db"), hostPath: steadily(gib, 200, 220)}}, host: always(20 * gib).and(steadily(-gib, 200, 220))}, "",
 		},
@@ -250,6 +260,9 @@ func TestAnOwnersLimitCostsNoOtherPod(t *testing.T) {
 		n, writer := newNode(t, "", "nodefs.available<10Gi", "nodefs.available=90s"), named("writer")
 		n.Options, n.HoldFloor, writer.Priority = Cleave(), 0.5, &priority
 		st := story{room: 500 * mib, pods: []actor{{Pod: named("idle"), layer: always(100 * mib)}, {Pod: writer, layer: steadily(50*mib, 200, forever)}}}
+		if priority == 0 { // another cause does not go in its place
+			st.room, st.pods = st.room+3*gib, append(st.pods, actor{Pod: named("api"), layer: file(3*gib, 10, forever)})
+		}
 		var d Decision
 		for second := range int64(302) {
 			if second == 260 {
