@@ -73,9 +73,10 @@ func (s *survey) lookUp() *lookups {
 	}
 	out.authors = make(map[string]author, len(s.workloads.Sandboxes))
 	for _, sandbox := range s.workloads.Sandboxes {
-		a, scheduled := author{Owner: *out.pods[sandbox.ID], workload: s.host.controllers[sandbox.UID]}, false
-		if a.series, scheduled = kube.SeriesOf(sandbox.Namespace, sandbox.Job, sandbox.CreatedAt); scheduled {
-			a.workload = a.series
+		series, scheduled := kube.SeriesOf(sandbox.Namespace, sandbox.Job, sandbox.CreatedAt)
+		a := author{Owner: *out.pods[sandbox.ID], workload: s.host.controllers[sandbox.UID], series: series}
+		if scheduled {
+			a.workload = series
 		}
 		out.authors[sandbox.UID] = a
 	}

@@ -25,7 +25,7 @@ const (
 	// mostSteps ends the growth of a writer that is not evicted, while others can still write.
 	mostSteps = stepsToThreshold + 30
 
-	// warmUp is how long a new cleave observes before it evicts, and some seconds.
+	// warmUp is how long a new cleave observes before it deletes images, and some seconds.
 	warmUp = 2*time.Minute + 5*time.Second
 	// joinsAtOnce keeps the host responsive while the nodes of a pool join.
 	joinsAtOnce = 2

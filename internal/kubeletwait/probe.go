@@ -42,7 +42,7 @@ func (p *probe[T]) get(limit time.Duration) (none T, _ error) {
 		return value, err
 	case <-time.After(limit):
 		p.hanging.Add(1)
-		go func() { <-done; p.hanging.Add(-1) }() // ends with read
+		go func() { <-done; p.hanging.Add(-1) }() //nolint:errcheck // too late to matter; it ends with read
 		return none, errHangs
 	}
 }

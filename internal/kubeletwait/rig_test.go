@@ -57,7 +57,7 @@ func newRig(t *testing.T) *rig {
 	r := &rig{t: t, deleted: make(chan struct{}), outcomes: make(chan Outcome, 100)}
 	r.available.Store(plenty)
 	r.kubelet.Store(&kubelet.Settings{PID: os.Getpid()})
-	dir, err := os.MkdirTemp("", "wait") //nolint:usetesting // a socket's path has to be short
+	dir, err := os.MkdirTemp("", "wait") // a socket's path has to be short
 	r.check(err)
 	t.Cleanup(func() { r.check(os.RemoveAll(dir)) }) //nolint:forbidigo // the test's own
 	pause := evict.NewPause(dir, func(evict.PauseState) {}, zap.NewNop())
