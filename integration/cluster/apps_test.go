@@ -40,7 +40,7 @@ func causing(w workload) workload {
 func appsThatFit() []trial {
 	var builds []workload
 	for i := range 4 {
-		builds = append(builds, workload{name: fmt.Sprint("build-", i+1), kind: "Job", script: "unpack", vars: "LEFT=30 JOBS=4 PACE=3", data: emptyDir})
+		builds = append(builds, workload{name: fmt.Sprint("build-", i+1), kind: "Job", script: "unpack", vars: "LEFT=30 JOBS=4 PACE=2", data: emptyDir})
 	}
 	return []trial{
 		{name: "stops-slow", workloads: []workload{{name: "writer", kind: "Deployment", script: "append", vars: "LEFT=40 RATE=8"}}},

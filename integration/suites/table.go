@@ -273,7 +273,7 @@ func suites() []row {
 		}},
 	}, {
 		name: "test-cluster-wait", about: "In a cluster by kubeadm, a pod crosses the threshold just before the kubelet's pass, which has to wait for cleave",
-		takes: "10 min", root: true, distro: "nspawn", peers: containerd("etcd"),
+		takes: "6 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		vars: []variable{
 			{"COUNT", "20", "how often the case fallocate runs in each variant"},
 			{"VARIANTS", "(cri|crio)-(single|dedicated)", "a pattern for its modes and layouts"},
