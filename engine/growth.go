@@ -21,9 +21,11 @@ type GrowerKind string
 // The kinds.
 const (
 	PodGrower GrowerKind = "pod"
-	// HostGrower is all unattributed usage, including writes that are not measured yet.
+	// EarlierGrower is the [LastingData] that pods have left behind, or wrote before a restart of cleave.
+	EarlierGrower GrowerKind = "earlier"
+	// HostGrower is all other unattributed usage, including writes that are not measured yet.
 	HostGrower GrowerKind = "host"
-	// RuntimeGrower is images, pulls, and what ended pods have left.
+	// RuntimeGrower is images, pulls, and the containers of ended pods.
 	RuntimeGrower GrowerKind = "runtime"
 )
 
@@ -50,8 +52,10 @@ func (h History) growthOf(kind GrowerKind, uid string) Grower {
 	then, now := h[0], h.now()
 	g, host := Grower{Kind: kind, UID: uid, Since: then.At}, now.Unattributed-then.Unattributed
 	switch kind {
+	case EarlierGrower:
+		g.Grown = now.LeftBehind - then.LeftBehind
 	case HostGrower:
-		g.Grown = host
+		g.Grown = host - (now.LeftBehind - then.LeftBehind)
 	case RuntimeGrower:
 		g.Grown = h.lost() - host - (now.AllPods.total() - then.AllPods.total())
 	case PodGrower:
@@ -68,8 +72,9 @@ func (h History) growthOf(kind GrowerKind, uid string) Grower {
 }
 
 // leaders are the owners that have grown by more than least, and at least half as much as any other; the largest first.
-func (h History) leaders(pods []Pod, least int64) []Grower {
-	all := []Grower{h.growthOf(HostGrower, ""), h.growthOf(RuntimeGrower, "")}
+// They are among the pods, the host, the runtime and some others.
+func (h History) leaders(pods []Pod, least int64, others ...Grower) []Grower {
+	all := append([]Grower{h.growthOf(HostGrower, ""), h.growthOf(RuntimeGrower, "")}, others...)
 	for i := range pods {
 		if h.now().Pods[pods[i].UID].total() > least {
 			all = append(all, h.growthOf(PodGrower, pods[i].UID))
@@ -90,11 +95,15 @@ func (h History) lastRoom(margin int64) History {
 }
 
 // causes are the owners that have taken the room, the largest first: the leaders of the last hour, and those of
-// the lastRoom. rate is the filesystem's.
+// the lastRoom. Pods that have ended don't count for the latter, or they would hide the next writer. rate is the
+// filesystem's.
 func (h History) causes(pods []Pod, margin, rate int64) (out []Grower) {
-	for _, g := range slices.Concat(h.leaders(pods, margin/leastShare), h.lastRoom(margin).leaders(pods, margin/leastShare)) {
+	least := margin / leastShare
+	for _, g := range slices.Concat(h.leaders(pods, least, h.growthOf(EarlierGrower, "")), h.lastRoom(margin).leaders(pods, least)) {
 		if !slices.ContainsFunc(out, g.is) {
-			g.Rate = h.rateOf(g, rate)
+			if g.Kind != EarlierGrower {
+				g.Rate = h.rateOf(g, rate)
+			}
 			out = append(out, g)
 		}
 	}

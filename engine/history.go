@@ -23,7 +23,9 @@ type History []UsageSample
 type UsageSample struct {
 	At                      time.Time
 	Available, Unattributed int64
-	// AllPods is the usage of all active pods together.
+	// LeftBehind is the part of Unattributed that was the [LastingData] of pods before.
+	LeftBehind int64 `json:",omitempty"`
+	// AllPods is the usage of all active pods, and the lasting data of all others.
 	AllPods PodShare `json:",omitzero"`
 	// Pods are the largest ones, by UID. No other pod used more than Unlisted.
 	Pods     map[string]PodShare `json:",omitempty"`
@@ -50,6 +52,16 @@ func (u UsageSample) evictable(uid string) int64 {
 		return share.Evictable
 	}
 	return u.Unlisted
+}
+
+// releasedIn is how much lasting data has an owner in u, and is unattributed in another sample.
+func (u UsageSample) releasedIn(other UsageSample) (sum int64) {
+	for uid, share := range u.Pods {
+		if other.Pods[uid].Lasting == 0 {
+			sum += share.Lasting
+		}
+	}
+	return min(sum, more(other.Unattributed, u.Unattributed))
 }
 
 // WithoutRecent is s without the history of usage, which changes with almost each pass.
@@ -117,7 +129,12 @@ func (h History) sample(signal Signal, layout Layout, o Observation, u Unattribu
 		delete(inactive, pod.UID)
 	}
 	for uid, st := range inactive {
-		list(uid, shareOf(nil, st, signal, layout))
+		share := shareOf(nil, st, signal, layout)
+		out.AllPods.Lasting += share.Lasting
+		list(uid, share)
+	}
+	if len(h) > 0 {
+		out.LeftBehind = max(0, h.now().LeftBehind+h.now().releasedIn(out)-out.releasedIn(h.now()))
 	}
 	if len(out.Pods) > tracked {
 		uids := slices.SortedFunc(maps.Keys(out.Pods), func(a, b string) int {

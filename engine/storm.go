@@ -12,6 +12,8 @@ type Departure struct {
 	UID   string
 	Owner string `json:",omitempty"`
 	At    time.Time
+	// Repeats counts the earlier evictions of its owner that were each less than an hour before the next.
+	Repeats int `json:",omitempty"`
 	// Signal and Limit say below what it was evicted, if its owner's next pod depends on this node.
 	Signal Signal `json:",omitempty"`
 	Limit  int64  `json:",omitempty"`
@@ -23,7 +25,8 @@ type Bar struct {
 	Owner string `json:",omitempty"`
 	// Why says which bound is reached.
 	Why Bound
-	// Went is the number of evictions within the last hour: of the owner's pods, or in all.
+	// Went is the number of evictions within the last hour: of the owner's pods, or in all. For a hold it is
+	// the number in a row.
 	Went int
 	// Until is when the pod may be evicted.
 	Until time.Time
@@ -61,11 +64,27 @@ const refusedFor = time.Minute
 // evictions count.
 func (s State) Evicted(e Eviction, now time.Time) State {
 	d := Departure{UID: e.UID, Owner: e.Owner, At: now}
+	if last, ok := s.lastOf(e.Owner, now); ok {
+		d.Repeats = last.Repeats + 1
+	}
 	if e.Pinned || e.LeavesData() {
 		d.Signal, d.Limit = Signal(e.Cause), e.Limit.Value()
 	}
 	s.Gone = append(slices.Clone(s.Gone), d)
 	return s
+}
+
+// lastOf is an owner's latest eviction within the hour.
+func (s State) lastOf(owner string, now time.Time) (last Departure, ok bool) {
+	for _, d := range recent(s.Gone, now) {
+		if d.Owner == owner && owner != "" {
+			if ok { // older saved states have no count
+				d.Repeats = max(d.Repeats, last.Repeats+1)
+			}
+			last, ok = d, true
+		}
+	}
+	return last, ok
 }
 
 // BudgetRefused is the state after a disruption budget has refused a pod's eviction.
@@ -138,19 +157,17 @@ func (c Config) barred(s State, pod *Pod, now time.Time) *Bar {
 
 // TurnedAway says until when no pod of an owner starts, because one was evicted from this node: the
 // next one would fill the same disk. It lasts as long as the kubelet reports pressure after an
-// eviction, and doubles with each further eviction within the hour, up to an hour. A pod that depends on this node
+// eviction, and doubles with each repetition, up to an hour. A pod that depends on this node
 // gets its first retry as soon as the disk is above the line at which the last one went ([NoRoom]). nil if the pod
 // may start.
 func (c Config) TurnedAway(s State, owner string, now time.Time) *Bar {
-	var last Departure
-	bar, rest := Bar{Owner: owner, Why: BackOff}, min(c.TransitionPeriod, time.Hour)
-	for _, d := range recent(s.Gone, now) {
-		if d.Owner == owner && owner != "" {
-			bar.Went++
-			last, bar.Until, rest = d, d.At.Add(rest), min(2*rest, time.Hour)
-		}
+	last, ok := s.lastOf(owner, now)
+	rest := min(c.TransitionPeriod, time.Hour)
+	for range last.Repeats {
+		rest = min(2*rest, time.Hour)
 	}
-	if !c.Options.BreakStorms || !bar.Until.After(now) {
+	bar := Bar{Owner: owner, Why: BackOff, Went: last.Repeats + 1, Until: last.At.Add(rest)}
+	if !ok || !c.Options.BreakStorms || !bar.Until.After(now) {
 		return nil
 	}
 	if samples := s.Trend[last.Signal]; bar.Went == 1 && len(samples) > 0 {

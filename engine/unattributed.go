@@ -57,7 +57,7 @@ func (c Config) hold(s State, signal Signal, layout Layout, in Input) *Hold {
 		return nil
 	}
 	u, _ := unattributedOn(signal, layout, in)
-	h := &Hold{Since: history[0].At, GrewBytes: history.lost(), NobodysBytes: history.growthOf(HostGrower, "").Grown, Who: u.Who}
+	h := &Hold{Since: history[0].At, GrewBytes: history.lost(), NobodysBytes: history.now().Unattributed - history[0].Unattributed, Who: u.Who}
 	// If usage as a whole did not grow, pods freed more than others used.
 	h.Holds = h.NobodysBytes > 0 && float64(h.NobodysBytes) > cmp.Or(c.HoldShare, 0.5)*max(0, float64(h.GrewBytes))
 	return h

@@ -10,8 +10,8 @@ const (
 	stopTime = 2 * time.Second
 	// lookAhead is how long a pod that still writes is taken to go on.
 	lookAhead = 10 * time.Minute
-	// reserveShare says that a quarter of the margin is kept from data that stays.
-	reserveShare = 4
+	// reserveShare says that 0.5 % of a filesystem, up to the margin, is kept from data that stays.
+	reserveShare = 200
 	// waitedGraceSeconds is the longest grace period that fits into the kubelet's wait.
 	waitedGraceSeconds = 8
 )
@@ -177,7 +177,7 @@ func (p policy) eviction(g Grower, r Ranked, ranking []Ranked) Eviction {
 	t, at := p.Threshold, g.within(stopTime) // below this the disk is full before the pod has stopped
 	if g.Lasting {
 		highest, _ := Line(p.config.Thresholds, t.Signal, p.layout, p.seen)
-		at += max(p.Line, highest-p.margin()) + min(p.margin()/reserveShare, g.within(lookAhead))
+		at += max(p.Line, highest-p.margin()) + min(p.Capacity/reserveShare, p.margin(), g.within(lookAhead))
 	}
 	if at > p.Line && p.config.Options.Forecast {
 		t = lineAt(t.Signal, at)

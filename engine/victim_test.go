@@ -276,6 +276,20 @@ func TestAnOwnersLimitCostsNoOtherPod(t *testing.T) {
 	}
 }
 
+// Two pods fill hostPaths. What the first leaves behind is not the host's, and does not hide the second.
+func TestTheNextWriterIsSeenAfterAnEviction(t *testing.T) {
+	t.Parallel()
+	for rate, want := range map[int64]string{40 * mib: "second", 20 << 10: "none"} {
+		second := actor{Pod: named("second"), hostPath: steadily(rate, 200, forever)}
+		n, _, _ := story{room: 5 * gib, pods: []actor{{Pod: named("first"), hostPath: steadily(50*mib, 200, forever)}, second}}.play(t)
+		ended := int64(n.History[NodeFSAvailable].now().At.Sub(start).Seconds())
+		_, d := n.Sync(n.State, story{room: 5 * gib, pods: []actor{second}, host: steadily(50*mib, 200, ended)}.input(n, ended+2))
+		if causes := d.Disks[0].Causes; victim(d) != want || causes[0].Kind != EarlierGrower {
+			t.Errorf("%s is evicted, want %s: %+v", victim(d), want, causes)
+		}
+	}
+}
+
 // A budget protects data that stays, and does not protect against a hard threshold.
 func TestABudgetThatHasRefused(t *testing.T) {
 	t.Parallel()
@@ -318,6 +332,20 @@ func TestEveryHoldEnds(t *testing.T) {
 		if holds := n.Holds(n.State, start.Add(time.Duration(tc.seconds)*time.Second)); (len(holds) == 1) != tc.held {
 			t.Errorf("%s: %+v", name, holds)
 		}
+	}
+}
+
+// Each pod is evicted as soon as it may start, so that the first evictions are more than an hour ago in the end.
+func TestHoldsKeepDoubling(t *testing.T) {
+	t.Parallel()
+	c, s, now := Config{Options: Cleave(), TransitionPeriod: 5 * time.Minute}, State{}, start
+	for _, minutes := range []time.Duration{5, 10, 20, 40, 60} {
+		s = s.Evicted(Eviction{Owner: "owner"}, now)
+		until := c.TurnedAway(s, "owner", now).Until
+		if until.Sub(now) != minutes*time.Minute {
+			t.Errorf("held for %s, want %d min", until.Sub(now), minutes)
+		}
+		now = until
 	}
 }
 

@@ -358,7 +358,7 @@ func ofAssessments() []metric {
 		disk("left_seconds", "Time until a filesystem reaches the line at which cleave evicts; missing while it is not filling.", func(a Assessment, put putter) {
 			putKnown(put, a.LeftSeconds, a.Signal)
 		}),
-		disk("cause_ratio", "Share of a filesystem that each of its three largest causes has taken, with what protects a pod from eviction. Kinds are pod, host and runtime.", func(a Assessment, put putter) {
+		disk("cause_ratio", "Share of a filesystem that each of its three largest causes has taken, with what protects a pod from eviction. Kinds are pod, earlier, host and runtime.", func(a Assessment, put putter) {
 			for _, c := range a.Causes[:min(len(a.Causes), maxCauses)] {
 				put.value(c.Ratio, a.Signal, c.Kind, c.Namespace, c.Pod, c.UID, c.Protection)
 			}
