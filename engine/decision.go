@@ -128,8 +128,8 @@ type Eviction struct {
 	Disrupts bool
 	// WithinRequest says that cleave's policy evicts the pod although it uses less than it requests.
 	WithinRequest bool `json:",omitempty"`
-	// Pinned is Pod.Pinned.
-	Pinned bool `json:",omitempty"`
+	// RetryAt is how much has to be available for the first retry of a pinned pod; 0 for any other.
+	RetryAt int64 `json:",omitempty"`
 }
 
 // Cause is why a pod is evicted: a Signal's name or one of the limits (LSE-11).

@@ -14,9 +14,9 @@ type Departure struct {
 	At    time.Time
 	// Repeats counts the earlier evictions of its owner that were each less than an hour before the next.
 	Repeats int `json:",omitempty"`
-	// Signal and Limit say below what it was evicted, if its owner's next pod depends on this node.
-	Signal Signal `json:",omitempty"`
-	Limit  int64  `json:",omitempty"`
+	// RetryAt is [Eviction.RetryAt], an amount of Signal.
+	Signal  Signal `json:",omitempty"`
+	RetryAt int64  `json:",omitempty"`
 }
 
 // Bar is a pod that is not evicted although it has caused a shortage, or one that may not start.
@@ -32,6 +32,9 @@ type Bar struct {
 	Until time.Time
 	// Node says that no pod at all may be evicted.
 	Node bool `json:",omitempty"`
+	// RetryAt is the amount of Signal that ends a hold for [NoRoom]. Records have no holds.
+	Signal  Signal `json:"-"`
+	RetryAt int64  `json:"-"`
 }
 
 // Bound is the reason for a [Bar]: mostly a limit that keeps evictions from becoming a storm.
@@ -67,8 +70,8 @@ func (s State) Evicted(e Eviction, now time.Time) State {
 	if last, ok := s.lastOf(e.Owner, now); ok {
 		d.Repeats = last.Repeats + 1
 	}
-	if e.Pinned || e.LeavesData() {
-		d.Signal, d.Limit = Signal(e.Cause), e.Limit.Value()
+	if e.RetryAt > 0 {
+		d.Signal, d.RetryAt = Signal(e.Cause), e.RetryAt
 	}
 	s.Gone = append(slices.Clone(s.Gone), d)
 	return s
@@ -157,9 +160,8 @@ func (c Config) barred(s State, pod *Pod, now time.Time) *Bar {
 
 // TurnedAway says until when no pod of an owner starts, because one was evicted from this node: the
 // next one would fill the same disk. It lasts as long as the kubelet reports pressure after an
-// eviction, and doubles with each repetition, up to an hour. A pod that depends on this node
-// gets its first retry as soon as the disk is above the line at which the last one went ([NoRoom]). nil if the pod
-// may start.
+// eviction, and doubles with each repetition, up to an hour. A pinned pod gets its first retry as soon as
+// the last one has stopped and the disk is above the line ([NoRoom]). nil if the pod may start.
 func (c Config) TurnedAway(s State, owner string, now time.Time) *Bar {
 	last, ok := s.lastOf(owner, now)
 	rest := min(c.TransitionPeriod, time.Hour)
@@ -171,7 +173,8 @@ func (c Config) TurnedAway(s State, owner string, now time.Time) *Bar {
 		return nil
 	}
 	if samples := s.Trend[last.Signal]; bar.Went == 1 && len(samples) > 0 {
-		if bar.Why = NoRoom; samples[len(samples)-1].Available >= last.Limit {
+		bar.Why, bar.Signal, bar.RetryAt = NoRoom, last.Signal, last.RetryAt
+		if latest := samples[len(samples)-1]; latest.Available >= last.RetryAt && latest.At.Sub(last.At) >= stopTime {
 			return nil
 		}
 	}

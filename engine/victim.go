@@ -160,13 +160,14 @@ func (p policy) lastingProtection(g Grower, r Ranked, ranking []Ranked) Bound {
 		// A storage system's own pods may be most of those on a node.
 		usual = min(others[(len(others)-1)/2], max(others[0], 0))
 	}
+	leads := func(h History) bool { return slices.ContainsFunc(h.leaders(p.in.Pods, 0), g.is) }
 	larger := func(o Grower) bool { return o.Kind == PodGrower && o.Grown > g.Grown }
 	switch {
 	case p.config.SpareLastingData:
 		return SparedData
 	case r.Priority > usual:
 		return HigherPriority
-	case g.Rate == 0 || slices.ContainsFunc(p.Causes, larger) || !slices.ContainsFunc(p.history.lastRoom(p.margin()).leaders(p.in.Pods, 0), g.is):
+	case g.Rate == 0 || slices.ContainsFunc(p.Causes, larger) || !leads(p.history.lastRoom(p.margin())) && !leads(p.history.last(writingSpan)):
 		return FreesNothing
 	}
 	return ""
@@ -174,16 +175,22 @@ func (p policy) lastingProtection(g Grower, r Ranked, ranking []Ranked) Bound {
 
 // eviction says when and how a cause is evicted.
 func (p policy) eviction(g Grower, r Ranked, ranking []Ranked) Eviction {
-	t, at := p.Threshold, g.within(stopTime) // below this the disk is full before the pod has stopped
+	t, retryAt := p.Threshold, p.Line
+	at := g.within(stopTime) // below this the disk is full before the pod has stopped
 	if g.Lasting {
 		highest, _ := Line(p.config.Thresholds, t.Signal, p.layout, p.seen)
-		at += max(p.Line, highest-p.margin()) + min(p.Capacity/reserveShare, p.margin(), g.within(lookAhead))
+		line := max(p.Line, highest-p.margin())
+		at += line + min(p.Capacity/reserveShare, p.margin(), g.within(lookAhead))
+		retryAt = line + g.within(attributionTime) // with less, a successor that writes on can't be stopped in time
 	}
 	if at > p.Line && p.config.Options.Forecast {
 		t = lineAt(t.Signal, at)
 	}
 	e := p.config.evict(r.pod, t, p.stats[r.UID], p.observed())
-	if e.Pinned = r.pod.Pinned; g.Lasting {
+	if r.pod.Pinned {
+		e.RetryAt = retryAt
+	}
+	if g.Lasting {
 		e.Subject = LastingData(t.Signal, p.layout)
 	} else {
 		e.WithinRequest = !r.Exceeds && r.Over.Sign() < 0

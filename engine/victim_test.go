@@ -311,26 +311,40 @@ func TestABudgetThatHasRefused(t *testing.T) {
 func TestEveryHoldEnds(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
-		pinned             bool
+		retryAt            int64
 		evictions, seconds int
 		available          int64
 		held               bool
 	}{
-		"a pod that can run elsewhere waits": {false, 1, 10, 20 * gib, true},
-		"one that can't is tried again":      {true, 1, 10, 10 * gib, false},
-		"but not below the line":             {true, 1, 10, 10*gib - 1, true},
-		"until the period has ended":         {true, 1, 300, 9 * gib, false},
-		"the second time it waits":           {true, 2, 599, 20 * gib, true},
-		"twice as long":                      {true, 2, 600, 9 * gib, false},
-		"never more than an hour":            {true, 9, 3600, 9 * gib, false},
+		"a pod that can run elsewhere waits": {0, 1, 10, 20 * gib, true},
+		"one that can't is tried again":      {10 * gib, 1, 10, 10 * gib, false},
+		"but not below the line":             {10 * gib, 1, 10, 10*gib - 1, true},
+		"until the period has ended":         {10 * gib, 1, 300, 9 * gib, false},
+		"the second time it waits":           {10 * gib, 2, 599, 20 * gib, true},
+		"twice as long":                      {10 * gib, 2, 600, 9 * gib, false},
+		"never more than an hour":            {10 * gib, 9, 3600, 9 * gib, false},
 	} {
 		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
 		for range tc.evictions {
-			n.State = n.Evicted(Eviction{Owner: "owner", Pinned: tc.pinned, Cause: Cause(NodeFSAvailable), Limit: *quantity(10 * gib)}, start)
+			n.State = n.Evicted(Eviction{Owner: "owner", RetryAt: tc.retryAt, Cause: Cause(NodeFSAvailable)}, start)
 		}
 		n.disk(tc.seconds, tc.available)
 		if holds := n.Holds(n.State, start.Add(time.Duration(tc.seconds)*time.Second)); (len(holds) == 1) != tc.held {
 			t.Errorf("%s: %+v", name, holds)
+		}
+	}
+}
+
+// A pinned pod is evicted for its buffer in a hostPath, which only its successor can drain. The reserve is 512 MiB.
+func TestASuccessorMayDrainItsBuffer(t *testing.T) {
+	t.Parallel()
+	for rate, held := range map[int64]bool{50 * mib: false, 200 * mib: true} {
+		shipper := Pod{UID: "shipper", Owner: "DaemonSet shipper", Pinned: true}
+		n, d, room := story{room: 5 * gib, pods: []actor{{Pod: shipper, hostPath: steadily(rate, 200, forever)}}}.play(t)
+		n.State = n.Evicted(*d.Victim, start.Add(400*time.Second))
+		n.disk(403, 10*gib+room-2*rate)
+		if bar := n.TurnedAway(n.State, shipper.Owner, start.Add(403*time.Second)); (bar != nil) != held {
+			t.Errorf("after %d MiB a second: %+v", rate/mib, bar)
 		}
 	}
 }

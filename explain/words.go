@@ -235,7 +235,7 @@ func protection(b engine.Bound) string {
 		engine.HigherPriority:   "its priority is higher than that of other pods",
 		engine.DisruptionBudget: "its disruption budget forbids the eviction",
 		engine.SparedData:       "reclaim.spareHostPathWriters keeps it from being evicted",
-		engine.FreesTooLittle:   "evicting it would free too little to end the shortage",
+		engine.FreesTooLittle:   "evicting it would free less than is missing, or than others are about to write",
 		engine.FreesNothing:     "its data would stay, and it has stopped writing or is not the largest writer",
 	}[b]
 }

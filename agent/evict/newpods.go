@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/record"
@@ -95,7 +96,11 @@ func (a *Admission) refusesPod(pod admission.Pod) string {
 func holdReason(bar engine.Bar) string {
 	why := fmt.Sprintf("an earlier pod of %s was evicted from this node for disk pressure; this pod cannot start here before %s", bar.Owner, bar.Until.UTC().Format(time.RFC3339))
 	if bar.Why == engine.NoRoom {
-		why += ", unless the disk has room again"
+		amount := page.Count(bar.RetryAt, "inode")
+		if bar.Signal.Resource() != engine.Inodes {
+			amount = page.Bytes(uint64(max(bar.RetryAt, 0)))
+		}
+		why += fmt.Sprintf(", unless %s has %s free", node.RoleOf(bar.Signal), amount)
 	}
 	return why + ". To lift the hold, run `cleave pause` on the node, and `cleave resume` once the pod runs"
 }

@@ -192,13 +192,13 @@ func (c *controller) coming(seen engine.Observations) bool {
 	return len(c.config.Coming(c.polls.trend, c.engine, seen, c.now, c.horizon())) > 0
 }
 
-// comingIn is the same forecast for the input of a pass. It leaves the trend as it is.
+// comingIn says that the polls and the input of a pass have a threshold less than farAhead away. It leaves the trend as it is.
 func (c *controller) comingIn(in engine.Input) bool {
 	if in.Summary == nil || !c.config.Options.Forecast {
 		return false
 	}
 	seen := in.Summary.Observe()
-	return len(c.config.Coming(c.polls.trend.Add(seen, in.Now), c.engine, seen, in.Now, c.horizon())) > 0
+	return len(c.config.Coming(c.polls.trend.Add(seen, in.Now), c.engine, seen, in.Now, farAhead)) > 0
 }
 
 // horizon is how long before a threshold a pass may have something to do.
