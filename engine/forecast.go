@@ -8,11 +8,11 @@ import (
 
 // foresee plans the reclaim for a shortage expected soon, if there are figures newer than last: a
 // second look at the same figures plans nothing.
-func (c Config) foresee(d Decision, s State, seen Observations, last map[Signal]time.Time, now time.Time) Decision {
+func (c Config) foresee(d Decision, s State, seen Observations, last map[Signal]time.Time, in Input) Decision {
 	if !c.Options.Forecast {
 		return d
 	}
-	news := make(Observations, len(seen))
+	now, news := in.Now, make(Observations, len(seen))
 	for signal, o := range seen {
 		if o.fresh(last, signal) {
 			news[signal] = o
@@ -29,6 +29,9 @@ func (c Config) foresee(d Decision, s State, seen Observations, last map[Signal]
 	t := d.Coming[0].Threshold
 	d.Outcome, d.Rule, d.NoVictim = Foreseen, "Forecast", "Forecast"
 	d.Threshold, d.Reclaim = t, d.Coming[0].Reclaim
+	if a := c.Assessed(s, d, t.Signal); a != nil && a.NoVictim == "HoldFire" { // no pod will go at the line either
+		d.NoVictim, d.Hold = a.NoVictim, c.hold(s, t.Signal, c.Options.layout(*s.Layout), in)
+	}
 	// What is needed is the shortage at that time: the margin, as long as nothing is short.
 	if !s.isMet(t) {
 		t.MinReclaim = nil // the kubelet wants it only once the threshold is met

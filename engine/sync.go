@@ -78,12 +78,12 @@ func (c Config) Sync(s State, in Input) (State, Decision) {
 	}
 	if len(d.Due) == 0 {
 		d.Outcome, d.Rule = Calm, "SYN-19"
-		return s, c.foresee(d, s, seen, last, in.Now)
+		return s, c.foresee(d, s, seen, last, in)
 	}
 	d.Choices = c.Options.choices(d.Due, seen)
 	if len(d.Choices) == 0 {
 		d.Outcome, d.Rule = Calm, "DisksOnly"
-		return s, c.foresee(d, s, seen, last, in.Now)
+		return s, c.foresee(d, s, seen, last, in)
 	}
 	first := c.relieve(d, s, in, stats, seen, d.Choices[0])
 	if !c.Options.guards().MostUrgentFirst || first.Victim != nil {

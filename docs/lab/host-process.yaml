@@ -1,5 +1,5 @@
-# T27: a process of the host fills the disk of the containers, to between cleave's
-# threshold (32 %) and the kubelet's. None of the pods has grown, and evicting all of
+# T27: a process of the host fills the disk of the containers, to just above
+# the kubelet's threshold. None of the pods has grown, and evicting all of
 # them would not stop it.
 version: 1
 title: A process of the host fills the containers' disk, and no pod is evicted for it

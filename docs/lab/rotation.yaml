@@ -12,6 +12,8 @@ images:
   app: {layers: {base: 8Mi}}
 pods:
   chatty:
+    # Critical, because its logs take the disk below the threshold.
+    priority: 2000000000
     containers:
       app:
         image: app

@@ -117,7 +117,7 @@ func sentence(e sim.Event) string {
 			return "no pod is evicted: most of the growth belongs to no pod"
 		}
 		if e.Rule == "Protected" {
-			return "no pod is evicted: the one that fills the disk is static, critical or within its request"
+			return "no pod is evicted: the one that fills the disk is protected, or its eviction would not help"
 		}
 		return "no pod is evicted: too many were already"
 	default:

@@ -32,8 +32,8 @@ func TestPinnedCounts(t *testing.T) {
 		many int
 		want counts
 	}{
-		{Plain, 40, counts{kubeletHarm: 157120, harm: 112406, daemonHarm: 102646, kubeletBystanders: 108, bystanders: 11, stopped: 11, needless: 1}},
-		{Hard, 20, counts{kubeletHarm: 128089, harm: 114848, daemonHarm: 102646, kubeletBystanders: 60, bystanders: 20, hurt: 2, worse: 1, stopped: 4, needless: 1}},
+		{Plain, 40, counts{kubeletHarm: 157120, harm: 112646, daemonHarm: 102646, kubeletBystanders: 108, bystanders: 11, stopped: 8}},
+		{Hard, 20, counts{kubeletHarm: 128089, harm: 108084, daemonHarm: 102646, kubeletBystanders: 60, bystanders: 52, hurt: 4, worse: 2, stopped: 1}},
 	} {
 		outcomes, err := tc.set.Play(100, tc.many)
 		if err != nil {
