@@ -153,7 +153,7 @@ func eventsOf(records []record.Record, began time.Time, nameOf func(uid string) 
 		switch {
 		case d.NoVictim == "HoldFire":
 			rule = d.NoVictim
-		case d.NoVictim == "Protected", len(d.Barred) > 0 && d.Barred[0].Went > 0 && d.Victim == nil && len(d.Limits) == 0:
+		case len(d.Barred) > 0 && d.NoVictim != engine.Measuring && d.Victim == nil && len(d.Limits) == 0:
 			rule = cmp.Or(d.NoVictim, "BreakStorms")
 		}
 		if rule != "" && rule != held {
