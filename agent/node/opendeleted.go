@@ -59,6 +59,8 @@ type openFiles struct {
 	grew bool
 	// urgent says that a disk is near its line: a change then needs no time to settle.
 	urgent bool
+	// found is what the last search found on each device, including files that several pods hold.
+	found map[fsstats.Device]int64
 	// took is how long the last search took.
 	took time.Duration
 	// least is the change that counts; 0 stands for openMinChange.
@@ -164,6 +166,23 @@ func (o *openFiles) search(ctx context.Context, w Workloads, counted map[orphan.
 	return report, err
 }
 
+// grownOn lists the devices on which a report has much more than the one before.
+func (o *openFiles) grownOn(report orphan.Report) (devices []fsstats.Device) {
+	before := o.found
+	o.found = map[fsstats.Device]int64{}
+	for _, sums := range []map[orphan.Place]orphan.Sum{report.Sums, report.Shared} {
+		for place, sum := range sums {
+			o.found[place.Device] += sum.Bytes
+		}
+	}
+	for device, bytes := range o.found {
+		if before != nil && bytes-before[device] >= cmp.Or(o.least, openMinChange) {
+			devices = append(devices, device)
+		}
+	}
+	return devices
+}
+
 // bytesIn is the sum of a report.
 func bytesIn(report orphan.Report) (bytes int64) {
 	for _, sum := range report.Sums {
@@ -264,6 +283,10 @@ func (o *Observer) searchOpen(ctx context.Context) {
 		}})
 	}
 	o.index.PutAll(figures)
+	// Deleting an open file frees nothing, so the index has no sign of it, and would go on counting it in its folder.
+	for _, device := range o.open.grownOn(report) {
+		o.index.Hurry(filesystems[device])
+	}
 	if err == nil && !report.Partial {
 		o.open.counted.Store(true)
 	}

@@ -188,6 +188,8 @@ func TestDeletedLogsThatPodsHold(t *testing.T) {
 		n.awaitReady(t, name)
 	}
 	n.await(t, "second", func(c charge) bool { return c.listed })
+	n.prints(t, `WHO    shop/web +250\.0Mi in its logs`, "status")
+	<-time.After(10 * time.Second) // until the disk is at rest, and no folder is due to be measured
 	must(t, os.Remove(log))
 	n.prints(t, `WHO    shop/s\w+ and other pods +250\.0Mi in deleted files`, "status")
 	if c := n.await(t, "shipper", func(c charge) bool { return len(c.suspects) > 0 && c.unattributed >= 250 }); c.others+n.chargeOf("second").others > 0 {
