@@ -54,13 +54,11 @@ type openFiles struct {
 	unattributed map[index.FS]int64
 	// moved is since when a gap differs from then.
 	moved time.Time
-	// grew says that the last search found much more than the one before: the files may have grown
-	// since, by less than openMinChange.
-	grew bool
+	// again asks for one more search without a sign. Either the last one found much more than the one before, and the
+	// files may have grown a little since, or it left a rise unexplained.
+	again bool
 	// urgent says that a disk is near its line: a change then needs no time to settle.
 	urgent bool
-	// found is what the last search found on each device, including files that several pods hold.
-	found map[fsstats.Device]int64
 	// took is how long the last search took.
 	took time.Duration
 	// least is the change that counts; 0 stands for openMinChange.
@@ -79,12 +77,20 @@ func (o *openFiles) watch(l fsstats.Layout) {
 	}
 }
 
+// counts says whether a change of so many bytes is large enough.
+func (o *openFiles) counts(bytes int64) bool { return bytes >= cmp.Or(o.least, openMinChange) }
+
+// last is the report of the last search.
+func (o *openFiles) last() orphan.Report {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.report
+}
+
 // held lists the containers that hold such files and the filesystems of these, in the
 // order of container and filesystem.
 func (o *openFiles) held() (out []owners.OpenFile) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for place, sum := range o.report.Sums {
+	for place, sum := range o.last().Sums {
 		if sum.Bytes > 0 {
 			out = append(out, owners.OpenFile{Container: place.Holder, Device: place.Device.String()})
 		}
@@ -102,7 +108,7 @@ func (o *openFiles) due(now time.Time, unattributed map[index.FS]int64) bool {
 	}
 	moved := false
 	for fs, gap := range unattributed {
-		if d := gap - o.unattributed[fs]; max(d, -d) >= cmp.Or(o.least, openMinChange) {
+		if d := gap - o.unattributed[fs]; o.counts(max(d, -d)) {
 			moved = true
 		}
 	}
@@ -119,7 +125,17 @@ func (o *openFiles) due(now time.Time, unattributed map[index.FS]int64) bool {
 	if now.Sub(o.searched) < openEvery {
 		return false
 	}
-	return o.grew || moved && (o.urgent || now.Sub(o.moved) >= openSettle) || len(o.held()) > 0 && now.Sub(o.searched) >= openMaxAge
+	found := len(o.held()) > 0 || len(o.last().Shared) > 0
+	return o.again || moved && (o.urgent || now.Sub(o.moved) >= openSettle) || found && now.Sub(o.searched) >= openMaxAge
+}
+
+// settle notes what a search has left unattributed. A rise gets a second search: the first may have come before the file
+// was deleted, or before a survey had found its container.
+func (o *openFiles) settle(unattributed map[index.FS]int64) {
+	for fs, gap := range unattributed {
+		o.again = o.again || o.counts(gap-o.unattributed[fs])
+	}
+	o.unattributed = unattributed
 }
 
 // holdersOf lists the processes of the running containers, grouped by pod, and all others but this one.
@@ -161,32 +177,28 @@ func (o *openFiles) search(ctx context.Context, w Workloads, counted map[orphan.
 	o.searched, o.moved, o.took = time.Now(), time.Time{}, time.Since(report.Started)
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.grew = bytesIn(report)-bytesIn(o.report) >= cmp.Or(o.least, openMinChange)
-	o.report = report
+	o.again, o.report = len(o.grownOn(o.report, report)) > 0, report
 	return report, err
 }
 
-// grownOn lists the devices on which a report has much more than the one before.
-func (o *openFiles) grownOn(report orphan.Report) (devices []fsstats.Device) {
-	before := o.found
-	o.found = map[fsstats.Device]int64{}
-	for _, sums := range []map[orphan.Place]orphan.Sum{report.Sums, report.Shared} {
-		for place, sum := range sums {
-			o.found[place.Device] += sum.Bytes
-		}
-	}
-	for device, bytes := range o.found {
-		if before != nil && bytes-before[device] >= cmp.Or(o.least, openMinChange) {
+// grownOn lists the devices on which a report has much more than an earlier one.
+func (o *openFiles) grownOn(before, now orphan.Report) (devices []fsstats.Device) {
+	had := bytesIn(before)
+	for device, bytes := range bytesIn(now) {
+		if o.counts(bytes - had[device]) {
 			devices = append(devices, device)
 		}
 	}
 	return devices
 }
 
-// bytesIn is the sum of a report.
-func bytesIn(report orphan.Report) (bytes int64) {
-	for _, sum := range report.Sums {
-		bytes += sum.Bytes
+// bytesIn is what a report has on each device, including files that several pods hold.
+func bytesIn(report orphan.Report) map[fsstats.Device]int64 {
+	bytes := map[fsstats.Device]int64{}
+	for _, sums := range []map[orphan.Place]orphan.Sum{report.Sums, report.Shared} {
+		for place, sum := range sums {
+			bytes[place.Device] += sum.Bytes
+		}
 	}
 	return bytes
 }
@@ -260,7 +272,7 @@ func newestOf(known map[index.FS]fsstats.Filesystem) map[fsstats.Device]index.FS
 
 // searchOpen searches for them and passes the result to the index.
 func (o *Observer) searchOpen(ctx context.Context) {
-	s := o.surveyed.Load()
+	s, before := o.surveyed.Load(), o.open.last()
 	var counted map[orphan.Place]bool
 	if o.projects {
 		counted = s.counted(o.index.View())
@@ -284,12 +296,14 @@ func (o *Observer) searchOpen(ctx context.Context) {
 	}
 	o.index.PutAll(figures)
 	// Deleting an open file frees nothing, so the index has no sign of it, and would go on counting it in its folder.
-	for _, device := range o.open.grownOn(report) {
-		o.index.Hurry(filesystems[device])
+	if !before.Started.IsZero() {
+		for _, device := range o.open.grownOn(before, report) {
+			o.index.Hurry(filesystems[device])
+		}
 	}
 	if err == nil && !report.Partial {
 		o.open.counted.Store(true)
 	}
 	o.publish()
-	o.open.unattributed = unattributedOf(o.newest.Load())
+	o.open.settle(unattributedOf(o.State()))
 }

@@ -140,3 +140,19 @@ func TestNearTheLineOpenFilesNeedNoSign(t *testing.T) {
 		}
 	}
 }
+
+// A search comes before the survey that finds the file's container. After it no figure changes any more.
+func TestAnUnexplainedRiseIsSearchedForTwice(t *testing.T) {
+	t.Parallel()
+	b, risen := &openFiles{}, map[index.FS]int64{"fs": 8 << 30}
+	b.counted.Store(true)
+	for i, want := range []bool{true, false} {
+		if _, err := b.search(t.Context(), Workloads{}, nil); err != nil {
+			t.Fatal(err)
+		}
+		b.settle(risen)
+		if got := b.due(b.searched.Add(openEvery), risen); got != want {
+			t.Errorf("after search %d another is due: %v, want %v", i+1, got, want)
+		}
+	}
+}

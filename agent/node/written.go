@@ -184,5 +184,12 @@ func (t *tracker) searchOpen(ctx context.Context, s *State, disk writes.Disk) {
 			disk.AddOpenFiles(ctx, &t.files, t.o.Processes(p.Container.ID), p.Path, p.At)
 		}
 	}
+	before := t.deleted
 	t.deleted = deletedOn(ctx, disk, containers, ofHost)
+	place, _ := t.place(s)
+	for holder, files := range t.deleted {
+		if files.Bytes-before[holder].Bytes >= stepOf(place.Filesystem).bytes && !t.o.once.measuring() {
+			t.o.index.Hurry(t.fs) // it may still count them in their folders
+		}
+	}
 }
