@@ -178,6 +178,7 @@ func firstNames(names []string) []string {
 // searchOpen looks for the writers that no trace has seen, by their open files.
 func (t *tracker) searchOpen(ctx context.Context, s *State, disk writes.Disk) {
 	containers, ofHost := holdersOf(s.Workloads, t.o.Processes)
+	disk.Heard = t.listener.Heard()
 	disk.AddOpenFiles(ctx, &t.files, ofHost, "/", "/")
 	for _, p := range s.Host.HostPaths {
 		if p.Spot.Device == disk.Device {

@@ -1,6 +1,7 @@
 package writes
 
 import (
+	"fmt"
 	"os"
 	"syscall"
 	"testing"
@@ -53,5 +54,23 @@ func TestMappedFiles(t *testing.T) {
 	}
 	if d.AddOpenFiles(t.Context(), f, []int{os.Getpid()}, "/d", d.Root+"/d"); !f.known("/d", "written") || f.known("/d", "read") {
 		t.Errorf("found %v", blocksOf(t, f, d))
+	}
+}
+
+func TestWhenAnOpenFileCountsAsWritten(t *testing.T) {
+	t.Parallel()
+	d := folderAsDisk(t, "/log")
+	for _, tc := range []struct {
+		mode  int
+		heard []string
+		want  bool
+	}{{os.O_WRONLY, []string{b.Container}, false}, {os.O_WRONLY, nil, true}, {os.O_RDWR, []string{b.Container}, true}} {
+		file, err := os.OpenFile(d.Root+"/log", tc.mode, 0)
+		must(t, err)
+		d.Heard = tc.heard
+		if d.writingUntil(b, fmt.Sprint("/proc/self/fd/", file.Fd())).After(time.Now()) != tc.want {
+			t.Errorf("%+v: got the opposite", tc)
+		}
+		must(t, file.Close())
 	}
 }

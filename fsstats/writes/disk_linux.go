@@ -31,6 +31,8 @@ type Disk struct {
 	// NewAfter has for each container the time after which a file has to be made to count as its own new one: its
 	// creation, or a later moment up to which all its writes are known.
 	NewAfter map[string]time.Time
+	// Heard are the containers whose writes a [Listener] reports.
+	Heard []string
 }
 
 func (d Disk) owned(path string) bool {

@@ -33,6 +33,8 @@ type listened struct {
 	group int
 	// keep is until when it stays open without being among the mounts.
 	keep time.Time
+	// partial says that one of the mounts could not be listened to.
+	partial bool
 }
 
 // listen opens a group for those of some mounts that are a container's.
@@ -42,15 +44,20 @@ func listen(container string, mounts []Mount) (l listened, err error) {
 		l.group, err = newGroup()
 	}
 	for _, m := range mounts {
-		if err != nil || m.Container != container {
-			continue
-		}
-		if dir, err := m.open(); err == nil {
-			_ = unix.FanotifyMark(l.group, unix.FAN_MARK_ADD|unix.FAN_MARK_MOUNT, unix.FAN_MODIFY, dir, ".") //nolint:errcheck // a trace reports it
-			_ = unix.Close(dir)                                                                              //nolint:errcheck // opened with O_PATH
+		if err == nil && m.Container == container && l.mark(m) != nil {
+			l.partial = true
 		}
 	}
 	return l, err
+}
+
+func (l listened) mark(m Mount) error {
+	dir, err := m.open()
+	if err != nil {
+		return err
+	}
+	defer unix.Close(dir) //nolint:errcheck // opened with O_PATH
+	return unix.FanotifyMark(l.group, unix.FAN_MARK_ADD|unix.FAN_MARK_MOUNT, unix.FAN_MODIFY, dir, ".")
 }
 
 func (l listened) close() {
@@ -134,6 +141,11 @@ func (l *Listener) read(d Disk, f *Files) {
 
 // Containers are those that it listens to.
 func (l *Listener) Containers() []string { return slices.Sorted(maps.Keys(l.groups)) }
+
+// Heard are those of them of which it listens to every mount.
+func (l *Listener) Heard() []string {
+	return slices.DeleteFunc(l.Containers(), func(c string) bool { return l.groups[c].partial })
+}
 
 // Close ends all listening.
 func (l *Listener) Close() {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -49,9 +50,18 @@ func (d Disk) addLinked(ctx context.Context, f *Files, pid int, links, hostFolde
 			continue
 		}
 		if ws := f.writersOf(filepath.Dir(path), filepath.Base(path)); (!ws.known() || ws.inContainers()) && d.writable(folder+name, path) {
-			f.add(d, path, writer(), time.Now().Add(openFor))
+			f.add(d, path, writer(), d.writingUntil(writer(), folder+name))
 		}
 	}
+}
+
+// writingUntil is until when an open file counts as being written. Being open stands in only for writes that would go
+// unreported, such as those through a mapping, and a file that is not open for reading too can't be mapped.
+func (d Disk) writingUntil(w Writer, descriptor string) time.Time {
+	if link, err := os.Lstat(descriptor); err == nil && link.Mode()&0o400 == 0 && slices.Contains(d.Heard, w.Container) {
+		return time.Time{}
+	}
+	return time.Now().Add(openFor)
 }
 
 // writable says whether a descriptor is open for writing to the large file that the host has at a
