@@ -23,6 +23,8 @@ type observation struct {
 	filesystems map[index.FS]fsstats.Filesystem
 	// files returns the figure of a part's files, as the kubelet counts them.
 	files func(index.Key) (index.Figure, bool)
+	// openOn is the device of each part for deleted files, by its name.
+	openOn map[string]fsstats.Device
 	// written is what the trackers have found, pulls are those in progress.
 	written Ledger
 	pulls   []*pull

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/proxy/unixsock"
 )
 
 // filesystems asks the kernel; fsstats.Prober implements it.
@@ -51,7 +52,7 @@ func fsOf(f fsstats.Filesystem) index.FS { return index.FS(f.ID()) }
 func (d *disks) space(path string) (index.Space, error) {
 	f, err := d.FilesystemOf(path)
 	if err != nil {
-		return index.Space{}, err
+		return index.Space{}, unixsock.Shortage(err)
 	}
 	s := index.Space{FS: fsOf(f), UsedBytes: signed(f.UsedBytes), At: f.MeasuredAt}
 	if used, ok := f.InodesUsed(); ok {

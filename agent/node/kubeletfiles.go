@@ -15,6 +15,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/fsstats/walk"
+	"github.com/cleave-cri/cleave/proxy/unixsock"
 )
 
 // kubeletFiles caches the usage of single files as the kubelet counts them: those
@@ -42,16 +43,16 @@ func (s *kubeletFiles) forget(there func(index.Key) bool) {
 	maps.DeleteFunc(s.figures, func(key index.Key, _ index.Figure) bool { return !there(key) })
 }
 
-// Measure is the index's MeasureFunc.
+// Measure is the index's MeasureFunc. The index keeps only the text of an error, so advice is added here.
 func (s *kubeletFiles) Measure(ctx context.Context, what index.Subject) (index.Figure, error) {
 	f, err := s.measure(ctx, what)
 	if err != nil || what.Key.Kind != owners.Pod {
-		return f, err
+		return f, unixsock.Shortage(err)
 	}
 	if f.Memory != nil && isContainerLogs(what.Key.Part) {
 		f.Memory = &logMemory{Memory: f.Memory, files: s, what: what}
 	}
-	return f, s.count(what, f)
+	return f, unixsock.Shortage(s.count(what, f))
 }
 
 func isContainerLogs(part string) bool { return strings.HasPrefix(part, owners.ContainerLogs("")) }

@@ -2,7 +2,6 @@ package node
 
 import (
 	"cmp"
-	"fmt"
 	"math"
 	"slices"
 	"time"
@@ -209,8 +208,7 @@ func newLedger(o observation, images, containers index.FS) Ledger {
 			}
 			e.Device, e.Class, e.Name = o.filesystems[e.FS].Device, known.classOf(e.Key), known.nameOf(e.Key, o.survey.host)
 			if e.Class == ClassOpen && !e.Located { // on a disk without a role, such as that of a hostPath
-				e.FS, e.Device = "", fsstats.Device{}
-				_, _ = fmt.Sscanf(p.Name, owners.OpenDeletedOn("%d:%d"), &e.Device.Major, &e.Device.Minor) //nolint:errcheck // then it is on no known disk
+				e.FS, e.Device = "", o.openOn[p.Name]
 			}
 			if e.Class == ClassLocal {
 				e.workload = known.authors[who.UID].workload

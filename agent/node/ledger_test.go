@@ -39,6 +39,7 @@ func TestGroupingsAgree(t *testing.T) {
 		}},
 		layout:      fsstats.Layout{Places: []fsstats.Place{{Role: fsstats.NodeFS, Filesystem: rest}, {Role: fsstats.ImageFS, Filesystem: images}, {Role: fsstats.ContainerFS, Filesystem: images}}},
 		filesystems: map[index.FS]fsstats.Filesystem{fsOf(images): images, fsOf(rest): rest},
+		openOn:      map[string]fsstats.Device{owners.OpenDeletedOn("9:0"): {Major: 9}},
 		files:       func(index.Key) (index.Figure, bool) { return index.Figure{}, false },
 	})
 	s.Listed = true

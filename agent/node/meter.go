@@ -3,9 +3,7 @@ package node
 import (
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/node/owners"
@@ -81,14 +79,14 @@ func (m *meter) Processes(container string) []int { return m.writers.processesOf
 // problem.
 func problemsOf(v *index.View, now time.Time) (problems []error) {
 	if v.Problem != "" {
-		problems = append(problems, indexError(v.Problem))
+		problems = append(problems, errors.New(v.Problem))
 	}
 	for _, owner := range v.Owners {
 		for _, p := range owner.Parts {
 			switch {
 			case p.Gone:
 			case p.Problem != "":
-				problems = append(problems, fmt.Errorf("measure %s: %w", p.Path, indexError(p.Problem)))
+				problems = append(problems, fmt.Errorf("measure %s: %s", p.Path, p.Problem))
 			case !p.Measuring.IsZero() && now.Sub(p.Measuring) > passSlow:
 				problems = append(problems, fmt.Errorf("the measurement of %s that began %s has not ended: it is very large, or its filesystem does not answer",
 					p.Path, p.Measuring.UTC().Format("2006-01-02 15:04:05Z")))
@@ -96,15 +94,4 @@ func problemsOf(v *index.View, now time.Time) (problems []error) {
 		}
 	}
 	return problems
-}
-
-// indexError is the error of a problem that an index reports as text. A lack of file
-// descriptors stays recognizable.
-func indexError(problem string) error {
-	for _, lack := range []error{syscall.EMFILE, syscall.ENFILE} {
-		if what, ok := strings.CutSuffix(problem, lack.Error()); ok {
-			return fmt.Errorf("%s%w", what, lack)
-		}
-	}
-	return errors.New(problem)
 }

@@ -311,7 +311,7 @@ func (o *Observer) assembleSafely(old *State) (p *State, err error) {
 	if o.once.measuring() {
 		v = o.once.walks.soFar(v)
 	}
-	in := observation{survey: s, view: v, files: o.files.of, filesystems: o.known(s), written: o.trackers.entries(), pulls: o.pulls.now()}
+	in := observation{survey: s, view: v, files: o.files.of, filesystems: o.known(s), openOn: o.open.devices(), written: o.trackers.entries(), pulls: o.pulls.now()}
 	in.layout, in.stuck = o.layoutOf(s)
 	in.layout, in.stuck = s.host.withFurther(o.surveyor.noted(in.layout), in.filesystems), append(in.stuck, s.host.stuck...)
 	problems := append(slices.Clone(s.problems), problemsOf(v, time.Now())...)

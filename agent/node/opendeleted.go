@@ -87,17 +87,22 @@ func (o *openFiles) last() orphan.Report {
 	return o.report
 }
 
-// held lists the containers that hold such files and the filesystems of these, in the
-// order of container and filesystem.
+// held lists the containers that hold such files and the filesystems of these, in no order.
 func (o *openFiles) held() (out []owners.OpenFile) {
 	for place, sum := range o.last().Sums {
 		if sum.Bytes > 0 {
 			out = append(out, owners.OpenFile{Container: place.Holder, Device: place.Device.String()})
 		}
 	}
-	slices.SortFunc(out, func(x, y owners.OpenFile) int {
-		return cmp.Or(cmp.Compare(x.Container, y.Container), cmp.Compare(x.Device, y.Device))
-	})
+	return out
+}
+
+// devices maps the names of their parts in the index to these filesystems.
+func (o *openFiles) devices() map[string]fsstats.Device {
+	out := map[string]fsstats.Device{}
+	for place := range o.last().Sums {
+		out[owners.OpenDeletedOn(place.Device.String())] = place.Device
+	}
 	return out
 }
 
