@@ -83,14 +83,7 @@ type Account struct {
 	Oldest *time.Time `json:"oldest,omitempty"`
 }
 
-// unattributed is what the account's owners leave of a filesystem's usage, which may be newer.
-func (a Account) unattributed(f fsstats.Filesystem) amount {
-	rest := amount{bytes: signed(f.UsedBytes) - signed(a.OwnedBytes)}
-	if inodes, ok := f.InodesUsed(); ok {
-		rest.inodes = signed(inodes) - signed(a.OwnedInodes)
-	}
-	return rest
-}
+func (a Account) owned() amount { return amount{signed(a.OwnedBytes), signed(a.OwnedInodes)} }
 
 // KnownUsage is a folder or a file.
 type KnownUsage struct {

@@ -46,9 +46,8 @@ func (o observation) wholeVolumes(known *lookups) (out Ledger) {
 			continue
 		}
 		f := o.layout.Places[i].Filesystem
-		inodes, _ := f.InodesUsed()
 		part := &index.PartView{Name: owners.Files, FS: fsOf(f), Unmoved: f.MeasuredAt, Figure: &index.Figure{
-			Bytes: signed(f.UsedBytes), Inodes: signed(inodes), Started: f.MeasuredAt, Finished: f.MeasuredAt, How: "statfs",
+			Bytes: signed(f.UsedBytes), Inodes: usedOf(f).inodes, Started: f.MeasuredAt, Finished: f.MeasuredAt, How: "statfs",
 		}}
 		out = append(out, Entry{
 			Key: index.Key{Kind: owners.WholeVolume, ID: v.path, Part: part.Name}, Part: part, FS: part.FS, Device: f.Device, Located: true,

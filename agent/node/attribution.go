@@ -18,7 +18,7 @@ type lookups struct {
 	layers map[index.Key]*surveyed
 	// pods are the pods of containers, sandboxes and folders: by the ID of each, and by UID.
 	pods map[string]*Owner
-	// filesystems are those of the layers, as last seen.
+	// filesystems are those of the layers and the further ones, as last seen.
 	filesystems map[index.FS]fsstats.Filesystem
 	// ended are the containers and pods that have ended, by ID and UID.
 	ended map[string]bool
@@ -84,10 +84,11 @@ func (s *survey) lookUp() *lookups {
 		l := &s.layers[i]
 		out.layers[l.key] = l
 		if l.filesystem != nil {
-			if fs := fsOf(*l.filesystem); out.filesystems[fs].MeasuredAt.Before(l.filesystem.MeasuredAt) {
-				out.filesystems[fs] = *l.filesystem
-			}
+			keepNewer(out.filesystems, *l.filesystem)
 		}
+	}
+	for _, p := range s.host.further {
+		keepNewer(out.filesystems, p.Filesystem)
 	}
 	return out
 }

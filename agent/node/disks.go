@@ -79,7 +79,7 @@ func (d *disks) noted(f fsstats.Filesystem) (_ fsstats.Filesystem, ok bool) {
 
 // refresh has all roles measured now. It does not wait for one that is slow.
 func (d *disks) refresh(ctx context.Context) {
-	if d.layouts != nil && d.watched.Load() {
+	if d.watched.Load() {
 		d.layouts.Refresh(ctx)
 	}
 }
@@ -96,7 +96,7 @@ func (d *disks) FilesystemOf(path string) (fsstats.Filesystem, error) {
 // layoutOf is the newest known place of each of a survey's roles, and the roles
 // that do not answer.
 func (d *disks) layoutOf(s *survey) (good fsstats.Layout, stuck []fsstats.Standing) {
-	if d.layouts == nil || !d.watched.Load() {
+	if !d.watched.Load() {
 		return s.layout, nil
 	}
 	v := d.layouts.View()
@@ -123,15 +123,15 @@ func (d *disks) known(s *survey) map[index.FS]fsstats.Filesystem {
 	for _, p := range s.layout.Places {
 		out[fsOf(p.Filesystem)] = p.Filesystem
 	}
-	for _, p := range s.host.further {
-		if fs := fsOf(p.Filesystem); out[fs].MeasuredAt.Before(p.Filesystem.MeasuredAt) {
-			out[fs] = p.Filesystem
-		}
-	}
-	for fs, f := range s.lookUp().filesystems {
-		if out[fs].MeasuredAt.Before(f.MeasuredAt) {
-			out[fs] = f
-		}
+	for _, f := range s.lookUp().filesystems {
+		keepNewer(out, f)
 	}
 	return out
+}
+
+// keepNewer adds a filesystem's figures unless newer ones are known.
+func keepNewer(known map[index.FS]fsstats.Filesystem, f fsstats.Filesystem) {
+	if fs := fsOf(f); known[fs].MeasuredAt.Before(f.MeasuredAt) {
+		known[fs] = f
+	}
 }

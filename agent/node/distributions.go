@@ -133,8 +133,7 @@ func runFolder(socket string) string {
 func foldersOfProcesses(ctx context.Context, socket string) (out runtimeFolders) {
 	if out.pid = unixsock.Listener(ctx, socket); out.pid > 0 {
 		fds := "/proc/" + strconv.Itoa(out.pid) + "/fd/"
-		names, _ := namesIn(fds, mostFolders) //nolint:errcheck // then the shims may tell
-		for _, name := range names {
+		for _, name := range namesIn(fds, mostFolders) {
 			if file, err := os.Readlink(fds + name); err == nil && strings.HasSuffix(file, "/"+ondisk.Database) {
 				out.root = strings.TrimSuffix(file, "/"+ondisk.Database)
 				break

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/node/owners"
-	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
 )
@@ -216,9 +215,7 @@ func (o *Observer) Fresh(ctx context.Context, within time.Duration) *State {
 		return s
 	}
 	o.refresh(ctx)
-	answered := make(chan struct{})
-	go func() { asking.Wait(); close(answered) }() // each question has a time limit
-	wait.For(ctx, within, answered)
+	awaitAll(ctx, &asking, within)
 	o.publish()
 	return o.State()
 }

@@ -33,7 +33,7 @@ func newHurry() *hurry {
 
 // check compares a filesystem's present figures with a state. It does not block.
 func (h *hurry) check(s *State, f fsstats.Filesystem) {
-	fs, near, now := fsOf(f), s.nearLine(f), s.Accounts[f.Device].unattributed(f)
+	fs, near, now := fsOf(f), s.nearLine(f), usedBeyond(f, s.Accounts[f.Device].owned())
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	switch least, was := h.least[fs]; {

@@ -193,7 +193,7 @@ func (l Live) input(s *State) (in engine.Input, err error) {
 		place, _ := s.Layout.Get(RoleOf(f.bytes))
 		here := func(e *Entry) bool { return e.Device == place.Filesystem.Device }
 		account, there := s.Accounts[place.Filesystem.Device], beyond.where(here)
-		owned := amount{signed(account.OwnedBytes), signed(account.OwnedInodes)}.minus(there.total().amount()).plus(added.where(here).total().amount())
+		owned := account.owned().minus(there.total().amount()).plus(added.where(here).total().amount())
 		who := suspects(there.where(func(e *Entry) bool { return e.Owner.UID == "" }))
 		in.Unattributed = append(in.Unattributed, engine.Unattributed{Signal: f.bytes, Bytes: unattributed(*f.now.UsedBytes, owned.bytes), Who: who})
 		if f.now.InodesUsed != nil {

@@ -58,11 +58,8 @@ func newMeter(cfg config.Config, parts sources, d *disks, changed func()) (_ *me
 
 // written is the index's hint whether an owner has written.
 func (m *meter) written(kind index.Kind, id string) (counter uint64, ok bool) {
-	switch kind {
-	case owners.Unpacking, owners.Content:
+	if kind == owners.Unpacking || kind == owners.Content {
 		return m.pulls.written()
-	case owners.Volume:
-		return m.writers.ofVolume(id)
 	}
 	return m.writers.written(kind, id)
 }

@@ -109,9 +109,10 @@ type sources struct {
 
 // sourcesAt are the sources of the node whose runtime is at conn.
 func sourcesAt(cfg config.Config, conn *grpc.ClientConn, store *snapshot.Follower, k *Kubernetes, prober *fsstats.Prober) sources {
+	runtime := containerd{conn, cfg.Runtime.Namespace}
 	return sources{
 		store: store, follow: store.Run, filesystems: prober, kubernetes: k, mountpoints: Mountpoints(conn),
-		workloads: askWorkloads(conn), pid: askPID(conn, cfg.Runtime.Namespace), runtime: containerd{conn, cfg.Runtime.Namespace},
+		workloads: runtime.workloads, pid: runtime.pid, runtime: runtime,
 		usages: splitUsages(cfg), measure: index.Walk,
 	}
 }

@@ -165,17 +165,17 @@ func (o *Once) measure(ctx context.Context) {
 		second.Go(func() { l.lookTwice(ctx, before, first.Done); keep(l.rates()) })
 	}
 	o.awaitWalks(ctx, false)
-	awaitAll(ctx, &first)
+	awaitAll(ctx, &first, stalledAfter)
 	o.publish()
 	close(o.measuredOnce)
 	o.awaitWalks(ctx, true)
 	wait.For(ctx, lookGap-time.Since(o.surveyed.Load().began), nil)
-	if awaitAll(ctx, &second) {
+	if awaitAll(ctx, &second, stalledAfter) {
 		s := o.Now()
 		for _, l := range all {
 			second.Go(func() { l.followUp(ctx, s); keep(l.rates()) })
 		}
-		awaitAll(ctx, &second)
+		awaitAll(ctx, &second, stalledAfter)
 	}
 	o.remeasureDisks()
 	o.walks.ended.Store(true)
@@ -186,9 +186,9 @@ func (o *Once) measure(ctx context.Context) {
 	o.publish()
 }
 
-// awaitAll waits for a group unless that hangs, and says whether it has ended.
-func awaitAll(ctx context.Context, group *sync.WaitGroup) bool {
-	ctx, cancel := context.WithTimeout(ctx, stalledAfter)
+// awaitAll waits for a group for a limited time, and says whether it has ended.
+func awaitAll(ctx context.Context, group *sync.WaitGroup, within time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, within)
 	defer cancel()
 	ended := make(chan struct{})
 	go func() { group.Wait(); close(ended) }() // ends with the process at the latest

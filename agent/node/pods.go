@@ -117,7 +117,7 @@ func (l Ledger) pods(w Workloads, files func(index.Key) (index.Figure, bool)) (o
 	for _, c := range w.Containers {
 		containers[c.SandboxID] = append(containers[c.SandboxID], c)
 	}
-	sandboxes, pods := w.current(), map[string]PodEntries{} // a pod may have several sandboxes
+	sandboxes, current, pods := w.current(), map[string]bool{}, map[string]PodEntries{} // a pod may have several sandboxes
 	for _, s := range sandboxes {
 		folders := l.of(owners.Pod, s.UID)
 		filesIn := func(part string) Ledger {
@@ -146,11 +146,7 @@ func (l Ledger) pods(w Workloads, files func(index.Key) (index.Figure, bool)) (o
 				OpenDeleted:  own.where(func(e *Entry) bool { return e.Class == ClassOpen }),
 			})
 		}
-		pods[s.UID] = pod
-	}
-	current := make(map[string]bool, len(sandboxes))
-	for _, s := range sandboxes {
-		current[s.ID] = true
+		pods[s.UID], current[s.ID] = pod, true
 	}
 	for _, s := range w.Sandboxes { // what is left in older sandboxes is held, but not counted
 		if pod, ok := pods[s.UID]; ok && !current[s.ID] {

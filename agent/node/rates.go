@@ -26,7 +26,7 @@ func (r Rate) plus(more Rate) Rate {
 	return Rate{r.Bytes + more.Bytes, r.Inodes + more.Inodes, r.preallocated + more.preallocated}
 }
 
-// sighting is what a holder had at a look.
+// sighting is what a holder or a filesystem had at one time.
 type sighting struct {
 	amount
 	preallocated int64
@@ -43,10 +43,7 @@ func rateBetween(then, now fsstats.Filesystem) Rate {
 	if !now.MeasuredAt.After(then.MeasuredAt) {
 		return Rate{}
 	}
-	seen := func(f fsstats.Filesystem) sighting {
-		return sighting{amount: unindexed(f, Account{}), at: f.MeasuredAt}
-	}
-	return seen(now).since(seen(then))
+	return sighting{amount: usedOf(now), at: now.MeasuredAt}.since(sighting{amount: usedOf(then), at: then.MeasuredAt})
 }
 
 // withWalked adds to the rates of writers those of the owners of folders, and those of the filesystems between two states.

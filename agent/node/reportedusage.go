@@ -41,13 +41,8 @@ type reportedUsage struct {
 	// again: answering may take no more than a twentieth of the time.
 	nextSplitPoll time.Time
 	figures       map[layerID]index.Figure
-	spaces        map[fsstats.Device]reportedSpace
-}
-
-// reportedSpace is the usage of a filesystem, and when it was last seen to change.
-type reportedSpace struct {
-	bytes, inodes uint64
-	moved         time.Time
+	// spaces are the usage of each filesystem when it was last seen to change.
+	spaces map[fsstats.Device]sighting
 }
 
 // reportedMaxAge is the age at which a figure is requested again even without a sign of a change.
@@ -59,7 +54,7 @@ type usagesFunc func(ctx context.Context) (map[string]index.Figure, error)
 func newReportedUsage(store store, usages usagesFunc, maxAge, period time.Duration, x *index.Index, tell func()) *reportedUsage {
 	return &reportedUsage{
 		store: store, usages: usages, maxAge: maxAge, period: period, index: x, tell: tell, kicks: make(chan struct{}, 1),
-		figures: map[layerID]index.Figure{}, spaces: map[fsstats.Device]reportedSpace{},
+		figures: map[layerID]index.Figure{}, spaces: map[fsstats.Device]sighting{},
 	}
 }
 
@@ -262,13 +257,10 @@ func (r *reportedUsage) due(l *surveyed, f index.Figure) bool {
 
 // movedAt is when the usage of a filesystem was last seen to change.
 func (r *reportedUsage) movedAt(f fsstats.Filesystem) time.Time {
-	inodes, _ := f.InodesUsed()
-	s, known := r.spaces[f.Device]
-	if !known || s.bytes != f.UsedBytes || s.inodes != inodes {
-		s = reportedSpace{f.UsedBytes, inodes, f.MeasuredAt}
-		r.spaces[f.Device] = s
+	if last, known := r.spaces[f.Device]; !known || last.amount != usedOf(f) {
+		r.spaces[f.Device] = sighting{amount: usedOf(f), at: f.MeasuredAt}
 	}
-	return s.moved
+	return r.spaces[f.Device].at
 }
 
 // ask takes containerd's figure, which may have been measured up to maxAge ago. For a layer

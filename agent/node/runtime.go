@@ -48,53 +48,49 @@ type workloadsFunc func(ctx context.Context) (Workloads, error)
 // PID in this process's namespace; ok is false if it has none.
 type pidFunc func(ctx context.Context, id string) (pid int, ok bool)
 
-// askWorkloads uses the CRI, not through the proxy.
-func askWorkloads(conn grpc.ClientConnInterface) workloadsFunc {
-	return func(ctx context.Context) (Workloads, error) {
-		ctx, cancel := context.WithTimeout(ctx, askTimeout)
-		defer cancel()
-		client := runtimeapi.NewRuntimeServiceClient(conn)
-		sandboxes, err := client.ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{})
-		if err != nil {
-			return Workloads{}, fmt.Errorf("ask the runtime for its pods: %w", err)
-		}
-		containers, err := client.ListContainers(ctx, &runtimeapi.ListContainersRequest{})
-		if err != nil {
-			return Workloads{}, fmt.Errorf("ask the runtime for its containers: %w", err)
-		}
-		var w Workloads
-		for _, s := range sandboxes.GetItems() {
-			m := s.GetMetadata()
-			w.Sandboxes = append(w.Sandboxes, Sandbox{
-				ID: s.GetId(), Namespace: m.GetNamespace(), Name: m.GetName(), UID: m.GetUid(),
-				Ready: s.GetState() == runtimeapi.PodSandboxState_SANDBOX_READY, CreatedAt: time.Unix(0, s.GetCreatedAt()),
-				Static: Static(s.GetAnnotations()), Job: s.GetLabels()["batch.kubernetes.io/job-name"],
-			})
-		}
-		for _, c := range containers.GetContainers() {
-			w.Containers = append(w.Containers, Container{
-				ID: c.GetId(), Name: c.GetMetadata().GetName(), SandboxID: c.GetPodSandboxId(),
-				Running: c.GetState() == runtimeapi.ContainerState_CONTAINER_RUNNING, CreatedAt: time.Unix(0, c.GetCreatedAt()),
-				ImageID: cmp.Or(c.GetImageId(), c.GetImageRef()),
-			})
-		}
-		return w, nil
+// workloads uses the CRI, not through the proxy.
+func (c containerd) workloads(ctx context.Context) (Workloads, error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	client := runtimeapi.NewRuntimeServiceClient(c.conn)
+	sandboxes, err := client.ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{})
+	if err != nil {
+		return Workloads{}, fmt.Errorf("ask the runtime for its pods: %w", err)
 	}
+	containers, err := client.ListContainers(ctx, &runtimeapi.ListContainersRequest{})
+	if err != nil {
+		return Workloads{}, fmt.Errorf("ask the runtime for its containers: %w", err)
+	}
+	var w Workloads
+	for _, s := range sandboxes.GetItems() {
+		m := s.GetMetadata()
+		w.Sandboxes = append(w.Sandboxes, Sandbox{
+			ID: s.GetId(), Namespace: m.GetNamespace(), Name: m.GetName(), UID: m.GetUid(),
+			Ready: s.GetState() == runtimeapi.PodSandboxState_SANDBOX_READY, CreatedAt: time.Unix(0, s.GetCreatedAt()),
+			Static: Static(s.GetAnnotations()), Job: s.GetLabels()["batch.kubernetes.io/job-name"],
+		})
+	}
+	for _, c := range containers.GetContainers() {
+		w.Containers = append(w.Containers, Container{
+			ID: c.GetId(), Name: c.GetMetadata().GetName(), SandboxID: c.GetPodSandboxId(),
+			Running: c.GetState() == runtimeapi.ContainerState_CONTAINER_RUNNING, CreatedAt: time.Unix(0, c.GetCreatedAt()),
+			ImageID: cmp.Or(c.GetImageId(), c.GetImageRef()),
+		})
+	}
+	return w, nil
 }
 
-// askPID asks containerd for a container's task.
-func askPID(conn grpc.ClientConnInterface, namespace string) pidFunc {
-	return func(ctx context.Context, id string) (pid int, ok bool) {
-		ctx, cancel := context.WithTimeout(ctx, askTimeout)
-		defer cancel()
-		ctx = metadata.AppendToOutgoingContext(ctx, "containerd-namespace", namespace)
-		answer, err := tasksapi.NewTasksClient(conn).Get(ctx, &tasksapi.GetRequest{ContainerID: id})
-		if err != nil {
-			return 0, false // it has ended, or has not started
-		}
-		pid = int(answer.GetProcess().GetPid())
-		return pid, pid > 0
+// pid asks for a container's task.
+func (c containerd) pid(ctx context.Context, id string) (pid int, ok bool) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	ctx = metadata.AppendToOutgoingContext(ctx, "containerd-namespace", c.namespace)
+	answer, err := tasksapi.NewTasksClient(c.conn).Get(ctx, &tasksapi.GetRequest{ContainerID: id})
+	if err != nil {
+		return 0, false // it has ended, or has not started
 	}
+	pid = int(answer.GetProcess().GetPid())
+	return pid, pid > 0
 }
 
 // firstProcesses remembers the first process of each running container.

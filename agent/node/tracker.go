@@ -60,6 +60,20 @@ func (a amount) exceeds(b, step amount) bool {
 
 func (a amount) differs(b, step amount) bool { return a.exceeds(b, step) || b.exceeds(a, step) }
 
+// usedOf is what is used of a filesystem, with no inodes where the kernel counts none.
+func usedOf(f fsstats.Filesystem) amount {
+	inodes, _ := f.InodesUsed()
+	return amount{signed(f.UsedBytes), signed(inodes)}
+}
+
+// usedBeyond is what some owners leave of that.
+func usedBeyond(f fsstats.Filesystem, owned amount) amount {
+	if _, counted := f.InodesUsed(); !counted {
+		owned.inodes = 0
+	}
+	return usedOf(f).minus(owned)
+}
+
 // stepOf is the least change of a filesystem that counts: a two-hundredth of it, up to a limit.
 func stepOf(f fsstats.Filesystem) amount {
 	step := amount{max(min(signed(f.CapacityBytes/200), 16<<20), 64<<10), 2000}
@@ -71,17 +85,13 @@ func stepOf(f fsstats.Filesystem) amount {
 
 // unindexed is what is used of a filesystem outside of the index's folders.
 func unindexed(f fsstats.Filesystem, a Account) amount {
-	inodes, limited := f.InodesUsed()
-	rest := amount{signed(f.UsedBytes), signed(inodes)}
+	var indexed amount
 	for _, c := range a.Classes {
 		if c.Class != ClassHostPath && c.Class != ClassHost && c.Class != ClassHostOpen {
-			rest = rest.minus(amount{signed(c.Bytes), signed(c.Inodes)})
+			indexed = indexed.plus(amount{signed(c.Bytes), signed(c.Inodes)})
 		}
 	}
-	if !limited {
-		rest.inodes = 0
-	}
-	return rest
+	return usedBeyond(f, indexed)
 }
 
 // trackers has a tracker for each filesystem, so that one that hangs delays no other.

@@ -45,7 +45,7 @@ func (l *looks) look(ctx context.Context, s *State) {
 	l.refresh(ctx, s, s.Host.Disk(l.began.Filesystem.Device))
 	clear(l.last)
 	for id, has := range Group(*l.entries.Load(), func(e *Entry) (HolderID, bool) { return e.holder(), true }) {
-		l.last[id] = sighting{amount{signed(has.Bytes), signed(has.Inodes)}, l.preallocated[id.who], at}
+		l.last[id] = sighting{has.amount(), l.preallocated[id.who], at}
 		if _, known := l.first[id]; !known {
 			l.first[id] = l.last[id]
 		}

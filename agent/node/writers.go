@@ -2,9 +2,6 @@ package node
 
 import (
 	"bytes"
-	"errors"
-	"hash/fnv"
-	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -137,26 +134,27 @@ func (w *writers) find(pid int) (group, bool) {
 	return g, true
 }
 
-// written is the index's hint whether a container, or any container of a pod, has
-// written.
+// written is the index's hint whether a container has written, or any container of a pod, or of the pods that have a
+// local volume mounted.
 func (w *writers) written(kind index.Kind, id string) (counter uint64, ok bool) {
+	var containers []string
+	w.mu.Lock()
 	switch kind {
 	case owners.Container, owners.Sandbox:
-		return w.hint(id)
+		containers = []string{id}
 	case owners.Pod:
-	default:
-		return 0, false
+		containers = w.pods[id]
+	case owners.Volume:
+		for _, pod := range w.volumes[id] {
+			containers = append(containers, w.pods[pod.UID]...)
+		}
 	}
-	w.mu.Lock()
-	containers := w.pods[id]
 	w.mu.Unlock()
-	sum := fnv.New64a()
 	for _, c := range containers {
 		n, known := w.hint(c)
-		ok = ok || known
-		sum.Write(strconv.AppendUint([]byte{' '}, n, 16))
+		counter, ok = counter+n, ok || known
 	}
-	return sum.Sum64(), ok
+	return counter, ok
 }
 
 // setVolumes sets the local volumes.
@@ -168,18 +166,6 @@ func (w *writers) setVolumes(list []*volume) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.volumes = volumes
-}
-
-// ofVolume is the hint whether a pod that has a local volume mounted has written.
-func (w *writers) ofVolume(path string) (counter uint64, ok bool) {
-	w.mu.Lock()
-	pods := w.volumes[path]
-	w.mu.Unlock()
-	for _, pod := range pods {
-		n, known := w.written(owners.Pod, pod.UID)
-		counter, ok = counter+n, ok || known
-	}
-	return counter, ok
 }
 
 // hint changes when a container may have written something. The kernel counts bytes only when they
@@ -209,7 +195,7 @@ func (w *writers) counted(id string) (counter uint64, ok bool) {
 	case g.unified:
 		counter, ok = hint.OfCgroup(g.folder)
 	default:
-		counter, ok = hint.OfProcesses(w.processes(g))
+		counter, ok = hint.OfProcesses(w.processesOf(id))
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -240,10 +226,7 @@ func (w *writers) writing(kind index.Kind, id string) (paths []string) {
 	left := maxWriting
 	for _, pid := range w.processesOf(id) {
 		folder := filepath.Join(w.procs, strconv.Itoa(pid))
-		names, err := namesIn(filepath.Join(folder, "fd"), left)
-		if err != nil {
-			continue // it has ended
-		}
+		names := namesIn(filepath.Join(folder, "fd"), left)
 		for _, fd := range names {
 			file, err := os.Readlink(filepath.Join(folder, "fd", fd))
 			if err != nil || !filepath.IsAbs(file) || strings.HasSuffix(file, " (deleted)") {
@@ -265,27 +248,21 @@ func (w *writers) opensToWrite(process, fd string) bool {
 	if err != nil {
 		return false
 	}
-	_, rest, found := strings.Cut("\n"+string(content), "\nflags:")
-	if !found {
-		return false
-	}
+	_, rest, _ := strings.Cut("\n"+string(content), "\nflags:")
 	line, _, _ := strings.Cut(rest, "\n")
 	flags, err := strconv.ParseUint(strings.TrimSpace(line), 8, 64)
 	return err == nil && flags&syscall.O_ACCMODE != syscall.O_RDONLY
 }
 
-// namesIn lists some of the entries of a folder.
-func namesIn(folder string, most int) (_ []string, err error) {
+// namesIn lists some of the entries of a process's folder; none if it has ended.
+func namesIn(folder string, most int) []string {
 	f, err := os.Open(folder)
 	if err != nil {
-		return nil, err
+		return nil
 	}
-	defer f.Close() //nolint:errcheck // only read
-	names, err := f.Readdirnames(most)
-	if errors.Is(err, io.EOF) {
-		err = nil
-	}
-	return names, err
+	defer f.Close()                  //nolint:errcheck // only read
+	names, _ := f.Readdirnames(most) //nolint:errcheck // then there are none
+	return names
 }
 
 // firstOf is the first process of a running container.
@@ -296,19 +273,14 @@ func (w *writers) firstOf(id string) (pid int, ok bool) {
 	return g.pid, ok
 }
 
-// processesOf lists the processes of a running container.
-func (w *writers) processesOf(id string) []int {
+// processesOf lists the processes of a running container, also in the cgroups below its own.
+func (w *writers) processesOf(id string) (pids []int) {
 	w.mu.Lock()
 	g, there := w.groups[id]
 	w.mu.Unlock()
 	if !there {
 		return nil
 	}
-	return w.processes(g)
-}
-
-// processes lists the processes of a cgroup and of the cgroups below it.
-func (w *writers) processes(g group) (pids []int) {
 	if g.folder == "" {
 		return w.descendants(g.pid)
 	}
