@@ -26,6 +26,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/kubeletwait"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy"
+	"github.com/cleave-cri/cleave/proxy/admission"
 	"github.com/cleave-cri/cleave/proxy/imagelock"
 	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/snapshot"
@@ -89,7 +90,9 @@ func (a *agent) openReclaim(c *proxy.Config, store *snapshot.Cache) {
 		r.waits.Configure(c)
 		r.pulls.Configure(c)
 	}
-	r.admission = evict.NewAdmission(cfg, r.loop, r.pods, a.startedAt)
+	r.admission = evict.NewAdmission(cfg, r.loop, r.pods, a.startedAt, func(pod admission.Pod, why string) {
+		r.history.note(view.HoldEvent(time.Now(), pod.Namespace+"/"+pod.Name, pod.UID, why))
+	})
 	r.admission.Configure(c)
 	r.files.open(r.loop.Pause)
 	a.reclaim, a.inspector.reclaim = r, r

@@ -33,13 +33,15 @@ type Admission struct {
 	refused refusedPods
 	// waiting has the pods whose last sandbox or container was refused, each as a key of type refusal.
 	waiting sync.Map
+	// held is told when a pod begins to wait. It must not block.
+	held func(pod admission.Pod, why string)
 	// pressure is the result of the last pass, nil before the first.
 	pressure atomic.Pointer[pressure.State]
 }
 
 // NewAdmission returns an Admission that goes by the decisions of a loop.
-func NewAdmission(cfg config.Config, loop *Loop, pods *PodEvictor, started time.Time) *Admission {
-	return &Admission{cfg: cfg, loop: loop, pods: pods, started: started, refused: newRefusedPods()}
+func NewAdmission(cfg config.Config, loop *Loop, pods *PodEvictor, started time.Time, held func(pod admission.Pod, why string)) *Admission {
+	return &Admission{cfg: cfg, loop: loop, pods: pods, started: started, refused: newRefusedPods(), held: held}
 }
 
 // Configure has the proxy hold the calls that start pods and containers.
@@ -64,13 +66,16 @@ type refusal struct {
 	sandbox bool
 }
 
-// noting remembers the pods that a check refuses.
+// noting remembers the pods that a check refuses, and reports each hold once.
 func (a *Admission) noting(sandbox bool, refuses func(admission.Pod) string) func(admission.Pod) string {
 	return func(pod admission.Pod) string {
-		why := refuses(pod)
-		if a.waiting.Delete(refusal{pod, sandbox}); why != "" {
+		why, key := refuses(pod), refusal{pod, sandbox}
+		if why == "" {
+			a.waiting.Delete(key)
+		} else if _, waits := a.waiting.Load(key); !waits {
 			a.Holds() // forgets the pods that are gone
-			a.waiting.Store(refusal{pod, sandbox}, nil)
+			a.waiting.Store(key, nil)
+			a.held(pod, why)
 		}
 		return why
 	}

@@ -1,11 +1,13 @@
 package evict
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy/admission"
@@ -115,5 +117,23 @@ func TestANewPodIsAwaited(t *testing.T) {
 				t.Errorf("lag %s: known is %t after %s", lag, known, time.Since(began))
 			}
 		})
+	}
+}
+
+// The kubelet asks for a refused pod again and again, which must not fill the timeline.
+func TestAHoldIsReportedOnce(t *testing.T) {
+	t.Parallel()
+	var got []string
+	a := NewAdmission(config.Config{}, NewLoop(Parts{}), &PodEvictor{kubernetes: emptyCluster{}}, time.Now(), func(pod admission.Pod, why string) {
+		got = append(got, pod.Name+": "+why)
+	})
+	for _, why := range []string{"", "first", "retry", "", "second"} {
+		refuses := a.noting(true, func(admission.Pod) string { return why })
+		if answer := refuses(admission.Pod{UID: "1", Namespace: "shop", Name: "web"}); answer != why {
+			t.Errorf("the answer is %q, want %q", answer, why)
+		}
+	}
+	if want := []string{"web: first", "web: second"}; !slices.Equal(got, want) {
+		t.Errorf("reported %q, want %q", got, want)
 	}
 }

@@ -64,3 +64,10 @@ func TestAPodHasNoLessThanItsLargestFolder(t *testing.T) {
 		}
 	}
 }
+
+func TestTheHistoryKeepsAHold(t *testing.T) {
+	t.Parallel()
+	if e := HoldEvent(time.Now(), "shop/web", "1", "an earlier pod was evicted"); !InHistory(e) || ActionOf(e) != nil {
+		t.Errorf("%+v is not kept, or counts as an eviction", e)
+	}
+}

@@ -49,6 +49,9 @@ func ExplainPod(ctx context.Context, w io.Writer, peer control.Peer, stateDir, p
 func writeEvictions(ctx context.Context, w io.Writer, peer control.Peer, stateDir, pod string) (known bool) {
 	past, _ := ReadPast(ctx, peer, stateDir)
 	for _, e := range (explain.Timeline{}).With(past.Events, time.Time{}, pod).Events {
+		if e.What == eventHold { // the answer has a hold that still lasts
+			continue
+		}
 		known = true
 		what := "was " + e.What
 		if e.What == explain.Held {

@@ -81,6 +81,14 @@ func RefusedEvent(r pullroom.Refusal) explain.Event {
 	return explain.Event{At: r.At, What: eventRefused, Pod: r.Pod, UID: r.UID, Text: r.String()}
 }
 
+// eventHold is the kind of the event for a pod that cleave keeps from starting.
+const eventHold = "held back"
+
+// HoldEvent is the event for the beginning of a hold.
+func HoldEvent(at time.Time, pod, uid, why string) explain.Event {
+	return explain.Event{At: at, What: eventHold, Pod: pod, UID: uid, Text: "by " + ByCleave + ": " + why}
+}
+
 const kubeletSaid = "by " + ByKubelet + ": "
 
 // ActionOf is an eviction or a deletion as a last action; nil for other events.

@@ -3,6 +3,7 @@ package view
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -83,7 +84,7 @@ func PauseEvent(p evict.PauseState, now time.Time) explain.Event {
 }
 
 // InHistory says whether the history keeps an event: a deletion, an eviction and what its pod had,
-// a refused pull, a wait of the kubelet, or a change of the pause.
+// a hold, a refused pull, a wait of the kubelet, or a change of the pause.
 func InHistory(e explain.Event) bool {
-	return e.Marked() || e.What == explain.Held || e.What == eventRefused || e.What == eventPause || e.What == kubeletwait.EventKind
+	return e.Marked() || slices.Contains([]string{explain.Held, eventHold, eventRefused, eventPause, kubeletwait.EventKind}, e.What)
 }
