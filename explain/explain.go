@@ -168,9 +168,9 @@ func (t *explainer) reclaimed() {
 	}
 	for _, s := range t.r.Steps {
 		if len(s.Items) == 0 || len(t.only) > 0 { // a question about a pod needs no list of images
-			t.say("Reclaim of %s.", stepText(s))
+			t.say("Reclaim of %s.", stepText(s, d.Threshold.Signal))
 		} else {
-			t.say("Reclaim of %s: %s.", stepText(s), items(s.Items))
+			t.say("Reclaim of %s: %s.", stepText(s, d.Threshold.Signal), items(s.Items))
 		}
 	}
 	switch v := t.r.Verdict; {

@@ -1,6 +1,7 @@
 package explain
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -131,17 +132,11 @@ func Events(r record.Record) (out []Event) {
 		out = append(out, Event{At: r.Input.Now, What: string(d.Outcome), Text: situation(r) + spared(r), Rule: d.Rule})
 	}
 	for _, s := range r.Steps {
-		text := stepText(s) + deletedFiles(s)
+		text := stepText(s, d.Threshold.Signal) + deletedFiles(s)
 		if i := slices.IndexFunc(s.Items, func(i record.Item) bool { return i.Error != "" }); i >= 0 {
 			text += ": " + s.Items[i].Error
 		}
-		add(r.Input.Now, "reclaimed", text)
-		for _, i := range s.Items {
-			if i.ActualBytes != nil {
-				out[len(out)-1].Deleted++
-				out[len(out)-1].FreedBytes += i.FreedBytes()
-			}
-		}
+		out = append(out, Event{At: r.Input.Now, What: "reclaimed", Text: text, Deleted: s.Deleted(), FreedBytes: freedBytes(s)})
 	}
 	if r.Verdict != nil && r.Verdict.Resolved {
 		add(r.Input.Now, "enough", "no pod had to be evicted")
@@ -177,14 +172,19 @@ func spared(r record.Record) string {
 	return ""
 }
 
-func stepText(s record.Step) string {
-	var gone, failed, small int
-	var expected, gained int64
+// freedBytes is what a step has freed, without what others have deleted meanwhile.
+func freedBytes(s record.Step) (bytes int64) {
 	for _, i := range s.Items {
-		if i.ActualBytes != nil {
-			gone++
-			gained += i.FreedBytes()
-		}
+		bytes += i.FreedBytes()
+	}
+	return bytes
+}
+
+// stepText says what a step has deleted for a signal. How many inodes that has freed is not recorded.
+func stepText(s record.Step, signal engine.Signal) string {
+	var failed, small int
+	var expected int64
+	for _, i := range s.Items {
 		if i.Error != "" {
 			failed++
 		}
@@ -198,7 +198,10 @@ func stepText(s record.Step) string {
 	if len(s.Items) == 0 {
 		return fmt.Sprintf("%s: nothing to delete", s.Kind)
 	}
-	text := fmt.Sprintf("%s: %d of %d deleted, %s freed, %s expected", s.Kind, gone, len(s.Items), size(gained), size(expected))
+	text := fmt.Sprintf("%s: %d of %d deleted", s.Kind, s.Deleted(), len(s.Items))
+	if signal.Resource() != engine.Inodes {
+		text += fmt.Sprintf(", %s freed, %s expected", size(freedBytes(s)), size(expected))
+	}
 	if failed > 0 {
 		text += fmt.Sprintf(", %d failed", failed)
 	}
@@ -271,7 +274,7 @@ func departureText(r record.Record) (what, text string) {
 	if gone.Error != "" {
 		return "stays", "still running " + after + ": " + gone.Error
 	}
-	if gone.ActualBytes != nil {
+	if gone.ActualBytes != nil && engine.Signal(gone.Cause).Resource() != engine.Inodes {
 		after += fmt.Sprintf("; %s freed", size(*gone.ActualBytes))
 	}
 	if gone.ExpectedBytes != nil {
@@ -303,7 +306,10 @@ func together(events []Event) (out []Event) {
 			out = append(out, events[:run]...)
 		} else {
 			one := events[0]
-			one.Text = fmt.Sprintf("%s: nearly short %d times until %s, %s freed in all", threshold, times, events[run-1].At.UTC().Format(time.TimeOnly), size(freed))
+			one.Text = fmt.Sprintf("%s: nearly short %d times until %s", threshold, times, events[run-1].At.UTC().Format(time.TimeOnly))
+			if engine.Signal(threshold).Resource() != engine.Inodes {
+				one.Text += ", " + size(freed) + " freed in all"
+			}
 			out = append(out, one)
 		}
 		events = events[run:]
@@ -347,10 +353,7 @@ func (t Timeline) WriteText(w io.Writer, _ time.Time) error {
 			at, last = e.At.UTC().Format(time.RFC3339), e.At
 		}
 		what := e.Text
-		if who := e.Pod; who != "" || e.UID != "" {
-			if who == "" {
-				who = e.UID
-			}
+		if who := cmp.Or(e.Pod, e.UID); who != "" {
 			what = who + " " + what
 		}
 		out.Printf("%-20s  %-9s  %s\n", at, page.Name(e.What), page.Name(what))

@@ -110,7 +110,7 @@ func TestTimelineOfOddFiles(t *testing.T) {
 func TestAStepSaysWhatItSkipped(t *testing.T) {
 	t.Parallel()
 	step := record.Step{Kind: engine.OldLogs, Items: []record.Item{{ID: "a", Note: record.TooSmall}, {ID: "b"}}}
-	if got, want := stepText(step), "old logs: 0 of 2 deleted, 0 freed, 0 expected, 1 skipped as too small to help"; got != want {
+	if got, want := stepText(step, engine.NodeFSAvailable), "old logs: 0 of 2 deleted, 0 freed, 0 expected, 1 skipped as too small to help"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
@@ -300,5 +300,22 @@ func TestTimelineNamesDeletedHostFiles(t *testing.T) {
 	step.Items = append(step.Items, record.Item{ID: "/l/stays"})
 	if got := Events(record.Record{Steps: []record.Step{step}})[1].Text; !strings.HasPrefix(got, "host files: 5 of 6 deleted") || !strings.HasSuffix(got, "(/l/1, /l/2, /l/3, 2 more)") {
 		t.Error(got)
+	}
+}
+
+// A pod with a million empty files frees no bytes, which reads as if its eviction had not helped.
+func TestNoBytesForAShortageOfInodes(t *testing.T) {
+	t.Parallel()
+	for signal, want := range map[engine.Signal]int{engine.NodeFSAvailable: 3, engine.NodeFSInodesFree: 0} {
+		pass := Events(record.Record{
+			Decision: engine.Decision{Outcome: engine.Foreseen, Threshold: engine.Threshold{Signal: signal}},
+			Steps:    []record.Step{{Kind: engine.DeadContainers, Items: []record.Item{{ID: "a", ActualBytes: new(int64)}}}},
+		})
+		gone := Events(record.Record{Departure: &record.Departure{Cause: engine.Cause(signal), ActualBytes: new(int64)}})
+		var got strings.Builder
+		err := Timeline{Events: slices.Concat(pass, gone, slices.Repeat(pass, leastTogether))}.WriteText(&got, time.Time{})
+		if err != nil || strings.Count(got.String(), "freed") != want {
+			t.Errorf("%s: %v; want %d figures of bytes in:\n%s", signal, err, want, &got)
+		}
 	}
 }
