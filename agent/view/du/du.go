@@ -4,6 +4,7 @@
 package du
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -62,9 +63,7 @@ func (r Request) Settled() (Request, error) {
 }
 
 func settle[T int | time.Duration](what string, value *T, otherwise, most T) error {
-	if *value == 0 {
-		*value = otherwise
-	}
+	*value = cmp.Or(*value, otherwise)
 	if *value < 0 || *value > most {
 		return fmt.Errorf("%s: %v is not above 0 and at most %v", what, *value, most)
 	}
@@ -176,8 +175,8 @@ func (s *Searcher) Search(ctx context.Context, r Request, report Report, places 
 	steps, ended := make(chan step), make(chan struct{})
 	defer close(ended)
 	go func() { // ends with its walk; there is at most one
-		defer s.at.Store(nil)
 		defer close(steps)
+		defer s.at.Store(nil) // first: the caller may search again at once
 		s.search(ctx, r, places, open, func(st step) {
 			select {
 			case steps <- st:

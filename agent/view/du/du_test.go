@@ -183,3 +183,13 @@ func TestSearchThatHangs(t *testing.T) {
 		}
 	})
 }
+
+func TestOneSearchRightAfterAnother(t *testing.T) {
+	t.Parallel()
+	var s Searcher
+	for range 10_000 {
+		if _, err := s.Search(t.Context(), Request{Limit: time.Minute}, Report{}, nil, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
