@@ -15,6 +15,7 @@
 package flight
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
 	"compress/flate"
@@ -60,10 +61,8 @@ const (
 	syncEvery = 10 * time.Second
 )
 
-var (
-	// ErrTooLarge says that a record takes more than a quarter of the file.
-	ErrTooLarge = errors.New("larger than a quarter of the file")
-)
+// ErrTooLarge says that a record takes more than a quarter of the file.
+var ErrTooLarge = errors.New("larger than a quarter of the file")
 
 var table = crc32.MakeTable(crc32.Castagnoli)
 
@@ -236,8 +235,7 @@ func (r *Recorder) write(at int64, number uint64) {
 
 func (r *Recorder) fail(err error) {
 	if err != nil {
-		text := err.Error()
-		r.problem.Store(&text)
+		r.problem.Store(new(err.Error()))
 	}
 }
 
@@ -284,57 +282,43 @@ type frame struct {
 
 func (f frame) end() int64 { return f.at + padded(int64(recordBytes+f.length)) }
 
+// read returns the compressed record. intact is false if it is damaged, or was overwritten.
+func (f frame) read(file io.ReaderAt) (packed []byte, intact bool, _ error) {
+	whole := make([]byte, recordBytes+f.length)
+	if _, err := file.ReadAt(whole, f.at); err != nil {
+		return nil, false, fmt.Errorf("read the flight recorder: %w", err)
+	}
+	intact = binary.LittleEndian.Uint64(whole[8:]) == f.number && checksum(whole, f.length) == binary.LittleEndian.Uint32(whole[20:])
+	return whole[recordBytes:], intact, nil
+}
+
 // damagedTimes bounds how much of a damaged file is read: this many times its
 // size. In an intact file each byte belongs to one record.
 const damagedTimes = 4
 
 // scan lists the intact records of a file, oldest first. Damaged ones are left out.
-func scan(f io.ReaderAt, size int64) ([]frame, error) {
-	var out []frame
-	head := make([]byte, recordBytes)
-	chunk := make([]byte, 1<<20)
-	damaged := int64(0)
-	for at := int64(headerBytes); at < size; {
-		n, err := f.ReadAt(chunk[:min(int64(len(chunk)), size-at)], at)
-		if n == 0 && err != nil {
-			if errors.Is(err, io.EOF) {
-				break
-			}
+func scan(f io.ReaderAt, size int64) (out []frame, _ error) {
+	in := bufio.NewReaderSize(io.NewSectionReader(f, headerBytes, size-headerBytes), 1<<20)
+	head := make([]byte, align)
+	var damaged, lastEnd int64
+	for at := int64(headerBytes); at+align <= size && damaged <= damagedTimes*size; at += align {
+		if _, err := io.ReadFull(in, head); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+			break
+		} else if err != nil {
 			return nil, fmt.Errorf("read the flight recorder: %w", err)
 		}
-		next := at + int64(n)/align*align
-		if int64(n) < align {
-			break
+		fr := frame{at: at, number: binary.LittleEndian.Uint64(head[8:]), length: int(binary.LittleEndian.Uint32(head[16:]))}
+		if at < lastEnd || string(head[:len(recordMark)]) != recordMark || fr.length > record.MaxBytes || fr.end() > size {
+			continue
 		}
-		for o := 0; o+align <= n; o += align {
-			if string(chunk[o:o+len(recordMark)]) != recordMark {
-				continue
-			}
-			copy(head, chunk[o:o+recordBytes])
-			fr := frame{at: at + int64(o), number: binary.LittleEndian.Uint64(head[8:]), length: int(binary.LittleEndian.Uint32(head[16:]))}
-			if fr.length > record.MaxBytes || fr.end() > size || damaged > damagedTimes*size {
-				continue
-			}
-			whole := make([]byte, recordBytes+fr.length)
-			if _, err := f.ReadAt(whole, fr.at); err != nil {
-				if errors.Is(err, io.EOF) {
-					continue
-				}
-				return nil, fmt.Errorf("read the flight recorder: %w", err)
-			}
-			if checksum(whole, fr.length) != binary.LittleEndian.Uint32(head[20:]) {
-				damaged += int64(len(whole))
-				continue
-			}
-			out = append(out, fr)
-			next = fr.end()
-			if next-at >= int64(n)/align*align {
-				break
-			}
-			o = int(next-at) - align
-			next = at + int64(n)/align*align
+		switch _, intact, err := fr.read(f); {
+		case err != nil && !errors.Is(err, io.EOF):
+			return nil, err
+		case intact:
+			out, lastEnd = append(out, fr), fr.end()
+		default:
+			damaged += int64(recordBytes + fr.length)
 		}
-		at = next
 	}
 	slices.SortFunc(out, func(a, b frame) int { return cmp.Compare(a.number, b.number) })
 	return out, nil
@@ -379,15 +363,14 @@ func (l *lines) Read(b []byte) (int, error) {
 		}
 		fr := l.frames[0]
 		l.frames = l.frames[1:]
-		whole := make([]byte, recordBytes+fr.length)
-		if _, err := l.file.ReadAt(whole, fr.at); err != nil {
-			return 0, fmt.Errorf("read the flight recorder: %w", err)
+		packed, intact, err := fr.read(l.file)
+		if err != nil {
+			return 0, err
 		}
-		if binary.LittleEndian.Uint64(whole[8:]) != fr.number || checksum(whole, fr.length) != binary.LittleEndian.Uint32(whole[20:]) {
+		if !intact {
 			continue
 		}
-		var err error
-		if l.rest, err = io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(whole[recordBytes:])), record.MaxBytes+1)); err != nil {
+		if l.rest, err = io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(packed)), record.MaxBytes+1)); err != nil {
 			return 0, fmt.Errorf("read the flight recorder: record %d: %w", fr.number, err)
 		}
 	}

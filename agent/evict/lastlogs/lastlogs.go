@@ -163,15 +163,13 @@ type numbered struct {
 func scan(f io.ReaderAt) (out []numbered, newer error) {
 	slot := make([]byte, slotBytes)
 	for i := range int64(slots) {
-		n, err := f.ReadAt(slot, i*slotBytes)
-		if err != nil && (n == 0 || !errors.Is(err, io.EOF)) {
-			if errors.Is(err, io.EOF) {
-				break
-			}
+		if n, err := f.ReadAt(slot, i*slotBytes); n < slotBytes && errors.Is(err, io.EOF) {
+			break
+		} else if n < slotBytes {
 			return nil, fmt.Errorf("read the logs of evicted pods: %w", err)
 		}
-		if n < slotBytes || string(slot[:len(mark)]) != mark {
-			if n == slotBytes && slot[len(mark)-1] > mark[len(mark)-1] && string(slot[:len(mark)-1]) == mark[:len(mark)-1] {
+		if string(slot[:len(mark)]) != mark {
+			if slot[len(mark)-1] > mark[len(mark)-1] && string(slot[:len(mark)-1]) == mark[:len(mark)-1] {
 				newer = errNewer
 			}
 			continue
