@@ -12,7 +12,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/cleave-cri/cleave/agent/crio"
 	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/kubeletapi"
 	"github.com/cleave-cri/cleave/agent/node"
@@ -31,7 +30,7 @@ import (
 // server what the node publishes; empty means the kubelet's. Nothing on the node is changed.
 func Allocatable(ctx context.Context, cfg config.Config, kubeconfig string) (allocatable.Report, error) {
 	reader := kubeletapi.Client{TokenFile: cfg.CRIO.KubeletTokenFile}.Reader(ctx)
-	s, err := reader.Find(ctx, kubelet.Choice{Endpoints: []string{cfg.Listen.Endpoint.Path(), crio.Endpoint}})
+	s, err := reader.Find(ctx, kubelet.Choice{Endpoints: kubeletSockets(cfg)})
 	if err != nil {
 		return allocatable.Report{}, fmt.Errorf("read the settings of the kubelet: %w", err)
 	}

@@ -39,7 +39,7 @@ func checkDisks(ctx context.Context, cfg config.Config, locate locateFunc, k *ku
 func judgeDisks(s view.Status, now time.Time) doctor.Result {
 	var full, warnings []string
 	for _, short := range view.Shortages(s.Filesystems, s.Kubelet.Thresholds) {
-		full = append(full, short.In(s.Filesystems, s.Kubelet))
+		full = append(full, short.In(s))
 	}
 	if f := s.RecentFailure(now); f != nil {
 		full = append(full, "a call has failed for lack of space: "+view.FailureText(*f, now))

@@ -162,7 +162,7 @@ func examineKubelet(ctx context.Context, cfg config.Config, reader kubelet.Reade
 		}}
 	}
 	results := doctor.Run(ctx, []doctor.Check{{Name: "kubelet", Run: func(ctx context.Context) doctor.Result {
-		s, err := reader.Find(ctx, kubelet.Choice{Endpoints: []string{cfg.Listen.Endpoint.Path(), crio.Endpoint}, Behind: cfg.Runtime.Endpoint.Path()})
+		s, err := reader.Find(ctx, kubelet.Choice{Endpoints: kubeletSockets(cfg), Behind: cfg.Runtime.Endpoint.Path()})
 		if err == nil {
 			s = crio.Versioned(ctx, reader, s)
 			checks := append(kubelet.Checks(s, kubeletFacts(ctx, cfg, reader, s, locate)), rightsChecks(cfg, s)...)

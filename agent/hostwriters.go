@@ -27,7 +27,7 @@ const quickChanges = 2
 // hostWriters keeps the writers of the host that fill filesystems. Only current may be used by several
 // goroutines.
 type hostWriters struct {
-	current atomic.Pointer[[]view.HostWriter]
+	current atomic.Pointer[map[string]view.HostWriter] // by device
 	// named is the last writer of each filesystem, by device.
 	named map[string]namedWriter
 	// usage is what each holder had at the last look.
@@ -77,7 +77,7 @@ func (hw *hostWriters) update(writers []view.HostWriter, now time.Time) (events 
 			named[device] = last
 		}
 	}
-	var current []view.HostWriter
+	current := map[string]view.HostWriter{}
 	for _, w := range writers {
 		last, ok := named[w.Device]
 		switch other := last.name != w.Name; {
@@ -93,7 +93,7 @@ func (hw *hostWriters) update(writers []view.HostWriter, now time.Time) (events 
 			last.sent, events = now, append(events, w.Event)
 		}
 		named[w.Device], w.Path = last, last.path
-		current = append(current, w)
+		current[w.Device] = w
 	}
 	hw.named = named
 	hw.current.Store(&current)
@@ -101,13 +101,11 @@ func (hw *hostWriters) update(writers []view.HostWriter, now time.Time) (events 
 }
 
 // of is the writer that fills a filesystem; ok is false if there is none.
-func (hw *hostWriters) of(device string) (_ view.HostWriter, ok bool) {
+func (hw *hostWriters) of(device string) (w view.HostWriter, ok bool) {
 	if current := hw.current.Load(); current != nil {
-		if i := slices.IndexFunc(*current, func(w view.HostWriter) bool { return w.Device == device }); i >= 0 {
-			return (*current)[i], true
-		}
+		w, ok = (*current)[device]
 	}
-	return view.HostWriter{}, false
+	return w, ok
 }
 
 // nameHostWriters looks for writers of the host that fill a filesystem, and tells the cluster.

@@ -72,10 +72,8 @@ func (c *largestCache) of(h node.Holder, inodes bool) (list []node.KnownUsage, o
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f, there := c.found[largestOf{h.ID(), inodes}]
-	size, change := sizeOf(h, inodes), 0.0
-	if there {
-		change = float64(max(size, f.size)-min(size, f.size)) / float64(max(f.size, 1))
-	}
+	size := sizeOf(h, inodes)
+	change := float64(max(size, f.size)-min(size, f.size)) / float64(max(f.size, 1))
 	age, sum := largestMaxAge, uint64(0)
 	for _, k := range f.list {
 		sum += k.Bytes
@@ -90,10 +88,7 @@ func (c *largestCache) of(h node.Holder, inodes bool) (list []node.KnownUsage, o
 }
 
 func sizeOf(h node.Holder, inodes bool) uint64 {
-	if inodes {
-		return h.Inodes
-	}
-	return h.Bytes
+	return view.Short{Inodes: inodes}.Pick(h.Bytes, h.Inodes)
 }
 
 // look begins a search in a holder unless one is under way; choose picks from its result. The channel
@@ -148,12 +143,7 @@ func printable(written []node.KnownUsage) []node.KnownUsage {
 // mostOf chooses the folders and files that say most: none contains another, and a folder gives way
 // to what is in it if that is nearly all.
 func mostOf(all []node.KnownUsage, inodes bool) []node.KnownUsage {
-	size := func(k node.KnownUsage) uint64 {
-		if inodes {
-			return k.Inodes
-		}
-		return k.Bytes
-	}
+	size := func(k node.KnownUsage) uint64 { return view.Short{Inodes: inodes}.Pick(k.Bytes, k.Inodes) }
 	slices.SortStableFunc(all, func(a, b node.KnownUsage) int {
 		return cmp.Or(cmp.Compare(size(b), size(a)), cmp.Compare(a.Path, b.Path))
 	})

@@ -3,7 +3,6 @@ package agent
 import (
 	"cmp"
 	"context"
-	"errors"
 	"net"
 	"net/http"
 	"slices"
@@ -11,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/node"
 	imagestore "github.com/cleave-cri/cleave/agent/store"
 	"github.com/cleave-cri/cleave/agent/view"
@@ -53,7 +53,7 @@ func filesystemValues(p *node.State, reclaim *view.ReclaimStatus, trend history.
 	s.WithForecasts(trend, now)
 	for _, place := range p.Layout.Places {
 		f, account := place.Filesystem, p.Accounts[place.Filesystem.Device]
-		status := s.Filesystems[slices.IndexFunc(s.Filesystems, func(other view.FilesystemStatus) bool { return other.Device == f.Device })]
+		status := s.Filesystem(f.Device.String())
 		x := web.Filesystem{
 			Role: string(place.Role), Device: f.Device.String(), Mountpoint: f.Mountpoint,
 			CapacityBytes: f.CapacityBytes, AvailableBytes: f.AvailableBytes, UsedBytes: f.UsedBytes, Inodes: f.InodesTotal, InodesFree: f.InodesFree,
@@ -61,7 +61,7 @@ func filesystemValues(p *node.State, reclaim *view.ReclaimStatus, trend history.
 			Stuck: place.Missing || slices.ContainsFunc(p.Stuck, func(s fsstats.Standing) bool {
 				return s.Role == place.Role && (!s.Role.Further() || s.Configured == place.Configured)
 			}),
-			Short: slices.ContainsFunc(s.Short, func(short view.Short) bool { return short.Device == f.Device.String() }),
+			Short: s.IsShort(status),
 		}
 		if c := status.Forecast; c != nil {
 			x.ShortInSeconds, x.Grower = &c.InSeconds, c.Grower
@@ -235,11 +235,6 @@ func serveMetrics(ctx context.Context, address string, values func() web.Values,
 
 func serveMetricsOn(ctx context.Context, l net.Listener, handler http.Handler) error {
 	server := web.Server(handler)
-	stop := context.AfterFunc(ctx, func() { _ = server.Close() }) //nolint:errcheck // it is over
-	defer stop()
-	err := server.Serve(l)
-	if errors.Is(err, http.ErrServerClosed) {
-		return nil
-	}
-	return err
+	defer context.AfterFunc(ctx, func() { _ = server.Close() })() //nolint:errcheck // it is over
+	return control.Serve(server, l)
 }

@@ -61,7 +61,7 @@ func (s *socket) note() string {
 
 // takeOrListen returns the predecessor's socket if that is the one at path, or the service
 // manager's, and otherwise creates one there: the configured path has changed, or the predecessor's
-// file was deleted. Inherited sockets that are not used go to ls.left.
+// file was deleted. Inherited sockets that are not used go to ls.unused.
 func (ls *listeners) takeOrListen(inherited *handover.Inheritance, name, path string, access unixsock.Access) (*socket, error) {
 	old, err := takeSocket(inherited, name)
 	if err != nil {

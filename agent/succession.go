@@ -85,7 +85,7 @@ func (a *agent) startSuccessor(ctx context.Context) (*handover.Successor, error)
 	return successor, nil
 }
 
-// follow calls died if a successor ends unexpectedly. systemd does not notice
+// watchSuccessor calls died if a successor ends unexpectedly. systemd does not notice
 // that while this process is the successor's parent; so this process becomes the
 // main process again, and ends soon.
 func (a *agent) watchSuccessor(successor *handover.Successor, died func(error)) {

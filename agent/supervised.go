@@ -63,7 +63,7 @@ type probeResult struct {
 
 func (p probe) check(ctx context.Context) probeResult {
 	err := p.ask(ctx, p.through)
-	if err == nil || !errors.Is(err, context.DeadlineExceeded) {
+	if !errors.Is(err, context.DeadlineExceeded) {
 		return probeResult{answered: true, runtime: err}
 	}
 	if err := p.ask(ctx, p.direct); err != nil {
@@ -86,7 +86,7 @@ type supervision struct {
 	// okStatus is the status text while all is well.
 	okStatus string
 	log      *zap.Logger
-	// conns are the pulse's connections.
+	// conns are the probe's connections.
 	conns []*grpc.ClientConn
 	// parent is the PID of the process that this one took over from, 0 if there
 	// is none.

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -47,14 +48,15 @@ type imageOrigin struct {
 	pinned bool
 }
 
+// all are the images of the last list. The caller must not change them.
+func (u *unpullable) all() map[string]imageOrigin {
+	return *cmp.Or(u.images.Load(), new(map[string]imageOrigin))
+}
+
 // has says whether an image can't be pulled again. For an unknown image it returns false and
 // requests a new list: the kubelet deletes none that is new to it. It does not block.
 func (u *unpullable) has(id string) bool {
-	var image imageOrigin
-	images, known := u.images.Load(), false
-	if images != nil {
-		image, known = (*images)[id]
-	}
+	image, known := u.all()[id]
 	if !known {
 		u.refresh()
 	}
@@ -63,11 +65,9 @@ func (u *unpullable) has(id string) bool {
 
 // any says whether there is such an image that the runtime does not pin itself.
 func (u *unpullable) any() bool {
-	if images := u.images.Load(); images != nil {
-		for _, image := range *images {
-			if image.unpullable && !image.pinned {
-				return true
-			}
+	for _, image := range u.all() {
+		if image.unpullable && !image.pinned {
+			return true
 		}
 	}
 	return false
@@ -80,12 +80,8 @@ func (u *unpullable) refresh() {
 
 // unused returns those that no container uses; nil if there are none.
 func (u *unpullable) unused(w node.Workloads) *view.Unpullable {
-	images := u.images.Load()
-	if images == nil {
-		return nil
-	}
 	var names []string
-	for id, image := range *images {
+	for id, image := range u.all() {
 		uses := func(c node.Container) bool { return c.ImageID == id || slices.Contains(image.names, c.ImageID) }
 		if image.unpullable && !image.pinned && !slices.ContainsFunc(w.Containers, uses) {
 			names = append(names, image.names[0])
@@ -124,10 +120,7 @@ func (u *unpullable) list(ctx context.Context) (ok bool) {
 	if err != nil {
 		return false
 	}
-	before, now := map[string]imageOrigin{}, map[string]imageOrigin{}
-	if old := u.images.Load(); old != nil {
-		before = maps.Clone(*old)
-	}
+	before, now := maps.Clone(u.all()), map[string]imageOrigin{}
 	for _, listed := range answer.GetImages() {
 		image, known := before[listed.GetId()]
 		delete(before, listed.GetId())

@@ -254,10 +254,7 @@ func (t *explainer) evictions() {
 		}
 		return
 	}
-	place := func(uid string) int {
-		return slices.IndexFunc(d.Ranking, func(r engine.Ranked) bool { return r.UID == uid })
-	}
-	i := place(d.Victim.UID)
+	i := slices.IndexFunc(d.Ranking, func(r engine.Ranked) bool { return r.UID == d.Victim.UID })
 	if i < 0 {
 		return
 	}

@@ -115,8 +115,7 @@ func (p *PodEvictor) ended(e engine.Eviction, outcome evict.Outcome, err error) 
 		p.log.Info("pod evicted", zap.String("pod", e.Namespace+"/"+e.Name), zap.Any("outcome", outcome))
 	}
 	if r := outcome.Released; r != nil && r.Measured {
-		gained := toInt64(r.Bytes)
-		gainedBytes = &gained
+		gainedBytes = new(toInt64(r.Bytes))
 	}
 	return gainedBytes, err
 }

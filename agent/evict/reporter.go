@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -42,9 +43,10 @@ type Reporter struct {
 	log       *zap.Logger
 	woken     chan struct{}
 
+	disks atomic.Pointer[pressure.State] // nil before the first pass
+
 	mu     sync.Mutex
-	disks  pressure.State // guarded by mu
-	status ReportStatus   // guarded by mu
+	status ReportStatus // guarded by mu
 
 	// Used by Run only.
 	tainted   *bool // nil while unknown
@@ -103,9 +105,7 @@ func (r *Reporter) Update(p pressure.State) {
 	if r == nil {
 		return
 	}
-	r.mu.Lock()
-	r.disks = p
-	r.mu.Unlock()
+	r.disks.Store(&p)
 	wait.Wake(r.woken)
 }
 
@@ -165,9 +165,7 @@ func (l *leftover) retry(now time.Time) error {
 // withdraw clears what this process has set, also if the API server's answer was lost. A process
 // that never looked at the disks has set nothing: another process may have.
 func (r *Reporter) withdraw(ctx context.Context) error {
-	r.mu.Lock()
-	looked := !r.disks.At.IsZero()
-	r.mu.Unlock()
+	looked := r.disks.Load() != nil
 	return r.clear(ctx, looked && r.keepConditions, looked && r.keepTaint && (r.tainted == nil || *r.tainted))
 }
 
@@ -189,10 +187,8 @@ func (r *Reporter) clear(ctx context.Context, conditions, taint bool) error {
 
 // keep writes the state of the filesystems.
 func (r *Reporter) keep(ctx context.Context) error {
-	r.mu.Lock()
-	p := r.disks
-	r.mu.Unlock()
-	if p.At.IsZero() {
+	p := r.disks.Load()
+	if p == nil {
 		return nil
 	}
 	if time.Since(p.At) > reportMaxAge {
@@ -248,8 +244,7 @@ func (r *Reporter) Status() *ReportStatus {
 	s := r.status
 	r.mu.Unlock()
 	if r.counters != nil {
-		c := r.counters()
-		s.Events = &c
+		s.Events = new(r.counters())
 	}
 	return &s
 }

@@ -39,12 +39,12 @@ func (s Status) WriteBrief(w io.Writer, now time.Time) error {
 
 // commandsAtRest are the next commands if no disk is short: for one that is filling, or else for the fullest.
 func (s Status) commandsAtRest() []string {
-	all := rooms(s.Filesystems, s.Kubelet.thresholds())
+	all := s.rooms()
 	if len(all) == 0 || s.Direct == nil {
 		return nil
 	}
 	r := all[max(0, slices.IndexFunc(all, func(r Short) bool { return len(s.growingOn(r)) > 0 }))]
-	return append(s.commands(r, s.filesystem(r.Device), r.Top(s.Holders)), "cleave doctor")
+	return append(s.commands(r, s.Filesystem(r.Device), r.Top(s.Holders)), "cleave doctor")
 }
 
 // writeDisks prints a line for each filesystem.

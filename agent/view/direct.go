@@ -57,7 +57,7 @@ func Growing(state *node.State) (out []Grower) {
 
 // rateOf is a holder's growth in what is short.
 func (s Short) rateOf(g Grower) uint64 {
-	return s.pick(positive(g.BytesPerSecond), positive(g.InodesPerSecond))
+	return s.Pick(positive(g.BytesPerSecond), positive(g.InodesPerSecond))
 }
 
 // growingOn are those that take what is available of a filesystem, the fastest first.
@@ -66,7 +66,7 @@ func (s Status) growingOn(r Short) []Grower {
 		return nil
 	}
 	list := slices.DeleteFunc(slices.Clone(s.Direct.Growing), func(g Grower) bool {
-		return g.Device != r.Device || r.rateOf(g) < r.pick(leastBytesPerSecond, leastInodesPerSecond)
+		return g.Device != r.Device || r.rateOf(g) < r.Pick(leastBytesPerSecond, leastInodesPerSecond)
 	})
 	slices.SortStableFunc(list, func(a, b Grower) int { return cmp.Compare(r.rateOf(b), r.rateOf(a)) })
 	return list
@@ -110,18 +110,13 @@ func (s Status) growers(r Short) string {
 // writeGrowing prints who grows on the filesystems that are not short.
 func (s Status) writeGrowing(out *page.Writer) {
 	said := map[string]bool{}
-	for _, r := range rooms(s.Filesystems, s.Kubelet.thresholds()) {
-		f := s.filesystem(r.Device)
-		if text := s.growers(r); text != "" && !s.isShort(f) && !said[r.Device] {
+	for _, r := range s.rooms() {
+		f := s.Filesystem(r.Device)
+		if text := s.growers(r); text != "" && !s.IsShort(f) && !said[r.Device] {
 			said[r.Device] = true
 			out.Printf("GROWS  on %s: %s\n", f.source(), text)
 		}
 	}
-}
-
-// filesystem is the filesystem of a device that the status has.
-func (s Status) filesystem(device string) FilesystemStatus {
-	return s.Filesystems[slices.IndexFunc(s.Filesystems, func(f FilesystemStatus) bool { return f.Device.String() == device })]
 }
 
 // Names says whether the verdict names a holder that is no pod.

@@ -2,7 +2,6 @@ package view
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/page"
@@ -47,11 +46,10 @@ func (s Status) EvictionNote(e engine.Eviction, usage string) string {
 // softAhead names the soft threshold on a signal's filesystem if that is not met yet; it is empty otherwise.
 func (s Status) softAhead(signal engine.Signal, available int64) string {
 	unit := Short{Inodes: signal.Resource() == engine.Inodes}
-	for _, f := range s.Filesystems {
-		for _, m := range Marks(f, s.Kubelet.thresholds(), nil) {
-			if slices.Contains(f.Roles, node.RoleOf(signal)) && m.Inodes() == unit.Inodes && m.GraceSeconds > 0 && m.Least <= positive(available) {
-				return " The kubelet's soft threshold is " + unit.amount(m.Least) + "."
-			}
+	f, _ := s.withRole(node.RoleOf(signal))
+	for _, m := range Marks(f, s.Kubelet.thresholds(), nil) {
+		if m.Inodes() == unit.Inodes && m.GraceSeconds > 0 && m.Least <= positive(available) {
+			return " The kubelet's soft threshold is " + unit.amount(m.Least) + "."
 		}
 	}
 	return ""

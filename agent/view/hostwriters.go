@@ -58,7 +58,7 @@ func (s Short) largestPath(h node.Holder) string {
 		return ""
 	}
 	path := page.Name(slices.MaxFunc(all, func(a, b node.KnownUsage) int {
-		return cmp.Compare(s.pick(a.Bytes, a.Inodes), s.pick(b.Bytes, b.Inodes))
+		return cmp.Compare(s.Pick(a.Bytes, a.Inodes), s.Pick(b.Bytes, b.Inodes))
 	}).Path)
 	if len(path) > longestPath {
 		return strings.ToValidUTF8(path[:longestPath], "") + "…"

@@ -2,9 +2,9 @@ package view
 
 import (
 	"encoding/json"
-	"fmt"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -89,28 +89,18 @@ func readThreshold(text string) (t engine.Threshold, ok bool) {
 	if !ok {
 		return t, false
 	}
-	value, grace, soft := strings.Cut(value, " for ")
-	if soft {
-		d, err := time.ParseDuration(grace)
-		if err != nil {
-			return t, false
-		}
-		t.Grace = d
-	}
-	share, isShare := strings.CutSuffix(value, "%")
-	if isShare {
-		var percent float64
-		if _, err := fmt.Sscanf(share, "%g", &percent); err != nil {
-			return t, false
-		}
-		t.Value.Share = float32(percent / 100)
-	} else {
-		q, err := engine.ParseQuantity(value)
-		if err != nil {
-			return t, false
-		}
-		t.Value.Quantity = &q
-	}
 	t.Signal = engine.Signal(signal)
-	return t, true
+	value, grace, soft := strings.Cut(value, " for ")
+	var badGrace error
+	if soft {
+		t.Grace, badGrace = time.ParseDuration(grace)
+	}
+	if share, isShare := strings.CutSuffix(value, "%"); isShare {
+		percent, err := strconv.ParseFloat(share, 64)
+		t.Value.Share = float32(percent / 100)
+		return t, err == nil && badGrace == nil
+	}
+	q, err := engine.ParseQuantity(value)
+	t.Value.Quantity = &q
+	return t, err == nil && badGrace == nil
 }

@@ -58,6 +58,9 @@ type NextPod struct {
 	Why string `json:"why"`
 }
 
+// String is namespace/name, safe to print.
+func (p NextPod) String() string { return page.Name(p.Namespace + "/" + p.Name) }
+
 // nextPods lists them for each filesystem, in the engine's ranking.
 func nextPods(records []record.Record) (out []NextPods) {
 	for _, r := range records {
@@ -129,13 +132,13 @@ func (n NextPods) writeText(out *page.Writer) {
 	}
 	names := make([]string, 0, shownNext)
 	for _, p := range n.Pods[1:min(len(n.Pods), shownNext)] {
-		names = append(names, page.Name(p.Namespace+"/"+p.Name))
+		names = append(names, p.String())
 	}
 	if more := n.Count - 1 - len(names); more > 0 {
 		names = append(names, fmt.Sprintf("%d more", more))
 	}
 	if n.OnlyIfCause {
-		names = slices.Insert(names, 0, page.Name(n.Pods[0].Namespace+"/"+n.Pods[0].Name))
+		names = slices.Insert(names, 0, n.Pods[0].String())
 		out.Printf("  %s, cleave would evict only a pod that has caused that. The order among such pods: %s.\n", state, strings.Join(names, ", "))
 		return
 	}
@@ -143,7 +146,7 @@ func (n NextPods) writeText(out *page.Writer) {
 	if len(names) > 0 {
 		then = " Then " + strings.Join(names, ", ") + "."
 	}
-	out.Printf("  %s, %s would be evicted first. %s%s\n", state, page.Name(n.Pods[0].Namespace+"/"+n.Pods[0].Name), n.Pods[0].Why, then)
+	out.Printf("  %s, %s would be evicted first. %s%s\n", state, n.Pods[0], n.Pods[0].Why, then)
 }
 
 // reportsOnly is the message where no pod is evicted.
@@ -217,14 +220,7 @@ func (e Explained) WriteText(w io.Writer, now time.Time) error {
 		out.Printf("cleave evicts only a pod that has filled the disk, and leaves all others to the kubelet.\n")
 	}
 	for _, f := range e.Filesystems {
-		for i, s := range f.Sentences {
-			indent := "  "
-			if i == 0 {
-				out.Printf("\n")
-				indent = ""
-			}
-			out.Printf("%s%s\n", indent, s)
-		}
+		out.Printf("\n%s\n", strings.Join(f.Sentences, "\n  "))
 	}
 	return out.Err()
 }

@@ -128,6 +128,8 @@ func rooms(filesystems []FilesystemStatus, thresholds Thresholds) (out []Short) 
 	return out
 }
 
+func (s Status) rooms() []Short { return rooms(s.Filesystems, s.Kubelet.thresholds()) }
+
 // Headroom is the share of a filesystem that is available above the kubelet's threshold: of its
 // space or of its inodes, whichever is less. It is 1 for a filesystem without a size.
 func Headroom(f FilesystemStatus, thresholds Thresholds) float64 {
@@ -190,15 +192,15 @@ func (s Short) largest(holders []node.Holder) (_ node.Holder, ok bool) {
 	return node.Holder{}, false
 }
 
-// pick returns the figure of what is short.
-func (s Short) pick(bytes, inodes uint64) uint64 {
+// Pick returns the figure of what is short.
+func (s Short) Pick(bytes, inodes uint64) uint64 {
 	if s.Inodes {
 		return inodes
 	}
 	return bytes
 }
 
-func (s Short) amountOf(h node.Holder) uint64 { return s.pick(h.Bytes, h.Inodes) }
+func (s Short) amountOf(h node.Holder) uint64 { return s.Pick(h.Bytes, h.Inodes) }
 
 func (s Short) growthOf(h node.Holder) int64 {
 	switch {
@@ -281,19 +283,15 @@ func (s Short) text(f FilesystemStatus, kubelet *KubeletStatus) string {
 	return fmt.Sprintf("%s: %s; %s", f.name(), free, acts)
 }
 
-// In says how much is available on its filesystem, which is one of these.
-func (s Short) In(filesystems []FilesystemStatus, kubelet *KubeletStatus) string {
-	i := slices.IndexFunc(filesystems, func(f FilesystemStatus) bool { return f.Device.String() == s.Device })
-	return s.text(filesystems[max(i, 0)], kubelet)
-}
+// In says how much is available on its filesystem in a status.
+func (s Short) In(status Status) string { return s.text(status.Filesystem(s.Device), status.Kubelet) }
 
 // describeDisk says how much is available on the disk of a role, and who its largest user is.
 func (s Status) describeDisk(role fsstats.Role, inodes bool, available uint64, acts bool) (text, who string) {
-	i := slices.IndexFunc(s.Filesystems, func(f FilesystemStatus) bool { return slices.Contains(f.Roles, role) })
-	if i < 0 {
+	f, known := s.withRole(role)
+	if !known {
 		return fmt.Sprintf("%s: %s free", role, Short{Inodes: inodes}.amount(available)), ""
 	}
-	f := s.Filesystems[i]
 	if inodes {
 		f.InodesFree = &available
 	} else {
@@ -335,7 +333,7 @@ func PodUsage(h node.Holder, inodes, partial bool) string {
 	}
 	var largest []string
 	for i, k := range h.Largest {
-		if size := short.pick(k.Bytes, k.Inodes); size >= short.amountOf(h)/100 || partial && i == 0 {
+		if size := short.Pick(k.Bytes, k.Inodes); size >= short.amountOf(h)/100 || partial && i == 0 {
 			largest = append(largest, k.Path+before+short.amount(size))
 			h.AtLeast = h.AtLeast || size > short.amountOf(h) // the folder was measured later than the pod
 		}
@@ -350,15 +348,15 @@ func PodUsage(h node.Holder, inodes, partial bool) string {
 func (s Status) Disks() []gateway.Disk {
 	out := []gateway.Disk{}
 	listed := map[string]bool{}
-	for _, r := range rooms(s.Filesystems, s.Kubelet.thresholds()) {
+	for _, r := range s.rooms() {
 		if listed[r.Device] {
 			continue
 		}
 		listed[r.Device] = true
-		f := s.filesystem(r.Device)
+		f := s.Filesystem(r.Device)
 		d := gateway.Disk{
 			Device: f.source(), Holds: contents(f.Roles), Inodes: r.Inodes, Available: r.Available, Capacity: r.Capacity,
-			Threshold: r.least(), Room: r.distance(), Short: s.isShort(f),
+			Threshold: r.least(), Room: r.distance(), Short: s.IsShort(f),
 		}
 		if h, ok := r.largest(s.Holders); ok {
 			d.Largest = HolderName(h)

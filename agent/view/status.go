@@ -105,6 +105,21 @@ type StuckRole struct {
 	Device string `json:"device,omitempty"`
 }
 
+// Filesystem is the filesystem of a device; zero if the status does not have it.
+func (s Status) Filesystem(device string) FilesystemStatus {
+	if i := slices.IndexFunc(s.Filesystems, func(f FilesystemStatus) bool { return f.Device.String() == device }); i >= 0 {
+		return s.Filesystems[i]
+	}
+	return FilesystemStatus{}
+}
+
+func (s Status) withRole(role fsstats.Role) (_ FilesystemStatus, known bool) {
+	if i := slices.IndexFunc(s.Filesystems, func(f FilesystemStatus) bool { return slices.Contains(f.Roles, role) }); i >= 0 {
+		return s.Filesystems[i], true
+	}
+	return FilesystemStatus{}, false
+}
+
 // IsStuck says whether a filesystem does not answer, so that its figures are old.
 func (s Status) IsStuck(f FilesystemStatus) bool {
 	return slices.ContainsFunc(s.Stuck, func(r StuckRole) bool {
@@ -248,9 +263,7 @@ func (s Status) WriteText(w io.Writer, now time.Time) error {
 		out.Printf("\nDevice %s (%s), %s on %s: %s\n", fs.Device, fs.Source, fs.Type, page.Name(cmp.Or(fs.Top, fs.Mountpoint)), RoleNames(fs.Roles))
 		out.Printf("  capacity %s, used %s, available %s, %s\n",
 			page.Bytes(fs.CapacityBytes), page.Bytes(fs.UsedBytes), page.Bytes(fs.AvailableBytes), inodes(fs.Filesystem))
-		if err := writeAccount(out, fs.Account, now); err != nil {
-			return err
-		}
+		writeAccount(out, fs.Account, now)
 	}
 	s.writePods(out)
 	return out.Err()
@@ -316,7 +329,7 @@ func (s Status) writeDaemon(out *page.Writer, now time.Time) {
 const shown = 3
 
 // writeAccount prints the usage by class.
-func writeAccount(out *page.Writer, a node.Account, now time.Time) error {
+func writeAccount(out *page.Writer, a node.Account, now time.Time) {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	tw := page.NewWriter(table)
 	for _, c := range a.Classes {
@@ -331,9 +344,7 @@ func writeAccount(out *page.Writer, a node.Account, now time.Time) error {
 		inodes = fmt.Sprintf("%d inodes", *a.UnattributedInodes)
 	}
 	tw.Printf("  %s\t%s\t%s\t\n", node.HolderNone, signedBytes(a.UnattributedBytes), inodes)
-	if err := table.Flush(); err != nil {
-		return err
-	}
+	_ = table.Flush() //nolint:errcheck // the error is kept in out
 	for _, k := range a.Known[:min(len(a.Known), shown)] {
 		out.Printf("    including %s: %s, %d inodes\n", k.Path, page.Bytes(k.Bytes), k.Inodes)
 	}
@@ -353,7 +364,6 @@ func writeAccount(out *page.Writer, a node.Account, now time.Time) error {
 		}
 		out.Printf("\n")
 	}
-	return nil
 }
 
 // writePods prints the pods with the highest usage.

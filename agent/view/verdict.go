@@ -78,11 +78,7 @@ func (s Status) writeVerdict(out *page.Writer, now time.Time) {
 		return
 	}
 	for _, short := range s.Short {
-		i := slices.IndexFunc(s.Filesystems, func(f FilesystemStatus) bool { return f.Device.String() == short.Device })
-		if i < 0 {
-			continue
-		}
-		f := s.Filesystems[i]
+		f := s.Filesystem(short.Device)
 		out.Printf("SHORT  %s\n", short.text(f, s.Kubelet))
 		holders := s.causesFirst(short, f)
 		s.writeHolders(out, short, f, holders, now)
@@ -106,7 +102,7 @@ func writeLines(out *page.Writer, label string, lines []string) {
 
 // writeEnough prints one line about the filesystem that is closest to its threshold.
 func (s Status) writeEnough(out *page.Writer, now time.Time) {
-	all := rooms(s.Filesystems, s.Kubelet.thresholds())
+	all := s.rooms()
 	if len(all) == 0 {
 		out.Printf("It is not known yet how full the disks are.\n")
 		return
@@ -123,10 +119,10 @@ func (s Status) writeEnough(out *page.Writer, now time.Time) {
 	} else if len(s.Stuck) > 0 {
 		verdict = "None of the disks that respond is short."
 	}
-	out.Printf("%s Closest: %s\n", verdict, all[0].In(s.Filesystems, s.Kubelet))
+	out.Printf("%s Closest: %s\n", verdict, all[0].In(s))
 	if s.Direct != nil && s.Direct.PressureSince != nil {
 		out.Printf("NODE   has DiskPressure since %s: the kubelet keeps it for some minutes after a shortage, and refuses most new pods\n", clock(*s.Direct.PressureSince, now))
-		s.writeHolders(out, all[0], s.filesystem(all[0].Device), all[0].Top(s.Holders), now)
+		s.writeHolders(out, all[0], s.Filesystem(all[0].Device), all[0].Top(s.Holders), now)
 	}
 }
 
@@ -189,25 +185,6 @@ func nextOn(all []NextPods, f FilesystemStatus) *NextPods {
 	return nil
 }
 
-// evicts names the first pod of the kubelet's ranking for a shortage; empty if there is no such ranking.
-func evicts(all []NextPods, f FilesystemStatus, short Short) string {
-	n := nextOn(all, f)
-	if n == nil || (n.Signal.Resource() == engine.Inodes) != short.Inodes {
-		return ""
-	}
-	if n.NoVictim != "" || len(n.Pods) == 0 {
-		return "evicts no pod: " + cmp.Or(n.NoVictim, "none uses this disk")
-	}
-	text := "evicts " + page.Name(n.Pods[0].Namespace+"/"+n.Pods[0].Name)
-	if n.Tied {
-		text += " or a pod of equal rank"
-	}
-	if used := n.Pods[0].Used; used != nil {
-		text += ", counted at " + short.amount(positive(*used))
-	}
-	return text
-}
-
 // HolderName is namespace/name of a pod, or the name of another holder, safe to print.
 func HolderName(h node.Holder) string {
 	return page.Name(node.Owner{Namespace: h.Namespace, Name: h.Name}.String())
@@ -219,7 +196,7 @@ func describe(short Short, h node.Holder) string {
 	if h.AtLeast {
 		text = "at least " + text
 	}
-	size := func(p node.HeldPart) uint64 { return short.pick(p.Bytes, p.Inodes) }
+	size := func(p node.HeldPart) uint64 { return short.Pick(p.Bytes, p.Inodes) }
 	parts := slices.SortedStableFunc(slices.Values(h.Parts), func(a, b node.HeldPart) int { return cmp.Compare(size(b), size(a)) })
 	if len(parts) == 0 || h.UID == "" && !slices.Contains(namedClasses(), parts[0].Class) {
 		return text
@@ -287,7 +264,7 @@ func grown(short Short, h node.Holder, now time.Time) string {
 func largest(short Short, h node.Holder) string {
 	var names []string
 	for _, k := range h.Largest[:min(len(h.Largest), shown)] {
-		size := short.pick(k.Bytes, k.Inodes)
+		size := short.Pick(k.Bytes, k.Inodes)
 		if size < short.amountOf(h)/20 {
 			continue
 		}
@@ -398,15 +375,16 @@ func (s Status) kubeletNext(short Short, f FilesystemStatus) string {
 	for _, r := range engine.ReclaimFor(signal, layout) {
 		first = append(first, string(r))
 	}
-	then := cmp.Or(evicts(s.Kubelet.Next, f, short), "evicts pods")
-	if n := nextOn(s.Kubelet.Next, f); then != "evicts pods" && n.NoVictim == "" && len(n.Pods) > 0 && n.Pods[0].Used != nil {
-		used, pod := positive(*n.Pods[0].Used), page.Name(n.Pods[0].Namespace+"/"+n.Pods[0].Name)
-		switch blind := !s.Kubelet.SeesContainerFS && s.Layout == fsstats.LayoutSplit && slices.Contains(f.Roles, fsstats.ContainerFS); {
-		case blind && (n.Tied || used < short.Capacity/100):
-			return "the kubelet does not count writable layers here, so it may evict any pod, such as " + pod
-		case n.Tied && used == 0:
-			then = "may evict any pod, such as " + pod + ": it counts nothing here for them"
-		}
+	then := "evicts pods"
+	blind := !s.Kubelet.SeesContainerFS && s.Layout == fsstats.LayoutSplit && slices.Contains(f.Roles, fsstats.ContainerFS)
+	switch n := nextOn(s.Kubelet.Next, f); {
+	case n == nil || (n.Signal.Resource() == engine.Inodes) != short.Inodes: // there is no ranking for this shortage
+	case n.NoVictim != "" || len(n.Pods) == 0:
+		then = "evicts no pod: " + cmp.Or(n.NoVictim, "none uses this disk")
+	case blind && n.Pods[0].Used != nil && (n.Tied || positive(*n.Pods[0].Used) < short.Capacity/100):
+		return "the kubelet does not count writable layers here, so it may evict any pod, such as " + n.Pods[0].String()
+	default:
+		then = evicts(n.Pods[0], n.Tied, short)
 	}
 	if len(first) == 0 {
 		return "the kubelet " + then
@@ -414,17 +392,26 @@ func (s Status) kubeletNext(short Short, f FilesystemStatus) string {
 	return "the kubelet deletes " + strings.Join(first, " and ") + ", then " + then
 }
 
+// evicts names the first pod of the kubelet's ranking.
+func evicts(pod NextPod, tied bool, short Short) string {
+	text := "evicts " + pod.String()
+	if tied {
+		text += " or a pod of equal rank"
+	}
+	switch {
+	case pod.Used == nil:
+		return text
+	case tied && *pod.Used <= 0:
+		return "may evict any pod, such as " + pod.String() + ": it counts nothing here for them"
+	}
+	return text + ", counted at " + short.amount(positive(*pod.Used))
+}
+
 // commands are the next ones to look further with.
 func (s Status) commands(short Short, f FilesystemStatus, holders []node.Holder) (out []string) {
-	inodes := ""
+	inodes, du := "", "du -xh -d 2 "
 	if short.Inodes {
-		inodes = " --inodes"
-	}
-	du := func(folder string) string {
-		if short.Inodes {
-			return "du --inodes -x -d 2 " + shell.Quote(folder)
-		}
-		return "du -xh -d 2 " + shell.Quote(folder)
+		inodes, du = " --inodes", "du --inodes -x -d 2 "
 	}
 	add := func(command string) {
 		if !slices.Contains(out, command) && len(out) < shownCommands {
@@ -442,13 +429,13 @@ func (s Status) commands(short Short, f FilesystemStatus, holders []node.Holder)
 		case h.Name == node.HolderImages:
 			add("cleave images")
 		case h.Name == node.HolderNone:
-			add(du(cmp.Or(f.Top, f.Mountpoint)))
+			add(du + shell.Quote(cmp.Or(f.Top, f.Mountpoint)))
 		case len(h.Parts) > 0 && h.Parts[0].Class == node.ClassHostOpen:
 			add("lsof +L1")
 		case len(h.Parts) > 0 && h.Parts[0].Path != "":
-			add(du(h.Parts[0].Path))
+			add(du + shell.Quote(h.Parts[0].Path))
 		case strings.HasPrefix(h.Name, "/"):
-			add(du(h.Name))
+			add(du + shell.Quote(h.Name))
 		}
 	}
 	if len(out) == 0 {

@@ -36,7 +36,7 @@ func (s *Status) WithForecasts(t history.Trend, now time.Time) {
 	others := *s
 	others.Holders = slices.DeleteFunc(slices.Clone(s.Holders), isCleave)
 	for i, f := range s.Filesystems {
-		if s.isShort(f) || s.IsStuck(f) {
+		if s.IsShort(f) || s.IsStuck(f) {
 			continue
 		}
 		space, _ := room(f, s.Kubelet.thresholds(), false)
@@ -70,7 +70,8 @@ func (s Short) filledBy(d *assessment.Disk, now time.Time) *history.Forecast {
 	}
 }
 
-func (s Status) isShort(f FilesystemStatus) bool {
+// IsShort says whether a filesystem lacks space or inodes.
+func (s Status) IsShort(f FilesystemStatus) bool {
 	return slices.ContainsFunc(s.Short, func(short Short) bool { return short.Device == f.Device.String() })
 }
 
@@ -141,11 +142,10 @@ func (f FilesystemStatus) ForecastText(now time.Time) string {
 // deleted soon; else it is empty.
 func (s Status) ImageWarning() string {
 	const ahead = 0.05 // of the disk
-	i := slices.IndexFunc(s.Filesystems, func(f FilesystemStatus) bool { return slices.Contains(f.Roles, fsstats.ImageFS) })
-	if s.Unpullable == nil || i < 0 || !s.Kubelet.found() {
+	f, known := s.withRole(fsstats.ImageFS)
+	if s.Unpullable == nil || !known || !s.Kubelet.found() {
 		return ""
 	}
-	f := s.Filesystems[i]
 	used := 1 - float64(f.AvailableBytes)/float64(max(f.CapacityBytes, 1))
 	if f.Forecast == nil && !s.Unpullable.Filling && Headroom(f, s.Kubelet.Thresholds) > ahead && used+ahead < float64(s.Kubelet.ImageGCHighPercent)/100 {
 		return ""
@@ -177,7 +177,6 @@ func (s Status) LayersUnguarded() bool {
 	if !s.Kubelet.found() || s.PID == 0 || s.reclaims() && !s.Reclaim.ReportsOnly {
 		return false
 	}
-	return slices.ContainsFunc(s.Filesystems, func(f FilesystemStatus) bool {
-		return slices.Contains(f.Roles, fsstats.ContainerFS) && !s.Kubelet.watches(f)
-	})
+	f, known := s.withRole(fsstats.ContainerFS)
+	return known && !s.Kubelet.watches(f)
 }

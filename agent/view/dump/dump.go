@@ -25,8 +25,10 @@ import (
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/agent/view"
+	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/kube"
 )
 
 const (
@@ -225,26 +227,13 @@ func Write(ctx context.Context, w io.Writer, o Options) error {
 func limited(ctx context.Context, p part) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, partTimeout)
 	defer cancel()
-	type answer struct {
-		content []byte
-		err     error
-	}
-	got := make(chan answer, 1)
-	go func() { // ends when the part answers, at the latest with the process
-		content, err := p.get(ctx)
-		got <- answer{content, err}
-	}()
-	select {
-	case a := <-got:
-		return a.content, a.err
-	case <-ctx.Done():
-	}
-	select {
-	case a := <-got: // at the last moment, or it does respect ctx
-		return a.content, a.err
-	case <-time.After(time.Second):
+	waiting, stop := kube.Outlast(ctx, time.Second) // a part that does respect ctx has a better error
+	defer stop()
+	content, err := wait.Call(waiting, func() ([]byte, error) { return p.get(ctx) })
+	if waiting.Err() != nil {
 		return nil, fmt.Errorf("it does not answer within %s", partTimeout)
 	}
+	return content, err
 }
 
 // Create writes a dump to a new file that only root may read. If name is empty, it is made of node

@@ -141,10 +141,8 @@ func (s *Store) Decided(r record.Record) {
 		return
 	}
 	e := Event{At: r.Input.Now, By: Cleave, Pod: d.Victim.Namespace + "/" + d.Victim.Name, ID: d.Victim.UID, Threshold: threshold}
-	for i := range d.Ranking {
-		if ranked := &d.Ranking[i]; ranked.UID == e.ID && d.Threshold.Signal.Resource() == engine.EphemeralStorage {
-			e.Bytes = new(ranked.Usage.Value())
-		}
+	if d.Threshold.Signal.Resource() == engine.EphemeralStorage {
+		e.Bytes = d.UsageOf(e.ID)
 	}
 	s.addLocked(e)
 }

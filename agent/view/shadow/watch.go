@@ -50,11 +50,7 @@ func (s *Store) Watch(ctx context.Context, from Sources, log *zap.Logger) {
 			if err == nil { // all images were listed
 				s.Images(from.Images(), now)
 			}
-			for _, step := range steps {
-				if step.Kind == engine.UnusedImages {
-					s.Decided(record.Record{Input: engine.Input{Now: now}, Steps: []record.Step{step}, Collection: &record.Collection{Name: string(step.Kind)}})
-				}
-			}
+			s.Decided(record.Record{Input: engine.Input{Now: now}, Steps: steps, Collection: &record.Collection{}})
 			if err := s.Save(now); err != nil {
 				log.Warn("saving what the kubelet did failed", zap.Error(err))
 			}

@@ -6,7 +6,6 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 	"unicode/utf8"
 
@@ -54,14 +53,13 @@ func (v View) Screen(width, height int, colour bool) []string {
 	if left < 2*leastSection {
 		first = left
 	}
-	for _, s := range []struct {
-		lines []line
-		most  int
-	}{{holders, first}, {next, left}} {
-		if most := min(s.most, height-len(lines)); most >= leastSection {
-			lines = append(lines, s.lines[:min(len(s.lines), most)]...)
+	add := func(section []line, most int) {
+		if most >= leastSection {
+			lines = append(lines, section[:min(len(section), most)]...)
 		}
 	}
+	add(holders, first)
+	add(next, height-len(lines))
 
 	out := make([]string, 0, height)
 	for _, l := range lines[:min(len(lines), height)] {
@@ -107,7 +105,7 @@ func (f Filesystem) nextPods() string {
 	pods := f.Next.Pods[:min(len(f.Next.Pods), shownPods)]
 	names := make([]string, len(pods))
 	for i, p := range pods {
-		names[i] = fmt.Sprintf("%s (%s)", page.Name(p.Namespace+"/"+p.Name), used(f.Next.Signal, p))
+		names[i] = fmt.Sprintf("%s (%s)", p, used(f.Next.Signal, p))
 	}
 	if more := f.Next.Count - len(pods); more > 0 {
 		names = append(names, fmt.Sprintf("%d more", more))
@@ -160,10 +158,10 @@ func (f Filesystem) lines(width int) (out []line) {
 	}
 	out = append(out, line{fmt.Sprintf("%s  %s%s of %s used, %s available  %s %s on %s", view.RoleNames(f.Roles), stuck,
 		page.Bytes(f.UsedBytes), page.Bytes(f.CapacityBytes), page.Bytes(f.AvailableBytes), f.Device, f.Type, page.Name(f.Mountpoint)), bold})
-	out = append(out, f.bar("space ", width, f.CapacityBytes, f.UsedBytes, f.AvailableBytes, "available"))
+	out = append(out, f.bar("space ", width, f.CapacityBytes, f.UsedBytes, f.AvailableBytes, engine.EphemeralStorage))
 	if f.InodesTotal != nil && f.InodesFree != nil {
 		total, free := *f.InodesTotal, min(*f.InodesFree, *f.InodesTotal)
-		if b := f.bar("inodes", width, total, total-free, free, "inodesFree"); b.style != green || share(total-free, total) > share(f.CapacityBytes-min(f.AvailableBytes, f.CapacityBytes), f.CapacityBytes) {
+		if b := f.bar("inodes", width, total, total-free, free, engine.Inodes); b.style != green || share(total-free, total) > share(f.CapacityBytes-min(f.AvailableBytes, f.CapacityBytes), f.CapacityBytes) {
 			out = append(out, b)
 		}
 	}
@@ -212,7 +210,7 @@ func (f Filesystem) marks() string {
 
 // bar draws the used (#), reserved (~) and available (.) parts of a capacity, with thresholds at
 // the place where the bar reaches them: | for one that acts at once, : for one with a grace period.
-func (f Filesystem) bar(name string, width int, capacity, used, available uint64, what string) line {
+func (f Filesystem) bar(name string, width int, capacity, used, available uint64, what engine.Resource) line {
 	const around = len("  space  [] 100%")
 	cells := min(max(width-around, 10), 160)
 	taken := capacity - min(available, capacity)
@@ -225,7 +223,7 @@ func (f Filesystem) bar(name string, width int, capacity, used, available uint64
 	}
 	s := green
 	for _, m := range f.Marks {
-		if !strings.HasSuffix(string(m.Signal), "."+what) {
+		if m.Signal.Resource() != what {
 			continue
 		}
 		at := min(cellsOf(capacity-min(m.Least, capacity), capacity, cells), cells-1)
@@ -327,7 +325,7 @@ func (v View) podLines() (out [][3]string) {
 			out = append(out, [3]string{"-", device, "none, unless it causes a shortage; the order is:"})
 		}
 		for _, p := range f.Next.Pods[:min(len(f.Next.Pods), shownPods)] {
-			out = append(out, [3]string{used(f.Next.Signal, p), device, page.Name(p.Namespace+"/"+p.Name) + "  " + page.Name(p.Why)})
+			out = append(out, [3]string{used(f.Next.Signal, p), device, p.String() + "  " + page.Name(p.Why)})
 		}
 	}
 	if len(out) == 0 {
@@ -365,9 +363,8 @@ func (v View) WriteText(w io.Writer, _ time.Time) error {
 	for _, l := range v.top() {
 		out.Printf("%s\n", l.text)
 	}
-	var table strings.Builder
-	tw := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
-	row := func(columns ...string) { fmt.Fprintln(tw, strings.Join(columns, "\t")) }
+	table, flush := out.Table()
+	row := func(columns ...string) { table.Printf("%s\n", strings.Join(columns, "\t")) }
 	row("DEVICE", "CAPACITY", "USED", "AVAILABLE", "INODES FREE", "ROLES", "MOUNTED ON")
 	for _, f := range v.Filesystems {
 		inodes := "no limit"
@@ -407,12 +404,7 @@ func (v View) WriteText(w io.Writer, _ time.Time) error {
 	list([3]string{"HOLDS", "DEVICE", "WHO"}, cut(v.holderLines()))
 	list([3]string{"FREES", "KIND", "DELETED FIRST, WHY, FOR WHICH DISK"}, cut(v.nextLines()))
 	list([3]string{"HAS", "DEVICE", "EVICTED FIRST, WHY"}, v.podLines())
-	if err := tw.Flush(); err != nil {
-		return err
-	}
-	for text := range strings.Lines(table.String()) {
-		out.Printf("%s\n", strings.TrimRight(text, " \n"))
-	}
+	flush()
 	return out.Err()
 }
 

@@ -50,10 +50,8 @@ func Drawable(w io.Writer, kind string) (*os.File, bool) {
 		return nil, false
 	}
 	is := false
-	if err := onDescriptor(f, func(fd int) { is = term.IsTerminal(fd) }); err != nil {
-		return nil, false
-	}
-	return f, is
+	err := onDescriptor(f, func(fd int) { is = term.IsTerminal(fd) })
+	return f, is && err == nil
 }
 
 // Terminal shows views until q or Ctrl-C is pressed.

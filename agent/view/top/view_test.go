@@ -260,7 +260,7 @@ func TestMarksAndBars(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			got := f.bar("space ", 20+len("  space  [] 100%"), f.CapacityBytes, tc.used, tc.available, "available").text
+			got := f.bar("space ", 20+len("  space  [] 100%"), f.CapacityBytes, tc.used, tc.available, engine.EphemeralStorage).text
 			if got := strings.NewReplacer("  space  [", "", "]", "").Replace(got); got != tc.want {
 				t.Errorf("got %q, want %q", got, tc.want)
 			}
