@@ -69,6 +69,7 @@ func TestNoSilentOutage(t *testing.T) {
 	const held = kube.Namespace + "/db-1 is held back: "
 	c.prints(ctx, t, "^HELD   "+held+".*\ncleave holds back 1 pod", "status")
 	c.prints(ctx, t, "^HELD   "+held, "explain", "db-1")
+	c.prints(ctx, t, `held back +\S+/db-1 by cleave: `, "timeline")
 	if out, err := exec.CommandContext(ctx, c.node.Cleave.Binary(), "doctor", "--config", c.node.Cleave.ConfigFile()).CombinedOutput(); !strings.Contains(string(out), held) { //nolint:gosec // our own
 		t.Errorf("doctor says %s: %v", out, err)
 	}
