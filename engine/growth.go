@@ -65,7 +65,7 @@ func (h History) growthOf(kind GrowerKind, uid string) Grower {
 		}
 		// Old files that pass from the host or from an earlier pod to this one are no growth.
 		lasting = min(lasting, max(0, host+now.AllPods.Lasting-then.AllPods.Lasting))
-		g.Grown = now.Pods[uid].Evictable - then.evictable(uid) + lasting
+		g.Grown = now.Pods[uid].Evictable - then.Pods[uid].Evictable + lasting
 		g.Lasting = 2*lasting > g.Grown
 	}
 	return g
@@ -98,8 +98,9 @@ func (h History) lastRoom(margin int64) History {
 // the lastRoom. Pods that have ended don't count for the latter, or they would hide the next writer. rate is the
 // filesystem's.
 func (h History) causes(pods []Pod, margin, rate int64) (out []Grower) {
-	least := margin / leastShare
-	for _, g := range slices.Concat(h.leaders(pods, least, h.growthOf(EarlierGrower, "")), h.lastRoom(margin).leaders(pods, least)) {
+	least, last := margin/leastShare, h.lastRoom(margin)
+	found := more(last[0].Unattributed, last.now().Unattributed) // so much may only have been measured late
+	for _, g := range slices.Concat(h.leaders(pods, least, h.growthOf(EarlierGrower, "")), last.leaders(pods, least+found)) {
 		if !slices.ContainsFunc(out, g.is) {
 			if g.Kind != EarlierGrower {
 				g.Rate = h.rateOf(g, rate)

@@ -12,8 +12,8 @@ const (
 	historySpan = time.Hour
 	// Samples are sampleApart for their first attributionTime, and are then thinned out, to at most longestGap.
 	sampleApart, longestGap = time.Second, 10 * time.Minute
-	// A sample lists the tracked largest pods, of those that use more than a trackedShare of the margin.
-	tracked, trackedShare = 16, 64
+	// A sample lists the pods that use more than a trackedShare of the margin.
+	trackedShare = 64
 )
 
 // History is the last hour's usage of the bytes or the inodes of one filesystem, oldest first.
@@ -27,9 +27,8 @@ type UsageSample struct {
 	LeftBehind int64 `json:",omitempty"`
 	// AllPods is the usage of all active pods, and the lasting data of all others.
 	AllPods PodShare `json:",omitzero"`
-	// Pods are the largest ones, by UID. No other pod used more than Unlisted.
-	Pods     map[string]PodShare `json:",omitempty"`
-	Unlisted int64               `json:",omitempty"`
+	// Pods are all but those that use next to nothing, by UID.
+	Pods map[string]PodShare `json:",omitempty"`
 }
 
 // PodShare is a pod's usage of a filesystem: what its eviction frees, and its [LastingData].
@@ -44,14 +43,6 @@ func (p PodShare) total() int64 { return p.Evictable + p.Lasting }
 func (p *PodShare) add(o PodShare) {
 	p.Evictable += o.Evictable
 	p.Lasting += o.Lasting
-}
-
-// evictable is what a pod's eviction would have freed, or the most that this can have been.
-func (u UsageSample) evictable(uid string) int64 {
-	if share, listed := u.Pods[uid]; listed {
-		return share.Evictable
-	}
-	return u.Unlisted
 }
 
 // releasedIn is how much lasting data has an owner in u, and is unattributed in another sample.
@@ -135,15 +126,6 @@ func (h History) sample(signal Signal, layout Layout, o Observation, u Unattribu
 	}
 	if len(h) > 0 {
 		out.LeftBehind = max(0, h.now().LeftBehind+h.now().releasedIn(out)-out.releasedIn(h.now()))
-	}
-	if len(out.Pods) > tracked {
-		uids := slices.SortedFunc(maps.Keys(out.Pods), func(a, b string) int {
-			return cmp.Or(cmp.Compare(out.Pods[b].total(), out.Pods[a].total()), cmp.Compare(a, b))
-		})
-		out.Unlisted = out.Pods[uids[tracked]].total()
-		for _, uid := range uids[tracked:] {
-			delete(out.Pods, uid)
-		}
 	}
 	return out
 }

@@ -80,9 +80,6 @@ func (st story) input(n *node, second int64) Input {
 		if p.logs != nil {
 			stats.Containers[0].Logs = &FSStats{UsedBytes: bytes(p.logs.at(at))}
 		}
-		if p.every > 0 {
-			stats.Containers[0].RootFS.Time = start.Add(time.Duration(at) * time.Second)
-		}
 		stats.Volumes = []VolumeStats{
 			{Name: LastingData(NodeFSAvailable, Single), FSStats: FSStats{UsedBytes: bytes(p.hostPath.at(at))}},
 			{Name: EndedLayers, FSStats: FSStats{UsedBytes: bytes(p.ended.at(at))}},
@@ -152,6 +149,9 @@ func TestWhoIsEvicted(t *testing.T) {
 		"a small filler, and the host goes on":       {story{room: 1200 * mib, seconds: 225, pods: []actor{large, api}, host: fast}, FreesTooLittle},
 		"the same if the host has stopped":           {story{room: 1200 * mib, pods: []actor{large, api}, host: file(600*mib, 200, forever)}, "api"},
 		"the same if the kubelet would take it, too": {story{room: 1200 * mib, pods: []actor{small, api}, host: fast}, "api"},
+		"an idle pod's old files are measured just before the line": {
+			story{room: 5 * gib, host: file(1500*mib, 0, 300), pods: []actor{{Pod: named("idle"), layer: always(20 * gib).and(file(1500*mib, 300, forever))}, {Pod: writer, layer: fast}}}, "writer",
+		},
 		"a second crossing that is measured late": {
 			story{room: 1200 * mib, pods: []actor{api, {Pod: writer, layer: file(gib, 206, forever), late: 2}}, host: file(600*mib, 200, 203)}, "writer",
 		},
@@ -413,8 +413,22 @@ func TestHistoryIsBoundedAndKeepsTheCause(t *testing.T) {
 	if d.NoVictim != "Protected" || d.Barred[0].UID != "cause" {
 		t.Errorf("%s is evicted: %s", victim(d), d.NoVictim)
 	}
-	if h := n.History[NodeFSAvailable]; len(h) > 24 || len(h.now().Pods) > tracked {
-		t.Errorf("%d samples, of %d pods", len(h), len(h.now().Pods))
+	if h := n.History[NodeFSAvailable]; len(h) > 24 {
+		t.Errorf("%d samples", len(h))
+	}
+}
+
+func TestLargerPodsHideNoWriter(t *testing.T) {
+	t.Parallel()
+	fill := steadily(50*mib, 200, forever)
+	for want, st := range map[string]story{"writer": {pods: []actor{{Pod: named("writer"), layer: fill}}}, "none": {host: fill}} {
+		st.room, st.seconds = gib, 225
+		for i := range 40 {
+			st.pods = append(st.pods, actor{Pod: named(fmt.Sprint(i)), layer: always(2 * gib)})
+		}
+		if _, d, _ := st.play(t); victim(d) != want || d.Outcome != Pressure {
+			t.Errorf("%s is evicted (%s), want %s", victim(d), d.NoVictim, want)
+		}
 	}
 }
 

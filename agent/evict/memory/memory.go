@@ -32,7 +32,7 @@ const (
 	FileName = "decisions.state"
 	// version is the version of the file's content.
 	version = 1
-	// slotBytes is far more than the state of three filesystems and the evictions of an hour. The
+	// slotBytes holds the evictions of an hour, and the history of some 150 large pods. The
 	// file has two such slots.
 	slotBytes = 256 << 10
 	// saveEvery is how often the file is written without other news, to record that the node is
@@ -202,6 +202,13 @@ func (s *Store) Save(now time.Time) error {
 	s.mu.Unlock()
 	known.SavedAt = now
 	value, err := json.Marshal(known)
+	if state := &known.Carried.State; len(value) > s.file.MaxBytes() { // the oldest samples are enough to tell who has grown
+		state.History = maps.Clone(state.History)
+		for signal, h := range state.History {
+			state.History[signal] = h[:min(len(h), 1)]
+		}
+		value, err = json.Marshal(known)
+	}
 	if err == nil {
 		err = s.file.Save(value, version)
 	}

@@ -1,8 +1,10 @@
 package memory
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -38,6 +40,25 @@ func carried(at time.Time) control.Saved {
 			Freed:   []engine.Freed{{Signal: node, Bytes: 5, At: at}},
 		},
 		Leaving: []control.Leaving{{Eviction: engine.Eviction{UID: "u"}, Hard: true, Told: at, Signal: node}},
+	}
+}
+
+func TestTheHistoryOfManyPodsIsCutToFit(t *testing.T) {
+	t.Parallel()
+	for pods, want := range map[int]int{100: 24, 1000: 1} {
+		dir, saved := t.TempDir(), carried(time.Now())
+		for i := range pods {
+			saved.State.History[node][0].Pods[fmt.Sprintf("%036d", i)] = engine.PodShare{Evictable: 1 << 30}
+		}
+		saved.State.History[node] = slices.Repeat(saved.State.History[node], 24)
+		s := open(t, dir)
+		s.Keep(saved, nil)
+		if err := s.Close(time.Now()); err != nil {
+			t.Fatal(err)
+		}
+		if got := open(t, dir).Carried(nil).State; len(got.History[node]) != want || len(got.Gone) != 1 || len(saved.State.History[node]) != 24 {
+			t.Errorf("%d pods: %d samples and %d evictions are saved, want %d and 1", pods, len(got.History[node]), len(got.Gone), want)
+		}
 	}
 }
 
