@@ -122,7 +122,6 @@ func (c *controller) deleteItem() {
 }
 
 func (c *controller) collectionDeleted(e Deleted) {
-	c.reclaims.noteDelay(e.Step)
 	col := &c.collection
 	col.step.Items = slices.Clone(col.step.Items)
 	copy(col.step.Items[col.tried-1:col.tried], e.Step.Items)

@@ -5,7 +5,7 @@
 // Package engine decides what is short and which pod should go. This package decides when to ask it,
 // and in which order to act:
 //
-//   - The filesystems are polled ten times a second, and more often the sooner a threshold may be met.
+//   - The filesystems are polled ten times a second, and less often far from all thresholds.
 //     A pass begins when available space nears a threshold, or when the engine's rest is over.
 //   - Under pressure a pass reclaims, kind by kind. Then it observes the node again, and only if that
 //     was not enough it evicts a pod.
@@ -132,6 +132,7 @@ func (c *controller) planned(e Planned) {
 }
 
 func (c *controller) deleted(e Deleted) {
+	c.reclaims.noteDelay(e.Step)
 	if c.collection.active {
 		c.collectionDeleted(e)
 		return

@@ -35,10 +35,8 @@ func (c *controller) deletedForInodes(e Deleted) {
 func (c *controller) counted(e Observed) {
 	r := &c.pass.reclaim
 	r.counting = false
-	if e.Err != nil || e.Input.Summary == nil || r.record.Decision.Threshold.Relieved(e.Input.Summary.Observe()) {
+	if s := e.Input.Summary; e.Err != nil || s == nil || r.record.Decision.Threshold.Relieved(s.Observe()) || c.losing(s.Observe()) {
 		r.kinds = nil // without figures nothing more is deleted
-	} else if c.losing(e.Input.Summary.Observe()) {
-		r.kinds = nil
 	} else if r.tried < len(r.step.Items) && !c.dryRun() {
 		c.deleteForInodes()
 		return

@@ -17,9 +17,6 @@ const (
 	fastestBytes, fastestInodes = 8 << 30, 500_000
 	// farAhead is how long a threshold has to be away at the present speed for polls to be rarer: forecasts need many.
 	farAhead = 10 * time.Minute
-	// shortestPoll is the period while a disk fills up so fast that a threshold may be met before the
-	// next poll.
-	shortestPoll = 5 * time.Millisecond
 	// trendApart is the least time between the polls that a forecast is made from.
 	trendApart = 50 * time.Millisecond
 	// trendSpan is how many seconds of polls a forecast looks at.
@@ -73,21 +70,6 @@ func near(watermarks []watermark, seen engine.Observations) bool {
 type sample struct {
 	at   time.Time
 	seen engine.Observations
-}
-
-// pollInterval is half of the time until a watermark is met at the speed between two polls, from
-// shortestPoll to PollPeriod.
-func pollInterval(watermarks []watermark, before, now sample) time.Duration {
-	wait := PollPeriod
-	for _, l := range watermarks {
-		was, ok := before.seen[l.signal]
-		is, ok2 := now.seen[l.signal]
-		if fell := was.Available - is.Available; ok && ok2 && fell > 0 && is.Available >= l.at {
-			left := float64(is.Available-l.at) / float64(fell) * float64(now.at.Sub(before.at))
-			wait = min(wait, time.Duration(min(left, float64(time.Minute))/2))
-		}
-	}
-	return max(wait, shortestPoll)
 }
 
 // safeUntil is the time before which no writing can meet a watermark, and the next full longestPoll at most: other timers
@@ -152,8 +134,7 @@ func (c *controller) polled(seen engine.Observations) {
 			p.nextPass = c.now
 		}
 		this := sample{c.now, seen}
-		p.next, p.safeUntil = c.now.Add(pollInterval(p.watermarks, p.last, this)), safeUntil(p.watermarks, p.last, this)
-		p.last = this
+		p.safeUntil, p.last = safeUntil(p.watermarks, p.last, this), this
 	}
 	switch {
 	case c.collection.active && calm:

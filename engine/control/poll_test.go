@@ -127,28 +127,3 @@ func TestNear(t *testing.T) {
 		t.Error("what is not seen is near")
 	}
 }
-
-// The sooner a watermark is met at the present speed, the sooner the next poll.
-func TestPollInterval(t *testing.T) {
-	t.Parallel()
-	watermarks := []watermark{{engine.NodeFSAvailable, 1000, 9000}}
-	for _, tc := range []struct {
-		name          string
-		before, after int64
-		want          time.Duration
-	}{
-		{"nothing moves", 9000, 9000, PollPeriod},
-		{"it gets more", 5000, 9000, PollPeriod},
-		{"far away", 9000, 8999, PollPeriod},
-		{"in 40 ms", 3000, 1800, 20 * time.Millisecond},
-		{"at any moment", 3000, 1001, shortestPoll},
-		{"it is met", 3000, 900, PollPeriod},
-	} {
-		if got := pollInterval(watermarks, sample{start, availableAt(tc.before)}, sample{start.Add(60 * time.Millisecond), availableAt(tc.after)}); got != tc.want {
-			t.Errorf("%s: %s, want %s", tc.name, got, tc.want)
-		}
-	}
-	if got := pollInterval(watermarks, sample{}, sample{start, availableAt(1001)}); got != PollPeriod {
-		t.Errorf("after the first poll: %s", got)
-	}
-}

@@ -158,7 +158,6 @@ func (c *controller) reclaimPlanned(e Planned) {
 }
 
 func (c *controller) reclaimDeleted(e Deleted) {
-	c.reclaims.noteDelay(e.Step)
 	if n := e.Step.Deleted(); n > 0 {
 		c.reclaims.took = max(c.now.Sub(c.pass.reclaim.began)/time.Duration(n), c.reclaims.took/2)
 		c.reclaims.measured, c.reclaims.empty = c.now, nil
