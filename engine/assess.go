@@ -69,7 +69,7 @@ func (c Config) assess(s State, in Input, stats podStats, seen Observations) (ou
 		return nil
 	}
 	layout := c.Options.layout(*s.Layout)
-	hard := slices.DeleteFunc(slices.Clone(c.Lines(s, seen)), func(t Threshold) bool { return t.Inert || !t.Hard() })
+	hard := slices.DeleteFunc(slices.Clone(c.Lines(s, seen)), func(t Threshold) bool { return !t.Hard() })
 	for _, signal := range pools(layout) {
 		lines := on(s.acting(), signal, layout, seen)
 		if len(lines) == 0 {

@@ -18,8 +18,8 @@ func (c Config) foresee(d Decision, s State, seen Observations, last map[Signal]
 			news[signal] = o
 		}
 	}
-	d.Coming = append(c.ownMet(s, news, now), c.nearlyMet(s, news, now)...)
-	d.Coming = append(d.Coming, c.graceEnds(s, news, now)...)
+	d.Coming = append(c.nearlyMet(s, news, now), c.metAlready(s, news, now)...)
+	slices.SortStableFunc(d.Coming, soonerFirst)
 	if len(d.Coming) == 0 {
 		d.Coming = c.steadilyNear(d.Disks, s, news, now)
 	}
@@ -54,7 +54,7 @@ func (c Config) nearlyMet(s State, seen Observations, now time.Time) []Coming {
 	}
 	return slices.DeleteFunc(coming, func(next Coming) bool {
 		t := next.Threshold
-		o := c.afterFrees(seen[t.Signal], s, t.Signal, seen, now)
+		o := c.afterFrees(s, t.Signal, seen, now)
 		o.Available -= 2 * DefaultMargin().of(t.Signal, o.Capacity)
 		return !t.met(o, false)
 	})
@@ -66,7 +66,7 @@ func (c Config) steadilyNear(disks []Assessment, s State, seen Observations, now
 	const lead = 30 * time.Second
 	for _, a := range disks {
 		t := a.Threshold
-		o, ok := seen[t.Signal]
+		_, ok := seen[t.Signal]
 		h := s.historyAt(t.Signal, c.Options.layout(*s.Layout), now)
 		if !ok || h == nil || a.Short() || a.Available-a.Line > a.margin()/2 {
 			continue
@@ -74,38 +74,23 @@ func (c Config) steadilyNear(disks []Assessment, s State, seen Observations, now
 		recent := h.last(attributionTime)
 		earlier := h[:len(h)-len(recent)+1].last(lead)
 		rate := min(recent.perSecond(recent.lost()), earlier.perSecond(earlier.lost()))
-		if in := until(t, c.afterFrees(o, s, t.Signal, seen, now), rate); in <= lead {
+		if in := until(t, c.afterFrees(s, t.Signal, seen, now), rate); in <= lead {
 			out = append(out, Coming{Threshold: t, In: in, Reclaim: a.Reclaim})
 		}
 	}
 	return out
 }
 
-// graceEnds are the soft thresholds that have been met for so long that pods will be evicted for
-// them within a minute.
-func (c Config) graceEnds(s State, seen Observations, now time.Time) (out []Coming) {
-	layout := c.Options.layout(*s.Layout)
-	for _, m := range s.Met {
-		o, ok := seen[m.Threshold.Signal]
-		if !ok || m.Acting || m.Threshold.Signal.disk(layout) == "" {
-			continue
-		}
-		o = c.afterFrees(o, s, m.Threshold.Signal, seen, now)
-		if in := m.Since.Add(m.Threshold.Grace).Sub(now); in <= time.Minute && m.Threshold.met(o, true) {
-			out = append(out, Coming{Threshold: m.Threshold, In: in, Reclaim: c.Options.reclaim(m.Threshold.Signal, layout)})
-		}
-	}
-	return out
-}
-
-// ownMet are cleave's own lines that are already met.
-func (c Config) ownMet(s State, seen Observations, now time.Time) (out []Coming) {
-	layout := c.Options.layout(*s.Layout)
-	all := c.all(*s.Layout)
-	for _, t := range c.reclaimLines(layout, all, seen)[len(all):] {
-		o := c.afterFrees(seen[t.Signal], s, t.Signal, seen, now)
-		if t.met(o, false) {
-			out = append(out, Coming{Threshold: t, Reclaim: c.Options.reclaim(t.Signal, layout)})
+// metAlready are the lines that call for a reclaim although they are not due: cleave's own, and soft thresholds
+// whose grace ends within a minute.
+func (c Config) metAlready(s State, seen Observations, now time.Time) (out []Coming) {
+	layout, all := c.Options.layout(*s.Layout), c.all(*s.Layout)
+	for i, t := range c.reclaimLines(layout, all, seen) {
+		_, ok := seen[t.Signal]
+		in := s.since(t, now).Add(t.Grace).Sub(now)
+		own, graceEnds := i >= len(all), s.isMet(t) && in > 0 && in <= time.Minute
+		if ok && (own || graceEnds) && t.Signal.disk(layout) != "" && t.met(c.afterFrees(s, t.Signal, seen, now), true) {
+			out = append(out, Coming{Threshold: t, In: in, Reclaim: c.Options.reclaim(t.Signal, layout)})
 		}
 	}
 	return out

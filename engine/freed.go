@@ -27,18 +27,13 @@ type Freed struct {
 // Freeing is the state after bytes were freed on the filesystem of a signal, when availableBytes
 // were available. The code that deletes calls it; it counts under the option AwaitFreed.
 func (s State) Freeing(signal Signal, bytes, availableBytes int64, now time.Time) State {
-	if bytes > 0 {
-		s.Freed = append(slices.Clone(s.Freed), Freed{Signal: signal, Bytes: bytes, AvailableBytes: availableBytes, At: now})
-	}
-	return s
+	return s.FreeingOf("", signal, bytes, availableBytes, now)
 }
 
 // FreeingOf is Freeing for the bytes of a pod that has ended.
 func (s State) FreeingOf(uid string, signal Signal, bytes, availableBytes int64, now time.Time) State {
-	before := len(s.Freed)
-	s = s.Freeing(signal, bytes, availableBytes, now)
-	if len(s.Freed) > before {
-		s.Freed[before].Of = uid
+	if bytes > 0 {
+		s.Freed = append(slices.Clone(s.Freed), Freed{Signal: signal, Bytes: bytes, AvailableBytes: availableBytes, At: now, Of: uid})
 	}
 	return s
 }
@@ -146,62 +141,40 @@ func more(a, b int64) int64 {
 	return truncate(min(math.MaxInt64/2, max(0, float64(a)-float64(b)))) // no overflow
 }
 
-// missing is how much of list is not available yet on the filesystem of t, where o was observed.
-func missing(list []Freed, t Threshold, layout Layout, o Observation) int64 {
-	var sum int64
-	var before *int64
-	for i := range list {
-		if f := &list[i]; f.Signal.pool(layout) == t.Signal.pool(layout) {
-			sum += min(f.Bytes, math.MaxInt64/2-sum)
-			if before == nil || f.AvailableBytes < *before {
-				before = &f.AvailableBytes
-			}
-		}
-	}
-	if before == nil {
-		return 0
-	}
-	return more(sum, more(o.Available, *before))
-}
-
 // OnItsWay is what was freed on the filesystem of a signal and is not available yet: code that
 // deletes for a shortage there deletes that much less.
-func (c Config) OnItsWay(s State, signal Signal, seen Observations, now time.Time) int64 {
-	o, ok := seen[signal]
-	if !c.Options.AwaitFreed || !ok || s.Layout == nil {
+func (c Config) OnItsWay(s State, signal Signal, seen Observations, now time.Time) (sum int64) {
+	if _, ok := seen[signal]; !c.Options.AwaitFreed || !ok || s.Layout == nil {
 		return 0
 	}
 	layout := c.Options.layout(*s.Layout)
-	return missing(c.pendingFrees(s, layout, seen, now), Threshold{Signal: signal}, layout, o)
+	for _, f := range c.pendingFrees(s, layout, seen, now) {
+		if f.Signal.pool(layout) == signal.pool(layout) {
+			sum += min(f.Bytes, math.MaxInt64/2-sum)
+		}
+	}
+	return sum
 }
 
-// afterFrees is o when all that is on its way has become available: what is already deleted need
-// not be deleted again.
-func (c Config) afterFrees(o Observation, s State, signal Signal, seen Observations, now time.Time) Observation {
-	o.Available += min(c.OnItsWay(s, signal, seen, now), math.MaxInt64/2)
+// afterFrees is the observation of a signal when all that is on its way has become available: what is already
+// deleted need not be deleted again.
+func (c Config) afterFrees(s State, signal Signal, seen Observations, now time.Time) Observation {
+	o := seen[signal]
+	o.Available += min(c.OnItsWay(s, signal, seen, now), math.MaxInt64-max(o.Available, 0))
 	return o
 }
 
 // awaited is what is still to become available on the filesystem of t, if that resolves t; else 0,
 // because waiting would not help.
-func (c Config) awaited(s State, t Threshold, layout Layout, seen Observations, now time.Time) int64 {
-	o, ok := seen[t.Signal]
-	if !c.Options.AwaitFreed || !ok {
-		return 0
+func (c Config) awaited(s State, t Threshold, seen Observations, now time.Time) int64 {
+	if o := c.afterFrees(s, t.Signal, seen, now); !t.met(o, c.Options.evictsForMinReclaim()) {
+		return o.Available - seen[t.Signal].Available
 	}
-	sum := missing(c.pendingFrees(s, layout, seen, now), t, layout, o)
-	if sum == 0 || o.Available > math.MaxInt64/2 {
-		return 0
-	}
-	o.Available += sum
-	if t.met(o, c.Options.evictsForMinReclaim()) {
-		return 0
-	}
-	return sum
+	return 0
 }
 
 // short is how much more has to be available to resolve t, in the signal's unit.
-func (c Config) short(t Threshold, o Observation) resource.Quantity {
+func (t Threshold) short(o Observation) resource.Quantity {
 	want := t.Value.Of(o.Capacity)
 	if t.MinReclaim != nil {
 		want.Add(t.MinReclaim.Of(o.Capacity))
@@ -218,12 +191,10 @@ func (c Config) need(due []Threshold, t Threshold, layout Layout, seen Observati
 	if !c.Options.StopAtTarget || t.Signal.Resource() != EphemeralStorage {
 		return nil
 	}
-	most := c.short(t, seen[t.Signal])
-	for _, other := range due {
-		if o, ok := seen[other.Signal]; ok && other.Signal.Resource() == EphemeralStorage && together(other.Signal, t.Signal, layout) {
-			if short := c.short(other, o); short.Cmp(most) > 0 {
-				most = short
-			}
+	most := t.short(seen[t.Signal])
+	for _, other := range on(due, t.Signal, layout, seen) {
+		if short := other.short(seen[other.Signal]); short.Cmp(most) > 0 {
+			most = short
 		}
 	}
 	most.Add(*quantity(DefaultMargin().of(t.Signal, seen[t.Signal].Capacity)))

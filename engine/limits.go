@@ -50,7 +50,7 @@ func (c Config) emptyDirOver(pod *Pod, st *PodStats) *Eviction {
 			if s.Name != v.Name {
 				continue
 			}
-			if s.UsedBytes != nil && v.SizeLimit.CmpInt64(signed(*s.UsedBytes)) < 0 {
+			if s.UsedBytes != nil && v.SizeLimit.CmpInt64(int64(*s.UsedBytes)) < 0 {
 				return &Eviction{Cause: EmptyDirLimit, Subject: v.Name, Limit: *v.SizeLimit}
 			}
 			break

@@ -55,7 +55,7 @@ func (t Threshold) amount(o Observation) int64 {
 // on are the thresholds of a list that are observed, and about the same as a signal.
 func on(list []Threshold, signal Signal, layout Layout, seen Observations) (out []Threshold) {
 	for _, t := range list {
-		if _, ok := seen[t.Signal]; ok && t.Signal.pool(layout) == signal.pool(layout) {
+		if _, ok := seen[t.Signal]; ok && !t.Inert && t.Signal.pool(layout) == signal.pool(layout) {
 			out = append(out, t)
 		}
 	}

@@ -59,12 +59,8 @@ func (m Margin) Above(kubelet []Threshold, layout Layout, seen Observations) (ou
 // nodefs's 10 % (GAP-14). A soft threshold waits, and never makes a hard one.
 func strictest(kubelet []Threshold, t Threshold, layout Layout, seen Observations) resource.Quantity {
 	line := t.Value.Of(seen[t.Signal].Capacity)
-	for _, other := range kubelet {
-		o, ok := seen[other.Signal]
-		if !ok || other.Inert || other.Hard() != t.Hard() || other.Signal.Resource() != t.Signal.Resource() || !together(other.Signal, t.Signal, layout) {
-			continue
-		}
-		if v := other.Value.Of(o.Capacity); v.Cmp(line) > 0 {
+	for _, other := range on(kubelet, t.Signal, layout, seen) {
+		if v := other.Value.Of(seen[other.Signal].Capacity); other.Hard() == t.Hard() && v.Cmp(line) > 0 {
 			line = v
 		}
 	}
@@ -90,16 +86,12 @@ func Overlaps(ours, kubelet []Threshold, layout Layout, seen Observations) []Ove
 	var out []Overlap
 	for _, a := range ours {
 		oa, ok := seen[a.Signal]
-		if !ok || a.Inert {
+		if !ok || a.Inert || a.Signal.disk(layout) == "" {
 			continue
 		}
-		for _, b := range kubelet {
-			ob, ok := seen[b.Signal]
-			if !ok || b.Inert || a.Hard() != b.Hard() || a.Signal.Resource() != b.Signal.Resource() || a.Signal.disk(layout) == "" || !together(a.Signal, b.Signal, layout) {
-				continue
-			}
-			at, kubeletAt := a.Value.Of(oa.Capacity), b.Value.Of(ob.Capacity)
-			if at.Cmp(kubeletAt) <= 0 {
+		for _, b := range on(kubelet, a.Signal, layout, seen) {
+			at, kubeletAt := a.Value.Of(oa.Capacity), b.Value.Of(seen[b.Signal].Capacity)
+			if a.Hard() == b.Hard() && at.Cmp(kubeletAt) <= 0 {
 				out = append(out, Overlap{Ours: a, Kubelet: b, OursAt: at, KubeletAt: kubeletAt})
 			}
 		}

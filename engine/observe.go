@@ -23,7 +23,7 @@ func (s *Summary) Observe() Observations {
 	out := make(Observations, len(signals))
 	memory := func(signal Signal, m *MemoryStats) {
 		if m != nil && m.AvailableBytes != nil && m.WorkingSetBytes != nil {
-			out[signal] = Observation{Available: signed(*m.AvailableBytes), Capacity: signed(*m.AvailableBytes + *m.WorkingSetBytes), Time: m.Time}
+			out[signal] = Observation{Available: int64(*m.AvailableBytes), Capacity: int64(*m.AvailableBytes + *m.WorkingSetBytes), Time: m.Time}
 		}
 	}
 	filesystem := func(available, free Signal, f *FSStats) {
@@ -31,10 +31,10 @@ func (s *Summary) Observe() Observations {
 			return
 		}
 		if f.AvailableBytes != nil && f.CapacityBytes != nil {
-			out[available] = Observation{Available: signed(*f.AvailableBytes), Capacity: signed(*f.CapacityBytes), Time: f.Time}
+			out[available] = Observation{Available: int64(*f.AvailableBytes), Capacity: int64(*f.CapacityBytes), Time: f.Time}
 		}
 		if f.InodesFree != nil && f.Inodes != nil {
-			out[free] = Observation{Available: signed(*f.InodesFree), Capacity: signed(*f.Inodes), Time: f.Time}
+			out[free] = Observation{Available: int64(*f.InodesFree), Capacity: int64(*f.Inodes), Time: f.Time}
 		}
 	}
 	memory(MemoryAvailable, s.Memory)
@@ -65,17 +65,12 @@ func (o Observation) fresh(last map[Signal]time.Time, signal Signal) bool {
 	return !seen || o.Time.IsZero() || o.Time.After(before)
 }
 
-// signed is how the kubelet turns figures into quantities.
-func signed(v uint64) int64 {
-	return int64(v)
-}
-
 // known is *v, or 0 if that is unknown (RANK-7).
 func known(v *uint64) int64 {
 	if v == nil {
 		return 0
 	}
-	return signed(*v)
+	return int64(*v)
 }
 
 func (f *FSStats) usedBytes() int64 {

@@ -47,7 +47,7 @@ func (c *ContainerStats) usage(r Resource) *resource.Quantity {
 	case r == Memory && c.MemoryBytes != nil:
 		return quantity(known(c.MemoryBytes))
 	case r == EphemeralStorage && c.RootFS != nil && c.RootFS.UsedBytes != nil && c.Logs != nil && c.Logs.UsedBytes != nil:
-		return quantity(signed(*c.RootFS.UsedBytes + *c.Logs.UsedBytes))
+		return quantity(int64(*c.RootFS.UsedBytes + *c.Logs.UsedBytes))
 	default:
 		return nil
 	}

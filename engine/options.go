@@ -192,7 +192,7 @@ func (o Options) Deletes(s Signal, d Detected) []Reclaim { return o.reclaim(s, o
 // not by the signal's name; dead containers have logs, too.
 func (o Options) reclaim(s Signal, layout Layout) []Reclaim {
 	list := ReclaimFor(s, layout)
-	if !o.OldLogs || layout == Inert || !together(s, NodeFSAvailable, layout) {
+	if !o.OldLogs || layout == Inert || !layout.Together(s, NodeFSAvailable) {
 		return list
 	}
 	if !slices.Contains(list, DeadContainers) {
@@ -205,7 +205,7 @@ func (o Options) reclaim(s Signal, layout Layout) []Reclaim {
 // counted says which parts of a pod are on the filesystem of a signal.
 func (o Options) counted(s Signal, layout Layout) part {
 	parts := counted(s, layout)
-	if o.CountImages && together(s, ImageFSAvailable, layout) {
+	if o.CountImages && layout.Together(s, ImageFSAvailable) {
 		parts |= images
 	}
 	return parts
@@ -243,13 +243,8 @@ func byUrgency(due []Threshold, seen Observations) []Threshold {
 	})
 }
 
-// together says whether two signals are about the same filesystem, or both about none.
-func together(a, b Signal, layout Layout) bool {
-	return a.disk(layout) == b.disk(layout)
-}
-
 // Together says whether two signals are about the same filesystem, or both about none.
-func (l Layout) Together(a, b Signal) bool { return together(a, b, l) }
+func (l Layout) Together(a, b Signal) bool { return a.disk(l) == b.disk(l) }
 
 // disk names the filesystem of a signal, the same name for the same one; empty for memory and
 // process ids.

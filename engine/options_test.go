@@ -362,8 +362,8 @@ func TestOptionThirdDisk_GAP5(t *testing.T) {
 			t.Errorf("%s: %v", tc.layout, got)
 		}
 	}
-	if together(NodeFSAvailable, ImageFSAvailable, Separate) || !together(NodeFSAvailable, ImageFSInodesFree, ContainersAlone) || together(NodeFSAvailable, ContainerFSAvailable, ContainersAlone) ||
-		!together(NodeFSAvailable, ContainerFSAvailable, Split) || !together(ImageFSAvailable, ContainerFSAvailable, Dedicated) || together(NodeFSAvailable, ImageFSAvailable, Dedicated) {
+	if Separate.Together(NodeFSAvailable, ImageFSAvailable) || !ContainersAlone.Together(NodeFSAvailable, ImageFSInodesFree) || ContainersAlone.Together(NodeFSAvailable, ContainerFSAvailable) ||
+		!Split.Together(NodeFSAvailable, ContainerFSAvailable) || !Dedicated.Together(ImageFSAvailable, ContainerFSAvailable) || Dedicated.Together(NodeFSAvailable, ImageFSAvailable) {
 		t.Error("signals are taken for the wrong filesystems")
 	}
 }

@@ -453,7 +453,7 @@ func TestPropertyEvictionsHelp(t *testing.T) {
 		for _, r := range d.Ranking {
 			usage[r.UID] = r.Usage
 		}
-		short := config.short(d.Threshold, in.Summary.Observe()[d.Threshold.Signal])
+		short := d.Threshold.short(in.Summary.Observe()[d.Threshold.Signal])
 		for _, e := range append([]Eviction{*d.Victim}, d.Further...) {
 			u := usage[e.UID]
 			if u.Sign() <= 0 {

@@ -47,10 +47,10 @@ func counted(s Signal, layout Layout) (parts part) {
 	if layout == Odd || layout == Inert {
 		layout = Single
 	}
-	if together(s, ContainerFSAvailable, layout) {
+	if layout.Together(s, ContainerFSAvailable) {
 		parts |= rootFS
 	}
-	if together(s, NodeFSAvailable, layout) {
+	if layout.Together(s, NodeFSAvailable) {
 		parts |= logs | volumes
 	}
 	return parts
@@ -65,44 +65,27 @@ func (o Options) rank(s Signal, layout Layout, pods []Pod, stats podStats) []Ran
 	if s.Resource() == PIDs {
 		order = compareProcesses
 	}
-	out := make([]Ranked, len(pods))
-	sorted := make([]int, len(pods)) // places are large: sort indexes, then move each place once
+	places := make([]Ranked, len(pods))
+	sorted := make([]int, len(pods)) // places are large: sort indexes, then copy each place once
 	for i := range pods {
-		out[i] = o.placed(s, layout, &pods[i], stats[pods[i].UID])
-		sorted[i] = i
+		places[i], sorted[i] = o.placed(s, layout, &pods[i], stats[pods[i].UID]), i
 	}
 	slices.SortFunc(sorted, func(i, j int) int {
-		a, b := &out[i], &out[j]
+		a, b := &places[i], &places[j]
 		if c := order(a, b); c != 0 {
 			return c
 		}
 		return cmp.Or(strings.Compare(a.UID, b.UID), cmp.Compare(i, j))
 	})
-	arrange(out, sorted)
-	for i := 1; i < len(out); i++ {
-		out[i].Group = out[i-1].Group
-		if order(&out[i-1], &out[i]) != 0 {
-			out[i].Group++
+	out, group := make([]Ranked, len(pods)), 0
+	for i, from := range sorted {
+		if i > 0 && order(&out[i-1], &places[from]) != 0 {
+			group++
 		}
+		out[i] = places[from]
+		out[i].Group = group
 	}
 	return out
-}
-
-// arrange puts list[order[i]] in place i, for all i; order is used up.
-func arrange[T any](list []T, order []int) {
-	for start := range order {
-		first, i := list[start], start
-		for order[i] != i {
-			from := order[i]
-			order[i] = i
-			if from == start {
-				list[i] = first
-				break
-			}
-			list[i] = list[from]
-			i = from
-		}
-	}
 }
 
 // placed collects what decides a pod's place.

@@ -30,10 +30,10 @@ func ReclaimFor(s Signal, layout Layout) []Reclaim {
 		return nil
 	}
 	var list []Reclaim
-	if together(s, ContainerFSAvailable, layout) {
+	if layout.Together(s, ContainerFSAvailable) {
 		list = append(list, DeadContainers)
 	}
-	if together(s, ImageFSAvailable, layout) {
+	if layout.Together(s, ImageFSAvailable) {
 		list = append(list, UnusedImages)
 	}
 	return list
@@ -49,12 +49,12 @@ func (c Config) Resolved(s State, d Decision, after *Summary) (ok bool, still []
 	}
 	if c.Options.guards().JudgeOwnFilesystem {
 		layout := c.Options.layout(*s.Layout)
-		elsewhere := func(t Threshold) bool { return !together(t.Signal, d.Threshold.Signal, layout) }
+		elsewhere := func(t Threshold) bool { return !layout.Together(t.Signal, d.Threshold.Signal) }
 		if after != nil {
 			due := slices.DeleteFunc(slices.Clone(d.Due), elsewhere)
 			seen := c.Options.believed(after.Observe())
 			still = met(due, seen, c.Options.evictsForMinReclaim())
-			if len(still) > 0 && c.awaited(s, d.Threshold, layout, seen, s.lastFreed()) > 0 {
+			if len(still) > 0 && c.awaited(s, d.Threshold, seen, s.lastFreed()) > 0 {
 				still = nil
 			}
 		}

@@ -20,14 +20,12 @@ func PullLine(kubelet []Threshold, signal Signal, layout Layout, seen Observatio
 // Line is the highest of the kubelet's thresholds for the space or the inodes of a signal's filesystem,
 // plus the [DefaultMargin]. has is false if the kubelet has none there.
 func Line(kubelet []Threshold, signal Signal, layout Layout, seen Observations) (line int64, has bool) {
-	capacity := seen[signal].Capacity
 	for _, t := range kubelet {
-		if !t.Inert && t.Signal.Resource() == signal.Resource() && together(t.Signal, signal, layout) {
-			value := t.Value.Of(capacity)
-			line, has = max(line, value.Value()), true
+		if !t.Inert && t.Signal.pool(layout) == signal.pool(layout) {
+			line, has = max(line, t.amount(seen[signal])), true
 		}
 	}
-	return line + DefaultMargin().of(signal, capacity), has
+	return line + DefaultMargin().of(signal, seen[signal].Capacity), has
 }
 
 // PullStop is where a pull is stopped that found so much available: half a margin above the highest threshold that

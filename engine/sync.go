@@ -115,7 +115,7 @@ func (c Config) Elsewhere(s State, d Decision) (_ Config, _ State, ok bool) {
 	}
 	layout := c.Options.layout(*s.Layout)
 	same := func(t Threshold) bool {
-		return t.Signal.disk(layout) == "" || together(t.Signal, d.Threshold.Signal, layout)
+		return t.Signal.disk(layout) == "" || layout.Together(t.Signal, d.Threshold.Signal)
 	}
 	for _, t := range d.Due {
 		ok = ok || !same(t)
@@ -197,7 +197,7 @@ func (c Config) relieve(d Decision, s State, in Input, stats podStats, seen Obse
 		return d
 	}
 	d.Ranking = c.Options.rank(t.Signal, layout, in.Pods, stats)
-	d.Hold, d.AwaitedBytes = c.hold(s, t.Signal, layout, in), c.awaited(s, t, layout, seen, in.Now)
+	d.Hold, d.AwaitedBytes = c.hold(s, t.Signal, layout, in), c.awaited(s, t, seen, in.Now)
 	low := c.belowFloor(t, *s.Layout, seen)
 	switch a := c.Assessed(s, d, t.Signal); {
 	case a != nil:
@@ -217,7 +217,7 @@ func (c Config) relieve(d Decision, s State, in Input, stats podStats, seen Obse
 // firstRanked picks the first pod of d's ranking that may be evicted, as the kubelet does.
 func (c Config) firstRanked(d Decision, s State, in Input, stats podStats, seen Observations, low bool) Decision {
 	t := d.Threshold
-	short := c.short(t, seen[t.Signal])
+	short := t.short(seen[t.Signal])
 	for i := range d.Ranking {
 		r := &d.Ranking[i]
 		helps := r.Usage.Sign() > 0

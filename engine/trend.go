@@ -226,13 +226,15 @@ func (c Config) Coming(t Trend, s State, seen Observations, now time.Time, horiz
 		if age > trendFor || !o.Time.IsZero() && !o.Time.Equal(latest.At) || o.Available != latest.Available {
 			continue
 		}
-		o = c.afterFrees(o, s, th.Signal, seen, now)
+		o = c.afterFrees(s, th.Signal, seen, now)
 		if in := max(0, until(th, o, speed)-age); in <= horizon {
 			out = append(out, Coming{Threshold: th, In: in, Reclaim: c.Options.reclaim(th.Signal, layout)})
 		}
 	}
-	slices.SortStableFunc(out, func(a, b Coming) int {
-		return cmp.Or(cmp.Compare(a.In, b.In), compareThresholds(a.Threshold, b.Threshold))
-	})
+	slices.SortStableFunc(out, soonerFirst)
 	return out
+}
+
+func soonerFirst(a, b Coming) int {
+	return cmp.Or(cmp.Compare(a.In, b.In), compareThresholds(a.Threshold, b.Threshold))
 }

@@ -38,7 +38,7 @@ func (p policy) choose() {
 		p.Victim = &victims[0]
 	}
 	switch {
-	case (p.Short() || p.Due()) && p.config.awaited(p.state, p.EvictsAt(), p.layout, p.seen, p.in.Now) > 0:
+	case (p.Short() || p.Due()) && p.config.awaited(p.state, p.EvictsAt(), p.seen, p.in.Now) > 0:
 		p.NoVictim = "AwaitFreed"
 	case len(p.in.Pods) == 0:
 		p.NoVictim = "SYN-24"

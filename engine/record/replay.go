@@ -111,13 +111,8 @@ func differ(out *[]Difference, path string, a, b any) {
 	switch x := a.(type) {
 	case map[string]any:
 		if y, ok := b.(map[string]any); ok {
-			both := map[string]bool{}
-			for key := range x {
-				both[key] = true
-			}
-			for key := range y {
-				both[key] = true
-			}
+			both := maps.Clone(x)
+			maps.Copy(both, y)
 			for _, key := range slices.Sorted(maps.Keys(both)) {
 				differ(out, strings.TrimPrefix(path+"."+key, "."), x[key], y[key])
 			}

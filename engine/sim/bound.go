@@ -116,23 +116,7 @@ func (n *node) demand() needs {
 		sum[0] += b.bytes + b.hiddenBytes
 		sum[1] += b.inodes
 	}
-	users := map[string]int64{}
-	eachLayer := func(p *pod, visit func(*Layer)) {
-		seen := map[string]bool{}
-		for i := range p.spec.Containers {
-			layers := n.images[p.spec.Containers[i].Image].spec.Layers
-			for j := range layers {
-				if !seen[layers[j].ID] {
-					seen[layers[j].ID] = true
-					visit(&layers[j])
-				}
-			}
-		}
-	}
-	for _, p := range n.pods {
-		eachLayer(p, func(l *Layer) { users[l.ID]++ })
-	}
-	images := n.world.Image
+	users, images := n.layerUsers(), n.world.Image
 	for _, p := range n.pods {
 		has := make([][2]int64, len(n.disks))
 		own := n.usageOf(p)
@@ -149,10 +133,10 @@ func (n *node) demand() needs {
 		for i := range p.running { // old logs are not needed
 			has[n.world.Node][0] -= i.logBytes() - i.log.bytes
 		}
-		eachLayer(p, func(l *Layer) {
+		for _, l := range n.layersOf(p) {
 			has[images][0] += l.Bytes / users[l.ID]
 			has[images][1] += l.Inodes / users[l.ID]
-		})
+		}
 		for i := range has {
 			d.sum[i][0] += has[i][0]
 			d.sum[i][1] += has[i][1]

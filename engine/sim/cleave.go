@@ -230,7 +230,7 @@ func (n *node) cleaveEvicts(a control.Evict) {
 		later(0, control.EvictionEnded{UID: uid, Err: control.ErrBudget})
 	default:
 		n.evict(c.decider, p, a.Eviction, a.Rule, func(freedBytes int64) {
-			if later(0, control.EvictionEnded{UID: uid, GainedBytes: &freedBytes}); !n.deletionFails(ContainersStay) {
+			if later(0, control.EvictionEnded{UID: uid, GainedBytes: &freedBytes}); !n.faulty(ContainersStay, "") {
 				later(n.diskOf(c.decider, a.Signal).spec.FreesAfter+settles, control.SpaceFreed{UID: uid})
 			}
 		})

@@ -122,23 +122,16 @@ func (n *node) restart(k *decider) {
 
 // note keeps the record of a pass that decided something new.
 func (n *node) note(k *decider, r record.Record) {
-	picked := 0
-	for _, s := range r.Steps {
-		picked += len(s.Items)
-	}
-	if n.recorded && (len(r.Evicted) > 0 || picked > 0 || r.Decision.NoVictim != "" && k.held != "" && r.Decision.Outcome == engine.Pressure && k.fresh(r.Decision)) {
+	picked := slices.ContainsFunc(r.Steps, func(s record.Step) bool { return len(s.Items) > 0 })
+	d := r.Decision
+	why := string(d.Threshold.Signal) + d.NoVictim
+	switch {
+	case !n.recorded:
+	case len(r.Evicted) > 0 || picked:
 		n.result.Records = append(n.result.Records, r)
+	case d.NoVictim != "" && k.held != "" && d.Outcome == engine.Pressure && why != k.noted:
+		n.result.Records, k.noted = append(n.result.Records, r), why
 	}
-}
-
-// fresh says whether a decision that does nothing differs from the last one.
-func (k *decider) fresh(d engine.Decision) bool {
-	said := string(d.Threshold.Signal) + d.NoVictim
-	if k.noted == said {
-		return false
-	}
-	k.noted = said
-	return true
 }
 
 // reportChanges reports changes.

@@ -23,7 +23,7 @@ func (n *node) dropMessages(p *pod, many int64) {
 
 // sweepMessages deletes termination messages, if cleave is to delete leftovers.
 func (n *node) sweepMessages() {
-	if n.cleave == nil || !n.world.Cleave.Leftovers || n.now == 0 || n.cleaveAway() || n.deletionFails(ContainersStay) {
+	if n.cleave == nil || !n.world.Cleave.Leftovers || n.now == 0 || n.cleaveAway() || n.faulty(ContainersStay, "") {
 		return
 	}
 	left := int64(messagesPerScan)

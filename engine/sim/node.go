@@ -197,32 +197,21 @@ func newNode(w *World, profile Profile) *node {
 
 // unpack puts an image's layers on its disk; false if they don't fit.
 func (n *node) unpack(img *image) bool {
-	var taken []*layer
+	fits := true
 	for _, l := range img.spec.Layers {
 		have := n.layers[l.ID]
 		if have == nil {
 			have = &layer{bag: bag{on: n.imagefs()}}
 			n.layers[l.ID] = have
 		}
-		if have.images == 0 {
-			gotBytes, gotInodes, ok := have.on.take(l.Bytes, l.Inodes)
-			have.bytes, have.inodes = gotBytes, gotInodes
-			if !ok {
-				have.on.give(n.now, have.bytes, have.inodes)
-				have.bytes, have.inodes = 0, 0
-				for _, t := range taken {
-					if t.images--; t.images == 0 {
-						t.clear(n.now)
-					}
-				}
-				return false
-			}
+		if have.images++; have.images == 1 && fits {
+			have.bytes, have.inodes, fits = have.on.take(l.Bytes, l.Inodes)
 		}
-		have.images++
-		taken = append(taken, have)
 	}
-	img.here = true
-	return true
+	if img.here = true; !fits {
+		n.removeImage(img, n.now)
+	}
+	return fits
 }
 
 // removeImage deletes an image and the layers that no other image has; their space is free at a
@@ -466,7 +455,7 @@ func (n *node) exit(inst *instance, i int) {
 	if r := inst.spec.RestartsAfter; r != nil && p.endsAt < 0 {
 		p.next[i] = n.now + max(1, ticks(*r))
 	}
-	if n.deletionFails(ContainersStay) {
+	if n.faulty(ContainersStay, "") {
 		return
 	}
 	var list []garbage.Container
@@ -523,23 +512,14 @@ func (i *instance) listed(state garbage.ContainerState) garbage.Container {
 // removeDead deletes a dead container, its layer and its logs (LOG-16); their space is free at a
 // tick.
 func (n *node) removeDead(id string, tick int64) (freed int64) {
-	for k, d := range n.dead {
-		if d.id != id {
-			continue
-		}
-		n.dead = append(n.dead[:k], n.dead[k+1:]...)
-		return d.layer.clear(tick) + d.clearLogs(tick)
-	}
-	return 0
-}
-
-func (i *instance) clearLogs(tick int64) (freed int64) {
-	for _, r := range i.rotated {
-		i.log.on.give(tick, r.bytes, 0)
+	i := slices.IndexFunc(n.dead, func(d *instance) bool { return d.id == id })
+	dead := n.dead[i]
+	n.dead = slices.Delete(n.dead, i, i+1)
+	for _, r := range dead.rotated {
+		dead.log.on.give(tick, r.bytes, 0)
 		freed += r.bytes
 	}
-	i.rotated = nil
-	return freed + i.log.clear(tick)
+	return freed + dead.layer.clear(tick) + dead.log.clear(tick)
 }
 
 // end ends a pod: its containers die, its own volumes are deleted.
@@ -640,8 +620,6 @@ func (n *node) faulty(kind FaultKind, pod string) bool {
 	}
 	return false
 }
-
-func (n *node) deletionFails(kind FaultKind) bool { return n.faulty(kind, "") }
 
 // shortID removes the pod's number from an instance's id, for display.
 func shortID(id string) string {

@@ -110,9 +110,6 @@ func (n *node) podStats(p *pod, k *decider, now time.Time, nodefs *engine.FSStat
 	figures := func(b *bag) *engine.FSStats {
 		if k.whole {
 			bytes, inodes := n.measure(b)
-			if b.measuredUntil > 0 {
-				return used(began.Add(time.Duration(b.measuredUntil-max(1, ticks(n.world.Cleave.FiguresLate)))*Tick), bytes, inodes)
-			}
 			return used(now, bytes, inodes)
 		}
 		return used(now, b.seenBytes, b.seenInodes)
@@ -177,35 +174,37 @@ func used(at time.Time, bytes, inodes int64) *engine.FSStats {
 // exclusiveImages is what each pod's end would free of images: layers of images that no other pod
 // uses.
 func (n *node) exclusiveImages() map[*pod]int64 {
-	type user struct {
-		pod  *pod
-		many bool
-	}
-	users := map[string]user{}
-	each := func(visit func(p *pod, l *Layer)) {
-		for _, p := range n.pods {
-			for i := range p.spec.Containers {
-				if img := n.images[p.spec.Containers[i].Image]; img.here {
-					for j := range img.spec.Layers {
-						visit(p, &img.spec.Layers[j])
-					}
-				}
+	users, out := n.layerUsers(), map[*pod]int64{}
+	for _, p := range n.pods {
+		for id := range n.layersOf(p) {
+			if have := n.layers[id]; users[id] == 1 && have != nil && have.images > 0 {
+				out[p] += have.bytes
 			}
 		}
 	}
-	each(func(p *pod, l *Layer) {
-		u, ok := users[l.ID]
-		users[l.ID] = user{pod: p, many: ok && (u.many || u.pod != p)}
-	})
-	out := map[*pod]int64{}
-	counted := map[string]bool{}
-	each(func(p *pod, l *Layer) {
-		if !users[l.ID].many && !counted[l.ID] {
-			counted[l.ID] = true
-			out[p] += n.layers[l.ID].bytes
-		}
-	})
 	return out
+}
+
+// layersOf are the layers of a pod's images, by ID.
+func (n *node) layersOf(p *pod) map[string]Layer {
+	out := map[string]Layer{}
+	for i := range p.spec.Containers {
+		for _, l := range n.images[p.spec.Containers[i].Image].spec.Layers {
+			out[l.ID] = l
+		}
+	}
+	return out
+}
+
+// layerUsers counts the pods that need each layer.
+func (n *node) layerUsers() map[string]int64 {
+	users := map[string]int64{}
+	for _, p := range n.pods {
+		for id := range n.layersOf(p) {
+			users[id]++
+		}
+	}
+	return users
 }
 
 // unattributed is the usage of each filesystem that belongs to no known owner.
@@ -223,40 +222,25 @@ func (n *node) unattributed() []engine.Unattributed {
 		known[b.on] += bytes
 		inodes[b.on] += count
 	}
-	instance := func(i *instance) {
+	for _, i := range append(slices.Collect(n.containers), n.dead...) {
 		add(&i.layer)
 		known[n.nodefs()] += i.logBytes()
 	}
 	for _, p := range n.pods {
-		for i := range p.running {
-			instance(i)
-		}
 		for i, v := range p.engine.Volumes {
 			if v.Kind != engine.HostPath || !p.spec.SharesHostPaths {
 				add(p.volumes[i])
 			}
 		}
 	}
-	for _, i := range n.dead {
-		instance(i)
-	}
-	for _, d := range n.disks { // space being freed is known, too
-		for _, a := range d.arriving {
-			known[d] += a.bytes
-			inodes[d] += a.inodes
-		}
-	}
 	var out []engine.Unattributed
-	for _, s := range []struct {
-		bytes, inodes engine.Signal
-		on            *disk
-	}{
-		{engine.NodeFSAvailable, engine.NodeFSInodesFree, n.nodefs()}, {engine.ImageFSAvailable, engine.ImageFSInodesFree, n.imagefs()},
-		{engine.ContainerFSAvailable, engine.ContainerFSInodesFree, n.containerfs()},
-	} {
-		out = append(out, engine.Unattributed{Signal: s.bytes, Bytes: s.on.used - known[s.on], Who: n.suspects(s.on)})
-		if s.on.spec.Inodes > 0 {
-			out = append(out, engine.Unattributed{Signal: s.inodes, Bytes: s.on.inodes - inodes[s.on]})
+	for _, s := range diskSignals {
+		on := n.diskOf(n.cleave.decider, s)
+		freedBytes, freedInodes := on.onItsWay() // these are known, too
+		if s.Resource() != engine.Inodes {
+			out = append(out, engine.Unattributed{Signal: s, Bytes: on.used - known[on] - freedBytes, Who: n.suspects(on)})
+		} else if on.spec.Inodes > 0 {
+			out = append(out, engine.Unattributed{Signal: s, Bytes: on.inodes - inodes[on] - freedInodes})
 		}
 	}
 	return out

@@ -98,7 +98,7 @@ func (i *instance) bytesOn(on *disk) (bytes int64) {
 // removeContainers deletes dead containers; it returns what that freed on a disk.
 func (n *node) removeContainers(k *decider, items []record.Item, on *disk) (freed int64) {
 	for i := range items {
-		if n.deletionFails(ContainersStay) {
+		if n.faulty(ContainersStay, "") {
 			items[i].Error = refused
 			continue
 		}
@@ -169,7 +169,7 @@ func (n *node) imageChoice(k *decider, need int64) record.ImageChoice {
 
 func (n *node) removeImages(k *decider, items []record.Item, on *disk) (freed int64) {
 	for i := range items {
-		if n.deletionFails(ImagesStay) {
+		if n.faulty(ImagesStay, "") {
 			items[i].Error = refused
 			continue
 		}
