@@ -191,7 +191,7 @@ func (r *reclaiming) report(report control.Report) {
 		r.survey() // the cause may be a container that has started since the last one
 	}
 	r.messenger.send(r.messenger.passes.Passed(report)...)
-	p := r.pressure.Passed(rec, r.loop.Status().Leaving)
+	p := r.pressure.Passed(rec)
 	r.admission.Update(p)
 	r.messenger.reporter.Load().Update(p)
 	if r.files.shadow != nil {

@@ -5,10 +5,10 @@ package pressure
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
+	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
@@ -18,10 +18,9 @@ import (
 // Filesystem is the state of one filesystem.
 type Filesystem struct {
 	Role fsstats.Role
-	// Short says that it is below a threshold, or below the margin above one, whatever its grace
-	// period, or was within the transition period (SYN-11); Hard that one of these thresholds is a
-	// hard one. While a pod is being evicted for it, it counts as below a threshold: the eviction
-	// may begin just before that is met, and the next pod would fill the disk again.
+	// Short says that it is below a threshold, whatever its grace period, or was within the transition
+	// period (SYN-11); Hard that one of these thresholds is a hard one. A line at which cleave evicts a pod
+	// counts as a threshold: the next pod would fill the disk again.
 	Short, Hard bool
 	// HardUntil is when Hard ends at the earliest.
 	HardUntil time.Time
@@ -44,98 +43,48 @@ func (p State) Hard() []Filesystem {
 // for concurrent use.
 type Tracker struct {
 	short, hard map[fsstats.Role]time.Time
-	// evicted are the pods that are being evicted, with the signal that was short, until they are
-	// gone.
-	evicted map[string]engine.Signal
 }
 
-// roles are the filesystems with their signals.
-var roles = []struct {
-	role          fsstats.Role
-	bytes, inodes engine.Signal
-}{
-	{fsstats.NodeFS, engine.NodeFSAvailable, engine.NodeFSInodesFree},
-	{fsstats.ImageFS, engine.ImageFSAvailable, engine.ImageFSInodesFree},
-	{fsstats.ContainerFS, engine.ContainerFSAvailable, engine.ContainerFSInodesFree},
-}
-
-// Passed adds a pass and returns the present state of the filesystems. leaving are the UIDs of the
-// pods that are being evicted. A filesystem without figures is left out: its state is unknown.
-func (tr *Tracker) Passed(r record.Record, leaving []string) State {
+// Passed adds a pass and returns the present state of the filesystems. A filesystem without figures is left
+// out: its state is unknown.
+func (tr *Tracker) Passed(r record.Record) State {
 	if tr.short == nil {
-		tr.short, tr.hard, tr.evicted = map[fsstats.Role]time.Time{}, map[fsstats.Role]time.Time{}, map[string]engine.Signal{}
+		tr.short, tr.hard = map[fsstats.Role]time.Time{}, map[fsstats.Role]time.Time{}
 	}
-	for _, e := range r.Evicted {
-		if e.Error == "" && !e.Refusable {
-			tr.evicted[e.UID] = r.Decision.Threshold.Signal
-		}
-	}
-	now := r.Input.Now
+	now, period := r.Input.Now, r.Config.TransitionPeriod
 	p := State{At: now}
-	if r.Input.Summary == nil {
+	if r.Input.Summary == nil || r.Next.Layout == nil {
 		return p
 	}
-	seen := r.Input.Summary.Observe()
-	met := below(r, seen)
-	for _, of := range roles {
-		o, ok := seen[of.bytes]
+	seen, met := r.Input.Summary.Observe(), slices.Clip(r.Next.Met)
+	if len(r.Evicted) > 0 && !r.Evicted[0].Refusable { // a refusable one is for a met threshold, or may not take place
+		met = append(met, engine.MetThreshold{Threshold: r.Decision.Threshold})
+	}
+	for _, signal := range []engine.Signal{engine.NodeFSAvailable, engine.ImageFSAvailable, engine.ContainerFSAvailable} {
+		o, ok := seen[signal]
 		if !ok {
 			continue
 		}
-		f := Filesystem{Role: of.role, Text: explain.Free(of.bytes, o)}
-		for _, t := range met {
-			if t.Signal != of.bytes && t.Signal != of.inodes {
-				continue
-			}
-			tr.short[of.role] = now
-			if t.Hard() {
-				tr.hard[of.role] = now
-			}
-			f.Text = fmt.Sprintf("%s: %s", explain.Rounded(t.String()), explain.Free(t.Signal, seen[t.Signal]))
-			if !slices.ContainsFunc(r.Next.Met, func(m engine.MetThreshold) bool { return m.Threshold.Same(t) }) {
-				f.Text += "; the threshold is the kubelet's plus cleave's margin"
+		f := Filesystem{Role: node.RoleOf(signal), Text: explain.Free(signal, o)}
+		for _, m := range met {
+			if t := m.Threshold; r.Next.Layout.WithThirdDisk().Together(signal, t.Signal) {
+				if tr.short[f.Role] = now; t.Hard() {
+					tr.hard[f.Role] = now
+				}
+				f.Text = fmt.Sprintf("%s: %s", explain.Rounded(t.String()), explain.Free(t.Signal, seen[t.Signal]))
 			}
 		}
-		for _, signal := range tr.evicted {
-			if r.Next.Layout != nil && r.Next.Layout.WithThirdDisk().Together(of.bytes, signal) {
-				tr.short[of.role], tr.hard[of.role] = now, now
-			}
-		}
-		f.Short, f.Hard = within(tr.short, of.role, now, r.Config.TransitionPeriod), within(tr.hard, of.role, now, r.Config.TransitionPeriod)
-		f.HardUntil = tr.hard[of.role].Add(r.Config.TransitionPeriod)
-		if at := tr.short[of.role]; f.Short && at.Before(now) {
-			f.Text += fmt.Sprintf("; last short at %s, pressure ends %s after that", at.UTC().Format(time.TimeOnly), r.Config.TransitionPeriod)
+		f.Short, f.Hard, f.HardUntil = within(tr.short[f.Role], now, period), within(tr.hard[f.Role], now, period), tr.hard[f.Role].Add(period)
+		if at := tr.short[f.Role]; f.Short && at.Before(now) {
+			f.Text += fmt.Sprintf("; last short at %s, pressure ends %s after that", at.UTC().Format(time.TimeOnly), period)
 		}
 		p.Filesystems = append(p.Filesystems, f)
 	}
-	maps.DeleteFunc(tr.evicted, func(uid string, _ engine.Signal) bool { return !slices.Contains(leaving, uid) })
 	return p
-}
-
-// below lists the thresholds that are met, and those whose margin is: new pods are kept away before
-// one of the kubelet's thresholds is met and it evicts.
-func below(r record.Record, seen engine.Observations) []engine.Threshold {
-	var out []engine.Threshold
-	for _, m := range r.Next.Met {
-		out = append(out, m.Threshold)
-	}
-	if r.Next.Layout == nil {
-		return out
-	}
-	layout := r.Next.Layout.WithThirdDisk()
-	lines, _ := engine.DefaultMargin().Above(r.Config.Thresholds, layout, seen)
-	lines, _ = engine.WithContainerFS(lines, layout)
-	for _, t := range lines {
-		if o, ok := seen[t.Signal]; ok && t.Met(o) {
-			out = append(out, t)
-		}
-	}
-	return out
 }
 
 // within says whether something was so now or within the last while. Times in the future, left from
 // before the clock was set back, don't count.
-func within(last map[fsstats.Role]time.Time, role fsstats.Role, now time.Time, while time.Duration) bool {
-	at, ok := last[role]
-	return ok && !at.After(now) && (at.Equal(now) || now.Sub(at) < while)
+func within(at, now time.Time, while time.Duration) bool {
+	return at.Equal(now) || at.Before(now) && now.Sub(at) < while
 }

@@ -30,10 +30,10 @@ func pass(after time.Duration, available uint64, met ...engine.Threshold) record
 	return r
 }
 
-// evicting is a pass that evicted a pod for the image disk, or failed to.
-func evicting(after time.Duration, available uint64, t engine.Threshold, failed string) record.Record {
+// evicting is a pass that evicted a pod for the image disk, or asked its budget.
+func evicting(after time.Duration, available uint64, t engine.Threshold, refusable bool) record.Record {
 	r := pass(after, available)
-	r.Decision.Threshold, r.Evicted = t, []record.Evicted{{UID: "u", Error: failed}}
+	r.Decision.Threshold, r.Evicted = t, []record.Evicted{{UID: "u", Refusable: refusable}}
 	return r
 }
 
@@ -46,30 +46,31 @@ func TestEachFilesystemForItself(t *testing.T) {
 	hard := engine.Threshold{Signal: engine.ImageFSAvailable, Value: gib(1)}
 	soft := engine.Threshold{Signal: engine.ImageFSAvailable, Value: gib(2), Grace: time.Minute}
 	inodes := engine.Threshold{Signal: engine.ImageFSInodesFree, Value: gib(1)}
+	near := pass(0, 1<<30)
+	near.Config.Thresholds = []engine.Threshold{hard}
 	var b Tracker
 	for _, step := range []struct {
 		name        string
 		r           record.Record
 		short, hard bool
 		text        string
-		leaving     []string
 	}{
-		{"enough", pass(0, 9<<30), false, false, "9.0Gi free of 10.0Gi", nil},
-		{"short for a soft one, whose grace runs", pass(time.Second, 3<<29, soft), true, false, "imagefs.available < 2Gi for 1m0s: 1.5Gi free of 10.0Gi", nil},
-		{"short for a hard one, too", pass(10*time.Second, 1<<29, soft, hard), true, true, "imagefs.available < 1Gi: 512.0Mi free of 10.0Gi", nil},
-		{"for the soft one alone again", pass(20*time.Second, 3<<29, soft), true, true, "imagefs.available < 2Gi for 1m0s: 1.5Gi", nil},
-		{"enough, but not for long", pass(time.Minute, 9<<30), true, true, "9.0Gi free of 10.0Gi; last short at 12:00:20, pressure ends 5m0s", nil},
-		{"the hard one's time is over", pass(5*time.Minute+10*time.Second, 9<<30), true, false, "9.0Gi", nil},
-		{"all is over", pass(5*time.Minute+20*time.Second, 9<<30), false, false, "9.0Gi free of 10.0Gi", nil},
-		{"inodes", pass(6*time.Minute, 9<<30, inodes), true, true, "imagefs.inodesFree < 1Gi: 0 inodes free of 0", nil},
-		{"a pod was to go before it is short, and stays", evicting(20*time.Minute, 9<<30, hard, "a budget refuses"), false, false, "9.0Gi", nil},
-		{"a pod goes before it is short", evicting(21*time.Minute, 9<<30, hard, ""), true, true, "9.0Gi free of 10.0Gi", []string{"u"}},
-		{"it leaves", pass(30*time.Minute, 9<<30), true, true, "9.0Gi", []string{"u"}},
-		{"it is gone", pass(31*time.Minute, 9<<30), true, true, "9.0Gi", nil},
-		{"it has been gone for long", pass(37*time.Minute, 9<<30), false, false, "9.0Gi", nil},
-		{"the clock was set back", pass(0, 9<<30), false, false, "9.0Gi free of 10.0Gi", nil},
+		{"enough", pass(0, 9<<30), false, false, "9.0Gi free of 10.0Gi"},
+		{"just above the threshold", near, false, false, "1.0Gi free of 10.0Gi"},
+		{"short for a soft one, whose grace runs", pass(time.Second, 3<<29, soft), true, false, "imagefs.available < 2Gi for 1m0s: 1.5Gi free of 10.0Gi"},
+		{"short for a hard one, too", pass(10*time.Second, 1<<29, soft, hard), true, true, "imagefs.available < 1Gi: 512.0Mi free of 10.0Gi"},
+		{"for the soft one alone again", pass(20*time.Second, 3<<29, soft), true, true, "imagefs.available < 2Gi for 1m0s: 1.5Gi"},
+		{"enough, but not for long", pass(time.Minute, 9<<30), true, true, "9.0Gi free of 10.0Gi; last short at 12:00:20, pressure ends 5m0s"},
+		{"the hard one's time is over", pass(5*time.Minute+10*time.Second, 9<<30), true, false, "9.0Gi"},
+		{"all is over", pass(5*time.Minute+20*time.Second, 9<<30), false, false, "9.0Gi free of 10.0Gi"},
+		{"inodes", pass(6*time.Minute, 9<<30, inodes), true, true, "imagefs.inodesFree < 1Gi: 0 inodes free of 0"},
+		{"a pod was to go before it is short, and stays", evicting(20*time.Minute, 9<<30, hard, true), false, false, "9.0Gi"},
+		{"a pod goes before it is short", evicting(21*time.Minute, 9<<30, hard, false), true, true, "imagefs.available < 1Gi: 9.0Gi"},
+		{"it is gone", pass(25*time.Minute, 9<<30), true, true, "9.0Gi"},
+		{"it has been gone for long", pass(37*time.Minute, 9<<30), false, false, "9.0Gi"},
+		{"the clock was set back", pass(0, 9<<30), false, false, "9.0Gi free of 10.0Gi"},
 	} {
-		p := b.Passed(step.r, step.leaving)
+		p := b.Passed(step.r)
 		if len(p.Filesystems) != 2 || p.Filesystems[0].Role != fsstats.NodeFS || p.Filesystems[1].Role != fsstats.ImageFS || !p.At.Equal(step.r.Input.Now) {
 			t.Fatalf("%s: %+v", step.name, p)
 		}
@@ -81,7 +82,7 @@ func TestEachFilesystemForItself(t *testing.T) {
 			t.Errorf("%s: %+v, want %t, %t, %q", step.name, f, step.short, step.hard, step.text)
 		}
 	}
-	if p := b.Passed(record.Record{Input: engine.Input{Now: start}}, nil); len(p.Filesystems) != 0 {
+	if p := b.Passed(record.Record{Input: engine.Input{Now: start}}); len(p.Filesystems) != 0 {
 		t.Errorf("without figures: %+v", p)
 	}
 }
