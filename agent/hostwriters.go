@@ -2,7 +2,6 @@ package agent
 
 import (
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -17,9 +16,6 @@ import (
 // An event is repeated after keepWriter.
 const keepWriter, keepPath = time.Minute, 10 * time.Minute
 
-// listedWithin is the time in which a new container's pod becomes known.
-const listedWithin = 10 * time.Second
-
 // quickChanges is how many writers in a row may take another's place before keepWriter is over: one large file
 // must not hide the service that fills the disk next.
 const quickChanges = 2
@@ -30,36 +26,6 @@ type hostWriters struct {
 	current atomic.Pointer[map[string]view.HostWriter] // by device
 	// named is the last writer of each filesystem, by device.
 	named map[string]namedWriter
-	// usage is what each holder had at the last look.
-	usage map[node.HolderID]holderUsage
-}
-
-type holderUsage struct {
-	bytes, inodes uint64
-	grewAt, since time.Time
-}
-
-// observe notes which holders have grown since the last call, and returns for how long each has not.
-func (hw *hostWriters) observe(holders []node.Holder, now time.Time) (idle func(node.Holder) time.Duration) {
-	usage := make(map[node.HolderID]holderUsage, len(holders))
-	for _, h := range holders {
-		last, known := hw.usage[h.ID()]
-		if !known {
-			last.since = now
-		}
-		if !known || h.Bytes > last.bytes || h.Inodes > last.inodes {
-			last.grewAt = now
-		}
-		usage[h.ID()] = holderUsage{h.Bytes, h.Inodes, last.grewAt, last.since}
-	}
-	hw.usage = usage
-	return func(h node.Holder) time.Duration { return now.Sub(usage[h.ID()].grewAt) }
-}
-
-// mayBePod says that a writer is a container that is so new that its pod may not be known yet.
-func (hw *hostWriters) mayBePod(w view.HostWriter, now time.Time) bool {
-	since := hw.usage[node.Holder{Device: w.Device, Name: w.Name}.ID()].since
-	return strings.HasPrefix(w.Name, node.ContainerPrefix) && now.Sub(since) < listedWithin
 }
 
 type namedWriter struct {
@@ -114,8 +80,7 @@ func (in *inspector) nameHostWriters(state *node.State, now time.Time) {
 	if slices.ContainsFunc(state.Ledger, func(e node.Entry) bool { return e.Key.Kind == owners.Writer }) {
 		s := view.StatusOf(state)
 		s.WithForecasts(in.history.trend(), now)
-		writers = s.HostWriters(now, in.hostWriters.observe(s.Holders, now))
-		writers = slices.DeleteFunc(writers, func(w view.HostWriter) bool { return in.hostWriters.mayBePod(w, now) })
+		writers = s.HostWriters(in.history.trend(), now)
 	}
 	if events := in.hostWriters.update(writers, now); in.reclaim != nil {
 		in.reclaim.messenger.send(events...)

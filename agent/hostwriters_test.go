@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 )
 
@@ -49,36 +48,5 @@ func TestAnEarlierWriterHidesNoLaterOne(t *testing.T) {
 	events := hw.update([]view.HostWriter{{Device: "8:1", Name: "app.service"}}, now.Add(time.Second))
 	if w, _ := hw.of("8:1"); w.Name != "app.service" || len(events) != 1 {
 		t.Errorf("%q is named, with %d events", w.Name, len(events))
-	}
-}
-
-func TestHowLongAHolderHasNotGrown(t *testing.T) {
-	t.Parallel()
-	var hw hostWriters
-	now := time.Now()
-	for i, step := range []struct {
-		bytes, inodes uint64
-		idle          time.Duration
-	}{{5, 1, 0}, {5, 1, time.Minute}, {4, 1, 2 * time.Minute}, {5, 1, 0}, {5, 2, 0}} {
-		h := node.Holder{Name: "app.service", Bytes: step.bytes, Inodes: step.inodes}
-		if got := hw.observe([]node.Holder{h}, now.Add(time.Duration(i)*time.Minute))(h); got != step.idle {
-			t.Errorf("step %d: %s, want %s", i, got, step.idle)
-		}
-	}
-}
-
-func TestANewContainerMayBeAPod(t *testing.T) {
-	t.Parallel()
-	var hw hostWriters
-	now := time.Now()
-	container, service := node.Holder{Device: "8:1", Name: "container 277340cf137e"}, node.Holder{Device: "8:1", Name: "app.service"}
-	for _, after := range []time.Duration{0, listedWithin / 2, listedWithin} {
-		hw.observe([]node.Holder{container, service}, now.Add(after))
-		for _, h := range []node.Holder{container, service} {
-			want := h.Name == container.Name && after < listedWithin
-			if got := hw.mayBePod(view.HostWriter{Device: h.Device, Name: h.Name}, now.Add(after)); got != want {
-				t.Errorf("%s after %s: %t", h.Name, after, got)
-			}
-		}
 	}
 }

@@ -76,15 +76,11 @@ func (h *imageHistory) proxiedKubelet() *memory.Process {
 // trust accepts the saved calls as complete if the kubelet is still the one that the last process has
 // served until its end: it has called no other runtime meanwhile.
 func (h *imageHistory) trust(ctx context.Context, m *memory.Store) {
-	if m == nil || m.Kubelet() == nil {
+	if m == nil || m.Kubelet() == nil || !wait.On(ctx, h.kubernetes.Found()) {
 		return
 	}
-	select {
-	case <-ctx.Done():
-	case <-h.kubernetes.Found():
-		if k := h.proxiedKubelet(); k != nil && *k == *m.Kubelet() {
-			h.locks.Restore(nil, true)
-		}
+	if k := h.proxiedKubelet(); k != nil && *k == *m.Kubelet() {
+		h.locks.Restore(nil, true)
 	}
 }
 

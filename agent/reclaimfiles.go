@@ -157,8 +157,8 @@ func (f *reclaimFiles) retryRecorder(ctx context.Context) {
 	}
 }
 
-// writeMemory writes the controller's state while it changes, and once more when ended is closed.
-func (f *reclaimFiles) writeMemory(ended <-chan struct{}) {
+// writeMemory writes the controller's state while it changes, and once more when ctx ends.
+func (f *reclaimFiles) writeMemory(ctx context.Context) {
 	m := f.memory.Load()
 	if m == nil {
 		return
@@ -170,7 +170,7 @@ func (f *reclaimFiles) writeMemory(ended <-chan struct{}) {
 		}
 		f.log.Info("saving the eviction state works again")
 	}
-	m.Run(ended, logOutcome)
+	m.Run(ctx, logOutcome)
 	if err := m.Close(time.Now()); err != nil {
 		logOutcome(err)
 	}

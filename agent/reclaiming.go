@@ -141,12 +141,12 @@ func (r *reclaiming) run(ctx context.Context, disconnect func()) error {
 		if _, err := r.pods.Logs.Open(); err != nil { // now, while there is space for it
 			log.Warn("logs of evicted pods will not be kept", zap.Error(err))
 		}
-		ended := make(chan struct{})
-		parts.Go(func() { files.writeMemory(ended) })
+		running, ended := context.WithCancel(context.WithoutCancel(ctx)) // the last state comes after ctx has ended
+		parts.Go(func() { files.writeMemory(running) })
 		parts.Go(func() { files.retryRecorder(ctx) })
 		parts.Go(func() { files.images.trust(ctx, files.memory.Load()) })
 		r.loop.Run(ctx)
-		close(ended)
+		ended()
 	}
 	disconnect()
 	parts.Wait()

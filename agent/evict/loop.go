@@ -38,7 +38,7 @@ type Evictor interface {
 	// Await is Evict for a pod whose eviction has begun earlier: it only waits.
 	Await(ctx context.Context, e engine.Eviction, hard bool) (gainedBytes *int64, _ error)
 	// Remains finds the files of a pod that is about to be evicted; nil if they can't be found.
-	Remains(e engine.Eviction) Remains
+	Remains(ctx context.Context, e engine.Eviction) Remains
 }
 
 // Remains waits until a pod's files are deleted and their space has come back, and says whether it
@@ -290,7 +290,7 @@ func (l *Loop) evict(ctx context.Context, a control.Evict) {
 	}
 	var remains Remains
 	if a.HadBytes != nil {
-		remains = l.Evictor.Remains(pod)
+		remains = l.Evictor.Remains(ctx, pod)
 	}
 	e := control.EvictionEnded{UID: pod.UID}
 	act, end := l.Pause.during(ctx)

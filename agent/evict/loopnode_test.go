@@ -219,7 +219,7 @@ func (n *loopNode) end(ctx context.Context, how, uid string) (*int64, error) {
 	return new(gained << 30), nil
 }
 
-func (n *loopNode) Remains(engine.Eviction) Remains { return n.remains }
+func (n *loopNode) Remains(context.Context, engine.Eviction) Remains { return n.remains }
 
 // Restore returns what was kept, or else a history in which the pods have filled the disk.
 func (n *loopNode) Restore() (s control.Saved) {

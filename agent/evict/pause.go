@@ -140,12 +140,8 @@ func (p *Pause) Set(on bool) (PauseState, error) {
 // AwaitMarks ends the wait for the node's marks, which may never arrive: at once for a kubelet without an
 // API server, and otherwise some seconds after the start.
 func (p *Pause) AwaitMarks(ctx context.Context, k *node.Kubernetes, started time.Time) {
-	select {
-	case <-ctx.Done():
-	case <-k.Found():
-		if k.Standalone() || wait.For(ctx, markWait-time.Since(started), nil) {
-			p.update(func(s *PauseState) { s.Starting = false })
-		}
+	if wait.On(ctx, k.Found()) && (k.Standalone() || wait.For(ctx, markWait-time.Since(started), nil)) {
+		p.update(func(s *PauseState) { s.Starting = false })
 	}
 }
 

@@ -21,31 +21,23 @@ const (
 
 // Remains implements [Evictor]. It is nil if the pod's folders or their filesystem's type
 // are not all known, or if the filesystem does not answer soon.
-func (p *PodEvictor) Remains(e engine.Eviction) Remains {
+func (p *PodEvictor) Remains(ctx context.Context, e engine.Eviction) Remains {
 	f, err := p.node.Filesystem(engine.Signal(e.Cause))
 	settles, ok := remains.Settles(f.Type)
 	if err != nil || !ok && !f.FreesAtCommit() {
 		return nil
 	}
 	goes, stays := p.node.State().FoldersOf(e.UID)
-	found := make(chan Remains, 1)
-	go func() { // ends when the filesystem answers; one per eviction
-		folders, err := remains.Find(f.Mountpoint, goes, stays)
-		if err != nil {
-			found <- nil
-			return
-		}
-		found <- func(ctx context.Context) bool {
-			// Without the commit the kubelet would see a short disk, and evict another pod. The
-			// result is still false on btrfs (!ok): the kernel may not have finished deleting.
-			return remaining{folders.Gone, settles}.gone(ctx) && f.Commit(ctx) == nil && ok
-		}
-	}()
-	select {
-	case r := <-found:
-		return r
-	case <-time.After(findTime):
+	finding, cancel := context.WithTimeout(ctx, findTime)
+	defer cancel()
+	folders, err := wait.Call(finding, func() (remains.Folders, error) { return remains.Find(f.Mountpoint, goes, stays) }) // one per eviction
+	if err != nil {
 		return nil
+	}
+	return func(ctx context.Context) bool {
+		// Without the commit the kubelet would see a short disk, and evict another pod. The
+		// result is still false on btrfs (!ok): the kernel may not have finished deleting.
+		return remaining{folders.Gone, settles}.gone(ctx) && f.Commit(ctx) == nil && ok
 	}
 }
 

@@ -118,25 +118,17 @@ func (r *Reporter) Run(ctx context.Context) {
 	}
 	rest := leftover{clear: func() error { return r.clear(ctx, !r.keepConditions, !r.keepTaint) }}
 	r.note(rest.retry(time.Now()))
-	tick := time.NewTicker(reportEvery)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), reportGrace)
-			defer cancel()
-			if err := r.withdraw(closing); err != nil {
-				r.log.Warn("removing the node's conditions and taint failed", zap.Error(err))
-			}
-			return
-		case <-r.woken:
-		case <-tick.C:
-		}
+	for wait.For(ctx, reportEvery, r.woken) {
 		err := rest.retry(time.Now())
 		if r.keepConditions || r.keepTaint {
 			err = errors.Join(err, r.keep(ctx))
 		}
 		r.note(err)
+	}
+	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), reportGrace)
+	defer cancel()
+	if err := r.withdraw(closing); err != nil {
+		r.log.Warn("removing the node's conditions and taint failed", zap.Error(err))
 	}
 }
 

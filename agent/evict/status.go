@@ -120,19 +120,6 @@ func plus[K comparable](m map[K]int64, key K) map[K]int64 {
 	return m
 }
 
-// causeOf is the cause of a pod's eviction.
-func causeOf(d engine.Decision, uid string) engine.Cause {
-	for _, e := range slices.Concat(d.Limits, d.Further) {
-		if e.UID == uid {
-			return e.Cause
-		}
-	}
-	if d.Victim != nil && d.Victim.UID == uid {
-		return d.Victim.Cause
-	}
-	return engine.Cause(d.Threshold.Signal)
-}
-
 // Status returns the present state. It does not block.
 func (l *Loop) Status() Status {
 	l.mu.Lock()
@@ -177,7 +164,7 @@ func (l *Loop) report(report control.Report) {
 	l.update(func(s *Status) {
 		for _, e := range r.Evicted {
 			if !e.Refusable {
-				s.Counts.evicted(causeOf(r.Decision, e.UID))
+				s.Counts.evicted(engine.Cause(r.Decision.Threshold.Signal))
 			}
 		}
 		if d := r.Departure; d != nil && d.Refusable && d.Error == "" {

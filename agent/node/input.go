@@ -166,11 +166,9 @@ func podStatsOn(p PodUsage, nodefs, containerfs fsstats.Device) engine.PodStats 
 		}
 		stats, all := &out.Containers[i], slices.Concat(c.Layer, c.OpenDeleted, c.ImageVolumes)
 		i++
-		stats.Logs = statsWith(c.LogFiles, all.where(func(e *Entry) bool { return e.Device == nodefs && nodefs != containerfs }))
-		if layer := c.Layer.Sum(); layer != nil {
-			sum := cmp.Or(all.where(func(e *Entry) bool { return e.Device == containerfs }).Sum(), &usage.Usage{})
-			sum.At = layer.At
-			stats.RootFS = statsOf(sum)
+		stats.Logs = statsOf(slices.Concat(c.LogFiles, all.where(func(e *Entry) bool { return e.Device == nodefs && nodefs != containerfs })).Sum())
+		if stats.RootFS != nil {
+			stats.RootFS = statsOf(cmp.Or(all.where(func(e *Entry) bool { return e.Device == containerfs }).Sum(), &usage.Usage{}))
 		}
 	}
 	return out
@@ -182,8 +180,7 @@ func (e *Entry) lasts() bool { return e.Class == ClassHostPath || e.Class == Cla
 // added returns an entry for what each running pod has added to hostPaths and local volumes on a filesystem.
 func (l Ledger) added() (out Ledger) {
 	for _, e := range l.where(func(e *Entry) bool { return e.added != amount{} }) {
-		all := l.where(func(o *Entry) bool { return o.lasts() && o.FS == e.FS && o.Owner.UID == e.Owner.UID })
-		e.Part = &index.PartView{Figure: &index.Figure{Bytes: e.added.bytes, Inodes: e.added.inodes, Finished: all.total().Newest}}
+		e.Part = &index.PartView{Figure: &index.Figure{Bytes: e.added.bytes, Inodes: e.added.inodes}}
 		out = append(out, e)
 	}
 	return out
@@ -203,16 +200,6 @@ func (l Ledger) lastingData(layout fsstats.Layout) map[string][]engine.VolumeSta
 		done[device] = true
 	}
 	return out
-}
-
-// statsWith is the usage of some files and of further ones. Its time is that of the first, if they
-// are measured.
-func statsWith(files, more Ledger) *engine.FSStats {
-	sum := slices.Concat(files, more).Sum()
-	if own := files.Sum(); own != nil {
-		sum.At = own.At
-	}
-	return statsOf(sum)
 }
 
 func statsOf(u *usage.Usage) *engine.FSStats {

@@ -200,7 +200,7 @@ func TestACC16_DeletedFilesThatAreOpenCountForTheRanking(t *testing.T) {
 		t.Fatalf("%+v", got)
 	}
 	app, bare := got.Containers[0], got.Containers[1]
-	if *app.RootFS.UsedBytes != 8<<30+5 || *app.RootFS.InodesUsed != 2 || !app.RootFS.Time.Equal(noon) || *app.Logs.UsedBytes != 1<<30+2 || bare.RootFS != nil || *bare.Logs.UsedBytes != 7 {
+	if *app.RootFS.UsedBytes != 8<<30+5 || *app.RootFS.InodesUsed != 2 || *app.Logs.UsedBytes != 1<<30+2 || bare.RootFS != nil || *bare.Logs.UsedBytes != 7 {
 		t.Errorf("%+v", got.Containers)
 	}
 	if e := got.EphemeralStorage; e == nil || *e.UsedBytes != 7 {

@@ -245,9 +245,7 @@ func (l Live) LayerBytes(signal engine.Signal) map[string]int64 {
 // DiskIDs maps signals to the names of their filesystems.
 func (s *State) DiskIDs() map[engine.Signal]string {
 	out := map[engine.Signal]string{}
-	for _, signal := range []engine.Signal{
-		engine.NodeFSAvailable, engine.NodeFSInodesFree, engine.ImageFSAvailable, engine.ImageFSInodesFree, engine.ContainerFSAvailable, engine.ContainerFSInodesFree,
-	} {
+	for _, signal := range engine.Signals() {
 		if place, ok := s.Layout.Get(RoleOf(signal)); ok && !place.Missing {
 			out[signal] = place.Filesystem.ID()
 		}

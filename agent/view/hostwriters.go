@@ -9,6 +9,7 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/agent/view/history"
 	"github.com/cleave-cri/cleave/kube/report"
 )
 
@@ -19,6 +20,8 @@ const (
 	// A writer has stopped if it has not grown for fastPause, or for slowPause if it is named for its growth
 	// over hours.
 	fastPause, slowPause = 2 * time.Minute, 15 * time.Minute
+	// listedWithin is the time in which a new container's pod becomes known.
+	listedWithin = 10 * time.Second
 	// fairShare says that a writer has to explain a quarter of what a filesystem has lost.
 	fairShare = 4
 	// longestPath bounds a path in a label or an event, in bytes.
@@ -68,12 +71,17 @@ func (s Short) largestPath(h node.Holder) string {
 
 // HostWriters are the writers of the host that will make a filesystem short, or have done so: at most one
 // for each. It goes by the forecasts of [Status.WithForecasts], and by recent growth, which needs no minutes.
-// idle says for how long a holder has not grown.
-func (s Status) HostWriters(now time.Time, idle func(node.Holder) time.Duration) (out []HostWriter) {
+func (s Status) HostWriters(t history.Trend, now time.Time) (out []HostWriter) {
 	for _, f := range s.Filesystems {
+		past := t[s.Sample(f, now).ID]
 		for _, r := range rooms([]FilesystemStatus{f}, s.Kubelet.thresholds()) {
-			h, ok := r.filler(f, s.Holders, idle)
-			if !ok || !ofHost(h) || s.IsStuck(f) {
+			h, pause := r.filler(f, s.Holders)
+			if !ofHost(h) || s.IsStuck(f) {
+				continue
+			}
+			had, known := history.Had(past, HolderName(h), now.Add(-pause))
+			stopped := known && r.amountOf(h) <= r.Pick(positive(had.Bytes), positive(had.Inodes)) && r.Available > r.Capacity/200 // nothing can grow on a full disk
+			if _, old := history.Had(past, HolderName(h), now.Add(-listedWithin)); stopped || !old && strings.HasPrefix(h.Name, node.ContainerPrefix) {
 				continue
 			}
 			w := HostWriter{Device: r.Device, Name: HolderName(h), Path: r.largestPath(h), Bytes: h.Bytes}
@@ -89,49 +97,30 @@ func (s Status) HostWriters(now time.Time, idle func(node.Holder) time.Duration)
 	return out
 }
 
-// filler is the holder whose growth takes the room of a filesystem; ok is false if there is room enough, or
-// if no holder explains a fair share and is still growing.
-func (s Short) filler(f FilesystemStatus, holders []node.Holder, idle func(node.Holder) time.Duration) (_ node.Holder, ok bool) {
+// filler is the holder whose growth takes the room of a filesystem, and the pause after which it has stopped. It is
+// zero if there is room enough, or if no holder explains a fair share.
+func (s Short) filler(f FilesystemStatus, holders []node.Holder) (_ node.Holder, pause time.Duration) {
+	var fastest node.Holder
+	var all int64
 	list := slices.DeleteFunc(s.Rank(holders, len(holders)), isCleave)
-	if len(list) == 0 {
-		return node.Holder{}, false
-	}
-	grows := func(h node.Holder, pause time.Duration) bool {
-		return idle(h) < pause || s.Available <= s.Capacity/200 // nothing can grow on a full disk
-	}
-	fastest, fair := s.fastest(list)
-	if s.threatenedBy(positive(s.growthOf(fastest))) {
-		if fair && grows(fastest, fastPause) {
-			return fastest, true
+	for _, h := range list {
+		if all += max(0, s.growthOf(h)); s.growthOf(h) > s.growthOf(fastest) {
+			fastest = h
 		}
-		if s.Available < s.least() {
-			return node.Holder{}, false
-		}
+	}
+	grew := positive(s.growthOf(fastest))
+	threatens := grew > s.Capacity/200 && s.Available <= s.least()+hostWriterReach*grew
+	if threatens && s.growthOf(fastest) >= all/fairShare {
+		return fastest, fastPause
 	}
 	if c := f.Forecast; c != nil && c.Inodes == s.Inodes && c.InSeconds < hostWriterAhead.Seconds() && c.GrowerPerHour > c.PerHour/fairShare {
 		if i := slices.IndexFunc(list, func(h node.Holder) bool { return HolderName(h) == c.Grower }); i >= 0 {
-			return list[i], grows(list[i], slowPause)
+			return list[i], slowPause
 		}
 	}
 	// There is no forecast once it is short, and a slow writer may have taken days for that.
-	used := s.Capacity - min(s.Available, s.Capacity)
-	return list[0], s.Available < s.least() && s.amountOf(list[0]) >= used/fairShare && grows(list[0], slowPause)
-}
-
-// threatenedBy says that a growth of the last minutes is large, and will soon take the room if it goes on.
-func (s Short) threatenedBy(grew uint64) bool {
-	return grew > s.Capacity/200 && s.Available <= s.least()+hostWriterReach*grew
-}
-
-// fastest is the one of some holders that has grown most in the last minutes. fair says that it explains a
-// fair share of the growth of all.
-func (s Short) fastest(list []node.Holder) (h node.Holder, fair bool) {
-	var all int64
-	for _, other := range list {
-		all += max(0, s.growthOf(other))
-		if s.growthOf(other) > s.growthOf(h) {
-			h = other
-		}
+	if !threatens && len(list) > 0 && s.Available < s.least() && s.amountOf(list[0]) >= (s.Capacity-min(s.Available, s.Capacity))/fairShare {
+		return list[0], slowPause
 	}
-	return h, all > 0 && s.growthOf(h) >= all/fairShare
+	return node.Holder{}, 0
 }

@@ -28,9 +28,7 @@ func TestHostWriters(t *testing.T) {
 			h.Grew, s.Filesystems[0].Forecast = nil, &history.Forecast{InSeconds: in.Seconds(), PerHour: 100, Grower: h.Name, GrowerPerHour: 90}
 		}
 	}
-	idle := func(d time.Duration) func(node.Holder) time.Duration {
-		return func(node.Holder) time.Duration { return d }
-	}
+	sampled := func(s Status, ago time.Duration) history.Trend { return history.Trend{}.With(s.Samples(now.Add(-ago))) }
 	const log = `/var/log/sys\nlog`
 	for name, tc := range map[string]struct {
 		change func(Status, *node.Holder)
@@ -57,23 +55,36 @@ func TestHostWriters(t *testing.T) {
 	} {
 		s, h := start()
 		tc.change(s, h)
-		if got := s.HostWriters(now, idle(0)); len(got) != min(len(tc.path), 1) || len(got) > 0 && (got[0].Name != h.Name || got[0].Path != tc.path) {
+		if got := s.HostWriters(nil, now); len(got) != min(len(tc.path), 1) || len(got) > 0 && (got[0].Name != h.Name || got[0].Path != tc.path) {
 			t.Errorf("%s: %+v, want the path %q", name, got, tc.path)
 		}
 	}
 
-	s, _ := start()
-	if got := s.HostWriters(now, idle(3*time.Minute)); got != nil {
+	s, h := start()
+	h.Name = node.ContainerPrefix + "277340cf137e"
+	for ago, want := range map[time.Duration]int{listedWithin / 2: 0, listedWithin: 1} {
+		if got := s.HostWriters(sampled(s, ago), now); len(got) != want {
+			t.Errorf("a container that has had no pod for %s: %+v", ago, got)
+		}
+	}
+
+	s, h = start()
+	earlier := sampled(s, 3*time.Minute)
+	if h.Bytes++; len(s.HostWriters(earlier, now)) != 1 {
+		t.Error("a writer that goes on is not named")
+	}
+	h.Bytes -= 2
+	if got := s.HostWriters(earlier, now); got != nil {
 		t.Errorf("it has stopped: %+v", got)
 	}
-	if s.Filesystems[0].AvailableBytes = 0; len(s.HostWriters(now, idle(3*time.Minute))) != 1 {
+	if s.Filesystems[0].AvailableBytes = 0; len(s.HostWriters(earlier, now)) != 1 {
 		t.Error("a writer that a full disk has stopped is not named")
 	}
 
-	s, h := start()
+	s, h = start()
 	const want = "rsyslog.service is filling /dev/sda1 (volumes, images, writable layers, logs): 16.0Gi free of 80.0Gi; the kubelet evicts below 8.0Gi. " +
 		"It has 4.0Gi, +3.0Gi in 5 min; largest: " + log + ". Evicting pods does not stop it."
-	if got := s.HostWriters(now, idle(0))[0].Event.Note; got != want {
+	if got := s.HostWriters(nil, now)[0].Event.Note; got != want {
 		t.Errorf("the event says\n%s\nwant\n%s", got, want)
 	}
 	h.Bytes = 40 << 30

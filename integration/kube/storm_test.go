@@ -157,7 +157,7 @@ func (f *filled) Plan(context.Context, control.Target) (record.Step, error) {
 func (f *filled) Run(_ context.Context, _ control.Target, s record.Step) (record.Step, error) {
 	return s, nil
 }
-func (f *filled) Remains(engine.Eviction) agentevict.Remains { return nil }
+func (f *filled) Remains(context.Context, engine.Eviction) agentevict.Remains { return nil }
 func (f *filled) Keep(control.Saved)                         {}
 
 // Restore gives the loop a history in which the disk had no pod: without one it evicts none.

@@ -12,12 +12,14 @@ package memory
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
 	"math"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"sync"
 	"time"
 
@@ -153,24 +155,14 @@ func (s *Store) Carried(disks map[engine.Signal]string) control.Saved {
 	same := func(signal engine.Signal) bool {
 		return len(s.known.Disks) == 0 || disks[signal] != "" && disks[signal] == s.known.Disks[signal]
 	}
-	allSame := true
+	c.State.History = maps.Clone(c.State.History)
 	for signal := range s.known.Disks {
-		if !same(signal) {
-			allSame = false
-			s.known.Since = s.known.SavedAt // the new filesystem was not watched before
+		if !same(signal) { // the new filesystem was not watched before
+			s.known.Since, c.State.Growth = s.known.SavedAt, nil
+			delete(c.State.History, signal)
 		}
 	}
-	if !allSame {
-		c.State.History, c.State.Growth = maps.Clone(c.State.History), nil
-		maps.DeleteFunc(c.State.History, func(signal engine.Signal, _ engine.History) bool { return !same(signal) })
-	}
-	var freed []engine.Freed
-	for _, f := range c.State.Freed {
-		if same(f.Signal) {
-			freed = append(freed, f)
-		}
-	}
-	c.State.Freed = freed
+	c.State.Freed = slices.DeleteFunc(slices.Clone(c.State.Freed), func(f engine.Freed) bool { return !same(f.Signal) })
 	return c
 }
 
@@ -218,27 +210,12 @@ func (s *Store) Save(now time.Time) error {
 	return nil
 }
 
-// Run writes changes until ended is closed. failed gets an error, and nil once writing works again.
-func (s *Store) Run(ended <-chan struct{}, failed func(error)) {
-	tick := time.NewTicker(saveEvery)
-	defer tick.Stop()
-	bad := false
-	for {
-		select {
-		case <-ended:
-			return
-		case <-tick.C:
-		case <-s.news:
-		}
-		err := s.Save(time.Now())
-		if err != nil != bad {
+// Run writes changes until ctx ends. failed gets an error, and nil once writing works again.
+func (s *Store) Run(ctx context.Context, failed func(error)) {
+	for bad := false; wait.For(ctx, saveEvery-saveApart, s.news); wait.For(ctx, saveApart, nil) {
+		if err := s.Save(time.Now()); err != nil != bad {
 			bad = err != nil
 			failed(err)
-		}
-		select {
-		case <-ended:
-			return
-		case <-time.After(saveApart):
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package memory
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -169,10 +170,11 @@ func TestNewsIsWritten(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	s := open(t, dir)
-	ended, done := make(chan struct{}), make(chan struct{})
+	ctx, end := context.WithCancel(t.Context())
+	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		s.Run(ended, func(err error) { t.Errorf("failed: %v", err) })
+		s.Run(ctx, func(err error) { t.Errorf("failed: %v", err) })
 	}()
 	s.Keep(carried(time.Now()), map[engine.Signal]string{node: "a"})
 	for began := time.Now(); len(open(t, dir).Carried(nil).State.Gone) == 0; {
@@ -180,6 +182,6 @@ func TestNewsIsWritten(t *testing.T) {
 			t.Fatal("nothing is written")
 		}
 	}
-	close(ended)
+	end()
 	<-done
 }

@@ -47,6 +47,16 @@ func (t Trend) With(samples []Sample) Trend {
 	return out
 }
 
+// Had is what an owner had in the newest of some samples that is not after a time; ok is false if that is not known.
+func Had(samples []Sample, owner string, at time.Time) (_ Amount, ok bool) {
+	for _, s := range slices.Backward(samples) {
+		if !s.At.After(at) {
+			return Find(s.Owners, owner)
+		}
+	}
+	return Amount{}, false
+}
+
 // Forecast says when a filesystem will be short if it goes on growing as it has.
 type Forecast struct {
 	InSeconds float64 `json:"inSeconds"`
