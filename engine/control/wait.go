@@ -143,7 +143,7 @@ func (w Wait) Ask(now time.Time, r Relief, call Call) (Wait, Answer) {
 	switch waited := now.Sub(w.since); {
 	case urgent:
 		return Wait{passed: true}, Urgent
-	case !known, w.passed, r.stuck, !r.working && waited >= noticeLimit:
+	case !known, w.passed, r.stuck, !r.working && r.shortAt.Before(w.since) && waited >= noticeLimit:
 		return Wait{passed: true}, Unable
 	case waited >= WaitLimit:
 		return Wait{passed: true}, TimedOut

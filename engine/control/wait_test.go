@@ -80,6 +80,20 @@ func TestAControllerThatHangsDoesNotKeepTheKubelet(t *testing.T) {
 	k.calls(Unable, 3, func(time.Duration) { k.now = k.now.Add(PollPeriod) })
 }
 
+// The space comes back, and the controller sees that, between a waiting call's measurement and its question.
+func TestAControllerThatIsDoneDoesNotCountAsHung(t *testing.T) {
+	t.Parallel()
+	k := afterFallocate(t, world{holds: true})
+	measured := k.summary().Observe()
+	k.wait, _ = k.wait.Ask(k.now, k.state.Relief(), Call{Seen: measured})
+	k.run(noticeLimit)
+	k.available += 2 * gib
+	k.run(2 * time.Second)
+	if _, got := k.wait.Ask(k.now, k.state.Relief(), Call{Seen: measured, Waiting: true}); got != Waits || k.state.Relief().working {
+		t.Errorf("%q with %+v: the kubelet's pass goes on with its old figures", got, k.state.Relief())
+	}
+}
+
 // The kubelet evicts if the call after its own deletions fails.
 func TestREC5_NoCallFailsAfterOneHasPassed(t *testing.T) {
 	t.Parallel()
