@@ -41,8 +41,8 @@ const (
 // holder after the other.
 type largestCache struct {
 	searcher du.Searcher
-	// last searches in a pod that is about to be evicted, which waits for no other search.
-	last du.Searcher
+	// last searches in pods that the kubelet may evict, and victim in one that cleave evicts, which can't wait for that.
+	last, victim du.Searcher
 	// forPage finds the folders that the page asks for.
 	forPage du.Searcher
 
@@ -221,9 +221,9 @@ func mostHeld(state *node.State, h node.Holder, r du.Report) []node.KnownUsage {
 
 // podUsage describes what a pod has on a filesystem. The pod's files may be about to be deleted, so it
 // searches at once.
-func (in *inspector) podUsage(ctx context.Context, h node.Holder, inodes bool) string {
+func (in *inspector) podUsage(ctx context.Context, with *du.Searcher, h node.Holder, inodes bool) string {
 	search := du.Request{Most: largestListed, EntriesPerSecond: lastSearchPerSecond, Limit: lastSearchLimit, ByInodes: inodes}
-	report, err := in.largest.last.Search(ctx, search, du.Report{}, largestPlaces(h, inodes), nil)
+	report, err := with.Search(ctx, search, du.Report{}, largestPlaces(h, inodes), nil)
 	h.Largest = mostHeld(in.node.State(), h, report)
 	partial := err != nil || report.Partial
 	if earlier, _ := in.largest.of(h, inodes); partial && len(earlier) > 0 {
