@@ -9,6 +9,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
+	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/kube/report"
 )
 
@@ -81,7 +82,7 @@ func (e *Events) noEviction(d Disk) (about, why string) {
 	if d.Victim != nil && !e.evicts() {
 		return "", "cleave only reports; it would evict " + d.Victim.Pod.String()
 	}
-	if slices.Contains([]string{engine.Measuring, "AwaitFreed", "SYN-43"}, d.Rule) {
+	if slices.Contains([]string{engine.Measuring, "AwaitFreed", "SYN-43"}, d.Rule) || d.NoVictim == explain.JustEvicted {
 		return "", ""
 	}
 	about = " " + d.Rule

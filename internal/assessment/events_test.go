@@ -66,6 +66,9 @@ func TestEvents(t *testing.T) {
 		"space is on its way": {pass(noVictim("AwaitFreed")), []string{short}},
 		"images were enough":  {pass(noVictim("HoldFire"), func(r *record.Record, _ *engine.Assessment) { r.Verdict = &record.Verdict{Resolved: true} }), []string{short}},
 		"it is ending":        {pass(protected, func(r *record.Record, _ *engine.Assessment) { r.State.Gone = []engine.Departure{{UID: "u", At: noon}} }), []string{short}},
+		"it has ended, and its files are still there": {pass(noVictim("OnlyWhoHelps"), func(r *record.Record, a *engine.Assessment) {
+			r.Input.Pods, a.Causes, r.State.Gone = nil, nil, []engine.Departure{{UID: "u", At: noon}}
+		}), []string{short}},
 		"too many went": {pass(barred("BreakStorms", engine.OwnerPerHour)), []string{
 			short, none + "the pod's owner has reached its limit of evictions in an hour; shop/db stays: 4 pods of this owner evicted in the last hour, the next not before 13:00:00. ", warned,
 		}},
