@@ -212,8 +212,8 @@ func (p policy) unsettled() bool {
 		return false
 	}
 	crossed := below.leaders(p.in.Pods, 0)
-	if p.Victim == nil {
-		return slices.ContainsFunc(crossed, Grower{Kind: HostGrower}.is)
+	if p.Victim == nil { // the files of a pod that is not listed yet count for the runtime
+		return slices.ContainsFunc(crossed, func(g Grower) bool { return g.Kind != PodGrower })
 	}
 	return !slices.ContainsFunc(crossed, Grower{Kind: PodGrower, UID: p.Victim.UID}.is)
 }

@@ -203,6 +203,17 @@ func TestWhoIsEvicted(t *testing.T) {
 	}
 }
 
+// A new pod's volume is measured before the pod is listed, so that it is neither the pod's nor unattributed.
+func TestGrowthWithoutAPodIsGivenTimeToFindOne(t *testing.T) {
+	t.Parallel()
+	for seconds, want := range map[int64]string{203: Measuring, 207: "OnlyWhoHelps"} {
+		st := story{room: gib, seconds: seconds, pods: []actor{{Pod: named("new"), measuredFrom: forever}}, pull: file(2*gib, 200, forever)}
+		if _, d, _ := st.play(t); d.NoVictim != want {
+			t.Errorf("after %d s: %q, want %q", seconds, d.NoVictim, want)
+		}
+	}
+}
+
 // TestWhenAWriterIsEvicted: the room that is left then, in MiB.
 func TestWhenAWriterIsEvicted(t *testing.T) {
 	t.Parallel()
