@@ -452,9 +452,10 @@ func (a *attempt) await(ctx context.Context) error {
 	defer cancel()
 	p := &a.order.Pod
 	if a.order.Hard && a.o.Runtime != nil && a.out.Way != "" && a.out.Way != ByKill && !a.canComplete() {
-		// A busy kubelet takes seconds to get there. Meanwhile the pod would fill the disk past the
-		// threshold, and the kubelet would reject and evict other pods.
+		// A kubelet that is busy or restarts takes many seconds to get there. Meanwhile the disk would stay
+		// short, and the kubelet would reject and evict other pods. The pod is deleted, so no exit code counts.
 		_ = a.o.Runtime.Stop(ctx, p.UID, a.out.GraceSeconds) //nolint:errcheck // the kubelet stops them too
+		_ = a.o.Runtime.Remove(ctx, p.UID)                   //nolint:errcheck // it is tried again below
 	}
 	began, phase, remove := time.Now(), "", true
 	for {

@@ -73,8 +73,8 @@ func TestPodsThatCanComplete(t *testing.T) {
 	}{
 		{name: "Never", order: Order{Pod: never, Hard: true}, way: ByKill, calls: "may mark kill remove"},
 		{name: "OnFailure", order: Order{Pod: onFailure, Hard: true}, way: ByEviction, calls: "may kill evict remove"},
-		{name: "Always", order: Order{Pod: pod(restarts(corev1.RestartPolicyAlways)), Hard: true}, way: ByEviction, calls: "evict stop remove"},
-		{name: "Always, with a finalizer", order: Order{Pod: pod(restarts(corev1.RestartPolicyAlways)), Hard: true}, api: fakeAPI{held: true}, way: ByEviction, calls: "evict stop remove"},
+		{name: "Always", order: Order{Pod: pod(restarts(corev1.RestartPolicyAlways)), Hard: true}, way: ByEviction, calls: "evict stop remove remove"},
+		{name: "Always, with a finalizer", order: Order{Pod: pod(restarts(corev1.RestartPolicyAlways)), Hard: true}, api: fakeAPI{held: true}, way: ByEviction, calls: "evict stop remove remove"},
 		{name: "Always, soft", order: Order{Pod: pod(restarts(corev1.RestartPolicyAlways)), MaxGraceSeconds: 30}, way: ByEviction, calls: "evict remove"},
 		{name: "it has just ended", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{exited: true}, want: ErrNotThis, calls: "may"},
 		{name: "its containers are unknown", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{listErr: errDown}, want: ErrUnknown, calls: "may"},
