@@ -60,11 +60,11 @@ func (h History) growthOf(kind GrowerKind, uid string) Grower {
 		g.Grown = h.lost() - host - (now.AllPods.total() - then.AllPods.total())
 	case PodGrower:
 		var lasting int64
-		for _, u := range h { // from the lowest: the count begins anew after a restart
-			lasting = max(lasting, now.Pods[uid].Lasting-u.Pods[uid].Lasting)
+		for _, u := range h { // from the lowest: the count begins anew after a restart, and the host deletes too
+			// Old files that pass from the host or from an earlier pod to this one are no growth.
+			added := now.Unattributed - u.Unattributed + now.AllPods.Lasting - u.AllPods.Lasting
+			lasting = max(lasting, min(now.Pods[uid].Lasting-u.Pods[uid].Lasting, added))
 		}
-		// Old files that pass from the host or from an earlier pod to this one are no growth.
-		lasting = min(lasting, max(0, host+now.AllPods.Lasting-then.AllPods.Lasting))
 		g.Grown = now.Pods[uid].Evictable - then.Pods[uid].Evictable + lasting
 		g.Lasting = 2*lasting > g.Grown
 	}

@@ -223,12 +223,13 @@ func TestWhenAWriterIsEvicted(t *testing.T) {
 		story
 		least, most int64
 	}{
-		"its eviction frees the space": {story{room: 5 * gib, pods: []actor{{Pod: named("writer"), layer: fast}}}, -50, -1},
-		"its data stays":               {story{room: 5 * gib, pods: []actor{{Pod: named("writer"), hostPath: fast}}}, 512 + 50, 512 + 100},
-		"and is written in bursts":     {story{room: 3 * gib, pods: []actor{{Pod: named("writer"), hostPath: inBursts}}}, 512 - 200, 512 + 100},
-		"and is written slowly":        {story{room: gib, seconds: 4000, pods: []actor{{Pod: named("writer"), hostPath: steadily(mib/4, 0, forever)}}}, 149, 151},
-		"a disk without a threshold":   {story{room: -5 * gib, hard: "nodefs.inodesFree<1", pods: []actor{{Pod: named("writer"), layer: fast}}}, -9216 - 50, -9216},
-		"two seconds from a full disk": {story{room: -5 * gib, hard: "nodefs.available<1Mi", pods: []actor{{Pod: named("writer"), layer: fast}}}, -10240 + 50, -10240 + 100},
+		"its eviction frees the space":    {story{room: 5 * gib, pods: []actor{{Pod: named("writer"), layer: fast}}}, -50, -1},
+		"its data stays":                  {story{room: 5 * gib, pods: []actor{{Pod: named("writer"), hostPath: fast}}}, 512 + 50, 512 + 100},
+		"just after the host has deleted": {story{room: 100 * mib, host: file(2*gib, 0, 199), pods: []actor{{Pod: named("writer"), hostPath: fast}}}, 512 + 50, 512 + 100},
+		"and is written in bursts":        {story{room: 3 * gib, pods: []actor{{Pod: named("writer"), hostPath: inBursts}}}, 512 - 200, 512 + 100},
+		"and is written slowly":           {story{room: gib, seconds: 4000, pods: []actor{{Pod: named("writer"), hostPath: steadily(mib/4, 0, forever)}}}, 149, 151},
+		"a disk without a threshold":      {story{room: -5 * gib, hard: "nodefs.inodesFree<1", pods: []actor{{Pod: named("writer"), layer: fast}}}, -9216 - 50, -9216},
+		"two seconds from a full disk":    {story{room: -5 * gib, hard: "nodefs.available<1Mi", pods: []actor{{Pod: named("writer"), layer: fast}}}, -10240 + 50, -10240 + 100},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
