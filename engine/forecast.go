@@ -60,15 +60,15 @@ func (c Config) nearlyMet(s State, seen Observations, now time.Time) []Coming {
 	})
 }
 
-// steadilyNear are the lines that will be met within half a minute by a fill that has lasted as long, if they
-// are less than half a margin away. Some filesystems take many seconds to give deleted space back.
+// steadilyNear are the lines that will be met within half a minute by a fill that has lasted as long, from half a margin
+// before a pod would be evicted. Some filesystems take many seconds to give deleted space back.
 func (c Config) steadilyNear(disks []Assessment, s State, seen Observations, now time.Time) (out []Coming) {
 	const lead = 30 * time.Second
 	for _, a := range disks {
 		t := a.Threshold
 		_, ok := seen[t.Signal]
 		h := s.historyAt(t.Signal, c.Options.layout(*s.Layout), now)
-		if !ok || h == nil || a.Short() || a.Available-a.Line > a.margin()/2 {
+		if !ok || h == nil || a.Short() || a.Available-a.EvictsAt().amount(a.observed()) > a.margin()/2 {
 			continue
 		}
 		recent := h.last(attributionTime)
