@@ -158,7 +158,7 @@ func (f *filled) Run(_ context.Context, _ control.Target, s record.Step) (record
 	return s, nil
 }
 func (f *filled) Remains(context.Context, engine.Eviction) agentevict.Remains { return nil }
-func (f *filled) Keep(control.Saved)                         {}
+func (f *filled) Keep(control.Saved)                                          {}
 
 // Restore gives the loop a history in which the disk had no pod: without one it evicts none.
 func (f *filled) Restore() control.Saved {

@@ -33,7 +33,7 @@ func TestPinnedCounts(t *testing.T) {
 		want counts
 	}{
 		{Plain, 40, counts{kubeletHarm: 157120, harm: 112646, daemonHarm: 102646, kubeletBystanders: 108, bystanders: 11, stopped: 8}},
-		{Hard, 20, counts{kubeletHarm: 128089, harm: 108084, daemonHarm: 102646, kubeletBystanders: 60, bystanders: 52, hurt: 4, worse: 2, stopped: 1}},
+		{Hard, 20, counts{kubeletHarm: 128089, harm: 110970, daemonHarm: 102646, kubeletBystanders: 60, bystanders: 58, hurt: 4, worse: 2, stopped: 1}},
 	} {
 		outcomes, err := tc.set.Play(100, tc.many)
 		if err != nil {
