@@ -73,15 +73,13 @@ func (s Short) largestPath(h node.Holder) string {
 // for each. It goes by the forecasts of [Status.WithForecasts], and by recent growth, which needs no minutes.
 func (s Status) HostWriters(t history.Trend, now time.Time) (out []HostWriter) {
 	for _, f := range s.Filesystems {
-		past := t[s.Sample(f, now).ID]
+		past := t[f.historyID()]
 		for _, r := range rooms([]FilesystemStatus{f}, s.Kubelet.thresholds()) {
-			h, pause := r.filler(f, s.Holders)
-			if !ofHost(h) || s.IsStuck(f) {
-				continue
-			}
-			had, known := history.Had(past, HolderName(h), now.Add(-pause))
-			stopped := known && r.amountOf(h) <= r.Pick(positive(had.Bytes), positive(had.Inodes)) && r.Available > r.Capacity/200 // nothing can grow on a full disk
-			if _, old := history.Had(past, HolderName(h), now.Add(-listedWithin)); stopped || !old && strings.HasPrefix(h.Name, node.ContainerPrefix) {
+			h := r.filler(f, s.Holders, func(h node.Holder, pause time.Duration) bool {
+				return r.stillWrites(h, history.Had(past, HolderName(h), now.Add(-pause)))
+			})
+			unlisted := strings.HasPrefix(h.Name, node.ContainerPrefix) && history.Had(past, HolderName(h), now.Add(-listedWithin)) == nil
+			if !ofHost(h) || s.IsStuck(f) || unlisted {
 				continue
 			}
 			w := HostWriter{Device: r.Device, Name: HolderName(h), Path: r.largestPath(h), Bytes: h.Bytes}
@@ -97,9 +95,18 @@ func (s Status) HostWriters(t history.Trend, now time.Time) (out []HostWriter) {
 	return out
 }
 
-// filler is the holder whose growth takes the room of a filesystem, and the pause after which it has stopped. It is
-// zero if there is room enough, or if no holder explains a fair share.
-func (s Short) filler(f FilesystemStatus, holders []node.Holder) (_ node.Holder, pause time.Duration) {
+// stillWrites says that a holder has grown at some point since it had the first of some amounts, or may have.
+func (s Short) stillWrites(h node.Holder, had []history.Amount) bool {
+	descending := func(a, b history.Amount) int {
+		return cmp.Compare(s.Pick(positive(b.Bytes), positive(b.Inodes)), s.Pick(positive(a.Bytes), positive(a.Inodes)))
+	}
+	full := s.Available <= s.Capacity/200 // nothing can grow there
+	return had == nil || full || !slices.IsSortedFunc(append(had, Amount(h.Bytes, h.Inodes)), descending)
+}
+
+// filler is the holder whose growth takes the room of a filesystem. It is zero if there is room enough, or if no
+// holder that still writes explains a fair share.
+func (s Short) filler(f FilesystemStatus, holders []node.Holder, writes func(h node.Holder, pause time.Duration) bool) node.Holder {
 	var fastest node.Holder
 	var all int64
 	list := slices.DeleteFunc(s.Rank(holders, len(holders)), isCleave)
@@ -109,18 +116,18 @@ func (s Short) filler(f FilesystemStatus, holders []node.Holder) (_ node.Holder,
 		}
 	}
 	grew := positive(s.growthOf(fastest))
-	threatens := grew > s.Capacity/200 && s.Available <= s.least()+hostWriterReach*grew
+	threatens := grew > s.Capacity/200 && s.Available <= s.least()+hostWriterReach*grew && writes(fastest, fastPause)
 	if threatens && s.growthOf(fastest) >= all/fairShare {
-		return fastest, fastPause
+		return fastest
 	}
 	if c := f.Forecast; c != nil && c.Inodes == s.Inodes && c.InSeconds < hostWriterAhead.Seconds() && c.GrowerPerHour > c.PerHour/fairShare {
-		if i := slices.IndexFunc(list, func(h node.Holder) bool { return HolderName(h) == c.Grower }); i >= 0 {
-			return list[i], slowPause
+		if i := slices.IndexFunc(list, func(h node.Holder) bool { return HolderName(h) == c.Grower }); i >= 0 && writes(list[i], slowPause) {
+			return list[i]
 		}
 	}
 	// There is no forecast once it is short, and a slow writer may have taken days for that.
-	if !threatens && len(list) > 0 && s.Available < s.least() && s.amountOf(list[0]) >= (s.Capacity-min(s.Available, s.Capacity))/fairShare {
-		return list[0], slowPause
+	if !threatens && len(list) > 0 && s.Available < s.least() && s.amountOf(list[0]) >= (s.Capacity-min(s.Available, s.Capacity))/fairShare && writes(list[0], slowPause) {
+		return list[0]
 	}
-	return node.Holder{}, 0
+	return node.Holder{}
 }

@@ -82,6 +82,26 @@ func TestHostWriters(t *testing.T) {
 	}
 
 	s, h = start()
+	earlier = sampled(s, 3*time.Minute)
+	h.Bytes /= 2
+	earlier = earlier.With(s.Samples(now.Add(-time.Minute)))
+	if got := s.HostWriters(earlier, now); got != nil {
+		t.Errorf("it has rotated its log and stopped: %+v", got)
+	}
+	if h.Bytes++; len(s.HostWriters(earlier, now)) != 1 {
+		t.Error("a writer that has rotated its log and goes on is not named")
+	}
+
+	s, h = start()
+	slow := *h
+	slow.Name = "backup.service"
+	forecast(time.Hour)(s, &slow)
+	s.Holders = append(s.Holders, slow)
+	if got := s.HostWriters(sampled(s, 3*time.Minute), now); len(got) != 1 || got[0].Name != slow.Name {
+		t.Errorf("beside a fast writer that has stopped: %+v, want %s", got, slow.Name)
+	}
+
+	s, h = start()
 	const want = "rsyslog.service is filling /dev/sda1 (volumes, images, writable layers, logs): 16.0Gi free of 80.0Gi; the kubelet evicts below 8.0Gi. " +
 		"It has 4.0Gi, +3.0Gi in 5 min; largest: " + log + ". Evicting pods does not stop it."
 	if got := s.HostWriters(nil, now)[0].Event.Note; got != want {

@@ -20,6 +20,15 @@ func (s Status) Samples(now time.Time) (out []history.Sample) {
 	return out
 }
 
+// historyID names a filesystem in the history.
+func (f FilesystemStatus) historyID() string {
+	role := cmp.Or(f.Roles...)
+	if role.Further() { // several may have that role
+		return string(role) + " " + cmp.Or(f.FSID, f.Mountpoint)
+	}
+	return string(role)
+}
+
 // Sample is one of the filesystems of a status as the history keeps it.
 func (s Status) Sample(f FilesystemStatus, now time.Time) history.Sample {
 	var total, free uint64
@@ -28,14 +37,11 @@ func (s Status) Sample(f FilesystemStatus, now time.Time) history.Sample {
 		total, free = *f.InodesTotal, *f.InodesFree
 	}
 	out := history.Sample{
-		At: now, Name: f.source(),
+		At: now, ID: f.historyID(), Name: f.source(),
 		Capacity: Amount(f.CapacityBytes, total), Used: Amount(f.UsedBytes, used), Available: Amount(f.AvailableBytes, free),
 	}
 	for _, role := range f.Roles {
-		out.ID, out.Roles = cmp.Or(out.ID, string(role)), append(out.Roles, string(role))
-	}
-	if len(f.Roles) > 0 && f.Roles[0].Further() { // several may have that role
-		out.ID += " " + cmp.Or(f.FSID, f.Mountpoint)
+		out.Roles = append(out.Roles, string(role))
 	}
 	threshold := func(by string, thresholds Thresholds) {
 		space, _ := room(f, thresholds, false)

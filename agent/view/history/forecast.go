@@ -47,14 +47,15 @@ func (t Trend) With(samples []Sample) Trend {
 	return out
 }
 
-// Had is what an owner had in the newest of some samples that is not after a time; ok is false if that is not known.
-func Had(samples []Sample, owner string, at time.Time) (_ Amount, ok bool) {
+// Had is what an owner has had since a time, in the order of the samples; nil if they do not reach back so far.
+func Had(samples []Sample, owner string, since time.Time) (had []Amount) {
 	for _, s := range slices.Backward(samples) {
-		if !s.At.After(at) {
-			return Find(s.Owners, owner)
+		amount, known := Find(s.Owners, owner)
+		if had = slices.Insert(had, 0, amount); known && !s.At.After(since) {
+			return had
 		}
 	}
-	return Amount{}, false
+	return nil
 }
 
 // Forecast says when a filesystem will be short if it goes on growing as it has.
