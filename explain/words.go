@@ -150,16 +150,11 @@ func Outcome(o engine.Outcome) string {
 // Deprecated: use NoVictim.
 func Nobody(d engine.Decision) string { return NoVictim(d) }
 
-// JustEvicted is the reason for no victim while an evicted pod may still take space.
-const JustEvicted = "a pod has just been evicted, and no other is known to have caused the shortage"
-
 // WhyNoVictim is [NoVictim] with the first pod that is spared, and what protects it.
 func WhyNoVictim(r record.Record) string {
 	switch d := r.Decision; {
 	case causeIsLeaving(r):
 		return Barred(r)
-	case d.NoVictim == "OnlyWhoHelps" && slices.ContainsFunc(r.State.Gone, func(g engine.Departure) bool { return r.Leaving(g.UID) }):
-		return JustEvicted
 	case d.Victim == nil && len(d.Barred) > 0:
 		return NoVictim(d) + "; " + Barred(r)
 	default:
@@ -194,7 +189,7 @@ func NoVictim(d engine.Decision) string {
 		}
 		return fmt.Sprintf("the filesystem is still releasing %s", amount(d.Threshold.Signal, d.AwaitedBytes))
 	case "OnlyWhoHelps":
-		return "no pod is known to have caused the shortage"
+		return "none of the running pods is known to have caused the shortage"
 	case "Priority":
 		return "a pod of lower priority than the largest writer has written, too, so the kubelet's order decides"
 	case "Protected":

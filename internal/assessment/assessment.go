@@ -33,6 +33,8 @@ type Disk struct {
 	NoVictim string  `json:"noVictim,omitempty"`
 	// Rule is [engine.Assessment.NoVictim].
 	Rule string `json:"rule,omitempty"`
+	// Transient says that the reason for no victim passes within seconds.
+	Transient bool `json:"-"`
 }
 
 // Pod names a pod.
@@ -78,7 +80,7 @@ func Of(r record.Record, settings control.Settings) (out []Disk) {
 		about.Decision = engine.Decision{Threshold: a.Threshold, Victim: a.Victim, NoVictim: a.NoVictim, Barred: a.Barred}
 		d := Disk{
 			Signal: a.Threshold.Signal, Line: a.Line, OwnLine: a.Own, Available: a.Available, Capacity: a.Capacity, Short: a.Short(),
-			PerSecond: a.Rate, Deletes: settings.Kinds(a.Reclaim), NoVictim: explain.WhyNoVictim(about), Rule: a.NoVictim,
+			PerSecond: a.Rate, Deletes: settings.Kinds(a.Reclaim), NoVictim: explain.WhyNoVictim(about), Rule: a.NoVictim, Transient: transient(r, a),
 		}
 		if left, filling := a.Left(); filling {
 			d.LeftSeconds = new(left.Seconds())
@@ -107,3 +109,15 @@ type Hold struct {
 }
 
 func (h Hold) String() string { return h.Pod.String() + " is held back: " + h.Why }
+
+// transient says that a lacks a victim only until writes are measured, or until the files of an evicted pod are gone.
+func transient(r record.Record, a engine.Assessment) bool {
+	switch a.NoVictim {
+	case engine.Measuring, "AwaitFreed", "SYN-43":
+		return true
+	case "OnlyWhoHelps":
+		return slices.ContainsFunc(r.State.Gone, func(g engine.Departure) bool { return r.Leaving(g.UID) })
+	default:
+		return slices.ContainsFunc(a.Causes, func(g engine.Grower) bool { return g.Kind == engine.PodGrower && r.Leaving(g.UID) })
+	}
+}

@@ -3,13 +3,11 @@ package assessment
 import (
 	"fmt"
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
-	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/kube/report"
 )
 
@@ -82,14 +80,11 @@ func (e *Events) noEviction(d Disk) (about, why string) {
 	if d.Victim != nil && !e.evicts() {
 		return "", "cleave only reports; it would evict " + d.Victim.Pod.String()
 	}
-	if slices.Contains([]string{engine.Measuring, "AwaitFreed", "SYN-43"}, d.Rule) || d.NoVictim == explain.JustEvicted {
+	if d.Transient {
 		return "", ""
 	}
 	about = " " + d.Rule
 	for _, c := range d.Causes {
-		if c.Leaving {
-			return "", ""
-		}
 		if c.Protection != "" {
 			about += " " + c.Pod.UID // another pod is reported at once
 		}

@@ -61,7 +61,7 @@ func TestEvents(t *testing.T) {
 		"a pod goes":          {pass(), []string{short}},
 		"a pod would go":      {pass(), []string{short, none + "cleave only reports; it would evict shop/db. DISK."}},
 		"the host":            {pass(noVictim("HoldFire")), []string{short, none + "most of the growth belongs to no pod. "}},
-		"cleave's own line":   {pass(noVictim("OnlyWhoHelps"), func(r *record.Record, a *engine.Assessment) { r.Decision.Outcome, a.Own = engine.Calm, true }), []string{short, none + "no pod is known"}},
+		"cleave's own line":   {pass(noVictim("OnlyWhoHelps"), func(r *record.Record, a *engine.Assessment) { r.Decision.Outcome, a.Own = engine.Calm, true }), []string{short, none + "none of the running pods is known"}},
 		"writes are measured": {pass(noVictim(engine.Measuring)), []string{short}},
 		"space is on its way": {pass(noVictim("AwaitFreed")), []string{short}},
 		"images were enough":  {pass(noVictim("HoldFire"), func(r *record.Record, _ *engine.Assessment) { r.Verdict = &record.Verdict{Resolved: true} }), []string{short}},
