@@ -103,6 +103,7 @@ func Step(s State, now time.Time, e Event) (State, []Action) {
 			c.passNow()
 		}
 	}
+	c.relief.stepAt = now
 	return c.State, c.actions
 }
 

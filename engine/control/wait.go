@@ -12,7 +12,7 @@ import (
 const (
 	// WaitLimit is how long the kubelet waits for one shortage at most.
 	WaitLimit = 15 * time.Second
-	// noticeLimit is how long it waits for the controller to notice a shortage. One that takes longer hangs.
+	// noticeLimit is how long it waits for an idle controller's next step. One that takes longer hangs.
 	noticeLimit = 3 * time.Second
 	// staleFor is how long after a shortage a pass of the kubelet may still have its figures.
 	staleFor = 2 * time.Second
@@ -26,8 +26,8 @@ const (
 type Relief struct {
 	// lines are the kubelet's hard thresholds, and the soft ones whose grace has ended.
 	lines []engine.Threshold
-	// shortAt is when the last pass that found one of them met began or ended.
-	shortAt time.Time
+	// shortAt is when the last pass that found one of them met began or ended, stepAt the controller's last step.
+	shortAt, stepAt time.Time
 	// working says that space is being freed, stuck that a shortage was found that the controller can't end.
 	working, stuck bool
 }
@@ -143,7 +143,7 @@ func (w Wait) Ask(now time.Time, r Relief, call Call) (Wait, Answer) {
 	switch waited := now.Sub(w.since); {
 	case urgent:
 		return Wait{passed: true}, Urgent
-	case !known, w.passed, r.stuck, !r.working && r.shortAt.Before(w.since) && waited >= noticeLimit:
+	case !known, w.passed, r.stuck, !r.working && min(waited, now.Sub(r.stepAt)) >= noticeLimit:
 		return Wait{passed: true}, Unable
 	case waited >= WaitLimit:
 		return Wait{passed: true}, TimedOut

@@ -94,6 +94,20 @@ func TestAControllerThatIsDoneDoesNotCountAsHung(t *testing.T) {
 	}
 }
 
+// The line is crossed during a slow pass, and the call asks between that pass and the next.
+func TestAControllerBetweenTwoPassesDoesNotCountAsHung(t *testing.T) {
+	t.Parallel()
+	k := afterFallocate(t, world{holds: true})
+	measured := k.summary().Observe()
+	k.wait, _ = k.wait.Ask(k.now, k.state.Relief(), Call{Seen: measured})
+	k.available, k.pods["writer"] = short+gib, 0 // the figures with which that pass began
+	k.now = k.now.Add(noticeLimit)
+	k.run(PollPeriod)
+	if _, got := k.wait.Ask(k.now, k.state.Relief(), Call{Seen: measured, Waiting: true}); got != Waits {
+		t.Errorf("%q with %+v, although the controller has just taken a step", got, k.state.Relief())
+	}
+}
+
 // The kubelet evicts if the call after its own deletions fails.
 func TestREC5_NoCallFailsAfterOneHasPassed(t *testing.T) {
 	t.Parallel()
