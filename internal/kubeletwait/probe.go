@@ -7,8 +7,9 @@ import (
 	"time"
 )
 
-// hangsAfter is how long a measurement may take. It takes microseconds, once it has a core.
-const hangsAfter = time.Second
+// hangsAfter is how long a measurement may take. It takes microseconds, but on an overloaded node it can wait more
+// than a second for a core.
+const hangsAfter = 3 * time.Second
 
 var errHangs = errors.New("the kernel does not answer a measurement")
 
