@@ -14,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/du"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/fsstats/walk"
 )
 
 const (
@@ -32,9 +33,9 @@ const (
 	largestRest = 20
 	// entriesPerPercent is how many entries are examined per second with one percent of a core.
 	entriesPerPercent = 5_000
-	// lastSearchLimit is how long the search in a pod may delay its eviction, lastSearchPerSecond
-	// how many entries it examines per second.
-	lastSearchLimit, lastSearchPerSecond = 150 * time.Millisecond, 1_000_000
+	// The search in a pod delays its eviction by at most lastSearchTime, or by lastSearchLimit if it has not
+	// counted lastSearchLeast entries by then: on an overloaded node it may not have had a core.
+	lastSearchTime, lastSearchLimit, lastSearchLeast = 150 * time.Millisecond, time.Second, 100
 )
 
 // largestCache finds the largest folders and files of those who use most of a short filesystem, one
@@ -222,7 +223,14 @@ func mostHeld(state *node.State, h node.Holder, r du.Report) []node.KnownUsage {
 // podUsage describes what a pod has on a filesystem. The pod's files may be about to be deleted, so it
 // searches at once.
 func (in *inspector) podUsage(ctx context.Context, with *du.Searcher, h node.Holder, inodes bool) string {
-	search := du.Request{Most: largestListed, EntriesPerSecond: lastSearchPerSecond, Limit: lastSearchLimit, ByInodes: inodes}
+	search := du.Request{Most: largestListed, Limit: lastSearchLimit, ByInodes: inodes, Counted: &walk.Progress{}}
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	time.AfterFunc(lastSearchTime, func() {
+		if search.Counted.Inodes.Load() >= lastSearchLeast {
+			stop()
+		}
+	})
 	report, err := with.Search(ctx, search, du.Report{}, largestPlaces(h, inodes), nil)
 	h.Largest = mostHeld(in.node.State(), h, report)
 	partial := err != nil || report.Partial

@@ -48,6 +48,8 @@ type Request struct {
 	Limit time.Duration `json:"limit,omitempty"`
 	// ByInodes ranks by inodes, not by bytes.
 	ByInodes bool `json:"byInodes,omitempty"`
+	// Counted, unless nil, is updated during the search.
+	Counted *walk.Progress `json:"-"`
 }
 
 // Settled returns the request with defaults filled in; an error says what is out of range.
@@ -273,7 +275,7 @@ func (s *Searcher) lookAt(ctx context.Context, r Request, p Place) step {
 	if r.ByInodes {
 		order = walk.ByInodes
 	}
-	opt := walk.Options{EntriesPerSecond: r.EntriesPerSecond, Without: p.Without, Workers: s.Workers}
+	opt := walk.Options{EntriesPerSecond: r.EntriesPerSecond, Without: p.Without, Workers: s.Workers, Progress: r.Counted}
 	if s.Workers > 0 && r.EntriesPerSecond == DefaultEntriesPerSecond {
 		opt.EntriesPerSecond = 0
 	}
