@@ -70,7 +70,11 @@ func (m *Manifests) Pods() Snapshot {
 
 func (m *Manifests) read() {
 	now := time.Now()
-	names, odd, err := staticNames(m.path, m.node)
+	pods, odd, err := ReadManifests(m.path)
+	var names []string
+	for _, p := range pods { // the kubelet appends the node's name (pkg/kubelet/config/common.go)
+		names = append(names, p.Name+"-"+strings.ToLower(m.node))
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.last.Problem = ""
@@ -90,9 +94,16 @@ func (m *Manifests) read() {
 	m.last.Static, m.last.AsOf = names, now
 }
 
-// staticNames lists namespace/name of the pods that the kubelet creates from the files of a folder.
+// Manifest is the file of a static pod.
+type Manifest struct {
+	// Name is namespace/name.
+	Name   string
+	Images []string
+}
+
+// ReadManifests lists the pods that the kubelet creates from the files of a folder, and the files that can't be read.
 // It skips what the kubelet skips: folders, and files with a leading dot.
-func staticNames(path, node string) (names, odd []string, _ error) {
+func ReadManifests(path string) (pods []Manifest, odd []string, _ error) {
 	info, err := os.Stat(path)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, nil, nil // as on many worker nodes
@@ -117,39 +128,39 @@ func staticNames(path, node string) (names, odd []string, _ error) {
 		return nil, nil, fmt.Errorf("%s has %d files, more than %d", path, len(files), maxManifests)
 	}
 	for _, file := range files {
-		name, err := staticName(file, node)
+		pod, err := readManifest(file)
 		switch {
 		case err != nil:
 			odd = append(odd, fmt.Sprintf("%s: %v", file, err))
-		case name != "":
-			names = append(names, name)
+		case pod != nil:
+			pods = append(pods, *pod)
 		}
 	}
-	return names, odd, nil
+	return pods, odd, nil
 }
 
-// staticName is the name of the pod in a file, empty if it is not a regular file.
-func staticName(file, node string) (_ string, err error) {
+// readManifest returns nil if it is not a regular file.
+func readManifest(file string) (_ *Manifest, err error) {
 	// Opening a named pipe would block.
 	info, err := os.Stat(file)
 	if err != nil || !info.Mode().IsRegular() {
-		return "", err
+		return nil, err
 	}
 	f, err := os.Open(file)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	data, err := io.ReadAll(io.LimitReader(f, maxManifest+1))
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	if len(data) > maxManifest {
-		return "", fmt.Errorf("it is larger than %d MiB", maxManifest>>20)
+		return nil, fmt.Errorf("it is larger than %d MiB", maxManifest>>20)
 	}
 	text, err := yaml.ToJSON(data)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	var pod struct {
 		Kind     string `json:"kind"`
@@ -159,12 +170,14 @@ func staticName(file, node string) (_ string, err error) {
 		} `json:"metadata"`
 	}
 	if err := json.Unmarshal(text, &pod); err != nil {
-		return "", err
+		return nil, err
 	}
 	if pod.Kind != "Pod" || pod.Metadata.Name == "" {
-		return "", fmt.Errorf("it is not a pod with a name (kind %q)", pod.Kind)
+		return nil, fmt.Errorf("it is not a pod with a name (kind %q)", pod.Kind)
 	}
-	namespace := cmp.Or(pod.Metadata.Namespace, metav1.NamespaceDefault)
-	// The kubelet appends the node's name to the pod's (pkg/kubelet/config/common.go).
-	return namespace + "/" + pod.Metadata.Name + "-" + strings.ToLower(node), nil
+	var rest struct {
+		Spec wireSpec `json:"spec"`
+	}
+	_ = json.Unmarshal(text, &rest) //nolint:errcheck // a field of the wrong type hides neither the name nor the images
+	return &Manifest{Name: cmp.Or(pod.Metadata.Namespace, metav1.NamespaceDefault) + "/" + pod.Metadata.Name, Images: rest.Spec.images()}, nil
 }

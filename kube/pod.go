@@ -39,6 +39,8 @@ type Pod struct {
 	GraceSeconds *int64
 	// Containers and InitContainers are in the order of the specification.
 	Containers, InitContainers []engine.Container
+	// Images are those of all its containers and image volumes, as the specification names them.
+	Images []string
 	// Overhead is the runtime class's overhead, in addition to the containers' resources.
 	Overhead engine.Amounts
 	// PodLevel says that cpu, memory or huge pages are requested or limited for the pod as a whole

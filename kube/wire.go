@@ -93,6 +93,7 @@ type wireSpec struct {
 	Grace          *int64               `json:"terminationGracePeriodSeconds"`
 	Containers     []wireContainer      `json:"containers"`
 	InitContainers []wireContainer      `json:"initContainers"`
+	Ephemeral      []wireContainer      `json:"ephemeralContainers"`
 	Overhead       map[string]amount    `json:"overhead"`
 	Resources      *wireResources       `json:"resources"`
 	Volumes        []wireVolume         `json:"volumes"`
@@ -101,6 +102,7 @@ type wireSpec struct {
 
 type wireContainer struct {
 	Name          string        `json:"name"`
+	Image         string        `json:"image"`
 	RestartPolicy string        `json:"restartPolicy"`
 	RestartRules  []struct{}    `json:"restartPolicyRules"`
 	Resources     wireResources `json:"resources"`
@@ -125,7 +127,10 @@ type wireVolume struct {
 	GitRepo   *struct{} `json:"gitRepo"`
 	HostPath  *struct{} `json:"hostPath"`
 	Ephemeral *struct{} `json:"ephemeral"`
-	Claim     *struct {
+	Image     *struct {
+		Reference string `json:"reference"`
+	} `json:"image"`
+	Claim *struct {
 		Name string `json:"claimName"`
 	} `json:"persistentVolumeClaim"`
 }
@@ -330,8 +335,25 @@ func (p *wirePod) pod(source string) (*Pod, error) {
 	for i := range p.Spec.Volumes {
 		out.Volumes = append(out.Volumes, r.volume(&p.Spec.Volumes[i]))
 	}
-	out.Claims, out.Faults = p.claims(), r.faults
+	out.Images, out.Claims, out.Faults = p.Spec.images(), p.claims(), r.faults
 	return out, nil
+}
+
+func (s *wireSpec) images() (out []string) {
+	add := func(name string) {
+		if name != "" && !slices.Contains(out, name) {
+			out = append(out, name)
+		}
+	}
+	for _, c := range slices.Concat(s.InitContainers, s.Containers, s.Ephemeral) {
+		add(c.Image)
+	}
+	for _, v := range s.Volumes {
+		if v.Image != nil {
+			add(v.Image.Reference)
+		}
+	}
+	return out
 }
 
 // claims are the claims that the pod's containers mount. That of an ephemeral volume is named after the pod.

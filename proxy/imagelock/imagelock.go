@@ -4,8 +4,8 @@
 // image that is in use without a check, and between the kubelet's ImageStatus and
 // its CreateContainer nothing shows that it will be used (KSS-22).
 //
-// It keeps names in memory and decodes requests. Only agent may import it, which
-// passes it to the code that deletes images.
+// It keeps names in memory and decodes requests. Only agent and internal/prune may import it,
+// which pass it to the code that deletes images.
 package imagelock
 
 import (
@@ -312,6 +312,9 @@ func newDeletion(names []string) *deletion {
 	}
 	return d
 }
+
+// Matcher returns a function that says whether a name in a call or a pod may refer to the image with these names.
+func Matcher(names []string) func(name string) bool { return newDeletion(names).means }
 
 // means says whether a name in a call may refer to the image.
 func (d *deletion) means(spoken string) bool {
