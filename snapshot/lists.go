@@ -108,8 +108,9 @@ func thatMatter(labels map[string]string) map[string]string {
 	return out
 }
 
-func (s *Store) containers(ctx context.Context) (out []inventory.Container, _ error) {
-	stream, err := containersapi.NewContainersClient(s.conn).ListStream(s.in(ctx), &containersapi.ListContainersRequest{})
+// containers lists all containers, or those that match any of the filters.
+func (s *Store) containers(ctx context.Context, filters ...string) (out []inventory.Container, _ error) {
+	stream, err := containersapi.NewContainersClient(s.conn).ListStream(s.in(ctx), &containersapi.ListContainersRequest{Filters: filters})
 	if err == nil {
 		err = each(stream.Recv, func(m *containersapi.ListContainerMessage) {
 			c := m.GetContainer()

@@ -1,0 +1,40 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"strconv"
+
+	imagesapi "github.com/containerd/containerd/api/services/images/v1"
+
+	"github.com/cleave-cri/cleave/snapshot/inventory"
+)
+
+// ErrChanged says that an image is no longer as it was read.
+var ErrChanged = errors.New("it has changed")
+
+// RemoveImage deletes the records of an image, unless one has another target or other labels by now, or a container
+// was created from one. Unlike the CRI's call it does not wait for a garbage collection: one [Store.Collect] serves
+// many images.
+func (s *Store) RemoveImage(ctx context.Context, records []inventory.Record) error {
+	var names, createdFrom []string
+	for _, r := range records {
+		answer, err := imagesapi.NewImagesClient(s.conn).Get(s.in(ctx), &imagesapi.GetImageRequest{Name: r.Name})
+		if err != nil {
+			return fmt.Errorf("read image %s: %w", r.Name, err)
+		}
+		if now := answer.GetImage(); now.GetTarget().GetDigest() != r.Target || !maps.Equal(thatMatter(now.GetLabels()), r.Labels) {
+			return fmt.Errorf("%w: %s was pulled, tagged or pinned", ErrChanged, r.Name)
+		}
+		names, createdFrom = append(names, r.Name), append(createdFrom, "image=="+strconv.Quote(r.Name))
+	}
+	switch users, err := s.containers(ctx, createdFrom...); {
+	case err != nil:
+		return err
+	case len(users) > 0:
+		return fmt.Errorf("%w: container %s uses it", ErrChanged, users[0].ID)
+	}
+	return s.deleteImage(ctx, names)
+}
