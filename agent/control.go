@@ -19,6 +19,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/view/du"
 	"github.com/cleave-cri/cleave/agent/view/top"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/prune"
 	"github.com/cleave-cri/cleave/internal/statefile"
 )
 
@@ -61,6 +62,7 @@ func (a *agent) routes() map[string]control.Func {
 		"GET " + view.PlanPath:     control.Without(in.plan),
 		"GET " + view.RequestsPath: control.Without(a.reclaim.requests),
 		"POST " + view.CollectPath: control.With(a.reclaim.collect),
+		"POST " + prune.RecordPath: control.With(in.notePrune),
 		"POST " + view.PausePath:   control.With(a.reclaim.pause),
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/evict"
 	"github.com/cleave-cri/cleave/agent/node"
+	imagestore "github.com/cleave-cri/cleave/agent/store"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
@@ -36,7 +37,7 @@ type planner struct {
 	hostFiles *reclaim.HostFiles
 }
 
-// newReclaimer returns a reclaimer of containers, images, logs and files of the host, without a memory of images.
+// newReclaimer returns a reclaimer of containers, images, logs, orphans and files of the host, without a memory of images.
 func newReclaimer(cfg config.Config, n node.Live, conn *grpc.ClientConn, store *snapshot.Cache, locks *imagelock.Locks) (*reclaim.Reclaimer, planner) {
 	runtime := runtimeapi.NewRuntimeServiceClient(conn)
 	r := &reclaim.Reclaimer{
@@ -49,6 +50,13 @@ func newReclaimer(cfg config.Config, n node.Live, conn *grpc.ClientConn, store *
 		Logs:       &reclaim.Logs{Runtime: runtime, Pods: n, Dir: n.LogDir},
 		Messages:   &reclaim.Messages{Runtime: runtime},
 		HostFiles:  newHostFiles(cfg, n),
+	}
+	r.Orphans.Find = func(ctx context.Context) ([]reclaim.Orphan, error) {
+		var folders imagestore.KubeletFolders // without a known kubelet no log folder is judged
+		if s := n.Settings(); s != nil {
+			folders = imagestore.FoldersOf(*s)
+		}
+		return imagestore.OrphansToDelete(ctx, conn, cfg.Runtime.Namespace, folders)
 	}
 	return r, planner{cfg: cfg, node: n, store: store, step: r.Plan, hostFiles: r.HostFiles}
 }

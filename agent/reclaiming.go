@@ -13,7 +13,6 @@ import (
 	"github.com/cleave-cri/cleave/agent/evict/pressure"
 	"github.com/cleave-cri/cleave/agent/evict/pullroom"
 	"github.com/cleave-cri/cleave/agent/node"
-	imagestore "github.com/cleave-cri/cleave/agent/store"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/shadow"
 	"github.com/cleave-cri/cleave/agent/wait"
@@ -58,13 +57,6 @@ func (a *agent) openReclaim(c *proxy.Config, store *snapshot.Cache) {
 	cfg, n, log := a.cfg, a.inspector.node, a.log.Named("reclaim")
 	locks := imagelock.New()
 	reclaimer, planner := newReclaimer(cfg, n, a.upstream, store, locks)
-	reclaimer.Orphans.Find = func(ctx context.Context) ([]reclaim.Orphan, error) {
-		var folders imagestore.KubeletFolders // without a known kubelet no log folder is judged
-		if s := n.Settings(); s != nil {
-			folders = imagestore.FoldersOf(*s)
-		}
-		return imagestore.OrphansToDelete(ctx, a.upstream, cfg.Runtime.Namespace, folders)
-	}
 	r := &reclaiming{planner: planner, messenger: &messenger{inspector: a.inspector}, history: a.inspector.history, survey: a.observer.Wanted}
 	r.files = &reclaimFiles{
 		cfg: cfg, locked: a.lock != nil, started: a.startedAt, node: n, log: log,

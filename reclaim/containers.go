@@ -29,7 +29,8 @@ const (
 
 // Labels that the kubelet sets on its containers and sandboxes (kubelet, pkg/types).
 const (
-	nameLabel = "io.kubernetes.container.name"
+	nameLabel      = "io.kubernetes.container.name"
+	namespaceLabel = "io.kubernetes.pod.namespace"
 )
 
 // PodFates decides what happens to the remains of pods.
@@ -175,7 +176,7 @@ func (cs *Containers) removeContainer(ctx context.Context, c garbage.Container) 
 	if s.GetState() == runtimeapi.ContainerState_CONTAINER_RUNNING || s.GetId() != c.ID {
 		return fmt.Errorf("%w: the container is running", ErrStalePlan)
 	}
-	if err := cs.removeLogs(s.GetLogPath()); err != nil {
+	if err := cs.eachLog(s.GetLogPath(), (*logRoot).remove); err != nil {
 		return fmt.Errorf("remove the container's logs: %w", err)
 	}
 	if _, err := cs.Runtime.RemoveContainer(ctx, &runtimeapi.RemoveContainerRequest{ContainerId: c.ID}); err != nil {
@@ -184,9 +185,9 @@ func (cs *Containers) removeContainer(ctx context.Context, c garbage.Container) 
 	return nil
 }
 
-// removeLogs removes the files of one container's log, current and rotated (LOG-16). Files outside
-// the pods' log directory, and files that are not regular ones, stay.
-func (cs *Containers) removeLogs(path string) error {
+// eachLog visits the files of one container's log, current and rotated (LOG-16). Files outside
+// the pods' log directory, and files that are not regular ones, are left out.
+func (cs *Containers) eachLog(path string, do func(root *logRoot, name string) error) error {
 	dir := ""
 	if cs.LogDir != nil {
 		dir = cs.LogDir()
@@ -201,7 +202,7 @@ func (cs *Containers) removeLogs(path string) error {
 		return err
 	}
 	defer root.close()
-	return root.removeLog(parts[0], parts[1], parts[2])
+	return root.eachOf(parts[0], parts[1], parts[2], do)
 }
 
 // removeSandbox stops a sandbox and removes it; if it can't be stopped it stays (CGC-9).

@@ -364,9 +364,9 @@ func (l *logRoot) remove(name string) error {
 	return l.root.RemoveFile(name)
 }
 
-// removeLog removes the file with a log's name and those whose name begins with that and a dot, as
+// eachOf visits the file with a log's name and those whose name begins with that and a dot, as
 // far as these are regular files of the kubelet's.
-func (l *logRoot) removeLog(pod, container, log string) error {
+func (l *logRoot) eachOf(pod, container, log string, do func(root *logRoot, name string) error) error {
 	if !containerDir.MatchString(container) {
 		return nil
 	}
@@ -385,7 +385,7 @@ func (l *logRoot) removeLog(pod, container, log string) error {
 		if p, err := l.root.Stat(path.Join(dir, name)); err != nil || !p.IsFile() {
 			continue
 		}
-		if err := l.root.RemoveFile(path.Join(dir, name)); err != nil {
+		if err := do(l, path.Join(dir, name)); err != nil {
 			return err
 		}
 	}

@@ -10,17 +10,16 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
 // OldOrphans is the kind of a step that deletes data without an owner.
 const OldOrphans engine.Reclaim = "orphans"
 
-const (
-	// orphanAge is how long an orphan must not have been written to.
-	orphanAge = 24 * time.Hour
-	// proofAge is how old the proof may be when an orphan is deleted.
-	proofAge = 2 * time.Second
-)
+// orphanAge is how long an orphan must not have been written to before it is deleted unasked.
+const orphanAge = 24 * time.Hour
+
+var errNoOrphan = errors.New("it is gone, has an owner again, or was written to")
 
 // Orphan is something that is proved to have no owner.
 type Orphan struct {
@@ -32,6 +31,11 @@ type Orphan struct {
 	Since time.Time
 	// Bytes is its usage, nil if unknown.
 	Bytes *int64
+	// Takes is the same by filesystem. An orphan that may share data with images has its Object instead.
+	Takes  []inventory.Figure
+	Object inventory.Ref
+	// OfPull says that a pull has left it.
+	OfPull bool
 	// Delete deletes it through the runtime. A log folder has its path in Logs instead.
 	Delete func(ctx context.Context) error
 	Logs   string
@@ -46,7 +50,7 @@ type Orphans struct {
 // Plan lists the orphans that can be deleted, each with its proof, and changes nothing.
 func (ors Orphans) Plan(ctx context.Context) (record.Step, error) {
 	step := record.Step{Kind: OldOrphans}
-	found, err := ors.old(ctx)
+	found, err := ors.old(ctx, orphanAge)
 	for _, o := range found {
 		step.Items = append(step.Items, record.Item{ID: o.Name, Rule: "GAP-46", ExpectedBytes: o.Bytes, Note: o.Proof})
 	}
@@ -57,21 +61,17 @@ func (ors Orphans) Plan(ctx context.Context) (record.Step, error) {
 // an error.
 func (ors Orphans) Run(ctx context.Context, step record.Step) (record.Step, error) {
 	step.Items = append([]record.Item(nil), step.Items...)
-	var found []Orphan
-	var proved time.Time
+	proof := ors.proof(orphanAge)
 	var failed error
 	for i := range step.Items {
 		item := &step.Items[i]
-		if time.Since(proved) > proofAge {
-			var err error
-			if found, err = ors.old(ctx); err != nil {
-				return stalePlan(step, i, err)
-			}
-			proved = time.Now()
+		found, err := proof.get(ctx)
+		if err != nil {
+			return stalePlan(step, i, err)
 		}
 		at := slices.IndexFunc(found, func(o Orphan) bool { return o.Name == item.ID })
 		if at < 0 {
-			item.Error = "it is gone, has an owner again, or was written to"
+			item.Error = errNoOrphan.Error()
 			continue
 		}
 		if err := ctx.Err(); err != nil {
@@ -91,14 +91,45 @@ func (ors Orphans) Run(ctx context.Context, step record.Step) (record.Step, erro
 	return step, failed
 }
 
+func (ors Orphans) proof(age time.Duration) *recent[[]Orphan] {
+	return &recent[[]Orphan]{read: func(ctx context.Context) ([]Orphan, error) { return ors.old(ctx, age) }}
+}
+
+// garbage lists the orphans of any age.
+func (ors Orphans) garbage(ctx context.Context) (out []Garbage, _ error) {
+	found, err := ors.old(ctx, 0)
+	proof := ors.proof(0)
+	for _, o := range found {
+		g := Garbage{Kind: Leftovers, ID: o.Name, Name: o.Name, Since: o.Since, Object: o.Object, Files: map[string]inventory.Figure{}}
+		if o.OfPull {
+			g.Kind = BrokenPulls
+		}
+		for _, f := range o.Takes {
+			g.Files[o.Name+" on "+f.Filesystem] = f
+		}
+		g.remove = func(ctx context.Context) error {
+			now, err := proof.get(ctx)
+			if err != nil {
+				return fmt.Errorf("look at it again: %w", err)
+			}
+			if at := slices.IndexFunc(now, func(again Orphan) bool { return again.Name == o.Name }); at >= 0 {
+				return now[at].remove(ctx)
+			}
+			return kept(errNoOrphan)
+		}
+		out = append(out, g)
+	}
+	return out, err
+}
+
 // old are the orphans that are old enough. A log folder is as young as its newest file, and stays
 // if it has anything that the kubelet does not create.
-func (ors Orphans) old(ctx context.Context) (out []Orphan, _ error) {
+func (ors Orphans) old(ctx context.Context, age time.Duration) (out []Orphan, _ error) {
 	found, err := ors.Find(ctx)
 	if err != nil {
 		return nil, err
 	}
-	aged := func(since time.Time) bool { return time.Since(since) >= orphanAge }
+	aged := func(since time.Time) bool { return time.Since(since) >= age }
 	for _, o := range found {
 		if o.Since.IsZero() || !aged(o.Since) {
 			continue

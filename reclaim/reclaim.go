@@ -14,7 +14,10 @@
 // Leftovers, which are termination messages and orphans, are found here and not by the engine; their
 // items count blocks instead of waiting for them. Files of the host are found here, too.
 //
-// Only agent and the packages below it may import it.
+// For a person who asks, [Reclaimer.Survey] lists all [Garbage] at once, whatever the kubelet's thresholds and ages.
+// Each item has the same second look.
+//
+// Only agent, the packages below it and those in internal may import it.
 package reclaim
 
 import (

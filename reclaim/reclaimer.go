@@ -21,6 +21,8 @@ import (
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/reclaim/hostfiles"
+	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
@@ -82,6 +84,13 @@ type Reclaimer struct {
 	Orphans    Orphans
 	// HostFiles is needed only for targets of that kind.
 	HostFiles *HostFiles
+
+	// These are needed only for a [Survey]. UsageOf is that of a container or a sandbox, without its logs. HostScopes
+	// has a scope without patterns for each of the node's disks.
+	Demand     ImageDemand
+	StoreOf    func(namespace string) *snapshot.Store
+	UsageOf    func(ctx context.Context, id string) []inventory.Figure
+	HostScopes func() ([]hostfiles.Scope, error)
 
 	// explaining is set while the holders of space that did not come free are searched for.
 	explaining atomic.Bool

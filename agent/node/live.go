@@ -12,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/usage"
 )
 
 // Source has the newest state of a node, and can ask its kernel. An [Observer] is one.
@@ -240,6 +241,11 @@ func (l Live) LayerBytes(signal engine.Signal) map[string]int64 {
 		}
 	}
 	return out
+}
+
+// UsageOf is what a container or a sandbox has on each filesystem, without its logs.
+func (s *State) UsageOf(id string) []usage.Usage {
+	return slices.Concat(s.Ledger.of(owners.Container, id), s.Ledger.of(owners.Sandbox, id)).byDevice()
 }
 
 // DiskIDs maps signals to the names of their filesystems.

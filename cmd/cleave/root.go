@@ -42,7 +42,7 @@ filesystems, and can free space before the kubelet evicts pods.`,
 		}
 		cmd.AddCommand(commands...)
 	}
-	group("When a disk is full", statusCommand(), duCommand(), topCommand(), explainCommand(), imagesCommand(), orphansCommand(), planCommand(), doctorCommand(), viewCommand())
+	group("When a disk is full", statusCommand(), pruneCommand(), duCommand(), topCommand(), explainCommand(), imagesCommand(), orphansCommand(), planCommand(), doctorCommand(), viewCommand())
 	group("With a running cleave", timelineCommand(), requestsCommand(), gcCommand(), pauseCommand(), resumeCommand(), handoverCommand(), bypassCommand())
 	group("Install and configure", installCommand(), uninstallCommand(), serveCommand(), configCommand(), allocatableCommand(), snapshotterCommand(), containerdConfigCommand())
 	group("Try it without a node", simulateCommand(), labCommand(), replayCommand())

@@ -99,10 +99,12 @@ func (w *search) visit(ctx context.Context, folder *rootdir.Root, elements []str
 	}
 	defer dir.Close() //nolint:errcheck // only read
 	var denied error
-	if len(elements) == 1 {
-		if denied = folder.Writable(); here.Immutable {
-			denied = fmt.Errorf("%s is immutable or append-only", folder.Path())
-		}
+	switch {
+	case len(elements) > 1:
+	case here.Immutable:
+		denied = fmt.Errorf("%s is immutable or append-only", folder.Path())
+	case !w.readOnly:
+		denied = folder.Writable()
 	}
 	for {
 		if err := ctx.Err(); err != nil {

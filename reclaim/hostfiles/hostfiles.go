@@ -36,6 +36,9 @@ type Scope struct {
 	Protected []fsstats.Spot
 	// FilesystemOf asks the kernel for the filesystem of a path.
 	FilesystemOf func(path string) (fsstats.Filesystem, error)
+
+	// readOnly also finds files that this process may not delete.
+	readOnly bool
 }
 
 // File is a file that may be deleted, as it was found.
@@ -48,6 +51,9 @@ type File struct {
 
 // Bytes is the size of its blocks.
 func (f File) Bytes() int64 { return int64(min(f.place.Blocks, 1<<40)) * 512 }
+
+// WrittenAt is when it was last written to.
+func (f File) WrittenAt() time.Time { return time.Unix(0, f.place.Modified) }
 
 // ErrChanged says that a file is no longer as it was found, or that this could not be checked.
 var ErrChanged = errors.New("it is not as it was found")
@@ -79,7 +85,7 @@ func (s Scope) protects(folder string) bool {
 
 // oldEnough says whether a file has the minimum age of every pattern that matches it.
 func (s Scope) oldEnough(f File, now time.Time) bool {
-	age := now.Sub(time.Unix(0, f.place.Modified))
+	age := now.Sub(f.WrittenAt())
 	return !slices.ContainsFunc(s.Patterns, func(p Pattern) bool { return age < p.MinAge && matches(p.Path, f.Path) })
 }
 

@@ -1,0 +1,150 @@
+package reclaim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/cleave-cri/cleave/snapshot"
+	"github.com/cleave-cri/cleave/snapshot/inventory"
+)
+
+// ImageDemand knows which images the node's pods are going to need. It takes the place of an [ImageLock] where the
+// kubelet's calls can't be seen.
+type ImageDemand interface {
+	// Wanted names a pod that has not ended and has an image in its specification; nil if none is known.
+	Wanted(names []string) error
+	// Unknown says why pods may be waiting to start whose images are not known; nil if none can be.
+	Unknown(ctx context.Context) error
+}
+
+// imageLook is one reading of all images and their users.
+type imageLook struct {
+	picture *inventory.Picture
+	// held are the names of images that the CRI pins, or has mounted into a container.
+	held        map[string]bool
+	unknownPods error
+}
+
+func (r *Reclaimer) lookAtImages(ctx context.Context) (look imageLook, err error) {
+	r.Store.Forget(ctx)
+	if look.picture, err = r.Store.Picture(ctx, 0, nil); err != nil {
+		return look, err
+	}
+	if unread := look.picture.Unread; len(unread) > 0 { // a user may be in that part, and layers would stay (CTD-63)
+		return look, errors.New(unread[0])
+	}
+	listed, err := r.Images.list(ctx)
+	if err != nil {
+		return look, err
+	}
+	look.held, look.unknownPods = map[string]bool{}, r.Demand.Unknown(ctx)
+	for _, image := range listed {
+		look.held[image.GetId()] = image.GetPinned()
+	}
+	users, err := r.Images.users(ctx)
+	for _, u := range users {
+		for _, name := range u.Volumes {
+			look.held[name] = true
+		}
+	}
+	return look, err
+}
+
+// judgeImage says what garbage an image is once its users are gone. The error is why it stays in any case.
+func (r *Reclaimer) judgeImage(look imageLook, image inventory.Image) (kind, also Kind, _ error) {
+	names, ofCRI := append([]string{image.ID}, image.Names...), image.Namespace == r.Namespace
+	switch {
+	case image.Pinned, ofCRI && slices.ContainsFunc(names, func(name string) bool { return look.held[name] }):
+		return "", "", errPinned
+	case r.Images.Keep.Matches(image.Names...):
+		return "", "", errors.New("it is in images.keep")
+	case !ofCRI && image.Repullable:
+		return OtherNamespaces, "", nil
+	case !ofCRI:
+		return UnpullableImages, OtherNamespaces, nil
+	case look.unknownPods != nil && image.Repullable:
+		kind = UncheckedImages
+	case look.unknownPods != nil:
+		return "", "", look.unknownPods // such a pod could never start
+	case image.Repullable:
+		kind = PullableImages
+	default:
+		kind = UnpullableImages
+	}
+	return kind, "", r.Demand.Wanted(names)
+}
+
+// imageGarbage lists the images that have no users but other garbage.
+func (r *Reclaimer) imageGarbage(first imageLook, again *recent[imageLook], others []Garbage) (out []Garbage) {
+	dead := map[string]bool{}
+	for _, g := range others {
+		dead[g.ID] = true
+	}
+	for _, image := range first.picture.Images {
+		kind, also, err := r.judgeImage(first, image)
+		// No specification names the image of a sandbox, and the next pod needs it.
+		if err != nil || slices.ContainsFunc(image.Users, func(u inventory.User) bool { return u.Kind != inventory.UserContainer || !dead[u.ID] }) {
+			continue
+		}
+		g := Garbage{Kind: kind, Also: also, ID: image.Namespace + "/" + image.ID, Name: imageName(image), Object: inventory.Ref{Namespace: image.Namespace, Image: image.ID}}
+		if image.Namespace != r.Namespace {
+			g.Name += " in namespace " + image.Namespace
+		}
+		for _, u := range image.Users {
+			g.After = append(g.After, u.ID)
+		}
+		records := first.picture.Records(image.Key)
+		g.Since = slices.MaxFunc(records, func(a, b inventory.Record) int { return a.CreatedAt.Compare(b.CreatedAt) }).CreatedAt
+		g.remove = func(ctx context.Context) error { return r.removeImage(ctx, again, g, records) }
+		out = append(out, g)
+	}
+	return out
+}
+
+// removeImage deletes an image if it is still the same garbage. Its records, the containers that were created from it
+// and the pods that want it are checked at this moment, all else by a recent reading.
+func (r *Reclaimer) removeImage(ctx context.Context, again *recent[imageLook], g Garbage, records []inventory.Record) error {
+	look, err := again.get(ctx)
+	if err != nil {
+		return fmt.Errorf("look at it again: %w", err)
+	}
+	image, ok := look.picture.Image(inventory.Key{Namespace: g.Object.Namespace, ID: g.Object.Image})
+	if !ok {
+		return kept(errGone)
+	}
+	same := func(a, b inventory.Record) bool {
+		return a.Name == b.Name && a.CreatedAt.Equal(b.CreatedAt) && maps.Equal(a.Labels, b.Labels)
+	}
+	switch kind, _, err := r.judgeImage(look, image); {
+	case err != nil:
+		return kept(err)
+	case kind != g.Kind && kind != PullableImages:
+		return kept(fmt.Errorf("it now counts as %s", kind))
+	case !slices.EqualFunc(records, look.picture.Records(image.Key), same):
+		return kept(errChanged)
+	case slices.ContainsFunc(image.Users, func(u inventory.User) bool { return !slices.Contains(g.After, u.ID) }):
+		return kept(errInUse)
+	}
+	err = r.StoreOf(image.Namespace).RemoveImage(ctx, records)
+	if errors.Is(err, snapshot.ErrChanged) || status.Code(err) == codes.NotFound {
+		return kept(err)
+	}
+	return err
+}
+
+// imageName is a tag of an image, or else a name with a digest.
+func imageName(image inventory.Image) string {
+	for _, name := range image.Names {
+		if !strings.Contains(name, "sha256:") {
+			return name
+		}
+	}
+	return slices.MaxFunc(image.Names, func(a, b string) int { return len(a) - len(b) })
+}

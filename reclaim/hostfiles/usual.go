@@ -1,0 +1,79 @@
+package hostfiles
+
+import (
+	"context"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Class is a kind of files that hosts usually collect.
+type Class int
+
+// The classes.
+const (
+	Journal Class = iota
+	CoreDump
+	RotatedLog
+)
+
+// usual are the patterns for the names that journald, systemd-coredump, apport and logrotate give below a folder,
+// which is /var on a node.
+func usual(top string, class Class) (out []Pattern) {
+	add := func(folder string, minAge time.Duration, names ...string) {
+		for _, name := range names {
+			out = append(out, Pattern{Path: path.Join(top, folder, name), Folder: path.Join(top, folder), MinAge: minAge})
+		}
+	}
+	switch class {
+	case Journal:
+		add("log/journal", 24*time.Hour, "*/*@*.journal", "*/*@*.journal~")
+	case CoreDump:
+		add("lib/systemd/coredump", time.Hour, "core.*")
+		add("lib/apport/coredump", time.Hour, "core.*")
+		add("crash", time.Hour, "*.crash")
+	case RotatedLog:
+		rotated := []string{"*.gz", "*.xz", "*.zst", "*.[0-9]", "*-20[0-9][0-9][01][0-9][0-3][0-9]"}
+		add("log", 24*time.Hour, rotated...)
+		entries, _ := os.ReadDir(path.Join(top, "log")) //nolint:errcheck // then there is less to find
+		for _, e := range entries {
+			if e.IsDir() && !audited(e.Name()) && !strings.ContainsAny(e.Name(), `*?[\{} `) {
+				add(path.Join("log", e.Name()), 24*time.Hour, rotated...)
+			}
+		}
+	}
+	return out
+}
+
+// auditName matches the names of audit logs and their folders, which often have to be kept: those of auditd and the
+// API server, and the records of logins.
+var auditName = regexp.MustCompile(`(?i)audit|apiserver|^kube|^(auth\.log|secure|sudo|[bw]tmp|account)\b`)
+
+func audited(name string) bool { return auditName.MatchString(name) }
+
+// rotatedName matches a name that logrotate gives, with the log's own name as its first group.
+var rotatedName = regexp.MustCompile(`^(.+)(\.[0-9]{1,3}|-20[0-9]{6}(-?[0-9]+)?)(\.gz|\.xz|\.zst)?$`)
+
+// isRotated says that a file is an earlier part of a log that still exists beside it, and no audit log.
+func isRotated(f File) bool {
+	dir, name := path.Split(f.Path)
+	m := rotatedName.FindStringSubmatch(name)
+	if m == nil || audited(name) {
+		return false
+	}
+	current, err := os.Lstat(dir + m[1])
+	return err == nil && current.Mode().IsRegular() || strings.HasSuffix(m[1], ".log")
+}
+
+// FindUsual returns the files of a class that nothing has open, whatever their age. No operator has approved a pattern
+// here, so a file has to be recognisable by its name.
+func (s Scope) FindUsual(ctx context.Context, top string, class Class) []File {
+	s.Patterns, s.readOnly = usual(top, class), true
+	for i := range s.Patterns {
+		s.Patterns[i].MinAge = 0
+	}
+	return slices.DeleteFunc(s.Find(ctx, true).Files, func(f File) bool { return class == RotatedLog && !isRotated(f) })
+}

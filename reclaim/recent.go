@@ -1,0 +1,32 @@
+package reclaim
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+// proofAge is how long a reading of the whole store serves as the second look for further items.
+const proofAge = 2 * time.Second
+
+// recent shares such a reading among deletions. It is safe for concurrent use.
+type recent[T any] struct {
+	read func(context.Context) (T, error)
+
+	// mu is held during a reading, which the other callers wait for.
+	mu    sync.Mutex
+	at    time.Time // guarded by mu
+	value T         // guarded by mu
+	err   error     // guarded by mu
+}
+
+// get returns a reading that has ended within proofAge.
+func (r *recent[T]) get(ctx context.Context) (T, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if time.Since(r.at) > proofAge {
+		r.value, r.err = r.read(ctx)
+		r.at = time.Now()
+	}
+	return r.value, r.err
+}
