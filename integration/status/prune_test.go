@@ -1,0 +1,204 @@
+package status
+
+import (
+	"bufio"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	corev1 "k8s.io/api/core/v1"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/toolchain/bin"
+	"github.com/cleave-cri/cleave/internal/prune"
+	"github.com/cleave-cri/cleave/lab/image"
+	"github.com/cleave-cri/cleave/lab/need"
+	"github.com/cleave-cri/cleave/lab/node"
+	"github.com/cleave-cri/cleave/lab/pod"
+	"github.com/cleave-cri/cleave/lab/wait"
+)
+
+// shopImages is the repository of a pruned node's images.
+const shopImages = "registry.lab/shop:"
+
+// prunedNode is a node whose images are known by their tags.
+type prunedNode struct {
+	*fullNode
+	t *testing.T
+}
+
+// pull pulls images that take 8 MiB each, and share 16 MiB.
+func (n prunedNode) pull(tags ...string) {
+	n.t.Helper()
+	for _, tag := range tags {
+		built, err := image.Payload(tag, []image.Layer{{Name: "base of " + tags[0], Bytes: 8 << 20}, {Name: tag, Bytes: 4 << 20}})
+		must(n.t, err)
+		_, err = n.Registry.Push(n.t.Context(), shopImages+tag, built)
+		must(n.t, err)
+		_, err = n.client.Pull(n.t.Context(), shopImages+tag)
+		must(n.t, err)
+	}
+}
+
+func (n prunedNode) importInto(namespace, tag string) {
+	n.t.Helper()
+	built, err := image.Payload(tag, []image.Layer{{Name: tag, Bytes: 4 << 20}})
+	file := filepath.Join(n.t.TempDir(), "image.tar")
+	must(n.t, err, image.Save(file, shopImages+tag, built))
+	ctr, err := bin.Path(n.t.Context(), "ctr")
+	must(n.t, err)
+	if out, err := exec.CommandContext(n.t.Context(), ctr, "-a", n.Runtime.Socket(), "-n", namespace, "images", "import", "--local", file).CombinedOutput(); err != nil {
+		n.t.Fatalf("%v: %s", err, out)
+	}
+}
+
+// schedule makes a pod that is not restarted, and waits for a phase. It has further images that it has not come to yet.
+func (n prunedNode) schedule(name, script string, phase corev1.PodPhase, tags ...string) *corev1.Pod {
+	n.t.Helper()
+	p := &corev1.Pod{Spec: corev1.PodSpec{RestartPolicy: corev1.RestartPolicyNever, Containers: []corev1.Container{{Name: "app", Image: node.BusyboxImage, Command: []string{"/bin/sh", "-c", script}}}}}
+	for _, tag := range tags {
+		p.Spec.InitContainers = append(p.Spec.InitContainers, corev1.Container{Name: tag, Image: shopImages + tag})
+	}
+	p.Namespace, p.Name = "shop", name
+	_, err := n.api.Create(n.t.Context(), p)
+	must(n.t, err)
+	wait.Eventually(n.t.Context(), n.t, name+" is "+string(phase), func() (err error) {
+		if p, err = n.api.Pod(n.t.Context(), "shop", name); err == nil && p.Status.Phase != phase {
+			err = fmt.Errorf("it is %+v", p.Status)
+		}
+		return err
+	})
+	return p
+}
+
+// hasImages checks the tags that the CRI lists.
+func (n prunedNode) hasImages(want ...string) {
+	n.t.Helper()
+	list, err := n.client.Images.ListImages(n.t.Context(), &runtimeapi.ListImagesRequest{})
+	must(n.t, err)
+	var got []string
+	for _, i := range list.GetImages() {
+		for _, name := range i.GetRepoTags() {
+			if tag, ok := strings.CutPrefix(name, shopImages); ok {
+				got = append(got, tag)
+			}
+		}
+	}
+	if slices.Sort(got); !slices.Equal(got, want) {
+		n.t.Errorf("the images are %q, want %q", got, want)
+	}
+}
+
+// prunes runs a prune without a daemon, and checks what it deletes and that the disk gains what it has promised.
+func (n prunedNode) prunes(flags, want string) (p prune.Plan) {
+	n.t.Helper()
+	cmd := n.alone(n.t, strings.Fields("prune --yes -o json "+flags)...)
+	cmd.Stderr = n.t.Output()
+	out, err := cmd.Output()
+	must(n.t, err, json.Unmarshal(out, &p))
+	if got := p.Items.Where(func(i prune.Item) bool { return i.Deleted }).String(); got != want || len(p.Problems) > 0 {
+		n.t.Fatalf("prune %s has deleted %q, want %q:\n%s", flags, got, want, out)
+	}
+	if d := p.Disks[0]; want != "" && max(d.Gained.Bytes-d.Expected.Bytes, d.Expected.Bytes-d.Gained.Bytes) > d.Expected.Bytes/20 {
+		n.t.Errorf("prune %s has promised %d bytes, and freed %d", flags, d.Expected.Bytes, d.Gained.Bytes)
+	}
+	return p
+}
+
+// answers runs a prune on a terminal. meanwhile runs between its question and the answer.
+func (n prunedNode) answers(answer string, meanwhile func()) string {
+	n.t.Helper()
+	cmd := exec.CommandContext(n.t.Context(), "script", "-qec", cleave.Path(n.t)+" prune --config "+n.Cleave.ConfigFile(), os.DevNull)
+	keys, err := cmd.StdinPipe()
+	must(n.t, err)
+	out, err := cmd.StdoutPipe()
+	must(n.t, err, cmd.Start())
+	screen := bufio.NewReader(out)
+	plan, err := screen.ReadString('?')
+	if err != nil {
+		n.t.Fatalf("it has not asked:\n%s", plan)
+	}
+	meanwhile()
+	fmt.Fprintln(keys, answer)
+	rest, err := io.ReadAll(screen)
+	must(n.t, err, cmd.Wait())
+	return plan + string(rest)
+}
+
+// TestPruneDeletesWhatIsAllowed: each kind goes only when it is named, and what is needed stays whatever is named.
+func TestPruneDeletesWhatIsAllowed(t *testing.T) {
+	t.Parallel()
+	n := prunedNode{startWith(t, func(c *config.Config) { c.Images.Keep = []string{shopImages + "kept"} }, "node"), t}
+	n.pull("v1", "v2", "v3")
+	n.pull("kept", "pinned", "wanted")
+	must(t, n.client.Pin(t.Context(), shopImages+"pinned"))
+	n.importInto("k8s.io", "imported")
+	n.importInto("moby", "built")
+	n.schedule("report", "fallocate -l 20M /output", corev1.PodSucceeded, "v3")
+	web := n.schedule("web", "fallocate -l 5M /cache"+stay, corev1.PodRunning, "wanted")
+	rotated := filepath.Join(n.Cleave.Config().Filesystems.Logs, "shop_web_"+string(web.UID), "app", "0.log.20260101-00000")
+	for i := range 3 {
+		file, written := fmt.Sprint(rotated, i), time.Now().Add(time.Duration(i-3)*time.Minute)
+		must(t, os.WriteFile(file, make([]byte, 4<<20), 0o600), os.Chtimes(file, written, written))
+	}
+	shipped, err := os.Open(rotated + "1")
+	must(t, err)
+	defer func() { must(t, shipped.Close()) }()
+
+	t.Log(n.saysAlone(t, "prune", works, `40\.\dMi  3 unused images\n`, `20\.\dMi  --include finished-pods: 1 finished pod; their logs`,
+		`4\.0Mi  --include rotated-logs`, `8\.\dMi  --include unpullable-images`, `--include other-namespaces,unpullable-images`, `Nothing was deleted`))
+	n.saysAlone(t, "prune --yes --dry-run", works, `Nothing was deleted`)
+	n.saysAlone(t, "prune --yes --include volumes", fails, `choose from`)
+	all := "--include " + strings.Join(prune.Optional(), ",")
+	n.prunes(all+" --older-than 1h", "")
+	available := n.prunes(all+" --free 10%", "").Disks[0].AvailableBytes
+	n.hasImages("imported", "kept", "pinned", "v1", "v2", "v3", "wanted")
+
+	n.prunes(fmt.Sprintf("%s --free %dMi", all, available>>20+5), "1 unused image")
+	n.hasImages("imported", "kept", "pinned", "v2", "v3", "wanted")
+	n.prunes("", "2 unused images")
+	n.prunes("--include other-namespaces", "")
+	n.prunes("--include finished-pods", "1 finished pod")
+	n.prunes("--include rotated-logs", "1 rotated log of a pod")
+	n.prunes("--include unpullable-images", "1 image that can't be pulled again")
+	n.prunes(all, "1 image that can't be pulled again")
+	n.prunes(all, "")
+	n.hasImages("kept", "pinned", "wanted")
+	left, err := filepath.Glob(rotated + "*")
+	if diff := cmp.Diff([]string{rotated + "1", rotated + "2"}, left); diff != "" || err != nil {
+		t.Errorf("want the rotated log that is open, and the newest: %v\n%s", err, diff)
+	}
+	n.saysAlone(t, "du web", works, `5\.0Mi +1 +\S+/cache\n`)
+}
+
+// TestPruneLooksAgain: while a person reads the plan, all but one of its images get a use.
+func TestPruneLooksAgain(t *testing.T) {
+	t.Parallel()
+	need.Tools(t, "script")
+	n := prunedNode{start(t, "node"), t}
+	n.pull("old", "pinned", "used", "wanted")
+	n.answers("", func() {})
+	n.hasImages("old", "pinned", "used", "wanted")
+	screen := n.answers("y", func() {
+		n.pull("unlisted")
+		n.schedule("web", "true"+stay, corev1.PodRunning, "wanted")
+		p, err := n.client.Run(t.Context(), n.PodSpec("by-hand"))
+		must(t, err)
+		_, err = p.Create(t.Context(), pod.ContainerSpec{Name: "app", Image: shopImages + "used", Command: []string{"/none"}})
+		must(t, err, n.client.Pin(t.Context(), shopImages+"pinned"))
+	})
+	n.hasImages("pinned", "unlisted", "used", "wanted")
+	if !strings.Contains(screen, "Deleted 1 unused image.") || !strings.Contains(screen, "wanted: pod shop/web needs it") {
+		t.Errorf("the screen has:\n%s", screen)
+	}
+	n.prints(t, "1 unused image by `cleave prune`", "timeline")
+}
