@@ -1,0 +1,125 @@
+// Package known says what the data in a well-known folder is, whether it may go, and whom to ask. It goes by the path
+// alone, so it needs neither the data's service nor its pod. That is enough for advice, but no proof for a deletion.
+// It imports nothing of this module.
+package known
+
+import (
+	"path"
+	"strings"
+)
+
+// Data is what is known of a folder.
+type Data struct {
+	// Name says what it is, such as "etcd's data" or "claim shop/db".
+	Name string `json:"name"`
+	// Kind is the plural for several of its kind, such as "claims"; empty if a node has only one.
+	Kind string `json:"kind,omitempty"`
+	// Root is the folder that has all of it.
+	Root string `json:"root"`
+	// Keep says that it must not be deleted by hand.
+	Keep bool `json:"keep"`
+	// Ask says whom to ask, or how to make it smaller. It is a clause that can stand alone.
+	Ask string `json:"ask"`
+}
+
+// Mark says in a few words whether it may go.
+func (d Data) Mark() string {
+	if d.Keep {
+		return "do not delete"
+	}
+	return "can be cleaned up"
+}
+
+const (
+	keep, mayGo = true, false
+
+	askAdmin   = "ask the cluster's administrator"
+	askStorage = "ask the storage administrator"
+	askOwner   = "ask the owner of the claim; `kubectl get pv` says whether it is still bound"
+
+	// A volume is named after its folder.
+	volume = "volume"
+	uid    = "????????-????-????-????-????????????"
+)
+
+// table is searched from the top, so a folder comes before those that contain it. folders are patterns of [path.Match],
+// with spaces between them. One without a leading slash matches at any depth, because such data is often moved to
+// another disk. What may go is recognized only in its usual place.
+var table = [...]struct {
+	folders, name string
+	keep          bool
+	ask           string
+}{
+	{"lib/longhorn longhorn*/replicas replicas/pvc-" + uid + "-????????", "Longhorn's data", keep, askStorage + "; `kubectl get orphans.longhorn.io -A` lists the replicas that no volume needs"},
+	{"pvc-*_*_* *pvc-" + uid + " rancher/k3s/storage/* opt/local-path-provisioner/* openebs/local/* microk8s/common/default-storage/* hostpath-provisioner/*/*", volume, keep, askOwner},
+	{"var/openebs", "OpenEBS's data", keep, askStorage},
+	{"lib/rook lib/ceph", "Ceph's data", keep, askStorage},
+	{"lib/linstor lib/piraeus*", "LINSTOR's data", keep, askStorage},
+	{"rancher/*/server/db/snapshots rke/etcd-snapshots", "etcd's backups", keep, askAdmin + " how many are needed"},
+	{"lib/etcd server/db/etcd k0s/etcd etcd*/member member/snap member/wal", "etcd's data", keep, askAdmin + "; `etcdctl compact` and `etcdctl defrag` shrink it"},
+	{"rancher/*/agent/images lib/k0s/images", "air-gap images", keep, askAdmin + "; the node imports them when it starts"},
+	{"lib/containerd rancher/*/agent/containerd k0s/containerd", "containerd's data", keep, "`cleave prune` deletes what is unused"},
+	{"lib/kubelet k0s/kubelet", "the kubelet's data", keep, "it has the volumes of pods; `cleave orphans` lists what is left over"},
+	{"rancher/k3s", "k3s's data", keep, askAdmin},
+	{"rancher/rke2", "rke2's data", keep, askAdmin},
+	{"lib/k0s", "k0s's data", keep, askAdmin},
+	{"var/snap/microk8s", "MicroK8s's data", keep, askAdmin},
+	{"lib/docker", "Docker's data", keep, "`docker system df` says what Docker can free"},
+	{"lib/containers/storage", "Podman's or CRI-O's data", keep, "`podman system df` says what is unused"},
+	{"lib/buildkit", "BuildKit's cache", keep, "`buildctl prune` shrinks it"},
+	{"var/lib/postgresql var/lib/pgsql var/lib/mysql var/lib/mongo*", "database files", keep, "ask the database's administrator"},
+	{"log/audit log/kube*/audit log/kube-audit", "audit logs", keep, askAdmin + " how long they must be kept"},
+	{"/var/lib/snapd", "snaps", keep, "`snap list --all` shows the disabled revisions, which `snap remove --revision` deletes"},
+	{"/var/log/journal", "the journal", mayGo, "`journalctl --vacuum-size` deletes old entries, and SystemMaxUse in journald.conf limits it"},
+	{"/var/lib/systemd/coredump /var/lib/apport/coredump /var/crash", "crash dumps", mayGo, "they are only needed to debug those crashes"},
+	{"/var/cache/apt /var/cache/dnf /var/cache/yum", "the package cache", mayGo, "`apt-get clean` or `dnf clean all` empties it"},
+}
+
+// Lookup returns the data that a file or folder is, or is a part of. The path is absolute and clean.
+func Lookup(file string) (_ Data, ok bool) {
+	names := strings.Split(file, "/")
+	for _, row := range &table {
+		for pattern := range strings.FieldsSeq(row.folders) {
+			end := find(names, pattern)
+			if end == 0 {
+				continue
+			}
+			d := Data{Name: row.name, Root: strings.Join(names[:end], "/"), Keep: row.keep, Ask: row.ask}
+			if row.name == volume {
+				d.Name, d.Kind = volumeName(names[end-1])
+			}
+			return d, true
+		}
+	}
+	return Data{}, false
+}
+
+// IsRoot says whether a folder is the root of known data.
+func IsRoot(folder string) bool {
+	d, ok := Lookup(folder)
+	return ok && d.Root == folder
+}
+
+// find returns the index after the first names that match a pattern; 0 if none do.
+func find(names []string, pattern string) int {
+	for from := range names {
+		for i, rest := from, pattern; i < len(names); i++ {
+			element, after, more := strings.Cut(rest, "/")
+			if ok, err := path.Match(element, names[i]); err != nil || !ok {
+				break
+			}
+			if rest = after; !more {
+				return i + 1
+			}
+		}
+	}
+	return 0
+}
+
+// volumeName names the volume in a folder. local-path calls its folders VOLUME_NAMESPACE_CLAIM.
+func volumeName(folder string) (name, kind string) {
+	if parts := strings.Split(folder, "_"); len(parts) == 3 {
+		return "claim " + parts[1] + "/" + parts[2], "claims"
+	}
+	return "persistent volume " + folder, "persistent volumes"
+}
