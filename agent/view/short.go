@@ -144,6 +144,24 @@ func Shortages(filesystems []FilesystemStatus, thresholds Thresholds) []Short {
 	return slices.DeleteFunc(rooms(filesystems, thresholds), func(s Short) bool { return s.Available > 0 && s.Available >= s.Line && (s.Mark == nil || !s.Mark.Met) })
 }
 
+// nearlyFull is the share that is available of a disk that is nearly full. Others act earlier than the kubelet: Longhorn
+// stops using a disk there, and alerts usually fire at a fifth.
+const nearlyFull = 0.25
+
+// Described are the disks that the verdict describes: first the shortages, then each other disk that is nearly full, once.
+// While the node has DiskPressure there is at least the closest.
+func (s Status) Described() []Short {
+	out := slices.Clone(s.Short)
+	for _, r := range s.rooms() {
+		pressed := len(out) == 0 && s.Direct != nil && s.Direct.PressureSince != nil
+		listed := slices.ContainsFunc(out, func(other Short) bool { return other.Device == r.Device })
+		if pressed || !listed && float64(r.Available) <= nearlyFull*float64(r.Capacity) {
+			out = append(out, r)
+		}
+	}
+	return out
+}
+
 // Rank are the holders on the device of a shortage that have most of what is short, at most as many
 // as given. The one that has grown most is among them.
 func (s Short) Rank(holders []node.Holder, most int) []node.Holder {
