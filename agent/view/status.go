@@ -20,6 +20,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/agent/view/history"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/balance"
 	"github.com/cleave-cri/cleave/proxy"
 )
 
@@ -194,6 +195,8 @@ type FilesystemStatus struct {
 	Top string `json:"top,omitempty"`
 	// Forecast is when it will be short; nil if that is not in sight, or if it is short.
 	Forecast *history.Forecast `json:"forecast,omitempty"`
+	// Balance says what the usage without an owner is; nil if that was not measured.
+	Balance *balance.Balance `json:"balance,omitempty"`
 }
 
 // Filesystems lists the filesystems of a node state, each once, in the order in
