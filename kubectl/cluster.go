@@ -37,6 +37,9 @@ type Cluster struct {
 	Debug DebugOptions
 	// JSON has a node's status and du answered in JSON.
 	JSON bool
+	// KubectlFlags and PluginFlags are the words of the user's flags that printed commands repeat, so that they reach the same
+	// cluster in the same way. kubectl itself has only the first.
+	KubectlFlags, PluginFlags []string
 
 	config *rest.Config
 	api    rest.Interface

@@ -55,8 +55,8 @@ var errNotStarted = errors.New("no pod was started")
 var errEvicted = fmt.Errorf("%w: the kubelet has refused it", errNotStarted)
 
 // startDebugPod starts the pod on a node, and returns when it answers. The caller has to call end, unless there is an
-// error. The cluster removes the pod by itself if this process can't.
-func (c *Cluster) startDebugPod(ctx context.Context, name string, forPage bool) (_ forward, end func(), _ error) {
+// error. The cluster removes the pod by itself if this process can't. spec says what the pod is for; the rest is filled in.
+func (c *Cluster) startDebugPod(ctx context.Context, name string, spec debugSpec) (_ forward, end func(), _ error) {
 	node, err := c.node(ctx, name)
 	if err != nil {
 		return forward{}, nil, err
@@ -64,7 +64,7 @@ func (c *Cluster) startDebugPod(ctx context.Context, name string, forPage bool) 
 	if err := c.kubeletAnswers(ctx, node); err != nil {
 		return forward{}, nil, err
 	}
-	spec := debugSpec{node: node, critical: underPressure(node), forPage: forPage, port: 20000 + mathrand.IntN(10000)} //nolint:gosec // no secret
+	spec.node, spec.critical, spec.port = node, underPressure(node), 20000+mathrand.IntN(10000) //nolint:gosec // no secret
 	if spec.image, spec.program, err = c.imageAndProgram(ctx, node); err != nil {
 		return forward{}, nil, err
 	}
@@ -82,7 +82,7 @@ func (c *Cluster) runDebugPod(ctx context.Context, spec debugSpec) (_ forward, _
 		return forward{}, nil, err
 	}
 	fmt.Fprintln(c.Debug.Notice, spec.notice(job))
-	attached, detach := context.WithCancel(ctx)
+	attached, detach := context.WithCancel(context.WithoutCancel(ctx)) // a prune reports its outcome after Ctrl-C
 	end := func() { detach(); c.remove(ctx, job) }
 	defer func() {
 		if err != nil {
@@ -92,7 +92,7 @@ func (c *Cluster) runDebugPod(ctx context.Context, spec debugSpec) (_ forward, _
 	if err := c.create(ctx, c.jobs(c.api.Post()), job); err != nil {
 		return forward{}, nil, c.debugRefused("create a Job", err)
 	}
-	f := forward{cluster: c, port: fmt.Sprint(spec.port), token: rand.Text(), refused: c.debugRefused}
+	f := forward{cluster: c, port: fmt.Sprint(spec.port), token: rand.Text(), input: make(chan string, 2), refused: c.debugRefused}
 	if f.pod, err = c.awaitRunning(ctx, job); err != nil {
 		return forward{}, nil, err
 	}
@@ -250,7 +250,7 @@ func (c *Cluster) attach(ctx context.Context, f forward, program []byte) error {
 		return err
 	}
 	var said strings.Builder
-	beats := heartbeats{done: ctx.Done(), line: "\n" + gateway.HeartbeatPrefix + f.token + "\n"}
+	beats := heartbeats{done: ctx.Done(), input: f.input, line: "\n" + gateway.HeartbeatPrefix + f.token + "\n"}
 	if err := executor.StreamWithContext(ctx, remotecommand.StreamOptions{Stdin: io.MultiReader(stdin, beats), Stderr: &said}); err != nil {
 		return c.debugRefused("attach to a pod", err)
 	}
@@ -260,16 +260,19 @@ func (c *Cluster) attach(ctx context.Context, f forward, program []byte) error {
 	return fmt.Errorf("the pod has ended: %s", cmp.Or(strings.TrimSpace(said.String()), "it gave no reason"))
 }
 
-// heartbeats reads as one line again and again, with pauses, until done is closed.
+// heartbeats reads as one line again and again, with pauses, until done is closed. The lines of input come in between.
 type heartbeats struct {
-	done <-chan struct{}
-	line string
+	done  <-chan struct{}
+	input <-chan string
+	line  string
 }
 
 func (h heartbeats) Read(b []byte) (int, error) {
 	select {
 	case <-h.done:
 		return 0, io.EOF
+	case line := <-h.input:
+		return copy(b, line+"\n"), nil
 	case <-time.After(heartbeatEvery):
 		return copy(b, h.line), nil
 	}

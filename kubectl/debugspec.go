@@ -30,7 +30,7 @@ const (
 	programFolder = "/cleave-program"
 	// The pod lives at most so long, whatever becomes of the plugin. A Job that has ended stays for debugKept, so that the
 	// plugin can read why.
-	debugLife, pageLife, debugKept = 10 * time.Minute, 8 * time.Hour, 15 * time.Second
+	debugLife, pruneLife, pageLife, debugKept = 10 * time.Minute, time.Hour, 8 * time.Hour, 15 * time.Second
 )
 
 // debugSpec says which pod to run.
@@ -43,13 +43,41 @@ type debugSpec struct {
 	critical bool
 	// forPage keeps the figures current.
 	forPage bool
-	port    int
+	// prune is nil unless the pod is for that command.
+	prune *PruneOptions
+	port  int
+}
+
+// writes says that the pod may change the node's files.
+func (s debugSpec) writes() bool { return s.prune != nil && s.prune.Confirm != nil }
+
+// args are those of cleave in the pod.
+func (s debugSpec) args() []string {
+	port := fmt.Sprint("--port=", s.port)
+	if s.prune == nil {
+		return []string{gateway.DebugCommand, port, fmt.Sprint("--keep-current=", s.forPage)}
+	}
+	return slices.Concat([]string{gateway.PruneCommand, port, "--"}, s.prune.Flags, []string{fmt.Sprint("--dry-run=", !s.writes())})
+}
+
+// capabilities let the pod enter the node's root, read all folders, see other processes' open files, trace writes, and tell
+// whether a log is open. One that writes may also delete the files of other users.
+func (s debugSpec) capabilities() []corev1.Capability {
+	toRead := []corev1.Capability{"SYS_CHROOT", "DAC_READ_SEARCH", "SYS_PTRACE", "SYS_ADMIN", "LEASE"}
+	if s.writes() {
+		return append(toRead, "DAC_OVERRIDE", "FOWNER")
+	}
+	return toRead
 }
 
 // notice says what the pod may do.
 func (s debugSpec) notice(job *batchv1.Job) string {
+	changes := "It changes nothing."
+	if s.writes() {
+		changes = "It may write there, to delete what its plan has."
+	}
 	text := fmt.Sprintf("Starting the Job %s/%s on %s, and removing it afterwards. Its pod has root's rights there:\n"+
-		"it reads the node's files and processes and asks containerd. It changes nothing.", job.Namespace, job.Name, s.node.Name)
+		"it reads the node's files and processes and asks containerd. %s", job.Namespace, job.Name, s.node.Name, changes)
 	if s.critical {
 		text += " It is a critical pod, because of DiskPressure."
 	}
@@ -61,6 +89,8 @@ func (s debugSpec) job(namespace string) *batchv1.Job {
 	life := debugLife
 	if s.forPage {
 		life = pageLife
+	} else if s.writes() {
+		life = pruneLife
 	}
 	labels := map[string]string{"app.kubernetes.io/name": "cleave-debug"}
 	return &batchv1.Job{
@@ -77,13 +107,12 @@ func (s debugSpec) pod() corev1.PodSpec {
 	none := resource.MustParse("0") // also where a LimitRange has defaults
 	c := corev1.Container{
 		Name: debugContainer, Image: s.image, ImagePullPolicy: corev1.PullIfNotPresent, Stdin: true, StdinOnce: true, WorkingDir: "/",
-		Command: []string{"/cleave"}, Args: []string{gateway.DebugCommand, fmt.Sprint("--port=", s.port), fmt.Sprint("--keep-current=", s.forPage)},
+		Command: []string{"/cleave"}, Args: s.args(),
 		Resources:                corev1.ResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceCPU: none, corev1.ResourceMemory: none, corev1.ResourceEphemeralStorage: none}},
 		TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
 		SecurityContext: &corev1.SecurityContext{
 			RunAsUser: new(int64(0)), RunAsGroup: new(int64(0)), ReadOnlyRootFilesystem: new(true),
-			// To enter the node's root, read all folders, see other processes' open files, and trace writes.
-			Capabilities:    &corev1.Capabilities{Drop: []corev1.Capability{"ALL"}, Add: []corev1.Capability{"SYS_CHROOT", "DAC_READ_SEARCH", "SYS_PTRACE", "SYS_ADMIN"}},
+			Capabilities:    &corev1.Capabilities{Drop: []corev1.Capability{"ALL"}, Add: s.capabilities()},
 			AppArmorProfile: &corev1.AppArmorProfile{Type: corev1.AppArmorProfileTypeUnconfined},
 			SeccompProfile:  &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeUnconfined},
 			SELinuxOptions:  &corev1.SELinuxOptions{Type: "spc_t"},
@@ -103,7 +132,7 @@ func (s debugSpec) pod() corev1.PodSpec {
 	mount := func(name, at string, source corev1.VolumeSource) {
 		m := corev1.VolumeMount{Name: name, MountPath: at}
 		if source.HostPath != nil { // with this propagation it keeps no volume from being unmounted
-			m.ReadOnly, m.MountPropagation = true, new(corev1.MountPropagationHostToContainer)
+			m.ReadOnly, m.MountPropagation = at != gateway.DebugHost || !s.writes(), new(corev1.MountPropagationHostToContainer)
 		}
 		pod.Volumes, c.VolumeMounts = append(pod.Volumes, corev1.Volume{Name: name, VolumeSource: source}), append(c.VolumeMounts, m)
 	}

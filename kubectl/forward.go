@@ -27,6 +27,8 @@ type forward struct {
 	pod     corev1.Pod
 	// token is empty for the chart's pods, which have a network of their own.
 	port, token string
+	// input takes lines for the standard input of a short-lived pod. It has room for an answer and an interrupt.
+	input chan string
 	// refused words an error of the API server.
 	refused func(what string, err error) error
 }

@@ -11,9 +11,7 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"regexp"
 	"strconv"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -36,7 +34,7 @@ func (c *Cluster) reach(ctx context.Context, node string, forPage bool) (_ forwa
 			return forward{}, nil, noChart
 		}
 	}
-	f, end, err := c.startDebugPod(ctx, node, forPage)
+	f, end, err := c.startDebugPod(ctx, node, debugSpec{forPage: forPage})
 	if errors.Is(err, errMayNot) && noChart != nil {
 		err = fmt.Errorf("with cleave's chart: %w\nwithout it: %w", noChart, err)
 	}
@@ -68,38 +66,8 @@ func (c *Cluster) report(ctx context.Context, w io.Writer, node, path string, qu
 	if err != nil {
 		return fmt.Errorf("node %s: %w", node, err)
 	}
-	_, err = io.WriteString(w, lookLine.ReplaceAllStringFunc(string(body), fromAfar))
+	_, err = io.WriteString(w, c.fromAfar(node, string(body)))
 	return err
-}
-
-const lookPrefix, commandGap = "LOOK   ", "    "
-
-// shellWord matches a word as shell.Quote writes it.
-const shellWord = `(?:'[^']*'|\\.|[^ ])+`
-
-// lookLine finds a verdict's next commands, and lookCommand each of them.
-var (
-	lookLine    = regexp.MustCompile(`(?m)^` + lookPrefix + `.*$`)
-	lookCommand = regexp.MustCompile(shellWord + `(?: ` + shellWord + `)*`)
-)
-
-// fromAfar rewrites that line: first the commands that this plugin has, then those to run on the node.
-func fromAfar(line string) string {
-	var own, others, lines []string
-	for _, command := range lookCommand.FindAllString(strings.TrimPrefix(line, lookPrefix), -1) {
-		if strings.HasPrefix(command, "cleave du ") || strings.HasPrefix(command, "cleave explain ") {
-			own = append(own, "kubectl "+command)
-		} else {
-			others = append(others, command)
-		}
-	}
-	if len(own) > 0 {
-		lines = append(lines, strings.Join(own, commandGap))
-	}
-	if len(others) > 0 {
-		lines = append(lines, "on the node: "+strings.Join(others, commandGap))
-	}
-	return lookPrefix + strings.Join(lines, "\n       ")
 }
 
 func (c *Cluster) reportOf(ctx context.Context, w io.Writer, p Pod, path string, query url.Values) (err error) {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"syscall"
 
@@ -26,14 +27,8 @@ standard input. It exits when standard input ends or stays silent.`,
 	cmd.Flags().IntVar(&port, "port", 0, "the port on loopback")
 	cmd.Flags().BoolVar(&l.keepCurrent, "keep-current", false, "go on measuring, for the page")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		ctx, token, err := gateway.Attached(cmd.Context(), cmd.InOrStdin())
+		ctx, token, err := enterNode(cmd, func(string) {})
 		if err != nil {
-			return err
-		}
-		if err := syscall.Chroot(gateway.DebugHost); err != nil {
-			return fmt.Errorf("change the root to %s: %w; this command is for the pod of `kubectl cleave`", gateway.DebugHost, err)
-		}
-		if err := syscall.Chdir("/"); err != nil {
 			return err
 		}
 		cfg, err := l.loadPassingFaults()
@@ -48,4 +43,16 @@ standard input. It exits when standard input ends or stays silent.`,
 		return live.NewNode(peer, cfg.StateDir).ServeDebugPod(ctx, port, token)
 	}
 	return cmd
+}
+
+// enterNode is [gateway.Attached], after which the process has the node's root.
+func enterNode(cmd *cobra.Command, hear func(line string)) (context.Context, string, error) {
+	ctx, token, err := gateway.Attached(cmd.Context(), cmd.InOrStdin(), hear)
+	if err != nil {
+		return nil, "", err
+	}
+	if err := syscall.Chroot(gateway.DebugHost); err != nil {
+		return nil, "", fmt.Errorf("change the root to %s: %w; this command is for the pod of `kubectl cleave`", gateway.DebugHost, err)
+	}
+	return ctx, token, syscall.Chdir("/")
 }

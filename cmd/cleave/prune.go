@@ -15,7 +15,10 @@ import (
 	"github.com/cleave-cri/cleave/internal/prune"
 )
 
-func pruneCommand() *cobra.Command {
+func pruneCommand() *cobra.Command { return pruneAsking(confirmed) }
+
+// pruneAsking is the command with a way to ask whether the plan is to be deleted.
+func pruneAsking(confirmed func(*cobra.Command) bool) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "prune",
 		Short: "Free space: delete unused images, old containers and leftovers",
@@ -33,7 +36,7 @@ is about to start, volumes, or audit logs.`,
   cleave prune --yes --include finished-pods,journals`,
 		Args: cobra.NoArgs,
 	}
-	o := pruneOptions{settings: settingsFlags(cmd, "control", "runtime-endpoint"), output: outputFlag(cmd)}
+	o := pruneOptions{settings: settingsFlags(cmd, "control", "runtime-endpoint"), output: outputFlag(cmd), confirmed: confirmed}
 	flags := cmd.Flags()
 	flags.BoolVarP(&o.yes, "yes", "y", false, "delete without asking")
 	flags.BoolVar(&o.dryRun, "dry-run", false, "only show what would be deleted, also on a terminal")
@@ -54,6 +57,7 @@ type pruneOptions struct {
 	output               *output
 	request              prune.Request
 	yes, dryRun, verbose bool
+	confirmed            func(*cobra.Command) bool
 }
 
 func (o *pruneOptions) run(cmd *cobra.Command, cfg config.Config) error {
@@ -75,7 +79,7 @@ func (o *pruneOptions) run(cmd *cobra.Command, cfg config.Config) error {
 			return err
 		}
 	}
-	if o.dryRun || !o.yes && !(*o.output == "text" && confirmed(cmd)) {
+	if o.dryRun || !o.yes && !o.confirmed(cmd) {
 		return o.output.write(cmd, plan, func() error {
 			_, err := fmt.Fprintln(out, "\nNothing was deleted. To delete it, run this with --yes.")
 			return err
@@ -87,7 +91,7 @@ func (o *pruneOptions) run(cmd *cobra.Command, cfg config.Config) error {
 
 // confirmed asks the person at the terminal, if there is one who has seen the plan.
 func confirmed(cmd *cobra.Command) bool {
-	if !term.IsTerminal(int(os.Stdin.Fd())) || !term.IsTerminal(int(os.Stdout.Fd())) {
+	if cmd.Flag("output").Value.String() != "text" || !term.IsTerminal(int(os.Stdin.Fd())) || !term.IsTerminal(int(os.Stdout.Fd())) {
 		return false
 	}
 	fmt.Fprint(cmd.OutOrStdout(), "\nDelete it? [y/N] ")

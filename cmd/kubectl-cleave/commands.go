@@ -34,8 +34,8 @@ happens next.
 Where cleave's Helm chart is installed, it asks the chart's pods, for which the
 role cleave-viewer has the rights. Without the chart, the list has the kubelets'
 figures, and a question about one node or pod starts a short-lived pod there.
-That pod has root's rights on the node, only reads, pulls no image, and also
-starts under DiskPressure.`,
+That pod has root's rights on the node, pulls no image, and also starts under
+DiskPressure. It only reads, except for "prune".`,
 		Args: cobra.MaximumNArgs(1), Version: version, SilenceUsage: true, SilenceErrors: true,
 		Annotations:       map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl cleave"},
 		CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true},
@@ -76,6 +76,8 @@ starts under DiskPressure.`,
 		s.Cluster, err = kubectl.Connect(config, chart)
 		debug.Notice = page.NewWriter(cmd.ErrOrStderr())
 		s.Debug, s.JSON = debug, output == "json"
+		s.KubectlFlags = given(cmd, "kubeconfig", "context", "as")
+		s.PluginFlags = given(cmd, "cleave-namespace", "debug-namespace", "image", "program")
 		return err
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -94,8 +96,18 @@ starts under DiskPressure.`,
 	du, explain, view := s.du(), s.explain(), s.view()
 	du.Flags().AddFlag(cmd.Flags().Lookup("output"))
 	du.ValidArgsFunction, explain.ValidArgsFunction, view.ValidArgsFunction = s.complete("pods"), s.complete("pods"), s.complete("nodes")
-	cmd.AddCommand(du, explain, view, s.rollout())
+	cmd.AddCommand(s.prune(), du, explain, view, s.rollout())
 	return cmd
+}
+
+// given returns the words of those flags that the command line has.
+func given(cmd *cobra.Command, names ...string) (words []string) {
+	for _, name := range names {
+		if f := cmd.Flag(name); f.Changed {
+			words = append(words, "--"+name, f.Value.String())
+		}
+	}
+	return words
 }
 
 // one accepts one argument, and otherwise asks for it.

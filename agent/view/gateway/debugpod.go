@@ -4,7 +4,9 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"fmt"
 	"io"
+	"net"
 	"strings"
 	"time"
 )
@@ -13,7 +15,7 @@ import (
 const (
 	// DebugCommand is the subcommand of cleave that the pod runs, DebugHost where it has the node's root.
 	DebugCommand, DebugHost = "debug-pod", "/host"
-	// HeartbeatPrefix begins each line of the pod's standard input; the token follows.
+	// HeartbeatPrefix begins a heartbeat, which is a line of the pod's standard input; the token follows.
 	HeartbeatPrefix = "token "
 	// Silence is how long the pod waits for the next such line.
 	Silence = time.Minute
@@ -21,8 +23,18 @@ const (
 	AnswerWithin = 50 * time.Second
 )
 
-// Attached waits for the first heartbeat, and returns its token. The context ends when the heartbeats do.
-func Attached(ctx context.Context, stdin io.Reader) (_ context.Context, token string, _ error) {
+// ListenInPod opens the pod's port, which is on the node's loopback.
+func ListenInPod(ctx context.Context, port int) (net.Listener, error) {
+	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", fmt.Sprint("127.0.0.1:", port))
+	if err != nil {
+		return nil, fmt.Errorf("%w; run the command again, which takes another port", err)
+	}
+	return l, nil
+}
+
+// Attached waits for the first heartbeat, and returns its token. The context ends when the heartbeats do. hear gets
+// the other lines.
+func Attached(ctx context.Context, stdin io.Reader, hear func(line string)) (_ context.Context, token string, _ error) {
 	ctx, end := context.WithCancel(ctx)
 	silence, tokens := time.AfterFunc(Silence, end), make(chan string, 1)
 	go func() { // ends with the process at the latest
@@ -34,6 +46,8 @@ func Attached(ctx context.Context, stdin io.Reader) (_ context.Context, token st
 				case tokens <- token:
 				default:
 				}
+			} else if !ok {
+				hear(lines.Text())
 			}
 		}
 	}()

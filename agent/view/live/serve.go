@@ -82,9 +82,9 @@ func (n *Node) ServeTCP(ctx context.Context, out io.Writer, address string) erro
 
 // ServeDebugPod serves the page and the reports on a port of loopback until ctx ends, to requests that have a token.
 func (n *Node) ServeDebugPod(ctx context.Context, port int, token string) error {
-	l, err := (&net.ListenConfig{}).Listen(ctx, "tcp", fmt.Sprint("127.0.0.1:", port))
+	l, err := gateway.ListenInPod(ctx, port)
 	if err != nil {
-		return fmt.Errorf("%w; run the command again, which takes another port", err)
+		return err
 	}
 	handler := n.handler(access{token: token})
 	return serve(ctx, netutil.LimitListener(l, mostConnections), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

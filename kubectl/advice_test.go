@@ -10,8 +10,8 @@ import (
 func TestFolderNamesStayOneWord(t *testing.T) {
 	t.Parallel()
 	for _, folder := range []string{"/var/log", "/a    cleave du b", "/it's    cleave du '    x", "/a\n    b", `/a\    cleave du b`} {
-		du := "du -xh -d 2 " + shell.Quote(folder)
-		got := fromAfar(lookPrefix + du + commandGap + "cleave du web -n shop" + commandGap + "cleave images")
+		du := "cleave du " + shell.Quote(folder)
+		got := new(Cluster).fromAfar("n1", lookPrefix+du+commandGap+"cleave du web -n shop"+commandGap+"cleave images")
 		want := lookPrefix + "kubectl cleave du web -n shop\n       on the node: " + du + commandGap + "cleave images"
 		if got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)

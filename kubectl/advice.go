@@ -1,0 +1,96 @@
+package kubectl
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/cleave-cri/cleave/internal/shell"
+)
+
+// The form of a verdict. A node sends it as text, since its cleave may be older or newer than the plugin.
+const (
+	lookPrefix, fixPrefix, indent = "LOOK   ", "FIX    ", "       "
+	commandGap, onTheNode         = "    ", "on the node: "
+	// shellWord matches a word as shell.Quote writes it, and shellCommand several.
+	shellWord    = `(?:'[^']*'|\\.|[^ '\\])+`
+	shellCommand = shellWord + `(?: ` + shellWord + `)*`
+)
+
+var (
+	// lookLine finds a verdict's next commands, and lookCommand each of them.
+	lookLine    = regexp.MustCompile(`(?m)^` + lookPrefix + `.*$`)
+	lookCommand = regexp.MustCompile(shellCommand)
+	// fixLines finds its remedies, and fixStep the command and the comment of one.
+	fixLines = regexp.MustCompile(`(?m)^` + fixPrefix + `.*(?:\n` + indent + `.*)*$`)
+	fixStep  = regexp.MustCompile(`^(` + shellCommand + `) {2,}(# .*)$`)
+	// ofPod matches the commands about a pod, as opposed to a path.
+	ofPod = regexp.MustCompile(`^cleave (du|explain) (--inodes )?\w`)
+)
+
+// fromAfar rewrites the commands of a node's verdict for where the plugin runs.
+func (c *Cluster) fromAfar(node, verdict string) string {
+	verdict = lookLine.ReplaceAllStringFunc(verdict, func(line string) string { return c.look(node, line) })
+	return fixLines.ReplaceAllStringFunc(verdict, func(lines string) string { return c.fix(node, lines) })
+}
+
+// look has first the commands that work from here, then those to run on the node.
+func (c *Cluster) look(node, line string) string {
+	var own, others, lines []string
+	for _, command := range lookCommand.FindAllString(strings.TrimPrefix(line, lookPrefix), -1) {
+		if here, ok := c.fromHere(node, command); ok {
+			own = append(own, here)
+		} else {
+			others = append(others, command)
+		}
+	}
+	if len(own) > 0 {
+		lines = append(lines, strings.Join(own, commandGap))
+	}
+	if len(others) > 0 {
+		lines = append(lines, onTheNode+strings.Join(others, commandGap))
+	}
+	return lookPrefix + strings.Join(lines, "\n"+indent)
+}
+
+// fix keeps the order of the steps, and those that have no command as they are.
+func (c *Cluster) fix(node, lines string) string {
+	steps := strings.Split(strings.TrimPrefix(lines, fixPrefix), "\n"+indent)
+	for i, step := range steps {
+		if parts := fixStep.FindStringSubmatch(step); parts != nil && step[0] != '#' {
+			command, ok := c.fromHere(node, parts[1])
+			if !ok {
+				command = onTheNode + parts[1]
+			}
+			steps[i] = command + commandGap + parts[2]
+		}
+	}
+	return fixPrefix + strings.Join(steps, "\n"+indent)
+}
+
+// fromHere is the command that does from here what another does on a node, if there is one.
+func (c *Cluster) fromHere(node, command string) (string, bool) {
+	if flags, ok := strings.CutPrefix(command, "cleave prune"); ok {
+		return c.command("prune " + shell.Quote(node) + flags), true
+	}
+	if ofPod.MatchString(command) {
+		return c.command(strings.TrimPrefix(command, "cleave ")), true
+	}
+	if rest, ok := strings.CutPrefix(command, "kubectl "); ok {
+		return "kubectl" + quoted(c.KubectlFlags) + " " + rest, true
+	}
+	return "", false
+}
+
+// command is one of this plugin, for copying.
+func (c *Cluster) command(args string) string {
+	return "kubectl cleave " + args + quoted(slices.Concat(c.KubectlFlags, c.PluginFlags))
+}
+
+// quoted has a space before each word.
+func quoted(words []string) (text string) {
+	for _, word := range words {
+		text += " " + shell.Quote(word)
+	}
+	return text
+}
