@@ -59,6 +59,7 @@ func (a *agent) routes() map[string]control.Func {
 		"POST " + view.ExplainPath: control.With(in.explain),
 		"POST " + du.Path:          control.With(du.NewFinder(in.node.State, func(container string) []int { return in.observer.Processes(container) }, in.node.FilesystemOf).Find),
 		"POST " + pathHandover:     control.Without(a.requestHandover),
+		"GET " + view.SurveyPath:   control.Without(in.surveyGarbage),
 		"GET " + view.PlanPath:     control.Without(in.plan),
 		"GET " + view.RequestsPath: control.Without(a.reclaim.requests),
 		"POST " + view.CollectPath: control.With(a.reclaim.collect),

@@ -14,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/fix/survey"
 	"github.com/cleave-cri/cleave/snapshot"
 )
 
@@ -41,6 +42,7 @@ type inspector struct {
 	largest     largestCache
 	logs        logspeed.Meter
 	hostWriters hostWriters
+	prunable    survey.Cache
 }
 
 func newInspector(cfg config.Config, n node.Live, observer *node.Observer, conn *grpc.ClientConn, store *snapshot.Cache, log *zap.Logger) *inspector {
@@ -53,6 +55,7 @@ func newInspector(cfg config.Config, n node.Live, observer *node.Observer, conn 
 		cri: runtimeapi.NewImageServiceClient(conn), read: snapshot.NewStore(conn, cfg.Runtime.Namespace).Image,
 		lost: in.history.note, changed: make(chan struct{}, 1),
 	}
+	in.openSurveys(conn)
 	return in
 }
 

@@ -130,6 +130,7 @@ func startLocal(ctx context.Context, found node.Found, o LookOptions) (*local, e
 	in := newInspector(cfg, once.Live(), once.Observer, conn, imagestore.NewCache(reader), zap.NewNop())
 	in.startedAt, in.largest.searcher.Workers, in.largest.forPage.Workers = began, node.Workers, node.Workers
 	l := &local{LookOptions: o, inspector: in, once: once, conn: conn, searched: make(chan struct{})}
+	l.prunable.Plan = l.planPrune
 	l.search = sync.OnceFunc(func() { go l.findVerdict(ctx) }) // ends with ctx, unless it hangs on a disk
 	return l, nil
 }
@@ -149,6 +150,7 @@ func (l *local) routes() control.Routes {
 			return l.evictions(ctx), nil
 		}),
 		"GET " + view.HoldersPath:  control.Without(func(ctx context.Context) (any, error) { l.measured(ctx); return l.holders(ctx) }),
+		"GET " + view.SurveyPath:   control.Without(l.surveyGarbage),
 		"POST " + view.FoldersPath: control.With(l.folders),
 		"POST " + view.ExplainPath: control.With(func(ctx context.Context, r view.ExplainRequest) (any, error) {
 			if l.await(ctx); ctx.Err() != nil {
@@ -180,6 +182,7 @@ func (l *local) findVerdict(ctx context.Context) {
 	l.node.WantPods(ctx, 0)
 	asked := make(chan struct{})
 	go func() { defer close(asked); l.askAPIServer(ctx) }() // ends with ctx
+	l.beginSurvey(ctx)
 	l.once.MeasureOnce(ctx)
 	var images sync.WaitGroup
 	if s := view.StatusOf(l.once.State()); len(s.Short) > 0 || l.KeepCurrent {
@@ -193,6 +196,7 @@ func (l *local) findVerdict(ctx context.Context) {
 	}
 	l.once.Measure(ctx)
 	l.searchLargest(ctx) // the second look may have changed the order
+	l.prunable.Await(ctx)
 	images.Wait()
 	if len(view.StatusOf(l.once.State()).Short) > 0 {
 		l.node.WantPods(ctx, podsWithin-time.Since(l.startedAt))

@@ -50,6 +50,7 @@ func (in *inspector) known(state *node.State) view.Status {
 		s.Kubelet.Next = ranking.Next()
 	}
 	s.Holders = ranked(s)
+	s.Prunable, s.PodSpecs = in.prunable.Current(), view.PodSpecs(s.Holders, in.node.Pods())
 	for i, h := range s.Holders {
 		for _, short := range s.Short {
 			switch {

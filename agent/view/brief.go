@@ -29,6 +29,7 @@ func (s Status) WriteBrief(w io.Writer, now time.Time) error {
 			out.Printf("LAST   %s\n", s.Last.text(now))
 		}
 	}
+	s.writeFix(out)
 	s.Grew.write(out, now)
 	s.writeDisks(out)
 	for i, trouble := range s.troubles(now) {

@@ -21,6 +21,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/view/history"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/balance"
+	"github.com/cleave-cri/cleave/internal/fix"
 	"github.com/cleave-cri/cleave/proxy"
 )
 
@@ -84,6 +85,12 @@ type Status struct {
 	Holders []node.Holder `json:"holders,omitempty"`
 	// Unpullable are the unused images that can't be pulled again; nil if there are none.
 	Unpullable *Unpullable `json:"unpullable,omitempty"`
+	// Prunable is what could be deleted; nil unless [SurveyPath] was asked a moment ago, or a command needed it.
+	Prunable *fix.Prunable `json:"prunable,omitempty"`
+	// PodSpecs are those of the holders, by UID, while the node's pods are watched.
+	PodSpecs map[string]PodSpec `json:"podSpecs,omitempty"`
+	// Fix are the steps that make room; the control socket does not send them.
+	Fix []fix.Step `json:"fix,omitempty"`
 	// Last is the last eviction or deletion for a full disk, nil if none is known.
 	Last *LastAction `json:"last,omitempty"`
 	// Grew is what grew, for `cleave status --since`; the control socket does not send it.
@@ -260,6 +267,7 @@ func StatusOf(p *node.State) Status {
 func (s Status) WriteText(w io.Writer, now time.Time) error {
 	out := page.NewWriter(w)
 	s.writeVerdict(out, now)
+	s.writeFix(out)
 	s.Grew.write(out, now)
 	s.writeDaemon(out, now)
 	for _, fs := range s.Filesystems {

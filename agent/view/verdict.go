@@ -27,10 +27,13 @@ const (
 	planLimit = 2 * time.Second
 )
 
-// Look asks for the status and, if a filesystem is short, for what cleave will delete.
+// Look asks for the status with its advice and, if a filesystem is short, for what cleave will delete.
 func Look(ctx context.Context, peer control.Peer) (Status, error) {
 	s, err := FetchStatus(ctx, peer)
-	if err != nil || len(s.Short) == 0 || !s.reclaims() {
+	if s.Direct == nil { // a command has surveyed the garbage while it measured
+		s = s.Surveyed(ctx, peer)
+	}
+	if s = s.WithFix(); err != nil || len(s.Short) == 0 || !s.reclaims() {
 		return s, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, planLimit)
@@ -50,6 +53,7 @@ func (s Status) WithPlan(plan Plan, err error) Status {
 func (s Status) Verdict(now time.Time) []string {
 	var text strings.Builder
 	s.writeVerdict(page.NewWriter(&text), now)
+	s.writeFix(page.NewWriter(&text))
 	return strings.Split(strings.TrimSuffix(text.String(), "\n"), "\n")
 }
 

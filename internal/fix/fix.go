@@ -1,5 +1,12 @@
-// Package fix has the advice with which a verdict ends: the commands that give a disk most room for least risk.
+// Package fix has the advice with which a verdict ends: the commands that give a disk most room for least risk. It is
+// pure; package survey finds its figures.
 package fix
+
+import (
+	"fmt"
+
+	"github.com/cleave-cri/cleave/agent/page"
+)
 
 // Risk orders steps.
 type Risk string
@@ -22,10 +29,61 @@ type Step struct {
 	Device string `json:"device"`
 	// Command can be run in a shell as it stands; it is empty if there is none.
 	Command string `json:"command,omitempty"`
-	// Bytes and Inodes are its gain.
+	// Bytes and Inodes are its gain, or with [Ask] the amount in question.
 	Bytes  int64 `json:"bytes,omitempty"`
 	Inodes int64 `json:"inodes,omitempty"`
-	// Text says what it does and what that costs, or whom to ask.
+	// Text says what it does and what that costs, or whom to ask. It is safe to print. [Disk.Rank] puts the gain before it.
 	Text string `json:"text"`
 	Risk Risk   `json:"risk"`
+
+	// shared is the part of its gain that a plain prune has too.
+	shared Amount
+}
+
+// String is the step as a line for a shell, with its text as a comment.
+func (s Step) String() string {
+	if s.Command == "" {
+		return "# " + s.Text
+	}
+	return s.Command + "    # " + s.Text
+}
+
+// Amount is space and inodes.
+type Amount struct {
+	Bytes  int64 `json:"bytes"`
+	Inodes int64 `json:"inodes"`
+}
+
+// Disk is a filesystem that is short or nearly full.
+type Disk struct {
+	Device string
+	// Name is set if the advice is about several disks.
+	Name string
+	// Inodes says that the figures below are inodes, not bytes.
+	Inodes              bool
+	Available, Capacity int64
+	// Enough is how much should be available afterwards.
+	Enough int64
+	// Short says that it is below its threshold. No workload is ended for another disk.
+	Short bool
+}
+
+// Of picks the figure that the disk lacks.
+func (d Disk) Of(a Amount) int64 {
+	if d.Inodes {
+		return a.Inodes
+	}
+	return a.Bytes
+}
+
+// Format words that figure.
+func (d Disk) Format(a Amount) string {
+	text := page.Bytes(uint64(max(a.Bytes, 0)))
+	if d.Inodes {
+		text = fmt.Sprint(a.Inodes, " inodes")
+	}
+	if d.Name != "" {
+		text += " on " + d.Name
+	}
+	return text
 }

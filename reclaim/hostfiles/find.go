@@ -38,7 +38,7 @@ func (s Scope) Find(ctx context.Context, inodes bool) Found {
 	found := Found{Problems: w.problems}
 	for _, c := range w.candidates {
 		switch err := s.ifUnchanged(c.File, func(*rootdir.Root, string) {}); {
-		case err == nil:
+		case err == nil, s.readOnly && errors.Is(err, syscall.EACCES): // the unit may lease only root's files
 			found.Files = append(found.Files, c.File)
 		case errors.As(err, new(syscall.Errno)) && !errors.Is(err, fs.ErrNotExist):
 			w.note(c.pattern, err)

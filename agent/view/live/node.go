@@ -73,6 +73,10 @@ func (n *Node) look(ctx context.Context) (view.Status, error) {
 	if err != nil {
 		return s, err
 	}
+	if s.Prunable == nil {
+		s = s.Surveyed(ctx, n.peer)
+	}
+	s = s.WithFix()
 	all, err := view.FetchHolders(ctx, n.peer)
 	if err != nil {
 		return s, err

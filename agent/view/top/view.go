@@ -242,8 +242,8 @@ const planEvery = 10 * time.Second
 type Source struct {
 	Peer control.Peer
 
-	plan   view.Plan
-	planAt time.Time
+	plan             view.Plan
+	planAt, surveyAt time.Time
 	// problem is the error of the last plan.
 	problem error
 }
@@ -259,7 +259,12 @@ func (s *Source) Fetch(ctx context.Context) (View, error) {
 	if err != nil {
 		return View{}, err
 	}
-	if n.Status.Reclaim == nil {
+	if n.Status.Prunable == nil && len(n.Status.Short) > 0 && time.Since(s.surveyAt) >= planEvery {
+		asking, cancel := context.WithTimeout(ctx, time.Second) // a later view has the result of a slow one
+		n.Status, s.surveyAt = n.Status.Surveyed(asking, s.Peer), time.Now()
+		cancel()
+	}
+	if n.Status = n.Status.WithFix(); n.Status.Reclaim == nil {
 		s.plan, s.problem = nil, nil
 	} else if time.Since(s.planAt) >= planEvery {
 		s.plan, s.problem = view.FetchPlan(ctx, s.Peer)

@@ -1,0 +1,47 @@
+package agent
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc"
+
+	imagestore "github.com/cleave-cri/cleave/agent/store"
+	"github.com/cleave-cri/cleave/agent/view"
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/prune"
+	"github.com/cleave-cri/cleave/snapshot"
+)
+
+// openSurveys wires the surveys of garbage. Each reads the store by itself, so that reclaim keeps its picture.
+func (in *inspector) openSurveys(conn *grpc.ClientConn) {
+	in.prunable.Places = func() []fsstats.Place { return in.node.State().Layout.Places }
+	in.prunable.FilesystemOf = func(path string) (fsstats.Filesystem, error) { return in.node.FilesystemOf(path) }
+	in.prunable.Plan = func(ctx context.Context) *prune.Plan {
+		in.node.WantPods(ctx, explainWait)
+		return newPruner(in.cfg, in.node, conn, imagestore.NewCache(snapshot.NewReader(conn)), func(context.Context) {}).Plan(ctx, prune.Request{})
+	}
+}
+
+// surveyGarbage answers [view.SurveyPath].
+func (in *inspector) surveyGarbage(ctx context.Context) (any, error) {
+	in.prunable.Start(ctx)
+	in.prunable.Await(ctx)
+	return in.prunable.Current(), nil
+}
+
+// planPrune plans with a command's own measurement. It does not wait again for a containerd that has not answered.
+func (l *local) planPrune(ctx context.Context) *prune.Plan {
+	if err := l.once.Silent(); err != nil {
+		return &prune.Plan{Problems: []string{err.Error()}}
+	}
+	l.node.WantPods(ctx, podsWithin-time.Since(l.startedAt))
+	return newPruner(l.cfg, l.node, l.conn, l.dry.store, l.once.MeasureOnce).Plan(ctx, prune.Request{})
+}
+
+// beginSurvey has the garbage surveyed beside the measurement, if the verdict is going to need it.
+func (l *local) beginSurvey(ctx context.Context) {
+	if l.once.Survey(ctx); len(view.StatusOf(l.once.State()).Described()) > 0 {
+		l.prunable.Start(ctx)
+	}
+}

@@ -1,0 +1,75 @@
+package fix
+
+import (
+	"slices"
+	"strings"
+	"time"
+)
+
+// Prunable sums up the plan of `cleave prune`, and the archived journals.
+type Prunable struct {
+	At time.Time `json:"at"`
+	// Sums has each kind of garbage on each disk.
+	Sums []Sum `json:"sums,omitempty"`
+	// Prunes has the plain prune, and those with one of its offers, on each disk.
+	Prunes   []Prune   `json:"prunes,omitempty"`
+	Journals []Journal `json:"journals,omitempty"`
+	// Problems say what was not searched.
+	Problems []string `json:"problems,omitempty"`
+}
+
+// Sum is the garbage of one kind on a disk, with what it frees together.
+type Sum struct {
+	Device string `json:"device"`
+	// Kind is a reclaim.Kind, such as "images" or "broken-pulls".
+	Kind string `json:"kind"`
+	// What counts it: "15 unused images".
+	What string `json:"what"`
+	Amount
+}
+
+// Prune is all that one command frees on a disk.
+type Prune struct {
+	Device  string   `json:"device"`
+	Include []string `json:"include,omitempty"`
+	What    string   `json:"what"`
+	Price   string   `json:"price,omitempty"`
+	Risk    Risk     `json:"risk"`
+	Amount
+}
+
+// Of is the garbage of a kind on a device; zero if there is none. p may be nil.
+func (p *Prunable) Of(device, kind string) Sum {
+	if p != nil {
+		if i := slices.IndexFunc(p.Sums, func(s Sum) bool { return s.Device == device && s.Kind == kind }); i >= 0 {
+			return p.Sums[i]
+		}
+	}
+	return Sum{}
+}
+
+// Steps are the commands that delete garbage from a disk. p may be nil.
+func (p *Prunable) Steps(d Disk) (out []Step) {
+	if p == nil {
+		return nil
+	}
+	var plain Amount
+	for _, one := range p.Prunes {
+		s := Step{Device: one.Device, Command: "cleave prune --yes", Bytes: one.Bytes, Inodes: one.Inodes, Text: one.What, Risk: one.Risk, shared: plain}
+		switch include := " --include " + strings.Join(one.Include, ","); {
+		case one.Device != d.Device:
+			continue
+		case len(one.Include) == 0:
+			plain = one.Amount
+		case one.Risk == Ask:
+			s.Command, s.Text = "cleave prune --dry-run"+include, "lists "+d.Format(one.Amount)+": "+one.What+"; ask whoever imported or built them"
+		default:
+			s.Command, s.Text = s.Command+include, one.What+"; "+one.Price
+		}
+		out = append(out, s)
+	}
+	for _, j := range p.Journals {
+		out = append(out, j.step())
+	}
+	return out
+}
