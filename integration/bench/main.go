@@ -63,6 +63,8 @@ func run(ctx context.Context, args []string) error {
 		return benchSnapshotter(ctx, *cleave, *scale, parts(*only, "unpack_sequential,unpack_parallel,create,usage,unmount"))
 	case "store":
 		return benchStore(ctx, *cleave, *scale)
+	case "prune":
+		return benchPrune(ctx, *cleave)
 	case "records":
 		return benchRecords(ctx, *cleave)
 	case "walk":
@@ -88,7 +90,7 @@ func run(ctx context.Context, args []string) error {
 	case helperReplay:
 		return serveReplay(ctx, flags.Arg(1))
 	default:
-		return errors.New("say what to measure: proxy, redirect, snapshotter, store, records, walk, idle, fill, first-answer or react")
+		return errors.New("say what to measure: proxy, redirect, snapshotter, store, prune, records, walk, idle, fill, first-answer or react")
 	}
 }
 

@@ -25,13 +25,13 @@ import (
 )
 
 // TestFirstAnswer asks about a full node of a cluster in which nothing of cleave is installed: with `kubectl cleave`, and on
-// the node while containerd, the kubelet and /etc fail.
+// the node while containerd, the kubelet and /etc fail. The plugin also prunes the node, and does so again once cleave is installed.
 func TestFirstAnswer(t *testing.T) {
 	if os.Getenv(runsEnv) == "" {
 		t.Skip("boots a cluster: make test-cluster-first-answer runs it")
 	}
 	need.Loop(t)
-	need.Tools(t, "systemd-nspawn", "mmdebstrap", "ip")
+	need.Tools(t, "systemd-nspawn", "mmdebstrap", "ip", "script")
 	ctx, dir := t.Context(), t.TempDir()
 	cleave, err := cluster.Cleave(ctx, dir)
 	must(t, err)
@@ -67,10 +67,15 @@ func TestFirstAnswer(t *testing.T) {
 	n.asks("du full/thumbs --as stranger", `you may not get pods in namespace full:`)
 
 	n.withOwnImage()
-	n.sh("mkdir -p /srv; fallocate -l $(($(df -B1 --output=avail / | tail -n 1) + 20000000)) /srv/backup")
-	n.awaitPressure()
+	n.pull("kept", 1)
+	n.pull("old", 40)
+	const fill = "mkdir -p /srv; touch /srv/backup; fallocate -l $(($(stat -c %s /srv/backup) + $(df -B1 --output=avail / | tail -n 1) + 20000000)) /srv/backup"
+	n.sh(fill)
+	n.awaitPressure(true)
+	n.prunes()
+	n.sh("crictl rmi images.test/kept:1; " + fill)
 	const verdict = `SHORT  \S+ \([^\n]*\): 0 free of [^\n]*\nWHO    no owner +[^\n]*: /srv/backup [^\n]*\n       full/thumbs +500\.\dMi in its writable layer: /cache/thumbs 500\.0Mi\n`
-	n.asks("full", `(?s)^exit status 0\n.*because of DiskPressure\.\n`+verdict+`.*LOOK   kubectl cleave du thumbs -n full[^\n]*\n +on the node: du `)
+	n.asks("full", `(?s)^exit status 0\n.*because of DiskPressure\.\n`+verdict+`.*LOOK   kubectl cleave du thumbs -n full[^\n]*\n +on the node: cleave du /srv`)
 	n.asks("", `(?s)^exit status 0\n.*\nNODE [^\n]*\nfull +nodefs +SHORT .*\ncontrol-plane +nodefs +ok `)
 	n.asks("du full/thumbs", `(?s)^exit status 0\n.*500\.0Mi +1 +\S+/cache/thumbs\n`)
 	n.asks("du full/thumbs -o json", `(?s)^exit status 0\n.*\n  "pod": "thumbs",\n`)
@@ -88,7 +93,7 @@ func TestFirstAnswer(t *testing.T) {
 	n.answers("/opt/cleave", verdict+`(?s).*NEXT   the kubelet deletes`)
 	n.sh("truncate -s 0 /srv/backup")
 	n.answers("/opt/cleave", `No disk is short[^\n]*\nNODE   has DiskPressure since [^\n]*\nWHO  `)
-	n.sh("fallocate -l $(($(df -B1 --output=avail / | tail -n 1) + 20000000)) /srv/backup; systemctl stop containerd")
+	n.sh(fill + "; systemctl stop containerd")
 	n.answers("/opt/cleave status", verdict+`(?s).*! containerd is not running`)
 	n.answers("/opt/cleave du full/thumbs", `500\.0Mi +1 +\S+/cache/thumbs\n`)
 	n.answers("/opt/cleave doctor", `(?s)fail  runtime socket .*checks skipped: containerd is not running`)
@@ -100,6 +105,10 @@ func TestFirstAnswer(t *testing.T) {
 	n.answers("/opt/cleave doctor", `warn  kubelet +kubelet.service is not running`)
 	n.asks("full", `^exit status 1\n[^\n]*the node's kubelet does not answer\. On the node itself`)
 	n.sh("umount /etc; rm /srv/*; test ! -e /var/lib/cleave -a ! -e /run/cleave")
+
+	n.sh("systemctl start containerd kubelet")
+	n.awaitPressure(false)
+	n.prunesBesideCleave()
 }
 
 // pluginNode is a node that the plugin asks about.
@@ -114,12 +123,13 @@ func (n pluginNode) command(args string) *exec.Cmd {
 }
 
 // asks checks the plugin's one answer, after its exit code, and that it leaves nothing behind.
-func (n pluginNode) asks(args, pattern string) {
+func (n pluginNode) asks(args, pattern string) string {
 	n.t.Helper()
 	cmd := n.command(args)
 	out, _ := cmd.CombinedOutput() //nolint:errcheck // the pattern judges it
 	n.judge("kubectl cleave "+args, cmd.ProcessState.String()+"\n"+string(out), pattern)
 	n.awaitNoDebugPod()
+	return string(out)
 }
 
 // answers checks the one answer of a command on the node.
@@ -149,12 +159,12 @@ func (n pluginNode) awaitNoDebugPod() {
 	})
 }
 
-func (n pluginNode) awaitPressure() {
+func (n pluginNode) awaitPressure(want bool) {
 	n.t.Helper()
-	n.await("the node has DiskPressure", func() error {
+	n.await(fmt.Sprint("the node's DiskPressure is ", want), func() error {
 		node, err := n.b.Client.CoreV1().Nodes().Get(n.t.Context(), n.Name, metav1.GetOptions{})
-		if err == nil && !slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeDiskPressure }) {
-			err = errors.New("it has no such taint")
+		if err == nil && want != slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeDiskPressure }) {
+			err = errors.New("its taints say otherwise")
 		}
 		return err
 	})
@@ -210,6 +220,7 @@ func (n pluginNode) viewsUntil(signal os.Signal) {
 		}
 		return nil
 	})
+	n.answers(writeAsPod, `Read-only file system`)
 	must(n.t, cmd.Process.Signal(signal))
 	_ = cmd.Wait() //nolint:errcheck // it was ended
 	n.awaitNoDebugPod()

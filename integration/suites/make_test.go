@@ -89,6 +89,7 @@ func TestReleasedTargets(t *testing.T) {
 		"bench-report BEFORE=abc BENCHES=proxy":                  "(?s)git archive .* abc\n.*CLEAVE=dist/bench/before/bin/cleave bench-proxy.*now.txt dist/bench/before.txt",
 		"bench-report BEFORE=abc BENCHES=kube BENCHTIME=9s":      "-C dist/bench/before bench-kube BENCHTIME=9s",
 		"bench-store CLEAVE=/c":                                  "-cleave /c store",
+		"bench-prune CLEAVE=/c":                                  "-cleave /c prune",
 		"bench-records CLEAVE=/c":                                "-cleave /c records",
 		"bench-proxy CLEAVE=/c":                                  "-cleave /c proxy",
 		"bench-redirect CLEAVE=/c":                               "-cleave /c redirect",

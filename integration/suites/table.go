@@ -239,7 +239,7 @@ func suites() []row {
 		takes: "5 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		steps: []step{goTest{name: "cluster-disks", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestDisks$", noRace: true}},
 	}, {
-		name: "test-cluster-first-answer", about: "In a cluster by kubeadm with nothing installed: kubectl cleave, and cleave on a full node without containerd",
+		name: "test-cluster-first-answer", about: "In a cluster by kubeadm with nothing installed: kubectl cleave and its prune, and cleave on a full node without containerd",
 		takes: "5 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		steps: []step{goTest{name: "cluster-first-answer", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestFirstAnswer$", noRace: true}},
 	}, {
@@ -349,7 +349,7 @@ func benchmarks() []row {
 		name: "bench-report", about: "Measure what cleave costs and write docs/performance.md",
 		takes: "80 min", root: true, needs: "quiet, helm",
 		vars: []variable{
-			{"BENCHES", "proxy redirect node chart store react idle walk snapshotter engine inventory kube records view", "the sections of the page"},
+			{"BENCHES", "proxy redirect node chart store prune react idle walk snapshotter engine inventory kube records view", "the sections of the page"},
 			{"BEFORE", "", "a commit to compare with, which takes twice as long"},
 			{benchTime.name, "1m", benchTime.about},
 		},
@@ -389,6 +389,10 @@ func benchmarks() []row {
 		name: "bench-store", about: "What images, orphans and plan take with 300 images and 1 500 layers",
 		takes: "3 min", root: true, build: true, vars: []variable{program},
 		steps: []step{command(bench + "store")},
+	}, {
+		name: "bench-prune", about: "Room, time and memory of `cleave prune` beside `crictl rmi --prune`, with 300 images",
+		takes: "2 min", root: true, needs: "quiet", build: true, peers: containerd(), vars: []variable{program},
+		steps: []step{command(bench + "prune")},
 	}, {
 		name: "bench-idle", about: "What the history and the usage index take of a core, with a million inodes",
 		takes: "5 min", root: true,
