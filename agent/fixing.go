@@ -41,7 +41,7 @@ func (l *local) planPrune(ctx context.Context) *prune.Plan {
 
 // beginSurvey has the garbage surveyed beside the measurement, if the verdict is going to need it.
 func (l *local) beginSurvey(ctx context.Context) {
-	if l.once.Survey(ctx); len(view.StatusOf(l.once.State()).Described()) > 0 {
+	if l.once.Survey(ctx); len(view.StatusOf(l.once.State()).Described()) > 0 && l.prunable.Current() == nil {
 		l.prunable.Start(ctx)
 	}
 }

@@ -196,6 +196,7 @@ func (l *local) findVerdict(ctx context.Context) {
 	}
 	l.once.Measure(ctx)
 	l.searchLargest(ctx) // the second look may have changed the order
+	l.beginSurvey(ctx)   // the first one may be outdated by now
 	l.prunable.Await(ctx)
 	images.Wait()
 	if len(view.StatusOf(l.once.State()).Short) > 0 {

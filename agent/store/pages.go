@@ -211,6 +211,9 @@ func (l Images) WriteText(w io.Writer, _ time.Time) error {
 	if l.Total.Unknown > 0 {
 		out.Printf("  %d parts are not measured here, layers of containers among them\n", l.Total.Unknown)
 	}
+	if slices.ContainsFunc(l.Images, func(i Image) bool { return len(i.Users) == 0 && !i.Pinned }) {
+		out.Printf("`cleave prune` says what the unused images free together, and deletes them.\n")
+	}
 	for _, p := range l.Problems {
 		out.Printf("! %s\n", p)
 	}
@@ -295,7 +298,7 @@ func (l Orphans) WriteText(w io.Writer, now time.Time) error {
 		}
 		out.Printf("\n")
 	default:
-		out.Printf("\n%d orphans, at least %s. Nothing was removed.\n", len(l.Orphans), page.Bytes(uint64(known)))
+		out.Printf("\n%d orphans, at least %s. Nothing was removed. `cleave prune` deletes those that are safe to delete.\n", len(l.Orphans), page.Bytes(uint64(known)))
 	}
 	if len(l.Volumes) > 0 {
 		out.Printf("\nVolumes of pods that have ended or not started yet. The kubelet keeps them, and cleave never deletes them:\n")

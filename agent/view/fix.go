@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/page"
@@ -16,6 +17,11 @@ const SurveyPath = "/v1/prunable"
 
 // Surveyed returns a newer status that has [Status.Prunable], if the verdict needs that and the peer can tell.
 func (s Status) Surveyed(ctx context.Context, peer control.Peer) Status {
+	if s.Runtime.Error != "" { // it may hang
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Second)
+		defer cancel()
+	}
 	var found *fix.Prunable
 	if len(s.Described()) == 0 || s.partial() || peer.Ask(ctx, "ask what can be deleted", http.MethodGet, SurveyPath, nil, &found) != nil {
 		return s

@@ -66,10 +66,11 @@ func (s Status) holderSteps(r Short, d fix.Disk) (out []fix.Step) {
 	return out
 }
 
-// deletion is the step that deletes a holder's pod. There is none without the pod's specification or a working runtime.
+// deletion is the step that deletes a holder's pod. There is none without the pod's specification or a working runtime,
+// or while it is unknown whether a prune would do.
 func (s Status) deletion(r Short, h node.Holder) (step fix.Step, ok bool) {
 	spec, ok := s.PodSpecs[h.UID]
-	if !ok || spec.Stays != "" || s.Runtime.Error != "" {
+	if !ok || spec.Stays != "" || s.Runtime.Error != "" || s.Prunable == nil {
 		return step, false
 	}
 	step = fix.Step{Device: r.Device, Command: "kubectl delete pod " + shell.Quote(h.Name) + " -n " + shell.Quote(h.Namespace), Risk: fix.Disruptive}
@@ -100,6 +101,13 @@ func (s Status) question(r Short, d fix.Disk, h node.Holder) fix.Step {
 		path = page.Name(h.Parts[0].Path)
 	}
 	data, isKnown := known.Lookup(path)
+	if data.Root == "/var/log/journal" && s.Prunable != nil {
+		for _, j := range s.Prunable.Journals { // these have a step of their own
+			if j.Device == r.Device {
+				a, isKnown = a.Minus(j.Amount), false
+			}
+		}
+	}
 	var text string
 	switch spec := s.PodSpecs[h.UID]; {
 	case h.UID != "":
@@ -111,8 +119,7 @@ func (s Status) question(r Short, d fix.Disk, h node.Holder) fix.Step {
 		}
 	case h.Name == node.HolderImages:
 		for _, kind := range []string{"images", "unchecked-images", "unpullable-images", "other-namespaces", "broken-pulls"} {
-			unused := s.Prunable.Of(r.Device, kind)
-			a.Bytes, a.Inodes = a.Bytes-unused.Bytes, a.Inodes-unused.Inodes
+			a = a.Minus(s.Prunable.Of(r.Device, kind).Amount)
 		}
 		text = "ask the node's administrator for a larger disk or fewer pods, if " + d.Format(a) + " of images are needed"
 	case isKnown:

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"maps"
 	"net/http"
 	"slices"
@@ -87,6 +88,9 @@ func FetchPlan(ctx context.Context, peer control.Peer) (plan Plan, err error) {
 // [control.ErrNoCleave] if none answers on the socket.
 func Collect(ctx context.Context, socket string, r CollectRequest) (done Collected, err error) {
 	err = control.Send(ctx, socket, http.MethodPost, CollectPath, r, &done)
+	if err != nil && ctx.Err() == nil && !errors.Is(err, fs.ErrPermission) {
+		return done, fmt.Errorf("%w. `cleave prune` frees space without a running cleave or reclaim", control.Asked("collect garbage", socket, err))
+	}
 	return done, control.Asked("collect garbage", socket, err)
 }
 
@@ -117,7 +121,7 @@ func (plan Plan) WriteText(w io.Writer, now time.Time) error {
 		out.Printf("%s\n%s", title, body.String())
 	}
 	if len(plan) > 0 && plan[0].Hypothetical {
-		out.Printf("Nothing is deleted: this is what `cleave serve` would delete with reclaim.enabled.\n")
+		out.Printf("Nothing is deleted: this is what `cleave serve` would delete with reclaim.enabled. `cleave prune` frees space now.\n")
 	}
 	if len(plan) > 0 && plan[0].Paused != "" {
 		out.Printf("! Nothing is deleted now, cleave is paused: %s\n", plan[0].Paused)
@@ -198,6 +202,9 @@ func (c Collected) WriteText(w io.Writer, _ time.Time) error {
 	}
 	if c.Problem != "" {
 		out.Printf("! %s\n", c.Problem)
+	}
+	if !slices.ContainsFunc(c.Steps, func(s record.Step) bool { return len(s.Items) > 0 }) {
+		out.Printf("`cleave prune` does not wait for the kubelet's thresholds, and also lists finished pods and old logs.\n")
 	}
 	return out.Err()
 }

@@ -54,6 +54,9 @@ type Amount struct {
 	Inodes int64 `json:"inodes"`
 }
 
+// Minus is what is left without b.
+func (a Amount) Minus(b Amount) Amount { return Amount{a.Bytes - b.Bytes, a.Inodes - b.Inodes} }
+
 // Disk is a filesystem that is short or nearly full.
 type Disk struct {
 	Device string

@@ -1,0 +1,47 @@
+package survey
+
+import (
+	"context"
+	"io/fs"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cleave-cri/cleave/agent/wait"
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/prune"
+)
+
+// TestSlowSurvey: it holds up no answer, runs once for all who ask, and is dropped when the disk has gained room.
+func TestSlowSurvey(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		disk, surveys := fsstats.Filesystem{CapacityBytes: 1000, UsedBytes: 900}, make(chan bool, 9)
+		c := Cache{
+			Plan: func(ctx context.Context) *prune.Plan {
+				surveys <- true
+				wait.For(ctx, patience+time.Second, nil)
+				return &prune.Plan{}
+			},
+			Places:       func() []fsstats.Place { return []fsstats.Place{{Filesystem: disk}} },
+			FilesystemOf: func(string) (fsstats.Filesystem, error) { return fsstats.Filesystem{}, fs.ErrNotExist },
+		}
+		ask := func(answered bool, begun int) {
+			t.Helper()
+			c.Start(t.Context())
+			if c.Await(t.Context()); (c.Current() != nil) != answered || len(surveys) != begun {
+				t.Errorf("got %v after %d surveys; want an answer: %t, after %d", c.Current(), len(surveys), answered, begun)
+			}
+		}
+		ask(false, 1)
+		ask(true, 1)
+		disk.UsedBytes = 950
+		ask(true, 1)
+		disk.UsedBytes = 800
+		ask(false, 2)
+		ask(true, 2)
+		if wait.For(t.Context(), time.Hour, nil); c.Current() != nil || len(surveys) != 2 {
+			t.Errorf("after an hour without requests: %v, and %d surveys", c.Current(), len(surveys))
+		}
+	})
+}
