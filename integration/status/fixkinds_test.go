@@ -24,7 +24,7 @@ func TestFix(t *testing.T) {
 	top := n.Disks["node"].Path()
 	prunedNode{n, t}.schedule("web", "fallocate -l 30M /cache"+stay, corev1.PodRunning)
 
-	// The lab's API server has no discovery for kubectl. TestFirstAnswer of the cluster runs such a line itself.
+	// The lab's API server has no discovery for kubectl, so the test sends the deletion itself.
 	t.Run("a pod", func(t *testing.T) {
 		n.schedule(t, "thumbs", "0", "fallocate -l 150M /cache; fallocate -l 150M /data/cache"+stay)
 		n.measures(t, 330<<20)
