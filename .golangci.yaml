@@ -97,7 +97,7 @@ linters:
             - "!**/snapshot/split/boltfile/**"
             - "!**/systemd/install/transaction/**"
             - "!**/snapshot/split/fence/**"
-            - "!**/snapshot/ondisk/copy_linux.go"
+            - "!**/snapshot/ondisk/*_linux.go"
             - "!**/snapshot/split/rootdir/**"
             - "!**/lab/namespaces/**"
             - "!**/lab/sweep/**"

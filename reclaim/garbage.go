@@ -60,7 +60,7 @@ func kept(why error) error {
 }
 
 // Delete checks the garbage again, and deletes it. Once begun it is completed, even if ctx ends. The space of
-// containerd's objects comes free with [Reclaimer.Collect]. It may be called for several items at once.
+// containerd's objects comes free with [Deleter.Collect]. It may be called for several items at once.
 func (g Garbage) Delete(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deleteTimeout)
 	defer cancel()
@@ -89,6 +89,11 @@ func (r *Reclaimer) Survey(ctx context.Context) (s Survey) {
 	}
 	add("logs of pods", r.logGarbage)
 	add("files of the host", r.hostGarbage)
+	if down := r.runtimeDown(ctx); down != nil {
+		add("files of containerd", r.offlineGarbage)
+		s.Problems = append(s.Problems, down)
+		return s
+	}
 	add("containers", r.containerGarbage)
 	add("images", func(ctx context.Context) ([]Garbage, error) {
 		look := &recent[imageLook]{read: r.lookAtImages}
@@ -100,12 +105,6 @@ func (r *Reclaimer) Survey(ctx context.Context) (s Survey) {
 		return r.imageGarbage(first, look, s.Garbage), first.unknownPods
 	})
 	add("leftovers", r.Orphans.garbage)
+	add("layers", r.strandedGarbage)
 	return s
-}
-
-// Collect has containerd free the space of what was deleted, and returns when that is done.
-func (r *Reclaimer) Collect(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), deleteTimeout)
-	defer cancel()
-	return r.Images.Store.Collect(ctx)
 }

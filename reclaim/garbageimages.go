@@ -8,9 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
@@ -119,21 +116,23 @@ func (r *Reclaimer) removeImage(ctx context.Context, again *recent[imageLook], g
 	if !ok {
 		return kept(errGone)
 	}
-	same := func(a, b inventory.Record) bool {
-		return a.Name == b.Name && a.CreatedAt.Equal(b.CreatedAt) && maps.Equal(a.Labels, b.Labels)
+	unplanned := func(a inventory.Record) bool { // some may be gone: an attempt can run out of space halfway
+		return !slices.ContainsFunc(records, func(b inventory.Record) bool {
+			return a.Name == b.Name && a.CreatedAt.Equal(b.CreatedAt) && maps.Equal(a.Labels, b.Labels)
+		})
 	}
 	switch kind, _, err := r.judgeImage(look, image); {
 	case err != nil:
 		return kept(err)
 	case kind != g.Kind && kind != PullableImages:
 		return kept(fmt.Errorf("it now counts as %s", kind))
-	case !slices.EqualFunc(records, look.picture.Records(image.Key), same):
+	case slices.ContainsFunc(look.picture.Records(image.Key), unplanned):
 		return kept(errChanged)
 	case slices.ContainsFunc(image.Users, func(u inventory.User) bool { return !slices.Contains(g.After, u.ID) }):
 		return kept(errInUse)
 	}
 	err = r.StoreOf(image.Namespace).RemoveImage(ctx, records)
-	if errors.Is(err, snapshot.ErrChanged) || status.Code(err) == codes.NotFound {
+	if errors.Is(err, snapshot.ErrChanged) {
 		return kept(err)
 	}
 	return err

@@ -91,6 +91,7 @@ type Reclaimer struct {
 	StoreOf    func(namespace string) *snapshot.Store
 	UsageOf    func(ctx context.Context, id string) []inventory.Figure
 	HostScopes func() ([]hostfiles.Scope, error)
+	Files      RuntimeFiles
 
 	// explaining is set while the holders of space that did not come free are searched for.
 	explaining atomic.Bool

@@ -8,6 +8,8 @@ import (
 	"strconv"
 
 	imagesapi "github.com/containerd/containerd/api/services/images/v1"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
@@ -21,14 +23,18 @@ var ErrChanged = errors.New("it has changed")
 func (s *Store) RemoveImage(ctx context.Context, records []inventory.Record) error {
 	var names, createdFrom []string
 	for _, r := range records {
+		createdFrom = append(createdFrom, "image=="+strconv.Quote(r.Name))
 		answer, err := imagesapi.NewImagesClient(s.conn).Get(s.in(ctx), &imagesapi.GetImageRequest{Name: r.Name})
+		if status.Code(err) == codes.NotFound {
+			continue
+		}
 		if err != nil {
 			return fmt.Errorf("read image %s: %w", r.Name, err)
 		}
 		if now := answer.GetImage(); now.GetTarget().GetDigest() != r.Target || !maps.Equal(thatMatter(now.GetLabels()), r.Labels) {
 			return fmt.Errorf("%w: %s was pulled, tagged or pinned", ErrChanged, r.Name)
 		}
-		names, createdFrom = append(names, r.Name), append(createdFrom, "image=="+strconv.Quote(r.Name))
+		names = append(names, r.Name)
 	}
 	switch users, err := s.containers(ctx, createdFrom...); {
 	case err != nil:

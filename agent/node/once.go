@@ -85,6 +85,12 @@ func (o *Once) Silent() error {
 	return silent
 }
 
+// Files is what containerd's files had at the survey; nil if they could not be read.
+func (o *Once) Files() *ondisk.Store {
+	files, _ := o.stored.state() //nolint:errcheck // Silent has it
+	return files
+}
+
 // Counted is how many inodes were counted so far.
 func (o *Once) Counted() int64 { return o.walks.counted() }
 

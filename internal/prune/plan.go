@@ -48,6 +48,8 @@ type Item struct {
 	Error   string `json:"error,omitempty"`
 
 	garbage reclaim.Garbage
+	// noSpace says that it has failed for lack of space, or waits for an item that has.
+	noSpace bool
 }
 
 // Amount is space and inodes.

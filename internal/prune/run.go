@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -47,12 +46,8 @@ func (pr Pruner) Run(ctx context.Context, p *Plan) error {
 			p.Disks[i].Filesystem = now
 		}
 	}
-	p.Items.delete(ctx)
+	failed := p.deleteAll(ctx, pr.Reclaimer.Deleter())
 	deleted := p.Items.Where(func(i Item) bool { return i.Deleted })
-	var failed error
-	if slices.ContainsFunc(deleted, func(i Item) bool { return i.garbage.Object.Namespace != "" }) {
-		failed = pr.Reclaimer.Collect(ctx)
-	}
 	for i := range p.Disks {
 		pr.measure(ctx, &p.Disks[i], deleted, p.request.Free)
 	}
@@ -60,7 +55,7 @@ func (pr Pruner) Run(ctx context.Context, p *Plan) error {
 		pr.Record(context.WithoutCancel(ctx), p)
 	}
 	if bad := p.Items.Where(func(i Item) bool { return i.Error != "" }); len(bad) > 0 {
-		failed = errors.Join(failed, fmt.Errorf("%s could not be deleted", bad))
+		failed = errors.Join(fmt.Errorf("%s could not be deleted", bad), failed)
 	}
 	if ctx.Err() != nil {
 		return errors.New("interrupted; run it again for the rest")
@@ -68,10 +63,11 @@ func (pr Pruner) Run(ctx context.Context, p *Plan) error {
 	return failed
 }
 
-// delete deletes each item once those that it has to wait for are gone.
-func (list Items) delete(ctx context.Context) {
+// delete deletes each item once those that it has to wait for are gone. Of items with an outcome it tries only those
+// that have lacked space.
+func (list Items) delete(ctx context.Context, limit int, remove func(context.Context, reclaim.Garbage) error) {
 	var workers errgroup.Group
-	workers.SetLimit(atOnce)
+	workers.SetLimit(limit)
 	places, ended := map[string]int{}, make([]chan struct{}, len(list))
 	for i, item := range list {
 		places[item.ID], ended[i] = i, make(chan struct{})
@@ -79,14 +75,17 @@ func (list Items) delete(ctx context.Context) {
 	for i := range list {
 		workers.Go(func() error {
 			defer close(ended[i])
+			if !list[i].noSpace && (list[i].Deleted || list[i].Kept != "" || list[i].Error != "") {
+				return nil
+			}
 			for _, id := range list[i].garbage.After {
 				if <-ended[places[id]]; !list[places[id]].Deleted && ctx.Err() == nil {
-					list[i].Kept = list[places[id]].Name + " was not deleted"
+					list[i].Kept, list[i].noSpace = list[places[id]].Name+" was not deleted", list[places[id]].noSpace
 					return nil
 				}
 			}
 			if ctx.Err() == nil {
-				list[i].ended(list[i].garbage.Delete(ctx))
+				list[i].ended(remove(ctx, list[i].garbage))
 			}
 			return nil
 		})
@@ -95,6 +94,7 @@ func (list Items) delete(ctx context.Context) {
 }
 
 func (i *Item) ended(err error) {
+	i.Kept, i.Error, i.noSpace = "", "", reclaim.NoSpace(err)
 	var kept reclaim.KeptError
 	switch {
 	case err == nil:

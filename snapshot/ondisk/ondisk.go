@@ -1,6 +1,6 @@
 // Package ondisk reads containerd's containers and snapshots from its database files. That works while
 // containerd is down or hangs, and takes one read where its API takes a call for each layer. It takes
-// no lock and changes nothing. Only agent/node may import it.
+// no lock and changes no content. Only agent/node and reclaim may import it.
 //
 // The layout of the files is that of containerd's core/metadata/buckets.go and
 // core/snapshots/storage/bolt.go.
@@ -33,6 +33,11 @@ type Store struct {
 	snapshot.Inventory
 	// Containers are those of one namespace, including sandboxes, by ID.
 	Containers map[string]Container
+	// Root is containerd's root folder.
+	Root string
+	// Stranded is the usage of image layers that containerd has deleted and [Overlay] still has. If that can't write its
+	// database, containerd only logs it, and tries again when the next snapshot is removed (core/metadata/db.go).
+	Stranded inventory.Figure
 
 	layers map[layerKey]Layer
 }
@@ -45,6 +50,9 @@ type Container struct {
 	CreatedAt time.Time
 	// Spec is its OCI specification, in JSON.
 	Spec []byte
+
+	// metadata is the CRI's, in JSON.
+	metadata []byte
 }
 
 // Layer is what a snapshotter knows of a snapshot.
@@ -69,7 +77,7 @@ func SnapshotterRoot(root, name string) string {
 // Read reads the store in containerd's root folder. roots are the folders of those snapshotters that have
 // none at [SnapshotterRoot], as far as they are known.
 func Read(root, namespace string, roots func(Container) string) (*Store, error) {
-	s := &Store{Containers: map[string]Container{}, layers: map[layerKey]Layer{}}
+	s := &Store{Root: root, Containers: map[string]Container{}, layers: map[layerKey]Layer{}}
 	s.ContentRoot = filepath.Join(root, "io.containerd.content.v1.content")
 	records := map[string][]record{} // by snapshotter
 	err := view(filepath.Join(root, Database), func(top *bolt.Bucket) {
@@ -135,6 +143,9 @@ func (s *Store) add(root string, records []record, owners map[layerKey]*inventor
 		if all == nil {
 			return
 		}
+		if root == SnapshotterRoot(s.Root, Overlay) {
+			s.Stranded = stranded(all, records)
+		}
 		for _, r := range records {
 			b := all.Bucket([]byte(r.name))
 			if b == nil {
@@ -181,10 +192,20 @@ func containerOf(id string, b *bolt.Bucket) Container {
 			c.Labels[string(k)] = string(v)
 		}
 	}
-	if spec := (&anypb.Any{}); proto.Unmarshal(b.Get([]byte("spec")), spec) == nil {
-		c.Spec = spec.GetValue()
+	c.Spec = anyValue(b, "spec")
+	if extensions := b.Bucket([]byte("extensions")); extensions != nil {
+		c.metadata = anyValue(extensions, "io.cri-containerd.container.metadata")
 	}
 	return c
+}
+
+// anyValue is the content of a protobuf Any; nil if there is none.
+func anyValue(b *bolt.Bucket, key string) []byte {
+	var value anypb.Any
+	if proto.Unmarshal(b.Get([]byte(key)), &value) != nil {
+		return nil
+	}
+	return value.GetValue()
 }
 
 func text(b *bolt.Bucket, key string) string { return string(b.Get([]byte(key))) }

@@ -1,0 +1,29 @@
+package prune
+
+import (
+	"io/fs"
+	"path/filepath"
+	"strings"
+)
+
+// UnitOf names the systemd unit that runs the containerd at a socket. units is the folder /etc/systemd/system. Of a
+// distribution's units it prefers one that is enabled, and then one that is installed.
+func UnitOf(socket string, units fs.FS) string {
+	names := []string{"containerd"}
+	switch folder := strings.TrimPrefix(filepath.Dir(socket), "/var"); folder {
+	case "/run/k3s/containerd":
+		names = []string{"k3s", "k3s-agent", "rke2-server", "rke2-agent"}
+	case "/run/k0s":
+		names = []string{"k0sworker", "k0scontroller"}
+	case "/snap/microk8s/common/run":
+		names = []string{"snap.microk8s.daemon-containerd"}
+	}
+	for _, folder := range []string{"multi-user.target.wants/", ""} {
+		for _, name := range names {
+			if _, err := fs.Lstat(units, folder+name+".service"); err == nil {
+				return name
+			}
+		}
+	}
+	return names[0]
+}

@@ -1,0 +1,154 @@
+package reclaim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+
+	"github.com/cleave-cri/cleave/snapshot/inventory"
+)
+
+const (
+	// fullBytes is the available space below which containerd's next write may fail.
+	fullBytes = 16 << 20
+	// stepBytes is how much is freed from blobs before the next attempt.
+	stepBytes = 8 << 20
+	// mostSteps is how often in a row that is done in vain. The filesystem's snapshots may be holding the data.
+	mostSteps = 5
+)
+
+// NoSpace says that an error may come from a full disk. containerd's API has only texts for that, and its garbage
+// collector gives no cause (plugins/gc/scheduler.go).
+func NoSpace(err error) bool {
+	texts := []string{syscall.ENOSPC.Error(), syscall.EDQUOT.Error(), "gc failed"}
+	return errors.Is(err, errStranded) || err != nil && slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(err.Error(), text) })
+}
+
+// Deleter deletes the garbage of one survey, also from a full disk. containerd frees an image's space only after it has
+// written the deletion, the garbage collection and the snapshotter's database, and each of these may need new blocks.
+// Only Delete is safe for concurrent use.
+type Deleter struct {
+	r *Reclaimer
+	// full says that containerd's disk has been full, and that its files are known.
+	full atomic.Bool
+	// picture is nil if something was deleted since it was read.
+	picture *inventory.Picture
+	// unlinked are the blobs that have lost their file and still have a record. A pull would take them for present.
+	unlinked []inventory.SpareBlob
+	steps    int
+}
+
+// Deleter returns one for a prune that begins now.
+func (r *Reclaimer) Deleter() *Deleter {
+	d := &Deleter{r: r}
+	if r.Files.Store != nil {
+		on, err := r.Node.FilesystemOf(r.Files.Root)
+		d.reserve(err == nil && on.AvailableBytes < fullBytes)
+	}
+	return d
+}
+
+// reserve secures free space for the databases before another writer takes it, once the disk has been full.
+func (d *Deleter) reserve(full bool) {
+	if d.r.Files.Store != nil && (full || d.full.Load()) {
+		d.full.Store(true)
+		d.r.Files.reserve()
+	}
+}
+
+// Delete is [Garbage.Delete].
+func (d *Deleter) Delete(ctx context.Context, g Garbage) error {
+	err := g.Delete(ctx)
+	d.reserve(NoSpace(err))
+	return err
+}
+
+// Force is Delete, but while containerd lacks space it deletes some of the item's files itself, and tries again. Such a
+// failure comes after the second look, so the item has just passed that.
+func (d *Deleter) Force(ctx context.Context, g Garbage) error {
+	return d.retry(ctx, g.Delete, func(ctx context.Context) bool {
+		return d.freeLayer(g) || d.freeBlobs(ctx, inventory.Key{Namespace: g.Object.Namespace, ID: g.Object.Image})
+	})
+}
+
+// Collect has containerd free the space of what was deleted, and returns when that is done.
+func (d *Deleter) Collect(ctx context.Context, deleted []Garbage) (err error) {
+	if slices.ContainsFunc(deleted, func(g Garbage) bool { return g.Object.Namespace != "" }) {
+		err = d.retry(ctx, func(ctx context.Context) error {
+			if err := d.r.Images.Store.Collect(ctx); err != nil || !d.full.Load() {
+				return err
+			}
+			return d.r.removeStranded(ctx)
+		}, func(ctx context.Context) bool {
+			return slices.ContainsFunc(deleted, d.freeLayer) || d.freeBlobs(ctx, inventory.Key{})
+		})
+	}
+	if len(d.unlinked) > 0 {
+		err = errors.Join(err, fmt.Errorf("unused images have lost compressed layers, and can't be exported, but their records stay: %w", syscall.ENOSPC))
+	}
+	return err
+}
+
+// retry calls do until it has had enough space, or free finds no more. When ctx ends it frees no more.
+func (d *Deleter) retry(ctx context.Context, do func(context.Context) error, free func(context.Context) bool) error {
+	lasting, cancel := context.WithTimeout(context.WithoutCancel(ctx), deleteTimeout)
+	defer cancel()
+	for {
+		err := do(lasting)
+		if d.reserve(NoSpace(err)); err == nil {
+			d.picture, d.steps = nil, 0
+			d.deleteRecords(lasting)
+		}
+		if !NoSpace(err) || !d.full.Load() || ctx.Err() != nil || !free(lasting) {
+			return err
+		}
+		d.reserve(true)
+		d.deleteRecords(lasting)
+	}
+}
+
+// deleteRecords leaves the images of unlinked blobs as containerd's discard_unpacked_layers would.
+func (d *Deleter) deleteRecords(ctx context.Context) {
+	for len(d.unlinked) > 0 && d.r.StoreOf(d.unlinked[0].Namespace).DeleteBlob(ctx, d.unlinked[0].Digest) == nil {
+		d.unlinked = d.unlinked[1:]
+	}
+}
+
+// freeLayer empties the writable layer of a container, and says whether that has freed anything.
+func (d *Deleter) freeLayer(g Garbage) bool {
+	upper := d.r.Files.Upper(g.Object.Container)
+	if upper == "" {
+		return false
+	}
+	freed, err := emptyLayer(upper)
+	return freed && err == nil
+}
+
+// freeBlobs unlinks some of [inventory.Picture.SpareBlobs], and says whether there were any.
+func (d *Deleter) freeBlobs(ctx context.Context, image inventory.Key) bool {
+	if d.steps >= mostSteps || d.picture != nil && len(d.picture.SpareBlobs(image)) == 0 {
+		return false
+	}
+	d.r.Store.Forget(ctx)
+	picture, err := d.r.Store.Picture(ctx, 0, nil)
+	if err != nil {
+		return false
+	}
+	d.picture = picture
+	folder, freed := filepath.Join(d.r.Files.ContentRoot, "blobs"), int64(0)
+	for _, b := range picture.SpareBlobs(image) {
+		name := strings.Replace(b.Digest, ":", "/", 1)
+		if freed < stepBytes && ifUnused(filepath.Join(folder, name), func() error { return removeIn(folder, name) }) == nil {
+			d.unlinked, freed = append(d.unlinked, b), freed+b.Bytes
+		}
+	}
+	if freed > 0 {
+		d.steps++
+	}
+	return freed > 0
+}
