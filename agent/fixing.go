@@ -32,11 +32,8 @@ func (in *inspector) surveyGarbage(ctx context.Context) (any, error) {
 
 // planPrune plans with a command's own measurement. It does not wait again for a containerd that has not answered.
 func (l *local) planPrune(ctx context.Context) *prune.Plan {
-	if err := l.once.Silent(); err != nil {
-		return &prune.Plan{Problems: []string{err.Error()}}
-	}
 	l.node.WantPods(ctx, podsWithin-time.Since(l.startedAt))
-	return newPruner(l.cfg, l.node, l.conn, l.dry.store, l.once.MeasureOnce).Plan(ctx, prune.Request{})
+	return l.pruner(l.once.Silent()).Plan(ctx, prune.Request{})
 }
 
 // beginSurvey has the garbage surveyed beside the measurement, if the verdict is going to need it.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/node"
@@ -18,6 +19,9 @@ import (
 	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
+
+// secondChance is how long a prune waits for a containerd that has failed to answer once.
+const secondChance = 3 * time.Second
 
 // OpenPruner returns the pruner of this machine's node, which works until ctx ends. It runs in the command's own process
 // even beside a running cleave, whose unit may not write to the host's folders.
@@ -32,7 +36,22 @@ func OpenPruner(ctx context.Context, cfg config.Config, fixedRuntime bool) (prun
 	}
 	l.node.WantPods(ctx, explainWait)
 	l.once.Survey(ctx)
-	return newPruner(l.cfg, l.node, l.conn, l.dry.store, l.once.MeasureOnce), nil
+	silent := l.once.Silent()
+	if silent != nil { // it may only have been busy
+		asking, cancel := context.WithTimeout(ctx, secondChance)
+		defer cancel()
+		_, silent = runtimeapi.NewRuntimeServiceClient(l.conn).ListContainers(asking, &runtimeapi.ListContainersRequest{})
+	}
+	return l.pruner(silent), nil
+}
+
+// pruner is that of a command. Unless silent is nil, it does not ask containerd.
+func (l *local) pruner(silent error) prune.Pruner {
+	p := newPruner(l.cfg, l.node, l.conn, l.dry.store, l.once.MeasureOnce)
+	if p.Reclaimer.Files.Store = l.once.Files(); silent != nil {
+		p.Reclaimer.Files.Down = prune.Down(silent, l.cfg.Runtime.Endpoint.Path())
+	}
+	return p
 }
 
 // newPruner wires a pruner. measure returns once the node state has the usage of containers.

@@ -89,7 +89,7 @@ func (d *Deleter) Collect(ctx context.Context, deleted []Garbage) (err error) {
 		})
 	}
 	if len(d.unlinked) > 0 {
-		err = errors.Join(err, fmt.Errorf("unused images have lost compressed layers, and can't be exported, but their records stay: %w", syscall.ENOSPC))
+		err = errors.Join(err, fmt.Errorf("delete the records of compressed layers whose files were deleted: %w", syscall.ENOSPC))
 	}
 	return err
 }

@@ -89,9 +89,9 @@ func (r *Reclaimer) Survey(ctx context.Context) (s Survey) {
 	}
 	add("logs of pods", r.logGarbage)
 	add("files of the host", r.hostGarbage)
-	if down := r.runtimeDown(ctx); down != nil {
+	if r.Files.Down != nil {
 		add("files of containerd", r.offlineGarbage)
-		s.Problems = append(s.Problems, down)
+		s.Problems = append(s.Problems, r.Files.Down)
 		return s
 	}
 	add("containers", r.containerGarbage)

@@ -11,31 +11,11 @@ import (
 	"slices"
 	"time"
 
-	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
-
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/fsstats/walk"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 	"github.com/cleave-cri/cleave/snapshot/ondisk"
-	"github.com/cleave-cri/cleave/snapshot/split/rootdir"
 )
-
-// secondChance is how long a containerd that has failed to answer once is waited for: it may only be busy.
-const secondChance = 3 * time.Second
-
-// runtimeDown says why containerd can't be asked, and what to do next; nil if it can.
-func (r *Reclaimer) runtimeDown(ctx context.Context) error {
-	if !r.Files.Silent {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, secondChance)
-	defer cancel()
-	_, err := r.Containers.Runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{})
-	if err != nil {
-		return fmt.Errorf("%w. Only it can delete images: after this, run `systemctl restart %s`, and `cleave prune` again", err, r.Files.Unit)
-	}
-	return nil
-}
 
 // offlineGarbage lists what containerd's files prove to be garbage. Its records stay, and are valid without the files.
 func (r *Reclaimer) offlineGarbage(ctx context.Context) ([]Garbage, error) {
@@ -156,7 +136,7 @@ func (r *Reclaimer) olderInstance(ctx context.Context, c ondisk.Container, log s
 			}
 		}
 		return r.Containers.eachLog(log, func(root *logRoot, name string) error {
-			if f, err := root.file(name); err != nil || !seen[f] || errors.Is(root.unused(name), rootdir.ErrInUse) {
+			if f, err := root.file(name); err != nil || !seen[f] || root.unused(name) != nil {
 				return nil
 			}
 			return root.remove(name)

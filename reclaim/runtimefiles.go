@@ -17,9 +17,8 @@ import (
 type RuntimeFiles struct {
 	// Store is what they had before the survey; nil if they could not be read.
 	*ondisk.Store
-	// Silent says that containerd did not answer then. Unit is the systemd unit that runs it.
-	Silent bool
-	Unit   string
+	// Down says why containerd is not asked, and what to do next; nil if it answers.
+	Down error
 
 	// mu is held while this process has the database open, which would look like a running containerd.
 	mu sync.Mutex

@@ -1,14 +1,21 @@
 package prune
 
 import (
+	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"strings"
 )
 
-// UnitOf names the systemd unit that runs the containerd at a socket. units is the folder /etc/systemd/system. Of a
+// Down adds the next step to the reason for which the containerd at a socket does not answer.
+func Down(why error, socket string) error {
+	return fmt.Errorf("%w. Images can't be deleted without it: next run `systemctl restart %s`, then `cleave prune` again", why, unitOf(socket, os.DirFS("/etc/systemd/system")))
+}
+
+// unitOf names the systemd unit that runs the containerd at a socket. units is the folder /etc/systemd/system. Of a
 // distribution's units it prefers one that is enabled, and then one that is installed.
-func UnitOf(socket string, units fs.FS) string {
+func unitOf(socket string, units fs.FS) string {
 	names := []string{"containerd"}
 	switch folder := strings.TrimPrefix(filepath.Dir(socket), "/var"); folder {
 	case "/run/k3s/containerd":

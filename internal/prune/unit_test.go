@@ -18,7 +18,7 @@ func TestUnitOf(t *testing.T) {
 		{"k0scontroller", "/run/k0s/containerd.sock", fstest.MapFS{"k0scontroller.service": {}}},
 		{"snap.microk8s.daemon-containerd", "/var/snap/microk8s/common/run/containerd.sock", nil},
 	} {
-		if got := UnitOf(tc.socket, tc.units); got != tc.want {
+		if got := unitOf(tc.socket, tc.units); got != tc.want {
 			t.Errorf("the unit of %s is %s, want %s", tc.socket, got, tc.want)
 		}
 	}
