@@ -13,6 +13,7 @@ import (
 
 	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/admission"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 	"github.com/cleave-cri/cleave/proxy/unixsock/inplace"
 	"github.com/cleave-cri/cleave/systemd"
@@ -181,9 +182,9 @@ func (i *Installer) fixed(o Options, f fixedRuntime, w *install.Wish) error {
 	switch {
 	case i.offline != nil:
 	case f.unknown != "":
-		w.Notes = append(w.Notes, "could not find out which kubelet is connected to containerd ("+f.unknown+"): restart it, so that it connects to cleave")
+		w.Notes = append(w.Notes, "could not find out which kubelet is connected to containerd ("+f.unknown+"): restart it, so that it connects to cleave. "+admission.Caveat)
 	case f.service == "":
-		w.Notes = append(w.Notes, "no kubelet service was found: if a kubelet is running, restart it, so that it connects to cleave")
+		w.Notes = append(w.Notes, "no kubelet service was found: if a kubelet is running, restart it, so that it connects to cleave. "+admission.Caveat)
 	default:
 		w.Notes = append(w.Notes, f.service+" is restarted, because its kubelet is already connected to containerd; containers keep running")
 	}

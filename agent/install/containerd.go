@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/cleave-cri/cleave/agent/snapshotter"
+	"github.com/cleave-cri/cleave/internal/admission"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/systemd/install"
 	"github.com/cleave-cri/cleave/systemd/install/transaction"
@@ -74,7 +75,7 @@ func (n node) readsDropIns(ctx context.Context, r transaction.Record, named ctdc
 			return err
 		}
 		if unread != "" {
-			return fmt.Errorf("%w, but %s\nThen restart containerd", install.ErrInstalled, unread)
+			return fmt.Errorf("%w, but %s\nThen restart containerd, which may restart the kubelet. %s", install.ErrInstalled, unread, admission.Caveat)
 		}
 	}
 	return nil

@@ -17,6 +17,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/snapshotter"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
+	"github.com/cleave-cri/cleave/internal/admission"
 	"github.com/cleave-cri/cleave/internal/shell"
 	"github.com/cleave-cri/cleave/proxy/unixsock/inplace"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
@@ -55,6 +56,8 @@ type Installer struct {
 	out  io.Writer
 	// offline is nil on a running node.
 	offline *Root
+	// ignoresPressure is set by [Installer.IgnorePressure].
+	ignoresPressure bool
 }
 
 // bootedMark exists if systemd runs the node (sd_booted(3)).
@@ -84,7 +87,8 @@ func UninstallByHand(cfg config.Config) string {
 	return fmt.Sprintf(`To undo a manual setup:
   1. set the kubelet's containerRuntimeEndpoint (or --container-runtime-endpoint) to %s, and restart it
   2. stop "cleave serve", and remove it from your service manager
-  3. delete %s unless you want to keep cleave's records`, cfg.Runtime.Endpoint, cfg.StateDir)
+  3. delete %s unless you want to keep cleave's records
+%s.`, cfg.Runtime.Endpoint, cfg.StateDir, admission.Caveat)
 }
 
 // BypassByHand passes calls through, or ends that.
@@ -99,7 +103,8 @@ func InstallByHand(cfg config.Config) string {
   1. run "cleave serve" as a service: as root, after containerd, before the kubelet, with automatic restarts
   2. set the kubelet's containerRuntimeEndpoint (or --container-runtime-endpoint) to %s, and restart it
   3. run "cleave doctor"
-To go back, set the endpoint to %s again, restart the kubelet, then stop cleave.`, cfg.Listen.Endpoint, cfg.Runtime.Endpoint)
+To go back, set the endpoint to %s again, restart the kubelet, then stop cleave.
+%s.`, cfg.Listen.Endpoint, cfg.Runtime.Endpoint, admission.Caveat)
 }
 
 func (i *Installer) installer() install.Installer {
@@ -414,21 +419,32 @@ func folderMode(path string) string {
 	return fmt.Sprintf("%04o", info.Mode().Perm())
 }
 
-// Run executes a plan.
+// Run executes a plan. After [ErrPressure] the node is as before.
 func (i *Installer) Run(ctx context.Context, p install.Plan) error {
 	if i.offline != nil {
 		return i.offline.run(ctx, func() error { return i.installer().Run(ctx, p) })
 	}
-	return i.installer().Run(ctx, p)
+	if _, err := i.CheckSteps(ctx, p.Steps); err != nil {
+		return err
+	}
+	in := i.installer()
+	in.Performer = i.withSecondLook(p.Steps)
+	return in.Run(ctx, p)
 }
 
 // Resume finishes an interrupted run.
 func (i *Installer) Resume(ctx context.Context) error {
+	if err := i.checkRemaining(ctx, false); err != nil {
+		return err
+	}
 	return orNotInterrupted(i.installer().Resume(ctx))
 }
 
 // Revert undoes an interrupted run.
 func (i *Installer) Revert(ctx context.Context) error {
+	if err := i.checkRemaining(ctx, true); err != nil {
+		return err
+	}
 	return orNotInterrupted(i.installer().Revert(ctx))
 }
 

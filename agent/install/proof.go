@@ -114,7 +114,11 @@ func (i *Installer) splitInUse(ctx context.Context) bool {
 // split snapshotter is in use.
 func (i *Installer) Recover(ctx context.Context) (uninstalling bool, err error) {
 	installing := i.installer().Installing()
-	if installing && i.splitInUse(ctx) {
+	complete := installing && i.splitInUse(ctx)
+	if err := i.checkRemaining(ctx, !complete); err != nil {
+		return false, err
+	}
+	if complete {
 		_, err := i.forced().Redo(ctx)
 		return false, err
 	}
@@ -126,9 +130,12 @@ func (i *Installer) Recover(ctx context.Context) (uninstalling bool, err error) 
 }
 
 // TakeBack uninstalls cleave from a node that does not work, and so checks nothing on the way. If
-// that fails, it starts the pass-through. With keepSnapshotter it is [Installer.UninstallProxy].
+// that fails, or meets [ErrPressure], it starts the pass-through. With keepSnapshotter it is [Installer.UninstallProxy].
 func (i *Installer) TakeBack(ctx context.Context, why error, keepSnapshotter bool) error {
 	fmt.Fprintf(i.out, "Uninstalling cleave: %v\n", why)
+	if err := i.checkRemaining(ctx, true); err != nil {
+		return err
+	}
 	if _, err := i.forced().Revert(ctx); err != nil || !i.Touched() {
 		return err // an interrupted run
 	}
@@ -138,6 +145,9 @@ func (i *Installer) TakeBack(ctx context.Context, why error, keepSnapshotter boo
 		plan = func() (install.Plan, error) { return i.forced().Undo(users) }
 	}
 	p, err := plan()
+	if err == nil {
+		_, err = i.CheckSteps(ctx, p.Steps)
+	}
 	if err == nil {
 		err = i.forced().Run(ctx, p)
 	}

@@ -10,6 +10,7 @@ import (
 
 	containersapi "github.com/containerd/containerd/api/services/containers/v1"
 	contentapi "github.com/containerd/containerd/api/services/content/v1"
+	introspectionapi "github.com/containerd/containerd/api/services/introspection/v1"
 	leasesapi "github.com/containerd/containerd/api/services/leases/v1"
 	namespacesapi "github.com/containerd/containerd/api/services/namespaces/v1"
 	snapshotsapi "github.com/containerd/containerd/api/services/snapshots/v1"
@@ -44,6 +45,7 @@ type store struct {
 	snapshots  snapshotsapi.SnapshotsClient
 	leases     leasesapi.LeasesClient
 	tasks      tasksapi.TasksClient
+	plugins    introspectionapi.IntrospectionClient
 	runtime    runtimeapi.RuntimeServiceClient
 	images     runtimeapi.ImageServiceClient
 }
@@ -62,7 +64,7 @@ func newStore(conn *grpc.ClientConn) *store {
 	return &store{
 		namespaces: namespacesapi.NewNamespacesClient(conn), users: containersapi.NewContainersClient(conn),
 		content: contentapi.NewContentClient(conn), snapshots: snapshotsapi.NewSnapshotsClient(conn),
-		leases: leasesapi.NewLeasesClient(conn), tasks: tasksapi.NewTasksClient(conn),
+		leases: leasesapi.NewLeasesClient(conn), tasks: tasksapi.NewTasksClient(conn), plugins: introspectionapi.NewIntrospectionClient(conn),
 		runtime: runtimeapi.NewRuntimeServiceClient(conn), images: runtimeapi.NewImageServiceClient(conn),
 	}
 }

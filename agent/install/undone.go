@@ -6,8 +6,6 @@ import (
 	"io"
 	"path/filepath"
 
-	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
-
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
@@ -44,15 +42,7 @@ func (i *Installer) Undone(ctx context.Context) []string {
 	if s, err := i.Kubelet(ctx); err == nil {
 		k = &s
 	}
-	images := ""
-	_ = i.node.withStore(func(s *store) error { //nolint:errcheck // then it is unknown
-		answer, err := s.images.ImageFsInfo(ctx, &runtimeapi.ImageFsInfoRequest{})
-		for _, fs := range answer.GetImageFilesystems() {
-			images = fs.GetFsId().GetMountpoint()
-		}
-		return err
-	})
-	return Undone(i.cfg, k, images)
+	return Undone(i.cfg, k, i.node.imageFolder(ctx))
 }
 
 // bypasses says which calls of a kubelet don't go to an endpoint; empty if all do.

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	nodeinstall "github.com/cleave-cri/cleave/agent/install"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/systemd"
 )
@@ -25,6 +26,10 @@ type node interface {
 	recover(ctx context.Context) (uninstalling bool, _ error)
 	// admit returns why the node can't have a configuration.
 	admit(ctx context.Context, cfg config.Config) error
+	// mayInstall and mayUninstall return [nodeinstall.ErrPressure] if the kubelet would reject its pods afterwards.
+	// programBytes are still to be written.
+	mayInstall(ctx context.Context, cfg config.Config, flags []string, programBytes int) error
+	mayUninstall(ctx context.Context, keepSnapshotter bool) error
 	// mend restores what other programs have undone of an install. During a bypass it fails, unless despiteBypass is set.
 	mend(ctx context.Context, flags []string, despiteBypass bool) error
 	// drain cordons the node and evicts the pods on the split snapshotter, or says which are in the way.
@@ -156,8 +161,16 @@ func (c change) prepare(ctx context.Context, a attempt, how way) (err error) {
 		if err == nil {
 			err = c.node.admit(ctx, cfg)
 		}
+		if err == nil && how != handover {
+			err = block(c.node.mayInstall(ctx, cfg, c.now.Flags, max(0, len(c.to[systemd.Executable])-len(c.from[systemd.Executable]))))
+		}
 		if err != nil {
 			return err
+		}
+	}
+	if c.from != nil && how != handover {
+		if err := c.node.mayUninstall(ctx, how == reinstallProxy); err != nil {
+			return block(err)
 		}
 	}
 	switch {
@@ -221,7 +234,9 @@ func (c change) apply(ctx context.Context, a attempt, begin func() error) (outco
 	if c.now.Uninstall {
 		return uninstalled, drop(filepath.Join(c.dir, current))
 	}
-	if err := c.install(ctx, c.to, c.now); err != nil {
+	if err := c.install(ctx, c.to, c.now); errors.Is(err, nodeinstall.ErrPressure) {
+		return "", block(c.goBack(ctx, how, err)) // the node has filled meanwhile, which is no fault of the release
+	} else if err != nil {
 		return "", c.goBack(ctx, how, err)
 	}
 	return "cleave was installed", c.keep()

@@ -87,8 +87,17 @@ func (h *host) recover(ctx context.Context) (uninstalling bool, _ error) {
 		return false, err
 	}
 	for {
-		// Someone may be resuming or reverting it by hand.
-		if uninstalling, err := in.Recover(ctx); !errors.Is(err, nodeinstall.ErrBusy) || !wait.For(ctx, lookEvery, nil) {
+		uninstalling, err := in.Recover(ctx)
+		pause := lookEvery
+		switch {
+		case errors.Is(err, nodeinstall.ErrBusy): // someone may be resuming or reverting it by hand
+		case errors.Is(err, nodeinstall.ErrPressure):
+			fmt.Fprintln(h.out, "waiting:", err)
+			pause = checkEvery
+		default:
+			return uninstalling, err
+		}
+		if !wait.For(ctx, pause, nil) {
 			return uninstalling, err
 		}
 	}
@@ -119,8 +128,37 @@ func (h *host) admit(ctx context.Context, cfg config.Config) error {
 	return block(err)
 }
 
-func (h *host) mend(ctx context.Context, flags []string, despiteBypass bool) error {
+func (h *host) mayInstall(ctx context.Context, cfg config.Config, flags []string, programBytes int) error {
+	in, err := nodeinstall.New(cfg, h.out, nodeinstall.InstallByHand)
+	if err != nil {
+		return err
+	}
+	o := nodeinstall.Options{Mode: cfg.Mode, Split: slices.Contains(flags, splitFlag), Redirect: slices.Contains(flags, redirectFlag)}
+	return in.CheckInstall(ctx, o, int64(programBytes))
+}
+
+func (h *host) mayUninstall(ctx context.Context, keepSnapshotter bool) error {
 	in, _, err := h.installer()
+	if err != nil {
+		return err
+	}
+	return in.CheckUninstall(ctx, keepSnapshotter)
+}
+
+// runInstall runs `cleave install`. It checks for pressure itself: before, because the installed program may be an older one
+// that does not, and after a failure, to tell a refusal from a fault.
+func (h *host) runInstall(ctx context.Context, cfg config.Config, flags []string) error {
+	if err := h.mayInstall(ctx, cfg, flags, 0); err != nil {
+		return err
+	}
+	if err := h.run(ctx, append([]string{systemd.Executable, "install", "--yes"}, flags...)...); err != nil {
+		return cmp.Or(h.mayInstall(ctx, cfg, flags, 0), err)
+	}
+	return nil
+}
+
+func (h *host) mend(ctx context.Context, flags []string, despiteBypass bool) error {
+	in, cfg, err := h.installer()
 	switch {
 	case err != nil:
 		return err
@@ -132,7 +170,9 @@ func (h *host) mend(ctx context.Context, flags []string, despiteBypass bool) err
 		return nil
 	}
 	fmt.Fprintln(h.out, "mending the install:", strings.Join(undone, "; "))
-	if err := h.run(ctx, append([]string{systemd.Executable, "install", "--yes"}, flags...)...); err != nil {
+	if err := h.runInstall(ctx, cfg, flags); errors.Is(err, nodeinstall.ErrPressure) {
+		return fmt.Errorf("%s\nMending that has to wait, because %w", strings.Join(undone, "; "), err)
+	} else if err != nil {
 		return fmt.Errorf("%s\nMending that has failed: %w", strings.Join(undone, "; "), err)
 	}
 	return nil
@@ -156,7 +196,7 @@ func (h *host) install(ctx context.Context, flags []string) error {
 		err = h.restarts.StartKubelet(ctx)
 	}
 	if err == nil {
-		err = errors.Join(h.run(ctx, append([]string{systemd.Executable, "install", "--yes"}, flags...)...), h.restarts.StartKubelet(ctx))
+		err = errors.Join(h.runInstall(ctx, cfg, flags), h.restarts.StartKubelet(ctx))
 	}
 	if err != nil {
 		return err
@@ -231,9 +271,9 @@ func (h *host) uninstall(ctx context.Context, why error, keepSnapshotter bool) e
 		if err = block(refused); err == nil {
 			err = in.Run(ctx, plan)
 		}
-		if errors.Is(err, nodeinstall.ErrInUse) {
-			err = block(err) // a pod has come meanwhile, and all was undone
-		}
+	}
+	if why == nil && (errors.Is(err, nodeinstall.ErrInUse) || errors.Is(err, nodeinstall.ErrPressure)) {
+		err = block(err) // a pod has come or a disk has filled meanwhile, and all was undone
 	}
 	if err != nil || keepSnapshotter {
 		return err

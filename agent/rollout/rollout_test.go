@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	nodeinstall "github.com/cleave-cri/cleave/agent/install"
 	"github.com/cleave-cri/cleave/agent/view/gateway"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/systemd"
@@ -34,6 +35,8 @@ type fake struct {
 	whileRenewing func()
 	// replaced counts how often older pods were to be replaced.
 	replaced int
+	// pressure is found before a change, latePressure only by its install.
+	pressure, latePressure error
 }
 
 func newFake(t *testing.T) *fake {
@@ -58,11 +61,20 @@ func (f *fake) works(ctx context.Context, verb string) error {
 	return ctx.Err()
 }
 
-func (f *fake) installed() bool                               { return f.isOn }
-func (f *fake) admit(context.Context, config.Config) error    { return f.refusal }
-func (f *fake) install(ctx context.Context, _ []string) error { return f.works(ctx, "install") }
-func (f *fake) upgrade(ctx context.Context, _ bool) error     { return f.works(ctx, "upgrade") }
-func (f *fake) finish(context.Context, bool) (string, error)  { return "", nil }
+func (f *fake) installed() bool                              { return f.isOn }
+func (f *fake) admit(context.Context, config.Config) error   { return f.refusal }
+func (f *fake) upgrade(ctx context.Context, _ bool) error    { return f.works(ctx, "upgrade") }
+func (f *fake) finish(context.Context, bool) (string, error) { return "", nil }
+
+func (f *fake) mayInstall(context.Context, config.Config, []string, int) error { return f.pressure }
+func (f *fake) mayUninstall(context.Context, bool) error                       { return f.pressure }
+
+func (f *fake) install(ctx context.Context, _ []string) error {
+	if f.latePressure != nil {
+		return f.latePressure
+	}
+	return f.works(ctx, "install")
+}
 
 func (f *fake) renew(_ context.Context, replace bool) string {
 	if f.whileRenewing(); replace {
@@ -376,6 +388,35 @@ func TestAnUpgradeKeepsRedirectedSockets(t *testing.T) {
 		_, err := f.pod(t.Context(), program, w)
 		if !slices.Contains([]string{"v1", "v2"}, f.read(systemd.Executable)) || !strings.Contains(f.read(config.DefaultPath), "/run/behind.sock") {
 			t.Errorf("after %s (%v):\n%s", program, err, f.read(config.DefaultPath))
+		}
+	}
+}
+
+// TestPressureBlocksWhatRestartsTheKubelet: the node keeps its program, frees its lease, and tries the same version again.
+func TestPressureBlocksWhatRestartsTheKubelet(t *testing.T) {
+	t.Parallel()
+	f, short, crio := newFake(t), nodeinstall.ErrPressure, Spec{Flags: []string{"--mode=crio"}}
+	for i, step := range []struct {
+		pressure, late error
+		program        string
+		wish           Spec
+		did, has       string
+		waits          bool
+	}{
+		{short, nil, "v1", Spec{}, "take, free", "", true},
+		{nil, short, "v1", Spec{}, "take, uninstall, free", "", true},
+		{nil, nil, "v1", Spec{}, "take, install v1, free", "v1", false},
+		{short, nil, "v2", Spec{}, "take, upgrade v2, free", "v2", false},
+		{short, nil, "v3", crio, "take, free", "v2", true},
+		{nil, short, "v3", crio, "take, uninstall, uninstall, free", "v2", true},
+		{nil, nil, "v3", crio, "take, uninstall, install v3, free", "v3", false},
+		{short, nil, "v3", Spec{Uninstall: true}, "take, free", "v3", true},
+		{nil, nil, "v3", Spec{Uninstall: true}, "take, uninstall, free", "", false},
+	} {
+		f.pressure, f.latePressure = step.pressure, step.late
+		did, err := f.pod(t.Context(), step.program, step.wish)
+		if has := f.read(systemd.Executable); did != step.did || has != step.has || (err != nil) != step.waits || step.waits && !strings.Contains(err.Error(), short.Error()) {
+			t.Fatalf("step %d: did %q, has %q, %v; want %+v", i, did, has, err, step)
 		}
 	}
 }

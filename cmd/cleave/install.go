@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -24,6 +25,9 @@ func installCommand() *cobra.Command {
 in order. --yes runs them, and checks in between that the node works. If a step
 fails, everything is undone and all files are restored. After a power cut,
 --resume completes the install and --revert undoes it.
+
+It refuses to restart the kubelet while an eviction threshold is met, because
+the kubelet would then reject its running pods. "cleave prune" makes room.
 
 In mode observe, and with --redirect, the kubelet is not changed. With
 --redirect containerd moves to another socket, and cleave listens on
@@ -49,6 +53,7 @@ folder.`,
 	cmd.Flags().BoolVar(&offline, "offline", false, "write files and enable units only; the node's first boot checks the install")
 	cmd.Flags().StringVar(&root, "root", "/", "with --offline: the root `folder` of the node")
 	cmd.Flags().BoolVar(&firstBoot, "first-boot", false, "check an offline install, and uninstall it if the node does not work; its unit runs this")
+	ignorePressure := ignorePressureFlag(cmd)
 	cmd.MarkFlagsMutuallyExclusive("resume", "revert", "first-boot")
 	cmd.MarkFlagsMutuallyExclusive("offline", "first-boot")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -68,6 +73,7 @@ folder.`,
 		if err != nil {
 			return err
 		}
+		ignorePressure(in)
 		switch {
 		case firstBoot:
 			return in.FirstBoot(cmd.Context())
@@ -121,10 +127,22 @@ func (s *settings) loadForInstall() (wanted, configured config.Config, _ error) 
 	return wanted, configured, err
 }
 
+// ignorePressureFlag adds that flag, and returns a function that applies it.
+func ignorePressureFlag(cmd *cobra.Command) func(*nodeinstall.Installer) {
+	ignore := cmd.Flags().Bool("ignore-pressure", false, "restart the kubelet even if it will reject its running pods, as on a drained node")
+	return func(in *nodeinstall.Installer) {
+		if *ignore {
+			in.IgnorePressure()
+		}
+	}
+}
+
 // showAndRun prints a plan, and runs it with --yes.
 func showAndRun(cmd *cobra.Command, in *nodeinstall.Installer, plan install.Plan, yes bool) error {
-	if err := plan.Write(cmd.OutOrStdout()); err != nil {
-		return err
+	notes, refused := in.CheckSteps(cmd.Context(), plan.Steps)
+	plan.Notes = append(plan.Notes, notes...)
+	if err := cmp.Or(plan.Write(cmd.OutOrStdout()), refused); err != nil {
+		return sayDone(cmd, err)
 	}
 	if !yes {
 		_, err := fmt.Fprintln(cmd.OutOrStdout(), "Nothing was changed. Add --yes to run this.")
@@ -134,8 +152,11 @@ func showAndRun(cmd *cobra.Command, in *nodeinstall.Installer, plan install.Plan
 	return sayDone(cmd, in.Run(cmd.Context(), plan))
 }
 
-// sayDone ends the output of a run that had no error.
+// sayDone ends the output of a run.
 func sayDone(cmd *cobra.Command, err error) error {
+	if errors.Is(err, nodeinstall.ErrPressure) {
+		return fmt.Errorf("%w. Or drain the node, and add --ignore-pressure.\nNothing was changed", err)
+	}
 	if err == nil {
 		_, err = fmt.Fprintln(cmd.OutOrStdout(), "Done.")
 	}

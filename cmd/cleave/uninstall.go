@@ -18,7 +18,8 @@ func uninstallCommand() *cobra.Command {
 		Short: "Remove cleave from this node and restore all files",
 		Long: `Show what ` + "`cleave install`" + ` did and the steps to undo it. --yes runs them: first
 the kubelet is connected to the runtime again, then cleave stops. In files that
-were edited since the install, only the kubelet's endpoint is restored.
+were edited since the install, only the kubelet's endpoint is restored. Like the
+install, it does not restart a working kubelet while an eviction threshold is met.
 
 It refuses while a container uses the split snapshotter, and deletes that
 snapshotter's image layers through containerd. --restart-pods is for the pods
@@ -37,6 +38,7 @@ not create.`,
 	cmd.Flags().BoolVar(&yes, "yes", false, "run the steps instead of only showing them")
 	cmd.Flags().BoolVar(&purge, "purge", false, "also delete the split snapshotter's files and database")
 	cmd.Flags().BoolVar(&restart, "restart-pods", false, "restart the pods that use the split snapshotter")
+	ignorePressure := ignorePressureFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
 		_, configured, err := s.loadForInstall()
 		if err != nil {
@@ -46,6 +48,7 @@ not create.`,
 		if err != nil {
 			return err
 		}
+		ignorePressure(in)
 		var restarted []string
 		if restart {
 			restarts := &nodeinstall.Restarts{May: func(p nodeinstall.Pod) bool { restarted = append(restarted, p.String()); return true }}

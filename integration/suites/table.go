@@ -321,7 +321,7 @@ func suites() []row {
 	}, {
 		name: "test-fleet", about: "The Helm chart and kubectl cleave on a cluster by kubeadm, EKS's boots, an offline install, arm64",
 		takes: "20 min", root: true, distro: "nspawn", needs: "helm", peers: containerd("etcd"),
-		vars:    []variable{{"FLEET", "Values|Rollout|Split|Churn|Interrupted|EKS|Offline|ARM64", "which tests; Values boots no node"}},
+		vars:    []variable{{"FLEET", "Values|Rollout|Split|Churn|Interrupted|Pressure|EKS|Offline|ARM64", "which tests; Values boots no node"}},
 		prepare: function(findHelm),
 		steps:   []step{goTest{name: "fleet", env: "CLEAVE_FLEET=1", packages: "./integration/fleet", flags: "-timeout 90m -parallel 2 -run ^Test(${FLEET})$", noRace: true}},
 	}, {

@@ -24,35 +24,56 @@ func Headroom(k node.Kubelet) error {
 	if err := k.Known(); err != nil {
 		return err
 	}
-	return headroom(filepath.Join("/proc", strconv.Itoa(k.Settings.PID), "root"), k.Settings, k.Thresholds)
+	return headroom(rootOf(k.Settings), k.Settings, k.Thresholds)
+}
+
+// Observe reads a signal of memory or process IDs as a running kubelet does. It returns nil for any other signal, and for one
+// that the kubelet does not observe.
+func Observe(s *kubelet.Settings, signal engine.Signal) (*engine.Observation, error) {
+	root := rootOf(s)
+	return observe(root, cgroupsAt(root), s, signal)
+}
+
+func rootOf(s *kubelet.Settings) string { return filepath.Join("/proc", strconv.Itoa(s.PID), "root") }
+
+func cgroupsAt(root string) cgroup.Reader { return cgroup.At(filepath.Join(root, "sys/fs/cgroup")) }
+
+func observe(root string, cgroups cgroup.Reader, s *kubelet.Settings, signal engine.Signal) (_ *engine.Observation, err error) {
+	var o engine.Observation
+	switch signal {
+	case engine.MemoryAvailable:
+		o, err = nodeMemory(root, cgroups)
+	case engine.AllocatableMemoryAvailable:
+		pods, _ := cgroups.ReadPods(s.CgroupDriver.Value, s.CgroupRoot.Value)
+		if pods.UsedBytes != nil && pods.LimitBytes == nil {
+			return nil, nil // without a limit the kubelet does not observe the signal
+		}
+		o, err = memoryOf(pods)
+	case engine.PIDAvailable:
+		o, err = processIDs(root)
+	default:
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &o, nil
 }
 
 func headroom(root string, s *kubelet.Settings, thresholds []engine.Threshold) error {
-	cgroups := cgroup.At(filepath.Join(root, "sys/fs/cgroup"))
+	cgroups := cgroupsAt(root)
 	for _, t := range thresholds {
-		var o engine.Observation
-		var err error
-		switch t.Signal {
-		case engine.MemoryAvailable:
-			o, err = nodeMemory(root, cgroups)
-		case engine.AllocatableMemoryAvailable:
-			pods, _ := cgroups.ReadPods(s.CgroupDriver.Value, s.CgroupRoot.Value)
-			if pods.UsedBytes != nil && pods.LimitBytes == nil {
-				continue // without a limit the kubelet does not observe the signal
-			}
-			o, err = memoryOf(pods)
-		case engine.PIDAvailable:
-			o, err = processIDs(root)
-		default:
-			continue
-		}
+		o, err := observe(root, cgroups, s, t.Signal)
 		if err != nil {
 			return fmt.Errorf("%s is unknown: %w", t.Signal, err)
+		}
+		if o == nil {
+			continue
 		}
 		if o.Available -= o.Capacity / 100 * nearPercent; t.MinReclaim != nil {
 			o.Available -= new(t.MinReclaim.Of(o.Capacity)).Value()
 		}
-		if t.Met(o) {
+		if t.Met(*o) {
 			return fmt.Errorf("the node is at or near %s", t)
 		}
 	}

@@ -278,6 +278,25 @@ func Resume(p Place, tell func(string)) (*Transaction, error) {
 // Record is what the transaction does.
 func (t *Transaction) Record() Record { return t.record }
 
+// Remaining are the steps that are left to complete the transaction, or to revert it. Those that get undone are reversed. A
+// transaction that was being undone may go either way unless it is reverted, so both kinds count.
+func (t *Transaction) Remaining(revert bool) (out []Step) {
+	backward := revert || slices.Contains(t.states, undoing) || slices.Contains(t.states, undone)
+	for i := t.record.Kept(); i < len(t.states); i++ {
+		s, state := t.record.Steps[i], t.states[i]
+		if !revert && state != done {
+			out = append(out, s)
+		}
+		if backward && state != waiting && state != undone {
+			if s.Do, s.Undo = s.Undo, s.Do; s.Edit != nil {
+				s.Edit = new(s.Edit.Reversed())
+			}
+			out = append(out, s)
+		}
+	}
+	return out
+}
+
 // Close releases the lock. An unfinished transaction stays unfinished.
 func (t *Transaction) Close() error { return t.store.close() }
 
