@@ -20,6 +20,7 @@ import (
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/admission"
 	"github.com/cleave-cri/cleave/kube/allocatable"
 	"github.com/cleave-cri/cleave/kube/allocatable/cgroup"
 	"github.com/cleave-cri/cleave/kube/rights"
@@ -39,7 +40,8 @@ func Allocatable(ctx context.Context, cfg config.Config, kubeconfig string) (all
 	if in.MemoryBytes, in.HugePagesBytes, err = cgroup.MachineMemory("/"); err != nil {
 		return allocatable.Report{}, err
 	}
-	if in.Filesystems, err = nodeFilesystems(ctx, cfg, s); err != nil {
+	layout, err := nodeLayout(ctx, cfg, s)
+	if in.Filesystems = byDevice(layout); err != nil && len(in.Filesystems) == 0 { // a part of the layout is enough
 		unknown = append(unknown, fmt.Sprintf("the filesystems could not be looked at: %v", err))
 	}
 	if in.Capacity, in.Published, err = publishedAmounts(ctx, cmp.Or(kubeconfig, s.Kubeconfig.Value), s); err != nil {
@@ -48,6 +50,10 @@ func Allocatable(ctx context.Context, cfg config.Config, kubeconfig string) (all
 	lookAtCgroups(ctx, cfg, s, &in)
 	report, err := allocatable.Explain(in)
 	report.Unknown = append(unknown, report.Unknown...)
+	pressure, _ := admission.Node{Kubelet: &s, Layout: layout}.Pressure() //nolint:errcheck // the report says what is unknown
+	for i, f := range report.Findings {
+		report.Findings[i].Remedy = pressure.Before(f.Remedy) // each takes a restart of the kubelet
+	}
 	return report, err
 }
 
@@ -67,19 +73,14 @@ func allocatableSettings(s kubelet.Settings) allocatable.Settings {
 	}
 }
 
-// nodeFilesystems are the filesystems of nodefs, imagefs and containerfs, each once.
-func nodeFilesystems(ctx context.Context, cfg config.Config, k kubelet.Settings) ([]allocatable.Filesystem, error) {
+// nodeLayout finds the filesystems of the node's roles.
+func nodeLayout(ctx context.Context, cfg config.Config, k kubelet.Settings) (fsstats.Layout, error) {
 	conn, err := upstream.Connect(cfg.Runtime.Endpoint.Path(), upstream.Plain(cfg.Runtime.Endpoint.Path()))
 	if err != nil {
-		return nil, err
+		return fsstats.Layout{}, err
 	}
-	locate := locator(ctx, node.Found{Config: cfg, Kubelet: &k}, conn)
-	layout, _, err := layoutNow(ctx, cfg.Control.Endpoint.Path(), locate)
-	out := byDevice(layout)
-	if len(out) > 0 {
-		err = nil // the rest of the layout is enough
-	}
-	return out, errors.Join(err, conn.Close())
+	layout, _, err := layoutNow(ctx, cfg.Control.Endpoint.Path(), locator(ctx, node.Found{Config: cfg, Kubelet: &k}, conn))
+	return layout, errors.Join(err, conn.Close())
 }
 
 // byDevice groups the roles that have thresholds by filesystem, in the order of the roles.

@@ -100,6 +100,7 @@ func Examine(ctx context.Context, cfg config.Config, fixedRuntime bool) ([]docto
 	}
 	e.run(ctx, "", doctor.Check{Name: "host files", Run: func(ctx context.Context) doctor.Result { return checkHostFiles(ctx, cfg, locate) }})
 	e.results = append(e.results, examineRunning(ctx, socket)...)
+	e.results = roomFirst(ctx, e.results, nodeAtRestart(ctx, found.Kubelet, socket, locate))
 	for _, why := range slices.Sorted(maps.Keys(e.skipped)) {
 		e.results = append(e.results, doctor.Skipped(e.skipped[why], why))
 	}
@@ -243,10 +244,7 @@ func kubeletFacts(ctx context.Context, cfg config.Config, reader kubelet.Reader,
 		prober := fsstats.NewProber()
 		f.NodeFS, f.Logs = diskAt(prober, s.RootDir.Value), diskAt(prober, s.PodLogsDir.Value)
 		if layout, _, err := layoutNow(ctx, cfg.Control.Endpoint.Path(), locate); err == nil {
-			f.WrongLayout = crio.ThreeDisks(layout)
-			if place, ok := layout.Get(fsstats.ImageFS); ok && !place.Missing {
-				f.ImageFS = diskOf(place.Filesystem)
-			}
+			f.WrongLayout, f.ImageFS = crio.ThreeDisks(layout), diskWith(layout, fsstats.ImageFS)
 		}
 	}
 	const containerdRoot = "/var/lib/containerd"

@@ -114,7 +114,7 @@ func (s Status) troubles(now time.Time) []string {
 
 // faults are the troubles that have no section of their own in the long form.
 func (s Status) faults(now time.Time) []string {
-	out := s.Problems(now)
+	out := append(s.Problems(now), s.restartWarning()...)
 	if s.Reclaim != nil {
 		out = append(out, s.Reclaim.faults()...)
 	}

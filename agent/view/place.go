@@ -26,7 +26,7 @@ type PlaceStatus struct {
 }
 
 // RestartCallers is the remedy for callers that are connected directly.
-const RestartCallers = "restart them (`systemctl status PID` names the service; for the kubelet of k3s that is k3s, and its pods go on)"
+const RestartCallers = "restart them (`systemctl status PID` names the service; for the kubelet of k3s that is k3s)"
 
 // Callers names the callers that are connected past cleave; empty if there are none.
 func (s PlaceStatus) Callers() string {

@@ -81,7 +81,7 @@ func Checks(s Settings, f Facts) []doctor.Check {
 	return []doctor.Check{
 		check("mode cri", ModeCRI),
 		check("mode crio", ModeCRIO),
-		check("kubelet's thresholds", Thresholds),
+		check(ThresholdsCheck, Thresholds),
 		check("disk of pod logs", PodLogs),
 		check("kubeadm", Kubeadm),
 		check("SELinux labels", Labels),
@@ -209,6 +209,9 @@ func (s Settings) gateFrom(name string) Origin {
 	}
 	return standardOrigin
 }
+
+// ThresholdsCheck is the name of the check [Thresholds].
+const ThresholdsCheck = "kubelet's thresholds"
 
 // Thresholds reports disks that the kubelet does not watch, and thresholds that can't work.
 func Thresholds(s Settings, f Facts) doctor.Result {

@@ -54,3 +54,24 @@ func (s Settings) removeRemedy(key string, from Origin) string {
 func (s Settings) gateRemedy(name string, on bool) string {
 	return fmt.Sprintf("set the feature gate %s to %t in %s", name, on, s.placeOf(s.gateFrom(name)))
 }
+
+// WithAdvisedThresholds returns the settings after the remedy of [Thresholds]: without the thresholds that can't work,
+// and with the kubelet's defaults if a disk is then not watched.
+func (s Settings) WithAdvisedThresholds(f Facts) Settings {
+	for _, m := range []*Map[string]{&s.EvictionHard, &s.EvictionSoft} {
+		kept := map[string]Setting[string]{}
+		for signal, e := range m.Entries {
+			disk, inodes, _ := f.diskOf(signal)
+			capacity, attainable, known := measure(disk, inodes)
+			if v, err := judge(e.Value, capacity, attainable); !known || err == nil && v == sensible {
+				kept[signal] = e
+			}
+		}
+		m.Entries = kept
+	}
+	if len(unwatched(s, f)) > 0 {
+		s.MergeDefaultEviction.Value = true
+		s.fillEvictionHard()
+	}
+	return s
+}

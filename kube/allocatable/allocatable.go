@@ -448,7 +448,7 @@ func (r *Report) daemons(in Input) {
 			reserved = q.Value()
 		}
 		if used := int64(min(*d.used, math.MaxInt64)); used > reserved {
-			r.find(fmt.Sprintf("set %s of memory to %s or more", d.setting, roundUp(used)),
+			r.find(fmt.Sprintf("set %s of memory to %s or more, after a drain: the kubelet rejects running pods whose requests no longer fit", d.setting, roundUp(used)),
 				"%s use %s of memory, but %s is %s: the excess is missing for the pods", d.what, exact(used), d.setting, exact(reserved))
 		}
 	}
