@@ -14,6 +14,9 @@ import (
 // mostHoldings is the highest number of folders, and of files, in a list.
 const mostHoldings = 1000
 
+// A smaller folder is not worth a call of [Options.Mark].
+const leastMarkedBytes, leastMarkedInodes = 1 << 20, 500
+
 // Holding is a file or a folder with its usage; a folder's includes everything below it.
 type Holding struct {
 	// Path is relative to the root of the walk and begins with a slash. It has the names' bytes as
@@ -31,6 +34,10 @@ type Largest struct {
 	// Folders and Files are sorted, the largest first. A folder is left out if nine tenths of it
 	// are one thing in it, because that is what the user is looking for; so is the root.
 	Folders, Files []Holding
+	// Patterns are the largest sets of files in one folder that have the same [Pattern], with which their paths end.
+	Patterns []Holding
+	// Marked are up to 1000 folders that [Options.Mark] has chosen, whatever they contain.
+	Marked []Holding
 }
 
 // Order is what Largest is sorted by.
@@ -54,21 +61,22 @@ func findLargest(ctx context.Context, root string, opt Options, order Order, mos
 	if most < 0 || most > mostHoldings {
 		return Largest{}, errors.New("list the largest: the number must be from 0 to 1000")
 	}
-	rank := &ranking{order: order, most: most}
+	rank := &ranking{order: order, most: most, mark: opt.Mark}
 	usage, err := measureInto(ctx, root, opt, list, maxLinked, nil, rank)
-	return Largest{Result: usage, Folders: rank.folders, Files: rank.files}, err
+	return Largest{Result: usage, Folders: rank.folders, Files: rank.files, Patterns: rank.patterns, Marked: rank.marked}, err
 }
 
 // ranking keeps the largest things that the workers of a walk find. A nil pointer keeps nothing.
 type ranking struct {
 	order Order
 	most  int
+	mark  func(path string) bool
 	// leastFile is the size of the last of files once that list is full, so that most files need no lock.
 	leastFile atomic.Int64
 
 	// mu guards the lists, and the sums of all subtrees.
-	mu             sync.Mutex
-	folders, files []Holding
+	mu                               sync.Mutex
+	folders, files, patterns, marked []Holding
 }
 
 // sum is the usage found so far in a directory.
@@ -87,7 +95,9 @@ type subtree struct {
 	// parent is nil for the root.
 	parent *subtree
 	name   string
+	depth  int
 	sum
+	patterns patterns
 	// users are the workers that have it on their stack, and its unfinished subdirectories.
 	users atomic.Int32
 }
@@ -124,24 +134,54 @@ func (r *ranking) enter(parent *subtree, name []byte, a *attributes) *subtree {
 		return nil
 	}
 	t := &subtree{parent: parent.use(), name: unix.ByteSliceToString(name), sum: sum{bytes: int64(a.blocks) * 512, inodes: 1}}
+	if parent != nil {
+		t.depth = parent.depth + 1
+	}
 	return t.use()
 }
 
-// leave is called when a worker is done with a directory. It ranks the subtrees that are finished by that.
+// leave is called when a worker is done with a directory.
 func (r *ranking) leave(d *dir) {
 	if d.subtree == nil {
 		return
 	}
+	for _, h := range r.finish(d) {
+		if r.mark(h.Path) {
+			r.mu.Lock()
+			r.marked = r.insert(r.marked, h, mostHoldings)
+			r.mu.Unlock()
+		}
+	}
+}
+
+// finish ranks the subtrees that are finished once a worker has left a directory, and returns those that may be marked.
+func (r *ranking) finish(d *dir) (large []Holding) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	d.subtree.add(d.files)
-	for t := d.subtree; t.users.Add(-1) == 0 && t.parent != nil; t = t.parent {
+	for _, p := range d.patterns {
+		d.subtree.patterns.add(r, []byte(p.Path), p.Bytes, p.Inodes)
+	}
+	for t := d.subtree; t.users.Add(-1) == 0; t = t.parent {
+		for _, p := range t.patterns {
+			if p.Inodes >= leastOfPattern && r.fits(r.patterns, r.of(p.Bytes, p.Inodes)) {
+				p.Path = t.path() + "/" + p.Path
+				r.patterns = r.insert(r.patterns, p, r.most)
+			}
+		}
+		if t.parent == nil {
+			break
+		}
 		value := r.of(t.bytes, t.inodes)
 		t.parent.add(sum{t.bytes, t.inodes, value})
 		if t.most < value-value/10 && r.fits(r.folders, value) {
-			r.folders = r.insert(r.folders, Holding{Path: t.path(), Bytes: t.bytes, Inodes: t.inodes})
+			r.folders = r.insert(r.folders, Holding{Path: t.path(), Bytes: t.bytes, Inodes: t.inodes}, r.most)
+		}
+		if r.mark != nil && t.depth <= namedLevels && value >= r.of(leastMarkedBytes, leastMarkedInodes) {
+			large = append(large, Holding{Path: t.path(), Bytes: t.bytes, Inodes: t.inodes})
 		}
 	}
+	return large
 }
 
 // file notes an entry of d that is not a directory. name ends with a zero byte.
@@ -151,6 +191,10 @@ func (r *ranking) file(d *dir, name []byte, a *attributes) {
 	}
 	bytes := int64(a.blocks) * 512
 	d.files.add(sum{bytes, 1, r.of(bytes, 1)})
+	var buffer [unix.NAME_MAX]byte
+	if p := patternOf(buffer[:], name[:slices.Index(name, 0)]); p != nil && d.subtree.depth <= namedLevels { // deeper ones would take too much memory
+		d.patterns.add(r, p, bytes, 1)
+	}
 	if r.order != ByBytes || bytes <= r.leastFile.Load() {
 		return
 	}
@@ -159,7 +203,7 @@ func (r *ranking) file(d *dir, name []byte, a *attributes) {
 	if !r.fits(r.files, bytes) {
 		return
 	}
-	r.files = r.insert(r.files, Holding{Path: d.subtree.path() + "/" + unix.ByteSliceToString(name), Bytes: bytes, Inodes: 1})
+	r.files = r.insert(r.files, Holding{Path: d.subtree.path() + "/" + unix.ByteSliceToString(name), Bytes: bytes, Inodes: 1}, r.most)
 	if len(r.files) == r.most {
 		r.leastFile.Store(r.files[r.most-1].Bytes)
 	}
@@ -174,10 +218,10 @@ func (r *ranking) fits(list []Holding, value int64) bool {
 }
 
 // insert keeps the list within its maximum length, and sorted: the largest first, then by path.
-func (r *ranking) insert(list []Holding, h Holding) []Holding {
+func (r *ranking) insert(list []Holding, h Holding, most int) []Holding {
 	at, _ := slices.BinarySearchFunc(list, h, func(a, b Holding) int {
 		return cmp.Or(cmp.Compare(r.of(b.Bytes, b.Inodes), r.of(a.Bytes, a.Inodes)), cmp.Compare(a.Path, b.Path))
 	})
 	list = slices.Insert(list, at, h)
-	return list[:min(len(list), r.most)]
+	return list[:min(len(list), most)]
 }

@@ -98,6 +98,8 @@ type Options struct {
 	// does not exist then, or is not a directory, is ignored. Unlike the root they may be reached
 	// through symlinks.
 	Without []string
+	// Mark, unless nil, chooses the folders for [Largest.Marked] by their paths. Several workers may call it at once.
+	Mark func(path string) bool
 }
 
 // Progress is what walks have counted so far.
@@ -379,8 +381,9 @@ type dir struct {
 	folder *folder
 	// subtree is the directory in the ranking, nil without one; files are those that this worker has
 	// found directly in it.
-	subtree *subtree
-	files   sum
+	subtree  *subtree
+	files    sum
+	patterns patterns
 }
 
 func (w *walker) run(ctx context.Context) error {
