@@ -48,6 +48,10 @@ func (a *agent) routes() map[string]control.Func {
 	in := a.inspector
 	return map[string]control.Func{
 		"GET " + view.StatusPath: control.Without(func(ctx context.Context) (any, error) { return a.status(ctx, a.state(ctx)), nil }),
+		"POST " + view.SearchPath: control.With(func(ctx context.Context, r view.SearchRequest) (any, error) {
+			in.searchDescribed(ctx, r)
+			return a.status(ctx, a.state(ctx)), nil
+		}),
 		"GET " + top.Path: control.Without(func(ctx context.Context) (any, error) {
 			p := a.state(ctx)
 			return top.NodeOf(a.status(ctx, p), p), nil

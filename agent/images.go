@@ -55,6 +55,11 @@ func listImages(store *snapshot.Cache) func(context.Context) (imagestore.Images,
 // does not block, and triggers an update.
 func (s *imageSizes) images() []imagestore.Image {
 	wait.Wake(s.asked)
+	return s.recent()
+}
+
+// recent is images without an update.
+func (s *imageSizes) recent() []imagestore.Image {
 	if list := s.newest.Load(); list != nil && time.Since(list.At) < imageFiguresFor {
 		return list.Images
 	}

@@ -21,7 +21,7 @@ const (
 	// largestShown is how many folders and files of a holder are named.
 	largestShown = 3
 	// largestListed is how many are found, to choose from.
-	largestListed = 30
+	largestListed = 50
 	// largestLimit is how long a search may take.
 	largestLimit = 5 * time.Minute
 	// A cached search expires after largestMaxAge, or when the holder's size has changed by the
@@ -64,6 +64,8 @@ type largestFound struct {
 	// size is what the holder had then.
 	size uint64
 	list []node.KnownUsage
+	// parts divide what has no owner, as [knownParts] returns them.
+	parts []view.Group
 	// took is how long the search took.
 	took time.Duration
 }
@@ -88,13 +90,23 @@ func (c *largestCache) of(h node.Holder, inodes bool) (list []node.KnownUsage, o
 	return f.list, there && time.Since(f.at) < age && change < largestGap
 }
 
+// partsOf returns the parts of what has no owner. searching says that a search has yet to find them.
+func (c *largestCache) partsOf(h node.Holder, inodes bool) (parts []view.Group, searching bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if f, there := c.found[largestOf{h.ID(), inodes}]; there && time.Since(f.at) < 2*largestMaxAge {
+		return f.parts, false
+	}
+	return nil, c.ended != nil
+}
+
 func sizeOf(h node.Holder, inodes bool) uint64 {
 	return view.Short{Inodes: inodes}.Pick(h.Bytes, h.Inodes)
 }
 
 // look begins a search in a holder unless one is under way; choose picks from its result. The channel
 // is closed when it has ended.
-func (c *largestCache) look(ctx context.Context, h node.Holder, inodes bool, perSecond int, places []du.Place, choose func(du.Report) []node.KnownUsage) <-chan struct{} {
+func (c *largestCache) look(ctx context.Context, h node.Holder, inodes bool, perSecond int, places []du.Place, choose func(du.Report) largestFound) <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.ended != nil || len(places) == 0 {
@@ -105,7 +117,8 @@ func (c *largestCache) look(ctx context.Context, h node.Holder, inodes bool, per
 	go func() { // ends with its search, which has a limit
 		began := time.Now()
 		report, err := c.searcher.Search(ctx, du.Request{Most: largestListed, EntriesPerSecond: perSecond, Limit: largestLimit, ByInodes: inodes}, du.Report{}, places, nil)
-		list := choose(report)
+		found := choose(report)
+		found.at, found.size, found.took = began, sizeOf(h, inodes), time.Since(began)
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if err == nil {
@@ -113,7 +126,7 @@ func (c *largestCache) look(ctx context.Context, h node.Holder, inodes bool, per
 				c.found = map[largestOf]largestFound{}
 			}
 			maps.DeleteFunc(c.found, func(_ largestOf, f largestFound) bool { return began.Sub(f.at) > 2*largestMaxAge })
-			c.found[largestOf{h.ID(), inodes}] = largestFound{began, sizeOf(h, inodes), list, time.Since(began)}
+			c.found[largestOf{h.ID(), inodes}] = found
 		}
 		c.ended = nil
 		close(ended)
@@ -121,12 +134,15 @@ func (c *largestCache) look(ctx context.Context, h node.Holder, inodes bool, per
 	return ended
 }
 
-// pathsOf lists the folders and files of a report. rename turns the folder of a place and a path below it
+// pathsOf lists the folders, files and patterns of a report. rename turns the folder of a place and a path below it
 // into the path to show.
 func pathsOf(r du.Report, rename func(place du.Found, below string) string) (all []node.KnownUsage) {
 	for _, p := range r.Places {
 		for _, h := range slices.Concat(p.Folders, p.Files) {
 			all = append(all, node.KnownUsage{Path: rename(p, h.Path), Bytes: positive(h.Bytes), Inodes: positive(h.Inodes)})
+		}
+		for _, h := range p.Patterns {
+			all = append(all, node.KnownUsage{Path: rename(p, h.Path), Bytes: positive(h.Bytes), Inodes: positive(h.Inodes), Note: page.Count(h.Inodes, "file")})
 		}
 	}
 	return all
@@ -142,7 +158,7 @@ func printable(written []node.KnownUsage) []node.KnownUsage {
 }
 
 // mostOf chooses the folders and files that say most: none contains another, and a folder gives way
-// to what is in it if that is nearly all.
+// to what is in it if that is nearly all, or if one thing is most of it.
 func mostOf(all []node.KnownUsage, inodes bool) []node.KnownUsage {
 	size := func(k node.KnownUsage) uint64 { return view.Short{Inodes: inodes}.Pick(k.Bytes, k.Inodes) }
 	slices.SortStableFunc(all, func(a, b node.KnownUsage) int {
@@ -158,7 +174,7 @@ func disjoint(all []node.KnownUsage, size func(node.KnownUsage) uint64) (out []n
 		first := all[0]
 		var inside, others []node.KnownUsage
 		for _, k := range all[1:] {
-			if fsstats.Within(k.Path, first.Path) {
+			if du.Within(k.Path, first.Path) {
 				inside = append(inside, k)
 			} else {
 				others = append(others, k)
@@ -170,7 +186,7 @@ func disjoint(all []node.KnownUsage, size func(node.KnownUsage) uint64) (out []n
 		for _, p := range parts {
 			sum += size(p)
 		}
-		if sum < size(first)/10*8 {
+		if len(parts) == 0 || sum*10 < size(first)*8 && size(parts[0])*10 < size(first)*6 {
 			parts = []node.KnownUsage{first}
 		}
 		out = append(out, parts...)
@@ -191,11 +207,11 @@ func (in *inspector) entriesPerSecond() int {
 func (in *inspector) lookInto(ctx context.Context, h node.Holder, inodes bool) <-chan struct{} {
 	state := in.node.State()
 	if h.Name == node.HolderNone {
-		return in.largest.look(ctx, h, inodes, in.entriesPerSecond(), unowned(state, h.Device), func(r du.Report) []node.KnownUsage {
-			return mostUnowned(in.node.State(), h.Device, r)
+		return in.largest.look(ctx, h, inodes, in.entriesPerSecond(), unowned(state, h.Device), func(r du.Report) largestFound {
+			return inUnowned(in.node.State(), h.Device, r)
 		})
 	}
-	return in.largest.look(ctx, h, inodes, in.entriesPerSecond(), largestPlaces(h, inodes), func(r du.Report) []node.KnownUsage { return mostHeld(state, h, r) })
+	return in.largest.look(ctx, h, inodes, in.entriesPerSecond(), largestPlaces(h, inodes), func(r du.Report) largestFound { return largestFound{list: mostHeld(state, h, r)} })
 }
 
 // mostHeld is mostOf for a holder. Paths are as a pod sees them where it sees them.
@@ -232,6 +248,9 @@ func (in *inspector) podUsage(ctx context.Context, with *du.Searcher, h node.Hol
 		}
 	})
 	report, err := with.Search(ctx, search, du.Report{}, largestPlaces(h, inodes), nil)
+	for i := range report.Places {
+		report.Places[i].Patterns = nil // a message names the folder, which a volume can replace
+	}
 	h.Largest = mostHeld(in.node.State(), h, report)
 	partial := err != nil || report.Partial
 	if earlier, _ := in.largest.of(h, inodes); partial && len(earlier) > 0 {

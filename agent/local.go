@@ -36,6 +36,10 @@ const (
 	// podsWithin is how long after its start a command still waits for the API server, and imagesWithin for the sizes
 	// of single images.
 	podsWithin, imagesWithin = 1500 * time.Millisecond, 10 * time.Second
+	// nearlyFullWithin is how long it searches the disks that are not short.
+	nearlyFullWithin = 15 * time.Second
+	// ownersWithin is how long the result for a folder waits for its owners.
+	ownersWithin = 5 * time.Second
 	// progressEvery is how often a command is told what is known so far.
 	progressEvery = 100 * time.Millisecond
 )
@@ -140,6 +144,12 @@ func (l *local) routes() control.Routes {
 	finder.Workers, finder.WholeHostPaths = node.Workers, true
 	return control.Routes{
 		"GET " + view.StatusPath: control.Without(func(ctx context.Context) (any, error) { return l.status(ctx, l.measured(ctx)), nil }),
+		"POST " + view.SearchPath: control.With(func(ctx context.Context, r view.SearchRequest) (any, error) {
+			if l.KeepCurrent && l.complete() { // the first verdict has its own search
+				l.searchDescribed(ctx, r)
+			}
+			return l.status(ctx, l.measured(ctx)), nil
+		}),
 		"GET " + top.Path: control.Without(func(ctx context.Context) (any, error) {
 			state := l.measured(ctx)
 			return top.NodeOf(l.status(ctx, state), state), nil
@@ -185,7 +195,7 @@ func (l *local) findVerdict(ctx context.Context) {
 	l.beginSurvey(ctx)
 	l.once.MeasureOnce(ctx)
 	var images sync.WaitGroup
-	if s := view.StatusOf(l.once.State()); len(s.Short) > 0 || l.KeepCurrent {
+	if s := view.StatusOf(l.once.State()); len(s.Described()) > 0 || l.KeepCurrent {
 		listing, cancel := context.WithTimeout(ctx, imagesWithin)
 		defer cancel()
 		if l.once.Silent() == nil && (l.KeepCurrent || s.Names(node.HolderImages)) {
@@ -199,7 +209,7 @@ func (l *local) findVerdict(ctx context.Context) {
 	l.beginSurvey(ctx)   // the first one may be outdated by now
 	l.prunable.Await(ctx)
 	images.Wait()
-	if len(view.StatusOf(l.once.State()).Short) > 0 {
+	if len(view.StatusOf(l.once.State()).Described()) > 0 {
 		l.node.WantPods(ctx, podsWithin-time.Since(l.startedAt))
 	}
 	if wait.For(ctx, podsWithin-time.Since(l.startedAt), asked); ctx.Err() != nil {
@@ -234,16 +244,22 @@ func (l *local) askAPIServer(ctx context.Context) {
 
 // searchLargest finds the largest folders of the holders that the verdict names.
 func (l *local) searchLargest(ctx context.Context) {
-	s := view.StatusOf(l.once.State())
-	for _, short := range s.Short {
-		for _, h := range short.Top(s.Holders) {
-			if found, _ := l.largest.of(h, short.Inodes); len(found) > 0 {
+	s := l.known(l.once.State())
+	for i, disk := range s.Described() {
+		within := largestLimit
+		if i >= len(s.Short) {
+			within = nearlyFullWithin
+		}
+		search, cancel := context.WithTimeout(ctx, within)
+		for _, h := range toSearch(s, disk) {
+			if found, _ := l.largest.of(h, disk.Inodes); len(found) > 0 {
 				continue
 			}
-			if ended := l.lookInto(ctx, h, short.Inodes); ended != nil {
-				wait.For(ctx, largestLimit, ended)
+			if ended := l.lookInto(search, h, disk.Inodes); ended != nil {
+				wait.On(ctx, ended)
 			}
 		}
+		cancel()
 	}
 }
 
@@ -299,7 +315,9 @@ func (l *local) soFar(state *node.State) view.Status {
 	s := l.known(state)
 	l.describe(&s, state)
 	s.Direct.Partial, s.Direct.Counted = true, l.once.Counted()
-	s.Holders = slices.DeleteFunc(s.Holders, func(node.Holder) bool { return state.MeasuredAt.IsZero() })
+	if state.MeasuredAt.IsZero() {
+		s.Holders, s.Groups = nil, nil
+	}
 	return s
 }
 
@@ -310,6 +328,37 @@ func (l *local) describe(s *view.Status, state *node.State) {
 	if err := l.once.Silent(); err != nil {
 		s.Runtime.Error = err.Error()
 	}
+}
+
+// SearchPath finds the largest folders and files in a folder. On a node it names their pods. It never asks the running cleave.
+func SearchPath(ctx context.Context, cfg config.Config, fixedRuntime bool, r du.Request, folder string) (du.Tree, error) {
+	pace.LowerPriority()
+	return (&du.Searcher{Workers: node.Workers}).SearchPath(ctx, r, folder, func(paths []string) map[string]string {
+		ctx, cancel := context.WithTimeout(ctx, ownersWithin)
+		defer cancel()
+		owners := make(chan map[string]string, 1)
+		go func() { owners <- surveyed(ctx, cfg, fixedRuntime).OwnersOf(ctx, paths) }() // ends with ctx, unless it hangs on a disk
+		select {
+		case found := <-owners:
+			return found
+		case <-ctx.Done():
+			return nil
+		}
+	})
+}
+
+// surveyed is the node with its pods and without figures; zero if there is none, or if this user may not look at it.
+func surveyed(ctx context.Context, cfg config.Config, fixedRuntime bool) *node.State {
+	found, err := FindNode(ctx, cfg, fixedRuntime)
+	if err != nil {
+		return &node.State{}
+	}
+	l, err := startLocal(ctx, found, LookOptions{})
+	if err != nil {
+		return &node.State{}
+	}
+	l.once.Survey(ctx)
+	return l.once.Now()
 }
 
 // PodNames are NAMESPACE/NAME of the node's pods, in order, for shell completion. It measures nothing.

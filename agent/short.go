@@ -21,6 +21,8 @@ const (
 	rankedHolders = 10
 	// lookWait is how long an answer waits for pods, and for folders that are being looked for.
 	lookWait = 300 * time.Millisecond
+	// searchWait is how long a person waits for a search of the running cleave.
+	searchWait = 3 * time.Second
 )
 
 // status is the status of a node state, with who uses the filesystems and who would be evicted. While one is short it
@@ -33,7 +35,7 @@ func (in *inspector) status(ctx context.Context, state *node.State) view.Status 
 	if in.reclaim == nil {
 		in.node.WantPods(ctx, lookWait)
 	}
-	if ended := in.lookIntoLargest(ctx, s.Short, s.Holders); ended != nil {
+	if ended := in.lookIntoLargest(ctx, s.Short, s); ended != nil {
 		wait.For(ctx, lookWait, ended)
 	}
 	return in.known(state)
@@ -49,22 +51,71 @@ func (in *inspector) known(state *node.State) view.Status {
 	if ranking, err := view.RankAsKubelet(state, in.node.Pods(), time.Now()); err == nil { // `cleave explain` shows the error
 		s.Kubelet.Next = ranking.Next()
 	}
+	s = in.grouped(s, state)
 	s.Holders = ranked(s)
 	s.Prunable, s.PodSpecs = in.prunable.Current(), view.PodSpecs(s.Holders, in.node.Pods())
+	described := s.Described()
 	for i, h := range s.Holders {
-		for _, short := range s.Short {
+		for at, short := range described {
 			switch {
 			case short.Device != h.Device:
 			case len(largestPart(h, short.Inodes).Largest) > 0:
 				s.Holders[i].Largest = printable(largestPart(h, short.Inodes).Largest)
 			case h.Name != node.HolderImages:
 				s.Holders[i].Largest, _ = in.largest.of(h, short.Inodes)
-			case !short.Inodes && slices.ContainsFunc(short.Top(s.Holders), func(top node.Holder) bool { return top.Name == h.Name }):
+			case short.Inodes || !s.Names(h.Name):
+			case at >= len(s.Short):
+				s.Holders[i].Largest = largestImages(in.images.recent(), h.Device, largestShown)
+			default:
 				s.Holders[i].Largest = largestImages(in.images.images(), h.Device, largestShown)
 			}
 		}
 	}
 	return s
+}
+
+// grouped adds the groups to a status that has all holders of a node state.
+func (in *inspector) grouped(s view.Status, state *node.State) view.Status {
+	s.Groups = s.PodGroups(state)
+	described := s.Described()
+	for _, h := range s.Holders {
+		if h.Name != node.HolderNone || !slices.ContainsFunc(described, func(d view.Short) bool { return d.Device == h.Device }) {
+			continue
+		}
+		by := s.Measure(h.Device)
+		parts, searching := in.largest.partsOf(h, by.Inodes)
+		if searching && slices.ContainsFunc(by.Top(s.Owners()), func(top node.Holder) bool { return top.ID() == h.ID() }) {
+			s.Searching = append(s.Searching, h.Device)
+		}
+		s.Groups = append(s.Groups, divided(h, parts)...)
+	}
+	return s
+}
+
+// searchDescribed has the largest folders found on all disks that the verdict describes.
+func (in *inspector) searchDescribed(ctx context.Context, r view.SearchRequest) {
+	ctx, cancel := context.WithTimeout(ctx, searchWait)
+	defer cancel()
+	in.node.WantPods(ctx, lookWait)
+	for {
+		s := in.known(in.node.State())
+		if s.Names(node.HolderImages) {
+			wait.Wake(in.images.asked)
+		}
+		if ended := in.lookIntoLargest(ctx, s.Described(), s); ended == nil || !r.Wait || !wait.On(ctx, ended) {
+			return
+		}
+	}
+}
+
+// toSearch are the holders whose folders the verdict names on a disk.
+func toSearch(s view.Status, disk view.Short) []node.Holder {
+	top := disk.Top(s.Owners())
+	return slices.DeleteFunc(disk.Rank(s.Holders, len(s.Holders)), func(h node.Holder) bool {
+		return !slices.ContainsFunc(top, func(named node.Holder) bool {
+			return named.ID() == h.ID() || h.Name == node.HolderNone && s.GroupOf(named).Data != nil
+		})
+	})
 }
 
 // largestImages are the images with which most comes free on a filesystem.
@@ -135,18 +186,19 @@ func (in *inspector) lookAtShort(ctx context.Context, state *node.State, short [
 		}
 	}
 	if search {
-		in.lookIntoLargest(ctx, short, ranked(status))
+		in.lookIntoLargest(ctx, short, in.grouped(status, state))
 	}
 }
 
-// ranked are the holders with most space on each filesystem, and with most of what is short.
+// ranked are the holders with most space on each filesystem, and with most of what is short. Pods of a group
+// displace no other.
 func ranked(status view.Status) (out []node.Holder) {
-	all, short, there := status.Holders, status.Short, map[node.HolderID]bool{}
+	all, short, there := status.Holders, status.Described(), map[node.HolderID]bool{}
 	for _, f := range status.Filesystems {
 		short = append(short[:len(short):len(short)], view.Short{Device: f.Device.String()})
 	}
 	for _, s := range short {
-		for _, h := range s.Rank(all, rankedHolders) {
+		for _, h := range append(s.Rank(all, rankedHolders), toSearch(status, s)...) {
 			if !there[h.ID()] {
 				there[h.ID()] = true
 				out = append(out, h)
@@ -158,9 +210,9 @@ func ranked(status view.Status) (out []node.Holder) {
 
 // lookIntoLargest begins to look for the largest folders of the first holder for which they are not
 // known. The channel is closed when that has ended; it is nil if there is nothing to look for.
-func (in *inspector) lookIntoLargest(ctx context.Context, short []view.Short, holders []node.Holder) <-chan struct{} {
+func (in *inspector) lookIntoLargest(ctx context.Context, short []view.Short, status view.Status) <-chan struct{} {
 	for _, s := range short {
-		for _, h := range s.Top(holders) {
+		for _, h := range toSearch(status, s) {
 			if _, ok := in.largest.of(h, s.Inodes); ok {
 				continue
 			}

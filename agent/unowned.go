@@ -1,13 +1,17 @@
 package agent
 
 import (
+	"cmp"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/du"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/known"
 )
 
 // unowned is a filesystem without the folders that have an owner, as the host sees it.
@@ -34,7 +38,7 @@ func unowned(state *node.State, device string) (places []du.Place) {
 		}
 	}
 	for _, top := range host.Mounts.Tops(f.Device) {
-		place := du.Place{What: node.HolderNone, Path: host.Root + top}
+		place := du.Place{What: node.HolderNone, Path: host.Root + top, OnHost: top}
 		if top == "/" {
 			place.Path += "." // the root is a link
 		}
@@ -66,37 +70,114 @@ func onHost(host node.Host, place string) string {
 	return filepath.Clean("/" + strings.TrimPrefix(place, host.Root))
 }
 
-// mostUnowned returns the largest files and folders without an owner, after subtracting those of
-// known writers. It names the pod of a hostPath that neither another pod nor the system uses.
-func mostUnowned(state *node.State, device string, r du.Report) []node.KnownUsage {
-	all := pathsOf(r, func(p du.Found, below string) string { return filepath.Join(onHost(state.Host, p.Path), below) })
-	var written []string // the folders in which writers are known
-	for _, e := range state.Ledger {
-		if e.Device.String() != device || e.Class != node.ClassHost && e.Class != node.ClassHostPath {
-			continue
+// inUnowned chooses from a search of what has no owner. The search has also counted the files of known writers.
+func inUnowned(state *node.State, device string, r du.Report) largestFound {
+	writers := slices.DeleteFunc(slices.Clone(state.Ledger), func(e node.Entry) bool {
+		return e.Device.String() != device || e.Class != node.ClassHost && e.Class != node.ClassHostPath
+	})
+	rename := func(p du.Found, below string) string { return filepath.Join(onHost(state.Host, p.Path), below) }
+	all := withoutWritten(pathsOf(r, rename), writers)
+	for i, k := range all {
+		near := func(e node.Entry) bool { return fsstats.Within(k.Path, e.Folder) || fsstats.Within(e.Folder, k.Path) }
+		if pod, ok := state.Host.OnlyMounter(k.Path); ok && !slices.ContainsFunc(writers, near) {
+			all[i].Note = strings.TrimPrefix(k.Note+"; writer unknown; a hostPath of "+pod.String(), "; ")
 		}
-		written = append(written, e.Folder)
-		for _, w := range printable(e.Largest) {
-			for i, k := range all {
+	}
+	var roots []node.KnownUsage
+	for _, p := range r.Places {
+		for _, h := range append(p.Known, du.Held{Bytes: p.Bytes, Inodes: p.Inodes}) { // known data may have a disk to itself
+			roots = append(roots, node.KnownUsage{Path: rename(p, h.Path), Bytes: positive(h.Bytes), Inodes: positive(h.Inodes)})
+		}
+	}
+	by := view.Short{Device: device, Inodes: r.ByInodes}
+	return largestFound{list: mostOf(slices.Clone(all), r.ByInodes), parts: knownParts(by, withoutWritten(roots, writers), all, r.Partial)}
+}
+
+// withoutWritten subtracts what writers have from folders and files.
+func withoutWritten(all []node.KnownUsage, writers node.Ledger) []node.KnownUsage {
+	for _, e := range writers {
+		largest := printable(e.Largest)
+		for i, k := range all {
+			if fsstats.Within(page.Name(e.Folder), k.Path) {
+				subtract(&all[i], node.KnownUsage{Bytes: positive(e.Part.Figure.Bytes), Inodes: positive(e.Part.Figure.Inodes)})
+				continue
+			}
+			for _, w := range largest {
 				switch {
 				case k.Path == w.Path && k.Inodes == 1, k.Path != w.Path && fsstats.Within(k.Path, w.Path) && k.Bytes <= w.Bytes+w.Bytes/4:
-					all[i] = node.KnownUsage{} // it is that file, or probably among the files there
-				case fsstats.Within(w.Path, k.Path):
-					all[i].Bytes, all[i].Inodes = k.Bytes-min(w.Bytes, k.Bytes), k.Inodes-min(w.Inodes, k.Inodes)
+					subtract(&all[i], k) // it is that file, or probably among the files there
+				case du.Within(w.Path, k.Path):
+					subtract(&all[i], w)
 				}
 			}
 		}
 	}
-	list := mostOf(slices.DeleteFunc(all, func(k node.KnownUsage) bool { return k.Bytes == 0 && k.Inodes == 0 }), r.ByInodes)
-	for i, k := range list {
-		mounters := state.Host.MountersOf(k.Path)
-		if len(mounters) == 0 || slices.ContainsFunc(written, func(folder string) bool { return fsstats.Within(k.Path, folder) || fsstats.Within(folder, k.Path) }) {
+	return slices.DeleteFunc(all, func(k node.KnownUsage) bool { return k.Bytes == 0 && k.Inodes == 0 })
+}
+
+func subtract(from *node.KnownUsage, k node.KnownUsage) {
+	from.Bytes, from.Inodes = from.Bytes-min(k.Bytes, from.Bytes), from.Inodes-min(k.Inodes, from.Inodes)
+}
+
+// knownParts divides the largest folders and files among those roots that have known data. The last part is the rest,
+// and has no figures. There are none if nothing is known.
+func knownParts(by view.Short, roots, all []node.KnownUsage, partial bool) (parts []view.Group) {
+	slices.SortStableFunc(roots, func(a, b node.KnownUsage) int { return cmp.Compare(len(b.Path), len(a.Path)) }) // k3s's folder has claims in it
+	for i := range roots {
+		root := roots[i]
+		data, ok := known.Lookup(page.Unname(root.Path))
+		if !ok {
 			continue
 		}
-		only := mounters[0]
-		if !state.Host.Disk(only.Spot.Device).Shared(only.Path) && !slices.ContainsFunc(mounters, func(p node.HostPath) bool { return p.Pod != only.Pod && !state.Host.Disk(p.Spot.Device).Shared(p.Path) }) {
-			list[i].Note = "writer unknown; a hostPath of " + only.Pod.String()
+		inside, outside := []node.KnownUsage{root}, all[:0:0]
+		for _, k := range all {
+			if fsstats.Within(k.Path, root.Path) {
+				inside = append(inside, k)
+			} else {
+				outside = append(outside, k)
+			}
+		}
+		all = outside
+		for _, list := range [][]node.KnownUsage{all, roots[i+1:]} {
+			for j := range list {
+				if fsstats.Within(root.Path, list[j].Path) {
+					subtract(&list[j], root)
+				}
+			}
+		}
+		part := view.Group{Data: &data, Holder: node.Holder{
+			Name: data.Name, Device: by.Device, Bytes: root.Bytes, Inodes: root.Inodes, AtLeast: partial, Largest: mostOf(inside, by.Inodes),
+		}}
+		if j := slices.IndexFunc(parts, func(g view.Group) bool { return g.Name == part.Name }); j >= 0 {
+			parts[j] = by.Sum([]view.Group{parts[j], part})
+		} else {
+			parts = append(parts, part)
 		}
 	}
-	return list
+	if len(parts) == 0 {
+		return nil
+	}
+	parts = by.Merge(parts, func(g view.Group) string { return g.Data.Kind })
+	return append(parts, view.Group{Holder: node.Holder{Largest: mostOf(all, by.Inodes)}})
+}
+
+// divided gives the parts their shares of what has no owner now, which may be less than at the search.
+func divided(rest node.Holder, parts []view.Group) (out []view.Group) {
+	for _, g := range parts {
+		if g.Data == nil {
+			rest.Largest, rest.Grew = g.Largest, restGrowth(rest)
+			return append(out, view.Group{Holder: rest})
+		}
+		g.Bytes, g.Inodes = min(g.Bytes, rest.Bytes), min(g.Inodes, rest.Inodes)
+		rest.Bytes, rest.Inodes, out = rest.Bytes-g.Bytes, rest.Inodes-g.Inodes, append(out, g)
+	}
+	return out
+}
+
+// restGrowth is the growth of all that has no owner, unless that is more than the rest has.
+func restGrowth(rest node.Holder) *node.Growth {
+	if g := rest.Grew; g != nil && positive(g.Bytes) <= rest.Bytes && positive(g.Inodes) <= rest.Inodes {
+		return g
+	}
+	return nil
 }

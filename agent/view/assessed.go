@@ -23,14 +23,17 @@ func (s Status) assessed(f FilesystemStatus, inodes bool) *assessment.Disk {
 
 // causesFirst are the holders to name, beginning with the pods that are causes.
 func (s Status) causesFirst(short Short, f FilesystemStatus) []node.Holder {
-	top, d := short.Top(s.Holders), s.assessed(f, short.Inodes)
+	owners := s.Owners()
+	top, d := short.Top(owners), s.assessed(f, short.Inodes)
 	if d == nil {
 		return top
 	}
 	for _, c := range slices.Backward(d.Causes) {
-		is := func(h node.Holder) bool { return h.UID != "" && h.UID == c.Pod.UID && h.Device == short.Device }
-		if i := slices.IndexFunc(s.Holders, is); i >= 0 {
-			top = slices.Insert(slices.DeleteFunc(top, is), 0, s.Holders[i])
+		is := func(h node.Holder) bool {
+			return h.Device == short.Device && (h.UID != "" && h.UID == c.Pod.UID || slices.Contains(s.GroupOf(h).Pods, c.Pod.UID))
+		}
+		if i := slices.IndexFunc(owners, is); i >= 0 {
+			top = slices.Insert(slices.DeleteFunc(top, is), 0, owners[i])
 		}
 	}
 	return top[:min(len(top), shownHolders)]

@@ -45,7 +45,10 @@ func (s Status) commandsAtRest() []string {
 		return nil
 	}
 	r := all[max(0, slices.IndexFunc(all, func(r Short) bool { return len(s.growingOn(r)) > 0 }))]
-	return append(s.commands(r, s.Filesystem(r.Device), r.Top(s.Holders)), "cleave doctor")
+	if slices.ContainsFunc(s.Described(), func(d Short) bool { return d.Device == r.Device }) {
+		return nil // the verdict has them
+	}
+	return append(s.commands(r, s.Filesystem(r.Device), r.Top(s.Owners())), "cleave doctor")
 }
 
 // writeDisks prints a line for each filesystem.
@@ -69,16 +72,13 @@ func (s Status) writeDisks(out *page.Writer) {
 
 // largestOn names the holders that have most of a filesystem, and the largest pod in any case.
 func (s Status) largestOn(f FilesystemStatus) string {
-	by := Short{Device: f.Device.String()}
-	if i := slices.IndexFunc(s.Short, func(short Short) bool { return short.Device == by.Device }); i >= 0 {
-		by.Inodes = s.Short[i].Inodes
-	}
-	all := by.Rank(s.Holders, len(s.Holders))
-	pod := slices.IndexFunc(all, func(h node.Holder) bool { return h.UID != "" })
+	by, owners := s.Measure(f.Device.String()), s.Owners()
+	all := by.Rank(owners, len(owners))
+	pod := slices.IndexFunc(all, func(h node.Holder) bool { return h.UID != "" || len(s.GroupOf(h).Pods) > 0 })
 	var names []string
 	for i, h := range all {
 		if i < shownHolders && by.amountOf(h) >= by.amountOf(all[0])/100 || i == pod {
-			names = append(names, s.nameOf(h)+" "+by.amount(by.amountOf(h)))
+			names = append(names, s.nameOf(h)+" "+by.amount(by.amountOf(h))+s.unused(by, h))
 		}
 	}
 	return cmp.Or(strings.Join(names, ", "), "-")

@@ -121,7 +121,7 @@ func (s Status) writeGrowing(out *page.Writer) {
 
 // Names says whether the verdict names a holder that is no pod.
 func (s Status) Names(holder string) bool {
-	return slices.ContainsFunc(s.Short, func(short Short) bool {
-		return slices.ContainsFunc(short.Top(s.Holders), func(h node.Holder) bool { return h.UID == "" && h.Name == holder })
+	return slices.ContainsFunc(s.Described(), func(short Short) bool {
+		return slices.ContainsFunc(short.Top(s.Owners()), func(h node.Holder) bool { return h.UID == "" && h.Name == holder })
 	})
 }

@@ -376,7 +376,7 @@ func (s Status) Disks() []gateway.Disk {
 			Device: f.source(), Holds: contents(f.Roles), Inodes: r.Inodes, Available: r.Available, Capacity: r.Capacity,
 			Threshold: r.least(), Room: r.distance(), Short: s.IsShort(f),
 		}
-		if h, ok := r.largest(s.Holders); ok {
+		if h, ok := r.largest(s.Owners()); ok {
 			d.Largest = HolderName(h)
 		}
 		if d.Stuck, d.Failing = s.IsStuck(f), len(out) == 0 && s.RecentFailure(time.Now()) != nil; f.Forecast != nil {

@@ -14,7 +14,25 @@ const (
 	HoldersPath = "/v1/holders"
 	// FoldersPath answers a [FoldersRequest] with a [du.Report].
 	FoldersPath = "/v1/folders"
+	// SearchPath answers a [SearchRequest] with a [Status].
+	SearchPath = "/v1/search"
 )
+
+// SearchRequest has the folders searched that the verdict names. On a disk that is not short nothing else does, since
+// probes ask for the status all day.
+type SearchRequest struct {
+	// Wait delays the answer by a few seconds at most, until the search has ended.
+	Wait bool `json:"wait,omitempty"`
+}
+
+// Searched returns the status after a search, if it needs one. An older cleave can't be asked for it.
+func (s Status) Searched(ctx context.Context, peer control.Peer, r SearchRequest) Status {
+	var after Status
+	if len(s.Searching) == 0 && len(s.Described()) == len(s.Short) || peer.Ask(ctx, "ask for a search", http.MethodPost, SearchPath, r, &after) != nil {
+		return s
+	}
+	return after
+}
 
 // FoldersRequest asks for the largest folders and files of a holder. It has no path: cleave
 // searches only where it measures.

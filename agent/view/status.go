@@ -83,6 +83,10 @@ type Status struct {
 	Short []Short `json:"short,omitempty"`
 	// Holders are those who use most of each filesystem, by space and by inodes.
 	Holders []node.Holder `json:"holders,omitempty"`
+	// Groups are what the verdict names in place of some holders.
+	Groups []Group `json:"groups,omitempty"`
+	// Searching are the devices on which the first search of what has no owner has not ended.
+	Searching []string `json:"searching,omitempty"`
 	// Unpullable are the unused images that can't be pulled again; nil if there are none.
 	Unpullable *Unpullable `json:"unpullable,omitempty"`
 	// Prunable is what could be deleted; nil unless [SurveyPath] was asked a moment ago, or a command needed it.

@@ -14,7 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
-	"github.com/cleave-cri/cleave/internal/shell"
+	"github.com/cleave-cri/cleave/internal/known"
 )
 
 const (
@@ -30,6 +30,7 @@ const (
 // Look asks for the status with its advice and, if a filesystem is short, for what cleave will delete.
 func Look(ctx context.Context, peer control.Peer) (Status, error) {
 	s, err := FetchStatus(ctx, peer)
+	s = s.Searched(ctx, peer, SearchRequest{Wait: true})
 	if s.Direct == nil { // a command has surveyed the garbage while it measured
 		s = s.Surveyed(ctx, peer)
 	}
@@ -70,7 +71,7 @@ func (s Status) Next(f FilesystemStatus) []string {
 func (s Status) reclaims() bool { return s.Reclaim != nil && s.Mode != string(config.ModeObserve) }
 
 // writeVerdict prints which filesystem is short, who uses it, what will be done and where to look
-// further; one line if none is short.
+// further; one line if none is even nearly full.
 func (s Status) writeVerdict(out *page.Writer, now time.Time) {
 	for _, what := range s.Undone {
 		out.Printf("UNDONE %s; `cleave doctor` says how to mend it\n", what)
@@ -78,6 +79,7 @@ func (s Status) writeVerdict(out *page.Writer, now time.Time) {
 	writeHolds(out, s.HeldBack())
 	if len(s.Short) == 0 {
 		s.writeEnough(out, now)
+		s.writeNearlyFull(out, now)
 		s.writeWarnings(out, now)
 		return
 	}
@@ -90,6 +92,7 @@ func (s Status) writeVerdict(out *page.Writer, now time.Time) {
 		writeLines(out, "NEXT", s.next(short, f))
 		out.Printf("LOOK   %s\n", strings.Join(s.commands(short, f, holders), "    "))
 	}
+	s.writeNearlyFull(out, now)
 	s.writeWarnings(out, now)
 	if s.Last != nil {
 		out.Printf("LAST   %s\n", s.Last.text(now))
@@ -126,7 +129,18 @@ func (s Status) writeEnough(out *page.Writer, now time.Time) {
 	out.Printf("%s Closest: %s\n", verdict, all[0].In(s))
 	if s.Direct != nil && s.Direct.PressureSince != nil {
 		out.Printf("NODE   has DiskPressure since %s: the kubelet keeps it for some minutes after a shortage, and refuses most new pods\n", clock(*s.Direct.PressureSince, now))
-		s.writeHolders(out, all[0], s.Filesystem(all[0].Device), all[0].Top(s.Holders), now)
+	}
+}
+
+// writeNearlyFull prints who uses the disks that are described without being short.
+func (s Status) writeNearlyFull(out *page.Writer, now time.Time) {
+	for _, r := range s.Described()[len(s.Short):] {
+		if closest := s.rooms()[0]; len(s.Short) > 0 || r.Device != closest.Device || r.Inodes != closest.Inodes { // or the first line has it
+			out.Printf("TIGHT  %s\n", r.In(s))
+		}
+		f, holders := s.Filesystem(r.Device), r.Top(s.Owners())
+		s.writeHolders(out, r, f, holders, now)
+		out.Printf("LOOK   %s\n", strings.Join(s.commands(r, f, holders), "    "))
 	}
 }
 
@@ -139,15 +153,44 @@ func (s Status) writeHolders(out *page.Writer, short Short, f FilesystemStatus, 
 	tw, flush := out.Table()
 	for i, h := range holders {
 		what := []string{"WHO", ""}[min(i, 1)]
-		tw.Printf("%-5s\t%s\t%s%s%s\n", what, s.nameOf(h), s.amountAndPlace(short, h)+onNodeDisk(f, h)+s.request(short, f, h), grown(short, h, now), largest(short, h))
+		tw.Printf("%-5s\t%s\t%s%s%s\n", what, s.nameOf(h), s.amountAndPlace(short, f, h)+s.request(short, f, h)+s.mark(h), grown(short, h, now), largest(short, h))
 	}
 	flush()
 }
 
-// amountAndPlace is [describe], but what is left to measure is no lower bound.
-func (s Status) amountAndPlace(short Short, h node.Holder) string {
+// amountAndPlace is [describe] for a line of WHO. What is left to measure is no lower bound.
+func (s Status) amountAndPlace(short Short, f FilesystemStatus, h node.Holder) string {
 	h.AtLeast = h.AtLeast && s.nameOf(h) == HolderName(h)
-	return describe(short, h)
+	if len(s.GroupOf(h).Pods) > 0 && len(h.Parts) > 0 {
+		return describe(short, node.Holder{Bytes: h.Bytes, Inodes: h.Inodes, AtLeast: h.AtLeast}) + " in " + places(h.Parts[0])
+	}
+	return describe(short, h) + onNodeDisk(f, h) + s.unused(short, h)
+}
+
+// unused says what the images that no container uses would free together.
+func (s Status) unused(short Short, h node.Holder) string {
+	var sum uint64
+	for _, kind := range []string{"images", "unchecked-images", "unpullable-images"} {
+		of := s.Prunable.Of(h.Device, kind)
+		sum += short.Pick(positive(of.Bytes), positive(of.Inodes))
+	}
+	if h.UID != "" || h.Name != node.HolderImages || sum <= short.amountOf(h)/20 {
+		return ""
+	}
+	return " (" + short.figure(min(sum, short.amountOf(h))) + " unused)"
+}
+
+// mark says whether an owner's data may go.
+func (s Status) mark(h node.Holder) string {
+	switch d := s.GroupOf(h).Data; {
+	case d != nil:
+		return ", " + d.Mark()
+	case h.UID == "" && len(h.Parts) > 0 && h.Parts[0].Class == node.ClassLocal:
+		return ", " + known.Data{Keep: true}.Mark()
+	case h.Name == node.HolderNone && slices.Contains(s.Searching, h.Device) && !s.partial():
+		return ", still being searched: ask again to see what it is"
+	}
+	return ""
 }
 
 // onNodeDisk says that a holder's persistent volume takes the space of the node's own disk, whatever its
@@ -273,7 +316,7 @@ func largest(short Short, h node.Holder) string {
 			continue
 		}
 		name := k.Path + " " + short.figure(size)
-		if k.Note != "" {
+		if k.Note = cmp.Or(k.Note, keepNote(h, k.Path)); k.Note != "" {
 			name += " (" + page.Name(k.Note) + ")"
 		}
 		names = append(names, name)
@@ -282,6 +325,15 @@ func largest(short Short, h node.Holder) string {
 		return ""
 	}
 	return ": " + strings.Join(names, ", ")
+}
+
+// keepNote warns of a path that a holder has written on the host, if it must not be deleted.
+func keepNote(h node.Holder, path string) string {
+	onHost := len(h.Parts) > 0 && (h.Parts[0].Class == node.ClassHost || h.Parts[0].Class == node.ClassHostPath)
+	if d, _ := known.Lookup(page.Unname(path)); onHost && d.Keep {
+		return d.Name + ", " + d.Mark()
+	}
+	return ""
 }
 
 // next says what cleave will do, or the kubelet where cleave does nothing.
@@ -409,43 +461,6 @@ func evicts(pod NextPod, tied bool, short Short) string {
 		return "may evict any pod, such as " + pod.String() + ": it counts nothing here for them"
 	}
 	return text + ", counted at " + short.amount(positive(*pod.Used))
-}
-
-// commands are the next ones to look further with.
-func (s Status) commands(short Short, f FilesystemStatus, holders []node.Holder) (out []string) {
-	inodes, du := "", "du -xh -d 2 "
-	if short.Inodes {
-		inodes, du = " --inodes", "du --inodes -x -d 2 "
-	}
-	add := func(command string) {
-		if !slices.Contains(out, command) && len(out) < shownCommands {
-			out = append(out, command)
-		}
-	}
-	holders = s.growerFirst(short, holders)
-	for _, h := range holders[:min(len(holders), 2)] {
-		switch {
-		case h.UID != "":
-			add("cleave du " + shell.Quote(h.Name) + " -n " + shell.Quote(h.Namespace) + inodes)
-			if (s.Reclaim != nil || s.NextPods(f) != nil) && short.amountOf(Evictable(h)) > short.amountOf(h)/2 {
-				add("cleave explain " + shell.Quote(h.Namespace+"/"+h.Name))
-			}
-		case h.Name == node.HolderImages:
-			add("cleave images")
-		case h.Name == node.HolderNone:
-			add(du + shell.Quote(cmp.Or(f.Top, f.Mountpoint)))
-		case len(h.Parts) > 0 && h.Parts[0].Class == node.ClassHostOpen:
-			add("lsof +L1")
-		case len(h.Parts) > 0 && h.Parts[0].Path != "":
-			add(du + shell.Quote(h.Parts[0].Path))
-		case strings.HasPrefix(h.Name, "/"):
-			add(du + shell.Quote(h.Name))
-		}
-	}
-	if len(out) == 0 {
-		add("cleave top")
-	}
-	return out
 }
 
 // clock is a local time, with its date if it is long ago.

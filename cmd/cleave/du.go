@@ -3,9 +3,11 @@ package main
 import (
 	"context"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/cleave-cri/cleave/agent"
 	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/view/du"
 	"github.com/cleave-cri/cleave/config"
@@ -14,22 +16,26 @@ import (
 func duCommand() *cobra.Command {
 	var request du.Request
 	cmd := &cobra.Command{
-		Use:   "du [NAMESPACE/]POD[/CONTAINER]",
-		Short: "Find the largest folders and files of a pod",
+		Use:   "du [NAMESPACE/]POD[/CONTAINER] | PATH",
+		Short: "Find the largest folders and files of a pod or a folder",
 		Long: `List the largest folders and files in the writable layers, volumes and logs of a
 pod, or in the writable layer and logs of one container, and the deleted files
 that it still has open. POD is a name or UID. A/B is container B of pod A if
 there is one, and else pod B in namespace A. The search follows no symlinks and
 stays on one filesystem. If the time limit ends it, the output says so, and sizes
-are lower bounds. Bytes of names that are not text are shown as \x.` + withoutDaemon,
+are lower bounds. Bytes of names that are not text are shown as \x.
+
+PATH is a folder, and begins with / or a dot. The output then also says whose
+the files are, and which must not be deleted. That works on any machine, with
+the caller's rights, and by default for up to 5 minutes.` + withoutDaemon,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 || args[0] == "" {
-				return usageError("Which pod? `cleave status` lists the largest.")
+				return usageError("Which pod or folder? `cleave status` lists the largest.")
 			}
 			return cobra.ExactArgs(1)(cmd, args)
 		},
 	}
-	l, _ := lookCommand(cmd, func(ctx context.Context, _ config.Config, peer control.Peer, args []string) (page, error) {
+	l, output := lookCommand(cmd, func(ctx context.Context, _ config.Config, peer control.Peer, args []string) (page, error) {
 		names := strings.SplitN(args[0], "/", 3)
 		if len(names) == 3 {
 			if _, err := inNamespace(args[0], request.Namespace); err != nil {
@@ -40,12 +46,50 @@ are lower bounds. Bytes of names that are not text are shown as \x.` + withoutDa
 		request.Pod, request.Container = names[0], strings.Join(names[1:], "")
 		return du.Fetch(ctx, peer, request)
 	})
+	ofPod := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if du.IsPath(args[0]) {
+			return duOfPath(cmd, l.settings, output, request, args[0])
+		}
+		return ofPod(cmd, args)
+	}
 	namespaceFlag(cmd, l.settings, &request.Namespace)
 	flags := cmd.Flags()
 	flags.IntVar(&request.Most, "top", du.DefaultMost, "how many folders and files to list for each volume, layer and log folder")
 	flags.BoolVar(&request.ByInodes, "inodes", false, "sort by inodes instead of bytes")
 	flags.DurationVar(&request.Limit, "limit", du.DefaultLimit, "time limit of the search")
 	flags.IntVar(&request.EntriesPerSecond, "entries-per-second", du.DefaultEntriesPerSecond, "limit for files checked per second; without a running cleave the default is no limit")
-	cmd.ValidArgsFunction = firstOnly(completePods(l.settings, &request.Namespace, cobra.ShellCompDirectiveNoFileComp))
+	pods := completePods(l.settings, &request.Namespace, cobra.ShellCompDirectiveNoFileComp)
+	cmd.ValidArgsFunction = firstOnly(func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+		if du.IsPath(typed) {
+			return nil, cobra.ShellCompDirectiveFilterDirs
+		}
+		return pods(cmd, args, typed)
+	})
 	return cmd
+}
+
+func duOfPath(cmd *cobra.Command, s *settings, output *output, request du.Request, folder string) error {
+	if request.Namespace != "" {
+		return usageError("A folder has no namespace: leave --namespace out.")
+	}
+	cfg, err := s.load()
+	if err != nil {
+		if cmd.Flags().Changed("config") || s.fixedRuntime() {
+			return err
+		}
+		cfg = config.Default() // it only serves to name pods
+	}
+	if !cmd.Flags().Changed("limit") {
+		request.Limit = du.MaxLimit
+	}
+	tree, err := agent.SearchPath(cmd.Context(), cfg, s.fixedRuntime(), request, folder)
+	if err != nil {
+		return err
+	}
+	err = output.write(cmd, tree, func() error { return tree.WriteText(cmd.OutOrStdout(), time.Now()) })
+	if cmd.Context().Err() != nil {
+		return errInterrupted
+	}
+	return err
 }

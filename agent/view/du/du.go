@@ -1,6 +1,5 @@
-// Package du finds the largest folders and files of a pod: in the given places, within a budget,
-// and with an answer in time even if a filesystem hangs. It imports fsstats/walk and agent/page of
-// this module; only agent and cmd may import it.
+// Package du finds the largest folders and files of a pod or of a folder: within a budget, and with
+// an answer in time even if a filesystem hangs. Only agent and cmd may import it.
 package du
 
 import (
@@ -9,18 +8,22 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/walk"
+	"github.com/cleave-cri/cleave/internal/known"
 )
 
 // Defaults and upper limits of a request.
 const (
 	DefaultMost, maxMost                         = 10, 100
 	DefaultEntriesPerSecond, maxEntriesPerSecond = 50_000, 1_000_000
-	DefaultLimit, maxLimit                       = 30 * time.Second, 5 * time.Minute
+	DefaultLimit, MaxLimit                       = 30 * time.Second, 5 * time.Minute
 )
 
 // hangGrace is how long a walk may take to notice its timeout. If it takes longer, it hangs in the
@@ -57,10 +60,15 @@ func (r Request) Settled() (Request, error) {
 	if r.Pod == "" {
 		return r, errors.New("name a pod")
 	}
-	return r, errors.Join(
+	err := r.settleLimits()
+	return r, err
+}
+
+func (r *Request) settleLimits() error {
+	return errors.Join(
 		settle("folders and files to list", &r.Most, DefaultMost, maxMost),
 		settle("entries in a second", &r.EntriesPerSecond, DefaultEntriesPerSecond, maxEntriesPerSecond),
-		settle("time", &r.Limit, DefaultLimit, maxLimit),
+		settle("time", &r.Limit, DefaultLimit, MaxLimit),
 	)
 }
 
@@ -81,6 +89,8 @@ type Place struct {
 	Path      string
 	// Without are subfolders that are places of their own.
 	Without []string
+	// OnHost is the host's own path to it. With that, the search adds up [Found.Known].
+	OnHost string
 }
 
 // Report is the result of a search. File names are as [page.Name] writes them.
@@ -120,6 +130,12 @@ type Found struct {
 	// entry in it has nine tenths of its size.
 	Folders []Held `json:"folders,omitempty"`
 	Files   []Held `json:"files,omitempty"`
+	// Patterns are the largest sets of files in one folder whose names differ only in numbers, dates and IDs.
+	Patterns []Held `json:"patterns,omitempty"`
+	// Known are the folders in it that have [known.Data].
+	Known []Held `json:"known,omitempty"`
+	// Mounts is how many mounts in it were left out.
+	Mounts int64 `json:"mountsLeftOut,omitempty"`
 }
 
 // Held is a file, or a folder with everything below it. Its path is relative to the place.
@@ -127,6 +143,12 @@ type Held struct {
 	Path   string `json:"path"`
 	Bytes  int64  `json:"bytes"`
 	Inodes int64  `json:"inodes"`
+}
+
+// Within says whether a path of a report is in a folder, or matches a pattern.
+func Within(path, outer string) bool {
+	folder, name := filepath.Split(path)
+	return fsstats.Within(path, outer) || strings.Contains(outer, "*") && folder+page.Name(walk.Pattern(page.Unname(name))) == outer
 }
 
 // OpenFile is a deleted file that is still open.
@@ -279,6 +301,9 @@ func (s *Searcher) lookAt(ctx context.Context, r Request, p Place) step {
 	if s.Workers > 0 && r.EntriesPerSecond == DefaultEntriesPerSecond {
 		opt.EntriesPerSecond = 0
 	}
+	if p.OnHost != "" {
+		opt.Mark = func(below string) bool { return known.IsRoot(filepath.Join(p.OnHost, below)) }
+	}
 	got, err := walk.FindLargest(ctx, p.Path, opt, order, r.Most)
 	// Any process that may create folders there chooses their names, as in pods that mount the log
 	// folder.
@@ -292,7 +317,7 @@ func (s *Searcher) lookAt(ctx context.Context, r Request, p Place) step {
 		st.errs = append(st.errs, overBudget(err))
 		f.Partial = true
 	}
-	f.Folders, f.Files = held(got.Folders), held(got.Files)
+	f.Folders, f.Files, f.Patterns, f.Known, f.Mounts = held(got.Folders), held(got.Files), held(got.Patterns), held(got.Marked), got.MountsSkipped
 	return st
 }
 

@@ -23,12 +23,7 @@ func (r Report) WriteText(w io.Writer, _ time.Time) error {
 		name = "Pod " + name
 	}
 	out.Printf("%s, looked at for %s\n", name, r.Finished.Sub(r.Started).Round(time.Millisecond))
-	if r.Partial {
-		out.Printf("! Not all of it was looked at: figures are lower bounds, and something larger may be missing.\n")
-	}
-	for _, p := range r.Problems {
-		out.Printf("! %s\n", p)
-	}
+	writeProblems(out, r.Partial, r.Problems)
 	out.Printf("\n")
 	r.writePlaces(out)
 	for _, note := range r.Notes {
@@ -37,6 +32,7 @@ func (r Report) WriteText(w io.Writer, _ time.Time) error {
 	tables := []table{
 		r.heldTable("LARGEST FOLDERS", func(f Found) []Held { return f.Folders }),
 		r.heldTable("LARGEST FILES", func(f Found) []Held { return f.Files }),
+		r.heldTable(patternsTitle, func(f Found) []Held { return f.Patterns }),
 		r.openTable(),
 	}
 	slices.SortStableFunc(tables, func(a, b table) int { return cmp.Compare(b.largest, a.largest) })
@@ -44,6 +40,17 @@ func (r Report) WriteText(w io.Writer, _ time.Time) error {
 		t.write(out, r.Most)
 	}
 	return out.Err()
+}
+
+const patternsTitle = "FILES OF ONE PATTERN"
+
+func writeProblems(out *page.Writer, partial bool, problems []string) {
+	if partial {
+		out.Printf("! Not all of it was looked at: figures are lower bounds, and something larger may be missing.\n")
+	}
+	for _, p := range problems {
+		out.Printf("! %s\n", p)
+	}
 }
 
 // table is a table of a report, with tabs between its cells. The one with the largest entry comes

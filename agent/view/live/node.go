@@ -73,6 +73,7 @@ func (n *Node) look(ctx context.Context) (view.Status, error) {
 	if err != nil {
 		return s, err
 	}
+	s = s.Searched(ctx, n.peer, view.SearchRequest{})
 	if s.Prunable == nil {
 		s = s.Surveyed(ctx, n.peer)
 	}
