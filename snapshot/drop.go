@@ -81,8 +81,7 @@ func (s *Store) deleteLateImages(ctx context.Context, snapshotter, chainID strin
 }
 
 func (s *Store) deleteImage(ctx context.Context, names []string) error {
-	// The name with the digest goes last: after an interruption it still proves that the image can
-	// be pulled again.
+	// The name with the digest goes last: after an interruption it still says which image this is.
 	for _, name := range slices.SortedFunc(slices.Values(names), func(a, b string) int { return strings.Count(a, "@") - strings.Count(b, "@") }) {
 		_, err := imagesapi.NewImagesClient(s.conn).Delete(s.in(ctx), &imagesapi.DeleteImageRequest{Name: name})
 		if err != nil && status.Code(err) != codes.NotFound {

@@ -137,6 +137,10 @@ func (s *Store) sandboxes(ctx context.Context) (out []inventory.Sandbox, _ error
 	return out, nil
 }
 
+// By these annotations an archive's index names its images. An import keeps them in the record's target, and a pull
+// has none (containerd, client/import.go; core/remotes/docker: Resolve).
+const archiveName, archiveTag = "io.containerd.image.name", "org.opencontainers.image.ref.name"
+
 // images lists all images, or those that match any of the filters.
 func (s *Store) images(ctx context.Context, filters ...string) (out []inventory.Record, _ error) {
 	list, err := imagesapi.NewImagesClient(s.conn).List(s.in(ctx), &imagesapi.ListImagesRequest{Filters: filters})
@@ -144,15 +148,17 @@ func (s *Store) images(ctx context.Context, filters ...string) (out []inventory.
 		return nil, fmt.Errorf("list images: %w", err)
 	}
 	for _, i := range list.GetImages() {
+		named := i.GetTarget().GetAnnotations()
 		out = append(out, inventory.Record{
 			Name: i.GetName(), Target: i.GetTarget().GetDigest(), Labels: thatMatter(i.GetLabels()), CreatedAt: i.GetCreatedAt().AsTime(),
+			Imported: named[archiveName] != "" || named[archiveTag] != "",
 		})
 	}
 	return out, nil
 }
 
 func blobOf(b *contentapi.Info) inventory.Blob {
-	return inventory.Blob{Digest: b.GetDigest(), SizeBytes: b.GetSize(), Labels: thatMatter(b.GetLabels()), CreatedAt: b.GetCreatedAt().AsTime()}
+	return inventory.Blob{Digest: b.GetDigest(), SizeBytes: b.GetSize(), Labels: thatMatter(b.GetLabels()), CreatedAt: b.GetCreatedAt().AsTime(), UpdatedAt: b.GetUpdatedAt().AsTime()}
 }
 
 func (s *Store) blobs(ctx context.Context) (out []inventory.Blob, _ error) {
@@ -199,7 +205,7 @@ func (s *Store) leases(ctx context.Context) (out []inventory.Lease, _ error) {
 		if err != nil {
 			return nil, fmt.Errorf("list what lease %s holds: %w", l.GetID(), err)
 		}
-		lease := inventory.Lease{ID: l.GetID(), Labels: thatMatter(l.GetLabels()), CreatedAt: l.GetCreatedAt().AsTime()}
+		lease := inventory.Lease{ID: l.GetID(), Labels: l.GetLabels(), CreatedAt: l.GetCreatedAt().AsTime()}
 		for _, res := range resources.GetResources() {
 			lease.Resources = append(lease.Resources, inventory.Resource{Type: res.GetType(), ID: res.GetID()})
 		}

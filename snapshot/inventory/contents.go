@@ -61,6 +61,8 @@ type Record struct {
 	Target    string
 	Labels    map[string]string
 	CreatedAt time.Time
+	// Imported says that its target was named by the index of an archive. Further tags inherit that.
+	Imported bool
 }
 
 // Blob is an entry of the content store.
@@ -69,7 +71,8 @@ type Blob struct {
 	// SizeBytes is its length.
 	SizeBytes int64
 	Labels    map[string]string
-	CreatedAt time.Time
+	// UpdatedAt is when its labels were last written.
+	CreatedAt, UpdatedAt time.Time
 }
 
 // Ingest is a download, running or interrupted.

@@ -99,9 +99,8 @@ type Image struct {
 	Duplicate Amount
 	// Pinned images must never be removed.
 	Pinned bool
-	// Repullable says that it can be pulled again: it has a digest in a repository,
-	// all existing parts of it were pulled from there, and it was pulled from the
-	// repository of each of its names. An imported image never can.
+	// Repullable says that it can be pulled again: all existing parts of it came from
+	// a registry, and it was pulled by each of its names. An imported image never can.
 	Repullable bool
 	// NotRepullable says why not.
 	NotRepullable string
@@ -157,6 +156,9 @@ type Picture struct {
 	// except those that the CRI does not list.
 	mortal []bool
 }
+
+// ContentRoot is the content store's folder, empty if containerd does not report it.
+func (p *Picture) ContentRoot() string { return p.store.contents.ContentRoot }
 
 // Image finds an image by its key.
 func (p *Picture) Image(k Key) (Image, bool) {

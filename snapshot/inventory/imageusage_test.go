@@ -251,22 +251,6 @@ func TestUsersPinnedRepullable(t *testing.T) {
 	}
 }
 
-func TestRepoDigest(t *testing.T) {
-	t.Parallel()
-	for _, tc := range []struct{ name, host, repository, digest string }{
-		{"docker.io/library/busybox@sha256:1", "docker.io", "library/busybox", "sha256:1"},
-		{"localhost:5000/a/b@sha256:1", "localhost", "a/b", "sha256:1"},
-		{"[::1]:5000/a@sha256:1", "::1", "a", "sha256:1"},
-		{"r.example/a:v1@sha256:1", "r.example", "a", "sha256:1"},
-		{"docker.io/library/busybox:1", "", "", ""},
-		{"sha256:1", "", "", ""},
-		{"busybox@sha256:1", "", "", ""},
-	} {
-		if host, repository, digest := repoDigest(tc.name); host != tc.host || repository != tc.repository || digest != tc.digest {
-			t.Errorf("%s: %q %q %q", tc.name, host, repository, digest)
-		}
-	}
-}
 
 func TestUnknownFiguresAreCounted(t *testing.T) {
 	t.Parallel()

@@ -29,7 +29,7 @@ const (
 // Matters says whether a label is relevant here; others need not be kept.
 func Matters(label string) bool {
 	switch label {
-	case LabelPinned, LabelKind, LabelPodUID, LabelPodName:
+	case LabelPinned, LabelKind, LabelPodUID, LabelPodName, labelK3s, labelRKE2:
 		return true
 	}
 	return strings.HasPrefix(label, labelCollector) || strings.HasPrefix(label, LabelSource)

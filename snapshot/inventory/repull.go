@@ -5,15 +5,20 @@ import (
 	"strings"
 )
 
+// k3s and rke2 have these labels on an image for as long as a file in their folder of images has it (k3s,
+// pkg/agent/containerd: labelImages, clearLabels).
+const labelK3s, labelRKE2 = "io.cattle.k3s.pinned", "io.cattle.rke2.pinned"
+
 // notRepullable says why an image can't be pulled again; empty if it can. reached
 // are the nodes that its records lead to. Deletions depend on it, so a single doubt
 // is enough:
 //   - Every blob of the image in the store came from a registry, also those for
 //     other platforms.
-//   - It was pulled from the repository of each of its names. An image that was
-//     tagged by hand can be pulled by other names, but not by this one.
-//   - One of its names has its digest, since a tag may lead to another image by
-//     now, and all that this node needs of it came from there.
+//   - None of its records was imported. The blobs' labels don't show that: k3s and
+//     rke2 give those of a pull to what they import.
+//   - It was pulled by each of its names. An image that was tagged by hand can be
+//     pulled by other names, but not by this one.
+//   - All that this node needs of it came from one repository.
 func (s *store) notRepullable(g *group, reached []int32) (why string) {
 	if len(g.documents) == 0 {
 		return "its manifest or configuration is not in the store"
@@ -25,28 +30,48 @@ func (s *store) notRepullable(g *group, reached []int32) (why string) {
 			}
 		}
 	}
-	why = "it has no digest in a repository"
-	pulled := false
 	n := s.objects[g.records[0]].namespace
 	for _, node := range g.records {
-		r := s.record(node)
-		host, repository := repositoryOf(r.Name)
-		if host == "" {
-			continue // a name without a repository, such as an ID
-		}
-		if !s.blob(n, r.Target).from(host, repository) {
+		switch r := s.record(node); {
+		case r.Imported:
+			return "it was imported from an archive"
+		case r.Labels[labelK3s] != "" || r.Labels[labelRKE2] != "":
+			return "k3s or rke2 has preloaded it"
+		case !s.pulledAs(n, g, r):
 			return "it was not pulled by its name " + r.Name
 		}
-		if _, _, digest := repoDigest(r.Name); digest == r.Target && !pulled {
-			found := *g
-			if digest != g.documents[0] { // another index with the same image
-				found, _ = s.resolve(n, digest)
+	}
+	why = "it came from no registry"
+	for _, node := range g.records {
+		found, _ := s.resolve(n, s.record(node).Target) // there may be several indexes with the same image
+		for _, source := range s.blob(n, s.record(node).Target).Sources() {
+			host, repository, _ := strings.Cut(source, "/")
+			if why = s.notFrom(n, &found, host, repository); why == "" {
+				return ""
 			}
-			why = s.notFrom(n, &found, host, repository)
-			pulled = why == ""
 		}
 	}
 	return why
+}
+
+// pulledAs says whether a pull has made a record of an image.
+func (s *store) pulledAs(n int32, g *group, r *Record) bool {
+	target := s.blob(n, r.Target)
+	host, repository := repositoryOf(r.Name)
+	_, digest, byDigest := strings.Cut(r.Name, "@")
+	switch {
+	case host == "": // its ID, or Docker's name for an image that has lost its tag
+		return r.Name == g.documents[len(g.documents)-1] || digest == r.Target
+	case !target.from(host, repository):
+		return false
+	case byDigest:
+		return digest == r.Target
+	}
+	// Labels have no tags. But each pull labels the target anew, and then records its tag before any other name.
+	return !slices.ContainsFunc(g.records, func(node int32) bool {
+		other := s.record(node)
+		return other.Target == r.Target && other.CreatedAt.After(target.UpdatedAt) && other.CreatedAt.Before(r.CreatedAt)
+	})
 }
 
 // notFrom says which part of an image was not pulled from a repository; empty if
@@ -88,6 +113,19 @@ func (b *Blob) pulled() bool {
 	return false
 }
 
+// Sources are the repositories from which a blob was pulled, as "host/path", sorted.
+func (b *Blob) Sources() (out []string) {
+	for label, paths := range b.Labels {
+		if host, ok := strings.CutPrefix(label, LabelSource); ok {
+			for path := range strings.SplitSeq(paths, ",") {
+				out = append(out, host+"/"+path)
+			}
+		}
+	}
+	slices.Sort(out)
+	return out
+}
+
 // from says whether a blob was pulled from a repository.
 func (b *Blob) from(host, repository string) bool {
 	return b != nil && slices.Contains(strings.Split(b.Labels[LabelSource+host], ","), repository)
@@ -111,18 +149,4 @@ func repositoryOf(name string) (host, repository string) {
 		repository = repository[:tag]
 	}
 	return host, repository
-}
-
-// repoDigest splits a name such as host:5000/path/name@sha256:... digest is empty
-// for any other.
-func repoDigest(name string) (host, repository, digest string) {
-	name, digest, ok := strings.Cut(name, "@")
-	if !ok {
-		return "", "", ""
-	}
-	host, repository = repositoryOf(name)
-	if host == "" {
-		return "", "", ""
-	}
-	return host, repository, digest
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 // Labels have registries without their ports.
@@ -59,7 +60,20 @@ func TestNotRepullable(t *testing.T) {
 		}, "local/app:1"},
 		{"a tag alone", func(ns *Namespace) {
 			ns.Images = slices.DeleteFunc(ns.Images, func(r Record) bool { return strings.Contains(r.Name, "@") })
-		}, "no digest"},
+		}, ""},
+		{"its digest alone", func(ns *Namespace) { ns.Images = ns.Images[1:] }, ""},
+		{"its ID alone", func(ns *Namespace) { ns.Images = []Record{{Name: "config-app", Target: "manifest-app"}} }, ""},
+		{"a tag without a repository", func(ns *Namespace) { ns.Images[0].Name = "app:1" }, "by its name app:1"},
+		{"another digest", func(ns *Namespace) { ns.Images[0].Name = "registry.example/app@other" }, "app@other"},
+		{"a later tag without a pull", func(ns *Namespace) { ns.Images[0].CreatedAt = now }, "by its name registry.example/app:1"},
+		{"a later tag with a pull", func(ns *Namespace) {
+			ns.Images[0].CreatedAt = now
+			for i := range ns.Blobs {
+				ns.Blobs[i].UpdatedAt = now.Add(-time.Second)
+			}
+		}, ""},
+		{"imported, with the labels of a pull", func(ns *Namespace) { ns.Images[1].Imported = true }, "imported"},
+		{"preloaded by rke2", func(ns *Namespace) { ns.Images[0].Labels = map[string]string{labelRKE2: "pinned"} }, "preloaded"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
