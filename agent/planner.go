@@ -51,13 +51,7 @@ func newReclaimer(cfg config.Config, n node.Live, conn *grpc.ClientConn, store *
 		Messages:   &reclaim.Messages{Runtime: runtime},
 		HostFiles:  newHostFiles(cfg, n),
 	}
-	r.Orphans.Find = func(ctx context.Context) ([]reclaim.Orphan, error) {
-		var folders imagestore.KubeletFolders // without a known kubelet no log folder is judged
-		if s := n.Settings(); s != nil {
-			folders = imagestore.FoldersOf(*s)
-		}
-		return imagestore.OrphansToDelete(ctx, conn, cfg.Runtime.Namespace, folders)
-	}
+	r.Orphans.Find = imagestore.Finder{Conn: conn, Runtime: cfg.Runtime, Cache: store, Kubelet: n.Settings}.ToDelete
 	return r, planner{cfg: cfg, node: n, store: store, step: r.Plan, hostFiles: r.HostFiles}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/evict/pressure"
 	"github.com/cleave-cri/cleave/agent/evict/pullroom"
 	"github.com/cleave-cri/cleave/agent/node"
+	imagestore "github.com/cleave-cri/cleave/agent/store"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/view/shadow"
 	"github.com/cleave-cri/cleave/agent/wait"
@@ -70,6 +71,7 @@ func (a *agent) openReclaim(c *proxy.Config, store *snapshot.Cache) {
 	r.messenger.passes = assessment.Events{Settings: r.loop.Settings, Describe: r.messenger.describe}
 	if cfg.Reclaim.Leftovers {
 		r.loop.Leftovers = map[engine.Reclaim]time.Duration{reclaim.OldMessages: messagesEvery, reclaim.OldOrphans: orphansEvery}
+		r.loop.Sooner = map[engine.Reclaim]chan struct{}{reclaim.OldOrphans: imagestore.WatchPulls(store, cfg.Runtime.Namespace)}
 	}
 	maps.Copy(c.Holds, locks.Holds())
 	r.pulls = evict.NewPulls(cfg, r.loop, n, store, a.upstream, snapshotterOf(cfg), func(p pullroom.Refusal) { r.history.note(view.RefusedEvent(p)) })

@@ -104,7 +104,9 @@ func (r *Reclaimer) Survey(ctx context.Context) (s Survey) {
 		s.Picture = first.picture
 		return r.imageGarbage(first, look, s.Garbage), first.unknownPods
 	})
-	add("leftovers", r.Orphans.garbage)
+	if s.Picture != nil {
+		add("leftovers", func(ctx context.Context) ([]Garbage, error) { return r.Orphans.garbage(ctx, s.Picture) })
+	}
 	add("layers", r.strandedGarbage)
 	return s
 }

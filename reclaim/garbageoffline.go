@@ -22,7 +22,7 @@ func (r *Reclaimer) offlineGarbage(ctx context.Context) ([]Garbage, error) {
 	if r.Files.Store == nil {
 		return nil, errors.New("its database was not found or is damaged")
 	}
-	logs, err := Orphans{Find: r.logsWithoutPod}.garbage(ctx)
+	logs, err := Orphans{Find: r.logsWithoutPod}.garbage(ctx, nil)
 	return slices.Concat(logs, r.stoppedDownloads(ctx), r.olderInstances(ctx)), err
 }
 
@@ -37,7 +37,7 @@ func (r *Reclaimer) usage(ctx context.Context, folder string) inventory.Figure {
 }
 
 // logsWithoutPod finds the log folders of pods of which neither containerd nor the kubelet has anything.
-func (r *Reclaimer) logsWithoutPod(ctx context.Context) (out []Orphan, _ error) {
+func (r *Reclaimer) logsWithoutPod(ctx context.Context, _ *inventory.Picture) (out []Orphan, _ error) {
 	inKubelet := func(uid string) error {
 		_, err := os.Lstat(filepath.Join(r.NodeFS, "pods", uid))
 		return err

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
@@ -16,8 +17,9 @@ import (
 // OldOrphans is the kind of a step that deletes data without an owner.
 const OldOrphans engine.Reclaim = "orphans"
 
-// orphanAge is how long an orphan must not have been written to before it is deleted unasked.
-const orphanAge = 24 * time.Hour
+// orphanAge is how long an orphan must not have been written to before it is deleted unasked, prunedAge before a
+// prune deletes it.
+const orphanAge, prunedAge = 24 * time.Hour, 2 * time.Minute
 
 var errNoOrphan = errors.New("it is gone, has an owner again, or was written to")
 
@@ -34,23 +36,28 @@ type Orphan struct {
 	// Takes is the same by filesystem. An orphan that may share data with images has its Object instead.
 	Takes  []inventory.Figure
 	Object inventory.Ref
-	// OfPull says that a pull has left it.
+	// OfPull says that it is a broken pull, which is deleted at any age.
 	OfPull bool
+	// OnRequest says that only a prune deletes it.
+	OnRequest bool
 	// Delete deletes it through the runtime. A log folder has its path in Logs instead.
 	Delete func(ctx context.Context) error
 	Logs   string
+
+	// rotated are the rotated logs of that folder.
+	rotated []garbage.LogFile
 }
 
-// Orphans deletes what has had no owner and no writer for a day.
+// Orphans deletes broken pulls, and what has had no owner and no writer for a day.
 type Orphans struct {
-	// Find proves anew what has no owner.
-	Find func(ctx context.Context) ([]Orphan, error)
+	// Find proves what has no owner, by a picture of the store, or by a new one if that is nil.
+	Find func(context.Context, *inventory.Picture) ([]Orphan, error)
 }
 
 // Plan lists the orphans that can be deleted, each with its proof, and changes nothing.
 func (ors Orphans) Plan(ctx context.Context) (record.Step, error) {
 	step := record.Step{Kind: OldOrphans}
-	found, err := ors.old(ctx, orphanAge)
+	found, err := ors.due(ctx, nil, false)
 	for _, o := range found {
 		step.Items = append(step.Items, record.Item{ID: o.Name, Rule: "GAP-46", ExpectedBytes: o.Bytes, Note: o.Proof})
 	}
@@ -61,7 +68,7 @@ func (ors Orphans) Plan(ctx context.Context) (record.Step, error) {
 // an error.
 func (ors Orphans) Run(ctx context.Context, step record.Step) (record.Step, error) {
 	step.Items = append([]record.Item(nil), step.Items...)
-	proof := ors.proof(orphanAge)
+	proof := ors.proof(false)
 	var failed error
 	for i := range step.Items {
 		item := &step.Items[i]
@@ -91,21 +98,18 @@ func (ors Orphans) Run(ctx context.Context, step record.Step) (record.Step, erro
 	return step, failed
 }
 
-func (ors Orphans) proof(age time.Duration) *recent[[]Orphan] {
-	return &recent[[]Orphan]{read: func(ctx context.Context) ([]Orphan, error) { return ors.old(ctx, age) }}
+func (ors Orphans) proof(prune bool) *recent[[]Orphan] {
+	return &recent[[]Orphan]{read: func(ctx context.Context) ([]Orphan, error) { return ors.due(ctx, nil, prune) }}
 }
 
-// garbage lists the orphans of any age.
-func (ors Orphans) garbage(ctx context.Context) (out []Garbage, _ error) {
-	found, err := ors.old(ctx, 0)
-	proof := ors.proof(0)
+// garbage lists the orphans of a picture.
+func (ors Orphans) garbage(ctx context.Context, p *inventory.Picture) (out []Garbage, _ error) {
+	found, err := ors.due(ctx, p, true)
+	proof := ors.proof(true)
 	for _, o := range found {
-		g := Garbage{Kind: Leftovers, ID: o.Name, Name: o.Name, Since: o.Since, Object: o.Object, Files: map[string]inventory.Figure{}}
+		g := Garbage{Kind: Leftovers, ID: o.Name, Name: o.Name, Since: o.Since, Object: o.Object, Files: o.files()}
 		if o.OfPull {
 			g.Kind = BrokenPulls
-		}
-		for _, f := range o.Takes {
-			g.Files[o.Name+" on "+f.Filesystem] = f
 		}
 		g.remove = func(ctx context.Context) error {
 			now, err := proof.get(ctx)
@@ -122,28 +126,42 @@ func (ors Orphans) garbage(ctx context.Context) (out []Garbage, _ error) {
 	return out, err
 }
 
-// old are the orphans that are old enough. A log folder is as young as its newest file, and stays
-// if it has anything that the kubelet does not create.
-func (ors Orphans) old(ctx context.Context, age time.Duration) (out []Orphan, _ error) {
-	found, err := ors.Find(ctx)
+// files is its usage for [Garbage]. Rotated logs are named one by one, since they are garbage of their own, too.
+func (o Orphan) files() map[string]inventory.Figure {
+	out := map[string]inventory.Figure{}
+	for _, rest := range o.Takes {
+		for _, f := range o.rotated {
+			out[filepath.Join(filepath.Dir(o.Logs), f.Path)] = inventory.Figure{Filesystem: rest.Filesystem, Bytes: f.Bytes, Inodes: 1}
+			rest.Bytes, rest.Inodes = rest.Bytes-f.Bytes, rest.Inodes-1
+		}
+		out[o.Name+" on "+rest.Filesystem] = rest
+	}
+	return out
+}
+
+// due are the orphans that a prune deletes, or else those that are deleted unasked. A log folder is as young as its
+// newest file, and stays if it has anything that the kubelet does not create.
+func (ors Orphans) due(ctx context.Context, p *inventory.Picture, prune bool) (out []Orphan, _ error) {
+	found, err := ors.Find(ctx, p)
 	if err != nil {
 		return nil, err
 	}
-	aged := func(since time.Time) bool { return time.Since(since) >= age }
 	for _, o := range found {
-		if o.Since.IsZero() || !aged(o.Since) {
+		if o.Since.IsZero() || o.OnRequest && !prune {
 			continue
 		}
 		if o.Logs != "" && o.inLogs(func(root *logRoot, pod string) error {
 			all, err := root.whole(pod)
-			if o.Bytes = &all.Bytes; err == nil && !aged(all.WrittenAt) {
-				err = errYoung
+			if o.Bytes, o.rotated = &all.Bytes, root.rotated(pod); all.WrittenAt.After(o.Since) {
+				o.Since = all.WrittenAt
 			}
 			return err
 		}) != nil {
 			continue
 		}
-		out = append(out, o)
+		if age := time.Since(o.Since); o.OfPull || age >= orphanAge || prune && age >= prunedAge {
+			out = append(out, o)
+		}
 	}
 	return out, nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/cleave-cri/cleave/reclaim"
+	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
 const day = 24 * time.Hour
@@ -28,7 +29,7 @@ func TestOrphansGoAfterADay(t *testing.T) {
 	undated := orphan("undated", 0, nil)
 	undated.Since = time.Time{}
 	found := []reclaim.Orphan{orphan("owned again", 2*day, nil), orphan("stuck", 2*day, stuck), orphan("old", day+time.Minute, nil), orphan("young", day-time.Minute, nil), undated}
-	x := reclaim.Orphans{Find: func(context.Context) ([]reclaim.Orphan, error) { return found, nil }}
+	x := reclaim.Orphans{Find: func(context.Context, *inventory.Picture) ([]reclaim.Orphan, error) { return found, nil }}
 	step, err := x.Plan(t.Context())
 	if diff := cmp.Diff([]string{"owned again", "stuck", "old"}, paths(step)); err != nil || diff != "" || deleted != nil {
 		t.Fatalf("%v, deleted %v, planned (-want +got):\n%s", err, deleted, diff)
@@ -42,9 +43,23 @@ func TestOrphansGoAfterADay(t *testing.T) {
 		t.Errorf("recorded %+v", i)
 	}
 
-	x.Find = func(context.Context) ([]reclaim.Orphan, error) { return found, errors.New("containerd is away") }
+	x.Find = func(context.Context, *inventory.Picture) ([]reclaim.Orphan, error) {
+		return found, errors.New("containerd is away")
+	}
 	if _, err := x.Run(t.Context(), step); !errors.Is(err, reclaim.ErrStalePlan) || len(deleted) != 2 {
 		t.Errorf("without a proof: %v, tried %v", err, deleted)
+	}
+}
+
+func TestOnlyBrokenPullsGoUnaskedAtOnce(t *testing.T) {
+	t.Parallel()
+	step, err := reclaim.Orphans{Find: func(context.Context, *inventory.Picture) ([]reclaim.Orphan, error) {
+		return []reclaim.Orphan{
+			{Name: "pull", Since: time.Now(), OfPull: true}, {Name: "download", Since: time.Now()}, {Name: "lease", Since: time.Now().Add(-2 * day), OnRequest: true},
+		}, nil
+	}}.Plan(t.Context())
+	if diff := cmp.Diff([]string{"pull"}, paths(step)); err != nil || diff != "" {
+		t.Errorf("%v, planned (-want +got):\n%s", err, diff)
 	}
 }
 
@@ -64,7 +79,7 @@ func TestOrphanedLogFolders(t *testing.T) {
 			folder := filepath.Join(t.TempDir(), podA)
 			aged(t, filepath.Join(folder, "app/0.log"), 3*day)
 			aged(t, filepath.Join(folder, tc.file), tc.age)
-			x := reclaim.Orphans{Find: func(context.Context) ([]reclaim.Orphan, error) {
+			x := reclaim.Orphans{Find: func(context.Context, *inventory.Picture) ([]reclaim.Orphan, error) {
 				return []reclaim.Orphan{{Name: "logs", Since: time.Now().Add(-3 * day), Logs: folder}}, nil
 			}}
 			step, err := x.Plan(t.Context())

@@ -34,6 +34,9 @@ type contentsReader interface {
 // Cache keeps a recent picture of containerd's store, so that a plan need not wait
 // for one.
 type Cache struct {
+	// Renewed, if it is set before [Cache.Run], gets each picture made in the background.
+	Renewed func(*inventory.Picture)
+
 	reader   contentsReader
 	measurer *Measurer
 
@@ -63,6 +66,7 @@ func (c *Cache) Run(ctx context.Context) error {
 		if !c.reader.Since(mark) {
 			mark, changed = c.reader.Mark(), now
 		}
+		var renewed *inventory.Picture
 		if !now.Before(next) && c.mu.take(ctx) == nil {
 			settled := now.Sub(changed) >= settledAfter
 			if c.expiredLocked(now) || settled && !c.currentLocked(now) {
@@ -71,9 +75,12 @@ func (c *Cache) Run(ctx context.Context) error {
 				if c.last == nil {
 					rest = min(rest, renewMost)
 				}
-				next = time.Now().Add(rest)
+				next, renewed = time.Now().Add(rest), c.last
 			}
 			c.mu.give()
+		}
+		if renewed != nil && c.Renewed != nil {
+			c.Renewed(renewed)
 		}
 		select {
 		case <-time.After(time.Until(time.Now().Truncate(renewEvery).Add(renewEvery))): // with the process's other timers

@@ -219,8 +219,9 @@ func (d disks) Snapshot(namespace string, s *inventory.Snapshot) (inventory.Figu
 
 // ofImage says whether a snapshot is certainly an unpacked layer: its name is the
 // digest of its content. A copy with other file owners, for one, is not (CTD-30).
+// The split snapshotter unpacks a layer where it is going to stay.
 func ofImage(s *inventory.Snapshot) bool {
-	return s.Kind == inventory.Committed && strings.HasPrefix(s.Key, "sha256:")
+	return s.Kind == inventory.Committed && strings.HasPrefix(s.Key, "sha256:") || s.Snapshotter == Split && s.Unpacking()
 }
 
 // blockBytes is the unit in which a file's blocks are counted (stat(2)).

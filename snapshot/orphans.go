@@ -2,13 +2,17 @@ package snapshot
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
 	"time"
 
 	contentapi "github.com/containerd/containerd/api/services/content/v1"
 	snapshotsapi "github.com/containerd/containerd/api/services/snapshots/v1"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 )
 
@@ -41,13 +45,54 @@ func (s *Store) CollectSnapshot(ctx context.Context, snapshotter, key string) er
 		}
 		return false, err
 	}
+	return collectUnless(gone, func() error {
+		if err := s.Ready(ctx, snapshotter); err != nil {
+			return err // its files would stay (CTD-63)
+		}
+		return s.Collect(ctx)
+	})
+}
+
+// CollectBlob does the same for a blob.
+func (s *Store) CollectBlob(ctx context.Context, digest string) error {
+	gone := func() (bool, error) {
+		info, err := s.blobInfo(ctx, digest)
+		return info == nil, err
+	}
+	return collectUnless(gone, func() error { return s.Collect(ctx) })
+}
+
+// CollectFile does the same for a file of the content store that has no record. containerd looks for such files only
+// when it has collected a blob or a download (core/metadata/db.go: dirtyCS), so it is given an empty download.
+func (s *Store) CollectFile(ctx context.Context, path string) error {
+	gone := func() (bool, error) {
+		_, err := os.Lstat(path)
+		if errors.Is(err, fs.ErrNotExist) {
+			return true, nil
+		}
+		return false, err
+	}
+	name := "cleave-collect-" + rand.Text()
+	download := func(ctx context.Context) error {
+		w, err := contentapi.NewContentClient(s.conn).Write(metadata.AppendToOutgoingContext(ctx, leaseHeader, name))
+		if err == nil {
+			err = errors.Join(w.Send(&contentapi.WriteContentRequest{Action: contentapi.WriteAction_STAT, Ref: name}), w.CloseSend(),
+				each(w.Recv, func(*contentapi.WriteContentResponse) {}))
+		}
+		if err != nil {
+			return fmt.Errorf("begin an empty download: %w", err)
+		}
+		return nil
+	}
+	return collectUnless(gone, func() error { return s.withLease(ctx, name, download) })
+}
+
+// collectUnless collects something, unless the collection for another orphan took it too.
+func collectUnless(gone func() (bool, error), collect func() error) error {
 	if done, err := gone(); done || err != nil {
-		return err // the collection for another snapshot took this one too
+		return err
 	}
-	if err := s.Ready(ctx, snapshotter); err != nil {
-		return err // its files would stay (CTD-63)
-	}
-	if err := s.Collect(ctx); err != nil {
+	if err := collect(); err != nil {
 		return err
 	}
 	if done, err := gone(); done || err != nil {

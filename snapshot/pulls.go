@@ -118,13 +118,7 @@ func (s *Store) readManifest(ctx context.Context, p *Pull) error {
 		for i, l := range manifest.Layers {
 			p.Layers = append(p.Layers, inventory.PullLayer{Descriptor: l, ChainID: config.ChainIDs[i]})
 		}
-		for label, paths := range info.GetLabels() {
-			if host, ok := strings.CutPrefix(label, inventory.LabelSource); ok {
-				for path := range strings.SplitSeq(paths, ",") {
-					p.Repositories = append(p.Repositories, host+"/"+path)
-				}
-			}
-		}
+		p.Repositories = new(blobOf(info)).Sources()
 		return nil
 	}
 	return nil
@@ -207,12 +201,17 @@ func (s *Store) DiscardPull(ctx context.Context, p Pull) error {
 	if err := s.awaitUnpacking(ctx, p.Lease); err != nil {
 		return err
 	}
-	_, err := leasesapi.NewLeasesClient(s.conn).Delete(s.in(ctx), &leasesapi.DeleteRequest{ID: p.Lease, Sync: true})
+	return s.DeleteLease(ctx, p.Lease)
+}
+
+// DeleteLease returns when containerd has deleted a lease, and what only that has held.
+func (s *Store) DeleteLease(ctx context.Context, id string) error {
+	_, err := leasesapi.NewLeasesClient(s.conn).Delete(s.in(ctx), &leasesapi.DeleteRequest{ID: id, Sync: true})
 	if status.Code(err) == codes.NotFound {
 		return s.Collect(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("delete lease %s: %w", p.Lease, err)
+		return fmt.Errorf("delete lease %s: %w", id, err)
 	}
 	return nil
 }

@@ -2,7 +2,7 @@
 // [Store] asks about one namespace, a [Reader] reads the whole content and follows
 // its events, and a [Cache] keeps a recent picture of it, with the usage of each
 // part. It changes nothing there, except by [Store.Poke], [Store.Collect],
-// [Store.AnnounceImages], [Store.DiscardPull], [Store.RemoveImage] and [Store.PlanDrop].
+// [Store.AnnounceImages], [Store.DiscardPull], [Store.RemoveImage], [Store.PlanDrop] and the deletions of orphans.
 //
 // It knows containerd, not the CRI and not the layout of the node; agent combines
 // these.

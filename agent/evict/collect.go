@@ -118,7 +118,7 @@ func (l *Loop) deleteItem(ctx context.Context, t control.Target, step record.Ste
 // keepSweeping collects one kind of leftovers until ctx ends. They have no user and no influence on
 // decisions, so that this goes on under pressure, too, and may take minutes.
 func (l *Loop) keepSweeping(ctx context.Context, kind engine.Reclaim, every time.Duration) {
-	for rest := control.CollectPeriod; wait.For(ctx, rest, nil); {
+	for rest := control.CollectPeriod; wait.For(ctx, rest, l.Sooner[kind]); {
 		if rest = control.CollectPeriod; l.MayAct() != nil {
 			continue
 		}

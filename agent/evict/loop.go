@@ -66,6 +66,8 @@ type Parts struct {
 	// Leftovers are the kinds that are collected beside the controller, each with the pause between two
 	// collections.
 	Leftovers map[engine.Reclaim]time.Duration
+	// Sooner ends that pause for a kind.
+	Sooner map[engine.Reclaim]chan struct{}
 	// Report gets each report, after the status has it. It must not block.
 	Report func(control.Report)
 	Log    *zap.Logger

@@ -249,6 +249,9 @@ type Orphan struct {
 
 // name has its kind, ID and namespace.
 func (o Orphan) name() string {
+	if o.Kind == inventory.OrphanPull {
+		return fmt.Sprintf("broken pull with lease %s in namespace %s", o.ID, o.Namespace)
+	}
 	if o.Namespace == "" {
 		return fmt.Sprintf("%s %s", o.Kind, o.ID)
 	}
@@ -258,16 +261,20 @@ func (o Orphan) name() string {
 func orphansOf(p *inventory.Picture, orphans []inventory.Orphan, problems []error) Orphans {
 	list := Orphans{At: p.At, Orphans: make([]Orphan, len(orphans)), Unread: len(p.Unread) > 0, Problems: problemsOf(p, problems)}
 	for i, from := range orphans {
-		o := Orphan{Kind: from.Kind, Namespace: from.Namespace, ID: from.ID, Proof: from.Proof}
-		if !from.Since.IsZero() {
-			o.Since = &from.Since
-		}
-		if from.Takes.Unknown == 0 && from.Kind != inventory.OrphanMount {
-			o.Bytes = new(from.Takes.Bytes())
-		}
-		list.Orphans[i] = o
+		list.Orphans[i] = orphanOf(from)
 	}
 	return list
+}
+
+func orphanOf(from inventory.Orphan) Orphan {
+	o := Orphan{Kind: from.Kind, Namespace: from.Namespace, ID: from.ID, Proof: from.Proof}
+	if !from.Since.IsZero() {
+		o.Since = &from.Since
+	}
+	if from.Takes.Unknown == 0 && from.Kind != inventory.OrphanMount {
+		o.Bytes = new(from.Takes.Bytes())
+	}
+	return o
 }
 
 // WriteText writes the list for people.

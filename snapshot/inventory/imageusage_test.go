@@ -251,7 +251,6 @@ func TestUsersPinnedRepullable(t *testing.T) {
 	}
 }
 
-
 func TestUnknownFiguresAreCounted(t *testing.T) {
 	t.Parallel()
 	s := newShelf()
@@ -280,7 +279,9 @@ func TestOrphans(t *testing.T) {
 			{ID: gone, CreatedAt: long, Resources: []Resource{{"snapshots/split", "leased"}}},
 			{ID: strings.Repeat("cd", 32), CreatedAt: long},
 			{ID: "by-hand", CreatedAt: long},
+			{ID: strings.Repeat("ef", 32), CreatedAt: long, Resources: []Resource{{"snapshots/split", strings.Repeat("ef", 32)}}},
 		}
+		s.c.Namespaces[1].Leases = []Lease{{ID: gone, CreatedAt: long}} // like the last one, of a stopped container of Docker
 		ns.Sandboxes = []Sandbox{{ID: strings.Repeat("cd", 32)}}
 		ns.Ingests = []Ingest{{Ref: "stale", OffsetBytes: 5, UpdatedAt: long}, {Ref: "running", UpdatedAt: young}}
 		ns.Containers = []Container{{ID: "c", Labels: map[string]string{LabelPodUID: "99999999-1111-2222-3333-444455556666"}}}

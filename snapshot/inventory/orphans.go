@@ -22,6 +22,8 @@ const (
 	OrphanLease    OrphanKind = "lease"
 	OrphanLogs     OrphanKind = "logs"
 	OrphanMount    OrphanKind = "mount"
+	// OrphanPull is the lease of a pull that can't go on, with what only it holds.
+	OrphanPull OrphanKind = "pull"
 	// OrphanFile is a file or folder of the store without a record in
 	// containerd.
 	OrphanFile OrphanKind = "file"
@@ -56,9 +58,10 @@ type Surroundings struct {
 	Mounts []string
 	// StateDir is containerd's state folder; needed for Mounts.
 	StateDir string
-	// Blobs are the files of the content store that existed both before and
-	// after the store was read; Name is the digest.
+	// Blobs are the files of the content store after the store was read; Name is the digest.
 	Blobs []Folder
+	// Containerd is its process after the store was read.
+	Containerd Process
 }
 
 // Folder is an examined folder or file.
@@ -91,9 +94,14 @@ func (p *Picture) Orphans(around Surroundings) []Orphan {
 	}
 	c := p.store.contents
 	known := p.knownIDs()
-	var out []Orphan
+	out := p.brokenPulls(around)
 	for n := range c.Namespaces {
 		out = append(out, p.ofNamespace(int32(n))...)
+		if ns := &c.Namespaces[n]; ns.Name == around.CRINamespace {
+			for i := range ns.Leases {
+				out = append(out, p.ofLease(int32(n), &ns.Leases[i])...)
+			}
+		}
 	}
 	for i := range p.Images {
 		if im := &p.Images[i]; im.Namespace == around.CRINamespace && !im.Resolved && p.old(im.CreatedAt) {
@@ -114,7 +122,7 @@ func (p *Picture) Orphans(around Surroundings) []Orphan {
 // the future, after the clock was set back, does not count.
 func (p *Picture) old(at time.Time) bool { return p.At.Sub(at) >= orphanAge }
 
-// ofNamespace finds unreferenced objects, and leases that never end.
+// ofNamespace finds unreferenced objects.
 func (p *Picture) ofNamespace(n int32) (out []Orphan) {
 	s := p.store
 	ns := &s.contents.Namespaces[n]
@@ -135,15 +143,7 @@ func (p *Picture) ofNamespace(n int32) (out []Orphan) {
 				Proof: "no image, lease, other blob or label refers to it; containerd's next collection removes it"})
 		}
 	}
-	leased := map[string]bool{}
-	for i := range ns.Leases {
-		for _, r := range ns.Leases[i].Resources {
-			if r.Type == "ingests" {
-				leased[r.ID] = true
-			}
-		}
-		out = append(out, p.ofLease(n, &ns.Leases[i])...)
-	}
+	leased := s.leasedIngests(ns)
 	for i := range ns.Ingests {
 		in := &ns.Ingests[i]
 		if idle := p.At.Sub(in.UpdatedAt); !leased[in.Ref] && idle >= ingestAge {
@@ -156,12 +156,13 @@ func (p *Picture) ofNamespace(n int32) (out []Orphan) {
 }
 
 // ofLease finds leases of the CRI whose sandbox is gone: they have no expiry
-// (CTD-86).
+// (CTD-86). The lease of a stopped container of Docker looks the same, but holds a
+// snapshot of its own name.
 func (p *Picture) ofLease(n int32, l *Lease) []Orphan {
 	s := p.store
 	ns := &s.contents.Namespaces[n]
-	_, ends := l.Labels[labelExpire]
-	if ends || !sandboxID.MatchString(l.ID) || !p.old(l.CreatedAt) {
+	ofDocker := slices.ContainsFunc(l.Resources, func(r Resource) bool { return strings.HasPrefix(r.ID, l.ID) })
+	if len(l.Labels) > 0 || ofDocker || !sandboxID.MatchString(l.ID) || !p.old(l.CreatedAt) {
 		return nil
 	}
 	for _, kind := range []nodeKind{nodeContainer, nodeSandbox} {

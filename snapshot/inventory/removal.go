@@ -19,8 +19,7 @@ type Removal struct {
 // Removal returns one that has removed nothing yet.
 func (p *Picture) Removal() *Removal { return &Removal{p, p.store.graph.death()} }
 
-// Remove returns what comes free with one more object. A container's writable layer has no figure here. A lease takes
-// its downloads along.
+// Remove returns what comes free with one more object. A container's writable layer has no figure here.
 func (r *Removal) Remove(ref Ref) Amount {
 	p, s := r.picture, r.picture.store
 	n := slices.IndexFunc(s.contents.Namespaces, func(ns Namespace) bool { return ns.Name == ref.Namespace })
@@ -33,11 +32,6 @@ func (r *Removal) Remove(ref Ref) Amount {
 	}
 	if lease, ok := s.find(int32(n), target{kind: nodeLease, key: ref.Lease}); ok {
 		nodes = append(nodes, lease)
-		for _, held := range s.graph.edges(lease) {
-			if s.objects[held].kind == nodeIngest {
-				nodes = append(nodes, held)
-			}
-		}
 	}
 	return s.amount(r.death.remove(nodes))
 }

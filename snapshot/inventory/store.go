@@ -216,11 +216,13 @@ func (s *store) refer(n int32, ns *Namespace) {
 		s.roots = append(s.roots, node)
 		s.linkLabels(node, n, ns.Sandboxes[i].Labels)
 	}
+	leased := s.leasedIngests(ns)
 	for i := range ns.Ingests {
-		// containerd does not report when an ingest expires; it counts as kept.
 		in := &ns.Ingests[i]
 		node := s.byName[name{n, nodeIngest, "", in.Ref}]
-		s.roots = append(s.roots, node)
+		if !leased[in.Ref] { // containerd does not report when it expires; it counts as kept
+			s.roots = append(s.roots, node)
+		}
 		if in.Expected == "" {
 			continue
 		}
@@ -232,6 +234,19 @@ func (s *store) refer(n int32, ns *Namespace) {
 	for i := range ns.Leases {
 		s.lease(n, &ns.Leases[i])
 	}
+}
+
+// leasedIngests are the references of the downloads that end with their leases (CTD-85).
+func (s *store) leasedIngests(ns *Namespace) map[string]bool {
+	leased := map[string]bool{}
+	for _, l := range ns.Leases {
+		for _, r := range l.Resources {
+			if r.Type == "ingests" && !expired(l.Labels, s.contents.At) {
+				leased[r.ID] = true
+			}
+		}
+	}
+	return leased
 }
 
 func (s *store) linkLabels(node, n int32, labels map[string]string) {
