@@ -233,7 +233,7 @@ func (a *agent) proxyConfig() (proxy.Config, error) {
 	a.openLimits(&c)
 	a.openNeedPull(&c)
 	a.openSettler(&c)
-	pinned := newPins(a.cfg.Images.Keep, a.inspector.node, a.inspector.unpullable)
+	pinned := newPins(a.cfg, a.inspector.node, a.inspector.unpullable)
 	pinned.deletes = a.reclaim.deletes
 	pinned.Configure(&c)
 	a.diskLoops = append(a.diskLoops, pinned.Run)

@@ -7,10 +7,14 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/agent/kubeletapi"
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/wait"
+	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/garbage"
+	"github.com/cleave-cri/cleave/internal/diskpressure"
+	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy"
 	"github.com/cleave-cri/cleave/proxy/imagepin"
 )
@@ -28,15 +32,15 @@ const (
 	collectAhead, growthOver = 10 * time.Minute, 30 * time.Second
 )
 
-// pins reports the images of images.keep, and those that can't be pulled again, as pinned while it is
-// certain that none of the kubelet's thresholds is met: otherwise the kubelet would evict pods
+// pins reports the images of images.keep, and those that can't be pulled again, as pinned while the
+// kubelet acts for none of its thresholds: otherwise it would evict pods
 // instead of deleting them. It works without reclaim, too.
 type pins struct {
 	keep       garbage.Keep
 	unpullable *unpullable
-	// look says whether all disks are clear of the thresholds, and how far the disk of images is from
+	// look says whether the kubelet has no disk to act for, and how far the disk of images is from
 	// being short.
-	look func() (clear, known bool, roomBytes int64)
+	look func(context.Context) (clear, known bool, roomBytes int64)
 	// deletes says whether cleave deletes images itself before a disk is short.
 	deletes func() bool
 	// asks has requests for a check; each is closed after it.
@@ -48,14 +52,17 @@ type pins struct {
 }
 
 // newPins returns pins that pin nothing until run.
-func newPins(keep []string, n node.Live, u *unpullable) *pins {
-	p := &pins{keep: keep, unpullable: u, asks: make(chan chan struct{}), look: func() (bool, bool, int64) {
+func newPins(cfg config.Config, n node.Live, u *unpullable) *pins {
+	kubelet := diskpressure.Tracker{Condition: diskpressure.FromAPIServer(func() (*kube.Client, error) {
+		return kubeletapi.Connect(cfg.Reclaim.Kubeconfig, n.Settings())
+	})}
+	p := &pins{keep: cfg.Images.Keep, unpullable: u, asks: make(chan chan struct{}), look: func(ctx context.Context) (bool, bool, int64) {
 		s := n.State()
 		now, err := n.Poll()
 		if err != nil || s.Kubelet.Known() != nil || s.Facts.Images.Guessed {
 			return false, false, 0
 		}
-		return engine.DisksClear(s.Kubelet.Thresholds, now.Observe()), true, -n.Lacks(engine.ImageFSAvailable)
+		return !kubelet.Acting(ctx, s.Kubelet.Thresholds, now.Observe()), true, -n.Lacks(engine.ImageFSAvailable)
 	}}
 	u.protected = func() (bool, bool) {
 		s, filling := n.Settings(), p.filling.Load()
@@ -121,7 +128,7 @@ func (p *pins) Run(ctx context.Context) {
 			}
 		}
 		now := time.Now()
-		ok, known, roomBytes := p.look()
+		ok, known, roomBytes := p.look(ctx)
 		if known && !ok {
 			short = now
 		}

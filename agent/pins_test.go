@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -10,7 +11,9 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/diskpressure"
 	"github.com/cleave-cri/cleave/proxy"
 )
 
@@ -29,14 +32,16 @@ func TestPinsHoldOnlyWhileDisksAreClear(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const unknown, hangs = -1, -2
 		var available atomic.Int64
-		p := newPins([]string{"kept"}, node.Live{}, &unpullable{})
+		var condition atomic.Value
+		kubelet := diskpressure.Tracker{Condition: func(context.Context) (bool, bool) { return condition.Load() == "True", condition.Load() != "" }}
+		p := newPins(config.Config{Images: config.Images{Keep: []string{"kept"}}}, node.Live{}, &unpullable{})
 		p.deletes = func() bool { return false }
-		p.look = func() (bool, bool, int64) {
+		p.look = func(ctx context.Context) (bool, bool, int64) {
 			n := available.Load()
 			if n == hangs {
 				<-t.Context().Done()
 			}
-			return engine.DisksClear(thresholds, engine.Observations{engine.ImageFSAvailable: {Available: n, Capacity: 100}}), n != unknown, n
+			return n != unknown && !kubelet.Acting(ctx, thresholds, engine.Observations{engine.ImageFSAvailable: {Available: n, Capacity: 100}}), n != unknown, n
 		}
 		c := proxy.Config{Interceptors: map[string]proxy.AnswerFunc{}}
 		p.Configure(&c)
@@ -44,17 +49,22 @@ func TestPinsHoldOnlyWhileDisksAreClear(t *testing.T) {
 		for _, step := range []struct {
 			name      string
 			available int64
+			condition string
 			wait      time.Duration
 			want      bool
 		}{
-			{"no facts", unknown, 0, false},
-			{"clear", 15, 0, true},
-			{"short this moment", 9, 0, false},
-			{"within the minimum reclaim", 14, 2 * pinsAfter, false},
-			{"clear for a short time", 50, pinsAfter / 2, false},
-			{"clear for long", 50, pinsAfter, true},
-			{"a disk hangs", hangs, 0, false},
+			{"no facts", unknown, "", 0, false},
+			{"clear", 15, "", 0, true},
+			{"within the minimum reclaim, from above", 11, "", 2 * pinsAfter, true},
+			{"short this moment", 9, "False", 0, false},
+			{"within the minimum reclaim, from below", 14, "", 3 * pinsAfter, false},
+			{"the kubelet has not seen the shortage", 14, "False", 3 * pinsAfter, true},
+			{"only the kubelet has seen one", 14, "True", 2 * pinsAfter, false},
+			{"clear for a short time", 50, "True", pinsAfter / 2, false},
+			{"clear for long", 50, "True", pinsAfter, true},
+			{"a disk hangs", hangs, "", 0, false},
 		} {
+			condition.Store(step.condition)
 			available.Store(step.available)
 			<-time.After(step.wait)
 			const method = runtimeapi.ImageService_ListImages_FullMethodName

@@ -10,6 +10,13 @@ func DisksClear(kubelet []Threshold, seen Observations) bool {
 	})
 }
 
+// DisksShort says that one of these thresholds is met for a disk, so that a kubelet begins to act.
+func DisksShort(kubelet []Threshold, seen Observations) bool {
+	return slices.ContainsFunc(kubelet, func(t Threshold) bool {
+		return t.Signal.Condition() == DiskPressure && t.met(seen[t.Signal], false)
+	})
+}
+
 // PullLine is how much should still be available after a pull on the filesystem of a signal of
 // bytes: the highest of the kubelet's thresholds there, and a margin for a wrong estimate.
 func PullLine(kubelet []Threshold, signal Signal, layout Layout, seen Observations) (bytes int64) {

@@ -1,6 +1,10 @@
 package sim
 
-import "github.com/cleave-cri/cleave/engine"
+import (
+	"slices"
+
+	"github.com/cleave-cri/cleave/engine"
+)
 
 // kept are the images that cleave is to keep, by name.
 func (n *node) kept() map[string]bool {
@@ -16,8 +20,11 @@ func (n *node) kept() map[string]bool {
 
 // pins are the images that cleave reports to a decider as pinned.
 func (n *node) pins(k *decider) map[string]bool {
-	if k.whole || n.cleave == nil || len(n.world.Cleave.Keep) == 0 || n.faulty(MissingStats, "") ||
-		!engine.DisksClear(k.config.Thresholds, n.summary(n.cleave.decider).Observe()) {
+	if k.whole || n.cleave == nil || len(n.world.Cleave.Keep) == 0 || n.faulty(MissingStats, "") {
+		return nil
+	}
+	seen, pressure := n.summary(n.cleave.decider).Observe(), slices.Contains(k.state.Conditions, engine.DiskPressure)
+	if engine.DisksShort(k.config.Thresholds, seen) || pressure && !engine.DisksClear(k.config.Thresholds, seen) {
 		return nil
 	}
 	return n.kept()
