@@ -56,6 +56,7 @@ func judgeDisks(s view.Status, now time.Time) doctor.Result {
 			warnings = append(warnings, f.Mountpoint+" does not answer")
 		}
 	}
+	warnings = append(warnings, s.VolumeWarnings()...)
 	for _, r := range s.RefusedPulls() {
 		warnings = append(warnings, r.String())
 	}

@@ -59,6 +59,7 @@ func (a *agent) routes() map[string]control.Func {
 		"GET " + view.PastPath:     control.Without(func(ctx context.Context) (any, error) { return in.past(ctx), nil }),
 		"GET " + node.UsagePath:    control.Without(func(context.Context) (any, error) { return a.observer.State().Usage(), nil }),
 		"GET " + view.HoldersPath:  control.Without(in.holders),
+		"POST " + view.BalancePath: control.With(a.balance),
 		"POST " + view.FoldersPath: control.With(in.folders),
 		"POST " + view.ExplainPath: control.With(in.explain),
 		"POST " + du.Path:          control.With(du.NewFinder(in.node.State, func(container string) []int { return in.observer.Processes(container) }, in.node.FilesystemOf).Find),

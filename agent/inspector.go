@@ -14,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/balance"
 	"github.com/cleave-cri/cleave/internal/fix/survey"
 	"github.com/cleave-cri/cleave/snapshot"
 )
@@ -42,6 +43,8 @@ type inspector struct {
 	largest     largestCache
 	logs        logspeed.Meter
 	hostWriters hostWriters
+	balances    balance.Cache
+	volumes     node.VolumeChecker
 	prunable    survey.Cache
 }
 

@@ -29,6 +29,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats/pace"
+	"github.com/cleave-cri/cleave/internal/balance"
 	"github.com/cleave-cri/cleave/snapshot"
 )
 
@@ -161,6 +162,7 @@ func (l *local) routes() control.Routes {
 		}),
 		"GET " + view.HoldersPath:  control.Without(func(ctx context.Context) (any, error) { l.measured(ctx); return l.holders(ctx) }),
 		"GET " + view.SurveyPath:   control.Without(l.surveyGarbage),
+		"POST " + view.BalancePath: control.With(l.balance),
 		"POST " + view.FoldersPath: control.With(l.folders),
 		"POST " + view.ExplainPath: control.With(func(ctx context.Context, r view.ExplainRequest) (any, error) {
 			if l.await(ctx); ctx.Err() != nil {
@@ -194,6 +196,7 @@ func (l *local) findVerdict(ctx context.Context) {
 	go func() { defer close(asked); l.askAPIServer(ctx) }() // ends with ctx
 	l.beginSurvey(ctx)
 	l.once.MeasureOnce(ctx)
+	l.refreshBalances(ctx, l.once.State(), balance.Quick)
 	var images sync.WaitGroup
 	if s := view.StatusOf(l.once.State()); len(s.Described()) > 0 || l.KeepCurrent {
 		listing, cancel := context.WithTimeout(ctx, imagesWithin)

@@ -11,6 +11,7 @@ import (
 	imagestore "github.com/cleave-cri/cleave/agent/store"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/wait"
+	"github.com/cleave-cri/cleave/internal/balance"
 )
 
 const (
@@ -45,6 +46,7 @@ func (in *inspector) status(ctx context.Context, state *node.State) view.Status 
 func (in *inspector) known(state *node.State) view.Status {
 	s := view.StatusOf(state)
 	s.Reclaim = in.reclaim.status()
+	in.withBalances(&s, state)
 	s.Last, s.Logs = in.history.last.Load(), logspeed.BoundOf(in.logs.Speeds(), state.Kubelet.Settings)
 	s.Unpullable = in.unpullable.unused(state.Workloads)
 	s.WithForecasts(in.history.trend(), time.Now())
@@ -186,6 +188,7 @@ func (in *inspector) lookAtShort(ctx context.Context, state *node.State, short [
 		}
 	}
 	if search {
+		in.refreshBalances(ctx, state, balance.Background)
 		in.lookIntoLargest(ctx, short, in.grouped(status, state))
 	}
 }

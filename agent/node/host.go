@@ -20,6 +20,8 @@ type Host struct {
 	// Root leads to the host's root folder; empty if this process must use its own root.
 	Root   string
 	Mounts fsstats.MountTable
+	// volumeMounts are the mounts of pods' volumes, by mountpoint.
+	volumeMounts map[string]fsstats.Mount
 	// HostPaths are the folders that containers may write to, except for volumes.
 	HostPaths []HostPath
 	// controllers are those of the pods, by UID, as far as they are known.
@@ -165,7 +167,7 @@ func (l *hostLister) mounts(ctx context.Context, pods string, each func(int, fun
 
 // list finds the volumes and hostPaths of a survey's containers.
 func (l *hostLister) list(ctx context.Context, s *survey, m mounts) (h Host) {
-	h = Host{Root: m.root, Mounts: m.host, imageVolumes: map[string][]specMount{}, controllers: map[string]string{}}
+	h = Host{Root: m.root, Mounts: m.host, volumeMounts: m.volumes, imageVolumes: map[string][]specMount{}, controllers: map[string]string{}}
 	for _, p := range s.folders.Pods {
 		for _, v := range p.Volumes {
 			if mount, ok := m.ofVolume(v.Path); ok && onDisk(mount) && h.volumeAt(mount.Spot()) == nil && (v.Source != "" || mount.Root == "/") {

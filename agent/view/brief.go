@@ -32,6 +32,7 @@ func (s Status) WriteBrief(w io.Writer, now time.Time) error {
 	s.writeFix(out)
 	s.Grew.write(out, now)
 	s.writeDisks(out)
+	s.writeReserved(out)
 	for i, trouble := range s.troubles(now) {
 		out.Printf("%s! %s\n", "\n"[min(i, 1):], trouble)
 	}

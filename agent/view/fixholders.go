@@ -59,7 +59,7 @@ func (s Status) holderSteps(r Short, d fix.Disk) (out []fix.Step) {
 	for _, h := range holders[:min(len(holders), shownHolders)] {
 		step, ok := s.deletion(r, h)
 		if own := r.Pick(positive(step.Bytes), positive(step.Inodes)); !ok || !d.Short || own < max(r.amountOf(holders[0])/2, r.Capacity/20) {
-			step = s.question(r, d, h)
+			step = s.question(r, d, s.visible(r, h))
 		}
 		out = append(out, step)
 	}

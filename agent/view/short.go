@@ -379,7 +379,7 @@ func (s Status) Disks() []gateway.Disk {
 		if h, ok := r.largest(s.Owners()); ok {
 			d.Largest = HolderName(h)
 		}
-		if d.Stuck, d.Failing = s.IsStuck(f), len(out) == 0 && s.RecentFailure(time.Now()) != nil; f.Forecast != nil {
+		if d.Stuck, d.Failing = s.IsStuck(f), len(out) == 0 && (s.RecentFailure(time.Now()) != nil || len(s.FullInMemory) > 0); f.Forecast != nil {
 			d.ShortInSeconds, d.Grower = &f.Forecast.InSeconds, f.Forecast.Grower
 		}
 		if len(out) == 0 {

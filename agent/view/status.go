@@ -87,6 +87,7 @@ type Status struct {
 	Groups []Group `json:"groups,omitempty"`
 	// Searching are the devices on which the first search of what has no owner has not ended.
 	Searching []string `json:"searching,omitempty"`
+	node.VolumeFaults
 	// Unpullable are the unused images that can't be pulled again; nil if there are none.
 	Unpullable *Unpullable `json:"unpullable,omitempty"`
 	// Prunable is what could be deleted; nil unless [SurveyPath] was asked a moment ago, or a command needed it.
@@ -278,7 +279,8 @@ func (s Status) WriteText(w io.Writer, now time.Time) error {
 		out.Printf("\nDevice %s (%s), %s on %s: %s\n", fs.Device, fs.Source, fs.Type, page.Name(cmp.Or(fs.Top, fs.Mountpoint)), RoleNames(fs.Roles))
 		out.Printf("  capacity %s, used %s, available %s, %s\n",
 			page.Bytes(fs.CapacityBytes), page.Bytes(fs.UsedBytes), page.Bytes(fs.AvailableBytes), inodes(fs.Filesystem))
-		writeAccount(out, fs.Account, now)
+		writeAccount(out, fs, now)
+		writeBalance(out, fs.Balance, now)
 	}
 	s.writePods(out)
 	return out.Err()
@@ -344,7 +346,7 @@ func (s Status) writeDaemon(out *page.Writer, now time.Time) {
 const shown = 3
 
 // writeAccount prints the usage by class.
-func writeAccount(out *page.Writer, a node.Account, now time.Time) {
+func writeAccount(out *page.Writer, a FilesystemStatus, now time.Time) {
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', tabwriter.AlignRight)
 	tw := page.NewWriter(table)
 	for _, c := range a.Classes {
@@ -370,7 +372,7 @@ func writeAccount(out *page.Writer, a node.Account, now time.Time) {
 		out.Printf("    below zero: files share extents, or something was deleted since it was measured\n")
 	}
 	if a.ReservedBytes > 0 {
-		out.Printf("  %s reserved for root\n", page.Bytes(a.ReservedBytes))
+		out.Printf("  %s %s\n", page.Bytes(a.ReservedBytes), a.reservedFor())
 	}
 	if a.Oldest != nil {
 		out.Printf("  figures are at most %s old", now.Sub(*a.Oldest).Round(time.Second))

@@ -121,6 +121,8 @@ func (s Status) writeEnough(out *page.Writer, now time.Time) {
 		verdict = "cleave holds back " + page.Count(len(held), "pod") + ", though no known disk is below its threshold now."
 	} else if len(s.RefusedPulls()) > 0 {
 		verdict = "An image does not fit, though no known disk is below its threshold now."
+	} else if len(s.FullInMemory) > 0 {
+		verdict = "A pod's /dev/shm or memory volume is full, though no known disk is below its threshold."
 	} else if s.MeasuredAt == nil && s.partial() {
 		verdict = "Not all disks are known yet."
 	} else if len(s.Stuck) > 0 {
@@ -156,6 +158,7 @@ func (s Status) writeHolders(out *page.Writer, short Short, f FilesystemStatus, 
 		tw.Printf("%-5s\t%s\t%s%s%s\n", what, s.nameOf(h), s.amountAndPlace(short, f, h)+s.request(short, f, h)+s.mark(h), grown(short, h, now), largest(short, h))
 	}
 	flush()
+	s.writeUnseen(out, short)
 }
 
 // amountAndPlace is [describe] for a line of WHO. What is left to measure is no lower bound.

@@ -99,6 +99,7 @@ func (s Status) RefusedPulls() []pullroom.Refusal {
 // writeWarnings prints what is not a shortage, but may be or become one.
 func (s Status) writeWarnings(out *page.Writer, now time.Time) {
 	s.writeGrowing(out)
+	s.writeVolumeFaults(out)
 	if f := s.RecentFailure(now); f != nil {
 		out.Printf("FAILED %s\n", FailureText(*f, now))
 	}

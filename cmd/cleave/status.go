@@ -43,7 +43,7 @@ func statusFlags(cmd *cobra.Command, withPast bool) *output {
 		if o.since < 0 {
 			return fmt.Errorf("--since %s: give a positive period, such as 6h", o.since)
 		}
-		if *output == "text" {
+		if o.text = *output == "text"; o.text {
 			l.progress.Early = cmd.OutOrStdout()
 		}
 		return output.check(cmd, args)
@@ -55,9 +55,12 @@ type statusOptions struct {
 	since time.Duration
 	all   bool
 	html  string
+	// text says that the output is for people.
+	text bool
 }
 
 func (o *statusOptions) fetch(ctx context.Context, cfg config.Config, peer control.Peer, _ []string) (page, error) {
+	view.MeasureBalances(ctx, peer, view.BalanceRequest{All: o.all || !o.text})
 	s, err := view.Look(ctx, peer)
 	if err != nil {
 		return nil, err

@@ -98,6 +98,8 @@ type Options struct {
 	// does not exist then, or is not a directory, is ignored. Unlike the root they may be reached
 	// through symlinks.
 	Without []string
+	// File, unless nil, is called by all workers for each counted file that has blocks, with its open directory.
+	File func(dir int, name string)
 	// Mark, unless nil, chooses the folders for [Largest.Marked] by their paths. Several workers may call it at once.
 	Mark func(path string) bool
 }
@@ -176,7 +178,7 @@ func measureInto(ctx context.Context, root string, opt Options, list lister, mos
 	started := time.Now()
 	s := &survey{
 		list: list, linked: inodeSet{most: most}, budget: pace.NewBudget(opt.EntriesPerSecond),
-		without: withoutOf(opt.Without), memory: memory, rank: rank, progress: opt.Progress,
+		without: withoutOf(opt.Without), memory: memory, rank: rank, progress: opt.Progress, file: opt.File,
 	}
 	s.idle.Store(int32(min(max(opt.Workers, 1), maxWorkers) - 1))
 
@@ -233,6 +235,7 @@ type survey struct {
 	// rank lists the largest things found; nil if that is not wanted.
 	rank     *ranking
 	progress *Progress
+	file     func(dir int, name string)
 	// idle is how many more workers can be started. A worker with much to do gives half of it away
 	// if idle is above 0.
 	idle    atomic.Int32
@@ -701,6 +704,9 @@ func (w *walker) look(ctx context.Context, d *dir, name []byte) error {
 	}
 	w.count(&w.attr)
 	w.rank.file(d, name, &w.attr)
+	if w.file != nil && w.attr.blocks > 0 {
+		w.file(d.fd, unix.ByteSliceToString(name))
+	}
 	return nil
 }
 
