@@ -133,6 +133,9 @@ func (s *session) du() *cobra.Command {
 	top := cmd.Flags().Int("top", 10, "how many folders and files to list for each volume, layer and log folder")
 	inodes := cmd.Flags().Bool("inodes", false, "sort by inodes instead of bytes")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if strings.HasPrefix(args[0], "/") || strings.HasPrefix(args[0], ".") {
+			return errors.New("the plugin searches only pods: for a folder, run `cleave du PATH` on the node")
+		}
 		p, names := kubectl.Pod{Namespace: s.namespace, Node: *node}, strings.SplitN(args[0], "/", 3)
 		if len(names) == 3 {
 			p.Namespace, names = names[0], names[1:]

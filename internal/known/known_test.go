@@ -23,6 +23,7 @@ func TestLookup(t *testing.T) {
 		{"/data/" + pv + "_shop_db", "/var/log/journal", "claim shop/db", true},
 		{below: "/srv/backup/var/log/journal"},
 		{below: "/var/lib/etcdctl"},
+		{below: "/usr/lib/docker"},
 		{below: "/var/lib"},
 		{below: "/"},
 	} {
