@@ -10,6 +10,7 @@ import (
 	"time"
 
 	contentapi "github.com/containerd/containerd/api/services/content/v1"
+	leasesapi "github.com/containerd/containerd/api/services/leases/v1"
 	snapshotsapi "github.com/containerd/containerd/api/services/snapshots/v1"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -31,6 +32,15 @@ func (s *Store) AbortDownload(ctx context.Context, ref string, written time.Time
 	}
 	if _, err := content.Abort(ctx, &contentapi.AbortRequest{Ref: ref}); err != nil && status.Code(err) != codes.NotFound {
 		return fmt.Errorf("abort download %s: %w", ref, err)
+	}
+	return nil
+}
+
+// DeleteLease deletes a lease. That makes containerd schedule a collection, which deletes what only the lease has held.
+func (s *Store) DeleteLease(ctx context.Context, id string) error {
+	_, err := leasesapi.NewLeasesClient(s.conn).Delete(s.in(ctx), &leasesapi.DeleteRequest{ID: id})
+	if err != nil && status.Code(err) != codes.NotFound {
+		return fmt.Errorf("delete lease %s: %w", id, err)
 	}
 	return nil
 }

@@ -201,17 +201,12 @@ func (s *Store) DiscardPull(ctx context.Context, p Pull) error {
 	if err := s.awaitUnpacking(ctx, p.Lease); err != nil {
 		return err
 	}
-	return s.DeleteLease(ctx, p.Lease)
-}
-
-// DeleteLease returns when containerd has deleted a lease, and what only that has held.
-func (s *Store) DeleteLease(ctx context.Context, id string) error {
-	_, err := leasesapi.NewLeasesClient(s.conn).Delete(s.in(ctx), &leasesapi.DeleteRequest{ID: id, Sync: true})
+	_, err := leasesapi.NewLeasesClient(s.conn).Delete(s.in(ctx), &leasesapi.DeleteRequest{ID: p.Lease, Sync: true})
 	if status.Code(err) == codes.NotFound {
 		return s.Collect(ctx)
 	}
 	if err != nil {
-		return fmt.Errorf("delete lease %s: %w", id, err)
+		return fmt.Errorf("delete lease %s: %w", p.Lease, err)
 	}
 	return nil
 }
