@@ -73,6 +73,7 @@ func (in *inspector) known(state *node.State) view.Status {
 			}
 		}
 	}
+	s.Groups = append(s.Groups, s.PullGroups()...)
 	return s
 }
 

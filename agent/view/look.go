@@ -42,6 +42,8 @@ func (s Status) commands(short Short, f FilesystemStatus, holders []node.Holder)
 			du(g.Data.Root)
 		case g.Data != nil: // several of one kind
 			du(path.Dir(g.Data.Root))
+		case h.Name == brokenPulls:
+			add("cleave orphans")
 		case h.Name == node.HolderImages:
 			add("cleave images")
 		case h.Name == node.HolderNone:

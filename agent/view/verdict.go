@@ -190,6 +190,8 @@ func (s Status) mark(h node.Holder) string {
 		return ", " + d.Mark()
 	case h.UID == "" && len(h.Parts) > 0 && h.Parts[0].Class == node.ClassLocal:
 		return ", " + known.Data{Keep: true}.Mark()
+	case h.Name == brokenPulls:
+		return ", downloads and layers of unfinished images"
 	case h.Name == node.HolderNone && slices.Contains(s.Searching, h.Device) && !s.partial():
 		return ", still being searched: ask again to see what it is"
 	}
