@@ -28,6 +28,8 @@ type BalanceRequest struct {
 
 // MeasureBalances has the balances measured.
 func MeasureBalances(ctx context.Context, peer control.Peer, r BalanceRequest) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
 	_ = peer.Ask(ctx, "ask for the balances", http.MethodPost, BalancePath, r, &struct{}{}) //nolint:errcheck // an older cleave has none, and the status reports other errors
 }
 

@@ -105,7 +105,7 @@ type item struct {
 
 func (i item) number(at int) uint64 { return binary.LittleEndian.Uint64(i.data[at:]) }
 
-// eachItem lists all items of a tree in order. One request costs about as much as one entry of a walk.
+// eachItem lists all items of a tree in order. Each request counts as one entry of a walk.
 func (f Filesystem) eachItem(ctx context.Context, tree uint64, budget *pace.Worker, do func(item)) error {
 	const headerBytes = 32
 	q := struct {

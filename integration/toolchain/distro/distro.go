@@ -77,6 +77,8 @@ func (s Set) needs() []need {
 		{"e2fsprogs", "mkfs.ext4", command("mkfs.ext4")},
 		{"xfsprogs", "mkfs.xfs", command("mkfs.xfs")},
 		{"btrfs-progs", "mkfs.btrfs", command("mkfs.btrfs")},
+		{"cloud-guest-utils", "growpart", command("growpart")},
+		{"fdisk", "sfdisk", command("sfdisk")},
 		{"erofs-utils", "mkfs.erofs", command("mkfs.erofs")},
 		{"fuse-overlayfs", "fuse-overlayfs", command("fuse-overlayfs")},
 		{"fuse3", "mount.fuse3", command("mount.fuse3")},
