@@ -23,9 +23,9 @@ var (
 	lookCommand = regexp.MustCompile(shellCommand)
 	// fixLines finds its remedies, and fixStep the command and the comment of one.
 	fixLines = regexp.MustCompile(`(?m)^` + fixPrefix + `.*(?:\n` + indent + `.*)*$`)
-	fixStep  = regexp.MustCompile(`^(` + shellCommand + `) {2,}(# .*)$`)
+	fixStep  = regexp.MustCompile(`^(` + shellCommand + `)` + commandGap + `(# .*)$`)
 	// ofPod matches the commands about a pod, as opposed to a path.
-	ofPod = regexp.MustCompile(`^cleave (du|explain) (--inodes )?\w`)
+	ofPod = regexp.MustCompile(`^cleave (du|explain) \w`)
 )
 
 // fromAfar rewrites the commands of a node's verdict for where the plugin runs.

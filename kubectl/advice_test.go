@@ -3,6 +3,7 @@ package kubectl
 import (
 	"testing"
 
+	"github.com/cleave-cri/cleave/internal/fix"
 	"github.com/cleave-cri/cleave/internal/shell"
 )
 
@@ -15,6 +16,29 @@ func TestFolderNamesStayOneWord(t *testing.T) {
 		want := lookPrefix + "kubectl cleave du web -n shop\n       on the node: " + du + commandGap + "cleave images"
 		if got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
+		}
+	}
+}
+
+// TestFixWorksFromHere: above all, a command that deletes must reach the cluster that was asked.
+func TestFixWorksFromHere(t *testing.T) {
+	t.Parallel()
+	c := Cluster{KubectlFlags: []string{"--context", "my prod"}, PluginFlags: []string{"--debug-namespace", "ops"}}
+	verdict := func(command string) string {
+		step := fix.Step{Command: command, Text: "frees 1.0Gi: the pod's    # logs"}.String()
+		const other = "       cleave prune    # no step\n"
+		return "WHO    x\n" + other + "FIX    " + step + "\n       " + step + "\nGREW   x\n" + other
+	}
+	for command, want := range map[string]string{
+		"":                                       "",
+		"cleave prune":                           "kubectl cleave prune n1 --context 'my prod' --debug-namespace ops",
+		"cleave prune --yes --include host-logs": "kubectl cleave prune n1 --yes --include host-logs --context 'my prod' --debug-namespace ops",
+		"kubectl delete pod web -n shop":         "kubectl --context 'my prod' delete pod web -n shop",
+		"growpart /dev/a 1 && resize2fs /dev/a1": "on the node: growpart /dev/a 1 && resize2fs /dev/a1",
+		`cleave du '/it'\''s    # a'`:            `on the node: cleave du '/it'\''s    # a'`,
+	} {
+		if got := c.fromAfar("n1", verdict(command)); got != verdict(want) {
+			t.Errorf("got\n%s\nwant\n%s", got, verdict(want))
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/internal/shell"
 	"github.com/cleave-cri/cleave/kubectl"
 )
 
@@ -135,6 +136,9 @@ func (s *session) du() *cobra.Command {
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if strings.HasPrefix(args[0], "/") || strings.HasPrefix(args[0], ".") {
 			return errors.New("the plugin searches only pods: for a folder, run `cleave du PATH` on the node")
+		}
+		if strings.HasPrefix(args[0], "/") {
+			return fmt.Errorf("du takes a pod here: for a folder, run `cleave du %s` on the node", shell.Quote(args[0]))
 		}
 		p, names := kubectl.Pod{Namespace: s.namespace, Node: *node}, strings.SplitN(args[0], "/", 3)
 		if len(names) == 3 {
