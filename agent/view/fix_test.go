@@ -34,6 +34,10 @@ func TestFix(t *testing.T) {
 		{"unknown pod", func(_ *Status, p *kube.Pod) { p.UID = "other" }, "# ask the owner of pod media/thumbs about its 31.0Gi"},
 		{"hostPath", func(s *Status, _ *kube.Pod) { s.Holders[1].Parts[0].Class = node.ClassHostPath }, asks + ": the data stays if the pod is deleted"},
 		{"a volume that is no emptyDir", func(s *Status, _ *kube.Pod) { s.Holders[1].Parts[0].Class = node.ClassVolumes }, asks},
+		{"its claim was never mounted", func(s *Status, _ *kube.Pod) {
+			s.Unmounted = []node.UnmountedVolume{{Name: "claim db", Owner: "media/thumbs"}}
+		},
+			asks + "\n       # ask the owner of claim db to back up its data before the pod is deleted or the volume is mounted: this may be the only copy"},
 		{"nearly full", func(s *Status, _ *kube.Pod) { s.Filesystems[0].AvailableBytes = 16 << 30 }, asks},
 		{"room enough", func(s *Status, _ *kube.Pod) { s.Prunable.Prunes, s.Filesystems[0].AvailableBytes = images, 30<<30 }, ""},
 		{"a bystander of etcd", func(s *Status, _ *kube.Pod) {

@@ -3,7 +3,6 @@ package view
 import (
 	"cmp"
 	"slices"
-	"strings"
 
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/page"
@@ -55,7 +54,8 @@ func PodSpecs(holders []node.Holder, pods kube.View) map[string]PodSpec {
 // holderSteps has for each large holder the deletion of its pod, or else whom to ask. A pod that has little beside the
 // largest holder is a bystander, and is not deleted.
 func (s Status) holderSteps(r Short, d fix.Disk) (out []fix.Step) {
-	holders := r.Rank(s.Holders, len(s.Holders))
+	owners := s.Owners()
+	holders := r.Rank(owners, len(owners))
 	for _, h := range holders[:min(len(holders), shownHolders)] {
 		step, ok := s.deletion(r, h)
 		if own := r.Pick(positive(step.Bytes), positive(step.Inodes)); !ok || !d.Short || own < max(r.amountOf(holders[0])/2, r.Capacity/20) {
@@ -70,7 +70,11 @@ func (s Status) holderSteps(r Short, d fix.Disk) (out []fix.Step) {
 // or while it is unknown whether a prune would do.
 func (s Status) deletion(r Short, h node.Holder) (step fix.Step, ok bool) {
 	spec, ok := s.PodSpecs[h.UID]
-	if !ok || spec.Stays != "" || s.Runtime.Error != "" || s.Prunable == nil {
+	onlyCopy := false // of the data of a claim that was never mounted
+	for _, v := range s.Unmounted {
+		onlyCopy = onlyCopy || v.Owner == h.Namespace+"/"+h.Name
+	}
+	if !ok || onlyCopy || spec.Stays != "" || s.Runtime.Error != "" || s.Prunable == nil {
 		return step, false
 	}
 	step = fix.Step{Device: r.Device, Command: "kubectl delete pod " + shell.Quote(h.Name) + " -n " + shell.Quote(h.Namespace), Risk: fix.Disruptive}
@@ -92,23 +96,12 @@ func (s Status) deletion(r Short, h node.Holder) (step fix.Step, ok bool) {
 	return step, true
 }
 
-// question says whom to ask about a holder.
+// question says whom to ask about what is left of a holder after the other steps.
 func (s Status) question(r Short, d fix.Disk, h node.Holder) fix.Step {
-	a, name, path := fix.Amount{Bytes: int64(h.Bytes), Inodes: int64(h.Inodes)}, HolderName(h), ""
-	if len(h.Largest) > 0 && r.Pick(h.Largest[0].Bytes, h.Largest[0].Inodes) >= r.amountOf(h)/4 {
-		path = h.Largest[0].Path
-	} else if len(h.Parts) > 0 {
-		path = page.Name(h.Parts[0].Path)
-	}
-	data, isKnown := known.Lookup(path)
-	if data.Root == "/var/log/journal" && s.Prunable != nil {
-		for _, j := range s.Prunable.Journals { // these have a step of their own
-			if j.Device == r.Device {
-				a, isKnown = a.Minus(j.Amount), false
-			}
-		}
-	}
-	var text string
+	data, name := s.dataOf(r, h), HolderName(h)
+	covered := s.covered(h, data)
+	a := fix.Amount{Bytes: int64(h.Bytes), Inodes: int64(h.Inodes)}.Minus(covered)
+	text := "ask the node's administrator about the " + d.Format(a)
 	switch spec := s.PodSpecs[h.UID]; {
 	case h.UID != "":
 		text = "ask the owner of " + page.Name(cmp.Or(spec.Owner, "pod "+h.Namespace+"/"+h.Name)) + " about its " + d.Format(a)
@@ -117,12 +110,13 @@ func (s Status) question(r Short, d fix.Disk, h node.Holder) fix.Step {
 		} else if spec.Stays != "" {
 			text += ": " + spec.Stays
 		}
+	case len(s.GroupOf(h).Pods) > 0:
+		text = "ask the owner of the " + name + " about their " + d.Format(a)
 	case h.Name == node.HolderImages:
-		for _, kind := range []string{"images", "unchecked-images", "unpullable-images", "other-namespaces", "broken-pulls"} {
-			a = a.Minus(s.Prunable.Of(r.Device, kind).Amount)
-		}
-		text = "ask the node's administrator for a larger disk or fewer pods, if " + d.Format(a) + " of images are needed"
-	case isKnown:
+		text += " of images: if they are all needed, the disk is too small"
+	case s.GroupOf(h).Data != nil && covered.Bytes == 0:
+		text = name + " (" + data.Mark() + "): " + data.Ask
+	case data.Ask != "" && covered.Bytes == 0:
 		text = data.Name + " in " + data.Root + " (" + data.Mark() + "): " + data.Ask
 	case ofHost(h):
 		text = "ask whoever runs " + name + " about its " + d.Format(a)
@@ -130,11 +124,47 @@ func (s Status) question(r Short, d fix.Disk, h node.Holder) fix.Step {
 			text += ": deleted files take space until it closes them or restarts"
 		}
 	case h.Name == node.HolderNone:
-		text = "ask the node's administrator about the " + d.Format(a) + " that no pod or image owns"
-	case strings.HasPrefix(h.Name, "/"):
-		text = "ask the node's administrator about the " + d.Format(a) + " in " + name
+		text += " that no pod or image owns"
 	default:
-		text = "ask the node's administrator about the " + d.Format(a) + " of " + name
+		text += " of " + name
 	}
 	return fix.Step{Device: r.Device, Bytes: a.Bytes, Inodes: a.Inodes, Text: text, Risk: fix.Ask}
+}
+
+// dataOf is what is known of the folder that has much of a holder; zero if nothing is.
+func (s Status) dataOf(r Short, h node.Holder) (data known.Data) {
+	switch g := s.GroupOf(h); {
+	case g.Data != nil:
+		data = *g.Data
+	case len(h.Largest) > 0 && r.Pick(h.Largest[0].Bytes, h.Largest[0].Inodes) >= r.amountOf(h)/4:
+		data, _ = known.Lookup(h.Largest[0].Path)
+	case len(h.Parts) > 0:
+		data, _ = known.Lookup(page.Name(h.Parts[0].Path))
+	}
+	return data
+}
+
+// covered is the garbage in a holder, which has steps of its own.
+func (s Status) covered(h node.Holder, data known.Data) (sum fix.Amount) {
+	var kinds []string
+	switch {
+	case s.Prunable == nil:
+	case len(h.Parts) > 0 && h.Parts[0].Class == node.ClassDead:
+		kinds = []string{"finished-pods", "old-containers"}
+	case h.UID != "":
+	case h.Name == node.HolderImages:
+		kinds = []string{"images", "unchecked-images", "unpullable-images", "other-namespaces"}
+	case h.Name == brokenPulls:
+		kinds = []string{"broken-pulls"}
+	case data.Root == "/var/log/journal":
+		for _, j := range s.Prunable.Journals {
+			if j.Device == h.Device {
+				sum = sum.Plus(j.Amount)
+			}
+		}
+	}
+	for _, kind := range kinds {
+		sum = sum.Plus(s.Prunable.Of(h.Device, kind).Amount)
+	}
+	return sum
 }

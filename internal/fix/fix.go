@@ -54,6 +54,9 @@ type Amount struct {
 	Inodes int64 `json:"inodes"`
 }
 
+// Plus is the sum.
+func (a Amount) Plus(b Amount) Amount { return Amount{a.Bytes + b.Bytes, a.Inodes + b.Inodes} }
+
 // Minus is what is left without b.
 func (a Amount) Minus(b Amount) Amount { return Amount{a.Bytes - b.Bytes, a.Inodes - b.Inodes} }
 
