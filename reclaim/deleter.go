@@ -41,11 +41,13 @@ type Deleter struct {
 	// unlinked are the blobs that have lost their file and still have a record. A pull would take them for present.
 	unlinked []inventory.SpareBlob
 	steps    int
+	// aborted counts the downloads that were tried, by the ID of their garbage.
+	aborted map[string]int
 }
 
 // Deleter returns one for a prune that begins now.
 func (r *Reclaimer) Deleter() *Deleter {
-	d := &Deleter{r: r}
+	d := &Deleter{r: r, aborted: map[string]int{}}
 	if r.Files.Store != nil {
 		on, err := r.Node.FilesystemOf(r.Files.Root)
 		d.reserve(err == nil && on.AvailableBytes < fullBytes)
@@ -71,8 +73,11 @@ func (d *Deleter) Delete(ctx context.Context, g Garbage) error {
 // Force is Delete, but while containerd lacks space it deletes some of the item's files itself, and tries again. Such a
 // failure comes after the second look, so the item has just passed that.
 func (d *Deleter) Force(ctx context.Context, g Garbage) error {
-	return d.retry(ctx, g.Delete, func(ctx context.Context) bool {
-		return d.freeLayer(g) || d.freeBlobs(ctx, inventory.Key{Namespace: g.Object.Namespace, ID: g.Object.Image})
+	return d.retry(ctx, func(ctx context.Context) error { return g.remove(ctx) }, func(ctx context.Context) bool {
+		if o := g.Object; o.Lease != "" { // the proof that its pull has ended goes with its downloads
+			g.remove = func(ctx context.Context) error { return d.r.StoreOf(o.Namespace).DeleteLease(ctx, o.Lease) }
+		}
+		return d.freeFiles(ctx, g) || d.freeBlobs(ctx, g.Object)
 	})
 }
 
@@ -85,7 +90,7 @@ func (d *Deleter) Collect(ctx context.Context, deleted []Garbage) (err error) {
 			}
 			return d.r.removeStranded(ctx)
 		}, func(ctx context.Context) bool {
-			return slices.ContainsFunc(deleted, d.freeLayer) || d.freeBlobs(ctx, inventory.Key{})
+			return slices.ContainsFunc(deleted, func(g Garbage) bool { return d.freeFiles(ctx, g) }) || d.freeBlobs(ctx, inventory.Ref{})
 		})
 	}
 	if len(d.unlinked) > 0 {
@@ -119,8 +124,15 @@ func (d *Deleter) deleteRecords(ctx context.Context) {
 	}
 }
 
-// freeLayer empties the writable layer of a container, and says whether that has freed anything.
-func (d *Deleter) freeLayer(g Garbage) bool {
+// freeFiles deletes a download of a broken pull, or empties the writable layer of a container. It says whether that may
+// have freed anything.
+func (d *Deleter) freeFiles(ctx context.Context, g Garbage) bool {
+	if i := d.aborted[g.ID]; i < len(g.downloads) {
+		d.aborted[g.ID]++
+		// containerd deletes the files before it writes its database (core/metadata/content.go: Abort).
+		err := d.r.StoreOf(g.Object.Namespace).AbortDownload(ctx, g.downloads[i].Ref, g.downloads[i].UpdatedAt)
+		return err == nil || NoSpace(err)
+	}
 	upper := d.r.Files.Upper(g.Object.Container)
 	if upper == "" {
 		return false
@@ -130,8 +142,8 @@ func (d *Deleter) freeLayer(g Garbage) bool {
 }
 
 // freeBlobs unlinks some of [inventory.Picture.SpareBlobs], and says whether there were any.
-func (d *Deleter) freeBlobs(ctx context.Context, image inventory.Key) bool {
-	if d.steps >= mostSteps || d.picture != nil && len(d.picture.SpareBlobs(image)) == 0 {
+func (d *Deleter) freeBlobs(ctx context.Context, of inventory.Ref) bool {
+	if d.steps >= mostSteps || d.picture != nil && len(d.picture.SpareBlobs(of)) == 0 {
 		return false
 	}
 	d.r.Store.Forget(ctx)
@@ -141,7 +153,7 @@ func (d *Deleter) freeBlobs(ctx context.Context, image inventory.Key) bool {
 	}
 	d.picture = picture
 	folder, freed := filepath.Join(d.r.Files.ContentRoot, "blobs"), int64(0)
-	for _, b := range picture.SpareBlobs(image) {
+	for _, b := range picture.SpareBlobs(of) {
 		name := strings.Replace(b.Digest, ":", "/", 1)
 		if freed < stepBytes && ifUnused(filepath.Join(folder, name), func() error { return removeIn(folder, name) }) == nil {
 			d.unlinked, freed = append(d.unlinked, b), freed+b.Bytes

@@ -44,6 +44,8 @@ type Garbage struct {
 	Files  map[string]inventory.Figure
 	Object inventory.Ref
 
+	// downloads are those of a broken pull.
+	downloads []inventory.Ingest
 	// remove takes the second look, and deletes it.
 	remove func(context.Context) error
 }

@@ -111,6 +111,9 @@ func (ors Orphans) garbage(ctx context.Context, p *inventory.Picture) (out []Gar
 		if o.OfPull {
 			g.Kind = BrokenPulls
 		}
+		if o.Object.Lease != "" && p != nil {
+			g.downloads = p.Downloads(o.Object)
+		}
 		g.remove = func(ctx context.Context) error {
 			now, err := proof.get(ctx)
 			if err != nil {

@@ -14,7 +14,9 @@ import (
 	"time"
 
 	contentapi "github.com/containerd/containerd/api/services/content/v1"
+	leasesapi "github.com/containerd/containerd/api/services/leases/v1"
 	namespacesapi "github.com/containerd/containerd/api/services/namespaces/v1"
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
@@ -70,6 +72,14 @@ func (n *jammedNode) instance(script string) (id string) {
 	}
 	must(n.t, err)
 	return id
+}
+
+// startRuntime starts containerd, and waits until the client has connected again.
+func (n *jammedNode) startRuntime() {
+	n.t.Helper()
+	must(n.t, n.Runtime.Start(n.t.Context()))
+	_, err := n.client.Runtime.Version(n.t.Context(), &runtimeapi.VersionRequest{}, grpc.WaitForReady(true))
+	must(n.t, err)
 }
 
 // fill takes every block that root can get.
@@ -182,8 +192,9 @@ func TestPruneAtZeroBytes(t *testing.T) {
 			n.jam()
 			n.prunesTo(clean, "", "1 old container")
 
-			must(t, n.ballast.Truncate(0), n.disk.Sync(t.Context()), n.Runtime.Restart(t.Context()))
-			n.client = testnode.Dial(t, n.Runtime.Endpoint())
+			must(t, n.ballast.Truncate(0), n.disk.Sync(t.Context()), n.Runtime.Kill())
+			n.startRuntime()
+			n.instance("true")
 			n.hasImages("pinned")
 		})
 	}
@@ -229,6 +240,18 @@ func TestPruneAfterFailures(t *testing.T) {
 	must(t, err, n.client.RemoveContainer(ctx, id))
 	n.prunesTo(clean, "", "1 unused image")
 
+	t.Log("only the download of a broken pull can go")
+	lease := &leasesapi.CreateRequest{ID: "1-pull", Labels: map[string]string{"containerd.io/gc.expire": time.Now().Add(24 * time.Hour).Format(time.RFC3339)}}
+	_, err = leasesapi.NewLeasesClient(n.client.Conn()).Create(metadata.AppendToOutgoingContext(ctx, "containerd-namespace", "k8s.io"), lease)
+	must(t, err)
+	n.download(metadata.AppendToOutgoingContext(ctx, "containerd-lease", lease.GetID()), contentapi.WriteAction_WRITE)
+	must(t, n.Runtime.Kill())
+	<-time.After(time.Second) // the start of a process is not known exactly
+	n.startRuntime()
+	n.jam()
+	n.prunesTo(clean, "", "1 broken pull")
+	must(t, n.ballast.Truncate(0))
+
 	t.Log("no inode is left")
 	n.pull("v1")
 	n.instance("touch /core")
@@ -245,9 +268,9 @@ func TestPruneAfterFailures(t *testing.T) {
 }
 
 // download writes 4 MiB of a blob from its beginning.
-func (n *jammedNode) download(action contentapi.WriteAction) {
+func (n *jammedNode) download(ctx context.Context, action contentapi.WriteAction) {
 	n.t.Helper()
-	stream, err := contentapi.NewContentClient(n.client.Conn()).Write(metadata.AppendToOutgoingContext(n.t.Context(), "containerd-namespace", "k8s.io"))
+	stream, err := contentapi.NewContentClient(n.client.Conn()).Write(metadata.AppendToOutgoingContext(ctx, "containerd-namespace", "k8s.io"))
 	must(n.t, err)
 	must(n.t, stream.Send(&contentapi.WriteContentRequest{Action: action, Ref: "layer", Data: make([]byte, 4<<20)}))
 	_, err = stream.Recv()
@@ -266,7 +289,7 @@ func TestPruneWithoutContainerd(t *testing.T) {
 	at := t.TempDir()
 	must(t, syscall.Mount("overlay", at, "overlay", 0, fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%[2]s/../work", t.TempDir(), files.Upper(mounted))))
 	defer func() { must(t, syscall.Unmount(at, 0)) }()
-	n.download(contentapi.WriteAction_WRITE)
+	n.download(ctx, contentapi.WriteAction_WRITE)
 
 	logs, cfg, earlier := n.pod.Config.GetLogDirectory(), n.Cleave.Config().Filesystems, time.Now().Add(-time.Hour)
 	stays := map[string]bool{
@@ -276,6 +299,7 @@ func TestPruneWithoutContainerd(t *testing.T) {
 	for i, name := range []string{"deleted", "waiting"} {
 		folder := filepath.Join(cfg.Logs, fmt.Sprintf("shop_%s_%032d", name, i))
 		must(t, os.MkdirAll(folder+"/app", 0o755), os.WriteFile(folder+"/app/0.log", []byte("line"), 0o600), os.Chtimes(folder, earlier, earlier))
+		must(t, os.Chtimes(folder+"/app/0.log", earlier, earlier))
 		stays[folder] = name == "waiting"
 	}
 	must(t, os.Mkdir(filepath.Join(cfg.NodeFS, "pods", fmt.Sprintf("%032d", 1)), 0o755))
@@ -296,12 +320,8 @@ func TestPruneWithoutContainerd(t *testing.T) {
 		}
 	}
 
-	must(t, n.Runtime.Start(ctx))
-	wait.Eventually(ctx, t, "containerd has the emptied container", func() error {
-		_, err := n.client.Wait(ctx, old)
-		return err
-	})
-	n.download(contentapi.WriteAction_COMMIT)
+	n.startRuntime()
+	n.download(ctx, contentapi.WriteAction_COMMIT)
 	n.instance("true" + stay)
 	n.saysAlone(t, "prune --yes", works, `\nDeleted 3 old containers, 1 unused image\.`)
 }

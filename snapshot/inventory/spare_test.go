@@ -5,6 +5,22 @@ import (
 	"testing"
 )
 
+func TestSpareBlobsAndDownloadsOfALease(t *testing.T) {
+	t.Parallel()
+	s := newShelf()
+	s.pulled(s.cri(), "a", []string{"shared", "own"})
+	holds := func(name string) []Resource {
+		return []Resource{{Type: "content", ID: "layer-" + name}, {Type: "ingests", ID: name}}
+	}
+	ns := s.cri()
+	ns.Images, ns.Blobs, ns.Ingests = nil, ns.Blobs[:2], []Ingest{{Ref: "shared"}, {Ref: "own"}, {Ref: "unleased"}}
+	ns.Leases = []Lease{{ID: "broken", Resources: append(holds("shared"), holds("own")...)}, {ID: "running", Resources: holds("shared")}}
+	p, broken := Build(s.c, s), Ref{Namespace: ns.Name, Lease: "broken"}
+	if blobs, downloads := p.SpareBlobs(broken), p.Downloads(broken); len(blobs) != 1 || blobs[0].Digest != "layer-own" || len(downloads) != 1 || downloads[0].Ref != "own" {
+		t.Errorf("got %v and %v, want only its own", blobs, downloads)
+	}
+}
+
 func TestSpareBlobs(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
@@ -31,7 +47,7 @@ func TestSpareBlobs(t *testing.T) {
 			s.pulled(s.cri(), "b", []string{"base"})
 			tc.change(s)
 			var got []string
-			for _, b := range Build(s.c, s).SpareBlobs(image) {
+			for _, b := range Build(s.c, s).SpareBlobs(Ref{Namespace: image.Namespace, Image: image.ID}) {
 				got = append(got, b.Digest)
 			}
 			if !slices.Equal(got, tc.want) {
