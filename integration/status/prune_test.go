@@ -202,3 +202,16 @@ func TestPruneLooksAgain(t *testing.T) {
 	}
 	n.prints(t, "1 unused image by `cleave prune`", "timeline")
 }
+
+// TestPruneWithoutTheAPIServer: any image may then be that of a waiting pod, and no pod is known to have finished.
+func TestPruneWithoutTheAPIServer(t *testing.T) {
+	t.Parallel()
+	n := prunedNode{startWith(t, func(c *config.Config) { c.Reclaim.Kubeconfig = filepath.Join(t.TempDir(), "absent") }, "node"), t}
+	n.pull("v1")
+	n.importInto("k8s.io", "imported")
+	n.schedule("report", "true", corev1.PodSucceeded)
+	n.saysAlone(t, "prune --yes --include finished-pods,unpullable-images", works, `Nothing can be deleted without a loss`, `--include unchecked-images`, `\n! .*API server`)
+	n.hasImages("imported", "v1")
+	n.saysAlone(t, "prune --yes --include unchecked-images,finished-pods,unpullable-images", works, `Deleted 1 image without a container\.`)
+	n.hasImages("imported")
+}
