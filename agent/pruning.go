@@ -11,6 +11,7 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/fsstats"
@@ -35,6 +36,11 @@ func OpenPruner(ctx context.Context, cfg config.Config, fixedRuntime bool) (prun
 		return prune.Pruner{}, err
 	}
 	l.node.WantPods(ctx, explainWait)
+	go func() { // ends with ctx; the second looks need the watch, however long a person reads the plan
+		for wait.For(ctx, time.Minute, nil) {
+			l.node.WantPods(ctx, 0)
+		}
+	}()
 	l.once.Survey(ctx)
 	silent := l.once.Silent()
 	if silent != nil { // it may only have been busy

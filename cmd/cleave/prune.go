@@ -75,7 +75,8 @@ func (o *pruneOptions) run(cmd *cobra.Command, cfg config.Config) error {
 		return err
 	}
 	if *o.output == "text" {
-		if err := plan.WritePlan(out, o.verbose); err != nil || len(plan.Items) == 0 {
+		// With --yes the output may be a file on the full disk.
+		if err := plan.WritePlan(out, o.verbose); err != nil && !o.yes || len(plan.Items) == 0 {
 			return err
 		}
 	}
