@@ -73,7 +73,7 @@ func onHost(host node.Host, place string) string {
 // inUnowned chooses from a search of what has no owner. The search has also counted the files of known writers.
 func inUnowned(state *node.State, device string, r du.Report) largestFound {
 	writers := slices.DeleteFunc(slices.Clone(state.Ledger), func(e node.Entry) bool {
-		return e.Device.String() != device || e.Class != node.ClassHost && e.Class != node.ClassHostPath
+		return e.Part.Figure == nil || e.Device.String() != device || e.Class != node.ClassHost && e.Class != node.ClassHostPath
 	})
 	rename := func(p du.Found, below string) string { return filepath.Join(onHost(state.Host, p.Path), below) }
 	all := withoutWritten(pathsOf(r, rename), writers)

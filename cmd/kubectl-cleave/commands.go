@@ -135,9 +135,6 @@ func (s *session) du() *cobra.Command {
 	inodes := cmd.Flags().Bool("inodes", false, "sort by inodes instead of bytes")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if strings.HasPrefix(args[0], "/") || strings.HasPrefix(args[0], ".") {
-			return errors.New("the plugin searches only pods: for a folder, run `cleave du PATH` on the node")
-		}
-		if strings.HasPrefix(args[0], "/") {
 			return fmt.Errorf("du takes a pod here: for a folder, run `cleave du %s` on the node", shell.Quote(args[0]))
 		}
 		p, names := kubectl.Pod{Namespace: s.namespace, Node: *node}, strings.SplitN(args[0], "/", 3)

@@ -62,6 +62,15 @@ func summed(list Items) string {
 	return fmt.Sprint(strings.Join(ids, " "), ": ", list.Frees("").Bytes)
 }
 
+func TestATargetAllowsForRootsReserve(t *testing.T) {
+	t.Parallel()
+	for kind, want := range map[string]int64{"ext4": 360 + 100 - 30, "xfs": 360} {
+		if got := (Target{percent: 20}).missing(fsstats.Filesystem{Type: kind, CapacityBytes: 1800, FreeBytes: 30}).Bytes; got != want {
+			t.Errorf("a full %s lacks %d bytes, want %d", kind, got, want)
+		}
+	}
+}
+
 // A target or an age that was misread would delete more than was asked for.
 func TestUnclearFlagsAreRefused(t *testing.T) {
 	t.Parallel()
