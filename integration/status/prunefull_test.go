@@ -246,7 +246,6 @@ func TestPruneAfterFailures(t *testing.T) {
 	must(t, err)
 	n.download(metadata.AppendToOutgoingContext(ctx, "containerd-lease", lease.GetID()), contentapi.WriteAction_WRITE)
 	must(t, n.Runtime.Kill())
-	<-time.After(time.Second) // the start of a process is not known exactly
 	n.startRuntime()
 	n.jam()
 	n.prunesTo(clean, "", "1 broken pull")
