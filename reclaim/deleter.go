@@ -141,21 +141,28 @@ func (d *Deleter) freeFiles(ctx context.Context, g Garbage) bool {
 	return freed && err == nil
 }
 
-// freeBlobs unlinks some of [inventory.Picture.SpareBlobs], and says whether there were any.
-func (d *Deleter) freeBlobs(ctx context.Context, of inventory.Ref) bool {
-	if d.steps >= mostSteps || d.picture != nil && len(d.picture.SpareBlobs(of)) == 0 {
-		return false
-	}
+// read renews the picture, and says whether it could.
+func (d *Deleter) read(ctx context.Context) bool {
 	d.r.Store.Forget(ctx)
 	picture, err := d.r.Store.Picture(ctx, 0, nil)
-	if err != nil {
+	d.picture = picture
+	return err == nil
+}
+
+// freeBlobs unlinks some of [inventory.Picture.SpareBlobs], and says whether there were any.
+func (d *Deleter) freeBlobs(ctx context.Context, of inventory.Ref) bool {
+	if d.steps >= mostSteps || d.picture == nil && !d.read(ctx) {
 		return false
 	}
-	d.picture = picture
+	// Two readings have to agree: one is many calls, between which a blob can pass from a lease to an image.
+	first := d.picture.SpareBlobs(of)
+	if len(first) == 0 || !d.read(ctx) {
+		return false
+	}
 	folder, freed := filepath.Join(d.r.Files.ContentRoot, "blobs"), int64(0)
-	for _, b := range picture.SpareBlobs(of) {
+	for _, b := range d.picture.SpareBlobs(of) {
 		name := strings.Replace(b.Digest, ":", "/", 1)
-		if freed < stepBytes && ifUnused(filepath.Join(folder, name), func() error { return removeIn(folder, name) }) == nil {
+		if freed < stepBytes && slices.Contains(first, b) && ifUnused(filepath.Join(folder, name), func() error { return removeIn(folder, name) }) == nil {
 			d.unlinked, freed = append(d.unlinked, b), freed+b.Bytes
 		}
 	}

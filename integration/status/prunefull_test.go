@@ -170,17 +170,20 @@ func TestPruneAtZeroBytes(t *testing.T) {
 			t.Parallel()
 			n := startJammed(t, fs)
 			n.pull("pinned")
-			must(t, n.client.Pin(t.Context(), shopImages+"pinned"))
 			clean := n.stored()
+			pull := func() {
+				n.pull("pinned", "v1", "v2")
+				must(t, n.client.Pin(t.Context(), shopImages+"pinned"))
+			}
 
 			t.Log("only images can go, and their largest layer has to stay")
-			n.pull("pinned", "v1", "v2")
+			pull()
 			n.jam()
 			n.prunesTo(clean, "", "2 unused images")
 
 			t.Log("they are pulled again, and a writer takes what comes free")
 			must(t, n.ballast.Truncate(0), n.disk.Sync(t.Context()))
-			n.pull("pinned", "v1", "v2")
+			pull()
 			n.jam()
 			stop := n.keepWriting()
 			n.prunesTo(clean, "", "2 unused images")
@@ -239,6 +242,21 @@ func TestPruneAfterFailures(t *testing.T) {
 	id, err := n.pod.Create(ctx, pod.ContainerSpec{Name: "other", Image: shopImages + "v1"})
 	must(t, err, n.client.RemoveContainer(ctx, id))
 	n.prunesTo(clean, "", "1 unused image")
+
+	for _, signal := range []os.Signal{os.Interrupt, os.Kill} {
+		t.Log("on a full disk, a prune gets a signal at its first blob:", signal)
+		n.pull("v1", "v2")
+		n.jam()
+		before, cmd := n.stored(), n.alone(t, "prune", "--yes")
+		limited, cancel := context.WithTimeout(ctx, time.Minute)
+		must(t, cmd.Start(), wait.Poll(limited, time.Millisecond, nil, func() bool { return n.stored() != before }), cmd.Process.Signal(signal))
+		cancel()
+		t.Log(cmd.Wait(), n.saysAlone(t, "prune --yes", works))
+		must(t, snapshot.NewStore(n.client.Conn(), "k8s.io").Collect(ctx), n.ballast.Truncate(0))
+		if got := n.stored(); got != clean {
+			t.Errorf("containerd has %s, want %s", got, clean)
+		}
+	}
 
 	t.Log("only the download of a broken pull can go")
 	lease := &leasesapi.CreateRequest{ID: "1-pull", Labels: map[string]string{"containerd.io/gc.expire": time.Now().Add(24 * time.Hour).Format(time.RFC3339)}}

@@ -14,7 +14,7 @@ type SpareBlob struct {
 // SpareBlobs are the blobs that nothing refers to, and then those that only one object has: a lease, or an unused image
 // in which they are unpacked layers. Of both the largest come first. All came from a registry, and are in one namespace only.
 func (p *Picture) SpareBlobs(of Ref) []SpareBlob {
-	if len(p.Unread) > 0 || p.Unsettled {
+	if len(p.Unread) > 0 {
 		return nil
 	}
 	s := p.store

@@ -38,7 +38,7 @@ func TestSpareBlobs(t *testing.T) {
 		{"leased", func(s shelf) {
 			s.cri().Leases = []Lease{{ID: "pull", Resources: []Resource{{Type: "content", ID: "layer-own"}}}}
 		}, nil},
-		{"the store is changing", func(s shelf) { s.c.Unsettled = true }, nil},
+		{"partly unread", func(s shelf) { s.c.Unread = []string{"leases"} }, nil},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
