@@ -79,7 +79,8 @@ func inUnowned(state *node.State, device string, r du.Report) largestFound {
 	all := withoutWritten(pathsOf(r, rename), writers)
 	for i, k := range all {
 		near := func(e node.Entry) bool { return fsstats.Within(k.Path, e.Folder) || fsstats.Within(e.Folder, k.Path) }
-		if pod, ok := state.Host.OnlyMounter(k.Path); ok && !slices.ContainsFunc(writers, near) {
+		_, named := known.Lookup(k.Path)
+		if pod, ok := state.Host.OnlyMounter(k.Path); ok && !named && !slices.ContainsFunc(writers, near) {
 			all[i].Note = strings.TrimPrefix(k.Note+"; writer unknown; a hostPath of "+pod.String(), "; ")
 		}
 	}

@@ -95,14 +95,16 @@ func TestDataWithoutItsService(t *testing.T) {
 	unseen(func() {
 		placeFile(t, replicas+"/stale-a/head.img", 51)
 		placeFile(t, replicas+"/stale-b/head.img", 49)
-		placeFile(t, replicas+"/live/head.img", 90)
+		placeFile(t, replicas+"/live/head.img", 1)
 		for day := range 12 {
 			placeFile(t, fmt.Sprintf("%s/srv/app/dumps/heap-2026-01-%02d.hprof", host, day+1), 5)
 		}
 		placeFile(t, host+"/srv/app/dumps/index", 2)
 	})
-	n.start(t, "engine", node.BusyboxImage, "exec 3<>/host/var/lib/longhorn/replicas/live/head.img; touch /scratch/ready; while echo block >&3; do sleep 0.2; done",
+	n.start(t, "engine", node.BusyboxImage, "exec 3<>/host/var/lib/longhorn/replicas/live/head.img; "+when("go")+"dd if=/dev/zero bs=1M count=90 >&3; touch /scratch/ready"+stay,
 		&runtimeapi.Mount{HostPath: host, ContainerPath: "/host"})
+	n.prints(t, `no owner 16[23]\.0Mi`, "status")
+	must(t, os.WriteFile(filepath.Join(n.volumeOf("engine", "kubernetes.io~empty-dir", "scratch"), "go"), nil, 0o600))
 	n.awaitReady(t, "engine")
 
 	// Probes ask for the status, and start no search.
@@ -122,9 +124,9 @@ func TestDataWithoutItsService(t *testing.T) {
 		t.Error("the route for pods lists a folder of the host")
 	}
 
-	n.bothSay(t, `(?m)^No disk is short.*\nWHO  `, `  Longhorn's data +100\.0Mi, do not delete: \S+/stale-a/head\.img 51\.0Mi.*, \S+/stale-b/head\.img 49\.0Mi`,
+	n.bothSay(t, `(?m)^No disk is short.*\nWHO  `, `  Longhorn's data +100\.0Mi, do not delete: \S+/stale-a/head\.img 51\.0Mi, \S+/stale-b/head\.img 49\.0Mi\n`,
 		`  shop/engine +90\.0Mi in hostPath .*/live/head\.img 90\.0Mi \(Longhorn's data, do not delete\)\n`,
-		`  no owner +62\.0Mi: \S+/dumps/heap-\*\.hprof 60\.0Mi \(12 files[^,]*\n`,
+		`  no owner +62\.0Mi[^:]*: \S+/dumps/heap-\*\.hprof 60\.0Mi \(12 files[^,]*\n`,
 		`\nLOOK .*  cleave du \S+/var/lib/longhorn\s`)
 
 	// k3s has claims and etcd inside of its own folder. Nothing counts twice.
