@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -49,9 +50,12 @@ func (n pullNode) ctrCommand(args ...string) *exec.Cmd {
 
 func (n pullNode) ctr(args ...string) string {
 	n.t.Helper()
-	out, err := n.ctrCommand(args...).CombinedOutput()
+	var problems strings.Builder
+	cmd := n.ctrCommand(args...)
+	cmd.Stderr = &problems
+	out, err := cmd.Output()
 	if err != nil {
-		n.t.Fatalf("ctr %s: %v: %s", args, err, out)
+		n.t.Fatalf("ctr %s: %v: %s", args, err, &problems)
 	}
 	return string(out)
 }
@@ -169,10 +173,10 @@ func (n pullNode) afterCrash() {
 
 // strayFiles: a file of the content store and a log folder go once they are old enough.
 func (n pullNode) strayFiles() {
-	must(n.t, n.store.Collect(n.t.Context()))
+	must(n.t, n.store.Collect(n.t.Context()), os.MkdirAll(filepath.Join(n.Cleave.Config().Filesystems.NodeFS, "pods"), 0o755))
 	blob := filepath.Join(n.content("blobs/sha256")[0], strings.Repeat("ab", 32))
 	folder := filepath.Join(n.Cleave.Config().Filesystems.Logs, "shop_gone_11111111-1111-2222-3333-444455556666")
-	log, data := filepath.Join(folder, "app", "0.log.20260101-000000"), make([]byte, 8<<20)
+	log, data := filepath.Join(folder, "app", "0.log.20260101-000000.gz"), make([]byte, 8<<20)
 	must(n.t, os.MkdirAll(filepath.Dir(log), 0o755), os.WriteFile(log, data, 0o600), os.WriteFile(blob, data, 0o600))
 	n.backdate(folder)
 	n.prunes("", "")
@@ -216,10 +220,10 @@ func (n pullNode) importAsK3s(tag string) {
 	n.t.Helper()
 	before := n.ctr("content", "ls", "-q")
 	n.importInto("k8s.io", tag)
-	_, row, _ := strings.Cut(n.ctr("images", "ls", "name=="+shopImages+tag), "\n")
+	target := regexp.MustCompile(`sha256:\w+`).FindString(n.ctr("images", "ls", "name=="+shopImages+tag))
 	n.ctr("images", "label", shopImages+tag, "io.cattle.k3s.pinned=pinned")
 	n.ctr("images", "label", "--replace-all", shopImages+tag, "io.cri-containerd.image=managed")
-	n.ctr("images", "tag", "--local", shopImages+tag, "registry.lab/shop@"+strings.Fields(row)[2])
+	n.ctr("images", "tag", "--local", shopImages+tag, "registry.lab/shop@"+target)
 	must(n.t, n.store.Collect(n.t.Context())) // the archive's index
 	for digest := range strings.FieldsSeq(n.ctr("content", "ls", "-q")) {
 		if !strings.Contains(before, digest) {
@@ -229,7 +233,7 @@ func (n pullNode) importAsK3s(tag string) {
 }
 
 // TestBrokenPullsGoUnasked: reclaim.leftovers deletes the pulls of a killed containerd and of a killed ctr, and leaves a
-// stalled one of the same age.
+// slow one of the same age.
 func TestBrokenPullsGoUnasked(t *testing.T) {
 	if os.Getenv(longEnv) == "" {
 		t.Skip("takes a minute: `make test-status` runs it")
@@ -237,8 +241,11 @@ func TestBrokenPullsGoUnasked(t *testing.T) {
 	t.Parallel()
 	n := pullsOn(t, startWith(t, func(c *config.Config) { c.Reclaim.Enabled, c.Reclaim.Leftovers = true, true }, "node"))
 	n.crash("broken", 4)
-	_, cancel := n.stall("stalled", 4)
-	defer cancel()
+	slow := n.push(shopImages+"slow", 1).Layers[0].Digest.String()
+	live := n.ctrCommand("images", "pull", n.hosts, shopImages+"slow")
+	must(t, n.Registry.Slow(shopImages+"slow", time.Hour), live.Start())
+	t.Cleanup(func() { t.Log("the slow pull:", live.Wait()) })
+	n.await("the slow pull downloads", time.Minute, func() bool { return strings.Contains(n.ctr("content", "active"), slow) })
 	n.push(model, 16)
 	ctr := n.ctrCommand("images", "pull", n.hosts, model)
 	must(t, n.Registry.Slow(model, 20*time.Second), ctr.Start())
@@ -247,12 +254,12 @@ func TestBrokenPullsGoUnasked(t *testing.T) {
 	}
 	n.await("ctr downloads", time.Minute, downloaded)
 	must(t, ctr.Process.Kill())
-	if err, leases := ctr.Wait(), n.pullLeases(); leases != 3 {
-		t.Fatalf("%d leases, want 3; ctr: %v", leases, err)
+	if err, leases := ctr.Wait(), n.pullLeases(); leases < 2 {
+		t.Fatalf("%d leases, want one for each ctr; ctr: %v", leases, err)
 	}
 	n.await("two downloads are deleted", 150*time.Second, func() bool { return len(n.content("ingest/*")) <= 1 })
 	n.saysAlone(t, "orphans", "No leftovers")
-	if leases := n.pullLeases(); leases != 1 || downloaded() {
-		t.Errorf("%d leases are left, want that of the stalled pull:\n%s", leases, n.ctr("content", "active"))
+	if leases, active := n.pullLeases(), n.ctr("content", "active"); leases != 1 || !strings.Contains(active, slow) {
+		t.Errorf("%d leases are left, want that of the slow pull:\n%s", leases, active)
 	}
 }
