@@ -28,7 +28,6 @@ func TestWhatDfAndDuMiss(t *testing.T) {
 	both := func(args string, patterns ...string) string {
 		t.Helper()
 		text := n.saysAlone(t, args, patterns...)
-		t.Log(text)
 		ctx, cancel := context.WithTimeout(t.Context(), findLimit)
 		defer cancel()
 		wait.Eventually(ctx, t, "the daemon says the same", func() error {

@@ -113,7 +113,7 @@ func TestParts(t *testing.T) {
 		{"reflinks on xfs", xfs, clone + "; xfs_spaceman -c 'prealloc -s' .", parts{Files: 40, Shared: 36}, nil},
 		{"reflinks on btrfs", btrfs, clone, parts{Files: 40, Shared: 36}, nil},
 		{"compression", disk.Spec{FS: disk.Btrfs, Options: []string{"compress=zlib"}}, "put a 12", parts{Files: 12, Shared: 31}, nil},
-		{"small files on btrfs", btrfs, "head -c 512000 /dev/zero | split -b 200 -a 4", parts{Files: 10, Shared: 10}, nil},
+		{"small files on btrfs", btrfs, "put a 5; head -c 512000 /dev/zero | split -b 200 -a 4", parts{Files: 15, Shared: 10}, nil},
 		{"truncated on btrfs", btrfs, "fallocate -l 6M a; sync -f .; truncate -s 1M a", parts{Files: 1, Overwritten: 5}, nil},
 		{
 			"snapshots", btrfs, "put a 30; mkdir s; for s in 1 2; do btrfs subvolume snapshot -r . s/$s; done; rm a; btrfs subvolume snapshot . s/3; btrfs subvolume create v; put v/a 5",
