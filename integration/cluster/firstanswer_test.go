@@ -82,7 +82,7 @@ func TestFirstAnswer(t *testing.T) {
 	n.asks("du full/thumbs -o json", `(?s)^exit status 0\n.*\n  "pod": "thumbs",\n`)
 	n.asks("__complete du full/th", `^exit status 0\nfull/thumbs\n:4\n`)
 	n.asks("__complete fu", `^exit status 0\nfull\n:4\n`)
-	n.asks("explain thumbs -n full", `(?s)^exit status 0\n.*full/thumbs has rank \d of \d\. It uses 500`)
+	n.asks("explain thumbs -n full", `(?s)^exit status 0\n.*full/thumbs stays \(rank \d\): static and critical pods are never evicted`)
 	n.asks("full --image "+kubeadm.Busybox+" --program "+cleave, `(?s)^exit status 0\n.*`+verdict)
 	n.viewsUntil(os.Interrupt)
 	n.viewsUntil(syscall.SIGKILL)

@@ -14,7 +14,7 @@ import (
 
 const (
 	keepConfig = "version: 1\nimages: {keep: ['images.test/kept:1']}\n"
-	// testImages prints the node's images from [pluginNode.pull] in one line.
+	// testImages prints the node's images in one line.
 	testImages = `ctr -n k8s.io images list -q | sed -n 's|^images.test/\(.*\):1$|\1|p' | tr '\n' ' '`
 	// writeAsPod writes to the node through the mounts of the plugin's pod.
 	writeAsPod = `touch /proc/$(crictl inspect -o go-template --template '{{.info.pid}}' $(crictl ps -q --latest --name '^cleave$'))/root/srv/probe 2>&1 && rm /srv/probe && echo written`
@@ -44,19 +44,19 @@ func (n pluginNode) prunes() {
 	n.asks("prune full --yes --dry-run -o json", `(?s)^exit status 0\n.*It changes nothing\..*"dryRun": true.*images.test/old:1`)
 	n.onTerminal("prune full", func() {}, "\n", `(?s)^exit status 0\n.*`+plan+`Nothing was deleted`)
 	n.onTerminal("prune full", func() {}, "\x03", `(?s)`+plan+`Nothing was deleted`)
-	n.answers(testImages, `^kept old\s*$`)
+	n.answers(testImages, `^busybox kept old sandbox\s*$`)
 
 	n.onTerminal("prune full", func() {
 		n.answers(writeAsPod, `^written`)
 		n.pull("late", 20)
 	}, "y\n", `(?s)^exit status 0\n.*It may write there.*`+plan+`Deleted [^\n]*1 unused image.*has gained (7[6-9]|8[0-3])\.\dMi`)
-	n.answers(testImages, `^kept late\s*$`)
+	n.answers(testImages, `^busybox kept late sandbox\s*$`)
 
 	const fix = `(?m)^(?:FIX| {3}) +kubectl cleave (prune full --yes) +# frees 40\.\dMi`
 	if found := regexp.MustCompile(fix).FindStringSubmatch(n.asks("full", fix)); found != nil {
 		n.asks(found[1], `(?s)^exit status 0\n.*has gained (3[89]|4[01])\.\dMi`)
 	}
-	n.answers(testImages+"; ls /var/log/app", `^kept app.log\napp.log.1.gz`)
+	n.answers(testImages+"; ls /var/log/app", `^busybox kept sandbox app.log\napp.log.1.gz`)
 	n.asks("prune full -y --include host-logs --older-than 2d", `(?s)^exit status 0\n.*Deleted 1 rotated log of the host\.`)
 	n.answers("ls /var/log/app", `^app.log\s*$`)
 	n.sh("rm -r /etc/cleave")
@@ -69,7 +69,7 @@ func (n pluginNode) prunesBesideCleave() {
 	n.pull("kept", 1)
 	n.pull("old", 5)
 	n.asks("prune full --yes -v", `(?s)^exit status 0\n.*images.test/old:1\n.*\nDeleted [^\n]*unused image`)
-	n.answers(testImages, `^kept\s*$`)
+	n.answers(testImages, `^busybox kept sandbox\s*$`)
 	n.answers("cleave timeline", "by `cleave prune`")
 }
 
