@@ -172,6 +172,7 @@ func (n pruneNode) compare(ctx context.Context) error {
 	for _, name := range slices.Sorted(slices.Values(order)) {
 		r := slices.SortedFunc(slices.Values(runs[name]), func(a, b pruned) int { return int(a.took - b.took) })[pruneRounds/2]
 		seconds[name] = r.took.Seconds()
+		report("prune."+name+".room", r.gainedMiB, "MiB")
 		report("prune."+name+".safe_room", r.gainedMiB-(allImportedMiB-r.importedMiB), "MiB, without that of imported images")
 		report("prune."+name+".imported_lost", float64(pruneImported-r.importedLeft), "images")
 		report("prune."+name+".seconds", seconds[name], "s")
