@@ -23,6 +23,7 @@ import (
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/node"
+	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/lab/wait"
 )
 
@@ -87,6 +88,17 @@ type filling struct {
 	t     *testing.T
 	style string
 	marks string
+	// pods are those that run without the kubelet.
+	pods []*pod.Pod
+}
+
+func startFilling(t *testing.T, l layout, style string) *filling {
+	t.Helper()
+	return &filling{laidOut: startLaidOut(t, l), t: t, style: style}
+}
+
+func (f *filling) add(name, image, script string, mounts ...*runtimeapi.Mount) {
+	f.pods = append(f.pods, f.start(f.t, name, image, script, mounts...))
 }
 
 func (f *filling) script(to string) string {
@@ -105,7 +117,7 @@ func loop(step string) string {
 func (f *filling) logs() string { return filepath.Join(f.paths[hostData], "var", "log") }
 
 func (f *filling) pod(image, script string, mounts ...*runtimeapi.Mount) {
-	f.start(f.t, "writer", image, "marks=/marks; "+script, append(mounts, &runtimeapi.Mount{HostPath: f.marks, ContainerPath: "/marks"})...)
+	f.add("writer", image, "marks=/marks; "+script, append(mounts, &runtimeapi.Mount{HostPath: f.marks, ContainerPath: "/marks"})...)
 }
 
 func (f *filling) onHost(unit, script string) { f.service(f.t, unit, "marks="+f.marks+"; "+script) }
@@ -184,17 +196,18 @@ type outcome struct {
 
 // TestFills: a random writer fills a disk of a random layout, beside a log shipper and a pod that only
 // reads. The disk is never called fine and no bystander is named; nearly always the writer is first in WHO,
-// and nearly all growth has an owner.
+// and nearly all growth has an owner. Then the node gets leftovers: the named bytes are within 2 % of df, and
+// `cleave prune --yes` deletes the garbage and harms no pod, volume or imported image.
 func TestFills(t *testing.T) {
 	t.Parallel()
 	if os.Getenv(fillsEnv) == "" {
 		t.Skip("takes minutes: `make test-fills` runs it")
 	}
 	var count, from uint64
-	if n, _ := fmt.Sscanf(os.Getenv(fillsEnv), "%d@%d", &count, &from); n == 0 { //nolint:errcheck // the first seed is optional
+	if n, _ := fmt.Sscanf(os.Getenv(fillsEnv), "%d@%d", &count, &from); n == 0 || count == 0 { //nolint:errcheck // the first seed is optional
 		t.Fatalf("%s is %q, want a number of seeds", fillsEnv, os.Getenv(fillsEnv))
 	}
-	outcomes := make([]outcome, count)
+	outcomes, offPercent := make([]outcome, count), make([]float64, count)
 	t.Cleanup(func() {
 		var first, grew, withoutOwner int64
 		for _, o := range outcomes {
@@ -203,6 +216,7 @@ func TestFills(t *testing.T) {
 			}
 		}
 		t.Logf("of %d fills the writer was first in %d; %.2f %% of the growth had no owner", count, first, 100*float64(withoutOwner)/float64(grew))
+		t.Logf("the named bytes were at most %.2f %% off df", slices.Max(offPercent))
 		if first*100 < int64(count)*98 || withoutOwner*20 >= grew {
 			t.Error("want at least 98 % and less than 5 %")
 		}
@@ -213,10 +227,13 @@ func TestFills(t *testing.T) {
 		l, style := randomLayout(r), oneOf(r, slices.Sorted(maps.Keys(styles()))...)
 		t.Run(fmt.Sprint(seed, " ", kind.name), func(t *testing.T) {
 			t.Parallel()
+			f := startFilling(t, l, style)
 			var fault error
-			if outcomes[i], fault = play(t, l, kind, style); fault != nil {
-				t.Logf("MISSED: %s, %+v: %v", style, l, fault)
+			if outcomes[i], fault = f.play(kind); fault != nil {
+				t.Logf("MISSED: %v", fault)
 			}
+			t.Logf("%s, %+v", style, l)
+			offPercent[i] = f.litterAndPrune(kind.on, seed)
 		})
 	}
 }
@@ -233,7 +250,7 @@ func TestEachWriter(t *testing.T) {
 	for _, kind := range fills() {
 		t.Run(kind.name, func(t *testing.T) {
 			t.Parallel()
-			if _, fault := play(t, l, kind, "files"); fault != nil {
+			if _, fault := startFilling(t, l, "files").play(kind); fault != nil {
 				t.Error(fault)
 			}
 		})
@@ -241,14 +258,14 @@ func TestEachWriter(t *testing.T) {
 }
 
 // play fills a disk. It fails the test for what must never be, and returns what else is wrong.
-func play(t *testing.T, l layout, kind fill, style string) (o outcome, fault error) {
+func (f *filling) play(kind fill) (o outcome, fault error) {
+	t := f.t
 	t.Helper()
-	f := &filling{laidOut: startLaidOut(t, l), t: t, style: style}
 	f.marks = filepath.Join(f.Run.Dir(), "marks")
 	f.mount(t, "marks", f.marks, "tmpfs", 0, "size=1m")
 	must(t, os.MkdirAll(f.logs(), 0o755))
-	f.start(t, "shipper", node.BusyboxImage, "while :; do date >/var/log/position.db; sleep 1; done", &runtimeapi.Mount{HostPath: f.logs(), ContainerPath: "/var/log"})
-	f.start(t, "reader", node.BusyboxImage, "exec sleep 1000", &runtimeapi.Mount{HostPath: f.paths[hostData], ContainerPath: "/host"})
+	f.add("shipper", node.BusyboxImage, "while :; do date >/var/log/position.db; sleep 1; done", &runtimeapi.Mount{HostPath: f.logs(), ContainerPath: "/var/log"})
+	f.add("reader", node.BusyboxImage, "exec sleep 1000", &runtimeapi.Mount{HostPath: f.paths[hostData], ContainerPath: "/host"})
 	kind.start(f)
 	// The old data are larger than the writer's, and no growth.
 	must(t, f.Cleave.Stop(t.Context()))

@@ -201,7 +201,7 @@ func (n *laidOut) sync(t *testing.T, a area) {
 }
 
 // start runs a pod in the runtime, with the folders that a kubelet makes, and an emptyDir at /scratch.
-func (n *laidOut) start(t *testing.T, name, image, script string, mounts ...*runtimeapi.Mount) {
+func (n *laidOut) start(t *testing.T, name, image, script string, mounts ...*runtimeapi.Mount) *pod.Pod {
 	t.Helper()
 	spec := n.PodSpec(name)
 	spec.Namespace, spec.UID = "shop", name+"-0123"
@@ -216,6 +216,7 @@ func (n *laidOut) start(t *testing.T, name, image, script string, mounts ...*run
 		Edit:   func(c *runtimeapi.ContainerConfig) { c.LogPath = "app/0.log" },
 	})
 	must(t, err)
+	return p
 }
 
 func (n *laidOut) volumeOf(pod, plugin, name string) string {

@@ -139,10 +139,15 @@ func suites() []row {
 		takes: "3 min", root: true,
 		steps: []step{goTest{name: "status", env: "CLEAVE_STATUS=long", packages: "./integration/status", flags: "-timeout 30m"}},
 	}, {
-		name: "test-fills", about: "Random writers fill the disks of random layouts: the disk is short, the writer is named, and no other pod",
-		takes: "6 min", root: true, peers: containerd(),
+		name: "test-fills", about: "Random writers fill the disks of random layouts: only the writer is named, the sum matches df, and a prune harms nothing",
+		takes: "15 min", root: true, peers: containerd(),
 		vars:  []variable{{"SEEDS", "200", "how many; 1@57 is seed 57 alone"}},
 		steps: []step{goTest{name: "fills", env: "CLEAVE_FILLS=${SEEDS}", packages: "./integration/status", flags: "-timeout 90m -parallel 6 -run ^TestFills$", noRace: true}},
+	}, {
+		name: "test-prunes", about: "Prunes, half of them killed or interrupted, while a real kubelet starts pods and images are pulled",
+		takes: "4 min", root: true, peers: kubernetes(),
+		vars:  []variable{{"PRUNES", "100", "how many, half of them beside a daemon; 100@7 has another seed"}},
+		steps: []step{goTest{name: "prunes", env: "CLEAVE_PRUNES=${PRUNES}", packages: "./integration/crio", flags: "-timeout 60m -run ^TestPrunes$", noRace: true}},
 	}, {
 		name: "test-options", about: "What docs/options.md describes, on and off, with a real kubelet",
 		takes: "25 min", root: true, needs: "12 GiB", build: true,
