@@ -67,10 +67,13 @@ func (s *store) pulledAs(n int32, g *group, r *Record) bool {
 	case byDigest:
 		return digest == r.Target
 	}
-	// Labels have no tags. But each pull labels the target anew, and then records its tag before any other name.
+	// Labels have no tags. But each pull labels the target anew, and then records its tag before any other name. That
+	// proves the tag of the last pull, and the first tag in a repository. One in between may have been made by hand.
 	return !slices.ContainsFunc(g.records, func(node int32) bool {
 		other := s.record(node)
-		return other.Target == r.Target && other.CreatedAt.After(target.UpdatedAt) && other.CreatedAt.Before(r.CreatedAt)
+		otherHost, otherRepository := repositoryOf(other.Name)
+		between := r.CreatedAt.Before(target.UpdatedAt) && otherHost == host && otherRepository == repository
+		return other.Target == r.Target && other.CreatedAt.Before(r.CreatedAt) && (between || other.CreatedAt.After(target.UpdatedAt))
 	})
 }
 

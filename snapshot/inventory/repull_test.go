@@ -72,6 +72,12 @@ func TestNotRepullable(t *testing.T) {
 				ns.Blobs[i].UpdatedAt = now.Add(-time.Second)
 			}
 		}, ""},
+		{"a later tag, and then a pull by any name", func(ns *Namespace) {
+			ns.Images[0].CreatedAt = now.Add(-time.Second)
+			for i := range ns.Blobs {
+				ns.Blobs[i].UpdatedAt = now
+			}
+		}, "by its name registry.example/app:1"},
 		{"imported, with the labels of a pull", func(ns *Namespace) { ns.Images[1].Imported = true }, "imported"},
 		{"preloaded by rke2", func(ns *Namespace) { ns.Images[0].Labels = map[string]string{labelRKE2: "pinned"} }, "preloaded"},
 	} {
