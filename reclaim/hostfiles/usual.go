@@ -72,8 +72,27 @@ func isRotated(f File) bool {
 // here, so a file has to be recognisable by its name.
 func (s Scope) FindUsual(ctx context.Context, top string, class Class) []File {
 	s.Patterns, s.readOnly = usual(top, class), true
+	if class == RotatedLog { // any other folder below the log folder may be a volume
+		rules := logrotateRules(path.Join(top, "../etc/logrotate.d"))
+		s.Patterns = slices.DeleteFunc(s.Patterns, func(p Pattern) bool {
+			return p.Folder != path.Join(top, "log") && !strings.Contains(rules, p.Folder+"/")
+		})
+	}
 	for i := range s.Patterns {
 		s.Patterns[i].MinAge = 0
 	}
 	return slices.DeleteFunc(s.Find(ctx, true).Files, func(f File) bool { return class == RotatedLog && !isRotated(f) })
+}
+
+// logrotateRules is the text of the regular files in a folder, as far as they can be read.
+func logrotateRules(folder string) string {
+	var all []byte
+	entries, _ := os.ReadDir(folder) //nolint:errcheck // then less is deleted
+	for _, e := range entries {
+		if e.Type().IsRegular() {
+			text, _ := os.ReadFile(path.Join(folder, e.Name())) //nolint:errcheck // the same
+			all = append(all, text...)
+		}
+	}
+	return string(all)
 }
