@@ -98,6 +98,15 @@ type Filesystem struct {
 	MeasuredAt time.Time `json:"measuredAt"`
 }
 
+// UsedReserveBytes estimates how much has to be freed before any space is available. statfs does not show the size of
+// root's reserve once it is being used, so this takes mkfs' default: 5 % of the device, which is larger than df's size.
+func (f Filesystem) UsedReserveBytes() int64 {
+	if f.AvailableBytes > 0 || f.Type != "ext4" && f.Type != "ext3" {
+		return 0
+	}
+	return max(int64(f.CapacityBytes/18)-int64(f.FreeBytes), 0)
+}
+
 // Same says whether f and g are one filesystem. Comparing devices is not enough if time has passed
 // between f and g: the kernel reuses the number of a removed device.
 func (f Filesystem) Same(g Filesystem) bool {

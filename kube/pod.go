@@ -41,6 +41,8 @@ type Pod struct {
 	Containers, InitContainers []engine.Container
 	// Images are those of all its containers and image volumes, as the specification names them.
 	Images []string
+	// LocalImages are those with the pull policy Never.
+	LocalImages []string
 	// Overhead is the runtime class's overhead, in addition to the containers' resources.
 	Overhead engine.Amounts
 	// PodLevel says that cpu, memory or huge pages are requested or limited for the pod as a whole

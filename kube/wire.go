@@ -101,11 +101,12 @@ type wireSpec struct {
 }
 
 type wireContainer struct {
-	Name          string        `json:"name"`
-	Image         string        `json:"image"`
-	RestartPolicy string        `json:"restartPolicy"`
-	RestartRules  []struct{}    `json:"restartPolicyRules"`
-	Resources     wireResources `json:"resources"`
+	Name          string            `json:"name"`
+	Image         string            `json:"image"`
+	PullPolicy    corev1.PullPolicy `json:"imagePullPolicy"`
+	RestartPolicy string            `json:"restartPolicy"`
+	RestartRules  []struct{}        `json:"restartPolicyRules"`
+	Resources     wireResources     `json:"resources"`
 	Mounts        []struct {
 		Name string `json:"name"`
 		Path string `json:"mountPath"`
@@ -334,6 +335,11 @@ func (p *wirePod) pod(source string) (*Pod, error) {
 	r.podLevel(out, p.Spec.Resources)
 	for i := range p.Spec.Volumes {
 		out.Volumes = append(out.Volumes, r.volume(&p.Spec.Volumes[i]))
+	}
+	for _, c := range slices.Concat(p.Spec.InitContainers, p.Spec.Containers) {
+		if c.PullPolicy == corev1.PullNever {
+			out.LocalImages = append(out.LocalImages, c.Image)
+		}
 	}
 	out.Images, out.Claims, out.Faults = p.Spec.images(), p.claims(), r.faults
 	return out, nil

@@ -15,7 +15,7 @@ import (
 // ImageDemand knows which images the node's pods are going to need. It takes the place of an [ImageLock] where the
 // kubelet's calls can't be seen.
 type ImageDemand interface {
-	// Wanted names a pod that has not ended and has an image in its specification; nil if none is known.
+	// Wanted names a pod that needs an image, or whose successor could not pull it; nil if none is known.
 	Wanted(names []string) error
 	// Unknown says why pods may be waiting to start whose images are not known; nil if none can be.
 	Unknown(ctx context.Context) error
@@ -98,7 +98,7 @@ func (r *Reclaimer) imageGarbage(first imageLook, again *recent[imageLook], othe
 			g.After = append(g.After, u.ID)
 		}
 		records := first.picture.Records(image.Key)
-		g.Since = slices.MaxFunc(records, func(a, b inventory.Record) int { return a.CreatedAt.Compare(b.CreatedAt) }).CreatedAt
+		g.Since = first.picture.PulledAt(image.Key)
 		g.remove = func(ctx context.Context) error { return r.removeImage(ctx, again, g, records) }
 		out = append(out, g)
 	}
@@ -138,12 +138,10 @@ func (r *Reclaimer) removeImage(ctx context.Context, again *recent[imageLook], g
 	return err
 }
 
-// imageName is a tag of an image, or else a name with a digest.
+// imageName has all tags of an image, or else a name with a digest.
 func imageName(image inventory.Image) string {
-	for _, name := range image.Names {
-		if !strings.Contains(name, "sha256:") {
-			return name
-		}
+	if tags := slices.DeleteFunc(slices.Clone(image.Names), func(name string) bool { return strings.Contains(name, "sha256:") }); len(tags) > 0 {
+		return strings.Join(tags, ", ")
 	}
 	return slices.MaxFunc(image.Names, func(a, b string) int { return len(a) - len(b) })
 }

@@ -61,12 +61,13 @@ func (n prunedNode) importInto(namespace, tag string) {
 	}
 }
 
-// schedule makes a pod that is not restarted, and waits for a phase. It has further images that it has not come to yet.
+// schedule makes a pod that is not restarted, and waits for a phase. It has further images that it has not come to yet;
+// the one with the tag "local" may not be pulled.
 func (n prunedNode) schedule(name, script string, phase corev1.PodPhase, tags ...string) *corev1.Pod {
 	n.t.Helper()
 	p := &corev1.Pod{Spec: corev1.PodSpec{RestartPolicy: corev1.RestartPolicyNever, Containers: []corev1.Container{{Name: "app", Image: node.BusyboxImage, Command: []string{"/bin/sh", "-c", script}}}}}
 	for _, tag := range tags {
-		p.Spec.InitContainers = append(p.Spec.InitContainers, corev1.Container{Name: tag, Image: shopImages + tag})
+		p.Spec.InitContainers = append(p.Spec.InitContainers, corev1.Container{Name: tag, Image: shopImages + tag, ImagePullPolicy: map[string]corev1.PullPolicy{"local": corev1.PullNever}[tag]})
 	}
 	p.Namespace, p.Name = "shop", name
 	_, err := n.api.Create(n.t.Context(), p)
@@ -139,11 +140,11 @@ func TestPruneDeletesWhatIsAllowed(t *testing.T) {
 	t.Parallel()
 	n := prunedNode{startWith(t, func(c *config.Config) { c.Images.Keep = []string{shopImages + "kept"} }, "node"), t}
 	n.pull("v1", "v2", "v3")
-	n.pull("kept", "pinned", "wanted")
+	n.pull("kept", "local", "pinned", "wanted")
 	must(t, n.client.Pin(t.Context(), shopImages+"pinned"))
 	n.importInto("k8s.io", "imported")
 	n.importInto("moby", "built")
-	n.schedule("report", "fallocate -l 20M /output", corev1.PodSucceeded, "v3")
+	n.schedule("report", "fallocate -l 20M /output", corev1.PodSucceeded, "v3", "local")
 	web := n.schedule("web", "fallocate -l 5M /cache"+stay, corev1.PodRunning, "wanted")
 	rotated := filepath.Join(n.Cleave.Config().Filesystems.Logs, "shop_web_"+string(web.UID), "app", "0.log.20260101-00000")
 	for i := range 3 {
@@ -159,12 +160,12 @@ func TestPruneDeletesWhatIsAllowed(t *testing.T) {
 	n.saysAlone(t, "prune --yes --dry-run", works, `Nothing was deleted`)
 	n.saysAlone(t, "prune --yes --include volumes", fails, `choose from`)
 	all := "--include " + strings.Join(prune.Optional(), ",")
-	n.prunes(all+" --older-than 1h", "")
+	n.saysAlone(t, "prune --yes --older-than 1h "+all, works, `Nothing is old enough`)
 	available := n.prunes(all+" --free 10%", "").Disks[0].AvailableBytes
-	n.hasImages("imported", "kept", "pinned", "v1", "v2", "v3", "wanted")
+	n.hasImages("imported", "kept", "local", "pinned", "v1", "v2", "v3", "wanted")
 
 	n.prunes(fmt.Sprintf("%s --free %dMi", all, available>>20+5), "1 unused image")
-	n.hasImages("imported", "kept", "pinned", "v2", "v3", "wanted")
+	n.hasImages("imported", "kept", "local", "pinned", "v2", "v3", "wanted")
 	n.prunes("", "2 unused images")
 	n.prunes("--include other-namespaces", "")
 	n.prunes("--include finished-pods", "1 finished pod")
@@ -172,7 +173,7 @@ func TestPruneDeletesWhatIsAllowed(t *testing.T) {
 	n.prunes("--include unpullable-images", "1 image that can't be pulled again")
 	n.prunes(all, "1 image that can't be pulled again")
 	n.prunes(all, "")
-	n.hasImages("kept", "pinned", "wanted")
+	n.hasImages("kept", "local", "pinned", "wanted")
 	left, err := filepath.Glob(rotated + "*")
 	if diff := cmp.Diff([]string{rotated + "1", rotated + "2"}, left); diff != "" || err != nil {
 		t.Errorf("want the rotated log that is open, and the newest: %v\n%s", err, diff)
@@ -212,6 +213,6 @@ func TestPruneWithoutTheAPIServer(t *testing.T) {
 	n.schedule("report", "true", corev1.PodSucceeded)
 	n.saysAlone(t, "prune --yes --include finished-pods,unpullable-images", works, `Nothing can be deleted without a loss`, `--include unchecked-images`, `\n! .*API server`)
 	n.hasImages("imported", "v1")
-	n.saysAlone(t, "prune --yes --include unchecked-images,finished-pods,unpullable-images", works, `Deleted 1 image without a container\.`)
+	n.saysAlone(t, "prune --yes --include unchecked-images,finished-pods,unpullable-images", works, `Deleted 1 unchecked image\.`)
 	n.hasImages("imported")
 }

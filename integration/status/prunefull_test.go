@@ -330,7 +330,7 @@ func TestPruneWithoutContainerd(t *testing.T) {
 	}
 	must(t, n.Runtime.Kill())
 	n.prunesTo(n.stored(), "", "1 leftover, 1 broken pull, 2 old containers")
-	n.saysAlone(t, "prune", works+"Nothing was found[^\n]*\n! containerd is not running[^\n]*`systemctl restart containerd`[^\n]*\n$")
+	n.saysAlone(t, "prune", works+"Nothing was found[^\n]*\n! containerd is not running[^\n]*`systemctl start containerd`[^\n]*\n$")
 	for path, want := range stays {
 		if _, err := os.Stat(path); (err == nil) != want {
 			t.Errorf("%s should stay: %t; got %v", path, want, err)

@@ -33,7 +33,11 @@ type Demand struct {
 func (d *Demand) Wanted(names []string) error {
 	means := imagelock.Matcher(names)
 	for _, known := range d.Node.Pods().All() {
-		if p := known.Pod; p.Phase != "Succeeded" && p.Phase != "Failed" && slices.ContainsFunc(p.Images, means) {
+		p, needed := known.Pod, known.Pod.Images
+		if p.Phase == "Succeeded" || p.Phase == "Failed" {
+			needed = p.LocalImages
+		}
+		if slices.ContainsFunc(needed, means) {
 			return fmt.Errorf("pod %s needs it", p)
 		}
 	}

@@ -24,7 +24,7 @@ func kinds() []kind {
 		{reclaim.BrokenPulls, "broken pull", "broken pulls", ""},
 		{reclaim.OldContainers, "old container", "old containers", ""},
 		{reclaim.PullableImages, "unused image", "unused images", ""},
-		{reclaim.UncheckedImages, "image without a container", "images without a container", "a pod that is waiting to start may have to pull its image again"},
+		{reclaim.UncheckedImages, "unchecked image", "unchecked images", "a pod that is waiting to start may have to pull its image again"},
 		{reclaim.FinishedPods, "finished pod", "finished pods", "their logs and the files in their containers are lost"},
 		{reclaim.RotatedLogs, "rotated log of a pod", "rotated logs of pods", "lines that were not shipped are lost"},
 		{reclaim.Journals, "archived journal", "archived journals", "journalctl loses the older entries"},

@@ -24,6 +24,8 @@ type Plan struct {
 	Problems []string `json:"problems,omitempty"`
 
 	request Request
+	// tooYoung counts the items that only their age keeps.
+	tooYoung int
 }
 
 // Offer is what would also be deleted with `--include`.
@@ -109,7 +111,11 @@ func NewPlan(s reclaim.Survey, places []fsstats.Place, r Request, now time.Time)
 		}
 	}
 	s.Garbage = slices.DeleteFunc(inOrder(s.Garbage), func(g reclaim.Garbage) bool {
-		return r.OlderThan > 0 && now.Sub(g.Since) < time.Duration(r.OlderThan)
+		young := r.OlderThan > 0 && now.Sub(g.Since) < time.Duration(r.OlderThan)
+		if young && r.lacks(g) == nil {
+			p.tooYoung++
+		}
+		return young
 	})
 	p.Items = newTally(s, p.Disks).pick(r)
 	for i := range p.Disks {

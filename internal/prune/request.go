@@ -77,9 +77,8 @@ func (*Target) Type() string { return "target" }
 // missing is what a filesystem lacks for the target.
 func (t Target) missing(f fsstats.Filesystem) (a Amount) {
 	a.Bytes = max(t.bytes, int64(float64(f.CapacityBytes)*t.percent/100)) - int64(f.AvailableBytes)
-	if a.Bytes > 0 && f.AvailableBytes == 0 && strings.HasPrefix(f.Type, "ext") {
-		// Root's reserve is refilled first. statfs does not show its size on a full disk, so this takes mkfs' default.
-		a.Bytes += max(int64(f.CapacityBytes/18)-int64(f.FreeBytes), 0) // 5 % of the device, which is larger than df's size
+	if a.Bytes > 0 {
+		a.Bytes += f.UsedReserveBytes()
 	}
 	if f.InodesTotal != nil && f.InodesFree != nil {
 		a.Inodes = int64(float64(*f.InodesTotal)*t.percent/100) - int64(*f.InodesFree)

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/reclaim"
 )
 
 // shownNames is how many items of a kind are named unless all are asked for.
@@ -71,17 +72,23 @@ func (p *Plan) WritePlan(w io.Writer, verbose bool) error {
 		out.Printf("To delete:\n")
 	case p.request.Free.text != "" && !slices.ContainsFunc(p.Disks, func(d Disk) bool { return d.BelowTarget }):
 		out.Printf("Nothing to delete: every disk has %s free.\n", p.request.Free.text)
+	case p.tooYoung > 0:
+		out.Printf("Nothing is old enough: --older-than keeps %s.\n", page.Count(p.tooYoung, "item"))
 	case len(p.Offers) > 0:
 		out.Printf("Nothing can be deleted without a loss.\n")
+	case len(p.Problems) > 0:
+		out.Printf("Nothing was found to delete, but not everything could be searched.\n")
 	default:
 		out.Printf("Nothing was found to delete. `cleave status` says who uses the disks.\n")
 	}
 	for _, some := range p.Items.byKind() {
 		out.Printf("%9s  %s\n", size(some.Frees("").Bytes), strings.TrimSuffix(some.String()+": "+kinds()[rank(some[0].Kind)].price, ": "))
-		some.writeNames(out, verbose)
+		if some.writeNames(out, verbose); some[0].Kind == reclaim.OldContainers {
+			out.Printf("%12s (with the logs that `kubectl logs --previous` shows)\n", "")
+		}
 	}
 	if len(p.Offers) > 0 {
-		out.Printf("Only if you name it:\n")
+		out.Printf("Not deleted unless you add the flag:\n")
 	}
 	for _, o := range p.Offers {
 		out.Printf("%9s  --include %s: %s; %s\n", size(o.Items.Frees("").Bytes), strings.Join(o.Include, ","), o.Items, o.Price)
@@ -117,6 +124,9 @@ func (p *Plan) WriteOutcome(w io.Writer, verbose bool) error {
 			continue
 		}
 		out.Printf("%s has gained %s, and has %s free of %s%s.\n", d.name(), d.amount(*d.Gained), page.Bytes(*d.AvailableAfter), page.Bytes(d.CapacityBytes), p.missed(d))
+		if reserved := d.Gained.Bytes - int64(*d.AvailableAfter); d.AvailableBytes == 0 && reserved > max(d.Gained.Bytes/50, 1<<20) {
+			out.Printf("%s of that has refilled the filesystem's reserve.\n", size(reserved))
+		}
 		if d.fallsShort(deleted.Frees(d.Device.String()).Bytes) {
 			out.Printf("That is less than expected: others have written meanwhile, or something still holds the data. `cleave status` says who.\n")
 		}

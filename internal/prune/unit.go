@@ -6,11 +6,14 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/cleave-cri/cleave/internal/admission"
 )
 
 // Down adds the next step to the reason for which the containerd at a socket does not answer.
 func Down(why error, socket string) error {
-	return fmt.Errorf("%w. Images can't be deleted without it: next run `systemctl restart %s`, then `cleave prune` again", why, unitOf(socket, os.DirFS("/etc/systemd/system")))
+	return fmt.Errorf("%w. Images can't be deleted without it. If it has stopped, run `systemctl start %s`, then `cleave prune` again. "+
+		"Free what you can before any start or restart, which may take the kubelet along: %s", why, unitOf(socket, os.DirFS("/etc/systemd/system")), admission.Risk)
 }
 
 // unitOf names the systemd unit that runs the containerd at a socket. units is the folder /etc/systemd/system. Of a

@@ -1,6 +1,9 @@
 package inventory
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
 // Ref names an object of the store that can be removed. It has one of Image, Container and Lease.
 type Ref struct {
@@ -44,4 +47,16 @@ func (p *Picture) Records(k Key) (out []Record) {
 		}
 	}
 	return out
+}
+
+// PulledAt is when an image was last pulled, imported or tagged.
+func (p *Picture) PulledAt(k Key) time.Time {
+	times := []time.Time{{}}
+	for _, r := range p.Records(k) {
+		times = append(times, r.CreatedAt)
+		if target := p.store.blob(p.namespace(k.Namespace), r.Target); target != nil {
+			times = append(times, target.UpdatedAt)
+		}
+	}
+	return slices.MaxFunc(times, time.Time.Compare)
 }
