@@ -148,28 +148,11 @@ func (n *shelfNode) fill(t *testing.T, images []v1.Image) {
 	if n.Split != nil {
 		snapshotter = "cleave"
 	}
-	// A layer that was imported is not downloaded again by a pull, so it is unknown where it can be
-	// pulled from.
-	imported, came := map[string]bool{}, map[string]bool{}
 	n.repullable = map[string]bool{}
 	for i, made := range images {
 		byImport := i%3 == 2
-		layers, err := made.Layers()
-		if err != nil {
-			t.Fatal(err)
-		}
 		ref := fmt.Sprintf("registry.example/random/%d:1", i)
 		n.repullable[ref] = !byImport
-		for _, l := range layers {
-			digest, err := l.Digest()
-			if err != nil {
-				t.Fatal(err)
-			}
-			if !came[digest.String()] {
-				came[digest.String()], imported[digest.String()] = true, byImport
-			}
-			n.repullable[ref] = n.repullable[ref] && !imported[digest.String()]
-		}
 		if byImport {
 			file := filepath.Join(t.TempDir(), "image.tar")
 			if err := image.Save(file, ref, made); err != nil {

@@ -152,7 +152,8 @@ func TestImageBeforeItsDeletion(t *testing.T) {
 			s.images["moby"] = map[string]string{"theirs": "manifest"}
 			s.containers["moby"] = map[string]string{"m": "theirs"}
 		}, "config registry.example/app:1 " + byDigest, "moby/m", ""},
-		{"a layer was imported", func(s *shop) { s.labels["layer"] = nil }, "config registry.example/app:1 " + byDigest, "", "its blob layer came from no registry"},
+		{"a layer was imported", func(s *shop) { s.labels["layer"] = nil }, "config registry.example/app:1 " + byDigest, "", ""},
+		{"its configuration was imported", func(s *shop) { s.labels["config"] = nil }, "config registry.example/app:1 " + byDigest, "", "its blob config came from no registry"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()

@@ -101,8 +101,7 @@ func (n pruneNode) rmi(args ...string) []string {
 
 func pruneRef(i int) string { return fmt.Sprintf("registry.example/bench/app-%d:%d", i%pruneApps, i) }
 
-// fill pulls the images, and then imports some that are built on their layers. The other way round the programs would not
-// do the same work: cleave keeps an image whose pull has found an imported layer.
+// fill pulls and imports the images.
 func (n pruneNode) fill(ctx context.Context) error {
 	busybox, err := image.Busybox(ctx, image.Config{})
 	if err != nil {
@@ -119,7 +118,7 @@ func (n pruneNode) fill(ctx context.Context) error {
 	defer client.Close() //nolint:errcheck // its calls have ended
 	pulls, ctx := errgroup.WithContext(ctx)
 	pulls.SetLimit(4)
-	for i := pruneImages - 1; i >= 0; i-- { // those to import are among the last
+	for i := range pruneImages {
 		pulls.Go(func() error {
 			made, err := image.Payload(pruneRef(i), []image.Layer{
 				{Name: fmt.Sprint("base-", i%pruneBases), Bytes: 1 << 20, Files: 100},

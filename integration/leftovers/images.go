@@ -84,8 +84,7 @@ func (s *Set) Pull() (name string) {
 	return name
 }
 
-// Import adds an image to the node that no registry has, with the lower layers of one that was pulled. If it brought a
-// shared layer itself, no pull would fetch that, and cleave would keep all images with it.
+// Import adds an image to the node that no registry has, with the lower layers of one that was pulled.
 func (s *Set) Import(pulled string) (name string) {
 	s.t.Helper()
 	name, built, err := s.build("imported", s.layers[pulled][0])

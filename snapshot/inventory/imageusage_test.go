@@ -202,7 +202,7 @@ func TestUsersPinnedRepullable(t *testing.T) {
 	s.pulled(&s.c.Namespaces[1], "elsewhere", []string{"e"}, "e")
 	ns.Images[slices.IndexFunc(ns.Images, func(r Record) bool { return r.Name == "registry.example/pause:3" })].Labels = map[string]string{LabelPinned: PinnedValue}
 	for i := range ns.Blobs {
-		if ns.Blobs[i].Digest == "layer-i" {
+		if ns.Blobs[i].Digest == "layer-i" || ns.Blobs[i].Digest == "config-imported" {
 			ns.Blobs[i].Labels = nil
 		}
 	}

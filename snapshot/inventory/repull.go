@@ -13,19 +13,21 @@ const labelK3s, labelRKE2 = "io.cattle.k3s.pinned", "io.cattle.rke2.pinned"
 // are the nodes that its records lead to. Deletions depend on it, so a single doubt
 // is enough:
 //   - Every blob of the image in the store came from a registry, also those for
-//     other platforms.
+//     other platforms. Its own layers need not: a pull skips those that the node has
+//     already, and a registry that serves a manifest has its layers.
 //   - None of its records was imported. The blobs' labels don't show that: k3s and
 //     rke2 give those of a pull to what they import.
 //   - It was pulled by each of its names. An image that was tagged by hand can be
 //     pulled by other names, but not by this one.
-//   - All that this node needs of it came from one repository.
+//   - Its index, manifest and configuration came from one repository.
 func (s *store) notRepullable(g *group, reached []int32) (why string) {
 	if len(g.documents) == 0 {
 		return "its manifest or configuration is not in the store"
 	}
 	for _, node := range reached {
 		if o := s.objects[node]; o.kind == nodeBlob {
-			if b := &s.contents.Namespaces[o.namespace].Blobs[o.index]; !b.pulled() {
+			b := &s.contents.Namespaces[o.namespace].Blobs[o.index]
+			if !b.pulled() && !slices.ContainsFunc(g.layers, func(l Descriptor) bool { return l.Digest == b.Digest }) {
 				return "its blob " + b.Digest + " came from no registry"
 			}
 		}
@@ -77,20 +79,12 @@ func (s *store) pulledAs(n int32, g *group, r *Record) bool {
 	})
 }
 
-// notFrom says which part of an image was not pulled from a repository; empty if
-// all were. A layer may come from another repository of the same registry, which
-// then has it too; documents may not.
+// notFrom says which document of an image was not pulled from a repository; empty if
+// all were.
 func (s *store) notFrom(n int32, g *group, host, repository string) string {
 	for _, digest := range g.documents {
 		if !s.blob(n, digest).from(host, repository) {
 			return "blob " + digest + " was not pulled from " + host + "/" + repository
-		}
-	}
-	for _, l := range g.layers {
-		// A layer without a blob was discarded after it was unpacked, or never
-		// needed.
-		if b := s.blob(n, l.Digest); b != nil && b.Labels[LabelSource+host] == "" {
-			return "layer " + l.Digest + " was not pulled from " + host
 		}
 	}
 	return ""

@@ -43,7 +43,14 @@ func TestNotRepullable(t *testing.T) {
 		{"its configuration is missing", func(ns *Namespace) {
 			ns.Blobs = slices.DeleteFunc(ns.Blobs, func(b Blob) bool { return b.Digest == "config-app" })
 		}, "manifest or configuration is not in the store"},
-		{"a layer was imported", func(ns *Namespace) { label(ns, "layer-l", nil) }, "layer-l came from no registry"},
+		{"a layer was imported", func(ns *Namespace) { label(ns, "layer-l", nil) }, ""},
+		{"its manifest was built here, on pulled layers", func(ns *Namespace) {
+			for _, b := range ns.Blobs {
+				if b.Digest == "manifest-app" {
+					delete(b.Labels, LabelSource+"registry.example")
+				}
+			}
+		}, "came from no registry"},
 		{"a part for another platform was imported", func(ns *Namespace) {
 			i := slices.IndexFunc(ns.Blobs, func(b Blob) bool { return b.Digest == "manifest-app" })
 			ns.Blobs[i].Labels["containerd.io/gc.ref.content.m.1"] = "other-platform"
@@ -51,7 +58,7 @@ func TestNotRepullable(t *testing.T) {
 		}, "other-platform came from no registry"},
 		{"a layer came from another registry", func(ns *Namespace) {
 			label(ns, "layer-l", map[string]string{LabelSource + "other.example": "app"})
-		}, "layer layer-l was not pulled from registry.example"},
+		}, ""},
 		{"its configuration came from another repository", func(ns *Namespace) {
 			label(ns, "config-app", map[string]string{LabelSource + "registry.example": "base"})
 		}, "config-app was not pulled from registry.example/app"},
