@@ -38,7 +38,10 @@ func (s Status) WithFix() Status {
 	if s.Fix = nil; s.partial() {
 		return s
 	}
-	all := s.Described()
+	all := slices.DeleteFunc(s.Described(), func(r Short) bool { // DiskPressure outlasts a shortage, and ends by itself
+		d := s.fixDisk(r)
+		return !d.Short && d.Available > d.Enough
+	})
 	for _, r := range all {
 		d := s.fixDisk(r)
 		if slices.ContainsFunc(all, func(other Short) bool { return other.Device != r.Device }) {

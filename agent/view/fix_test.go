@@ -40,6 +40,9 @@ func TestFix(t *testing.T) {
 			asks + "\n       # ask the owner of claim db to back up its data before the pod is deleted or the volume is mounted: this may be the only copy"},
 		{"nearly full", func(s *Status, _ *kube.Pod) { s.Filesystems[0].AvailableBytes = 16 << 30 }, asks},
 		{"room enough", func(s *Status, _ *kube.Pod) { s.Prunable.Prunes, s.Filesystems[0].AvailableBytes = images, 30<<30 }, ""},
+		{"only DiskPressure is left", func(s *Status, _ *kube.Pod) {
+			s.Prunable, s.Direct, s.Filesystems[0].AvailableBytes = nil, &Direct{PressureSince: new(time.Now())}, 30<<30
+		}, ""},
 		{"a bystander of etcd", func(s *Status, _ *kube.Pod) {
 			s.Holders[2].Bytes, s.Holders[2].Largest = 63<<30, []node.KnownUsage{{Path: "/var/lib/etcd", Bytes: 63 << 30}}
 		}, "# etcd's data in /var/lib/etcd (do not delete): ask the cluster's administrator; `etcdctl compact` and `etcdctl defrag` shrink it"},

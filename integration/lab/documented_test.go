@@ -132,6 +132,9 @@ func elsewhere() map[string][2]string {
 		"cleave lab up --layout split --size 1Gi --images-size 2Gi":                           {use, `"up", "--layout"`},
 		"cleave lab shell -- cleave status":                                                   {use, "cleave status &&"},
 
+		"cleave prune":       {"integration/status/prune_test.go", `saysAlone(t, "prune", works`},
+		"cleave prune --yes": {"integration/status/fixkinds_test.go", "cleave prune --yes"},
+
 		"cleave view":                                          {"agent/view/live/live_test.go", "ServeSocket"},
 		"cleave view --address localhost:8080":                 {page, `"--address"`},
 		"cleave simulate FILE --compare --html report.html":    {page, `"simulate"`},
