@@ -185,7 +185,10 @@ func TestPruneAtZeroBytes(t *testing.T) {
 			must(t, n.ballast.Truncate(0), n.disk.Sync(t.Context()))
 			pull()
 			n.jam()
-			stop := n.keepWriting()
+			stop := func() {}
+			if fs != disk.Btrfs { // there no space can be reserved for a database, and the writer may win
+				stop = n.keepWriting()
+			}
 			n.prunesTo(clean, "", "2 unused images")
 			stop()
 
