@@ -52,6 +52,7 @@ filesystems: {node: {size: 512Mi}}
 kubelet:
   evictionHard: {nodefs.available: 5%, imagefs.available: 5%}
   evictionMinimumReclaim: {nodefs.available: 10%, imagefs.available: 10%}
+  imageMinimumGCAge: 1s
 `)
 	const name = "registry.lab/air-gap:1"
 	built, err := image.Payload(name, []image.Layer{{Name: "air-gap", Bytes: 50 << 20}})
@@ -75,6 +76,8 @@ kubelet:
 	if n.leave(60 << 20); !listed().GetPinned() {
 		t.Fatal("it has lost its pin, though no threshold is met")
 	}
-	n.leave(15 << 20)
+	if n.leave(15 << 20); listed().GetPinned() {
+		t.Fatal("it is pinned, though a threshold is met")
+	}
 	n.await("the kubelet deletes it", time.Minute, func() bool { return listed() == nil })
 }
