@@ -38,6 +38,7 @@ func (in *inspector) refreshBalances(ctx context.Context, state *node.State, dem
 	})
 	for _, f := range list {
 		ended := in.balances.Refresh(ctx, f.Filesystem, usageOf(f.Account), demand, func() balance.Disk {
+			state := state.WithPresentMounts()
 			d := balance.Disk{
 				Filesystem: f.Filesystem, Root: state.Host.Root, Mounts: state.Host.Mounts, Volumes: state.Host.VolumeMountpoints(), Unowned: map[string][]string{},
 				Usage: func() balance.Usage { return usageOf(in.node.State().Accounts[f.Device]) },

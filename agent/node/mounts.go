@@ -1,6 +1,8 @@
 package node
 
 import (
+	"cmp"
+	"os"
 	"path/filepath"
 	"strings"
 
@@ -46,6 +48,22 @@ func readMounts(pods string, each func(func(fsstats.Mount)) error) (mounts, erro
 	})
 	out.complete = err == nil
 	return out, err
+}
+
+// WithPresentMounts is a copy of the state with the mount table as it is now, if that can be read. Its own is that of the last survey.
+func (s *State) WithPresentMounts() *State {
+	table, err := os.Open(cmp.Or(strings.TrimSuffix(s.Host.Root, "/root"), "/proc/self") + "/mountinfo")
+	if err != nil {
+		return s
+	}
+	defer table.Close() //nolint:errcheck // only read
+	m, err := readMounts(filepath.Join(s.Folders.KubeletRoot, "pods"), func(do func(fsstats.Mount)) error { return fsstats.ReadMounts(table, do) })
+	if err != nil {
+		return s
+	}
+	now := *s
+	now.Host.Mounts, now.Host.volumeMounts = m.host, m.volumes
+	return &now
 }
 
 // isVolume says whether a path below the folder of pods is POD/volumes/PLUGIN/NAME, where CSI drivers
