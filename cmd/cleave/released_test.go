@@ -24,6 +24,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/strict"
 	"github.com/cleave-cri/cleave/doctor"
+	"github.com/cleave-cri/cleave/internal/prune"
 	"github.com/cleave-cri/cleave/kube/allocatable"
 	"github.com/cleave-cri/cleave/lab/scenario"
 	"github.com/cleave-cri/cleave/lab/scenarionode"
@@ -123,6 +124,7 @@ var answers = map[string]any{
 	"cleave doctor":             []doctor.Result{},
 	"cleave du":                 du.Report{},
 	"cleave gc":                 view.Collected{},
+	"cleave prune":              prune.Plan{},
 	"cleave images":             store.Images{},
 	"cleave orphans":            store.Orphans{},
 	"cleave plan":               view.Plan{},

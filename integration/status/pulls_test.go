@@ -106,7 +106,7 @@ func (n pullNode) stall(tag string, firstMiB int64) (unpacking snapshot.Layer, c
 		}
 		return unpacking.Key != ""
 	})
-	return unpacking, func() { stop(); <-ended }
+	return unpacking, func() { stop(); <-ended } //nolint:errcheck // it is cancelled
 }
 
 // crash kills containerd in a pull, and starts it again.
