@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -101,6 +102,11 @@ func hostScopes(cfg config.Config, n node.Live) (out []hostfiles.Scope, _ error)
 	s := n.State()
 	protected, _ := s.Protected() //nolint:errcheck // the usual files have names that neither the kubelet nor containerd gives
 	protected = append(protected, spotsOf(s.Host.Mounts, protectedFolders(cfg, own))...)
+	for _, mounted := range s.Host.HostPaths { // log shippers mount the whole folder, or the journal
+		if strings.HasPrefix(mounted.Path, "/var/log/") && !fsstats.Within(mounted.Path, "/var/log/journal") {
+			protected = append(protected, mounted.Spot)
+		}
+	}
 	for _, p := range prunedPlaces(s) {
 		if device := p.Filesystem.Device; !slices.ContainsFunc(out, func(scope hostfiles.Scope) bool { return scope.Device == device }) {
 			out = append(out, hostfiles.Scope{Device: device, Mounts: s.Host.Mounts, Protected: protected, FilesystemOf: n.FilesystemOf})

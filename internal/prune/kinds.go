@@ -31,7 +31,7 @@ func kinds() []kind {
 		{reclaim.HostLogs, "rotated log of the host", "rotated logs of the host", "lines that were not shipped are lost"},
 		{reclaim.CoreDumps, "core dump", "core dumps", "those crashes can no longer be debugged"},
 		{reclaim.OtherNamespaces, "unused image outside Kubernetes", "unused images outside Kubernetes", "Docker, BuildKit or ctr has to pull them again"},
-		{reclaim.UnpullableImages, "image that can't be pulled again", "images that can't be pulled again", "they have to be imported or built again"},
+		{reclaim.UnpullableImages, "image that can't be pulled again", "images that can't be pulled again", "they may have to be imported, built or tagged again"},
 	}
 }
 

@@ -57,11 +57,11 @@ func audited(name string) bool { return auditName.MatchString(name) }
 // rotatedName matches a name that logrotate gives, with the log's own name as its first group.
 var rotatedName = regexp.MustCompile(`^(.+)(\.[0-9]{1,3}|-20[0-9]{6}(-?[0-9]+)?)(\.gz|\.xz|\.zst)?$`)
 
-// isRotated says that a file is an earlier part of a log that still exists beside it, and no audit log.
-func isRotated(f File) bool {
+// isRotated says that a file is an earlier part of a log that matches one of some patterns, and no audit log.
+func isRotated(f File, logs []string) bool {
 	dir, name := path.Split(f.Path)
 	m := rotatedName.FindStringSubmatch(name)
-	if m == nil || audited(name) {
+	if m == nil || audited(name) || !slices.ContainsFunc(logs, func(log string) bool { return matches(log, dir+m[1]) }) {
 		return false
 	}
 	current, err := os.Lstat(dir + m[1])
@@ -72,27 +72,31 @@ func isRotated(f File) bool {
 // here, so a file has to be recognisable by its name.
 func (s Scope) FindUsual(ctx context.Context, top string, class Class) []File {
 	s.Patterns, s.readOnly = usual(top, class), true
-	if class == RotatedLog { // any other folder below the log folder may be a volume
-		rules := logrotateRules(path.Join(top, "../etc/logrotate.d"))
-		s.Patterns = slices.DeleteFunc(s.Patterns, func(p Pattern) bool {
-			return p.Folder != path.Join(top, "log") && !strings.Contains(rules, p.Folder+"/")
-		})
-	}
 	for i := range s.Patterns {
 		s.Patterns[i].MinAge = 0
 	}
-	return slices.DeleteFunc(s.Find(ctx, true).Files, func(f File) bool { return class == RotatedLog && !isRotated(f) })
+	files := s.Find(ctx, true).Files
+	if class != RotatedLog {
+		return files
+	}
+	// A subfolder may be a volume, so only logrotate's word counts there.
+	logs := append(logrotatePaths(path.Join(top, "../etc/logrotate.d")), path.Join(top, "log/*"))
+	return slices.DeleteFunc(files, func(f File) bool { return !isRotated(f, logs) })
 }
 
-// logrotateRules is the text of the regular files in a folder, as far as they can be read.
-func logrotateRules(folder string) string {
-	var all []byte
+// logrotatePaths are the patterns of the logs that the files in a folder name, as far as these can be read.
+func logrotatePaths(folder string) (out []string) {
 	entries, _ := os.ReadDir(folder) //nolint:errcheck // then less is deleted
 	for _, e := range entries {
-		if e.Type().IsRegular() {
-			text, _ := os.ReadFile(path.Join(folder, e.Name())) //nolint:errcheck // the same
-			all = append(all, text...)
+		if !e.Type().IsRegular() {
+			continue
+		}
+		text, _ := os.ReadFile(path.Join(folder, e.Name())) //nolint:errcheck // the same
+		for line := range strings.Lines(strings.NewReplacer(`"`, " ", "{", " ").Replace(string(text))) {
+			if words := strings.Fields(line); len(words) > 0 && path.IsAbs(words[0]) {
+				out = append(out, words...)
+			}
 		}
 	}
-	return string(all)
+	return out
 }

@@ -70,12 +70,10 @@ func (s *store) pulledAs(n int32, g *group, r *Record) bool {
 		return digest == r.Target
 	}
 	// Labels have no tags. But each pull labels the target anew, and then records its tag before any other name. That
-	// proves the tag of the last pull, and the first tag in a repository. One in between may have been made by hand.
+	// proves the tags of the first and the last pull. One in between may have been made by hand.
 	return !slices.ContainsFunc(g.records, func(node int32) bool {
 		other := s.record(node)
-		otherHost, otherRepository := repositoryOf(other.Name)
-		between := r.CreatedAt.Before(target.UpdatedAt) && otherHost == host && otherRepository == repository
-		return other.Target == r.Target && other.CreatedAt.Before(r.CreatedAt) && (between || other.CreatedAt.After(target.UpdatedAt))
+		return other.Target == r.Target && other.CreatedAt.Before(r.CreatedAt) && (r.CreatedAt.Before(target.UpdatedAt) || other.CreatedAt.After(target.UpdatedAt))
 	})
 }
 
