@@ -17,16 +17,10 @@ import (
 const thoroughWait, gapWait = 3 * time.Second, 30 * time.Second
 
 func usageOf(a node.Account) balance.Usage {
-	u := balance.Usage{UsedBytes: int64(a.OwnedBytes) + a.UnattributedBytes, OwnedBytes: int64(a.OwnedBytes), Incomplete: a.Unmeasured > 0}
-	for _, c := range a.Classes {
-		switch c.Class {
-		case node.ClassHost, node.ClassHostPath:
-			u.ScatteredBytes += int64(c.Bytes)
-		case node.ClassOpen, node.ClassHostOpen:
-			u.DeletedBytes += int64(c.Bytes)
-		}
+	return balance.Usage{
+		UsedBytes: int64(a.OwnedBytes) + a.UnattributedBytes, OwnedBytes: int64(a.OwnedBytes), Incomplete: a.Unmeasured > 0,
+		ScatteredBytes: a.BytesOf(node.ClassHost, node.ClassHostPath), DeletedBytes: a.BytesOf(node.ClassOpen, node.ClassHostOpen),
 	}
-	return u
 }
 
 // refreshBalances begins the measurements that are due: for the disks that the verdict describes, or for all if the demand
@@ -37,12 +31,12 @@ func (in *inspector) refreshBalances(ctx context.Context, state *node.State, dem
 		return s.MeasuredAt == nil || s.IsStuck(f) || demand == balance.Background && !s.IsShort(f) || demand == balance.Quick && !s.Describes(f)
 	})
 	for _, f := range list {
-		ended := in.balances.Refresh(ctx, f.Filesystem, usageOf(f.Account), demand, func() balance.Disk {
+		ended := in.searches.balances.Refresh(ctx, f.Filesystem, usageOf(f.Account), demand, func() balance.Disk {
 			state := state.WithPresentMounts()
 			d := balance.Disk{
 				Filesystem: f.Filesystem, Root: state.Host.Root, Mounts: state.Host.Mounts, Volumes: state.Host.VolumeMountpoints(), Unowned: map[string][]string{},
 				Usage: func() balance.Usage { return usageOf(in.node.State().Accounts[f.Device]) },
-				Walk:  walk.Options{EntriesPerSecond: in.entriesPerSecond() / len(list), Workers: in.largest.searcher.Workers},
+				Walk:  walk.Options{EntriesPerSecond: in.entriesPerSecond() / len(list), Workers: in.searches.largest.searcher.Workers},
 			}
 			for _, p := range unowned(state, f.Device.String()) {
 				d.Unowned[p.Path] = p.Without
@@ -83,7 +77,7 @@ func (l *local) balance(ctx context.Context, r view.BalanceRequest) (any, error)
 	}
 	s := view.StatusOf(state)
 	gap := func(f view.FilesystemStatus) bool {
-		b := l.balances.Of(f.Filesystem, usageOf(f.Account))
+		b := l.searches.balances.Of(f.Filesystem, usageOf(f.Account))
 		return b != nil && b.Partial && b.Notable(b.UnexplainedBytes) && s.Describes(f)
 	}
 	ctx, cancel := context.WithTimeout(ctx, gapWait)
@@ -103,7 +97,7 @@ func (l *local) balance(ctx context.Context, r view.BalanceRequest) (any, error)
 // withBalances adds to a status what the ledger does not show.
 func (in *inspector) withBalances(s *view.Status, state *node.State) {
 	for i, f := range s.Filesystems {
-		s.Filesystems[i].Balance = in.balances.Of(f.Filesystem, usageOf(f.Account))
+		s.Filesystems[i].Balance = in.searches.balances.Of(f.Filesystem, usageOf(f.Account))
 	}
-	s.VolumeFaults = in.volumes.Check(state)
+	s.VolumeFaults = in.searches.volumes.Check(state)
 }

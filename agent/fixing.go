@@ -15,9 +15,9 @@ import (
 
 // openSurveys wires the surveys of garbage. Each reads the store by itself, so that reclaim keeps its picture.
 func (in *inspector) openSurveys(conn *grpc.ClientConn) {
-	in.prunable.Places = func() []fsstats.Place { return in.node.State().Layout.Places }
-	in.prunable.FilesystemOf = func(path string) (fsstats.Filesystem, error) { return in.node.FilesystemOf(path) }
-	in.prunable.Plan = func(ctx context.Context) *prune.Plan {
+	in.searches.prunable.Places = func() []fsstats.Place { return in.node.State().Layout.Places }
+	in.searches.prunable.FilesystemOf = func(path string) (fsstats.Filesystem, error) { return in.node.FilesystemOf(path) }
+	in.searches.prunable.Plan = func(ctx context.Context) *prune.Plan {
 		in.node.WantPods(ctx, explainWait)
 		return newPruner(in.cfg, in.node, conn, imagestore.NewCache(snapshot.NewReader(conn)), func(context.Context) {}).Plan(ctx, prune.Request{})
 	}
@@ -25,9 +25,9 @@ func (in *inspector) openSurveys(conn *grpc.ClientConn) {
 
 // surveyGarbage answers [view.SurveyPath].
 func (in *inspector) surveyGarbage(ctx context.Context) (any, error) {
-	in.prunable.Start(ctx)
-	in.prunable.Await(ctx)
-	return in.prunable.Current(), nil
+	in.searches.prunable.Start(ctx)
+	in.searches.prunable.Await(ctx)
+	return in.searches.prunable.Current(), nil
 }
 
 // planPrune plans with a command's own measurement. It does not wait again for a containerd that has not answered.
@@ -38,7 +38,7 @@ func (l *local) planPrune(ctx context.Context) *prune.Plan {
 
 // beginSurvey has the garbage surveyed beside the measurement, if the verdict is going to need it.
 func (l *local) beginSurvey(ctx context.Context) {
-	if l.once.Survey(ctx); len(view.StatusOf(l.once.State()).Described()) > 0 && l.prunable.Current() == nil {
-		l.prunable.Start(ctx)
+	if l.once.Survey(ctx); len(view.StatusOf(l.once.State()).Described()) > 0 && l.searches.prunable.Current() == nil {
+		l.searches.prunable.Start(ctx)
 	}
 }

@@ -40,12 +40,17 @@ type inspector struct {
 	unpullable  *unpullable
 	evicted     evictedPods
 	lastUsage   lastUsage
-	largest     largestCache
 	logs        logspeed.Meter
 	hostWriters hostWriters
-	balances    balance.Cache
-	volumes     node.VolumeChecker
-	prunable    survey.Cache
+	searches    searches
+}
+
+// searches read a full disk beyond the ledger, in the background, and keep their last results.
+type searches struct {
+	largest  largestCache
+	balances balance.Cache
+	volumes  node.VolumeChecker
+	prunable survey.Cache
 }
 
 func newInspector(cfg config.Config, n node.Live, observer *node.Observer, conn *grpc.ClientConn, store *snapshot.Cache, log *zap.Logger) *inspector {

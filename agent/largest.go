@@ -197,7 +197,7 @@ func disjoint(all []node.KnownUsage, size func(node.KnownUsage) uint64) (out []n
 
 // entriesPerSecond is how many files may be examined with measuring's share of a core; 0 is no limit.
 func (in *inspector) entriesPerSecond() int {
-	if in.largest.searcher.Workers > 0 {
+	if in.searches.largest.searcher.Workers > 0 {
 		return 0 // a person is waiting
 	}
 	return max(in.cfg.Measure.MaxCorePercent, 1) * entriesPerPercent
@@ -207,11 +207,11 @@ func (in *inspector) entriesPerSecond() int {
 func (in *inspector) lookInto(ctx context.Context, h node.Holder, inodes bool) <-chan struct{} {
 	state := in.node.State()
 	if h.Name == node.HolderNone {
-		return in.largest.look(ctx, h, inodes, in.entriesPerSecond(), unowned(state, h.Device), func(r du.Report) largestFound {
+		return in.searches.largest.look(ctx, h, inodes, in.entriesPerSecond(), unowned(state, h.Device), func(r du.Report) largestFound {
 			return inUnowned(in.node.State(), h.Device, r)
 		})
 	}
-	return in.largest.look(ctx, h, inodes, in.entriesPerSecond(), largestPlaces(h, inodes), func(r du.Report) largestFound { return largestFound{list: mostHeld(state, h, r)} })
+	return in.searches.largest.look(ctx, h, inodes, in.entriesPerSecond(), largestPlaces(h, inodes), func(r du.Report) largestFound { return largestFound{list: mostHeld(state, h, r)} })
 }
 
 // mostHeld is mostOf for a holder. Paths are as a pod sees them where it sees them.
@@ -253,7 +253,7 @@ func (in *inspector) podUsage(ctx context.Context, with *du.Searcher, h node.Hol
 	}
 	h.Largest = mostHeld(in.node.State(), h, report)
 	partial := err != nil || report.Partial
-	if earlier, _ := in.largest.of(h, inodes); partial && len(earlier) > 0 {
+	if earlier, _ := in.searches.largest.of(h, inodes); partial && len(earlier) > 0 {
 		h.Largest = earlier
 	}
 	return view.PodUsage(h, inodes, partial)

@@ -70,7 +70,7 @@ func (in *inspector) rememberUsage(ctx context.Context, short view.Short, holder
 		case now.size < last.size && now.at.Sub(last.at) < time.Minute: // it may be being deleted
 			continue
 		case searched && now.at.Sub(last.searched) >= searchEvery, searched && now.size > 2*last.size:
-			now.text, now.searched = in.podUsage(ctx, &in.largest.last, h, short.Inodes), now.at
+			now.text, now.searched = in.podUsage(ctx, &in.searches.largest.last, h, short.Inodes), now.at
 		case searched:
 			continue
 		default:
@@ -101,7 +101,7 @@ func (in *inspector) watchKills(ctx context.Context) {
 				continue
 			}
 			now := time.Now()
-			in.lastUsage.set(h.UID, podUsage{text: in.podUsage(ctx, &in.largest.last, h, false), size: h.Bytes, at: now, searched: now})
+			in.lastUsage.set(h.UID, podUsage{text: in.podUsage(ctx, &in.searches.largest.last, h, false), size: h.Bytes, at: now, searched: now})
 			in.node.WantPods(ctx, 0) // its status will say whether this is an eviction
 		}
 	}

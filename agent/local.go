@@ -133,9 +133,9 @@ func startLocal(ctx context.Context, found node.Found, o LookOptions) (*local, e
 		return nil, err
 	}
 	in := newInspector(cfg, once.Live(), once.Observer, conn, imagestore.NewCache(reader), zap.NewNop())
-	in.startedAt, in.largest.searcher.Workers, in.largest.forPage.Workers = began, node.Workers, node.Workers
+	in.startedAt, in.searches.largest.searcher.Workers, in.searches.largest.forPage.Workers = began, node.Workers, node.Workers
 	l := &local{LookOptions: o, inspector: in, once: once, conn: conn, searched: make(chan struct{})}
-	l.prunable.Plan = l.planPrune
+	l.searches.prunable.Plan = l.planPrune
 	l.search = sync.OnceFunc(func() { go l.findVerdict(ctx) }) // ends with ctx, unless it hangs on a disk
 	return l, nil
 }
@@ -210,7 +210,7 @@ func (l *local) findVerdict(ctx context.Context) {
 	l.once.Measure(ctx)
 	l.searchLargest(ctx) // the second look may have changed the order
 	l.beginSurvey(ctx)   // the first one may be outdated by now
-	l.prunable.Await(ctx)
+	l.searches.prunable.Await(ctx)
 	images.Wait()
 	if len(view.StatusOf(l.once.State()).Described()) > 0 {
 		l.node.WantPods(ctx, podsWithin-time.Since(l.startedAt))
@@ -255,7 +255,7 @@ func (l *local) searchLargest(ctx context.Context) {
 		}
 		search, cancel := context.WithTimeout(ctx, within)
 		for _, h := range toSearch(s, disk) {
-			if found, _ := l.largest.of(h, disk.Inodes); len(found) > 0 {
+			if found, _ := l.searches.largest.of(h, disk.Inodes); len(found) > 0 {
 				continue
 			}
 			if ended := l.lookInto(search, h, disk.Inodes); ended != nil {

@@ -54,7 +54,7 @@ func (m *messenger) Evicting(ctx context.Context, e engine.Eviction) (reason str
 			if !e.LeavesData() {
 				holder = view.Evictable(holder)
 			}
-			usage = m.inspector.podUsage(ctx, &m.inspector.largest.victim, holder, signal.Resource() == engine.Inodes)
+			usage = m.inspector.podUsage(ctx, &m.inspector.searches.largest.victim, holder, signal.Resource() == engine.Inodes)
 			m.inspector.lastUsage.set(e.UID, podUsage{text: usage, size: math.MaxUint64, at: time.Now()})
 		}
 	}

@@ -55,7 +55,7 @@ func (in *inspector) known(state *node.State) view.Status {
 	}
 	s = in.grouped(s, state)
 	s.Holders = ranked(s)
-	s.Prunable, s.PodSpecs = in.prunable.Current(), view.PodSpecs(s.Holders, in.node.Pods())
+	s.Prunable, s.PodSpecs = in.searches.prunable.Current(), view.PodSpecs(s.Holders, in.node.Pods())
 	described := s.Described()
 	for i, h := range s.Holders {
 		for at, short := range described {
@@ -64,7 +64,7 @@ func (in *inspector) known(state *node.State) view.Status {
 			case len(largestPart(h, short.Inodes).Largest) > 0:
 				s.Holders[i].Largest = printable(largestPart(h, short.Inodes).Largest)
 			case h.Name != node.HolderImages:
-				s.Holders[i].Largest, _ = in.largest.of(h, short.Inodes)
+				s.Holders[i].Largest, _ = in.searches.largest.of(h, short.Inodes)
 			case short.Inodes || !s.Names(h.Name):
 			case at >= len(s.Short):
 				s.Holders[i].Largest = largestImages(in.images.recent(), h.Device, largestShown)
@@ -86,7 +86,7 @@ func (in *inspector) grouped(s view.Status, state *node.State) view.Status {
 			continue
 		}
 		by := s.Measure(h.Device)
-		parts, searching := in.largest.partsOf(h, by.Inodes)
+		parts, searching := in.searches.largest.partsOf(h, by.Inodes)
 		if searching && slices.ContainsFunc(by.Top(s.Owners()), func(top node.Holder) bool { return top.ID() == h.ID() }) {
 			s.Searching = append(s.Searching, h.Device)
 		}
@@ -217,7 +217,7 @@ func ranked(status view.Status) (out []node.Holder) {
 func (in *inspector) lookIntoLargest(ctx context.Context, short []view.Short, status view.Status) <-chan struct{} {
 	for _, s := range short {
 		for _, h := range toSearch(status, s) {
-			if _, ok := in.largest.of(h, s.Inodes); ok {
+			if _, ok := in.searches.largest.of(h, s.Inodes); ok {
 				continue
 			}
 			if ended := in.lookInto(context.WithoutCancel(ctx), h, s.Inodes); ended != nil {

@@ -43,7 +43,7 @@ func (in *inspector) folders(ctx context.Context, r view.FoldersRequest) (any, e
 		return nil, fmt.Errorf("search %q of %q on device %q: cleave knows no folder of it; `cleave top` lists who uses the disk now", r.Part, r.Holder, r.Device)
 	}
 	search := du.Request{Most: listedMost, EntriesPerSecond: du.DefaultEntriesPerSecond, Limit: du.DefaultLimit, ByInodes: r.ByInodes}
-	report, err := in.largest.forPage.Search(ctx, search, du.Report{}, places, nil)
+	report, err := in.searches.largest.forPage.Search(ctx, search, du.Report{}, places, nil)
 	for i, p := range report.Places {
 		report.Places[i].Path = onHost(state.Host, p.Path)
 	}

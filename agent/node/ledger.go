@@ -147,6 +147,17 @@ func (p PodUsage) HeldBytes() uint64 {
 	return sum.Bytes
 }
 
+// BytesOf is the usage of some classes.
+func (a Account) BytesOf(classes ...string) int64 {
+	var sum Total
+	for _, c := range a.Classes {
+		if slices.Contains(classes, c.Class) {
+			sum = sum.plus(Total{Bytes: c.Bytes})
+		}
+	}
+	return signed(sum.Bytes)
+}
+
 // where returns the entries that match, except those whose folder is gone. They must not be changed:
 // adjacent ones are not copied.
 func (l Ledger) where(match func(*Entry) bool) (out Ledger) {

@@ -21,6 +21,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/fix"
 )
 
 // run runs a command line and returns what it printed.
@@ -161,7 +162,7 @@ func TestFlagsAreValidated(t *testing.T) {
 	}
 }
 
-// TestStatusOutput: -o json is the control socket's answer, and text is the readable form.
+// TestStatusOutput: -o json is the control socket's answer with the advice, and text is the readable form.
 func TestStatusOutput(t *testing.T) {
 	t.Parallel()
 	total := uint64(10)
@@ -181,7 +182,7 @@ func TestStatusOutput(t *testing.T) {
 	if err := decoder.Decode(&got); err != nil {
 		t.Fatalf("%v:\n%s", err, out)
 	}
-	if diff := cmp.Diff(want, got, cmpopts.IgnoreUnexported(view.Status{})); diff != "" {
+	if diff := cmp.Diff(want.WithFix(), got, cmpopts.IgnoreUnexported(view.Status{}, fix.Step{})); diff != "" {
 		t.Errorf("status (-want +got):\n%s", diff)
 	}
 	if out, err := run(t, "status", "--config", file, "--control", socket); err != nil || !strings.Contains(out, "\n/dev/sda1 ") || strings.Contains(out, "pid 42") {
