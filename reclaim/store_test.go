@@ -42,7 +42,7 @@ func TestForOneFilesystem(t *testing.T) {
 			Name: "k8s.io",
 			Images: []inventory.Record{
 				{Name: "registry.example/a@manifest-a", Target: "manifest-a", Labels: map[string]string{inventory.LabelPinned: inventory.PinnedValue}},
-				{Name: "registry.example/b:1", Target: "manifest-b"},
+				{Name: "registry.example/b:1", Target: "manifest-b", Imported: true},
 				{Name: "registry.example/broken:1", Target: "nothing"},
 			},
 			Blobs: []inventory.Blob{
