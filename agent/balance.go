@@ -101,3 +101,19 @@ func (in *inspector) withBalances(s *view.Status, state *node.State) {
 	}
 	s.VolumeFaults = in.searches.volumes.Check(state)
 }
+
+// WithHidden adds the data beneath mount points to a status of the running cleave, whose unit may not look there.
+func WithHidden(ctx context.Context, s view.Status) view.Status {
+	mounts, err := ownMounts()
+	if err != nil || s.Direct != nil {
+		return s
+	}
+	ctx, cancel := context.WithTimeout(ctx, gapWait)
+	defer cancel()
+	for i, f := range s.Filesystems {
+		if f.Balance != nil && !s.IsStuck(f) {
+			s.Filesystems[i].Balance = new(f.Balance.WithHidden(ctx, f.Filesystem, mounts))
+		}
+	}
+	return s.WithFix()
+}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/cleave-cri/cleave/agent"
 	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
@@ -65,6 +66,7 @@ func (o *statusOptions) fetch(ctx context.Context, cfg config.Config, peer contr
 	if err != nil {
 		return nil, err
 	}
+	s = agent.WithHidden(ctx, s)
 	if now := time.Now(); o.since > 0 {
 		s = s.Since(ctx, peer, cfg.StateDir, now.Add(-o.since), now)
 	}

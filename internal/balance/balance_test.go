@@ -160,8 +160,12 @@ func TestHiddenData(t *testing.T) {
 		}
 		result <- measured(t, d)
 	}()
-	if b := <-result; b.UnexplainedBytes < 30*mib || !strings.Contains(fmt.Sprint(b.Problems), "CAP_SYS_ADMIN") {
+	b := <-result
+	if b.UnexplainedBytes < 30*mib || !strings.Contains(fmt.Sprint(b.Problems), "CAP_SYS_ADMIN") {
 		t.Error("want 30 MiB unexplained, and the reason")
+	}
+	if b = b.WithHidden(t.Context(), d.Filesystem, d.Mounts); b.HiddenBytes < 30*mib || b.UnexplainedBytes > mib || len(b.Problems) > 0 {
+		t.Errorf("completed by a thread that may look there: %+v", b)
 	}
 }
 

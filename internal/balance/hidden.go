@@ -42,6 +42,22 @@ func (d Disk) covered() map[fsstats.Mount][]string {
 	return out
 }
 
+// lookBeneath begins the problems of that step.
+const lookBeneath = "look beneath mount points"
+
+// WithHidden completes a balance whose process could not look beneath mount points, if much is unexplained. mounts are
+// those of this process, which runs on the host.
+func (b Balance) WithHidden(ctx context.Context, f fsstats.Filesystem, mounts fsstats.MountTable) Balance {
+	others := slices.DeleteFunc(slices.Clone(b.Problems), func(p string) bool { return strings.HasPrefix(p, lookBeneath) })
+	if len(others) == len(b.Problems) || !b.Notable(b.UnexplainedBytes) {
+		return b
+	}
+	m := measurement{Disk: Disk{Filesystem: f, Mounts: mounts}, b: b}
+	m.b.Problems = others
+	m.findHidden(ctx, nil)
+	return m.b.With(b.UsedBytes, b.OwnedBytes)
+}
+
 // findHidden measures what lies beneath mount points. reflinks may be nil.
 func (m *measurement) findHidden(ctx context.Context, reflinks *blocks.Reflinks) {
 	var found []Hidden
@@ -58,9 +74,9 @@ func (m *measurement) findHidden(ctx context.Context, reflinks *blocks.Reflinks)
 			return nil
 		})
 		if errors.Is(err, fs.ErrPermission) {
-			err = fmt.Errorf("%w (it needs CAP_SYS_ADMIN, and no seccomp filter that forbids it)", err)
+			err = fmt.Errorf("%w (it needs CAP_SYS_ADMIN, and no seccomp filter that forbids it: run `cleave status` on the node)", err)
 		}
-		m.note("look beneath mount points", err)
+		m.note(lookBeneath, err)
 	}
 	m.b.HiddenBytes, m.b.Hidden = 0, nil
 	slices.SortFunc(found, func(a, b Hidden) int {
