@@ -52,6 +52,9 @@ func onNode() []typed {
 		{"cleave du shop/web-7d4b9", "writable layer", 0},
 		{"cleave du web-7d4b9/main", "writable layer", 0},
 		{"cleave du POD", "writable layer", 0},
+		{"cleave du /var/lib", "/var/lib takes", 0},
+		{"cleave du . --inodes", " inodes", 0},
+		{"cleave du PATH", "flight.rec", 0},
 		{"cleave du POD[/CONTAINER] [--namespace NS] [--top 10] [--inodes] [--limit 30s] [--entries-per-second 50000] [-o text|json|yaml]", "small-1", 0},
 		{"cleave explain [POD]", "small-1", 0},
 		{"cleave explain POD", "small-1", 0},
@@ -88,7 +91,7 @@ func onNode() []typed {
 var stand = strings.NewReplacer("[/CONTAINER]", "/app", "[--namespace NS]", "--namespace default", "[-o text|json|yaml]", "-o yaml",
 	"[--pod NAME]", "--pod small-1", "[", "", "]", "",
 	"shop/web-7d4b9", "default/small-1", "web-7d4b9/main", "small-1/app", "web-7d4b9", "small-1", "--namespace shop", "--namespace default",
-	"POD", "small-1", "FILE", "/var/lib/cleave/flight.rec")
+	"POD", "small-1", "PATH", "/var/lib/cleave", "FILE", "/var/lib/cleave/flight.rec")
 
 // elsewhere are the commands that another test runs, with a text that its file contains.
 func elsewhere() map[string][2]string {
