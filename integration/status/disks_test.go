@@ -193,7 +193,7 @@ func TestEmptyFiles(t *testing.T) {
 		&runtimeapi.Mount{HostPath: n.paths[hostData], ContainerPath: "/host"}, &runtimeapi.Mount{HostPath: volume, ContainerPath: "/data"})
 	n.prints(t, `(?s)WHO    shop/db +200.0Mi in claim shop/data.*\nhostPath `, "status", "--all")
 	n.service(t, "mail.service", "cd "+queue+"; i=0; while true >msg$i; do i=$((i+1)); [ $((i%4000)) = 0 ] && sleep 0.3; done")
-	const short = `(?s)inodes free[^\n]*\nWHO    mail\.service +\d+ inodes`
+	const short = `(?s)SHORT [^\n]*inodes free[^\n]*\nWHO    mail\.service +\d+ inodes`
 	n.prints(t, short, "status")
 	pods, err := n.client.Runtime.ListPodSandbox(t.Context(), &runtimeapi.ListPodSandboxRequest{})
 	must(t, err)
