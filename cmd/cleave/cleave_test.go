@@ -78,16 +78,15 @@ func TestInterruptEndsReading(t *testing.T) {
 	if _, err := run(t, "simulate", pipe); err == nil {
 		t.Error("a pipe without a writer is a scenario")
 	}
-	// Release the abandoned readers.
-	for range 3 {
+	t.Cleanup(func() { // releases the abandoned readers, after the parallel subtests
 		f, err := os.OpenFile(pipe, os.O_RDWR, 0)
+		if err == nil {
+			err = f.Close()
+		}
 		if err != nil {
-			t.Fatal(err)
+			t.Error(err)
 		}
-		if err := f.Close(); err != nil {
-			t.Fatal(err)
-		}
-	}
+	})
 }
 
 // TestFlagsOverrideTheFile: each flag alone changes the effective configuration in its one field,
