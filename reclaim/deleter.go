@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
+	"github.com/cleave-cri/cleave/fsstats/blocks"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
@@ -103,17 +104,31 @@ func (d *Deleter) Collect(ctx context.Context, deleted []Garbage) (err error) {
 func (d *Deleter) retry(ctx context.Context, do func(context.Context) error, free func(context.Context) bool) error {
 	lasting, cancel := context.WithTimeout(context.WithoutCancel(ctx), deleteTimeout)
 	defer cancel()
-	for {
+	for borrowed := false; ; borrowed = true { // borrowing deletes nothing, so it is first tried alone
 		err := do(lasting)
 		if d.reserve(NoSpace(err)); err == nil {
 			d.picture, d.steps = nil, 0
 			d.deleteRecords(lasting)
 		}
-		if !NoSpace(err) || !d.full.Load() || ctx.Err() != nil || !free(lasting) {
+		if !NoSpace(err) || !d.full.Load() || ctx.Err() != nil || borrowed && !free(lasting) {
 			return err
 		}
 		d.reserve(true)
+		d.borrow()
 		d.deleteRecords(lasting)
+	}
+}
+
+// borrow gives the databases blocks of the filesystem's emergency reserve. With discard_unpacked_layers that is the only
+// way: an image then has no spare files.
+func (d *Deleter) borrow() {
+	on, err := d.r.Node.FilesystemOf(d.r.Files.Root)
+	if err != nil {
+		return
+	}
+	if lender, err := blocks.Open(d.r.Files.Root, on.Type); err == nil {
+		defer lender.Close()
+		_ = lender.Borrow(d.r.Files.reserve) //nolint:errcheck // the next write shows whether it was needed
 	}
 }
 

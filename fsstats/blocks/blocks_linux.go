@@ -1,6 +1,8 @@
 // Package blocks asks a mounted filesystem what no walk shows: its size, its metadata, which extents are shared, and what
-// lies beneath mount points. It only reads, and opens no device. Most calls need CAP_SYS_ADMIN, and all may hang with
-// their disk. It imports fsstats/pace of this module; any package may import it.
+// lies beneath mount points. It opens no device, and only [Filesystem.Borrow] changes anything. Most calls need
+// CAP_SYS_ADMIN, and all may hang with their disk.
+//
+// It imports fsstats/pace of this module; any package may import it.
 package blocks
 
 import (

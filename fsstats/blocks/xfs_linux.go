@@ -4,7 +4,8 @@ import "context"
 
 // Requests and owners of fs/xfs/libxfs/xfs_fs.h.
 const (
-	xfsGetGeometry, xfsGetGroup, xfsGetReserve = 0x8070587c, 0xc080583d, 0x80105873
+	xfsGetGeometry, xfsGetGroup  = 0x8070587c, 0xc080583d
+	xfsGetReserve, xfsSetReserve = 0x80105873, 0xc0105872
 
 	ownerFree                                                      = 1
 	ownerHeaders, ownerSpaceTrees, ownerInodeTrees, ownerRefcounts = 'X'<<32 | 1, 'X'<<32 | 3, 'X'<<32 | 4, 'X'<<32 | 6
@@ -20,6 +21,9 @@ type xfsGeometry struct {
 	_                                             [72]byte
 }
 
+// xfsReserve is struct xfs_fsop_resblks, in blocks.
+type xfsReserve struct{ size, held int64 }
+
 func (f Filesystem) xfsGeometry() (g xfsGeometry, err error) {
 	err = ioctl(f.dir, "XFS_IOC_FSGEOMETRY", xfsGetGeometry, &g)
 	return g, err
@@ -31,11 +35,11 @@ func (f Filesystem) xfsMetadata(ctx context.Context, thorough bool) (int64, erro
 	if err != nil {
 		return 0, err
 	}
-	var pool struct{ _, blocks int64 }
+	var pool xfsReserve
 	if err := ioctl(f.dir, "XFS_IOC_GET_RESBLKS", xfsGetReserve, &pool); err != nil {
 		return 0, err
 	}
-	bytes, offered := pool.blocks*int64(g.blockBytes), int64(0)
+	bytes, offered := pool.held*int64(g.blockBytes), int64(0)
 	for number := range g.groups {
 		group := struct {
 			number, _, freeBlocks, inodes uint32

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -20,6 +21,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/fsstats/blocks"
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
@@ -35,6 +37,7 @@ import (
 type jammedNode struct {
 	prunedNode
 	disk    *disk.Disk
+	fs      disk.FS
 	ballast *os.File
 	pod     *pod.Pod
 	runs    int
@@ -45,7 +48,7 @@ const jammedUID = "0123456789abcdef0123456789abcdef"
 func startJammed(t *testing.T, fs disk.FS) *jammedNode {
 	t.Helper()
 	l := startLaidOut(t, layout{disks: []disk.FS{fs}})
-	n := &jammedNode{prunedNode: prunedNode{l.fullNode, t}, disk: l.Disks["disk0"]}
+	n := &jammedNode{prunedNode: prunedNode{l.fullNode, t}, disk: l.Disks["disk0"], fs: fs}
 	n.client = testnode.Dial(t, n.Runtime.Endpoint())
 	spec := n.PodSpec("web")
 	spec.UID, spec.LogDir = jammedUID, filepath.Join(l.paths[podLogs], "shop_web_"+jammedUID)
@@ -99,8 +102,25 @@ func (n *jammedNode) fill() {
 	}
 }
 
-// jam fills the disk, and then the free pages in containerd's database.
+// jam fills the disk until containerd can't write, and leaves nothing to borrow.
 func (n *jammedNode) jam() {
+	n.t.Helper()
+	lender, err := blocks.Open(n.disk.Path(), string(n.fs))
+	must(n.t, err)
+	defer lender.Close()
+	must(n.t, lender.Borrow(n.jamDatabase))
+}
+
+// reserve is the size of the filesystem's emergency reserve, as its own tools print it.
+func (n *jammedNode) reserve() string {
+	script := map[disk.FS]string{disk.Ext4: `cat /sys/fs/ext4/$(basename $(findmnt -no SOURCE "$0"))/reserved_clusters`, disk.XFS: `xfs_io -xc resblks "$0"`}[n.fs]
+	out, err := exec.CommandContext(n.t.Context(), "sh", "-ec", script, n.disk.Path()).Output()
+	must(n.t, err)
+	return string(out)
+}
+
+// jamDatabase fills the disk, and then the free pages in containerd's database.
+func (n *jammedNode) jamDatabase() {
 	n.t.Helper()
 	ctx, namespaces := n.t.Context(), namespacesapi.NewNamespacesClient(n.client.Conn())
 	store := snapshot.NewStore(n.client.Conn(), "k8s.io")
@@ -140,6 +160,22 @@ func (n *jammedNode) keepWriting() (stop func()) {
 	}
 }
 
+type blobFile struct {
+	digest string
+	bytes  int64
+}
+
+func (n *jammedNode) blobs() (out []blobFile) {
+	entries, err := os.ReadDir(n.content("blobs/sha256"))
+	must(n.t, err)
+	for _, e := range entries {
+		info, err := e.Info()
+		must(n.t, err)
+		out = append(out, blobFile{"sha256:" + e.Name(), info.Size()})
+	}
+	return out
+}
+
 // stored counts the folders of snapshots and the files of blobs.
 func (n *jammedNode) stored() string {
 	layers, errLayers := os.ReadDir(filepath.Join(ondisk.SnapshotterRoot(n.Runtime.Root(), ondisk.Overlay), "snapshots"))
@@ -177,14 +213,23 @@ func TestPruneAtZeroBytes(t *testing.T) {
 			}
 
 			t.Log("only images can go, and their largest layer has to stay")
+			staying, reserve := n.blobs(), n.reserve()
 			pull()
-			n.jam()
+			for _, b := range n.blobs() {
+				if own := !slices.Contains(staying, b); own && b.bytes > 1<<20 && fs != disk.Btrfs { // as discard_unpacked_layers does
+					must(t, snapshot.NewStore(n.client.Conn(), "k8s.io").DeleteBlob(t.Context(), b.digest))
+				}
+			}
+			n.jamDatabase()
 			n.prunesTo(clean, "", "2 unused images")
+			if now := n.reserve(); now != reserve {
+				t.Errorf("the reserve is %s, and was %s", now, reserve)
+			}
 
 			t.Log("they are pulled again, and a writer takes what comes free")
 			must(t, n.ballast.Truncate(0), n.disk.Sync(t.Context()))
 			pull()
-			n.jam()
+			n.jamDatabase()
 			stop := func() {}
 			if fs != disk.Btrfs { // there no space can be reserved for a database, and the writer may win
 				stop = n.keepWriting()
@@ -195,7 +240,7 @@ func TestPruneAtZeroBytes(t *testing.T) {
 			t.Log("only a container without a log can go")
 			must(t, n.ballast.Truncate(0), n.disk.Sync(t.Context()))
 			n.instance("fallocate -l 8M /core")
-			n.jam()
+			n.jamDatabase()
 			n.prunesTo(clean, "", "1 old container")
 
 			must(t, n.ballast.Truncate(0), n.disk.Sync(t.Context()), n.Runtime.Kill())
