@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -53,7 +54,7 @@ func (r *Reclaimer) containerGarbage(ctx context.Context) (out []Garbage, _ erro
 			if err != nil {
 				return kept(err)
 			}
-			if err = checked.delete(ctx); errors.Is(err, ErrStalePlan) || status.Code(err) == codes.NotFound {
+			if err = checked.delete(ctx); errors.Is(err, ErrStalePlan) || status.Code(err) == codes.NotFound || beingRemoved(err) {
 				return kept(err)
 			}
 			return err
@@ -61,6 +62,12 @@ func (r *Reclaimer) containerGarbage(ctx context.Context) (out []Garbage, _ erro
 		out = append(out, g)
 	}
 	return out, nil
+}
+
+// beingRemoved says that another caller, usually the kubelet, is removing the container. containerd has only a text for
+// that (internal/cri/server/container_remove.go).
+func beingRemoved(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "already in removing state")
 }
 
 // describeContainer fills in a container's name, time and logs, and returns its labels.

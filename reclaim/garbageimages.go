@@ -7,10 +7,14 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
+
+// namingTime is how long after its first name an image has all that its pull gives it.
+const namingTime = time.Second
 
 // ImageDemand knows which images the node's pods are going to need. It takes the place of an [ImageLock] where the
 // kubelet's calls can't be seen.
@@ -108,7 +112,12 @@ func (r *Reclaimer) imageGarbage(first imageLook, again *recent[imageLook], othe
 // removeImage deletes an image if it is still the same garbage. Its records, the containers that were created from it
 // and the pods that want it are checked at this moment, all else by a recent reading.
 func (r *Reclaimer) removeImage(ctx context.Context, again *recent[imageLook], g Garbage, records []inventory.Record) error {
-	look, err := again.get(ctx)
+	// A pull records an image's names one by one, so the plan may have only the first of them.
+	settled := g.Since.Add(namingTime)
+	if g.Since.After(time.Now()) { // the clock was set back
+		settled = time.Time{}
+	}
+	look, err := again.after(ctx, settled)
 	if err != nil {
 		return fmt.Errorf("look at it again: %w", err)
 	}
