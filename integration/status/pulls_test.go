@@ -195,7 +195,11 @@ func (n pullNode) origins() {
 	}
 	n.ctr("images", "rm", shopImages+"nameless") // as after a removal that was killed
 	n.ctr("images", "tag", shopImages+"tagged", shopImages+"by-hand")
-	n.pull("twice", "twice", "untagged")
+	n.pull("twice", "twice", "untagged", "forced", "latest", "source")
+	n.ctr("images", "tag", "--force", shopImages+"source", shopImages+"forced")
+	n.push(shopImages+"latest", 2) // a tag that a pull has moved
+	_, err := n.client.Pull(n.t.Context(), shopImages+"latest")
+	must(n.t, err)
 	n.ctr("images", "rm", shopImages+"untagged")
 	n.importInto("k8s.io", "imported")
 	n.importAsK3s("air-gap")
@@ -210,8 +214,8 @@ func (n pullNode) origins() {
 			n.t.Errorf("image %s lacks the reason %q:\n%s", tag, why, out)
 		}
 	}
-	n.prunes("", "6 unused images")
-	n.hasImages("air-gap", "by-hand", "imported", "tagged")
+	n.prunes("", "9 unused images")
+	n.hasImages("air-gap", "by-hand", "forced", "imported", "source", "tagged")
 }
 
 // importAsK3s leaves an image as k3s and rke2 do once its archive is gone: named by its digest too, with the labels of a

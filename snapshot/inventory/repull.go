@@ -73,6 +73,9 @@ func (s *store) pulledAs(n int32, g *group, r *Record) bool {
 	// proves the tags of the first and the last pull. One in between may have been made by hand.
 	return !slices.ContainsFunc(g.records, func(node int32) bool {
 		other := s.record(node)
+		if moved := r.CreatedAt.Before(target.CreatedAt); moved { // its time is that of another image, so only a lack of other tags proves it
+			return other != r && other.Target == r.Target && !strings.Contains(other.Name, "sha256:")
+		}
 		return other.Target == r.Target && other.CreatedAt.Before(r.CreatedAt) && (r.CreatedAt.Before(target.UpdatedAt) || other.CreatedAt.After(target.UpdatedAt))
 	})
 }
