@@ -42,22 +42,23 @@ type share struct {
 	// hostPath is the one that a pod has written through.
 	hostPath string
 	workload string
-	// unlisted is its container while no survey has found that.
-	unlisted string
 }
 
 // shareCount is what a share has in a folder, and all that its writer was seen to add.
 type shareCount struct {
-	folder       string
+	folder string
+	// container is one that has written some of it alone; empty if there is none.
+	container    string
 	has, written amount
 }
 
-// count adds a measurement to the counts. What a container wrote before its pod was known goes to that pod.
-func (w *written) count(usages map[share]*writes.Usage, shareOf func(string, []writes.Writer) share) {
+// count adds a measurement to the counts. What a container has written follows it to its next share, as when its pod
+// becomes known or ends: no ledger may have seen the last one.
+func (w *written) count(usages map[share]*writes.Usage, containers map[share]string, shareOf func(string, []writes.Writer) share) {
 	before := map[share]shareCount{}
 	for s, c := range w.counts {
-		if s.unlisted != "" {
-			s = shareOf(c.folder, []writes.Writer{{Container: s.unlisted}})
+		if usages[s] == nil && c.container != "" {
+			s = shareOf(c.folder, []writes.Writer{{Container: c.container}})
 		}
 		before[s] = shareCount{has: before[s].has.plus(c.has), written: before[s].written.plus(c.written)}
 	}
@@ -67,7 +68,7 @@ func (w *written) count(usages map[share]*writes.Usage, shareOf func(string, []w
 		if !was.has.exceeds(amount{}, leastWritten) { // it had no entry
 			was.written = was.written.atMost(was.has)
 		}
-		if w.counts[s] = (shareCount{u.Path, has, was.written.plus(added)}); s.class == ClassHostPath {
+		if w.counts[s] = (shareCount{u.Path, containers[s], has, was.written.plus(added)}); s.class == ClassHostPath {
 			w.unproved = w.unproved.plus(has.minus(was.has).minus(added).atLeast(amount{}))
 		}
 	}
@@ -79,7 +80,7 @@ func (w *written) measure(ctx context.Context, known *lookups, host Host, disk w
 	if all {
 		measure = writes.Measure[share]
 	}
-	began, pods := time.Now(), map[string]author{}
+	began, pods, containers := time.Now(), map[string]author{}, map[share]string{}
 	shareOf := func(folder string, writers []writes.Writer) share {
 		s, authors := share{class: ClassHost}, make([]author, len(writers))
 		for i, writer := range writers {
@@ -89,8 +90,8 @@ func (w *written) measure(ctx context.Context, known *lookups, host Host, disk w
 			}
 			if authors[i] = a; ofPod {
 				pods[writer.Container], s.class = a, ClassHostPath
-			} else if authors[i].Name = nameOf(writer); len(writers) == 1 {
-				s.unlisted = writer.Container
+			} else {
+				authors[i].Name = nameOf(writer)
 			}
 		}
 		s.owner, s.workload = known.authorOf(authors, HolderUnknown)
@@ -99,10 +100,13 @@ func (w *written) measure(ctx context.Context, known *lookups, host Host, disk w
 				s.hostPath = cmp.Or(s.hostPath, p.Path)
 			}
 		}
+		if len(writers) == 1 {
+			containers[s] = writers[0].Container
+		}
 		return s
 	}
 	usages, _ := measure(ctx, &w.files, disk, shareOf) //nolint:errcheck // only at the end
-	w.count(usages, shareOf)
+	w.count(usages, containers, shareOf)
 	add := func(s share, folder string, has amount, largest []KnownUsage) {
 		part := &index.PartView{Name: strings.TrimSpace(s.class + " " + s.hostPath), FS: fs, Unmoved: time.Now()}
 		part.Figure = &index.Figure{Bytes: has.bytes, Inodes: has.inodes, Started: began, Finished: part.Unmoved, How: "writers"}

@@ -10,6 +10,8 @@ const (
 	freshFor = 10 * time.Second
 	// openFor is how long a file counts as being written after it was found open for writing.
 	openFor = 15 * time.Second
+	// firstWriteWithin is how soon after its creation a file is usually written.
+	firstWriteWithin = 100 * time.Millisecond
 	// mostUnnamed is how many sizes a folder keeps of files that are not remembered by name.
 	mostUnnamed = 64
 )
@@ -58,6 +60,12 @@ func (b *baseline) added(d Disk, e entry, ws writers) (bytes, inodes int64) {
 func (b *baseline) isNew(d Disk, e entry, ws writers) bool {
 	after, known := d.NewAfter[ws[len(ws)-1].Container]
 	return known && e.born.After(after) && (time.Since(e.born) < freshFor || !b.at.IsZero() && e.born.After(b.at))
+}
+
+// awaitsWriter says that a file was made after the listener was last read, so that its writer is yet to be reported. If it
+// counted for the earlier writers of such files, what it has by now would never be the new writer's growth.
+func (b *baseline) awaitsWriter(d Disk, e entry) bool {
+	return !d.collectedAt.IsZero() && e.born.After(d.collectedAt.Add(-firstWriteWithin)) && time.Since(e.born).Abs() < freshFor && !b.written[shapeOf(e.name)].After(b.at)
 }
 
 func (ws writers) inContainers() bool {

@@ -74,3 +74,24 @@ func TestWhenAnOpenFileCountsAsWritten(t *testing.T) {
 		must(t, file.Close())
 	}
 }
+
+// TestFileMadeDuringAMeasurement: the next run's file does not count for the last run, whose file has a like name.
+func TestFileMadeDuringAMeasurement(t *testing.T) {
+	t.Parallel()
+	d, f, next := folderAsDisk(t, "/d/dump-1"), &Files{}, Writer{Container: "next"}
+	d.NewAfter = map[string]time.Time{next.Container: time.Now().Add(-time.Minute)}
+	check := func(w Writer, has, added int64) {
+		t.Helper()
+		all, err := Measure(t.Context(), f, d, func(_ string, ws []Writer) Writer { return ws[0] })
+		if must(t, err); all[w].Bytes/block != has || all[w].AddedBytes/block != added {
+			t.Errorf("%v: %+v, want %d blocks, %d of them added", w, all[w], has, added)
+		}
+	}
+	f.Add(d, "/d/dump-1", b)
+	check(b, 1, 0)
+	new(Listener).Collect(d, f, nil)
+	must(t, os.WriteFile(d.Root+"/d/dump-2", make([]byte, 4*block), 0o600))
+	check(b, 1, 0)
+	f.Add(d, "/d/dump-2", next)
+	check(next, 4, 4)
+}

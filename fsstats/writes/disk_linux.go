@@ -33,6 +33,9 @@ type Disk struct {
 	NewAfter map[string]time.Time
 	// Heard are the containers whose writes a [Listener] reports.
 	Heard []string
+
+	// collectedAt is that of the [Files] that are being measured.
+	collectedAt time.Time
 }
 
 func (d Disk) owned(path string) bool {

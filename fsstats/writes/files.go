@@ -30,6 +30,8 @@ type Files struct {
 	names int
 	// added counts the folders that are new since trees were last looked for.
 	added int
+	// collectedAt is when a [Listener] last began to report.
+	collectedAt time.Time
 }
 
 // folder has the writers of the files directly in a folder, or of a whole tree.

@@ -105,6 +105,7 @@ func (l *Listener) adopt(last bool) {
 
 // Collect notes the writes since its last call, and from now on listens to these mounts, or to as many of the first as fit.
 func (l *Listener) Collect(d Disk, f *Files, mounts []Mount) {
+	f.collectedAt = time.Now()
 	if l.adopt(false); len(l.groups) > 0 {
 		l.read(d, f)
 	}

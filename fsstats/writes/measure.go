@@ -56,6 +56,7 @@ func MeasureActive[K comparable](ctx context.Context, f *Files, d Disk, group fu
 
 func measure[K comparable](ctx context.Context, f *Files, d Disk, group func(string, []Writer) K, anew func(*folder) bool) (map[K]*Usage, error) {
 	out := map[K]*Usage{}
+	d.collectedAt = f.collectedAt
 	add := func(dir string, ws []Writer, in *Usage) {
 		key := group(dir, ws)
 		if out[key] == nil {
@@ -138,6 +139,9 @@ func (in *folder) measure(ctx context.Context, d Disk, dir string, add func(stri
 	err := d.list(ctx, dir, func(name string) bool { return len(in.writersOf(name)) > 0 }, func(e entry) {
 		var key [mostWriters]Writer
 		ws := in.writersOf(e.name)
+		if ws.inContainers() && in.byName[e.name] == nil && in.awaitsWriter(d, e) {
+			return
+		}
 		if copy(key[:], ws); shares[key] == nil {
 			shares[key] = &Usage{}
 		}
