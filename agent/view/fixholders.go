@@ -93,6 +93,11 @@ func (s Status) deletion(r Short, h node.Holder) (step fix.Step, ok bool) {
 	} else {
 		step.Text += " are lost; tell the owner of " + page.Name(spec.Owner)
 	}
+	if slices.ContainsFunc(h.Parts, func(p node.HeldPart) bool {
+		return p.Class == node.ClassDead && min(int64(p.Bytes), s.Prunable.Of(r.Device, "old-containers").Bytes) > step.Bytes/20
+	}) {
+		step.Text += "; this counts its old containers, which a prune deletes too"
+	}
 	return step, true
 }
 

@@ -81,7 +81,7 @@ func TestWhatDfAndDuMiss(t *testing.T) {
 	device := n.Disks["disk0"]
 	run("truncate -s 4G " + device.Image() + "; losetup -c " + device.Device())
 	text = both("status", `\nSPARE  the device \S+ is 3\.7Gi larger than its filesystem\n`)
-	n.runsFix(t, fixLine(t, text, "^xfs_growfs"), device.Path())
+	n.runsFix(t, fixLine(t, text, "^xfs_growfs .* # adds "), device.Path())
 
 	out, err := n.alone(t, "status", "-o", "json").Output()
 	var s view.Status

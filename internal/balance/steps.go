@@ -15,7 +15,7 @@ func (s *Spare) Steps(f fsstats.Filesystem, top string) (steps []fix.Step) {
 	if s == nil {
 		return nil
 	}
-	grow := fix.Step{Device: f.Device.String(), Risk: fix.Safe, Text: "grows the filesystem while it is in use"}
+	grow := fix.Step{Device: f.Device.String(), Risk: fix.Safe, Grows: true, Text: "grows the filesystem while it is in use"}
 	usable := 0.98 // of the new space; the rest is for metadata
 	switch f.Type {
 	case "ext4", "ext3":

@@ -36,6 +36,8 @@ type Step struct {
 	Text string `json:"text"`
 	Risk Risk   `json:"risk"`
 
+	// Grows says that its gain is new space, not freed space.
+	Grows bool `json:"-"`
 	// shared is the part of its gain that a plain prune has too.
 	shared Amount
 }
@@ -70,6 +72,8 @@ type Disk struct {
 	Available, Capacity int64
 	// Enough is how much should be available afterwards.
 	Enough int64
+	// ReserveBytes is roughly how much has to be freed before any is available.
+	ReserveBytes int64
 	// Short says that it is below its threshold. No workload is ended for another disk.
 	Short bool
 }

@@ -3,6 +3,8 @@ package fix
 import (
 	"cmp"
 	"slices"
+
+	"github.com/cleave-cri/cleave/agent/page"
 )
 
 // mostSteps is how many lines a disk gets.
@@ -39,10 +41,21 @@ func (d Disk) Rank(candidates []Step) (out []Step) {
 			}
 		}
 	}
-	for i, s := range out {
-		if s.Risk != Ask {
-			out[i].Text = "frees " + d.Format(Amount{s.Bytes, s.Inodes}) + ": " + s.Text
+	return d.withGains(out)
+}
+
+// withGains puts each step's gain before its text.
+func (d Disk) withGains(steps []Step) []Step {
+	for i, s := range steps {
+		switch gain := d.Format(Amount{s.Bytes, s.Inodes}); {
+		case s.Risk == Ask:
+		case s.Grows:
+			steps[i].Text = "adds " + gain + ": " + s.Text
+		case i == 0 && d.ReserveBytes > s.Bytes/20:
+			steps[i].Text = "frees " + gain + " (about " + page.Bytes(uint64(min(d.ReserveBytes, s.Bytes))) + " of it refills root's reserve): " + s.Text
+		default:
+			steps[i].Text = "frees " + gain + ": " + s.Text
 		}
 	}
-	return out
+	return steps
 }
