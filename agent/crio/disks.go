@@ -114,6 +114,6 @@ func (t Answer) pinned(was, now Disk, what string) (_ Disk, problem string) {
 	if !slices.Contains(t.Devices, now.Device) {
 		why = "which was mounted after it had started and which it can't measure"
 	}
-	return was, fmt.Sprintf("%s are on %s now, %s: the kubelet (pid %d) still measures %s: restart the kubelet",
+	return was, fmt.Sprintf("%s are on %s now, %s: the kubelet (pid %d) still measures %s: restart the kubelet once no threshold is met",
 		what, cmp.Or(now.Mountpoint, now.Device), why, t.Kubelet.PID, was.Mountpoint)
 }

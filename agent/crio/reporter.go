@@ -88,7 +88,7 @@ func NewReporter(path string, sources Sources, log *zap.Logger) *Reporter {
 	k := &Reporter{sources: sources, path: path, log: log, missed: map[int32]miss{}}
 	reported, err := readReported(path)
 	if err != nil {
-		log.Warn("can't read the disks that were reported to the kubelet; restart the kubelet if it has no disk figures", zap.Error(err))
+		log.Warn("can't read the disks that were reported to the kubelet; if it has no disk figures, restart it once no threshold is met", zap.Error(err))
 	}
 	k.reported = reported
 	return k
@@ -160,7 +160,7 @@ func (k *Reporter) Info(ctx context.Context, pid int32) (criocompat.Info, error)
 	k.mu.Lock()
 	k.reported = &reported
 	if err := k.write(reported); err != nil {
-		k.log.Error("failed to record the disks that were reported to the kubelet; if cleave restarts, restart the kubelet too", zap.Error(err))
+		k.log.Error("failed to record the disks that were reported to the kubelet; if cleave restarts, restart the kubelet too, once no threshold is met", zap.Error(err))
 	}
 	k.mu.Unlock()
 	if reported.Unsplit != "" {
@@ -184,7 +184,7 @@ func (k *Reporter) waitForDisks(ctx context.Context) (Disks, error) {
 		}
 		if !wait.For(ctx, 100*time.Millisecond, nil) {
 			return Disks{}, errors.New("the folders of images and containers are unknown: start the runtime, or set filesystems.imagefs and " +
-				"filesystems.containerfs in the configuration; then restart the kubelet")
+				"filesystems.containerfs in the configuration; then restart the kubelet once no threshold is met")
 		}
 	}
 }

@@ -65,7 +65,7 @@ func (l looked) problem(now time.Time) string {
 	if l.wrong == "" || now.Sub(from) < summaryGrace {
 		return ""
 	}
-	return fmt.Sprintf("the summary of the kubelet (pid %d) is wrong: %s: restart the kubelet; if that does not help, see its log", l.kubelet.PID, l.wrong)
+	return fmt.Sprintf("the summary of the kubelet (pid %d) is wrong: %s: restart the kubelet once no threshold is met; if that does not help, see its log", l.kubelet.PID, l.wrong)
 }
 
 // next is the state after a check.

@@ -165,7 +165,7 @@ func (p Pressure) Remedy() string {
 	for _, s := range p {
 		how := "by moving or stopping workloads"
 		if s.Mountpoint != "" {
-			how = "on " + page.Name(s.Mountpoint) + " with `cleave prune`"
+			how = "on " + page.Name(s.Mountpoint) + " with `cleave prune` or as `cleave status` advises"
 		} else if s.Threshold.Signal.Resource() == engine.Memory {
 			how = "of memory " + how
 		}

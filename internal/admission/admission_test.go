@@ -34,7 +34,7 @@ func TestPressure(t *testing.T) {
 		{name: "at the threshold, within the minimum reclaim", hard: "nodefs.available=200Mi"},
 		{name: "below it", hard: "nodefs.available=201Mi", want: "DiskPressure at once and reject its running pods"},
 		{name: "soft", soft: "nodefs.available=25%", want: "on / with `cleave prune`"},
-		{name: "the larger of two", hard: "nodefs.inodesFree=110", soft: "nodefs.inodesFree=130", want: "first free more than 30 inodes on / with `cleave prune`;"},
+		{name: "the larger of two", hard: "nodefs.inodesFree=110", soft: "nodefs.inodesFree=130", want: "first free more than 30 inodes on / with `cleave prune` or as `cleave status` advises;"},
 		{name: "switched off", hard: "nodefs.available=100%"},
 		{name: "beside an invalid one", hard: "imagefs.available=x nodefs.available=25%", want: "nodefs.available < 25%"},
 		{name: "images", hard: "nodefs.available=15% imagefs.available=15%", want: "on /images"},

@@ -133,7 +133,7 @@ func (s *Server) info(ctx context.Context, w http.ResponseWriter, pid int32) {
 	call := InfoCall{At: time.Now(), PID: pid}
 	if err != nil {
 		call.Error = err.Error()
-		s.log.Error("a kubelet asked where its disks are and got no answer; restart the kubelet when this is mended",
+		s.log.Error("a kubelet asked where its disks are and got no answer; restart the kubelet when this is mended and no threshold is met",
 			zap.Int32("pid", pid), zap.Error(err))
 	} else {
 		call.Answer = &info
