@@ -241,7 +241,7 @@ func evictsTheFiller(t *testing.T, mode config.Mode, separate bool, by config.Ev
 		}
 	}
 	if on, err := c.pressure(ctx); on || err != nil {
-		t.Errorf("the kubelet has seen pressure: %t, %v", on, err)
+		t.Errorf("the kubelet has seen pressure: %t, %v; its waits: %s", on, err, s.Reclaim.KubeletWaits)
 	}
 	c.stillRuns(ctx, t, "innocent")
 }

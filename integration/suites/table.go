@@ -47,24 +47,29 @@ func oracleSeed() variable {
 // readers are the containerds that read configuration files by other rules.
 func readers() []string { return []string{"containerd-2.1", "containerd-2.3.4"} }
 
-// unitTests are those of all packages but integration and the simulator's.
+// unitTests are those of all packages but integration and those of computingTests.
 func unitTests(name, env string) step {
-	return goTest{name: name, env: env, packages: "./...", except: "/cleave/(integration|engine/sim$|simulate)", flags: "-timeout 15m -p 3", brief: true}
+	return goTest{name: name, env: env, packages: "./...", except: "/cleave/(integration|engine/sim$|simulate|packaging/release)", flags: "-timeout 15m -p 3", brief: true}
 }
 
-// simulatorTests run without the race detector: a simulation has one goroutine, and would take ten times as long.
-func simulatorTests(name, env string) step {
-	return goTest{name: name, env: "GOGC=400 " + env, packages: "./engine/sim ./simulate/...", flags: "-timeout 15m", noRace: true, brief: true}
+// computingTests run without the race detector: simulating and compressing need no second goroutine, and would take
+// ten times as long.
+func computingTests(name, env string) step {
+	return goTest{name: name, env: "GOGC=400 " + env, packages: "./engine/sim ./simulate/... ./packaging/release", flags: "-timeout 15m", noRace: true, brief: true}
 }
 
 // integrationTests mostly wait, so three groups run side by side. A test program has one kubelet at
-// a time.
-func integrationTests(name, env string) step {
-	const flags = "-timeout 30m"
-	return together{
-		goTest{name: name + "-crio", env: env, packages: "./integration/crio", flags: flags, brief: true},
-		goTest{name: name + "-containerd", env: env, packages: "./integration", flags: flags + " -parallel 4", brief: true},
-		goTest{name: name + "-others", env: env, packages: "./integration/...", except: "/(crio|integration)$", flags: flags + " -p 2 -parallel 3", brief: true},
+// a time. Two tests run alone, because they fail on an overloaded machine: a gibibyte has to come free within the
+// kubelet's wait, and cleave has to hear of a container before that has written its file.
+func integrationTests(name, env string) []step {
+	const flags, timed = "-timeout 30m", "^Test(KSS24_CleaveEvictsTheFiller|RunsOfACronJob)$"
+	return []step{
+		together{
+			goTest{name: name + "-crio", env: env, packages: "./integration/crio", flags: flags + " -skip " + timed, brief: true},
+			goTest{name: name + "-containerd", env: env, packages: "./integration", flags: flags + " -parallel 4", brief: true},
+			goTest{name: name + "-others", env: env, packages: "./integration/...", except: "/(crio|integration)$", flags: flags + " -p 2 -parallel 3 -skip " + timed, brief: true},
+		},
+		goTest{name: name + "-timed", env: env, packages: "./integration/crio ./integration/status", flags: flags + " -p 1 -run " + timed, brief: true},
 	}
 }
 
@@ -84,14 +89,14 @@ func quickTests() []row {
 		takes: "5 min", peers: containerd(readers()...), diagnose: true,
 		steps: []step{
 			unitTests("unit", "CLEAVE_QUICK=1"),
-			simulatorTests("simulator", "CLEAVE_QUICK=1 CLEAVE_PINNED_INCIDENTS=1"),
+			computingTests("computing", "CLEAVE_QUICK=1 CLEAVE_PINNED_INCIDENTS=1"),
 			// The race detector would falsify these.
 			goTest{name: "allocations", packages: "./proxy", flags: "-run ^TestAllocation", noRace: true},
 		},
 	}, {
 		name: "test-integration", about: "Tests against real containerd, runc, critest and kubelets",
 		takes: "5 min", root: true, peers: kubernetes("critest"), diagnose: true,
-		steps: []step{integrationTests("integration", "CLEAVE_QUICK=1")},
+		steps: integrationTests("integration", "CLEAVE_QUICK=1"),
 	}, {
 		name: "test-oracle", about: "Our decisions and mode crio against the kubelet's own code: 10 000 passes",
 		takes: "1 min", peers: []string{"kube-apiserver", "etcd"}, diagnose: true,
@@ -113,7 +118,7 @@ func suites() []row {
 	return []row{{
 		name: "test-long", about: "The unit and integration tests with all that `make test` leaves out",
 		takes: "20 min", root: true, peers: append(kubernetes("critest"), readers()...), diagnose: true,
-		steps: []step{unitTests("long-unit", ""), simulatorTests("long-simulator", ""), integrationTests("long", "")},
+		steps: append([]step{unitTests("long-unit", ""), computingTests("long-computing", "")}, integrationTests("long", "")...),
 	}, {
 		name: "test-api", about: "The Go packages that others may import, compared with each release by apidiff",
 		takes: "1 min", needs: "git history",
