@@ -110,6 +110,7 @@ func TestFirstAnswer(t *testing.T) {
 	n.sh("systemctl start containerd kubelet")
 	n.awaitPressure(false)
 	n.prunesBesideCleave()
+	n.deletesPod()
 }
 
 // pluginNode is a node that the plugin asks about.

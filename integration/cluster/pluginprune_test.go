@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/cleave-cri/cleave/lab/image"
+	"github.com/cleave-cri/cleave/lab/kubeadm"
 	"github.com/cleave-cri/cleave/lab/rootfs"
 )
 
@@ -38,6 +39,7 @@ func (n pluginNode) prunes() {
 	must(n.t, n.Put(rootfs.Files{"/etc/cleave/config.yaml": {Content: keepConfig + "typo: 1\n"}}))
 	n.asks("prune full --yes", `(?s)^exit status 1\n.*node full: .*typo`)
 	n.sh("sed -i /typo/d /etc/cleave/config.yaml")
+	must(n.t, n.Put(rootfs.Files{"/etc/logrotate.d/app": {Content: "/var/log/app/*.log {\n  daily\n}\n"}}))
 	n.sh("cd /var/log; mkdir app; touch app/app.log; fallocate -l 4M app/app.log.1.gz; touch -d '3 days ago' app/*.gz; chown -R 1000 app")
 	const plan = `To delete:\n.* 80\.\dMi  1 unused image\n +images.test/old:1\n.* 4\.0Mi  --include host-logs.*`
 	n.asks("prune full", `(?s)^exit status 0\n.*It changes nothing\. [^\n]*DiskPressure\.\n`+plan+`Nothing was deleted`)
@@ -71,6 +73,26 @@ func (n pluginNode) prunesBesideCleave() {
 	n.asks("prune full --yes -v", `(?s)^exit status 0\n.*images.test/old:1\n.*\nDeleted [^\n]*unused image`)
 	n.answers(testImages, `^busybox kept sandbox\s*$`)
 	n.answers("cleave timeline", "by `cleave prune`")
+}
+
+// deletesPod follows a FIX that deletes a pod. A soft threshold keeps the disk short meanwhile.
+func (n pluginNode) deletesPod() {
+	n.t.Helper()
+	const available, running = "$(df -m --output=avail / | tail -1)", "crictl ps -q --label io.kubernetes.pod.name=thumbs"
+	n.sh(`printf 'evictionSoft: {nodefs.available: 40%%}\nevictionSoftGracePeriod: {nodefs.available: 1h}\n' >>/var/lib/kubelet/config.yaml
+		systemctl restart kubelet`)
+	n.pod("hog", "fallocate -l 700M /cache; "+idle)
+	const fix = `(kubectl delete pod hog -n full) +# frees 700\.\dMi`
+	n.says("cleave status", fix)
+	found := regexp.MustCompile(fix).FindStringSubmatch(n.asks("full", fix))
+	if found == nil {
+		return
+	}
+	n.sh("echo " + available + " >/run/available; " + running + " >/run/running")
+	_, err := n.b.ControlPlane.Shell(n.t.Context(), "export KUBECONFIG="+kubeadm.AdminConfig+"; "+found[1])
+	must(n.t, err)
+	n.says("echo $(("+available+" - $(cat /run/available))) MiB", `^(6[7-9]|7[0-2])\d MiB`)
+	n.sh("test -s /run/running && " + running + " | cmp - /run/running")
 }
 
 // onTerminal is [pluginNode.asks] on a terminal. At the plugin's question it calls meanwhile, and then types.
