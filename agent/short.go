@@ -12,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/internal/balance"
+	"github.com/cleave-cri/cleave/internal/prune"
 )
 
 const (
@@ -67,9 +68,9 @@ func (in *inspector) known(state *node.State) view.Status {
 				s.Holders[i].Largest, _ = in.searches.largest.of(h, short.Inodes)
 			case short.Inodes || !s.Names(h.Name):
 			case at >= len(s.Short):
-				s.Holders[i].Largest = largestImages(in.images.recent(), h.Device, largestShown)
+				s.Holders[i].Largest = in.largestImages(in.images.recent(), h.Device, largestShown)
 			default:
-				s.Holders[i].Largest = largestImages(in.images.images(), h.Device, largestShown)
+				s.Holders[i].Largest = in.largestImages(in.images.images(), h.Device, largestShown)
 			}
 		}
 	}
@@ -95,10 +96,13 @@ func (in *inspector) grouped(s view.Status, state *node.State) view.Status {
 	return s
 }
 
-// searchDescribed has the largest folders found on all disks that the verdict describes.
+// searchDescribed has the writers and the largest folders found on all disks that the verdict describes.
 func (in *inspector) searchDescribed(ctx context.Context, r view.SearchRequest) {
 	ctx, cancel := context.WithTimeout(ctx, searchWait)
 	defer cancel()
+	for _, disk := range view.StatusOf(in.node.State()).Described() {
+		in.observer.Investigate(disk.Device)
+	}
 	in.node.WantPods(ctx, lookWait)
 	for {
 		s := in.known(in.node.State())
@@ -122,21 +126,28 @@ func toSearch(s view.Status, disk view.Short) []node.Holder {
 }
 
 // largestImages are the images with which most comes free on a filesystem.
-func largestImages(images []imagestore.Image, device string, most int) (out []node.KnownUsage) {
+func (in *inspector) largestImages(images []imagestore.Image, device string, most int) (out []node.KnownUsage) {
+	withoutUsers := map[string][]string{}
 	for _, image := range images {
 		for _, t := range image.Exclusive.Filesystems {
 			if t.Filesystem != device || t.Bytes <= 0 || len(image.Names) == 0 {
 				continue
 			}
-			name := image.Names[0]
 			if len(image.Users) == 0 {
-				name += " (unused)"
+				withoutUsers[image.Names[0]] = image.Names
 			}
-			out = append(out, node.KnownUsage{Path: name, Bytes: positive(t.Bytes)})
+			out = append(out, node.KnownUsage{Path: image.Names[0], Bytes: positive(t.Bytes)})
 		}
 	}
 	slices.SortStableFunc(out, func(a, b node.KnownUsage) int { return cmp.Compare(b.Bytes, a.Bytes) })
-	return out[:min(len(out), most)]
+	out = out[:min(len(out), most)]
+	demand := prune.Demand{Node: in.node}
+	for i, k := range out {
+		if names, ok := withoutUsers[k.Path]; ok && demand.Wanted(names) == nil {
+			out[i].Path += " (unused)"
+		}
+	}
+	return out
 }
 
 // watchShort looks for the largest folders on filesystems that are short, for writers of the host and for

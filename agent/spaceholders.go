@@ -19,7 +19,7 @@ func (in *inspector) holders(ctx context.Context) (any, error) {
 	all := in.node.State().Holders()
 	for i, h := range all {
 		if h.Name == node.HolderImages && h.UID == "" {
-			all[i].Largest = largestImages(in.images.images(), h.Device, listedMost)
+			all[i].Largest = in.largestImages(in.images.images(), h.Device, listedMost)
 		}
 	}
 	return all, nil

@@ -95,16 +95,14 @@ func TestDataWithoutItsService(t *testing.T) {
 	unseen(func() {
 		placeFile(t, replicas+"/stale-a/head.img", 51)
 		placeFile(t, replicas+"/stale-b/head.img", 49)
-		placeFile(t, replicas+"/live/head.img", 1)
+		placeFile(t, replicas+"/live/head.img", 90)
 		for day := range 12 {
 			placeFile(t, fmt.Sprintf("%s/srv/app/dumps/heap-2026-01-%02d.hprof", host, day+1), 5)
 		}
 		placeFile(t, host+"/srv/app/dumps/index", 2)
 	})
-	n.start(t, "engine", node.BusyboxImage, "exec 3<>/host/var/lib/longhorn/replicas/live/head.img; "+when("go")+"dd if=/dev/zero bs=1M count=90 >&3; touch /scratch/ready"+stay,
+	n.start(t, "engine", node.BusyboxImage, "exec 3<>/host/var/lib/longhorn/replicas/live/head.img; touch /scratch/ready; while echo block >&3; do sleep 0.2; done",
 		&runtimeapi.Mount{HostPath: host, ContainerPath: "/host"})
-	n.prints(t, `no owner 16[23]\.0Mi`, "status")
-	must(t, os.WriteFile(filepath.Join(n.volumeOf("engine", "kubernetes.io~empty-dir", "scratch"), "go"), nil, 0o600))
 	n.awaitReady(t, "engine")
 
 	// Probes ask for the status, and start no search.
