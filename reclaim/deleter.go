@@ -42,6 +42,8 @@ type Deleter struct {
 	// unlinked are the blobs that have lost their file and still have a record. A pull would take them for present.
 	unlinked []inventory.SpareBlob
 	steps    int
+	// notRestored ends all borrowing.
+	notRestored error
 	// aborted counts the downloads that were tried, by the ID of their garbage.
 	aborted map[string]int
 }
@@ -97,7 +99,7 @@ func (d *Deleter) Collect(ctx context.Context, deleted []Garbage) (err error) {
 	if len(d.unlinked) > 0 {
 		err = errors.Join(err, fmt.Errorf("delete the records of compressed layers whose files were deleted: %w", syscall.ENOSPC))
 	}
-	return err
+	return errors.Join(err, d.notRestored)
 }
 
 // retry calls do until it has had enough space, or free finds no more. When ctx ends it frees no more.
@@ -123,12 +125,14 @@ func (d *Deleter) retry(ctx context.Context, do func(context.Context) error, fre
 // way: an image then has no spare files.
 func (d *Deleter) borrow() {
 	on, err := d.r.Node.FilesystemOf(d.r.Files.Root)
-	if err != nil {
+	if err != nil || d.notRestored != nil {
 		return
 	}
 	if lender, err := blocks.Open(d.r.Files.Root, on.Type); err == nil {
 		defer lender.Close()
-		_ = lender.Borrow(d.r.Files.reserve) //nolint:errcheck // the next write shows whether it was needed
+		if err := lender.Borrow(d.r.Files.reserve); errors.Is(err, blocks.ErrNotRestored) {
+			d.notRestored = err
+		}
 	}
 }
 

@@ -11,6 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// ErrNotRestored is the only error of [Filesystem.Borrow] after which something has changed.
+var ErrNotRestored = errors.New("it is halved until the filesystem is mounted again")
+
 // Borrow calls allocate while half of the kernel's emergency reserve can be allocated. ext4 and xfs withhold that reserve
 // even from root, and refill it first when space comes free. Repeated calls never reach the other half. Its size is not
 // stored on the disk, so a kill during allocate leaves it halved only until the next mount.
@@ -27,13 +30,20 @@ func (f Filesystem) Borrow(allocate func()) error {
 		return fmt.Errorf("borrow from the reserve of %s: %w", f.dir.Name(), err)
 	}
 	allocate()
-	return resize(size)
+	if err := resize(size); err != nil {
+		return fmt.Errorf("restore the reserve of %s: %w; %w", f.dir.Name(), err, ErrNotRestored)
+	}
+	return nil
 }
 
 // reserve returns the size of the emergency reserve in the filesystem's unit, and the way to change it.
 func (f Filesystem) reserve() (size int64, resize func(int64) error, err error) {
 	switch f.kind {
 	case "xfs":
+		// On a full disk older kernels restore only a part of the size, or hang (fs/xfs/xfs_fsops.c: xfs_reserve_blocks).
+		if kernelMajor() < 6 {
+			break
+		}
 		var pool xfsReserve
 		err = ioctl(f.dir, "XFS_IOC_GET_RESBLKS", xfsGetReserve, &pool)
 		return pool.size, func(to int64) error { return ioctl(f.dir, "XFS_IOC_SET_RESBLKS", xfsSetReserve, &xfsReserve{size: to}) }, err
@@ -59,4 +69,13 @@ func (f Filesystem) ext4Setting(name string) (string, error) {
 	}
 	device, err := os.Readlink(fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(st.Dev), unix.Minor(st.Dev)))
 	return filepath.Join("/sys/fs/ext4", filepath.Base(device), name), err
+}
+
+// kernelMajor is the first number of the kernel's version; 0 if it is unknown.
+func kernelMajor() (major int) {
+	var u unix.Utsname
+	if unix.Uname(&u) == nil {
+		_, _ = fmt.Sscanf(unix.ByteSliceToString(u.Release[:]), "%d.", &major) //nolint:errcheck // then it stays 0
+	}
+	return major
 }

@@ -108,7 +108,11 @@ func (n *jammedNode) jam() {
 	lender, err := blocks.Open(n.disk.Path(), string(n.fs))
 	must(n.t, err)
 	defer lender.Close()
-	must(n.t, lender.Borrow(n.jamDatabase))
+	if err := lender.Borrow(n.jamDatabase); errors.Is(err, errors.ErrUnsupported) {
+		n.jamDatabase()
+	} else {
+		must(n.t, err)
+	}
 }
 
 // reserve is the size of the filesystem's emergency reserve, as its own tools print it.
@@ -229,7 +233,7 @@ func TestPruneAtZeroBytes(t *testing.T) {
 			t.Log("they are pulled again, and a writer takes what comes free")
 			must(t, n.ballast.Truncate(0), n.disk.Sync(t.Context()))
 			pull()
-			n.jamDatabase()
+			n.jam()
 			stop := func() {}
 			if fs != disk.Btrfs { // there no space can be reserved for a database, and the writer may win
 				stop = n.keepWriting()
@@ -239,8 +243,8 @@ func TestPruneAtZeroBytes(t *testing.T) {
 
 			t.Log("only a container without a log can go")
 			must(t, n.ballast.Truncate(0), n.disk.Sync(t.Context()))
-			n.instance("fallocate -l 8M /core")
-			n.jamDatabase()
+			n.instance("fallocate -l 16M /core") // more than jam has borrowed
+			n.jam()
 			n.prunesTo(clean, "", "1 old container")
 
 			must(t, n.ballast.Truncate(0), n.disk.Sync(t.Context()), n.Runtime.Kill())
