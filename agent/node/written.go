@@ -52,13 +52,15 @@ type shareCount struct {
 	has, written amount
 }
 
-// count adds a measurement to the counts. What a container has written follows it to its next share, as when its pod
-// becomes known or ends: no ledger may have seen the last one.
+// count adds a measurement to the counts. What a container wrote before its pod and its hostPath were known follows it to
+// its next share: no ledger may have seen the last one. It follows to no other owner, for whom it would be proof again.
 func (w *written) count(usages map[share]*writes.Usage, containers map[share]string, shareOf func(string, []writes.Writer) share) {
 	before := map[share]shareCount{}
 	for s, c := range w.counts {
-		if usages[s] == nil && c.container != "" {
-			s = shareOf(c.folder, []writes.Writer{{Container: c.container}})
+		if usages[s] == nil && c.container != "" && s.hostPath == "" {
+			if next := shareOf(c.folder, []writes.Writer{{Container: c.container}}); s.class == ClassHost || next.owner == s.owner {
+				s = next
+			}
 		}
 		before[s] = shareCount{has: before[s].has.plus(c.has), written: before[s].written.plus(c.written)}
 	}

@@ -8,17 +8,20 @@ import (
 
 func TestWritesFollowTheirContainer(t *testing.T) {
 	t.Parallel()
-	first, next := share{owner: Owner{UID: "a"}}, share{owner: Owner{UID: "a"}, hostPath: "/data"}
-	shareOf := func(string, []writes.Writer) share { return next }
-	// Without a container the first share had several writers.
-	for container, want := range map[string]int64{"c": 48 << 20, "": 24 << 20} {
+	unlisted, pod := share{class: ClassHost}, share{class: ClassHostPath, owner: Owner{UID: "a"}}
+	mounted, gone := pod, share{class: ClassHostPath, owner: Owner{Name: "a (gone)"}}
+	mounted.hostPath = "/data"
+	for _, tc := range []struct {
+		first, next share
+		wantMiB     int64
+	}{{unlisted, mounted, 48}, {pod, mounted, 48}, {pod, gone, 24}, {mounted, gone, 24}, {mounted, pod, 24}} {
 		var w written
-		for i, s := range []share{first, next} {
+		for i, s := range []share{tc.first, tc.next} {
 			u := &writes.Usage{Item: writes.Item{Bytes: int64(i+1) * 24 << 20}, AddedBytes: 24 << 20}
-			w.count(map[share]*writes.Usage{s: u}, map[share]string{s: container}, shareOf)
+			w.count(map[share]*writes.Usage{s: u}, map[share]string{s: "c"}, func(string, []writes.Writer) share { return s })
 		}
-		if got := w.counts[next].written.bytes; got != want {
-			t.Errorf("container %q has written %d, want %d", container, got, want)
+		if got := w.counts[tc.next].written.bytes >> 20; got != tc.wantMiB {
+			t.Errorf("%+v: got %d", tc, got)
 		}
 	}
 }

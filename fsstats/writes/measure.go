@@ -134,12 +134,13 @@ func (in *folder) measure(ctx context.Context, d Disk, dir string, add func(stri
 		return err
 	}
 	shares, there := map[[mostWriters]Writer]*Usage{}, map[string]bool{}
-	sizes, unnamed := map[fileID]int64{}, 0
+	sizes, unnamed, skipped := map[fileID]int64{}, 0, false
 	in.bytes = 0
 	err := d.list(ctx, dir, func(name string) bool { return len(in.writersOf(name)) > 0 }, func(e entry) {
 		var key [mostWriters]Writer
 		ws := in.writersOf(e.name)
 		if ws.inContainers() && in.byName[e.name] == nil && in.awaitsWriter(d, e) {
+			skipped = true
 			return
 		}
 		if copy(key[:], ws); shares[key] == nil {
@@ -167,7 +168,7 @@ func (in *folder) measure(ctx context.Context, d Disk, dir string, add func(stri
 	if in.sizes = sizes; err != nil {
 		return err
 	}
-	if maps.DeleteFunc(in.byName, func(name string, _ writers) bool { return !there[name] }); len(shares) == 0 {
+	if maps.DeleteFunc(in.byName, func(name string, _ writers) bool { return !there[name] }); len(shares) == 0 && !skipped {
 		return fs.ErrNotExist
 	}
 	for key, u := range shares {
