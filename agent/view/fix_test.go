@@ -31,10 +31,10 @@ func TestFix(t *testing.T) {
 		{"root's reserve is used up", func(s *Status, _ *kube.Pod) {
 			f := &s.Filesystems[0]
 			s.Prunable.Prunes, f.Type, f.CapacityBytes, f.AvailableBytes, f.FreeBytes = images, "ext4", 90<<30, 0, 0
-		}, "cleave prune --yes    # frees 10.0Gi (about 5.0Gi of it refills root's reserve): 15 unused images\n       " + deletes},
+		}, "cleave prune --yes    # frees 10.0Gi (if the disk has a reserve for root, up to 5.0Gi refills that): 15 unused images\n       " + deletes},
 		{"old containers count for both commands", func(s *Status, _ *kube.Pod) {
 			s.Holders[1].Parts[0].Class, s.Prunable.Sums = node.ClassDead, []fix.Sum{{Device: "8:1", Kind: "old-containers", Amount: fix.Amount{Bytes: 5 << 30}}}
-		}, deletes + "; this counts its old containers, which a prune deletes too"},
+		}, deletes + "; this counts its old containers, which a prune may delete too"},
 		{"no survey", func(s *Status, _ *kube.Pod) { s.Prunable = nil }, "cleave prune    # shows what can be deleted, and asks\n       " + asks},
 		{"static", func(_ *Status, p *kube.Pod) { p.Static = true }, asks + ": it is a static pod"},
 		{"critical", func(_ *Status, p *kube.Pod) { p.Priority = new(int32(engine.SystemCritical)) }, asks + ": its priority is system-critical"},

@@ -96,7 +96,7 @@ func (s Status) deletion(r Short, h node.Holder) (step fix.Step, ok bool) {
 	if slices.ContainsFunc(h.Parts, func(p node.HeldPart) bool {
 		return p.Class == node.ClassDead && min(int64(p.Bytes), s.Prunable.Of(r.Device, "old-containers").Bytes) > step.Bytes/20
 	}) {
-		step.Text += "; this counts its old containers, which a prune deletes too"
+		step.Text += "; this counts its old containers, which a prune may delete too"
 	}
 	return step, true
 }

@@ -72,7 +72,7 @@ type Disk struct {
 	Available, Capacity int64
 	// Enough is how much should be available afterwards.
 	Enough int64
-	// ReserveBytes is roughly how much has to be freed before any is available.
+	// ReserveBytes is how much may have to be freed before any is available.
 	ReserveBytes int64
 	// Short says that it is below its threshold. No workload is ended for another disk.
 	Short bool

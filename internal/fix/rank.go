@@ -51,10 +51,11 @@ func (d Disk) withGains(steps []Step) []Step {
 		case s.Risk == Ask:
 		case s.Grows:
 			steps[i].Text = "adds " + gain + ": " + s.Text
-		case i == 0 && d.ReserveBytes > s.Bytes/20:
-			steps[i].Text = "frees " + gain + " (about " + page.Bytes(uint64(min(d.ReserveBytes, s.Bytes))) + " of it refills root's reserve): " + s.Text
+		case d.ReserveBytes > s.Bytes/20:
+			steps[i].Text = "frees " + gain + " (if the disk has a reserve for root, up to " + page.Bytes(uint64(min(d.ReserveBytes, s.Bytes))) + " refills that): " + s.Text
+			d.ReserveBytes -= d.gain(s)
 		default:
-			steps[i].Text = "frees " + gain + ": " + s.Text
+			steps[i].Text, d.ReserveBytes = "frees "+gain+": "+s.Text, 0
 		}
 	}
 	return steps

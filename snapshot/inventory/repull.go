@@ -40,7 +40,7 @@ func (s *store) notRepullable(g *group, reached []int32) (why string) {
 		case r.Labels[labelK3s] != "" || r.Labels[labelRKE2] != "":
 			return "k3s or rke2 has preloaded it"
 		case !s.pulledAs(n, g, r):
-			return "it was not pulled by its name " + r.Name
+			return "nothing shows that it was pulled by its name " + r.Name
 		}
 	}
 	why = "it came from no registry"
