@@ -2,6 +2,7 @@ package prune
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -23,10 +24,8 @@ func (p *Plan) deleteAll(ctx context.Context, d *reclaim.Deleter) error {
 		case left && len(deleted) > before && ctx.Err() == nil:
 			before = len(deleted)
 			p.Items.delete(ctx, 1, d.Force)
-		case reclaim.NoSpace(err):
-			return fmt.Errorf("%w\n%w", err, p.noRoom())
-		case left:
-			return p.noRoom()
+		case left, reclaim.NoSpace(err):
+			return errors.Join(err, p.noRoom())
 		default:
 			return err
 		}
