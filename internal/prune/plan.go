@@ -7,6 +7,7 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/fix"
 	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
@@ -55,12 +56,7 @@ type Item struct {
 }
 
 // Amount is space and inodes.
-type Amount struct {
-	Bytes  int64 `json:"bytes"`
-	Inodes int64 `json:"inodes"`
-}
-
-func (a Amount) plus(b Amount) Amount { return Amount{a.Bytes + b.Bytes, a.Inodes + b.Inodes} }
+type Amount = fix.Amount
 
 // Items is a list of items.
 type Items []Item
@@ -70,7 +66,7 @@ func (list Items) Frees(device string) (sum Amount) {
 	for _, item := range list {
 		for on, a := range item.Frees {
 			if device == "" || on == device {
-				sum = sum.plus(a)
+				sum = sum.Plus(a)
 			}
 		}
 	}
@@ -178,8 +174,8 @@ func (t *tally) pick(r Request) Items {
 		}
 		item := Item{Kind: g.Kind, ID: g.ID, Name: g.Name, Since: g.Since, Frees: map[string]Amount{}, garbage: g}
 		for _, f := range t.remove(g) {
-			a := Amount{f.Bytes, f.Inodes}
-			item.Frees[f.Filesystem], t.freed[f.Filesystem] = item.Frees[f.Filesystem].plus(a), t.freed[f.Filesystem].plus(a)
+			a := Amount{Bytes: f.Bytes, Inodes: f.Inodes}
+			item.Frees[f.Filesystem], t.freed[f.Filesystem] = item.Frees[f.Filesystem].Plus(a), t.freed[f.Filesystem].Plus(a)
 		}
 		out = append(out, item)
 	}

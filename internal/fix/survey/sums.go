@@ -23,11 +23,11 @@ func sumUp(plan *prune.Plan) *fix.Prunable {
 				if kind := string(item.Kind); !seen[item.Kind] && (o.Include == nil || slices.Equal(o.Include, []string{kind})) {
 					seen[item.Kind] = true
 					same := o.Items.Where(func(i prune.Item) bool { return i.Kind == item.Kind })
-					out.Sums = append(out.Sums, fix.Sum{Device: device, Kind: kind, What: same.String(), Amount: fix.Amount(same.Frees(device))})
+					out.Sums = append(out.Sums, fix.Sum{Device: device, Kind: kind, What: same.String(), Amount: same.Frees(device)})
 				}
 			}
 			if !slices.Contains(o.Include, string(reclaim.Journals)) { // journalctl does that better
-				out.Prunes = append(out.Prunes, fix.Prune{Device: device, Include: o.Include, What: all.String(), Price: o.Price, Risk: risk, Amount: fix.Amount(all.Frees(device))})
+				out.Prunes = append(out.Prunes, fix.Prune{Device: device, Include: o.Include, What: all.String(), Price: o.Price, Risk: risk, Amount: all.Frees(device)})
 			}
 		}
 		add(prune.Offer{Items: plan.Items}, plan.Items, fix.Safe)
