@@ -124,7 +124,7 @@ func (s Status) question(r Short, d fix.Disk, h node.Holder) fix.Step {
 	case data.Ask != "" && covered.Bytes == 0:
 		text = data.Name + " in " + data.Root + " (" + data.Mark() + "): " + data.Ask
 	case ofHost(h):
-		text = "ask whoever runs " + name + " about its " + d.Format(a)
+		text = "ask the owner of " + name + " about its " + d.Format(a)
 		if h.Parts[0].Class == node.ClassHostOpen {
 			text += ": deleted files take space until it closes them or restarts"
 		}

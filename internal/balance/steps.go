@@ -55,6 +55,6 @@ func (h Hidden) Step(device string) fix.Step {
 	script := "mount --bind -o ro " + shell.Quote(h.Parent) + " /mnt && du -xh -d 2 " + shell.Quote(folder)
 	return fix.Step{
 		Device: device, Bytes: h.Bytes, Inodes: h.Inodes, Risk: fix.Ask, Command: "unshare -m sh -c " + shell.Quote(script),
-		Text: "shows the hidden data, and changes nothing: ask whoever made the mount whether it is a spare copy",
+		Text: "shows the hidden data, and changes nothing: ask the node's administrator whether it is a spare copy",
 	}
 }

@@ -62,7 +62,7 @@ func (p *Prunable) Steps(d Disk) (out []Step) {
 		case len(one.Include) == 0:
 			plain = one.Amount
 		case one.Risk == Ask:
-			s.Command, s.Text = "cleave prune --dry-run"+include, "lists "+d.Format(one.Amount)+": "+one.What+"; ask whoever imported or built them"
+			s.Command, s.Text = "cleave prune --dry-run"+include, "lists "+d.Format(one.Amount)+": "+one.What+"; ask their owners whether they are still needed"
 		default:
 			s.Command, s.Text = s.Command+include, one.What+"; "+one.Price
 		}
