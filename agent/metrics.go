@@ -20,6 +20,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/fix"
+	"github.com/cleave-cri/cleave/internal/footprint"
 	"github.com/cleave-cri/cleave/proxy"
 	"github.com/cleave-cri/cleave/usage"
 	"github.com/cleave-cri/cleave/web"
@@ -48,7 +49,7 @@ func (a *agent) values() web.Values {
 	if a.reclaim != nil {
 		v.Reclaim = reclaimValues(reclaim, now)
 	}
-	v.HeapBytes, v.Undone = new(memoryStatus().HeapBytes), len(a.undone(p)) > 0
+	v.HeapBytes, v.Undone = new(footprint.Read().HeapBytes), len(a.undone(p)) > 0
 	if a.crio != nil {
 		v.Kubelet = a.crio.Status(p).Values()
 	}

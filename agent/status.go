@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"os"
-	"runtime/metrics"
 	"time"
 
 	"google.golang.org/grpc"
@@ -15,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/footprint"
 )
 
 // firstSurvey is how long after the start a status waits for the first survey of the node.
@@ -34,7 +34,7 @@ func (a *agent) state(ctx context.Context) *node.State {
 func (a *agent) status(ctx context.Context, state *node.State) view.Status {
 	s := a.inspector.status(ctx, state)
 	s.Version, s.Mode, s.PID, s.StartedAt, s.Listen = a.opt.Version, a.mode(), os.Getpid(), a.startedAt, a.endpoint()
-	s.Runtime, s.Proxy, s.Memory = runtimeStatus(ctx, a.upstream, a.cfg.Runtime.Endpoint.String()), a.proxy.Counters(), memoryStatus()
+	s.Runtime, s.Proxy, s.Memory = runtimeStatus(ctx, a.upstream, a.cfg.Runtime.Endpoint.String()), a.proxy.Counters(), footprint.Read()
 	s.Undone = a.undone(state)
 	if a.opt.NoProxy {
 		s.NoProxy = a.reclaim.noProxyStatus()
@@ -80,13 +80,6 @@ func snapshotterStatus(ctx context.Context, endpoint config.Endpoint) *view.Snap
 		}
 	}
 	return s
-}
-
-// memoryStatus asks the Go runtime, without stopping it.
-func memoryStatus() view.MemoryStatus {
-	samples := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/gc/heap/allocs:bytes"}}
-	metrics.Read(samples)
-	return view.MemoryStatus{HeapBytes: samples[0].Value.Uint64(), AllocatedBytes: samples[1].Value.Uint64()}
 }
 
 // runtimeTimeout bounds the question for the runtime's version.

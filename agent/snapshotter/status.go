@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/internal/footprint"
 	"github.com/cleave-cri/cleave/snapshot/split"
 )
 
@@ -25,6 +26,7 @@ type Status struct {
 	Listen     string           `json:"listen"`
 	Containerd ContainerdStatus `json:"containerd"`
 	Calls      CallStatus       `json:"calls"`
+	Memory     footprint.Memory `json:"memory,omitzero"`
 	// Store is the snapshotter's own status; Problem says what is missing in
 	// it, empty if nothing is.
 	Store   split.Status `json:"store"`
@@ -64,7 +66,8 @@ func (p *process) status(ctx context.Context) Status {
 		Containerd: ContainerdStatus{
 			Endpoint: p.cfg.Runtime.Endpoint.String(), UUID: known.uuid, PID: known.pid, Reason: known.reason, PokeProblem: known.pokeProblem,
 		},
-		Calls: CallStatus{Panics: p.counts.panics.Load(), Refused: p.counts.refused.Load()},
+		Calls:  CallStatus{Panics: p.counts.panics.Load(), Refused: p.counts.refused.Load()},
+		Memory: footprint.Read(),
 	}
 	if !known.pokedAt.IsZero() {
 		s.Containerd.PokedAt = &known.pokedAt

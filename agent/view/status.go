@@ -22,6 +22,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/balance"
 	"github.com/cleave-cri/cleave/internal/fix"
+	"github.com/cleave-cri/cleave/internal/footprint"
 	"github.com/cleave-cri/cleave/internal/podusage"
 	"github.com/cleave-cri/cleave/internal/runtimes"
 	"github.com/cleave-cri/cleave/proxy"
@@ -81,7 +82,7 @@ type Status struct {
 	// CRIO is about mode crio, nil in other modes.
 	CRIO   *crio.ModeStatus `json:"crio,omitempty"`
 	Proxy  proxy.Counters   `json:"proxy"`
-	Memory MemoryStatus     `json:"memory"`
+	Memory footprint.Memory `json:"memory"`
 	// Kubelet is about the node's kubelet, nil while it was not looked for.
 	Kubelet *KubeletStatus `json:"kubelet,omitempty"`
 	// Short are the filesystems that have less available than the kubelet's thresholds, the worst
@@ -183,15 +184,6 @@ func (s *Status) WithoutRootsAway() {
 			}
 		}
 	}
-}
-
-// MemoryStatus is about cleave's own memory, in bytes.
-type MemoryStatus struct {
-	// HeapBytes is what the heap holds now, dead objects not yet collected
-	// included.
-	HeapBytes uint64 `json:"heapBytes"`
-	// AllocatedBytes is what was ever allocated on the heap.
-	AllocatedBytes uint64 `json:"allocatedBytes"`
 }
 
 // RuntimeStatus is about the container runtime behind the proxy.
