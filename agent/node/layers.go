@@ -91,6 +91,8 @@ type layerCache struct {
 	// splitRoots are the roots of the split snapshotter, which measures its layers itself: for
 	// images, and for all else.
 	splitRoots []string
+	// walksSplit, unless nil, says that containerd can't be asked for those figures now.
+	walksSplit func() bool
 	// at reports what is being looked at, for the status while a pass is slow.
 	at func(what string)
 
@@ -132,7 +134,7 @@ func (c *layerCache) refresh(ctx context.Context, now time.Time) []error {
 // reported says that this process does not walk a layer: it is committed, its path is
 // unknown, or its snapshotter measures it.
 func (c *layerCache) reported(l *layerState) bool {
-	return l.layer.Class == snapshot.Image || l.folders.Upper == "" ||
+	return l.layer.Class == snapshot.Image || l.folders.Upper == "" || (c.walksSplit == nil || !c.walksSplit()) &&
 		slices.ContainsFunc(c.splitRoots, func(root string) bool { return fsstats.Within(l.folders.Upper, root) })
 }
 

@@ -63,6 +63,7 @@ func StartOnce(ctx context.Context, f Found, conn *grpc.ClientConn, store *snaps
 	var parts sources
 	parts, once.stored = sourcesAt(cfg, conn, snapshot.NewFollower(store, cfg.Runtime.Namespace), k, watcher.Prober()).withFiles(f.runtime, cfg.Runtime.Namespace)
 	once.stored.other = runtimes.At(cfg.Runtime.Endpoint.Path()) != runtimes.Containerd()
+	once.stored.split = cfg.Snapshotter
 	parts.layouts, parts.measure, parts.firstAtOnce = watcher, once.walks.measure, treesAtOnce
 	if once.Observer, err = newObserver(cfg, parts, zap.NewNop()); err != nil {
 		return nil, errors.Join(err, watcher.Close())
@@ -72,7 +73,7 @@ func StartOnce(ctx context.Context, f Found, conn *grpc.ClientConn, store *snaps
 			once.surveyor.named = f.runtime.root
 		}
 	}
-	once.surveyor.host.scope = f.Scope
+	once.surveyor.host.scope, once.surveyor.layers.walksSplit = f.Scope, once.stored.isSilent
 	once.prime()
 	go k.Run(ctx, nil)
 	go once.run(ctx, keepCurrent) // not waited for: it may hang on a disk

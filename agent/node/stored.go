@@ -15,10 +15,13 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/fsstats/walk"
 	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 	"github.com/cleave-cri/cleave/snapshot/ondisk"
+	"github.com/cleave-cri/cleave/snapshot/split"
 )
 
 // answerWithin is how long a command waits for a list from containerd before it takes the one in its files.
@@ -35,6 +38,8 @@ type storedRuntime struct {
 	namespace string
 	// other says that the socket does not look like containerd's.
 	other bool
+	// split configures the split snapshotter, whose database is read only while containerd does not answer.
+	split config.Snapshotter
 
 	mu sync.Mutex
 	// files is nil while they can't be read; guarded by mu.
@@ -59,6 +64,12 @@ func (r *storedRuntime) state() (files *ondisk.Store, silent error) {
 	return r.files, r.silent
 }
 
+// isSilent says that containerd is not asked in this survey.
+func (r *storedRuntime) isSilent() bool {
+	_, silent := r.state()
+	return silent != nil
+}
+
 // list asks containerd, unless that has failed in this survey. Then it takes the answer from the files, which it has
 // just read or are empty: pods are still named by their log folders.
 func list[T any](ctx context.Context, r *storedRuntime, ask func(context.Context) (T, error), read func(*ondisk.Store) (T, error)) (T, error) {
@@ -78,7 +89,7 @@ func list[T any](ctx context.Context, r *storedRuntime, ask func(context.Context
 		r.silent = err
 		stale := r.surveyed
 		r.mu.Unlock()
-		if stale {
+		if stale || r.split.Enabled() {
 			files = r.read()
 		}
 	}
@@ -93,6 +104,9 @@ func (r *storedRuntime) read() (files *ondisk.Store) {
 			root, _, _ := strings.Cut(uppers()[c.ID], "/"+snapshotsFolder+"/")
 			return root
 		})
+	}
+	if files != nil && r.split.Enabled() && r.isSilent() {
+		files.ReadSplit(split.Options{Database: r.split.Database, ImageRoot: r.split.ImageRoot, ContainerRoot: r.split.ContainerRoot})
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -183,6 +197,9 @@ func (r *storedRuntime) Folders(ctx context.Context, l snapshot.Layer) (snapshot
 // Usage implements store.
 func (r *storedRuntime) Usage(ctx context.Context, l snapshot.Layer) (inventory.Figure, error) {
 	switch found, ok, silent := r.layer(l); {
+	case found.Unmeasured != "":
+		used, err := walk.Measure(ctx, found.Unmeasured, walk.Options{})
+		return inventory.Figure{Bytes: used.Bytes, Inodes: used.Inodes}, err
 	case ok && l.Class == snapshot.Image:
 		return found.Usage, nil
 	case silent != nil:
@@ -228,7 +245,7 @@ func (r *storedRuntime) pid(ctx context.Context, id string) (pid int, ok bool) {
 	if pid, ok = r.firstProcess(id); ok {
 		return pid, true
 	}
-	if _, silent := r.state(); silent != nil {
+	if r.isSilent() {
 		return 0, false
 	}
 	return r.api.pid(ctx, id)

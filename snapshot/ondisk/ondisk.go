@@ -40,6 +40,9 @@ type Store struct {
 	Stranded inventory.Figure
 
 	layers map[layerKey]Layer
+	// records are the snapshots in the main database, by snapshotter.
+	records map[string][]record
+	owners  map[layerKey]*inventory.Container
 }
 
 type layerKey struct{ namespace, snapshotter, key string }
@@ -61,6 +64,8 @@ type Layer struct {
 	Folders snapshot.Folders
 	// Usage is set for a committed layer.
 	Usage inventory.Figure
+	// Unmeasured is the folder of a committed layer whose usage is not on record yet.
+	Unmeasured string
 }
 
 // Layer finds a layer of the inventory.
@@ -79,8 +84,8 @@ func SnapshotterRoot(root, name string) string {
 func Read(root, namespace string, roots func(Container) string) (*Store, error) {
 	s := &Store{Root: root, Containers: map[string]Container{}, layers: map[layerKey]Layer{}}
 	s.ContentRoot = filepath.Join(root, "io.containerd.content.v1.content")
-	records := map[string][]record{} // by snapshotter
-	err := view(filepath.Join(root, Database), func(top *bolt.Bucket) {
+	s.records, s.owners = map[string][]record{}, map[layerKey]*inventory.Container{}
+	err := view(filepath.Join(root, Database), func(top *bolt.Bucket) error {
 		eachBucket(top, func(name string, in *bolt.Bucket) {
 			if name == namespace {
 				eachBucket(in.Bucket([]byte("containers")), func(id string, b *bolt.Bucket) { s.Containers[id] = containerOf(id, b) })
@@ -88,24 +93,24 @@ func Read(root, namespace string, roots func(Container) string) (*Store, error) 
 			}
 			eachBucket(in.Bucket([]byte("snapshots")), func(snapshotter string, all *bolt.Bucket) {
 				eachBucket(all, func(key string, b *bolt.Bucket) {
-					records[snapshotter] = append(records[snapshotter], record{layerKey{name, snapshotter, key}, text(b, "name"), createdAt(b)})
+					s.records[snapshotter] = append(s.records[snapshotter], record{layerKey{name, snapshotter, key}, text(b, "name"), createdAt(b)})
 				})
 			})
 		})
+		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	owners := map[layerKey]*inventory.Container{}
 	for _, c := range s.Containers {
-		owners[layerKey{"", c.Snapshotter, c.SnapshotKey}] = &c.Container
+		s.owners[layerKey{"", c.Snapshotter, c.SnapshotKey}] = &c.Container
 	}
-	for name, list := range records {
+	for name := range s.records {
 		at := SnapshotterRoot(root, name)
-		err := s.add(at, list, owners)
+		err := s.addAt(at, name)
 		if errors.Is(err, fs.ErrNotExist) {
 			if at = s.rootOf(name, roots); at != "" {
-				err = s.add(at, list, owners)
+				err = s.addAt(at, name)
 			}
 		}
 		if err != nil {
@@ -135,47 +140,70 @@ type record struct {
 	createdAt time.Time
 }
 
+// describeFunc returns the folder with the files of a snapshot in a snapshotter's database, and what is known of it if it is committed.
+type describeFunc func(*bolt.Bucket) (files string, committed Layer, _ error)
+
+// addAt adds the snapshots of a snapshotter that is laid out like containerd's own.
+func (s *Store) addAt(root, snapshotter string) error {
+	return s.add(filepath.Join(root, "metadata.db"), snapshotter, func(b *bolt.Bucket) (_ string, committed Layer, _ error) {
+		committed.Usage.Bytes, _ = binary.Varint(b.Get([]byte("size")))
+		committed.Usage.Inodes, _ = binary.Varint(b.Get([]byte("inodes")))
+		return folderOf(root, snapshotter, b), committed, nil
+	})
+}
+
 // add adds the snapshots that a snapshotter's database has, too.
-func (s *Store) add(root string, records []record, owners map[layerKey]*inventory.Container) error {
+func (s *Store) add(database, snapshotter string, describe describeFunc) error {
 	kinds := map[string]inventory.Kind{"\x01": inventory.View, "\x02": inventory.Active, "\x03": inventory.Committed}
-	return view(filepath.Join(root, "metadata.db"), func(top *bolt.Bucket) {
+	return view(database, func(top *bolt.Bucket) error {
 		all := top.Bucket([]byte("snapshots"))
 		if all == nil {
-			return
+			return nil
 		}
-		if root == SnapshotterRoot(s.Root, Overlay) {
-			s.Stranded = stranded(all, records)
+		if filepath.Dir(database) == SnapshotterRoot(s.Root, Overlay) {
+			s.Stranded = stranded(all, s.records[snapshotter])
 		}
-		for _, r := range records {
+		for _, r := range s.records[snapshotter] {
 			b := all.Bucket([]byte(r.name))
 			if b == nil {
 				continue // it was removed between the two reads
 			}
 			sn := inventory.Snapshot{Snapshotter: r.snapshotter, Key: r.key, Kind: kinds[text(b, "kind")], CreatedAt: r.createdAt}
 			var found Layer
+			var err error
 			switch sn.Kind {
 			case inventory.Committed:
-				found.Usage.Bytes, _ = binary.Varint(b.Get([]byte("size")))
-				found.Usage.Inodes, _ = binary.Varint(b.Get([]byte("inodes")))
+				_, found, err = describe(b)
 			case inventory.Active:
-				found.Folders.Upper = folderOf(root, r.snapshotter, b)
-				found.Folders.Lower = folderOf(root, r.snapshotter, all.Bucket([]byte(text(b, "parent"))))
+				found.Folders.Upper, _, err = describe(b)
+				if parent := all.Bucket([]byte(text(b, "parent"))); err == nil && parent != nil {
+					found.Folders.Lower, _, err = describe(parent)
+				}
 			case inventory.View:
 			}
-			l := snapshot.LayerOf(&sn, owners[r.layerKey])
+			if err != nil {
+				return err
+			}
+			l := snapshot.LayerOf(&sn, s.owners[r.layerKey])
 			l.Namespace = r.namespace
 			s.Layers, s.layers[r.layerKey] = append(s.Layers, l), found
 		}
+		return nil
 	})
 }
 
-// folderOf is the folder with a snapshot's files; empty if b is nil, or they are in an image file or a device.
+// idOf is the number of a snapshot in a snapshotter's database, which names its folder.
+func idOf(b *bolt.Bucket) string {
+	id, _ := binary.Uvarint(b.Get([]byte("id")))
+	return strconv.FormatUint(id, 10)
+}
+
+// folderOf is the folder with a snapshot's files; empty if they are in an image file or a device.
 func folderOf(root, snapshotter string, b *bolt.Bucket) string {
-	if b == nil || snapshotter == snapshot.Blockfile || snapshotter == snapshot.ThinPool || snapshotter == "btrfs" || snapshotter == "zfs" {
+	if snapshotter == snapshot.Blockfile || snapshotter == snapshot.ThinPool || snapshotter == "btrfs" || snapshotter == "zfs" {
 		return ""
 	}
-	id, _ := binary.Uvarint(b.Get([]byte("id")))
-	folder := filepath.Join(root, "snapshots", strconv.FormatUint(id, 10))
+	folder := filepath.Join(root, "snapshots", idOf(b))
 	if snapshotter == "native" {
 		return folder
 	}
@@ -235,14 +263,13 @@ func eachBucket(b *bolt.Bucket, do func(name string, b *bolt.Bucket)) {
 var errVersion = errors.New("it has no bucket v1")
 
 // view calls read with the top bucket of a copy of a database.
-func view(path string, read func(top *bolt.Bucket)) error {
+func view(path string, read func(top *bolt.Bucket) error) error {
 	err := viewCopy(path, func(tx *bolt.Tx) error {
 		top := tx.Bucket([]byte("v1"))
 		if top == nil {
 			return errVersion
 		}
-		read(top)
-		return nil
+		return read(top)
 	})
 	if err != nil {
 		return fmt.Errorf("read %s: %w", path, err)

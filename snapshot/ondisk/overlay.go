@@ -12,7 +12,8 @@ import (
 // Overlay is the name of containerd's default snapshotter.
 const Overlay = "overlayfs"
 
-// Upper is the folder of a container's writable layer; empty unless that is one of [Overlay].
+// Upper is the folder of a container's writable layer; empty unless that is one of [Overlay]. Callers delete
+// files there, and on the roots of the split snapshotter only its fence can say whether that is safe.
 func (s *Store) Upper(id string) string {
 	c := s.Containers[id]
 	if c.Snapshotter != Overlay {
