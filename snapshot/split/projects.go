@@ -386,7 +386,7 @@ func (s *Snapshotter) SetLimit(ctx context.Context, namespace, name string, byte
 // belong to removed containers and are not cleaned up yet.
 func (s *Snapshotter) writableID(ctx context.Context, namespace, name string) (newest string, found snapshots.Info, err error) {
 	highest := uint64(0)
-	err = s.eachSnapshot(ctx, func(id string, info snapshots.Info, rec record) error {
+	err = s.db.eachSnapshot(ctx, func(id string, info snapshots.Info, rec record) error {
 		if of, own := splitKey(info.Name); of != namespace || own != name || !isWritable(info, rec) {
 			return nil
 		}
@@ -406,6 +406,11 @@ func isWritable(info snapshots.Info, rec record) bool {
 	return info.Kind == snapshots.KindActive && rec.Root == fence.Container
 }
 
+// noAccount says that a layer was removed, or has no project ID of ours.
+func noAccount(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, quota.ErrNoProject) || errors.Is(err, quota.ErrForeignProject)
+}
+
 // Limits returns the accounts of all writable layers that have one, ordered by name.
 func (s *Snapshotter) Limits(ctx context.Context) ([]LayerLimit, error) {
 	out := []LayerLimit{}
@@ -416,7 +421,7 @@ func (s *Snapshotter) Limits(ctx context.Context) ([]LayerLimit, error) {
 		return nil, fmt.Errorf("read the limits of writable layers: %w", err)
 	}
 	infos := map[string]snapshots.Info{}
-	err := s.eachSnapshot(ctx, func(id string, info snapshots.Info, rec record) error {
+	err := s.db.eachSnapshot(ctx, func(id string, info snapshots.Info, rec record) error {
 		if isWritable(info, rec) {
 			infos[id] = info
 		}
@@ -432,8 +437,8 @@ func (s *Snapshotter) Limits(ctx context.Context) ([]LayerLimit, error) {
 	err = s.projects.on(root, func(a *quota.Assigner) error {
 		for id, info := range infos {
 			account, err := a.Project(id)
-			if errors.Is(err, fs.ErrNotExist) || errors.Is(err, quota.ErrNoProject) || errors.Is(err, quota.ErrForeignProject) {
-				continue // it was removed, or has none
+			if noAccount(err) {
+				continue
 			}
 			if err != nil {
 				return err

@@ -10,12 +10,16 @@ import (
 	"strings"
 	"testing"
 
+	snapshotsapi "github.com/containerd/containerd/api/services/snapshots/v1"
+	"google.golang.org/grpc/metadata"
+
 	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/snapshotter"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats/quota"
 	"github.com/cleave-cri/cleave/lab/du"
+	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/snapshot/split"
 )
 
@@ -171,6 +175,49 @@ func TestQuotaNode(t *testing.T) {
 		beside.remove(t)
 		onlyKnownProjects(t)
 	})
+	t.Run("both keys are removed at once", testTurnedOff)
+}
+
+// testTurnedOff: a running container loses its limit. A snapshot keeps that of its label until it is removed.
+func testTurnedOff(t *testing.T) {
+	p := runPod(t, "freed")
+	was := accountOf(t, p)
+	p.isHeld(t)
+	client, err := pod.Dial(containerdSocket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close() //nolint:errcheck // the test is over
+	_, errPrepare := snapshotsapi.NewSnapshotsClient(client.Conn()).Prepare(metadata.AppendToOutgoingContext(t.Context(), "containerd-namespace", "k8s.io"),
+		&snapshotsapi.PrepareSnapshotRequest{Snapshotter: "cleave", Key: "labelled", Labels: map[string]string{
+			"containerd.io/gc.root": "test", "containerd.io/snapshot/max-size": fmt.Sprint(layerLimitBytes),
+		}})
+	before, errLimits := limitsNow(t.Context())
+	cfg, errLoad := config.Load(config.DefaultPath)
+	cfg.Snapshotter.ProjectQuota, cfg.Limits.WritableLayerBytes = false, 0
+	text, err := cfg.YAML()
+	if err := errors.Join(errPrepare, errLimits, errLoad, err, os.WriteFile(config.DefaultPath, text, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	run(t, "systemctl", "reset-failed", "cleave-snapshotter", "cleave")
+	run(t, "systemctl", "restart", "cleave-snapshotter", "cleave")
+	loses := func(id uint32) {
+		t.Helper()
+		eventually(t, "the limit is gone", func() error {
+			if is := account(t, id); is.Limit.Bytes != 0 {
+				return fmt.Errorf("the account is %+v", is)
+			}
+			return nil
+		})
+	}
+	loses(was.Project)
+	p.writes(t, "/big", 2*layerLimitBytes>>20)
+	if is := account(t, before["labelled"].Project); is.Limit.Bytes != layerLimitBytes {
+		t.Errorf("the snapshot with a label has %+v", is)
+	}
+	run(t, "ctr", "--namespace", "k8s.io", "snapshots", "--snapshotter", "cleave", "rm", "labelled")
+	p.remove(t)
+	loses(before["labelled"].Project)
 }
 
 // account reads the kernel's account of a project.
