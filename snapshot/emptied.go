@@ -2,10 +2,7 @@ package snapshot
 
 import (
 	"archive/tar"
-	"bufio"
-	"bytes"
 	"cmp"
-	"compress/gzip"
 	"context"
 	"errors"
 	"fmt"
@@ -175,13 +172,11 @@ func shorter(ctx context.Context, folder, blob string) (paths []string, err erro
 		return nil, err
 	}
 	defer file.Close() //nolint:errcheck // only read
-	in := bufio.NewReader(file)
-	var content io.Reader = in
-	if start, err := in.Peek(2); err == nil && bytes.Equal(start, []byte{0x1f, 0x8b}) {
-		if content, err = gzip.NewReader(in); err != nil {
-			return nil, err
-		}
+	content, err := decompress(file)
+	if err != nil {
+		return nil, err
 	}
+	defer content.Close()       //nolint:errcheck // only read
 	sizes := map[string]int64{} // a later entry replaces an earlier one
 	for r := tar.NewReader(content); ctx.Err() == nil; {
 		h, err := r.Next()
@@ -189,7 +184,7 @@ func shorter(ctx context.Context, folder, blob string) (paths []string, err erro
 			break
 		}
 		if err != nil {
-			return nil, err // also for other compressions
+			return nil, err // also for a layer that is no tar archive, such as an encrypted one
 		}
 		name := filepath.Clean("/" + h.Name)
 		delete(sizes, name)

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/klauspost/compress/zstd"
+
 	"github.com/cleave-cri/cleave/doctor"
 )
 
@@ -48,9 +50,21 @@ func (plain) Close() error { return nil }
 
 func TestFilesShorterThanInTheImage(t *testing.T) {
 	t.Parallel()
+	zstdAfter := func(start string) func(io.Writer) io.WriteCloser {
+		return func(w io.Writer) io.WriteCloser {
+			_, errStart := io.WriteString(w, start)
+			out, err := zstd.NewWriter(w)
+			if err := errors.Join(errStart, err); err != nil {
+				t.Error(err)
+			}
+			return out
+		}
+	}
 	compressions := map[string]func(io.Writer) io.WriteCloser{
-		"gzip": func(w io.Writer) io.WriteCloser { return gzip.NewWriter(w) },
-		"none": func(w io.Writer) io.WriteCloser { return plain{w} },
+		"gzip":                         func(w io.Writer) io.WriteCloser { return gzip.NewWriter(w) },
+		"none":                         func(w io.Writer) io.WriteCloser { return plain{w} },
+		"zstd":                         zstdAfter(""),
+		"zstd after a skippable frame": zstdAfter("\x53\x2a\x4d\x18\x02\x00\x00\x00ab"),
 	}
 	for name, compress := range compressions {
 		t.Run(name, func(t *testing.T) {
