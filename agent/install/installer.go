@@ -109,15 +109,20 @@ Alternatively, %s.`, cfg.Listen.Endpoint, cfg.Runtime.Endpoint, admission.Caveat
 }
 
 func (i *Installer) installer() install.Installer {
-	var performer transaction.Performer = i.node
-	if i.offline != nil {
-		performer = i.offline
-	}
-	return install.Installer{
+	in := install.Installer{
 		Place:     transaction.Place{Dir: filepath.Join(i.cfg.StateDir, stateName), Root: "/"},
-		Performer: performer,
+		Performer: i.node,
 		Tell:      func(line string) { fmt.Fprintln(i.out, line) },
+		InUse: func(ctx context.Context, socket string) error {
+			n := node{cfg: i.cfg} // only an uninstall restarts pods
+			n.cfg.Runtime.Endpoint = config.Endpoint(socket)
+			return n.unused(ctx)
+		},
 	}
+	if i.offline != nil {
+		in.Performer, in.InUse = i.offline, nil
+	}
+	return in
 }
 
 // Plan returns what an install would do. It changes nothing.

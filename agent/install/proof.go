@@ -136,23 +136,27 @@ func (i *Installer) TakeBack(ctx context.Context, why error, keepSnapshotter boo
 	if err := i.checkRemaining(ctx, true); err != nil {
 		return err
 	}
-	if _, err := i.forced().Revert(ctx); err != nil || !i.Touched() {
+	if _, err := i.forced().Revert(ctx); err != nil && !errors.Is(err, ErrInUse) || !i.Touched() {
 		return err // an interrupted run
 	}
 	plan := i.forced().UndoProxy
 	if !keepSnapshotter {
-		users, _ := i.users(ctx) //nolint:errcheck // a containerd that does not answer is a reason to go on
-		plan = func() (install.Plan, error) { return i.forced().Undo(users) }
+		plan = func() (install.Plan, error) { return i.forced().Undo(nil) }
 	}
 	p, err := plan()
+	if err == nil && !keepSnapshotter && i.HasSplit() {
+		if err = i.node.unused(ctx); err != nil {
+			err = fmt.Errorf("%w\nDrain the node (kubectl drain), and try again", err)
+		}
+	}
 	if err == nil {
 		_, err = i.CheckSteps(ctx, p.Steps)
 	}
 	if err == nil {
 		err = i.forced().Run(ctx, p)
 	}
-	if err == nil {
-		return nil
+	if err == nil || i.OnlySnapshotter() { // then the kubelet does not use cleave
+		return err
 	}
 	if bypass := i.Bypass(ctx, false); bypass != nil {
 		return fmt.Errorf("the uninstall failed: %w; so did the pass-through: %w", err, bypass)
@@ -180,12 +184,17 @@ func (i *Installer) forced() install.Installer {
 
 type forced struct{ *Installer }
 
-// Perform skips checks, restarts only what was started, and goes on after errors.
+// Perform skips checks, restarts only what was started, and goes on after errors, unless a pod has come to use the
+// split snapshotter since the plan was made.
 func (f forced) Perform(ctx context.Context, a transaction.Action) (err error) {
 	switch {
 	case a.Verb == install.VerbCheck, a.Verb == install.VerbRestart && !started(ctx, a.Args[0]):
 	case a.Verb == install.VerbRelease:
-		err = f.node.Perform(ctx, a)
+		if err = f.node.Perform(ctx, a); err != nil {
+			if err := f.node.unused(ctx); err != nil {
+				return err
+			}
+		}
 	case a.Verb == install.VerbRestart:
 		// A unit that has failed too often is not started again otherwise.
 		_, _ = systemctl(ctx, verbResetFailed, a.Args[0]) //nolint:errcheck // then the restart fails

@@ -17,12 +17,14 @@ func (i *Installer) UninstallPlan(ctx context.Context) (install.Plan, error) {
 	if err := i.installer().Ready(); err != nil {
 		return install.Plan{}, err // before containerd is asked, which may not answer in that state
 	}
-	users, err := i.users(ctx)
-	if err != nil {
-		return install.Plan{}, err
-	}
-	if len(users) > 0 {
-		return install.Plan{}, inUse(users)
+	if i.HasSplit() {
+		users, err := i.node.users(ctx)
+		if err != nil {
+			return install.Plan{}, err
+		}
+		if len(users) > 0 {
+			return install.Plan{}, inUse(users)
+		}
 	}
 	p, err := i.installer().Undo(nil)
 	if err != nil {
@@ -77,11 +79,8 @@ func (i *Installer) HasSplit() bool {
 	return err == nil && edited(r.Steps, ctdconfig.DefaultDropIn) != ""
 }
 
-// users names the pods and containers that keep the split snapshotter from being uninstalled.
-func (i *Installer) users(ctx context.Context) (kept []string, err error) {
-	if !i.HasSplit() {
-		return nil, nil
-	}
-	err = i.node.withStore(func(s *store) (err error) { _, kept, err = i.node.restarts.users(ctx, s); return err })
-	return kept, err
+// OnlySnapshotter reports whether the split snapshotter is all that is installed.
+func (i *Installer) OnlySnapshotter() bool {
+	r, err := i.record()
+	return err == nil && install.OnlySnapshotter(r)
 }

@@ -22,6 +22,8 @@ import (
 type node interface {
 	// installed reports whether `cleave install` has a record, or was interrupted.
 	installed() bool
+	// partial reports whether only the split snapshotter is installed.
+	partial() bool
 	// recover ends an interrupted install or uninstall, and says whether it has undone the latter.
 	recover(ctx context.Context) (uninstalling bool, _ error)
 	// admit returns why the node can't have a configuration.
@@ -204,6 +206,9 @@ func (c change) apply(ctx context.Context, a attempt, begin func() error) (outco
 		return c.afterInterruption(ctx)
 	}
 	how := c.way()
+	if c.node.partial() { // a rollback has left it to its pods, and it may be of neither version
+		how = reinstall
+	}
 	if err := c.prepare(ctx, a, how); err != nil {
 		return "", err
 	}
@@ -257,7 +262,7 @@ func (c change) afterInterruption(ctx context.Context) (outcome string, _ error)
 		return uninstalled, drop(filepath.Join(c.dir, current))
 	}
 	how := c.way()
-	if err == nil && how == reinstall && slices.Contains(c.now.Flags, splitFlag) && !c.now.Uninstall && c.node.installed() && c.has(c.to, c.now) {
+	if err == nil && how == reinstall && slices.Contains(c.now.Flags, splitFlag) && !c.now.Uninstall && c.node.installed() && !c.node.partial() && c.has(c.to, c.now) {
 		if err = c.node.upgrade(ctx, false); err == nil {
 			return "cleave was installed", c.keep()
 		}

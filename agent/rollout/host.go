@@ -81,6 +81,11 @@ func (h *host) installed() bool {
 	return err == nil && in.Touched()
 }
 
+func (h *host) partial() bool {
+	in, _, err := h.installer()
+	return err == nil && in.OnlySnapshotter()
+}
+
 func (h *host) recover(ctx context.Context) (uninstalling bool, _ error) {
 	in, _, err := h.installer()
 	if err != nil {

@@ -28,8 +28,10 @@ type fake struct {
 	stopped, stuck bool
 	// inUse says that pods use the split snapshotter, undone that the kubelet's endpoint was reset.
 	inUse, undone bool
-	refusal       error
-	config        string
+	// onlySnapshotter says that a rollback has left nothing else.
+	onlySnapshotter bool
+	refusal         error
+	config          string
 	// cut, if set, is called in the next install or upgrade.
 	cut           func()
 	whileRenewing func()
@@ -62,6 +64,7 @@ func (f *fake) works(ctx context.Context, verb string) error {
 }
 
 func (f *fake) installed() bool                              { return f.isOn }
+func (f *fake) partial() bool                                { return f.onlySnapshotter }
 func (f *fake) admit(context.Context, config.Config) error   { return f.refusal }
 func (f *fake) upgrade(ctx context.Context, _ bool) error    { return f.works(ctx, "upgrade") }
 func (f *fake) finish(context.Context, bool) (string, error) { return "", nil }
@@ -248,6 +251,23 @@ func TestAnotherModeLeavesPodsAlone(t *testing.T) {
 		if did, err := f.pod(t.Context(), step.program, step.wish); did != step.did {
 			t.Fatalf("step %d: did %q, %v; want %q", i, did, err, step.did)
 		}
+	}
+}
+
+// TestAfterARollbackThatLeftTheSnapshotter: a handover would call the node done, with a kubelet that does not use cleave.
+func TestAfterARollbackThatLeftTheSnapshotter(t *testing.T) {
+	t.Parallel()
+	f, flags := newFake(t), []string{splitFlag}
+	f.config, f.inUse, f.stuck = "snapshotter: {imageRoot: /a, containerRoot: /b}\n", true, true
+	if did, err := f.pod(t.Context(), "bad", Spec{Flags: flags}); did != "take, install bad, uninstall, stop" {
+		t.Fatalf("did %q, %v", did, err)
+	}
+	f.onlySnapshotter, f.stuck, f.stopped = true, false, false
+	if did, err := f.pod(t.Context(), "v1", Spec{Flags: flags}); did != "take, free" {
+		t.Errorf("while its pods have to stay: did %q, %v", did, err)
+	}
+	if did, err := f.pod(t.Context(), "v1", Spec{Flags: flags, ReplacePods: true}); did != "take, uninstall, install v1, free" {
+		t.Errorf("when they may be replaced: did %q, %v", did, err)
 	}
 }
 

@@ -24,7 +24,8 @@ func installCommand() *cobra.Command {
 		Long: `Show the steps of the install on this node: diffs of files and actions on units,
 in order. --yes runs them, and checks in between that the node works. If a step
 fails, everything is undone and all files are restored. After a power cut,
---resume completes the install and --revert undoes it.
+--resume completes the install and --revert undoes it. A split snapshotter on
+which pods have started meanwhile stays until an uninstall.
 
 It refuses to restart the kubelet while an eviction threshold is met, because
 the kubelet would then reject its running pods. "cleave prune" makes room.
@@ -154,7 +155,7 @@ func showAndRun(cmd *cobra.Command, in *nodeinstall.Installer, plan install.Plan
 
 // sayDone ends the output of a run.
 func sayDone(cmd *cobra.Command, err error) error {
-	if errors.Is(err, nodeinstall.ErrPressure) {
+	if errors.Is(err, nodeinstall.ErrPressure) && !errors.Is(err, nodeinstall.ErrInUse) {
 		return fmt.Errorf("%w. Or drain the node, and add --ignore-pressure.\nNothing was changed", err)
 	}
 	if err == nil {

@@ -57,6 +57,14 @@ func TestInstall(t *testing.T) {
 	runCourse(t, l.boot(t, o), "TestInstall", "CLEAVE_INSIDE_PLAIN=1")
 }
 
+// TestRollback runs the test of installs that fail or are interrupted after containerd has got the split snapshotter.
+func TestRollback(t *testing.T) {
+	l := machines(t)
+	o := plainNode(t, map[string]guest.File{})
+	o.Command = guestnode.StartKubelet
+	runCourse(t, l.boot(t, o), "TestRollback", "CLEAVE_INSIDE_PLAIN=1")
+}
+
 // TestReboot installs, reboots, installs again, upgrades and uninstalls, on a node that kubeadm made,
 // and on nodes that are laid out as by k3s and EKS.
 func TestReboot(t *testing.T) {

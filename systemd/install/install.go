@@ -34,6 +34,9 @@ type Installer struct {
 	Performer transaction.Performer
 	// Tell gets a line of progress at each step.
 	Tell func(string)
+	// InUse, unless nil, returns an error that names the users of the split snapshotter in the containerd on a
+	// socket. If there are any, undoing an install leaves that snapshotter installed.
+	InUse func(ctx context.Context, socket string) error
 }
 
 // Installed returns the record of what is installed; nil if nothing is.
@@ -86,7 +89,8 @@ func (i Installer) Run(ctx context.Context, p Plan) (err error) {
 	if err != nil {
 		return explain(err)
 	}
-	defer func() { err = errors.Join(err, t.Close()) }()
+	end := i.guard(t)
+	defer func() { err = errors.Join(err, end(ctx)) }()
 	return i.run(ctx, t, p.kind)
 }
 
@@ -116,7 +120,8 @@ func (i Installer) resume(ctx context.Context, turn bool) (found bool, err error
 	if err != nil || t == nil {
 		return false, err
 	}
-	defer func() { err = errors.Join(err, t.Close()) }()
+	end := i.guard(t)
+	defer func() { err = errors.Join(err, end(ctx)) }()
 	if turn {
 		if err := t.Turn(); err != nil {
 			return true, err
@@ -132,7 +137,8 @@ func (i Installer) Revert(ctx context.Context) (found bool, err error) {
 	if err != nil || t == nil {
 		return false, err
 	}
-	defer func() { err = errors.Join(err, t.Close()) }()
+	end := i.guard(t)
+	defer func() { err = errors.Join(err, end(ctx)) }()
 	if kind := t.Record().Kind; kind == kindUninstall {
 		if installed, err := i.Installed(); err != nil || installed == nil || OnlySnapshotter(*installed) && len(installed.Steps) == t.Record().Kept() {
 			if err == nil {
@@ -143,7 +149,7 @@ func (i Installer) Revert(ctx context.Context) (found bool, err error) {
 		}
 	}
 	if left := t.Revert(ctx, i.Performer); len(left) > 0 {
-		return true, fmt.Errorf("some steps could not be undone; run the command again to retry: %w", errors.Join(left...))
+		return true, fmt.Errorf("some steps could not be undone: %w", errors.Join(left...))
 	}
 	return true, nil
 }

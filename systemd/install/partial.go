@@ -19,9 +19,15 @@ func (i Installer) UndoProxy() (Plan, error) {
 	if err != nil || OnlySnapshotter(r) {
 		return Plan{kind: kindUninstall, earlier: r.Steps, made: r.Made}, err
 	}
-	is := func(purpose string) func(transaction.Step) bool {
-		return func(s transaction.Step) bool { return s.Edit != nil && s.Edit.Purpose == purpose }
-	}
+	return i.undoProxy(r)
+}
+
+// is returns a test for the steps that edit a file for a purpose.
+func is(purpose string) func(transaction.Step) bool {
+	return func(s transaction.Step) bool { return s.Edit != nil && s.Edit.Purpose == purpose }
+}
+
+func (i Installer) undoProxy(r transaction.Record) (Plan, error) {
 	end := slices.IndexFunc(r.Steps, is(purposeContainerd)) + 2 // with containerd's restart
 	if end < 2 || slices.ContainsFunc(r.Steps, is(purposeRedirect)) {
 		return Plan{}, errors.New("the split snapshotter can't stay on its own: this install has not set it up, or has also moved containerd's socket")

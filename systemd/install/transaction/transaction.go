@@ -165,8 +165,8 @@ func (f *Failure) Error() string {
 	return text
 }
 
-// Unwrap returns the reason.
-func (f *Failure) Unwrap() error { return f.Err }
+// Unwrap returns the reason, and the errors of undoing.
+func (f *Failure) Unwrap() []error { return append([]error{f.Err}, f.Left...) }
 
 // Transaction is a running transaction. It holds the lock until it is closed.
 type Transaction struct {
@@ -174,7 +174,21 @@ type Transaction struct {
 	record Record
 	states []state
 	tell   func(string)
+	guard  Guard
 }
+
+// Guard keeps the first steps of a transaction from being undone while something depends on them.
+type Guard struct {
+	// Steps is their number; 0 guards nothing.
+	Steps int
+	// Check is called once, just before they would be undone. Its error ends the undoing.
+	Check func(context.Context) error
+	// KeepAs is the name of the record that the journal then becomes, if all later steps were undone.
+	KeepAs string
+}
+
+// Guard sets the transaction's guard. It is not stored.
+func (t *Transaction) Guard(g Guard) { t.guard = g }
 
 // state is the progress of a step, as a byte in the progress file.
 type state byte
@@ -394,9 +408,17 @@ func (t *Transaction) fail(ctx context.Context, p Performer, title string, err e
 }
 
 // Revert undoes all steps that were begun, the last first, even when ctx has ended. It returns the
-// errors, and continues after each.
+// errors, and continues after each but that of a [Guard].
 func (t *Transaction) Revert(ctx context.Context, p Performer) (left []error) {
 	for i := len(t.record.Steps) - 1; i >= t.record.Kept(); i-- {
+		if i == t.guard.Steps-1 {
+			if err := t.guard.Check(context.WithoutCancel(ctx)); err != nil {
+				if len(left) == 0 {
+					err = errors.Join(err, t.finish(t.guard.KeepAs, ""))
+				}
+				return append(left, err)
+			}
+		}
 		s := t.record.Steps[i]
 		if t.states[i] == waiting || t.states[i] == undone {
 			continue
