@@ -76,6 +76,18 @@ func (h *history) podsIn(namespace string) []pod {
 	return slices.Clone(h.pods[namespace])
 }
 
+// latest returns the last that was seen of a pod, or else the pod as it is.
+func (h *history) latest(p pod) pod {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, seen := range slices.Backward(h.pods[p.Namespace]) {
+		if seen.UID == p.UID {
+			return seen
+		}
+	}
+	return p
+}
+
 // podsOf is podsIn for one workload.
 func (h *history) podsOf(namespace, workload string) []pod {
 	return slices.DeleteFunc(h.podsIn(namespace), func(p pod) bool { return p.Labels[workloadLabel] != workload })

@@ -184,30 +184,12 @@ func (n *trialNode) setRoom(folder string, want int64) (err error) {
 
 // metric is the sum of the series of one of cleave's metrics; 0 without the proxy.
 func (n *trialNode) metric(ctx context.Context, name string) (sum int, _ error) {
-	pid, err := n.PID()
-	if err != nil || n.cleave == "" || n.inPod() {
-		return 0, err
+	if n.cleave == "" || n.inPod() {
+		return 0, nil
 	}
-	client := http.Client{Timeout: 20 * time.Second, Transport: &http.Transport{
-		DisableKeepAlives: true, DisableCompression: true,
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "unix", fmt.Sprintf("/proc/%d/root/run/cleave/control.sock", pid))
-		},
-	}}
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://cleave/metrics", nil)
+	text, err := readMetrics(ctx, n.Node)
 	if err != nil {
 		return 0, err
-	}
-	answer, err := client.Do(request)
-	if err != nil {
-		return 0, fmt.Errorf("read the metrics of %s: %w", n.Name, err)
-	}
-	text, err := io.ReadAll(answer.Body)
-	if answer.StatusCode != http.StatusOK {
-		err = errors.New(answer.Status)
-	}
-	if err := errors.Join(err, answer.Body.Close()); err != nil {
-		return 0, fmt.Errorf("read the metrics of %s: %w", n.Name, err)
 	}
 	for _, series := range regexp.MustCompile(`\n`+name+`(?:\{.*\})? (\d+)`).FindAllSubmatch(text, -1) {
 		value, err := strconv.Atoi(string(series[1]))
@@ -217,4 +199,34 @@ func (n *trialNode) metric(ctx context.Context, name string) (sum int, _ error) 
 		sum += value
 	}
 	return sum, nil
+}
+
+// readMetrics asks the control socket of a node's cleave.
+func readMetrics(ctx context.Context, n *kubeadm.Node) ([]byte, error) {
+	pid, err := n.PID()
+	if err != nil {
+		return nil, err
+	}
+	client := http.Client{Timeout: 20 * time.Second, Transport: &http.Transport{
+		DisableKeepAlives: true, DisableCompression: true,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "unix", fmt.Sprintf("/proc/%d/root/run/cleave/control.sock", pid))
+		},
+	}}
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://cleave/metrics", nil)
+	if err != nil {
+		return nil, err
+	}
+	answer, err := client.Do(request)
+	if err != nil {
+		return nil, fmt.Errorf("read the metrics of %s: %w", n.Name, err)
+	}
+	text, err := io.ReadAll(answer.Body)
+	if answer.StatusCode != http.StatusOK {
+		err = errors.New(answer.Status)
+	}
+	if err := errors.Join(err, answer.Body.Close()); err != nil {
+		return nil, fmt.Errorf("read the metrics of %s: %w", n.Name, err)
+	}
+	return text, nil
 }

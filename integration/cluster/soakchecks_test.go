@@ -1,0 +1,122 @@
+package cluster_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/snapshotter"
+	"github.com/cleave-cri/cleave/agent/store"
+	"github.com/cleave-cri/cleave/engine"
+)
+
+// scrape returns the series of cleave's metrics, a line each.
+func (s *soak) scrape() []string {
+	text, err := readMetrics(s.t.Context(), s.Node)
+	s.ok(err)
+	return slices.DeleteFunc(strings.Split(string(text), "\n"), func(line string) bool { return line == "" || line[0] == '#' })
+}
+
+// total adds up the series that have all these parts.
+func (s *soak) total(series []string, parts ...string) (sum int64) {
+	for _, line := range series {
+		if !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(line, part) }) {
+			sum += s.parse(line[strings.LastIndexByte(line, ' ')+1:])
+		}
+	}
+	return sum
+}
+
+func (s *soak) parse(text string) int64 {
+	s.t.Helper()
+	value, err := strconv.ParseFloat(text, 64)
+	s.ok(err)
+	return int64(value)
+}
+
+// ask decodes the answer of one of cleave's commands, and returns its text.
+func (s *soak) ask(command string, into any) string {
+	s.t.Helper()
+	text := s.sh("cleave " + command + " -o json")
+	s.ok(json.Unmarshal([]byte(text), into))
+	return text
+}
+
+// checkReclaim checks that cleave has deleted images, and has ended no pod: only the host fills disks.
+func (s *soak) checkReclaim() {
+	var deleted int64
+	s.ok(s.await("cleave has deleted an image", 5*time.Second, func() bool {
+		deleted = s.total(s.scrape(), "cleave_deletions_total{", `kind="`+string(engine.UnusedImages)+`"`)
+		return deleted > 0
+	}))
+	s.note("the last process of serve has deleted %d images", deleted)
+	requests, err := s.cluster.Requests(s.Name)
+	s.ok(err)
+	for _, r := range requests {
+		if !strings.HasPrefix(r.UserAgent, "kubelet/") {
+			s.t.Errorf("cleave has changed a pod: %v", r)
+		}
+	}
+}
+
+// checkFigures compares the figures of both processes with du, to the byte. They have to agree at
+// one moment, since cleave may still be deleting images.
+func (s *soak) checkFigures() {
+	var lines []string
+	s.ok(s.await("cleave's figures equal du's", 10*time.Second, func() bool {
+		var status snapshotter.Status
+		s.ask("snapshotter status", &status)
+		series, equal := s.scrape(), true
+		class := func(role, name string) int64 {
+			return s.total(series, "cleave_filesystem_class_used_bytes{", `role="`+role+`"`, `class="`+name+`"`)
+		}
+		lines = nil
+		for _, f := range []struct {
+			name, folders string
+			bytes         int64
+		}{
+			{"snapshotter, image layers", soakImageRoot + "/snapshots/*", status.Store.Image.Layers.Bytes},
+			{"snapshotter, writable layers", soakContainerRoot + "/snapshots/*", status.Store.Container.Writable.Bytes},
+			{"serve, image layers", soakImageRoot + "/snapshots/*", class("imagefs", node.ClassImages)},
+			{"serve, writable layers", soakContainerRoot + "/snapshots/*", class("containerfs", node.ClassContainers) + class("containerfs", node.ClassSandboxes)},
+			{"serve, content store", "/var/lib/containerd/io.containerd.content.v1.content", class("content", node.ClassContent)},
+			{"serve, logs", "/var/log/pods/*", class("logs", node.ClassLogs)},
+		} {
+			want := s.parse(s.sh("{ du -scxB1 " + f.folders + " || true; } | tail -1 | cut -f1"))
+			equal = equal && f.bytes == want
+			lines = append(lines, fmt.Sprintf("%-30s %10d, du %10d", f.name, f.bytes, want))
+		}
+		return equal
+	}))
+	s.note("bytes:\n%s", strings.Join(lines, "\n"))
+}
+
+// checkLeftovers comes last, because it stops the snapshotter.
+func (s *soak) checkLeftovers() {
+	var found store.Orphans
+	if text := s.ask("orphans", &found); len(found.Orphans)+len(found.Volumes)+len(found.Problems) > 0 || found.Unread {
+		s.t.Errorf("cleave orphans finds something:\n%s", text)
+	}
+	var status snapshotter.Status
+	text := s.ask("snapshotter status", &status)
+	images, containers := status.Store.Image, status.Store.Container
+	s.note("%d orphans, %d image layers, %d writable layers", len(found.Orphans), images.Layers.Count, containers.Writable.Count)
+	if want := 2 * len(s.witnesses); containers.Writable.Count != want || images.Extractions.Count+containers.Views.Count > 0 {
+		s.t.Errorf("want only image layers, and the %d writable layers of the witnesses and their sandboxes:\n%s", want, text)
+	}
+	for _, problem := range status.Problems() {
+		s.t.Error("the snapshotter says:", problem)
+	}
+	s.ok(s.await("the trash is empty", 5*time.Second, func() bool {
+		var now snapshotter.Status
+		s.ask("snapshotter status", &now)
+		return now.Store.Image.Trash.Entries+now.Store.Container.Trash.Entries == 0
+	}))
+	const units = snapshotterUnit + ".socket " + snapshotterUnit
+	s.note("snapshotter check: %s", s.sh("systemctl stop "+units+"; cleave snapshotter check"))
+	s.sh("systemctl start " + units)
+}
