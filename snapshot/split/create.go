@@ -138,11 +138,11 @@ func (s *Snapshotter) create(ctx context.Context, kind snapshots.Kind, key, pare
 			final, finalID = "", ""
 		},
 	})
+	s.wrote(key)
 	if err != nil {
 		return nil, err
 	}
 	s.noteMade(finalID)
-	s.holder.poke()
 	s.opts.faults(fault.CreateCommitted)
 	if err := root.Chmod(final, recordedMode); err != nil {
 		s.log.Warn("the folder of a new snapshot still looks like an unused one", zap.String("folder", final), zap.Error(err))
@@ -329,11 +329,11 @@ func (s *Snapshotter) commit(ctx context.Context, name, key string, opts []snaps
 		unsynced = true
 		return putUnsynced(b, id, s.unsynced.boot)
 	}})
+	s.wrote(key, name)
 	if err != nil {
 		return err
 	}
 	s.meter.forget(id)
-	s.holder.poke()
 	s.filler.add(id)
 	if unsynced {
 		s.unsynced.add(id)

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/containerd/containerd/v2/core/snapshots"
 	"github.com/containerd/containerd/v2/core/snapshots/storage"
 	bolt "go.etcd.io/bbolt"
 	errbolt "go.etcd.io/bbolt/errors"
@@ -302,4 +303,21 @@ func (d *database) exclusive(ctx context.Context, f func(ctx context.Context, b 
 		err = f(ctx, b)
 	}
 	return errors.Join(err, tx.Rollback())
+}
+
+// eachSnapshot visits all snapshots, with their IDs and records.
+func (d *database) eachSnapshot(ctx context.Context, visit func(id string, info snapshots.Info, rec record) error) error {
+	return d.read(ctx, func(ctx context.Context, b *bolt.Bucket) error {
+		ids, err := idsByKey(ctx)
+		if err != nil {
+			return ignoringEmpty(err)
+		}
+		return ignoringEmpty(storage.WalkInfo(ctx, func(_ context.Context, info snapshots.Info) error {
+			rec, err := mustRecord(b, ids[info.Name])
+			if err != nil {
+				return err
+			}
+			return visit(ids[info.Name], info, rec)
+		}))
+	})
 }

@@ -34,7 +34,7 @@ func (s *Snapshotter) drop(ctx context.Context, l doubtfulLayer, why error, plan
 	}
 	// The plan names the layer by its chain ID. If that was pulled again, containers may run on it.
 	trusted := false
-	err = s.eachSnapshot(ctx, func(id string, info snapshots.Info, _ record) error {
+	err = s.db.eachSnapshot(ctx, func(id string, info snapshots.Info, _ record) error {
 		of, own := splitKey(info.Name)
 		trusted = trusted || of == namespace && own == chainID && !u.doubts(id)
 		return nil

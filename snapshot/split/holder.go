@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"github.com/containerd/containerd/v2/core/snapshots"
-	"github.com/containerd/containerd/v2/core/snapshots/storage"
-	bolt "go.etcd.io/bbolt"
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/fsstats/index"
@@ -26,13 +24,10 @@ const (
 	// mayBeBehind is the maximum age of a returned figure while the index is behind
 	// with its work.
 	mayBeBehind = 5 * time.Minute
-	// followGap is the shortest time between two lists of all snapshots: with
-	// thousands of layers one takes some milliseconds, and a pull creates and
-	// commits many per second.
+	// followGap is how often the index gets a new list at most: a pull creates and commits many snapshots a second.
 	followGap = time.Second
-	// followRest is the pause before the next list, as a multiple of how long the
-	// last one took.
-	followRest = 20
+	// surgeBytes and surgeInodes are the change of a filesystem for which its new snapshots are measured again.
+	surgeBytes, surgeInodes = 1 << 20, 1000
 )
 
 // Kinds of snapshots that can change, for the index.
@@ -52,6 +47,8 @@ type holder struct {
 	// list returns the present snapshots.
 	list func(context.Context) ([]holding, error)
 	log  *zap.Logger
+	// maxAge is how old a figure may get while its filesystem changes.
+	maxAge time.Duration
 	// wake says that the list may have changed.
 	wake chan struct{}
 
@@ -61,10 +58,9 @@ type holder struct {
 	// keys are the keys in the index by ID, subjects the subjects by these keys.
 	keys     map[string]index.Key  // guarded by mu
 	subjects map[index.Key]subject // guarded by mu
-	// asked counts how often a figure was requested that was too old. For the index
-	// that is a hint that the snapshot may have been written to: among writers it
-	// first measures those that grow most.
-	asked map[string]uint64 // guarded by mu
+	// surges counts how often a filesystem has changed by a surge, and surged has each one's usage at its last.
+	surges uint64                   // guarded by mu
+	surged map[index.FS]index.Space // guarded by mu
 	// changed is closed, and replaced, when the index has measured something.
 	changed chan struct{} // guarded by mu
 }
@@ -86,18 +82,25 @@ type held struct {
 	measure func(ctx context.Context, what subject, entriesPerSecond int) (figure, error)
 	// stateFile is where figures are saved over a restart; empty: nowhere.
 	stateFile string
+	maxAge    time.Duration
 }
 
 // newHolder returns a holder without snapshots.
 func newHolder(of held, log *zap.Logger) (*holder, error) {
 	h := &holder{
-		list: of.list, log: log, wake: make(chan struct{}, 1),
-		keys: map[string]index.Key{}, subjects: map[index.Key]subject{}, asked: map[string]uint64{}, changed: make(chan struct{}),
+		list: of.list, log: log, maxAge: of.maxAge, wake: make(chan struct{}, 1),
+		keys: map[string]index.Key{}, subjects: map[index.Key]subject{}, surged: map[index.FS]index.Space{}, changed: make(chan struct{}),
 	}
 	var err error
 	h.index, err = index.New(index.Options{
-		Space:   of.space,
-		Written: func(_ index.Kind, id string) (uint64, bool) { return h.asks(id) },
+		Space: func(path string) (index.Space, error) {
+			space, err := of.space(path)
+			if err == nil {
+				h.noteSpace(space)
+			}
+			return space, err
+		},
+		Written: h.written,
 		Measure: func(ctx context.Context, what index.Subject) (index.Figure, error) {
 			subject, ok := h.subject(what.Key)
 			if !ok {
@@ -145,7 +148,7 @@ func (h *holder) run(ctx context.Context) {
 				continue
 			}
 		}
-		began, problem := time.Now(), ""
+		problem := ""
 		if err := h.follow(ctx); err != nil && ctx.Err() == nil {
 			problem = err.Error()
 		}
@@ -156,7 +159,7 @@ func (h *holder) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(max(followGap, followRest*time.Since(began))): // listing reads all labels, which may be large
+		case <-time.After(time.Until(time.Now().Truncate(followGap).Add(followGap))): // with the index's timer
 		}
 	}
 }
@@ -182,21 +185,18 @@ func (h *holder) follow(ctx context.Context) error {
 		return err
 	}
 	owners := make([]index.Owner, 0, len(list))
-	keys, subjects, asked := map[string]index.Key{}, map[index.Key]subject{}, map[string]uint64{}
+	keys, subjects := make(map[string]index.Key, len(list)), make(map[index.Key]subject, len(list))
 	h.mu.Lock()
 	for _, l := range list {
 		key := index.Key{Kind: l.kind, ID: fmt.Sprintf("%s.%d", l.subject.id, l.created.UnixNano()), Part: wholeFolder}
 		keys[l.subject.id], subjects[key] = key, l.subject
-		if n, ok := h.asked[key.ID]; ok {
-			asked[key.ID] = n
-		}
 		rank := 0
 		if l.kind == kindWritable {
 			rank = 1
 		}
 		owners = append(owners, index.Owner{Kind: l.kind, ID: key.ID, Rank: rank, Parts: []index.Part{{Name: wholeFolder, Path: l.path}}})
 	}
-	h.listed, h.keys, h.subjects, h.asked = list, keys, subjects, asked
+	h.listed, h.keys, h.subjects = list, keys, subjects
 	h.mu.Unlock()
 	return h.index.SetOwners(owners)
 }
@@ -215,19 +215,31 @@ func (h *holder) subject(key index.Key) (subject, bool) {
 	return what, ok
 }
 
-// asks returns how often a new figure of an owner was requested. A new container writes much:
-// for it each second counts as a request.
-func (h *holder) asks(owner string) (uint64, bool) {
+func (h *holder) noteSpace(now index.Space) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	n, ok := h.asked[owner]
-	if _, created, cut := strings.Cut(owner, "."); cut {
-		nanos, err := strconv.ParseInt(created, 10, 64)
-		if age := time.Since(time.Unix(0, nanos)); err == nil && age >= 0 {
-			return n + uint64(min(age, newFor)/time.Second), ok || age < newFor
-		}
+	was := h.surged[now.FS]
+	apart := func(a, b int64) int64 { return max(a-b, b-a) }
+	if was.At.IsZero() || apart(was.UsedBytes, now.UsedBytes) >= surgeBytes ||
+		was.UsedInodes != nil && now.UsedInodes != nil && apart(*was.UsedInodes, *now.UsedInodes) >= surgeInodes {
+		h.surged[now.FS] = now
+		h.surges++
 	}
-	return n, ok
+}
+
+// written is the index's hint. The snapshotter can't see which container writes, so on a filesystem that changes it has all
+// snapshots measured together, once in each maxAge. New containers write much: they are measured after each surge, too.
+func (h *holder) written(_ index.Kind, owner string) (counter uint64, ok bool) {
+	if h.maxAge > 0 {
+		counter = uint64(time.Now().Truncate(h.maxAge).UnixNano()) //nolint:gosec // only compared
+	}
+	_, created, _ := strings.Cut(owner, ".")
+	if nanos, err := strconv.ParseInt(created, 10, 64); err == nil && time.Since(time.Unix(0, nanos)).Abs() < newFor {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		counter += h.surges
+	}
+	return counter, true
 }
 
 // part is the index's entry for a snapshot; next is closed at the next change.
@@ -261,12 +273,12 @@ func heldFigure(p index.PartView) figure {
 }
 
 // fresh returns a figure that is not older than maxAge, or that was not when
-// something last changed on the filesystem. If necessary it requests a new one and
-// waits for it a moment; after that, one that is not older than mayBeBehind is
+// something last changed on the filesystem. If necessary it waits a moment for
+// the next one; after that, one that is not older than mayBeBehind is
 // good enough.
-func (h *holder) fresh(ctx context.Context, what subject, maxAge time.Duration) (figure, bool) {
+func (h *holder) fresh(ctx context.Context, what subject) (figure, bool) {
 	young := func(p index.PartView) bool {
-		return time.Since(p.Unmoved) <= maxAge
+		return time.Since(p.Unmoved) <= h.maxAge
 	}
 	p, next, ok := h.part(what)
 	switch {
@@ -275,10 +287,6 @@ func (h *holder) fresh(ctx context.Context, what subject, maxAge time.Duration) 
 	case young(p):
 		return heldFigure(p), true
 	}
-	h.mu.Lock()
-	h.asked[h.keys[what.id].ID]++
-	h.mu.Unlock()
-	h.index.Kick()
 	limit := time.NewTimer(usageWait)
 	defer limit.Stop()
 	for waiting := true; waiting; {
@@ -296,7 +304,7 @@ func (h *holder) fresh(ctx context.Context, what subject, maxAge time.Duration) 
 			return heldFigure(p), true
 		}
 	}
-	return heldFigure(p), time.Since(p.Figure.Finished) <= max(mayBeBehind, maxAge)
+	return heldFigure(p), time.Since(p.Figure.Finished) <= max(mayBeBehind, h.maxAge)
 }
 
 // spaceOf returns the usage of the filesystem of a snapshot's folder.
@@ -318,12 +326,7 @@ func (s *Snapshotter) spaceOf(path string) (index.Space, error) {
 
 // holdings lists the snapshots that can change.
 func (s *Snapshotter) holdings(ctx context.Context) (list []holding, err error) {
-	err = s.eachSnapshot(ctx, func(id string, info snapshots.Info, rec record) error {
-		if info.Kind != snapshots.KindCommitted {
-			list = append(list, s.holdingOf(id, info, rec))
-		}
-		return nil
-	})
+	err = s.catalog.eachActive(ctx, func(e entry) { list = append(list, s.holdingOf(e.id, e.info, record{Root: e.root})) })
 	return list, err
 }
 
@@ -344,21 +347,4 @@ func indexKind(info snapshots.Info, rec record) index.Kind {
 		return kindExtraction
 	}
 	return kindWritable
-}
-
-// eachSnapshot visits all snapshots, with their IDs and records.
-func (s *Snapshotter) eachSnapshot(ctx context.Context, visit func(id string, info snapshots.Info, rec record) error) error {
-	return s.db.read(ctx, func(ctx context.Context, b *bolt.Bucket) error {
-		ids, err := idsByKey(ctx)
-		if err != nil {
-			return ignoringEmpty(err)
-		}
-		return ignoringEmpty(storage.WalkInfo(ctx, func(_ context.Context, info snapshots.Info) error {
-			rec, err := mustRecord(b, ids[info.Name])
-			if err != nil {
-				return err
-			}
-			return visit(ids[info.Name], info, rec)
-		}))
-	})
 }

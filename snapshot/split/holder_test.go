@@ -60,18 +60,24 @@ var theSnapshot = subject{id: "7", root: fence.Container}
 // once it has its first figure.
 func holdingOne(t *testing.T, test func(t *testing.T, h *holder, d *fakeDisk)) {
 	t.Helper()
+	holdingOneOfAge(t, time.Hour, test)
+}
+
+func holdingOneOfAge(t *testing.T, age time.Duration, test func(t *testing.T, h *holder, d *fakeDisk)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
+		created := time.Now().Add(-age)
 		d := &fakeDisk{used: 1 << 30, bytes: 100}
 		h, err := newHolder(held{
 			list: func(context.Context) ([]holding, error) {
-				return []holding{{subject: theSnapshot, path: "/containers/snapshots/7", kind: kindWritable, created: time.Unix(1, 0)}}, nil
+				return []holding{{subject: theSnapshot, path: "/containers/snapshots/7", kind: kindWritable, created: created}}, nil
 			},
-			space: d.space, measure: d.measure,
+			space: d.space, measure: d.measure, maxAge: 10 * time.Second,
 		}, zap.NewNop())
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, ok := h.fresh(t.Context(), theSnapshot, 10*time.Second); ok {
+		if _, ok := h.fresh(t.Context(), theSnapshot); ok {
 			t.Error("a figure was there before anything was measured")
 		}
 		ctx, stop := context.WithCancel(t.Context())
@@ -97,7 +103,7 @@ func TestQuietDiskIsNotMeasured(t *testing.T) {
 		d.do(func() { measured = d.measured })
 		for range 100 {
 			asked := time.Now()
-			if f, ok := h.fresh(t.Context(), theSnapshot, 10*time.Second); !ok || f.Bytes != 100 || time.Since(asked) != 0 {
+			if f, ok := h.fresh(t.Context(), theSnapshot); !ok || f.Bytes != 100 || time.Since(asked) != 0 {
 				t.Fatalf("got %+v, %v after %s", f, ok, time.Since(asked))
 			}
 			<-time.After(10 * time.Second)
@@ -124,12 +130,33 @@ func TestBusyDiskIsMeasuredForWhoAsks(t *testing.T) {
 			d.do(func() { d.used += 1 << 20; d.bytes += 1 << 20 })
 			written := time.Now()
 			<-time.After(11 * time.Second)
-			f, ok := h.fresh(t.Context(), theSnapshot, 10*time.Second)
+			f, ok := h.fresh(t.Context(), theSnapshot)
 			if want := d.bytes; !ok || f.Bytes != want || f.started.Before(written) {
 				t.Fatalf("got %+v, %v, want %d bytes", f, ok, want)
 			}
 		}
 	})
+}
+
+func TestASurgeHasNewSnapshotsMeasured(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		age     time.Duration
+		written int64
+		atOnce  bool
+	}{{0, surgeBytes, true}, {0, 4096, false}, {newFor, surgeBytes, false}} {
+		holdingOneOfAge(t, c.age, func(t *testing.T, h *holder, d *fakeDisk) {
+			d.do(func() { d.used += c.written; d.bytes = c.written })
+			<-time.After(2 * time.Second)
+			if f, _ := h.last(theSnapshot); (f.Bytes == c.written) != c.atOnce {
+				t.Errorf("%+v: %d bytes after 2 s", c, f.Bytes)
+			}
+			<-time.After(h.maxAge - 2*time.Second)
+			if f, _ := h.last(theSnapshot); f.Bytes != c.written {
+				t.Errorf("%+v: %d bytes after %s", c, f.Bytes, h.maxAge)
+			}
+		})
+	}
 }
 
 // TestAnswerDoesNotWaitForAWalk: while a walk does not end the last figure is returned after half a
@@ -145,24 +172,24 @@ func TestAnswerDoesNotWaitForAWalk(t *testing.T) {
 		}
 		<-time.After(time.Minute)
 		asked := time.Now()
-		f, ok := h.fresh(t.Context(), theSnapshot, 10*time.Second)
+		f, ok := h.fresh(t.Context(), theSnapshot)
 		if !ok || f != before || time.Since(asked) != usageWait {
 			t.Errorf("got %+v, %v after %s, want %+v after %s", f, ok, time.Since(asked), before, usageWait)
 		}
 		short, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		asked = time.Now()
-		if f, ok := h.fresh(short, theSnapshot, 10*time.Second); !ok || f != before || time.Since(asked) != time.Millisecond {
+		if f, ok := h.fresh(short, theSnapshot); !ok || f != before || time.Since(asked) != time.Millisecond {
 			t.Errorf("who had a millisecond got %+v, %v after %s", f, ok, time.Since(asked))
 		}
 		<-time.After(mayBeBehind)
-		if f, ok := h.fresh(t.Context(), theSnapshot, 10*time.Second); ok {
+		if f, ok := h.fresh(t.Context(), theSnapshot); ok {
 			t.Errorf("a figure of %s ago was given: %+v", time.Since(f.At), f)
 		}
 		close(gate)
 		d.do(func() { d.gate = nil })
 		<-time.After(time.Second)
-		if f, ok := h.fresh(t.Context(), theSnapshot, 10*time.Second); !ok || f.Bytes != 5000 {
+		if f, ok := h.fresh(t.Context(), theSnapshot); !ok || f.Bytes != 5000 {
 			t.Errorf("when the walk has ended the figure is %+v, %v", f, ok)
 		}
 	})
@@ -174,7 +201,7 @@ func TestWhatCantBeMeasuredIsNotGiven(t *testing.T) {
 	holdingOne(t, func(t *testing.T, h *holder, d *fakeDisk) {
 		d.do(func() { d.problem, d.used = errors.New("input/output error"), d.used+1 })
 		<-time.After(time.Minute)
-		if f, ok := h.fresh(t.Context(), theSnapshot, 10*time.Second); ok {
+		if f, ok := h.fresh(t.Context(), theSnapshot); ok {
 			t.Errorf("got %+v", f)
 		}
 		if f, ok := h.last(theSnapshot); !ok || f.Bytes != 100 {

@@ -20,6 +20,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"sync"
 	"time"
 
@@ -44,6 +45,7 @@ type Snapshotter struct {
 	log      *zap.Logger
 	lock     *boltfile.Lock
 	db       *database
+	catalog  *catalog
 	gate     *fence.Gate
 	identity string
 	meter    *meter
@@ -120,6 +122,7 @@ func Open(ctx context.Context, opts Options) (_ *Snapshotter, err error) {
 	if s.db, err = openDatabase(opts); err != nil {
 		return nil, err
 	}
+	s.catalog = newCatalog(s.db)
 	want := map[fence.Role]fence.Want{}
 	if err := s.db.read(ctx, func(_ context.Context, b *bolt.Bucket) error {
 		s.identity = string(b.Get(identityKey))
@@ -145,7 +148,7 @@ func Open(ctx context.Context, opts Options) (_ *Snapshotter, err error) {
 		return nil, err
 	}
 	s.options, s.projects = mountOptions(opts.MountOptions), newProjects(opts)
-	held := held{list: s.holdings, space: s.spaceOf, measure: s.measureAt, stateFile: opts.Database + usageSuffix}
+	held := held{list: s.holdings, space: s.spaceOf, measure: s.measureAt, stateFile: opts.Database + usageSuffix, maxAge: opts.UsageMaxAge}
 	if s.holder, err = newHolder(held, opts.Log); err != nil {
 		return nil, err
 	}
@@ -191,6 +194,7 @@ func (s *Snapshotter) start(ctx context.Context) {
 	s.stopped.Go(func() { s.fill(ctx) })
 	s.stopped.Go(func() { s.syncLayers(ctx) })
 	s.stopped.Go(func() { s.watch(ctx) })
+	s.stopped.Go(func() { s.retireProjects(ctx) })
 }
 
 // opened does the work that is due when the fence opens: it records the present place of the
@@ -310,8 +314,18 @@ func (s *Snapshotter) WaitIdle(ctx context.Context) error {
 	return nil
 }
 
+// wrote is called after each attempt to create, change or remove snapshots.
+func (s *Snapshotter) wrote(keys ...string) {
+	s.catalog.invalidate(keys...)
+	s.holder.poke()
+}
+
 // Stat returns information about a snapshot.
 func (s *Snapshotter) Stat(ctx context.Context, key string) (info snapshots.Info, err error) {
+	if e, err := s.catalog.get(ctx, key); err == nil && !e.unlabelled {
+		e.info.Labels = maps.Clone(e.info.Labels)
+		return e.info, nil
+	}
 	err = s.db.read(ctx, func(ctx context.Context, _ *bolt.Bucket) error {
 		_, info, _, err = storage.GetInfo(ctx, key)
 		return err
@@ -328,6 +342,7 @@ func (s *Snapshotter) Update(ctx context.Context, info snapshots.Info, fieldpath
 		updated, err = storage.UpdateInfo(ctx, info, fieldpaths...)
 		return err
 	}})
+	s.wrote(info.Name)
 	return updated, err
 }
 
@@ -413,12 +428,12 @@ func (s *Snapshotter) Remove(ctx context.Context, key string) error {
 		moved = s.discard(id, rec.Root)
 		s.opts.faults(fault.RemoveTrashed)
 	}})
+	s.wrote(key)
 	if err != nil {
 		return fmt.Errorf("remove snapshot %q: %w", shortKey(key), err)
 	}
 	s.forgetMade(id)
 	s.meter.forget(id)
-	s.holder.poke()
 	s.projects.removed(id)
 	s.filler.done(id)
 	s.bins[rec.Root].Wake()

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/containerd/containerd/v2/core/snapshots/storage"
@@ -295,20 +296,21 @@ func joinFirst(errs []error) error {
 
 func (s *Snapshotter) sweepFacts(ctx context.Context, b *bolt.Bucket) (sweepFacts, error) {
 	f := sweepFacts{known: map[string]bool{}, unused: map[Folder]bool{}, making: map[string]bool{}, maxShare: s.opts.CleanupMaxShare, minCount: s.opts.CleanupMinCount}
-	ids, err := storage.IDMap(ctx)
-	if err := ignoringEmpty(err); err != nil {
-		return f, err
-	}
-	for id := range ids {
-		f.known[id] = true
-	}
-	// IDs that only our own records have are known, too.
-	if err := eachRecord(b, func(id string, _ record) error {
-		f.known[id] = true
+	err := b.Bucket(snapshotsBucket).ForEach(func(id, _ []byte) error {
+		f.known[string(id)] = true
 		return nil
-	}); err != nil {
+	})
+	if err != nil {
 		return f, err
 	}
+	// A folder is a stray only if all records can be read, and containerd's don't have it either. That takes long, and is rare.
+	readAll := sync.OnceValue(func() error {
+		ids, err := storage.IDMap(ctx)
+		for id := range ids {
+			f.known[id] = true
+		}
+		return errors.Join(ignoringEmpty(err), eachRecord(b, func(string, record) error { return nil }))
+	})
 	if f.highest, err = getHighest(b); err != nil {
 		return f, err
 	}
@@ -327,6 +329,11 @@ func (s *Snapshotter) sweepFacts(ctx context.Context, b *bolt.Bucket) (sweepFact
 		for _, name := range names {
 			folder := Folder{Root: role, Name: name}
 			f.found = append(f.found, folder)
+			if !f.known[name] && idName.MatchString(name) {
+				if err := readAll(); err != nil {
+					return f, err
+				}
+			}
 			if f.known[name] || !newerThan(f.highest, name) {
 				continue
 			}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/containerd/containerd/v2/core/snapshots"
-	"github.com/containerd/containerd/v2/core/snapshots/storage"
 	"github.com/containerd/errdefs"
 	bolt "go.etcd.io/bbolt"
 
@@ -47,31 +46,18 @@ const (
 // containerd asks for a layer again after an error, and never after an answer
 // (CTD-6).
 func (s *Snapshotter) Usage(ctx context.Context, key string) (snapshots.Usage, error) {
-	var (
-		id   string
-		info snapshots.Info
-		rec  record
-	)
-	err := s.db.read(ctx, func(ctx context.Context, b *bolt.Bucket) error {
-		var err error
-		if id, info, _, err = storage.GetInfo(ctx, key); err != nil {
-			return err
-		}
-		rec, err = mustRecord(b, id)
-		return err
-	})
+	e, err := s.catalog.get(ctx, key)
 	if err != nil {
 		return snapshots.Usage{}, fmt.Errorf("usage of snapshot %q: %w", key, err)
 	}
-	if rec.Figure != nil {
-		return rec.Figure.usage(), nil
-	}
-	what := subject{id: id, root: rec.Root, committed: info.Kind == snapshots.KindCommitted}
+	what := subject{id: e.id, root: e.root, committed: e.info.Kind == snapshots.KindCommitted}
 	var f figure
 	switch {
-	case !what.committed && what.root == fence.Image:
+	case what.committed:
+		f, err = s.usageOfLayer(ctx, what)
+	case what.root == fence.Image:
 		f, err = s.meter.get(ctx, what, 0)
-	case !what.committed && s.opts.UsageMaxAge > newMaxAge && time.Since(info.Created) < newFor:
+	case s.opts.UsageMaxAge > newMaxAge && time.Since(e.info.Created) < newFor:
 		f, err = s.meter.get(ctx, what, newMaxAge)
 	default:
 		f, err = s.usageOf(ctx, what)
@@ -82,15 +68,27 @@ func (s *Snapshotter) Usage(ctx context.Context, key string) (snapshots.Usage, e
 	return f.usage(), nil
 }
 
-// usageOf returns the figure of a snapshot without a stored one.
+// usageOfLayer returns the stored figure of a committed snapshot, or else measures it.
+func (s *Snapshotter) usageOfLayer(ctx context.Context, what subject) (figure, error) {
+	var rec record
+	if err := s.db.read(ctx, func(_ context.Context, b *bolt.Bucket) (err error) {
+		rec, _, err = getRecord(b, what.id)
+		return err
+	}); err != nil {
+		return figure{}, err
+	}
+	if rec.Figure != nil {
+		return *rec.Figure, nil
+	}
+	return s.meter.get(ctx, what, forever)
+}
+
+// usageOf returns the figure of a snapshot that can change.
 func (s *Snapshotter) usageOf(ctx context.Context, what subject) (figure, error) {
-	switch {
-	case what.committed:
-		return s.meter.get(ctx, what, forever)
-	case s.opts.UsageMaxAge < 0:
+	if s.opts.UsageMaxAge < 0 {
 		return s.meter.get(ctx, what, s.opts.UsageMaxAge)
 	}
-	if f, ok := s.holder.fresh(ctx, what, s.opts.UsageMaxAge); ok {
+	if f, ok := s.holder.fresh(ctx, what); ok {
 		return f, nil
 	}
 	return s.meter.get(ctx, what, s.opts.UsageMaxAge)

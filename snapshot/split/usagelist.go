@@ -50,7 +50,7 @@ type SnapshotFigure struct {
 // Usages returns the usage of every snapshot, ordered by name. It measures nothing.
 func (s *Snapshotter) Usages(ctx context.Context) ([]SnapshotUsage, error) {
 	out := []SnapshotUsage{}
-	err := s.eachSnapshot(ctx, func(id string, info snapshots.Info, rec record) error {
+	err := s.db.eachSnapshot(ctx, func(id string, info snapshots.Info, rec record) error {
 		if info.Kind != snapshots.KindCommitted {
 			out = append(out, s.usageOfChanging(s.holdingOf(id, info, rec)))
 			return nil

@@ -218,7 +218,7 @@ func (b *Bin) pass(ctx context.Context) {
 		if err != nil {
 			return // the fence reports the reason, which does not concern the trash
 		}
-		names, err := b.list(root)
+		names, provided, err := b.list(root)
 		if err != nil {
 			b.note(err)
 			return
@@ -230,7 +230,10 @@ func (b *Bin) pass(ctx context.Context) {
 		}
 		next := b.next(names)
 		if next == "" {
-			if err := Provide(root); err != nil {
+			if !provided {
+				err = Provide(root)
+			}
+			if err != nil {
 				b.note(err)
 			} else if len(names) == 0 {
 				b.clean()
@@ -246,16 +249,18 @@ func (b *Bin) pass(ctx context.Context) {
 	}
 }
 
-// list reads the names in the trash and forgets entries that no longer exist.
-func (b *Bin) list(root *rootdir.Root) ([]string, error) {
+// list reads the names in the trash and forgets entries that no longer exist. provided says that no slot is missing.
+func (b *Bin) list(root *rootdir.Root) (names []string, provided bool, _ error) {
 	all, err := root.Names(Dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		all, err = nil, nil
 	}
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	names := slices.DeleteFunc(all, func(n string) bool { return !entryName.MatchString(n) })
+	others := slices.DeleteFunc(all, IsSlot)
+	provided = len(all)-len(others) == slots
+	names = slices.DeleteFunc(others, func(n string) bool { return !IsEntry(n) })
 	slices.Sort(names)
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -269,7 +274,7 @@ func (b *Bin) list(root *rootdir.Root) ([]string, error) {
 			delete(b.entries, n)
 		}
 	}
-	return names, nil
+	return names, provided, nil
 }
 
 func (b *Bin) unmeasured(name string) bool {
