@@ -260,7 +260,12 @@ type source interface {
 type location struct {
 	path    string // absolute, without symlinks and dots
 	mountID uint64
-	space   space
+	// device and inode identify the file.
+	device Device
+	inode  uint64
+	space  space
+	// on is its mount, if the source knows that without the mount table.
+	on *mount
 }
 
 // space is the answer of statfs(2), in blocks of blockBytes.
@@ -309,6 +314,9 @@ func (s *session) filesystemOf(path string) (location, Filesystem, error) {
 		sp, err := s.src.look(path)
 		if err != nil {
 			return location{}, Filesystem{}, fmt.Errorf("find filesystem of %q: %w", path, err)
+		}
+		if sp.on != nil {
+			return sp, newFilesystem(*sp.on, sp.space, at), nil
 		}
 		m, ok, err := s.mount(sp.mountID)
 		switch {

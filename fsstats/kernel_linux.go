@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -37,13 +38,13 @@ func (kernelSource) look(path string) (location, error) {
 	if err != nil {
 		return location{}, err
 	}
-	id, links, err := mountID(fd)
+	stx, err := statMount(fd)
 	if err != nil {
 		return location{}, err
 	}
 	// The kernel appends " (deleted)" to the name of a file that has lost its name; a file may also
 	// really have such a name.
-	if links == 0 && strings.HasSuffix(name, " (deleted)") {
+	if stx.Nlink == 0 && strings.HasSuffix(name, " (deleted)") {
 		return location{}, &os.PathError{Op: "open", Path: path, Err: unix.ENOENT}
 	}
 	if !filepath.IsAbs(name) {
@@ -54,7 +55,7 @@ func (kernelSource) look(path string) (location, error) {
 	if _, err := retryInterrupted(func() (int, error) { return 0, unix.Fstatfs(fd, &st) }); err != nil {
 		return location{}, &os.PathError{Op: "statfs", Path: path, Err: err}
 	}
-	return location{path: name, mountID: id, space: spaceOf(&st)}, nil
+	return location{path: name, mountID: stx.Mnt_id, device: Device{stx.Dev_major, stx.Dev_minor}, inode: stx.Ino, space: spaceOf(&st)}, nil
 }
 
 func (kernelSource) readlink(path string) (string, bool) {
@@ -77,23 +78,20 @@ func readMounts(wanted func(id uint64) bool) (map[uint64]mount, error) {
 	return parseMounts(f, wanted)
 }
 
-// mountID gives the ID of the mount that fd is on, as in field 1 of mountinfo, and the file's link
-// count.
-func mountID(fd int) (id uint64, links uint32, err error) {
-	var stx unix.Statx_t
+// statMount gives the ID of the mount that fd is on, as in field 1 of mountinfo, and the file's device, inode and link count.
+func statMount(fd int) (stx unix.Statx_t, err error) {
 	// DONT_SYNC: a network filesystem need not ask its server (statx(2)).
 	const flags = unix.AT_EMPTY_PATH | unix.AT_STATX_DONT_SYNC
 	_, err = retryInterrupted(func() (int, error) {
-		return 0, unix.Statx(fd, "", flags, unix.STATX_NLINK|unix.STATX_MNT_ID, &stx)
+		return 0, unix.Statx(fd, "", flags, unix.STATX_INO|unix.STATX_NLINK|unix.STATX_MNT_ID, &stx)
 	})
 	if err != nil {
-		return 0, 0, os.NewSyscallError("statx", err)
+		return stx, os.NewSyscallError("statx", err)
 	}
-	if stx.Mask&unix.STATX_MNT_ID != 0 {
-		return stx.Mnt_id, stx.Nlink, nil
+	if stx.Mask&unix.STATX_MNT_ID == 0 {
+		stx.Mnt_id, err = mountIDFromFdinfo(fd)
 	}
-	id, err = mountIDFromFdinfo(fd)
-	return id, stx.Nlink, err
+	return stx, err
 }
 
 // mountIDFromFdinfo is for kernels before 5.8.
@@ -165,7 +163,14 @@ type cachedSource struct {
 	table  map[uint64]mount // guarded by mu; nil: has to be read
 	asked  map[uint64]bool  // guarded by mu; the table has those of them that exist
 	closed bool             // guarded by mu
+	// found are the mounts of the locations that were looked at since foundSince; guarded by mu.
+	found      map[location]*mount
+	foundSince time.Time
 }
+
+// foundFor is how long the mount of a location is remembered. The kernel reuses mount IDs, so another mount of the same
+// filesystem can show the same file at the same path.
+const foundFor = time.Minute
 
 var _ source = (*cachedSource)(nil)
 
@@ -181,8 +186,35 @@ func newCachedSource() (*cachedSource, error) {
 func (c *cachedSource) close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.closed = true
+	c.closed, c.found = true, nil
 	return c.watched.Close()
+}
+
+// look knows the mount of a path that still leads to the same file through the same mount. Each pod changes the mount
+// table, and that is no reason to read it again.
+func (c *cachedSource) look(path string) (location, error) {
+	at, err := c.kernelSource.look(path)
+	if err != nil {
+		return at, err
+	}
+	key := at
+	key.space = space{fsid: at.space.fsid}
+	c.mu.Lock()
+	if c.found == nil || time.Since(c.foundSince) > foundFor {
+		c.found, c.foundSince = map[location]*mount{}, time.Now()
+	}
+	found := c.found
+	at.on = found[key]
+	c.mu.Unlock()
+	if at.on != nil {
+		return at, nil
+	}
+	if m, ok, err := c.mount(at.mountID); err == nil && ok && Within(at.path, m.mountpoint) { // else the caller finds out why
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		at.on, found[key] = &m, &m
+	}
+	return at, nil
 }
 
 // mount checks each time whether the table has changed, which is exact and takes less than a

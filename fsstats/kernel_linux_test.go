@@ -293,7 +293,8 @@ func TestKernel_MountIDFromFdinfo(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close() //nolint:errcheck // only read
-	want, _, err := mountID(int(f.Fd()))
+	stx, err := statMount(int(f.Fd()))
+	want := stx.Mnt_id
 	if err != nil {
 		t.Fatal(err)
 	}

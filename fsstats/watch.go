@@ -19,9 +19,9 @@ const (
 	refreshWait = 20 * time.Millisecond
 	// watchGap is the least time between two questions about one role.
 	watchGap = 50 * time.Millisecond
-	// mountsGap is the least time between two readings of the mount table for its changes: starting a
+	// mountsGap is the least time between two reactions to changes of the mount table: starting a
 	// pod makes about ten.
-	mountsGap = 500 * time.Millisecond
+	mountsGap = 2 * time.Second
 )
 
 // Standing is the state of one role's filesystem.
@@ -68,7 +68,7 @@ func (v *View) Standing(r Role) (s Standing, ok bool) {
 
 // Watcher keeps the figures of all roles fresh. Each role has a worker of its own: one whose
 // filesystem hangs is marked as stuck and holds up no other. A change of the mount table is noticed
-// within half a second, so that the layout is always current.
+// at once, or within two seconds if it follows another.
 type Watcher struct {
 	prober *Prober
 	// mounts calls changed after each change of the mount table, until ctx ends.

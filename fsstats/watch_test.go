@@ -353,6 +353,39 @@ func TestMountTableIsReadOnChangeOnly(t *testing.T) {
 	}
 }
 
+// A path's mount is remembered while others come and go, but not when it is covered or uncovered.
+func TestOtherMountsCostNoReading(t *testing.T) {
+	t.Parallel()
+	need.Root(t)
+	src, err := newCachedSource()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer src.close() //nolint:errcheck // only read
+	dir, other := mkdir(t, t.TempDir(), "mount"), mkdir(t, t.TempDir(), "other")
+	on := func() *mount {
+		at, err := src.look(dir)
+		if err != nil || at.on == nil {
+			t.Fatalf("%s is at %+v, %v", dir, at, err)
+		}
+		return at.on
+	}
+	first := on()
+	if attach(t, other, "-t", "tmpfs", "none", other); on() != first {
+		t.Error("it was looked up again for another mount")
+	}
+	for _, source := range []string{"one", "two"} {
+		t.Run(source, func(t *testing.T) { //nolint:paralleltest // the second mount gets the ID of the first
+			if attach(t, dir, "-t", "tmpfs", source, dir); on().from != source {
+				t.Errorf("it is on %+v", on())
+			}
+		})
+		if *on() != *first {
+			t.Errorf("after the unmount it is on %+v", on())
+		}
+	}
+}
+
 // TestMountTableAfterClose: an abandoned measurement may still ask when the watcher is closed, and
 // gets an error.
 func TestMountTableAfterClose(t *testing.T) {

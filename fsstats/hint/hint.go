@@ -39,6 +39,19 @@ func OfProcesses(pids []int) (counter uint64, ok bool) {
 	return counter, ok
 }
 
+// Processes lists those of a cgroup, without the cgroups below it, and some thousands at most. One that is gone has none.
+func Processes(folder string) (pids []int) {
+	var buffer [usualBytes]byte
+	content, _ := read(folder+"/cgroup.procs", buffer[:]) //nolint:errcheck // see above
+	for line := range bytes.Lines(content) {
+		number, whole := bytes.CutSuffix(line, []byte("\n"))
+		if pid, err := strconv.Atoi(string(number)); err == nil && pid > 0 && whole {
+			pids = append(pids, pid)
+		}
+	}
+	return pids
+}
+
 // OfCgroup is computed from the counters of a version 2 cgroup: what it has written to disks
 // (io.stat, counted when the disk is written) and its dirty memory (memory.stat, counted at once).
 // ok is false if the cgroup has neither, as on version 1.

@@ -77,7 +77,13 @@ type Key struct {
 }
 
 func (k Key) compare(o Key) int {
-	return cmp.Or(cmp.Compare(k.Kind, o.Kind), cmp.Compare(k.ID, o.ID), cmp.Compare(k.Part, o.Part))
+	switch {
+	case k.Kind != o.Kind:
+		return cmp.Compare(k.Kind, o.Kind)
+	case k.ID != o.ID:
+		return strings.Compare(k.ID, o.ID)
+	}
+	return strings.Compare(k.Part, o.Part)
 }
 
 // String is for messages and errors.
@@ -207,6 +213,9 @@ type Options struct {
 	// to return within seconds even if a filesystem hangs. An error that wraps fs.ErrNotExist means
 	// that the path does not exist, any other that the usage is unknown at the moment.
 	Space func(path string) (Space, error)
+	// Polled is for a caller that polls some filesystems itself. It returns the present usage of one, so that Space need not
+	// be asked in each Period, or else false.
+	Polled func(fs FS) (_ Space, ok bool)
 	// Measure measures a part; [Walk] unless set.
 	Measure MeasureFunc
 	// Written returns a number that grows when an owner may have written something, and false if
@@ -543,7 +552,8 @@ func (x *Index) Run(ctx context.Context) error {
 // result is a measurement that has ended, or the end of a round of questions about the parts'
 // filesystems.
 type result struct {
-	placed bool
+	// noted says that the book has its outcome already.
+	noted  bool
 	job    job
 	figure Figure
 	// looked is how many inodes were checked to update a figure.
@@ -572,7 +582,7 @@ func (x *Index) step(ctx context.Context, results chan<- result, running *int) t
 			x.mu.Lock()
 			x.book.placing = false
 			x.mu.Unlock()
-			deliver(ctx, results, result{placed: true})
+			deliver(ctx, results, result{noted: true})
 		}()
 	}
 	x.mu.Lock()
@@ -590,7 +600,7 @@ func (x *Index) step(ctx context.Context, results chan<- result, running *int) t
 	for _, j := range jobs {
 		*running++
 		go func() { // ends with a result that Run waits for
-			deliver(ctx, results, x.do(ctx, j))
+			deliver(ctx, results, x.work(ctx, j))
 		}()
 	}
 	if len(questions) > 0 || len(jobs) > 0 {
@@ -608,11 +618,20 @@ func (x *Index) ask(ctx context.Context, questions []question) {
 		if ctx.Err() != nil {
 			return
 		}
-		space, err := x.opt.Space(q.path)
+		space, err := x.space(q)
 		x.mu.Lock()
 		x.book.answer(q, space, err, time.Now())
 		x.mu.Unlock()
 	}
+}
+
+func (x *Index) space(q question) (Space, error) {
+	if q.fs != "" && x.opt.Polled != nil {
+		if space, ok := x.opt.Polled(q.fs); ok {
+			return space, nil
+		}
+	}
+	return x.opt.Space(q.path)
 }
 
 // deliver passes a result to Run, which still waits for a while after ctx has ended.
@@ -628,6 +647,22 @@ func deliver(ctx context.Context, results chan<- result, r result) {
 	case results <- r:
 	case <-timer.C:
 	}
+}
+
+// work runs a job, and those that follow it.
+func (x *Index) work(ctx context.Context, j job) result {
+	for more := true; more; {
+		r := x.do(ctx, j)
+		if len(j.queue) == 0 || ctx.Err() != nil {
+			return r
+		}
+		x.mu.Lock()
+		x.book.finish(r, time.Now())
+		j, more = x.book.follow(j, time.Now())
+		x.mu.Unlock()
+		x.announce()
+	}
+	return result{noted: true}
 }
 
 // do runs a job. It turns a panic into an error: a failing measurement must not end the whole
@@ -672,11 +707,16 @@ func (x *Index) writing(what Subject) (look []string) {
 }
 
 func (x *Index) finish(r result) {
-	if !r.placed {
+	if !r.noted {
 		x.mu.Lock()
 		x.book.finish(r, time.Now())
 		x.mu.Unlock()
 	}
+	x.announce()
+}
+
+// announce publishes a measurement, and signals [Index.Changed].
+func (x *Index) announce() {
 	x.publish()
 	select {
 	case x.changed <- struct{}{}:

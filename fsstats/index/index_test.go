@@ -332,3 +332,42 @@ func TestAPanicIsReported(t *testing.T) {
 		checkSums(t, x.View())
 	})
 }
+
+// TestSmallTreesAreMeasuredInARow: without a pause after each, and still within their share of a core.
+func TestSmallTreesAreMeasuredInARow(t *testing.T) {
+	const trees, inodes, seconds = 500, 100, 60
+	var last time.Time
+	var measured, pauses int
+	inBubble(t, func(w *world) ([]Owner, Options) {
+		opt := w.options()
+		opt.Written = func(Kind, string) (uint64, bool) { return uint64(time.Now().Unix()), true }
+		opt.Measure = func(ctx context.Context, what Subject) (Figure, error) {
+			f, err := w.measure(ctx, what)
+			w.do(func() {
+				if measured++; f.Started.After(last) {
+					pauses++
+				}
+				last = f.Finished
+			})
+			return f, err
+		}
+		return w.add("8:1", trees, inodes), opt
+	}, func(t *testing.T, w *world, _ *Index) {
+		pass(5 * time.Second)
+		w.do(func() { measured, pauses = 0, 0 })
+		for range seconds {
+			w.do(func() { w.unowned["8:1"] += 4096 })
+			pass(time.Second)
+		}
+		w.do(func() {
+			if percent := 100 * (time.Duration(measured*inodes) * perInode).Seconds() / seconds; percent < 2 || percent > 2.7 || pauses > measured/20 {
+				t.Errorf("%d measurements with %d pauses took %.2f %% of a core", measured, pauses, percent)
+			}
+		})
+		for path, n := range w.read() {
+			if n < 10 {
+				t.Errorf("%s was measured only %d times", path, n)
+			}
+		}
+	})
+}

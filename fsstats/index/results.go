@@ -155,6 +155,8 @@ func (b *book) charge(r result, now time.Time) {
 		return // it has a pace of its own
 	}
 	switch why := r.job.why; {
+	case r.job.follows && b.rest[why].After(now):
+		b.rest[why] = b.rest[why].Add(rest(percent) + cost)
 	case !r.job.express:
 		b.rest[why] = now.Add(rest(percent))
 	case r.figure.Inodes <= smallTree:

@@ -61,6 +61,9 @@ type job struct {
 	// memory is the memory to update from, figure the previous figure.
 	memory Memory
 	figure Figure
+	// queue are the parts that are due next in its lane. follows says that it was in the queue of another job.
+	queue   []urgency
+	follows bool
 }
 
 // urgency is the result of due for a part.
@@ -93,7 +96,16 @@ func (b *book) due(p *part) (urgency, bool) {
 	case s.overdrawn:
 		return urgency{p, suspect, p.tried.Add(min(p.doubt, p.interval))}, true
 	}
-	return urgency{p, suspect, p.tried.Add(p.interval)}, true
+	at := p.tried.Add(p.interval)
+	if p.interval > b.opt.Period {
+		at = b.periodOf(at).Add(b.opt.Period) // so that many are due together
+	}
+	return urgency{p, suspect, at}, true
+}
+
+// periodOf is the start of the Period that a time is in. The process's other timers wake it then, too.
+func (b *book) periodOf(t time.Time) time.Time {
+	return t.Add(-time.Duration(t.UnixNano()) % b.opt.Period)
 }
 
 // proofRest is the time between two measurements of a part whose figure is updated in between, as a
@@ -182,10 +194,43 @@ func (b *book) next(now time.Time) (jobs []job, wait time.Duration) {
 			}
 			u := slices.MinFunc(list, urgency.compare)
 			busy[b.laneOf(u.part, u.why, 0)]++
-			jobs = append(jobs, b.begin(u, now))
+			j := b.begin(u, now)
+			j.queue = b.queueBehind(j, list)
+			jobs = append(jobs, j)
 		}
 	}
 	return jobs, max(wait, time.Millisecond)
+}
+
+// queueBehind returns the due parts that may follow a job without a pause. Choosing a part and waking the process for it
+// cost more than measuring a small tree.
+func (b *book) queueBehind(j job, due []urgency) (queue []urgency) {
+	if j.express || b.opt.FirstAtOnce > 0 || j.why != first && j.why != hot && j.why != suspect {
+		return nil
+	}
+	for _, u := range due {
+		if u.part.fs == j.fs && u.part.key != j.subject.Key {
+			queue = append(queue, u)
+		}
+	}
+	slices.SortFunc(queue, urgency.compare)
+	return queue
+}
+
+// follow begins the next job in the queue of a finished one, until their pauses add up to a quarter of a Period.
+func (b *book) follow(done job, now time.Time) (_ job, ok bool) {
+	if b.rest[done.why].Sub(now) >= b.opt.Period/4 {
+		return job{}, false
+	}
+	for i, queued := range done.queue {
+		p := queued.part
+		if u, ok := b.due(p); ok && u.why == done.why && !u.at.After(now) && b.parts[p.key] == p && p.fs == done.fs && !p.isMeasured(u.why) {
+			j := b.begin(u, now)
+			j.express, j.follows, j.queue = false, true, done.queue[i+1:]
+			return j, true
+		}
+	}
+	return job{}, false
 }
 
 // restFor is until when a measurement has to wait, so that measuring takes no more than its share.
@@ -238,7 +283,10 @@ func (x urgency) compare(y urgency) int {
 	default: // parts that don't grow take turns, whatever their rank: a higher one may be due again after each pause
 		c = cmp.Or(cmp.Compare(max(y.part.growth, 0), max(x.part.growth, 0)), x.at.Compare(y.at))
 	}
-	return cmp.Or(c, x.part.key.compare(y.part.key))
+	if c != 0 {
+		return c
+	}
+	return x.part.key.compare(y.part.key)
 }
 
 func (b *book) begin(u urgency, now time.Time) job {

@@ -158,6 +158,7 @@ func (m *Memory) Again(ctx context.Context, opt Options, look []string) (Fresh, 
 	}}
 	p.worker = p.survey.worker()
 	err := p.run(ctx)
+	p.worker.close()
 	if err == nil && !m.linked.settle() {
 		err = fmt.Errorf("%w: a file has a new hard link", ErrForgotten)
 	}

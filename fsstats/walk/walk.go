@@ -188,6 +188,9 @@ func measureInto(ctx context.Context, root string, opt Options, list lister, mos
 	s.release() // helpers that are still at work share it with another one
 	s.helpers.Wait()
 	s.retire(first, err)
+	for _, w := range s.spare {
+		w.close()
+	}
 	if s.panicked != nil {
 		panic(s.panicked)
 	}
@@ -261,7 +264,16 @@ func (s *survey) worker() *walker {
 		s.spare = s.spare[:n-1]
 		return w
 	}
-	return &walker{survey: s, buffer: make([]byte, bufferBytes), pace: s.budget.Worker()}
+	return &walker{survey: s, buffer: buffers.Get().(*[bufferBytes]byte)[:], pace: s.budget.Worker()} //nolint:errcheck,forcetypeassert // it has no others
+}
+
+// buffers are those of ended walks: most trees take less time to walk than a buffer takes to clear and collect.
+var buffers = sync.Pool{New: func() any { return new([bufferBytes]byte) }}
+
+// close gives up a walker's buffer.
+func (w *walker) close() {
+	buffers.Put((*[bufferBytes]byte)(w.buffer))
+	w.buffer = nil
 }
 
 // retire adds up what a walker counted and keeps the walker for later.

@@ -11,8 +11,11 @@ import (
 )
 
 const (
-	// pollEvery applies while the runtime writes: it deletes a half-written layer before it answers.
-	pollEvery = 25 * time.Millisecond
+	// Filesystems are polled while the runtime writes: it deletes a half-written layer before it answers. A poll is due when
+	// the fastest writer could have filled the filesystem, within these bounds.
+	pollEvery, pollAtLatest = 25 * time.Millisecond, 2 * time.Second
+	// fastestBytes and fastestInodes are what that writer takes in a second.
+	fastestBytes, fastestInodes = 8 << 30, 500_000
 	// explainsFor is how long a full filesystem explains a failure. Such a deletion can take long.
 	explainsFor = 2 * time.Minute
 	// Filesystems refuse writes somewhat before they report nothing available: these amounts, or a twentieth of a small one.
@@ -55,12 +58,12 @@ func (c *Checker) IfFull(then func()) {
 
 // Run checks until ctx ends.
 func (c *Checker) Run(ctx context.Context) {
-	var fullAt time.Time
-	last := map[string]fsstats.Filesystem{}
+	var fullAt, next time.Time
+	last, due := map[string]fsstats.Filesystem{}, map[string]time.Time{}
 	for {
 		var poll <-chan time.Time
 		if c.writing.Load() > 0 {
-			poll = time.After(pollEvery)
+			poll = time.After(time.Until(next))
 		} else {
 			clear(last)
 		}
@@ -72,12 +75,19 @@ func (c *Checker) Run(ctx context.Context) {
 		case <-poll:
 		case then = <-c.failures:
 		}
+		now := time.Now()
+		next = now.Add(pollAtLatest)
 		for _, path := range paths(c.layout()) {
-			f, err := c.filesystemOf(path)
-			if err == nil && full(last[path], f) {
-				fullAt = time.Now()
+			if then != nil || !now.Before(due[path]) {
+				f, err := c.filesystemOf(path)
+				if err == nil && full(last[path], f) {
+					fullAt = time.Now()
+				}
+				last[path], due[path] = f, now.Add(lasts(f))
 			}
-			last[path] = f
+			if due[path].Before(next) {
+				next = due[path]
+			}
 		}
 		if then != nil && time.Since(fullAt) < explainsFor {
 			then()
@@ -85,12 +95,21 @@ func (c *Checker) Run(ctx context.Context) {
 	}
 }
 
+// lasts is the time until a filesystem's next poll.
+func lasts(f fsstats.Filesystem) time.Duration {
+	seconds := min(float64(f.AvailableBytes)/fastestBytes, pollAtLatest.Seconds())
+	if f.InodesFree != nil {
+		seconds = min(seconds, float64(*f.InodesFree)/fastestInodes)
+	}
+	return max(time.Duration(seconds*float64(time.Second)), pollEvery)
+}
+
 // paths lead to the filesystems that the runtime, runc and network plugins write to. A pod can fill its own volume at will.
 func paths(l fsstats.Layout) []string {
-	out := []string{"/run", "/var/lib"}
+	out, have := []string{"/run", "/var/lib"}, map[fsstats.Device]bool{}
 	for _, p := range l.Places {
-		if !p.Missing && p.Role != fsstats.Volume && p.Role != fsstats.HostPath && p.Role != fsstats.Configured {
-			out = append(out, p.Path)
+		if !p.Missing && !have[p.Filesystem.Device] && p.Role != fsstats.Volume && p.Role != fsstats.HostPath && p.Role != fsstats.Configured {
+			out, have[p.Filesystem.Device] = append(out, p.Path), true
 		}
 	}
 	return out

@@ -54,3 +54,20 @@ func TestIfFull(t *testing.T) {
 		})
 	}
 }
+
+func TestARoomyDiskIsRarelyPolled(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var polls atomic.Int64
+		c := New(func() fsstats.Layout { return fsstats.Layout{} }, func(string) (fsstats.Filesystem, error) {
+			polls.Add(1)
+			return fsstats.Filesystem{CapacityBytes: 100 << 30, AvailableBytes: 50 << 30}, nil
+		})
+		go c.Run(t.Context())
+		defer c.Writing()()
+		<-time.After(9*pollAtLatest + pollEvery)
+		if want := 10 * len(paths(fsstats.Layout{})); polls.Load() != int64(want) {
+			t.Errorf("%d polls, want %d", polls.Load(), want)
+		}
+	})
+}
