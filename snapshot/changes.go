@@ -30,6 +30,8 @@ type changes struct {
 	generation, stream uint64
 	// snapshots are the snapshots in these events; guarded by mu.
 	snapshots map[place]map[string]bool
+	// containers are the containers in these events, for the namespaces that takeContainers was called for; guarded by mu.
+	containers map[string]map[string]bool
 	// imageRemovals counts the events for names of images; guarded by mu.
 	imageRemovals uint64
 	// ready is closed while following; guarded by mu.
@@ -37,7 +39,7 @@ type changes struct {
 }
 
 func newChanges() *changes {
-	return &changes{snapshots: map[place]map[string]bool{}, ready: make(chan struct{})}
+	return &changes{snapshots: map[place]map[string]bool{}, containers: map[string]map[string]bool{}, ready: make(chan struct{})}
 }
 
 // taken are the changes up to some moment.
@@ -58,6 +60,17 @@ func (c *changes) take() taken {
 	t := taken{snapshots: c.snapshots, generation: c.generation, stream: c.stream, following: c.following}
 	c.snapshots = map[place]map[string]bool{}
 	return t
+}
+
+// takeContainers returns the IDs of a namespace's containers that have changed since the last call; nil if that is unknown.
+func (c *changes) takeContainers(namespace string) map[string]bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	ids := c.containers[namespace]
+	if c.following {
+		c.containers[namespace] = map[string]bool{}
+	}
+	return ids
 }
 
 // same says whether there was no event since, and no gap.
@@ -103,6 +116,7 @@ func (c *changes) follow(following bool) {
 		close(c.ready)
 	} else {
 		c.ready = make(chan struct{})
+		clear(c.containers)
 		c.snapshots = map[place]map[string]bool{}
 	}
 }
@@ -130,6 +144,10 @@ func (c *changes) tell(namespace string, event *anypb.Any) {
 		c.snapshots[at][key] = true
 	}
 	switch e := message.(type) {
+	case interface{ GetID() string }: // a container was created, updated or deleted
+		if ids := c.containers[namespace]; ids != nil {
+			ids[e.GetID()] = true
+		}
 	case *storeevents.ImageDelete:
 		c.imageRemovals++
 	case *storeevents.SnapshotPrepare:

@@ -3,16 +3,20 @@ package snapshot
 import (
 	"context"
 	"errors"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	storeevents "github.com/containerd/containerd/api/events"
 	containersapi "github.com/containerd/containerd/api/services/containers/v1"
 	introspectionapi "github.com/containerd/containerd/api/services/introspection/v1"
 	snapshotsapi "github.com/containerd/containerd/api/services/snapshots/v1"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
 )
 
 // oneLayer are snapshotters with a layer each, which count how often they are listed.
@@ -82,6 +86,67 @@ func TestAFollowerListsByNeed(t *testing.T) {
 		}
 		if step.unread != errors.Is(err, ErrUnread) || !step.unread && (err != nil || len(inv.Layers) != 2) {
 			t.Errorf("%s: %+v, %v", step.what, inv, err)
+		}
+	}
+}
+
+// someContainers are those with the IDs from first to last. They count how often they are listed.
+type someContainers struct {
+	containersapi.UnimplementedContainersServer
+	first, last, lists atomic.Int64
+}
+
+func (c *someContainers) ListStream(_ *containersapi.ListContainersRequest, out containersapi.Containers_ListStreamServer) (err error) {
+	c.lists.Add(1)
+	for id := c.first.Load(); id <= c.last.Load() && err == nil; id++ {
+		err = out.Send(&containersapi.ListContainerMessage{Container: &containersapi.Container{ID: strconv.FormatInt(id, 10)}})
+	}
+	return err
+}
+
+func (c *someContainers) Get(_ context.Context, r *containersapi.GetContainerRequest) (*containersapi.GetContainerResponse, error) {
+	id, err := strconv.ParseInt(r.GetID(), 10, 64)
+	if err == nil && (id < c.first.Load() || id > c.last.Load()) {
+		err = status.Error(codes.NotFound, "no such container")
+	}
+	return &containersapi.GetContainerResponse{Container: &containersapi.Container{ID: r.GetID()}}, err
+}
+
+func TestAFollowerAsksOnlyForChangedContainers(t *testing.T) {
+	t.Parallel()
+	containers := &someContainers{}
+	r := NewReader(serve(t, func(server *grpc.Server) { containersapi.RegisterContainersServer(server, containers) }))
+	f := NewFollower(r, "k8s.io")
+	tell := func(event proto.Message) {
+		packed, err := anypb.New(event)
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.changes.tell("k8s.io", packed)
+	}
+	for _, step := range []struct {
+		what        string
+		first, last int64
+		happens     func()
+		listed      bool
+	}{
+		{"the first", 1, 20, func() { r.changes.follow(true) }, true},
+		{"one is created", 1, 21, func() { tell(&storeevents.ContainerCreate{ID: "21"}) }, false},
+		{"one is deleted", 2, 21, func() { tell(&storeevents.ContainerDelete{ID: "1"}) }, false},
+		{"events were lost", 5, 21, func() { r.changes.follow(false); r.changes.follow(true) }, true},
+		{"a question has failed", 5, 22, func() {
+			tell(&storeevents.ContainerCreate{ID: "no number"})
+			if _, err := f.followContainers(t.Context()); err == nil {
+				t.Error("no error")
+			}
+		}, true},
+	} {
+		containers.first.Store(step.first)
+		containers.last.Store(step.last)
+		step.happens()
+		list, err := f.followContainers(t.Context())
+		if listed := containers.lists.Swap(0) > 0; err != nil || listed != step.listed || int64(len(list)) != step.last-step.first+1 {
+			t.Errorf("%s: %d containers, %v; listed: %t", step.what, len(list), err, listed)
 		}
 	}
 }

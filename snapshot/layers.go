@@ -96,9 +96,9 @@ var ErrUnread = errors.New("a snapshotter can't be read")
 // Inventory is empty.
 func (s *Store) Inventory(ctx context.Context) (Inventory, error) {
 	if s.once == nil {
-		return s.readInventory(ctx, s.list)
+		return s.readInventory(ctx, s.list, s.allContainers)
 	}
-	s.once.Do(func() { s.once.inventory, s.once.err = s.readInventory(ctx, s.list) })
+	s.once.Do(func() { s.once.inventory, s.once.err = s.readInventory(ctx, s.list, s.allContainers) })
 	return s.once.inventory, s.once.err
 }
 
@@ -109,11 +109,18 @@ func (s *Store) list(ctx context.Context, at place) ([]inventory.Snapshot, error
 	return NewStore(s.conn, at.namespace).snapshots(ctx, at.snapshotter)
 }
 
-func (s *Store) readInventory(ctx context.Context, list listFunc) (inv Inventory, err error) {
+// containersFunc lists the containers of the store's namespace.
+type containersFunc func(ctx context.Context) ([]inventory.Container, error)
+
+func (s *Store) allContainers(ctx context.Context) ([]inventory.Container, error) {
+	return s.containers(ctx)
+}
+
+func (s *Store) readInventory(ctx context.Context, list listFunc, listContainers containersFunc) (inv Inventory, err error) {
 	if inv.Snapshotters, inv.ContentRoot, err = s.plugins(ctx); err != nil {
 		return Inventory{}, err
 	}
-	containers, err := s.containers(ctx)
+	containers, err := listContainers(ctx)
 	if err != nil {
 		return Inventory{}, err
 	}

@@ -17,6 +17,7 @@ import (
 	namespacesapi "github.com/containerd/containerd/api/services/namespaces/v1"
 	sandboxapi "github.com/containerd/containerd/api/services/sandbox/v1"
 	snapshotsapi "github.com/containerd/containerd/api/services/snapshots/v1"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -112,18 +113,28 @@ func thatMatter(labels map[string]string) map[string]string {
 func (s *Store) containers(ctx context.Context, filters ...string) (out []inventory.Container, _ error) {
 	stream, err := containersapi.NewContainersClient(s.conn).ListStream(s.in(ctx), &containersapi.ListContainersRequest{Filters: filters})
 	if err == nil {
-		err = each(stream.Recv, func(m *containersapi.ListContainerMessage) {
-			c := m.GetContainer()
-			out = append(out, inventory.Container{
-				ID: c.GetID(), Image: c.GetImage(), Snapshotter: c.GetSnapshotter(), SnapshotKey: c.GetSnapshotKey(),
-				Labels: thatMatter(c.GetLabels()),
-			})
-		})
+		err = each(stream.Recv, func(m *containersapi.ListContainerMessage) { out = append(out, containerOf(m.GetContainer())) })
 	}
 	if err != nil {
 		return nil, fmt.Errorf("list containers: %w", err)
 	}
 	return out, nil
+}
+
+func containerOf(c *containersapi.Container) inventory.Container {
+	return inventory.Container{ID: c.GetID(), Image: c.GetImage(), Snapshotter: c.GetSnapshotter(), SnapshotKey: c.GetSnapshotKey(), Labels: thatMatter(c.GetLabels())}
+}
+
+// container asks for one container; ok is false if it does not exist.
+func (s *Store) container(ctx context.Context, id string) (_ inventory.Container, ok bool, _ error) {
+	answer, err := containersapi.NewContainersClient(s.conn).Get(s.in(ctx), &containersapi.GetContainerRequest{ID: id})
+	if status.Code(err) == codes.NotFound {
+		return inventory.Container{}, false, nil
+	}
+	if err != nil {
+		return inventory.Container{}, false, fmt.Errorf("ask for container %s: %w", id, err)
+	}
+	return containerOf(answer.GetContainer()), true, nil
 }
 
 func (s *Store) sandboxes(ctx context.Context) (out []inventory.Sandbox, _ error) {
@@ -197,21 +208,30 @@ func (s *Store) leases(ctx context.Context) (out []inventory.Lease, _ error) {
 	if err != nil {
 		return nil, fmt.Errorf("list leases: %w", err)
 	}
-	for _, l := range list.GetLeases() {
-		resources, err := client.ListResources(ctx, &leasesapi.ListResourcesRequest{ID: l.GetID()})
-		if status.Code(err) == codes.NotFound {
-			continue
-		}
-		if err != nil {
-			return nil, fmt.Errorf("list what lease %s holds: %w", l.GetID(), err)
-		}
-		lease := inventory.Lease{ID: l.GetID(), Labels: l.GetLabels(), CreatedAt: l.GetCreatedAt().AsTime()}
-		for _, res := range resources.GetResources() {
-			lease.Resources = append(lease.Resources, inventory.Resource{Type: res.GetType(), ID: res.GetID()})
-		}
-		out = append(out, lease)
+	// Each sandbox has a lease, and on a busy node each answer may take long.
+	out = make([]inventory.Lease, len(list.GetLeases()))
+	calls, ctx := errgroup.WithContext(ctx)
+	calls.SetLimit(readsAtOnce)
+	for i, l := range list.GetLeases() {
+		calls.Go(func() error {
+			resources, err := client.ListResources(ctx, &leasesapi.ListResourcesRequest{ID: l.GetID()})
+			if status.Code(err) == codes.NotFound {
+				return nil
+			}
+			if err != nil {
+				return fmt.Errorf("list what lease %s holds: %w", l.GetID(), err)
+			}
+			out[i] = inventory.Lease{ID: l.GetID(), Labels: l.GetLabels(), CreatedAt: l.GetCreatedAt().AsTime()}
+			for _, res := range resources.GetResources() {
+				out[i].Resources = append(out[i].Resources, inventory.Resource{Type: res.GetType(), ID: res.GetID()})
+			}
+			return nil
+		})
 	}
-	return out, nil
+	if err := calls.Wait(); err != nil || len(out) == 0 {
+		return nil, err
+	}
+	return slices.DeleteFunc(out, func(l inventory.Lease) bool { return l.ID == "" }), nil
 }
 
 func snapshotOf(snapshotter string, info *snapshotsapi.Info) inventory.Snapshot {

@@ -25,8 +25,8 @@ const (
 	// resyncAfter is when all snapshots are listed again even without an event:
 	// views and changed labels have none (CTD-92).
 	resyncAfter = 10 * time.Minute
-	// documentReads is how many documents are read concurrently.
-	documentReads = 32
+	// readsAtOnce is how many documents or leases are read concurrently.
+	readsAtOnce = 32
 	// maxLevels is how deep documents are followed: indexes in indexes, a
 	// manifest, a configuration.
 	maxLevels = 8
@@ -340,7 +340,7 @@ func (r *Reader) readDocuments(ctx context.Context, c *inventory.Contents) error
 		var mu sync.Mutex
 		next := map[wanted]bool{}
 		g, ctx := errgroup.WithContext(ctx)
-		g.SetLimit(documentReads)
+		g.SetLimit(readsAtOnce)
 		for w := range wants {
 			at, there := blobs[w.digest]
 			if !there || at.sizeBytes > maxDocumentBytes {
