@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/runtime/serializer"
 	"k8s.io/apimachinery/pkg/types"
+	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/transport"
@@ -118,7 +119,7 @@ func newClient(c *Client, cfg *rest.Config, agent string) (*Client, error) {
 		cfg.BearerToken, cfg.BearerTokenFile = "", ""
 		cfg.Wrap(transport.ResettableTokenSourceWrapTransport(transport.NewCachedFileTokenSource(file)))
 	}
-	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { // client-go bounds each object of a watch
+	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { // the decoder of a watch bounds each event
 		return bounded.Transport{Next: next, Bytes: maxAnswer, Endless: func(r *http.Request) bool { return r.URL.Query().Get("watch") != "" }}
 	})
 	cfg.WarningHandler = rest.NoWarnings{}
@@ -154,7 +155,14 @@ func (c *Client) listPods(ctx context.Context, o metav1.ListOptions) (*wirePodLi
 func (c *Client) watchPods(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
 	o = c.ofThisNode(o)
 	o.Watch = true
-	return c.core.Get().Resource("pods").VersionedParams(&o, metav1.ParameterCodec).MaxRetries(0).Watch(ctx)
+	body, err := c.core.Get().Resource("pods").VersionedParams(&o, metav1.ParameterCodec).MaxRetries(0).Stream(ctx)
+	switch {
+	case utilnet.IsProbableEOF(err), utilnet.IsTimeout(err):
+		return watch.NewEmptyWatch(), nil // the reflector then resumes the watch, and need not list
+	case err != nil:
+		return nil, err
+	}
+	return watchPodEvents(body), nil
 }
 
 // call makes one request and decodes the answer, unless out is nil. It never retries: only its
