@@ -51,7 +51,37 @@ type Containers struct {
 // question, by ID, as far as it is known. Containers without the kubelet's labels are not the
 // kubelet's, and are left out.
 func (cs *Containers) Choice(ctx context.Context, policy garbage.ContainerPolicy, bytes map[string]int64, pressure bool) (record.ContainerChoice, error) {
-	c := record.ContainerChoice{Policy: policy, Pressure: pressure, Bytes: bytes}
+	return cs.read(ctx, record.ContainerChoice{Policy: policy, Pressure: pressure, Bytes: bytes}, scope{})
+}
+
+// scope is a part of the runtime's lists; the zero value is all of them.
+type scope struct {
+	containers *runtimeapi.ContainerFilter
+	sandboxes  *runtimeapi.PodSandboxFilter
+}
+
+// scopeOf is all that the choice of one item depends on: its pod, and for a sandbox the containers in it, whatever
+// their labels. Only a limit for the whole node makes other pods matter.
+func scopeOf(planned *record.ContainerChoice, id string) scope {
+	if planned.Policy.Total >= 0 {
+		return scope{}
+	}
+	ofPod := func(uid string) map[string]string { return map[string]string{inventory.LabelPodUID: uid} }
+	for _, c := range planned.Containers {
+		if c.ID == id {
+			return scope{&runtimeapi.ContainerFilter{LabelSelector: ofPod(c.PodUID)}, &runtimeapi.PodSandboxFilter{LabelSelector: ofPod(c.PodUID)}}
+		}
+	}
+	for _, s := range planned.Sandboxes {
+		if s.ID == id {
+			return scope{&runtimeapi.ContainerFilter{PodSandboxId: id}, &runtimeapi.PodSandboxFilter{LabelSelector: ofPod(s.PodUID)}}
+		}
+	}
+	return scope{}
+}
+
+// read fills in the candidates of a choice.
+func (cs *Containers) read(ctx context.Context, c record.ContainerChoice, of scope) (record.ContainerChoice, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	// Pods first: then the pods of all listed containers are already known.
@@ -59,11 +89,11 @@ func (cs *Containers) Choice(ctx context.Context, policy garbage.ContainerPolicy
 	if c.Pods, err = cs.Pods.Fates(ctx); err != nil {
 		return c, fmt.Errorf("get the state of pods: %w", err)
 	}
-	containers, err := cs.Runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{})
+	containers, err := cs.Runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{Filter: of.containers})
 	if err != nil {
 		return c, fmt.Errorf("list containers: %w", err)
 	}
-	sandboxes, err := cs.Runtime.ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{})
+	sandboxes, err := cs.Runtime.ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{Filter: of.sandboxes})
 	if err != nil {
 		return c, fmt.Errorf("list sandboxes: %w", err)
 	}
@@ -81,7 +111,7 @@ func (cs *Containers) Choice(ctx context.Context, policy garbage.ContainerPolicy
 		}
 		c.Containers = append(c.Containers, listed)
 	}
-	if pressure && policy.NoneUnderPressure {
+	if c.Pressure && c.Policy.NoneUnderPressure {
 		garbage.KeepLast(c.Containers, c.Pods)
 	}
 	for _, r := range sandboxes.GetItems() {
@@ -123,7 +153,7 @@ func (cs *Containers) examine(ctx context.Context, step record.Step, item record
 	if planned == nil {
 		return removal{}, errors.New("the step has no choice of containers")
 	}
-	now, err := cs.Choice(ctx, planned.Policy, nil, planned.Pressure)
+	now, err := cs.read(ctx, record.ContainerChoice{Policy: planned.Policy, Pressure: planned.Pressure}, scopeOf(planned, item.ID))
 	if err != nil {
 		return removal{}, err
 	}

@@ -267,3 +267,28 @@ func TestSandboxes(t *testing.T) {
 		t.Errorf("calls (-want +got):\n%s", diff)
 	}
 }
+
+// With a limit for the whole node, the second look depends on other pods, too.
+func TestCGC7_TheSecondLookCountsAllPods(t *testing.T) {
+	t.Parallel()
+	for _, otherStays := range []bool{true, false} {
+		w, r := fake(t)
+		var dead []string
+		for i, uid := range []string{uidA, uidB} {
+			w.Fates.Set(uid, garbage.Alive)
+			dead = append(dead, w.Run(t, uid, "app", "image"))
+			r.SetState(dead[i], runtimeapi.ContainerState_CONTAINER_EXITED)
+			r.SetCreated(dead[i], time.Now().Add(time.Duration(i-2)*time.Hour))
+		}
+		step := pickDead(t, w, garbage.ContainerPolicy{PerContainer: 1, Total: 1}, nil, false)
+		if !otherStays {
+			if err := w.Containers.RemoveExited(t.Context(), dead[1]); err != nil {
+				t.Fatal(err)
+			}
+		}
+		_, err := w.Containers.Run(t.Context(), w.Site, step)
+		if removed := slices.Contains(r.Calls(), "RemoveContainer "+dead[0]); removed != otherStays {
+			t.Errorf("the other pod's container stays: %t; removed: %t, %v", otherStays, removed, err)
+		}
+	}
+}

@@ -4,9 +4,10 @@
 // pod checks the disk meanwhile, finds it as full as before, and evicts another pod, which did not
 // cause the shortage (GAP-32).
 //
-// So each removal triggers a collection in containerd at once, several removals together, and while
-// a disk is short the caller gets its answer when that is done, after some seconds at most. Nothing
-// is deleted that containerd would not delete itself.
+// So while a disk is short each removal triggers a collection in containerd at once, several removals
+// together, and the caller gets its answer when that is done, after some seconds at most. Nothing
+// is deleted that containerd would not delete itself. At other times collections are left to
+// containerd: each one reads its whole database, and lists all snapshots.
 //
 // It imports only agent/wait of this module. Only agent may import it.
 package settle
@@ -27,9 +28,6 @@ const (
 	Patience = 5 * time.Second
 	// collectTimeout bounds one collection.
 	collectTimeout = 30 * time.Second
-	// restFactor limits how often cleave triggers collections while no disk is short: containerd
-	// can't write to its database during a collection.
-	restFactor = 4
 )
 
 // Settler triggers collections. Its methods may be called from several goroutines.
@@ -78,7 +76,6 @@ func (s *Settler) Run(ctx context.Context) {
 	defer close(s.ended)
 	failing := false
 	for wait.On(ctx, s.asked) {
-		began := time.Now()
 		r := s.begin()
 		limited, cancel := context.WithTimeout(ctx, collectTimeout)
 		err := s.collect(limited)
@@ -95,20 +92,16 @@ func (s *Settler) Run(ctx context.Context) {
 				s.log.Info("the space of removed containers comes free at once again")
 			}
 		}
-		if s.short() {
-			continue
-		}
-		wait.For(ctx, restFactor*time.Since(began), nil)
 	}
 }
 
 // settled returns when the space of all removals so far is back, if a disk is short; otherwise at
 // once.
 func (s *Settler) settled() {
-	r := s.ask()
 	if !s.short() {
 		return
 	}
+	r := s.ask()
 	patience := time.NewTimer(Patience)
 	defer patience.Stop()
 	select {

@@ -95,9 +95,8 @@ func TestNoCallWaitsWhileNothingIsShort(t *testing.T) {
 			}
 			time.Sleep(time.Second / 2) //nolint:forbidigo // in synctest
 		}
-		// Collections are requested all the same, for a fifth of the time.
-		if n := collected.Load(); n < 5 || n > 7 {
-			t.Errorf("%d collections of a second in 30 s", n)
+		if n := collected.Load(); n > 0 {
+			t.Errorf("%d collections were triggered", n)
 		}
 	})
 }

@@ -53,6 +53,13 @@ type collection struct {
 	tried int
 }
 
+// done says that the step has no further item for a routine collection. Sandboxes, which come last, are left to the kubelet:
+// they hold a few KB, and it removes them all at once, for which containerd collects only once.
+func (col *collection) done() bool {
+	left, choice := col.step.Items[col.tried:], col.step.Containers
+	return len(left) == 0 || choice != nil && slices.ContainsFunc(choice.Sandboxes, func(s garbage.Sandbox) bool { return s.ID == left[0].ID })
+}
+
 func (c *controller) beginCollection(calm bool) {
 	col := &c.collection
 	col.next = c.now.Add(CollectPeriod)
@@ -94,11 +101,13 @@ func (c *controller) collect() {
 
 func (c *controller) collectionPlanned(e Planned) {
 	col := &c.collection
-	col.step, col.tried = e.Step, 0
+	if col.step, col.tried = e.Step, 0; col.done() {
+		col.step.Items = nil
+	}
 	switch {
 	case errors.Is(e.Err, ErrBusy):
 		c.endCollection()
-	case e.Err == nil && len(e.Step.Items) > 0:
+	case e.Err == nil && len(col.step.Items) > 0:
 		c.deleteItem()
 	case e.Err == nil && len(col.targets) > 1:
 		col.targets = col.targets[1:]
@@ -125,7 +134,7 @@ func (c *controller) collectionDeleted(e Deleted) {
 	col := &c.collection
 	col.step.Items = slices.Clone(col.step.Items)
 	copy(col.step.Items[col.tried-1:col.tried], e.Step.Items)
-	if e.Err != nil || col.tried == len(col.step.Items) || col.step.Enough() {
+	if e.Err != nil || col.done() || col.step.Enough() {
 		c.endKind(e.Err != nil)
 	}
 	c.polls.next = c.now

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/engine/garbage"
+	"github.com/cleave-cri/cleave/engine/record"
 )
 
 // collectAbove has images collected while more than a percentage of their disk is used.
@@ -39,6 +40,28 @@ func TestWhatIsSearchedInVainIsSearchedLessOften(t *testing.T) {
 		w := begin(t, world{available: 50 * gib, unsearched: unsearched, observed: collectAbove(40)})
 		if w.run(10 * time.Minute); w.imagePlans < want[0] || w.imagePlans > want[1] {
 			t.Errorf("%d plans in 10 min, want %d to %d", w.imagePlans, want[0], want[1])
+		}
+	}
+}
+
+func TestSandboxesAreLeftToTheKubeletUnlessADiskIsShort(t *testing.T) {
+	t.Parallel()
+	ended := []garbage.Container{{ID: "main", PodUID: "job", SandboxID: "box", State: garbage.Exited}}
+	for name, c := range map[string]struct {
+		available  int64
+		containers []garbage.Container
+		deleted    int
+	}{
+		"only a sandbox":        {50 * gib, nil, 0},
+		"a container in it":     {50 * gib, ended, 1},
+		"both, on a short disk": {5 * gib, ended, 2},
+	} {
+		w := begin(t, world{available: c.available, dead: &record.ContainerChoice{
+			Now: start, Pods: garbage.Pods{SourcesReady: true, Synced: true},
+			Containers: c.containers, Sandboxes: []garbage.Sandbox{{ID: "box", PodUID: "job"}},
+		}})
+		if w.run(time.Minute); len(w.done) != c.deleted || w.dead != nil {
+			t.Errorf("%s: deleted %v, want %d items; planned: %t", name, w.done, c.deleted, w.dead == nil)
 		}
 	}
 }

@@ -34,6 +34,8 @@ type world struct {
 	// imageFS is what is available on a second disk for the images; nil if there is only one.
 	imageFS *int64
 	dryRun  bool
+	// dead, unless nil, is what the next plan for containers picks from.
+	dead *record.ContainerChoice
 	// observed, unless nil, changes each observation; stepping gets the state before each step.
 	observed func(*Observed)
 	stepping func(State)
@@ -213,6 +215,9 @@ func (w *world) observe() Observed {
 // plan picks images by name. None is too old, and there is nothing else to delete.
 func (w *world) plan(t Target) Planned {
 	step := record.Step{Kind: t.Kind}
+	if t.Kind == engine.DeadContainers && w.dead != nil {
+		step.Containers, step.Items, w.dead = w.dead, w.dead.Items(), nil
+	}
 	if t.Kind != engine.UnusedImages {
 		return Planned{Step: step}
 	}

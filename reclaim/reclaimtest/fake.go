@@ -312,11 +312,20 @@ func (s Containers) ListContainers(_ context.Context, in *runtimeapi.ListContain
 	out := &runtimeapi.ListContainersResponse{}
 	for _, id := range slices.Sorted(maps.Keys(s.r.containers)) {
 		c := s.r.containers[id].listed
-		if box := in.GetFilter().GetPodSandboxId(); box == "" || box == c.GetPodSandboxId() {
+		if box := in.GetFilter().GetPodSandboxId(); (box == "" || box == c.GetPodSandboxId()) && selects(in.GetFilter().GetLabelSelector(), c.GetLabels()) {
 			out.Containers = append(out.Containers, c)
 		}
 	}
 	return out, nil
+}
+
+func selects(selector, labels map[string]string) bool {
+	for name, value := range selector {
+		if labels[name] != value {
+			return false
+		}
+	}
+	return true
 }
 
 // ContainerStatus implements the CRI.
@@ -361,12 +370,14 @@ func (s Containers) RemoveContainer(_ context.Context, in *runtimeapi.RemoveCont
 }
 
 // ListPodSandbox implements the CRI.
-func (s Containers) ListPodSandbox(context.Context, *runtimeapi.ListPodSandboxRequest, ...grpc.CallOption) (*runtimeapi.ListPodSandboxResponse, error) {
+func (s Containers) ListPodSandbox(_ context.Context, in *runtimeapi.ListPodSandboxRequest, _ ...grpc.CallOption) (*runtimeapi.ListPodSandboxResponse, error) {
 	s.r.mu.Lock()
 	defer s.r.mu.Unlock()
 	out := &runtimeapi.ListPodSandboxResponse{}
 	for _, id := range slices.Sorted(maps.Keys(s.r.sandboxes)) {
-		out.Items = append(out.Items, s.r.sandboxes[id])
+		if box := s.r.sandboxes[id]; selects(in.GetFilter().GetLabelSelector(), box.GetLabels()) {
+			out.Items = append(out.Items, box)
+		}
 	}
 	return out, nil
 }
