@@ -50,8 +50,8 @@ type reclaiming struct {
 	history   *historyKeeper
 	// gate holds pods back without the proxy; else it is nil.
 	gate *nri.Gate
-	// survey brings the next survey of the node's containers forward.
-	survey func()
+	// observer polls the disks, and surveys the node's containers.
+	observer *node.Observer
 	// pressure is used only for the reports of passes, which come one after the other.
 	pressure pressure.Tracker
 }
@@ -61,7 +61,7 @@ func (a *agent) openReclaim(store *snapshot.Cache) {
 	cfg, n, log := a.cfg, a.inspector.node, a.log.Named("reclaim")
 	locks := imagelock.New()
 	reclaimer, planner := newReclaimer(cfg, n, a.upstream, store, locks)
-	r := &reclaiming{planner: planner, reclaimer: reclaimer, messenger: &messenger{inspector: a.inspector}, history: a.inspector.history, survey: a.observer.Wanted}
+	r := &reclaiming{planner: planner, reclaimer: reclaimer, messenger: &messenger{inspector: a.inspector}, history: a.inspector.history, observer: a.observer}
 	r.files = &reclaimFiles{
 		cfg: cfg, locked: a.lock != nil, started: a.startedAt, node: n, log: log,
 		images: &imageHistory{locks: locks, images: reclaimer.Images, kubernetes: n.Kubernetes, stateDir: cfg.StateDir, log: log},
@@ -100,7 +100,7 @@ func (r *reclaiming) configure(c *proxy.Config) {
 }
 
 // Poll implements [evict.Node].
-func (r *reclaiming) Poll() (*engine.Summary, error) { return r.node.Poll() }
+func (r *reclaiming) Poll() (*engine.Summary, error) { return r.observer.Polling().Poll() }
 
 // Observe implements [evict.Node].
 func (r *reclaiming) Observe() node.Observation {
@@ -197,7 +197,7 @@ func (r *reclaiming) report(report control.Report) {
 		return
 	}
 	if rec.Decision.Outcome == engine.Pressure || rec.Decision.Outcome == engine.Foreseen {
-		r.survey() // the cause may be a container that has started since the last one
+		r.observer.Wanted() // the cause may be a container that has started since the last one
 	}
 	r.messenger.send(r.messenger.passes.Passed(report)...)
 	p := r.pressure.Passed(rec)

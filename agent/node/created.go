@@ -59,13 +59,14 @@ func (c containerd) watchCreated(ctx context.Context, tell func(newContainer)) {
 
 // containerCreated has the disks watched on which a new container may write to the host's files.
 func (o *Observer) containerCreated(c newContainer) {
-	if o.activity.skips > 0 {
-		o.activity.note()
-	}
+	o.activity.noteOwners()
 	s, on := o.State(), map[fsstats.Device][]writes.Mount{}
 	for _, m := range c.mounts {
+		if !m.writable || strings.Contains(m.source, "/io.containerd.") {
+			continue
+		}
 		spot := s.Host.Mounts.Locate(s.Host.Mounts.Resolve(s.Host.Root, m.source))
-		if m.writable && !strings.Contains(m.source, "/io.containerd.") && !slices.ContainsFunc(s.Host.owned, spot.Within) {
+		if !slices.ContainsFunc(s.Host.owned, spot.Within) {
 			on[spot.Device] = append(on[spot.Device], writes.Mount{Container: c.id, PID: c.pid, Path: m.at})
 		}
 	}
@@ -77,6 +78,7 @@ func (o *Observer) containerCreated(c newContainer) {
 		o.trackers.mu.Lock()
 		t := o.trackers.all[fsOf(p.Filesystem)]
 		if t != nil {
+			o.activity.note()
 			t.created[c.id] = c.at
 			wait.Wake(t.wake)
 		}

@@ -43,6 +43,8 @@ type disks struct {
 	mu sync.Mutex
 	// places are the filesystems that the index knows; guarded by mu.
 	places map[index.FS]fsstats.Filesystem
+	// polls are the last ones, by path; guarded by mu.
+	polls map[string]poll
 }
 
 // fsOf names a filesystem for the index.
@@ -54,12 +56,16 @@ func (d *disks) space(path string) (index.Space, error) {
 	if err != nil {
 		return index.Space{}, unixsock.Shortage(err)
 	}
+	d.note(f)
+	return spaceOf(f), nil
+}
+
+func spaceOf(f fsstats.Filesystem) index.Space {
 	s := index.Space{FS: fsOf(f), UsedBytes: signed(f.UsedBytes), At: f.MeasuredAt}
 	if used, ok := f.InodesUsed(); ok {
 		s.UsedInodes = new(signed(used))
 	}
-	d.note(f)
-	return s, nil
+	return s
 }
 
 // note keeps the newest figures of a filesystem.

@@ -81,6 +81,7 @@ func (o *Observer) hurryRounds(ctx context.Context) {
 		}
 		o.reported.hurried.Store(true)
 		wait.Wake(o.hurry.survey) // the owner may be new
+		o.activity.note()
 		o.Wanted()
 		next = time.Now().Add(max(time.Until(next), -hurryBurst*hurryEvery) + hurryEvery)
 		wait.For(ctx, max(time.Until(next), publishGap), nil)

@@ -33,11 +33,12 @@ type meter struct {
 const hotOftener = 10
 
 // newMeter returns a meter that calls changed when it has new figures from outside the index.
-func newMeter(cfg config.Config, parts sources, d *disks, changed func()) (_ *meter, err error) {
+func newMeter(cfg config.Config, parts sources, d *disks, polled func(index.FS) (index.Space, bool), changed func()) (_ *meter, err error) {
 	files := &kubeletFiles{measure: parts.measure, figures: map[index.Key]index.Figure{}}
 	m := &meter{writers: newWriters(), files: files, hurry: newHurry(), projects: cfg.Snapshotter.Enabled() && cfg.Snapshotter.ProjectQuota}
 	m.index, err = index.New(index.Options{
 		Space:        d.space,
+		Polled:       polled,
 		Measure:      m.files.Measure,
 		Written:      m.written,
 		Writing:      m.writers.writing,

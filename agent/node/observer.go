@@ -134,11 +134,11 @@ func New(cfg config.Config, conn *grpc.ClientConn, store *snapshot.Reader, k *Ku
 // newObserver returns an observer with an empty node state.
 func newObserver(cfg config.Config, parts sources, log *zap.Logger) (_ *Observer, err error) {
 	o := &Observer{
-		disks:      &disks{filesystems: parts.filesystems, layouts: parts.layouts, places: map[index.FS]fsstats.Filesystem{}},
+		disks:      &disks{filesystems: parts.filesystems, layouts: parts.layouts, places: map[index.FS]fsstats.Filesystem{}, polls: map[string]poll{}},
 		kubernetes: parts.kubernetes, follow: parts.follow, pace: cfg.Measure, lines: LinesOf(cfg), log: log,
 		wanted: make(chan struct{}, 1), news: make(chan struct{}, 1),
 	}
-	if o.meter, err = newMeter(cfg, parts, o.disks, func() { wait.Wake(o.news) }); err != nil {
+	if o.meter, err = newMeter(cfg, parts, o.disks, o.polled, func() { wait.Wake(o.news) }); err != nil {
 		return nil, err
 	}
 	o.seen = func(f fsstats.Filesystem) { o.hurry.check(o.State(), f) }
@@ -170,7 +170,7 @@ func (o *Observer) Facts() *diskstats.Facts {
 // Wanted implements [diskstats.Source]: it brings the next pass forward. New owners
 // are measured at once.
 func (o *Observer) Wanted() {
-	o.activity.note()
+	o.activity.noteOwners()
 	wait.Wake(o.wanted)
 }
 
@@ -234,16 +234,26 @@ func (o *Observer) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-moved:
+			o.activity.note()
 			o.index.Moved()
 			o.Wanted() // owners on it may have moved, too
 		case <-o.index.Changed():
-			if o.activity.resting() {
-				continue // the next survey publishes it
+			if o.activity.resting() && !o.hurry.anyNearLine() {
+				if !o.State().awaitsFigures() {
+					continue // the next survey publishes it
+				}
+				last = time.Now() // more are about to come
 			}
 		case <-o.news:
 		}
 		if !wait.For(ctx, publishGap-time.Since(last), nil) {
 			return
+		}
+		for _, signal := range []<-chan struct{}{o.index.Changed(), o.news} {
+			select {
+			case <-signal: // this state has it
+			default:
+			}
 		}
 		o.publish()
 	}

@@ -250,7 +250,7 @@ func (r *reportedUsage) due(l *surveyed, f index.Figure) bool {
 		return false
 	}
 	if l.split && r.usages != nil {
-		return time.Since(f.Started) > r.maxAge // the snapshotter would report a younger time if nothing had changed
+		return time.Since(f.Started) > 2*r.maxAge // the snapshotter is behind: it measures by itself once in each maxAge
 	}
 	return age >= reportedMaxAge || l.filesystem == nil || l.filesystem.CapacityBytes == 0 || !r.movedAt(*l.filesystem).Before(f.Started)
 }

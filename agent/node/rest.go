@@ -10,26 +10,29 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 )
 
-// A node is at rest while its disks hardly change. Then only surveys publish node states, and what follows these rests too.
-// One look at each disk every second ends the rest.
+// A node is at rest while its disks hardly change, even if pods come and go. Then only surveys publish node states, and
+// what follows these rests too. One look at each disk every second ends the rest.
 const (
 	// restAfter is how long after its last change a node is at rest.
 	restAfter = 10 * time.Second
 	// noticeBytes and noticeInodes are the change of a disk that ends the rest. On a disk that is nearly full it is a hundredth
-	// of what is left.
-	noticeBytes, noticeInodes = 1 << 20, 100
+	// of what is left. On one with much room it is a ten-thousandth of that, up to roomyFactor times as much.
+	noticeBytes, noticeInodes, roomyFactor = 1 << 20, 100, 16
 	// longestRest is how old a node state gets if surveys are slow.
 	longestRest = 15 * time.Second
 )
 
 // activity knows when a node last changed.
 type activity struct {
-	changedAt atomic.Pointer[time.Time]
+	// changedAt is about its disks, ownersAt about its containers and images.
+	changedAt, ownersAt atomic.Pointer[time.Time]
 	// skips is how many surveys in a row are left out at rest.
 	skips int
 }
 
 func (a *activity) note() { a.changedAt.Store(new(time.Now())) }
+
+func (a *activity) noteOwners() { a.ownersAt.Store(new(time.Now())) }
 
 func (a *activity) resting() bool {
 	at := a.changedAt.Load()
@@ -39,12 +42,12 @@ func (a *activity) resting() bool {
 // RestDeeply has a node at rest surveyed a third as often. It is for figures that no kubelet asks for, and is called before Run.
 func (o *Observer) RestDeeply() { o.activity.skips = 2 }
 
-// awaitSurvey waits until the next survey is due or wanted, and reports whether ctx is still good. Wanting one ends the rest.
+// awaitSurvey waits until the next survey is due or wanted, and reports whether ctx is still good.
 func (o *Observer) awaitSurvey(ctx context.Context, period time.Duration, maySkip bool) bool {
 	began := time.Now()
+	lately := func(at *time.Time) bool { return at != nil && at.After(began.Add(-restAfter)) }
 	for skipped := 0; wait.For(ctx, wait.Beat(period), o.wanted); skipped++ {
-		at := o.activity.changedAt.Load()
-		if !maySkip || skipped == o.activity.skips || at != nil && at.After(began.Add(-restAfter)) {
+		if !maySkip || skipped == o.activity.skips || lately(o.activity.changedAt.Load()) || lately(o.activity.ownersAt.Load()) {
 			return true
 		}
 	}
@@ -53,7 +56,9 @@ func (o *Observer) awaitSurvey(ctx context.Context, period time.Duration, maySki
 
 // noticeable says whether a filesystem has changed by enough to end the rest.
 func noticeable(was, is fsstats.Filesystem) bool {
-	differs := func(a, b, left, most uint64) bool { return max(a, b)-min(a, b) >= max(min(most, left/100), 1) }
+	differs := func(a, b, left, usual uint64) bool {
+		return max(a, b)-min(a, b) >= max(min(usual, left/100), min(roomyFactor*usual, left/10_000), 1)
+	}
 	return differs(was.UsedBytes, is.UsedBytes, is.AvailableBytes, noticeBytes) || differs(was.AvailableBytes, is.AvailableBytes, is.AvailableBytes, noticeBytes) ||
 		was.InodesFree != nil && is.InodesFree != nil && differs(*was.InodesFree, *is.InodesFree, *is.InodesFree, noticeInodes)
 }
@@ -78,7 +83,7 @@ func (d *disks) differFrom(l fsstats.Layout) bool {
 	for _, p := range l.Places {
 		if !p.Role.Further() && !asked[p.Filesystem.Device] {
 			asked[p.Filesystem.Device] = true
-			if now, err := d.space(p.Path); err != nil || now.FS != fsOf(p.Filesystem) {
+			if now, err := d.poll(p.Path); err != nil || !now.Same(p.Filesystem) {
 				return true
 			}
 		}
@@ -87,6 +92,17 @@ func (d *disks) differFrom(l fsstats.Layout) bool {
 		}
 	}
 	return false
+}
+
+// awaitsFigures says that a measurement is worth another state even at rest: a survey has just asked for it, or an owner has no
+// figure yet.
+func (s *State) awaitsFigures() bool {
+	for _, a := range s.Accounts {
+		if a.Unmeasured > 0 {
+			return true
+		}
+	}
+	return time.Since(s.MeasuredAt) < publishGap
 }
 
 // AwaitNext waits for a state that is newer than s, so that a loop over states rests with the node. It returns no sooner than

@@ -50,13 +50,62 @@ func TestANodeRestsUntilADiskChanges(t *testing.T) {
 			{"2 MiB", func() { used.Add(2 << 20) }, false},
 			{"all but 100 KiB", func() { used.Store(1<<30 - 100<<10) }, false},
 			{"a line of a log on that disk", func() { used.Add(4096) }, false},
-			{"a new container", o.Wanted, false},
 			{"a disk that hangs", func() { hangs.Store(true) }, false},
 		} {
 			sleep(time.Minute)
 			c.change()
 			if states := statesIn(o, 5*time.Second); states > 1 && c.rests || states < 4 && !c.rests {
 				t.Errorf("%d node states in the 5 s after %s", states, c.name)
+			}
+		}
+	})
+}
+
+func TestANewContainerIsMeasuredAndEndsNoRest(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := &fakeNode{layers: []snapshot.Layer{container("a")}}
+		o := observerOf(t, n)
+		o.surveyor.workloads = func(context.Context) (Workloads, error) { return Workloads{}, nil }
+		start(t, o)
+		sleep(time.Minute + 2*time.Second)
+		n.change(func() { n.layers, n.bytes["/layers/b"] = append(n.layers, container("b")), 100_000 })
+		o.Wanted()
+		sleep(time.Second)
+		if used := o.Facts().Layers["b"].Used; used == nil || used.Bytes != 100_000 {
+			t.Errorf("a second later it uses %+v", used)
+		}
+		if states := statesIn(o, 5*time.Second); states > 0 {
+			t.Errorf("%d more node states in 5 s", states)
+		}
+	})
+}
+
+func TestWhatEndsTheRestDependsOnTheRoom(t *testing.T) {
+	t.Parallel()
+	for left, least := range map[uint64]uint64{10_000_000: 100_000, 1 << 30: 1 << 20, 50_000_000_000: 5_000_000, 1 << 40: 16 << 20} {
+		is := fsstats.Filesystem{AvailableBytes: left}
+		if noticeable(fsstats.Filesystem{AvailableBytes: left + least - 1}, is) || !noticeable(fsstats.Filesystem{AvailableBytes: left + least}, is) {
+			t.Errorf("with %d bytes left the least change that counts is not %d", left, least)
+		}
+	}
+}
+
+func TestLoopsShareAPoll(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		asked := 0
+		o := observerOf(t, &fakeNode{places: map[string]func() (fsstats.Filesystem, error){
+			"/disk": func() (fsstats.Filesystem, error) { asked++; return fsstats.Filesystem{}, nil },
+		}})
+		for i, step := range []struct {
+			after time.Duration
+			by    Source
+			asked int
+		}{{0, o.Polling(), 1}, {time.Millisecond, o.Polling(), 1}, {0, o, 2}, {pollShared, o.Polling(), 3}} {
+			sleep(step.after)
+			if _, err := step.by.FilesystemOf("/disk"); err != nil || asked != step.asked {
+				t.Errorf("step %d: the kernel was asked %d times, want %d; %v", i, asked, step.asked, err)
 			}
 		}
 	})

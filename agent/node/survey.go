@@ -120,7 +120,7 @@ func (o *Observer) pass(ctx context.Context) (asked bool) {
 		o.index.Moved()
 	}
 	if len(s.folders.Pods) != len(old.folders.Pods) || !slices.EqualFunc(s.layers, old.layers, func(a, b surveyed) bool { return a.key == b.key }) {
-		o.activity.note() // new owners are measured now
+		o.activity.noteOwners()
 	}
 	o.setOwners()
 	wait.Wake(o.reported.kicks)

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -271,24 +270,18 @@ func (w *writers) processesIn(g group) (pids []int) {
 	if g.Folder == "" {
 		return w.descendants(g.pid)
 	}
-	_ = filepath.WalkDir(g.Folder, func(path string, d fs.DirEntry, err error) error { //nolint:errcheck // a cgroup that was removed meanwhile has no processes
-		if err != nil || !d.IsDir() {
-			return nil //nolint:nilerr // as above
-		}
-		content, err := os.ReadFile(filepath.Join(path, "cgroup.procs"))
-		if err != nil {
-			return nil //nolint:nilerr // as above
-		}
-		if pids = append(pids, numbers(content)...); len(pids) > maxProcesses {
-			return fs.SkipAll
-		}
+	for folders := []string{g.Folder}; len(folders) > 0 && len(pids) <= maxProcesses; folders = folders[1:] {
+		pids = append(pids, hint.Processes(folders[0])...)
 		// A cgroup has a link for each one below it, and two more. Listing its files takes longer than all else.
 		var st syscall.Stat_t
-		if syscall.Stat(path, &st) == nil && st.Nlink == 2 {
-			return fs.SkipDir
+		if syscall.Stat(folders[0], &st) != nil || st.Nlink == 2 {
+			continue
 		}
-		return nil
-	})
+		below, _ := foldersIn(folders[0]) //nolint:errcheck // it was removed meanwhile
+		for _, name := range below {
+			folders = append(folders, filepath.Join(folders[0], name))
+		}
+	}
 	return pids[:min(len(pids), maxProcesses)]
 }
 

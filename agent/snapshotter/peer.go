@@ -3,7 +3,6 @@ package snapshotter
 import (
 	"context"
 	"fmt"
-	"io"
 	"net"
 
 	"google.golang.org/grpc/credentials"
@@ -47,17 +46,8 @@ func (askCaller) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo,
 	if err != nil {
 		return nil, nil, err
 	}
-	return quickConn{conn, unixsock.Quick(conn)}, caller{pid: peer.PID}, nil
+	return unixsock.QuickConn(conn), caller{pid: peer.PID}, nil
 }
-
-// quickConn is a connection with [unixsock.Quick]: most of containerd's calls are small, and come to an idle process.
-type quickConn struct {
-	net.Conn
-	quick io.ReadWriter
-}
-
-func (c quickConn) Read(p []byte) (int, error)  { return c.quick.Read(p) }
-func (c quickConn) Write(p []byte) (int, error) { return c.quick.Write(p) }
 
 // ClientHandshake implements [credentials.TransportCredentials]; this side
 // listens only.

@@ -69,7 +69,10 @@ func Connect(path string, dial DialFunc) (*grpc.ClientConn, error) {
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			conn, err := dial(ctx)
 			dialed.Store(&err)
-			return conn, unixsock.Shortage(err)
+			if err != nil {
+				return nil, unixsock.Shortage(err)
+			}
+			return unixsock.QuickConn(conn), nil
 		}),
 		grpc.WithUnaryInterceptor(func(ctx context.Context, method string, request, answer any, conn *grpc.ClientConn, call grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 			return worded(call(ctx, method, request, answer, conn, opts...))

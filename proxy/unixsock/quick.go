@@ -88,3 +88,14 @@ func (q *quick) Write(b []byte) (written int, _ error) {
 	}
 	return written, nil
 }
+
+// QuickConn is a connection that reads and writes by [Quick].
+func QuickConn(conn net.Conn) net.Conn { return quickConn{conn, Quick(conn)} }
+
+type quickConn struct {
+	net.Conn
+	quick io.ReadWriter
+}
+
+func (c quickConn) Read(p []byte) (int, error)  { return c.quick.Read(p) }
+func (c quickConn) Write(p []byte) (int, error) { return c.quick.Write(p) }
