@@ -5,90 +5,95 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path"
 	"path/filepath"
 	"regexp"
-	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cleave-cri/cleave/integration/cluster"
+	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/disk"
-	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/kubeadm"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/rootfs"
-	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 const (
-	// costEnv switches the benchmark on; its value is how long one of costWindows takes.
-	costEnv     = "CLEAVE_BENCH_NODE"
-	costWindows = 3
+	// costEnv switches the benchmark on; its value is how long one window takes.
+	costEnv = "CLEAVE_BENCH_NODE"
+	// A load is measured for costWindows, and manyPods for manyWindows.
+	costWindows, manyWindows = 3, 8
 	// settle is the pause before a measurement: what follows a start is no cost of idling.
-	settle = 65 * time.Second
+	settle = time.Minute
 
 	fewPods, manyPods = 30, 250
-	layerFiles        = 2000
 	ciImages          = 300
 )
 
-// A costNode is a node whose programs are measured. Its kind is direct, without cleave; least, with a minimal stand-in in
-// cleave's place and under cleave's name; one of cleave's modes; or reclaim, which is mode cri with reclaim.
+// A costNode is a node whose programs are measured. Its kind is one of
+//
+//	direct     no cleave
+//	least      a minimal stand-in in cleave's place and under cleave's name
+//	default    cleave without a configuration: the proxy, and containerd's overlayfs
+//	cri, crio  that mode, and the split snapshotter
+//	reclaim    cri with reclaim
+//
+// A kind that ends in released has the last release of cleave.
 type costNode struct {
 	kind, name string
 	*kubeadm.Node
 }
 
-// TestBenchNode measures the kubelet, containerd and cleave on nodes that run side by side with the same pods. cleave has the
-// split snapshotter, and is installed as the manual says.
+const released = "_released"
+
+// TestBenchNode measures the kubelet, containerd and cleave on nodes that run side by side with the same pods. cleave is
+// installed as the manual says.
 func TestBenchNode(t *testing.T) {
 	if os.Getenv(costEnv) == "" {
 		t.Skip("boots a cluster: make bench-node runs it")
 	}
 	window, err := time.ParseDuration(os.Getenv(costEnv))
 	must(t, err)
+	release, err := bin.Release(t.Context(), t.Output(), bin.Releases()[len(bin.Releases())-1])
+	must(t, err)
 	c := newCostCluster(t)
+	c.release = release
 
-	t.Run("idle", func(t *testing.T) {
-		nodes := c.join(t, defaultStatsPeriod, "direct", "reclaim", "least", "cri", "crio")
-		c.startPods(t, nodes, fewPods)
-		measureCosts(t, nodes, window).report("empty")
-		reportWakeUps(t, nodes[1:], window/2)
-		onEach(t, nodes, func(n *costNode) error {
-			_, err := n.Shell(t.Context(), fmt.Sprintf(`for c in $(crictl ps --quiet); do
-				crictl exec $c sh -c 'mkdir /f; for i in $(seq %d); do : >/f/$i; done'; done`, layerFiles))
-			return err
-		})
-		measureCosts(t, nodes, window).report("files")
-	})
 	t.Run("ci", func(t *testing.T) {
-		nodes := c.join(t, defaultStatsPeriod, "direct", "reclaim", "least")
-		c.pullImages(t, nodes)
-		for _, n := range nodes[1:] { // two cores keep up with two such nodes
-			t.Run(n.kind, func(t *testing.T) {
-				pair := []*costNode{nodes[0], n}
-				ctx, stop := context.WithCancel(t.Context())
-				defer stop()
-				var churn errgroup.Group
-				for _, n := range pair {
-					churn.Go(func() error { return c.churn(ctx, n) })
-				}
-				costs := measureCosts(t, pair, window/3)
-				stop()
-				must(t, churn.Wait())
-				costs.report("ci_" + n.kind)
+		var all costs
+		// Two cores keep up with two such nodes.
+		for _, pair := range [][]string{{"least", "reclaim"}, {"direct", "default"}, {"reclaim" + released, "default" + released}} {
+			t.Run(pair[1], func(t *testing.T) {
+				nodes := c.join(t, defaultStatsPeriod, pair...)
+				c.pullImages(t, nodes)
+				stop := c.churn(t, nodes, time.Second, 0, kubeadm.Busybox, "true")
+				all = append(all, measureCosts(t, nodes, settle, window, costWindows)...)
+				report("ci."+pair[1]+".pods", stop(), "a second")
 			})
 		}
+		all.report("ci", costWindows)
+	})
+	t.Run("jobs", func(t *testing.T) {
+		nodes := c.join(t, defaultStatsPeriod, "direct", "reclaim", "reclaim"+released)
+		c.pullImages(t, nodes)
+		stop := c.churn(t, nodes, jobTime/jobsAtOnce, jobsAtOnce, c.pushJobImage(t), "sh", "-ec", fmt.Sprint("sleep ", jobTime.Seconds(), " & tar xf /sources.tar; wait"))
+		measureCosts(t, nodes, jobTime, window, costWindows).report("jobs", costWindows)
+		report("jobs.at_once", stop()*jobTime.Seconds(), "pods")
+	})
+	t.Run("idle", func(t *testing.T) {
+		nodes := c.join(t, defaultStatsPeriod, "direct", "least", "reclaim", "reclaim"+released, "cri", "crio")
+		c.startPods(t, nodes, fewPods)
+		measureCosts(t, nodes, settle, window, costWindows).report("empty", costWindows)
 	})
 	t.Run("many", func(t *testing.T) {
-		nodes := c.join(t, nil, "reclaim", "least") // containerd's statistics of processor time would take both cores
+		nodes := c.join(t, nil, "least", "reclaim", "reclaim"+released) // containerd's statistics of processor time would take both cores
 		c.startPods(t, nodes, manyPods)
-		measureCosts(t, nodes, window/3).report("many")
+		all := measureCosts(t, nodes, settle, window, manyWindows)
+		all.report("many_first", 1)
+		all.report("many", manyWindows)
 	})
 	t.Run("away", func(t *testing.T) {
 		direct := c.join(t, nil, "direct")[0]
@@ -103,7 +108,8 @@ func TestBenchNode(t *testing.T) {
 
 type costCluster struct {
 	*kubeadm.Cluster
-	cleave string
+	// cleave is the program under test, and release the one that it is compared with.
+	cleave, release string
 }
 
 func onEach(t *testing.T, nodes []*costNode, do func(*costNode) error) {
@@ -133,7 +139,7 @@ func newCostCluster(t *testing.T) (c costCluster) {
 func (c costCluster) join(t *testing.T, prepare func(root string) error, kinds ...string) (nodes []*costNode) {
 	t.Helper()
 	for _, kind := range kinds {
-		nodes = append(nodes, &costNode{kind: kind, name: path.Base(t.Name()) + "-" + kind})
+		nodes = append(nodes, &costNode{kind: kind, name: strings.Split(t.Name(), "/")[1] + "-" + strings.ReplaceAll(kind, "_", "-")})
 	}
 	onEach(t, nodes, func(n *costNode) (err error) {
 		n.Node, err = c.Join(t.Context(), kubeadm.NodeOptions{
@@ -143,15 +149,22 @@ func (c costCluster) join(t *testing.T, prepare func(root string) error, kinds .
 			return err
 		}
 		t.Cleanup(func() { must(t, n.Close(context.WithoutCancel(t.Context()))) })
-		switch n.kind {
+		cleave := c.cleave
+		kind, old := strings.CutSuffix(n.kind, released)
+		if old {
+			cleave = c.release
+		}
+		switch kind {
 		case "direct":
 			return nil
 		case "least":
 			return n.installLeast(t.Context(), t.TempDir())
+		case "default":
+			return n.InstallCleave(t.Context(), cleave, "version: 1\n")
 		case "reclaim":
-			return n.install(t.Context(), c.cleave, "cri", true)
+			return n.install(t.Context(), cleave, "cri", true)
 		}
-		return n.install(t.Context(), c.cleave, n.kind, false)
+		return n.install(t.Context(), cleave, kind, false)
 	})
 	return nodes
 }
@@ -196,81 +209,4 @@ func defaultStatsPeriod(root string) error {
 		return err
 	}
 	return os.WriteFile(file, regexp.MustCompile(`stats_collect_period.*`).ReplaceAll(text, nil), 0o600) //nolint:gosec // the test's own folder
-}
-
-func (c costCluster) createPod(ctx context.Context, n *costNode, name string, command ...string) error {
-	return create(ctx, c.Client.CoreV1().Pods("default"), &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: n.name + "-" + name}, Spec: corev1.PodSpec{
-		NodeName: n.name, HostNetwork: true, AutomountServiceAccountToken: new(false), RestartPolicy: corev1.RestartPolicyNever,
-		Containers: []corev1.Container{{Name: "main", Image: kubeadm.Busybox, Command: command}},
-	}})
-}
-
-func (c costCluster) podsIn(ctx context.Context, n *costNode, phase corev1.PodPhase) ([]corev1.Pod, error) {
-	list, err := c.Client.CoreV1().Pods("default").List(ctx, metav1.ListOptions{ResourceVersion: "0", FieldSelector: "spec.nodeName=" + n.name + ",status.phase=" + string(phase)})
-	if err != nil {
-		return nil, err
-	}
-	return list.Items, nil
-}
-
-// startPods adds idle pods until each node has so many.
-func (c costCluster) startPods(t *testing.T, nodes []*costNode, count int) {
-	t.Helper()
-	const atOnce = 10
-	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
-	defer cancel()
-	onEach(t, nodes, func(n *costNode) error {
-		running, err := c.podsIn(ctx, n, corev1.PodRunning)
-		for made := len(running); err == nil && made < count; made++ {
-			err = wait.Until(ctx, "a pod is created", func() error { return c.createPod(ctx, n, fmt.Sprint("idle-", made), "sleep", "86400") })
-			if err == nil && ((made+1)%atOnce == 0 || made+1 == count) {
-				err = wait.Poll(ctx, time.Second, nil, func() bool {
-					running, err := c.podsIn(ctx, n, corev1.PodRunning)
-					return err == nil && len(running) > made
-				})
-			}
-		}
-		return err
-	})
-}
-
-func (c costCluster) pullImages(t *testing.T, nodes []*costNode) {
-	t.Helper()
-	images, err := image.Sharing(1, ciImages, 16<<10)
-	must(t, err)
-	for i, made := range images {
-		_, err := c.Registry.Push(t.Context(), fmt.Sprintf("images.test/ci:%d", i+1), made)
-		must(t, err)
-	}
-	onEach(t, nodes, func(n *costNode) error {
-		_, err := n.Shell(t.Context(), fmt.Sprintf("for i in $(seq %d); do crictl pull images.test/ci:$i; done", ciImages))
-		return err
-	})
-}
-
-// churn starts a pod each second and deletes those that have ended, until ctx ends. It fails if the node does not keep up.
-func (c costCluster) churn(ctx context.Context, n *costNode) error {
-	const mostBehind = 30
-	tick, steady, began := time.NewTicker(time.Second), context.WithoutCancel(ctx), time.Now().Unix()
-	defer tick.Stop()
-	for made, deleted := 0, []string(nil); ; <-tick.C {
-		if ctx.Err() == nil {
-			if err := c.createPod(steady, n, fmt.Sprint("job-", began, "-", made), "true"); err != nil {
-				return err
-			}
-			made++
-		}
-		ended, err := c.podsIn(steady, n, corev1.PodSucceeded)
-		for _, p := range ended {
-			if err == nil && p.DeletionTimestamp == nil && !slices.Contains(deleted, p.Name) {
-				deleted, err = append(deleted, p.Name), c.Client.CoreV1().Pods("default").Delete(steady, p.Name, metav1.DeleteOptions{})
-			}
-		}
-		switch behind := made - len(deleted); {
-		case err != nil, behind == 0:
-			return err
-		case behind > mostBehind:
-			return fmt.Errorf("%d pods of %s have not ended: the machine is too slow for a pod a second", behind, n.name)
-		}
-	}
 }

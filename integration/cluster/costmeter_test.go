@@ -2,14 +2,11 @@ package cluster_test
 
 import (
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -37,7 +34,7 @@ func (n *costNode) pids(t *testing.T, program string) (out []int) {
 		command, _ := os.ReadFile(dir + "/cmdline")  //nolint:errcheck // likewise
 		namespace, _ := os.Readlink(dir + "/ns/pid") //nolint:errcheck // likewise
 		matches := strings.TrimSpace(string(name)) == program || strings.Contains(string(command), "/cleave\x00"+program+"\x00")
-		if pid, err := strconv.Atoi(filepath.Base(dir)); err == nil && namespace == own && matches {
+		if pid, err := strconv.Atoi(filepath.Base(dir)); err == nil && namespace == own && matches && isService(dir, systemd) {
 			out = append(out, pid)
 		}
 	}
@@ -45,6 +42,12 @@ func (n *costNode) pids(t *testing.T, program string) (out []int) {
 		t.Fatalf("%s runs no %s", n.name, program)
 	}
 	return out
+}
+
+// isService says whether systemd has started a process. A child that is about to run another program has its parent's name.
+func isService(dir string, systemd int) bool {
+	status, err := os.ReadFile(dir + "/status")
+	return err == nil && strings.Contains(string(status), fmt.Sprintf("\nPPid:\t%d\n", systemd))
 }
 
 // programs are those that a node runs.
@@ -59,113 +62,86 @@ func (n *costNode) programs() []string {
 	return all
 }
 
-// costs are readings of processor time, in seconds, before the first window and after each.
-type costs struct {
-	nodes  []*costNode
-	meters []meter
-	took   time.Duration
-}
+// costs are those of the programs of some nodes.
+type costs []meter
 
 type meter struct {
 	kind, program string
 	pids          []int
-	readings      []float64
+	// percents is its share of a core in each window.
+	percents []float64
 }
 
-// measureCosts measures the nodes in the same windows.
-func measureCosts(t *testing.T, nodes []*costNode, window time.Duration) costs {
+func (m meter) spent(t *testing.T) (sum time.Duration) {
 	t.Helper()
-	<-time.After(settle)
-	var meters []meter
+	for _, pid := range m.pids {
+		spent, err := runtime.ProcessorTime(pid)
+		must(t, err)
+		sum += spent
+	}
+	return sum
+}
+
+// measureCosts measures the nodes in the same windows, after a pause.
+func measureCosts(t *testing.T, nodes []*costNode, pause, window time.Duration, windows int) (c costs) {
+	t.Helper()
+	began := time.Now().Add(pause)
 	for _, n := range nodes {
 		for _, program := range n.programs() {
-			meters = append(meters, meter{kind: n.kind, program: program, pids: n.pids(t, program)})
+			c = append(c, meter{kind: n.kind, program: program, pids: n.pids(t, program)})
 		}
 	}
-	began := time.Now()
-	for w := range costWindows + 1 {
+	last := make([]time.Duration, len(c))
+	for w := range windows + 1 {
 		<-time.After(time.Until(began.Add(time.Duration(w) * window)))
-		for i, m := range meters {
-			var sum time.Duration
-			for _, pid := range m.pids {
-				spent, err := runtime.ProcessorTime(pid)
-				must(t, err)
-				sum += spent
+		for i, m := range c {
+			now := m.spent(t)
+			if w > 0 {
+				c[i].percents = append(m.percents, 100*(now-last[i]).Seconds()/window.Seconds())
 			}
-			meters[i].readings = append(m.readings, sum.Seconds())
+			last[i] = now
 		}
 	}
-	return costs{nodes, meters, time.Since(began)}
+	return c
 }
 
-// ratio is what a kind of node has spent between two readings, relative to the node without cleave.
-func (c costs) ratio(kind string, from, to int) float64 {
-	spent := map[string]float64{}
-	for _, m := range c.meters {
-		if m.program != serveProgram {
-			spent[m.kind] += m.readings[to] - m.readings[from]
-		}
-	}
-	return spent[kind] / spent["direct"]
-}
-
-// report prints each program's share of a core. If the first node has no cleave, it also prints the others' ratios: of all
-// windows together, and the lowest and highest of one window.
-func (c costs) report(load string) {
-	for _, m := range c.meters {
-		report(load+"."+m.kind+"."+m.program+".core_percent", 100*(m.readings[costWindows]-m.readings[0])/c.took.Seconds(), "%")
-	}
-	if c.nodes[0].kind != "direct" {
-		return
-	}
-	for _, n := range c.nodes[1:] {
-		var ratios []float64
-		for w := range costWindows {
-			ratios = append(ratios, c.ratio(n.kind, w, w+1))
-		}
-		report(load+"."+n.kind+".ratio", c.ratio(n.kind, 0, costWindows), "ratio")
-		report(load+"."+n.kind+".ratio_low", slices.Min(ratios), "ratio")
-		report(load+"."+n.kind+".ratio_high", slices.Max(ratios), "ratio")
-	}
-}
-
-var switches = regexp.MustCompile(`(?m)^voluntary_ctxt_switches:\s+(\d+)`)
-
-// wakeUps is how often the threads of processes have slept, and so were woken.
-func wakeUps(t *testing.T, pids []int) (sum float64) {
-	t.Helper()
-	for _, pid := range pids {
-		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/status", pid))
-		must(t, err)
-		for _, file := range threads {
-			status, err := os.ReadFile(file)
-			must(t, err)
-			count, err := strconv.ParseFloat(string(switches.FindSubmatch(status)[1]), 64)
-			must(t, err)
-			sum += count
+// percent is the mean share of a core that programs of a kind of node had in some windows.
+func (c costs) percent(kind string, from, to int, programs ...string) (sum float64) {
+	for _, m := range c {
+		if m.kind == kind && slices.Contains(programs, m.program) {
+			for _, percent := range m.percents[from:to] {
+				sum += percent / float64(to-from)
+			}
 		}
 	}
 	return sum
 }
 
-// reportWakeUps counts how often cleave's threads wake while the kubelet is frozen, and so makes no calls.
-func reportWakeUps(t *testing.T, nodes []*costNode, window time.Duration) {
-	t.Helper()
-	pids, before := map[string][]int{}, map[string]float64{}
-	for _, n := range nodes {
-		kubelet := n.pids(t, kubeletProgram)[0]
-		must(t, syscall.Kill(kubelet, syscall.SIGSTOP))
-		defer func() { must(t, syscall.Kill(kubelet, syscall.SIGCONT)) }()
-		for _, program := range n.programs()[2:] {
-			pids["empty."+n.kind+"."+program+".wakeups"] = n.pids(t, program)
+// report prints each program's share of a core in the first windows. For a node with cleave it also prints its ratio to the
+// node without, and cleave's multiple of the stand-in.
+func (c costs) report(load string, windows int) {
+	compare := func(name, kind, with string, programs ...string) {
+		if kind == with || c.percent(with, 0, windows, programs...) == 0 {
+			return
 		}
+		ratio := func(from, to int) float64 {
+			return c.percent(kind, from, to, programs...) / c.percent(with, from, to, programs...)
+		}
+		var each []float64
+		for w := range windows {
+			each = append(each, ratio(w, w+1))
+		}
+		report(name, ratio(0, windows), "ratio")
+		report(name+"_low", slices.Min(each), "ratio")
+		report(name+"_high", slices.Max(each), "ratio")
 	}
-	for name := range pids {
-		before[name] = wakeUps(t, pids[name])
-	}
-	<-time.After(window)
-	for _, name := range slices.Sorted(maps.Keys(pids)) {
-		report(name, (wakeUps(t, pids[name])-before[name])/window.Seconds(), "a second")
+	for _, m := range c {
+		name := load + "." + m.kind + "."
+		report(name+m.program+".core_percent", c.percent(m.kind, 0, windows, m.program), "%")
+		if m.program == cleaveProgram {
+			compare(name+"ratio", m.kind, "direct", kubeletProgram, containerdProgram, cleaveProgram)
+			compare(name+"multiple", m.kind, "least", cleaveProgram)
+		}
 	}
 }
 

@@ -255,7 +255,7 @@ func suites() []row {
 		name: "test-systemd-vm", about: "cleave under a real systemd: install, reboot, upgrade, watchdog, crash loop, uninstall",
 		takes: "10 min", root: true, distro: "nspawn", peers: containerd("kubelet"),
 		vars: []variable{
-			{"COURSES", "Node|Systemd|Install|Reboot|Child", "restarts under a pod; units and package; a node that had no cleave; reboot and upgrade; containerd as another program's child"},
+			{"COURSES", "Node|Systemd|Install|Rollback|Reboot|Child", "restarts under a pod; units and package; a node that had no cleave; pods on the snapshotter of a failed install; reboot and upgrade; containerd as another program's child"},
 			{"LAYOUTS", "", "a pattern for the nodes of Reboot, which are kubeadm, EKS and k3s"},
 			{"PARTS", "", "a pattern for parts of a course, such as '(by_hand|as_a_package)'"},
 		},
@@ -336,6 +336,20 @@ func suites() []row {
 			},
 		},
 	}, {
+		name: "test-soak", about: "Thousands of pods on split nodes, with kills, handovers and full disks: nothing is lost, left over or leaked",
+		takes: "40 min", root: true, distro: "nspawn", build: true, peers: containerd("etcd"),
+		vars: []variable{
+			{"SEED", "1", "draws the faults of the first node; each further node has the next number"},
+			{"MODES", "cri,crio", "a node for each, side by side"},
+			{"PODS", "3000", "how many on each node, at least 100; every tenth has a new image"},
+			{"CLEAVE", "bin/cleave", "the program that is tested"},
+		},
+		steps: []step{goTest{
+			name: "soak", packages: "./integration/cluster", noRace: true,
+			env:   "CGO_ENABLED=0 CLEAVE_SOAK_PODS=${PODS} CLEAVE_SOAK_SEED=${SEED} CLEAVE_SOAK_MODES=${MODES} CLEAVE_TEST_BINARY=${CLEAVE}",
+			flags: "-timeout 4h -artifacts -outputdir ${RESULTS} -run ^TestSoak$",
+		}},
+	}, {
 		name: "test-e2e-node", about: "Kubernetes' own node tests of disks, evictions, GC and logs; writes docs/compatibility.md",
 		takes: "1 h", root: true, distro: "nspawn", needs: "12 GiB", peers: containerd("kubelet", "e2e_node.test"),
 		vars: []variable{
@@ -401,11 +415,11 @@ func benchmarks() []row {
 		takes: "minutes", root: true, build: true, peers: containerd(), vars: []variable{program},
 		steps: []step{command(bench + "redirect")},
 	}, {
-		name: "bench-node", alias: "bench-crio", about: "What the kubelet, containerd and cleave take of a core, on nodes side by side with cleave and without",
-		takes: "30 min", root: true, distro: "nspawn", needs: "12 GiB", build: true, peers: containerd("etcd"),
+		name: "bench-node", alias: "bench-crio", about: "What the kubelet, containerd and cleave take of a core, on nodes side by side with cleave, its last release and neither",
+		takes: "45 min", root: true, distro: "nspawn", needs: "16 GiB, git history", build: true, peers: containerd("etcd"),
 		vars: []variable{
-			program, {benchTime.name, "1m", "how long each of three windows takes; a third of it for ci and many"},
-			{"LOADS", "idle|ci|many|away", "a pattern: 30 idle pods, without files and with; a pod a second; 250 idle pods; no API server"},
+			program, {benchTime.name, "1m", "how long one window takes; many has eight, the others three"},
+			{"LOADS", "ci|jobs|idle|many|away", "a pattern: a pod a second; 20 jobs with 20 000 files each; 30 idle pods; 250 idle pods; no API server"},
 		},
 		steps: []step{benchTest{env: "CGO_ENABLED=0 CLEAVE_BENCH_NODE=${BENCHTIME} CLEAVE_TEST_BINARY=${CLEAVE}", packages: "./integration/cluster", flags: "-timeout 90m -run ^TestBenchNode$/^(${LOADS})$"}},
 	}, {
