@@ -25,8 +25,10 @@ type book struct {
 	// kept are figures of a state file whose owners have not appeared yet.
 	kept       map[Key]keptPart
 	keptSpaces map[FS]keptSpace
-	problem    string
-	entries    Entries
+	// firstListed is when the owners were first set; zero before that, and once kept is dropped.
+	firstListed time.Time
+	problem     string
+	entries     Entries
 	// asked is when filesystems were last asked about.
 	asked time.Time
 	// hinted says that owners were asked for hints since the last answer about a filesystem or kick.

@@ -56,7 +56,7 @@ func (b *book) questions(now time.Time) (out []question) {
 	if now.Sub(b.asked) < b.opt.Period {
 		return nil
 	}
-	b.asked = b.periodOf(now)
+	b.asked = now.Add(-time.Duration(now.UnixNano()) % b.opt.Period) // the next questions come with the process's other timers
 	best := map[FS]*part{}
 	for _, p := range b.onDisk {
 		if b.spaces[p.fs] != nil && (best[p.fs] == nil || p.betterToAsk(best[p.fs])) {

@@ -427,6 +427,9 @@ func (x *Index) Changed() <-chan struct{} { return x.changed }
 // out and reported in the error; all others count.
 func (x *Index) SetOwners(owners []Owner) error {
 	x.mu.Lock()
+	if x.book.listing == 0 {
+		x.book.firstListed = time.Now()
+	}
 	err := x.book.setOwners(owners)
 	x.mu.Unlock()
 	x.publish()
@@ -544,6 +547,7 @@ func (x *Index) Run(ctx context.Context) error {
 		timer.Stop()
 		if x.opt.StateFile != "" && time.Since(saved) >= x.opt.SaveEvery {
 			saved = time.Now()
+			x.forgetEarlier()
 			x.note(x.save())
 		}
 	}

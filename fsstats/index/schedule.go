@@ -96,16 +96,7 @@ func (b *book) due(p *part) (urgency, bool) {
 	case s.overdrawn:
 		return urgency{p, suspect, p.tried.Add(min(p.doubt, p.interval))}, true
 	}
-	at := p.tried.Add(p.interval)
-	if p.interval > b.opt.Period {
-		at = b.periodOf(at).Add(b.opt.Period) // so that many are due together
-	}
-	return urgency{p, suspect, at}, true
-}
-
-// periodOf is the start of the Period that a time is in. The process's other timers wake it then, too.
-func (b *book) periodOf(t time.Time) time.Time {
-	return t.Add(-time.Duration(t.UnixNano()) % b.opt.Period)
+	return urgency{p, suspect, p.tried.Add(p.interval)}, true
 }
 
 // proofRest is the time between two measurements of a part whose figure is updated in between, as a

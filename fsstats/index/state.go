@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -163,10 +164,37 @@ func (x *Index) save() error {
 	return nil
 }
 
+// keptFor is how long after the first list of owners the figures of a state file wait for theirs.
+const keptFor = 5 * time.Minute
+
+// forgetEarlier drops what an earlier process has left: the figures of owners that are gone, and the file that it was
+// writing when it was killed.
+func (x *Index) forgetEarlier() {
+	x.mu.Lock()
+	due := !x.book.firstListed.IsZero() && time.Since(x.book.firstListed) >= keptFor
+	if due {
+		x.book.kept, x.book.keptSpaces, x.book.firstListed = nil, nil, time.Time{}
+	}
+	x.mu.Unlock()
+	if !due {
+		return
+	}
+	dir, name := filepath.Split(x.opt.StateFile)
+	entries, _ := os.ReadDir(filepath.Clean(dir)) //nolint:errcheck // saving reports it
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), name+unfinished) {
+			_ = os.Remove(dir + e.Name()) //nolint:errcheck // likewise
+		}
+	}
+}
+
+// unfinished follows the state file's name in that of its next version.
+const unfinished = ".new-"
+
 // replace writes a file so that after a crash there is either the old one or the new one.
 func replace(path string, content []byte) (err error) {
 	dir := filepath.Dir(path)
-	f, err := os.CreateTemp(dir, filepath.Base(path)+".new-*") // 0600
+	f, err := os.CreateTemp(dir, filepath.Base(path)+unfinished+"*") // 0600
 	if err != nil {
 		return err
 	}

@@ -219,3 +219,29 @@ func TestReleased(t *testing.T) {
 		}
 	})
 }
+
+func TestWhatAKilledProcessHasLeftGoes(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "usage.json")
+	inBubble(t, func(w *world) ([]Owner, Options) {
+		content, err := json.Marshal(state{Version: stateVersion, Parts: []keptPart{{
+			Key: Key{"container", "gone", "writable"}, Path: "/gone", FS: "8:1", Figure: Figure{Started: time.Now(), Finished: time.Now(), How: Walked},
+		}}})
+		for _, suffix := range []string{"", unfinished + "1", ".copy"} {
+			if err != nil || os.WriteFile(file+suffix, content, 0o600) != nil {
+				t.Fatal("write the state file:", err)
+			}
+		}
+		opt := w.options()
+		opt.StateFile = file
+		return w.add("8:1", 1, 100), opt
+	}, func(t *testing.T, _ *world, _ *Index) {
+		for _, left := range []int{1, 0} {
+			pass(keptFor - time.Minute)
+			kept, _, err := load(file)
+			files, globErr := filepath.Glob(file + "*")
+			if err != nil || globErr != nil || len(kept) != 1+left || len(files) != 2+left {
+				t.Errorf("want %d left over of each: %v, %v (%v, %v)", left, kept, files, err, globErr)
+			}
+		}
+	})
+}
