@@ -292,3 +292,23 @@ func TestCGC7_TheSecondLookCountsAllPods(t *testing.T) {
 		}
 	}
 }
+
+func TestAContainerThatIsGoneEndsOnlyAnUrgentStep(t *testing.T) {
+	t.Parallel()
+	for _, short := range []func() bool{nil, func() bool { return true }} {
+		w, _ := fake(t)
+		for _, uid := range []string{uidA, uidB} {
+			w.Fates.Set(uid, garbage.Gone)
+			w.End(t, w.Run(t, uid, "app", "image"))
+		}
+		step := pickDead(t, w, kubelets, nil, false)
+		if err := w.Containers.RemoveExited(t.Context(), step.Items[0].ID); err != nil {
+			t.Fatal(err)
+		}
+		w.Site.Short = short
+		done, err := w.Containers.Run(t.Context(), w.Site, step)
+		if short == nil && (err != nil || done.Deleted() != len(step.Items)-1) || short != nil && (!errors.Is(err, reclaim.ErrStalePlan) || done.Deleted() > 0) {
+			t.Errorf("short: %t; %d of %d deleted, %v", short != nil, done.Deleted(), len(step.Items), err)
+		}
+	}
+}

@@ -134,6 +134,9 @@ func (s Site) run(ctx context.Context, step record.Step, look examine) (record.S
 		if errors.Is(err, errEnough) {
 			break
 		}
+		if errors.Is(err, errGone) && step.Containers != nil && s.Short == nil {
+			continue // on a busy node the kubelet is often first, and a routine step counts on no space
+		}
 		if err != nil {
 			return stalePlan(step, i, err)
 		}

@@ -39,7 +39,7 @@ func (l *Loop) MayAct() error {
 	return nil
 }
 
-// Collect does now what the routine collection does, and collects leftovers. The steps have the picked
+// Collect does now what the routine collection does, and collects sandboxes and leftovers. The steps have the picked
 // items and their outcome. With dryRun nothing is deleted.
 func (l *Loop) Collect(ctx context.Context, dryRun bool) (steps []record.Step, failed error) {
 	if err := l.MayAct(); err != nil && !dryRun {

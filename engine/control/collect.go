@@ -134,6 +134,9 @@ func (c *controller) collectionDeleted(e Deleted) {
 	col := &c.collection
 	col.step.Items = slices.Clone(col.step.Items)
 	copy(col.step.Items[col.tried-1:col.tried], e.Step.Items)
+	for i := col.tried; i < len(col.step.Items) && col.done(); i++ {
+		col.step.Items[i].Note = record.TooSmall
+	}
 	if e.Err != nil || col.done() || col.step.Enough() {
 		c.endKind(e.Err != nil)
 	}
