@@ -55,6 +55,8 @@ type Locks struct {
 	deleting map[*deletion]struct{} // guarded by mu
 	// blindUntil: until then, calls that were not seen may have named any image.
 	blindUntil time.Time // guarded by mu
+	// prunedAt is when old mentions were last dropped; guarded by mu.
+	prunedAt time.Time
 	// first is the initial value of blindUntil: only that one may be lifted by a predecessor's
 	// record.
 	first time.Time
@@ -224,8 +226,9 @@ func (l *Locks) deletionLocked(names []string) *deletion {
 func (l *Locks) noteLocked(m Mention) *entry {
 	e := l.named[m.Name]
 	if e == nil {
-		if len(l.named) >= maxNames {
-			maps.DeleteFunc(l.named, func(_ string, e *entry) bool { return e.inFlight == 0 && m.At.Sub(e.At) >= Window })
+		if now := time.Now(); len(l.named) >= maxNames || now.Sub(l.prunedAt) >= Window {
+			l.prunedAt = now
+			maps.DeleteFunc(l.named, func(_ string, e *entry) bool { return e.inFlight == 0 && now.Sub(e.At) >= Window })
 		}
 		if len(l.named) >= maxNames {
 			l.blindUntil = m.At.Add(Window)
