@@ -92,6 +92,9 @@ func (d *disks) refresh(ctx context.Context) {
 
 // FilesystemOf asks the kernel for the filesystem of a path, now.
 func (d *disks) FilesystemOf(path string) (fsstats.Filesystem, error) {
+	d.mu.Lock()
+	delete(d.polls, path)
+	d.mu.Unlock()
 	f, err := d.filesystems.FilesystemOf(path)
 	if err == nil {
 		d.seen(f)

@@ -24,8 +24,9 @@ func (d *disks) poll(path string) (fsstats.Filesystem, error) {
 	p := d.polls[path]
 	if time.Since(p.at) >= pollShared {
 		p = poll{time.Now(), sync.OnceValues(func() (fsstats.Filesystem, error) {
-			f, err := d.FilesystemOf(path)
+			f, err := d.Statfs(path)
 			if err == nil {
+				d.seen(f)
 				d.note(f)
 			}
 			return f, err
@@ -57,8 +58,8 @@ func (o *Observer) polled(fs index.FS) (index.Space, bool) {
 	return spaceOf(f), err == nil && fsOf(f) == fs
 }
 
-// Polling is the node for a loop that polls its disks. A figure may be from a moment before it was asked for, so that it
-// can't show what a deletion has freed.
+// Polling is the node for a loop that polls its disks. A figure may be from a moment before it was asked for, but not
+// from before an answer of FilesystemOf, by which a deletion measures what it has freed.
 func (o *Observer) Polling() Live { return Live{Source: polling{o}, Kubernetes: o.kubernetes} }
 
 type polling struct{ *Observer }

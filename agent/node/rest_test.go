@@ -102,7 +102,7 @@ func TestLoopsShareAPoll(t *testing.T) {
 			after time.Duration
 			by    Source
 			asked int
-		}{{0, o.Polling(), 1}, {time.Millisecond, o.Polling(), 1}, {0, o, 2}, {pollShared, o.Polling(), 3}} {
+		}{{0, o.Polling(), 1}, {time.Millisecond, o.Polling(), 1}, {0, o, 2}, {0, o.Polling(), 3}, {pollShared, o.Polling(), 4}} {
 			sleep(step.after)
 			if _, err := step.by.FilesystemOf("/disk"); err != nil || asked != step.asked {
 				t.Errorf("step %d: the kernel was asked %d times, want %d; %v", i, asked, step.asked, err)

@@ -106,10 +106,15 @@ func lasts(f fsstats.Filesystem) time.Duration {
 
 // paths lead to the filesystems that the runtime, runc and network plugins write to. A pod can fill its own volume at will.
 func paths(l fsstats.Layout) []string {
-	out, have := []string{"/run", "/var/lib"}, map[fsstats.Device]bool{}
+	type space struct {
+		device        fsstats.Device
+		capacityBytes uint64 // a folder with a project quota has its own
+	}
+	out, have := []string{"/run", "/var/lib"}, map[space]bool{}
 	for _, p := range l.Places {
-		if !p.Missing && !have[p.Filesystem.Device] && p.Role != fsstats.Volume && p.Role != fsstats.HostPath && p.Role != fsstats.Configured {
-			out, have[p.Filesystem.Device] = append(out, p.Path), true
+		on := space{p.Filesystem.Device, p.Filesystem.CapacityBytes}
+		if !p.Missing && !have[on] && p.Role != fsstats.Volume && p.Role != fsstats.HostPath && p.Role != fsstats.Configured {
+			out, have[on] = append(out, p.Path), true
 		}
 	}
 	return out

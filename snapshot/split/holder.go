@@ -231,7 +231,8 @@ func (h *holder) noteSpace(now index.Space) {
 // snapshots measured together, once in each maxAge. New containers write much: they are measured after each surge, too.
 func (h *holder) written(_ index.Kind, owner string) (counter uint64, ok bool) {
 	if h.maxAge > 0 {
-		counter = uint64(time.Now().Truncate(h.maxAge).UnixNano()) //nolint:gosec // only compared
+		// A little early: `cleave serve` fetches the figures when the clock shows a multiple of its period.
+		counter = uint64(time.Now().Add(h.maxAge / 5).Truncate(h.maxAge).UnixNano()) //nolint:gosec // only compared
 	}
 	_, created, _ := strings.Cut(owner, ".")
 	if nanos, err := strconv.ParseInt(created, 10, 64); err == nil && time.Since(time.Unix(0, nanos)).Abs() < newFor {
