@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/cleave-cri/cleave/integration/cluster"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
@@ -81,7 +82,10 @@ func TestBenchNode(t *testing.T) {
 		c.pullImages(t, nodes)
 		stop := c.churn(t, nodes, jobTime/jobsAtOnce, jobsAtOnce, c.pushJobImage(t), "sh", "-ec", fmt.Sprint("sleep ", jobTime.Seconds(), " & tar xf /sources.tar; wait"))
 		measureCosts(t, nodes, jobTime, window, costWindows).report("jobs", costWindows)
-		report("jobs.at_once", stop()*jobTime.Seconds(), "pods")
+		running, err := c.podsIn(t.Context(), nodes[0], corev1.PodRunning)
+		must(t, err)
+		report("jobs.at_once", float64(len(running)), "pods")
+		stop()
 	})
 	t.Run("idle", func(t *testing.T) {
 		nodes := c.join(t, defaultStatsPeriod, "direct", "least", "reclaim", "reclaim"+released, "cri", "crio")

@@ -102,6 +102,9 @@ func measureCosts(t *testing.T, nodes []*costNode, pause, window time.Duration, 
 			last[i] = now
 		}
 	}
+	if t.Failed() {
+		t.FailNow() // the load has ended early
+	}
 	return c
 }
 
