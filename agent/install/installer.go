@@ -113,11 +113,7 @@ func (i *Installer) installer() install.Installer {
 		Place:     transaction.Place{Dir: filepath.Join(i.cfg.StateDir, stateName), Root: "/"},
 		Performer: i.node,
 		Tell:      func(line string) { fmt.Fprintln(i.out, line) },
-		InUse: func(ctx context.Context, socket string) error {
-			n := node{cfg: i.cfg} // only an uninstall restarts pods
-			n.cfg.Runtime.Endpoint = config.Endpoint(socket)
-			return n.unused(ctx)
-		},
+		InUse:     node{cfg: i.cfg}.unused, // a pod that may be restarted counts as long as it is there
 	}
 	if i.offline != nil {
 		in.Performer, in.InUse = i.offline, nil

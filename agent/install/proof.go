@@ -145,7 +145,7 @@ func (i *Installer) TakeBack(ctx context.Context, why error, keepSnapshotter boo
 	}
 	p, err := plan()
 	if err == nil && !keepSnapshotter && i.HasSplit() {
-		if err = i.node.unused(ctx); err != nil {
+		if err = i.node.unused(ctx, []string{i.cfg.Runtime.Endpoint.Path()}); err != nil {
 			err = fmt.Errorf("%w\nDrain the node (kubectl drain), and try again", err)
 		}
 	}
@@ -155,7 +155,7 @@ func (i *Installer) TakeBack(ctx context.Context, why error, keepSnapshotter boo
 	if err == nil {
 		err = i.forced().Run(ctx, p)
 	}
-	if err == nil || i.OnlySnapshotter() { // then the kubelet does not use cleave
+	if err == nil || i.Partial() && edited(p.Steps, ctdconfig.DefaultRedirect) == "" { // then the kubelet does not use cleave
 		return err
 	}
 	if bypass := i.Bypass(ctx, false); bypass != nil {
@@ -184,17 +184,12 @@ func (i *Installer) forced() install.Installer {
 
 type forced struct{ *Installer }
 
-// Perform skips checks, restarts only what was started, and goes on after errors, unless a pod has come to use the
-// split snapshotter since the plan was made.
+// Perform skips checks, restarts only what was started, and goes on after errors.
 func (f forced) Perform(ctx context.Context, a transaction.Action) (err error) {
 	switch {
 	case a.Verb == install.VerbCheck, a.Verb == install.VerbRestart && !started(ctx, a.Args[0]):
 	case a.Verb == install.VerbRelease:
-		if err = f.node.Perform(ctx, a); err != nil {
-			if err := f.node.unused(ctx); err != nil {
-				return err
-			}
-		}
+		err = f.node.Perform(ctx, a)
 	case a.Verb == install.VerbRestart:
 		// A unit that has failed too often is not started again otherwise.
 		_, _ = systemctl(ctx, verbResetFailed, a.Args[0]) //nolint:errcheck // then the restart fails

@@ -150,15 +150,9 @@ func (n node) removeLostImages(ctx context.Context, s *store) error {
 // them: only image layers, which can be unpacked again. A container, or a snapshot that is being
 // written or viewed, aborts it before anything is removed.
 func (s *store) release(ctx context.Context) error {
-	containers, err := s.all(ctx)
+	users, err := s.onSplit(ctx)
 	if err != nil {
 		return err
-	}
-	var users []string
-	for _, c := range containers {
-		if c.GetSnapshotter() == ctdconfig.Snapshotter {
-			users = append(users, c.namespace+": "+c.GetID())
-		}
 	}
 	spaces, err := s.spaces(ctx)
 	if err != nil {

@@ -2,6 +2,7 @@ package install
 
 import (
 	"context"
+	"errors"
 	"net"
 	"path/filepath"
 	"slices"
@@ -28,6 +29,7 @@ type fakeContainerd struct {
 	blobs     []*contentapi.Info
 	snapshots []*snapshotsapi.Info
 	did       []string
+	socket    string
 }
 
 type (
@@ -116,6 +118,7 @@ func (s fakeSnapshots) Remove(_ context.Context, r *snapshotsapi.RemoveSnapshotR
 func serveFake(t *testing.T, f *fakeContainerd) *store {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "c.sock")
+	f.socket = path
 	l, err := net.Listen("unix", path)
 	if err != nil {
 		t.Fatal(err)
@@ -165,6 +168,18 @@ func TestRelease(t *testing.T) {
 	want := []string{"unlabel sha256:1 labels." + gcLabel, "remove c", "remove b", "remove d", "remove a", "collect"}
 	if !slices.Equal(f.did, want) {
 		t.Errorf("it did %q, want %q", f.did, want)
+	}
+}
+
+// TestUnusedWithoutTheCRI: containerd's store decides, on whichever socket it answers.
+func TestUnusedWithoutTheCRI(t *testing.T) {
+	t.Parallel()
+	for snapshotter, want := range map[string]error{"cleave": ErrInUse, "overlayfs": nil} {
+		f := &fakeContainerd{users: []*containersapi.Container{{ID: "ended", Snapshotter: snapshotter}}}
+		serveFake(t, f)
+		if err := (node{}).unused(t.Context(), []string{f.socket + ".gone", f.socket}); !errors.Is(err, want) {
+			t.Errorf("with a container on %s: %v, want %v", snapshotter, err, want)
+		}
 	}
 }
 

@@ -2,6 +2,7 @@ package install
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"go.uber.org/zap"
@@ -14,13 +15,13 @@ import (
 // UninstallPlan returns what an uninstall would do. It refuses while a container that may not be
 // restarted uses the split snapshotter, or an image works only there. It changes nothing.
 func (i *Installer) UninstallPlan(ctx context.Context) (install.Plan, error) {
-	if err := i.installer().Ready(); err != nil {
+	if err := i.installer().Ready(); err != nil && !i.unfinishedSplit() {
 		return install.Plan{}, err // before containerd is asked, which may not answer in that state
 	}
 	if i.HasSplit() {
 		users, err := i.node.users(ctx)
 		if err != nil {
-			return install.Plan{}, err
+			return install.Plan{}, errors.Join(err, i.installer().Ready())
 		}
 		if len(users) > 0 {
 			return install.Plan{}, inUse(users)
@@ -76,11 +77,20 @@ func (i *Installer) UninstallProxy(ctx context.Context) error {
 // HasSplit reports whether the install has made containerd use the split snapshotter.
 func (i *Installer) HasSplit() bool {
 	r, err := i.record()
-	return err == nil && edited(r.Steps, ctdconfig.DefaultDropIn) != ""
+	return err == nil && edited(r.Steps, ctdconfig.DefaultDropIn) != "" || i.unfinishedSplit()
 }
 
-// OnlySnapshotter reports whether the split snapshotter is all that is installed.
-func (i *Installer) OnlySnapshotter() bool {
+// unfinishedSplit reports whether an unfinished install has got as far as the split snapshotter. No other can be uninstalled.
+func (i *Installer) unfinishedSplit() bool {
+	if !i.installer().Installing() {
+		return false
+	}
+	_, err := i.installer().Undo(nil)
+	return err == nil
+}
+
+// Partial reports whether the node has the split snapshotter without the rest of an install.
+func (i *Installer) Partial() bool {
 	r, err := i.record()
-	return err == nil && install.OnlySnapshotter(r)
+	return err == nil && install.OnlySnapshotter(r) || i.unfinishedSplit()
 }

@@ -4,23 +4,30 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 )
 
 // usersTimeout bounds asking containerd for its pods in a rollback.
 const usersTimeout = 30 * time.Second
 
-// unused returns [ErrInUse] if a rollback has to leave the split snapshotter. A containerd that does not answer may
-// need that very rollback, so then only containers count whose layers are mounted.
-func (n node) unused(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, usersTimeout)
-	defer cancel()
-	users, err := n.users(ctx)
-	if err != nil && n.cfg.Snapshotter.Enabled() {
-		err = fsstats.EachMount(func(m fsstats.Mount) {
+// unused returns [ErrInUse] if the containerd on one of the sockets has to keep the split snapshotter. A containerd that does
+// not answer may need a rollback, so then only containers count whose layers are mounted.
+func (n node) unused(ctx context.Context, sockets []string) error {
+	var users []string
+	answered := slices.ContainsFunc(sockets, func(socket string) bool {
+		ctx, cancel := context.WithTimeout(ctx, usersTimeout)
+		defer cancel()
+		n.cfg.Runtime.Endpoint = config.Endpoint(socket)
+		return n.withStore(func(s *store) (err error) { users, err = s.remaining(ctx, n.restarts); return err }) == nil
+	})
+	if !answered && n.cfg.Snapshotter.Enabled() {
+		err := fsstats.EachMount(func(m fsstats.Mount) {
 			_, upper, ok := strings.Cut(m.Options, "upperdir=")
 			if upper, _, _ = strings.Cut(upper, ","); ok && fsstats.Within(fsstats.Unescape(upper), filepath.Clean(n.cfg.Snapshotter.ContainerRoot)) {
 				users = append(users, "the container that is mounted on "+m.Mountpoint)
@@ -34,6 +41,28 @@ func (n node) unused(ctx context.Context) error {
 		return inUse(users)
 	}
 	return nil
+}
+
+// remaining names the users of the split snapshotter that may not be removed. Without the CRI, those are all its containers.
+func (s *store) remaining(ctx context.Context, r *Restarts) ([]string, error) {
+	containers, err := s.onSplit(ctx)
+	if len(containers) > 0 {
+		if _, kept, err := r.users(ctx, s); err == nil {
+			return kept, nil
+		}
+	}
+	return containers, err
+}
+
+// onSplit names the containers on the split snapshotter.
+func (s *store) onSplit(ctx context.Context) (names []string, _ error) {
+	containers, err := s.all(ctx)
+	for _, c := range containers {
+		if c.GetSnapshotter() == ctdconfig.Snapshotter {
+			names = append(names, c.namespace+": "+c.GetID())
+		}
+	}
+	return names, err
 }
 
 // users names the pods and containers that keep the split snapshotter from being uninstalled.

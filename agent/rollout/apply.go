@@ -22,7 +22,7 @@ import (
 type node interface {
 	// installed reports whether `cleave install` has a record, or was interrupted.
 	installed() bool
-	// partial reports whether only the split snapshotter is installed.
+	// partial reports whether the node has the split snapshotter without the rest of an install.
 	partial() bool
 	// recover ends an interrupted install or uninstall, and says whether it has undone the latter.
 	recover(ctx context.Context) (uninstalling bool, _ error)
@@ -111,7 +111,7 @@ func (c change) run(ctx context.Context) error {
 	}
 	a.end(outcome, errors.Join(err, unfinished))
 	a.Outcome += replaced
-	return errors.Join(err, unfinished, a.write(c.dir), drop(filepath.Join(c.dir, next)))
+	return errors.Join(err, unfinished, a.write(c.dir), drop(filepath.Join(c.dir, next)), c.markRepair(false))
 }
 
 // spec is that of the version that the node has, if it has one.
@@ -134,12 +134,29 @@ const (
 	handover
 )
 
+// repairs reports whether the change began on a partial install, which may be of neither version. After an interruption
+// the node itself no longer shows that.
+func (c change) repairs() bool {
+	_, err := os.Stat(filepath.Join(c.dir, repairFile))
+	return err == nil
+}
+
+func (c change) markRepair(repairs bool) error {
+	switch path := filepath.Join(c.dir, repairFile); {
+	case repairs:
+		return writeFile(path, nil, 0o600)
+	case c.repairs():
+		return os.Remove(path)
+	}
+	return nil
+}
+
 func (c change) way() way {
 	others := func(w Spec) []string {
 		return slices.DeleteFunc(slices.Clone(w.Flags), func(flag string) bool { return strings.HasPrefix(flag, "--mode=") })
 	}
 	switch {
-	case c.from == nil || c.now.Uninstall || !c.node.installed():
+	case c.from == nil || c.now.Uninstall || !c.node.installed() || c.repairs():
 		return reinstall
 	case slices.Equal(c.before.Flags, c.now.Flags) && c.same(ofInstall):
 		return handover
@@ -205,10 +222,10 @@ func (c change) apply(ctx context.Context, a attempt, begin func() error) (outco
 	if a.Began {
 		return c.afterInterruption(ctx)
 	}
-	how := c.way()
-	if c.node.partial() { // a rollback has left it to its pods, and it may be of neither version
-		how = reinstall
+	if err := c.markRepair(c.node.partial()); err != nil {
+		return "", err
 	}
+	how := c.way()
 	if err := c.prepare(ctx, a, how); err != nil {
 		return "", err
 	}

@@ -40,6 +40,8 @@ const (
 	tokenFile = "token"
 	// supersededFile is empty, and says that the running change is for values that the chart no longer has.
 	supersededFile = "superseded"
+	// repairFile is empty, and says that the running change replaces a partial install.
+	repairFile = "repair"
 )
 
 // format is the version of attemptFile and specFile.

@@ -83,7 +83,7 @@ func (h *host) installed() bool {
 
 func (h *host) partial() bool {
 	in, _, err := h.installer()
-	return err == nil && in.OnlySnapshotter()
+	return err == nil && in.Partial()
 }
 
 func (h *host) recover(ctx context.Context) (uninstalling bool, _ error) {

@@ -271,6 +271,28 @@ func TestAfterARollbackThatLeftTheSnapshotter(t *testing.T) {
 	}
 }
 
+// TestAnInterruptedRepair: the node is no longer partial, and a handover would go back to the release that has failed.
+func TestAnInterruptedRepair(t *testing.T) {
+	t.Parallel()
+	f, w := newFake(t), Spec{Flags: []string{splitFlag}}
+	f.config, f.stuck = "snapshotter: {imageRoot: /a, containerRoot: /b}\n", true
+	if _, err := f.pod(t.Context(), "bad", w); err == nil {
+		t.Fatal("the bad release works")
+	}
+	ctx, cut := context.WithCancel(t.Context())
+	f.onlySnapshotter, f.stuck, f.stopped, f.cut = true, false, false, cut
+	if did, err := f.pod(ctx, "v1", w); did != "take, uninstall, install v1" {
+		t.Fatalf("before the reboot: did %q, %v", did, err)
+	}
+	f.onlySnapshotter = false
+	if did, err := f.pod(t.Context(), "v1", w); did != "upgrade v1, free" || err != nil {
+		t.Errorf("after the reboot: did %q, %v", did, err)
+	}
+	if did, err := f.pod(t.Context(), "v2", w); did != "take, upgrade v2, free" {
+		t.Errorf("the next change: did %q, %v", did, err)
+	}
+}
+
 func TestPodsOneAfterTheOther(t *testing.T) {
 	t.Parallel()
 	f, observe := newFake(t), Spec{Flags: []string{"--mode=observe"}}

@@ -3,62 +3,113 @@ package install
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/cleave-cri/cleave/systemd/install/transaction"
 )
 
-// guard keeps the undoing of an install from taking the split snapshotter from containers: containerd could not remove
-// them any more. What stays becomes an install like any other, which an uninstall removes. The returned function closes
-// the transaction, and says what is left to do.
-func (i Installer) guard(t *transaction.Transaction) (end func(context.Context) error) {
-	r, refused := t.Record(), false
-	dropIn := slices.IndexFunc(r.Steps, is(purposeContainerd))
-	restart := dropIn + 1
-	// A containerd that has moved is reached only through cleave, so then all has to stay.
-	g, moved := transaction.Guard{Steps: restart + 1, KeepAs: recordName}, slices.ContainsFunc(r.Steps, is(purposeRedirect))
-	if moved {
-		g.Steps = len(r.Steps)
+// guard keeps containerd from losing the split snapshotter while containers use it: it could not remove them any more. With
+// release it first tries to free that snapshotter.
+func (i Installer) guard(t *transaction.Transaction, release bool) {
+	g, found := guardOf(t.Record())
+	if !found || i.InUse == nil {
+		return
 	}
-	g.Check = func(ctx context.Context) error {
-		edit := r.Steps[dropIn].Edit
-		if now, err := transaction.Read(i.Place, edit.Path); err == nil && equal(now, edit.Before) {
-			return nil // the install did not get that far
+	g.After = func(ctx context.Context) error { return i.InUse(ctx, runtimeSockets(t.Record().Steps)) }
+	g.Before = func(ctx context.Context) error {
+		if release {
+			i.Tell(releaseStep().Title)
+			if err := i.Performer.Perform(ctx, releaseStep().Do[0]); err != nil { // containerd may not have the snapshotter now
+				i.Tell("the snapshots stay: " + err.Error())
+			}
 		}
-		err := i.InUse(ctx, checkedRuntime(r.Steps[restart]))
-		refused = err != nil
-		return err
+		return g.After(ctx)
 	}
-	if i.InUse != nil && r.Kind == kindInstall && dropIn >= r.Kept() {
-		t.Guard(g)
-	}
-	return func(ctx context.Context) error {
-		const remedy = "drain the node, and run `cleave uninstall --yes --restart-pods`"
-		switch err := t.Close(); {
-		case err != nil:
-			return err
-		case errors.Is(i.Ready(), transaction.ErrUnfinished):
-			return errors.New("to undo the rest, run `cleave install --yes --revert`")
-		case !refused:
-			return nil
-		case moved:
-			return errors.New("cleave stays installed. To remove it, " + remedy)
-		}
-		r.Steps = r.Steps[:g.Steps] // the others are undone
-		p, err := i.undoProxy(r)
-		if err == nil {
-			err = i.Run(context.WithoutCancel(ctx), p)
-		}
-		return errors.Join(err, errors.New("the split snapshotter stays installed. Run the install again, or "+remedy))
-	}
+	t.Guard(g)
 }
 
-// checkedRuntime is the socket on which a step expects the runtime.
-func checkedRuntime(s transaction.Step) string {
-	for _, a := range s.Do {
-		if a.Verb == VerbCheck && len(a.Args) == 2 && a.Args[0] == CheckRuntime {
-			return a.Args[1]
+// guardOf finds the step that restarts containerd without the split snapshotter.
+func guardOf(r transaction.Record) (g transaction.Guard, found bool) {
+	if r.Kind == kindUninstall {
+		released := false
+		g.Step = slices.IndexFunc(r.Steps, func(s transaction.Step) bool {
+			released = released || has(s.Do, VerbRelease)
+			return released && has(s.Do, VerbRestart)
+		})
+		return g, g.Step >= 0
+	}
+	dropIn := slices.IndexFunc(r.Steps, is(purposeContainerd))
+	g = transaction.Guard{Step: dropIn - 1, Needs: dropIn + 2} // with containerd's restart
+	if slices.ContainsFunc(r.Steps, is(purposeRedirect)) {
+		// The kubelet reaches a containerd that has moved only through cleave.
+		g = transaction.Guard{Step: dropIn - 2, Needs: len(r.Steps)}
+	}
+	return g, dropIn >= r.Kept()
+}
+
+func has(actions []transaction.Action, verb string) bool {
+	return slices.ContainsFunc(actions, func(a transaction.Action) bool { return a.Verb == verb })
+}
+
+func releaseStep() transaction.Step {
+	return transaction.Step{Title: "delete the split snapshotter's snapshots through containerd", Do: do(VerbRelease)}
+}
+
+// runtimeSockets are those on which steps expect the runtime.
+func runtimeSockets(steps []transaction.Step) (out []string) {
+	for _, s := range steps {
+		for _, a := range slices.Concat(s.Do, s.Undo) {
+			if a.Verb == VerbCheck && len(a.Args) == 2 && a.Args[0] == CheckRuntime {
+				out = append(out, a.Args[1])
+			}
 		}
 	}
-	return ""
+	return slices.Compact(out)
+}
+
+// undoUnfinished plans the uninstall of an unfinished install that may have pods on its split snapshotter. Only an uninstall can
+// restart those.
+func (i Installer) undoUnfinished() (_ Plan, found bool) {
+	if !i.Installing() {
+		return Plan{}, false
+	}
+	t, err := transaction.Peek(i.Place)
+	if err != nil || t == nil {
+		return Plan{}, false
+	}
+	g, found := guardOf(t.Record())
+	steps := t.Remaining(true)
+	slices.Reverse(steps)
+	steps = slices.Insert(steps, max(0, slices.IndexFunc(steps, is(purposeContainerd))), releaseStep())
+	return Plan{kind: kindUninstall, Steps: steps, reverts: true}, found && t.Reached(g.Step)
+}
+
+// runUnfinished executes a plan of [Installer.undoUnfinished].
+func (i Installer) runUnfinished(ctx context.Context) error {
+	if _, err := i.revert(ctx, true); err != nil {
+		return err
+	}
+	p, err := i.Undo(nil) // it may have been mending an earlier install
+	if err == nil {
+		return i.Run(ctx, p)
+	}
+	if errors.Is(err, ErrNotInstalled) {
+		return nil
+	}
+	return err
+}
+
+// end closes a transaction, and adds to its error what to run if it is unfinished.
+func (i Installer) end(t *transaction.Transaction, err error) error {
+	if err = errors.Join(err, t.Close()); err == nil || !errors.Is(i.Ready(), transaction.ErrUnfinished) {
+		return err
+	}
+	if _, found := i.undoUnfinished(); !found {
+		return fmt.Errorf("%w\nTo undo the rest, run `cleave install --yes --revert`", err)
+	}
+	if slices.ContainsFunc(t.Record().Steps, is(purposeRedirect)) {
+		err = fmt.Errorf("%w\nWhile containerd is on its new socket, the kubelet needs cleave. If that does not start, run `cleave bypass`", err)
+	}
+	return fmt.Errorf("%w\nThe install is unfinished. Complete it with `cleave install --yes --resume`, or drain the node and run `cleave uninstall --yes --restart-pods`", err)
 }

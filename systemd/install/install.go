@@ -34,9 +34,9 @@ type Installer struct {
 	Performer transaction.Performer
 	// Tell gets a line of progress at each step.
 	Tell func(string)
-	// InUse, unless nil, returns an error that names the users of the split snapshotter in the containerd on a
-	// socket. If there are any, undoing an install leaves that snapshotter installed.
-	InUse func(ctx context.Context, socket string) error
+	// InUse, unless nil, returns an error that names the users of the split snapshotter in the containerd on one of
+	// the sockets. If there are any, an uninstall fails, and an install that is being undone stays unfinished.
+	InUse func(ctx context.Context, sockets []string) error
 }
 
 // Installed returns the record of what is installed; nil if nothing is.
@@ -63,6 +63,9 @@ func (i Installer) Installing() bool {
 // Run executes a plan of [Make] or [Installer.Undo]. If a step fails, everything is restored
 // ([transaction.Failure]).
 func (i Installer) Run(ctx context.Context, p Plan) (err error) {
+	if p.reverts {
+		return i.runUnfinished(ctx)
+	}
 	installed, err := i.Installed()
 	if err != nil {
 		return err
@@ -89,8 +92,8 @@ func (i Installer) Run(ctx context.Context, p Plan) (err error) {
 	if err != nil {
 		return explain(err)
 	}
-	end := i.guard(t)
-	defer func() { err = errors.Join(err, end(ctx)) }()
+	defer func() { err = i.end(t, err) }()
+	i.guard(t, false)
 	return i.run(ctx, t, p.kind)
 }
 
@@ -120,8 +123,8 @@ func (i Installer) resume(ctx context.Context, turn bool) (found bool, err error
 	if err != nil || t == nil {
 		return false, err
 	}
-	end := i.guard(t)
-	defer func() { err = errors.Join(err, end(ctx)) }()
+	defer func() { err = i.end(t, err) }()
+	i.guard(t, t.Record().Kind == kindUninstall) // pods may have started since its release
 	if turn {
 		if err := t.Turn(); err != nil {
 			return true, err
@@ -132,13 +135,15 @@ func (i Installer) resume(ctx context.Context, turn bool) (found bool, err error
 
 // Revert undoes an interrupted transaction. It reports whether there was one. An uninstall whose
 // record is already removed was complete, and only its journal is removed.
-func (i Installer) Revert(ctx context.Context) (found bool, err error) {
+func (i Installer) Revert(ctx context.Context) (found bool, err error) { return i.revert(ctx, false) }
+
+func (i Installer) revert(ctx context.Context, release bool) (found bool, err error) {
 	t, err := transaction.Resume(i.Place, i.Tell)
 	if err != nil || t == nil {
 		return false, err
 	}
-	end := i.guard(t)
-	defer func() { err = errors.Join(err, end(ctx)) }()
+	defer func() { err = i.end(t, err) }()
+	i.guard(t, release)
 	if kind := t.Record().Kind; kind == kindUninstall {
 		if installed, err := i.Installed(); err != nil || installed == nil || OnlySnapshotter(*installed) && len(installed.Steps) == t.Record().Kept() {
 			if err == nil {
@@ -157,8 +162,11 @@ func (i Installer) Revert(ctx context.Context) (found bool, err error) {
 // Undo plans an uninstall, from the record of the install and the present files. A file that is as
 // the install left it is restored byte for byte. In a file that was changed since, only the
 // kubelet's endpoint is restored. inUse are the containers that use the split snapshotter: if there
-// are any, the uninstall is refused.
+// are any, the uninstall is refused. It also undoes an unfinished install that has got as far as that snapshotter.
 func (i Installer) Undo(inUse []string) (Plan, error) {
+	if p, found := i.undoUnfinished(); found && len(inUse) == 0 {
+		return p, nil
+	}
 	r, err := i.undoable()
 	if err != nil {
 		return Plan{}, err
@@ -188,7 +196,7 @@ func (i Installer) reversed(p Plan, steps []transaction.Step) (Plan, error) {
 		step := transaction.Step{Title: s.UndoTitle(), Do: s.Undo, Undo: s.Do}
 		if s.Edit != nil {
 			if s.Edit.Purpose == purposeContainerd {
-				p.Steps = append(p.Steps, transaction.Step{Title: "delete the split snapshotter's snapshots through containerd", Do: do(VerbRelease)})
+				p.Steps = append(p.Steps, releaseStep())
 			}
 			edit, note, err := i.reverse(*s.Edit)
 			if err != nil {

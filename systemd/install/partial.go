@@ -19,15 +19,6 @@ func (i Installer) UndoProxy() (Plan, error) {
 	if err != nil || OnlySnapshotter(r) {
 		return Plan{kind: kindUninstall, earlier: r.Steps, made: r.Made}, err
 	}
-	return i.undoProxy(r)
-}
-
-// is returns a test for the steps that edit a file for a purpose.
-func is(purpose string) func(transaction.Step) bool {
-	return func(s transaction.Step) bool { return s.Edit != nil && s.Edit.Purpose == purpose }
-}
-
-func (i Installer) undoProxy(r transaction.Record) (Plan, error) {
 	end := slices.IndexFunc(r.Steps, is(purposeContainerd)) + 2 // with containerd's restart
 	if end < 2 || slices.ContainsFunc(r.Steps, is(purposeRedirect)) {
 		return Plan{}, errors.New("the split snapshotter can't stay on its own: this install has not set it up, or has also moved containerd's socket")
@@ -43,6 +34,11 @@ func (i Installer) undoProxy(r transaction.Record) (Plan, error) {
 	}
 	undone = append(undone, transaction.Step{Title: "make systemd reload its units", Do: do(VerbDaemonReload)})
 	return i.reversed(p, append(undone, r.Steps[end:]...))
+}
+
+// is returns a test for the steps that edit a file for a purpose.
+func is(purpose string) func(transaction.Step) bool {
+	return func(s transaction.Step) bool { return s.Edit != nil && s.Edit.Purpose == purpose }
 }
 
 // Complete plans an install on a node that has [OnlySnapshotter].

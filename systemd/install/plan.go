@@ -141,6 +141,8 @@ type Plan struct {
 	made    []string
 	// offline says that of all actions only enabling is performed.
 	offline bool
+	// reverts says that the steps are those that undo an unfinished install.
+	reverts bool
 }
 
 // Empty says that there is nothing to do.

@@ -419,7 +419,7 @@ func (s *store) readJournal() (*Record, []state, error) {
 		}
 		states = append(states, state(b))
 	}
-	return r, states, s.openProgress()
+	return r, states, nil
 }
 
 // ReadRecord reads the record of a finished transaction; nil if there is none.

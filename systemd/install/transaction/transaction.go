@@ -174,21 +174,8 @@ type Transaction struct {
 	record Record
 	states []state
 	tell   func(string)
-	guard  Guard
+	guard  *Guard
 }
-
-// Guard keeps the first steps of a transaction from being undone while something depends on them.
-type Guard struct {
-	// Steps is their number; 0 guards nothing.
-	Steps int
-	// Check is called once, just before they would be undone. Its error ends the undoing.
-	Check func(context.Context) error
-	// KeepAs is the name of the record that the journal then becomes, if all later steps were undone.
-	KeepAs string
-}
-
-// Guard sets the transaction's guard. It is not stored.
-func (t *Transaction) Guard(g Guard) { t.guard = g }
 
 // state is the progress of a step, as a byte in the progress file.
 type state byte
@@ -283,10 +270,22 @@ func Resume(p Place, tell func(string)) (*Transaction, error) {
 		return nil, err
 	}
 	r, states, err := s.readJournal()
+	if r != nil {
+		err = s.openProgress()
+	}
 	if err != nil || r == nil {
 		return nil, errors.Join(err, s.close())
 	}
 	return &Transaction{store: s, record: *r, states: states, tell: tell}, nil
+}
+
+// Peek reads an interrupted transaction without the lock; nil if there is none. It must not be run, reverted or closed.
+func Peek(p Place) (*Transaction, error) {
+	r, states, err := (&store{place: p}).readJournal()
+	if r == nil {
+		return nil, err
+	}
+	return &Transaction{record: *r, states: states}, nil
 }
 
 // Record is what the transaction does.
@@ -302,6 +301,7 @@ func (t *Transaction) Remaining(revert bool) (out []Step) {
 			out = append(out, s)
 		}
 		if backward && state != waiting && state != undone {
+			s.Title = s.UndoTitle()
 			if s.Do, s.Undo = s.Undo, s.Do; s.Edit != nil {
 				s.Edit = new(s.Edit.Reversed())
 			}
@@ -353,27 +353,32 @@ func (t *Transaction) Run(ctx context.Context, p Performer, keepAs, forget strin
 		return t.fail(ctx, p, "prepare the files", err)
 	}
 	for i, s := range t.record.Steps {
-		if t.states[i] == done {
-			continue
-		}
-		if s.Edit != nil || len(s.Do) > 0 {
-			t.tell(s.Title)
-		}
-		err := ctx.Err()
-		if err == nil {
-			err = t.mark(i, begun)
-		}
-		if err == nil {
-			err = t.forward(ctx, p, s)
-		}
-		if err == nil {
-			err = t.mark(i, done)
-		}
-		if err != nil {
+		if err := t.do(ctx, p, i); err != nil {
 			return t.fail(ctx, p, s.Title, err)
 		}
 	}
 	return t.finish(keepAs, forget)
+}
+
+// do does a step, unless it is done.
+func (t *Transaction) do(ctx context.Context, p Performer, i int) error {
+	if t.states[i] == done {
+		return nil
+	}
+	if s := t.record.Steps[i]; s.Edit != nil || len(s.Do) > 0 {
+		t.tell(s.Title)
+	}
+	err := ctx.Err()
+	if err == nil {
+		err = t.mark(i, begun)
+	}
+	if err == nil {
+		err = t.guarded(ctx, p, i)
+	}
+	if err == nil {
+		err = t.mark(i, done)
+	}
+	return err
 }
 
 // Turn makes [Transaction.Run] do the steps of an interrupted transaction again that were being undone.
@@ -411,13 +416,11 @@ func (t *Transaction) fail(ctx context.Context, p Performer, title string, err e
 // errors, and continues after each but that of a [Guard].
 func (t *Transaction) Revert(ctx context.Context, p Performer) (left []error) {
 	for i := len(t.record.Steps) - 1; i >= t.record.Kept(); i-- {
-		if i == t.guard.Steps-1 {
-			if err := t.guard.Check(context.WithoutCancel(ctx)); err != nil {
-				if len(left) == 0 {
-					err = errors.Join(err, t.finish(t.guard.KeepAs, ""))
-				}
-				return append(left, err)
+		if err := t.mayUndo(ctx, i); err != nil {
+			if err = errors.Join(err, t.completeNeeded(ctx, p)); !slices.Contains(t.states, undoing) {
+				err = errors.Join(err, t.Turn())
 			}
+			return append(left, err)
 		}
 		s := t.record.Steps[i]
 		if t.states[i] == waiting || t.states[i] == undone {
