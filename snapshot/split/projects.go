@@ -102,7 +102,12 @@ func (p *projects) status() *ProjectStatus {
 
 // on opens the snapshots folder of a root, in which each tree is an entry. Not the
 // root itself: the fence has a lock on that.
-func (p *projects) on(root *rootdir.Root, do func(*quota.Assigner) error) (err error) {
+func (p *projects) on(root *rootdir.Root, do func(*quota.Assigner) error) error {
+	return p.within(root, projectIDs, do)
+}
+
+// within is on for a part of our IDs.
+func (p *projects) within(root *rootdir.Root, ids quota.Range, do func(*quota.Assigner) error) (err error) {
 	dir, err := root.Open(snapshotsDir)
 	if err != nil {
 		return err
@@ -112,7 +117,7 @@ func (p *projects) on(root *rootdir.Root, do func(*quota.Assigner) error) (err e
 		return err
 	}
 	defer func() { err = errors.Join(err, filesystem.Close()) }()
-	o := quota.AssignerOptions{Range: projectIDs}
+	o := quota.AssignerOptions{Range: ids}
 	if p.ledger != nil {
 		o.Ledger = p.ledger(filesystem)
 	} else if err := filesystem.Supports(quota.ProjectLimits); err != nil {

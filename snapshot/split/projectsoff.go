@@ -18,12 +18,14 @@ import (
 
 // formerProjects is what is known of the project IDs from a time when project quota was on.
 type formerProjects struct {
-	// found says that a layer has one; lifted that none has another limit than that of its label.
-	found, lifted bool
+	// lifted says that no layer has another limit than that of its label.
+	lifted bool
+	// limited are the IDs of the layers that have kept such a limit.
+	limited []uint32
 }
 
 // retireProjects removes the limits that were set while project quota was on: the kernel would keep
-// them, and no request can change them any more. It ends after one look unless a layer has an ID of ours.
+// them, and no request can change them any more. It ends when none of ours is left.
 func (s *Snapshotter) retireProjects(ctx context.Context) {
 	if s.projects != nil {
 		return
@@ -33,7 +35,7 @@ func (s *Snapshotter) retireProjects(ctx context.Context) {
 	var former formerProjects
 	for problem := ""; ; {
 		switch err := s.retireOnce(ctx, &former); {
-		case ctx.Err() != nil, errors.Is(err, quota.ErrNotSupported), former.lifted && !former.found:
+		case ctx.Err() != nil, errors.Is(err, quota.ErrNotSupported), former.lifted && len(former.limited) == 0:
 			return
 		case err != nil && err.Error() != problem:
 			problem = err.Error()
@@ -56,21 +58,23 @@ func (s *Snapshotter) retireOnce(ctx context.Context, former *formerProjects) er
 	if err != nil {
 		return err
 	}
-	return (&projects{ledger: s.opts.ledger}).on(root, func(a *quota.Assigner) (err error) {
-		if !former.lifted {
-			former.found, err = s.liftLimits(ctx, a)
-			former.lifted = err == nil
-		}
-		// Where we have never assigned an ID, the accounts of our range are another program's.
-		if err == nil && former.found {
-			_, err = a.Tidy(ctx)
-		}
+	p := &projects{ledger: s.opts.ledger}
+	if !former.lifted {
+		err := p.on(root, func(a *quota.Assigner) (err error) { former.limited, err = s.liftLimits(ctx, a); return err })
+		former.lifted = err == nil
 		return err
+	}
+	// Any other account of our range may be another program's by now.
+	former.limited = slices.DeleteFunc(former.limited, func(id uint32) bool {
+		var cleared []uint32
+		err = cmp.Or(err, p.within(root, quota.Range{First: id, Last: id}, func(a *quota.Assigner) (err error) { cleared, err = a.Tidy(ctx); return err }))
+		return len(cleared) > 0
 	})
+	return err
 }
 
-// liftLimits leaves each layer only the limit of its label, and says whether any has an ID of ours.
-func (s *Snapshotter) liftLimits(ctx context.Context, a *quota.Assigner) (found bool, _ error) {
+// liftLimits leaves each layer only the limit of its label, and returns the IDs that keep one.
+func (s *Snapshotter) liftLimits(ctx context.Context, a *quota.Assigner) (limited []uint32, _ error) {
 	labelled := map[string]uint64{}
 	errs := []error{s.db.eachSnapshot(ctx, func(id string, info snapshots.Info, rec record) error {
 		if rec.Root == fence.Container {
@@ -84,7 +88,9 @@ func (s *Snapshotter) liftLimits(ctx context.Context, a *quota.Assigner) (found 
 		if noAccount(err) {
 			continue
 		}
-		found = true
+		if maxBytes > 0 && account.Limit.Bytes > 0 {
+			limited = append(limited, account.ID)
+		}
 		if has := account.Limit.Bytes; err == nil && has > 0 && (maxBytes == 0 || has < maxBytes) {
 			// We never limit inodes.
 			if _, err = a.SetLimit(id, quota.Limit{Bytes: maxBytes, Inodes: account.Limit.Inodes}); err == nil {
@@ -95,5 +101,5 @@ func (s *Snapshotter) liftLimits(ctx context.Context, a *quota.Assigner) (found 
 			errs = append(errs, fmt.Errorf("lift the limit of snapshot %s: %w", id, err))
 		}
 	}
-	return found, cmp.Or(errs...)
+	return limited, cmp.Or(errs...)
 }

@@ -74,10 +74,16 @@ func TestProjectQuotaTurnedOff(t *testing.T) {
 
 	s = restarted(t, s, off)
 	eventually(t, "the limits are lifted", func() bool { return limitOf(plain) == 0 && limitOf(labelled) == label })
+	must(ledger.SetLimit(unused, quota.Limit{Bytes: low}), s.retireOnce(t.Context(), &former), s.retireOnce(t.Context(), &former))
+	expect("a layer with a label", labelled, label)
 	mustRemove(t, s, containerKey(3))
 	ledger.Remove(labelled)
 	must(s.retireOnce(t.Context(), &former))
 	expect("a removed layer with a label", labelled, 0)
+	expect("another program's empty project in the range", unused, low)
+	if len(former.limited) > 0 {
+		t.Errorf("it still watches %v", former.limited)
+	}
 	expect("a layer with another program's ID", foreign, low)
 	expect("an ID outside the range", outside, low)
 }
