@@ -25,6 +25,7 @@ import (
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/du"
 	"github.com/cleave-cri/cleave/lab/image"
+	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/lab/runtime"
@@ -55,6 +56,7 @@ func inSnapshots(t *testing.T, root, pattern string) []string {
 
 // TestSplitWithoutContainerd: its layers have their owners and sizes, and a prune leaves them alone.
 func TestSplitWithoutContainerd(t *testing.T) {
+	need.Long(t)
 	t.Parallel()
 	n := startSplit(t)
 	ctx, cfg := t.Context(), n.Cleave.Config()
