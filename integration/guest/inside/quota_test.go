@@ -216,8 +216,8 @@ func testTurnedOff(t *testing.T) {
 		t.Errorf("the snapshot with a label has %+v", is)
 	}
 	run(t, "ctr", "--namespace", "k8s.io", "snapshots", "--snapshotter", "cleave", "rm", "labelled")
-	p.remove(t)
 	loses(before["labelled"].Project)
+	p.remove(t)
 }
 
 // account reads the kernel's account of a project.
