@@ -89,8 +89,8 @@ func (r *Reader) store(namespace string) *Store { return NewStore(r.conn, namesp
 // Read returns the present content of the store. containerd has no transaction
 // over its lists: if a container or an image is created between two of them, a
 // layer in use seems to have no user. So if an event reports a change meanwhile,
-// it reads again, up to maxRounds times, since on a busy node changes never end.
-// After that, and without [Reader.Follow], the contents are marked as unsettled.
+// it reads again, up to maxRounds times and while ctx leaves the time, since on a busy node
+// changes never end. After that, and without [Reader.Follow], the contents are marked as unsettled.
 //
 // A snapshotter that does not answer is no error but listed in Unread.
 func (r *Reader) Read(ctx context.Context) (*inventory.Contents, error) {
@@ -99,6 +99,7 @@ func (r *Reader) Read(ctx context.Context) (*inventory.Contents, error) {
 	}
 	defer r.mu.give()
 	for round := 1; ; round++ {
+		began := time.Now()
 		told := r.catchUp(ctx)
 		c, err := r.readAll(ctx)
 		if status.Code(err) == codes.Unimplemented {
@@ -108,11 +109,17 @@ func (r *Reader) Read(ctx context.Context) (*inventory.Contents, error) {
 			return nil, err
 		}
 		settled := told.following && r.changes.same(told.generation)
-		if settled || !told.following || round == maxRounds {
+		if settled || !told.following || round == maxRounds || !timeFor(ctx, time.Since(began)) {
 			c.Unsettled = !settled
 			return c, nil
 		}
 	}
+}
+
+// timeFor says whether ctx leaves time for a round that takes twice as long as the last, and for the caller's use of it.
+func timeFor(ctx context.Context, last time.Duration) bool {
+	deadline, limited := ctx.Deadline()
+	return !limited || time.Until(deadline) > 4*last
 }
 
 // catchUp applies the events so far to the known snapshots, and returns them.
