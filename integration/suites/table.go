@@ -337,7 +337,7 @@ func suites() []row {
 		},
 	}, {
 		name: "test-soak", about: "Thousands of pods on split nodes, with kills, handovers and full disks: nothing is lost, left over or leaked",
-		takes: "40 min", root: true, distro: "nspawn", build: true, peers: containerd("etcd"),
+		takes: "80 min", root: true, distro: "nspawn", build: true, peers: containerd("etcd"),
 		vars: []variable{
 			{"SEED", "1", "draws the faults of the first node; each further node has the next number"},
 			{"MODES", "cri,crio", "a node for each, side by side"},
