@@ -3,7 +3,6 @@ package install
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"os"
@@ -21,6 +20,7 @@ import (
 
 	"github.com/cleave-cri/cleave/internal/shell"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
+	"github.com/cleave-cri/cleave/systemd/install"
 	"github.com/cleave-cri/cleave/systemd/install/endpoint"
 )
 
@@ -37,7 +37,7 @@ const (
 const longestGrace = 2 * time.Minute
 
 // ErrInUse says that pods or other containers use the split snapshotter, and may not be stopped.
-var ErrInUse = errors.New("the split snapshotter is in use")
+var ErrInUse = install.ErrInUse
 
 // Pod is a pod that containerd has.
 type Pod struct {

@@ -55,7 +55,7 @@ func (i *Installer) Prove(ctx context.Context) error {
 func (i *Installer) FirstBoot(ctx context.Context) error {
 	if errors.Is(i.installer().Ready(), transaction.ErrUnfinished) {
 		_, err := i.forced().Resume(ctx)
-		if _, gone := i.record(); err != nil || gone != nil {
+		if _, gone := i.record(); err != nil && !errors.Is(err, ErrInUse) || gone != nil {
 			return errors.Join(errors.New("the last boot ended while cleave was being uninstalled"), err)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 // UninstallPlan returns what an uninstall would do. It refuses while a container that may not be
 // restarted uses the split snapshotter, or an image works only there. It changes nothing.
 func (i *Installer) UninstallPlan(ctx context.Context) (install.Plan, error) {
-	if err := i.installer().Ready(); err != nil && !i.unfinishedSplit() {
+	if err := i.installer().Ready(); err != nil && !i.UnfinishedSplit() {
 		return install.Plan{}, err // before containerd is asked, which may not answer in that state
 	}
 	if i.HasSplit() {
@@ -77,11 +77,11 @@ func (i *Installer) UninstallProxy(ctx context.Context) error {
 // HasSplit reports whether the install has made containerd use the split snapshotter.
 func (i *Installer) HasSplit() bool {
 	r, err := i.record()
-	return err == nil && edited(r.Steps, ctdconfig.DefaultDropIn) != "" || i.unfinishedSplit()
+	return err == nil && edited(r.Steps, ctdconfig.DefaultDropIn) != "" || i.UnfinishedSplit()
 }
 
-// unfinishedSplit reports whether an unfinished install has got as far as the split snapshotter. No other can be uninstalled.
-func (i *Installer) unfinishedSplit() bool {
+// UnfinishedSplit reports whether an unfinished install has got as far as the split snapshotter. No other can be uninstalled.
+func (i *Installer) UnfinishedSplit() bool {
 	if !i.installer().Installing() {
 		return false
 	}
@@ -92,5 +92,5 @@ func (i *Installer) unfinishedSplit() bool {
 // Partial reports whether the node has the split snapshotter without the rest of an install.
 func (i *Installer) Partial() bool {
 	r, err := i.record()
-	return err == nil && install.OnlySnapshotter(r) || i.unfinishedSplit()
+	return err == nil && install.OnlySnapshotter(r) || i.UnfinishedSplit()
 }

@@ -24,6 +24,8 @@ type node interface {
 	installed() bool
 	// partial reports whether the node has the split snapshotter without the rest of an install.
 	partial() bool
+	// unfinished reports whether that is so because pods have prevented the rollback of an install.
+	unfinished() bool
 	// recover ends an interrupted install or uninstall, and says whether it has undone the latter.
 	recover(ctx context.Context) (uninstalling bool, _ error)
 	// admit returns why the node can't have a configuration.
@@ -222,7 +224,12 @@ func (c change) apply(ctx context.Context, a attempt, begin func() error) (outco
 	if a.Began {
 		return c.afterInterruption(ctx)
 	}
-	if err := c.markRepair(c.node.partial()); err != nil {
+	if err := c.markRepair(false); err != nil {
+		return "", err
+	}
+	// A change of the proxy that has stopped halfway goes on beside the pods.
+	goesOn := c.way() == reinstallProxy && !c.node.unfinished() && bytes.Equal(c.from[systemd.Executable], c.to[systemd.Executable])
+	if err := c.markRepair(c.node.partial() && !goesOn); err != nil {
 		return "", err
 	}
 	how := c.way()

@@ -86,6 +86,11 @@ func (h *host) partial() bool {
 	return err == nil && in.Partial()
 }
 
+func (h *host) unfinished() bool {
+	in, _, err := h.installer()
+	return err == nil && in.UnfinishedSplit()
+}
+
 func (h *host) recover(ctx context.Context) (uninstalling bool, _ error) {
 	in, _, err := h.installer()
 	if err != nil {

@@ -28,10 +28,10 @@ type fake struct {
 	stopped, stuck bool
 	// inUse says that pods use the split snapshotter, undone that the kubelet's endpoint was reset.
 	inUse, undone bool
-	// onlySnapshotter says that a rollback has left nothing else.
-	onlySnapshotter bool
-	refusal         error
-	config          string
+	// onlySnapshotter says that a rollback has left nothing else, notUndone that it is unfinished.
+	onlySnapshotter, notUndone bool
+	refusal                    error
+	config                     string
 	// cut, if set, is called in the next install or upgrade.
 	cut           func()
 	whileRenewing func()
@@ -65,6 +65,7 @@ func (f *fake) works(ctx context.Context, verb string) error {
 
 func (f *fake) installed() bool                              { return f.isOn }
 func (f *fake) partial() bool                                { return f.onlySnapshotter }
+func (f *fake) unfinished() bool                             { return f.notUndone }
 func (f *fake) admit(context.Context, config.Config) error   { return f.refusal }
 func (f *fake) upgrade(ctx context.Context, _ bool) error    { return f.works(ctx, "upgrade") }
 func (f *fake) finish(context.Context, bool) (string, error) { return "", nil }
@@ -268,6 +269,22 @@ func TestAfterARollbackThatLeftTheSnapshotter(t *testing.T) {
 	}
 	if did, err := f.pod(t.Context(), "v1", Spec{Flags: flags, ReplacePods: true}); did != "take, uninstall, install v1, free" {
 		t.Errorf("when they may be replaced: did %q, %v", did, err)
+	}
+}
+
+func TestAModeChangeThatStoppedHalfwayLeavesPodsAlone(t *testing.T) {
+	t.Parallel()
+	for _, notUndone := range []bool{false, true} {
+		f := newFake(t)
+		f.config = "snapshotter: {imageRoot: /a, containerRoot: /b}\n"
+		if _, err := f.pod(t.Context(), "v1", Spec{Flags: []string{splitFlag}}); err != nil {
+			t.Fatal(err)
+		}
+		f.inUse, f.onlySnapshotter, f.notUndone = true, true, notUndone
+		did, err := f.pod(t.Context(), "v1", Spec{Flags: []string{splitFlag, "--mode=observe"}})
+		if blocked := did == "take, free"; blocked != notUndone || !blocked && err != nil {
+			t.Errorf("an unfinished install: %t; did %q, %v", notUndone, did, err)
+		}
 	}
 }
 

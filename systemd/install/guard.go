@@ -9,6 +9,9 @@ import (
 	"github.com/cleave-cri/cleave/systemd/install/transaction"
 )
 
+// ErrInUse is what the error of [VerbRelease] wraps while snapshots are in use.
+var ErrInUse = errors.New("the split snapshotter is in use")
+
 // guard keeps containerd from losing the split snapshotter while containers use it: it could not remove them any more. With
 // release it first tries to free that snapshotter.
 func (i Installer) guard(t *transaction.Transaction, release bool) {
@@ -20,7 +23,9 @@ func (i Installer) guard(t *transaction.Transaction, release bool) {
 	g.Before = func(ctx context.Context) error {
 		if release {
 			i.Tell(releaseStep().Title)
-			if err := i.Performer.Perform(ctx, releaseStep().Do[0]); err != nil { // containerd may not have the snapshotter now
+			if err := i.Performer.Perform(ctx, releaseStep().Do[0]); errors.Is(err, ErrInUse) {
+				return err
+			} else if err != nil { // containerd may not have the snapshotter now
 				i.Tell("the snapshots stay: " + err.Error())
 			}
 		}

@@ -22,6 +22,8 @@ type splitNode struct {
 	loaded, serving bool
 	// pods use that snapshotter. They come as soon as they can if early is set, and at the last moment if late is.
 	pods, early, late bool
+	// viewed says that a snapshot is in use without a container.
+	viewed bool
 }
 
 func newSplitNode(t *testing.T, redirect bool) *splitNode {
@@ -42,6 +44,8 @@ func (n *splitNode) Perform(ctx context.Context, a transaction.Action) error {
 	case a.String() == "restart containerd.service":
 		n.pods = n.pods || n.late && n.loaded || n.early && n.hasDropIn()
 		n.loaded = n.hasDropIn()
+	case a.Verb == install.VerbRelease && n.viewed:
+		return errors.Join(install.ErrInUse, errPods)
 	case a.Verb == install.VerbRelease:
 		n.pods = n.pods && n.early
 	case slices.Contains(a.Args, "cleave.service"):
@@ -101,6 +105,9 @@ func TestRollbackWithPods(t *testing.T) {
 							t.Fatalf("resuming after a failure at %d: %t, %v", at, found, err)
 						}
 					}
+					n.pods, n.viewed = false, true
+					n.refused(in.Run(t.Context(), n.undo()))
+					n.pods, n.viewed = true, false
 					if err := in.Run(t.Context(), n.undo()); err != nil {
 						t.Fatal(err)
 					}
