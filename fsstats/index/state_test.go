@@ -223,7 +223,7 @@ func TestReleased(t *testing.T) {
 func TestWhatAKilledProcessHasLeftGoes(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "usage.json")
 	inBubble(t, func(w *world) ([]Owner, Options) {
-		content, err := json.Marshal(state{Version: stateVersion, Parts: []keptPart{{
+		content, err := json.Marshal(state{Version: stateVersion, SavedAt: time.Now(), Parts: []keptPart{{
 			Key: Key{"container", "gone", "writable"}, Path: "/gone", FS: "8:1", Figure: Figure{Started: time.Now(), Finished: time.Now(), How: Walked},
 		}}})
 		for _, suffix := range []string{"", unfinished + "1", ".copy"} {
