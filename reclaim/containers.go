@@ -139,11 +139,25 @@ func stateOf(s runtimeapi.ContainerState) garbage.ContainerState {
 }
 
 // Run deletes the containers and sandboxes of a step. The returned step has the outcome of each; it
-// is valid even with an error.
+// is valid even with an error. A routine step counts on no space, and skips what the kubelet removes first.
 func (cs *Containers) Run(ctx context.Context, site Site, step record.Step) (record.Step, error) {
+	skipping := func(err error) error {
+		if site.Short == nil && removedByOthers(err) {
+			return errSkip
+		}
+		return err
+	}
 	return site.run(ctx, step, func(ctx context.Context, item record.Item) (removal, error) {
-		return cs.examine(ctx, step, item)
+		r, err := cs.examine(ctx, step, item)
+		remove := r.delete
+		r.delete = func(ctx context.Context) error { return skipping(remove(ctx)) }
+		return r, skipping(err)
 	})
+}
+
+// removedByOthers says whether an item is gone, or is being removed. containerd has no code for the latter.
+func removedByOthers(err error) bool {
+	return err != nil && (errors.Is(err, errGone) || status.Code(err) == codes.NotFound || strings.Contains(err.Error(), "already in removing state"))
 }
 
 // examine repeats the choice with the present state: an item may be deleted only if it would be

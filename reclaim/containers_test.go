@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/engine"
@@ -309,6 +311,33 @@ func TestAContainerThatIsGoneEndsOnlyAnUrgentStep(t *testing.T) {
 		done, err := w.Containers.Run(t.Context(), w.Site, step)
 		if short == nil && (err != nil || done.Deleted() != len(step.Items)-1) || short != nil && (!errors.Is(err, reclaim.ErrStalePlan) || done.Deleted() > 0) {
 			t.Errorf("short: %t; %d of %d deleted, %v", short != nil, done.Deleted(), len(step.Items), err)
+		}
+	}
+}
+
+func TestARoutineStepSkipsOnlyWhatOthersRemove(t *testing.T) {
+	t.Parallel()
+	for answer, skips := range map[error]bool{
+		status.Error(codes.NotFound, "no such container"):                     true,
+		status.Error(codes.Unknown, "container is already in removing state"): true,
+		status.Error(codes.Unknown, "input/output error"):                     false,
+	} {
+		w, r := fake(t)
+		for _, uid := range []string{uidA, uidB} {
+			w.Fates.Set(uid, garbage.Gone)
+			w.End(t, w.Run(t, uid, "app", "image"))
+		}
+		step := pickDead(t, w, kubelets, nil, false)
+		step.Items = step.Items[:2]
+		r.Before(func(call string) error {
+			if call == "RemoveContainer "+step.Items[0].ID {
+				return answer
+			}
+			return nil
+		})
+		done, err := w.Containers.Run(t.Context(), w.Site, step)
+		if skips && (err != nil || done.Deleted() != 1) || !skips && (!errors.Is(err, answer) || done.Deleted() > 0) {
+			t.Errorf("after %q: %d deleted, %v", answer, done.Deleted(), err)
 		}
 	}
 }

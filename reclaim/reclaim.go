@@ -69,6 +69,9 @@ var ErrStalePlan = errors.New("the plan is outdated")
 // errEnough ends a step whose remaining items are only for a filesystem that is short.
 var errEnough = errors.New("enough was freed")
 
+// errSkip leaves an item out, and lets its step go on.
+var errSkip = errors.New("the item is skipped")
+
 // Space is the filesystem on which a step frees space. It is safe for concurrent use.
 type Space interface {
 	// AvailableBytes asks the kernel (statfs(2), f_bavail).
@@ -134,8 +137,8 @@ func (s Site) run(ctx context.Context, step record.Step, look examine) (record.S
 		if errors.Is(err, errEnough) {
 			break
 		}
-		if errors.Is(err, errGone) && step.Containers != nil && s.Short == nil {
-			continue // on a busy node the kubelet is often first, and a routine step counts on no space
+		if errors.Is(err, errSkip) {
+			continue
 		}
 		if err != nil {
 			return stalePlan(step, i, err)
@@ -143,6 +146,10 @@ func (s Site) run(ctx context.Context, step record.Step, look examine) (record.S
 		err = s.remove(ctx, item, r, &left)
 		if r.release != nil {
 			r.release()
+		}
+		if errors.Is(err, errSkip) {
+			item.ActualBytes = nil
+			continue
 		}
 		if item.ActualBytes != nil {
 			gained += *item.ActualBytes

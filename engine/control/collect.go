@@ -134,10 +134,11 @@ func (c *controller) collectionDeleted(e Deleted) {
 	col := &c.collection
 	col.step.Items = slices.Clone(col.step.Items)
 	copy(col.step.Items[col.tried-1:col.tried], e.Step.Items)
-	for i := col.tried; i < len(col.step.Items) && col.done(); i++ {
+	done := col.done()
+	for i := col.tried; done && i < len(col.step.Items); i++ {
 		col.step.Items[i].Note = record.TooSmall
 	}
-	if e.Err != nil || col.done() || col.step.Enough() {
+	if e.Err != nil || done || col.step.Enough() {
 		c.endKind(e.Err != nil)
 	}
 	c.polls.next = c.now
