@@ -131,7 +131,7 @@ func podFolder(path, uid string, mounted mounts, usual map[fsstats.Device]bool) 
 const mostFolders = 20_000
 
 // foldersIn lists the folders in a folder by name, without following symlinks; a missing folder has
-// none. Filesystems mounted in it are not touched.
+// none. Filesystems mounted in it are not touched. If there are too many, it returns some with the error.
 func foldersIn(path string) (names []string, err error) {
 	// os.Open would try to poll it, with five more system calls.
 	fd, err := syscall.Open(path, syscall.O_RDONLY|syscall.O_DIRECTORY|syscall.O_CLOEXEC, 0)
@@ -155,7 +155,7 @@ func foldersIn(path string) (names []string, err error) {
 		}
 		switch {
 		case len(names) > mostFolders:
-			return nil, fmt.Errorf("list the folders in %s: there are more than %d", path, mostFolders)
+			return names, fmt.Errorf("list the folders in %s: there are more than %d", path, mostFolders)
 		case errors.Is(err, io.EOF):
 			slices.Sort(names)
 			return names, nil

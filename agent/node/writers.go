@@ -277,7 +277,7 @@ func (w *writers) processesIn(g group) (pids []int) {
 		if syscall.Stat(folders[0], &st) != nil || st.Nlink == 2 {
 			continue
 		}
-		below, _ := foldersIn(folders[0]) //nolint:errcheck // it was removed meanwhile
+		below, _ := foldersIn(folders[0]) //nolint:errcheck // it was removed meanwhile, or has too many to search them all
 		for _, name := range below {
 			folders = append(folders, filepath.Join(folders[0], name))
 		}

@@ -19,7 +19,7 @@ func (o Options) Stored(tx *bolt.Tx, id string) (files string, usage *snapshots.
 		return "", nil, err
 	}
 	if rec.Figure != nil {
-		usage = &snapshots.Usage{Size: rec.Figure.Bytes, Inodes: rec.Figure.Inodes}
+		usage = new(rec.Figure.usage())
 	}
 	return filepath.Join(o.root(rec.Root), idDir(id), upperName), usage, nil
 }
