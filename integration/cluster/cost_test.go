@@ -78,14 +78,21 @@ func TestBenchNode(t *testing.T) {
 		all.report("ci", costWindows)
 	})
 	t.Run("jobs", func(t *testing.T) {
-		nodes := c.join(t, defaultStatsPeriod, "direct", "reclaim", "reclaim"+released)
-		c.pullImages(t, nodes)
-		stop := c.churn(t, nodes, jobTime/jobsAtOnce, jobsAtOnce, c.pushJobImage(t), "sh", "-ec", fmt.Sprint("sleep ", jobTime.Seconds(), " & tar xf /sources.tar; wait"))
-		measureCosts(t, nodes, jobTime, window, costWindows).report("jobs", costWindows)
-		running, err := c.podsIn(t.Context(), nodes[0], corev1.PodRunning)
-		must(t, err)
-		report("jobs.at_once", float64(len(running)), "pods")
-		stop()
+		var all costs
+		// Two cores keep up with one such node. On an overloaded machine containerd walks less often, and looks cheap.
+		for _, kind := range []string{"direct", "reclaim", "reclaim" + released} {
+			t.Run(kind, func(t *testing.T) {
+				nodes := c.join(t, defaultStatsPeriod, kind)
+				c.pullImages(t, nodes)
+				stop := c.churn(t, nodes, jobTime/jobsAtOnce, jobsAtOnce, c.pushJobImage(t), "sh", "-ec", fmt.Sprint("sleep ", jobTime.Seconds(), " & tar xf /sources.tar; wait"))
+				all = append(all, measureCosts(t, nodes, jobTime, window, costWindows)...)
+				running, err := c.podsIn(t.Context(), nodes[0], corev1.PodRunning)
+				must(t, err)
+				report("jobs."+kind+".at_once", float64(len(running)), "pods")
+				report("jobs."+kind+".pods", stop(), "a second")
+			})
+		}
+		all.report("jobs", costWindows)
 	})
 	t.Run("idle", func(t *testing.T) {
 		nodes := c.join(t, defaultStatsPeriod, "direct", "least", "reclaim", "reclaim"+released, "cri", "crio")
