@@ -1,11 +1,11 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"slices"
 	"sync"
@@ -80,44 +80,14 @@ func FindNode(ctx context.Context, cfg config.Config, fixedRuntime bool) (node.F
 	return f, nil
 }
 
-// Reach returns the running cleave. If none answers, it returns routes that answer from a node state that this process
-// makes until ctx ends. These only look: they neither change nor write anything.
-func Reach(ctx context.Context, cfg config.Config, o LookOptions) (control.Peer, error) {
-	socket := control.Socket(cfg.Control.Endpoint.Path())
-	why := "No cleave is running here"
-	switch err := socket.Ping(ctx); {
-	case err == nil:
-		return socket, nil
-	case ctx.Err() != nil:
-		return nil, context.Cause(ctx)
-	case errors.Is(err, fs.ErrPermission):
-		return nil, ErrNotRoot
-	case !errors.Is(err, control.ErrNotRunning):
-		why = "The cleave on " + string(socket) + " does not answer"
-	}
-	found, err := FindNode(ctx, cfg, o.FixedRuntime)
-	named := o.FixedRuntime || cfg.Runtime.Endpoint != config.Default().Runtime.Endpoint
-	if errors.Is(err, node.ErrNoNode) && o.AnyMachine && !named && os.Geteuid() == 0 {
-		err = nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	fmt.Fprintf(o.Notice, "%s, so this command measures the node itself. It changes nothing.\n", why)
-	pace.LowerPriority()
-	l, err := startLocal(ctx, found, o)
-	if err != nil {
-		return nil, err
-	}
-	return l.routes(), nil
-}
-
 // local answers a command's questions from the command's own node state.
 type local struct {
 	LookOptions
 	*inspector
 	once *node.Once
 	conn *grpc.ClientConn
+	// daemon is the status of a running cleave that knows no pods; nil if none answers.
+	daemon *view.Status
 	// onlyDisks says that the machine has no runtime.
 	onlyDisks bool
 	// searched is closed when the first verdict is complete; search begins the work for that.
@@ -341,6 +311,12 @@ func (l *local) describe(s *view.Status, state *node.State) {
 	s.Direct = &view.Direct{Growing: view.Growing(state), PressureSince: l.pressure.Load(), NoRuntime: l.onlyDisks}
 	if err := l.once.Silent(); err != nil {
 		s.Runtime.Error = err.Error()
+	}
+	if d := l.daemon; d != nil {
+		s.Version, s.Mode, s.PID, s.StartedAt, s.Listen, s.Proxy, s.Memory = d.Version, d.Mode, d.PID, d.StartedAt, d.Listen, d.Proxy, d.Memory
+		s.InPlaceOf, s.NoProxy, s.Undone, s.Snapshotter, s.CRIO, s.Limits = d.InPlaceOf, d.NoProxy, d.Undone, d.Snapshotter, d.CRIO, d.Limits
+		s.Reclaim, s.Last = d.Reclaim, cmp.Or(d.Last, s.Last)
+		s.WithoutRootsAway()
 	}
 }
 

@@ -110,7 +110,7 @@ type Status struct {
 	// Grew is what grew, for `cleave status --since`; the control socket does not send it.
 	Grew *Grew `json:"grew,omitempty"`
 
-	// Direct is set if a command has made the status by itself. The fields about cleave's process are empty then.
+	// Direct is set if a command has made the status by itself. The fields about cleave's process are empty then, unless one runs.
 	Direct *Direct `json:"direct,omitempty"`
 
 	// plan is what cleave will delete, if that was asked for; planProblem says why it is not known.
@@ -292,11 +292,11 @@ func (s Status) writeProcess(out *page.Writer, now time.Time) {
 	if s.Runtime.Error != "" {
 		runtime = "UNREACHABLE: " + s.Runtime.Error
 	}
-	if s.noRuntime() {
+	if s.noRuntime() && s.PID == 0 {
 		out.Printf("\ncleave %s, without a daemon\n", s.Version)
 		return
 	}
-	if s.Direct != nil {
+	if s.Direct != nil && s.PID == 0 {
 		out.Printf("\ncleave %s, without a daemon\n  runtime is %s (%s)\n", s.Version, s.Runtime.Endpoint, runtime)
 		return
 	}

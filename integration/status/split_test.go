@@ -1,6 +1,7 @@
 package status
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -20,6 +22,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 	bolt "go.etcd.io/bbolt"
 
+	agentnode "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/lab/disk"
@@ -29,6 +32,7 @@ import (
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/lab/runtime"
+	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 // startSplit starts a node with the split snapshotter, whose writable layers are on the kubelet's disk.
@@ -120,6 +124,41 @@ func TestSplitWithoutContainerd(t *testing.T) {
 	must(t, schema("1"), os.Rename(s.Database, s.Database+".away"))
 	n.saysAlone(t, "status", works, unknown)
 	must(t, os.Rename(s.Database+".away", s.Database), n.Split.Start(ctx), n.Runtime.Start(ctx))
+}
+
+// TestDaemonWithoutContainerd: one that knows the pods answers itself. Beside one that knows none, the command reads containerd's files.
+func TestDaemonWithoutContainerd(t *testing.T) {
+	t.Parallel()
+	n := startSplit(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	n.run(ctx, t, "thumbs", "fallocate -l 160M /thumbs; touch /data/ready"+stay)
+	awaitFile(t, filepath.Join(n.Cleave.Config().Filesystems.NodeFS, "pods/thumbs-0123/volumes/kubernetes.io~empty-dir/data/ready"))
+	ask := func(args ...string) []byte {
+		out, err := exec.CommandContext(ctx, cleave.Path(t), append(args, "--config", n.Cleave.ConfigFile())...).Output()
+		must(t, err)
+		return out
+	}
+	namesPod := func(byCommand bool) error {
+		out := ask("status", "--output", "json")
+		var s view.Status
+		must(t, json.Unmarshal(out, &s))
+		has := slices.ContainsFunc(s.Holders, func(h agentnode.Holder) bool { return h.Name == "thumbs" && h.Bytes>>20 == 160 })
+		if !has || (s.Direct != nil) != byCommand || s.PID == 0 || s.Mode == view.ModeNone {
+			return fmt.Errorf("want the pod's 160 MiB and the daemon's process, measured by the command: %t\n%s", byCommand, out)
+		}
+		return nil
+	}
+	must(t, wait.Until(ctx, "the daemon has measured the pod", func() error { return namesPod(false) }))
+	must(t, n.Runtime.Kill(), namesPod(false))
+	must(t, n.Cleave.Stop(ctx), n.Cleave.Start(ctx), namesPod(true))
+	for args, want := range map[string]string{"status --all": `(?s)WHO    shop/thumbs +160\.\dMi.*, mode cri, pid \d`, "du thumbs": `160\.0Mi +1 +\S+/thumbs\n`} {
+		if out := ask(strings.Fields(args)...); !regexp.MustCompile(want).Match(out) {
+			t.Errorf("cleave %s: want %s in:\n%s", args, want, out)
+		}
+	}
+	must(t, n.Runtime.Start(ctx))
+	must(t, wait.Until(ctx, "the daemon answers again", func() error { return namesPod(false) }))
 }
 
 // editSplit changes the records of a stopped snapshotter.

@@ -1,0 +1,77 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+
+	"github.com/cleave-cri/cleave/agent/control"
+	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/agent/upstream"
+	"github.com/cleave-cri/cleave/agent/view"
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/fsstats/pace"
+)
+
+// Reach returns the running cleave. If none answers, or it has never reached the runtime, it returns routes that answer from
+// a node state that this process makes until ctx ends. These only look: they neither change nor write anything.
+func Reach(ctx context.Context, cfg config.Config, o LookOptions) (control.Peer, error) {
+	socket := control.Socket(cfg.Control.Endpoint.Path())
+	why := "No cleave is running here"
+	var daemon *view.Status
+	switch err := socket.Ping(ctx); {
+	case err == nil && o.KeepCurrent: // the runtime may come back meanwhile
+		return socket, nil
+	case err == nil:
+		if daemon = awaitingRuntime(ctx, socket, cfg.Runtime.Endpoint); daemon == nil {
+			return socket, nil
+		}
+		why = "The running cleave has not reached the runtime yet"
+	case ctx.Err() != nil:
+		return nil, context.Cause(ctx)
+	case errors.Is(err, fs.ErrPermission):
+		return nil, ErrNotRoot
+	case !errors.Is(err, control.ErrNotRunning):
+		why = "The cleave on " + string(socket) + " does not answer"
+	}
+	found, err := FindNode(ctx, cfg, o.FixedRuntime)
+	if daemon != nil && (err != nil || found.Config.Runtime.Endpoint.String() != daemon.Runtime.Endpoint) {
+		return socket, nil //nolint:nilerr // this command would know no more about that runtime
+	}
+	named := o.FixedRuntime || cfg.Runtime.Endpoint != config.Default().Runtime.Endpoint
+	if errors.Is(err, node.ErrNoNode) && o.AnyMachine && !named && os.Geteuid() == 0 {
+		err = nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	fmt.Fprintf(o.Notice, "%s, so this command measures the node itself. It changes nothing.\n", why)
+	pace.LowerPriority()
+	l, err := startLocal(ctx, found, o)
+	if err != nil {
+		return nil, err
+	}
+	l.daemon = daemon
+	return l.routes(), nil
+}
+
+// awaitingRuntime returns the status of a cleave that was started while the runtime was down, and so knows no pods: it acts
+// on its figures, and never takes them from containerd's files. For any other it returns nil.
+func awaitingRuntime(ctx context.Context, daemon control.Socket, runtime config.Endpoint) *view.Status {
+	conn, err := upstream.Connect(runtime.Path(), upstream.Plain(runtime.Path()))
+	if err != nil {
+		return nil
+	}
+	defer conn.Close() //nolint:errcheck // only asked
+	// A status costs far more than this.
+	if upstream.Ping(ctx, conn) == nil {
+		return nil
+	}
+	s, err := view.FetchStatus(ctx, daemon)
+	if err != nil || s.Runtime.Error == "" || s.MeasuredAt != nil {
+		return nil
+	}
+	return &s
+}
