@@ -38,6 +38,12 @@ type Disk struct {
 	collectedAt time.Time
 }
 
+// reachable says whether Root still leads to the host. One in /proc ends with its process.
+func (d Disk) reachable() bool {
+	_, err := os.Stat(d.Root + "/")
+	return err == nil
+}
+
 func (d Disk) owned(path string) bool {
 	spot := d.Mounts.Locate(path)
 	return spot.Device != d.Device || slices.ContainsFunc(d.Owned, spot.Within)

@@ -43,7 +43,7 @@ type Usage struct {
 }
 
 // Measure adds up the files whose writers are known, in the groups that group names. It forgets
-// files that are gone.
+// files that are gone. While [Disk.Root] leads nowhere, all keep their last figures.
 func Measure[K comparable](ctx context.Context, f *Files, d Disk, group func(folder string, writers []Writer) K) (map[K]*Usage, error) {
 	return measure(ctx, f, d, group, func(*folder) bool { return true })
 }
@@ -76,6 +76,7 @@ func measure[K comparable](ctx context.Context, f *Files, d Disk, group func(str
 	}
 	for dir, in := range f.folders {
 		var err error
+		before := *in
 		switch {
 		case d.owned(dir):
 			err = fs.ErrNotExist
@@ -86,6 +87,9 @@ func measure[K comparable](ctx context.Context, f *Files, d Disk, group func(str
 		}
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
+		}
+		if err != nil && !d.reachable() {
+			*in, err = before, nil
 		}
 		if errors.Is(err, fs.ErrNotExist) {
 			delete(f.folders, dir)

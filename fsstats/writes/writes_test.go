@@ -156,6 +156,32 @@ func TestTrees(t *testing.T) {
 	}
 }
 
+// The host is seen through containerd's process. Its end deletes no files.
+func TestWritersOutliveTheRootsProcess(t *testing.T) {
+	t.Parallel()
+	d, f := folderAsDisk(t, "/kept/1", "/deleted/1"), &Files{}
+	runtime := exec.CommandContext(t.Context(), "sleep", "600")
+	runtime.Dir = d.Root
+	must(t, runtime.Start())
+	through := d
+	through.Root = fmt.Sprintf("/proc/%d/cwd", runtime.Process.Pid)
+	f.Add(through, "/kept/1", a)
+	f.Add(through, "/deleted/1", b)
+	want := map[string]string{"a.service": "1 in /kept/1", "b": "1 in /deleted/1"}
+	check := func(when string, d Disk) {
+		t.Helper()
+		if diff := cmp.Diff(want, blocksOf(t, f, d)); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", when, diff)
+		}
+	}
+	check("while it runs", through)
+	must(t, runtime.Process.Kill(), os.RemoveAll(d.Root+"/deleted"))
+	_ = runtime.Wait() //nolint:errcheck // it was killed
+	check("after its end", through)
+	delete(want, "b")
+	check("with a new root", d)
+}
+
 func TestMemoryIsBounded(t *testing.T) {
 	t.Parallel()
 	d, f := folderAsDisk(t), &Files{}
