@@ -159,6 +159,8 @@ func foldersIn(path string) (names []string, err error) {
 		case errors.Is(err, io.EOF):
 			slices.Sort(names)
 			return names, nil
+		case errors.Is(err, fs.ErrNotExist): // it was removed while it was open
+			return nil, nil
 		case err != nil:
 			return nil, err
 		}
