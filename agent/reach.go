@@ -9,7 +9,6 @@ import (
 
 	"github.com/cleave-cri/cleave/agent/control"
 	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/upstream"
 	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats/pace"
@@ -25,7 +24,7 @@ func Reach(ctx context.Context, cfg config.Config, o LookOptions) (control.Peer,
 	case err == nil && o.KeepCurrent: // the runtime may come back meanwhile
 		return socket, nil
 	case err == nil:
-		if daemon = awaitingRuntime(ctx, socket, cfg.Runtime.Endpoint); daemon == nil {
+		if daemon = awaitingRuntime(ctx, socket); daemon == nil {
 			return socket, nil
 		}
 		why = "The running cleave has not reached the runtime yet"
@@ -53,20 +52,18 @@ func Reach(ctx context.Context, cfg config.Config, o LookOptions) (control.Peer,
 	if err != nil {
 		return nil, err
 	}
-	l.daemon = daemon
-	return l.routes(), nil
+	routes := l.routes()
+	if l.daemon = daemon; daemon != nil {
+		routes["GET "+view.PlanPath] = control.Without(func(ctx context.Context) (any, error) { return view.FetchPlan(ctx, socket) })
+	}
+	return routes, nil
 }
 
 // awaitingRuntime returns the status of a cleave that was started while the runtime was down, and so knows no pods: it acts
 // on its figures, and never takes them from containerd's files. For any other it returns nil.
-func awaitingRuntime(ctx context.Context, daemon control.Socket, runtime config.Endpoint) *view.Status {
-	conn, err := upstream.Connect(runtime.Path(), upstream.Plain(runtime.Path()))
-	if err != nil {
-		return nil
-	}
-	defer conn.Close() //nolint:errcheck // only asked
-	// A status costs far more than this.
-	if upstream.Ping(ctx, conn) == nil {
+func awaitingRuntime(ctx context.Context, daemon control.Socket) *view.Status {
+	// Unlike a status, this answer does not wait for a runtime that hangs.
+	if usage, err := node.FetchUsage(ctx, string(daemon)); err != nil || len(usage.Owners) > 0 {
 		return nil
 	}
 	s, err := view.FetchStatus(ctx, daemon)

@@ -124,7 +124,10 @@ func New(n Node, plan view.Plan, now time.Time) View {
 		v.Verdict = s.WithPlan(plan, nil).Verdict(now)
 	}
 	if r := s.Reclaim; r != nil {
-		coming, thresholds, v.Leaving = r.Coming, r.Thresholds, r.Leaving
+		coming, v.Leaving = r.Coming, r.Leaving
+		if len(r.Thresholds) > 0 { // it has none before its first pass
+			thresholds = r.Thresholds
+		}
 		if r.LookedAt != nil {
 			v.Outcome = strings.TrimSuffix(string(r.Outcome)+", "+r.Threshold, ", ")
 		}
