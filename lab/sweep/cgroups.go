@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -33,6 +34,24 @@ func Cgroups(ctx context.Context, s Scope) error {
 			if err := Cgroup(ctx, filepath.Join(parent, s.Cgroup)); err != nil {
 				return err
 			}
+		}
+	}
+	return nil
+}
+
+// thaw lets a process that was killed end: on cgroup v1 a frozen one does not. It touches only the scope's own cgroups.
+func (s Scope) thaw(p process) error {
+	for _, entry := range p.cgroups {
+		path, ok := strings.CutPrefix(entry, "freezer:")
+		if !ok || s.Cgroup == "" || !strings.Contains(path+"/", "/"+s.Cgroup+"/") {
+			continue
+		}
+		hierarchies, err := cgroup.Hierarchies()
+		if i := slices.IndexFunc(hierarchies, func(h cgroup.Hierarchy) bool { return h.Has("freezer") }); i >= 0 {
+			err = os.WriteFile(filepath.Join(hierarchies[i].Mountpoint, path, "freezer.state"), []byte("THAWED"), 0o600)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ENODEV) { // the cgroup may go with its process
+			return fmt.Errorf("thaw process %d: %w", p.pid, err)
 		}
 	}
 	return nil

@@ -57,7 +57,7 @@ func Processes(ctx context.Context, s Scope) error {
 			others = mine
 		}
 		for _, p := range others {
-			if err := end(p); err != nil {
+			if err := errors.Join(end(p), s.thaw(p)); err != nil {
 				return "", err
 			}
 		}

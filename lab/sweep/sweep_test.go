@@ -3,6 +3,7 @@ package sweep_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/sweep"
 )
 
@@ -60,6 +62,35 @@ func TestProcessesEndsOnlyItsOwn(t *testing.T) {
 		if err := syscall.Kill(pid, 0); err != nil {
 			t.Errorf("a process %s was ended: %v", name, err)
 		}
+	}
+}
+
+func TestProcessesEndsAFrozenOne(t *testing.T) {
+	t.Parallel()
+	need.Root(t)
+	scope := sweep.Scope{Dir: t.TempDir(), Cgroup: fmt.Sprint("cleave-lab-frozen-", os.Getpid())}
+	group := filepath.Join("/sys/fs/cgroup/freezer", scope.Cgroup)
+	if err := os.Mkdir(group, 0o700); err != nil {
+		t.Skip("needs the freezer of cgroup v1:", err)
+	}
+	set := func(file string, value any) error {
+		return os.WriteFile(filepath.Join(group, file), fmt.Append(nil, value), 0o600)
+	}
+	cmd := exec.CommandContext(t.Context(), "sleep", "9999")
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		thawed := set("freezer.state", "THAWED")
+		_ = cmd.Wait() //nolint:errcheck // killed
+		if err := errors.Join(thawed, os.Remove(group)); err != nil {
+			t.Error(err)
+		}
+	})
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	if err := errors.Join(set("cgroup.procs", cmd.Process.Pid), set("freezer.state", "FROZEN"), sweep.Processes(ctx, scope)); err != nil {
+		t.Error(err)
 	}
 }
 
