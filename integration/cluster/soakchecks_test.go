@@ -71,8 +71,11 @@ func (s *soak) checkFigures() {
 		var status snapshotter.Status
 		s.ask("snapshotter status", &status)
 		series, equal := s.scrape(), true
-		class := func(role, name string) int64 {
-			return s.total(series, "cleave_filesystem_class_used_bytes{", `role="`+role+`"`, `class="`+name+`"`)
+		class := func(role string, names ...string) (sum int64) {
+			for _, name := range names {
+				sum += s.total(series, "cleave_filesystem_class_used_bytes{", `role="`+role+`"`, `class="`+name+`"`)
+			}
+			return sum
 		}
 		lines = nil
 		for _, f := range []struct {
@@ -82,7 +85,7 @@ func (s *soak) checkFigures() {
 			{"snapshotter, image layers", soakImageRoot + "/snapshots/*", status.Store.Image.Layers.Bytes},
 			{"snapshotter, writable layers", soakContainerRoot + "/snapshots/*", status.Store.Container.Writable.Bytes},
 			{"serve, image layers", soakImageRoot + "/snapshots/*", class("imagefs", node.ClassImages)},
-			{"serve, writable layers", soakContainerRoot + "/snapshots/*", class("containerfs", node.ClassContainers) + class("containerfs", node.ClassSandboxes)},
+			{"serve, writable layers", soakContainerRoot + "/snapshots/*", class("containerfs", node.ClassContainers, node.ClassSandboxes, node.ClassOther)},
 			{"serve, content store", "/var/lib/containerd/io.containerd.content.v1.content", class("content", node.ClassContent)},
 			{"serve, logs", "/var/log/pods/*", class("logs", node.ClassLogs)},
 		} {
@@ -95,14 +98,35 @@ func (s *soak) checkFigures() {
 	s.note("bytes:\n%s", strings.Join(lines, "\n"))
 }
 
+// expireLeases does what containerd would do a day later: one that is killed while it creates a container leaves the new,
+// empty layer under a lease (CTD-148).
+func (s *soak) expireLeases() {
+	leases := strings.Fields(s.sh(`ctr -n k8s.io leases ls --quiet 'labels."containerd.io/gc.expire"' 2>/dev/null`))
+	s.note("containerd has left %d leases that expire", len(leases))
+	if len(leases) > 0 {
+		s.sh("ctr -n k8s.io leases rm --sync " + strings.Join(leases, " "))
+	}
+}
+
 // checkLeftovers comes last, because it stops the snapshotter.
 func (s *soak) checkLeftovers() {
 	var found store.Orphans
-	if text := s.ask("orphans", &found); len(found.Orphans)+len(found.Volumes)+len(found.Problems) > 0 || found.Unread {
+	text := s.ask("orphans", &found)
+	stuck := strings.Fields(s.sh(`for p in /proc/[0-9]*; do if grep -qs '^runc:\[' $p/comm; then readlink $p/cwd; fi; done`))
+	for _, o := range found.Orphans {
+		// Only the end of that process frees its mount (CTD-147).
+		if slices.Contains(stuck, o.ID) {
+			s.note("containerd has left a `runc init` in %s", o.ID)
+		} else {
+			s.t.Errorf("cleave orphans finds %s %s: %s", o.Kind, o.ID, o.Proof)
+		}
+	}
+	if len(found.Volumes)+len(found.Problems) > 0 || found.Unread {
 		s.t.Errorf("cleave orphans finds something:\n%s", text)
 	}
+	s.expireLeases()
 	var status snapshotter.Status
-	text := s.ask("snapshotter status", &status)
+	text = s.ask("snapshotter status", &status)
 	images, containers := status.Store.Image, status.Store.Container
 	s.note("%d orphans, %d image layers, %d writable layers", len(found.Orphans), images.Layers.Count, containers.Writable.Count)
 	if want := 2 * len(s.witnesses); containers.Writable.Count != want || images.Extractions.Count+containers.Views.Count > 0 {
