@@ -416,7 +416,7 @@ func benchmarks() []row {
 		steps: []step{command(bench + "redirect")},
 	}, {
 		name: "bench-node", alias: "bench-crio", about: "What the kubelet, containerd and cleave take of a core, on nodes side by side with cleave, its last release and neither",
-		takes: "45 min", root: true, distro: "nspawn", needs: "16 GiB, git history", build: true, peers: containerd("etcd"),
+		takes: "65 min", root: true, distro: "nspawn", needs: "16 GiB, git history", build: true, peers: containerd("etcd"),
 		vars: []variable{
 			program, {benchTime.name, "1m", "how long one window takes; many has eight, the others three"},
 			{"LOADS", "ci|jobs|idle|many|away", "a pattern: a pod a second; 20 jobs with 20 000 files each; 30 idle pods; 250 idle pods; no API server"},
