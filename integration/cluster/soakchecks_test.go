@@ -12,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/agent/snapshotter"
 	"github.com/cleave-cri/cleave/agent/store"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
 // scrape returns the series of cleave's metrics, a line each.
@@ -108,27 +109,42 @@ func (s *soak) expireLeases() {
 	}
 }
 
-// checkLeftovers comes last, because it stops the snapshotter.
-func (s *soak) checkLeftovers() {
+// orphanedLeases counts the leases of sandboxes that containerd did not get to store (CTD-148). Any other orphan is an
+// error, but for a mount that only the end of a stuck `runc init` would free (CTD-147).
+func (s *soak) orphanedLeases() (count int) {
 	var found store.Orphans
-	text := s.ask("orphans", &found)
+	if text := s.ask("orphans", &found); len(found.Volumes)+len(found.Problems) > 0 || found.Unread {
+		s.t.Errorf("cleave orphans finds something:\n%s", text)
+	}
 	stuck := strings.Fields(s.sh(`for p in /proc/[0-9]*; do if grep -qs '^runc:\[' $p/comm; then readlink $p/cwd; fi; done`))
 	for _, o := range found.Orphans {
-		// Only the end of that process frees its mount (CTD-147).
-		if slices.Contains(stuck, o.ID) {
+		switch {
+		case o.Kind == inventory.OrphanLease:
+			count++
+		case slices.Contains(stuck, o.ID):
 			s.note("containerd has left a `runc init` in %s", o.ID)
-		} else {
+		default:
 			s.t.Errorf("cleave orphans finds %s %s: %s", o.Kind, o.ID, o.Proof)
 		}
 	}
-	if len(found.Volumes)+len(found.Problems) > 0 || found.Unread {
-		s.t.Errorf("cleave orphans finds something:\n%s", text)
+	s.note("%d orphans, %d of them leases", len(found.Orphans), count)
+	return count
+}
+
+// checkLeftovers comes last, because it deletes, and stops the snapshotter.
+func (s *soak) checkLeftovers() {
+	if leases, faults := s.orphanedLeases(), len(s.faultsSince(0)); leases > faults {
+		s.t.Errorf("%d faults do not explain %d orphaned leases", faults, leases)
+	} else if leases > 0 {
+		if said := s.sh("cleave prune --yes"); s.orphanedLeases() > 0 {
+			s.t.Errorf("a prune leaves orphaned leases:\n%s", said)
+		}
 	}
 	s.expireLeases()
 	var status snapshotter.Status
-	text = s.ask("snapshotter status", &status)
+	text := s.ask("snapshotter status", &status)
 	images, containers := status.Store.Image, status.Store.Container
-	s.note("%d orphans, %d image layers, %d writable layers", len(found.Orphans), images.Layers.Count, containers.Writable.Count)
+	s.note("%d image layers, %d writable layers", images.Layers.Count, containers.Writable.Count)
 	if want := 2 * len(s.witnesses); containers.Writable.Count != want || images.Extractions.Count+containers.Views.Count > 0 {
 		s.t.Errorf("want only image layers, and the %d writable layers of the witnesses and their sandboxes:\n%s", want, text)
 	}
