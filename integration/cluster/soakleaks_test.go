@@ -31,7 +31,8 @@ const (
 type holding struct{ amount, slack int64 }
 
 // holdings measures a node at rest, and keeps the details in files that begin with label. Each
-// figure is the least of several looks, because periodic work takes more for a moment.
+// figure is the least of several looks, because periodic work takes more for a moment. The live
+// heap changes only with a garbage collection, so the looks have to span several of those.
 func (s *soak) holdings(label string) map[string]holding {
 	all := map[string]holding{}
 	put := func(name string, amount, slack int64) {
@@ -39,7 +40,7 @@ func (s *soak) holdings(label string) map[string]holding {
 			all[name] = holding{amount, slack}
 		}
 	}
-	for range 5 {
+	for range 20 {
 		for unit, command := range map[string]string{serveUnit: "status", snapshotterUnit: "snapshotter status"} {
 			proc := "/proc/" + s.pids[unit]
 			open := s.sh("find " + proc + "/fd -mindepth 1 -printf '%f %l\\n' || true") // some close meanwhile
