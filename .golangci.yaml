@@ -90,10 +90,10 @@ linters:
             - "!$test"
             - "!**/config/kubelet/kernel_linux.go"
             - "!**/fsstats/**"
-            - "!**/agent/handover/**"
+            - "!**/internal/daemon/handover/**"
             - "!**/internal/inpod/**"
             - "!**/internal/statefile/**"
-            - "!**/agent/crio/rootbind/**"
+            - "!**/internal/crio/rootbind/**"
             - "!**/proxy/unixsock/**"
             - "!**/snapshot/split/boltfile/**"
             - "!**/systemd/install/transaction/**"
@@ -223,7 +223,7 @@ linters:
           list-mode: lax
           files: ["**/reclaim/**", "!$test"]
           allow:
-            - github.com/cleave-cri/cleave/agent/page
+            - github.com/cleave-cri/cleave/internal/page
             - github.com/cleave-cri/cleave/config/kubelet
             - github.com/cleave-cri/cleave/engine
             - github.com/cleave-cri/cleave/fsstats
@@ -280,21 +280,21 @@ linters:
         agent-rooms:
           # The rooms don't know each other; agent brings them together. All may read the node state.
           list-mode: lax
-          files: ["**/agent/node/**", "**/agent/evict/**", "**/agent/crio/**", "**/agent/install/**", "!$test"]
+          files: ["**/internal/node/**", "**/internal/evict/**", "**/internal/crio/**", "**/internal/install/**", "!$test"]
           deny:
             - {pkg: github.com/cleave-cri/cleave/agent$, desc: the rooms meet in agent}
-            - {pkg: github.com/cleave-cri/cleave/agent/view, desc: it shows the other rooms}
-            - {pkg: github.com/cleave-cri/cleave/agent/install, desc: the rooms meet in agent}
+            - {pkg: github.com/cleave-cri/cleave/internal/view, desc: it shows the other rooms}
+            - {pkg: github.com/cleave-cri/cleave/internal/install, desc: the rooms meet in agent}
         agent-evict:
           list-mode: lax
-          files: ["**/agent/evict/**", "**/agent/node/**", "!$test"]
+          files: ["**/internal/evict/**", "**/internal/node/**", "!$test"]
           deny:
-            - {pkg: github.com/cleave-cri/cleave/agent/crio, desc: the rooms meet in agent}
+            - {pkg: github.com/cleave-cri/cleave/internal/crio, desc: the rooms meet in agent}
         agent-crio:
           list-mode: lax
-          files: ["**/agent/crio/**", "**/agent/node/**", "**/agent/install/**", "!$test"]
+          files: ["**/internal/crio/**", "**/internal/node/**", "**/internal/install/**", "!$test"]
           deny:
-            - {pkg: github.com/cleave-cri/cleave/agent/evict, desc: the rooms meet in agent}
+            - {pkg: github.com/cleave-cri/cleave/internal/evict, desc: the rooms meet in agent}
         systemd:
           # Only install knows more than units and systemd's protocols.
           list-mode: lax
@@ -308,7 +308,7 @@ linters:
           allow:
             - github.com/cleave-cri/cleave/systemd
           deny:
-            - {pkg: github.com/cleave-cri/cleave, desc: agent/install hands the rest in}
+            - {pkg: github.com/cleave-cri/cleave, desc: internal/install hands the rest in}
         systemd-transaction:
           list-mode: lax
           files: ["**/systemd/install/transaction/*.go", "!$test"]
@@ -319,10 +319,10 @@ linters:
         kubectl:
           # It runs on laptops too.
           list-mode: lax
-          files: ["**/kubectl/*.go", "**/agent/view/gateway/*.go", "!$test"]
+          files: ["**/kubectl/*.go", "**/internal/gateway/*.go", "!$test"]
           allow:
-            - github.com/cleave-cri/cleave/agent/page
-            - github.com/cleave-cri/cleave/agent/view/gateway
+            - github.com/cleave-cri/cleave/internal/page
+            - github.com/cleave-cri/cleave/internal/gateway
             - github.com/cleave-cri/cleave/engine$
             - github.com/cleave-cri/cleave/internal/podusage$
             - github.com/cleave-cri/cleave/internal/shell

@@ -12,10 +12,10 @@ import (
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 
-	"github.com/cleave-cri/cleave/agent/evict/flight"
-	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/internal/flight"
+	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // Stdin is the file name that stands for standard input.

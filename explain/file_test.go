@@ -11,9 +11,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cleave-cri/cleave/agent/evict/flight"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/internal/flight"
 )
 
 // replayed is what Replay writes about a file with this text, and its error.

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // Event is one event or decision.

@@ -22,8 +22,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/crio/rootbind"
 	"github.com/cleave-cri/cleave/integration/testnode"
+	"github.com/cleave-cri/cleave/internal/crio/rootbind"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/proxy"

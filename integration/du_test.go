@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cleave-cri/cleave/agent/view/du"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/view/du"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/node/owners"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/node/owners"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"

@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/program"
 	"github.com/cleave-cri/cleave/integration/testnode"
+	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/need"

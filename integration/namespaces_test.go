@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
+	nodestate "github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/node"
 )

@@ -9,8 +9,8 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
+	nodestate "github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/need"

@@ -15,9 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/codes"
 
-	"github.com/cleave-cri/cleave/agent/control"
-	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/proxy/proxytest"
@@ -269,7 +269,7 @@ func reconfigure(ctx context.Context, t *testing.T, c *node.Cleave, cfg config.C
 	}
 	var s view.Status
 	eventually(ctx, t, "a successor", func() (string, bool) {
-		s, err = view.FetchStatus(ctx, control.Socket(cfg.Control.Endpoint.Path()))
+		s, err = view.FetchStatus(ctx, api.Socket(cfg.Control.Endpoint.Path()))
 		return fmt.Sprintf("%d, %v: %s", s.PID, err, c.LogTail(5)), err == nil && s.PID != before.PID
 	})
 	t.Cleanup(func() {

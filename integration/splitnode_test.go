@@ -14,10 +14,10 @@ import (
 	leasesapi "github.com/containerd/containerd/api/services/leases/v1"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/cleave-cri/cleave/agent/snapshotter"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
+	"github.com/cleave-cri/cleave/internal/snapshotter"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"

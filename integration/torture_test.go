@@ -23,9 +23,9 @@ import (
 	"google.golang.org/grpc/metadata"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/snapshotter"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/testnode"
+	"github.com/cleave-cri/cleave/internal/snapshotter"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/layers"

@@ -13,10 +13,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	nodestate "github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats"
+	nodestate "github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/du"
 	"github.com/cleave-cri/cleave/lab/fuse"

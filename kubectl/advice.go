@@ -7,7 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/cleave-cri/cleave/agent/view/gateway"
+	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/shell"
 )
 

@@ -8,7 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/cleave-cri/cleave/agent/view/gateway"
+	"github.com/cleave-cri/cleave/internal/gateway"
 )
 
 // daemonContainer names the container of a pod that runs cleave without the proxy; empty if there is none. Such a pod's node

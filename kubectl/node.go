@@ -15,7 +15,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/cleave-cri/cleave/agent/view/gateway"
+	"github.com/cleave-cri/cleave/internal/gateway"
 )
 
 // Pod names a pod, and its node if the API server is not to be asked for that.

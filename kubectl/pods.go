@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/cleave-cri/cleave/agent/page"
-	"github.com/cleave-cri/cleave/agent/view/gateway"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/gateway"
+	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/podusage"
 )
 

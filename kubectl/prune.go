@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/view/gateway"
+	"github.com/cleave-cri/cleave/internal/gateway"
 )
 
 // outcomeWithin is how long the outcome of a prune is still waited for after Ctrl-C, or after the pod's last answer.

@@ -12,7 +12,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/cleave-cri/cleave/agent/view/gateway"
+	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/kube/lease"
 )
 

@@ -13,9 +13,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
-	"github.com/cleave-cri/cleave/agent/page"
-	"github.com/cleave-cri/cleave/agent/view/gateway"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/gateway"
+	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // errNoProxy says that the user may not ask kubelets.

@@ -6,11 +6,16 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 )
+
+// forwarding packages keep the API that they had in bef757a6. Their doc comments let any program import them, or a
+// released signature exposes their types.
+var forwarding = []string{"agent/control", "agent/logger", "agent/wait", "agent/view/gateway", "agent/view/history", "agent/view/report"}
 
 // TestAPIDiff compares the importable packages with those of each release. apidiff sees what the
 // names in go.txt don't show, such as a type that can no longer be compared.
@@ -44,7 +49,11 @@ func TestAPIDiff(t *testing.T) {
 			if err := bin.Sources(t.Context(), commit, sources); err != nil {
 				t.Fatal(err)
 			}
-			for _, path := range importable {
+			paths := importable
+			if commit == "bef757a6" {
+				paths = slices.Concat(importable, forwarding)
+			}
+			for _, path := range paths {
 				t.Run(path, func(t *testing.T) {
 					if _, err := os.Stat(filepath.Join(sources, path)); err != nil {
 						t.Skipf("that release has no such package: %v", err)

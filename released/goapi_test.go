@@ -2,6 +2,7 @@ package released
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -25,6 +26,15 @@ var importable = []string{
 	"engine", "engine/control", "engine/garbage", "engine/record", "engine/sim",
 	"agent/page", "config/strict", "doctor", "explain", "fsstats/index", "fsstats/remains", "kube/allocatable", "proxy/proxytest", "simulate",
 	"systemd/install",
+}
+
+// moved has the former path of each package whose types the released API names. A package at that path forwards to it.
+var moved = map[string]string{"internal/page": "agent/page", "internal/report": "agent/view/report"}
+
+// listedPath is a package's path as the lists have it.
+func listedPath(p *types.Package) string {
+	path := strings.TrimPrefix(p.Path(), module)
+	return cmp.Or(moved[path], path)
 }
 
 // TestReleasedGoAPI: programs that import the packages for others go on compiling.
@@ -95,16 +105,16 @@ type lister struct {
 }
 
 func (l *lister) add(format string, args ...any) {
-	l.lines = append(l.lines, strings.TrimPrefix(l.pkg.Path(), module)+": "+fmt.Sprintf(format, args...))
+	l.lines = append(l.lines, listedPath(l.pkg)+": "+fmt.Sprintf(format, args...))
 }
 
 // text is a type, with the names of this module's packages as the lists have them.
 func (l *lister) text(t types.Type) string {
 	return types.TypeString(t, func(p *types.Package) string {
-		if p == l.pkg {
-			return ""
+		if path := listedPath(p); path != listedPath(l.pkg) {
+			return path
 		}
-		return strings.TrimPrefix(p.Path(), module)
+		return ""
 	})
 }
 
@@ -163,11 +173,11 @@ func (l *lister) signature(f *types.Func) string {
 }
 
 func (l *lister) typeName(o *types.TypeName) {
-	if o.IsAlias() {
-		l.add("type %s = %s", o.Name(), l.text(types.Unalias(o.Type())))
+	if target := l.text(types.Unalias(o.Type())); o.IsAlias() && target != o.Name() { // a forwarded type is listed in full
+		l.add("type %s = %s", o.Name(), target)
 		return
 	}
-	named, ok := o.Type().(*types.Named)
+	named, ok := types.Unalias(o.Type()).(*types.Named)
 	if !ok {
 		return
 	}

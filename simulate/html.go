@@ -4,10 +4,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/view/history"
-	"github.com/cleave-cri/cleave/agent/view/report"
 	"github.com/cleave-cri/cleave/engine/sim"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/report"
 	"github.com/cleave-cri/cleave/lab/scenario"
 )
 

@@ -9,11 +9,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/config/strict"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/engine/sim"
+	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/lab/scenario"
 )
 

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/sim"
+	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/lab/scenario"
 )
 

@@ -3,7 +3,7 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent/install"
+	"github.com/cleave-cri/cleave/internal/install"
 )
 
 func bypassCommand() *cobra.Command {

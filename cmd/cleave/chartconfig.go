@@ -6,8 +6,8 @@ import (
 	"os"
 	"strings"
 
-	"github.com/cleave-cri/cleave/agent/view/gateway"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/inpod"
 )
 

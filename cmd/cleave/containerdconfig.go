@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent/snapshotter"
+	"github.com/cleave-cri/cleave/internal/snapshotter"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 )
 

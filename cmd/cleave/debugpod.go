@@ -5,9 +5,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent/view/gateway"
-	"github.com/cleave-cri/cleave/agent/view/live"
+	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/inpod"
+	"github.com/cleave-cri/cleave/internal/view/live"
 )
 
 func debugPodCommand() *cobra.Command {

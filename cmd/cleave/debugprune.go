@@ -5,8 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent/view/gateway"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/gateway"
 )
 
 func debugPruneCommand() *cobra.Command {

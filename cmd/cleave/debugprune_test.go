@@ -7,8 +7,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/spf13/pflag"
 
-	"github.com/cleave-cri/cleave/agent/view/gateway"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/gateway"
 )
 
 // TestThePluginHasTheFlagsOfPrune: it answers --yes and --dry-run itself, and passes all others on.

@@ -5,10 +5,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent"
-	pages "github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/doctor"
+	"github.com/cleave-cri/cleave/internal/daemon"
+	pages "github.com/cleave-cri/cleave/internal/page"
 )
 
 func doctorCommand() *cobra.Command {
@@ -25,7 +25,7 @@ fails. With --output json the reasons name their rules, for "cleave explain".`,
 	output := outputFlag(cmd)
 	cmd.PreRunE = output.check
 	cmd.RunE = s.loading(func(cmd *cobra.Command, cfg config.Config) error {
-		results, err := agent.Examine(cmd.Context(), cfg, s.fixedRuntime())
+		results, err := daemon.Examine(cmd.Context(), cfg, s.fixedRuntime())
 		if err != nil {
 			return err
 		}

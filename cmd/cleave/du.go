@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent"
-	"github.com/cleave-cri/cleave/agent/control"
-	"github.com/cleave-cri/cleave/agent/view/du"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/daemon"
+	"github.com/cleave-cri/cleave/internal/view/du"
 )
 
 func duCommand() *cobra.Command {
@@ -35,7 +35,7 @@ the caller's rights, and by default for up to 5 minutes.` + withoutDaemon,
 			return cobra.ExactArgs(1)(cmd, args)
 		},
 	}
-	l, output := lookCommand(cmd, func(ctx context.Context, _ config.Config, peer control.Peer, args []string) (page, error) {
+	l, output := lookCommand(cmd, func(ctx context.Context, _ config.Config, peer api.Peer, args []string) (page, error) {
 		names := strings.SplitN(args[0], "/", 3)
 		if len(names) == 3 {
 			if _, err := inNamespace(args[0], request.Namespace); err != nil {
@@ -83,7 +83,7 @@ func duOfPath(cmd *cobra.Command, s *settings, output *output, request du.Reques
 	if !cmd.Flags().Changed("limit") {
 		request.Limit = du.MaxLimit
 	}
-	tree, err := agent.SearchPath(cmd.Context(), cfg, s.fixedRuntime(), request, folder)
+	tree, err := daemon.SearchPath(cmd.Context(), cfg, s.fixedRuntime(), request, folder)
 	if err != nil {
 		return err
 	}

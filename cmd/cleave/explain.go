@@ -12,11 +12,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent/control"
-	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/docs"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/view"
 )
 
 func explainCommand() *cobra.Command {
@@ -98,7 +98,7 @@ func explainPod(cmd *cobra.Command, l *looker, output *output, pod, namespace st
 	if err != nil {
 		return err
 	}
-	err = l.print(cmd, cfg, func(w io.Writer, peer control.Peer) error {
+	err = l.print(cmd, cfg, func(w io.Writer, peer api.Peer) error {
 		if *output == "text" {
 			return view.ExplainPod(cmd.Context(), w, peer, cfg.StateDir, pod)
 		}
@@ -109,10 +109,10 @@ func explainPod(cmd *cobra.Command, l *looker, output *output, pod, namespace st
 		return output.writeTo(w, order, nil)
 	})
 	// The state folder may have been copied from a node.
-	if errors.Is(err, node.ErrNoNode) && pod != "" && view.ExplainPod(cmd.Context(), cmd.OutOrStdout(), control.Routes{}, cfg.StateDir, pod) == nil {
+	if errors.Is(err, node.ErrNoNode) && pod != "" && view.ExplainPod(cmd.Context(), cmd.OutOrStdout(), api.Routes{}, cfg.StateDir, pod) == nil {
 		return nil
 	}
-	if pod != "" && (errors.Is(err, node.ErrNoNode) || errors.Is(err, control.ErrNoCleave)) {
+	if pod != "" && (errors.Is(err, node.ErrNoNode) || errors.Is(err, api.ErrNoCleave)) {
 		return fmt.Errorf("%q is neither a file nor a rule (`cleave explain --rules` lists them), and as a pod: %w", pod, err)
 	}
 	return err

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cleave-cri/cleave/agent/view"
+	"github.com/cleave-cri/cleave/internal/view"
 )
 
 func TestExplainRule(t *testing.T) {

@@ -3,8 +3,8 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent/view/gateway"
-	"github.com/cleave-cri/cleave/agent/view/live"
+	"github.com/cleave-cri/cleave/internal/gateway"
+	"github.com/cleave-cri/cleave/internal/view/live"
 )
 
 func gatewayCommand() *cobra.Command {

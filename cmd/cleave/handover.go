@@ -5,8 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/daemon"
 )
 
 func handoverCommand() *cobra.Command {
@@ -21,7 +21,7 @@ systemctl reload cleave does the same.`,
 	}
 	s := settingsFlags(cmd, "control")
 	cmd.RunE = s.loading(func(cmd *cobra.Command, cfg config.Config) error {
-		pid, err := agent.AskHandover(cmd.Context(), cfg.Control.Endpoint.Path())
+		pid, err := daemon.AskHandover(cmd.Context(), cfg.Control.Endpoint.Path())
 		if err != nil {
 			return err
 		}

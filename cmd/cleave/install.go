@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	nodeinstall "github.com/cleave-cri/cleave/agent/install"
 	"github.com/cleave-cri/cleave/config"
+	nodeinstall "github.com/cleave-cri/cleave/internal/install"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/systemd/install"
 )

@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent"
-	"github.com/cleave-cri/cleave/agent/control"
-	"github.com/cleave-cri/cleave/agent/view/top"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/daemon"
+	"github.com/cleave-cri/cleave/internal/view/top"
 )
 
 // withoutDaemon ends the help of the commands that need none.
@@ -44,16 +44,16 @@ func lookFlags(cmd *cobra.Command, more ...string) *looker {
 }
 
 // reach returns who answers.
-func (l *looker) reach(cmd *cobra.Command, cfg config.Config) (control.Peer, error) {
+func (l *looker) reach(cmd *cobra.Command, cfg config.Config) (api.Peer, error) {
 	// With nothing but a socket named, the question is for that process: scripts check it so.
 	if l.flags.Changed("control") && !l.fixedRuntime() && !l.flags.Changed("config") {
-		return control.Socket(cfg.Control.Endpoint.Path()), nil
+		return api.Socket(cfg.Control.Endpoint.Path()), nil
 	}
-	o := agent.LookOptions{Version: programVersion(), FixedRuntime: l.fixedRuntime(), KeepCurrent: l.keepCurrent, Notice: cmd.ErrOrStderr(), Progress: l.progress.Show}
+	o := daemon.LookOptions{Version: programVersion(), FixedRuntime: l.fixedRuntime(), KeepCurrent: l.keepCurrent, Notice: cmd.ErrOrStderr(), Progress: l.progress.Show}
 	if o.AnyMachine = l.anyMachine; l.quiet {
 		o.Notice = io.Discard
 	}
-	return agent.Reach(cmd.Context(), cfg, o)
+	return daemon.Reach(cmd.Context(), cfg, o)
 }
 
 // showProgress has the progress drawn if the output is a terminal.
@@ -65,7 +65,7 @@ func (l *looker) showProgress(cmd *cobra.Command) {
 }
 
 // print runs a function that asks and writes text, with the progress until then.
-func (l *looker) print(cmd *cobra.Command, cfg config.Config, write func(io.Writer, control.Peer) error) error {
+func (l *looker) print(cmd *cobra.Command, cfg config.Config, write func(io.Writer, api.Peer) error) error {
 	peer, err := l.reach(cmd, cfg)
 	if err != nil {
 		return err
@@ -83,7 +83,7 @@ func (l *looker) print(cmd *cobra.Command, cfg config.Config, write func(io.Writ
 }
 
 // lookFunc asks a peer for a command's page.
-type lookFunc func(ctx context.Context, cfg config.Config, peer control.Peer, args []string) (page, error)
+type lookFunc func(ctx context.Context, cfg config.Config, peer api.Peer, args []string) (page, error)
 
 // lookCommand makes a command print a page, as text or for programs.
 func lookCommand(cmd *cobra.Command, fetch lookFunc, flags ...string) (*looker, *output) {
@@ -94,7 +94,7 @@ func lookCommand(cmd *cobra.Command, fetch lookFunc, flags ...string) (*looker, 
 		if err != nil {
 			return err
 		}
-		return l.print(cmd, cfg, func(w io.Writer, peer control.Peer) error {
+		return l.print(cmd, cfg, func(w io.Writer, peer api.Peer) error {
 			answer, err := fetch(cmd.Context(), cfg, peer, args)
 			if err != nil {
 				return err
@@ -110,6 +110,6 @@ func (s *settings) fixedRuntime() bool { return s.flags.Changed("runtime-endpoin
 
 // found is the configuration with the sockets and folders of this machine's containerd and kubelet.
 func (s *settings) found(ctx context.Context, cfg config.Config) config.Config {
-	f, _ := agent.FindNode(ctx, cfg, s.fixedRuntime()) //nolint:errcheck // the socket decides who may ask, and its error says more
+	f, _ := daemon.FindNode(ctx, cfg, s.fixedRuntime()) //nolint:errcheck // the socket decides who may ask, and its error says more
 	return f.Config
 }

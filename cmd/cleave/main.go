@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	pages "github.com/cleave-cri/cleave/agent/page"
+	pages "github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/lab/scenarionode"
 )
 

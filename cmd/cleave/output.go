@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	pages "github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/config"
+	pages "github.com/cleave-cri/cleave/internal/page"
 )
 
 // page is the output of a status command: as JSON, YAML or text.

@@ -5,8 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/daemon"
 )
 
 func pauseCommand() *cobra.Command {
@@ -27,6 +27,6 @@ func resumeCommand() *cobra.Command {
 
 func switchCommand(name, short string, pause bool) *cobra.Command {
 	return showCommand(name, short, func(ctx context.Context, cfg config.Config) (page, error) {
-		return agent.AskPause(ctx, cfg, pause)
+		return daemon.AskPause(ctx, cfg, pause)
 	}, "control")
 }

@@ -5,9 +5,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent/control"
-	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/view"
 )
 
 func planCommand() *cobra.Command {
@@ -19,7 +19,7 @@ were met, and how much each would free. Nothing is deleted. It needs containerd
 and root, but no running cleave.`,
 		Args: cobra.NoArgs,
 	}
-	lookCommand(cmd, func(ctx context.Context, _ config.Config, peer control.Peer, _ []string) (page, error) {
+	lookCommand(cmd, func(ctx context.Context, _ config.Config, peer api.Peer, _ []string) (page, error) {
 		return view.FetchPlan(ctx, peer)
 	})
 	return cmd

@@ -14,17 +14,17 @@ import (
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/cleave-cri/cleave/agent/evict/lastlogs"
-	"github.com/cleave-cri/cleave/agent/snapshotter"
-	"github.com/cleave-cri/cleave/agent/store"
-	"github.com/cleave-cri/cleave/agent/view"
-	"github.com/cleave-cri/cleave/agent/view/du"
-	"github.com/cleave-cri/cleave/agent/view/shadow"
-	"github.com/cleave-cri/cleave/agent/view/top"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/strict"
 	"github.com/cleave-cri/cleave/doctor"
+	"github.com/cleave-cri/cleave/internal/evict/lastlogs"
 	"github.com/cleave-cri/cleave/internal/prune"
+	"github.com/cleave-cri/cleave/internal/snapshotter"
+	"github.com/cleave-cri/cleave/internal/store"
+	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/internal/view/du"
+	"github.com/cleave-cri/cleave/internal/view/shadow"
+	"github.com/cleave-cri/cleave/internal/view/top"
 	"github.com/cleave-cri/cleave/kube/allocatable"
 	"github.com/cleave-cri/cleave/lab/scenario"
 	"github.com/cleave-cri/cleave/lab/scenarionode"
@@ -154,7 +154,7 @@ func TestReleasedAnswers(t *testing.T) {
 	var lines []string
 	for command, value := range answers {
 		for _, key := range released.Keys(value) {
-			// JSON has these as a list of texts, which agent/view tests.
+			// JSON has these as a list of texts, which internal/view tests.
 			lines = append(lines, command+": "+strings.Replace(key, " view.Thresholds", "[] string", 1))
 		}
 	}

@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent/rollout"
+	"github.com/cleave-cri/cleave/internal/rollout"
 )
 
 func rolloutCommand() *cobra.Command {

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	pages "github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/config"
+	pages "github.com/cleave-cri/cleave/internal/page"
 )
 
 func root() *cobra.Command {

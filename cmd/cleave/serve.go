@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent"
-	"github.com/cleave-cri/cleave/agent/logger"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/daemon"
+	"github.com/cleave-cri/cleave/internal/logger"
 )
 
 func serveCommand() *cobra.Command {
@@ -55,7 +55,7 @@ are answered, after 15 minutes at the latest.`,
 		handover := make(chan os.Signal, 1)
 		signal.Notify(handover, syscall.SIGHUP)
 		defer signal.Stop(handover)
-		return agent.Serve(cmd.Context(), cfg, agent.Options{
+		return daemon.Serve(cmd.Context(), cfg, daemon.Options{
 			Version: programVersion(), Passthrough: passthrough, InPlaceOf: inPlaceOf, Handover: handover,
 			Executable: executable, Args: os.Args[1:], Log: log,
 		})

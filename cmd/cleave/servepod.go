@@ -6,16 +6,16 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent"
-	"github.com/cleave-cri/cleave/agent/logger"
-	"github.com/cleave-cri/cleave/agent/rollout"
-	"github.com/cleave-cri/cleave/agent/view/gateway"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/daemon"
+	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/inpod"
+	"github.com/cleave-cri/cleave/internal/logger"
+	"github.com/cleave-cri/cleave/internal/rollout"
 )
 
 func servePodCommand() *cobra.Command {
-	var pod agent.Pod
+	var pod daemon.Pod
 	var leave rollout.Options
 	cmd := &cobra.Command{
 		Use:   gateway.DaemonCommand,

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	pages "github.com/cleave-cri/cleave/agent/page"
+	pages "github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/lab/scenario"
 	"github.com/cleave-cri/cleave/simulate"
 )

@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 	"go.uber.org/zap"
 
-	"github.com/cleave-cri/cleave/agent/logger"
-	"github.com/cleave-cri/cleave/agent/snapshotter"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/logger"
+	"github.com/cleave-cri/cleave/internal/snapshotter"
 )
 
 func snapshotterCommand() *cobra.Command {

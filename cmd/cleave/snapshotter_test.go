@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cleave-cri/cleave/agent/snapshotter"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
+	"github.com/cleave-cri/cleave/internal/snapshotter"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 )
 

@@ -9,12 +9,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent"
-	"github.com/cleave-cri/cleave/agent/control"
-	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/view"
-	"github.com/cleave-cri/cleave/agent/view/live"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/daemon"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/internal/view/live"
 )
 
 func statusCommand() *cobra.Command {
@@ -61,13 +61,13 @@ type statusOptions struct {
 	text bool
 }
 
-func (o *statusOptions) fetch(ctx context.Context, cfg config.Config, peer control.Peer, _ []string) (page, error) {
+func (o *statusOptions) fetch(ctx context.Context, cfg config.Config, peer api.Peer, _ []string) (page, error) {
 	view.MeasureBalances(ctx, peer, view.BalanceRequest{All: o.all || !o.text})
 	s, err := view.Look(ctx, peer)
 	if err != nil {
 		return nil, err
 	}
-	s = agent.WithHidden(ctx, s)
+	s = daemon.WithHidden(ctx, s)
 	if now := time.Now(); o.since > 0 {
 		s = s.Since(ctx, peer, cfg.StateDir, now.Add(-o.since), now)
 	}

@@ -8,10 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent/control"
-	"github.com/cleave-cri/cleave/agent/store"
-	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/store"
+	"github.com/cleave-cri/cleave/internal/view"
 )
 
 func imagesCommand() *cobra.Command {
@@ -40,7 +40,7 @@ func orphansCommand() *cobra.Command {
 			if len(list.Orphans) > 0 || os.Geteuid() != 0 {
 				return list.WriteText(cmd.OutOrStdout(), time.Now())
 			}
-			return l.print(cmd, cfg, func(w io.Writer, peer control.Peer) error {
+			return l.print(cmd, cfg, func(w io.Writer, peer api.Peer) error {
 				if s, err := view.FetchStatus(cmd.Context(), peer); err == nil {
 					list.OtherBytes = s.Unowned()
 				}

@@ -12,15 +12,15 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent/control"
-	"github.com/cleave-cri/cleave/agent/evict/flight"
-	"github.com/cleave-cri/cleave/agent/evict/lastlogs"
-	"github.com/cleave-cri/cleave/agent/view"
-	"github.com/cleave-cri/cleave/agent/view/live"
-	"github.com/cleave-cri/cleave/agent/view/report"
-	"github.com/cleave-cri/cleave/agent/view/shadow"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/evict/lastlogs"
+	"github.com/cleave-cri/cleave/internal/flight"
+	"github.com/cleave-cri/cleave/internal/report"
+	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/internal/view/live"
+	"github.com/cleave-cri/cleave/internal/view/shadow"
 )
 
 func timelineCommand() *cobra.Command {
@@ -66,7 +66,7 @@ func timelineCommand() *cobra.Command {
 			if errors.Is(err, fs.ErrPermission) {
 				return nil, fmt.Errorf("%w: run it as root", err)
 			}
-			socket := control.Socket(cfg.Control.Endpoint.Path())
+			socket := api.Socket(cfg.Control.Endpoint.Path())
 			past, known := view.ReadPast(ctx, socket, cfg.StateDir)
 			if errors.Is(err, fs.ErrNotExist) && !known {
 				return nil, fmt.Errorf("there are no records in %s: only a running cleave writes them; `cleave status` shows the node as it is now", cfg.StateDir)

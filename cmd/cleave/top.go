@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent/view/top"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/view/top"
 )
 
 func topCommand() *cobra.Command {

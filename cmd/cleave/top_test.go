@@ -10,21 +10,21 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/cleave-cri/cleave/agent/control"
-	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/view"
-	"github.com/cleave-cri/cleave/agent/view/top"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/internal/view/top"
 )
 
 // answering serves a control socket with these answers.
 func answering(t *testing.T, answers map[string]any) (socket string) {
 	t.Helper()
-	routes := map[string]control.Func{}
+	routes := map[string]api.Func{}
 	for path, value := range answers {
-		answer := control.Without(func(context.Context) (any, error) { return value, nil })
+		answer := api.Without(func(context.Context) (any, error) { return value, nil })
 		routes["GET "+path], routes["POST "+path] = answer, answer
 	}
 	socket = filepath.Join(t.TempDir(), "control.sock")
@@ -32,9 +32,9 @@ func answering(t *testing.T, answers map[string]any) (socket string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := control.Server(routes)
+	server := api.Server(routes)
 	ended := make(chan error, 1)
-	go func() { ended <- control.Serve(server, l) }()
+	go func() { ended <- api.Serve(server, l) }()
 	t.Cleanup(func() {
 		if err := server.Close(); err != nil {
 			t.Error(err)

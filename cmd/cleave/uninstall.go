@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	nodeinstall "github.com/cleave-cri/cleave/agent/install"
+	nodeinstall "github.com/cleave-cri/cleave/internal/install"
 	"github.com/cleave-cri/cleave/systemd/install"
 )
 

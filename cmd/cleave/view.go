@@ -3,9 +3,9 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/agent/control"
-	"github.com/cleave-cri/cleave/agent/view/live"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/view/live"
 	"github.com/cleave-cri/cleave/systemd"
 )
 
@@ -28,7 +28,7 @@ token: every user of the node and every pod on its network can reach loopback.` 
 	cmd.Flags().StringVar(&address, "address", "", "listen on this `host:port` instead; port 0 takes a free one")
 	cmd.MarkFlagsMutuallyExclusive("socket", "address")
 	cmd.RunE = l.loading(func(cmd *cobra.Command, cfg config.Config) (err error) {
-		var peer control.Peer = control.Socket(cfg.Control.Endpoint.Path())
+		var peer api.Peer = api.Socket(cfg.Control.Endpoint.Path())
 		// cleave's own unit of this command waits for cleave: it must not go on measuring beside it.
 		if !systemd.RunsIn(systemd.View) {
 			if peer, err = l.reach(cmd, cfg); err != nil {

@@ -9,7 +9,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
-	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/shell"
 	"github.com/cleave-cri/cleave/kubectl"
 )

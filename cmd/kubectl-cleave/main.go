@@ -13,7 +13,7 @@ import (
 	"github.com/go-logr/logr"
 	"k8s.io/klog/v2"
 
-	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // version is set by the build (-ldflags "-X main.version=...").

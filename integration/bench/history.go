@@ -7,10 +7,10 @@ import (
 	"path/filepath"
 	"time"
 
-	nodestate "github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/view"
-	"github.com/cleave-cri/cleave/agent/view/history"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/history"
+	nodestate "github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/view"
 )
 
 // benchHistory writes a day of history for two disks with 500 pods. The disks grow all the time,

@@ -22,13 +22,13 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/control"
-	"github.com/cleave-cri/cleave/agent/evict/flight"
-	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/flight"
+	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/kube"
@@ -619,7 +619,7 @@ func (t *target) ready(ctx context.Context) error {
 		return err
 	}
 	return wait.Until(ctx, "cleave would delete the images", func() error {
-		plan, err := view.FetchPlan(ctx, control.Socket(t.node.Cleave.Config().Control.Endpoint.Path()))
+		plan, err := view.FetchPlan(ctx, api.Socket(t.node.Cleave.Config().Control.Endpoint.Path()))
 		if err != nil {
 			return err
 		}

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/snapshotter"
-	"github.com/cleave-cri/cleave/agent/store"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/snapshotter"
+	"github.com/cleave-cri/cleave/internal/store"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 

@@ -11,11 +11,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/evict/flight"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/integration/matrix/cell"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
+	"github.com/cleave-cri/cleave/internal/flight"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/kube"

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // explainLayers explains why the answers about writable layers differ, and mentions only what was

@@ -19,10 +19,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
-	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
+	nodestate "github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/evict"
 	"github.com/cleave-cri/cleave/kube/rights"

@@ -16,12 +16,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
-	agentevict "github.com/cleave-cri/cleave/agent/evict"
-	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/enginetest"
 	"github.com/cleave-cri/cleave/engine/record"
+	agentevict "github.com/cleave-cri/cleave/internal/evict"
+	nodestate "github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/evict"
 )

@@ -19,9 +19,9 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
-	nodestate "github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
+	nodestate "github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	lab "github.com/cleave-cri/cleave/lab/kube"
@@ -43,7 +43,7 @@ const (
 
 // TestPodsOfAnAPIServer takes random pods through a real API server, which fills in defaults. The
 // kubelet's code gets the objects as the server returns them; the engine gets them through
-// kube.Watch and agent/node. In every pass both rank the pods alike, pick the same one, and
+// kube.Watch and internal/node. In every pass both rank the pods alike, pick the same one, and
 // find the same ones above their limits.
 func TestPodsOfAnAPIServer(t *testing.T) {
 	need.Root(t)

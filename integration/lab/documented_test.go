@@ -138,7 +138,7 @@ func elsewhere() map[string][2]string {
 		"cleave prune":       {"integration/status/prune_test.go", `saysAlone(t, "prune", works`},
 		"cleave prune --yes": {"integration/status/fixkinds_test.go", "cleave prune --yes"},
 
-		"cleave view":                                          {"agent/view/live/live_test.go", "ServeSocket"},
+		"cleave view":                                          {"internal/view/live/live_test.go", "ServeSocket"},
 		"cleave view --address localhost:8080":                 {page, `"--address"`},
 		"cleave simulate FILE --compare --html report.html":    {page, `"simulate"`},
 		"cleave lab run FILE --against-sim --html report.html": {page, `"--against-sim"`},

@@ -8,11 +8,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cleave-cri/cleave/agent/evict/flight"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/internal/flight"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/runner"
 )

@@ -14,9 +14,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/need"
 )
 

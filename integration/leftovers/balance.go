@@ -8,8 +8,8 @@ import (
 	"slices"
 	"syscall"
 
-	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/view"
 )
 
 // tolerancePercent is by how much the bytes that have a name may differ from those that are used.

@@ -15,9 +15,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/upstream"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/testnode"
+	"github.com/cleave-cri/cleave/internal/upstream"
 	"github.com/cleave-cri/cleave/lab/runtime"
 	"github.com/cleave-cri/cleave/snapshot"
 )

@@ -17,9 +17,9 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	nodestate "github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/fsstats"
+	nodestate "github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/node"

@@ -15,9 +15,9 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/cgroup"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/node"

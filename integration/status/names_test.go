@@ -16,11 +16,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/control"
-	nodestate "github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/view"
-	"github.com/cleave-cri/cleave/agent/view/du"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/api"
+	nodestate "github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/internal/view/du"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/node"
 )
@@ -118,7 +118,7 @@ func TestDataWithoutItsService(t *testing.T) {
 	if s, err := n.Cleave.Status(t.Context()); err != nil || len(s.Groups)+len(s.Searching) > 0 {
 		t.Errorf("a disk that is not short was searched unasked: %+v, %v", s.Groups, err)
 	}
-	if _, err := du.Fetch(t.Context(), control.Socket(n.Cleave.Config().Control.Endpoint.Path()), du.Request{Pod: host}); err == nil {
+	if _, err := du.Fetch(t.Context(), api.Socket(n.Cleave.Config().Control.Endpoint.Path()), du.Request{Pod: host}); err == nil {
 		t.Error("the route for pods lists a folder of the host")
 	}
 

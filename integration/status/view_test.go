@@ -14,13 +14,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/control"
-	nodestate "github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/page"
-	"github.com/cleave-cri/cleave/agent/view"
-	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
+	"github.com/cleave-cri/cleave/internal/api"
+	nodestate "github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/lab/browser"
 	"github.com/cleave-cri/cleave/lab/runtime"
 )
@@ -193,7 +193,7 @@ func (n *fullNode) addPods(t *testing.T, running int) {
 		if !wait.For(ctx, 5*time.Second, nil) {
 			t.Fatalf("%d pods are measured", measured)
 		}
-		holders, err := view.FetchHolders(t.Context(), control.Socket(n.Cleave.Config().Control.Endpoint.Path()))
+		holders, err := view.FetchHolders(t.Context(), api.Socket(n.Cleave.Config().Control.Endpoint.Path()))
 		must(t, err)
 		measured = len(slices.DeleteFunc(holders, func(h nodestate.Holder) bool { return h.UID == "" || h.AtLeast }))
 	}

@@ -402,11 +402,6 @@ func benchmarks() []row {
 		takes: "minutes",
 		steps: []step{command("go test -run ^$ -bench . -benchmem ./...")},
 	}, {
-		name: "bench-structure", about: "Lines, the largest type of agent, the places that sum usage, the packages on three paths",
-		takes: "seconds",
-		vars:  []variable{{"BEFORE", "", "a commit to compare with"}},
-		steps: []step{benchTest{env: "CLEAVE_BEFORE=${BEFORE}", packages: ".", flags: "-run ^TestStructure$"}},
-	}, {
 		name: "bench-proxy", about: "What the proxy costs: direct and through cleave, interleaved",
 		takes: "minutes", root: true, build: true, peers: containerd(), vars: []variable{program},
 		steps: []step{command(bench + "proxy")},
@@ -482,7 +477,7 @@ func benchmarks() []row {
 	}, {
 		name: "bench-metrics", about: "What one answer with the metrics of 500 containers costs",
 		takes: "seconds",
-		steps: []step{goBench{packages: "./agent", flags: "-bench ^BenchmarkMetrics$", figures: []figure{
+		steps: []step{goBench{packages: "./internal/daemon", flags: "-bench ^BenchmarkMetrics$", figures: []figure{
 			{"BenchmarkMetrics", "ns/op", 1e6, "metrics.scrape_ms %.1f ms"},
 			{"BenchmarkMetrics", "page-bytes", 1, "metrics.bytes %.0f bytes"},
 		}}},

@@ -14,12 +14,12 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/kubeletwait"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/page"
 )
 
 const (

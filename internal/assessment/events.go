@@ -5,10 +5,10 @@ import (
 	"maps"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/kube/report"
 )
 

@@ -5,7 +5,7 @@ package fix
 import (
 	"fmt"
 
-	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // Risk orders steps.

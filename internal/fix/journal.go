@@ -3,7 +3,7 @@ package fix
 import (
 	"fmt"
 
-	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/shell"
 )
 

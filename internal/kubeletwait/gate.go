@@ -14,10 +14,10 @@ import (
 	"google.golang.org/grpc/status"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
+	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/proxy"
 	"github.com/cleave-cri/cleave/proxy/h2relay"
 )

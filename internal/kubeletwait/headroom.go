@@ -7,9 +7,9 @@ import (
 	"path/filepath"
 	"strconv"
 
-	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/kube/allocatable"
 	"github.com/cleave-cri/cleave/kube/allocatable/cgroup"
 )

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/node"
 )
 
 type texts = map[string]string

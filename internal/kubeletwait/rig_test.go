@@ -18,14 +18,14 @@ import (
 	"google.golang.org/grpc/status"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/agent/evict"
-	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/internal/evict"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/proxy"
 )
 

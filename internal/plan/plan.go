@@ -5,13 +5,13 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/cleave-cri/cleave/agent/evict"
-	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/internal/evict"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/view"
 )
 
 // Lister lists the items of a target, and the patterns of files that it has to leave out.

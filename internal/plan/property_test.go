@@ -8,11 +8,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cleave-cri/cleave/agent/evict"
-	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/internal/evict"
+	"github.com/cleave-cri/cleave/internal/view"
 )
 
 // outcome is what the controller did after one poll.

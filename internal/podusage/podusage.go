@@ -1,6 +1,6 @@
 // Package podusage compares the disk usage of pods with their requests and limits. Metrics, `cleave status` and
 // `kubectl cleave pods` print its values. It is pure and builds on every system: of this module it imports only engine and
-// agent/page.
+// internal/page.
 package podusage
 
 import (
@@ -11,8 +11,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/api/resource"
 
-	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // NearRatio is the share of a limit above which a pod is near it. deploy/alerts.yaml has the same.

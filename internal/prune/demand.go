@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/node"
+	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy/imagelock"
 )

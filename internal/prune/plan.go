@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/fix"
+	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )

@@ -6,8 +6,8 @@ import (
 	"os"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // RecordPath takes the [Plan.Event] of a prune, for the history of a running cleave.

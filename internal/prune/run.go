@@ -8,9 +8,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/cleave-cri/cleave/agent/page"
-	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/reclaim"
 )
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/reclaim"
 )
 

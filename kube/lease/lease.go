@@ -5,7 +5,7 @@
 // does not come back just keeps it. Either stops the roll-out until an operator frees the lease. The
 // lease of a node that is deleted before it has failed comes free by itself.
 //
-// agent/rollout and kubectl may import it.
+// internal/rollout and kubectl may import it.
 package lease
 
 import (

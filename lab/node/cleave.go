@@ -13,12 +13,12 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent"
-	agentcontrol "github.com/cleave-cri/cleave/agent/control"
-	"github.com/cleave-cri/cleave/agent/evict/memory"
-	nodestate "github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/daemon"
+	"github.com/cleave-cri/cleave/internal/evict/memory"
+	nodestate "github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/runtime"
 	"github.com/cleave-cri/cleave/lab/wait"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
@@ -197,18 +197,18 @@ func (c *Cleave) answers(ctx context.Context, pid int) bool {
 		conn, err := (&net.Dialer{}).DialContext(ctx, "unix", c.cfg.Listen.Endpoint.Path())
 		return err == nil && conn.Close() == nil
 	}
-	s, err := view.FetchStatus(ctx, agentcontrol.Socket(c.cfg.Control.Endpoint.Path()))
+	s, err := view.FetchStatus(ctx, api.Socket(c.cfg.Control.Endpoint.Path()))
 	return err == nil && s.PID == pid
 }
 
 // Status asks the control socket for the status.
 func (c *Cleave) Status(ctx context.Context) (view.Status, error) {
-	return view.FetchStatus(ctx, agentcontrol.Socket(c.cfg.Control.Endpoint.Path()))
+	return view.FetchStatus(ctx, api.Socket(c.cfg.Control.Endpoint.Path()))
 }
 
 // Metrics are its metrics for Prometheus.
 func (c *Cleave) Metrics(ctx context.Context) (string, error) {
-	return agent.FetchMetrics(ctx, c.cfg.Control.Endpoint.Path())
+	return daemon.FetchMetrics(ctx, c.cfg.Control.Endpoint.Path())
 }
 
 // Usage asks the control socket for the usage by owner.

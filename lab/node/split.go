@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/snapshotter"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/snapshotter"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/runtime"
 	"github.com/cleave-cri/cleave/lab/wait"

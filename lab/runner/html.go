@@ -4,11 +4,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/view"
-	"github.com/cleave-cri/cleave/agent/view/history"
-	"github.com/cleave-cri/cleave/agent/view/live"
-	pages "github.com/cleave-cri/cleave/agent/view/report"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/history"
+	pages "github.com/cleave-cri/cleave/internal/report"
+	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/internal/view/live"
 	"github.com/cleave-cri/cleave/simulate"
 )
 

@@ -7,10 +7,10 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/page"
 	"github.com/cleave-cri/cleave/config/strict"
 	"github.com/cleave-cri/cleave/engine/sim"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/lab/scenario"
 )
 

@@ -17,7 +17,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/page"
+	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/shell"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/scenario"

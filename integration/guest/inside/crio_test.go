@@ -14,10 +14,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
-	"github.com/cleave-cri/cleave/agent/control"
-	"github.com/cleave-cri/cleave/agent/crio"
-	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/crio"
+	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/du"
 	"github.com/cleave-cri/cleave/lab/guestnode"
 	"github.com/cleave-cri/cleave/lab/kube"
@@ -263,7 +263,7 @@ func (c crioNode) node(ctx context.Context) (*corev1.Node, error) {
 
 // status is cleave's own status for mode crio.
 func (c crioNode) status(ctx context.Context) (crio.ModeStatus, error) {
-	s, err := view.FetchStatus(ctx, control.Socket(config.Default().Control.Endpoint.Path()))
+	s, err := view.FetchStatus(ctx, api.Socket(config.Default().Control.Endpoint.Path()))
 	if err != nil {
 		return crio.ModeStatus{}, err
 	}

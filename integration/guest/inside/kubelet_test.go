@@ -16,9 +16,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/control"
-	"github.com/cleave-cri/cleave/agent/view"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/guestnode"
 )
 
@@ -162,7 +162,7 @@ func TestKubelet(t *testing.T) {
 		return fmt.Errorf("it has %+v", summary)
 	})
 	eventually(t, "the container's layer has its limit", func() error {
-		s, err := view.FetchStatus(t.Context(), control.Socket(config.Default().Control.Endpoint.Path()))
+		s, err := view.FetchStatus(t.Context(), api.Socket(config.Default().Control.Endpoint.Path()))
 		if err == nil && (s.Limits == nil || s.Limits.Limited != 1 || s.Limits.Problem != "") {
 			err = fmt.Errorf("it is %+v", s.Limits)
 		}

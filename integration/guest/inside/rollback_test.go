@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cleave-cri/cleave/agent/install"
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/install"
 )
 
 // stalledInstall starts an install that waits for cleave's start to end, when containerd has the split snapshotter already.

@@ -20,7 +20,7 @@ import (
 	info "github.com/google/cadvisor/lib/model"
 	"github.com/google/cadvisor/lib/watcher"
 
-	"github.com/cleave-cri/cleave/agent/crio/rootbind"
+	"github.com/cleave-cri/cleave/internal/crio/rootbind"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/proxy/criocompat"

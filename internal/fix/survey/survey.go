@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/fix"
 	"github.com/cleave-cri/cleave/internal/prune"
+	"github.com/cleave-cri/cleave/internal/wait"
 )
 
 const (

@@ -7,9 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/wait"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/prune"
+	"github.com/cleave-cri/cleave/internal/wait"
 )
 
 // TestSlowSurvey: it holds up no answer, runs once for all who ask, and is dropped when the disk has gained room.

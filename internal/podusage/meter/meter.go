@@ -9,9 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/wait"
+	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/podusage"
+	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/web"
 )
 

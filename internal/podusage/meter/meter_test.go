@@ -7,8 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/cleave-cri/cleave/agent/node"
-	"github.com/cleave-cri/cleave/agent/wait"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/wait"
 )
 
 func TestSizesAreReadRarely(t *testing.T) {

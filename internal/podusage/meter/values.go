@@ -6,8 +6,8 @@ import (
 	"path"
 	"slices"
 
-	"github.com/cleave-cri/cleave/agent/node"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/podusage"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/web"

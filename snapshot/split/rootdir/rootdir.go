@@ -5,7 +5,7 @@
 // RESOLVE_NO_XDEV (Linux 5.6): no symlink is followed and no mount is crossed.
 //
 // It imports nothing else of this module. Only snapshot/split, the packages below
-// it, agent/crio/rootbind, reclaim and reclaim/hostfiles may import it.
+// it, internal/crio/rootbind, reclaim and reclaim/hostfiles may import it.
 package rootdir
 
 import (

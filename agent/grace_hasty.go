@@ -1,8 +1,0 @@
-//go:build hasty
-
-package agent
-
-import "time"
-
-// handoverGrace is this short only in the program for tests that hand over again and again.
-const handoverGrace = 5 * time.Second

@@ -1,0 +1,232 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+	zaptest "go.uber.org/zap/zaptest/observer"
+	"google.golang.org/grpc"
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/upstream"
+	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/released"
+)
+
+func listen(t *testing.T, path string) net.Listener {
+	t.Helper()
+	l, err := net.Listen("unix", path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
+}
+
+// shortDir is a folder for sockets. The test's own contains the test's name, which is too long for
+// a socket.
+func shortDir(t *testing.T) string {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "agent")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := os.RemoveAll(dir); err != nil {
+			t.Error(err)
+		}
+	})
+	return dir
+}
+
+// serveRuntime serves a runtime on a socket until the test ends.
+func serveRuntime(t *testing.T, path string, runtime runtimeapi.RuntimeServiceServer) {
+	t.Helper()
+	l, server := listen(t, path), grpc.NewServer()
+	runtimeapi.RegisterRuntimeServiceServer(server, runtime)
+	served := make(chan error, 1)
+	go func() { served <- server.Serve(l) }()
+	t.Cleanup(func() {
+		server.Stop()
+		if err := <-served; err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// onSocket serves HTTP on a unix socket and returns its path.
+func onSocket(t *testing.T, handler http.Handler) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "control.sock")
+	l := listen(t, path)
+	server := &http.Server{Handler: handler, ReadHeaderTimeout: api.Timeout}
+	var served sync.WaitGroup
+	served.Go(func() { _ = server.Serve(l) }) //nolint:errcheck // ends with Close
+	t.Cleanup(func() {
+		if err := server.Close(); err != nil {
+			t.Error(err)
+		}
+		served.Wait()
+	})
+	return path
+}
+
+// TestAnswerThatIsNoStatus: the error has the server's own message, not that
+// this is invalid JSON.
+func TestAnswerThatIsNoStatus(t *testing.T) {
+	t.Parallel()
+	cases := []struct {
+		name    string
+		handler http.HandlerFunc
+		want    []string
+		not     string
+	}{
+		{"error in words", func(w http.ResponseWriter, _ *http.Request) {
+			http.Error(w, "encode the status: too odd", http.StatusInternalServerError)
+		}, []string{"500 Internal Server Error", "encode the status: too odd"}, "invalid character"},
+		{"error as JSON", func(w http.ResponseWriter, _ *http.Request) {
+			http.Error(w, `{"pid": 1}`, http.StatusNotFound)
+		}, []string{"is older than this program", "cleave handover"}, "404"},
+		{"not JSON", func(w http.ResponseWriter, _ *http.Request) {
+			_, _ = w.Write([]byte("hello")) //nolint:errcheck // the test fails then
+		}, []string{"read the answer", "invalid character"}, ""},
+	}
+	for _, tc := range cases {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			path := onSocket(t, tc.handler)
+			_, err := view.FetchStatus(t.Context(), api.Socket(path))
+			if err == nil {
+				t.Fatal("it is taken for a status")
+			}
+			for _, want := range append(tc.want, path) {
+				if !strings.Contains(err.Error(), want) {
+					t.Errorf("got %q without %q", err, want)
+				}
+			}
+			if tc.not != "" && strings.Contains(err.Error(), tc.not) {
+				t.Errorf("got %q, which is beside the point", err)
+			}
+		})
+	}
+}
+
+// brokenListener can't accept.
+type brokenListener struct{ net.Listener }
+
+var errBroken = errors.New("broken")
+
+func (brokenListener) Accept() (net.Conn, error) { return nil, errBroken }
+
+// TestControlSocketThatBreaksIsTold: the proxy continues without it.
+func TestControlSocketThatBreaksIsTold(t *testing.T) {
+	t.Parallel()
+	l := listen(t, filepath.Join(t.TempDir(), "control.sock"))
+	logs, seen := zaptest.New(zap.ErrorLevel)
+	serveControl(controlServer(nil, http.NotFoundHandler()), brokenListener{l}, zap.New(logs))
+	if seen.Len() != 1 || !strings.Contains(fmt.Sprint(seen.All()[0].ContextMap()["error"]), errBroken.Error()) {
+		t.Errorf("the log says %v, want one error %v", seen.All(), errBroken)
+	}
+	// A server that was closed is no fault.
+	closed := controlServer(nil, http.NotFoundHandler())
+	if err := closed.Close(); err != nil {
+		t.Fatal(err)
+	}
+	serveControl(closed, l, zap.New(logs))
+	if seen.Len() != 1 {
+		t.Errorf("the log says %v, want nothing of the closed one", seen.All()[1:])
+	}
+}
+
+// namedRuntime is a runtime that returns its name.
+type namedRuntime struct {
+	runtimeapi.UnimplementedRuntimeServiceServer
+}
+
+func (namedRuntime) Version(context.Context, *runtimeapi.VersionRequest) (*runtimeapi.VersionResponse, error) {
+	return &runtimeapi.VersionResponse{RuntimeName: "named", RuntimeVersion: "7"}, nil
+}
+
+// TestRuntimeSocketWithOddLetters: a path is not a URL.
+func TestRuntimeSocketWithOddLetters(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"100%.sock", "a%41b.sock", "what?.sock", "no#1.sock", "with space.sock"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			path := filepath.Join(shortDir(t), name)
+			serveRuntime(t, path, namedRuntime{})
+			conn, err := upstream.Connect(path, upstream.Plain(path))
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = conn.Close() }) //nolint:errcheck // end of test
+			if s := runtimeStatus(t.Context(), conn, path); s.Error != "" || s.Name != "named" {
+				t.Errorf("the runtime says %+v", s)
+			}
+		})
+	}
+}
+
+// TestWorkMayTakeLong: a POST request continues, while a GET that takes as long
+// is cancelled.
+func TestWorkMayTakeLong(t *testing.T) {
+	t.Parallel()
+	working, goOn := make(chan struct{}), make(chan struct{})
+	path := filepath.Join(t.TempDir(), "control.sock")
+	l := listen(t, path)
+	server := api.Server(map[string]api.Func{
+		"POST /work": api.Without(func(ctx context.Context) (any, error) {
+			close(working)
+			<-goOn
+			return nil, ctx.Err()
+		}),
+		"GET /question": api.Without(func(ctx context.Context) (any, error) {
+			ctx, cancel := context.WithTimeout(ctx, 3*time.Second) // three times the limit
+			defer cancel()
+			<-ctx.Done()
+			return nil, nil
+		}),
+	})
+	server.ReadTimeout, server.WriteTimeout = time.Second, time.Second
+	served := make(chan error, 1)
+	go func() { served <- api.Serve(server, l) }()
+	worked := make(chan error, 1)
+	go func() { worked <- api.Ask(t.Context(), path, http.MethodPost, "/work", nil) }()
+	select {
+	case <-working:
+	case err := <-worked:
+		t.Fatalf("the work did not begin: %v", err)
+	}
+	// The question begins later and is cancelled; the work is not.
+	if err := api.Ask(t.Context(), path, http.MethodGet, "/question", nil); err == nil {
+		t.Error("a question that takes long was answered")
+	}
+	close(goOn)
+	if err := <-worked; err != nil {
+		t.Errorf("the work was broken off: %v", err)
+	}
+	if err := errors.Join(server.Close(), <-served); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestReleasedRoutes: the routes of earlier releases still answer.
+func TestReleasedRoutes(t *testing.T) {
+	t.Parallel()
+	a := &agent{inspector: &inspector{node: node.Live{Source: &node.Observer{}}}}
+	routes := slices.Collect(maps.Keys(a.routes()))
+	released.Check(t, "control", "answer on the old path too", append(routes, "GET "+pathMetrics))
+}

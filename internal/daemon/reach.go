@@ -1,0 +1,74 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/fsstats/pace"
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/view"
+)
+
+// Reach returns the running cleave. If none answers, or it has never reached the runtime, it returns routes that answer from
+// a node state that this process makes until ctx ends. These only look: they neither change nor write anything.
+func Reach(ctx context.Context, cfg config.Config, o LookOptions) (api.Peer, error) {
+	socket := api.Socket(cfg.Control.Endpoint.Path())
+	why := "No cleave is running here"
+	var daemon *view.Status
+	switch err := socket.Ping(ctx); {
+	case err == nil && o.KeepCurrent: // the runtime may come back meanwhile
+		return socket, nil
+	case err == nil:
+		if daemon = awaitingRuntime(ctx, socket); daemon == nil {
+			return socket, nil
+		}
+		why = "The running cleave has not reached the runtime yet"
+	case ctx.Err() != nil:
+		return nil, context.Cause(ctx)
+	case errors.Is(err, fs.ErrPermission):
+		return nil, ErrNotRoot
+	case !errors.Is(err, api.ErrNotRunning):
+		why = "The cleave on " + string(socket) + " does not answer"
+	}
+	found, err := FindNode(ctx, cfg, o.FixedRuntime)
+	if daemon != nil && (err != nil || found.Config.Runtime.Endpoint.String() != daemon.Runtime.Endpoint) {
+		return socket, nil //nolint:nilerr // this command would know no more about that runtime
+	}
+	named := o.FixedRuntime || cfg.Runtime.Endpoint != config.Default().Runtime.Endpoint
+	if errors.Is(err, node.ErrNoNode) && o.AnyMachine && !named && os.Geteuid() == 0 {
+		err = nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	fmt.Fprintf(o.Notice, "%s, so this command measures the node itself. It changes nothing.\n", why)
+	pace.LowerPriority()
+	l, err := startLocal(ctx, found, o)
+	if err != nil {
+		return nil, err
+	}
+	routes := l.routes()
+	if l.daemon = daemon; daemon != nil {
+		routes["GET "+view.PlanPath] = api.Without(func(ctx context.Context) (any, error) { return view.FetchPlan(ctx, socket) })
+	}
+	return routes, nil
+}
+
+// awaitingRuntime returns the status of a cleave that was started while the runtime was down, and so knows no pods: it acts
+// on its figures, and never takes them from containerd's files. For any other it returns nil.
+func awaitingRuntime(ctx context.Context, daemon api.Socket) *view.Status {
+	// Unlike a status, this answer does not wait for a runtime that hangs.
+	if usage, err := node.FetchUsage(ctx, string(daemon)); err != nil || len(usage.Owners) > 0 {
+		return nil
+	}
+	s, err := view.FetchStatus(ctx, daemon)
+	if err != nil || s.Runtime.Error == "" || s.MeasuredAt != nil {
+		return nil
+	}
+	return &s
+}

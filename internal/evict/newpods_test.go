@@ -1,0 +1,139 @@
+package evict
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/kube"
+	"github.com/cleave-cri/cleave/proxy/admission"
+)
+
+// TestWhoIsTurnedAway: a pod that comes back too early does not start. It does if it can't run
+// elsewhere, or if that is uncertain.
+func TestWhoIsTurnedAway(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	by := engine.Config{TransitionPeriod: 5 * time.Minute, Options: engine.Cleave()}
+	state := engine.State{Gone: []engine.Departure{{UID: "a", Owner: "Job shop/a", At: now}, {UID: "b", At: now}, {UID: "0", Owner: "ReplicaSet shop/web", At: now.Add(-time.Minute)}}}
+	priority := engine.SystemCritical
+	for _, tc := range []struct {
+		name string
+		pod  kube.Pod
+		// seen is how long ago the pod was seen, later how much later the next one comes.
+		seen, later time.Duration
+		want        bool
+	}{
+		{"the next of the same owner", kube.Pod{Owner: "ReplicaSet shop/web"}, 0, 0, true},
+		{"when the time is over", kube.Pod{Owner: "ReplicaSet shop/web"}, 0, 4 * time.Minute, false},
+		{"of another owner", kube.Pod{Owner: "ReplicaSet shop/db"}, 0, 0, false},
+		{"without a controller", kube.Pod{}, 0, 0, false},
+		{"heard of long ago", kube.Pod{Owner: "ReplicaSet shop/web"}, node.PodsMaxAge + time.Second, 0, false},
+		{"tolerates a full disk", kube.Pod{Owner: "ReplicaSet shop/web", ToleratesDiskPressure: true}, 0, 0, true},
+		{"critical", kube.Pod{Owner: "ReplicaSet shop/web", Priority: &priority}, 0, 0, false},
+		{"static", kube.Pod{Owner: "ReplicaSet shop/web", Static: true}, 0, 0, false},
+		{"runs, and gets another sandbox", kube.Pod{Owner: "ReplicaSet shop/web", Phase: "Running"}, 0, 0, false},
+		{"on its way out", kube.Pod{Owner: "ReplicaSet shop/web", Terminating: true}, 0, 0, false},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			pod := tc.pod
+			pod.UID, pod.Namespace, pod.Name = "1", "shop", "web-2"
+			if pod.Phase == "" {
+				pod.Phase = "Pending"
+			}
+			at := now.Add(tc.later)
+			view := kube.Merge(kube.Snapshot{Source: "test", AsOf: at.Add(-tc.seen), Pods: []*kube.Pod{&pod}})
+			if _, bar := barred(by, state, view, admission.Pod{UID: "1", Namespace: "shop", Name: "web-2"}, at); (bar != nil) != tc.want {
+				t.Errorf("barred by %+v", bar)
+			}
+			if _, bar := barred(by, state, view, admission.Pod{UID: "9", Namespace: "shop", Name: "other"}, at); bar != nil {
+				t.Errorf("one that is not known is barred by %+v", bar)
+			}
+		})
+	}
+}
+
+// TestWhoIsSentBack: a refused pod is evicted only if that costs its owner nothing and may get it to
+// another node, and only once for each eviction. All others wait.
+func TestWhoIsSentBack(t *testing.T) {
+	t.Parallel()
+	began := time.Now()
+	of := func(version, kind, name string) *kube.Pod {
+		return &kube.Pod{Owner: kind + " " + name, Controllers: []kube.Controller{{APIVersion: version, Kind: kind, Name: name}}}
+	}
+	web, pinned := of("apps/v1", "ReplicaSet", "web"), of("apps/v1", "ReplicaSet", "pinned")
+	pinned.Pinned = true
+	n := newRefusedPods()
+	var gone []engine.Departure
+	for _, step := range []struct {
+		name string
+		pod  *kube.Pod
+		// evicted is when another pod of its owner was evicted, since the start; 0 if none was.
+		evicted time.Duration
+		want    bool
+	}{
+		{"of a Job", of("batch/v1", "Job", "j"), time.Second, false},
+		{"of a StatefulSet", of("apps/v1", "StatefulSet", "s"), time.Second, false},
+		{"of a DaemonSet", of("apps/v1", "DaemonSet", "d"), time.Second, false},
+		{"of a custom controller", of("example.org/v1", "Workflow", "w"), time.Second, false},
+		{"bound to this node", pinned, time.Second, false},
+		{"an earlier process may have done it", of("apps/v1", "ReplicaSet", "old"), -time.Second, false},
+		{"of a ReplicaSet", web, time.Second, true},
+		{"its replacement has come back", web, 0, false},
+		{"of another ReplicaSet", of("apps/v1", "ReplicaSet", "db"), time.Second, true},
+		{"after the next eviction", web, time.Minute, true},
+		{"and only once", web, 0, false},
+	} {
+		if step.evicted != 0 {
+			gone = append(gone, engine.Departure{Owner: step.pod.Owner, At: began.Add(step.evicted)})
+		}
+		if got := n.shouldReschedule(step.pod, gone, began); got != step.want {
+			t.Errorf("%s: sent back: %t", step.name, got)
+		}
+	}
+	if n.shouldReschedule(web, nil, began) || len(n.answered) > 0 {
+		t.Errorf("owners without evictions are not forgotten: %v", n.answered)
+	}
+}
+
+// The kubelet may hear of a pod before cleave does. Its sandbox waits for that, but not for long.
+func TestANewPodIsAwaited(t *testing.T) {
+	t.Parallel()
+	for _, lag := range []time.Duration{0, 200 * time.Millisecond, time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			view := viewWith(admission.Pod{UID: "1", Namespace: "shop", Name: "web"}, func() kube.View {
+				if time.Since(began) < lag {
+					return kube.View{}
+				}
+				return kube.Merge(kube.Snapshot{Source: "test", AsOf: began, Pods: []*kube.Pod{{UID: "1", Namespace: "shop", Name: "web"}}})
+			})
+			if _, known := view.Pod("1", "shop", "web"); known != (lag < time.Second) || time.Since(began) != min(lag, time.Second) {
+				t.Errorf("lag %s: known is %t after %s", lag, known, time.Since(began))
+			}
+		})
+	}
+}
+
+// The kubelet asks for a refused pod again and again, which must not fill the timeline.
+func TestAHoldIsReportedOnce(t *testing.T) {
+	t.Parallel()
+	var got []string
+	a := NewAdmission(config.Config{}, NewLoop(Parts{}), &PodEvictor{kubernetes: emptyCluster{}}, time.Now(), func(pod admission.Pod, why string) {
+		got = append(got, pod.Name+": "+why)
+	})
+	for _, why := range []string{"", "first", "retry", "", "second"} {
+		refuses := a.noting(true, func(admission.Pod) string { return why })
+		if answer := refuses(admission.Pod{UID: "1", Namespace: "shop", Name: "web"}); answer != why {
+			t.Errorf("the answer is %q, want %q", answer, why)
+		}
+	}
+	if want := []string{"web: first", "web: second"}; !slices.Equal(got, want) {
+		t.Errorf("reported %q, want %q", got, want)
+	}
+}

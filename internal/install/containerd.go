@@ -1,0 +1,146 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/cleave-cri/cleave/internal/admission"
+	"github.com/cleave-cri/cleave/internal/snapshotter"
+	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
+	"github.com/cleave-cri/cleave/systemd/install"
+	"github.com/cleave-cri/cleave/systemd/install/transaction"
+)
+
+// containerdUnit is the service of a containerd that systemd starts.
+const containerdUnit = "containerd.service"
+
+// containerd is the program that a restart of the unit would start, and its main configuration
+// file; paths that the operator has named take precedence.
+func (n node) containerd(ctx context.Context, named ctdconfig.Target) (ctdconfig.Target, error) {
+	p, err := properties(ctx, containerdUnit, "ExecStart", "MainPID")
+	if err != nil {
+		return named, err
+	}
+	program, args := commandOf(p["ExecStart"])
+	if slices.ContainsFunc(args, func(arg string) bool { return strings.Contains(arg, "$") }) && p["MainPID"] != "0" {
+		// The values of variables are known from the running process.
+		if args, err = words(filepath.Join("/proc", p["MainPID"], "cmdline")); err != nil {
+			return named, err
+		}
+	}
+	if named.Containerd == "" || named.Containerd == "containerd" && program != "" {
+		named.Containerd = program
+	}
+	if file := ctdconfig.MainFileOf(args); named.MainFile == "" || named.MainFile == ctdconfig.DefaultMainFile && file != "" {
+		named.MainFile = file
+	}
+	if named.MainFile == "" {
+		named.MainFile = ctdconfig.DefaultMainFile
+	}
+	return named, nil
+}
+
+// commandOf reads the command from what systemctl shows of ExecStart: { path=/usr/bin/containerd ;
+// argv[]=/usr/bin/containerd --config /x ; … }
+func commandOf(shown string) (program string, args []string) {
+	for part := range strings.SplitSeq(strings.Trim(shown, "{ }"), " ; ") {
+		if v, ok := strings.CutPrefix(part, "path="); ok {
+			program = v
+		}
+		if v, ok := strings.CutPrefix(part, "argv[]="); ok {
+			args = strings.Fields(v)
+		}
+	}
+	return program, args
+}
+
+// readsDropIns returns an error if containerd's main file was rewritten since an install and no
+// longer imports its drop-in.
+func (n node) readsDropIns(ctx context.Context, r transaction.Record, named ctdconfig.Target) error {
+	for _, s := range r.Steps {
+		if s.Edit == nil || !slices.Contains([]string{filepath.Base(ctdconfig.DefaultDropIn), filepath.Base(ctdconfig.DefaultRedirect)}, filepath.Base(s.Edit.Path)) {
+			continue
+		}
+		target, err := n.containerd(ctx, named)
+		if err != nil {
+			return err
+		}
+		unread, err := ctdconfig.Unread(target.MainFile, s.Edit.Path)
+		if err != nil {
+			return err
+		}
+		if unread != "" {
+			return fmt.Errorf("%w, but %s\nThen restart containerd, which may restart the kubelet. %s", install.ErrInstalled, unread, admission.Caveat)
+		}
+	}
+	return nil
+}
+
+// servable returns why containerd must not be restarted: with its files as they are, or as they
+// will be after steps that restart it, the kubelet would have no runtime.
+func (n node) servable(ctx context.Context, steps []transaction.Step) error {
+	target, err := n.containerd(ctx, ctdconfig.Target{})
+	if err != nil {
+		return err
+	}
+	restarts := steps == nil
+	target.With = map[string][]byte{}
+	for _, s := range steps {
+		if e := s.Edit; e != nil {
+			target.With[e.Path] = nil
+			if e.After != nil {
+				target.With[e.Path] = *e.After
+			}
+		}
+		restarts = restarts || slices.ContainsFunc(s.Do, func(a transaction.Action) bool {
+			return a.Verb == install.VerbRestart && slices.Contains(a.Args, containerdUnit)
+		})
+	}
+	if !restarts || target.Containerd == "" {
+		return nil
+	}
+	_, err = ctdconfig.Servable(ctx, target)
+	return err
+}
+
+// keepsImages refuses a plan that takes the split snapshotter from containerd, if images would not
+// work without it. If that is unknown, the plan gets a note: an uninstall has to stay possible.
+func (n node) keepsImages(ctx context.Context, p install.Plan) (install.Plan, error) {
+	dropIn := edited(p.Steps, ctdconfig.DefaultDropIn)
+	if dropIn == "" {
+		return p, nil
+	}
+	_, err := n.lostImages(ctx, dropIn)
+	if errors.Is(err, snapshotter.ErrImages) {
+		return p, fmt.Errorf("%w\nNothing was changed", err)
+	}
+	if err != nil {
+		p.Notes = append(p.Notes, "could not check that containerd can unpack its images again: "+err.Error())
+	}
+	return p, nil
+}
+
+// lostImages checks the images for a containerd without a drop-in; empty names the usual one. If pods may be restarted, those
+// that can be pulled again are no error, and it returns their IDs.
+func (n node) lostImages(ctx context.Context, dropIn string) ([]string, error) {
+	target, err := n.containerd(ctx, ctdconfig.Target{})
+	if err != nil {
+		return nil, err
+	}
+	return snapshotter.CheckImagesWithout(ctx, n.cfg, target, cmp.Or(dropIn, ctdconfig.DropInBeside(target.MainFile)), n.restarts != nil)
+}
+
+// edited is the path of the drop-in with a usual one's name that steps change; empty if none.
+func edited(steps []transaction.Step, usual string) string {
+	for _, s := range steps {
+		if s.Edit != nil && filepath.Base(s.Edit.Path) == filepath.Base(usual) {
+			return s.Edit.Path
+		}
+	}
+	return ""
+}

@@ -1,0 +1,96 @@
+package install
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"go.uber.org/zap"
+
+	"github.com/cleave-cri/cleave/internal/snapshotter"
+	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
+	"github.com/cleave-cri/cleave/systemd/install"
+)
+
+// UninstallPlan returns what an uninstall would do. It refuses while a container that may not be
+// restarted uses the split snapshotter, or an image works only there. It changes nothing.
+func (i *Installer) UninstallPlan(ctx context.Context) (install.Plan, error) {
+	if err := i.installer().Ready(); err != nil && !i.UnfinishedSplit() {
+		return install.Plan{}, err // before containerd is asked, which may not answer in that state
+	}
+	if i.HasSplit() {
+		users, err := i.node.users(ctx)
+		if err != nil {
+			return install.Plan{}, errors.Join(err, i.installer().Ready())
+		}
+		if len(users) > 0 {
+			return install.Plan{}, inUse(users)
+		}
+	}
+	p, err := i.installer().Undo(nil)
+	if err != nil {
+		return p, err
+	}
+	if err := i.node.servable(ctx, p.Steps); err != nil {
+		return p, err
+	}
+	return i.node.keepsImages(ctx, p)
+}
+
+// Purge deletes the split snapshotter's files on its roots, and its database; with dry it only
+// lists them. See [split.Purge] for when it refuses.
+func (i *Installer) Purge(ctx context.Context, dry bool) error {
+	list, err := snapshotter.Purge(ctx, i.cfg, zap.NewNop(), dry)
+	if err != nil {
+		return err
+	}
+	verb := "deleted"
+	if dry {
+		verb = "to be deleted"
+	}
+	for _, path := range list {
+		fmt.Fprintf(i.out, "%s: %s\n", verb, path)
+	}
+	return nil
+}
+
+// PurgeNote says what a purge would delete after an uninstall: until then the snapshotter runs,
+// and no other process may look.
+func (i *Installer) PurgeNote() (string, error) {
+	s := i.cfg.Snapshotter
+	if !s.Enabled() {
+		return "", fmt.Errorf("nothing to purge: %w", snapshotter.ErrNotConfigured)
+	}
+	return fmt.Sprintf("--purge then deletes the split snapshotter's files in %s and %s, and its database %s", s.ImageRoot, s.ContainerRoot, s.Database), nil
+}
+
+// UninstallProxy uninstalls all but the split snapshotter, so no pod has to be restarted. An install with that snapshotter
+// has to follow.
+func (i *Installer) UninstallProxy(ctx context.Context) error {
+	p, err := i.installer().UndoProxy()
+	if err != nil {
+		return err
+	}
+	return i.Run(ctx, p)
+}
+
+// HasSplit reports whether the install has made containerd use the split snapshotter.
+func (i *Installer) HasSplit() bool {
+	r, err := i.record()
+	return err == nil && edited(r.Steps, ctdconfig.DefaultDropIn) != "" || i.UnfinishedSplit()
+}
+
+// UnfinishedSplit reports whether an unfinished install has got as far as the split snapshotter. No other can be uninstalled.
+func (i *Installer) UnfinishedSplit() bool {
+	if !i.installer().Installing() {
+		return false
+	}
+	_, err := i.installer().Undo(nil)
+	return err == nil
+}
+
+// Partial reports whether the node has the split snapshotter without the rest of an install.
+func (i *Installer) Partial() bool {
+	r, err := i.record()
+	return err == nil && install.OnlySnapshotter(r) || i.UnfinishedSplit()
+}

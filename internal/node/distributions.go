@@ -1,0 +1,192 @@
+package node
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/pelletier/go-toml/v2"
+
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/config/kubelet"
+	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
+	"github.com/cleave-cri/cleave/internal/runtimes"
+	"github.com/cleave-cri/cleave/proxy/unixsock"
+	"github.com/cleave-cri/cleave/snapshot/ondisk"
+)
+
+// Distribution says where a distribution of Kubernetes has containerd and the kubelet.
+type Distribution struct {
+	Name string
+	// Socket, Root and State are containerd's.
+	Socket, Root, State string
+	// NodeFS is the kubelet's root folder if it is not the usual one.
+	NodeFS string
+}
+
+// Distributions are those that bring a containerd of their own. All others, such as kubeadm, EKS, AKS and GKE, use the system's.
+func Distributions() []Distribution {
+	const snap = "/var/snap/microk8s/common"
+	return []Distribution{
+		{"k3s or rke2", "/run/k3s/containerd/containerd.sock", "/var/lib/rancher/k3s/agent/containerd", "/run/k3s/containerd", ""},
+		{"k3s or rke2", "/run/k3s/containerd/containerd.sock", "/var/lib/rancher/rke2/agent/containerd", "/run/k3s/containerd", ""},
+		{"k0s", "/run/k0s/containerd.sock", "/var/lib/k0s/containerd", "/run/k0s/containerd", "/var/lib/k0s/kubelet"},
+		{"microk8s", snap + "/run/containerd.sock", snap + "/var/lib/containerd", snap + "/run/containerd", snap + "/var/lib/kubelet"},
+	}
+}
+
+// systemContainerd is the containerd of the system's packages.
+func systemContainerd() Distribution {
+	var file struct{ Root, State string }
+	if text, err := os.ReadFile("/etc/containerd/config.toml"); err == nil {
+		_ = toml.Unmarshal(text, &file) //nolint:errcheck // then the defaults are the best guess
+	}
+	return Distribution{Socket: config.Default().Runtime.Endpoint.Path(), Root: cmp.Or(file.Root, runtimes.Containerd().Root), State: cmp.Or(file.State, "/run/containerd")}
+}
+
+// ErrNoNode says that a machine has no trace of a runtime or of a kubelet.
+var ErrNoNode = errors.New("neither a container runtime nor a kubelet was found on this machine")
+
+// Found is a node's containerd and kubelet, as far as they were found. Neither has to be running.
+type Found struct {
+	// Config has their socket and folders in place of the defaults.
+	Config config.Config
+	// Kubelet is nil if none is running.
+	Kubelet *kubelet.Settings
+	// Scope is for the caller to widen; widest is as far as that makes sense here.
+	Scope, widest Scope
+	runtime       runtimeFolders
+}
+
+// Find finds them. It looks for another socket than the configured one only if that is the default, and not fixed.
+// sockets are those that the kubelet may use besides the runtime's.
+func Find(ctx context.Context, cfg config.Config, fixed bool, sockets []string) (Found, error) {
+	f, known := Found{Config: cfg}, append(Distributions(), systemContainerd())
+	fixed = fixed || cfg.Runtime.Endpoint != config.Default().Runtime.Endpoint
+	choice := kubelet.Choice{Endpoints: sockets}
+	if fixed {
+		choice.Behind = cfg.Runtime.Endpoint.Path()
+	}
+	if s, err := (kubeletapi.Client{TokenFile: cfg.CRIO.KubeletTokenFile}).Reader(ctx).Find(ctx, choice); err == nil {
+		f.Kubelet = &s
+	}
+	if !fixed {
+		f.Config.Runtime.Endpoint = config.Endpoint(orOther(ctx, socketOf(f.Kubelet, sockets, known), f.Kubelet, known))
+	}
+	socket := f.Config.Runtime.Endpoint.Path()
+	f.runtime = foldersOfProcesses(ctx, socket)
+	for _, d := range known {
+		if filepath.Dir(d.Socket) != runFolder(socket) || !exists(cmp.Or(f.runtime.root, d.Root)) {
+			continue
+		}
+		f.runtime.root, f.runtime.state = cmp.Or(f.runtime.root, d.Root), cmp.Or(f.runtime.state, d.State)
+		if d.NodeFS != "" && cfg.Filesystems.NodeFS == config.Default().Filesystems.NodeFS {
+			f.Config.Filesystems.NodeFS = d.NodeFS
+		}
+	}
+	if f.Kubelet != nil && cfg.Filesystems.NodeFS == config.Default().Filesystems.NodeFS && exists(f.Kubelet.RootDir.Value) {
+		f.Config.Filesystems.NodeFS = f.Kubelet.RootDir.Value
+	}
+	if f.Kubelet != nil && cfg.Filesystems.Logs == config.Default().Filesystems.Logs && exists(f.Kubelet.PodLogsDir.Value) {
+		f.Config.Filesystems.Logs = f.Kubelet.PodLogsDir.Value
+	}
+	// Removing a kubelet or a runtime leaves its empty folder.
+	switch nodeFS := f.Config.Filesystems.NodeFS; {
+	case f.Kubelet != nil, exists(filepath.Join(nodeFS, "pods")):
+	case f.runtime.root == "" && !exists(socket) && !exists(nodeFS):
+		f.widest = OnlyDisks
+		return f, ErrNoNode
+	case fixed:
+	case exists(socket), f.runtime.root != "" && exists(filepath.Join(f.runtime.root, ondisk.Database)):
+		f.widest = AllDisks
+	default:
+		f.widest = OnlyDisks
+	}
+	return f, nil
+}
+
+// orOther returns the socket of another runtime than containerd if that is the node's, and else the one that was found.
+// The kubelet's endpoint does not settle it: in mode crio, CRI-O's socket is cleave's, or systemd holds it for cleave.
+func orOther(ctx context.Context, found string, k *kubelet.Settings, known []Distribution) string {
+	noContainerd := !exists(found) && !slices.ContainsFunc(known, func(d Distribution) bool { return exists(d.Root) })
+	for _, r := range runtimes.Others() {
+		if k == nil && !exists(r.Socket) || k != nil && strings.TrimPrefix(kubelet.SocketPath(k.RuntimeEndpoint.Value), "/var") != r.Socket {
+			continue
+		}
+		if noContainerd || k != nil && r.Name != "CRI-O" {
+			return r.Socket
+		}
+		if pid := unixsock.Listener(ctx, r.Socket); pid > 1 && !strings.HasPrefix(kubelet.Reader{}.NameOf(pid), "cleave") {
+			return r.Socket
+		}
+	}
+	return found
+}
+
+// socketOf is the socket of the kubelet's runtime. Without a kubelet it is that of the first distribution that is
+// running, or else installed: the system's containerd may be Docker's.
+func socketOf(k *kubelet.Settings, own []string, known []Distribution) string {
+	if k != nil && !(kubelet.Reader{}).Uses(*k, own) {
+		if path := kubelet.SocketPath(k.RuntimeEndpoint.Value); path != "" {
+			return path
+		}
+	}
+	for _, d := range known {
+		if alive, err := unixsock.Alive(d.Socket); alive && err == nil || exists(filepath.Join(d.Root, ondisk.Database)) {
+			return d.Socket
+		}
+	}
+	return config.Default().Runtime.Endpoint.Path()
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return !errors.Is(err, os.ErrNotExist)
+}
+
+// runFolder is the folder of a socket, with /run for /var/run.
+func runFolder(socket string) string {
+	if rest, ok := strings.CutPrefix(socket, "/var/run/"); ok {
+		socket = "/run/" + rest
+	}
+	return filepath.Dir(socket)
+}
+
+// foldersOfProcesses finds the folders of the containerd at a socket without asking it: by the database that it has
+// open, and by its shims, which outlive it.
+func foldersOfProcesses(ctx context.Context, socket string) (out runtimeFolders) {
+	if out.pid = unixsock.Listener(ctx, socket); out.pid > 0 {
+		fds := "/proc/" + strconv.Itoa(out.pid) + "/fd/"
+		for _, name := range namesIn(fds, mostFolders) {
+			if file, err := os.Readlink(fds + name); err == nil && strings.HasSuffix(file, "/"+ondisk.Database) {
+				out.root = strings.TrimSuffix(file, "/"+ondisk.Database)
+				break
+			}
+		}
+	}
+	shims, _ := kubelet.Reader{}.Named(ctx, "containerd-shim-runc-v2") //nolint:errcheck // then the usual folders are tried
+	for _, pid := range shims {
+		process := "/proc/" + strconv.Itoa(pid)
+		line, _ := os.ReadFile(process + "/cmdline") //nolint:errcheck // it has ended
+		args := bytes.Split(line, []byte{0})
+		at := slices.IndexFunc(args, func(arg []byte) bool { return string(arg) == "-address" })
+		// cleave may have renamed the socket.
+		if at < 0 || at+1 == len(args) || runFolder(string(args[at+1])) != runFolder(socket) {
+			continue
+		}
+		// A shim works in STATE/PLUGIN/NAMESPACE/ID, where "work" links to the same path below the root.
+		bundle, errBundle := os.Readlink(process + "/cwd")
+		work, errWork := os.Readlink(process + "/cwd/work")
+		if errBundle == nil && errWork == nil {
+			out.root, out.state = cmp.Or(out.root, filepath.Join(work, "../../..")), filepath.Join(bundle, "../../..")
+			break
+		}
+	}
+	return out
+}

@@ -1,0 +1,258 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/internal/runtimes"
+	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/snapshot"
+	"github.com/cleave-cri/cleave/snapshot/ondisk"
+)
+
+const (
+	// lookGap is the time between the two looks that say who grows.
+	lookGap = time.Second
+	// ratesFor is how long their result is shown.
+	ratesFor = 10 * time.Second
+	// checkEvery is how often a measurement checks what is left to do.
+	checkEvery = 10 * time.Millisecond
+	// stalledAfter is how long no file may have been counted before the rest is given up.
+	stalledAfter = 15 * time.Second
+)
+
+// Once makes the state of a node for a command, as fast as cores and disks allow. It needs no running cleave, no
+// state folder and no answer from containerd, and writes nothing.
+//
+// Its first state has the disks. [Once.Survey] adds pods and owners, and [Once.Measure] their usage.
+type Once struct {
+	*Observer
+	stored *storedRuntime
+	walks  *firstWalks
+
+	// Each channel is closed when its stage has ended; measuring begins when begin has closed begun.
+	surveyedAll, measuredOnce, measured, begun chan struct{}
+	begin                                      func()
+	// rates are the result of the two looks; nil before.
+	rates atomic.Pointer[Rates]
+}
+
+// StartOnce begins to survey a node. Its work ends with ctx; with keepCurrent it goes on observing after the first
+// measurement. sockets are those that the kubelet may use, besides the runtime's.
+func StartOnce(ctx context.Context, f Found, conn *grpc.ClientConn, store *snapshot.Reader, sockets []string, keepCurrent bool) (*Once, error) {
+	cfg := f.Config
+	cfg.Reclaim.Enabled = false // pods are then watched only on demand
+	k := NewKubernetes(cfg, sockets, zap.NewNop())
+	k.settings.Store(f.Kubelet)
+	watcher, err := fsstats.NewWatcher()
+	if err != nil {
+		return nil, err
+	}
+	once := &Once{walks: &firstWalks{parts: map[index.Key]*firstWalk{}}}
+	once.surveyedAll, once.measuredOnce, once.measured, once.begun = make(chan struct{}), make(chan struct{}), make(chan struct{}), make(chan struct{})
+	once.begin = sync.OnceFunc(func() { close(once.begun) })
+	var parts sources
+	parts, once.stored = sourcesAt(cfg, conn, snapshot.NewFollower(store, cfg.Runtime.Namespace), k, watcher.Prober()).withFiles(f.runtime, cfg.Runtime.Namespace)
+	once.stored.other = runtimes.At(cfg.Runtime.Endpoint.Path()) != runtimes.Containerd()
+	once.stored.split = cfg.Snapshotter
+	parts.layouts, parts.measure, parts.firstAtOnce = watcher, once.walks.measure, treesAtOnce
+	if once.Observer, err = newObserver(cfg, parts, zap.NewNop()); err != nil {
+		return nil, errors.Join(err, watcher.Close())
+	}
+	if once.once = once; f.runtime.root != "" && !cfg.Snapshotter.Enabled() {
+		if once.surveyor.named = ondisk.SnapshotterRoot(f.runtime.root, "overlayfs"); !exists(once.surveyor.named) {
+			once.surveyor.named = f.runtime.root
+		}
+	}
+	once.surveyor.host.scope, once.surveyor.layers.walksSplit = f.Scope, once.stored.isSilent
+	once.prime()
+	go k.Run(ctx, nil)
+	go once.run(ctx, keepCurrent) // not waited for: it may hang on a disk
+	return once, nil
+}
+
+// Live is the node.
+func (o *Once) Live() Live { return Live{Source: o.Observer, Kubernetes: o.kubernetes} }
+
+// Silent is why the pods and layers are those in containerd's files; nil if containerd has listed them.
+func (o *Once) Silent() error {
+	_, silent := o.stored.state()
+	return silent
+}
+
+// Files is what containerd's files had at the survey; nil if they could not be read.
+func (o *Once) Files() *ondisk.Store {
+	files, _ := o.stored.state() //nolint:errcheck // Silent has it
+	return files
+}
+
+// Counted is how many inodes were counted so far.
+func (o *Once) Counted() int64 { return o.walks.counted() }
+
+// Now makes a state with what is known so far.
+func (o *Once) Now() *State {
+	o.publish()
+	return o.State()
+}
+
+// Survey waits until the state has pods, owners and all disks, or ctx ends.
+func (o *Once) Survey(ctx context.Context) { wait.On(ctx, o.surveyedAll) }
+
+// ErrImagesUnknown says that the place of images is unknown: neither the runtime nor its files nor the configuration name it.
+var ErrImagesUnknown = errors.New("neither the runtime nor the configuration says where images are")
+
+// Locate returns the filesystems of all roles, without measuring anything. It guesses none.
+func (o *Once) Locate(ctx context.Context) (fsstats.Layout, error) {
+	if !wait.On(ctx, o.surveyedAll) {
+		return fsstats.Layout{}, ctx.Err()
+	}
+	return o.located()
+}
+
+// located is the layout of the last survey, unless the place of images is a guess.
+func (o *Observer) located() (fsstats.Layout, error) {
+	s := o.surveyed.Load()
+	if s.guessed && o.surveyor.splitContainers == "" {
+		return fsstats.Layout{}, ErrImagesUnknown
+	}
+	_, err := o.filesystems.Resolve(s.paths)
+	return o.State().Layout, err
+}
+
+// MeasureOnce waits until all owners have a figure, or ctx ends. Those that are growing may get a second one.
+func (o *Once) MeasureOnce(ctx context.Context) { o.begin(); wait.On(ctx, o.measuredOnce) }
+
+// Measure waits until the state also says who grows, or ctx ends. It says whether the state is complete.
+func (o *Once) Measure(ctx context.Context) bool { o.begin(); return wait.On(ctx, o.measured) }
+
+func (o *Once) run(ctx context.Context, keepCurrent bool) {
+	context.AfterFunc(ctx, func() { _ = o.Close() }) //nolint:errcheck // it is over
+	o.pass(ctx)
+	close(o.surveyedAll)
+	if !wait.On(ctx, o.begun) {
+		return
+	}
+	indexing, stop := context.WithCancel(ctx)
+	indexed := make(chan struct{})
+	go func() { defer close(indexed); _ = o.index.Run(indexing) }() //nolint:errcheck // it names a walk that hangs, as the state does
+	o.measure(ctx)
+	if stop(); ctx.Err() != nil {
+		return
+	}
+	close(o.measured)
+	if keepCurrent && wait.On(ctx, indexed) {
+		o.Run(ctx)
+	}
+}
+
+// measure takes both looks at the owners' folders, the disks, and the writers of the host, all at the same time.
+func (o *Once) measure(ctx context.Context) {
+	before := o.State()
+	var first, second sync.WaitGroup
+	first.Go(func() { o.reported.round(ctx, o.surveyed.Load().layers) })
+	first.Go(func() { o.open.watch(before.Layout); o.searchOpen(ctx) })
+	var mu sync.Mutex
+	rates := map[HolderID]Rate{}
+	keep := func(found map[HolderID]Rate) {
+		mu.Lock()
+		defer mu.Unlock()
+		maps.Copy(rates, found)
+	}
+	var all []*looks
+	for _, t := range o.trackers.idle(o.Observer, before) {
+		l := newLooks(t, before)
+		all = append(all, l)
+		first.Add(1)
+		second.Go(func() { l.lookTwice(ctx, before, first.Done); keep(l.rates()) })
+	}
+	o.awaitWalks(ctx, false)
+	awaitAll(ctx, &first, stalledAfter)
+	o.publish()
+	close(o.measuredOnce)
+	o.awaitWalks(ctx, true)
+	wait.For(ctx, lookGap-time.Since(o.surveyed.Load().began), nil)
+	if awaitAll(ctx, &second, stalledAfter) {
+		s := o.Now()
+		for _, l := range all {
+			second.Go(func() { l.followUp(ctx, s); keep(l.rates()) })
+		}
+		awaitAll(ctx, &second, stalledAfter)
+	}
+	o.remeasureDisks()
+	o.walks.ended.Store(true)
+	after := o.Now()
+	mu.Lock()
+	defer mu.Unlock()
+	o.rates.Store(&Rates{At: time.Now(), Holders: o.withWalked(maps.Clone(rates), before, after)})
+	o.publish()
+}
+
+// awaitAll waits for a group for a limited time, and says whether it has ended.
+func awaitAll(ctx context.Context, group *sync.WaitGroup, within time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
+	ended := make(chan struct{})
+	go func() { group.Wait(); close(ended) }() // ends with the process at the latest
+	return wait.On(ctx, ended)
+}
+
+// awaitWalks waits until each folder was walked once, and with twice those that change a second time. It does not wait
+// for one that can't be read, or hangs.
+func (o *Once) awaitWalks(ctx context.Context, twice bool) {
+	counted, countedAt := o.Counted(), time.Now()
+	for {
+		due, waiting := o.walks.due()
+		for _, key := range due {
+			o.index.Want(key)
+		}
+		left := false
+		for _, owner := range o.index.View().Owners {
+			for _, p := range owner.Parts {
+				key := index.Key{Kind: owner.Kind, ID: owner.ID, Part: p.Name}
+				unfinished := p.Figure == nil || twice && (waiting[key] || !p.Measuring.IsZero())
+				left = left || unfinished && p.Path != "" && !p.Gone && p.Problem == ""
+			}
+		}
+		if now := o.Counted(); now != counted {
+			counted, countedAt = now, time.Now()
+		}
+		if !left || time.Since(countedAt) > stalledAfter || !wait.For(ctx, checkEvery, nil) {
+			return
+		}
+	}
+}
+
+// remeasureDisks asks the kernel about all filesystems again.
+func (o *Once) remeasureDisks() {
+	s := *o.surveyed.Load()
+	if layout, err := o.filesystems.Resolve(s.paths); err == nil {
+		s.layout = layout
+		o.surveyed.Store(&s)
+	}
+	for _, p := range s.host.further {
+		_, _ = o.space(p.Path) //nolint:errcheck // its last figures stay
+	}
+}
+
+// measuring says that the first measurement has not ended. o may be nil.
+func (o *Once) measuring() bool { return o != nil && !o.walks.ended.Load() }
+
+// recentRates are the rates unless they are old. o may be nil.
+func (o *Once) recentRates() *Rates {
+	if o == nil {
+		return nil
+	}
+	if r := o.rates.Load(); r != nil && time.Since(r.At) < ratesFor {
+		return r
+	}
+	return nil
+}

@@ -1,0 +1,175 @@
+package node
+
+import (
+	"bytes"
+	"cmp"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/node/owners"
+)
+
+// VolumeFaults are the troubles of pods' volumes that the figures of the node's disks do not show.
+type VolumeFaults struct {
+	FullInMemory []MemoryVolume    `json:"fullInMemory,omitempty"`
+	Unmounted    []UnmountedVolume `json:"unmounted,omitempty"`
+}
+
+// MemoryVolume is a pod's /dev/shm, or one of its emptyDirs in memory.
+type MemoryVolume struct {
+	// Pod is namespace/name. Volume is the name of the emptyDir; empty for /dev/shm.
+	Pod            string `json:"pod"`
+	Volume         string `json:"volume,omitempty"`
+	CapacityBytes  uint64 `json:"capacityBytes"`
+	AvailableBytes uint64 `json:"availableBytes"`
+}
+
+// UnmountedVolume is a persistent volume whose data is on a disk of the node, because its own filesystem is not mounted.
+type UnmountedVolume struct {
+	// Name is "claim NAMESPACE/NAME" or "volume NAME". Owner is its pod, if it has one.
+	Name  string `json:"name"`
+	Owner string `json:"owner"`
+	// Mountpoint is where the mount is missing, and Device the filesystem that has the data.
+	Mountpoint string `json:"mountpoint"`
+	Device     string `json:"device"`
+	Bytes      uint64 `json:"bytes"`
+}
+
+// VolumeMountpoints are those of the pods' volumes, which Mounts leaves out.
+func (h Host) VolumeMountpoints() []string { return slices.Sorted(maps.Keys(h.volumeMounts)) }
+
+// volumeCheckWait is how long a check is waited for. It takes about a millisecond.
+const volumeCheckWait = time.Second
+
+// VolumeChecker finds [VolumeFaults] on demand. The zero value is ready; several goroutines may use it.
+type VolumeChecker struct {
+	mu   sync.Mutex
+	last VolumeFaults // guarded by mu
+	// ended is closed when the check that began at since has ended; nil if there is none. Both are guarded by mu.
+	ended chan struct{}
+	since time.Time
+}
+
+// Check looks at the volumes of a state. While a disk hangs it returns the last result.
+func (c *VolumeChecker) Check(s *State) VolumeFaults {
+	c.mu.Lock()
+	if c.ended == nil {
+		c.ended, c.since = make(chan struct{}), time.Now()
+		go func() { // ends when the disks answer; there is one at most
+			found := VolumeFaults{s.fullInMemory(), s.unmounted()}
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			close(c.ended)
+			c.last, c.ended = found, nil
+		}()
+	}
+	ended, left := c.ended, volumeCheckWait-time.Since(c.since)
+	c.mu.Unlock()
+	select {
+	case <-ended:
+	case <-time.After(left):
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.last
+}
+
+// fullInMemory lists the memory volumes of running pods that have less than a twentieth of their space left.
+func (s *State) fullInMemory() (out []MemoryVolume) {
+	check := func(pod, volume, path string) {
+		var fs syscall.Statfs_t
+		if syscall.Statfs(s.Host.Root+path, &fs) == nil && fs.Bavail*20 < fs.Blocks && isMountpoint(s.Host.Root+path) {
+			out = append(out, MemoryVolume{pod, volume, fs.Blocks * uint64(fs.Bsize), fs.Bavail * uint64(fs.Bsize)})
+		}
+	}
+	running := map[string]string{}
+	for _, sandbox := range s.Workloads.Sandboxes {
+		if !sandbox.Ready {
+			continue
+		}
+		if running[sandbox.UID] = sandbox.Namespace + "/" + sandbox.Name; s.Folders.Runtime.State != "" {
+			check(running[sandbox.UID], "", filepath.Join(s.Folders.Runtime.State, criFolder, "sandboxes", sandbox.ID, "shm"))
+		}
+	}
+	for _, p := range s.Folders.Pods {
+		for _, v := range p.Volumes {
+			if running[p.UID] != "" && v.Plugin == owners.PluginEmptyDir && s.Host.volumeMounts[v.Path].Type == "tmpfs" {
+				check(running[p.UID], v.Name, v.Path)
+			}
+		}
+	}
+	slices.SortFunc(out, func(a, b MemoryVolume) int { return cmp.Or(cmp.Compare(a.Pod, b.Pod), cmp.Compare(a.Volume, b.Volume)) })
+	return out
+}
+
+// isMountpoint says whether a folder is on another filesystem than its parent.
+func isMountpoint(folder string) bool {
+	var own, parent syscall.Stat_t
+	return syscall.Stat(folder, &own) == nil && syscall.Stat(filepath.Dir(folder), &parent) == nil && own.Dev != parent.Dev
+}
+
+// unmounted lists the volumes with a mebibyte or more in a folder on which something should be mounted, the largest first.
+func (s *State) unmounted() (out []UnmountedVolume) {
+	missing := sync.OnceValue(s.Host.missingMounts)
+	for i := range s.Ledger {
+		e := &s.Ledger[i]
+		if e.Part.Gone || e.total().Bytes < 1<<20 {
+			continue
+		}
+		v := UnmountedVolume{Name: cmp.Or(e.Name, "a volume"), Bytes: e.total().Bytes}
+		switch plugin, name, _ := strings.Cut(e.Key.Part, "/"); {
+		case e.Key.Kind == owners.Pod: // the ledger has only those of its volumes that are not mounted
+			v.Name, v.Mountpoint = "volume "+name, mountpointOf(plugin, e.Folder)
+		case e.Key.Kind != owners.Volume:
+		case filepath.Base(e.Folder) == "globalmount" && s.Host.Mounts.Of(e.Folder).Mountpoint != e.Folder: // where a CSI driver stages it
+			v.Mountpoint = e.Folder
+		default:
+			for _, point := range missing() {
+				if fsstats.Within(e.Folder, point) && fsstats.Within(point, s.Host.Mounts.Of(e.Folder).Mountpoint) {
+					v.Mountpoint = point
+				}
+			}
+		}
+		if v.Mountpoint != "" && s.Host.Mounts.Of(v.Mountpoint).Device == e.Device {
+			v.Owner, v.Device = e.Owner.String(), e.Device.String()
+			out = append(out, v)
+		}
+	}
+	slices.SortStableFunc(out, func(a, b UnmountedVolume) int { return cmp.Compare(b.Bytes, a.Bytes) })
+	return out
+}
+
+// mountpointOf is where a plugin mounts the volume with this folder; empty if it need not mount any.
+func mountpointOf(plugin, folder string) string {
+	switch strings.TrimPrefix(plugin, "kubernetes.io~") {
+	case "csi": // the driver of an inline volume may simply write files
+		if text, err := os.ReadFile(filepath.Join(folder, "vol_data.json")); err != nil || !bytes.Contains(text, []byte(`"Ephemeral"`)) {
+			return filepath.Join(folder, "mount")
+		}
+	case "nfs", "iscsi", "fc", "rbd", "cephfs", "local-volume":
+		return folder
+	}
+	return ""
+}
+
+// missingMounts are the mount points of /etc/fstab on which nothing is mounted, except those with the option noauto.
+func (h Host) missingMounts() (points []string) {
+	text, _ := os.ReadFile(h.Root + "/etc/fstab") //nolint:errcheck // not every node has one
+	for line := range strings.Lines(string(text)) {
+		f := strings.Fields(line)
+		if len(f) < 4 || strings.HasPrefix(f[0], "#") || !filepath.IsAbs(f[1]) || slices.Contains(strings.Split(f[3], ","), "noauto") {
+			continue
+		}
+		if point := h.Mounts.Resolve(h.Root, fsstats.Unescape(f[1])); h.Mounts.Of(point).Mountpoint != point {
+			points = append(points, point)
+		}
+	}
+	return points
+}

@@ -1,0 +1,63 @@
+package view
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/flight"
+	"github.com/cleave-cri/cleave/internal/page"
+)
+
+// FetchOrder asks where a pod ranks and why; without one, which pods would be evicted first.
+func FetchOrder(ctx context.Context, peer api.Peer, pod string) (answer Explained, err error) {
+	err = peer.Ask(ctx, "ask for the eviction order", http.MethodPost, ExplainPath, ExplainRequest{Pod: pod}, &answer)
+	return answer, err
+}
+
+// ExplainPod writes where a pod ranks and why, or why it was evicted, by cleave or by the kubelet.
+// Without a pod it writes which one would be evicted first from each disk.
+func ExplainPod(ctx context.Context, w io.Writer, peer api.Peer, stateDir, pod string) error {
+	answer, err := FetchOrder(ctx, peer, pod)
+	if pod == "" || err == nil {
+		if s, err := Look(ctx, peer); err == nil && (len(s.Short) > 0 || pod == "" && len(s.HeldBack()) > 0) {
+			fmt.Fprintf(w, "%s\n\n", strings.Join(s.Verdict(time.Now()), "\n"))
+		}
+	}
+	switch {
+	case err == nil:
+		if pod != "" && writeEvictions(ctx, w, peer, stateDir, pod) { // a StatefulSet reuses names
+			fmt.Fprintln(w)
+		}
+		return answer.WriteText(w, time.Now())
+	case pod != "":
+		recorded := explain.Explain(w, filepath.Join(stateDir, flight.FileName), pod) == nil
+		if writeEvictions(ctx, w, peer, stateDir, pod) || recorded {
+			return nil
+		}
+	}
+	return err
+}
+
+// writeEvictions lists the evictions of pods with a name, and says whether there are any.
+func writeEvictions(ctx context.Context, w io.Writer, peer api.Peer, stateDir, pod string) (known bool) {
+	past, _ := ReadPast(ctx, peer, stateDir)
+	for _, e := range (explain.Timeline{}).With(past.Events, time.Time{}, pod).Events {
+		if e.What == eventHold { // the answer has a hold that still lasts
+			continue
+		}
+		known = true
+		what := "was " + e.What
+		if e.What == explain.Held {
+			what = "had"
+		}
+		fmt.Fprintf(w, "%s: %s %s %s\n", e.At.UTC().Format(time.RFC3339), page.Name(e.Pod), what, page.Name(e.Text))
+	}
+	return known
+}

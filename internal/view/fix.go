@@ -1,0 +1,92 @@
+package view
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/fix"
+	"github.com/cleave-cri/cleave/internal/page"
+)
+
+// SurveyPath has the node's garbage surveyed, and returns a [fix.Prunable], or null if that takes long. The status has
+// the result for about a minute.
+const SurveyPath = "/v1/prunable"
+
+// Surveyed returns a newer status that has [Status.Prunable], if the verdict needs that and the peer can tell.
+func (s Status) Surveyed(ctx context.Context, peer api.Peer) Status {
+	if s.Runtime.Error != "" { // it may hang
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Second)
+		defer cancel()
+	}
+	var found *fix.Prunable
+	if len(s.Described()) == 0 || s.partial() || peer.Ask(ctx, "ask what can be deleted", http.MethodGet, SurveyPath, nil, &found) != nil {
+		return s
+	}
+	if newer, err := FetchStatus(ctx, peer); err == nil { // the survey has also made the pods known
+		s = newer
+	}
+	s.Prunable = found
+	return s
+}
+
+// WithFix fills in [Status.Fix].
+func (s Status) WithFix() Status {
+	if s.Fix = nil; s.partial() {
+		return s
+	}
+	all := slices.DeleteFunc(s.Described(), func(r Short) bool { // DiskPressure outlasts a shortage, and ends by itself
+		d := s.fixDisk(r)
+		return !d.Short && d.Available > d.Enough
+	})
+	for _, r := range all {
+		d := s.fixDisk(r)
+		if slices.ContainsFunc(all, func(other Short) bool { return other.Device != r.Device }) {
+			d.Name = page.Name(s.Filesystem(r.Device).source())
+		}
+		for _, step := range d.Rank(s.candidates(r, d)) {
+			// A disk may lack both space and inodes.
+			if !slices.ContainsFunc(s.Fix, func(other fix.Step) bool { return other.Device == step.Device && other.Command == step.Command }) {
+				s.Fix = append(s.Fix, step)
+			}
+		}
+	}
+	s.Fix = append(s.Fix, s.volumeSteps()...)
+	// Without a whole survey, a prune may free more than is known here.
+	if p := s.Prunable; len(all) > 0 && !s.noRuntime() && (p == nil || len(p.Problems) > 0 && len(p.Prunes) == 0 && s.RuntimeLacks == "") {
+		s.Fix = slices.Insert(s.Fix, 0, fix.Step{Device: all[0].Device, Command: "cleave prune", Text: "shows what can be deleted, and asks", Risk: fix.Ask})
+	}
+	return s
+}
+
+// candidates are all that could be done for a disk; [fix.Disk.Rank] picks from them.
+func (s Status) candidates(r Short, d fix.Disk) []fix.Step {
+	return slices.Concat(
+		s.Prunable.Steps(d),
+		s.growSteps(r),
+		s.unseenSteps(r),
+		s.holderSteps(r, d),
+	)
+}
+
+// fixDisk has room enough a little above its threshold, or if it is not short, once it is no longer nearly full.
+func (s Status) fixDisk(r Short) fix.Disk {
+	d := fix.Disk{Device: r.Device, Inodes: r.Inodes, Available: int64(r.Available), Capacity: int64(r.Capacity), Short: s.IsShort(s.Filesystem(r.Device))}
+	if d.Enough = int64(nearlyFull * float64(r.Capacity)); d.Short {
+		d.ReserveBytes = int64(r.Pick(positive(s.Filesystem(r.Device).UsedReserveBytes()), 0))
+		d.Enough = int64(r.least()+r.Capacity/50) + d.ReserveBytes
+	}
+	return d
+}
+
+// writeFix prints the last lines of the verdict.
+func (s Status) writeFix(out *page.Writer) {
+	var lines []string
+	for _, step := range s.Fix {
+		lines = append(lines, step.String())
+	}
+	writeLines(out, "FIX", lines)
+}

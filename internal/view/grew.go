@@ -1,0 +1,147 @@
+package view
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/page"
+)
+
+// shownChanges is how many owners and kinds of data that grew are named, shownEvictions how many
+// evicted pods.
+const shownChanges, shownEvictions = 5, 10
+
+// Grew is what grew in a period, by the history.
+type Grew struct {
+	// Filesystems are those of which the history has a sample in the period.
+	Filesystems []history.Growth `json:"filesystems"`
+	// Evicted are the pods that were evicted in the period, and so have nothing now.
+	Evicted []EvictedPod `json:"evicted,omitempty"`
+	// Problem says why there are no filesystems.
+	Problem string `json:"problem,omitempty"`
+}
+
+// EvictedPod is a pod that cleave or the kubelet has evicted.
+type EvictedPod struct {
+	At  time.Time `json:"at"`
+	Pod string    `json:"pod"`
+	By  string    `json:"by"`
+	// Had is what it had on the disk, with its largest folders; empty if that is not known.
+	Had string `json:"had,omitempty"`
+}
+
+// Since adds what grew from a time on. Without a history the rest of the status is still of use.
+func (s Status) Since(ctx context.Context, peer api.Peer, stateDir string, from, now time.Time) Status {
+	s.Grew = &Grew{}
+	whole := s
+	h, err := history.Read(stateDir, from, now)
+	if err == nil {
+		whole.Holders, err = FetchHolders(ctx, peer)
+	}
+	if err != nil {
+		s.Grew.Problem = err.Error()
+		return s
+	}
+	for _, e := range h.Events {
+		if e.What == "evicted" {
+			s.Grew.Evicted = append(s.Grew.Evicted, EvictedPod{At: e.At, Pod: e.Pod, By: ActionOf(e).By, Had: explain.HeldBy(h.Events, e.UID)})
+		}
+	}
+	for _, sample := range whole.Samples(now) {
+		if g, ok := h.Growth(sample); ok {
+			s.Grew.Filesystems = append(s.Grew.Filesystems, withoutMoves(g, h, sample, whole.Holders))
+		}
+	}
+	if len(s.Grew.Filesystems) == 0 {
+		s.Grew.Problem = "the history has no sample in this period yet: choose a longer one, or ask again in a minute"
+	}
+	return s
+}
+
+// withoutMoves leaves out of a growth what has only changed owners: files of the host get one when they are
+// written, and lose it when cleave restarts.
+func withoutMoves(g history.Growth, h history.History, now history.Sample, holders []node.Holder) history.Growth {
+	kinds := []string{node.HolderNone, node.ClassHost, node.ClassHostPath, node.ClassHostOpen}
+	names := slices.Clone(kinds)
+	for _, holder := range holders {
+		if holder.UID == "" && len(holder.Parts) > 0 && slices.Contains(kinds, holder.Parts[0].Class) {
+			names = append(names, HolderName(holder))
+		}
+	}
+	return g.Limited(names, h.GrowthOf(now, kinds))
+}
+
+func (g *Grew) write(out *page.Writer, now time.Time) {
+	if g == nil {
+		return
+	}
+	if g.Problem != "" {
+		out.Printf("GREW   not known: %s\n", g.Problem)
+	}
+	for _, f := range g.Filesystems {
+		out.Printf("GREW   %s since %s: %s", f.Name, clock(f.Since, now), change(f.Used, f.Capacity))
+		if more := f.Available.Minus(f.Least); more.Share(f.Capacity) >= 0.01 {
+			out.Printf("; fullest at %s, with %s free", clock(f.LeastAt, now), figure(f.Least, more.MostlyInodes(f.Capacity)))
+		}
+		out.Printf("\n")
+		table, flush := out.Table()
+		for _, c := range notable(f.Owners, f.Capacity) {
+			by := change(c.Amount, f.Capacity)
+			if c.AtLeast {
+				by = "at least " + by
+			}
+			table.Printf("       %s\t%s, now %s\n", c.Name, by, figure(c.Now, c.MostlyInodes(f.Capacity)))
+		}
+		flush()
+		var kinds []string
+		for _, c := range notable(f.Kinds, f.Capacity) {
+			kinds = append(kinds, c.Name+" "+change(c.Amount, f.Capacity))
+		}
+		if len(kinds) > 0 {
+			out.Printf("       by kind: %s\n", strings.Join(kinds, ", "))
+		}
+	}
+	earlier := max(len(g.Evicted)-shownEvictions, 0)
+	for _, e := range g.Evicted[earlier:] {
+		out.Printf("GONE   %s %s evicted %s%s\n", clock(e.At, now), e.By, page.Name(e.Pod), strings.TrimSuffix(": "+page.Name(e.Had), ": "))
+	}
+	if earlier > 0 {
+		out.Printf("       and %d before (`cleave timeline`)\n", earlier)
+	}
+}
+
+// notable are the first changes, down to a twentieth of the largest.
+func notable(changes []history.Change, capacity history.Amount) []history.Change {
+	for i, c := range changes {
+		if i == shownChanges || c.Share(capacity) < changes[0].Share(capacity)/20 {
+			return changes[:i]
+		}
+	}
+	return changes
+}
+
+// change is a difference in bytes, and in inodes too where these matter more.
+func change(a, capacity history.Amount) string {
+	text := "+" + figure(a, false)
+	if a.Bytes < 0 {
+		text = "-" + page.Bytes(uint64(-a.Bytes))
+	}
+	if a.MostlyInodes(capacity) {
+		text += fmt.Sprintf(" and %+d inodes", a.Inodes)
+	}
+	return text
+}
+
+func figure(a history.Amount, inodes bool) string {
+	if inodes {
+		return fmt.Sprintf("%d inodes", a.Inodes)
+	}
+	return page.Bytes(uint64(max(a.Bytes, 0)))
+}

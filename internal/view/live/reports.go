@@ -1,0 +1,91 @@
+package live
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/cleave-cri/cleave/internal/gateway"
+	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/internal/view/du"
+)
+
+// reports adds the metrics, and the commands that only read, for `kubectl cleave`.
+func (n *Node) reports(mux *http.ServeMux) {
+	const text = "text/plain; charset=utf-8"
+	add := func(path, contentType string, write func(w io.Writer, r *http.Request) error) {
+		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) {
+			var body bytes.Buffer
+			err := write(&body, r)
+			send(w, contentType, func(b []byte) ([]byte, error) { return b, nil }, body.Bytes(), err)
+		})
+	}
+	add(gateway.ReadyPath, text, func(io.Writer, *http.Request) error { return nil })
+	add(gateway.InstalledPath, text, func(_ io.Writer, r *http.Request) error {
+		s, err := view.FetchStatus(r.Context(), n.peer)
+		switch {
+		case err != nil:
+			return err
+		case len(s.Undone) > 0:
+			return errors.New(strings.Join(s.Undone, "; "))
+		}
+		return nil
+	})
+	add(gateway.MetricsPath, "text/plain; version=0.0.4; charset=utf-8", func(w io.Writer, r *http.Request) error {
+		return n.peer.Ask(r.Context(), "ask for the metrics", http.MethodGet, gateway.MetricsPath, nil, w)
+	})
+	add(gateway.DisksPath, "application/json", func(w io.Writer, r *http.Request) error {
+		s, err := view.FetchStatus(r.Context(), n.peer)
+		if err != nil {
+			return err
+		}
+		if s.Holders, err = view.FetchHolders(r.Context(), n.peer); err != nil {
+			return err
+		}
+		return json.NewEncoder(w).Encode(s.Disks())
+	})
+	add(gateway.PodsPath, "application/json", func(w io.Writer, r *http.Request) error {
+		var pods json.RawMessage
+		if err := n.peer.Ask(r.Context(), "ask for the usage of pods", http.MethodGet, view.PodsPath, nil, &pods); err != nil {
+			return err
+		}
+		_, err := w.Write(pods)
+		return err
+	})
+	add(gateway.StatusPath, text, func(w io.Writer, r *http.Request) error {
+		s, err := view.Look(r.Context(), n.peer)
+		if err != nil {
+			return err
+		}
+		if r.URL.Query().Get("format") == "json" {
+			return page.JSON(w, s)
+		}
+		if r.URL.Query().Get("all") == "" {
+			return s.WriteBrief(page.NewWriter(w), time.Now())
+		}
+		return s.WriteText(page.NewWriter(w), time.Now())
+	})
+	add(gateway.DuPath, text, func(w io.Writer, r *http.Request) error {
+		q := r.URL.Query()
+		most, _ := strconv.Atoi(q.Get("top")) //nolint:errcheck // 0 is the default
+		found, err := du.Fetch(r.Context(), n.peer, du.Request{
+			Namespace: q.Get("namespace"), Pod: q.Get("pod"), Container: q.Get("container"), Most: most, ByInodes: q.Get("unit") == "inodes",
+		})
+		if err != nil {
+			return err
+		}
+		if q.Get("format") == "json" {
+			return page.JSON(w, found)
+		}
+		return found.WriteText(page.NewWriter(w), time.Now())
+	})
+	add(gateway.ExplainPath, text, func(w io.Writer, r *http.Request) error {
+		return view.ExplainPod(r.Context(), page.NewWriter(w), n.peer, n.stateDir, r.URL.Query().Get("pod"))
+	})
+}

@@ -1,0 +1,36 @@
+package view
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/podusage"
+)
+
+// Both paths have the node's pods watched for a while, which [StatusPath] does only while a disk is short.
+const (
+	// PodsPath returns a list of [podusage.Pod].
+	PodsPath = "/v1/pods"
+	// NearLimitsPath returns a list of [podusage.NearLimit].
+	NearLimitsPath = "/v1/near-limits"
+)
+
+// withNearLimits asks for the pods that are near a limit. An older cleave does not know them.
+func (s Status) withNearLimits(ctx context.Context, peer api.Peer) Status {
+	var near []podusage.NearLimit
+	if len(s.Pods) > 0 && peer.Ask(ctx, "ask for the limits of pods", http.MethodGet, NearLimitsPath, nil, &near) == nil {
+		s.NearLimits = near
+	}
+	return s
+}
+
+func (s Status) writeNearLimits(out *page.Writer) {
+	for _, near := range s.NearLimits[:min(len(s.NearLimits), shown)] {
+		out.Printf("LIMIT  %s\n", near)
+	}
+	if more := len(s.NearLimits) - shown; more > 0 {
+		out.Printf("       and %d more (`cleave status -o json`)\n", more)
+	}
+}

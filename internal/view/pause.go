@@ -1,0 +1,90 @@
+package view
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/evict"
+	"github.com/cleave-cri/cleave/internal/kubeletwait"
+	"github.com/cleave-cri/cleave/internal/page"
+)
+
+// PausePath begins and ends a pause: a [PauseRequest], answered with a [Paused].
+const PausePath = "/v1/pause"
+
+// PauseRequest asks for a pause, or for its end.
+type PauseRequest struct {
+	Pause bool `json:"pause"`
+}
+
+// Paused is the state afterwards.
+type Paused struct {
+	// Why says why nothing is deleted and no pod evicted; empty if cleave is not paused.
+	Why string `json:"why,omitempty"`
+	// Asked says that the request was to begin a pause, not to end one.
+	Asked bool `json:"asked"`
+	// Problem says why the pause will not outlast a restart; empty if it will.
+	Problem string `json:"problem,omitempty"`
+	// Stopped says that no cleave runs: the pause holds for the next one.
+	Stopped bool `json:"stopped,omitempty"`
+}
+
+// WriteText prints it for people.
+func (p Paused) WriteText(w io.Writer, _ time.Time) error {
+	out := page.NewWriter(w)
+	if p.Stopped {
+		out.Printf("No cleave runs; this holds for the next one.\n")
+	}
+	switch {
+	case p.Why == "":
+		out.Printf("Reclaim and evictions go on.\n")
+	case p.Asked:
+		out.Printf("Nothing is deleted, no pod is evicted: paused %s.\n", p.Why)
+	default:
+		out.Printf("Still paused %s.\n", p.Why)
+	}
+	if p.Problem != "" {
+		out.Printf("! This ends with the next restart: %s\n", p.Problem)
+	}
+	return out.Err()
+}
+
+// PauseReason says why deletions and evictions are paused; empty if they are not.
+func PauseReason(p evict.PauseState) string {
+	var reasons []string
+	if p.Since != nil {
+		reasons = append(reasons, fmt.Sprintf("by `cleave pause` since %s; `cleave resume` ends it", p.Since.UTC().Format(time.DateTime+"Z")))
+	}
+	if p.Node != "" {
+		reasons = append(reasons, "by the "+p.Node)
+	}
+	if p.Lost != "" {
+		reasons = append(reasons, fmt.Sprintf("because it is not known whether it was before (%s); `cleave resume` ends it", p.Lost))
+	}
+	if len(reasons) == 0 && p.Starting {
+		reasons = append(reasons, "until the API server has said whether the node is marked for it")
+	}
+	return strings.Join(reasons, ", and ")
+}
+
+// eventPause is the kind of event that begins or ends a pause.
+const eventPause = "pause"
+
+// PauseEvent is a change of the pause, for the timeline.
+func PauseEvent(p evict.PauseState, now time.Time) explain.Event {
+	text := "ended: reclaim and evictions go on"
+	if p.On() {
+		text = "nothing is deleted or evicted: paused " + PauseReason(p)
+	}
+	return explain.Event{At: now, What: eventPause, Text: text}
+}
+
+// InHistory says whether the history keeps an event: a deletion, an eviction and what its pod had,
+// a hold, a refused pull, a wait of the kubelet, or a change of the pause.
+func InHistory(e explain.Event) bool {
+	return e.Marked() || slices.Contains([]string{explain.Held, eventHold, eventRefused, eventPause, kubeletwait.EventKind}, e.What)
+}

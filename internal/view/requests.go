@@ -1,0 +1,105 @@
+package view
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/node/peaks"
+	"github.com/cleave-cri/cleave/internal/page"
+)
+
+// RequestsPath returns [Requests].
+const RequestsPath = "/v1/requests"
+
+// Requests are the ephemeral storage that this node's workloads request, what they use, and what
+// they should request.
+type Requests []Request
+
+// Request is one workload's.
+type Request struct {
+	peaks.Workload
+	Suggestion peaks.Suggestion `json:"suggestion"`
+}
+
+// FetchRequests asks the running cleave for workloads' requests. It returns [api.ErrNoCleave] if none
+// answers on the socket.
+func FetchRequests(ctx context.Context, socket string) (r Requests, err error) {
+	err = api.Ask(ctx, socket, http.MethodGet, RequestsPath, &r)
+	return r, api.Asked("ask what workloads request and use", socket, err)
+}
+
+// WriteText prints them for people.
+func (r Requests) WriteText(w io.Writer, now time.Time) error {
+	out := page.NewWriter(w)
+	if len(r) == 0 {
+		out.Printf("No workload seen yet, or no API server configured.\n")
+		return out.Err()
+	}
+	var text strings.Builder
+	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
+	line := func(columns ...string) { fmt.Fprintln(table, strings.Join(columns, "\t")) }
+	line("WORKLOAD", "PODS", "REQUEST", "LIMIT", "PEAK", "SEEN FOR", "SUGGESTION")
+	amount := func(n *int64) string {
+		if n == nil {
+			return "-"
+		}
+		return page.Bytes(positive(*n))
+	}
+	for _, x := range r {
+		line(page.Name(x.Name), fmt.Sprint(x.Pods), amount(x.RequestBytes), amount(x.LimitBytes), page.Bytes(x.PeakBytes), span(max(0, x.LastSeen.Sub(x.FirstSeen))), x.advice())
+		if x.Suggestion.Verdict == peaks.Keep || len(x.Containers) < 2 {
+			continue
+		}
+		for _, name := range slices.Sorted(maps.Keys(x.Containers)) {
+			line("  container "+page.Name(name), "", "", "", page.Bytes(x.Containers[name]), "", "")
+		}
+	}
+	if err := table.Flush(); err != nil {
+		return err
+	}
+	for row := range strings.Lines(text.String()) {
+		out.Printf("%s\n", strings.TrimRight(row, " \n"))
+	}
+	return out.Err()
+}
+
+func (x Request) advice() string {
+	request := "request " + page.Bytes(positive(x.Suggestion.RequestBytes))
+	if l := x.Suggestion.LimitBytes; l != nil && *l != *x.LimitBytes {
+		request += ", limit " + page.Bytes(positive(*l))
+	}
+	switch x.Suggestion.Verdict {
+	case peaks.Set:
+		return request + ": without one it is among the first to go"
+	case peaks.Raise:
+		return request + ": it used more than it requests"
+	case peaks.RaiseLimit:
+		return request + ": it came near its limit"
+	case peaks.Lower:
+		return request + " would do"
+	default:
+		return "fits"
+	}
+}
+
+// span formats a duration in one unit.
+func span(d time.Duration) string {
+	switch {
+	case d >= 48*time.Hour:
+		return fmt.Sprintf("%dd", d/(24*time.Hour))
+	case d >= 2*time.Hour:
+		return fmt.Sprintf("%dh", d/time.Hour)
+	case d >= 2*time.Minute:
+		return fmt.Sprintf("%dm", d/time.Minute)
+	default:
+		return fmt.Sprintf("%ds", d/time.Second)
+	}
+}

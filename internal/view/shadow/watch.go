@@ -1,0 +1,75 @@
+package shadow
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/kube"
+)
+
+// How often pods and images are looked at.
+const podsEvery, imagesEvery = time.Second, time.Minute
+
+// Sources are what [Store.Watch] looks at.
+type Sources struct {
+	State func() *node.State
+	// Collect is the dry run of a garbage collection. It lists the images, whose sizes by ID Images
+	// then returns.
+	Collect func(context.Context) ([]record.Step, error)
+	Images  func() map[string]int64
+}
+
+// Watch records what the kubelet deletes and evicts when disks are short, and what cleave
+// would collect while none is, until ctx ends.
+func (s *Store) Watch(ctx context.Context, from Sources, log *zap.Logger) {
+	if s.note != "" {
+		log.Warn("saved record of what the kubelet did lost", zap.String("reason", s.note))
+	}
+	s.Images(from.Images(), time.Now()) // those from before the start
+	pods, images := time.NewTicker(podsEvery), time.NewTicker(imagesEvery)
+	defer pods.Stop()
+	defer images.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			if err := s.Close(time.Now()); err != nil {
+				log.Warn("saving what the kubelet did failed", zap.Error(err))
+			}
+			return
+		case now := <-pods.C:
+			state := from.State()
+			s.Pods(seenPods(state.KubePods, state.Pods), now)
+		case now := <-images.C:
+			steps, err := from.Collect(ctx)
+			if err == nil { // all images were listed
+				s.Images(from.Images(), now)
+			}
+			s.Decided(record.Record{Input: engine.Input{Now: now}, Steps: steps, Collection: &record.Collection{}})
+			if err := s.Save(now); err != nil {
+				log.Warn("saving what the kubelet did failed", zap.Error(err))
+			}
+		}
+	}
+}
+
+// seenPods are the API server's pods, each with its usage.
+func seenPods(view kube.View, used []node.PodUsage) (out []Pod) {
+	bytes := map[string]*int64{}
+	for _, u := range used {
+		if u.Kubelet != nil {
+			bytes[u.UID] = new(int64(min(u.Kubelet.Bytes, math.MaxInt64)))
+		}
+	}
+	for _, known := range view.All() {
+		if p := known.Pod; p.UID != "" {
+			out = append(out, Pod{UID: p.UID, Name: p.String(), Evicted: p.Evicted, Bytes: bytes[p.UID]})
+		}
+	}
+	return out
+}

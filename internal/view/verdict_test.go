@@ -1,0 +1,246 @@
+package view
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/node"
+)
+
+// fullNode has one disk with 1 of 80 GiB available, below the kubelet's 10 %.
+func fullNode(now time.Time) Status {
+	total, free := uint64(1000), uint64(900)
+	s := Status{
+		Mode: "cri", Layout: fsstats.LayoutSingle,
+		Filesystems: []FilesystemStatus{{Filesystem: fsstats.Filesystem{
+			Device: fsstats.Device{Major: 8, Minor: 1}, Source: "/dev/sda1", Mountpoint: "/", CapacityBytes: 80 << 30, AvailableBytes: 1 << 30, InodesTotal: &total, InodesFree: &free,
+		}, Roles: []fsstats.Role{fsstats.NodeFS, fsstats.ImageFS, fsstats.ContainerFS, fsstats.Logs}}},
+		Kubelet: &KubeletStatus{PID: 7, Thresholds: thresholds("nodefs.available < 10%", "nodefs.inodesFree < 5%", "nodefs.available < 15% for 1m30s")},
+		Holders: []node.Holder{
+			{Name: node.HolderImages, Device: "8:1", Bytes: 12 << 30, Inodes: 50},
+			{Namespace: "media", Name: "thumbs", UID: "u1", Device: "8:1", Bytes: 31 << 30, Inodes: 10, Grew: &node.Growth{Bytes: 6 << 30, Since: now.Add(-10 * time.Minute)},
+				Parts: []node.HeldPart{{Class: node.ClassContainers, Count: 1, Bytes: 30 << 30}, {Class: node.ClassLogs, Bytes: 1 << 30}}, Largest: []node.KnownUsage{{Path: "/app/cache/thumbs", Bytes: 30 << 30}}},
+			{Name: node.HolderNone, Device: "8:1", Bytes: 9 << 30, Inodes: 40, Largest: []node.KnownUsage{{Path: "/var/log/journal", Bytes: 7 << 30}, {Path: "/home/build", Bytes: 1800 << 20}, {Path: "/opt", Bytes: 1 << 20}}},
+			{Namespace: "shop", Name: "new", UID: "u2", Device: "8:1", Bytes: 5 << 30, Parts: []node.HeldPart{{Class: node.ClassVolumes, Name: "data", Bytes: 5 << 30}}, Grew: &node.Growth{Bytes: 1 << 20, Since: now.Add(-10 * time.Minute)}},
+			{Name: "elsewhere", Device: "8:2", Bytes: 90 << 30},
+		},
+	}
+	s.Short = Shortages(s.Filesystems, s.Kubelet.Thresholds)
+	return s
+}
+
+func TestVerdict(t *testing.T) {
+	t.Parallel()
+	now := time.Date(2026, 1, 2, 9, 20, 0, 0, time.Local)
+	const who = `SHORT  /dev/sda1 (volumes, images, writable layers, logs): 1.0Gi free of 80.0Gi; the kubelet evicts below 8.0Gi
+WHO    media/thumbs  31.0Gi in its writable layer, +6.0Gi in 10 min: /app/cache/thumbs 30.0Gi
+       images        12.0Gi
+       no owner      9.0Gi: /var/log/journal 7.0Gi, /home/build 1.8Gi
+`
+	gain, used := int64(2<<30), int64(31<<30)
+	reclaims := func(s *Status) {
+		s.Reclaim = &ReclaimStatus{Next: []NextPods{{Signal: engine.NodeFSAvailable, Pods: []NextPod{{Namespace: "media", Name: "thumbs", Used: &used}}}}}
+		thumbs := assessment.Pod{Namespace: "media", Name: "thumbs", UID: "u1"}
+		s.Reclaim.Disks = []assessment.Disk{{
+			Signal: engine.NodeFSAvailable, Causes: []assessment.Cause{{Pod: thumbs, Text: "media/thumbs grew"}}, Victim: &assessment.Victim{Pod: thumbs, Due: true},
+		}}
+		s.plan = Plan{{Signal: engine.NodeFSAvailable, Names: map[string]string{"sha256:1": "build:41"}, Steps: []record.Step{{Items: []record.Item{{ID: "sha256:1", ExpectedBytes: &gain}}}}}}
+	}
+	for _, tc := range []struct {
+		name   string
+		change func(*Status)
+		want   string
+	}{
+		{"cleave only reports", func(s *Status) {
+			s.Last = &LastAction{At: now.Add(-6 * time.Minute), By: ByKubelet, Text: "evicted shop/web-2"}
+		}, who +
+			`NEXT   the kubelet deletes dead containers and unused images, then evicts pods
+LOOK   cleave du thumbs -n media    cleave images
+LAST   09:14 the kubelet evicted shop/web-2
+`},
+		{"cleave reclaims", reclaims, who + `GROWS  media/thumbs grew
+NEXT   cleave deletes build:41, frees 2.0Gi
+       then cleave evicts media/thumbs
+LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
+`},
+		{"within its request", func(s *Status) {
+			reclaims(s)
+			s.Holders, s.Reclaim.ReportsOnly = s.Holders[3:], true
+			s.Reclaim.Next[0].RequestBytes = map[string]uint64{"u2": 6 << 30}
+		}, strings.SplitAfter(who, "\n")[0] + `WHO    shop/new  5.0Gi in volume data, within its request
+GROWS  media/thumbs grew
+NEXT   cleave deletes build:41, frees 2.0Gi
+       cleave evicts no pod (reclaim.evict is off)
+       the kubelet deletes dead containers and unused images, then evicts pods
+LOOK   cleave du new -n shop    cleave explain shop/new
+`},
+		{"the kubelet's victim, and a pod that holds more than it counts", func(s *Status) {
+			s.Kubelet.Next = []NextPods{{Signal: engine.ImageFSAvailable, RequestBytes: map[string]uint64{"u1": 1 << 30}, Pods: []NextPod{{Namespace: "shop", Name: "new", Used: &gain}}}}
+		}, who + `NEXT   the kubelet deletes dead containers and unused images, then evicts shop/new, counted at 2.0Gi
+LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
+`},
+		{"a disk that the kubelet does not see", func(s *Status) { s.Filesystems[0].Roles, s.Holders = []fsstats.Role{fsstats.ContainerFS}, nil },
+			`SHORT  /dev/sda1 (writable layers): 1.0Gi free of 80.0Gi; the kubelet does not watch this disk; it counts as short below 8.0Gi
+WHO    not measured yet
+NEXT   the kubelet does nothing: none of its thresholds covers this shortage
+LOOK   cleave top
+`},
+		{"cleave spares the pods, the kubelet does not", func(s *Status) {
+			reclaims(s)
+			s.Kubelet.Next = []NextPods{{Signal: engine.NodeFSAvailable, Tied: true, Pods: s.Reclaim.Next[0].Pods}}
+			s.Reclaim.Disks[0] = assessment.Disk{Signal: engine.NodeFSAvailable, NoVictim: "no pod is a cause"}
+		}, who + `GROWS  nothing was seen to grow much in the last hour
+NEXT   cleave deletes build:41, frees 2.0Gi
+       then cleave evicts no pod: no pod is a cause
+       the kubelet deletes dead containers and unused images, then evicts media/thumbs or a pod of equal rank, counted at 31.0Gi
+LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
+`},
+		{"what grew", func(s *Status) {
+			s.Filesystems[0].UsedBytes = 20 << 30
+			then := s.Samples(now.Add(-6 * time.Hour))
+			s.Filesystems[0].UsedBytes += 11 << 30
+			s.Holders[1].Bytes += 10 << 30
+			s.Holders[2].Bytes += 1 << 30
+			s.Holders[3].Inodes += 500
+			g, _ := history.History{Samples: then}.Growth(s.Samples(now)[0])
+			*s = Status{Grew: &Grew{Filesystems: []history.Growth{g}}}
+		}, `It is not known yet how full the disks are.
+GREW   /dev/sda1 since 03:20: +11.0Gi
+       shop/new      +0 and +500 inodes, now 500 inodes
+       media/thumbs  +10.0Gi, now 41.0Gi
+       by kind: no owner +1.0Gi
+`},
+		{"cleave is paused", func(s *Status) { reclaims(s); s.Reclaim.Paused = "by `cleave pause`" }, who + "GROWS  media/thumbs grew\nNEXT   cleave deletes and evicts nothing: paused by `cleave pause`\n" +
+			`       the kubelet deletes dead containers and unused images, then evicts pods
+LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
+`},
+		{"no kubelet", func(s *Status) { s.Kubelet.PID = 0; s.Holders = nil }, `SHORT  /dev/sda1 (volumes, images, writable layers, logs): 1.0Gi free of 80.0Gi; no kubelet was found; by default it evicts below 8.0Gi
+WHO    not measured yet
+NEXT   no kubelet was found, and cleave only reports: nothing is deleted or evicted
+LOOK   cleave top
+`},
+		{"a pod is held back", func(s *Status) {
+			s.Filesystems[0].AvailableBytes, s.Short = 40<<30, nil
+			s.Reclaim = &ReclaimStatus{HeldBack: []assessment.Hold{{Pod: assessment.Pod{Namespace: "shop", Name: "db-0"}, Why: "until noon"}}}
+		}, "HELD   shop/db-0 is held back: until noon\ncleave holds back 1 pod, though no known disk is below its threshold now. " +
+			"Closest: /dev/sda1 (volumes, images, writable layers, logs): 40.0Gi free of 80.0Gi; the kubelet evicts below 8.0Gi\n"},
+		{"nothing is short", func(s *Status) { s.Filesystems[0].AvailableBytes = 40 << 30; s.Short = nil },
+			"No disk is short. Closest: /dev/sda1 (volumes, images, writable layers, logs): 40.0Gi free of 80.0Gi; the kubelet evicts below 8.0Gi\n"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			s := fullNode(now)
+			tc.change(&s)
+			var out strings.Builder
+			if err := s.WriteText(&out, now); err != nil {
+				t.Fatal(err)
+			}
+			first, _, _ := strings.Cut(out.String(), "\n\n")
+			if diff := cmp.Diff(tc.want, first+"\n"); diff != "" {
+				t.Errorf("(-want +got):\n%s", diff)
+			}
+		})
+	}
+}
+
+// TestShortages: by space, by inodes, and without any threshold only when nothing is left.
+func TestShortages(t *testing.T) {
+	t.Parallel()
+	few := uint64(20)
+	for _, tc := range []struct {
+		name   string
+		change func(*FilesystemStatus)
+		limits Thresholds
+		want   []bool // inodes
+	}{
+		{"space", func(*FilesystemStatus) {}, thresholds("nodefs.available < 10%"), []bool{false}},
+		{"only a soft threshold", func(f *FilesystemStatus) { f.AvailableBytes = 9 << 30 }, thresholds("nodefs.available < 10%", "nodefs.available < 15% for 1m0s"), []bool{false}},
+		{"inodes", func(f *FilesystemStatus) { f.AvailableBytes, f.InodesFree = 40<<30, &few }, thresholds("nodefs.available < 10%", "nodefs.inodesFree < 5%"), []bool{true}},
+		{"no threshold", func(*FilesystemStatus) {}, nil, nil},
+		{"no threshold, and full", func(f *FilesystemStatus) { f.AvailableBytes = 0 }, nil, []bool{false}},
+		{"another disk's threshold", func(f *FilesystemStatus) { f.Roles = []fsstats.Role{fsstats.ImageFS} }, thresholds("nodefs.available < 10%"), nil},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			s := fullNode(time.Now())
+			tc.change(&s.Filesystems[0])
+			var got []bool
+			for _, short := range Shortages(s.Filesystems, tc.limits) {
+				got = append(got, short.Inodes)
+			}
+			if diff := cmp.Diff(tc.want, got); diff != "" {
+				t.Errorf("(-want +got):\n%s", diff)
+			}
+		})
+	}
+}
+
+// TestTheFastestIsNamed: one that grows fast is named although others have more.
+func TestTheFastestIsNamed(t *testing.T) {
+	t.Parallel()
+	s := fullNode(time.Now())
+	s.Holders[3].Grew.Bytes = 4 << 30
+	s.Holders[1].Grew = nil
+	got := s.Short[0].Rank(s.Holders, 3)
+	if len(got) != 3 || got[0].Name != "thumbs" || got[2].Name != "new" {
+		t.Errorf("%+v", got)
+	}
+}
+
+// TestEventsHaveTheWordsOfTheVerdict, with the kubelet's threshold also where cleave is early.
+func TestEventsHaveTheWordsOfTheVerdict(t *testing.T) {
+	t.Parallel()
+	s := fullNode(time.Now())
+	short, who := s.describeDisk(fsstats.ImageFS, false, 1<<30, true)
+	if "SHORT  "+short != s.Verdict(time.Now())[0] || who != "a pod with 31.0Gi; `cleave status` names it" {
+		t.Errorf("%q, %q", short, who)
+	}
+	if short, _ = s.describeDisk(fsstats.NodeFS, true, 60, true); !strings.HasSuffix(short, "60 inodes free of 1000; the kubelet evicts below 50; cleave acts early") {
+		t.Error(short)
+	}
+}
+
+// The disk has lost space for four minutes, and cleave's own files have grown most.
+func TestSoon(t *testing.T) {
+	t.Parallel()
+	now, trend := time.Now(), history.Trend{}
+	s := fullNode(now)
+	s.Short, s.Holders[0].Name = nil, "process cleave"
+	for i := range 5 {
+		s.Filesystems[0].AvailableBytes, s.Holders[0].Bytes = uint64(20-i)<<30, uint64(20+i)<<30
+		trend = trend.With(s.Samples(now.Add(time.Duration(i-4) * time.Minute)))
+	}
+	writer := []assessment.Cause{{Pod: assessment.Pod{Namespace: "shop", Name: "db", UID: "u"}, PerSecond: 1 << 30}}
+	for want, disks := range map[string][]assessment.Disk{
+		"8 min: +60.0Gi an hour over the last 4 min": nil,
+		"": {{Signal: engine.NodeFSAvailable}},
+		"8 s: +3.5Ti an hour; growing fastest: shop/db (+3.5Ti an hour)": {{Signal: engine.NodeFSAvailable, PerSecond: 1 << 30, Causes: writer}},
+	} {
+		s.Reclaim = &ReclaimStatus{Disks: disks}
+		s.WithForecasts(trend, now)
+		if _, got, _ := strings.Cut(strings.Join(s.Verdict(now), "\n"), "will be short in "); got != want {
+			t.Errorf("%q, want %q", got, want)
+		}
+	}
+}
+
+func TestNodeEventsNameNoTenant(t *testing.T) {
+	t.Parallel()
+	for name, class := range map[string]string{
+		"shop/db (gone)": node.ClassHostPath, "CronJob shop/backup": node.ClassHostPath, "claim shop/data": node.ClassLocal,
+		"shop/db" + node.AndOthers: node.ClassHostOpen, "pull of app:1 for shop/db": "", "backup.service": node.ClassHost, node.HolderImages: "",
+	} {
+		got := Short{}.publicly(node.Holder{Name: name, Bytes: 1 << 30, Parts: []node.HeldPart{{Class: class, Name: name}}})
+		if strings.Contains(got, name) == strings.Contains(name, "shop") {
+			t.Errorf("%s: %s", name, got)
+		}
+	}
+}
