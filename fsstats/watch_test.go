@@ -375,7 +375,7 @@ func TestOtherMountsCostNoReading(t *testing.T) {
 		t.Error("it was looked up again for another mount")
 	}
 	for _, source := range []string{"one", "two"} {
-		t.Run(source, func(t *testing.T) { //nolint:paralleltest // the second mount gets the ID of the first
+		t.Run(source, func(t *testing.T) { // the second mount gets the ID of the first
 			if attach(t, dir, "-t", "tmpfs", source, dir); on().from != source {
 				t.Errorf("it is on %+v", on())
 			}

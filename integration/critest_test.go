@@ -347,7 +347,7 @@ func buildEffectiveUID(ctx context.Context, dir string) ([]byte, error) {
 func runCritest(t *testing.T, n *node.Node, argv []string, side, endpoint string, names []string) map[string]spec {
 	t.Helper()
 	dir := filepath.Join(n.Run.Dir(), side)
-	if err := os.Mkdir(dir, 0o755); err != nil { //nolint:gosec // containers run as others mount folders from here
+	if err := os.Mkdir(dir, 0o755); err != nil { // containers run as others mount folders from here
 		t.Fatal(err)
 	}
 	report := filepath.Join(dir, "report.json")
@@ -365,7 +365,7 @@ func runCritest(t *testing.T, n *node.Node, argv []string, side, endpoint string
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...) //nolint:gosec // the tool that we built
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	var output bytes.Buffer
 	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, &output, &output
 	cmd.Env = append(n.Run.Env(), "TMPDIR="+dir)

@@ -161,7 +161,7 @@ func freeBytes(t *testing.T, d *disk.Disk) int64 {
 	if err := unix.Statfs(d.Path(), &st); err != nil {
 		t.Fatal(err)
 	}
-	return int64(st.Bfree) * st.Bsize //nolint:gosec // far below 2^63
+	return int64(st.Bfree) * st.Bsize
 }
 
 func (n *splitOnly) fullContainers(ctx context.Context, t *testing.T, stays string) {

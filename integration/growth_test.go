@@ -90,7 +90,7 @@ func TestAPodWithoutEnd(t *testing.T) {
 		}
 		parts := partsOf(u, "pod", k.uid, empty)
 		return fmt.Sprintf("%+v", parts), len(parts) == 1 && parts[0].Figure != nil && parts[0].Figure.Finished.After(made) &&
-			int64(parts[0].Figure.Bytes) >= bytes && int64(parts[0].Figure.Inodes) == inodes //nolint:gosec // small
+			int64(parts[0].Figure.Bytes) >= bytes && int64(parts[0].Figure.Inodes) == inodes
 	}
 	eventually(ctx, t, "the greedy one's volume is measured", func() (string, bool) { return volume(greedy, 3<<20, int64(3+folders(names)+files(names))) })
 	eventually(ctx, t, "its deleted file is its own, in spite of the mounts", func() (string, bool) {

@@ -180,7 +180,7 @@ func TestInPlaceKilled(t *testing.T) {
 			t.Fatal(err)
 		}
 		killed := make(chan error, 1)
-		wait := time.NewTimer(time.Duration(rand.Int64N(int64(600 * time.Millisecond)))) //nolint:gosec // no security needed
+		wait := time.NewTimer(time.Duration(rand.Int64N(int64(600 * time.Millisecond))))
 		go func() {
 			<-wait.C
 			killed <- c.Kill(ctx)

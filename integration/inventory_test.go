@@ -74,7 +74,7 @@ type shelfNode struct {
 // prediction: within 1 % or 1 MiB, each time and in total.
 func TestPredictedBytesAreFreed(t *testing.T) {
 	t.Parallel()
-	count := int(numberFrom(t, inventoryImagesEnv, 12)) //nolint:gosec // a small number
+	count := int(numberFrom(t, inventoryImagesEnv, 12))
 	seed := numberFrom(t, inventorySeedEnv, rand.Uint64N(1_000_000))
 	images := sync.OnceValues(func() ([]v1.Image, error) { return image.Sharing(seed, count, 2<<20) })
 	for _, fs := range []disk.FS{disk.Ext4, disk.XFS} {
@@ -92,7 +92,7 @@ func TestPredictedBytesAreFreed(t *testing.T) {
 					t.Fatal(err)
 				}
 				n.fill(t, images)
-				n.clear(t, rand.New(rand.NewPCG(seed, 4))) //nolint:gosec // it has to be the same each time
+				n.clear(t, rand.New(rand.NewPCG(seed, 4)))
 			})
 		}
 	}

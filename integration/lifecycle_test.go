@@ -196,7 +196,7 @@ func hangs(t *testing.T, path string) (opens <-chan int, release func()) {
 				return
 			}
 			// The kernel's own struct, whose last fields are the descriptor and the process ID.
-			file := int32(binary.NativeEndian.Uint32(event[len(event)-8:])) //nolint:gosec // a descriptor
+			file := int32(binary.NativeEndian.Uint32(event[len(event)-8:]))
 			waits <- int(binary.NativeEndian.Uint32(event[len(event)-4:]))
 			_ = unix.Close(int(file)) //nolint:errcheck // not needed
 		}

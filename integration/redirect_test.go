@@ -100,7 +100,7 @@ func (r redirected) run(ctx context.Context, socket, namespace, stdin string, ar
 	case len(args) > 1 && args[0] == "tasks" && args[1] == "exec":
 		args = slices.Concat(args[:2], fifos, args[2:])
 	}
-	cmd := exec.CommandContext(ctx, r.ctr, append([]string{"--address", socket, "--namespace", namespace}, args...)...) //nolint:gosec // a program of the toolchain
+	cmd := exec.CommandContext(ctx, r.ctr, append([]string{"--address", socket, "--namespace", namespace}, args...)...)
 	cmd.Env = append(os.Environ(), "CONTAINERD_SUPPRESS_DEPRECATION_WARNINGS=1")
 	cmd.Stdin = strings.NewReader(stdin)
 	var out bytes.Buffer
@@ -157,7 +157,7 @@ func (r redirected) events(ctx context.Context, t *testing.T, namespace string) 
 	var mu sync.Mutex
 	var said bytes.Buffer // guarded by mu
 	ctx, cancel := context.WithCancel(ctx)
-	cmd := exec.CommandContext(ctx, r.ctr, "--address", r.From, "--namespace", namespace, "events") //nolint:gosec // a program of the toolchain
+	cmd := exec.CommandContext(ctx, r.ctr, "--address", r.From, "--namespace", namespace, "events")
 	cmd.Stdout = writer(func(p []byte) (int, error) {
 		mu.Lock()
 		defer mu.Unlock()

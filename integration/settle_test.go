@@ -24,7 +24,7 @@ func TestGAP32_ARemovedContainersSpaceIsBack(t *testing.T) {
 		if err := syscall.Statfs(n.Disks["containers"].Path(), &s); err != nil {
 			t.Fatal(err)
 		}
-		return int64(s.Bavail) * s.Bsize //nolint:gosec // less than the disk
+		return int64(s.Bavail) * s.Bsize
 	}
 	fill := fmt.Sprintf("dd if=/dev/zero of=/f bs=1M count=%d && sync && touch /done; exec sleep 100000", mebibytes)
 	var ids []string

@@ -87,7 +87,7 @@ func TestForeignSnapshotter(t *testing.T) {
 		Disks: []disk.Spec{{Name: "images", SizeBytes: 1 << 30}},
 		Runtime: func(o *runtime.Options, disks map[string]*disk.Disk) {
 			root, socket := filepath.Join(disks["images"].Path(), "root"), filepath.Join(t.TempDir(), "socket")
-			snapshotter = exec.Command(program[0], socket, root) //nolint:gosec,noctx // it outlives this function
+			snapshotter = exec.Command(program[0], socket, root) // it outlives this function
 			snapshotter.Env = append(os.Environ(), o.Env...)
 			snapshotter.Stdout, snapshotter.Stderr = os.Stderr, os.Stderr
 			if err := snapshotter.Start(); err != nil {

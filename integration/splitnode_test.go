@@ -261,7 +261,7 @@ func usedBytes(t *testing.T, d *disk.Disk) int64 {
 	if err := syscall.Statfs(d.Path(), &st); err != nil {
 		t.Fatal(err)
 	}
-	return int64(st.Blocks-st.Bfree) * st.Bsize //nolint:gosec // far below 2^63
+	return int64(st.Blocks-st.Bfree) * st.Bsize
 }
 
 // waitFreed waits until the usage of a disk is at most leakBytes above a figure.

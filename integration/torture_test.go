@@ -115,7 +115,7 @@ func TestCrashesUnderContainerd(t *testing.T) {
 			t.Fatalf("%s=%q: want a number of crashes", tortureEnv, os.Getenv(tortureEnv))
 		}
 	}
-	seed := rand.Uint64N(1_000_000) //nolint:gosec // not a secret
+	seed := rand.Uint64N(1_000_000)
 	if text := os.Getenv(tortureSeedEnv); text != "" {
 		var err error
 		if seed, err = strconv.ParseUint(text, 10, 64); err != nil {
@@ -124,13 +124,13 @@ func TestCrashesUnderContainerd(t *testing.T) {
 	}
 	t.Logf("%d crashes; %s=%d repeats them", count, tortureSeedEnv, seed)
 	began := time.Now()
-	crashes := deal(rand.New(rand.NewPCG(seed, 0)), count) //nolint:gosec // it has to be the same each time
+	crashes := deal(rand.New(rand.NewPCG(seed, 0)), count)
 	kinds := []disk.FS{disk.Ext4, disk.XFS}
 	results := make([]tally, len(kinds))
 	t.Run("on", func(t *testing.T) {
 		for i, kind := range kinds {
 			results[i].crashes = map[fault.Point]int{}
-			random := rand.New(rand.NewPCG(seed, uint64(i)+1)) //nolint:gosec // the same
+			random := rand.New(rand.NewPCG(seed, uint64(i)+1))
 			share := crashes[i*count/len(kinds) : (i+1)*count/len(kinds)]
 			t.Run(string(kind), func(t *testing.T) {
 				t.Parallel()

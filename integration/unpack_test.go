@@ -113,7 +113,7 @@ const unpackSeedEnv = "CLEAVE_UNPACK_SEED"
 func TestUnpackedImagesEqualOverlayfs(t *testing.T) {
 	t.Parallel()
 	const count = 13
-	seed := rand.Uint64N(1_000_000) //nolint:gosec // not a secret
+	seed := rand.Uint64N(1_000_000)
 	if text := os.Getenv(unpackSeedEnv); text != "" {
 		var err error
 		if seed, err = strconv.ParseUint(text, 10, 64); err != nil {

@@ -70,7 +70,7 @@ func (c *Client) WatchPause(ctx context.Context, tell func(mark string, err erro
 			tell("", fmt.Errorf("get this node's labels and annotations from the API server: %w", err))
 		}
 		select {
-		case <-time.After(again/2 + rand.N(again)): //nolint:gosec // so that nodes don't all ask at once
+		case <-time.After(again/2 + rand.N(again)): // so that nodes don't all ask at once
 		case <-ctx.Done():
 		}
 	}
@@ -78,7 +78,7 @@ func (c *Client) WatchPause(ctx context.Context, tell func(mark string, err erro
 
 // watchNode watches the node for some minutes. The first event is its present state.
 func (c *Client) watchNode(ctx context.Context, tell func(mark string, err error)) error {
-	limit := nodeWatch + rand.N(nodeWatch/2) //nolint:gosec // as above
+	limit := nodeWatch + rand.N(nodeWatch/2)
 	seconds := int64(limit / time.Second)
 	ctx, cancel := context.WithTimeout(ctx, limit+callLimit) // in case the server ignores the timeout
 	defer cancel()

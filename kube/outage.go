@@ -30,7 +30,7 @@ func (o *outage) note(err error) {
 		o.began = now
 	}
 	pause := min(max(now.Sub(o.began), shortestPause), longestPause)
-	o.next = now.Add(pause/2 + rand.N(pause)) //nolint:gosec // so that nodes don't all ask at once
+	o.next = now.Add(pause/2 + rand.N(pause)) // so that nodes don't all ask at once
 }
 
 // wait returns when the next request is due, or ctx has ended.

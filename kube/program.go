@@ -28,7 +28,7 @@ func mayRun(kubeconfig, program string) error {
 	}
 	path, err := exec.LookPath(program)
 	if err != nil {
-		return nil //nolint:nilerr // nothing is run then
+		return nil // nothing is run then
 	}
 	return onlyRootWrites(path)
 }

@@ -186,7 +186,7 @@ func (a *amount) UnmarshalJSON(data []byte) error {
 	if len(data) > 0 && data[0] == '"' {
 		if err := json.Unmarshal(data, &text); err != nil {
 			a.fault = "is not a quantity"
-			return nil //nolint:nilerr // see above
+			return nil
 		}
 	}
 	text = strings.TrimSpace(text)

@@ -71,7 +71,7 @@ func (c *Cluster) startDebugPod(ctx context.Context, name string, spec debugSpec
 	if err := c.kubeletAnswers(ctx, node); err != nil {
 		return forward{}, nil, err
 	}
-	spec.node, spec.critical, spec.port = node, underPressure(node), 20000+mathrand.IntN(10000) //nolint:gosec // no secret
+	spec.node, spec.critical, spec.port = node, underPressure(node), 20000+mathrand.IntN(10000)
 	var ofChart error
 	if chart := spec.chart; chart != nil && c.Debug.Image == "" && c.Debug.Program == "" {
 		// The chart's namespace has the secrets for its image, and any quota that its priority class needs.

@@ -143,7 +143,7 @@ func (m *methodCounters) calls() (MethodCalls, bool) {
 		text := "none"
 		switch {
 		case code < knownCodes:
-			text = codes.Code(code).String() //nolint:gosec // 0 to 16
+			text = codes.Code(code).String()
 		case code == unknownCode:
 			text = "Unknown"
 			n += out.ByCode[text]

@@ -69,7 +69,7 @@ func field(message []byte, want protowire.Number) []byte {
 			if n < 0 {
 				return nil
 			}
-			return message[n:][:min(length, uint64(len(message)-n))] //nolint:gosec // n is within message
+			return message[n:][:min(length, uint64(len(message)-n))]
 		}
 		if n = protowire.ConsumeFieldValue(number, kind, message); n < 0 {
 			return nil

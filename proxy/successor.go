@@ -55,7 +55,7 @@ func (s *successor) Take(state []byte, conns []net.Conn) error {
 	if err := s.conn.SetDeadline(time.Now().Add(passTimeout)); err != nil {
 		return fmt.Errorf("pass on a connection: %w", err)
 	}
-	size := binary.BigEndian.AppendUint32(nil, uint32(len(state))) //nolint:gosec // at most mostState
+	size := binary.BigEndian.AppendUint32(nil, uint32(len(state)))
 	if err := unixsock.Send(s.conn, size, conns); err != nil {
 		return fmt.Errorf("pass on a connection: %w", err)
 	}

@@ -214,4 +214,4 @@ func missing(path string) bool {
 	return errors.Is(err, os.ErrNotExist)
 }
 
-func formatBytes(bytes int64) string { return page.Bytes(uint64(max(bytes, 0))) } //nolint:gosec // not below zero
+func formatBytes(bytes int64) string { return page.Bytes(uint64(max(bytes, 0))) }

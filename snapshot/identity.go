@@ -39,7 +39,7 @@ func (s *Store) Identity(ctx context.Context) (Identity, error) {
 }
 
 func identityOf(answer *introspectionapi.ServerResponse, ownNamespace uint64) (Identity, error) {
-	id := Identity{UUID: answer.GetUUID(), PID: int32(answer.GetPid())} //nolint:gosec // a pid_t
+	id := Identity{UUID: answer.GetUUID(), PID: int32(answer.GetPid())}
 	switch {
 	case id.UUID == "" || id.PID <= 0:
 		return Identity{}, fmt.Errorf("ask containerd who it is: it answers with UUID %q and process %d", id.UUID, answer.GetPid())

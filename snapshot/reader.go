@@ -361,7 +361,7 @@ func (r *Reader) readDocuments(ctx context.Context, c *inventory.Contents) error
 						return err
 					}
 					if document, err = parseDocument(content, w.kind, r.platform); err != nil {
-						return nil //nolint:nilerr // the image can't be resolved, not even by containerd
+						return nil // the image can't be resolved, not even by containerd
 					}
 				}
 				mu.Lock()

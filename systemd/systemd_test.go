@@ -40,7 +40,7 @@ func write(t *testing.T, s systemd.Setting) (dir string) {
 	t.Helper()
 	dir = t.TempDir()
 	program := filepath.Join(dir, "cleave")
-	if err := os.WriteFile(program, nil, 0o755); err != nil { //nolint:gosec // a program is executable
+	if err := os.WriteFile(program, nil, 0o755); err != nil {
 		t.Fatal(err)
 	}
 	units, err := systemd.Units(program)

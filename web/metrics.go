@@ -291,7 +291,7 @@ func ofProxy() []metric {
 	}
 }
 
-func count(n int64) uint64 { return uint64(max(n, 0)) } //nolint:gosec // not below zero
+func count(n int64) uint64 { return uint64(max(n, 0)) }
 
 func ofReclaim() []metric {
 	of := ofPart(func(v *Values) *Reclaim { return v.Reclaim })

@@ -82,7 +82,7 @@ func fill(v reflect.Value, depth int) {
 	if depth == 0 || !v.CanSet() {
 		return
 	}
-	switch v.Kind() { //nolint:exhaustive // numbers are numbers
+	switch v.Kind() {
 	case reflect.String:
 		v.SetString(odd)
 	case reflect.Bool:

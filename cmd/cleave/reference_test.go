@@ -26,7 +26,7 @@ func TestDocumentationOfCommands(t *testing.T) {
 	path := filepath.Join(docsFolder, "cli.md")
 	want := reference(root())
 	if os.Getenv("CLEAVE_WRITE_DOCS") != "" {
-		if err := os.WriteFile(path, []byte(want), 0o644); err != nil { //nolint:gosec // a public page
+		if err := os.WriteFile(path, []byte(want), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}

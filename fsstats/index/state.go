@@ -212,7 +212,7 @@ func replace(path string, content []byte) (err error) {
 	}
 	d, errDir := os.Open(dir)
 	if errDir != nil {
-		return nil //nolint:nilerr // the new file is there; only a crash right now could undo that
+		return nil // the new file is there; only a crash right now could undo that
 	}
 	_ = errors.Join(d.Sync(), d.Close()) //nolint:errcheck // as above
 	return nil

@@ -41,7 +41,7 @@ func Of(dir *os.File) (*FS, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open a filesystem: %s: %w", dir.Name(), err), dir.Close())
 	}
-	return &FS{dir: dir, kind: int64(fs.Type), dev: node.device}, nil //nolint:unconvert // its size differs between architectures
+	return &FS{dir: dir, kind: int64(fs.Type), dev: node.device}, nil // its size differs between architectures
 }
 
 // Close closes the folder.

@@ -264,7 +264,7 @@ func (s *survey) worker() *walker {
 		s.spare = s.spare[:n-1]
 		return w
 	}
-	return &walker{survey: s, buffer: buffers.Get().(*[bufferBytes]byte)[:], pace: s.budget.Worker()} //nolint:errcheck,forcetypeassert // it has no others
+	return &walker{survey: s, buffer: buffers.Get().(*[bufferBytes]byte)[:], pace: s.budget.Worker()} //nolint:errcheck // it has no others
 }
 
 // buffers are those of ended walks: most trees take less time to walk than a buffer takes to clear and collect.
@@ -735,7 +735,7 @@ func Preallocated(blocks, size uint64) int64 {
 	if blocks*512 < size+64<<10 {
 		return 0
 	}
-	return int64(blocks*512 - size) //nolint:gosec // no file is that large
+	return int64(blocks*512 - size)
 }
 
 // countShare counts one of the names of an inode that there is no room to remember.

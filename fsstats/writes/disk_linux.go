@@ -131,7 +131,7 @@ func statAt(dir int, name string) (e entry, ok bool) {
 	if unix.Statx(dir, name, flags, unix.STATX_BLOCKS|unix.STATX_SIZE|unix.STATX_NLINK|unix.STATX_INO|unix.STATX_BTIME, &st) != nil || st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
 		return e, false
 	}
-	e = entry{name: name, bytes: int64(st.Blocks) * 512 / int64(max(st.Nlink, 1)), id: fileID{inode: st.Ino}} //nolint:gosec // no file is that large
+	e = entry{name: name, bytes: int64(st.Blocks) * 512 / int64(max(st.Nlink, 1)), id: fileID{inode: st.Ino}}
 	e.preallocated = walk.Preallocated(st.Blocks, st.Size) / int64(max(st.Nlink, 1))
 	if st.Mask&unix.STATX_BTIME != 0 {
 		e.born = time.Unix(st.Btime.Sec, int64(st.Btime.Nsec))

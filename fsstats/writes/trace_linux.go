@@ -240,7 +240,7 @@ func parseEvent(b []byte) (e event, rest []byte) {
 	if size > len(handle) {
 		return e, rest
 	}
-	e.pid, e.kind = int32(order.Uint32(b[20:])), int32(order.Uint32(b[handleAt+4:])) //nolint:gosec // they are signed in the kernel
+	e.pid, e.kind = int32(order.Uint32(b[20:])), int32(order.Uint32(b[handleAt+4:])) // they are signed in the kernel
 	e.handle, e.name = string(handle[:size]), unix.ByteSliceToString(handle[size:])
 	return e, rest
 }

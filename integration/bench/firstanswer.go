@@ -207,7 +207,7 @@ func (n *fullNode) flood(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = syscall.Fallocate(int(file.Fd()), 0, 0, int64(f.AvailableBytes-f.CapacityBytes/12)) //nolint:gosec // the disk is small
+	err = syscall.Fallocate(int(file.Fd()), 0, 0, int64(f.AvailableBytes-f.CapacityBytes/12))
 	for err == nil && pause(ctx, 50*time.Millisecond) == nil {
 		_, err = file.Write(make([]byte, 100<<10))
 	}
@@ -274,7 +274,7 @@ type watchedRun struct {
 
 // watchRun runs a program. Its peak memory is polled: the kernel's count for a child begins at its parent's.
 func watchRun(ctx context.Context, args []string) (r watchedRun, _ error) {
-	cmd := exec.CommandContext(ctx, args[0], args[1:]...) //nolint:gosec // the programs to measure
+	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	var stderr strings.Builder
 	cmd.Stderr = &stderr
 	stdout, err := cmd.StdoutPipe()

@@ -33,7 +33,7 @@ func startHelper(ctx context.Context, env []string, socket, name string, args ..
 	if err != nil {
 		return nil, err
 	}
-	cmd := exec.Command(executable, append([]string{name}, args...)...) //nolint:gosec,noctx // ourselves
+	cmd := exec.Command(executable, append([]string{name}, args...)...)
 	cmd.Env, cmd.Stderr = env, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {

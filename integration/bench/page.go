@@ -70,7 +70,7 @@ func writePage(page, now, before string) error {
 	if err != nil {
 		return fmt.Errorf("write %s: %w", page, err)
 	}
-	if err := os.WriteFile(page, []byte(text), 0o644); err != nil || before == "" { //nolint:gosec // a page of the manual
+	if err := os.WriteFile(page, []byte(text), 0o644); err != nil || before == "" {
 		return err
 	}
 	earlier, err := readFigures(before)

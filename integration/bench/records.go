@@ -49,7 +49,7 @@ func benchRecords(ctx context.Context, cleave string) (err error) {
 		return err
 	}
 	records = bytes.Repeat(records, recordsBytes/len(records)+1)[:recordsBytes]
-	if err := os.WriteFile(file, records[:1+bytes.LastIndexByte(records, '\n')], 0o600); err != nil { //nolint:gosec // our own folder
+	if err := os.WriteFile(file, records[:1+bytes.LastIndexByte(records, '\n')], 0o600); err != nil {
 		return err
 	}
 	for _, command := range [][]string{{cleave, "explain"}, {cleave, "replay"}, {"wc", "-l"}} {

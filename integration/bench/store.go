@@ -171,7 +171,7 @@ func measureStore(ctx context.Context, n *node.Node, ctr string, images int) err
 // timed runs a program, and returns how long it took and what it printed.
 func timed(ctx context.Context, command ...string) (time.Duration, string, error) {
 	began := time.Now()
-	out, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput() //nolint:gosec // the programs to measure
+	out, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput()
 	if err != nil {
 		return 0, "", fmt.Errorf("%s: %w: %.2000s", strings.Join(command, " "), err, out)
 	}

@@ -219,5 +219,5 @@ func defaultStatsPeriod(root string) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(file, regexp.MustCompile(`stats_collect_period.*`).ReplaceAll(text, nil), 0o600) //nolint:gosec // the test's own folder
+	return os.WriteFile(file, regexp.MustCompile(`stats_collect_period.*`).ReplaceAll(text, nil), 0o600)
 }

@@ -149,7 +149,7 @@ func crossing(ctx context.Context, path string, threshold uint64) (time.Time, er
 func availableBytes(path string) (uint64, error) {
 	var fs unix.Statfs_t
 	err := unix.Statfs(path, &fs)
-	return fs.Bavail * uint64(fs.Bsize), err //nolint:gosec // not below zero
+	return fs.Bavail * uint64(fs.Bsize), err
 }
 
 // evictionCall is when the API server was first asked to evict a pod.

@@ -70,7 +70,7 @@ func TestNoSilentOutage(t *testing.T) {
 	c.prints(ctx, t, "^HELD   "+held+".*\ncleave holds back 1 pod", "status")
 	c.prints(ctx, t, "^HELD   "+held, "explain", "db-1")
 	c.prints(ctx, t, `held back +\S+/db-1 by cleave: `, "timeline")
-	if out, err := exec.CommandContext(ctx, c.node.Cleave.Binary(), "doctor", "--config", c.node.Cleave.ConfigFile()).CombinedOutput(); !strings.Contains(string(out), held) { //nolint:gosec // our own
+	if out, err := exec.CommandContext(ctx, c.node.Cleave.Binary(), "doctor", "--config", c.node.Cleave.ConfigFile()).CombinedOutput(); !strings.Contains(string(out), held) {
 		t.Errorf("doctor says %s: %v", out, err)
 	}
 	if page, err := c.node.Cleave.Metrics(ctx); !strings.Contains(page, `cleave_pod_hold_seconds{namespace="`+kube.Namespace+`",pod="db-1"`) {

@@ -216,7 +216,7 @@ func (k *killedNode) space(t *testing.T) (available, capacity int64) {
 	if err := syscall.Statfs(k.node.Disks[diskImages].Path(), &st); err != nil {
 		t.Fatal(err)
 	}
-	return int64(st.Bavail) * st.Bsize, int64(st.Blocks) * st.Bsize //nolint:gosec // of a disk of 1 GiB
+	return int64(st.Bavail) * st.Bsize, int64(st.Blocks) * st.Bsize
 }
 
 // ballast fills the disk so far that all images together bring it above the high mark, and half of

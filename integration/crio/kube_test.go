@@ -124,7 +124,7 @@ func TestKubeletSummary(t *testing.T) {
 	// The node's status is updated some time after the kubelet's start.
 	wait.Eventually(ctx, t, "cleave allocatable agrees with the node and the kernel", func() error {
 		var out, errOut bytes.Buffer
-		cmd := exec.CommandContext(ctx, c.node.Cleave.Binary(), "allocatable", "-o", "json", "--config", c.node.Cleave.ConfigFile()) //nolint:gosec // our own
+		cmd := exec.CommandContext(ctx, c.node.Cleave.Binary(), "allocatable", "-o", "json", "--config", c.node.Cleave.ConfigFile())
 		cmd.Stdout, cmd.Stderr = &out, &errOut
 		if err := cmd.Run(); err != nil {
 			return fmt.Errorf("%w: %s", err, &errOut)

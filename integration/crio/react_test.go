@@ -347,7 +347,7 @@ func (c *cluster) wouldGo(ctx context.Context, name string, bytes int64) error {
 	if n.Met || n.NoVictim != "" || n.Count != 1 || len(n.Pods) != 1 || n.Pods[0].Name != name || n.Pods[0].Used == nil || *n.Pods[0].Used < bytes {
 		return fmt.Errorf("it is said %+v", n)
 	}
-	out, err := exec.CommandContext(ctx, c.node.Cleave.Binary(), "explain", name, "--config", c.node.Cleave.ConfigFile()).CombinedOutput() //nolint:gosec // our own
+	out, err := exec.CommandContext(ctx, c.node.Cleave.Binary(), "explain", name, "--config", c.node.Cleave.ConfigFile()).CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "/"+name+" would be evicted only if it caused the shortage (rank 1 of 1).") {
 		return fmt.Errorf("cleave explain says %s: %w", out, err)
 	}
@@ -401,13 +401,13 @@ func TestFullNodeAdmitsNoPods(t *testing.T) {
 	if err := unix.Statfs(disk, &fs); err != nil {
 		t.Fatal(err)
 	}
-	size, block := int64(fs.Blocks)*fs.Bsize, fs.Bsize //nolint:gosec // 2 GiB
+	size, block := int64(fs.Blocks)*fs.Bsize, fs.Bsize
 	left := size * (kubeletPercent + oursPercent) / 200
 	hog, err := os.Create(filepath.Join(disk, "hog"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(unix.Fallocate(int(hog.Fd()), 0, 0, int64(fs.Bavail)*block-left), hog.Close()); err != nil { //nolint:gosec // 2 GiB
+	if err := errors.Join(unix.Fallocate(int(hog.Fd()), 0, 0, int64(fs.Bavail)*block-left), hog.Close()); err != nil {
 		t.Fatal(err)
 	}
 	wait.Eventually(ctx, t, "the conditions say that the disk is short", func() error {

@@ -176,7 +176,7 @@ func copyIn(ctx context.Context, t *testing.T, c *cluster, pod, path, content st
 
 func fetch(t *testing.T, url string) string {
 	t.Helper()
-	answer, err := http.Get(url) //nolint:noctx // limited by the test's own timeout
+	answer, err := http.Get(url)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -130,5 +130,5 @@ func leave(disk string, bytes int64) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(unix.Fallocate(int(hog.Fd()), 0, 0, int64(available)-bytes), hog.Close()) //nolint:gosec // 1 GiB
+	return errors.Join(unix.Fallocate(int(hog.Fd()), 0, 0, int64(available)-bytes), hog.Close())
 }

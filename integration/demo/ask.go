@@ -61,7 +61,7 @@ func available(path string) (amount, error) {
 	if err := syscall.Statfs(path, &s); err != nil {
 		return amount{}, fmt.Errorf("statfs %s: %w", path, err)
 	}
-	return amount{bytes: s.Bavail * uint64(s.Frsize)}, nil //nolint:gosec // a block's size is positive
+	return amount{bytes: s.Bavail * uint64(s.Frsize)}, nil
 }
 
 // statfs is the used space of a filesystem according to the kernel.
@@ -70,6 +70,6 @@ func statfs(path string) (amount, error) {
 	if err := syscall.Statfs(path, &s); err != nil {
 		return amount{}, fmt.Errorf("statfs %s: %w", path, err)
 	}
-	unit := uint64(s.Frsize) //nolint:gosec // a block's size is positive
+	unit := uint64(s.Frsize)
 	return amount{bytes: (s.Blocks - s.Bfree) * unit, inodes: s.Files - s.Ffree}, nil
 }

@@ -124,7 +124,7 @@ func (d *demo) binary(ctx context.Context) (string, error) {
 func (d *demo) status(ctx context.Context) (string, error) {
 	control := d.node.Cleave.Config().Control.Endpoint.Path()
 	fmt.Fprint(d.progress.out, heading("cleave status --all --control "+control))
-	cmd := exec.CommandContext(ctx, d.node.Cleave.Binary(), "status", "--all", "--control", control) //nolint:gosec // our own program
+	cmd := exec.CommandContext(ctx, d.node.Cleave.Binary(), "status", "--all", "--control", control)
 	text, err := cmd.CombinedOutput()
 	if err != nil {
 		return "", fmt.Errorf("cleave status: %w\n%s", err, text)

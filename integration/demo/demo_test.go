@@ -174,7 +174,7 @@ func TestKeepAndDown(t *testing.T) {
 		"# what the snapshotter hol": "fence:       open",
 	} {
 		command := strings.Fields(after(t, d.said.String(), comment))
-		out, err := exec.CommandContext(t.Context(), command[0], command[1:]...).CombinedOutput() //nolint:gosec // a command from the demo's output
+		out, err := exec.CommandContext(t.Context(), command[0], command[1:]...).CombinedOutput()
 		if err != nil || !strings.Contains(string(out), want) {
 			t.Errorf("%q: %v, want %q in\n%s", command, err, want, out)
 		}

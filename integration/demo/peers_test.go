@@ -25,7 +25,7 @@ func TestInstalledRuntime(t *testing.T) {
 			names = append(names, "containerd-shim-runc-v2")
 		}
 		for _, name := range names {
-			if err := os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\necho '"+c.says+"'\n"), 0o700); err != nil { //nolint:gosec // a program
+			if err := os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\necho '"+c.says+"'\n"), 0o700); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -85,7 +85,7 @@ func TestRender(t *testing.T) {
 			got := intro(tc.name == "lucky") + tc.report.render() + renderClaims(tc.report.claims())
 			golden := filepath.Join("testdata", tc.name+".golden")
 			if *update {
-				if err := os.WriteFile(golden, []byte(got), 0o644); err != nil { //nolint:gosec // read by all
+				if err := os.WriteFile(golden, []byte(got), 0o644); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -52,7 +52,7 @@ func TestARM64(t *testing.T) {
 	root := filepath.Join(c.run.Dir(), "root")
 	c.do(t, "cp", "-a", filepath.Join(system, "root"), root)
 	build(t, filepath.Join(root, "usr/bin/cleave"), "for-arm64", "arm64")
-	check(t, os.WriteFile(filepath.Join(root, "init"), []byte(arm64Init), 0o755)) //nolint:gosec // a program
+	check(t, os.WriteFile(filepath.Join(root, "init"), []byte(arm64Init), 0o755))
 	said := c.do(t, "sh", "-ec", "cd "+root+`; find . | cpio --quiet -o -H newc >../initrd
 		timeout 600 qemu-system-aarch64 -M virt -cpu cortex-a72 -m 1024 -nographic -nic none -no-reboot -kernel `+system+`/vmlinuz -initrd ../initrd -append 'quiet panic=-1' </dev/null`)
 	t.Log(said)

@@ -108,7 +108,7 @@ func TestPowerCuts(t *testing.T) {
 	for _, name := range []string{"state", guestnode.ImagesDisk, guestnode.ContainersDisk} {
 		o.Disks = append(o.Disks, disk.Spec{Name: name, SizeBytes: 2 << 30})
 	}
-	seed := uint64(time.Now().UnixNano()) //nolint:gosec // any number will do
+	seed := uint64(time.Now().UnixNano())
 	random := rand.New(rand.NewPCG(seed, 0))
 	t.Logf("seed %d", seed)
 	sums := map[string]*cutSum{}

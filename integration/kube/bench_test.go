@@ -77,7 +77,7 @@ func TestBenchCluster(t *testing.T) {
 		var running sync.WaitGroup
 		for i := range nodes {
 			running.Go(func() {
-				if wait.For(ctx, rand.N(time.Minute), nil) { //nolint:gosec // no secret
+				if wait.For(ctx, rand.N(time.Minute), nil) {
 					node(ctx, i)
 				}
 			})

@@ -77,7 +77,7 @@ func heap() int64 {
 	runtime.GC()
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc) //nolint:gosec // far from it
+	return int64(m.HeapAlloc)
 }
 
 // sleeper interrupts a watch and resumes it from a version that the server has long forgotten, as

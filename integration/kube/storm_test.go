@@ -96,7 +96,7 @@ type filled struct {
 const gib = int64(1) << 30
 
 func (f *filled) figures(pods int) *engine.FSStats {
-	available, size := uint64(max(0, 11*gib-2*gib*int64(pods))), uint64(100*gib) //nolint:gosec // not below zero
+	available, size := uint64(max(0, 11*gib-2*gib*int64(pods))), uint64(100*gib)
 	return &engine.FSStats{Time: time.Now(), AvailableBytes: &available, CapacityBytes: &size}
 }
 

@@ -233,7 +233,7 @@ func (n pullingNode) available(t *testing.T) (bytes int64, inodes uint64) {
 	if err := unix.Statfs(n.Disks["images"].Path(), &st); err != nil {
 		t.Error(err)
 	}
-	return int64(st.Bavail) * st.Bsize, st.Ffree //nolint:gosec // of a small disk
+	return int64(st.Bavail) * st.Bsize, st.Ffree
 }
 
 func (n pullingNode) leases(t *testing.T) ([]*leasesapi.Lease, error) {

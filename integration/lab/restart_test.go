@@ -77,7 +77,7 @@ func (l *lab) until(t *testing.T, what string, said func(view.Status) bool) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			log, _ := exec.Command("sh", "-c", "tail -n 30 "+l.tmp+"/cleave-lab/*/cleave/log").Output() //nolint:errcheck,gosec,noctx // only for the message
+			log, _ := exec.Command("sh", "-c", "tail -n 30 "+l.tmp+"/cleave-lab/*/cleave/log").Output() //nolint:errcheck // only for the message
 			t.Fatalf("%s: not within %s; it last had %s and said %+v; then %v\n%s", what, patience, names(last), last.Reclaim, err, log)
 		}
 	}

@@ -149,7 +149,7 @@ func TestBadInput(t *testing.T) {
 	l := newLab(t)
 	write := func(name, text string) string {
 		path := filepath.Join(t.TempDir(), name)
-		if err := os.WriteFile(path, []byte(text), 0o644); err != nil { //nolint:gosec // another user reads it
+		if err := os.WriteFile(path, []byte(text), 0o644); err != nil { // another user reads it
 			t.Fatal(err)
 		}
 		return path
@@ -219,7 +219,7 @@ func open(t *testing.T, files ...string) {
 	t.Helper()
 	for _, f := range files {
 		for dir := filepath.Dir(f); dir != "/" && dir != "/tmp"; dir = filepath.Dir(dir) {
-			if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // the test's own folders
+			if err := os.Chmod(dir, 0o755); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -228,7 +228,7 @@ func layerOf(t testing.TB, l garbage.Layer) (v1.Layer, error) {
 	if l.ID != reclaimtest.Runs.ID {
 		seed := fnv.New64()
 		fmt.Fprint(seed, l.ID)
-		return random.Layer(l.Bytes, types.DockerUncompressedLayer, random.WithSource(rand.NewSource(int64(seed.Sum64()>>1)))) //nolint:gosec // half of it fits
+		return random.Layer(l.Bytes, types.DockerUncompressedLayer, random.WithSource(rand.NewSource(int64(seed.Sum64()>>1))))
 	}
 	busybox, err := image.Busybox(bounded(t), image.Config{})
 	if err != nil {
@@ -282,5 +282,5 @@ func (n *realNode) end(t testing.TB, id string) {
 // AvailableBytes implements [reclaim.Space].
 func (s space) AvailableBytes(context.Context) (int64, error) {
 	f, err := s.prober.FilesystemOf(s.path)
-	return int64(f.AvailableBytes), err //nolint:gosec // of a small disk
+	return int64(f.AvailableBytes), err
 }

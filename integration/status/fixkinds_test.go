@@ -128,7 +128,7 @@ journalctl --sync
 echo flooded
 read -r _ || kill $!
 wait`
-	cmd := exec.Command("unshare", "--mount", "--net", "--propagation", "private", "sh", "-ec", script, folder) //nolint:noctx // it ends with its input
+	cmd := exec.Command("unshare", "--mount", "--net", "--propagation", "private", "sh", "-ec", script, folder)
 	cmd.Env, cmd.Stderr = []string{"PATH=" + os.Getenv("PATH"), "SYSTEMD_LOG_TARGET=null"}, os.Stderr
 	input, err := cmd.StdinPipe()
 	must(t, err)

@@ -232,8 +232,8 @@ func (n *rollout) install(program, as string) {
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	defer from.Close()                                                           //nolint:errcheck // only read
-	to, err := os.OpenFile(as+".new", os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o755) //nolint:gosec // a program
+	defer from.Close() //nolint:errcheck // only read
+	to, err := os.OpenFile(as+".new", os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o755)
 	if err != nil {
 		n.t.Fatal(err)
 	}

@@ -69,7 +69,7 @@ func unread(reader kubelet.Reader, pid int) Kubelet {
 	if err != nil {
 		ticks = 0 // it has exited: no process has this start time
 	}
-	return Kubelet{PID: int32(pid), StartTicks: ticks, Unread: true} //nolint:gosec // the kernel's numbers end at 2^22
+	return Kubelet{PID: int32(pid), StartTicks: ticks, Unread: true}
 }
 
 // isRuntimeOf says whether a kubelet's runtime is cleave on a socket. The kubelet may see the
@@ -156,7 +156,7 @@ func sameSocket(path string) []string {
 
 // kubeletOf returns the facts about a kubelet with these settings.
 func kubeletOf(s kubelet.Settings) Kubelet {
-	k := Kubelet{PID: int32(s.PID), StartTicks: s.StartTicks, Version: s.Version.Text} //nolint:gosec // the kernel's numbers end at 2^22
+	k := Kubelet{PID: int32(s.PID), StartTicks: s.StartTicks, Version: s.Version.Text}
 	k.StatsFromCRI, _ = s.Gate(kubelet.GateStatsFromCRI)
 	separateGC, known := s.Gate(kubelet.GateSeparateDiskGC)
 	k.Refused = refusal(s.Version, k.StatsFromCRI, separateGC || !known)

@@ -115,7 +115,7 @@ func TestKSS18_WhoAsksForTheDisks(t *testing.T) {
 		{"k3s", []string{"/usr/local/bin/k3s server"}, "1", false, "part of another program", ""},
 		{"a kubelet in a pod", []string{"kubelet", ours, "--kubeconfig=/mine"}, "1", true, "", ""},
 	} {
-		pid := int32(100 + i) //nolint:gosec // a handful
+		pid := int32(100 + i)
 		of := fmt.Sprintf("proc/%d/", pid)
 		write(of+"cmdline", strings.Join(tc.args, "\x00")+"\x00")
 		write(of+"stat", fmt.Sprintf("%d (x) S 1%s 4242 0\n", pid, strings.Repeat(" 0", 17)))

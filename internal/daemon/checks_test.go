@@ -189,7 +189,7 @@ func TestPagesThatCantBeRead(t *testing.T) {
 		if !ok {
 			t.Fatal("no TCP address")
 		}
-		return kubelet.Settings{PID: os.Getpid(), ReadOnlyPort: kubelet.Setting[int32]{Value: int32(address.Port)}} //nolint:gosec // a port
+		return kubelet.Settings{PID: os.Getpid(), ReadOnlyPort: kubelet.Setting[int32]{Value: int32(address.Port)}}
 	}
 	for _, tc := range []struct {
 		name  string

@@ -297,4 +297,4 @@ func placesOf(h node.Holder, part node.HeldPart) (places []du.Place) {
 }
 
 // positive is n, or 0 if it is negative.
-func positive(n int64) uint64 { return uint64(max(n, 0)) } //nolint:gosec // not below zero
+func positive(n int64) uint64 { return uint64(max(n, 0)) }

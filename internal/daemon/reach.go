@@ -37,7 +37,7 @@ func Reach(ctx context.Context, cfg config.Config, o LookOptions) (api.Peer, err
 	}
 	found, err := FindNode(ctx, cfg, o.FixedRuntime)
 	if daemon != nil && (err != nil || found.Config.Runtime.Endpoint.String() != daemon.Runtime.Endpoint) {
-		return socket, nil //nolint:nilerr // this command would know no more about that runtime
+		return socket, nil // this command would know no more about that runtime
 	}
 	named := o.FixedRuntime || cfg.Runtime.Endpoint != config.Default().Runtime.Endpoint
 	if errors.Is(err, node.ErrNoNode) && o.AnyMachine && !named && os.Geteuid() == 0 {

@@ -173,7 +173,7 @@ func (m *manager) start() (pid int) {
 		m.t.Fatal(err)
 	}
 	// The shell's PID is the one that the program then has.
-	cmd := exec.Command("/bin/sh", "-c", `LISTEN_PID=$$ WATCHDOG_PID=$$ exec "$0"`, self) //nolint:noctx // it is ended below
+	cmd := exec.Command("/bin/sh", "-c", `LISTEN_PID=$$ WATCHDOG_PID=$$ exec "$0"`, self)
 	cmd.Env = append(os.Environ(), serveEnv+"="+filepath.Join(m.dir, "config.yaml"),
 		"NOTIFY_SOCKET="+filepath.Join(m.dir, "notify"), "LISTEN_FDS=1", "LISTEN_FDNAMES=cleave.socket",
 		"WATCHDOG_USEC="+strconv.FormatInt((3*time.Second).Microseconds(), 10))

@@ -95,7 +95,7 @@ func (p *PodEvictor) Evict(ctx context.Context, e engine.Eviction, hard bool) (g
 	evictor := evict.New(client, evict.Options{
 		Bytes: p.bytesBack(e), Runtime: p.runtime, NoDirectDeletion: e.LeavesData(), Accepted: func(note string) { p.messenger.Evicted(known.Pod, e, note) },
 	})
-	grace := int32(min(int64(s.EvictionMaxPodGraceSeconds.Value), max(0, e.GraceSeconds))) //nolint:gosec // at most an int32
+	grace := int32(min(int64(s.EvictionMaxPodGraceSeconds.Value), max(0, e.GraceSeconds)))
 	outcome, err := evictor.Evict(ctx, evict.Order{Pod: *known.Pod, Hard: hard, MaxGraceSeconds: grace, Message: p.messenger.Evicting(ctx, e)})
 	if errors.Is(err, evict.ErrBudget) || errors.Is(err, evict.ErrGrace) {
 		p.messenger.Refused(e, err)
@@ -194,4 +194,4 @@ func (b *bytesBack) Await(ctx context.Context, uid string) (evict.Released, erro
 }
 
 // toInt64 turns an amount of bytes into the engine's type.
-func toInt64(n uint64) int64 { return int64(min(n, math.MaxInt64)) } //nolint:gosec // bounded
+func toInt64(n uint64) int64 { return int64(min(n, math.MaxInt64)) }

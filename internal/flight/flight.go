@@ -262,7 +262,7 @@ func encode(rec record.Record, number uint64) ([]byte, error) {
 	all := b.Bytes()
 	copy(all, recordMark)
 	binary.LittleEndian.PutUint64(all[8:], number)
-	binary.LittleEndian.PutUint32(all[16:], uint32(length)) //nolint:gosec // compressed, from at most record.MaxBytes
+	binary.LittleEndian.PutUint32(all[16:], uint32(length))
 	binary.LittleEndian.PutUint32(all[20:], checksum(all, length))
 	return all, nil
 }

@@ -262,7 +262,7 @@ type counting struct {
 func (c *counting) ReadAt(b []byte, at int64) (int, error) {
 	n, err := c.r.ReadAt(b, at)
 	c.bytes += int64(n)
-	return n, err //nolint:wrapcheck // io.ReaderAt
+	return n, err
 }
 
 // TestReleased: records of earlier releases can be read, and new ones are

@@ -54,7 +54,7 @@ func (r Rollout) Write(file string) error {
 	if err != nil {
 		return err
 	}
-	if err := os.WriteFile(file+".new", text, 0o640); err != nil { //nolint:gosec // the gateway has only the group
+	if err := os.WriteFile(file+".new", text, 0o640); err != nil { // the gateway has only the group
 		return err
 	}
 	return os.Rename(file+".new", file)

@@ -15,7 +15,7 @@ import (
 func (i *Installer) PrepareImages(ctx context.Context) error {
 	target, err := i.node.containerd(ctx, ctdconfig.Target{})
 	if err != nil {
-		return nil //nolint:nilerr // the install reports it
+		return nil // the install reports it
 	}
 	_, sandbox, err := ctdconfig.Without(ctx, target, ctdconfig.DropInBeside(target.MainFile))
 	if err == nil {
@@ -46,7 +46,7 @@ func (i *Installer) fetch(ctx context.Context, mainFile, image string) error {
 	fmt.Fprintln(i.out, "fetch the layers of the sandbox image", image)
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	if out, err := exec.CommandContext(ctx, "ctr", append(args, image)...).CombinedOutput(); err != nil { //nolint:gosec // containerd's own settings
+	if out, err := exec.CommandContext(ctx, "ctr", append(args, image)...).CombinedOutput(); err != nil {
 		return fmt.Errorf("ctr content fetch: %w: %s", err, trimmed(out[max(len(out)-300, 0):]))
 	}
 	return nil

@@ -76,7 +76,7 @@ func (n node) Perform(ctx context.Context, a transaction.Action) error {
 
 // LastWords are the last lines that a unit's program has logged, to append to an error; empty if there are none.
 func LastWords(ctx context.Context, unit string) string {
-	out, _ := exec.CommandContext(ctx, "journalctl", "--quiet", "--output=cat", "--lines=2", "--since=-5min", "_SYSTEMD_UNIT="+unit).Output() //nolint:errcheck,gosec // then there are none; it is a unit of a plan
+	out, _ := exec.CommandContext(ctx, "journalctl", "--quiet", "--output=cat", "--lines=2", "--since=-5min", "_SYSTEMD_UNIT="+unit).Output() //nolint:errcheck // then there are none; it is a unit of a plan
 	if len(out) == 0 {
 		return ""
 	}

@@ -219,7 +219,7 @@ func (r *Restarts) vacate(ctx context.Context, s *store) error {
 	r.stopped = cmp.Or(kubelet.Service, "kubelet.service")
 	// This starts the kubelet even if this process is killed.
 	guard := fmt.Sprintf("while kill -0 %d; do sleep 1; done 2>/dev/null; systemctl start %s", os.Getpid(), r.stopped)
-	if out, err := exec.CommandContext(ctx, "systemd-run", "--quiet", "--collect", "--description=Start the kubelet after cleave's uninstall", "/bin/sh", "-c", guard).CombinedOutput(); err != nil { //nolint:gosec // a number and a known unit
+	if out, err := exec.CommandContext(ctx, "systemd-run", "--quiet", "--collect", "--description=Start the kubelet after cleave's uninstall", "/bin/sh", "-c", guard).CombinedOutput(); err != nil {
 		return fmt.Errorf("make sure that the kubelet starts again: systemd-run: %w: %s", err, trimmed(out))
 	}
 	if _, err := systemctl(ctx, "stop", r.stopped); err != nil {

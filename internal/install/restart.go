@@ -50,7 +50,7 @@ func (i *Installer) CheckUninstall(ctx context.Context, keepSnapshotter bool) er
 		p, err = i.installer().UndoProxy()
 	}
 	if err != nil {
-		return nil //nolint:nilerr // the uninstall reports it, and restarts nothing
+		return nil // the uninstall reports it, and restarts nothing
 	}
 	_, err = i.CheckSteps(ctx, p.Steps)
 	return err

@@ -99,7 +99,7 @@ func memoryOf(c *allocatable.Cgroup) (engine.Observation, error) {
 	case c.UsedBytes == nil:
 		return engine.Observation{}, fmt.Errorf("there is no memory cgroup %s", c.Path)
 	}
-	limit, used := int64(*c.LimitBytes), int64(*c.UsedBytes) //nolint:gosec // amounts of memory
+	limit, used := int64(*c.LimitBytes), int64(*c.UsedBytes)
 	return engine.Observation{Available: limit - used, Capacity: limit}, nil
 }
 

@@ -370,4 +370,4 @@ func summary(problems []error) error {
 func unsigned(n int64) uint64 { return uint64(max(n, 0)) }
 
 // signed turns an amount of bytes or inodes into the index's type.
-func signed(n uint64) int64 { return int64(min(n, math.MaxInt64)) } //nolint:gosec // bounded
+func signed(n uint64) int64 { return int64(min(n, math.MaxInt64)) }

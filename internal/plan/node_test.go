@@ -58,7 +58,7 @@ func signalOf(role fsstats.Role, inodes int) engine.Signal {
 }
 
 func newRandomNode(seed uint64) *randomNode {
-	r := rand.New(rand.NewPCG(seed, 0)) //nolint:gosec // it has to be repeatable
+	r := rand.New(rand.NewPCG(seed, 0))
 	images, layers := r.IntN(2), r.IntN(3)
 	if layers == 1 {
 		layers = images

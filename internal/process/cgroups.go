@@ -74,7 +74,7 @@ func (c *Cgroups) findTop(mount string) (top string) {
 	self := strconv.Itoa(os.Getpid())
 	_ = filepath.WalkDir(mount, func(folder string, d fs.DirEntry, err error) error { //nolint:errcheck // cgroups come and go
 		if err != nil || !d.IsDir() {
-			return nil //nolint:nilerr // as above
+			return nil
 		}
 		if pids, err := os.ReadFile(filepath.Join(folder, own[i].path, "cgroup.procs")); err == nil && slices.Contains(strings.Fields(string(pids)), self) {
 			top = folder

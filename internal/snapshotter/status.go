@@ -250,7 +250,7 @@ func writeRoot(b *strings.Builder, name string, r split.RootStatus) error {
 }
 
 // size formats an amount, which is never negative.
-func size(n int64) string { return page.Bytes(uint64(max(n, 0))) } //nolint:gosec // see above
+func size(n int64) string { return page.Bytes(uint64(max(n, 0))) }
 
 func ago(now, t time.Time) string {
 	if t.IsZero() {

@@ -153,7 +153,7 @@ func (s *Slots) Save(value []byte, version uint32) error {
 	all := make([]byte, headBytes, headBytes+len(value))
 	copy(all, mark)
 	binary.LittleEndian.PutUint32(all[8:], version)
-	binary.LittleEndian.PutUint32(all[12:], uint32(len(value))) //nolint:gosec // not above slotBytes
+	binary.LittleEndian.PutUint32(all[12:], uint32(len(value)))
 	binary.LittleEndian.PutUint64(all[16:], s.number+1)
 	binary.LittleEndian.PutUint32(all[24:], sum(all, value))
 	if _, err := s.file.WriteAt(append(all, value...), int64(slot)*s.slotBytes); err != nil {

@@ -35,7 +35,7 @@ func (s Short) publicly(h node.Holder) string {
 	return "one owner with " + amount + "; `cleave status` names it"
 }
 
-func positive(n int64) uint64 { return uint64(max(n, 0)) } //nolint:gosec // not below zero
+func positive(n int64) uint64 { return uint64(max(n, 0)) }
 
 // EvictionNote says why a pod is evicted. It names no other pod: the event is in this one's
 // namespace. usage is the result of [PodUsage].

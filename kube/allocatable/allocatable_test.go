@@ -198,7 +198,7 @@ func TestInvalidSettings(t *testing.T) {
 // kubelet's code.
 func TestSameAsTheEngine(t *testing.T) {
 	t.Parallel()
-	random := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // the same each time
+	random := rand.New(rand.NewPCG(1, 2))
 	amounts := []string{"", "0", "1", "100Mi", "1Gi", "2500M", "1.5Gi", "1e9", "40Gi", "500m"}
 	thresholds := []string{"", "100Mi", "5%", "0%", "100%", "12.5%", "0.1%", "1Gi", "3%", "33.3%", "60Gi"}
 	pick := func(from []string) string { return from[random.IntN(len(from))] }

@@ -188,7 +188,7 @@ func (l Leases) try(ctx context.Context, node string, create bool) error {
 			o.Spec.HolderIdentity, o.Spec.AcquireTime = &node, &metav1.MicroTime{Time: time.Now()}
 			delete(o.Annotations, failedKey)
 		}
-		if err := l.update(ctx, open[rand.N(len(open))], take); apierrors.IsConflict(err) { //nolint:gosec // so that nodes don't all want the same
+		if err := l.update(ctx, open[rand.N(len(open))], take); apierrors.IsConflict(err) { // so that nodes don't all want the same
 			return errAllHeld
 		} else if err != nil {
 			return err
@@ -226,7 +226,7 @@ func retry(ctx context.Context, tell func(why error), try func() error) error {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(pause - rand.N(pause/2)): //nolint:gosec // no secret
+		case <-time.After(pause - rand.N(pause/2)):
 		}
 	}
 }

@@ -50,7 +50,7 @@ func (p *process) start(ctx context.Context, answers func(context.Context) error
 	if err != nil {
 		return fmt.Errorf("start %s: %w", p.name(), err)
 	}
-	cmd := exec.Command(p.binary, p.args...) //nolint:gosec,noctx // a program that the caller names; it outlives ctx
+	cmd := exec.Command(p.binary, p.args...) // a program that the caller names; it outlives ctx
 	cmd.Env, cmd.Stdout, cmd.Stderr = p.env, log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := errors.Join(cmd.Start(), log.Close()); err != nil {

@@ -136,7 +136,7 @@ func makeNet(ctx context.Context, dir string, spec Spec) (*Disk, error) {
 		if err := syscall.Statfs(d.Path(), &s); err != nil {
 			return nil, errors.Join(fmt.Errorf("measure disk %s: %w", spec.Name, err), d.Close(context.WithoutCancel(ctx)))
 		}
-		got := int64(s.Blocks) * s.Bsize //nolint:gosec // of a small disk
+		got := int64(s.Blocks) * s.Bsize
 		missing := capacity - got
 		// Within half a percent: the size changes in steps of block groups.
 		if try == tries || missing < capacity/200 && missing > -capacity/200 {

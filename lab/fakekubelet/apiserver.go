@@ -404,6 +404,6 @@ func answer(w http.ResponseWriter, code int, body any) {
 func fail(w http.ResponseWriter, code int, reason metav1.StatusReason, message string) {
 	answer(w, code, metav1.Status{
 		TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Status"}, Status: metav1.StatusFailure,
-		Code: int32(code), Reason: reason, Message: message, //nolint:gosec // a status of HTTP
+		Code: int32(code), Reason: reason, Message: message,
 	})
 }

@@ -109,7 +109,7 @@ func Start(ctx context.Context, o Options) (*Kubelet, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("start the fake kubelet: %w", err), log.Close())
 	}
-	cmd := exec.Command("/proc/self/exe") //nolint:noctx // it outlives ctx
+	cmd := exec.Command("/proc/self/exe") // it outlives ctx
 	// cleave finds its kubelet and the kubelet's configuration by these arguments.
 	cmd.Args = []string{
 		"kubelet", "--config=" + k.at("config.yaml"), "--kubeconfig=" + k.Kubeconfig(), "--root-dir=" + o.RootDir, "--hostname-override=" + NodeName,

@@ -262,7 +262,7 @@ func (w *podWorker) updateStatus(states map[string]runtimeapi.ContainerState) {
 	var list []corev1.ContainerStatus
 	running, ended := 0, 0
 	for _, c := range w.spec.Spec.Containers {
-		s := corev1.ContainerStatus{Name: c.Name, Image: c.Image, ContainerID: "containerd://" + w.current[c.Name], RestartCount: int32(w.restarts[c.Name])} //nolint:gosec // a small number
+		s := corev1.ContainerStatus{Name: c.Name, Image: c.Image, ContainerID: "containerd://" + w.current[c.Name], RestartCount: int32(w.restarts[c.Name])}
 		switch {
 		case states[w.current[c.Name]] == runtimeapi.ContainerState_CONTAINER_RUNNING, w.endedAt[c.Name].IsZero():
 			running++

@@ -261,7 +261,7 @@ func (s System) keep(ctx context.Context, env []string, tree, vmlinuz string) er
 	if err != nil {
 		return fmt.Errorf("find the kernel in its package: %w", err)
 	}
-	if err := os.WriteFile(s.kernel, content, 0o644); err != nil { //nolint:gosec // nothing secret
+	if err := os.WriteFile(s.kernel, content, 0o644); err != nil {
 		return err
 	}
 	part := s.image + ".part" // one name, and the lock is held: a file left by an earlier run is overwritten

@@ -142,7 +142,7 @@ func waiter(arch string) ([]byte, error) {
 		return nil, fmt.Errorf("make a program that waits: not for %s, only for amd64 and arm64", arch)
 	}
 	const base, headers = 0x400000, 64 + 56
-	size := uint64(headers + len(code)) //nolint:gosec // some hundred
+	size := uint64(headers + len(code))
 	var out bytes.Buffer
 	ident := [elf.EI_NIDENT]byte{0x7f, 'E', 'L', 'F', byte(elf.ELFCLASS64), byte(elf.ELFDATA2LSB), byte(elf.EV_CURRENT)}
 	for _, part := range []any{

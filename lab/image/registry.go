@@ -213,7 +213,7 @@ type slowWriter struct {
 func (w *slowWriter) Write(content []byte) (int, error) {
 	length, err := strconv.Atoi(w.Header().Get("Content-Length"))
 	if err != nil || length < minSlowBytes {
-		return w.ResponseWriter.Write(content) //nolint:wrapcheck // io.Writer
+		return w.ResponseWriter.Write(content)
 	}
 	const pieces = 100
 	piece := max(1, length/pieces)

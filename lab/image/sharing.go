@@ -14,7 +14,7 @@ import (
 // with others, some share all of them; each has a configuration of its own. The same numbers give
 // the same images. They can be pulled and unpacked, not run.
 func Sharing(seed uint64, count int, mostBytes int64) ([]v1.Image, error) {
-	random := rand.New(rand.NewPCG(seed, 3)) //nolint:gosec // it has to be the same each time
+	random := rand.New(rand.NewPCG(seed, 3))
 	var stacks [][]v1.Layer
 	out := make([]v1.Image, count)
 	for i := range out {

@@ -19,7 +19,7 @@ func EqualsDisk(got *stats.FsStats, mountpoint string) error {
 	if err := syscall.Statfs(mountpoint, &s); err != nil {
 		return fmt.Errorf("compare figures with %s: %w", mountpoint, err)
 	}
-	size := uint64(s.Bsize) //nolint:gosec // the kernel's block size
+	size := uint64(s.Bsize)
 	if *got.CapacityBytes != s.Blocks*size {
 		return fmt.Errorf("capacity is %d, the disk has %d", *got.CapacityBytes, s.Blocks*size)
 	}

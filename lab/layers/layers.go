@@ -48,7 +48,7 @@ func Append(image v1.Image, seed uint64, count int) (v1.Image, error) {
 
 // Make returns the layers as tar files, the lowest first.
 func Make(seed uint64, count int) [][]byte {
-	g := &generator{rand: rand.New(rand.NewPCG(seed, 1)), below: map[string]bool{}, folders: map[string]tar.Header{}} //nolint:gosec // it has to be the same each time
+	g := &generator{rand: rand.New(rand.NewPCG(seed, 1)), below: map[string]bool{}, folders: map[string]tar.Header{}}
 	out := make([][]byte, count)
 	for i := range out {
 		out[i] = g.layer(i)
@@ -180,7 +180,7 @@ func (g *generator) file(name string) {
 	default:
 		content := make([]byte, g.rand.IntN(8000))
 		for i := range content {
-			content[i] = byte(g.rand.IntN(256)) //nolint:gosec // below 256
+			content[i] = byte(g.rand.IntN(256))
 		}
 		g.links = append(g.links, name)
 		g.write(tar.Header{Typeflag: tar.TypeReg, Name: name, Mode: g.mode(0o7777)}, content)

@@ -121,7 +121,7 @@ func (c *Cleave) Start(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("start cleave: %w", err)
 	}
-	cmd := exec.Command(c.binary, c.args...) //nolint:gosec,noctx // cleave itself; it outlives ctx
+	cmd := exec.Command(c.binary, c.args...) // cleave itself; it outlives ctx
 	cmd.Env, cmd.Stdout, cmd.Stderr = c.env, log, log
 	if c.held != nil {
 		socket, err := c.held.File()
@@ -130,7 +130,7 @@ func (c *Cleave) Start(ctx context.Context) error {
 		}
 		defer socket.Close() //nolint:errcheck // the process has its own
 		// The shell has the process ID that the program then keeps (sd_listen_fds(3)).
-		cmd = exec.Command("/bin/sh", append([]string{"-c", `LISTEN_PID=$$ exec "$0" "$@"`, c.binary}, c.args...)...) //nolint:gosec,noctx // as above
+		cmd = exec.Command("/bin/sh", append([]string{"-c", `LISTEN_PID=$$ exec "$0" "$@"`, c.binary}, c.args...)...)
 		cmd.Env, cmd.Stdout, cmd.Stderr = append(slices.Clip(c.env), "LISTEN_FDS=1", "LISTEN_FDNAMES=cleave.socket"), log, log
 		cmd.ExtraFiles = []*os.File{socket}
 	}

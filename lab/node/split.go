@@ -117,7 +117,7 @@ func (s *Split) Start(ctx context.Context, env ...string) error {
 		return fmt.Errorf("start the snapshotter: %w", err)
 	}
 	command := append(slices.Clone(s.around), s.binary, "snapshotter", "--config", s.file)
-	cmd := exec.Command(command[0], command[1:]...) //nolint:gosec,noctx // cleave itself; it outlives ctx
+	cmd := exec.Command(command[0], command[1:]...) // cleave itself; it outlives ctx
 	cmd.Env, cmd.Stdout, cmd.Stderr = append(slices.Clone(s.env), env...), log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := errors.Join(cmd.Start(), log.Close()); err != nil {

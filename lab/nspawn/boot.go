@@ -168,7 +168,7 @@ func (m *Machine) PID() (int, error) {
 	children, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", parent)) //nolint:errcheck // see above
 	for child := range strings.FieldsSeq(string(children)) {
 		if name, err := os.ReadFile("/proc/" + child + "/comm"); err == nil && string(name) == "systemd\n" {
-			return strconv.Atoi(child) //nolint:wrapcheck // the kernel writes numbers
+			return strconv.Atoi(child)
 		}
 	}
 	return 0, fmt.Errorf("machine %s is between two boots", m.Name)

@@ -79,7 +79,7 @@ func NewClient(a Access) *Client {
 		secure.RootCAs = x509.NewCertPool()
 		secure.RootCAs.AppendCertsFromPEM(a.CertPEM)
 	} else {
-		secure.InsecureSkipVerify = true //nolint:gosec // see Access: no other program uses that loopback
+		secure.InsecureSkipVerify = true // see Access: no other program uses that loopback
 	}
 	transport := &http.Transport{TLSClientConfig: secure}
 	return &Client{access: a, http: &http.Client{Transport: transport}}

@@ -288,7 +288,7 @@ func outsidePods(a node.Account) int64 {
 	bytes := a.UnattributedBytes
 	for _, c := range a.Classes {
 		if c.Class == node.ClassHost || c.Class == node.ClassHostOpen {
-			bytes += int64(c.Bytes) //nolint:gosec // of a small disk
+			bytes += int64(c.Bytes)
 		}
 	}
 	return bytes
@@ -312,7 +312,7 @@ func (r *run) observe(ctx context.Context, s view.Status) {
 		}
 		var st syscall.Statfs_t
 		if syscall.Statfs(path, &st) == nil {
-			left := int64(st.Bavail) * st.Bsize //nolint:gosec // of a small disk
+			left := int64(st.Bavail) * st.Bsize
 			if before, ok := r.least[f.Name]; !ok || left < before {
 				r.least[f.Name] = left
 			}
@@ -419,7 +419,7 @@ func (r *run) facts(ctx context.Context) (*facts, error) {
 		if err := syscall.Statfs(r.node.Disks[fs.Name].Path(), &st); err != nil {
 			return nil, fmt.Errorf("measure filesystem %s: %w", fs.Name, err)
 		}
-		left := int64(st.Bavail) * st.Bsize //nolint:gosec // of a small disk
+		left := int64(st.Bavail) * st.Bsize
 		f.result.Filesystems = append(f.result.Filesystems, sim.FilesystemResult{Name: fs.Name, AvailableBytes: left, LeastAvailable: min(left, r.least[fs.Name])})
 	}
 	for _, h := range r.Host {

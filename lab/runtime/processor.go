@@ -11,7 +11,7 @@ import (
 func ProcessorTime(pid int) (time.Duration, error) {
 	const scheduled = 2 // with the PID it makes the process's clock, as in clock_getcpuclockid(3)
 	var now unix.Timespec
-	if err := unix.ClockGettime(int32(^pid<<3|scheduled), &now); err != nil { //nolint:gosec // a PID has 22 bits
+	if err := unix.ClockGettime(int32(^pid<<3|scheduled), &now); err != nil {
 		return 0, fmt.Errorf("read the processor time of process %d: %w", pid, err)
 	}
 	return time.Duration(now.Nano()), nil

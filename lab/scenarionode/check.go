@@ -218,7 +218,7 @@ func room(dir string, s *scenario.Scenario) error {
 	for _, f := range s.Filesystems {
 		want = saturated(want, f.SizeBytes)
 	}
-	have := int64(st.Bavail) * st.Bsize //nolint:gosec // of a real disk
+	have := int64(st.Bavail) * st.Bsize
 	if have < want {
 		return fmt.Errorf("the disks may grow to %s, and %s has %s left: free some, or set TMPDIR to a short path on another disk",
 			strict.FormatBytes(want), dir, strict.FormatBytes(have))

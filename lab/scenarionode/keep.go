@@ -265,7 +265,7 @@ func Shell(ctx context.Context, command []string, in io.Reader, out, errOut io.W
 	// Ctrl-C is for the command, which gets it from the terminal, too, and must not end ctx. A
 	// request to end this program also ends the command, by SIGHUP, because a shell ignores
 	// SIGTERM.
-	cmd := exec.CommandContext(context.WithoutCancel(ctx), command[0], command[1:]...) //nolint:gosec // what the user asks for
+	cmd := exec.CommandContext(context.WithoutCancel(ctx), command[0], command[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = in, out, errOut
 	asked := make(chan os.Signal, 1)
 	signal.Notify(asked, syscall.SIGTERM)

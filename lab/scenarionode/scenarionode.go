@@ -394,7 +394,7 @@ func occupy(ctx context.Context, path string, f scenario.Filesystem) error {
 	if err := syscall.Statfs(path, &st); err != nil {
 		return fmt.Errorf("take %d bytes of filesystem %s: %w", f.UsedBytes, f.Name, err)
 	}
-	own := int64(st.Blocks-st.Bfree) * st.Bsize //nolint:gosec // of a small disk
+	own := int64(st.Blocks-st.Bfree) * st.Bsize
 	if f.UsedBytes <= own {
 		return nil
 	}
@@ -445,7 +445,7 @@ func (n *Node) Fill(filesystem string) error {
 	}
 	// Only what is free now: space that beis freed meanwhile is not used. A file needs some space
 	// besides its bytes, so pieces get smaller.
-	left := int64(st.Bavail) * st.Bsize //nolint:gosec // of a small disk
+	left := int64(st.Bavail) * st.Bsize
 	for piece, i := left, 0; piece >= st.Bsize && left >= st.Bsize; i++ {
 		file := filepath.Join(path, fmt.Sprintf("full-%d", i))
 		err := allocate(file, min(piece, left))

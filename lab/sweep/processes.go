@@ -125,7 +125,7 @@ func end(p process) error {
 	defer func() { _ = handle.Release() }() //nolint:errcheck // nothing to do about a handle that does not close
 	now, err := readProcess(p.pid)
 	if err != nil || now.start != p.start {
-		return nil //nolint:nilerr // already ended, as intended
+		return nil // already ended, as intended
 	}
 	if err := handle.Signal(syscall.SIGKILL); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("kill process %d: %w", p.pid, err)

@@ -89,7 +89,7 @@ func Files(s Scope) (err error) {
 	if err != nil {
 		return err
 	}
-	return parent.RemoveAll(filepath.Base(s.Dir)) //nolint:wrapcheck // it names the path
+	return parent.RemoveAll(filepath.Base(s.Dir))
 }
 
 // check rejects scopes that could include things outside of the lab.

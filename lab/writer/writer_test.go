@@ -107,7 +107,7 @@ func TestNoSpace(t *testing.T) {
 	if err := syscall.Statfs(d.Path(), &before); err != nil {
 		t.Fatal(err)
 	}
-	free := int64(before.Bfree) * before.Bsize //nolint:gosec // of a small disk
+	free := int64(before.Bfree) * before.Bsize
 	synctest.Test(t, func(t *testing.T) {
 		// It is full after about 10 of 30 s.
 		lack := runFor(t, d.Path(), scenario.Write{To: "layer", BytesPerSecond: free / 10}, 30*time.Second)

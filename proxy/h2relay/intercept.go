@@ -162,7 +162,7 @@ func (p part) content() []byte {
 // prefixed returns an uncompressed message with its prefix.
 func prefixed(content []byte) []byte {
 	message := make([]byte, prefixBytes, prefixBytes+len(content))
-	binary.BigEndian.PutUint32(message[1:], uint32(len(content))) //nolint:gosec // an interceptor's message
+	binary.BigEndian.PutUint32(message[1:], uint32(len(content)))
 	return append(message, content...)
 }
 
@@ -262,7 +262,7 @@ func (c *caller) intercept(ctx context.Context, s *stream) {
 	defer end()
 	if s.requests != nil && c.passRequest(ctx, s) {
 		c.start(func() {
-			for c.passRequest(ctx, s) { //nolint:revive // until the last one
+			for c.passRequest(ctx, s) {
 			}
 			s.server.out.flush()
 		})

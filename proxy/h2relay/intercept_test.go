@@ -28,7 +28,7 @@ import (
 func message(content string) []byte { return wire(0, []byte(content)) }
 
 func wire(compressed byte, content []byte) []byte {
-	b := binary.BigEndian.AppendUint32([]byte{compressed}, uint32(len(content))) //nolint:gosec // a test's message
+	b := binary.BigEndian.AppendUint32([]byte{compressed}, uint32(len(content)))
 	return append(b, content...)
 }
 
@@ -227,11 +227,11 @@ func (p *peer) take(t *testing.T, want []byte, stream int, then uint32) {
 	connection -= len(got)
 	for len(got) < len(want) {
 		if stream <= 0 {
-			p.must(p.f.WriteWindowUpdate(1, uint32(7000-stream))) //nolint:gosec // small
+			p.must(p.f.WriteWindowUpdate(1, uint32(7000-stream)))
 			stream = 7000
 		}
 		if connection <= 0 {
-			p.must(p.f.WriteWindowUpdate(0, uint32(9000-connection))) //nolint:gosec // small
+			p.must(p.f.WriteWindowUpdate(0, uint32(9000-connection)))
 			connection = 9000
 		}
 		e := p.until("data", func(e event) bool { return e.kind == http2.FrameData })

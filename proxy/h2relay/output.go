@@ -143,7 +143,7 @@ func (o *output) credit(id uint32, amount int64) {
 	if amount <= 0 {
 		return
 	}
-	o.do(func(f *http2.Framer) error { return f.WriteWindowUpdate(id, uint32(amount)) }) //nolint:gosec // windows are below 2^31
+	o.do(func(f *http2.Framer) error { return f.WriteWindowUpdate(id, uint32(amount)) })
 }
 
 // setTableSize bounds the header compression table to the peer's limit.

@@ -359,11 +359,11 @@ func (in *input) restore(state inputState, conn net.Conn) error {
 func appendNumber(b []byte, first byte, bits, n int) []byte {
 	most := 1<<bits - 1
 	if n < most {
-		return append(b, first|byte(n)) //nolint:gosec // below 128
+		return append(b, first|byte(n))
 	}
-	b = append(b, first|byte(most)) //nolint:gosec // below 128
+	b = append(b, first|byte(most))
 	for n -= most; n >= 128; n >>= 7 {
-		b = append(b, byte(n)|0x80) //nolint:gosec // the lowest bits
+		b = append(b, byte(n)|0x80)
 	}
-	return append(b, byte(n)) //nolint:gosec // below 128
+	return append(b, byte(n))
 }

@@ -90,7 +90,7 @@ func TestResetInTheMiddleGivesTheWindowBack(t *testing.T) {
 			given += len(e.data)
 			return e.kind == http2.FramePing
 		})
-		caller.must(caller.f.WriteWindowUpdate(0, uint32(given))) //nolint:gosec // some KiB
+		caller.must(caller.f.WriteWindowUpdate(0, uint32(given)))
 	}
 	server.untilKind(http2.FrameHeaders, id)
 	server.headers(id, false, ":status", "200")
@@ -152,7 +152,7 @@ func TestUploadBeyondTheServersWindow(t *testing.T) {
 			if reset {
 				if n := 65535 - room; n > 0 {
 					room = 65535
-					server.must(server.f.WriteWindowUpdate(0, uint32(n))) //nolint:gosec // at most 65535
+					server.must(server.f.WriteWindowUpdate(0, uint32(n)))
 				}
 			}
 			return e.id == kept && e.end
@@ -161,7 +161,7 @@ func TestUploadBeyondTheServersWindow(t *testing.T) {
 			t.Fatalf("got %d bytes that are not the %d sent", len(got), len(want))
 		}
 		if n := 65535 - room; n > 0 {
-			server.must(server.f.WriteWindowUpdate(0, uint32(n))) //nolint:gosec // at most 65535
+			server.must(server.f.WriteWindowUpdate(0, uint32(n)))
 		}
 		server.answer(kept, "")
 		caller.answered(kept)
@@ -249,7 +249,7 @@ func TestServersStreamWindow(t *testing.T) {
 				if changed && room <= 0 {
 					n := 20_000 - room
 					room = 20_000
-					server.must(server.f.WriteWindowUpdate(1, uint32(n))) //nolint:gosec // below 2 MiB
+					server.must(server.f.WriteWindowUpdate(1, uint32(n)))
 				}
 				return e.end || ended
 			})
@@ -491,9 +491,9 @@ func TestCallsWhileServersGo(t *testing.T) {
 			}
 			p := newPeer(t, conn)
 			if i%2 == 0 {
-				_ = p.f.WriteSettings()                                 //nolint:errcheck // the relay may be gone
-				_ = p.f.WriteGoAway(0, http2.ErrCodeNo, nil)            //nolint:errcheck // ditto
-				for _, err := p.read(); err == nil; _, err = p.read() { //nolint:revive // until it ends
+				_ = p.f.WriteSettings()                      //nolint:errcheck // the relay may be gone
+				_ = p.f.WriteGoAway(0, http2.ErrCodeNo, nil) //nolint:errcheck // ditto
+				for _, err := p.read(); err == nil; _, err = p.read() {
 				}
 			}
 			_ = conn.Close() //nolint:errcheck // end

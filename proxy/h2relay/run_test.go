@@ -19,7 +19,7 @@ type bulk struct {
 }
 
 func newBulk(seed uint64, ids ...uint32) bulk {
-	r := rand.New(rand.NewPCG(seed, 9)) //nolint:gosec // a test's input
+	r := rand.New(rand.NewPCG(seed, 9))
 	b := bulk{want: map[uint32][]byte{}}
 	var wire bytes.Buffer
 	f := http2.NewFramer(&wire, nil)
@@ -50,7 +50,7 @@ func newBulk(seed uint64, ids ...uint32) bulk {
 // returns in pieces of any size, and fails if it gets more than the window allows.
 func (b bulk) take(t *testing.T, p *peer, seed uint64) {
 	t.Helper()
-	r := rand.New(rand.NewPCG(seed, 10)) //nolint:gosec // a test's input
+	r := rand.New(rand.NewPCG(seed, 10))
 	got, ends := map[uint32][]byte{}, 0
 	room, taken := 65535, 0
 	for ends < len(b.want) {
@@ -67,7 +67,7 @@ func (b bulk) take(t *testing.T, p *peer, seed uint64) {
 			// Sometimes more than was used: windows grow.
 			n := taken + r.IntN(100_000)
 			room, taken = room+n, 0
-			p.must(p.f.WriteWindowUpdate(0, uint32(n))) //nolint:gosec // some KiB
+			p.must(p.f.WriteWindowUpdate(0, uint32(n)))
 		}
 	}
 	for id, want := range b.want {

@@ -96,7 +96,7 @@ func connectedTo(id ID) (map[string]bool, error) {
 				return out, nil
 			case unix.NLMSG_ERROR:
 				if len(m.Data) >= 4 {
-					return nil, unix.Errno(-int32(order.Uint32(m.Data))) //nolint:gosec // an error's number, negated
+					return nil, unix.Errno(-int32(order.Uint32(m.Data))) // an error's number, negated
 				}
 				return nil, errors.New("the kernel does not say")
 			}
@@ -112,7 +112,7 @@ func connectedTo(id ID) (map[string]bool, error) {
 type fileID struct{ inode, device uint32 }
 
 func diagID(id ID) fileID {
-	return fileID{inode: uint32(id.Inode), device: unix.Major(id.Device)<<20 | unix.Minor(id.Device)} //nolint:gosec // the kernel leaves the rest out too
+	return fileID{inode: uint32(id.Inode), device: unix.Major(id.Device)<<20 | unix.Minor(id.Device)} // the kernel leaves the rest out too
 }
 
 // diagOf reads the attributes of one socket.

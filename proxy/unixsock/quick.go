@@ -44,8 +44,8 @@ func newTransfer(call uintptr) *transfer {
 	t := &transfer{}
 	t.try = func(fd uintptr) bool {
 		for {
-			n, _, errno := unix.RawSyscall6(call, fd, uintptr(unsafe.Pointer(&t.data[0])), uintptr(len(t.data)), unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL, 0, 0) //nolint:gosec // as package unix does
-			if t.n, t.errno = int(n), errno; errno != unix.EINTR {                                                                                          //nolint:gosec // at most the length
+			n, _, errno := unix.RawSyscall6(call, fd, uintptr(unsafe.Pointer(&t.data[0])), uintptr(len(t.data)), unix.MSG_DONTWAIT|unix.MSG_NOSIGNAL, 0, 0)
+			if t.n, t.errno = int(n), errno; errno != unix.EINTR {
 				return errno != unix.EAGAIN
 			}
 		}

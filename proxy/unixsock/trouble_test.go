@@ -29,7 +29,7 @@ func TestHelperListens(t *testing.T) {
 
 func TestFrozen(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "socket")
-	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestHelperListens$") //nolint:gosec // this program
+	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run", "^TestHelperListens$")
 	cmd.Env = append(os.Environ(), "CLEAVE_TEST_LISTEN="+path)
 	hold, err := cmd.StdinPipe()
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 type chance struct{ *rand.Rand }
 
 func newChance(seed, number uint64) chance {
-	return chance{rand.New(rand.NewPCG(seed, number))} //nolint:gosec // for randomness, not for security
+	return chance{rand.New(rand.NewPCG(seed, number))}
 }
 
 // happens is true in the given share of cases.

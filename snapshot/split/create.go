@@ -153,7 +153,7 @@ func (s *Snapshotter) create(ctx context.Context, kind snapshots.Kind, key, pare
 // idsOf reads the ID mapping from labels, if that is enabled.
 func (s *Snapshotter) idsOf(labels map[string]string) (*mapping, error) {
 	if !s.opts.RemapIDs {
-		return nil, nil //nolint:nilnil // no mapping is not an error
+		return nil, nil // no mapping is not an error
 	}
 	return mappingOf(labels)
 }

@@ -232,7 +232,7 @@ func (h *holder) noteSpace(now index.Space) {
 func (h *holder) written(_ index.Kind, owner string) (counter uint64, ok bool) {
 	if h.maxAge > 0 {
 		// A little early: `cleave serve` fetches the figures when the clock shows a multiple of its period.
-		counter = uint64(time.Now().Add(h.maxAge / 5).Truncate(h.maxAge).UnixNano()) //nolint:gosec // only compared
+		counter = uint64(time.Now().Add(h.maxAge / 5).Truncate(h.maxAge).UnixNano())
 	}
 	_, created, _ := strings.Cut(owner, ".")
 	if nanos, err := strconv.ParseInt(created, 10, 64); err == nil && time.Since(time.Unix(0, nanos)).Abs() < newFor {
@@ -320,7 +320,7 @@ func (s *Snapshotter) spaceOf(path string) (index.Space, error) {
 		return index.Space{}, err
 	}
 	return index.Space{
-		FS:        index.FS(fmt.Sprintf("%x-%08x%08x", space.Device, uint32(space.ID[0]), uint32(space.ID[1]))), //nolint:gosec // only an identifier
+		FS:        index.FS(fmt.Sprintf("%x-%08x%08x", space.Device, uint32(space.ID[0]), uint32(space.ID[1]))),
 		UsedBytes: space.UsedBytes, UsedInodes: space.UsedInodes, At: at,
 	}, nil
 }

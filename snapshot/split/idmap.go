@@ -31,7 +31,7 @@ func mappingOf(labels map[string]string) (*mapping, error) {
 	uids, hasUIDs := labels[snapshots.LabelSnapshotUIDMapping]
 	gids, hasGIDs := labels[snapshots.LabelSnapshotGIDMapping]
 	if !hasUIDs && !hasGIDs {
-		return nil, nil //nolint:nilnil // no mapping is not an error
+		return nil, nil // no mapping is not an error
 	}
 	var (
 		m   mapping

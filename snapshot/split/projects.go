@@ -245,7 +245,7 @@ func (p *projects) usage(root *rootdir.Root, id string) (f figure, ok bool) {
 		if account.Usage.Bytes > math.MaxInt64 || account.Usage.Inodes > math.MaxInt64 {
 			return fmt.Errorf("the kernel counts %+v, which can't be", account.Usage)
 		}
-		f.Bytes, f.Inodes = int64(account.Usage.Bytes), int64(account.Usage.Inodes) //nolint:gosec // checked above
+		f.Bytes, f.Inodes = int64(account.Usage.Bytes), int64(account.Usage.Inodes)
 		return err
 	})
 	f.At = time.Now()

@@ -137,7 +137,7 @@ func (s *Snapshotter) measureAt(ctx context.Context, what subject, entriesPerSec
 	}
 	dir, err := root.Open(idDir(what.id))
 	if err != nil {
-		return walked, nil //nolint:nilerr // it was removed meanwhile
+		return walked, nil // it was removed meanwhile
 	}
 	defer dir.Close() //nolint:errcheck // only looked at
 	if s.projects.judge(ctx, what.id, rootdir.FDPath(dir)+"/.", walked.Bytes, min(before.Bytes, after.Bytes), max(before.Bytes, after.Bytes)) {

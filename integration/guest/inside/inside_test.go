@@ -330,7 +330,7 @@ func device(t *testing.T, path string) uint64 {
 	if err := syscall.Stat(path, &st); err != nil {
 		t.Fatal(err)
 	}
-	return uint64(st.Dev) //nolint:unconvert // its size differs between architectures
+	return uint64(st.Dev) // its size differs between architectures
 }
 
 // testRestarts: cleave is restarted by systemd and by a handover, containerd and the snapshotter by

@@ -50,7 +50,7 @@ func ask(ctx context.Context, method, url string, send, answer any) error {
 	request.Header.Set("Content-Type", "application/json")
 	request.Header.Set("Authorization", "Bearer "+guestnode.Token)
 	client := http.Client{Transport: &http.Transport{
-		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // both have just made self-signed certificates on this node
+		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, // both have just made self-signed certificates on this node
 		DisableKeepAlives: true,
 	}}
 	response, err := client.Do(request)

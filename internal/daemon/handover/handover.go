@@ -246,7 +246,7 @@ func Start(ctx context.Context, executable string, args []string, files []File) 
 	defer func() { _ = read.Close() }() //nolint:errcheck // nothing is lost with it
 
 	// The successor outlives ctx and this process.
-	cmd := exec.Command(executable, args...) //nolint:noctx,gosec // our own program with our own arguments
+	cmd := exec.Command(executable, args...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	names := make([]string, 0, len(files)+1)
 	for _, f := range files {

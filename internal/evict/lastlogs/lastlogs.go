@@ -140,8 +140,8 @@ func encode(l Log, number uint64) ([]byte, error) {
 	slot := make([]byte, headBytes+len(l.Text))
 	copy(slot, mark)
 	binary.LittleEndian.PutUint64(slot[8:], number)
-	binary.LittleEndian.PutUint32(slot[16:], uint32(len(said)))   //nolint:gosec // bounded above
-	binary.LittleEndian.PutUint32(slot[20:], uint32(len(l.Text))) //nolint:gosec // bounded above
+	binary.LittleEndian.PutUint32(slot[16:], uint32(len(said)))
+	binary.LittleEndian.PutUint32(slot[20:], uint32(len(l.Text)))
 	copy(slot[fixedBytes:], said)
 	copy(slot[headBytes:], l.Text)
 	binary.LittleEndian.PutUint32(slot[24:], sum(slot, len(said), len(l.Text)))

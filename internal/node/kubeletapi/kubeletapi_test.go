@@ -27,7 +27,7 @@ func kubeletOf(t *testing.T, server *httptest.Server, readOnly bool) kubelet.Set
 		t.Fatal("no TCP address")
 	}
 	s := kubelet.Settings{PID: os.Getpid()}
-	port := kubelet.Setting[int32]{Value: int32(address.Port)} //nolint:gosec // a port
+	port := kubelet.Setting[int32]{Value: int32(address.Port)}
 	if s.Port = port; readOnly {
 		s.Port, s.ReadOnlyPort = kubelet.Setting[int32]{Value: 1}, port
 	}

@@ -220,7 +220,7 @@ func (w Workload) over() int64 {
 	if w.RequestBytes != nil {
 		request = *w.RequestBytes
 	}
-	return int64(min(w.PeakBytes, 1<<62)) - request //nolint:gosec // bounded
+	return int64(min(w.PeakBytes, 1<<62)) - request
 }
 
 // How much a suggestion is above the peak, and its steps. A pod's peak varies by a third from day
@@ -263,7 +263,7 @@ type Suggestion struct {
 // Suggest returns the suggestion for the workload.
 func (w Workload) Suggest() Suggestion {
 	s := Suggestion{Verdict: Keep, RequestBytes: above(w.PeakBytes, requestPercent)}
-	peak := int64(min(w.PeakBytes, 1<<62)) //nolint:gosec // bounded
+	peak := int64(min(w.PeakBytes, 1<<62))
 	near := false
 	if w.LimitBytes != nil {
 		near = peak > *w.LimitBytes/10*9
@@ -292,6 +292,6 @@ func (w Workload) Suggest() Suggestion {
 
 // above is a percentage of an amount, rounded up to a whole step, and at least one.
 func above(bytes uint64, percent int64) int64 {
-	whole := int64(min(bytes, 1<<62/uint64(percent))) * percent / 100 //nolint:gosec // bounded
+	whole := int64(min(bytes, 1<<62/uint64(percent))) * percent / 100
 	return max(1, (whole+step-1)/step) * step
 }

@@ -47,7 +47,7 @@ func ownLimit(pod *kube.Pod, name string) (bytes uint64, ok bool) {
 				continue
 			}
 			if q := c.Limits.EphemeralStorage; q != nil {
-				return uint64(max(q.Value(), 0)), true //nolint:gosec // not negative
+				return uint64(max(q.Value(), 0)), true
 			}
 			return 0, true
 		}

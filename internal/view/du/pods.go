@@ -100,7 +100,7 @@ func (r *Report) addHostPaths(s *node.State, whole bool) (search []Place) {
 		written[e.Name] = true
 		found := Found{What: page.Name(strings.TrimSpace("written to hostPath " + e.Name)), Path: page.Name(e.Folder), Bytes: e.Part.Figure.Bytes, Inodes: e.Part.Figure.Inodes}
 		for _, k := range e.Largest {
-			held := Held{Path: page.Name(strings.TrimPrefix(k.Path, e.Folder)), Bytes: int64(k.Bytes), Inodes: int64(k.Inodes)} //nolint:gosec // they were signed
+			held := Held{Path: page.Name(strings.TrimPrefix(k.Path, e.Folder)), Bytes: int64(k.Bytes), Inodes: int64(k.Inodes)}
 			if k.Inodes == 1 {
 				found.Files = append(found.Files, held)
 			} else {

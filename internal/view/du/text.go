@@ -153,4 +153,4 @@ func least(text string, partial bool) string {
 	return text
 }
 
-func bytesOf(n int64) string { return page.Bytes(uint64(max(n, 0))) } //nolint:gosec // not below zero
+func bytesOf(n int64) string { return page.Bytes(uint64(max(n, 0))) }

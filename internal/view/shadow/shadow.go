@@ -281,7 +281,7 @@ func Beside(t explain.Timeline, stateDir string, since time.Time, pod string, no
 	}
 	if err != nil || ver != version {
 		out.Note = strings.TrimSpace(out.Note + fmt.Sprintf("\nthe kubelet's actions are not known: %s is damaged or from a newer version", path))
-		return out, nil //nolint:nilerr // the note has the error
+		return out, nil // the note has the error
 	}
 	w := Week{Since: k.Since}
 	if begin := now.Add(-keepFor); begin.After(w.Since) {

@@ -236,7 +236,7 @@ func waitForEnd(ctx context.Context, keys *os.File) error {
 			return nil
 		}
 		if err != nil {
-			return nil //nolint:nilerr // the terminal is gone, or ctx has ended: both end the display
+			return nil // the terminal is gone, or ctx has ended: both end the display
 		}
 	}
 }

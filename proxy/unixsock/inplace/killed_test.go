@@ -66,7 +66,7 @@ func TestKilledAnywhere(t *testing.T) {
 			}
 			runtime = server(t, n.Place, "runtime")
 		}
-		<-time.After(time.Duration(rand.IntN(500)) * time.Microsecond) //nolint:gosec // any moment will do
+		<-time.After(time.Duration(rand.IntN(500)) * time.Microsecond)
 		if err := cmd.Process.Kill(); err != nil {
 			t.Fatal(err)
 		}
