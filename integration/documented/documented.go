@@ -1,5 +1,5 @@
 // Package documented finds the command lines in the documentation, so that tests can check that
-// cleave understands them (cmd/cleave) and run them (integration/lab).
+// cleave understands them.
 package documented
 
 import (

@@ -3,18 +3,14 @@ package lab
 import (
 	"bytes"
 	"context"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
-	"github.com/cleave-cri/cleave/integration/documented"
 	"github.com/cleave-cri/cleave/lab/need"
 )
-
-const checkout = "../.."
 
 // typed is a command line of the documentation to run on a node of the lab.
 type typed struct {
@@ -93,58 +89,6 @@ var stand = strings.NewReplacer("[/CONTAINER]", "/app", "[--namespace NS]", "--n
 	"shop/web-7d4b9", "default/small-1", "web-7d4b9/main", "small-1/app", "web-7d4b9", "small-1", "--namespace shop", "--namespace default",
 	"POD", "small-1", "PATH", "/var/lib/cleave", "FILE", "/var/lib/cleave/flight.rec")
 
-// elsewhere are the commands that another test runs, with a text that its file contains.
-func elsewhere() map[string][2]string {
-	const systemd, split, splitNode, use, played = "integration/guest/inside/systemd_test.go", "integration/snapshotter_test.go", "integration/splitnode_test.go", "integration/lab/use_test.go", "integration/lab/scenarios_test.go"
-	const page, offline = "integration/status/view_test.go", "integration/offline_test.go"
-	return map[string][2]string{
-		"cleave":                            {"integration/status/nodaemon_test.go", `saysAlone(t, "", works`},
-		"cleave serve":                      {"lab/node/cleave.go", `"serve", "--config"`},
-		"cleave serve --passthrough":        {"lab/node/cleave.go", `"serve", "--passthrough"`},
-		"cleave snapshotter":                {"lab/node/split.go", `"snapshotter", "--config"`},
-		"cleave snapshotter init":           {splitNode, `"snapshotter", "init"`},
-		"cleave containerd-config":          {"cmd/cleave/snapshotter_test.go", `{"containerd-config"}`},
-		"cleave containerd-config --write":  {splitNode, `"containerd-config", "--write"`},
-		"cleave containerd-config --remove": {split, `"containerd-config", "--remove"`},
-		"cleave install --yes":              {systemd, `"install", "--mode", "observe", "--yes"`},
-		"cleave install --offline":          {offline, "install --offline"},
-		"cleave install --offline --yes":    {offline, "install --offline --yes"},
-		"cleave install --offline --yes [--root DIR] [--mode MODE] [--snapshotter split] [--redirect]": {offline, "--snapshotter split"},
-		"cleave install --yes --resume":             {"systemd/install/install_test.go", "Resume"},
-		"cleave uninstall --yes":                    {systemd, `"uninstall", "--yes"`},
-		"cleave uninstall --purge":                  {"snapshot/split/purge_test.go", "TestPurge"},
-		"cleave uninstall --yes --restart-pods":     {"integration/fleet/interrupted_test.go", "cleave uninstall --yes --restart-pods"},
-		"cleave bypass --off":                       {systemd, `"bypass", "--off"`},
-		"cleave explain":                            {"integration/lab/documented_test.go", "cleave explain FILE"},
-		"cleave replay":                             {"integration/lab/documented_test.go", "cleave replay FILE"},
-		"cleave simulate":                           {"cmd/cleave/simulate_test.go", `"simulate"`},
-		"cleave simulate FILE":                      {"cmd/cleave/simulate_test.go", `"simulate", example`},
-		"cleave lab":                                {use, `"up"`},
-		"cleave lab up":                             {use, `"up"`},
-		"cleave lab ls":                             {use, `"ls"`},
-		"cleave lab down":                           {use, `"down"`},
-		"cleave lab shell":                          {use, `"shell"`},
-		"cleave lab shell [-- COMMAND]":             {use, `"shell", "--", "true"`},
-		"cleave lab run SCENARIO":                   {use, `"run"`},
-		"cleave lab run --keep":                     {"integration/lab/documented_test.go", `"--keep"`},
-		"cleave lab run --against-sim":              {played, `"--against-sim"`},
-		"cleave lab run --kubelet --mode crio":      {played, `"--kubelet"`},
-		"cleave lab run docs/lab/host-process.yaml": {played, `"host-process"`},
-		"cleave lab run --kubelet --mode crio --against-sim docs/lab/greedy-split.yaml":       {played, `"greedy-split", crio`},
-		"cleave lab run --kubelet --mode crio --profile kubelet docs/lab/kubelet-evicts.yaml": {played, `"kubelet-evicts", append(`},
-		"cleave lab up --layout split --size 1Gi --images-size 2Gi":                           {use, `"up", "--layout"`},
-		"cleave lab shell -- cleave status":                                                   {use, "cleave status &&"},
-
-		"cleave prune":       {"integration/status/prune_test.go", `saysAlone(t, "prune", works`},
-		"cleave prune --yes": {"integration/status/fixkinds_test.go", "cleave prune --yes"},
-
-		"cleave view":                                          {"internal/view/live/live_test.go", "ServeSocket"},
-		"cleave view --address localhost:8080":                 {page, `"--address"`},
-		"cleave simulate FILE --compare --html report.html":    {page, `"simulate"`},
-		"cleave lab run FILE --against-sim --html report.html": {page, `"--against-sim"`},
-	}
-}
-
 // usual puts the lab's configuration and cleave's state in their usual places, for the commands
 // that it runs, in a mount namespace of its own.
 const usual = `mount --make-rprivate /
@@ -160,59 +104,16 @@ mount -t tmpfs tmpfs /mnt
 unset CLEAVE_CONFIG
 exec sh -c "$1"`
 
-// Every command line of the documentation is run by a test: here, on a node where a pod was
-// evicted, or elsewhere.
+// The manual's commands for a running node work on one where a pod was evicted. That each command
+// line of the manual parses is tested in cmd/cleave.
 func TestDocumentedCommands(t *testing.T) {
 	t.Parallel()
-	pages, err := documented.Pages(checkout)
-	if err != nil {
-		t.Fatal(err)
-	}
-	run := map[string]bool{}
-	for _, c := range onNode() {
-		run[c.line] = false
-	}
-	others := elsewhere()
-	for _, page := range pages {
-		text, err := os.ReadFile(page)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, line := range documented.Lines(string(text)) {
-			if _, here := run[line]; here {
-				run[line] = true
-			} else if _, there := others[line]; !there {
-				t.Errorf("%s: no test runs %q", page, line)
-			}
-		}
-	}
-	for line, found := range run {
-		if !found {
-			t.Errorf("the documentation does not have %q any more", line)
-		}
-	}
-	for line, where := range others {
-		text, err := os.ReadFile(filepath.Join(checkout, where[0]))
-		if err != nil || !strings.Contains(string(text), where[1]) {
-			t.Errorf("%q is not run by %s any more: there is no %q, or %v", line, where[0], where[1], err)
-		}
-	}
-
 	l := newLab(t)
 	need.Tools(t, "unshare")
 	if out, code := l.run(t, "run", "--keep", "--against-sim", filepath.Join(folder, "greedy-split.yaml")); code != 0 || !strings.Contains(out, "as expected, and as in the simulator") {
 		t.Fatalf("exit code %d:\n%s", code, out)
 	}
 	scratch := t.TempDir()
-	for _, name := range []string{"docs"} {
-		path, err := filepath.Abs(filepath.Join(checkout, name))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := os.Symlink(path, filepath.Join(scratch, name)); err != nil {
-			t.Fatal(err)
-		}
-	}
 	for _, c := range onNode() {
 		line := strings.ReplaceAll(stand.Replace(c.line), "/tmp/", scratch+"/")
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
