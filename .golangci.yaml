@@ -332,6 +332,8 @@ linters:
         web:
           list-mode: lax
           files: ["**/web/**", "!$test"]
+          allow:
+            - github.com/cleave-cri/cleave/internal/clamp
           deny:
             - {pkg: github.com/cleave-cri/cleave, desc: agent hands values in}
         engine-core:

@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/cleave-cri/cleave/internal/clamp"
 )
 
 // metric is one metric, with its meaning and its source.
@@ -258,9 +260,9 @@ func ofProxy() []metric {
 				}
 				buckets := map[float64]uint64{}
 				for i, bound := range p.Bounds {
-					buckets[bound] = count(m.Within[i])
+					buckets[bound] = clamp.Uint64(m.Within[i])
 				}
-				put.histogram(count(m.Within[len(p.Bounds)]), m.Seconds, buckets, m.Method)
+				put.histogram(clamp.Uint64(m.Within[len(p.Bounds)]), m.Seconds, buckets, m.Method)
 			}
 		}),
 		of(metric{kind: counter, name: "cleave_proxy_no_space_total", help: "CRI calls that the runtime has failed for lack of space."}, func(p *Proxy, put putter) {
@@ -290,8 +292,6 @@ func ofProxy() []metric {
 		}),
 	}
 }
-
-func count(n int64) uint64 { return uint64(max(n, 0)) }
 
 func ofReclaim() []metric {
 	of := ofPart(func(v *Values) *Reclaim { return v.Reclaim })

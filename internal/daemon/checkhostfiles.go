@@ -15,6 +15,7 @@ import (
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/reclaim/hostfiles"
@@ -85,7 +86,7 @@ func skippedByCleave(ctx context.Context, socket string) (out []view.Skipped, _ 
 func judgeHostFiles(configured int, skipped []view.Skipped, suggestions []hostfiles.Suggestion) doctor.Result {
 	var entries, reasons, remedies []string
 	for _, s := range suggestions[:min(len(suggestions), shownSuggestions)] {
-		entries = append(entries, fmt.Sprintf("%s with {pattern: %q, minAge: %.0fh}", page.Bytes(positive(s.Bytes)), s.Path, s.MinAge.Hours()))
+		entries = append(entries, fmt.Sprintf("%s with {pattern: %q, minAge: %.0fh}", page.Bytes(clamp.Uint64(s.Bytes)), s.Path, s.MinAge.Hours()))
 	}
 	suggested := ""
 	if len(entries) > 0 {

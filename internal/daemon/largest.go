@@ -11,6 +11,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/walk"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -139,10 +140,10 @@ func (c *largestCache) look(ctx context.Context, h node.Holder, inodes bool, per
 func pathsOf(r du.Report, rename func(place du.Found, below string) string) (all []node.KnownUsage) {
 	for _, p := range r.Places {
 		for _, h := range slices.Concat(p.Folders, p.Files) {
-			all = append(all, node.KnownUsage{Path: rename(p, h.Path), Bytes: positive(h.Bytes), Inodes: positive(h.Inodes)})
+			all = append(all, node.KnownUsage{Path: rename(p, h.Path), Bytes: clamp.Uint64(h.Bytes), Inodes: clamp.Uint64(h.Inodes)})
 		}
 		for _, h := range p.Patterns {
-			all = append(all, node.KnownUsage{Path: rename(p, h.Path), Bytes: positive(h.Bytes), Inodes: positive(h.Inodes), Note: page.Count(h.Inodes, "file")})
+			all = append(all, node.KnownUsage{Path: rename(p, h.Path), Bytes: clamp.Uint64(h.Bytes), Inodes: clamp.Uint64(h.Inodes), Note: page.Count(h.Inodes, "file")})
 		}
 	}
 	return all
@@ -295,6 +296,3 @@ func placesOf(h node.Holder, part node.HeldPart) (places []du.Place) {
 	}
 	return places
 }
-
-// positive is n, or 0 if it is negative.
-func positive(n int64) uint64 { return uint64(max(n, 0)) }

@@ -4,6 +4,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/snapshotter/limits"
 	"github.com/cleave-cri/cleave/proxy"
 )
@@ -29,7 +30,7 @@ func (a *agent) openLimits(c *proxy.Config) {
 
 // limitSource returns the present limits of containers.
 func (a *agent) limitSource() limits.Source {
-	most := positive(a.cfg.Limits.WritableLayerBytes)
+	most := clamp.Uint64(a.cfg.Limits.WritableLayerBytes)
 	if !a.cfg.Limits.FromPods {
 		return limits.Same(most)
 	}

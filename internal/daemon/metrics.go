@@ -14,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/fix"
 	"github.com/cleave-cri/cleave/internal/footprint"
 	"github.com/cleave-cri/cleave/internal/history"
@@ -143,7 +144,7 @@ func imageValues(images []imagestore.Image) (out []web.Image) {
 		}
 		if !seen[name] {
 			seen[name] = true
-			out = append(out, web.Image{Image: name, ExclusiveBytes: positive(i.Exclusive.TotalBytes())})
+			out = append(out, web.Image{Image: name, ExclusiveBytes: clamp.Uint64(i.Exclusive.TotalBytes())})
 		}
 	}
 	return out

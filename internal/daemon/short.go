@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/internal/balance"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/logspeed"
 	"github.com/cleave-cri/cleave/internal/podusage/meter"
@@ -138,7 +139,7 @@ func (in *inspector) largestImages(images []imagestore.Image, device string, mos
 			if len(image.Users) == 0 {
 				withoutUsers[image.Names[0]] = image.Names
 			}
-			out = append(out, node.KnownUsage{Path: image.Names[0], Bytes: positive(t.Bytes)})
+			out = append(out, node.KnownUsage{Path: image.Names[0], Bytes: clamp.Uint64(t.Bytes)})
 		}
 	}
 	slices.SortStableFunc(out, func(a, b node.KnownUsage) int { return cmp.Compare(b.Bytes, a.Bytes) })

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/known"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
@@ -87,7 +88,7 @@ func inUnowned(state *node.State, device string, r du.Report) largestFound {
 	var roots []node.KnownUsage
 	for _, p := range r.Places {
 		for _, h := range append(p.Known, du.Held{Bytes: p.Bytes, Inodes: p.Inodes}) { // known data may have a disk to itself
-			roots = append(roots, node.KnownUsage{Path: rename(p, h.Path), Bytes: positive(h.Bytes), Inodes: positive(h.Inodes)})
+			roots = append(roots, node.KnownUsage{Path: rename(p, h.Path), Bytes: clamp.Uint64(h.Bytes), Inodes: clamp.Uint64(h.Inodes)})
 		}
 	}
 	by := view.Short{Device: device, Inodes: r.ByInodes}
@@ -100,7 +101,7 @@ func withoutWritten(all []node.KnownUsage, writers node.Ledger) []node.KnownUsag
 		largest := printable(e.Largest)
 		for i, k := range all {
 			if fsstats.Within(page.Name(e.Folder), k.Path) {
-				subtract(&all[i], node.KnownUsage{Bytes: positive(e.Part.Figure.Bytes), Inodes: positive(e.Part.Figure.Inodes)})
+				subtract(&all[i], node.KnownUsage{Bytes: clamp.Uint64(e.Part.Figure.Bytes), Inodes: clamp.Uint64(e.Part.Figure.Inodes)})
 				continue
 			}
 			for _, w := range largest {
@@ -177,7 +178,7 @@ func divided(rest node.Holder, parts []view.Group) (out []view.Group) {
 
 // restGrowth is the growth of all that has no owner, unless that is more than the rest has.
 func restGrowth(rest node.Holder) *node.Growth {
-	if g := rest.Grew; g != nil && positive(g.Bytes) <= rest.Bytes && positive(g.Inodes) <= rest.Inodes {
+	if g := rest.Grew; g != nil && clamp.Uint64(g.Bytes) <= rest.Bytes && clamp.Uint64(g.Inodes) <= rest.Inodes {
 		return g
 	}
 	return nil

@@ -14,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
 	"github.com/cleave-cri/cleave/internal/wait"
@@ -115,7 +116,7 @@ func (p *PodEvictor) ended(e engine.Eviction, outcome evict.Outcome, err error) 
 		p.log.Info("pod evicted", zap.String("pod", e.Namespace+"/"+e.Name), zap.Any("outcome", outcome))
 	}
 	if r := outcome.Released; r != nil && r.Measured {
-		gainedBytes = new(toInt64(r.Bytes))
+		gainedBytes = new(clamp.Int64(r.Bytes))
 	}
 	return gainedBytes, err
 }
@@ -192,6 +193,3 @@ func (b *bytesBack) Await(ctx context.Context, uid string) (evict.Released, erro
 		}
 	}
 }
-
-// toInt64 turns an amount of bytes into the engine's type.
-func toInt64(n uint64) int64 { return int64(min(n, math.MaxInt64)) }

@@ -20,6 +20,7 @@ import (
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/evict/pullroom"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/kube"
@@ -170,7 +171,7 @@ func (p *Pulls) disks(ctx context.Context) (out []control.PullDisk, _ error) {
 	disk := func(signal engine.Signal, f fsstats.Filesystem) control.PullDisk {
 		d := control.NewPullDisk(state.Kubelet.Thresholds, signal, detected.WithThirdDisk(), seen, p.node.Has(signal, fsstats.Logs))
 		if d.Mountpoint = f.Mountpoint; !d.Inodes() {
-			d.Downloads, d.Reserved = f.Device == content.Device, toInt64(f.FreeBytes)-toInt64(f.AvailableBytes)
+			d.Downloads, d.Reserved = f.Device == content.Device, clamp.Int64(f.FreeBytes)-clamp.Int64(f.AvailableBytes)
 		}
 		return d
 	}

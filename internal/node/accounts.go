@@ -7,6 +7,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/usage"
 )
 
@@ -83,7 +84,7 @@ type Account struct {
 	Oldest *time.Time `json:"oldest,omitempty"`
 }
 
-func (a Account) owned() amount { return amount{signed(a.OwnedBytes), signed(a.OwnedInodes)} }
+func (a Account) owned() amount { return amount{clamp.Int64(a.OwnedBytes), clamp.Int64(a.OwnedInodes)} }
 
 // KnownUsage is a folder or a file.
 type KnownUsage struct {
@@ -149,9 +150,9 @@ func (l Ledger) account(classes classTotals, f fsstats.Filesystem) (a Account) {
 		a.Oldest = &all.Oldest
 	}
 	a.OwnedBytes, a.OwnedInodes = owned.Bytes, owned.Inodes
-	a.UnattributedBytes = signed(f.UsedBytes) - signed(owned.Bytes)
+	a.UnattributedBytes = clamp.Int64(f.UsedBytes) - clamp.Int64(owned.Bytes)
 	if used, ok := f.InodesUsed(); ok {
-		a.UnattributedInodes = new(signed(used) - signed(owned.Inodes))
+		a.UnattributedInodes = new(clamp.Int64(used) - clamp.Int64(owned.Inodes))
 	}
 	a.ReservedBytes = f.FreeBytes - min(f.FreeBytes, f.AvailableBytes)
 	slices.SortFunc(a.Classes, func(x, y ClassUsage) int {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node/owners"
 	"github.com/cleave-cri/cleave/proxy/diskstats"
 	"github.com/cleave-cri/cleave/snapshot"
@@ -47,7 +48,7 @@ func (o observation) wholeVolumes(known *lookups) (out Ledger) {
 		}
 		f := o.layout.Places[i].Filesystem
 		part := &index.PartView{Name: owners.Files, FS: fsOf(f), Unmoved: f.MeasuredAt, Figure: &index.Figure{
-			Bytes: signed(f.UsedBytes), Inodes: usedOf(f).inodes, Started: f.MeasuredAt, Finished: f.MeasuredAt, How: "statfs",
+			Bytes: clamp.Int64(f.UsedBytes), Inodes: usedOf(f).inodes, Started: f.MeasuredAt, Finished: f.MeasuredAt, How: "statfs",
 		}}
 		out = append(out, Entry{
 			Key: index.Key{Kind: owners.WholeVolume, ID: v.path, Part: part.Name}, Part: part, FS: part.FS, Device: f.Device, Located: true,
@@ -134,7 +135,7 @@ func usageOf(l snapshot.Layer, p index.PartView) *usage.Usage {
 	if p.Figure == nil {
 		return nil
 	}
-	used := &usage.Usage{Bytes: unsigned(p.Figure.Bytes), Inodes: unsigned(p.Figure.Inodes), At: p.Unmoved}
+	used := &usage.Usage{Bytes: clamp.Uint64(p.Figure.Bytes), Inodes: clamp.Uint64(p.Figure.Inodes), At: p.Unmoved}
 	if age := time.Since(l.CreatedAt); used.Bytes < emptyLayerBytes && age >= 0 && age < startingFor {
 		return nil
 	}

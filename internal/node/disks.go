@@ -8,6 +8,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 )
 
@@ -61,9 +62,9 @@ func (d *disks) space(path string) (index.Space, error) {
 }
 
 func spaceOf(f fsstats.Filesystem) index.Space {
-	s := index.Space{FS: fsOf(f), UsedBytes: signed(f.UsedBytes), At: f.MeasuredAt}
+	s := index.Space{FS: fsOf(f), UsedBytes: clamp.Int64(f.UsedBytes), At: f.MeasuredAt}
 	if used, ok := f.InodesUsed(); ok {
-		s.UsedInodes = new(signed(used))
+		s.UsedInodes = new(clamp.Int64(used))
 	}
 	return s
 }

@@ -3,6 +3,8 @@ package node
 import (
 	"maps"
 	"time"
+
+	"github.com/cleave-cri/cleave/internal/clamp"
 )
 
 // growthOver is the longest time over which growth is reported; the shortest is half of it.
@@ -114,7 +116,7 @@ func (g growth) of(h Holder) *Growth {
 	for _, then := range []holderSample{g.older, g.newer} {
 		was, there := then.held[h.ID()]
 		if !then.at.IsZero() && (was.known || !there) {
-			return &Growth{Bytes: signed(h.Bytes) - signed(was.bytes), Inodes: signed(h.Inodes) - signed(was.inodes), Since: then.at}
+			return &Growth{Bytes: clamp.Int64(h.Bytes) - clamp.Int64(was.bytes), Inodes: clamp.Int64(h.Inodes) - clamp.Int64(was.inodes), Since: then.at}
 		}
 	}
 	return nil

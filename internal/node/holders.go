@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node/owners"
 )
 
@@ -135,9 +136,9 @@ func (s *State) Holders() (out []Holder) {
 		})
 	}
 	for device, a := range s.Accounts {
-		h := Holder{Name: HolderNone, Device: device.String(), Bytes: unsigned(a.UnattributedBytes), AtLeast: a.Unmeasured > 0 || s.Measuring && a.Partial > 0}
+		h := Holder{Name: HolderNone, Device: device.String(), Bytes: clamp.Uint64(a.UnattributedBytes), AtLeast: a.Unmeasured > 0 || s.Measuring && a.Partial > 0}
 		if a.UnattributedInodes != nil {
-			h.Inodes = unsigned(*a.UnattributedInodes)
+			h.Inodes = clamp.Uint64(*a.UnattributedInodes)
 		}
 		out = append(out, h)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/orphan"
 	"github.com/cleave-cri/cleave/fsstats/writes"
+	"github.com/cleave-cri/cleave/internal/clamp"
 )
 
 type deletedFiles struct {
@@ -39,7 +40,7 @@ func deletedOn(ctx context.Context, disk writes.Disk, containers []orphan.Holder
 		found := deletedFiles{Sum: report.Sums[place]}
 		for _, f := range report.Files {
 			if f.Place == place && len(found.largest) < 3 {
-				found.largest = append(found.largest, KnownUsage{Path: f.Name, Bytes: unsigned(f.Bytes), Inodes: 1, Note: fmt.Sprintf("deleted, open in process %d", f.PID)})
+				found.largest = append(found.largest, KnownUsage{Path: f.Name, Bytes: clamp.Uint64(f.Bytes), Inodes: 1, Note: fmt.Sprintf("deleted, open in process %d", f.PID)})
 			}
 		}
 		if found.Bytes >= leastWritten.bytes {

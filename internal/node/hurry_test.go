@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/internal/clamp"
 )
 
 // One fallocate gives no hint. Across the line it has its owner in little more than the second between two looks at the
@@ -33,7 +34,7 @@ func TestGrowthAcrossTheLineIsChargedAtOnce(t *testing.T) {
 				n.write() // so that the layer has just had its turn
 				sleep(2 * time.Second)
 				n.change(func() {
-					n.layers, n.moved, n.bytes["/layers/"+tc.container] = append(n.layers, container("b")), tc.bytes, signed(tc.bytes)
+					n.layers, n.moved, n.bytes["/layers/"+tc.container] = append(n.layers, container("b")), tc.bytes, clamp.Int64(tc.bytes)
 				})
 				sleep(time.Second + publishGap)
 				if used := o.Facts().Layers[tc.container].Used; (used != nil && used.Bytes == tc.bytes) != tc.charged {

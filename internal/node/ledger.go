@@ -8,6 +8,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node/owners"
 	"github.com/cleave-cri/cleave/usage"
 )
@@ -68,7 +69,7 @@ type Total struct {
 // AtLeast says that the sum is a lower bound.
 func (t Total) AtLeast() bool { return t.Unmeasured > 0 || t.Partial > 0 }
 
-func (t Total) amount() amount { return amount{signed(t.Bytes), signed(t.Inodes)} }
+func (t Total) amount() amount { return amount{clamp.Int64(t.Bytes), clamp.Int64(t.Inodes)} }
 
 func (t Total) plus(more Total) Total {
 	if t.Measured == 0 || more.Measured > 0 && more.Oldest.Before(t.Oldest) {
@@ -89,7 +90,7 @@ func (e *Entry) total() Total {
 	if f == nil {
 		return Total{Unmeasured: 1}
 	}
-	t := Total{Bytes: unsigned(f.Bytes), Inodes: unsigned(f.Inodes), Measured: 1, Oldest: e.Part.Unmoved, Newest: f.Finished}
+	t := Total{Bytes: clamp.Uint64(f.Bytes), Inodes: clamp.Uint64(f.Inodes), Measured: 1, Oldest: e.Part.Unmoved, Newest: f.Finished}
 	if f.Partial {
 		t.Partial = 1
 	}
@@ -155,7 +156,7 @@ func (a Account) BytesOf(classes ...string) int64 {
 			sum = sum.plus(Total{Bytes: c.Bytes})
 		}
 	}
-	return signed(sum.Bytes)
+	return clamp.Int64(sum.Bytes)
 }
 
 // where returns the entries that match, except those whose folder is gone. They must not be changed:

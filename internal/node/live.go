@@ -11,6 +11,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node/owners"
 	"github.com/cleave-cri/cleave/usage"
 )
@@ -73,7 +74,7 @@ func (s *State) lacks(signal engine.Signal, seen engine.Observations) int64 {
 	}
 	line, has := engine.Line(s.Kubelet.Thresholds, signal, detected.WithThirdDisk(), seen)
 	if !has {
-		line += signed(s.Lines.Of(unsigned(seen[signal].Capacity), signal.Resource() == engine.Inodes))
+		line += clamp.Int64(s.Lines.Of(clamp.Uint64(seen[signal].Capacity), signal.Resource() == engine.Inodes))
 	}
 	return line - seen[signal].Available
 }
@@ -218,7 +219,7 @@ func (l Live) input(s *State) (in engine.Input, err error) {
 // suspects are the largest writers among some entries.
 func suspects(l Ledger) (out []engine.Suspect) {
 	for owner, t := range Group(l, func(e *Entry) (Owner, bool) { return *e.Owner, e.Key.Kind == owners.Writer || e.Class == ClassLocal }) {
-		out = append(out, engine.Suspect{Name: owner.String(), Bytes: signed(t.Bytes)})
+		out = append(out, engine.Suspect{Name: owner.String(), Bytes: clamp.Int64(t.Bytes)})
 	}
 	slices.SortFunc(out, func(a, b engine.Suspect) int {
 		return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), cmp.Compare(a.Name, b.Name))
@@ -232,7 +233,7 @@ func (s *State) Outdated(now time.Time) bool { return now.Sub(s.ReadAt) > PodsMa
 // unattributed is how much of the present usage is unattributed. The account is slightly older: what was
 // written since, and what has no figure yet, counts as unattributed until it is measured, so that
 // no pod is evicted for bytes whose owner is not known.
-func unattributed(used uint64, owned int64) int64 { return max(signed(used)-owned, 0) }
+func unattributed(used uint64, owned int64) int64 { return max(clamp.Int64(used)-owned, 0) }
 
 // Has says whether a role is on the filesystem of a signal.
 func (l Live) Has(signal engine.Signal, role fsstats.Role) bool {

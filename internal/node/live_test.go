@@ -7,6 +7,7 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/proxy/diskstats"
 )
 
@@ -123,7 +124,7 @@ func TestUnattributedIsWhatIsNotKnownYet(t *testing.T) {
 		{"something has no figure", 100, Account{OwnedBytes: 60, UnattributedBytes: 40, Unmeasured: 1}, 40},
 		{"more is owned than used", 50, Account{OwnedBytes: 60, UnattributedBytes: -10}, 0},
 	} {
-		if got := unattributed(tc.used, signed(tc.of.OwnedBytes)); got != tc.want {
+		if got := unattributed(tc.used, clamp.Int64(tc.of.OwnedBytes)); got != tc.want {
 			t.Errorf("%s: %d bytes, want %d", tc.name, got, tc.want)
 		}
 	}

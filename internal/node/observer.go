@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -365,9 +364,3 @@ func summary(problems []error) error {
 	}
 	return errors.New(strings.Join(texts, "; "))
 }
-
-// unsigned turns a count, which is never negative, into the CRI's type.
-func unsigned(n int64) uint64 { return uint64(max(n, 0)) }
-
-// signed turns an amount of bytes or inodes into the index's type.
-func signed(n uint64) int64 { return int64(min(n, math.MaxInt64)) }

@@ -14,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/fsstats/orphan"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node/owners"
 	"github.com/cleave-cri/cleave/snapshot"
 )
@@ -72,7 +73,7 @@ func (o *openFiles) watch(l fsstats.Layout) {
 	o.least, o.watched = openMinChange, o.watched[:0]
 	for _, p := range l.Places {
 		if o.watched = append(o.watched, p.Filesystem.Device); !p.Role.Further() {
-			o.least = min(o.least, max(signed(p.Filesystem.CapacityBytes/50), 1<<20))
+			o.least = min(o.least, max(clamp.Int64(p.Filesystem.CapacityBytes/50), 1<<20))
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node/owners"
 )
 
@@ -56,7 +57,7 @@ func (p *pulls) now() []*pull {
 
 // written is the index's hint for what pulls write: during one it changes each second.
 func (p *pulls) written() (counter uint64, ok bool) {
-	return unsigned(time.Now().Unix()), len(p.now()) > 0
+	return clamp.Uint64(time.Now().Unix()), len(p.now()) > 0
 }
 
 // pullOwner is the owner of what pulls have brought so far. containerd does not say which layer is

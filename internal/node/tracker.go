@@ -15,6 +15,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats/hint"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/fsstats/writes"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/wait"
 )
 
@@ -63,7 +64,7 @@ func (a amount) differs(b, step amount) bool { return a.exceeds(b, step) || b.ex
 // usedOf is what is used of a filesystem, with no inodes where the kernel counts none.
 func usedOf(f fsstats.Filesystem) amount {
 	inodes, _ := f.InodesUsed()
-	return amount{signed(f.UsedBytes), signed(inodes)}
+	return amount{clamp.Int64(f.UsedBytes), clamp.Int64(inodes)}
 }
 
 // usedBeyond is what some owners leave of that.
@@ -76,9 +77,9 @@ func usedBeyond(f fsstats.Filesystem, owned amount) amount {
 
 // stepOf is the least change of a filesystem that counts: a two-hundredth of it, up to a limit.
 func stepOf(f fsstats.Filesystem) amount {
-	step := amount{max(min(signed(f.CapacityBytes/200), 16<<20), 64<<10), 2000}
+	step := amount{max(min(clamp.Int64(f.CapacityBytes/200), 16<<20), 64<<10), 2000}
 	if f.InodesTotal != nil {
-		step.inodes = max(min(signed(*f.InodesTotal/200), step.inodes), 16)
+		step.inodes = max(min(clamp.Int64(*f.InodesTotal/200), step.inodes), 16)
 	}
 	return step
 }
@@ -88,7 +89,7 @@ func unindexed(f fsstats.Filesystem, a Account) amount {
 	var indexed amount
 	for _, c := range a.Classes {
 		if c.Class != ClassHostPath && c.Class != ClassHost && c.Class != ClassHostOpen {
-			indexed = indexed.plus(amount{signed(c.Bytes), signed(c.Inodes)})
+			indexed = indexed.plus(amount{clamp.Int64(c.Bytes), clamp.Int64(c.Inodes)})
 		}
 	}
 	return usedBeyond(f, indexed)
@@ -296,11 +297,11 @@ func (t *tracker) poll(p fsstats.Place) (needed bool) {
 	}
 	// btrfs does not count new data as used until writeback, so watch the dirty pages.
 	if dirty, ok := hint.Dirty(); ok {
-		if signed(dirty)-t.dirty >= stepOf(p.Filesystem).bytes {
+		if clamp.Int64(dirty)-t.dirty >= stepOf(p.Filesystem).bytes {
 			t.traceUntil = time.Now().Add(traceFor)
 			wait.Wake(t.wake)
 		}
-		t.dirty = signed(dirty)
+		t.dirty = clamp.Int64(dirty)
 	}
 	return true
 }

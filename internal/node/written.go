@@ -10,6 +10,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/fsstats/writes"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node/owners"
 )
 
@@ -124,7 +125,7 @@ func (w *written) measure(ctx context.Context, known *lookups, host Host, disk w
 		w.preallocated[cmp.Or(s.owner.UID, s.owner.Name)] += u.Preallocated
 		var largest []KnownUsage
 		for _, item := range u.Largest {
-			largest = append(largest, KnownUsage{Path: item.Path, Bytes: unsigned(item.Bytes), Inodes: unsigned(item.Inodes)})
+			largest = append(largest, KnownUsage{Path: item.Path, Bytes: clamp.Uint64(item.Bytes), Inodes: clamp.Uint64(item.Inodes)})
 		}
 		add(s, u.Path, amount{u.Bytes, u.Inodes}, largest)
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
 )
@@ -80,7 +81,7 @@ func evictNext(r *ReclaimStatus, d *assessment.Disk, short Short) string {
 	}
 	text := "then cleave evicts " + page.Name(d.Victim.Pod.String())
 	if !d.Victim.Due {
-		text += ", at less than " + short.amount(positive(d.Victim.Below)) + " free"
+		text += ", at less than " + short.amount(clamp.Uint64(d.Victim.Below)) + " free"
 		if m := short.Mark; m != nil && m.GraceSeconds > 0 {
 			text += " or after the soft threshold's grace period"
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/balance"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/fix"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
@@ -48,7 +49,7 @@ func (s Status) notable(r Short) (b balance.Balance) {
 		return balance.Balance{Spare: b.Spare}
 	}
 	b.Hidden = slices.DeleteFunc(slices.Clone(b.Hidden), func(h balance.Hidden) bool {
-		return r.Pick(positive(h.Bytes), positive(h.Inodes)) < r.Pick(f.UsedBytes, r.Capacity-r.Available)/20
+		return r.Pick(clamp.Uint64(h.Bytes), clamp.Uint64(h.Inodes)) < r.Pick(f.UsedBytes, r.Capacity-r.Available)/20
 	})
 	for _, bytes := range []*int64{&b.SnapshotBytes, &b.OverwrittenBytes} {
 		if r.Inodes || !b.Notable(*bytes) {
@@ -68,12 +69,12 @@ func (s Status) writeUnseen(out *page.Writer, r Short) {
 	b, label := s.notable(r), "HIDDEN"
 	say := func(amount int64, text string) {
 		if amount > 0 {
-			out.Printf("%-6s %s %s\n", label, r.amount(positive(amount)), text)
+			out.Printf("%-6s %s %s\n", label, r.amount(clamp.Uint64(amount)), text)
 			label = ""
 		}
 	}
 	for _, h := range b.Hidden[:min(len(b.Hidden), shown)] {
-		say(int64(r.Pick(positive(h.Bytes), positive(h.Inodes))), "beneath the mount point "+page.Name(h.Mountpoint)+", where du can't see it")
+		say(int64(r.Pick(clamp.Uint64(h.Bytes), clamp.Uint64(h.Inodes))), "beneath the mount point "+page.Name(h.Mountpoint)+", where du can't see it")
 	}
 	say(b.SnapshotBytes, "only in "+snapshotsText(b))
 	say(b.OverwrittenBytes, "of overwritten data, in extents that files still use in part")
@@ -189,7 +190,7 @@ func (s Status) unseenSteps(r Short) (steps []fix.Step) {
 func (s Status) visible(r Short, h node.Holder) node.Holder {
 	if h.Name == node.HolderNone {
 		for _, step := range s.unseenSteps(r) {
-			h.Bytes, h.Inodes = h.Bytes-min(h.Bytes, positive(step.Bytes)), h.Inodes-min(h.Inodes, positive(step.Inodes))
+			h.Bytes, h.Inodes = h.Bytes-min(h.Bytes, clamp.Uint64(step.Bytes)), h.Inodes-min(h.Inodes, clamp.Uint64(step.Inodes))
 		}
 	}
 	return h

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
 )
@@ -145,7 +146,7 @@ func (s Status) Unowned() (bytes uint64) {
 			return 0
 		}
 		if len(f.Roles) > 0 && !f.Roles[0].Further() {
-			bytes += positive(f.UnattributedBytes)
+			bytes += clamp.Uint64(f.UnattributedBytes)
 		}
 	}
 	return bytes

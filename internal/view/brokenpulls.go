@@ -1,6 +1,7 @@
 package view
 
 import (
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node"
 )
 
@@ -15,7 +16,7 @@ func (s Status) PullGroups() (out []Group) {
 		if h.UID != "" || h.Name != node.HolderImages || sum.Bytes <= 0 {
 			continue
 		}
-		pulls := node.Holder{Name: brokenPulls, Device: h.Device, Bytes: min(positive(sum.Bytes), h.Bytes), Inodes: min(positive(sum.Inodes), h.Inodes)}
+		pulls := node.Holder{Name: brokenPulls, Device: h.Device, Bytes: min(clamp.Uint64(sum.Bytes), h.Bytes), Inodes: min(clamp.Uint64(sum.Inodes), h.Inodes)}
 		h.Bytes, h.Inodes, h.Parts = h.Bytes-pulls.Bytes, h.Inodes-pulls.Inodes, nil
 		if pulls.Bytes > h.Bytes {
 			pulls.Grew, h.Grew = h.Grew, nil

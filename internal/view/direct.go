@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
 )
@@ -61,7 +62,7 @@ func Growing(state *node.State) (out []Grower) {
 
 // rateOf is a holder's growth in what is short.
 func (s Short) rateOf(g Grower) uint64 {
-	return s.Pick(positive(g.BytesPerSecond), positive(g.InodesPerSecond))
+	return s.Pick(clamp.Uint64(g.BytesPerSecond), clamp.Uint64(g.InodesPerSecond))
 }
 
 // growingOn are those that take what is available of a filesystem, the fastest first.

@@ -7,6 +7,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/kube"
@@ -16,7 +17,7 @@ import (
 // Shortage describes the disk of a signal with so much available, as the first lines of `cleave status`
 // do. acts says that cleave acts on it now. who is its largest user, empty if unknown.
 func (s Status) Shortage(signal engine.Signal, available int64, acts bool) (text, who string) {
-	text, who = s.describeDisk(node.RoleOf(signal), signal.Resource() == engine.Inodes, positive(available), acts)
+	text, who = s.describeDisk(node.RoleOf(signal), signal.Resource() == engine.Inodes, clamp.Uint64(available), acts)
 	return fmt.Sprintf("%s (%s).", text, signal), who
 }
 
@@ -35,8 +36,6 @@ func (s Short) publicly(h node.Holder) string {
 	return "one owner with " + amount + "; `cleave status` names it"
 }
 
-func positive(n int64) uint64 { return uint64(max(n, 0)) }
-
 // EvictionNote says why a pod is evicted. It names no other pod: the event is in this one's
 // namespace. usage is the result of [PodUsage].
 func (s Status) EvictionNote(e engine.Eviction, usage string) string {
@@ -54,7 +53,7 @@ func (s Status) EvictionNote(e engine.Eviction, usage string) string {
 		note += " The eviction overrode its request: evicting all less protected pods would not have made enough room."
 	}
 	for _, o := range e.Offenders {
-		note += fmt.Sprintf(" Container %s uses %s and requests %s.", o.Name, page.Bytes(positive(o.Usage.Value())), page.Bytes(positive(o.Request.Value())))
+		note += fmt.Sprintf(" Container %s uses %s and requests %s.", o.Name, page.Bytes(clamp.Uint64(o.Usage.Value())), page.Bytes(clamp.Uint64(o.Request.Value())))
 	}
 	return "Evicted by cleave: " + note
 }
@@ -64,7 +63,7 @@ func (s Status) softAhead(signal engine.Signal, available int64) string {
 	unit := Short{Inodes: signal.Resource() == engine.Inodes}
 	f, _ := s.withRole(node.RoleOf(signal))
 	for _, m := range Marks(f, s.Kubelet.thresholds(), nil) {
-		if m.Inodes() == unit.Inodes && m.GraceSeconds > 0 && m.Least <= positive(available) {
+		if m.Inodes() == unit.Inodes && m.GraceSeconds > 0 && m.Least <= clamp.Uint64(available) {
 			return " The kubelet's soft threshold is " + unit.amount(m.Least) + "."
 		}
 	}
@@ -102,7 +101,7 @@ func RemovedEvent(step record.Step) *report.Event {
 	if images == 0 {
 		return nil
 	}
-	note := fmt.Sprintf("Deleted %s: %s freed (%d bytes", page.Count(images, "image"), page.Bytes(positive(actual)), actual)
+	note := fmt.Sprintf("Deleted %s: %s freed (%d bytes", page.Count(images, "image"), page.Bytes(clamp.Uint64(actual)), actual)
 	if known {
 		note += fmt.Sprintf("; %d expected", expected)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/fix"
 	"github.com/cleave-cri/cleave/internal/page"
 )
@@ -76,7 +77,7 @@ func (s Status) candidates(r Short, d fix.Disk) []fix.Step {
 func (s Status) fixDisk(r Short) fix.Disk {
 	d := fix.Disk{Device: r.Device, Inodes: r.Inodes, Available: int64(r.Available), Capacity: int64(r.Capacity), Short: s.IsShort(s.Filesystem(r.Device))}
 	if d.Enough = int64(nearlyFull * float64(r.Capacity)); d.Short {
-		d.ReserveBytes = int64(r.Pick(positive(s.Filesystem(r.Device).UsedReserveBytes()), 0))
+		d.ReserveBytes = int64(r.Pick(clamp.Uint64(s.Filesystem(r.Device).UsedReserveBytes()), 0))
 		d.Enough = int64(r.least()+r.Capacity/50) + d.ReserveBytes
 	}
 	return d

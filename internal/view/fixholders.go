@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/fix"
 	"github.com/cleave-cri/cleave/internal/known"
 	"github.com/cleave-cri/cleave/internal/node"
@@ -58,7 +59,7 @@ func (s Status) holderSteps(r Short, d fix.Disk) (out []fix.Step) {
 	holders := r.Rank(owners, len(owners))
 	for _, h := range holders[:min(len(holders), shownHolders)] {
 		step, ok := s.deletion(r, h)
-		if own := r.Pick(positive(step.Bytes), positive(step.Inodes)); !ok || !d.Short || own < max(r.amountOf(holders[0])/2, r.Capacity/20) {
+		if own := r.Pick(clamp.Uint64(step.Bytes), clamp.Uint64(step.Inodes)); !ok || !d.Short || own < max(r.amountOf(holders[0])/2, r.Capacity/20) {
 			step = s.question(r, d, s.visible(r, h))
 		}
 		out = append(out, step)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/known"
 	"github.com/cleave-cri/cleave/internal/node"
 )
@@ -116,8 +117,8 @@ func (s Short) Merge(all []Group, kindOf func(Group) string) (out []Group) {
 		var small, large []Group
 		whole := s.Sum(list).Holder
 		for _, g := range list {
-			grew := positive(s.growthOf(g.Holder))
-			if s.amountOf(g.Holder) > s.amountOf(whole)/2 || grew > max(positive(s.growthOf(whole))/2, s.Capacity/50) {
+			grew := clamp.Uint64(s.growthOf(g.Holder))
+			if s.amountOf(g.Holder) > s.amountOf(whole)/2 || grew > max(clamp.Uint64(s.growthOf(whole))/2, s.Capacity/50) {
 				large = append(large, g)
 			} else {
 				small = append(small, g)

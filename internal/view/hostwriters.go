@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
@@ -98,7 +99,7 @@ func (s Status) HostWriters(t history.Trend, now time.Time) (out []HostWriter) {
 // stillWrites says that a holder has grown at some point since it had the first of some amounts, or may have.
 func (s Short) stillWrites(h node.Holder, had []history.Amount) bool {
 	descending := func(a, b history.Amount) int {
-		return cmp.Compare(s.Pick(positive(b.Bytes), positive(b.Inodes)), s.Pick(positive(a.Bytes), positive(a.Inodes)))
+		return cmp.Compare(s.Pick(clamp.Uint64(b.Bytes), clamp.Uint64(b.Inodes)), s.Pick(clamp.Uint64(a.Bytes), clamp.Uint64(a.Inodes)))
 	}
 	full := s.Available <= s.Capacity/200 // nothing can grow there
 	return had == nil || full || !slices.IsSortedFunc(append(had, Amount(h.Bytes, h.Inodes)), descending)
@@ -115,7 +116,7 @@ func (s Short) filler(f FilesystemStatus, holders []node.Holder, writes func(h n
 			fastest = h
 		}
 	}
-	grew := positive(s.growthOf(fastest))
+	grew := clamp.Uint64(s.growthOf(fastest))
 	threatens := grew > s.Capacity/200 && s.Available <= s.least()+hostWriterReach*grew && writes(fastest, fastPause)
 	if threatens && s.growthOf(fastest) >= all/fairShare {
 		return fastest

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node"
 )
 
@@ -71,7 +72,7 @@ func Marks(f FilesystemStatus, thresholds Thresholds, coming []engine.Coming) (o
 		}
 		o := engine.Observation{Available: int64(min(*available, math.MaxInt64)), Capacity: int64(min(*capacity, math.MaxInt64))}
 		least := t.Value.Of(o.Capacity)
-		m := Mark{Signal: t.Signal, Text: t.String(), Least: positive(least.Value()), GraceSeconds: t.Grace.Seconds(), Met: t.Met(o)}
+		m := Mark{Signal: t.Signal, Text: t.String(), Least: clamp.Uint64(least.Value()), GraceSeconds: t.Grace.Seconds(), Met: t.Met(o)}
 		for _, c := range coming {
 			if c.Threshold.String() == m.Text {
 				m.InSeconds = new(c.In.Seconds())

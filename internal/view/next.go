@@ -12,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/page"
 )
 
@@ -93,7 +94,7 @@ func nextPods(records []record.Record) (out []NextPods) {
 			pod := pods[ranked.UID]
 			within := ranked.Measured && !ranked.Exceeds && ranked.Usage.Sign() > 0 && n.Signal.Resource() != engine.Inodes
 			if within {
-				n.RequestBytes[ranked.UID] = positive(ranked.Usage.Value() - ranked.Over.Value())
+				n.RequestBytes[ranked.UID] = clamp.Uint64(ranked.Usage.Value() - ranked.Over.Value())
 			}
 			mayGo := slices.ContainsFunc(causes, func(g engine.Grower) bool { return g.UID == ranked.UID && g.Protection == "" })
 			if ranked.Critical || d.Disks != nil && !mayGo && (!n.OnlyIfCause || ranked.Usage.Sign() <= 0) || pod == nil {

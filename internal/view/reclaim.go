@@ -11,6 +11,7 @@ import (
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/evict"
 	"github.com/cleave-cri/cleave/internal/evict/pullroom"
 	"github.com/cleave-cri/cleave/internal/flight"
@@ -148,7 +149,7 @@ func (s *ReclaimStatus) Write(out *page.Writer, now time.Time) {
 			what = fmt.Sprintf("%s will be short in %s at the present speed", s.Coming[0].Threshold.Signal, s.Coming[0].In.Round(time.Second))
 		}
 		out.Printf("Reclaim: %s (%s ago); since the start %s deleted, %s freed, %s evicted.\n", what, now.Sub(*s.LookedAt).Round(time.Second),
-			page.Count(s.Counts.Deleted, "item"), page.Bytes(positive(s.Counts.GainedBytes)), page.Count(s.Counts.Evicted, "pod"))
+			page.Count(s.Counts.Deleted, "item"), page.Bytes(clamp.Uint64(s.Counts.GainedBytes)), page.Count(s.Counts.Evicted, "pod"))
 		out.Printf("  thresholds: %s\n", explain.Rounded(s.Thresholds.String()))
 		for _, n := range s.Next {
 			n.writeText(out)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node/peaks"
 	"github.com/cleave-cri/cleave/internal/page"
 )
@@ -51,7 +52,7 @@ func (r Requests) WriteText(w io.Writer, now time.Time) error {
 		if n == nil {
 			return "-"
 		}
-		return page.Bytes(positive(*n))
+		return page.Bytes(clamp.Uint64(*n))
 	}
 	for _, x := range r {
 		line(page.Name(x.Name), fmt.Sprint(x.Pods), amount(x.RequestBytes), amount(x.LimitBytes), page.Bytes(x.PeakBytes), span(max(0, x.LastSeen.Sub(x.FirstSeen))), x.advice())
@@ -72,9 +73,9 @@ func (r Requests) WriteText(w io.Writer, now time.Time) error {
 }
 
 func (x Request) advice() string {
-	request := "request " + page.Bytes(positive(x.Suggestion.RequestBytes))
+	request := "request " + page.Bytes(clamp.Uint64(x.Suggestion.RequestBytes))
 	if l := x.Suggestion.LimitBytes; l != nil && *l != *x.LimitBytes {
-		request += ", limit " + page.Bytes(positive(*l))
+		request += ", limit " + page.Bytes(clamp.Uint64(*l))
 	}
 	switch x.Suggestion.Verdict {
 	case peaks.Set:

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
@@ -174,7 +175,7 @@ func (s Short) Rank(holders []node.Holder, most int) []node.Holder {
 	}
 	fastest := slices.MaxFunc(list, func(a, b node.Holder) int { return cmp.Compare(s.growthOf(a), s.growthOf(b)) })
 	at := slices.IndexFunc(list, func(h node.Holder) bool { return h.Name == fastest.Name && h.UID == fastest.UID })
-	if at >= most && positive(s.growthOf(fastest)) >= max(min(s.amountOf(list[0])/20, s.Capacity/50), 1) {
+	if at >= most && clamp.Uint64(s.growthOf(fastest)) >= max(min(s.amountOf(list[0])/20, s.Capacity/50), 1) {
 		list[most-1] = fastest
 	}
 	return list[:most]
@@ -196,7 +197,7 @@ func (s Short) Top(holders []node.Holder) []node.Holder {
 			others += max(s.growthOf(h), 0)
 		}
 	}
-	if grew := s.growthOf(first); grew <= others || positive(grew) < s.Capacity/50 {
+	if grew := s.growthOf(first); grew <= others || clamp.Uint64(grew) < s.Capacity/50 {
 		first = list[0]
 	}
 	return append([]node.Holder{first}, slices.DeleteFunc(list, func(h node.Holder) bool { return h.ID() == first.ID() || s.amountOf(h) < largest/20 })...)

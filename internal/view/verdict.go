@@ -12,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/known"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
@@ -175,7 +176,7 @@ func (s Status) unused(short Short, h node.Holder) string {
 	var sum uint64
 	for _, kind := range []string{"images", "unchecked-images", "unpullable-images"} {
 		of := s.Prunable.Of(h.Device, kind)
-		sum += short.Pick(positive(of.Bytes), positive(of.Inodes))
+		sum += short.Pick(clamp.Uint64(of.Bytes), clamp.Uint64(of.Inodes))
 	}
 	if h.UID != "" || h.Name != node.HolderImages || sum <= short.amountOf(h)/20 {
 		return ""
@@ -394,7 +395,7 @@ func (s Status) steps(short Short, f FilesystemStatus) []string {
 				text := page.Name(p.Name(item.ID))
 				if item.ExpectedBytes != nil && !short.Inodes {
 					frees += *item.ExpectedBytes
-					text += ", frees " + page.Bytes(positive(*item.ExpectedBytes))
+					text += ", frees " + page.Bytes(clamp.Uint64(*item.ExpectedBytes))
 				}
 				if count <= shownSteps {
 					named = append(named, "cleave deletes "+text)
@@ -411,7 +412,7 @@ func (s Status) steps(short Short, f FilesystemStatus) []string {
 	case count > shownSteps && short.Inodes:
 		named = append(named, fmt.Sprintf("and %d more (`cleave plan`)", count-shownSteps))
 	case count > shownSteps:
-		named = append(named, fmt.Sprintf("and %d more (`cleave plan`), in all %s", count-shownSteps, page.Bytes(positive(frees))))
+		named = append(named, fmt.Sprintf("and %d more (`cleave plan`), in all %s", count-shownSteps, page.Bytes(clamp.Uint64(frees))))
 	}
 	return named
 }
@@ -447,7 +448,7 @@ func (s Status) kubeletNext(short Short, f FilesystemStatus) string {
 	case n == nil || (n.Signal.Resource() == engine.Inodes) != short.Inodes: // there is no ranking for this shortage
 	case n.NoVictim != "" || len(n.Pods) == 0:
 		then = "evicts no pod: " + cmp.Or(n.NoVictim, "none uses this disk")
-	case blind && n.Pods[0].Used != nil && (n.Tied || positive(*n.Pods[0].Used) < short.Capacity/100):
+	case blind && n.Pods[0].Used != nil && (n.Tied || clamp.Uint64(*n.Pods[0].Used) < short.Capacity/100):
 		return "the kubelet does not count writable layers here, so it may evict any pod, such as " + n.Pods[0].String()
 	default:
 		then = evicts(n.Pods[0], n.Tied, short)
@@ -470,7 +471,7 @@ func evicts(pod NextPod, tied bool, short Short) string {
 	case tied && *pod.Used <= 0:
 		return "may evict any pod, such as " + pod.String() + ": it counts nothing here for them"
 	}
-	return text + ", counted at " + short.amount(positive(*pod.Used))
+	return text + ", counted at " + short.amount(clamp.Uint64(*pod.Used))
 }
 
 // clock is a local time, with its date if it is long ago.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/evict/pullroom"
 	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/page"
@@ -129,7 +130,7 @@ func (s Status) writeWarnings(out *page.Writer, now time.Time) {
 // ForecastText says when a filesystem with a forecast will be short, and who grows.
 func (f FilesystemStatus) ForecastText(now time.Time) string {
 	c := f.Forecast
-	rate := func(n int64) string { return "+" + Short{Inodes: c.Inodes}.amount(positive(n)) + " an hour" }
+	rate := func(n int64) string { return "+" + Short{Inodes: c.Inodes}.amount(clamp.Uint64(n)) + " an hour" }
 	text := fmt.Sprintf("%s will be short in %s: %s", f.name(), page.Roughly(c.InSeconds), rate(c.PerHour))
 	if period := now.Sub(c.Since); period >= time.Minute {
 		text += " over the last " + page.Roughly(period.Seconds())

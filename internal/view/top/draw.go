@@ -12,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/owners"
 	"github.com/cleave-cri/cleave/internal/page"
@@ -123,7 +124,7 @@ func used(s engine.Signal, p view.NextPod) string {
 	case s.Resource() == engine.Inodes:
 		return fmt.Sprintf("%d inodes", *p.Used)
 	default:
-		return page.Bytes(positive(*p.Used))
+		return page.Bytes(clamp.Uint64(*p.Used))
 	}
 }
 
@@ -292,7 +293,7 @@ func (v View) nextLines() (out [][3]string) {
 	for _, c := range v.Next {
 		amount := "unknown"
 		if c.ExpectedBytes != nil {
-			amount = page.Bytes(positive(*c.ExpectedBytes))
+			amount = page.Bytes(clamp.Uint64(*c.ExpectedBytes))
 		}
 		signals := make([]string, len(c.Signals))
 		for i, s := range c.Signals {

@@ -17,6 +17,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/owners"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -175,9 +176,9 @@ func holders(p *node.State) []Holder {
 	for device, a := range p.Accounts {
 		rest := a.UnattributedBytes
 		for _, k := range a.Known { // these have lines of their own
-			rest -= clamped(k.Bytes)
+			rest -= clamp.Int64(k.Bytes)
 		}
-		out = append(out, Holder{Kind: notAttributed, Device: device.String(), Bytes: positive(rest)})
+		out = append(out, Holder{Kind: notAttributed, Device: device.String(), Bytes: clamp.Uint64(rest)})
 	}
 	out = slices.DeleteFunc(out, func(h Holder) bool { return h.Bytes == 0 })
 	slices.SortFunc(out, func(a, b Holder) int {
@@ -231,12 +232,6 @@ func candidates(plan view.Plan, filesystems []Filesystem) []Candidate {
 	}
 	return out
 }
-
-// positive is n, or 0 if it is negative.
-func positive(n int64) uint64 { return uint64(max(n, 0)) }
-
-// clamped is n, limited to the range of int64.
-func clamped(n uint64) int64 { return int64(min(n, math.MaxInt64)) }
 
 // planEvery is how often the plan is requested: making it costs more than the figures.
 const planEvery = 10 * time.Second
