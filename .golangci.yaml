@@ -202,7 +202,7 @@ linters:
             - {pkg: github.com/cleave-cri/cleave/snapshot, desc: parts meet in agent}
             - {pkg: github.com/cleave-cri/cleave/proxy, desc: parts meet in agent}
         snapshot:
-          # It may use fsstats/walk, fsstats/quota, fsstats/index and fsstats/orphan.
+          # It may use fsstats.
           list-mode: lax
           files: ["**/snapshot/**", "!$test"]
           deny:
@@ -211,7 +211,6 @@ linters:
             - {pkg: github.com/cleave-cri/cleave/kube, desc: parts meet in agent}
             - {pkg: github.com/cleave-cri/cleave/engine, desc: parts meet in agent}
             - {pkg: github.com/cleave-cri/cleave/proxy, desc: parts meet in agent}
-            - {pkg: github.com/cleave-cri/cleave/fsstats$, desc: parts meet in agent}
         snapshot-split:
           # What guards deletions knows nothing above it.
           list-mode: lax

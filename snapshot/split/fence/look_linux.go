@@ -1,18 +1,17 @@
 package fence
 
 import (
-	"bufio"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/snapshot/split/rootdir"
 )
 
@@ -128,53 +127,15 @@ func readMounts(table, mountpoint string) (_ []mountLine, err error) {
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	var lines []mountLine
-	some := false
-	// Lines can be long, for example for an overlay of many layers.
-	in := bufio.NewReader(f)
-	for {
-		line, readErr := in.ReadString('\n')
-		m, ok := parseMount(line)
-		some = some || ok
-		if ok && m.mountpoint == mountpoint {
-			lines = append(lines, mountLine{m.id, strings.Clone(m.device), mountpoint})
+	err = fsstats.ReadMounts(f, func(m fsstats.Mount) {
+		if m.Mountpoint == mountpoint {
+			lines = append(lines, mountLine{m.ID, m.Device.String(), mountpoint})
 		}
-		if readErr != nil {
-			if line == "" || some {
-				return lines, nil
-			}
-			return nil, fmt.Errorf("read %s: %w", table, readErr)
-		}
-	}
-}
-
-// parseMount parses the first five fields of a line of mountinfo: mount ID, parent,
-// device, root, mountpoint (proc_pid_mountinfo(5)).
-func parseMount(line string) (mountLine, bool) {
-	fields := strings.SplitN(line, " ", 6)
-	if len(fields) < 6 {
-		return mountLine{}, false
-	}
-	id, err := strconv.ParseUint(fields[0], 10, 64)
+	})
 	if err != nil {
-		return mountLine{}, false
+		return nil, fmt.Errorf("read %s: %w", table, err)
 	}
-	return mountLine{id: id, device: fields[2], mountpoint: unescape(fields[4])}, true
-}
-
-// unescape reverts the kernel's octal escapes of space, tab, newline and backslash.
-func unescape(s string) string {
-	var b strings.Builder
-	for i := 0; i < len(s); i++ {
-		if s[i] == '\\' && i+3 < len(s) {
-			if c, err := strconv.ParseUint(s[i+1:i+4], 8, 8); err == nil {
-				b.WriteByte(byte(c))
-				i += 3
-				continue
-			}
-		}
-		b.WriteByte(s[i])
-	}
-	return b.String()
+	return lines, nil
 }
 
 // Requests of ioctl(2), with the position of the UUID in their results. The general
