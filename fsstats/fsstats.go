@@ -1,6 +1,6 @@
 // Package fsstats finds the filesystem that a path is really on, its capacity and usage as the
 // kernel reports them, and how a node's filesystems are laid out. It imports nothing else of this
-// module; the agent, the proxy's interceptors and the checks of `cleave doctor` may import it.
+// module.
 //
 // # What a filesystem is
 //

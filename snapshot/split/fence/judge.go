@@ -9,8 +9,8 @@
 // numbers are only compared on filesystems without UUID, and only within one
 // boot: they change over reboots.
 //
-// It imports rootdir. Only snapshot/split and the packages below it may import
-// it.
+// It imports rootdir and fsstats. Only snapshot/split and the packages below it may
+// import it.
 package fence
 
 import (
