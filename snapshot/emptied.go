@@ -12,11 +12,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	snapshotsapi "github.com/containerd/containerd/api/services/snapshots/v1"
+	"github.com/prometheus/procfs"
 
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
@@ -43,7 +43,7 @@ func (s *Store) CheckEmptied() doctor.Check {
 func (s *Store) checkEmptied(ctx context.Context) doctor.Result {
 	ctx, cancel := context.WithTimeout(ctx, compareTime)
 	defer cancel()
-	booted, err := bootTime("/proc/stat")
+	booted, err := bootTime(procfs.DefaultMountPoint)
 	if err != nil {
 		return doctor.Passed("not checked: %v", err)
 	}
@@ -209,17 +209,15 @@ func shorter(ctx context.Context, folder, blob string) (paths []string, err erro
 	return paths, nil
 }
 
-// bootTime reads when the machine was started (proc_stat(5), btime).
-func bootTime(stat string) (time.Time, error) {
-	content, err := os.ReadFile(stat)
+// bootTime reads when the machine was started.
+func bootTime(mountpoint string) (time.Time, error) {
+	proc, err := procfs.NewFS(mountpoint)
 	if err != nil {
 		return time.Time{}, err
 	}
-	for line := range strings.Lines(string(content)) {
-		if seconds, ok := strings.CutPrefix(line, "btime "); ok {
-			n, err := strconv.ParseInt(strings.TrimSpace(seconds), 10, 64)
-			return time.Unix(n, 0), err
-		}
+	stat, err := proc.Stat()
+	if err != nil || stat.BootTime == 0 {
+		return time.Time{}, cmp.Or(err, errors.New("the kernel does not say when the machine was started"))
 	}
-	return time.Time{}, fmt.Errorf("%s does not say when the machine was started", stat)
+	return time.Unix(int64(stat.BootTime), 0), nil
 }

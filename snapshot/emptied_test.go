@@ -141,10 +141,10 @@ func TestJudgeEmptied(t *testing.T) {
 
 func TestBootTime(t *testing.T) {
 	t.Parallel()
-	if at, err := bootTime("/proc/stat"); err != nil || at.After(time.Now()) || at.Before(time.Unix(1e9, 0)) {
+	if at, err := bootTime("/proc"); err != nil || at.After(time.Now()) || at.Before(time.Unix(1e9, 0)) {
 		t.Errorf("got %v, %v", at, err)
 	}
-	if _, err := bootTime("/proc/self/comm"); err == nil {
+	if _, err := bootTime("/proc/self"); err == nil {
 		t.Error("a file without the time gave one")
 	}
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,12 +16,14 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/process"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/disk"
@@ -288,13 +291,13 @@ func watchRun(ctx context.Context, args []string) (r watchedRun, _ error) {
 	running, ended := context.WithCancel(ctx)
 	peak := make(chan float64)
 	go func() { // ends with the program
-		var kib float64
+		var most uint64
 		for pause(running, 20*time.Millisecond) == nil {
-			status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", cmd.Process.Pid)) //nolint:errcheck // it has ended
-			_, rest, _ := strings.Cut(string(status), "VmHWM:")
-			_, _ = fmt.Sscan(rest, &kib) //nolint:errcheck // as above
+			if status, err := process.Read(cmd.Process.Pid, procfs.Proc.NewStatus); err == nil {
+				most = cmp.Or(status.VmHWM, most)
+			}
 		}
-		peak <- kib / 1024
+		peak <- float64(most) / (1 << 20)
 	}()
 	for lines := bufio.NewScanner(stdout); lines.Scan(); r.out += lines.Text() + "\n" {
 		if r.firstLine == 0 {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/proto"
@@ -20,6 +22,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
+	"github.com/cleave-cri/cleave/internal/process"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/node"
@@ -325,17 +328,11 @@ func benchMemory(ctx context.Context, n bed, scale float64) (err error) {
 
 // anonymousMiB is the memory of a process that is not backed by a file (proc_pid_status(5)).
 func anonymousMiB(pid int) (float64, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if err != nil {
-		return 0, err
+	status, err := process.Read(pid, procfs.Proc.NewStatus)
+	if err != nil || status.RssAnon == 0 {
+		return 0, cmp.Or(err, fmt.Errorf("process %d has ended", pid))
 	}
-	for line := range strings.Lines(string(text)) {
-		if value, ok := strings.CutPrefix(line, "RssAnon:"); ok {
-			kib, err := strconv.ParseFloat(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(value), "kB")), 64)
-			return kib / 1024, err
-		}
-	}
-	return 0, fmt.Errorf("no RssAnon of process %d", pid)
+	return float64(status.RssAnon) / (1 << 20), nil
 }
 
 // benchCorrected measures an answer that cleave corrects: the stats of 100

@@ -5,13 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
@@ -23,6 +23,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/evict/pullroom"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/process"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy"
 	"github.com/cleave-cri/cleave/reclaim"
@@ -113,11 +114,11 @@ func (p *Pulls) hostFolders(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	arguments, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", id.PID))
+	arguments, err := process.Read(int(id.PID), procfs.Proc.CmdLine)
 	if err != nil {
 		return nil, err
 	}
-	folders, err := ctdconfig.RegistryFolders(cmp.Or(ctdconfig.MainFileOf(strings.Split(string(arguments), "\x00")), ctdconfig.DefaultMainFile), path)
+	folders, err := ctdconfig.RegistryFolders(cmp.Or(ctdconfig.MainFileOf(arguments), ctdconfig.DefaultMainFile), path)
 	if err != nil || len(folders) != 1 {
 		return folders, err
 	}

@@ -5,15 +5,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/prometheus/procfs"
+
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/admission"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/process"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 	"github.com/cleave-cri/cleave/proxy/unixsock/inplace"
 	"github.com/cleave-cri/cleave/systemd"
@@ -112,30 +114,22 @@ func hasAddressFlag(args []string) bool {
 
 // parentOf is the name of a process's parent.
 func parentOf(pid int) string {
-	stat, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
+	stat, err := process.Read(pid, procfs.Proc.Stat)
 	if err != nil {
 		return ""
 	}
-	// The name, in brackets, may contain anything; it is followed by state and parent.
-	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
-	if len(fields) < 2 {
-		return ""
-	}
-	name, err := os.ReadFile(filepath.Join("/proc", fields[1], "comm"))
-	if err != nil {
-		return ""
-	}
-	return strings.TrimSpace(string(name))
+	name, _ := process.Read(stat.PPID, procfs.Proc.Comm) //nolint:errcheck // it has ended
+	return name
 }
 
 // serviceOf is the systemd service of a process, by its cgroup.
 func serviceOf(pid int) string {
-	text, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "cgroup"))
+	groups, err := process.Read(pid, procfs.Proc.Cgroups)
 	if err != nil {
 		return ""
 	}
-	for line := range strings.Lines(string(text)) {
-		for _, part := range strings.Split(strings.TrimSpace(line), "/") {
+	for _, group := range groups {
+		for part := range strings.SplitSeq(group.Path, "/") {
 			if strings.HasSuffix(part, ".service") {
 				return part
 			}

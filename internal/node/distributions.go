@@ -1,7 +1,6 @@
 package node
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -12,10 +11,12 @@ import (
 	"strings"
 
 	"github.com/pelletier/go-toml/v2"
+	"github.com/prometheus/procfs"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
+	"github.com/cleave-cri/cleave/internal/process"
 	"github.com/cleave-cri/cleave/internal/runtimes"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 	"github.com/cleave-cri/cleave/snapshot/ondisk"
@@ -172,17 +173,16 @@ func foldersOfProcesses(ctx context.Context, socket string) (out runtimeFolders)
 	}
 	shims, _ := kubelet.Reader{}.Named(ctx, "containerd-shim-runc-v2") //nolint:errcheck // then the usual folders are tried
 	for _, pid := range shims {
-		process := "/proc/" + strconv.Itoa(pid)
-		line, _ := os.ReadFile(process + "/cmdline") //nolint:errcheck // it has ended
-		args := bytes.Split(line, []byte{0})
-		at := slices.IndexFunc(args, func(arg []byte) bool { return string(arg) == "-address" })
+		args, _ := process.Read(pid, procfs.Proc.CmdLine) //nolint:errcheck // it has ended
+		at := slices.Index(args, "-address")
 		// cleave may have renamed the socket.
-		if at < 0 || at+1 == len(args) || runFolder(string(args[at+1])) != runFolder(socket) {
+		if at < 0 || at+1 == len(args) || runFolder(args[at+1]) != runFolder(socket) {
 			continue
 		}
 		// A shim works in STATE/PLUGIN/NAMESPACE/ID, where "work" links to the same path below the root.
-		bundle, errBundle := os.Readlink(process + "/cwd")
-		work, errWork := os.Readlink(process + "/cwd/work")
+		cwd := "/proc/" + strconv.Itoa(pid) + "/cwd"
+		bundle, errBundle := os.Readlink(cwd)
+		work, errWork := os.Readlink(cwd + "/work")
 		if errBundle == nil && errWork == nil {
 			out.root, out.state = cmp.Or(out.root, filepath.Join(work, "../../..")), filepath.Join(bundle, "../../..")
 			break

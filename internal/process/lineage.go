@@ -1,5 +1,5 @@
-// Package process looks through the PID and cgroup namespaces that hide whose a process is. It imports nothing of this
-// module.
+// Package process reads what the kernel says about a process, also across PID and cgroup namespaces. It imports
+// nothing of this module.
 package process
 
 import (

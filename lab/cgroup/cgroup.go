@@ -11,6 +11,9 @@ import (
 	"strings"
 
 	"github.com/moby/sys/mountinfo"
+	"github.com/prometheus/procfs"
+
+	"github.com/cleave-cri/cleave/internal/process"
 )
 
 // Hierarchy is one mounted cgroup tree.
@@ -59,14 +62,13 @@ func (h Hierarchy) Has(controllers string) bool {
 
 // Own is the folder of this process's cgroup in the hierarchy.
 func (h Hierarchy) Own() (string, error) {
-	text, err := os.ReadFile("/proc/self/cgroup")
+	groups, err := process.Read(os.Getpid(), procfs.Proc.Cgroups)
 	if err != nil {
 		return "", fmt.Errorf("find the cgroups of this process: %w", err)
 	}
-	for line := range strings.Lines(string(text)) {
-		// hierarchy:controllers:path
-		if f := strings.SplitN(strings.TrimSpace(line), ":", 3); len(f) == 3 && h.Has(f[1]) {
-			return filepath.Join(h.Mountpoint, f[2]), nil
+	for _, g := range groups {
+		if h.Has(strings.Join(g.Controllers, ",")) {
+			return filepath.Join(h.Mountpoint, g.Path), nil
 		}
 	}
 	return h.Mountpoint, nil

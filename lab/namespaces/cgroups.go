@@ -10,8 +10,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
+	"github.com/cleave-cri/cleave/internal/process"
 	"github.com/cleave-cri/cleave/lab/cgroup"
 	"github.com/cleave-cri/cleave/lab/sweep"
 )
@@ -36,7 +38,7 @@ func ownCgroups() ([]ownCgroup, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, err := os.ReadFile("/proc/self/cgroup")
+	groups, err := process.Read(os.Getpid(), procfs.Proc.Cgroups)
 	if err != nil {
 		return nil, fmt.Errorf("find the cgroups of this process: %w", err)
 	}
@@ -45,10 +47,9 @@ func ownCgroups() ([]ownCgroup, error) {
 		if filepath.Dir(h.Mountpoint) != cgroups {
 			continue
 		}
-		for line := range strings.Lines(string(text)) {
-			// hierarchy:controllers:path
-			if f := strings.SplitN(strings.TrimSpace(line), ":", 3); len(f) == 3 && h.Has(f[1]) {
-				all = append(all, ownCgroup{h, f[1], filepath.Join(h.Mountpoint, f[2])})
+		for _, g := range groups {
+			if controllers := strings.Join(g.Controllers, ","); h.Has(controllers) {
+				all = append(all, ownCgroup{h, controllers, filepath.Join(h.Mountpoint, g.Path)})
 			}
 		}
 	}

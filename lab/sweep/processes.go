@@ -1,16 +1,15 @@
 package sweep
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
+
+	"github.com/prometheus/procfs"
 )
 
 // A process as /proc shows it at one moment.
@@ -134,18 +133,14 @@ func end(p process) error {
 }
 
 func processes() (map[int]process, error) {
-	entries, err := os.ReadDir("/proc")
+	procs, err := procfs.AllProcs()
 	if err != nil {
 		return nil, fmt.Errorf("list processes: %w", err)
 	}
 	all := make(map[int]process)
-	for _, e := range entries {
-		pid, err := strconv.Atoi(e.Name())
-		if err != nil {
-			continue
-		}
-		if p, err := readProcess(pid); err == nil {
-			all[pid] = p
+	for _, proc := range procs {
+		if p, err := readProcess(proc.PID); err == nil {
+			all[p.pid] = p
 		}
 	}
 	return all, nil
@@ -154,45 +149,25 @@ func processes() (map[int]process, error) {
 // readProcess reads one process. An error means that it has ended: files that can't be read count
 // as empty.
 func readProcess(pid int) (process, error) {
-	dir := filepath.Join("/proc", strconv.Itoa(pid))
-	stat, err := os.ReadFile(filepath.Join(dir, "stat"))
+	proc, err := procfs.NewProc(pid)
 	if err != nil {
 		return process{}, fmt.Errorf("read process %d: %w", pid, err)
 	}
-	// The second field is the program's name in parentheses and may hold anything, so fields count
-	// from the last ")".
-	fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-	if len(fields) < 20 {
-		return process{}, fmt.Errorf("read process %d: %q has too few fields", pid, stat)
-	}
-	parent, err := strconv.Atoi(fields[1])
+	stat, err := proc.Stat()
 	if err != nil {
-		return process{}, fmt.Errorf("read the parent of process %d: %w", pid, err)
+		return process{}, fmt.Errorf("read process %d: %w", pid, err)
 	}
-	start, err := strconv.ParseUint(fields[19], 10, 64)
-	if err != nil {
-		return process{}, fmt.Errorf("read the start of process %d: %w", pid, err)
-	}
-	p := process{pid: pid, parent: parent, start: start, zombie: fields[0] == "Z" || fields[0] == "X"}
-	p.args = list(filepath.Join(dir, "cmdline"), "\x00")
-	for _, v := range list(filepath.Join(dir, "environ"), "\x00") {
+	p := process{pid: pid, parent: stat.PPID, start: stat.Starttime, zombie: stat.State == "Z" || stat.State == "X"}
+	p.args, _ = proc.CmdLine()   //nolint:errcheck // see above
+	environ, _ := proc.Environ() //nolint:errcheck // see above
+	groups, _ := proc.Cgroups()  //nolint:errcheck // see above
+	for _, v := range environ {
 		if value, ok := strings.CutPrefix(v, MarkEnv+"="); ok {
 			p.mark = value
 		}
 	}
-	for _, line := range list(filepath.Join(dir, "cgroup"), "\n") {
-		// hierarchy:controllers:path
-		if _, rest, ok := strings.Cut(line, ":"); ok {
-			p.cgroups = append(p.cgroups, rest)
-		}
+	for _, g := range groups {
+		p.cgroups = append(p.cgroups, strings.Join(g.Controllers, ",")+":"+g.Path)
 	}
 	return p, nil
-}
-
-func list(path, separator string) []string {
-	content, err := os.ReadFile(path)
-	if err != nil || len(content) == 0 {
-		return nil
-	}
-	return strings.Split(strings.TrimSuffix(string(content), separator), separator)
 }

@@ -3,12 +3,13 @@ package unixsock
 import (
 	"context"
 	"fmt"
-	"os"
 	"strings"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"github.com/cleave-cri/cleave/doctor"
+	"github.com/cleave-cri/cleave/internal/process"
 )
 
 // CheckDescriptors checks that the running cleave can open files. One that can't accepts no
@@ -19,9 +20,9 @@ func CheckDescriptors(pid int) doctor.Check {
 
 func descriptorsOf(pid int) doctor.Result {
 	var limit unix.Rlimit
-	name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid)) //nolint:errcheck // then it has ended
-	open, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
-	if err != nil || !strings.Contains(string(name), "cleave") || unix.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &limit) != nil {
+	name, _ := process.Read(pid, procfs.Proc.Comm) //nolint:errcheck // then it has ended
+	open, err := process.Read(pid, procfs.Proc.FileDescriptors)
+	if err != nil || !strings.Contains(name, "cleave") || unix.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &limit) != nil {
 		return doctor.Passed("no running cleave was found")
 	}
 	const spare = 8 // for a call, and its connection to the runtime

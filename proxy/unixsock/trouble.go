@@ -7,10 +7,13 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"syscall"
+
+	"github.com/prometheus/procfs"
+
+	"github.com/cleave-cri/cleave/internal/process"
 )
 
 // Frozen says which process serves a connection and why it can't answer now; it is empty unless
@@ -29,27 +32,21 @@ func Frozen(conn net.Conn) string {
 
 // frozenProcess is Frozen for a process ID, 0 if that is not known.
 func frozenProcess(pid int32) string {
-	folder := filepath.Join("/proc", strconv.Itoa(int(pid)))
-	stat, err := os.ReadFile(filepath.Join(folder, "stat"))
-	if pid <= 0 || err != nil {
-		return ""
-	}
-	// "PID (name) state …", and the name may contain anything (proc_pid_stat(5)).
-	start, end := strings.IndexByte(string(stat), '('), strings.LastIndex(string(stat), ") ")
-	if start < 0 || end < start || end+2 >= len(stat) {
-		return ""
-	}
-	who := fmt.Sprintf("%s (process %d)", stat[start+1:end], pid)
-	if state := stat[end+2]; state == 'T' || state == 't' {
-		return fmt.Sprintf("%s is frozen, stopped by a signal or a debugger: `kill -CONT %d` lets it go on", who, pid)
-	}
-	groups, err := os.ReadFile(filepath.Join(folder, "cgroup"))
+	stat, err := process.Read(int(pid), procfs.Proc.Stat)
 	if err != nil {
 		return ""
 	}
-	for line := range strings.Lines(string(groups)) {
-		if group, ok := strings.CutPrefix(strings.TrimSpace(line), "0::"); ok {
-			group = filepath.Join("/sys/fs/cgroup", group)
+	who := fmt.Sprintf("%s (process %d)", stat.Comm, pid)
+	if stat.State == "T" || stat.State == "t" {
+		return fmt.Sprintf("%s is frozen, stopped by a signal or a debugger: `kill -CONT %d` lets it go on", who, pid)
+	}
+	groups, err := process.Read(int(pid), procfs.Proc.Cgroups)
+	if err != nil {
+		return ""
+	}
+	for _, g := range groups {
+		if g.HierarchyID == 0 { // cgroup v2
+			group := filepath.Join("/sys/fs/cgroup", g.Path)
 			events, err := os.ReadFile(filepath.Join(group, "cgroup.events"))
 			if err == nil && strings.Contains(string(events), "frozen 1") {
 				return fmt.Sprintf("%s is frozen with its cgroup %s: a 0 in cgroup.freeze there, or above, lets it go on", who, group)
