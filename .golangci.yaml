@@ -167,6 +167,8 @@ linters:
           deny:
             - pkg: github.com/cleave-cri/cleave/integration
               desc: binaries are handed to the lab by path
+            - pkg: github.com/cleave-cri/cleave/simulate
+              desc: the simulator is handed to the lab
         proxy:
           # The parts don't know each other; agent brings them together.
           list-mode: lax

@@ -58,7 +58,7 @@ func TestExamples(t *testing.T) {
 					t.Errorf("set for %s alone: %q", profile, o.Settings)
 				}
 				results[profile] = o.Result
-				shown = append(shown, fmt.Sprint(facts(o.Result)))
+				shown = append(shown, fmt.Sprint(Summary(o.Result)))
 			}
 			if slices.Contains(unhelped, filepath.Base(file)) {
 				if diff := cmp.Diff(results[sim.KubeletProfile].Evicted, results[sim.CleaveProfile].Evicted); diff != "" {

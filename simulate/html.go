@@ -7,6 +7,7 @@ import (
 	"github.com/cleave-cri/cleave/engine/sim"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/outcome"
 	"github.com/cleave-cri/cleave/internal/report"
 	"github.com/cleave-cri/cleave/lab/scenario"
 )
@@ -45,31 +46,11 @@ func Panel(s *scenario.Scenario, profile sim.Profile) (report.Panel, error) {
 }
 
 // Summary is the outcome of a run as the first lines of a page.
-func Summary(r *sim.Result) (lines []report.Line) {
-	for _, f := range facts(r) {
-		lines = append(lines, report.Line{Label: f.name, Text: f.value})
-	}
-	return lines
-}
+func Summary(r *sim.Result) (lines []report.Line) { return outcome.Summary(r) }
 
 // Marks are the evictions, deletions and restarts among the events of a run, each with its text.
 func Marks(events []sim.Event, began time.Time, text func(sim.Event) string) (out []explain.Event) {
-	for _, e := range events {
-		mark := explain.Event{At: began.Add(e.At)}
-		switch e.What {
-		case sim.PodEvicted:
-			mark.What = "evicted"
-		case sim.Restarted:
-			mark.What = "started"
-		case sim.ImageRemoved, sim.DeadRemoved, sim.LogRemoved:
-			mark.What, mark.Deleted = "reclaimed", 1
-		default:
-			continue
-		}
-		mark.Text = text(e)
-		out = append(out, mark)
-	}
-	return out
+	return outcome.Marks(events, began, text)
 }
 
 func sampleOf(w *sim.World, disk int, snapshot sim.Snapshot, began time.Time) history.Sample {

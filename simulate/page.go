@@ -13,7 +13,9 @@ import (
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/engine/sim"
+	"github.com/cleave-cri/cleave/internal/outcome"
 	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/report"
 	"github.com/cleave-cri/cleave/lab/scenario"
 )
 
@@ -168,8 +170,8 @@ func writeTimeline(w *page.Writer, s *scenario.Scenario, o Outcome) {
 		w.Printf("no events\n")
 	}
 	w.Printf("\n")
-	for _, f := range facts(r) {
-		w.Printf("%-28s %s\n", f.name, f.value)
+	for _, f := range Summary(r) {
+		w.Printf("%-28s %s\n", f.Label, f.Text)
 	}
 	writeExpectations(w, []Outcome{o})
 }
@@ -191,17 +193,17 @@ func writeExpectations(w *page.Writer, outcomes []Outcome) {
 func writeComparison(w *page.Writer, s *scenario.Scenario, outcomes []Outcome) {
 	w.Printf("%s\n\n", page.Name(s.Title))
 	writeSettings(w, outcomes[1].Settings)
-	a, b := facts(outcomes[0].Result), facts(outcomes[1].Result)
+	a, b := Summary(outcomes[0].Result), Summary(outcomes[1].Result)
 	names := make([]string, 0, len(a))
 	for _, f := range slices.Concat(a, b) {
-		if !slices.Contains(names, f.name) {
-			names = append(names, f.name)
+		if !slices.Contains(names, f.Label) {
+			names = append(names, f.Label)
 		}
 	}
-	value := func(list []fact, name string) string {
+	value := func(list []report.Line, name string) string {
 		for _, f := range list {
-			if f.name == name {
-				return f.value
+			if f.Label == name {
+				return f.Text
 			}
 		}
 		return "-"
@@ -220,80 +222,6 @@ func writeComparison(w *page.Writer, s *scenario.Scenario, outcomes []Outcome) {
 		w.Printf("%s %-28s %-*s %s\n", mark, name, width, value(a, name), value(b, name))
 	}
 	writeExpectations(w, outcomes)
-}
-
-type fact struct{ name, value string }
-
-// facts are the outcome of a run.
-func facts(r *sim.Result) []fact {
-	rejected, due := 0, 0
-	var out []fact
-	for _, e := range r.Events {
-		if e.What == sim.ThresholdDue {
-			due++
-		}
-	}
-	for _, p := range r.Pods {
-		rejected += p.Rejections
-	}
-	out = append(out, fact{"evicted", counted(r.Evicted)}, fact{"images removed", counted(r.ImagesRemoved)})
-	out = append(out, fact{"thresholds due", fmt.Sprintf("%d times", due)})
-	if rejected > 0 {
-		out = append(out, fact{"pods rejected", fmt.Sprint(rejected)})
-	}
-	for _, p := range r.Pods {
-		if p.NoSpace > 0 {
-			out = append(out, fact{"no space: " + p.Name, p.NoSpace.String()})
-		}
-	}
-	for _, h := range r.Host {
-		if h.NoSpace > 0 {
-			out = append(out, fact{"no space: " + h.Name, h.NoSpace.String()})
-		}
-	}
-	for _, f := range r.Filesystems {
-		out = append(out, fact{"least available: " + f.Name, page.Bytes(uint64(max(0, f.LeastAvailable)))})
-		if f.LeastInodesFree > 0 && f.InodesFree != f.LeastInodesFree {
-			out = append(out, fact{"least inodes free: " + f.Name, fmt.Sprint(f.LeastInodesFree)})
-		}
-	}
-	var held []string
-	for _, e := range r.Events {
-		if e.What == sim.HeldBack && !slices.Contains(held, e.Rule) {
-			held = append(held, e.Rule)
-		}
-	}
-	if len(held) > 0 {
-		out = append(out, fact{"held back by", strings.Join(held, ", ")})
-	}
-	return out
-}
-
-// counted lists each name once, with its number of occurrences.
-func counted(list []string) string {
-	if len(list) == 0 {
-		return "none"
-	}
-	var names []string
-	count := map[string]int{}
-	for _, name := range list {
-		if count[name]++; count[name] == 1 {
-			names = append(names, name)
-		}
-	}
-	const most = 4
-	var parts []string
-	for i, name := range names {
-		if i == most {
-			parts = append(parts, fmt.Sprintf("%d more", len(names)-most))
-			break
-		}
-		if count[name] > 1 {
-			name = fmt.Sprintf("%s (%d times)", name, count[name])
-		}
-		parts = append(parts, name)
-	}
-	return strings.Join(parts, ", ")
 }
 
 type line struct{ at, by, text string }
@@ -348,7 +276,7 @@ func sentence(events []sim.Event) string {
 		subjects = append(subjects, one.Subject)
 		bytes += one.Bytes
 	}
-	who := counted(subjects)
+	who := outcome.Counted(subjects)
 	size := page.Bytes(uint64(max(0, bytes)))
 	switch e.What {
 	case sim.ThresholdDue:

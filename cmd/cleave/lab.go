@@ -11,6 +11,7 @@ import (
 	"github.com/cleave-cri/cleave/lab/runner"
 	"github.com/cleave-cri/cleave/lab/scenario"
 	"github.com/cleave-cri/cleave/lab/scenarionode"
+	"github.com/cleave-cri/cleave/simulate"
 )
 
 func labCommand() *cobra.Command {
@@ -91,7 +92,7 @@ over an example of the same name.`,
 	}
 	made := labFlags(cmd)
 	cmd.Flags().StringVar((*string)(&made.Profile), "profile", string(sim.CleaveProfile), "who deletes and evicts: cleave, or kubelet (needs --kubelet)")
-	cmd.Flags().BoolVar(&o.AgainstSim, "against-sim", false, "also play it in the simulator, and fail if that evicts other pods or deletes other images")
+	againstSim := cmd.Flags().Bool("against-sim", false, "also play it in the simulator, and fail if that evicts other pods or deletes other images")
 	htmlFlag(cmd, &o.HTML)
 	cmd.Flags().BoolVar(&o.Keep, "keep", false, "leave the node running until cleave lab down")
 	format := outputFlag(cmd)
@@ -110,6 +111,9 @@ over an example of the same name.`,
 			return err
 		}
 		o.Node = *made
+		if *againstSim {
+			o.Against = &runner.Simulator{World: simulate.World, Panel: simulate.Panel}
+		}
 		return runner.Run(cmd.Context(), cmd.OutOrStdout(), args[0], o)
 	}
 	return cmd

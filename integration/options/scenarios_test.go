@@ -8,12 +8,13 @@ import (
 	"testing"
 
 	"github.com/cleave-cri/cleave/lab/runner"
+	"github.com/cleave-cri/cleave/simulate"
 )
 
 // TestScenarios plays the scenario of each option on a real node and in the simulator. Without the
 // option it has to fail in both.
 func TestScenarios(t *testing.T) {
-	o := runner.Options{Node: options(t), AgainstSim: true}
+	o := runner.Options{Node: options(t), Against: &runner.Simulator{World: simulate.World, Panel: simulate.Panel}}
 	for _, tc := range []struct{ name, option, without string }{
 		{"keep", "keep: [model]", "images removed are model, expected old"},
 		{"leftovers", "leftovers: true", "evicted are tenant, expected none"},

@@ -5,14 +5,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/engine/sim"
+	"github.com/cleave-cri/cleave/internal/outcome"
 	"github.com/cleave-cri/cleave/lab/scenario"
-	"github.com/cleave-cri/cleave/simulate"
 )
 
 // facts are the outcome of a scenario on a real node.
@@ -36,12 +35,12 @@ func (f *facts) check(s *scenario.Scenario, observes bool) []string {
 	fault := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
 	if observes {
 		none := []string{}
-		out = simulate.Check(scenario.Expect{Evicted: &none, ImagesRemoved: &none}, f.result)
+		out = outcome.Check(scenario.Expect{Evicted: &none, ImagesRemoved: &none}, f.result)
 		if f.deadRemoved > 0 {
 			fault("cleave deleted %d dead containers, although it only observes", f.deadRemoved)
 		}
 	} else {
-		out = simulate.Check(s.Expect[string(f.result.Profile)], f.result)
+		out = outcome.Check(s.Expect[string(f.result.Profile)], f.result)
 	}
 	l := s.Lab
 	if l == nil {
@@ -79,34 +78,6 @@ func (f *facts) check(s *scenario.Scenario, observes bool) []string {
 		}
 	}
 	return out
-}
-
-// Against lists where a real node and the simulator disagree on the evicted pods and the deleted
-// images.
-func Against(lab, simulated *sim.Result) []string {
-	var out []string
-	for _, c := range []struct {
-		what     string
-		lab, sim []string
-	}{
-		{"evicted", lab.Evicted, simulated.Evicted},
-		{"images removed", lab.ImagesRemoved, simulated.ImagesRemoved},
-	} {
-		a, b := set(c.lab), set(c.sim)
-		if !slices.Equal(a, b) {
-			out = append(out, fmt.Sprintf("%s: %s on the real node, %s in the simulator", c.what, listed(a), listed(b)))
-		}
-	}
-	return out
-}
-
-func set(list []string) []string { return slices.Compact(slices.Sorted(slices.Values(list))) }
-
-func listed(list []string) string {
-	if len(list) == 0 {
-		return "none"
-	}
-	return strings.Join(list, ", ")
 }
 
 // eventsOf converts records to the simulator's events, as far as scenarios expect any of them:

@@ -1,8 +1,6 @@
 package runner
 
 import (
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -12,10 +10,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/engine/sim"
-	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/scenario"
-	"github.com/cleave-cri/cleave/lab/scenarionode"
-	"github.com/cleave-cri/cleave/simulate"
 )
 
 // TestTell: records become the events that the simulator would have reported.
@@ -107,57 +102,5 @@ func TestCheck(t *testing.T) {
 	observed.result, observed.deadRemoved = &sim.Result{}, 0
 	if got := observed.check(s, true); len(got) > 0 {
 		t.Errorf("it only observes: %q", got)
-	}
-}
-
-func TestAgainst(t *testing.T) {
-	t.Parallel()
-	lab := &sim.Result{Evicted: []string{"b", "a", "a"}, ImagesRemoved: []string{"i"}}
-	if got := Against(lab, &sim.Result{Evicted: []string{"a", "b"}, ImagesRemoved: []string{"i"}}); len(got) > 0 {
-		t.Errorf("the same: %q", got)
-	}
-	want := []string{"evicted: a, b on the real node, a in the simulator", "images removed: i on the real node, none in the simulator"}
-	if diff := cmp.Diff(want, Against(lab, &sim.Result{Evicted: []string{"a"}})); diff != "" {
-		t.Error(diff)
-	}
-}
-
-// TestShippedScenarios: each can be played on a real node, has a title and expectations, meets them
-// in the simulator, and is in the documentation.
-func TestShippedScenarios(t *testing.T) {
-	t.Parallel()
-	files, err := filepath.Glob("../../docs/lab/*.yaml")
-	if err != nil || len(files) < 15 {
-		t.Fatalf("%d scenarios, %v", len(files), err)
-	}
-	page, err := os.ReadFile("../../docs/lab.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, file := range files {
-		t.Run(filepath.Base(file), func(t *testing.T) {
-			t.Parallel()
-			s, err := scenario.Load(file)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := scenarionode.Playable(s, disk.Ext4); err != nil {
-				t.Error(err)
-			}
-			if s.Lab == nil && len(s.Expect["cleave"].HeldBackBy) == 0 || s.Expect["cleave"].Evicted == nil {
-				t.Error("it does not say who is evicted, and what only a real node shows")
-			}
-			text, err := os.ReadFile(file)
-			if err != nil || !strings.HasPrefix(string(text), "# ") {
-				t.Errorf("it does not begin with what it is about: %v", err)
-			}
-			outcome, err := simulate.Play(s, sim.CleaveProfile)
-			if err != nil || len(outcome.Unexpected) > 0 {
-				t.Errorf("in the simulator: %q, %v", outcome.Unexpected, err)
-			}
-			if !strings.Contains(string(page), "`"+filepath.Base(file)+"`") {
-				t.Errorf("docs/lab.md does not name %s", filepath.Base(file))
-			}
-		})
 	}
 }

@@ -6,10 +6,10 @@ import (
 
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/outcome"
 	pages "github.com/cleave-cri/cleave/internal/report"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/live"
-	"github.com/cleave-cri/cleave/simulate"
 )
 
 // charts collects the statuses of a run for its page: a run is too short for cleave's own history.
@@ -35,13 +35,13 @@ func (c *charts) add(s view.Status, now time.Time) {
 }
 
 // writeHTML writes the page of a run, beside the simulator's if that was asked for.
-func (r *run) writeHTML(file string, rep *report) error {
+func (r *run) writeHTML(file string, rep *report, simulator *Simulator) error {
 	now := time.Now()
 	kept, unread := history.Read(r.node.Cleave.Config().StateDir, r.t0, now)
 	starts := slices.DeleteFunc(kept.Events, func(e explain.Event) bool { return e.What != "started" })
-	events := explain.Timeline{Events: simulate.Marks(rep.facts.result.Events, r.t0, sentence)}.With(starts, r.t0, "").Events
+	events := explain.Timeline{Events: outcome.Marks(rep.facts.result.Events, r.t0, sentence)}.With(starts, r.t0, "").Events
 	p := pages.NewPanel(history.History{Samples: r.charts.samples, Events: events}, r.t0, now, r.charts.disks)
-	p.Title, p.Elapsed, p.Layout, p.Summary = "On a real node", true, r.charts.layout, simulate.Summary(rep.facts.result)
+	p.Title, p.Elapsed, p.Layout, p.Summary = "On a real node", true, r.charts.layout, outcome.Summary(rep.facts.result)
 	for _, u := range slices.Concat(rep.unexpected, rep.against) {
 		p.Problems = append(p.Problems, "not as expected: "+u)
 	}
@@ -49,8 +49,8 @@ func (r *run) writeHTML(file string, rep *report) error {
 		p.Problems = append(p.Problems, "restarts are not known: "+unread.Error())
 	}
 	page := pages.Page{Title: r.Title, Panels: []pages.Panel{p}}
-	if rep.simulated != nil {
-		simulated, err := simulate.Panel(r.Scenario, r.node.Profile)
+	if simulator != nil {
+		simulated, err := simulator.Panel(r.Scenario, r.node.Profile)
 		if err != nil {
 			return err
 		}

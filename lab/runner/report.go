@@ -3,13 +3,13 @@ package runner
 import (
 	"fmt"
 	"io"
-	"slices"
 	"text/tabwriter"
 	"time"
 
 	"github.com/cleave-cri/cleave/config/strict"
 	"github.com/cleave-cri/cleave/engine/sim"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/outcome"
 	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/lab/scenario"
 )
@@ -58,8 +58,8 @@ func (r *report) write(w io.Writer) {
 		row("", "real node", "simulator")
 	}
 	row("layout", r.facts.layout, "")
-	row("evicted", counted(r.facts.result.Evicted), counted(other.Evicted))
-	row("images removed", listed(r.facts.result.ImagesRemoved), listed(other.ImagesRemoved))
+	row("evicted", outcome.Counted(r.facts.result.Evicted), outcome.Counted(other.Evicted))
+	row("images removed", outcome.Counted(r.facts.result.ImagesRemoved), outcome.Counted(other.ImagesRemoved))
 	row("dead containers removed", fmt.Sprint(r.facts.deadRemoved), "")
 	for _, f := range r.facts.result.Filesystems {
 		simulated := ""
@@ -123,26 +123,4 @@ func sentence(e sim.Event) string {
 	default:
 		return fmt.Sprintf("%s: %s freed", e.What, size(e.Bytes))
 	}
-}
-
-// counted lists each name once, with its number of occurrences.
-func counted(list []string) string {
-	var parts []string
-	for _, name := range set(list) {
-		n := 0
-		for _, other := range list {
-			if other == name {
-				n++
-			}
-		}
-		if n > 1 {
-			name = fmt.Sprintf("%s (%d times)", name, n)
-		}
-		parts = append(parts, name)
-	}
-	const most = 6
-	if len(parts) > most {
-		parts = append(slices.Clone(parts[:most]), fmt.Sprintf("%d more", len(parts)-most))
-	}
-	return listed(parts)
 }

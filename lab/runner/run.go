@@ -23,6 +23,7 @@ import (
 
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/engine/sim"
+	"github.com/cleave-cri/cleave/fsstats/walk"
 	"github.com/cleave-cri/cleave/internal/flight"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/owners"
@@ -468,36 +469,15 @@ func (r *run) podFacts(ctx context.Context, f *facts) error {
 		}
 		f.result.Pods = append(f.result.Pods, out)
 		if uid, ok := uids[p.Name]; ok {
-			if f.logs[p.Name], err = allocated(filepath.Join(r.node.PodsDir(), fmt.Sprintf("%s_%s_%s", p.Namespace, p.Name, uid))); err != nil {
-				return err
+			logs, err := walk.Measure(ctx, filepath.Join(r.node.PodsDir(), fmt.Sprintf("%s_%s_%s", p.Namespace, p.Name, uid)), walk.Options{})
+			// An evicted pod may be known for longer than it has a folder.
+			if err := cmp.Or(err, errors.Join(logs.Errors...)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				return fmt.Errorf("measure logs: %w", err)
 			}
+			f.logs[p.Name] = logs.Bytes
 		}
 	}
 	return nil
-}
-
-// allocated is how much the files below a folder use.
-func allocated(dir string) (bytes int64, _ error) {
-	err := filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil // rotated away, or the pod is evicted and still known
-		}
-		if err != nil {
-			return err
-		}
-		info, err := d.Info()
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil
-		}
-		if st, ok := info.Sys().(*syscall.Stat_t); err == nil && ok {
-			bytes += st.Blocks * 512
-		}
-		return err
-	})
-	if err != nil {
-		return 0, fmt.Errorf("measure logs: %w", err)
-	}
-	return bytes, nil
 }
 
 // Records reads the file of a flight recorder.

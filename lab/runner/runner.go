@@ -13,22 +13,29 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine/sim"
+	"github.com/cleave-cri/cleave/internal/outcome"
+	pages "github.com/cleave-cri/cleave/internal/report"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/scenario"
 	"github.com/cleave-cri/cleave/lab/scenarionode"
-	"github.com/cleave-cri/cleave/simulate"
 )
 
 // Options configure how a scenario is played.
 type Options struct {
 	Node scenarionode.Options
-	// AgainstSim also plays it in the simulator, and treats a difference as a failure.
-	AgainstSim bool
+	// Against, unless nil, plays it too, and a difference is a failure.
+	Against *Simulator
 	// Keep leaves the node running.
 	Keep bool
 	// HTML, if not empty, is the file to write the page to.
 	HTML string
+}
+
+// Simulator plays scenarios in virtual time. Package simulate has these functions.
+type Simulator struct {
+	World func(*scenario.Scenario) *sim.World
+	Panel func(*scenario.Scenario, sim.Profile) (pages.Panel, error)
 }
 
 // ErrUnexpected says that a scenario did not have the expected outcome; the report has the
@@ -111,21 +118,19 @@ func (r *run) play(ctx context.Context, lab *cleanup.Run, o Options) (*report, e
 	// cleave is not involved anyway.
 	observes := r.node.Mode == config.ModeObserve && r.node.Profile == sim.CleaveProfile
 	rep := &report{scenario: r.Scenario, facts: f, observes: observes, unexpected: f.check(r.Scenario, observes)}
-	if o.AgainstSim {
+	if o.Against != nil {
 		// Like the kubelet here.
 		r.Kubelet.CRIO = r.Kubelet.CRIO || r.node.Mode == config.ModeCRIO
-		outcome, err := simulate.Play(r.Scenario, r.node.Profile)
-		if err != nil {
+		if rep.simulated, err = sim.Play(o.Against.World(r.Scenario), r.node.Profile); err != nil {
 			return nil, fmt.Errorf("play it in the simulator: %w", err)
 		}
-		rep.simulated = outcome.Result
-		rep.against = Against(f.result, outcome.Result)
-		for _, u := range outcome.Unexpected {
+		rep.against = outcome.Against(f.result, rep.simulated)
+		for _, u := range outcome.Check(r.Expect[string(r.node.Profile)], rep.simulated) {
 			rep.against = append(rep.against, "in the simulator "+u)
 		}
 	}
 	if o.HTML != "" {
-		return rep, r.writeHTML(o.HTML, rep)
+		return rep, r.writeHTML(o.HTML, rep, o.Against)
 	}
 	return rep, nil
 }
