@@ -19,7 +19,6 @@ seconds to end; then the kubelet reconnects. --off starts cleave again.`,
 		Args: cobra.NoArgs,
 	}
 	s := settingsFlags(cmd, onlyConfig)
-	s.ofMachine = true
 	cmd.Flags().BoolVar(&off, "off", false, "stop the pass-through and start cleave again")
 	cmd.Flags().StringVar(&inPlaceOf, "in-place-of", "", "only give the runtime's `socket` its name back; cleave.socket does this when it stops")
 	cmd.MarkFlagsMutuallyExclusive("off", "in-place-of")

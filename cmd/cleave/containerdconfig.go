@@ -28,7 +28,6 @@ containerd restarts. Both refuse if an image would stop working, and name it.`,
 		Args: cobra.NoArgs,
 	}
 	s := settingsFlags(cmd, "state-dir")
-	s.ofMachine = true
 	cmd.Flags().BoolVar(&write, "write", false, "install the drop-in; a file that it replaces is kept in the state folder")
 	cmd.Flags().BoolVar(&remove, "remove", false, "remove the drop-in")
 	cmd.Flags().StringVar(&target.MainFile, "containerd-config", ctdconfig.DefaultMainFile, "containerd's main configuration `file`")

@@ -43,7 +43,6 @@ folder.`,
 		Args: cobra.NoArgs,
 	}
 	s := settingsFlags(cmd, "mode")
-	s.ofMachine = true
 	cmd.Flags().BoolVar(&yes, "yes", false, "run the steps instead of only showing them")
 	cmd.Flags().BoolVar(&resume, "resume", false, "complete an interrupted run")
 	cmd.Flags().BoolVar(&revert, "revert", false, "undo an interrupted run")

@@ -28,11 +28,12 @@ filesystems, and can free space before the kubelet evicts pods.`,
 		Version:           programVersion(), // for --version and -v
 	}
 	cmd.SetVersionTemplate(versionLine())
-	// All text that a command prints passes through this writer, wherever it comes from.
-	cmd.PersistentPreRun = func(cmd *cobra.Command, _ []string) {
+	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		// All text that a command prints passes through this writer, wherever it comes from.
 		if cmd.Annotations[asItIs] == "" {
 			cmd.SetOut(pages.NewWriter(cmd.OutOrStdout()))
 		}
+		return stayInLab(cmd)
 	}
 	verdict(cmd)
 	group := func(title string, commands ...*cobra.Command) {
@@ -92,8 +93,6 @@ type settings struct {
 	path  string
 	flags *pflag.FlagSet
 	over  config.Config
-	// ofMachine says that the command changes the machine, also in the shell of a lab.
-	ofMachine bool
 	// chart, unless nil, returns the configuration that applies instead of the one at the usual path.
 	chart func(ofNode config.Config) (config.Config, error)
 }
@@ -123,7 +122,7 @@ func settingsFlags(cmd *cobra.Command, names ...string) *settings {
 // at the usual path, overridden by flags. In the shell of a lab the lab's file counts as named.
 func (s *settings) load() (config.Config, error) {
 	path, named := s.path, s.flags.Changed("config")
-	if lab := os.Getenv("CLEAVE_CONFIG"); lab != "" && os.Getenv("CLEAVE_LAB") != "" && !named && !s.ofMachine {
+	if lab := os.Getenv("CLEAVE_CONFIG"); lab != "" && labFolder() != "" && !named {
 		path, named = lab, true
 	}
 	cfg, err := config.Load(path)

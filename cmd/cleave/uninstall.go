@@ -34,7 +34,6 @@ not create.`,
 		Args: cobra.NoArgs,
 	}
 	s := settingsFlags(cmd, onlyConfig)
-	s.ofMachine = true
 	cmd.Flags().BoolVar(&yes, "yes", false, "run the steps instead of only showing them")
 	cmd.Flags().BoolVar(&purge, "purge", false, "also delete the split snapshotter's files and database")
 	cmd.Flags().BoolVar(&restart, "restart-pods", false, "restart the pods that use the split snapshotter")

@@ -77,9 +77,9 @@ func onNode() []typed {
 		{"cleave simulate host-process", "as expected (cleave)", 0},
 		{"cleave lab run", "host-process", 0},
 		{"cleave explain /tmp/inodes.jsonl --pod cache", "the kubelet subtracts its request", 0},
-		{"cleave install", "this node does not run systemd", 1},
-		{"cleave uninstall", "this node does not run systemd", 1},
-		{"cleave bypass", "this node does not run systemd", 1},
+		{"cleave install", "acts on this machine, not on the lab", 1},
+		{"cleave uninstall", "acts on this machine, not on the lab", 1},
+		{"cleave bypass", "acts on this machine, not on the lab", 1},
 	}
 }
 

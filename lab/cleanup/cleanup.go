@@ -214,7 +214,10 @@ func (r *Run) Cgroup() string { return scope(r.dir).Cgroup }
 
 // Env is the environment for processes that the run starts: this process's, and the mark by which
 // the cleanup process recognizes them.
-func (r *Run) Env() []string { return append(os.Environ(), sweep.MarkEnv+"="+r.dir) }
+func (r *Run) Env() []string {
+	// A run that is started in the shell of a lab is no part of that lab.
+	return append(os.Environ(), "CLEAVE_LAB=", sweep.MarkEnv+"="+r.dir)
+}
 
 // Close ends and removes everything in the run and waits until that is done. The error names what
 // could not be removed, which is left for the next run. A second call does nothing.

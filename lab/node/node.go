@@ -103,8 +103,12 @@ func Start(ctx context.Context, run *cleanup.Run, o Options) (_ *Node, err error
 func (n *Node) makeCleave(o Options) error {
 	dir := filepath.Join(n.Run.Dir(), "cleave")
 	cfg := n.config()
+	// Also without a split: with the defaults, commands would reach the machine's own snapshotter.
+	cfg.Snapshotter.Database = filepath.Join(dir, "db", "metadata.db")
+	cfg.Snapshotter.Endpoint = config.Endpoint(filepath.Join(dir, "s.sock"))
+	cfg.Snapshotter.StatusEndpoint = config.Endpoint(filepath.Join(dir, "t.sock"))
 	if o.Split != nil {
-		if err := configureSplit(&cfg, dir, n.Disks, *o.Split); err != nil {
+		if err := configureSplit(&cfg, n.Disks, *o.Split); err != nil {
 			return err
 		}
 	}

@@ -50,7 +50,7 @@ type Split struct {
 }
 
 // configureSplit adds the snapshotter's section for a node to a configuration.
-func configureSplit(cfg *config.Config, dir string, disks map[string]*disk.Disk, o SplitOptions) error {
+func configureSplit(cfg *config.Config, disks map[string]*disk.Disk, o SplitOptions) error {
 	for _, name := range []string{o.Images, o.Containers, cmp.Or(o.Database, o.Images)} {
 		if disks[name] == nil {
 			return fmt.Errorf("put the node on the split snapshotter: there is no disk %q", name)
@@ -60,12 +60,9 @@ func configureSplit(cfg *config.Config, dir string, disks map[string]*disk.Disk,
 	s.UsageMaxAge = time.Second // tests wait for figures
 	s.ImageRoot = filepath.Join(disks[o.Images].Path(), "layers")
 	s.ContainerRoot = filepath.Join(disks[o.Containers].Path(), "writable")
-	s.Database = filepath.Join(dir, "db", "metadata.db")
 	if o.Database != "" {
 		s.Database = filepath.Join(disks[o.Database].Path(), "db", "metadata.db")
 	}
-	s.Endpoint = config.Endpoint(filepath.Join(dir, "s.sock"))
-	s.StatusEndpoint = config.Endpoint(filepath.Join(dir, "t.sock"))
 	return nil
 }
 

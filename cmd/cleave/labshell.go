@@ -1,0 +1,42 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"github.com/cleave-cri/cleave/internal/gateway"
+)
+
+// labFolder is the folder of the lab in whose shell this process runs, or empty.
+func labFolder() string {
+	if folder := os.Getenv("CLEAVE_LAB"); filepath.IsAbs(folder) {
+		return folder
+	}
+	return ""
+}
+
+// stayInLab keeps a command in the shell of a lab from changing the machine itself. Most commands
+// need nothing here: they act on what the configuration names, and [settings.load] takes the lab's.
+func stayInLab(cmd *cobra.Command) error {
+	lab, flags := labFolder(), cmd.Flags()
+	if lab == "" {
+		return nil
+	}
+	switch cmd.Name() {
+	case "install", "uninstall", "bypass", "containerd-config", "rollout", gateway.DaemonCommand, gateway.PruneCommand:
+		return fmt.Errorf("`%s` acts on this machine, not on the lab: leave the lab's shell to run it", cmd.CommandPath())
+	case "serve":
+		if cmd.Flag("passthrough").Value.String() == "true" && (!flags.Changed("listen") || !flags.Changed("runtime-endpoint")) {
+			return errors.New("--passthrough acts on this machine, not on the lab: give --listen and --runtime-endpoint, or leave the lab's shell")
+		}
+	case "view":
+		if socket := cmd.Flag("socket"); !socket.Changed {
+			return socket.Value.Set(filepath.Join(lab, "view.sock"))
+		}
+	}
+	return nil
+}
