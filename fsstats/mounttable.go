@@ -141,3 +141,11 @@ func parseMounts(r io.Reader, wanted func(id uint64) bool) (map[uint64]mount, er
 	}
 	return table, nil
 }
+
+// OwnMounts is the mount table of this process.
+func OwnMounts() (mounts MountTable, _ error) {
+	err := EachMount(func(m Mount) {
+		mounts = append(mounts, Mount{Device: m.Device, Type: strings.Clone(m.Type), Mountpoint: strings.Clone(m.Mountpoint), Root: strings.Clone(m.Root)})
+	})
+	return mounts, err
+}

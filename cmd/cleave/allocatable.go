@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/internal/daemon"
+	"github.com/cleave-cri/cleave/internal/checks"
 	pages "github.com/cleave-cri/cleave/internal/page"
 )
 
@@ -30,7 +30,7 @@ wrong. Nothing is changed. docs/kube.md explains the terms.`,
 	cmd.PreRunE = output.check
 	cmd.RunE = s.loading(func(cmd *cobra.Command, cfg config.Config) error {
 		// There is a report even if settings are wrong.
-		report, err := daemon.Allocatable(cmd.Context(), cfg, kubeconfig)
+		report, err := checks.Allocatable(cmd.Context(), cfg, kubeconfig)
 		if len(report.Resources) == 0 {
 			return err
 		}

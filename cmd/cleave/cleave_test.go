@@ -19,6 +19,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/fix"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -172,7 +173,7 @@ func TestStatusOutput(t *testing.T) {
 		Roles:       []fsstats.Place{{Role: fsstats.NodeFS, Reported: "/", Filesystem: fs}},
 		Filesystems: []view.FilesystemStatus{{Filesystem: fs, Roles: []fsstats.Role{fsstats.NodeFS}, Account: node.Account{Classes: []node.ClassUsage{{Class: "images", Bytes: 1}}}}},
 	}
-	socket := answering(t, map[string]any{view.StatusPath: want})
+	socket := answering(t, map[string]any{api.StatusPath: want})
 	file := writeConfig(t, "version: 1\n")
 	out := mustRun(t, "status", "--config", file, "--control", socket, "-o", "json")
 	var got view.Status

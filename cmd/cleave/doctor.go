@@ -7,7 +7,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/doctor"
-	"github.com/cleave-cri/cleave/internal/daemon"
+	"github.com/cleave-cri/cleave/internal/checks"
 	pages "github.com/cleave-cri/cleave/internal/page"
 )
 
@@ -25,7 +25,7 @@ fails. With --output json the reasons name their rules, for "cleave explain".`,
 	output := outputFlag(cmd)
 	cmd.PreRunE = output.check
 	cmd.RunE = s.loading(func(cmd *cobra.Command, cfg config.Config) error {
-		results, err := daemon.Examine(cmd.Context(), cfg, s.fixedRuntime())
+		results, err := checks.Examine(cmd.Context(), cfg, s.fixedRuntime())
 		if err != nil {
 			return err
 		}

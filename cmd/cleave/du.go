@@ -9,7 +9,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/daemon"
+	"github.com/cleave-cri/cleave/internal/inspect"
 	"github.com/cleave-cri/cleave/internal/view/du"
 )
 
@@ -83,7 +83,7 @@ func duOfPath(cmd *cobra.Command, s *settings, output *output, request du.Reques
 	if !cmd.Flags().Changed("limit") {
 		request.Limit = du.MaxLimit
 	}
-	tree, err := daemon.SearchPath(cmd.Context(), cfg, s.fixedRuntime(), request, folder)
+	tree, err := inspect.SearchPath(cmd.Context(), cfg, s.fixedRuntime(), request, folder)
 	if err != nil {
 		return err
 	}

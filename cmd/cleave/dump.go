@@ -1,17 +1,22 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/checks"
 	"github.com/cleave-cri/cleave/internal/view/dump"
 )
 
 func dumpCommand() *cobra.Command {
-	o := dump.Options{Version: programVersion()}
+	o := dump.Options{
+		Version: programVersion(),
+		Examine: func(ctx context.Context, cfg config.Config) (any, error) { return checks.Examine(ctx, cfg, false) },
+	}
 	cmd := &cobra.Command{
 		Annotations: map[string]string{asItIs: "yes"},
 		Use:         "dump [FILE]",

@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/internal/daemon"
+	"github.com/cleave-cri/cleave/internal/api"
 )
 
 func handoverCommand() *cobra.Command {
@@ -21,7 +21,7 @@ systemctl reload cleave does the same.`,
 	}
 	s := settingsFlags(cmd, "control")
 	cmd.RunE = s.loading(func(cmd *cobra.Command, cfg config.Config) error {
-		pid, err := daemon.AskHandover(cmd.Context(), cfg.Control.Endpoint.Path())
+		pid, err := api.AskHandover(cmd.Context(), cfg.Control.Endpoint.Path())
 		if err != nil {
 			return err
 		}

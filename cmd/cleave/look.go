@@ -13,7 +13,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/daemon"
+	"github.com/cleave-cri/cleave/internal/inspect"
 	"github.com/cleave-cri/cleave/internal/view/top"
 )
 
@@ -49,11 +49,11 @@ func (l *looker) reach(cmd *cobra.Command, cfg config.Config) (api.Peer, error) 
 	if l.flags.Changed("control") && !l.fixedRuntime() && !l.flags.Changed("config") {
 		return api.Socket(cfg.Control.Endpoint.Path()), nil
 	}
-	o := daemon.LookOptions{Version: programVersion(), FixedRuntime: l.fixedRuntime(), KeepCurrent: l.keepCurrent, Notice: cmd.ErrOrStderr(), Progress: l.progress.Show}
+	o := inspect.LookOptions{Version: programVersion(), FixedRuntime: l.fixedRuntime(), KeepCurrent: l.keepCurrent, Notice: cmd.ErrOrStderr(), Progress: l.progress.Show}
 	if o.AnyMachine = l.anyMachine; l.quiet {
 		o.Notice = io.Discard
 	}
-	return daemon.Reach(cmd.Context(), cfg, o)
+	return inspect.Reach(cmd.Context(), cfg, o)
 }
 
 // showProgress has the progress drawn if the output is a terminal.
@@ -110,6 +110,6 @@ func (s *settings) fixedRuntime() bool { return s.flags.Changed("runtime-endpoin
 
 // found is the configuration with the sockets and folders of this machine's containerd and kubelet.
 func (s *settings) found(ctx context.Context, cfg config.Config) config.Config {
-	f, _ := daemon.FindNode(ctx, cfg, s.fixedRuntime()) //nolint:errcheck // the socket decides who may ask, and its error says more
+	f, _ := inspect.FindNode(ctx, cfg, s.fixedRuntime()) //nolint:errcheck // the socket decides who may ask, and its error says more
 	return f.Config
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/internal/daemon"
+	"github.com/cleave-cri/cleave/internal/reclaiming"
 )
 
 func pauseCommand() *cobra.Command {
@@ -27,6 +27,6 @@ func resumeCommand() *cobra.Command {
 
 func switchCommand(name, short string, pause bool) *cobra.Command {
 	return showCommand(name, short, func(ctx context.Context, cfg config.Config) (page, error) {
-		return daemon.AskPause(ctx, cfg, pause)
+		return reclaiming.AskPause(ctx, cfg, pause)
 	}, "control")
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/internal/daemon"
+	"github.com/cleave-cri/cleave/internal/inspect"
 )
 
 // namespaceFlag adds --namespace to a command that takes a pod.
@@ -45,7 +45,7 @@ func (s *settings) pods(cmd *cobra.Command) []string {
 	if err != nil {
 		return nil
 	}
-	return daemon.PodNames(cmd.Context(), cfg, s.fixedRuntime())
+	return inspect.PodNames(cmd.Context(), cfg, s.fixedRuntime())
 }
 
 // completePods completes the name of a pod: within the namespace of the flag, else with or without its namespace.

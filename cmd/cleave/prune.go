@@ -11,7 +11,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/cleave-cri/cleave/config"
-	"github.com/cleave-cri/cleave/internal/daemon"
+	"github.com/cleave-cri/cleave/internal/inspect"
 	"github.com/cleave-cri/cleave/internal/prune"
 )
 
@@ -68,7 +68,7 @@ func (o *pruneOptions) run(cmd *cobra.Command, cfg config.Config) error {
 	var pruner prune.Pruner
 	var plan *prune.Plan
 	if err := orInterrupted(ctx, func() (err error) {
-		if pruner, err = daemon.OpenPruner(connected, cfg, o.settings.fixedRuntime()); err == nil {
+		if pruner, err = inspect.OpenPruner(connected, cfg, o.settings.fixedRuntime()); err == nil {
 			plan = pruner.Plan(connected, o.request)
 		}
 		return err

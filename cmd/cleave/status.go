@@ -11,7 +11,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/daemon"
+	"github.com/cleave-cri/cleave/internal/inspect"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/live"
@@ -67,7 +67,7 @@ func (o *statusOptions) fetch(ctx context.Context, cfg config.Config, peer api.P
 	if err != nil {
 		return nil, err
 	}
-	s = daemon.WithHidden(ctx, s)
+	s = inspect.WithHidden(ctx, s)
 	if now := time.Now(); o.since > 0 {
 		s = s.Since(ctx, peer, cfg.StateDir, now.Add(-o.since), now)
 	}

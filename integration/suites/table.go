@@ -477,7 +477,7 @@ func benchmarks() []row {
 	}, {
 		name: "bench-metrics", about: "What one answer with the metrics of 500 containers costs",
 		takes: "seconds",
-		steps: []step{goBench{packages: "./internal/daemon", flags: "-bench ^BenchmarkMetrics$", figures: []figure{
+		steps: []step{goBench{packages: "./internal/view/metrics", flags: "-bench ^BenchmarkMetrics$", figures: []figure{
 			{"BenchmarkMetrics", "ns/op", 1e6, "metrics.scrape_ms %.1f ms"},
 			{"BenchmarkMetrics", "page-bytes", 1, "metrics.bytes %.0f bytes"},
 		}}},

@@ -1,6 +1,6 @@
 // Package api is the protocol between cleave's commands and its running processes: HTTP and
-// JSON on unix sockets that only root may use. It knows no specific commands or answers; agent and
-// internal/snapshotter register theirs.
+// JSON on unix sockets that only root may use. It names the routes of the daemon, and has the server and
+// the client that the snapshotter uses too.
 package api
 
 import (

@@ -10,6 +10,7 @@ import (
 
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
+	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
@@ -226,4 +227,9 @@ func capacityOf(fs *stats.FsStats) uint64 {
 		return 0
 	}
 	return *fs.CapacityBytes
+}
+
+// KubeletSockets are those that a kubelet uses to reach cleave, in this mode or another.
+func KubeletSockets(cfg config.Config) []string {
+	return []string{cfg.Listen.Endpoint.Path(), Endpoint}
 }

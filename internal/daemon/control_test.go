@@ -21,6 +21,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/inspect"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/upstream"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -40,7 +41,7 @@ func listen(t *testing.T, path string) net.Listener {
 // a socket.
 func shortDir(t *testing.T) string {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "agent")
+	dir, err := os.MkdirTemp("", "daemon")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -173,7 +174,7 @@ func TestRuntimeSocketWithOddLetters(t *testing.T) {
 				t.Fatal(err)
 			}
 			t.Cleanup(func() { _ = conn.Close() }) //nolint:errcheck // end of test
-			if s := runtimeStatus(t.Context(), conn, path); s.Error != "" || s.Name != "named" {
+			if s := inspect.RuntimeStatus(t.Context(), conn, path); s.Error != "" || s.Name != "named" {
 				t.Errorf("the runtime says %+v", s)
 			}
 		})
@@ -226,7 +227,7 @@ func TestWorkMayTakeLong(t *testing.T) {
 // TestReleasedRoutes: the routes of earlier releases still answer.
 func TestReleasedRoutes(t *testing.T) {
 	t.Parallel()
-	a := &agent{inspector: &inspector{node: node.Live{Source: &node.Observer{}}}}
-	routes := slices.Collect(maps.Keys(a.routes()))
-	released.Check(t, "control", "answer on the old path too", append(routes, "GET "+pathMetrics))
+	p := &process{inspector: inspect.New(inspect.Options{Node: node.Live{Source: &node.Observer{}}, Log: zap.NewNop()})}
+	routes := slices.Collect(maps.Keys(p.routes()))
+	released.Check(t, "control", "answer on the old path too", append(routes, "GET "+api.MetricsPath))
 }

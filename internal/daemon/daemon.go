@@ -15,20 +15,20 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/doctor"
-	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/crio"
 	"github.com/cleave-cri/cleave/internal/daemon/handover"
+	"github.com/cleave-cri/cleave/internal/daemon/supervision"
+	"github.com/cleave-cri/cleave/internal/inspect"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/nospace"
+	"github.com/cleave-cri/cleave/internal/reclaiming"
 	"github.com/cleave-cri/cleave/internal/snapshotter/limits"
 	"github.com/cleave-cri/cleave/internal/statefile"
-	imagestore "github.com/cleave-cri/cleave/internal/store"
 	"github.com/cleave-cri/cleave/internal/upstream"
+	"github.com/cleave-cri/cleave/internal/view/metrics"
 	"github.com/cleave-cri/cleave/proxy"
 	"github.com/cleave-cri/cleave/proxy/criocompat"
-	"github.com/cleave-cri/cleave/proxy/diskstats"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
-	"github.com/cleave-cri/cleave/snapshot"
+	"github.com/cleave-cri/cleave/proxy/unixsock/inplace"
 	"github.com/cleave-cri/cleave/systemd/activation"
 	"github.com/cleave-cri/cleave/systemd/notify"
 	"github.com/cleave-cri/cleave/web"
@@ -67,23 +67,28 @@ type Options struct {
 	Log *zap.Logger
 }
 
-// agent holds the parts of a serving process.
-type agent struct {
+// process holds the parts of one `cleave serve`.
+type process struct {
 	cfg       config.Config
 	opt       Options
 	log       *zap.Logger
 	startedAt time.Time
 
-	*listeners
-	succession
+	sockets    *listeners
+	succession *succession
+	// manager is the service manager.
+	manager *notify.Notifier
+	// lock is that of the state folder; nil without one.
+	lock     *os.File
 	upstream *grpc.ClientConn
 	proxy    *proxy.Server
-	// observer and inspector are nil in a pass-through.
+	// node, observer and inspector are unset in a pass-through.
+	node      node.Live
 	observer  *node.Observer
-	inspector *inspector
-	crio      *crio.Mode         // nil in other modes
-	limits    *limits.Controller // nil where none are kept
-	reclaim   *reclaiming        // nil where that is not configured
+	inspector *inspect.Inspector
+	crio      *crio.Mode          // nil in other modes
+	limits    *limits.Controller  // nil where none are kept
+	reclaim   *reclaiming.Service // nil where that is not configured
 	// loops run until their context ends. diskLoops do too, unless they hang on a disk.
 	loops, diskLoops []func(context.Context)
 }
@@ -109,75 +114,93 @@ func Serve(ctx context.Context, cfg config.Config, opt Options) error {
 	if err != nil {
 		return err
 	}
-	a := &agent{cfg: cfg, opt: opt, log: opt.Log, startedAt: time.Now()}
-	a.listeners = &listeners{runtime: cfg.Runtime.Endpoint, offered: offered, log: a.log}
-	a.succession = succession{
-		manager:  notify.New(func(err error) { a.log.Warn("reporting to systemd failed", zap.Error(err)) }),
-		requests: make(chan handoverRequest), handedOver: make(chan struct{}),
+	p := &process{cfg: cfg, opt: opt, log: opt.Log, startedAt: time.Now()}
+	p.sockets = &listeners{runtime: cfg.Runtime.Endpoint, offered: offered, log: p.log}
+	p.manager = notify.New(func(err error) { p.log.Warn("reporting to systemd failed", zap.Error(err)) })
+	p.succession = &succession{requests: make(chan handoverRequest), handedOver: make(chan struct{})}
+	if err := p.open(ctx, inherited); err != nil {
+		return errors.Join(err, p.sockets.giveUp(), p.close())
 	}
-	if err := a.open(ctx, inherited); err != nil {
-		return errors.Join(err, a.giveUp(), a.close())
-	}
-	return errors.Join(a.serve(ctx, inherited), a.close())
+	return errors.Join(p.serve(ctx, inherited), p.close())
 }
 
 // open creates all parts, without serving any call yet.
-func (a *agent) open(ctx context.Context, inherited *handover.Inheritance) error {
+func (p *process) open(ctx context.Context, inherited *handover.Inheritance) error {
 	var err error
-	if !a.opt.Passthrough {
-		if a.upstream, err = upstream.Connect(a.cfg.Runtime.Endpoint.Path(), a.dialRuntime); err != nil {
+	if !p.opt.Passthrough {
+		if p.upstream, err = upstream.Connect(p.cfg.Runtime.Endpoint.Path(), p.sockets.dialRuntime); err != nil {
 			return err
 		}
-		if err := a.openState(inherited); err != nil {
+		if err := p.openState(inherited); err != nil {
 			return err
 		}
 	}
-	wanted, err := a.proxyConfig()
+	wanted, err := p.proxyConfig()
 	if err != nil {
 		return err
 	}
-	a.proxy = proxy.New(wanted)
-	if !a.opt.Passthrough {
-		if a.control, err = a.takeOrListen(inherited, fileControl, a.cfg.Control.Endpoint.Path(), unixsock.RootOnly); err != nil {
+	p.proxy = proxy.New(wanted)
+	if !p.opt.Passthrough {
+		if p.sockets.control, err = p.sockets.takeOrListen(inherited, fileControl, p.cfg.Control.Endpoint.Path(), unixsock.RootOnly); err != nil {
 			return err
 		}
 	}
-	if a.opt.NoProxy {
+	if p.opt.NoProxy {
 		return nil
 	}
-	access, err := unixsock.AccessOf(a.cfg.Runtime.Endpoint.Path())
+	access, err := unixsock.AccessOf(p.cfg.Runtime.Endpoint.Path())
 	if err != nil {
 		// The socket may appear later; until then only root may connect.
-		a.log.Warn("the runtime's socket is not there yet", zap.Error(err))
+		p.log.Warn("the runtime's socket is not there yet", zap.Error(err))
 		access = unixsock.RootOnly
 	}
-	if a.reclaim != nil {
-		a.callsIn, _ = inherited.Take(fileCalls)
+	if p.reclaim != nil {
+		p.succession.callsIn, _ = inherited.Take(fileCalls)
 	}
-	if a.listen, err = a.takeOrListen(inherited, fileListen, a.cfg.Listen.Endpoint.Path(), access); err != nil {
+	if p.sockets.listen, err = p.sockets.takeOrListen(inherited, fileListen, p.cfg.Listen.Endpoint.Path(), access); err != nil {
 		return err
 	}
-	if err := a.notOurs(); err != nil {
+	if err := p.sockets.notOurs(); err != nil {
 		return err
 	}
-	if err := a.openPlace(); err != nil {
+	if err := p.openPlace(); err != nil {
 		return err
 	}
-	if a.crio != nil {
+	if p.crio != nil {
 		// The kubelet would get no figures until it is restarted.
-		if r := criocompat.CheckReached(a.listen.path).Run(ctx); r.Level == doctor.Fail {
+		if r := criocompat.CheckReached(p.sockets.listen.path).Run(ctx); r.Level == doctor.Fail {
 			return fmt.Errorf("serve in mode crio: %s: %s", r.Reason, r.Remedy)
 		}
 	}
-	a.listening.Store(true)
+	p.sockets.listening.Store(true)
+	return nil
+}
+
+// openPlace prepares taking the runtime's place. This needs a socket that the service
+// manager keeps: with a socket of this process, a kill would leave callers with a path
+// that leads nowhere.
+func (p *process) openPlace() error {
+	place := p.opt.InPlaceOf
+	if place == "" || p.opt.Passthrough {
+		return nil
+	}
+	if want := inplace.Behind(place); p.cfg.Runtime.Endpoint.Path() != want {
+		return fmt.Errorf("take the place of %s: runtime.endpoint has to be %s, and is %s", place, want, p.cfg.Runtime.Endpoint)
+	}
+	if !p.sockets.listen.activated {
+		p.log.Warn("callers bypass cleave: its place is taken only with a socket of the service manager's, which outlasts this process; start cleave.socket, then cleave.service",
+			zap.String("socket", place))
+		return nil
+	}
+	p.sockets.place = inplace.NewRedirector(inplace.Names{Place: place, Own: p.sockets.listen.path}, p.log.Named("place"))
 	return nil
 }
 
 // openState locks the state folder.
-func (a *agent) openState(inherited *handover.Inheritance) error {
+func (p *process) openState(inherited *handover.Inheritance) error {
 	lock, _ := inherited.Take(fileLock)
-	if lock != nil && statefile.IsLock(lock, a.cfg.StateDir) {
-		a.lock = lock // the owner's PID is written once this process is the owner
+	if lock != nil && statefile.IsLock(lock, p.cfg.StateDir) {
+		p.lock = lock // the owner's PID is written once this process is the owner
 		return nil
 	}
 	var closeErr error
@@ -185,93 +208,16 @@ func (a *agent) openState(inherited *handover.Inheritance) error {
 		closeErr = lock.Close() // the folder is no longer configured
 	}
 	var err error
-	if a.lock, err = statefile.LockFolder(a.cfg.StateDir); statefile.Unwritable(err) {
-		a.log.Error("state folder unavailable: calls are served, nothing is saved", zap.Error(err))
+	if p.lock, err = statefile.LockFolder(p.cfg.StateDir); statefile.Unwritable(err) {
+		p.log.Error("state folder unavailable: calls are served, nothing is saved", zap.Error(err))
 		err = nil
 	}
 	return errors.Join(err, closeErr)
 }
 
-// proxyConfig creates the observer and the parts of mode crio, and returns the proxy's
-// configuration.
-func (a *agent) proxyConfig() (proxy.Config, error) {
-	c := proxy.Config{
-		Upstream:     a.cfg.Runtime.Endpoint.Path(),
-		Interceptors: map[string]proxy.AnswerFunc{},
-		Holds:        map[string]proxy.HoldFunc{},
-		Dial:         a.dialRuntime,
-		Log:          a.log.Named("proxy"),
-	}
-	if a.opt.Passthrough {
-		return c, nil
-	}
-	reader := snapshot.NewReader(a.upstream)
-	sockets := kubeletSockets(a.cfg)
-	if a.opt.NoProxy {
-		sockets = []string{a.cfg.Runtime.Endpoint.Path()}
-	}
-	kubernetes := node.NewKubernetes(a.cfg, sockets, a.log.Named("kubelet"))
-	var err error
-	if a.observer, err = node.New(a.cfg, a.upstream, reader, kubernetes, a.log.Named("observer")); err != nil {
-		return c, err
-	}
-	store := imagestore.NewCache(reader)
-	a.openInspector(node.Live{Source: a.observer, Kubernetes: kubernetes}, store)
-	c.Pulls, c.Kills = a.observer.Pulling, a.inspector.lastUsage.killed
-	space := nospace.New(func() fsstats.Layout { return a.observer.State().Layout }, a.observer.Statfs)
-	c.Space, a.diskLoops = space, append(a.diskLoops, space.Run)
-	if a.cfg.Reclaim.Enabled {
-		if a.openReclaim(store); a.opt.NoProxy {
-			a.reclaim.withoutProxy(reader)
-		} else {
-			a.reclaim.configure(&c)
-		}
-	}
-	if a.opt.NoProxy {
-		a.observer.RestDeeply()
-		return c, nil
-	}
-	var facts diskstats.Source = a.observer
-	switch a.cfg.Mode {
-	case config.ModeObserve:
-		return c, nil
-	case config.ModeCRIO:
-		if reason := crio.ThreeDisks(a.observer.State().Layout); reason != "" {
-			return c, fmt.Errorf("serve in mode crio: %s: %s", reason, crio.ThreeDisksRemedy)
-		}
-		if a.crio, err = crio.Open(crio.Options{Config: a.cfg, Node: a.observer, Runtime: a.upstream, Log: a.log}); err != nil {
-			return c, err
-		}
-		facts = a.crio.Source()
-	case config.ModeCRI:
-	}
-	for method, fn := range diskstats.Rewrites(facts) {
-		c.Interceptors[method] = fn
-	}
-	if a.crio != nil {
-		a.crio.Configure(&c)
-	}
-	a.openLimits(&c)
-	a.openNeedPull(&c)
-	a.openSettler(&c)
-	pinned := newPins(a.cfg, a.inspector.node, a.inspector.unpullable)
-	pinned.deletes = a.reclaim.deletes
-	pinned.Configure(&c)
-	a.diskLoops = append(a.diskLoops, pinned.Run)
-	return c, nil
-}
-
-// snapshotterOf is containerd's name for the snapshotter that pods get.
-func snapshotterOf(cfg config.Config) string {
-	if cfg.Snapshotter.Enabled() {
-		return snapshot.Split
-	}
-	return "overlayfs"
-}
-
 // serve answers calls until shutdown or handover, and then drains.
-func (a *agent) serve(ctx context.Context, inherited *handover.Inheritance) error {
-	metrics, err := web.Metrics(a.values)
+func (p *process) serve(ctx context.Context, inherited *handover.Inheritance) error {
+	scrapes, err := web.Metrics(p.values)
 	if err != nil {
 		return err
 	}
@@ -280,160 +226,155 @@ func (a *agent) serve(ctx context.Context, inherited *handover.Inheritance) erro
 	work, endWork := context.WithCancel(context.WithoutCancel(ctx))
 	defer endWork()
 	parts, work := errgroup.WithContext(work)
-	if !a.opt.NoProxy {
-		parts.Go(func() error { return a.proxy.Serve(a.listen.UnixListener) })
+	if !p.opt.NoProxy {
+		parts.Go(func() error { return p.proxy.Serve(p.sockets.listen.UnixListener) })
 	}
-	if a.place != nil {
-		parts.Go(func() error { a.place.Run(work); return nil })
+	if p.sockets.place != nil {
+		parts.Go(func() error { p.sockets.place.Run(work); return nil })
 	}
 	var onDisks sync.WaitGroup
-	for _, run := range a.diskLoops {
+	for _, run := range p.diskLoops {
 		onDisks.Go(func() { run(work) })
 	}
 	observed := make(chan struct{})
 	go func() { defer close(observed); onDisks.Wait() }()
-	for _, run := range a.loops {
+	for _, run := range p.loops {
 		parts.Go(func() error { run(work); return nil })
 	}
-	if a.crio != nil {
-		parts.Go(func() error { return a.crio.Run(work) })
+	if p.crio != nil {
+		parts.Go(func() error { return p.crio.Run(work) })
 	}
-	if a.observer != nil {
-		parts.Go(func() error { return a.runKubernetes(work) })
+	if p.observer != nil {
+		parts.Go(func() error { return p.runKubernetes(work) })
 	}
 	// Pulls are guarded until the last call has ended.
 	calls, endCalls := context.WithCancel(context.WithoutCancel(ctx))
 	defer endCalls()
-	if a.reclaim != nil {
-		parts.Go(func() error { a.reclaim.pulls.Run(calls); return nil })
+	if p.reclaim != nil {
+		parts.Go(func() error { p.reclaim.GuardPulls(calls); return nil })
 	}
-	if a.callsIn != nil {
-		parts.Go(func() error { a.reclaim.files.images.receive(work, a.callsIn); return nil })
+	if p.succession.callsIn != nil {
+		parts.Go(func() error { p.receiveCalls(work); return nil })
 	}
-	if a.observer != nil && a.cfg.Metrics.Address != "" {
-		parts.Go(func() error { return serveMetrics(work, a.cfg.Metrics.Address, a.values, a.log) })
+	if p.observer != nil && p.cfg.Metrics.Address != "" {
+		parts.Go(func() error { return metrics.Serve(work, p.cfg.Metrics.Address, p.values, p.log) })
 	}
-	if a.control != nil {
-		server := controlServer(a.routes(), metrics)
-		parts.Go(func() error { serveControl(server, a.control, a.log); return nil })
+	if p.sockets.control != nil {
+		server := controlServer(p.routes(), scrapes)
+		parts.Go(func() error { serveControl(server, p.sockets.control, p.log); return nil })
 		parts.Go(func() error { endControl(work, server); return nil })
 	}
-	a.takeOver(inherited)
-	supervised, err := a.supervise(inherited.Inherited())
+	p.takeOver(inherited)
+	supervised, err := supervision.New(supervision.Options{
+		Manager: p.manager, Socket: p.cfg.Listen.Endpoint.Path(), Runtime: p.cfg.Runtime.Endpoint.Path(), Mode: p.mode(),
+		Successor: inherited.Inherited(), Log: p.log.Named("supervision"),
+	})
 	if err != nil {
-		a.log.Warn("systemd status updates disabled", zap.Error(err))
+		p.log.Warn("systemd status updates disabled", zap.Error(err))
 	}
 	if inherited.Inherited() {
 		// Before the old process may exit: systemd stops a service whose main process has ended.
-		a.manager.Main("A new process takes over")
+		p.manager.Main("A new process takes over")
 	}
 	if err := inherited.Done(); err != nil {
 		// The old process has died meanwhile; this one serves alone.
-		a.log.Warn("the old process was not told that this one serves", zap.Error(err))
+		p.log.Warn("the old process was not told that this one serves", zap.Error(err))
 	}
-	a.removeUnused()
-	if a.lock != nil {
-		statefile.WriteOwner(a.lock)
+	p.sockets.removeUnused()
+	if p.lock != nil {
+		statefile.WriteOwner(p.lock)
 	}
-	a.closeUnconfigured()
+	p.sockets.closeUnconfigured()
 	if supervised != nil {
-		parts.Go(func() error { supervised.run(work); return supervised.close() })
+		parts.Go(func() error { supervised.Run(work); return supervised.Close() })
 	}
-	a.log.Info("serving", zap.String("listen", a.endpoint()), zap.Stringer("runtime", a.cfg.Runtime.Endpoint),
-		zap.String("mode", a.mode()), zap.Int("pid", os.Getpid()), zap.String("version", a.opt.Version))
+	p.log.Info("serving", zap.String("listen", p.endpoint()), zap.Stringer("runtime", p.cfg.Runtime.Endpoint),
+		zap.String("mode", p.mode()), zap.Int("pid", os.Getpid()), zap.String("version", p.opt.Version))
 
-	grace, successor := a.waitForEnd(ctx, work)
-	a.listening.Store(false)
+	grace, successor := p.waitForEnd(ctx, work)
+	p.sockets.listening.Store(false)
 	var removed error
 	orphaned, orphan := context.WithCancelCause(ctx)
 	defer orphan(nil)
 	if successor != nil {
-		a.watchSuccessor(successor, orphan)
+		p.watchSuccessor(successor, orphan)
 	} else {
-		a.manager.Stopping(fmt.Sprintf("Calls in flight have %s", stopGrace))
+		p.manager.Stopping(fmt.Sprintf("Calls in flight have %s", stopGrace))
 		// While the sockets are open, no other socket can reuse their inode numbers.
-		removed = removeFiles(a.sockets())
+		removed = removeFiles(p.sockets.served())
 	}
-	if a.reclaim != nil {
-		a.reclaim.waits.Stop()
-		a.reclaim.pulls.Drain()
+	if p.reclaim != nil {
+		p.reclaim.Drain()
 	}
 	endWork()
 	drain, cancel := drainContext(orphaned, grace)
 	defer cancel()
 	var drained error
-	if a.pass != nil {
-		drained = a.proxy.HandOver(drain, a.pass)
+	if p.succession.pass != nil {
+		drained = p.proxy.HandOver(drain, p.succession.pass)
 	} else {
-		drained = a.proxy.Drain(drain)
+		drained = p.proxy.Drain(drain)
 	}
 	if drained != nil {
-		a.log.Warn("calls were broken off", zap.Error(drained))
+		p.log.Warn("calls were broken off", zap.Error(drained))
 	}
 	endCalls()
 	err = parts.Wait()
-	if a.reclaim != nil {
-		a.reclaim.files.images.passOn(drained == nil, successor != nil, a.callsOut)
+	if p.reclaim != nil {
+		p.reclaim.Files().Images().PassOn(drained == nil, successor != nil, p.succession.callsOut)
 	}
 	if ctx.Err() == nil && orphaned.Err() != nil {
 		err = errors.Join(err, context.Cause(orphaned))
 	}
-	if a.crio != nil {
-		err = errors.Join(err, a.crio.Close(drain))
+	if p.crio != nil {
+		err = errors.Join(err, p.crio.Close(drain))
 	}
 	// A measurement that hangs in the kernel ends only with the process, and must not delay
 	// shutdown.
 	select {
 	case <-observed:
 	case <-time.After(observerGrace):
-		a.log.Warn("a measurement hangs and is left behind; look for a file system that does not answer")
+		p.log.Warn("a measurement hangs and is left behind; look for a file system that does not answer")
 	}
 	return errors.Join(err, removed)
 }
 
 // runKubernetes follows the kubelet and its pods, and runs reclaim, until ctx ends.
-func (a *agent) runKubernetes(ctx context.Context) error {
-	k := a.inspector.node.Kubernetes
-	if a.reclaim == nil {
-		k.Run(ctx, nil)
-		return nil
+func (p *process) runKubernetes(ctx context.Context) error {
+	if p.reclaim != nil {
+		return p.reclaim.Run(ctx)
 	}
-	// The cluster is still told of an eviction that ends after ctx.
-	connected, disconnect := context.WithCancel(context.WithoutCancel(ctx))
-	var following sync.WaitGroup
-	defer following.Wait()
-	defer disconnect()
-	following.Go(func() { k.Run(connected, a.reclaim.connected) })
-	return a.reclaim.run(ctx, func() { disconnect(); following.Wait() })
+	p.node.Kubernetes.Run(ctx, nil)
+	return nil
 }
 
 // waitForEnd returns when ctx or one of the parts ends, or when a successor has
 // taken over, which it returns. grace is how long calls in flight may continue.
-func (a *agent) waitForEnd(ctx, work context.Context) (grace time.Duration, _ *handover.Successor) {
+func (p *process) waitForEnd(ctx, work context.Context) (grace time.Duration, _ *handover.Successor) {
 	for {
 		tell := func(outcome) {}
 		select {
 		case <-ctx.Done():
-			a.log.Info("stopping", zap.Duration("grace", stopGrace))
+			p.log.Info("stopping", zap.Duration("grace", stopGrace))
 			return stopGrace, nil
 		case <-work.Done():
 			return stopGrace, nil
-		case told := <-a.requests:
+		case told := <-p.succession.requests:
 			tell = func(o outcome) { told <- o }
-		case <-a.opt.Handover:
+		case <-p.opt.Handover:
 		}
 		if err := ctx.Err(); err != nil {
 			tell(outcome{err: err})
 			continue // a stop at the same time takes precedence
 		}
-		successor, err := a.startSuccessor(ctx)
+		successor, err := p.startSuccessor(ctx)
 		if err != nil {
 			tell(outcome{err: err})
 			continue
 		}
 		tell(outcome{pid: successor.PID})
-		close(a.handedOver)
-		a.giveUpLock()
+		close(p.succession.handedOver)
+		p.giveUpLock()
 		return handoverGrace, successor
 	}
 }
@@ -449,31 +390,31 @@ func drainContext(ctx context.Context, grace time.Duration) (context.Context, co
 	return drain, func() { stop(); cancel() }
 }
 
-func (a *agent) close() error {
-	errs := []error{a.offered.Close()}
-	if a.observer != nil {
-		errs = append(errs, a.observer.Close())
+func (p *process) close() error {
+	errs := []error{p.sockets.offered.Close()}
+	if p.observer != nil {
+		errs = append(errs, p.observer.Close())
 	}
-	if a.upstream != nil {
-		errs = append(errs, a.upstream.Close())
+	if p.upstream != nil {
+		errs = append(errs, p.upstream.Close())
 	}
-	if a.lock != nil {
-		errs = append(errs, a.lock.Close())
+	if p.lock != nil {
+		errs = append(errs, p.lock.Close())
 	}
 	return errors.Join(errs...)
 }
 
-func (a *agent) mode() string {
-	if a.opt.Passthrough {
+func (p *process) mode() string {
+	if p.opt.Passthrough {
 		return "passthrough"
 	}
-	return string(a.cfg.Mode)
+	return string(p.cfg.Mode)
 }
 
 // endpoint is where the kubelet reaches cleave; empty without the proxy.
-func (a *agent) endpoint() string {
-	if a.opt.NoProxy {
+func (p *process) endpoint() string {
+	if p.opt.NoProxy {
 		return ""
 	}
-	return a.cfg.Listen.Endpoint.String()
+	return p.cfg.Listen.Endpoint.String()
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/inpod"
+	"github.com/cleave-cri/cleave/internal/inspect"
 	"github.com/cleave-cri/cleave/internal/view/live"
 	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
@@ -54,7 +55,7 @@ func (p Pod) serveUntilChange(ctx context.Context, cfg config.Config) error {
 	shown, theirs := hostDaemon()
 	state, message := gateway.Unmanaged, "the node runs a cleave of its own, which this pod only shows"
 	if !theirs {
-		found, err := FindNode(ctx, cfg, false)
+		found, err := inspect.FindNode(ctx, cfg, false)
 		if err != nil {
 			return err
 		}

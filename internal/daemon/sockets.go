@@ -114,8 +114,8 @@ func newSocket(path string, access unixsock.Access) (*socket, error) {
 	return &socket{UnixListener: l, path: path, id: id, made: true}, nil
 }
 
-// sockets are the sockets that this process serves.
-func (ls *listeners) sockets() []*socket {
+// served are the sockets that this process serves.
+func (ls *listeners) served() []*socket {
 	return slices.DeleteFunc([]*socket{ls.listen, ls.control}, func(s *socket) bool { return s == nil })
 }
 
@@ -134,7 +134,7 @@ func removeFiles(sockets []*socket) error {
 // giveUp deletes what this process created, because it won't serve.
 func (ls *listeners) giveUp() error {
 	var errs []error
-	for _, s := range ls.sockets() {
+	for _, s := range ls.served() {
 		if s.made {
 			errs = append(errs, removeFiles([]*socket{s}))
 		}
@@ -172,7 +172,7 @@ func (ls *listeners) removeUnused() {
 	ls.unused = nil
 }
 
-// dialRuntime connects to the runtime, for the proxy and for the agent's own calls. It refuses a
+// dialRuntime connects to the runtime, for the proxy and for cleave's own calls. It refuses a
 // runtime.endpoint that leads to cleave itself, through a symlink or a mount: each call would loop
 // for ever.
 func (ls *listeners) dialRuntime(ctx context.Context) (net.Conn, error) {
@@ -192,7 +192,7 @@ func (ls *listeners) notOurs() error {
 	if err != nil {
 		return nil // nothing is there; the dial returns the reason
 	}
-	for _, s := range ls.sockets() {
+	for _, s := range ls.served() {
 		if s.id == id {
 			return fmt.Errorf("runtime.endpoint %s leads to cleave's own socket %s: set it to containerd's",
 				ls.runtime, s.path)

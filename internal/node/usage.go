@@ -9,9 +9,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/api"
 )
 
-// UsagePath returns a [Usage].
-const UsagePath = "/v1/usage"
-
 // Usage lists the disk usage of each owner. `cleave status` shows the sums of these figures.
 type Usage struct {
 	At     time.Time    `json:"at"`
@@ -48,7 +45,7 @@ type PartUsage struct {
 // FetchUsage asks the running cleave for the usage of all owners. It
 // returns [api.ErrNoCleave] if none answers on the socket.
 func FetchUsage(ctx context.Context, socket string) (usage Usage, err error) {
-	err = api.Ask(ctx, socket, http.MethodGet, UsagePath, &usage)
+	err = api.Ask(ctx, socket, http.MethodGet, api.UsagePath, &usage)
 	return usage, api.Asked("ask who holds what", socket, err)
 }
 

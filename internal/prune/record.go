@@ -10,9 +10,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/page"
 )
 
-// RecordPath takes the [Plan.Event] of a prune, for the history of a running cleave.
-const RecordPath = "/v1/pruned"
-
 // Event sums up what was deleted.
 func (p *Plan) Event(now time.Time) explain.Event {
 	deleted := p.Items.Where(func(i Item) bool { return i.Deleted })

@@ -18,9 +18,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/shell"
 )
 
-// BalancePath takes a [BalanceRequest], and brings [FilesystemStatus.Balance] up to date for the next status.
-const BalancePath = "/v1/balance"
-
 // BalanceRequest asks for the balances of the disks that the verdict describes.
 type BalanceRequest struct {
 	// All asks for those of all disks, and for small amounts too.
@@ -31,7 +28,7 @@ type BalanceRequest struct {
 func MeasureBalances(ctx context.Context, peer api.Peer, r BalanceRequest) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	_ = peer.Ask(ctx, "ask for the balances", http.MethodPost, BalancePath, r, &struct{}{}) //nolint:errcheck // an older cleave has none, and the status reports other errors
+	_ = peer.Ask(ctx, "ask for the balances", http.MethodPost, api.BalancePath, r, &struct{}{}) //nolint:errcheck // an older cleave has none, and the status reports other errors
 }
 
 // Describes says whether a filesystem is among [Status.Described].

@@ -17,7 +17,7 @@ import (
 
 // FetchOrder asks where a pod ranks and why; without one, which pods would be evicted first.
 func FetchOrder(ctx context.Context, peer api.Peer, pod string) (answer Explained, err error) {
-	err = peer.Ask(ctx, "ask for the eviction order", http.MethodPost, ExplainPath, ExplainRequest{Pod: pod}, &answer)
+	err = peer.Ask(ctx, "ask for the eviction order", http.MethodPost, api.ExplainPath, ExplainRequest{Pod: pod}, &answer)
 	return answer, err
 }
 

@@ -12,10 +12,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/page"
 )
 
-// SurveyPath has the node's garbage surveyed, and returns a [fix.Prunable], or null if that takes long. The status has
-// the result for about a minute.
-const SurveyPath = "/v1/prunable"
-
 // Surveyed returns a newer status that has [Status.Prunable], if the verdict needs that and the peer can tell.
 func (s Status) Surveyed(ctx context.Context, peer api.Peer) Status {
 	if s.Runtime.Error != "" { // it may hang
@@ -24,7 +20,7 @@ func (s Status) Surveyed(ctx context.Context, peer api.Peer) Status {
 		defer cancel()
 	}
 	var found *fix.Prunable
-	if len(s.Described()) == 0 || s.partial() || peer.Ask(ctx, "ask what can be deleted", http.MethodGet, SurveyPath, nil, &found) != nil {
+	if len(s.Described()) == 0 || s.partial() || peer.Ask(ctx, "ask what can be deleted", http.MethodGet, api.SurveyPath, nil, &found) != nil {
 		return s
 	}
 	if newer, err := FetchStatus(ctx, peer); err == nil { // the survey has also made the pods known

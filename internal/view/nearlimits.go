@@ -9,18 +9,10 @@ import (
 	"github.com/cleave-cri/cleave/internal/podusage"
 )
 
-// Both paths have the node's pods watched for a while, which [StatusPath] does only while a disk is short.
-const (
-	// PodsPath returns a list of [podusage.Pod].
-	PodsPath = "/v1/pods"
-	// NearLimitsPath returns a list of [podusage.NearLimit].
-	NearLimitsPath = "/v1/near-limits"
-)
-
 // withNearLimits asks for the pods that are near a limit. An older cleave does not know them.
 func (s Status) withNearLimits(ctx context.Context, peer api.Peer) Status {
 	var near []podusage.NearLimit
-	if len(s.Pods) > 0 && peer.Ask(ctx, "ask for the limits of pods", http.MethodGet, NearLimitsPath, nil, &near) == nil {
+	if len(s.Pods) > 0 && peer.Ask(ctx, "ask for the limits of pods", http.MethodGet, api.NearLimitsPath, nil, &near) == nil {
 		s.NearLimits = near
 	}
 	return s

@@ -16,10 +16,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/page"
 )
 
-// ExplainPath says which pod would be evicted, and why: an [ExplainRequest], answered with an
-// [Explained].
-const ExplainPath = "/v1/explain"
-
 // NextPods are the pods that would be evicted first if a filesystem were short and nothing could be
 // reclaimed.
 type NextPods struct {

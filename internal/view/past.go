@@ -13,9 +13,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/history"
 )
 
-// PastPath returns a [Past].
-const PastPath = "/v1/past"
-
 // Who did something about a full disk.
 const (
 	ByCleave  = "cleave"
@@ -35,7 +32,7 @@ type Past struct {
 // ReadPast returns what the running cleave knows and the events of the history. known is false if
 // there is neither.
 func ReadPast(ctx context.Context, peer api.Peer, stateDir string) (p Past, known bool) {
-	unanswered := peer.Ask(ctx, "ask what happened", http.MethodGet, PastPath, nil, &p)
+	unanswered := peer.Ask(ctx, "ask what happened", http.MethodGet, api.PastPath, nil, &p)
 	h, unread := history.Read(stateDir, time.Time{}, time.Now())
 	p.Events = append(p.Events, h.Events...)
 	switch {

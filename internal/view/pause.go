@@ -13,9 +13,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/page"
 )
 
-// PausePath begins and ends a pause: a [PauseRequest], answered with a [Paused].
-const PausePath = "/v1/pause"
-
 // PauseRequest asks for a pause, or for its end.
 type PauseRequest struct {
 	Pause bool `json:"pause"`

@@ -20,14 +20,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/page"
 )
 
-const (
-	// PlanPath returns what would be reclaimed for each signal, a [Plan].
-	PlanPath = "/v1/plan"
-	// CollectPath collects garbage now, or says what it would delete: a [CollectRequest], answered
-	// with a [Collected].
-	CollectPath = "/v1/collect"
-)
-
 // Planned is what would be reclaimed if a signal's threshold were met.
 type Planned struct {
 	Signal engine.Signal `json:"signal"`
@@ -77,7 +69,7 @@ type Collected struct {
 
 // FetchPlan asks what would be reclaimed.
 func FetchPlan(ctx context.Context, peer api.Peer) (plan Plan, err error) {
-	err = peer.Ask(ctx, "ask what would be reclaimed", http.MethodGet, PlanPath, nil, &plan)
+	err = peer.Ask(ctx, "ask what would be reclaimed", http.MethodGet, api.PlanPath, nil, &plan)
 	if errors.Is(err, context.DeadlineExceeded) {
 		return plan, errors.New("cleave asks the runtime for the plan, and had no answer in time: `cleave doctor` checks both")
 	}
@@ -87,7 +79,7 @@ func FetchPlan(ctx context.Context, peer api.Peer) (plan Plan, err error) {
 // Collect has the running cleave collect garbage, or report what it would delete. It returns
 // [api.ErrNoCleave] if none answers on the socket.
 func Collect(ctx context.Context, socket string, r CollectRequest) (done Collected, err error) {
-	err = api.Send(ctx, socket, http.MethodPost, CollectPath, r, &done)
+	err = api.Send(ctx, socket, http.MethodPost, api.CollectPath, r, &done)
 	if err != nil && ctx.Err() == nil && !errors.Is(err, fs.ErrPermission) {
 		return done, fmt.Errorf("%w. `cleave prune` frees space without a running cleave or reclaim", api.Asked("collect garbage", socket, err))
 	}

@@ -17,9 +17,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/page"
 )
 
-// RequestsPath returns [Requests].
-const RequestsPath = "/v1/requests"
-
 // Requests are the ephemeral storage that this node's workloads request, what they use, and what
 // they should request.
 type Requests []Request
@@ -33,7 +30,7 @@ type Request struct {
 // FetchRequests asks the running cleave for workloads' requests. It returns [api.ErrNoCleave] if none
 // answers on the socket.
 func FetchRequests(ctx context.Context, socket string) (r Requests, err error) {
-	err = api.Ask(ctx, socket, http.MethodGet, RequestsPath, &r)
+	err = api.Ask(ctx, socket, http.MethodGet, api.RequestsPath, &r)
 	return r, api.Asked("ask what workloads request and use", socket, err)
 }
 

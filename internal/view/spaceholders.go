@@ -9,15 +9,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/view/du"
 )
 
-const (
-	// HoldersPath returns all holders; a status has only the largest.
-	HoldersPath = "/v1/holders"
-	// FoldersPath answers a [FoldersRequest] with a [du.Report].
-	FoldersPath = "/v1/folders"
-	// SearchPath answers a [SearchRequest] with a [Status].
-	SearchPath = "/v1/search"
-)
-
 // SearchRequest has the folders searched that the verdict names. On a disk that is not short nothing else does, since
 // probes ask for the status all day.
 type SearchRequest struct {
@@ -28,7 +19,7 @@ type SearchRequest struct {
 // Searched returns the status after a search, if it needs one. An older cleave can't be asked for it.
 func (s Status) Searched(ctx context.Context, peer api.Peer, r SearchRequest) Status {
 	var after Status
-	if len(s.Searching) == 0 && len(s.Described()) == len(s.Short) || peer.Ask(ctx, "ask for a search", http.MethodPost, SearchPath, r, &after) != nil {
+	if len(s.Searching) == 0 && len(s.Described()) == len(s.Short) || peer.Ask(ctx, "ask for a search", http.MethodPost, api.SearchPath, r, &after) != nil {
 		return s
 	}
 	return after
@@ -61,12 +52,12 @@ func PartName(p node.HeldPart) string {
 
 // FetchHolders asks for all holders.
 func FetchHolders(ctx context.Context, peer api.Peer) (holders []node.Holder, err error) {
-	err = peer.Ask(ctx, "ask who uses the disks", http.MethodGet, HoldersPath, nil, &holders)
+	err = peer.Ask(ctx, "ask who uses the disks", http.MethodGet, api.HoldersPath, nil, &holders)
 	return holders, err
 }
 
 // FetchFolders has a holder searched.
 func FetchFolders(ctx context.Context, peer api.Peer, r FoldersRequest) (report du.Report, err error) {
-	err = peer.Ask(ctx, "ask for the largest folders", http.MethodPost, FoldersPath, r, &report)
+	err = peer.Ask(ctx, "ask for the largest folders", http.MethodPost, api.FoldersPath, r, &report)
 	return report, err
 }

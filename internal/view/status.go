@@ -28,9 +28,6 @@ import (
 	"github.com/cleave-cri/cleave/proxy"
 )
 
-// StatusPath returns a [Status].
-const StatusPath = "/v1/status"
-
 // Status is the answer of the control socket to GET /v1/status.
 type Status struct {
 	// Version is cleave's version.
@@ -99,7 +96,7 @@ type Status struct {
 	NearLimits []podusage.NearLimit `json:"nearLimits,omitempty"`
 	// Unpullable are the unused images that can't be pulled again; nil if there are none.
 	Unpullable *Unpullable `json:"unpullable,omitempty"`
-	// Prunable is what could be deleted; nil unless [SurveyPath] was asked a moment ago, or a command needed it.
+	// Prunable is what could be deleted; nil unless [api.SurveyPath] was asked a moment ago, or a command needed it.
 	Prunable *fix.Prunable `json:"prunable,omitempty"`
 	// PodSpecs are those of the holders, by UID, while the node's pods are watched.
 	PodSpecs map[string]PodSpec `json:"podSpecs,omitempty"`
@@ -449,7 +446,7 @@ func inodes(fs fsstats.Filesystem) string {
 
 // FetchStatus asks for the status.
 func FetchStatus(ctx context.Context, peer api.Peer) (status Status, err error) {
-	err = peer.Ask(ctx, "ask for the status", http.MethodGet, StatusPath, nil, &status)
+	err = peer.Ask(ctx, "ask for the status", http.MethodGet, api.StatusPath, nil, &status)
 	return status, err
 }
 

@@ -15,7 +15,6 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/daemon"
 	"github.com/cleave-cri/cleave/internal/evict/memory"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -208,7 +207,7 @@ func (c *Cleave) Status(ctx context.Context) (view.Status, error) {
 
 // Metrics are its metrics for Prometheus.
 func (c *Cleave) Metrics(ctx context.Context) (string, error) {
-	return daemon.FetchMetrics(ctx, c.cfg.Control.Endpoint.Path())
+	return api.FetchMetrics(ctx, c.cfg.Control.Endpoint.Path())
 }
 
 // Usage asks the control socket for the usage by owner.

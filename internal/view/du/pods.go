@@ -20,9 +20,6 @@ import (
 	"github.com/cleave-cri/cleave/snapshot"
 )
 
-// Path finds the largest folders and files of a pod: a [Request], answered with a [Report].
-const Path = "/v1/du"
-
 // Finder finds the largest folders and files of a pod that a request names.
 type Finder struct {
 	Searcher
@@ -281,7 +278,7 @@ func placesOf(s *node.State, who podParts, container string) (places []Place) {
 
 // Fetch asks for the largest folders and files of a pod.
 func Fetch(ctx context.Context, peer api.Peer, r Request) (report Report, err error) {
-	err = peer.Ask(ctx, "ask what takes most", http.MethodPost, Path, r, &report)
+	err = peer.Ask(ctx, "ask what takes most", http.MethodPost, api.DuPath, r, &report)
 	if err != nil && r.Namespace == "" && r.Container != "" && strings.HasPrefix(err.Error(), "look for pod "+strconv.Quote(r.Pod)) {
 		r.Namespace, r.Pod, r.Container = r.Pod, r.Container, "" // an older cleave does not try that itself
 		return Fetch(ctx, peer, r)

@@ -150,7 +150,7 @@ func TestLargestOverTheSocket(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server, served := api.Server(map[string]api.Func{"POST " + Path: api.With(l.Find)}), make(chan error, 1)
+	server, served := api.Server(map[string]api.Func{"POST " + api.DuPath: api.With(l.Find)}), make(chan error, 1)
 	go func() { served <- api.Serve(server, listener) }()
 	defer func() {
 		if err := errors.Join(server.Close(), <-served); err != nil {

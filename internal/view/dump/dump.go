@@ -22,7 +22,6 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/daemon"
 	"github.com/cleave-cri/cleave/internal/flight"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
@@ -54,9 +53,10 @@ type Options struct {
 	Records int
 	// JournalSince is how far back cleave's journal is included, 0 for not at all.
 	JournalSince time.Duration
+	// Examine runs the checks of `cleave doctor`.
+	Examine func(context.Context, config.Config) (any, error)
 
-	// examine and journal replace the node in tests.
-	examine func(context.Context, config.Config) (any, error)
+	// journal replaces the node's in tests.
 	journal func(context.Context, time.Duration) ([]byte, error)
 }
 
@@ -68,9 +68,6 @@ type part struct {
 
 func (o Options) parts() []part {
 	socket := o.Config.Control.Endpoint.Path()
-	if o.examine == nil {
-		o.examine = func(ctx context.Context, cfg config.Config) (any, error) { return daemon.Examine(ctx, cfg, false) }
-	}
 	if o.journal == nil {
 		o.journal = journal
 	}
@@ -83,10 +80,10 @@ func (o Options) parts() []part {
 		{"status.json", asJSON(func(ctx context.Context) (any, error) { return view.FetchStatus(ctx, api.Socket(socket)) })},
 		{"usage.json", asJSON(func(ctx context.Context) (any, error) { return node.FetchUsage(ctx, socket) })},
 		{"metrics.txt", func(ctx context.Context) ([]byte, error) {
-			text, err := daemon.FetchMetrics(ctx, socket)
+			text, err := api.FetchMetrics(ctx, socket)
 			return []byte(text), err
 		}},
-		{"doctor.json", asJSON(func(ctx context.Context) (any, error) { return o.examine(ctx, o.Config) })},
+		{"doctor.json", asJSON(func(ctx context.Context) (any, error) { return o.Examine(ctx, o.Config) })},
 		{"flight.jsonl", func(context.Context) ([]byte, error) {
 			return lastRecords(filepath.Join(o.Config.StateDir, flight.FileName), o.Records)
 		}},

@@ -74,7 +74,7 @@ func secretNode(t *testing.T) Options {
 	}
 	return Options{
 		Version: "1.2.3", Config: c, Records: 2, JournalSince: time.Hour,
-		examine: func(context.Context, config.Config) (any, error) {
+		Examine: func(context.Context, config.Config) (any, error) {
 			return map[string]string{"reason": "it says " + fromFile}, nil
 		},
 		journal: func(context.Context, time.Duration) ([]byte, error) {
@@ -261,7 +261,7 @@ func TestNothingIsLeft(t *testing.T) {
 	t.Parallel()
 	o := secretNode(t)
 	ctx, cancel := context.WithCancel(t.Context())
-	o.examine = func(context.Context, config.Config) (any, error) {
+	o.Examine = func(context.Context, config.Config) (any, error) {
 		cancel()
 		return "", nil
 	}

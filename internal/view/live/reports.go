@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -52,7 +53,7 @@ func (n *Node) reports(mux *http.ServeMux) {
 	})
 	add(gateway.PodsPath, "application/json", func(w io.Writer, r *http.Request) error {
 		var pods json.RawMessage
-		if err := n.peer.Ask(r.Context(), "ask for the usage of pods", http.MethodGet, view.PodsPath, nil, &pods); err != nil {
+		if err := n.peer.Ask(r.Context(), "ask for the usage of pods", http.MethodGet, api.PodsPath, nil, &pods); err != nil {
 			return err
 		}
 		_, err := w.Write(pods)

@@ -100,9 +100,6 @@ type Candidate struct {
 // notAttributed is the kind of usage without a known owner.
 const notAttributed = "not attributed"
 
-// Path returns a [Node].
-const Path = "/v1/top"
-
 // Node is what a view needs of the node, all of the same moment.
 type Node struct {
 	Status  view.Status `json:"status"`
@@ -249,7 +246,7 @@ type Source struct {
 // Fetch asks for a view.
 func (s *Source) Fetch(ctx context.Context) (View, error) {
 	var n Node
-	err := s.Peer.Ask(ctx, "ask for the status", http.MethodGet, Path, nil, &n)
+	err := s.Peer.Ask(ctx, "ask for the status", http.MethodGet, api.TopPath, nil, &n)
 	older := errors.Is(err, api.ErrNoRoute)
 	if older {
 		n.Status, err = view.FetchStatus(ctx, s.Peer)

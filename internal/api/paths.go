@@ -1,0 +1,46 @@
+package api
+
+// The routes of the daemon's control socket, with the types of request and answer. These are declared
+// beside the code that prints them, in internal/view unless another package is named.
+const (
+	// StatusPath (GET) answers with a Status.
+	StatusPath = "/v1/status"
+	// SearchPath (POST) takes a SearchRequest, has the largest folders found, and answers with a Status.
+	SearchPath = "/v1/search"
+	// BalancePath (POST) takes a BalanceRequest, and measures the usage without an owner for the next status.
+	BalancePath = "/v1/balance"
+	// TopPath (GET) answers with a top.Node.
+	TopPath = "/v1/top"
+	// UsagePath (GET) answers with the ledger, as node.State.Usage returns it.
+	UsagePath = "/v1/usage"
+	// PodsPath (GET) answers with the usage and the limits of all pods.
+	PodsPath = "/v1/pods"
+	// NearLimitsPath (GET) answers with the pods that are near a limit.
+	NearLimitsPath = "/v1/near-limits"
+	// HoldersPath (GET) answers with every node.Holder.
+	HoldersPath = "/v1/holders"
+	// FoldersPath (POST) takes a FoldersRequest, and answers with a du.Report.
+	FoldersPath = "/v1/folders"
+	// DuPath (POST) takes a du.Request, and answers with a du.Report.
+	DuPath = "/v1/du"
+	// PastPath (GET) answers with a Past.
+	PastPath = "/v1/past"
+	// ExplainPath (POST) takes an ExplainRequest, and answers with an Explained.
+	ExplainPath = "/v1/explain"
+	// SurveyPath (GET) surveys the garbage, and answers with what a prune would free.
+	SurveyPath = "/v1/prunable"
+	// PrunedPath (POST) takes the explain.Event of a prune, for the history.
+	PrunedPath = "/v1/pruned"
+	// PlanPath (GET) answers with a Plan.
+	PlanPath = "/v1/plan"
+	// CollectPath (POST) takes a CollectRequest, and answers with a Collected.
+	CollectPath = "/v1/collect"
+	// PausePath (POST) takes a PauseRequest, and answers with a Paused.
+	PausePath = "/v1/pause"
+	// RequestsPath (GET) answers with Requests.
+	RequestsPath = "/v1/requests"
+	// HandoverPath (POST) starts a successor, and answers with a [Handover].
+	HandoverPath = "/v1/handover"
+	// MetricsPath (GET) answers in Prometheus' text format.
+	MetricsPath = "/metrics"
+)

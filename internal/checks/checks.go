@@ -1,0 +1,156 @@
+// Package checks examines how a node is set up, for `cleave doctor` and `cleave allocatable`. It
+// changes nothing, and needs no running cleave.
+package checks
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/doctor"
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/inspect"
+	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
+	"github.com/cleave-cri/cleave/internal/runtimes"
+	"github.com/cleave-cri/cleave/internal/statefile"
+	"github.com/cleave-cri/cleave/internal/upstream"
+	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/proxy/criocompat"
+	"github.com/cleave-cri/cleave/proxy/criocompat/nriplugin"
+	"github.com/cleave-cri/cleave/proxy/unixsock"
+	"github.com/cleave-cri/cleave/snapshot"
+)
+
+// askTimeout bounds a question to the runtime or to the running cleave.
+const askTimeout = 5 * time.Second
+
+// Examine runs all checks of `cleave doctor` for a configuration. Nothing on the node is changed, and no running
+// cleave is needed. One cause gives one result: the checks that depend on it are skipped. fixedRuntime is as in
+// [inspect.LookOptions].
+func Examine(ctx context.Context, cfg config.Config, fixedRuntime bool) ([]doctor.Result, error) {
+	results := doctor.Run(ctx, []doctor.Check{{Name: "root", Run: checkRoot}})
+	if doctor.Worst(results) == doctor.Fail {
+		return results, nil
+	}
+	found, _ := inspect.FindNode(ctx, cfg, fixedRuntime) //nolint:errcheck // the check of the runtime's socket reports it
+	socket := cfg.Control.Endpoint.Path()
+	absent := errors.Is(api.Socket(socket).Ping(ctx), api.ErrNotRunning)
+	daemon, _ := view.FetchStatus(ctx, api.Socket(socket)) //nolint:errcheck // the check of that socket reports it
+	if absent || daemon.NoProxy != nil {
+		cfg = found.Config
+	}
+	runtime, own := cfg.Runtime.Endpoint.Path(), cfg.Listen.Endpoint.Path()
+	conn, err := upstream.Connect(runtime, upstream.Plain(runtime))
+	if err != nil {
+		return nil, err
+	}
+	e := examination{results: results, skipped: map[string]int{}}
+	noRuntime, noCleave := "", ""
+	if e.run(ctx, "", checkRuntime(runtime, conn)) != doctor.Pass {
+		noRuntime = runtimes.At(runtime).Name + " is not running"
+		if unixsock.Listener(ctx, runtime) > 0 {
+			noRuntime = runtimes.At(runtime).Name + " does not answer"
+		}
+	}
+	store := snapshot.NewStore(conn, cfg.Runtime.Namespace).ReadOnce()
+	e.run(ctx, noRuntime, storeChecks(ctx, store, noRuntime == "")...)
+	const start = "`cleave install` shows how to install it; `cleave status` works without it"
+	if daemon.NoProxy != nil {
+		noCleave = "cleave runs without the proxy"
+	}
+	if e.run(ctx, noCleave, unixsock.CheckAnswers("cleave socket", "cleave", own, start, doctor.Warn)) == doctor.Warn && absent {
+		noCleave = "cleave is not running"
+	}
+	e.run(ctx, noCleave, unixsock.CheckAnswers("control socket", "cleave", socket, "start `cleave serve`", doctor.Warn), unixsock.CheckDescriptors(statefile.Owner(cfg.StateDir)))
+	e.run(ctx, cmp.Or(noCleave, noRuntime), unixsock.CheckSameAccess("socket access", own, runtime),
+		doctor.Check{Name: "cleave to runtime", Run: func(ctx context.Context) doctor.Result { return checkThrough(ctx, own) }})
+	place := daemon.InPlaceOf
+	if place != nil {
+		e.run(ctx, "", doctor.Check{Name: "runtime's place", Run: func(context.Context) doctor.Result { return judgePlace(*place) }})
+	}
+	locate := locator(ctx, found, conn)
+	var split *view.SnapshotterStatus
+	if cfg.Snapshotter.Enabled() {
+		split = inspect.SnapshotterStatus(ctx, cfg.Snapshotter.StatusEndpoint)
+		e.run(ctx, "", doctor.Check{Name: "split snapshotter", Run: func(context.Context) doctor.Result { return judgeSnapshotter(split) }})
+	}
+	if split != nil && len(split.Away) > 0 {
+		e.run(ctx, "", doctor.Check{Name: "layout", Run: func(context.Context) doctor.Result { return judgeAway(split.Away[0]) }})
+	} else {
+		e.run(ctx, noRuntime, doctor.Check{Name: "layout", Run: func(ctx context.Context) doctor.Result { return checkLayout(ctx, cfg.Mode, socket, locate) }})
+	}
+	if cfg.Mode == config.ModeCRIO {
+		e.run(ctx, noRuntime, nriplugin.CheckEnabled(cfg.CRIO.NRIEndpoint.Path()))
+		e.run(ctx, "", criocompat.CheckReached(own))
+	}
+	if place != nil {
+		cfg.Listen.Endpoint = config.Endpoint(place.Socket) // the kubelet is configured with this path
+	}
+	for _, r := range examineKubelet(ctx, cfg, kubeletapi.Client{TokenFile: cfg.CRIO.KubeletTokenFile}.Reader(ctx), locate) {
+		if r.Check == "mode cri" && r.Level == doctor.Warn && noCleave != "" { // the kubelet is not connected to it
+			e.skipped[noCleave]++
+		} else {
+			e.results = append(e.results, r)
+		}
+	}
+	e.run(ctx, "", doctor.Check{Name: "host files", Run: func(ctx context.Context) doctor.Result { return checkHostFiles(ctx, cfg, locate) }})
+	if cfg.Kube.Taint && cfg.Kube.TaintStyle == "" {
+		e.run(ctx, "", doctor.Check{Name: "taint", Run: func(context.Context) doctor.Result {
+			return doctor.Warned("it keeps DaemonSets away, and the Cluster Autoscaler may copy it and then add no node", "set kube.taintStyle to soft or autoscaler")
+		}})
+	}
+	e.results = append(e.results, examineRunning(ctx, socket)...)
+	e.results = roomFirst(ctx, e.results, nodeAtRestart(ctx, found.Kubelet, socket, locate))
+	for _, why := range slices.Sorted(maps.Keys(e.skipped)) {
+		e.results = append(e.results, doctor.Skipped(e.skipped[why], why))
+	}
+	return e.results, conn.Close()
+}
+
+// examination has the results of checks, and the number of those that were skipped, by reason.
+type examination struct {
+	results []doctor.Result
+	skipped map[string]int
+}
+
+// run runs checks unless there is a reason to skip them, and returns the worst level.
+func (e *examination) run(ctx context.Context, skip string, checks ...doctor.Check) doctor.Level {
+	if skip != "" {
+		e.skipped[skip] += len(checks)
+		return doctor.Skip
+	}
+	results := doctor.Run(ctx, checks)
+	e.results = append(e.results, results...)
+	return doctor.Worst(results)
+}
+
+// examineRunning says which pods a running cleave holds back, and how large the logs that it has seen grow can get.
+func examineRunning(ctx context.Context, socket string) (out []doctor.Result) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	s, err := view.FetchStatus(ctx, api.Socket(socket))
+	if err != nil {
+		return nil // another check reports a cleave that does not answer
+	}
+	for _, h := range s.HeldBack() {
+		r := doctor.Warned(h.String(), "wait, or lift the hold; `cleave timeline` shows what has led to it")
+		r.Check = "held pod"
+		out = append(out, r)
+	}
+	if s.Logs != nil {
+		out = append(out, s.Logs.Result())
+	}
+	return out
+}
+
+func checkRoot(context.Context) doctor.Result {
+	if os.Geteuid() != 0 {
+		return doctor.Failed("not root: all other checks need that", "run `cleave doctor` as root")
+	}
+	return doctor.Passed("running as root")
+}

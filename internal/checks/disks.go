@@ -1,0 +1,77 @@
+package checks
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/config/kubelet"
+	"github.com/cleave-cri/cleave/doctor"
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/view"
+)
+
+// checkDisks judges how full the disks are, by the running cleave if there is one.
+func checkDisks(ctx context.Context, cfg config.Config, locate locateFunc, k *kubelet.Settings) doctor.Result {
+	s, err := view.FetchStatus(ctx, api.Socket(cfg.Control.Endpoint.Path()))
+	if errors.Is(err, api.ErrNoCleave) {
+		var layout fsstats.Layout
+		layout, err = locate(ctx)
+		s = view.Status{Roles: layout.Places, Filesystems: view.Filesystems(&node.State{Layout: layout, Lines: node.LinesOf(cfg)})}
+	}
+	if err != nil {
+		return doctor.Warned("usage of the disks unknown: "+err.Error(), "start the runtime and `cleave serve`")
+	}
+	s.Kubelet = view.KubeletOf(node.KubeletOn(k, fsstats.Layout{Places: s.Roles}))
+	r := judgeDisks(s, time.Now())
+	// A kubelet's default thresholds are a guess without a kubelet, and alone only a reason to warn.
+	if k == nil && r.Level == doctor.Fail && len(view.Shortages(s.Filesystems, nil)) == 0 && s.RecentFailure(time.Now()) == nil {
+		r.Level = doctor.Warn
+	}
+	return r
+}
+
+// judgeDisks fails if a disk is short, and warns of one that may become so unnoticed.
+func judgeDisks(s view.Status, now time.Time) doctor.Result {
+	var full, warnings []string
+	for _, short := range view.Shortages(s.Filesystems, s.Kubelet.Thresholds) {
+		full = append(full, short.In(s))
+	}
+	if f := s.RecentFailure(now); f != nil {
+		full = append(full, "a call has failed for lack of space: "+view.FailureText(*f, now))
+	}
+	if len(full) > 0 {
+		return doctor.Failed(strings.Join(full, "; "), "`cleave status` says what fills it")
+	}
+	remedy := "`cleave status` says more"
+	for _, f := range s.Filesystems {
+		if f.Forecast != nil {
+			warnings = append(warnings, f.ForecastText(now))
+		}
+		if s.IsStuck(f) {
+			warnings = append(warnings, f.Mountpoint+" does not answer")
+		}
+	}
+	warnings = append(warnings, s.VolumeWarnings()...)
+	for _, r := range s.RefusedPulls() {
+		warnings = append(warnings, r.String())
+	}
+	if text := s.ImageWarning(); text != "" {
+		warnings, remedy = append(warnings, "some images are "+text), "push them to a registry, or free space"
+	}
+	unwatched := ""
+	if names := s.Unwatched(); len(names) > 0 {
+		unwatched = "; the kubelet does not watch " + strings.Join(names, ", ")
+	}
+	if s.LayersUnguarded() {
+		warnings, remedy = append(warnings, "no pod is evicted when the disk of writable layers is full"), "set reclaim.enabled and reclaim.evict"
+	}
+	if len(warnings) > 0 {
+		return doctor.Warned(strings.Join(warnings, "; ")+unwatched, remedy)
+	}
+	return doctor.Passed("no disk is short of space or inodes%s", unwatched)
+}

@@ -1,0 +1,166 @@
+package daemon
+
+import (
+	"fmt"
+	"maps"
+
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/crio"
+	"github.com/cleave-cri/cleave/internal/evict/pins"
+	"github.com/cleave-cri/cleave/internal/evict/settle"
+	"github.com/cleave-cri/cleave/internal/inspect"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/needpull"
+	"github.com/cleave-cri/cleave/internal/nospace"
+	"github.com/cleave-cri/cleave/internal/reclaiming"
+	"github.com/cleave-cri/cleave/internal/snapshotter/limits"
+	imagestore "github.com/cleave-cri/cleave/internal/store"
+	"github.com/cleave-cri/cleave/proxy"
+	"github.com/cleave-cri/cleave/proxy/diskstats"
+	"github.com/cleave-cri/cleave/snapshot"
+)
+
+// proxyConfig creates the parts that the mode and the configuration ask for, and returns the proxy's
+// configuration with their hooks.
+func (p *process) proxyConfig() (proxy.Config, error) {
+	c := proxy.Config{
+		Upstream:     p.cfg.Runtime.Endpoint.Path(),
+		Interceptors: map[string]proxy.AnswerFunc{},
+		Holds:        map[string]proxy.HoldFunc{},
+		Dial:         p.sockets.dialRuntime,
+		Log:          p.log.Named("proxy"),
+	}
+	if p.opt.Passthrough {
+		return c, nil
+	}
+	reader := snapshot.NewReader(p.upstream)
+	sockets := crio.KubeletSockets(p.cfg)
+	if p.opt.NoProxy {
+		sockets = []string{p.cfg.Runtime.Endpoint.Path()}
+	}
+	kubernetes := node.NewKubernetes(p.cfg, sockets, p.log.Named("kubelet"))
+	var err error
+	if p.observer, err = node.New(p.cfg, p.upstream, reader, kubernetes, p.log.Named("observer")); err != nil {
+		return c, err
+	}
+	store := imagestore.NewCache(reader)
+	p.node = node.Live{Source: p.observer, Kubernetes: kubernetes}
+	p.openInspector(store)
+	c.Pulls, c.Kills = p.observer.Pulling, p.inspector.LastUsage.Killed
+	space := nospace.New(func() fsstats.Layout { return p.observer.State().Layout }, p.observer.Statfs)
+	c.Space, p.diskLoops = space, append(p.diskLoops, space.Run)
+	if p.cfg.Reclaim.Enabled {
+		if p.openReclaim(store); p.opt.NoProxy {
+			p.reclaim.WithoutProxy(reader)
+		} else {
+			p.reclaim.Configure(&c)
+		}
+	}
+	if p.opt.NoProxy {
+		p.observer.RestDeeply()
+		return c, nil
+	}
+	var facts diskstats.Source = p.observer
+	switch p.cfg.Mode {
+	case config.ModeObserve:
+		return c, nil
+	case config.ModeCRIO:
+		if reason := crio.ThreeDisks(p.observer.State().Layout); reason != "" {
+			return c, fmt.Errorf("serve in mode crio: %s: %s", reason, crio.ThreeDisksRemedy)
+		}
+		if p.crio, err = crio.Open(crio.Options{Config: p.cfg, Node: p.observer, Runtime: p.upstream, Log: p.log}); err != nil {
+			return c, err
+		}
+		facts = p.crio.Source()
+	case config.ModeCRI:
+	}
+	for method, fn := range diskstats.Rewrites(facts) {
+		c.Interceptors[method] = fn
+	}
+	if p.crio != nil {
+		p.crio.Configure(&c)
+	}
+	p.openLimits(&c)
+	p.openNeedPull(&c)
+	p.openSettler(&c)
+	p.openPins(&c)
+	return c, nil
+}
+
+// openInspector creates the inspector, and has it run beside the observer.
+func (p *process) openInspector(store *snapshot.Cache) {
+	p.inspector = inspect.New(inspect.Options{Config: p.cfg, Node: p.node, Observer: p.observer, Runtime: p.upstream, Store: store, StartedAt: p.startedAt, Log: p.log})
+	loops, onDisks := p.inspector.Loops()
+	p.loops = append(p.loops, loops...)
+	p.diskLoops = append(append(p.diskLoops, p.observer.Run), onDisks...)
+	if p.lock != nil {
+		p.diskLoops = append(p.diskLoops, p.inspector.KeepHistory)
+	}
+}
+
+// openReclaim creates reclaim and eviction, which the inspector shows.
+func (p *process) openReclaim(store *snapshot.Cache) {
+	in := p.inspector
+	p.reclaim = reclaiming.Open(reclaiming.Options{
+		Config: p.cfg, Node: p.node, Observer: p.observer, Runtime: p.upstream, Store: store, StateLocked: p.lock != nil, StartedAt: p.startedAt,
+		Note: in.Note, ImagesDeleted: in.Unpullable.Refresh, LastUsage: in.LastUsage, Log: p.log.Named("reclaim"),
+	})
+	in.Reclaim = p.reclaim
+}
+
+// openLimits creates the controller of writable layers' limits, where the
+// snapshotter supports them and this process may act. It learns of each
+// container that is created.
+func (p *process) openLimits(c *proxy.Config) {
+	if p.cfg.Mode == config.ModeObserve || !p.cfg.Snapshotter.Enabled() || !p.cfg.Snapshotter.ProjectQuota {
+		return
+	}
+	p.limits = limits.New(limits.Options{
+		Containers: limits.ContainersOf(runtimeapi.NewRuntimeServiceClient(p.upstream)),
+		Layers:     limits.LayersAt(p.cfg.Snapshotter.StatusEndpoint.Path()),
+		Namespace:  p.cfg.Runtime.Namespace,
+		Source:     p.limitSource,
+		Log:        p.log.Named("limits"),
+	})
+	p.loops = append(p.loops, p.limits.Run)
+	const method = runtimeapi.RuntimeService_CreateContainer_FullMethodName
+	c.Interceptors[method] = proxy.Chain(c.Interceptors[method], p.limits.Created)
+}
+
+// limitSource returns the present limits of containers.
+func (p *process) limitSource() limits.Source {
+	most := clamp.Uint64(p.cfg.Limits.WritableLayerBytes)
+	if !p.cfg.Limits.FromPods {
+		return limits.Same(most)
+	}
+	return limits.OfPods{Pods: p.node.Pods(), Most: most}
+}
+
+// openNeedPull has the kubelet pull the images that the split snapshotter can't unpack.
+func (p *process) openNeedPull(c *proxy.Config) {
+	if !p.cfg.Snapshotter.Enabled() {
+		return
+	}
+	images := needpull.New(p.upstream, p.cfg, p.log.Named("images"))
+	images.Configure(c)
+	p.loops = append(p.loops, images.Run)
+}
+
+// openSettler delays the answers of calls that remove containers until their space has come free.
+func (p *process) openSettler(c *proxy.Config) {
+	store := snapshot.NewStore(p.upstream, p.cfg.Runtime.Namespace)
+	settler := settle.New(store.Collect, p.inspector.EvictionNear, p.log.Named("settle"))
+	maps.Copy(c.Holds, settler.Holds())
+	p.loops = append(p.loops, settler.Run)
+}
+
+// openPins keeps images from the kubelet's garbage collection.
+func (p *process) openPins(c *proxy.Config) {
+	pinned := pins.New(p.cfg, p.node, p.inspector.Unpullable, p.reclaim.Deletes)
+	pinned.Configure(c)
+	p.inspector.Pins, p.diskLoops = pinned, append(p.diskLoops, pinned.Run)
+}

@@ -1,0 +1,162 @@
+package inspect
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/statefile"
+	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/proxy/unixsock"
+)
+
+const (
+	// queuedEvents is how many events may wait for the history. More are dropped; the flight
+	// recorder has them.
+	queuedEvents = 256
+	// firstFigures is how long after the start owners are left out of samples while some are not
+	// measured: their bytes would count as having no owner.
+	firstFigures = 5 * time.Minute
+)
+
+// historyKeeper has what the history is yet to write, and the part of it that answers need.
+type historyKeeper struct {
+	// events are deletions and evictions that are not written yet.
+	events chan explain.Event
+	// early asks for a sample before its time.
+	early chan struct{}
+	// last is the newest deletion or eviction, also from before the start; nil if none is known.
+	last atomic.Pointer[view.LastAction]
+
+	// recent has the last hours, for forecasts; nil before the first sample.
+	recent atomic.Pointer[history.Trend]
+
+	// Only KeepHistory uses these.
+	writer   *history.Writer
+	measured bool
+	// runtime is the runtime's process, runtimeStart when it started.
+	runtime      int
+	runtimeStart time.Time
+}
+
+func newHistoryKeeper() *historyKeeper {
+	return &historyKeeper{events: make(chan explain.Event, queuedEvents), early: make(chan struct{}, 1)}
+}
+
+// note queues an event that the history keeps. It does not block.
+func (h *historyKeeper) note(e explain.Event) {
+	if !view.InHistory(e) {
+		return
+	}
+	h.remember(e)
+	select {
+	case h.events <- e:
+	default:
+	}
+	h.wake()
+}
+
+// remember makes an event the last action, unless a later one is known.
+func (h *historyKeeper) remember(e explain.Event) {
+	for action := view.ActionOf(e); action != nil; {
+		if old := h.last.Load(); old != nil && old.At.After(e.At) || h.last.CompareAndSwap(old, action) {
+			return
+		}
+	}
+}
+
+func (h *historyKeeper) trend() history.Trend {
+	if t := h.recent.Load(); t != nil {
+		return *t
+	}
+	return nil
+}
+
+func (h *historyKeeper) wake() {
+	wait.Wake(h.early)
+}
+
+// KeepHistory writes the history until ctx ends. A failure is logged and tried again.
+func (in *Inspector) KeepHistory(ctx context.Context) {
+	h, said := in.history, ""
+	for {
+		err := in.addHistory(ctx)
+		if err == nil {
+			said = ""
+		} else if err.Error() != said && !errors.Is(err, statefile.ErrLocked) {
+			said = err.Error()
+			in.log.Warn("history not written, calls are still served", zap.Error(err))
+		}
+		if errors.Is(err, statefile.ErrLocked) || err == nil && !h.measured {
+			h.wake()
+		}
+		if next := time.Now().Add(time.Second); !wait.For(ctx, history.Step, h.early) || !wait.For(ctx, time.Until(next), nil) {
+			break
+		}
+	}
+	if h.writer != nil {
+		if err := errors.Join(h.writeEvents(nil), h.writer.Close()); err != nil {
+			in.log.Warn("the last events are not in the history", zap.Error(err))
+		}
+	}
+}
+
+// addHistory adds the present filesystems and the new events.
+func (in *Inspector) addHistory(ctx context.Context) (err error) {
+	defer func() {
+		if r := recover(); r != nil {
+			err = fmt.Errorf("write the history: panic: %v; please report it with `cleave dump`", r)
+		}
+	}()
+	h := in.history
+	state := in.node.State()
+	s := view.StatusOf(state)
+	s.Mode, s.Reclaim = string(in.cfg.Mode), in.Reclaim.Status()
+	if h.measured = state.Incomplete() == "" || time.Since(in.startedAt) > firstFigures; !h.measured {
+		s.Holders = nil
+	}
+	samples := s.Samples(time.Now())
+	if h.recent.Load() == nil {
+		earlier, _ := history.Read(in.cfg.StateDir, time.Now().Add(-history.TrendPeriod), time.Now()) //nolint:errcheck // then forecasts begin now
+		h.recent.Store(new(history.Trend{}.With(earlier.Samples)))
+	}
+	if h.measured {
+		h.recent.Store(new(h.trend().With(samples)))
+	}
+	if h.writer == nil {
+		var lost string
+		if h.writer, lost, err = history.Open(in.cfg.StateDir); lost != "" {
+			in.log.Warn("earlier history lost", zap.String("reason", lost))
+		}
+		if err != nil {
+			return err
+		}
+		h.remember(h.writer.LastAction())
+	}
+	// Only a new process is dialled: connections to a frozen one would pile up.
+	if state.Listed && (h.runtimeStart.IsZero() || !startOf(h.runtime).Equal(h.runtimeStart)) {
+		h.runtime = unixsock.Listener(ctx, in.cfg.Runtime.Endpoint.Path())
+		h.runtimeStart = startOf(h.runtime)
+	}
+	return errors.Join(h.writer.Add(samples), h.writeEvents(in.starts(h.runtime)))
+}
+
+// writeEvents writes these events and the queued ones.
+func (h *historyKeeper) writeEvents(events []explain.Event) (err error) {
+	for range len(h.events) {
+		events = append(events, <-h.events)
+	}
+	for _, e := range events {
+		if failed := h.writer.Note(e); failed != nil {
+			err = failed
+		}
+	}
+	return err
+}

@@ -1,0 +1,125 @@
+// Package inspect answers the questions of commands about a node. In the daemon an [Inspector] stands
+// behind the control socket. Where no cleave runs, [Reach] gives a command the same answers from a
+// measurement of its own.
+package inspect
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/balance"
+	"github.com/cleave-cri/cleave/internal/evict/pins"
+	"github.com/cleave-cri/cleave/internal/evict/reclaimer"
+	"github.com/cleave-cri/cleave/internal/fix/survey"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/logspeed"
+	"github.com/cleave-cri/cleave/internal/node/unpullable"
+	"github.com/cleave-cri/cleave/internal/plan"
+	"github.com/cleave-cri/cleave/internal/podusage/meter"
+	"github.com/cleave-cri/cleave/internal/reclaiming"
+	imagestore "github.com/cleave-cri/cleave/internal/store"
+	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/internal/view/hostwriters"
+	"github.com/cleave-cri/cleave/internal/view/largest"
+	"github.com/cleave-cri/cleave/internal/view/lastusage"
+	"github.com/cleave-cri/cleave/internal/view/metrics"
+	"github.com/cleave-cri/cleave/proxy"
+	"github.com/cleave-cri/cleave/snapshot"
+	"github.com/cleave-cri/cleave/web"
+)
+
+// explainWait is how long `cleave explain` waits for the API server.
+const explainWait = 3 * time.Second
+
+// Options say which node an inspector looks at.
+type Options struct {
+	Config   config.Config
+	Node     node.Live
+	Observer *node.Observer
+	Runtime  *grpc.ClientConn
+	Store    *snapshot.Cache
+	// StartedAt is when this process started.
+	StartedAt time.Time
+	Log       *zap.Logger
+
+	// workers is how many search a disk at once, for a command; 0 searches in the background.
+	workers int
+}
+
+// Inspector answers questions about the node, and keeps what a node state lacks for that: the history,
+// the largest folders and images, and the speed of logs.
+type Inspector struct {
+	// Reclaim and Pins are set before the inspector is used. They stay nil in a process that has none.
+	Reclaim *reclaiming.Service
+	Pins    *pins.Pins
+	// Unpullable and LastUsage are kept up to date for those two as well.
+	Unpullable *unpullable.Images
+	LastUsage  *lastusage.Memory
+
+	cfg       config.Config
+	log       *zap.Logger
+	startedAt time.Time
+	node      node.Live
+	observer  *node.Observer
+	// dry plans where Reclaim is nil.
+	dry plan.Planner
+
+	// These remember what has happened.
+	history     *historyKeeper
+	evicted     evictedPods
+	logs        logspeed.Meter
+	hostWriters hostwriters.Tracker
+
+	// These find what the ledger lacks, in the background, and keep their last results.
+	images   *imagestore.Sizes
+	largest  *largest.Finder
+	balances balance.Cache
+	volumes  node.VolumeChecker
+	prunable survey.Cache
+	pods     *meter.Meter
+}
+
+// New returns an inspector, which knows only the node state until its [Inspector.Loops] run.
+func New(o Options) *Inspector {
+	cfg, n := o.Config, o.Node
+	in := &Inspector{
+		cfg: cfg, log: o.Log, startedAt: o.StartedAt, node: n, observer: o.Observer,
+		dry:     plan.NewPlanner(n, o.Store, reclaimer.Dry(cfg, n, o.Runtime, o.Store)),
+		history: newHistoryKeeper(),
+		images:  imagestore.NewSizes(o.Store, o.Log.Named("images")),
+		largest: largest.New(n, cfg.Measure.MaxCorePercent, o.workers),
+		pods:    meter.New(n),
+	}
+	in.LastUsage = lastusage.New(n, in.largest)
+	in.Unpullable = unpullable.New(o.Runtime, cfg.Runtime.Namespace, func(name string) { in.Note(view.LostImage(time.Now(), name)) })
+	in.openSurveys(o.Runtime)
+	return in
+}
+
+// Loops returns the inspector's work in a daemon, apart from [Inspector.KeepHistory]. Each runs until its context ends, but
+// those of onDisks may hang on a disk.
+func (in *Inspector) Loops() (loops, onDisks []func(context.Context)) {
+	logs := func(ctx context.Context) { in.logs.Run(ctx, in.node.State, in.observer.LogGrew) }
+	return []func(context.Context){in.watchShort, in.images.Run, in.Unpullable.Run, in.pods.Run},
+		[]func(context.Context){in.LastUsage.WatchKills, logs}
+}
+
+// Note adds an event to the history, if that keeps its kind. It does not block.
+func (in *Inspector) Note(e explain.Event) { in.history.note(e) }
+
+// Metrics are the present values of the metrics about a node state and the proxy's calls. It does not block.
+func (in *Inspector) Metrics(state *node.State, calls proxy.Counters) web.Values {
+	facts := metrics.Facts{
+		State: state, Trend: in.history.trend(), Reclaim: in.Reclaim.Status(), HostWriters: &in.hostWriters,
+		Pods: in.pods, Images: in.images.Images(), Proxy: calls,
+	}
+	if state.WasComplete {
+		facts.Prunable = in.prunable.Gains()
+	}
+	return metrics.Values(facts, time.Now())
+}

@@ -1,0 +1,280 @@
+package inspect
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/balance"
+	"github.com/cleave-cri/cleave/internal/crio"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
+	imagestore "github.com/cleave-cri/cleave/internal/store"
+	"github.com/cleave-cri/cleave/internal/upstream"
+	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/internal/view/du"
+	"github.com/cleave-cri/cleave/internal/view/largest"
+	"github.com/cleave-cri/cleave/internal/view/top"
+	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/snapshot"
+)
+
+const (
+	// podsWithin is how long after its start a command still waits for the API server, and imagesWithin for the sizes
+	// of single images.
+	podsWithin, imagesWithin = 1500 * time.Millisecond, 10 * time.Second
+	// nearlyFullWithin is how long it searches the disks that are not short.
+	nearlyFullWithin = 15 * time.Second
+	// ownersWithin is how long the result for a folder waits for its owners.
+	ownersWithin = 5 * time.Second
+	// progressEvery is how often a command is told what is known so far.
+	progressEvery = 100 * time.Millisecond
+)
+
+// local answers a command's questions from the command's own node state.
+type local struct {
+	opt   LookOptions
+	in    *Inspector
+	once  *node.Once
+	conn  *grpc.ClientConn
+	store *snapshot.Cache
+	// daemon is the status of a running cleave that knows no pods; nil if none answers.
+	daemon *view.Status
+	// onlyDisks says that the machine has no runtime.
+	onlyDisks bool
+	// searched is closed when the first verdict is complete; search begins the work for that.
+	searched chan struct{}
+	search   func()
+	// pressure is since when the node has DiskPressure.
+	pressure atomic.Pointer[time.Time]
+}
+
+func startLocal(ctx context.Context, found node.Found, o LookOptions) (*local, error) {
+	cfg, began := found.Config, time.Now()
+	cfg.Reclaim.Enabled, cfg.Reclaim.SpareHostPathWriters = false, false
+	conn, err := upstream.Connect(cfg.Runtime.Endpoint.Path(), upstream.Plain(cfg.Runtime.Endpoint.Path()))
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(ctx, func() { _ = conn.Close() }) //nolint:errcheck // it is over
+	if o.AnyMachine {
+		found.Scope = found.WidestScope(ctx, conn)
+	}
+	reader := snapshot.NewReader(conn)
+	once, err := node.StartOnce(ctx, found, conn, reader, crio.KubeletSockets(cfg), o.KeepCurrent)
+	if err != nil {
+		return nil, err
+	}
+	store := imagestore.NewCache(reader)
+	in := New(Options{Config: cfg, Node: once.Live(), Observer: once.Observer, Runtime: conn, Store: store, StartedAt: began, Log: zap.NewNop(), workers: node.Workers})
+	l := &local{opt: o, in: in, once: once, conn: conn, store: store, onlyDisks: found.Scope == node.OnlyDisks, searched: make(chan struct{})}
+	l.in.prunable.Plan = l.planPrune
+	l.search = sync.OnceFunc(func() { go l.findVerdict(ctx) }) // ends with ctx, unless it hangs on a disk
+	return l, nil
+}
+
+func (l *local) routes() api.Routes {
+	finder := du.NewFinder(l.once.Now, l.once.Processes, l.in.node.FilesystemOf)
+	finder.Workers, finder.WholeHostPaths = node.Workers, true
+	return api.Routes{
+		"GET " + api.StatusPath: api.Without(func(ctx context.Context) (any, error) { return l.status(ctx, l.measured(ctx)), nil }),
+		"POST " + api.SearchPath: api.With(func(ctx context.Context, r view.SearchRequest) (any, error) {
+			if l.opt.KeepCurrent && l.complete() { // the first verdict has its own search
+				l.in.searchDescribed(ctx, r)
+			}
+			return l.status(ctx, l.measured(ctx)), nil
+		}),
+		"GET " + api.TopPath: api.Without(func(ctx context.Context) (any, error) {
+			state := l.measured(ctx)
+			return top.NodeOf(l.status(ctx, state), state), nil
+		}),
+		"GET " + api.PastPath: api.Without(func(ctx context.Context) (any, error) {
+			ctx, cancel := context.WithTimeout(ctx, explainWait)
+			defer cancel()
+			return l.in.evictions(ctx), nil
+		}),
+		"GET " + api.HoldersPath:  api.Without(func(ctx context.Context) (any, error) { l.measured(ctx); return l.in.holders(ctx) }),
+		"GET " + api.SurveyPath:   api.Without(l.in.surveyGarbage),
+		"POST " + api.BalancePath: api.With(l.balance),
+		"POST " + api.FoldersPath: api.With(l.in.largest.Folders),
+		"POST " + api.ExplainPath: api.With(func(ctx context.Context, r view.ExplainRequest) (any, error) {
+			if l.await(ctx); ctx.Err() != nil {
+				return nil, context.Cause(ctx)
+			}
+			return l.in.explain(ctx, r)
+		}),
+		"POST " + api.DuPath: api.With(func(ctx context.Context, r du.Request) (any, error) {
+			l.once.Survey(ctx)
+			if du.HasHostPaths(l.once.State(), r) { // who has written there is known only beside all other usage
+				l.once.Measure(ctx)
+			}
+			return finder.Find(ctx, r)
+		}),
+		"GET " + api.PlanPath: api.Without(func(ctx context.Context) (any, error) {
+			if err := imagestore.Reachable(ctx, l.conn); err != nil {
+				return nil, err
+			}
+			l.in.node.WantPods(ctx, 0)
+			l.once.MeasureOnce(ctx)
+			return l.in.plan(ctx)
+		}),
+	}
+}
+
+// findVerdict measures the node, and finds what else the verdict names: the largest folders and images, and the kubelet's
+// next victims.
+func (l *local) findVerdict(ctx context.Context) {
+	l.in.node.WantPods(ctx, 0)
+	asked := make(chan struct{})
+	go func() { defer close(asked); l.askAPIServer(ctx) }() // ends with ctx
+	l.beginSurvey(ctx)
+	l.once.MeasureOnce(ctx)
+	l.in.refreshBalances(ctx, l.once.State(), balance.Quick)
+	var images sync.WaitGroup
+	if s := view.StatusOf(l.once.State()); len(s.Described()) > 0 || l.opt.KeepCurrent {
+		listing, cancel := context.WithTimeout(ctx, imagesWithin)
+		defer cancel()
+		if l.once.Silent() == nil && (l.opt.KeepCurrent || s.Names(node.HolderImages)) {
+			images.Go(func() { l.in.images.Update(listing) })
+			images.Go(func() { l.in.Unpullable.List(listing) })
+		}
+		l.searchLargest(ctx)
+	}
+	l.once.Measure(ctx)
+	l.searchLargest(ctx) // the second look may have changed the order
+	l.beginSurvey(ctx)   // the first one may be outdated by now
+	l.in.prunable.Await(ctx)
+	images.Wait()
+	if l.in.node.Settings() != nil {
+		l.in.node.WantPods(ctx, podsWithin-time.Since(l.in.startedAt))
+	}
+	if wait.For(ctx, podsWithin-time.Since(l.in.startedAt), asked); ctx.Err() != nil {
+		return
+	}
+	if close(l.searched); l.opt.KeepCurrent {
+		go l.in.images.Run(ctx) // both end with ctx
+		l.in.watchShort(ctx)
+	}
+}
+
+// askAPIServer finds out what the disks no longer show once the kubelet has freed space: its condition, and its last eviction.
+// Without an answer the verdict has neither.
+func (l *local) askAPIServer(ctx context.Context) {
+	client, err := kubeletapi.Connect(l.in.cfg.Reclaim.Kubeconfig, l.in.node.Settings())
+	if err != nil {
+		return
+	}
+	object, err := client.NodeObject(ctx)
+	if err != nil {
+		return
+	}
+	for _, c := range object.Status.Conditions {
+		if c.Type == corev1.NodeDiskPressure && c.Status == corev1.ConditionTrue && !l.opt.KeepCurrent {
+			l.pressure.Store(&c.LastTransitionTime.Time)
+		}
+	}
+	for _, e := range l.in.evictions(ctx).Events {
+		l.in.history.remember(e)
+	}
+}
+
+// searchLargest finds the largest folders of the holders that the verdict names.
+func (l *local) searchLargest(ctx context.Context) {
+	s := l.in.known(l.once.State())
+	for i, disk := range s.Described() {
+		within := largest.Limit
+		if i >= len(s.Short) {
+			within = nearlyFullWithin
+		}
+		search, cancel := context.WithTimeout(ctx, within)
+		for _, h := range toSearch(s, disk) {
+			if found, _ := l.in.largest.Of(h, disk.Inodes); len(found) > 0 {
+				continue
+			}
+			if ended := l.in.largest.Search(search, h, disk.Inodes); ended != nil {
+				wait.On(ctx, ended)
+			}
+		}
+		cancel()
+	}
+}
+
+// await waits until the verdict is complete, or ctx ends.
+func (l *local) await(ctx context.Context) {
+	for l.search(); !l.complete() && ctx.Err() == nil; wait.For(ctx, progressEvery, l.searched) {
+		if l.opt.Progress != nil {
+			l.opt.Progress(l.soFar(l.once.Now()))
+		}
+	}
+}
+
+func (l *local) complete() bool {
+	select {
+	case <-l.searched:
+		return true
+	default:
+		return false
+	}
+}
+
+// measured is the node state for an answer. It is incomplete if ctx has ended, and at first for a command that asks again.
+func (l *local) measured(ctx context.Context) *node.State {
+	if l.search(); l.opt.KeepCurrent {
+		l.once.Survey(ctx)
+	} else {
+		l.await(ctx)
+	}
+	return l.once.Now()
+}
+
+// status is the status of a node state.
+func (l *local) status(ctx context.Context, state *node.State) view.Status {
+	if !l.complete() {
+		return l.soFar(state)
+	}
+	s := l.in.known(state)
+	if l.opt.KeepCurrent {
+		s = l.in.status(ctx, state)
+	}
+	if l.describe(&s, state); s.Runtime.Error == "" && !l.onlyDisks {
+		ctx, cancel := context.WithTimeout(ctx, lookWait)
+		defer cancel()
+		if named := RuntimeStatus(ctx, l.conn, s.Runtime.Endpoint); named.Error == "" {
+			s.Runtime = named
+		}
+	}
+	return s
+}
+
+// soFar is the status of a node state that is still being measured. It waits for nothing.
+func (l *local) soFar(state *node.State) view.Status {
+	s := l.in.known(state)
+	l.describe(&s, state)
+	s.Direct.Partial, s.Direct.Counted = true, l.once.Counted()
+	if state.MeasuredAt.IsZero() {
+		s.Holders, s.Groups = nil, nil
+	}
+	return s
+}
+
+// describe adds what a status has in place of a daemon's.
+func (l *local) describe(s *view.Status, state *node.State) {
+	s.Version, s.Mode, s.Runtime.Endpoint = l.opt.Version, view.ModeNone, l.in.cfg.Runtime.Endpoint.String()
+	s.Direct = &view.Direct{Growing: view.Growing(state), PressureSince: l.pressure.Load(), NoRuntime: l.onlyDisks}
+	if err := l.once.Silent(); err != nil {
+		s.Runtime.Error = err.Error()
+	}
+	if d := l.daemon; d != nil {
+		s.Version, s.Mode, s.PID, s.StartedAt, s.Listen, s.Proxy, s.Memory = d.Version, d.Mode, d.PID, d.StartedAt, d.Listen, d.Proxy, d.Memory
+		s.InPlaceOf, s.NoProxy, s.Undone, s.Snapshotter, s.CRIO, s.Limits = d.InPlaceOf, d.NoProxy, d.Undone, d.Snapshotter, d.CRIO, d.Limits
+		s.Reclaim, s.Last = d.Reclaim, cmp.Or(d.Last, s.Last)
+		s.WithoutRootsAway()
+	}
+}

@@ -1,0 +1,51 @@
+package inspect
+
+import (
+	"context"
+	"time"
+
+	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/prune"
+	"github.com/cleave-cri/cleave/internal/wait"
+)
+
+// secondChance is how long a prune waits for a containerd that has failed to answer once.
+const secondChance = 3 * time.Second
+
+// OpenPruner returns the pruner of this machine's node, which works until ctx ends. It runs in the command's own process
+// even beside a running cleave, whose unit may not write to the host's folders.
+func OpenPruner(ctx context.Context, cfg config.Config, fixedRuntime bool) (prune.Pruner, error) {
+	found, err := FindNode(ctx, cfg, fixedRuntime)
+	if err != nil {
+		return prune.Pruner{}, err
+	}
+	l, err := startLocal(ctx, found, LookOptions{})
+	if err != nil {
+		return prune.Pruner{}, err
+	}
+	l.in.node.WantPods(ctx, explainWait)
+	go func() { // ends with ctx; the second looks need the watch, however long a person reads the plan
+		for wait.For(ctx, time.Minute, nil) {
+			l.in.node.WantPods(ctx, 0)
+		}
+	}()
+	l.once.Survey(ctx)
+	silent := l.once.Silent()
+	if silent != nil { // it may only have been busy
+		asking, cancel := context.WithTimeout(ctx, secondChance)
+		defer cancel()
+		_, silent = runtimeapi.NewRuntimeServiceClient(l.conn).ListContainers(asking, &runtimeapi.ListContainersRequest{})
+	}
+	return l.pruner(silent), nil
+}
+
+// pruner is that of a command. Unless silent is nil, it does not ask containerd.
+func (l *local) pruner(silent error) prune.Pruner {
+	p := prune.New(l.in.cfg, l.in.node, l.conn, l.store, l.once.MeasureOnce)
+	if p.Reclaimer.Files.Store = l.once.Files(); silent != nil {
+		p.Reclaimer.Files.Down = prune.Down(silent, l.in.cfg.Runtime.Endpoint.Path())
+	}
+	return p
+}

@@ -1,0 +1,33 @@
+package reclaiming
+
+import (
+	"context"
+
+	"github.com/cleave-cri/cleave/internal/evict/reclaimer"
+	"github.com/cleave-cri/cleave/internal/nri"
+	"github.com/cleave-cri/cleave/internal/prune"
+	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/proxy/admission"
+	"github.com/cleave-cri/cleave/snapshot"
+)
+
+// WithoutProxy gives reclaim what stands in for the kubelet's calls: the pods' specs, containerd's events and NRI.
+func (r *Service) WithoutProxy(events *snapshot.Reader) {
+	reclaimer.WithoutProxy(r.reclaimer, &prune.Demand{Node: r.opt.Node}, events.ImageRemovals)
+	if refuses := r.admission.ByContainers(); refuses != nil {
+		r.gate = &nri.Gate{
+			Socket: r.opt.Config.CRIO.NRIEndpoint.Path(), Log: r.loop.Log.Named("nri"),
+			Refuses: func(ctx context.Context, uid, namespace, name string) string {
+				return refuses(ctx, admission.Pod{UID: uid, Namespace: namespace, Name: name})
+			},
+		}
+	}
+}
+
+// NoProxyStatus is the status of these parts. r may be nil.
+func (r *Service) NoProxyStatus() *view.NoProxy {
+	if r == nil || r.gate == nil {
+		return &view.NoProxy{}
+	}
+	return &view.NoProxy{NRI: new(r.gate.Connected())}
+}

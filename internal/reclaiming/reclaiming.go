@@ -1,0 +1,285 @@
+// Package reclaiming is what reclaim.enabled adds to a process. It runs the loop of internal/evict on
+// the node, passes its reports to the flight recorder, the history and the cluster, and answers
+// requests about it.
+package reclaiming
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+
+	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
+	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/evict"
+	"github.com/cleave-cri/cleave/internal/evict/pressure"
+	"github.com/cleave-cri/cleave/internal/evict/pullroom"
+	"github.com/cleave-cri/cleave/internal/evict/reclaimer"
+	"github.com/cleave-cri/cleave/internal/evict/statedir"
+	"github.com/cleave-cri/cleave/internal/kubeletwait"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/nri"
+	"github.com/cleave-cri/cleave/internal/plan"
+	imagestore "github.com/cleave-cri/cleave/internal/store"
+	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/internal/view/lastusage"
+	"github.com/cleave-cri/cleave/internal/view/shadow"
+	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/kube"
+	"github.com/cleave-cri/cleave/kube/report"
+	"github.com/cleave-cri/cleave/proxy"
+	"github.com/cleave-cri/cleave/proxy/admission"
+	"github.com/cleave-cri/cleave/proxy/imagelock"
+	"github.com/cleave-cri/cleave/reclaim"
+	"github.com/cleave-cri/cleave/snapshot"
+)
+
+// How often old termination messages and orphans are deleted. Verifying orphans reads all of the store.
+const messagesEvery, orphansEvery = 10 * time.Second, time.Hour
+
+// Options are the parts of the process that reclaim works with.
+type Options struct {
+	Config   config.Config
+	Node     node.Live
+	Observer *node.Observer
+	Runtime  *grpc.ClientConn
+	Store    *snapshot.Cache
+	// StateLocked says that this process holds the lock of the state folder.
+	StateLocked bool
+	StartedAt   time.Time
+	// Note adds an event to the history, and ImagesDeleted is called after a deletion. Neither may block.
+	Note          func(explain.Event)
+	ImagesDeleted func()
+	LastUsage     *lastusage.Memory
+	Log           *zap.Logger
+}
+
+// Service is reclaim and eviction in one process.
+type Service struct {
+	opt Options
+
+	planner   plan.Planner
+	locks     *imagelock.Locks
+	reclaimer *reclaim.Reclaimer
+	files     *statedir.Files
+	loop      *evict.Loop
+	pods      *evict.PodEvictor
+	admission *evict.Admission
+	pulls     *evict.Pulls
+	waits     *kubeletwait.Gate
+	messenger *messenger
+	// gate holds pods back without the proxy; else it is nil.
+	gate *nri.Gate
+	// shadow compares what the kubelet did with what cleave would have done. It is opened with the files, and only in mode observe.
+	shadow *shadow.Store
+	// pressure is used only for the reports of passes, which come one after the other.
+	pressure pressure.Tracker
+}
+
+// Open creates the parts and opens their files. They do nothing until they are run.
+func Open(o Options) *Service {
+	r := newService(o)
+	r.files.Open()
+	return r
+}
+
+func newService(o Options) *Service {
+	cfg, n, store, log := o.Config, o.Node, o.Store, o.Log
+	r := &Service{opt: o, locks: imagelock.New()}
+	r.reclaimer = reclaimer.New(cfg, n, o.Runtime, store, r.locks)
+	r.planner = plan.NewPlanner(n, store, r.reclaimer)
+	r.messenger = &messenger{node: n, lastUsage: o.LastUsage, note: o.Note, imagesDeleted: o.ImagesDeleted}
+	r.files = statedir.New(statedir.Options{
+		Config: cfg, Locked: o.StateLocked, Started: o.StartedAt, Node: n, Locks: r.locks, Images: r.reclaimer.Images, OpenMore: r.openFiles, Log: log,
+	})
+	r.pods = evict.NewPodEvictor(cfg, n, r.reclaimer.Containers, r.messenger, log)
+	r.loop = evict.NewLoop(evict.Parts{
+		Settings: control.Settings{Decider: "cleave", DryRun: cfg.Mode == config.ModeObserve, Evict: cfg.Reclaim.Evict, HostFiles: r.reclaimer.HostFiles != nil},
+		Node:     r, Reclaimer: r.reclaimer, Evictor: r.pods, Memory: r.files, Pause: evict.NewPause(cfg.StateDir, r.pauseChanged, log), Report: r.report, Log: log,
+	})
+	r.messenger.passes = assessment.Events{Settings: r.loop.Settings, Describe: r.messenger.describe}
+	if cfg.Reclaim.Leftovers {
+		r.loop.Leftovers = map[engine.Reclaim]time.Duration{reclaim.OldMessages: messagesEvery, reclaim.OldOrphans: orphansEvery}
+		r.loop.Sooner = map[engine.Reclaim]chan struct{}{reclaim.OldOrphans: imagestore.WatchPulls(store, cfg.Runtime.Namespace)}
+	}
+	r.pulls = evict.NewPulls(cfg, r.loop, n, store, o.Runtime, reclaimer.Snapshotter(cfg), func(p pullroom.Refusal) { r.opt.Note(view.RefusedEvent(p)) })
+	r.waits = kubeletwait.New(kubeletwait.Parts{
+		Kubelet: n.Settings, Relief: r.loop.Relief, Poll: n.Poll,
+		Headroom: func() error { return kubeletwait.Headroom(node.KubeletOn(n.Settings(), n.State().Layout)) },
+		Ended:    func(o kubeletwait.Outcome) { r.opt.Note(o.Event()) },
+	})
+	r.admission = evict.NewAdmission(cfg, r.loop, r.pods, o.StartedAt, func(pod admission.Pod, why string) {
+		r.opt.Note(view.HoldEvent(time.Now(), pod.Namespace+"/"+pod.Name, pod.UID, why))
+	})
+	return r
+}
+
+// openFiles restores the pause and, in mode observe, the comparison with the kubelet.
+func (r *Service) openFiles() error {
+	err := r.loop.Pause.Restore()
+	if err == nil && r.opt.Config.Mode == config.ModeObserve {
+		r.shadow, err = shadow.Open(r.opt.Config.StateDir, time.Now())
+	}
+	if err != nil {
+		return err
+	}
+	if s := r.loop.Pause.State(); s.Since != nil || s.Node != "" || s.Lost != "" {
+		r.loop.Log.Info("reclaim and eviction are paused", zap.String("paused", view.PauseReason(s)))
+	}
+	return nil
+}
+
+// Files are those that a handover passes on.
+func (r *Service) Files() *statedir.Files { return r.files }
+
+// Configure has the proxy hold the calls that the parts need to.
+func (r *Service) Configure(c *proxy.Config) {
+	maps.Copy(c.Holds, r.locks.Holds())
+	if r.opt.Config.Mode != config.ModeObserve {
+		r.waits.Configure(c)
+		r.pulls.Configure(c)
+	}
+	r.admission.Configure(c)
+}
+
+// Poll implements [evict.Node].
+func (r *Service) Poll() (*engine.Summary, error) { return r.opt.Observer.Polling().Poll() }
+
+// Observe implements [evict.Node].
+func (r *Service) Observe() node.Observation {
+	o := r.opt.Node.Observe(node.Observing{FromRuntime: r.opt.Config.Reclaim.EvictBy == config.EvictStandalone})
+	if s := r.opt.Node.Settings(); s != nil {
+		o.Images = reclaim.ImagePolicy(*s)
+	}
+	o.Since, o.Config.SpareLastingData = r.files.Since(), r.opt.Config.Reclaim.SpareHostPathWriters
+	return o
+}
+
+// Run follows the kubelet and its pods, and reclaims and evicts, until ctx ends.
+func (r *Service) Run(ctx context.Context) error {
+	// The cluster is still told of an eviction that ends after ctx.
+	connected, disconnect := context.WithCancel(context.WithoutCancel(ctx))
+	var following sync.WaitGroup
+	defer following.Wait()
+	defer disconnect()
+	following.Go(func() { r.opt.Node.Kubernetes.Run(connected, r.connected) })
+	return r.run(ctx, func() { disconnect(); following.Wait() })
+}
+
+// GuardPulls watches the space that pulls take, until ctx ends.
+func (r *Service) GuardPulls(ctx context.Context) { r.pulls.Run(ctx) }
+
+// Drain tells the parts that hold calls that this process is ending.
+func (r *Service) Drain() {
+	r.waits.Stop()
+	r.pulls.Drain()
+}
+
+// run reclaims and evicts until ctx ends. It calls disconnect, which ends its reports to the cluster,
+// before the next process may act.
+func (r *Service) run(ctx context.Context, disconnect func()) error {
+	files, log := r.files, r.loop.Log
+	if !files.AwaitOpen(ctx) {
+		return nil
+	}
+	var parts sync.WaitGroup
+	parts.Go(func() { r.loop.Pause.AwaitMarks(ctx, r.opt.Node.Kubernetes, r.opt.StartedAt) })
+	parts.Go(func() { files.Watch(ctx) })
+	parts.Go(func() { r.admission.Run(ctx) })
+	if r.gate != nil {
+		parts.Go(func() { r.gate.Run(ctx) })
+	}
+	if r.shadow != nil {
+		collect := func(ctx context.Context) ([]record.Step, error) { return r.loop.Collect(ctx, true) }
+		parts.Go(func() {
+			r.shadow.Watch(ctx, shadow.Sources{State: r.opt.Node.State, Collect: collect, Images: files.Images().Sizes}, log)
+		})
+	}
+	parts.Go(func() {
+		if err := r.opt.Store.Run(ctx); err != nil {
+			log.Warn("following containerd's store ended", zap.Error(err))
+		}
+	})
+	if files.TakeOver(ctx) {
+		if _, err := r.pods.Logs.Open(); err != nil { // now, while there is space for it
+			log.Warn("logs of evicted pods will not be kept", zap.Error(err))
+		}
+		running, ended := context.WithCancel(context.WithoutCancel(ctx)) // the last state comes after ctx has ended
+		parts.Go(func() { files.Act(ctx, running) })
+		r.loop.Run(ctx)
+		ended()
+	}
+	disconnect()
+	parts.Wait()
+	return errors.Join(r.pods.Logs.Close(), files.Close(ctx))
+}
+
+// connected reports to the cluster and follows the node's pause marks, until ctx ends.
+func (r *Service) connected(ctx context.Context, client *kube.Client) {
+	reporter := evict.NewReporter(client, r.opt.Config, r.loop.Log.Named("kube"))
+	r.messenger.reporter.Store(reporter)
+	defer r.messenger.reporter.Store(nil)
+	var parts sync.WaitGroup
+	defer parts.Wait()
+	parts.Go(func() { r.loop.Pause.FollowMarks(ctx, client) })
+	for r.files.Err() == nil && errors.Is(r.loop.MayAct(), evict.ErrNotActing) { // the node's conditions are another process's
+		if !wait.For(ctx, statedir.TakeOverEvery, nil) {
+			return
+		}
+	}
+	reporter.Run(ctx)
+}
+
+// Send sends events to the cluster. They are dropped while no API server is known.
+func (r *Service) Send(events ...report.Event) { r.messenger.send(events...) }
+
+// Deletes says whether cleave deletes images now when a disk needs it. r may be nil.
+func (r *Service) Deletes() bool { return r != nil && r.loop.MayAct() == nil }
+
+// evicts says whether cleave may evict pods.
+func (r *Service) evicts() bool { return r.loop.Settings.Evict && !r.loop.Settings.DryRun }
+
+// report passes a report of the loop to the flight recorder, the history and the cluster.
+func (r *Service) report(report control.Report) {
+	rec := report.Record
+	if report.News {
+		if recorder := r.files.Recorder(); recorder != nil {
+			recorder.Append(rec, report.Acted)
+		}
+		r.messenger.news(rec)
+	}
+	if report.Acted {
+		for _, e := range explain.Events(rec) {
+			r.opt.Note(e)
+		}
+	}
+	if !report.Main {
+		return
+	}
+	if rec.Decision.Outcome == engine.Pressure || rec.Decision.Outcome == engine.Foreseen {
+		r.opt.Observer.Wanted() // the cause may be a container that has started since the last one
+	}
+	r.messenger.send(r.messenger.passes.Passed(report)...)
+	p := r.pressure.Passed(rec)
+	r.admission.Update(p)
+	r.messenger.reporter.Load().Update(p)
+	if r.shadow != nil {
+		if report.Held != "" {
+			rec.Decision.Victim = nil // it would not have been evicted
+		}
+		r.shadow.Decided(rec)
+	}
+}
+
+func (r *Service) pauseChanged(p evict.PauseState) {
+	r.loop.Log.Info("pause of reclaim and eviction changed", zap.String("paused", view.PauseReason(p)))
+	r.opt.Note(view.PauseEvent(p, time.Now()))
+}
