@@ -14,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/evict/settle"
 	"github.com/cleave-cri/cleave/internal/inspect"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/internal/node/needpull"
 	"github.com/cleave-cri/cleave/internal/nospace"
 	"github.com/cleave-cri/cleave/internal/reclaiming"
@@ -42,7 +43,7 @@ func (p *process) proxyConfig() (proxy.Config, error) {
 	if p.opt.NoProxy {
 		sockets = []string{p.cfg.Runtime.Endpoint.Path()}
 	}
-	kubernetes := node.NewKubernetes(p.cfg, sockets, p.log.Named("kubelet"))
+	kubernetes := cluster.New(p.cfg, sockets, p.log.Named("kubelet"))
 	var err error
 	if p.observer, err = node.New(p.cfg, p.upstream, reader, kubernetes, p.log.Named("observer")); err != nil {
 		return c, err

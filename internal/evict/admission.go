@@ -12,7 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/evict/pressure"
-	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy"
 	"github.com/cleave-cri/cleave/proxy/admission"
@@ -148,7 +148,7 @@ func noContainer(p pressure.State, view kube.View, pod admission.Pod, now time.T
 		return ""
 	}
 	known, ok := view.Pod(pod.UID, pod.Namespace, pod.Name)
-	if !ok || known.Age(now) > node.PodsMaxAge || known.Pod.Protected() != "" || known.Pod.ToleratesDiskPressure || view.StaticName(pod.Namespace, pod.Name) {
+	if !ok || known.Age(now) > cluster.PodsMaxAge || known.Pod.Protected() != "" || known.Pod.ToleratesDiskPressure || view.StaticName(pod.Namespace, pod.Name) {
 		return ""
 	}
 	return fmt.Sprintf("%s is full, so no container is made for pod %s/%s until %s at least, unless it tolerates %s: %s",

@@ -23,7 +23,7 @@ import (
 	"github.com/cleave-cri/cleave/reclaim"
 )
 
-// Kubernetes is the node's kubelet and its pods; [node.Kubernetes] implements it.
+// Kubernetes is the node's kubelet and its pods; [cluster.Kubernetes] implements it.
 type Kubernetes interface {
 	// Settings and Client are nil while no kubelet, or no API server, is known.
 	Settings() *kubelet.Settings

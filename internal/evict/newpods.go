@@ -13,6 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy/admission"
@@ -127,7 +128,7 @@ func viewWith(pod admission.Pod, current func() kube.View) kube.View {
 // uncertain.
 func barred(by engine.Config, state engine.State, view kube.View, pod admission.Pod, now time.Time) (*kube.Pod, *engine.Bar) {
 	known, ok := view.Pod(pod.UID, pod.Namespace, pod.Name)
-	if !ok || known.Age(now) > node.PodsMaxAge || view.StaticName(pod.Namespace, pod.Name) || !mayWait(known.Pod) {
+	if !ok || known.Age(now) > cluster.PodsMaxAge || view.StaticName(pod.Namespace, pod.Name) || !mayWait(known.Pod) {
 		return nil, nil
 	}
 	return known.Pod, by.TurnedAway(state, known.Pod.Owner, now)

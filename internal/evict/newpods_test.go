@@ -8,7 +8,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy/admission"
 )
@@ -32,7 +32,7 @@ func TestWhoIsTurnedAway(t *testing.T) {
 		{"when the time is over", kube.Pod{Owner: "ReplicaSet shop/web"}, 0, 4 * time.Minute, false},
 		{"of another owner", kube.Pod{Owner: "ReplicaSet shop/db"}, 0, 0, false},
 		{"without a controller", kube.Pod{}, 0, 0, false},
-		{"heard of long ago", kube.Pod{Owner: "ReplicaSet shop/web"}, node.PodsMaxAge + time.Second, 0, false},
+		{"heard of long ago", kube.Pod{Owner: "ReplicaSet shop/web"}, cluster.PodsMaxAge + time.Second, 0, false},
 		{"tolerates a full disk", kube.Pod{Owner: "ReplicaSet shop/web", ToleratesDiskPressure: true}, 0, 0, true},
 		{"critical", kube.Pod{Owner: "ReplicaSet shop/web", Priority: &priority}, 0, 0, false},
 		{"static", kube.Pod{Owner: "ReplicaSet shop/web", Static: true}, 0, 0, false},

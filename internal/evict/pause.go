@@ -8,7 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/internal/evict/memory"
-	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/kube"
 )
@@ -139,7 +139,7 @@ func (p *Pause) Set(on bool) (PauseState, error) {
 
 // AwaitMarks ends the wait for the node's marks, which may never arrive: at once for a kubelet without an
 // API server, and otherwise some seconds after the start.
-func (p *Pause) AwaitMarks(ctx context.Context, k *node.Kubernetes, started time.Time) {
+func (p *Pause) AwaitMarks(ctx context.Context, k *cluster.Kubernetes, started time.Time) {
 	if wait.On(ctx, k.Found()) && (k.Standalone() || wait.For(ctx, markWait-time.Since(started), nil)) {
 		p.update(func(s *PauseState) { s.Starting = false })
 	}

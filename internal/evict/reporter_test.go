@@ -18,7 +18,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/evict/pressure"
-	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/report"
 	"github.com/cleave-cri/cleave/proxy/admission"
@@ -289,7 +289,7 @@ func TestWhoGetsNoContainer(t *testing.T) {
 		{"only soft", soft, admission.Pod{UID: "1", Namespace: "shop", Name: "web"}, 0, false},
 		{"nothing is known of the disks", pressure.State{}, admission.Pod{UID: "1", Namespace: "shop", Name: "web"}, 0, false},
 		{"the disks were seen long ago", old, admission.Pod{UID: "1", Namespace: "shop", Name: "web"}, 0, false},
-		{"the pod was seen long ago", full, admission.Pod{UID: "1", Namespace: "shop", Name: "web"}, node.PodsMaxAge + time.Second, false},
+		{"the pod was seen long ago", full, admission.Pod{UID: "1", Namespace: "shop", Name: "web"}, cluster.PodsMaxAge + time.Second, false},
 		{"tolerates it", full, admission.Pod{UID: "2", Namespace: "shop", Name: "tolerant"}, 0, false},
 		{"critical", full, admission.Pod{UID: "3", Namespace: "shop", Name: "critical"}, 0, false},
 		{"static", full, admission.Pod{UID: "4", Namespace: "shop", Name: "file-node"}, 0, false},

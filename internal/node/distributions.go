@@ -164,7 +164,7 @@ func runFolder(socket string) string {
 func foldersOfProcesses(ctx context.Context, socket string) (out runtimeFolders) {
 	if out.pid = unixsock.Listener(ctx, socket); out.pid > 0 {
 		fds := "/proc/" + strconv.Itoa(out.pid) + "/fd/"
-		for _, name := range namesIn(fds, mostFolders) {
+		for _, name := range process.NamesIn(fds, -1) {
 			if file, err := os.Readlink(fds + name); err == nil && strings.HasSuffix(file, "/"+ondisk.Database) {
 				out.root = strings.TrimSuffix(file, "/"+ondisk.Database)
 				break

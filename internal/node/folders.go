@@ -2,14 +2,9 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
-	"syscall"
 	"time"
 
 	"github.com/cleave-cri/cleave/fsstats"
@@ -67,7 +62,7 @@ func listFolders(kubeletRoot, logRoot string, mounted mounts, usual map[fsstats.
 			f.HasCheckpoints = info.IsDir()
 		}
 		pods := filepath.Join(kubeletRoot, "pods")
-		uids, err := foldersIn(pods)
+		uids, err := fsstats.FoldersIn(pods)
 		if err != nil {
 			return f, err
 		}
@@ -82,7 +77,7 @@ func listFolders(kubeletRoot, logRoot string, mounted mounts, usual map[fsstats.
 	if logRoot == "" || logRoot == kubeletRoot {
 		return f, nil
 	}
-	names, err := foldersIn(logRoot)
+	names, err := fsstats.FoldersIn(logRoot)
 	if err != nil {
 		return f, err
 	}
@@ -90,7 +85,7 @@ func listFolders(kubeletRoot, logRoot string, mounted mounts, usual map[fsstats.
 		l := owners.LogFolder{Path: filepath.Join(logRoot, name)}
 		_, _, l.UID, _ = owners.ParseLogFolder(name)
 		if l.UID != "" {
-			if l.Containers, err = foldersIn(l.Path); err != nil {
+			if l.Containers, err = fsstats.FoldersIn(l.Path); err != nil {
 				return f, err
 			}
 		}
@@ -104,13 +99,13 @@ const volumesFolder, subpathsFolder = "volumes", "volume-subpaths"
 
 func podFolder(path, uid string, mounted mounts, usual map[fsstats.Device]bool) (owners.PodFolder, error) {
 	p := owners.PodFolder{UID: uid, Path: path}
-	plugins, err := foldersIn(filepath.Join(path, volumesFolder))
+	plugins, err := fsstats.FoldersIn(filepath.Join(path, volumesFolder))
 	if err != nil {
 		return p, err
 	}
 	for _, plugin := range plugins {
 		folder := filepath.Join(path, volumesFolder, plugin)
-		names, err := foldersIn(folder)
+		names, err := fsstats.FoldersIn(folder)
 		if err != nil {
 			return p, err
 		}
@@ -124,47 +119,6 @@ func podFolder(path, uid string, mounted mounts, usual map[fsstats.Device]bool) 
 		}
 	}
 	return p, nil
-}
-
-// mostFolders is how many entries of one folder are listed: a node has some hundred pods, but any
-// process that may write to the log folder, such as a log collector, can create any number there.
-const mostFolders = 20_000
-
-// foldersIn lists the folders in a folder by name, without following symlinks; a missing folder has
-// none. Filesystems mounted in it are not touched. If there are too many, it returns some with the error.
-func foldersIn(path string) (names []string, err error) {
-	// os.Open would try to poll it, with five more system calls.
-	fd, err := syscall.Open(path, syscall.O_RDONLY|syscall.O_DIRECTORY|syscall.O_CLOEXEC, 0)
-	if errors.Is(err, syscall.EINTR) {
-		return foldersIn(path)
-	}
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, &fs.PathError{Op: "open", Path: path, Err: err}
-	}
-	dir := os.NewFile(uintptr(fd), path)
-	defer dir.Close() //nolint:errcheck // only read
-	for {
-		entries, err := dir.ReadDir(1000)
-		for _, e := range entries {
-			if e.IsDir() {
-				names = append(names, e.Name())
-			}
-		}
-		switch {
-		case len(names) > mostFolders:
-			return names, fmt.Errorf("list the folders in %s: there are more than %d", path, mostFolders)
-		case errors.Is(err, io.EOF):
-			slices.Sort(names)
-			return names, nil
-		case errors.Is(err, fs.ErrNotExist): // it was removed while it was open
-			return nil, nil
-		case err != nil:
-			return nil, err
-		}
-	}
 }
 
 // devicesOf are the filesystems of a layout.

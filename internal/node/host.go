@@ -111,6 +111,17 @@ type volume struct {
 	users []string
 }
 
+// volumeWriters are the UIDs of each volume's writers, by its path.
+func (h Host) volumeWriters() map[string][]string {
+	uids := make(map[string][]string, len(h.volumes))
+	for _, v := range h.volumes {
+		for _, pod := range v.writers {
+			uids[v.path] = append(uids[v.path], pod.UID)
+		}
+	}
+	return uids
+}
+
 // containerMounts are the mounts of a container.
 type containerMounts struct {
 	// spec has all of them. It never changes.

@@ -12,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/internal/node/owners"
 	"github.com/cleave-cri/cleave/usage"
 )
@@ -26,7 +27,7 @@ type Source interface {
 // Live is the node as it is now: its newest state, its kernel, its kubelet and its pods.
 type Live struct {
 	Source
-	*Kubernetes
+	*cluster.Kubernetes
 }
 
 var errNoLayout = errors.New("the filesystem layout is unknown")
@@ -147,7 +148,7 @@ func (l Live) Observe(how Observing) (o Observation) {
 		o.Input.Pods = Sandboxes(s.Workloads.current(), s.Workloads.Containers)
 	default:
 		view := l.Pods()
-		o.Input.Pods, o.LeftOut = Pods(view, o.Input.Now, PodsMaxAge)
+		o.Input.Pods, o.LeftOut = Pods(view, o.Input.Now, cluster.PodsMaxAge)
 		for i, p := range o.Input.Pods {
 			if known, ok := view.Pod(p.UID, p.Namespace, p.Name); ok && s.Host.pins(known.Pod) {
 				o.Input.Pods[i].Pinned = true
@@ -228,7 +229,7 @@ func suspects(l Ledger) (out []engine.Suspect) {
 }
 
 // Outdated says that the pods' usage is too old to rank them by it.
-func (s *State) Outdated(now time.Time) bool { return now.Sub(s.ReadAt) > PodsMaxAge }
+func (s *State) Outdated(now time.Time) bool { return now.Sub(s.ReadAt) > cluster.PodsMaxAge }
 
 // unattributed is how much of the present usage is unattributed. The account is slightly older: what was
 // written since, and what has no figure yet, counts as unattributed until it is measured, so that

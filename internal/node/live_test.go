@@ -8,6 +8,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/proxy/diskstats"
 )
 
@@ -74,7 +75,7 @@ func TestNothingIsDecidedWithoutTheKubeletsSettings(t *testing.T) {
 // No pod is ranked by outdated usage.
 func TestNoPodIsRankedByOldFigures(t *testing.T) {
 	t.Parallel()
-	for age, want := range map[time.Duration]int{time.Second: 1, PodsMaxAge + time.Second: 0} {
+	for age, want := range map[time.Duration]int{time.Second: 1, cluster.PodsMaxAge + time.Second: 0} {
 		l, n := oneDisk()
 		n.state.ReadAt, n.state.Pods = time.Now().Add(-age), []PodUsage{{UID: "1"}}
 		o := l.Observe(Observing{})

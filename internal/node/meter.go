@@ -9,13 +9,14 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/internal/node/owners"
+	"github.com/cleave-cri/cleave/internal/node/tasks"
 )
 
 // meter measures the owners that a survey has found.
 type meter struct {
 	index    *index.Index
 	files    *kubeletFiles
-	writers  *writers
+	tasks    *tasks.Table
 	reported *reportedUsage
 	open     *openFiles
 	pulls    pulls
@@ -35,13 +36,13 @@ const hotOftener = 10
 // newMeter returns a meter that calls changed when it has new figures from outside the index.
 func newMeter(cfg config.Config, parts sources, d *disks, polled func(index.FS) (index.Space, bool), changed func()) (_ *meter, err error) {
 	files := &kubeletFiles{measure: parts.measure, figures: map[index.Key]index.Figure{}}
-	m := &meter{writers: newWriters(), files: files, hurry: newHurry(), projects: cfg.Snapshotter.Enabled() && cfg.Snapshotter.ProjectQuota}
+	m := &meter{tasks: tasks.New(), files: files, hurry: newHurry(), projects: cfg.Snapshotter.Enabled() && cfg.Snapshotter.ProjectQuota}
 	m.index, err = index.New(index.Options{
 		Space:        d.space,
 		Polled:       polled,
 		Measure:      m.files.Measure,
 		Written:      m.written,
-		Writing:      m.writers.writing,
+		Writing:      m.tasks.Writing,
 		Resting:      d.activity.resting,
 		HotEvery:     max(cfg.Measure.Period/hotOftener, time.Second),
 		SuspectEvery: cfg.Measure.Period,
@@ -53,7 +54,7 @@ func newMeter(cfg config.Config, parts sources, d *disks, polled func(index.FS) 
 		return nil, err
 	}
 	m.reported = newReportedUsage(parts.store, parts.usages, cfg.Snapshotter.UsageMaxAge, cfg.Measure.Period, m.index, changed)
-	m.open = &openFiles{processes: m.Processes, where: d.FilesystemOf}
+	m.open = &openFiles{processes: m.tasks.Processes, where: d.FilesystemOf}
 	return m, nil
 }
 
@@ -62,7 +63,7 @@ func (m *meter) written(kind index.Kind, id string) (counter uint64, ok bool) {
 	if kind == owners.Unpacking || kind == owners.Content {
 		return m.pulls.written()
 	}
-	return m.writers.written(kind, id)
+	return m.tasks.Written(kind, id)
 }
 
 // LogGrew says that a container's log has grown by so many bytes. A log that floods is then measured each second.
@@ -71,10 +72,7 @@ func (m *meter) LogGrew(podUID, container string, bytes int64) {
 }
 
 // Processes lists the processes of a running container.
-func (m *meter) Processes(container string) []int {
-	m.writers.findStrays()
-	return m.writers.processesOf(container)
-}
+func (o *Observer) Processes(container string) []int { return o.tasks.Processes(container) }
 
 // problemsOf lists why figures of an index are incomplete. A removed owner is no
 // problem.

@@ -19,6 +19,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/internal/cristore"
+	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/proxy/diskstats"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
@@ -64,7 +65,7 @@ type Observer struct {
 	*meter
 	surveyor *surveyor
 	// kubernetes and follow, which receives containerd's events, are nil where there is none.
-	kubernetes *Kubernetes
+	kubernetes *cluster.Kubernetes
 	follow     func(context.Context) error
 	pace       config.Measure
 	log        *zap.Logger
@@ -92,7 +93,7 @@ type sources struct {
 	workloads   workloadsFunc
 	pid         pidFunc
 	runtime     runtimeFacts
-	kubernetes  *Kubernetes
+	kubernetes  *cluster.Kubernetes
 	// usages are the split snapshotter's figures; nil without one.
 	usages usagesFunc
 	// measure measures a part of the index.
@@ -104,7 +105,7 @@ type sources struct {
 }
 
 // sourcesAt are the sources of the node whose runtime is at conn.
-func sourcesAt(cfg config.Config, conn *grpc.ClientConn, store *snapshot.Follower, k *Kubernetes, prober *fsstats.Prober) sources {
+func sourcesAt(cfg config.Config, conn *grpc.ClientConn, store *snapshot.Follower, k *cluster.Kubernetes, prober *fsstats.Prober) sources {
 	runtime := containerd{conn, cfg.Runtime.Namespace}
 	return sources{
 		store: anyStore{store, cristore.New(conn)}, follow: store.Run, filesystems: prober, kubernetes: k, mountpoints: Mountpoints(conn),
@@ -115,7 +116,7 @@ func sourcesAt(cfg config.Config, conn *grpc.ClientConn, store *snapshot.Followe
 
 // New returns an observer of the node whose runtime is at conn, with a first node state from the
 // configured paths. The caller runs k.
-func New(cfg config.Config, conn *grpc.ClientConn, store *snapshot.Reader, k *Kubernetes, log *zap.Logger) (*Observer, error) {
+func New(cfg config.Config, conn *grpc.ClientConn, store *snapshot.Reader, k *cluster.Kubernetes, log *zap.Logger) (*Observer, error) {
 	watcher, err := fsstats.NewWatcher()
 	if err != nil {
 		return nil, err
@@ -141,7 +142,7 @@ func newObserver(cfg config.Config, parts sources, log *zap.Logger) (_ *Observer
 		return nil, err
 	}
 	o.seen = func(f fsstats.Filesystem) { o.hurry.check(o.State(), f) }
-	o.surveyor = newSurveyor(cfg, parts, o.disks, o.writers, log)
+	o.surveyor = newSurveyor(cfg, parts, o.disks, o.tasks, log)
 	o.replace(emptyState())
 	o.surveyed.Store(&survey{})
 	return o, nil

@@ -13,6 +13,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/internal/runtimes"
 	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/snapshot"
@@ -51,8 +52,8 @@ type Once struct {
 func StartOnce(ctx context.Context, f Found, conn *grpc.ClientConn, store *snapshot.Reader, sockets []string, keepCurrent bool) (*Once, error) {
 	cfg := f.Config
 	cfg.Reclaim.Enabled = false // pods are then watched only on demand
-	k := NewKubernetes(cfg, sockets, zap.NewNop())
-	k.settings.Store(f.Kubelet)
+	k := cluster.New(cfg, sockets, zap.NewNop())
+	k.SetSettings(f.Kubelet)
 	watcher, err := fsstats.NewWatcher()
 	if err != nil {
 		return nil, err

@@ -10,6 +10,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/writes"
 	"github.com/cleave-cri/cleave/internal/node/owners"
+	"github.com/cleave-cri/cleave/internal/process"
 )
 
 // OwnersOf says whose some files and folders of the host are: by the ledger's folders, or else by who has them open, or
@@ -70,13 +71,13 @@ func openers(ctx context.Context, paths []string) map[string]int {
 			named[info.Name()], files[path] = append(named[info.Name()], path), info
 		}
 	}
-	for _, process := range namesIn("/proc", -1) {
-		pid, err := strconv.Atoi(process)
+	for _, name := range process.NamesIn("/proc", -1) {
+		pid, err := strconv.Atoi(name)
 		if err != nil || len(files) == 0 || ctx.Err() != nil {
 			continue
 		}
-		fds := "/proc/" + process + "/fd/"
-		for _, fd := range namesIn(fds, -1) {
+		fds := "/proc/" + name + "/fd/"
+		for _, fd := range process.NamesIn(fds, -1) {
 			target, _ := os.Readlink(fds + fd) //nolint:errcheck // it was closed
 			for _, path := range named[filepath.Base(target)] {
 				if info, err := os.Stat(fds + fd); err == nil && os.SameFile(info, files[path]) {

@@ -165,3 +165,14 @@ func podsOf(w Workloads) map[string][]string {
 	}
 	return pods
 }
+
+// oldestRunning returns the oldest running container of each sandbox.
+func oldestRunning(containers []Container) map[string]string {
+	oldest, created := map[string]string{}, map[string]time.Time{}
+	for _, c := range containers {
+		if at, ok := created[c.SandboxID]; c.Running && (!ok || c.CreatedAt.Before(at)) {
+			oldest[c.SandboxID], created[c.SandboxID] = c.ID, c.CreatedAt
+		}
+	}
+	return oldest
+}

@@ -14,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/internal/node/owners"
+	"github.com/cleave-cri/cleave/internal/node/tasks"
 	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/snapshot"
 )
@@ -204,11 +205,11 @@ func (o *Observer) lookSafely(ctx context.Context, now time.Time) (s *survey, er
 }
 
 // walkedLayers are containers' writable layers that are walked, by container.
-func (s *survey) walkedLayers() map[string]walkedLayer {
-	out := map[string]walkedLayer{}
+func (s *survey) walkedLayers() map[string]tasks.Layer {
+	out := map[string]tasks.Layer{}
 	for _, l := range s.layers {
 		if l.layer.Class == snapshot.Container && !l.reported {
-			out[l.layer.ContainerID] = walkedLayer{l.folders.Upper, l.layer.CreatedAt}
+			out[l.layer.ContainerID] = tasks.Layer{Folder: l.folders.Upper, Created: l.layer.CreatedAt}
 		}
 	}
 	return out

@@ -15,6 +15,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/node/tasks"
 	"github.com/cleave-cri/cleave/internal/runtimes"
 )
 
@@ -27,7 +28,7 @@ type surveyor struct {
 	layers      *layerCache
 	folders     *folderLister
 	pids        *firstProcesses
-	writers     *writers
+	tasks       *tasks.Table
 	host        *hostLister
 	// kubelet returns the kubelet's settings, nil while none is known.
 	kubelet func() *kubelet.Settings
@@ -43,9 +44,9 @@ type surveyor struct {
 	doing atomic.Pointer[string]
 }
 
-func newSurveyor(cfg config.Config, parts sources, d *disks, w *writers, log *zap.Logger) *surveyor {
+func newSurveyor(cfg config.Config, parts sources, d *disks, running *tasks.Table, log *zap.Logger) *surveyor {
 	sv := &surveyor{
-		configured: cfg.Filesystems, disks: d, mountpoints: parts.mountpoints, workloads: parts.workloads, writers: w,
+		configured: cfg.Filesystems, disks: d, mountpoints: parts.mountpoints, workloads: parts.workloads, tasks: running,
 		named:   runtimes.At(cfg.Runtime.Endpoint.Path()).Root,
 		folders: &folderLister{}, pids: &firstProcesses{ask: parts.pid},
 		host: &hostLister{runtime: parts.runtime, pods: parts.kubernetes.Pods}, kubelet: parts.kubernetes.Settings,
@@ -105,7 +106,7 @@ func (sv *surveyor) look(ctx context.Context, last *survey, now time.Time) (*sur
 		reported := sv.layers.reported(l)
 		s.layers = append(s.layers, surveyed{layerState: *l, reported: reported, split: sv.layers.split(l), key: l.snapshot(reported).Key()})
 	}
-	sv.writers.setLayers(s.walkedLayers())
+	sv.tasks.SetLayers(s.walkedLayers())
 	sv.lookAtPods(ctx, s, last)
 	sv.findFurther(s, last)
 	return s, ctx.Err()
@@ -121,8 +122,8 @@ func (sv *surveyor) lookAtPods(ctx context.Context, s, last *survey) {
 			s.problems = append(s.problems, err)
 		} else {
 			s.asked, s.workloads = true, w
-			sv.writers.set(sv.pids.of(ctx, w), podsOf(w))
-			sv.writers.setSandboxes(w.Containers)
+			sv.tasks.Set(sv.pids.of(ctx, w), podsOf(w))
+			sv.tasks.SetSandboxes(oldestRunning(w.Containers))
 		}
 	}
 	sv.at("the folders of pods")
@@ -136,7 +137,7 @@ func (sv *surveyor) lookAtPods(ctx context.Context, s, last *survey) {
 	}
 	sv.at("the mounts of containers")
 	s.host = sv.host.list(ctx, s, mounted)
-	sv.writers.setVolumes(s.host.volumes)
+	sv.tasks.SetVolumes(s.host.volumeWriters())
 }
 
 // paths are the paths of all roles. containers and content are the detected ones,

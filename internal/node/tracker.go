@@ -410,7 +410,7 @@ func (t *tracker) mounts(s *State, device fsstats.Device) (mounts []writes.Mount
 	for _, p := range slices.SortedStableFunc(slices.Values(s.Host.HostPaths), func(a, b HostPath) int {
 		return cmp.Or(b.Container.CreatedAt.Compare(a.Container.CreatedAt), cmp.Compare(a.Container.ID, b.Container.ID))
 	}) {
-		if pid, ok := t.o.writers.firstOf(p.Container.ID); ok && p.Spot.Device == device {
+		if pid, ok := t.o.tasks.FirstOf(p.Container.ID); ok && p.Spot.Device == device {
 			mounts = append(mounts, writes.Mount{Container: p.Container.ID, PID: pid, Path: p.At})
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/evict/statedir"
 	"github.com/cleave-cri/cleave/internal/flight"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/internal/view"
 )
 
@@ -24,7 +25,7 @@ func reclaimingIn(t *testing.T, stateDir string) *Service {
 	t.Helper()
 	cfg, log := config.Default(), zap.NewNop()
 	cfg.StateDir, cfg.Runtime.Endpoint = stateDir, config.Endpoint(filepath.Join(t.TempDir(), "runtime.sock"))
-	return newService(Options{Config: cfg, Node: node.Live{Kubernetes: node.NewKubernetes(cfg, nil, log)}, StateLocked: true, Note: func(explain.Event) {}, Log: log})
+	return newService(Options{Config: cfg, Node: node.Live{Kubernetes: cluster.New(cfg, nil, log)}, StateLocked: true, Note: func(explain.Event) {}, Log: log})
 }
 
 // In a handover the new process acts only once the old one has stopped.

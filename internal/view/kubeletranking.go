@@ -10,6 +10,7 @@ import (
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/kube"
 )
 
@@ -51,7 +52,7 @@ func RankAsKubelet(state *node.State, pods kube.View, now time.Time) (k KubeletR
 	for _, pod := range state.Pods {
 		in.Summary.Pods = append(in.Summary.Pods, node.PodStats(pod))
 	}
-	in.Pods, k.left = node.Pods(pods, now, node.PodsMaxAge)
+	in.Pods, k.left = node.Pods(pods, now, cluster.PodsMaxAge)
 	thresholds, err := node.Thresholds(*s, in.Layout.Layout())
 	if err != nil {
 		return k, err
@@ -73,7 +74,7 @@ func listed(pods kube.View, now time.Time) error {
 		if s.Name != kube.SourceAPIServer {
 			continue
 		}
-		if s.AsOf != nil && now.Sub(*s.AsOf) <= node.PodsMaxAge {
+		if s.AsOf != nil && now.Sub(*s.AsOf) <= cluster.PodsMaxAge {
 			return nil
 		}
 		why = cmp.Or(s.Problem, why)

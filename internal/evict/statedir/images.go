@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/internal/evict/memory"
-	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/proxy/imagelock"
 	"github.com/cleave-cri/cleave/reclaim"
@@ -25,7 +25,7 @@ const saveImagesEvery = 30 * time.Second
 type ImageHistory struct {
 	locks      *imagelock.Locks
 	images     *reclaim.Images
-	kubernetes *node.Kubernetes
+	kubernetes *cluster.Kubernetes
 	stateDir   string
 	log        *zap.Logger
 	// store is nil until the state folder is usable.

@@ -1,4 +1,6 @@
-package node
+// Package cluster follows the node's kubelet and its pods: it finds the kubelet's settings, connects to the API server with
+// the kubelet's identity, and says which pods are gone.
+package cluster
 
 import (
 	"cmp"
@@ -44,18 +46,21 @@ type Kubernetes struct {
 	settings atomic.Pointer[kubelet.Settings]
 	// found is closed once a kubelet is known, and connecting to its API server was tried.
 	found chan struct{}
-	// cluster is nil while no pods are watched; failure says why, if that is not by choice.
-	cluster atomic.Pointer[cluster]
-	failure atomic.Pointer[error]
+	// connection is nil while no pods are watched; failure says why, if that is not by choice.
+	connection atomic.Pointer[connection]
+	failure    atomic.Pointer[error]
 	// wantedAt is the time of the last request for pods; wanted wakes Run for the first.
 	wantedAt atomic.Pointer[time.Time]
 	wanted   chan struct{}
 }
 
-// NewKubernetes returns a Kubernetes that knows nothing until it is run.
-func NewKubernetes(cfg config.Config, sockets []string, log *zap.Logger) *Kubernetes {
+// New returns a Kubernetes that knows nothing until it is run.
+func New(cfg config.Config, sockets []string, log *zap.Logger) *Kubernetes {
 	return &Kubernetes{cfg: cfg, sockets: sockets, log: log, found: make(chan struct{}), wanted: make(chan struct{}, 1)}
 }
+
+// SetSettings sets those of a kubelet that the caller has already found. It is called before Run.
+func (k *Kubernetes) SetSettings(s *kubelet.Settings) { k.settings.Store(s) }
 
 // Settings are the kubelet's; nil while none is known.
 func (k *Kubernetes) Settings() *kubelet.Settings {
@@ -83,7 +88,7 @@ func (k *Kubernetes) kubeconfig(s *kubelet.Settings) string {
 
 // Client is the connection to the API server; nil while no pods are watched.
 func (k *Kubernetes) Client() *kube.Client {
-	if c := k.cluster.Load(); c != nil {
+	if c := k.connection.Load(); c != nil {
 		return c.client
 	}
 	return nil
@@ -94,7 +99,7 @@ func (k *Kubernetes) Pods() kube.View {
 	if k == nil {
 		return kube.View{}
 	}
-	if c := k.cluster.Load(); c != nil {
+	if c := k.connection.Load(); c != nil {
 		return c.view()
 	}
 	if err := k.failure.Load(); err != nil {
@@ -105,12 +110,12 @@ func (k *Kubernetes) Pods() kube.View {
 
 // Fates say which pods are gone, for the deletion of their remains.
 func (k *Kubernetes) Fates(context.Context) (garbage.Pods, error) {
-	c := k.cluster.Load()
+	c := k.connection.Load()
 	if c == nil {
-		return Fates(kube.View{}, false), nil
+		return fatesOf(kube.View{}, false), nil
 	}
 	view := c.view()
-	return Fates(view, Complete(view, c.static.Pods().Static, time.Now(), PodsMaxAge)), nil
+	return fatesOf(view, allKnown(view, c.static.Pods().Static, time.Now(), PodsMaxAge)), nil
 }
 
 // WantPods starts or prolongs the watch of pods, and waits at most patience for its first list or
@@ -124,7 +129,7 @@ func (k *Kubernetes) WantPods(ctx context.Context, patience time.Duration) {
 }
 
 func (k *Kubernetes) answered() bool {
-	c := k.cluster.Load()
+	c := k.connection.Load()
 	if c == nil {
 		return k.failure.Load() != nil
 	}

@@ -1,4 +1,6 @@
-package node
+// Package tasks knows the processes of running containers, and from the kernel's counters which of them may have written.
+// The usage index takes its hints from here.
+package tasks
 
 import (
 	"maps"
@@ -11,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/hint"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/internal/node/owners"
@@ -31,9 +34,8 @@ const (
 	hintAge = 500 * time.Millisecond
 )
 
-// writers finds out from kernel counters which containers may have written, and
-// which processes they have. Its methods may be called from several goroutines.
-type writers struct {
+// Table has the running containers. Its methods may be called from several goroutines.
+type Table struct {
 	cgroups process.Cgroups
 
 	mu sync.Mutex
@@ -46,17 +48,17 @@ type writers struct {
 	// pods are the containers of each pod, by UID; guarded by mu.
 	pods map[string][]string
 	// volumes are the pods that may write to each local volume, by its path; guarded by mu.
-	volumes map[string][]Owner
+	volumes map[string][]string
 	// hints are the last hints, by container; guarded by mu.
 	hints map[string]lastHint
 	// layers are writable layers, by container; guarded by mu.
-	layers map[string]walkedLayer
+	layers map[string]Layer
 }
 
-// walkedLayer is a container's writable layer.
-type walkedLayer struct {
-	folder  string
-	created time.Time
+// Layer is a container's writable layer.
+type Layer struct {
+	Folder  string
+	Created time.Time
 }
 
 // newFor is how long a container is new.
@@ -74,82 +76,79 @@ type lastHint struct {
 	at      time.Time
 }
 
-func newWriters() *writers {
-	return &writers{cgroups: process.Cgroups{Mount: cgroupRoot, Proc: "/proc"}, groups: map[string]group{}, pods: map[string][]string{}, hints: map[string]lastHint{}}
+// New returns an empty table.
+func New() *Table {
+	return &Table{cgroups: process.Cgroups{Mount: cgroupRoot, Proc: "/proc"}, groups: map[string]group{}, pods: map[string][]string{}, hints: map[string]lastHint{}}
 }
 
-// set sets the running containers, with the first process of each, and their pods.
+// Set sets the running containers, with the first process of each, and their pods.
 // Known cgroups are not looked up again.
-func (w *writers) set(pids map[string]int, pods map[string][]string) {
-	w.mu.Lock()
-	known := w.groups
-	w.mu.Unlock()
+func (t *Table) Set(pids map[string]int, pods map[string][]string) {
+	t.mu.Lock()
+	known := t.groups
+	t.mu.Unlock()
 	groups := make(map[string]group, len(pids))
 	for id, pid := range pids {
 		if g, ok := known[id]; ok && g.pid == pid {
 			groups[id] = g
 			continue
 		}
-		if g, ok := w.find(pid); ok {
+		if g, ok := t.find(pid); ok {
 			groups[id] = g
 		}
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.groups, w.pods = groups, pods
-	maps.DeleteFunc(w.hints, func(id string, _ lastHint) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.groups, t.pods = groups, pods
+	maps.DeleteFunc(t.hints, func(id string, _ lastHint) bool {
 		_, runs := groups[id]
 		return !runs
 	})
 }
 
 // find finds the cgroup of a process that has not ended.
-func (w *writers) find(pid int) (group, bool) {
-	c, ok := w.cgroups.Of(pid)
+func (t *Table) find(pid int) (group, bool) {
+	c, ok := t.cgroups.Of(pid)
 	return group{c, pid}, ok
 }
 
-// written is the index's hint whether a container has written, or any container of a pod, or of the pods that have a
+// Written is the index's hint whether a container has written, or any container of a pod, or of the pods that have a
 // local volume mounted.
-func (w *writers) written(kind index.Kind, id string) (counter uint64, ok bool) {
+func (t *Table) Written(kind index.Kind, id string) (counter uint64, ok bool) {
 	var containers []string
-	w.mu.Lock()
+	t.mu.Lock()
 	switch kind {
 	case owners.Container, owners.Sandbox:
 		containers = []string{id}
 	case owners.Pod:
-		containers = w.pods[id]
+		containers = t.pods[id]
 	case owners.Volume:
-		for _, pod := range w.volumes[id] {
-			containers = append(containers, w.pods[pod.UID]...)
+		for _, pod := range t.volumes[id] {
+			containers = append(containers, t.pods[pod]...)
 		}
 	}
-	w.mu.Unlock()
+	t.mu.Unlock()
 	for _, c := range containers {
-		n, known := w.hint(c)
+		n, known := t.hint(c)
 		counter, ok = counter+n, ok || known
 	}
 	return counter, ok
 }
 
-// setVolumes sets the local volumes.
-func (w *writers) setVolumes(list []*volume) {
-	volumes := make(map[string][]Owner, len(list))
-	for _, v := range list {
-		volumes[v.path] = v.writers
-	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.volumes = volumes
+// SetVolumes sets the UIDs of the pods that may write to each local volume, by its path.
+func (t *Table) SetVolumes(volumes map[string][]string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.volumes = volumes
 }
 
 // hint changes when a container may have written something. The kernel counts bytes only when they
 // get to the disk, seconds later; a new container writes much, so that for it each second counts.
-func (w *writers) hint(id string) (counter uint64, ok bool) {
-	counter, ok = w.counted(id)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if age := time.Since(w.layers[id].created); age >= 0 {
+func (t *Table) hint(id string) (counter uint64, ok bool) {
+	counter, ok = t.counted(id)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if age := time.Since(t.layers[id].Created); age >= 0 {
 		counter += uint64(min(age, newFor) / time.Second)
 		ok = ok || age < newFor
 	}
@@ -157,11 +156,11 @@ func (w *writers) hint(id string) (counter uint64, ok bool) {
 }
 
 // counted is the kernel's count of what a container has written.
-func (w *writers) counted(id string) (counter uint64, ok bool) {
-	w.mu.Lock()
-	g, there := w.groups[id]
-	last, strays := w.hints[id], w.strays[id]
-	w.mu.Unlock()
+func (t *Table) counted(id string) (counter uint64, ok bool) {
+	t.mu.Lock()
+	g, there := t.groups[id]
+	last, strays := t.hints[id], t.strays[id]
+	t.mu.Unlock()
 	switch {
 	case !there:
 		return 0, false
@@ -176,44 +175,44 @@ func (w *writers) counted(id string) (counter uint64, ok bool) {
 			}
 		}
 	default:
-		counter, ok = hint.OfProcesses(w.processesOf(id))
+		counter, ok = hint.OfProcesses(t.processesOf(id))
 	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.hints[id] = lastHint{counter, ok, time.Now()}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.hints[id] = lastHint{counter, ok, time.Now()}
 	return counter, ok
 }
 
-// setLayers sets the folders of the writable layers that are walked, by container.
-func (w *writers) setLayers(layers map[string]walkedLayer) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.layers = layers
+// SetLayers sets the folders of the writable layers that are walked, by container.
+func (t *Table) SetLayers(layers map[string]Layer) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.layers = layers
 }
 
-// writing is the index's hint which files of its layer a container has open for
+// Writing is the index's hint which files of its layer a container has open for
 // writing (proc_pid_fd(5), proc_pid_fdinfo(5)). For a file in a volume, the same
 // path in the layer does not exist, or is covered by the volume.
-func (w *writers) writing(kind index.Kind, id string) (paths []string) {
+func (t *Table) Writing(kind index.Kind, id string) (paths []string) {
 	if kind != owners.Container {
 		return nil
 	}
-	w.mu.Lock()
-	layer := w.layers[id].folder
-	w.mu.Unlock()
+	t.mu.Lock()
+	layer := t.layers[id].Folder
+	t.mu.Unlock()
 	if layer == "" {
 		return nil
 	}
 	left := maxWriting
-	for _, pid := range w.processesOf(id) {
-		folder := filepath.Join(w.cgroups.Proc, strconv.Itoa(pid))
-		names := namesIn(filepath.Join(folder, "fd"), left)
+	for _, pid := range t.processesOf(id) {
+		folder := filepath.Join(t.cgroups.Proc, strconv.Itoa(pid))
+		names := process.NamesIn(filepath.Join(folder, "fd"), left)
 		for _, fd := range names {
 			file, err := os.Readlink(filepath.Join(folder, "fd", fd))
 			if err != nil || !filepath.IsAbs(file) || strings.HasSuffix(file, " (deleted)") {
 				continue
 			}
-			if path := filepath.Join(layer, file); w.opensToWrite(folder, fd) && !slices.Contains(paths, path) {
+			if path := filepath.Join(layer, file); t.opensToWrite(folder, fd) && !slices.Contains(paths, path) {
 				paths = append(paths, path)
 			}
 		}
@@ -224,7 +223,7 @@ func (w *writers) writing(kind index.Kind, id string) (paths []string) {
 	return paths
 }
 
-func (w *writers) opensToWrite(process, fd string) bool {
+func (t *Table) opensToWrite(process, fd string) bool {
 	content, err := os.ReadFile(filepath.Join(process, "fdinfo", fd))
 	if err != nil {
 		return false
@@ -235,40 +234,35 @@ func (w *writers) opensToWrite(process, fd string) bool {
 	return err == nil && flags&syscall.O_ACCMODE != syscall.O_RDONLY
 }
 
-// namesIn lists some of the entries of a process's folder; none if it has ended.
-func namesIn(folder string, most int) []string {
-	f, err := os.Open(folder)
-	if err != nil {
-		return nil
-	}
-	defer f.Close()                  //nolint:errcheck // only read
-	names, _ := f.Readdirnames(most) //nolint:errcheck // then there are none
-	return names
-}
-
-// firstOf is the first process of a running container.
-func (w *writers) firstOf(id string) (pid int, ok bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	g, ok := w.groups[id]
+// FirstOf is the first process of a running container.
+func (t *Table) FirstOf(id string) (pid int, ok bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	g, ok := t.groups[id]
 	return g.pid, ok
 }
 
-// processesOf lists the processes of a running container.
-func (w *writers) processesOf(id string) []int {
-	w.mu.Lock()
-	g, there := w.groups[id]
-	w.mu.Unlock()
+// Processes lists the processes of a running container, including those outside its cgroup.
+func (t *Table) Processes(id string) []int {
+	t.findStrays()
+	return t.processesOf(id)
+}
+
+// processesOf is Processes without a new search for strays.
+func (t *Table) processesOf(id string) []int {
+	t.mu.Lock()
+	g, there := t.groups[id]
+	t.mu.Unlock()
 	if !there {
 		return nil
 	}
-	return append(w.processesIn(g), w.straysOf(id)...)
+	return append(t.processesIn(g), t.straysOf(id)...)
 }
 
 // processesIn lists the processes of a cgroup and of those below it.
-func (w *writers) processesIn(g group) (pids []int) {
+func (t *Table) processesIn(g group) (pids []int) {
 	if g.Folder == "" {
-		return w.descendants(g.pid)
+		return t.descendants(g.pid)
 	}
 	for folders := []string{g.Folder}; len(folders) > 0 && len(pids) <= maxProcesses; folders = folders[1:] {
 		pids = append(pids, hint.Processes(folders[0])...)
@@ -277,7 +271,7 @@ func (w *writers) processesIn(g group) (pids []int) {
 		if syscall.Stat(folders[0], &st) != nil || st.Nlink == 2 {
 			continue
 		}
-		below, _ := foldersIn(folders[0]) //nolint:errcheck // it was removed meanwhile, or has too many to search them all
+		below, _ := fsstats.FoldersIn(folders[0]) //nolint:errcheck // it was removed meanwhile, or has too many to search them all
 		for _, name := range below {
 			folders = append(folders, filepath.Join(folders[0], name))
 		}
@@ -287,10 +281,10 @@ func (w *writers) processesIn(g group) (pids []int) {
 
 // descendants lists a process with all its descendants (proc_pid_task(5),
 // children).
-func (w *writers) descendants(pid int) []int {
+func (t *Table) descendants(pid int) []int {
 	pids := []int{pid}
 	for i := 0; i < len(pids) && len(pids) < maxProcesses; i++ {
-		tasks, err := filepath.Glob(filepath.Join(w.cgroups.Proc, strconv.Itoa(pids[i]), "task", "*", "children"))
+		tasks, err := filepath.Glob(filepath.Join(t.cgroups.Proc, strconv.Itoa(pids[i]), "task", "*", "children"))
 		if err != nil {
 			break
 		}

@@ -1,4 +1,4 @@
-package node
+package cluster
 
 import (
 	"fmt"
@@ -34,17 +34,17 @@ func TestTheClusterFollowsTheKubelet(t *testing.T) {
 	}
 	cfg := config.Default()
 	cfg.Reclaim.Enabled = true
-	k := NewKubernetes(cfg, nil, zap.NewNop())
+	k := New(cfg, nil, zap.NewNop())
 	defer k.disconnect()
 	var s kubelet.Settings
 	s.NodeName.Value = "One"
 	k.settings.Store(&s)
-	connect := func(want error) *cluster {
+	connect := func(want error) *connection {
 		t.Helper()
 		if err := k.watch(t.Context(), nil); (err == nil) != (want == nil) {
 			t.Fatalf("%v, want %v", err, want)
 		}
-		return k.cluster.Load()
+		return k.connection.Load()
 	}
 	if c := connect(nil); c != nil {
 		t.Fatal("a kubelet without an API server has pods there")
@@ -122,7 +122,7 @@ func TestCGC4_WithoutAPIServerNoPodIsGone(t *testing.T) {
 	if f, err := k.Fates(t.Context()); err != nil || f.SourcesReady || f.Synced || len(f.Fate) != 0 {
 		t.Errorf("%+v, %v", f, err)
 	}
-	k.cluster.Store(&cluster{kubeletPods: &kube.KubeletPods{}, watch: kube.NewWatch(nil), static: kube.NewManifests(t.TempDir(), "n1", time.Second)})
+	k.connection.Store(&connection{kubeletPods: &kube.KubeletPods{}, watch: kube.NewWatch(nil), static: kube.NewManifests(t.TempDir(), "n1", time.Second)})
 	if f, err := k.Fates(t.Context()); err != nil || f.SourcesReady || f.Synced {
 		t.Errorf("before the first answer: %+v, %v", f, err)
 	}

@@ -1,4 +1,4 @@
-package node
+package cluster
 
 import (
 	"context"
@@ -28,8 +28,8 @@ const (
 	PodsMaxAge = 5 * time.Minute
 )
 
-// cluster is one connection to Kubernetes: the client, and the sources of pods.
-type cluster struct {
+// connection is one connection to Kubernetes: the client, and the sources of pods.
+type connection struct {
 	client *kube.Client
 	watch  *kube.Watch
 	static *kube.Manifests
@@ -51,7 +51,7 @@ type identity struct {
 	node, staticPodPath string
 }
 
-func (c *cluster) view() kube.View {
+func (c *connection) view() kube.View {
 	if c.kubeletPods == nil {
 		return kube.Merge(c.watch.Pods(), c.static.Pods())
 	}
@@ -85,7 +85,7 @@ func (k *Kubernetes) connect(ctx context.Context, s *kubelet.Settings, connected
 	if err != nil {
 		return err
 	}
-	c, old := &cluster{as: identity{kubeconfig: kubeconfig, sum: sha256.Sum256(content), node: name, staticPodPath: s.StaticPodPath.Value}}, k.cluster.Load()
+	c, old := &connection{as: identity{kubeconfig: kubeconfig, sum: sha256.Sum256(content), node: name, staticPodPath: s.StaticPodPath.Value}}, k.connection.Load()
 	if old != nil && old.as == c.as {
 		return nil
 	}
@@ -105,7 +105,7 @@ func (k *Kubernetes) connect(ctx context.Context, s *kubelet.Settings, connected
 		k.disconnect() // first: the new connection may set what the old one clears
 	}
 	ctx, c.end = context.WithCancel(ctx)
-	k.cluster.Store(c)
+	k.connection.Store(c)
 	if connected != nil {
 		c.running.Go(func() { connected(ctx, c.client) })
 	}
@@ -121,7 +121,7 @@ func (k *Kubernetes) connect(ctx context.Context, s *kubelet.Settings, connected
 
 // disconnect ends the watch of pods, if there is one.
 func (k *Kubernetes) disconnect() {
-	if c := k.cluster.Swap(nil); c != nil {
+	if c := k.connection.Swap(nil); c != nil {
 		c.end()
 		c.running.Wait()
 	}

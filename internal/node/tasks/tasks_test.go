@@ -1,4 +1,4 @@
-package node
+package tasks
 
 import (
 	"fmt"
@@ -25,10 +25,10 @@ func (k fakeKernel) write(t *testing.T, name, content string) {
 	}
 }
 
-func (k fakeKernel) writers() *writers {
-	w := newWriters()
-	w.cgroups.Mount, w.cgroups.Proc = filepath.Join(k.dir, "cgroup"), filepath.Join(k.dir, "proc")
-	return w
+func (k fakeKernel) table() *Table {
+	table := New()
+	table.cgroups.Mount, table.cgroups.Proc = filepath.Join(k.dir, "cgroup"), filepath.Join(k.dir, "proc")
+	return table
 }
 
 func TestProcessesOfContainers(t *testing.T) {
@@ -70,14 +70,14 @@ func TestProcessesOfContainers(t *testing.T) {
 			for name, content := range tc.files {
 				k.write(t, name, content)
 			}
-			w := k.writers()
-			w.set(map[string]int{"c": 10}, nil)
-			got := w.processesOf("c")
+			table := k.table()
+			table.Set(map[string]int{"c": 10}, nil)
+			got := table.processesOf("c")
 			slices.Sort(got)
 			if !slices.Equal(got, tc.want) {
 				t.Errorf("processes %v, want %v", got, tc.want)
 			}
-			if got := w.processesOf("another"); got != nil {
+			if got := table.processesOf("another"); got != nil {
 				t.Errorf("processes %v of a container that does not run", got)
 			}
 		})
@@ -103,18 +103,18 @@ func TestFilesThatAContainerWritesTo(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	w := k.writers()
-	w.set(map[string]int{"c": 10}, nil)
-	if got := w.writing(owners.Container, "c"); got != nil {
+	table := k.table()
+	table.Set(map[string]int{"c": 10}, nil)
+	if got := table.Writing(owners.Container, "c"); got != nil {
 		t.Errorf("%q without a layer that is walked", got)
 	}
-	w.setLayers(map[string]walkedLayer{"c": {folder: "/s/1/fs"}})
-	got := w.writing(owners.Container, "c")
+	table.SetLayers(map[string]Layer{"c": {Folder: "/s/1/fs"}})
+	got := table.Writing(owners.Container, "c")
 	slices.Sort(got)
 	if want := []string{"/s/1/fs/both", "/s/1/fs/log/written"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	if got := w.writing(owners.Pod, "c"); got != nil {
+	if got := table.Writing(owners.Pod, "c"); got != nil {
 		t.Errorf("%q of a pod", got)
 	}
 }
@@ -122,10 +122,10 @@ func TestFilesThatAContainerWritesTo(t *testing.T) {
 // TestANewContainerCountsAsWriting: the kernel counts what it writes only seconds later.
 func TestANewContainerCountsAsWriting(t *testing.T) {
 	t.Parallel()
-	w := fakeKernel{t.TempDir()}.writers()
+	table := fakeKernel{t.TempDir()}.table()
 	hint := func(age time.Duration) (uint64, bool) {
-		w.setLayers(map[string]walkedLayer{"c": {created: time.Now().Add(-age)}})
-		return w.written(owners.Container, "c")
+		table.SetLayers(map[string]Layer{"c": {Created: time.Now().Add(-age)}})
+		return table.Written(owners.Container, "c")
 	}
 	first, ok := hint(2 * time.Second)
 	second, okToo := hint(5 * time.Second)
@@ -153,8 +153,8 @@ func TestAWriteMovesTheHint(t *testing.T) {
 		stat(id, 1)
 	}
 	hints := func() (out [4]uint64) {
-		w := k.writers() // a new one remembers no hints
-		w.set(map[string]int{"a": 10, "b": 20}, map[string][]string{"pa": {"a"}, "pb": {"b"}})
+		table := k.table() // a new one remembers no hints
+		table.Set(map[string]int{"a": 10, "b": 20}, map[string][]string{"pa": {"a"}, "pb": {"b"}})
 		for i, who := range []struct {
 			pod bool
 			id  string
@@ -163,13 +163,13 @@ func TestAWriteMovesTheHint(t *testing.T) {
 			if who.pod {
 				kind = owners.Pod
 			}
-			counter, ok := w.written(kind, who.id)
+			counter, ok := table.Written(kind, who.id)
 			if !ok {
 				t.Fatalf("no hint of %+v", who)
 			}
 			out[i] = counter
 		}
-		if _, ok := w.written(owners.Image, "a"); ok {
+		if _, ok := table.Written(owners.Image, "a"); ok {
 			t.Error("an image is told to write")
 		}
 		return out
