@@ -34,7 +34,10 @@ const (
 
 // holders finds out what still holds space that did not come free.
 type holders struct {
-	*Reclaimer
+	node  Node
+	store Pictures
+	// busy is shared by all searches of a Reclaimer.
+	busy *atomic.Bool
 	// device is the filesystem, layers are those of each image of the step.
 	device fsstats.Device
 	layers map[string][]garbage.Layer
@@ -44,7 +47,7 @@ type holders struct {
 // with the objects that reference them; deleted files that are still open; overlays that are
 // mounted on removed layers.
 func (h holders) Holders(ctx context.Context, kind string, item record.Item, missingBytes int64) string {
-	return inTime(ctx, &h.explaining, func() string { return h.look(ctx, kind, item, missingBytes) })
+	return inTime(ctx, h.busy, func() string { return h.look(ctx, kind, item, missingBytes) })
 }
 
 // inTime returns the result of look, or stops waiting when ctx ends. A look that does not return
@@ -107,8 +110,8 @@ func (h holders) inStore(ctx context.Context, id string) (found []string, bytes 
 	for _, l := range h.layers[id] {
 		ids = append(ids, l.ID)
 	}
-	h.Store.Forget(ctx)
-	p, err := h.Store.Picture(ctx, 0, nil)
+	h.store.Forget(ctx)
+	p, err := h.store.Picture(ctx, 0, nil)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -143,7 +146,7 @@ func (h holders) open(ctx context.Context, pids []int) (found []string, bytes in
 	report, err := orphan.Find(ctx, processes, orphan.Options{
 		EntriesPerSecond: filesPerSecond,
 		DeviceOf: func(path string) (fsstats.Device, error) {
-			f, err := h.Node.FilesystemOf(path)
+			f, err := h.node.FilesystemOf(path)
 			return f.Device, err
 		},
 	})

@@ -45,7 +45,7 @@ func TestHoldersOfDeletedFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := holders{Reclaimer: &Reclaimer{Node: onKernel{prober: prober}}, device: place.Device}
+	h := holders{node: onKernel{prober: prober}, busy: new(atomic.Bool), device: place.Device}
 	ask := func() (string, int64) {
 		found, bytes, err := h.open(t.Context(), []int{os.Getpid()})
 		if err != nil {

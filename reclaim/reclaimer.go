@@ -322,7 +322,7 @@ func (r *Reclaimer) site(signal engine.Signal, step record.Step) Site {
 	d := disk{r.Node, signal}
 	site := Site{Space: d, Commit: d.commit}
 	if f, err := r.Node.Filesystem(signal); err == nil {
-		h := holders{Reclaimer: r, device: f.Device}
+		h := holders{node: r.Node, store: r.Store, busy: &r.explaining, device: f.Device}
 		if step.Images != nil {
 			h.layers = step.Images.Layers
 		}

@@ -111,7 +111,7 @@ func (l *Loop) Relief() control.Relief {
 
 // driver is the state of [Loop.Run].
 type driver struct {
-	*Loop
+	loop  *Loop
 	state control.State
 	// restored says that state includes that of an earlier process.
 	restored bool
@@ -127,7 +127,7 @@ type driver struct {
 
 // Run watches the disks until ctx ends. It returns when everything that it has started has ended.
 func (l *Loop) Run(ctx context.Context) {
-	d := &driver{Loop: l, state: control.New(l.Settings, time.Now()), logged: map[control.Target]string{}}
+	d := &driver{loop: l, state: control.New(l.Settings, time.Now()), logged: map[control.Target]string{}}
 	l.running.Store(true)
 	defer d.background.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -163,7 +163,7 @@ func (l *Loop) Run(ctx context.Context) {
 func (d *driver) handle(ctx context.Context, e control.Event) {
 	defer d.release()
 	for e != nil {
-		d.state, _ = control.Step(d.state, time.Now(), control.Pause{On: d.Pause.State().On() || ctx.Err() != nil})
+		d.state, _ = control.Step(d.state, time.Now(), control.Pause{On: d.loop.Pause.State().On() || ctx.Err() != nil})
 		e = d.step(ctx, e)
 	}
 	if d.observation = nil; d.holdsDelete {
@@ -175,7 +175,7 @@ func (d *driver) handle(ctx context.Context, e control.Event) {
 func (d *driver) release() {
 	if d.holdsDelete {
 		d.holdsDelete = false
-		d.deleteLock.Release(1)
+		d.loop.deleteLock.Release(1)
 	}
 }
 
@@ -183,29 +183,29 @@ func (d *driver) release() {
 func (d *driver) step(ctx context.Context, e control.Event) (answer control.Event) {
 	var actions []control.Action
 	d.state, actions = control.Step(d.state, time.Now(), e)
-	d.relief.Store(new(d.state.Relief()))
+	d.loop.relief.Store(new(d.state.Relief()))
 	if d.holdsCollect && !d.state.Collecting() {
 		d.holdsCollect = false
-		d.collectLock.Release(1)
+		d.loop.collectLock.Release(1)
 	}
 	for _, a := range actions {
 		switch a := a.(type) {
 		case control.Observe:
 			answer = d.observe(ctx)
 		case control.CheckPulls:
-			answer = control.PullsChecked{Fit: d.Fits != nil && d.Fits(ctx, a.Signal)}
+			answer = control.PullsChecked{Fit: d.loop.Fits != nil && d.loop.Fits(ctx, a.Signal)}
 		case control.Plan:
 			answer = d.plan(ctx, a.Target)
 		case control.Delete:
 			answer = d.delete(ctx, a)
 		case control.Evict:
 			d.save() // the pod's replacement may arrive before the pass ends
-			d.background.Go(func() { d.evict(ctx, a) })
+			d.background.Go(func() { d.loop.evict(ctx, a) })
 		case control.Report:
 			if a.Main {
-				d.notePass(a, *d.observation, d.state)
+				d.loop.notePass(a, *d.observation, d.state)
 			}
-			d.report(a)
+			d.loop.report(a)
 		}
 	}
 	return answer
@@ -214,7 +214,7 @@ func (d *driver) step(ctx context.Context, e control.Event) (answer control.Even
 // lockDeletes takes the lock on deletions, until the controller is idle.
 func (d *driver) lockDeletes(ctx context.Context) (err error) {
 	if !d.holdsDelete {
-		err = d.deleteLock.Acquire(ctx, 1)
+		err = d.loop.deleteLock.Acquire(ctx, 1)
 		d.holdsDelete = err == nil
 	}
 	return err
@@ -224,27 +224,27 @@ func (d *driver) observe(ctx context.Context) control.Observed {
 	if err := cmp.Or(d.lockDeletes(ctx), ctx.Err()); err != nil {
 		return control.Observed{Err: err}
 	}
-	o := d.Node.Observe()
+	o := d.loop.Node.Observe()
 	if d.observation == nil {
 		if d.observation = &o; o.Err != nil {
-			d.noteProblem(o.Err)
+			d.loop.noteProblem(o.Err)
 		}
 	}
 	if o.Err == nil && !d.restored {
 		d.restored = true
-		d.step(ctx, control.Restore{Saved: d.Memory.Restore()})
-		o.Since = d.Node.Observe().Since // the saved state may have proved to be about other disks
+		d.step(ctx, control.Restore{Saved: d.loop.Memory.Restore()})
+		o.Since = d.loop.Node.Observe().Since // the saved state may have proved to be about other disks
 	}
 	return o.Observed
 }
 
 func (d *driver) plan(ctx context.Context, t control.Target) control.Planned {
 	if d.state.Collecting() && !d.holdsCollect {
-		if d.holdsCollect = d.collectLock.TryAcquire(1); !d.holdsCollect {
+		if d.holdsCollect = d.loop.collectLock.TryAcquire(1); !d.holdsCollect {
 			return control.Planned{Err: control.ErrBusy}
 		}
 	}
-	step, err := d.Reclaimer.Plan(ctx, t)
+	step, err := d.loop.Reclaimer.Plan(ctx, t)
 	if err != nil || len(step.Items) == 0 {
 		d.logOutcome(ctx, t, err)
 	}
@@ -255,7 +255,7 @@ func (d *driver) delete(ctx context.Context, a control.Delete) control.Deleted {
 	if err := d.lockDeletes(ctx); err != nil {
 		return control.Deleted{Step: a.Step, Err: err}
 	}
-	step, err := d.run(ctx, a.Target, a.Step)
+	step, err := d.loop.run(ctx, a.Target, a.Step)
 	d.logOutcome(ctx, a.Target, err)
 	return control.Deleted{Step: step, Err: err}
 }
@@ -279,7 +279,7 @@ func (d *driver) logOutcome(ctx context.Context, t control.Target, err error) {
 		delete(d.logged, key)
 	} else if ctx.Err() == nil && err.Error() != d.logged[key] {
 		d.logged[key] = err.Error()
-		d.Log.Warn("reclaim failed", zap.String("kind", string(t.Kind)), zap.Error(err))
+		d.loop.Log.Warn("reclaim failed", zap.String("kind", string(t.Kind)), zap.Error(err))
 	}
 }
 
@@ -322,7 +322,7 @@ func (l *Loop) send(ctx context.Context, e control.Event) bool {
 // save publishes the controller's state, and keeps it for the next process.
 func (d *driver) save() {
 	if d.restored {
-		d.update(func(s *Status) { s.follow(d.state) })
-		d.Memory.Keep(d.state.Saved())
+		d.loop.update(func(s *Status) { s.follow(d.state) })
+		d.loop.Memory.Keep(d.state.Saved())
 	}
 }

@@ -81,7 +81,7 @@ func startLocal(ctx context.Context, found node.Found, o LookOptions) (*local, e
 }
 
 func (l *local) routes() api.Routes {
-	finder := du.NewFinder(l.once.Now, l.once.Processes, l.in.node.FilesystemOf)
+	finder := du.NewFinder(l.once.Now, l.once.Observer.Processes, l.in.node.FilesystemOf)
 	finder.Workers, finder.WholeHostPaths = node.Workers, true
 	return api.Routes{
 		"GET " + api.StatusPath: api.Without(func(ctx context.Context) (any, error) { return l.status(ctx, l.measured(ctx)), nil }),

@@ -36,8 +36,6 @@ type disks struct {
 	// layouts is nil where the mount table is not watched; watched says that it is kept up to date.
 	layouts layouts
 	watched atomic.Bool
-	// activity says whether they are at rest.
-	activity activity
 	// seen gets the kernel's answers about filesystems, whichever caller has asked.
 	seen func(fsstats.Filesystem)
 
@@ -53,7 +51,7 @@ func fsOf(f fsstats.Filesystem) index.FS { return index.FS(f.ID()) }
 
 // space returns the usage of a path's filesystem, for the index.
 func (d *disks) space(path string) (index.Space, error) {
-	f, err := d.FilesystemOf(path)
+	f, err := d.filesystemOf(path)
 	if err != nil {
 		return index.Space{}, unixsock.Shortage(err)
 	}
@@ -91,8 +89,8 @@ func (d *disks) refresh(ctx context.Context) {
 	}
 }
 
-// FilesystemOf asks the kernel for the filesystem of a path, now.
-func (d *disks) FilesystemOf(path string) (fsstats.Filesystem, error) {
+// filesystemOf asks the kernel for the filesystem of a path, now.
+func (d *disks) filesystemOf(path string) (fsstats.Filesystem, error) {
 	d.mu.Lock()
 	delete(d.polls, path)
 	d.mu.Unlock()
@@ -101,11 +99,6 @@ func (d *disks) FilesystemOf(path string) (fsstats.Filesystem, error) {
 		d.seen(f)
 	}
 	return f, err
-}
-
-// Statfs is FilesystemOf without any effect on what is measured next.
-func (d *disks) Statfs(path string) (fsstats.Filesystem, error) {
-	return d.filesystems.FilesystemOf(path)
 }
 
 // layoutOf is the newest known place of each of a survey's roles, and the roles

@@ -22,7 +22,7 @@ const (
 
 // furtherFinder collects the filesystems that pods depend on, besides those of a survey's layout.
 type furtherFinder struct {
-	*surveyor
+	sv      *surveyor
 	s, last *survey
 	// hangs are the filesystems that did not answer: each further path on them would wait again.
 	hangs map[fsstats.Device]bool
@@ -114,7 +114,7 @@ func (f furtherFinder) keepVolumes() {
 // keepShort keeps the disks of hostPaths that no pod uses any more, as long as they are short: the next pod
 // may fail there before it has a container.
 func (f furtherFinder) keepShort() {
-	h, lines := &f.s.host, Lines{f.configured.MinAvailablePercent, f.configured.MinInodesFreePercent}
+	h, lines := &f.s.host, Lines{f.sv.configured.MinAvailablePercent, f.sv.configured.MinInodesFreePercent}
 	short := func(fs fsstats.Filesystem) bool {
 		return fs.AvailableBytes <= lines.Of(fs.CapacityBytes, false) || fs.InodesTotal != nil && *fs.InodesFree <= lines.Of(*fs.InodesTotal, true)
 	}
@@ -161,8 +161,8 @@ func (f furtherFinder) probe(role fsstats.Role, path string) string {
 	if path == "" {
 		return ""
 	}
-	f.at("the filesystem of " + path)
-	place, err := f.disks.filesystems.Locate(path)
+	f.sv.at("the filesystem of " + path)
+	place, err := f.sv.disks.filesystems.Locate(path)
 	h, last := &f.s.host, f.last.host
 	if errors.Is(err, fsstats.ErrNoAnswer) {
 		f.hangs[h.Mounts.Locate(path).Device] = true
@@ -215,13 +215,13 @@ func (o *Observer) Fresh(ctx context.Context, within time.Duration) *State {
 	for _, p := range s.Layout.Places {
 		if p.Role.Further() && time.Since(p.Filesystem.MeasuredAt) > 2*publishPeriod {
 			asked = true
-			asking.Go(func() { _, _ = o.space(p.Path) }) //nolint:errcheck // the survey reports it
+			asking.Go(func() { _, _ = o.disks.space(p.Path) }) //nolint:errcheck // the survey reports it
 		}
 	}
 	if !asked && time.Since(s.publishedAt) <= publishPeriod {
 		return s
 	}
-	o.refresh(ctx)
+	o.disks.refresh(ctx)
 	awaitAll(ctx, &asking, within)
 	o.publish()
 	return o.State()

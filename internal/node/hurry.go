@@ -75,12 +75,12 @@ func (s *State) nearLine(f fsstats.Filesystem) bool {
 
 // hurryRounds starts the rounds until ctx ends.
 func (o *Observer) hurryRounds(ctx context.Context) {
-	for next := time.Now().Add(-hurryBurst * hurryEvery); wait.On(ctx, o.hurry.wanted); {
-		for fs := range o.hurry.take() {
-			o.index.Hurry(fs)
+	for next := time.Now().Add(-hurryBurst * hurryEvery); wait.On(ctx, o.meter.hurry.wanted); {
+		for fs := range o.meter.hurry.take() {
+			o.meter.index.Hurry(fs)
 		}
-		o.reported.hurried.Store(true)
-		wait.Wake(o.hurry.survey) // the owner may be new
+		o.meter.reported.hurried.Store(true)
+		wait.Wake(o.meter.hurry.survey) // the owner may be new
 		o.activity.note()
 		o.Wanted()
 		next = time.Now().Add(max(time.Until(next), -hurryBurst*hurryEvery) + hurryEvery)

@@ -101,7 +101,11 @@ type layerCache struct {
 	reading uint64
 	// order are the same layers, sorted; nil after a change.
 	order []*layerState
-	storeFacts
+	// These are of the last read of the store; readAt is zero before that.
+	snapshotters []snapshot.Snapshotter
+	contentRoot  string
+	support      snapshot.Support
+	readAt       time.Time
 	// mounts are those of the last survey.
 	mounts fsstats.MountTable
 	// committed is the place of each snapshotter's committed layers, by name.
@@ -110,14 +114,6 @@ type layerCache struct {
 	caches map[string]string
 	// pool stands for the thin pool with devmapper's layers, nil without one.
 	pool *fsstats.Filesystem
-}
-
-// storeFacts are of the last read of the store; readAt is zero before that.
-type storeFacts struct {
-	snapshotters []snapshot.Snapshotter
-	contentRoot  string
-	support      snapshot.Support
-	readAt       time.Time
 }
 
 // refresh reads the store and locates everything in it. It returns the errors; where
@@ -157,7 +153,7 @@ func (c *layerCache) readStore(ctx context.Context, now time.Time) []error {
 	if err != nil {
 		problems = append(problems, err)
 	}
-	c.storeFacts = storeFacts{inv.Snapshotters, inv.ContentRoot, inv.Support, now}
+	c.snapshotters, c.contentRoot, c.support, c.readAt = inv.Snapshotters, inv.ContentRoot, inv.Support, now
 	return append(problems, c.follow(ctx, inv)...)
 }
 

@@ -30,7 +30,7 @@ func (n fixedNode) FilesystemOf(path string) (fsstats.Filesystem, error) {
 
 // oneDisk is a node with a kubelet and one disk; each role's path is its name.
 func oneDisk() (Live, fixedNode) {
-	n := fixedNode{&State{Facts: &diskstats.Facts{}, Progress: Progress{ReadAt: time.Now(), Listed: true}}, map[string]fsstats.Filesystem{}}
+	n := fixedNode{&State{Facts: &diskstats.Facts{}, ReadAt: time.Now(), Listed: true}, map[string]fsstats.Filesystem{}}
 	for _, role := range fsstats.Roles() {
 		n.kernel[string(role)] = fsstats.Filesystem{Device: imagesDevice, AvailableBytes: 1 << 30, CapacityBytes: 10 << 30, MeasuredAt: time.Now()}
 		n.state.Layout.Places = append(n.state.Layout.Places, fsstats.Place{Role: role, Path: string(role), Filesystem: n.kernel[string(role)]})

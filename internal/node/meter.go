@@ -21,8 +21,6 @@ type meter struct {
 	open     *openFiles
 	pulls    pulls
 	hurry    *hurry
-	// lasting is guarded by Observer.publishMu.
-	lasting lasting
 	// projects says that the split snapshotter's figures are the kernel's counters of projects.
 	projects bool
 	// ownersMu serializes setOwners.
@@ -34,7 +32,7 @@ type meter struct {
 const hotOftener = 10
 
 // newMeter returns a meter that calls changed when it has new figures from outside the index.
-func newMeter(cfg config.Config, parts sources, d *disks, polled func(index.FS) (index.Space, bool), changed func()) (_ *meter, err error) {
+func newMeter(cfg config.Config, parts sources, d *disks, polled func(index.FS) (index.Space, bool), resting func() bool, changed func()) (_ *meter, err error) {
 	files := &kubeletFiles{measure: parts.measure, figures: map[index.Key]index.Figure{}}
 	m := &meter{tasks: tasks.New(), files: files, hurry: newHurry(), projects: cfg.Snapshotter.Enabled() && cfg.Snapshotter.ProjectQuota}
 	m.index, err = index.New(index.Options{
@@ -43,7 +41,7 @@ func newMeter(cfg config.Config, parts sources, d *disks, polled func(index.FS) 
 		Measure:      m.files.Measure,
 		Written:      m.written,
 		Writing:      m.tasks.Writing,
-		Resting:      d.activity.resting,
+		Resting:      resting,
 		HotEvery:     max(cfg.Measure.Period/hotOftener, time.Second),
 		SuspectEvery: cfg.Measure.Period,
 		CorePercent:  float64(cfg.Measure.MaxCorePercent),
@@ -54,7 +52,7 @@ func newMeter(cfg config.Config, parts sources, d *disks, polled func(index.FS) 
 		return nil, err
 	}
 	m.reported = newReportedUsage(parts.store, parts.usages, cfg.Snapshotter.UsageMaxAge, cfg.Measure.Period, m.index, changed)
-	m.open = &openFiles{processes: m.tasks.Processes, where: d.FilesystemOf}
+	m.open = &openFiles{processes: m.tasks.Processes, where: d.filesystemOf}
 	return m, nil
 }
 
@@ -67,12 +65,12 @@ func (m *meter) written(kind index.Kind, id string) (counter uint64, ok bool) {
 }
 
 // LogGrew says that a container's log has grown by so many bytes. A log that floods is then measured each second.
-func (m *meter) LogGrew(podUID, container string, bytes int64) {
-	m.index.Grew(index.Key{Kind: owners.Pod, ID: podUID, Part: owners.ContainerLogs(container)}, bytes)
+func (o *Observer) LogGrew(podUID, container string, bytes int64) {
+	o.meter.index.Grew(index.Key{Kind: owners.Pod, ID: podUID, Part: owners.ContainerLogs(container)}, bytes)
 }
 
 // Processes lists the processes of a running container.
-func (o *Observer) Processes(container string) []int { return o.tasks.Processes(container) }
+func (o *Observer) Processes(container string) []int { return o.meter.tasks.Processes(container) }
 
 // problemsOf lists why figures of an index are incomplete. A removed owner is no
 // problem.

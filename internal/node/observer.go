@@ -61,13 +61,16 @@ type mountpointsFunc func(ctx context.Context) (images, containers []string, err
 // Observer keeps the newest node state ready. Its surveyor finds the owners of bytes, and its meter
 // measures each of them when needed.
 type Observer struct {
-	*disks
-	*meter
+	disks    *disks
+	meter    *meter
 	surveyor *surveyor
+	trackers trackers
+	activity activity
 	// kubernetes and follow, which receives containerd's events, are nil where there is none.
 	kubernetes *cluster.Kubernetes
 	follow     func(context.Context) error
 	pace       config.Measure
+	lines      Lines
 	log        *zap.Logger
 	// once is nil unless it observes for a command.
 	once *Once
@@ -78,8 +81,7 @@ type Observer struct {
 	wanted, news chan struct{}
 
 	publishMu sync.Mutex
-	trackers  trackers
-	lines     Lines
+	lasting   lasting // guarded by publishMu
 }
 
 // sources are what an observer looks at.
@@ -138,11 +140,11 @@ func newObserver(cfg config.Config, parts sources, log *zap.Logger) (_ *Observer
 		kubernetes: parts.kubernetes, follow: parts.follow, pace: cfg.Measure, lines: LinesOf(cfg), log: log,
 		wanted: make(chan struct{}, 1), news: make(chan struct{}, 1),
 	}
-	if o.meter, err = newMeter(cfg, parts, o.disks, o.polled, func() { wait.Wake(o.news) }); err != nil {
+	if o.meter, err = newMeter(cfg, parts, o.disks, o.polled, o.activity.resting, func() { wait.Wake(o.news) }); err != nil {
 		return nil, err
 	}
-	o.seen = func(f fsstats.Filesystem) { o.hurry.check(o.State(), f) }
-	o.surveyor = newSurveyor(cfg, parts, o.disks, o.tasks, log)
+	o.disks.seen = func(f fsstats.Filesystem) { o.meter.hurry.check(o.State(), f) }
+	o.surveyor = newSurveyor(cfg, parts, o.disks, o.meter.tasks, log)
 	o.replace(emptyState())
 	o.surveyed.Store(&survey{})
 	return o, nil
@@ -154,10 +156,20 @@ func emptyState() *State {
 }
 
 // Close frees what [New] has opened. Until then filesystems can be read, also after Run has returned.
-func (o *Observer) Close() error { return o.layouts.Close() }
+func (o *Observer) Close() error { return o.disks.layouts.Close() }
 
 // State is the newest node state.
 func (o *Observer) State() *State { return o.newest.Load() }
+
+// FilesystemOf asks the kernel for the filesystem of a path, now.
+func (o *Observer) FilesystemOf(path string) (fsstats.Filesystem, error) {
+	return o.disks.filesystemOf(path)
+}
+
+// Statfs is FilesystemOf without any effect on what is measured next.
+func (o *Observer) Statfs(path string) (fsstats.Filesystem, error) {
+	return o.disks.filesystems.FilesystemOf(path)
+}
 
 // Facts implements [diskstats.Source]. There are none where cleave knows no more than the runtime's own answers.
 func (o *Observer) Facts() *diskstats.Facts {
@@ -180,13 +192,13 @@ var _ diskstats.Source = (*Observer)(nil)
 // stands for its parent. If the filesystem of images or of containers does not
 // answer, the node state is empty, and the runtime's own answers pass through.
 func (o *Observer) prime() {
-	s := &survey{paths: o.surveyor.paths(o.surveyor.named, "", ""), imagesPlace: imagesPlace{guessed: o.surveyor.guessed()}}
+	s := &survey{paths: o.surveyor.paths(o.surveyor.named, "", ""), guessed: o.surveyor.guessed()}
 	var err error
-	if s.layout, err = o.filesystems.Resolve(s.paths); err != nil {
+	if s.layout, err = o.disks.filesystems.Resolve(s.paths); err != nil {
 		s.problems = []error{err}
 	}
-	if o.layouts != nil {
-		o.layouts.SetPaths(s.paths)
+	if o.disks.layouts != nil {
+		o.disks.layouts.SetPaths(s.paths)
 	}
 	o.surveyed.Store(s)
 	o.publish()
@@ -198,17 +210,17 @@ func (o *Observer) Run(ctx context.Context) {
 	var parts sync.WaitGroup
 	defer parts.Wait()
 	parts.Go(func() {
-		if err := o.index.Run(ctx); err != nil {
+		if err := o.meter.index.Run(ctx); err != nil {
 			o.log.Warn("closing the usage index failed", zap.Error(err))
 		}
 	})
 	var moved <-chan struct{}
-	if o.layouts != nil {
-		moved = o.layouts.Moved()
-		o.watched.Store(true)
+	if o.disks.layouts != nil {
+		moved = o.disks.layouts.Moved()
+		o.disks.watched.Store(true)
 		parts.Go(func() {
-			err := o.layouts.Run(ctx)
-			o.watched.Store(false)
+			err := o.disks.layouts.Run(ctx)
+			o.disks.watched.Store(false)
 			if err != nil && ctx.Err() == nil {
 				o.log.Warn("watching the mount table failed, changes are noticed later", zap.Error(err))
 			}
@@ -227,7 +239,7 @@ func (o *Observer) Run(ctx context.Context) {
 	parts.Go(func() { o.survey(ctx) })
 	parts.Go(func() { o.hurryRounds(ctx) })
 	parts.Go(func() { o.watchDisks(ctx) })
-	parts.Go(func() { o.reported.run(ctx, o.surveyed.Load, o.activity.resting) })
+	parts.Go(func() { o.meter.reported.run(ctx, o.surveyed.Load, o.activity.resting) })
 	parts.Go(func() { o.watchOpenDeleted(ctx) })
 	for last := (time.Time{}); ; last = time.Now() {
 		select {
@@ -235,10 +247,10 @@ func (o *Observer) Run(ctx context.Context) {
 			return
 		case <-moved:
 			o.activity.note()
-			o.index.Moved()
+			o.meter.index.Moved()
 			o.Wanted() // owners on it may have moved, too
-		case <-o.index.Changed():
-			if o.activity.resting() && !o.hurry.anyNearLine() {
+		case <-o.meter.index.Changed():
+			if o.activity.resting() && !o.meter.hurry.anyNearLine() {
 				if !o.State().awaitsFigures() {
 					continue // the next survey publishes it
 				}
@@ -249,7 +261,7 @@ func (o *Observer) Run(ctx context.Context) {
 		if !wait.For(ctx, publishGap-time.Since(last), nil) {
 			return
 		}
-		for _, signal := range []<-chan struct{}{o.index.Changed(), o.news} {
+		for _, signal := range []<-chan struct{}{o.meter.index.Changed(), o.news} {
 			select {
 			case <-signal: // this state has it
 			default:
@@ -264,7 +276,7 @@ func (o *Observer) publish() {
 	o.publishMu.Lock()
 	defer o.publishMu.Unlock()
 	old := o.newest.Load()
-	counted := o.open.counted.Load() // before the figures are read, so that they include what was counted
+	counted := o.meter.open.counted.Load() // before the figures are read, so that they include what was counted
 	p, err := o.assembleSafely(old)
 	// An owner that was just created has no figure for a moment.
 	keepSum(&p.Facts.Images, old.Facts.Images)
@@ -320,12 +332,12 @@ func (o *Observer) assembleSafely(old *State) (p *State, err error) {
 			p, err = &kept, fmt.Errorf("adding up the usage failed, report this as a bug of cleave: %v", r)
 		}
 	}()
-	s, v := o.surveyed.Load(), o.index.View()
+	s, v := o.surveyed.Load(), o.meter.index.View()
 	if o.once.measuring() {
 		v = o.once.walks.soFar(v)
 	}
-	in := observation{survey: s, view: v, files: o.files.of, filesystems: o.known(s), openOn: o.open.devices(), written: o.trackers.entries(), pulls: o.pulls.now()}
-	in.layout, in.stuck = o.layoutOf(s)
+	in := observation{survey: s, view: v, files: o.meter.files.of, filesystems: o.disks.known(s), openOn: o.meter.open.devices(), written: o.trackers.entries(), pulls: o.meter.pulls.now()}
+	in.layout, in.stuck = o.disks.layoutOf(s)
 	in.layout, in.stuck = s.host.withFurther(o.surveyor.noted(in.layout), in.filesystems), append(in.stuck, s.host.stuck...)
 	problems := append(slices.Clone(s.problems), problemsOf(v, time.Now())...)
 	for _, standing := range in.stuck {

@@ -512,7 +512,7 @@ func TestSlowPassThatEndsWhileItIsTold(t *testing.T) {
 	t.Parallel()
 	o := observerOf(t, &fakeNode{})
 	o.prime()
-	newer := &survey{span: span{ended: time.Now()}}
+	newer := &survey{ended: time.Now()}
 	o.log = zap.New(zapcore.NewCore(zapcore.NewJSONEncoder(zapcore.EncoderConfig{}), zapcore.AddSync(io.Discard), zap.WarnLevel),
 		zap.Hooks(func(zapcore.Entry) error { o.surveyed.Store(newer); return nil }))
 	o.tellSlow(time.Now())
@@ -562,7 +562,7 @@ func TestWhoIsOnADiskThatHangsIsNotForgotten(t *testing.T) {
 		n.set("/images/content", 7000)
 		start(t, o)
 		content := func() (f *index.Figure) {
-			owner, _ := o.index.View().Owner(owners.Content, "")
+			owner, _ := o.meter.index.View().Owner(owners.Content, "")
 			p, _ := owner.Part(owners.Blobs)
 			return p.Figure
 		}

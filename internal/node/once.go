@@ -36,9 +36,9 @@ const (
 //
 // Its first state has the disks. [Once.Survey] adds pods and owners, and [Once.Measure] their usage.
 type Once struct {
-	*Observer
-	stored *storedRuntime
-	walks  *firstWalks
+	Observer *Observer
+	stored   *storedRuntime
+	walks    *firstWalks
 
 	// Each channel is closed when its stage has ended; measuring begins when begin has closed begun.
 	surveyedAll, measuredOnce, measured, begun chan struct{}
@@ -66,23 +66,28 @@ func StartOnce(ctx context.Context, f Found, conn *grpc.ClientConn, store *snaps
 	once.stored.other = runtimes.At(cfg.Runtime.Endpoint.Path()) != runtimes.Containerd()
 	once.stored.split = cfg.Snapshotter
 	parts.layouts, parts.measure, parts.firstAtOnce = watcher, once.walks.measure, treesAtOnce
-	if once.Observer, err = newObserver(cfg, parts, zap.NewNop()); err != nil {
+	o, err := newObserver(cfg, parts, zap.NewNop())
+	if err != nil {
 		return nil, errors.Join(err, watcher.Close())
 	}
-	if once.once = once; f.runtime.root != "" && !cfg.Snapshotter.Enabled() {
-		if once.surveyor.named = ondisk.SnapshotterRoot(f.runtime.root, "overlayfs"); !exists(once.surveyor.named) {
-			once.surveyor.named = f.runtime.root
+	once.Observer, o.once = o, once
+	if f.runtime.root != "" && !cfg.Snapshotter.Enabled() {
+		if o.surveyor.named = ondisk.SnapshotterRoot(f.runtime.root, "overlayfs"); !exists(o.surveyor.named) {
+			o.surveyor.named = f.runtime.root
 		}
 	}
-	once.surveyor.host.scope, once.surveyor.layers.walksSplit = f.Scope, once.stored.isSilent
-	once.prime()
+	o.surveyor.host.scope, o.surveyor.layers.walksSplit = f.Scope, once.stored.isSilent
+	o.prime()
 	go k.Run(ctx, nil)
 	go once.run(ctx, keepCurrent) // not waited for: it may hang on a disk
 	return once, nil
 }
 
+// State is the newest node state.
+func (o *Once) State() *State { return o.Observer.State() }
+
 // Live is the node.
-func (o *Once) Live() Live { return Live{Source: o.Observer, Kubernetes: o.kubernetes} }
+func (o *Once) Live() Live { return Live{Source: o.Observer, Kubernetes: o.Observer.kubernetes} }
 
 // Silent is why the pods and layers are those in containerd's files; nil if containerd has listed them.
 func (o *Once) Silent() error {
@@ -101,7 +106,7 @@ func (o *Once) Counted() int64 { return o.walks.counted() }
 
 // Now makes a state with what is known so far.
 func (o *Once) Now() *State {
-	o.publish()
+	o.Observer.publish()
 	return o.State()
 }
 
@@ -116,7 +121,7 @@ func (o *Once) Locate(ctx context.Context) (fsstats.Layout, error) {
 	if !wait.On(ctx, o.surveyedAll) {
 		return fsstats.Layout{}, ctx.Err()
 	}
-	return o.located()
+	return o.Observer.located()
 }
 
 // located is the layout of the last survey, unless the place of images is a guess.
@@ -125,7 +130,7 @@ func (o *Observer) located() (fsstats.Layout, error) {
 	if s.guessed && o.surveyor.splitContainers == "" {
 		return fsstats.Layout{}, ErrImagesUnknown
 	}
-	_, err := o.filesystems.Resolve(s.paths)
+	_, err := o.disks.filesystems.Resolve(s.paths)
 	return o.State().Layout, err
 }
 
@@ -136,22 +141,22 @@ func (o *Once) MeasureOnce(ctx context.Context) { o.begin(); wait.On(ctx, o.meas
 func (o *Once) Measure(ctx context.Context) bool { o.begin(); return wait.On(ctx, o.measured) }
 
 func (o *Once) run(ctx context.Context, keepCurrent bool) {
-	context.AfterFunc(ctx, func() { _ = o.Close() }) //nolint:errcheck // it is over
-	o.pass(ctx)
+	context.AfterFunc(ctx, func() { _ = o.Observer.Close() }) //nolint:errcheck // it is over
+	o.Observer.pass(ctx)
 	close(o.surveyedAll)
 	if !wait.On(ctx, o.begun) {
 		return
 	}
 	indexing, stop := context.WithCancel(ctx)
 	indexed := make(chan struct{})
-	go func() { defer close(indexed); _ = o.index.Run(indexing) }() //nolint:errcheck // it names a walk that hangs, as the state does
+	go func() { defer close(indexed); _ = o.Observer.meter.index.Run(indexing) }() //nolint:errcheck // it names a walk that hangs, as the state does
 	o.measure(ctx)
 	if stop(); ctx.Err() != nil {
 		return
 	}
 	close(o.measured)
 	if keepCurrent && wait.On(ctx, indexed) {
-		o.Run(ctx)
+		o.Observer.Run(ctx)
 	}
 }
 
@@ -159,8 +164,8 @@ func (o *Once) run(ctx context.Context, keepCurrent bool) {
 func (o *Once) measure(ctx context.Context) {
 	before := o.State()
 	var first, second sync.WaitGroup
-	first.Go(func() { o.reported.round(ctx, o.surveyed.Load().layers) })
-	first.Go(func() { o.open.watch(before.Layout); o.searchOpen(ctx) })
+	first.Go(func() { o.Observer.meter.reported.round(ctx, o.Observer.surveyed.Load().layers) })
+	first.Go(func() { o.Observer.meter.open.watch(before.Layout); o.Observer.searchOpen(ctx) })
 	var mu sync.Mutex
 	rates := map[HolderID]Rate{}
 	keep := func(found map[HolderID]Rate) {
@@ -169,7 +174,7 @@ func (o *Once) measure(ctx context.Context) {
 		maps.Copy(rates, found)
 	}
 	var all []*looks
-	for _, t := range o.trackers.idle(o.Observer, before) {
+	for _, t := range o.Observer.trackers.idle(o.Observer, before) {
 		l := newLooks(t, before)
 		all = append(all, l)
 		first.Add(1)
@@ -177,10 +182,10 @@ func (o *Once) measure(ctx context.Context) {
 	}
 	o.awaitWalks(ctx, false)
 	awaitAll(ctx, &first, stalledAfter)
-	o.publish()
+	o.Observer.publish()
 	close(o.measuredOnce)
 	o.awaitWalks(ctx, true)
-	wait.For(ctx, lookGap-time.Since(o.surveyed.Load().began), nil)
+	wait.For(ctx, lookGap-time.Since(o.Observer.surveyed.Load().began), nil)
 	if awaitAll(ctx, &second, stalledAfter) {
 		s := o.Now()
 		for _, l := range all {
@@ -194,7 +199,7 @@ func (o *Once) measure(ctx context.Context) {
 	mu.Lock()
 	defer mu.Unlock()
 	o.rates.Store(&Rates{At: time.Now(), Holders: o.withWalked(maps.Clone(rates), before, after)})
-	o.publish()
+	o.Observer.publish()
 }
 
 // awaitAll waits for a group for a limited time, and says whether it has ended.
@@ -213,10 +218,10 @@ func (o *Once) awaitWalks(ctx context.Context, twice bool) {
 	for {
 		due, waiting := o.walks.due()
 		for _, key := range due {
-			o.index.Want(key)
+			o.Observer.meter.index.Want(key)
 		}
 		left := false
-		for _, owner := range o.index.View().Owners {
+		for _, owner := range o.Observer.meter.index.View().Owners {
 			for _, p := range owner.Parts {
 				key := index.Key{Kind: owner.Kind, ID: owner.ID, Part: p.Name}
 				unfinished := p.Figure == nil || twice && (waiting[key] || !p.Measuring.IsZero())
@@ -234,13 +239,13 @@ func (o *Once) awaitWalks(ctx context.Context, twice bool) {
 
 // remeasureDisks asks the kernel about all filesystems again.
 func (o *Once) remeasureDisks() {
-	s := *o.surveyed.Load()
-	if layout, err := o.filesystems.Resolve(s.paths); err == nil {
+	s := *o.Observer.surveyed.Load()
+	if layout, err := o.Observer.disks.filesystems.Resolve(s.paths); err == nil {
 		s.layout = layout
-		o.surveyed.Store(&s)
+		o.Observer.surveyed.Store(&s)
 	}
 	for _, p := range s.host.further {
-		_, _ = o.space(p.Path) //nolint:errcheck // its last figures stay
+		_, _ = o.Observer.disks.space(p.Path) //nolint:errcheck // its last figures stay
 	}
 }
 

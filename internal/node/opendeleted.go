@@ -239,10 +239,10 @@ func unattributedOf(p *State) map[index.FS]int64 {
 func (o *Observer) watchOpenDeleted(ctx context.Context) {
 	for s := o.State(); s.AwaitNext(ctx, publishPeriod); {
 		s = o.State()
-		o.open.watch(s.Layout)
-		o.open.urgent = o.hurry.anyNearLine()
+		o.meter.open.watch(s.Layout)
+		o.meter.open.urgent = o.meter.hurry.anyNearLine()
 		// Only once the containers are known.
-		if o.surveyed.Load().asked && o.open.due(time.Now(), unattributedOf(s)) {
+		if o.surveyed.Load().asked && o.meter.open.due(time.Now(), unattributedOf(s)) {
 			o.searchOpen(ctx)
 		}
 	}
@@ -278,12 +278,12 @@ func newestOf(known map[index.FS]fsstats.Filesystem) map[fsstats.Device]index.FS
 
 // searchOpen searches for them and passes the result to the index.
 func (o *Observer) searchOpen(ctx context.Context) {
-	s, before := o.surveyed.Load(), o.open.last()
+	s, before := o.surveyed.Load(), o.meter.open.last()
 	var counted map[orphan.Place]bool
-	if o.projects {
-		counted = s.counted(o.index.View())
+	if o.meter.projects {
+		counted = s.counted(o.meter.index.View())
 	}
-	report, err := o.open.search(ctx, s.workloads, counted)
+	report, err := o.meter.open.search(ctx, s.workloads, counted)
 	if ctx.Err() != nil {
 		return
 	}
@@ -291,7 +291,7 @@ func (o *Observer) searchOpen(ctx context.Context) {
 		o.log.Warn("not all open files were checked", zap.Error(err))
 	}
 	o.setOwners()
-	filesystems := newestOf(o.known(s))
+	filesystems := newestOf(o.disks.known(s))
 	var figures []index.Put
 	for place, sum := range report.Sums {
 		key := index.Key{Kind: owners.Container, ID: place.Holder, Part: owners.OpenDeletedOn(place.Device.String())}
@@ -300,16 +300,16 @@ func (o *Observer) searchOpen(ctx context.Context) {
 			How: "open files", Partial: report.Partial,
 		}})
 	}
-	o.index.PutAll(figures)
+	o.meter.index.PutAll(figures)
 	// Deleting an open file frees nothing, so the index has no sign of it, and would go on counting it in its folder.
 	if !before.Started.IsZero() {
-		for _, device := range o.open.grownOn(before, report) {
-			o.index.Hurry(filesystems[device])
+		for _, device := range o.meter.open.grownOn(before, report) {
+			o.meter.index.Hurry(filesystems[device])
 		}
 	}
 	if err == nil && !report.Partial {
-		o.open.counted.Store(true)
+		o.meter.open.counted.Store(true)
 	}
 	o.publish()
-	o.open.settle(unattributedOf(o.State()))
+	o.meter.open.settle(unattributedOf(o.State()))
 }

@@ -24,7 +24,7 @@ func (d *disks) poll(path string) (fsstats.Filesystem, error) {
 	p := d.polls[path]
 	if time.Since(p.at) >= pollShared {
 		p = poll{time.Now(), sync.OnceValues(func() (fsstats.Filesystem, error) {
-			f, err := d.Statfs(path)
+			f, err := d.filesystems.FilesystemOf(path)
 			if err == nil {
 				d.seen(f)
 				d.note(f)
@@ -54,7 +54,7 @@ func (o *Observer) polled(fs index.FS) (index.Space, bool) {
 	if !ok || len(s.Stuck) > 0 {
 		return index.Space{}, false
 	}
-	f, err := o.poll(path)
+	f, err := o.disks.poll(path)
 	return spaceOf(f), err == nil && fsOf(f) == fs
 }
 
@@ -64,4 +64,4 @@ func (o *Observer) Polling() Live { return Live{Source: polling{o}, Kubernetes: 
 
 type polling struct{ *Observer }
 
-func (p polling) FilesystemOf(path string) (fsstats.Filesystem, error) { return p.poll(path) }
+func (p polling) FilesystemOf(path string) (fsstats.Filesystem, error) { return p.disks.poll(path) }

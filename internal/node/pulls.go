@@ -39,13 +39,17 @@ func (o *Observer) Pulling(image, pod string) (ended func()) {
 			p.blobs = e.Part.Figure
 		}
 	}
-	o.pulls.mu.Lock()
-	defer o.pulls.mu.Unlock()
-	o.pulls.list = append(o.pulls.list, p)
+	return o.meter.pulls.add(p)
+}
+
+func (p *pulls) add(one *pull) (remove func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.list = append(p.list, one)
 	return func() {
-		o.pulls.mu.Lock()
-		defer o.pulls.mu.Unlock()
-		o.pulls.list = slices.DeleteFunc(slices.Clone(o.pulls.list), func(other *pull) bool { return other == p })
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.list = slices.DeleteFunc(slices.Clone(p.list), func(other *pull) bool { return other == one })
 	}
 }
 

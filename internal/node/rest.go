@@ -66,11 +66,11 @@ func noticeable(was, is fsstats.Filesystem) bool {
 // watchDisks looks at the disks every second until ctx ends, and notes when they differ from the node state.
 func (o *Observer) watchDisks(ctx context.Context) {
 	for wait.For(ctx, wait.Beat(publishPeriod), nil) {
-		if s := o.State(); o.once != nil || s.Problem != "" || !s.WasComplete || o.differFrom(s.Layout) {
+		if s := o.State(); o.once != nil || s.Problem != "" || !s.WasComplete || o.disks.differFrom(s.Layout) {
 			o.activity.note()
 		}
 		if !o.activity.resting() || time.Since(o.State().publishedAt) > longestRest {
-			o.refresh(ctx)
+			o.disks.refresh(ctx)
 			wait.Wake(o.news)
 		}
 	}
@@ -111,15 +111,9 @@ func (s *State) AwaitNext(ctx context.Context, period time.Duration) bool {
 	return wait.For(ctx, longestRest, s.replaced) && wait.For(ctx, period*9/10-time.Since(s.publishedAt), nil)
 }
 
-// publication is when a state became the newest, and when it ceases to be.
-type publication struct {
-	publishedAt time.Time
-	replaced    chan struct{}
-}
-
 // replace makes a state the newest. The caller holds publishMu.
 func (o *Observer) replace(s *State) {
-	s.publication = publication{time.Now(), make(chan struct{})}
+	s.publishedAt, s.replaced = time.Now(), make(chan struct{})
 	old := o.newest.Swap(s)
 	if old == nil {
 		return

@@ -120,7 +120,7 @@ func TestADeepRestEndsWithAnyChange(t *testing.T) {
 		3 * period / 2: (*Observer).Wanted,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			o, began := &Observer{disks: &disks{}, meter: &meter{}, wanted: make(chan struct{}, 1)}, time.Now()
+			o, began := &Observer{wanted: make(chan struct{}, 1)}, time.Now()
 			o.RestDeeply()
 			time.AfterFunc(3*period/2, func() { disturb(o) })
 			if !o.awaitSurvey(t.Context(), period, true) || time.Since(began) != want {

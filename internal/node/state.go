@@ -39,18 +39,19 @@ type State struct {
 	// Layers are the writable layers of containers and sandboxes.
 	Layers []Layer
 
-	Progress
-	growth growth
-}
-
-// Progress says how recent and how complete the figures of a state are.
-type Progress struct {
-	// ReadAt is when the runtime's store was read, zero before that.
-	ReadAt time.Time
 	// NamedImages is the runtime's own word for the folder of images; empty if it gave none.
 	NamedImages string
 	// Support says how much of its store the runtime shows.
 	Support snapshot.Support
+
+	// Rates are the result of a [Once]'s two looks while it is recent; nil otherwise.
+	Rates  *Rates
+	growth growth
+
+	// The rest says how recent and how complete the figures are.
+
+	// ReadAt is when the runtime's store was read, zero before that.
+	ReadAt time.Time
 	// Listed says that the runtime has listed its pods and containers.
 	Listed bool
 	// MeasuredAt is the end of the last survey of owners, zero before the first; Cost is how long
@@ -71,12 +72,12 @@ type Progress struct {
 	WasComplete bool
 	// Measuring says that a [Once] has not taken both of its looks yet.
 	Measuring bool
-	// Rates are the result of these looks while it is recent; nil otherwise.
-	Rates *Rates
 	// Problem says why figures are missing or old; empty if none is.
 	Problem string
 
-	publication
+	// publishedAt is when it became the newest state; replaced is closed when it ceases to be.
+	publishedAt time.Time
+	replaced    chan struct{}
 }
 
 // Layer is the writable layer of a container or a sandbox.

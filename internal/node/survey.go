@@ -32,7 +32,7 @@ func (o *Observer) survey(ctx context.Context) {
 		if !o.surveyor.confirmed || !asked { // until the runtime has answered, everything waits for it
 			rest, period = passGapMin, 0
 		}
-		if next := time.Now().Add(rest); !o.awaitSurvey(ctx, max(period, rest), period > 0) || !wait.For(ctx, time.Until(next), o.hurry.survey) {
+		if next := time.Now().Add(rest); !o.awaitSurvey(ctx, max(period, rest), period > 0) || !wait.For(ctx, time.Until(next), o.meter.hurry.survey) {
 			return
 		}
 		select {
@@ -40,7 +40,7 @@ func (o *Observer) survey(ctx context.Context) {
 		default:
 		}
 		select {
-		case <-o.hurry.survey:
+		case <-o.meter.hurry.survey:
 		default:
 		}
 	}
@@ -49,10 +49,16 @@ func (o *Observer) survey(ctx context.Context) {
 // survey is the result of one pass: the owners and where their bytes are, not how
 // many. It is immutable once published.
 type survey struct {
-	span
+	// began and ended are zero before the first pass; kubelet is the one that was known when it began.
+	began, ended time.Time
+	kubelet      *kubelet.Settings
 	// readAt is when the store was read, zero before that.
 	readAt time.Time
-	imagesPlace
+	// support says how much of it the runtime shows.
+	support snapshot.Support
+	// named is the runtime's own word for the place of images, empty if it gave none; guessed says that the place is not confirmed.
+	named   string
+	guessed bool
 	// paths are the roles' paths, layout is where they were.
 	paths  map[fsstats.Role]string
 	layout fsstats.Layout
@@ -70,22 +76,6 @@ type survey struct {
 	workloads Workloads
 	problems  []error
 	lookups   *lookups
-}
-
-// imagesPlace is what is known of the place of images.
-type imagesPlace struct {
-	// guessed says that it is not confirmed.
-	guessed bool
-	// named is the runtime's own word for it, empty if it gave none.
-	named string
-	// support says how much of that place the runtime shows.
-	support snapshot.Support
-}
-
-// span are the times of a pass, zero before the first, and the kubelet that was known when it began.
-type span struct {
-	began, ended time.Time
-	kubelet      *kubelet.Settings
 }
 
 // surveyed is a layer in a survey.
@@ -118,32 +108,32 @@ func (o *Observer) pass(ctx context.Context) (asked bool) {
 	s.kubelet = settings
 	old := o.surveyed.Swap(s)
 	if !s.host.sameDisks(old.host) {
-		o.index.Moved()
+		o.meter.index.Moved()
 	}
 	if len(s.folders.Pods) != len(old.folders.Pods) || !slices.EqualFunc(s.layers, old.layers, func(a, b surveyed) bool { return a.key == b.key }) {
 		o.activity.noteOwners()
 	}
 	o.setOwners()
-	wait.Wake(o.reported.kicks)
-	o.refresh(ctx)
+	wait.Wake(o.meter.reported.kicks)
+	o.disks.refresh(ctx)
 	o.publish()
 	return asked
 }
 
 // setOwners passes the owners to the index.
 func (o *Observer) setOwners() {
-	o.ownersMu.Lock()
-	defer o.ownersMu.Unlock()
+	o.meter.ownersMu.Lock()
+	defer o.meter.ownersMu.Unlock()
 	s := o.surveyed.Load()
 	if s.readAt.IsZero() {
 		return // the index would forget its figures from before a restart
 	}
-	list := owners.List(s.known(o.open.held()))
-	if err := o.index.SetOwners(list); err != nil {
+	list := owners.List(s.known(o.meter.open.held()))
+	if err := o.meter.index.SetOwners(list); err != nil {
 		o.log.Debug("some owners are left out", zap.Error(err))
 	}
-	v := o.index.View()
-	o.files.forget(func(k index.Key) bool { return figureIn(v, k).Name != "" })
+	v := o.meter.index.View()
+	o.meter.files.forget(func(k index.Key) bool { return figureIn(v, k).Name != "" })
 }
 
 // known converts a survey's owners for package owners.

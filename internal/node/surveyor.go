@@ -79,14 +79,14 @@ func (sv *surveyor) look(ctx context.Context, last *survey, now time.Time) (*sur
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNoRuntime, err)
 	}
-	var place imagesPlace
+	s := &survey{}
 	if len(images) > 0 {
-		sv.named, sv.confirmed, place.named = images[0], true, images[0]
+		sv.named, sv.confirmed, s.named = images[0], true, images[0]
 	}
-	place.guessed, sv.layers.mounts = sv.guessed(), last.host.Mounts
+	s.guessed, sv.layers.mounts = sv.guessed(), last.host.Mounts
 	// Without the store, the layers known so far are still there, and mountpoints are
 	// still right.
-	s := &survey{problems: sv.layers.refresh(ctx, now), imagesPlace: place}
+	s.problems = sv.layers.refresh(ctx, now)
 	s.readAt, s.support = sv.layers.readAt, sv.layers.support
 
 	s.pool, s.caches = sv.layers.poolOf(sv.named), sv.layers.caches

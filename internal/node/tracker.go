@@ -19,82 +19,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/wait"
 )
 
-const (
-	// traceRound is how long one trace lasts. Traces go on for traceFor after growth that nothing
-	// explains, and while known writers go on there is one every traceEvery: others may have joined.
-	traceRound, traceFor, traceEvery = time.Second, 4 * time.Second, 30 * time.Second
-	// staleFor is how long after a trace the next one waits for known files to be measured.
-	staleFor = 10 * time.Second
-	// calmAfter is how long a disk has to stay the same for its tracker to rest. It then measures
-	// every restingEvery.
-	calmAfter, restingEvery = 5 * time.Second, time.Minute
-	// searchAfter is how long growth has to stay unexplained before open files are
-	// searched for it, searchEvery the shortest time between two such searches.
-	searchAfter, searchEvery = 2 * time.Second, 10 * time.Second
-	// measureRest and searchRest are the pauses after that work, as multiples of its processor time.
-	// With the traces that is less than a twentieth of a core. calmRest is the pause after measuring a
-	// disk that does not change.
-	measureRest, searchRest, calmRest = 80, 100, 5000
-	// emptyBytes is the mean size below which new files count as empty.
-	emptyBytes = 512
-)
-
-// amount is space and inodes.
-type amount struct{ bytes, inodes int64 }
-
-func (a amount) plus(b amount) amount { return amount{a.bytes + b.bytes, a.inodes + b.inodes} }
-
-func (a amount) minus(b amount) amount { return amount{a.bytes - b.bytes, a.inodes - b.inodes} }
-
-func (a amount) atMost(b amount) amount {
-	return amount{min(a.bytes, b.bytes), min(a.inodes, b.inodes)}
-}
-
-func (a amount) atLeast(b amount) amount {
-	return amount{max(a.bytes, b.bytes), max(a.inodes, b.inodes)}
-}
-
-// exceeds says whether a is at least a step above b, in either unit.
-func (a amount) exceeds(b, step amount) bool {
-	return a.bytes-b.bytes >= step.bytes || a.inodes-b.inodes >= step.inodes
-}
-
-func (a amount) differs(b, step amount) bool { return a.exceeds(b, step) || b.exceeds(a, step) }
-
-// usedOf is what is used of a filesystem, with no inodes where the kernel counts none.
-func usedOf(f fsstats.Filesystem) amount {
-	inodes, _ := f.InodesUsed()
-	return amount{clamp.Int64(f.UsedBytes), clamp.Int64(inodes)}
-}
-
-// usedBeyond is what some owners leave of that.
-func usedBeyond(f fsstats.Filesystem, owned amount) amount {
-	if _, counted := f.InodesUsed(); !counted {
-		owned.inodes = 0
-	}
-	return usedOf(f).minus(owned)
-}
-
-// stepOf is the least change of a filesystem that counts: a two-hundredth of it, up to a limit.
-func stepOf(f fsstats.Filesystem) amount {
-	step := amount{max(min(clamp.Int64(f.CapacityBytes/200), 16<<20), 64<<10), 2000}
-	if f.InodesTotal != nil {
-		step.inodes = max(min(clamp.Int64(*f.InodesTotal/200), step.inodes), 16)
-	}
-	return step
-}
-
-// unindexed is what is used of a filesystem outside of the index's folders.
-func unindexed(f fsstats.Filesystem, a Account) amount {
-	var indexed amount
-	for _, c := range a.Classes {
-		if c.Class != ClassHostPath && c.Class != ClassHost && c.Class != ClassHostOpen {
-			indexed = indexed.plus(amount{clamp.Int64(c.Bytes), clamp.Int64(c.Inodes)})
-		}
-	}
-	return usedBeyond(f, indexed)
-}
-
 // trackers has a tracker for each filesystem, so that one that hangs delays no other.
 type trackers struct {
 	mu sync.Mutex
@@ -121,47 +45,17 @@ type tracker struct {
 	entries atomic.Pointer[Ledger]
 
 	// Only its goroutine uses these.
-	written
-	pace
+	written  written
+	pace     pace
+	budget   measureBudget
 	listener writes.Listener
 	// heard are the containers whose writes up to heardAt were all known at the last measurement.
-	heard []string
-}
-
-// pace is when a tracker does what.
-type pace struct {
-	// traced and searched are the unexplained usage up to which that was done, moved the last usage
-	// that differed from the one before.
-	traced, searched, moved amount
-	movedAt, tracedAt       time.Time
-	traceUntil              time.Time
-	// recent is the unexplained usage in the last steps, the newest last.
-	recent []amount
-	// unexplainedAt is since when there is more unexplained usage than was searched for.
-	unexplainedAt           time.Time
-	nextMeasure, nextSearch time.Time
-	heardAt                 time.Time
-	// nextActive is when active folders may be measured again, while measuring all of them rests.
-	nextActive time.Time
-	// cost is the processor time of the last measurement.
-	cost time.Duration
+	heard   []string
+	heardAt time.Time
 	// dirty is the size of the node's dirty pages at the last poll.
 	dirty int64
-	// emptyFiles says that the last unexplained growth was of inodes, with hardly any bytes.
-	emptyFiles bool
-}
-
-// followDown lowers the marks to the most that was unexplained in the last steps: freed space must not hide the
-// next writer. A shorter dip is only the index catching up.
-func (p *pace) followDown(unexplained amount) {
-	const steps = 3
-	if p.recent = append(p.recent, unexplained); len(p.recent) < steps {
-		return
-	}
-	for _, earlier := range p.recent {
-		unexplained = unexplained.atLeast(earlier)
-	}
-	p.traced, p.searched, p.recent = p.traced.atMost(unexplained), p.searched.atMost(unexplained), p.recent[1:]
+	// problem is why the last trace failed.
+	problem string
 }
 
 // start lets trackers run until ctx ends.
@@ -189,7 +83,7 @@ func (ts *trackers) follow(o *Observer, s *State) {
 			t = newTracker(o, fs)
 		}
 		if t.stop == nil {
-			t.woken, t.pace = now, pace{traced: now, searched: now, moved: now}
+			t.woken, t.pace, t.budget = now, pace{traced: now, searched: now, moved: now}, measureBudget{}
 			var ctx context.Context
 			ctx, t.stop = context.WithCancel(ts.ctx)
 			go t.run(ctx) // not waited for: it may hang on its disk
@@ -276,7 +170,7 @@ func (t *tracker) run(ctx context.Context) {
 			return
 		case <-t.wake:
 		case <-time.After(rest):
-			if t.collect(t.o.State()); t.files.Empty() && len(t.deleted) == 0 || time.Since(measured) < max(restingEvery, calmRest*t.cost) {
+			if t.collect(t.o.State()); t.written.files.Empty() && len(t.written.deleted) == 0 || time.Since(measured) < max(restingEvery, calmRest*t.budget.cost) {
 				continue
 			}
 		}
@@ -290,7 +184,7 @@ func (t *tracker) run(ctx context.Context) {
 // needs polling.
 func (t *tracker) poll(p fsstats.Place) (needed bool) {
 	if needed = p.Role.Further() && !t.indexed(); needed {
-		_, _ = t.o.space(p.Path) //nolint:errcheck // the survey reports it
+		_, _ = t.o.disks.space(p.Path) //nolint:errcheck // the survey reports it
 	}
 	if !p.Filesystem.FreesAtCommit() {
 		return needed
@@ -298,7 +192,7 @@ func (t *tracker) poll(p fsstats.Place) (needed bool) {
 	// btrfs does not count new data as used until writeback, so watch the dirty pages.
 	if dirty, ok := hint.Dirty(); ok {
 		if clamp.Int64(dirty)-t.dirty >= stepOf(p.Filesystem).bytes {
-			t.traceUntil = time.Now().Add(traceFor)
+			t.pace.keepTracing(time.Now().Add(traceFor))
 			wait.Wake(t.wake)
 		}
 		t.dirty = clamp.Int64(dirty)
@@ -323,14 +217,11 @@ func (t *tracker) step(ctx context.Context) (more bool) {
 		return false
 	}
 	if place.Role.Further() {
-		t.o.note(f)
+		t.o.disks.note(f)
 	}
 	disk, step, usage := s.Host.Disk(f.Device), stepOf(f), unindexed(f, s.Accounts[f.Device])
-	if usage.differs(t.moved, step) {
-		t.moved, t.movedAt = usage, began
-	}
 	if disk.NewAfter = t.newContainers(); len(disk.NewAfter) > 0 {
-		t.traceUntil = began.Add(max(t.traceUntil.Sub(began), traceRound/2))
+		t.pace.keepTracing(began.Add(traceRound / 2))
 		t.o.Wanted()
 	}
 	for _, p := range s.Host.HostPaths {
@@ -340,64 +231,45 @@ func (t *tracker) step(ctx context.Context) (more bool) {
 		}
 	}
 	measured := t.refresh(ctx, s, disk)
-	if t.unproved.exceeds(amount{}, step) { // another writer may have joined, or one that maps its files
-		t.unproved, t.traceUntil = amount{}, began.Add(traceFor)
+	if t.written.unproved.exceeds(amount{}, step) { // another writer may have joined, or one that maps its files
+		t.written.unproved = amount{}
+		t.pace.keepTracing(began.Add(traceFor))
 		t.wanted.Store(true)
 	}
 	if f.InodesTotal == nil {
-		t.explained.inodes = 0
+		t.written.explained.inodes = 0
 	}
-	unexplained := usage.minus(t.explained)
-	t.followDown(unexplained)
-	// While measuring rests, what known writers add looks unexplained, too.
-	if unexplained.exceeds(t.traced, step) && (measured || began.Sub(t.tracedAt) >= staleFor) {
-		grown := unexplained.minus(t.traced)
-		t.emptyFiles = grown.inodes >= step.inodes && grown.bytes < grown.inodes*emptyBytes
-		t.traced, t.traceUntil = unexplained, began.Add(traceFor)
+	unexplained := usage.minus(t.written.explained)
+	if t.pace.note(began, usage, unexplained, step, measured) {
 		t.o.Wanted() // it may be a new container's
 	}
-	if !unexplained.exceeds(t.searched, step) {
-		t.unexplainedAt = time.Time{}
-	} else if t.unexplainedAt.IsZero() && measured {
-		t.unexplainedAt = began
-	}
-	overdue := !t.unexplainedAt.IsZero() && began.Sub(t.unexplainedAt) >= searchAfter
-	if began.After(t.nextSearch) && (t.wanted.Swap(false) || overdue || len(t.deleted) > 0) {
+	if began.After(t.pace.nextSearch) && (t.wanted.Swap(false) || t.pace.searchOverdue(began) || len(t.written.deleted) > 0) {
 		cost := index.CostOf(func() { t.searchOpen(ctx, s, disk) })
-		t.nextSearch, t.unexplainedAt = time.Now().Add(max(searchEvery, searchRest*cost)), time.Time{}
+		ended := time.Now()
 		measured = t.refresh(ctx, s, disk)
-		t.searched = usage.minus(t.explained)
+		t.pace.noteSearch(ended, cost, usage.minus(t.written.explained))
 	}
-	moving := began.Sub(t.movedAt) < calmAfter
-	tracing := began.Before(t.traceUntil) || moving && began.Sub(t.tracedAt) >= traceEvery
-	if tracing {
-		t.tracedAt = began
+	trace, more := t.pace.next(began, unexplained, measured)
+	if trace {
 		t.trace(ctx, s, disk, traceRound)
-	}
-	if more = tracing || moving || !measured || !t.unexplainedAt.IsZero(); !more {
-		t.traced, t.searched = unexplained, unexplained // from now on a smaller rise counts, too
 	}
 	return more && wait.For(ctx, traceRound-time.Since(began), nil)
 }
 
-// refresh measures the known files and publishes them, and says whether that was all of them. During a long
-// rest it measures only active folders: many files of one writer must not hide the next one.
+// refresh measures the known files and publishes them, and says whether that was all of them.
 func (t *tracker) refresh(ctx context.Context, s *State, disk writes.Disk) (measured bool) {
-	rest := time.Until(t.nextMeasure)
-	all := rest <= 0
-	if !all && (rest < 2*traceRound || time.Now().Before(t.nextActive)) {
+	all, active := t.budget.allows(time.Now())
+	if !all && !active {
 		return false
 	}
 	var entries Ledger
 	began := time.Now()
 	cost := index.CostOf(func() {
 		t.collect(s)
-		entries = t.measure(ctx, t.o.surveyed.Load().lookUp(), s.Host, disk, t.fs, all)
+		entries = t.written.measure(ctx, t.o.surveyed.Load().lookUp(), s.Host, disk, t.fs, all)
 	})
-	if next := time.Now().Add(measureRest * cost); all {
-		t.cost, t.nextMeasure, t.heard, t.heardAt = cost, next, t.listener.Containers(), began.Add(-traceRound) // a write is reported at its end
-	} else {
-		t.nextActive = next
+	if t.budget.spend(time.Now(), cost, all); all {
+		t.heard, t.heardAt = t.listener.Containers(), began.Add(-traceRound) // a write is reported at its end
 	}
 	if old := t.entries.Swap(&entries); len(entries) > 0 || old != nil && len(*old) > 0 {
 		wait.Wake(t.o.news)
@@ -410,7 +282,7 @@ func (t *tracker) mounts(s *State, device fsstats.Device) (mounts []writes.Mount
 	for _, p := range slices.SortedStableFunc(slices.Values(s.Host.HostPaths), func(a, b HostPath) int {
 		return cmp.Or(b.Container.CreatedAt.Compare(a.Container.CreatedAt), cmp.Compare(a.Container.ID, b.Container.ID))
 	}) {
-		if pid, ok := t.o.tasks.FirstOf(p.Container.ID); ok && p.Spot.Device == device {
+		if pid, ok := t.o.meter.tasks.FirstOf(p.Container.ID); ok && p.Spot.Device == device {
 			mounts = append(mounts, writes.Mount{Container: p.Container.ID, PID: pid, Path: p.At})
 		}
 	}
@@ -420,16 +292,36 @@ func (t *tracker) mounts(s *State, device fsstats.Device) (mounts []writes.Mount
 // collect notes what containers have written since the last call, on the disks for which pods are evicted.
 func (t *tracker) collect(s *State) {
 	if p, ok := t.place(s); ok && t.o.once == nil && !p.Role.Further() {
-		t.listener.Collect(s.Host.Disk(p.Filesystem.Device), &t.files, t.mounts(s, p.Filesystem.Device))
+		t.listener.Collect(s.Host.Disk(p.Filesystem.Device), &t.written.files, t.mounts(s, p.Filesystem.Device))
 	}
 }
 
 // trace traces the disk's writes for a while.
 func (t *tracker) trace(ctx context.Context, s *State, disk writes.Disk, while time.Duration) {
-	disk.EmptyFiles = t.emptyFiles
-	err := disk.Trace(ctx, &t.files, t.mounts(s, disk.Device), while)
+	disk.EmptyFiles = t.pace.emptyFiles
+	err := disk.Trace(ctx, &t.written.files, t.mounts(s, disk.Device), while)
 	if problem := fmt.Sprint(err); err != nil && problem != t.problem {
 		t.problem = problem
 		t.o.log.Warn("writes are not traced, writers are found by their open files only", zap.Error(err))
+	}
+}
+
+// searchOpen looks for the writers that no trace has seen, by their open files.
+func (t *tracker) searchOpen(ctx context.Context, s *State, disk writes.Disk) {
+	containers, ofHost := holdersOf(s.Workloads, t.o.Processes)
+	disk.Heard = t.listener.Heard()
+	disk.AddOpenFiles(ctx, &t.written.files, ofHost, "/", "/")
+	for _, p := range s.Host.HostPaths {
+		if p.Spot.Device == disk.Device {
+			disk.AddOpenFiles(ctx, &t.written.files, t.o.Processes(p.Container.ID), p.Path, p.At)
+		}
+	}
+	before := t.written.deleted
+	t.written.deleted = deletedOn(ctx, disk, containers, ofHost)
+	place, _ := t.place(s)
+	for holder, files := range t.written.deleted {
+		if files.Bytes-before[holder].Bytes >= stepOf(place.Filesystem).bytes && !t.o.once.measuring() {
+			t.o.meter.index.Hurry(t.fs) // it may still count them in their folders
+		}
 	}
 }

@@ -28,7 +28,7 @@ func (ts *trackers) idle(o *Observer, s *State) (out []*tracker) {
 
 // looks are what the writers of a filesystem had when each was first seen, and at the last look.
 type looks struct {
-	*tracker
+	tracker *tracker
 	// began is the filesystem before the first look.
 	began       fsstats.Place
 	first, last map[HolderID]sighting
@@ -41,11 +41,11 @@ func newLooks(t *tracker, s *State) *looks {
 
 func (l *looks) look(ctx context.Context, s *State) {
 	at := time.Now()
-	l.nextMeasure = time.Time{}
-	l.refresh(ctx, s, s.Host.Disk(l.began.Filesystem.Device))
+	l.tracker.budget = measureBudget{}
+	l.tracker.refresh(ctx, s, s.Host.Disk(l.began.Filesystem.Device))
 	clear(l.last)
-	for id, has := range Group(*l.entries.Load(), func(e *Entry) (HolderID, bool) { return e.holder(), true }) {
-		l.last[id] = sighting{has.amount(), l.preallocated[id.who], at}
+	for id, has := range Group(*l.tracker.entries.Load(), func(e *Entry) (HolderID, bool) { return e.holder(), true }) {
+		l.last[id] = sighting{has.amount(), l.tracker.written.preallocated[id.who], at}
 		if _, known := l.first[id]; !known {
 			l.first[id] = l.last[id]
 		}
@@ -55,17 +55,17 @@ func (l *looks) look(ctx context.Context, s *State) {
 // lookTwice finds the writers, calls looked, and a moment later measures them again.
 func (l *looks) lookTwice(ctx context.Context, s *State, looked func()) {
 	disk, began := s.Host.Disk(l.began.Filesystem.Device), time.Now()
-	l.emptyFiles = true
-	l.trace(ctx, s, disk, firstTrace)
-	l.searchOpen(ctx, s, disk)
+	l.tracker.pace.emptyFiles = true
+	l.tracker.trace(ctx, s, disk, firstTrace)
+	l.tracker.searchOpen(ctx, s, disk)
 	l.look(ctx, s)
 	looked()
 	left := max(lookGap-time.Since(began), lookGap/2)
 	until := time.Now().Add(left)
-	l.trace(ctx, s, disk, left)
+	l.tracker.trace(ctx, s, disk, left)
 	wait.For(ctx, time.Until(until), nil)
-	if len(l.deleted) > 0 {
-		l.searchOpen(ctx, s, disk)
+	if len(l.tracker.written.deleted) > 0 {
+		l.tracker.searchOpen(ctx, s, disk)
 	}
 	l.look(ctx, s)
 }
@@ -76,14 +76,14 @@ func (l *looks) followUp(ctx context.Context, s *State) {
 	for _, r := range rates {
 		explained = explained.plus(Rate{Bytes: max(r.Bytes, 0)})
 	}
-	if len(rates) < len(l.last) && l.diskRate(l.began).Bytes > 2*explained.Bytes && wait.For(ctx, lookGap+firstTrace, nil) {
+	if len(rates) < len(l.last) && l.diskRate().Bytes > 2*explained.Bytes && wait.For(ctx, lookGap+firstTrace, nil) {
 		l.look(ctx, s)
 	}
 }
 
 // rates are those of the writers that have been known for long enough.
 func (l *looks) rates() map[HolderID]Rate {
-	rates, whole := map[HolderID]Rate{}, l.diskRate(l.began)
+	rates, whole := map[HolderID]Rate{}, l.diskRate()
 	for id, now := range l.last {
 		then := l.first[id]
 		if now.at.Sub(then.at) < lookGap/2 {
@@ -98,11 +98,11 @@ func (l *looks) rates() map[HolderID]Rate {
 	return rates
 }
 
-// diskRate is how fast a filesystem has grown since it was measured; zero if that is not known.
-func (t *tracker) diskRate(since fsstats.Place) Rate {
-	now, err := t.o.FilesystemOf(since.Path)
+// diskRate is how fast the filesystem has grown since the looks began; zero if that is not known.
+func (l *looks) diskRate() Rate {
+	now, err := l.tracker.o.FilesystemOf(l.began.Path)
 	if err != nil {
 		return Rate{}
 	}
-	return rateBetween(since.Filesystem, now)
+	return rateBetween(l.began.Filesystem, now)
 }

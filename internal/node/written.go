@@ -32,8 +32,6 @@ type written struct {
 	explained amount
 	// preallocated is how much of it lay past the ends of their files, by the UID or else the name of each.
 	preallocated map[string]int64
-	// problem is why the last trace failed.
-	problem string
 }
 
 // share tells the entries of a filesystem's writers apart.
@@ -180,24 +178,4 @@ func firstNames(names []string) []string {
 		return names
 	}
 	return append(names[:most-1:most-1], fmt.Sprintf("%d more", len(names)-most+1))
-}
-
-// searchOpen looks for the writers that no trace has seen, by their open files.
-func (t *tracker) searchOpen(ctx context.Context, s *State, disk writes.Disk) {
-	containers, ofHost := holdersOf(s.Workloads, t.o.Processes)
-	disk.Heard = t.listener.Heard()
-	disk.AddOpenFiles(ctx, &t.files, ofHost, "/", "/")
-	for _, p := range s.Host.HostPaths {
-		if p.Spot.Device == disk.Device {
-			disk.AddOpenFiles(ctx, &t.files, t.o.Processes(p.Container.ID), p.Path, p.At)
-		}
-	}
-	before := t.deleted
-	t.deleted = deletedOn(ctx, disk, containers, ofHost)
-	place, _ := t.place(s)
-	for holder, files := range t.deleted {
-		if files.Bytes-before[holder].Bytes >= stepOf(place.Filesystem).bytes && !t.o.once.measuring() {
-			t.o.index.Hurry(t.fs) // it may still count them in their folders
-		}
-	}
 }

@@ -19,7 +19,7 @@ func TestRankAsKubelet(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	var s kubelet.Settings
-	state := &node.State{Kubelet: node.Kubelet{Settings: &s}, Progress: node.Progress{ReadAt: now}}
+	state := &node.State{Kubelet: node.Kubelet{Settings: &s}, ReadAt: now}
 	for role, minor := range map[fsstats.Role]uint32{fsstats.NodeFS: 1, fsstats.ImageFS: 2, fsstats.ContainerFS: 1} {
 		disk := fsstats.Filesystem{Device: fsstats.Device{Major: 8, Minor: minor}, AvailableBytes: 1 << 30, CapacityBytes: 10 << 30, MeasuredAt: now}
 		state.Layout.Places = append(state.Layout.Places, fsstats.Place{Role: role, Filesystem: disk})

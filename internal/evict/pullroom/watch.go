@@ -29,7 +29,7 @@ const (
 
 // watcher is the state of [Guard.Run].
 type watcher struct {
-	*Guard
+	guard *Guard
 	// last are the disks at lastAt, and speed is what each lost a second before that.
 	last   []control.PullDisk
 	lastAt time.Time
@@ -53,7 +53,7 @@ func (w *watcher) start(job func()) {
 
 // Run cancels pulls before they take a disk below its line, until ctx ends.
 func (g *Guard) Run(ctx context.Context) {
-	w := &watcher{Guard: g, speed: map[engine.Signal]int64{}}
+	w := &watcher{guard: g, speed: map[engine.Signal]int64{}}
 	defer w.background.Wait()
 	for rest := time.Duration(0); wait.For(ctx, rest, g.begun); {
 		all := slices.DeleteFunc(g.now(), func(p seen) bool { return p.began.IsZero() })
@@ -77,11 +77,11 @@ func (g *Guard) Run(ctx context.Context) {
 // poll looks at the disks once, and returns the time until the next poll.
 func (w *watcher) poll(ctx context.Context, all []seen) (rest time.Duration, _ error) {
 	busy := w.jobs.Load() > 0 // first: the figures must show what a job that has ended has freed
-	disks, err := within(ctx, askLimit, w.parts.Disks)
+	disks, err := within(ctx, askLimit, w.guard.parts.Disks)
 	if err != nil {
 		return 0, err
 	}
-	w.change(func() {
+	w.guard.change(func() {
 		for i, p := range all {
 			p.pull.Pull, all[i].Pull = p.pull.Saw(disks...), p.Saw(disks...)
 		}
@@ -110,13 +110,13 @@ func (w *watcher) poll(ctx context.Context, all []seen) (rest time.Duration, _ e
 		}
 		v := control.WatchPulls(time.Now(), pulls, d, disks)
 		for _, i := range v.StartOver {
-			w.change(func() { all[i].pull.Pull = all[i].pull.StartOver(d) })
+			w.guard.change(func() { all[i].pull.Pull = all[i].pull.StartOver(d) })
 		}
 		switch {
 		case v.Cancel != nil:
 			w.stop(ctx, all, all[v.Cause], *v.Cancel)
 		case v.FreeBytes > 0:
-			w.start(func() { w.reclaim(ctx, all[v.Cause].pull, d, v) })
+			w.start(func() { w.guard.reclaim(ctx, all[v.Cause].pull, d, v) })
 		default:
 			continue
 		}
@@ -158,11 +158,11 @@ func (w *watcher) findLeases(ctx context.Context, all []seen) (judging bool, _ e
 		taken[p.stored.Lease] = true
 	}
 	stored, err := within(ctx, askLimit, func(ctx context.Context) ([]snapshot.Pull, error) {
-		return w.parts.Runtime.Pulls(ctx, func(lease string, made time.Time) bool {
+		return w.guard.parts.Runtime.Pulls(ctx, func(lease string, made time.Time) bool {
 			return !taken[lease] && slices.ContainsFunc(open, func(p seen) bool { return soonAfter(made, p.began) })
 		})
 	})
-	w.change(func() { // a rival may have begun meanwhile
+	w.guard.change(func() { // a rival may have begun meanwhile
 		for i, p := range all {
 			all[i].rivalled = p.pull.rivalled
 		}
@@ -178,9 +178,9 @@ func (w *watcher) findLeases(ctx context.Context, all []seen) (judging bool, _ e
 		owner := &all[i]
 		if owner.stored = s; !slices.Equal(owner.layers, s.Layers) {
 			owner.layers, owner.Earlier, judging = s.Layers, control.PullRefusal{}, true
-			w.change(func() { owner.pull.layers = s.Layers })
+			w.guard.change(func() { owner.pull.layers = s.Layers })
 			p := *owner
-			w.start(func() { w.judgeRunning(ctx, p, s) })
+			w.start(func() { w.guard.judgeRunning(ctx, p, s) })
 		}
 	}
 	return judging, err
@@ -221,12 +221,14 @@ func (g *Guard) judgeRunning(ctx context.Context, p seen, stored snapshot.Pull) 
 func (w *watcher) measurePulls(ctx context.Context, all []seen, pulls []control.Pull) error {
 	for i, p := range all {
 		if stored := p.stored; stored.Lease != "" && !pulls[i].Exempt {
-			written, err := within(ctx, askLimit, func(ctx context.Context) (inventory.PullSize, error) { return w.parts.Runtime.Written(ctx, stored) })
+			written, err := within(ctx, askLimit, func(ctx context.Context) (inventory.PullSize, error) {
+				return w.guard.parts.Runtime.Written(ctx, stored)
+			})
 			if err != nil {
 				return err
 			}
 			pulls[i].Written = control.PullSize(written)
-			w.change(func() { p.pull.Written = pulls[i].Written })
+			w.guard.change(func() { p.pull.Written = pulls[i].Written })
 		}
 	}
 	return nil
@@ -248,8 +250,8 @@ func (g *Guard) reclaim(ctx context.Context, p *pull, d control.PullDisk, v cont
 // stop cancels all pulls of the image that has taken a disk to its line.
 func (w *watcher) stop(ctx context.Context, all []seen, cause seen, r control.PullRefusal) {
 	for _, p := range all {
-		if stored := p.stored; p.image == cause.image && w.cancel(p.pull, r, cause.layers) && stored.Lease != "" {
-			w.start(func() { w.discard(ctx, p.image, stored) })
+		if stored := p.stored; p.image == cause.image && w.guard.cancel(p.pull, r, cause.layers) && stored.Lease != "" {
+			w.start(func() { w.guard.discard(ctx, p.image, stored) })
 		}
 	}
 	clear(w.speed)

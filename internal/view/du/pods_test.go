@@ -22,7 +22,7 @@ import (
 func twoPods() *node.State {
 	now := time.Now()
 	return &node.State{
-		Progress: node.Progress{ReadAt: now, Listed: true},
+		ReadAt: now, Listed: true,
 		Workloads: node.Workloads{
 			Sandboxes: []node.Sandbox{
 				{ID: "s0", Namespace: "default", Name: "web", UID: "old", CreatedAt: now.Add(-time.Hour)},

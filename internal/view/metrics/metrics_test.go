@@ -37,7 +37,7 @@ func use(bytes int) node.Ledger {
 // a dead container beside each tenth.
 func crowded(containers int) *node.State {
 	now, place := time.Now(), fsstats.Filesystem{Device: fsstats.Device{Major: 8, Minor: 1}, AvailableBytes: 1 << 30, CapacityBytes: 10 << 30, MeasuredAt: time.Now()}
-	p := &node.State{Progress: node.Progress{ReadAt: now, MeasuredAt: now, Cost: 20 * time.Millisecond}}
+	p := &node.State{ReadAt: now, MeasuredAt: now, Cost: 20 * time.Millisecond}
 	for _, role := range fsstats.Roles() {
 		p.Layout.Places = append(p.Layout.Places, fsstats.Place{Role: role, Path: string(role), Filesystem: place})
 	}
