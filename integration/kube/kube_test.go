@@ -242,7 +242,7 @@ func (c *cluster) testServerAway(t *testing.T) {
 		})
 	}
 	// Known pods still count, marked as old, up to a limit; after that none of them can be evicted.
-	if pods, left := nodestate.Pods(kube.Merge(source.Pods()), away.Add(time.Minute), 59*time.Second); len(pods) != 0 || len(left) != 1 || !strings.Contains(left[0], "known from 1m0s ago") {
+	if pods, left := nodestate.Pods(kube.Merge(source.Pods()), away.Add(time.Minute), 59*time.Second); len(pods) != 0 || len(left) != 1 || !strings.Contains(left[0].Reason, "known from 1m0s ago") {
 		t.Errorf("beyond the limit %+v, %q", pods, left)
 	}
 	c.holdsAtTheLimit(t, &filled{source: source, evictor: evict.New(client, evict.Options{})}, string(p.UID))

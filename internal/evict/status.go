@@ -21,7 +21,7 @@ type Status struct {
 	// [node.Observation], and Held is that of its [control.Report].
 	Pass    *record.Record
 	Missing []engine.Signal
-	LeftOut []string
+	LeftOut []node.Unranked
 	Held    string
 	// Config and Engine are the engine's present configuration and state, and Leaving are the pods that are being evicted.
 	// They may be newer than Pass.

@@ -35,19 +35,24 @@ func Filesystem(f fsstats.Filesystem) *engine.FSStats {
 	return out
 }
 
+// Unranked is a pod that is left out of the engine's input.
+type Unranked struct{ Namespace, Name, Reason string }
+
+func (u Unranked) String() string { return u.Namespace + "/" + u.Name + ": " + u.Reason }
+
 // Pods are the known pods that are active (SYN-4), if their source answered within maxAge. left
 // lists the others, each with the reason.
-func Pods(view kube.View, now time.Time, maxAge time.Duration) (pods []engine.Pod, left []string) {
+func Pods(view kube.View, now time.Time, maxAge time.Duration) (pods []engine.Pod, left []Unranked) {
 	for _, known := range view.All() {
 		p := known.Pod
 		switch {
 		case p.Phase == "Succeeded" || p.Phase == "Failed":
 		case p.UID == "":
-			left = append(left, fmt.Sprintf("%s: UID unknown", p))
+			left = append(left, Unranked{p.Namespace, p.Name, "UID unknown"})
 		case known.Age(now) > maxAge:
-			left = append(left, fmt.Sprintf("%s: known from %s ago", p, known.Age(now).Round(time.Second)))
+			left = append(left, Unranked{p.Namespace, p.Name, fmt.Sprintf("known from %s ago", known.Age(now).Round(time.Second))})
 		case len(p.Faults) > 0:
-			left = append(left, fmt.Sprintf("%s: %s", p, strings.Join(p.Faults, ", ")))
+			left = append(left, Unranked{p.Namespace, p.Name, strings.Join(p.Faults, ", ")})
 		default:
 			pods = append(pods, Pod(p, view.StaticName(p.Namespace, p.Name)))
 		}

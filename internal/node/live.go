@@ -126,7 +126,7 @@ type Observation struct {
 	// Missing are the signals that have no threshold at the moment.
 	Missing []engine.Signal
 	// LeftOut are the pods that are not ranked, each with the reason.
-	LeftOut []string
+	LeftOut []Unranked
 }
 
 // Observing says what the controller is told of pods.

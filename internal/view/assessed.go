@@ -100,10 +100,10 @@ func (s Status) HeldBack() []assessment.Hold {
 	return s.Reclaim.HeldBack
 }
 
-func writeHolds(out *page.Writer, holds []assessment.Hold) {
+func addHolds(out *Lines, holds []assessment.Hold) {
 	var lines []string
 	for _, h := range holds {
 		lines = append(lines, page.Name(h.String()))
 	}
-	writeLines(out, "HELD", atMost(lines, "more pod"))
+	out.add("HELD", atMost(lines, "more pod")...)
 }

@@ -61,12 +61,12 @@ func (s Status) notable(r Short) (b balance.Balance) {
 	return b
 }
 
-// writeUnseen prints what du gets wrong on a disk, and the room that df does not show.
-func (s Status) writeUnseen(out *page.Writer, r Short) {
+// addUnseen adds what du gets wrong on a disk, and the room that df does not show.
+func (s Status) addUnseen(out *Lines, r Short) {
 	b, label := s.notable(r), "HIDDEN"
 	say := func(amount int64, text string) {
 		if amount > 0 {
-			out.Printf("%-6s %s %s\n", label, r.amount(clamp.Uint64(amount)), text)
+			out.add(label, r.amount(clamp.Uint64(amount))+" "+text)
 			label = ""
 		}
 	}
@@ -79,7 +79,7 @@ func (s Status) writeUnseen(out *page.Writer, r Short) {
 	say(b.UnexplainedBytes, strings.Join(append([]string{"in no visible file"}, problemsOf(b)[:min(len(b.Problems), 1)]...), "; "))
 	label = "SHARED"
 	say(b.SharedBytes, "of the files' sizes is shared or compressed, so deleting them frees less")
-	writeLines(out, "SPARE", spareLines(b.Spare))
+	out.add("SPARE", spareLines(b.Spare)...)
 }
 
 func problemsOf(b balance.Balance) (out []string) {

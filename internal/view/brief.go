@@ -16,21 +16,23 @@ import (
 // WriteBrief prints the verdict, the disks, and what keeps cleave from knowing or doing its work. [Status.WriteText]
 // prints everything.
 func (s Status) WriteBrief(w io.Writer, now time.Time) error {
-	out := page.NewWriter(w)
+	var verdict Lines
 	if s.Kubelet == nil && len(s.Filesystems) > 0 {
-		out.Printf("The running cleave is older than this command, and does not say which disk is short: upgrade it.\n")
+		verdict.addSentence("The running cleave is older than this command, and does not say which disk is short: upgrade it.")
 	} else {
-		s.writeVerdict(out, now)
+		s.addFindings(&verdict, now)
 	}
 	if len(s.Short) == 0 { // otherwise the verdict has both
 		if commands := s.commandsAtRest(); len(commands) > 0 {
-			out.Printf("LOOK   %s\n", strings.Join(commands, "    "))
+			verdict.add("LOOK", strings.Join(commands, "    "))
 		}
 		if s.Last != nil {
-			out.Printf("LAST   %s\n", s.Last.text(now))
+			verdict.add("LAST", s.Last.text(now))
 		}
 	}
-	s.writeFix(out)
+	s.addFix(&verdict)
+	out := page.NewWriter(w)
+	verdict.write(out)
 	s.Grew.write(out, now)
 	s.writeDisks(out)
 	s.writeReserved(out)

@@ -112,14 +112,14 @@ func (s Status) growers(r Short) string {
 	return text
 }
 
-// writeGrowing prints who grows on the filesystems that are not short.
-func (s Status) writeGrowing(out *page.Writer) {
+// addGrowing says who grows on the filesystems that are not short.
+func (s Status) addGrowing(out *Lines) {
 	said := map[string]bool{}
 	for _, r := range s.rooms() {
 		f := s.Filesystem(r.Device)
 		if text := s.growers(r); text != "" && !s.IsShort(f) && !said[r.Device] {
 			said[r.Device] = true
-			out.Printf("GROWS  on %s: %s\n", f.source(), text)
+			out.addf("GROWS", "on %s: %s", f.source(), text)
 		}
 	}
 }

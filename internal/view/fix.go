@@ -79,11 +79,11 @@ func (s Status) fixDisk(r Short) fix.Disk {
 	return d
 }
 
-// writeFix prints the last lines of the verdict.
-func (s Status) writeFix(out *page.Writer) {
+// addFix adds the last lines of the verdict.
+func (s Status) addFix(out *Lines) {
 	var lines []string
 	for _, step := range s.Fix {
 		lines = append(lines, step.String())
 	}
-	writeLines(out, "FIX", lines)
+	out.add("FIX", lines...)
 }

@@ -19,7 +19,7 @@ import (
 type KubeletRanking struct {
 	records []record.Record
 	// left are the pods that are not ranked, and why.
-	left []string
+	left []node.Unranked
 }
 
 // RankAsKubelet ranks pods by the kubelet's rules, for the layout and the usage that it sees. Its

@@ -5,7 +5,6 @@ import (
 	"net/http"
 
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/podusage"
 )
 
@@ -18,11 +17,11 @@ func (s Status) withNearLimits(ctx context.Context, peer api.Peer) Status {
 	return s
 }
 
-func (s Status) writeNearLimits(out *page.Writer) {
+func (s Status) addNearLimits(out *Lines) {
 	for _, near := range s.NearLimits[:min(len(s.NearLimits), shown)] {
-		out.Printf("LIMIT  %s\n", near)
+		out.add("LIMIT", near.String())
 	}
 	if more := len(s.NearLimits) - shown; more > 0 {
-		out.Printf("       and %d more (`cleave status -o json`)\n", more)
+		out.addf("", "and %d more (`cleave status -o json`)", more)
 	}
 }

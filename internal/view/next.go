@@ -13,6 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
 )
 
@@ -177,7 +178,7 @@ type ExplainedOn struct {
 }
 
 // explained explains hypothetical decisions. left are the pods that are not ranked, and why.
-func explained(records []record.Record, left []string, pod string) (out Explained, _ error) {
+func explained(records []record.Record, left []node.Unranked, pod string) (out Explained, _ error) {
 	if len(records) == 0 {
 		return out, errors.New("disks and thresholds are not observed yet")
 	}
@@ -190,9 +191,9 @@ func explained(records []record.Record, left []string, pod string) (out Explaine
 	if len(out.Filesystems) > 0 {
 		return out, nil
 	}
-	for _, why := range left {
-		if name, _, _ := strings.Cut(why, ": "); name == pod || strings.HasSuffix(name, "/"+pod) {
-			return out, fmt.Errorf("cleave neither ranks nor evicts %s", why)
+	for _, u := range left {
+		if pod == u.Name || pod == u.Namespace+"/"+u.Name {
+			return out, fmt.Errorf("cleave neither ranks nor evicts %s", u)
 		}
 	}
 	return out, fmt.Errorf("pod %q is not on this node, or has ended; write name or namespace/name", pod)
@@ -201,7 +202,9 @@ func explained(records []record.Record, left []string, pod string) (out Explaine
 // WriteText prints it for people.
 func (e Explained) WriteText(w io.Writer, now time.Time) error {
 	out := page.NewWriter(w)
-	if writeHolds(out, e.HeldBack); len(e.HeldBack) > 0 && len(e.Filesystems) == 0 {
+	var held Lines
+	addHolds(&held, e.HeldBack)
+	if held.write(out); len(e.HeldBack) > 0 && len(e.Filesystems) == 0 {
 		return out.Err()
 	}
 	by := "cleave's"

@@ -11,6 +11,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/internal/evict"
+	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
 )
 
@@ -82,7 +83,7 @@ func TestADiskThatWillSoonBeShortIsNotCalm(t *testing.T) {
 func TestExplainAPod(t *testing.T) {
 	t.Parallel()
 	s := shortNode()
-	s.LeftOut = []string{"shop/old: known from 6m0s ago"}
+	s.LeftOut = []node.Unranked{{Namespace: "shop", Name: "old", Reason: "known from 6m0s ago"}}
 	for _, tc := range []struct{ pod, want string }{
 		{"", "would be evicted only if it caused the shortage"},
 		{"web-3\x1b[2J", "only if it caused the shortage (rank 10 of 13). It uses 3.0Gi"},

@@ -91,7 +91,10 @@ type ReclaimStatus struct {
 func ReclaimOf(s evict.Status) *ReclaimStatus {
 	out := &ReclaimStatus{
 		Missing: s.Missing, Leaving: s.Leaving, Held: s.Held, Problem: s.Problem, Notes: s.Notes, Counts: s.Counts,
-		LeftOut: s.LeftOut[:min(len(s.LeftOut), shownPods)], LeftOutCount: len(s.LeftOut), Next: nextPods(ifShort(s)),
+		LeftOutCount: len(s.LeftOut), Next: nextPods(ifShort(s)),
+	}
+	for _, u := range s.LeftOut[:min(len(s.LeftOut), shownPods)] {
+		out.LeftOut = append(out.LeftOut, u.String())
 	}
 	r := s.Pass
 	if r == nil {

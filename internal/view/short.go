@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -240,7 +241,12 @@ func (s Short) amount(n uint64) string {
 }
 
 // figure is amount without the word for inodes.
-func (s Short) figure(n uint64) string { return strings.TrimSuffix(s.amount(n), " inodes") }
+func (s Short) figure(n uint64) string {
+	if s.Inodes {
+		return strconv.FormatUint(n, 10)
+	}
+	return page.Bytes(n)
+}
 
 // contents says what is on a filesystem by its roles.
 func contents(roles []fsstats.Role) string {

@@ -268,8 +268,7 @@ func StatusOf(p *node.State) Status {
 // WriteText prints all of a status for people.
 func (s Status) WriteText(w io.Writer, now time.Time) error {
 	out := page.NewWriter(w)
-	s.writeVerdict(out, now)
-	s.writeFix(out)
+	s.VerdictLines(now).write(out)
 	s.Grew.write(out, now)
 	s.writeDaemon(out, now)
 	for _, fs := range s.Filesystems {

@@ -30,9 +30,9 @@ func (s Status) VolumeWarnings() (lines []string) {
 	return lines
 }
 
-func (s Status) writeVolumeFaults(out *page.Writer) {
+func (s Status) addVolumeFaults(out *Lines) {
 	for _, line := range s.VolumeWarnings() {
-		out.Printf("VOLUME %s\n", line)
+		out.add("VOLUME", line)
 	}
 }
 

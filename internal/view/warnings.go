@@ -97,33 +97,33 @@ func (s Status) RefusedPulls() []pullroom.Refusal {
 	return s.Reclaim.RefusedPulls
 }
 
-// writeWarnings prints what is not a shortage, but may be or become one.
-func (s Status) writeWarnings(out *page.Writer, now time.Time) {
-	s.writeGrowing(out)
-	s.writeVolumeFaults(out)
-	s.writeNearLimits(out)
+// addWarnings adds what is not a shortage, but may be or become one.
+func (s Status) addWarnings(out *Lines, now time.Time) {
+	s.addGrowing(out)
+	s.addVolumeFaults(out)
+	s.addNearLimits(out)
 	if f := s.RecentFailure(now); f != nil {
-		out.Printf("FAILED %s\n", FailureText(*f, now))
+		out.add("FAILED", FailureText(*f, now))
 	}
 	refused := s.RefusedPulls()
 	for _, r := range refused[max(0, len(refused)-shown):] {
-		out.Printf("PULL   %s %s\n", clock(r.At, now), r)
+		out.addf("PULL", "%s %s", clock(r.At, now), r)
 	}
 	if len(refused) > shown {
-		out.Printf("       and %d more (`cleave timeline`)\n", len(refused)-shown)
+		out.addf("", "and %d more (`cleave timeline`)", len(refused)-shown)
 	}
 	for _, f := range s.Filesystems {
 		if f.Forecast != nil {
-			out.Printf("SOON   %s\n", f.ForecastText(now))
+			out.add("SOON", f.ForecastText(now))
 		}
 	}
 	for _, f := range s.Filesystems {
 		if s.IsStuck(f) {
-			out.Printf("STUCK  %s does not answer, and may be full\n", f.name())
+			out.addf("STUCK", "%s does not answer, and may be full", f.name())
 		}
 	}
 	if text := s.ImageWarning(); text != "" {
-		out.Printf("IMAGES %s\n", text)
+		out.add("IMAGES", text)
 	}
 }
 

@@ -1,7 +1,6 @@
 package live
 
 import (
-	"strings"
 	"time"
 
 	"github.com/cleave-cri/cleave/internal/history"
@@ -25,14 +24,8 @@ func Panel(s view.Status, at time.Time, h history.History, from, until time.Time
 	}
 	p := report.NewPanel(h, from, until, disks)
 	p.Layout, p.Problems = s.LayoutText(), s.Problems(at)
-	for _, line := range s.Verdict(at) {
-		label, rest, _ := strings.Cut(line, " ")
-		if label == strings.ToUpper(label) {
-			line = rest
-		} else {
-			label = ""
-		}
-		p.Summary = append(p.Summary, report.Line{Label: label, Text: strings.TrimSpace(line)})
+	for _, line := range s.VerdictLines(at) {
+		p.Summary = append(p.Summary, report.Line{Label: line.Label, Text: line.Text})
 	}
 	return p
 }

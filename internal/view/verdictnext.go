@@ -1,0 +1,176 @@
+package view
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/page"
+)
+
+// Next says what happens when a filesystem is short of what it has least of.
+func (s Status) Next(f FilesystemStatus) []string {
+	all := rooms([]FilesystemStatus{f}, s.Kubelet.thresholds())
+	if len(all) == 0 {
+		return nil
+	}
+	return s.next(all[0], f)
+}
+
+// NextPods are the pods that cleave, or without reclaim the kubelet, would evict from a filesystem
+// first; nil if that is not known.
+func (s Status) NextPods(f FilesystemStatus) *NextPods {
+	switch {
+	case s.Reclaim != nil:
+		return nextOn(s.Reclaim.Next, f)
+	case s.Kubelet != nil:
+		return nextOn(s.Kubelet.Next, f)
+	}
+	return nil
+}
+
+func nextOn(all []NextPods, f FilesystemStatus) *NextPods {
+	for i, n := range all {
+		if slices.Contains(f.Roles, node.RoleOf(n.Signal)) {
+			return &all[i]
+		}
+	}
+	return nil
+}
+
+// next says what cleave will do, or the kubelet where cleave does nothing.
+func (s Status) next(short Short, f FilesystemStatus) []string {
+	r := s.Reclaim
+	if s.noRuntime() {
+		return nil
+	}
+	if len(f.Roles) > 0 && f.Roles[0].Further() {
+		return []string{"nothing is deleted and no pod is evicted for this disk"}
+	}
+	if !s.reclaims() {
+		return []string{s.kubeletNext(short, f)}
+	}
+	switch {
+	case r.Paused != "":
+		return []string{"cleave deletes and evicts nothing: paused " + r.Paused, s.kubeletNext(short, f)}
+	case r.Problem != "":
+		return []string{"cleave decides nothing: " + r.Problem, s.kubeletNext(short, f)}
+	case r.Outcome == engine.Off:
+		return []string{"cleave deletes and evicts nothing: the kubelet has no threshold for any disk"}
+	case s.RuntimeLacks != "":
+		return []string{"with this runtime cleave leaves images and evictions to the kubelet", s.kubeletNext(short, f)}
+	case r.ReportsOnly:
+		return append(s.steps(short, f), "cleave evicts no pod (reclaim.evict is off)", s.kubeletNext(short, f))
+	}
+	d := s.assessed(f, short.Inodes)
+	lines := append(s.steps(short, f), evictNext(r, d, short))
+	if len(r.Leaving) == 0 && (r.Held != "" || d == nil || d.Victim == nil) {
+		lines = append(lines, s.kubeletNext(short, f)) // it does not wait for cleave
+	}
+	return lines
+}
+
+// steps says what cleave will delete first.
+func (s Status) steps(short Short, f FilesystemStatus) []string {
+	if s.planProblem != "" {
+		return []string{"cleave's plan is not known: " + s.planProblem}
+	}
+	var named []string
+	count, frees, seen := 0, int64(0), map[string]bool{}
+	for _, p := range s.plan {
+		if !slices.Contains(f.Roles, node.RoleOf(p.Signal)) {
+			continue
+		}
+		for _, step := range p.Steps {
+			for _, item := range step.Items {
+				if seen[item.ID] {
+					continue
+				}
+				seen[item.ID] = true
+				count++
+				text := page.Name(p.Name(item.ID))
+				if item.ExpectedBytes != nil && !short.Inodes {
+					frees += *item.ExpectedBytes
+					text += ", frees " + page.Bytes(clamp.Uint64(*item.ExpectedBytes))
+				}
+				if count <= shownSteps {
+					named = append(named, "cleave deletes "+text)
+				}
+			}
+		}
+		if p.Problem != "" && count == 0 {
+			return []string{"cleave deletes nothing: " + strings.ReplaceAll(p.Problem, "\n", "; ")}
+		}
+	}
+	switch {
+	case count == 0:
+		return []string{"cleave finds nothing to delete (`cleave plan` says why)"}
+	case count > shownSteps && short.Inodes:
+		named = append(named, fmt.Sprintf("and %d more (`cleave plan`)", count-shownSteps))
+	case count > shownSteps:
+		named = append(named, fmt.Sprintf("and %d more (`cleave plan`), in all %s", count-shownSteps, page.Bytes(clamp.Uint64(frees))))
+	}
+	return named
+}
+
+// kubeletNext says what the kubelet does when a filesystem is short.
+func (s Status) kubeletNext(short Short, f FilesystemStatus) string {
+	if !s.Kubelet.found() {
+		if s.Direct != nil {
+			return "no kubelet is running, so nothing is deleted or evicted"
+		}
+		return "no kubelet was found, and cleave only reports: nothing is deleted or evicted"
+	}
+	if short.Mark == nil || !s.Kubelet.watches(f) {
+		return "the kubelet does nothing: none of its thresholds covers this shortage"
+	}
+	layout := map[fsstats.LayoutKind]engine.Layout{
+		fsstats.LayoutSingle: engine.Single, fsstats.LayoutDedicated: engine.Dedicated, fsstats.LayoutSplit: engine.Split, fsstats.LayoutSeparate: engine.Separate,
+	}[s.Layout]
+	signal := short.Mark.Signal
+	if !s.Kubelet.SeesContainerFS && (layout == engine.Split || layout == engine.Separate) {
+		layout = engine.Dedicated // KSS-2
+		if signal = engine.NodeFSAvailable; slices.Contains(f.Roles, fsstats.ImageFS) {
+			signal = engine.ImageFSAvailable
+		}
+	}
+	var first []string
+	for _, r := range engine.ReclaimFor(signal, layout) {
+		first = append(first, string(r))
+	}
+	then := "evicts pods"
+	blind := !s.Kubelet.SeesContainerFS && s.Layout == fsstats.LayoutSplit && slices.Contains(f.Roles, fsstats.ContainerFS)
+	switch n := nextOn(s.Kubelet.Next, f); {
+	case n == nil || (n.Signal.Resource() == engine.Inodes) != short.Inodes: // there is no ranking for this shortage
+	case n.NoVictim != "" || len(n.Pods) == 0:
+		then = "evicts no pod: " + cmp.Or(n.NoVictim, "none uses this disk")
+	case blind && n.Pods[0].Used != nil && (n.Tied || clamp.Uint64(*n.Pods[0].Used) < short.Capacity/100):
+		return "the kubelet does not count writable layers here, so it may evict any pod, such as " + n.Pods[0].String()
+	default:
+		then = evicts(n.Pods[0], n.Tied, short)
+	}
+	if len(first) == 0 {
+		return "the kubelet " + then
+	}
+	return "the kubelet deletes " + strings.Join(first, " and ") + ", then " + then
+}
+
+// evicts names the first pod of the kubelet's ranking.
+func evicts(pod NextPod, tied bool, short Short) string {
+	text := "evicts " + pod.String()
+	if tied {
+		text += " or a pod of equal rank"
+	}
+	switch {
+	case pod.Used == nil:
+		return text
+	case tied && *pod.Used <= 0:
+		return "may evict any pod, such as " + pod.String() + ": it counts nothing here for them"
+	}
+	return text + ", counted at " + short.amount(clamp.Uint64(*pod.Used))
+}

@@ -1,0 +1,193 @@
+package view
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/known"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/page"
+)
+
+// addHolders says who uses a filesystem.
+func (s Status) addHolders(out *Lines, short Short, f FilesystemStatus, holders []node.Holder, now time.Time) {
+	if len(holders) == 0 {
+		out.add("WHO", "not measured yet")
+		return
+	}
+	width := 0
+	for _, h := range holders {
+		width = max(width, utf8.RuneCountInString(s.nameOf(h)))
+	}
+	var rows []string
+	for _, h := range holders {
+		has := s.amountAndPlace(short, f, h) + s.request(short, f, h) + s.mark(h) + grown(short, h, now) + largest(short, h)
+		rows = append(rows, fmt.Sprintf("%-*s  %s", width, s.nameOf(h), has))
+	}
+	out.add("WHO", rows...)
+	s.addUnseen(out, short)
+}
+
+// amountAndPlace is [describe] for a line of WHO. What is left to measure is no lower bound.
+func (s Status) amountAndPlace(short Short, f FilesystemStatus, h node.Holder) string {
+	h.AtLeast = h.AtLeast && s.nameOf(h) == HolderName(h)
+	if len(s.GroupOf(h).Pods) > 0 && len(h.Parts) > 0 {
+		return describe(short, node.Holder{Bytes: h.Bytes, Inodes: h.Inodes, AtLeast: h.AtLeast}) + " in " + places(h.Parts[0])
+	}
+	return describe(short, h) + onNodeDisk(f, h) + s.unused(short, h)
+}
+
+// unused says what the images that no container uses would free together.
+func (s Status) unused(short Short, h node.Holder) string {
+	var sum uint64
+	for _, kind := range []string{"images", "unchecked-images", "unpullable-images"} {
+		of := s.Prunable.Of(h.Device, kind)
+		sum += short.Pick(clamp.Uint64(of.Bytes), clamp.Uint64(of.Inodes))
+	}
+	if h.UID != "" || h.Name != node.HolderImages || sum <= short.amountOf(h)/20 {
+		return ""
+	}
+	return " (" + short.figure(min(sum, short.amountOf(h))) + " unused)"
+}
+
+// mark says whether an owner's data may go.
+func (s Status) mark(h node.Holder) string {
+	switch d := s.GroupOf(h).Data; {
+	case d != nil:
+		return ", " + d.Mark()
+	case h.UID == "" && len(h.Parts) > 0 && h.Parts[0].Class == node.ClassLocal:
+		return ", " + known.Data{Keep: true}.Mark()
+	case h.Name == brokenPulls:
+		return ", downloads and layers of unfinished images"
+	case h.Name == node.HolderNone && slices.Contains(s.Searching, h.Device) && !s.partial():
+		return ", still being searched: ask again to see what it is"
+	}
+	return ""
+}
+
+// onNodeDisk says that a holder's persistent volume takes the space of the node's own disk, whatever its
+// claim says about its size.
+func onNodeDisk(f FilesystemStatus, h node.Holder) string {
+	if len(h.Parts) > 0 && h.Parts[0].Class == node.ClassLocal && len(f.Roles) > 0 && !f.Roles[0].Further() {
+		return ", a persistent volume on the node's own disk"
+	}
+	return ""
+}
+
+// request says that a pod is within its request. It compares all that the pod holds: a ranking may
+// count less of it.
+func (s Status) request(short Short, f FilesystemStatus, h node.Holder) string {
+	if n := s.NextPods(f); n != nil && !short.Inodes && h.UID != "" && h.Bytes <= n.RequestBytes[h.UID] {
+		return ", within its request"
+	}
+	return ""
+}
+
+// HolderName is namespace/name of a pod, or the name of another holder, safe to print.
+func HolderName(h node.Holder) string {
+	return page.Name(node.Owner{Namespace: h.Namespace, Name: h.Name}.String())
+}
+
+// describe says how much a holder has, and as what.
+func describe(short Short, h node.Holder) string {
+	text := short.amount(short.amountOf(h))
+	if h.AtLeast {
+		text = "at least " + text
+	}
+	size := func(p node.HeldPart) uint64 { return short.Pick(p.Bytes, p.Inodes) }
+	parts := slices.SortedStableFunc(slices.Values(h.Parts), func(a, b node.HeldPart) int { return cmp.Compare(size(b), size(a)) })
+	if len(parts) == 0 || h.UID == "" && !slices.Contains(namedClasses(), parts[0].Class) {
+		return text
+	}
+	text += " in " + place(parts[0])
+	if len(parts) > 1 && size(parts[1]) >= size(parts[0])/4 && size(parts[1]) > 0 {
+		text += " and " + place(parts[1])
+	}
+	return text
+}
+
+// namedClasses are the kinds of data that are named even if their holder is no pod.
+func namedClasses() []string {
+	return []string{node.ClassLocal, node.ClassHostOpen, node.ClassCheckpoints, node.ClassDatabase, node.ClassState}
+}
+
+// place is the kind of data as a place.
+func place(p node.HeldPart) string {
+	switch p.Class {
+	case node.ClassContainers:
+		if p.Count > 1 {
+			return fmt.Sprintf("%d writable layers", p.Count)
+		}
+		return "its writable layer"
+	case node.ClassDead:
+		return page.Count(p.Count, "dead container")
+	case node.ClassVolumes:
+		return "volume " + page.Name(p.Name)
+	case node.ClassLogs:
+		return "its logs"
+	case node.ClassImageVolumes:
+		return "its image's volume " + page.Name(p.Name)
+	case node.ClassLocal:
+		return page.Name(cmp.Or(p.Name, "a local volume"))
+	case node.ClassHostPath:
+		return strings.TrimSpace("hostPath " + page.Name(p.Name))
+	case node.ClassDatabase:
+		return "its database"
+	case node.ClassState:
+		return "its state folder"
+	case node.ClassRuntime:
+		return "its other files"
+	case node.ClassOpen, node.ClassHostOpen:
+		return "deleted files that it has open"
+	case node.ClassPods:
+		return "the kubelet's files for it"
+	}
+	return p.Class
+}
+
+// grown says how much a holder has grown, if that is much.
+func grown(short Short, h node.Holder, now time.Time) string {
+	grew := short.growthOf(h)
+	if grew <= 0 || uint64(grew) < short.amountOf(h)/50 {
+		return ""
+	}
+	over := now.Sub(h.Grew.Since)
+	if over < time.Second {
+		return ""
+	}
+	return fmt.Sprintf(", +%s in %s", short.amount(uint64(grew)), page.Roughly(over.Seconds()))
+}
+
+// largest names the folders and files that take most in a holder.
+func largest(short Short, h node.Holder) string {
+	var names []string
+	for _, k := range h.Largest[:min(len(h.Largest), shown)] {
+		size := short.Pick(k.Bytes, k.Inodes)
+		if size < short.amountOf(h)/20 {
+			continue
+		}
+		name := k.Path + " " + short.figure(size)
+		if k.Note = cmp.Or(k.Note, keepNote(h, k.Path)); k.Note != "" {
+			name += " (" + page.Name(k.Note) + ")"
+		}
+		names = append(names, name)
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return ": " + strings.Join(names, ", ")
+}
+
+// keepNote warns of a path that a holder has written on the host, if it must not be deleted.
+func keepNote(h node.Holder, path string) string {
+	onHost := len(h.Parts) > 0 && (h.Parts[0].Class == node.ClassHost || h.Parts[0].Class == node.ClassHostPath)
+	if d, _ := known.Lookup(page.Unname(path)); onHost && d.Keep {
+		return d.Name + ", " + d.Mark()
+	}
+	return ""
+}
