@@ -6,14 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/page"
 )
@@ -102,7 +101,8 @@ func diskOf(f fsStats, holds string, thresholds map[string]string, roles ...stri
 	by := func(signal string, available, capacity uint64) gateway.Disk {
 		d := gateway.Disk{Device: roles[0], Holds: holds, Inodes: signal == "inodesFree", Available: available, Capacity: capacity}
 		for _, role := range roles {
-			d.Threshold = max(d.Threshold, thresholdOf(thresholds[role+"."+signal], capacity))
+			name := role + "." + signal
+			d.Threshold = max(d.Threshold, thresholdOf(name, thresholds[name], capacity))
 		}
 		d.Room, d.Short = (float64(available)-float64(d.Threshold))/float64(max(capacity, 1)), available < d.Threshold || available == 0
 		return d
@@ -114,19 +114,14 @@ func diskOf(f fsStats, holds string, thresholds map[string]string, roles ...stri
 	return space
 }
 
-// thresholdOf reads "10%" or "1Gi"; 0 if it is neither. 100% switches a threshold off.
-func thresholdOf(text string, capacity uint64) uint64 {
-	if number, ok := strings.CutSuffix(text, "%"); ok {
-		if percent, err := strconv.ParseFloat(number, 64); err == nil && percent > 0 && percent < 100 {
-			return uint64(float64(capacity) * percent / 100)
-		}
+// thresholdOf is what a hard threshold wants to be available; 0 if it is missing, switched off or unreadable.
+func thresholdOf(signal, text string, capacity uint64) uint64 {
+	list, err := engine.Parse(engine.Settings{Hard: map[string]string{signal: text}})
+	if err != nil || len(list) == 0 {
 		return 0
 	}
-	q, err := resource.ParseQuantity(text)
-	if err != nil {
-		return 0
-	}
-	return uint64(max(q.Value(), 0))
+	least := list[0].Value.Of(clamp.Int64(capacity))
+	return clamp.Uint64(least.Value())
 }
 
 // kubeletAnswers returns an error if a node's kubelet or containerd is known to be down, or the node is cut off from
