@@ -13,8 +13,8 @@ const (
 	PollPeriod = 100 * time.Millisecond
 	// longestPoll is the period far from all thresholds, where only fallocate(2) can reach one between two polls.
 	longestPoll = time.Second
-	// fastestBytes and fastestInodes are what a disk is taken to fill with in a second at most.
-	fastestBytes, fastestInodes = 8 << 30, 500_000
+	// FastestBytes and FastestInodes are what a disk is taken to fill with in a second at most.
+	FastestBytes, FastestInodes = 8 << 30, 500_000
 	// farAhead is how long a threshold has to be away at the present speed for polls to be rarer: forecasts need many.
 	farAhead = 10 * time.Minute
 	// trendApart is the least time between the polls that a forecast is made from.
@@ -82,9 +82,9 @@ func safeUntil(watermarks []watermark, before, now sample) time.Time {
 	for _, l := range watermarks {
 		was, ok := before.seen[l.signal]
 		is, ok2 := now.seen[l.signal]
-		room, fastest := float64(is.Available-l.at), float64(fastestBytes)
+		room, fastest := float64(is.Available-l.at), float64(FastestBytes)
 		if l.signal.Resource() == engine.Inodes {
-			fastest = fastestInodes
+			fastest = FastestInodes
 		}
 		if !ok || !ok2 || room*now.at.Sub(before.at).Seconds() <= float64(was.Available-is.Available)*farAhead.Seconds() {
 			return time.Time{}

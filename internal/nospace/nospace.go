@@ -7,15 +7,15 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/wait"
 )
 
 const (
 	// Filesystems are polled while the runtime writes: it deletes a half-written layer before it answers. A poll is due when
 	// the fastest writer could have filled the filesystem, within these bounds.
 	pollEvery, pollAtLatest = 25 * time.Millisecond, 2 * time.Second
-	// fastestBytes and fastestInodes are what that writer takes in a second.
-	fastestBytes, fastestInodes = 8 << 30, 500_000
 	// explainsFor is how long a full filesystem explains a failure. Such a deletion can take long.
 	explainsFor = 2 * time.Minute
 	// Filesystems refuse writes somewhat before they report nothing available: these amounts, or a twentieth of a small one.
@@ -41,10 +41,7 @@ func New(layout func() fsstats.Layout, filesystemOf func(path string) (fsstats.F
 // Writing has the filesystems polled until ended is called.
 func (c *Checker) Writing() (ended func()) {
 	c.writing.Add(1)
-	select {
-	case c.began <- struct{}{}:
-	default:
-	}
+	wait.Wake(c.began)
 	return func() { c.writing.Add(-1) }
 }
 
@@ -97,9 +94,9 @@ func (c *Checker) Run(ctx context.Context) {
 
 // lasts is the time until a filesystem's next poll.
 func lasts(f fsstats.Filesystem) time.Duration {
-	seconds := min(float64(f.AvailableBytes)/fastestBytes, pollAtLatest.Seconds())
+	seconds := min(float64(f.AvailableBytes)/control.FastestBytes, pollAtLatest.Seconds())
 	if f.InodesFree != nil {
-		seconds = min(seconds, float64(*f.InodesFree)/fastestInodes)
+		seconds = min(seconds, float64(*f.InodesFree)/control.FastestInodes)
 	}
 	return max(time.Duration(seconds*float64(time.Second)), pollEvery)
 }

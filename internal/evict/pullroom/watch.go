@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	// While pulls run, the disks are polled before fastestBytes a second can have used up their room, but
-	// within these bounds.
+	// While pulls run, the disks are polled before unpacking at unpackBytes a second can have used up their room,
+	// but within these bounds.
 	pollLeast, pollMost = 10 * time.Millisecond, 250 * time.Millisecond
-	fastestBytes        = 2 << 30
+	unpackBytes         = 2 << 30
 	// speedOver is how long a disk's speed is measured, and the time between two searches for leases.
 	speedOver = 100 * time.Millisecond
 	// retryRest follows a deletion that has failed. What a pull has left is tried discardTries times.
@@ -97,7 +97,7 @@ func (w *watcher) poll(ctx context.Context, all []seen) (rest time.Duration, _ e
 	rest = pollMost
 	for _, d := range disks {
 		if d.Speed = w.speed[d.Signal]; d.Guarded && !d.Inodes() {
-			rest = min(rest, time.Duration(float64(d.Spare())/fastestBytes*float64(time.Second)))
+			rest = min(rest, time.Duration(float64(d.Spare())/unpackBytes*float64(time.Second)))
 		}
 		if !d.AtLine(pulls...) {
 			continue
