@@ -17,10 +17,11 @@ func topCommand() *cobra.Command {
 		Use:         "top",
 		Short:       "Watch the disks: usage, largest pods, next deletions",
 		Long: `Show each filesystem as a bar with its thresholds, the pods and images that use
-most, and what cleave would delete first. It is updated every second until q or
-Ctrl-C. In a bar # is used, ~ is reserved for root and . is available; | is a
-hard threshold and : a soft one. If the output is not a terminal, it is printed
-once, as tables. --no-color or the variable NO_COLOR turns colours off.` + withoutDaemon,
+most and, with reclaim.enabled, what cleave would delete first. It is updated
+every second until q or Ctrl-C. In a bar # is used, ~ is reserved for root and .
+is available; | is a hard threshold and : a soft one. If the output is not a
+terminal, it is printed once, as tables. --no-color or the variable NO_COLOR
+turns colours off.` + withoutDaemon,
 		Args: cobra.NoArgs,
 	}
 	l := lookFlags(cmd)

@@ -62,7 +62,7 @@ func (s Status) EvictionNote(e engine.Eviction, usage string) string {
 func (s Status) softAhead(signal engine.Signal, available int64) string {
 	unit := Short{Inodes: signal.Resource() == engine.Inodes}
 	f, _ := s.withRole(node.RoleOf(signal))
-	for _, m := range Marks(f, s.Kubelet.thresholds(), nil) {
+	for _, m := range marksOn(f, s.Kubelet.thresholds()) {
 		if m.Inodes() == unit.Inodes && m.GraceSeconds > 0 && m.Least <= clamp.Uint64(available) {
 			return " The kubelet's soft threshold is " + unit.amount(m.Least) + "."
 		}

@@ -60,8 +60,40 @@ func (list *Thresholds) UnmarshalJSON(data []byte) error {
 	return err
 }
 
-// Marks are the thresholds that apply to a filesystem. coming are those that will be met soon.
-func Marks(f FilesystemStatus, thresholds Thresholds, coming []engine.Coming) (out []Mark) {
+// Marks are the thresholds of a filesystem: cleave's where it reclaims, or else the kubelet's. Each has the time until it is
+// met by the controller's rate, or else by the filesystem's forecast.
+func (s Status) Marks(f FilesystemStatus) []Mark {
+	var thresholds Thresholds
+	if s.Reclaim != nil && len(s.Reclaim.Thresholds) > 0 { // it has none before its first pass
+		thresholds = s.Reclaim.Thresholds
+	} else if s.Kubelet.found() {
+		thresholds = s.Kubelet.Thresholds
+	}
+	marks := marksOn(f, thresholds)
+	for i, m := range marks {
+		marks[i].InSeconds = s.secondsUntil(m, f)
+	}
+	return marks
+}
+
+func (s Status) secondsUntil(m Mark, f FilesystemStatus) *float64 {
+	if s.Reclaim != nil {
+		for _, c := range s.Reclaim.Coming {
+			if c.Threshold.String() == m.Text {
+				return new(c.In.Seconds())
+			}
+		}
+	}
+	if c := f.Forecast; c != nil && c.Inodes == m.Inodes() && c.InSeconds <= forecastFor.Seconds() {
+		if r, _ := room(f, s.Kubelet.thresholds(), c.Inodes); r.least() == m.Least { // it is about that line alone
+			return &c.InSeconds
+		}
+	}
+	return nil
+}
+
+// marksOn are those of some thresholds that apply to a filesystem.
+func marksOn(f FilesystemStatus, thresholds Thresholds) (out []Mark) {
 	for _, t := range thresholds {
 		capacity, available := &f.CapacityBytes, &f.AvailableBytes
 		if t.Signal.Resource() == engine.Inodes {
@@ -72,13 +104,7 @@ func Marks(f FilesystemStatus, thresholds Thresholds, coming []engine.Coming) (o
 		}
 		o := engine.Observation{Available: int64(min(*available, math.MaxInt64)), Capacity: int64(min(*capacity, math.MaxInt64))}
 		least := t.Value.Of(o.Capacity)
-		m := Mark{Signal: t.Signal, Text: t.String(), Least: clamp.Uint64(least.Value()), GraceSeconds: t.Grace.Seconds(), Met: t.Met(o)}
-		for _, c := range coming {
-			if c.Threshold.String() == m.Text {
-				m.InSeconds = new(c.In.Seconds())
-			}
-		}
-		out = append(out, m)
+		out = append(out, Mark{Signal: t.Signal, Text: t.String(), Least: clamp.Uint64(least.Value()), GraceSeconds: t.Grace.Seconds(), Met: t.Met(o)})
 	}
 	return out
 }

@@ -80,7 +80,7 @@ func room(f FilesystemStatus, thresholds Thresholds, inodes bool) (s Short, ok b
 		}
 		s.Available, s.Capacity = *f.InodesFree, *f.InodesTotal
 	}
-	marks := slices.DeleteFunc(Marks(f, thresholds, nil), func(m Mark) bool { return m.Inodes() != inodes })
+	marks := slices.DeleteFunc(marksOn(f, thresholds), func(m Mark) bool { return m.Inodes() != inodes })
 	if len(marks) > 0 {
 		// One that acts at once says more than one that waits, unless only that is met.
 		first := slices.MinFunc(marks, func(a, b Mark) int {

@@ -303,6 +303,8 @@ func (v View) nextLines() (out [][3]string) {
 	}
 	switch {
 	case len(out) > 0:
+	case v.planFailed:
+		out = append(out, [3]string{"-", "", "not known: `cleave plan` says why"})
 	case !v.Reclaims:
 		out = append(out, [3]string{"-", "", "nothing: this cleave does not reclaim (reclaim.enabled)"})
 	default:

@@ -47,6 +47,9 @@ type View struct {
 	Leaving []string `json:"leaving,omitempty"`
 	// Problems are the reasons why figures or decisions are incomplete.
 	Problems []string `json:"problems,omitempty"`
+
+	// planFailed says that Next may be incomplete.
+	planFailed bool
 }
 
 // Filesystem is a filesystem with its thresholds.
@@ -113,19 +116,11 @@ func NodeOf(s view.Status, p *node.State) Node { return Node{Status: s, Holders:
 func New(n Node, plan view.Plan, now time.Time) View {
 	s := n.Status
 	v := View{At: now, Version: s.Version, Mode: s.Mode, Layout: s.Layout, Reclaims: s.Reclaim != nil, Problems: s.Problems(now)}
-	var coming []engine.Coming
-	var thresholds view.Thresholds
-	if k := s.Kubelet; k != nil && k.PID != 0 {
-		thresholds = k.Thresholds
-	}
 	if len(s.Short) > 0 || len(s.HeldBack()) > 0 || s.Direct != nil && len(s.Direct.Growing) > 0 {
 		v.Verdict = s.WithPlan(plan, nil).Verdict(now)
 	}
 	if r := s.Reclaim; r != nil {
-		coming, v.Leaving = r.Coming, r.Leaving
-		if len(r.Thresholds) > 0 { // it has none before its first pass
-			thresholds = r.Thresholds
-		}
+		v.Leaving = r.Leaving
 		if r.LookedAt != nil {
 			v.Outcome = strings.TrimSuffix(string(r.Outcome)+", "+r.Threshold, ", ")
 		}
@@ -135,13 +130,14 @@ func New(n Node, plan view.Plan, now time.Time) View {
 			Device: f.Device.String(), Type: f.Type, Mountpoint: f.Mountpoint, Roles: f.Roles,
 			Stuck:         s.IsStuck(f),
 			CapacityBytes: f.CapacityBytes, UsedBytes: f.UsedBytes, AvailableBytes: f.AvailableBytes, UnattributedBytes: f.UnattributedBytes,
-			InodesTotal: f.InodesTotal, InodesFree: f.InodesFree, Marks: view.Marks(f, thresholds, coming), Next: s.NextPods(f),
+			InodesTotal: f.InodesTotal, InodesFree: f.InodesFree, Marks: s.Marks(f), Next: s.NextPods(f),
 		})
 	}
 	v.Holders = n.Holders
 	v.Next = candidates(plan, v.Filesystems)
 	for _, p := range plan {
 		if p.Problem != "" {
+			v.planFailed = true
 			v.Problems = append(v.Problems, fmt.Sprintf("no plan for %s: %s", p.Signal, p.Problem))
 		}
 	}
@@ -270,6 +266,7 @@ func (s *Source) Fetch(ctx context.Context) (View, error) {
 		v.Problems = append(v.Problems, "the running cleave is older than this program, so no pods are listed: `cleave handover` replaces it")
 	}
 	if s.problem != nil {
+		v.planFailed = true
 		v.Problems = append(v.Problems, s.problem.Error())
 		if v.Verdict != nil {
 			v.Verdict = n.Status.WithPlan(nil, s.problem).Verdict(v.At)

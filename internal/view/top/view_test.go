@@ -2,6 +2,7 @@ package top
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -20,6 +21,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -240,6 +242,67 @@ func TestNoReclaim(t *testing.T) {
 	screen := strings.Join(New(n, nil, now).Screen(200, 50, false), "\n")
 	if !strings.Contains(screen, "this cleave does not reclaim (reclaim.enabled)") || strings.Contains(screen, "<") || strings.Contains(screen, "|") {
 		t.Error(screen)
+	}
+}
+
+// planner is a cleave that reclaims, with its answer to a request for the plan.
+type planner struct {
+	plan view.Plan
+	err  error
+}
+
+func (p planner) Ask(_ context.Context, _, _, _ string, _, into any) error {
+	switch into := into.(type) {
+	case *Node:
+		into.Status.Reclaim = &view.ReclaimStatus{}
+	case *view.Plan:
+		*into = p.plan
+		return p.err
+	}
+	return nil
+}
+
+func TestAFailedPlanIsNotAnEmptyOne(t *testing.T) {
+	t.Parallel()
+	const unknown = "not known: `cleave plan` says why"
+	for _, tc := range []struct {
+		name string
+		peer planner
+		want string
+	}{
+		{"empty", planner{plan: view.Plan{{Signal: engine.NodeFSAvailable}}}, "nothing that cleave could delete"},
+		{"no answer", planner{err: context.DeadlineExceeded}, unknown},
+		{"failed for one disk", planner{plan: view.Plan{{Signal: engine.ImageFSAvailable, Problem: "the store is not read yet"}}}, unknown},
+	} {
+		v, err := (&Source{Peer: tc.peer}).Fetch(t.Context())
+		if got := v.nextLines(); err != nil || got[0][2] != tc.want {
+			t.Errorf("%s: %q, %v; want %q", tc.name, got, err, tc.want)
+		}
+	}
+}
+
+// Without reclaim, a threshold has the forecast that `cleave status` prints as SOON.
+func TestForecastWithoutReclaim(t *testing.T) {
+	t.Parallel()
+	const high, low = "nodefs.available < 20Gi", "nodefs.available < 5Gi for 1m0s"
+	for _, tc := range []struct {
+		name     string
+		forecast *history.Forecast
+		want     string
+	}{
+		{"in an hour", &history.Forecast{InSeconds: 3600}, high + " in 1h0m0s; " + low},
+		{"in two days", &history.Forecast{InSeconds: 48 * 3600}, high + "; " + low},
+		{"of inodes", &history.Forecast{InSeconds: 3600, Inodes: true}, high + "; " + low},
+		{"none", nil, high + "; " + low},
+	} {
+		n, _ := shortNode()
+		n.Status.Reclaim, n.Status.Filesystems[0].Forecast = nil, tc.forecast
+		n.Status.Kubelet = &view.KubeletStatus{PID: 1, Thresholds: view.Thresholds{
+			threshold(engine.NodeFSAvailable, "20Gi", 0), threshold(engine.NodeFSAvailable, "5Gi", time.Minute),
+		}}
+		if got := New(n, nil, now).Filesystems[0].marks(); got != tc.want {
+			t.Errorf("%s: %q, want %q", tc.name, got, tc.want)
+		}
 	}
 }
 
