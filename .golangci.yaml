@@ -45,7 +45,6 @@ linters:
     staticcheck:
       checks:
         - all
-        - -ST1000 # doc comments of packages: a test checks them, also for test-only packages
         - -QF* # suggestions of taste
         - -ST1003 # names: initialisms of protocols keep the spelling of the protocol's generated code
     importas:

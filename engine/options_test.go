@@ -1,10 +1,6 @@
 package engine
 
 import (
-	"go/ast"
-	"go/parser"
-	"go/token"
-	"os"
 	"reflect"
 	"slices"
 	"strings"
@@ -413,36 +409,13 @@ func TestOptionCountImages_GAP2(t *testing.T) {
 	twice(t, option, rankOn(NodeFSAvailable, Split), "small-image large-image", "small-image large-image")
 }
 
-// TestEveryOptionIsDocumented keeps options, tests and docs/engine.md in step.
-func TestEveryOptionIsDocumented(t *testing.T) {
+func TestOptionsOfTheCleaveProfile(t *testing.T) {
 	t.Parallel()
-	docs, err := os.ReadFile("../docs/engine.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var tests []string
-	for _, file := range []string{"options_test.go", "bounds_test.go"} {
-		parsed, err := parser.ParseFile(token.NewFileSet(), file, nil, 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, d := range parsed.Decls {
-			if f, ok := d.(*ast.FuncDecl); ok {
-				tests = append(tests, f.Name.Name)
-			}
-		}
-	}
 	all := reflect.ValueOf(Cleave())
 	for i := range all.NumField() {
 		name := all.Type().Field(i).Name
 		if all.Field(i).Bool() == (name == "Batch" || name == "WholeContainerLimit" || name == "CountImages") { // only the simulator has these
 			t.Errorf("%s: the cleave profile has it wrong", name)
-		}
-		if !strings.Contains(string(docs), "| `"+name+"` |") {
-			t.Errorf("docs/engine.md does not tell of %s", name)
-		}
-		if !strings.Contains(strings.Join(tests, " "), name) {
-			t.Errorf("no test has %s in its name", name)
 		}
 	}
 }

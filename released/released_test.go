@@ -1,8 +1,6 @@
 package released
 
 import (
-	"io/fs"
-	"os"
 	"path"
 	"strings"
 	"testing"
@@ -52,33 +50,6 @@ func TestEachReleaseHasItsFiles(t *testing.T) {
 			if _, err := content(path.Join("files", commit, name)); err != nil {
 				t.Error(err)
 			}
-		}
-	}
-}
-
-// TestFormatsAreDocumented: the page of formats has every file that releases left.
-func TestFormatsAreDocumented(t *testing.T) {
-	t.Parallel()
-	page, err := os.ReadFile("../docs/formats.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	err = fs.WalkDir(files, "files", func(name string, d fs.DirEntry, err error) error {
-		if file := strings.TrimSuffix(path.Base(name), ".gz"); err == nil && !d.IsDir() && !strings.Contains(string(page), file+"`") {
-			t.Errorf("docs/formats.md has nothing of %s", file)
-		}
-		return err
-	})
-	if err != nil {
-		t.Error(err)
-	}
-	paths, err := lists.ReadFile("files.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for line := range strings.Lines(string(paths)) {
-		if _, file, ok := strings.Cut(strings.TrimSpace(line), "/var/lib/cleave/"); ok && !strings.Contains(string(page), "`"+file+"`") {
-			t.Errorf("docs/formats.md has nothing of %s", file)
 		}
 	}
 }

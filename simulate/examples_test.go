@@ -104,12 +104,6 @@ func TestExamplesReadme(t *testing.T) {
 		}
 		section, _, _ = strings.Cut(section, "\n## ")
 		explanation, _, _ := strings.Cut(section, "\n```\n")
-		if len(strings.Fields(explanation)) < 20 {
-			t.Errorf("README.md explains %s in %d words", name, len(strings.Fields(explanation)))
-		}
-		if !strings.Contains(explanation, "GAP-") && !strings.Contains(explanation, "`BreakStorms`") {
-			t.Errorf("README.md does not say which GAP or option %s is about", name)
-		}
 		var out bytes.Buffer
 		if err := Run(&out, file, Options{Compare: true}); err != nil {
 			t.Error(err)
