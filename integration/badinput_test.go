@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/need"
 )
 
@@ -166,7 +167,7 @@ func TestRuntimeSocketMissingOrNoSocket(t *testing.T) {
 			ctx := bounded(t)
 			c := startAlone(t, need.Lab(t), tc.path)
 			began := time.Now()
-			_, err := dial(t, c.Endpoint()).Runtime.Version(ctx, versionRequest)
+			_, err := testnode.Dial(t, c.Endpoint()).Runtime.Version(ctx, versionRequest)
 			if err == nil || !strings.Contains(err.Error(), tc.path) || !strings.Contains(err.Error(), tc.want) {
 				t.Errorf("after %s the caller got %v, want %q and %q", time.Since(began), err, tc.path, tc.want)
 			}
@@ -174,7 +175,7 @@ func TestRuntimeSocketMissingOrNoSocket(t *testing.T) {
 			if err != nil || !strings.Contains(s.Runtime.Error, tc.path) {
 				t.Errorf("status says %+v, %v", s.Runtime, err)
 			}
-			out, err := exec.CommandContext(ctx, c.Binary(), "doctor", "--config", c.ConfigFile()).CombinedOutput()
+			out, err := testnode.Command(ctx, c, "doctor").CombinedOutput()
 			if err == nil || !strings.Contains(string(out), "fail  runtime socket") {
 				t.Errorf("doctor: %v\n%s", err, out)
 			}

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
@@ -34,7 +35,7 @@ func TestCTD13_ChurnIsMeasured(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, node.Options{})
 	ctx := bounded(t)
-	through, direct := dial(t, n.Cleave.Endpoint()), dial(t, n.Runtime.Endpoint())
+	through, direct := testnode.Dial(t, n.Cleave.Endpoint()), testnode.Dial(t, n.Runtime.Endpoint())
 	const big = 20 << 20
 	id := startWriter(ctx, t, n, through, "churn", "dd if=/dev/zero of=/big bs=1M count=20; mkdir /d; for i in $(seq 2000); do : > /d/$i; done; touch /ready; "+
 		"while true; do touch /d/a /d/b /d/c; rm /d/a /d/b /d/c; done")
@@ -77,9 +78,9 @@ func TestCTD14_SecondSnapshotterIsMeasured(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, node.Options{Runtime: otherRuntime})
 	ctx := bounded(t)
-	through, direct := dial(t, n.Cleave.Endpoint()), dial(t, n.Runtime.Endpoint())
-	pull(ctx, t, through, node.BusyboxImage)
-	p := sandbox(ctx, t, through, n.PodSpec("usual"))
+	through, direct := testnode.Dial(t, n.Cleave.Endpoint()), testnode.Dial(t, n.Runtime.Endpoint())
+	testnode.Pull(ctx, t, through, node.BusyboxImage)
+	p := testnode.Sandbox(ctx, t, through, n.PodSpec("usual"))
 	cfg, ok := proto.Clone(p.Config).(*runtimeapi.PodSandboxConfig)
 	if !ok {
 		t.Fatal("the clone of a sandbox's configuration is none")
@@ -135,7 +136,7 @@ func TestDiskMetricsOfPods(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, node.Options{Disks: twoDisks(disk.Ext4), Runtime: onImagesDisk})
 	ctx := bounded(t)
-	through := dial(t, n.Cleave.Endpoint())
+	through := testnode.Dial(t, n.Cleave.Endpoint())
 	id := startWriter(ctx, t, n, through, "metrics", "dd if=/dev/zero of=/big bs=1M count=20; sync; touch /ready; sleep 1000")
 	waitForFile(ctx, t, through, id, "/ready")
 	want, _ := measure(ctx, t, upperOf(ctx, t, n, id))
@@ -164,7 +165,7 @@ func TestEventsSoonAfterTheRuntimesReturn(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, node.Options{})
 	ctx := bounded(t)
-	through, direct := dial(t, n.Cleave.Endpoint()), dial(t, n.Runtime.Endpoint())
+	through, direct := testnode.Dial(t, n.Cleave.Endpoint()), testnode.Dial(t, n.Runtime.Endpoint())
 	if err := n.Runtime.Kill(); err != nil {
 		t.Fatal(err)
 	}
@@ -197,7 +198,7 @@ func TestEventsSoonAfterTheRuntimesReturn(t *testing.T) {
 		t.Fatal(err)
 	}
 	back := <-answers
-	pull(ctx, t, direct, node.BusyboxImage)
+	testnode.Pull(ctx, t, direct, node.BusyboxImage)
 	// A stream that is open by now reports the first pod.
 	var got firstEvent
 	for i := 0; got.event == nil && got.err == nil; i++ {

@@ -43,14 +43,14 @@ type crioParts struct {
 }
 
 // uppers returns the roots as this test needs them: the folder above the layer.
-type uppers struct{ n *node.Node }
+type uppers struct{ n *testnode.Node }
 
 func (u uppers) Root(_ context.Context, id string) (string, error) {
 	upper, err := u.n.Runtime.UpperOf(id)
 	return filepath.Dir(upper), err
 }
 
-func newCrioParts(t *testing.T, n *node.Node, direct *pod.Client) *crioParts {
+func newCrioParts(t *testing.T, n *testnode.Node, direct *pod.Client) *crioParts {
 	t.Helper()
 	known := containers.New(direct.Runtime, uppers{n})
 	p := &crioParts{plugin: nriplugin.New(nriplugin.Config{
@@ -99,7 +99,7 @@ func newCrioParts(t *testing.T, n *node.Node, direct *pod.Client) *crioParts {
 		}
 		served.Wait()
 	})
-	p.through = dial(t, "unix://"+path)
+	p.through = testnode.Dial(t, "unix://"+path)
 	return p
 }
 
@@ -137,11 +137,11 @@ func TestCrioPartsBeforeContainerd(t *testing.T) {
 	t.Parallel()
 	n := testnode.Start(t, node.Options{})
 	ctx := bounded(t)
-	direct := dial(t, n.Runtime.Endpoint())
-	pull(ctx, t, direct, node.BusyboxImage)
+	direct := testnode.Dial(t, n.Runtime.Endpoint())
+	testnode.Pull(ctx, t, direct, node.BusyboxImage)
 	sleeper := pod.ContainerSpec{Name: "app", Image: node.BusyboxImage, Command: []string{"sleep", "1000"}}
 
-	before := sandbox(ctx, t, direct, n.PodSpec("before"))
+	before := testnode.Sandbox(ctx, t, direct, n.PodSpec("before"))
 	old, err := before.Start(ctx, sleeper)
 	if err != nil {
 		t.Fatal(err)
@@ -159,7 +159,7 @@ func TestCrioPartsBeforeContainerd(t *testing.T) {
 	}
 	spec := n.PodSpec("after")
 	spec.Labels = map[string]string{"io.kubernetes.pod.name": "after"}
-	after := sandbox(ctx, t, parts.through, spec)
+	after := testnode.Sandbox(ctx, t, parts.through, spec)
 	labelled := sleeper
 	labelled.Labels = map[string]string{podlabel.Label: "app"}
 	id, err := after.Start(ctx, labelled)

@@ -22,6 +22,7 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
@@ -344,7 +345,7 @@ func buildEffectiveUID(ctx context.Context, dir string) ([]byte, error) {
 
 // runCritest runs critest against an endpoint and returns the results from its report by the specs'
 // names. Failed specs are no error here.
-func runCritest(t *testing.T, n *node.Node, argv []string, side, endpoint string, names []string) map[string]spec {
+func runCritest(t *testing.T, n *testnode.Node, argv []string, side, endpoint string, names []string) map[string]spec {
 	t.Helper()
 	dir := filepath.Join(n.Run.Dir(), side)
 	if err := os.Mkdir(dir, 0o755); err != nil { // containers run as others mount folders from here
@@ -403,9 +404,9 @@ func runCritest(t *testing.T, n *node.Node, argv []string, side, endpoint string
 }
 
 // removeAllPods removes pods that failed specs may have left.
-func removeAllPods(t *testing.T, n *node.Node) {
+func removeAllPods(t *testing.T, n *testnode.Node) {
 	t.Helper()
-	c := dial(t, n.Runtime.Endpoint())
+	c := testnode.Dial(t, n.Runtime.Endpoint())
 	ctx := bounded(t)
 	answer, err := c.Runtime.ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{})
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/codes"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/proxy/proxytest"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
@@ -26,7 +27,7 @@ func TestALackOfDescriptorsIsCleavesOwn(t *testing.T) {
 	if got := proxytest.Do(ctx, before, version); got.Code != codes.Unavailable {
 		t.Fatalf("without a runtime: %v %s", got.Code, got.Message)
 	}
-	s := statusOf(ctx, t, c)
+	s := testnode.Status(ctx, t, c)
 	var limit unix.Rlimit
 	if err := unix.Prlimit(s.PID, unix.RLIMIT_NOFILE, nil, &limit); err != nil {
 		t.Fatal(err)

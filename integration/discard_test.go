@@ -13,6 +13,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/internal/snapshotter"
 	"github.com/cleave-cri/cleave/lab/disk"
@@ -34,11 +35,9 @@ func TestDiscardedLayers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.Registry.Push(ctx, own, made); err != nil {
-		t.Fatal(err)
-	}
-	n.pull(ctx, t, own)
-	old := sandbox(ctx, t, n.client, n.PodSpec("old")) // which pulls the sandboxes' image
+	n.Push(ctx, t, own, made)
+	testnode.Pull(ctx, t, n.Client, own)
+	old := testnode.Sandbox(ctx, t, n.Client, n.PodSpec("old")) // which pulls the sandboxes' image
 	if err := old.Remove(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -94,7 +93,7 @@ func TestDiscardedLayers(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	client := dial(t, c.Endpoint())
+	client := testnode.Dial(t, c.Endpoint())
 	present := func(conn runtimeapi.ImageServiceClient) bool {
 		t.Helper()
 		answer, err := conn.ImageStatus(ctx, &runtimeapi.ImageStatusRequest{Image: &runtimeapi.ImageSpec{Image: own}})
@@ -104,7 +103,7 @@ func TestDiscardedLayers(t *testing.T) {
 		return answer.GetImage() != nil
 	}
 	kubelet := runtimeapi.NewImageServiceClient(client.Conn())
-	if !present(runtimeapi.NewImageServiceClient(n.client.Conn())) {
+	if !present(runtimeapi.NewImageServiceClient(n.Client.Conn())) {
 		t.Error("containerd itself calls the image absent: nothing is shown here")
 	}
 	eventually(ctx, t, "the kubelet has to pull", func() (string, bool) { return "present\n" + c.LogTail(20), !present(kubelet) })
@@ -116,7 +115,7 @@ func TestDiscardedLayers(t *testing.T) {
 	if _, err := p.Start(ctx, spec); err == nil {
 		t.Error("a container starts without a pull: nothing is shown here")
 	}
-	pull(ctx, t, client, own)
+	testnode.Pull(ctx, t, client, own)
 	if !present(kubelet) {
 		t.Error("absent after the pull")
 	}
@@ -133,10 +132,8 @@ func TestDiscardedLayers(t *testing.T) {
 	if made, err = image.Busybox(ctx, image.Config{Files: map[string]string{"/name": later}}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.Registry.Push(ctx, later, made); err != nil {
-		t.Fatal(err)
-	}
-	n.pull(ctx, t, later)
+	n.Push(ctx, t, later, made)
+	testnode.Pull(ctx, t, n.Client, later)
 	n.collectWithout(ctx, t)
 	if said, err = configure("--remove"); err == nil {
 		t.Fatalf("the drop-in was removed: %s", said)

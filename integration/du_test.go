@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/internal/view/du"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/node"
@@ -30,13 +31,13 @@ func TestDU(t *testing.T) {
 		},
 	})
 	ctx := bounded(t)
-	through := dial(t, n.Cleave.Endpoint())
-	pull(ctx, t, through, node.BusyboxImage)
+	through := testnode.Dial(t, n.Cleave.Endpoint())
+	testnode.Pull(ctx, t, through, node.BusyboxImage)
 	write(t, filepath.Join(k.volume("kubernetes.io~empty-dir", "cache"), "odd\xffname"), 9<<20)
 	write(t, filepath.Join(k.podLogs("greedy"), "writer", "0.log"), 5<<20)
 	spec := n.PodSpec("greedy")
 	spec.UID = k.uid
-	p := sandbox(ctx, t, through, spec)
+	p := testnode.Sandbox(ctx, t, through, spec)
 	id, err := p.Start(ctx, pod.ContainerSpec{Name: "writer", Image: node.BusyboxImage, Command: []string{"/bin/sh", "-c",
 		"mkdir -p /var/dump; dd if=/dev/zero of=/var/dump/core bs=1M count=7; ln -s / /var/dump/way-out;" +
 			"dd if=/dev/zero of=/gone bs=1M count=11; exec 3<>/gone; rm /gone; sync; touch /ready; sleep 1000"}})

@@ -19,6 +19,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
@@ -31,8 +32,7 @@ import (
 // fenceNode is a node whose roots are mount points, so that they can be unmounted and swapped as a
 // whole. Its disks are mounted a second time, so that the test can read them meanwhile.
 type fenceNode struct {
-	*node.Node
-	client  *pod.Client
+	*testnode.Node
 	store   *snapshot.Store
 	witness witness
 	holds   map[string]string
@@ -48,12 +48,11 @@ func startFenceNode(t *testing.T) *fenceNode {
 			c.Snapshotter.RequireMountpoints = true
 		},
 	}, node.SplitOptions{Images: "images", Containers: "containers"})
-	n.client = dial(t, n.Runtime.Endpoint())
-	n.store = snapshot.NewStore(n.client.Conn(), "k8s.io")
+	n.store = snapshot.NewStore(n.Client.Conn(), "k8s.io")
 	ctx := bounded(t)
 	n.hold(ctx, t)
-	pull(ctx, t, n.client, node.BusyboxImage)
-	n.witness = startWitness(ctx, t, n.Node, n.client, node.BusyboxImage)
+	testnode.Pull(ctx, t, n.Client, node.BusyboxImage)
+	n.witness = startWitness(ctx, t, n.Node, n.Client, node.BusyboxImage)
 	return n
 }
 
@@ -114,14 +113,14 @@ func (n *fenceNode) served(ctx context.Context, t *testing.T) {
 		t.Errorf("mounts of a snapshot: %+v, %v", f, err)
 	}
 	in := metadata.AppendToOutgoingContext(ctx, "containerd-namespace", "k8s.io")
-	if _, err := snapshotsapi.NewSnapshotsClient(n.client.Conn()).Stat(in, &snapshotsapi.StatSnapshotRequest{Snapshotter: ctdconfig.Snapshotter, Key: n.witness.id}); err != nil {
+	if _, err := snapshotsapi.NewSnapshotsClient(n.Client.Conn()).Stat(in, &snapshotsapi.StatSnapshotRequest{Snapshotter: ctdconfig.Snapshotter, Key: n.witness.id}); err != nil {
 		t.Errorf("stat of a snapshot: %v", err)
 	}
-	answer, err := n.client.Images.ListImages(ctx, &runtimeapi.ListImagesRequest{})
+	answer, err := n.Client.Images.ListImages(ctx, &runtimeapi.ListImagesRequest{})
 	if err != nil || len(answer.GetImages()) < 2 {
 		t.Errorf("list images: %v, %v", answer.GetImages(), err)
 	}
-	if s, err := n.client.Stats(ctx, n.witness.id); err != nil || s.GetAttributes().GetId() != n.witness.id {
+	if s, err := n.Client.Stats(ctx, n.witness.id); err != nil || s.GetAttributes().GetId() != n.witness.id {
 		t.Errorf("stats: %v, %v", s, err)
 	}
 	n.witness.undisturbed(ctx, t)
@@ -172,13 +171,13 @@ func TestFenceUnderContainerd(t *testing.T) {
 		}, giveBack: func() { write(good) }},
 	} {
 		settled := n.folders(t)
-		victim, err := n.client.Run(ctx, n.PodSpec("victim"))
+		victim, err := n.Client.Run(ctx, n.PodSpec("victim"))
 		if err != nil {
 			t.Fatalf("%s: %v", tc.name, err)
 		}
 		before := n.files(t)
 		tc.take()
-		_, err = n.client.Run(ctx, n.PodSpec("refused"))
+		_, err = n.Client.Run(ctx, n.PodSpec("refused"))
 		if err == nil || !strings.Contains(err.Error(), "nothing is written or deleted") || !strings.Contains(err.Error(), tc.want) {
 			t.Errorf("%s: a new pod gives %v, want it refused because %q", tc.name, err, tc.want)
 		}
@@ -200,7 +199,7 @@ func TestFenceUnderContainerd(t *testing.T) {
 		}
 
 		tc.giveBack()
-		p, err := n.client.Run(ctx, n.PodSpec("recovered"))
+		p, err := n.Client.Run(ctx, n.PodSpec("recovered"))
 		if err != nil {
 			t.Fatalf("%s: not recovered: %v", tc.name, err)
 		}
@@ -346,12 +345,12 @@ func (n *fenceNode) works(ctx context.Context, t *testing.T, name string) {
 		if err := n.Runtime.Start(ctx); err != nil {
 			t.Fatal(err)
 		}
-		n.client.Conn().ResetConnectBackoff()
+		n.Client.Conn().ResetConnectBackoff()
 	}
 	if err := n.Split.WaitKnown(ctx, n.Runtime.PID()); err != nil {
 		t.Fatal(err)
 	}
-	p, err := n.client.Run(ctx, n.PodSpec(name))
+	p, err := n.Client.Run(ctx, n.PodSpec(name))
 	if err != nil {
 		t.Fatalf("%s: %v", name, err)
 	}

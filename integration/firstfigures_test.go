@@ -8,6 +8,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
@@ -28,7 +29,7 @@ func TestFirstFiguresOfAContainer(t *testing.T) {
 			o.Configure = func(c *config.Config, _ map[string]*disk.Disk) { c.Measure = config.Default().Measure }
 			n := startNode(t, o)
 			ctx := bounded(t)
-			through := dial(t, n.Cleave.Endpoint())
+			through := testnode.Dial(t, n.Cleave.Endpoint())
 			const written = 30 << 20
 			id := startWriter(ctx, t, n, through, "writer", "usleep 1500000; dd if=/dev/zero of=/big bs=1M count=30; touch /done; sleep 1000")
 			eventually(ctx, t, "the writer", func() (string, bool) {

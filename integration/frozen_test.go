@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
@@ -22,7 +23,7 @@ func TestAFrozenRuntime(t *testing.T) {
 	need.Long(t)
 	n := startNode(t, node.Options{Configure: func(c *config.Config, _ map[string]*disk.Disk) { c.Measure = config.Default().Measure }})
 	ctx := bounded(t)
-	through := dial(t, n.Cleave.Endpoint())
+	through := testnode.Dial(t, n.Cleave.Endpoint())
 	startWriter(ctx, t, n, through, "first", "sleep 1000")
 	if _, err := n.Cleave.WaitMeasured(ctx); err != nil {
 		t.Fatal(err)

@@ -13,11 +13,11 @@ import (
 	"golang.org/x/sys/unix"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
-	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/snapshot/split/fault"
 )
@@ -66,8 +66,6 @@ func TestFullDisksUnderContainerd(t *testing.T) {
 	n := &splitOnly{Node: startSplitNode(t, node.Options{Disks: []disk.Spec{
 		{Name: "images", SizeBytes: 300 << 20}, {Name: "containers", SizeBytes: 300 << 20, FS: disk.XFS}, {Name: "db", SizeBytes: 80 << 20},
 	}}, node.SplitOptions{Images: "images", Containers: "containers", Database: "db", Binary: faultyBinary(t)})}
-	n.client = dial(t, n.Runtime.Endpoint())
-	n.store = snapshot.NewStore(n.client.Conn(), "k8s.io")
 	ctx := bounded(t)
 	for i := range 3 {
 		size := int64(1 << 20)
@@ -78,18 +76,16 @@ func TestFullDisksUnderContainerd(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := n.Registry.Push(ctx, random(i), img); err != nil {
-			t.Fatal(err)
-		}
+		n.Push(ctx, t, random(i), img)
 	}
 	for _, ref := range []string{node.BusyboxImage, random(0)} {
-		pull(ctx, t, n.client, ref)
+		testnode.Pull(ctx, t, n.Client, ref)
 	}
 	stays := n.run(ctx, t, "stays")
 	n.fullContainers(ctx, t, stays)
 	n.fullImages(ctx, t)
 	n.fullDatabase(ctx, t)
-	if out, err := n.client.Exec(ctx, stays, "cat", "/note"); err != nil || out != "there\n" {
+	if out, err := n.Client.Exec(ctx, stays, "cat", "/note"); err != nil || out != "there\n" {
 		t.Errorf("the container that stays says %q, %v", out, err)
 	}
 	if err := n.Split.Stop(ctx); err != nil {
@@ -109,20 +105,14 @@ func random(i int) string { return fmt.Sprintf("example.org/random:%d", i) }
 
 // splitOnly is a node on the split snapshotter, without a proxy in between.
 type splitOnly struct {
-	*node.Node
-	client *pod.Client
-	store  *snapshot.Store
-	pods   map[string]*pod.Pod
+	*testnode.Node
+	pods map[string]*pod.Pod
 }
 
 // run runs a pod with a container that has written a note.
 func (n *splitOnly) run(ctx context.Context, t *testing.T, name string) (id string) {
 	t.Helper()
-	p := sandbox(ctx, t, n.client, n.PodSpec(name))
-	id, err := p.Start(ctx, pod.ContainerSpec{Name: "c", Image: node.BusyboxImage, Command: []string{"sh", "-c", "echo there > /note; exec sleep 100000"}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	p, id := n.StartPod(ctx, t, name, "echo there > /note; exec sleep 100000")
 	if n.pods == nil {
 		n.pods = map[string]*pod.Pod{}
 	}
@@ -139,7 +129,7 @@ func (n *splitOnly) remove(ctx context.Context, t *testing.T, name string) {
 
 func (n *splitOnly) removeImage(ctx context.Context, t *testing.T, ref string) {
 	t.Helper()
-	if _, err := n.client.Images.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: ref}}); err != nil {
+	if _, err := n.Client.Images.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: ref}}); err != nil {
 		t.Errorf("remove %s: %v", ref, err)
 	}
 }
@@ -156,32 +146,28 @@ func (n *splitOnly) waitFree(ctx context.Context, t *testing.T, name string, byt
 // freeBytes is what is free for root on a disk, once all writes are on it.
 func freeBytes(t *testing.T, d *disk.Disk) int64 {
 	t.Helper()
-	usedBytes(t, d) // syncs all writes
-	var st unix.Statfs_t
-	if err := unix.Statfs(d.Path(), &st); err != nil {
-		t.Fatal(err)
-	}
-	return int64(st.Bfree) * st.Bsize
+	testnode.Must(t, d.Sync(t.Context()))
+	return testnode.SpaceOf(t, d.Path()).FreeBytes
 }
 
 func (n *splitOnly) fullContainers(ctx context.Context, t *testing.T, stays string) {
 	t.Helper()
 	big := n.run(ctx, t, "big")
-	if _, err := n.client.Exec(ctx, big, "dd", "if=/dev/zero", "of=/big", "bs=1M", "count=20"); err != nil {
+	if _, err := n.Client.Exec(ctx, big, "dd", "if=/dev/zero", "of=/big", "bs=1M", "count=20"); err != nil {
 		t.Fatal(err)
 	}
 	usedBytes(t, n.Disks["containers"]) // synced
 	empty := fillDisk(t, n.Disks["containers"])
-	if _, err := n.client.Exec(ctx, stays, "dd", "if=/dev/zero", "of=/more", "bs=1M", "count=20"); err == nil || !strings.Contains(err.Error(), "No space left") {
+	if _, err := n.Client.Exec(ctx, stays, "dd", "if=/dev/zero", "of=/more", "bs=1M", "count=20"); err == nil || !strings.Contains(err.Error(), "No space left") {
 		t.Errorf("a container that writes to a full disk: %v", err)
 	}
-	if _, err := n.client.Exec(ctx, stays, "rm", "-f", "/more"); err != nil {
+	if _, err := n.Client.Exec(ctx, stays, "rm", "-f", "/more"); err != nil {
 		t.Error(err)
 	}
 	n.remove(ctx, t, "big")
 	n.waitFree(ctx, t, "containers", 20<<20)
 	id := n.run(ctx, t, "in the freed space")
-	if _, err := n.client.Exec(ctx, id, "dd", "if=/dev/zero", "of=/big", "bs=1M", "count=10"); err != nil {
+	if _, err := n.Client.Exec(ctx, id, "dd", "if=/dev/zero", "of=/big", "bs=1M", "count=10"); err != nil {
 		t.Error(err)
 	}
 	n.remove(ctx, t, "in the freed space")
@@ -191,7 +177,7 @@ func (n *splitOnly) fullContainers(ctx context.Context, t *testing.T, stays stri
 func (n *splitOnly) fullImages(ctx context.Context, t *testing.T) {
 	t.Helper()
 	empty := fillDisk(t, n.Disks["images"])
-	if _, err := n.client.Pull(ctx, random(1)); err == nil || !strings.Contains(err.Error(), "no space left on device") {
+	if _, err := n.Client.Pull(ctx, random(1)); err == nil || !strings.Contains(err.Error(), "no space left on device") {
 		t.Errorf("a pull to a full disk: %v", err)
 	}
 	// Containers don't need the images' disk.
@@ -199,7 +185,7 @@ func (n *splitOnly) fullImages(ctx context.Context, t *testing.T) {
 	n.remove(ctx, t, "images full")
 	n.removeImage(ctx, t, random(0))
 	n.waitFree(ctx, t, "images", 5<<20)
-	if _, err := n.client.Pull(ctx, random(1)); err != nil {
+	if _, err := n.Client.Pull(ctx, random(1)); err != nil {
 		t.Errorf("a pull into the freed space: %v", err)
 	}
 	n.removeImage(ctx, t, random(1))
@@ -213,7 +199,7 @@ func (n *splitOnly) fullDatabase(ctx context.Context, t *testing.T) {
 	work := func(name string, i int) {
 		t.Helper()
 		n.run(ctx, t, name)
-		if _, err := n.client.Pull(ctx, random(i)); err != nil {
+		if _, err := n.Client.Pull(ctx, random(i)); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 		n.remove(ctx, t, name)
@@ -230,7 +216,7 @@ func (n *splitOnly) fullDatabase(ctx context.Context, t *testing.T) {
 	if err := n.Split.Start(ctx, fmt.Sprintf("CLEAVE_FAULT=%s:1", fault.BallastReleased)); err != nil {
 		t.Fatal(err)
 	}
-	conn := dial(t, "unix://"+n.Split.Config().Snapshotter.Endpoint.Path())
+	conn := testnode.Dial(t, "unix://"+n.Split.Config().Snapshotter.Endpoint.Path())
 	client := snapshotsapi.NewSnapshotsClient(conn.Conn())
 	label := strings.Repeat("x", 100_000)
 	count := 0

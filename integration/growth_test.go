@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
@@ -51,12 +52,12 @@ func TestAPodWithoutEnd(t *testing.T) {
 			greedy.uid, modest.uid = "0123-aaaa", "0123-bbbb"
 		},
 	})
-	through := dial(t, n.Cleave.Endpoint())
-	pull(ctx, t, through, node.BusyboxImage)
+	through := testnode.Dial(t, n.Cleave.Endpoint())
+	testnode.Pull(ctx, t, through, node.BusyboxImage)
 	run := func(name string, k kubeletFolder, script string) string {
 		spec := n.PodSpec(name)
 		spec.UID = k.uid
-		p := sandbox(ctx, t, through, spec)
+		p := testnode.Sandbox(ctx, t, through, spec)
 		id, err := p.Start(ctx, pod.ContainerSpec{Name: "writer", Image: node.BusyboxImage, Command: []string{"/bin/sh", "-c", script}})
 		if err != nil {
 			t.Fatal(err)
@@ -100,7 +101,7 @@ func TestAPodWithoutEnd(t *testing.T) {
 	})
 	made = time.Time{}
 	eventually(ctx, t, "the modest one's volume is as it was", func() (string, bool) { return volume(modest, 5<<20, 2) })
-	s := statusOf(ctx, t, n.Cleave)
+	s := testnode.Status(ctx, t, n.Cleave)
 	sumsHold(t, s)
 	resident := peakOf(t, s.PID)
 	t.Logf("cleave took %d MiB at most", resident>>20)

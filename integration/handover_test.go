@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
@@ -42,10 +43,10 @@ const (
 )
 
 // longCalls starts a slow pull and a slow stop, and waits until both have reached the runtime.
-func longCalls(ctx context.Context, t *testing.T, n *node.Node, id string) (pull, stop <-chan error) {
+func longCalls(ctx context.Context, t *testing.T, n *testnode.Node, id string) (pull, stop <-chan error) {
 	t.Helper()
-	c := dial(t, n.Cleave.Endpoint())
-	before := statusOf(ctx, t, n.Cleave)
+	c := testnode.Dial(t, n.Cleave.Endpoint())
+	before := testnode.Status(ctx, t, n.Cleave)
 	pulled, stopped := make(chan error, 1), make(chan error, 1)
 	go func() {
 		_, err := c.Pull(ctx, slowImage)
@@ -63,15 +64,13 @@ func longCalls(ctx context.Context, t *testing.T, n *node.Node, id string) (pull
 }
 
 // pushSlow pushes an image to the registry that takes pullTime to pull.
-func pushSlow(ctx context.Context, t *testing.T, n *node.Node, ref string) {
+func pushSlow(ctx context.Context, t *testing.T, n *testnode.Node, ref string) {
 	t.Helper()
 	slow, err := image.Random(1, 1, 1<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.Registry.Push(ctx, ref, slow); err != nil {
-		t.Fatal(err)
-	}
+	n.Push(ctx, t, ref, slow)
 	if err := n.Registry.Slow(ref, pullTime); err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +86,7 @@ func TestStopGivesCallsTenSeconds(t *testing.T) {
 	n := startNode(t, node.Options{})
 	ctx := bounded(t)
 	pushSlow(ctx, t, n, slowImage)
-	c := dial(t, n.Cleave.Endpoint())
+	c := testnode.Dial(t, n.Cleave.Endpoint())
 	id := startWriter(ctx, t, n, c, "stubborn", stubborn)
 	waitForFile(ctx, t, c, id, "/ready")
 	pull, stop := longCalls(ctx, t, n, id)
@@ -138,7 +137,7 @@ func TestHandoverToABrokenConfigurationIsNone(t *testing.T) {
 	need.Root(t)
 	ctx := bounded(t)
 	c := startAlone(t, need.Lab(t), "/nonexistent/runtime.sock")
-	before := statusOf(ctx, t, c)
+	before := testnode.Status(ctx, t, c)
 	if err := os.WriteFile(c.ConfigFile(), []byte("version: 1\nmode: perpetual motion\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -147,7 +146,7 @@ func TestHandoverToABrokenConfigurationIsNone(t *testing.T) {
 	if err != nil || after.PID != before.PID {
 		t.Errorf("process %d answers (%v), want the old one, %d", after.PID, err, before.PID)
 	}
-	if _, err := dial(t, c.Endpoint()).Runtime.Version(ctx, versionRequest); codeOf(err) != codes.Unavailable || !strings.Contains(err.Error(), "/nonexistent/runtime.sock") {
+	if _, err := testnode.Dial(t, c.Endpoint()).Runtime.Version(ctx, versionRequest); codeOf(err) != codes.Unavailable || !strings.Contains(err.Error(), "/nonexistent/runtime.sock") {
 		t.Errorf("a call after it: %v", err)
 	}
 }

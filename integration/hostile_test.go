@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
@@ -98,7 +99,7 @@ func TestDescriptorsRunOutAndComeBack(t *testing.T) {
 	t.Parallel()
 	_, c := beforeEcho(t)
 	ctx := bounded(t)
-	s := statusOf(ctx, t, c)
+	s := testnode.Status(ctx, t, c)
 	few := &unix.Rlimit{Cur: 64, Max: 64}
 	if err := unix.Prlimit(s.PID, unix.RLIMIT_NOFILE, few, nil); err != nil {
 		t.Fatal(err)

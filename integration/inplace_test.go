@@ -18,6 +18,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
@@ -26,7 +27,7 @@ import (
 
 // inPlace is a node whose containerd can't be configured to listen elsewhere, and a cleave that
 // takes the place of its socket, with cleave's own socket held as systemd does.
-func inPlace(t *testing.T) (context.Context, *node.Node, *node.Cleave) {
+func inPlace(t *testing.T) (context.Context, *testnode.Node, *node.Cleave) {
 	t.Helper()
 	n := startNode(t, node.Options{})
 	ctx := bounded(t)
@@ -60,7 +61,7 @@ func taken(ctx context.Context, t *testing.T, c *node.Cleave) {
 }
 
 // runPod runs a pod through containerd's socket, like a kubelet that has just started.
-func runPod(ctx context.Context, t *testing.T, n *node.Node, name string) {
+func runPod(ctx context.Context, t *testing.T, n *testnode.Node, name string) {
 	t.Helper()
 	client, err := pod.Dial(n.Runtime.Endpoint())
 	if err != nil {
@@ -83,7 +84,7 @@ func TestInPlaceOverRestarts(t *testing.T) {
 	t.Parallel()
 	need.Long(t)
 	ctx, n, c := inPlace(t)
-	early := dial(t, n.Runtime.Endpoint())
+	early := testnode.Dial(t, n.Runtime.Endpoint())
 	ask := func(c *pod.Client) error {
 		_, err := c.Runtime.Version(ctx, &runtimeapi.VersionRequest{})
 		return err
@@ -95,7 +96,7 @@ func TestInPlaceOverRestarts(t *testing.T) {
 		t.Fatal(err)
 	}
 	taken(ctx, t, c)
-	s := statusOf(ctx, t, c)
+	s := testnode.Status(ctx, t, c)
 	if past := s.InPlaceOf.Past; len(past) != 1 || past[0].PID != os.Getpid() {
 		t.Errorf("connected past cleave: %v, want this process", past)
 	}
@@ -110,7 +111,7 @@ func TestInPlaceOverRestarts(t *testing.T) {
 	callers, stop := context.WithCancel(ctx)
 	var all sync.WaitGroup
 	for i := range answered {
-		client := dial(t, n.Runtime.Endpoint())
+		client := testnode.Dial(t, n.Runtime.Endpoint())
 		all.Go(func() {
 			pace := time.NewTicker(10 * time.Millisecond)
 			defer pace.Stop()
@@ -154,7 +155,7 @@ func TestInPlaceOverRestarts(t *testing.T) {
 				return fmt.Sprint(now - before), now > before+1
 			})
 		}
-		if s = statusOf(ctx, t, c); len(s.InPlaceOf.Past) > 0 {
+		if s = testnode.Status(ctx, t, c); len(s.InPlaceOf.Past) > 0 {
 			quicker++
 		}
 		steady.Store(int64(i) + 2)

@@ -23,6 +23,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/internal/store"
 	"github.com/cleave-cri/cleave/lab/disk"
@@ -58,8 +59,7 @@ func numberFrom(t *testing.T, env string, otherwise uint64) uint64 {
 
 // shelfNode is a node with random images.
 type shelfNode struct {
-	*node.Node
-	client *pod.Client
+	*testnode.Node
 	// follower updates itself by events, measurer has the measured layers.
 	follower *snapshot.Reader
 	measurer *snapshot.Measurer
@@ -114,8 +114,7 @@ func startShelf(t *testing.T, fs disk.FS, split bool) *shelfNode {
 		o.Split = &node.SplitOptions{Images: "images", Containers: "containers"}
 	}
 	n := &shelfNode{Node: startNode(t, o)}
-	n.client = dial(t, n.Runtime.Endpoint())
-	n.follower, n.measurer = snapshot.NewReader(n.client.Conn()), snapshot.NewMeasurer(n.client.Conn(), func(path string) (string, error) {
+	n.follower, n.measurer = snapshot.NewReader(n.Client.Conn()), snapshot.NewMeasurer(n.Client.Conn(), func(path string) (string, error) {
 		fs, err := fsstats.NewProber().FilesystemOf(path)
 		return fs.Device.String(), err
 	})
@@ -164,15 +163,13 @@ func (n *shelfNode) fill(t *testing.T, images []v1.Image) {
 			}
 			continue
 		}
-		if _, err := n.Registry.Push(ctx, ref, made); err != nil {
-			t.Fatal(err)
-		}
-		pull(ctx, t, n.client, ref)
+		n.Push(ctx, t, ref, made)
+		testnode.Pull(ctx, t, n.Client, ref)
 	}
-	if n.running, err = n.client.Pull(ctx, node.BusyboxImage); err != nil {
+	if n.running, err = n.Client.Pull(ctx, node.BusyboxImage); err != nil {
 		t.Fatal(err)
 	}
-	p := sandbox(ctx, t, n.client, n.PodSpec("runs"))
+	p := testnode.Sandbox(ctx, t, n.Client, n.PodSpec("runs"))
 	if _, err := p.Start(ctx, pod.ContainerSpec{Name: "c", Image: node.BusyboxImage, Command: []string{"sleep", "100000"}}); err != nil {
 		t.Fatal(err)
 	}
@@ -184,7 +181,7 @@ func (n *shelfNode) lease(ctx context.Context, t *testing.T, snapshotter string)
 	t.Helper()
 	p := n.picture(ctx, t)
 	i := slices.IndexFunc(p.Images, func(i inventory.Image) bool { return isRandom(i) && i.Exclusive.Bytes() > 64<<10 }) // some would free only their metadata
-	leases := leasesapi.NewLeasesClient(n.client.Conn())
+	leases := leasesapi.NewLeasesClient(n.Client.Conn())
 	if _, err := leases.Create(inNamespace(ctx), &leasesapi.CreateRequest{ID: "held"}); err != nil {
 		t.Fatal(err)
 	}
@@ -273,7 +270,7 @@ func (n *shelfNode) clear(t *testing.T, random *rand.Rand) {
 		}
 		before := n.used(t)
 		for _, k := range keys {
-			if _, err := n.client.Images.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: k.ID}}); err != nil {
+			if _, err := n.Client.Images.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: k.ID}}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -345,7 +342,7 @@ func (n *shelfNode) checkEnd(t *testing.T) {
 			if followed, err = n.follower.Read(ctx); err != nil {
 				return err.Error(), false
 			}
-			if fresh, err = snapshot.ReadContents(ctx, n.client.Conn()); err != nil {
+			if fresh, err = snapshot.ReadContents(ctx, n.Client.Conn()); err != nil {
 				return err.Error(), false
 			}
 			followed.At = fresh.At
@@ -361,7 +358,7 @@ func (n *shelfNode) checkEnd(t *testing.T) {
 	if len(c.Namespaces) == 0 || len(c.Namespaces[slices.IndexFunc(c.Namespaces, func(ns inventory.Namespace) bool { return ns.Name == "k8s.io" })].Leases) == 0 {
 		t.Error("the lease is not in the contents")
 	}
-	records, err := imagesapi.NewImagesClient(n.client.Conn()).List(inNamespace(ctx), &imagesapi.ListImagesRequest{})
+	records, err := imagesapi.NewImagesClient(n.Client.Conn()).List(inNamespace(ctx), &imagesapi.ListImagesRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -384,7 +381,7 @@ func (n *shelfNode) checkEnd(t *testing.T) {
 // command runs cleave with -o json and parses its output.
 func (n *shelfNode) command(ctx context.Context, t *testing.T, into any, name string) {
 	t.Helper()
-	out, err := exec.CommandContext(ctx, cleave.Path(t), name, "-o", "json", "--config", n.Cleave.ConfigFile()).Output()
+	out, err := testnode.Command(ctx, n.Cleave, name, "-o", "json").Output()
 	if err != nil {
 		t.Fatalf("cleave %s: %v: %s", name, err, out)
 	}

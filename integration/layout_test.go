@@ -9,6 +9,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/runtime"
@@ -36,7 +37,7 @@ func TestLayersBelowAMountAreWhereTheyAre(t *testing.T) {
 		},
 	})
 	ctx := bounded(t)
-	through, direct := dial(t, n.Cleave.Endpoint()), dial(t, n.Runtime.Endpoint())
+	through, direct := testnode.Dial(t, n.Cleave.Endpoint()), testnode.Dial(t, n.Runtime.Endpoint())
 	want, err := fsstats.NewProber().FilesystemOf(n.Disks["containers"].Path())
 	if err != nil {
 		t.Fatal(err)
@@ -47,7 +48,7 @@ func TestLayersBelowAMountAreWhereTheyAre(t *testing.T) {
 			t.Fatal(err)
 		}
 		eventually(ctx, t, when+": images and containers on one disk", func() (string, bool) {
-			status := statusOf(ctx, t, n.Cleave)
+			status := testnode.Status(ctx, t, n.Cleave)
 			layout := fsstats.Layout{Places: status.Roles}
 			images, _ := layout.Get(fsstats.ImageFS)
 			return string(status.Layout), images.Filesystem.Device == want.Device && layout.Kind() == fsstats.LayoutDedicated

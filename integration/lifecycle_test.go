@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/proxy/proxytest"
 )
@@ -59,7 +60,7 @@ func TestChangedStateFolderAtHandover(t *testing.T) {
 // returns when it is in flight. end cancels it.
 func held(ctx context.Context, t *testing.T, c *node.Cleave, method string) (done <-chan proxytest.Outcome, end func()) {
 	t.Helper()
-	before := statusOf(ctx, t, c)
+	before := testnode.Status(ctx, t, c)
 	conn := rawDial(t, c)
 	ctx, end = context.WithCancel(ctx)
 	outcome := make(chan proxytest.Outcome, 1)
@@ -82,7 +83,7 @@ func TestLockGoesWithTheSuccessor(t *testing.T) {
 	t.Parallel()
 	_, c := beforeEcho(t)
 	ctx := bounded(t)
-	first := statusOf(ctx, t, c)
+	first := testnode.Status(ctx, t, c)
 	// A call whose answer is corrected stays with the old process; any other is passed on.
 	long, end := held(ctx, t, c, runtimeapi.RuntimeService_ListContainerStats_FullMethodName)
 	defer end()
@@ -92,7 +93,7 @@ func TestLockGoesWithTheSuccessor(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	second := statusOf(ctx, t, c)
+	second := testnode.Status(ctx, t, c)
 	eventually(ctx, t, "the lock's note", func() (string, bool) {
 		note := lockNote(t, c.Config().StateDir)
 		return fmt.Sprint(note), note == second.PID
@@ -135,7 +136,7 @@ func TestOrphanedSuccessorServes(t *testing.T) {
 	t.Parallel()
 	_, c := beforeEcho(t)
 	ctx := bounded(t)
-	before := statusOf(ctx, t, c)
+	before := testnode.Status(ctx, t, c)
 	// The successor gets as far as its configuration.
 	opens, release := hangs(t, c.ConfigFile())
 	if err := syscall.Kill(before.PID, syscall.SIGHUP); err != nil {
@@ -210,14 +211,14 @@ func TestHungMeasurementDoesNotDelayTheStop(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, node.Options{})
 	ctx := bounded(t)
-	c := dial(t, n.Cleave.Endpoint())
+	c := testnode.Dial(t, n.Cleave.Endpoint())
 	id := startWriter(ctx, t, n, c, "hung", "mkdir /hung; while sleep 1; do date >>/changes; done")
 	eventually(ctx, t, "the folder", func() (string, bool) {
 		_, err := c.Exec(ctx, id, "/bin/ls", "/hung")
 		return fmt.Sprint(err), err == nil
 	})
 	opens, _ := hangs(t, filepath.Join(upperOf(ctx, t, n, id), "hung"))
-	running := statusOf(ctx, t, n.Cleave)
+	running := testnode.Status(ctx, t, n.Cleave)
 	for pid := 0; pid != running.PID; { // containerd measures the layer, too
 		select {
 		case pid = <-opens:

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
 )
@@ -59,7 +60,7 @@ func startLoad(ctx context.Context, t *testing.T, endpoint string) *load {
 	t.Helper()
 	l := &load{}
 	for i := range callers {
-		c := dial(t, endpoint)
+		c := testnode.Dial(t, endpoint)
 		l.wait.Go(func() { l.call(ctx, c, &l.served[i]) })
 	}
 	t.Cleanup(l.end)
@@ -135,7 +136,7 @@ func (l *load) failures() []lost {
 // the streams. A stream may end only with Unavailable.
 func watchEvents(ctx context.Context, t *testing.T, endpoint string) (streams *atomic.Int64) {
 	t.Helper()
-	c := dial(t, endpoint)
+	c := testnode.Dial(t, endpoint)
 	streams = &atomic.Int64{}
 	ended := make(chan struct{})
 	ctx, cancel := context.WithCancel(ctx)
@@ -168,7 +169,7 @@ func TestHandoverLosesNothing(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 4*patience)
 	defer cancel()
 	pushSlow(ctx, t, n, slowImage)
-	c := dial(t, n.Cleave.Endpoint())
+	c := testnode.Dial(t, n.Cleave.Endpoint())
 	id := startWriter(ctx, t, n, c, "stubborn", stubborn)
 	waitForFile(ctx, t, c, id, "/ready")
 	pull, stop := longCalls(ctx, t, n, id)
@@ -251,7 +252,7 @@ func TestKillLosesOnlyWhatIsInFlight(t *testing.T) {
 	l := startLoad(ctx, t, n.Cleave.Endpoint())
 	type death struct{ from, to time.Time }
 	var deaths []death
-	puller := dial(t, n.Cleave.Endpoint())
+	puller := testnode.Dial(t, n.Cleave.Endpoint())
 	pushSlow(ctx, t, n, slowImage)
 	for range times {
 		pulled := make(chan error, 1)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/internal/node/owners"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/node"
@@ -32,11 +33,11 @@ func TestALogThatFloodsIsMeasuredAheadOfItsTurn(t *testing.T) {
 	if err := n.Cleave.Stop(ctx); err != nil {
 		t.Fatal(err)
 	}
-	direct := dial(t, n.Runtime.Endpoint())
-	pull(ctx, t, direct, node.BusyboxImage)
+	direct := testnode.Dial(t, n.Runtime.Endpoint())
+	testnode.Pull(ctx, t, direct, node.BusyboxImage)
 	spec := n.PodSpec("quiet")
 	spec.UID = k.uid
-	if _, err := sandbox(ctx, t, direct, spec).Start(ctx, pod.ContainerSpec{Name: "writer", Image: node.BusyboxImage, Command: []string{"/bin/sleep", "1000"}}); err != nil {
+	if _, err := testnode.Sandbox(ctx, t, direct, spec).Start(ctx, pod.ContainerSpec{Name: "writer", Image: node.BusyboxImage, Command: []string{"/bin/sleep", "1000"}}); err != nil {
 		t.Fatal(err)
 	}
 	log := filepath.Join(k.podLogs("quiet"), "writer", "0.log")

@@ -13,12 +13,10 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/program"
 	"github.com/cleave-cri/cleave/integration/testnode"
-	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
-	"github.com/cleave-cri/cleave/lab/pod"
 )
 
 // The main goroutine stays on the process's first thread. containerd's mount package changes the
@@ -45,15 +43,10 @@ var (
 // shorter than the test run's own limit.
 const patience = 4 * time.Minute
 
-func bounded(t testing.TB) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	t.Cleanup(cancel)
-	return ctx
-}
+func bounded(t testing.TB) context.Context { return testnode.Context(t, patience) }
 
 // startNode makes a node with cleave in front and removes it at the end.
-func startNode(t testing.TB, o node.Options) *node.Node {
+func startNode(t testing.TB, o node.Options) *testnode.Node {
 	t.Helper()
 	need.Root(t)
 	if o.Cleave == "" {
@@ -73,36 +66,6 @@ func stopAtEnd(t testing.TB, c *node.Cleave) {
 		}
 		testnode.NoRace(t, c.LogFile())
 	})
-}
-
-func dial(t testing.TB, endpoint string) *pod.Client {
-	t.Helper()
-	return testnode.Dial(t, endpoint)
-}
-
-func pull(ctx context.Context, t testing.TB, c *pod.Client, image string) {
-	t.Helper()
-	if _, err := c.Pull(ctx, image); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func sandbox(ctx context.Context, t testing.TB, c *pod.Client, spec pod.Spec) *pod.Pod {
-	t.Helper()
-	p, err := c.Run(ctx, spec)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return p
-}
-
-func statusOf(ctx context.Context, t testing.TB, c *node.Cleave) view.Status {
-	t.Helper()
-	s, err := c.Status(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return s
 }
 
 // twoDisks are small filesystems for images and for containers.

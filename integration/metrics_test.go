@@ -9,6 +9,7 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
 )
@@ -20,10 +21,10 @@ func TestSeriesEndWithTheirContainer(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, node.Options{})
 	ctx := bounded(t)
-	through := dial(t, n.Cleave.Endpoint())
-	pull(ctx, t, through, node.BusyboxImage)
+	through := testnode.Dial(t, n.Cleave.Endpoint())
+	testnode.Pull(ctx, t, through, node.BusyboxImage)
 	start := func(name string) (*pod.Pod, string) {
-		p := sandbox(ctx, t, through, n.PodSpec(name))
+		p := testnode.Sandbox(ctx, t, through, n.PodSpec(name))
 		id, err := p.Start(ctx, pod.ContainerSpec{Name: "writer", Image: node.BusyboxImage, Command: []string{"/bin/sh", "-c", "dd if=/dev/zero of=/f bs=1M count=2; exec sleep 1000"}})
 		if err != nil {
 			t.Fatal(err)

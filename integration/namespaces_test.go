@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/lab/image"
@@ -47,7 +48,7 @@ func TestAnotherUserOfContainerd(t *testing.T) {
 		return fmt.Sprintf("%+v, %v", s.Filesystems, err), false
 	})
 	eventually(ctx, t, "the images", func() (string, bool) {
-		out, err := exec.CommandContext(ctx, n.Cleave.Binary(), "images", "--config", n.Cleave.ConfigFile()).CombinedOutput()
+		out, err := testnode.Command(ctx, n.Cleave, "images").CombinedOutput()
 		return fmt.Sprintf("%s%v", out, err), err == nil && strings.Contains(string(out), "namespace moby: ")
 	})
 }

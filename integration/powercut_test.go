@@ -14,6 +14,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
@@ -40,7 +41,7 @@ func TestPowerCutWithDiscardedLayers(t *testing.T) {
 	made, err := image.Busybox(ctx, image.Config{Files: map[string]string{"/own": pulled}})
 	check(made, err)
 	check(n.Registry.Push(ctx, pulled, made))
-	n.pull(ctx, t, pulled)
+	testnode.Pull(ctx, t, n.Client, pulled)
 	made, err = image.Busybox(ctx, image.Config{Files: map[string]string{"/own": imported}})
 	check(made, err)
 	file := filepath.Join(n.Run.Dir(), "imported.tar")
@@ -48,11 +49,11 @@ func TestPowerCutWithDiscardedLayers(t *testing.T) {
 	ctr, err := bin.Path(ctx, "ctr")
 	check(ctr, err)
 	check(exec.CommandContext(ctx, ctr, "-a", n.Runtime.Socket(), "-n", "k8s.io", "images", "import", "--local", "--snapshotter", "cleave", "--discard-unpacked-layers", file).Output())
-	p, err := n.client.Run(ctx, n.PodSpec("pod"))
+	p, err := n.Client.Run(ctx, n.PodSpec("pod"))
 	check(p, err)
 	old, err := p.Start(ctx, pod.ContainerSpec{Name: "old", Image: pulled, Command: []string{"sh", "-c", "exit 0"}})
 	check(old, err)
-	check(n.client.Wait(ctx, old))
+	check(n.Client.Wait(ctx, old))
 	n.collect(ctx, t)
 
 	n.stop(t, syscall.SIGTERM)
@@ -64,21 +65,21 @@ func TestPowerCutWithDiscardedLayers(t *testing.T) {
 		return fmt.Sprintf("%+v", s), s != nil && s.Doubtful == 0 && s.Kept == 1
 	})
 	eventually(ctx, t, "the pulled image to be absent", func() (string, bool) {
-		answer, err := n.client.Images.ImageStatus(ctx, &runtimeapi.ImageStatusRequest{Image: &runtimeapi.ImageSpec{Image: pulled}})
+		answer, err := n.Client.Images.ImageStatus(ctx, &runtimeapi.ImageStatusRequest{Image: &runtimeapi.ImageSpec{Image: pulled}})
 		return fmt.Sprint(answer, err), err == nil && answer.GetImage() == nil
 	})
-	n.pull(ctx, t, pulled)
+	testnode.Pull(ctx, t, n.Client, pulled)
 	for name, want := range map[string]string{pulled: pulled, imported: ""} {
 		id, err := p.Start(ctx, pod.ContainerSpec{Name: strings.TrimSuffix(filepath.Base(name), ":1"), Image: name, Command: []string{"sleep", "100000"}})
 		check(id, err)
-		if got, err := n.client.Exec(ctx, id, "cat", "/own"); err != nil || got != want {
+		if got, err := n.Client.Exec(ctx, id, "cat", "/own"); err != nil || got != want {
 			t.Errorf("the file of %s is %q, %v; want %q", name, got, err, want)
 		}
 	}
 	// The kubelet still asks about the old container, and removes it.
-	check(n.client.Runtime.ContainerStatus(ctx, &runtimeapi.ContainerStatusRequest{ContainerId: old}))
-	check(n.client.Runtime.ListContainerStats(ctx, &runtimeapi.ListContainerStatsRequest{}))
-	check(n.client.Runtime.RemoveContainer(ctx, &runtimeapi.RemoveContainerRequest{ContainerId: old}))
+	check(n.Client.Runtime.ContainerStatus(ctx, &runtimeapi.ContainerStatusRequest{ContainerId: old}))
+	check(n.Client.Runtime.ListContainerStats(ctx, &runtimeapi.ListContainerStatsRequest{}))
+	check(n.Client.Runtime.RemoveContainer(ctx, &runtimeapi.RemoveContainerRequest{ContainerId: old}))
 }
 
 // loseInPowerCut empties a file in each layer that has it, and notes in the stopped snapshotter's

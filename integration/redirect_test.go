@@ -22,6 +22,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/need"
@@ -33,7 +34,7 @@ import (
 // redirected is a node whose containerd has moved to another socket, with cleave on the original
 // one.
 type redirected struct {
-	*node.Node
+	*testnode.Node
 	// inPlace is the cleave on containerd's original socket.
 	inPlace *node.Cleave
 	ctr     string
@@ -43,7 +44,7 @@ type redirected struct {
 // redirect makes one, as `cleave install --redirect` does: with the drop-in that is
 // planned from the configuration. before runs while containerd is still on its
 // original socket.
-func redirect(ctx context.Context, t *testing.T, program string, before func(n *node.Node)) redirected {
+func redirect(ctx context.Context, t *testing.T, program string, before func(n *testnode.Node)) redirected {
 	t.Helper()
 	n := startNode(t, node.Options{Runtime: func(o *runtime.Options, _ map[string]*disk.Disk) {
 		o.Imports = []string{filepath.Join(o.Dir, "conf.d", "*.toml")}
@@ -120,8 +121,8 @@ func TestRedirectEqualsContainerd(t *testing.T) {
 	t.Parallel()
 	ctx := bounded(t)
 	var id string
-	r := redirect(ctx, t, cleave.Path(t), func(n *node.Node) {
-		id = startWriter(ctx, t, n, dial(t, n.Runtime.Endpoint()), "earlier", "sleep 1000")
+	r := redirect(ctx, t, cleave.Path(t), func(n *testnode.Node) {
+		id = startWriter(ctx, t, n, testnode.Dial(t, n.Runtime.Endpoint()), "earlier", "sleep 1000")
 	})
 	// Names of the same length, for tables.
 	want := r.course(ctx, t, r.To, "direct1")
@@ -141,7 +142,7 @@ func TestRedirectEqualsContainerd(t *testing.T) {
 	}
 
 	events := r.events(ctx, t, "k8s.io")
-	if _, err := dial(t, "unix://"+r.From).Runtime.StopContainer(ctx, &runtimeapi.StopContainerRequest{ContainerId: id}); err != nil {
+	if _, err := testnode.Dial(t, "unix://"+r.From).Runtime.StopContainer(ctx, &runtimeapi.StopContainerRequest{ContainerId: id}); err != nil {
 		t.Fatal(err)
 	}
 	eventually(ctx, t, "the end of a container that an earlier shim has", func() (string, bool) {
@@ -282,7 +283,7 @@ func TestWaitingCallsOutliveHandovers(t *testing.T) {
 	}
 	ctx := bounded(t)
 	const namespace = "waits"
-	r := redirect(ctx, t, hasty, func(*node.Node) {})
+	r := redirect(ctx, t, hasty, func(*testnode.Node) {})
 	if out, err := r.run(ctx, r.From, namespace, "", "images", "pull", "--hosts-dir", filepath.Join(r.Run.Dir(), "certs"), node.BusyboxImage); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}

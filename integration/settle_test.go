@@ -2,9 +2,9 @@ package integration
 
 import (
 	"fmt"
-	"syscall"
 	"testing"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/node"
 )
@@ -16,16 +16,9 @@ func TestGAP32_ARemovedContainersSpaceIsBack(t *testing.T) {
 	const mebibytes = 120
 	n := startNode(t, node.Options{Disks: []disk.Spec{{Name: "images", SizeBytes: 300 << 20}, {Name: "containers", SizeBytes: 400 << 20}},
 		Split: &node.SplitOptions{Images: "images", Containers: "containers"}})
-	c := dial(t, n.Cleave.Endpoint())
+	c := testnode.Dial(t, n.Cleave.Endpoint())
 	ctx := bounded(t)
-	available := func() int64 {
-		t.Helper()
-		var s syscall.Statfs_t
-		if err := syscall.Statfs(n.Disks["containers"].Path(), &s); err != nil {
-			t.Fatal(err)
-		}
-		return int64(s.Bavail) * s.Bsize
-	}
+	available := func() int64 { return testnode.SpaceOf(t, n.Disks["containers"].Path()).AvailableBytes }
 	fill := fmt.Sprintf("dd if=/dev/zero of=/f bs=1M count=%d && sync && touch /done; exec sleep 100000", mebibytes)
 	var ids []string
 	for i := range 3 { // with two of them the disk is short

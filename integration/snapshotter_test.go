@@ -21,6 +21,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
@@ -48,12 +49,10 @@ func TestSplitPutsBytesWhereTheyBelong(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := n.Registry.Push(ctx, ref, big); err != nil {
-				t.Fatal(err)
-			}
-			n.pull(ctx, t, node.BusyboxImage)
+			n.Push(ctx, t, ref, big)
+			testnode.Pull(ctx, t, n.Client, node.BusyboxImage)
 			imagesBefore, containersBefore := usedBytes(t, images), usedBytes(t, containers)
-			n.pull(ctx, t, ref)
+			testnode.Pull(ctx, t, n.Client, ref)
 			if grown := usedBytes(t, images) - imagesBefore; grown < 10<<20 || grown > 12<<20 {
 				t.Errorf("a pull of 10 MiB of layers took %d bytes of the image filesystem", grown)
 			}
@@ -71,7 +70,7 @@ func TestSplitPutsBytesWhereTheyBelong(t *testing.T) {
 			if s.Store.Container.Writable.Count != 2 || s.Store.Image.Writable.Count != 0 || s.Store.Container.Layers.Count != 0 || s.Store.Image.Layers.Count < 6 {
 				t.Errorf("the snapshotter counts %+v and %+v", s.Store.Image, s.Store.Container)
 			}
-			info, err := n.client.Images.ImageFsInfo(ctx, &runtimeapi.ImageFsInfoRequest{})
+			info, err := n.Client.Images.ImageFsInfo(ctx, &runtimeapi.ImageFsInfoRequest{})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -79,7 +78,7 @@ func TestSplitPutsBytesWhereTheyBelong(t *testing.T) {
 				t.Errorf("containerd names %q as image filesystem, want %q", got, n.cfg.Snapshotter.ImageRoot)
 			}
 			eventually(ctx, t, "containerd's own figure of the writable layer", func() (string, bool) {
-				s, err := n.client.Stats(ctx, id)
+				s, err := n.Client.Stats(ctx, id)
 				used := s.GetWritableLayer().GetUsedBytes().GetValue()
 				return fmt.Sprint(used, err), err == nil && used >= 20<<20 && used < 21<<20
 			})
@@ -91,7 +90,7 @@ func TestSplitPutsBytesWhereTheyBelong(t *testing.T) {
 				t.Fatal(err)
 			}
 			waitFreed(ctx, t, containers, containersBefore)
-			if _, err := n.client.Images.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: ref}}); err != nil {
+			if _, err := n.Client.Images.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: ref}}); err != nil {
 				t.Fatal(err)
 			}
 			waitFreed(ctx, t, images, imagesBefore-10<<20)
@@ -107,7 +106,7 @@ func TestClosedFenceServesReads(t *testing.T) {
 	t.Parallel()
 	n := startSplit(t, disk.XFS, 1)
 	ctx := bounded(t)
-	n.pull(ctx, t, node.BusyboxImage)
+	testnode.Pull(ctx, t, n.Client, node.BusyboxImage)
 	p, id := n.writer(ctx, t, "stays", 3)
 	marker := filepath.Join(n.cfg.Snapshotter.ContainerRoot, "cleave-root.json")
 	before := n.folders(t)
@@ -123,15 +122,15 @@ func TestClosedFenceServesReads(t *testing.T) {
 	if s := n.status(ctx, t); !s.Store.Fence.Closed || len(s.Store.Fence.Reasons) == 0 {
 		t.Errorf("the fence is open: %+v", s.Store.Fence)
 	}
-	if _, err := n.client.Exec(ctx, id, "true"); err != nil {
+	if _, err := n.Client.Exec(ctx, id, "true"); err != nil {
 		t.Errorf("the container does not run on: %v", err)
 	}
 	// The reads: containerd lists and mounts the existing snapshots.
-	inventory, err := snapshot.NewStore(n.client.Conn(), "k8s.io").Inventory(ctx)
+	inventory, err := snapshot.NewStore(n.Client.Conn(), "k8s.io").Inventory(ctx)
 	if err != nil || !slices.ContainsFunc(inventory.Layers, func(l snapshot.Layer) bool { return l.Snapshotter == "cleave" && l.ContainerID == id }) {
 		t.Errorf("the snapshots can't be listed: %v %v", inventory.Layers, err)
 	}
-	if _, err := n.client.Run(ctx, n.PodSpec("refused")); err == nil || !strings.Contains(err.Error(), n.cfg.Snapshotter.ContainerRoot) {
+	if _, err := n.Client.Run(ctx, n.PodSpec("refused")); err == nil || !strings.Contains(err.Error(), n.cfg.Snapshotter.ContainerRoot) {
 		t.Errorf("a new pod gives %v, want an error that names the root", err)
 	}
 	if err := p.Remove(ctx); err != nil { // containerd forgets it, but the snapshotter keeps it
@@ -161,12 +160,12 @@ func TestMigrationAndBack(t *testing.T) {
 	t.Parallel()
 	n := prepareSplit(t, disk.Ext4)
 	ctx := bounded(t)
-	n.pull(ctx, t, node.BusyboxImage)
+	testnode.Pull(ctx, t, n.Client, node.BusyboxImage)
 	old, oldID := n.writer(ctx, t, "old", 2)
 	containers := n.Disks["containers"]
 
 	n.migrate(ctx, t, 1)
-	if _, err := n.client.Exec(ctx, oldID, "true"); err != nil {
+	if _, err := n.Client.Exec(ctx, oldID, "true"); err != nil {
 		t.Errorf("a container from before does not run on: %v", err)
 	}
 	// The image is unpacked again by the first container, not pulled.
@@ -178,7 +177,7 @@ func TestMigrationAndBack(t *testing.T) {
 	if grown := usedBytes(t, containers) - before; grown < 5<<20 {
 		t.Errorf("a new container took %d bytes of the containers' filesystem, want 5 MiB", grown)
 	}
-	inventory, err := snapshot.NewStore(n.client.Conn(), "k8s.io").Inventory(ctx)
+	inventory, err := snapshot.NewStore(n.Client.Conn(), "k8s.io").Inventory(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -224,7 +223,7 @@ func TestCTD63_RemovalWhileDownLeaksNothing(t *testing.T) {
 			n := startSplit(t, kind, 1)
 			ctx := bounded(t)
 			containers := n.Disks["containers"]
-			n.pull(ctx, t, node.BusyboxImage)
+			testnode.Pull(ctx, t, n.Client, node.BusyboxImage)
 			// Once before, so that permanent files already exist.
 			first, _ := n.writer(ctx, t, "first", 1)
 			if err := first.Remove(ctx); err != nil {
@@ -240,7 +239,7 @@ func TestCTD63_RemovalWhileDownLeaksNothing(t *testing.T) {
 			before := usedBytes(t, containers)
 			_, id := n.writer(ctx, t, "writer", 20)
 			n.stop(t, syscall.SIGKILL)
-			if err := n.client.RemoveContainer(ctx, id); err != nil {
+			if err := n.Client.RemoveContainer(ctx, id); err != nil {
 				t.Fatal(err)
 			}
 			// Then containerd's collection fails, and is not repeated automatically.
@@ -266,7 +265,7 @@ func TestRestartsDisturbNoContainer(t *testing.T) {
 	need.Long(t)
 	n := startSplit(t, disk.Ext4, 1)
 	ctx := bounded(t)
-	n.pull(ctx, t, node.BusyboxImage)
+	testnode.Pull(ctx, t, n.Client, node.BusyboxImage)
 	_, id := n.writer(ctx, t, "stays", 3)
 	for i, step := range []struct {
 		name string
@@ -300,10 +299,10 @@ func TestRestartsDisturbNoContainer(t *testing.T) {
 		// A containerd that starts while the snapshotter is away loses its images for the CRI; it
 		// is informed about them later.
 		eventually(ctx, t, step.name+": CRI's images", func() (string, bool) {
-			got, err := n.client.Images.ImageStatus(ctx, &runtimeapi.ImageStatusRequest{Image: &runtimeapi.ImageSpec{Image: node.BusyboxImage}})
+			got, err := n.Client.Images.ImageStatus(ctx, &runtimeapi.ImageStatusRequest{Image: &runtimeapi.ImageSpec{Image: node.BusyboxImage}})
 			return fmt.Sprint(got, err), err == nil && got.GetImage() != nil
 		})
-		out, err := n.client.Exec(ctx, id, "sh", "-c", "echo more >> /small; wc -l < /small; stat -c %s /big")
+		out, err := n.Client.Exec(ctx, id, "sh", "-c", "echo more >> /small; wc -l < /small; stat -c %s /big")
 		if want := fmt.Sprintf("%d\n%d\n", i+1, 3<<20); err != nil || out != want {
 			t.Errorf("%s: the container says %q (%v), want %q", step.name, out, err, want)
 		}
@@ -314,11 +313,11 @@ func TestRestartsDisturbNoContainer(t *testing.T) {
 	}
 	// While the snapshotter is away, containers keep running, and a new pod fails at once.
 	n.stop(t, syscall.SIGTERM)
-	if _, err := n.client.Exec(ctx, id, "true"); err != nil {
+	if _, err := n.Client.Exec(ctx, id, "true"); err != nil {
 		t.Errorf("without the snapshotter: %v", err)
 	}
 	began := time.Now()
-	if _, err := n.client.Run(ctx, n.PodSpec("refused")); err == nil || time.Since(began) > 20*time.Second {
+	if _, err := n.Client.Run(ctx, n.PodSpec("refused")); err == nil || time.Since(began) > 20*time.Second {
 		t.Errorf("a pod without the snapshotter: %v after %v, want an error soon", err, time.Since(began))
 	}
 }
@@ -346,13 +345,13 @@ func TestOfferedSocketBridgesARestart(t *testing.T) {
 		}
 	})
 	n.migrate(ctx, t, 1)
-	n.pull(ctx, t, node.BusyboxImage)
+	testnode.Pull(ctx, t, n.Client, node.BusyboxImage)
 	n.writer(ctx, t, "before", 1) // the sandbox's image is there, too
 
 	n.stop(t, syscall.SIGTERM)
 	ran := make(chan error, 1)
 	run := func(name string) {
-		go func() { _, err := n.client.Run(ctx, n.PodSpec(name)); ran <- err }()
+		go func() { _, err := n.Client.Run(ctx, n.PodSpec(name)); ran <- err }()
 	}
 	run("waits")
 	queued := func() (string, bool) {
@@ -413,7 +412,7 @@ func TestOfferedSocketBridgesARestart(t *testing.T) {
 		t.Fatal(err)
 	}
 	listed := func() (string, bool) {
-		got, err := n.client.Images.ImageStatus(ctx, &runtimeapi.ImageStatusRequest{Image: &runtimeapi.ImageSpec{Image: node.BusyboxImage}})
+		got, err := n.Client.Images.ImageStatus(ctx, &runtimeapi.ImageStatusRequest{Image: &runtimeapi.ImageSpec{Image: node.BusyboxImage}})
 		return fmt.Sprint(got, err), got.GetImage() != nil
 	}
 	if away > late { // containerd may have given up; then the snapshotter brings the image back
@@ -425,7 +424,7 @@ func TestOfferedSocketBridgesARestart(t *testing.T) {
 	}
 	n.waitPoked(ctx, t)
 	if log, err := os.ReadFile(n.log); err != nil || strings.Contains(string(log), "had left out while the snapshotter was away") {
-		t.Errorf("containerd had left out images (%v):\n%s", err, n.tail(20))
+		t.Errorf("containerd had left out images (%v):\n%s", err, runtime.Tail(n.log, 20))
 	}
 }
 
@@ -435,7 +434,7 @@ func TestCTD32_AnotherContainerdDeletesNothing(t *testing.T) {
 	t.Parallel()
 	n := startSplit(t, disk.Ext4, 1)
 	ctx := bounded(t)
-	n.pull(ctx, t, node.BusyboxImage)
+	testnode.Pull(ctx, t, n.Client, node.BusyboxImage)
 	_, id := n.writer(ctx, t, "stays", 3)
 	before := n.folders(t)
 	if len(before) < 3 {
@@ -523,7 +522,7 @@ func TestCTD32_AnotherContainerdDeletesNothing(t *testing.T) {
 	}
 	n.waitPoked(ctx, t)
 	check("back again")
-	if out, err := n.client.Exec(ctx, id, "stat", "-c", "%s", "/big"); err != nil || out != fmt.Sprintln(3<<20) {
+	if out, err := n.Client.Exec(ctx, id, "stat", "-c", "%s", "/big"); err != nil || out != fmt.Sprintln(3<<20) {
 		t.Errorf("the container says %q, %v", out, err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/lab/disk"
@@ -102,40 +103,36 @@ func TestForeignSnapshotter(t *testing.T) {
 
 	// Pulls would hang if cleave asked for the mounts of a layer that has just been committed (CTD-146).
 	ctx := bounded(t)
-	through := dial(t, n.Cleave.Endpoint())
+	through := testnode.Dial(t, n.Cleave.Endpoint())
 	for i := range int64(15) {
 		ref := fmt.Sprintf("example.org/deep:%d", i)
 		deep, err := image.Random(100+i, 20, 100<<10)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := n.Registry.Push(ctx, ref, deep); err != nil {
-			t.Fatal(err)
-		}
-		pull(ctx, t, through, ref)
+		n.Push(ctx, t, ref, deep)
+		testnode.Pull(ctx, t, through, ref)
 	}
 }
 
 // compareWithDisk pulls an image, writes to a container, and compares the figures with how
 // much the disk's usage has grown by each.
-func compareWithDisk(t *testing.T, n *node.Node, d *disk.Disk, snapshotter string) {
+func compareWithDisk(t *testing.T, n *testnode.Node, d *disk.Disk, snapshotter string) {
 	t.Helper()
 	ctx := bounded(t)
-	through := dial(t, n.Cleave.Endpoint())
+	through := testnode.Dial(t, n.Cleave.Endpoint())
 	const ref, written, tolerance = "example.org/layered:1", 20 << 20, 2 << 20
 	layered, err := image.Random(7, 3, 5<<20)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.Registry.Push(ctx, ref, layered); err != nil {
-		t.Fatal(err)
-	}
+	n.Push(ctx, t, ref, layered)
 	empty := usedBytes(t, d)
 	for _, name := range []string{ref, node.BusyboxImage, node.PauseImage} {
-		pull(ctx, t, through, name)
+		testnode.Pull(ctx, t, through, name)
 	}
 	pulled := usedBytes(t, d)
-	p := sandbox(ctx, t, through, n.PodSpec("writer"))
+	p := testnode.Sandbox(ctx, t, through, n.PodSpec("writer"))
 	sandboxed := usedBytes(t, d)
 	id, err := p.Start(ctx, pod.ContainerSpec{Name: "writer", Image: node.BusyboxImage, Command: []string{"/bin/sh", "-c", "dd if=/dev/urandom of=/big bs=1M count=20; sync; touch /done; sleep 1000"}})
 	if err != nil {

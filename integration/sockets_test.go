@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/need"
@@ -173,7 +174,7 @@ func TestRemovedSocketsComeBackWithHandover(t *testing.T) {
 	t.Parallel()
 	_, c := beforeEcho(t)
 	ctx := bounded(t)
-	before := statusOf(ctx, t, c)
+	before := testnode.Status(ctx, t, c)
 	for _, path := range []string{c.Socket(), c.Config().Control.Endpoint.Path()} {
 		if err := os.Remove(path); err != nil {
 			t.Fatal(err)
@@ -256,7 +257,7 @@ func lockNote(t *testing.T, stateDir string) int {
 // status of the successor, which ends with the test.
 func reconfigure(ctx context.Context, t *testing.T, c *node.Cleave, cfg config.Config) view.Status {
 	t.Helper()
-	before := statusOf(ctx, t, c)
+	before := testnode.Status(ctx, t, c)
 	text, err := cfg.YAML()
 	if err != nil {
 		t.Fatal(err)

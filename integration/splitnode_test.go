@@ -33,11 +33,10 @@ const leakBytes = 256 << 10
 // splitNode is a node whose containerd was moved to the split snapshotter as the documentation
 // describes.
 type splitNode struct {
-	*node.Node
-	cfg    config.Config
-	file   string // cleave's configuration
-	log    string
-	client *pod.Client
+	*testnode.Node
+	cfg  config.Config
+	file string // cleave's configuration
+	log  string
 
 	cmd *exec.Cmd
 	end chan struct{} // closed when cmd has ended
@@ -80,7 +79,6 @@ func prepareSplit(t *testing.T, kind disk.FS) *splitNode {
 		}
 	}
 	n.writeConfig(t)
-	n.client = dial(t, n.Runtime.Endpoint())
 	return n
 }
 
@@ -98,7 +96,7 @@ func (n *splitNode) moveOver(ctx context.Context, t *testing.T, unpacks int) {
 	n.start(ctx, t)
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("the snapshotter's log:\n%s", n.tail(60))
+			t.Logf("the snapshotter's log:\n%s", runtime.Tail(n.log, 60))
 		}
 	})
 	if err := n.Runtime.Restart(ctx); err != nil {
@@ -163,7 +161,7 @@ func (n *splitNode) start(ctx context.Context, t *testing.T) {
 	eventually(ctx, t, "the snapshotter's start", func() (string, bool) {
 		select {
 		case <-end:
-			t.Fatalf("the snapshotter ended at its start:\n%s", n.tail(20))
+			t.Fatalf("the snapshotter ended at its start:\n%s", runtime.Tail(n.log, 20))
 		default:
 		}
 		s, err := snapshotter.FetchStatus(ctx, n.cfg.Snapshotter.StatusEndpoint.Path())
@@ -185,11 +183,11 @@ func (n *splitNode) signal(t *testing.T, cmd *exec.Cmd, end chan struct{}, sig s
 	select {
 	case <-end:
 	case <-time.After(patience):
-		t.Errorf("the snapshotter does not end after %v:\n%s", sig, n.tail(20))
+		t.Errorf("the snapshotter does not end after %v:\n%s", sig, runtime.Tail(n.log, 20))
 		return
 	}
 	if sig == syscall.SIGTERM && cmd.ProcessState.ExitCode() != 0 {
-		t.Errorf("the snapshotter ended with %v:\n%s", cmd.ProcessState, n.tail(20))
+		t.Errorf("the snapshotter ended with %v:\n%s", cmd.ProcessState, runtime.Tail(n.log, 20))
 	}
 	if text, err := os.ReadFile(n.log); err != nil || strings.Contains(string(text), "DATA RACE") {
 		t.Errorf("data race in the snapshotter (%v):\n%s", err, text)
@@ -199,15 +197,6 @@ func (n *splitNode) signal(t *testing.T, cmd *exec.Cmd, end chan struct{}, sig s
 func (n *splitNode) stop(t *testing.T, sig syscall.Signal) {
 	t.Helper()
 	n.signal(t, n.cmd, n.end, sig)
-}
-
-func (n *splitNode) tail(lines int) string {
-	text, err := os.ReadFile(n.log)
-	if err != nil {
-		return err.Error()
-	}
-	all := strings.Split(strings.TrimRight(string(text), "\n"), "\n")
-	return strings.Join(all[max(0, len(all)-lines):], "\n")
 }
 
 func (n *splitNode) status(ctx context.Context, t *testing.T) snapshotter.Status {
@@ -231,7 +220,7 @@ func (n *splitNode) waitPoked(ctx context.Context, t *testing.T) {
 // collect makes containerd tell the snapshotter which snapshots were removed.
 func (n *splitNode) collect(ctx context.Context, t *testing.T) {
 	t.Helper()
-	if err := snapshot.NewStore(n.client.Conn(), n.cfg.Runtime.Namespace).Poke(ctx, ctdconfig.Snapshotter); err != nil {
+	if err := snapshot.NewStore(n.Client.Conn(), n.cfg.Runtime.Namespace).Poke(ctx, ctdconfig.Snapshotter); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -241,7 +230,7 @@ func (n *splitNode) collect(ctx context.Context, t *testing.T) {
 func (n *splitNode) collectWithout(ctx context.Context, t *testing.T) {
 	t.Helper()
 	ctx = metadata.AppendToOutgoingContext(ctx, "containerd-namespace", n.cfg.Runtime.Namespace)
-	leases := leasesapi.NewLeasesClient(n.client.Conn())
+	leases := leasesapi.NewLeasesClient(n.Client.Conn())
 	lease, err := leases.Create(ctx, &leasesapi.CreateRequest{ID: "collect"})
 	if err != nil {
 		t.Fatal(err)
@@ -254,14 +243,9 @@ func (n *splitNode) collectWithout(ctx context.Context, t *testing.T) {
 // usedBytes is df's figure for a disk, after a sync.
 func usedBytes(t *testing.T, d *disk.Disk) int64 {
 	t.Helper()
-	if err := exec.CommandContext(t.Context(), "sync", "-f", d.Path()).Run(); err != nil {
-		t.Fatal(err)
-	}
-	var st syscall.Statfs_t
-	if err := syscall.Statfs(d.Path(), &st); err != nil {
-		t.Fatal(err)
-	}
-	return int64(st.Blocks-st.Bfree) * st.Bsize
+	testnode.Must(t, d.Sync(t.Context()))
+	s := testnode.SpaceOf(t, d.Path())
+	return s.CapacityBytes - s.FreeBytes
 }
 
 // waitFreed waits until the usage of a disk is at most leakBytes above a figure.
@@ -276,20 +260,11 @@ func waitFreed(ctx context.Context, t *testing.T, d *disk.Disk, before int64) {
 // writer runs a pod with a container that has written this many MiB.
 func (n *splitNode) writer(ctx context.Context, t *testing.T, name string, mib int) (*pod.Pod, string) {
 	t.Helper()
-	p := sandbox(ctx, t, n.client, n.PodSpec(name))
-	id, err := p.Start(ctx, pod.ContainerSpec{Name: "c", Image: node.BusyboxImage, Command: []string{"sh", "-c", "exec sleep 100000"}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := n.client.Exec(ctx, id, "dd", "if=/dev/zero", "of=/big", "bs=1M", fmt.Sprintf("count=%d", mib)); err != nil {
+	p, id := n.StartPod(ctx, t, name, "exec sleep 100000")
+	if _, err := n.Client.Exec(ctx, id, "dd", "if=/dev/zero", "of=/big", "bs=1M", fmt.Sprintf("count=%d", mib)); err != nil {
 		t.Fatal(err)
 	}
 	return p, id
-}
-
-func (n *splitNode) pull(ctx context.Context, t *testing.T, ref string) {
-	t.Helper()
-	pull(ctx, t, n.client, ref)
 }
 
 // checkOffline runs `cleave snapshotter check`, which refuses to run beside the snapshotter and

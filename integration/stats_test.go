@@ -7,6 +7,7 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/du"
 	"github.com/cleave-cri/cleave/lab/node"
@@ -20,10 +21,10 @@ func onImagesDisk(o *runtime.Options, disks map[string]*disk.Disk) {
 	o.SnapshotterRoots = map[string]string{"overlayfs": disks["images"].Path() + "/overlayfs"}
 }
 
-func startWriter(ctx context.Context, t *testing.T, n *node.Node, c *pod.Client, name string, script string) string {
+func startWriter(ctx context.Context, t *testing.T, n *testnode.Node, c *pod.Client, name string, script string) string {
 	t.Helper()
-	pull(ctx, t, c, node.BusyboxImage)
-	p := sandbox(ctx, t, c, n.PodSpec(name))
+	testnode.Pull(ctx, t, c, node.BusyboxImage)
+	p := testnode.Sandbox(ctx, t, c, n.PodSpec(name))
 	id, err := p.Start(ctx, pod.ContainerSpec{Name: "writer", Image: node.BusyboxImage, Command: []string{"/bin/sh", "-c", script}})
 	if err != nil {
 		t.Fatal(err)
@@ -50,7 +51,7 @@ func TestStatsAreRight(t *testing.T) {
 			t.Parallel()
 			n := startNode(t, node.Options{Disks: twoDisks(fs), Runtime: onImagesDisk})
 			ctx := bounded(t)
-			through, direct := dial(t, n.Cleave.Endpoint()), dial(t, n.Runtime.Endpoint())
+			through, direct := testnode.Dial(t, n.Cleave.Endpoint()), testnode.Dial(t, n.Runtime.Endpoint())
 			id := startWriter(ctx, t, n, through, "writer", "dd if=/dev/zero of=/big bs=1M count=20; mkdir /small; for i in $(seq 50); do echo x > /small/$i; done; sync; touch /done; sleep 1000")
 			eventually(ctx, t, "the writer", func() (string, bool) {
 				_, err := through.Exec(ctx, id, "/bin/cat", "/done")
@@ -108,7 +109,7 @@ func TestStatsAreRight(t *testing.T) {
 	}
 }
 
-func upperOf(_ context.Context, t *testing.T, n *node.Node, id string) string {
+func upperOf(_ context.Context, t *testing.T, n *testnode.Node, id string) string {
 	t.Helper()
 	upper, err := n.Runtime.UpperOf(id)
 	if err != nil {

@@ -190,8 +190,7 @@ func (a tally) String() string {
 
 // torture is a node under load whose snapshotter crashes again and again.
 type torture struct {
-	*node.Node
-	client *pod.Client
+	*testnode.Node
 	store  *snapshot.Store
 	random *rand.Rand
 	tally  *tally
@@ -223,9 +222,8 @@ func startTorture(t *testing.T, kind disk.FS, random *rand.Rand, counts *tally) 
 	t.Helper()
 	x := &torture{random: random, tally: counts, kept: "example.org/kept:1", loads: []string{"example.org/load:0", "example.org/load:1"}, trees: map[string]tree.Tree{}, usedBytes: map[string]int64{}}
 	x.Node = startSplitNode(t, node.Options{Disks: twoDisks(kind)}, node.SplitOptions{Images: "images", Containers: "containers", Binary: faultyBinary(t), MaxConcurrentUnpacks: 4})
-	x.client = dial(t, x.Runtime.Endpoint())
-	x.store = snapshot.NewStore(x.client.Conn(), "k8s.io")
-	ctx := limited(t, patience)
+	x.store = snapshot.NewStore(x.Client.Conn(), "k8s.io")
+	ctx := testnode.Context(t, patience)
 	refs := append([]string{x.kept}, x.loads...)
 	for i, ref := range refs {
 		// The lowest layer is different for each image, too.
@@ -237,15 +235,13 @@ func startTorture(t *testing.T, kind disk.FS, random *rand.Rand, counts *tally) 
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := x.Registry.Push(ctx, ref, img); err != nil {
-			t.Fatal(err)
-		}
+		x.Push(ctx, t, ref, img)
 	}
 	// Record each image's content.
 	for _, ref := range refs {
-		pull(ctx, t, x.client, ref)
+		testnode.Pull(ctx, t, x.Client, ref)
 	}
-	p := sandbox(ctx, t, x.client, x.PodSpec("first"))
+	p := testnode.Sandbox(ctx, t, x.Client, x.PodSpec("first"))
 	for i, ref := range refs {
 		id, err := p.Start(ctx, pod.ContainerSpec{Name: fmt.Sprint("c", i), Image: ref, Command: []string{"sh", "-c", "exec sleep 100000"}})
 		if err != nil {
@@ -256,7 +252,7 @@ func startTorture(t *testing.T, kind disk.FS, random *rand.Rand, counts *tally) 
 			t.Fatalf("%s has %d names and the layers %v, which is not the image", ref, len(x.trees[ref]), layersOf(x.trees[ref]))
 		}
 	}
-	x.witness = startWitness(ctx, t, x.Node, x.client, x.kept)
+	x.witness = startWitness(ctx, t, x.Node, x.Client, x.kept)
 	x.tidy(ctx, t)
 	x.waitTrash(ctx, t)
 	for name, d := range x.Disks {
@@ -272,7 +268,7 @@ func startTorture(t *testing.T, kind disk.FS, random *rand.Rand, counts *tally) 
 // run crashes the snapshotter in each of the ways, one after the other.
 func (x *torture) run(t *testing.T, crashes []fault.Point) {
 	for i, point := range crashes {
-		ctx := limited(t, 3*crashPatience)
+		ctx := testnode.Context(t, 3*crashPatience)
 		n := 1 + x.random.IntN(crashKinds()[point])
 		what := fmt.Sprintf("crash %d, %s:%d", i, point, n)
 		if point == fault.InitMarked || point == fault.InitWritten {
@@ -289,7 +285,7 @@ func (x *torture) run(t *testing.T, crashes []fault.Point) {
 		}
 	}
 	// Closing the node requires a running snapshotter.
-	if err := x.Split.Start(limited(t, patience)); err != nil {
+	if err := x.Split.Start(testnode.Context(t, patience)); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -415,7 +411,7 @@ func (x *torture) startContainerd(ctx context.Context, t *testing.T) {
 	if err := x.Runtime.Start(ctx); err != nil {
 		t.Fatal(err)
 	}
-	x.client.Conn().ResetConnectBackoff()
+	x.Client.Conn().ResetConnectBackoff()
 }
 
 // load pulls images, runs containers that write, reads their usage and removes everything again, in
@@ -469,8 +465,8 @@ func (x *torture) load(ctx context.Context, dead <-chan struct{}, keepOne bool) 
 func (x *torture) round(name, ref string, keepImage bool, call func(func(context.Context) error)) {
 	var p *pod.Pod
 	var id string
-	call(func(ctx context.Context) error { _, err := x.client.Pull(ctx, ref); return err })
-	call(func(ctx context.Context) (err error) { p, err = x.client.Run(ctx, x.PodSpec(name)); return err })
+	call(func(ctx context.Context) error { _, err := x.Client.Pull(ctx, ref); return err })
+	call(func(ctx context.Context) (err error) { p, err = x.Client.Run(ctx, x.PodSpec(name)); return err })
 	if p != nil {
 		call(func(ctx context.Context) (err error) {
 			id, err = p.Start(ctx, pod.ContainerSpec{Name: "c", Image: ref, Command: []string{"sh", "-c",
@@ -481,10 +477,10 @@ func (x *torture) round(name, ref string, keepImage bool, call func(func(context
 	if id != "" {
 		call(func(ctx context.Context) error {
 			ctx = metadata.AppendToOutgoingContext(ctx, "containerd-namespace", "k8s.io")
-			_, err := snapshotsapi.NewSnapshotsClient(x.client.Conn()).Usage(ctx, &snapshotsapi.UsageRequest{Snapshotter: ctdconfig.Snapshotter, Key: id})
+			_, err := snapshotsapi.NewSnapshotsClient(x.Client.Conn()).Usage(ctx, &snapshotsapi.UsageRequest{Snapshotter: ctdconfig.Snapshotter, Key: id})
 			return err
 		})
-		call(func(ctx context.Context) error { return x.client.RemoveContainer(ctx, id) })
+		call(func(ctx context.Context) error { return x.Client.RemoveContainer(ctx, id) })
 	}
 	if p != nil {
 		call(p.Remove)
@@ -493,7 +489,7 @@ func (x *torture) round(name, ref string, keepImage bool, call func(func(context
 		return
 	}
 	call(func(ctx context.Context) error {
-		_, err := x.client.Images.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: ref}})
+		_, err := x.Client.Images.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: ref}})
 		return err
 	})
 }
@@ -504,14 +500,14 @@ func (x *torture) nothingLost(ctx context.Context, t *testing.T) {
 	t.Helper()
 	var listed []string
 	eventually(ctx, t, "the images that stay", func() (string, bool) {
-		answer, err := x.client.Images.ListImages(ctx, &runtimeapi.ListImagesRequest{})
+		answer, err := x.Client.Images.ListImages(ctx, &runtimeapi.ListImagesRequest{})
 		listed = nil
 		for _, i := range answer.GetImages() {
 			listed = append(listed, i.GetRepoTags()...)
 		}
 		return fmt.Sprint(listed, err), err == nil && slices.Contains(listed, x.kept) && slices.Contains(listed, node.PauseImage)
 	})
-	p, err := x.client.Run(ctx, x.PodSpec(fmt.Sprintf("verify-%d", x.rounds)))
+	p, err := x.Client.Run(ctx, x.PodSpec(fmt.Sprintf("verify-%d", x.rounds)))
 	if err != nil {
 		t.Errorf("run a pod: %v", err)
 		return
@@ -537,26 +533,26 @@ func (x *torture) nothingLost(ctx context.Context, t *testing.T) {
 func (x *torture) tidy(ctx context.Context, t *testing.T) {
 	t.Helper()
 	in := metadata.AppendToOutgoingContext(ctx, "containerd-namespace", "k8s.io")
-	leases := leasesapi.NewLeasesClient(x.client.Conn())
+	leases := leasesapi.NewLeasesClient(x.Client.Conn())
 	eventually(ctx, t, "to remove what the load has left", func() (string, bool) {
 		var errs []error
-		pods, err := x.client.Runtime.ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{})
+		pods, err := x.Client.Runtime.ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{})
 		errs = append(errs, err)
 		for _, p := range pods.GetItems() {
 			if p.GetId() == x.witness.pod {
 				continue
 			}
-			_, stopErr := x.client.Runtime.StopPodSandbox(ctx, &runtimeapi.StopPodSandboxRequest{PodSandboxId: p.GetId()})
-			_, removeErr := x.client.Runtime.RemovePodSandbox(ctx, &runtimeapi.RemovePodSandboxRequest{PodSandboxId: p.GetId()})
+			_, stopErr := x.Client.Runtime.StopPodSandbox(ctx, &runtimeapi.StopPodSandboxRequest{PodSandboxId: p.GetId()})
+			_, removeErr := x.Client.Runtime.RemovePodSandbox(ctx, &runtimeapi.RemovePodSandboxRequest{PodSandboxId: p.GetId()})
 			errs = append(errs, stopErr, removeErr)
 		}
-		images, err := x.client.Images.ListImages(ctx, &runtimeapi.ListImagesRequest{})
+		images, err := x.Client.Images.ListImages(ctx, &runtimeapi.ListImagesRequest{})
 		errs = append(errs, err)
 		for _, i := range images.GetImages() {
 			if slices.Contains(i.GetRepoTags(), x.kept) || slices.Contains(i.GetRepoTags(), node.PauseImage) {
 				continue
 			}
-			_, err := x.client.Images.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: i.GetId()}})
+			_, err := x.Client.Images.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: i.GetId()}})
 			errs = append(errs, err)
 		}
 		held, err := leases.List(in, &leasesapi.ListRequest{})
@@ -708,7 +704,7 @@ func examine(ctx context.Context, t *testing.T, cfg config.Config) split.Report 
 }
 
 // startSplitNode makes a node on the split snapshotter.
-func startSplitNode(t *testing.T, o node.Options, s node.SplitOptions) *node.Node {
+func startSplitNode(t *testing.T, o node.Options, s node.SplitOptions) *testnode.Node {
 	t.Helper()
 	configure := o.Configure
 	o.Configure = func(cfg *config.Config, disks map[string]*disk.Disk) {
@@ -718,20 +714,5 @@ func startSplitNode(t *testing.T, o node.Options, s node.SplitOptions) *node.Nod
 		}
 	}
 	o.Split = &s
-	n := startNode(t, o)
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("the snapshotter's log:\n%s", n.Split.LogTail(60))
-		}
-		testnode.NoRace(t, n.Split.LogFile())
-	})
-	return n
-}
-
-// limited is a context with its own time limit, for tests that take longer than most.
-func limited(t testing.TB, limit time.Duration) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
-	t.Cleanup(cancel)
-	return ctx
+	return startNode(t, o)
 }

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
@@ -33,7 +34,7 @@ func TestEveryMethodEqualsContainerd(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, node.Options{})
 	ctx := bounded(t)
-	c := dial(t, n.Runtime.Endpoint())
+	c := testnode.Dial(t, n.Runtime.Endpoint())
 	// Each event is sent once, so those of the start are consumed here.
 	listening, stop := context.WithCancel(ctx)
 	defer stop()
@@ -223,7 +224,7 @@ func TestRuntimeKilledUnderCallers(t *testing.T) {
 	stop := make(chan struct{})
 	var callers sync.WaitGroup
 	for i := range served {
-		c := dial(t, n.Cleave.Endpoint())
+		c := testnode.Dial(t, n.Cleave.Endpoint())
 		callers.Go(func() {
 			for {
 				select {
@@ -277,9 +278,9 @@ func TestRuntimeKilledUnderCallers(t *testing.T) {
 	t.Logf("%d rounds, calls served %v", rounds, served)
 }
 
-func acceptEvents(ctx context.Context, t *testing.T, n *node.Node, back time.Time) {
+func acceptEvents(ctx context.Context, t *testing.T, n *testnode.Node, back time.Time) {
 	t.Helper()
-	c := dial(t, n.Cleave.Endpoint())
+	c := testnode.Dial(t, n.Cleave.Endpoint())
 	stream, err := c.Runtime.GetContainerEvents(ctx, eventsRequest)
 	if err != nil {
 		t.Fatalf("event stream %s after the runtime came back: %v", time.Since(back), err)
@@ -316,7 +317,7 @@ func TestAbandonedStreamsLeaveNoDescriptor(t *testing.T) {
 	t.Parallel()
 	n := startNode(t, node.Options{})
 	ctx := bounded(t)
-	s := statusOf(ctx, t, n.Cleave)
+	s := testnode.Status(ctx, t, n.Cleave)
 	before := descriptors(t, s.PID)
 	for range 10 {
 		c, err := pod.Dial(n.Cleave.Endpoint())
@@ -371,12 +372,12 @@ func TestFiftyHandoversInARow(t *testing.T) {
 	need.Root(t)
 	ctx := bounded(t)
 	c := startAlone(t, need.Lab(t), "/nonexistent/runtime.sock")
-	before := statusOf(ctx, t, c)
+	before := testnode.Status(ctx, t, c)
 	for range 50 {
 		if err := c.Signal(ctx, syscall.SIGHUP); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := dial(t, c.Endpoint()).Runtime.Version(ctx, versionRequest); codeOf(err) != codes.Unavailable || !strings.Contains(err.Error(), "/nonexistent/runtime.sock") {
+		if _, err := testnode.Dial(t, c.Endpoint()).Runtime.Version(ctx, versionRequest); codeOf(err) != codes.Unavailable || !strings.Contains(err.Error(), "/nonexistent/runtime.sock") {
 			t.Fatalf("a call in between: %v", err)
 		}
 	}

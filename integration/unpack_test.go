@@ -127,15 +127,13 @@ func TestUnpackedImagesEqualOverlayfs(t *testing.T) {
 		t.Fatal(err)
 	}
 	plain := testnode.Start(t, node.Options{})
-	client := dial(t, plain.Runtime.Endpoint())
+	client := testnode.Dial(t, plain.Runtime.Endpoint())
 	img, err := layers.Append(base, seed, count-1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := plain.Registry.Push(ctx, awkward(seed), img); err != nil {
-		t.Fatal(err)
-	}
-	pull(ctx, t, client, awkward(seed))
+	plain.Push(ctx, t, awkward(seed), img)
+	testnode.Pull(ctx, t, client, awkward(seed))
 	want := rootfs(t, plain.Runtime, runOf(ctx, t, plain, client, seed)())
 	if marks := layersOf(want); len(want) < 300 || len(marks) != count-1 {
 		t.Fatalf("%d names and the layers %v, which is not the image", len(want), marks)
@@ -162,17 +160,15 @@ func TestUnpackedImagesEqualOverlayfs(t *testing.T) {
 			}
 			n := prepareSplit(t, tc.kind)
 			ctx := bounded(t)
-			if _, err := n.Registry.Push(ctx, awkward(seed), img); err != nil {
-				t.Fatal(err)
-			}
+			n.Push(ctx, t, awkward(seed), img)
 			if tc.late {
-				n.pull(ctx, t, awkward(seed))
+				testnode.Pull(ctx, t, n.Client, awkward(seed))
 			}
 			n.migrate(ctx, t, tc.unpacks)
-			start := runOf(ctx, t, n.Node, n.client, seed)
-			parents := extractions(ctx, t, n.client.Conn())
+			start := runOf(ctx, t, n.Node, n.Client, seed)
+			parents := extractions(ctx, t, n.Client.Conn())
 			if !tc.late {
-				n.pull(ctx, t, awkward(seed))
+				testnode.Pull(ctx, t, n.Client, awkward(seed))
 			}
 			id := start()
 			begun := parents()
@@ -194,9 +190,9 @@ func TestUnpackedImagesEqualOverlayfs(t *testing.T) {
 
 // runOf runs a pod, which unpacks the sandbox's image, and returns a function that starts a
 // container of a difficult image in it.
-func runOf(ctx context.Context, t *testing.T, n *node.Node, client *pod.Client, seed uint64) (start func() (id string)) {
+func runOf(ctx context.Context, t *testing.T, n *testnode.Node, client *pod.Client, seed uint64) (start func() (id string)) {
 	t.Helper()
-	p := sandbox(ctx, t, client, n.PodSpec(fmt.Sprintf("p%d", seed)))
+	p := testnode.Sandbox(ctx, t, client, n.PodSpec(fmt.Sprintf("p%d", seed)))
 	return func() string {
 		t.Helper()
 		id, err := p.Start(ctx, pod.ContainerSpec{Name: "c", Image: awkward(seed), Command: []string{"sh", "-c", "exec sleep 100000"}})

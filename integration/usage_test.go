@@ -15,6 +15,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/disk"
@@ -63,7 +64,7 @@ func TestADeletedFileThatIsOpenIsItsContainers(t *testing.T) {
 	// file. The space is reserved without writing, so the sparse image does not grow.
 	n := startNode(t, node.Options{Disks: []disk.Spec{{Name: "images", SizeBytes: 12 << 30, FS: disk.XFS}}, Runtime: onImagesDisk})
 	ctx := bounded(t)
-	through := dial(t, n.Cleave.Endpoint())
+	through := testnode.Dial(t, n.Cleave.Endpoint())
 	id := startWriter(ctx, t, n, through, "holder",
 		fmt.Sprintf("fallocate -l %d /big && exec 3<>/big && rm /big && touch /ready; while [ ! -e /close ]; do usleep 50000; done; exec 3>&-; sleep 1000", int64(size)))
 	eventually(ctx, t, "the file is made and deleted", func() (string, bool) {
@@ -80,7 +81,7 @@ func TestADeletedFileThatIsOpenIsItsContainers(t *testing.T) {
 		return fmt.Sprintf("%+v, %v", open, err), len(open) == 1 && open[0].Figure != nil && open[0].Figure.Bytes == size &&
 			open[0].Figure.Inodes == 1 && open[0].Device != "" && open[0].Device == device
 	})
-	s := statusOf(ctx, t, n.Cleave)
+	s := testnode.Status(ctx, t, n.Cleave)
 	sumsHold(t, s)
 	for _, p := range s.Pods {
 		if p.Name != "holder" {
@@ -98,7 +99,7 @@ func TestADeletedFileThatIsOpenIsItsContainers(t *testing.T) {
 		}
 	}
 	// A state that is made once, without the daemon, has the same figure.
-	once := stateOnce(ctx, t, n.Cleave.Config(), dial(t, n.Runtime.Endpoint()).Conn())
+	once := stateOnce(ctx, t, n.Cleave.Config(), testnode.Dial(t, n.Runtime.Endpoint()).Conn())
 	byName := nodestate.Group(once.Ledger, func(e *nodestate.Entry) (string, bool) { return e.Owner.Name, true })
 	if held := byName["holder"].Bytes; held < size || held > size+1<<20 {
 		t.Errorf("without the daemon the pod holds %d bytes, want the 8 GiB and next to nothing else", held)
@@ -147,8 +148,8 @@ func TestPodsAreCountedAsTheKubeletDoes(t *testing.T) {
 		},
 	})
 	ctx := bounded(t)
-	through := dial(t, n.Cleave.Endpoint())
-	pull(ctx, t, through, node.BusyboxImage)
+	through := testnode.Dial(t, n.Cleave.Endpoint())
+	testnode.Pull(ctx, t, through, node.BusyboxImage)
 	emptyDir := k.volume("kubernetes.io~empty-dir", "cache")
 	write(t, filepath.Join(emptyDir, "deep", "file"), 3<<20)
 	write(t, filepath.Join(k.volume("kubernetes.io~configmap", "conf"), "key"), 100)
@@ -171,7 +172,7 @@ func TestPodsAreCountedAsTheKubeletDoes(t *testing.T) {
 	t.Cleanup(func() { closeFUSE(t, inVolume) })
 	spec := n.PodSpec("counted")
 	spec.UID = k.uid
-	p := sandbox(ctx, t, through, spec)
+	p := testnode.Sandbox(ctx, t, through, spec)
 	id, err := p.Start(ctx, pod.ContainerSpec{Name: "writer", Image: node.BusyboxImage, Command: []string{"/bin/sh", "-c", "dd if=/dev/zero of=/f bs=1M count=2; sync; sleep 1000"}})
 	if err != nil {
 		t.Fatal(err)
@@ -195,7 +196,7 @@ func TestPodsAreCountedAsTheKubeletDoes(t *testing.T) {
 	if n := inVolume.Asked(); n > 0 {
 		t.Errorf("the filesystem in the volume was asked %d times", n)
 	}
-	s := statusOf(ctx, t, n.Cleave)
+	s := testnode.Status(ctx, t, n.Cleave)
 	for _, f := range s.Filesystems {
 		if f.Roles[0] == fsstats.NodeFS && (len(f.Known) != 1 || f.Known[0].Bytes < 1<<20 || filepath.Base(f.Known[0].Path) != "stray") {
 			t.Errorf("folders without an owner: %+v, want the one among the logs", f.Known)
@@ -207,13 +208,13 @@ func TestPodsAreCountedAsTheKubeletDoes(t *testing.T) {
 
 // logsVanish removes the folder of logs, and replaces it by a filesystem that hangs. Requests are
 // answered all the time.
-func (k kubeletFolder) logsVanish(ctx context.Context, t *testing.T, n *node.Node) {
+func (k kubeletFolder) logsVanish(ctx context.Context, t *testing.T, n *testnode.Node) {
 	t.Helper()
 	if err := os.Rename(k.logs, k.logs+".away"); err != nil {
 		t.Fatal(err)
 	}
 	place := func() (fsstats.Place, view.Status) {
-		s := statusOf(ctx, t, n.Cleave)
+		s := testnode.Status(ctx, t, n.Cleave)
 		sumsHold(t, s)
 		p, _ := fsstats.Layout{Places: s.Roles}.Get(fsstats.Logs)
 		return p, s
@@ -257,7 +258,7 @@ func closeFUSE(t *testing.T, m *fuse.Mount) {
 func TestTheNodeIsMeasuredOnceWithoutADaemon(t *testing.T) {
 	t.Parallel()
 	n, ctx := startNode(t, node.Options{}), bounded(t)
-	direct, cfg := dial(t, n.Runtime.Endpoint()), n.Cleave.Config()
+	direct, cfg := testnode.Dial(t, n.Runtime.Endpoint()), n.Cleave.Config()
 	if err := n.Cleave.Stop(ctx); err != nil {
 		t.Fatal(err)
 	}

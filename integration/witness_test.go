@@ -12,7 +12,7 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
-	"github.com/cleave-cri/cleave/lab/node"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/pod"
 )
 
@@ -29,9 +29,9 @@ type witness struct {
 	count int
 }
 
-func startWitness(ctx context.Context, t *testing.T, n *node.Node, client *pod.Client, ref string) witness {
+func startWitness(ctx context.Context, t *testing.T, n *testnode.Node, client *pod.Client, ref string) witness {
 	t.Helper()
-	p := sandbox(ctx, t, client, n.PodSpec("witness"))
+	p := testnode.Sandbox(ctx, t, client, n.PodSpec("witness"))
 	w := witness{client: client, pod: p.ID}
 	var err error
 	w.id, err = p.Start(ctx, pod.ContainerSpec{Name: "c", Image: ref, Command: []string{"sh", "-c",

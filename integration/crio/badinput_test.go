@@ -13,45 +13,21 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/testnode"
-	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/disk"
-	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 )
 
 // plain is a node with containerd alone, without kubelet.
-func plain(ctx context.Context, t *testing.T) *node.Node {
+func plain(t *testing.T) *testnode.Node {
 	t.Helper()
-	need.Root(t)
-	need.Loop(t)
-	need.Tools(t, "runc")
-	run := need.Lab(t)
-	paths, err := bin.Get(ctx, os.Stderr, "containerd", "shim")
-	if err != nil {
-		t.Fatal(err)
-	}
-	n, err := node.Start(ctx, run, node.Options{
-		Containerd: paths[0], Shim: paths[1],
-		Disks: []disk.Spec{{Name: "a", FS: disk.Ext4, SizeBytes: 64 << 20}, {Name: "b", FS: disk.Ext4, SizeBytes: 64 << 20}},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), patience)
-		defer cancel()
-		if err := n.Close(ctx); err != nil {
-			t.Error(err)
-		}
-	})
-	return n
+	return testnode.Start(t, node.Options{Disks: []disk.Spec{{Name: "a", SizeBytes: 64 << 20}, {Name: "b", SizeBytes: 64 << 20}}})
 }
 
 // A configuration that would leave a kubelet without figures is refused at the start, with advice.
 func TestModeCRIOIsRefused(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	n := plain(ctx, t)
+	n := plain(t)
 	start := func(t *testing.T, name string, change func(*config.Config)) error {
 		t.Helper()
 		c, err := n.Another(os.Getenv(cleaveEnv), name, func(cfg *config.Config) {
@@ -115,7 +91,7 @@ func TestModeCRIOIsRefused(t *testing.T) {
 func TestInvalidDataBlocksNoOtherClient(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	n := plain(ctx, t)
+	n := plain(t)
 	c, err := n.Another(os.Getenv(cleaveEnv), "crio", func(cfg *config.Config) { cfg.Mode = config.ModeCRIO })
 	if err != nil {
 		t.Fatal(err)

@@ -40,7 +40,7 @@ func TestEvictionBesideAnImageThatOnlyTheKubeletMayDelete(t *testing.T) {
 			t.Log(err) // the eviction may have come before the answer
 		}
 	}
-	c.prints(ctx, t, "Reclaim: no deletion or eviction is due yet", "status", "--all")
+	testnode.Prints(ctx, t, c.node.Cleave, "Reclaim: no deletion or eviction is due yet", "status", "--all")
 	s, err := c.node.Cleave.Status(ctx)
 	if err != nil || s.Reclaim.KubeletPID == 0 {
 		t.Fatalf("cleave has found no kubelet: %v", err)
@@ -56,8 +56,8 @@ func TestEvictionBesideAnImageThatOnlyTheKubeletMayDelete(t *testing.T) {
 	defer resume()
 
 	cross(20)
-	c.prints(ctx, t, "no pod is evicted yet: the kubelet can end the shortage by deleting images", "status")
-	c.prints(ctx, t, "none deleted: the kubelet is restarting or does not use cleave", "timeline")
+	testnode.Prints(ctx, t, c.node.Cleave, "no pod is evicted yet: the kubelet can end the shortage by deleting images", "status")
+	testnode.Prints(ctx, t, c.node.Cleave, "none deleted: the kubelet is restarting or does not use cleave", "timeline")
 	if s, err := c.node.Cleave.Status(ctx); err != nil || s.Reclaim.Counts.Evicted > 0 {
 		t.Fatalf("while the image is enough: %+v, %v", s.Reclaim, err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/integration/matrix/cell"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/internal/flight"
 	"github.com/cleave-cri/cleave/lab/cleanup"
@@ -93,8 +94,7 @@ func start(t *testing.T, o options) *cluster {
 	need.Root(t)
 	need.Loop(t)
 	need.Tools(t, "runc")
-	ctx, cancel := context.WithTimeout(t.Context(), 3*patience) // another node may be running first
-	t.Cleanup(cancel)
+	ctx := testnode.Context(t, 3*patience) // another node may be running first
 	c := &cluster{}
 	run := need.Lab(t)
 	t.Cleanup(func() { c.close(t) })

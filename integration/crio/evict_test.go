@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os/exec"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -134,7 +132,7 @@ func TestKSS24_TheFillerIsEvictedNotTheInnocent(t *testing.T) {
 	if on, err := c.pressure(ctx); on || err != nil {
 		t.Fatalf("there is disk pressure too early: %v, %v", on, err)
 	}
-	c.prints(ctx, t, `(?s)The kubelet's eviction order.*/writer would be evicted first \(rank 1 of 2\)\. It uses 300`, "explain")
+	testnode.Prints(ctx, t, c.node.Cleave, `(?s)The kubelet's eviction order.*/writer would be evicted first \(rank 1 of 2\)\. It uses 300`, "explain")
 	// The threshold is crossed before dd is done, so the eviction may kill it.
 	_, ddErr := c.plane.Exec(ctx, "writer", "dd", "if=/dev/zero", "of=/g", "bs=1M", "count=500")
 	p, err := c.plane.WaitPod(ctx, "writer", "be evicted", evicted)
@@ -157,8 +155,8 @@ func TestKSS24_TheFillerIsEvictedNotTheInnocent(t *testing.T) {
 func (c *cluster) remembersEviction(ctx context.Context, t *testing.T) {
 	t.Helper()
 	const last, event = `\d\d:\d\d the kubelet evicted \S+/writer \(short of space\)`, `by the kubelet: The node was low on resource: ephemeral-storage`
-	c.prints(ctx, t, "Last action: "+last, "status", "--all")
-	c.prints(ctx, t, `evicted +\S+/writer `+event, "timeline", "--control", c.node.Cleave.Socket()+".absent") // from the history alone
+	testnode.Prints(ctx, t, c.node.Cleave, "Last action: "+last, "status", "--all")
+	testnode.Prints(ctx, t, c.node.Cleave, `evicted +\S+/writer `+event, "timeline", "--control", c.node.Cleave.Socket()+".absent") // from the history alone
 	if err := c.plane.Delete(ctx, "writer"); err != nil {
 		t.Fatal(err)
 	}
@@ -170,29 +168,15 @@ func (c *cluster) remembersEviction(ctx context.Context, t *testing.T) {
 	if err := errors.Join(c.node.Cleave.Kill(ctx), c.node.Cleave.Start(ctx)); err != nil {
 		t.Fatal(err)
 	}
-	c.prints(ctx, t, `/writer was evicted `+event, "explain", "writer")
-	c.prints(ctx, t, `/modest stays \(rank 2\): it uses 200.\dMi, within its request`, "explain", "modest")
+	testnode.Prints(ctx, t, c.node.Cleave, `/writer was evicted `+event, "explain", "writer")
+	testnode.Prints(ctx, t, c.node.Cleave, `/modest stays \(rank 2\): it uses 200.\dMi, within its request`, "explain", "modest")
 
 	// Without the kubelet the disk stays short.
 	if err := c.kubelet.Stop(ctx); err != nil {
 		t.Fatal(err)
 	}
-	if out, err := exec.CommandContext(ctx, "fallocate", "-l", "700M", c.node.Disks[diskContainers].Path()+"/backup").CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
-	c.prints(ctx, t, `(?s)^SHORT .*/modest +200.\dMi in its writable layer, within its request.*\nNEXT [^\n]*evicts \S+/innocent, counted at 100.*\nLAST   `+last, "status")
-}
-
-// prints waits until the output of a command of cleave matches a pattern.
-func (c *cluster) prints(ctx context.Context, t *testing.T, pattern string, args ...string) {
-	t.Helper()
-	wait.Eventually(ctx, t, "cleave "+args[0]+" prints "+pattern, func() error {
-		out, err := exec.CommandContext(t.Context(), c.node.Cleave.Binary(), append(args, "--config", c.node.Cleave.ConfigFile())...).CombinedOutput()
-		if err != nil || !regexp.MustCompile(pattern).Match(out) {
-			return errors.Join(err, errors.New(string(out)))
-		}
-		return nil
-	})
+	testnode.Allocate(t, c.node.Disks[diskContainers].Path()+"/backup", 700<<20)
+	testnode.Prints(ctx, t, c.node.Cleave, `(?s)^SHORT .*/modest +200.\dMi in its writable layer, within its request.*\nNEXT [^\n]*evicts \S+/innocent, counted at 100.*\nLAST   `+last, "status")
 }
 
 // innocent has 100 MiB in a volume and never writes again.
@@ -268,9 +252,7 @@ func (c *cluster) fillImages(ctx context.Context, t *testing.T, client *pod.Clie
 		if _, err := c.node.Registry.Push(ctx, name, img); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := client.Pull(ctx, name); err != nil {
-			t.Fatal(err)
-		}
+		testnode.Pull(ctx, t, client, name)
 	}
 }
 

@@ -3,7 +3,6 @@ package crio
 import (
 	"context"
 	"fmt"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -14,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/kube/report"
 	"github.com/cleave-cri/cleave/lab/kube"
 	"github.com/cleave-cri/cleave/lab/node"
@@ -40,7 +40,7 @@ func TestNoSilentOutage(t *testing.T) {
 	if _, err := budgets.Create(ctx, budget, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	c.prints(ctx, t, "Reclaim: no deletion or eviction is due yet", "status", "--all")
+	testnode.Prints(ctx, t, c.node.Cleave, "Reclaim: no deletion or eviction is due yet", "status", "--all")
 	// It slows down 90 MiB above the threshold, inside the reserve, so that the kubelet never acts.
 	c.createDatabase(ctx, t, "db-0", `exec 3>>/data/table
 		while true; do
@@ -49,9 +49,9 @@ func TestNoSilentOutage(t *testing.T) {
 			dd if=/dev/zero bs=512k count=$n 2>/dev/null >&3; sleep 1
 		done`)
 	t.Log(c.event(ctx, t, report.PodWriter, "db-0").Note)
-	c.prints(ctx, t, `SOON .* growing fastest: \S+/db-0`, "status")
-	c.prints(ctx, t, `db-0 stays: it fills the disk, but its disruption budget forbids`, "explain", "db-0")
-	c.prints(ctx, t, `(?s)requested .* stays +\S+/db-0 keeps running`, "timeline")
+	testnode.Prints(ctx, t, c.node.Cleave, `SOON .* growing fastest: \S+/db-0`, "status")
+	testnode.Prints(ctx, t, c.node.Cleave, `db-0 stays: it fills the disk, but its disruption budget forbids`, "explain", "db-0")
+	testnode.Prints(ctx, t, c.node.Cleave, `(?s)requested .* stays +\S+/db-0 keeps running`, "timeline")
 	c.stillRuns(ctx, t, "db-0")
 	if s, err := c.node.Cleave.Status(ctx); err != nil || s.Reclaim.Counts.Evicted+s.Reclaim.Counts.EvictionsFailed > 0 || s.Last != nil && strings.Contains(s.Last.Text, "evicted") {
 		t.Errorf("after the refusal: %+v, %+v, %v", s.Reclaim, s.Last, err)
@@ -64,13 +64,13 @@ func TestNoSilentOutage(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Log(c.event(ctx, t, report.Evicted, "db-0").Note)
-	c.prints(ctx, t, `(?s)cleave evicted \S+/db-0.* 1 pod evicted`, "status", "--all")
+	testnode.Prints(ctx, t, c.node.Cleave, `(?s)cleave evicted \S+/db-0.* 1 pod evicted`, "status", "--all")
 	c.createDatabase(ctx, t, "db-1", "sleep 100000")
 	const held = kube.Namespace + "/db-1 is held back: "
-	c.prints(ctx, t, "^HELD   "+held+".*\ncleave holds back 1 pod", "status")
-	c.prints(ctx, t, "^HELD   "+held, "explain", "db-1")
-	c.prints(ctx, t, `held back +\S+/db-1 by cleave: `, "timeline")
-	if out, err := exec.CommandContext(ctx, c.node.Cleave.Binary(), "doctor", "--config", c.node.Cleave.ConfigFile()).CombinedOutput(); !strings.Contains(string(out), held) {
+	testnode.Prints(ctx, t, c.node.Cleave, "^HELD   "+held+".*\ncleave holds back 1 pod", "status")
+	testnode.Prints(ctx, t, c.node.Cleave, "^HELD   "+held, "explain", "db-1")
+	testnode.Prints(ctx, t, c.node.Cleave, `held back +\S+/db-1 by cleave: `, "timeline")
+	if out, err := testnode.Command(ctx, c.node.Cleave, "doctor").CombinedOutput(); !strings.Contains(string(out), held) {
 		t.Errorf("doctor says %s: %v", out, err)
 	}
 	if page, err := c.node.Cleave.Metrics(ctx); !strings.Contains(page, `cleave_pod_hold_seconds{namespace="`+kube.Namespace+`",pod="db-1"`) {
@@ -83,12 +83,12 @@ func TestNoSilentOutage(t *testing.T) {
 		return nil
 	})
 
-	c.prints(ctx, t, "paused", "pause")
+	testnode.Prints(ctx, t, c.node.Cleave, "paused", "pause")
 	if _, err := c.plane.WaitPod(ctx, "db-1", "run", kube.Runs); err != nil {
 		t.Fatal(err)
 	}
-	c.prints(ctx, t, "go on", "resume")
-	c.prints(ctx, t, "^No disk is short", "status")
+	testnode.Prints(ctx, t, c.node.Cleave, "go on", "resume")
+	testnode.Prints(ctx, t, c.node.Cleave, "^No disk is short", "status")
 }
 
 // createDatabase creates a pod of a StatefulSet that has a hostPath on the disk of the containers at /data.

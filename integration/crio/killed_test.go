@@ -18,6 +18,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/internal/flight"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/disk"
@@ -26,7 +27,6 @@ import (
 	"github.com/cleave-cri/cleave/lab/namespaces"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
-	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/lab/runtime"
 	"github.com/cleave-cri/cleave/lab/wait"
 )
@@ -63,7 +63,7 @@ func TestServeIsKilledMidReclaim(t *testing.T) {
 			killed++
 		}
 		k.kept(t, i)
-		if err := k.node.Cleave.Start(k.ctx); err != nil {
+		if err := k.Cleave.Start(k.ctx); err != nil {
 			t.Fatal(err)
 		}
 		k.completes(t, i)
@@ -74,10 +74,9 @@ func TestServeIsKilledMidReclaim(t *testing.T) {
 
 // killedNode is a node whose cleave is killed.
 type killedNode struct {
+	*testnode.Node
 	ctx     context.Context //nolint:containedctx // the test's, bounded; each step needs it
-	node    *node.Node
 	kubelet *kube.Kubelet
-	client  *pod.Client
 	// keep are the images that must stay, by id.
 	keep map[string]string
 	// whole is roughly how long a collection takes.
@@ -89,16 +88,13 @@ type killedNode struct {
 
 func startKilled(t *testing.T) *killedNode {
 	t.Helper()
-	need.Root(t)
 	need.Loop(t)
 	need.Tools(t, "runc")
-	run := need.Lab(t)
 	limit := 3 * patience // another node may be running first
 	if os.Getenv(servesEnv) != "" {
 		limit = 2 * time.Hour
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
-	t.Cleanup(cancel)
+	ctx := testnode.Context(t, limit)
 	p, err := options{}.programs(ctx)
 	if err != nil {
 		t.Fatal(err)
@@ -113,9 +109,9 @@ func startKilled(t *testing.T) *killedNode {
 		t.Fatal(err)
 	}
 	k := &killedNode{ctx: ctx, keep: map[string]string{}, pushed: map[string]bool{}, whole: 2 * time.Second}
-	k.node, err = node.Start(ctx, run, node.Options{
-		Containerd: p.containerd, Shim: p.shim, Cleave: hasty,
-		Disks: []disk.Spec{{Name: diskImages, FS: disk.Ext4, SizeBytes: killedDiskBytes, MkfsArgs: []string{"-m", "0"}}},
+	k.Node = testnode.Start(t, node.Options{
+		Cleave: hasty,
+		Disks:  []disk.Spec{{Name: diskImages, FS: disk.Ext4, SizeBytes: killedDiskBytes, MkfsArgs: []string{"-m", "0"}}},
 		Configure: func(cfg *config.Config, _ map[string]*disk.Disk) {
 			cfg.Reclaim.Enabled = true
 		},
@@ -123,31 +119,19 @@ func startKilled(t *testing.T) *killedNode {
 			r.Root = filepath.Join(disks[diskImages].Path(), "containerd")
 		},
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), patience)
 		defer cancel()
-		if t.Failed() {
-			t.Logf("cleave's log:\n%s", k.node.Cleave.LogTail(40))
-		}
+		var err error
 		if k.kubelet != nil {
-			err = errors.Join(err, k.kubelet.Stop(ctx))
+			err = k.kubelet.Stop(ctx)
 		}
-		err = errors.Join(err, alone.Close())
-		if k.client != nil {
-			err = errors.Join(err, k.client.Close())
-		}
-		if err = errors.Join(err, k.node.Close(ctx)); err != nil {
+		if err := errors.Join(err, alone.Close()); err != nil {
 			t.Error(err)
 		}
 	})
-	if k.client, err = pod.Dial(k.node.Runtime.Endpoint()); err != nil {
-		t.Fatal(err)
-	}
 	if k.kubelet, err = kube.NewKubelet(nil, kube.KubeletOptions{
-		Binary: p.kubelet, Dir: filepath.Join(run.Dir(), "kubelet"), Env: run.Env(), Endpoint: k.node.Cleave.Endpoint(), Containerd: k.node.Runtime.Socket(), Cgroup: run.Cgroup(),
+		Binary: p.kubelet, Dir: filepath.Join(k.Run.Dir(), "kubelet"), Env: k.Run.Env(), Endpoint: k.Cleave.Endpoint(), Containerd: k.Runtime.Socket(), Cgroup: k.Run.Cgroup(),
 		Settings: map[string]any{
 			"evictionHard": map[string]string{"imagefs.available": "1%"}, "imageMinimumGCAge": "1ms",
 			"imageGCHighThresholdPercent": killedHigh, "imageGCLowThresholdPercent": killedLow,
@@ -164,29 +148,20 @@ func startKilled(t *testing.T) *killedNode {
 		t.Fatal(err)
 	}
 	wait.Eventually(ctx, t, "the pod runs", func() error {
-		answer, err := k.client.Runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{})
+		answer, err := k.Client.Runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{})
 		if err == nil && (len(answer.GetContainers()) != 1 || answer.GetContainers()[0].GetState() != runtimeapi.ContainerState_CONTAINER_RUNNING) {
 			err = fmt.Errorf("containers: %v", answer.GetContainers())
 		}
 		return err
 	})
-	if err := k.client.Pin(ctx, k.pull(t, "registry.example/killed/pinned:1")); err != nil {
+	if err := k.Client.Pin(ctx, k.pull(t, "registry.example/killed/pinned:1")); err != nil {
 		t.Fatal(err)
 	}
-	for _, i := range k.images(t) { // the pod's, the sandbox's and the pinned one
+	for _, i := range k.Images(k.ctx, t) { // the pod's, the sandbox's and the pinned one
 		k.keep[i.GetId()] = strings.Join(i.GetRepoTags(), " ")
 	}
 	k.ballast(t)
 	return k
-}
-
-func (k *killedNode) images(t *testing.T) []*runtimeapi.Image {
-	t.Helper()
-	answer, err := k.client.Images.ListImages(k.ctx, &runtimeapi.ListImagesRequest{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return answer.GetImages()
 }
 
 // pull pulls an image, which is random the first time that its name is used.
@@ -197,26 +172,17 @@ func (k *killedNode) pull(t *testing.T, name string) (id string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := k.node.Registry.Push(k.ctx, name, img); err != nil {
-			t.Fatal(err)
-		}
+		k.Push(k.ctx, t, name, img)
 		k.pushed[name] = true
 	}
-	id, err := k.client.Pull(k.ctx, name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return id
+	return testnode.Pull(k.ctx, t, k.Client, name)
 }
 
 // space returns the available bytes of the disk, and its capacity.
 func (k *killedNode) space(t *testing.T) (available, capacity int64) {
 	t.Helper()
-	var st syscall.Statfs_t
-	if err := syscall.Statfs(k.node.Disks[diskImages].Path(), &st); err != nil {
-		t.Fatal(err)
-	}
-	return int64(st.Bavail) * st.Bsize, int64(st.Blocks) * st.Bsize
+	s := testnode.SpaceOf(t, k.Disks[diskImages].Path())
+	return s.AvailableBytes, s.CapacityBytes
 }
 
 // ballast fills the disk so far that all images together bring it above the high mark, and half of
@@ -226,13 +192,7 @@ func (k *killedNode) ballast(t *testing.T) {
 	available, capacity := k.space(t)
 	// An image uses twice its layer's size: packed and unpacked.
 	bytes := available - capacity*(100-killedLow)/100 - killedImages/2*2*killedLayer
-	f, err := os.Create(filepath.Join(k.node.Disks[diskImages].Path(), "ballast"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(syscall.Fallocate(int(f.Fd()), 0, 0, bytes), f.Close()); err != nil {
-		t.Fatal(err)
-	}
+	testnode.Allocate(t, filepath.Join(k.Disks[diskImages].Path(), "ballast"), bytes)
 }
 
 // atHighMark says whether a collection is due. The kubelet rounds the used share up to a whole percent.
@@ -256,7 +216,7 @@ func (k *killedNode) collectAndKill(t *testing.T, after time.Duration) (killed b
 	t.Helper()
 	ended := make(chan error, 1)
 	go func() {
-		_, err := view.Collect(k.ctx, k.node.Cleave.Config().Control.Endpoint.Path(), view.CollectRequest{})
+		_, err := view.Collect(k.ctx, k.Cleave.Config().Control.Endpoint.Path(), view.CollectRequest{})
 		ended <- err
 	}()
 	timer := time.NewTimer(after)
@@ -272,10 +232,10 @@ func (k *killedNode) collectAndKill(t *testing.T, after time.Duration) (killed b
 	case <-k.ctx.Done():
 		t.Fatal(k.ctx.Err())
 	}
-	if err := k.node.Cleave.Signal(k.ctx, syscall.SIGKILL); err != nil {
+	if err := k.Cleave.Signal(k.ctx, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	if err := k.node.Cleave.WaitGone(k.ctx); err != nil {
+	if err := k.Cleave.WaitGone(k.ctx); err != nil {
 		t.Fatal(err)
 	}
 	if err := <-ended; err == nil && killed {
@@ -296,7 +256,7 @@ func (k *killedNode) makeDue(t *testing.T) {
 			// Names repeat, because the registry keeps every image in memory.
 			k.pull(t, fmt.Sprintf("registry.example/killed/unused:%d", k.pulled%(2*killedImages)))
 		}
-		done, err := view.Collect(k.ctx, k.node.Cleave.Config().Control.Endpoint.Path(), view.CollectRequest{DryRun: true})
+		done, err := view.Collect(k.ctx, k.Cleave.Config().Control.Endpoint.Path(), view.CollectRequest{DryRun: true})
 		if err != nil {
 			return err
 		}
@@ -317,7 +277,7 @@ func (k *killedNode) completes(t *testing.T, round int) {
 		if available, capacity := k.space(t); available >= capacity*(100-killedLow)/100 {
 			return nil
 		}
-		done, err := view.Collect(k.ctx, k.node.Cleave.Config().Control.Endpoint.Path(), view.CollectRequest{})
+		done, err := view.Collect(k.ctx, k.Cleave.Config().Control.Endpoint.Path(), view.CollectRequest{})
 		available, capacity := k.space(t)
 		if available >= capacity*(100-killedLow)/100 {
 			return nil
@@ -336,7 +296,7 @@ func (k *killedNode) completes(t *testing.T, round int) {
 func (k *killedNode) kept(t *testing.T, round int) {
 	t.Helper()
 	there := map[string]bool{}
-	for _, i := range k.images(t) {
+	for _, i := range k.Images(k.ctx, t) {
 		there[i.GetId()] = true
 	}
 	for id, name := range k.keep {
@@ -344,16 +304,16 @@ func (k *killedNode) kept(t *testing.T, round int) {
 			t.Fatalf("kill %d: %s (%s) went", round, name, id)
 		}
 	}
-	containers, err := k.client.Runtime.ListContainers(k.ctx, &runtimeapi.ListContainersRequest{})
+	containers, err := k.Client.Runtime.ListContainers(k.ctx, &runtimeapi.ListContainersRequest{})
 	if err != nil || len(containers.GetContainers()) != 1 || containers.GetContainers()[0].GetState() != runtimeapi.ContainerState_CONTAINER_RUNNING {
 		t.Fatalf("kill %d: containers %v, %v", round, containers.GetContainers(), err)
 	}
 	for _, note := range []string{"earlier decision records lost", "saved image history lost"} {
-		if text, err := os.ReadFile(k.node.Cleave.LogFile()); err != nil || strings.Contains(string(text), note) {
+		if text, err := os.ReadFile(k.Cleave.LogFile()); err != nil || strings.Contains(string(text), note) {
 			t.Fatalf("kill %d: cleave says %q, or its log can't be read: %v", round, note, err)
 		}
 	}
-	f, err := os.Open(filepath.Join(k.node.Cleave.Config().StateDir, flight.FileName))
+	f, err := os.Open(filepath.Join(k.Cleave.Config().StateDir, flight.FileName))
 	if err != nil {
 		t.Fatal(err)
 	}

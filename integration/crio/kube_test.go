@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -18,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/cleave-cri/cleave/config/kubelet"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/allocatable"
@@ -124,7 +124,7 @@ func TestKubeletSummary(t *testing.T) {
 	// The node's status is updated some time after the kubelet's start.
 	wait.Eventually(ctx, t, "cleave allocatable agrees with the node and the kernel", func() error {
 		var out, errOut bytes.Buffer
-		cmd := exec.CommandContext(ctx, c.node.Cleave.Binary(), "allocatable", "-o", "json", "--config", c.node.Cleave.ConfigFile())
+		cmd := testnode.Command(ctx, c.node.Cleave, "allocatable", "-o", "json")
 		cmd.Stdout, cmd.Stderr = &out, &errOut
 		if err := cmd.Run(); err != nil {
 			return fmt.Errorf("%w: %s", err, &errOut)

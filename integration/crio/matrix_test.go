@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"strings"
 	"testing"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/matrix/cell"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/kube"
 	"github.com/cleave-cri/cleave/lab/need"
@@ -66,8 +66,7 @@ func runCell(t *testing.T, key cell.Key, o options) error {
 	if _, err := o.programs(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	t.Cleanup(cancel)
+	ctx := testnode.Context(t, patience)
 	c := &cluster{}
 	run := need.Lab(t)
 	t.Cleanup(func() { c.close(t) })
@@ -167,7 +166,7 @@ func (c *cluster) summaryIsUnsplit(ctx context.Context) error {
 
 // noProblem reads `cleave status` like a user: lines about problems begin with an exclamation mark.
 func (c *cluster) noProblem(ctx context.Context, mode config.Mode) error {
-	page, err := exec.CommandContext(ctx, c.node.Cleave.Binary(), "status", "--all", "--config", c.node.Cleave.ConfigFile()).CombinedOutput()
+	page, err := testnode.Command(ctx, c.node.Cleave, "status", "--all").CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("cleave status: %w\n%s", err, page)
 	}

@@ -78,13 +78,13 @@ func startBusy(t *testing.T, daemon bool, seed uint64) *busyNode {
 		// The kubelet deletes no image, and evicts no pod.
 		settings: map[string]any{"imageGCHighThresholdPercent": 100, "evictionHard": map[string]string{"nodefs.available": "1%"}, "resolvConf": ""},
 		prepare: func(ctx context.Context, c *cluster) {
-			n.must(c.node.Cleave.Stop(ctx))
+			testnode.Must(n.t, c.node.Cleave.Stop(ctx))
 			n.left = leftovers.New(t, c.node, seed)
 			n.imported = n.left.Import(n.left.Pull())
 			n.left.BreakPull()
 			n.containerd = testnode.Dial(t, c.node.Runtime.Endpoint())
 			if n.client = n.containerd; daemon {
-				n.must(c.node.Cleave.Start(ctx))
+				testnode.Must(n.t, c.node.Cleave.Start(ctx))
 				n.client = testnode.Dial(t, c.node.Cleave.Endpoint())
 			}
 		},
@@ -124,7 +124,7 @@ func (n *busyNode) play(count int) {
 	n.left.CheckPruned(node.PauseImage, image, n.imported)
 	var rest prune.Plan
 	out, err := n.command("prune", "-o", "json").Output()
-	if n.must(err, json.Unmarshal(out, &rest)); len(rest.Items)+len(rest.Problems) > 0 {
+	if testnode.Must(n.t, err, json.Unmarshal(out, &rest)); len(rest.Items)+len(rest.Problems) > 0 {
 		t.Errorf("a further prune finds:\n%s", out)
 	}
 	n.left.CheckIntact()
@@ -164,7 +164,7 @@ func (n *busyNode) round(name, initImage string, signal os.Signal) (cutShort boo
 			n.create(p)
 		}
 	})
-	n.must(pulls.Wait())
+	testnode.Must(n.t, pulls.Wait())
 	n.pods = append(n.pods, p)
 
 	after := n.left.Images()
@@ -192,7 +192,7 @@ func (n *busyNode) unused() []string {
 }
 
 func (n *busyNode) command(args ...string) *exec.Cmd {
-	return exec.CommandContext(n.t.Context(), n.node.Cleave.Binary(), append(args, "--config", n.node.Cleave.ConfigFile())...)
+	return testnode.Command(n.t.Context(), n.node.Cleave, args...)
 }
 
 // prune runs `cleave prune --yes`, and returns its output. planned is called when that begins with the plan. A signal,
@@ -205,11 +205,11 @@ func (n *busyNode) prune(signal os.Signal, planned func()) string {
 	deletions, err := eventsapi.NewEventsClient(n.containerd.Conn()).Subscribe(ctx, &eventsapi.SubscribeRequest{
 		Filters: []string{`topic=="/images/delete"`, `topic=="/containers/delete"`},
 	})
-	n.must(err)
+	testnode.Must(n.t, err)
 	cmd := n.command("prune", "--yes", "--verbose")
 	pipe, err := cmd.StdoutPipe()
 	cmd.Stderr = cmd.Stdout
-	n.must(err, cmd.Start())
+	testnode.Must(n.t, err, cmd.Start())
 
 	var deleting atomic.Bool
 	if toGo := 1 + n.random.IntN(unusedImages); signal != nil {
@@ -231,7 +231,7 @@ func (n *busyNode) prune(signal os.Signal, planned func()) string {
 	planned()
 	text, unread := io.ReadAll(screen)
 	out, failed := string(text), cmd.Wait()
-	n.must(err, unread)
+	testnode.Must(n.t, err, unread)
 	stopped := signal == syscall.SIGKILL && !cmd.ProcessState.Exited() || signal == syscall.SIGINT && strings.Contains(out, "interrupted")
 	if failed != nil && !stopped || strings.Contains(out, "\n! ") {
 		n.t.Errorf("the prune has failed or had a problem: %v\n%s", failed, out)

@@ -12,6 +12,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/integration/leftovers"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/kube"
 )
 
@@ -33,7 +34,7 @@ func (n *busyNode) marks(p busyPod) string {
 }
 
 func (n *busyNode) create(p busyPod) busyPod {
-	n.must(os.Mkdir(n.marks(p), 0o755))
+	testnode.Must(n.t, os.Mkdir(n.marks(p), 0o755))
 	policy := corev1.PullNever
 	if p.pulls {
 		policy = corev1.PullIfNotPresent
@@ -60,12 +61,12 @@ func (n *busyNode) create(p busyPod) busyPod {
 			`trap 'exit 0' TERM; %s >>/data/$0; echo >>/marks/$0; [ $(wc -l </marks/$0) -gt %d ]; sleep 9999 & wait`, leftovers.Verify, p.crashes)))
 	}
 	_, err := n.plane.Client().CoreV1().Pods(kube.Namespace).Create(n.t.Context(), &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: p.name}, Spec: spec}, metav1.CreateOptions{})
-	n.must(err)
+	testnode.Must(n.t, err)
 	return p
 }
 
 func (n *busyNode) open(p busyPod) {
-	n.must(os.WriteFile(filepath.Join(n.marks(p), "open"), nil, 0o600))
+	testnode.Must(n.t, os.WriteFile(filepath.Join(n.marks(p), "open"), nil, 0o600))
 }
 
 // awaitRunning waits until each container has verified its image and runs, after no other restarts than the planned ones.
@@ -92,7 +93,7 @@ func (n *busyNode) awaitRunning(p busyPod) (now *corev1.Pod) {
 func (n *busyNode) retire(keep int) {
 	for ; len(n.pods) > keep; n.pods = n.pods[1:] {
 		n.awaitRunning(n.pods[0])
-		n.must(n.plane.Client().CoreV1().Pods(kube.Namespace).Delete(n.t.Context(), n.pods[0].name, metav1.DeleteOptions{}))
+		testnode.Must(n.t, n.plane.Client().CoreV1().Pods(kube.Namespace).Delete(n.t.Context(), n.pods[0].name, metav1.DeleteOptions{}))
 	}
 }
 
@@ -119,12 +120,12 @@ func (n *busyNode) awaitAlone() {
 // restart stops the only sandbox, and waits until the kubelet has started its pod again.
 func (n *busyNode) restart(p busyPod) {
 	sandboxes, err := n.client.Runtime.ListPodSandbox(n.t.Context(), &runtimeapi.ListPodSandboxRequest{})
-	if n.must(err); len(sandboxes.GetItems()) != 1 {
+	if testnode.Must(n.t, err); len(sandboxes.GetItems()) != 1 {
 		n.t.Fatalf("want only the sandbox of %s: %v", p.name, sandboxes)
 	}
 	n.awaitRunning(p)
 	_, err = n.client.Runtime.StopPodSandbox(n.t.Context(), &runtimeapi.StopPodSandboxRequest{PodSandboxId: sandboxes.GetItems()[0].GetId()})
-	n.must(err)
+	testnode.Must(n.t, err)
 	p.crashes++
 	n.awaitRunning(p)
 }
@@ -132,19 +133,12 @@ func (n *busyNode) restart(p busyPod) {
 // checkEvents finds the failures that the kubelet has got over by trying again.
 func (n *busyNode) checkEvents() {
 	events, err := n.plane.Client().CoreV1().Events(kube.Namespace).List(n.t.Context(), metav1.ListOptions{FieldSelector: "involvedObject.kind=Pod"})
-	if n.must(err); len(events.Items) == 0 {
+	if testnode.Must(n.t, err); len(events.Items) == 0 {
 		n.t.Error("the kubelet has reported no event")
 	}
 	for _, e := range events.Items {
 		if e.Type == corev1.EventTypeWarning && !strings.HasPrefix(e.Message, "Back-off restarting failed container app") {
 			n.t.Errorf("pod %s: %s: %s", e.InvolvedObject.Name, e.Reason, e.Message)
 		}
-	}
-}
-
-func (n *busyNode) must(errs ...error) {
-	n.t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		n.t.Fatal(err)
 	}
 }

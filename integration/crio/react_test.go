@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -14,7 +13,6 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	eventsv1 "k8s.io/api/events/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -24,6 +22,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/kube/report"
@@ -347,7 +346,7 @@ func (c *cluster) wouldGo(ctx context.Context, name string, bytes int64) error {
 	if n.Met || n.NoVictim != "" || n.Count != 1 || len(n.Pods) != 1 || n.Pods[0].Name != name || n.Pods[0].Used == nil || *n.Pods[0].Used < bytes {
 		return fmt.Errorf("it is said %+v", n)
 	}
-	out, err := exec.CommandContext(ctx, c.node.Cleave.Binary(), "explain", name, "--config", c.node.Cleave.ConfigFile()).CombinedOutput()
+	out, err := testnode.Command(ctx, c.node.Cleave, "explain", name).CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "/"+name+" would be evicted only if it caused the shortage (rank 1 of 1).") {
 		return fmt.Errorf("cleave explain says %s: %w", out, err)
 	}
@@ -397,19 +396,7 @@ func TestFullNodeAdmitsNoPods(t *testing.T) {
 	})
 	wait.Eventually(ctx, t, "the innocent pod is reported to go first", func() error { return c.wouldGo(ctx, "innocent", 100<<20) })
 	disk := c.node.Disks[diskContainers].Path()
-	var fs unix.Statfs_t
-	if err := unix.Statfs(disk, &fs); err != nil {
-		t.Fatal(err)
-	}
-	size, block := int64(fs.Blocks)*fs.Bsize, fs.Bsize
-	left := size * (kubeletPercent + oursPercent) / 200
-	hog, err := os.Create(filepath.Join(disk, "hog"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(unix.Fallocate(int(hog.Fd()), 0, 0, int64(fs.Bavail)*block-left), hog.Close()); err != nil {
-		t.Fatal(err)
-	}
+	testnode.Leave(t, filepath.Join(disk, "hog"), testnode.SpaceOf(t, disk).CapacityBytes*(kubeletPercent+oursPercent)/200)
 	wait.Eventually(ctx, t, "the conditions say that the disk is short", func() error {
 		return c.conditions(ctx, corev1.ConditionTrue, corev1.ConditionFalse, corev1.ConditionTrue)
 	})

@@ -4,13 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
@@ -77,14 +74,14 @@ func kubeletWaits(t *testing.T, mode config.Mode, binary string) {
 	func() {
 		must(nil, syscall.Kill(pid, syscall.SIGSTOP))
 		defer func() { must(nil, syscall.Kill(pid, syscall.SIGCONT)) }()
-		must(nil, leave(c.node.Disks[diskImages].Path(), imageLine-10<<20))
+		testnode.Leave(t, filepath.Join(c.node.Disks[diskImages].Path(), "hog"), imageLine-10<<20)
 		<-time.After(engine.LongestRest + time.Second) // SYN-1
 	}()
 	p, err := c.plane.WaitPod(ctx, "writer", "be evicted", evicted)
 	if must(p, err); !byCleave(p) {
 		t.Errorf("the kubelet has evicted the writer: %s", p.Status.Message)
 	}
-	c.prints(ctx, t, `waited +the kubelet waited`, "timeline")
+	testnode.Prints(ctx, t, c.node.Cleave, `waited +the kubelet waited`, "timeline")
 	c.nextPass(ctx, t)
 	s, err := c.node.Cleave.Status(ctx)
 	must(s, err)
@@ -98,7 +95,7 @@ func kubeletWaits(t *testing.T, mode config.Mode, binary string) {
 		t.Errorf("%d of %d unused images are left: %v", left, images, err)
 	}
 	c.stillRuns(ctx, t, "innocent")
-	c.prints(ctx, t, `waits of the kubelet: \d`, "status", "--all")
+	testnode.Prints(ctx, t, c.node.Cleave, `waits of the kubelet: \d`, "status", "--all")
 }
 
 // nextPass returns when another ImageFsInfo has been answered.
@@ -118,17 +115,4 @@ func (c *cluster) nextPass(ctx context.Context, t *testing.T) {
 		}
 		return errors.Join(err, fmt.Errorf("%d calls so far", before))
 	})
-}
-
-// leave fills a disk until so much is available.
-func leave(disk string, bytes int64) error {
-	available, err := availableBytes(disk)
-	if err != nil {
-		return err
-	}
-	hog, err := os.Create(filepath.Join(disk, "hog"))
-	if err != nil {
-		return err
-	}
-	return errors.Join(unix.Fallocate(int(hog.Fd()), 0, 0, int64(available)-bytes), hog.Close())
 }

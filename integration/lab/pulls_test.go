@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -20,7 +19,6 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
-	"golang.org/x/sys/unix"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
@@ -29,9 +27,7 @@ import (
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/need"
-	"github.com/cleave-cri/cleave/lab/scenario"
 	"github.com/cleave-cri/cleave/lab/scenarionode"
-	"github.com/cleave-cri/cleave/lab/wait"
 	"github.com/cleave-cri/cleave/reclaim/seen"
 )
 
@@ -184,32 +180,18 @@ func startPullNode(t *testing.T, text string) pullingNode {
 	need.Tools(t, "runc", "mkfs.ext4")
 	peers := must(bin.Get(t.Context(), os.Stderr, "containerd", "shim"))(t)
 	o := scenarionode.Options{Programs: scenarionode.Programs{Cleave: cleave.Path(t), Dir: filepath.Dir(peers[0])}}
-	s := must(scenario.Parse(t.Name(), []byte(text)))(t)
-	if err := scenarionode.Ready(s, &o); err != nil {
-		t.Fatal(err)
-	}
-	n := pullingNode{must(scenarionode.Start(t.Context(), need.Lab(t), s, o))(t)}
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Log(n.Cleave.LogTail(25))
-		}
-		if err := errors.Join(n.Cleave.Stop(context.Background()), n.Close(context.Background())); err != nil {
-			t.Log("left to the cleanup process:", err)
-		}
-	})
+	n := pullingNode{testnode.StartScenario(t, o, text)}
 	n.await(t, "cleave can delete the unused image", func() error { return n.says(t, "plan", "unused images: 1 to delete") })
 	return n
 }
 
 func (n pullingNode) await(t *testing.T, what string, done func() error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	wait.Eventually(ctx, t, what, done)
+	testnode.Await(t, what, time.Minute, done)
 }
 
 func (n pullingNode) says(t *testing.T, command, text string) error {
-	out, err := exec.CommandContext(t.Context(), n.Cleave.Binary(), command, "--config", n.Cleave.ConfigFile()).CombinedOutput()
+	out, err := testnode.Command(t.Context(), n.Cleave, command).CombinedOutput()
 	if !strings.Contains(string(out), text) {
 		return fmt.Errorf("cleave %s does not say %q (%w):\n%s", command, text, err, out)
 	}
@@ -228,14 +210,6 @@ func (n pullingNode) pull(t *testing.T, name string, built v1.Image) error {
 	return err
 }
 
-func (n pullingNode) available(t *testing.T) (bytes int64, inodes uint64) {
-	var st unix.Statfs_t
-	if err := unix.Statfs(n.Disks["images"].Path(), &st); err != nil {
-		t.Error(err)
-	}
-	return int64(st.Bavail) * st.Bsize, st.Ffree
-}
-
 func (n pullingNode) leases(t *testing.T) ([]*leasesapi.Lease, error) {
 	client := leasesapi.NewLeasesClient(testnode.Dial(t, n.Runtime.Endpoint()).Conn())
 	list, err := client.List(metadata.AppendToOutgoingContext(t.Context(), "containerd-namespace", "k8s.io"), &leasesapi.ListRequest{})
@@ -245,7 +219,8 @@ func (n pullingNode) leases(t *testing.T) ([]*leasesapi.Lease, error) {
 // doesNotFit pulls an image whose last layer never arrives, so that only cleave can end the pull.
 func (n pullingNode) doesNotFit(t *testing.T, name string, built v1.Image, text string) {
 	t.Helper()
-	bytesBefore, inodesBefore := n.available(t)
+	disk := n.Disks["images"].Path()
+	before := testnode.SpaceOf(t, disk)
 	layers := must(built.Layers())(t)
 	n.Registry.Stall(must(layers[len(layers)-1].Digest())(t).String())
 	defer n.Registry.Stall("")
@@ -256,8 +231,8 @@ func (n pullingNode) doesNotFit(t *testing.T, name string, built v1.Image, text 
 	}
 	n.await(t, "the space of "+name+" is back", func() error {
 		left, err := n.leases(t)
-		if bytes, inodes := n.available(t); err != nil || len(left) > 0 || bytes < bytesBefore-1<<20 || inodes < inodesBefore-10 {
-			return fmt.Errorf("%d of %d bytes, %d of %d inodes, leases %v, %w", bytes, bytesBefore, inodes, inodesBefore, left, err)
+		if now := testnode.SpaceOf(t, disk); err != nil || len(left) > 0 || now.AvailableBytes < before.AvailableBytes-1<<20 || now.FreeInodes < before.FreeInodes-10 {
+			return fmt.Errorf("%+v after %+v, leases %v, %w", now, before, left, err)
 		}
 		return nil
 	})

@@ -12,9 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/need"
@@ -144,7 +143,7 @@ func TestCulpritIsEvictedAfterARestart(t *testing.T) {
 	file := l.deletedFile(t)
 	l.awaitHistory(t)
 	l.sh(t, fmt.Sprintf(stop, "TERM"))
-	grow(t, file, 350<<20)
+	testnode.Allocate(t, file, 350<<20)
 	l.sh(t, start)
 	l.until(t, "the one that leaks is gone", func(s view.Status) bool {
 		if s.Reclaim.Counts.Evicted > 1 {
@@ -169,7 +168,7 @@ func TestImageIsDeletedAfterARestart(t *testing.T) {
 		t.Fatalf("the pod's volume: %q, %v", volumes, err)
 	}
 	l.sh(t, fmt.Sprintf(stop, "TERM"))
-	grow(t, filepath.Join(volumes[0], "f"), 300<<20)
+	testnode.Allocate(t, filepath.Join(volumes[0], "f"), 300<<20)
 	l.sh(t, start)
 	began := time.Now()
 	l.until(t, "the image is gone", func(s view.Status) bool {
@@ -192,7 +191,7 @@ func TestAPauseOutlivesRestarts(t *testing.T) {
 	file := l.deletedFile(t)
 	l.awaitHistory(t)
 	l.sh(t, fmt.Sprintf(stop, "TERM")+"\ncleave pause --config \"$CLEAVE_CONFIG\"")
-	grow(t, file, 350<<20)
+	testnode.Allocate(t, file, 350<<20)
 	l.sh(t, start)
 	for i, another := range []string{handOver, fmt.Sprintf(stop, "KILL") + "\n" + start, ""} {
 		l.until(t, "it has decided five times", func(s view.Status) bool {
@@ -254,19 +253,4 @@ func (l *lab) deletedFile(t *testing.T) string {
 	}
 	t.Fatal("no container has a deleted file open")
 	return ""
-}
-
-// grow allocates the given bytes for a file.
-func grow(t *testing.T, file string, bytes int64) {
-	t.Helper()
-	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE, 0o600)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := unix.Fallocate(int(f.Fd()), 0, 0, bytes); err != nil {
-		t.Error(err)
-	}
-	if err := f.Close(); err != nil {
-		t.Error(err)
-	}
 }

@@ -9,6 +9,7 @@ import (
 	"syscall"
 
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/internal/view"
 )
 
@@ -22,10 +23,10 @@ func (s *Set) CheckBalance(status *exec.Cmd, tops ...string) (most float64) {
 	s.run("sync", append([]string{"-f"}, tops...)...)
 	var said view.Status
 	out, err := status.Output()
-	s.must(err, json.Unmarshal(out, &said))
+	testnode.Must(s.t, err, json.Unmarshal(out, &said))
 	for _, top := range tops {
 		on, err := fsstats.NewProber().FilesystemOf(top)
-		s.must(err)
+		testnode.Must(s.t, err)
 		switch i := slices.IndexFunc(said.Filesystems, func(f view.FilesystemStatus) bool { return f.Device == on.Device }); {
 		case i >= 0 && said.Filesystems[i].Balance != nil:
 			most = max(most, s.compare(said.Filesystems[i], top))
@@ -39,7 +40,7 @@ func (s *Set) CheckBalance(status *exec.Cmd, tops ...string) (most float64) {
 func (s *Set) compare(on view.FilesystemStatus, top string) (offPercent float64) {
 	s.t.Helper()
 	var df syscall.Statfs_t
-	s.must(syscall.Statfs(top, &df))
+	testnode.Must(s.t, syscall.Statfs(top, &df))
 	b := on.Balance
 	named := b.OwnedBytes + b.FilesBytes + b.HiddenBytes + b.SnapshotBytes + b.OverwrittenBytes + b.MetadataBytes - b.SharedBytes
 	used := int64(df.Blocks-df.Bfree) * df.Bsize

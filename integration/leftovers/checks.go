@@ -14,6 +14,8 @@ import (
 	leasesapi "github.com/containerd/containerd/api/services/leases/v1"
 	"github.com/google/go-cmp/cmp"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+
+	"github.com/cleave-cri/cleave/integration/testnode"
 )
 
 // Keep notes the contents of files, and of all files in folders, for [Set.CheckIntact].
@@ -21,7 +23,7 @@ func (s *Set) Keep(paths ...string) {
 	s.t.Helper()
 	for _, path := range paths {
 		path, err := filepath.EvalSymlinks(path)
-		s.must(err, filepath.WalkDir(path, func(file string, d fs.DirEntry, err error) error {
+		testnode.Must(s.t, err, filepath.WalkDir(path, func(file string, d fs.DirEntry, err error) error {
 			if err == nil && d.Type().IsRegular() {
 				s.kept[file], err = checksum(file)
 			}
@@ -59,9 +61,9 @@ func (s *Set) Images() (names []string) {
 	s.t.Helper()
 	s.Await("the CRI lists the images that containerd has", func() error {
 		listed, err := s.client.Images.ListImages(s.t.Context(), &runtimeapi.ListImagesRequest{})
-		s.must(err)
+		testnode.Must(s.t, err)
 		records, err := imagesapi.NewImagesClient(s.client.Conn()).List(s.inNamespace(), &imagesapi.ListImagesRequest{})
-		s.must(err)
+		testnode.Must(s.t, err)
 		unlisted := map[string]bool{}
 		for _, r := range records.GetImages() {
 			unlisted[r.GetName()] = true
@@ -90,7 +92,7 @@ func (s *Set) Containers(state runtimeapi.ContainerState) []*runtimeapi.Containe
 	s.t.Helper()
 	filter := &runtimeapi.ContainerFilter{State: &runtimeapi.ContainerStateValue{State: state}}
 	list, err := s.client.Runtime.ListContainers(s.t.Context(), &runtimeapi.ListContainersRequest{Filter: filter})
-	s.must(err)
+	testnode.Must(s.t, err)
 	return list.GetContainers()
 }
 
@@ -105,7 +107,7 @@ func (s *Set) CheckPruned(images ...string) {
 		s.t.Errorf("an old container is left: %v", c)
 	}
 	leases, err := leasesapi.NewLeasesClient(s.client.Conn()).List(s.inNamespace(), &leasesapi.ListRequest{})
-	s.must(err)
+	testnode.Must(s.t, err)
 	for _, l := range leases.GetLeases() {
 		if l.GetLabels()["containerd.io/gc.expire"] != "" {
 			s.t.Errorf("the lease of a pull is left: %v", l)

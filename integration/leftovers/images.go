@@ -69,9 +69,9 @@ func (s *Set) build(kind string, shared layer) (name string, built v1.Image, _ e
 func (s *Set) Push(layerTime time.Duration) (name string) {
 	s.t.Helper()
 	name, built, err := s.build("app", s.shared[s.random.IntN(len(s.shared))])
-	s.must(err)
+	testnode.Must(s.t, err)
 	_, err = s.node.Registry.Push(s.t.Context(), name, built)
-	s.must(err, s.node.Registry.Slow(name, layerTime))
+	testnode.Must(s.t, err, s.node.Registry.Slow(name, layerTime))
 	return name
 }
 
@@ -80,7 +80,7 @@ func (s *Set) Pull() (name string) {
 	s.t.Helper()
 	name = s.Push(0)
 	_, err := s.client.Pull(s.t.Context(), name)
-	s.must(err)
+	testnode.Must(s.t, err)
 	return name
 }
 
@@ -88,10 +88,10 @@ func (s *Set) Pull() (name string) {
 func (s *Set) Import(pulled string) (name string) {
 	s.t.Helper()
 	name, built, err := s.build("imported", s.layers[pulled][0])
-	s.must(err)
+	testnode.Must(s.t, err)
 	archive := filepath.Join(s.t.TempDir(), "image.tar")
 	ctr, err := bin.Get(s.t.Context(), os.Stderr, "ctr")
-	s.must(err, image.Save(archive, name, built))
+	testnode.Must(s.t, err, image.Save(archive, name, built))
 	s.run(ctr[0], "--address", s.node.Runtime.Socket(), "--namespace", namespace, "images", "import", "--local", archive)
 	return name
 }
@@ -111,19 +111,19 @@ func (s *Set) BreakPull() {
 		return nil
 	}
 	s.Await("the pull has begun", begun)
-	s.must(s.node.Runtime.Kill())
+	testnode.Must(s.t, s.node.Runtime.Kill())
 	if <-ended == nil {
 		s.t.Fatalf("the pull of %s was complete before containerd was killed", name)
 	}
-	s.must(s.node.Runtime.Start(s.t.Context()))
+	testnode.Must(s.t, s.node.Runtime.Start(s.t.Context()))
 	s.client = testnode.Dial(s.t, s.node.Runtime.Endpoint()) // the old one may be backing off
-	s.must(begun())
+	testnode.Must(s.t, begun())
 }
 
 func (s *Set) downloads() []*contentapi.Status {
 	s.t.Helper()
 	list, err := contentapi.NewContentClient(s.client.Conn()).ListStatuses(s.inNamespace(), &contentapi.ListStatusesRequest{})
-	s.must(err)
+	testnode.Must(s.t, err)
 	return list.GetStatuses()
 }
 

@@ -3,9 +3,7 @@
 package leftovers
 
 import (
-	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -23,7 +21,6 @@ import (
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
-	"github.com/cleave-cri/cleave/lab/wait"
 )
 
 // patience limits each wait.
@@ -57,10 +54,10 @@ func New(t *testing.T, n *node.Node, seed uint64) *Set {
 	}
 	var err error
 	s.base, err = image.Busybox(t.Context(), image.Config{Files: map[string]string{"/etc/issue": "leftovers"}})
-	s.must(err)
+	testnode.Must(s.t, err)
 	for i := range 3 {
 		l, err := s.newLayer(fmt.Sprint("shared", i))
-		s.must(err)
+		testnode.Must(s.t, err)
 		s.shared = append(s.shared, l)
 	}
 	return s
@@ -102,14 +99,14 @@ func (s *Set) ReleasedVolume(folder string) {
 func (s *Set) MisleadDu(top string) {
 	s.t.Helper()
 	f, err := fsstats.NewProber().FilesystemOf(top)
-	s.must(err)
+	testnode.Must(s.t, err)
 	least := max(int(f.UsedBytes)*(tolerancePercent+1)/100, 2<<20)
 	at := func(name string) string { return filepath.Join(top, name) }
 
 	s.write(at("mnt/early"), least)
 	s.Keep(at("mnt"))
-	s.must(syscall.Mount("late", at("mnt"), "tmpfs", 0, "size=1m"))
-	uncover := sync.OnceFunc(func() { s.must(syscall.Unmount(at("mnt"), syscall.MNT_DETACH)) })
+	testnode.Must(s.t, syscall.Mount("late", at("mnt"), "tmpfs", 0, "size=1m"))
+	uncover := sync.OnceFunc(func() { testnode.Must(s.t, syscall.Unmount(at("mnt"), syscall.MNT_DETACH)) })
 	s.uncover = append(s.uncover, uncover)
 	s.hiddenBytes[f.Device] += int64(least)
 	s.t.Cleanup(uncover)
@@ -120,7 +117,7 @@ func (s *Set) MisleadDu(top string) {
 		s.write(at("home/in-both"), least)
 		s.write(at("home/deleted"), least)
 		s.run("btrfs", "subvolume", "snapshot", "-r", at("home"), at("backup"))
-		s.must(os.Remove(at("home/deleted")))
+		testnode.Must(s.t, os.Remove(at("home/deleted")))
 	case f.Type == "btrfs", f.Type == "xfs":
 		s.write(at("home/in-both"), least)
 		s.run("cp", "-a", "--reflink=always", at("home"), at("backup"))
@@ -146,14 +143,14 @@ func (s *Set) content(leastBytes int) []byte {
 // write makes an old file.
 func (s *Set) write(path string, leastBytes int) {
 	s.t.Helper()
-	s.must(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, s.content(leastBytes), 0o600))
+	testnode.Must(s.t, os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, s.content(leastBytes), 0o600))
 	s.age(path)
 }
 
 func (s *Set) age(path string) {
 	s.t.Helper()
 	then := time.Now().Add(-3 * time.Hour)
-	s.must(os.Chtimes(path, then, then))
+	testnode.Must(s.t, os.Chtimes(path, then, then))
 }
 
 func (s *Set) run(program string, args ...string) {
@@ -166,14 +163,5 @@ func (s *Set) run(program string, args ...string) {
 // Await waits until try succeeds. what completes "wait until ...".
 func (s *Set) Await(what string, try func() error) {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
-	defer cancel()
-	wait.Eventually(ctx, s.t, what, try)
-}
-
-func (s *Set) must(errs ...error) {
-	s.t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		s.t.Fatal(err)
-	}
+	testnode.Await(s.t, what, patience, try)
 }

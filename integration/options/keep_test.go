@@ -30,16 +30,16 @@ kubelet: {evictionHard: {nodefs.available: 50Mi}, imageGCHighThresholdPercent: 2
 `)
 	has := func(name string) bool {
 		listed, err := n.Listed(t.Context())
-		check(t, err)
+		testnode.Must(t, err)
 		return listed[name]
 	}
 	n.run("bystander", "sleep 9999")
-	n.await("the kubelet deletes the other image", 7*time.Minute, func() bool { <-time.After(time.Second); return !has("other") })
+	testnode.AwaitTrue(n.t, "the kubelet deletes the other image", 7*time.Minute, func() bool { <-time.After(time.Second); return !has("other") })
 	if n.survives("bystander"); !has("model") {
 		t.Fatal("the kept image was deleted")
 	}
 	n.leave(30 << 20)
-	n.await("the kubelet deletes the kept image", 2*time.Minute, func() bool { return !has("model") })
+	testnode.AwaitTrue(n.t, "the kubelet deletes the kept image", 2*time.Minute, func() bool { return !has("model") })
 	n.survives("bystander")
 }
 
@@ -56,15 +56,15 @@ kubelet:
 `)
 	const name = "registry.lab/air-gap:1"
 	built, err := image.Payload(name, []image.Layer{{Name: "air-gap", Bytes: 50 << 20}})
-	check(t, err)
+	testnode.Must(t, err)
 	file := filepath.Join(t.TempDir(), "image.tar")
 	ctr, err := bin.Path(t.Context(), "ctr")
-	check(t, errors.Join(err, image.Save(file, name, built)))
-	check(t, exec.CommandContext(t.Context(), ctr, "-a", n.Runtime.Socket(), "-n", "k8s.io", "images", "import", file).Run())
+	testnode.Must(t, errors.Join(err, image.Save(file, name, built)))
+	testnode.Must(t, exec.CommandContext(t.Context(), ctr, "-a", n.Runtime.Socket(), "-n", "k8s.io", "images", "import", file).Run())
 	client := testnode.Dial(t, n.Cleave.Endpoint())
 	listed := func() *runtimeapi.Image {
 		list, err := client.Images.ListImages(t.Context(), &runtimeapi.ListImagesRequest{})
-		check(t, err)
+		testnode.Must(t, err)
 		for _, i := range list.GetImages() {
 			if slices.Contains(i.GetRepoTags(), name) {
 				return i
@@ -72,12 +72,12 @@ kubelet:
 		}
 		return nil
 	}
-	n.await("it is pinned", 30*time.Second, func() bool { return listed().GetPinned() })
+	testnode.AwaitTrue(n.t, "it is pinned", 30*time.Second, func() bool { return listed().GetPinned() })
 	if n.leave(60 << 20); !listed().GetPinned() {
 		t.Fatal("it has lost its pin, though no threshold is met")
 	}
 	if n.leave(15 << 20); listed().GetPinned() {
 		t.Fatal("it is pinned, though a threshold is met")
 	}
-	n.await("the kubelet deletes it", time.Minute, func() bool { return listed() == nil })
+	testnode.AwaitTrue(n.t, "the kubelet deletes it", time.Minute, func() bool { return listed() == nil })
 }

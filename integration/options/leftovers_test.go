@@ -43,9 +43,9 @@ func TestManyMessages(t *testing.T) {
 		}
 		return false
 	}
-	n.await("the pod has crashed", 2*time.Minute, lastWords)
+	testnode.AwaitTrue(n.t, "the pod has crashed", 2*time.Minute, lastWords)
 	n.says("pause")
-	check(t, n.LeaveMessages(uid, "app", many))
+	testnode.Must(t, n.LeaveMessages(uid, "app", many))
 	folder := filepath.Join(n.Cleave.Config().Filesystems.NodeFS, "pods", uid, "containers", "app")
 	n.says("gc --dry-run", "200000 files")
 	<-time.After(12 * time.Second)
@@ -54,31 +54,31 @@ func TestManyMessages(t *testing.T) {
 	}
 
 	status, err := n.Cleave.Status(t.Context())
-	check(t, err)
+	testnode.Must(t, err)
 	before, err := runtime.ProcessorTime(status.PID)
-	check(t, err)
+	testnode.Must(t, err)
 	_, inodes := n.available()
 	began := time.Now()
 	n.says("resume")
-	n.await("the messages are gone", 3*time.Minute, func() bool {
+	testnode.AwaitTrue(n.t, "the messages are gone", 3*time.Minute, func() bool {
 		<-time.After(200 * time.Millisecond)
 		_, now := n.available()
 		return now-inodes > many-100
 	})
 	took := time.Since(began)
 	after, err := runtime.ProcessorTime(status.PID)
-	check(t, err)
+	testnode.Must(t, err)
 	fmt.Printf("BENCH leftovers.messages.seconds %.1f s\nBENCH leftovers.messages.core %.1f %%\n", took.Seconds(), 100*float64(after-before)/float64(took))
 
 	// The least that it can cost: the kernel's time for as many files, deleted in one go.
-	check(t, n.LeaveMessages("..", "bare", many))
+	testnode.Must(t, n.LeaveMessages("..", "bare", many))
 	rm := exec.CommandContext(t.Context(), "rm", "-r", filepath.Join(n.Cleave.Config().Filesystems.NodeFS, "containers"))
-	check(t, rm.Run())
+	testnode.Must(t, rm.Run())
 	fmt.Printf("BENCH leftovers.messages.core_of_rm %.1f %%\n", 100*float64(rm.ProcessState.SystemTime()+rm.ProcessState.UserTime())/float64(took))
 
 	// A new kubelet knows the message only from its file.
-	check(t, n.Kubelet.Stop(t.Context()))
-	check(t, n.Kubelet.Start(t.Context()))
+	testnode.Must(t, n.Kubelet.Stop(t.Context()))
+	testnode.Must(t, n.Kubelet.Start(t.Context()))
 	n.run("after-the-restart", "sleep 9999")
 	if left := glob(t, folder+"/*"); len(left) == 0 || len(left) > 10 || !lastWords() {
 		t.Errorf("%d files are left, and the pod's status is %+v", len(left), n.pod("crashing").Status)
@@ -89,32 +89,32 @@ func TestManyMessages(t *testing.T) {
 func TestOrphansOfARealStore(t *testing.T) {
 	n := start(t, options(t), leftoversOn)
 	conn, err := upstream.Connect(n.Runtime.Socket(), upstream.Plain(n.Runtime.Socket()))
-	check(t, err)
-	t.Cleanup(func() { check(t, conn.Close()) })
+	testnode.Must(t, err)
+	t.Cleanup(func() { testnode.Must(t, conn.Close()) })
 	ctx := metadata.AppendToOutgoingContext(t.Context(), "containerd-namespace", "k8s.io")
 	content, snapshots := contentapi.NewContentClient(conn), snapshotsapi.NewSnapshotsClient(conn)
 
 	download := func(ref string) {
 		w, err := content.Write(ctx)
-		check(t, err)
-		check(t, w.Send(&contentapi.WriteContentRequest{Action: contentapi.WriteAction_WRITE, Ref: ref, Total: 2 << 20, Data: make([]byte, 1<<20)}))
+		testnode.Must(t, err)
+		testnode.Must(t, w.Send(&contentapi.WriteContentRequest{Action: contentapi.WriteAction_WRITE, Ref: ref, Total: 2 << 20, Data: make([]byte, 1<<20)}))
 		_, err = w.Recv()
-		check(t, err)
-		check(t, w.CloseSend())
+		testnode.Must(t, err)
+		testnode.Must(t, w.CloseSend())
 		_, _ = w.Recv() //nolint:errcheck // waits for the end of the stream
 	}
 	download("broken-long-ago")
 	then := time.Now().Add(-25 * time.Hour)
 	for _, file := range glob(t, n.Runtime.Root()+"/io.containerd.content.v1.content/ingest/*/*") {
 		if strings.HasSuffix(file, "edat") { // startedat, updatedat
-			check(t, os.WriteFile(file, []byte(then.Format(time.RFC3339)), 0o600))
+			testnode.Must(t, os.WriteFile(file, []byte(then.Format(time.RFC3339)), 0o600))
 		}
-		check(t, os.Chtimes(file, then, then))
+		testnode.Must(t, os.Chtimes(file, then, then))
 	}
 	download("broken-just-now")
 	n.says("gc", "broken-long-ago")
 	left, err := content.ListStatuses(ctx, &contentapi.ListStatusesRequest{})
-	check(t, err)
+	testnode.Must(t, err)
 	if s := left.GetStatuses(); len(s) != 1 || s[0].GetRef() != "broken-just-now" {
 		t.Errorf("downloads left: %v", s)
 	}
@@ -124,7 +124,7 @@ func TestOrphansOfARealStore(t *testing.T) {
 	store := snapshot.NewStore(conn, "k8s.io")
 	for key, labels := range map[string]map[string]string{"unreferenced": nil, "a-root": {"containerd.io/gc.root": "yes"}} {
 		_, err := snapshots.Prepare(ctx, &snapshotsapi.PrepareSnapshotRequest{Snapshotter: "overlayfs", Key: key, Labels: labels})
-		check(t, err)
+		testnode.Must(t, err)
 		err = store.CollectSnapshot(t.Context(), "overlayfs", key)
 		_, missing := snapshots.Stat(ctx, &snapshotsapi.StatSnapshotRequest{Snapshotter: "overlayfs", Key: key})
 		if stays := labels != nil; (err != nil) != stays || (missing == nil) != stays {
@@ -142,17 +142,17 @@ func TestVolumesOfEndedPodsStay(t *testing.T) {
 	})
 	file := filepath.Join(n.Cleave.Config().Filesystems.NodeFS, "pods", string(p.UID), "volumes/kubernetes.io~empty-dir/data/file")
 	written := func() bool { info, err := os.Stat(file); return err == nil && info.Size() == 8<<20 }
-	n.await("the pod has written", time.Minute, written)
+	testnode.AwaitTrue(n.t, "the pod has written", time.Minute, written)
 	if out := n.says("orphans"); strings.Contains(out, "default/ended") {
 		t.Errorf("a running pod's volume is listed:\n%s", out)
 	}
-	check(t, n.Kubelet.Stop(t.Context()))
+	testnode.Must(t, n.Kubelet.Stop(t.Context()))
 	client := testnode.Dial(t, n.Runtime.Endpoint())
 	sandboxes, err := client.Runtime.ListPodSandbox(t.Context(), &runtimeapi.ListPodSandboxRequest{})
-	check(t, err)
+	testnode.Must(t, err)
 	for _, s := range sandboxes.GetItems() {
 		_, err := client.Runtime.StopPodSandbox(t.Context(), &runtimeapi.StopPodSandboxRequest{PodSandboxId: s.GetId()})
-		check(t, err)
+		testnode.Must(t, err)
 	}
 	n.says("gc")
 	if n.says("orphans", "default/ended", "8.0Mi", "never deletes"); !written() {

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/scenario"
 	"github.com/cleave-cri/cleave/lab/writer"
 )
@@ -23,7 +24,7 @@ func TestLogBoundHolds(t *testing.T) {
 			o.KubeletSettings = settings
 			n := start(t, o, "filesystems: {node: {size: 512Mi}}\nkubelet: {containerLogMaxSize: 1536Ki, containerLogMaxFiles: 12}")
 			key, value, err := writer.Container{Writes: []scenario.Write{{To: scenario.ToLog, BytesPerSecond: 800_000}}}.Env()
-			check(t, err)
+			testnode.Must(t, err)
 			n.run("chatty", "exec "+writer.Program, func(p *corev1.PodSpec) {
 				p.Volumes = []corev1.Volume{{Name: "program", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: n.Cleave.Binary()}}}}
 				p.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "program", MountPath: writer.Program, ReadOnly: true}}
@@ -38,7 +39,7 @@ func TestLogBoundHolds(t *testing.T) {
 			for range 45 {
 				<-time.After(time.Second) // a rotated file stays as it is for an interval
 				files, err := filepath.Glob(n.PodsDir() + "/*chatty*/app/*")
-				check(t, err)
+				testnode.Must(t, err)
 				for _, f := range files {
 					if info, err := os.Stat(f); err == nil {
 						largest = max(largest, info.Size())

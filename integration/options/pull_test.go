@@ -17,7 +17,6 @@ import (
 
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/image"
-	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/lab/scenarionode"
 )
 
@@ -42,34 +41,29 @@ func (n node) push(name string, bytes int64) string {
 		layers = append(layers, image.Layer{Name: fmt.Sprint(name, " ", bytes), Bytes: min(bytes, 250e6)})
 	}
 	built, err := image.Payload(name, layers)
-	check(n.t, err)
+	testnode.Must(n.t, err)
 	_, err = n.Registry.Push(n.t.Context(), scenarionode.Reference(name), built)
-	check(n.t, err)
+	testnode.Must(n.t, err)
 	return scenarionode.Reference(name)
-}
-
-func (n node) dial(endpoint string) *pod.Client {
-	n.t.Helper()
-	return testnode.Dial(n.t, endpoint)
 }
 
 // unused pulls images past cleave, each of which takes some bytes. It returns a check that enough
 // of them went, and not one more.
 func (n node) unused(count int, each, diskBytes int64) (exactlyEnough func()) {
 	n.t.Helper()
-	direct := n.dial(n.Runtime.Endpoint())
+	direct := testnode.Dial(n.t, n.Runtime.Endpoint())
 	for i := range count {
 		_, err := direct.Pull(n.t.Context(), n.push(fmt.Sprint("unused-", i), each/2))
-		check(n.t, err)
+		testnode.Must(n.t, err)
 	}
-	n.await("the images can be deleted", time.Minute, func() bool {
+	testnode.AwaitTrue(n.t, "the images can be deleted", time.Minute, func() bool {
 		return strings.Contains(n.says("plan"), fmt.Sprintf("unused images: %d to delete", count))
 	})
 	return func() {
 		n.t.Helper()
 		n.survives("bystander")
 		list, err := direct.Images.ListImages(n.t.Context(), &runtimeapi.ListImagesRequest{})
-		check(n.t, err)
+		testnode.Must(n.t, err)
 		left := 0
 		for _, i := range list.GetImages() {
 			left += strings.Count(fmt.Sprint(i.GetRepoTags()), "unused-")
@@ -89,7 +83,7 @@ func (n node) refused(ref string) {
 	n.t.Helper()
 	files := func() string { return fmt.Sprint(glob(n.t, n.Runtime.Root()+"/*content/*/*/*")) }
 	before, began := files(), time.Now()
-	_, err := n.dial(n.Cleave.Endpoint()).Pull(n.t.Context(), ref)
+	_, err := testnode.Dial(n.t, n.Cleave.Endpoint()).Pull(n.t.Context(), ref)
 	n.t.Logf("after %s: %v", time.Since(began), err)
 	if status.Code(err) != codes.ResourceExhausted || time.Since(began) >= 3*time.Second || files() != before {
 		n.t.Fatal("not refused at once")
@@ -105,7 +99,7 @@ func TestLargePull(t *testing.T) {
 	n.refused(large)
 	n.survives("bystander")
 
-	check(t, os.Remove(ballast))
+	testnode.Must(t, os.Remove(ballast))
 	exactlyEnough := n.unused(32, 128<<20, size)
 	n.leave(2 << 30)
 	n.run("large", "sleep 9999", func(p *corev1.PodSpec) {
@@ -126,12 +120,12 @@ func TestThirtyPulls(t *testing.T) {
 	}
 	exactlyEnough := n.unused(20, 40<<20, size)
 	n.leave(180 << 20)
-	client := n.dial(n.Cleave.Endpoint())
+	client := testnode.Dial(n.t, n.Cleave.Endpoint())
 	var pulls errgroup.Group
 	for _, ref := range refs {
 		pulls.Go(func() error { _, err := client.Pull(t.Context(), ref); return err })
 	}
-	check(t, pulls.Wait())
+	testnode.Must(t, pulls.Wait())
 	exactlyEnough()
 }
 
@@ -143,12 +137,12 @@ func TestPodWhoseImageDoesNotFit(t *testing.T) {
 			const size = 400 << 20
 			n := pullNode(t, options(t), size, on)
 			model := n.push("model", 180<<20)
-			check(t, n.Registry.Slow(model, 10*time.Second))
+			testnode.Must(t, n.Registry.Slow(model, 10*time.Second))
 			n.unused(1, 20<<20, size)
 			n.leave(310 << 20)
 			_, err := n.API.Create(t.Context(), podOf("llm", "", func(p *corev1.PodSpec) { p.Containers[0].Image = model }))
-			check(t, err)
-			n.await("the pod says why it waits", 2*time.Minute, func() bool {
+			testnode.Must(t, err)
+			testnode.AwaitTrue(n.t, "the pod says why it waits", 2*time.Minute, func() bool {
 				return slices.ContainsFunc(n.pod("llm").Status.ContainerStatuses, func(c corev1.ContainerStatus) bool {
 					return c.State.Waiting != nil && strings.Contains(c.State.Waiting.Message, "it needs at least 342.")
 				})
@@ -171,7 +165,7 @@ func TestPullDuringAPause(t *testing.T) {
 	n.leave(100 << 20)
 	n.refused(large)
 	n.says("pause")
-	if _, err := n.dial(n.Cleave.Endpoint()).Pull(t.Context(), large); err == nil || !strings.Contains(err.Error(), "no space left") {
+	if _, err := testnode.Dial(n.t, n.Cleave.Endpoint()).Pull(t.Context(), large); err == nil || !strings.Contains(err.Error(), "no space left") {
 		t.Errorf("the pull ended with %v", err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/runner"
 	"github.com/cleave-cri/cleave/simulate"
 )
@@ -22,15 +23,15 @@ func TestScenarios(t *testing.T) {
 		{name: "pull-room"}, // without the option, reclaim races the pull
 	} {
 		file := "../../docs/lab/" + tc.name + ".yaml"
-		t.Run(tc.name+" on", func(t *testing.T) { check(t, runner.Run(t.Context(), t.Output(), file, o)) })
+		t.Run(tc.name+" on", func(t *testing.T) { testnode.Must(t, runner.Run(t.Context(), t.Output(), file, o)) })
 		if tc.option == "" {
 			continue
 		}
 		t.Run(tc.name+" off", func(t *testing.T) {
 			text, err := os.ReadFile(file)
-			check(t, err)
+			testnode.Must(t, err)
 			off := filepath.Join(t.TempDir(), "off.yaml")
-			check(t, os.WriteFile(off, []byte(strings.Replace(string(text), tc.option, "{}", 1)), 0o600))
+			testnode.Must(t, os.WriteFile(off, []byte(strings.Replace(string(text), tc.option, "{}", 1)), 0o600))
 			var out strings.Builder
 			err = runner.Run(t.Context(), &out, off, o)
 			t.Log(out.String())

@@ -121,7 +121,7 @@ func TestKilledMidPlan(t *testing.T) {
 	w.Pin(t, pinned)
 	runs := w.Pull(t, "registry.example/kill/runs:1", reclaimtest.Runs, garbage.Layer{ID: "kill-1", Bytes: 64 << 10})
 	container := w.Run(t, "uid-kill", "app", runs)
-	for _, i := range n.list(t) {
+	for _, i := range n.Images(bounded(t), t) {
 		keep[i.GetId()] = true // pause, too
 	}
 	dir := t.TempDir()
@@ -151,13 +151,13 @@ func TestKilledMidPlan(t *testing.T) {
 			t.Fatalf("run %d: the one after the kill did not end", i)
 		}
 		whole = max(time.Since(began), 100*time.Millisecond)
-		if left := n.list(t); len(left) != len(keep) {
+		if left := n.Images(bounded(t), t); len(left) != len(keep) {
 			t.Fatalf("run %d: %d images are left, want %d", i, len(left), len(keep))
 		}
 		n.readable(t, filepath.Join(dir, flight.FileName))
 	}
 	t.Logf("%d of %d runs were killed before their end", killed, kills)
-	if out, err := n.client.Exec(bounded(t), container, "/bin/echo", "alive"); err != nil || out != "alive\n" {
+	if out, err := n.Client.Exec(bounded(t), container, "/bin/echo", "alive"); err != nil || out != "alive\n" {
 		t.Errorf("the container: %q, %v", out, err)
 	}
 }
@@ -187,7 +187,7 @@ func (n *realNode) runChild(t *testing.T, dir string, after time.Duration) (kill
 
 func (n *realNode) has(t *testing.T, id string) bool {
 	t.Helper()
-	for _, i := range n.list(t) {
+	for _, i := range n.Images(bounded(t), t) {
 		if i.GetId() == id {
 			return true
 		}

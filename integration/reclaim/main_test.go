@@ -59,12 +59,7 @@ var cleave = program.New(func(ctx context.Context, dir string) (string, error) {
 // patience limits how long a test waits.
 const patience = 5 * time.Minute
 
-func bounded(t testing.TB) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	t.Cleanup(cancel)
-	return ctx
-}
+func bounded(t testing.TB) context.Context { return testnode.Context(t, patience) }
 
 const (
 	namespace = "k8s.io"
@@ -74,11 +69,10 @@ const (
 // realNode is a containerd whose layers and blobs are on a disk of their own, with the executors
 // for it.
 type realNode struct {
-	*node.Node
-	client *pod.Client
-	store  reclaim.ImageStore
-	stock  *snapshot.Cache
-	space  space
+	*testnode.Node
+	store reclaim.ImageStore
+	stock *snapshot.Cache
+	space space
 	// logs is the pods' log directory.
 	logs  string
 	fates *reclaimtest.Fates
@@ -107,16 +101,15 @@ func start(t *testing.T, kind disk.FS, snapshotter string, diskBytes int64) *rea
 		o.Split = &node.SplitOptions{Images: layersOn, Containers: "containers"}
 	}
 	n := &realNode{Node: testnode.Start(t, o), pods: map[string]*pod.Pod{}}
-	n.client = testnode.Dial(t, n.Runtime.Endpoint())
-	n.stock = store.NewCache(snapshot.NewReader(n.client.Conn()))
-	n.store = reclaim.NewImageStore(n.client.Conn(), namespace, snapshotter)
+	n.stock = store.NewCache(snapshot.NewReader(n.Client.Conn()))
+	n.store = reclaim.NewImageStore(n.Client.Conn(), namespace, snapshotter)
 	n.space = space{fsstats.NewProber(), n.Disks[layersOn].Path()}
 	n.logs = n.Run.Dir() + "/pods"
 	return n
 }
 
 func (n *realNode) images(lock reclaim.ImageLock, memory reclaim.Memory) *reclaim.Images {
-	return &reclaim.Images{CRI: n.client.Images, Runtime: n.client.Runtime, Store: n.store, Lock: lock, Memory: memory}
+	return &reclaim.Images{CRI: n.Client.Images, Runtime: n.Client.Runtime, Store: n.store, Lock: lock, Memory: memory}
 }
 
 // world is an empty world for the suite.
@@ -127,12 +120,12 @@ func (n *realNode) world(t *testing.T) *reclaimtest.World {
 	return &reclaimtest.World{
 		Site:       reclaim.Site{Space: n.space},
 		Images:     n.images(reclaimtest.Unlocked{}, &reclaimtest.Memory{}),
-		Containers: &reclaim.Containers{Runtime: n.client.Runtime, Pods: n.fates, LogDir: func() string { return n.logs }},
+		Containers: &reclaim.Containers{Runtime: n.Client.Runtime, Pods: n.fates, LogDir: func() string { return n.logs }},
 		Fates:      n.fates,
 		Pull:       n.pull,
 		Pin:        n.pin,
 		Remove: func(t testing.TB, id string) {
-			if _, err := n.client.Images.RemoveImage(bounded(t), &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: id}}); err != nil {
+			if _, err := n.Client.Images.RemoveImage(bounded(t), &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: id}}); err != nil {
 				t.Error(err)
 			}
 		},
@@ -146,35 +139,26 @@ func (n *realNode) world(t *testing.T) *reclaimtest.World {
 func (n *realNode) empty(t testing.TB) {
 	t.Helper()
 	ctx := bounded(t)
-	boxes, err := n.client.Runtime.ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{})
+	boxes, err := n.Client.Runtime.ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, b := range boxes.GetItems() {
-		if _, err := n.client.Runtime.StopPodSandbox(ctx, &runtimeapi.StopPodSandboxRequest{PodSandboxId: b.GetId()}); err != nil {
+		if _, err := n.Client.Runtime.StopPodSandbox(ctx, &runtimeapi.StopPodSandboxRequest{PodSandboxId: b.GetId()}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := n.client.Runtime.RemovePodSandbox(ctx, &runtimeapi.RemovePodSandboxRequest{PodSandboxId: b.GetId()}); err != nil {
+		if _, err := n.Client.Runtime.RemovePodSandbox(ctx, &runtimeapi.RemovePodSandboxRequest{PodSandboxId: b.GetId()}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for _, i := range n.list(t) {
+	for _, i := range n.Images(bounded(t), t) {
 		if strings.Contains(fmt.Sprint(i.GetRepoTags()), node.PauseImage) {
 			continue
 		}
-		if _, err := n.client.Images.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: i.GetId()}}); err != nil {
+		if _, err := n.Client.Images.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: i.GetId()}}); err != nil {
 			t.Fatal(err)
 		}
 	}
-}
-
-func (n *realNode) list(t testing.TB) []*runtimeapi.Image {
-	t.Helper()
-	answer, err := n.client.Images.ListImages(bounded(t), &runtimeapi.ListImagesRequest{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return answer.GetImages()
 }
 
 func (n *realNode) inventory(t testing.TB) reclaim.ImageInventory {
@@ -214,14 +198,8 @@ func (n *realNode) pull(t testing.TB, name string, layers ...garbage.Layer) stri
 	if built, err = mutate.ConfigFile(built, file); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.Registry.Push(bounded(t), name, built); err != nil {
-		t.Fatal(err)
-	}
-	id, err := n.client.Pull(bounded(t), name)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return id
+	n.Push(bounded(t), t, name, built)
+	return testnode.Pull(bounded(t), t, n.Client, name)
 }
 
 func layerOf(t testing.TB, l garbage.Layer) (v1.Layer, error) {
@@ -243,7 +221,7 @@ func layerOf(t testing.TB, l garbage.Layer) (v1.Layer, error) {
 
 func (n *realNode) pin(t testing.TB, id string) {
 	t.Helper()
-	if err := n.client.Pin(bounded(t), id); err != nil {
+	if err := n.Client.Pin(bounded(t), id); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -255,7 +233,7 @@ func (n *realNode) start(t testing.TB, uid, name, imageID string) string {
 	spec := n.PodSpec("pod-" + uid)
 	spec.UID, spec.Labels = uid, labels
 	spec.LogDir = n.logs + "/default_" + spec.Name + "_" + uid
-	p, err := n.client.Run(bounded(t), spec)
+	p, err := n.Client.Run(bounded(t), spec)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -271,10 +249,10 @@ func (n *realNode) start(t testing.TB, uid, name, imageID string) string {
 
 func (n *realNode) end(t testing.TB, id string) {
 	t.Helper()
-	if _, err := n.client.Runtime.StopContainer(bounded(t), &runtimeapi.StopContainerRequest{ContainerId: id}); err != nil {
+	if _, err := n.Client.Runtime.StopContainer(bounded(t), &runtimeapi.StopContainerRequest{ContainerId: id}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.client.Wait(bounded(t), id); err != nil {
+	if _, err := n.Client.Wait(bounded(t), id); err != nil {
 		t.Fatal(err)
 	}
 }

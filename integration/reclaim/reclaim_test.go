@@ -126,7 +126,7 @@ func randomImages(t *testing.T, n *realNode, random *rand.Rand, count int) {
 		done.Items = tried
 		reclaimtest.Exact(t, done)
 		there := map[string]bool{}
-		for _, i := range n.list(t) {
+		for _, i := range n.Images(bounded(t), t) {
 			there[i.GetId()] = true
 		}
 		for id, why := range keep {
@@ -171,7 +171,7 @@ func TestFactsOfTheStore(t *testing.T) {
 	if facts, err = n.store.Image(bounded(t), []string{id}); err != nil || len(facts.Users) != 1 || !strings.Contains(facts.Users[0], container) {
 		t.Errorf("one in use: %+v, %v", facts, err)
 	}
-	for _, i := range n.list(t) {
+	for _, i := range n.Images(bounded(t), t) {
 		facts, err := n.store.Image(bounded(t), []string{i.GetId()})
 		if pause := strings.Contains(fmt.Sprint(i.GetRepoTags()), node.PauseImage); err != nil || facts.Pinned != pause {
 			t.Errorf("%v: %+v, %v", i.GetRepoTags(), facts, err)
@@ -224,15 +224,15 @@ func TestRuntimeAndSnapshotterComeAndGo(t *testing.T) {
 	if err := n.Split.Stop(bounded(t)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := w.Images.Run(bounded(t), w.Site, step); !errors.Is(err, reclaim.ErrStalePlan) || len(n.list(t)) != 3 {
-		t.Errorf("the snapshotter is away: %v, %d images are left", err, len(n.list(t)))
+	if _, err := w.Images.Run(bounded(t), w.Site, step); !errors.Is(err, reclaim.ErrStalePlan) || len(n.Images(bounded(t), t)) != 3 {
+		t.Errorf("the snapshotter is away: %v, %d images are left", err, len(n.Images(bounded(t), t)))
 	}
 	if err := n.Split.Start(bounded(t)); err != nil {
 		t.Fatal(err)
 	}
 	n.ready(t)
 	// containerd is killed after the first image was deleted.
-	w.Images.CRI = beforeSecond{n.client.Images, step.Items[0].ID, sync.OnceFunc(func() {
+	w.Images.CRI = beforeSecond{n.Client.Images, step.Items[0].ID, sync.OnceFunc(func() {
 		if err := n.Runtime.Kill(); err != nil {
 			t.Error(err)
 		}
@@ -244,7 +244,7 @@ func TestRuntimeAndSnapshotterComeAndGo(t *testing.T) {
 	if err := n.Runtime.Start(bounded(t)); err != nil {
 		t.Fatal(err)
 	}
-	w.Images.CRI = n.client.Images
+	w.Images.CRI = n.Client.Images
 	n.ready(t)
 	if done, err = w.Images.Run(bounded(t), w.Site, pick()); err != nil || len(done.Items) != 2 {
 		t.Errorf("the next step: %+v, %v", done.Items, err)
@@ -283,7 +283,7 @@ func TestDeadPodsAndTheirLogs(t *testing.T) {
 	image := w.Pull(t, "registry.example/logs/app:1", reclaimtest.Runs)
 	dead, living := w.Run(t, gone, "app", image), w.Run(t, alive, "app", image)
 	w.End(t, dead)
-	if _, err := n.client.Runtime.StopPodSandbox(bounded(t), &runtimeapi.StopPodSandboxRequest{PodSandboxId: n.pods[dead].ID}); err != nil {
+	if _, err := n.Client.Runtime.StopPodSandbox(bounded(t), &runtimeapi.StopPodSandboxRequest{PodSandboxId: n.pods[dead].ID}); err != nil {
 		t.Fatal(err)
 	}
 	dirs := map[string]string{gone: "default_pod-" + gone + "_" + gone, alive: "default_pod-" + alive + "_" + alive}
@@ -298,7 +298,7 @@ func TestDeadPodsAndTheirLogs(t *testing.T) {
 	}
 	w.Fates.Set(gone, garbage.Gone)
 	w.Fates.Set(alive, garbage.Alive)
-	logs := &reclaim.Logs{Runtime: n.client.Runtime, Pods: w.Fates, Dir: func() string { return n.logs }}
+	logs := &reclaim.Logs{Runtime: n.Client.Runtime, Pods: w.Fates, Dir: func() string { return n.logs }}
 	old, err := logs.Choice(bounded(t), garbage.Everything)
 	if err != nil || len(old.Gone) > 0 {
 		t.Errorf("while the runtime has something of the pod its logs stay: %+v, %v", old.Gone, err)
@@ -311,7 +311,7 @@ func TestDeadPodsAndTheirLogs(t *testing.T) {
 	if done, err := w.Containers.Run(bounded(t), w.Site, step); err != nil || len(done.Items) != 2 {
 		t.Errorf("a container and a sandbox: %+v, %v", done.Items, err)
 	}
-	boxes, err := n.client.Runtime.ListPodSandbox(bounded(t), &runtimeapi.ListPodSandboxRequest{})
+	boxes, err := n.Client.Runtime.ListPodSandbox(bounded(t), &runtimeapi.ListPodSandboxRequest{})
 	if err != nil || len(boxes.GetItems()) != 1 || boxes.GetItems()[0].GetId() != n.pods[living].ID {
 		t.Errorf("sandboxes %v, %v", boxes.GetItems(), err)
 	}
@@ -334,7 +334,7 @@ func TestDeadPodsAndTheirLogs(t *testing.T) {
 			t.Errorf("%s: %v", path, err)
 		}
 	}
-	if out, err := n.client.Exec(bounded(t), living, "/bin/echo", "alive"); err != nil || out != "alive\n" {
+	if out, err := n.Client.Exec(bounded(t), living, "/bin/echo", "alive"); err != nil || out != "alive\n" {
 		t.Errorf("the living container: %q, %v", out, err)
 	}
 }

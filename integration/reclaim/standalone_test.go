@@ -22,9 +22,9 @@ func TestStandaloneEviction(t *testing.T) {
 	id := w.Pull(t, "registry.example/standalone/app:1", reclaimtest.Runs)
 	greedy, innocent := w.Run(t, "uid-greedy", "app", id), w.Run(t, "uid-innocent", "app", id)
 	ctx := bounded(t)
-	v := evict.Standalone{Runtime: n.client.Runtime}
+	v := evict.Standalone{Runtime: n.Client.Runtime}
 	var e engine.Eviction
-	boxes, err := n.client.Runtime.ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{})
+	boxes, err := n.Client.Runtime.ListPodSandbox(ctx, &runtimeapi.ListPodSandboxRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +41,7 @@ func TestStandaloneEviction(t *testing.T) {
 	if err := v.Evict(ctx, e); err != nil {
 		t.Fatal(err)
 	}
-	containers, err := n.client.Runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{})
+	containers, err := n.Client.Runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{})
 	if err != nil {
 		t.Fatal(err)
 	}

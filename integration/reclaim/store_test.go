@@ -20,11 +20,11 @@ func syncfs(f *os.File) error { return unix.Syncfs(int(f.Fd())) }
 func (n *realNode) unlabel(t *testing.T, id string) {
 	t.Helper()
 	ctx := metadata.AppendToOutgoingContext(bounded(t), "containerd-namespace", namespace)
-	own, err := imagesapi.NewImagesClient(n.client.Conn()).Get(ctx, &imagesapi.GetImageRequest{Name: id})
+	own, err := imagesapi.NewImagesClient(n.Client.Conn()).Get(ctx, &imagesapi.GetImageRequest{Name: id})
 	if err != nil {
 		t.Fatal(err)
 	}
-	content := contentapi.NewContentClient(n.client.Conn())
+	content := contentapi.NewContentClient(n.Client.Conn())
 	info, err := content.Info(ctx, &contentapi.InfoRequest{Digest: own.GetImage().GetTarget().GetDigest()})
 	if err != nil {
 		t.Fatal(err)
@@ -48,20 +48,20 @@ func (n *realNode) unlabel(t *testing.T, id string) {
 func (n *realNode) useElsewhere(t *testing.T, id string) {
 	t.Helper()
 	ctx := metadata.AppendToOutgoingContext(bounded(t), "containerd-namespace", namespace)
-	images := imagesapi.NewImagesClient(n.client.Conn())
+	images := imagesapi.NewImagesClient(n.Client.Conn())
 	own, err := images.Get(ctx, &imagesapi.GetImageRequest{Name: id})
 	if err != nil {
 		t.Fatal(err)
 	}
 	const other = "elsewhere"
-	if _, err := namespacesapi.NewNamespacesClient(n.client.Conn()).Create(bounded(t), &namespacesapi.CreateNamespaceRequest{Namespace: &namespacesapi.Namespace{Name: other}}); err != nil {
+	if _, err := namespacesapi.NewNamespacesClient(n.Client.Conn()).Create(bounded(t), &namespacesapi.CreateNamespaceRequest{Namespace: &namespacesapi.Namespace{Name: other}}); err != nil {
 		t.Fatal(err)
 	}
 	ctx = metadata.AppendToOutgoingContext(bounded(t), "containerd-namespace", other)
 	if _, err := images.Create(ctx, &imagesapi.CreateImageRequest{Image: &imagesapi.Image{Name: "their/name:1", Target: own.GetImage().GetTarget()}}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := containersapi.NewContainersClient(n.client.Conn()).Create(ctx, &containersapi.CreateContainerRequest{Container: &containersapi.Container{
+	if _, err := containersapi.NewContainersClient(n.Client.Conn()).Create(ctx, &containersapi.CreateContainerRequest{Container: &containersapi.Container{
 		ID: "theirs", Image: "their/name:1", Runtime: &containersapi.Container_Runtime{Name: "io.containerd.runc.v2"},
 	}}); err != nil {
 		t.Fatal(err)
@@ -72,7 +72,7 @@ func (n *realNode) useElsewhere(t *testing.T, id string) {
 func (n *realNode) forget(t *testing.T, name string) {
 	t.Helper()
 	ctx := metadata.AppendToOutgoingContext(bounded(t), "containerd-namespace", namespace)
-	if _, err := imagesapi.NewImagesClient(n.client.Conn()).Delete(ctx, &imagesapi.DeleteImageRequest{Name: name}); err != nil {
+	if _, err := imagesapi.NewImagesClient(n.Client.Conn()).Delete(ctx, &imagesapi.DeleteImageRequest{Name: name}); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -81,7 +81,7 @@ func (n *realNode) forget(t *testing.T, name string) {
 func (n *realNode) rename(t *testing.T, from, to string) {
 	t.Helper()
 	ctx := metadata.AppendToOutgoingContext(bounded(t), "containerd-namespace", namespace)
-	client := imagesapi.NewImagesClient(n.client.Conn())
+	client := imagesapi.NewImagesClient(n.Client.Conn())
 	own, err := client.Get(ctx, &imagesapi.GetImageRequest{Name: from})
 	if err != nil {
 		t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/node"
@@ -31,7 +32,7 @@ func TestWhatDfAndDuMiss(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), findLimit)
 		defer cancel()
 		wait.Eventually(ctx, t, "the daemon says the same", func() error {
-			out, err := n.command(t.Context(), t, strings.Fields(args)...)
+			out, err := testnode.Output(t.Context(), n.Cleave, strings.Fields(args)...)
 			for _, pattern := range patterns {
 				if !regexp.MustCompile(pattern).MatchString(out) {
 					return fmt.Errorf("want %s in:\n%s", pattern, out)
@@ -54,7 +55,7 @@ func TestWhatDfAndDuMiss(t *testing.T) {
 	for name, fill := range map[string]string{"db": "cat", "fine": "head -c 1m"} {
 		cache, staging := n.volumeOf(name, "kubernetes.io~empty-dir", "cache"), filepath.Join(n.paths[kubeletRoot], "plugins/kubernetes.io/csi/d", name, "globalmount")
 		plain, staged := n.volumeOf(name, "kubernetes.io~csi", "plain/mount"), n.volumeOf(name, "kubernetes.io~csi", "staged/mount")
-		must(t, os.MkdirAll(plain, 0o755), os.MkdirAll(staging, 0o755))
+		testnode.Must(t, os.MkdirAll(plain, 0o755), os.MkdirAll(staging, 0o755))
 		if n.mount(t, "tmpfs", cache, "tmpfs", 0, "size=2m"); name == "fine" {
 			n.mount(t, "tmpfs", plain, "tmpfs", 0, "")
 			n.mount(t, n.paths[volumeData], staging, "", syscall.MS_BIND, "")
@@ -85,7 +86,7 @@ func TestWhatDfAndDuMiss(t *testing.T) {
 
 	out, err := n.alone(t, "status", "-o", "json").Output()
 	var s view.Status
-	must(t, err, json.Unmarshal(out, &s))
+	testnode.Must(t, err, json.Unmarshal(out, &s))
 	if b := s.Filesystems[0].Balance; b == nil || b.Spare != nil || b.HiddenBytes < 150<<20 || max(b.UnexplainedBytes, -b.UnexplainedBytes) > b.UsedBytes/50 {
 		t.Errorf("the balance of the grown disk is %+v", b)
 	}

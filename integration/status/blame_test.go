@@ -18,6 +18,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
@@ -39,12 +40,12 @@ func startObserved(t *testing.T, l layout) observed {
 	cfg := n.Cleave.Config()
 	cfg.StateDir = t.TempDir()
 	conn, err := grpc.NewClient("unix://"+n.Runtime.Socket(), grpc.WithTransportCredentials(insecure.NewCredentials()))
-	must(t, err)
+	testnode.Must(t, err)
 	o, err := nodestate.New(cfg, conn, snapshot.NewReader(conn), nil, zap.NewNop())
-	must(t, err)
+	testnode.Must(t, err)
 	var running sync.WaitGroup
 	running.Go(func() { o.Run(t.Context()) })
-	t.Cleanup(func() { running.Wait(); must(t, o.Close(), conn.Close()) })
+	t.Cleanup(func() { running.Wait(); testnode.Must(t, o.Close(), conn.Close()) })
 	out := observed{n, nodestate.Live{Source: o}}
 	out.await(t, "", func(c charge) bool { return c.complete })
 	return out
@@ -99,13 +100,13 @@ func when(mark string) string { return "until [ -e /scratch/" + mark + " ]; do u
 
 func (n observed) tell(t *testing.T, name, mark string) {
 	t.Helper()
-	must(t, os.WriteFile(filepath.Join(n.volumeOf(name, "kubernetes.io~empty-dir", "scratch"), mark), nil, 0o600))
+	testnode.Must(t, os.WriteFile(filepath.Join(n.volumeOf(name, "kubernetes.io~empty-dir", "scratch"), mark), nil, 0o600))
 }
 
 func (n observed) hostPath(t *testing.T) *runtimeapi.Mount {
 	t.Helper()
 	m := &runtimeapi.Mount{HostPath: filepath.Join(n.paths[hostData], "data"), ContainerPath: "/data"}
-	must(t, os.MkdirAll(m.GetHostPath(), 0o755))
+	testnode.Must(t, os.MkdirAll(m.GetHostPath(), 0o755))
 	return m
 }
 
@@ -119,11 +120,11 @@ func TestOneAllocationAcrossTheLine(t *testing.T) {
 	const withVolume = "registry.lab/volume:1"
 	n := startObserved(t, oneDisk)
 	built, err := image.Busybox(t.Context(), image.Config{Volumes: []string{"/volume"}})
-	must(t, err)
+	testnode.Must(t, err)
 	_, err = n.Registry.Push(t.Context(), withVolume, built)
-	must(t, err)
-	_, err = n.client.Pull(t.Context(), withVolume)
-	must(t, err)
+	testnode.Must(t, err)
+	_, err = n.Client.Pull(t.Context(), withVolume)
+	testnode.Must(t, err)
 	size, places := int64(n.filesystem(t, hostData).AvailableBytes>>20)-15, []string{"scratch", "bin", "volume"}
 	start := func(name, place string) {
 		n.start(t, name, withVolume, fmt.Sprintf("%sfallocate -l %dM /%s/f; touch /scratch/ready; %srm /%[3]s/f", when("go"), size, place, when("end"))+stay)
@@ -161,12 +162,12 @@ func TestOnlyWhatAPodAddsIsItsGrowth(t *testing.T) {
 	n.awaitReady(t, "shipper")
 	before := n.await(t, "shipper", func(c charge) bool { return c.layer == 8 })
 	<-time.After(12 * time.Second) // until no trace runs, which would see the host
-	must(t, exec.CommandContext(t.Context(), "fallocate", "-l", "180M", data.GetHostPath()+"/dump").Run())
+	testnode.Must(t, exec.CommandContext(t.Context(), "fallocate", "-l", "180M", data.GetHostPath()+"/dump").Run())
 	if s, none := n.until(t, 12*time.Second, hasClass(nodestate.ClassHostPath, 1, 0)); none == nil {
 		t.Fatalf("the pod is named:\n%s", strings.Join(s.Verdict(time.Now()), "\n"))
 	}
-	must(t, n.Cleave.Stop(t.Context()))
-	if out, err := n.command(t.Context(), t, "status"); !strings.Contains(out, "WHO") || strings.Contains(out, "in hostPath") {
+	testnode.Must(t, n.Cleave.Stop(t.Context()))
+	if out, err := testnode.Output(t.Context(), n.Cleave, "status"); !strings.Contains(out, "WHO") || strings.Contains(out, "in hostPath") {
 		t.Errorf("without a daemon: %v\n%s", err, out)
 	}
 	n.tell(t, "shipper", "line")
@@ -181,7 +182,7 @@ func TestDeletedLogsThatPodsHold(t *testing.T) {
 	t.Parallel()
 	n := startObserved(t, layout{disks: []disk.FS{disk.Ext4, disk.Ext4}, on: map[area]int{containerdRoot: 1}})
 	before, log := n.chargeOf(""), filepath.Join(n.paths[podLogs], "shop_web_1", "app", "0.log")
-	must(t, os.MkdirAll(filepath.Dir(log), 0o755), exec.CommandContext(t.Context(), "fallocate", "-l", "250M", log).Run())
+	testnode.Must(t, os.MkdirAll(filepath.Dir(log), 0o755), exec.CommandContext(t.Context(), "fallocate", "-l", "250M", log).Run())
 	for _, name := range []string{"shipper", "second"} {
 		n.start(t, name, node.BusyboxImage, "exec 3</logs/shop_web_1/app/0.log; touch /scratch/ready; "+when("close")+"exec 3<&-"+stay,
 			&runtimeapi.Mount{HostPath: n.paths[podLogs], ContainerPath: "/logs", Readonly: true})
@@ -190,7 +191,7 @@ func TestDeletedLogsThatPodsHold(t *testing.T) {
 	n.await(t, "second", func(c charge) bool { return c.listed })
 	n.prints(t, `WHO    shop/web +250\.0Mi in its logs`, "status")
 	<-time.After(10 * time.Second) // until the disk is at rest, and no folder is due to be measured
-	must(t, os.Remove(log))
+	testnode.Must(t, os.Remove(log))
 	n.prints(t, `WHO    shop/s\w+ and other pods +250\.0Mi in deleted files`, "status")
 	if c := n.await(t, "shipper", func(c charge) bool { return len(c.suspects) > 0 && c.unattributed >= 250 }); c.others+n.chargeOf("second").others > 0 {
 		t.Errorf("a pod is charged while two hold the file: %+v", c)
@@ -208,22 +209,22 @@ func TestRunsOfACronJob(t *testing.T) {
 		spec := n.PodSpec(fmt.Sprint("run", i))
 		spec.Namespace, spec.UID = "shop", spec.Name+"-0123"
 		spec.Labels = map[string]string{"batch.kubernetes.io/job-name": fmt.Sprint("backup-", time.Now().Unix()/60+i)}
-		must(t, os.MkdirAll(n.volumeOf(spec.Name, "kubernetes.io~empty-dir", "scratch"), 0o755))
-		p, err := n.client.Run(ctx, spec)
-		must(t, err)
+		testnode.Must(t, os.MkdirAll(n.volumeOf(spec.Name, "kubernetes.io~empty-dir", "scratch"), 0o755))
+		p, err := n.Client.Run(ctx, spec)
+		testnode.Must(t, err)
 		script := fmt.Sprintf("dd if=/dev/zero of=/data/shop-%d.db bs=1M count=%d conv=fsync", i, each)
 		if i == runs-1 {
 			script += stay
 		}
 		id, err := p.Start(ctx, pod.ContainerSpec{Name: "app", Image: node.BusyboxImage, Command: []string{"/bin/sh", "-c", script}, Mounts: []*runtimeapi.Mount{n.hostPath(t)}})
-		if must(t, err); i == runs-1 {
+		if testnode.Must(t, err); i == runs-1 {
 			n.await(t, spec.Name, func(c charge) bool { return c.lasting == runs*each })
 		} else {
-			_, err = n.client.Wait(ctx, id)
-			must(t, err)
+			_, err = n.Client.Wait(ctx, id)
+			testnode.Must(t, err)
 		}
-		_, err = n.client.Runtime.StopPodSandbox(ctx, &runtimeapi.StopPodSandboxRequest{PodSandboxId: p.ID})
-		must(t, err)
+		_, err = n.Client.Runtime.StopPodSandbox(ctx, &runtimeapi.StopPodSandboxRequest{PodSandboxId: p.ID})
+		testnode.Must(t, err)
 		n.await(t, spec.Name, func(c charge) bool {
 			sum := (i + 1) * each
 			return c.lasting == 0 && c.unattributed >= sum && len(c.suspects) > 0 && c.suspects[0].Name == "CronJob shop/backup" && c.suspects[0].Bytes>>20 == sum

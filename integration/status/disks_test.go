@@ -15,6 +15,7 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/internal/gateway"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
@@ -33,18 +34,18 @@ func TestRuntimeStateIsFull(t *testing.T) {
 	t.Parallel()
 	n := startLaidOut(t, layout{disks: oneDisk.disks, stateBytes: 8 << 20})
 	n.start(t, "probed", node.BusyboxImage, "exec sleep 1000")
-	list, err := n.client.Runtime.ListContainers(t.Context(), &runtimeapi.ListContainersRequest{})
-	must(t, err)
+	list, err := n.Client.Runtime.ListContainers(t.Context(), &runtimeapi.ListContainersRequest{})
+	testnode.Must(t, err)
 	log := filepath.Join(n.Runtime.State(), "io.containerd.runtime.v2.task", "k8s.io", list.GetContainers()[0].GetId(), "log.json")
 	if err := os.WriteFile(log, make([]byte, 8<<20), 0o600); !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("filling the state folder: %v", err)
 	}
 	n.prints(t, `^SHORT  tmpfs on`, "status")
-	if _, err := n.client.Run(t.Context(), n.PodSpec("next")); err == nil {
+	if _, err := n.Client.Run(t.Context(), n.PodSpec("next")); err == nil {
 		t.Fatal("a pod has started")
 	}
 	n.prints(t, `(?s)^SHORT  tmpfs on \S+ \(containerd's state\).*WHO    containerd .*log\.json \S+ \(for shop/probed\).*FAILED \S+ RunPodSandbox: .*no space left`, "status")
-	if out, err := n.command(t.Context(), t, "doctor"); err == nil || !regexp.MustCompile(`fail +disks +tmpfs on`).MatchString(out) {
+	if out, err := testnode.Output(t.Context(), n.Cleave, "doctor"); err == nil || !regexp.MustCompile(`fail +disks +tmpfs on`).MatchString(out) {
 		t.Errorf("cleave doctor: %v\n%s", err, out)
 	}
 }
@@ -56,10 +57,10 @@ func TestKubeletHasAnotherRoot(t *testing.T) {
 	n.start(t, "etl", node.BusyboxImage, "fallocate -l 220M /scratch/spill"+stay)
 	n.prints(t, `(?s)^SHORT .*WHO    shop/etl .*! nodefs: the kubelet's --root-dir is \S+, but filesystems.nodefs is`, "status")
 	for range 2 {
-		if out, _ := n.command(t.Context(), t, "doctor"); !regexp.MustCompile(`(?s)warn +layout .*--root-dir.*fail +disks`).MatchString(out) { //nolint:errcheck // it fails
+		if out, _ := testnode.Output(t.Context(), n.Cleave, "doctor"); !regexp.MustCompile(`(?s)warn +layout .*--root-dir.*fail +disks`).MatchString(out) { //nolint:errcheck // it fails
 			t.Errorf("cleave doctor:\n%s", out)
 		}
-		must(t, n.Cleave.Stop(t.Context()))
+		testnode.Must(t, n.Cleave.Stop(t.Context()))
 	}
 }
 
@@ -80,12 +81,12 @@ func TestHostPathThatHangs(t *testing.T) {
 	t.Parallel()
 	n := startLaidOut(t, oneDisk)
 	folder := filepath.Join(n.paths[hostData], "cache")
-	must(t, os.MkdirAll(filepath.Join(folder, "remote"), 0o755))
+	testnode.Must(t, os.MkdirAll(filepath.Join(folder, "remote"), 0o755))
 	n.start(t, "cache", node.BusyboxImage, "until [ -e /data/go ]; do sleep 0.2; done; dd if=/dev/zero of=/data/blob bs=1M count=190"+stay,
 		&runtimeapi.Mount{HostPath: folder, ContainerPath: "/data"})
 	hung, err := fuse.New(filepath.Join(folder, "remote"), fuse.Hangs)
-	must(t, err, os.WriteFile(filepath.Join(folder, "go"), nil, 0o600))
-	defer func() { must(t, hung.Close()) }()
+	testnode.Must(t, err, os.WriteFile(filepath.Join(folder, "go"), nil, 0o600))
+	defer func() { testnode.Must(t, hung.Close()) }()
 	n.prints(t, `WHO    shop/cache +190.0Mi in hostPath`, "status")
 	n.prints(t, `written to hostPath \S+ +190.0Mi`, "du", "cache")
 	if asked := hung.Asked(); asked > 0 {
@@ -100,17 +101,17 @@ func TestImportedImage(t *testing.T) {
 	const name = "registry.lab/built-here:dev"
 	n, ctx := startLaidOut(t, oneDisk), t.Context()
 	built, err := image.Payload("runner", []image.Layer{{Name: "tool", Bytes: 1 << 20}})
-	must(t, err)
+	testnode.Must(t, err)
 	archive := filepath.Join(t.TempDir(), "image.tar")
 	ctr, err := bin.Get(ctx, os.Stderr, "ctr")
-	must(t, err, image.Save(archive, name, built))
+	testnode.Must(t, err, image.Save(archive, name, built))
 	if out, err := exec.CommandContext(ctx, ctr[0], "--address", n.Runtime.Socket(), "--namespace", "k8s.io", "images", "import", "--all-platforms", archive).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	pinned := func(want bool) {
 		t.Helper()
 		_, err := n.until(t, patience, func(view.Status) error {
-			list, err := n.client.Images.ListImages(ctx, &runtimeapi.ListImagesRequest{})
+			list, err := n.Client.Images.ListImages(ctx, &runtimeapi.ListImagesRequest{})
 			for _, i := range list.GetImages() {
 				if imported := slices.Contains(i.GetRepoTags(), name); i.GetPinned() != (imported && want) {
 					err = fmt.Errorf("%v: pinned is %t", i.GetRepoTags(), i.GetPinned())
@@ -118,17 +119,17 @@ func TestImportedImage(t *testing.T) {
 			}
 			return err
 		})
-		must(t, err)
+		testnode.Must(t, err)
 	}
 	pinned(true)
 	n.leave(t, containerdRoot, 10<<20)
 	n.prints(t, `(?s)^No disk is short.*IMAGES unused, and can't be pulled again: `+name+`; they are deleted last`, "status")
 	pinned(true)
-	must(t, os.WriteFile(filepath.Join(n.tops[0], "more"), make([]byte, 7<<20), 0o600))
+	testnode.Must(t, os.WriteFile(filepath.Join(n.tops[0], "more"), make([]byte, 7<<20), 0o600))
 	pinned(false)
 	n.prints(t, `(?s)^No disk is short.*the kubelet may delete them`, "status")
-	_, err = n.client.Images.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: name}})
-	must(t, err)
+	_, err = n.Client.Images.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: name}})
+	testnode.Must(t, err)
 	n.prints(t, `lost +image `+name+` was deleted`, "timeline")
 }
 
@@ -150,7 +151,7 @@ func TestForecast(t *testing.T) {
 		}
 		return nil
 	})
-	must(t, err)
+	testnode.Must(t, err)
 	if metrics, err := n.Cleave.Metrics(t.Context()); err != nil || !regexp.MustCompile(`cleave_filesystem_short_in_seconds\{.*grower="leak.service"`).MatchString(metrics) {
 		t.Errorf("no forecast among the metrics: %v", err)
 	}
@@ -162,7 +163,7 @@ func TestReaderOfDeletedFile(t *testing.T) {
 	t.Parallel()
 	n := startLaidOut(t, oneDisk)
 	logs := filepath.Join(n.paths[hostData], "log")
-	must(t, os.MkdirAll(logs, 0o755), os.WriteFile(filepath.Join(logs, "syslog"), nil, 0o600))
+	testnode.Must(t, os.MkdirAll(logs, 0o755), os.WriteFile(filepath.Join(logs, "syslog"), nil, 0o600))
 	n.start(t, "shipper", node.BusyboxImage, "exec 3</logs/syslog; touch /scratch/ready"+stay, &runtimeapi.Mount{HostPath: logs, ContainerPath: "/logs", Readonly: true})
 	n.awaitReady(t, "shipper")
 	n.service(t, "logger.service", "cd "+logs+"; sleep 1; exec 4>>syslog; rm syslog; dd if=/dev/zero bs=1M count=190 >&4; until [ -e stop ]; do sleep 0.2; done")
@@ -179,7 +180,7 @@ func TestReaderOfDeletedFile(t *testing.T) {
 			}
 			return nil
 		})
-		must(t, err, os.WriteFile(filepath.Join(logs, "stop"), nil, 0o600))
+		testnode.Must(t, err, os.WriteFile(filepath.Join(logs, "stop"), nil, 0o600))
 	}
 }
 
@@ -189,17 +190,17 @@ func TestEmptyFiles(t *testing.T) {
 	t.Parallel()
 	n := startLaidOut(t, layout{disks: []disk.FS{disk.Ext4, disk.Ext4, disk.Ext4}, on: map[area]int{hostData: 1, volumeData: 2}})
 	queue, volume := filepath.Join(n.paths[hostData], "queue"), filepath.Join(n.paths[volumeData], "pvc-0f1e2d3c-4b5a-6978-8796-a5b4c3d2e1f0_shop_data")
-	must(t, os.MkdirAll(queue, 0o755), os.MkdirAll(volume, 0o755))
+	testnode.Must(t, os.MkdirAll(queue, 0o755), os.MkdirAll(volume, 0o755))
 	n.start(t, "db", node.BusyboxImage, "fallocate -l 200M /data/table"+stay,
 		&runtimeapi.Mount{HostPath: n.paths[hostData], ContainerPath: "/host"}, &runtimeapi.Mount{HostPath: volume, ContainerPath: "/data"})
 	n.prints(t, `(?s)WHO    shop/db +200.0Mi in claim shop/data.*\nhostPath `, "status", "--all")
 	n.service(t, "mail.service", "cd "+queue+"; i=0; while true >msg$i; do i=$((i+1)); [ $((i%4000)) = 0 ] && sleep 0.3; done")
 	const short = `(?s)SHORT [^\n]*inodes free[^\n]*\nWHO    mail\.service +\d+ inodes`
 	n.prints(t, short, "status")
-	pods, err := n.client.Runtime.ListPodSandbox(t.Context(), &runtimeapi.ListPodSandboxRequest{})
-	must(t, err)
-	_, err = n.client.Runtime.RemovePodSandbox(t.Context(), &runtimeapi.RemovePodSandboxRequest{PodSandboxId: pods.GetItems()[0].GetId()})
-	must(t, err)
+	pods, err := n.Client.Runtime.ListPodSandbox(t.Context(), &runtimeapi.ListPodSandboxRequest{})
+	testnode.Must(t, err)
+	_, err = n.Client.Runtime.RemovePodSandbox(t.Context(), &runtimeapi.RemovePodSandboxRequest{PodSandboxId: pods.GetItems()[0].GetId()})
+	testnode.Must(t, err)
 	n.prints(t, `WHO    /\S+ +200.0Mi in claim shop/data`, "status")
 	n.prints(t, short, "status")
 }
@@ -213,14 +214,14 @@ func TestWriterAfterManyFiles(t *testing.T) {
 	}
 	n := startLaidOut(t, layout{disks: []disk.FS{disk.Ext4, memory}, on: map[area]int{hostData: 1}})
 	queue, cache := filepath.Join(n.paths[hostData], "queue"), filepath.Join(n.paths[hostData], "cache")
-	must(t, os.MkdirAll(queue, 0o755), os.MkdirAll(cache, 0o755))
+	testnode.Must(t, os.MkdirAll(queue, 0o755), os.MkdirAll(cache, 0o755))
 	n.start(t, "writer", node.BusyboxImage, "cd /data; until [ -e go ]; do sleep 0.2; done; for i in $(seq 38); do dd if=/dev/zero of=part$i bs=1M count=5; sleep 0.5; done"+stay,
 		&runtimeapi.Mount{HostPath: cache, ContainerPath: "/data"})
 	n.service(t, "mail.service", "cd "+queue+"; i=0; while [ $i -lt 300000 ]; do true >msg$i; i=$((i+1)); [ $((i%20000)) = 0 ] && sleep 1; done")
 	_, err := n.until(t, patience, hasClass(nodestate.ClassHost, 0, 200_000))
-	must(t, err, os.WriteFile(filepath.Join(cache, "go"), nil, 0o600))
+	testnode.Must(t, err, os.WriteFile(filepath.Join(cache, "go"), nil, 0o600))
 	_, err = n.until(t, findLimit, hasClass(nodestate.ClassHostPath, 100<<20, 0))
-	must(t, err)
+	testnode.Must(t, err)
 }
 
 // TestWriterAfterSpaceWasFreed: a pod writes less than the host has just deleted.
@@ -231,12 +232,12 @@ func TestWriterAfterSpaceWasFreed(t *testing.T) {
 	}
 	n := startLaidOut(t, layout{disks: []disk.FS{disk.Ext4, memory}, on: map[area]int{hostData: 1}})
 	old, cache := filepath.Join(n.paths[hostData], "old"), filepath.Join(n.paths[hostData], "cache")
-	must(t, os.MkdirAll(cache, 0o755))
+	testnode.Must(t, os.MkdirAll(cache, 0o755))
 	n.start(t, "writer", node.BusyboxImage, "cd /data; until [ -e go ]; do sleep 0.2; done; for i in $(seq 24); do dd if=/dev/zero of=part$i bs=1M count=5; sleep 0.5; done"+stay,
 		&runtimeapi.Mount{HostPath: cache, ContainerPath: "/data"})
 	n.service(t, "burst.service", "sleep 8; fallocate -l 150M "+old+"; sleep 7; rm "+old+"; touch "+filepath.Join(cache, "go"))
 	_, err := n.until(t, patience, hasClass(nodestate.ClassHostPath, 60<<20, 0))
-	must(t, err)
+	testnode.Must(t, err)
 }
 
 // hasClass checks that some filesystem has so much of a class of data.

@@ -18,6 +18,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/disk"
@@ -123,13 +124,13 @@ func (f *filling) pod(image, script string, mounts ...*runtimeapi.Mount) {
 func (f *filling) onHost(unit, script string) { f.service(f.t, unit, "marks="+f.marks+"; "+script) }
 
 func (f *filling) mounting(folder string) {
-	must(f.t, os.MkdirAll(folder, 0o755))
+	testnode.Must(f.t, os.MkdirAll(folder, 0o755))
 	f.pod(node.BusyboxImage, f.script("/data"), &runtimeapi.Mount{HostPath: folder, ContainerPath: "/data"})
 }
 
 func (f *filling) localVolume() {
 	source, at := filepath.Join(f.paths[volumeData], "pv-1"), f.volumeOf("writer", "kubernetes.io~local-volume", "pv-1")
-	must(f.t, os.MkdirAll(source, 0o755))
+	testnode.Must(f.t, os.MkdirAll(source, 0o755))
 	f.mount(f.t, source, at, "", syscall.MS_BIND, "")
 	f.mounting(at)
 }
@@ -137,11 +138,11 @@ func (f *filling) localVolume() {
 func (f *filling) imageVolume() {
 	const name = "registry.lab/dind:1"
 	built, err := image.Busybox(f.t.Context(), image.Config{Volumes: []string{"/var/lib/docker"}})
-	must(f.t, err)
+	testnode.Must(f.t, err)
 	_, err = f.Registry.Push(f.t.Context(), name, built)
-	must(f.t, err)
-	_, err = f.client.Pull(f.t.Context(), name)
-	must(f.t, err)
+	testnode.Must(f.t, err)
+	_, err = f.Client.Pull(f.t.Context(), name)
+	testnode.Must(f.t, err)
 	f.pod(name, f.script("/var/lib/docker"))
 }
 
@@ -152,19 +153,19 @@ func (f *filling) pull() {
 		layers = append(layers, image.Layer{Name: fmt.Sprint("layer", i), Bytes: steps * stepMiB << 20 / 6})
 	}
 	built, err := image.Payload("model", layers)
-	must(f.t, err)
+	testnode.Must(f.t, err)
 	_, err = f.Registry.Push(f.t.Context(), model, built)
-	must(f.t, err)
+	testnode.Must(f.t, err)
 	list, err := built.Layers()
-	must(f.t, err)
+	testnode.Must(f.t, err)
 	last, err := list[len(list)-1].Digest()
-	must(f.t, err, f.Registry.Slow(model, 2*time.Second))
+	testnode.Must(f.t, err, f.Registry.Slow(model, 2*time.Second))
 	f.Registry.Stall(last.String())
 	var pulling sync.WaitGroup
 	f.t.Cleanup(pulling.Wait)
 	pulling.Go(func() {
 		if f.awaitMark("go") == nil {
-			_, _ = f.client.Images.PullImage(f.t.Context(), &runtimeapi.PullImageRequest{ //nolint:errcheck // it ends with the test
+			_, _ = f.Client.Images.PullImage(f.t.Context(), &runtimeapi.PullImageRequest{ //nolint:errcheck // it ends with the test
 				Image:         &runtimeapi.ImageSpec{Image: model},
 				SandboxConfig: &runtimeapi.PodSandboxConfig{Metadata: &runtimeapi.PodSandboxMetadata{Namespace: "shop", Name: "new"}},
 			})
@@ -263,14 +264,14 @@ func (f *filling) play(kind fill) (o outcome, fault error) {
 	t.Helper()
 	f.marks = filepath.Join(f.Run.Dir(), "marks")
 	f.mount(t, "marks", f.marks, "tmpfs", 0, "size=1m")
-	must(t, os.MkdirAll(f.logs(), 0o755))
+	testnode.Must(t, os.MkdirAll(f.logs(), 0o755))
 	f.add("shipper", node.BusyboxImage, "while :; do date >/var/log/position.db; sleep 1; done", &runtimeapi.Mount{HostPath: f.logs(), ContainerPath: "/var/log"})
 	f.add("reader", node.BusyboxImage, "exec sleep 1000", &runtimeapi.Mount{HostPath: f.paths[hostData], ContainerPath: "/host"})
 	kind.start(f)
 	// The old data are larger than the writer's, and no growth.
-	must(t, f.Cleave.Stop(t.Context()))
+	testnode.Must(t, f.Cleave.Stop(t.Context()))
 	f.leave(t, kind.on, roomBytes)
-	must(t, f.Cleave.Start(t.Context()))
+	testnode.Must(t, f.Cleave.Start(t.Context()))
 	before := f.filesystem(t, kind.on)
 	device := before.Device.String()
 	calm, err := f.until(t, patience, func(s view.Status) error {
@@ -280,7 +281,7 @@ func (f *filling) play(kind fill) (o outcome, fault error) {
 		}
 		return nil
 	})
-	must(t, err, os.WriteFile(filepath.Join(f.marks, "go"), nil, 0o600), f.awaitMark("done"))
+	testnode.Must(t, err, os.WriteFile(filepath.Join(f.marks, "go"), nil, 0o600), f.awaitMark("done"))
 	f.sync(t, kind.on)
 	if now := f.filesystem(t, kind.on); now.AvailableBytes >= now.CapacityBytes/10*4 {
 		t.Fatalf("the writer has not filled the disk: %+v", now)

@@ -11,6 +11,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/integration/leftovers"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/fakekubelet"
 	"github.com/cleave-cri/cleave/lab/pod"
 )
@@ -18,7 +19,7 @@ import (
 // litterAndPrune adds leftovers to a node with a full disk, checks the balance of each disk, and prunes the node. It returns by
 // how many percent one is off at most.
 func (f *filling) litterAndPrune(full area, seed uint64) float64 {
-	t, left := f.t, leftovers.New(f.t, f.Node, seed)
+	t, left := f.t, leftovers.New(f.t, f.Node.Node, seed)
 	image, crashes := left.Pull(), int32(1+seed%2)
 	uid := f.crashing(image, crashes)
 	imported := left.Import(image)
@@ -45,13 +46,13 @@ func (f *filling) litterAndPrune(full area, seed uint64) float64 {
 	running := left.Containers(runtimeapi.ContainerState_CONTAINER_RUNNING)
 
 	off := left.CheckBalance(f.alone(t, "status", "-o", "json"), tops...)
-	out, err := f.command(t.Context(), t, "prune", "--yes")
+	out, err := testnode.Output(t.Context(), f.Cleave, "prune", "--yes")
 	defer func() {
 		if t.Failed() {
 			t.Logf("cleave prune:\n%s", out)
 		}
 	}()
-	must(t, err)
+	testnode.Must(t, err)
 	left.CheckPruned(needed...)
 	left.CheckIntact()
 	if now := left.Containers(runtimeapi.ContainerState_CONTAINER_RUNNING); len(now) != len(f.pods)+1 {
@@ -59,15 +60,15 @@ func (f *filling) litterAndPrune(full area, seed uint64) float64 {
 	}
 
 	left.Await("cleave has reconnected to containerd", func() error {
-		_, err := f.client.Runtime.Version(t.Context(), &runtimeapi.VersionRequest{})
+		_, err := f.Client.Runtime.Version(t.Context(), &runtimeapi.VersionRequest{})
 		return err
 	})
 	for _, c := range running {
 		f.restart(c)
 	}
 	left.Await("the kubelet has restarted its pod", func() error { return os.Remove(verified) })
-	p, err := f.client.Run(t.Context(), f.PodSpec("air-gapped"))
-	must(t, err)
+	p, err := f.Client.Run(t.Context(), f.PodSpec("air-gapped"))
+	testnode.Must(t, err)
 	f.succeeds(p, imported, leftovers.Verify, nil)
 	return off
 }
@@ -88,7 +89,7 @@ func (f *filling) crashing(image string, crashes int32) string {
 	}}
 	p.Namespace, p.Name, p.Annotations = "shop", "crashing", map[string]string{fakekubelet.RestartsAfter + "/app": "0s"}
 	p, err := f.api.Create(f.t.Context(), p)
-	must(f.t, err)
+	testnode.Must(f.t, err)
 	return string(p.UID)
 }
 
@@ -99,7 +100,7 @@ func (f *filling) volumes() (paths []string) {
 		f.paths[containerdRoot] + "/io.containerd.grpc.v1.cri/containers/*/volumes",
 	} {
 		found, err := filepath.Glob(pattern)
-		must(f.t, err)
+		testnode.Must(f.t, err)
 		paths = append(paths, found...)
 	}
 	return slices.DeleteFunc(paths, func(path string) bool { return filepath.Base(path) == "position.db" })
@@ -107,10 +108,10 @@ func (f *filling) volumes() (paths []string) {
 
 // restart kills a container. Unless that is left to the kubelet, it runs the next instance, for which nothing is pulled.
 func (f *filling) restart(c *runtimeapi.Container) {
-	was, err := f.client.Runtime.ContainerStatus(f.t.Context(), &runtimeapi.ContainerStatusRequest{ContainerId: c.GetId()})
-	must(f.t, err)
-	_, err = f.client.Runtime.StopContainer(f.t.Context(), &runtimeapi.StopContainerRequest{ContainerId: c.GetId()})
-	must(f.t, err)
+	was, err := f.Client.Runtime.ContainerStatus(f.t.Context(), &runtimeapi.ContainerStatusRequest{ContainerId: c.GetId()})
+	testnode.Must(f.t, err)
+	_, err = f.Client.Runtime.StopContainer(f.t.Context(), &runtimeapi.StopContainerRequest{ContainerId: c.GetId()})
+	testnode.Must(f.t, err)
 	if i := slices.IndexFunc(f.pods, func(p *pod.Pod) bool { return p.ID == c.GetPodSandboxId() }); i >= 0 {
 		f.succeeds(f.pods[i], c.GetImage().GetImage(), "touch /scratch/restarted", was.GetStatus().GetMounts())
 	}
@@ -118,8 +119,8 @@ func (f *filling) restart(c *runtimeapi.Container) {
 
 func (f *filling) succeeds(p *pod.Pod, image, script string, mounts []*runtimeapi.Mount) {
 	id, err := p.Start(f.t.Context(), pod.ContainerSpec{Name: "app", Image: image, Command: []string{"/bin/sh", "-c", script}, Mounts: mounts})
-	must(f.t, err)
-	if code, err := f.client.Wait(f.t.Context(), id); err != nil || code != 0 {
+	testnode.Must(f.t, err)
+	if code, err := f.Client.Wait(f.t.Context(), id); err != nil || code != 0 {
 		f.t.Errorf("pod %s with %s has ended with %d: %v", p.Config.GetMetadata().GetName(), image, code, err)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/wait"
 )
@@ -47,7 +48,7 @@ func (n *fullNode) runsFix(t *testing.T, line, folder string, enter ...string) {
 		cmd.Env = append(os.Environ(), "PATH="+dir+":"+os.Getenv("PATH"))
 		out, err := cmd.CombinedOutput()
 		t.Logf("%s\n%s", line, out)
-		must(t, err)
+		testnode.Must(t, err)
 	})
 }
 
@@ -61,15 +62,15 @@ func (n *fullNode) keepsPromise(t *testing.T, line, folder string, follow func()
 	}
 	available := func() int64 {
 		out, err := exec.CommandContext(t.Context(), "sh", "-ec", `sync -f "$0"; df -B1 --output=avail,iavail "$0" | tail -1`, folder).Output()
-		must(t, err)
+		testnode.Must(t, err)
 		figure, err := strconv.ParseInt(strings.Fields(string(out))[min(len(promise[2]), 1)], 10, 64)
-		must(t, err)
+		testnode.Must(t, err)
 		return figure
 	}
 	running := func() []*runtimeapi.Container {
 		state := &runtimeapi.ContainerStateValue{State: runtimeapi.ContainerState_CONTAINER_RUNNING}
-		list, err := n.client.Runtime.ListContainers(t.Context(), &runtimeapi.ListContainersRequest{Filter: &runtimeapi.ContainerFilter{State: state}})
-		must(t, err)
+		list, err := n.Client.Runtime.ListContainers(t.Context(), &runtimeapi.ListContainersRequest{Filter: &runtimeapi.ContainerFilter{State: state}})
+		testnode.Must(t, err)
 		return list.GetContainers()
 	}
 	want, before, ran := new(resource.MustParse(promise[1])).Value(), available(), running()
@@ -91,7 +92,7 @@ func (n *fullNode) keepsPromise(t *testing.T, line, folder string, follow func()
 		if strings.HasPrefix(line, "kubectl delete pod "+pod+" ") {
 			continue
 		}
-		image, err := n.client.Images.ImageStatus(t.Context(), &runtimeapi.ImageStatusRequest{Image: c.GetImage()})
+		image, err := n.Client.Images.ImageStatus(t.Context(), &runtimeapi.ImageStatusRequest{Image: c.GetImage()})
 		if err != nil || image.GetImage() == nil || !slices.ContainsFunc(runs, func(now *runtimeapi.Container) bool { return now.GetId() == c.GetId() }) {
 			t.Errorf("%s has cost pod %s its container or its image (%v)", line, pod, err)
 		}

@@ -13,6 +13,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/need"
 )
@@ -29,10 +30,10 @@ func TestFix(t *testing.T) {
 		n.schedule(t, "thumbs", "0", "fallocate -l 150M /cache; fallocate -l 150M /data/cache"+stay)
 		n.measures(t, 330<<20)
 		line := n.advises(t, `^kubectl delete pod thumbs -n shop    # frees 300\.\dMi: .* emptyDirs are lost; nothing recreates the pod$`)
-		n.keepsPromise(t, line, top, func() { must(t, n.api.Delete(t.Context(), "shop", "thumbs", 1)) })
+		n.keepsPromise(t, line, top, func() { testnode.Must(t, n.api.Delete(t.Context(), "shop", "thumbs", 1)) })
 	})
 
-	must(t, exec.CommandContext(t.Context(), "fallocate", "-l", "280M", filepath.Join(top, "backup")).Run())
+	testnode.Must(t, exec.CommandContext(t.Context(), "fallocate", "-l", "280M", filepath.Join(top, "backup")).Run())
 	t.Run("old images", func(t *testing.T) {
 		prunedNode{n, t}.pull("v1", "v2", "v3")
 		n.runsFix(t, n.advises(t, `^cleave prune --yes    # frees 40\.\dMi: 3 unused images$`), top)
@@ -46,8 +47,8 @@ func TestFix(t *testing.T) {
 		n.runsFix(t, n.advises(t, `^cleave prune --yes --include finished-pods    # frees 84\.\dMi: 1 unused image, 3 finished pods; their logs`), top)
 	})
 	t.Run("nothing is left", func(t *testing.T) {
-		out, err := n.command(t.Context(), t, "status")
-		must(t, err)
+		out, err := testnode.Output(t.Context(), n.Cleave, "status")
+		testnode.Must(t, err)
 		for _, verdict := range []string{out, n.saysAlone(t, "status", works)} {
 			if !strings.HasPrefix(fixLine(t, verdict, ""), "# ask ") {
 				t.Errorf("want only whom to ask:\n%s", verdict)
@@ -57,14 +58,14 @@ func TestFix(t *testing.T) {
 	t.Run("the journal", func(t *testing.T) {
 		enter := floodJournal(t, filepath.Join(top, "log"))
 		archived, err := filepath.Glob(filepath.Join(top, "log/journal/*/*@*"))
-		must(t, err)
+		testnode.Must(t, err)
 		for _, name := range archived { // as a log shipper does
 			file, err := os.Open(name)
-			must(t, err)
-			t.Cleanup(func() { must(t, file.Close()) })
+			testnode.Must(t, err)
+			t.Cleanup(func() { testnode.Must(t, file.Close()) })
 		}
 		out, err := exec.CommandContext(t.Context(), enter[0], slices.Concat(enter[1:], n.alone(t, "status").Args)...).Output()
-		must(t, err)
+		testnode.Must(t, err)
 		n.runsFix(t, fixLine(t, string(out), `^journalctl --vacuum-size=\d+M    # frees .*SystemMaxUse`), top, enter...)
 	})
 }
@@ -84,7 +85,7 @@ func (n *fullNode) measures(t *testing.T, bytes uint64) {
 		}
 		return nil
 	})
-	must(t, err)
+	testnode.Must(t, err)
 }
 
 // advises returns a line of FIX, and checks that it is there with a daemon and without: in the text, as JSON, and on the page.
@@ -96,8 +97,8 @@ func (n *fullNode) advises(t *testing.T, pattern string) string {
 	line := fixLine(t, verdict, pattern)
 
 	var s view.Status
-	out, err := n.command(t.Context(), t, "status", "-o", "json", "--html", daemon)
-	must(t, err, json.Unmarshal([]byte(out), &s))
+	out, err := testnode.Output(t.Context(), n.Cleave, "status", "-o", "json", "--html", daemon)
+	testnode.Must(t, err, json.Unmarshal([]byte(out), &s))
 	fixLine(t, strings.Join(s.Verdict(time.Now()), "\n")+"\n", pattern)
 
 	command, _, _ := strings.Cut(line, "#")
@@ -131,11 +132,11 @@ wait`
 	cmd := exec.Command("unshare", "--mount", "--net", "--propagation", "private", "sh", "-ec", script, folder)
 	cmd.Env, cmd.Stderr = []string{"PATH=" + os.Getenv("PATH"), "SYSTEMD_LOG_TARGET=null"}, os.Stderr
 	input, err := cmd.StdinPipe()
-	must(t, err)
+	testnode.Must(t, err)
 	output, err := cmd.StdoutPipe()
-	must(t, err, cmd.Start())
-	t.Cleanup(func() { must(t, input.Close(), cmd.Wait()) })
+	testnode.Must(t, err, cmd.Start())
+	t.Cleanup(func() { testnode.Must(t, input.Close(), cmd.Wait()) })
 	_, err = fmt.Fscanf(output, "flooded\n")
-	must(t, err)
+	testnode.Must(t, err)
 	return []string{"nsenter", "--mount", "--target", fmt.Sprint(cmd.Process.Pid)}
 }

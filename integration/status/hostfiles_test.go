@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/node"
 )
@@ -31,18 +32,18 @@ func TestHostFiles(t *testing.T) {
 	}})
 	n.start(t, "bystander", node.BusyboxImage, "exec sleep 1000") // its image is in use
 	logs, readonly := filepath.Join(n.paths[hostData], "log"), filepath.Join(n.paths[hostData], "readonly")
-	must(t, os.Mkdir(logs, 0o755), os.Mkdir(readonly, 0o755))
+	testnode.Must(t, os.Mkdir(logs, 0o755), os.Mkdir(readonly, 0o755))
 	n.mount(t, readonly, readonly, "", syscall.MS_BIND, "")
-	must(t, syscall.Mount("", readonly, "", syscall.MS_REMOUNT|syscall.MS_BIND|syscall.MS_RDONLY, ""))
+	testnode.Must(t, syscall.Mount("", readonly, "", syscall.MS_REMOUNT|syscall.MS_BIND|syscall.MS_RDONLY, ""))
 	n.leave(t, hostData, rotated*fileBytes+20<<20)
 	n.prints(t, `host files: nothing can be deleted\n.*\n! \S+/readonly/\*\.gz is skipped: .*read-only`, "plan")
 	_, err := n.until(t, patience, func(view.Status) error {
-		if out, _ := n.command(t.Context(), t, "doctor"); !regexp.MustCompile(`warn +host files .*\n.*ReadWritePaths=` + readonly).MatchString(out) { //nolint:errcheck // other checks may fail
+		if out, _ := testnode.Output(t.Context(), n.Cleave, "doctor"); !regexp.MustCompile(`warn +host files .*\n.*ReadWritePaths=` + readonly).MatchString(out) { //nolint:errcheck // other checks may fail
 			return fmt.Errorf("cleave doctor:\n%s", out)
 		}
 		return nil
 	})
-	must(t, err)
+	testnode.Must(t, err)
 
 	// It keeps the oldest file open.
 	n.service(t, "app.service", fmt.Sprintf(`cd %s; rotate() { dd if=/dev/zero of=app.log bs=1M count=8 2>/dev/null; touch -d "$((99-$1)) hours ago" app.log; mv app.log app.log.$1; sleep 0.5; }
@@ -51,7 +52,7 @@ func TestHostFiles(t *testing.T) {
 		until [ -e go ]; do sleep 0.2; done; for i in 20 21 22 23; do rotate $i; done; touch done; exec sleep 1000`, logs))
 	exist := func() (names []string) {
 		entries, err := os.ReadDir(logs)
-		must(t, err)
+		testnode.Must(t, err)
 		for _, e := range entries {
 			names = append(names, e.Name())
 		}
@@ -65,14 +66,14 @@ func TestHostFiles(t *testing.T) {
 		t.Fatalf("before any shortage, there are only %q", names)
 	}
 
-	must(t, os.WriteFile(filepath.Join(logs, "go"), nil, 0o600))
+	testnode.Must(t, os.WriteFile(filepath.Join(logs, "go"), nil, 0o600))
 	_, err = n.until(t, patience, func(view.Status) error {
 		if f := n.filesystem(t, hostData); !slices.Contains(exist(), "done") || f.AvailableBytes < f.CapacityBytes/10*4 {
 			return fmt.Errorf("%d of %d bytes are available, with %q", f.AvailableBytes, f.CapacityBytes, exist())
 		}
 		return nil
 	})
-	must(t, err)
+	testnode.Must(t, err)
 	// 32 MiB were written into 20 MiB of room, and reclaim frees a margin of 6 MiB more, which it may do
 	// ahead of the last write.
 	names := exist()
@@ -108,6 +109,6 @@ func awaitHostWriter(t *testing.T, n *laidOut, logs string) {
 		}
 		return nil
 	})
-	must(t, err)
+	testnode.Must(t, err)
 	t.Logf("the writer is named after %s", time.Since(began).Round(time.Second))
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/cgroup"
 	"github.com/cleave-cri/cleave/lab/disk"
@@ -123,7 +124,7 @@ func startLaidOut(t *testing.T, l layout) *laidOut {
 			c.Measure, c.Filesystems.MinAvailablePercent = config.Default().Measure, 40
 			if c.Filesystems.NodeFS, c.Filesystems.Logs = n.paths[kubeletRoot], n.paths[podLogs]; l.misconfigured {
 				c.Filesystems.NodeFS, c.Filesystems.Logs = filepath.Join(n.tops[0], "unused"), filepath.Join(n.tops[0], "unused")
-				must(t, os.Mkdir(c.Filesystems.NodeFS, 0o755))
+				testnode.Must(t, os.Mkdir(c.Filesystems.NodeFS, 0o755))
 			}
 			if l.configure != nil {
 				l.configure(c, n.paths)
@@ -132,9 +133,9 @@ func startLaidOut(t *testing.T, l layout) *laidOut {
 	}, func(config.Config) (string, string) { return n.paths[kubeletRoot], n.paths[podLogs] })
 	t.Cleanup(func() { // before the disks are removed
 		ctx := context.WithoutCancel(t.Context())
-		must(t, n.Cleave.Stop(ctx), n.Runtime.Close(ctx))
+		testnode.Must(t, n.Cleave.Stop(ctx), n.Runtime.Close(ctx))
 		for _, path := range slices.Backward(n.mounts) {
-			must(t, syscall.Unmount(path, syscall.MNT_DETACH))
+			testnode.Must(t, syscall.Unmount(path, syscall.MNT_DETACH))
 		}
 	})
 	return n
@@ -142,17 +143,17 @@ func startLaidOut(t *testing.T, l layout) *laidOut {
 
 func (n *laidOut) mount(t *testing.T, source, at, fs string, flags uintptr, options string) {
 	t.Helper()
-	must(t, os.MkdirAll(at, 0o755), syscall.Mount(source, at, fs, flags, options))
+	testnode.Must(t, os.MkdirAll(at, 0o755), syscall.Mount(source, at, fs, flags, options))
 	n.mounts = append(n.mounts, at)
 }
 
 // lead makes a folder and returns a path that leads to it; other is free for that.
 func (n *laidOut) lead(t *testing.T, folder, other string, w way) string {
 	t.Helper()
-	must(t, os.MkdirAll(folder, 0o755))
+	testnode.Must(t, os.MkdirAll(folder, 0o755))
 	switch w {
 	case symlink:
-		must(t, os.Symlink(folder, other))
+		testnode.Must(t, os.Symlink(folder, other))
 		return other
 	case bindMount:
 		n.mount(t, folder, other, "", syscall.MS_BIND, "")
@@ -174,7 +175,7 @@ func (n *laidOut) filesystem(t *testing.T, a area) (f fsstats.Filesystem) {
 		f, err = fsstats.NewProber().FilesystemOf(n.paths[a])
 		return !errors.Is(err, fsstats.ErrNoAnswer)
 	})
-	must(t, err, gaveUp)
+	testnode.Must(t, err, gaveUp)
 	return f
 }
 
@@ -188,16 +189,14 @@ func (n *laidOut) leave(t *testing.T, a area, roomBytes uint64) {
 		if more < 1<<20 {
 			return
 		}
-		file, err := os.Create(filepath.Join(n.tops[n.on[a]], fmt.Sprint("old-data-", i)))
-		must(t, err)
-		must(t, syscall.Fallocate(int(file.Fd()), 0, 0, more), file.Close())
+		testnode.Allocate(t, filepath.Join(n.tops[n.on[a]], fmt.Sprint("old-data-", i)), more)
 	}
 }
 
 // sync writes the disk of an area. btrfs counts data only then.
 func (n *laidOut) sync(t *testing.T, a area) {
 	t.Helper()
-	must(t, exec.CommandContext(t.Context(), "sync", "-f", n.paths[a]).Run())
+	testnode.Must(t, exec.CommandContext(t.Context(), "sync", "-f", n.paths[a]).Run())
 }
 
 // start runs a pod in the runtime, with the folders that a kubelet makes, and an emptyDir at /scratch.
@@ -207,15 +206,15 @@ func (n *laidOut) start(t *testing.T, name, image, script string, mounts ...*run
 	spec.Namespace, spec.UID = "shop", name+"-0123"
 	spec.LogDir = filepath.Join(n.paths[podLogs], "shop_"+name+"_"+spec.UID)
 	scratch := n.volumeOf(name, "kubernetes.io~empty-dir", "scratch")
-	must(t, os.MkdirAll(scratch, 0o755), os.MkdirAll(filepath.Join(spec.LogDir, "app"), 0o755))
-	p, err := n.client.Run(t.Context(), spec)
-	must(t, err)
+	testnode.Must(t, os.MkdirAll(scratch, 0o755), os.MkdirAll(filepath.Join(spec.LogDir, "app"), 0o755))
+	p, err := n.Client.Run(t.Context(), spec)
+	testnode.Must(t, err)
 	_, err = p.Start(t.Context(), pod.ContainerSpec{
 		Name: "app", Image: image, Command: []string{"/bin/sh", "-c", script},
 		Mounts: append(mounts, &runtimeapi.Mount{HostPath: scratch, ContainerPath: "/scratch"}),
 		Edit:   func(c *runtimeapi.ContainerConfig) { c.LogPath = "app/0.log" },
 	})
-	must(t, err)
+	testnode.Must(t, err)
 	return p
 }
 
@@ -227,17 +226,17 @@ func (n *laidOut) volumeOf(pod, plugin, name string) string {
 func (n *laidOut) service(t *testing.T, unit, script string) {
 	t.Helper()
 	all, err := cgroup.Hierarchies()
-	must(t, err)
+	testnode.Must(t, err)
 	i := slices.IndexFunc(all, func(h cgroup.Hierarchy) bool { return h.FSType == "cgroup2" })
 	if i < 0 {
 		t.Fatal("this machine has no cgroup v2 hierarchy")
 	}
 	group := filepath.Join(all[i].Mountpoint, n.Run.Cgroup(), unit)
-	must(t, os.MkdirAll(group, 0o755))
+	testnode.Must(t, os.MkdirAll(group, 0o755))
 	cmd := exec.CommandContext(t.Context(), "sh", "-c", "echo $$ >"+group+"/cgroup.procs; "+script)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	must(t, cmd.Start())
+	testnode.Must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() }) //nolint:errcheck // it is killed
 }
 
@@ -258,9 +257,7 @@ func (n *fullNode) until(t *testing.T, within time.Duration, check func(view.Sta
 // awaitFile waits until a script has made a file.
 func awaitFile(t *testing.T, path string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	wait.Eventually(ctx, t, path+" is there", func() error {
+	testnode.Await(t, path+" is there", patience, func() error {
 		_, err := os.Stat(path)
 		return err
 	})

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"testing"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/busybox"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/need"
@@ -19,7 +20,7 @@ func TestMachineWithoutKubernetes(t *testing.T) {
 	need.Loop(t)
 	run := need.Lab(t)
 	box, err := busybox.Find()
-	must(t, err)
+	testnode.Must(t, err)
 	const enter = `cd "$4"; mkdir bin proc sys dev srv; touch dev/null dev/zero bin/cleave; cp "$2" bin/busybox; chroot . /bin/busybox --install -s /bin
 		mount --bind "$3" bin/cleave; mount --bind "$5" srv; mount -t proc proc proc; mount --bind /dev/null dev/null; mount --bind /dev/zero dev/zero
 		exec chroot . /bin/sh -c "$1"`
@@ -31,13 +32,13 @@ func TestMachineWithoutKubernetes(t *testing.T) {
 	args := []string{"--mount", "--net", "--cgroup", "--pid", "--kill-child", "sh", "-ec", enter, "sh", inside, box, cleave.Path(t)}
 	for _, name := range []string{"root", "data"} {
 		d, err := disk.Make(t.Context(), run.Dir(), disk.Spec{Name: name, SizeBytes: 256 << 20, MkfsArgs: []string{"-m", "0"}})
-		must(t, err)
-		t.Cleanup(func() { must(t, d.Close(context.WithoutCancel(t.Context()))) })
+		testnode.Must(t, err)
+		t.Cleanup(func() { testnode.Must(t, d.Close(context.WithoutCancel(t.Context()))) })
 		args = append(args, d.Path())
 	}
 	out, err := exec.CommandContext(t.Context(), "unshare", args...).CombinedOutput()
 	t.Logf("%s", out)
-	must(t, err)
+	testnode.Must(t, err)
 	for _, want := range []string{
 		`\nSHORT  /dev/loop\d+ on /srv: `, `\nWHO +no owner +160\.\dMi: /srv/backups`, `exporter[^\n]* 4\d\.\dMi[^\n]*/srv/app`,
 		`\nGROWS [^\n]*exporter[^\n]* a second`, `\nLOOK [^\n]*cleave du /srv/app`, `\n/dev/loop\d+ +/ `, `\nNo disk is short`,

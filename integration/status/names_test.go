@@ -9,7 +9,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -17,6 +16,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/internal/api"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -33,7 +33,7 @@ func (n *fullNode) bothSay(t *testing.T, patterns ...string) string {
 		return text
 	}
 	_, err := n.until(t, findLimit, func(view.Status) error {
-		out, err := n.command(t.Context(), t, "status")
+		out, err := testnode.Output(t.Context(), n.Cleave, "status")
 		for _, pattern := range patterns {
 			if !regexp.MustCompile(pattern).MatchString(out) {
 				return errors.Join(err, fmt.Errorf("with a daemon: want %s in:\n%s", pattern, out))
@@ -41,16 +41,14 @@ func (n *fullNode) bothSay(t *testing.T, patterns ...string) string {
 		}
 		return err
 	})
-	must(t, err)
+	testnode.Must(t, err)
 	return text
 }
 
 func placeFile(t *testing.T, path string, mebibytes int64) {
 	t.Helper()
-	must(t, os.MkdirAll(filepath.Dir(path), 0o755))
-	file, err := os.Create(path)
-	must(t, err)
-	must(t, syscall.Fallocate(int(file.Fd()), 0, 0, mebibytes<<20), file.Close())
+	testnode.Must(t, os.MkdirAll(filepath.Dir(path), 0o755))
+	testnode.Allocate(t, path, mebibytes<<20)
 }
 
 // TestManySmallOwners: finished jobs, the pods of one workload and unused images each outweigh the largest pod.
@@ -71,7 +69,7 @@ func TestManySmallOwners(t *testing.T) {
 		`\nLOOK   cleave du (report|export|backup|migrate) -n shop    cleave du web-`,
 		`  4 finished pods 120\.\dMi, 3 pods shop/web-\* 90\.\dMi, images \S+ \(5[67]\.\dMi unused\)\n`)
 	s, err := n.Cleave.Status(t.Context())
-	must(t, err)
+	testnode.Must(t, err)
 	if pods := slices.DeleteFunc(s.Holders, func(h nodestate.Holder) bool { return h.UID == "" }); len(pods) != 8 {
 		t.Errorf("holders does not have each pod: %+v", pods)
 	}
@@ -88,9 +86,9 @@ func TestDataWithoutItsService(t *testing.T) {
 	host := n.paths[hostData]
 	replicas, k3s := host+"/var/lib/longhorn/replicas", host+"/var/lib/rancher/k3s"
 	unseen := func(change func()) { // or the daemon names this test as the writer
-		must(t, n.Cleave.Stop(t.Context()))
+		testnode.Must(t, n.Cleave.Stop(t.Context()))
 		change()
-		must(t, n.Cleave.Start(t.Context()))
+		testnode.Must(t, n.Cleave.Start(t.Context()))
 	}
 	unseen(func() {
 		placeFile(t, replicas+"/stale-a/head.img", 51)
@@ -112,7 +110,7 @@ func TestDataWithoutItsService(t *testing.T) {
 		}
 		return nil
 	})
-	must(t, err)
+	testnode.Must(t, err)
 	n.saysAlone(t, "du "+host, works, `/live/head\.img  \(open in pod shop/engine; Longhorn's data, do not delete\)\n`,
 		`/stale-a/head\.img  \((a hostPath of shop/engine; )?Longhorn's data, do not delete\)\n`, `\n60\.0Mi +12 +\S+/heap-\*\.hprof`, `\nLonghorn's data: ask `)
 	if s, err := n.Cleave.Status(t.Context()); err != nil || len(s.Groups)+len(s.Searching) > 0 {
@@ -129,7 +127,7 @@ func TestDataWithoutItsService(t *testing.T) {
 
 	// k3s has claims and etcd inside of its own folder. Nothing counts twice.
 	unseen(func() {
-		must(t, clear(replicas+"/stale-a"), clear(replicas+"/stale-b"), clear(host+"/srv"), os.Truncate(replicas+"/live/head.img", 0))
+		testnode.Must(t, clear(replicas+"/stale-a"), clear(replicas+"/stale-b"), clear(host+"/srv"), os.Truncate(replicas+"/live/head.img", 0))
 		placeFile(t, k3s+"/storage/pvc-1_shop_db/table", 140)
 		placeFile(t, k3s+"/server/db/etcd/member/snap/db", 100)
 		placeFile(t, k3s+"/data/bin/k3s", 70)
@@ -138,7 +136,7 @@ func TestDataWithoutItsService(t *testing.T) {
 		`  claim shop/db 140\.0Mi, etcd's data 100\.0Mi, k3s's data 70\.0Mi`)
 	out, err := n.alone(t, "du", k3s+"/storage", "-o", "json").Output()
 	var tree du.Tree
-	if must(t, err, json.Unmarshal(out, &tree)); len(tree.Known) != 1 || tree.Known[0].Bytes != 140<<20 || tree.Known[0].Data.Name != "claim shop/db" {
+	if testnode.Must(t, err, json.Unmarshal(out, &tree)); len(tree.Known) != 1 || tree.Known[0].Bytes != 140<<20 || tree.Known[0].Data.Name != "claim shop/db" {
 		t.Errorf("%s", out)
 	}
 }

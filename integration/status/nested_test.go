@@ -13,6 +13,7 @@ import (
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/cgroup"
@@ -57,7 +58,7 @@ func TestNestedContainers(t *testing.T) {
 	cmd.Path, cmd.Args = "/bin/sh", append([]string{"sh", "-ec", n.enter(t, "pods/debug", "$$") + `exec unshare -C "$@"`, "sh"}, cmd.Args...)
 	out, err := cmd.Output()
 	var s view.Status
-	must(t, err, json.Unmarshal(out, &s))
+	testnode.Must(t, err, json.Unmarshal(out, &s))
 	if err := check(s); err != nil {
 		t.Errorf("in a cgroup namespace: %v\n%+v", err, s.Holders)
 	}
@@ -71,9 +72,9 @@ func (n *laidOut) startNested(t *testing.T, name string, pids runtimeapi.Namespa
 	spec := n.PodSpec(name)
 	spec.Namespace, spec.UID = "shop", name+"-0123"
 	scratch, data := n.volumeOf(name, "kubernetes.io~empty-dir", "scratch"), filepath.Join(n.paths[hostData], name)
-	must(t, os.MkdirAll(scratch, 0o755), os.MkdirAll(data, 0o755))
-	p, err := n.client.Run(t.Context(), spec)
-	must(t, err)
+	testnode.Must(t, os.MkdirAll(scratch, 0o755), os.MkdirAll(data, 0o755))
+	p, err := n.Client.Run(t.Context(), spec)
+	testnode.Must(t, err)
 	script := pod.Nested("read pid rest </node/self/stat; echo -n $pid >/scratch/pid; touch /scratch/ready; "+when("moved")+":",
 		fmt.Sprintf("exec 3<>/gone; fallocate -l %dM /gone; rm /gone; fallocate -l 8M /data/log; while usleep 100000; do printf %%8192s >>/data/log; done", deletedMiB))
 	_, err = p.Start(t.Context(), pod.ContainerSpec{
@@ -85,12 +86,12 @@ func (n *laidOut) startNested(t *testing.T, name string, pids runtimeapi.Namespa
 			security.Apparmor = &runtimeapi.SecurityProfile{ProfileType: runtimeapi.SecurityProfile_Unconfined}
 		},
 	})
-	must(t, err)
+	testnode.Must(t, err)
 	n.awaitReady(t, name)
 	pid, err := os.ReadFile(filepath.Join(scratch, "pid"))
-	must(t, err)
-	must(t, exec.CommandContext(t.Context(), "sh", "-ec", n.enter(t, "docker/"+strings.Repeat("d", 64), string(pid))).Run())
-	must(t, os.WriteFile(filepath.Join(scratch, "moved"), nil, 0o600))
+	testnode.Must(t, err)
+	testnode.Must(t, exec.CommandContext(t.Context(), "sh", "-ec", n.enter(t, "docker/"+strings.Repeat("d", 64), string(pid))).Run())
+	testnode.Must(t, os.WriteFile(filepath.Join(scratch, "moved"), nil, 0o600))
 	awaitFile(t, filepath.Join(data, "log"))
 	return string(pid)
 }
@@ -99,7 +100,7 @@ func (n *laidOut) startNested(t *testing.T, name string, pids runtimeapi.Namespa
 func (n *laidOut) enter(t *testing.T, name, pid string) (script string) {
 	t.Helper()
 	all, err := cgroup.Hierarchies()
-	must(t, err)
+	testnode.Must(t, err)
 	for _, h := range all {
 		if filepath.Base(h.Mountpoint) != "cpuset" {
 			script += fmt.Sprintf("mkdir -p %s; echo %s >%[1]s/cgroup.procs; ", filepath.Join(h.Mountpoint, n.Run.Cgroup(), name), pid)

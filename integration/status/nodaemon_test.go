@@ -20,6 +20,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/node"
@@ -34,7 +35,7 @@ func (n *fullNode) alone(t *testing.T, args ...string) *exec.Cmd {
 	cfg.StateDir = filepath.Join(n.Run.Dir(), "absent")
 	text, err := cfg.YAML()
 	file := filepath.Join(n.Run.Dir(), "alone.yaml")
-	must(t, err, os.WriteFile(file, text, 0o600))
+	testnode.Must(t, err, os.WriteFile(file, text, 0o600))
 	t.Cleanup(func() {
 		if _, err := os.Stat(cfg.StateDir); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("cleave %s has made a state folder: %v", args, err)
@@ -73,10 +74,10 @@ var growth = regexp.MustCompile(`, \+#(Mi| inodes) in # s|(?m)^GROWS .*\n`)
 func (n *fullNode) sameAlone(t *testing.T, want string) {
 	t.Helper()
 	out, err := n.alone(t, "status").Output()
-	must(t, err)
+	testnode.Must(t, err)
 	verdict, _, _ := strings.Cut(string(out), "\n\n")
 	got, err := n.normal(t.Context(), verdict+"\n")
-	must(t, err)
+	testnode.Must(t, err)
 	if diff := cmp.Diff(growth.ReplaceAllString(want, ""), growth.ReplaceAllString(got, "")); diff != "" {
 		t.Errorf("the verdict (-with a daemon +without):\n%s\n%s", diff, out)
 	}
@@ -92,7 +93,7 @@ func TestWritersThatClose(t *testing.T) {
 		"done": "fallocate -l 30M /data/blob; touch /scratch/ready" + stay,
 	} {
 		folder := filepath.Join(n.paths[hostData], name)
-		must(t, os.MkdirAll(folder, 0o755))
+		testnode.Must(t, os.MkdirAll(folder, 0o755))
 		n.start(t, name, node.BusyboxImage, script, &runtimeapi.Mount{HostPath: folder, ContainerPath: "/data"})
 	}
 	n.awaitReady(t, "done")
@@ -109,7 +110,7 @@ func TestAppendersOnXFS(t *testing.T) {
 	n := startLaidOut(t, l)
 	const appends = "exec >>%s; head -c 33m /dev/zero; touch /scratch/ready; while :; do head -c 20000 /dev/zero; usleep 50000; done"
 	folder := filepath.Join(n.paths[hostData], "logs")
-	must(t, os.MkdirAll(folder, 0o755))
+	testnode.Must(t, os.MkdirAll(folder, 0o755))
 	n.start(t, "host", node.BusyboxImage, fmt.Sprintf(appends, "/data/log"), &runtimeapi.Mount{HostPath: folder, ContainerPath: "/data"})
 	n.start(t, "layer", node.BusyboxImage, fmt.Sprintf(appends, "/log"))
 	n.awaitReady(t, "host")
@@ -135,7 +136,7 @@ func TestWithoutDaemon(t *testing.T) {
 	const thumbs = `\nWHO    shop/thumbs +250\.\dMi in its writable layer: /app/cache/thumbs 250\.0Mi\n`
 	n.saysAlone(t, "status", works, notice+`SHORT [^\n]*`+thumbs, `\nGROWS  shop/growing \+[\d.]+[KM]i a second; at this rate the disk is full in \d+ (s|min)\n`,
 		`\nNEXT [^\n]*evicts shop/thumbs, counted at 250`, `\n\nDISK [^\n]*\n(/|tmpfs|[a-z])[^\n]*\n([^\n]+\n)*$`)
-	must(t, os.WriteFile(filepath.Join(n.Cleave.Config().Filesystems.NodeFS, "pods/growing-0123/volumes/kubernetes.io~empty-dir/data/stop"), nil, 0o600))
+	testnode.Must(t, os.WriteFile(filepath.Join(n.Cleave.Config().Filesystems.NodeFS, "pods/growing-0123/volumes/kubernetes.io~empty-dir/data/stop"), nil, 0o600))
 	for _, pod := range []string{"thumbs", "thumbs -n shop", "shop/thumbs", "thumbs/app", "shop/thumbs/app"} {
 		n.saysAlone(t, "du "+pod, works, `250\.0Mi +1 +\S+/app/cache/thumbs\n`)
 	}
@@ -155,7 +156,7 @@ func TestWithoutDaemon(t *testing.T) {
 
 	// Not a byte is left.
 	ballast := filepath.Join(top, "srv", "old")
-	must(t, os.MkdirAll(filepath.Dir(ballast), 0o755), n.Cleave.Stop(ctx))
+	testnode.Must(t, os.MkdirAll(filepath.Dir(ballast), 0o755), n.Cleave.Stop(ctx))
 	if out, err := exec.CommandContext(ctx, "dd", "if=/dev/zero", "bs=64k", "conv=fsync", "of="+ballast).CombinedOutput(); !strings.Contains(string(out), "No space left") {
 		t.Fatalf("dd: %v: %s", err, out)
 	}
@@ -172,7 +173,7 @@ func TestWithoutDaemon(t *testing.T) {
 		{"killed", "containerd is not running", n.Runtime.Kill},
 	} {
 		t.Log("containerd is", c.name)
-		must(t, c.stop())
+		testnode.Must(t, c.stop())
 		n.saysAlone(t, "status", works, thumbs, unowned, `\n\n! [^\n]*`+c.cause+`[^\n]*Pods and layers are as its files have them[^\n]*\n$`)
 		if diff := cmp.Diff(want, n.classesAlone(t)); diff != "" {
 			t.Errorf("containerd is %s; inodes by kind of data (-before +now):\n%s", c.name, diff)
@@ -187,9 +188,9 @@ func TestWithoutDaemon(t *testing.T) {
 
 	// Without its database the folders of logs and volumes still name pods.
 	database := filepath.Join(n.Runtime.Root(), "io.containerd.metadata.v1.bolt", "meta.db")
-	must(t, os.Rename(database, database+".away"))
+	testnode.Must(t, os.Rename(database, database+".away"))
 	n.saysAlone(t, "status", works, `shop/growing`, `containerd's database was not found or is damaged`)
-	must(t, os.Rename(database+".away", database), os.Remove(ballast), n.Runtime.Start(ctx))
+	testnode.Must(t, os.Rename(database+".away", database), os.Remove(ballast), n.Runtime.Start(ctx))
 }
 
 // classesAlone are the inodes of each kind of data that containerd and the kubelet have.
@@ -197,7 +198,7 @@ func (n *fullNode) classesAlone(t *testing.T) map[string]uint64 {
 	t.Helper()
 	out, err := n.alone(t, "status", "--output", "json").Output()
 	var s view.Status
-	must(t, err, json.Unmarshal(out, &s))
+	testnode.Must(t, err, json.Unmarshal(out, &s))
 	classes := map[string]uint64{"pods": uint64(len(s.Pods))}
 	for _, c := range s.Filesystems[0].Classes {
 		if !strings.Contains(c.Class, "host") {
@@ -215,7 +216,7 @@ func (n *fullNode) viewsAlone(t *testing.T) {
 	t.Helper()
 	cmd := n.alone(t, "view", "--address", "127.0.0.1:0")
 	stdout, err := cmd.StdoutPipe()
-	must(t, err, cmd.Start())
+	testnode.Must(t, err, cmd.Start())
 	link := ""
 	for lines := bufio.NewScanner(stdout); link == "" && lines.Scan(); {
 		link = regexp.MustCompile(`http://\S+`).FindString(lines.Text())
@@ -226,7 +227,7 @@ func (n *fullNode) viewsAlone(t *testing.T) {
 		}
 		return nil
 	})
-	must(t, cmd.Process.Signal(os.Interrupt), cmd.Wait())
+	testnode.Must(t, cmd.Process.Signal(os.Interrupt), cmd.Wait())
 }
 
 // TestInterrupt: Ctrl-C prints what is known, and says that it is not all.
@@ -236,10 +237,10 @@ func TestInterrupt(t *testing.T) {
 	n.pullModel(t.Context(), t)
 	cmd := n.alone(t, "status")
 	stdout, err := cmd.StdoutPipe()
-	must(t, err, cmd.Start())
+	testnode.Must(t, err, cmd.Start())
 	lines := bufio.NewReader(stdout)
 	first, err := lines.ReadString('\n') // the second look is a second away
-	must(t, err, cmd.Process.Signal(os.Interrupt))
+	testnode.Must(t, err, cmd.Process.Signal(os.Interrupt))
 	rest, _ := lines.ReadString(0) //nolint:errcheck // it reads to the end
 	if err := cmd.Wait(); err == nil || !strings.HasPrefix(first, "SHORT") || !strings.Contains(rest, "\nDISK ") || !strings.Contains(rest, "! not everything is measured yet") {
 		t.Errorf("%v:\n%s%s", err, first, rest)

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
@@ -20,16 +21,16 @@ func TestOnlyAFullDiskFailsCallsForSpace(t *testing.T) {
 			t.Fatalf("the call has ended with %v", err)
 		}
 	}
-	p, err := n.client.Run(ctx, n.PodSpec("words"))
-	must(t, err)
+	p, err := n.Client.Run(ctx, n.PodSpec("words"))
+	testnode.Must(t, err)
 	for _, words := range []string{"no space left on device", "write /var/lib/x: no space left on device"} {
 		fails(p.Start(ctx, pod.ContainerSpec{Name: "main", Image: node.BusyboxImage, Command: []string{words}}))
-		fails(n.client.Pull(ctx, words))
+		fails(n.Client.Pull(ctx, words))
 	}
 	large, err := image.Payload("model", []image.Layer{{Name: "weights", Bytes: 180 << 20}}) // the blob fits
-	must(t, err)
+	testnode.Must(t, err)
 	_, err = n.Registry.Push(ctx, model, large)
-	must(t, err)
-	fails(n.client.Pull(ctx, model))
+	testnode.Must(t, err)
+	fails(n.Client.Pull(ctx, model))
 	n.prints(t, `FAILED \S+ PullImage: .*no space left.*\(1 such call since`, "status")
 }

@@ -15,9 +15,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	corev1 "k8s.io/api/core/v1"
-	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/internal/prune"
 	"github.com/cleave-cri/cleave/lab/image"
@@ -41,11 +41,9 @@ func (n prunedNode) pull(tags ...string) {
 	n.t.Helper()
 	for _, tag := range tags {
 		built, err := image.Payload(tag, []image.Layer{{Name: "base of " + tags[0], Bytes: 8 << 20}, {Name: tag, Bytes: 4 << 20}})
-		must(n.t, err)
-		_, err = n.Registry.Push(n.t.Context(), shopImages+tag, built)
-		must(n.t, err)
-		_, err = n.client.Pull(n.t.Context(), shopImages+tag)
-		must(n.t, err)
+		testnode.Must(n.t, err)
+		n.Push(n.t.Context(), n.t, shopImages+tag, built)
+		testnode.Pull(n.t.Context(), n.t, n.Client, shopImages+tag)
 	}
 }
 
@@ -53,9 +51,9 @@ func (n prunedNode) importInto(namespace, tag string) {
 	n.t.Helper()
 	built, err := image.Payload(tag, []image.Layer{{Name: tag, Bytes: 4 << 20}})
 	file := filepath.Join(n.t.TempDir(), "image.tar")
-	must(n.t, err, image.Save(file, shopImages+tag, built))
+	testnode.Must(n.t, err, image.Save(file, shopImages+tag, built))
 	ctr, err := bin.Path(n.t.Context(), "ctr")
-	must(n.t, err)
+	testnode.Must(n.t, err)
 	if out, err := exec.CommandContext(n.t.Context(), ctr, "-a", n.Runtime.Socket(), "-n", namespace, "images", "import", "--local", file).CombinedOutput(); err != nil {
 		n.t.Fatalf("%v: %s", err, out)
 	}
@@ -71,7 +69,7 @@ func (n prunedNode) schedule(name, script string, phase corev1.PodPhase, tags ..
 	}
 	p.Namespace, p.Name = "shop", name
 	_, err := n.api.Create(n.t.Context(), p)
-	must(n.t, err)
+	testnode.Must(n.t, err)
 	wait.Eventually(n.t.Context(), n.t, name+" is "+string(phase), func() (err error) {
 		if p, err = n.api.Pod(n.t.Context(), "shop", name); err == nil && p.Status.Phase != phase {
 			err = fmt.Errorf("it is %+v", p.Status)
@@ -84,10 +82,8 @@ func (n prunedNode) schedule(name, script string, phase corev1.PodPhase, tags ..
 // hasImages checks the tags that the CRI lists.
 func (n prunedNode) hasImages(want ...string) {
 	n.t.Helper()
-	list, err := n.client.Images.ListImages(n.t.Context(), &runtimeapi.ListImagesRequest{})
-	must(n.t, err)
 	var got []string
-	for _, i := range list.GetImages() {
+	for _, i := range n.Images(n.t.Context(), n.t) {
 		for _, name := range i.GetRepoTags() {
 			if tag, ok := strings.CutPrefix(name, shopImages); ok {
 				got = append(got, tag)
@@ -105,7 +101,7 @@ func (n prunedNode) prunes(flags, want string) (p prune.Plan) {
 	cmd := n.alone(n.t, strings.Fields("prune --yes -o json "+flags)...)
 	cmd.Stderr = n.t.Output()
 	out, err := cmd.Output()
-	must(n.t, err, json.Unmarshal(out, &p))
+	testnode.Must(n.t, err, json.Unmarshal(out, &p))
 	if got := p.Items.Where(func(i prune.Item) bool { return i.Deleted }).String(); got != want || len(p.Problems) > 0 {
 		n.t.Fatalf("prune %s has deleted %q, want %q:\n%s", flags, got, want, out)
 	}
@@ -120,9 +116,9 @@ func (n prunedNode) answers(answer string, meanwhile func()) string {
 	n.t.Helper()
 	cmd := exec.CommandContext(n.t.Context(), "script", "-qec", cleave.Path(n.t)+" prune --config "+n.Cleave.ConfigFile(), os.DevNull)
 	keys, err := cmd.StdinPipe()
-	must(n.t, err)
+	testnode.Must(n.t, err)
 	out, err := cmd.StdoutPipe()
-	must(n.t, err, cmd.Start())
+	testnode.Must(n.t, err, cmd.Start())
 	screen := bufio.NewReader(out)
 	plan, err := screen.ReadString('?')
 	if err != nil {
@@ -131,7 +127,7 @@ func (n prunedNode) answers(answer string, meanwhile func()) string {
 	meanwhile()
 	fmt.Fprintln(keys, answer)
 	rest, err := io.ReadAll(screen)
-	must(n.t, err, cmd.Wait())
+	testnode.Must(n.t, err, cmd.Wait())
 	return plan + string(rest)
 }
 
@@ -141,7 +137,7 @@ func TestPruneDeletesWhatIsAllowed(t *testing.T) {
 	n := prunedNode{startWith(t, func(c *config.Config) { c.Images.Keep = []string{shopImages + "kept"} }, "node"), t}
 	n.pull("v1", "v2", "v3")
 	n.pull("kept", "local", "pinned", "wanted")
-	must(t, n.client.Pin(t.Context(), shopImages+"pinned"))
+	testnode.Must(t, n.Client.Pin(t.Context(), shopImages+"pinned"))
 	n.importInto("k8s.io", "imported")
 	n.importInto("moby", "built")
 	n.schedule("report", "fallocate -l 20M /output", corev1.PodSucceeded, "v3", "local")
@@ -149,11 +145,11 @@ func TestPruneDeletesWhatIsAllowed(t *testing.T) {
 	rotated := filepath.Join(n.Cleave.Config().Filesystems.Logs, "shop_web_"+string(web.UID), "app", "0.log.20260101-00000")
 	for i := range 3 {
 		file, written := fmt.Sprint(rotated, i), time.Now().Add(time.Duration(i-3)*time.Minute)
-		must(t, os.WriteFile(file, make([]byte, 4<<20), 0o600), os.Chtimes(file, written, written))
+		testnode.Must(t, os.WriteFile(file, make([]byte, 4<<20), 0o600), os.Chtimes(file, written, written))
 	}
 	shipped, err := os.Open(rotated + "1")
-	must(t, err)
-	defer func() { must(t, shipped.Close()) }()
+	testnode.Must(t, err)
+	defer func() { testnode.Must(t, shipped.Close()) }()
 
 	t.Log(n.saysAlone(t, "prune", works, `40\.\dMi  3 unused images\n`, `20\.\dMi  --include finished-pods: 1 finished pod; their logs`,
 		`4\.0Mi  --include rotated-logs`, `8\.\dMi  --include unpullable-images`, `--include other-namespaces,unpullable-images`, `Nothing was deleted`))
@@ -192,10 +188,10 @@ func TestPruneLooksAgain(t *testing.T) {
 	screen := n.answers("y", func() {
 		n.pull("unlisted")
 		n.schedule("web", "true"+stay, corev1.PodRunning, "wanted")
-		p, err := n.client.Run(t.Context(), n.PodSpec("by-hand"))
-		must(t, err)
+		p, err := n.Client.Run(t.Context(), n.PodSpec("by-hand"))
+		testnode.Must(t, err)
 		_, err = p.Create(t.Context(), pod.ContainerSpec{Name: "app", Image: shopImages + "used", Command: []string{"/none"}})
-		must(t, err, n.client.Pin(t.Context(), shopImages+"pinned"))
+		testnode.Must(t, err, n.Client.Pin(t.Context(), shopImages+"pinned"))
 	})
 	n.hasImages("pinned", "unlisted", "used", "wanted")
 	if !strings.Contains(screen, "Deleted 1 unused image.") || !strings.Contains(screen, "wanted: pod shop/web needs it") {

@@ -49,15 +49,15 @@ func startJammed(t *testing.T, fs disk.FS) *jammedNode {
 	t.Helper()
 	l := startLaidOut(t, layout{disks: []disk.FS{fs}})
 	n := &jammedNode{prunedNode: prunedNode{l.fullNode, t}, disk: l.Disks["disk0"], fs: fs}
-	n.client = testnode.Dial(t, n.Runtime.Endpoint())
+	n.Client = testnode.Dial(t, n.Runtime.Endpoint())
 	spec := n.PodSpec("web")
 	spec.UID, spec.LogDir = jammedUID, filepath.Join(l.paths[podLogs], "shop_web_"+jammedUID)
 	var err error
-	n.pod, err = n.client.Run(t.Context(), spec)
-	must(t, err, os.MkdirAll(filepath.Join(spec.LogDir, "app"), 0o755), os.MkdirAll(filepath.Join(l.paths[kubeletRoot], "pods", jammedUID), 0o755))
+	n.pod, err = n.Client.Run(t.Context(), spec)
+	testnode.Must(t, err, os.MkdirAll(filepath.Join(spec.LogDir, "app"), 0o755), os.MkdirAll(filepath.Join(l.paths[kubeletRoot], "pods", jammedUID), 0o755))
 	n.ballast, err = os.OpenFile(filepath.Join(n.disk.Path(), "ballast"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
-	must(t, err)
-	t.Cleanup(func() { must(t, n.ballast.Truncate(0), n.ballast.Close()) })
+	testnode.Must(t, err)
+	t.Cleanup(func() { testnode.Must(t, n.ballast.Truncate(0), n.ballast.Close()) })
 	n.instance("true" + stay)
 	return n
 }
@@ -71,18 +71,18 @@ func (n *jammedNode) instance(script string) (id string) {
 		Edit:   func(c *runtimeapi.ContainerConfig) { c.LogPath = fmt.Sprintf("app/%d.log", n.runs) },
 	})
 	if n.runs++; err == nil && !strings.HasSuffix(script, stay) {
-		_, err = n.client.Wait(n.t.Context(), id)
+		_, err = n.Client.Wait(n.t.Context(), id)
 	}
-	must(n.t, err)
+	testnode.Must(n.t, err)
 	return id
 }
 
 // startRuntime starts containerd, and waits until the client has connected again.
 func (n *jammedNode) startRuntime() {
 	n.t.Helper()
-	must(n.t, n.Runtime.Start(n.t.Context()))
-	_, err := n.client.Runtime.Version(n.t.Context(), &runtimeapi.VersionRequest{}, grpc.WaitForReady(true))
-	must(n.t, err)
+	testnode.Must(n.t, n.Runtime.Start(n.t.Context()))
+	_, err := n.Client.Runtime.Version(n.t.Context(), &runtimeapi.VersionRequest{}, grpc.WaitForReady(true))
+	testnode.Must(n.t, err)
 }
 
 // fill takes every block that root can get.
@@ -90,7 +90,7 @@ func (n *jammedNode) fill() {
 	n.t.Helper()
 	for grown := true; grown; {
 		info, err := n.ballast.Stat()
-		must(n.t, err, n.disk.Sync(n.t.Context()))
+		testnode.Must(n.t, err, n.disk.Sync(n.t.Context()))
 		for size, step := info.Size(), int64(16<<20); step >= 4096; step /= 8 {
 			for syscall.Fallocate(int(n.ballast.Fd()), 0, size, step) == nil {
 				size += step
@@ -106,12 +106,12 @@ func (n *jammedNode) fill() {
 func (n *jammedNode) jam() {
 	n.t.Helper()
 	lender, err := blocks.Open(n.disk.Path(), string(n.fs))
-	must(n.t, err)
+	testnode.Must(n.t, err)
 	defer lender.Close()
 	if err := lender.Borrow(n.jamDatabase); errors.Is(err, errors.ErrUnsupported) {
 		n.jamDatabase()
 	} else {
-		must(n.t, err)
+		testnode.Must(n.t, err)
 	}
 }
 
@@ -119,16 +119,16 @@ func (n *jammedNode) jam() {
 func (n *jammedNode) reserve() string {
 	script := map[disk.FS]string{disk.Ext4: `cat /sys/fs/ext4/$(basename $(findmnt -no SOURCE "$0"))/reserved_clusters`, disk.XFS: `xfs_io -xc resblks "$0"`}[n.fs]
 	out, err := exec.CommandContext(n.t.Context(), "sh", "-ec", script, n.disk.Path()).Output()
-	must(n.t, err)
+	testnode.Must(n.t, err)
 	return string(out)
 }
 
 // jamDatabase fills the disk, and then the free pages in containerd's database.
 func (n *jammedNode) jamDatabase() {
 	n.t.Helper()
-	ctx, namespaces := n.t.Context(), namespacesapi.NewNamespacesClient(n.client.Conn())
-	store := snapshot.NewStore(n.client.Conn(), "k8s.io")
-	must(n.t, store.Collect(ctx))
+	ctx, namespaces := n.t.Context(), namespacesapi.NewNamespacesClient(n.Client.Conn())
+	store := snapshot.NewStore(n.Client.Conn(), "k8s.io")
+	testnode.Must(n.t, store.Collect(ctx))
 	for range 5 {
 		n.fill()
 		for _, pages := range []int{16, 1} {
@@ -171,10 +171,10 @@ type blobFile struct {
 
 func (n *jammedNode) blobs() (out []blobFile) {
 	entries, err := os.ReadDir(n.content("blobs/sha256"))
-	must(n.t, err)
+	testnode.Must(n.t, err)
 	for _, e := range entries {
 		info, err := e.Info()
-		must(n.t, err)
+		testnode.Must(n.t, err)
 		out = append(out, blobFile{"sha256:" + e.Name(), info.Size()})
 	}
 	return out
@@ -184,7 +184,7 @@ func (n *jammedNode) blobs() (out []blobFile) {
 func (n *jammedNode) stored() string {
 	layers, errLayers := os.ReadDir(filepath.Join(ondisk.SnapshotterRoot(n.Runtime.Root(), ondisk.Overlay), "snapshots"))
 	blobs, errBlobs := os.ReadDir(n.content("blobs/sha256"))
-	must(n.t, errLayers, errBlobs)
+	testnode.Must(n.t, errLayers, errBlobs)
 	return fmt.Sprintf("%d snapshots and %d blobs", len(layers), len(blobs))
 }
 
@@ -213,7 +213,7 @@ func TestPruneAtZeroBytes(t *testing.T) {
 			clean := n.stored()
 			pull := func() {
 				n.pull("pinned", "v1", "v2")
-				must(t, n.client.Pin(t.Context(), shopImages+"pinned"))
+				testnode.Must(t, n.Client.Pin(t.Context(), shopImages+"pinned"))
 			}
 
 			t.Log("only images can go, and their largest layer has to stay")
@@ -221,7 +221,7 @@ func TestPruneAtZeroBytes(t *testing.T) {
 			pull()
 			for _, b := range n.blobs() {
 				if own := !slices.Contains(staying, b); own && b.bytes > 1<<20 && fs != disk.Btrfs { // as discard_unpacked_layers does
-					must(t, snapshot.NewStore(n.client.Conn(), "k8s.io").DeleteBlob(t.Context(), b.digest))
+					testnode.Must(t, snapshot.NewStore(n.Client.Conn(), "k8s.io").DeleteBlob(t.Context(), b.digest))
 				}
 			}
 			n.jamDatabase()
@@ -231,7 +231,7 @@ func TestPruneAtZeroBytes(t *testing.T) {
 			}
 
 			t.Log("they are pulled again, and a writer takes what comes free")
-			must(t, n.ballast.Truncate(0), n.disk.Sync(t.Context()))
+			testnode.Must(t, n.ballast.Truncate(0), n.disk.Sync(t.Context()))
 			pull()
 			n.jam()
 			stop := func() {}
@@ -242,12 +242,12 @@ func TestPruneAtZeroBytes(t *testing.T) {
 			stop()
 
 			t.Log("only a container without a log can go")
-			must(t, n.ballast.Truncate(0), n.disk.Sync(t.Context()))
+			testnode.Must(t, n.ballast.Truncate(0), n.disk.Sync(t.Context()))
 			n.instance("fallocate -l 16M /core") // more than jam has borrowed
 			n.jam()
 			n.prunesTo(clean, "", "1 old container")
 
-			must(t, n.ballast.Truncate(0), n.disk.Sync(t.Context()), n.Runtime.Kill())
+			testnode.Must(t, n.ballast.Truncate(0), n.disk.Sync(t.Context()), n.Runtime.Kill())
 			n.startRuntime()
 			n.instance("true")
 			n.hasImages("pinned")
@@ -265,7 +265,7 @@ func TestPruneAfterFailures(t *testing.T) {
 	n.importInto("k8s.io", "imported")
 	for i := range 2 {
 		file, written := filepath.Join(n.pod.Config.GetLogDirectory(), fmt.Sprint("app/0.log.20260101-00000", i)), time.Now().Add(time.Duration(i-3)*time.Minute)
-		must(t, os.WriteFile(file, make([]byte, 4<<20), 0o600), os.Chtimes(file, written, written))
+		testnode.Must(t, os.WriteFile(file, make([]byte, 4<<20), 0o600), os.Chtimes(file, written, written))
 	}
 	n.jam()
 	before := n.stored()
@@ -274,25 +274,25 @@ func TestPruneAfterFailures(t *testing.T) {
 		t.Errorf("containerd has %s, want %s", got, before)
 	}
 	n.prunesTo(clean, "--include unpullable-images,rotated-logs", "1 rotated log of a pod, 1 image that can't be pulled again")
-	must(t, n.ballast.Truncate(0))
+	testnode.Must(t, n.ballast.Truncate(0))
 
 	t.Log("the snapshotter could not write its database")
 	n.pull("v1")
 	database := filepath.Join(ondisk.SnapshotterRoot(n.Runtime.Root(), ondisk.Overlay), "metadata.db")
-	must(t, exec.CommandContext(ctx, "chattr", "+i", database).Run())
-	_, err := n.client.Images.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: shopImages + "v1"}})
-	must(t, err, exec.CommandContext(ctx, "chattr", "-i", database).Run())
+	testnode.Must(t, exec.CommandContext(ctx, "chattr", "+i", database).Run())
+	_, err := n.Client.Images.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: shopImages + "v1"}})
+	testnode.Must(t, err, exec.CommandContext(ctx, "chattr", "-i", database).Run())
 	n.prunes("", "1 leftover")
 
 	t.Log("a prune was killed just after it had unlinked a blob")
 	built, err := image.Payload("v1", []image.Layer{{Name: "v1", Bytes: 4 << 20}})
-	must(t, err)
+	testnode.Must(t, err)
 	manifest, err := built.Manifest()
 	n.pull("v1")
-	must(t, err, os.Remove(n.content("blobs/sha256/"+manifest.Layers[0].Digest.Hex)))
+	testnode.Must(t, err, os.Remove(n.content("blobs/sha256/"+manifest.Layers[0].Digest.Hex)))
 	n.pull("v1")
 	id, err := n.pod.Create(ctx, pod.ContainerSpec{Name: "other", Image: shopImages + "v1"})
-	must(t, err, n.client.RemoveContainer(ctx, id))
+	testnode.Must(t, err, n.Client.RemoveContainer(ctx, id))
 	n.prunesTo(clean, "", "1 unused image")
 
 	for _, signal := range []os.Signal{os.Interrupt, os.Kill} {
@@ -301,10 +301,10 @@ func TestPruneAfterFailures(t *testing.T) {
 		n.jam()
 		before, cmd := n.stored(), n.alone(t, "prune", "--yes")
 		limited, cancel := context.WithTimeout(ctx, time.Minute)
-		must(t, cmd.Start(), wait.Poll(limited, time.Millisecond, nil, func() bool { return n.stored() != before }), cmd.Process.Signal(signal))
+		testnode.Must(t, cmd.Start(), wait.Poll(limited, time.Millisecond, nil, func() bool { return n.stored() != before }), cmd.Process.Signal(signal))
 		cancel()
 		t.Log(cmd.Wait(), n.saysAlone(t, "prune --yes", works))
-		must(t, snapshot.NewStore(n.client.Conn(), "k8s.io").Collect(ctx), n.ballast.Truncate(0))
+		testnode.Must(t, snapshot.NewStore(n.Client.Conn(), "k8s.io").Collect(ctx), n.ballast.Truncate(0))
 		if got := n.stored(); got != clean {
 			t.Errorf("containerd has %s, want %s", got, clean)
 		}
@@ -312,14 +312,14 @@ func TestPruneAfterFailures(t *testing.T) {
 
 	t.Log("only the download of a broken pull can go")
 	lease := &leasesapi.CreateRequest{ID: "1-pull", Labels: map[string]string{"containerd.io/gc.expire": time.Now().Add(24 * time.Hour).Format(time.RFC3339)}}
-	_, err = leasesapi.NewLeasesClient(n.client.Conn()).Create(metadata.AppendToOutgoingContext(ctx, "containerd-namespace", "k8s.io"), lease)
-	must(t, err)
+	_, err = leasesapi.NewLeasesClient(n.Client.Conn()).Create(metadata.AppendToOutgoingContext(ctx, "containerd-namespace", "k8s.io"), lease)
+	testnode.Must(t, err)
 	n.download(metadata.AppendToOutgoingContext(ctx, "containerd-lease", lease.GetID()), contentapi.WriteAction_WRITE)
-	must(t, n.Runtime.Kill())
+	testnode.Must(t, n.Runtime.Kill())
 	n.startRuntime()
 	n.jam()
 	n.prunesTo(clean, "", "1 broken pull")
-	must(t, n.ballast.Truncate(0))
+	testnode.Must(t, n.ballast.Truncate(0))
 
 	t.Log("no inode is left")
 	n.pull("v1")
@@ -332,18 +332,18 @@ func TestPruneAfterFailures(t *testing.T) {
 	}
 	n.prunesTo(clean, "", "1 old container, 1 unused image")
 	for i := range 100 { // for stopping the pod
-		must(t, os.Remove(filepath.Join(n.disk.Path(), fmt.Sprint(i))))
+		testnode.Must(t, os.Remove(filepath.Join(n.disk.Path(), fmt.Sprint(i))))
 	}
 }
 
 // download writes 4 MiB of a blob from its beginning.
 func (n *jammedNode) download(ctx context.Context, action contentapi.WriteAction) {
 	n.t.Helper()
-	stream, err := contentapi.NewContentClient(n.client.Conn()).Write(metadata.AppendToOutgoingContext(ctx, "containerd-namespace", "k8s.io"))
-	must(n.t, err)
-	must(n.t, stream.Send(&contentapi.WriteContentRequest{Action: action, Ref: "layer", Data: make([]byte, 4<<20)}))
+	stream, err := contentapi.NewContentClient(n.Client.Conn()).Write(metadata.AppendToOutgoingContext(ctx, "containerd-namespace", "k8s.io"))
+	testnode.Must(n.t, err)
+	testnode.Must(n.t, stream.Send(&contentapi.WriteContentRequest{Action: action, Ref: "layer", Data: make([]byte, 4<<20)}))
 	_, err = stream.Recv()
-	must(n.t, err)
+	testnode.Must(n.t, err)
 }
 
 // TestPruneWithoutContainerd: on a full disk it deletes what files prove and nothing else, and containerd starts again.
@@ -354,10 +354,10 @@ func TestPruneWithoutContainerd(t *testing.T) {
 	const crash = "echo crash; fallocate -l 8M /core"
 	old, mounted, newest := n.instance(crash), n.instance(crash), n.instance(crash)
 	files, err := ondisk.Read(n.Runtime.Root(), "k8s.io", func(ondisk.Container) string { return "" })
-	must(t, err)
+	testnode.Must(t, err)
 	at := t.TempDir()
-	must(t, syscall.Mount("overlay", at, "overlay", 0, fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%[2]s/../work", t.TempDir(), files.Upper(mounted))))
-	defer func() { must(t, syscall.Unmount(at, 0)) }()
+	testnode.Must(t, syscall.Mount("overlay", at, "overlay", 0, fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%[2]s/../work", t.TempDir(), files.Upper(mounted))))
+	defer func() { testnode.Must(t, syscall.Unmount(at, 0)) }()
 	n.download(ctx, contentapi.WriteAction_WRITE)
 
 	logs, cfg, earlier := n.pod.Config.GetLogDirectory(), n.Cleave.Config().Filesystems, time.Now().Add(-time.Hour)
@@ -367,20 +367,20 @@ func TestPruneWithoutContainerd(t *testing.T) {
 	}
 	for i, name := range []string{"deleted", "waiting"} {
 		folder := filepath.Join(cfg.Logs, fmt.Sprintf("shop_%s_%032d", name, i))
-		must(t, os.MkdirAll(folder+"/app", 0o755), os.WriteFile(folder+"/app/0.log", []byte("line"), 0o600), os.Chtimes(folder, earlier, earlier))
-		must(t, os.Chtimes(folder+"/app/0.log", earlier, earlier))
+		testnode.Must(t, os.MkdirAll(folder+"/app", 0o755), os.WriteFile(folder+"/app/0.log", []byte("line"), 0o600), os.Chtimes(folder, earlier, earlier))
+		testnode.Must(t, os.Chtimes(folder+"/app/0.log", earlier, earlier))
 		stays[folder] = name == "waiting"
 	}
-	must(t, os.Mkdir(filepath.Join(cfg.NodeFS, "pods", fmt.Sprintf("%032d", 1)), 0o755))
+	testnode.Must(t, os.Mkdir(filepath.Join(cfg.NodeFS, "pods", fmt.Sprintf("%032d", 1)), 0o755))
 	n.fill()
 
-	must(t, syscall.Kill(n.Runtime.PID(), syscall.SIGSTOP))
+	testnode.Must(t, syscall.Kill(n.Runtime.PID(), syscall.SIGSTOP))
 	began := time.Now()
 	text := n.saysAlone(t, "prune", works, `2 old containers`, `\n! [^\n]*is frozen`)
 	if took := time.Since(began); strings.Contains(text, "broken pull") || strings.Count(text, "\n! ") != 1 || took > 15*time.Second {
 		t.Errorf("after %v, want one problem and no download of a containerd that hangs:\n%s", took, text)
 	}
-	must(t, n.Runtime.Kill())
+	testnode.Must(t, n.Runtime.Kill())
 	n.prunesTo(n.stored(), "", "1 leftover, 1 broken pull, 2 old containers")
 	n.saysAlone(t, "prune", works+"Nothing was found[^\n]*\n! containerd is not running[^\n]*`systemctl start containerd`[^\n]*\n$")
 	for path, want := range stays {

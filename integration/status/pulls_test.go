@@ -16,11 +16,11 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/internal/store"
 	"github.com/cleave-cri/cleave/internal/upstream"
 	"github.com/cleave-cri/cleave/lab/image"
-	"github.com/cleave-cri/cleave/lab/wait"
 	"github.com/cleave-cri/cleave/snapshot"
 )
 
@@ -36,15 +36,15 @@ func pullsOn(t *testing.T, n *fullNode) pullNode {
 	t.Helper()
 	conn, err := upstream.Connect(n.Runtime.Socket(), upstream.Plain(n.Runtime.Socket()))
 	hosts := t.TempDir()
-	must(t, err, n.Registry.WriteHosts(hosts))
-	t.Cleanup(func() { must(t, conn.Close()) })
+	testnode.Must(t, err, n.Registry.WriteHosts(hosts))
+	t.Cleanup(func() { testnode.Must(t, conn.Close()) })
 	return pullNode{prunedNode{n, t}, snapshot.NewStore(conn, "k8s.io"), "--hosts-dir=" + hosts}
 }
 
 func (n pullNode) ctrCommand(args ...string) *exec.Cmd {
 	n.t.Helper()
 	path, err := bin.Path(n.t.Context(), "ctr")
-	must(n.t, err)
+	testnode.Must(n.t, err)
 	return exec.CommandContext(n.t.Context(), path, append([]string{"-a", n.Runtime.Socket(), "-n", "k8s.io"}, args...)...)
 }
 
@@ -60,18 +60,6 @@ func (n pullNode) ctr(args ...string) string {
 	return string(out)
 }
 
-func (n pullNode) await(what string, limit time.Duration, done func() bool) {
-	n.t.Helper()
-	ctx, cancel := context.WithTimeout(n.t.Context(), limit)
-	defer cancel()
-	wait.Eventually(ctx, n.t, what, func() error {
-		if !done() {
-			return fmt.Errorf("not within %s", limit)
-		}
-		return nil
-	})
-}
-
 // push puts an image into the registry, with layers of so many MiB.
 func (n pullNode) push(ref string, sizes ...int64) *v1.Manifest {
 	n.t.Helper()
@@ -80,10 +68,10 @@ func (n pullNode) push(ref string, sizes ...int64) *v1.Manifest {
 		layers = append(layers, image.Layer{Name: fmt.Sprint(filepath.Base(ref), i), Bytes: size << 20})
 	}
 	built, err := image.Payload(ref, layers)
-	must(n.t, err)
+	testnode.Must(n.t, err)
 	_, errPush := n.Registry.Push(n.t.Context(), ref, built)
 	manifest, err := built.Manifest()
-	must(n.t, errPush, err)
+	testnode.Must(n.t, errPush, err)
 	return manifest
 }
 
@@ -94,10 +82,10 @@ func (n pullNode) stall(tag string, firstMiB int64) (unpacking snapshot.Layer, c
 	n.Registry.Stall(layers[1].Digest.String())
 	ctx, stop := context.WithCancel(n.t.Context())
 	began, ended := time.Now(), make(chan error, 1)
-	go func() { _, err := n.client.Pull(ctx, shopImages+tag); ended <- err }()
-	n.await("the first layer is unpacked", time.Minute, func() bool {
+	go func() { _, err := n.Client.Pull(ctx, shopImages+tag); ended <- err }()
+	testnode.AwaitTrue(n.t, "the first layer is unpacked", time.Minute, func() bool {
 		pulls, err := n.store.Pulls(ctx, func(_ string, at time.Time) bool { return at.After(began) })
-		must(n.t, err)
+		testnode.Must(n.t, err)
 		listed, _ := n.ctrCommand("snapshots", "ls").Output() //nolint:errcheck // it fails if one is committed meanwhile
 		for line := range strings.Lines(string(listed)) {
 			if f := strings.Fields(line); len(pulls) == 1 && len(f) == 4 && f[1] == pulls[0].Layers[1].ChainID {
@@ -114,14 +102,14 @@ func (n pullNode) crash(tag string, firstMiB int64) {
 	n.t.Helper()
 	unpacking, cancel := n.stall(tag, firstMiB)
 	folders, err := n.store.Folders(n.t.Context(), unpacking)
-	must(n.t, err)
+	testnode.Must(n.t, err)
 	// The kill can't be timed to hit the middle of a layer.
-	must(n.t, os.WriteFile(filepath.Join(folders.Upper, "half"), make([]byte, firstMiB<<20/2), 0o600), n.Runtime.Kill())
+	testnode.Must(n.t, os.WriteFile(filepath.Join(folders.Upper, "half"), make([]byte, firstMiB<<20/2), 0o600), n.Runtime.Kill())
 	cancel()
-	must(n.t, n.Runtime.Start(n.t.Context()))
-	n.await("containerd is back", time.Minute, func() bool {
+	testnode.Must(n.t, n.Runtime.Start(n.t.Context()))
+	testnode.AwaitTrue(n.t, "containerd is back", time.Minute, func() bool {
 		_, errStore := n.store.Version(n.t.Context())
-		_, err := n.client.Runtime.Version(n.t.Context(), nil)
+		_, err := n.Client.Runtime.Version(n.t.Context(), nil)
 		return errStore == nil && err == nil
 	})
 }
@@ -132,14 +120,14 @@ func (n pullNode) pullLeases() int { return strings.Count(n.ctr("leases", "ls"),
 func (n pullNode) content(pattern string) []string {
 	n.t.Helper()
 	found, err := filepath.Glob(filepath.Join(n.Runtime.Root(), "io.containerd.content.v1.content", pattern))
-	must(n.t, err)
+	testnode.Must(n.t, err)
 	return found
 }
 
 func (n pullNode) backdate(paths ...string) {
 	n.t.Helper()
 	for _, path := range paths {
-		must(n.t, os.Chtimes(path, time.Time{}, time.Now().Add(-time.Hour)))
+		testnode.Must(n.t, os.Chtimes(path, time.Time{}, time.Now().Add(-time.Hour)))
 	}
 }
 
@@ -159,7 +147,7 @@ func (n pullNode) afterCrash() {
 	_, cancel := n.stall("stalled", 20)
 	defer func() {
 		cancel()
-		n.await("containerd itself deletes a pull that the kubelet cancels", 30*time.Second, func() bool { return n.pullLeases() == 0 && n.content("ingest/*") == nil })
+		testnode.AwaitTrue(n.t, "containerd itself deletes a pull that the kubelet cancels", 30*time.Second, func() bool { return n.pullLeases() == 0 && n.content("ingest/*") == nil })
 	}()
 	n.backdate(n.content("ingest/*/*")...)
 	n.saysAlone(n.t, "orphans", `broken pull with lease \S+ in namespace k8s.io: (299|300)\.\dMi`, `\n1 orphan`)
@@ -173,11 +161,11 @@ func (n pullNode) afterCrash() {
 
 // strayFiles: a file of the content store and a log folder go once they are old enough.
 func (n pullNode) strayFiles() {
-	must(n.t, n.store.Collect(n.t.Context()), os.MkdirAll(filepath.Join(n.Cleave.Config().Filesystems.NodeFS, "pods"), 0o755))
+	testnode.Must(n.t, n.store.Collect(n.t.Context()), os.MkdirAll(filepath.Join(n.Cleave.Config().Filesystems.NodeFS, "pods"), 0o755))
 	blob := filepath.Join(n.content("blobs/sha256")[0], strings.Repeat("ab", 32))
 	folder := filepath.Join(n.Cleave.Config().Filesystems.Logs, "shop_gone_11111111-1111-2222-3333-444455556666")
 	log, data := filepath.Join(folder, "app", "0.log.20260101-000000.gz"), make([]byte, 8<<20)
-	must(n.t, os.MkdirAll(filepath.Dir(log), 0o755), os.WriteFile(log, data, 0o600), os.WriteFile(blob, data, 0o600))
+	testnode.Must(n.t, os.MkdirAll(filepath.Dir(log), 0o755), os.WriteFile(log, data, 0o600), os.WriteFile(blob, data, 0o600))
 	n.backdate(folder)
 	n.prunes("", "")
 	n.backdate(blob, log)
@@ -191,22 +179,22 @@ func (n pullNode) origins() {
 	} {
 		n.push(shopImages+tag, 4)
 		n.ctr(append(strings.Fields(command), n.hosts, shopImages+tag)...)
-		n.await("the CRI has adopted it", 30*time.Second, func() bool { return strings.Contains(n.ctr("images", "ls", "name=="+shopImages+tag), "=managed") })
+		testnode.AwaitTrue(n.t, "the CRI has adopted it", 30*time.Second, func() bool { return strings.Contains(n.ctr("images", "ls", "name=="+shopImages+tag), "=managed") })
 	}
 	n.ctr("images", "rm", shopImages+"nameless") // as after a removal that was killed
 	n.ctr("images", "tag", shopImages+"tagged", shopImages+"by-hand")
 	n.pull("twice", "twice", "untagged", "forced", "latest", "source")
 	n.ctr("images", "tag", "--force", shopImages+"source", shopImages+"forced")
 	n.push(shopImages+"latest", 2) // a tag that a pull has moved
-	_, err := n.client.Pull(n.t.Context(), shopImages+"latest")
-	must(n.t, err)
+	_, err := n.Client.Pull(n.t.Context(), shopImages+"latest")
+	testnode.Must(n.t, err)
 	n.ctr("images", "rm", shopImages+"untagged")
 	n.importInto("k8s.io", "imported")
 	n.importAsK3s("air-gap")
 
 	var list store.Images
 	out, err := n.alone(n.t, "images", "-o", "json").Output()
-	must(n.t, err, json.Unmarshal(out, &list))
+	testnode.Must(n.t, err, json.Unmarshal(out, &list))
 	for tag, why := range map[string]string{"imported": "no registry", "air-gap": "imported from an archive", "tagged": "by its name " + shopImages + "by-hand"} {
 		if !slices.ContainsFunc(list.Images, func(i store.Image) bool {
 			return slices.Contains(i.Names, shopImages+tag) && strings.Contains(i.NotRepullable, why)
@@ -228,7 +216,7 @@ func (n pullNode) importAsK3s(tag string) {
 	n.ctr("images", "label", shopImages+tag, "io.cattle.k3s.pinned=pinned")
 	n.ctr("images", "label", "--replace-all", shopImages+tag, "io.cri-containerd.image=managed")
 	n.ctr("images", "tag", "--local", shopImages+tag, "registry.lab/shop@"+target)
-	must(n.t, n.store.Collect(n.t.Context())) // the archive's index
+	testnode.Must(n.t, n.store.Collect(n.t.Context())) // the archive's index
 	for digest := range strings.FieldsSeq(n.ctr("content", "ls", "-q")) {
 		if !strings.Contains(before, digest) {
 			n.ctr("content", "label", digest, "containerd.io/distribution.source.registry.lab=shop")
@@ -247,21 +235,21 @@ func TestBrokenPullsGoUnasked(t *testing.T) {
 	n.crash("broken", 4)
 	slow := n.push(shopImages+"slow", 1).Layers[0].Digest.String()
 	live := n.ctrCommand("images", "pull", n.hosts, shopImages+"slow")
-	must(t, n.Registry.Slow(shopImages+"slow", time.Hour), live.Start())
+	testnode.Must(t, n.Registry.Slow(shopImages+"slow", time.Hour), live.Start())
 	t.Cleanup(func() { t.Log("the slow pull:", live.Wait()) })
-	n.await("the slow pull downloads", time.Minute, func() bool { return strings.Contains(n.ctr("content", "active"), slow) })
+	testnode.AwaitTrue(n.t, "the slow pull downloads", time.Minute, func() bool { return strings.Contains(n.ctr("content", "active"), slow) })
 	n.push(model, 16)
 	ctr := n.ctrCommand("images", "pull", n.hosts, model)
-	must(t, n.Registry.Slow(model, 20*time.Second), ctr.Start())
+	testnode.Must(t, n.Registry.Slow(model, 20*time.Second), ctr.Start())
 	downloaded := func() bool {
 		return slices.ContainsFunc(n.content("ingest/*/data"), func(path string) bool { bytes, _ := snapshot.BlocksOf(path); return bytes >= 1<<20 })
 	}
-	n.await("ctr downloads", time.Minute, downloaded)
-	must(t, ctr.Process.Kill())
+	testnode.AwaitTrue(n.t, "ctr downloads", time.Minute, downloaded)
+	testnode.Must(t, ctr.Process.Kill())
 	if err, leases := ctr.Wait(), n.pullLeases(); leases < 2 {
 		t.Fatalf("%d leases, want one for each ctr; ctr: %v", leases, err)
 	}
-	n.await("two downloads are deleted", 150*time.Second, func() bool { return len(n.content("ingest/*")) <= 1 })
+	testnode.AwaitTrue(n.t, "two downloads are deleted", 150*time.Second, func() bool { return len(n.content("ingest/*")) <= 1 })
 	n.saysAlone(t, "orphans", "No leftovers")
 	if leases, active := n.pullLeases(), n.ctr("content", "active"); leases != 1 || !strings.Contains(active, slow) {
 		t.Errorf("%d leases are left, want that of the slow pull:\n%s", leases, active)

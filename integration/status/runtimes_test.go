@@ -27,7 +27,7 @@ func (n *fullNode) soon(t *testing.T, args string, patterns ...string) (out stri
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	err := wait.Until(ctx, "cleave "+args, func() (missing error) {
-		out, _ = n.command(t.Context(), t, strings.Fields(args)...) //nolint:errcheck // the patterns judge it
+		out, _ = testnode.Output(t.Context(), n.Cleave, strings.Fields(args)...) //nolint:errcheck // the patterns judge it
 		for _, p := range patterns {
 			if !regexp.MustCompile(p).MatchString(out) {
 				missing = errors.Join(missing, errors.New("want "+p))
@@ -136,12 +136,12 @@ func TestContainerd17(t *testing.T) {
 	n := start(t, "node")
 	n.both(t, "doctor", `pass  containerd version +containerd v1\.7`, `pass  containerd's files +containerd would start`)
 	peers, err := testnode.Peers(t.Context())
-	must(t, err)
+	testnode.Must(t, err)
 	target := ctdconfig.Target{Containerd: peers[0], MainFile: filepath.Join(t.TempDir(), "config.toml")}
 	dropIn := ctdconfig.RedirectBeside(target.MainFile)
 	text, err := os.ReadFile(n.Runtime.ConfigFile())
 	main := strings.Replace(string(text), "imports = []", fmt.Sprintf("imports = [%q]", filepath.Dir(dropIn)+"/*.toml"), 1)
-	must(t, err, os.WriteFile(target.MainFile, []byte(main), 0o600))
+	testnode.Must(t, err, os.WriteFile(target.MainFile, []byte(main), 0o600))
 	if err := ctdconfig.Splittable(t.Context(), target); err == nil || !strings.Contains(err.Error(), "without the split") {
 		t.Errorf("the split: %v", err)
 	}
@@ -164,7 +164,7 @@ func TestEvictionNeedsTheStore(t *testing.T) {
 					onlyCRI(t, c)
 				}
 			}, "node")
-			must(t, n.Cleave.Stop(t.Context()), node.Watched(n.Cleave.Config().StateDir, time.Now().Add(-time.Hour)), n.Cleave.Start(t.Context()))
+			testnode.Must(t, n.Cleave.Stop(t.Context()), node.Watched(n.Cleave.Config().StateDir, time.Now().Add(-time.Hour)), n.Cleave.Start(t.Context()))
 			n.schedule(t, "writer", "0", "for i in $(seq 40); do fallocate -l 10M /$i; usleep 500000; done"+stay)
 			if !hidden && testnode.Older() != "1.6" {
 				n.soon(t, "status", `LAST [^\n]*evicted shop/writer`)
@@ -172,7 +172,7 @@ func TestEvictionNeedsTheStore(t *testing.T) {
 			}
 			t.Log(n.soon(t, "status", `shop/writer +400\.\dMi`, `evicts no pod here`))
 			p, err := n.api.Pod(t.Context(), "shop", "writer")
-			if must(t, err); p.Status.Phase != corev1.PodRunning || p.DeletionTimestamp != nil {
+			if testnode.Must(t, err); p.Status.Phase != corev1.PodRunning || p.DeletionTimestamp != nil {
 				t.Errorf("the writer: %+v", p.Status)
 			}
 		})

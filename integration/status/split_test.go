@@ -23,6 +23,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	agentnode "github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/disk"
@@ -54,7 +55,7 @@ func startSplit(t *testing.T) *fullNode {
 func inSnapshots(t *testing.T, root, pattern string) []string {
 	t.Helper()
 	found, err := filepath.Glob(filepath.Join(root, "snapshots", "*", pattern))
-	must(t, err)
+	testnode.Must(t, err)
 	return found
 }
 
@@ -68,11 +69,11 @@ func TestSplitWithoutContainerd(t *testing.T) {
 	n.run(ctx, t, "crashing", "fallocate -l 10M /core")
 	n.run(ctx, t, "thumbs", "fallocate -l 120M /thumbs; touch /data/ready"+stay)
 	awaitFile(t, filepath.Join(cfg.Filesystems.NodeFS, "pods/thumbs-0123/volumes/kubernetes.io~empty-dir/data/ready"))
-	must(t, n.Cleave.Stop(ctx))
+	testnode.Must(t, n.Cleave.Stop(ctx))
 	var imageBytes uint64
 	for _, folder := range inSnapshots(t, s.ImageRoot, "") {
 		used, _, err := du.Measure(ctx, folder)
-		must(t, err)
+		testnode.Must(t, err)
 		imageBytes += used
 	}
 	for _, c := range []struct {
@@ -92,14 +93,14 @@ func TestSplitWithoutContainerd(t *testing.T) {
 		}},
 	} {
 		t.Log(c.name)
-		must(t, c.do())
+		testnode.Must(t, c.do())
 		if text := n.saysAlone(t, "status", works, `\nWHO    shop/thumbs +120\.\dMi in its writable layer: /thumbs 120\.0Mi\n`); strings.Contains(text, "having no owner") {
 			t.Errorf("it says that layers have no owner:\n%s", text)
 		}
 		n.saysAlone(t, "du thumbs", works, `120\.0Mi +1 +\S+/thumbs\n`)
 		out, err := n.alone(t, "status", "--output", "json").Output()
 		var status view.Status
-		must(t, err, json.Unmarshal(out, &status))
+		testnode.Must(t, err, json.Unmarshal(out, &status))
 		got := map[string]uint64{}
 		for _, f := range status.Filesystems {
 			for _, class := range f.Classes {
@@ -119,11 +120,11 @@ func TestSplitWithoutContainerd(t *testing.T) {
 		return editSplit(s.Database, func(own *bolt.Bucket) error { return own.Put([]byte("schema"), []byte(version)) })
 	}
 	const unknown = `the layers of cleave count as having no owner`
-	must(t, schema("99"))
+	testnode.Must(t, schema("99"))
 	n.saysAlone(t, "status", works, unknown)
-	must(t, schema("1"), os.Rename(s.Database, s.Database+".away"))
+	testnode.Must(t, schema("1"), os.Rename(s.Database, s.Database+".away"))
 	n.saysAlone(t, "status", works, unknown)
-	must(t, os.Rename(s.Database+".away", s.Database), n.Split.Start(ctx), n.Runtime.Start(ctx))
+	testnode.Must(t, os.Rename(s.Database+".away", s.Database), n.Split.Start(ctx), n.Runtime.Start(ctx))
 }
 
 // TestDaemonWithoutContainerd: one that knows the pods answers itself. Beside one that knows none, the command reads containerd's files.
@@ -135,30 +136,30 @@ func TestDaemonWithoutContainerd(t *testing.T) {
 	n.run(ctx, t, "thumbs", "fallocate -l 160M /thumbs; touch /data/ready"+stay)
 	awaitFile(t, filepath.Join(n.Cleave.Config().Filesystems.NodeFS, "pods/thumbs-0123/volumes/kubernetes.io~empty-dir/data/ready"))
 	ask := func(args ...string) []byte {
-		out, err := exec.CommandContext(ctx, cleave.Path(t), append(args, "--config", n.Cleave.ConfigFile())...).Output()
-		must(t, err)
+		out, err := testnode.Command(ctx, n.Cleave, args...).Output()
+		testnode.Must(t, err)
 		return out
 	}
 	namesPod := func(byCommand bool) error {
 		out := ask("status", "--output", "json")
 		var s view.Status
-		must(t, json.Unmarshal(out, &s))
+		testnode.Must(t, json.Unmarshal(out, &s))
 		has := slices.ContainsFunc(s.Holders, func(h agentnode.Holder) bool { return h.Name == "thumbs" && h.Bytes>>20 == 160 })
 		if !has || (s.Direct != nil) != byCommand || s.PID == 0 || s.Mode == view.ModeNone {
 			return fmt.Errorf("want the pod's 160 MiB and the daemon's process, measured by the command: %t\n%s", byCommand, out)
 		}
 		return nil
 	}
-	must(t, wait.Until(ctx, "the daemon has measured the pod", func() error { return namesPod(false) }))
-	must(t, n.Runtime.Kill(), namesPod(false))
-	must(t, n.Cleave.Stop(ctx), n.Cleave.Start(ctx), namesPod(true))
+	testnode.Must(t, wait.Until(ctx, "the daemon has measured the pod", func() error { return namesPod(false) }))
+	testnode.Must(t, n.Runtime.Kill(), namesPod(false))
+	testnode.Must(t, n.Cleave.Stop(ctx), n.Cleave.Start(ctx), namesPod(true))
 	for args, want := range map[string]string{"status --all": `(?s)WHO    shop/thumbs +160\.\dMi.*, mode cri, pid \d`, "du thumbs": `160\.0Mi +1 +\S+/thumbs\n`} {
 		if out := ask(strings.Fields(args)...); !regexp.MustCompile(want).Match(out) {
 			t.Errorf("cleave %s: want %s in:\n%s", args, want, out)
 		}
 	}
-	must(t, n.Runtime.Start(ctx))
-	must(t, wait.Until(ctx, "the daemon answers again", func() error { return namesPod(false) }))
+	testnode.Must(t, n.Runtime.Start(ctx))
+	testnode.Must(t, wait.Until(ctx, "the daemon answers again", func() error { return namesPod(false) }))
 }
 
 // editSplit changes the records of a stopped snapshotter.
@@ -177,26 +178,26 @@ func TestDoctorReadsZstd(t *testing.T) {
 	ctx := t.Context()
 	const name = "registry.example/zstd:1"
 	made, err := image.Busybox(ctx, image.Config{Files: map[string]string{"/own": "content", "/empty": ""}})
-	must(t, err)
+	testnode.Must(t, err)
 	layers, errLayers := made.Layers()
 	file, err := made.ConfigFile()
-	must(t, errLayers, err)
+	testnode.Must(t, errLayers, err)
 	layer, err := tarball.LayerFromOpener(layers[0].Uncompressed, tarball.WithCompression(compression.ZStd), tarball.WithMediaType(types.OCILayerZStd))
-	must(t, err)
+	testnode.Must(t, err)
 	made, err = mutate.AppendLayers(mutate.MediaType(empty.Image, types.OCIManifestSchema1), layer)
-	must(t, err)
+	testnode.Must(t, err)
 	made, err = mutate.ConfigFile(made, file)
-	must(t, err)
+	testnode.Must(t, err)
 	_, errPush := n.Registry.Push(ctx, name, made)
-	_, errPull := n.client.Pull(ctx, name)
-	p, err := n.client.Run(ctx, n.PodSpec("zstd"))
-	must(t, errPush, errPull, err)
+	_, errPull := n.Client.Pull(ctx, name)
+	p, err := n.Client.Run(ctx, n.PodSpec("zstd"))
+	testnode.Must(t, errPush, errPull, err)
 	_, err = p.Start(ctx, pod.ContainerSpec{Name: "app", Image: name, Command: []string{"sleep", "100000"}})
-	must(t, err)
+	testnode.Must(t, err)
 
 	// Only layers of an earlier boot are compared, so the command gets a later time of boot, in mounts of its own.
 	stat := filepath.Join(t.TempDir(), "stat")
-	must(t, os.WriteFile(stat, fmt.Appendf(nil, "btime %d\n", time.Now().Unix()+1), 0o600))
+	testnode.Must(t, os.WriteFile(stat, fmt.Appendf(nil, "btime %d\n", time.Now().Unix()+1), 0o600))
 	says := func(pattern string) {
 		t.Helper()
 		args := append([]string{"--mount", "--propagation", "slave", "sh", "-c", `mount --bind "$0" /proc/stat && exec "$@"`, stat}, n.alone(t, "doctor").Args...)
@@ -205,6 +206,6 @@ func TestDoctorReadsZstd(t *testing.T) {
 		}
 	}
 	says(`no truncated files; 2 layers in use are older than this boot\n`)
-	must(t, os.Truncate(inSnapshots(t, n.Cleave.Config().Snapshotter.ImageRoot, "diff/own")[0], 0))
+	testnode.Must(t, os.Truncate(inSnapshots(t, n.Cleave.Config().Snapshotter.ImageRoot, "diff/own")[0], 0))
 	says(`1 files of image layers are shorter[^\n]*/diff/own\n`)
 }

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -57,9 +56,8 @@ const model = "registry.lab/model:1"
 
 // fullNode is a node whose kubelet evicts below 40 %.
 type fullNode struct {
-	*node.Node
-	client *pod.Client
-	api    *podapi.Client
+	*testnode.Node
+	api *podapi.Client
 }
 
 func start(t *testing.T, disks ...string) *fullNode {
@@ -89,32 +87,19 @@ func startWith(t *testing.T, configure func(*config.Config), disks ...string) *f
 // startNode starts a node with cleave and a kubelet, whose folders follow from cleave's configuration.
 func startNode(t *testing.T, o node.Options, folders func(config.Config) (root, logs string)) *fullNode {
 	t.Helper()
-	var access podapi.Access
+	var api *podapi.Client
 	o.Cleave = cleave.Path(t)
-	o.Before = func(ctx context.Context, n *node.Node) error {
+	o.Before = func(ctx context.Context, n *node.Node) (err error) {
 		root, logs := folders(n.Cleave.Config())
-		k, err := fakekubelet.Start(ctx, fakekubelet.Options{
-			Dir: filepath.Join(n.Run.Dir(), "kubelet"), Endpoint: n.Cleave.Endpoint(), CgroupParent: n.Runtime.CgroupParent(), Env: n.Run.Env(),
-			RootDir: root, PodLogsDir: logs,
-			Settings: map[string]any{"evictionHard": map[string]string{"nodefs.available": "40%", "imagefs.available": "40%", "nodefs.inodesFree": "40%"}},
+		api, err = testnode.FakeKubelet(ctx, t, n, root, logs, map[string]any{
+			"evictionHard": map[string]string{"nodefs.available": "40%", "imagefs.available": "40%", "nodefs.inodesFree": "40%"},
 		})
-		if err == nil {
-			t.Cleanup(func() {
-				if err := k.Stop(context.WithoutCancel(ctx)); err != nil {
-					t.Error(err)
-				}
-			})
-			access, err = podapi.ReadKubeconfig(k.Kubeconfig())
-		}
 		return err
 	}
 	n := &fullNode{Node: testnode.Start(t, o)}
-	n.api = podapi.NewClient(access)
-	t.Cleanup(n.api.Close)
-	n.client = testnode.Dial(t, n.Cleave.Endpoint())
-	if _, err := n.client.Pull(t.Context(), node.BusyboxImage); err != nil {
-		t.Fatal(err)
-	}
+	n.api = api
+	n.Client = testnode.Dial(t, n.Cleave.Endpoint())
+	testnode.Pull(t.Context(), t, n.Client, node.BusyboxImage)
 	return n
 }
 
@@ -130,7 +115,7 @@ func (n *fullNode) schedule(t *testing.T, name, request, script string) string {
 	}}
 	p.Namespace, p.Name, p.Annotations = "shop", name, map[string]string{fakekubelet.RestartsAfter + "/app": "1s"}
 	p, err := n.api.Create(t.Context(), p)
-	must(t, err)
+	testnode.Must(t, err)
 	return string(p.UID)
 }
 
@@ -146,7 +131,7 @@ func (n *fullNode) run(ctx context.Context, t *testing.T, name, script string) {
 	if err := errors.Join(os.MkdirAll(volume, 0o755), os.MkdirAll(filepath.Join(spec.LogDir, "app"), 0o755)); err != nil {
 		t.Fatal(err)
 	}
-	p, err := n.client.Run(ctx, spec)
+	p, err := n.Client.Run(ctx, spec)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -162,7 +147,7 @@ func (n *fullNode) run(ctx context.Context, t *testing.T, name, script string) {
 			Edit:   func(c *runtimeapi.ContainerConfig) { c.LogPath = "app/0.log" },
 		})
 		if err == nil && again > 1 {
-			_, err = n.client.Wait(ctx, id)
+			_, err = n.Client.Wait(ctx, id)
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -181,17 +166,15 @@ func clear(folder string) error {
 	return err
 }
 
-// command runs a command of cleave for the node.
-func (n *fullNode) command(ctx context.Context, t *testing.T, args ...string) (string, error) {
+func (n *fullNode) prints(t *testing.T, pattern string, args ...string) {
 	t.Helper()
-	out, err := exec.CommandContext(ctx, cleave.Path(t), append(args, "--config", n.Cleave.ConfigFile())...).CombinedOutput()
-	return string(out), err
+	testnode.Prints(testnode.Context(t, patience), t, n.Cleave, pattern, args...)
 }
 
 // screen is the first part of `cleave status`.
 func (n *fullNode) screen(ctx context.Context, t *testing.T) (string, error) {
 	t.Helper()
-	out, err := n.command(ctx, t, "status")
+	out, err := testnode.Output(ctx, n.Cleave, "status")
 	if err != nil {
 		return "", fmt.Errorf("%w: %s", err, out)
 	}
@@ -313,24 +296,22 @@ func TestOneDisk(t *testing.T) {
 	n := start(t, "node")
 	ctx := t.Context()
 	n.enough(ctx, t)
-	must(t, n.Cleave.Stop(ctx)) // or it may see who writes
+	testnode.Must(t, n.Cleave.Stop(ctx)) // or it may see who writes
 	backup := filepath.Join(n.Disks["node"].Path(), "srv", "backup")
 	if err := os.MkdirAll(backup, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"monday", "tuesday"} {
-		if out, err := exec.CommandContext(ctx, "fallocate", "-l", "150M", filepath.Join(backup, name)).CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
+		testnode.Allocate(t, filepath.Join(backup, name), 150<<20)
 	}
-	must(t, n.Cleave.Start(ctx))
+	testnode.Must(t, n.Cleave.Start(ctx))
 	_, err := n.until(t, patience, func(s view.Status) error {
 		if len(s.Holders) == 0 || s.Holders[0].Grew == nil {
 			return errors.New("growth is not measured yet")
 		}
 		return nil
 	})
-	must(t, err)
+	testnode.Must(t, err)
 	n.shows(ctx, t, "host-process")
 	if err := clear(backup); err != nil {
 		t.Fatal(err)
@@ -353,13 +334,11 @@ func TestOneDisk(t *testing.T) {
 		uid := n.schedule(t, tc.pod, request, tc.script)
 		if tc.name == "log" { // as the runtime writes it
 			file := filepath.Join(n.Cleave.Config().Filesystems.Logs, "shop_chatty_"+uid, "app", "0.log")
-			must(t, os.MkdirAll(filepath.Dir(file), 0o755))
-			if out, err := exec.CommandContext(ctx, "fallocate", "-l", "300M", file).CombinedOutput(); err != nil {
-				t.Fatalf("%v: %s", err, out)
-			}
+			testnode.Must(t, os.MkdirAll(filepath.Dir(file), 0o755))
+			testnode.Allocate(t, file, 300<<20)
 		}
 		n.shows(ctx, t, tc.name)
-		must(t, n.api.Delete(ctx, "shop", tc.pod, 1))
+		testnode.Must(t, n.api.Delete(ctx, "shop", tc.pod, 1))
 		n.enough(ctx, t)
 	}
 }
@@ -379,12 +358,8 @@ func (n *fullNode) pullModel(ctx context.Context, t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := n.Registry.Push(ctx, model, built); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := n.client.Pull(ctx, model); err != nil {
-		t.Fatal(err)
-	}
+	n.Push(ctx, t, model, built)
+	testnode.Pull(ctx, t, n.Client, model)
 }
 
 // TestTwoDisks: the disk of images and writable layers is short, and not the kubelet's.
@@ -402,7 +377,7 @@ func TestTwoDisks(t *testing.T) {
 	// Other commands say it in the same words. doctor fails.
 	n.prints(t, `shop/thumbs would be evicted first \(rank 1 of 1\)\. It uses 300`, "explain", "thumbs")
 	for command, want := range map[string]string{"top": "WHO    shop/thumbs", "explain": "WHO    shop/thumbs", "doctor": "(images, writable layers): "} {
-		if out, err := n.command(ctx, t, command); !strings.Contains(out, want) || (err == nil) != (command != "doctor") {
+		if out, err := testnode.Output(ctx, n.Cleave, command); !strings.Contains(out, want) || (err == nil) != (command != "doctor") {
 			t.Errorf("cleave %s: %v, want %q in:\n%s", command, err, want, out)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/internal/api"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
@@ -48,10 +49,10 @@ func chromium(t *testing.T) *browser.Tab {
 // view starts `cleave view` on a free port, and returns the link that it prints.
 func (n *fullNode) view(t *testing.T) (link string, _ *os.Process) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), cleave.Path(t), "view", "--address", "localhost:0", "--config", n.Cleave.ConfigFile())
+	cmd := testnode.Command(t.Context(), n.Cleave, "view", "--address", "localhost:0")
 	cmd.Env, cmd.Stderr = append(os.Environ(), n.Run.Env()...), os.Stderr
 	out, err := cmd.StdoutPipe()
-	must(t, err, cmd.Start())
+	testnode.Must(t, err, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() }) //nolint:errcheck // killed
 	for lines := bufio.NewScanner(out); lines.Scan(); {
 		if link = strings.TrimSpace(lines.Text()); strings.HasPrefix(link, "http://") {
@@ -98,20 +99,20 @@ func TestViewOfAFillingNode(t *testing.T) {
 	b.Open(link)
 	b.Shows("dl", "No disk is short")
 	root := n.Disks["node"].Path()
-	must(t, os.Mkdir(filepath.Join(root, "srv"), 0o700), os.WriteFile(filepath.Join(root, "srv", "backup"), make([]byte, 30<<20), 0o600))
+	testnode.Must(t, os.Mkdir(filepath.Join(root, "srv"), 0o700), os.WriteFile(filepath.Join(root, "srv", "backup"), make([]byte, 30<<20), 0o600))
 	n.schedule(t, "db", "100Mi", "fallocate -l 60M /data/wal"+stay)
 	n.schedule(t, "thumbs", "0", "mkdir -p /app/cache /app/tmp; sleep 10; fallocate -l 40M /app/tmp/upload; for i in $(seq 10); do sleep 5; fallocate -l 20M /app/cache/$i.jpg; done"+stay)
 	b.Shows(".row", "shop/db 60.0Mi")
-	must(t, n.Cleave.Stop(ctx))
+	testnode.Must(t, n.Cleave.Stop(ctx))
 	b.Shows(".problem", "cleave is not running")
-	must(t, n.Cleave.Start(ctx))
+	testnode.Must(t, n.Cleave.Start(ctx))
 	b.Shows(".row", "shop/thumbs 240.")
 	b.Shows(".legend li", "shop/thumbs 240.")
 	b.Shows("dl", "WHO shop/thumbs 240.")
 	b.Shows("dl", "/srv/backup 30.0Mi")
 	b.Shows(".next", "the kubelet deletes dead containers")
 	var st syscall.Statfs_t
-	must(t, syscall.Statfs(root, &st))
+	testnode.Must(t, syscall.Statfs(root, &st))
 	free, capacity := st.Bavail*uint64(st.Bsize), st.Blocks*uint64(st.Bsize)
 	b.Shows(".short", fmt.Sprintf("%s free of %s the kubelet evicts below %s", page.Bytes(free), page.Bytes(capacity), page.Bytes(capacity*4/10)))
 	const plot = `document.querySelector('.plot')` // the first: containerd's state has a chart too
@@ -138,7 +139,7 @@ func TestViewOfAFillingNode(t *testing.T) {
 	b.Shows(".legend li", "pods' volumes 60.0Mi")
 	b.Click("button", "Inodes")
 	b.Shows(".free", fmt.Sprintf("free of %d inodes", st.Files))
-	must(t, server.Signal(syscall.SIGTERM))
+	testnode.Must(t, server.Signal(syscall.SIGTERM))
 	b.Shows("#alert", "These figures are old")
 	origin, _, _ := strings.Cut(link, "?")
 	onlyFrom(t, b, origin)
@@ -180,11 +181,11 @@ func (n *fullNode) addPods(t *testing.T, running int) {
 		spec.Namespace, spec.UID = "shop", fmt.Sprintf("%08d-1111-2222-3333-444455556666", i)
 		spec.LogDir = filepath.Join(cfg.Logs, "shop_"+spec.Name+"_"+spec.UID)
 		for _, folder := range []string{filepath.Join(cfg.NodeFS, "pods", spec.UID, "volumes", "kubernetes.io~empty-dir", "data"), filepath.Join(spec.LogDir, "app")} {
-			must(t, os.MkdirAll(folder, 0o755), os.WriteFile(filepath.Join(folder, "0.log"), make([]byte, 1+i*512), 0o600))
+			testnode.Must(t, os.MkdirAll(folder, 0o755), os.WriteFile(filepath.Join(folder, "0.log"), make([]byte, 1+i*512), 0o600))
 		}
 		if i < running {
-			_, err := n.client.Run(t.Context(), spec)
-			must(t, err)
+			_, err := n.Client.Run(t.Context(), spec)
+			testnode.Must(t, err)
 		}
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 5*patience) // measuring has a budget
@@ -194,7 +195,7 @@ func (n *fullNode) addPods(t *testing.T, running int) {
 			t.Fatalf("%d pods are measured", measured)
 		}
 		holders, err := view.FetchHolders(t.Context(), api.Socket(n.Cleave.Config().Control.Endpoint.Path()))
-		must(t, err)
+		testnode.Must(t, err)
 		measured = len(slices.DeleteFunc(holders, func(h nodestate.Holder) bool { return h.UID == "" || h.AtLeast }))
 	}
 }
@@ -256,13 +257,13 @@ func TestViewOfFiles(t *testing.T) {
 	b.Until("(([a, b]) => a.offsetTop === b.offsetTop && a.offsetLeft < b.offsetLeft)(document.querySelectorAll('article'))")
 	b.Until("[...document.querySelectorAll('article')].map(a => a.querySelectorAll('.events .evicted').length).join() === '2,1'")
 	records := filepath.Join(t.TempDir(), "records.jsonl")
-	must(t, exec.CommandContext(t.Context(), static, "simulate", example, "--profile", "kubelet", "--record", records).Run())
+	testnode.Must(t, exec.CommandContext(t.Context(), static, "simulate", example, "--profile", "kubelet", "--record", records).Run())
 	open("records", "timeline", records)
 	b.Shows(".events li", "database")
 	b.Shows(".short", "short of inodes")
 
 	peers, err := bin.Get(t.Context(), os.Stderr, "containerd", "shim")
-	must(t, err)
+	testnode.Must(t, err)
 	open("lab", "lab", "run", "../../docs/lab/images-first.yaml", "--against-sim", "--containerd", peers[0], "--shim", peers[1])
 	for _, panel := range []string{"article:first-child", "article:last-child"} {
 		b.Shows(panel+" .mark.deleted", "")
@@ -277,7 +278,7 @@ func TestBenchView(t *testing.T) {
 		t.Skip("`make bench-view` runs it")
 	}
 	running, err := strconv.Atoi(os.Getenv(runningEnv))
-	must(t, err)
+	testnode.Must(t, err)
 	usual := func(c *config.Config) { c.Measure = config.Default().Measure } // the lab measures more often
 	b, n := browser.Start(t), startWith(t, usual, "node")
 	n.addPods(t, running)
@@ -285,7 +286,7 @@ func TestBenchView(t *testing.T) {
 	b.Open(link)
 	b.Until(allPods)
 	s, err := n.Cleave.Status(t.Context())
-	must(t, err)
+	testnode.Must(t, err)
 
 	var paints []float64
 	for range 5 {
@@ -322,6 +323,6 @@ func TestBenchView(t *testing.T) {
 func cpuSeconds(t *testing.T, pid int) float64 {
 	t.Helper()
 	spent, err := runtime.ProcessorTime(pid)
-	must(t, err)
+	testnode.Must(t, err)
 	return spent.Seconds()
 }

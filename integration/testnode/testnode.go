@@ -1,12 +1,11 @@
 // Package testnode starts nodes for integration tests, on the containerd that integration/toolchain
-// pins, and takes them down with the test.
+// pins, and takes them down with the test. It has what all such tests do with a node: run a command,
+// pull an image, start a pod, fill a disk, wait. Errors end the test.
 package testnode
 
 import (
 	"cmp"
 	"context"
-	"os"
-	"strings"
 	"testing"
 	"time"
 
@@ -19,9 +18,16 @@ import (
 // machine.
 const patience = 5 * time.Minute
 
+// Node is a lab node with a CRI client.
+type Node struct {
+	*node.Node
+	// Client is connected to containerd. A test whose calls should pass through cleave replaces it.
+	Client *pod.Client
+}
+
 // Start makes a node in a lab run of its own. The test is skipped if the machine can't have one.
 // When the test has failed, the logs of the node are printed.
-func Start(t testing.TB, o node.Options) *node.Node {
+func Start(t testing.TB, o node.Options) *Node {
 	t.Helper()
 	need.Root(t)
 	need.Tools(t, "runc")
@@ -29,21 +35,19 @@ func Start(t testing.TB, o node.Options) *node.Node {
 		need.Loop(t)
 	}
 	run := need.Lab(t)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	t.Cleanup(cancel)
+	ctx := Context(t, patience)
 	peers, err := Peers(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	Must(t, err)
 	o.Containerd, o.Shim = cmp.Or(o.Containerd, peers[0]), peers[1]
 	n, err := node.Start(ctx, run, forOlder(o))
-	if err != nil {
-		t.Fatal(err)
-	}
+	Must(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
 			if n.Cleave != nil {
 				t.Logf("cleave's log:\n%s", n.Cleave.LogTail(40))
+			}
+			if n.Split != nil {
+				t.Logf("the snapshotter's log:\n%s", n.Split.LogTail(60))
 			}
 			t.Logf("containerd's log:\n%s", n.Runtime.LogTail(40))
 		}
@@ -55,33 +59,9 @@ func Start(t testing.TB, o node.Options) *node.Node {
 		if n.Cleave != nil {
 			NoRace(t, n.Cleave.LogFile())
 		}
-	})
-	return n
-}
-
-// NoRace fails the test if the race detector has written to a log.
-func NoRace(t testing.TB, log string) {
-	t.Helper()
-	text, err := os.ReadFile(log)
-	if err != nil {
-		t.Error(err)
-	}
-	if _, race, found := strings.Cut(string(text), "WARNING: DATA RACE"); found {
-		t.Errorf("data race, in %s:\n%s", log, race)
-	}
-}
-
-// Dial connects to a CRI endpoint until the test ends.
-func Dial(t testing.TB, endpoint string) *pod.Client {
-	t.Helper()
-	c, err := pod.Dial(endpoint)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := c.Close(); err != nil {
-			t.Error(err)
+		if n.Split != nil {
+			NoRace(t, n.Split.LogFile())
 		}
 	})
-	return c
+	return &Node{Node: n, Client: Dial(t, n.Runtime.Endpoint())}
 }

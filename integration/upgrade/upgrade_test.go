@@ -37,7 +37,6 @@ import (
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
-	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/lab/podapi"
 	"github.com/cleave-cri/cleave/lab/wait"
 	"github.com/cleave-cri/cleave/reclaim/seen"
@@ -109,11 +108,10 @@ func TestUpgrade(t *testing.T) {
 
 // rollout is a node whose program is replaced as a package manager does it.
 type rollout struct {
-	*node.Node
-	t      *testing.T
-	ctx    context.Context //nolint:containedctx // a test's own
-	client *pod.Client
-	api    *podapi.Client
+	*testnode.Node
+	t   *testing.T
+	ctx context.Context //nolint:containedctx // a test's own
+	api *podapi.Client
 	// firstSeen is when each image was first seen, according to the last saved state.
 	firstSeen map[string]time.Time
 	// lives is the container that must keep running.
@@ -124,80 +122,53 @@ type rollout struct {
 // stored state.
 func start(t *testing.T, program string) *rollout {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	t.Cleanup(cancel)
-	peers, err := bin.Get(ctx, os.Stderr, "containerd", "shim")
-	if err != nil {
-		t.Fatal(err)
-	}
-	run := need.Lab(t)
+	ctx := testnode.Context(t, patience)
 	n := &rollout{t: t, ctx: ctx}
-	installed := filepath.Join(run.Dir(), "cleave-program")
+	installed := filepath.Join(t.TempDir(), "cleave-program")
 	n.install(program, installed)
 	const size = 400 << 20
-	n.Node, err = node.Start(ctx, run, node.Options{
-		Containerd: peers[0], Shim: peers[1], Cleave: installed,
-		Disks: []disk.Spec{{Name: "images", SizeBytes: size}, {Name: "containers", SizeBytes: size}},
-		Split: &node.SplitOptions{Images: "images", Containers: "containers"},
+	n.Node = testnode.Start(t, node.Options{
+		Cleave: installed,
+		Disks:  []disk.Spec{{Name: "images", SizeBytes: size}, {Name: "containers", SizeBytes: size}},
+		Split:  &node.SplitOptions{Images: "images", Containers: "containers"},
 		Configure: func(c *config.Config, disks map[string]*disk.Disk) {
 			c.Filesystems.NodeFS, c.Filesystems.Logs = disks["containers"].Path()+"/kubelet", disks["containers"].Path()+"/pods"
 			c.Reclaim = config.Reclaim{Enabled: true, Evict: true, EvictBy: config.EvictByKubernetes, KeepLogs: true}
 		},
 		Before: n.startKubelet,
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
 	t.Cleanup(func() {
 		if t.Failed() {
 			decided, err := exec.CommandContext(context.WithoutCancel(ctx), n.Cleave.Binary(), "explain", n.records()).CombinedOutput()
-			t.Logf("decided was (%v):\n%s\ncleave's log:\n%s\nthe snapshotter's:\n%s\ncontainerd's:\n%s", err, decided, n.Cleave.LogTail(40), n.Split.LogTail(20), n.Runtime.LogTail(20))
-		}
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
-		defer cancel()
-		if err := n.Close(ctx); err != nil {
-			t.Errorf("take the node down: %v", err)
+			t.Logf("its decisions (%v):\n%s", err, decided)
 		}
 	})
-	n.client = n.dial()
+	n.Client = testnode.Dial(n.t, n.Cleave.Endpoint())
 	if _, err := n.api.Create(ctx, podOf("stays", node.BusyboxImage, "50Mi", "echo kept > /kept; exec sleep 100000")); err != nil {
 		t.Fatal(err)
 	}
-	n.eventually("the pod that stays", func() error {
-		answer, err := n.client.Runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{})
+	wait.Eventually(n.ctx, n.t, "the pod that stays", func() error {
+		answer, err := n.Client.Runtime.ListContainers(ctx, &runtimeapi.ListContainersRequest{})
 		if len(answer.GetContainers()) != 1 {
 			return fmt.Errorf("there are %d containers: %w", len(answer.GetContainers()), err)
 		}
 		n.lives = answer.GetContainers()[0].GetId()
-		_, err = n.client.Exec(ctx, n.lives, "/bin/cat", "/kept")
+		_, err = n.Client.Exec(ctx, n.lives, "/bin/cat", "/kept")
 		return err
 	})
 	return n
 }
 
-func (n *rollout) startKubelet(ctx context.Context, on *node.Node) error {
+func (n *rollout) startKubelet(ctx context.Context, on *node.Node) (err error) {
 	cfg := on.Cleave.Config()
 	// Otherwise this checkout's program waits for minutes before it evicts, like one that is new to
 	// a node.
 	if err := node.Watched(cfg.StateDir, time.Now().Add(-time.Hour)); err != nil {
 		return err
 	}
-	d, err := fakekubelet.Start(ctx, fakekubelet.Options{
-		Dir: filepath.Join(on.Run.Dir(), "kubelet"), Endpoint: on.Cleave.Endpoint(), CgroupParent: on.Runtime.CgroupParent(), Env: on.Run.Env(),
-		RootDir: cfg.Filesystems.NodeFS, PodLogsDir: cfg.Filesystems.Logs,
-		Settings: map[string]any{"evictionHard": map[string]string{"nodefs.available": "20%", "imagefs.available": "5%"}, "evictionPressureTransitionPeriod": "1s"},
+	n.api, err = testnode.FakeKubelet(ctx, n.t, on, cfg.Filesystems.NodeFS, cfg.Filesystems.Logs, map[string]any{
+		"evictionHard": map[string]string{"nodefs.available": "20%", "imagefs.available": "5%"}, "evictionPressureTransitionPeriod": "1s",
 	})
-	if err != nil {
-		return err
-	}
-	n.t.Cleanup(func() {
-		if err := d.Stop(context.WithoutCancel(ctx)); err != nil {
-			n.t.Error(err)
-		}
-	})
-	access, err := podapi.ReadKubeconfig(d.Kubeconfig())
-	n.api = podapi.NewClient(access)
-	n.t.Cleanup(n.api.Close)
 	return err
 }
 
@@ -214,17 +185,6 @@ func podOf(name, ref, request, script string) *corev1.Pod {
 	}
 }
 
-func (n *rollout) dial() *pod.Client {
-	n.t.Helper()
-	return testnode.Dial(n.t, n.Cleave.Endpoint())
-}
-
-// eventually repeats a function until it returns no error.
-func (n *rollout) eventually(what string, ask func() error) {
-	n.t.Helper()
-	wait.Eventually(n.ctx, n.t, what, ask)
-}
-
 // install replaces a program that may be running.
 func (n *rollout) install(program, as string) {
 	n.t.Helper()
@@ -238,11 +198,7 @@ func (n *rollout) install(program, as string) {
 		n.t.Fatal(err)
 	}
 	_, err = io.Copy(to, from)
-	for _, err := range []error{err, to.Close(), os.Rename(as+".new", as)} {
-		if err != nil {
-			n.t.Fatal(err)
-		}
-	}
+	testnode.Must(n.t, err, to.Close(), os.Rename(as+".new", as))
 }
 
 // run runs a command of the installed program.
@@ -270,7 +226,7 @@ func (n *rollout) fill(name string) {
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	n.eventually("the eviction of "+name, func() error {
+	wait.Eventually(n.ctx, n.t, "the eviction of "+name, func() error {
 		k := n.known()
 		for key := range k.recorded {
 			if strings.HasPrefix(key, "event gone default/"+name+" ") && k.recorded["log default/"+name+" "+name+" fills the disk"] {
@@ -325,7 +281,7 @@ func (n *rollout) known() known {
 		k.peaks[r.Name] = r.PeakBytes
 	}
 	ctx := metadata.AppendToOutgoingContext(n.ctx, "containerd-namespace", "k8s.io")
-	list, err := snapshotsapi.NewSnapshotsClient(n.client.Conn()).List(ctx, &snapshotsapi.ListSnapshotsRequest{Snapshotter: "cleave"})
+	list, err := snapshotsapi.NewSnapshotsClient(n.Client.Conn()).List(ctx, &snapshotsapi.ListSnapshotsRequest{Snapshotter: "cleave"})
 	for err == nil {
 		var answer *snapshotsapi.ListSnapshotsResponse
 		if answer, err = list.Recv(); err == nil {
@@ -370,7 +326,7 @@ func (n *rollout) keeps(before known) {
 	if warning := regexp.MustCompile(`"level":"warn".*"msg":"(saved|earlier) [^"]* lost.*`).Find(log); err != nil || warning != nil {
 		n.t.Errorf("%s could not read a file: %s %v", n.version(), warning, err)
 	}
-	if text, err := n.client.Exec(n.ctx, n.lives, "/bin/cat", "/kept"); err != nil || text != "kept\n" {
+	if text, err := n.Client.Exec(n.ctx, n.lives, "/bin/cat", "/kept"); err != nil || text != "kept\n" {
 		n.t.Errorf("the pod that stays has %q, %v", text, err)
 	}
 }
@@ -436,7 +392,7 @@ func (n *rollout) restart(program string) {
 	if err := n.Cleave.Start(n.ctx); err != nil {
 		n.t.Fatal(err)
 	}
-	n.client.Conn().ResetConnectBackoff()
+	n.Client.Conn().ResetConnectBackoff()
 	n.decides()
 }
 
@@ -500,7 +456,7 @@ func (n *rollout) ages() {
 // decides waits until cleave uses the kubelet's thresholds.
 func (n *rollout) decides() {
 	n.t.Helper()
-	n.eventually("cleave decides", func() error {
+	wait.Eventually(n.ctx, n.t, "cleave decides", func() error {
 		s, err := n.Cleave.Status(n.ctx)
 		if err == nil && (s.Reclaim == nil || s.Reclaim.LookedAt == nil || s.Reclaim.Problem != "" || s.FiguresSince == nil) {
 			err = fmt.Errorf("it says %+v", s.Reclaim)
@@ -518,14 +474,14 @@ func (n *rollout) handOver(program string) {
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	var wait sync.WaitGroup
+	var running sync.WaitGroup
 	var served [callers]atomic.Int64
 	var done atomic.Bool
-	end := func() { done.Store(true); wait.Wait() }
+	end := func() { done.Store(true); running.Wait() }
 	defer end()
 	for i := range callers {
-		c := n.dial()
-		wait.Go(func() {
+		c := testnode.Dial(n.t, n.Cleave.Endpoint())
+		running.Go(func() {
 			for !done.Load() {
 				for _, call := range []func() error{
 					func() error { _, err := c.Runtime.Version(n.ctx, &runtimeapi.VersionRequest{}); return err },
@@ -549,7 +505,7 @@ func (n *rollout) handOver(program string) {
 		for i := range served {
 			from[i] = served[i].Load()
 		}
-		n.eventually("every caller has answers", func() error {
+		wait.Eventually(n.ctx, n.t, "every caller has answers", func() error {
 			for i := range served {
 				if got := served[i].Load() - from[i]; got < answers && !n.t.Failed() {
 					return fmt.Errorf("caller %d has %d of %d", i, got, answers)
@@ -567,7 +523,7 @@ func (n *rollout) handOver(program string) {
 	if err != nil || after.PID == before.PID || after.Version == before.Version {
 		n.t.Fatalf("process %d of version %s serves, %v; before it was %d of %s", after.PID, after.Version, err, before.PID, before.Version)
 	}
-	n.eventually("the old process ends", func() error {
+	wait.Eventually(n.ctx, n.t, "the old process ends", func() error {
 		if err := syscall.Kill(before.PID, 0); err == nil {
 			return fmt.Errorf("process %d is there", before.PID)
 		}
