@@ -48,18 +48,23 @@ cleave: {roomBeforePull: %t}`
 // zeros is an image whose manifest gives no idea of its size: 192 MiB of zeros on top of 8 MiB.
 var zeros = sync.OnceValues(func() (v1.Image, error) {
 	const files, fileBytes = 192, 1 << 20
-	var packed bytes.Buffer
+	zip := gzip.NewWriter(nil)
+	compress := func(to io.Writer, content []byte) error {
+		zip.Reset(to)
+		_, err := zip.Write(content)
+		return errors.Join(err, zip.Close())
+	}
+	var body, packed bytes.Buffer
+	if err := compress(&body, make([]byte, fileBytes)); err != nil {
+		return nil, err
+	}
 	for i := range files { // gzip streams can be concatenated
-		zip, err := gzip.NewWriterLevel(&packed, gzip.BestSpeed)
-		if err != nil {
+		var header bytes.Buffer
+		err := tar.NewWriter(&header).WriteHeader(&tar.Header{Name: fmt.Sprint(i), Size: fileBytes, Mode: 0o644})
+		if err := errors.Join(err, compress(&packed, header.Bytes())); err != nil {
 			return nil, err
 		}
-		archive := tar.NewWriter(zip)
-		err = archive.WriteHeader(&tar.Header{Name: fmt.Sprint(i), Size: fileBytes, Mode: 0o644})
-		_, unwritten := archive.Write(make([]byte, fileBytes))
-		if err := errors.Join(err, unwritten, archive.Flush(), zip.Close()); err != nil {
-			return nil, err
-		}
+		packed.Write(body.Bytes())
 	}
 	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(packed.Bytes())), nil })
 	if err != nil {

@@ -10,11 +10,13 @@ import (
 	"bytes"
 	"compress/gzip"
 	"context"
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
-	"math/rand"
 	"os"
 	"os/exec"
 	"runtime"
@@ -26,7 +28,6 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
-	"github.com/google/go-containerregistry/pkg/v1/random"
 	"github.com/google/go-containerregistry/pkg/v1/static"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/google/go-containerregistry/pkg/v1/types"
@@ -114,22 +115,15 @@ func Pause(ctx context.Context) (v1.Image, error) {
 // give the same image. It can be pulled and unpacked, not run. Its layers are not compressed, which
 // would only take time: random bytes don't get smaller.
 func Random(seed int64, layers int, layerBytes int64) (v1.Image, error) {
-	source := random.WithSource(rand.NewSource(seed))
 	image := v1.Image(empty.Image)
-	for range layers {
-		made, err := random.Layer(layerBytes, types.DockerUncompressedLayer, source)
+	for i := range layers {
+		w := newLayerWriter()
+		w.addRandom(fmt.Sprintf("random-%d-%d", seed, i), layerBytes)
+		content, err := w.close()
 		if err != nil {
 			return nil, fmt.Errorf("make a random layer of %d bytes: %w", layerBytes, err)
 		}
-		content, err := made.Uncompressed()
-		if err != nil {
-			return nil, fmt.Errorf("open a random layer: %w", err)
-		}
-		tar, err := io.ReadAll(content)
-		if err := errors.Join(err, content.Close()); err != nil {
-			return nil, fmt.Errorf("read a random layer: %w", err)
-		}
-		if image, err = mutate.AppendLayers(image, static.NewLayer(tar, types.DockerUncompressedLayer)); err != nil {
+		if image, err = mutate.AppendLayers(image, static.NewLayer(content, types.DockerUncompressedLayer)); err != nil {
 			return nil, fmt.Errorf("add a random layer: %w", err)
 		}
 	}
@@ -163,8 +157,7 @@ func busyboxLayer(ctx context.Context, c Config) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("ask %s for its programs: %w", path, err)
 	}
-	w := &layerWriter{}
-	w.tar = tar.NewWriter(&w.content)
+	w := newLayerWriter()
 	for _, dir := range []string{"bin", "dev", "etc", "home", "proc", "root", "run", "sys", "usr", "var"} {
 		w.add(tar.Header{Typeflag: tar.TypeDir, Name: dir + "/", Mode: 0o755}, nil)
 	}
@@ -186,13 +179,11 @@ func busyboxLayer(ctx context.Context, c Config) ([]byte, error) {
 	for _, name := range slices.Sorted(maps.Keys(c.SetUID)) {
 		w.add(tar.Header{Typeflag: tar.TypeReg, Name: strings.TrimPrefix(name, "/"), Mode: 0o4755}, c.SetUID[name])
 	}
-	if w.err == nil {
-		w.err = w.tar.Close()
+	content, err := w.close()
+	if err != nil {
+		return nil, fmt.Errorf("write the busybox layer: %w", err)
 	}
-	if w.err != nil {
-		return nil, fmt.Errorf("write the busybox layer: %w", w.err)
-	}
-	return w.content.Bytes(), nil
+	return content, nil
 }
 
 // layerWriter keeps the first error, so that the code above can be a plain list of files.
@@ -200,6 +191,35 @@ type layerWriter struct {
 	content bytes.Buffer
 	tar     *tar.Writer
 	err     error
+}
+
+func newLayerWriter() *layerWriter {
+	w := &layerWriter{}
+	w.tar = tar.NewWriter(&w.content)
+	return w
+}
+
+// close ends the tar file and returns it.
+func (w *layerWriter) close() ([]byte, error) {
+	if w.err == nil {
+		w.err = w.tar.Close()
+	}
+	return w.content.Bytes(), w.err
+}
+
+// addRandom adds a file of incompressible bytes, which follow from its name. They are a key stream of
+// AES, whose assembly code the race detector does not slow down as it does math/rand.
+func (w *layerWriter) addRandom(name string, size int64) {
+	key := sha256.Sum256([]byte(name))
+	block, err := aes.NewCipher(key[:])
+	if err != nil {
+		w.err = errors.Join(w.err, err)
+		return
+	}
+	content := make([]byte, size)
+	cipher.NewCTR(block, make([]byte, aes.BlockSize)).XORKeyStream(content, content)
+	w.content.Grow(len(content) + 4096) // with header and trailer, which would otherwise double the buffer
+	w.add(tar.Header{Typeflag: tar.TypeReg, Name: name, Mode: 0o644}, content)
 }
 
 func (w *layerWriter) add(h tar.Header, content []byte) {

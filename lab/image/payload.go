@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"hash/fnv"
 	"maps"
-	"math/rand/v2"
 	"runtime"
 	"slices"
 
@@ -62,28 +61,21 @@ func configured(image v1.Image, c v1.Config) (v1.Image, error) {
 func (l Layer) layer() (v1.Layer, error) {
 	seed := fnv.New64()
 	fmt.Fprint(seed, l.Name)
-	var key [32]byte
-	binary.LittleEndian.PutUint64(key[:], seed.Sum64())
-	content := make([]byte, l.Bytes)
-	_, _ = rand.NewChaCha8(key).Read(content) //nolint:errcheck // never fails, says its documentation
 	dir := fmt.Sprintf("layer-%x", seed.Sum64())
-	w := &layerWriter{}
-	w.tar = tar.NewWriter(&w.content)
+	w := newLayerWriter()
 	w.add(tar.Header{Typeflag: tar.TypeDir, Name: dir + "/", Mode: 0o755}, nil)
-	w.add(tar.Header{Typeflag: tar.TypeReg, Name: dir + "/bytes", Mode: 0o644}, content)
+	w.addRandom(dir+"/bytes", l.Bytes)
 	for i := range l.Files {
 		w.add(tar.Header{Typeflag: tar.TypeReg, Name: fmt.Sprintf("%s/%d", dir, i), Mode: 0o644}, nil)
 	}
 	for _, name := range slices.Sorted(maps.Keys(l.Links)) {
 		w.add(tar.Header{Typeflag: tar.TypeSymlink, Name: name, Linkname: l.Links[name], Mode: 0o777}, nil)
 	}
-	if w.err == nil {
-		w.err = w.tar.Close()
+	content, err := w.close()
+	if err != nil {
+		return nil, fmt.Errorf("write layer %s: %w", l.Name, err)
 	}
-	if w.err != nil {
-		return nil, fmt.Errorf("write layer %s: %w", l.Name, w.err)
-	}
-	return static.NewLayer(w.content.Bytes(), types.OCIUncompressedLayer), nil
+	return static.NewLayer(content, types.OCIUncompressedLayer), nil
 }
 
 // Waiting builds an image for pod sandboxes whose only file is a program of some hundred bytes that
@@ -93,16 +85,13 @@ func Waiting() (v1.Image, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &layerWriter{}
-	w.tar = tar.NewWriter(&w.content)
+	w := newLayerWriter()
 	w.add(tar.Header{Typeflag: tar.TypeReg, Name: "pause", Mode: 0o755}, program)
-	if w.err == nil {
-		w.err = w.tar.Close()
+	content, err := w.close()
+	if err != nil {
+		return nil, fmt.Errorf("write the layer of the sandboxes' image: %w", err)
 	}
-	if w.err != nil {
-		return nil, fmt.Errorf("write the layer of the sandboxes' image: %w", w.err)
-	}
-	image, err := mutate.AppendLayers(empty.Image, static.NewLayer(w.content.Bytes(), types.OCIUncompressedLayer))
+	image, err := mutate.AppendLayers(empty.Image, static.NewLayer(content, types.OCIUncompressedLayer))
 	if err != nil {
 		return nil, fmt.Errorf("add the layer of the sandboxes' image: %w", err)
 	}

@@ -31,11 +31,17 @@ type Registry struct {
 	server *http.Server
 	addr   string
 	served chan error
-	sizes  registry.BlobStatHandler
+	blobs  blobStore
 
 	mu      sync.Mutex
 	slow    map[string]time.Duration // guarded by mu; by repository path
 	stalled string                   // guarded by mu
+}
+
+type blobStore interface {
+	registry.BlobHandler
+	registry.BlobStatHandler
+	registry.BlobPutHandler
 }
 
 // Serve starts an empty registry on a free port. Images are kept in memory.
@@ -45,12 +51,11 @@ func Serve(ctx context.Context) (*Registry, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen for the image registry: %w", err)
 	}
-	blobs := registry.NewInMemoryBlobHandler()
-	sizes, ok := blobs.(registry.BlobStatHandler)
+	blobs, ok := registry.NewInMemoryBlobHandler().(blobStore)
 	if !ok {
-		return nil, errors.Join(errors.New("the image registry does not report the size of blobs"), listener.Close())
+		return nil, errors.Join(errors.New("the image registry gives no access to its blobs"), listener.Close())
 	}
-	r := &Registry{addr: listener.Addr().String(), served: make(chan error, 1), sizes: sizes, slow: map[string]time.Duration{}}
+	r := &Registry{addr: listener.Addr().String(), served: make(chan error, 1), blobs: blobs, slow: map[string]time.Duration{}}
 	quiet := log.New(io.Discard, "", 0)
 	handler := r.handler(registry.New(registry.Logger(quiet), registry.WithBlobHandler(blobs)))
 	r.server = &http.Server{Handler: handler, ErrorLog: quiet, ReadHeaderTimeout: time.Minute}
@@ -77,6 +82,9 @@ func (r *Registry) Push(ctx context.Context, ref string, image v1.Image) (string
 	if err != nil {
 		return "", err
 	}
+	if err := r.storeLayers(ctx, target.Context().RepositoryStr(), image); err != nil {
+		return "", fmt.Errorf("store the layers of %s: %w", ref, err)
+	}
 	if err := remote.Write(target, image, remote.WithContext(ctx)); err != nil {
 		return "", fmt.Errorf("push %s to the lab's registry: %w", ref, err)
 	}
@@ -85,6 +93,31 @@ func (r *Registry) Push(ctx context.Context, ref string, image v1.Image) (string
 		return "", fmt.Errorf("take the digest of %s: %w", ref, err)
 	}
 	return digest.String(), nil
+}
+
+// storeLayers spares a push the upload, which would copy each layer several times and hash it again.
+func (r *Registry) storeLayers(ctx context.Context, repository string, image v1.Image) error {
+	layers, err := image.Layers()
+	if err != nil {
+		return err
+	}
+	for _, layer := range layers {
+		digest, err := layer.Digest()
+		if err != nil {
+			return err
+		}
+		if _, err := r.blobs.Stat(ctx, repository, digest); err == nil {
+			continue
+		}
+		content, err := layer.Compressed()
+		if err != nil {
+			return err
+		}
+		if err := r.blobs.Put(ctx, repository, digest, content); err != nil { // it closes content
+			return err
+		}
+	}
+	return nil
 }
 
 // Slow makes each layer of a repository (the name in ref, its tag or digest does not matter) take
@@ -193,7 +226,7 @@ func (r *Registry) closeRange(request *http.Request, repository, digest string) 
 	if err != nil {
 		return request
 	}
-	size, err := r.sizes.Stat(request.Context(), repository, hash)
+	size, err := r.blobs.Stat(request.Context(), repository, hash)
 	if err != nil || start >= size {
 		return request
 	}

@@ -35,7 +35,7 @@ const (
 // Append adds count layers to an image. The same seed gives the same layers.
 func Append(image v1.Image, seed uint64, count int) (v1.Image, error) {
 	for i, content := range Make(seed, count) {
-		layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(content)), nil })
+		layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(content)), nil }, tarball.WithCompressedCaching)
 		if err != nil {
 			return nil, fmt.Errorf("make layer %d of seed %d: %w", i, seed, err)
 		}
