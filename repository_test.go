@@ -69,14 +69,20 @@ func TestCitedRulesExist(t *testing.T) {
 		written[r.Name] = true
 	}
 	name := regexp.MustCompile(`\b[A-Z]{2,4}-[0-9]+\b`)
+	number := regexp.MustCompile(`-[0-9]`) // much faster than name, as it begins with a literal
 	noRules := regexp.MustCompile(`^(ECMA|KEP|SHA|UTF)-`)
 	for file, content := range repositoryFiles(t) {
 		if !utf8.Valid(content) {
 			continue
 		}
-		for _, rule := range name.FindAllString(string(content), -1) {
-			if !written[rule] && !noRules.MatchString(rule) {
-				t.Errorf("%s cites %s, which docs/rules.md does not have", file, rule)
+		for line := range strings.Lines(string(content)) {
+			if !strings.Contains(line, "-") || !number.MatchString(line) {
+				continue
+			}
+			for _, rule := range name.FindAllString(line, -1) {
+				if !written[rule] && !noRules.MatchString(rule) {
+					t.Errorf("%s cites %s, which `cleave explain` does not know", file, rule)
+				}
 			}
 		}
 	}

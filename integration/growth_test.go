@@ -35,10 +35,7 @@ func TestAPodWithoutEnd(t *testing.T) {
 	if os.Getenv("CLEAVE_GROWTH") == "long" {
 		names, mounts, limit = 10_000_000, 90_000, 55*time.Minute
 	}
-	binary, err := node.BuildCleave(t.Context(), t.TempDir(), false) // the race detector needs additional memory
-	if err != nil {
-		t.Fatal(err)
-	}
+	binary := staticCleave.Path(t) // the race detector needs additional memory
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 	var greedy, modest kubeletFolder

@@ -26,17 +26,14 @@ func init() { runtime.LockOSThread() }
 
 func TestMain(m *testing.M) {
 	cleanup.Main()
-	os.Exit(program.Run(m, cleave, faultyCleave))
+	os.Exit(program.Run(m, cleave, faultyCleave, staticCleave))
 }
 
-// cleave is the program under test; faultyCleave has fault points, too.
+// The builds of the program under test.
 var (
-	cleave = program.New(func(ctx context.Context, dir string) (string, error) {
-		return node.BuildCleave(ctx, dir, program.Race)
-	})
-	faultyCleave = program.New(func(ctx context.Context, dir string) (string, error) {
-		return node.BuildCleave(ctx, dir, program.Race, "faultpoints")
-	})
+	cleave       = program.Cleave(program.Race)
+	faultyCleave = program.Cleave(program.Race, "faultpoints")
+	staticCleave = program.Cleave(false)
 )
 
 // patience limits how long a test waits: far longer than it should take on a busy machine, far

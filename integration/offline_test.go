@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
-	"github.com/cleave-cri/cleave/lab/guestnode"
 	"github.com/cleave-cri/cleave/lab/need"
 )
 
@@ -16,10 +15,7 @@ func TestOfflineInstall(t *testing.T) {
 	t.Parallel()
 	need.Root(t)
 	need.Tools(t, "systemctl")
-	cleave, err := guestnode.BuildCleave(t.Context(), t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
+	cleave := staticCleave.Path(t)
 	containerd, err := bin.Path(t.Context(), "containerd")
 	if err != nil {
 		t.Fatal(err)

@@ -22,6 +22,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/integration/program"
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/disk"
@@ -277,7 +278,7 @@ func (r redirected) course(ctx context.Context, t *testing.T, socket, namespace 
 func TestWaitingCallsOutliveHandovers(t *testing.T) {
 	t.Parallel()
 	need.Long(t)
-	hasty, err := node.BuildCleave(t.Context(), t.TempDir(), false, "hasty")
+	hasty, err := program.Build(t.Context(), t.TempDir(), false, "hasty")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,6 +18,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/integration/program"
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/internal/flight"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -100,7 +101,7 @@ func startKilled(t *testing.T) *killedNode {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	hasty, err := node.BuildCleave(ctx, dir, false, "hasty")
+	hasty, err := program.Build(ctx, dir, false, "hasty")
 	if err != nil {
 		t.Fatal(err)
 	}

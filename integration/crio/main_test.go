@@ -17,7 +17,6 @@ import (
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/namespaces"
-	"github.com/cleave-cri/cleave/lab/node"
 )
 
 // cleaveEnv is the path of the program under test. Without it this checkout's is built.
@@ -49,7 +48,7 @@ func run(m *testing.M) int {
 			tags = []string{"unproved"} // see config/kubelet
 		}
 		// The race detector would falsify a benchmark.
-		binary, err := node.BuildCleave(ctx, dir, program.Race && os.Getenv(evictBenchEnv) == "", tags...)
+		binary, err := program.Build(ctx, dir, program.Race && os.Getenv(evictBenchEnv) == "", tags...)
 		if err != nil {
 			return err
 		}

@@ -11,10 +11,10 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/integration/program"
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/kube"
 	"github.com/cleave-cri/cleave/lab/need"
-	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/wait"
 )
 
@@ -23,7 +23,7 @@ import (
 // unused images or evict.
 func TestKubeletWaits(t *testing.T) {
 	need.Root(t)
-	hasty, err := node.BuildCleave(t.Context(), t.TempDir(), false, "hasty") // it may delete images at once
+	hasty, err := program.Build(t.Context(), t.TempDir(), false, "hasty") // it may delete images at once
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,7 +16,6 @@ import (
 	"github.com/cleave-cri/cleave/integration/program"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/need"
-	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/wait"
 )
 
@@ -201,7 +200,7 @@ func after(t *testing.T, text, mark string) string {
 func buildCleave(t *testing.T) string {
 	t.Helper()
 	need.Root(t)
-	binary, err := node.BuildCleave(t.Context(), t.TempDir(), program.Race)
+	binary, err := program.Build(t.Context(), t.TempDir(), program.Race)
 	if err != nil {
 		t.Fatal(err)
 	}

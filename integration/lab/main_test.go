@@ -18,7 +18,6 @@ import (
 
 	"github.com/cleave-cri/cleave/integration/program"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
-	"github.com/cleave-cri/cleave/lab/guestnode"
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/scenarionode"
 	"github.com/cleave-cri/cleave/lab/wait"
@@ -29,8 +28,8 @@ func TestMain(m *testing.M) {
 	os.Exit(program.Run(m, cleave))
 }
 
-// cleave is the program as it is shipped: containers run it, too.
-var cleave = program.New(func(ctx context.Context, dir string) (string, error) { return guestnode.BuildCleave(ctx, dir) })
+// cleave is static, because containers run it, too.
+var cleave = program.Cleave(false)
 
 // patience limits how long a test waits: far longer than it should take.
 const patience = 5 * time.Minute

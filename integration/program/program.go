@@ -2,11 +2,18 @@
 package program
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
+
+	"github.com/cleave-cri/cleave/lab/flock"
+	"github.com/cleave-cri/cleave/lab/node"
 )
 
 // Program is one build of cleave.
@@ -23,6 +30,33 @@ type Program struct {
 // in it; programs of one package share the folder.
 func New(build func(ctx context.Context, dir string) (string, error)) *Program {
 	return &Program{build: build}
+}
+
+// Cleave returns this checkout's cleave as [Build] makes it.
+func Cleave(race bool, tags ...string) *Program {
+	return New(func(ctx context.Context, dir string) (string, error) { return Build(ctx, dir, race, tags...) })
+}
+
+// sharedEnv names a folder in which all test packages keep their builds of cleave. `make test` sets it.
+const sharedEnv = "CLEAVE_TEST_PROGRAMS"
+
+// Build builds cleave below dir, or in the shared folder if there is one, and returns its path. The
+// go command does not link a program again that is up to date. Without race the program is static.
+func Build(ctx context.Context, dir string, race bool, tags ...string) (string, error) {
+	variant := "static"
+	if race {
+		variant = "race"
+	}
+	dir = filepath.Join(cmp.Or(os.Getenv(sharedEnv), dir), strings.Join(append([]string{variant}, tags...), "-"))
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return "", fmt.Errorf("build cleave: %w", err)
+	}
+	lock, err := flock.TakeFolder(ctx, dir, nil)
+	if err != nil {
+		return "", err
+	}
+	path, err := node.BuildCleave(ctx, dir, race, tags...)
+	return path, errors.Join(err, lock.Close())
 }
 
 // Path builds the program if that has not been done, and returns its path.

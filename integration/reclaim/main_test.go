@@ -51,7 +51,7 @@ func TestMain(m *testing.M) {
 	os.Exit(program.Run(m, cleave))
 }
 
-var cleave = program.New(func(ctx context.Context, dir string) (string, error) { return node.BuildCleave(ctx, dir, false) })
+var cleave = program.Cleave(false)
 
 // patience limits how long a test waits.
 const patience = 5 * time.Minute

@@ -44,7 +44,7 @@ func TestMain(m *testing.M) {
 	os.Exit(program.Run(m, cleave))
 }
 
-var cleave = program.New(func(ctx context.Context, dir string) (string, error) { return node.BuildCleave(ctx, dir, false) })
+var cleave = program.Cleave(false)
 
 // patience limits how long a situation is waited for.
 const patience = 3 * time.Minute

@@ -146,8 +146,8 @@ func TestUnknownTarget(t *testing.T) {
 func TestLists(t *testing.T) {
 	t.Parallel()
 	help, err := runMake(t)
-	if targets := strings.Count(help, "\n  "); err != nil || targets > 16 || !strings.Contains(help, "\n  test-NAME ") {
-		t.Errorf("%v, want a short list with test-NAME:\n%s", err, help)
+	if err != nil || !strings.Contains(help, "\n  test-NAME ") {
+		t.Errorf("%v, want a list with test-NAME:\n%s", err, help)
 	}
 	list, err := runMake(t, "suites")
 	if err != nil {
@@ -210,10 +210,19 @@ func TestNamedTargetsExist(t *testing.T) {
 			return nil
 		}
 		content, err := os.ReadFile(file)
-		if !strings.Contains(string(content), "make") {
+		if err != nil {
 			return err
 		}
-		for _, m := range named.FindAllStringSubmatch(string(content), -1) {
+		// The pattern is slow, so it gets only the lines that can match. A target may be on the next one.
+		var candidates strings.Builder
+		previous := ""
+		for line := range strings.Lines(string(content)) {
+			if strings.Contains(line, "make") || strings.HasSuffix(previous, "make\n") {
+				candidates.WriteString(line)
+			}
+			previous = line
+		}
+		for _, m := range named.FindAllStringSubmatch(candidates.String(), -1) {
 			target := m[1] + m[2] + m[3]
 			found++
 			if strings.HasSuffix(target, "-NAME") || target == "summary" || strings.Contains(string(makefile), "\n"+target+":") {

@@ -95,7 +95,8 @@ func (g goTest) run(ctx context.Context, j *job) error {
 	case g.noRace:
 		p.env = append(p.env, j.anyPath(), "CGO_ENABLED=0")
 	default:
-		p.env = append(p.env, j.anyPath())
+		// By default each program with the race detector sleeps for a second before it exits.
+		p.env = append(p.env, j.anyPath(), strings.TrimSpace("GORACE=atexit_sleep_ms=0 "+j.getenv("GORACE")))
 		p.args = append(p.args, "-race")
 	}
 	// No result comes from Go's cache. The linter does what vet would.

@@ -63,11 +63,14 @@ func computingTests(name, env string) step {
 // kubelet's wait, and cleave has to hear of a container before that has written its file.
 func integrationTests(name, env string) []step {
 	const flags, timed = "-timeout 30m", "^Test(KSS24_CleaveEvictsTheFiller|RunsOfACronJob)$"
+// The tests of guest and options run only in their suites; here they would be linked and skipped.
+const elsewhere = "/(crio|integration|guest|guest/inside|options)$"
+env += " CLEAVE_TEST_PROGRAMS=${RESULTS}/programs"
 	return []step{
 		together{
 			goTest{name: name + "-crio", env: env, packages: "./integration/crio", flags: flags + " -skip " + timed, brief: true},
 			goTest{name: name + "-containerd", env: env, packages: "./integration", flags: flags + " -parallel 4", brief: true},
-			goTest{name: name + "-others", env: env, packages: "./integration/...", except: "/(crio|integration)$", flags: flags + " -p 2 -parallel 3 -skip " + timed, brief: true},
+			goTest{name: name + "-others", env: env, packages: "./integration/...", except: elsewhere, flags: flags + " -p 2 -parallel 3 -skip " + timed, brief: true},
 		},
 		goTest{name: name + "-timed", env: env, packages: "./integration/crio ./integration/status", flags: flags + " -p 1 -run " + timed, brief: true},
 	}

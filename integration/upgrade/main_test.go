@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 // cleave is this checkout's program, built like the releases.
 var cleave = program.New(func(ctx context.Context, dir string) (string, error) {
 	path := filepath.Join(dir, "cleave")
-	cmd := exec.CommandContext(ctx, "go", "build", "-ldflags", "-X main.version=checkout", "-o", path, "github.com/cleave-cri/cleave/cmd/cleave")
+	cmd := exec.CommandContext(ctx, "go", "build", "-ldflags", "-s -w -X main.version=checkout", "-o", path, "github.com/cleave-cri/cleave/cmd/cleave")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build cleave: %w\n%s", err, out)
