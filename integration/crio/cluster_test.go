@@ -207,6 +207,10 @@ func (c *cluster) close(t *testing.T) {
 		if err := c.node.Close(ctx); err != nil {
 			t.Error(err)
 		}
+		testnode.NoRace(t, c.node.Cleave.LogFile())
+		if c.node.Split != nil {
+			testnode.NoRace(t, c.node.Split.LogFile())
+		}
 	}
 	if c.alone != nil {
 		if err := c.alone.Close(); err != nil {
