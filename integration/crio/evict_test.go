@@ -63,6 +63,18 @@ func (c *cluster) stillRuns(ctx context.Context, t *testing.T, name string) {
 	}
 }
 
+// sparesInnocent waits until the kubelet's pressure is over, which the innocent pod has to survive.
+func (c *cluster) sparesInnocent(ctx context.Context, t *testing.T) {
+	t.Helper()
+	wait.Eventually(ctx, t, "the pressure is over", func() error {
+		if on, err := c.pressure(ctx); on || err != nil {
+			return fmt.Errorf("pressure is %v, %w", on, err)
+		}
+		return nil
+	})
+	c.stillRuns(ctx, t, "innocent")
+}
+
 // pressure says whether the node has DiskPressure.
 func (c *cluster) pressure(ctx context.Context) (bool, error) {
 	n, err := c.kubelet.Node(ctx)
@@ -140,13 +152,7 @@ func TestKSS24_TheFillerIsEvictedNotTheInnocent(t *testing.T) {
 		t.Fatal(errors.Join(err, ddErr))
 	}
 	t.Logf("the writer was evicted: %s", p.Status.Message)
-	wait.Eventually(ctx, t, "the pressure is over", func() error {
-		if on, err := c.pressure(ctx); on || err != nil {
-			return fmt.Errorf("pressure is %v, %w", on, err)
-		}
-		return nil
-	})
-	c.stillRuns(ctx, t, "innocent")
+	c.sparesInnocent(ctx, t)
 	c.remembersEviction(ctx, t)
 }
 
@@ -231,13 +237,7 @@ func TestKSS5_UnusedImagesGoBeforeAnyPod(t *testing.T) {
 		}
 		return err
 	})
-	wait.Eventually(ctx, t, "the pressure is over", func() error {
-		if on, err := c.pressure(ctx); on || err != nil {
-			return fmt.Errorf("pressure is %v, %w", on, err)
-		}
-		return nil
-	})
-	c.stillRuns(ctx, t, "innocent")
+	c.sparesInnocent(ctx, t)
 }
 
 // fillImages pulls unused images of 60 MiB.
@@ -334,13 +334,7 @@ func TestKSS24_WhoIsEvictedFirst(t *testing.T) {
 				t.Errorf("%s was evicted first, want %s", first, tc.first)
 			}
 			if tc.first == "writer" {
-				wait.Eventually(ctx, t, "the pressure is over", func() error {
-					if on, err := c.pressure(ctx); on || err != nil {
-						return fmt.Errorf("pressure is %v, %w", on, err)
-					}
-					return nil
-				})
-				c.stillRuns(ctx, t, "innocent")
+				c.sparesInnocent(ctx, t)
 			}
 		})
 	}

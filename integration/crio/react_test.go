@@ -71,8 +71,8 @@ func TestKSS24_CleaveEvictsTheFiller(t *testing.T) {
 			layout = engine.Separate
 		}
 		t.Run(fmt.Sprintf("%s, %s, by %s, %d MiB a second", tc.mode, layout, tc.by, tc.rate), func(t *testing.T) {
-			if tc.long && !long() {
-				t.Skipf("takes minutes: `make test-crio` runs it")
+			if tc.long && os.Getenv(runsEnv) == "" {
+				t.Skip("takes minutes: `make test-evictors` runs it")
 			}
 			for n := range runs {
 				t.Run(fmt.Sprint("run ", n+1), func(t *testing.T) { evictsTheFiller(t, tc.mode, tc.separate, tc.by, tc.rate) })
@@ -169,13 +169,8 @@ func evictsTheFiller(t *testing.T, mode config.Mode, separate bool, by config.Ev
 	}
 	t.Logf("gone after %s and %d MiB, by the kubelet: %t; %+v", time.Since(began).Round(100*time.Millisecond), (before-least)>>20, byKubelet, s.Reclaim.Counts)
 	if byKubelet {
-		wait.Eventually(ctx, t, "the kubelet's pressure is over", func() error {
-			if on, err := c.pressure(ctx); on || err != nil {
-				return errors.Join(err, errors.New("it is not"))
-			}
-			return c.noContainers(ctx, "writer")
-		})
-		c.stillRuns(ctx, t, "innocent")
+		wait.Eventually(ctx, t, "the writer's containers are gone", func() error { return c.noContainers(ctx, "writer") })
+		c.sparesInnocent(ctx, t)
 		return
 	}
 	if s.Reclaim.Counts.Evicted != 1 {

@@ -17,15 +17,22 @@ import (
 	"github.com/cleave-cri/cleave/lab/runner"
 )
 
+// replayed are the scenarios that TestRecordsReplay plays on ext4, in the place of TestScenarios.
+func replayed() []string {
+	return []string{"greedy-split", "images-first", "inodes", "rotation", "storm"}
+}
+
 // The controller that the simulator runs takes the same actions as `cleave serve` took on a real node,
 // if it is given the recorded inputs. TestCulpritIsEvictedAfterARestart shows that across a restart.
 func TestRecordsReplay(t *testing.T) {
 	t.Parallel()
 	need.Long(t)
-	for _, name := range []string{"greedy-split", "images-first", "inodes", "rotation", "storm"} {
+	for _, name := range replayed() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			kept(t, filepath.Join(folder, name+".yaml")).replay(t)
+			l := newLab(t)
+			l.play(t, "--keep", filepath.Join(folder, name+".yaml"))
+			l.replay(t)
 		})
 	}
 }

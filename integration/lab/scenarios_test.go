@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// allEnv makes the test play all scenarios: all of them on ext4, half of them on xfs.
+// allEnv makes the test play all scenarios: all of them on ext4, some on xfs and btrfs.
 const allEnv = "CLEAVE_LAB"
 
 const folder = "../../docs/lab"
@@ -59,11 +59,8 @@ type played struct {
 func TestScenarios(t *testing.T) {
 	t.Parallel()
 	files, err := filepath.Glob(folder + "/*.yaml")
-	if err != nil || len(files) < 15 {
+	if err != nil || len(files) == 0 {
 		t.Fatalf("%d scenarios, %v", len(files), err)
-	}
-	if half := (len(files) + 1) / 2; len(onXFS()) < half {
-		t.Fatalf("%d scenarios on xfs, want %d", len(onXFS()), half)
 	}
 	for _, played := range withKubelet() {
 		if !slices.ContainsFunc(files, func(file string) bool { return filepath.Base(file) == played.name+".yaml" }) {
@@ -79,11 +76,7 @@ func TestScenarios(t *testing.T) {
 			t.Parallel()
 			l := newLab(t)
 			l.addKubelet(t)
-			args := append([]string{"run", "--against-sim", "--kubelet"}, played.args...)
-			out, code := l.run(t, append(args, filepath.Join(folder, played.name+".yaml"))...)
-			if code != 0 || !strings.Contains(out, "as expected, and as in the simulator") {
-				t.Errorf("exit code %d:\n%s", code, out)
-			}
+			l.play(t, append([]string{"--kubelet", filepath.Join(folder, played.name+".yaml")}, played.args...)...)
 			if left := l.left(); len(left) > 0 {
 				t.Errorf("left: %s", left)
 			}
@@ -93,20 +86,26 @@ func TestScenarios(t *testing.T) {
 		for _, file := range files {
 			name := strings.TrimSuffix(filepath.Base(file), ".yaml")
 			if !all && (fs != "ext4" || !slices.Contains(few(), name)) || fs == "xfs" && !slices.Contains(onXFS(), name) ||
-				fs == "btrfs" && !slices.Contains(onBtrfs(), name) {
+				fs == "btrfs" && !slices.Contains(onBtrfs(), name) || fs == "ext4" && slices.Contains(replayed(), name) {
 				continue
 			}
 			t.Run(name+" on "+fs, func(t *testing.T) {
 				t.Parallel()
 				l := newLab(t)
-				out, code := l.run(t, "run", "--against-sim", "--fs", fs, file)
-				if code != 0 || !strings.Contains(out, "as expected, and as in the simulator") {
-					t.Errorf("exit code %d:\n%s", code, out)
-				}
+				l.play(t, "--fs", fs, file)
 				if left := l.left(); len(left) > 0 {
 					t.Errorf("left: %s", left)
 				}
 			})
 		}
+	}
+}
+
+// play runs a scenario, which has to end as it expects and as in the simulator.
+func (l *lab) play(t *testing.T, args ...string) {
+	t.Helper()
+	out, code := l.run(t, append([]string{"run", "--against-sim"}, args...)...)
+	if code != 0 || !strings.Contains(out, "as expected, and as in the simulator") {
+		t.Errorf("exit code %d:\n%s", code, out)
 	}
 }

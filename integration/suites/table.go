@@ -178,14 +178,14 @@ func suites() []row {
 		prepare: command("mkdir -p dist/view"),
 		steps:   []step{goTest{name: "view", env: "CLEAVE_VIEW=${CURDIR}/dist/view", packages: "./integration/status", flags: "-timeout 30m -run ^TestView"}},
 	}, {
-		name: "test-crio", about: "Mode crio with a real kubelet: all restarts in all orders, fast and slow fills",
+		name: "test-crio", about: "Mode crio with a real kubelet: all restarts in all orders, whom the kubelet evicts, held pods",
 		takes: "25 min", root: true, peers: kubernetes(),
 		steps: []step{goTest{name: "crio", env: "CLEAVE_CRIO=long", packages: "./integration/crio", flags: "-timeout 60m"}},
 	}, {
 		name: "test-evictors", about: "A disk is filled in nine ways: the kubelet or cleave evicts the writer, and no other (KSS-24)",
 		takes: "2 h", root: true, peers: kubernetes(),
 		vars:  []variable{runs, {"WAYS", ".*", "a pattern for 'MODE, LAYOUT, by EVICTOR, N MiB a second' with _ for each space, such as '^cri,_separate'"}},
-		steps: []step{goTest{name: "evictors", env: "CLEAVE_CRIO=long CLEAVE_KSS24_RUNS=${RUNS}", packages: "./integration/crio", flags: "-timeout 300m -run ^TestKSS24_CleaveEvictsTheFiller$/${WAYS}"}},
+		steps: []step{goTest{name: "evictors", env: "CLEAVE_KSS24_RUNS=${RUNS}", packages: "./integration/crio", flags: "-timeout 300m -run ^TestKSS24_CleaveEvictsTheFiller$/${WAYS}"}},
 	}, {
 		name: "test-restarts", about: "cleave is restarted, killed and handed over on a full disk: no bystander is evicted",
 		takes: "35 min", root: true, peers: containerd(),
