@@ -63,9 +63,9 @@ func computingTests(name, env string) step {
 // kubelet's wait, and cleave has to hear of a container before that has written its file.
 func integrationTests(name, env string) []step {
 	const flags, timed = "-timeout 30m", "^Test(KSS24_CleaveEvictsTheFiller|RunsOfACronJob)$"
-// The tests of guest and options run only in their suites; here they would be linked and skipped.
-const elsewhere = "/(crio|integration|guest|guest/inside|options)$"
-env += " CLEAVE_TEST_PROGRAMS=${RESULTS}/programs"
+	// The tests of guest and options run only in their suites; here they would be linked and skipped.
+	const elsewhere = "/(crio|integration|guest|guest/inside|options)$"
+	env += " CLEAVE_TEST_PROGRAMS=${RESULTS}/programs"
 	return []step{
 		together{
 			goTest{name: name + "-crio", env: env, packages: "./integration/crio", flags: flags + " -skip " + timed, brief: true},
