@@ -42,7 +42,7 @@ that cleave, it first uninstalls it, as "cleave rollout --uninstall" does.`,
 		if err := inpod.Join(); err != nil {
 			return err
 		}
-		if pod.Log, err = logger.New(cfg.Log); err != nil {
+		if pod.Options.Log, err = logger.New(cfg.Log); err != nil {
 			return err
 		}
 		if pod.Container, err = inpod.Chroot(gateway.DebugHost, !cfg.Reclaim.Enabled || cfg.Mode == config.ModeObserve); err != nil {
@@ -53,7 +53,7 @@ that cleave, it first uninstalls it, as "cleave rollout --uninstall" does.`,
 		if err := errors.Join(os.Setenv("HOME", own), os.Setenv("TMPDIR", own)); err != nil {
 			return err
 		}
-		pod.Version = programVersion()
+		pod.Options.Version = programVersion()
 		return pod.Serve(cmd.Context(), cfg)
 	})
 	return cmd

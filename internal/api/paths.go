@@ -11,13 +11,14 @@ const (
 	BalancePath = "/v1/balance"
 	// TopPath (GET) answers with a top.Node.
 	TopPath = "/v1/top"
-	// UsagePath (GET) answers with the ledger, as node.State.Usage returns it.
+	// UsagePath (GET) answers with a node.Usage.
 	UsagePath = "/v1/usage"
-	// PodsPath (GET) answers with the usage and the limits of all pods.
+	// PodsPath (GET) answers with a list of podusage.Pod. It has the node's pods watched for a while, which
+	// StatusPath does only while a disk is short.
 	PodsPath = "/v1/pods"
-	// NearLimitsPath (GET) answers with the pods that are near a limit.
+	// NearLimitsPath (GET) answers with a list of podusage.NearLimit. It has the pods watched, too.
 	NearLimitsPath = "/v1/near-limits"
-	// HoldersPath (GET) answers with every node.Holder.
+	// HoldersPath (GET) answers with every node.Holder; a status has only the largest.
 	HoldersPath = "/v1/holders"
 	// FoldersPath (POST) takes a FoldersRequest, and answers with a du.Report.
 	FoldersPath = "/v1/folders"
@@ -27,13 +28,14 @@ const (
 	PastPath = "/v1/past"
 	// ExplainPath (POST) takes an ExplainRequest, and answers with an Explained.
 	ExplainPath = "/v1/explain"
-	// SurveyPath (GET) surveys the garbage, and answers with what a prune would free.
+	// SurveyPath (GET) surveys the garbage, and answers with a fix.Prunable, or null if that takes long. The
+	// status has the result for about a minute.
 	SurveyPath = "/v1/prunable"
 	// PrunedPath (POST) takes the explain.Event of a prune, for the history.
 	PrunedPath = "/v1/pruned"
-	// PlanPath (GET) answers with a Plan.
+	// PlanPath (GET) answers with a Plan: what would be reclaimed for each signal.
 	PlanPath = "/v1/plan"
-	// CollectPath (POST) takes a CollectRequest, and answers with a Collected.
+	// CollectPath (POST) takes a CollectRequest, collects garbage or says what it would delete, and answers with a Collected.
 	CollectPath = "/v1/collect"
 	// PausePath (POST) takes a PauseRequest, and answers with a Paused.
 	PausePath = "/v1/pause"

@@ -26,7 +26,7 @@ const (
 
 // Pod runs cleave without the proxy, in a process that has left its container for the node's root.
 type Pod struct {
-	Options
+	Options Options
 	// Container has the state folder and the sockets, at their default paths.
 	Container inpod.Container
 	// State is the container's file for the gateway.
@@ -35,7 +35,7 @@ type Pod struct {
 
 // Serve runs the daemon and the page until ctx ends. While the host has a cleave of its own, it only shows that one.
 func (p Pod) Serve(ctx context.Context, cfg config.Config) error {
-	p.NoProxy = true
+	p.Options.NoProxy = true
 	cfg.StateDir = p.Container.Path(config.Default().StateDir)
 	cfg.Control.Endpoint = config.Endpoint(p.Container.Path(config.Default().Control.Endpoint.Path()))
 	for ctx.Err() == nil {
@@ -89,7 +89,7 @@ func (p Pod) show(ctx context.Context, cfg config.Config, state gateway.State, m
 	for ; ctx.Err() == nil; wait.For(ctx, viewRetry, nil) {
 		err := daemon.Ping(ctx)
 		if err == nil {
-			p.Log.Info(message)
+			p.Options.Log.Info(message)
 			p.report(state, message)
 			err = live.NewNode(daemon, cfg.StateDir).ServeGateway(ctx, p.Container.Path(live.DefaultSocket))
 		}
@@ -102,6 +102,6 @@ func (p Pod) show(ctx context.Context, cfg config.Config, state gateway.State, m
 
 func (p Pod) report(state gateway.State, message string) {
 	if err := (gateway.Rollout{State: state, Message: message}).Write(p.Container.Path(p.State)); err != nil {
-		p.Log.Warn("the pod's readiness is not up to date", zap.Error(err))
+		p.Options.Log.Warn("the pod's readiness is not up to date", zap.Error(err))
 	}
 }
