@@ -1,7 +1,6 @@
 // Package config holds cleave's configuration: one versioned YAML file, strictly decoded. It
-// imports only config/strict of this module and reads nothing but the given file; commands and the
-// agent may import it. config/kubelet, which reads the kubelet's configuration, is separate and not
-// imported here.
+// imports only config/strict of this module and reads nothing but the given file. config/kubelet,
+// which reads the kubelet's configuration, is separate and not imported here.
 //
 // All defaults are in Default, all rules in Config.Validate, all keys in the schema of schema.go;
 // example.yaml documents the same for users and is tested to be equal to Default.

@@ -1,6 +1,6 @@
 // Package doctor defines the checks that `cleave doctor` runs and prints. It imports nothing else
-// of this module, so that each check can be in the package that owns the checked fact; agent
-// collects and runs them.
+// of this module, so that each check can be in the package that owns the checked fact;
+// internal/checks collects and runs them.
 package doctor
 
 import (

@@ -34,7 +34,7 @@ import (
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 )
 
-// crioParts are the parts of mode crio in front of a real containerd, without the agent.
+// crioParts are the parts of mode crio in front of a real containerd, without the daemon.
 type crioParts struct {
 	plugin *nriplugin.Plugin
 	// stop ends the plugin and waits for its end; start starts it again.

@@ -9,7 +9,7 @@
 // This package makes no decisions. The packages below it have the parts: evict carries out an
 // eviction, report writes events, conditions and a taint, rights checks cleave's permissions,
 // allocatable explains Node Allocatable. A pod's containers and volumes are those of engine, the
-// only package of this module that kube imports; agent may import kube.
+// only package of this module that kube imports.
 //
 // Facts about the API were read in Kubernetes v1.37.2. Names such as SYN-4 are rules of the kubelet
 // (docs/rules.md).

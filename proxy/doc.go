@@ -5,6 +5,6 @@
 //
 // It knows the CRI's services only from their gRPC descriptors, never by
 // hand: unknown methods and services pass as well. It decides nothing about
-// filesystems; the interceptors for these are in proxy/diskstats, and agent
-// connects the two. Only agent and cmd may import this package.
+// filesystems; the interceptors for these are in proxy/diskstats, and the daemon connects the two.
+// Only cleave itself may import it.
 package proxy

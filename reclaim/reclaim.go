@@ -17,7 +17,7 @@
 // For a person who asks, [Reclaimer.Survey] lists all [Garbage] at once, whatever the kubelet's thresholds and ages.
 // Each item has the same second look.
 //
-// Only agent, the packages below it and those in internal may import it.
+// Only cleave itself may import it.
 package reclaim
 
 import (

@@ -4,8 +4,7 @@
 // part. It changes nothing there, except by [Store.Poke], [Store.Collect],
 // [Store.AnnounceImages], [Store.DiscardPull], [Store.RemoveImage], [Store.PlanDrop] and the deletions of orphans.
 //
-// It knows containerd, not the CRI and not the layout of the node; agent combines
-// these.
+// It knows containerd, not the CRI and not the layout of the node; internal/node combines these.
 package snapshot
 
 import (

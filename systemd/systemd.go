@@ -2,7 +2,7 @@
 // them. The packages below it: notify and activation are a serving process's interface to systemd,
 // and install installs and uninstalls cleave on a node.
 //
-// It imports nothing else of this module; agent, packaging and install may import it.
+// It imports nothing else of this module.
 package systemd
 
 import (

@@ -1,7 +1,6 @@
 // Package hint finds, from cheap kernel counters, the processes and cgroups that may have written
 // to a disk lately. A hint orders work and proves nothing: deleting a file changes none of these
-// counters, nor does creating an empty one. It imports nothing else of this module; the agent may
-// import it.
+// counters, nor does creating an empty one. It imports nothing else of this module.
 //
 // A hint is a number. If it has changed, there was a write; a larger number means nothing, because
 // counters disappear with their processes.

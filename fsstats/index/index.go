@@ -1,5 +1,5 @@
 // Package index is the usage index: which owner uses how many bytes on which filesystem, kept up to
-// date with as little work as possible. It is a library: the agent has one for a node, the
+// date with as little work as possible. It is a library: the daemon has one for a node, the
 // snapshotter one for its snapshots. It imports fsstats/walk of this module and nothing else.
 //
 // # What it knows

@@ -1,7 +1,7 @@
 // Package quota reads usage figures that filesystems maintain themselves, which makes directory
 // walks unnecessary: project quota of ext4 and xfs, and a bulk reading of all inodes of xfs. With
 // project quota it also gives trees project IDs and sets hard limits on them. It imports nothing
-// else of this module; fsstats, snapshot and the agent may import it.
+// else of this module.
 //
 // The kernel is asked at run time what a filesystem supports ([FS.Supports]). Asking and reading
 // never change anything. For a missing feature the error matches [ErrNotSupported] and says why,

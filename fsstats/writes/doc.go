@@ -1,6 +1,6 @@
 // Package writes finds out who writes the files of a filesystem, and measures what each writer has
 // there. It is for folders whose owner can't be told by their place: those of the host, and those
-// that pods mount from it. It imports fsstats and the packages below it; the agent may import it.
+// that pods mount from it. It imports fsstats and the packages below it.
 //
 // [Files] remembers writers. It learns of them in three ways, the most exact first:
 //

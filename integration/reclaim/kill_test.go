@@ -42,7 +42,7 @@ const (
 type childConfig struct{ Endpoint, Snapshotter, Disk string }
 
 // child deletes all images that may be deleted, step by step, and remembers and records what it
-// does as the agent would.
+// does as the daemon would.
 func child(ctx context.Context, dir string) (err error) {
 	text, err := os.ReadFile(filepath.Join(dir, childFile))
 	if err != nil {

@@ -1,5 +1,5 @@
 // Package admission says whether a kubelet that starts now would reject the pods that are running. Everything that
-// restarts the kubelet, or advises to, asks here. agent and the packages below it may import it.
+// restarts the kubelet, or advises to, asks here.
 //
 // A kubelet admits all its pods anew when it starts (pkg/kubelet/kubelet.go: HandlePodAdditions), and rejects them if
 // its first eviction pass has found a threshold met (ADM-1 to ADM-5). A grace period does not delay that. Minimum

@@ -1,5 +1,5 @@
 // Package balance reconciles what df calls used with the usage that has an owner, by measuring the rest. It changes
-// nothing on any disk. agent and its views may import it.
+// nothing on any disk.
 package balance
 
 import "time"

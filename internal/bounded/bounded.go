@@ -1,4 +1,4 @@
-// Package bounded limits the size of HTTP answers. It imports nothing of this module.
+// Package bounded limits the size of HTTP answers.
 package bounded
 
 import (

@@ -3,5 +3,5 @@
 // and adds them to the proxy; [Reporter] decides which disks are reported to the kubelet, remembers
 // the answer, and checks that the kubelet asked at all. proxy/criocompat has the protocol.
 //
-// It knows the node by its [node.State]. Only agent and internal/view may import it.
+// It knows the node by its [node.State].
 package crio

@@ -1,4 +1,4 @@
-// Package diskpressure tells whether the kubelet is freeing space for an eviction threshold. Only agent may import it.
+// Package diskpressure tells whether the kubelet is freeing space for an eviction threshold.
 package diskpressure
 
 import (

@@ -6,6 +6,5 @@
 //   - [Admission] keeps pods and containers from starting; [Pulls] keeps pulls from filling a disk.
 //   - [Reporter] writes events, conditions and the taint to the cluster.
 //
-// evict/flight records each decision, and evict/memory saves the controller's state. Only agent and
-// internal/view may import it.
+// internal/flight records each decision, and evict/memory saves the controller's state.
 package evict

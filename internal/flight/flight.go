@@ -10,8 +10,6 @@
 // A record of a pass that deleted or evicted something is synced (fdatasync(2))
 // once written, others within ten seconds or with the next one. A recorder that
 // can't keep up or can't write counts that and blocks no caller.
-//
-// It imports engine/record and internal/statefile. agent and explain may import it.
 package flight
 
 import (

@@ -1,5 +1,5 @@
 // Package footprint says what this process holds, for the status of cleave serve and of the
-// snapshotter. It imports nothing of this module.
+// snapshotter.
 package footprint
 
 import (

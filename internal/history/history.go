@@ -1,6 +1,5 @@
 // Package history keeps the last seven days of a node's filesystems in one preallocated file, and
-// says what grew in them. It imports explain, for its events, and internal/statefile. agent, cmd,
-// simulate and lab may import it.
+// says what grew in them.
 package history
 
 import (

@@ -1,6 +1,5 @@
 // Package install is what `cleave install`, `cleave uninstall` and `cleave bypass` do on a real
-// node: it collects the facts that systemd/install needs, and carries out its actions. cmd may
-// import it.
+// node: it collects the facts that systemd/install needs, and carries out its actions.
 package install
 
 import (

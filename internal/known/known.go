@@ -1,6 +1,5 @@
 // Package known says what the data in a well-known folder is, whether it may go, and whom to ask. It goes by the path
 // alone, so it needs neither the data's service nor its pod. That is enough for advice, but no proof for a deletion.
-// It imports nothing of this module.
 package known
 
 import (

@@ -1,6 +1,5 @@
 // Package kubeletwait delays the kubelet's eviction pass while cleave is ending a shortage. It
-// carries out what [control.Wait] decides, on the call ImageFsInfo. Only agent and its views may
-// import it.
+// carries out what [control.Wait] decides, on the call ImageFsInfo.
 package kubeletwait
 
 import (

@@ -1,5 +1,5 @@
 // Package logger makes the log of a serving process: it never blocks, since a log that is not read
-// must not hold up calls. It imports config of this module.
+// must not hold up calls.
 package logger
 
 import (

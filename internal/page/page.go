@@ -1,4 +1,4 @@
-// Package page formats text output, such as `cleave status`. It imports nothing of this module.
+// Package page formats text output, such as `cleave status`.
 package page
 
 import (

@@ -1,5 +1,4 @@
-// Package process reads what the kernel says about a process, also across PID and cgroup namespaces. It imports
-// nothing of this module.
+// Package process reads what the kernel says about a process, also across PID and cgroup namespaces.
 package process
 
 import (

@@ -1,6 +1,5 @@
 // Package report is the page for a browser: its data, and one HTML file that draws them and loads
-// nothing from elsewhere. It knows no running node. It imports view/history, explain and engine;
-// view/live, cmd, simulate and lab may import it.
+// nothing from elsewhere. It knows no running node.
 package report
 
 import (

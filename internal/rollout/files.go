@@ -3,7 +3,7 @@
 //
 // The pod writes the new files into a folder of the node and has systemd run the change there, so
 // that the change does not depend on the pod, the kubelet or containerd, which it restarts. It
-// installs the same files as the packages. Only cmd may import it.
+// installs the same files as the packages.
 package rollout
 
 import (

@@ -1,5 +1,5 @@
 // Package runtimes tells container runtimes apart by their sockets, so that one that does not answer is still called by
-// its name. It imports nothing of ours.
+// its name.
 package runtimes
 
 import (

@@ -1,4 +1,4 @@
-// Package shell quotes the words of commands that are printed for copying. It imports nothing of this module.
+// Package shell quotes the words of commands that are printed for copying.
 package shell
 
 import (

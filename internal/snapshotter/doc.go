@@ -2,6 +2,4 @@
 // snapshot/split to containerd on a unix socket, identifies that containerd,
 // and answers `cleave snapshotter status`. The snapshotter itself is in
 // snapshot/split and knows neither sockets nor containerd.
-//
-// cmd may import it.
 package snapshotter

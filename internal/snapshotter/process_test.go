@@ -735,7 +735,7 @@ func TestOptions(t *testing.T) {
 	}
 }
 
-// TestLimitsAndUsageBySocket: the agent's requests to the status socket. A layer that can't be
+// TestLimitsAndUsageBySocket: the daemon's requests to the status socket. A layer that can't be
 // limited is an answer; a failed attempt is an error.
 func TestLimitsAndUsageBySocket(t *testing.T) {
 	t.Parallel()

@@ -1,6 +1,5 @@
 // Package statefile opens, locks and allocates the files in which cleave keeps its state. Their space is
-// allocated once, so that writing never needs any: state matters most when the disk is full. It imports
-// nothing of this module.
+// allocated once, so that writing never needs any: state matters most when the disk is full.
 package statefile
 
 import (

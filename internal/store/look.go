@@ -1,6 +1,6 @@
 // Package store turns the picture of containerd's store into what is asked of it:
 // `cleave images` and `cleave orphans` for people, and the orphans that reclaim
-// may delete. agent and cmd may import it.
+// may delete.
 package store
 
 import (

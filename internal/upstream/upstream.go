@@ -1,7 +1,6 @@
 // Package upstream creates the connections on which cleave's own processes call
 // the container runtime, separate from the calls that the proxy passes on. It
-// knows no specific calls and imports proxy/unixsock and internal/runtimes; agent and
-// internal/snapshotter may import it.
+// knows no specific calls.
 package upstream
 
 import (

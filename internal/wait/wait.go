@@ -1,5 +1,4 @@
 // Package wait waits for a time, a signal or a call, and ends early with a context.
-// It imports nothing of this module.
 package wait
 
 import (

@@ -1,7 +1,7 @@
 // Package allocatable explains what pods can request of a node and why: the capacity minus
 // reservations and eviction thresholds (NAL-1), compared with what the node publishes and with the
 // kernel's actual limits. It is pure: values in, a report out. It imports nothing of this module
-// but its sibling's values; agent gathers the facts.
+// but its sibling's values; internal/checks gathers the facts.
 package allocatable
 
 import (

@@ -1,6 +1,5 @@
 // Package evict carries out evictions that were decided elsewhere: with the API server, so that
-// disruption budgets apply and the cluster sees them. It imports kube for the type of a pod; agent
-// may import it.
+// disruption budgets apply and the cluster sees them. It imports kube for the type of a pod.
 //
 // It decides nothing: the engine decides which pod is evicted, how often and when not. It re-checks
 // the pod just before acting, names it by its UID in every call, and does nothing if a fact is

@@ -1,6 +1,6 @@
 // Package rights checks for `cleave doctor` this identity's rights at the API server, and says
 // which feature each missing right disables. It only asks (SelfSubjectAccessReview). It imports
-// kube and doctor; agent may import it.
+// kube and doctor.
 package rights
 
 import (

@@ -1,6 +1,6 @@
 // Package admission refuses containers and pods while a disk is too full for new ones. It decodes
 // the request and asks a judge, who has the values ready; it decides nothing. It imports nothing of
-// this module; only agent may import it.
+// this module; only cleave itself may import it.
 package admission
 
 import (

@@ -3,9 +3,9 @@
 // CRI's socket for the places of images and containers and for a container's root
 // (KSS-4, KSS-9), and it accepts only cgroups with certain names (KSS-6). The
 // package separates the two protocols on the socket, answers the HTTP requests
-// with data from agent, and defines the names.
+// with data from internal/crio, and defines the names.
 //
 // criocompat/nriplugin gives containers these names, criocompat/podlabel marks
-// sandboxes, criocompat/containers looks up containers. Only agent and cmd may
-// import this package, and the first and the last of these.
+// sandboxes, criocompat/containers looks up containers. Only cleave itself may import these
+// packages.
 package criocompat

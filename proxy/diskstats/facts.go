@@ -3,7 +3,7 @@
 // are pure rewrites of one answer with facts that were measured before; they
 // do no I/O and never wait.
 //
-// agent supplies the facts; only agent may import this package.
+// internal/node supplies the facts. Only cleave itself may import it.
 package diskstats
 
 import "github.com/cleave-cri/cleave/usage"

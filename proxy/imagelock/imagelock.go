@@ -4,8 +4,7 @@
 // image that is in use without a check, and between the kubelet's ImageStatus and
 // its CreateContainer nothing shows that it will be used (KSS-22).
 //
-// It keeps names in memory and decodes requests. Only agent and internal/prune may import it,
-// which pass it to the code that deletes images.
+// It keeps names in memory and decodes requests. Only cleave itself may import it.
 package imagelock
 
 import (

@@ -1,5 +1,6 @@
 // Package imagepin reports images as pinned in the runtime's answers, so that the kubelet does not
-// delete them. It decides nothing and imports nothing of this module; only agent may import it.
+// delete them. It decides nothing and imports nothing of this module; only cleave itself may import
+// it.
 package imagepin
 
 import (

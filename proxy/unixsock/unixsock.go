@@ -1,7 +1,7 @@
 // Package unixsock creates the unix sockets that cleave listens on: it never
 // takes over a live server's socket, never removes a file that is not a dead
 // socket, and sets a socket's owner and mode before any process can connect. It
-// contains no protocol; proxy, agent and cmd may import it.
+// contains no protocol.
 package unixsock
 
 import (

@@ -2,7 +2,7 @@
 // rotated logs and core dumps. It follows no symlink, crosses no mount, and leaves whatever is open.
 // Its functions block for as long as the filesystem does.
 //
-// Only reclaim and agent may import it.
+// Only cleave itself may import it.
 package hostfiles
 
 import (

@@ -5,7 +5,7 @@
 // Times are compared with the monotonic clock during the process's life. Times from the file have
 // only the wall clock: a time in the future, because the clock was set back, counts as now.
 //
-// It imports engine/garbage and internal/statefile. Only agent and the lab may import it.
+// It imports engine/garbage and internal/statefile. Only cleave itself may import it.
 package seen
 
 import (

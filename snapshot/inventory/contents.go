@@ -5,7 +5,7 @@
 //
 // What comes free is what containerd's garbage collector would remove, by its
 // rules (CTD-80, CTD-94; containerd, core/metadata/gc.go). It imports nothing of
-// this module; snapshot and agent may import it.
+// this module.
 package inventory
 
 import "time"

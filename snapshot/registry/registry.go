@@ -1,5 +1,5 @@
 // Package registry asks for the layers of an image as containerd would: with its resolver, through
-// its mirrors. It downloads no layer and stores no credentials. Only agent may import it.
+// its mirrors. It downloads no layer and stores no credentials. Only cleave itself may import it.
 package registry
 
 import (

@@ -1,7 +1,6 @@
 // Package activation takes over the unix sockets that the service manager listens on for this
 // process (sd_listen_fds(3)). With them callers' connections wait while the process restarts,
-// instead of being refused. agent and internal/snapshotter may import it; it imports nothing else of
-// this module.
+// instead of being refused. It imports nothing else of this module.
 package activation
 
 import (

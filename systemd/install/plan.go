@@ -3,8 +3,8 @@
 // either completes or restores everything.
 //
 // The caller provides what it has to know about a node, and everything that it does besides
-// changing files goes through [transaction.Performer]. agent provides both; of this module it
-// imports systemd and the packages below itself.
+// changing files goes through [transaction.Performer]. internal/install provides both; of this
+// module it imports systemd and the packages below itself.
 package install
 
 import (

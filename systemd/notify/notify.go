@@ -1,6 +1,6 @@
 // Package notify sends a serving process's state to the service manager (sd_notify(3)): ready,
 // reloading, stopping or alive, with a line of status. Without a service manager it does nothing.
-// agent and internal/snapshotter may import it; it imports nothing else of this module.
+// It imports nothing else of this module.
 package notify
 
 import (

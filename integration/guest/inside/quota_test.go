@@ -149,7 +149,7 @@ func TestQuotaNode(t *testing.T) {
 			func() { run(t, "systemctl", "restart", "cleave-snapshotter") },
 			func() { kill(t, number(t, property(t, "cleave-snapshotter", "MainPID"))) },
 		} {
-			// Without the agent the limits would not be set again.
+			// Without the daemon the limits would not be set again.
 			run(t, "systemctl", "stop", "cleave")
 			how()
 			eventually(t, "the accounts are what they were", func() error {

@@ -10,7 +10,7 @@
 // The mounts are unbindable, so that they don't appear in containers that mount the host's files,
 // and they stay when cleave ends: the kubelet continues to measure while cleave is restarted. The
 // next process finds them and cleans them up. Only empty folders and the package's own mounts are
-// ever removed, in the folder that it was given. Only agent may import it.
+// ever removed, in the folder that it was given.
 package rootbind
 
 import (

@@ -3,7 +3,7 @@
 // accepts new ones.
 //
 // It handles files and processes, and does not know their purpose; from config/kubelet it uses how
-// to tell a process from a later one with the same PID. Only agent may import it.
+// to tell a process from a later one with the same PID.
 //
 // It is our own code because the usual libraries allow the next handover only after the previous
 // process has ended. Here that process may answer calls for another 15 minutes, and cleave has to

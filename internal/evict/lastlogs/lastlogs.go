@@ -2,8 +2,6 @@
 // pod. They are in one file of fixed size, which is allocated when it is created, so that keeping
 // logs needs no space: evictions take place on full disks. Its slots are written in turn, over the
 // oldest. Logs may contain secrets: only root may read the file.
-//
-// It imports internal/page and internal/statefile of this module; agent and cmd may import it.
 package lastlogs
 
 import (

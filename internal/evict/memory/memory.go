@@ -5,9 +5,6 @@
 // The file's space is allocated when it is created, so that writing needs none. It is written in
 // the background, soon after each change, and at the end before [Store.Close] returns. Only one
 // process at a time may have it open, which the caller has to ensure.
-//
-// It imports internal/wait, engine, engine/control and internal/statefile.
-// agent and the lab may import it.
 package memory
 
 import (

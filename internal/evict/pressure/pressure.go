@@ -1,6 +1,6 @@
 // Package pressure says which of a node's filesystems are short, one by one, by the result of each
 // pass of the engine. The kubelet has one condition for all of them (GAP-39). It does no I/O and
-// reads no clock; only agent and internal/evict may import it.
+// reads no clock.
 package pressure
 
 import (

@@ -1,6 +1,6 @@
 // Package pullroom keeps pulls from filling a disk (IGC-24). It gathers the facts from registries,
 // containerd and the disks, and carries out what engine/control decides. Whenever a fact is missing
-// the pull goes on. Only agent and its packages may import it.
+// the pull goes on.
 package pullroom
 
 import (

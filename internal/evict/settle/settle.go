@@ -8,8 +8,6 @@
 // together, and the caller gets its answer when that is done, after some seconds at most. Nothing
 // is deleted that containerd would not delete itself. At other times collections are left to
 // containerd: each one reads its whole database, and lists all snapshots.
-//
-// It imports only internal/wait of this module. Only agent may import it.
 package settle
 
 import (

@@ -1,5 +1,5 @@
 // Package survey finds out on request what could be deleted from a node, for the figures of package fix. It changes
-// nothing. Only agent may import it.
+// nothing.
 package survey
 
 import (

@@ -1,5 +1,5 @@
 // Package kubeletapi calls the server of the node's kubelet, and the API server with the kubelet's
-// identity. It does not interpret the answers. Only agent may import it.
+// identity. It does not interpret the answers.
 package kubeletapi
 
 import (

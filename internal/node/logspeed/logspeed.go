@@ -1,6 +1,6 @@
 // Package logspeed says how large a container's log can get between two looks of the kubelet
 // (LOG-12), at the speed at which this node's containers write. It only reads lengths of files,
-// and so is the first to see a quiet log begin to flood. agent and internal/view may import it.
+// and so is the first to see a quiet log begin to flood.
 package logspeed
 
 import (

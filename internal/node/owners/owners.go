@@ -1,7 +1,6 @@
 // Package owners determines the owners of bytes on a node: from containerd's
 // snapshots, the CRI's lists and the names of folders it creates the owners of a
-// usage index. It is pure and does no I/O. Only agent may import it; it imports
-// fsstats and fsstats/index.
+// usage index. It is pure and does no I/O.
 //
 // Rules in brackets (ACC-9) are those of docs/rules.md.
 package owners

@@ -2,7 +2,7 @@
 // over restarts of cleave, and suggests requests: a pod that uses more than it requests is evicted
 // first when a disk is short (RANK-9), which always applies to a pod without a request.
 //
-// Its file is its only I/O. Only agent and the packages below it may import it.
+// Its file is its only I/O.
 package peaks
 
 import (

@@ -1,6 +1,6 @@
 // Package limits keeps containers' writable layers under their limits: it compares the wanted
 // limits with those that the snapshotter reports, and has the snapshotter set those that differ.
-// The wanted ones are those of the pods, or one for all. Only agent and internal/view may import it.
+// The wanted ones are those of the pods, or one for all.
 //
 // It compares the present state and remembers no earlier action: after a restart of any part, a
 // lost call or a changed configuration the next check corrects the limits.

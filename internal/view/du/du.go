@@ -1,5 +1,5 @@
 // Package du finds the largest folders and files of a pod or of a folder: within a budget, and with
-// an answer in time even if a filesystem hangs. Only agent and cmd may import it.
+// an answer in time even if a filesystem hangs.
 package du
 
 import (

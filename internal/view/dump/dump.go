@@ -1,5 +1,5 @@
 // Package dump is `cleave dump`: one file for a bug report, with what cleave knows of itself and of
-// the node, without secrets. It may import agent; only cmd may import it.
+// the node, without secrets.
 package dump
 
 import (

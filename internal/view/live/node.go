@@ -1,6 +1,5 @@
-// Package live is `cleave view`: it makes the page of view/report from the control socket and the
-// history, and serves it. It runs in a process of its own, so no browser talks to the proxy's.
-// Only cmd and lab may import it.
+// Package live is `cleave view`: it makes the page of internal/report from the control socket and
+// the history, and serves it. It runs in a process of its own, so no browser talks to the proxy's.
 package live
 
 import (

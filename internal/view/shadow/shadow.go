@@ -5,8 +5,6 @@
 // What cleave would have done is counted once for each pod and image: since it did nothing, a disk
 // stays short and the next decision is the same again. The consequences, such as pods that would
 // not have been evicted, are not simulated; `cleave simulate` does that.
-//
-// Only agent and the program's commands may import it.
 package shadow
 
 import (

@@ -1,6 +1,6 @@
 // Package top is `cleave top`: a node's disks on one screen, with the largest users of space, what
 // would be deleted first and which pods would be evicted. View is computed from the control
-// socket's answers and is pure; Terminal keeps a screen up to date. Only agent and cmd may import it.
+// socket's answers and is pure; Terminal keeps a screen up to date.
 package top
 
 import (

@@ -1,6 +1,5 @@
 // Package cgroup reads the memory limit and usage of a cgroup from the kernel, in both cgroup
-// versions. It imports kube/allocatable for the value; agent and internal/kubeletwait may import it.
-// It changes nothing.
+// versions. It imports kube/allocatable for the value. It changes nothing.
 package cgroup
 
 import (

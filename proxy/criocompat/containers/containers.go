@@ -1,7 +1,7 @@
 // Package containers answers cAdvisor's requests for containers (KSS-9) from the
 // runtime's CRI: it maps aliases to containers, and asks the runtime for the rest
 // on request, which is once or twice in a container's life. The container's root
-// comes from [Roots]. Only agent may import it.
+// comes from [Roots]. Only cleave itself may import it.
 package containers
 
 import (

@@ -1,7 +1,7 @@
 // Package nriplugin is the plugin through which containerd gives containers the
 // cgroup names that the kubelet's cAdvisor accepts as CRI-O's (KSS-6, KSS-7). It
 // handles NRI's CreateContainer and nothing else, stays connected, and knows which
-// containers were created without it. Only agent and cmd may import it.
+// containers were created without it. Only cleave itself may import it.
 package nriplugin
 
 import (

@@ -2,7 +2,7 @@
 // from all clients of the CRI: the sandbox's label io.kubernetes.container.name,
 // which dockershim once set to POD and which no CRI runtime sets (KSS-11). It changes
 // encoded requests and answers field by field, so that everything else in them stays
-// the same, byte for byte. Pure; only agent may import it.
+// the same, byte for byte. Pure; only cleave itself may import it.
 package podlabel
 
 import (

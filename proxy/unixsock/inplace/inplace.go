@@ -3,7 +3,7 @@
 // k0s or microk8s. The names of the two sockets are exchanged, so that new callers reach
 // cleave; existing connections continue, and nothing is restarted.
 //
-// It works with names of sockets, and with no protocol. agent may import it.
+// It works with names of sockets, and with no protocol.
 package inplace
 
 import (
