@@ -116,6 +116,8 @@ linters:
               desc: use fmt.Errorf with %w
             - pkg: github.com/prometheus/client_golang/prometheus/promauto
               desc: it registers globally
+            - pkg: github.com/cleave-cri/cleave/agent
+              desc: it only forwards for other programs; import the package below internal
         containerd:
           # Its snapshotter's interface and database, and nothing of its client.
           list-mode: lax
@@ -168,87 +170,147 @@ linters:
               desc: binaries are handed to the lab by path
             - pkg: github.com/cleave-cri/cleave/simulate
               desc: the simulator is handed to the lab
+        # The layers of docs/architecture.md, from the top. An import has to pass every rule that matches its file. Entries
+        # match by prefix unless they end in $. No entry may be a prefix of another in its list: depguard tries only the nearest.
+        daemon:
+          list-mode: lax
+          files: ["!**/cmd/cleave/*.go", "!**/internal/daemon/**", "!$test"]
+          deny:
+            - {pkg: github.com/cleave-cri/cleave/internal/daemon, desc: only cmd imports the wiring}
+        services:
+          list-mode: lax
+          files: ["!**/cmd/cleave/*.go", "!**/internal/daemon/**", "!**/internal/checks/**", "!**/internal/inspect/**", "!$test"]
+          deny:
+            - {pkg: github.com/cleave-cri/cleave/internal/checks, desc: arrows point down}
+            - {pkg: github.com/cleave-cri/cleave/internal/inspect, desc: arrows point down}
+            - {pkg: github.com/cleave-cri/cleave/internal/reclaiming, desc: arrows point down}
+        below-view:
+          list-mode: lax
+          files:
+            - "**/internal/node/**"
+            - "**/internal/evict/**"
+            - "**/internal/crio/**"
+            - "**/internal/install/**"
+            - "**/internal/snapshotter/**"
+            - "**/internal/store/**"
+            - "**/internal/api/**"
+            - "!$test"
+          deny:
+            - {pkg: github.com/cleave-cri/cleave/internal/view, desc: arrows point down}
+            - {pkg: github.com/cleave-cri/cleave/internal/plan, desc: arrows point down}
+            - {pkg: github.com/cleave-cri/cleave/internal/rollout, desc: arrows point down}
+            - {pkg: github.com/cleave-cri/cleave/internal/install, desc: they meet in the daemon}
+        beside-evict:
+          list-mode: lax
+          files:
+            - "**/internal/node/**"
+            - "**/internal/crio/**"
+            - "**/internal/install/**"
+            - "**/internal/snapshotter/**"
+            - "**/internal/store/**"
+            - "**/internal/api/**"
+            - "!$test"
+          deny:
+            - {pkg: github.com/cleave-cri/cleave/internal/evict, desc: they meet in the daemon}
+        beside-crio:
+          list-mode: lax
+          files: ["**/internal/node/**", "**/internal/evict/**", "**/internal/snapshotter/**", "**/internal/store/**", "**/internal/api/**", "!$test"]
+          deny:
+            - {pkg: github.com/cleave-cri/cleave/internal/crio, desc: they meet in the daemon}
+        parts:
+          # Of internal they get only file formats and helpers, which know no node themselves.
+          list-mode: lax
+          files:
+            - "**/proxy/**"
+            - "**/fsstats/**"
+            - "**/snapshot/**"
+            - "**/reclaim/**"
+            - "**/kube/**"
+            - "**/explain/**"
+            - "**/simulate/**"
+            - "**/systemd/**"
+            - "**/internal/flight/**"
+            - "**/internal/history/**"
+            - "**/internal/outcome/**"
+            - "**/internal/report/**"
+            - "!**/lab/**"
+            - "!**/integration/**"
+            - "!$test"
+          allow:
+            - github.com/cleave-cri/cleave/internal/bounded
+            - github.com/cleave-cri/cleave/internal/clamp
+            - github.com/cleave-cri/cleave/internal/flight
+            - github.com/cleave-cri/cleave/internal/history
+            - github.com/cleave-cri/cleave/internal/nri
+            - github.com/cleave-cri/cleave/internal/outcome
+            - github.com/cleave-cri/cleave/internal/page
+            - github.com/cleave-cri/cleave/internal/process
+            - github.com/cleave-cri/cleave/internal/report
+            - github.com/cleave-cri/cleave/internal/shell
+            - github.com/cleave-cri/cleave/internal/statefile
+          deny:
+            - {pkg: github.com/cleave-cri/cleave/internal, desc: arrows point down}
         proxy:
-          # The parts don't know each other; agent brings them together.
           list-mode: lax
           files: ["**/proxy/**", "!$test"]
-          deny:
-            - {pkg: github.com/cleave-cri/cleave/reclaim, desc: parts meet in agent}
-            - {pkg: github.com/cleave-cri/cleave/agent, desc: only agent knows the parts}
-            - {pkg: github.com/cleave-cri/cleave/kube, desc: parts meet in agent}
-            - {pkg: github.com/cleave-cri/cleave/engine, desc: parts meet in agent}
-            - {pkg: github.com/cleave-cri/cleave/snapshot, desc: parts meet in agent}
-            - {pkg: github.com/cleave-cri/cleave/fsstats, desc: parts meet in agent}
-        kube:
-          # It knows pods, in the engine's terms, and the API server.
-          list-mode: lax
-          files: ["**/kube/**", "!**/lab/kube/**", "!**/integration/kube/**", "!$test"]
           allow:
-            - github.com/cleave-cri/cleave/kube
-            - github.com/cleave-cri/cleave/engine
             - github.com/cleave-cri/cleave/doctor
-            - github.com/cleave-cri/cleave/internal/bounded
+            - github.com/cleave-cri/cleave/internal
+            - github.com/cleave-cri/cleave/proxy
+            - github.com/cleave-cri/cleave/usage
           deny:
-            - {pkg: github.com/cleave-cri/cleave, desc: parts meet in agent}
-            - {pkg: k8s.io/client-go/kubernetes, desc: its typed clients bring all of the API along (docs/dependencies.md)}
-            - {pkg: k8s.io/client-go/informers, desc: they keep whole objects}
+            - {pkg: github.com/cleave-cri/cleave, desc: the parts meet below internal}
         fsstats:
           list-mode: lax
           files: ["**/fsstats/**", "!$test"]
+          allow:
+            - github.com/cleave-cri/cleave/fsstats
+            - github.com/cleave-cri/cleave/internal
           deny:
-            - {pkg: github.com/cleave-cri/cleave/reclaim, desc: parts meet in agent}
-            - {pkg: github.com/cleave-cri/cleave/agent, desc: only agent knows the parts}
-            - {pkg: github.com/cleave-cri/cleave/kube, desc: parts meet in agent}
-            - {pkg: github.com/cleave-cri/cleave/engine, desc: parts meet in agent}
-            - {pkg: github.com/cleave-cri/cleave/snapshot, desc: parts meet in agent}
-            - {pkg: github.com/cleave-cri/cleave/proxy, desc: parts meet in agent}
+            - {pkg: github.com/cleave-cri/cleave, desc: the parts meet below internal}
         snapshot:
-          # It may use fsstats.
           list-mode: lax
           files: ["**/snapshot/**", "!$test"]
+          allow:
+            - github.com/cleave-cri/cleave/config/strict
+            - github.com/cleave-cri/cleave/doctor
+            - github.com/cleave-cri/cleave/fsstats
+            - github.com/cleave-cri/cleave/internal
+            - github.com/cleave-cri/cleave/snapshot
           deny:
-            - {pkg: github.com/cleave-cri/cleave/reclaim, desc: parts meet in agent}
-            - {pkg: github.com/cleave-cri/cleave/agent, desc: only agent knows the parts}
-            - {pkg: github.com/cleave-cri/cleave/kube, desc: parts meet in agent}
-            - {pkg: github.com/cleave-cri/cleave/engine, desc: parts meet in agent}
-            - {pkg: github.com/cleave-cri/cleave/proxy, desc: parts meet in agent}
-        snapshot-split:
-          # What guards deletions knows nothing above it.
-          list-mode: lax
-          files: ["**/snapshot/split/boltfile/**", "**/snapshot/split/fault/**", "**/snapshot/split/rootdir/**", "!$test"]
-          deny:
-            - {pkg: github.com/cleave-cri/cleave, desc: they import nothing of ours}
+            - {pkg: github.com/cleave-cri/cleave, desc: the parts meet below internal}
         reclaim:
-          # It reads the node's disks and containerd's store, and knows nothing of who runs it.
           list-mode: lax
           files: ["**/reclaim/**", "!$test"]
           allow:
-            - github.com/cleave-cri/cleave/internal/page
             - github.com/cleave-cri/cleave/config/kubelet
             - github.com/cleave-cri/cleave/engine
             - github.com/cleave-cri/cleave/fsstats
-            - github.com/cleave-cri/cleave/internal/statefile
+            - github.com/cleave-cri/cleave/internal
             - github.com/cleave-cri/cleave/reclaim
             - github.com/cleave-cri/cleave/snapshot
           deny:
-            - {pkg: github.com/cleave-cri/cleave, desc: reclaim is handed what it asks}
-        statefile:
+            - {pkg: github.com/cleave-cri/cleave, desc: the parts meet below internal}
+        kube:
           list-mode: lax
-          files: ["**/internal/statefile/**", "!$test"]
-          deny:
-            - {pkg: github.com/cleave-cri/cleave, desc: it imports nothing of ours}
-        snapshot-inventory:
-          list-mode: lax
-          files: ["**/snapshot/inventory/*.go", "!$test"]
-          deny:
-            - {pkg: github.com/cleave-cri/cleave, desc: it is pure and imports nothing of ours}
-        leaves:
-          list-mode: lax
-          files: ["**/config/**", "**/docs/**", "**/doctor/**", "**/usage/**", "!**/config/kubelet/**", "!**/cmd/**", "!$test"]
+          files: ["**/kube/**", "!**/lab/kube/**", "!**/integration/kube/**", "!$test"]
           allow:
-            - github.com/cleave-cri/cleave/config/strict
+            - github.com/cleave-cri/cleave/doctor
+            - github.com/cleave-cri/cleave/engine
+            - github.com/cleave-cri/cleave/internal
+            - github.com/cleave-cri/cleave/kube
           deny:
-            - {pkg: github.com/cleave-cri/cleave, desc: "config, docs, doctor and usage import nothing of ours"}
+            - {pkg: github.com/cleave-cri/cleave, desc: the parts meet below internal}
+            - {pkg: k8s.io/client-go/kubernetes, desc: its typed clients bring all of the API along (docs/dependencies.md)}
+            - {pkg: k8s.io/client-go/informers, desc: they keep whole objects}
+        systemd:
+          list-mode: lax
+          files: ["**/systemd/**", "!$test"]
+          allow:
+            - github.com/cleave-cri/cleave/internal/statefile
+            - github.com/cleave-cri/cleave/systemd
+          deny:
+            - {pkg: github.com/cleave-cri/cleave, desc: the parts meet below internal}
         config-kubelet:
           list-mode: strict
           files: ["**/config/kubelet/**", "!$test"]
@@ -263,65 +325,13 @@ linters:
             - go.yaml.in/yaml/v3
             - golang.org/x/sys/unix
             - k8s.io/apimachinery/pkg/api/resource
-        engine:
-          list-mode: lax
-          files: ["**/engine/**", "!$test"]
-          deny:
-            - {pkg: github.com/cleave-cri/cleave/agent, desc: engine imports nothing of ours}
-            - {pkg: github.com/cleave-cri/cleave/config, desc: engine imports nothing of ours}
-            - {pkg: github.com/cleave-cri/cleave/kube, desc: engine imports nothing of ours}
-            - {pkg: github.com/cleave-cri/cleave/snapshot, desc: engine imports nothing of ours}
-            - {pkg: github.com/cleave-cri/cleave/fsstats, desc: engine imports nothing of ours}
-            - {pkg: github.com/cleave-cri/cleave/proxy, desc: engine imports nothing of ours}
-            - {pkg: github.com/cleave-cri/cleave/lab, desc: engine imports nothing of ours}
-            - {pkg: github.com/cleave-cri/cleave/simulate, desc: engine imports nothing of ours}
-            - {pkg: github.com/cleave-cri/cleave/explain, desc: engine imports nothing of ours}
-            - {pkg: os, desc: "engine has no clock and no I/O"}
-        agent-rooms:
-          # The rooms don't know each other; agent brings them together. All may read the node state.
-          list-mode: lax
-          files: ["**/internal/node/**", "**/internal/evict/**", "**/internal/crio/**", "**/internal/install/**", "!$test"]
-          deny:
-            - {pkg: github.com/cleave-cri/cleave/agent$, desc: the rooms meet in agent}
-            - {pkg: github.com/cleave-cri/cleave/internal/view, desc: it shows the other rooms}
-            - {pkg: github.com/cleave-cri/cleave/internal/install, desc: the rooms meet in agent}
-        agent-evict:
-          list-mode: lax
-          files: ["**/internal/evict/**", "**/internal/node/**", "!$test"]
-          deny:
-            - {pkg: github.com/cleave-cri/cleave/internal/crio, desc: the rooms meet in agent}
-        agent-crio:
-          list-mode: lax
-          files: ["**/internal/crio/**", "**/internal/node/**", "**/internal/install/**", "!$test"]
-          deny:
-            - {pkg: github.com/cleave-cri/cleave/internal/evict, desc: the rooms meet in agent}
-        systemd:
-          # Only install knows more than units and systemd's protocols.
-          list-mode: lax
-          files: ["**/systemd/*.go", "**/systemd/notify/*.go", "**/systemd/activation/*.go", "!$test"]
-          deny:
-            - {pkg: github.com/cleave-cri/cleave, desc: they import nothing of ours}
-        systemd-install:
-          # The agent passes in what it needs.
-          list-mode: lax
-          files: ["**/systemd/install/*.go", "!$test"]
-          allow:
-            - github.com/cleave-cri/cleave/systemd
-          deny:
-            - {pkg: github.com/cleave-cri/cleave, desc: internal/install hands the rest in}
-        systemd-transaction:
-          list-mode: lax
-          files: ["**/systemd/install/transaction/*.go", "!$test"]
-          allow:
-            - github.com/cleave-cri/cleave/internal/statefile
-          deny:
-            - {pkg: github.com/cleave-cri/cleave, desc: it imports nothing else of ours}
         kubectl:
           # It runs on laptops too.
           list-mode: lax
           files: ["**/kubectl/*.go", "**/internal/gateway/*.go", "!$test"]
           allow:
             - github.com/cleave-cri/cleave/internal/page
+            - github.com/cleave-cri/cleave/internal/clamp
             - github.com/cleave-cri/cleave/internal/gateway
             - github.com/cleave-cri/cleave/engine$
             - github.com/cleave-cri/cleave/internal/podusage$
@@ -329,31 +339,56 @@ linters:
             - github.com/cleave-cri/cleave/kube/lease
           deny:
             - {pkg: github.com/cleave-cri/cleave, desc: the rest builds for Linux only}
-        web:
+        formats:
           list-mode: lax
-          files: ["**/web/**", "!$test"]
+          files: ["**/config/*.go", "**/lab/scenario/*.go", "!$test"]
+          allow:
+            - github.com/cleave-cri/cleave/config/strict
+            - github.com/cleave-cri/cleave/docs
+            - github.com/cleave-cri/cleave/engine$
+            - github.com/cleave-cri/cleave/internal/clamp
+          deny:
+            - {pkg: github.com/cleave-cri/cleave, desc: a format does not depend on its users}
+        engine:
+          list-mode: lax
+          files: ["**/engine/**", "!$test"]
+          allow:
+            - github.com/cleave-cri/cleave/engine$
+            - github.com/cleave-cri/cleave/engine/control
+            - github.com/cleave-cri/cleave/engine/garbage
+            - github.com/cleave-cri/cleave/engine/record
+          deny:
+            - {pkg: github.com/cleave-cri/cleave, desc: engine imports nothing else of ours}
+            - {pkg: os, desc: engine has no clock and no I/O}
+        leaves:
+          list-mode: lax
+          files:
+            - "**/engine/*.go"
+            - "**/engine/garbage/**"
+            - "**/config/strict/**"
+            - "**/docs/**"
+            - "**/doctor/**"
+            - "**/usage/**"
+            - "**/web/**"
+            - "**/snapshot/inventory/**"
+            - "**/snapshot/split/boltfile/**"
+            - "**/snapshot/split/fault/**"
+            - "**/snapshot/split/rootdir/**"
+            - "**/systemd/*.go"
+            - "**/systemd/activation/**"
+            - "**/systemd/notify/**"
+            - "**/internal/bounded/**"
+            - "**/internal/clamp/**"
+            - "**/internal/nri/**"
+            - "**/internal/page/**"
+            - "**/internal/process/**"
+            - "**/internal/shell/**"
+            - "**/internal/statefile/**"
+            - "!$test"
           allow:
             - github.com/cleave-cri/cleave/internal/clamp
           deny:
-            - {pkg: github.com/cleave-cri/cleave, desc: agent hands values in}
-        engine-core:
-          # Records and the simulator are above the engine, not below it.
-          list-mode: lax
-          files: ["**/engine/*.go", "**/engine/garbage/*.go", "!$test"]
-          deny:
-            - {pkg: github.com/cleave-cri/cleave, desc: engine imports nothing of ours}
-        records:
-          list-mode: lax
-          files: ["**/engine/record/*.go", "**/engine/control/*.go", "!$test"]
-          deny:
-            - {pkg: github.com/cleave-cri/cleave/engine/sim, desc: records and the controller know no simulator}
-        scenario:
-          list-mode: lax
-          files: ["**/lab/scenario/*.go", "!$test"]
-          deny:
-            - {pkg: github.com/cleave-cri/cleave/engine/sim, desc: the format does not depend on its players}
-            - {pkg: github.com/cleave-cri/cleave/engine/record, desc: the format does not depend on its players}
-            - {pkg: github.com/cleave-cri/cleave/simulate, desc: the format does not depend on its players}
+            - {pkg: github.com/cleave-cri/cleave, desc: it imports nothing of ours but internal/clamp}
   exclusions:
     generated: strict
     rules:
@@ -362,7 +397,7 @@ linters:
         linters: [forbidigo]
         text: (context\.(Background|TODO)|os\.Exit)
       # Their trees are their own temporary ones. The lab's tests are not exempt: they have mounts in theirs.
-      - path: ^(agent|config|doctor|fsstats|proxy|reclaim|snapshot)/.*_test\.go$
+      - path: ^(config|doctor|fsstats|internal|proxy|reclaim|snapshot)/.*_test\.go$
         linters: [forbidigo]
         text: os\.RemoveAll
       # The simulator's kubelet is another program, and decides by itself.
