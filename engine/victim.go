@@ -19,7 +19,7 @@ const (
 // within is how much an owner writes in a time.
 func (g Grower) within(d time.Duration) int64 { return truncate(float64(g.Rate) * d.Seconds()) }
 
-// policy picks the victim of an assessment among its causes. docs/engine.md has the rules in words.
+// policy picks the victim of an assessment among its causes. docs/internals/engine.md has the rules in words.
 type policy struct {
 	*Assessment
 	config  Config

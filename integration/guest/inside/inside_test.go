@@ -306,7 +306,7 @@ func testDisks(t *testing.T, p crictlPod) {
 		t.Fatalf("got %v, %v", answer, err)
 	}
 	// Only the device matters: containerd reports the image root itself, which is right
-	// (docs/proxy.md).
+	// (docs/internals/proxy.md).
 	for where, named := range map[string]string{
 		"/mnt/images":     answer.GetImageFilesystems()[0].GetFsId().GetMountpoint(),
 		"/mnt/containers": answer.GetContainerFilesystems()[0].GetFsId().GetMountpoint(),

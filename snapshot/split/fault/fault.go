@@ -12,7 +12,7 @@ package fault
 // the work.
 type Point string
 
-// The moments. docs/snapshotter-design.md says what a crash leaves, and what
+// The moments. docs/internals/snapshotter-design.md says what a crash leaves, and what
 // repairs it.
 const (
 	// CreateMarked: the temporary folder has its project ID, if these are used.
