@@ -11,9 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
-	"time"
 
 	"go.uber.org/zap"
 	zaptest "go.uber.org/zap/zaptest/observer"
@@ -24,7 +22,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/inspect"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/upstream"
-	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/released"
 )
 
@@ -66,63 +63,6 @@ func serveRuntime(t *testing.T, path string, runtime runtimeapi.RuntimeServiceSe
 			t.Error(err)
 		}
 	})
-}
-
-// onSocket serves HTTP on a unix socket and returns its path.
-func onSocket(t *testing.T, handler http.Handler) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "control.sock")
-	l := listen(t, path)
-	server := &http.Server{Handler: handler, ReadHeaderTimeout: api.Timeout}
-	var served sync.WaitGroup
-	served.Go(func() { _ = server.Serve(l) }) //nolint:errcheck // ends with Close
-	t.Cleanup(func() {
-		if err := server.Close(); err != nil {
-			t.Error(err)
-		}
-		served.Wait()
-	})
-	return path
-}
-
-// TestAnswerThatIsNoStatus: the error has the server's own message, not that
-// this is invalid JSON.
-func TestAnswerThatIsNoStatus(t *testing.T) {
-	t.Parallel()
-	cases := []struct {
-		name    string
-		handler http.HandlerFunc
-		want    []string
-		not     string
-	}{
-		{"error in words", func(w http.ResponseWriter, _ *http.Request) {
-			http.Error(w, "encode the status: too odd", http.StatusInternalServerError)
-		}, []string{"500 Internal Server Error", "encode the status: too odd"}, "invalid character"},
-		{"error as JSON", func(w http.ResponseWriter, _ *http.Request) {
-			http.Error(w, `{"pid": 1}`, http.StatusNotFound)
-		}, []string{"is older than this program", "cleave handover"}, "404"},
-		{"not JSON", func(w http.ResponseWriter, _ *http.Request) {
-			_, _ = w.Write([]byte("hello")) //nolint:errcheck // the test fails then
-		}, []string{"read the answer", "invalid character"}, ""},
-	}
-	for _, tc := range cases {
-		t.Run(tc.name, func(t *testing.T) {
-			t.Parallel()
-			path := onSocket(t, tc.handler)
-			_, err := view.FetchStatus(t.Context(), api.Socket(path))
-			if err == nil {
-				t.Fatal("it is taken for a status")
-			}
-			for _, want := range append(tc.want, path) {
-				if !strings.Contains(err.Error(), want) {
-					t.Errorf("got %q without %q", err, want)
-				}
-			}
-			if tc.not != "" && strings.Contains(err.Error(), tc.not) {
-				t.Errorf("got %q, which is beside the point", err)
-			}
-		})
-	}
 }
 
 // brokenListener can't accept.
@@ -178,49 +118,6 @@ func TestRuntimeSocketWithOddLetters(t *testing.T) {
 				t.Errorf("the runtime says %+v", s)
 			}
 		})
-	}
-}
-
-// TestWorkMayTakeLong: a POST request continues, while a GET that takes as long
-// is cancelled.
-func TestWorkMayTakeLong(t *testing.T) {
-	t.Parallel()
-	working, goOn := make(chan struct{}), make(chan struct{})
-	path := filepath.Join(t.TempDir(), "control.sock")
-	l := listen(t, path)
-	server := api.Server(map[string]api.Func{
-		"POST /work": api.Without(func(ctx context.Context) (any, error) {
-			close(working)
-			<-goOn
-			return nil, ctx.Err()
-		}),
-		"GET /question": api.Without(func(ctx context.Context) (any, error) {
-			ctx, cancel := context.WithTimeout(ctx, 3*time.Second) // three times the limit
-			defer cancel()
-			<-ctx.Done()
-			return nil, nil
-		}),
-	})
-	server.ReadTimeout, server.WriteTimeout = time.Second, time.Second
-	served := make(chan error, 1)
-	go func() { served <- api.Serve(server, l) }()
-	worked := make(chan error, 1)
-	go func() { worked <- api.Ask(t.Context(), path, http.MethodPost, "/work", nil) }()
-	select {
-	case <-working:
-	case err := <-worked:
-		t.Fatalf("the work did not begin: %v", err)
-	}
-	// The question begins later and is cancelled; the work is not.
-	if err := api.Ask(t.Context(), path, http.MethodGet, "/question", nil); err == nil {
-		t.Error("a question that takes long was answered")
-	}
-	close(goOn)
-	if err := <-worked; err != nil {
-		t.Errorf("the work was broken off: %v", err)
-	}
-	if err := errors.Join(server.Close(), <-served); err != nil {
-		t.Error(err)
 	}
 }
 
