@@ -198,8 +198,9 @@ linters:
           deny:
             - {pkg: github.com/cleave-cri/cleave/internal/view, desc: arrows point down}
             - {pkg: github.com/cleave-cri/cleave/internal/plan, desc: arrows point down}
+            - {pkg: github.com/cleave-cri/cleave/internal/prune, desc: arrows point down}
             - {pkg: github.com/cleave-cri/cleave/internal/rollout, desc: arrows point down}
-            - {pkg: github.com/cleave-cri/cleave/internal/install, desc: they meet in the daemon}
+            - {pkg: github.com/cleave-cri/cleave/internal/install, desc: arrows point down}
         beside-evict:
           list-mode: lax
           files:
