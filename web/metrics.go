@@ -319,7 +319,7 @@ func ofReclaim() []metric {
 		of(metric{kind: counter, name: "cleave_evictions_failed_total", help: "Failed evictions: the pod is still running."}, func(r *Reclaim, put putter) {
 			put.value(float64(r.EvictionsFailed))
 		}),
-		of(metric{kind: counter, name: "cleave_evictions_total", labels: []string{"reason"}, help: "Evicted pods, by signal or limit."}, func(r *Reclaim, put putter) {
+		of(metric{kind: counter, name: "cleave_evictions_total", labels: []string{"reason"}, help: "Pods that cleave has evicted, by reason. Evictions for limits are the kubelet's, and are not counted."}, func(r *Reclaim, put putter) {
 			putEach(put, r.Evictions)
 		}),
 		of(metric{kind: counter, name: "cleave_kubelet_wait_seconds_total", help: "Time that the kubelet's calls of ImageFsInfo have waited for cleave to end a shortage."}, func(r *Reclaim, put putter) {
@@ -334,7 +334,7 @@ func ofReclaim() []metric {
 		}, func(r *Reclaim, put putter) { putEach(put, r.Waits) }),
 		of(metric{
 			kind: gauge, name: "cleave_forecast_seconds", labels: []string{"signal"},
-			help: "Seconds until a hard threshold of cleave is met at the current rate; missing if the value does not fall, or for more than a day.",
+			help: "Seconds until a hard threshold is met at the current rate; missing if the value does not fall, or for more than a day.",
 		}, func(r *Reclaim, put putter) {
 			putEach(put, r.Forecast)
 		}),
