@@ -61,7 +61,7 @@ type Config struct {
 	Log Log
 	// Metrics says where metrics are served besides the control socket.
 	Metrics Metrics
-	// CRIO is for mode crio only.
+	// CRIO is for mode crio, except that its token is used in every mode.
 	CRIO CRIO
 	// Reclaim says whether cleave itself frees space and evicts.
 	Reclaim Reclaim
@@ -171,7 +171,7 @@ type Measure struct {
 	// reached, the real period is longer. Default: 10s.
 	Period time.Duration
 	// MaxCorePercent is how many percent of one processor core measuring may take on average, not
-	// counting first figures and the slow refresh of all: 1 to 100. Default: 5.
+	// counting first figures, urgent ones and the slow refresh of all: 1 to 100. Default: 5.
 	MaxCorePercent int
 }
 
@@ -214,7 +214,7 @@ type Limits struct {
 }
 
 // Reclaim says whether cleave itself frees space, before the kubelet has to: by the kubelet's own
-// settings, a margin earlier (docs/reclaim.md).
+// settings (docs/reclaim.md).
 type Reclaim struct {
 	// Enabled turns it on; in mode observe cleave then only decides and records. Default: false.
 	Enabled bool
@@ -254,11 +254,12 @@ const (
 )
 
 // Kube is what cleave reports to the cluster about this node's disks, and how it keeps new
-// containers away from a full one (docs/kube.md). All of it needs Reclaim.Enabled and uses its
-// thresholds.
+// containers away from a full one (docs/kube.md). All of it needs Reclaim.Enabled. A disk counts as
+// full once it is below a hard threshold, or a pod was evicted at a line of cleave's own to free
+// space there, and for the kubelet's transition period afterwards.
 type Kube struct {
-	// Admission refuses containers (ResourceExhausted) while a filesystem is below a hard
-	// threshold, except for critical pods and those that tolerate node.kubernetes.io/disk-pressure.
+	// Admission refuses containers (ResourceExhausted) while a disk is full, except for critical
+	// and static pods and those that tolerate node.kubernetes.io/disk-pressure.
 	// Mode cri only. Default: false.
 	Admission bool
 	// Conditions maintains a condition of the node for each filesystem, such as
@@ -266,7 +267,7 @@ type Kube struct {
 	Conditions bool
 	// Events creates events for pods and for the node. Default: false.
 	Events bool
-	// Taint keeps new pods away from the node while a filesystem is below a hard threshold:
+	// Taint keeps new pods away from the node while a disk is full:
 	// cleave-cri.github.io/disk-pressure:NoSchedule. Mode cri only; it needs Reclaim.Kubeconfig,
 	// because a kubelet may not change its node's taints. Default: false.
 	Taint bool

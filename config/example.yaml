@@ -33,16 +33,16 @@ listen:
 control:
   endpoint: unix:///run/cleave/control.sock
 
-# Mode crio only.
+# For mode crio. kubeletTokenFile is used in the other modes too.
 crio:
   # containerd's socket for NRI plugins. Through it cleave gives containers'
   # cgroups names that the kubelet measures.
   nriEndpoint: unix:///run/nri/nri.sock
-  # A file with a token for the kubelet's API. With nodes/stats cleave checks that
-  # the kubelet's summary has both disks. With nodes/pods it knows the pods while
-  # the API server is not reachable, in every mode. Empty: the kubelet's own
-  # credentials, which work if it has a read-only port or does not check each call
-  # with the API server.
+  # A file with a token for the kubelet's API. cleave uses these rights:
+  #   nodes/stats    to check that the kubelet's summary has both disks
+  #   nodes/pods     to know the pods while the API server is unreachable
+  #   nodes/configz  to read the settings of k3s, if its files are not enough
+  # Empty: it tries the kubelet's read-only port or the kubelet's own credentials.
   kubeletTokenFile: ""
 
 # Whether cleave frees space before the kubelet has to: dead containers, unused
@@ -54,7 +54,8 @@ reclaim:
   # At the kubelet's threshold, evict the pod that has taken the room, if deleting
   # is not enough. The kubelet waits for that, at most 15 s.
   evict: false
-  # Evict no pod for what it writes to a hostPath or a local PersistentVolume.
+  # A pod that fills a hostPath or a local PersistentVolume is evicted just before
+  # the threshold, because its data stays. true: evict no pod for such data.
   # spareHostPathWriters: false
   # How a pod is ended: kubernetes, through the API server; or standalone, by cleave
   # through the runtime, for labs without an API server.
@@ -66,8 +67,8 @@ reclaim:
   # The kubeconfig of a service account for the API server. Empty: the
   # kubelet's identity.
   kubeconfig: ""
-  # Delete the termination messages of containers that are gone, and after a day the
-  # downloads, snapshots and log folders that cleave orphans lists.
+  # Delete broken pulls, the termination messages of containers that are gone, and
+  # after a day the downloads, snapshots and log folders that cleave orphans lists.
   # leftovers: false
   # Files of the host that may be deleted when their disk is short: the oldest first,
   # and none that is open or was written to within minAge. An entry looks like
@@ -84,11 +85,14 @@ reclaim:
 #   roomBeforePull: false
 
 # What cleave reports to the cluster about this node's disks, and how it keeps new
-# containers away from a full one. All of it needs reclaim.enabled and uses its
-# thresholds.
+# containers away from a full one. All of it needs reclaim.enabled.
+#
+# A disk counts as full once it is below a hard threshold of the kubelet, or cleave
+# has evicted a pod at a line of its own to free space there. It stays so for the
+# kubelet's evictionPressureTransitionPeriod afterwards.
 kube:
-  # Refuse new containers (ResourceExhausted) while a filesystem is below a hard
-  # threshold, except for critical pods and pods that tolerate
+  # Refuse new containers (ResourceExhausted) while a disk is full, except for
+  # critical and static pods and those that tolerate
   # node.kubernetes.io/disk-pressure. Mode cri only.
   admission: false
   # Maintain a node condition for each filesystem, such as CleaveImageFSPressure.
@@ -96,8 +100,8 @@ kube:
   # Create events for the node, and for pods that are about to be evicted. An evicted
   # pod and its controllers get the event Evicted in any case.
   events: false
-  # Taint the node while a filesystem is below a hard threshold, so that it gets no
-  # new pods: cleave-cri.github.io/disk-pressure:NoSchedule. Mode cri only. It needs
+  # Taint the node while a disk is full, so that it gets no new pods:
+  # cleave-cri.github.io/disk-pressure:NoSchedule. Mode cri only. It needs
   # reclaim.kubeconfig, because a kubelet may not change its node's taints.
   taint: false
   # Set this if you run the Cluster Autoscaler. "autoscaler" uses a key that it does
@@ -134,7 +138,7 @@ measure:
   # measuring takes long, the real period is longer.
   period: 10s
   # How many percent of one CPU core measuring may use on average: 1 to 100. First
-  # measurements and the slow refresh of all folders are not counted.
+  # measurements, the hourly refresh and urgent ones near a threshold come on top.
   maxCorePercent: 5
 
 # cleave's own memory.
@@ -205,7 +209,8 @@ snapshotter:
   # and can limit it. It needs ext4 or xfs with project quota below containerRoot.
   projectQuota: false
   # The maximum age of the figure for a writable layer in use before it is measured
-  # again: 1s to 1h. It may be older while nothing on its filesystem changes.
+  # again: 1s to 1h. It may be older while nothing on its filesystem changes, and up
+  # to 5m if measuring can't keep up.
   usageMaxAge: 10s
   # How many files and folders are deleted per second, so that clean-ups leave disk
   # time to the pods: 1 or more. 0: no limit.
