@@ -24,10 +24,7 @@ func (v Version) ProvedWithCRIO() bool {
 
 // ProvedRange names the versions that mode crio was tested with, for messages.
 func ProvedRange() string {
-	if provedFrom == provedTo {
-		return fmt.Sprintf("v1.%d", provedTo)
-	}
-	return fmt.Sprintf("v1.%d to v1.%d", provedFrom, provedTo)
+	return fmt.Sprintf("v1.%d to v1.%d%s", provedFrom, provedTo, provedPrerelease)
 }
 
 // crioSuffix is the text in the endpoint by which the kubelet recognizes CRI-O (KSS-1).

@@ -328,7 +328,7 @@ func suites() []row {
 		vars: []variable{
 			{"RUNS", "3", "how often each case runs"},
 			{"NODES", "6", "how many run side by side with cleave, and how many without; fewer on a busy machine"},
-			{"VERSIONS", "1.34|1.38", "a pattern for the versions of Kubernetes"},
+			{"VERSIONS", "1.34|1.38", "a pattern for the versions of Kubernetes; 1.38 is a release candidate"},
 			{"CASES", ".*", "a pattern for the cases, such as 'job.*'"},
 		},
 		steps: []step{

@@ -29,7 +29,7 @@ type options struct {
 
 func parse(args []string) (o options, err error) {
 	flags := flag.NewFlagSet("up", flag.ExitOnError)
-	flags.StringVar(&o.version, "version", "1.34", "the version of Kubernetes: 1.34 or 1.38")
+	flags.StringVar(&o.version, "version", "1.34", "the version of Kubernetes: 1.34, or 1.38 for its release candidate")
 	flags.IntVar(&o.withCleave, "cleave", 1, "how many nodes have cleave: cleave1, cleave2 and so on")
 	flags.IntVar(&o.plain, "plain", 1, "how many nodes have none: plain1, plain2 and so on")
 	flags.Int64Var(&o.rootMiB, "disk", 2048, "the size of their root disks, in MiB")

@@ -201,6 +201,9 @@ func TestTheRecordIsWhatIsActedOn(t *testing.T) {
 		t.Errorf("docs/compatibility.md is not the page of the record; run `make matrix` (-want +got):\n%s", diff)
 	}
 	proved := Proved(cells, all)
+	if got := kubelet.ProvedRange(); len(proved) == 0 || got != proved[0]+" to "+testedAs(proved[len(proved)-1], cells) {
+		t.Errorf("messages call %s tested, which differs from the record", got)
+	}
 	for minor := 32; minor < 45; minor++ {
 		name := fmt.Sprintf("v1.%d", minor)
 		version := kubelet.Version{Major: 1, Minor: minor, Text: name + ".0"}

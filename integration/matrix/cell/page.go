@@ -63,11 +63,24 @@ func Page(cells []Key, all []Outcome) string {
 	line("")
 	proved := "none"
 	if p := Proved(cells, all); len(p) > 0 {
+		for i, minor := range p {
+			p[i] = testedAs(minor, cells)
+		}
 		proved = strings.Join(p, ", ")
 	}
-	line("Kubelets that passed in mode `%s` and failed with no containerd: %s. Only to these does cleave report a", config.ModeCRIO, proved)
+	line("Kubelets that passed in mode `%s` and failed with no containerd: %s. Only to these minor versions does cleave report a", config.ModeCRIO, proved)
 	line("split in that mode; for other versions one disk is reported, and `cleave status` and `cleave doctor` say so.")
 	return b.String()
+}
+
+// testedAs names a minor version of the kubelet, by its pre-release if the cells have that.
+func testedAs(minor string, cells []Key) string {
+	for _, key := range cells {
+		if minorOf(key.Kubelet) == minor && strings.Contains(key.Kubelet, "-") {
+			return key.Kubelet
+		}
+	}
+	return minor
 }
 
 func list(all []Outcome, of func(Outcome) string) string {
