@@ -1,4 +1,4 @@
-# T29: a container ends every few seconds and leaves its writable layer behind. What
+# A container ends every few seconds and leaves its writable layer behind. What
 # it wrote before is no longer needed. Beside it a pod grows within its request.
 version: 1
 title: A crash loop's dead layers go first, and the living pods stay

@@ -1,4 +1,4 @@
-# T14: a container deletes the file that it continues writing to. No walk finds its
+# A container deletes the file that it continues writing to. No walk finds its
 # bytes, so to the kubelet the pod is small and the bytes have no owner.
 version: 1
 title: Bytes of a file that is deleted and open are its container's

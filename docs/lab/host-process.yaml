@@ -1,4 +1,4 @@
-# T27: a process of the host fills the disk of the containers, to just above
+# A process of the host fills the disk of the containers, to just above
 # the kubelet's threshold. None of the pods has grown, and evicting all of
 # them would not stop it.
 version: 1

@@ -1,4 +1,4 @@
-# T25: images, layers and the kubelet have folders of their own on one disk. They
+# Images, layers and the kubelet have folders of their own on one disk. They
 # are one filesystem with one set of figures, and nothing is split.
 version: 1
 title: Folders on one disk are no split, and have one set of figures

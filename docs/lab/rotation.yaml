@@ -1,4 +1,4 @@
-# T28: a container logs 6MB a second while a process of the host takes all but a
+# A container logs 6MB a second while a process of the host takes all but a
 # little of the disk. The kubelet compresses a log before it rotates, which needs
 # space that the logs themselves have filled.
 version: 1

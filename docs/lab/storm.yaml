@@ -1,4 +1,4 @@
-# T26: a controller recreates the pod as soon as it has ended, and it fills the disk
+# A controller recreates the pod as soon as it has ended, and it fills the disk
 # again in seconds. Evicting it for ever wins nothing.
 version: 1
 title: A controller recreates an evicted pod at once, again and again
