@@ -57,14 +57,14 @@ func testLostFolders(t *testing.T, cos, usual *node) {
 	t.Helper()
 	const overlay = `mkdir /mnt/up /mnt/work; mount -t overlay -o lowerdir=$over,upperdir=/mnt/up,workdir=/mnt/work overlay $over; `
 	const inMemory, install = "mount -t tmpfs tmpfs /mnt; ", "/opt/cleave install"
-	const asInREADME = "mkdir -p /run/tools && mount -t tmpfs -o mode=755 tmpfs /run/tools; cp /opt/cleave /run/tools; /run/tools/cleave"
+	const asInGuide = "mkdir -p /run/tools && mount -t tmpfs -o mode=755 tmpfs /run/tools; cp /opt/cleave /run/tools; /run/tools/cleave"
 	for name, tc := range map[string]struct {
 		on           *node
 		script, says string
 	}{
 		"COS":                     {cos, install, "proxy=false"},
-		"the one file on COS":     {cos, asInREADME, "No disk is short"},
-		"the program in memory":   {usual, asInREADME + " install", "lost at a reboot"},
+		"the one file on COS":     {cos, asInGuide, "No disk is short"},
+		"the program in memory":   {usual, asInGuide + " install", "lost at a reboot"},
 		"an overlay on a disk":    {usual, "over=/etc; " + overlay + install, "--yes"},
 		"an overlay in memory":    {usual, "over=/etc; " + inMemory + overlay + install, "/etc/systemd/system is in memory"},
 		"its upper layer is gone": {usual, "over=/etc; mount --bind /dev/shm /mnt; " + overlay + "umount /mnt; " + install, "/etc/systemd/system is in memory"},

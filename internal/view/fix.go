@@ -69,7 +69,7 @@ func (s Status) candidates(r Short, d fix.Disk) []fix.Step {
 	)
 }
 
-// fixDisk has room enough a little above its threshold, or if it is not short, once it is no longer nearly full.
+// fixDisk has room enough 2 % above its threshold, or if it is not short, once it is no longer nearly full.
 func (s Status) fixDisk(r Short) fix.Disk {
 	d := fix.Disk{Device: r.Device, Inodes: r.Inodes, Available: int64(r.Available), Capacity: int64(r.Capacity), Short: s.IsShort(s.Filesystem(r.Device))}
 	if d.Enough = int64(nearlyFull * float64(r.Capacity)); d.Short {

@@ -52,8 +52,8 @@ func PodSpecs(holders []node.Holder, pods kube.View) map[string]PodSpec {
 	return out
 }
 
-// holderSteps has for each large holder the deletion of its pod, or else whom to ask. A pod that has little beside the
-// largest holder is a bystander, and is not deleted.
+// holderSteps has for each large holder the deletion of its pod, or else whom to ask. A pod with less than 5 % of the
+// disk, or half of what the largest holder has, is a bystander, and is not deleted.
 func (s Status) holderSteps(r Short, d fix.Disk) (out []fix.Step) {
 	owners := s.Owners()
 	holders := r.Rank(owners, len(owners))
