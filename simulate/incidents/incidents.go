@@ -1,7 +1,7 @@
 // Package incidents generates random nodes on which disks run short, the same ones for the same
 // seed, and measures how the kubelet alone and cleave beside it deal with them. docs/incidents.md
-// describes their components; nothing in it depends on what cleave does, and must not be changed
-// when tuning cleave.
+// has the results. The incidents do not depend on what cleave does, and must not be changed when
+// tuning it.
 package incidents
 
 import (
