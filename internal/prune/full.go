@@ -35,9 +35,8 @@ func (p *Plan) deleteAll(ctx context.Context, d *reclaim.Deleter) error {
 // noRoom says how to get the little space that containerd needs.
 func (p *Plan) noRoom() error {
 	const problem = "containerd has no space to record a deletion"
-	asFiles := []reclaim.Kind{reclaim.FinishedPods, reclaim.RotatedLogs, reclaim.Journals, reclaim.HostLogs, reclaim.CoreDumps}
 	for _, o := range p.Offers {
-		files := o.Items.Where(func(i Item) bool { return slices.Contains(asFiles, i.Kind) })
+		files := o.Items.Where(func(i Item) bool { return has(i.Kind, plainFiles) })
 		if slices.ContainsFunc(p.Disks, func(d Disk) bool { return d.AvailableBytes < 1<<20 && files.Frees(d.Device.String()).Bytes >= 1<<20 }) {
 			return fmt.Errorf("%s: `cleave prune --include %s` makes some", problem, strings.Join(slices.Concat(p.request.Include, o.Include), ","))
 		}

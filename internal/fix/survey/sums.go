@@ -33,7 +33,7 @@ func sumUp(plan *prune.Plan) *fix.Prunable {
 		add(prune.Offer{Items: plan.Items}, plan.Items, fix.Safe)
 		for _, o := range plan.Offers {
 			risk := fix.Lossy
-			if slices.Contains(o.Include, string(reclaim.UnpullableImages)) {
+			if o.Irreplaceable() {
 				risk = fix.Ask
 			}
 			add(o, slices.Concat(plan.Items, o.Items), risk)
