@@ -28,7 +28,7 @@ const (
 	UnpullableImages Kind = "unpullable-images"
 )
 
-// Garbage is something that nothing uses, and that a person may have deleted.
+// Garbage is something that nothing uses, and that a person may ask cleave to delete.
 type Garbage struct {
 	Kind Kind
 	// Also is a second kind that has to be allowed for it; empty for most.
@@ -46,7 +46,7 @@ type Garbage struct {
 
 	// downloads are those of a broken pull.
 	downloads []inventory.Ingest
-	// remove takes the second look, and deletes it.
+	// remove checks it again, and deletes it.
 	remove func(context.Context) error
 }
 

@@ -56,7 +56,7 @@ can't mistake the folder below an unmounted root for a new root.`,
 			if err := snapshotter.Init(cmd.Context(), cfg, log); err != nil {
 				return err
 			}
-			_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s and %s are initialized. Start `cleave snapshotter`.\n", cfg.Snapshotter.ImageRoot, cfg.Snapshotter.ContainerRoot)
+			_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s and %s are initialized. Next, run `cleave install --snapshotter split`, or start `cleave snapshotter` yourself.\n", cfg.Snapshotter.ImageRoot, cfg.Snapshotter.ContainerRoot)
 			return err
 		})
 }

@@ -78,8 +78,8 @@ type Collection struct {
 	Asked bool `json:",omitempty"`
 }
 
-// Step is one kind of reclaim. One of the choices is set: the candidates. Items are those that were
-// picked.
+// Step is one kind of reclaim. At most one of the choices is set: the candidates. Items are those
+// that were picked.
 type Step struct {
 	Kind       engine.Reclaim
 	Images     *ImageChoice     `json:",omitempty"`

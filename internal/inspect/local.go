@@ -187,7 +187,7 @@ func (l *local) askAPIServer(ctx context.Context) {
 
 // searchLargest finds the largest folders of the holders that the verdict names.
 func (l *local) searchLargest(ctx context.Context) {
-	s := l.in.known(l.once.State())
+	s := l.in.statusOf(l.once.State())
 	for i, disk := range s.Described() {
 		within := largest.Limit
 		if i >= len(s.Short) {
@@ -239,7 +239,7 @@ func (l *local) status(ctx context.Context, state *node.State) view.Status {
 	if !l.complete() {
 		return l.soFar(state)
 	}
-	s := l.in.known(state)
+	s := l.in.statusOf(state)
 	if l.opt.KeepCurrent {
 		s = l.in.status(ctx, state)
 	}
@@ -255,7 +255,7 @@ func (l *local) status(ctx context.Context, state *node.State) view.Status {
 
 // soFar is the status of a node state that is still being measured. It waits for nothing.
 func (l *local) soFar(state *node.State) view.Status {
-	s := l.in.known(state)
+	s := l.in.statusOf(state)
 	l.describe(&s, state)
 	s.Direct.Partial, s.Direct.Counted = true, l.once.Counted()
 	if state.MeasuredAt.IsZero() {

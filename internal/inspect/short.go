@@ -33,7 +33,7 @@ func (in *Inspector) searchDescribed(ctx context.Context, r view.SearchRequest) 
 	}
 	in.node.WantPods(ctx, lookWait)
 	for {
-		s := in.known(in.node.State())
+		s := in.statusOf(in.node.State())
 		if s.Names(node.HolderImages) {
 			in.images.Want()
 		}

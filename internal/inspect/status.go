@@ -20,7 +20,7 @@ import (
 // status is the status of a node state, with who uses the filesystems and who would be evicted. While one is short it
 // waits a moment for the pods and for the largest folders.
 func (in *Inspector) status(ctx context.Context, state *node.State) view.Status {
-	s := in.known(state)
+	s := in.statusOf(state)
 	if len(s.Short) == 0 {
 		return s
 	}
@@ -30,11 +30,11 @@ func (in *Inspector) status(ctx context.Context, state *node.State) view.Status 
 	if ended := in.lookIntoLargest(ctx, s.Short, s); ended != nil {
 		wait.For(ctx, lookWait, ended)
 	}
-	return in.known(state)
+	return in.statusOf(state)
 }
 
-// known is the status with what is known now.
-func (in *Inspector) known(state *node.State) view.Status {
+// statusOf is the status with what is known now.
+func (in *Inspector) statusOf(state *node.State) view.Status {
 	s := view.StatusOf(state)
 	s.Reclaim = in.Reclaim.Status()
 	in.withBalances(&s, state)

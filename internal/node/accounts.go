@@ -38,8 +38,8 @@ const (
 	ClassHostOpen     = "deleted files, open on the host"
 )
 
-// apart says that neither reclaim nor an eviction frees a class, and that no decision needs its figures.
-func apart(class string) bool {
+// neverFreed says that neither reclaim nor an eviction frees a class, and that no decision needs its figures.
+func neverFreed(class string) bool {
 	switch class {
 	case ClassLocal, ClassCheckpoints, ClassDatabase, ClassState, ClassRuntime, ClassHostPath, ClassHost, ClassHostOpen:
 		return true

@@ -91,7 +91,7 @@ func (l Live) HeldOn(signal engine.Signal, uid string) (bytes uint64, ok bool) {
 	s := l.State()
 	place, known := s.Layout.Get(RoleOf(signal))
 	t := Group(s.Ledger, func(e *Entry) (bool, bool) {
-		return true, known && e.Owner.UID == uid && e.Device == place.Filesystem.Device && !apart(e.Class)
+		return true, known && e.Owner.UID == uid && e.Device == place.Filesystem.Device && !neverFreed(e.Class)
 	})[true]
 	return t.Bytes, t.Measured > 0 && t.Unmeasured == 0
 }
@@ -194,7 +194,7 @@ func (l Live) input(s *State) (in engine.Input, err error) {
 	// For the engine, usage is unattributed unless it can be reclaimed or counts for a pod.
 	beyond := s.Ledger.where(func(e *Entry) bool {
 		ofContainer := e.Class == ClassContainers || e.Class == ClassOpen || e.Class == ClassImageVolumes
-		return apart(e.Class) || ofContainer && e.Device != nodefs.Filesystem.Device && e.Device != containerfs.Filesystem.Device
+		return neverFreed(e.Class) || ofContainer && e.Device != nodefs.Filesystem.Device && e.Device != containerfs.Filesystem.Device
 	})
 	for _, f := range []struct {
 		bytes, inodes engine.Signal

@@ -102,7 +102,7 @@ func (s *State) Incomplete() string {
 	}
 	for _, role := range []fsstats.Role{fsstats.NodeFS, fsstats.ImageFS, fsstats.ContainerFS} {
 		place, ok := s.Layout.Get(role)
-		if !ok || slices.ContainsFunc(s.Accounts[place.Filesystem.Device].Classes, func(c ClassUsage) bool { return c.Unmeasured > 0 && !apart(c.Class) }) {
+		if !ok || slices.ContainsFunc(s.Accounts[place.Filesystem.Device].Classes, func(c ClassUsage) bool { return c.Unmeasured > 0 && !neverFreed(c.Class) }) {
 			return "not all usage is measured yet"
 		}
 	}
