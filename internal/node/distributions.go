@@ -159,12 +159,15 @@ func runFolder(socket string) string {
 	return filepath.Dir(socket)
 }
 
+// mostDescriptors bounds the search in a containerd that leaks them.
+const mostDescriptors = 20_000
+
 // foldersOfProcesses finds the folders of the containerd at a socket without asking it: by the database that it has
 // open, and by its shims, which outlive it.
 func foldersOfProcesses(ctx context.Context, socket string) (out runtimeFolders) {
 	if out.pid = unixsock.Listener(ctx, socket); out.pid > 0 {
 		fds := "/proc/" + strconv.Itoa(out.pid) + "/fd/"
-		for _, name := range process.NamesIn(fds, -1) {
+		for _, name := range process.NamesIn(fds, mostDescriptors) {
 			if file, err := os.Readlink(fds + name); err == nil && strings.HasSuffix(file, "/"+ondisk.Database) {
 				out.root = strings.TrimSuffix(file, "/"+ondisk.Database)
 				break
