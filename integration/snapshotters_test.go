@@ -72,7 +72,7 @@ func TestForeignSnapshotter(t *testing.T) {
 	need.Root(t)
 	need.FUSE(t)
 	need.Tools(t, "fuse-overlayfs", "mount.fuse3")
-	const name = "fuse-overlayfs"
+	const name = "rootless" // the operator chooses it
 	program, err := bin.Get(t.Context(), os.Stderr, "containerd-fuse-overlayfs-grpc")
 	if err != nil {
 		t.Fatal(err)

@@ -56,12 +56,15 @@ const Split = "cleave"
 // others only the place of image layers is known.
 var builtin = []string{"overlayfs", "native", "btrfs", "erofs", Blockfile, ThinPool}
 
-// MayGrow says whether the committed layers of a snapshotter may still grow: one that is
-// neither containerd's nor cleave's may fetch the files of a layer only when they are read,
-// and then keep them.
-func MayGrow(snapshotter string) bool {
+// ThirdParty says that a snapshotter is neither containerd's nor cleave's. Its name is then the
+// operator's choice, and says nothing about the program behind it.
+func ThirdParty(snapshotter string) bool {
 	return snapshotter != Split && !slices.Contains(builtin, snapshotter)
 }
+
+// MayGrow says whether the committed layers of a snapshotter may still grow: a third party's may
+// fetch the files of a layer only when they are read, and then keep them.
+func MayGrow(snapshotter string) bool { return ThirdParty(snapshotter) }
 
 // disks has the figures for one reading of the store. It implements
 // [inventory.Figures].

@@ -192,9 +192,10 @@ func (c *layerCache) follow(ctx context.Context, inv snapshot.Inventory) (proble
 }
 
 // unsafeToAsk says that asking for a layer's folders can hang its snapshotter. fuse-overlayfs hangs if the
-// layer is committed at that moment (CTD-146), which does not happen to the layers of containers.
+// layer is committed at that moment (CTD-146), which does not happen to the layers of containers. Only
+// that very question would tell it from the other third-party snapshotters.
 func unsafeToAsk(l snapshot.Layer) bool {
-	return l.Snapshotter == "fuse-overlayfs" && !ofContainer(l)
+	return snapshot.ThirdParty(l.Snapshotter) && !ofContainer(l)
 }
 
 // sorted returns the layers in the order of snapshotter and key, so that each pass has

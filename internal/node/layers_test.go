@@ -131,11 +131,11 @@ func TestCTD14_LayersOfASecondSnapshotterAreWhereThatIs(t *testing.T) {
 	})
 }
 
-// TestCTD146_FuseOverlayfsIsNotAskedForFoldersWhileItUnpacks: the layer counts all the same, by its
-// snapshotter's figure.
+// TestCTD146_FuseOverlayfsIsNotAskedForFoldersWhileItUnpacks: whatever it is called. The layer
+// counts all the same, by its snapshotter's figure.
 func TestCTD146_FuseOverlayfsIsNotAskedForFoldersWhileItUnpacks(t *testing.T) {
 	t.Parallel()
-	for snapshotter, want := range map[string]uint64{"fuse-overlayfs": 2000, "native": 6000} {
+	for snapshotter, want := range map[string]uint64{"fuse-overlayfs": 2000, "rootless": 2000, "native": 6000, snapshot.Split: 6000} {
 		synctest.Test(t, func(t *testing.T) {
 			n := &fakeNode{
 				layers: []snapshot.Layer{imageLayer, {Snapshotter: snapshotter, Key: "extract", Class: snapshot.Extraction}},
