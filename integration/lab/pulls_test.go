@@ -128,15 +128,25 @@ func TestPullThatFitsAfterReclaim(t *testing.T) {
 	}
 }
 
-// For two minutes after a start without saved state no image may be deleted. A pull must not wait for that beyond its line.
+// For two minutes after a start without saved state no image may be deleted. A pull that fits once the
+// kubelet has deleted the unused one goes on; a larger one does not.
 func TestPullAfterARestart(t *testing.T) {
 	t.Parallel()
-	n := startPullNode(t, fmt.Sprintf(pullNode, "{nodefs: images}", "8Mi", false))
+	n := startPullNode(t, fmt.Sprintf(pullNode, "{nodefs: images}", "100Mi", false))
 	if err := errors.Join(n.Cleave.Kill(t.Context()), os.Remove(filepath.Join(n.Cleave.Config().StateDir, seen.FileName)), n.Cleave.Start(t.Context())); err != nil {
 		t.Fatal(err)
 	}
 	n.await(t, "it may not delete images", func() error { return n.says(t, "plan", "not all calls of the last minutes were seen") })
 	n.doesNotFit(t, "zeros", withTop(t, must(zeros())(t)), "cancelled: it needs at least")
+	app := withTop(t, must(image.Payload("app", []image.Layer{{Name: "app", Bytes: 30 << 20}}))(t))
+	must(n.Registry.Push(t.Context(), scenarionode.Reference("app"), app))(t)
+	// It is slow, so that cleave has the time to stop it.
+	if err := errors.Join(n.Registry.Slow(scenarionode.Reference("app"), 2*time.Second), n.pull(t, "app", nil)); err != nil {
+		t.Error(err)
+	}
+	if s := must(n.Cleave.Status(t.Context()))(t); s.Reclaim.Counts.Deleted > 0 {
+		t.Errorf("deleted for it: %+v", s.Reclaim.Counts.Rules)
+	}
 }
 
 // A pull is passed on by the process that it began with, which has to guard it to its end.

@@ -18,6 +18,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
+	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/clamp"
@@ -195,10 +196,23 @@ func (p *Pulls) disks(ctx context.Context) (out []control.PullDisk, _ error) {
 	return out, nil
 }
 
+// leftToKubelet is the space of the images that a plan has left out because cleave has just started.
+// It counts as room for a pull: the kubelet deletes them at its threshold, as it would without cleave.
+func leftToKubelet(planned error) (bytes int64, ok bool) {
+	left, ok := errors.AsType[control.LeftToKubeletError](planned)
+	if !ok || !errors.Is(left, control.ErrTooEarly) || left.Frees == garbage.Everything {
+		return 0, false
+	}
+	return left.Frees, true
+}
+
+// reclaimable is [pullroom.Parts.Reclaimable].
 func (p *Pulls) reclaimable(ctx context.Context, on control.PullDisk) (bytes int64, _ error) {
 	for _, t := range on.Targets() {
 		step, err := p.loop.Reclaimer.Plan(ctx, t)
-		if err != nil && !errors.Is(err, control.ErrTooEarly) {
+		if left, ok := leftToKubelet(err); ok {
+			bytes += left
+		} else if err != nil {
 			return 0, err
 		}
 		for _, i := range step.Items {
@@ -234,13 +248,18 @@ func heldByDead(images []inventory.Image, dead []record.Item, filesystem string)
 	return bytes
 }
 
+// free is [pullroom.Parts.Free]. It fails, so that the pull goes on, as long as the kubelet can make up
+// for what the disk lacks.
 func (p *Pulls) free(ctx context.Context, on control.PullDisk, needBytes int64, why string) (bytes int64, _ error) {
+	var leftBytes int64
 	for _, t := range on.Targets() {
 		if t.NeedBytes = needBytes - bytes; t.NeedBytes <= 0 {
 			break
 		}
 		step, err := p.loop.ReclaimNow(ctx, t, why)
-		if err != nil && !errors.Is(err, control.ErrTooEarly) && !errors.Is(err, ErrNotActing) { // a retry within seconds would not help
+		if left, ok := leftToKubelet(err); ok {
+			leftBytes += left
+		} else if err != nil && !errors.Is(err, ErrNotActing) { // a retry within seconds would not help
 			return bytes, err
 		}
 		for _, i := range step.Items {
@@ -251,6 +270,9 @@ func (p *Pulls) free(ctx context.Context, on control.PullDisk, needBytes int64, 
 		if len(step.Items) > 0 {
 			p.pictures.Forget(ctx) // images may have lost their users
 		}
+	}
+	if bytes < needBytes && leftBytes > 0 && on.Spare()+bytes+leftBytes >= 0 {
+		return bytes, control.ErrTooEarly
 	}
 	return bytes, nil
 }

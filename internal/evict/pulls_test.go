@@ -1,12 +1,15 @@
 package evict
 
 import (
+	"errors"
 	"testing"
 	"time"
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
+	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
@@ -34,5 +37,34 @@ func TestHeldByDead(t *testing.T) {
 	images := []inventory.Image{image(1, false, dead), image(2, false, dead, running), image(4, true, dead), image(8, false)}
 	if got := heldByDead(images, []record.Item{{ID: "dead"}}, "8:1"); got != 1 {
 		t.Errorf("%d bytes, want 1", got)
+	}
+}
+
+// After a start only the kubelet may delete images. A pull that has taken 100 bytes too many goes on if
+// they have that much, which free says with an error.
+func TestImagesLeftToTheKubeletAreRoomForAPull(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		images int64
+		goesOn bool
+	}{
+		"enough":          {100, true},
+		"too little":      {99, false},
+		"of unknown size": {garbage.Everything, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n := &loopNode{available: 50, planError: control.LeftToKubeletError{Why: control.ErrTooEarly, Frees: tc.images}}
+			n.play(t, func() {
+				p, on := &Pulls{loop: n.loop}, control.PullDisk{Signal: engine.ImageFSAvailable, Available: 900, Highest: 1000}
+				room, err := p.reclaimable(t.Context(), on)
+				if unknown := tc.images == garbage.Everything; unknown != (err != nil) || !unknown && room != tc.images {
+					t.Errorf("%d bytes are reclaimable: %v", room, err)
+				}
+				if freed, err := p.free(t.Context(), on, 150, ""); freed != 0 || errors.Is(err, control.ErrTooEarly) != tc.goesOn {
+					t.Errorf("freed %d bytes: %v", freed, err)
+				}
+			})
+		})
 	}
 }

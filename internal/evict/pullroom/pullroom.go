@@ -56,9 +56,10 @@ type Parts struct {
 	// Layers asks the registry. Without it, a pull's layers are known only once it runs.
 	Layers  func(context.Context, *runtimeapi.PullImageRequest) ([]inventory.PullLayer, error)
 	Runtime Runtime
-	// Reclaimable is the most that Free can free. It deletes nothing.
+	// Reclaimable is the most that Free, or the kubelet in its place, can free. It deletes nothing.
 	Reclaimable func(context.Context, control.PullDisk) (bytes int64, _ error)
-	// Free deletes for a need, and returns what that frees, now or soon.
+	// Free deletes for a need, and returns what that frees, now or soon. If that is too little, the
+	// pull is cancelled at its line; after an error it goes on, down to half of the line.
 	Free func(ctx context.Context, on control.PullDisk, needBytes int64, why string) (bytes int64, _ error)
 	// Refused is told of each cancellation, and of a pod's first refusal. It must not block.
 	Refused func(Refusal)
