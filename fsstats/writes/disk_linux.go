@@ -91,6 +91,8 @@ type entry struct {
 	id                  fileID
 	// born is zero if it is not known.
 	born time.Time
+	// changed is its ctime, which no program can set.
+	changed time.Time
 }
 
 // list visits the wanted files of a folder.
@@ -124,15 +126,22 @@ func (d Disk) list(ctx context.Context, dir string, want func(name string) bool,
 // stat examines a folder.
 func (d Disk) stat(dir string) (e entry, ok bool) { return statAt(unix.AT_FDCWD, d.Root+dir) }
 
+// inodeOf is the inode number of a folder; 0 if it is missing, or a mountpoint.
+func (d Disk) inodeOf(dir string) uint64 {
+	e, _ := d.stat(dir)
+	return e.id.inode
+}
+
 // statAt examines an entry of a folder. Each name of a file counts its share.
 func statAt(dir int, name string) (e entry, ok bool) {
 	var st unix.Statx_t
 	const flags = unix.AT_SYMLINK_NOFOLLOW | unix.AT_NO_AUTOMOUNT | unix.AT_STATX_DONT_SYNC
-	if unix.Statx(dir, name, flags, unix.STATX_BLOCKS|unix.STATX_SIZE|unix.STATX_NLINK|unix.STATX_INO|unix.STATX_BTIME, &st) != nil || st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
+	if unix.Statx(dir, name, flags, unix.STATX_BLOCKS|unix.STATX_SIZE|unix.STATX_NLINK|unix.STATX_INO|unix.STATX_BTIME|unix.STATX_CTIME, &st) != nil || st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
 		return e, false
 	}
 	e = entry{name: name, bytes: int64(st.Blocks) * 512 / int64(max(st.Nlink, 1)), id: fileID{inode: st.Ino}}
 	e.preallocated = walk.Preallocated(st.Blocks, st.Size) / int64(max(st.Nlink, 1))
+	e.changed = time.Unix(st.Ctime.Sec, int64(st.Ctime.Nsec))
 	if st.Mask&unix.STATX_BTIME != 0 {
 		e.born = time.Unix(st.Btime.Sec, int64(st.Btime.Nsec))
 		e.id.born = e.born.UnixNano()

@@ -42,8 +42,14 @@ type folder struct {
 	// shares are the result of the last measurement, bytes and inodes their sum.
 	shares        []share
 	bytes, inodes int64
+	// inode is the folder's own number at that measurement.
+	inode uint64
 	// active says that it was written since then, or had changed by then.
 	active bool
+	// restored are the writers that it had before a restart. They keep it out of another's tree.
+	restored writers
+	// seen says that this process has seen a write. Only such folders make a tree.
+	seen bool
 	baseline
 }
 
@@ -79,7 +85,7 @@ func (f *Files) add(d Disk, path string, w Writer, until time.Time) {
 	dir, name := filepath.Dir(path), filepath.Base(path)
 	if root, tree := f.treeOf(dir); tree != nil {
 		if w == *tree || w == (Writer{}) {
-			f.folders[root].active = true
+			f.folders[root].active, f.folders[root].seen = true, true
 			f.folders[root].wrote("", w, until)
 			return
 		}
@@ -101,7 +107,7 @@ func (f *Files) add(d Disk, path string, w Writer, until time.Time) {
 		in = &folder{byName: map[string]writers{}, byShape: map[string]writers{}}
 		f.folders[dir] = in
 	}
-	in.active = true
+	in.active, in.seen = true, true
 	if shape := shapeOf(name); len(in.byShape) < mostShapes || in.byShape[shape] != nil {
 		in.byShape[shape] = in.byShape[shape].with(w)
 		in.wrote(shape, w, until)
@@ -171,7 +177,12 @@ func (f *Files) findTrees(d Disk) {
 					b.writers = b.writers.with(w)
 				}
 			}
-			b.folders++
+			for _, w := range in.restored {
+				b.writers = b.writers.with(w)
+			}
+			if in.seen {
+				b.folders++
+			}
 			all[dir] = b
 		}
 	}
@@ -180,7 +191,7 @@ func (f *Files) findTrees(d Disk) {
 		if enough := b.folders >= treeFrom || b.folders >= numberedFrom && b.several && !b.mixed; !enough || len(b.writers) != 1 || !b.writers.known() || d.Shared(root) {
 			continue
 		}
-		tree := &folder{tree: &b.writers[0], active: true}
+		tree := &folder{tree: &b.writers[0], active: true, seen: true}
 		tree.wrote("", b.writers[0], time.Now())
 		for dir, in := range f.folders {
 			if fsstats.Within(dir, root) {

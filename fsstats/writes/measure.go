@@ -110,7 +110,7 @@ func measure[K comparable](ctx context.Context, f *Files, d Disk, group func(str
 // update measures the folder, and keeps the result.
 func (in *folder) update(ctx context.Context, d Disk, dir string) error {
 	bytes, inodes, began := in.bytes, in.inodes, time.Now()
-	in.shares, in.inodes = nil, 0
+	in.shares, in.inodes, in.inode = nil, 0, d.inodeOf(dir)
 	err := in.measure(ctx, d, dir, func(dir string, ws []Writer, u *Usage) {
 		in.shares, in.inodes = append(in.shares, share{dir, ws, u}), in.inodes+u.Inodes
 	})

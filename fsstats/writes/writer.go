@@ -14,9 +14,10 @@ import (
 // ended before it could be identified.
 type Writer struct {
 	// Container is its ID. The other fields are empty then.
-	Container string
+	Container string `json:"container,omitempty"`
 	// Unit is a service, or the scope of Command, such as a login session.
-	Unit, Command string
+	Unit    string `json:"unit,omitempty"`
+	Command string `json:"command,omitempty"`
 }
 
 // WriterOf identifies a process by its cgroup. One that has left the cgroup of its pod, as a container of Docker in
