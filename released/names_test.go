@@ -12,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/evict/memory"
 	"github.com/cleave-cri/cleave/internal/flight"
 	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/node/hoststate"
 	"github.com/cleave-cri/cleave/internal/node/peaks"
 	"github.com/cleave-cri/cleave/internal/view/live"
 	"github.com/cleave-cri/cleave/internal/view/shadow"
@@ -74,6 +75,7 @@ func TestReleasedFiles(t *testing.T) {
 		ctdconfig.DefaultMainFile, ctdconfig.DefaultDropIn, ctdconfig.DefaultRedirect,
 		stateDir + flight.FileName, stateDir + lastlogs.FileName, stateDir + peaks.FileName, stateDir + seen.FileName,
 		stateDir + memory.FileName, stateDir + memory.PauseFile, stateDir + shadow.FileName, stateDir + history.FileName,
+		stateDir + hoststate.FileName,
 	}
 	for _, unit := range units {
 		lines = append(lines, "unit "+unit.Name)

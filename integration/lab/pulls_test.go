@@ -132,7 +132,8 @@ func TestPullThatFitsAfterReclaim(t *testing.T) {
 // kubelet has deleted the unused one goes on; a larger one does not.
 func TestPullAfterARestart(t *testing.T) {
 	t.Parallel()
-	n := startPullNode(t, fmt.Sprintf(pullNode, "{nodefs: images}", "100Mi", false))
+	text := strings.Replace(pullNode, "kubelet:", "kubelet:\n  imageMinimumGCAge: 1ms", 1) // the unused one was just pulled
+	n := startPullNode(t, fmt.Sprintf(text, "{nodefs: images}", "100Mi", false))
 	if err := errors.Join(n.Cleave.Kill(t.Context()), os.Remove(filepath.Join(n.Cleave.Config().StateDir, seen.FileName)), n.Cleave.Start(t.Context())); err != nil {
 		t.Fatal(err)
 	}

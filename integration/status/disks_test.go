@@ -76,7 +76,7 @@ func TestVolumeWithItsOwnDisk(t *testing.T) {
 }
 
 // TestHostPathThatHangs: a pod's hostPath has a filesystem in it that never answers. The disk around it
-// is still explained, and nothing asks that filesystem.
+// is still explained, also after a restart, and nothing asks that filesystem.
 func TestHostPathThatHangs(t *testing.T) {
 	t.Parallel()
 	n := startLaidOut(t, oneDisk)
@@ -89,6 +89,8 @@ func TestHostPathThatHangs(t *testing.T) {
 	defer func() { testnode.Must(t, hung.Close()) }()
 	n.prints(t, `WHO    shop/cache +190.0Mi in hostPath`, "status")
 	n.prints(t, `written to hostPath \S+ +190.0Mi`, "du", "cache")
+	testnode.Must(t, n.Cleave.Stop(t.Context()), n.Cleave.Start(t.Context()))
+	n.prints(t, `WHO    shop/cache +190.0Mi in hostPath`, "status")
 	if asked := hung.Asked(); asked > 0 {
 		t.Errorf("it was asked %d times", asked)
 	}
@@ -185,7 +187,7 @@ func TestReaderOfDeletedFile(t *testing.T) {
 }
 
 // TestEmptyFiles: a service uses up the inodes of a hostPath's disk. The disk, and a volume on it, stay known
-// after their pod is gone.
+// after their pod is gone. They and the service are also known after a handover and a crash.
 func TestEmptyFiles(t *testing.T) {
 	t.Parallel()
 	n := startLaidOut(t, layout{disks: []disk.FS{disk.Ext4, disk.Ext4, disk.Ext4}, on: map[area]int{hostData: 1, volumeData: 2}})
@@ -201,8 +203,18 @@ func TestEmptyFiles(t *testing.T) {
 	testnode.Must(t, err)
 	_, err = n.Client.Runtime.RemovePodSandbox(t.Context(), &runtimeapi.RemovePodSandboxRequest{PodSandboxId: pods.GetItems()[0].GetId()})
 	testnode.Must(t, err)
-	n.prints(t, `WHO    /\S+ +200.0Mi in claim shop/data`, "status")
-	n.prints(t, short, "status")
+	known := func() {
+		t.Helper()
+		n.prints(t, `WHO    /\S+ +200.0Mi in claim shop/data`, "status")
+		n.prints(t, short, "status")
+	}
+	known()
+	old, err := n.Cleave.HandOver(t.Context())
+	testnode.Must(t, err)
+	testnode.Must(t, old(t.Context()))
+	known()
+	testnode.Must(t, n.Cleave.Kill(t.Context()), n.Cleave.Start(t.Context()))
+	known()
 }
 
 // TestWriterAfterManyFiles: measuring a service's many files is followed by a long rest. A pod that begins to

@@ -113,9 +113,14 @@ func (p *process) giveUpLock() {
 
 // handOver starts a successor on the same sockets.
 func (p *process) handOver(ctx context.Context) (*handover.Successor, error) {
+	// The successor reads the state once, at its start; whatever this process writes later is
+	// too late.
+	if p.observer != nil {
+		if err := p.observer.Save(); err != nil {
+			p.log.Warn("saving the state for the new process failed, it knows less of the host's writers", zap.Error(err))
+		}
+	}
 	if p.reclaim != nil {
-		// The successor reads the state once, at its start; whatever this process writes later is
-		// too late.
 		if err := p.reclaim.Files().Save(); err != nil {
 			p.log.Warn("saving the state for the new process failed, it knows less of images and workloads", zap.Error(err))
 		}

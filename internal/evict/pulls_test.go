@@ -57,11 +57,11 @@ func TestImagesLeftToTheKubeletAreRoomForAPull(t *testing.T) {
 			n := &loopNode{available: 50, planError: control.LeftToKubeletError{Why: control.ErrTooEarly, Frees: tc.images}}
 			n.play(t, func() {
 				p, on := &Pulls{loop: n.loop}, control.PullDisk{Signal: engine.ImageFSAvailable, Available: 900, Highest: 1000}
-				room, err := p.reclaimable(t.Context(), on)
+				room, err := p.reclaimable(n.t.Context(), on)
 				if unknown := tc.images == garbage.Everything; unknown != (err != nil) || !unknown && room != tc.images {
 					t.Errorf("%d bytes are reclaimable: %v", room, err)
 				}
-				if freed, err := p.free(t.Context(), on, 150, ""); freed != 0 || errors.Is(err, control.ErrTooEarly) != tc.goesOn {
+				if freed, err := p.free(n.t.Context(), on, 150, ""); freed != 0 || errors.Is(err, control.ErrTooEarly) != tc.goesOn {
 					t.Errorf("freed %d bytes: %v", freed, err)
 				}
 			})

@@ -31,6 +31,10 @@ type furtherFinder struct {
 // findFurther adds the further filesystems, and the folders that have an owner, to a survey.
 func (sv *surveyor) findFurther(s, last *survey) {
 	f, h := furtherFinder{sv, s, last, map[fsstats.Device]bool{}}, &s.host
+	disks, volumes := last.host.further, last.host.volumes
+	if len(last.host.Mounts) == 0 { // there was no survey, or it could keep nothing
+		disks, volumes = restorePlaces(sv.saved.Saved(), h.Mounts)
+	}
 	owned := []string{s.folders.KubeletRoot, s.folders.LogRoot, pathOf(s.layout, fsstats.Content)}
 	if runtime := sv.host.folders; runtime.root != "" {
 		s.folders.Runtime = owners.RuntimeFolders{
@@ -63,7 +67,7 @@ func (sv *surveyor) findFurther(s, last *survey) {
 	if s.folders.KubeletRoot != "" {
 		owned = append(owned, f.probe(fsstats.Volume, filepath.Join(s.folders.KubeletRoot, "pods")))
 	}
-	f.keepVolumes()
+	f.keepVolumes(volumes)
 	for _, v := range h.volumes {
 		owned = append(owned, v.path)
 		f.probeOn(fsstats.Volume, v.path, v.spot.Device)
@@ -85,7 +89,10 @@ func (sv *surveyor) findFurther(s, last *survey) {
 			f.probeBelow(fsstats.HostPath, p.Path)
 		}
 	}
-	f.keepShort()
+	f.keepShort(disks)
+	if len(h.Mounts) > 0 {
+		h.savePlaces(sv.saved)
+	}
 	for role, path := range map[fsstats.Role]string{fsstats.NodeFS: sv.configured.NodeFS, fsstats.Logs: sv.configured.Logs} {
 		if s.paths[role] != path {
 			f.probe(fsstats.Configured, path)
@@ -97,9 +104,9 @@ func (sv *surveyor) findFurther(s, last *survey) {
 }
 
 // keepVolumes keeps the volumes that no pod uses any more, as long as their folders exist.
-func (f furtherFinder) keepVolumes() {
+func (f furtherFinder) keepVolumes(earlier []*volume) {
 	h := &f.s.host
-	for _, v := range f.last.host.volumes {
+	for _, v := range earlier {
 		overlaps := func(spot fsstats.Spot) bool { return spot.Within(v.spot) || v.spot.Within(spot) }
 		if v.whole || h.Mounts.Locate(v.path) != v.spot || slices.ContainsFunc(h.volumes, func(o *volume) bool { return overlaps(o.spot) }) ||
 			slices.ContainsFunc(h.HostPaths, func(p HostPath) bool { return p.Spot.Within(v.spot) }) {
@@ -113,12 +120,12 @@ func (f furtherFinder) keepVolumes() {
 
 // keepShort keeps the disks of hostPaths that no pod uses any more, as long as they are short: the next pod
 // may fail there before it has a container.
-func (f furtherFinder) keepShort() {
+func (f furtherFinder) keepShort(earlier []fsstats.Place) {
 	h, lines := &f.s.host, Lines{f.sv.configured.MinAvailablePercent, f.sv.configured.MinInodesFreePercent}
 	short := func(fs fsstats.Filesystem) bool {
 		return fs.AvailableBytes <= lines.Of(fs.CapacityBytes, false) || fs.InodesTotal != nil && *fs.InodesFree <= lines.Of(*fs.InodesTotal, true)
 	}
-	for _, p := range f.last.host.further {
+	for _, p := range earlier {
 		was := p.Filesystem
 		if p.Role != fsstats.HostPath || h.Mounts.Of(was.Mountpoint).Device != was.Device {
 			continue

@@ -31,7 +31,7 @@ func TestAHostPathsDiskIsKeptByItsPresentFigures(t *testing.T) {
 		sv := &surveyor{configured: config.Filesystems{MinAvailablePercent: 5}, disks: &disks{filesystems: sameDisk{now: with(tc.now)}}}
 		last := &survey{host: Host{further: []fsstats.Place{{Role: fsstats.HostPath, Filesystem: with(tc.before)}}}}
 		s := &survey{host: Host{Mounts: fsstats.MountTable{{Device: device, Mountpoint: "/data", Root: "/"}}}}
-		furtherFinder{sv, s, last, map[fsstats.Device]bool{}}.keepShort()
+		furtherFinder{sv, s, last, map[fsstats.Device]bool{}}.keepShort(last.host.further)
 		if kept := len(s.host.further) == 1; kept != tc.kept {
 			t.Errorf("with %d available before and %d now, kept is %t", tc.before, tc.now, kept)
 		}

@@ -57,10 +57,12 @@ func (g growth) sampled(s *State, now time.Time) growth {
 	if g.began.IsZero() {
 		g.began = now
 	}
+	partial := s.Restoring
 	for _, a := range s.Accounts {
-		if a.Unmeasured > 0 && now.Sub(g.began) < passSlow {
-			return g
-		}
+		partial = partial || a.Unmeasured > 0
+	}
+	if partial && now.Sub(g.began) < passSlow {
+		return g
 	}
 	g = g.with(now, s.Holders())
 	for _, p := range s.Layout.Places {
@@ -77,7 +79,7 @@ func (g growth) followed(s *State) growth {
 		now, step := unindexed(p.Filesystem, account), stepOf(p.Filesystem)
 		for _, sample := range []*holderSample{&g.older, &g.newer} {
 			least, known := sample.unindexed[device]
-			if account.Unmeasured > 0 || known && !least.exceeds(now, step) {
+			if account.Unmeasured > 0 || !known && s.Restoring || known && !least.exceeds(now, step) {
 				continue
 			}
 			if !known {

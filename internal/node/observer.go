@@ -20,6 +20,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/internal/cristore"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
+	"github.com/cleave-cri/cleave/internal/node/hoststate"
 	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/proxy/diskstats"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
@@ -65,6 +66,7 @@ type Observer struct {
 	meter    *meter
 	surveyor *surveyor
 	trackers trackers
+	saved    *hoststate.Store
 	activity activity
 	// kubernetes and follow, which receives containerd's events, are nil where there is none.
 	kubernetes *cluster.Kubernetes
@@ -104,6 +106,8 @@ type sources struct {
 	firstAtOnce int
 	// stateFile is where the index saves its figures; empty for nowhere.
 	stateFile string
+	// saved is what the last process knew of the host; nil if nothing is saved.
+	saved *hoststate.Store
 }
 
 // sourcesAt are the sources of the node whose runtime is at conn.
@@ -125,6 +129,7 @@ func New(cfg config.Config, conn *grpc.ClientConn, store *snapshot.Reader, k *cl
 	}
 	parts := sourcesAt(cfg, conn, snapshot.NewFollower(store, cfg.Runtime.Namespace), k, watcher.Prober())
 	parts.layouts, parts.stateFile = watcher, filepath.Join(cfg.StateDir, indexFile)
+	parts.saved = hoststate.Open(cfg.StateDir, log)
 	o, err := newObserver(cfg, parts, log)
 	if err != nil {
 		return nil, errors.Join(err, watcher.Close())
@@ -135,9 +140,12 @@ func New(cfg config.Config, conn *grpc.ClientConn, store *snapshot.Reader, k *cl
 
 // newObserver returns an observer with an empty node state.
 func newObserver(cfg config.Config, parts sources, log *zap.Logger) (_ *Observer, err error) {
+	if parts.saved == nil {
+		parts.saved = &hoststate.Store{}
+	}
 	o := &Observer{
 		disks:      &disks{filesystems: parts.filesystems, layouts: parts.layouts, places: map[index.FS]fsstats.Filesystem{}, polls: map[string]poll{}},
-		kubernetes: parts.kubernetes, follow: parts.follow, pace: cfg.Measure, lines: LinesOf(cfg), log: log,
+		kubernetes: parts.kubernetes, follow: parts.follow, pace: cfg.Measure, lines: LinesOf(cfg), log: log, saved: parts.saved,
 		wanted: make(chan struct{}, 1), news: make(chan struct{}, 1),
 	}
 	if o.meter, err = newMeter(cfg, parts, o.disks, o.polled, o.activity.resting, func() { wait.Wake(o.news) }); err != nil {
@@ -237,6 +245,7 @@ func (o *Observer) Run(ctx context.Context) {
 		parts.Go(func() { runtime.watchCreated(ctx, o.containerCreated) })
 	}
 	parts.Go(func() { o.survey(ctx) })
+	parts.Go(func() { o.saved.Run(ctx) })
 	parts.Go(func() { o.hurryRounds(ctx) })
 	parts.Go(func() { o.watchDisks(ctx) })
 	parts.Go(func() { o.meter.reported.run(ctx, o.surveyed.Load, o.activity.resting) })
@@ -276,12 +285,13 @@ func (o *Observer) publish() {
 	o.publishMu.Lock()
 	defer o.publishMu.Unlock()
 	old := o.newest.Load()
-	counted := o.meter.open.counted.Load() // before the figures are read, so that they include what was counted
+	counted := o.meter.open.counted.Load()               // before the figures are read, so that they include what was counted
+	unrestored := o.trackers.unrestored(o.saved.Saved()) // likewise
 	p, err := o.assembleSafely(old)
 	// An owner that was just created has no figure for a moment.
 	keepSum(&p.Facts.Images, old.Facts.Images)
 	keepSum(&p.Facts.Containers, old.Facts.Containers)
-	p.OpenCounted = counted
+	p.OpenCounted, p.Restoring = counted, tracksAny(p, unrestored)
 	p.Problem = ""
 	if err != nil {
 		p.Problem = err.Error()

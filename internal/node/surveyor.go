@@ -15,6 +15,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/node/hoststate"
 	"github.com/cleave-cri/cleave/internal/node/tasks"
 	"github.com/cleave-cri/cleave/internal/runtimes"
 )
@@ -30,6 +31,7 @@ type surveyor struct {
 	pids        *firstProcesses
 	tasks       *tasks.Table
 	host        *hostLister
+	saved       *hoststate.Store
 	// kubelet returns the kubelet's settings, nil while none is known.
 	kubelet func() *kubelet.Settings
 	// named is the runtime's path for images, a guess until confirmed.
@@ -48,7 +50,7 @@ func newSurveyor(cfg config.Config, parts sources, d *disks, running *tasks.Tabl
 	sv := &surveyor{
 		configured: cfg.Filesystems, disks: d, mountpoints: parts.mountpoints, workloads: parts.workloads, tasks: running,
 		named:   runtimes.At(cfg.Runtime.Endpoint.Path()).Root,
-		folders: &folderLister{}, pids: &firstProcesses{ask: parts.pid},
+		folders: &folderLister{}, pids: &firstProcesses{ask: parts.pid}, saved: parts.saved,
 		host: &hostLister{runtime: parts.runtime, pods: parts.kubernetes.Pods}, kubelet: parts.kubernetes.Settings,
 	}
 	sv.layers = &layerCache{store: parts.store, filesystems: parts.filesystems, log: log, at: sv.at, layers: map[layerID]*layerState{}}

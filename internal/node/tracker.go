@@ -160,6 +160,9 @@ func (t *tracker) run(ctx context.Context) {
 		}
 	}()
 	defer t.listener.Close()
+	if _, saved := t.o.saved.Saved().Writers[t.fs]; saved {
+		wait.Wake(t.wake)
+	}
 	for measured := time.Now(); ; {
 		rest := restingEvery
 		if p, ok := t.place(t.o.State()); ok && t.poll(p) {
@@ -174,7 +177,10 @@ func (t *tracker) run(ctx context.Context) {
 				continue
 			}
 		}
-		for t.step(ctx) {
+		for woken, more := time.Now(), true; more; {
+			if more = t.step(ctx); t.pace.movedAt.After(woken) {
+				t.o.saved.SaveSoon()
+			}
 		}
 		measured = time.Now()
 	}
@@ -230,7 +236,7 @@ func (t *tracker) step(ctx context.Context) (more bool) {
 			disk.NewAfter[c.ID] = t.heardAt
 		}
 	}
-	measured := t.refresh(ctx, s, disk)
+	measured := t.restoreWriters(ctx, s, disk, step) || t.refresh(ctx, s, disk)
 	if t.written.unproved.exceeds(amount{}, step) { // another writer may have joined, or one that maps its files
 		t.written.unproved = amount{}
 		t.pace.keepTracing(began.Add(traceFor))
@@ -267,6 +273,9 @@ func (t *tracker) refresh(ctx context.Context, s *State, disk writes.Disk) (meas
 	cost := index.CostOf(func() {
 		t.collect(s)
 		entries = t.written.measure(ctx, t.o.surveyed.Load().lookUp(), s.Host, disk, t.fs, all)
+		if all && ctx.Err() == nil {
+			t.saveWriters(disk.Device)
+		}
 	})
 	if t.budget.spend(time.Now(), cost, all); all {
 		t.heard, t.heardAt = t.listener.Containers(), began.Add(-traceRound) // a write is reported at its end

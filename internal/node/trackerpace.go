@@ -81,6 +81,11 @@ func (p *pace) followDown(unexplained amount) {
 	p.traced, p.searched, p.recent = p.traced.atMost(unexplained), p.searched.atMost(unexplained), p.recent[1:]
 }
 
+// noteRestored lowers the marks by what saved writers explain, which would else hide the next writer.
+func (p *pace) noteRestored(explained amount) {
+	p.traced, p.searched = p.traced.minus(explained), p.searched.minus(explained)
+}
+
 // searchOverdue says that traces have had their time to explain a rise.
 func (p *pace) searchOverdue(now time.Time) bool {
 	return !p.unexplainedAt.IsZero() && now.Sub(p.unexplainedAt) >= searchAfter
