@@ -103,7 +103,6 @@ linters:
             - "!**/lab/sweep/**"
             - "!**/lab/fuse/**"
             - "!**/lab/runtime/processor.go"
-            - "!**/integration/bench/walk.go"
           deny:
             - pkg: golang.org/x/sys/unix
               desc: kernel calls belong in the packages that .golangci.yaml names

@@ -50,9 +50,6 @@ func benchIdle(ctx context.Context, scale float64) (err error) {
 	}
 	fmt.Fprintf(os.Stderr, "bench-idle: %d trees with %d inodes in all; making them takes a minute or two, then twice %.0f s of measuring\n",
 		idleTrees, idleTrees*(1+idleFolders*(1+idleFiles)), idleSeconds*scale)
-	if err := benchHistory(d.Path()); err != nil {
-		return err
-	}
 	var owners []index.Owner
 	for i := range idleTrees {
 		root := filepath.Join(d.Path(), fmt.Sprintf("container-%02d", i))
@@ -177,17 +174,6 @@ func cpuTime() time.Duration {
 		return 0
 	}
 	return time.Duration(use.Utime.Nano() + use.Stime.Nano())
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }
 
 // untilMeasured waits until all parts have a figure and the index is idle.

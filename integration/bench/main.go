@@ -25,7 +25,7 @@ import (
 
 func main() {
 	cleanup.Main()
-	if slices.Contains(os.Args[1:], "react") || slices.Contains(os.Args[1:], "store") { // a kubelet needs namespaces of its own
+	if slices.Contains(os.Args[1:], "react") { // a kubelet needs namespaces of its own
 		if inside, status, err := reexecForKubelet(); err != nil || !inside {
 			if err != nil {
 				fmt.Fprintln(os.Stderr, "bench:", err)
@@ -51,7 +51,7 @@ func run(ctx context.Context, args []string) error {
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
-	if slices.Contains([]string{"proxy", "redirect", "snapshotter", "store"}, flags.Arg(0)) {
+	if slices.Contains([]string{"proxy", "redirect", "snapshotter"}, flags.Arg(0)) {
 		warnIfShort(os.TempDir())
 	}
 	switch flags.Arg(0) {
@@ -61,14 +61,8 @@ func run(ctx context.Context, args []string) error {
 		return benchRedirect(ctx, *cleave, *scale)
 	case "snapshotter":
 		return benchSnapshotter(ctx, *cleave, *scale, parts(*only, "unpack_sequential,unpack_parallel,create,usage,unmount"))
-	case "store":
-		return benchStore(ctx, *cleave, *scale)
 	case "prune":
 		return benchPrune(ctx, *cleave)
-	case "records":
-		return benchRecords(ctx, *cleave)
-	case "walk":
-		return benchWalk(ctx, *scale)
 	case "idle":
 		return benchIdle(ctx, *scale)
 	case "fill":
@@ -90,7 +84,7 @@ func run(ctx context.Context, args []string) error {
 	case helperReplay:
 		return serveReplay(ctx, flags.Arg(1))
 	default:
-		return errors.New("say what to measure: proxy, redirect, snapshotter, store, prune, records, walk, idle, fill, first-answer or react")
+		return errors.New("say what to measure: proxy, redirect, snapshotter, prune, idle, fill, first-answer or react")
 	}
 }
 

@@ -130,14 +130,14 @@ func reexecForKubelet() (inside bool, status int, _ error) {
 }
 
 // peers are the paths of the node's programs.
-type peers struct{ containerd, shim, ctr, kubelet string }
+type peers struct{ containerd, shim, kubelet string }
 
 func kubeletPeers(ctx context.Context) (peers, error) {
-	paths, err := bin.Get(ctx, os.Stderr, "containerd", "shim", "ctr", "kubelet")
+	paths, err := bin.Get(ctx, os.Stderr, "containerd", "shim", "kubelet")
 	if err != nil {
 		return peers{}, err
 	}
-	return peers{paths[0], paths[1], paths[2], paths[3]}, nil
+	return peers{paths[0], paths[1], paths[2]}, nil
 }
 
 // benchReact fills a disk as fast as the machine writes, once with the kubelet on containerd itself

@@ -88,9 +88,7 @@ func TestReleasedTargets(t *testing.T) {
 		"bench-report":                                           "(?s)bench-proxy BENCHTIME=1m.*bench-view BENCHTIME=1m.*page dist/bench/now.txt\n",
 		"bench-report BEFORE=abc BENCHES=proxy":                  "(?s)git archive .* abc\n.*CLEAVE=dist/bench/before/bin/cleave bench-proxy.*now.txt dist/bench/before.txt",
 		"bench-report BEFORE=abc BENCHES=kube BENCHTIME=9s":      "-C dist/bench/before bench-kube BENCHTIME=9s",
-		"bench-store CLEAVE=/c":                                  "-cleave /c store",
 		"bench-prune CLEAVE=/c":                                  "-cleave /c prune",
-		"bench-records CLEAVE=/c":                                "-cleave /c records",
 		"bench-proxy CLEAVE=/c":                                  "-cleave /c proxy",
 		"bench-redirect CLEAVE=/c":                               "-cleave /c redirect",
 		"bench-snapshotter CLEAVE=/c":                            "-cleave /c snapshotter",
@@ -104,7 +102,7 @@ func TestReleasedTargets(t *testing.T) {
 		"bench-inventory":                                        "BenchmarkBuild",
 		"bench-metrics":                                          "BenchmarkMetrics",
 		"bench-kube":                                             "BenchmarkThousandPods",
-		"bench-walk":                                             "integration/bench walk",
+		"bench-walk":                                             "BenchmarkAgainstContainerd",
 		"bench-idle":                                             "integration/bench idle",
 	} {
 		t.Run(typed, func(t *testing.T) {

@@ -395,7 +395,7 @@ func benchmarks() []row {
 		name: "bench-report", about: "Measure what cleave costs and write docs/performance.md",
 		takes: "80 min", root: true, needs: "quiet, helm",
 		vars: []variable{
-			{"BENCHES", "proxy redirect node chart store prune react idle walk snapshotter engine inventory kube records view", "the sections of the page"},
+			{"BENCHES", "proxy redirect node chart prune react idle walk snapshotter engine inventory kube view", "the sections of the page"},
 			{"BEFORE", "", "a commit to compare with, which takes twice as long"},
 			{benchTime.name, "1m", benchTime.about},
 		},
@@ -427,15 +427,11 @@ func benchmarks() []row {
 		prepare: function(findHelm),
 		steps:   []step{benchTest{env: "CLEAVE_FLEET=1 CLEAVE_BENCH_CHART=${BENCHTIME}", packages: "./integration/fleet", flags: "-timeout 60m -run ^TestBenchChart$"}},
 	}, {
-		name: "bench-store", about: "What images, orphans and plan take with 300 images and 1 500 layers",
-		takes: "3 min", root: true, build: true, vars: []variable{program},
-		steps: []step{command(bench + "store")},
-	}, {
 		name: "bench-prune", about: "Room, time and memory of `cleave prune` beside `crictl rmi --prune`, with 300 images",
 		takes: "2 min", root: true, needs: "quiet", build: true, peers: containerd(), vars: []variable{program},
 		steps: []step{command(bench + "prune")},
 	}, {
-		name: "bench-idle", about: "What the history and the usage index take of a core, with a million inodes",
+		name: "bench-idle", about: "What the usage index takes of a core, with a million inodes",
 		takes: "5 min", root: true,
 		steps: []step{command("go run ./integration/bench idle")},
 	}, {
@@ -448,9 +444,13 @@ func benchmarks() []row {
 		vars:  []variable{program, {"FILESYSTEMS", "ext4,xfs", "those of the nodes"}, {"SCALE", "1", "multiplies the inodes"}},
 		steps: []step{command(bench + "-only ${FILESYSTEMS} -scale ${SCALE} first-answer")},
 	}, {
-		name: "bench-walk", about: "What measuring 200 000 files costs, beside containerd's walk, Go's and du",
+		name: "bench-walk", about: "What measuring 200 000 files costs, beside containerd's walk",
 		takes: "minutes", root: true,
-		steps: []step{command("go run ./integration/bench walk")},
+		steps: []step{goBench{packages: "./fsstats/walk", flags: "-bench ^BenchmarkAgainstContainerd$ -benchtime 15x", figures: []figure{
+			{"BenchmarkAgainstContainerd", "containerd-ns/inode", 1, "walk.containerd %.0f ns"},
+			{"BenchmarkAgainstContainerd", "ratio-1-worker", 1, "walk.one_worker.ratio %.3f ratio"},
+			{"BenchmarkAgainstContainerd", "ratio-2-workers", 1, "walk.two_workers.ratio %.3f ratio"},
+		}}},
 	}, {
 		name: "bench-snapshotter", about: "What the split snapshotter costs and gains beside overlayfs",
 		takes: "minutes", root: true, build: true, peers: containerd(), vars: []variable{program},
@@ -484,10 +484,6 @@ func benchmarks() []row {
 			{"BenchmarkMetrics", "ns/op", 1e6, "metrics.scrape_ms %.1f ms"},
 			{"BenchmarkMetrics", "page-bytes", 1, "metrics.bytes %.0f bytes"},
 		}}},
-	}, {
-		name: "bench-records", about: "What explain and replay take for 50 MB of records",
-		takes: "minutes", build: true, vars: []variable{program},
-		steps: []step{command(bench + "records")},
 	}, {
 		name: "bench-view", about: "What the page costs with 500 pods: size, first paint, share of a core",
 		takes: "10 min", root: true, distro: "browser",
