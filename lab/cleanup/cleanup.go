@@ -205,9 +205,6 @@ func (r *Run) startCleanup(ctx context.Context) (err error) {
 // Dir is the run's folder. It is short enough for sockets some levels below it.
 func (r *Run) Dir() string { return r.dir }
 
-// ID is the run's name: eight hexadecimal digits.
-func (r *Run) ID() string { return filepath.Base(r.dir) }
-
 // Cgroup is the run's own cgroup, without a leading slash. CRI wants "/" + Cgroup() as
 // cgroup_parent.
 func (r *Run) Cgroup() string { return scope(r.dir).Cgroup }

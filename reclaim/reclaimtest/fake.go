@@ -102,11 +102,6 @@ func (r *Runtime) UsedBy(id, who string) {
 	r.set(func() { r.images[id].users = append(r.images[id].users, who) })
 }
 
-// Tag adds a name to an image.
-func (r *Runtime) Tag(id, name string) {
-	r.set(func() { r.images[id].names = append(r.images[id].names, name) })
-}
-
 // Mount adds an image as a volume of a container.
 func (r *Runtime) Mount(containerID, image string) {
 	r.set(func() { r.containers[containerID].volumes = append(r.containers[containerID].volumes, image) })
