@@ -1,8 +1,7 @@
-# What `make demo` plays, with shells in the containers and crictl beside it: pods that
-# write known amounts into their layers, logs and volumes. Nothing is short, so nothing
-# goes, and each byte is on its own disk.
+# What `make demo` plays: pods that write known amounts into their layers, logs and volumes.
+# Nothing is short, so nothing goes, and each byte is on its own disk.
 version: 1
-title: Three busy pods on a split node, and nothing is short
+title: Three pods on a split node, and nothing is short
 lasts: 12s
 filesystems:
   node: {size: 512Mi, used: 20Mi}
@@ -13,7 +12,7 @@ images:
 pods:
   small:
     containers:
-      app:
+      small:
         image: app
         writes:
         - {to: layer, atOnce: 5Mi}
@@ -22,23 +21,23 @@ pods:
     volumes:
       cache: {}
     containers:
-      app:
+      many:
         image: app
         writes:
         - {to: layer, atOnce: 20Mi, atOnceInodes: 2000}
         - {to: volume cache, atOnce: 10Mi}
         - {to: log, atOnce: 200Ki}
-  churn:
+  large:
     containers:
-      app:
+      large:
         image: app
         writes:
-        - {to: layer, atOnce: 60Mi, atOnceInodes: 3000, inodesPerSecond: 200}
+        - {to: layer, atOnce: 60Mi, atOnceInodes: 3000}
 kubelet:
   evictionHard: {nodefs.available: 10%, imagefs.available: 10%}
 expect:
   cleave: {evicted: [], imagesRemoved: [], pressureAtMost: 0, availableAtLeast: {node: 300Mi, images: 300Mi}}
   lab:
     layout: split
-    running: [small, many, churn]
+    running: [small, many, large]
     says: ["Layout: split", "nodefs, containerfs, logs", "imagefs", "container layers", "pods' logs"]

@@ -55,15 +55,6 @@ func measure(ctx context.Context, paths ...string) (amount, error) {
 	return amount{bytes: bytes, inodes: inodes}, err
 }
 
-// available is the space that unprivileged processes can still write.
-func available(path string) (amount, error) {
-	var s syscall.Statfs_t
-	if err := syscall.Statfs(path, &s); err != nil {
-		return amount{}, fmt.Errorf("statfs %s: %w", path, err)
-	}
-	return amount{bytes: s.Bavail * uint64(s.Frsize)}, nil
-}
-
 // statfs is the used space of a filesystem according to the kernel.
 func statfs(path string) (amount, error) {
 	var s syscall.Statfs_t

@@ -102,15 +102,15 @@ func TestNothingIsLeft(t *testing.T) {
 		wantCode int
 	}{
 		{"killed while it makes disks", "all files of this run are in", alone, -1},
-		{"Ctrl-C while containerd starts", "disk node", group, 1},
-		{"killed while pods start", "pod churn", alone, -1},
+		{"Ctrl-C while containerd starts", "start containerd", group, 1},
+		{"killed while pods start", "pod small", alone, -1},
 		{"Ctrl-C while pods start", "pod many", group, 1},
 		{"killed while it asks", "everything is written", alone, -1},
 		{"Ctrl-C while it asks", "everything is written", group, 1},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			if tc.at != "pod churn" && tc.at != "pod many" {
+			if tc.at != "pod small" && tc.at != "pod many" {
 				need.Long(t)
 			}
 			d := startDemo(t, "-cleave", cleave)
@@ -134,7 +134,7 @@ func TestNothingIsLeft(t *testing.T) {
 	t.Run("Ctrl-C, and killed while it takes down", func(t *testing.T) {
 		t.Parallel()
 		d := startDemo(t, "-cleave", cleave)
-		d.readTo(t, "cleave is running")
+		d.readTo(t, "cleave answers")
 		if err := group(d); err != nil {
 			t.Fatal(err)
 		}
@@ -162,12 +162,12 @@ func TestKeepAndDown(t *testing.T) {
 	if code := d.end(t); code != 0 {
 		t.Fatalf("exit code is %d", code)
 	}
-	if want := `ok     cleave status says "Layout: split"`; !strings.Contains(d.said.String(), want) {
+	if want := "\nas expected\n"; !strings.Contains(d.said.String(), want) {
 		t.Errorf("what the scenario expects is not checked: there is no %q", want)
 	}
 	for comment, want := range map[string]string{
-		"# through cleave":           "churn",
-		"# directly":                 "churn",
+		"# through cleave":           "large",
+		"# directly":                 "large",
 		"# both lists of filesyste":  "containerFilesystems",
 		"# what cleave sees":         "Layout: split",
 		"# what the snapshotter hol": "fence:       open",
@@ -200,7 +200,7 @@ func after(t *testing.T, text, mark string) string {
 func buildCleave(t *testing.T) string {
 	t.Helper()
 	need.Root(t)
-	binary, err := program.Build(t.Context(), t.TempDir(), program.Race)
+	binary, err := program.Build(t.Context(), t.TempDir(), false) // containers run it, so it has to be static
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,7 +10,7 @@ import (
 // explainLayers explains why the answers about writable layers differ, and mentions only what was
 // really seen.
 func (r report) explainLayers() []string {
-	return []string{r.explainFirst(), r.explainChurn(), r.explainPlace()}
+	return []string{r.explainFirst(), r.explainPlace()}
 }
 
 // explainFirst is about CTD-10.
@@ -33,16 +33,6 @@ func (r report) explainFirst() string {
 		text += fmt.Sprintf(" cleave had all figures right after %s, containerd not even then.", seconds(r.throughKnew))
 	}
 	return text
-}
-
-// explainChurn is about CTD-13.
-func (r report) explainChurn() string {
-	const why = "If files are deleted while a layer is being measured, containerd's own snapshotters give up and report 0 bytes"
-	if gone := names(r.layers, func(l layer) bool { return l.churn && l.direct.blind() }); gone != "" {
-		return why + ". On this run " + gone + " has no figure, although cleave's snapshotter continues in that case."
-	}
-	return why + ". cleave's snapshotter continues, so there is a figure for " +
-		names(r.layers, func(l layer) bool { return l.churn }) + " too."
 }
 
 // explainPlace is about CTD-4.

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -16,27 +15,13 @@ import (
 // demoMark is a file that distinguishes a demo's run from other kept runs.
 const demoMark = "demo"
 
-// keepRunning leaves everything as it is and prints how to use it.
-func (d *demo) keepRunning(ctx context.Context) error {
+// howTo prints how to use the node that was left running.
+func (d *demo) howTo(ctx context.Context) error {
 	crictl, err := crictlProgram(ctx)
 	if err != nil {
-		return errors.Join(err, d.close(ctx))
-	}
-	if err := os.WriteFile(filepath.Join(d.lab.Dir(), demoMark), nil, 0o600); err != nil {
-		return errors.Join(fmt.Errorf("mark the run: %w", err), d.close(ctx))
-	}
-	if err := d.lab.Keep(ctx); err != nil {
 		return err
 	}
-	fmt.Fprint(d.progress.out, d.howTo(crictl))
-	return nil
-}
-
-func (d *demo) howTo(crictl string) string {
-	program := d.cleave
-	if program == "" {
-		program = d.node.Cleave.Binary()
-	}
+	program := d.node.Cleave.Binary()
 	var b strings.Builder
 	b.WriteString(heading("Left running; commands to use it"))
 	for _, line := range [][2]string{
@@ -50,9 +35,9 @@ func (d *demo) howTo(crictl string) string {
 	} {
 		fmt.Fprintf(&b, "# %s\n%s\n", line[0], line[1])
 	}
-	b.WriteString("\n" + paragraph("", "The images' registry has stopped, so no more images can be pulled. The pod churn keeps "+
-		"creating and deleting files."))
-	return b.String()
+	b.WriteString("\n" + paragraph("", "The images' registry has stopped, so no more images can be pulled."))
+	fmt.Fprint(d.out, b.String())
+	return nil
 }
 
 // takeDown removes what earlier runs of the demo have left running: all, or those in the given

@@ -1,7 +1,6 @@
-// Command demo shows cleave at work in one go, on the node of a scenario of the lab
-// (docs/lab/demo.yaml): two disks, a real containerd on them, cleave in front, pods that write
-// known amounts, and what is reported about those amounts with and without cleave. `cleave lab run`
-// plays the same file and checks what is evicted and deleted.
+// Command demo plays docs/lab/demo.yaml as `cleave lab run` does: two disks, a real containerd, cleave
+// in front, and pods that write known amounts. Meanwhile it asks for those amounts with and without
+// cleave, and compares the answers with du.
 package main
 
 import (
@@ -12,13 +11,13 @@ import (
 	"os/signal"
 	"syscall"
 
-	"github.com/cleave-cri/cleave/lab/cleanup"
+	"github.com/cleave-cri/cleave/lab/scenarionode"
 )
 
 func main() {
-	cleanup.Main()
+	scenarionode.Main()
 	var o options
-	flag.StringVar(&o.cleave, "cleave", "", "the cleave `program` to show; without one it is built")
+	flag.StringVar(&o.cleave, "cleave", "bin/cleave", "the cleave `program` to show")
 	flag.StringVar(&o.file, "scenario", "docs/lab/demo.yaml", "the scenario `file` that is played")
 	flag.BoolVar(&o.keep, "keep", false, "leave the node running and print the commands to use it")
 	flag.BoolVar(&o.down, "down", false, "remove what earlier runs have left running: all, or the given folders")

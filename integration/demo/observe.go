@@ -4,10 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
-	"slices"
 	"time"
-
-	"github.com/cleave-cri/cleave/lab/pod"
 )
 
 const (
@@ -19,88 +16,72 @@ const (
 	settleLimit = 25 * time.Second
 )
 
-// look sends the same requests directly and through cleave.
-type look struct {
-	*demo
-	direct, through *pod.Client
-	running         []running
-}
-
-// observe runs the workloads and returns what was written and the answers.
-func (l *look) observe(ctx context.Context) (report, error) {
-	// The workload with the most files comes first: it then already churns when the others are
-	// done.
-	for _, w := range slices.Backward(l.workloads) {
-		r, err := l.start(ctx, w)
-		if err != nil {
-			return report{}, err
-		}
-		l.running = append([]running{r}, l.running...)
-		l.progress.step("pod %-7swrites %s", w.name, w.does())
-	}
-	for _, r := range l.running {
-		if err := l.waitWritten(ctx, r); err != nil {
+// observe waits for the workloads and returns what was written and the answers.
+func (d *demo) observe(ctx context.Context) (report, error) {
+	for i, w := range d.workloads {
+		d.step("pod %-7swrites %s", w.name, w.does())
+		if err := d.awaitWritten(ctx, &d.workloads[i]); err != nil {
 			return report{}, err
 		}
 	}
-	l.progress.step("everything is written; send the same requests directly and through cleave, repeatedly")
-	rep := report{dir: l.lab.Dir()}
+	d.step("everything is written; send the same requests directly and through cleave, repeatedly")
+	rep := report{dir: d.node.Run.Dir()}
 	var err error
-	if rep.atOnce, err = l.askLayers(ctx); err != nil {
+	if rep.atOnce, err = d.askLayers(ctx); err != nil {
 		return report{}, err
 	}
-	if err := l.settle(ctx, &rep); err != nil {
+	if err := d.settle(ctx, &rep); err != nil {
 		return report{}, err
 	}
 	return rep, nil
 }
 
 // say reports progress while the user waits.
-func (l *look) say(rep report, n news) {
+func (d *demo) say(rep report, n news) {
 	if n.through {
-		l.progress.step("cleave has all figures right %s after the writes", seconds(rep.throughKnew))
+		d.step("cleave has all figures right %s after the writes", seconds(rep.throughKnew))
 	}
 	if n.direct {
-		l.progress.step("containerd has all figures right %s after the writes", seconds(rep.directKnew))
+		d.step("containerd has all figures right %s after the writes", seconds(rep.directKnew))
 	}
 }
 
 // askLayers gets every container's writable layer from both sides, and from du.
-func (l *look) askLayers(ctx context.Context) ([]layer, error) {
+func (d *demo) askLayers(ctx context.Context) ([]layer, error) {
 	var out []layer
-	for _, r := range l.running {
-		direct, err := layerOf(ctx, l.direct, r.containerID)
+	for _, w := range d.workloads {
+		direct, err := layerOf(ctx, d.direct, w.containerID)
 		if err != nil {
 			return nil, err
 		}
-		through, err := layerOf(ctx, l.through, r.containerID)
+		through, err := layerOf(ctx, d.through, w.containerID)
 		if err != nil {
 			return nil, err
 		}
-		real, err := measure(ctx, r.upper)
+		real, err := measure(ctx, w.upper)
 		if err != nil {
 			return nil, err
 		}
-		out = append(out, layer{name: r.name, wrote: r.does(), churn: r.churn, upper: r.upper, du: real, direct: direct, through: through})
+		out = append(out, layer{name: w.name, wrote: w.does(), upper: w.upper, du: real, direct: direct, through: through})
 	}
 	return out, nil
 }
 
 // settle repeats the requests until both sides have all figures right and the claims hold, for a
 // limited time, and keeps the last answers.
-func (l *look) settle(ctx context.Context, rep *report) error {
+func (d *demo) settle(ctx context.Context, rep *report) error {
 	written := time.Now()
 	tick := time.NewTicker(askEvery)
 	defer tick.Stop()
 	for {
-		layers, err := l.askLayers(ctx)
+		layers, err := d.askLayers(ctx)
 		if err != nil {
 			return err
 		}
 		since := time.Since(written)
-		l.say(*rep, rep.note(layers, since))
+		d.say(*rep, rep.note(layers, since))
 		if done(*rep, layers, since) {
-			err := l.collect(ctx, rep, written)
+			err := d.collect(ctx, rep, written)
 			if err != nil || since > settleLimit || failed(rep.claims()) == nil {
 				return err
 			}
@@ -119,39 +100,42 @@ func done(rep report, layers []layer, since time.Duration) bool {
 }
 
 // collect repeats all requests once, so that all figures are of the same time.
-func (l *look) collect(ctx context.Context, rep *report, written time.Time) error {
+func (d *demo) collect(ctx context.Context, rep *report, written time.Time) error {
 	// containerd may have been the first to get everything right; cleave's measurement must also be
 	// from after the writing.
-	if _, err := l.node.Cleave.WaitMeasuredAfter(ctx, written); err != nil {
+	if _, err := d.node.Cleave.WaitMeasuredAfter(ctx, written); err != nil {
 		return err
 	}
 	var err error
-	if rep.layers, err = l.askLayers(ctx); err != nil {
+	if rep.layers, err = d.askLayers(ctx); err != nil {
 		return err
 	}
-	if rep.direct, err = imageFsInfo(ctx, l.direct); err != nil {
+	if rep.direct, err = imageFsInfo(ctx, d.direct); err != nil {
 		return err
 	}
-	if rep.through, err = imageFsInfo(ctx, l.through); err != nil {
+	if rep.through, err = imageFsInfo(ctx, d.through); err != nil {
 		return err
 	}
 	rep.later = time.Since(written)
-	l.say(*rep, rep.note(rep.layers, rep.later))
-	return l.weigh(ctx, rep)
+	d.say(*rep, rep.note(rep.layers, rep.later))
+	return d.weigh(ctx, rep)
 }
 
 // weigh measures the disks with du and statfs.
-func (l *look) weigh(ctx context.Context, rep *report) error {
-	images, err := filepath.Glob(filepath.Join(l.node.Split.Config().Snapshotter.ImageRoot, "snapshots", "*", "diff"))
+func (d *demo) weigh(ctx context.Context, rep *report) error {
+	images, err := filepath.Glob(filepath.Join(d.node.Split.Config().Snapshotter.ImageRoot, "snapshots", "*", "diff"))
 	if err != nil {
 		return err
 	}
 	rep.volumeMiB, rep.logLines, rep.disks = 0, 0, nil
 	var sandboxes, logs, volumes []string
-	for _, r := range l.running {
-		sandboxes = append(sandboxes, r.sandboxUpper)
-		logs, volumes = append(logs, r.logs), append(volumes, r.volumes)
-		rep.volumeMiB, rep.logLines = rep.volumeMiB+r.volumeMiB, rep.logLines+r.logLines
+	for _, w := range d.workloads {
+		sandboxes = append(sandboxes, w.sandboxUpper)
+		logs = append(logs, w.logs)
+		if w.volumes != "" {
+			volumes = append(volumes, w.volumes)
+		}
+		rep.volumeMiB, rep.logLines = rep.volumeMiB+w.volumeMiB, rep.logLines+w.logLines
 	}
 	for _, m := range []struct {
 		to    *amount
@@ -159,7 +143,7 @@ func (l *look) weigh(ctx context.Context, rep *report) error {
 	}{
 		{&rep.imageLayers, images},
 		{&rep.sandboxes, sandboxes},
-		{&rep.content, []string{filepath.Join(l.node.Runtime.Root(), "io.containerd.content.v1.content")}},
+		{&rep.content, []string{filepath.Join(d.node.Runtime.Root(), "io.containerd.content.v1.content")}},
 		{&rep.logs, logs},
 		{&rep.volumes, volumes},
 	} {
@@ -168,11 +152,11 @@ func (l *look) weigh(ctx context.Context, rep *report) error {
 		}
 	}
 	for _, name := range []string{imagesDisk, nodeDisk} {
-		d := filesystem{name: name, device: l.node.Disks[name].Device(), path: l.node.Disks[name].Path()}
-		if d.used, err = statfs(l.node.Disks[name].Path()); err != nil {
+		fs := filesystem{name: name, device: d.node.Disks[name].Device(), path: d.node.Disks[name].Path()}
+		if fs.used, err = statfs(d.node.Disks[name].Path()); err != nil {
 			return fmt.Errorf("weigh the disk %s: %w", name, err)
 		}
-		rep.disks = append(rep.disks, d)
+		rep.disks = append(rep.disks, fs)
 	}
 	return nil
 }

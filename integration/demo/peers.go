@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"fmt"
+	"io"
 	"os/exec"
 	"path/filepath"
 
@@ -10,12 +12,12 @@ import (
 )
 
 // runtimePrograms returns containerd and its shim: the machine's if they serve, else the toolchain's.
-func (d *demo) runtimePrograms(ctx context.Context) ([]string, error) {
+func runtimePrograms(ctx context.Context, out io.Writer) ([]string, error) {
 	if programs := installedRuntime(ctx); programs != nil {
-		d.progress.step("using %s", programs[0])
+		fmt.Fprintln(out, "using", programs[0])
 		return programs, nil
 	}
-	return bin.Get(ctx, d.progress.out, "containerd", "shim")
+	return bin.Get(ctx, out, "containerd", "shim")
 }
 
 // installedRuntime is the containerd in PATH and the shim beside it; nil if one is missing or too old.

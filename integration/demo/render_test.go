@@ -26,11 +26,11 @@ func seen() report {
 		return f
 	}
 	blind := figure{given: true, mountpoint: "/lab/1/images/fs/layers"}
-	layers := func(small, churn figure, smallThrough, churnThrough figure) []layer {
+	layers := func(small, large figure, smallThrough, largeThrough figure) []layer {
 		const upper = "/lab/1/node/fs/writable/snapshots/7/diff"
 		return []layer{
 			{name: "small", wrote: "5 MiB", upper: upper, du: amount{5 * mib, 5}, direct: small, through: smallThrough},
-			{name: "churn", wrote: "60 MiB, 3000 files, some come and go", churn: true, upper: upper, du: amount{72 * mib, 3100}, direct: churn, through: churnThrough},
+			{name: "large", wrote: "60 MiB, 3000 files", upper: upper, du: amount{72 * mib, 3100}, direct: large, through: largeThrough},
 		}
 	}
 	return report{
@@ -122,9 +122,9 @@ func TestClaims(t *testing.T) {
 		{"no mountpoint", func(r *report) { r.through.containers[0].mountpoint = "" }, "the list of container filesystems"},
 		{"sum too large", func(r *report) { r.through.containers[0].bytes += 2 * mib }, "the list of container filesystems"},
 		{"layer not given", func(r *report) { r.layers[0].through.given = false }, "the figure of small"},
-		{"layer at timestamp 0", func(r *report) { r.layers[1].through.timestamp = 0 }, "the figure of churn"},
+		{"layer at timestamp 0", func(r *report) { r.layers[1].through.timestamp = 0 }, "the figure of large"},
 		{"more than 64Ki from little", func(r *report) { r.layers[0].through.bytes -= 70 << 10 }, "the figure of small"},
-		{"more than 1 % from much", func(r *report) { r.layers[1].through.bytes += mib }, "the figure of churn"},
+		{"more than 1 % from much", func(r *report) { r.layers[1].through.bytes += mib }, "the figure of large"},
 		{"layer elsewhere", func(r *report) { r.layers[0].through.mountpoint = "/x" }, "the layer of small"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -41,7 +41,6 @@ type fsInfo struct{ images, containers []figure }
 // layer is a container's writable layer: its real usage, and the reported figures.
 type layer struct {
 	name, wrote     string
-	churn           bool
 	upper           string // its folder
 	du              amount
 	direct, through figure

@@ -100,11 +100,11 @@ func (r *run) awaitDecisions(ctx context.Context) error {
 }
 
 // perform plays the scenario until its end.
-func (r *run) perform(ctx context.Context) error {
+func (r *run) perform(ctx context.Context, visit Visit) error {
 	r.names, r.unattributed, r.openDeleted, r.least = map[types.UID]string{}, map[string]int64{}, map[string]int64{}, map[string]int64{}
 	r.said, r.hostLack, r.evicted = map[string]bool{}, map[string]time.Duration{}, map[types.UID]bool{}
 	r.t0 = time.Now()
-	scene, cancel := context.WithTimeout(ctx, r.Lasts)
+	scene, cancel := context.WithCancel(ctx)
 	defer cancel()
 	group, scene := errgroup.WithContext(scene)
 	for i := range r.Pods {
@@ -117,6 +117,16 @@ func (r *run) perform(ctx context.Context) error {
 		group.Go(func() error { return r.fault(ctx, scene, f) })
 	}
 	group.Go(func() error { r.watch(scene); return nil })
+	group.Go(func() error {
+		if visit != nil {
+			if err := visit(scene, r.node, r.step); err != nil {
+				return err
+			}
+		}
+		r.until(scene, r.Lasts)
+		cancel()
+		return nil
+	})
 	if err := group.Wait(); err != nil {
 		return err
 	}

@@ -30,7 +30,12 @@ type Options struct {
 	Keep bool
 	// HTML, if not empty, is the file to write the page to.
 	HTML string
+	// Visit, unless nil, runs while the scenario is played, which lasts at least until it returns.
+	Visit Visit
 }
+
+// A Visit looks at a running node. step prints a line of progress.
+type Visit func(ctx context.Context, n *scenarionode.Node, step func(format string, args ...any)) error
 
 // Simulator plays scenarios in virtual time. Package simulate has these functions.
 type Simulator struct {
@@ -62,11 +67,15 @@ func Run(ctx context.Context, out io.Writer, file string, o Options) (err error)
 	p := &progress{out: out, began: time.Now()}
 	o.Node.Step = p.step
 	p.step("%s: %s", file, s.Title)
+	p.step("all files of this run are in %s", lab.Dir())
 	run := &run{Scenario: s, progress: p, dir: lab.Dir()}
 	if o.HTML != "" {
 		run.charts = &charts{}
 	}
 	report, err := run.play(ctx, lab, o)
+	if ctx.Err() != nil {
+		err = nil // it only says what was interrupted
+	}
 	kept := o.Keep && run.node != nil && report != nil && ctx.Err() == nil
 	if kept {
 		again := run.node.Cleave.Start(ctx) // it was stopped for its records
@@ -107,7 +116,7 @@ func (r *run) play(ctx context.Context, lab *cleanup.Run, o Options) (*report, e
 	if err := r.awaitDecisions(ctx); err != nil {
 		return nil, err
 	}
-	if err := r.perform(ctx); err != nil {
+	if err := r.perform(ctx, o.Visit); err != nil {
 		return nil, errors.Join(err, r.logs())
 	}
 	f, err := r.facts(ctx)

@@ -111,7 +111,7 @@ func Kept() ([]About, error) {
 	for _, dir := range dirs {
 		text, err := os.ReadFile(filepath.Join(dir, aboutFile))
 		if errors.Is(err, os.ErrNotExist) {
-			continue // not a lab, but the demo's run
+			continue // a kept run of another kind
 		}
 		if err != nil {
 			return nil, fmt.Errorf("read about the lab in %s: %w", dir, err)

@@ -444,7 +444,7 @@ func (n *Node) Fill(filesystem string) error {
 	if err := syscall.Statfs(path, &st); err != nil {
 		return fmt.Errorf("fill filesystem %s: %w", filesystem, err)
 	}
-	// Only what is free now: space that beis freed meanwhile is not used. A file needs some space
+	// Only what is free now: space that is freed meanwhile is not used. A file needs some space
 	// besides its bytes, so pieces get smaller.
 	left := int64(st.Bavail) * st.Bsize
 	for piece, i := left, 0; piece >= st.Bsize && left >= st.Bsize; i++ {
