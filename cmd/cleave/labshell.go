@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/cleave-cri/cleave/internal/gateway"
+	"github.com/cleave-cri/cleave/reclaim"
 )
 
 // labFolder is the folder of the lab in whose shell this process runs, or empty.
@@ -29,6 +31,15 @@ func stayInLab(cmd *cobra.Command) error {
 	switch cmd.Name() {
 	case "install", "uninstall", "bypass", "containerd-config", "rollout", gateway.DaemonCommand, gateway.PruneCommand:
 		return fmt.Errorf("`%s` acts on this machine, not on the lab: leave the lab's shell to run it", cmd.CommandPath())
+	case "prune":
+		// A lab's folder is on a disk of the machine, and it has no /var of its own.
+		kinds, err := flags.GetStringSlice("include")
+		for _, kind := range []reclaim.Kind{reclaim.Journals, reclaim.HostLogs, reclaim.CoreDumps} {
+			if slices.Contains(kinds, string(kind)) {
+				return fmt.Errorf("--include %s acts on this machine, not on the lab: leave it out, or leave the lab's shell", kind)
+			}
+		}
+		return err
 	case "serve":
 		if cmd.Flag("passthrough").Value.String() == "true" && (!flags.Changed("listen") || !flags.Changed("runtime-endpoint")) {
 			return errors.New("--passthrough acts on this machine, not on the lab: give --listen and --runtime-endpoint, or leave the lab's shell")

@@ -39,6 +39,9 @@ func TestLabShellRefusesToChangeTheMachine(t *testing.T) {
 		"bypass":                                    true,
 		"containerd-config --write":                 true,
 		"containerd-config --remove":                true,
+		"prune --yes --include journals":            true,
+		"prune --include rotated-logs,host-logs":    true,
+		"prune --include core-dumps":                true,
 		"rollout --apply":                           true,
 		gateway.DaemonCommand:                       true,
 		gateway.PruneCommand:                        true,
@@ -47,14 +50,15 @@ func TestLabShellRefusesToChangeTheMachine(t *testing.T) {
 		"serve --passthrough --runtime-endpoint /b": true,
 
 		"serve --passthrough --listen /a --runtime-endpoint /b": false,
-		"serve":                      false,
-		"prune --yes":                false,
-		"gc":                         false,
-		"pause":                      false,
-		"handover":                   false,
-		"snapshotter confirm":        false,
-		"view --address localhost:0": false,
-		"lab down":                   false,
+		"serve":                              false,
+		"prune --yes":                        false,
+		"prune --yes --include rotated-logs": false,
+		"gc":                                 false,
+		"pause":                              false,
+		"handover":                           false,
+		"snapshotter confirm":                false,
+		"view --address localhost:0":         false,
+		"lab down":                           false,
 	} {
 		t.Run(line, func(t *testing.T) {
 			t.Setenv("CLEAVE_LAB", t.TempDir())
