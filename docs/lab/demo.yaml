@@ -24,7 +24,7 @@ pods:
       many:
         image: app
         writes:
-        - {to: layer, atOnce: 20Mi, atOnceInodes: 2000}
+        - {to: layer, atOnce: 20Mi, atOnceInodes: 500}
         - {to: volume cache, atOnce: 10Mi}
         - {to: log, atOnce: 200Ki}
   large:
@@ -32,7 +32,7 @@ pods:
       large:
         image: app
         writes:
-        - {to: layer, atOnce: 60Mi, atOnceInodes: 3000}
+        - {to: layer, atOnce: 60Mi}
 kubelet:
   evictionHard: {nodefs.available: 10%, imagefs.available: 10%}
 expect:
