@@ -259,6 +259,10 @@ func Shell(ctx context.Context, command []string, in io.Reader, out, errOut io.W
 		command = []string{shell}
 	}
 	name := command[0]
+	// exec would search this process's PATH, and find the machine's cleave or none.
+	if i := slices.IndexFunc(a.Programs, func(dir string) bool { return isFile(filepath.Join(dir, name)) }); i >= 0 && !strings.Contains(name, "/") {
+		command = append([]string{filepath.Join(a.Programs[i], name)}, command[1:]...)
+	}
 	if command, err = a.inside(command); err != nil {
 		return err
 	}
