@@ -2,10 +2,12 @@ package kube
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 )
@@ -27,6 +29,28 @@ func (c *Client) EvictPod(ctx context.Context, namespace, name, uid string, grac
 // MayEvictPod is a dry run of EvictPod.
 func (c *Client) MayEvictPod(ctx context.Context, namespace, name, uid string, graceSeconds int64) error {
 	return c.evict(ctx, namespace, name, dryRun(deleteOptions(uid, graceSeconds)))
+}
+
+// ReserveDisruption charges a pod's disruption budget as an eviction does, and leaves the pod as it
+// is. Its errors are those of EvictPod. The budget counts the pod as disrupted for two minutes, and
+// by its readiness after that (pkg/controller/disruption, DeletionTimeout).
+//
+// Kubernetes has no call for this, and a node may not write budgets. So this is an eviction whose
+// preconditions can't be met: the API server checks them after it has charged the budget
+// (pkg/registry/core/pod/storage/eviction.go). Call MayEvictPod first, which checks the pod's UID
+// and does not depend on that order.
+func (c *Client) ReserveDisruption(ctx context.Context, namespace, name string) error {
+	o := deleteOptions("cleave-reserves-a-disruption", 1)
+	// Without a version the API server retries for 10 s if the pod is Pending.
+	o.Preconditions.ResourceVersion = new("1")
+	err := c.evict(ctx, namespace, name, o)
+	if status, ok := errors.AsType[*apierrors.StatusError](err); ok && apierrors.IsConflict(err) {
+		// A conflict over the budget itself has charged nothing.
+		if about := status.ErrStatus.Details; about == nil || about.Group != policyv1.GroupName {
+			return nil
+		}
+	}
+	return err
 }
 
 func (c *Client) evict(ctx context.Context, namespace, name string, o *metav1.DeleteOptions) error {

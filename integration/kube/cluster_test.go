@@ -90,19 +90,19 @@ func (c *cluster) ends(t *testing.T, node string) {
 	t.Cleanup(func() { cancel(); <-done })
 }
 
-// budget allows no eviction of the pods with a label.
-func (c *cluster) budget(t *testing.T, name string, pods string) {
+// budget allows a number of evictions of the pods with a label.
+func (c *cluster) budget(t *testing.T, name, pods string, allowed int32) {
 	t.Helper()
-	all := intstr.FromString("100%")
+	one := intstr.FromInt32(1)
 	b, err := c.admin.PolicyV1().PodDisruptionBudgets("default").Create(t.Context(), &policyv1.PodDisruptionBudget{
 		ObjectMeta: metav1.ObjectMeta{Name: name},
-		Spec:       policyv1.PodDisruptionBudgetSpec{MinAvailable: &all, Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"name": pods}}},
+		Spec:       policyv1.PodDisruptionBudgetSpec{MinAvailable: &one, Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"name": pods}}},
 	}, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	// There is no controller to do this.
-	b.Status = policyv1.PodDisruptionBudgetStatus{ObservedGeneration: b.Generation, ExpectedPods: 1, DesiredHealthy: 1, CurrentHealthy: 1}
+	b.Status = policyv1.PodDisruptionBudgetStatus{ObservedGeneration: b.Generation, ExpectedPods: 1 + allowed, DesiredHealthy: 1, CurrentHealthy: 1 + allowed, DisruptionsAllowed: allowed}
 	if _, err := c.admin.PolicyV1().PodDisruptionBudgets("default").UpdateStatus(t.Context(), b, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}

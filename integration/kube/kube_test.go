@@ -68,6 +68,7 @@ func TestKube(t *testing.T) {
 		t.Run("node's own identity", c.testNodeIdentity)
 		t.Run("successor", c.testSuccessor)
 		t.Run("budgets", c.testBudgets)
+		t.Run("one allowance", c.testOneAllowance)
 		t.Run("absurd pods", c.testAbsurdPods)
 		t.Run("storm", c.testStorm)
 		t.Run("token ends", c.testTokenEnds)
@@ -121,7 +122,7 @@ func (c *cluster) testBudgets(t *testing.T) {
 		name := fmt.Sprintf("with-%d-budgets", budgets)
 		p := c.create(t, node, name)
 		for i := range budgets {
-			c.budget(t, fmt.Sprintf("%s-%d", name, i), name)
+			c.budget(t, fmt.Sprintf("%s-%d", name, i), name, 0)
 		}
 		pod := kube.Pod{UID: string(p.UID), APIUID: string(p.UID), Namespace: "default", Name: name}
 		if budgets > 0 {

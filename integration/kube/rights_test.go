@@ -101,7 +101,7 @@ func (c *cluster) use(t *testing.T, client *kube.Client, node string) map[rights
 	ctx := t.Context()
 	out := map[rights.Feature]error{}
 	soft, hard, marked := c.create(t, node, node+"-soft"), c.create(t, node, node+"-hard"), c.create(t, node, node+"-marked")
-	c.budget(t, node, hard.Name)
+	c.budget(t, node, hard.Name, 0)
 	source, stop := watching(t, client)
 	defer stop()
 	known := map[string]kube.Pod{}
@@ -210,6 +210,7 @@ func (c *cluster) testNodeIdentity(t *testing.T) {
 	if err := client.EvictPod(t.Context(), "default", theirs.Name, string(theirs.UID), 1); !apierrors.IsForbidden(err) {
 		t.Errorf("another node's pod: %v", err)
 	}
+	c.checkReservations(t, client)
 	ours := c.create(t, lab.NodeName, "not-that-pod")
 	if err := client.MarkPod(t.Context(), "default", ours.Name, string(theirs.UID), "a disk is short", true); !apierrors.IsInvalid(err) && !apierrors.IsConflict(err) {
 		t.Errorf("a pod of another UID is marked: %v", err)

@@ -11,4 +11,7 @@
 //   - OnFailure: likewise, after its containers were killed, so that it can't succeed.
 //   - Never: it is marked as evicted and its containers are killed. The kubelet reports it as Failed,
 //     and it stays, as after the kubelet's own evictions.
+//
+// Before it kills a container it charges the pod's disruption budget, so that no other node can use
+// the same allowance.
 package evict

@@ -71,6 +71,7 @@ type API interface {
 	Pod(ctx context.Context, namespace, name string) (*kube.Pod, error)
 	EvictPod(ctx context.Context, namespace, name, uid string, graceSeconds int64) error
 	MayEvictPod(ctx context.Context, namespace, name, uid string, graceSeconds int64) error
+	ReserveDisruption(ctx context.Context, namespace, name string) error
 	DeletePod(ctx context.Context, namespace, name, uid string, graceSeconds int64) error
 	MayDeletePod(ctx context.Context, namespace, name, uid string, graceSeconds int64) error
 	MarkPod(ctx context.Context, namespace, name, uid, message string, kept bool) error
@@ -182,6 +183,8 @@ type attempt struct {
 	unconfirmed Way
 	// direct says why the pod is deleted directly, once it is.
 	direct string
+	// reserved says that the pod's disruption budget, if it has one, has been charged.
+	reserved bool
 }
 
 func (a *attempt) accepted(way Way) {
@@ -364,22 +367,14 @@ func (a *attempt) again(ctx context.Context) error {
 // errNoEviction says that the eviction API can't be used for this pod.
 var errNoEviction = errors.New("the eviction API can't be used")
 
-// ask makes one call: an eviction, or a direct deletion if there is a reason for it.
+// ask makes one attempt: an eviction, or a direct deletion if there is a reason for it.
 func (a *attempt) ask(ctx context.Context) error {
-	p := &a.order.Pod
 	if a.out.CalledAt == nil {
 		a.out.CalledAt = now()
 	}
 	a.out.Calls++
-	way, call, dryRun := ByEviction, a.api.EvictPod, a.api.MayEvictPod
-	if a.direct != "" {
-		way, call, dryRun = ByDeletion, a.api.DeletePod, a.api.MayDeletePod
-	}
-	if a.canComplete() || way == ByDeletion {
-		// Nothing is done to a pod that the call would not end.
-		if err := a.failure(way, dryRun(ctx, p.Namespace, p.Name, p.APIUID, a.out.GraceSeconds)); err != nil {
-			return err
-		}
+	if err := a.permit(ctx); err != nil {
+		return err
 	}
 	if err := context.Cause(ctx); err != nil {
 		return err
@@ -393,7 +388,50 @@ func (a *attempt) ask(ctx context.Context) error {
 			return err
 		}
 	}
-	if way == ByDeletion {
+	err := a.terminate(ctx)
+	if a.reserved && errors.Is(err, ErrBudget) {
+		a.direct = "its disruption budget had already been charged for it"
+		return a.terminate(ctx)
+	}
+	return err
+}
+
+// permit gets the API server's permission for a pod that is marked or killed before the call that
+// ends it. Nothing is done to a pod that this call would not end.
+func (a *attempt) permit(ctx context.Context) error {
+	p, grace := &a.order.Pod, a.out.GraceSeconds
+	mayDelete := func() error {
+		return a.failure(ByDeletion, a.api.MayDeletePod(ctx, p.Namespace, p.Name, p.APIUID, grace))
+	}
+	switch {
+	case a.direct != "":
+		return mayDelete()
+	case !a.canComplete() || a.reserved:
+		return nil
+	}
+	if err := a.failure(ByEviction, a.api.MayEvictPod(ctx, p.Namespace, p.Name, p.APIUID, grace)); err != nil {
+		return err
+	}
+	if p.RestartPolicy == corev1.RestartPolicyOnFailure {
+		// Once this pod has taken the budget's last disruption, only a deletion keeps it from
+		// restarting. Without that right the eviction itself has to charge the budget.
+		if err := mayDelete(); errors.Is(err, ErrDenied) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
+	err := a.failure(ByEviction, a.api.ReserveDisruption(ctx, p.Namespace, p.Name))
+	a.reserved = err == nil
+	return err
+}
+
+// terminate has the API server evict or delete the pod.
+func (a *attempt) terminate(ctx context.Context) error {
+	p := &a.order.Pod
+	way, call := ByEviction, a.api.EvictPod
+	if a.direct != "" {
+		way, call = ByDeletion, a.api.DeletePod
 		// The eviction API would have set the condition. Without the right the pod goes all the same.
 		if err := a.api.MarkPod(ctx, p.Namespace, p.Name, p.APIUID, a.order.Message, false); err != nil && !rejected(err) {
 			return fmt.Errorf("%w: %w", ErrUnreachable, err)

@@ -25,6 +25,9 @@ type fakeAPI struct {
 	get, mark error
 	evictions []error
 	deletions []error
+	// reserve is the answer to a reservation. With lastAllowance the budget refuses all after that.
+	reserve       error
+	lastAllowance bool
 	// slow is how long each eviction takes, lingers how long an evicted pod still exists.
 	slow, lingers time.Duration
 
@@ -77,6 +80,14 @@ func (f *fakeAPI) MayEvictPod(context.Context, string, string, string, int64) er
 		return nil
 	}
 	return f.evictions[0]
+}
+
+func (f *fakeAPI) ReserveDisruption(context.Context, string, string) error {
+	f.calls = append(f.calls, "reserve")
+	if f.lastAllowance {
+		f.evictions = []error{errRefused}
+	}
+	return f.reserve
 }
 
 func (f *fakeAPI) MayDeletePod(context.Context, string, string, string, int64) error {

@@ -57,7 +57,7 @@ func restarts(policy corev1.RestartPolicy) func(*kube.Pod) {
 }
 
 // TestPodsThatCanComplete: such a pod never gets SIGTERM from an eviction, and stays where it can. No
-// container is killed before its budget was asked.
+// container is killed before its budget was charged.
 func TestPodsThatCanComplete(t *testing.T) {
 	t.Parallel()
 	never, onFailure := pod(restarts(corev1.RestartPolicyNever)), pod(restarts(corev1.RestartPolicyOnFailure))
@@ -71,27 +71,34 @@ func TestPodsThatCanComplete(t *testing.T) {
 		way     Way
 		calls   string
 	}{
-		{name: "Never", order: Order{Pod: never, Hard: true}, way: ByKill, calls: "may mark kill remove"},
-		{name: "OnFailure", order: Order{Pod: onFailure, Hard: true}, way: ByEviction, calls: "may kill evict remove"},
+		{name: "Never", order: Order{Pod: never, Hard: true}, way: ByKill, calls: "may reserve mark kill remove"},
+		{name: "OnFailure", order: Order{Pod: onFailure, Hard: true}, way: ByEviction, calls: "may may reserve kill evict remove"},
 		{name: "Always", order: Order{Pod: pod(restarts(corev1.RestartPolicyAlways)), Hard: true}, way: ByEviction, calls: "evict stop remove remove"},
 		{name: "Always, with a finalizer", order: Order{Pod: pod(restarts(corev1.RestartPolicyAlways)), Hard: true}, api: fakeAPI{held: true}, way: ByEviction, calls: "evict stop remove remove"},
 		{name: "Always, soft", order: Order{Pod: pod(restarts(corev1.RestartPolicyAlways)), MaxGraceSeconds: 30}, way: ByEviction, calls: "evict remove"},
-		{name: "it has just ended", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{exited: true}, want: ErrNotThis, calls: "may"},
-		{name: "its containers are unknown", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{listErr: errDown}, want: ErrUnknown, calls: "may"},
-		{name: "soft, without a grace period", order: Order{Pod: never}, way: ByKill, calls: "may mark kill remove"},
+		{name: "it has just ended", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{exited: true}, want: ErrNotThis, calls: "may reserve"},
+		{name: "its containers are unknown", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{listErr: errDown}, want: ErrUnknown, calls: "may reserve"},
+		{name: "soft, without a grace period", order: Order{Pod: never}, way: ByKill, calls: "may reserve mark kill remove"},
 		{name: "soft, with a grace period", order: Order{Pod: never, MaxGraceSeconds: 30}, want: ErrGrace},
 		{name: "soft, a budget refuses", order: Order{Pod: never}, api: fakeAPI{evictions: []error{errRefused}}, want: ErrBudget, calls: "may"},
 		{name: "hard, a budget refuses", order: Order{Pod: never, Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, way: ByKill, calls: "may may may may mark kill remove"},
 		{name: "a budget holds without the right to delete", order: Order{Pod: never, Hard: true}, api: fakeAPI{evictions: []error{errRefused}, deletions: []error{errNoRight}}, want: ErrDenied, calls: "may may may may"},
-		{name: "it waits for its next container", order: Order{Pod: pending, Hard: true}, runtime: fakeRuntime{exited: true}, way: ByEviction, calls: "may kill evict remove"},
+		{name: "it waits for its next container", order: Order{Pod: pending, Hard: true}, runtime: fakeRuntime{exited: true}, way: ByEviction, calls: "may reserve kill evict remove"},
 		{name: "OnFailure, a budget refuses", order: Order{Pod: onFailure, Hard: true}, api: fakeAPI{evictions: []error{errRefused}}, way: ByDeletion, calls: "may may may may kill mark delete remove"},
-		{name: "without the right to mark", order: Order{Pod: never, Hard: true}, api: fakeAPI{mark: errNoRight}, way: ByEviction, calls: "may mark kill evict remove"},
-		{name: "the answer to the mark is lost", order: Order{Pod: never, Hard: true}, api: fakeAPI{mark: errLost}, way: ByKill, calls: "may mark kill remove"},
+		{name: "another node takes the allowance first", order: Order{Pod: never}, api: fakeAPI{reserve: errRefused}, want: ErrBudget, calls: "may reserve"},
+		{name: "OnFailure, another node takes it first", order: Order{Pod: onFailure}, api: fakeAPI{reserve: errRefused}, want: ErrBudget, calls: "may may reserve"},
+		{name: "the reservation is not allowed", order: Order{Pod: never}, api: fakeAPI{reserve: errUnauthorized}, want: ErrDenied, calls: "may reserve"},
+		{name: "it takes the last allowance", order: Order{Pod: never}, api: fakeAPI{lastAllowance: true}, way: ByKill, calls: "may reserve mark kill remove"},
+		{name: "OnFailure, it takes the last allowance", order: Order{Pod: onFailure}, api: fakeAPI{lastAllowance: true}, way: ByDeletion, calls: "may may reserve kill evict mark delete remove"},
+		{name: "OnFailure, without the right to delete", order: Order{Pod: onFailure}, api: fakeAPI{lastAllowance: true, deletions: []error{errNoRight}}, way: ByEviction, calls: "may may kill evict remove"},
+		{name: "a retry is not charged again", order: Order{Pod: never}, api: fakeAPI{lastAllowance: true, mark: errDown}, want: ErrUnreachable, calls: "may reserve mark mark mark mark mark mark"},
+		{name: "without the right to mark", order: Order{Pod: never, Hard: true}, api: fakeAPI{mark: errNoRight}, way: ByEviction, calls: "may reserve mark kill evict remove"},
+		{name: "the answer to the mark is lost", order: Order{Pod: never, Hard: true}, api: fakeAPI{mark: errLost}, way: ByKill, calls: "may reserve mark kill remove"},
 		{name: "the API server is away", order: Order{Pod: never, Hard: true}, api: fakeAPI{get: errDown}, want: ErrUnreachable},
-		{name: "only a sidecar ran", order: Order{Pod: pending, Hard: true}, runtime: fakeRuntime{survives: true}, way: ByDeletion, calls: "may mark kill delete remove"},
-		{name: "the kubelet is slow", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{survives: true}, want: ErrStays, way: ByKill, calls: "may mark kill"},
-		{name: "the runtime goes away", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{err: errDown}, want: ErrStays, way: ByKill, calls: "may mark kill"},
-		{name: "OnFailure, the runtime is away", order: Order{Pod: onFailure, Hard: true}, runtime: fakeRuntime{err: errDown}, want: errDown, calls: "may kill"},
+		{name: "only a sidecar ran", order: Order{Pod: pending, Hard: true}, runtime: fakeRuntime{survives: true}, way: ByDeletion, calls: "may reserve mark kill delete remove"},
+		{name: "the kubelet is slow", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{survives: true}, want: ErrStays, way: ByKill, calls: "may reserve mark kill"},
+		{name: "the runtime goes away", order: Order{Pod: never, Hard: true}, runtime: fakeRuntime{err: errDown}, want: ErrStays, way: ByKill, calls: "may reserve mark kill"},
+		{name: "OnFailure, the runtime is away", order: Order{Pod: onFailure, Hard: true}, runtime: fakeRuntime{err: errDown}, want: errDown, calls: "may may reserve kill"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
