@@ -38,7 +38,7 @@ containerd:
 config: {}
 
 rollout:
-  # How many nodes change at once.
+  # How many nodes change at once. At most one of them is of the control plane.
   leases: 1
   # A node tries each image and configuration once. Change this to make it try again.
   attempt: 1

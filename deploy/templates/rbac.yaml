@@ -41,7 +41,8 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: cleave-rollout}
 subjects:
   - {kind: ServiceAccount, name: cleave-rollout, namespace: {{ .Release.Namespace }}}
 ---
-# To see that a node with a lease was deleted, and to check the summary of a kubelet in mode crio, also of one that goes back to it.
+# To see a node's role and that a node with a lease was deleted, and to check the summary of a kubelet in mode crio, also of one
+# that goes back to it.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

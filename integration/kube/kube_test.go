@@ -73,6 +73,7 @@ func TestKube(t *testing.T) {
 		t.Run("storm", c.testStorm)
 		t.Run("token ends", c.testTokenEnds)
 		t.Run("leases", c.testLeases)
+		t.Run("leases of the control plane", c.testControlPlaneLeases)
 	})
 	// This test stops the server; the restarted one does not remember earlier changes.
 	t.Run("server away", c.testServerAway)

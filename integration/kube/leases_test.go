@@ -121,3 +121,26 @@ func (c *cluster) testLeases(t *testing.T) {
 		}
 	}
 }
+
+// testControlPlaneLeases: however many leases there are, one member of etcd changes at a time.
+func (c *cluster) testControlPlaneLeases(t *testing.T) {
+	t.Parallel()
+	l := c.leases(t, c.adminConfig(), "planes", make([]coordinationv1.LeaseSpec, 3)...)
+	for name, role := range map[string]string{"plane-1": "control-plane", "plane-2": "control-plane", "plane-3": "etcd", "worker": "worker"} {
+		meta := metav1.ObjectMeta{Name: name, Labels: map[string]string{"node-role.kubernetes.io/" + role: ""}}
+		_, err := c.admin.CoreV1().Nodes().Create(t.Context(), &corev1.Node{ObjectMeta: meta}, metav1.CreateOptions{})
+		must(t, err)
+	}
+	waits := func(node, want string) {
+		t.Helper()
+		if why := waitsFor(t.Context(), l, node); (why == "") != (want == "") || !strings.Contains(why, want) {
+			t.Fatalf("%s waits for %q, want %q", node, why, want)
+		}
+	}
+	waits("plane-1", "")
+	waits("plane-2", "plane-1 holds")
+	waits("plane-3", "plane-1 holds")
+	waits("worker", "")
+	must(t, l.Finish(t.Context(), "plane-1", "", func(why error) { t.Error(why) }))
+	waits("plane-2", "")
+}

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/internal/etcd"
 	"github.com/cleave-cri/cleave/internal/shell"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/systemd/install"
@@ -51,6 +52,8 @@ type Pod struct {
 	OnSplit, Elsewhere bool
 
 	sandboxes []string
+	// etcd is the ID of a static pod's running container of that name.
+	etcd string
 	// leftovers are containers that only containerd's store has: the CRI has forgotten them, and they have no process.
 	leftovers []container
 }
@@ -92,6 +95,9 @@ func (s *store) pods(ctx context.Context) (_ []Pod, others []string, _ error) {
 		listed[c.GetId()] = true
 		if p, known := pods[c.GetLabels()[uidLabel]]; known && c.GetState() == runtimeapi.ContainerState_CONTAINER_RUNNING {
 			p.Started = true
+			if p.Static && c.GetMetadata().GetName() == "etcd" {
+				p.etcd = c.GetId()
+			}
 			pods[p.UID] = p
 		}
 	}
@@ -130,6 +136,25 @@ func (c container) describe() string {
 		of = " of the former pod " + c.GetLabels()[namespaceLabel] + "/" + name
 	}
 	return fmt.Sprintf("a container%[1]s that the kubelet does not know (%[2]s tasks rm -f %[3]s; %[2]s containers rm %[3]s)", of, ctr, id)
+}
+
+// CheckEtcd returns nil if none of the pods runs etcd, or all members of its cluster are healthy.
+func (i *Installer) CheckEtcd(ctx context.Context, pods []Pod) error {
+	return i.node.withStore(func(s *store) error {
+		for _, p := range pods {
+			if p.etcd == "" {
+				continue
+			}
+			task, err := s.tasks.Get(withNamespace(ctx, i.cfg.Runtime.Namespace), &tasksapi.GetRequest{ContainerID: p.etcd})
+			if err == nil {
+				err = etcd.Check(ctx, fmt.Sprint("/proc/", task.GetProcess().GetPid()))
+			}
+			if err != nil {
+				return fmt.Errorf("check pod %s: %w", p, err)
+			}
+		}
+		return nil
+	})
 }
 
 // Restart stops pods, each container within its grace period. The kubelet then starts them again, if their restart policy says so.

@@ -27,6 +27,8 @@ const (
 	namedPods = 20
 )
 
+var errBudget = errors.New("its disruption budget refuses")
+
 // alwaysRestarted are the pods that no drain can take from a node: static ones, and the chart's own.
 func alwaysRestarted(p nodeinstall.Pod) bool {
 	return p.Static || p.Labels["app.kubernetes.io/name"] == "cleave" && p.Labels["pod-template-generation"] != ""
@@ -61,17 +63,20 @@ func (h *host) note(pods []nodeinstall.Pod) {
 	}
 }
 
-// planReplacement asks the API server about each pod and its budgets. It changes nothing.
-func planReplacement(ctx context.Context, api *kube.Client, pods []nodeinstall.Pod) (r replacement) {
+// planReplacement asks the API server about each pod and its budgets. It changes nothing. With inTurn a restart can
+// wait for its budget.
+func planReplacement(ctx context.Context, api *kube.Client, pods []nodeinstall.Pod, inTurn bool) (r replacement) {
 	for _, p := range pods {
 		if alwaysRestarted(p) {
 			r.restarted = append(r.restarted, p)
 			continue
 		}
 		switch spec, err := mayReplace(ctx, api, p); {
+		case inTurn && errors.Is(err, errBudget) && staysOnNode(spec):
+			r.restarted = append(r.restarted, p)
 		case err != nil:
 			r.refused = append(r.refused, fmt.Sprintf("%s (%v)", p, err))
-		case spec.Owner == "" || strings.HasPrefix(spec.Owner, "DaemonSet "):
+		case staysOnNode(spec):
 			r.restarted = append(r.restarted, p)
 		default:
 			r.evicted = append(r.evicted, spec)
@@ -79,6 +84,9 @@ func planReplacement(ctx context.Context, api *kube.Client, pods []nodeinstall.P
 	}
 	return r
 }
+
+// staysOnNode says that no controller would replace the pod on another node.
+func staysOnNode(p *kube.Pod) bool { return p.Owner == "" || strings.HasPrefix(p.Owner, "DaemonSet ") }
 
 func mayReplace(ctx context.Context, api *kube.Client, p nodeinstall.Pod) (*kube.Pod, error) {
 	if api == nil {
@@ -95,11 +103,15 @@ func mayReplace(ctx context.Context, api *kube.Client, p nodeinstall.Pod) (*kube
 	case spec.RestartPolicy != corev1.RestartPolicyAlways:
 		return nil, errors.New("its restartPolicy is not Always, so it is left to finish")
 	}
-	err = api.MayEvictPod(ctx, p.Namespace, p.Name, p.UID, graceOf(spec))
+	return spec, orBudget(api.MayEvictPod(ctx, p.Namespace, p.Name, p.UID, graceOf(spec)))
+}
+
+// orBudget is the error of an eviction, or errBudget if a later one may succeed.
+func orBudget(err error) error {
 	if apierrors.IsTooManyRequests(err) {
-		err = errors.New("its disruption budget refuses")
+		return errBudget
 	}
-	return spec, err
+	return err
 }
 
 func graceOf(p *kube.Pod) int64 {
@@ -142,7 +154,8 @@ func (h *host) drain(ctx context.Context, replace bool) error {
 	if err != nil {
 		return err
 	}
-	pods = slices.DeleteFunc(pods, func(p nodeinstall.Pod) bool { return !p.OnSplit || !p.Running })
+	// A rollback does not ask again for a pod: its own reservation would be in the way.
+	pods = slices.DeleteFunc(pods, func(p nodeinstall.Pod) bool { return !p.OnSplit || !p.Running || h.approved[p.UID] })
 	if kept := slices.DeleteFunc(slices.Clone(pods), alwaysRestarted); len(kept) > 0 && !replace {
 		return fmt.Errorf("these pods use the split snapshotter, and have to be recreated: %s. Set rollout.replacePods, or remove them from the node", nameAll(kept))
 	}
@@ -150,7 +163,7 @@ func (h *host) drain(ctx context.Context, replace bool) error {
 	if err != nil {
 		return err
 	}
-	plan := planReplacement(ctx, api, pods)
+	plan := planReplacement(ctx, api, pods, false)
 	if kept := append(plan.refused, others...); len(kept) > 0 {
 		return fmt.Errorf("these pods or containers use the split snapshotter, and can't be replaced now: %s", nameAll(kept))
 	}
@@ -159,26 +172,19 @@ func (h *host) drain(ctx context.Context, replace bool) error {
 	if _, err := in.UninstallPlan(ctx); err != nil {
 		return err
 	}
+	if err := in.CheckEtcd(ctx, plan.restarted); err != nil {
+		return err
+	}
 	if api != nil {
 		h.cordoned = true
 		if err := api.Cordon(ctx, true); err != nil {
 			return fmt.Errorf("cordon the node: %w", err)
 		}
 	}
-	_, err = h.carryOut(ctx, in, api, plan)
-	return err
-}
-
-// carryOut evicts the pods of a plan, and returns those to restart, whose budgets it has asked once more.
-func (h *host) carryOut(ctx context.Context, in *nodeinstall.Installer, api *kube.Client, plan replacement) ([]nodeinstall.Pod, error) {
 	if err := h.evict(ctx, in, api, plan.evicted); err != nil {
-		return nil, err
+		return err
 	}
-	if plan = planReplacement(ctx, api, plan.restarted); len(plan.refused) > 0 {
-		return nil, fmt.Errorf("these pods can't be restarted now: %s", nameAll(plan.refused))
-	}
-	h.note(plan.restarted)
-	return plan.restarted, nil
+	return h.approveTogether(ctx, in, api, plan.restarted)
 }
 
 func (h *host) renew(ctx context.Context, replace bool) string {
@@ -203,13 +209,12 @@ func (h *host) renew(ctx context.Context, replace bool) string {
 		return old + " (a roll-out with rollout.replacePods does that): " + nameAll(pods)
 	}
 	api, _ := in.APIServer(ctx) //nolint:errcheck // then its pods are refused
-	plan := planReplacement(ctx, api, pods)
-	restarted, err := h.carryOut(ctx, in, api, plan)
-	if err == nil {
-		err = in.Restart(ctx, restarted)
+	plan := planReplacement(ctx, api, pods, true)
+	if err = h.evict(ctx, in, api, plan.evicted); err == nil {
+		err = h.restartInTurn(ctx, in, api, plan.restarted)
 	}
 	if err != nil {
-		return old + ": " + err.Error()
+		plan.refused = slices.Insert(plan.refused, 0, err.Error())
 	}
 	if len(plan.refused) > 0 {
 		return old + ": " + nameAll(plan.refused)
@@ -246,14 +251,14 @@ func (h *host) finish(ctx context.Context, interrupted bool) (recreated string, 
 	return recreated, started
 }
 
-// allStarted returns nil if the pods of these names have running containers.
+// allStarted returns nil if the pods of these names have running containers, and an etcd among them is healthy.
 func allStarted(ctx context.Context, in *nodeinstall.Installer, names []string) error {
 	pods, _, err := in.Pods(ctx)
 	down := slices.DeleteFunc(slices.Clone(names), func(name string) bool {
 		return slices.ContainsFunc(pods, func(p nodeinstall.Pod) bool { return p.String() == name && p.Started })
 	})
-	if err == nil && len(down) > 0 {
-		err = errors.New("these have no running container: " + nameAll(down))
+	if err != nil || len(down) > 0 {
+		return cmp.Or(err, errors.New("these have no running container: "+nameAll(down)))
 	}
-	return err
+	return in.CheckEtcd(ctx, slices.DeleteFunc(pods, func(p nodeinstall.Pod) bool { return !slices.Contains(names, p.String()) }))
 }

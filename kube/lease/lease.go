@@ -180,9 +180,9 @@ func (l Leases) try(ctx context.Context, node string, create bool) error {
 		if len(all) == 0 {
 			return fmt.Errorf("namespace %s has no lease with the label %s", l.Namespace, Label)
 		}
-		open := slices.DeleteFunc(all, func(one Lease) bool { return one.Node != "" || !l.withinCount(one) })
-		if len(open) == 0 {
-			return errAllHeld
+		open, err := l.openTo(ctx, all, node)
+		if err != nil {
+			return err
 		}
 		take := func(o *coordinationv1.Lease) {
 			o.Spec.HolderIdentity, o.Spec.AcquireTime = &node, &metav1.MicroTime{Time: time.Now()}
@@ -194,6 +194,27 @@ func (l Leases) try(ctx context.Context, node string, create bool) error {
 			return err
 		}
 	}
+}
+
+// openTo returns the leases that a node may take, or why there are none. All nodes of the control
+// plane share the first one, so that no two members of etcd are restarted at once.
+func (l Leases) openTo(ctx context.Context, all []Lease, node string) ([]Lease, error) {
+	open := slices.DeleteFunc(slices.Clone(all), func(one Lease) bool { return one.Node != "" || !l.withinCount(one) })
+	if len(open) == 0 {
+		return nil, errAllHeld
+	}
+	var n metav1.PartialObjectMetadata
+	if err := l.get(ctx, l.API.Get().AbsPath("/api/v1/nodes", node), &n); err != nil && !apierrors.IsNotFound(err) {
+		return nil, fmt.Errorf("get the role of node %s: %w", node, err)
+	}
+	hasRole := func(role string) bool { return metav1.HasLabel(n.ObjectMeta, "node-role.kubernetes.io/"+role) }
+	if !hasRole("control-plane") && !hasRole("etcd") {
+		return open, nil
+	}
+	if first := all[0]; open[0].Name != first.Name { // the API server lists by name
+		return nil, fmt.Errorf("nodes of the control plane take only lease %s, which node %s holds", first.Name, first.Node)
+	}
+	return open[:1], nil
 }
 
 // Finish frees a node's lease, or with failed stops the roll-out. It retries until ctx ends. A lease
