@@ -24,6 +24,7 @@ func TestOfflineInstall(t *testing.T) {
 		eks = `printf '[Service]\nEnvironmentFile=/etc/eks/kubelet/environment\nExecStart=/usr/bin/kubelet $NODEADM_KUBELET_ARGS\n' >etc/systemd/system/kubelet.service`
 		// Below the root, as on the node: it is asked for its configuration.
 		withContainerd = eks + `; mkdir -p usr/bin etc/containerd; cp "$CONTAINERD" usr/bin/; printf 'version = 3\nimports = ["/etc/containerd/conf.d/*.toml"]\n' >etc/containerd/config.toml`
+		optionLater    = eks + `; "$CLEAVE" install --offline --yes --root .; printf 'version: 1\nreclaim: {enabled: true, leftovers: true}\n' >etc/cleave/config.yaml`
 		enabled        = "for u in cleave cleave.socket cleave-first-boot; do systemctl --root . is-enabled $u; done; usr/local/bin/cleave version; "
 	)
 	for _, tc := range []struct{ name, prepare, flags, then, refusal string }{
@@ -37,6 +38,8 @@ func TestOfflineInstall(t *testing.T) {
 		{name: "an absolute link stays in the root", prepare: eks + "; mkdir -p srv/settings; ln -s /srv/settings etc/cleave", then: "grep 'mode: cri' srv/settings/config.yaml"},
 		{name: "observe needs no kubelet", prepare: "true", flags: "--mode observe", then: enabled + "grep 'mode: observe' etc/cleave/config.yaml"},
 		{name: "twice", prepare: eks + `; "$CLEAVE" install --offline --yes --root .`, refusal: "already installed"},
+		{name: "an option that is set later", prepare: optionLater, then: enabled + "grep ReadWritePaths=-/var/lib/kubelet etc/systemd/system/cleave.service.d/*"},
+		{name: "the same with another mode", prepare: optionLater, flags: "--mode crio", refusal: "already installed"},
 		{name: "k3s without --redirect", prepare: `printf '[Service]\nExecStart=/usr/local/bin/k3s server\n' >etc/systemd/system/k3s.service`, refusal: "--redirect"},
 		{name: "k3s, observed", prepare: `printf '[Service]\nExecStart=/usr/local/bin/k3s server\n' >etc/systemd/system/k3s.service`, flags: "--mode observe", refusal: "add --redirect"},
 		{name: "another configuration file", prepare: eks + "; echo 'version: 1' >c.yaml", flags: "--config /c.yaml", refusal: "leave --config out"},

@@ -312,7 +312,7 @@ func (r *Reclaimer) runMessages(ctx context.Context, step record.Step) (record.S
 	}
 	step, err := r.Messages.Run(ctx, step)
 	if errors.Is(err, syscall.EROFS) {
-		err = fmt.Errorf("%w; if the disk is writable, add ReadWritePaths=%s to [Service] with `systemctl edit cleave`, and restart cleave", err, filepath.Dir(r.Messages.Dir))
+		err = fmt.Errorf("%w; if the disk is writable, run `cleave install --yes`, which lets the unit write to %s", err, filepath.Dir(r.Messages.Dir))
 	}
 	return step, err
 }

@@ -68,6 +68,18 @@ func checkExecutable(path string) error {
 	return nil
 }
 
+func checkPaths(paths ...string) error {
+	for _, p := range paths {
+		if !filepath.IsAbs(p) || !plain(p) {
+			return fmt.Errorf("write units for the path %q: it must be absolute, of letters, digits and . _ - only: choose another", p)
+		}
+	}
+	return nil
+}
+
+// within reports whether a path is a folder or below it.
+func within(path, folder string) bool { return strings.HasPrefix(filepath.Clean(path)+"/", folder+"/") }
+
 // plain reports whether systemd takes a path in a unit file literally: it has specifiers, escapes,
 // quotes and blanks (systemd.syntax(7)).
 func plain(path string) bool {
@@ -92,6 +104,8 @@ type Setting struct {
 	KubeletDir string
 	// HostFolders are the folders in which cleave deletes files of the host.
 	HostFolders []string
+	// MemoryLimitBytes is the soft limit of each process; 0 if there is none.
+	MemoryLimitBytes int64
 	// Roots are the roots of the split snapshotter; none without it.
 	Roots []string
 	// SnapshotterSockets are the sockets of the split snapshotter.
@@ -132,26 +146,21 @@ ReadWritePaths=
 SystemCallFilter=@mount
 `
 
-// HostFileCapabilities is the line that lets the service delete files of the host in folders of other
-// users, and take the lease that shows whether such a file is open.
-const HostFileCapabilities = "CapabilityBoundingSet=CAP_DAC_OVERRIDE CAP_LEASE"
-
 // DropIns returns the drop-ins for a setting, in the order of their names; none for the default
 // one.
 func DropIns(s Setting) ([]File, error) {
-	paths := slices.Concat([]string{s.Listen, cmp.Or(s.PodLogs, usualLogs)}, s.Roots, s.SnapshotterSockets, s.HostFolders)
+	paths := slices.Concat([]string{s.Listen, cmp.Or(s.PodLogs, usualLogs)}, s.Roots, s.SnapshotterSockets)
 	if s.Place != "" {
 		paths = append(paths, s.Place, s.Behind)
 	}
-	if s.KubeletDir != "" {
-		paths = append(paths, s.KubeletDir)
+	if err := checkPaths(paths...); err != nil {
+		return nil, err
 	}
-	for _, p := range paths {
-		if !filepath.IsAbs(p) || !plain(p) {
-			return nil, fmt.Errorf("write units for the path %q: it must be absolute, of letters, digits and . _ - only: choose another", p)
-		}
+	out, err := OptionDropIns(s)
+	if err != nil {
+		return nil, err
 	}
-	var out []File
+	out = slices.DeleteFunc(out, func(f File) bool { return f.Content == nil })
 	add := func(unit, text string) {
 		out = append(out, File{Name: unit + ".d/" + dropInName, Content: []byte(head + text)})
 	}
@@ -163,17 +172,13 @@ func DropIns(s Setting) ([]File, error) {
 			add(SnapshotterSocket, listenLines(s.SnapshotterSockets))
 		}
 	}
-	var capabilities string
-	if len(s.HostFolders) > 0 {
-		capabilities = HostFileCapabilities + "\n"
-	}
 	switch writes := s.writes(); {
 	case s.HostMounts:
-		add(Service, roots+hostMounts+capabilities)
+		add(Service, roots+hostMounts)
 	case s.Place != "":
-		add(Service, inPlace(s)+capabilities)
-	case len(writes) > 0 || capabilities != "":
-		add(Service, "\n[Service]\n"+writable(writes)+capabilities)
+		add(Service, inPlace(s))
+	case len(writes) > 0:
+		add(Service, "\n[Service]\n"+writable(writes))
 	}
 	var text string
 	if s.Listen != defaultListen {
@@ -188,6 +193,7 @@ func DropIns(s Setting) ([]File, error) {
 	if text != "" {
 		add(Socket, text)
 	}
+	slices.SortFunc(out, func(a, b File) int { return cmp.Compare(a.Name, b.Name) })
 	return out, nil
 }
 
@@ -233,21 +239,13 @@ func (s Setting) writes() []string {
 	if folder := filepath.Dir(s.Listen); folder != filepath.Dir(defaultListen) {
 		out = append(out, folder) // cleave gives its socket the owner and mode of the runtime's
 	}
-	if s.PodLogs != "" && !strings.HasPrefix(filepath.Clean(s.PodLogs)+"/", usualLogs+"/") {
+	if s.PodLogs != "" && !within(s.PodLogs, usualLogs) {
 		// The parent folder, since the kubelet may create this one later.
 		above := filepath.Dir(filepath.Clean(s.PodLogs))
 		if above == "/" {
 			above = filepath.Clean(s.PodLogs)
 		}
 		out = append(out, above)
-	}
-	if s.KubeletDir != "" {
-		out = append(out, s.KubeletDir)
-	}
-	for _, folder := range s.HostFolders {
-		if !strings.HasPrefix(folder+"/", usualLogs+"/") {
-			out = append(out, folder)
-		}
 	}
 	return out
 }

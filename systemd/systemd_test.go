@@ -29,6 +29,7 @@ var settings = map[string]systemd.Setting{
 		Listen: "/run/crio/crio.sock", HostMounts: true, Roots: []string{"/mnt/images", "/mnt/containers"},
 		SnapshotterSockets: []string{"/run/cleave/snapshotter.sock", "/run/cleave/snapshotter-status.sock"},
 	},
+	"options": {Listen: usual.Listen, KubeletDir: "/var/lib/kubelet", HostFolders: []string{"/var/tmp/cores"}, MemoryLimitBytes: 1 << 30},
 	"other sockets": {
 		Listen: "/run/other/cleave.sock", Roots: []string{"/mnt/images", "/mnt/containers"},
 		SnapshotterSockets: []string{"/run/other/snapshotter.sock", "/run/other/status.sock"},
@@ -247,8 +248,8 @@ func TestPodLogs(t *testing.T) {
 	}
 }
 
-// TestHostFolders: however cleave is installed, it may delete in the folders of reclaim.hostFiles.
-func TestHostFolders(t *testing.T) {
+// TestOptions: however cleave is installed, its unit allows what the options need, and no more.
+func TestOptions(t *testing.T) {
 	t.Parallel()
 	const capabilities = "CapabilityBoundingSet=CAP_DAC_OVERRIDE CAP_LEASE\n"
 	both := []string{"/var/crash", "/var/log/journal"}
@@ -256,14 +257,25 @@ func TestHostFolders(t *testing.T) {
 		setting systemd.Setting
 		want    string
 	}{
-		"below /var/log": {systemd.Setting{HostFolders: []string{"/var/log"}}, "[Service]\n" + capabilities},
-		"elsewhere":      {systemd.Setting{HostFolders: both}, "[Service]\nReadWritePaths=-/var/crash\n" + capabilities},
+		"below /var/log": {systemd.Setting{HostFolders: []string{"/var/log"}}, capabilities},
+		"elsewhere":      {systemd.Setting{HostFolders: both}, "ReadWritePaths=-/var/crash\n" + capabilities},
 		"in place":       {systemd.Setting{HostFolders: both, Place: "/run/k3s/c.sock", Behind: "/run/k3s/d.sock"}, "ReadWritePaths=-/var/crash\n" + capabilities},
-		"mode crio":      {systemd.Setting{HostFolders: both, HostMounts: true}, "SystemCallFilter=@mount\n" + capabilities},
+		"mode crio":      {systemd.Setting{HostFolders: both, KubeletDir: "/k", HostMounts: true}, capabilities},
+		"below /var/tmp": {systemd.Setting{HostFolders: []string{"/var/tmp/c"}}, "PrivateTmp=no\nReadWritePaths=-/var/tmp/c\n" + capabilities},
+		"beside it":      {systemd.Setting{HostFolders: []string{"/var/tmp2"}}, "ReadWritePaths=-/var/tmp2\n" + capabilities},
+		"leftovers":      {systemd.Setting{KubeletDir: "/k"}, "ExecStartPre=-+/bin/sh -c 'umask 022 && mkdir -p -m 0750 /k'\nReadWritePaths=-/k\n"},
+		"more memory":    {systemd.Setting{MemoryLimitBytes: 228 << 20}, "MemoryMax=2748M\n"},
+		"the defaults":   {systemd.Setting{MemoryLimitBytes: 128 << 20}, ""},
 	} {
 		tc.setting.Listen = "/run/cleave/cleave.sock"
-		if got := must(systemd.DropIns(tc.setting))[0]; !strings.HasPrefix(got.Name, systemd.Service) || !strings.HasSuffix(string(got.Content), tc.want) {
-			t.Errorf("%s: %s has\n%s\nwant at its end\n%s", name, got.Name, got.Content, tc.want)
+		var got string
+		for _, f := range must(systemd.DropIns(tc.setting)) {
+			if f.Name == systemd.Service+".d/"+systemd.OptionsDropIn {
+				_, got, _ = strings.Cut(string(f.Content), "[Service]\n")
+			}
+		}
+		if got != tc.want {
+			t.Errorf("%s: the service gets\n%s\nwant\n%s", name, got, tc.want)
 		}
 	}
 	if _, err := systemd.DropIns(systemd.Setting{Listen: "/run/cleave/cleave.sock", HostFolders: []string{"/data/old logs"}}); err == nil {

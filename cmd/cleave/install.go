@@ -36,6 +36,9 @@ containerd's. If containerd's socket can't be changed, as in k3s, the two
 sockets exchange their names. --snapshotter split also sets up the split
 snapshotter, after ` + "`cleave snapshotter init`" + `.
 
+Run it again after a change of reclaim.leftovers, reclaim.hostFiles or
+memory.limit. It then only adapts the units, and restarts cleave.
+
 --offline is for images and user data. It writes the files and enables the
 units, but starts and checks nothing. When the node starts, a unit checks that
 it works, and uninstalls cleave otherwise. With --root all paths are below that

@@ -38,7 +38,7 @@ func TestHostFiles(t *testing.T) {
 	n.leave(t, hostData, rotated*fileBytes+20<<20)
 	n.prints(t, `host files: nothing can be deleted\n.*\n! \S+/readonly/\*\.gz is skipped: .*read-only`, "plan")
 	_, err := n.until(t, patience, func(view.Status) error {
-		if out, _ := testnode.Output(t.Context(), n.Cleave, "doctor"); !regexp.MustCompile(`warn +host files .*\n.*ReadWritePaths=` + readonly).MatchString(out) { //nolint:errcheck // other checks may fail
+		if out, _ := testnode.Output(t.Context(), n.Cleave, "doctor"); !regexp.MustCompile(`warn +host files .*\n.*cleave install --yes.*` + readonly).MatchString(out) { //nolint:errcheck // other checks may fail
 			return fmt.Errorf("cleave doctor:\n%s", out)
 		}
 		return nil

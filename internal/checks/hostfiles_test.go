@@ -29,7 +29,7 @@ func TestSuggestedHostFilesCanBePasted(t *testing.T) {
 func TestDoctorSaysWhatTheUnitLacks(t *testing.T) {
 	t.Parallel()
 	for err, want := range map[error]string{
-		syscall.EROFS: "ReadWritePaths=/var/tmp/cores ", syscall.EACCES: "CAP_DAC_OVERRIDE CAP_LEASE", syscall.ENOENT: "PrivateTmp=no",
+		syscall.EROFS: "if the disk is writable, run `cleave install --yes`", syscall.EACCES: "run `cleave install --yes`", syscall.ENOENT: "if it exists, run `cleave install --yes`",
 	} {
 		s := view.Skipped{Pattern: "/var/tmp/cores/*", Reason: err.Error(), Remedy: reclaimer.HostFilesRemedy("/var/tmp/cores", err)}
 		r := judgeHostFiles(1, []view.Skipped{s, s}, nil) // each role of a disk has it

@@ -151,7 +151,7 @@ func (ls *listeners) giveUp() error {
 func (ls *listeners) closeUnconfigured() {
 	for path := range ls.offered {
 		ls.log.Warn("the service manager listens on a socket that the configuration does not name, and who connects there gets no answer: "+
-			"make ListenStream of cleave.socket and listen.endpoint the same, then restart cleave.socket", zap.String("socket", path))
+			"set listen.endpoint to the ListenStream of cleave.socket; to move the socket, uninstall cleave and install it again", zap.String("socket", path))
 	}
 	if err := ls.offered.Close(); err != nil {
 		ls.log.Warn("closing a socket of systemd failed", zap.Error(err))

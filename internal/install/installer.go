@@ -134,7 +134,10 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 	}
 	undone := install.Whole
 	if i.offline != nil {
-		if err := i.refuseOffline(o, installed != nil); err != nil {
+		if installed != nil {
+			return i.update(*installed, o)
+		}
+		if err := i.refuseOffline(o); err != nil {
 			return install.Plan{}, fmt.Errorf("%w. Nothing was changed", err)
 		}
 	}
@@ -146,6 +149,9 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 		if undone, err = i.undone(ctx, *installed, o); err != nil {
 			return install.Plan{}, err
 		}
+		if undone == install.Whole {
+			return i.update(*installed, o)
+		}
 		if undone == install.KubeletWentBack {
 			o.Split, o.Redirect = false, false // the installed ones stay
 		}
@@ -155,7 +161,7 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 	cfg.Settle()
 	w := install.Wish{
 		Root: "/", Mode: string(o.Mode), Runtime: cfg.Runtime.Endpoint.Path(), Endpoint: cfg.Listen.Endpoint.String(),
-		Setting:    systemd.Setting{Listen: cfg.Listen.Endpoint.Path(), HostMounts: o.Mode == config.ModeCRIO},
+		Setting:    settingOf(cfg),
 		ConfigPath: o.ConfigPath, Example: config.Example(), ConfiguredMode: string(i.cfg.Mode),
 	}
 	if o.Mode == config.ModeCRIO {
@@ -202,12 +208,8 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 			return install.Plan{}, err
 		}
 	}
-	w.Setting.HostFolders = cfg.Reclaim.HostFolders()
-	if cfg.Reclaim.Leftovers {
-		w.Setting.KubeletDir = cfg.Filesystems.NodeFS
-		if w.Place != nil {
-			w.Setting.KubeletDir = cmp.Or(w.Place.NodeFS, cfg.Filesystems.NodeFS)
-		}
+	if w.Place != nil && cfg.Reclaim.Leftovers {
+		w.Setting.KubeletDir = cmp.Or(w.Place.NodeFS, w.Setting.KubeletDir)
 	}
 	if i.offline != nil {
 		w.Notes = append(w.Notes, i.offline.notes(ctx, w)...)
@@ -226,12 +228,10 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 }
 
 // undone is what other programs have overwritten of an existing install. The error is
-// [install.ErrInstalled] if they have overwritten nothing, or if the options differ from that
-// install.
+// [install.ErrInstalled] if these options can't mend it.
 func (i *Installer) undone(ctx context.Context, r transaction.Record, o Options) (install.Undone, error) {
 	kubeletConfigured := true
-	redirected := r.Note["kubelet"] == "" || edited(r.Steps, ctdconfig.DefaultRedirect) != ""
-	if mode := r.Note["mode"]; mode != string(config.ModeObserve) && !redirected {
+	if mode := r.Note["mode"]; mode != string(config.ModeObserve) && !keepsEndpoint(r) {
 		f, err := endpoint.Find("/")
 		if err != nil && !errors.Is(err, endpoint.ErrUnknown) {
 			return install.Whole, err
@@ -252,10 +252,15 @@ func (i *Installer) undone(ctx context.Context, r transaction.Record, o Options)
 			return undone, err
 		}
 	}
-	if undone == install.Whole || undone == install.KubeletWentBack && r.Note["mode"] != string(o.Mode) {
-		return undone, fmt.Errorf("%w. Nothing was changed.\nTo change a setting, edit %s and run `systemctl reload cleave`.\nTo install with other flags, first run `cleave uninstall --yes`", install.ErrInstalled, o.ConfigPath)
+	if undone == install.KubeletWentBack && r.Note["mode"] != string(o.Mode) {
+		return undone, alreadyInstalled(o)
 	}
 	return undone, nil
+}
+
+// keepsEndpoint reports whether an install has left the kubelet's endpoint as it was.
+func keepsEndpoint(r transaction.Record) bool {
+	return r.Note["kubelet"] == "" || edited(r.Steps, ctdconfig.DefaultRedirect) != ""
 }
 
 // executable is this program, if only root can replace it.

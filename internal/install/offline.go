@@ -73,10 +73,8 @@ func Enter(dir string) (Root, error) {
 }
 
 // refuseOffline returns why an offline install would not last its first boot.
-func (i *Installer) refuseOffline(o Options, installed bool) error {
+func (i *Installer) refuseOffline(o Options) error {
 	switch {
-	case installed:
-		return install.ErrInstalled
 	case filepath.Clean(o.ConfigPath) != config.DefaultPath:
 		return fmt.Errorf("the units read %s: move the configuration there, and leave --config out", config.DefaultPath)
 	case !o.Redirect && endpoint.OwnContainerd("/") != nil && i.cfg.Runtime.Endpoint == config.Default().Runtime.Endpoint:

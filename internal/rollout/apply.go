@@ -42,6 +42,8 @@ type node interface {
 	// restarts the snapshotter only if it is told to.
 	install(ctx context.Context, flags []string) error
 	upgrade(ctx context.Context, snapshotter bool) error
+	// updateUnits adapts the units to the written configuration, and restarts cleave if they change.
+	updateUnits(ctx context.Context) error
 	// uninstall undoes an install. With a reason it does so whether or not the node works.
 	uninstall(ctx context.Context, why error, keepSnapshotter bool) error
 	// renew replaces the pods that are older than the change, if it may. It returns a remark on those that are left.
@@ -356,8 +358,11 @@ func ofRoots(c config.Config) any {
 	return []any{c.Runtime.Endpoint, c.StateDir, s.ImageRoot, s.ContainerRoot, s.Database, s.Endpoint, s.StatusEndpoint}
 }
 
+// ofUnits are the other settings that the units depend on.
+func ofUnits(c config.Config) any { return c.Memory }
+
 // ofSnapshotter are the settings that the snapshotter reads when it starts.
-func ofSnapshotter(c config.Config) any { return []any{c.Snapshotter, c.Limits} }
+func ofSnapshotter(c config.Config) any { return []any{c.Snapshotter, c.Limits, c.Memory} }
 
 // same reports whether a part of the configuration is the same in both versions.
 func (c change) same(part func(config.Config) any) bool {
@@ -376,6 +381,11 @@ func (c change) install(ctx context.Context, v version, w Spec) error {
 func (c change) upgrade(ctx context.Context, v version) error {
 	if err := c.put(v); err != nil {
 		return err
+	}
+	if !c.same(ofUnits) {
+		if err := c.node.updateUnits(ctx); err != nil {
+			return err
+		}
 	}
 	return c.node.upgrade(ctx, !bytes.Equal(c.from[systemd.Executable], c.to[systemd.Executable]) || !c.same(ofSnapshotter))
 }

@@ -232,6 +232,14 @@ func (h *host) upgrade(ctx context.Context, snapshotter bool) error {
 	return h.prove(ctx)
 }
 
+func (h *host) updateUnits(ctx context.Context) error {
+	in, _, err := h.installer()
+	if err != nil {
+		return err
+	}
+	return in.UpdateUnits(ctx)
+}
+
 // prove checks that the node works, and starts the page for the gateway.
 func (h *host) prove(ctx context.Context) error {
 	in, cfg, err := h.installer() // the install may have changed the sockets

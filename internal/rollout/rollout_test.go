@@ -80,6 +80,11 @@ func (f *fake) install(ctx context.Context, _ []string) error {
 	return f.works(ctx, "install")
 }
 
+func (f *fake) updateUnits(context.Context) error {
+	f.did = append(f.did, "update the units")
+	return nil
+}
+
 func (f *fake) renew(_ context.Context, replace bool) string {
 	if f.whileRenewing(); replace {
 		f.replaced++
@@ -216,6 +221,22 @@ func TestAnUninstallWritesNothingOnANodeWithoutCleave(t *testing.T) {
 	_, err := f.pod(t.Context(), "v1", Spec{Uninstall: true})
 	if written, _ := os.ReadDir(f.root); err != nil || len(written) > 0 { //nolint:errcheck // it exists
 		t.Errorf("%v; it has written %v", err, written)
+	}
+}
+
+func TestTheUnitsFollowTheMemoryLimit(t *testing.T) {
+	t.Parallel()
+	f := newFake(t)
+	for _, step := range []struct{ program, limit, did string }{
+		{"v1", "128Mi", "take, install v1, free"},
+		{"v1", "1Gi", "take, update the units, upgrade v1, free"},
+		{"v2", "1Gi", "take, upgrade v2, free"},
+		{"bad", "2Gi", "take, update the units, upgrade bad, update the units, upgrade v2, stop"},
+	} {
+		f.config = "memory: {limit: " + step.limit + "}\n"
+		if did, err := f.pod(t.Context(), step.program, Spec{}); did != step.did {
+			t.Fatalf("did %q, %v; want %+v", did, err, step)
+		}
 	}
 }
 

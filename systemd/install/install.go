@@ -193,6 +193,14 @@ func (i Installer) undoable() (transaction.Record, error) {
 func (i Installer) reversed(p Plan, steps []transaction.Step) (Plan, error) {
 	var reasons []string
 	for _, s := range slices.Backward(steps) {
+		if s.Edit != nil && ofOptions(s.Edit.Path) {
+			if s.Edit.After == nil {
+				continue
+			}
+			// What an update has replaced was cleave's too.
+			s.Edit = new(*s.Edit)
+			s.Edit.Before = nil
+		}
 		step := transaction.Step{Title: s.UndoTitle(), Do: s.Undo, Undo: s.Do}
 		if s.Edit != nil {
 			if s.Edit.Purpose == purposeContainerd {

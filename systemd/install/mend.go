@@ -25,7 +25,7 @@ const (
 func (i Installer) Undone(r transaction.Record, configured bool) (Undone, error) {
 	left, edits := false, 0
 	for _, s := range r.Steps {
-		if s.Edit == nil {
+		if s.Edit == nil || s.Edit.After == nil {
 			continue
 		}
 		edits++

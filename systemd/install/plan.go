@@ -226,7 +226,7 @@ func (p *planner) units(w Wish) error {
 		edits = append(edits, newFile(filepath.Join(systemd.AdminDir, f.Name), f.Content, purposeUnit))
 	}
 	for _, f := range dropIns {
-		edits = append(edits, newFile(filepath.Join(systemd.AdminDir, f.Name), f.Content, purposeUnit))
+		edits = append(edits, dropInEdit(f))
 	}
 	flags, err := systemd.PassthroughFlags(w.Setting.Listen, w.Runtime)
 	if err != nil {
@@ -301,12 +301,15 @@ func (p *planner) edit(e transaction.Edit) (*transaction.Step, error) {
 		return nil, err
 	}
 	e.Before = now
-	if now != nil && string(*now) == string(*e.After) {
+	if equal(now, e.After) {
 		return nil, nil
 	}
 	verb := "change"
-	if now == nil {
+	switch {
+	case now == nil:
 		verb = "write"
+	case e.After == nil:
+		verb = "delete"
 	}
 	return &transaction.Step{Title: verb + " " + e.Path, Edit: &e}, nil
 }

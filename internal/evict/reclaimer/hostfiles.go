@@ -2,7 +2,6 @@ package reclaimer
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"syscall"
 
@@ -11,7 +10,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/reclaim/hostfiles"
-	"github.com/cleave-cri/cleave/systemd"
 )
 
 // newHostFiles wires reclaim.hostFiles; nil without entries.
@@ -67,20 +65,18 @@ func spotsOf(mounts fsstats.MountTable, folders []string) (out []fsstats.Spot) {
 
 // HostFilesRemedy says what to do about a problem in the folder of a pattern.
 func HostFilesRemedy(folder string, err error) string {
-	inUnit := func(line string) string {
-		return fmt.Sprintf("add %s to [Service] with `systemctl edit cleave`, and restart cleave", line)
-	}
+	const updateUnit = "run `cleave install --yes`, which adapts the unit to the configuration"
 	switch {
 	case errors.Is(err, syscall.EROFS):
-		return "if the disk is writable, " + inUnit("ReadWritePaths="+folder)
+		return "if the disk is writable, " + updateUnit + ", or restart cleave if " + folder + " is new"
 	case errors.Is(err, fs.ErrPermission):
-		return inUnit(systemd.HostFileCapabilities)
+		return updateUnit
 	case errors.Is(err, syscall.ELOOP):
 		return "write the pattern's folder without symlinks"
 	case errors.Is(err, syscall.EINVAL):
 		return "set the sysctl fs.leases-enable to 1"
 	case errors.Is(err, fs.ErrNotExist) && (fsstats.Within(folder, "/tmp") || fsstats.Within(folder, "/var/tmp")):
-		return "if it exists, " + inUnit("PrivateTmp=no")
+		return "if it exists, " + updateUnit
 	case errors.Is(err, fs.ErrNotExist):
 		return "correct the pattern, or create the folder and restart cleave"
 	}
