@@ -101,7 +101,11 @@ func (p *Pulls) layers(ctx context.Context, r *runtimeapi.PullImageRequest) ([]i
 	if err != nil {
 		return nil, fmt.Errorf("find containerd's mirrors: %w", err)
 	}
-	return p.registry.Layers(ctx, folders, r)
+	var environ []string
+	if id, err := p.store.Identity(ctx); err == nil {
+		environ, _ = process.Read(int(id.PID), procfs.Proc.Environ) //nolint:errcheck // then cleave's own applies
+	}
+	return p.registry.Layers(ctx, folders, environ, r)
 }
 
 // hostFolders asks containerd for its registry.config_path. It reads containerd's files if that is not reported, or may be

@@ -4,6 +4,7 @@ package registry
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -25,6 +26,7 @@ import (
 	"github.com/distribution/reference"
 	"github.com/opencontainers/image-spec/identity"
 	ocispec "github.com/opencontainers/image-spec/specs-go/v1"
+	"golang.org/x/net/http/httpproxy"
 	"golang.org/x/sync/semaphore"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
@@ -57,7 +59,8 @@ func New() *Client {
 }
 
 // Layers returns the layers of a pull for this platform. folders have containerd's hosts.toml files.
-func (c *Client) Layers(ctx context.Context, folders []string, pull *runtimeapi.PullImageRequest) ([]inventory.PullLayer, error) {
+// environ is its environment, which may name a proxy.
+func (c *Client) Layers(ctx context.Context, folders, environ []string, pull *runtimeapi.PullImageRequest) ([]inventory.PullLayer, error) {
 	if len(folders) == 0 {
 		return nil, errors.New("containerd's mirrors are unknown: set its registry.config_path")
 	}
@@ -73,6 +76,9 @@ func (c *Client) Layers(ctx context.Context, folders []string, pull *runtimeapi.
 	resolver := docker.NewResolver(docker.ResolverOptions{Hosts: hostconfig.ConfigureHosts(ctx, hostconfig.HostOptions{
 		Credentials: func(host string) (string, string, error) { return credentials(pull.GetAuth(), host) },
 		UpdateClient: func(c *http.Client) error { // that for tokens, too
+			if t, ok := c.Transport.(*http.Transport); ok { // otherwise it is wrapped already
+				t.Proxy = proxyOf(environ)
+			}
 			c.Transport = bounded.Transport{Next: c.Transport, Bytes: maxDocumentBytes}
 			return nil
 		},
@@ -109,6 +115,22 @@ func (c *Client) Layers(ctx context.Context, folders []string, pull *runtimeapi.
 	}
 	c.known[target.Digest.String()] = layers
 	return layers, nil
+}
+
+// proxyOf is [http.ProxyFromEnvironment] for another process's environment, if that names a proxy.
+func proxyOf(environ []string) func(*http.Request) (*url.URL, error) {
+	values := map[string]string{}
+	for _, entry := range environ {
+		name, value, _ := strings.Cut(entry, "=")
+		values[name] = value
+	}
+	get := func(name string) string { return cmp.Or(values[name], values[strings.ToLower(name)]) }
+	config := httpproxy.Config{HTTPProxy: get("HTTP_PROXY"), HTTPSProxy: get("HTTPS_PROXY"), NoProxy: get("NO_PROXY")}
+	if config.HTTPProxy == "" && config.HTTPSProxy == "" {
+		return http.ProxyFromEnvironment
+	}
+	proxy := config.ProxyFunc()
+	return func(r *http.Request) (*url.URL, error) { return proxy(r.URL) }
 }
 
 // quiet keeps the resolver from logging to standard error: a zero logger logs panics only.

@@ -72,13 +72,31 @@ func TestLayersThroughAMirrorWithAPassword(t *testing.T) {
 		{"for another host", "app", &runtimeapi.AuthConfig{Auth: "dTpw", ServerAddress: "http://" + lab.Addr()}, false},
 		{"no answer", "hangs", nil, false},
 	} {
-		got, err := c.Layers(ctx, []string{t.TempDir(), hosts}, &runtimeapi.PullImageRequest{Image: &runtimeapi.ImageSpec{Image: "registry.lab/" + tc.image + ":1"}, Auth: tc.auth})
+		got, err := c.Layers(ctx, []string{t.TempDir(), hosts}, nil, &runtimeapi.PullImageRequest{Image: &runtimeapi.ImageSpec{Image: "registry.lab/" + tc.image + ":1"}, Auth: tc.auth})
 		if (err == nil) != tc.ok || tc.ok && (len(got) != 2 || got[1].SizeBytes != manifest.Layers[1].Size) {
 			t.Errorf("%s: %v, %v", tc.name, got, err)
 		}
 	}
 	if n := downloads.Load(); n != 2 {
 		t.Errorf("%d downloads, want the manifest and the configuration once", n)
+	}
+}
+
+func TestContainerdsProxyIsUsed(t *testing.T) {
+	t.Parallel()
+	var asked atomic.Value
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		asked.Store(r.Method + " " + r.Host)
+		w.WriteHeader(http.StatusForbidden)
+	}))
+	defer proxy.Close()
+	environ := []string{"https_proxy=" + proxy.URL, "NO_PROXY=near.invalid"}
+	_, err := New().Layers(t.Context(), []string{t.TempDir()}, environ, &runtimeapi.PullImageRequest{Image: &runtimeapi.ImageSpec{Image: "far.invalid/app:1"}})
+	if got := asked.Load(); got != "CONNECT far.invalid:443" {
+		t.Errorf("the proxy got %v: %v", got, err)
+	}
+	if via, err := proxyOf(environ)(&http.Request{URL: &url.URL{Scheme: "https", Host: "near.invalid"}}); via != nil || err != nil {
+		t.Errorf("a host in NO_PROXY is reached by way of %v: %v", via, err)
 	}
 }
 
@@ -100,7 +118,7 @@ func TestAnswersAreBounded(t *testing.T) {
 			}))
 			hosts := t.TempDir()
 			written := errors.Join(os.Mkdir(hosts+"/_default", 0o700), os.WriteFile(hosts+"/_default/hosts.toml", fmt.Appendf(nil, "server = %q\n%s\n", registry.URL, more), 0o600))
-			_, err := New().Layers(t.Context(), []string{hosts}, &runtimeapi.PullImageRequest{Image: &runtimeapi.ImageSpec{Image: "registry.lab/app:1"}})
+			_, err := New().Layers(t.Context(), []string{hosts}, nil, &runtimeapi.PullImageRequest{Image: &runtimeapi.ImageSpec{Image: "registry.lab/app:1"}})
 			if registry.Close(); written != nil || err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("%s, %q: got %.300v, %v", encoding, more, err, written)
 			}
