@@ -43,6 +43,7 @@ func TestOffline(t *testing.T) {
 		if starts := n.sh(t, "journalctl -u containerd | grep -c 'Started containerd'"); starts != "1" {
 			t.Errorf("containerd was started %s times", starts)
 		}
+		setsOptionsLater(t, n)
 		t.Log(n.sh(t, "journalctl -o cat -u cleave-first-boot; cleave uninstall --yes | tail -n 1"))
 		if left := n.sh(t, "find /etc -name '*cleave*'"); left != "" {
 			t.Errorf("left after the uninstall:\n%s", left)
@@ -59,4 +60,20 @@ func TestOffline(t *testing.T) {
 			t.Errorf("left:\n%s", left)
 		}
 	})
+}
+
+// setsOptionsLater: another install lets the running cleave write to the folders of new options, and only
+// while they are set. The kubelet keeps running.
+func setsOptionsLater(t *testing.T, n *node) {
+	t.Helper()
+	n.sh(t, `pid() { systemctl show --value -p MainPID $1; }
+		writable() { for d in /var/lib/kubelet /var/tmp/cores; do if touch /proc/$(pid cleave)/root$d/probe; then rm $d/probe; echo $d; fi; done | wc -l; }
+		kubelet=$(pid kubelet); mkdir -p /var/tmp/cores; cp /etc/cleave/config.yaml /run/before.yaml
+		test $(writable) = 0
+		printf 'version: 1\nreclaim: {enabled: true, leftovers: true, hostFiles: [{pattern: /var/tmp/cores/core.*, minAge: 1h}]}\n' >/etc/cleave/config.yaml
+		cleave install --yes
+		test $(writable) = 2
+		cp /run/before.yaml /etc/cleave/config.yaml
+		cleave install --yes
+		test $(writable) = 0 -a $(pid kubelet) = $kubelet`)
 }

@@ -34,6 +34,7 @@ type fakeCluster struct {
 
 func (c *fakeCluster) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
+	w.Header().Set("Content-Type", "application/json")
 	if r.Method == http.MethodGet {
 		fmt.Fprintf(w, `{"metadata":{"namespace":"n","name":%[1]q,"uid":%[1]q},"spec":{"restartPolicy":"Always"}}`, path.Base(r.URL.Path))
 		return w.Result(), nil
@@ -49,6 +50,7 @@ func (c *fakeCluster) RoundTrip(r *http.Request) (*http.Response, error) {
 	case len(e.DeleteOptions.DryRun) == 0:
 		c.charged = append(c.charged, time.Now())
 		w.WriteHeader(http.StatusConflict)
+		fmt.Fprint(w, `{"apiVersion":"v1","kind":"Status","status":"Failure","reason":"Conflict","code":409}`)
 	}
 	return w.Result(), nil
 }

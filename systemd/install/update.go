@@ -23,7 +23,7 @@ func (i Installer) Update(r transaction.Record, s systemd.Setting, offline bool)
 	for _, f := range dropIns {
 		edits = append(edits, dropInEdit(f))
 	}
-	p := &planner{root: i.Place.Root, plan: Plan{kind: kindInstall, again: true, made: r.Made, note: r.Note, offline: offline}}
+	p := &planner{root: i.Place.Root, plan: Plan{kind: kindInstall, again: true, made: r.Made, leave: r.Made, note: r.Note, offline: offline}}
 	steps, err := p.edits(edits)
 	if err != nil || len(steps) == 0 {
 		return Plan{}, err
