@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"hash/fnv"
+	"math/rand"
 	"os"
 	"runtime"
 	"strings"
@@ -17,6 +18,8 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/random"
+	"github.com/google/go-containerregistry/pkg/v1/types"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/engine/garbage"
@@ -200,19 +203,16 @@ func (n *realNode) pull(t testing.TB, name string, layers ...garbage.Layer) stri
 }
 
 func layerOf(t testing.TB, l garbage.Layer) (v1.Layer, error) {
-	var built v1.Image
-	var err error
-	if l.ID == reclaimtest.Runs.ID {
-		built, err = image.Busybox(bounded(t), image.Config{})
-	} else {
+	if l.ID != reclaimtest.Runs.ID {
 		seed := fnv.New64()
 		fmt.Fprint(seed, l.ID)
-		built, err = image.Random(int64(seed.Sum64()>>1), 1, l.Bytes)
+		return random.Layer(l.Bytes, types.DockerUncompressedLayer, random.WithSource(rand.NewSource(int64(seed.Sum64()>>1))))
 	}
+	busybox, err := image.Busybox(bounded(t), image.Config{})
 	if err != nil {
 		return nil, err
 	}
-	layers, err := built.Layers()
+	layers, err := busybox.Layers()
 	if err != nil {
 		return nil, err
 	}
