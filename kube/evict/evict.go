@@ -400,12 +400,9 @@ func (a *attempt) ask(ctx context.Context) error {
 // ends it. Nothing is done to a pod that this call would not end.
 func (a *attempt) permit(ctx context.Context) error {
 	p, grace := &a.order.Pod, a.out.GraceSeconds
-	mayDelete := func() error {
-		return a.failure(ByDeletion, a.api.MayDeletePod(ctx, p.Namespace, p.Name, p.APIUID, grace))
-	}
 	switch {
 	case a.direct != "":
-		return mayDelete()
+		return a.permitDeletion(ctx)
 	case !a.canComplete() || a.reserved:
 		return nil
 	}
@@ -415,7 +412,7 @@ func (a *attempt) permit(ctx context.Context) error {
 	if p.RestartPolicy == corev1.RestartPolicyOnFailure {
 		// Once this pod has taken the budget's last disruption, only a deletion keeps it from
 		// restarting. Without that right the eviction itself has to charge the budget.
-		if err := mayDelete(); errors.Is(err, ErrDenied) {
+		if err := a.permitDeletion(ctx); errors.Is(err, ErrDenied) {
 			return nil
 		} else if err != nil {
 			return err
@@ -424,6 +421,11 @@ func (a *attempt) permit(ctx context.Context) error {
 	err := a.failure(ByEviction, a.api.ReserveDisruption(ctx, p.Namespace, p.Name))
 	a.reserved = err == nil
 	return err
+}
+
+func (a *attempt) permitDeletion(ctx context.Context) error {
+	p := &a.order.Pod
+	return a.failure(ByDeletion, a.api.MayDeletePod(ctx, p.Namespace, p.Name, p.APIUID, a.out.GraceSeconds))
 }
 
 // terminate has the API server evict or delete the pod.

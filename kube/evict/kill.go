@@ -47,6 +47,12 @@ func (a *attempt) markOrKill(ctx context.Context) error {
 		if err := a.mark(ctx); err != nil || a.out.Way != "" {
 			return err
 		}
+		// It is not kept after all, and its own reservation may stand in the way of its eviction.
+		if a.reserved && refused(a.api.MayEvictPod(ctx, p.Namespace, p.Name, p.APIUID, a.out.GraceSeconds)) {
+			if err := a.permitDeletion(ctx); err != nil {
+				return err
+			}
+		}
 	}
 	if err := a.o.Runtime.Stop(ctx, p.UID, 0); err != nil {
 		return fmt.Errorf("kill its containers: %w", err)
