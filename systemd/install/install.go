@@ -105,10 +105,15 @@ func explain(err error) error {
 }
 
 func (i Installer) run(ctx context.Context, t *transaction.Transaction, kind string) error {
-	if kind == kindInstall {
-		return t.Run(ctx, i.Performer, recordName, "")
+	if kind != kindInstall {
+		return t.Run(ctx, i.Performer, "", recordName)
 	}
-	return t.Run(ctx, i.Performer, "", recordName)
+	steps := t.Record().Steps
+	if err := t.Run(ctx, i.Performer, recordName, ""); err != nil || !slices.ContainsFunc(steps, replacesOptions) {
+		return err
+	}
+	// The uninstall of an older release restores whatever the record has.
+	return t.Amend(recordName, asFirstInstall(steps))
 }
 
 // Resume completes an interrupted transaction, after a power cut for example. It reports whether
@@ -192,15 +197,7 @@ func (i Installer) undoable() (transaction.Record, error) {
 // reversed adds to a plan what undoes steps of an install.
 func (i Installer) reversed(p Plan, steps []transaction.Step) (Plan, error) {
 	var reasons []string
-	for _, s := range slices.Backward(steps) {
-		if s.Edit != nil && ofOptions(s.Edit.Path) {
-			if s.Edit.After == nil {
-				continue
-			}
-			// What an update has replaced was cleave's too.
-			s.Edit = new(*s.Edit)
-			s.Edit.Before = nil
-		}
+	for _, s := range slices.Backward(asFirstInstall(steps)) { // a power cut may have kept an update from amending the record
 		step := transaction.Step{Title: s.UndoTitle(), Do: s.Undo, Undo: s.Do}
 		if s.Edit != nil {
 			if s.Edit.Purpose == purposeContainerd {

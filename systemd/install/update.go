@@ -40,6 +40,26 @@ func (i Installer) Update(r transaction.Record, s systemd.Setting, offline bool)
 
 func ofOptions(path string) bool { return filepath.Base(path) == systemd.OptionsDropIn }
 
+func replacesOptions(s transaction.Step) bool {
+	return s.Edit != nil && ofOptions(s.Edit.Path) && s.Edit.Before != nil
+}
+
+// asFirstInstall returns steps without the drop-ins that an update has replaced or deleted. Those were
+// cleave's too, so an uninstall must not restore them.
+func asFirstInstall(steps []transaction.Step) (out []transaction.Step) {
+	for _, s := range steps {
+		if replacesOptions(s) {
+			if s.Edit.After == nil {
+				continue
+			}
+			s.Edit = new(*s.Edit)
+			s.Edit.Before = nil
+		}
+		out = append(out, s)
+	}
+	return out
+}
+
 // dropInEdit writes a drop-in, or deletes one without content.
 func dropInEdit(f systemd.File) transaction.Edit {
 	e := newFile(filepath.Join(systemd.AdminDir, f.Name), f.Content, purposeUnit)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cleave-cri/cleave/systemd"
 	"github.com/cleave-cri/cleave/systemd/install"
+	"github.com/cleave-cri/cleave/systemd/install/transaction"
 )
 
 // TestUpdate: options that change after the install reach the units with a restart of cleave alone.
@@ -55,6 +56,11 @@ func TestUpdate(t *testing.T) {
 					t.Errorf("for %+v the service has\n%s", s, text)
 				}
 			}
+			for _, s := range n.record().Steps {
+				if s.Edit != nil && s.Edit.Before != nil && before[s.Edit.Path[1:]] == "" {
+					t.Errorf("the uninstall of an older release would restore %s, which the node did not have", s.Edit.Path)
+				}
+			}
 			if err := n.installer().Run(t.Context(), n.undo()); err != nil {
 				t.Fatal(err)
 			}
@@ -63,13 +69,18 @@ func TestUpdate(t *testing.T) {
 	}
 }
 
-func (n *node) update(s systemd.Setting) install.Plan {
+func (n *node) record() transaction.Record {
 	n.t.Helper()
 	r, err := n.installer().Installed()
 	if err != nil || r == nil {
 		n.t.Fatal(r, err)
 	}
-	p, err := n.installer().Update(*r, s, false)
+	return *r
+}
+
+func (n *node) update(s systemd.Setting) install.Plan {
+	n.t.Helper()
+	p, err := n.installer().Update(n.record(), s, false)
 	if err != nil {
 		n.t.Fatal(err)
 	}

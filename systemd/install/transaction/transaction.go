@@ -14,6 +14,7 @@ package transaction
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -358,6 +359,20 @@ func (t *Transaction) Run(ctx context.Context, p Performer, keepAs, forget strin
 		}
 	}
 	return t.finish(keepAs, forget)
+}
+
+// Amend replaces the steps in the record that [Transaction.Run] has kept under a name.
+func (t *Transaction) Amend(name string, steps []Step) error {
+	r := t.record
+	r.Steps = steps
+	text, err := json.Marshal(r)
+	if err == nil {
+		err = t.store.write(name, text)
+	}
+	if err != nil {
+		return fmt.Errorf("all steps are done, but their record could not be amended: %w", err)
+	}
+	return nil
 }
 
 // do does a step, unless it is done.
