@@ -37,7 +37,7 @@ type node interface {
 	// mend restores what other programs have undone of an install. During a bypass it fails, unless despiteBypass is set.
 	mend(ctx context.Context, flags []string, despiteBypass bool) error
 	// drain cordons the node and evicts the pods on the split snapshotter, or says which are in the way.
-	drain(ctx context.Context, replace bool) error
+	drain(ctx context.Context, replace, rollback bool) error
 	// install and upgrade put the written files to use, and check that the node works. An upgrade
 	// restarts the snapshotter only if it is told to.
 	install(ctx context.Context, flags []string) error
@@ -201,7 +201,7 @@ func (c change) prepare(ctx context.Context, a attempt, how way) (err error) {
 		return nil
 	case how == reinstall:
 		c.unlessSuperseded(ctx, func(ctx context.Context) {
-			if err = c.node.drain(ctx, c.now.ReplacePods); ctx.Err() != nil {
+			if err = c.node.drain(ctx, c.now.ReplacePods, false); ctx.Err() != nil {
 				err = context.Cause(ctx)
 			}
 		})
@@ -424,7 +424,7 @@ func (c change) goBack(ctx context.Context, how way, why error) error {
 	why = errors.New(why.Error()) // the node has changed, whatever this says
 	var err error
 	if how == reinstall {
-		_ = c.node.drain(ctx, c.now.ReplacePods) //nolint:errcheck // the uninstall says what is in its way
+		_ = c.node.drain(ctx, c.now.ReplacePods, true) //nolint:errcheck // the uninstall says what is in its way
 	}
 	if how == handover {
 		err = c.upgrade(ctx, c.from)

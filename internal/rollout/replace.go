@@ -119,7 +119,7 @@ func graceOf(p *kube.Pod) int64 {
 }
 
 // evict evicts pods as their budgets allow, and waits until they are gone.
-func (h *host) evict(ctx context.Context, in *nodeinstall.Installer, api *kube.Client, pods []*kube.Pod) error {
+func (h *host) evict(ctx context.Context, in restarter, api *kube.Client, pods []*kube.Pod) error {
 	ctx, cancel := context.WithTimeout(ctx, evictWithin)
 	defer cancel()
 	pods = slices.Clone(pods)
@@ -145,7 +145,7 @@ func (h *host) evict(ctx context.Context, in *nodeinstall.Installer, api *kube.C
 	return nil
 }
 
-func (h *host) drain(ctx context.Context, replace bool) error {
+func (h *host) drain(ctx context.Context, replace, rollback bool) error {
 	in, _, err := h.installer()
 	if err != nil || !in.HasSplit() {
 		return err
@@ -172,19 +172,7 @@ func (h *host) drain(ctx context.Context, replace bool) error {
 	if _, err := in.UninstallPlan(ctx); err != nil {
 		return err
 	}
-	if err := in.CheckEtcd(ctx, plan.restarted); err != nil {
-		return err
-	}
-	if api != nil {
-		h.cordoned = true
-		if err := api.Cordon(ctx, true); err != nil {
-			return fmt.Errorf("cordon the node: %w", err)
-		}
-	}
-	if err := h.evict(ctx, in, api, plan.evicted); err != nil {
-		return err
-	}
-	return h.approveTogether(ctx, in, api, plan.restarted)
+	return h.vacate(ctx, in, api, plan, rollback)
 }
 
 func (h *host) renew(ctx context.Context, replace bool) string {

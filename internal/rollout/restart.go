@@ -12,12 +12,18 @@ import (
 	"github.com/cleave-cri/cleave/kube"
 )
 
-// restartWithin bounds the wait of restarts for their budgets. An earlier restart, on any node, counts against a budget for
-// two minutes.
-const restartWithin = 5 * time.Minute
+const (
+	// reservationLasts is how long a restart, on any node, counts against a budget: two minutes, and the controller's delay.
+	reservationLasts = 2*time.Minute + 10*time.Second
+	// reservationFresh is the age up to which a reservation leaves an uninstall the time to stop the pod.
+	reservationFresh = 30 * time.Second
+	// restartWithin bounds the wait of restarts for their budgets.
+	restartWithin = 5 * time.Minute
+)
 
-// restarter is the part of [nodeinstall.Installer] that restarts pods in place.
+// restarter is the part of [nodeinstall.Installer] that lists pods and restarts them in place.
 type restarter interface {
+	Pods(ctx context.Context) (pods []nodeinstall.Pod, others []string, _ error)
 	CheckEtcd(ctx context.Context, pods []nodeinstall.Pod) error
 	Restart(ctx context.Context, pods []nodeinstall.Pod) error
 }
@@ -30,17 +36,55 @@ func reserve(ctx context.Context, api *kube.Client, p nodeinstall.Pod) error {
 	return orBudget(api.ReserveDisruption(ctx, p.Namespace, p.Name))
 }
 
-// approveTogether lets an uninstall restart all the pods at once, or none.
-func (h *host) approveTogether(ctx context.Context, in restarter, api *kube.Client, pods []nodeinstall.Pod) error {
-	if err := in.CheckEtcd(ctx, pods); err != nil {
-		return err
-	}
+// reserveAll charges the restarts of all the pods to their budgets.
+func reserveAll(ctx context.Context, api *kube.Client, pods []nodeinstall.Pod) error {
 	for _, p := range slices.DeleteFunc(slices.Clone(pods), alwaysRestarted) {
 		if err := reserve(ctx, api, p); err != nil {
-			return fmt.Errorf("pod %s can't be restarted together with the node's other pods: %w", p, err)
+			return fmt.Errorf("pod %s can't be restarted together with the node's other pods: %w. If that lasts, relax its budget or remove it from the node", p, err)
 		}
 	}
-	h.note(pods)
+	return nil
+}
+
+// vacate cordons the node, evicts the pods of a plan, and lets an uninstall restart all the others at once, or none.
+func (h *host) vacate(ctx context.Context, in restarter, api *kube.Client, plan replacement, rollback bool) error {
+	checkEtcd := func() error {
+		if rollback { // the failed change may be why a member is down
+			return nil
+		}
+		return in.CheckEtcd(ctx, plan.restarted)
+	}
+	if err := checkEtcd(); err != nil {
+		return err
+	}
+	// Only reservations show that a budget allows several pods at once. If they came after the evictions, a blocked node
+	// would lose its other pods at each attempt.
+	reserved := time.Now()
+	if err := reserveAll(ctx, api, plan.restarted); err != nil {
+		return err
+	}
+	if api != nil {
+		h.cordoned = true
+		if err := api.Cordon(ctx, true); err != nil {
+			return fmt.Errorf("cordon the node: %w", err)
+		}
+	}
+	if err := h.evict(ctx, in, api, plan.evicted); err != nil {
+		return err
+	}
+	if time.Since(reserved) > reservationFresh {
+		err := reserveAll(ctx, api, plan.restarted)
+		if errors.Is(err, errBudget) && wait.For(ctx, reservationLasts, nil) { // the first ones may be in the way
+			err = reserveAll(ctx, api, plan.restarted)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := checkEtcd(); err != nil {
+		return err
+	}
+	h.note(plan.restarted)
 	return nil
 }
 

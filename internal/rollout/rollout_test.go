@@ -101,7 +101,7 @@ func (f *fake) mend(context.Context, []string, bool) error {
 	return nil
 }
 
-func (f *fake) drain(_ context.Context, replace bool) error {
+func (f *fake) drain(_ context.Context, replace, _ bool) error {
 	if f.inUse && !replace {
 		return errors.New("pods are in the way")
 	}
