@@ -126,10 +126,18 @@ func (d Disk) list(ctx context.Context, dir string, want func(name string) bool,
 // stat examines a folder.
 func (d Disk) stat(dir string) (e entry, ok bool) { return statAt(unix.AT_FDCWD, d.Root+dir) }
 
-// inodeOf is the inode number of a folder; 0 if it is missing, or a mountpoint.
+// inodeOf is the inode number of a folder; 0 if it is missing, or behind a symlink.
 func (d Disk) inodeOf(dir string) uint64 {
-	e, _ := d.stat(dir)
-	return e.id.inode
+	fd, err := openIn(d.Root, dir, unix.O_PATH)
+	if err != nil {
+		return 0
+	}
+	defer unix.Close(fd) //nolint:errcheck // opened with O_PATH
+	var st unix.Stat_t
+	if unix.Fstat(fd, &st) != nil {
+		return 0
+	}
+	return st.Ino
 }
 
 // statAt examines an entry of a folder. Each name of a file counts its share.

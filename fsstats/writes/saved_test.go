@@ -112,3 +112,18 @@ func TestRestoredFoldersMakeNoTree(t *testing.T) {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
+
+// A pod can replace a folder by a symlink, which may lead to a filesystem that hangs.
+func TestRestoreFollowsNoSymlink(t *testing.T) {
+	t.Parallel()
+	d, f := folderAsDisk(t, "/d/tree/0/x", "/d/tree/1/x", "/d/tree/2/x", "/d/tree/3/x"), &Files{}
+	for i := range numberedFrom {
+		f.Add(d, fmt.Sprintf("/d/tree/%d/x", i), a)
+	}
+	s := saved(t, f, d)
+	must(t, os.Rename(d.Root+"/d", d.Root+"/moved"))
+	must(t, os.Symlink("moved", d.Root+"/d"))
+	if *f = Restore(t.Context(), d, s); !f.Empty() {
+		t.Errorf("restored %v", blocksOf(t, f, d))
+	}
+}
