@@ -116,7 +116,7 @@ func (p *process) handOver(ctx context.Context) (*handover.Successor, error) {
 	// The successor reads the state once, at its start; whatever this process writes later is
 	// too late.
 	if p.observer != nil {
-		if err := p.observer.Save(); err != nil {
+		if err := p.observer.Save(ctx); err != nil {
 			p.log.Warn("saving the state for the new process failed, it knows less of the host's writers", zap.Error(err))
 		}
 	}

@@ -119,7 +119,7 @@ func (in *Inspector) addHistory(ctx context.Context) (err error) {
 	state := in.node.State()
 	s := view.StatusOf(state)
 	s.Mode, s.Reclaim = string(in.cfg.Mode), in.Reclaim.Status()
-	if h.measured = state.Incomplete() == "" && !state.Restoring || time.Since(in.startedAt) > firstFigures; !h.measured {
+	if h.measured = state.Incomplete() == "" && len(state.Restoring) == 0 || time.Since(in.startedAt) > firstFigures; !h.measured {
 		s.Holders = nil
 	}
 	samples := s.Samples(time.Now())

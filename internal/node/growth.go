@@ -2,6 +2,7 @@ package node
 
 import (
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/cleave-cri/cleave/internal/clamp"
@@ -57,7 +58,7 @@ func (g growth) sampled(s *State, now time.Time) growth {
 	if g.began.IsZero() {
 		g.began = now
 	}
-	partial := s.Restoring
+	partial := len(s.Restoring) > 0
 	for _, a := range s.Accounts {
 		partial = partial || a.Unmeasured > 0
 	}
@@ -79,7 +80,7 @@ func (g growth) followed(s *State) growth {
 		now, step := unindexed(p.Filesystem, account), stepOf(p.Filesystem)
 		for _, sample := range []*holderSample{&g.older, &g.newer} {
 			least, known := sample.unindexed[device]
-			if account.Unmeasured > 0 || !known && s.Restoring || known && !least.exceeds(now, step) {
+			if account.Unmeasured > 0 || !known && slices.Contains(s.Restoring, fsOf(p.Filesystem)) || known && !least.exceeds(now, step) {
 				continue
 			}
 			if !known {

@@ -291,7 +291,7 @@ func (o *Observer) publish() {
 	// An owner that was just created has no figure for a moment.
 	keepSum(&p.Facts.Images, old.Facts.Images)
 	keepSum(&p.Facts.Containers, old.Facts.Containers)
-	p.OpenCounted, p.Restoring = counted, tracksAny(p, unrestored)
+	p.OpenCounted, p.Restoring = counted, trackedAmong(p, unrestored)
 	p.Problem = ""
 	if err != nil {
 		p.Problem = err.Error()

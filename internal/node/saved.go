@@ -13,7 +13,7 @@ import (
 )
 
 // Save saves what a process reads that starts while this one still runs.
-func (o *Observer) Save() error { return o.saved.Save() }
+func (o *Observer) Save(ctx context.Context) error { return o.saved.Save(ctx) }
 
 // savePlaces notes the disks and volumes that a survey keeps once their pods are gone.
 func (h Host) savePlaces(to *hoststate.Store) {
@@ -96,7 +96,12 @@ func (ts *trackers) unrestored(saved hoststate.Saved) (out []index.FS) {
 	return out
 }
 
-// tracksAny says whether one of some filesystems gets a tracker.
-func tracksAny(s *State, list []index.FS) bool {
-	return slices.ContainsFunc(s.Layout.Places, func(p fsstats.Place) bool { return slices.Contains(list, fsOf(p.Filesystem)) && tracked(s, p) })
+// trackedAmong returns those of some filesystems that get a tracker.
+func trackedAmong(s *State, list []index.FS) (out []index.FS) {
+	for _, fs := range list {
+		if slices.ContainsFunc(s.Layout.Places, func(p fsstats.Place) bool { return fsOf(p.Filesystem) == fs && tracked(s, p) }) {
+			out = append(out, fs)
+		}
+	}
+	return out
 }

@@ -76,10 +76,24 @@ func TestGrowthWaitsForSavedWriters(t *testing.T) {
 		saved.SetWriters(fsOf(tc.savedOn), hoststate.Writers{Folders: make([]writes.SavedFolder, 1)})
 		ts := trackers{all: map[index.FS]*tracker{fsOf(disk): tc.tracker}}
 		s := &State{Layout: fsstats.Layout{Places: []fsstats.Place{{Role: fsstats.NodeFS, Filesystem: disk}}}}
-		s.Listed, s.MeasuredAt, s.Restoring = true, now, tracksAny(s, ts.unrestored(saved.Saved()))
+		s.Listed, s.MeasuredAt, s.Restoring = true, now, trackedAmong(s, ts.unrestored(saved.Saved()))
 		g := growth{}.sampled(s, now)
 		if g.due(now) != tc.waits || g.sampled(s, now.Add(passSlow)).due(now) {
 			t.Errorf("%s: want waits %t, and never beyond %s", name, tc.waits, passSlow)
+		}
+	}
+}
+
+// A disk may hang while its writers are restored. Without a baseline, all that is on the next new disk
+// would have grown from nothing.
+func TestADiskWaitsOnlyForItsOwnSavedWriters(t *testing.T) {
+	t.Parallel()
+	hung, other := fsstats.Filesystem{Device: thirdDevice}, fsstats.Filesystem{Device: fsstats.Device{Major: 259}}
+	s := &State{Layout: fsstats.Layout{Places: []fsstats.Place{{Filesystem: hung}, {Filesystem: other}}}, Restoring: []index.FS{fsOf(hung)}}
+	g := growth{}.with(time.Now(), nil).followed(s)
+	for device, want := range map[fsstats.Device]bool{hung.Device: false, other.Device: true} {
+		if _, got := g.older.unindexed[device.String()]; got != want {
+			t.Errorf("%s has a baseline: %t, want %t", device, got, want)
 		}
 	}
 }

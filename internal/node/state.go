@@ -67,9 +67,9 @@ type State struct {
 	Entries index.Entries
 	// OpenCounted says that deleted files that are still open were counted once since the start.
 	OpenCounted bool
-	// Restoring says that writers from before the start are still missing in the ledger. Compared with
+	// Restoring are the filesystems whose saved writers are still missing in the ledger. Compared with
 	// such a state, they would seem to have grown.
-	Restoring bool
+	Restoring []index.FS
 	// WasComplete says that all usage was measured in this state or an earlier one. A new owner
 	// has no figure for a moment, and that does not make the others' worthless.
 	WasComplete bool

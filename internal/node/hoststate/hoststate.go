@@ -29,6 +29,8 @@ const (
 	slotBytes = 256 << 10
 	// saveGap is the shortest time between two writes of [Store.Run].
 	saveGap = 30 * time.Second
+	// saveLimit is how long [Store.Save] waits for a disk that may hang.
+	saveLimit = 5 * time.Second
 )
 
 // Saved is the file's content. Its maps and slices are never changed.
@@ -136,7 +138,7 @@ func (s *Store) SaveSoon() { wait.Wake(s.due) }
 func (s *Store) Run(ctx context.Context) {
 	logged := false
 	save := func() {
-		err := s.Save()
+		err := s.write()
 		if err != nil && !logged {
 			s.log.Warn("saving the writers and disks of the host failed", zap.Error(err))
 		}
@@ -149,8 +151,16 @@ func (s *Store) Run(ctx context.Context) {
 	save()
 }
 
-// Save writes the file now. It opens it anew, because two processes use it during a handover.
-func (s *Store) Save() error {
+// Save writes the file now. If that takes too long it fails, and the write goes on in the background.
+func (s *Store) Save(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, saveLimit)
+	defer cancel()
+	_, err := wait.Call(ctx, func() (none struct{}, _ error) { return none, s.write() })
+	return err
+}
+
+// write opens the file anew, because two processes use it during a handover.
+func (s *Store) write() error {
 	if s.path == "" {
 		return nil
 	}

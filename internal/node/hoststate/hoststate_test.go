@@ -3,6 +3,7 @@ package hoststate
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -71,7 +72,7 @@ func TestTheLargestFoldersReplaceADamagedFile(t *testing.T) {
 	}
 	s := Open(dir, zap.NewNop())
 	s.SetWriters("a", trees(100))
-	if err := s.Save(); err != nil {
+	if err := s.Save(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff(trees(50), Open(dir, zap.NewNop()).Saved().Writers["a"]); diff != "" {
@@ -88,5 +89,18 @@ func TestWritersGoWithTheirFilesystem(t *testing.T) {
 		if got := len(s.Saved().Writers); got != want {
 			t.Errorf("with device %d mounted, %d filesystems have writers", major, got)
 		}
+	}
+}
+
+// The loop that saves for a handover also has to answer a stop.
+func TestSaveEndsWhileAWriteHangs(t *testing.T) {
+	t.Parallel()
+	s := Open(filepath.Join(t.TempDir(), "missing"), zap.NewNop()) // so that the late write leaves no file
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	ctx, stop := context.WithTimeout(t.Context(), time.Millisecond)
+	defer stop()
+	if err := s.Save(ctx); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("got %v, want %v", err, context.DeadlineExceeded)
 	}
 }
