@@ -38,7 +38,7 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]
-  # What the node publishes, for `cleave allocatable`, and the taints that it has.
+  # What the node publishes, for `cleave allocatable`, its taints, and the label or annotation that pauses cleave.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get]

@@ -150,6 +150,9 @@ func (c *cluster) use(t *testing.T, client *kube.Client, node string) map[rights
 	out[rights.Conditions] = report.NewConditions(client).Set(ctx, report.ImageFS, true, "1 Gi of 10 Gi left")
 	out[rights.Taint] = errors.Join(report.Taint(ctx, client, "autoscaler", client.ServiceAccount(), true), report.Taint(ctx, client, "autoscaler", client.ServiceAccount(), false))
 	_, out[rights.Compare] = client.NodeObject(ctx)
+	untilTold, told := context.WithCancel(ctx)
+	defer told()
+	client.WatchPause(untilTold, func(_ string, err error) { out[rights.Pause] = err; told() })
 	for f, err := range out {
 		if err != nil && !kube.Denied(err) && !strings.Contains(err.Error(), "forbidden") && !errors.Is(err, report.ErrIdentity) {
 			t.Errorf("%s: %v, which does not say that a right is missing", f, err)

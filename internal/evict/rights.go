@@ -13,6 +13,9 @@ func evictsByAPI(cfg config.Config) bool {
 // Features are the features that a configuration needs rights at the API server for.
 func Features(cfg config.Config) []rights.Feature {
 	out := []rights.Feature{rights.Pods, rights.Compare}
+	if cfg.Reclaim.Enabled {
+		out = append(out, rights.Pause)
+	}
 	if evictsByAPI(cfg) {
 		out = append(out, rights.Soft, rights.Hard, rights.Status)
 	}

@@ -28,6 +28,7 @@ const (
 	Conditions Feature = "conditions"
 	Taint      Feature = "taint"
 	Compare    Feature = "node's figures"
+	Pause      Feature = "pause by label or annotation"
 )
 
 var losses = map[Feature]string{
@@ -39,6 +40,7 @@ var losses = map[Feature]string{
 	Conditions: "the node has no condition for each filesystem",
 	Taint:      "new pods are scheduled to a node whose disk is full",
 	Compare:    "`cleave allocatable` can't compare its results with the node's published values",
+	Pause:      "a label or annotation of the node neither pauses cleave nor resumes it",
 }
 
 // Right is a right that a feature needs.
@@ -63,7 +65,7 @@ func All() []Right {
 		{Verb: "patch", Resource: "pods", Subresource: "status", Features: []Feature{Status}},
 		{Verb: "create", Group: "events.k8s.io", Resource: "events", Features: []Feature{Events}},
 		{Verb: "patch", Group: "events.k8s.io", Resource: "events", Features: []Feature{Events}},
-		{Verb: "get", Resource: "nodes", Named: true, Features: []Feature{Taint, Compare}},
+		{Verb: "get", Resource: "nodes", Named: true, Features: []Feature{Pause, Taint, Compare}},
 		{Verb: "patch", Resource: "nodes", Subresource: "status", Named: true, Features: []Feature{Conditions}},
 		{Verb: "patch", Resource: "nodes", Named: true, Features: []Feature{Taint}},
 	}

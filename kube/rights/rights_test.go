@@ -49,11 +49,12 @@ func TestCheck(t *testing.T) {
 		{"no events", fakeAsker{account: true, denies: []string{"create events.events.k8s.io", "patch events.events.k8s.io"}}, doctor.Warn, "(not allowed to create events.events.k8s.io, patch events.events.k8s.io)"},
 		{"a node's identity", fakeAsker{denies: []string{"patch nodes", "delete pods"}}, doctor.Pass, "never set its own taints"},
 		{"a node's identity without pods", fakeAsker{denies: []string{"list pods"}}, doctor.Warn, "pods are only known from the kubelet and static files"},
+		{"no node", fakeAsker{account: true, denies: []string{"get nodes"}}, doctor.Warn, "neither pauses cleave nor resumes it (not allowed to get nodes)"},
 		{"no answer", fakeAsker{account: true, err: errors.New("dial: refused")}, doctor.Warn, "the permissions are unknown"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			got := Check(&tc.asker, []Feature{Pods, Soft, Hard, Status, Events}).Run(t.Context())
+			got := Check(&tc.asker, []Feature{Pods, Soft, Hard, Status, Events, Pause}).Run(t.Context())
 			if got.Level != tc.level || !strings.Contains(got.Reason, tc.want) || (got.Remedy == "") != (tc.level == doctor.Pass) {
 				t.Errorf("got %+v, want %s with %q", got, tc.level, tc.want)
 			}
