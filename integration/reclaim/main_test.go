@@ -7,7 +7,6 @@ import (
 	"context"
 	"fmt"
 	"hash/fnv"
-	"math/rand"
 	"os"
 	"runtime"
 	"strings"
@@ -18,8 +17,6 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
-	"github.com/google/go-containerregistry/pkg/v1/random"
-	"github.com/google/go-containerregistry/pkg/v1/types"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/engine/garbage"
@@ -203,16 +200,19 @@ func (n *realNode) pull(t testing.TB, name string, layers ...garbage.Layer) stri
 }
 
 func layerOf(t testing.TB, l garbage.Layer) (v1.Layer, error) {
-	if l.ID != reclaimtest.Runs.ID {
+	var built v1.Image
+	var err error
+	if l.ID == reclaimtest.Runs.ID {
+		built, err = image.Busybox(bounded(t), image.Config{})
+	} else {
 		seed := fnv.New64()
 		fmt.Fprint(seed, l.ID)
-		return random.Layer(l.Bytes, types.DockerUncompressedLayer, random.WithSource(rand.NewSource(int64(seed.Sum64()>>1))))
+		built, err = image.Random(int64(seed.Sum64()), 1, l.Bytes)
 	}
-	busybox, err := image.Busybox(bounded(t), image.Config{})
 	if err != nil {
 		return nil, err
 	}
-	layers, err := busybox.Layers()
+	layers, err := built.Layers()
 	if err != nil {
 		return nil, err
 	}

@@ -114,7 +114,8 @@ func Suite(t *testing.T, make func(t *testing.T) *World) {
 		for _, name := range []string{"a", "b", "c", "d"} {
 			w.Pull(t, "registry.example/need/"+name+":1", own(name, 8))
 		}
-		step := w.pickFor(t, 12*mib)
+		each := *w.pick(t).Items[0].ExpectedBytes // on a real node, with the layer's blob
+		step := w.pickFor(t, each*3/2)
 		done := w.carryOut(t, step, nil)
 		if len(done.Items) != 2 || len(ids(w.pick(t))) != 2 {
 			t.Errorf("%d went, %d are left", len(done.Items), len(ids(w.pick(t))))
