@@ -201,7 +201,10 @@ func TestBadInput(t *testing.T) {
 			}
 			if tc.unprivileged {
 				cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534, Gid: 65534}}
-				open(t, l.cleave, plain)
+				// A copy: the program may be in the checkout, whose folders must keep their permissions.
+				cmd.Path = filepath.Join(t.TempDir(), "cleave")
+				need.Program(t, cmd.Path, must(os.ReadFile(l.cleave))(t))
+				open(t, cmd.Path, plain)
 			}
 			out, err := cmd.CombinedOutput()
 			if code := cmd.ProcessState.ExitCode(); err == nil || code != 1 || !strings.Contains(string(out), tc.want) {
@@ -214,7 +217,7 @@ func TestBadInput(t *testing.T) {
 	}
 }
 
-// open makes files accessible to all users.
+// open makes temporary files accessible to all users.
 func open(t *testing.T, files ...string) {
 	t.Helper()
 	for _, f := range files {
