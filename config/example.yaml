@@ -160,8 +160,8 @@ metrics:
   # client that can connect can read the metrics. Empty: none.
   address: ""
 
-# Limits for what containers write. A process above its limit gets the error "no
-# space left on device"; other containers are not affected. Not in mode observe.
+# Limits for what containers write. A process above its limit gets EDQUOT on ext4
+# and ENOSPC on xfs; other containers are not affected. Not in mode observe.
 limits:
   # The limit of each container's writable layer, as a Kubernetes quantity: 1Mi or
   # more. 0: none. It needs snapshotter.projectQuota.

@@ -4,7 +4,7 @@
 // configuration nor the CRI.
 //
 // It imports fsstats/walk, fsstats/index, fsstats/quota and the packages below it. The design, with
-// what a crash at each step leaves and who repairs it, is in docs/internals/snapshotter-design.md.
+// what a crash leaves and what repairs it, is in docs/internals/snapshotter-design.md.
 //
 // # What keeps it from deleting the wrong thing
 //
