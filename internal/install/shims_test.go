@@ -9,8 +9,8 @@ import (
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 )
 
-// process writes a process's files as in /proc.
-func process(t *testing.T, proc, pid string, args, variables []string) {
+// fakeProcess writes a process's files as in /proc.
+func fakeProcess(t *testing.T, proc, pid string, args, variables []string) {
 	t.Helper()
 	dir := filepath.Join(proc, pid)
 	if err := os.Mkdir(dir, 0o755); err != nil {
@@ -32,16 +32,16 @@ func TestStrandedShims(t *testing.T) {
 		return []string{"/usr/bin/containerd-shim-runc-v2", "-namespace", "k8s.io", "-id", "abc", "-address", address}
 	}
 	proc := t.TempDir()
-	process(t, proc, "1", []string{"/sbin/init"}, nil)
-	process(t, proc, "2", nil, nil) // a kernel thread
-	process(t, proc, "3", shim(r.From), []string{"PATH=/bin", "TTRPC_ADDRESS=" + r.TTRPC})
-	process(t, proc, "4", shim("/var/run/containerd/containerd.sock"), []string{"TTRPC_ADDRESS=/var/run/containerd/containerd.sock.ttrpc"})
-	process(t, proc, "5", shim("/run/docker/containerd/containerd.sock"), []string{"TTRPC_ADDRESS=/run/docker/containerd/containerd.sock.ttrpc"})
+	fakeProcess(t, proc, "1", []string{"/sbin/init"}, nil)
+	fakeProcess(t, proc, "2", nil, nil) // a kernel thread
+	fakeProcess(t, proc, "3", shim(r.From), []string{"PATH=/bin", "TTRPC_ADDRESS=" + r.TTRPC})
+	fakeProcess(t, proc, "4", shim("/var/run/containerd/containerd.sock"), []string{"TTRPC_ADDRESS=/var/run/containerd/containerd.sock.ttrpc"})
+	fakeProcess(t, proc, "5", shim("/run/docker/containerd/containerd.sock"), []string{"TTRPC_ADDRESS=/run/docker/containerd/containerd.sock.ttrpc"})
 	if got, err := strandedShims(proc, r); err != nil || len(got) > 0 {
 		t.Errorf("got %q, %v, want none", got, err)
 	}
-	process(t, proc, "6", shim(r.From), []string{"TTRPC_ADDRESS=/run/older.ttrpc"})
-	process(t, proc, "7", shim(r.From), []string{"PATH=/bin"})
+	fakeProcess(t, proc, "6", shim(r.From), []string{"TTRPC_ADDRESS=/run/older.ttrpc"})
+	fakeProcess(t, proc, "7", shim(r.From), []string{"PATH=/bin"})
 	got, err := strandedShims(proc, r)
 	if err != nil || len(got) != 2 || !strings.Contains(got[0], "process 6, containerd-shim-runc-v2, container abc") || !strings.Contains(got[1], "process 7") {
 		t.Errorf("got %q, %v, want processes 6 and 7", got, err)

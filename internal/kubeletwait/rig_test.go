@@ -59,7 +59,7 @@ func newRig(t *testing.T) *rig {
 	r.kubelet.Store(&kubelet.Settings{PID: os.Getpid()})
 	dir, err := os.MkdirTemp("", "wait") // a socket's path has to be short
 	r.check(err)
-	t.Cleanup(func() { r.check(os.RemoveAll(dir)) }) //nolint:forbidigo // the test's own
+	t.Cleanup(func() { r.check(os.RemoveAll(dir)) })
 	pause := evict.NewPause(dir, func(evict.PauseState) {}, zap.NewNop())
 	pause.Mark("")
 	r.loop = evict.NewLoop(evict.Parts{Node: r, Reclaimer: r, Memory: r, Pause: pause, Report: func(control.Report) {}, Log: zap.NewNop()})
