@@ -209,8 +209,8 @@ func (c *cluster) full(t *testing.T, node string) *kube.Client {
 	return c.account(t, node, node, each(rules))
 }
 
-// checkAudit checks the requests of cleave's identities to the API server: only pods of their own
-// node, only requests that the role has a rule for, and deletions only with a UID.
+// checkAudit checks the requests of cleave's identities to the API server: only their own node
+// and its pods, only requests that the role has a rule for, and deletions only with a UID.
 func (c *cluster) checkAudit(t *testing.T) {
 	t.Helper()
 	file, err := os.Open(c.plane.AuditLog())
@@ -240,6 +240,16 @@ func (c *cluster) checkAudit(t *testing.T) {
 		}
 		switch e.Verb {
 		case "list", "watch":
+			if e.ObjectRef.Resource == "nodes" { // for the pause
+				own := account
+				if own == "" {
+					own = lab.NodeName
+				}
+				if e.ObjectRef.Name != own {
+					t.Errorf("%s requested other nodes: %s", e.User.Username, e.RequestURI)
+				}
+				continue
+			}
 			questions++
 			if e.ObjectRef.Resource != "pods" || !strings.Contains(e.RequestURI, "fieldSelector=spec.nodeName%3D") {
 				t.Errorf("%s requested %s", e.User.Username, e.RequestURI)
