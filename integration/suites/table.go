@@ -80,7 +80,7 @@ func integrationTests(name, env string) []step {
 func quickTests() []row {
 	return []row{{
 		name: "test", about: "Lint and all quick tests, against real programs; CI runs this",
-		takes: "15 min", root: true, peers: append(kubernetes("critest"), readers()...), diagnose: true,
+		takes: "30 min", root: true, peers: append(kubernetes("critest"), readers()...), diagnose: true,
 		prepare: function(clearResults),
 		parts:   []string{"lint", "test-unit", "test-integration", "test-oracle", "test-alerts"},
 	}, {
@@ -89,7 +89,7 @@ func quickTests() []row {
 		steps: []step{function(lint)},
 	}, {
 		name: "test-unit", about: "Tests of all packages but integration; some need root",
-		takes: "5 min", peers: containerd(readers()...), diagnose: true,
+		takes: "10 min", peers: containerd(readers()...), diagnose: true,
 		steps: []step{
 			unitTests("unit", "CLEAVE_QUICK=1"),
 			computingTests("computing", "CLEAVE_QUICK=1 CLEAVE_PINNED_INCIDENTS=1"),
@@ -98,7 +98,7 @@ func quickTests() []row {
 		},
 	}, {
 		name: "test-integration", about: "Tests against real containerd, runc, critest and kubelets",
-		takes: "5 min", root: true, peers: kubernetes("critest"), diagnose: true,
+		takes: "20 min", root: true, peers: kubernetes("critest"), diagnose: true,
 		steps: integrationTests("integration", "CLEAVE_QUICK=1"),
 	}, {
 		name: "test-oracle", about: "Our decisions and mode crio against the kubelet's own code: 10 000 passes",

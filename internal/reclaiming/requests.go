@@ -32,7 +32,7 @@ func (r *Service) Status() *view.ReclaimStatus {
 		return nil
 	}
 	s, pause := view.ReclaimOf(r.loop.Status()), r.loop.Pause.State()
-	pause.Starting = false // it is over in moments, and nobody has asked for it
+	pause.Starting = false // it is over in moments, and no operator has asked for it
 	s.Paused, s.ReportsOnly, s.Kube = view.PauseReason(pause), !r.evicts(), r.messenger.reporter.Load().Status()
 	s.RefusedPulls, s.KubeletWaits = r.pulls.Refusals(), r.waits.Counts()
 	s.HeldBack = r.admission.Holds()

@@ -1,5 +1,5 @@
 // Package meter makes the values of package podusage from the node state. It reads the specs of pods and the sizes of claims
-// from the API server only while somebody asks for them.
+// from the API server only while a client asks for them.
 package meter
 
 import (
