@@ -37,7 +37,9 @@ type node interface {
 	// mend restores what other programs have undone of an install. During a bypass it fails, unless despiteBypass is set.
 	mend(ctx context.Context, flags []string, despiteBypass bool) error
 	// drain cordons the node and evicts the pods on the split snapshotter, or says which are in the way.
-	drain(ctx context.Context, replace, rollback bool) error
+	drain(ctx context.Context, o drainOptions) error
+	// hasEvicted reports whether this process has evicted a pod.
+	hasEvicted() bool
 	// install and upgrade put the written files to use, and check that the node works. An upgrade
 	// restarts the snapshotter only if it is told to.
 	install(ctx context.Context, flags []string) error
@@ -115,7 +117,7 @@ func (c change) run(ctx context.Context) error {
 	}
 	a.end(outcome, errors.Join(err, unfinished))
 	a.Outcome += replaced
-	return errors.Join(err, unfinished, a.write(c.dir), drop(filepath.Join(c.dir, next)), c.markRepair(false))
+	return errors.Join(err, unfinished, c.markEvicted(a), a.write(c.dir), drop(filepath.Join(c.dir, next)), c.markRepair(false))
 }
 
 // spec is that of the version that the node has, if it has one.
@@ -151,6 +153,24 @@ func (c change) markRepair(repairs bool) error {
 		return writeFile(path, nil, 0o600)
 	case c.repairs():
 		return os.Remove(path)
+	}
+	return nil
+}
+
+// evictedBefore reports whether an earlier attempt at the same version has evicted pods, or may have.
+func (c change) evictedBefore(a attempt) bool {
+	of, err := os.ReadFile(filepath.Join(c.dir, evictedFile))
+	return string(of) == a.Of || err != nil && !errors.Is(err, os.ErrNotExist)
+}
+
+// markEvicted records that for the next attempt. Evictions before a crash or a reboot don't count: nothing was in their way.
+func (c change) markEvicted(a attempt) error {
+	path := filepath.Join(c.dir, evictedFile)
+	if a.State == blocked && (c.node.hasEvicted() || c.evictedBefore(a)) {
+		return writeFile(path, []byte(a.Of), 0o600)
+	}
+	if err := os.Remove(path); !errors.Is(err, os.ErrNotExist) {
+		return err
 	}
 	return nil
 }
@@ -201,7 +221,7 @@ func (c change) prepare(ctx context.Context, a attempt, how way) (err error) {
 		return nil
 	case how == reinstall:
 		c.unlessSuperseded(ctx, func(ctx context.Context) {
-			if err = c.node.drain(ctx, c.now.ReplacePods, false); ctx.Err() != nil {
+			if err = c.node.drain(ctx, drainOptions{replace: c.now.ReplacePods, evictedBefore: c.evictedBefore(a)}); ctx.Err() != nil {
 				err = context.Cause(ctx)
 			}
 		})
@@ -424,7 +444,7 @@ func (c change) goBack(ctx context.Context, how way, why error) error {
 	why = errors.New(why.Error()) // the node has changed, whatever this says
 	var err error
 	if how == reinstall {
-		_ = c.node.drain(ctx, c.now.ReplacePods, true) //nolint:errcheck // the uninstall says what is in its way
+		_ = c.node.drain(ctx, drainOptions{replace: c.now.ReplacePods, rollback: true}) //nolint:errcheck // the uninstall says what is in its way
 	}
 	if how == handover {
 		err = c.upgrade(ctx, c.from)

@@ -42,6 +42,8 @@ const (
 	supersededFile = "superseded"
 	// repairFile is empty, and says that the running change replaces a partial install.
 	repairFile = "repair"
+	// evictedFile has [attempt.Of] of a change that has evicted pods, and is blocked all the same.
+	evictedFile = "evicted"
 )
 
 // format is the version of attemptFile and specFile.

@@ -32,8 +32,8 @@ type host struct {
 	// the static ones among them.
 	approved          map[string]bool
 	recreated, static []string
-	// cordoned says that the node may have been cordoned.
-	cordoned bool
+	// cordoned says that the node may have been cordoned, evicted that a pod was evicted.
+	cordoned, evicted bool
 }
 
 var _ node = (*host)(nil)

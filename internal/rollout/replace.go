@@ -27,7 +27,10 @@ const (
 	namedPods = 20
 )
 
-var errBudget = errors.New("its disruption budget refuses")
+var (
+	errBudget        = errors.New("its disruption budget refuses")
+	errEvictedBefore = errors.New("an earlier attempt has evicted pods and could not finish")
+)
 
 // alwaysRestarted are the pods that no drain can take from a node: static ones, and the chart's own.
 func alwaysRestarted(p nodeinstall.Pod) bool {
@@ -127,7 +130,7 @@ func (h *host) evict(ctx context.Context, in restarter, api *kube.Client, pods [
 		for _, p := range pods {
 			if !evicted[p.UID] && api.EvictPod(ctx, p.Namespace, p.Name, p.UID, graceOf(p)) == nil {
 				fmt.Fprintln(h.out, "evicted pod", p)
-				evicted[p.UID], h.recreated = true, append(h.recreated, p.String())
+				evicted[p.UID], h.evicted, h.recreated = true, true, append(h.recreated, p.String())
 			}
 		}
 		if !wait.For(ctx, lookEvery, nil) {
@@ -145,7 +148,19 @@ func (h *host) evict(ctx context.Context, in restarter, api *kube.Client, pods [
 	return nil
 }
 
-func (h *host) drain(ctx context.Context, replace, rollback bool) error {
+func (h *host) hasEvicted() bool { return h.evicted }
+
+// drainOptions say what a drain may do.
+type drainOptions struct {
+	// replace allows it to evict and restart pods.
+	replace bool
+	// evictedBefore forbids evictions. A blocked node is uncordoned, so it would lose the pods' successors at each attempt.
+	evictedBefore bool
+	// rollback says that the change has failed.
+	rollback bool
+}
+
+func (h *host) drain(ctx context.Context, o drainOptions) error {
 	in, _, err := h.installer()
 	if err != nil || !in.HasSplit() {
 		return err
@@ -156,7 +171,7 @@ func (h *host) drain(ctx context.Context, replace, rollback bool) error {
 	}
 	// A rollback does not ask again for a pod: its own reservation would be in the way.
 	pods = slices.DeleteFunc(pods, func(p nodeinstall.Pod) bool { return !p.OnSplit || !p.Running || h.approved[p.UID] })
-	if kept := slices.DeleteFunc(slices.Clone(pods), alwaysRestarted); len(kept) > 0 && !replace {
+	if kept := slices.DeleteFunc(slices.Clone(pods), alwaysRestarted); len(kept) > 0 && !o.replace {
 		return fmt.Errorf("these pods use the split snapshotter, and have to be recreated: %s. Set rollout.replacePods, or remove them from the node", nameAll(kept))
 	}
 	api, err := in.APIServer(ctx)
@@ -172,7 +187,7 @@ func (h *host) drain(ctx context.Context, replace, rollback bool) error {
 	if _, err := in.UninstallPlan(ctx); err != nil {
 		return err
 	}
-	return h.vacate(ctx, in, api, plan, rollback)
+	return h.vacate(ctx, in, api, plan, o)
 }
 
 func (h *host) renew(ctx context.Context, replace bool) string {

@@ -47,9 +47,12 @@ func reserveAll(ctx context.Context, api *kube.Client, pods []nodeinstall.Pod) e
 }
 
 // vacate cordons the node, evicts the pods of a plan, and lets an uninstall restart all the others at once, or none.
-func (h *host) vacate(ctx context.Context, in restarter, api *kube.Client, plan replacement, rollback bool) error {
+func (h *host) vacate(ctx context.Context, in restarter, api *kube.Client, plan replacement, o drainOptions) error {
+	if o.evictedBefore && len(plan.evicted) > 0 {
+		return fmt.Errorf("%w (`journalctl -u %s` says why), so these stay: %s. Drain the node, or change rollout.attempt", errEvictedBefore, unit, nameAll(plan.evicted))
+	}
 	checkEtcd := func() error {
-		if rollback { // the failed change may be why a member is down
+		if o.rollback { // the failed change may be why a member is down
 			return nil
 		}
 		return in.CheckEtcd(ctx, plan.restarted)
@@ -58,7 +61,7 @@ func (h *host) vacate(ctx context.Context, in restarter, api *kube.Client, plan 
 		return err
 	}
 	// Only reservations show that a budget allows several pods at once. If they came after the evictions, a blocked node
-	// would lose its other pods at each attempt.
+	// would lose its other pods for nothing.
 	reserved := time.Now()
 	if err := reserveAll(ctx, api, plan.restarted); err != nil {
 		return err

@@ -91,10 +91,10 @@ func TestVacate(t *testing.T) {
 	t.Parallel()
 	down := errors.New("one is down")
 	for _, tc := range []struct {
-		name     string
-		cluster  fakeCluster
-		rollback bool
-		want     error
+		name    string
+		cluster fakeCluster
+		options drainOptions
+		want    error
 	}{
 		{name: "the budget allows both", cluster: fakeCluster{allowed: 2}},
 		{name: "it allows one", cluster: fakeCluster{allowed: 1}, want: errBudget},
@@ -102,16 +102,17 @@ func TestVacate(t *testing.T) {
 		{name: "the reservations are about to expire", cluster: fakeCluster{allowed: 2, webStops: 110 * time.Second}},
 		{name: "they have expired", cluster: fakeCluster{allowed: 2, webStops: 5 * time.Minute}},
 		{name: "etcd lacks a member", cluster: fakeCluster{allowed: 2, etcd: down}, want: down},
-		{name: "the same in a rollback", cluster: fakeCluster{allowed: 2, etcd: down}, rollback: true},
+		{name: "the same in a rollback", cluster: fakeCluster{allowed: 2, etcd: down}, options: drainOptions{rollback: true}},
+		{name: "an earlier attempt has evicted pods", cluster: fakeCluster{allowed: 2}, options: drainOptions{evictedBefore: true}, want: errEvictedBefore},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				c, h := &tc.cluster, newHost(io.Discard)
 				plan := replacement{restarted: stayingPods(), evicted: []*kube.Pod{{Namespace: "n", Name: "web", UID: "web"}}}
-				err := h.vacate(t.Context(), c, c.client(t), plan, tc.rollback)
+				err := h.vacate(t.Context(), c, c.client(t), plan, tc.options)
 				goesOn, evicted := tc.want == nil, !c.evicted.IsZero()
-				if !errors.Is(err, tc.want) || h.cordoned != goesOn || evicted != goesOn || h.restarts.May(plan.restarted[1]) != goesOn {
+				if !errors.Is(err, tc.want) || h.cordoned != goesOn || evicted != goesOn || h.hasEvicted() != goesOn || h.restarts.May(plan.restarted[1]) != goesOn {
 					t.Fatalf("cordoned %t, evicted %t, may restart %v: %v", h.cordoned, evicted, h.approved, err)
 				}
 				if goesOn && (len(c.charged) != 2 || time.Since(c.charged[0]) > reservationFresh) {
@@ -119,6 +120,14 @@ func TestVacate(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestABlockedNodeGoesOnOnceItIsDrained(t *testing.T) {
+	t.Parallel()
+	c, h, plan := &fakeCluster{allowed: 2}, newHost(io.Discard), replacement{restarted: stayingPods()}
+	if err := h.vacate(t.Context(), c, c.client(t), plan, drainOptions{evictedBefore: true}); err != nil || !h.restarts.May(plan.restarted[1]) {
+		t.Errorf("may restart %v: %v", h.approved, err)
 	}
 }
 

@@ -39,6 +39,8 @@ type fake struct {
 	replaced int
 	// pressure is found before a change, latePressure only by its install.
 	pressure, latePressure error
+	// lastPodStays says that a drain evicts all pods but one.
+	lastPodStays bool
 }
 
 func newFake(t *testing.T) *fake {
@@ -101,8 +103,13 @@ func (f *fake) mend(context.Context, []string, bool) error {
 	return nil
 }
 
-func (f *fake) drain(_ context.Context, replace, _ bool) error {
-	if f.inUse && !replace {
+func (f *fake) hasEvicted() bool { return slices.Contains(f.did, "evict") }
+
+func (f *fake) drain(_ context.Context, o drainOptions) error {
+	if f.lastPodStays && !o.evictedBefore {
+		f.did = append(f.did, "evict")
+	}
+	if f.lastPodStays || f.inUse && !o.replace {
 		return errors.New("pods are in the way")
 	}
 	return nil
@@ -236,6 +243,34 @@ func TestTheUnitsFollowTheMemoryLimit(t *testing.T) {
 		f.config = "memory: {limit: " + step.limit + "}\n"
 		if did, err := f.pod(t.Context(), step.program, Spec{}); did != step.did {
 			t.Fatalf("did %q, %v; want %+v", did, err, step)
+		}
+	}
+}
+
+func TestABlockedNodeEvictsOnce(t *testing.T) {
+	t.Parallel()
+	f, short := newFake(t), nodeinstall.ErrPressure
+	off := func(attempt string) Spec { return Spec{Uninstall: true, ReplacePods: true, Attempt: attempt} }
+	for i, step := range []struct {
+		wish         Spec
+		pressure     error
+		lastPodStays bool
+		did          string
+	}{
+		{Spec{}, nil, false, "take, install v1, free"},
+		{off("1"), short, true, "take, free"},
+		{off("1"), nil, true, "take, evict, free"},
+		{off("1"), nil, true, "take, free"},
+		{off("1"), short, true, "take, free"},
+		{off("1"), nil, true, "take, free"},
+		{off("2"), nil, true, "take, evict, free"},
+		{off("2"), nil, false, "take, uninstall, free"},
+		{Spec{}, nil, false, "take, install v1, free"},
+		{off("2"), nil, true, "take, evict, free"},
+	} {
+		f.pressure, f.lastPodStays = step.pressure, step.lastPodStays
+		if did, err := f.pod(t.Context(), "v1", step.wish); did != step.did {
+			t.Fatalf("step %d: did %q, %v; want %q", i, did, err, step.did)
 		}
 	}
 }
