@@ -137,6 +137,14 @@ func (c *cluster) testControlPlaneLeases(t *testing.T) {
 			t.Fatalf("%s waits for %q, want %q", node, why, want)
 		}
 	}
+	for range 10 { // it picks a lease at random, and leaves the first one
+		waits("worker", "")
+		all, err := l.List(t.Context())
+		if err != nil || all[0].Node != "" {
+			t.Fatalf("the leases are %+v, %v", all, err)
+		}
+		must(t, l.Finish(t.Context(), "worker", "", func(why error) { t.Error(why) }))
+	}
 	waits("plane-1", "")
 	waits("plane-2", "plane-1 holds")
 	waits("plane-3", "plane-1 holds")

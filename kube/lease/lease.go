@@ -197,7 +197,7 @@ func (l Leases) try(ctx context.Context, node string, create bool) error {
 }
 
 // openTo returns the leases that a node may take, or why there are none. All nodes of the control
-// plane share the first one, so that no two members of etcd are restarted at once.
+// plane share the first one, so that no two members of etcd are restarted at once. Other nodes take it last.
 func (l Leases) openTo(ctx context.Context, all []Lease, node string) ([]Lease, error) {
 	open := slices.DeleteFunc(slices.Clone(all), func(one Lease) bool { return one.Node != "" || !l.withinCount(one) })
 	if len(open) == 0 {
@@ -208,10 +208,14 @@ func (l Leases) openTo(ctx context.Context, all []Lease, node string) ([]Lease, 
 		return nil, fmt.Errorf("get the role of node %s: %w", node, err)
 	}
 	hasRole := func(role string) bool { return metav1.HasLabel(n.ObjectMeta, "node-role.kubernetes.io/"+role) }
+	first := all[0] // the API server lists by name
 	if !hasRole("control-plane") && !hasRole("etcd") {
+		if len(open) > 1 && open[0].Name == first.Name {
+			return open[1:], nil
+		}
 		return open, nil
 	}
-	if first := all[0]; open[0].Name != first.Name { // the API server lists by name
+	if open[0].Name != first.Name {
 		return nil, fmt.Errorf("nodes of the control plane take only lease %s, which node %s holds", first.Name, first.Node)
 	}
 	return open[:1], nil
