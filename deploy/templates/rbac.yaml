@@ -26,8 +26,9 @@ rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [update]
+    # Up to the maximum of rollout.leases: a node may still hold a lease of an earlier, higher value.
     resourceNames:
-      {{- range until (int .Values.rollout.leases) }}
+      {{- range until 100 }}
       - cleave-rollout-{{ . }}
       {{- end }}
 ---

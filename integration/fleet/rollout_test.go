@@ -38,15 +38,16 @@ func TestRollout(t *testing.T) {
 
 	part(t, "a node that fails goes back and stops the roll-out", func(t *testing.T) {
 		r.label(t, r.bad)
-		helm(t, "1.0.0", "rollout.leases=1")
+		helm(t, "1.0.0", "rollout.leases=2")
 		r.says(t, "bad has been changing", "rollout")
-		r.label(t, r.good)
 		t.Log(r.says(t, "The roll-out is stopped", "rollout"))
 		contains(t, r.do(t, r.plugin, "rollout"), "bad failed", "the policy forbids it", "went back and runs without cleave")
 		r.unchanged(t, r.bad)
 		check(t, r.ready(t, "bad"))
-		// With a free lease, too.
-		helm(t, "1.0.0", "rollout.leases=2")
+		// The first lease is free, and the chart no longer has the one with the failure.
+		helm(t, "1.0.0", "rollout.leases=1")
+		contains(t, r.kubectl(t, "get lease -n cleave cleave-rollout-1"), "bad")
+		r.label(t, r.good)
 		await(t, "good waits", func() error { return r.logged(t, r.good, "the roll-out is stopped") })
 		r.unchanged(t, r.good)
 	})

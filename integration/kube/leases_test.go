@@ -88,6 +88,13 @@ func (c *cluster) testLeases(t *testing.T) {
 	if all = slices.DeleteFunc(all, func(l lease.Lease) bool { return l.Node == "" }); len(all) != 1 {
 		t.Fatalf("held after the failure: %+v", all)
 	}
+	objects, err := c.admin.CoordinationV1().Leases("rollout").List(t.Context(), metav1.ListOptions{})
+	must(t, err)
+	for _, o := range objects.Items {
+		if kept := o.Annotations["helm.sh/resource-policy"] == "keep"; kept != (o.Name == all[0].Name) {
+			t.Errorf("Helm keeps %s: %t; the failure is on %s", o.Name, kept, all[0].Name)
+		}
+	}
 	must(t, l.Free(t.Context(), all[0]))
 	must(t, l.Finish(t.Context(), holders[1], "no pod starts", quiet)) // a pod that was restarted
 	if why := waitsFor(t.Context(), l, "new"); why != "" {

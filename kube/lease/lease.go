@@ -28,6 +28,9 @@ const (
 	Label = "cleave-cri.github.io/rollout"
 	// failedKey is the annotation with the reason of a failure.
 	failedKey = "cleave-cri.github.io/failed"
+	// policyKey is the annotation that keeps Helm from deleting a held lease, and a failure with it, when the chart gets fewer.
+	// An upgrade or a rollback reads it from the live object, and an uninstall does not.
+	policyKey = "helm.sh/resource-policy"
 	// overdue is how long a node may hold a lease before that counts as a failure. An attempt takes
 	// minutes, unless several evictions and checks run into their limits.
 	overdue = 30 * time.Minute
@@ -121,6 +124,7 @@ func free(o *coordinationv1.Lease) {
 	o.Spec.HolderIdentity, o.Spec.AcquireTime = nil, nil
 	delete(o.Annotations, failedKey)
 	delete(o.Annotations, lostKey)
+	delete(o.Annotations, policyKey)
 }
 
 func fail(o *coordinationv1.Lease, why string) {
@@ -187,6 +191,7 @@ func (l Leases) try(ctx context.Context, node string, create bool) error {
 		take := func(o *coordinationv1.Lease) {
 			o.Spec.HolderIdentity, o.Spec.AcquireTime = &node, &metav1.MicroTime{Time: time.Now()}
 			delete(o.Annotations, failedKey)
+			metav1.SetMetaDataAnnotation(&o.ObjectMeta, policyKey, "keep")
 		}
 		if err := l.update(ctx, open[rand.N(len(open))], take); apierrors.IsConflict(err) { // so that nodes don't all want the same
 			return errAllHeld
