@@ -369,7 +369,7 @@ func (c change) inTheWay() string {
 // ofInstall are the settings that `cleave install` has written into other files, or that the
 // snapshotter's data depends on. A handover can't change them.
 func ofInstall(c config.Config) any {
-	return []any{c.Listen, c.Filesystems, c.Reclaim.Leftovers, c.Reclaim.HostFolders(), ofRoots(c)}
+	return []any{c.Listen, c.Filesystems, ofRoots(c)}
 }
 
 // ofRoots are those of them that concern the split snapshotter.
@@ -379,7 +379,9 @@ func ofRoots(c config.Config) any {
 }
 
 // ofUnits are the other settings that the units depend on.
-func ofUnits(c config.Config) any { return c.Memory }
+func ofUnits(c config.Config) any {
+	return []any{c.Memory, c.Reclaim.Leftovers, c.Reclaim.HostFolders()}
+}
 
 // ofSnapshotter are the settings that the snapshotter reads when it starts.
 func ofSnapshotter(c config.Config) any { return []any{c.Snapshotter, c.Limits, c.Memory} }

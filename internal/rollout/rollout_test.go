@@ -247,6 +247,22 @@ func TestTheUnitsFollowTheMemoryLimit(t *testing.T) {
 	}
 }
 
+func TestOptionsOfReclaimNeedNoReinstall(t *testing.T) {
+	t.Parallel()
+	f := newFake(t)
+	for _, step := range []struct{ option, did string }{
+		{"leftovers: true", "take, install v1, free"},
+		{"leftovers: false", "take, update the units, upgrade v1, free"},
+		{"hostFiles: [{pattern: /data/cores/core.*, minAge: 1h}]", "take, update the units, upgrade v1, free"},
+		{"hostFiles: [{pattern: /data/cores/*.gz, minAge: 2h}]", "take, upgrade v1, free"},
+	} {
+		f.config = "reclaim: {enabled: true, " + step.option + "}\n"
+		if did, err := f.pod(t.Context(), "v1", Spec{}); did != step.did || err != nil {
+			t.Fatalf("did %q, %v; want %+v", did, err, step)
+		}
+	}
+}
+
 func TestABlockedNodeEvictsOnce(t *testing.T) {
 	t.Parallel()
 	f, short := newFake(t), nodeinstall.ErrPressure
