@@ -74,6 +74,7 @@ packages: ## deb and rpm for linux/amd64 and arm64, in dist/packages
 	rm -rf dist/packages; mkdir -p dist/packages/pages; \
 	go run -tags pages ./cmd/cleave pages dist/packages/pages; \
 	gzip -9n dist/packages/pages/man/*.8; \
+	sed -E -f packaging/links.sed docs/install.md >dist/packages/pages/install.md; \
 	for arch in $(ARCHITECTURES); do \
 	  CGO_ENABLED=0 GOOS=linux GOARCH=$$arch go build -trimpath -ldflags "-s -w -X main.version=$(VERSION)" -o dist/packages/$$arch/cleave ./cmd/cleave; \
 	  for kind in $(KINDS); do \

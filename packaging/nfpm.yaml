@@ -40,7 +40,7 @@ contents:
   - {src: dist/packages/pages/_cleave, dst: /usr/share/zsh/site-functions/_cleave, file_info: {mode: 0644}}
   - {src: dist/packages/pages/cleave.fish, dst: /usr/share/fish/vendor_completions.d/cleave.fish, file_info: {mode: 0644}}
   - {src: LICENSE, dst: /usr/share/doc/cleave/copyright, file_info: {mode: 0644}}
-  - {src: docs/install.md, dst: /usr/share/doc/cleave/install.md, file_info: {mode: 0644}}
+  - {src: dist/packages/pages/install.md, dst: /usr/share/doc/cleave/install.md, file_info: {mode: 0644}}
 
 scripts:
   postinstall: packaging/scripts/postinstall.sh
