@@ -23,6 +23,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/fix"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/internal/view/top"
 )
 
 // run runs a command line and returns what it printed.
@@ -162,6 +163,27 @@ func TestFlagsAreValidated(t *testing.T) {
 	}
 }
 
+// A pasted prune has to keep what the user's configuration keeps, and to act on the runtime that was looked at.
+func TestFixHasTheUsersFlags(t *testing.T) {
+	t.Parallel()
+	fs := fsstats.Filesystem{Device: fsstats.Device{Major: 8, Minor: 1}, Mountpoint: "/", CapacityBytes: 1 << 30}
+	s := view.Status{
+		Filesystems: []view.FilesystemStatus{{Filesystem: fs, Roles: []fsstats.Role{fsstats.NodeFS}}},
+		Prunable:    &fix.Prunable{Prunes: []fix.Prune{{Device: "8:1", Risk: fix.Safe, Amount: fix.Amount{Bytes: 1 << 29}}}},
+	}
+	s.Short = view.Shortages(s.Filesystems, nil)
+	socket := answering(t, map[string]any{api.StatusPath: s, api.TopPath: top.NodeOf(s, &node.State{}), api.ExplainPath: view.Explained{}})
+	dir := t.TempDir()
+	file, runtime := filepath.Join(dir, "my config"), "unix://"+filepath.Join(dir, "r")
+	write(t, file, "version: 1\ncontrol: {endpoint: %s}\n", socket)
+	want := "cleave prune --yes --config '" + file + "' --runtime-endpoint " + runtime + "    # frees"
+	for _, command := range []string{"", "status --state-dir " + dir, "top", "explain"} {
+		if out := mustRun(t, append(strings.Fields(command), "--config", file, "--runtime-endpoint", runtime)...); !strings.Contains(out, want) {
+			t.Errorf("cleave %s: want %q in\n%s", command, want, out)
+		}
+	}
+}
+
 // TestStatusOutput: -o json is the control socket's answer with the advice, and text is the readable form.
 func TestStatusOutput(t *testing.T) {
 	t.Parallel()
@@ -182,7 +204,8 @@ func TestStatusOutput(t *testing.T) {
 	if err := decoder.Decode(&got); err != nil {
 		t.Fatalf("%v:\n%s", err, out)
 	}
-	if diff := cmp.Diff(want.WithFix(), got, cmpopts.IgnoreUnexported(view.Status{}, fix.Step{})); diff != "" {
+	want = want.WithFixFor(view.FlaggedPeer{Flags: []string{"--config", file, "--control", "unix://" + socket}})
+	if diff := cmp.Diff(want, got, cmpopts.IgnoreUnexported(view.Status{}, fix.Step{})); diff != "" {
 		t.Errorf("status (-want +got):\n%s", diff)
 	}
 	if out, err := run(t, "status", "--config", file, "--control", socket); err != nil || !strings.Contains(out, "\n/dev/sda1 ") || strings.Contains(out, "pid 42") {

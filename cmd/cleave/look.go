@@ -14,6 +14,8 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/inspect"
+	"github.com/cleave-cri/cleave/internal/shell"
+	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/top"
 )
 
@@ -47,13 +49,29 @@ func lookFlags(cmd *cobra.Command, more ...string) *looker {
 func (l *looker) reach(cmd *cobra.Command, cfg config.Config) (api.Peer, error) {
 	// With nothing but a socket named, the question is for that process: scripts check it so.
 	if l.flags.Changed("control") && !l.fixedRuntime() && !l.flags.Changed("config") {
-		return api.Socket(cfg.Control.Endpoint.Path()), nil
+		return l.flagged(api.Socket(cfg.Control.Endpoint.Path())), nil
 	}
 	o := inspect.LookOptions{Version: programVersion(), FixedRuntime: l.fixedRuntime(), KeepCurrent: l.keepCurrent, Notice: cmd.ErrOrStderr(), Progress: l.progress.Show}
 	if o.AnyMachine = l.anyMachine; l.quiet {
 		o.Notice = io.Discard
 	}
-	return inspect.Reach(cmd.Context(), cfg, o)
+	peer, err := inspect.Reach(cmd.Context(), cfg, o)
+	if err != nil {
+		return nil, err
+	}
+	return l.flagged(peer), nil
+}
+
+// flagged adds the given flags that `cleave prune` has too. Without them a suggested prune could ignore
+// images.keep, or act on another runtime.
+func (l *looker) flagged(peer api.Peer) api.Peer {
+	p := view.FlaggedPeer{Peer: peer}
+	for _, name := range []string{"config", "runtime-endpoint", "control"} {
+		if l.flags.Changed(name) {
+			p.Flags = append(p.Flags, "--"+name, shell.Quote(l.flags.Lookup(name).Value.String()))
+		}
+	}
+	return p
 }
 
 // showProgress has the progress drawn if the output is a terminal.

@@ -36,7 +36,7 @@ func TestFix(t *testing.T) {
 	testnode.Must(t, exec.CommandContext(t.Context(), "fallocate", "-l", "280M", filepath.Join(top, "backup")).Run())
 	t.Run("old images", func(t *testing.T) {
 		prunedNode{n, t}.pull("v1", "v2", "v3")
-		n.runsFix(t, n.advises(t, `^cleave prune --yes    # frees 40\.\dMi: 3 unused images$`), top)
+		n.runsFix(t, n.advises(t, `^cleave prune --yes --config \S+    # frees 40\.\dMi: 3 unused images$`), top)
 	})
 	t.Run("finished pods beside an image", func(t *testing.T) {
 		prunedNode{n, t}.pull("v4")
@@ -44,7 +44,7 @@ func TestFix(t *testing.T) {
 			prunedNode{n, t}.schedule(fmt.Sprint("report-", i), "fallocate -l 20M /output", corev1.PodSucceeded)
 		}
 		n.measures(t, 114<<20)
-		n.runsFix(t, n.advises(t, `^cleave prune --yes --include finished-pods    # frees 84\.\dMi: 1 unused image, 3 finished pods; their logs`), top)
+		n.runsFix(t, n.advises(t, `^cleave prune --yes --include finished-pods --config \S+    # frees 84\.\dMi: 1 unused image, 3 finished pods; their logs`), top)
 	})
 	t.Run("nothing is left", func(t *testing.T) {
 		out, err := testnode.Output(t.Context(), n.Cleave, "status")
@@ -99,10 +99,10 @@ func (n *fullNode) advises(t *testing.T, pattern string) string {
 	var s view.Status
 	out, err := testnode.Output(t.Context(), n.Cleave, "status", "-o", "json", "--html", daemon)
 	testnode.Must(t, err, json.Unmarshal([]byte(out), &s))
-	fixLine(t, strings.Join(s.Verdict(time.Now()), "\n")+"\n", pattern)
+	withDaemon := fixLine(t, strings.Join(s.Verdict(time.Now()), "\n")+"\n", pattern)
 
-	command, _, _ := strings.Cut(line, "#")
-	for _, page := range []string{alone, daemon} {
+	for page, line := range map[string]string{alone: line, daemon: withDaemon} {
+		command, _, _ := strings.Cut(line, "#")
 		if html, err := os.ReadFile(page); err != nil || !strings.Contains(string(html), command+"# frees") {
 			t.Errorf("%s lacks %s: %v", page, line, err)
 		}

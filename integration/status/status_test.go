@@ -203,6 +203,7 @@ func (n *fullNode) normal(ctx context.Context, text string) (string, error) {
 		}
 	}
 	text = regexp.MustCompile(`[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`).ReplaceAllString(text, "UID")
+	text = regexp.MustCompile(`--config \S+`).ReplaceAllString(text, "--config FILE")
 	text = times.ReplaceAllString(sizes.ReplaceAllString(text, "#Mi"), "in # s")
 	text = many.ReplaceAllString(text, "#")
 	text = strings.ReplaceAll(text, ".log.#-#", ".log") // it may have been rotated already

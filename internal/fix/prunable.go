@@ -48,23 +48,28 @@ func (p *Prunable) Of(device, kind string) Sum {
 	return Sum{}
 }
 
-// Steps are the commands that delete garbage from a disk. p may be nil.
-func (p *Prunable) Steps(d Disk) (out []Step) {
+// PruneCommand is `cleave prune` with args, and then the user's flags that select the runtime and the configuration.
+func PruneCommand(flags []string, args ...string) string {
+	return strings.Join(slices.Concat([]string{"cleave prune"}, args, flags), " ")
+}
+
+// Steps are the commands that delete garbage from a disk. flags are as for [PruneCommand]. p may be nil.
+func (p *Prunable) Steps(d Disk, flags []string) (out []Step) {
 	if p == nil {
 		return nil
 	}
 	var plain Amount
 	for _, one := range p.Prunes {
-		s := Step{Device: one.Device, Command: "cleave prune --yes", Bytes: one.Bytes, Inodes: one.Inodes, Text: one.What, Risk: one.Risk, shared: plain}
-		switch include := " --include " + strings.Join(one.Include, ","); {
+		s := Step{Device: one.Device, Command: PruneCommand(flags, "--yes"), Bytes: one.Bytes, Inodes: one.Inodes, Text: one.What, Risk: one.Risk, shared: plain}
+		switch include := "--include " + strings.Join(one.Include, ","); {
 		case one.Device != d.Device:
 			continue
 		case len(one.Include) == 0:
 			plain = one.Amount
 		case one.Risk == Ask:
-			s.Command, s.Text = "cleave prune --dry-run"+include, "lists "+d.Format(one.Amount)+": "+one.What+"; ask their owners whether they are still needed"
+			s.Command, s.Text = PruneCommand(flags, "--dry-run", include), "lists "+d.Format(one.Amount)+": "+one.What+"; ask their owners whether they are still needed"
 		default:
-			s.Command, s.Text = s.Command+include, one.What+"; "+one.Price
+			s.Command, s.Text = PruneCommand(flags, "--yes", include), one.What+"; "+one.Price
 		}
 		out = append(out, s)
 	}

@@ -30,6 +30,21 @@ func (s Status) Surveyed(ctx context.Context, peer api.Peer) Status {
 	return s
 }
 
+// FlaggedPeer is a peer that was chosen on the command line.
+type FlaggedPeer struct {
+	api.Peer
+	// Flags lead `cleave prune` to the same runtime and configuration. They are quoted for a shell.
+	Flags []string
+}
+
+// WithFixFor is [Status.WithFix] for a peer's status: its prunes have the flags of a [FlaggedPeer].
+func (s Status) WithFixFor(peer api.Peer) Status {
+	if p, ok := peer.(FlaggedPeer); ok {
+		s.pruneFlags = p.Flags
+	}
+	return s.WithFix()
+}
+
 // WithFix fills in [Status.Fix].
 func (s Status) WithFix() Status {
 	if s.Fix = nil; s.partial() {
@@ -54,7 +69,7 @@ func (s Status) WithFix() Status {
 	s.Fix = append(s.Fix, s.volumeSteps()...)
 	// Without a whole survey, a prune may free more than is known here.
 	if p := s.Prunable; len(all) > 0 && !s.noRuntime() && (p == nil || len(p.Problems) > 0 && len(p.Prunes) == 0 && s.RuntimeLacks == "") {
-		s.Fix = slices.Insert(s.Fix, 0, fix.Step{Device: all[0].Device, Command: "cleave prune", Text: "shows what can be deleted, and asks", Risk: fix.Ask})
+		s.Fix = slices.Insert(s.Fix, 0, fix.Step{Device: all[0].Device, Command: fix.PruneCommand(s.pruneFlags), Text: "shows what can be deleted, and asks", Risk: fix.Ask})
 	}
 	return s
 }
@@ -62,7 +77,7 @@ func (s Status) WithFix() Status {
 // candidates are all that could be done for a disk; [fix.Disk.Rank] picks from them.
 func (s Status) candidates(r Short, d fix.Disk) []fix.Step {
 	return slices.Concat(
-		s.Prunable.Steps(d),
+		s.Prunable.Steps(d, s.pruneFlags),
 		s.growSteps(r),
 		s.unseenSteps(r),
 		s.holderSteps(r, d),

@@ -113,6 +113,8 @@ type Status struct {
 	// plan is what cleave will delete, if that was asked for; planProblem says why it is not known.
 	plan        Plan
 	planProblem string
+	// pruneFlags are [FlaggedPeer.Flags].
+	pruneFlags []string
 }
 
 // StuckRole is a role whose place is not up to date.

@@ -27,7 +27,7 @@ func Look(ctx context.Context, peer api.Peer) (Status, error) {
 	if s.Direct == nil { // a command has found both while it measured
 		s = s.Surveyed(ctx, peer).withNearLimits(ctx, peer)
 	}
-	if s = s.WithFix(); err != nil || len(s.Short) == 0 || !s.reclaims() {
+	if s = s.WithFixFor(peer); err != nil || len(s.Short) == 0 || !s.reclaims() {
 		return s, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, planLimit)

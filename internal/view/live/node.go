@@ -76,7 +76,7 @@ func (n *Node) look(ctx context.Context) (view.Status, error) {
 	if s.Prunable == nil {
 		s = s.Surveyed(ctx, n.peer)
 	}
-	s = s.WithFix()
+	s = s.WithFixFor(n.peer)
 	all, err := view.FetchHolders(ctx, n.peer)
 	if err != nil {
 		return s, err

@@ -255,7 +255,7 @@ func (s *Source) Fetch(ctx context.Context) (View, error) {
 		n.Status, s.surveyAt = n.Status.Surveyed(asking, s.Peer), time.Now()
 		cancel()
 	}
-	if n.Status = n.Status.WithFix(); n.Status.Reclaim == nil {
+	if n.Status = n.Status.WithFixFor(s.Peer); n.Status.Reclaim == nil {
 		s.plan, s.problem = nil, nil
 	} else if time.Since(s.planAt) >= planEvery {
 		s.plan, s.problem = view.FetchPlan(ctx, s.Peer)
