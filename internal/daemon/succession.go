@@ -121,7 +121,7 @@ func (p *process) handOver(ctx context.Context) (*handover.Successor, error) {
 		}
 	}
 	if p.reclaim != nil {
-		if err := p.reclaim.Files().Save(); err != nil {
+		if err := p.reclaim.Files().Save(ctx); err != nil {
 			p.log.Warn("saving the state for the new process failed, it knows less of images and workloads", zap.Error(err))
 		}
 	}

@@ -57,6 +57,14 @@ func Call[T any](ctx context.Context, do func() (T, error)) (none T, _ error) {
 	return value, err
 }
 
+// Within is [Call] with a time limit, for a call that returns only an error.
+func Within(ctx context.Context, limit time.Duration, do func() error) error {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	_, err := Call(ctx, func() (none struct{}, _ error) { return none, do() })
+	return err
+}
+
 // Beat is the time until the clock next shows a multiple of period. Loops that wait for it
 // wake the process together, and waking it costs more than most of them do.
 func Beat(period time.Duration) time.Duration {

@@ -27,6 +27,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cleave-cri/cleave/config/kubelet"
+	"github.com/cleave-cri/cleave/internal/wait"
 )
 
 // environment is the variable that lists the files passed to a successor: names, each with "=" and
@@ -53,6 +54,9 @@ const (
 
 // startTimeout bounds how long a successor may take to become ready.
 const startTimeout = 30 * time.Second
+
+// killTimeout bounds the wait for a killed successor: one that hangs on a disk ends only when that answers.
+const killTimeout = 5 * time.Second
 
 // Inheritance is what a predecessor has passed on.
 type Inheritance struct {
@@ -289,7 +293,7 @@ func Start(ctx context.Context, executable string, args []string, files []File) 
 		if errors.Is(killErr, os.ErrProcessDone) {
 			killErr = nil
 		}
-		waitErr := cmd.Wait()
+		waitErr := wait.Within(context.WithoutCancel(ctx), killTimeout, cmd.Wait)
 		return nil, errors.Join(fmt.Errorf("wait for the successor (pid %d): %w", cmd.Process.Pid, err), killErr, waitErr)
 	}
 	return &Successor{PID: cmd.Process.Pid, cmd: cmd}, nil

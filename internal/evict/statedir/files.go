@@ -37,6 +37,8 @@ const (
 	TakeOverEvery = 200 * time.Millisecond
 	// flightGrace is how long shutdown waits for the last records to be written.
 	flightGrace = 2 * time.Second
+	// saveLimit is how long [Files.Save] waits for a disk that may hang.
+	saveLimit = 5 * time.Second
 )
 
 // Options say whose files they are.
@@ -159,8 +161,11 @@ func (f *Files) Watch(ctx context.Context) {
 	f.peaks.Watch(ctx, f.opt.Node.State, f.log)
 }
 
-// Save saves what a process reads that starts while this one still runs.
-func (f *Files) Save() error {
+// Save saves what a process reads that starts while this one still runs. If that takes too long it fails,
+// and the write goes on in the background.
+func (f *Files) Save(ctx context.Context) error { return wait.Within(ctx, saveLimit, f.save) }
+
+func (f *Files) save() error {
 	if f.Err() != nil {
 		return nil // there is no state yet
 	}
@@ -267,7 +272,7 @@ func (f *Files) writeMemory(ctx context.Context) {
 
 // Close saves the rest, and releases the recorder for the next process.
 func (f *Files) Close(ctx context.Context) error {
-	err := errors.Join(f.Save(), f.peaks.Close())
+	err := errors.Join(f.save(), f.peaks.Close())
 	if f.nodeLock != nil {
 		err = errors.Join(err, f.nodeLock.Close())
 	}

@@ -153,10 +153,7 @@ func (s *Store) Run(ctx context.Context) {
 
 // Save writes the file now. If that takes too long it fails, and the write goes on in the background.
 func (s *Store) Save(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, saveLimit)
-	defer cancel()
-	_, err := wait.Call(ctx, func() (none struct{}, _ error) { return none, s.write() })
-	return err
+	return wait.Within(ctx, saveLimit, s.write)
 }
 
 // write opens the file anew, because two processes use it during a handover.
