@@ -6,10 +6,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/reclaim"
 )
 
@@ -21,16 +21,23 @@ func labFolder() string {
 	return ""
 }
 
-// stayInLab keeps a command in the shell of a lab from changing the machine itself. Most commands
-// need nothing here: they act on what the configuration names, and [settings.load] takes the lab's.
+// stayInLab keeps a command in the shell of a lab from changing the machine itself. A command that is
+// not listed here is refused.
 func stayInLab(cmd *cobra.Command) error {
 	lab, flags := labFolder(), cmd.Flags()
 	if lab == "" {
 		return nil
 	}
-	switch cmd.Name() {
-	case "install", "uninstall", "bypass", "containerd-config", "rollout", gateway.DaemonCommand, gateway.PruneCommand:
-		return fmt.Errorf("`%s` acts on this machine, not on the lab: leave the lab's shell to run it", cmd.CommandPath())
+	_, path, _ := strings.Cut(cmd.CommandPath(), " ")
+	switch path {
+	case "", "status", "du", "top", "explain", "images", "orphans", "plan", "doctor", "timeline", "requests", "config", "allocatable", "dump":
+		// These only look.
+	case "gc", "pause", "resume", "handover",
+		"snapshotter", "snapshotter check", "snapshotter confirm", "snapshotter init", "snapshotter status", "snapshotter unpin":
+		// These act on what the configuration names, and [settings.load] takes the lab's.
+	case "simulate", "replay", "lab", "lab up", "lab down", "lab run", "lab ls", "lab shell", "version", "help", cobra.ShellCompRequestCmd,
+		"completion bash", "completion zsh", "completion fish", "completion powershell":
+		// These need no node.
 	case "prune":
 		// A lab's folder is on a disk of the machine, and it has no /var of its own.
 		kinds, err := flags.GetStringSlice("include")
@@ -48,6 +55,8 @@ func stayInLab(cmd *cobra.Command) error {
 		if socket := cmd.Flag("socket"); !socket.Changed {
 			return socket.Value.Set(filepath.Join(lab, "view.sock"))
 		}
+	default:
+		return fmt.Errorf("`%s` acts on this machine, not on the lab: leave the lab's shell to run it", cmd.CommandPath())
 	}
 	return nil
 }

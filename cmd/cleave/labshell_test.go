@@ -3,9 +3,11 @@ package main
 import (
 	"errors"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
 	"github.com/spf13/cobra"
 
 	"github.com/cleave-cri/cleave/config"
@@ -73,6 +75,29 @@ func TestLabShellRefusesToChangeTheMachine(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A new command fails this test until it is allowed in stayInLab, or listed here.
+func TestLabShellRefusesUnlistedCommands(t *testing.T) {
+	t.Setenv("CLEAVE_LAB", t.TempDir())
+	top := root()
+	top.InitDefaultHelpCmd()
+	top.InitDefaultCompletionCmd()
+	added := &cobra.Command{Use: "new", Run: func(*cobra.Command, []string) {}}
+	added.AddCommand(&cobra.Command{Use: "status", Run: added.Run})
+	top.AddCommand(added)
+	var refused []string
+	for todo := []*cobra.Command{top}; len(todo) > 0; todo = append(todo[1:], todo[0].Commands()...) {
+		if cmd := todo[0]; cmd.Runnable() && stayInLab(cmd) != nil {
+			refused = append(refused, strings.TrimPrefix(cmd.CommandPath(), "cleave "))
+		}
+	}
+	slices.Sort(refused)
+	want := []string{"bypass", "containerd-config", "debug-pod", "debug-prune", "gateway", "install", "new", "new status", "on-node", "rollout", "serve-pod", "uninstall"}
+	if diff := cmp.Diff(want, refused); diff != "" {
+		t.Errorf("refused (-want +got):\n%s", diff)
+	}
+	mustRun(t, cobra.ShellCompNoDescRequestCmd, "sta") // cobra adds this command only when it is called
 }
 
 // A shell may outlive its lab. The defaults would then lead a prune to the machine's containerd.
