@@ -162,6 +162,8 @@ func spared(r record.Record) string {
 	case d.Outcome != engine.Pressure, len(r.Evicted) > 0, r.Verdict != nil && r.Verdict.Resolved:
 	case d.Victim != nil && r.Leaving(d.Victim.UID):
 		return fmt.Sprintf("; %s/%s is already being evicted", d.Victim.Namespace, d.Victim.Name)
+	case d.Victim != nil && r.Verdict == nil && slices.ContainsFunc(r.Steps, mayFree): // a dry run, or a reclaim that failed
+		return fmt.Sprintf("; %s/%s would be evicted if deleting is not enough", d.Victim.Namespace, d.Victim.Name)
 	case d.Victim != nil:
 		return fmt.Sprintf("; %s/%s would be evicted", d.Victim.Namespace, d.Victim.Name)
 	case causeIsLeaving(r):
@@ -171,6 +173,9 @@ func spared(r record.Record) string {
 	}
 	return ""
 }
+
+// mayFree says that a step has found something to delete, or could not tell.
+func mayFree(s record.Step) bool { return len(s.Items) > 0 || s.Error != "" }
 
 // freedBytes is what a step has freed, without what others have deleted meanwhile.
 func freedBytes(s record.Step) (bytes int64) {

@@ -115,6 +115,29 @@ func TestAStepSaysWhatItSkipped(t *testing.T) {
 	}
 }
 
+// A dry run deletes nothing, so its disk stays short even where no pod would have had to go.
+func TestAVictimOfADryRun(t *testing.T) {
+	t.Parallel()
+	const certain, possible = "shop/web would be evicted", "shop/web would be evicted if deleting is not enough"
+	image := record.Step{Items: []record.Item{{ID: "a"}}}
+	for _, tc := range []struct {
+		name    string
+		step    record.Step
+		verdict *record.Verdict
+		want    string
+	}{
+		{"an image can go", image, nil, possible},
+		{"images are not known yet", record.Step{Error: "too early"}, nil, possible},
+		{"nothing can go", record.Step{}, nil, certain},
+		{"deleting was not enough", image, &record.Verdict{}, certain},
+	} {
+		d := engine.Decision{Outcome: engine.Pressure, Victim: &engine.Eviction{Namespace: "shop", Name: "web"}}
+		if got := Events(record.Record{Decision: d, Steps: []record.Step{tc.step}, Verdict: tc.verdict})[0].Text; !strings.HasSuffix(got, tc.want) {
+			t.Errorf("%s: got %q, want %q", tc.name, got, tc.want)
+		}
+	}
+}
+
 // TestAVictimThatIsLeaving: passes go on while an evicted pod ends, and choose it again.
 func TestAVictimThatIsLeaving(t *testing.T) {
 	t.Parallel()

@@ -26,6 +26,7 @@ import (
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/statefile"
+	"github.com/cleave-cri/cleave/internal/wait"
 )
 
 const (
@@ -76,6 +77,8 @@ type kept struct {
 type Store struct {
 	// note says why earlier events are lost; empty if they are not.
 	note string
+	// added wakes [Store.Watch] to save a new event: `cleave timeline` reads the file.
+	added chan struct{}
 
 	mu      sync.Mutex
 	kept    kept             // guarded by mu
@@ -90,7 +93,7 @@ type Store struct {
 // Open reads the file in the state folder, or creates and allocates it. An unreadable file is no
 // error: there are no events then, and [Store.Watch] logs why.
 func Open(stateDir string, now time.Time) (*Store, error) {
-	s := &Store{alive: map[string]*int64{}}
+	s := &Store{added: make(chan struct{}, 1), alive: map[string]*int64{}}
 	var err error
 	if s.file, s.note, err = statefile.RestoreSlots(filepath.Join(stateDir, FileName), slotBytes, version, &s.kept); err != nil {
 		return nil, fmt.Errorf("remember what the kubelet did: %w", err)
@@ -110,6 +113,7 @@ func (s *Store) addLocked(e Event) {
 	}
 	s.kept.Events = append(slices.Clone(s.kept.Events), e)
 	s.changed = true
+	wait.Wake(s.added)
 }
 
 // Decided adds a decision that was not carried out.

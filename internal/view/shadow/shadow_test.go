@@ -3,9 +3,11 @@ package shadow
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"go.uber.org/zap"
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/cleave-cri/cleave/engine"
@@ -88,6 +90,29 @@ func TestWeek(t *testing.T) {
 	if one, err := Beside(explain.Timeline{}, dir, time.Time{}, "2", now); err != nil || len(one.Events) != 1 {
 		t.Errorf("about one pod: %+v, %v", one.Events, err)
 	}
+}
+
+// A decision is in the timeline at once, so the table below it must not lag.
+func TestADecisionCountsAtOnce(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		s, err := Open(dir, time.Now())
+		if err != nil {
+			t.Fatal(err)
+		}
+		go s.Watch(t.Context(), Sources{Images: func() map[string]int64 { return nil }}, zap.NewNop())
+		counts := func(pods int) {
+			t.Helper()
+			synctest.Wait()
+			if got, err := Beside(explain.Timeline{}, dir, time.Time{}, "", time.Now()); err != nil || got.Week == nil || got.Week.Cleave.Pods != pods {
+				t.Errorf("%+v, %q, %v, want %d pods", got.Week, got.Note, err, pods)
+			}
+		}
+		counts(0)
+		s.Decided(short(time.Now(), mib, nil, "1"))
+		counts(1)
+	})
 }
 
 // Without such a file a timeline is unchanged.

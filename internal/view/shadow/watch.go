@@ -35,6 +35,11 @@ func (s *Store) Watch(ctx context.Context, from Sources, log *zap.Logger) {
 	pods, images := time.NewTicker(podsEvery), time.NewTicker(imagesEvery)
 	defer pods.Stop()
 	defer images.Stop()
+	save := func() {
+		if err := s.Save(time.Now()); err != nil {
+			log.Warn("saving what the kubelet did failed", zap.Error(err))
+		}
+	}
 	for {
 		select {
 		case <-ctx.Done():
@@ -51,9 +56,9 @@ func (s *Store) Watch(ctx context.Context, from Sources, log *zap.Logger) {
 				s.Images(from.Images(), now)
 			}
 			s.Decided(record.Record{Input: engine.Input{Now: now}, Steps: steps, Collection: &record.Collection{}})
-			if err := s.Save(now); err != nil {
-				log.Warn("saving what the kubelet did failed", zap.Error(err))
-			}
+			save()
+		case <-s.added:
+			save()
 		}
 	}
 }
