@@ -83,7 +83,7 @@ func labRunCommand() *cobra.Command {
 		Long: `Create the node that a scenario describes, play its pods, writes and faults in
 real time, and compare the outcome with its expectations. The exit code is 1 if
 it differs. Afterwards everything is removed. "cleave simulate" plays the same
-files in virtual time.
+files in virtual time, but has its own examples.
 
 Without an argument, list the built-in examples; that needs no root. A file wins
 over an example of the same name.`,

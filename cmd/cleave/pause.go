@@ -17,7 +17,11 @@ served as before, with corrected figures, and containerd's own garbage
 collection continues. The pause lasts until ` + "`cleave resume`" + `, also across
 restarts, and can be set while cleave is not running. To pause many nodes, give
 them a label or an annotation instead: kubectl annotate node --all
-cleave-cri.github.io/pause=true`
+cleave-cri.github.io/pause=true
+
+During a pause no pull is stopped, and the replacements of evicted pods may
+start. If kube.admission or kube.taint is set, it still keeps new pods off a
+full disk: to end that, set it to false and reload the configuration.`
 	return cmd
 }
 
