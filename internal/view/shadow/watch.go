@@ -40,6 +40,7 @@ func (s *Store) Watch(ctx context.Context, from Sources, log *zap.Logger) {
 			log.Warn("saving what the kubelet did failed", zap.Error(err))
 		}
 	}
+	save() // until then a new file reads as damaged
 	for {
 		select {
 		case <-ctx.Done():
