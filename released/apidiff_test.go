@@ -2,6 +2,7 @@ package released
 
 import (
 	"bytes"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -13,9 +14,46 @@ import (
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 )
 
-// forwarding packages keep the API that they had in bef757a6. Their doc comments let any program import them, or a
-// released signature exposes their types.
-var forwarding = []string{"agent/control", "agent/logger", "agent/wait", "agent/view/gateway", "agent/view/history", "agent/view/report"}
+// forwarding packages keep the API that they had in bef757a6, by aliases for the types of these other packages. Their
+// doc comments let any program import them, or a released signature exposes their types.
+var forwarding = map[string]string{
+	"agent/control": "internal/api", "agent/logger": "internal/logger", "agent/page": "internal/page", "agent/wait": "internal/wait",
+	"agent/view/gateway": "internal/gateway", "agent/view/history": "internal/history", "agent/view/report": "internal/report",
+}
+
+// onlyMoved says whether a change in a package is no more than a type that has become an alias. apidiff
+// does not follow an alias into another package.
+func onlyMoved(path, change string) bool {
+	for from, to := range forwarding {
+		change = strings.ReplaceAll(change, module+to+".", module+from+".")
+	}
+	_, types, _ := strings.Cut(strings.ReplaceAll(change, module+path+".", ""), ": changed from ")
+	before, after, ok := strings.Cut(types, " to ")
+	return ok && before == after
+}
+
+// behindAliases picks the changes of a target that show through the package that forwards to it: those of fields and
+// methods, and of the names that apidiff has not found unchanged in that package.
+func behindAliases(forwarder, target string) string {
+	return strings.Join(slices.DeleteFunc(slices.Collect(strings.Lines(target)), func(change string) bool {
+		name, _, _ := strings.Cut(change, ":")
+		return !strings.Contains(name, ".") && !strings.Contains(forwarder, name+":")
+	}), "")
+}
+
+func TestOnlyMoved(t *testing.T) {
+	t.Parallel()
+	for change, want := range map[string]bool{
+		"- Writer: changed from Writer to " + module + "internal/page.Writer":    true,
+		"- Writer: changed from Writer to " + module + "internal/history.Writer": false,
+		"- NewWriter: changed from func() *Writer to func(int) *Writer":          false,
+		"- Writer: removed": false,
+	} {
+		if got := onlyMoved("agent/page", change); got != want {
+			t.Errorf("%s: got %t", change, got)
+		}
+	}
+}
 
 // TestAPIDiff compares the importable packages with those of each release. apidiff sees what the
 // names in go.txt don't show, such as a type that can no longer be compared.
@@ -51,7 +89,7 @@ func TestAPIDiff(t *testing.T) {
 			}
 			paths := importable
 			if commit == "bef757a6" {
-				paths = slices.Concat(importable, forwarding)
+				paths = slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(slices.Clone(importable), maps.Keys(forwarding)))))
 			}
 			for _, path := range paths {
 				t.Run(path, func(t *testing.T) {
@@ -60,8 +98,12 @@ func TestAPIDiff(t *testing.T) {
 					}
 					api := filepath.Join(t.TempDir(), "api")
 					apidiff(t, sources, "-w", api, module+path)
-					for change := range strings.Lines(apidiff(t, "..", "-incompatible", api, module+path)) {
-						if change = strings.TrimSpace(change); number.MatchString(change) {
+					changes := apidiff(t, "..", "-incompatible", api, module+path)
+					if target, ok := forwarding[path]; ok {
+						changes += behindAliases(changes, apidiff(t, "..", "-allow-internal", "-incompatible", api, module+target))
+					}
+					for change := range strings.Lines(changes) {
+						if change = strings.TrimSpace(change); number.MatchString(change) || onlyMoved(path, change) {
 							t.Log(change)
 							continue
 						}
