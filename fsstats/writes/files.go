@@ -48,6 +48,8 @@ type folder struct {
 	active bool
 	// restored are the writers that it had before a restart. They keep it out of another's tree.
 	restored writers
+	// past has those writers by shape, where other files of the shape were written unseen.
+	past map[string]pastWriters
 	// seen says that this process has seen a write. Only such folders make a tree.
 	seen bool
 	baseline

@@ -140,9 +140,20 @@ func (in *folder) measure(ctx context.Context, d Disk, dir string, add func(stri
 	shares, there := map[[mostWriters]Writer]*Usage{}, map[string]bool{}
 	sizes, unnamed, skipped := map[fileID]int64{}, 0, false
 	in.bytes = 0
-	err := d.list(ctx, dir, func(name string) bool { return len(in.writersOf(name)) > 0 }, func(e entry) {
+	wanted := func(name string) bool {
+		return len(in.writersOf(name)) > 0 || len(in.past) > 0 && in.past[shapeOf(name)].writers.known()
+	}
+	err := d.list(ctx, dir, wanted, func(e entry) {
 		var key [mostWriters]Writer
 		ws := in.writersOf(e.name)
+		if len(in.past) > 0 && in.byName[e.name] == nil {
+			if p, ok := in.past[shapeOf(e.name)]; ok && !e.changed.After(p.until) {
+				ws = p.writers
+			}
+		}
+		if len(ws) == 0 {
+			return
+		}
 		if ws.inContainers() && in.byName[e.name] == nil && in.awaitsWriter(d, e) {
 			skipped = true
 			return

@@ -32,6 +32,8 @@ type SavedFolder struct {
 	Tree    *Writer             `json:"tree,omitempty"`
 	ByShape map[string][]Writer `json:"byShape,omitempty"`
 	ByName  map[string][]Writer `json:"byName,omitempty"`
+	// Until has the shapes whose writers are known only up to a time before At.
+	Until map[string]time.Time `json:"until,omitempty"`
 }
 
 // Writers lists the folder's writers, some of them several times.
@@ -51,15 +53,19 @@ func (f *Files) Save() (out []SavedFolder) {
 		in := f.folders[dir]
 		s := SavedFolder{
 			Path: dir, Inode: in.inode, At: in.at, Bytes: in.bytes, Inodes: in.inodes,
-			Tree: in.tree, ByShape: map[string][]Writer{}, ByName: map[string][]Writer{},
+			Tree: in.tree, ByShape: map[string][]Writer{}, ByName: map[string][]Writer{}, Until: map[string]time.Time{},
+		}
+		for shape, p := range in.past {
+			s.ByShape[shape], s.Until[shape] = p.writers, p.until
 		}
 		for shape, ws := range in.byShape {
 			if ws.known() {
 				s.ByShape[shape] = ws
+				delete(s.Until, shape)
 			}
 		}
 		for name, ws := range in.byName {
-			if ws.known() && !slices.Equal(ws, in.byShape[shapeOf(name)]) {
+			if ws.known() && !slices.Equal(ws, s.ByShape[shapeOf(name)]) {
 				s.ByName[name] = ws
 			}
 		}
@@ -88,30 +94,44 @@ func Restore(ctx context.Context, d Disk, saved []SavedFolder) Files {
 	return f
 }
 
-// restoreFiles restores the writers of a folder's unchanged files, and of the shapes that have only such.
-func (f *Files) restoreFiles(ctx context.Context, d Disk, s SavedFolder) {
-	writersOf := func(name string) writers {
-		if own, ok := s.ByName[name]; ok {
-			return own
-		}
-		return s.ByShape[shapeOf(name)]
+// pastWriters wrote those files of a shape that have not changed after a time.
+type pastWriters struct {
+	writers writers
+	until   time.Time
+}
+
+// ofShape returns the writers of a shape.
+func (s SavedFolder) ofShape(shape string) pastWriters {
+	return pastWriters{s.ByShape[shape], cmp.Or(s.Until[shape], s.At)}
+}
+
+// ofFile returns the writers of a file.
+func (s SavedFolder) ofFile(name string) pastWriters {
+	if own, ok := s.ByName[name]; ok {
+		return pastWriters{own, s.At}
 	}
-	in, doubtful := &folder{byName: map[string]writers{}, byShape: map[string]writers{}}, map[string]bool{}
-	err := d.list(ctx, s.Path, func(name string) bool { return writersOf(name).known() }, func(e entry) {
-		switch {
-		case e.changed.After(s.At):
-			doubtful[shapeOf(e.name)] = true
-		case f.names+len(in.byName) < mostRestoredNames:
-			in.byName[e.name] = writersOf(e.name)
-		case s.ByName[e.name] != nil: // it would pass for a file of its shape's writers
-			doubtful[shapeOf(e.name)] = true
+	return s.ofShape(shapeOf(name))
+}
+
+// restoreFiles restores the writers of a folder's unchanged files. Later files go to the writers of their
+// shape only if no file of that shape has changed.
+func (f *Files) restoreFiles(ctx context.Context, d Disk, s SavedFolder) {
+	in := &folder{byName: map[string]writers{}, byShape: map[string]writers{}, past: map[string]pastWriters{}}
+	changed := map[string]bool{}
+	err := d.list(ctx, s.Path, func(name string) bool { return s.ofFile(name).writers.known() }, func(e entry) {
+		if p := s.ofFile(e.name); e.changed.After(p.until) {
+			changed[shapeOf(e.name)] = true
+		} else if s.ByName[e.name] != nil || f.names+len(in.byName) < mostRestoredNames {
+			in.byName[e.name] = p.writers
 		}
 	})
 	if err != nil {
 		return
 	}
 	for shape, ws := range s.ByShape {
-		if !doubtful[shape] {
+		if changed[shape] {
+			in.past[shape] = s.ofShape(shape)
+		} else {
 			in.byShape[shape] = ws
 		}
 	}

@@ -74,6 +74,27 @@ func TestOnlyUnchangedFilesKeepTheirWriters(t *testing.T) {
 	}
 }
 
+// A service goes on writing after the last measurement, and ends before the next process traces it.
+func TestManyFilesKeepTheirWriterBesideALaterOne(t *testing.T) {
+	t.Parallel()
+	const files = mostRestoredNames + 10
+	d, f := folderAsDisk(t, "/d/msg0"), &Files{}
+	for i := 1; i < files; i++ {
+		must(t, os.WriteFile(fmt.Sprint(d.Root, "/d/msg", i), nil, 0o600))
+	}
+	f.Add(d, "/d/msg0", a)
+	s := saved(t, f, d)
+	must(t, os.WriteFile(fmt.Sprint(d.Root, "/d/msg", files), nil, 0o600))
+	for restart := range 2 {
+		*f = Restore(t.Context(), d, s)
+		all, err := Measure(t.Context(), f, d, func(_ string, ws []Writer) Writer { return ws[0] })
+		if must(t, err); all[a] == nil || all[a].Inodes != files {
+			t.Fatalf("restart %d: the service has %+v, want %d files", restart, all[a], files)
+		}
+		s = f.Save()
+	}
+}
+
 // Pods are evicted for what they have added.
 func TestARestoredWriterHasAddedNothing(t *testing.T) {
 	t.Parallel()
