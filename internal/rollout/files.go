@@ -12,6 +12,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"os"
@@ -126,12 +127,42 @@ func (v version) sum() string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// write writes the files below a root, each completely or not at all, and the spec last.
+const programMode fs.FileMode = 0o755
+
+// programIsIn reports whether a root has this version's program, as write would leave it.
+func (v version) programIsIn(root string) bool {
+	path, program := filepath.Join(root, systemd.Executable), v[systemd.Executable]
+	if info, err := os.Lstat(path); err != nil || info.Mode() != programMode || info.Size() != int64(len(program)) {
+		return false
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer f.Close() //nolint:errcheck // it is only read
+	h := sha256.New()
+	_, err = io.Copy(h, f)
+	return err == nil && [sha256.Size]byte(h.Sum(nil)) == sha256.Sum256(program)
+}
+
+// linkProgram hard-links this version's program from one folder of Dir into another, if the first has it. Files there are only
+// replaced by a rename. The installed program is never linked: whoever overwrote it would destroy the copy for a rollback too.
+func (v version) linkProgram(from, to string) {
+	if link := filepath.Join(to, systemd.Executable); v.programIsIn(from) && os.MkdirAll(filepath.Dir(link), 0o755) == nil {
+		_ = os.Link(filepath.Join(from, systemd.Executable), link) //nolint:errcheck // then write copies it
+	}
+}
+
+// write writes the files below a root, each completely or not at all, and the spec last. It keeps the program if that is there
+// already: a replaced one takes room for as long as a process runs it.
 func (v version) write(root string) error {
 	for _, path := range v.paths() {
 		mode := fs.FileMode(0o644)
 		if path == systemd.Executable {
-			mode = 0o755
+			if v.programIsIn(root) {
+				continue
+			}
+			mode = programMode
 		}
 		if err := writeFile(filepath.Join(root, path), v[path], mode); err != nil {
 			return err
@@ -156,5 +187,5 @@ func drop(dir string) error {
 	if err := os.Remove(filepath.Join(dir, specFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return os.RemoveAll(dir) //nolint:forbidigo // it has only the copies that write made
+	return os.RemoveAll(dir) //nolint:forbidigo // it has only what write and linkProgram made
 }

@@ -159,7 +159,9 @@ func (p pod) stage() error {
 	defer debug.FreeOSMemory()
 	wanted, err := p.wanted()
 	if staged := filepath.Join(p.dir, next); err == nil {
-		err = errors.Join(drop(staged), wanted.write(staged))
+		err = drop(staged)
+		wanted.linkProgram(filepath.Join(p.dir, current), staged)
+		err = errors.Join(err, wanted.write(staged))
 	}
 	if err != nil {
 		return fmt.Errorf("copy cleave to the node: %w", err)
