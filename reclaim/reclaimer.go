@@ -42,6 +42,7 @@ var (
 	// errBypassed: only the kubelet's calls, from ImageStatus on, show that an image is about to be
 	// used (KSS-22).
 	errBypassed = errors.New("the kubelet is restarting or does not use cleave for images, so the images that it needs next are unknown")
+	errPlanOnly = errors.New("a dry run deletes nothing")
 )
 
 // Node is what a Reclaimer has to know about the node.
@@ -87,6 +88,8 @@ type Reclaimer struct {
 
 	// Demand is set where the pods' specs say which images are needed, and not the kubelet's calls. A [Survey] needs it.
 	Demand ImageDemand
+	// PlanOnly has Plan pick images as if the kubelet used cleave. Such a plan is not safe to carry out, so Run fails.
+	PlanOnly bool
 
 	// These are needed only for a [Survey]. UsageOf is that of a container or a sandbox, without its logs. HostScopes
 	// has a scope without patterns for each of the node's disks.
@@ -214,7 +217,7 @@ func (r *Reclaimer) imageChoice(ctx context.Context, s kubelet.Settings, t contr
 
 // mayNotDelete says why no image may be deleted; nil if some may. A routine collection that is too early just finds none.
 func (r *Reclaimer) mayNotDelete(s kubelet.Settings, t control.Target) error {
-	if r.Demand == nil && !r.Node.Proxied(s) {
+	if !r.PlanOnly && r.Demand == nil && !r.Node.Proxied(s) {
 		return fmt.Errorf("%w: process %d asks %q for them; set containerRuntimeEndpoint to cleave's socket, and no imageServiceEndpoint", errBypassed, s.PID, s.EffectiveImageEndpoint())
 	}
 	if blind := r.Images.Lock.Blind(); blind != nil && t.Urgency != control.Routine {
@@ -249,6 +252,9 @@ func (r *Reclaimer) kubeletFrees(p *inventory.Picture, c record.ImageChoice, on 
 // also with an error. The error wraps [control.ErrUnknown] if the runtime does not answer, or if another
 // program is removing the same images.
 func (r *Reclaimer) Run(ctx context.Context, t control.Target, step record.Step) (_ record.Step, err error) {
+	if r.PlanOnly {
+		return step, errPlanOnly
+	}
 	site := r.site(t.Signal, step)
 	if t.Urgency != control.Routine {
 		site.Short = func() bool { return r.Node.Lacks(t.Signal) > 0 }

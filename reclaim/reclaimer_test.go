@@ -228,6 +228,30 @@ func TestKSS22_NoImageGoesIfTheKubeletAsksPastCleave(t *testing.T) {
 	}
 }
 
+// In mode observe the kubelet calls the runtime directly. The plan has its unused images, but can't be carried out.
+func TestADryRunPlansImagesPastCleave(t *testing.T) {
+	t.Parallel()
+	for _, urgency := range []control.Urgency{control.Routine, control.Pressure} {
+		r, n := reclaimer(t)
+		r.PlanOnly, n.settings.RuntimeEndpoint.Value = true, t.TempDir()
+		n.runtime.RunContainer("u1", "app", n.runtime.Pull("app:2", layer("new", gib)))
+		unused := n.runtime.Pull("app:1", layer("old", gib))
+		target := everything(engine.UnusedImages)
+		target.Urgency = urgency
+		step, err := r.Plan(t.Context(), target)
+		if err != nil || len(step.Items) != 1 || step.Items[0].ID != unused {
+			t.Fatalf("the plan has %+v, %v; want the unused image", step.Items, err)
+		}
+		if step, err := r.Run(t.Context(), target, step); err == nil || len(n.runtime.Inventory().Layers) != 2 {
+			t.Errorf("the plan was carried out: %+v, %v", step.Items, err)
+		}
+		r.PlanOnly = false
+		if step, err := r.Plan(t.Context(), target); !errors.Is(err, control.ErrUnknown) || len(step.Items) > 0 {
+			t.Errorf("after the dry run, with its memory of images, the plan has %+v, %v", step.Items, err)
+		}
+	}
+}
+
 // The kubelet has known the images for longer than a cleave that has just started, and a layer in use frees nothing.
 func TestImagesAreLeftToTheKubeletAfterAStart(t *testing.T) {
 	t.Parallel()

@@ -95,6 +95,7 @@ func newService(o Options) *Service {
 	cfg, n, store, log := o.Config, o.Node, o.Store, o.Log
 	r := &Service{opt: o, locks: imagelock.New()}
 	r.reclaimer = reclaimer.New(cfg, n, o.Runtime, store, r.locks)
+	r.reclaimer.PlanOnly = cfg.Mode == config.ModeObserve
 	r.planner = plan.NewPlanner(n, store, r.reclaimer)
 	r.messenger = &messenger{node: n, lastUsage: o.LastUsage, note: o.Note, imagesDeleted: o.ImagesDeleted}
 	r.files = statedir.New(statedir.Options{
@@ -200,7 +201,7 @@ func (r *Service) run(ctx context.Context, disconnect func()) error {
 	if r.shadow != nil {
 		collect := func(ctx context.Context) ([]record.Step, error) { return r.loop.Collect(ctx, true) }
 		parts.Go(func() {
-			r.shadow.Watch(ctx, shadow.Sources{State: r.opt.Node.State, Collect: collect, Images: files.Images().Sizes}, log)
+			r.shadow.Watch(ctx, shadow.Sources{State: r.opt.Node.State, KubeletFound: r.opt.Node.Found(), Collect: collect, Images: files.Images().Sizes}, log)
 		})
 	}
 	parts.Go(func() {

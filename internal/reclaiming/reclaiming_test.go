@@ -17,6 +17,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/flight"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
+	"github.com/cleave-cri/cleave/internal/prune"
 	"github.com/cleave-cri/cleave/internal/view"
 )
 
@@ -26,6 +27,21 @@ func reclaimingIn(t *testing.T, stateDir string) *Service {
 	cfg, log := config.Default(), zap.NewNop()
 	cfg.StateDir, cfg.Runtime.Endpoint = stateDir, config.Endpoint(filepath.Join(t.TempDir(), "runtime.sock"))
 	return newService(Options{Config: cfg, Node: node.Live{Kubernetes: cluster.New(cfg, nil, log)}, StateLocked: true, Note: func(explain.Event) {}, Log: log})
+}
+
+// Only a daemon in mode observe plans as if the kubelet used cleave; `cleave prune` with its configuration does not.
+func TestOnlyAnObserverPlansPastCleave(t *testing.T) {
+	t.Parallel()
+	for mode, want := range map[config.Mode]bool{config.ModeObserve: true, config.ModeCRI: false, config.ModeCRIO: false} {
+		o := reclaimingIn(t, t.TempDir()).opt
+		o.Config.Mode = mode
+		if r := newService(o); r.reclaimer.PlanOnly != want || r.loop.Settings.DryRun != want {
+			t.Errorf("mode %s: only plans: %t, dry run: %t, want %t", mode, r.reclaimer.PlanOnly, r.loop.Settings.DryRun, want)
+		}
+		if prune.New(o.Config, o.Node, nil, nil, nil).Reclaimer.PlanOnly {
+			t.Errorf("mode %s: prune only plans", mode)
+		}
+	}
 }
 
 // In a handover the new process acts only once the old one has stopped.

@@ -49,16 +49,14 @@ func Dry(cfg config.Config, n node.Live, conn *grpc.ClientConn, store *snapshot.
 	locks := imagelock.New()
 	locks.Restore(nil, true)
 	r := New(cfg, n, conn, store, locks)
-	r.Node, r.Images.Memory = asIfProxied{n}, longKnown{}
+	r.PlanOnly, r.Node, r.Images.Memory = true, withDefaults{n}, longKnown{}
 	return r
 }
 
-// asIfProxied is a node whose kubelet runs and uses cleave.
-type asIfProxied struct{ node.Live }
+// withDefaults is a node that has the kubelet's default settings while no kubelet is known.
+type withDefaults struct{ node.Live }
 
-func (asIfProxied) Proxied(kubelet.Settings) bool { return true }
-
-func (n asIfProxied) Settings() *kubelet.Settings {
+func (n withDefaults) Settings() *kubelet.Settings {
 	if s := n.Live.Settings(); s != nil {
 		return s
 	}

@@ -1,6 +1,8 @@
 package shadow
 
 import (
+	"context"
+	"errors"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -13,6 +15,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/node"
 )
 
 const mib = int64(1) << 20
@@ -113,6 +116,51 @@ func TestADecisionCountsAtOnce(t *testing.T) {
 		s.Decided(short(time.Now(), mib, nil, "1"))
 		counts(1)
 	})
+}
+
+// An image counts as deleted by the kubelet when a listing no longer has it.
+func TestTheKubeletsDeletionsCount(t *testing.T) {
+	t.Parallel()
+	both, one := map[string]int64{"a": mib, "b": 2 * mib}, map[string]int64{"a": mib}
+	for _, tc := range []struct {
+		name string
+		// listings has one for each minute from the start; nil if it fails.
+		listings []map[string]int64
+		err      error
+		want     Sum
+	}{
+		{"in the first minute", []map[string]int64{both, one}, nil, Sum{Images: 1, ImageBytes: 2 * mib}},
+		{"while cleave can't plan", []map[string]int64{both, both, one}, errors.New("no plan"), Sum{Images: 1, ImageBytes: 2 * mib}},
+		{"not while the runtime is down", []map[string]int64{both, nil, both}, errors.New("no answer"), Sum{}},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			dir := t.TempDir()
+			synctest.Test(t, func(t *testing.T) {
+				start, found := time.Now(), make(chan struct{})
+				s, err := Open(dir, start)
+				if err != nil {
+					t.Fatal(err)
+				}
+				close(found)
+				ctx, cancel := context.WithTimeout(t.Context(), time.Duration(len(tc.listings))*imagesEvery-time.Second)
+				defer cancel()
+				var listed map[string]int64
+				s.Watch(ctx, Sources{
+					State: func() *node.State { return &node.State{} }, KubeletFound: found, Images: func() map[string]int64 { return listed },
+					Collect: func(context.Context) ([]record.Step, error) {
+						if l := tc.listings[time.Since(start)/imagesEvery]; l != nil {
+							listed = l
+						}
+						return nil, tc.err
+					},
+				}, zap.NewNop())
+				if got, err := Beside(explain.Timeline{}, dir, time.Time{}, "", time.Now()); err != nil || got.Week == nil || got.Week.Kubelet != tc.want {
+					t.Errorf("%+v, %v, want %+v for the kubelet", got.Week, err, tc.want)
+				}
+			})
+		})
+	}
 }
 
 // Without such a file a timeline is unchanged.

@@ -19,8 +19,10 @@ const podsEvery, imagesEvery = time.Second, time.Minute
 // Sources are what [Store.Watch] looks at.
 type Sources struct {
 	State func() *node.State
-	// Collect is the dry run of a garbage collection. It lists the images, whose sizes by ID Images
-	// then returns.
+	// KubeletFound is closed once a kubelet is known. Before that Collect lists nothing.
+	KubeletFound <-chan struct{}
+	// Collect is the dry run of a garbage collection. It lists the images, even if another part of it
+	// fails. Images returns the sizes by ID from the last listing that succeeded.
 	Collect func(context.Context) ([]record.Step, error)
 	Images  func() map[string]int64
 }
@@ -40,6 +42,15 @@ func (s *Store) Watch(ctx context.Context, from Sources, log *zap.Logger) {
 			log.Warn("saving what the kubelet did failed", zap.Error(err))
 		}
 	}
+	collect := func(now time.Time) {
+		steps, err := from.Collect(ctx)
+		if err != nil {
+			log.Debug("dry run of garbage collection incomplete", zap.Error(err))
+		}
+		s.Images(from.Images(), now)
+		s.Decided(record.Record{Input: engine.Input{Now: now}, Steps: steps, Collection: &record.Collection{}})
+		save()
+	}
 	save() // until then a new file reads as damaged
 	for {
 		select {
@@ -51,13 +62,11 @@ func (s *Store) Watch(ctx context.Context, from Sources, log *zap.Logger) {
 		case now := <-pods.C:
 			state := from.State()
 			s.Pods(seenPods(state.KubePods, state.Pods), now)
+		case <-from.KubeletFound: // an image's age, and its deletion, count only once it was listed
+			from.KubeletFound = nil
+			collect(time.Now())
 		case now := <-images.C:
-			steps, err := from.Collect(ctx)
-			if err == nil { // all images were listed
-				s.Images(from.Images(), now)
-			}
-			s.Decided(record.Record{Input: engine.Input{Now: now}, Steps: steps, Collection: &record.Collection{}})
-			save()
+			collect(now)
 		case <-s.added:
 			save()
 		}
