@@ -52,7 +52,7 @@ func newEvents(evict bool) *Events {
 
 func TestEvents(t *testing.T) {
 	t.Parallel()
-	const short, none, warned = "DiskThresholdMet: DISK. Largest: backup.service.", "DiskEvictionHeld: No pod is evicted: ", "DiskFilledByPod: shop/db grew by 4.0Gi in 20 min"
+	const short, none, warned = "DiskThresholdMet: DISK. Largest: backup.service.", "DiskEvictionHeld: No pod is evicted: ", "DiskFilledByPod: shop/db grew by 4.0Gi in the last 20 min"
 	protected := barred("Protected", engine.HigherPriority)
 	for name, tc := range map[string]struct {
 		pass control.Report
@@ -85,7 +85,7 @@ func TestEvents(t *testing.T) {
 		"its data stays":           {pass(above(1, 100), func(_ *record.Record, a *engine.Assessment) { a.Causes[0].Lasting = true }), []string{warned + " in a hostPath or local volume"}},
 		"inodes": {pass(protected, above(1, 100), func(_ *record.Record, a *engine.Assessment) {
 			a.Threshold.Signal, a.Causes[0].Grown, a.Causes[0].Rate = engine.NodeFSInodesFree, 5000, 20
-		}), []string{"DiskFilledByPod: shop/db grew by 5000 inodes in 20 min, now by 20 inodes a second"}},
+		}), []string{"DiskFilledByPod: shop/db grew by 5000 inodes in the last 20 min, now by 20 inodes a second"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
