@@ -107,7 +107,16 @@ type Reclaimer struct {
 // evictions: deleting them might have been enough, and the kubelet would do so; but see [control.LeftToKubeletError].
 // Only cleave deletes logs and files of the host, so an error for them blocks evictions only
 // while it is retried.
-func (r *Reclaimer) Plan(ctx context.Context, t control.Target) (step record.Step, err error) {
+func (r *Reclaimer) Plan(ctx context.Context, t control.Target) (record.Step, error) {
+	return r.plan(ctx, t, false)
+}
+
+// Preview is what [Reclaimer.Plan] would pick if the target's filesystem were short.
+func (r *Reclaimer) Preview(ctx context.Context, t control.Target) (record.Step, error) {
+	return r.plan(ctx, t, true)
+}
+
+func (r *Reclaimer) plan(ctx context.Context, t control.Target, assumeShort bool) (step record.Step, err error) {
 	switch t.Kind {
 	case engine.OldLogs:
 		return r.planLogs(ctx, t)
@@ -131,7 +140,7 @@ func (r *Reclaimer) Plan(ctx context.Context, t control.Target) (step record.Ste
 		choice, err = r.Containers.Choice(ctx, containerPolicy(*s), r.Node.LayerBytes(t.Signal), t.Urgency != control.Routine)
 		step = record.Step{Kind: t.Kind, Containers: &choice, Items: choice.Items()}
 	default:
-		step, err = r.planImages(ctx, *s, t)
+		step, err = r.planImages(ctx, *s, t, assumeShort)
 	}
 	if errors.Is(err, control.ErrUnknown) {
 		return record.Step{}, err
@@ -153,7 +162,7 @@ func (r *Reclaimer) planLogs(ctx context.Context, t control.Target) (record.Step
 	return record.Step{Kind: t.Kind, Logs: &choice, Items: choice.Items()}, nil
 }
 
-func (r *Reclaimer) planImages(ctx context.Context, s kubelet.Settings, t control.Target) (record.Step, error) {
+func (r *Reclaimer) planImages(ctx context.Context, s kubelet.Settings, t control.Target, assumeShort bool) (record.Step, error) {
 	if t.ByAge != nil {
 		// Images are always listed, to record when each was last used. The relations between their
 		// layers are read only if one may be too old.
@@ -165,7 +174,7 @@ func (r *Reclaimer) planImages(ctx context.Context, s kubelet.Settings, t contro
 			return record.Step{}, err
 		}
 	}
-	choice, err := r.imageChoice(ctx, s, t)
+	choice, err := r.imageChoice(ctx, s, t, assumeShort)
 	if err == nil && len(choice.Items()) == 0 && r.othersRemove(t) {
 		err = control.ErrOthersRemove
 	}
@@ -181,7 +190,7 @@ func (r *Reclaimer) othersRemove(t control.Target) bool {
 
 // imageChoice reads the candidates: the images, with their layers and blobs as far as these are on the
 // target's filesystem.
-func (r *Reclaimer) imageChoice(ctx context.Context, s kubelet.Settings, t control.Target) (record.ImageChoice, error) {
+func (r *Reclaimer) imageChoice(ctx context.Context, s kubelet.Settings, t control.Target, assumeShort bool) (record.ImageChoice, error) {
 	f, err := r.Node.Filesystem(t.Signal)
 	if err != nil {
 		return record.ImageChoice{}, err
@@ -202,7 +211,7 @@ func (r *Reclaimer) imageChoice(ctx context.Context, s kubelet.Settings, t contr
 		return record.ImageChoice{}, err
 	}
 	known := InventoryOf(picture, r.Namespace, f.Device.String())
-	known.Short = t.Urgency != control.Routine && r.Node.Lacks(t.Signal) > 0
+	known.Short = t.Urgency != control.Routine && (assumeShort || r.Node.Lacks(t.Signal) > 0)
 	choice, err := r.Images.Choice(ctx, ImagePolicy(s), known, t.NeedBytes)
 	if why := r.mayNotDelete(s, t); why != nil && err == nil {
 		frees, some := r.kubeletFrees(picture, choice, f, t.Signal)

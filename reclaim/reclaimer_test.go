@@ -103,6 +103,30 @@ func everything(kind engine.Reclaim) control.Target {
 	return control.Target{Kind: kind, Signal: engine.NodeFSAvailable, NeedBytes: garbage.Everything, Urgency: control.Pressure}
 }
 
+// A preview lists the imported image that a shortage would cost, last. Without a shortage it is neither planned nor deleted.
+func TestPreviewAssumesAShortage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r, n := reclaimer(t)
+		imported := n.runtime.Pull("imported:1", layer("imported", gib))
+		n.runtime.NotPullable(imported)
+		n.imported = map[string]bool{imported: true}
+		n.runtime.Pull("app:1", layer("app", gib))
+		target := everything(engine.UnusedImages)
+		if step, err := r.Plan(t.Context(), target); err != nil || step.Images.Kept[imported] == "" {
+			t.Fatalf("the plan does not keep it: %+v, %v", step.Items, err)
+		}
+		time.Sleep(time.Minute) //nolint:forbidigo // in synctest
+		step, err := r.Preview(t.Context(), target)
+		if err != nil || len(step.Items) != 2 || step.Items[1].ID != imported {
+			t.Fatalf("the preview has %+v, %v; want both images, %s last", step.Items, err, imported)
+		}
+		if step, err = r.Run(t.Context(), target, step); n.runtime.Inventory().Layers[imported] == nil {
+			t.Errorf("it was deleted without a shortage: %+v, %v", step.Items, err)
+		}
+	})
+}
+
 // Logs on a separate disk are no help to another one.
 func TestLogsGoForTheirOwnDiskOnly(t *testing.T) {
 	t.Parallel()

@@ -29,7 +29,7 @@ func NewPlanner(n node.Source, store *snapshot.Cache, r *reclaim.Reclaimer) Plan
 	return Planner{node: n, store: store, reclaimer: r}
 }
 
-// Plan says for each signal of bytes what would be reclaimed now. paused and hypothetical are as in [view.Planned].
+// Plan says for each signal of bytes what would be reclaimed if it were short. paused and hypothetical are as in [view.Planned].
 func (r Planner) Plan(ctx context.Context, s evict.Status, paused string, hypothetical bool) (view.Plan, error) {
 	detected := node.Detected(r.node.State().Layout)
 	if detected == nil {
@@ -40,7 +40,7 @@ func (r Planner) Plan(ctx context.Context, s evict.Status, paused string, hypoth
 		if t.Kind == engine.HostFiles {
 			return r.listHostFiles(ctx, t.Signal)
 		}
-		step, err := r.reclaimer.Plan(ctx, t)
+		step, err := r.reclaimer.Preview(ctx, t)
 		return step, nil, err
 	})
 	for i, p := range out {
