@@ -56,7 +56,8 @@ type Event struct {
 	// Pod is namespace/name; empty for an image. ID is its UID, or the image's id.
 	Pod string `json:"pod,omitempty"`
 	ID  string `json:"id"`
-	// Bytes is its usage on the short filesystem; nil if unknown.
+	// Bytes is a pod's usage on the short filesystem, or an image's size as the runtime lists it: what the
+	// kubelet's deletions free is not measured. It is nil if unknown.
 	Bytes *int64 `json:"bytes,omitempty"`
 	// Threshold is the threshold that was met, if known.
 	Threshold string `json:"threshold,omitempty"`
@@ -134,8 +135,8 @@ func (s *Store) Decided(r record.Record) {
 			if i.ExpectedBytes != nil {
 				comes += *i.ExpectedBytes
 			}
-			if step.Kind == engine.UnusedImages {
-				s.addLocked(Event{At: r.Input.Now, By: Cleave, ID: i.ID, Bytes: i.ExpectedBytes, Threshold: threshold})
+			if step.Images != nil {
+				s.addLocked(Event{At: r.Input.Now, By: Cleave, ID: i.ID, Bytes: knownSize(step.Images.Known[i.ID].SizeBytes), Threshold: threshold})
 			}
 		}
 	}
@@ -195,14 +196,18 @@ func (s *Store) Images(sizes map[string]int64, now time.Time) {
 	}
 	for id, bytes := range s.images {
 		if _, there := sizes[id]; !there {
-			e := Event{At: now, By: Kubelet, ID: id}
-			if bytes > 0 {
-				e.Bytes = &bytes
-			}
-			s.addLocked(e)
+			s.addLocked(Event{At: now, By: Kubelet, ID: id, Bytes: knownSize(bytes)})
 		}
 	}
 	s.images = sizes
+}
+
+// knownSize is nil for an image without a size.
+func knownSize(bytes int64) *int64 {
+	if bytes <= 0 {
+		return nil
+	}
+	return &bytes
 }
 
 // Save writes the events, if there are new ones, in allocated space.

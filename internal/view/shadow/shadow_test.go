@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/node"
@@ -20,15 +21,16 @@ import (
 
 const mib = int64(1) << 20
 
-// short is a decision about a disk that lacks this much: images that free something, and a pod that
+// short is a decision about a disk that lacks this much: images that free twice their size, and a pod that
 // would be evicted after them.
 func short(at time.Time, need int64, images map[string]int64, victim string) record.Record {
 	r := record.Record{Input: engine.Input{Now: at}, Decision: engine.Decision{
 		Outcome: engine.Pressure, Threshold: engine.Threshold{Signal: engine.NodeFSAvailable, Value: engine.Value{Quantity: resource.NewQuantity(100*mib, resource.BinarySI)}}, NeedBytes: &need,
 	}}
-	step := record.Step{Kind: engine.UnusedImages}
+	step := record.Step{Kind: engine.UnusedImages, Images: &record.ImageChoice{Known: garbage.Images{}}}
 	for id, bytes := range images {
-		step.Items = append(step.Items, record.Item{ID: id, ExpectedBytes: &bytes})
+		step.Images.Known[id] = garbage.Image{ID: id, SizeBytes: bytes}
+		step.Items = append(step.Items, record.Item{ID: id, ExpectedBytes: new(2 * bytes)})
 	}
 	r.Steps = []record.Step{step}
 	if victim != "" {
