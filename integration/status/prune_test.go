@@ -153,6 +153,14 @@ func TestPruneDeletesWhatIsAllowed(t *testing.T) {
 
 	t.Log(n.saysAlone(t, "prune", works, `40\.\dMi  3 unused images\n`, `20\.\dMi  --include finished-pods: 1 finished pod; their logs`,
 		`4\.0Mi  --include rotated-logs`, `8\.\dMi  --include unpullable-images`, `--include other-namespaces,unpullable-images`, `Nothing was deleted`))
+	other, otherFile := n.Cleave.Config(), filepath.Join(n.Run.Dir(), "other.yaml")
+	other.Images.Keep = nil
+	text, err := other.YAML()
+	testnode.Must(t, err, os.WriteFile(otherFile, text, 0o600))
+	out, err := exec.CommandContext(t.Context(), cleave.Path(t), "prune", "--config", otherFile).CombinedOutput()
+	if err != nil || !strings.Contains(string(out), "  3 unused images\n") {
+		t.Errorf("with another configuration, want the daemon's image kept: %v\n%s", err, out)
+	}
 	n.saysAlone(t, "prune --yes --dry-run", works, `Nothing was deleted`)
 	n.saysAlone(t, "prune --yes --include volumes", fails, `choose from`)
 	all := "--include " + strings.Join(prune.Optional(), ",")

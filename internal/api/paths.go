@@ -31,6 +31,8 @@ const (
 	// SurveyPath (GET) surveys the garbage, and answers with a fix.Prunable, or null if that takes long. The
 	// status has the result for about a minute.
 	SurveyPath = "/v1/prunable"
+	// KeepPath (GET) answers with the patterns of images.keep.
+	KeepPath = "/v1/keep"
 	// PrunedPath (POST) takes the explain.Event of a prune, for the history.
 	PrunedPath = "/v1/pruned"
 	// PlanPath (GET) answers with a Plan: what would be reclaimed for each signal.

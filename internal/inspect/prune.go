@@ -2,11 +2,16 @@ package inspect
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
 	"time"
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/prune"
 	"github.com/cleave-cri/cleave/internal/wait"
 )
@@ -19,6 +24,9 @@ const secondChance = 3 * time.Second
 func OpenPruner(ctx context.Context, cfg config.Config, fixedRuntime bool) (prune.Pruner, error) {
 	found, err := FindNode(ctx, cfg, fixedRuntime)
 	if err != nil {
+		return prune.Pruner{}, err
+	}
+	if found.Config.Images.Keep, err = keptImages(ctx, cfg); err != nil {
 		return prune.Pruner{}, err
 	}
 	l, err := startLocal(ctx, found, LookOptions{})
@@ -39,6 +47,18 @@ func OpenPruner(ctx context.Context, cfg config.Config, fixedRuntime bool) (prun
 		_, silent = runtimeapi.NewRuntimeServiceClient(l.conn).ListContainers(asking, &runtimeapi.ListContainersRequest{})
 	}
 	return l.pruner(silent), nil
+}
+
+// keptImages is images.keep of cfg together with that of the running cleave, which may have another configuration and
+// has counted with it for the verdict's FIX. A cleave that is too old to be asked counts nothing for FIX either.
+func keptImages(ctx context.Context, cfg config.Config) ([]string, error) {
+	socket := cfg.Control.Endpoint.Path()
+	var ofDaemon []string
+	err := api.Ask(ctx, socket, http.MethodGet, api.KeepPath, &ofDaemon)
+	if err != nil && !errors.Is(err, api.ErrNotRunning) && !errors.Is(err, api.ErrNoRoute) {
+		return nil, fmt.Errorf("ask the cleave on %s which images it keeps: %w; to go by the configuration file alone, add --control unix:///dev/null", socket, err)
+	}
+	return slices.Concat(cfg.Images.Keep, ofDaemon), nil
 }
 
 // pruner is that of a command. Unless silent is nil, it does not ask containerd.

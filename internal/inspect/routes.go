@@ -45,6 +45,7 @@ func (in *Inspector) Routes(describe func(context.Context, *view.Status, *node.S
 		"POST " + api.ExplainPath:   api.With(in.explain),
 		"POST " + api.DuPath:        api.With(du.NewFinder(in.node.State, in.observer.Processes, in.node.FilesystemOf).Find),
 		"GET " + api.SurveyPath:     api.Without(in.surveyGarbage),
+		"GET " + api.KeepPath:       api.Without(func(context.Context) (any, error) { return in.cfg.Images.Keep, nil }),
 		"GET " + api.PlanPath:       api.Without(in.plan),
 		"GET " + api.RequestsPath:   api.Without(in.Reclaim.Requests),
 		"POST " + api.CollectPath:   api.With(in.Reclaim.Collect),
