@@ -214,11 +214,11 @@ func (r *Reclaimer) imageChoice(ctx context.Context, s kubelet.Settings, t contr
 	known.Short = t.Urgency != control.Routine && (assumeShort || r.Node.Lacks(t.Signal) > 0)
 	choice, err := r.Images.Choice(ctx, ImagePolicy(s), known, t.NeedBytes)
 	if why := r.mayNotDelete(s, t); why != nil && err == nil {
-		frees, some := r.kubeletFrees(picture, choice, f, t.Signal)
+		most, sure, some := r.kubeletFrees(s, picture, choice, f, t.Signal)
 		if r.othersRemove(t) {
 			err = control.ErrOthersRemove
 		} else if some || len(choice.Items()) > 0 {
-			err = control.LeftToKubeletError{Why: why, Frees: frees}
+			err = KubeletFreesError{Left: control.LeftToKubeletError{Why: why, Frees: most}, Sure: sure}
 		}
 	}
 	return choice, err
@@ -233,28 +233,6 @@ func (r *Reclaimer) mayNotDelete(s kubelet.Settings, t control.Target) error {
 		return fmt.Errorf("%w: %w", control.ErrTooEarly, blind)
 	}
 	return nil
-}
-
-// kubeletFrees is the most that the kubelet gains on a filesystem by deleting images; some says that it can delete any.
-func (r *Reclaimer) kubeletFrees(p *inventory.Picture, c record.ImageChoice, on fsstats.Filesystem, signal engine.Signal) (amount int64, some bool) {
-	var unused []inventory.Key
-	for key, image := range c.Known {
-		stored := inventory.Key{Namespace: r.Namespace, ID: image.ID}
-		// The kubelet may have known it for longer than cleave has.
-		age := max(time.Since(image.FirstSeen), time.Since(p.PulledAt(stored)))
-		if !image.Pinned && age >= c.Policy.MinAge && (!c.InUse[key] || c.Kept[key] != "") {
-			unused = append(unused, stored)
-		}
-	}
-	switch freed := p.Freed(unused...); {
-	case freed.Unknown > 0:
-		amount = garbage.Everything
-	case signal.Resource() == engine.Inodes:
-		amount = freed.On(on.Device.String()).Inodes
-	default:
-		amount = freed.On(on.Device.String()).Bytes
-	}
-	return amount, len(unused) > 0
 }
 
 // Run carries out a step that was planned for a target, and returns it with the outcome of each item,

@@ -38,6 +38,8 @@ type oneDisk struct {
 	// came from no registry.
 	lineBytes int64
 	imported  map[string]bool
+	// pulledAt is when all images were pulled.
+	pulledAt time.Time
 }
 
 func (n *oneDisk) Lacks(engine.Signal) int64 {
@@ -75,7 +77,7 @@ func (n *oneDisk) Picture(context.Context, time.Duration, func(*inventory.Pictur
 		}
 		c.Documents[manifest.Digest], c.Documents[id] = inventory.Document{Config: id}, inventory.Document{}
 		space.Blobs = append(space.Blobs, manifest, inventory.Blob{Digest: id, Labels: pulled})
-		space.Images = append(space.Images, inventory.Record{Name: "registry.example/a@" + manifest.Digest, Target: manifest.Digest})
+		space.Images = append(space.Images, inventory.Record{Name: "registry.example/a@" + manifest.Digest, Target: manifest.Digest, CreatedAt: n.pulledAt})
 	}
 	c.Namespaces = []inventory.Namespace{space}
 	return inventory.Build(c, sizes), n.storeErr
@@ -286,6 +288,46 @@ func TestImagesAreLeftToTheKubeletAfterAStart(t *testing.T) {
 	_, err := r.Plan(t.Context(), everything(engine.UnusedImages))
 	if left, _ := errors.AsType[control.LeftToKubeletError](err); left.Frees != gib || !errors.Is(err, control.ErrTooEarly) {
 		t.Errorf("the kubelet is to free %d bytes, because %v", left.Frees, err)
+	}
+}
+
+// IGC-4, IGC-5: an image that the kubelet may still take for new is no room for a pull, but goes on sparing pods.
+func TestWhatTheKubeletIsSureToFree(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name            string
+		pulled, started time.Duration // how long ago; 0 for unknown
+		sure            int64
+	}{
+		{"old enough only since its pull", 125 * time.Second, time.Hour, 0},
+		{"perhaps seen too late", 429 * time.Second, time.Hour, 0},
+		{"seen in time", 430 * time.Second, time.Hour, gib},
+		{"the kubelet has just restarted", time.Hour, time.Minute, 0},
+		{"it may have started slowly", time.Hour, 179 * time.Second, 0},
+		{"pulled just before its start", 181 * time.Second, 180 * time.Second, gib},
+		{"pulled just after its start", 179 * time.Second, 180 * time.Second, 0},
+		{"pull unknown", 0, time.Hour, 0},
+		{"start unknown", time.Hour, 0, 0},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				r, n := reclaimer(t)
+				r.Images.Lock, n.settings.ImageMinimumGCAge.Value = imagelock.New(), 2*time.Minute
+				if tc.pulled > 0 {
+					n.pulledAt = time.Now().Add(-tc.pulled)
+				}
+				if tc.started > 0 {
+					n.settings.Started = time.Now().Add(-tc.started)
+				}
+				n.runtime.RunContainer("u1", "app", n.runtime.Pull("app:2", layer("new", gib)))
+				n.runtime.Pull("app:1", layer("old", gib))
+				_, err := r.Plan(t.Context(), everything(engine.UnusedImages))
+				if got, _ := errors.AsType[reclaim.KubeletFreesError](err); got.Sure != tc.sure || got.Left.Frees != gib {
+					t.Errorf("the kubelet frees %d to %d bytes, want %d to %d: %v", got.Sure, got.Left.Frees, tc.sure, gib, err)
+				}
+			})
+		})
 	}
 }
 

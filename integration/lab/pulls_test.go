@@ -133,7 +133,8 @@ func TestPullThatFitsAfterReclaim(t *testing.T) {
 func TestPullAfterARestart(t *testing.T) {
 	t.Parallel()
 	text := strings.Replace(pullNode, "kubelet:", "kubelet:\n  imageMinimumGCAge: 1ms", 1) // the unused one was just pulled
-	n := startPullNode(t, fmt.Sprintf(text, "{nodefs: images}", "100Mi", false))
+	// A kubelet sees at once the images that are older than its start, which is known only to a second.
+	n := startPullNodeWith(t, scenarionode.Options{KubeletDelay: 1100 * time.Millisecond}, fmt.Sprintf(text, "{nodefs: images}", "100Mi", false))
 	if err := errors.Join(n.Cleave.Kill(t.Context()), os.Remove(filepath.Join(n.Cleave.Config().StateDir, seen.FileName)), n.Cleave.Start(t.Context())); err != nil {
 		t.Fatal(err)
 	}
@@ -192,10 +193,15 @@ type pullingNode struct{ *scenarionode.Node }
 
 func startPullNode(t *testing.T, text string) pullingNode {
 	t.Helper()
+	return startPullNodeWith(t, scenarionode.Options{}, text)
+}
+
+func startPullNodeWith(t *testing.T, o scenarionode.Options, text string) pullingNode {
+	t.Helper()
 	need.Loop(t)
 	need.Tools(t, "runc", "mkfs.ext4")
 	peers := must(bin.Get(t.Context(), os.Stderr, "containerd", "shim"))(t)
-	o := scenarionode.Options{Programs: scenarionode.Programs{Cleave: cleave.Path(t), Dir: filepath.Dir(peers[0])}}
+	o.Programs = scenarionode.Programs{Cleave: cleave.Path(t), Dir: filepath.Dir(peers[0])}
 	n := pullingNode{testnode.StartScenario(t, o, text)}
 	n.await(t, "cleave can delete the unused image", func() error { return n.says(t, "plan", "unused images: 1 to delete") })
 	return n

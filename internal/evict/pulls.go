@@ -200,14 +200,14 @@ func (p *Pulls) disks(ctx context.Context) (out []control.PullDisk, _ error) {
 	return out, nil
 }
 
-// leftToKubelet is the space of the images that a plan has left out because cleave has just started.
-// It counts as room for a pull: the kubelet deletes them at its threshold, as it would without cleave.
+// leftToKubelet is the space of the images that a plan has left out because cleave has just started, and that
+// the kubelet is sure to delete at its threshold. It counts as room for a pull.
 func leftToKubelet(planned error) (bytes int64, ok bool) {
-	left, ok := errors.AsType[control.LeftToKubeletError](planned)
-	if !ok || !errors.Is(left, control.ErrTooEarly) || left.Frees == garbage.Everything {
+	left, ok := errors.AsType[reclaim.KubeletFreesError](planned)
+	if !ok || !errors.Is(left, control.ErrTooEarly) || left.Sure == garbage.Everything {
 		return 0, false
 	}
-	return left.Frees, true
+	return left.Sure, true
 }
 
 // reclaimable is [pullroom.Parts.Reclaimable].

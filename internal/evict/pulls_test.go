@@ -12,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/kube"
+	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
@@ -41,7 +42,7 @@ func TestHeldByDead(t *testing.T) {
 }
 
 // After a start only the kubelet may delete images. A pull that has taken 100 bytes too many goes on if
-// they have that much, which free says with an error.
+// it is sure to free that much, which free says with an error.
 func TestImagesLeftToTheKubeletAreRoomForAPull(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
@@ -54,7 +55,8 @@ func TestImagesLeftToTheKubeletAreRoomForAPull(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			n := &loopNode{available: 50, planError: control.LeftToKubeletError{Why: control.ErrTooEarly, Frees: tc.images}}
+			left := control.LeftToKubeletError{Why: control.ErrTooEarly, Frees: max(tc.images, 500)}
+			n := &loopNode{available: 50, planError: reclaim.KubeletFreesError{Left: left, Sure: tc.images}}
 			n.play(t, func() {
 				p, on := &Pulls{loop: n.loop}, control.PullDisk{Signal: engine.ImageFSAvailable, Available: 900, Highest: 1000}
 				room, err := p.reclaimable(n.t.Context(), on)

@@ -57,6 +57,8 @@ type Options struct {
 	Configure func(*config.Config)
 	// KubeletSettings are further keys of a real kubelet's configuration.
 	KubeletSettings map[string]any
+	// KubeletDelay is the least time between the last pull and the start of the kubelet.
+	KubeletDelay time.Duration
 	// Step reports the present step; nil for no reports.
 	Step func(format string, args ...any)
 }
@@ -207,6 +209,11 @@ func (n *Node) fill(ctx context.Context, started *node.Node) error {
 	// btrfs counts data only once it is written back, which for old images is long ago.
 	if err := errors.Join(n.Disks[n.Scenario.Layout.ImageFS].Sync(ctx), n.remember()); err != nil {
 		return err
+	}
+	select {
+	case <-time.After(n.o.KubeletDelay):
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 	if n.o.Kubelet {
 		return n.startControlPlane(ctx)
