@@ -32,6 +32,8 @@ const (
 	diskContainers = "containers"
 	// diskNode is the kubelet's disk, on a node with three.
 	diskNode = "node"
+	// diskRuntime has containerd's root and the snapshotter's database, so that cleave does not watch the machine's own disk.
+	diskRuntime = "runtime"
 )
 
 // cluster is a control plane and its one node.
@@ -132,9 +134,11 @@ func (c *cluster) launch(ctx context.Context, t *testing.T, run *cleanup.Run, o 
 	if o.separate {
 		disks, kubelets = append(disks, disk.Spec{Name: diskNode, FS: disk.Ext4, SizeBytes: 120 << 30}), diskNode
 	}
-	split := &node.SplitOptions{Images: diskImages, Containers: diskContainers}
-	if o.overlayfs {
-		split = nil
+	var split *node.SplitOptions
+	containerds := diskContainers
+	if !o.overlayfs {
+		disks, containerds = append(disks, disk.Spec{Name: diskRuntime, FS: disk.Ext4, SizeBytes: 8 << 30}), diskRuntime
+		split = &node.SplitOptions{Images: diskImages, Containers: diskContainers, Database: diskRuntime}
 	}
 	c.node, err = node.Start(ctx, run, node.Options{
 		Containerd: p.containerd, Shim: p.shim,
@@ -155,9 +159,7 @@ func (c *cluster) launch(ctx context.Context, t *testing.T, run *cleanup.Run, o 
 		},
 		Split: split,
 		Runtime: func(r *runtime.Options, disks map[string]*disk.Disk) {
-			if o.overlayfs {
-				r.Root = filepath.Join(disks[diskContainers].Path(), "containerd")
-			}
+			r.Root = filepath.Join(disks[containerds].Path(), "containerd")
 			r.CNIBinDir, r.CNIConfDir = "/usr/lib/cni", at("cni")
 			r.ConfigVersion = o.containerd.ConfigVersion
 			writeNetwork(t, at("cni"))

@@ -108,6 +108,9 @@ func (n *Node) makeCleave(o Options) error {
 	cfg.Snapshotter.Endpoint = config.Endpoint(filepath.Join(dir, "s.sock"))
 	cfg.Snapshotter.StatusEndpoint = config.Endpoint(filepath.Join(dir, "t.sock"))
 	if o.Split != nil {
+		if o.Split.DatabaseInMemory {
+			cfg.Snapshotter.Database = filepath.Join(n.Runtime.State(), "cleave", "metadata.db")
+		}
 		if err := configureSplit(&cfg, n.Disks, *o.Split); err != nil {
 			return err
 		}

@@ -27,6 +27,8 @@ type SplitOptions struct {
 	// Database is the name of the disk for the database; empty means that it has no disk of its
 	// own.
 	Database string
+	// DatabaseInMemory puts it beside containerd's state, so that the machine's own disk is not one of the node's.
+	DatabaseInMemory bool
 	// Binary is the program for the snapshotter, if it differs from Options.Cleave: one with fault
 	// points.
 	Binary string

@@ -104,7 +104,7 @@ func Start(ctx context.Context, run *cleanup.Run, s *scenario.Scenario, o Option
 		Disks: st.disks(), Configure: st.configure, Runtime: st.runtime, Before: st.fill,
 	}
 	if st.split() {
-		options.Split = &node.SplitOptions{Images: s.Layout.ImageFS, Containers: s.Layout.ContainerFS}
+		options.Split = &node.SplitOptions{Images: s.Layout.ImageFS, Containers: s.Layout.ContainerFS, DatabaseInMemory: true}
 	}
 	o.Step("create %d filesystems and start containerd", len(s.Filesystems))
 	if st.Node, err = node.Start(ctx, run, options); err != nil {
