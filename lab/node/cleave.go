@@ -133,9 +133,9 @@ func (c *Cleave) Start(ctx context.Context) error {
 		cmd.Env, cmd.Stdout, cmd.Stderr = append(slices.Clip(c.env), "LISTEN_FDS=1", "LISTEN_FDNAMES=cleave.socket"), log, log
 		cmd.ExtraFiles = []*os.File{socket}
 	}
-	// A process group of its own: Ctrl-C in a terminal is for the program that runs the lab, and a
-	// kept node outlives the terminal.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	// A session of its own: Ctrl-C in a terminal is for the program that runs the lab, and a kept node
+	// outlives the terminal. With autogroups (sched(7)) it also gets its own share of the CPU, as a service does.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	err = errors.Join(cmd.Start(), log.Close())
 	if err != nil {
 		return fmt.Errorf("start cleave: %w", err)

@@ -9,16 +9,28 @@ import (
 	"time"
 )
 
-// pace is the time between two attempts.
-const pace = 100 * time.Millisecond
+// After an attempt [Until] rests restFactor times as long as that took, within these bounds. Many attempts start a
+// program, and would otherwise take the processor from what they wait for.
+const (
+	restFactor          = 4
+	leastRest, mostRest = 100 * time.Millisecond, 2 * time.Second
+)
 
 // Until calls try until it succeeds. If ctx ends first, the error includes the last one of try.
 // what completes "wait until ...".
-func Until(ctx context.Context, what string, try func() error) (last error) {
-	if Poll(ctx, pace, nil, func() bool { last = try(); return last == nil }) != nil {
-		return fmt.Errorf("wait until %s: %w", what, last)
+func Until(ctx context.Context, what string, try func() error) error {
+	for {
+		began := time.Now()
+		err := try()
+		if err == nil {
+			return nil
+		}
+		select {
+		case <-time.After(min(max(restFactor*time.Since(began), leastRest), mostRest)):
+		case <-ctx.Done():
+			return fmt.Errorf("wait until %s: %w", what, err)
+		}
 	}
-	return nil
 }
 
 // ErrExited says that the process has ended for which [Poll] was waiting.

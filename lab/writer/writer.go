@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
 	"syscall"
 	"time"
 
@@ -208,16 +209,16 @@ func (s *stream) flood(ctx context.Context, files int64) error {
 }
 
 // block is the content of files. It is not zeroes, which a filesystem may not store.
-func block() []byte {
+var block = sync.OnceValue(func() []byte {
 	b := make([]byte, chunkBytes)
 	for i := range b {
 		b[i] = byte(i*7 + i>>8)
 	}
 	return b
-}
+})
 
 // lines is the content of logs: lines of 100 bytes.
-func lines() []byte {
+var lines = sync.OnceValue(func() []byte {
 	const width = 100
 	b := make([]byte, chunkBytes/width*width)
 	for i := range b {
@@ -227,4 +228,4 @@ func lines() []byte {
 		}
 	}
 	return b
-}
+})
