@@ -138,7 +138,7 @@ func TestOrphanedSuccessorServes(t *testing.T) {
 	ctx := bounded(t)
 	before := testnode.Status(ctx, t, c)
 	// The successor gets as far as its configuration.
-	opens, release := hangs(t, c.ConfigFile())
+	opens, release := hangs(t, c.ConfigFile(), 0)
 	if err := syscall.Kill(before.PID, syscall.SIGHUP); err != nil {
 		t.Fatal(err)
 	}
@@ -168,9 +168,9 @@ func TestOrphanedSuccessorServes(t *testing.T) {
 	}
 }
 
-// hangs makes every open of a file or folder wait in the kernel, until it is released or the test
-// ends: fanotify(7), FAN_OPEN_PERM. The channel receives each process that waits.
-func hangs(t *testing.T, path string) (opens <-chan int, release func()) {
+// hangs makes the opens of a file or folder wait in the kernel, until it is released or the test ends: fanotify(7),
+// FAN_OPEN_PERM. only is the process that has to wait, or 0 for all. The channel receives each process that waits.
+func hangs(t *testing.T, path string, only int) (opens <-chan int, release func()) {
 	t.Helper()
 	fd, err := unix.FanotifyInit(unix.FAN_CLASS_CONTENT|unix.FAN_CLOEXEC|unix.FAN_NONBLOCK, unix.O_RDONLY|unix.O_CLOEXEC)
 	if err != nil {
@@ -198,7 +198,11 @@ func hangs(t *testing.T, path string) (opens <-chan int, release func()) {
 			}
 			// The kernel's own struct, whose last fields are the descriptor and the process ID.
 			file := int32(binary.NativeEndian.Uint32(event[len(event)-8:]))
-			waits <- int(binary.NativeEndian.Uint32(event[len(event)-4:]))
+			if pid := int(binary.NativeEndian.Uint32(event[len(event)-4:])); only == 0 || pid == only {
+				waits <- pid
+			} else {
+				_ = binary.Write(f, binary.NativeEndian, unix.FanotifyResponse{Fd: file, Response: unix.FAN_ALLOW}) //nolint:errcheck // then it has ended
+			}
 			_ = unix.Close(int(file)) //nolint:errcheck // not needed
 		}
 	}()
@@ -217,14 +221,13 @@ func TestHungMeasurementDoesNotDelayTheStop(t *testing.T) {
 		_, err := c.Exec(ctx, id, "/bin/ls", "/hung")
 		return fmt.Sprint(err), err == nil
 	})
-	opens, _ := hangs(t, filepath.Join(upperOf(ctx, t, n, id), "hung"))
-	running := testnode.Status(ctx, t, n.Cleave)
-	for pid := 0; pid != running.PID; { // containerd measures the layer, too
-		select {
-		case pid = <-opens:
-		case <-ctx.Done():
-			t.Fatal("no measurement comes by")
-		}
+	// containerd measures the layer too, and must not wait: until an open has its answer, the kernel lets no process
+	// end that traces writes to that filesystem.
+	opens, _ := hangs(t, filepath.Join(upperOf(ctx, t, n, id), "hung"), testnode.Status(ctx, t, n.Cleave).PID)
+	select {
+	case <-opens:
+	case <-ctx.Done():
+		t.Fatal("no measurement comes by")
 	}
 	if _, err := c.Runtime.Version(ctx, versionRequest); err != nil {
 		t.Errorf("a call meanwhile: %v", err)
