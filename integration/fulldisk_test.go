@@ -16,6 +16,7 @@ import (
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
+	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
@@ -63,6 +64,7 @@ func fillDisk(t *testing.T, d *disk.Disk) (empty func()) {
 // ballast, and starts again on the full disk.
 func TestFullDisksUnderContainerd(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	n := &splitOnly{Node: startSplitNode(t, node.Options{Disks: []disk.Spec{
 		{Name: "images", SizeBytes: 300 << 20}, {Name: "containers", SizeBytes: 300 << 20, FS: disk.XFS}, {Name: "db", SizeBytes: 80 << 20},
 	}}, node.SplitOptions{Images: "images", Containers: "containers", Database: "db", Binary: faultyBinary(t)})}

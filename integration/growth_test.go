@@ -18,6 +18,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/disk"
+	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
 )
@@ -30,6 +31,7 @@ const mostResident = 100 << 20
 // right, those of other pods and the pod's own. `make test-growth` has ten million names and 90 000
 // mounts.
 func TestAPodWithoutEnd(t *testing.T) {
+	need.Long(t)
 	// Not in parallel: it keeps the machine's disk busy.
 	names, mounts, limit := 100_000, 2_000, patience
 	if os.Getenv("CLEAVE_GROWTH") == "long" {

@@ -175,6 +175,7 @@ func TestInPlaceOverRestarts(t *testing.T) {
 // manager restores the socket's name.
 func TestInPlaceKilled(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	ctx, n, c := inPlace(t)
 	for i := range 12 {
 		if err := c.Start(ctx); err != nil {

@@ -104,10 +104,8 @@ func deal(random *rand.Rand, count int) []fault.Point {
 // notice.
 func TestCrashesUnderContainerd(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	count := fewCrashes
-	if need.Quick() {
-		count = 4
-	}
 	long := os.Getenv(tortureEnv) != ""
 	if long {
 		var err error

@@ -214,6 +214,7 @@ func TestT22_LargeAnswersThroughTheProgram(t *testing.T) {
 // get no error but Unavailable, and every time all of them are served again.
 func TestRuntimeKilledUnderCallers(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	n := startNode(t, node.Options{})
 	ctx := bounded(t)
 	rounds := 20

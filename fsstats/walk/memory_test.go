@@ -36,6 +36,9 @@ func TestAgainEqualsDu(t *testing.T) {
 	for _, fs := range disk.Filesystems() {
 		t.Run(string(fs), func(t *testing.T) {
 			t.Parallel()
+			if fs != disk.Ext4 {
+				need.Long(t)
+			}
 			need.Loop(t)
 			need.Tools(t, "mkfs."+string(fs))
 			d, err := disk.Make(t.Context(), need.Lab(t).Dir(), disk.Spec{Name: "d", SizeBytes: 1 << 30, FS: fs})

@@ -14,6 +14,8 @@ import (
 
 	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
+
+	"github.com/cleave-cri/cleave/lab/need"
 )
 
 // generated is a directory of many files that don't exist: the first directory that is read lists
@@ -62,6 +64,7 @@ func (g *generated) statAt(at int, _ *byte, a *attributes) error {
 // two.
 func TestT12_PaceOfAMillionEntries(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	const files, perSecond = 1_000_000, 50_000
 	for workers := 1; workers <= 2; workers++ {
 		t.Run(fmt.Sprint("workers ", workers), func(t *testing.T) {

@@ -132,6 +132,7 @@ func TestPullThatFitsAfterReclaim(t *testing.T) {
 // kubelet has deleted the unused one goes on; a larger one does not.
 func TestPullAfterARestart(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	text := strings.Replace(pullNode, "kubelet:", "kubelet:\n  imageMinimumGCAge: 1ms", 1) // the unused one was just pulled
 	// A kubelet sees at once the images that are older than its start, which is known only to a second.
 	n := startPullNodeWith(t, scenarionode.Options{KubeletDelay: 1100 * time.Millisecond}, fmt.Sprintf(text, "{nodefs: images}", "100Mi", false))
@@ -154,6 +155,7 @@ func TestPullAfterARestart(t *testing.T) {
 // A pull is passed on by the process that it began with, which has to guard it to its end.
 func TestPullDuringAHandover(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	n := startPullNode(t, fmt.Sprintf(pullNode, "{nodefs: images}", "8Mi", false))
 	built, ref := withTop(t, must(zeros())(t)), scenarionode.Reference("zeros")
 	layers := must(built.Layers())(t)
@@ -251,15 +253,13 @@ func (n pullingNode) doesNotFit(t *testing.T, name string, built v1.Image, text 
 	if status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), text) {
 		t.Fatalf("%s: want %q, got %v", name, text, err)
 	}
-	n.await(t, "the space of "+name+" is back", func() error {
+	ref := scenarionode.Reference(name)
+	// A try that was cancelled before it was measured says nothing about the next, so there may be several.
+	n.await(t, "the space of "+name+" is back, and a retry is refused", func() error {
 		left, err := n.leases(t)
 		if now := testnode.SpaceOf(t, disk); err != nil || len(left) > 0 || now.AvailableBytes < before.AvailableBytes-1<<20 || now.FreeInodes < before.FreeInodes-10 {
 			return fmt.Errorf("%+v after %+v, leases %v, %w", now, before, left, err)
 		}
-		return nil
-	})
-	ref := scenarionode.Reference(name)
-	n.await(t, "a retry of "+name+" is refused", func() error {
 		if err := n.pull(t, name, nil); status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), ref+" refused") {
 			return fmt.Errorf("it has ended with: %w", err)
 		}

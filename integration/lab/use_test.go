@@ -117,6 +117,9 @@ func TestABrokenRunLeavesNothing(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
+			if tc.at == "cleave decides" {
+				need.Long(t)
+			}
 			l := newLab(t)
 			cmd := l.command(t.Context(), "run", filepath.Join(folder, "greedy-split.yaml"))
 			said, err := cmd.StdoutPipe()

@@ -23,6 +23,7 @@ import (
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/disk"
+	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/wait"
 )
@@ -41,7 +42,10 @@ func (n *fullNode) alone(t *testing.T, args ...string) *exec.Cmd {
 			t.Errorf("cleave %s has made a state folder: %v", args, err)
 		}
 	})
-	return exec.CommandContext(t.Context(), cleave.Path(t), append(args, "--config", file)...)
+	cmd := exec.CommandContext(t.Context(), cleave.Path(t), append(args, "--config", file)...)
+	// It lowers its priority, so it would starve in the session of all other tests (autogroups, sched(7)).
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	return cmd
 }
 
 // saysAlone checks the one answer of a command without a daemon. Its exit code is the first line of the text that the patterns match.
@@ -233,6 +237,7 @@ func (n *fullNode) viewsAlone(t *testing.T) {
 // TestInterrupt: Ctrl-C prints what is known, and says that it is not all.
 func TestInterrupt(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	n := start(t, "node")
 	n.pullModel(t.Context(), t)
 	cmd := n.alone(t, "status")

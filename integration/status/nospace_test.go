@@ -6,6 +6,7 @@ import (
 
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/image"
+	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
 )
@@ -14,6 +15,7 @@ import (
 // deleted the half-written layer.
 func TestOnlyAFullDiskFailsCallsForSpace(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	n, ctx := startLaidOut(t, oneDisk), t.Context()
 	fails := func(_ string, err error) {
 		t.Helper()

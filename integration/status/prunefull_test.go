@@ -25,6 +25,7 @@ import (
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
+	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/lab/wait"
@@ -258,6 +259,7 @@ func TestPruneAtZeroBytes(t *testing.T) {
 // TestPruneAfterFailures: what else a full disk does to a deletion.
 func TestPruneAfterFailures(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	n, ctx := startJammed(t, disk.Ext4), t.Context()
 	clean := n.stored()
 

@@ -13,10 +13,12 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
@@ -353,9 +355,13 @@ func TestImages(t *testing.T) {
 	n.shows(t.Context(), t, "images")
 }
 
+var modelImage = sync.OnceValues(func() (v1.Image, error) {
+	return image.Payload("model", []image.Layer{{Name: "weights", Bytes: 150 << 20}})
+})
+
 func (n *fullNode) pullModel(ctx context.Context, t *testing.T) {
 	t.Helper()
-	built, err := image.Payload("model", []image.Layer{{Name: "weights", Bytes: 150 << 20}})
+	built, err := modelImage()
 	if err != nil {
 		t.Fatal(err)
 	}

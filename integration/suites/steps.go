@@ -51,7 +51,7 @@ type goTest struct {
 	name     string // the events are in ${RESULTS}/NAME.json
 	env      string
 	packages string
-	except   string // a pattern for import paths that are left out
+	except   string // packages that are left out
 	flags    string // of go test
 	args     string // of the test program
 	brief    bool   // a line for each package, instead of all that the tests say
@@ -66,16 +66,9 @@ func (g goTest) run(ctx context.Context, j *job) error {
 	if err != nil {
 		return err
 	}
-	packages := j.words(g.packages)
-	if g.except != "" {
-		standIn := fmt.Sprintf("%s without %s", g.packages, g.except)
-		listed, err := j.ask(ctx, standIn, append([]string{"go", "list"}, packages...)...)
-		if err != nil {
-			return err
-		}
-		if packages = strings.Split(listed, "\n"); !j.dry {
-			packages = slices.DeleteFunc(packages, regexp.MustCompile(g.except).MatchString)
-		}
+	packages, err := g.list(ctx, j)
+	if err != nil {
+		return err
 	}
 	events := filepath.Join(j.vars["RESULTS"], g.name+".json")
 	for _, args := range [][]string{{"mkdir", "-p", filepath.Dir(events)}, {"rm", "-f", events}} {
@@ -99,8 +92,8 @@ func (g goTest) run(ctx context.Context, j *job) error {
 		p.env = append(p.env, j.anyPath(), strings.TrimSpace("GORACE=atexit_sleep_ms=0 "+j.getenv("GORACE")))
 		p.args = append(p.args, "-race")
 	}
-	// No result comes from Go's cache. The linter does what vet would.
-	p.args = slices.Concat(p.args, []string{"-count=1", "-vet=off"}, j.words(g.flags), packages, j.words(g.args))
+	// No result comes from Go's cache. The linter does what vet would. Without garbage collection the linker is a fifth faster.
+	p.args = slices.Concat(p.args, []string{"-count=1", "-vet=off", "-toolexec=env GOGC=off GOMEMLIMIT=2GiB"}, j.words(g.flags), packages, j.words(g.args))
 	err = j.exec(ctx, p)
 	if j.dry {
 		return err
@@ -119,6 +112,19 @@ func (g goTest) run(ctx context.Context, j *job) error {
 		return fmt.Errorf("all tests of %s were skipped; their output says what they need", g.name)
 	}
 	return errors.Join(err, readErr)
+}
+
+// list returns the packages to test.
+func (g goTest) list(ctx context.Context, j *job) ([]string, error) {
+	if g.except == "" {
+		return j.words(g.packages), nil
+	}
+	all, err := j.ask(ctx, g.packages+" without "+g.except, j.words("go list -find "+g.packages)...)
+	if err != nil || j.dry {
+		return []string{all}, err
+	}
+	others, err := j.ask(ctx, "", j.words("go list -find "+g.except)...)
+	return slices.DeleteFunc(strings.Fields(all), func(p string) bool { return slices.Contains(strings.Fields(others), p) }), err
 }
 
 // anyPath is the setting with which Go's build cache also serves a checkout at another path. It

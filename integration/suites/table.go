@@ -47,32 +47,48 @@ func oracleSeed() variable {
 // readers are the containerds that read configuration files by other rules.
 func readers() []string { return []string{"containerd-2.1", "containerd-2.3.4"} }
 
-// unitTests are those of all packages but integration and those of computingTests.
-func unitTests(name, env string) step {
-	return goTest{name: name, env: env, packages: "./...", except: "/cleave/(integration|engine/sim$|simulate|packaging/release)", flags: "-timeout 15m -p 3", brief: true}
+const (
+	// computing packages simulate or compress, which takes ten times as long with the race detector.
+	computing = "./engine/sim ./simulate/... ./packaging/release"
+	// sequential packages have little or no concurrency, or are only for tests. They get the race detector in test-long.
+	sequential = ". ./cmd/... ./config/... ./engine/... ./explain ./fsstats/orphan ./internal/balance ./internal/flight ./internal/history " +
+		"./internal/plan ./internal/statefile ./internal/view ./lab/... ./reclaim/hostfiles ./released " +
+		"./snapshot/inventory ./snapshot/split/boltfile ./snapshot/split/ctdconfig ./systemd/..."
+)
+
+// unitTests are those of all packages but integration. noRace are the packages that run without the race detector.
+func unitTests(name, env, noRace string) []step {
+	const flags = "-timeout 15m -p 3"
+	return []step{
+		goTest{name: name, env: env, packages: "./...", except: "./integration/... " + noRace, flags: flags, brief: true},
+		goTest{name: name + "-norace", env: "GOGC=400 CLEAVE_PINNED_INCIDENTS=1 " + env, packages: noRace, flags: flags, noRace: true, brief: true},
+	}
 }
 
-// computingTests run without the race detector: simulating and compressing need no second goroutine, and would take
-// ten times as long.
-func computingTests(name, env string) step {
-	return goTest{name: name, env: "GOGC=400 " + env, packages: "./engine/sim ./simulate/... ./packaging/release", flags: "-timeout 15m", noRace: true, brief: true}
-}
-
-// integrationTests mostly wait, so three groups run side by side. A test program has one kubelet at
+// integrationTests mostly wait, so several groups run side by side. More nodes at once would be slower, since idle
+// ones take CPU too. A test program has one kubelet at
 // a time. Two tests run alone, because they fail on an overloaded machine: a gibibyte has to come free within the
-// kubelet's wait, and cleave has to hear of a container before that has written its file.
-func integrationTests(name, env string) []step {
-	const flags, timed = "-timeout 30m", "^Test(KSS24_CleaveEvictsTheFiller|RunsOfACronJob)$"
+// kubelet's wait, and cleave has to hear of a container before that has written its file. each has what the groups share.
+func integrationTests(each goTest) []step {
+	const timed = "^Test(KSS24_CleaveEvictsTheFiller|RunsOfACronJob)$"
+	group := func(name, packages, flags string) goTest {
+		g := each
+		g.name, g.packages, g.flags, g.brief = each.name+"-"+name, packages, "-timeout 45m -p 1 -parallel 2 "+flags, true
+		g.env += " CLEAVE_TEST_PROGRAMS=${RESULTS}/programs"
+		return g
+	}
+	others := group("others", "./integration/...", "")
 	// The tests of guest and options run only in their suites; here they would be linked and skipped.
-	const elsewhere = "/(crio|integration|guest|guest/inside|options)$"
-	env += " CLEAVE_TEST_PROGRAMS=${RESULTS}/programs"
+	others.except = "./integration ./integration/crio ./integration/status ./integration/upgrade ./integration/guest/... ./integration/options"
 	return []step{
 		together{
-			goTest{name: name + "-crio", env: env, packages: "./integration/crio", flags: flags + " -skip " + timed, brief: true},
-			goTest{name: name + "-containerd", env: env, packages: "./integration", flags: flags + " -parallel 4", brief: true},
-			goTest{name: name + "-others", env: env, packages: "./integration/...", except: elsewhere, flags: flags + " -p 2 -parallel 3 -skip " + timed, brief: true},
+			group("containerd", "./integration", ""),
+			group("crio", "./integration/crio", "-skip "+timed),
+			group("status", "./integration/status", "-skip "+timed),
+			group("upgrade", "./integration/upgrade", ""),
+			others,
 		},
-		goTest{name: name + "-timed", env: env, packages: "./integration/crio ./integration/status", flags: flags + " -p 1 -run " + timed, brief: true},
+		group("timed", "./integration/crio ./integration/status", "-run "+timed),
 	}
 }
 
@@ -90,16 +106,15 @@ func quickTests() []row {
 	}, {
 		name: "test-unit", about: "Tests of all packages but integration; some need root",
 		takes: "10 min", peers: containerd(readers()...), diagnose: true,
-		steps: []step{
-			unitTests("unit", "CLEAVE_QUICK=1"),
-			computingTests("computing", "CLEAVE_QUICK=1 CLEAVE_PINNED_INCIDENTS=1"),
+		steps: append(
+			unitTests("unit", "CLEAVE_QUICK=1", computing+" "+sequential),
 			// The race detector would falsify these.
 			goTest{name: "allocations", packages: "./proxy", flags: "-run ^TestAllocation", noRace: true},
-		},
+		),
 	}, {
 		name: "test-integration", about: "Tests against real containerd, runc, critest and kubelets",
 		takes: "20 min", root: true, peers: kubernetes("critest"), diagnose: true,
-		steps: integrationTests("integration", "CLEAVE_QUICK=1"),
+		steps: integrationTests(goTest{name: "integration", env: "CLEAVE_QUICK=1", noRace: true}),
 	}, {
 		name: "test-oracle", about: "Our decisions and mode crio against the kubelet's own code: 10 000 passes",
 		takes: "1 min", peers: []string{"kube-apiserver", "etcd"}, diagnose: true,
@@ -119,13 +134,17 @@ func quickTests() []row {
 func suites() []row {
 	runs := variable{"RUNS", "10", "how often each case runs"}
 	return []row{{
-		name: "test-long", about: "The unit and integration tests with all that `make test` leaves out",
+		name: "test-long", about: "The unit and integration tests with all that `make test` leaves out, and the race detector in cleave itself",
 		takes: "20 min", root: true, peers: append(kubernetes("critest"), readers()...), diagnose: true,
-		steps: append([]step{unitTests("long-unit", ""), computingTests("long-computing", "")}, integrationTests("long", "")...),
+		steps: append(unitTests("long-unit", "", computing), integrationTests(goTest{name: "long"})...),
 	}, {
 		name: "test-api", about: "The Go packages that others may import, compared with each release by apidiff",
 		takes: "1 min", needs: "git history",
 		steps: []step{goTest{name: "api", env: "CLEAVE_APIDIFF=1", packages: "./released", flags: "-timeout 30m -run ^TestAPIDiff$", noRace: true}},
+	}, {
+		name: "test-upgrade", about: "A node goes from each release to this checkout and back, by restart and by handover",
+		takes: "4 min", root: true, needs: "git history", peers: containerd(),
+		steps: []step{goTest{name: "upgrade", packages: "./integration/upgrade", flags: "-timeout 30m -parallel 3", noRace: true}},
 	}, {
 		name: "test-critest", about: "All critest specs, direct and through cleave, compared",
 		takes: "5 min", root: true, peers: containerd("critest"),

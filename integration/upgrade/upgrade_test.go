@@ -38,13 +38,14 @@ import (
 	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/podapi"
+	"github.com/cleave-cri/cleave/lab/runtime"
 	"github.com/cleave-cri/cleave/lab/wait"
 	"github.com/cleave-cri/cleave/reclaim/seen"
 )
 
 const (
-	// patience limits how long a test waits.
-	patience = 4 * time.Minute
+	// patience limits how long a test waits. A release that has just started may wait 2 min before it evicts.
+	patience = 6 * time.Minute
 	// callers make calls during a handover, and answers is how many answers each has to get after
 	// it.
 	callers, answers = 8, 25
@@ -56,9 +57,12 @@ const (
 // TestUpgrade moves a node from a release to this checkout's program and back, by stop and start
 // and by handover. Each program evicts a pod, so that each reads what the other has written.
 func TestUpgrade(t *testing.T) {
-	for _, commit := range bin.Releases() {
+	for i, commit := range bin.Releases() {
 		t.Run(commit, func(t *testing.T) {
 			t.Parallel()
+			if i < len(bin.Releases())-1 {
+				need.Long(t)
+			}
 			need.Loop(t)
 			need.Tools(t, "runc", "mkfs.ext4")
 			old := release(t, commit)
@@ -128,9 +132,10 @@ func start(t *testing.T, program string) *rollout {
 	n.install(program, installed)
 	const size = 400 << 20
 	n.Node = testnode.Start(t, node.Options{
-		Cleave: installed,
-		Disks:  []disk.Spec{{Name: "images", SizeBytes: size}, {Name: "containers", SizeBytes: size}},
-		Split:  &node.SplitOptions{Images: "images", Containers: "containers"},
+		Cleave:  installed,
+		Disks:   []disk.Spec{{Name: "images", SizeBytes: size}, {Name: "containers", SizeBytes: size}},
+		Split:   &node.SplitOptions{Images: "images", Containers: "containers", Database: "images"},
+		Runtime: func(o *runtime.Options, disks map[string]*disk.Disk) { o.Root = disks["images"].Path() + "/containerd" },
 		Configure: func(c *config.Config, disks map[string]*disk.Disk) {
 			c.Filesystems.NodeFS, c.Filesystems.Logs = disks["containers"].Path()+"/kubelet", disks["containers"].Path()+"/pods"
 			c.Reclaim = config.Reclaim{Enabled: true, Evict: true, EvictBy: config.EvictByKubernetes, KeepLogs: true}

@@ -10,6 +10,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-containerregistry/pkg/v1/layout"
 	"github.com/google/go-containerregistry/pkg/v1/validate"
+
+	"github.com/cleave-cri/cleave/lab/need"
 )
 
 func sh(t *testing.T, dir, script string) string {
@@ -25,6 +27,7 @@ func sh(t *testing.T, dir, script string) string {
 
 // The test's own program stands in for cleave: any Go program has a list of its modules.
 func TestFilesOfARelease(t *testing.T) {
+	need.Long(t)
 	t.Chdir("../..")
 	own, err := os.Executable()
 	if err != nil {

@@ -1,10 +1,13 @@
 package incidents
 
 import (
+	"fmt"
 	"os"
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/cleave-cri/cleave/lab/need"
 )
 
 func number(t *testing.T, name string, otherwise int) int {
@@ -26,24 +29,31 @@ func TestPinnedCounts(t *testing.T) {
 	if os.Getenv("CLEAVE_PINNED_INCIDENTS") == "" {
 		t.Skip("too slow with the race detector: `make test` runs it without")
 	}
+	const few = 8
 	type counts struct{ kubeletHarm, harm, daemonHarm, kubeletBystanders, bystanders, hurt, worse, stopped, needless int }
 	for _, tc := range []struct {
 		set  Set
 		many int
 		want counts
 	}{
+		{Plain, few, counts{kubeletHarm: 109982, harm: 107652, daemonHarm: 102646, kubeletBystanders: 13, bystanders: 11}},
 		{Plain, 40, counts{kubeletHarm: 157120, harm: 112646, daemonHarm: 102646, kubeletBystanders: 108, bystanders: 11, stopped: 8}},
 		{Hard, 20, counts{kubeletHarm: 128089, harm: 110970, daemonHarm: 102646, kubeletBystanders: 60, bystanders: 58, hurt: 4, worse: 2, stopped: 1}},
 	} {
-		outcomes, err := tc.set.Play(100, tc.many)
-		if err != nil {
-			t.Fatal(err)
-		}
-		s := Sum(outcomes)
-		got := counts{int(s.Kubelet.Harm.Seconds()), int(s.Cleave.Harm.Seconds()), int(s.DaemonHarm.Seconds()), s.Kubelet.Bystanders, s.Cleave.Bystanders, s.Hurt, s.Worse, s.Stopped, s.Needless}
-		if got != tc.want {
-			t.Errorf("%s: got %+v, want %+v", tc.set, got, tc.want)
-		}
+		t.Run(fmt.Sprint(tc.many, " ", tc.set), func(t *testing.T) {
+			if tc.many > few {
+				need.Long(t)
+			}
+			outcomes, err := tc.set.Play(100, tc.many)
+			if err != nil {
+				t.Fatal(err)
+			}
+			s := Sum(outcomes)
+			got := counts{int(s.Kubelet.Harm.Seconds()), int(s.Cleave.Harm.Seconds()), int(s.DaemonHarm.Seconds()), s.Kubelet.Bystanders, s.Cleave.Bystanders, s.Hurt, s.Worse, s.Stopped, s.Needless}
+			if got != tc.want {
+				t.Errorf("got %+v, want %+v", got, tc.want)
+			}
+		})
 	}
 }
 

@@ -58,6 +58,9 @@ func TestSuite(t *testing.T) {
 				t.Parallel() // many concurrent sets would need as many disks
 			}
 			need.Root(t)
+			if tc.fs == "" {
+				need.Long(t)
+			}
 			// For this name the suite expects that renaming a lower folder fails in
 			// an overlay (Linux, overlayfs.rst: redirect_dir).
 			const overlay = "overlayfs"
