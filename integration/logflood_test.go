@@ -12,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/internal/node/owners"
 	"github.com/cleave-cri/cleave/lab/disk"
+	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
 )
@@ -20,6 +21,7 @@ import (
 // of the log can tell cleave that the folder has to be measured again.
 func TestALogThatFloodsIsMeasuredAheadOfItsTurn(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	var k kubeletFolder
 	n := startNode(t, node.Options{
 		Disks: []disk.Spec{{Name: "node", SizeBytes: 2 << 30}, {Name: "images", SizeBytes: 400 << 20}}, Runtime: onImagesDisk,

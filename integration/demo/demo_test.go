@@ -93,6 +93,7 @@ func (d *demoRun) end(t *testing.T) int {
 // TestNothingIsLeft interrupts the demo at several moments. No mounts, loop devices, processes or
 // cgroups of it may be left afterwards.
 func TestNothingIsLeft(t *testing.T) {
+	need.Long(t)
 	cleave := buildCleave(t)
 	group := func(d *demoRun) error { return syscall.Kill(-d.cmd.Process.Pid, syscall.SIGINT) }
 	alone := func(d *demoRun) error { return d.cmd.Process.Kill() }
@@ -110,9 +111,6 @@ func TestNothingIsLeft(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			if tc.at != "pod small" && tc.at != "pod many" {
-				need.Long(t)
-			}
 			d := startDemo(t, "-cleave", cleave)
 			d.readTo(t, tc.at)
 			if err := tc.kill(d); err != nil {

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/cleave-cri/cleave/lab/need"
 )
 
 // allEnv makes the test play all scenarios: all of them on ext4, some on xfs and btrfs.
@@ -58,6 +60,7 @@ type played struct {
 // in the simulator, and leaves nothing behind.
 func TestScenarios(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	files, err := filepath.Glob(folder + "/*.yaml")
 	if err != nil || len(files) == 0 {
 		t.Fatalf("%d scenarios, %v", len(files), err)

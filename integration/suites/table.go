@@ -57,46 +57,50 @@ const (
 )
 
 // unitTests are those of all packages but integration. noRace are the packages that run without the race detector.
-func unitTests(name, env, noRace string) []step {
-	const flags = "-timeout 15m -p 3"
-	return []step{
-		goTest{name: name, env: env, packages: "./...", except: "./integration/... " + noRace, flags: flags, brief: true},
-		goTest{name: name + "-norace", env: "GOGC=400 CLEAVE_PINNED_INCIDENTS=1 " + env, packages: noRace, flags: flags, noRace: true, brief: true},
+func unitTests(name, env, noRace string) step {
+	return together{
+		goTest{name: name, env: env, packages: "./...", except: "./integration/... " + noRace, flags: "-timeout 15m -p 3", brief: true},
+		goTest{name: name + "-norace", env: "GOGC=400 CLEAVE_PINNED_INCIDENTS=1 " + env, packages: noRace, flags: "-timeout 15m -p 1", noRace: true, brief: true},
 	}
 }
 
-// integrationTests mostly wait, so several groups run side by side. More nodes at once would be slower, since idle
-// ones take CPU too. A test program has one kubelet at
-// a time. Two tests run alone, because they fail on an overloaded machine: a gibibyte has to come free within the
-// kubelet's wait, and cleave has to hear of a container before that has written its file. each has what the groups share.
-func integrationTests(each goTest) []step {
-	const timed = "^Test(KSS24_CleaveEvictsTheFiller|RunsOfACronJob)$"
-	group := func(name, packages, flags string) goTest {
-		g := each
-		g.name, g.packages, g.flags, g.brief = each.name+"-"+name, packages, "-timeout 45m -p 1 -parallel 2 "+flags, true
-		g.env += " CLEAVE_TEST_PROGRAMS=${RESULTS}/programs"
+const (
+	// timedTests fail on an overloaded machine, so test-long runs them alone: a gibibyte has to come free within the
+	// kubelet's wait, and cleave has to hear of a container before that has written its file.
+	timedTests = "^Test(KSS24_CleaveEvictsTheFiller|RunsOfACronJob)$"
+	// sharedPrograms has cleave built once for all packages.
+	sharedPrograms = "CLEAVE_TEST_PROGRAMS=${RESULTS}/programs"
+)
+
+// integrationTests mostly wait, so several groups run side by side, each like base. More nodes at
+// once would be slower, since idle ones take CPU too. A test program has one kubelet at a time.
+func integrationTests(base goTest) step {
+	group := func(name, packages string) goTest {
+		g := base
+		g.name, g.env, g.packages = base.name+"-"+name, base.env+" "+sharedPrograms, packages
+		g.flags, g.brief = "-timeout 45m -p 1 -parallel 2 -skip "+timedTests, true
 		return g
 	}
-	others := group("others", "./integration/...", "")
-	// The tests of guest and options run only in their suites; here they would be linked and skipped.
-	others.except = "./integration ./integration/crio ./integration/status ./integration/upgrade ./integration/guest/... ./integration/options"
-	return []step{
-		together{
-			group("containerd", "./integration", ""),
-			group("crio", "./integration/crio", "-skip "+timed),
-			group("status", "./integration/status", "-skip "+timed),
-			group("upgrade", "./integration/upgrade", ""),
-			others,
-		},
-		group("timed", "./integration/crio ./integration/status", "-run "+timed),
+	var groups together
+	others := group("others", "./integration/...")
+	// These have tests only for their suites; here they would be linked and skipped.
+	others.except = "./integration/chartpod ./integration/fleet ./integration/guest/... ./integration/options"
+	for _, g := range []goTest{
+		group("containerd", "./integration"),
+		group("crio", "./integration/crio"),
+		group("status", "./integration/status"),
+		group("lab", "./integration/upgrade ./integration/lab"),
+	} {
+		groups, others.except = append(groups, g), others.except+" "+g.packages
 	}
+	return append(groups, others)
 }
 
 // quickTests are `make test` and its parts. What they leave out is in test-long.
 func quickTests() []row {
 	return []row{{
 		name: "test", about: "Lint and all quick tests, against real programs; CI runs this",
-		takes: "30 min", root: true, peers: append(kubernetes("critest"), readers()...), diagnose: true,
+		takes: "12 min", root: true, peers: append(kubernetes("critest"), readers()...), diagnose: true,
 		prepare: function(clearResults),
 		parts:   []string{"lint", "test-unit", "test-integration", "test-oracle", "test-alerts"},
 	}, {
@@ -105,22 +109,22 @@ func quickTests() []row {
 		steps: []step{function(lint)},
 	}, {
 		name: "test-unit", about: "Tests of all packages but integration; some need root",
-		takes: "10 min", peers: containerd(readers()...), diagnose: true,
-		steps: append(
+		takes: "5 min", peers: containerd(readers()...), diagnose: true,
+		steps: []step{
 			unitTests("unit", "CLEAVE_QUICK=1", computing+" "+sequential),
 			// The race detector would falsify these.
 			goTest{name: "allocations", packages: "./proxy", flags: "-run ^TestAllocation", noRace: true},
-		),
+		},
 	}, {
 		name: "test-integration", about: "Tests against real containerd, runc, critest and kubelets",
-		takes: "20 min", root: true, peers: kubernetes("critest"), diagnose: true,
-		steps: integrationTests(goTest{name: "integration", env: "CLEAVE_QUICK=1", noRace: true}),
+		takes: "6 min", root: true, peers: kubernetes("critest"), diagnose: true,
+		steps: []step{integrationTests(goTest{name: "integration", env: "CLEAVE_QUICK=1", noRace: true})},
 	}, {
 		name: "test-oracle", about: "Our decisions and mode crio against the kubelet's own code: 10 000 passes",
 		takes: "1 min", peers: []string{"kube-apiserver", "etcd"}, diagnose: true,
 		vars: []variable{oracleSeed()},
 		steps: []step{
-			goTest{name: "oracle", module: "integration/kubeletoracle", packages: ".", flags: "-timeout 20m", args: "-steps 10000 -seed ${ORACLESEED}", brief: true},
+			goTest{name: "oracle", module: "integration/kubeletoracle", packages: ".", flags: "-timeout 20m", args: "-steps 10000 -seed ${ORACLESEED} -nodes 500", brief: true},
 			goTest{name: "cadvisor", module: "integration/kubeletoracle", packages: "./cadvisor", flags: "-timeout 20m", brief: true},
 		},
 	}, {
@@ -135,11 +139,15 @@ func suites() []row {
 	runs := variable{"RUNS", "10", "how often each case runs"}
 	return []row{{
 		name: "test-long", about: "The unit and integration tests with all that `make test` leaves out, and the race detector in cleave itself",
-		takes: "20 min", root: true, peers: append(kubernetes("critest"), readers()...), diagnose: true,
-		steps: append(unitTests("long-unit", "", computing), integrationTests(goTest{name: "long"})...),
+		takes: "1 h", root: true, peers: append(kubernetes("critest"), readers()...), diagnose: true,
+		steps: []step{
+			unitTests("long-unit", "", computing),
+			integrationTests(goTest{name: "long"}),
+			goTest{name: "long-timed", env: sharedPrograms, packages: "./integration/crio ./integration/status", flags: "-p 1 -run " + timedTests, brief: true},
+		},
 	}, {
 		name: "test-api", about: "The Go packages that others may import, compared with each release by apidiff",
-		takes: "1 min", needs: "git history",
+		takes: "3 min", needs: "git history",
 		steps: []step{goTest{name: "api", env: "CLEAVE_APIDIFF=1", packages: "./released", flags: "-timeout 30m -run ^TestAPIDiff$", noRace: true}},
 	}, {
 		name: "test-upgrade", about: "A node goes from each release to this checkout and back, by restart and by handover",

@@ -52,15 +52,13 @@ func suiteCases() []suiteCase {
 // options.
 func TestSuite(t *testing.T) {
 	t.Parallel()
+	need.Long(t)
 	for _, tc := range suiteCases() {
 		t.Run(tc.name, func(t *testing.T) {
 			if os.Getenv("CLEAVE_SUITE") != "all" {
 				t.Parallel() // many concurrent sets would need as many disks
 			}
 			need.Root(t)
-			if tc.fs == "" {
-				need.Long(t)
-			}
 			// For this name the suite expects that renaming a lower folder fails in
 			// an overlay (Linux, overlayfs.rst: redirect_dir).
 			const overlay = "overlayfs"
