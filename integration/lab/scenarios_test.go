@@ -15,7 +15,7 @@ const allEnv = "CLEAVE_LAB"
 
 const folder = "../../docs/lab"
 
-// few are the scenarios that are always played, in addition to the one of TestDocumentedCommands:
+// few are the scenarios that `make test-long` plays, in addition to the one of TestDocumentedCommands:
 // one with a process that holds a deleted file open, and one with a disk filled from outside of
 // pods.
 func few() []string { return []string{"deleted-open", "disk-full"} }

@@ -55,7 +55,7 @@ type Options struct {
 }
 
 // Run is a lab run. Everything that it makes must be in Dir, and everything that it starts must
-// forwardConn Env.
+// have Env.
 type Run struct {
 	dir    string
 	pipe   *os.File

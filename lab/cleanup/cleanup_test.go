@@ -73,7 +73,8 @@ func victim(base string) error {
 		}
 	}
 	fmt.Println(run.Dir())
-	select {}
+	time.Sleep(time.Hour) // without cgo an empty select ends the program as a deadlock
+	return run.Close(ctx)
 }
 
 // startVictim returns the victim and its run's folder.
@@ -148,11 +149,8 @@ func TestStaleRunIsCleanedByTheNext(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = cmd.Wait() //nolint:errcheck // killed: its status says nothing
-	// A process that is in the middle of an exec shows no environment.
-	for deadline := time.Now().Add(20 * time.Second); !processesIn(t, dir); {
-		if time.Now().After(deadline) {
-			t.Fatal("the stale run has no processes: the test shows nothing")
-		}
+	if !processesIn(t, dir) {
+		t.Fatal("the stale run has no processes: the test shows nothing")
 	}
 	var said strings.Builder
 	// The lock of the killed processes is released only when the kernel has torn them down, so the

@@ -29,7 +29,7 @@ type Namespaces struct {
 	mu        sync.Mutex
 	forwards  []net.Listener        // guarded by mu
 	open      map[net.Conn]struct{} // guarded by mu; nil after Close
-	following sync.WaitGroup        // the goroutines that forwardConn connections
+	following sync.WaitGroup        // the goroutines that forward connections
 }
 
 // New makes both namespaces, with the loopback up and no other interface, and binds it to files in
