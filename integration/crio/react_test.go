@@ -359,14 +359,12 @@ func (c *cluster) tainted(ctx context.Context) (bool, error) {
 	}), nil
 }
 
-// TestFullNodeAdmitsNoPods: a disk fills up to where cleave reclaims, but the kubelet does nothing
-// yet. The cluster sees that, and only pods that tolerate it are scheduled; when there is enough
-// space again all of that ends.
+// TestFullNodeAdmitsNoPods: a disk that the kubelet does not watch falls below its threshold. The cluster
+// sees that, and only pods that tolerate it are scheduled; when there is enough space again all of that ends.
 func TestFullNodeAdmitsNoPods(t *testing.T) {
 	need.Long(t)
-	const kubeletPercent, oursPercent = 30, 32
 	c := start(t, options{
-		mode: config.ModeCRI, account: true, settings: eviction(map[string]string{"nodefs.available": fmt.Sprintf("%d%%", kubeletPercent)}),
+		mode: config.ModeCRI, separate: true, account: true, settings: eviction(map[string]string{"nodefs.available": "30%", "imagefs.available": "30%"}),
 		cleave: func(cfg *config.Config) {
 			cfg.Reclaim.Enabled = true
 			cfg.Kube = config.Kube{Admission: true, Conditions: true, Events: true, Taint: true}
@@ -391,9 +389,9 @@ func TestFullNodeAdmitsNoPods(t *testing.T) {
 	})
 	wait.Eventually(ctx, t, "the innocent pod is reported to go first", func() error { return c.wouldGo(ctx, "innocent", 100<<20) })
 	disk := c.node.Disks[diskContainers].Path()
-	testnode.Leave(t, filepath.Join(disk, "hog"), testnode.SpaceOf(t, disk).CapacityBytes*(kubeletPercent+oursPercent)/200)
+	testnode.Leave(t, filepath.Join(disk, "hog"), testnode.SpaceOf(t, disk).CapacityBytes*29/100)
 	wait.Eventually(ctx, t, "the conditions say that the disk is short", func() error {
-		return c.conditions(ctx, corev1.ConditionTrue, corev1.ConditionFalse, corev1.ConditionTrue)
+		return c.conditions(ctx, corev1.ConditionFalse, corev1.ConditionFalse, corev1.ConditionTrue)
 	})
 	wait.Eventually(ctx, t, "the node is tainted", func() error {
 		if on, err := c.tainted(ctx); !on || err != nil {
@@ -401,9 +399,8 @@ func TestFullNodeAdmitsNoPods(t *testing.T) {
 		}
 		return nil
 	})
-	// No pod is evicted above the kubelet's threshold, and none is named as the next one.
-	if s, err := c.node.Cleave.Status(ctx); err != nil || s.Reclaim.Counts.Evicted > 0 || s.Reclaim.Outcome == engine.Pressure {
-		t.Errorf("above the kubelet's threshold cleave says %+v, %v", s.Reclaim, err)
+	if s, err := c.node.Cleave.Status(ctx); err != nil || s.Reclaim.Counts.Evicted > 0 {
+		t.Errorf("no pod has filled the disk, and cleave says %+v, %v", s.Reclaim, err)
 	}
 	if _, err := c.plane.Run(ctx, script("tolerant", "sleep 100000")); err != nil {
 		t.Fatal(err)
