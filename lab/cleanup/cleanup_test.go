@@ -73,7 +73,7 @@ func victim(base string) error {
 		}
 	}
 	fmt.Println(run.Dir())
-	time.Sleep(time.Hour) // without cgo an empty select ends the program as a deadlock
+	<-time.After(time.Hour) // without cgo an empty select ends the program as a deadlock
 	return run.Close(ctx)
 }
 
