@@ -34,7 +34,8 @@ func TestMain(m *testing.M) {
 	adaptation.SetPluginRequestTimeout(requestTimeout)
 	goleak.VerifyTestMain(m,
 		// NRI's own goroutines, which end some time after their connections.
-		goleak.IgnoreAnyFunction("github.com/containerd/nri/pkg/adaptation.(*plugin).close"))
+		goleak.IgnoreAnyFunction("github.com/containerd/nri/pkg/adaptation.(*plugin).close"),
+		goleak.IgnoreAnyFunction("github.com/containerd/nri/pkg/adaptation.(*plugin).synchronize"))
 }
 
 // patience bounds what a test waits for.
