@@ -10,7 +10,7 @@ import (
 
 func rolloutCommand() *cobra.Command {
 	var o rollout.Options
-	var apply bool
+	var apply, checkRoom bool
 	cmd := &cobra.Command{
 		Use:   "rollout [-- INSTALL FLAGS]",
 		Short: "Install, upgrade or uninstall cleave on this pod's node, for the Helm chart",
@@ -26,7 +26,11 @@ something has undone.`,
 	flags.BoolVar(&o.Spec.Uninstall, "uninstall", false, "take cleave off the node")
 	flags.StringVar(&o.State, "state", "", "keep running, and write the node's state to this `file`")
 	flags.BoolVar(&apply, "apply", false, "make the prepared change; systemd runs this on the node")
+	flags.BoolVar(&checkRoom, "check-room", false, "print why the node has no room for cleave; systemd runs this there")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if checkRoom {
+			return rollout.CheckRoom(cmd.Context(), cmd.OutOrStdout())
+		}
 		if apply {
 			return rollout.Apply(cmd.Context(), cmd.OutOrStdout())
 		}

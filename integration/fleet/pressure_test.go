@@ -97,16 +97,27 @@ printf 'version: 1\nsnapshotter: {imageRoot: /mnt/a/images, containerRoot: /srv/
 		refuses(t, "cleave install --yes", "all files are restored")
 	})
 	part(t, "the roll-out waits for room", func(t *testing.T) {
-		n.sh(t, "sh /opt/leave /srv -100")
+		n.sh(t, "sh /opt/leave /srv 110") // less than two copies of the program and the state files
 		pid := n.sh(t, kubelet)
 		r.helm(t, "install", "1.0.0", "mode=cri")
-		contains(t, r.says(t, "is blocked", "rollout"), "DiskPressure", "cleave prune", "is not stopped")
+		contains(t, r.says(t, "is blocked", "rollout"), "with cleave's files", "DiskPressure", "30%", "cleave prune", "is not stopped")
+		if files := n.sh(t, "ls -A /var/lib/cleave/rollout"); files != "" {
+			t.Errorf("the pod has written to the node: %s", files)
+		}
 		if n.sh(t, kubelet) != pid {
 			t.Error("the kubelet was restarted")
 		}
 		n.sh(t, "rm /srv/ballast")
 		r.rolledOut(t)
 		n.sh(t, kubeletUsesCleave)
+		// The same image needs no copy, but another mode restarts the kubelet.
+		n.sh(t, "sh /opt/leave /srv -100")
+		pid = n.sh(t, kubelet)
+		r.helm(t, "upgrade", "1.0.0", "mode=observe")
+		contains(t, r.says(t, "is blocked", "rollout"), "the kubelet can't be restarted now", "DiskPressure", "is not stopped")
+		if n.sh(t, kubelet) != pid {
+			t.Error("the kubelet was restarted for another mode")
+		}
 		r.do(t, "helm", "uninstall", "cleave", "-n", "cleave")
 	})
 	t.Run("an uninstall and a mend", func(t *testing.T) {

@@ -145,18 +145,27 @@ func (p Pressure) With(more ...Shortage) Pressure {
 
 // String says what a restart would do, and why.
 func (p Pressure) String() string {
-	var conditions, reasons []string
+	var conditions []string
 	pods := "BestEffort pods" // ADM-2
 	for _, s := range p {
 		condition := s.Threshold.Signal.Condition()
 		if condition != engine.MemoryPressure {
 			pods = "pods"
 		}
-		conditions, reasons = append(conditions, string(condition)), append(reasons, s.reason())
+		conditions = append(conditions, string(condition))
 	}
 	slices.Sort(conditions)
 	return fmt.Sprintf("a restarted kubelet would have %s at once and reject its running %s: %s",
-		strings.Join(slices.Compact(conditions), " and "), pods, strings.Join(reasons, "; "))
+		strings.Join(slices.Compact(conditions), " and "), pods, p.Reasons())
+}
+
+// Reasons names the thresholds, each with its figures.
+func (p Pressure) Reasons() string {
+	var reasons []string
+	for _, s := range p {
+		reasons = append(reasons, s.reason())
+	}
+	return strings.Join(reasons, "; ")
 }
 
 // Remedy says how to make room.

@@ -42,6 +42,8 @@ type effect struct {
 	toSplit, fromSplit bool
 	// programBytes is the size of a program that is still to be copied.
 	programBytes int64
+	// secondCopy is a folder that gets the program too; empty if there is none.
+	secondCopy string
 }
 
 // IgnorePressure lets the installer restart the kubelet even if that rejects its pods.
@@ -49,14 +51,7 @@ func (i *Installer) IgnorePressure() { i.ignoresPressure = true }
 
 // mayRestart returns [ErrPressure] if the kubelet must not be restarted. Otherwise notes has the risks that remain.
 func (i *Installer) mayRestart(ctx context.Context, e effect) (notes []string, _ error) {
-	found, _ := nodestate.Find(ctx, i.cfg, false, []string{i.cfg.Listen.Endpoint.Path(), endpoint.Socket(crioEndpoint)}) //nolint:errcheck // then no kubelet is found
-	down := false
-	if found.Kubelet == nil {
-		k, err := i.Kubelet(ctx)
-		if down = errors.Is(err, kubelet.ErrNotRunning); err == nil {
-			found.Kubelet = &k
-		}
-	}
+	found, down := i.find(ctx)
 	pressure, unknown := e.pressure(ctx, found)
 	if unknown != nil && !down {
 		notes = append(notes, "could not check all eviction thresholds: "+strings.ReplaceAll(unknown.Error(), "\n", "; "))
@@ -72,6 +67,30 @@ func (i *Installer) mayRestart(ctx context.Context, e effect) (notes []string, _
 		return nil, fmt.Errorf("%w: %s.\nTo go on, %s", ErrPressure, pressure, pressure.Remedy())
 	}
 	return notes, ctx.Err()
+}
+
+// CheckRoom returns an error if a disk would be short once a program is copied to a folder, and installed from there.
+// A disk that gets no file does not count, nor does one that is not found.
+func (i *Installer) CheckRoom(ctx context.Context, folder string, programBytes int64, firstInstall bool) error {
+	found, _ := i.find(ctx)
+	short, _ := effect{startsCleave: firstInstall, programBytes: programBytes, secondCopy: folder}.pressure(ctx, found) //nolint:errcheck // the result covers the known disks
+	if short = slices.DeleteFunc(short, func(s admission.Shortage) bool { return s.Mountpoint == "" || s.Cost == 0 }); len(short) == 0 {
+		return nil
+	}
+	return fmt.Errorf("with cleave's files the node would have DiskPressure: %s.\nTo go on, %s", short.Reasons(), short.Remedy())
+}
+
+// find looks for the node's kubelet and folders. down says that no kubelet is running.
+func (i *Installer) find(ctx context.Context) (found nodestate.Found, down bool) {
+	found, _ = nodestate.Find(ctx, i.cfg, false, []string{i.cfg.Listen.Endpoint.Path(), endpoint.Socket(crioEndpoint)}) //nolint:errcheck // then no kubelet is found
+	if found.Kubelet != nil {
+		return found, false
+	}
+	k, err := i.Kubelet(ctx)
+	if err == nil {
+		found.Kubelet = &k
+	}
+	return found, errors.Is(err, kubelet.ErrNotRunning)
 }
 
 // pressure examines the node as it will be.
@@ -96,6 +115,9 @@ func (e effect) costs(prober *fsstats.Prober, cfg config.Config) (out []admissio
 		}
 	}
 	write(systemd.Executable, engine.EphemeralStorage, e.programBytes)
+	if e.secondCopy != "" {
+		write(e.secondCopy, engine.EphemeralStorage, e.programBytes)
+	}
 	if e.startsCleave {
 		write(cfg.StateDir, engine.EphemeralStorage, daemonBytes)
 		write(cfg.StateDir, engine.Inodes, daemonInodes)

@@ -147,10 +147,9 @@ func (v version) programIsIn(root string) bool {
 
 // linkProgram hard-links this version's program from one folder of Dir into another, if the first has it. Files there are only
 // replaced by a rename. The installed program is never linked: overwriting it would destroy the copy for a rollback too.
-func (v version) linkProgram(from, to string) {
-	if link := filepath.Join(to, systemd.Executable); v.programIsIn(from) && os.MkdirAll(filepath.Dir(link), 0o755) == nil {
-		_ = os.Link(filepath.Join(from, systemd.Executable), link) //nolint:errcheck // then write copies it
-	}
+func (v version) linkProgram(from, to string) (linked bool) {
+	link := filepath.Join(to, systemd.Executable)
+	return v.programIsIn(from) && os.MkdirAll(filepath.Dir(link), 0o755) == nil && os.Link(filepath.Join(from, systemd.Executable), link) == nil
 }
 
 // write writes the files below a root, each completely or not at all, and the spec last. It keeps the program if that is there

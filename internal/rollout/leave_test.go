@@ -17,7 +17,7 @@ func TestLeave(t *testing.T) {
 	t.Parallel()
 	attemptOf := func(f *fake, program string) { f.stays(program, Spec{}, time.Second) }
 	staged := func(f *fake) {
-		if err := f.newPod(f.t.Context(), "v1", Spec{}).stage(); err != nil {
+		if err := f.newPod(f.t.Context(), "v1", Spec{}).stage(f.t.Context()); err != nil {
 			f.t.Fatal(err)
 		}
 	}

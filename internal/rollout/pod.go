@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/kube/lease"
@@ -37,6 +38,8 @@ type pod struct {
 	// wanted makes the version, which has the whole program and so is not kept. sum identifies it.
 	wanted func() (version, error)
 	sum    string
+	// room returns why the program must not be copied to the node.
+	room func(ctx context.Context, configuration []byte) error
 	// change has the node run [Apply], or joins one that is running, and returns at its end.
 	change func(ctx context.Context) error
 	// check returns why cleave is not active on the node. It is nil in an uninstall.
@@ -127,7 +130,7 @@ func (p pod) reconcile(ctx context.Context, mend bool) (attempt, error) {
 	if a = (attempt{Of: p.sum, State: running}); mend {
 		a.Of += mendMark
 	}
-	switch err := p.stage(); {
+	switch err := p.stage(ctx); {
 	case errors.Is(err, syscall.EROFS), errors.Is(err, os.ErrPermission):
 		a.end("", unchanged{unfit, err})
 		return a, nil
@@ -155,13 +158,18 @@ func (p pod) waiting(ctx context.Context) func(error) {
 }
 
 // stage writes the new files, which change nothing yet.
-func (p pod) stage() error {
+func (p pod) stage(ctx context.Context) error {
 	defer debug.FreeOSMemory()
+	staged := filepath.Join(p.dir, next)
 	wanted, err := p.wanted()
-	if staged := filepath.Join(p.dir, next); err == nil {
+	if err == nil {
 		err = drop(staged)
-		wanted.linkProgram(filepath.Join(p.dir, current), staged)
-		err = errors.Join(err, wanted.write(staged))
+	}
+	if err == nil && !wanted.linkProgram(filepath.Join(p.dir, current), staged) {
+		err = p.room(ctx, wanted[config.DefaultPath])
+	}
+	if err == nil {
+		err = wanted.write(staged)
 	}
 	if err != nil {
 		return fmt.Errorf("copy cleave to the node: %w", err)

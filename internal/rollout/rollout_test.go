@@ -39,6 +39,8 @@ type fake struct {
 	replaced int
 	// pressure is found before a change, latePressure only by its install.
 	pressure, latePressure error
+	// noRoom is why the node takes no copy of the program.
+	noRoom error
 	// lastPodStays says that a drain evicts all pods but one.
 	lastPodStays bool
 }
@@ -150,6 +152,7 @@ func (f *fake) newPod(ctx context.Context, program string, w Spec) pod {
 	return pod{
 		dir: f.dir, node: "n", leases: f, wanted: func() (version, error) { return wanted, nil }, sum: wanted.sum(),
 		report: func(context.Context, gateway.Rollout) {},
+		room:   func(context.Context, []byte) error { return f.noRoom },
 		change: func(context.Context) error { return change{root: f.root, dir: f.dir, node: f}.run(ctx) },
 	}
 }

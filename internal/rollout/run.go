@@ -77,6 +77,9 @@ func (o Options) pod(ctx context.Context, out io.Writer, dir, socket string) (po
 	}
 	p := pod{
 		dir: dir, node: o.Node, leases: lease.Leases{API: api, Namespace: o.Namespace, Count: o.Leases}, wanted: o.version, sum: wanted.sum(), report: r.report,
+		room: func(ctx context.Context, configuration []byte) error {
+			return askForRoom(ctx, socket, configuration, out)
+		},
 		change: func(ctx context.Context) error {
 			return withToken(ctx, cfg.BearerTokenFile, dir, func(ctx context.Context) error { return startUnit(ctx, socket) })
 		},
@@ -91,7 +94,7 @@ func (o Options) version() (version, error) {
 		return nil, fmt.Errorf("the chart's values make an invalid configuration, and the node is unchanged: %w", err)
 	}
 	configuration, errConfig := os.ReadFile(o.Config)
-	program, errProgram := os.ReadFile("/proc/self/exe")
+	program, errProgram := os.ReadFile(ownProgram)
 	if err := errors.Join(errConfig, errProgram); err != nil {
 		return nil, err
 	}

@@ -65,9 +65,9 @@ func startUnit(ctx context.Context, socket string) error {
 	}
 }
 
-// property is a unit's setting whose value is a string.
-func property(name, value string) dbus.Property {
-	return dbus.Property{Name: name, Value: dbus.PropDescription(value).Value}
+// property is a setting of a unit.
+func property(name string, value any) dbus.Property {
+	return dbus.Property{Name: name, Value: godbus.MakeVariant(value)}
 }
 
 func withSystemd(ctx context.Context, socket string, do func(*dbus.Conn) (bool, error)) (bool, error) {
