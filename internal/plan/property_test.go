@@ -67,7 +67,7 @@ type announcement struct {
 
 var (
 	plannedItem = regexp.MustCompile(`item-\d+`)
-	dueVictim   = regexp.MustCompile(`(?m)then cleave evicts shop/(pod-\d+)(?:$|, unless)`)
+	dueVictim   = regexp.MustCompile(`then cleave evicts shop/(pod-\d+) if the disk still needs room`)
 )
 
 func (n *randomNode) announce(t *testing.T, loop evict.Status) (out [3]announcement) {

@@ -80,7 +80,9 @@ func evictNext(r *ReclaimStatus, d *assessment.Disk, short Short) string {
 		return "then cleave evicts no pod: " + page.Name(d.NoVictim)
 	}
 	text := "then cleave evicts " + page.Name(d.Victim.Pod.String())
-	if !d.Victim.Due {
+	if d.Victim.Due {
+		text += " if the disk still needs room"
+	} else {
 		text += ", at less than " + short.amount(clamp.Uint64(d.Victim.Below)) + " free"
 		if m := short.Mark; m != nil && m.GraceSeconds > 0 {
 			text += " or after the soft threshold's grace period"

@@ -62,13 +62,13 @@ WHO    media/thumbs  31.0Gi in its writable layer, +6.0Gi in 10 min: /app/cache/
 		{"cleave only reports", func(s *Status) {
 			s.Last = &LastAction{At: now.Add(-6 * time.Minute), By: ByKubelet, Text: "evicted shop/web-2"}
 		}, who +
-			`NEXT   the kubelet deletes dead containers and unused images, then evicts pods
+			`NEXT   the kubelet deletes dead containers and unused images; if that is not enough, it evicts pods
 LOOK   cleave du thumbs -n media    cleave images
 LAST   09:14 the kubelet evicted shop/web-2
 `},
 		{"cleave reclaims", reclaims, who + `GROWS  media/thumbs grew
 NEXT   cleave deletes build:41, frees 2.0Gi
-       then cleave evicts media/thumbs
+       then cleave evicts media/thumbs if the disk still needs room
 LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
 `},
 		{"within its request", func(s *Status) {
@@ -79,12 +79,12 @@ LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
 GROWS  media/thumbs grew
 NEXT   cleave deletes build:41, frees 2.0Gi
        cleave evicts no pod (reclaim.evict is off)
-       the kubelet deletes dead containers and unused images, then evicts pods
+       the kubelet deletes dead containers and unused images; if that is not enough, it evicts pods
 LOOK   cleave du new -n shop    cleave explain shop/new
 `},
 		{"the kubelet's victim, and a pod that holds more than it counts", func(s *Status) {
 			s.Kubelet.Next = []NextPods{{Signal: engine.ImageFSAvailable, RequestBytes: map[string]uint64{"u1": 1 << 30}, Pods: []NextPod{{Namespace: "shop", Name: "new", Used: &gain}}}}
-		}, who + `NEXT   the kubelet deletes dead containers and unused images, then evicts shop/new, counted at 2.0Gi
+		}, who + `NEXT   the kubelet deletes dead containers and unused images; if that is not enough, it evicts shop/new, counted at 2.0Gi
 LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
 `},
 		{"a disk that the kubelet does not see", func(s *Status) { s.Filesystems[0].Roles, s.Holders = []fsstats.Role{fsstats.ContainerFS}, nil },
@@ -100,7 +100,7 @@ LOOK   cleave top
 		}, who + `GROWS  nothing was seen to grow much in the last hour
 NEXT   cleave deletes build:41, frees 2.0Gi
        then cleave evicts no pod: no pod is a cause
-       the kubelet deletes dead containers and unused images, then evicts media/thumbs or a pod of equal rank, counted at 31.0Gi
+       the kubelet deletes dead containers and unused images; if that is not enough, it evicts media/thumbs or a pod of equal rank, counted at 31.0Gi
 LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
 `},
 		{"what grew", func(s *Status) {
@@ -119,7 +119,7 @@ GREW   /dev/sda1 since 03:20: +11.0Gi
        by kind: no owner +1.0Gi
 `},
 		{"cleave is paused", func(s *Status) { reclaims(s); s.Reclaim.Paused = "by `cleave pause`" }, who + "GROWS  media/thumbs grew\nNEXT   cleave deletes and evicts nothing: paused by `cleave pause`\n" +
-			`       the kubelet deletes dead containers and unused images, then evicts pods
+			`       the kubelet deletes dead containers and unused images; if that is not enough, it evicts pods
 LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
 `},
 		{"no kubelet", func(s *Status) { s.Kubelet.PID = 0; s.Holders = nil }, `SHORT  /dev/sda1 (volumes, images, writable layers, logs): 1.0Gi free of 80.0Gi; no kubelet was found; by default it evicts below 8.0Gi

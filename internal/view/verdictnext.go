@@ -143,12 +143,12 @@ func (s Status) kubeletNext(short Short, f FilesystemStatus) string {
 	for _, r := range engine.ReclaimFor(signal, layout) {
 		first = append(first, string(r))
 	}
-	then := "evicts pods"
+	link, then := "; if that is not enough, it ", "evicts pods"
 	blind := !s.Kubelet.SeesContainerFS && s.Layout == fsstats.LayoutSplit && slices.Contains(f.Roles, fsstats.ContainerFS)
 	switch n := nextOn(s.Kubelet.Next, f); {
 	case n == nil || (n.Signal.Resource() == engine.Inodes) != short.Inodes: // there is no ranking for this shortage
 	case n.NoVictim != "" || len(n.Pods) == 0:
-		then = "evicts no pod: " + cmp.Or(n.NoVictim, "none uses this disk")
+		link, then = ", and ", "evicts no pod: " + cmp.Or(n.NoVictim, "none uses this disk")
 	case blind && n.Pods[0].Used != nil && (n.Tied || clamp.Uint64(*n.Pods[0].Used) < short.Capacity/100):
 		return "the kubelet does not count writable layers here, so it may evict any pod, such as " + n.Pods[0].String()
 	default:
@@ -157,7 +157,7 @@ func (s Status) kubeletNext(short Short, f FilesystemStatus) string {
 	if len(first) == 0 {
 		return "the kubelet " + then
 	}
-	return "the kubelet deletes " + strings.Join(first, " and ") + ", then " + then
+	return "the kubelet deletes " + strings.Join(first, " and ") + link + then
 }
 
 // evicts names the first pod of the kubelet's ranking.
