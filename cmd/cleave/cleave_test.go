@@ -163,17 +163,43 @@ func TestFlagsAreValidated(t *testing.T) {
 	}
 }
 
-// A pasted prune has to keep what the user's configuration keeps, and to act on the runtime that was looked at.
-func TestFixHasTheUsersFlags(t *testing.T) {
-	t.Parallel()
+// fullDaemon answers for a full disk, on which it has counted garbage while it keeps the images "base:*".
+func fullDaemon(t *testing.T) (socket string) {
+	t.Helper()
 	fs := fsstats.Filesystem{Device: fsstats.Device{Major: 8, Minor: 1}, Mountpoint: "/", CapacityBytes: 1 << 30}
 	s := view.Status{
 		Filesystems: []view.FilesystemStatus{{Filesystem: fs, Roles: []fsstats.Role{fsstats.NodeFS}}},
-		Prunable:    &fix.Prunable{Prunes: []fix.Prune{{Device: "8:1", Risk: fix.Safe, Amount: fix.Amount{Bytes: 1 << 29}}}},
+		Prunable:    &fix.Prunable{Keep: []string{"base:*"}, Prunes: []fix.Prune{{Device: "8:1", Risk: fix.Safe, Amount: fix.Amount{Bytes: 1 << 29}}}},
 	}
 	s.Short = view.Shortages(s.Filesystems, nil)
-	socket := answering(t, map[string]any{api.StatusPath: s, api.TopPath: top.NodeOf(s, &node.State{}), api.ExplainPath: view.Explained{}})
-	dir := t.TempDir()
+	return answering(t, map[string]any{api.StatusPath: s, api.TopPath: top.NodeOf(s, &node.State{}), api.ExplainPath: view.Explained{}})
+}
+
+func TestFixPromisesNoImageThatThePruneKeeps(t *testing.T) {
+	t.Parallel()
+	socket := fullDaemon(t)
+	for keep, want := range map[string]string{"base:*": "# frees 512.0Mi", "app:*": "# shows what can be deleted"} {
+		file := writeConfig(t, "version: 1\ncontrol: {endpoint: "+socket+"}\nimages: {keep: ['"+keep+"']}\n")
+		if out := mustRun(t, "status", "--config", file); !strings.Contains(out, want) || strings.Count(out, "cleave prune") != 1 {
+			t.Errorf("with %s kept: want one prune, with %q, in\n%s", keep, want, out)
+		}
+	}
+}
+
+// The output of `cleave lab shell -- cleave` is read outside the lab, where a plain prune acts on the machine.
+func TestFixNamesTheLab(t *testing.T) {
+	file := writeConfig(t, "version: 1\ncontrol: {endpoint: "+fullDaemon(t)+"}\n")
+	t.Setenv("CLEAVE_LAB", filepath.Dir(file))
+	t.Setenv("CLEAVE_CONFIG", file)
+	if out, want := mustRun(t, "status"), "cleave prune --yes --config "+file; !strings.Contains(out, want) {
+		t.Errorf("want %q in\n%s", want, out)
+	}
+}
+
+// A pasted prune has to keep what the user's configuration keeps, and to act on the runtime that was looked at.
+func TestFixHasTheUsersFlags(t *testing.T) {
+	t.Parallel()
+	socket, dir := fullDaemon(t), t.TempDir()
 	file, runtime := filepath.Join(dir, "my config"), "unix://"+filepath.Join(dir, "r")
 	write(t, file, "version: 1\ncontrol: {endpoint: %s}\n", socket)
 	want := "cleave prune --yes --config '" + file + "' --runtime-endpoint " + runtime + "    # frees"

@@ -49,7 +49,7 @@ func lookFlags(cmd *cobra.Command, more ...string) *looker {
 func (l *looker) reach(cmd *cobra.Command, cfg config.Config) (api.Peer, error) {
 	// With nothing but a socket named, the question is for that process: scripts check it so.
 	if l.flags.Changed("control") && !l.fixedRuntime() && !l.flags.Changed("config") {
-		return l.flagged(api.Socket(cfg.Control.Endpoint.Path())), nil
+		return l.flagged(cfg, api.Socket(cfg.Control.Endpoint.Path())), nil
 	}
 	o := inspect.LookOptions{Version: programVersion(), FixedRuntime: l.fixedRuntime(), KeepCurrent: l.keepCurrent, Notice: cmd.ErrOrStderr(), Progress: l.progress.Show}
 	if o.AnyMachine = l.anyMachine; l.quiet {
@@ -59,14 +59,17 @@ func (l *looker) reach(cmd *cobra.Command, cfg config.Config) (api.Peer, error) 
 	if err != nil {
 		return nil, err
 	}
-	return l.flagged(peer), nil
+	return l.flagged(cfg, peer), nil
 }
 
 // flagged adds the given flags that `cleave prune` has too. Without them a suggested prune could ignore
 // images.keep, or act on another runtime.
-func (l *looker) flagged(peer api.Peer) api.Peer {
-	p := view.FlaggedPeer{Peer: peer}
-	for _, name := range []string{"config", "runtime-endpoint", "control"} {
+func (l *looker) flagged(cfg config.Config, peer api.Peer) api.Peer {
+	p := view.FlaggedPeer{Peer: peer, Keep: cfg.Images.Keep}
+	if path, named := l.file(); named {
+		p.Flags = []string{"--config", shell.Quote(path)}
+	}
+	for _, name := range []string{"runtime-endpoint", "control"} {
 		if l.flags.Changed(name) {
 			p.Flags = append(p.Flags, "--"+name, shell.Quote(l.flags.Lookup(name).Value.String()))
 		}

@@ -118,13 +118,19 @@ func settingsFlags(cmd *cobra.Command, names ...string) *settings {
 	return s
 }
 
-// load returns the effective configuration: the file, or the defaults if none is named and none is
-// at the usual path, overridden by flags. In the shell of a lab the lab's file counts as named.
-func (s *settings) load() (config.Config, error) {
-	path, named := s.path, s.flags.Changed("config")
+// file is the configuration's path, and whether the user has named it. In the shell of a lab the lab's file counts as named.
+func (s *settings) file() (path string, named bool) {
+	named = s.flags.Changed("config")
 	if lab := os.Getenv("CLEAVE_CONFIG"); lab != "" && labFolder() != "" && !named {
-		path, named = lab, true
+		return lab, true
 	}
+	return s.path, named
+}
+
+// load returns the effective configuration: the file, or the defaults if none is named and none is
+// at the usual path, overridden by flags.
+func (s *settings) load() (config.Config, error) {
+	path, named := s.file()
 	cfg, err := config.Load(path)
 	if errors.Is(err, config.ErrMissing) && !named {
 		cfg, err = config.Default(), nil

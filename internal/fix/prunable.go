@@ -14,6 +14,8 @@ type Prunable struct {
 	// Prunes has the plain prune, and those with one of its offers, on each disk.
 	Prunes   []Prune   `json:"prunes,omitempty"`
 	Journals []Journal `json:"journals,omitempty"`
+	// Keep is the images.keep that was applied.
+	Keep []string `json:"keep,omitempty"`
 	// Problems say what was not searched.
 	Problems []string `json:"problems,omitempty"`
 }

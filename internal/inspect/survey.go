@@ -15,6 +15,7 @@ import (
 
 // openSurveys wires the surveys of garbage. Each reads the store by itself, so that reclaim keeps its picture.
 func (in *Inspector) openSurveys(conn *grpc.ClientConn) {
+	in.prunable.Keep = in.cfg.Images.Keep
 	in.prunable.Places = func() []fsstats.Place { return in.node.State().Layout.Places }
 	in.prunable.FilesystemOf = func(path string) (fsstats.Filesystem, error) { return in.node.FilesystemOf(path) }
 	in.prunable.Plan = func(ctx context.Context) *prune.Plan {

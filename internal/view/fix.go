@@ -35,12 +35,17 @@ type FlaggedPeer struct {
 	api.Peer
 	// Flags lead `cleave prune` to the same runtime and configuration. They are quoted for a shell.
 	Flags []string
+	// Keep is images.keep of that configuration.
+	Keep []string
 }
 
 // WithFixFor is [Status.WithFix] for a peer's status: its prunes have the flags of a [FlaggedPeer].
 func (s Status) WithFixFor(peer api.Peer) Status {
 	if p, ok := peer.(FlaggedPeer); ok {
 		s.pruneFlags = p.Flags
+		if s.Prunable != nil && slices.ContainsFunc(p.Keep, func(pattern string) bool { return !slices.Contains(s.Prunable.Keep, pattern) }) {
+			s.Prunable = nil // the peer may have counted images that this prune keeps
+		}
 	}
 	return s.WithFix()
 }

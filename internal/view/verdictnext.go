@@ -148,7 +148,7 @@ func (s Status) kubeletNext(short Short, f FilesystemStatus) string {
 	switch n := nextOn(s.Kubelet.Next, f); {
 	case n == nil || (n.Signal.Resource() == engine.Inodes) != short.Inodes: // there is no ranking for this shortage
 	case n.NoVictim != "" || len(n.Pods) == 0:
-		link, then = ", and ", "evicts no pod: " + cmp.Or(n.NoVictim, "none uses this disk")
+		link, then = ", and ", "evicts no pod: "+cmp.Or(n.NoVictim, "none uses this disk")
 	case blind && n.Pods[0].Used != nil && (n.Tied || clamp.Uint64(*n.Pods[0].Used) < short.Capacity/100):
 		return "the kubelet does not count writable layers here, so it may evict any pod, such as " + n.Pods[0].String()
 	default:

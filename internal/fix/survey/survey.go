@@ -32,6 +32,8 @@ const (
 type Cache struct {
 	// Plan is that of a prune without flags.
 	Plan func(context.Context) *prune.Plan
+	// Keep is the images.keep of that plan.
+	Keep []string
 	// Places are the node's filesystems, and FilesystemOf asks the kernel for one.
 	Places       func() []fsstats.Place
 	FilesystemOf func(path string) (fsstats.Filesystem, error)
@@ -120,7 +122,7 @@ func (c *Cache) Await(ctx context.Context) {
 func (c *Cache) run(ctx context.Context) {
 	began := time.Now()
 	found := c.survey(ctx)
-	found.At = time.Now()
+	found.At, found.Keep = time.Now(), c.Keep
 	places := c.Places()
 	c.mu.Lock()
 	defer c.mu.Unlock()
