@@ -174,12 +174,18 @@ func (r *Reclaimer) planImages(ctx context.Context, s kubelet.Settings, t contro
 			return record.Step{}, err
 		}
 	}
-	choice, err := r.imageChoice(ctx, s, t, assumeShort)
+	choice, facts, err := r.imageChoice(ctx, s, t, assumeShort)
 	if err == nil && len(choice.Items()) == 0 && r.othersRemove(t) {
 		err = control.ErrOthersRemove
 	}
 	choice.ByAge = t.ByAge
-	return record.Step{Kind: t.Kind, Images: &choice, Items: choice.Items()}, err
+	items := choice.Items()
+	for i, item := range items {
+		if assumeShort && facts[item.ID].NotPullable != "" { // the notes of other steps are about their outcome
+			items[i].Note = errNotPullable.Error()
+		}
+	}
+	return record.Step{Kind: t.Kind, Images: &choice, Items: items}, err
 }
 
 // othersRemove says that an eviction for a target has to wait, because another program is removing images: their
@@ -190,16 +196,16 @@ func (r *Reclaimer) othersRemove(t control.Target) bool {
 
 // imageChoice reads the candidates: the images, with their layers and blobs as far as these are on the
 // target's filesystem.
-func (r *Reclaimer) imageChoice(ctx context.Context, s kubelet.Settings, t control.Target, assumeShort bool) (record.ImageChoice, error) {
+func (r *Reclaimer) imageChoice(ctx context.Context, s kubelet.Settings, t control.Target, assumeShort bool) (record.ImageChoice, map[string]ImageFacts, error) {
 	f, err := r.Node.Filesystem(t.Signal)
 	if err != nil {
-		return record.ImageChoice{}, err
+		return record.ImageChoice{}, nil, err
 	}
 	listing, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	images, err := r.Images.list(listing)
 	if err != nil {
-		return record.ImageChoice{}, err
+		return record.ImageChoice{}, nil, err
 	}
 	picture, err := r.Store.Picture(listing, PictureMaxAge, func(p *inventory.Picture) bool {
 		return !slices.ContainsFunc(images, func(i *runtimeapi.Image) bool {
@@ -208,7 +214,7 @@ func (r *Reclaimer) imageChoice(ctx context.Context, s kubelet.Settings, t contr
 		})
 	})
 	if err != nil {
-		return record.ImageChoice{}, err
+		return record.ImageChoice{}, nil, err
 	}
 	known := InventoryOf(picture, r.Namespace, f.Device.String())
 	known.Short = t.Urgency != control.Routine && (assumeShort || r.Node.Lacks(t.Signal) > 0)
@@ -221,7 +227,7 @@ func (r *Reclaimer) imageChoice(ctx context.Context, s kubelet.Settings, t contr
 			err = KubeletFreesError{Left: control.LeftToKubeletError{Why: why, Frees: most}, Sure: sure}
 		}
 	}
-	return choice, err
+	return choice, known.Facts, err
 }
 
 // mayNotDelete says why no image may be deleted; nil if some may. A routine collection that is too early just finds none.

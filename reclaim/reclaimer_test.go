@@ -123,6 +123,9 @@ func TestPreviewAssumesAShortage(t *testing.T) {
 		if err != nil || len(step.Items) != 2 || step.Items[1].ID != imported {
 			t.Fatalf("the preview has %+v, %v; want both images, %s last", step.Items, err, imported)
 		}
+		if step.Items[0].Note != "" || step.Items[1].Note != "it can't be pulled again" {
+			t.Errorf("want a warning about the last image only: %+v", step.Items)
+		}
 		if step, err = r.Run(t.Context(), target, step); n.runtime.Inventory().Layers[imported] == nil {
 			t.Errorf("it was deleted without a shortage: %+v, %v", step.Items, err)
 		}
