@@ -177,9 +177,8 @@ func (s *Store) Pods(list []Pod, now time.Time) {
 	s.alive = there
 }
 
-// Images updates the images, with their sizes: images that are gone since the last time were
-// deleted by the kubelet, because cleave deletes none here. An image that is pulled again counts
-// anew.
+// Images updates the images, with their sizes. Those that are gone since the last time count for [Kubelet]: containerd
+// does not say who has deleted one. An image that is pulled again counts anew.
 func (s *Store) Images(sizes map[string]int64, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -325,7 +324,7 @@ func (e Event) shown() explain.Event {
 	case e.By == Cleave:
 		what, text = "cleave", "cleave would have deleted image "+e.ID
 	case e.Pod == "":
-		text = "image " + e.ID + " was deleted"
+		text = "image " + e.ID + " was deleted by the kubelet or by hand"
 	}
 	if e.Bytes != nil {
 		text += fmt.Sprintf(" (%s)", page.Bytes(uint64(max(0, *e.Bytes))))
@@ -350,7 +349,7 @@ func (t Timeline) WriteText(w io.Writer, now time.Time) error {
 	for _, row := range []struct {
 		name string
 		sum  Sum
-	}{{"the kubelet", t.Week.Kubelet}, {"cleave, in dry run", t.Week.Cleave}} {
+	}{{"what happened", t.Week.Kubelet}, {"cleave, in dry run", t.Week.Cleave}} {
 		out.Printf("%-22s  %12d   %d (%s)\n", row.name, row.sum.Pods, row.sum.Images, page.Bytes(uint64(max(0, row.sum.ImageBytes))))
 	}
 	return out.Err()
