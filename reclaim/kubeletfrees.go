@@ -5,7 +5,6 @@ import (
 
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/fsstats"
@@ -18,17 +17,6 @@ const (
 	// kubeletStartsWithin is the time allowed from the start of its process to the first search.
 	kubeletStartsWithin = time.Minute
 )
-
-// KubeletFreesError adds a lower bound to the upper one of a [control.LeftToKubeletError]. A pod is spared for what
-// the kubelet may free, but a pull can count only on what it will.
-type KubeletFreesError struct {
-	Left control.LeftToKubeletError
-	// Sure is what the images free that are certainly old enough for the kubelet; [garbage.Everything] if their size is unknown.
-	Sure int64
-}
-
-func (e KubeletFreesError) Error() string { return e.Left.Error() }
-func (e KubeletFreesError) Unwrap() error { return e.Left }
 
 // kubeletFrees is what the kubelet gains on a filesystem by deleting images, at most and for sure; some says that it may delete any.
 func (r *Reclaimer) kubeletFrees(s kubelet.Settings, p *inventory.Picture, c record.ImageChoice, on fsstats.Filesystem, signal engine.Signal) (most, sure int64, some bool) {

@@ -224,7 +224,7 @@ func (r *Reclaimer) imageChoice(ctx context.Context, s kubelet.Settings, t contr
 		if r.othersRemove(t) {
 			err = control.ErrOthersRemove
 		} else if some || len(choice.Items()) > 0 {
-			err = KubeletFreesError{Left: control.LeftToKubeletError{Why: why, Frees: most}, Sure: sure}
+			err = control.LeftToKubeletError{Why: why, Frees: most, Sure: sure}
 		}
 	}
 	return choice, known.Facts, err

@@ -326,8 +326,8 @@ func TestWhatTheKubeletIsSureToFree(t *testing.T) {
 				n.runtime.RunContainer("u1", "app", n.runtime.Pull("app:2", layer("new", gib)))
 				n.runtime.Pull("app:1", layer("old", gib))
 				_, err := r.Plan(t.Context(), everything(engine.UnusedImages))
-				if got, _ := errors.AsType[reclaim.KubeletFreesError](err); got.Sure != tc.sure || got.Left.Frees != gib {
-					t.Errorf("the kubelet frees %d to %d bytes, want %d to %d: %v", got.Sure, got.Left.Frees, tc.sure, gib, err)
+				if got, _ := errors.AsType[control.LeftToKubeletError](err); got.Sure != tc.sure || got.Frees != gib {
+					t.Errorf("the kubelet frees %d to %d bytes, want %d to %d: %v", got.Sure, got.Frees, tc.sure, gib, err)
 				}
 			})
 		})

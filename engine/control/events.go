@@ -99,6 +99,9 @@ type LeftToKubeletError struct {
 	Why error
 	// Frees is the most that deleting them frees, in the signal's unit.
 	Frees int64
+	// Sure is the part of it that is certainly old enough for the kubelet. A pull can count only on that.
+	// Both are garbage.Everything if a size is unknown.
+	Sure int64
 }
 
 func (e LeftToKubeletError) Error() string   { return e.Why.Error() }

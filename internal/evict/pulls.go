@@ -203,7 +203,7 @@ func (p *Pulls) disks(ctx context.Context) (out []control.PullDisk, _ error) {
 // leftToKubelet is the space of the images that a plan has left out because cleave has just started, and that
 // the kubelet is sure to delete at its threshold. It counts as room for a pull.
 func leftToKubelet(planned error) (bytes int64, ok bool) {
-	left, ok := errors.AsType[reclaim.KubeletFreesError](planned)
+	left, ok := errors.AsType[control.LeftToKubeletError](planned)
 	if !ok || !errors.Is(left, control.ErrTooEarly) || left.Sure == garbage.Everything {
 		return 0, false
 	}

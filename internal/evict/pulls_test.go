@@ -12,7 +12,6 @@ import (
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/kube"
-	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
@@ -55,8 +54,8 @@ func TestImagesLeftToTheKubeletAreRoomForAPull(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			left := control.LeftToKubeletError{Why: control.ErrTooEarly, Frees: max(tc.images, 500)}
-			n := &loopNode{available: 50, planError: reclaim.KubeletFreesError{Left: left, Sure: tc.images}}
+			left := control.LeftToKubeletError{Why: control.ErrTooEarly, Frees: max(tc.images, 500), Sure: tc.images}
+			n := &loopNode{available: 50, planError: left}
 			n.play(t, func() {
 				p, on := &Pulls{loop: n.loop}, control.PullDisk{Signal: engine.ImageFSAvailable, Available: 900, Highest: 1000}
 				room, err := p.reclaimable(n.t.Context(), on)

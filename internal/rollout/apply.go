@@ -147,12 +147,16 @@ func (c change) repairs() bool {
 	return err == nil
 }
 
-func (c change) markRepair(repairs bool) error {
-	switch path := filepath.Join(c.dir, repairFile); {
-	case repairs:
-		return writeFile(path, nil, 0o600)
-	case c.repairs():
-		return os.Remove(path)
+func (c change) markRepair(repairs bool) error { return c.mark(repairFile, "", repairs) }
+
+// mark writes a file in the folder, or removes it.
+func (c change) mark(name, content string, set bool) error {
+	path := filepath.Join(c.dir, name)
+	if set {
+		return writeFile(path, []byte(content), 0o600)
+	}
+	if err := os.Remove(path); !errors.Is(err, os.ErrNotExist) {
+		return err
 	}
 	return nil
 }
@@ -165,14 +169,7 @@ func (c change) evictedBefore(a attempt) bool {
 
 // markEvicted records that for the next attempt. Evictions before a crash or a reboot don't count: nothing was in their way.
 func (c change) markEvicted(a attempt) error {
-	path := filepath.Join(c.dir, evictedFile)
-	if a.State == blocked && (c.node.hasEvicted() || c.evictedBefore(a)) {
-		return writeFile(path, []byte(a.Of), 0o600)
-	}
-	if err := os.Remove(path); !errors.Is(err, os.ErrNotExist) {
-		return err
-	}
-	return nil
+	return c.mark(evictedFile, a.Of, a.State == blocked && (c.node.hasEvicted() || c.evictedBefore(a)))
 }
 
 func (c change) way() way {

@@ -27,14 +27,11 @@ func Skip(t testing.TB, format string, args ...any) {
 	t.Skipf(format, args...)
 }
 
-// Quick says whether long tests are left out, as in `make test`. That is not go test's -short, with
+// Long skips the test in `make test`; `make test-long` runs it. That is not go test's -short, with
 // which property tests try a fifth of their cases.
-func Quick() bool { return os.Getenv("CLEAVE_QUICK") == "1" }
-
-// Long skips the test in `make test`. `make test-long` runs it.
 func Long(t testing.TB) {
 	t.Helper()
-	if Quick() {
+	if os.Getenv("CLEAVE_QUICK") == "1" {
 		t.Skip("too long for `make test`: `make test-long` runs it")
 	}
 }
