@@ -389,7 +389,20 @@ func TestFullNodeAdmitsNoPods(t *testing.T) {
 	})
 	wait.Eventually(ctx, t, "the innocent pod is reported to go first", func() error { return c.wouldGo(ctx, "innocent", 100<<20) })
 	disk := c.node.Disks[diskContainers].Path()
-	testnode.Leave(t, filepath.Join(disk, "hog"), testnode.SpaceOf(t, disk).CapacityBytes*29/100)
+	testnode.Leave(t, filepath.Join(disk, "hog"), testnode.SpaceOf(t, disk).CapacityBytes*31/100)
+	settled := time.Now().Add(5 * time.Second)
+	wait.Eventually(ctx, t, "cleave has watched the disk just above its threshold", func() error {
+		s, err := c.node.Cleave.Status(ctx)
+		if err == nil && s.Reclaim.LookedAt.Before(settled) {
+			err = fmt.Errorf("its last pass was at %s", s.Reclaim.LookedAt)
+		}
+		return err
+	})
+	tainted, err := c.tainted(ctx)
+	if err = errors.Join(err, c.conditions(ctx, corev1.ConditionFalse, corev1.ConditionFalse, corev1.ConditionFalse)); tainted || err != nil {
+		t.Errorf("above the threshold: tainted: %t, %v", tainted, err)
+	}
+	testnode.Leave(t, filepath.Join(disk, "more"), testnode.SpaceOf(t, disk).CapacityBytes*29/100)
 	wait.Eventually(ctx, t, "the conditions say that the disk is short", func() error {
 		return c.conditions(ctx, corev1.ConditionFalse, corev1.ConditionFalse, corev1.ConditionTrue)
 	})
