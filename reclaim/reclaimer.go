@@ -181,7 +181,7 @@ func (r *Reclaimer) planImages(ctx context.Context, s kubelet.Settings, t contro
 	choice.ByAge = t.ByAge
 	items := choice.Items()
 	for i, item := range items {
-		if assumeShort && facts[item.ID].NotPullable != "" { // the notes of other steps are about their outcome
+		if assumeShort && facts[item.ID].NotPullable != "" { // only in a preview: Run uses the note for the outcome
 			items[i].Note = errNotPullable.Error()
 		}
 	}

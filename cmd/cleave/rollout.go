@@ -26,10 +26,10 @@ something has undone.`,
 	flags.BoolVar(&o.Spec.Uninstall, "uninstall", false, "take cleave off the node")
 	flags.StringVar(&o.State, "state", "", "keep running, and write the node's state to this `file`")
 	flags.BoolVar(&apply, "apply", false, "make the prepared change; systemd runs this on the node")
-	flags.BoolVar(&checkRoom, "check-room", false, "print why the node has no room for cleave; systemd runs this there")
+	flags.BoolVar(&checkRoom, "check-room", false, "print whether the node has room for cleave; systemd runs this there")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if checkRoom {
-			return rollout.CheckRoom(cmd.Context(), cmd.OutOrStdout())
+			return rollout.ReportRoom(cmd.Context(), cmd.OutOrStdout(), o.Spec.Uninstall)
 		}
 		if apply {
 			return rollout.Apply(cmd.Context(), cmd.OutOrStdout())

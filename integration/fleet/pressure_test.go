@@ -100,7 +100,7 @@ printf 'version: 1\nsnapshotter: {imageRoot: /mnt/a/images, containerRoot: /srv/
 		n.sh(t, "sh /opt/leave /srv 110") // less than two copies of the program and the state files
 		pid := n.sh(t, kubelet)
 		r.helm(t, "install", "1.0.0", "mode=cri")
-		contains(t, r.says(t, "is blocked", "rollout"), "with cleave's files", "DiskPressure", "30%", "cleave prune", "is not stopped")
+		contains(t, r.says(t, "is blocked", "rollout"), "copy cleave to the node", "DiskPressure", "30%", "cleave prune", "is not stopped")
 		if files := n.sh(t, "ls -A /var/lib/cleave/rollout"); files != "" {
 			t.Errorf("the pod has written to the node: %s", files)
 		}

@@ -19,7 +19,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/admission"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
-	"github.com/cleave-cri/cleave/systemd"
 	"github.com/cleave-cri/cleave/systemd/install/endpoint"
 )
 
@@ -40,10 +39,8 @@ type effect struct {
 	startsCleave bool
 	// toSplit and fromSplit say that images move to the split snapshotter's root, or back to containerd's.
 	toSplit, fromSplit bool
-	// programBytes is the size of a program that is still to be copied.
-	programBytes int64
-	// secondCopy is a folder that gets the program too; empty if there is none.
-	secondCopy string
+	// copies has the bytes that are still to be written, by path.
+	copies map[string]int64
 }
 
 // IgnorePressure lets the installer restart the kubelet even if that rejects its pods.
@@ -69,15 +66,15 @@ func (i *Installer) mayRestart(ctx context.Context, e effect) (notes []string, _
 	return notes, ctx.Err()
 }
 
-// CheckRoom returns an error if a disk would be short once a program is copied to a folder, and installed from there.
+// CheckRoom returns an error if a disk would be short after copies of so many bytes to some paths.
 // A disk that gets no file does not count, nor does one that is not found.
-func (i *Installer) CheckRoom(ctx context.Context, folder string, programBytes int64, firstInstall bool) error {
+func (i *Installer) CheckRoom(ctx context.Context, copies map[string]int64, firstInstall bool) error {
 	found, _ := i.find(ctx)
-	short, _ := effect{startsCleave: firstInstall, programBytes: programBytes, secondCopy: folder}.pressure(ctx, found) //nolint:errcheck // the result covers the known disks
+	short, _ := effect{startsCleave: firstInstall, copies: copies}.pressure(ctx, found) //nolint:errcheck // the result covers the known disks
 	if short = slices.DeleteFunc(short, func(s admission.Shortage) bool { return s.Mountpoint == "" || s.Cost == 0 }); len(short) == 0 {
 		return nil
 	}
-	return fmt.Errorf("with cleave's files the node would have DiskPressure: %s.\nTo go on, %s", short.Reasons(), short.Remedy())
+	return fmt.Errorf("cleave's files would cause DiskPressure, or add to it: %s.\nTo go on, %s", short.Reasons(), short.Remedy())
 }
 
 // find looks for the node's kubelet and folders. down says that no kubelet is running.
@@ -114,9 +111,8 @@ func (e effect) costs(prober *fsstats.Prober, cfg config.Config) (out []admissio
 			out = append(out, admission.Cost{Resource: resource, Device: place.Filesystem.Device, Amount: amount})
 		}
 	}
-	write(systemd.Executable, engine.EphemeralStorage, e.programBytes)
-	if e.secondCopy != "" {
-		write(e.secondCopy, engine.EphemeralStorage, e.programBytes)
+	for path, bytes := range e.copies {
+		write(path, engine.EphemeralStorage, bytes)
 	}
 	if e.startsCleave {
 		write(cfg.StateDir, engine.EphemeralStorage, daemonBytes)

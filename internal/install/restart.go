@@ -39,7 +39,7 @@ func (i *Installer) CheckInstall(ctx context.Context, o Options, programBytes in
 		return nil
 	}
 	// Even if cleave is running: the answer must be the same after an uninstall.
-	_, err := i.mayRestart(ctx, effect{startsCleave: true, toSplit: o.Split, programBytes: programBytes})
+	_, err := i.mayRestart(ctx, effect{startsCleave: true, toSplit: o.Split, copies: map[string]int64{systemd.Executable: programBytes}})
 	return err
 }
 

@@ -34,6 +34,8 @@ type node interface {
 	// programBytes are still to be written.
 	mayInstall(ctx context.Context, cfg config.Config, flags []string, programBytes int) error
 	mayUninstall(ctx context.Context, keepSnapshotter bool) error
+	// mayCopy returns why the node has no room for another program.
+	mayCopy(ctx context.Context, cfg config.Config, programBytes int) error
 	// mend restores what other programs have undone of an install. During a bypass it fails, unless despiteBypass is set.
 	mend(ctx context.Context, flags []string, despiteBypass bool) error
 	// drain cordons the node and evicts the pods on the split snapshotter, or says which are in the way.
@@ -203,6 +205,10 @@ func (c change) prepare(ctx context.Context, a attempt, how way) (err error) {
 		}
 		if err == nil && how != handover {
 			err = block(c.node.mayInstall(ctx, cfg, c.now.Flags, max(0, len(c.to[systemd.Executable])-len(c.from[systemd.Executable]))))
+		}
+		// The pod has checked that before it waited for a lease, which can take hours.
+		if program := c.to[systemd.Executable]; err == nil && !bytes.Equal(program, c.from[systemd.Executable]) {
+			err = block(c.node.mayCopy(ctx, cfg, len(program)))
 		}
 		if err != nil {
 			return err

@@ -58,27 +58,3 @@ func TestOnlyAnotherProgramIsCopied(t *testing.T) {
 		})
 	}
 }
-
-func TestOnlyACopyNeedsRoom(t *testing.T) {
-	t.Parallel()
-	f, full := newFake(t), errors.New("no room")
-	for _, step := range []struct {
-		program, config string
-		noRoom          error
-		want            string
-	}{
-		{"v1", "", full, ""},
-		{"v1", "", nil, "take, install v1, free"},
-		{"v2", "", full, ""},
-		{"v1", "log: {level: debug}\n", full, "take, upgrade v1, free"},
-		{"v2", "", nil, "take, upgrade v2, free"},
-	} {
-		f.config, f.noRoom = step.config, step.noRoom
-		if did, err := f.pod(t.Context(), step.program, Spec{}); did != step.want || (err != nil) != (step.want == "") {
-			t.Fatalf("%+v: did %q, %v", step, did, err)
-		}
-		if _, err := os.Stat(filepath.Join(f.dir, next)); !errors.Is(err, os.ErrNotExist) {
-			t.Fatalf("%+v: files are staged: %v", step, err)
-		}
-	}
-}

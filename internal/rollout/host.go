@@ -151,6 +151,14 @@ func (h *host) mayInstall(ctx context.Context, cfg config.Config, flags []string
 	return in.CheckInstall(ctx, o, int64(programBytes))
 }
 
+func (h *host) mayCopy(ctx context.Context, cfg config.Config, programBytes int) error {
+	in, err := nodeinstall.New(cfg, h.out, nodeinstall.InstallByHand)
+	if err != nil {
+		return err
+	}
+	return in.CheckRoom(ctx, map[string]int64{systemd.Executable: int64(programBytes)}, !h.installed())
+}
+
 func (h *host) mayUninstall(ctx context.Context, keepSnapshotter bool) error {
 	in, _, err := h.installer()
 	if err != nil {

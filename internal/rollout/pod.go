@@ -36,8 +36,9 @@ type pod struct {
 	dir, node string
 	leases    leases
 	// wanted makes the version, which has the whole program and so is not kept. sum identifies it.
-	wanted func() (version, error)
-	sum    string
+	wanted    func() (version, error)
+	sum       string
+	uninstall bool
 	// room returns why the program must not be copied to the node.
 	room func(ctx context.Context, configuration []byte) error
 	// change has the node run [Apply], or joins one that is running, and returns at its end.
@@ -133,6 +134,9 @@ func (p pod) reconcile(ctx context.Context, mend bool) (attempt, error) {
 	switch err := p.stage(ctx); {
 	case errors.Is(err, syscall.EROFS), errors.Is(err, os.ErrPermission):
 		a.end("", unchanged{unfit, err})
+		return a, nil
+	case err != nil && p.uninstall && !hasVersion(p.dir, current):
+		a.end("this chart has installed nothing on the node", nil)
 		return a, nil
 	case err != nil:
 		a.end("", block(err))

@@ -39,8 +39,8 @@ type fake struct {
 	replaced int
 	// pressure is found before a change, latePressure only by its install.
 	pressure, latePressure error
-	// noRoom is why the node takes no copy of the program.
-	noRoom error
+	// noRoom is found before the pod copies the program, noRoomLater once the node has a lease.
+	noRoom, noRoomLater error
 	// lastPodStays says that a drain evicts all pods but one.
 	lastPodStays bool
 }
@@ -75,6 +75,7 @@ func (f *fake) upgrade(ctx context.Context, _ bool) error    { return f.works(ct
 func (f *fake) finish(context.Context, bool) (string, error) { return "", nil }
 
 func (f *fake) mayInstall(context.Context, config.Config, []string, int) error { return f.pressure }
+func (f *fake) mayCopy(context.Context, config.Config, int) error              { return f.noRoomLater }
 func (f *fake) mayUninstall(context.Context, bool) error                       { return f.pressure }
 
 func (f *fake) install(ctx context.Context, _ []string) error {
@@ -150,7 +151,7 @@ func (f *fake) newPod(ctx context.Context, program string, w Spec) pod {
 	}
 	f.did = nil
 	return pod{
-		dir: f.dir, node: "n", leases: f, wanted: func() (version, error) { return wanted, nil }, sum: wanted.sum(),
+		dir: f.dir, node: "n", leases: f, wanted: func() (version, error) { return wanted, nil }, sum: wanted.sum(), uninstall: w.Uninstall,
 		report: func(context.Context, gateway.Rollout) {},
 		room:   func(context.Context, []byte) error { return f.noRoom },
 		change: func(context.Context) error { return change{root: f.root, dir: f.dir, node: f}.run(ctx) },

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strconv"
 	"strings"
 	"time"
 
@@ -15,20 +16,26 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	nodeinstall "github.com/cleave-cri/cleave/internal/install"
+	"github.com/cleave-cri/cleave/systemd"
 )
 
 const (
-	// roomUnit is the transient unit that runs [CheckRoom]. The pod waits roomWithin for it.
+	// roomUnit is the transient unit that runs [ReportRoom]. The pod waits roomWithin for it.
 	roomUnit   = "cleave-rollout-room.service"
 	roomWithin = time.Minute
 	// configEnv passes it the configuration, in base64.
 	configEnv = "CLEAVE_ROLLOUT_CONFIG"
 	// ownProgram is the file of this process.
 	ownProgram = "/proc/self/exe"
+	// The answers of [ReportRoom].
+	hasRoom, noRoom = "the node has room", "the node has no room: "
 )
 
-// CheckRoom prints why this program must not be copied to the node, or nothing if it may. It runs on the node.
-func CheckRoom(ctx context.Context, out io.Writer) error {
+// errUnchecked says that the node did not run [ReportRoom], as with an old systemd or a security policy against it.
+var errUnchecked = errors.New("the node's free space is not checked before the first copy")
+
+// ReportRoom prints whether this program may be copied to the node. It runs there.
+func ReportRoom(ctx context.Context, out io.Writer, uninstall bool) error {
 	text, errText := base64.StdEncoding.DecodeString(os.Getenv(configEnv))
 	cfg, errConfig := config.Parse(configEnv, text)
 	program, errProgram := os.Stat(ownProgram)
@@ -39,43 +46,57 @@ func CheckRoom(ctx context.Context, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	if short := in.CheckRoom(ctx, Dir, program.Size(), !hasVersion(Dir, current)); short != nil {
-		_, err = fmt.Fprintln(out, short)
+	copies := map[string]int64{Dir: program.Size()}
+	if !uninstall {
+		copies[systemd.Executable] = program.Size()
 	}
+	answer := hasRoom
+	if short := in.CheckRoom(ctx, copies, !uninstall && !hasVersion(Dir, current)); short != nil {
+		answer = noRoom + short.Error()
+	}
+	_, err = fmt.Fprintln(out, answer)
 	return err
 }
 
-// askForRoom has the node run [CheckRoom], since the pod sees neither its disks nor the kubelet's thresholds. systemd gets
-// the program as a file descriptor, so the question itself takes no space.
-//
-// A node that can't run a program in this way is not refused: no retry would change that, and [Apply] checks again before it
-// restarts the kubelet.
-func askForRoom(ctx context.Context, socket string, configuration []byte, log io.Writer) error {
+// askForRoom has the node run [ReportRoom], since the pod sees neither its disks nor the kubelet's thresholds. systemd gets
+// the program as a file descriptor, so asking takes no space.
+func askForRoom(ctx context.Context, socket string, configuration []byte, uninstall bool) error {
 	answer, output, err := os.Pipe()
 	if err != nil {
 		return err
 	}
 	defer answer.Close() //nolint:errcheck // it is only read
-	if err := errors.Join(startRoomUnit(ctx, socket, configuration, output), output.Close()); err != nil {
-		if refused, _ := errors.AsType[godbus.Error](err); refused.Name == "org.freedesktop.systemd1.UnitExists" || ctx.Err() != nil {
-			return fmt.Errorf("check the node's free space: %w", err) // an earlier pod's question is still open
-		}
-		fmt.Fprintln(log, "the node's free space is not checked:", err)
-		return nil
+	err = errors.Join(startRoomUnit(ctx, socket, configuration, uninstall, output), output.Close())
+	switch refused, _ := errors.AsType[godbus.Error](err); {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case refused.Name == "org.freedesktop.systemd1.UnitExists":
+		return errors.New(roomUnit + " is still checking the node's free space")
+	case err != nil:
+		return fmt.Errorf("%w: %w", errUnchecked, err)
 	}
 	if err := answer.SetReadDeadline(time.Now().Add(roomWithin)); err != nil {
 		return err
 	}
-	switch why, err := io.ReadAll(answer); {
-	case err != nil:
-		return fmt.Errorf("check the node's free space: %w; see `journalctl -u %s` there", err, roomUnit)
-	case len(why) > 0:
-		return errors.New(strings.TrimSpace(string(why)))
-	}
-	return nil
+	return readRoom(answer)
 }
 
-func startRoomUnit(ctx context.Context, socket string, configuration []byte, output *os.File) error {
+// readRoom reads all that roomUnit prints, which includes errors and warnings.
+func readRoom(output io.Reader) error {
+	all, err := io.ReadAll(output)
+	text := strings.TrimSpace(string(all))
+	switch _, why, refused := strings.Cut(text, noRoom); {
+	case refused:
+		return errors.New(why)
+	case strings.Contains(text, hasRoom):
+		return nil
+	case err != nil:
+		return fmt.Errorf("check the node's free space: %w; a disk or containerd may hang", err)
+	}
+	return fmt.Errorf("%w: %s printed %q", errUnchecked, roomUnit, text)
+}
+
+func startRoomUnit(ctx context.Context, socket string, configuration []byte, uninstall bool, output *os.File) error {
 	program, err := os.Open(ownProgram)
 	if err != nil {
 		return err
@@ -84,12 +105,12 @@ func startRoomUnit(ctx context.Context, socket string, configuration []byte, out
 	_, err = withSystemd(ctx, socket, func(c *dbus.Conn) (bool, error) {
 		_, err := c.StartTransientUnitContext(ctx, roomUnit, "fail", []dbus.Property{
 			dbus.PropDescription("Check that the node has room for cleave"),
-			dbus.PropExecStart([]string{"/usr/bin/env", "/proc/self/fd/0", "rollout", "--check-room"}, false),
+			dbus.PropExecStart([]string{"/usr/bin/env", "/proc/self/fd/0", "rollout", "--check-room", "--uninstall=" + strconv.FormatBool(uninstall)}, false),
 			property("StandardInputFileDescriptor", godbus.UnixFD(program.Fd())),
 			property("StandardOutputFileDescriptor", godbus.UnixFD(output.Fd())),
-			property("StandardError", "journal"),
+			property("StandardErrorFileDescriptor", godbus.UnixFD(output.Fd())),
 			property("Environment", []string{configEnv + "=" + base64.StdEncoding.EncodeToString(configuration)}),
-			// Later than the pod gives up, which must not take a kill for consent.
+			// The pod times out first, so that a hang blocks the node.
 			property("RuntimeMaxUSec", uint64((2 * roomWithin).Microseconds())),
 			property("CollectMode", "inactive-or-failed"),
 		}, nil)

@@ -77,8 +77,14 @@ func (o Options) pod(ctx context.Context, out io.Writer, dir, socket string) (po
 	}
 	p := pod{
 		dir: dir, node: o.Node, leases: lease.Leases{API: api, Namespace: o.Namespace, Count: o.Leases}, wanted: o.version, sum: wanted.sum(), report: r.report,
+		uninstall: o.Spec.Uninstall,
 		room: func(ctx context.Context, configuration []byte) error {
-			return askForRoom(ctx, socket, configuration, out)
+			err := askForRoom(ctx, socket, configuration, o.Spec.Uninstall)
+			if errors.Is(err, errUnchecked) { // a refusal could last forever, and Apply checks too
+				fmt.Fprintln(out, err)
+				return nil
+			}
+			return err
 		},
 		change: func(ctx context.Context) error {
 			return withToken(ctx, cfg.BearerTokenFile, dir, func(ctx context.Context) error { return startUnit(ctx, socket) })

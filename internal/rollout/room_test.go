@@ -1,0 +1,59 @@
+package rollout
+
+import (
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/iotest"
+)
+
+func TestOnlyACopyNeedsRoom(t *testing.T) {
+	t.Parallel()
+	f, full := newFake(t), errors.New("no room")
+	for _, step := range []struct {
+		program, config    string
+		uninstall, blocked bool
+		early, late        error
+		want               string
+	}{
+		{program: "v1", early: full, blocked: true},
+		{program: "v1", early: full, uninstall: true},
+		{program: "v1", want: "take, install v1, free"},
+		{program: "v2", early: full, blocked: true},
+		{program: "v2", early: full, uninstall: true, blocked: true},
+		{program: "v2", late: full, blocked: true, want: "take, free"},
+		{program: "v1", config: "log: {level: debug}\n", early: full, late: full, want: "take, upgrade v1, free"},
+		{program: "v2", want: "take, upgrade v2, free"},
+		{program: "v2", early: full, late: full, uninstall: true, want: "take, uninstall, free"},
+	} {
+		f.config, f.noRoom, f.noRoomLater = step.config, step.early, step.late
+		if did, err := f.pod(t.Context(), step.program, Spec{Uninstall: step.uninstall}); did != step.want || (err != nil) != step.blocked {
+			t.Fatalf("%+v: did %q, %v", step, did, err)
+		}
+		if _, err := os.Stat(filepath.Join(f.dir, next)); !errors.Is(err, os.ErrNotExist) {
+			t.Fatalf("%+v: files are staged: %v", step, err)
+		}
+	}
+}
+
+func TestReadRoom(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name               string
+		output             io.Reader
+		refused, unchecked bool
+	}{
+		{"room", strings.NewReader("a warning\n" + hasRoom + "\n"), false, false},
+		{"no room", strings.NewReader("a warning\n" + noRoom + "free 5Mi\n"), true, false},
+		{"it hangs", iotest.ErrReader(os.ErrDeadlineExceeded), true, false},
+		{"it may not run", strings.NewReader("env: /proc/self/fd/0: Permission denied\n"), false, true},
+		{"it is killed", strings.NewReader(""), false, true},
+	} {
+		if err := readRoom(tc.output); errors.Is(err, errUnchecked) != tc.unchecked || (err != nil) != (tc.refused || tc.unchecked) {
+			t.Errorf("%s: %v", tc.name, err)
+		}
+	}
+}
