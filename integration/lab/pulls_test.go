@@ -136,13 +136,15 @@ func TestPullAfterARestart(t *testing.T) {
 	text := strings.Replace(pullNode, "kubelet:", "kubelet:\n  imageMinimumGCAge: 1ms", 1) // the unused one was just pulled
 	// A kubelet sees at once the images that are older than its start, which is known only to a second.
 	n := startPullNodeWith(t, scenarionode.Options{KubeletDelay: 1100 * time.Millisecond}, fmt.Sprintf(text, "{nodefs: images}", "100Mi", false))
+	// With the race detector, building the images would take most of the two minutes.
+	large := withTop(t, must(zeros())(t))
+	app := withTop(t, must(image.Payload("app", []image.Layer{{Name: "app", Bytes: 30 << 20}}))(t))
+	must(n.Registry.Push(t.Context(), scenarionode.Reference("app"), app))(t)
 	if err := errors.Join(n.Cleave.Kill(t.Context()), os.Remove(filepath.Join(n.Cleave.Config().StateDir, seen.FileName)), n.Cleave.Start(t.Context())); err != nil {
 		t.Fatal(err)
 	}
 	n.await(t, "it may not delete images", func() error { return n.says(t, "plan", "not all calls of the last minutes were seen") })
-	n.doesNotFit(t, "zeros", withTop(t, must(zeros())(t)), "cancelled: it needs at least")
-	app := withTop(t, must(image.Payload("app", []image.Layer{{Name: "app", Bytes: 30 << 20}}))(t))
-	must(n.Registry.Push(t.Context(), scenarionode.Reference("app"), app))(t)
+	n.doesNotFit(t, "zeros", large, "cancelled: it needs at least")
 	// It is slow, so that cleave has the time to stop it.
 	if err := errors.Join(n.Registry.Slow(scenarionode.Reference("app"), 2*time.Second), n.pull(t, "app", nil)); err != nil {
 		t.Error(err)
