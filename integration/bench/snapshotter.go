@@ -417,7 +417,7 @@ func layersOfFiles(layers, files int, content func(*rand.ChaCha8) []byte) (v1.Im
 		if err := w.Close(); err != nil {
 			return nil, err
 		}
-		layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(b.Bytes())), nil })
+		layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(b.Bytes())), nil }, tarball.WithCompressedCaching)
 		if err != nil {
 			return nil, err
 		}

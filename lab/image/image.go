@@ -216,17 +216,23 @@ func (w *layerWriter) addRandom(name string, size int64) {
 		w.err = errors.Join(w.err, err)
 		return
 	}
-	content := make([]byte, size)
-	cipher.NewCTR(block, make([]byte, aes.BlockSize)).XORKeyStream(content, content)
-	w.content.Grow(len(content) + 4096) // with header and trailer, which would otherwise double the buffer
-	w.add(tar.Header{Typeflag: tar.TypeReg, Name: name, Mode: 0o644}, content)
+	w.content.Grow(int(size) + 4096) // with header and trailer, which would otherwise double the buffer
+	w.add(tar.Header{Typeflag: tar.TypeReg, Name: name, Mode: 0o644, Size: size}, nil)
+	stream, chunk := cipher.NewCTR(block, make([]byte, aes.BlockSize)), make([]byte, 64<<10)
+	for ; size > 0 && w.err == nil; size -= int64(len(chunk)) {
+		chunk = chunk[:min(size, int64(len(chunk)))]
+		clear(chunk)
+		stream.XORKeyStream(chunk, chunk)
+		_, w.err = w.tar.Write(chunk)
+	}
 }
 
+// add writes an entry. h.Size counts the bytes that the caller writes after content.
 func (w *layerWriter) add(h tar.Header, content []byte) {
 	if w.err != nil {
 		return
 	}
-	h.Size = int64(len(content))
+	h.Size += int64(len(content))
 	h.ModTime = time.Unix(0, 0) // the same files give the same digest
 	h.Format = tar.FormatPAX
 	if w.err = w.tar.WriteHeader(&h); w.err == nil {

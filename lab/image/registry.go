@@ -31,17 +31,11 @@ type Registry struct {
 	server *http.Server
 	addr   string
 	served chan error
-	blobs  blobStore
+	blobs  *blobStore
 
 	mu      sync.Mutex
 	slow    map[string]time.Duration // guarded by mu; by repository path
 	stalled string                   // guarded by mu
-}
-
-type blobStore interface {
-	registry.BlobHandler
-	registry.BlobStatHandler
-	registry.BlobPutHandler
 }
 
 // Serve starts an empty registry on a free port. Images are kept in memory.
@@ -51,10 +45,11 @@ func Serve(ctx context.Context) (*Registry, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen for the image registry: %w", err)
 	}
-	blobs, ok := registry.NewInMemoryBlobHandler().(blobStore)
+	uploaded, ok := registry.NewInMemoryBlobHandler().(uploads)
 	if !ok {
 		return nil, errors.Join(errors.New("the image registry gives no access to its blobs"), listener.Close())
 	}
+	blobs := &blobStore{uploads: uploaded, layers: map[v1.Hash]v1.Layer{}}
 	r := &Registry{addr: listener.Addr().String(), served: make(chan error, 1), blobs: blobs, slow: map[string]time.Duration{}}
 	quiet := log.New(io.Discard, "", 0)
 	handler := r.handler(registry.New(registry.Logger(quiet), registry.WithBlobHandler(blobs)))
@@ -82,7 +77,7 @@ func (r *Registry) Push(ctx context.Context, ref string, image v1.Image) (string
 	if err != nil {
 		return "", err
 	}
-	if err := r.storeLayers(ctx, target.Context().RepositoryStr(), image); err != nil {
+	if err := r.blobs.addLayers(image); err != nil {
 		return "", fmt.Errorf("store the layers of %s: %w", ref, err)
 	}
 	if err := remote.Write(target, image, remote.WithContext(ctx)); err != nil {
@@ -93,31 +88,6 @@ func (r *Registry) Push(ctx context.Context, ref string, image v1.Image) (string
 		return "", fmt.Errorf("take the digest of %s: %w", ref, err)
 	}
 	return digest.String(), nil
-}
-
-// storeLayers spares a push the upload, which would copy each layer several times and hash it again.
-func (r *Registry) storeLayers(ctx context.Context, repository string, image v1.Image) error {
-	layers, err := image.Layers()
-	if err != nil {
-		return err
-	}
-	for _, layer := range layers {
-		digest, err := layer.Digest()
-		if err != nil {
-			return err
-		}
-		if _, err := r.blobs.Stat(ctx, repository, digest); err == nil {
-			continue
-		}
-		content, err := layer.Compressed()
-		if err != nil {
-			return err
-		}
-		if err := r.blobs.Put(ctx, repository, digest, content); err != nil { // it closes content
-			return err
-		}
-	}
-	return nil
 }
 
 // Slow makes each layer of a repository (the name in ref, its tag or digest does not matter) take

@@ -158,6 +158,10 @@ func readProcess(pid int) (process, error) {
 		return process{}, fmt.Errorf("read process %d: %w", pid, err)
 	}
 	p := process{pid: pid, parent: stat.PPID, start: stat.Starttime, zombie: stat.State == "Z" || stat.State == "X"}
+	const kernelThread = 0x00200000 // PF_KTHREAD
+	if stat.Flags&kernelThread != 0 {
+		return p, nil
+	}
 	p.args, _ = proc.CmdLine()   //nolint:errcheck // see above
 	environ, _ := proc.Environ() //nolint:errcheck // see above
 	groups, _ := proc.Cgroups()  //nolint:errcheck // see above

@@ -23,7 +23,7 @@ import (
 // that it belongs to. Children inherit it, including containerd's shims.
 const MarkEnv = "CLEAVE_LAB_RUN"
 
-// patience limits each kind of clean-up, for callers whose context has no deadline.
+// patience limits each kind of clean-up, so that one that is stuck leaves time for the others.
 const patience = 20 * time.Second
 
 // Scope says what to end.
