@@ -139,7 +139,7 @@ func suites() []row {
 	runs := variable{"RUNS", "10", "how often each case runs"}
 	return []row{{
 		name: "test-long", about: "The unit and integration tests with all that `make test` leaves out, and the race detector in cleave itself",
-		takes: "1 h", root: true, peers: append(kubernetes("critest"), readers()...), diagnose: true,
+		takes: "35 min", root: true, peers: append(kubernetes("critest"), readers()...), diagnose: true,
 		steps: []step{
 			unitTests("long-unit", "", computing),
 			integrationTests(goTest{name: "long"}),
