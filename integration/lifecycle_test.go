@@ -199,11 +199,13 @@ func hangs(t *testing.T, path string, only int) (opens <-chan int, release func(
 			// The kernel's own struct, whose last fields are the descriptor and the process ID.
 			file := int32(binary.NativeEndian.Uint32(event[len(event)-8:]))
 			if pid := int(binary.NativeEndian.Uint32(event[len(event)-4:])); only == 0 || pid == only {
+				// An answer goes to the oldest event with its descriptor, so no later one may get this number.
+				defer unix.Close(int(file)) //nolint:errcheck // not needed
 				waits <- pid
-			} else {
-				_ = binary.Write(f, binary.NativeEndian, unix.FanotifyResponse{Fd: file, Response: unix.FAN_ALLOW}) //nolint:errcheck // then it has ended
+				continue
 			}
-			_ = unix.Close(int(file)) //nolint:errcheck // not needed
+			_ = binary.Write(f, binary.NativeEndian, unix.FanotifyResponse{Fd: file, Response: unix.FAN_ALLOW}) //nolint:errcheck // then it has ended
+			_ = unix.Close(int(file))                                                                           //nolint:errcheck // not needed
 		}
 	}()
 	return waits, release
