@@ -17,6 +17,7 @@ import (
 type runner struct {
 	table     []row
 	toolchain []string // the command
+	toolexec  string   // for go test, relative to the checkout; empty for none
 	getenv    func(string) string
 	out, errs io.Writer
 	dry       bool // print commands, and run none
