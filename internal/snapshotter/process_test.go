@@ -685,7 +685,7 @@ func TestStatusSocket(t *testing.T) {
 			t.Errorf("%q is not in the status:\n%s", want, text.String())
 		}
 	}
-	if err := ConfirmCleanup(t.Context(), path); err == nil || strings.Contains(err.Error(), "409") || !strings.HasSuffix(err.Error(), ": no clean-up waits") {
+	if err := ConfirmCleanup(t.Context(), path); err == nil || err.Error() != "the snapshotter on "+path+": no clean-up waits" {
 		t.Errorf("confirm without an alarm: %v", err)
 	}
 	b.backend.get(func() { b.backend.alarm = true })
