@@ -60,22 +60,24 @@ func ReportRoom(ctx context.Context, out io.Writer, uninstall bool) error {
 
 // askForRoom has the node run [ReportRoom], since the pod sees neither its disks nor the kubelet's thresholds. systemd gets
 // the program as a file descriptor, so asking takes no space.
-func askForRoom(ctx context.Context, socket string, configuration []byte, uninstall bool) error {
+func askForRoom(ctx context.Context, socket string, configuration []byte, uninstall bool, within time.Duration) error {
 	answer, output, err := os.Pipe()
 	if err != nil {
 		return err
 	}
 	defer answer.Close() //nolint:errcheck // it is only read
+	ctx, cancel := context.WithTimeout(ctx, within)
+	defer cancel()
 	err = errors.Join(startRoomUnit(ctx, socket, configuration, uninstall, output), output.Close())
 	switch refused, _ := errors.AsType[godbus.Error](err); {
 	case ctx.Err() != nil:
-		return ctx.Err()
+		return fmt.Errorf("ask systemd to check the node's free space: %w; see `systemctl status` on the node", ctx.Err())
 	case refused.Name == "org.freedesktop.systemd1.UnitExists":
 		return errors.New(roomUnit + " is still checking the node's free space")
 	case err != nil:
 		return fmt.Errorf("%w: %w", errUnchecked, err)
 	}
-	if err := answer.SetReadDeadline(time.Now().Add(roomWithin)); err != nil {
+	if err := answer.SetReadDeadline(time.Now().Add(within)); err != nil {
 		return err
 	}
 	return readRoom(answer)

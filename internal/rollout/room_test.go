@@ -3,11 +3,13 @@ package rollout
 import (
 	"errors"
 	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"testing/iotest"
+	"time"
 )
 
 func TestOnlyACopyNeedsRoom(t *testing.T) {
@@ -55,5 +57,22 @@ func TestReadRoom(t *testing.T) {
 		if err := readRoom(tc.output); errors.Is(err, errUnchecked) != tc.unchecked || (err != nil) != (tc.refused || tc.unchecked) {
 			t.Errorf("%s: %v", tc.name, err)
 		}
+	}
+}
+
+// A systemd that hangs may do so because its disk is full, so nothing is copied. A node without one has to be found unfit.
+func TestRoomWithoutAnAnswerFromSystemd(t *testing.T) {
+	t.Parallel()
+	socket := filepath.Join(t.TempDir(), "s")
+	if err := askForRoom(t.Context(), socket, nil, false, roomWithin); !errors.Is(err, errUnchecked) {
+		t.Errorf("without systemd: got %v, want the check to be skipped", err)
+	}
+	silent, err := new(net.ListenConfig).Listen(t.Context(), "unix", socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close() //nolint:errcheck // it has accepted nothing
+	if err := askForRoom(t.Context(), socket, nil, false, 100*time.Millisecond); err == nil || errors.Is(err, errUnchecked) {
+		t.Errorf("systemd hangs: got %v, want a refusal", err)
 	}
 }
