@@ -17,12 +17,14 @@ type process struct {
 	pid, parent int
 	// start is the start time in clock ticks since boot: together with the pid it identifies a
 	// process uniquely.
-	start   uint64
-	zombie  bool
-	args    []string
-	mark    string
-	cgroups []string
+	start       uint64
+	name, state string
+	args        []string
+	mark        string
+	cgroups     []string
 }
+
+func (p process) String() string { return fmt.Sprintf("%s (pid %d, state %s)", p.name, p.pid, p.state) }
 
 // Processes ends every process of the scope: those marked with a folder in it, containerd shims
 // whose -address lies in it, those in its cgroup, and all their descendants. Shims are ended last,
@@ -60,7 +62,7 @@ func Processes(ctx context.Context, s Scope) error {
 				return "", err
 			}
 		}
-		return fmt.Sprintf("end %d processes of %s, the first is pid %d", len(mine), s.Dir, mine[0].pid), nil
+		return fmt.Sprintf("end %d processes of %s: %s has not exited after SIGKILL", len(mine), s.Dir, others[0]), nil
 	})
 	if err != nil {
 		return err
@@ -90,7 +92,7 @@ func (s Scope) choose(all map[int]process) []process {
 	}
 	var mine []process
 	for pid, p := range all {
-		if belongs(pid) && !p.zombie {
+		if belongs(pid) && p.state != "Z" && p.state != "X" { // zombie, dead
 			mine = append(mine, p)
 		}
 	}
@@ -157,7 +159,7 @@ func readProcess(pid int) (process, error) {
 	if err != nil {
 		return process{}, fmt.Errorf("read process %d: %w", pid, err)
 	}
-	p := process{pid: pid, parent: stat.PPID, start: stat.Starttime, zombie: stat.State == "Z" || stat.State == "X"}
+	p := process{pid: pid, parent: stat.PPID, start: stat.Starttime, name: stat.Comm, state: stat.State}
 	const kernelThread = 0x00200000 // PF_KTHREAD
 	if stat.Flags&kernelThread != 0 {
 		return p, nil
