@@ -182,7 +182,7 @@ func TestDoctorReadsZstd(t *testing.T) {
 	layers, errLayers := made.Layers()
 	file, err := made.ConfigFile()
 	testnode.Must(t, errLayers, err)
-	layer, err := tarball.LayerFromOpener(layers[0].Uncompressed, tarball.WithCompression(compression.ZStd), tarball.WithMediaType(types.OCILayerZStd))
+	layer, err := tarball.LayerFromOpener(layers[0].Uncompressed, tarball.WithCompression(compression.ZStd), tarball.WithMediaType(types.OCILayerZStd), tarball.WithCompressedCaching)
 	testnode.Must(t, err)
 	made, err = mutate.AppendLayers(mutate.MediaType(empty.Image, types.OCIManifestSchema1), layer)
 	testnode.Must(t, err)

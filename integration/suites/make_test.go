@@ -41,6 +41,11 @@ func runMake(t *testing.T, args ...string) (string, error) {
 // TestReleasedTargets: each target and variable that a release has leads to its command.
 func TestReleasedTargets(t *testing.T) {
 	t.Parallel()
+	// Built once, since `go run` would take most of the time of each case.
+	suites := filepath.Join(t.TempDir(), "suites")
+	if out, err := exec.CommandContext(t.Context(), "go", "build", "-buildvcs=false", "-o", suites, ".").CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
 	for typed, want := range map[string]string{
 		"help":            "sed -n",
 		"build VERSION=v": `-X main.version=v" -o bin/cleave`,
@@ -107,7 +112,7 @@ func TestReleasedTargets(t *testing.T) {
 	} {
 		t.Run(typed, func(t *testing.T) {
 			t.Parallel()
-			out, err := runMake(t, append([]string{"-n"}, strings.Fields(typed)...)...)
+			out, err := runMake(t, append([]string{"-n", "SUITES=" + suites + " -n"}, strings.Fields(typed)...)...)
 			if err != nil || !regexp.MustCompile(want).MatchString(out) {
 				t.Errorf("%v, want %s in:\n%s", err, want, out)
 			}

@@ -1,6 +1,9 @@
 package main
 
-import "slices"
+import (
+	"fmt"
+	"slices"
+)
 
 // A row is a suite or a benchmark.
 type row struct {
@@ -75,21 +78,21 @@ const (
 // integrationTests mostly wait, so several groups run side by side, each like base. More nodes at
 // once would be slower, since idle ones take CPU too. A test program has one kubelet at a time.
 func integrationTests(base goTest) step {
-	group := func(name, packages string) goTest {
+	group := func(name string, parallel int, packages string) goTest {
 		g := base
 		g.name, g.env, g.packages = base.name+"-"+name, base.env+" "+sharedPrograms, packages
-		g.flags, g.brief = "-timeout 45m -p 1 -parallel 2 -skip "+timedTests, true
+		g.flags, g.brief = fmt.Sprintf("-timeout 45m -p 1 -parallel %d -skip %s", parallel, timedTests), true
 		return g
 	}
 	var groups together
-	others := group("others", "./integration/...")
+	others := group("others", 2, "./integration/...")
 	// These have tests only for their suites; here they would be linked and skipped.
 	others.except = "./integration/chartpod ./integration/fleet ./integration/guest/... ./integration/options"
 	for _, g := range []goTest{
-		group("containerd", "./integration"),
-		group("crio", "./integration/crio"),
-		group("status", "./integration/status"),
-		group("lab", "./integration/upgrade ./integration/lab"),
+		group("containerd", 2, "./integration"),
+		group("crio", 2, "./integration/crio"),
+		group("status", 3, "./integration/status"), // the largest, which would otherwise run alone at the end
+		group("lab", 2, "./integration/upgrade ./integration/lab"),
 	} {
 		groups, others.except = append(groups, g), others.except+" "+g.packages
 	}
@@ -100,7 +103,7 @@ func integrationTests(base goTest) step {
 func quickTests() []row {
 	return []row{{
 		name: "test", about: "Lint and all quick tests, against real programs; CI runs this",
-		takes: "12 min", root: true, peers: append(kubernetes("critest"), readers()...), diagnose: true,
+		takes: "11 min", root: true, peers: append(kubernetes("critest"), readers()...), diagnose: true,
 		prepare: function(clearResults),
 		parts:   []string{"lint", "test-unit", "test-integration", "test-oracle", "test-alerts"},
 	}, {
@@ -109,7 +112,7 @@ func quickTests() []row {
 		steps: []step{function(lint)},
 	}, {
 		name: "test-unit", about: "Tests of all packages but integration; some need root",
-		takes: "5 min", peers: containerd(readers()...), diagnose: true,
+		takes: "3 min", peers: containerd(readers()...), diagnose: true,
 		steps: []step{
 			unitTests("unit", "CLEAVE_QUICK=1", computing+" "+sequential),
 			// The race detector would falsify these.
@@ -117,7 +120,7 @@ func quickTests() []row {
 		},
 	}, {
 		name: "test-integration", about: "Tests against real containerd, runc, critest and kubelets",
-		takes: "6 min", root: true, peers: kubernetes("critest"), diagnose: true,
+		takes: "7 min", root: true, peers: kubernetes("critest"), diagnose: true,
 		steps: []step{integrationTests(goTest{name: "integration", env: "CLEAVE_QUICK=1", noRace: true})},
 	}, {
 		name: "test-oracle", about: "Our decisions and mode crio against the kubelet's own code: 10 000 passes",
