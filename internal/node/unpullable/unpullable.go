@@ -4,7 +4,6 @@ package unpullable
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -116,28 +115,34 @@ func (u *Images) List(ctx context.Context) (ok bool) {
 	if err != nil {
 		return false
 	}
-	before, now := maps.Clone(u.all()), map[string]imageOrigin{}
+	before, now := u.all(), map[string]imageOrigin{}
+	tagged := map[string]bool{} // all tags, and the IDs of their images
 	for _, listed := range answer.GetImages() {
-		image, known := before[listed.GetId()]
-		delete(before, listed.GetId())
-		names := slices.Concat(listed.GetRepoTags(), listed.GetRepoDigests())
-		if !known || !slices.Equal(names, image.names) {
+		id := listed.GetId()
+		for _, tag := range listed.GetRepoTags() {
+			tagged[tag], tagged[id] = true, true
+		}
+		image, known := before[id]
+		switch names := slices.Concat(listed.GetRepoTags(), listed.GetRepoDigests()); {
+		case !tagged[id]:
 			image = imageOrigin{names: names}
-			if len(listed.GetRepoTags()) > 0 {
-				reading, cancel := context.WithTimeout(ctx, askTimeout)
-				found, err := u.read(reading, append([]string{listed.GetId()}, names...))
-				if cancel(); err != nil {
-					continue // the next list tries again
-				}
-				image.unpullable = found.NotRepullable != ""
+		case !slices.Equal(names, image.names):
+			reading, cancel := context.WithTimeout(ctx, askTimeout)
+			found, err := u.read(reading, append([]string{id}, names...))
+			// After an error what was known stays, and the next list tries again.
+			if cancel(); err == nil {
+				image = imageOrigin{names: names, unpullable: found.NotRepullable != ""}
+			} else if !known {
+				continue
 			}
 		}
 		image.pinned = listed.GetPinned()
-		now[listed.GetId()] = image
+		now[id] = image
 	}
 	u.images.Store(&now)
-	for _, image := range before {
-		if image.unpullable {
+	// containerd deletes an image's tags first, so it is lost with its last one, unless another image has taken its name.
+	for id, image := range before {
+		if image.unpullable && !tagged[id] && !tagged[image.names[0]] {
 			u.lost(image.names[0])
 		}
 	}
