@@ -1,6 +1,7 @@
 package released
 
 import (
+	"bytes"
 	"compress/gzip"
 	"embed"
 	"encoding"
@@ -30,7 +31,7 @@ func File(t *testing.T, name string, read func(t *testing.T, path string)) {
 	}
 	found := false
 	for _, release := range releases {
-		text, err := content(path.Join("files", release.Name(), name))
+		r, err := content(path.Join("files", release.Name(), name))
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // that release had no such file
 		}
@@ -40,7 +41,12 @@ func File(t *testing.T, name string, read func(t *testing.T, path string)) {
 		found = true
 		t.Run("of release "+release.Name(), func(t *testing.T) {
 			file := filepath.Join(t.TempDir(), name)
-			if err := os.WriteFile(file, text, 0o600); err != nil {
+			w, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE, 0o600)
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, err = io.Copy(w, r)
+			if err := errors.Join(err, w.Close()); err != nil {
 				t.Fatal(err)
 			}
 			read(t, file)
@@ -52,21 +58,15 @@ func File(t *testing.T, name string, read func(t *testing.T, path string)) {
 }
 
 // content is that of a file, which may be packed.
-func content(name string) ([]byte, error) {
+func content(name string) (io.Reader, error) {
 	text, err := files.ReadFile(name)
 	if !errors.Is(err, fs.ErrNotExist) {
-		return text, err
+		return bytes.NewReader(text), err
 	}
-	packed, err := files.Open(name + ".gz")
-	if err != nil {
+	if text, err = files.ReadFile(name + ".gz"); err != nil {
 		return nil, err
 	}
-	defer packed.Close() //nolint:errcheck // only read
-	r, err := gzip.NewReader(packed)
-	if err != nil {
-		return nil, err
-	}
-	return io.ReadAll(r)
+	return gzip.NewReader(bytes.NewReader(text))
 }
 
 // Whole fails unless read, which was read from a JSON file, has all that the file has.

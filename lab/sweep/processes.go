@@ -14,6 +14,7 @@ import (
 
 // A process as /proc shows it at one moment.
 type process struct {
+	proc        procfs.Proc
 	pid, parent int
 	// start is the start time in clock ticks since boot: together with the pid it identifies a
 	// process uniquely.
@@ -124,7 +125,7 @@ func end(p process) error {
 		return fmt.Errorf("open process %d: %w", p.pid, err)
 	}
 	defer func() { _ = handle.Release() }() //nolint:errcheck // nothing to do about a handle that does not close
-	now, err := readProcess(p.pid)
+	now, err := readProcess(p.proc)
 	if err != nil || now.start != p.start {
 		return nil // already ended, as intended
 	}
@@ -141,7 +142,7 @@ func processes() (map[int]process, error) {
 	}
 	all := make(map[int]process)
 	for _, proc := range procs {
-		if p, err := readProcess(proc.PID); err == nil {
+		if p, err := readProcess(proc); err == nil {
 			all[p.pid] = p
 		}
 	}
@@ -150,16 +151,12 @@ func processes() (map[int]process, error) {
 
 // readProcess reads one process. An error means that it has ended: files that can't be read count
 // as empty.
-func readProcess(pid int) (process, error) {
-	proc, err := procfs.NewProc(pid)
-	if err != nil {
-		return process{}, fmt.Errorf("read process %d: %w", pid, err)
-	}
+func readProcess(proc procfs.Proc) (process, error) {
 	stat, err := proc.Stat()
 	if err != nil {
-		return process{}, fmt.Errorf("read process %d: %w", pid, err)
+		return process{}, fmt.Errorf("read process %d: %w", proc.PID, err)
 	}
-	p := process{pid: pid, parent: stat.PPID, start: stat.Starttime, name: stat.Comm, state: stat.State}
+	p := process{proc: proc, pid: proc.PID, parent: stat.PPID, start: stat.Starttime, name: stat.Comm, state: stat.State}
 	const kernelThread = 0x00200000 // PF_KTHREAD
 	if stat.Flags&kernelThread != 0 {
 		return p, nil
