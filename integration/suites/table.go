@@ -76,7 +76,8 @@ const (
 )
 
 // integrationTests mostly wait, so several groups run side by side, each like base. More nodes at
-// once would be slower, since idle ones take CPU too. A test program has one kubelet at a time.
+// once would be slower, since idle ones take CPU too, and with these numbers the groups end at about the same time.
+// A test program has one kubelet at a time.
 func integrationTests(base goTest) step {
 	group := func(name string, parallel int, packages string) goTest {
 		g := base
@@ -85,14 +86,14 @@ func integrationTests(base goTest) step {
 		return g
 	}
 	var groups together
-	others := group("others", 2, "./integration/...")
+	others := group("others", 1, "./integration/...")
 	// These have tests only for their suites; here they would be linked and skipped.
 	others.except = "./integration/chartpod ./integration/fleet ./integration/guest/... ./integration/options"
 	for _, g := range []goTest{
 		group("containerd", 2, "./integration"),
 		group("crio", 2, "./integration/crio"),
-		group("status", 3, "./integration/status"), // the largest, which would otherwise run alone at the end
-		group("lab", 2, "./integration/upgrade ./integration/lab"),
+		group("status", 2, "./integration/status"),
+		group("lab", 1, "./integration/upgrade ./integration/lab"),
 	} {
 		groups, others.except = append(groups, g), others.except+" "+g.packages
 	}
@@ -121,13 +122,14 @@ func quickTests() []row {
 	}, {
 		name: "test-integration", about: "Tests against real containerd, runc, critest and kubelets",
 		takes: "7 min", root: true, peers: kubernetes("critest"), diagnose: true,
-		steps: []step{integrationTests(goTest{name: "integration", env: "CLEAVE_QUICK=1", noRace: true})},
+		// Most programs here have small heaps and short lives: fewer collections save a tenth of their CPU time.
+		steps: []step{integrationTests(goTest{name: "integration", env: "GOGC=400 CLEAVE_QUICK=1", noRace: true})},
 	}, {
 		name: "test-oracle", about: "Our decisions and mode crio against the kubelet's own code: 10 000 passes",
 		takes: "1 min", peers: []string{"kube-apiserver", "etcd"}, diagnose: true,
 		vars: []variable{oracleSeed()},
 		steps: []step{
-			goTest{name: "oracle", module: "integration/kubeletoracle", packages: ".", flags: "-timeout 20m", args: "-steps 10000 -seed ${ORACLESEED} -nodes 500", brief: true},
+			goTest{name: "oracle", env: "GOGC=400", module: "integration/kubeletoracle", packages: ".", flags: "-timeout 20m", args: "-steps 10000 -seed ${ORACLESEED} -nodes 500", brief: true},
 			goTest{name: "cadvisor", module: "integration/kubeletoracle", packages: "./cadvisor", flags: "-timeout 20m", brief: true},
 		},
 	}, {

@@ -20,8 +20,13 @@ done
 
 dir=${CLEAVE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/cleave}/tests/$TOOLEXEC_IMPORTPATH/$variant
 kept=$dir/${id%%/*}.test
-cp "$kept" "$out" 2>/dev/null && exit
-"$@" || exit
-# A cache that is full or read-only only costs time.
-{ mkdir -p "$dir" && rm -f "$dir"/* && cp "$out" "$dir/$$" && mv "$dir/$$" "$kept" || rm -f "$dir/$$"; } 2>/dev/null
-exit 0
+program=$out.d/${out##*/}
+mkdir -p "$out.d" || exit
+place() { ln "$1" "$2" || cp "$1" "$2"; }
+if ! place "$kept" "$program" 2>/dev/null; then
+	"$@" && mv "$out" "$program" || exit
+	# A cache that is full or read-only only costs time.
+	{ mkdir -p "$dir" && rm -f "$dir"/* && place "$program" "$dir/$$" && mv "$dir/$$" "$kept" || rm -f "$dir/$$"; } 2>/dev/null
+fi
+# The go command hashes the linker's output and writes to it, so it gets a script that starts the program.
+printf '%s\n' '#!/bin/sh' 'exec "$0.d/${0##*/}" "$@"' >"$out" && chmod +x "$out"
