@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"os"
 	"path/filepath"
@@ -23,8 +24,8 @@ func (s *State) OwnersOf(ctx context.Context, paths []string) map[string]string 
 			out[path] = "a hostPath of " + pod.String()
 		}
 	}
-	for path, pid := range openers(ctx, paths) {
-		out[path] = "open in " + s.nameOf(writes.WriterOf(pid))
+	for path, opener := range openers(ctx, paths) {
+		out[path] = "open in " + s.nameOf(opener)
 	}
 	entries := slices.SortedStableFunc(slices.Values(s.Ledger), func(a, b Entry) int { return len(a.Folder) - len(b.Folder) }) // the innermost last
 	for _, e := range entries {
@@ -64,8 +65,8 @@ func (s *State) nameOf(w writes.Writer) string {
 
 // openers returns a process for each of some files that is open. A container sees a file under another path, so they
 // are compared by inode, but only if their names are the same: any other may be on a filesystem that hangs.
-func openers(ctx context.Context, paths []string) map[string]int {
-	out, named, files := map[string]int{}, map[string][]string{}, map[string]os.FileInfo{}
+func openers(ctx context.Context, paths []string) map[string]writes.Writer {
+	out, named, files := map[string]writes.Writer{}, map[string][]string{}, map[string]os.FileInfo{}
 	for _, path := range paths {
 		if info, err := os.Lstat(path); err == nil && info.Mode().IsRegular() {
 			named[info.Name()], files[path] = append(named[info.Name()], path), info
@@ -81,7 +82,7 @@ func openers(ctx context.Context, paths []string) map[string]int {
 			target, _ := os.Readlink(fds + fd) //nolint:errcheck // it was closed
 			for _, path := range named[filepath.Base(target)] {
 				if info, err := os.Stat(fds + fd); err == nil && os.SameFile(info, files[path]) {
-					out[path] = pid
+					out[path] = cmp.Or(writes.WriterOf(pid), out[path]) // one that has just ended must not hide the others
 				}
 			}
 		}
