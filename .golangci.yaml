@@ -90,6 +90,7 @@ linters:
             - "!**/config/kubelet/kernel_linux.go"
             - "!**/fsstats/**"
             - "!**/internal/daemon/handover/**"
+            - "!**/internal/disks/kernel_linux.go"
             - "!**/internal/inpod/**"
             - "!**/internal/statefile/**"
             - "!**/internal/crio/rootbind/**"
@@ -189,6 +190,7 @@ linters:
             - "**/internal/node/**"
             - "**/internal/evict/**"
             - "**/internal/crio/**"
+            - "**/internal/disks/**"
             - "**/internal/install/**"
             - "**/internal/snapshotter/**"
             - "**/internal/store/**"
@@ -241,6 +243,7 @@ linters:
             - github.com/cleave-cri/cleave/internal/clamp
             - github.com/cleave-cri/cleave/internal/flight
             - github.com/cleave-cri/cleave/internal/history
+            - github.com/cleave-cri/cleave/internal/notready
             - github.com/cleave-cri/cleave/internal/nri
             - github.com/cleave-cri/cleave/internal/outcome
             - github.com/cleave-cri/cleave/internal/page

@@ -16,11 +16,13 @@ import (
 
 func installCommand() *cobra.Command {
 	var yes, resume, revert, redirect, offline, firstBoot bool
-	var snapshotter, root string
+	var snapshotter, root, images, containers string
 	var target ctdconfig.Target
 	cmd := &cobra.Command{
 		Use:   "install",
 		Short: "Put cleave between the kubelet and containerd on this node",
+		Example: `  cleave install --images /mnt/second/cleave                 # images on a second disk
+  cleave install --images /mnt/second --containers /mnt/second   # writable layers too`,
 		Long: `Show the steps of the install on this node: diffs of files and actions on units,
 in order. --yes runs them, and checks in between that the node works. If a step
 fails, everything is undone and all files are restored. After a power cut,
@@ -30,11 +32,16 @@ which pods have started meanwhile stays until an uninstall.
 It refuses to restart the kubelet while an eviction threshold is met, because
 the kubelet would then reject its running pods. "cleave prune" makes room.
 
+--images and --containers each take an empty folder on another disk. The install
+moves images or writable layers there while containers keep running, and picks
+the mode in which every disk is watched. If the kubelet can't watch them all, it
+switches cleave's evictions on. An image disk from another node keeps its images.
+
 In mode observe, and with --redirect, the kubelet is not changed. With
 --redirect containerd moves to another socket, and cleave listens on
 containerd's. If containerd's socket can't be changed, as in k3s, the two
-sockets exchange their names. --snapshotter split also sets up the split
-snapshotter, after ` + "`cleave snapshotter init`" + `.
+sockets exchange their names. --snapshotter split sets up only the split
+snapshotter, after ` + "`cleave snapshotter init`" + `, and moves nothing.
 
 Run it again after a change of reclaim.leftovers, reclaim.hostFiles or
 memory.limit. It then only adapts the units, and restarts cleave.
@@ -49,6 +56,8 @@ folder.`,
 	cmd.Flags().BoolVar(&yes, "yes", false, "run the steps instead of only showing them")
 	cmd.Flags().BoolVar(&resume, "resume", false, "complete an interrupted run")
 	cmd.Flags().BoolVar(&revert, "revert", false, "undo an interrupted run")
+	cmd.Flags().StringVar(&images, "images", "", "`folder` on another disk for images: their downloads, layers and databases")
+	cmd.Flags().StringVar(&containers, "containers", "", "`folder` on another disk for what containers write")
 	cmd.Flags().StringVar(&snapshotter, "snapshotter", "", "split: make containerd use the split snapshotter")
 	cmd.Flags().BoolVar(&redirect, "redirect", false, "listen on containerd's own socket, so that the kubelet and other clients need no change")
 	cmd.Flags().StringVar(&target.MainFile, "containerd-config", ctdconfig.DefaultMainFile, "containerd's main configuration `file`")
@@ -59,6 +68,8 @@ folder.`,
 	ignorePressure := ignorePressureFlag(cmd)
 	cmd.MarkFlagsMutuallyExclusive("resume", "revert", "first-boot")
 	cmd.MarkFlagsMutuallyExclusive("offline", "first-boot")
+	cmd.MarkFlagsMutuallyExclusive("snapshotter", "images")
+	cmd.MarkFlagsMutuallyExclusive("snapshotter", "containers")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if snapshotter != "" && snapshotter != "split" {
 			return fmt.Errorf("--snapshotter %q: the only possible value is split", snapshotter)
@@ -68,6 +79,9 @@ folder.`,
 		}
 		if firstBoot && !yes {
 			return errors.New("--first-boot may uninstall cleave: add --yes")
+		}
+		if cmd.Flags().Changed("images") && images == "" || cmd.Flags().Changed("containers") && containers == "" {
+			return errors.New("--images and --containers each need a folder")
 		}
 		if cmd.Flags().Changed("root") && (!offline || root == "") {
 			return errors.New("--root needs a folder, and --offline")
@@ -88,6 +102,7 @@ folder.`,
 		_, statErr := os.Stat(s.path)
 		plan, err := in.Plan(cmd.Context(), nodeinstall.Options{
 			Mode: cfg.Mode, Split: snapshotter != "", Redirect: redirect, ConfigPath: s.path, HasConfig: statErr == nil, Containerd: target,
+			Images: images, Containers: containers, ModeIsGiven: cmd.Flags().Changed("mode") || cfg.Mode != config.ModeCRI,
 		})
 		if err != nil {
 			return err

@@ -48,9 +48,9 @@ filesystems, and can free space before the kubelet evicts pods.`,
 	group("Install and configure", installCommand(), uninstallCommand(), serveCommand(), configCommand(), allocatableCommand(), snapshotterCommand(), containerdConfigCommand())
 	group("Try it without a node", simulateCommand(), labCommand(), replayCommand())
 	cmd.AddCommand(dumpCommand(), versionCommand())
-	for _, ofPods := range []*cobra.Command{rolloutCommand(), servePodCommand(), gatewayCommand(), debugPodCommand(), debugPruneCommand(), onNodeCommand()} {
-		ofPods.Hidden = true
-		cmd.AddCommand(ofPods)
+	for _, internal := range []*cobra.Command{rolloutCommand(), servePodCommand(), gatewayCommand(), debugPodCommand(), debugPruneCommand(), onNodeCommand(), mountDisksCommand()} {
+		internal.Hidden = true
+		cmd.AddCommand(internal)
 	}
 	cmd.AddCommand(moreCommands()...)
 	wordUsageErrors(cmd)

@@ -50,6 +50,7 @@ func Examine(ctx context.Context, cfg config.Config, fixedRuntime bool) ([]docto
 		return nil, err
 	}
 	e := examination{results: results, skipped: map[string]int{}}
+	e.run(ctx, "", installedDisksChecks(ctx, cfg)...)
 	noRuntime, noCleave := "", ""
 	if e.run(ctx, "", checkRuntime(runtime, conn)) != doctor.Pass {
 		noRuntime = runtimes.At(runtime).Name + " is not running"

@@ -11,6 +11,7 @@ import (
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/install"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
 )
@@ -35,7 +36,20 @@ func checkDisks(ctx context.Context, cfg config.Config, locate locateFunc, k *ku
 	return r
 }
 
-// judgeDisks fails if a disk is short, and warns of one that may become so unnoticed.
+// installedDisksChecks are those of the disks that an install has set up, if there is something to say.
+func installedDisksChecks(ctx context.Context, cfg config.Config) []doctor.Check {
+	var result doctor.Result
+	if why := install.Stopped(ctx, cfg); why != "" {
+		result = doctor.Failed("no pod can start: "+why, "do that, and check again")
+	} else if lacks, command := install.Weakness(cfg); lacks != "" {
+		result = doctor.Warned(lacks, "run `"+command+"`; no container restarts")
+	} else {
+		return nil
+	}
+	return []doctor.Check{{Name: "two disks", Run: func(context.Context) doctor.Result { return result }}}
+}
+
+// judgeDisks fails if a disk is short or nothing evicts for it, and warns of one that may become so unnoticed.
 func judgeDisks(s view.Status, now time.Time) doctor.Result {
 	var full, warnings []string
 	for _, short := range view.Shortages(s.Filesystems, s.Kubelet.Thresholds) {
@@ -68,7 +82,7 @@ func judgeDisks(s view.Status, now time.Time) doctor.Result {
 		unwatched = "; the kubelet does not watch " + strings.Join(names, ", ")
 	}
 	if s.LayersUnguarded() {
-		warnings, remedy = append(warnings, "no pod is evicted when the disk of writable layers is full"), "set reclaim.enabled and reclaim.evict"
+		return doctor.Failed(strings.Join(append(warnings, "no pod is evicted when the disk of writable layers is full"), "; ")+unwatched, "set reclaim.enabled and reclaim.evict")
 	}
 	if len(warnings) > 0 {
 		return doctor.Warned(strings.Join(warnings, "; ")+unwatched, remedy)

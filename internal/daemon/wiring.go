@@ -1,8 +1,10 @@
 package daemon
 
 import (
+	"context"
 	"fmt"
 	"maps"
+	"path/filepath"
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
@@ -18,6 +20,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/node/needpull"
 	"github.com/cleave-cri/cleave/internal/nospace"
 	"github.com/cleave-cri/cleave/internal/reclaiming"
+	"github.com/cleave-cri/cleave/internal/snapshotter"
 	"github.com/cleave-cri/cleave/internal/snapshotter/limits"
 	imagestore "github.com/cleave-cri/cleave/internal/store"
 	"github.com/cleave-cri/cleave/proxy"
@@ -87,6 +90,7 @@ func (p *process) proxyConfig() (proxy.Config, error) {
 	}
 	p.openLimits(&c)
 	p.openNeedPull(&c)
+	p.openReadiness(&c)
 	p.openSettler(&c)
 	p.openPins(&c)
 	return c, nil
@@ -149,6 +153,22 @@ func (p *process) openNeedPull(c *proxy.Config) {
 	images := needpull.New(p.upstream, p.cfg, p.log.Named("images"))
 	images.Configure(c)
 	p.loops = append(p.loops, images.Run)
+}
+
+// openReadiness makes the node NotReady while the split snapshotter keeps all containers from being created.
+func (p *process) openReadiness(c *proxy.Config) {
+	s := p.cfg.Snapshotter
+	if !s.Enabled() {
+		return
+	}
+	ready := &snapshotter.Readiness{Log: p.log.Named("snapshotter"), Obstacle: func(ctx context.Context) snapshotter.Obstacle {
+		if filepath.Clean(p.observer.State().NamedImages) != filepath.Clean(s.ImageRoot) { // containerd does not use it
+			return snapshotter.Obstacle{}
+		}
+		return snapshotter.FetchObstacle(ctx, s.StatusEndpoint.Path())
+	}}
+	const method = runtimeapi.RuntimeService_Status_FullMethodName
+	c.Interceptors[method], p.loops = proxy.Chain(c.Interceptors[method], ready.RuntimeStatus), append(p.loops, ready.Run)
 }
 
 // openSettler delays the answers of calls that remove containers until their space has come free.

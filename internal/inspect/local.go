@@ -14,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/balance"
 	"github.com/cleave-cri/cleave/internal/crio"
+	"github.com/cleave-cri/cleave/internal/install"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
 	imagestore "github.com/cleave-cri/cleave/internal/store"
@@ -243,6 +244,9 @@ func (l *local) status(ctx context.Context, state *node.State) view.Status {
 	if l.opt.KeepCurrent {
 		s = l.in.status(ctx, state)
 	}
+	if l.daemon == nil {
+		s.Stopped = install.Stopped(ctx, l.in.cfg)
+	}
 	if l.describe(&s, state); s.Runtime.Error == "" && !l.onlyDisks {
 		ctx, cancel := context.WithTimeout(ctx, lookWait)
 		defer cancel()
@@ -274,7 +278,7 @@ func (l *local) describe(s *view.Status, state *node.State) {
 	if d := l.daemon; d != nil {
 		s.Version, s.Mode, s.PID, s.StartedAt, s.Listen, s.Proxy, s.Memory = d.Version, d.Mode, d.PID, d.StartedAt, d.Listen, d.Proxy, d.Memory
 		s.InPlaceOf, s.NoProxy, s.Undone, s.Snapshotter, s.CRIO, s.Limits = d.InPlaceOf, d.NoProxy, d.Undone, d.Snapshotter, d.CRIO, d.Limits
-		s.Reclaim, s.Last = d.Reclaim, cmp.Or(d.Last, s.Last)
+		s.Reclaim, s.Stopped, s.Last = d.Reclaim, d.Stopped, cmp.Or(d.Last, s.Last)
 		s.WithoutRootsAway()
 	}
 }

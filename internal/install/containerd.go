@@ -136,11 +136,13 @@ func (n node) lostImages(ctx context.Context, dropIn string) ([]string, error) {
 }
 
 // edited is the path of the drop-in with a usual one's name that steps change; empty if none.
-func edited(steps []transaction.Step, usual string) string {
+func edited(steps []transaction.Step, usual string) string { return cmp.Or(editedAll(steps, usual)...) }
+
+func editedAll(steps []transaction.Step, usual string) (paths []string) {
 	for _, s := range steps {
 		if s.Edit != nil && filepath.Base(s.Edit.Path) == filepath.Base(usual) {
-			return s.Edit.Path
+			paths = append(paths, s.Edit.Path)
 		}
 	}
-	return ""
+	return paths
 }

@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/cleave-cri/cleave/config"
@@ -44,7 +45,11 @@ type Options struct {
 	HasConfig  bool
 	// Redirect makes cleave take containerd's place on its socket.
 	Redirect bool
-	// Containerd is containerd's configuration; only with Split or Redirect.
+	// Images and Containers are folders on other disks, to which those kinds of containerd's files move; empty for none.
+	Images, Containers string
+	// ModeIsGiven keeps a move from choosing the mode.
+	ModeIsGiven bool
+	// Containerd is containerd's configuration; only with Split, Redirect or a move.
 	Containerd ctdconfig.Target
 }
 
@@ -75,7 +80,7 @@ func newInstaller(cfg config.Config, out io.Writer, booted string, byHand ByHand
 	if _, err := os.Stat(booted); errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("this node does not run systemd. Nothing was changed.\n%s", byHand(cfg))
 	}
-	return &Installer{cfg: cfg, node: node{cfg: cfg}, out: out}, nil
+	return &Installer{cfg: cfg, node: node{cfg: cfg, out: out}, out: out}, nil
 }
 
 // ByHand is a manual procedure for a node that is not run by systemd.
@@ -115,7 +120,7 @@ func (i *Installer) installer() install.Installer {
 		InUse:     node{cfg: i.cfg}.unused, // a pod that may be restarted counts as long as it is there
 	}
 	if i.offline != nil {
-		in.Performer, in.InUse = i.offline, nil
+		in.Performer, in.InUse = unstarted{i.node}, nil
 	}
 	return in
 }
@@ -131,6 +136,15 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 	installed, err := i.installer().Installed()
 	if err != nil {
 		return install.Plan{}, err
+	}
+	var move *plannedMove
+	if o.Images != "" || o.Containers != "" {
+		if move, err = i.planMove(ctx, &o, installed); err != nil {
+			return install.Plan{}, fmt.Errorf("%w\nNothing was changed", err)
+		}
+	}
+	if move != nil && installed != nil {
+		return i.moveInstalled(*installed, o, move)
 	}
 	undone := install.Whole
 	if i.offline != nil {
@@ -167,8 +181,11 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 	if o.Mode == config.ModeCRIO {
 		w.Endpoint = crioEndpoint
 	}
-	if o.Split || o.Redirect {
+	if o.Split || o.Redirect || move != nil {
 		w.ContainerdUnit = containerdUnit
+	}
+	if move != nil {
+		w.Disks, w.Notes = &move.Disks, move.notes
 	}
 	if i.offline != nil {
 		w.Executable = i.offline.program
@@ -212,6 +229,9 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 		w.Setting.KubeletDir = cmp.Or(w.Place.NodeFS, w.Setting.KubeletDir)
 	}
 	if i.offline != nil {
+		if o.Mode == config.ModeCRIO {
+			w.KubeletConfig = endpoint.MissingConfig("/")
+		}
 		w.Notes = append(w.Notes, i.offline.notes(ctx, w)...)
 		return i.lasting(w, install.MakeOffline)
 	}
@@ -338,11 +358,14 @@ func (i *Installer) split(ctx context.Context, o Options, w *install.Wish) error
 		return err
 	}
 	s := i.cfg.Snapshotter
-	if !s.Enabled() || !o.HasConfig {
-		return fmt.Errorf("%w, in %s; then run `cleave snapshotter init`", snapshotter.ErrNotConfigured, o.ConfigPath)
-	}
-	if _, err := os.Stat(s.Database); err != nil {
-		return fmt.Errorf("the snapshotter's roots are not initialized (%w): run `cleave snapshotter init` first", err)
+	if w.Disks == nil {
+		if !s.Enabled() || !o.HasConfig {
+			return fmt.Errorf("%w, in %s; then run `cleave snapshotter init`. Or leave --snapshotter out, and give --images", snapshotter.ErrNotConfigured, o.ConfigPath)
+		}
+		if _, err := os.Stat(s.Database); err != nil {
+			return fmt.Errorf("the snapshotter's roots are not initialized (%w): run `cleave snapshotter init` first", err)
+		}
+		w.Notes = append(w.Notes, i.weaknesses(o.Mode)...)
 	}
 	if o.Mode == config.ModeCRIO && i.offline == nil {
 		if err := i.CheckDisks(ctx); err != nil {
@@ -362,10 +385,15 @@ func (i *Installer) split(ctx context.Context, o Options, w *install.Wish) error
 	}
 	cfg := i.cfg
 	cfg.Mode = o.Mode
-	if i.offline != nil {
+	switch {
+	case w.Disks != nil: // the layers move with their images
+		plan.Notes = slices.DeleteFunc(plan.Notes, func(note string) bool { return strings.HasPrefix(note, ctdconfig.DrainFirst) })
+	case i.offline != nil:
 		w.Notes = append(w.Notes, "containerd has to unpack or pull its sandbox image "+plan.SandboxImage+" again, which only the first boot can check")
-	} else if err := snapshotter.CheckImages(ctx, cfg, plan.SandboxImage); err != nil {
-		return fmt.Errorf("%w\nNothing was changed", err)
+	default:
+		if err := snapshotter.CheckImages(ctx, cfg, plan.SandboxImage); err != nil {
+			return fmt.Errorf("%w\nNothing was changed", err)
+		}
 	}
 	w.ContainerdPath, w.ContainerdDropIn = plan.Path, plan.Content
 	w.Notes = append(w.Notes, plan.Notes...)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"slices"
@@ -42,6 +43,8 @@ const (
 // node performs actions on this node.
 type node struct {
 	cfg config.Config
+	// out gets the progress of a move.
+	out io.Writer
 	// restarts is nil if no pod may be restarted.
 	restarts *Restarts
 }
@@ -60,6 +63,8 @@ func (n node) Perform(ctx context.Context, a transaction.Action) error {
 		return n.check(ctx, a.Args)
 	case install.VerbRelease:
 		return n.release(ctx)
+	case install.VerbDisks:
+		return n.moveDisks(ctx, a.Args[0], a.Args[1])
 	case install.VerbRestart:
 		if slices.Contains(a.Args, containerdUnit) {
 			if err := n.servable(ctx, nil); err != nil {

@@ -85,7 +85,7 @@ func (i *Installer) refuseOffline(o Options) error {
 
 // NewOffline returns an installer that starts, restarts and waits for nothing.
 func NewOffline(cfg config.Config, out io.Writer, root Root) *Installer {
-	return &Installer{cfg: cfg, node: node{cfg: cfg}, out: out, offline: &root}
+	return &Installer{cfg: cfg, node: node{cfg: cfg, out: out}, out: out, offline: &root}
 }
 
 func exists(path string) bool {
@@ -123,8 +123,14 @@ func (r Root) run(ctx context.Context, plan func() error) error {
 	return err
 }
 
-// Perform enables and disables units by their links, as systemctl does, and skips all else.
-func (r Root) Perform(_ context.Context, a transaction.Action) error {
+// unstarted performs actions on a node that does not run.
+type unstarted struct{ node node }
+
+// Perform enables and disables units by their links, as systemctl does. It leaves a move to the first boot, and skips all else.
+func (u unstarted) Perform(ctx context.Context, a transaction.Action) error {
+	if a.Verb == install.VerbDisks && (a.Args[0] == install.DisksUse || a.Args[0] == install.DisksBack) {
+		return u.node.Perform(ctx, a)
+	}
 	if a.Verb != install.VerbEnable && a.Verb != install.VerbDisable {
 		return nil
 	}

@@ -39,6 +39,8 @@ type effect struct {
 	startsCleave bool
 	// toSplit and fromSplit say that images move to the split snapshotter's root, or back to containerd's.
 	toSplit, fromSplit bool
+	// images is the folder that has the images afterwards, if they move otherwise.
+	images string
 	// copies has the bytes that are still to be written, by path.
 	copies map[string]int64
 }
@@ -69,12 +71,18 @@ func (i *Installer) mayRestart(ctx context.Context, e effect) (notes []string, _
 // CheckRoom returns an error if a disk would be short after copies of so many bytes to some paths.
 // A disk that gets no file does not count, nor does one that is not found.
 func (i *Installer) CheckRoom(ctx context.Context, copies map[string]int64, firstInstall bool) error {
-	found, _ := i.find(ctx)
-	short, _ := effect{startsCleave: firstInstall, copies: copies}.pressure(ctx, found) //nolint:errcheck // the result covers the known disks
-	if short = slices.DeleteFunc(short, func(s admission.Shortage) bool { return s.Mountpoint == "" || s.Cost == 0 }); len(short) == 0 {
+	short := i.shortAfter(ctx, effect{startsCleave: firstInstall, copies: copies})
+	if len(short) == 0 {
 		return nil
 	}
 	return fmt.Errorf("cleave's files would cause DiskPressure, or add to it: %s.\nTo go on, %s", short.Reasons(), short.Remedy())
+}
+
+// shortAfter lists the disks that a change writes to and leaves short.
+func (i *Installer) shortAfter(ctx context.Context, e effect) admission.Pressure {
+	found, _ := i.find(ctx)
+	short, _ := e.pressure(ctx, found) //nolint:errcheck // the result covers the known disks
+	return slices.DeleteFunc(short, func(s admission.Shortage) bool { return s.Mountpoint == "" || s.Cost == 0 })
 }
 
 // find looks for the node's kubelet and folders. down says that no kubelet is running.
@@ -132,6 +140,9 @@ func (e effect) imageFolders(ctx context.Context, n node) []string {
 	}
 	if e.fromSplit {
 		folders = append(folders, n.imageFolderWithoutSplit(ctx))
+	}
+	if e.images != "" {
+		folders = append(folders, e.images)
 	}
 	if configured := n.cfg.Filesystems.ImageFS; configured != "" {
 		folders = append(folders, configured)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -14,7 +15,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
+	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
+	"github.com/cleave-cri/cleave/internal/crio"
+	"github.com/cleave-cri/cleave/internal/disks"
 	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
 	"github.com/cleave-cri/cleave/internal/upstream"
 	"github.com/cleave-cri/cleave/internal/wait"
@@ -70,14 +74,24 @@ func (i *Installer) FirstBoot(ctx context.Context) error {
 	err = i.await(ctx, strings.Join(runtimes, " or ")+" to start", func() bool {
 		return slices.ContainsFunc(runtimes, func(unit string) bool { return started(ctx, unit) })
 	})
-	if err == nil {
+	if err == nil { // a disk that is late is no fault of cleave
+		err = i.await(ctx, "the disks to be mounted", func() bool { return !errors.Is(i.node.disks().Attached(), disks.ErrNotMounted) })
+	}
+	untilJoined := editedAll(r.Steps, systemd.JoinDropIn)
+	if err == nil && len(untilJoined) == 0 {
 		err = i.provePod(ctx)
 	}
 	if err == nil && service != "" {
 		err = i.await(ctx, service+" to start with a configuration", func() bool { return endpoint.Configured("/") && started(ctx, service) })
 	}
+	if err == nil && len(untilJoined) > 0 {
+		err = i.provePod(ctx)
+	}
 	if err == nil {
 		err = i.proveKubelet(ctx, r)
+	}
+	if err == nil {
+		err = i.proveDisks(ctx)
 	}
 	switch {
 	case ctx.Err() != nil:
@@ -85,9 +99,38 @@ func (i *Installer) FirstBoot(ctx context.Context) error {
 	case err != nil:
 		return fmt.Errorf("%w\n%w", err, cmp.Or(i.TakeBack(ctx, err, false), errors.New("cleave was uninstalled")))
 	}
+	if current, _, err := i.node.disks().Layouts(); err == nil && current != nil {
+		if err := i.node.freeOldDisk(ctx, *current); err != nil {
+			return err
+		}
+	}
+	for _, dropIn := range untilJoined {
+		if err := os.Remove(dropIn); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
+	}
 	fmt.Fprintln(i.out, "The node works with cleave.")
 	_, err = systemctl(ctx, install.VerbDisable, systemd.FirstBoot)
 	return err
+}
+
+// proveDisks checks that the layers are where the install has put them, and that a kubelet in mode crio knows it.
+func (i *Installer) proveDisks(ctx context.Context) error {
+	if _, wanted, err := i.node.disks().Layouts(); err == nil && wanted == nil && !i.HasSplit() {
+		return nil
+	}
+	return i.Check(ctx, "the layers are on their disks", func(ctx context.Context) error {
+		if err := i.node.disks().Attached(); err != nil || !i.HasSplit() {
+			return err
+		}
+		if folder := i.node.imageFolder(ctx); filepath.Clean(folder) != filepath.Clean(i.cfg.Snapshotter.ImageRoot) {
+			return fmt.Errorf("containerd unpacks images to %q, and does not use the split snapshotter", folder)
+		}
+		if i.cfg.Mode != config.ModeCRIO {
+			return nil
+		}
+		return crio.ToldSplit(i.cfg)
+	})
 }
 
 // Touched reports whether the node has an install, a whole or an interrupted one.
@@ -188,7 +231,7 @@ type forced struct{ *Installer }
 func (f forced) Perform(ctx context.Context, a transaction.Action) (err error) {
 	switch {
 	case a.Verb == install.VerbCheck, a.Verb == install.VerbRestart && !started(ctx, a.Args[0]):
-	case a.Verb == install.VerbRelease:
+	case a.Verb == install.VerbRelease, a.Verb == install.VerbDisks:
 		err = f.node.Perform(ctx, a)
 	case a.Verb == install.VerbRestart:
 		// A unit that has failed too often is not started again otherwise.

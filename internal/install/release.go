@@ -27,9 +27,9 @@ import (
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 )
 
-// gcLabel on an image's config makes containerd keep a snapshot of ours (containerd,
+// gcLabel with a snapshotter's name, on an image's config, makes containerd keep that one's layers (containerd,
 // docs/garbage-collection.md).
-const gcLabel = "containerd.io/gc.ref.snapshot." + ctdconfig.Snapshotter
+const gcLabel = "containerd.io/gc.ref.snapshot."
 
 // leaseName is the name of the lease that is created to trigger garbage collection.
 const leaseName = "cleave-uninstall"
@@ -175,7 +175,7 @@ func (s *store) release(ctx context.Context) error {
 		return fmt.Errorf("%w\nNo snapshot was removed", inUse(users))
 	}
 	for _, space := range spaces {
-		if err := s.unlabel(withNamespace(ctx, space)); err != nil {
+		if err := s.unlabel(withNamespace(ctx, space), ctdconfig.Snapshotter, ctdconfig.Snapshotter); err != nil {
 			return fmt.Errorf("remove the labels from the images of %s: %w", space, err)
 		}
 		refused := false
@@ -231,10 +231,11 @@ func (s *store) list(ctx context.Context) ([]*snapshotsapi.Info, error) {
 	}
 }
 
-// unlabel removes our label from all content. An update with an empty value removes a label
+// unlabel removes a snapshotter's label from the content that has the label of having. An update with an empty value removes a label
 // (containerd, core/metadata/boltutil, WriteLabels).
-func (s *store) unlabel(ctx context.Context) error {
-	stream, err := s.content.List(ctx, &contentapi.ListContentRequest{Filters: []string{fmt.Sprintf("labels.%q", gcLabel)}})
+func (s *store) unlabel(ctx context.Context, snapshotter, having string) error {
+	label := gcLabel + snapshotter
+	stream, err := s.content.List(ctx, &contentapi.ListContentRequest{Filters: []string{fmt.Sprintf("labels.%q", label)}})
 	if err != nil {
 		return errgrpc.ToNative(err)
 	}
@@ -248,15 +249,15 @@ func (s *store) unlabel(ctx context.Context) error {
 			return errgrpc.ToNative(err)
 		}
 		for _, info := range answer.GetInfo() {
-			if info.GetLabels()[gcLabel] != "" {
+			if info.GetLabels()[label] != "" && info.GetLabels()[gcLabel+having] != "" {
 				digests = append(digests, info.GetDigest())
 			}
 		}
 	}
 	for _, d := range digests {
 		_, err := s.content.Update(ctx, &contentapi.UpdateRequest{
-			Info:       &contentapi.Info{Digest: d, Labels: map[string]string{gcLabel: ""}},
-			UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"labels." + gcLabel}},
+			Info:       &contentapi.Info{Digest: d, Labels: map[string]string{label: ""}},
+			UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"labels." + label}},
 		})
 		if err := errgrpc.ToNative(err); err != nil && !errdefs.IsNotFound(err) {
 			return err

@@ -34,15 +34,25 @@ func (i *Installer) UninstallPlan(ctx context.Context) (install.Plan, error) {
 	if err := i.node.servable(ctx, p.Steps); err != nil {
 		return p, err
 	}
+	if err := i.checkWayBack(ctx, &p); err != nil {
+		return p, fmt.Errorf("%w\nNothing was changed", err)
+	}
 	return i.node.keepsImages(ctx, p)
 }
 
-// Purge deletes the split snapshotter's files on its roots, and its database; with dry it only
-// lists them. See [split.Purge] for when it refuses.
+// Purge deletes what an uninstall has left on the disks, and the split snapshotter's database; with dry it
+// only lists that. See [split.Purge] for when it refuses.
 func (i *Installer) Purge(ctx context.Context, dry bool) error {
-	list, err := snapshotter.Purge(ctx, i.cfg, zap.NewNop(), dry)
-	if err != nil {
-		return err
+	cfg := i.cfg
+	left := i.node.disks().Left()
+	if left != nil && left.Split() { // the uninstall has restored the configuration
+		cfg.Snapshotter.ImageRoot, cfg.Snapshotter.ContainerRoot = left.Images.Folder, left.Containers.Folder
+	}
+	list, err := i.node.disks().Purge(ctx, dry)
+	if err == nil && (left == nil || left.Split()) {
+		var layers []string
+		layers, err = snapshotter.Purge(ctx, cfg, zap.NewNop(), dry)
+		list = append(list, layers...)
 	}
 	verb := "deleted"
 	if dry {
@@ -51,13 +61,16 @@ func (i *Installer) Purge(ctx context.Context, dry bool) error {
 	for _, path := range list {
 		fmt.Fprintf(i.out, "%s: %s\n", verb, path)
 	}
-	return nil
+	return err
 }
 
 // PurgeNote says what a purge would delete after an uninstall: until then the snapshotter runs,
 // and no other process may look.
 func (i *Installer) PurgeNote() (string, error) {
 	s := i.cfg.Snapshotter
+	if current, _, _ := i.node.disks().Layouts(); current != nil && !current.Split() { //nolint:errcheck // the plan has read it
+		return "--purge then deletes containerd's files in " + current.Images.Folder, nil
+	}
 	if !s.Enabled() {
 		return "", fmt.Errorf("nothing to purge: %w", snapshotter.ErrNotConfigured)
 	}

@@ -15,6 +15,8 @@ import (
 const (
 	// pathStatus returns a [Status].
 	pathStatus = "/v1/status"
+	// pathObstacle returns an [Obstacle]. It costs next to nothing.
+	pathObstacle = "/v1/obstacle"
 	// pathConfirm runs, on POST, the clean-up that waits for confirmation.
 	pathConfirm = "/v1/confirm-cleanup"
 	// pathUsage returns the usage of all snapshots, a [split.SnapshotUsage] each;
@@ -55,6 +57,7 @@ var ErrNotRunning = errors.New("the snapshotter is not running")
 func (p *process) routes() map[string]api.Func {
 	return map[string]api.Func{
 		"GET " + pathStatus:   api.Without(func(ctx context.Context) (any, error) { return p.status(ctx), nil }),
+		"GET " + pathObstacle: api.Without(p.obstacle),
 		"POST " + pathConfirm: api.Without(func(ctx context.Context) (any, error) { return nil, p.backend.ConfirmCleanup(ctx) }),
 		"GET " + pathUsage:    api.Without(func(ctx context.Context) (any, error) { return p.backend.Usages(ctx) }),
 		"GET " + pathChanging: api.Without(func(context.Context) (any, error) { return p.backend.ChangingUsages(), nil }),

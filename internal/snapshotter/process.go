@@ -66,6 +66,8 @@ type Backend interface {
 	// SetLimit limits a writable layer, Limits returns all limits.
 	SetLimit(ctx context.Context, namespace, name string, bytes uint64) (split.LayerLimit, error)
 	Limits(ctx context.Context) ([]split.LayerLimit, error)
+	// Ready returns why no snapshot can be made.
+	Ready() error
 	// Status is for the status socket.
 	Status(ctx context.Context) (split.Status, error)
 	Close() error

@@ -43,6 +43,8 @@ type Status struct {
 	InPlaceOf *PlaceStatus `json:"inPlaceOf,omitempty"`
 	// NoProxy is nil if cleave serves the CRI.
 	NoProxy *NoProxy `json:"noProxy,omitempty"`
+	// Stopped says why the disks of the install keep all pods from starting, and what to run; empty if they don't.
+	Stopped string `json:"stopped,omitempty"`
 	// Undone lists what `cleave install` has set up and is no longer in effect.
 	Undone []string `json:"undone,omitempty"`
 	// Layout is how nodefs, imagefs and containerfs share filesystems.

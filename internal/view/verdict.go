@@ -64,6 +64,9 @@ func (s Status) reclaims() bool { return s.Reclaim != nil && s.Mode != string(co
 // addFindings says which filesystem is short, who uses it, what will be done and where to look
 // further; one line if none is even nearly full.
 func (s Status) addFindings(out *Lines, now time.Time) {
+	if s.Stopped != "" {
+		out.addf("STOP", "no pod can start: %s", s.Stopped)
+	}
 	for _, what := range s.Undone {
 		out.addf("UNDONE", "%s; `cleave doctor` says how to mend it", what)
 	}

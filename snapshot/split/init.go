@@ -74,10 +74,15 @@ func Init(ctx context.Context, opts Options) (err error) {
 			return fmt.Errorf("the %s root: %w", role, err)
 		}
 	}
+	return store{opts: opts, roots: roots}.initialise(ctx)
+}
+
+// initialise marks the roots, and creates the database.
+func (s store) initialise(ctx context.Context) (err error) {
 	identity := rand.Text()
 	recorded := map[fence.Role]fence.Recorded{}
 	for _, role := range fence.Roles() {
-		root := roots[role]
+		root := s.roots[role]
 		if err := root.Ensure(snapshotsDir, 0o700); err != nil {
 			return err
 		}
@@ -90,12 +95,12 @@ func Init(ctx context.Context, opts Options) (err error) {
 		if err := fence.WriteMarker(root, identity, role); err != nil {
 			return err
 		}
-		if recorded[role], err = fence.Record(root, opts.sources); err != nil {
+		if recorded[role], err = fence.Record(root, s.opts.sources); err != nil {
 			return err
 		}
 	}
-	opts.faults(fault.InitMarked)
-	return createDatabase(ctx, opts, identity, recorded)
+	s.opts.faults(fault.InitMarked)
+	return createDatabase(ctx, s.opts, identity, recorded)
 }
 
 // makeFolders creates the folders of a root besides the one for snapshots.
@@ -130,7 +135,7 @@ func mustBeEmpty(root *rootdir.Root) error {
 	}
 	for _, name := range names {
 		switch name {
-		case "lost+found", fence.MarkerName, fence.MarkerName + ".new", "probe":
+		case "lost+found", ContainerdFolder, fence.MarkerName, fence.MarkerName + ".new", "probe":
 			continue
 		}
 		if slices.Contains([]string{snapshotsDir, trash.Dir, emptyName}, name) {

@@ -102,7 +102,7 @@ func (p *purge) ours(root *rootdir.Root) ([]string, error) {
 	}
 	for _, name := range there {
 		// Every new filesystem has lost+found, and keeps it.
-		if name != "lost+found" && !slices.Contains(purgeOrder, name) {
+		if name != "lost+found" && name != ContainerdFolder && !slices.Contains(purgeOrder, name) {
 			return nil, foreign(name)
 		}
 		if strings.HasPrefix(name, fence.MarkerName) {
@@ -294,7 +294,7 @@ func onlyMarkers(opts Options, role fence.Role, root *rootdir.Root, identity *st
 		markers = append(markers, name)
 	}
 	for _, name := range there {
-		if name != "lost+found" && !slices.Contains(markers, name) {
+		if name != "lost+found" && name != ContainerdFolder && !slices.Contains(markers, name) {
 			return nil, fmt.Errorf("%s was not left by a purge", filepath.Join(root.Path(), name))
 		}
 	}

@@ -117,6 +117,9 @@ type DatabaseStatus struct {
 	FreeBytes      int64 `json:"freeBytes"`
 }
 
+// Ready returns why no snapshot can be made now: the fence is closed. It costs a few system calls.
+func (s *Snapshotter) Ready() error { return s.gate.Quick() }
+
 // Status returns the state from memory and the database; it measures nothing.
 func (s *Snapshotter) Status(ctx context.Context) (Status, error) {
 	st := Status{Identity: s.identity}

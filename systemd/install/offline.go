@@ -34,12 +34,32 @@ func MakeOffline(w Wish) (Plan, error) {
 	if written != nil {
 		p.add(*written)
 	}
+	if err := p.untilJoined(w); err != nil {
+		return Plan{}, err
+	}
 	p.add(transaction.Step{Title: "enable " + unit.Name, Do: do(VerbEnable, unit.Name), Undo: do(VerbDisable, unit.Name)})
 	rest.Steps, rest.offline = slices.Concat(p.plan.Steps, rest.Steps), true
 	return rest, nil
 }
 
+func (p *planner) untilJoined(w Wish) error {
+	if w.KubeletConfig == "" {
+		return nil
+	}
+	dropIns, err := systemd.UntilJoined(w.Kubelet.Service, w.KubeletConfig)
+	if err != nil {
+		return err
+	}
+	var edits []transaction.Edit
+	for _, f := range dropIns {
+		edits = append(edits, dropInEdit(f))
+	}
+	steps, err := p.edits(edits)
+	p.plan.Steps = append(p.plan.Steps, steps...)
+	return err
+}
+
 // shown reports whether a step does anything when the plan runs.
 func (p Plan) shown(s transaction.Step) bool {
-	return s.Edit != nil || len(s.Do) > 0 && (!p.offline || s.Do[0].Verb == VerbEnable)
+	return s.Edit != nil || len(s.Do) > 0 && (!p.offline || s.Do[0].Verb == VerbEnable || s.Do[0].Verb == VerbDisks && s.Do[0].Args[0] == DisksUse)
 }

@@ -95,6 +95,11 @@ type Wish struct {
 	// Place makes cleave take the place of a runtime that can't be configured to listen elsewhere;
 	// nil leaves the sockets' names.
 	Place *Place
+	// Disks moves containerd's files to other disks; nil leaves them where they are. It needs ContainerdUnit.
+	Disks *Disks
+	// KubeletConfig is the configuration file that the kubelet will get when its node joins a cluster, if cleave must not
+	// start before that. Only [MakeOffline] uses it.
+	KubeletConfig string
 	// Notes are messages for the user.
 	Notes []string
 	// States are the present states of cleave's units; a missing one is neither enabled nor active.
@@ -154,14 +159,27 @@ func Make(w Wish) (Plan, error) {
 	if err := p.units(w); err != nil {
 		return Plan{}, err
 	}
-	if w.ContainerdDropIn != nil {
-		p.bringUp([]string{systemd.SnapshotterSocket, systemd.SnapshotterService}, w.States, check(CheckSnapshotter))
+	switch snapshotter := []string{systemd.SnapshotterSocket, systemd.SnapshotterService}; {
+	case w.ContainerdDropIn == nil:
+	case w.Disks == nil:
+		p.bringUp(snapshotter, w.States, check(CheckSnapshotter))
+	default:
+		p.enable(snapshotter, w.States)
+		p.add(transaction.Step{Title: "start " + snapshotter[0], Do: do(VerbStart, snapshotter[0]), Undo: do(VerbStop, snapshotter...)})
+	}
+	if w.Disks != nil {
+		if err := p.beginMove(w); err != nil {
+			return Plan{}, err
+		}
 	}
 	if w.Redirect != nil && w.Kubelet.Service != "" {
 		p.add(transaction.Step{Title: "check that the kubelet works with the runtime", Undo: check(CheckKubelet, w.Kubelet.Endpoint, w.Kubelet.Service)})
 	}
 	if err := p.containerd(w); err != nil {
 		return Plan{}, err
+	}
+	if w.Disks != nil {
+		p.switchOver(w)
 	}
 	if w.Place != nil {
 		p.add(transaction.Step{Title: "check that clients reach the runtime", Undo: check(CheckRuntime, w.Place.Socket)})
@@ -176,6 +194,9 @@ func Make(w Wish) (Plan, error) {
 		if err := p.kubelet(w); err != nil {
 			return Plan{}, err
 		}
+	}
+	if w.Disks != nil {
+		p.endMove(w)
 	}
 	p.plan.note = map[string]string{
 		"mode": w.Mode, "kubelet": w.Kubelet.Service, "endpoint": w.Kubelet.Endpoint,
@@ -314,8 +335,8 @@ func (p *planner) edit(e transaction.Edit) (*transaction.Step, error) {
 	return &transaction.Step{Title: verb + " " + e.Path, Edit: &e}, nil
 }
 
-// config sets the mode in the configuration file, and if cleave takes containerd's place the two
-// endpoints, and nothing else.
+// config sets the mode in the configuration file, what a move needs, and if cleave takes containerd's
+// place the two endpoints, and nothing else.
 func (p *planner) config(w Wish) (*transaction.Edit, error) {
 	now, err := readFile(w.Root, w.ConfigPath)
 	if err != nil {
@@ -325,7 +346,7 @@ func (p *planner) config(w Wish) (*transaction.Edit, error) {
 	if now != nil {
 		text = *now
 	}
-	var values []setting
+	values := w.Disks.settings()
 	if now == nil || w.ConfiguredMode != w.Mode {
 		values = append(values, setting{key: "mode", value: w.Mode})
 	}
@@ -394,13 +415,17 @@ func (p *planner) place(w Wish) {
 		check(CheckRuntime, w.Place.Socket), check(CheckPlace, w.Place.Socket, w.Setting.Listen))})
 }
 
-// bringUp enables and starts units that are not yet enabled or active.
-func (p *planner) bringUp(units []string, states map[string]UnitState, checks []transaction.Action) {
+func (p *planner) enable(units []string, states map[string]UnitState) {
 	for _, u := range units {
 		if !states[u].Enabled {
 			p.add(transaction.Step{Title: "enable " + u, Do: do(VerbEnable, u), Undo: do(VerbDisable, u)})
 		}
 	}
+}
+
+// bringUp enables and starts units that are not yet enabled or active.
+func (p *planner) bringUp(units []string, states map[string]UnitState, checks []transaction.Action) {
+	p.enable(units, states)
 	var started []string
 	for _, u := range units {
 		if !states[u].Active {
@@ -465,7 +490,9 @@ func (p Plan) Write(w io.Writer) error {
 			b.WriteString(showEdit(*s.Edit))
 		}
 		for _, a := range s.Do {
-			fmt.Fprintf(&b, "   %s\n", showAction(a))
+			if a.Verb != VerbDisks { // the title says it
+				fmt.Fprintf(&b, "   %s\n", showAction(a))
+			}
 		}
 	}
 	for _, note := range p.Notes {

@@ -13,7 +13,7 @@ import (
 // setting is a value of cleave's configuration: a top-level key, or one in the table of that name.
 type setting struct{ table, key, value string }
 
-// put sets the value in a YAML text and changes nothing else. Values are words and endpoints, which
+// put sets the value in a YAML text and changes nothing else. Values are words, paths and endpoints, which
 // need no quotes.
 func (s setting) put(text []byte) ([]byte, error) {
 	table := s.table
@@ -67,7 +67,7 @@ func (s setting) replace(text []byte, old *yaml.Node) ([]byte, error) {
 	at := offset(text, old.Line, old.Column)
 	written := old.Value
 	switch {
-	case old.Kind != yaml.ScalarNode || old.Anchor != "" || old.Tag != "!!str":
+	case old.Kind != yaml.ScalarNode || old.Anchor != "" || old.Tag != "!!str" && old.Tag != "!!bool":
 		return nil, s.refused()
 	case old.Style == yaml.DoubleQuotedStyle:
 		written = `"` + written + `"`
@@ -151,7 +151,7 @@ func onlySets(before, after *yaml.Node, s setting) bool {
 			a[s.table] = inA
 		}
 	}
-	if inB[s.key] != s.value {
+	if fmt.Sprint(inB[s.key]) != s.value {
 		return false
 	}
 	delete(inA, s.key)

@@ -4,8 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"google.golang.org/protobuf/proto"
-	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+	"github.com/cleave-cri/cleave/internal/notready"
 )
 
 // notRegistered is the reason if the runtime is not ready because of this plugin, in the
@@ -22,27 +21,5 @@ func (p *Plugin) RuntimeStatus(_ context.Context, answer []byte) ([]byte, error)
 	if now.registered {
 		return nil, nil
 	}
-	m := &runtimeapi.StatusResponse{}
-	if err := proto.Unmarshal(answer, m); err != nil {
-		return nil, fmt.Errorf("decode %s: %w", m.ProtoReflect().Descriptor().FullName(), err)
-	}
-	if !notReady(m, fmt.Sprintf("%v: %v", ErrNotRegistered, now.reason)) {
-		return nil, nil
-	}
-	better, err := proto.Marshal(m)
-	if err != nil {
-		return nil, fmt.Errorf("encode %s: %w", m.ProtoReflect().Descriptor().FullName(), err)
-	}
-	return better, nil
-}
-
-// notReady marks the runtime as not ready and reports whether it was ready.
-func notReady(m *runtimeapi.StatusResponse, message string) (changed bool) {
-	for _, c := range m.GetStatus().GetConditions() {
-		if c.GetType() == runtimeapi.RuntimeReady && c.GetStatus() {
-			c.Status, c.Reason, c.Message = false, notRegistered, message
-			changed = true
-		}
-	}
-	return changed
+	return notready.Answer(answer, notRegistered, fmt.Sprintf("%v: %v", ErrNotRegistered, now.reason))
 }

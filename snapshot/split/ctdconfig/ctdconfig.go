@@ -391,11 +391,14 @@ func (o Options) capabilities() []string {
 	return out
 }
 
+// DrainFirst begins the note about the containers and images of the snapshotter that is replaced.
+const DrainFirst = "drain the node before containerd restarts"
+
 // notes lists changes that become visible elsewhere.
 func notes(effective tree, o Options) []string {
 	var out []string
 	if sn, _ := effective.text("plugins", pluginImages, "snapshotter"); sn != "" && sn != Snapshotter {
-		out = append(out, fmt.Sprintf("drain the node before containerd restarts. Otherwise containers on snapshotter %q stay there until they are replaced, and containerd reports 0 bytes for them. Images are unpacked again on first use", sn))
+		out = append(out, fmt.Sprintf(DrainFirst+". Otherwise containers on snapshotter %q stay there until they are replaced, and containerd reports 0 bytes for them. Images are unpacked again on first use", sn))
 	}
 	if reason := olderPull(effective); reason != "" {
 		out = append(out, reason+": containerd pulls by its older path, which ignores max_concurrent_unpacks")

@@ -210,10 +210,13 @@ func (t Target) dump(ctx context.Context) ([]byte, error) {
 
 // MainFileOf is the main file in the arguments of a containerd, empty if there is
 // none.
-func MainFileOf(args []string) string {
+func MainFileOf(args []string) string { return flagOf(args, "config", "c") }
+
+// flagOf is the value of a flag with one of some names, empty if there is none.
+func flagOf(args []string, names ...string) string {
 	for i, arg := range args {
 		name, value, given := strings.Cut(arg, "=")
-		if name = strings.TrimLeft(name, "-"); name == arg || name != "config" && name != "c" {
+		if name = strings.TrimLeft(name, "-"); name == arg || !slices.Contains(names, name) {
 			continue
 		}
 		if !given && i+1 < len(args) {

@@ -62,6 +62,17 @@ func Configured(root string) bool {
 	return err != nil || t.configured(s)
 }
 
+// MissingConfig is the configuration file that a node's kubelet waits for; empty if it waits for none.
+func MissingConfig(root string) string {
+	t := tree{root: root}
+	s, err := t.service("kubelet.service")
+	if err != nil || t.configured(s) {
+		return ""
+	}
+	config, _, _ := s.flag("config")
+	return config
+}
+
 func (t tree) configured(s service) bool {
 	if config, _, ok := s.flag("config"); ok {
 		return t.exists(config)

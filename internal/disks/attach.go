@@ -1,0 +1,236 @@
+package disks
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/cleave-cri/cleave/internal/disks/metadb"
+	"github.com/cleave-cri/cleave/snapshot/ondisk"
+	"github.com/cleave-cri/cleave/snapshot/split"
+	"github.com/cleave-cri/cleave/snapshot/split/boltfile"
+)
+
+// problemFile is the usual [Node.Problem].
+const problemFile = "/run/cleave/disks-problem"
+
+// Attach brings the disks into the wanted layout, before containerd or the split snapshotter starts. It completes a move,
+// renews what was lost, and mounts the folders. While containerd runs it does nothing. After an error containerd must not
+// start. recovered says that the attempt before this one had failed.
+func (n Node) Attach(ctx context.Context) (recovered bool, _ error) {
+	err := n.locked(ctx, func(s *state) error {
+		l := cmp.Or(s.Leaving, s.Current, s.Wanted)
+		if l == nil {
+			return nil
+		}
+		if running, err := inUse(l.mainDatabase()); err != nil || running {
+			return err
+		}
+		err := n.attach(ctx, s)
+		if errors.Is(err, boltfile.ErrDamaged) && s.Current != nil {
+			err = fmt.Errorf("a database on the disk of %s is damaged. To start again without images, run `%s && systemctl reboot`. The error was: %w", l.Images.Folder, l.Images.wipe(), err)
+		}
+		return err
+	})
+	path := cmp.Or(n.Problem, problemFile)
+	if err != nil {
+		return false, errors.Join(err, os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(err.Error()), 0o644))
+	}
+	return os.Remove(path) == nil, nil
+}
+
+// Failure says why containerd can't start, with the remedy; empty if the disks are not the reason.
+func (n Node) Failure() string {
+	text, _ := os.ReadFile(cmp.Or(n.Problem, problemFile)) //nolint:errcheck // then there is none
+	return string(text)
+}
+
+func (n Node) attach(ctx context.Context, s *state) error {
+	if s.Leaving != nil {
+		if err := n.leave(s); err != nil {
+			return err
+		}
+	}
+	if s.Current == nil && s.Wanted != nil {
+		if err := n.stopSnapshotter(ctx, *s.Wanted); err != nil {
+			return err
+		}
+		if err := n.moveIn(ctx, s); err != nil {
+			return err
+		}
+	}
+	if s.Current == nil {
+		return nil
+	}
+	if err := n.mount(ctx, s); err != nil {
+		return err
+	}
+	if s.Wanted != nil {
+		return n.importLayers(ctx, s)
+	}
+	if err := n.stopSnapshotter(ctx, *s.Current); err != nil {
+		return err
+	}
+	if err := n.moveOut(ctx, s); err != nil {
+		return err
+	}
+	return n.leave(s)
+}
+
+// stopSnapshotter ends a running split snapshotter. If systemd starts it again, its own [Node.Attach] waits for this one.
+func (n Node) stopSnapshotter(ctx context.Context, l Layout) error {
+	if !l.Split() {
+		return nil
+	}
+	if running, err := inUse(l.Database + ".lock"); err != nil || !running {
+		return err
+	}
+	return n.StopSnapshotter(ctx)
+}
+
+// mount mounts the current layout, after renewing it if a disk is not the one that it was.
+func (n Node) mount(ctx context.Context, s *state) error {
+	l := *s.Current
+	if err := l.present(); err != nil {
+		return err
+	}
+	own := true
+	for _, d := range l.disks() {
+		m, err := d.marker()
+		if err != nil {
+			return err
+		}
+		own = own && m.ID == s.ID
+	}
+	if !own || len(slices.DeleteFunc(l.parts(), part.isMounted)) > 0 {
+		if err := n.verify(ctx, s, l, own); err != nil {
+			return err
+		}
+	}
+	if !s.Settled {
+		if err := l.setAside(); err != nil {
+			return err
+		}
+	}
+	for _, p := range slices.DeleteFunc(l.parts(), part.isMounted) {
+		if err := p.mount(); err != nil {
+			return err
+		}
+	}
+	if err := reserve(l.mainDatabase()); err != nil { // as on a full disk, where the earlier reserve is what containerd lives on
+		fmt.Fprintf(n.Out, "no room was reserved for %s: %v\n", l.mainDatabase(), err)
+	}
+	return nil
+}
+
+// verify renews a layout unless its disks are the node's own, and still have what their databases say.
+func (n Node) verify(ctx context.Context, s *state, l Layout, own bool) (err error) {
+	if err := n.stopSnapshotter(ctx, l); err != nil {
+		return err
+	}
+	for _, p := range l.parts() {
+		own = own && exists(p.source)
+	}
+	if own && l.Split() {
+		own, err = split.Accept(ctx, l.store())
+	}
+	if err != nil || own {
+		return err
+	}
+	return n.renew(ctx, s, l)
+}
+
+func errRunning(l Layout) error {
+	return fmt.Errorf("%s or its database was replaced while containers run on it. Put the disk back, or run `systemctl reboot` to go on with this one", l.layersFolder())
+}
+
+// renew starts anew with the images that the image disk has, and without containers: their records on one disk no longer fit
+// their files on the other.
+func (n Node) renew(ctx context.Context, s *state, l Layout) error {
+	for _, folder := range []string{l.layersFolder(), filepath.Join(l.Root, overlayFolder)} {
+		if running, err := runsOn(folder); err != nil || running {
+			return errors.Join(err, errRunning(l))
+		}
+	}
+	fmt.Fprintln(n.Out, "a disk is empty or was replaced: keeping the images that", l.Images.Folder, "has, and forgetting all containers")
+	// From here on no marker fits, until all is done.
+	s.ID = rand.Text()
+	if err := n.save(s); err != nil {
+		return err
+	}
+	for holds, d := range l.disks() {
+		if err := d.prepare(ctx, holds, l); err != nil {
+			return err
+		}
+	}
+	if err := l.renewRoots(ctx); err != nil {
+		return err
+	}
+	if err := metadb.Update(l.movedMainDatabase(), func(db metadb.DB) error {
+		return errors.Join(db.ForgetContainers(l.Namespace, ""), l.forgetLostSnapshots(db))
+	}); err != nil {
+		return err
+	}
+	return l.markAll(s.ID, true)
+}
+
+// prepare gives a disk its folders. It deletes what can't be used: an unfinished copy, or a database without its downloads.
+func (d Disk) prepare(ctx context.Context, holds role, l Layout) error {
+	m, err := d.marker()
+	if err != nil {
+		return err
+	}
+	parts := slices.DeleteFunc(l.parts(), func(p part) bool { return filepath.Dir(p.source) != d.path() })
+	if m.Complete && !slices.ContainsFunc(parts, func(p part) bool { return !exists(p.source) }) {
+		return nil
+	}
+	if err := errors.Join(d.mark(marker{Holds: holds}), d.empty(ctx)); err != nil {
+		return err
+	}
+	for _, p := range parts {
+		if err := makeLike(p.source, p.old()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// empty deletes containerd's files on a disk, and keeps the marker.
+func (d Disk) empty(ctx context.Context) error {
+	inside, err := entries(d.path())
+	for name := range inside {
+		if err == nil && name != markerName {
+			err = removeTree(ctx, d.path(name))
+		}
+	}
+	return err
+}
+
+func (l Layout) renewRoots(ctx context.Context) error {
+	if !l.Split() {
+		return nil
+	}
+	if err := os.MkdirAll(filepath.Dir(l.store().Database), 0o700); err != nil {
+		return err
+	}
+	return split.Renew(ctx, l.store())
+}
+
+// forgetLostSnapshots removes containerd's records of snapshots that their snapshotter does not have.
+func (l Layout) forgetLostSnapshots(db metadb.DB) error {
+	for snapshotter, database := range l.movedDatabases() {
+		all, err := ondisk.Snapshots(database)
+		if err != nil {
+			return err
+		}
+		if err := db.KeepSnapshots(snapshotter, func(name string) bool { return all[name].ID != "" }); err != nil {
+			return err
+		}
+	}
+	return nil
+}

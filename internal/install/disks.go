@@ -1,0 +1,136 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"time"
+
+	"github.com/cleave-cri/cleave/internal/disks"
+	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
+	"github.com/cleave-cri/cleave/systemd"
+	"github.com/cleave-cri/cleave/systemd/install"
+	"github.com/cleave-cri/cleave/systemd/install/endpoint"
+)
+
+const (
+	// freeUnit is the transient unit of [FreeOldDisk].
+	freeUnit = "cleave-free-old-disk.service"
+	// freeEvery is how often it looks for containers that have ended.
+	freeEvery = 15 * time.Second
+)
+
+func (n node) disks() disks.Node {
+	return disks.Node{StateDir: n.cfg.StateDir, Out: cmp.Or(n.out, io.Discard)}
+}
+
+// moveDisks performs an action with [install.VerbDisks].
+func (n node) moveDisks(ctx context.Context, what, layout string) error {
+	var l disks.Layout
+	if err := json.Unmarshal([]byte(layout), &l); err != nil {
+		return fmt.Errorf("read the layout of the disks in the install's record: %w", err)
+	}
+	switch what {
+	case install.DisksCopy:
+		return n.disks().Copy(ctx, l)
+	case install.DisksUse:
+		return n.disks().Want(ctx, l)
+	case install.DisksBack:
+		return n.disks().WantBack(ctx)
+	case install.DisksFree:
+		// The node works by now. A rollback for the sake of room would need the very copies that are being deleted.
+		if err := n.freeOldDisk(context.WithoutCancel(ctx), l); err != nil {
+			fmt.Fprintln(n.out, "Warning: the old disk has not got all its room back:", err)
+		}
+		return nil
+	}
+	return fmt.Errorf("there is no action %q for disks: use the cleave that has begun this", what)
+}
+
+// freeOldDisk deletes what has moved, and leaves the rest to [FreeOldDisk].
+func (n node) freeOldDisk(ctx context.Context, l disks.Layout) error {
+	d := n.disks()
+	if err := d.Settle(ctx); err != nil {
+		return err
+	}
+	err := d.Free(ctx)
+	if l.Split() { // containerd keeps the layers below running containers until those are removed
+		err = errors.Join(err, n.withStore(func(s *store) error {
+			ctx := withNamespace(ctx, l.Namespace)
+			return errors.Join(s.unlabel(ctx, "overlayfs", ctdconfig.Snapshotter), s.collect(ctx))
+		}))
+	}
+	return errors.Join(err, freeLater(ctx, d))
+}
+
+// freeLater starts [FreeOldDisk] in a unit of its own, if there is work for it. `cleave serve` may not write there.
+func freeLater(ctx context.Context, d disks.Node) error {
+	if !d.HasOld() || started(ctx, freeUnit) {
+		return nil
+	}
+	program, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	out, err := exec.CommandContext(ctx, "systemd-run", "--quiet", "--no-block", "--collect", "--unit="+freeUnit, "--description=Delete the old copies of containerd's files",
+		program, systemd.DisksCommand, "--free", "--state-dir="+d.StateDir).CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("start %s: %w: %s", freeUnit, err, trimmed(out))
+	}
+	return nil
+}
+
+// FreeOldDisk deletes the old copies of containerd's files as the containers end that were running at the move.
+func FreeOldDisk(ctx context.Context, stateDir string, out io.Writer) error {
+	d, said := disks.Node{StateDir: stateDir, Out: out}, ""
+	for d.HasOld() {
+		if err := d.Free(ctx); err != nil && err.Error() != said && ctx.Err() == nil {
+			said = err.Error()
+			fmt.Fprintln(out, said)
+		}
+		if !wait.For(ctx, freeEvery, nil) {
+			break
+		}
+	}
+	return nil
+}
+
+// MountDisks is [disks.Node.Attach] under systemd.
+func MountDisks(ctx context.Context, stateDir string, out io.Writer) error {
+	d := disks.Node{StateDir: stateDir, Out: out, StopSnapshotter: func(ctx context.Context) error {
+		_, err := systemctl(ctx, install.VerbStop, systemd.SnapshotterService)
+		return err
+	}}
+	recovered, err := d.Attach(ctx)
+	if err != nil {
+		return err
+	}
+	// Neither is a reason to keep containerd from starting.
+	if err := freeLater(ctx, d); err != nil {
+		fmt.Fprintln(out, err)
+	}
+	if recovered {
+		if err := startDependents(ctx); err != nil {
+			fmt.Fprintln(out, err)
+		}
+	}
+	return nil
+}
+
+// startDependents starts an enabled kubelet that systemd has given up on, because its unit requires containerd.
+func startDependents(ctx context.Context) error {
+	found, _ := endpoint.Find("/") //nolint:errcheck // then it has the usual name
+	kubelet := cmp.Or(found.Service, "kubelet.service")
+	p, err := properties(ctx, kubelet, "UnitFileState", "ActiveEnterTimestampMonotonic")
+	if err != nil || p["UnitFileState"] != "enabled" || p["ActiveEnterTimestampMonotonic"] != "0" {
+		return err
+	}
+	_, err = systemctl(ctx, install.VerbStart, "--no-block", kubelet)
+	return err
+}
