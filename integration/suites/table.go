@@ -301,6 +301,14 @@ func suites() []row {
 		takes: "5 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		steps: []step{goTest{name: "cluster-disks", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestDisks$", noRace: true}},
 	}, {
+		name: "test-two-disks", about: "In a cluster by kubeadm, a second disk through its whole life, with cleave's three layouts and with a plain mount",
+		takes: "30 min", root: true, distro: "nspawn", needs: "git history", peers: containerd("etcd"),
+		vars: []variable{{"CASES", ".*", "a pattern for the subtests of TestMove and TestDiskLife, such as 'running|losses'"}},
+		steps: []step{goTest{
+			name: "two-disks", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", noRace: true,
+			flags: "-timeout 90m -artifacts -outputdir ${RESULTS} -run ^Test(Move|DiskLife)$/^(${CASES})$",
+		}},
+	}, {
 		name: "test-cluster-first-answer", about: "In a cluster by kubeadm with nothing installed: kubectl cleave and its prune, and cleave on a full node without containerd",
 		takes: "5 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		steps: []step{goTest{name: "cluster-first-answer", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestFirstAnswer$", noRace: true}},
@@ -452,6 +460,11 @@ func benchmarks() []row {
 			{"LOADS", "ci|jobs|idle|many|away", "a pattern: a pod a second; 20 jobs with 20 000 files each; 30 idle pods; 250 idle pods; no API server"},
 		},
 		steps: []step{benchTest{env: "CGO_ENABLED=0 CLEAVE_BENCH_NODE=${BENCHTIME} CLEAVE_TEST_BINARY=${CLEAVE}", packages: "./integration/cluster", flags: "-timeout 90m -run ^TestBenchNode$/^(${LOADS})$"}},
+	}, {
+		name: "bench-two-disks", about: "Pulls beside a plain mount, a start from a copied image disk beside a pull, and a move of 5 GiB beside cp",
+		takes: "10 min", root: true, distro: "nspawn", needs: "quiet, 16 GiB", peers: containerd("etcd"),
+		vars:  []variable{{"CASES", "pull|copy|move", "a pattern"}},
+		steps: []step{benchTest{env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 60m -run ^TestBenchDisks$/^(${CASES})$"}},
 	}, {
 		name: "bench-chart", about: "What the chart takes of an idle node, with the proxy and without",
 		takes: "14 min", root: true, distro: "nspawn", needs: "helm", peers: containerd("etcd"),

@@ -1,0 +1,218 @@
+package cluster_test
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/cleave-cri/cleave/integration/toolchain/bin"
+	"github.com/cleave-cri/cleave/lab/image"
+	"github.com/cleave-cri/cleave/lab/kubeadm"
+	"github.com/cleave-cri/cleave/lab/rootfs"
+)
+
+// TestMove moves nodes to a second disk, each case on nodes of its own.
+func TestMove(t *testing.T) {
+	b := newLifeBed(t)
+	used := b.push(t, "used", image.Layer{Name: "used", Bytes: 60 << 20, Files: 100})
+	unused := b.push(t, "unused", image.Layer{Name: "below", Bytes: 50 << 20, Files: 2000}, image.Layer{Name: "above", Bytes: 50 << 20})
+	each := func(name string, forms []form, run func(*testing.T, form)) {
+		t.Run(name, func(t *testing.T) {
+			sideBySide(forms, func(_ int, f form) { t.Run(f.name, func(t *testing.T) { run(t, f) }) })
+		})
+	}
+	two := []form{imagesApart, bothApart}
+
+	each("running", []form{{"readme", readmeFlags(t)}, bothApart, {"old-containerd", bothApart.flags}}, func(t *testing.T, f form) {
+		var s nodeSpec
+		if f.name == "old-containerd" {
+			paths, err := bin.Get(t.Context(), t.Output(), "containerd-1.7", "shim-1.7")
+			must(t, err)
+			s.containerd, s.shim = paths[0], paths[1]
+		}
+		b.boot(t, "running-"+f.name, f, s).moveUnderPods(used, unused)
+	})
+	each("killed", two, func(t *testing.T, f form) { b.boot(t, "killed-"+f.name, f, nodeSpec{}).killInstalls(used, unused) })
+	each("released", []form{imagesApart, layersApart}, func(t *testing.T, f form) {
+		b.boot(t, "released-"+f.name, f, nodeSpec{}).moveReleased(used)
+	})
+	each("inherited", append(two, plainMount), func(t *testing.T, f form) {
+		first := b.boot(t, "first-"+f.name, f, nodeSpec{})
+		first.joinFromUserData()
+		first.start("app", used, idle)
+		first.sh("systemctl stop kubelet containerd; sync")
+		second := b.boot(t, "second-"+f.name, f, nodeSpec{copyOf: first.Path("/disks/a")})
+		second.joinFromUserData()
+		second.has("app", used)
+		t.Log("| a new root disk, and the image disk survives |", f.name, "has its images |")
+	})
+}
+
+// readmeFlags are those of the README's command for two disks.
+func readmeFlags(t *testing.T) string {
+	t.Helper()
+	readme, err := os.ReadFile("../../README.md")
+	must(t, err)
+	command := regexp.MustCompile("cleave install (--images [^`#\n]*?) --yes").FindSubmatch(readme)
+	if command == nil {
+		t.Fatal("the README has no command for two disks")
+	}
+	return string(command[1])
+}
+
+// files lists all files of the images' layers in a pod.
+func (n lifeNode) files(name string) string {
+	n.t.Helper()
+	return n.in(name, `find /layer-* /bin | sort | xargs stat -c "%N %a %u %g %F %Y"; find /layer-* /bin -type f | sort | xargs sha256sum`)
+}
+
+// moveUnderPods moves a node whose containerd has discarded the compressed layers, so that nothing can be unpacked again.
+func (n lifeNode) moveUnderPods(used, unused string) {
+	must(n.t, n.Join(n.t.Context()))
+	empty := n.mib("used", "/")
+	n.start("old", used, "while date >>/written && date >>/data/written; do sleep 0.2; done")
+	n.sh("crictl pull " + unused)
+	files := n.files("old")
+	n.sh(`ctr -n k8s.io content ls | awk '$2 ~ /^5[0-9.]*MB$/ {print $1}' | xargs ctr -n k8s.io content rm`)
+	before := n.mib("used", "/")
+
+	for setUp, want := range map[string]string{
+		"touch " + secondDisk + "/cleave " + secondDisk + "/theirs": "is not empty|not a directory",
+		"fallocate -l 1600M /disks/a/lost+found/ballast":            "too little room",
+		"umount " + secondDisk:                                      "mount the other disk",
+	} {
+		out, err := n.Shell(n.t.Context(), setUp+"; cleave install "+n.flags+" --yes 2>&1")
+		if err == nil || !regexp.MustCompile(want).MatchString(out) {
+			n.t.Errorf("after %s the install says: %s", setUp, out)
+		}
+		n.sh("rm -f /disks/a/cleave /disks/a/theirs /disks/a/lost+found/ballast; mount -a; test ! -e /etc/cleave; test $(ls /disks/a) = lost+found")
+	}
+
+	n.install()
+	const stateMiB = 40
+	if now := n.mib("used", "/"); now > before-150+stateMiB {
+		n.t.Errorf("the root disk has %d MiB used, and had %d with 160 MiB of images that no container needs", now, before)
+	}
+	n.has("new", used)
+	n.has("other", unused)
+	if moved := n.files("new"); moved != files {
+		n.t.Errorf("the image had\n%s\nand now has\n%s", files, moved)
+	}
+	lines := n.in("old", "wc -l </data/written")
+	if n.files("old") != files || n.in("old", "sleep 1; wc -l </data/written") == lines || len(n.harmed("old")) > 0 {
+		n.t.Errorf("the pod from before the move has lost its files, or is %v", n.harmed("old"))
+	}
+	n.says("cleave doctor >/dev/null && echo passes", "passes")
+	n.remove("old")
+	if !n.within(patience, func() bool { return n.mib("used", "/") < empty+stateMiB+20 }) {
+		n.t.Errorf("the root disk has %d MiB used after the last old pod, and had %d without images", n.mib("used", "/"), empty)
+	}
+}
+
+// killInstalls kills an install after each of its lines of progress, and the move itself at some moments.
+func (n lifeNode) killInstalls(used, unused string) {
+	must(n.t, n.Join(n.t.Context()))
+	n.start("old", used, appends)
+	n.sh("crictl pull " + unused)
+	works := func(when string) {
+		n.t.Helper()
+		n.await("containerd has all images "+when, func() error {
+			_, err := n.Shell(n.t.Context(), "for ref in "+used+" "+unused+`; do crictl inspecti $ref >/dev/null
+				echo '{"metadata":{"name":"c"},"image":{"image":"'$ref'"},"command":["true"]}' >/run/c.json
+				echo '{"metadata":{"name":"p","namespace":"n","uid":"'$RANDOM'"},"linux":{"cgroup_parent":"/system.slice"}}' >/run/p.json
+				crictl run --no-pull /run/c.json /run/p.json; done`)
+			return err
+		})
+	}
+	command, kills := "cleave install "+n.flags+" --yes", 0
+	for done := false; !done; kills++ {
+		// Each run gets one step further. Every second one also takes the unit's commands with it.
+		out := n.out(fmt.Sprintf(`mkfifo /run/steps; %s >/run/steps 2>&1 & pid=$!; exec 3</run/steps; rm /run/steps
+			[ %d -gt 0 ] || while read -r line <&3 && [ "$line" != "Running these steps:" ]; do :; done
+			read -r line <&3; echo "$line"; read -r line <&3 || true; echo "$line"
+			case $line in *containerd*|copy*) sleep 0.$((RANDOM %% 4));; esac
+			kill -9 $pid 2>/dev/null || true; wait $pid || true
+			for i in 1 2 3 4 5 6 7 8 9 10; do
+				move=$(systemctl show -P ControlPID containerd); [ $move = 0 ] || { sleep 0.0$((RANDOM %% 10)); kill -9 $move || true; echo and the move; break; }; sleep 0.02
+			done`, command, kills))
+		n.t.Log("killed at:", strings.ReplaceAll(out, "\n", "; "))
+		if strings.Contains(out, "failed") || kills > 60 {
+			n.t.Fatal("the install does not go on")
+		}
+		works("after a kill at " + out)
+		command = "cleave install --yes --resume"
+		done = n.out("test -e /var/lib/cleave/install/journal.json || echo done") != ""
+	}
+	if harm := n.harmed("old"); len(harm) > 0 || kills < 10 {
+		n.t.Errorf("%d kills, and the running pod is %v", kills, harm)
+	}
+	must(n.t, n.Reboot(n.t.Context()))
+	works("after a boot")
+	n.sh("test $(stat -c %d /var/lib/containerd/io.containerd.content.v1.content) = $(stat -c %d /disks/a)")
+}
+
+// moveReleased begins with a node that the last release has split.
+func (n lifeNode) moveReleased(ref string) {
+	must(n.t, n.Join(n.t.Context()))
+	releases := bin.Releases()
+	old, err := bin.Release(n.t.Context(), n.t.Output(), releases[len(releases)-1])
+	must(n.t, err)
+	images, containers, mode := secondDisk, "/var/lib/cleave-containers", "crio"
+	if n.form == layersApart {
+		images, containers, mode = "/var/lib/cleave-images", secondDisk, "cri"
+	}
+	must(n.t, n.Put(rootfs.Files{
+		"/usr/bin/cleave":         {From: old},
+		"/etc/cleave/config.yaml": {Content: "version: 1\nsnapshotter:\n  imageRoot: " + images + "\n  containerRoot: " + containers + "\n"},
+	}))
+	n.sh("mkdir -p " + images + " " + containers + "; /usr/bin/cleave snapshotter init; /usr/bin/cleave install --snapshotter split --yes --mode " + mode)
+	n.start("old", ref, appends)
+	n.sh("cp /usr/local/bin/cleave /usr/bin/new; mv /usr/bin/new /usr/bin/cleave; systemctl reload cleave; systemctl restart cleave-snapshotter")
+	n.says("cleave doctor", `warn +two disks [^\n]*\n?[^\n]*cleave install `+n.flags+` --yes`)
+
+	if n.form == layersApart { // this one loses its disk first
+		n.says("cleave doctor", `fail +disks +no pod is evicted`)
+		n.swap("empty", "")
+		if c := n.awaitReady(false); !strings.Contains(c.Message, secondDisk) {
+			n.says("cleave status | head -1", "^STOP")
+		}
+		n.await("the node says why it is not ready", func() error {
+			c, err := n.ready()
+			if err == nil && !strings.Contains(c.Message, secondDisk) {
+				err = fmt.Errorf("it says: %s", c.Message)
+			}
+			return err
+		})
+		n.follow(secondDisk, "cleave install")
+		n.awaitReady(true)
+		n.in("old", "test -e /written")
+	} else {
+		n.install()
+		if harm := n.harmed("old"); len(harm) > 0 {
+			n.t.Errorf("the running pod is %v", harm)
+		}
+	}
+	n.has("new", ref)
+	n.says("cleave doctor >/run/doctor && ! grep 'two disks' /run/doctor && echo passes", "passes")
+	n.sh("cleave uninstall --yes --restart-pods --purge; test $(ls /mnt/second) = lost+found")
+	n.create("last", kubeadm.Busybox, corev1.PullIfNotPresent, idle)
+	n.awaitPod("last", "runs", pod.runs)
+}
+
+// joinFromUserData does what deploy/examples/cloud-init-kubeadm.yaml does.
+func (n lifeNode) joinFromUserData() {
+	n.t.Helper()
+	if n.form == plainMount {
+		must(n.t, n.Join(n.t.Context()))
+		return
+	}
+	n.sh("systemctl start kubelet; cleave install --offline --yes " + n.flags + "; systemctl restart containerd")
+	<-time.After(12 * time.Second) // the kubelet has tried to start again
+	must(n.t, n.Join(n.t.Context()))
+	n.says("journalctl -u cleave-first-boot", `(?s)the layers are on their disks.*The node works with cleave`)
+}
