@@ -14,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/cgroupagents"
 	"github.com/cleave-cri/cleave/internal/inspect"
 	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
 	"github.com/cleave-cri/cleave/internal/runtimes"
@@ -86,7 +87,7 @@ func Examine(ctx context.Context, cfg config.Config, fixedRuntime bool) ([]docto
 	}
 	if cfg.Mode == config.ModeCRIO {
 		e.run(ctx, noRuntime, nriplugin.CheckEnabled(cfg.CRIO.NRIEndpoint.Path()))
-		e.run(ctx, "", criocompat.CheckReached(own))
+		e.run(ctx, "", criocompat.CheckReached(own), checkAgents(cgroupagents.Running))
 	}
 	if place != nil {
 		cfg.Listen.Endpoint = config.Endpoint(place.Socket) // the kubelet is configured with this path

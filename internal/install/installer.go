@@ -16,6 +16,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/internal/admission"
+	"github.com/cleave-cri/cleave/internal/cgroupagents"
 	"github.com/cleave-cri/cleave/internal/shell"
 	"github.com/cleave-cri/cleave/internal/snapshotter"
 	"github.com/cleave-cri/cleave/proxy/unixsock/inplace"
@@ -166,6 +167,9 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 	}
 	if o.Mode == config.ModeCRIO {
 		w.Endpoint = crioEndpoint
+		if names := cgroupagents.Running(); len(names) > 0 {
+			w.Notes = append(w.Notes, cgroupagents.Warning(names)+". To avoid that, "+cgroupagents.Remedy)
+		}
 	}
 	if o.Split || o.Redirect {
 		w.ContainerdUnit = containerdUnit
