@@ -76,6 +76,8 @@ type Service struct {
 	pulls     *evict.Pulls
 	waits     *kubeletwait.Gate
 	messenger *messenger
+	// imageDisk is set only by [ImagesOnly].
+	imageDisk *imageDisk
 	// gate holds pods back without the proxy; else it is nil.
 	gate *nri.Gate
 	// shadow compares what the kubelet did with what cleave would have done. It is opened with the files, and only in mode observe.
@@ -166,6 +168,9 @@ func (r *Service) Observe() node.Observation {
 
 // Run follows the kubelet and its pods, and reclaims and evicts, until ctx ends.
 func (r *Service) Run(ctx context.Context) error {
+	if r.imageDisk != nil {
+		return r.runImagesOnly(ctx)
+	}
 	// The cluster is still told of an eviction that ends after ctx.
 	connected, disconnect := context.WithCancel(context.WithoutCancel(ctx))
 	var following sync.WaitGroup
@@ -176,7 +181,11 @@ func (r *Service) Run(ctx context.Context) error {
 }
 
 // GuardPulls watches the space that pulls take, until ctx ends.
-func (r *Service) GuardPulls(ctx context.Context) { r.pulls.Run(ctx) }
+func (r *Service) GuardPulls(ctx context.Context) {
+	if r.imageDisk == nil {
+		r.pulls.Run(ctx)
+	}
+}
 
 // Drain tells the parts that hold calls that this process is ending.
 func (r *Service) Drain() {
@@ -242,8 +251,8 @@ func (r *Service) connected(ctx context.Context, client *kube.Client) {
 // Send sends events to the cluster. They are dropped while no API server is known.
 func (r *Service) Send(events ...report.Event) { r.messenger.send(events...) }
 
-// Deletes says whether cleave deletes images now when a disk needs it. r may be nil.
-func (r *Service) Deletes() bool { return r != nil && r.loop.MayAct() == nil }
+// Deletes says whether cleave deletes images now before a disk is short. r may be nil.
+func (r *Service) Deletes() bool { return r != nil && r.imageDisk == nil && r.loop.MayAct() == nil }
 
 // evicts says whether cleave may evict pods.
 func (r *Service) evicts() bool { return r.loop.Settings.Evict && !r.loop.Settings.DryRun }

@@ -76,11 +76,15 @@ type Files struct {
 	second   atomic.Bool
 }
 
-// New returns files on which [Files.Open] has to be called first.
+// New returns files that are unavailable until [Files.Open] is called.
 func New(o Options) *Files {
 	images := &ImageHistory{locks: o.Locks, images: o.Images, kubernetes: o.Node.Kubernetes, stateDir: o.Config.StateDir, log: o.Log}
-	return &Files{opt: o, log: o.Log, images: images}
+	f := &Files{opt: o, log: o.Log, images: images}
+	f.problem.Store(&errNotOpened)
+	return f
 }
+
+var errNotOpened = errors.New("cleave has not opened its state files yet")
 
 // Images is the history of images.
 func (f *Files) Images() *ImageHistory { return f.images }
@@ -119,7 +123,7 @@ func (f *Files) Open() {
 	if note := f.peaks.Note(); note != "" {
 		f.log.Warn("saved peak usage of workloads lost", zap.String("reason", note))
 	}
-	if f.problem.Swap(nil) != nil {
+	if old := f.problem.Swap(nil); old != nil && old != &errNotOpened {
 		f.log.Info("state folder writable again, reclaim and eviction are on")
 	}
 }
