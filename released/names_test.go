@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/crio"
 	"github.com/cleave-cri/cleave/internal/evict/lastlogs"
 	"github.com/cleave-cri/cleave/internal/evict/memory"
 	"github.com/cleave-cri/cleave/internal/flight"
@@ -75,7 +76,7 @@ func TestReleasedFiles(t *testing.T) {
 		ctdconfig.DefaultMainFile, ctdconfig.DefaultDropIn, ctdconfig.DefaultRedirect,
 		stateDir + flight.FileName, stateDir + lastlogs.FileName, stateDir + peaks.FileName, stateDir + seen.FileName,
 		stateDir + memory.FileName, stateDir + memory.PauseFile, stateDir + shadow.FileName, stateDir + history.FileName,
-		stateDir + hoststate.FileName,
+		stateDir + hoststate.FileName, stateDir + crio.VerdictsFile,
 	}
 	for _, unit := range units {
 		lines = append(lines, "unit "+unit.Name)

@@ -16,16 +16,8 @@ import (
 // firstSplit is the first minor version to which a split may be reported (KSS-2).
 const firstSplit = 32
 
-// ProvedWithCRIO says whether mode crio was tested with a kubelet of this version, so that a split
-// may be reported to it (KSS-2; docs/compatibility.md).
-func (v Version) ProvedWithCRIO() bool {
-	return v.Known() && v.Major == 1 && v.Minor >= provedFrom && v.Minor <= provedTo
-}
-
-// ProvedRange names the versions that mode crio was tested with, for messages.
-func ProvedRange() string {
-	return fmt.Sprintf("v1.%d to v1.%d%s", provedFrom, provedTo, provedPrerelease)
-}
+// TooOldForSplit says that a kubelet is known to act on the wrong disk if a split is reported to it (KSS-2).
+func (v Version) TooOldForSplit() bool { return v.Known() && !v.AtLeast(1, firstSplit) }
 
 // crioSuffix is the text in the endpoint by which the kubelet recognizes CRI-O (KSS-1).
 const crioSuffix = "run/crio/crio.sock"
@@ -91,10 +83,9 @@ func Checks(s Settings, f Facts) []doctor.Check {
 func ModeCRI(s Settings, f Facts) doctor.Result {
 	endpoint := SocketPath(s.RuntimeEndpoint.Value)
 	images := SocketPath(s.EffectiveImageEndpoint())
-	old := s.Version.Known() && !s.Version.AtLeast(1, firstSplit)
 	oneDisk := f.NodeFS != nil && f.ImageFS != nil && f.NodeFS.Device == f.ImageFS.Device
 	switch {
-	case old && !oneDisk:
+	case s.Version.TooOldForSplit() && !oneDisk:
 		reason := fmt.Sprintf("kubelet %s treats a split filesystem as an image filesystem and acts on the wrong disk (KSS-2)", s.Version)
 		remedy := fmt.Sprintf("upgrade the kubelet to 1.%d or later, or use mode observe", firstSplit)
 		if f.Mode != "cri" {
@@ -133,18 +124,13 @@ func ModeCRIO(s Settings, f Facts) doctor.Result {
 	switch {
 	case s.Program != "":
 		no("", "not tested with a kubelet inside %s", s.Program)
-	case !s.Version.Known():
-		no("", "the kubelet's version can't be read from its program")
-	case !s.Version.AtLeast(1, firstSplit):
+	case s.Version.TooOldForSplit():
 		no("upgrade the kubelet", "kubelet %s is older than 1.%d (KSS-2)", s.Version, firstSplit)
-	case !s.Version.ProvedWithCRIO():
-		no("use a tested kubelet version", "not tested with kubelet %s, only with %s", s.Version, ProvedRange())
+	case f.WrongSummary != "":
+		no(f.WrongSummaryRemedy, "%s", f.WrongSummary)
 	}
-	fromCRI, known := s.Gate(GateStatsFromCRI)
-	switch {
-	case !known:
-		no(s.gateRemedy(GateStatsFromCRI, false), "the state of the feature gate %s is unknown", GateStatsFromCRI)
-	case fromCRI:
+	fromCRI, _ := s.Gate(GateStatsFromCRI)
+	if fromCRI {
 		no(s.gateRemedy(GateStatsFromCRI, false), "the feature gate %s is on (%s), so that the kubelet does not use split figures (KSS-1)", GateStatsFromCRI, s.gateFrom(GateStatsFromCRI))
 	}
 	if separate, known := s.Gate(GateSeparateDiskGC); known && !separate {
@@ -178,6 +164,9 @@ func ModeCRIO(s Settings, f Facts) doctor.Result {
 	switch {
 	case len(against) == 0 && f.Mode != "crio":
 		return doctor.Passed("possible here; cleave is configured for mode %s", f.Mode)
+	case len(against) == 0 && !s.Version.ProvedWithCRIO():
+		return doctor.Passed("the kubelet takes cleave for CRI-O; its version is not among the tested ones (%s), so its summary has to show "+
+			"that it sees the disks: `cleave status --all` has the result", ProvedRange())
 	case len(against) == 0:
 		return doctor.Passed("the kubelet takes cleave for CRI-O and gets its figures")
 	case f.Mode == "crio":

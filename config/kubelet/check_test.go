@@ -96,6 +96,14 @@ func TestModeCRI(t *testing.T) {
 	}
 }
 
+func TestAnUntestedKubeletIsSaid(t *testing.T) {
+	t.Parallel()
+	s := settingsOf(t, []string{"--container-runtime-endpoint=unix:///var/run/crio/crio.sock"}, written{})
+	expect(t, ModeCRIO(s, plainNode("crio")), doctor.Pass, "gets its figures")
+	s.Version = Version{1, 99, 0, "v1.99.0"}
+	expect(t, ModeCRIO(s, plainNode("crio")), doctor.Pass, "not among the tested ones (v1.34 to v1.38", "its summary")
+}
+
 func TestModeCRIO(t *testing.T) {
 	t.Parallel()
 	const ours = "--container-runtime-endpoint=unix:///var/run/crio/crio.sock"
@@ -109,9 +117,10 @@ func TestModeCRIO(t *testing.T) {
 		{"nothing against it", []string{ours}, nil, nil},
 		{"cleave itself is on the socket", []string{ours}, func(_ *Settings, f *Facts) { f.Sockets = []Socket{{crioSocket, "cleave"}} }, nil},
 		{"too old", []string{ours}, func(s *Settings, _ *Facts) { s.Version = Version{1, 31, 0, "v1.31.0"} }, []string{"KSS-2", "upgrade"}},
-		{"not proved", []string{ours}, func(s *Settings, _ *Facts) { s.Version = Version{1, 33, 9, "v1.33.9"} }, []string{"not tested with kubelet v1.33.9", "v1.34 to v1.38"}},
-		{"newer than proved", []string{ours}, func(s *Settings, _ *Facts) { s.Version = Version{1, 39, 0, "v1.39.0"} }, []string{"not tested with"}},
-		{"unknown version", []string{ours}, func(s *Settings, _ *Facts) { s.Version = Version{} }, []string{"version can't be read", "is unknown"}},
+		{"just not too old", []string{ours}, func(s *Settings, _ *Facts) { s.Version = Version{1, 32, 0, "v1.32.0"} }, nil},
+		{"newer than proved", []string{ours}, func(s *Settings, _ *Facts) { s.Version = Version{1, 39, 0, "v1.39.0"} }, nil},
+		{"unknown version", []string{ours}, func(s *Settings, _ *Facts) { s.Version = Version{} }, nil},
+		{"its summary stayed wrong", []string{ours}, func(_ *Settings, f *Facts) { f.WrongSummary, f.WrongSummaryRemedy = "no containerFs", "delete it" }, []string{"no containerFs", "delete it; or use mode cri"}},
 		{"gate on", []string{ours, "--feature-gates=" + GateStatsFromCRI + "=true"}, nil, []string{"KSS-1", "flag --feature-gates", "to false"}},
 		{"gate on with all betas", []string{ours, "--feature-gates=AllBeta=true"}, nil, []string{"KSS-1", "flag --feature-gates"}},
 		{"no garbage collection on split disks", []string{ours, "--feature-gates=" + GateSeparateDiskGC + "=false"}, nil, []string{"LAY-14"}},

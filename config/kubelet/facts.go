@@ -24,6 +24,8 @@ type Facts struct {
 
 	// WrongLayout says why a kubelet in mode crio can't handle the node's disks; empty if it can.
 	WrongLayout string
+	// WrongSummary says how this kubelet's summary has shown that it can't handle two disks; empty if it has not.
+	WrongSummary, WrongSummaryRemedy string
 
 	// SameMounts says whether the kubelet sees the same mounts as this process.
 	SameMounts *bool

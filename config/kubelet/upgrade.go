@@ -41,11 +41,11 @@ func Upgrade(s Settings, f Facts) doctor.Result {
 	next.Version = Version{Major: s.Version.Major, Minor: s.Version.Minor + 1, Text: fmt.Sprintf("v%d.%d", s.Version.Major, s.Version.Minor+1)}
 	if f.Mode == "crio" && ModeCRIO(s, f).Level == doctor.Pass {
 		if after := ModeCRIO(next, f); after.Level != doctor.Pass {
-			reason := fmt.Sprintf("mode crio would not work after an upgrade to %s: %s", next.Version, after.Reason)
-			if next.Version.Minor > provedTo {
-				reason += fmt.Sprintf("; the mode ends with the kubelet that enables %s by default (KSS-1)", GateStatsFromCRI)
-			}
-			return doctor.Warned(reason, "before the upgrade, "+after.Remedy)
+			return doctor.Warned(fmt.Sprintf("mode crio would not work after an upgrade to %s: %s", next.Version, after.Reason), "before the upgrade, "+after.Remedy)
+		}
+		if next.Version.Minor > provedTo {
+			return doctor.Passed("mode crio is not tested with kubelet %s, which is judged by its summary; the mode ends with the kubelet that enables %s by default (KSS-1)",
+				next.Version, GateStatsFromCRI)
 		}
 	}
 	if next.Version.Minor > provedTo {

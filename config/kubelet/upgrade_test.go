@@ -27,8 +27,8 @@ func TestUpgrade(t *testing.T) {
 		{"a version to come", "cri", provedTo, nil, doctor.Pass, "unknown to this version of cleave"},
 		{"mode crio goes on", "crio", 36, crio, doctor.Pass, "with v1.37"},
 		{"mode crio and all beta gates", "crio", 36, append([]string{"--feature-gates=AllBeta=true"}, crio...), doctor.Warn, "mode crio would not work after an upgrade to v1.37: the feature gate PodAndContainerStatsFromCRI is on"},
-		{"mode crio and a version to come", "crio", provedTo, crio, doctor.Warn, "not tested with kubelet v1."},
-		{"the end of mode crio", "crio", provedTo, crio, doctor.Warn, "the mode ends with the kubelet that enables PodAndContainerStatsFromCRI by default"},
+		{"mode crio and a version to come", "crio", provedTo, crio, doctor.Pass, "not tested with kubelet v1."},
+		{"the end of mode crio", "crio", provedTo, crio, doctor.Pass, "the mode ends with the kubelet that enables PodAndContainerStatsFromCRI by default"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()

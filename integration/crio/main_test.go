@@ -43,12 +43,8 @@ func run(m *testing.M) int {
 		if dir, err = os.MkdirTemp("", "cleave-crio"); err != nil {
 			return err
 		}
-		var tags []string
-		if os.Getenv(matrixEnv) != "" {
-			tags = []string{"unproved"} // see config/kubelet
-		}
 		// The race detector would falsify a benchmark.
-		binary, err := program.Build(ctx, dir, program.Race && os.Getenv(evictBenchEnv) == "", tags...)
+		binary, err := program.Build(ctx, dir, program.Race && os.Getenv(evictBenchEnv) == "")
 		if err != nil {
 			return err
 		}

@@ -94,6 +94,7 @@ func kubeletFacts(ctx context.Context, cfg config.Config, reader kubelet.Reader,
 	if cfg.Mode == config.ModeCRIO {
 		f.Socket = crio.Endpoint
 	}
+	f.WrongSummary, f.WrongSummaryRemedy = crio.Verdict(ctx, cfg.StateDir, s)
 	reader.Surroundings(ctx, s.PID, &f)
 	for _, path := range kubelet.KubeadmSockets() {
 		if owner, answers := ownerOf(ctx, reader, path); answers {

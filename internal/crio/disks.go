@@ -85,13 +85,18 @@ func decide(k Kubelet, d Disks, mounted []string) Answer {
 		// With a third disk the kubelet would act on the wrong one (LAY-13).
 		t.Unsplit = "containers, images and the kubelet's root directory are on three disks; " +
 			"the kubelet can only handle two: put containers on the kubelet's disk, or use mode cri"
-	case k.Refused != "":
-		t.Unsplit = k.Refused
-	}
-	if t.Unsplit != "" {
 		t.Split, t.Containers = false, t.Images
+	case k.Refused != "":
+		// With its own disk as the only one, it counts writable layers where they are (RANK-1). With the
+		// disk of images it would ignore them when its own is short (RANK-2).
+		t.Unsplit, t.Split, t.Images = k.Refused, false, t.Containers
 	}
 	return t
+}
+
+// hidesImages says that the kubelet's own disk was reported as the only one, while images are on another.
+func (t Answer) hidesImages(now Disks) bool {
+	return t.Unsplit != "" && now.Known && t.Images.Device == cmp.Or(t.Kubelet.NodeDevice, now.NodeDevice) && t.Images.Device != now.Images.Device
 }
 
 // info is the answer for cAdvisor.

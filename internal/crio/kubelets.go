@@ -164,18 +164,16 @@ func kubeletOf(s kubelet.Settings) Kubelet {
 	return k
 }
 
-// refusal says why no split may be reported to a kubelet, empty if it may. docs/compatibility.md is
-// the proof for the versions.
+// refusal says what is known against reporting a split to a kubelet, empty if nothing is. Its summary
+// shows the rest.
 func refusal(v kubelet.Version, statsFromCRI, separateGC bool) string {
 	switch {
 	case statsFromCRI:
 		return "its feature gate " + kubelet.GateStatsFromCRI + " is on, so it measures only one disk: switch the gate off, or use mode cri"
 	case !separateGC:
 		return "its feature gate " + kubelet.GateSeparateDiskGC + " is off, so it evicts nothing on two disks: switch the gate on, or use mode cri" // LAY-14
-	case !v.Known():
-		return "its version is unknown, and an old version would act on the wrong disk: use mode cri"
-	case !v.ProvedWithCRIO():
-		return fmt.Sprintf("its version %s is not tested with this version of cleave (tested: %s): use mode cri, or a tested version", v, kubelet.ProvedRange())
+	case v.TooOldForSplit():
+		return fmt.Sprintf("its version %s is too old, and would act on the wrong disk: upgrade it", v) // KSS-2
 	}
 	return ""
 }

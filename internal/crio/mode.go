@@ -88,7 +88,7 @@ func Open(o Options) (*Mode, error) {
 	m := &Mode{
 		node:   o.Node,
 		events: events, roots: roots, store: store, log: log.Named("crio"),
-		reporter: NewReporter(filepath.Join(runtimeDir, "kubelet-told.json"), Sources{
+		reporter: NewReporter(filepath.Join(runtimeDir, "kubelet-told.json"), cfg.StateDir, Sources{
 			Tell:     events.set,
 			Kubelet:  asking(listen),
 			Running:  runningKubelets(listen),
@@ -275,13 +275,22 @@ func (t reported) Facts() *diskstats.Facts {
 	}
 	changed := *facts
 	changed.Images.Guessed, changed.Containers.Guessed = false, false
-	if containers.Device == images.Device {
+	switch {
+	case containers.Device != images.Device:
+	case containers.Device == now.Containers.Device && containers.Device != now.Images.Device:
+		// Neither the images count here, nor the runtime's own figure, which includes them.
+		changed.Containers.Used = cmp.Or(changed.Containers.Used, &changed.Containers.Whole)
+		changed.Images = changed.Containers
+	default:
 		changed.Containers = changed.Images
 	}
 	changed.Images.Mountpoint, changed.Images.Device = images.Mountpoint, images.Device
 	changed.Containers.Mountpoint, changed.Containers.Device = containers.Mountpoint, containers.Device
 	return &changed
 }
+
+// ImagesUnwatched is [Reporter.ImagesUnwatched].
+func (m *Mode) ImagesUnwatched() bool { return m.reporter.ImagesUnwatched() }
 
 // Configure adds what mode crio needs to the proxy's configuration.
 func (m *Mode) Configure(c *proxy.Config) {

@@ -63,9 +63,10 @@ func Mounted() ([]string, error) {
 // that lasts until the next boot, so that a restarted cleave does not contradict a running kubelet.
 // It implements [criocompat.Informer].
 type Reporter struct {
-	sources Sources
-	path    string
-	log     *zap.Logger
+	sources  Sources
+	path     string
+	verdicts verdicts
+	log      *zap.Logger
 
 	mu       sync.Mutex
 	reported *Answer        // guarded by mu; nil while no kubelet has asked
@@ -83,9 +84,10 @@ type miss struct {
 var _ criocompat.Informer = (*Reporter)(nil)
 
 // NewReporter returns a Reporter that starts with the record at path: a file in a folder that is
-// empty after a boot. A file that can't be read is logged and counts as missing.
-func NewReporter(path string, sources Sources, log *zap.Logger) *Reporter {
-	k := &Reporter{sources: sources, path: path, log: log, missed: map[int32]miss{}}
+// empty after a boot. A file that can't be read is logged and counts as missing. Verdicts on
+// kubelets are kept in stateDir.
+func NewReporter(path, stateDir string, sources Sources, log *zap.Logger) *Reporter {
+	k := &Reporter{sources: sources, path: path, verdicts: verdictsIn(stateDir), log: log, missed: map[int32]miss{}}
 	reported, err := readReported(path)
 	if err != nil {
 		log.Warn("can't read the disks that were reported to the kubelet; if it has no disk figures, restart it once no threshold is met", zap.Error(err))
@@ -150,6 +152,15 @@ func (k *Reporter) Info(ctx context.Context, pid int32) (criocompat.Info, error)
 		kubelet.PID = pid
 		kubelet.Refused = fmt.Sprintf("process %d could not be identified (%v): no split is reported to it", pid, err)
 	}
+	if kubelet.Refused == "" && disks.Split() {
+		wrong, err := k.verdicts.against(ctx, kubelet)
+		if err != nil {
+			k.log.Warn("can't read which kubelets had a wrong summary; this one is judged anew", zap.Error(err))
+		}
+		if wrong != "" {
+			kubelet.Refused = wrong + ": " + k.verdicts.remedy() + "; or use mode cri"
+		}
+	}
 	reported := decide(kubelet, disks, mounted)
 	if errors.Is(err, ErrStranger) {
 		k.log.Info("reported one disk to a process that is not the kubelet", zap.Int32("pid", pid), zap.Error(err))
@@ -200,6 +211,9 @@ func (k *Reporter) Named(now Disks) (images, containers Disk, problems []string)
 		return now.Images, now.Containers, nil
 	case !now.Known:
 		return t.Images, t.Containers, nil
+	case t.hidesImages(now):
+		containers, problem := t.pinned(t.Containers, now.Containers, "containers")
+		return containers, containers, nonEmpty(problem)
 	}
 	images, first := t.pinned(t.Images, now.Images, "images")
 	if t.Unsplit != "" {
@@ -210,6 +224,15 @@ func (k *Reporter) Named(now Disks) (images, containers Disk, problems []string)
 		containers = images // one disk was reported to the kubelet, which stays so
 	}
 	return images, containers, nonEmpty(first, second)
+}
+
+// ImagesUnwatched says that the kubelet does not watch the disk of images, because its own was reported
+// as the only one. It does not block.
+func (k *Reporter) ImagesUnwatched() bool {
+	now := k.sources.Disks()
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.reported != nil && !now.Missing && k.reported.hidesImages(now)
 }
 
 func nonEmpty(texts ...string) []string {
@@ -254,7 +277,11 @@ func (k *Reporter) look(ctx context.Context, now time.Time) {
 	for _, r := range running {
 		if k.reported != nil && k.reported.Kubelet.same(r) {
 			if k.reported.Unsplit != "" {
-				problems = append(problems, fmt.Sprintf("only one of two disks is reported to the kubelet (pid %d): %s", r.PID, k.reported.Unsplit))
+				instead := ""
+				if k.reported.hidesImages(k.sources.Disks()) {
+					instead = ", so cleave collects the images on the other"
+				}
+				problems = append(problems, fmt.Sprintf("only one of two disks is reported to the kubelet (pid %d)%s: %s", r.PID, instead, k.reported.Unsplit))
 			}
 			if k.reported.Kubelet.OtherMounts {
 				problems = append(problems, fmt.Sprintf("the kubelet (pid %d) is in another mount namespace than cleave: it does not see the roots that cleave "+

@@ -43,7 +43,7 @@ func TestKSS3_WhatAKubeletIsTold(t *testing.T) {
 		{"one disk", proved, one, criocompat.Info{StorageRoot: "/var/lib/containers"}, ""},
 		{"images and containers together, apart from the kubelet", proved, Disks{Known: true, Images: diskA, Containers: diskA, NodeDevice: "8:2"},
 			criocompat.Info{StorageRoot: "/var/lib/images"}, ""},
-		{"KSS-2: a kubelet that is not proved", refused, split, criocompat.Info{StorageRoot: "/var/lib/images"}, "too old"},
+		{"KSS-2: a kubelet that is refused", refused, split, criocompat.Info{StorageRoot: "/var/lib/containers"}, "too old"},
 		{"LAY-13: three disks", proved, Disks{Known: true, Images: diskA, Containers: diskC, NodeDevice: "8:2"},
 			criocompat.Info{StorageRoot: "/var/lib/images"}, "three disks"},
 		{"LAY-13: the kubelet's root directory is elsewhere than cleave thinks", elsewhere, split, criocompat.Info{StorageRoot: "/var/lib/images"}, "three disks"},
@@ -67,7 +67,7 @@ func TestKSS3_WhatAKubeletIsTold(t *testing.T) {
 // reporterOf returns a Reporter for values that the test may change.
 func reporterOf(t *testing.T, path string, now *Disks, mounted *[]string, running *[]Kubelet) *Reporter {
 	t.Helper()
-	return NewReporter(path, Sources{
+	return NewReporter(path, t.TempDir(), Sources{
 		Kubelet: func(_ context.Context, pid int32) (Kubelet, error) {
 			for _, k := range *running {
 				if k.PID == pid {
@@ -143,7 +143,9 @@ func TestKSS19_WhatIsMovedIsSaid(t *testing.T) {
 		{"one disk became two", proved, one, split, diskB, diskB, []string{"images are on /var/lib/images now"}},
 		{"containers moved away", proved, one, Disks{Known: true, Images: diskB, Containers: diskC}, diskB, diskB, []string{"containers are on /mnt/new now"}},
 		{"everything moved", proved, one, Disks{Known: true, Images: diskC, Containers: diskC}, diskB, diskB, []string{"images are on", "containers are on"}},
-		{"one of two was reported", refused, split, split, diskA, diskA, nil},
+		{"one of two was reported", refused, split, split, diskB, diskB, nil},
+		{"one of two was reported, and images moved", refused, split, Disks{Known: true, Images: diskC, Containers: diskB, NodeDevice: "8:2"}, diskB, diskB, nil},
+		{"one of two was reported, and containers moved", refused, split, Disks{Known: true, Images: diskA, Containers: diskC, NodeDevice: "8:2"}, diskB, diskB, []string{"containers are on /mnt/new now"}},
 		{"not known, as after a start of cleave", proved, split, Disks{Images: diskC, Containers: diskC}, diskA, diskB, nil},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -167,7 +169,7 @@ func TestKSS19_WhatIsMovedIsSaid(t *testing.T) {
 	}
 }
 
-// ImageFsInfo must not contradict the answer to an unproved kubelet in /info.
+// ImageFsInfo must not contradict the answer to a refused kubelet in /info.
 func TestKSS2_OneDiskToldIsOneDiskNamed(t *testing.T) {
 	t.Parallel()
 	old := proved
@@ -175,7 +177,7 @@ func TestKSS2_OneDiskToldIsOneDiskNamed(t *testing.T) {
 	now, mounted, running := split, all, []Kubelet{old}
 	k := reporterOf(t, filepath.Join(t.TempDir(), "reported.json"), &now, &mounted, &running)
 	askInfo(t, k, old.PID)
-	if images, containers, _ := k.Named(now); images != diskA || containers != diskA {
+	if images, containers, _ := k.Named(now); images != diskB || containers != diskB {
 		t.Errorf("named %v and %v", images, containers)
 	}
 	k.look(t.Context(), time.Now())
@@ -294,7 +296,7 @@ func TestKSS2_AKubeletThatCannotBeReadIsNotContradicted(t *testing.T) {
 	if info, err := k.Info(t.Context(), 8); err != nil || info.Split() {
 		t.Fatalf("got %+v, %v", info, err)
 	}
-	if images, containers, _ := k.Named(now); images != diskA || containers != diskA {
+	if images, containers, _ := k.Named(now); images != diskB || containers != diskB {
 		t.Errorf("one disk was reported, but %v and %v are named", images, containers)
 	}
 	k.look(t.Context(), time.Now())

@@ -7,6 +7,8 @@ import (
 	"math"
 	"time"
 
+	"go.uber.org/zap"
+
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
 )
@@ -48,6 +50,13 @@ type looked struct {
 	wrongFrom time.Time
 	// wrong says what was wrong the last time, and unknown why it could not be checked.
 	wrong, unknown string
+	// misreadFrom is when it first had wrong figures, and misread how they were wrong the last time. A summary
+	// that fails has none.
+	misreadFrom time.Time
+	misread     string
+	// condemned says that a verdict against the kubelet is recorded, cleared that none is, and unrecorded
+	// that the last attempt at either has failed.
+	condemned, cleared, unrecorded bool
 }
 
 // due says whether it is time for a check.
@@ -65,12 +74,16 @@ func (l looked) problem(now time.Time) string {
 	if l.wrong == "" || now.Sub(from) < summaryGrace {
 		return ""
 	}
+	if l.condemned {
+		return fmt.Sprintf("the summary of the kubelet (pid %d) is wrong: %s: this version gets only its own disk from its next start on, "+
+			"and cleave collects the images: restart the kubelet once no threshold is met", l.kubelet.PID, l.wrong)
+	}
 	return fmt.Sprintf("the summary of the kubelet (pid %d) is wrong: %s: restart the kubelet once no threshold is met; if that does not help, see its log", l.kubelet.PID, l.wrong)
 }
 
 // next is the state after a check.
 func (l looked) next(now time.Time, reported Answer, capacity func(device string) (uint64, bool), got Figures, err error) looked {
-	l.at, l.wrong, l.unknown = now, "", ""
+	l.at, l.wrong, l.unknown, l.misread = now, "", "", ""
 	switch {
 	case errors.Is(err, ErrNotAllowed):
 		l.unknown = err.Error()
@@ -79,6 +92,8 @@ func (l looked) next(now time.Time, reported Answer, capacity func(device string
 	default:
 		if l.wrong = differs(reported, capacity, got); l.wrong == "" {
 			l.rightAt = now
+		} else if l.misread = l.wrong; l.misreadFrom.IsZero() {
+			l.misreadFrom = now
 		}
 	}
 	switch {
@@ -134,10 +149,34 @@ func (k *Reporter) checkSummary(ctx context.Context, now time.Time, reported Ans
 			return
 		}
 		l = l.next(now, reported, k.sources.Capacity, got, err)
+		l = k.judge(ctx, now, reported, l)
 	}
 	k.mu.Lock()
 	k.summary = l
 	k.mu.Unlock()
+}
+
+// judge records a verdict against a kubelet that has got two disks and keeps showing other figures. One
+// correct summary proves that its version can do it, whatever goes wrong later. While the disks are not
+// those that were reported, nothing is proved.
+func (k *Reporter) judge(ctx context.Context, now time.Time, reported Answer, l looked) looked {
+	var err error
+	switch disks := k.sources.Disks(); {
+	case !reported.Split || l.cleared:
+	case !disks.Known || disks.Missing || disks.Images.Device != reported.Images.Device || disks.Containers.Device != reported.Containers.Device:
+		l.misreadFrom = time.Time{}
+	case !l.rightAt.IsZero():
+		err = k.verdicts.set(ctx, l.kubelet, "")
+		l.condemned, l.cleared = false, err == nil
+	case !l.condemned && l.misread != "" && now.Sub(l.misreadFrom) >= summaryGrace:
+		err = k.verdicts.set(ctx, l.kubelet, l.misread)
+		l.condemned = err == nil
+	}
+	if err != nil && !l.unrecorded {
+		k.log.Error("failed to record whether the kubelet's summary is correct", zap.Error(err))
+	}
+	l.unrecorded = err != nil
+	return l
 }
 
 // SummaryStatus is the state of the kubelet's summary.

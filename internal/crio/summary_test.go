@@ -39,7 +39,7 @@ func TestKSS18_TheSummaryIsLookedAt(t *testing.T) {
 		{name: "nothing at all", kubelet: proved, disks: split, problem: "it has no imageFs"},
 		{name: "KSS-19: it fails", kubelet: proved, disks: split, err: errors.New("it answers 500"), problem: "it answers 500"},
 		{name: "not shown", kubelet: proved, disks: split, err: ErrNotAllowed, unknown: "no access"},
-		{name: "a kubelet with one reported disk", kubelet: refused, disks: split, figures: Figures{ImagesBytes: 100 << 30, ContainersBytes: 100 << 30}, problem: "too old"},
+		{name: "a kubelet with one reported disk", kubelet: refused, disks: split, figures: Figures{ImagesBytes: 50 << 30, ContainersBytes: 50 << 30}, problem: "too old"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()

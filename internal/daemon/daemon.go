@@ -88,7 +88,7 @@ type process struct {
 	inspector *inspect.Inspector
 	crio      *crio.Mode          // nil in other modes
 	limits    *limits.Controller  // nil where none are kept
-	reclaim   *reclaiming.Service // nil where that is not configured
+	reclaim   *reclaiming.Service // nil where that is not configured, except in mode crio
 	// loops run until their context ends. diskLoops do too, unless they hang on a disk.
 	loops, diskLoops []func(context.Context)
 }

@@ -76,7 +76,11 @@ func (p *process) proxyConfig() (proxy.Config, error) {
 		if p.crio, err = crio.Open(crio.Options{Config: p.cfg, Node: p.observer, Runtime: p.upstream, Log: p.log}); err != nil {
 			return c, err
 		}
-		facts = p.crio.Source()
+		facts, p.inspector.ImagesUnwatched = p.crio.Source(), p.crio.ImagesUnwatched
+		if p.reclaim == nil {
+			p.reclaim = reclaiming.ImagesOnly(p.reclaimOptions(store), &c, p.crio.ImagesUnwatched)
+			p.inspector.ImagesOnly = p.reclaim
+		}
 	case config.ModeCRI:
 	}
 	for method, fn := range diskstats.Rewrites(facts) {
@@ -105,12 +109,16 @@ func (p *process) openInspector(store *snapshot.Cache) {
 
 // openReclaim creates reclaim and eviction, which the inspector shows.
 func (p *process) openReclaim(store *snapshot.Cache) {
+	p.reclaim = reclaiming.Open(p.reclaimOptions(store))
+	p.inspector.Reclaim = p.reclaim
+}
+
+func (p *process) reclaimOptions(store *snapshot.Cache) reclaiming.Options {
 	in := p.inspector
-	p.reclaim = reclaiming.Open(reclaiming.Options{
+	return reclaiming.Options{
 		Config: p.cfg, Node: p.node, Observer: p.observer, Runtime: p.upstream, Store: store, StateLocked: p.lock != nil, StartedAt: p.startedAt,
 		Note: in.Note, ImagesDeleted: in.Unpullable.Refresh, LastUsage: in.LastUsage, Log: p.log.Named("reclaim"),
-	})
-	in.Reclaim = p.reclaim
+	}
 }
 
 // openLimits creates the controller of writable layers' limits, where the

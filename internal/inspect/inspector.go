@@ -57,6 +57,10 @@ type Inspector struct {
 	// Reclaim and Pins are set before the inspector is used. They stay nil in a process that has none.
 	Reclaim *reclaiming.Service
 	Pins    *pins.Pins
+	// ImagesUnwatched says in mode crio that the kubelet has only its own disk. ImagesOnly collects images
+	// then, if Reclaim is nil. Both are nil in other modes.
+	ImagesUnwatched func() bool
+	ImagesOnly      *reclaiming.Service
 	// Unpullable and LastUsage are kept up to date for those two as well.
 	Unpullable *unpullable.Images
 	LastUsage  *lastusage.Memory
@@ -108,6 +112,13 @@ func (in *Inspector) Loops() (loops, onDisks []func(context.Context)) {
 	return []func(context.Context){in.watchShort, in.images.Run, in.Unpullable.Run, in.pods.Run},
 		[]func(context.Context){in.LastUsage.WatchKills, logs}
 }
+
+// rankAsKubelet ranks the pods of a node state as the kubelet does.
+func (in *Inspector) rankAsKubelet(state *node.State) (view.KubeletRanking, error) {
+	return view.RankAsKubelet(state, in.node.Pods(), in.imagesUnwatched(), time.Now())
+}
+
+func (in *Inspector) imagesUnwatched() bool { return in.ImagesUnwatched != nil && in.ImagesUnwatched() }
 
 // Note adds an event to the history, if that keeps its kind. It does not block.
 func (in *Inspector) Note(e explain.Event) { in.history.note(e) }

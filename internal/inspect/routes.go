@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -50,7 +51,7 @@ func (in *Inspector) Routes(describe func(context.Context, *view.Status, *node.S
 		"GET " + api.RequestsPath:   api.Without(in.Reclaim.Requests),
 		"POST " + api.CollectPath:   api.With(in.Reclaim.Collect),
 		"POST " + api.PrunedPath:    api.With(in.notePrune),
-		"POST " + api.PausePath:     api.With(in.Reclaim.Pause),
+		"POST " + api.PausePath:     api.With(cmp.Or(in.Reclaim, in.ImagesOnly).Pause),
 	}
 }
 
@@ -88,7 +89,7 @@ func (in *Inspector) explain(ctx context.Context, r view.ExplainRequest) (any, e
 		return in.Reclaim.Explain(r)
 	}
 	in.node.WantPods(ctx, explainWait)
-	ranking, err := view.RankAsKubelet(in.node.State(), in.node.Pods(), time.Now())
+	ranking, err := in.rankAsKubelet(in.node.State())
 	if err != nil {
 		return nil, err
 	}

@@ -36,7 +36,7 @@ func (in *Inspector) status(ctx context.Context, state *node.State) view.Status 
 // statusOf is the status with what is known now.
 func (in *Inspector) statusOf(state *node.State) view.Status {
 	s := view.StatusOf(state)
-	s.Reclaim = in.Reclaim.Status()
+	s.Reclaim, s.Kubelet.ImagesUnwatched = in.Reclaim.Status(), in.imagesUnwatched()
 	in.withBalances(&s, state)
 	s.Last, s.Logs = in.history.last.Load(), logspeed.BoundOf(in.logs.Speeds(), state.Kubelet.Settings)
 	if names := in.Unpullable.Unused(state.Workloads); names != nil {
@@ -46,7 +46,7 @@ func (in *Inspector) statusOf(state *node.State) view.Status {
 		}
 	}
 	s.WithForecasts(in.history.trend(), time.Now())
-	if ranking, err := view.RankAsKubelet(state, in.node.Pods(), time.Now()); err == nil { // `cleave explain` shows the error
+	if ranking, err := in.rankAsKubelet(state); err == nil { // `cleave explain` shows the error
 		s.Kubelet.Next = ranking.Next()
 	}
 	s = in.grouped(s, state)

@@ -23,6 +23,8 @@ type KubeletStatus struct {
 	Thresholds Thresholds `json:"thresholds,omitempty"`
 	// SeesContainerFS says that it tells the disk of writable layers from that of images.
 	SeesContainerFS bool `json:"seesContainerFS,omitempty"`
+	// ImagesUnwatched says that it takes its own disk for the only one, although images are on another.
+	ImagesUnwatched bool `json:"imagesUnwatched,omitempty"`
 	// ImageGCHighPercent is how full the disk of images gets before it deletes some.
 	ImageGCHighPercent int32 `json:"imageGCHighPercent,omitempty"`
 	// Next are the pods that it would evict first from each filesystem; none while the node's pods
@@ -33,7 +35,7 @@ type KubeletStatus struct {
 // watches says whether a kubelet that was found measures a filesystem.
 func (k *KubeletStatus) watches(f FilesystemStatus) bool {
 	return slices.ContainsFunc(f.Roles, func(r fsstats.Role) bool {
-		return r == fsstats.NodeFS || r == fsstats.ImageFS || r == fsstats.ContainerFS && k.SeesContainerFS
+		return r == fsstats.NodeFS || r == fsstats.ImageFS && !k.ImagesUnwatched || r == fsstats.ContainerFS && k.SeesContainerFS
 	})
 }
 

@@ -126,6 +126,10 @@ func (s Status) kubeletNext(short Short, f FilesystemStatus) string {
 		}
 		return "no kubelet was found, and cleave only reports: nothing is deleted or evicted"
 	}
+	oneDisk := s.Kubelet.ImagesUnwatched
+	if oneDisk && slices.Contains(f.Roles, fsstats.ImageFS) {
+		return "the kubelet does nothing; cleave deletes unused images by the kubelet's settings"
+	}
 	if short.Mark == nil || !s.Kubelet.watches(f) {
 		return "the kubelet does nothing: none of its thresholds covers this shortage"
 	}
@@ -133,7 +137,9 @@ func (s Status) kubeletNext(short Short, f FilesystemStatus) string {
 		fsstats.LayoutSingle: engine.Single, fsstats.LayoutDedicated: engine.Dedicated, fsstats.LayoutSplit: engine.Split, fsstats.LayoutSeparate: engine.Separate,
 	}[s.Layout]
 	signal := short.Mark.Signal
-	if !s.Kubelet.SeesContainerFS && (layout == engine.Split || layout == engine.Separate) {
+	if oneDisk {
+		layout = engine.Single
+	} else if !s.Kubelet.SeesContainerFS && (layout == engine.Split || layout == engine.Separate) {
 		layout = engine.Dedicated // KSS-2
 		if signal = engine.NodeFSAvailable; slices.Contains(f.Roles, fsstats.ImageFS) {
 			signal = engine.ImageFSAvailable
@@ -144,7 +150,7 @@ func (s Status) kubeletNext(short Short, f FilesystemStatus) string {
 		first = append(first, string(r))
 	}
 	link, then := "; if that is not enough, it ", "evicts pods"
-	blind := !s.Kubelet.SeesContainerFS && s.Layout == fsstats.LayoutSplit && slices.Contains(f.Roles, fsstats.ContainerFS)
+	blind := !oneDisk && !s.Kubelet.SeesContainerFS && s.Layout == fsstats.LayoutSplit && slices.Contains(f.Roles, fsstats.ContainerFS)
 	switch n := nextOn(s.Kubelet.Next, f); {
 	case n == nil || (n.Signal.Resource() == engine.Inodes) != short.Inodes: // there is no ranking for this shortage
 	case n.NoVictim != "" || len(n.Pods) == 0:

@@ -208,7 +208,7 @@ func TestTheRecordIsWhatIsActedOn(t *testing.T) {
 		name := fmt.Sprintf("v1.%d", minor)
 		version := kubelet.Version{Major: 1, Minor: minor, Text: name + ".0"}
 		if ran := slices.Contains(proved, name); version.ProvedWithCRIO() != ran {
-			t.Errorf("a split is reported to %s: %t; it passed: %t", name, !ran, ran)
+			t.Errorf("%s is called tested: %t; it passed: %t", name, !ran, ran)
 		}
 	}
 }

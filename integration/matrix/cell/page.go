@@ -68,8 +68,8 @@ func Page(cells []Key, all []Outcome) string {
 		}
 		proved = strings.Join(p, ", ")
 	}
-	line("Kubelets that passed in mode `%s` and failed with no containerd: %s. Only to these minor versions does cleave report a", config.ModeCRIO, proved)
-	line("split in that mode; for other versions one disk is reported, and `cleave status` and `cleave doctor` say so.")
+	line("Kubelets that passed in mode `%s` and failed with no containerd: %s. Other versions from v1.32 on get the split too,", config.ModeCRIO, proved)
+	line("and are [judged by their summary](crio.md#other-kubelets).")
 	return b.String()
 }
 
