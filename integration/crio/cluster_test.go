@@ -57,6 +57,8 @@ type options struct {
 	settings map[string]any
 	// kubelet is the name of the kubelet in the toolchain; empty means the newest.
 	kubelet string
+	// later makes it one of a later version; see laterKubelet.
+	later bool
 	// containerd is the containerd version; the zero value means the newest.
 	containerd cell.Containerd
 	// cleave changes cleave's configuration; nil means no change.
@@ -114,6 +116,11 @@ func (c *cluster) launch(ctx context.Context, t *testing.T, run *cleanup.Run, o 
 		return err
 	}
 	at := func(name string) string { return filepath.Join(run.Dir(), name) }
+	if o.later {
+		if p.kubelet, err = laterKubelet(p.kubelet, at("later")); err != nil {
+			return err
+		}
+	}
 	c.plane, err = kube.StartControlPlane(ctx, kube.ControlPlaneOptions{Dir: at("plane"), Etcd: p.etcd, APIServer: p.apiserver, Env: run.Env(), Audit: o.audit})
 	if err != nil {
 		return err
