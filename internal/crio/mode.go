@@ -88,7 +88,7 @@ func Open(o Options) (*Mode, error) {
 	m := &Mode{
 		node:   o.Node,
 		events: events, roots: roots, store: store, log: log.Named("crio"),
-		reporter: NewReporter(filepath.Join(runtimeDir, "kubelet-told.json"), cfg.StateDir, Sources{
+		reporter: NewReporter(filepath.Join(runtimeDir, toldName), cfg.StateDir, Sources{
 			Tell:     events.set,
 			Kubelet:  asking(listen),
 			Running:  runningKubelets(listen),

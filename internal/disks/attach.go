@@ -60,8 +60,10 @@ func (n Node) attach(ctx context.Context, s *state) error {
 		if err := n.stopSnapshotter(ctx, *s.Wanted); err != nil {
 			return err
 		}
-		if err := n.moveIn(ctx, s); err != nil {
+		if err := n.moveIn(ctx, s); errors.Is(err, ErrNotMounted) {
 			return err
+		} else if err != nil {
+			return fmt.Errorf("move containerd's files to %s: %w. It is tried again; `cleave install --yes --revert` gives an unfinished install up", s.Wanted.Images.Folder, err)
 		}
 	}
 	if s.Current == nil {

@@ -66,6 +66,14 @@ func (n Node) Want(ctx context.Context, l Layout) error {
 	})
 }
 
+// Cancel keeps the next start of containerd from moving anything.
+func (n Node) Cancel(ctx context.Context) error {
+	return n.locked(ctx, func(s *state) error {
+		s.Wanted = s.Current
+		return n.save(s)
+	})
+}
+
 // WantBack copies the images back while containerd runs, and has its next start move to its own root.
 func (n Node) WantBack(ctx context.Context) error {
 	var t transfer

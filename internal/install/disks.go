@@ -41,6 +41,8 @@ func (n node) moveDisks(ctx context.Context, what, layout string) error {
 		return n.disks().Copy(ctx, l)
 	case install.DisksUse:
 		return n.disks().Want(ctx, l)
+	case install.DisksCancel:
+		return n.disks().Cancel(ctx)
 	case install.DisksBack:
 		return n.disks().WantBack(ctx)
 	case install.DisksFree:

@@ -255,7 +255,7 @@ func (i *Installer) examineMove(ctx context.Context, l disks.Layout, m *plannedM
 		move.Bytes += disks.SpareBytes
 	}
 	if !i.HasSplit() {
-		m.notes = append(m.notes, "running containers go on writing to the old disk, and the kubelet does not measure them rightly, until their pods are recreated")
+		m.notes = append(m.notes, "running containers go on writing to the old disk, where the kubelet does not count their layers, until their pods are recreated")
 	}
 	return i.checkRoomFor(ctx, move)
 }

@@ -74,6 +74,9 @@ func (n node) Perform(ctx context.Context, a transaction.Action) error {
 	}
 	_, err := systemctl(ctx, append([]string{a.Verb}, a.Args...)...)
 	if err != nil && (a.Verb == install.VerbStart || a.Verb == install.VerbRestart) {
+		if why := n.disks().Failure(); why != "" {
+			return fmt.Errorf("%s did not start: %s", a.Args[0], why)
+		}
 		return fmt.Errorf("%w%s", err, LastWords(ctx, a.Args[0]))
 	}
 	return err

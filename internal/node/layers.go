@@ -410,15 +410,33 @@ func (c *layerCache) imagePath(named string) string {
 	return named
 }
 
+// leftBehind reports whether a writable layer is only linked into its snapshotter's folder, as after a move to another disk.
+// New layers don't go where it is. onItsMount caches whether such a folder is where the mount table has it.
+func (c *layerCache) leftBehind(l *layerState, onItsMount map[string]bool) bool {
+	on := c.mounts.Of(l.folders.Upper)
+	if on.Mountpoint == "" || on.Device == l.filesystem.Device {
+		return false
+	}
+	folder := filepath.Dir(filepath.Dir(l.folders.Upper))
+	if _, asked := onItsMount[folder]; !asked {
+		fs, err := c.filesystemOf(folder)
+		onItsMount[folder] = err == nil && fs.Device == on.Device
+	}
+	return onItsMount[folder]
+}
+
 // containerPath is a path on the filesystem that new writable layers go to, by most of those that the
 // runtime's default snapshotter has; empty if it has none. If that is also the filesystem of images, it
 // is their path. named is the runtime's path for that snapshotter.
 func (c *layerCache) containerPath(imagePath, named string) string {
 	usual := c.snapshotterOf(named)
 	counts := map[fsstats.Device]int{}
-	places := map[fsstats.Device]string{}
+	places, holders := map[fsstats.Device]string{}, map[string]bool{}
 	for _, l := range c.layers {
 		if l.filesystem == nil || l.layer.Snapshotter == snapshot.ThinPool || !ofContainer(l.layer) || usual >= 0 && l.layer.Snapshotter != c.snapshotters[usual].Name {
+			continue
+		}
+		if c.leftBehind(l, holders) {
 			continue
 		}
 		device, mountpoint := l.filesystem.Device, l.filesystem.Mountpoint

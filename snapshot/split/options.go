@@ -195,7 +195,7 @@ func (o Options) validatePlaces() error {
 	switch {
 	case within(image, container), within(container, image):
 		return fmt.Errorf("the roots %s and %s lie one in the other: give each its own folder beside the other", o.ImageRoot, o.ContainerRoot)
-	case within(database, image), within(database, container):
+	case within(database, image) && !within(database, filepath.Join(image, ContainerdFolder)), within(database, container):
 		return fmt.Errorf("the database %s lies in a root: put it outside of both, best on a third filesystem", o.Database)
 	}
 	return nil

@@ -16,6 +16,8 @@ const (
 	DisksCopy = "copy"
 	// DisksUse has containerd use the copy from its next start on.
 	DisksUse = "use"
+	// DisksCancel takes that back, unless the move is complete.
+	DisksCancel = "cancel"
 	// DisksBack copies the images back, and has containerd use its own root from its next start on.
 	DisksBack = "back"
 	// DisksFree deletes the old copies.

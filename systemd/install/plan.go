@@ -399,7 +399,11 @@ func (p *planner) containerd(w Wish) error {
 	restart := func(socket string) []transaction.Action {
 		return append(do(VerbRestart, w.ContainerdUnit), check(CheckRuntime, socket)...)
 	}
-	p.add(transaction.Step{Title: "make containerd " + strings.Join(without, " and "), Undo: restart(before)})
+	undo := restart(before)
+	if w.Disks != nil { // a move that has failed would fail again
+		undo = append(w.Disks.do(DisksCancel), undo...)
+	}
+	p.add(transaction.Step{Title: "make containerd " + strings.Join(without, " and "), Undo: undo})
 	p.plan.Steps = append(p.plan.Steps, steps...)
 	p.add(transaction.Step{Title: "make containerd " + strings.Join(with, " and "), Do: restart(after)})
 	return nil
