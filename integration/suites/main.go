@@ -21,7 +21,6 @@ func main() {
 	r := runner{
 		table:     table(),
 		toolchain: []string{"go", "run", "./integration/toolchain"},
-		toolexec:  "integration/suites/toolexec.sh",
 		getenv:    os.Getenv,
 		out:       os.Stdout,
 		errs:      os.Stderr,

@@ -17,7 +17,6 @@ import (
 type runner struct {
 	table     []row
 	toolchain []string // the command
-	toolexec  string   // for go test, relative to the checkout; empty for none
 	getenv    func(string) string
 	out, errs io.Writer
 	dry       bool // print commands, and run none

@@ -92,9 +92,6 @@ func (g goTest) run(ctx context.Context, j *job) error {
 		p.env = append(p.env, j.anyPath(), strings.TrimSpace("GORACE=atexit_sleep_ms=0 "+j.getenv("GORACE")))
 		p.args = append(p.args, "-race")
 	}
-	if j.toolexec != "" {
-		p.args = append(p.args, `-toolexec="`+filepath.Join(j.vars["CURDIR"], j.toolexec)+`"`)
-	}
 	// No result comes from Go's cache. The linter does what vet would.
 	p.args = slices.Concat(p.args, []string{"-count=1", "-vet=off"}, j.words(g.flags), packages, j.words(g.args))
 	err = j.exec(ctx, p)
