@@ -21,7 +21,6 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/disk"
-	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/snapshot"
@@ -132,7 +131,6 @@ func (n *fenceNode) served(ctx context.Context, t *testing.T) {
 // for wrong databases, and for a reboot that renumbers the devices.
 func TestFenceUnderContainerd(t *testing.T) {
 	t.Parallel()
-	need.Long(t)
 	n := startFenceNode(t)
 	ctx := bounded(t)
 	marker := filepath.Join(n.holds["images"], fence.MarkerName)

@@ -82,7 +82,6 @@ func runPod(ctx context.Context, t *testing.T, n *testnode.Node, name string) {
 // away, and connections from before cleave's start are answered and reported.
 func TestInPlaceOverRestarts(t *testing.T) {
 	t.Parallel()
-	need.Long(t)
 	ctx, n, c := inPlace(t)
 	early := testnode.Dial(t, n.Runtime.Endpoint())
 	ask := func(c *pod.Client) error {

@@ -262,7 +262,6 @@ func TestCTD63_RemovalWhileDownLeaksNothing(t *testing.T) {
 // under a running container.
 func TestRestartsDisturbNoContainer(t *testing.T) {
 	t.Parallel()
-	need.Long(t)
 	n := startSplit(t, disk.Ext4, 1)
 	ctx := bounded(t)
 	testnode.Pull(ctx, t, n.Client, node.BusyboxImage)

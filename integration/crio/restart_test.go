@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/cleave-cri/cleave/lab/kube"
-	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/wait"
 )
@@ -51,7 +50,6 @@ func orders(all []part) [][]part {
 // are right again. The kubelet detects its disks only at its start (KSS-18), so a new cleave must
 // not contradict the old one.
 func TestKSS18_RestartsUnderRunningPods(t *testing.T) {
-	need.Long(t)
 	c := start(t, options{})
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()

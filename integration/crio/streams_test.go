@@ -18,7 +18,6 @@ import (
 	"k8s.io/client-go/transport/spdy"
 
 	"github.com/cleave-cri/cleave/lab/kube"
-	"github.com/cleave-cri/cleave/lab/need"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/wait"
 )
@@ -66,7 +65,6 @@ func (s *session) echoes(t *testing.T, line string) {
 // A user's open sessions in a pod survive a restart of cleave, and new ones can be opened
 // afterwards.
 func TestStreamsLiveThroughARestart(t *testing.T) {
-	need.Long(t)
 	c := start(t, options{})
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()

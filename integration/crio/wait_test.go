@@ -28,12 +28,7 @@ func TestKubeletWaits(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, mode := range []config.Mode{config.ModeCRIO, config.ModeCRI} {
-		t.Run(string(mode), func(t *testing.T) {
-			if mode == config.ModeCRI {
-				need.Long(t)
-			}
-			kubeletWaits(t, mode, hasty)
-		})
+		t.Run(string(mode), func(t *testing.T) { kubeletWaits(t, mode, hasty) })
 	}
 }
 

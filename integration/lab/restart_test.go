@@ -112,7 +112,6 @@ func names(s view.Status) (out []string) {
 // is restarted.
 func TestNoInnocentPodIsEvictedAfterRestarts(t *testing.T) {
 	t.Parallel()
-	need.Long(t)
 	l := kept(t, filepath.Join(folder, "host-process.yaml"))
 	pid := 0
 	for i, another := range []string{
@@ -161,7 +160,6 @@ func TestCulpritIsEvictedAfterARestart(t *testing.T) {
 // is deleted, and no pod is evicted.
 func TestImageIsDeletedAfterARestart(t *testing.T) {
 	t.Parallel()
-	need.Long(t)
 	l := kept(t, "testdata/spare.yaml")
 	volumes, err := filepath.Glob(l.tmp + "/cleave-lab/*/*/*/kubelet/pods/*/volumes/kubernetes.io~empty-dir/data")
 	if err != nil || len(volumes) != 1 {
@@ -186,7 +184,6 @@ func TestImageIsDeletedAfterARestart(t *testing.T) {
 // running.
 func TestAPauseOutlivesRestarts(t *testing.T) {
 	t.Parallel()
-	need.Long(t)
 	l := kept(t, "testdata/leaks.yaml")
 	file := l.deletedFile(t)
 	l.awaitHistory(t)

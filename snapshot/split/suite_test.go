@@ -52,7 +52,6 @@ func suiteCases() []suiteCase {
 // options.
 func TestSuite(t *testing.T) {
 	t.Parallel()
-	need.Long(t)
 	for _, tc := range suiteCases() {
 		t.Run(tc.name, func(t *testing.T) {
 			if os.Getenv("CLEAVE_SUITE") != "all" {
