@@ -1,5 +1,4 @@
-// Package chartpod gives tests the pod of the Helm chart, as Helm renders it, and an image for it. Their suite has to put
-// helm into PATH.
+// Package chartpod gives tests the pod of the Helm chart, as Helm renders it, and an image for it.
 package chartpod
 
 import (
@@ -14,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -23,6 +23,8 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/yaml"
+
+	"github.com/cleave-cri/cleave/integration/toolchain/bin"
 )
 
 const (
@@ -63,21 +65,36 @@ func Image(program string) (v1.Image, error) {
 // Render returns the chart's objects for `kubectl apply`. values is the text of a values file, and flags are further ones of
 // `helm template`.
 func Render(ctx context.Context, namespace, values string, flags ...string) ([]byte, error) {
+	return helm(ctx, values, []string{"template", "cleave", "--namespace", namespace}, flags...)
+}
+
+// Lint fails if `helm lint` has so much as a warning for the chart with the text of a values file.
+func Lint(ctx context.Context, values string) error {
+	_, err := helm(ctx, values, []string{"lint", "--strict"})
+	return err
+}
+
+// helm runs a command that needs no cluster on the checkout's chart.
+func helm(ctx context.Context, values string, command []string, flags ...string) ([]byte, error) {
+	program, err := bin.Path(ctx, "helm")
+	if err != nil {
+		return nil, err
+	}
 	module, err := exec.CommandContext(ctx, "go", "env", "GOMOD").Output()
 	if err != nil {
 		return nil, fmt.Errorf("find the checkout: %w", err)
 	}
 	chart := filepath.Join(filepath.Dir(string(module)), "deploy")
-	args := []string{"template", "cleave", chart, "--namespace", namespace, "--values=-", "--set-string=image.repository=" + repository + ",image.tag=" + tag}
+	args := slices.Concat(command, []string{chart, "--values=-", "--set-string=image.repository=" + repository + ",image.tag=" + tag}, flags)
 	var said bytes.Buffer
-	cmd := exec.CommandContext(ctx, "helm", append(args, flags...)...)
+	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+os.DevNull)
 	cmd.Stdin, cmd.Stderr = strings.NewReader(values), &said
-	objects, err := cmd.Output()
+	out, err := cmd.Output()
 	if err != nil {
-		return nil, fmt.Errorf("helm template: %w: %s", err, &said)
+		return nil, fmt.Errorf("helm %s: %w: %s%s", command[0], err, out, &said)
 	}
-	return objects, nil
+	return out, nil
 }
 
 // Pod is the DaemonSet's pod with `proxy: false`, named cleave. It refers to no other object, so it also runs without

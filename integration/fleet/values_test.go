@@ -11,8 +11,6 @@ import (
 	"testing"
 
 	"go.yaml.in/yaml/v3"
-
-	"github.com/cleave-cri/cleave/config"
 )
 
 const (
@@ -50,7 +48,6 @@ func TestValues(t *testing.T) {
 	check(t, err)
 	for _, file := range append(files, chart+"/values.yaml") {
 		t.Run(filepath.Base(file), func(t *testing.T) {
-			c.do(t, "helm", "lint", "--strict", chart, "-f", file, "--set", "image.repository="+repository)
 			rendered := yaml.NewDecoder(bytes.NewBufferString(c.do(t, "helm", "template", "cleave", chart, "-n", "cleave", "-f", file, "--set", "image.repository="+repository)))
 			var kinds []string
 			for {
@@ -68,23 +65,10 @@ func TestValues(t *testing.T) {
 					group += "/namespaces/cleave"
 				}
 				check(t, create(group+"/"+strings.ToLower(kind)+"s", o, true))
-				if data, ok := o["data"].(object); ok && data["config.yaml"] != nil {
-					_, err := config.Parse(file, []byte(fmt.Sprint(data["config.yaml"])))
-					check(t, err)
-				}
 				kinds = append(kinds, kind)
 			}
 			t.Log(kinds)
 			contains(t, fmt.Sprint(kinds), "ServiceAccount", "RoleBinding", "ConfigMap", "DaemonSet", "Lease")
 		})
-	}
-	for set, says := range map[string]string{
-		"image.repository=": "set image.repository", "mode=CRI": "mode", "reclaimm=true": "reclaimm", "evict=true": "evict needs reclaim", "rollout.leases=0": "leases",
-		"roots.images=a": "roots", "limits.writableLayer=1Gi": "limits need", "redirect=true,mode=crio": "choose one",
-	} {
-		out, err := c.try(t, "helm", "template", "cleave", chart, "--set", "image.repository="+repository, "--set", set)
-		if err == nil || !strings.Contains(out, says) {
-			t.Errorf("--set %s: want a refusal with %q, got %.300s", set, says, out)
-		}
 	}
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -100,33 +101,31 @@ func guestPackages(ctx context.Context, j *job) error {
 	return nil
 }
 
-// findPrograms takes programs from PATH, or else from conda-forge.
-func findPrograms(programs ...string) function {
-	packages := map[string]string{"helm": "kubernetes-helm", "prometheus": "prometheus"}
-	return func(ctx context.Context, j *job) error {
-		cache, path := j.getenv("CLEAVE_CACHE"), j.getenv("PATH")
-		if cache == "" {
-			cache = filepath.Join(j.getenv("HOME"), ".cache", "cleave")
-		}
-		for _, program := range programs {
-			if _, err := exec.LookPath(program); err == nil {
-				continue
-			}
-			dir := filepath.Join(cache, program)
-			path = filepath.Join(dir, "bin") + ":" + path
-			j.env = append(j.env, "PATH="+path)
-			if _, err := exec.LookPath(filepath.Join(dir, "bin", program)); err == nil {
-				continue
-			}
-			if err := j.exec(ctx, process{args: []string{"micromamba", "create", "-q", "-y", "-p", dir, "-c", "conda-forge", packages[program]}}); err != nil {
-				return fmt.Errorf("this needs %s or micromamba in PATH: %w", program, err)
-			}
-		}
-		return nil
-	}
+// findHelm puts the toolchain's helm into PATH.
+func findHelm(ctx context.Context, j *job) error {
+	helm, err := j.tool(ctx, "helm")
+	j.env = append(j.env, "PATH="+filepath.Dir(helm)+":"+j.getenv("PATH"))
+	return err
 }
 
-func findHelm(ctx context.Context, j *job) error { return findPrograms("helm")(ctx, j) }
+// findHelmAndPrometheus also takes Prometheus from PATH, or else from conda-forge.
+func findHelmAndPrometheus(ctx context.Context, j *job) error {
+	helm, err := j.tool(ctx, "helm")
+	if err != nil {
+		return err
+	}
+	dir := filepath.Join(cmp.Or(j.getenv("CLEAVE_CACHE"), filepath.Join(j.getenv("HOME"), ".cache", "cleave")), "prometheus")
+	j.env = append(j.env, "PATH="+filepath.Dir(helm)+":"+j.getenv("PATH")+":"+filepath.Join(dir, "bin"))
+	for _, program := range []string{"prometheus", filepath.Join(dir, "bin", "prometheus")} {
+		if _, err := exec.LookPath(program); err == nil {
+			return nil
+		}
+	}
+	if err := j.exec(ctx, process{args: []string{"micromamba", "create", "-q", "-y", "-p", dir, "-c", "conda-forge", "prometheus"}}); err != nil {
+		return fmt.Errorf("this needs prometheus or micromamba in PATH: %w", err)
+	}
+	return nil
+}
 
 // benchReport runs each benchmark, right after it that of the commit BEFORE, and writes the page.
 func benchReport(ctx context.Context, j *job) error {

@@ -88,7 +88,7 @@ func integrationTests(base goTest) step {
 	var groups together
 	others := group("others", 1, "./integration/...")
 	// These have tests only for their suites; here they would be linked and skipped.
-	others.except = "./integration/chartpod ./integration/fleet ./integration/guest/... ./integration/options"
+	others.except = "./integration/fleet ./integration/guest/... ./integration/options"
 	for _, g := range []goTest{
 		group("containerd", 2, "./integration"),
 		group("crio", 2, "./integration/crio"),
@@ -104,7 +104,7 @@ func integrationTests(base goTest) step {
 func quickTests() []row {
 	return []row{{
 		name: "test", about: "Lint and all quick tests, against real programs; CI runs this",
-		takes: "11 min", root: true, peers: append(kubernetes("critest"), readers()...), diagnose: true,
+		takes: "18 min", root: true, peers: append(kubernetes("critest", "helm"), readers()...), diagnose: true,
 		prepare: function(clearResults),
 		parts:   []string{"lint", "test-unit", "test-integration", "test-oracle", "test-alerts"},
 	}, {
@@ -113,15 +113,15 @@ func quickTests() []row {
 		steps: []step{function(lint)},
 	}, {
 		name: "test-unit", about: "Tests of all packages but integration; some need root",
-		takes: "3 min", peers: containerd(readers()...), diagnose: true,
+		takes: "5 min", peers: containerd(readers()...), diagnose: true,
 		steps: []step{
 			unitTests("unit", "CLEAVE_QUICK=1", computing+" "+sequential),
 			// The race detector would falsify these.
 			goTest{name: "allocations", packages: "./proxy", flags: "-run ^TestAllocation", noRace: true},
 		},
 	}, {
-		name: "test-integration", about: "Tests against real containerd, runc, critest and kubelets",
-		takes: "7 min", root: true, peers: kubernetes("critest"), diagnose: true,
+		name: "test-integration", about: "Tests against real containerd, runc, critest, kubelets and Helm",
+		takes: "11 min", root: true, peers: kubernetes("critest", "helm"), diagnose: true,
 		// Most programs here have small heaps and short lives: fewer collections save a tenth of their CPU time.
 		steps: []step{integrationTests(goTest{name: "integration", env: "GOGC=400 CLEAVE_QUICK=1", noRace: true})},
 	}, {
@@ -144,7 +144,7 @@ func suites() []row {
 	runs := variable{"RUNS", "10", "how often each case runs"}
 	return []row{{
 		name: "test-long", about: "The unit and integration tests with all that `make test` leaves out, and the race detector in cleave itself",
-		takes: "35 min", root: true, peers: append(kubernetes("critest"), readers()...), diagnose: true,
+		takes: "35 min", root: true, peers: append(kubernetes("critest", "helm"), readers()...), diagnose: true,
 		steps: []step{
 			unitTests("long-unit", "", computing),
 			integrationTests(goTest{name: "long"}),
@@ -283,9 +283,8 @@ func suites() []row {
 		steps: []step{goTest{name: "guest-crio", env: "CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 75m -run ^TestCRIO$"}},
 	}, {
 		name: "test-guest-cgroup-v2", about: "Owners and evictions on cgroup v2, from the host and from the chart's pod; user namespaces, nested containers",
-		takes: "15 min", root: true, distro: "guest", peers: kubernetes("runc"),
-		prepare: function(findHelm),
-		steps:   []step{goTest{name: "guest-cgroup-v2", env: "CGO_ENABLED=0 CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 75m -run ^TestCgroupV2$", noRace: true}},
+		takes: "15 min", root: true, distro: "guest", peers: kubernetes("runc", "helm"),
+		steps: []step{goTest{name: "guest-cgroup-v2", env: "CGO_ENABLED=0 CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 75m -run ^TestCgroupV2$", noRace: true}},
 	}, {
 		name: "test-systemd-vm", about: "cleave under a real systemd: install, reboot, upgrade, watchdog, crash loop, uninstall",
 		takes: "10 min", root: true, distro: "nspawn", peers: containerd("kubelet"),
@@ -320,8 +319,7 @@ func suites() []row {
 		}},
 	}, {
 		name: "test-cluster-apps", about: "In a cluster by kubeadm, real programs come near the threshold or cross it, with cleave and without",
-		takes: "25 min", root: true, distro: "nspawn", needs: "helm", peers: containerd("etcd"),
-		prepare: function(findHelm),
+		takes: "25 min", root: true, distro: "nspawn", peers: containerd("etcd", "helm"),
 		vars: []variable{
 			{"FORMS", "proxy,pod", "how cleave runs; pod is the chart with proxy=false"},
 			{"RUNS", "3", "how often each case runs"},
@@ -398,10 +396,10 @@ func suites() []row {
 		}},
 	}, {
 		name: "test-fleet", about: "The Helm chart and kubectl cleave on a cluster by kubeadm, EKS's boots, an offline install, arm64",
-		takes: "30 min", root: true, distro: "nspawn", needs: "helm, prometheus", peers: containerd("etcd"),
-		vars:    []variable{{"FLEET", "Values|Pod.*|Metrics|Rollout|Split|Churn|Interrupted|Pressure|EKS|Offline|ARM64", "which tests; Values boots no node"}},
-		prepare: findPrograms("helm", "prometheus"),
-		steps:   []step{goTest{name: "fleet", env: "CLEAVE_FLEET=1", packages: "./integration/chartpod ./integration/fleet", flags: "-timeout 90m -parallel 2 -run ^Test(${FLEET})$", noRace: true}},
+		takes: "30 min", root: true, distro: "nspawn", needs: "prometheus", peers: containerd("etcd"),
+		vars:    []variable{{"FLEET", "Values|Pod|Metrics|Rollout|Split|Churn|Interrupted|Pressure|EKS|Offline|ARM64", "which tests; Values boots only the control plane"}},
+		prepare: function(findHelmAndPrometheus),
+		steps:   []step{goTest{name: "fleet", env: "CLEAVE_FLEET=1", packages: "./integration/fleet", flags: "-timeout 90m -parallel 2 -run ^Test(${FLEET})$", noRace: true}},
 	}, {
 		name: "test-quota-vm", about: "Project quota and hard limits on ext4 and xfs, in guests whose kernel has them",
 		takes: "15 min", root: true, distro: "guest", peers: containerd(),
@@ -425,7 +423,7 @@ func benchmarks() []row {
 	const bench = "go run ./integration/bench -cleave ${CLEAVE} "
 	return []row{{
 		name: "bench-report", about: "Measure what cleave costs and write docs/performance.md",
-		takes: "80 min", root: true, needs: "quiet, helm",
+		takes: "80 min", root: true, needs: "quiet",
 		vars: []variable{
 			{"BENCHES", "proxy redirect node chart prune react idle walk snapshotter engine inventory kube view", "the sections of the page"},
 			{"BEFORE", "", "a commit to compare with, which takes twice as long"},
@@ -454,7 +452,7 @@ func benchmarks() []row {
 		steps: []step{benchTest{env: "CGO_ENABLED=0 CLEAVE_BENCH_NODE=${BENCHTIME} CLEAVE_TEST_BINARY=${CLEAVE}", packages: "./integration/cluster", flags: "-timeout 90m -run ^TestBenchNode$/^(${LOADS})$"}},
 	}, {
 		name: "bench-chart", about: "What the chart takes of an idle node, with the proxy and without",
-		takes: "14 min", root: true, distro: "nspawn", needs: "helm", peers: containerd("etcd"),
+		takes: "14 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		vars:    []variable{{benchTime.name, "1m", benchTime.about}},
 		prepare: function(findHelm),
 		steps:   []step{benchTest{env: "CLEAVE_FLEET=1 CLEAVE_BENCH_CHART=${BENCHTIME}", packages: "./integration/fleet", flags: "-timeout 60m -run ^TestBenchChart$"}},

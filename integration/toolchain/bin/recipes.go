@@ -189,6 +189,12 @@ func recipes() []group {
 			},
 		},
 		{
+			name:        "helm",
+			module:      "helm.sh/helm/v4",
+			versionVars: []string{"helm.sh/helm/v4/internal/version.version=%s"},
+			binaries:    []binary{{name: "helm", pkg: "helm.sh/helm/v4/cmd/helm", cold: 2 * time.Minute}},
+		},
+		{
 			name:   "nfpm",
 			module: "github.com/goreleaser/nfpm/v2",
 			binaries: []binary{
