@@ -59,9 +59,10 @@ tolerations:
 resources:
   requests: {cpu: 5m, memory: 32Mi}
   limits: {memory: 128Mi}
-# The memory limit of the container cleave, without the proxy. Keep it well above config.memory.limit (128Mi): a list of pods
-# from the API server may take 256Mi more.
-daemonMemoryLimit: 1Gi
+# The memory limit of the container cleave, without the proxy. Empty: 384Mi, or 1Gi if you set config.memory.limit. Keep it
+# about 256Mi above that (128Mi by default), and no higher: the inodes that cleave's walks cache fill it, and the kubelet counts
+# them as used memory.
+daemonMemoryLimit: ""
 
 # A ServiceMonitor and a PrometheusRule for the Prometheus operator, and a ConfigMap for Grafana's sidecar.
 serviceMonitor:

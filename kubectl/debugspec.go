@@ -21,6 +21,10 @@ const (
 	debugContainer = "cleave"
 	// programFolder is in memory, and gets the program.
 	programFolder = "/cleave-program"
+	// debugMemory limits the pod. The kernel charges it for the inodes that its walks cache; without a limit they use up the
+	// memory of all pods, and the kubelet evicts others. It has room for Go's soft limit (128Mi), the program in programFolder
+	// (50Mi), and a copy of containerd's database.
+	debugMemory = "384Mi"
 	// The pod lives at most so long, whatever becomes of the plugin. A Job that has ended stays for debugKept, so that the
 	// plugin can read why.
 	debugLife, pruneLife, pageLife, debugKept = 10 * time.Minute, time.Hour, 8 * time.Hour, 15 * time.Second
@@ -108,11 +112,14 @@ func (s debugSpec) job() *batchv1.Job {
 }
 
 func (s debugSpec) pod() corev1.PodSpec {
-	none := resource.MustParse("0") // also where a LimitRange has defaults
+	none := resource.MustParse("0") // a missing request would default to the limit, or to a LimitRange's value
 	c := corev1.Container{
 		Name: debugContainer, Image: s.image.name, ImagePullPolicy: corev1.PullNever, Stdin: true, StdinOnce: true, WorkingDir: "/",
 		Command: []string{"/cleave"}, Args: s.args(),
-		Resources:                corev1.ResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceCPU: none, corev1.ResourceMemory: none, corev1.ResourceEphemeralStorage: none}},
+		Resources: corev1.ResourceRequirements{
+			Requests: corev1.ResourceList{corev1.ResourceCPU: none, corev1.ResourceMemory: none, corev1.ResourceEphemeralStorage: none},
+			Limits:   corev1.ResourceList{corev1.ResourceMemory: resource.MustParse(debugMemory)},
+		},
 		TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
 		SecurityContext: &corev1.SecurityContext{
 			RunAsUser: new(int64(0)), RunAsGroup: new(int64(0)), ReadOnlyRootFilesystem: new(true),

@@ -2,9 +2,11 @@ package main
 
 import (
 	"context"
+	"runtime/debug"
 
 	"github.com/spf13/cobra"
 
+	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/inpod"
 	"github.com/cleave-cri/cleave/internal/view/live"
@@ -47,6 +49,8 @@ standard input. It exits when standard input ends or stays silent.`,
 // enterNode is [gateway.Attached], after which the process has the node's root.
 func enterNode(cmd *cobra.Command, hear func(line string)) (context.Context, string, error) {
 	_ = inpod.Join() //nolint:errcheck // the pod has the node's network, and answers without its cgroup namespace too
+	// The pod has a memory limit, which does not depend on the node's configuration.
+	debug.SetMemoryLimit(config.Default().Memory.LimitBytes)
 	ctx, token, err := gateway.Attached(cmd.Context(), cmd.InOrStdin(), hear)
 	if err != nil {
 		return nil, "", err

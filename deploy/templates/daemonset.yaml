@@ -93,7 +93,7 @@ spec:
           terminationMessagePolicy: FallbackToLogsOnError
           resources:
             requests: {{- toYaml (.Values.resources).requests | nindent 14 }}
-            limits: {memory: {{ .Values.daemonMemoryLimit | default "1Gi" | quote }}}
+            limits: {memory: {{ .Values.daemonMemoryLimit | default (ternary "1Gi" "384Mi" (hasKey ($config.memory | default dict) "limit")) | quote }}}
           securityContext:
             runAsUser: 0
             runAsGroup: 0

@@ -103,3 +103,22 @@ func TestPodWritesOnlyToReclaim(t *testing.T) {
 		}
 	}
 }
+
+// TestPodMemoryLimit: the limit is small, since the inode cache of the daemon's walks fills it. It is never requested.
+func TestPodMemoryLimit(t *testing.T) {
+	t.Parallel()
+	for values, want := range map[string]string{
+		"":                                 "384Mi",
+		"daemonMemoryLimit: null":          "384Mi",
+		"config: {memory: {limit: 512Mi}}": "1Gi",
+		"{daemonMemoryLimit: 2Gi, config: {memory: {limit: 1Gi}}}": "2Gi",
+	} {
+		pod, err := chartpod.Pod(t.Context(), "cleave", values)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r := pod.Spec.Containers[0].Resources; r.Limits.Memory().String() != want || r.Requests.Memory().String() != "32Mi" {
+			t.Errorf("%q: the limit is %s and the request %s, want %s and 32Mi", values, r.Limits.Memory(), r.Requests.Memory(), want)
+		}
+	}
+}
