@@ -80,7 +80,7 @@ func TestAPIDiff(t *testing.T) {
 	}
 	// As in go.txt, constants that are numbers are limits and versions, which may change.
 	number := regexp.MustCompile(`^- \w+: value changed from [0-9]\S* to [0-9]\S*$`)
-	for _, commit := range bin.Releases() {
+	for i, commit := range bin.Releases() {
 		t.Run(commit, func(t *testing.T) {
 			t.Parallel()
 			sources := t.TempDir()
@@ -88,7 +88,7 @@ func TestAPIDiff(t *testing.T) {
 				t.Fatal(err)
 			}
 			paths := importable
-			if commit == "bef757a6" {
+			if i >= slices.Index(bin.Releases(), "bef757a6") {
 				paths = slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(slices.Clone(importable), maps.Keys(forwarding)))))
 			}
 			for _, path := range paths {

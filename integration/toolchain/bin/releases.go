@@ -25,6 +25,7 @@ func Releases() []string {
 		"af5211d",
 		"2ed99e8",
 		"bef757a6",
+		"adbd1ce5",
 	}
 }
 

@@ -32,7 +32,10 @@ func TestReleased(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if carried := s.Carried(saved.Disks); s.Note() != "" || !s.Since().Equal(saved.Since) || len(carried.State.Growth) == 0 {
+		// A release has saved the history of usage in one of these two forms.
+		carried, was := s.Carried(saved.Disks), saved.Carried.State
+		kept := len(was.Growth)+len(was.History) > 0 && len(carried.State.Growth) == len(was.Growth) && len(carried.State.History) == len(was.History)
+		if s.Note() != "" || !s.Since().Equal(saved.Since) || !kept {
 			t.Errorf("watched since %v, with %+v: %s", s.Since(), carried, s.Note())
 		}
 		if err := s.Close(now); err != nil {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -34,6 +35,21 @@ func trees(n int) Writers {
 func TestReleased(t *testing.T) {
 	t.Parallel()
 	released.Stored(t, FileName, Saved{})
+	released.File(t, FileName, func(t *testing.T, path string) {
+		s := Open(filepath.Dir(path), zap.NewNop()).Saved()
+		if len(s.HostPathDisks) == 0 || len(s.Volumes) != 1 || s.Volumes[0].Claim == "" {
+			t.Errorf("the disks are %q, and the volumes %+v", s.HostPathDisks, s.Volumes)
+		}
+		var pods []string
+		for _, w := range s.Writers {
+			for _, pod := range w.largest(len(w.Folders)).Pods {
+				pods = append(pods, pod.Name)
+			}
+		}
+		if !slices.Contains(pods, "export") {
+			t.Errorf("the folders' writers are %q in %+v", pods, s.Writers)
+		}
+	})
 }
 
 func TestWhenItIsWritten(t *testing.T) {
