@@ -103,9 +103,19 @@ type nodeSpec struct {
 	rootMiB, diskMiB int64
 	// copyOf is a folder of the host whose content the first disk gets.
 	copyOf string
-	// containerd and shim replace the usual programs.
+	// containerd and shim are those of 1.7; empty for the usual ones.
 	containerd, shim string
 }
+
+const configOf17 = `version = 2
+[plugins."io.containerd.grpc.v1.cri"]
+sandbox_image = "images.test/sandbox:1"
+restrict_oom_score_adj = true
+registry.config_path = "/etc/containerd/certs.d"
+[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
+runtime_type = "io.containerd.runc.v2"
+options.SystemdCgroup = true
+`
 
 func fstab(diskName, mountpoint, options string) rootfs.Files {
 	return rootfs.Files{"/etc/fstab": {Content: fmt.Sprintf("/disks/%s %s none bind,nofail%s 0 0\n", diskName, mountpoint, options)}}
@@ -124,6 +134,9 @@ func (b lifeBed) boot(t *testing.T, name string, f form, s nodeSpec) lifeNode {
 			files := fstab("a", f.mountpoint(), "")
 			if f == plainMount { // as a careful operator does
 				files["/etc/systemd/system/containerd.service.d/disk.conf"] = rootfs.File{Content: "[Unit]\nAssertPathIsMountPoint=/var/lib/containerd\nAfter=var-lib-containerd.mount\n"}
+			}
+			if s.containerd != "" {
+				files["/etc/containerd/config.toml"] = rootfs.File{Content: configOf17}
 			}
 			if s.copyOf != "" {
 				if out, err := exec.CommandContext(t.Context(), "cp", "-a", s.copyOf+"/.", root+"/disks/a").CombinedOutput(); err != nil {

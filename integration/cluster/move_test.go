@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
@@ -100,8 +101,8 @@ func (n lifeNode) moveUnderPods(used, unused string) {
 	}
 	n.has("new", used)
 	n.has("other", unused)
-	if moved := n.files("new"); moved != files {
-		n.t.Errorf("the image had\n%s\nand now has\n%s", files, moved)
+	if diff := cmp.Diff(files, n.files("new")); diff != "" {
+		n.t.Errorf("the files of the image have changed (-before +after):\n%s", diff)
 	}
 	lines := n.in("old", "wc -l </data/written")
 	if n.files("old") != files || n.in("old", "sleep 1; wc -l </data/written") == lines || len(n.harmed("old")) > 0 {
@@ -178,9 +179,6 @@ func (n lifeNode) moveReleased(ref string) {
 	if n.form == layersApart { // this one loses its disk first
 		n.says("cleave doctor", `fail +disks +no pod is evicted`)
 		n.swap("empty", "")
-		if c := n.awaitReady(false); !strings.Contains(c.Message, secondDisk) {
-			n.says("cleave status | head -1", "^STOP")
-		}
 		n.await("the node says why it is not ready", func() error {
 			c, err := n.ready()
 			if err == nil && !strings.Contains(c.Message, secondDisk) {

@@ -46,6 +46,9 @@ func (n Node) Attach(ctx context.Context) (recovered bool, _ error) {
 
 // Failure says why containerd can't start, with the remedy; empty if the disks are not the reason.
 func (n Node) Failure() string {
+	if !exists(n.statePath()) {
+		return ""
+	}
 	text, _ := os.ReadFile(cmp.Or(n.Problem, problemFile)) //nolint:errcheck // then there is none
 	return string(text)
 }

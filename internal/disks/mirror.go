@@ -1,6 +1,7 @@
 package disks
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	continuity "github.com/containerd/continuity/fs"
 
@@ -242,15 +244,23 @@ func copyTree(to, from string) error {
 	switch {
 	case err != nil:
 		return err
-	case info.IsDir():
-		err = continuity.CopyDir(to, from)
-	default:
-		err = errors.Join(continuity.CopyFile(to, from), os.Chmod(to, info.Mode().Perm()))
+	case !info.IsDir():
+		return cmp.Or(continuity.CopyFile(to, from), os.Chmod(to, info.Mode().Perm()), os.Chtimes(to, info.ModTime(), info.ModTime()))
 	}
-	if err != nil {
+	if err := continuity.CopyDir(to, from); err != nil {
 		return err
 	}
-	return os.Chtimes(to, info.ModTime(), info.ModTime())
+	// That has set the time of a folder before filling it. Caches of fonts and modules go by these times.
+	return filepath.WalkDir(from, func(path string, e fs.DirEntry, err error) error {
+		if err != nil || !e.IsDir() {
+			return err
+		}
+		info, err := e.Info()
+		if err != nil {
+			return err
+		}
+		return os.Chtimes(to+strings.TrimPrefix(path, from), time.Time{}, info.ModTime())
+	})
 }
 
 // sizeOf is how much tasks write.

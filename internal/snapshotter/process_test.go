@@ -149,6 +149,8 @@ func (b *fakeBackend) Remake(ctx context.Context, unpack split.Unpack, _ split.P
 
 func (b *fakeBackend) Reopened() <-chan struct{} { return b.reopened }
 
+func (b *fakeBackend) Ready() error { return nil }
+
 func (b *fakeBackend) Status(context.Context) (split.Status, error) {
 	return split.Status{Identity: "id", Notes: []string{"a note"}}, errors.New("a figure is missing")
 }
