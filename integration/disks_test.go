@@ -223,6 +223,7 @@ func TestFullImageDiskAfterAMove(t *testing.T) {
 		t.Run(string(kind), func(t *testing.T) {
 			t.Parallel()
 			n := newMovingNode(t, kind, true)
+			n.run("first") // containerd has the sandbox image then
 			n.prepare()
 			n.down()
 			n.up()

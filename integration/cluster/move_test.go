@@ -209,7 +209,7 @@ func (n lifeNode) joinFromUserData() {
 		must(n.t, n.Join(n.t.Context()))
 		return
 	}
-	n.sh("systemctl start kubelet; cleave install --offline --yes " + n.flags + "; systemctl restart containerd")
+	n.sh("systemctl start kubelet; cleave install --offline --yes " + n.flags)
 	<-time.After(12 * time.Second) // the kubelet has tried to start again
 	must(n.t, n.Join(n.t.Context()))
 	n.says("journalctl -u cleave-first-boot", `(?s)the layers are on their disks.*The node works with cleave`)

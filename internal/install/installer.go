@@ -61,6 +61,8 @@ type Installer struct {
 	out  io.Writer
 	// offline is nil on a running node.
 	offline *Root
+	// movesAtOnce says that an offline install restarts containerd, which has started before user data ran.
+	movesAtOnce bool
 	// ignoresPressure is set by [Installer.IgnorePressure].
 	ignoresPressure bool
 }
@@ -236,7 +238,7 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 		if o.Mode == config.ModeCRIO {
 			w.KubeletConfig = endpoint.MissingConfig("/")
 		}
-		w.Notes = append(w.Notes, i.offline.notes(ctx, w)...)
+		w.Notes = append(w.Notes, i.offline.notes(ctx, w, i.movesAtOnce)...)
 		return i.lasting(w, install.MakeOffline)
 	}
 	if w.States, err = i.node.states(ctx); err != nil {
@@ -463,7 +465,11 @@ func folderMode(path string) string {
 // Run executes a plan. After [ErrPressure] the node is as before.
 func (i *Installer) Run(ctx context.Context, p install.Plan) error {
 	if i.offline != nil {
-		return i.offline.run(ctx, func() error { return i.installer().Run(ctx, p) })
+		if err := i.offline.run(ctx, func() error { return i.installer().Run(ctx, p) }); err != nil || !i.movesAtOnce {
+			return err
+		}
+		fmt.Fprintln(i.out, "restart containerd, which moves its files")
+		return i.node.Perform(ctx, transaction.Action{Verb: install.VerbRestart, Args: []string{containerdUnit}})
 	}
 	if _, err := i.CheckSteps(ctx, p.Steps); err != nil {
 		return err

@@ -80,12 +80,16 @@ func (i *Installer) planMove(ctx context.Context, o *Options, installed *transac
 	if found, err := find("/"); err == nil && !i.HasSplit() { // it asks only once which disks it has (LAY-8)
 		m.Kubelet = found.Service
 	}
-	if i.offline == nil {
-		if err := i.examineMove(ctx, l, m); err != nil {
-			return nil, err
-		}
-	} else {
+	if err = disks.ErrNotMounted; i.seesDisks() {
+		err = i.examineMove(ctx, l, m)
+	}
+	switch {
+	case i.offline != nil && errors.Is(err, disks.ErrNotMounted):
 		m.notes = append(m.notes, "the images move when containerd starts next, which waits until the disk is mounted")
+	case err != nil:
+		return nil, err
+	case i.offline != nil && !endpoint.Configured("/") && started(ctx, containerdUnit): // so it has no pods
+		i.movesAtOnce, m.notes = true, append(m.notes, "containerd is restarted, and moves its files")
 	}
 	text, err := json.Marshal(l)
 	m.Layout = string(text)
@@ -254,7 +258,7 @@ func (i *Installer) examineMove(ctx context.Context, l disks.Layout, m *plannedM
 	} else {
 		move.Bytes += disks.SpareBytes
 	}
-	if !i.HasSplit() {
+	if !i.HasSplit() && i.offline == nil {
 		m.notes = append(m.notes, "running containers go on writing to the old disk, where the kubelet does not count their layers, until their pods are recreated")
 	}
 	return i.checkRoomFor(ctx, move)

@@ -94,16 +94,16 @@ func exists(path string) bool {
 }
 
 // notes say what an operator would not expect.
-func (r Root) notes(ctx context.Context, w install.Wish) (out []string) {
+func (r Root) notes(ctx context.Context, w install.Wish, restartsContainerd bool) (out []string) {
 	if r.content != nil {
 		out = append(out, "this program is copied to "+r.program+"; for another architecture put its package or program there first")
 	}
 	for _, unit := range []string{w.ContainerdUnit, w.Kubelet.Service} {
-		if r.booted && unit != "" && started(ctx, unit) {
+		if r.booted && unit != "" && !restartsContainerd && started(ctx, unit) {
 			out = append(out, unit+" is running, and uses cleave only after its next start; on a running node leave --offline out")
 		}
 	}
-	return append(out, "nothing is started now. When the node starts, "+systemd.FirstBoot+" checks it and uninstalls cleave if it does not work")
+	return append(out, "when the node starts, "+systemd.FirstBoot+" checks it and uninstalls cleave if it does not work")
 }
 
 // run writes the program, runs a plan, and makes a running systemd read the new units.
