@@ -96,7 +96,7 @@ func TestAKubeletWithAWrongSummaryGetsTheFallback(t *testing.T) {
 	if left, err := c.unusedImages(ctx, client); err != nil || left != unused {
 		t.Fatalf("during the pause %d images are left, %v", left, err)
 	}
-	testnode.Prints(ctx, t, cleave, ``, "resume")
+	testnode.Prints(ctx, t, cleave, `go on`, "resume")
 	wait.Eventually(ctx, t, "the unused images are gone", func() error {
 		left, err := c.unusedImages(ctx, client)
 		if err == nil && left > 0 {
@@ -104,7 +104,7 @@ func TestAKubeletWithAWrongSummaryGetsTheFallback(t *testing.T) {
 		}
 		return err
 	})
-	testnode.Prints(ctx, t, cleave, `deleted.*image`, "timeline")
+	testnode.Prints(ctx, t, cleave, `unused images: [1-5] of [1-5] deleted`, "timeline")
 	if images, err := client.Images.ListImages(ctx, &runtimeapi.ListImagesRequest{}); err != nil || len(images.GetImages()) != 2 {
 		t.Errorf("got %v, %v; want the sandbox's image and the one in use", images, err)
 	}
