@@ -82,7 +82,7 @@ func (c Config) assess(s State, in Input, stats podStats, seen Observations) (ou
 		o := seen[t.Signal]
 		a := Assessment{
 			Threshold: t, Own: !s.isMet(t) && !slices.ContainsFunc(c.Thresholds, t.Same), Line: t.amount(o), Available: o.Available, Capacity: o.Capacity,
-			Rate: s.Trend.rate(t.Signal), Reclaim: c.Options.reclaim(t.Signal, layout),
+			Rate: s.Trend.rate(t.Signal), Reclaim: c.Options.Deletes(t.Signal, *s.Layout),
 		}
 		h := s.historyAt(signal, layout, in.Now)
 		if h != nil {

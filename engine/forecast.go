@@ -90,7 +90,7 @@ func (c Config) metAlready(s State, seen Observations, now time.Time) (out []Com
 		in := s.since(t, now).Add(t.Grace).Sub(now)
 		own, graceEnds := i >= len(all), s.isMet(t) && in > 0 && in <= time.Minute
 		if ok && (own || graceEnds) && t.Signal.disk(layout) != "" && t.met(c.afterFrees(s, t.Signal, seen, now), true) {
-			out = append(out, Coming{Threshold: t, In: in, Reclaim: c.Options.reclaim(t.Signal, layout)})
+			out = append(out, Coming{Threshold: t, In: in, Reclaim: c.Options.Deletes(t.Signal, *s.Layout)})
 		}
 	}
 	return out

@@ -36,6 +36,10 @@ type Detected struct {
 	// ContainerOffNode: containerfs is on another device than nodefs. The kubelet never asks that
 	// (LAY-13); the option ThirdDisk does.
 	ContainerOffNode bool
+	// ImageDataOnNode and ImageDataOnContainer: images have bytes on nodefs or containerfs, although that is
+	// not imagefs. Such are compressed layers, and the layers of an earlier snapshotter. Only cleave's policy
+	// asks that (GAP-50).
+	ImageDataOnNode, ImageDataOnContainer bool `json:",omitempty"`
 	// Refused: there was a split, and the gate KubeletSeparateDiskGC was off. Sync sets it.
 	Refused bool
 }

@@ -185,14 +185,19 @@ func (o Options) layout(d Detected) Layout {
 	return d.Layout()
 }
 
-// Deletes is [Assessment.Reclaim] for a filesystem that is not assessed.
-func (o Options) Deletes(s Signal, d Detected) []Reclaim { return o.reclaim(s, o.layout(d)) }
-
-// reclaim lists what is reclaimed for a signal, in order. It goes by the disk that nodefs is on,
-// not by the signal's name; dead containers have logs, too.
-func (o Options) reclaim(s Signal, layout Layout) []Reclaim {
-	list := ReclaimFor(s, layout)
-	if !o.OldLogs || layout == Inert || !layout.Together(s, NodeFSAvailable) {
+// Deletes lists what is reclaimed for a signal, in order. It goes by what lies on the signal's disk, not by
+// the signal's name: dead containers have logs, too, and images may have bytes outside of imagefs.
+func (o Options) Deletes(s Signal, d Detected) []Reclaim {
+	layout := o.layout(d)
+	if layout == Inert {
+		return nil
+	}
+	list, onNode := ReclaimFor(s, layout), layout.Together(s, NodeFSAvailable)
+	hasImages := d.ImageDataOnNode && onNode || d.ImageDataOnContainer && layout.Together(s, ContainerFSAvailable)
+	if o.onlyCauses() && hasImages && !slices.Contains(list, UnusedImages) {
+		list = append(list, UnusedImages)
+	}
+	if !o.OldLogs || !onNode {
 		return list
 	}
 	if !slices.Contains(list, DeadContainers) {

@@ -369,8 +369,9 @@ func TestOptionOldLogs_GAP1(t *testing.T) {
 	option := func(o *Options) { o.OldLogs = true }
 	plan := func(signal Signal, layout Layout) func(Options) string {
 		return func(o Options) string {
+			o.ThirdDisk = true
 			var out []string
-			for _, r := range o.reclaim(signal, layout) {
+			for _, r := range o.Deletes(signal, detected(layout)) {
 				out = append(out, string(r))
 			}
 			return strings.Join(out, ", ")

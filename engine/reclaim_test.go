@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -113,4 +114,64 @@ func TestREC11_PressureOutlivesReclaim(t *testing.T) {
 	n.disk(0, gib)
 	n.disk(10, 50*gib)
 	wantPressure(t, n.State, true)
+}
+
+// detected is what is detected for a layout, with the option ThirdDisk.
+func detected(l Layout) Detected {
+	return map[Layout]Detected{
+		Dedicated: {ImageApart: true, ContainerOffNode: true}, Split: {ImageApart: true, ContainerApart: true},
+		Separate: {ImageApart: true, ContainerApart: true, ContainerOffNode: true}, ContainersAlone: {ContainerApart: true, ContainerOffNode: true},
+		Inert: {ImageApart: true, ContainerApart: true, Refused: true},
+	}[l]
+}
+
+func TestGAP50_ImagesGoWhereTheirBytesLie(t *testing.T) {
+	t.Parallel()
+	without, with := []Reclaim{DeadContainers, OldLogs}, []Reclaim{DeadContainers, OldLogs, UnusedImages}
+	for _, tc := range []struct {
+		name                string
+		options             Options
+		layout              Layout
+		onNode, onContainer bool
+		signal              Signal
+		want                []Reclaim
+	}{
+		{"split", Cleave(), Split, true, true, NodeFSAvailable, with},
+		{"split, by the other name", Cleave(), Split, true, true, ContainerFSAvailable, with},
+		{"split, inodes", Cleave(), Split, true, true, NodeFSInodesFree, with},
+		{"split, all on the image disk", Cleave(), Split, false, false, NodeFSAvailable, without},
+		{"split, the image disk", Cleave(), Split, true, true, ImageFSAvailable, []Reclaim{UnusedImages}},
+		{"split, memory", Cleave(), Split, true, true, MemoryAvailable, nil},
+		{"split, the kubelet", Options{}, Split, true, true, NodeFSAvailable, []Reclaim{DeadContainers}},
+		{"dedicated", Cleave(), Dedicated, true, false, NodeFSAvailable, with},
+		{"dedicated, the kubelet", Options{}, Dedicated, true, false, NodeFSAvailable, nil},
+		{"three disks", Cleave(), Separate, false, true, ContainerFSAvailable, []Reclaim{DeadContainers, UnusedImages}},
+		{"three disks, on nodefs only", Cleave(), Separate, true, false, ContainerFSAvailable, []Reclaim{DeadContainers}},
+		{"three disks, on containerfs only", Cleave(), Separate, false, true, NodeFSAvailable, without},
+		{"containers alone", Cleave(), ContainersAlone, false, true, ContainerFSAvailable, []Reclaim{DeadContainers, UnusedImages}},
+		{"one disk, once", Cleave(), Single, true, true, NodeFSAvailable, with},
+		{"inert", Cleave(), Inert, true, true, NodeFSAvailable, nil},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			d := detected(tc.layout)
+			d.ImageDataOnNode, d.ImageDataOnContainer = tc.onNode, tc.onContainer
+			if diff := cmp.Diff(tc.want, tc.options.Deletes(tc.signal, d)); diff != "" {
+				t.Errorf("(-want +got):\n%s", diff)
+			}
+		})
+	}
+}
+
+// Decisions and assessments follow the bytes from one pass to the next.
+func TestGAP50_EachPassLooksAgain(t *testing.T) {
+	t.Parallel()
+	n := newNode(t, "nodefs.available<10Gi").with(Cleave()).settled(detected(Split))
+	for i, there := range []bool{false, true, false} {
+		n.layout.ImageDataOnNode = there
+		d := n.disk(i, gib)
+		if slices.Contains(d.Reclaim, UnusedImages) != there || slices.Contains(d.Disks[0].Reclaim, UnusedImages) != there {
+			t.Errorf("images have bytes there: %t; the decision has %v, the assessment %v", there, d.Reclaim, d.Disks[0].Reclaim)
+		}
+	}
 }

@@ -228,7 +228,7 @@ func (c Config) Coming(t Trend, s State, seen Observations, now time.Time, horiz
 		}
 		o = c.afterFrees(s, th.Signal, seen, now)
 		if in := max(0, until(th, o, speed)-age); in <= horizon {
-			out = append(out, Coming{Threshold: th, In: in, Reclaim: c.Options.reclaim(th.Signal, layout)})
+			out = append(out, Coming{Threshold: th, In: in, Reclaim: c.Options.Deletes(th.Signal, *s.Layout)})
 		}
 	}
 	slices.SortStableFunc(out, soonerFirst)

@@ -210,6 +210,9 @@ type ImageChoice struct {
 	Kept  map[string]string `json:",omitempty"`
 	// Layers are the layers of each image by key. If nil, reported sizes count, as in the kubelet.
 	Layers map[string][]garbage.Layer `json:",omitempty"`
+	// Order are the keys of the images that may be deleted for space, in order. If nil, all unused ones may, in
+	// the kubelet's order.
+	Order []string `json:",omitempty"`
 	// NeedBytes is what has to be freed; garbage.Everything for as much as possible.
 	NeedBytes int64
 	// Began is when the run began.
@@ -250,12 +253,27 @@ func (c ImageChoice) aged() (out []Item) {
 	return out
 }
 
+// candidates are the images that may be deleted for space, in order.
+func (c ImageChoice) candidates() []garbage.Image {
+	unused := c.Known.Unused(c.InUse)
+	if c.Order == nil {
+		return unused
+	}
+	place := make(map[string]int, len(c.Order))
+	for i, key := range c.Order {
+		place[key] = i + 1
+	}
+	unused = slices.DeleteFunc(unused, func(image garbage.Image) bool { return place[image.Key()] == 0 })
+	slices.SortFunc(unused, func(a, b garbage.Image) int { return cmp.Compare(place[a.Key()], place[b.Key()]) })
+	return unused
+}
+
 // Items picks the images to delete.
 func (c ImageChoice) Items() []Item {
 	if c.ByAge != nil {
 		return c.aged()
 	}
-	plan := c.plan(c.Known.Unused(c.InUse), c.NeedBytes)
+	plan := c.plan(c.candidates(), c.NeedBytes)
 	rule := "IGC-17"
 	if c.NeedBytes == garbage.Everything {
 		rule = "IGC-20"
