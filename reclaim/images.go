@@ -1,6 +1,7 @@
 package reclaim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,6 +22,7 @@ var (
 	errInUse       = errors.New("it is in use")
 	errNotPullable = errors.New("it can't be pulled again")
 	errYoung       = errors.New("it is too young")
+	errElsewhere   = errors.New("it has next to nothing on this disk")
 	errGone        = errors.New("it no longer exists")
 	errChanged     = errors.New("it has changed")
 )
@@ -104,6 +106,9 @@ type ImageInventory struct {
 	// Layers are the layers and blobs of each image that take space on the filesystem in question,
 	// by ID.
 	Layers map[string][]garbage.Layer
+	// FreesAlone is what each image frees there by itself, by ID; nil for imagefs. Elsewhere an image is lost
+	// for a part of its size, so those go first that free most, and not those that were used longest ago.
+	FreesAlone map[string]int64
 	// Short says that the filesystem is short, or about to be. Only then are images picked that can't
 	// be pulled again, after all others.
 	Short bool
@@ -145,6 +150,8 @@ func (im *Images) Choice(ctx context.Context, policy garbage.ImagePolicy, invent
 		case err != nil:
 		case !ok:
 			err = errors.New("it is missing in containerd's store")
+		case inventory.FreesAlone != nil && len(inventory.Layers[id]) == 0:
+			err = errElsewhere
 		default:
 			err = stays(facts, im.Lock.Named(slices.Concat(namesOf(image), facts.Names)))
 		}
@@ -153,7 +160,30 @@ func (im *Images) Choice(ctx context.Context, policy garbage.ImagePolicy, invent
 		}
 	}
 	c.Known = c.Known.Last(last, began.Add(-time.Duration(len(veryLast)))).Last(veryLast, began)
+	if inventory.FreesAlone != nil {
+		c.Order = largestFirst(c.Known.Unused(c.InUse), inventory.FreesAlone, last, veryLast)
+	}
 	return c, nil
+}
+
+// largestFirst orders images by what they free, but leaves those at the end that go last, and very last.
+func largestFirst(unused []garbage.Image, frees map[string]int64, last, veryLast map[string]bool) (keys []string) {
+	group := func(id string) int {
+		switch {
+		case veryLast[id]:
+			return 2
+		case last[id]:
+			return 1
+		}
+		return 0
+	}
+	slices.SortStableFunc(unused, func(a, b garbage.Image) int {
+		return cmp.Or(cmp.Compare(group(a.ID), group(b.ID)), cmp.Compare(frees[b.ID], frees[a.ID]))
+	})
+	for _, image := range unused {
+		keys = append(keys, image.Key())
+	}
+	return keys
 }
 
 // stays is why an image stays; nil if it may go.

@@ -216,11 +216,21 @@ func (r *Reclaimer) imageChoice(ctx context.Context, s kubelet.Settings, t contr
 	if err != nil {
 		return record.ImageChoice{}, nil, err
 	}
-	known := InventoryOf(picture, r.Namespace, f.Device.String())
+	var known ImageInventory
+	imagefs := r.Node.Has(t.Signal, fsstats.ImageFS)
+	if imagefs {
+		known = InventoryOf(picture, r.Namespace, f.Device.String())
+	} else {
+		known = inventoryOutside(picture, r.Namespace, f.Device.String(), t.Signal.Resource())
+	}
 	known.Short = t.Urgency != control.Routine && (assumeShort || r.Node.Lacks(t.Signal) > 0)
 	choice, err := r.Images.Choice(ctx, ImagePolicy(s), known, t.NeedBytes)
 	if why := r.mayNotDelete(s, t); why != nil && err == nil {
-		most, sure, some := r.kubeletFrees(s, picture, choice, f, t.Signal)
+		var most, sure int64
+		var some bool
+		if imagefs { // the kubelet deletes images for no other filesystem (REC-2, REC-3)
+			most, sure, some = r.kubeletFrees(s, picture, choice, f, t.Signal)
+		}
 		if r.othersRemove(t) {
 			err = control.ErrOthersRemove
 		} else if some || len(choice.Items()) > 0 {

@@ -40,6 +40,9 @@ type oneDisk struct {
 	imported  map[string]bool
 	// pulledAt is when all images were pulled.
 	pulledAt time.Time
+	// imagesApart says that the disk is not imagefs. figures replace those of some layers; nil is unknown.
+	imagesApart bool
+	figures     map[string]*inventory.Figure
 }
 
 func (n *oneDisk) Lacks(engine.Signal) int64 {
@@ -47,9 +50,12 @@ func (n *oneDisk) Lacks(engine.Signal) int64 {
 	return n.lineBytes - available
 }
 
-func (n *oneDisk) Settings() *kubelet.Settings              { return n.settings }
-func (n *oneDisk) Has(_ engine.Signal, r fsstats.Role) bool { return r != fsstats.Logs || !n.logsApart }
-func (*oneDisk) Forget(context.Context)                     {}
+func (n *oneDisk) Settings() *kubelet.Settings { return n.settings }
+func (*oneDisk) Forget(context.Context)        {}
+
+func (n *oneDisk) Has(_ engine.Signal, r fsstats.Role) bool {
+	return (r != fsstats.Logs || !n.logsApart) && (r != fsstats.ImageFS || !n.imagesApart)
+}
 
 func (n *oneDisk) Proxied(s kubelet.Settings) bool {
 	return kubelet.Reader{}.Uses(s, []string{n.socket})
@@ -80,7 +86,24 @@ func (n *oneDisk) Picture(context.Context, time.Duration, func(*inventory.Pictur
 		space.Images = append(space.Images, inventory.Record{Name: "registry.example/a@" + manifest.Digest, Target: manifest.Digest, CreatedAt: n.pulledAt})
 	}
 	c.Namespaces = []inventory.Namespace{space}
-	return inventory.Build(c, sizes), n.storeErr
+	return inventory.Build(c, replaced{sizes, n.figures}), n.storeErr
+}
+
+// replaced has other figures for some blobs.
+type replaced struct {
+	blobSizes
+	figures map[string]*inventory.Figure
+}
+
+func (r replaced) Blob(b *inventory.Blob) (inventory.Figure, bool) {
+	f, ok := r.figures[b.Digest]
+	switch {
+	case !ok:
+		return r.blobSizes.Blob(b)
+	case f == nil:
+		return inventory.Figure{}, false
+	}
+	return *f, true
 }
 
 // blobSizes are the figures of blobs, by digest.

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
@@ -76,6 +77,43 @@ func InventoryOf(p *inventory.Picture, namespace, filesystem string) ImageInvent
 			layers = append(layers, layer)
 		}
 		out.Facts[image.ID], out.Layers[image.ID] = factsOf(image), layers
+	}
+	return out
+}
+
+// Outside of imagefs, a layer or blob with less than this is no reason to delete an image. Each image has a manifest
+// and a configuration in the content store, also where its compressed layers are discarded, and each blob has an inode.
+const leastBytes, leastInodes = 128 << 10, 32
+
+// inventoryOutside is [InventoryOf] for the bytes or the inodes of a filesystem that is not imagefs. An image may have
+// little or nothing there, so only those parts count that are known to be there, and are not tiny.
+func inventoryOutside(p *inventory.Picture, namespace, filesystem string, short engine.Resource) ImageInventory {
+	out := ImageInventory{Facts: map[string]ImageFacts{}, Layers: map[string][]garbage.Layer{}, FreesAlone: map[string]int64{}}
+	users, amounts := map[string]int{}, map[string]int64{}
+	for i, parts := range p.AllParts() {
+		image := &p.Images[i]
+		if image.Namespace != namespace || !image.Resolved {
+			continue
+		}
+		layers := []garbage.Layer{}
+		for _, part := range parts {
+			amount, least := part.Figure.Bytes, int64(leastBytes)
+			if short == engine.Inodes {
+				amount, least = part.Figure.Inodes, leastInodes
+			}
+			if !part.Held && part.Known && part.Figure.Filesystem == filesystem && amount >= least {
+				layers = append(layers, garbage.Layer{ID: part.ID, Bytes: part.Figure.Bytes})
+				users[part.ID], amounts[part.ID] = users[part.ID]+1, amount
+			}
+		}
+		out.Facts[image.ID], out.Layers[image.ID] = factsOf(image), layers
+	}
+	for id, layers := range out.Layers {
+		for _, l := range layers {
+			if users[l.ID] == 1 {
+				out.FreesAlone[id] += amounts[l.ID]
+			}
+		}
 	}
 	return out
 }

@@ -26,6 +26,23 @@ func Detected(layout fsstats.Layout) *engine.Detected {
 	return &engine.Detected{ImageApart: i != n, ContainerApart: c != i, ContainerOffNode: c != n}
 }
 
+// Detected is the node's layout for the engine, with the other filesystems on which images have bytes.
+func (s *State) Detected() *engine.Detected {
+	d := Detected(s.Layout)
+	if d == nil {
+		return nil
+	}
+	hasImages := func(role fsstats.Role) bool {
+		place, _ := s.Layout.Get(role)
+		return slices.ContainsFunc(s.Accounts[place.Filesystem.Device].Classes, func(c ClassUsage) bool {
+			return c.Class == ClassImages || c.Class == ClassContent
+		})
+	}
+	d.ImageDataOnNode = d.ImageApart && hasImages(fsstats.NodeFS)
+	d.ImageDataOnContainer = d.ContainerApart && hasImages(fsstats.ContainerFS)
+	return d
+}
+
 // Filesystem is a filesystem's own figures.
 func Filesystem(f fsstats.Filesystem) *engine.FSStats {
 	out := &engine.FSStats{Time: f.MeasuredAt, AvailableBytes: &f.AvailableBytes, CapacityBytes: &f.CapacityBytes, UsedBytes: &f.UsedBytes}

@@ -246,3 +246,37 @@ func TestThresholdsBesideTheKubelets(t *testing.T) {
 		t.Error("a threshold that is none is read")
 	}
 }
+
+func TestGAP50_WhereImagesHaveBytes(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name string
+		// disks are those of nodefs, imagefs and containerfs.
+		disks               [3]uint32
+		class               string
+		on                  uint32
+		onNode, onContainer bool
+	}{
+		{"downloads on the kubelet's disk", [3]uint32{1, 2, 1}, ClassContent, 1, true, true},
+		{"old layers on the kubelet's disk", [3]uint32{1, 2, 2}, ClassImages, 1, true, false},
+		{"downloads beside writable layers", [3]uint32{1, 2, 3}, ClassContent, 3, false, true},
+		{"downloads on the image disk", [3]uint32{1, 2, 1}, ClassContent, 2, false, false},
+		{"only containerd's database", [3]uint32{1, 2, 1}, ClassDatabase, 1, false, false},
+		{"only Docker's layers", [3]uint32{1, 2, 1}, ClassForeign, 1, false, false},
+		{"one disk", [3]uint32{1, 1, 1}, ClassContent, 1, false, false},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			s := State{Accounts: map[fsstats.Device]Account{{Minor: tc.on}: {Classes: []ClassUsage{{Class: tc.class, Bytes: 1}}}}}
+			for i, role := range []fsstats.Role{fsstats.NodeFS, fsstats.ImageFS, fsstats.ContainerFS} {
+				s.Layout.Places = append(s.Layout.Places, fsstats.Place{Role: role, Filesystem: fsstats.Filesystem{Device: fsstats.Device{Minor: tc.disks[i]}}})
+			}
+			if d := s.Detected(); d.ImageDataOnNode != tc.onNode || d.ImageDataOnContainer != tc.onContainer {
+				t.Errorf("%+v", d)
+			}
+		})
+	}
+	if d := new(State).Detected(); d != nil {
+		t.Errorf("with no places: %+v", d)
+	}
+}

@@ -169,7 +169,7 @@ func (l Live) Observe(how Observing) (o Observation) {
 // input is the engine's input without the pods' specifications: the filesystems now, and the pods'
 // usage as of s. Usage that is outdated is left out, so that no pod is ranked by it.
 func (l Live) input(s *State) (in engine.Input, err error) {
-	in = engine.Input{Now: time.Now(), Layout: Detected(s.Layout)}
+	in = engine.Input{Now: time.Now(), Layout: s.Detected()}
 	if s.Facts.Images.Guessed {
 		return in, errors.New("the runtime has not reported its image filesystem yet")
 	}

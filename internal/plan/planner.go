@@ -31,7 +31,7 @@ func NewPlanner(n node.Source, store *snapshot.Cache, r *reclaim.Reclaimer) Plan
 
 // Plan says for each signal of bytes what would be reclaimed if it were short. paused and hypothetical are as in [view.Planned].
 func (r Planner) Plan(ctx context.Context, s evict.Status, paused string, hypothetical bool) (view.Plan, error) {
-	detected := node.Detected(r.node.State().Layout)
+	detected := r.node.State().Detected()
 	if detected == nil {
 		return nil, errors.New("the filesystem layout is unknown")
 	}
