@@ -165,7 +165,7 @@ func (l *lookups) classOf(key index.Key) string {
 
 func runtimeClass(part string) string {
 	switch part {
-	case owners.Database:
+	case owners.Database, owners.SnapshotterDatabase:
 		return ClassDatabase
 	case owners.State:
 		return ClassState

@@ -52,7 +52,9 @@ func (sv *surveyor) findFurther(s, last *survey) {
 	}
 	for _, root := range roots {
 		if root != "" {
-			owned = append(owned, f.probe(fsstats.Snapshots, filepath.Join(root, snapshotsFolder)))
+			if layers := f.probe(fsstats.Snapshots, filepath.Join(root, snapshotsFolder)); layers != "" {
+				owned, h.Snapshots = append(owned, layers), append(h.Snapshots, layers)
+			}
 			if path := f.probe(fsstats.Snapshots, root); s.support == snapshot.CRIOnly {
 				owned = append(owned, path) // the runtime's figure is for all of it
 			}
@@ -63,7 +65,11 @@ func (sv *surveyor) findFurther(s, last *survey) {
 			f.probe(fsstats.Snapshots, on.Mountpoint)
 		}
 	}
-	f.probe(fsstats.Snapshots, sv.snapshotterDatabase)
+	s.folders.Runtime.SnapshotterDatabase = ""
+	if folder := f.probe(fsstats.Snapshots, sv.snapshotterDatabase); folder != "" && h.Mounts.Locate(folder).Path != "/" &&
+		!slices.ContainsFunc(owned, func(path string) bool { return fsstats.Within(path, folder) }) { // or else it has the files of others
+		s.folders.Runtime.SnapshotterDatabase, owned = folder, append(owned, folder)
+	}
 	if s.folders.KubeletRoot != "" {
 		owned = append(owned, f.probe(fsstats.Volume, filepath.Join(s.folders.KubeletRoot, "pods")))
 	}

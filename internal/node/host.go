@@ -31,6 +31,8 @@ type Host struct {
 	// imageVolumes are the folders of the volumes that images declare, each with its path in its
 	// container, by container.
 	imageVolumes map[string][]specMount
+	// Snapshots are the folders in which snapshotters keep their layers.
+	Snapshots []string
 	// owned are the folders whose files the index measures.
 	owned []fsstats.Spot
 	// further are the filesystems without one of the usual roles; stuck, those that do not answer.

@@ -70,6 +70,8 @@ const (
 	Checkpoints = "checkpoints"
 	// Database and State are containerd's.
 	Database, State = "database", "state"
+	// SnapshotterDatabase is the folder of the split snapshotter's database.
+	SnapshotterDatabase = "snapshotter's database"
 	// Files is the only part of some owners.
 	Files = "files"
 	// OpenDeleted are deleted files that are still open; the filesystem is appended.
@@ -141,6 +143,8 @@ type Folders struct {
 // RuntimeFolders are containerd's, without symlinks; each is empty while unknown.
 type RuntimeFolders struct {
 	Database, Files, State string
+	// SnapshotterDatabase is empty without the split snapshotter, and if its database has no folder to itself.
+	SnapshotterDatabase string
 }
 
 // OpenFile says that a container has deleted files open on a filesystem.
@@ -307,7 +311,9 @@ func (l *list) addRuntime(k Known) {
 		l.add(Container, container, ImageVolumes, folder)
 	}
 	r := k.Folders.Runtime
-	for _, part := range []index.Part{{Name: Database, Path: r.Database}, {Name: Files, Path: r.Files}, {Name: State, Path: r.State}} {
+	for _, part := range []index.Part{
+		{Name: Database, Path: r.Database}, {Name: Files, Path: r.Files}, {Name: State, Path: r.State}, {Name: SnapshotterDatabase, Path: r.SnapshotterDatabase},
+	} {
 		if part.Path != "" && !k.holds(part.Path) {
 			l.add(Runtime, "", part.Name, part.Path)
 		}

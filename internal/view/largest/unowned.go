@@ -22,7 +22,7 @@ func Unowned(state *node.State, device string) (places []du.Place) {
 		return nil
 	}
 	f, host := state.Layout.Places[at].Filesystem, state.Host
-	var owned []string
+	owned := slices.Clone(host.Snapshots)
 	for _, role := range []fsstats.Role{fsstats.ImageFS, fsstats.ContainerFS} { // layers are counted one by one, by their snapshots
 		if place, ok := state.Layout.Get(role); ok && !place.Missing && place.Path != place.Filesystem.Mountpoint {
 			owned = append(owned, place.Path)
