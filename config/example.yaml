@@ -175,13 +175,13 @@ limits:
 snapshotter:
   # The folder for image layers: absolute, not the root directory, without comma,
   # colon and backslash. Neither root may be inside the other.
-  # `cleave snapshotter init` prepares both.
+  # `cleave install --images` or `--containers` sets and prepares both.
   imageRoot: ""
   # The folder for writable layers, with the same rules.
   containerRoot: ""
   # The snapshotter's database: absolute, its folder is created if missing. It must
-  # be inside neither root and should be on a third filesystem: on a full one the
-  # database can't grow.
+  # be inside neither root. `cleave install --images` mounts its folder from the
+  # image disk; its room is allocated in advance.
   database: /var/lib/cleave/snapshotter/metadata.db
   # The socket that the snapshotter creates for containerd, for root only.
   endpoint: unix:///run/cleave/snapshotter.sock

@@ -9,6 +9,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/crio"
+	"github.com/cleave-cri/cleave/internal/disks"
 	"github.com/cleave-cri/cleave/internal/evict/lastlogs"
 	"github.com/cleave-cri/cleave/internal/evict/memory"
 	"github.com/cleave-cri/cleave/internal/flight"
@@ -76,7 +77,7 @@ func TestReleasedFiles(t *testing.T) {
 		ctdconfig.DefaultMainFile, ctdconfig.DefaultDropIn, ctdconfig.DefaultRedirect,
 		stateDir + flight.FileName, stateDir + lastlogs.FileName, stateDir + peaks.FileName, stateDir + seen.FileName,
 		stateDir + memory.FileName, stateDir + memory.PauseFile, stateDir + shadow.FileName, stateDir + history.FileName,
-		stateDir + hoststate.FileName, stateDir + crio.VerdictsFile,
+		stateDir + hoststate.FileName, stateDir + crio.VerdictsFile, stateDir + disks.StateFile,
 	}
 	for _, unit := range units {
 		lines = append(lines, "unit "+unit.Name)

@@ -3,5 +3,5 @@
 runcmd:
   - curl -fsSLo /tmp/cleave.deb PACKAGE_URL
   - dpkg -i /tmp/cleave.deb
-  - cleave install --offline --yes
+  - cleave install --offline --yes # with a second disk, add: --images /mnt/second
   - kubeadm join API_SERVER --token TOKEN --discovery-token-ca-cert-hash HASH

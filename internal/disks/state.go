@@ -51,7 +51,10 @@ type state struct {
 	Settled bool `json:"settled,omitempty"`
 }
 
-func (n Node) statePath() string { return filepath.Join(n.StateDir, "disks", "state.json") }
+// StateFile is the file with the state, below the state folder.
+const StateFile = "disks/state.json"
+
+func (n Node) statePath() string { return filepath.Join(n.StateDir, StateFile) }
 
 // readVersioned reads one of our JSON files. found is false if there is none.
 func readVersioned(path string, into any) (found bool, _ error) {
