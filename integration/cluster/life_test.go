@@ -122,7 +122,9 @@ func (n lifeNode) rollOut(releases []string) []string {
 // fillImageDisk stops a pod and deletes an image with no byte free. The kubelet is stopped, or it would do that first.
 func (n lifeNode) fillImageDisk() (harm []string) {
 	n.sh("systemctl stop kubelet")
-	const fill = `for block in 1M 1K; do dd if=/dev/zero of=/disks/a/ballast bs=$block oflag=append conv=notrunc,fsync status=none 2>/dev/null || true; done; `
+	// It waits for what containerd is still deleting: one free block is enough to stop a pod.
+	const fill = `for block in 1M 1K 1K; do sleep 2; sync -f /disks/a
+		dd if=/dev/zero of=/disks/a/ballast bs=$block oflag=append conv=notrunc,fsync status=none 2>/dev/null || true; done; `
 	n.leave("/disks/a", 8)
 	for _, step := range [][2]string{
 		{"a container is not created", `echo '{"metadata":{"name":"c"},"image":{"image":"` + kubeadm.Busybox + `"},"command":["true"]}' >/run/c.json

@@ -66,6 +66,10 @@ WHO    media/thumbs  31.0Gi in its writable layer, +6.0Gi in 10 min: /app/cache/
 LOOK   cleave du thumbs -n media    cleave images
 LAST   09:14 the kubelet evicted shop/web-2
 `},
+		{"no pod can start", func(s *Status) { s.Stopped = "/mnt/second is not mounted" }, "STOP   no pod can start: /mnt/second is not mounted\n" + who +
+			`NEXT   the kubelet deletes dead containers and unused images; if that is not enough, it evicts pods
+LOOK   cleave du thumbs -n media    cleave images
+`},
 		{"cleave reclaims", reclaims, who + `GROWS  media/thumbs grew
 NEXT   cleave deletes build:41, frees 2.0Gi
        then cleave evicts media/thumbs if the disk still needs room

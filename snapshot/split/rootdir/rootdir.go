@@ -4,8 +4,7 @@
 // below the root are resolved by openat2(2) with RESOLVE_BENEATH, RESOLVE_NO_SYMLINKS and
 // RESOLVE_NO_XDEV (Linux 5.6): no symlink is followed and no mount is crossed.
 //
-// It imports nothing else of this module. Only snapshot/split, the packages below
-// it, internal/crio/rootbind, reclaim and reclaim/hostfiles may import it.
+// It imports nothing else of this module.
 package rootdir
 
 import (
