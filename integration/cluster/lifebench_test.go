@@ -28,7 +28,9 @@ func TestBenchDisks(t *testing.T) {
 	})
 }
 
-func bench(name string, value float64, unit string) { fmt.Printf("BENCH disks.%s %.3f %s\n", name, value, unit) }
+func bench(name string, value float64, unit string) {
+	fmt.Printf("BENCH disks.%s %.3f %s\n", name, value, unit)
+}
 
 func seconds(do func()) float64 {
 	began := time.Now()
@@ -46,7 +48,9 @@ func (b lifeBed) benchPulls(t *testing.T, ref string) {
 	for round := range rounds {
 		for turn := range nodes {
 			i := (round + turn) % len(nodes)
-			times[i] = append(times[i], seconds(func() { nodes[i].sh("crictl -r unix://" + endpoints[i] + " -i unix://" + endpoints[i] + " pull " + ref) }))
+			times[i] = append(times[i], seconds(func() {
+				nodes[i].sh("crictl -r unix://" + endpoints[i] + " -i unix://" + endpoints[i] + " pull " + ref)
+			}))
 			nodes[i].sh("crictl rmi " + ref + "; sleep 1; sync")
 		}
 	}
