@@ -104,7 +104,7 @@ func (n lifeNode) rollOut(releases []string) []string {
 	pods := slices.Clone(bystanders)
 	for i, ref := range releases {
 		pods = append(pods, fmt.Sprint("app-", i))
-		n.start(pods[len(pods)-1], ref, "head -c 50M /dev/zero >/data/file; "+idle)
+		n.start(pods[len(pods)-1], ref, "dd if=/dev/zero of=/data/file bs=1M count=50; "+idle)
 		if n.form == imagesApart && i == 0 {
 			n.in("app-0", "test $(stat -c %s /data/file) = 52428800")
 			n.sh(`test -z "$(find /disks/a -size 50M)"`) // an image's volume is no part of the image
@@ -168,24 +168,26 @@ func (n lifeNode) recovers(name, ref string, pull corev1.PullPolicy) (harm []str
 
 func (n lifeNode) copyDisk(ref string) []string {
 	n.sh("crictl pull " + ref + "; systemctl stop kubelet containerd; cp -a /disks/a/. /disks/larger")
-	n.swap("larger", "")
+	n.swap("larger")
 	return n.recovers("after-copy", ref, corev1.PullNever)
 }
 
+// mountLate boots with a disk whose mount fails, until the disk arrives.
 func (n lifeNode) mountLate(ref string) []string {
-	n.swap("larger", ",noauto")
+	n.sh("ln -s arrived /disks/late")
+	n.swap("late")
+	<-time.After(15 * time.Second) // three starts of containerd
+	n.sh(`if systemctl is-active containerd; then exit 1; fi; test -z "$(ls -A ` + n.mountpoint() + `)"; ln -s larger /disks/arrived`)
 	if n.form == plainMount {
 		n.sh("mount " + n.mountpoint() + "; systemctl start containerd")
 	} else {
-		<-time.After(15 * time.Second) // three starts of containerd
-		n.sh(`! systemctl is-active containerd; test -z "$(ls -A ` + secondDisk + `)"`)
 		n.follow("is not mounted", "mount")
 	}
 	return n.recovers("after-mount", ref, corev1.PullNever)
 }
 
 func (n lifeNode) loseDisk(ref string) []string {
-	n.swap("empty", "")
+	n.swap("empty")
 	pull := corev1.PullIfNotPresent
 	if n.form == layersApart {
 		pull = corev1.PullNever

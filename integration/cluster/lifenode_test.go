@@ -117,8 +117,8 @@ runtime_type = "io.containerd.runc.v2"
 options.SystemdCgroup = true
 `
 
-func fstab(diskName, mountpoint, options string) rootfs.Files {
-	return rootfs.Files{"/etc/fstab": {Content: fmt.Sprintf("/disks/%s %s none bind,nofail%s 0 0\n", diskName, mountpoint, options)}}
+func fstab(diskName, mountpoint string) rootfs.Files {
+	return rootfs.Files{"/etc/fstab": {Content: fmt.Sprintf("/disks/%s %s none bind,nofail 0 0\n", diskName, mountpoint)}}
 }
 
 // boot starts a node that has the disk a mounted, and neither cleave nor a cluster yet.
@@ -131,7 +131,7 @@ func (b lifeBed) boot(t *testing.T, name string, f form, s nodeSpec) lifeNode {
 		Name: name, RootBytes: max(s.rootMiB, 2048) << 20, Containerd: s.containerd, Shim: s.shim,
 		Disks: map[string]disk.Spec{"/disks/a": size, "/disks/empty": size, "/disks/larger": larger},
 		Prepare: func(root string) error {
-			files := fstab("a", f.mountpoint(), "")
+			files := fstab("a", f.mountpoint())
 			if f == plainMount { // as a careful operator does
 				files["/etc/systemd/system/containerd.service.d/disk.conf"] = rootfs.File{Content: "[Unit]\nAssertPathIsMountPoint=/var/lib/containerd\nAfter=var-lib-containerd.mount\n"}
 			}
@@ -260,9 +260,9 @@ func (n lifeNode) harmed(names ...string) (out []string) {
 }
 
 // swap boots the node with another disk.
-func (n lifeNode) swap(diskName, options string) {
+func (n lifeNode) swap(diskName string) {
 	n.t.Helper()
-	must(n.t, n.Put(fstab(diskName, n.mountpoint(), options)))
+	must(n.t, n.Put(fstab(diskName, n.mountpoint())))
 	must(n.t, n.Reboot(n.t.Context()))
 }
 

@@ -178,7 +178,7 @@ func (n lifeNode) moveReleased(ref string) {
 
 	if n.form == layersApart { // this one loses its disk first
 		n.says("cleave doctor", `fail +disks +no pod is evicted`)
-		n.swap("empty", "")
+		n.swap("empty")
 		n.await("the node says why it is not ready", func() error {
 			c, err := n.ready()
 			if err == nil && !strings.Contains(c.Message, secondDisk) {
