@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -49,18 +50,25 @@ func newMovingNode(t *testing.T, kind disk.FS, split bool) *movingNode {
 	if split {
 		n.layout.Containers, n.layout.Database = disks.Disk{Folder: n.cfg.Snapshotter.ContainerRoot, Apart: true}, n.cfg.Snapshotter.Database
 	}
+	n.pushApp(appImage)
+	return n
+}
+
+// pushApp makes an image like [appImage], whose second layer no other has, and pulls it.
+func (n *movingNode) pushApp(ref string) {
+	t := n.t
+	t.Helper()
 	ctx := bounded(t)
 	app, err := image.Busybox(ctx, image.Config{Volumes: []string{"/data"}, Files: map[string]string{"/kept": "kept", "/deleted": "deleted"}})
 	testnode.Must(t, err)
-	payload, err := image.Payload("app", []image.Layer{{Name: "app", Bytes: 1 << 20, Links: map[string]string{".wh.deleted": "."}}})
+	payload, err := image.Payload(ref, []image.Layer{{Name: path.Base(ref), Bytes: 1 << 20, Links: map[string]string{".wh.deleted": "."}}})
 	testnode.Must(t, err)
 	layers, err := payload.Layers()
 	testnode.Must(t, err)
 	app, err = mutate.AppendLayers(app, layers...)
 	testnode.Must(t, err)
-	n.Push(ctx, t, appImage, app)
-	testnode.Pull(ctx, t, n.Client, appImage)
-	return n
+	n.Push(ctx, t, ref, app)
+	testnode.Pull(ctx, t, n.Client, ref)
 }
 
 func (n *movingNode) sh(script string, args ...string) string {
@@ -132,9 +140,14 @@ func (n *movingNode) killAttaching() {
 // run starts a container of the app, which has to find the image's files as they were pulled.
 func (n *movingNode) run(name string) (*pod.Pod, string) {
 	n.t.Helper()
+	return n.runImage(name, appImage)
+}
+
+func (n *movingNode) runImage(name, ref string) (*pod.Pod, string) {
+	n.t.Helper()
 	ctx := bounded(n.t)
 	p := testnode.Sandbox(ctx, n.t, n.Client, n.PodSpec(name))
-	id, err := p.Start(ctx, pod.ContainerSpec{Name: name, Image: appImage, Command: []string{"sleep", "86400"}})
+	id, err := p.Start(ctx, pod.ContainerSpec{Name: name, Image: ref, Command: []string{"sleep", "86400"}})
 	testnode.Must(n.t, err)
 	n.in(id, "echo "+name+" >/layer; echo "+name+" >/data/volume")
 	n.intact(name, id)
@@ -327,7 +340,11 @@ func TestDisksAtABoot(t *testing.T) {
 
 		n.boot()
 		n.replace("empty")
+		n.sh(`mkdir -p "$1/local-pv"`, folder)
 		n.killAttaching()
+		if left := n.sh(`find "$1" -path '*overlayfs/snapshots/*'`, n.layout.Root); left != "" || n.sh(`ls -d "$1/local-pv"`, folder) == "" {
+			t.Errorf("containerd's root has layers that no record names:\n%s", left)
+		}
 		if n.up(); n.sandboxes() != 0 || len(n.Images(bounded(t), t)) != 0 {
 			t.Errorf("on an empty disk the node has %d pods, or images", n.sandboxes())
 		}
@@ -340,6 +357,16 @@ func TestDisksAtABoot(t *testing.T) {
 			t.Errorf("with its first disk the node has %d pods", n.sandboxes())
 		}
 		n.run("fourth")
+
+		n.boot()
+		n.sh(`dd if=/dev/urandom of="$(echo "$1"/containerd/*bolt/meta.db)" bs=16K count=1 conv=notrunc`, folder)
+		refused("with a damaged database", "is damaged")
+		_, remedy, _ := strings.Cut(n.disks.Failure(), "`")
+		remedy, _, _ = strings.Cut(remedy, " && systemctl reboot")
+		n.sh(remedy)
+		n.up()
+		testnode.Pull(bounded(t), t, n.Client, appImage)
+		n.run("mended")
 		if !split {
 			return
 		}
@@ -368,7 +395,10 @@ func TestInheritedImageDisk(t *testing.T) {
 		_, err := runtimeapi.NewImageServiceClient(n.Client.Conn()).RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: appImage}})
 		testnode.Must(t, err)
 		testnode.Pull(ctx, t, n.Client, node.BusyboxImage)
+		const ownImage = "images.test/own:1"
+		n.pushApp(ownImage)
 		own, id := n.StartPod(ctx, t, "own", "sleep 86400")
+		n.sh(`find "$1"/*content*/blobs -type f -size +500k -delete`, n.layout.Root) // as with discard_unpacked_layers
 		n.replace("copy", donor.layout.Images.Folder)
 		move, err := n.disks.Examine(n.layout)
 		if !split {
@@ -394,5 +424,6 @@ func TestInheritedImageDisk(t *testing.T) {
 		}
 		n.run("inherited")
 		n.StartPod(ctx, t, "again", "sleep 86400")
+		n.runImage("own-image", ownImage)
 	})
 }

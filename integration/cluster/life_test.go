@@ -28,6 +28,7 @@ type event struct {
 type life struct {
 	name   string
 	forms  []form
+	spec   nodeSpec
 	events []event
 }
 
@@ -44,20 +45,23 @@ func TestDiskLife(t *testing.T) {
 		releases = append(releases, b.push(t, fmt.Sprint("release-", i), image.Layer{Name: fmt.Sprint("release-", i), Bytes: 100 << 20}))
 	}
 	all := []form{imagesApart, bothApart, layersApart}
+	// Below the threshold these have room for two passes of the kubelet.
+	large := nodeSpec{rootMiB: 12 << 10, diskMiB: 12 << 10}
 	for _, l := range []life{
-		{"images", all[:2], []event{
+		{"images", all[:2], nodeSpec{}, []event{
 			{"six releases, with a small root disk", func(n lifeNode) []string { return n.rollOut(releases) }},
 			{"the image disk is full", lifeNode.fillImageDisk},
 		}},
-		{"losses", all, []event{
+		{"losses", all, nodeSpec{}, []event{
 			{"the disk is copied to a larger one", func(n lifeNode) []string { return n.copyDisk(releases[0]) }},
 			{"the disk is mounted late", func(n lifeNode) []string { return n.mountLate(releases[0]) }},
 			{"the disk comes back empty", func(n lifeNode) []string { return n.loseDisk(releases[0]) }},
 			{"the way back", func(n lifeNode) []string { return n.goBack(releases[0]) }},
 		}},
-		{"writer", all, []event{{"a pod writes 16 MiB a second without end", func(n lifeNode) []string { return n.runAway(16) }}}},
-		{"fast-writer", all, []event{{"a pod writes 48 MiB a second without end", func(n lifeNode) []string { return n.runAway(48) }}}},
-		{"new-kubelet", all[:1], []event{{"a kubelet newer than the tested ones, and a pod with much data", lifeNode.upgradeKubelet}}},
+		{"writer", all, large, []event{{"a pod writes 16 MiB a second without end", func(n lifeNode) []string { return n.runAway(16) }}}},
+		// In mode crio the kubelet's figures are older than this writer, and it evicts all bystanders first (KSS-10).
+		{"fast-writer", []form{imagesEvicting, bothApart, layersApart}, large, []event{{"a pod writes 48 MiB a second without end", func(n lifeNode) []string { return n.runAway(48) }}}},
+		{"new-kubelet", all[:1], nodeSpec{}, []event{{"a kubelet newer than the tested ones, and a pod with much data", lifeNode.upgradeKubelet}}},
 	} {
 		t.Run(l.name, func(t *testing.T) { b.live(t, l) })
 	}
@@ -71,7 +75,7 @@ func (b lifeBed) live(t *testing.T, l life) {
 	}
 	sideBySide(append([]form{plainMount}, l.forms...), func(_ int, f form) {
 		t.Run(f.name, func(t *testing.T) {
-			n := b.join(t, l.name+"-"+f.name, f, nodeSpec{})
+			n := b.join(t, l.name+"-"+f.name, f, l.spec)
 			for _, name := range bystanders {
 				n.create(name, kubeadm.Busybox, corev1.PullIfNotPresent, appends)
 			}
@@ -177,12 +181,12 @@ func (n lifeNode) mountLate(ref string) []string {
 	n.sh("ln -s arrived /disks/late")
 	n.swap("late")
 	<-time.After(15 * time.Second) // three starts of containerd
-	n.sh(`if systemctl is-active containerd; then exit 1; fi; test -z "$(ls -A ` + n.mountpoint() + `)"; ln -s larger /disks/arrived`)
-	if n.form == plainMount {
-		n.sh("mount " + n.mountpoint() + "; systemctl start containerd")
-	} else {
-		n.follow("is not mounted", "mount")
+	n.sh(`if systemctl is-active containerd; then exit 1; fi; test -z "$(ls -A ` + n.mountpoint() + `)"`)
+	mend := "mount " + n.mountpoint() + "; systemctl start containerd"
+	if n.form != plainMount {
+		mend = n.remedy("is not mounted", "mount")
 	}
+	n.sh("ln -s larger /disks/arrived; " + mend)
 	return n.recovers("after-mount", ref, corev1.PullNever)
 }
 
@@ -215,10 +219,10 @@ func (n lifeNode) goBack(ref string) []string {
 
 // runAway has a pod fill the disk of its writable layer. That has the same room on each node.
 func (n lifeNode) runAway(mibPerSecond int) []string {
-	if n.form == imagesApart {
-		n.leave("/", 1500)
+	if n.form.flags == imagesApart.flags {
+		n.leave("/", 2500)
 	} else {
-		n.leave("/disks/a", 1500)
+		n.leave("/disks/a", 2500)
 	}
 	<-time.After(20 * time.Second) // the kubelet has seen the disk as it is
 	n.start("writer", kubeadm.Busybox, fmt.Sprintf("i=0; while :; do i=$((i+1)); fallocate -l %dM /$i; sleep 0.25; done", mibPerSecond/4))

@@ -38,6 +38,8 @@ var (
 	imagesApart = form{"images", "--images " + secondDisk}
 	bothApart   = form{"both", "--images " + secondDisk + " --containers " + secondDisk}
 	layersApart = form{"containers", "--containers " + secondDisk}
+	// imagesEvicting also has cleave's evictions switched on.
+	imagesEvicting = form{"images-evict", imagesApart.flags}
 )
 
 func (f form) mountpoint() string {
@@ -176,6 +178,9 @@ func (b lifeBed) join(t *testing.T, name string, f form, s nodeSpec) lifeNode {
 
 func (n lifeNode) install() {
 	n.t.Helper()
+	if n.form == imagesEvicting {
+		must(n.t, n.Put(rootfs.Files{"/etc/cleave/config.yaml": {Content: "version: 1\nreclaim:\n  enabled: true\n  evict: true\n"}}))
+	}
 	if n.form != plainMount {
 		n.sh("cleave install " + n.flags + " --yes")
 	}
@@ -294,8 +299,8 @@ func (n lifeNode) within(limit time.Duration, done func() bool) bool {
 	return wait.Poll(ctx, time.Second, nil, done) == nil
 }
 
-// follow runs the last command that the first line of `cleave status` names, or the one that begins with a word.
-func (n lifeNode) follow(cause, word string) {
+// remedy is the command that begins with a word in the first line of `cleave status`.
+func (n lifeNode) remedy(cause, word string) string {
 	n.t.Helper()
 	n.says("cleave status | head -1", "^STOP +no pod can start: .*"+cause+".*")
 	first, _, _ := strings.Cut(n.out("cleave status || true"), "\n")
@@ -303,5 +308,5 @@ func (n lifeNode) follow(cause, word string) {
 	if command, _, _ = strings.Cut(command, "`"); !found {
 		n.t.Fatalf("no command %s in: %s", word, first)
 	}
-	n.sh(word + command)
+	return word + command
 }

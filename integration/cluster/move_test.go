@@ -42,6 +42,16 @@ func TestMove(t *testing.T) {
 	each("released", []form{imagesApart, layersApart}, func(t *testing.T, f form) {
 		b.boot(t, "released-"+f.name, f, nodeSpec{}).moveReleased(used)
 	})
+	each("mistyped", two, func(t *testing.T, f form) {
+		n := b.boot(t, "mistyped-"+f.name, f, nodeSpec{})
+		must(t, n.Join(t.Context()))
+		n.start("old", used, idle)
+		n.sh("cleave install --offline --yes " + strings.ReplaceAll(n.flags, secondDisk, "/mnt/mistyped"))
+		must(t, n.Reboot(t.Context()))
+		n.says("cleave status | head -1", "^STOP .*/mnt/mistyped")
+		n.sh("cleave uninstall --yes")
+		n.has("new", used)
+	})
 	each("inherited", append(two, plainMount), func(t *testing.T, f form) {
 		first := b.boot(t, "first-"+f.name, f, nodeSpec{})
 		first.joinFromUserData()
@@ -186,7 +196,7 @@ func (n lifeNode) moveReleased(ref string) {
 			}
 			return err
 		})
-		n.follow(secondDisk, "cleave install")
+		n.sh(n.remedy(secondDisk, "cleave install"))
 		n.awaitReady(true)
 		n.in("old", "test -e /written")
 	} else {

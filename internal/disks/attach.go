@@ -6,11 +6,13 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 
 	"github.com/cleave-cri/cleave/internal/disks/metadb"
+	"github.com/cleave-cri/cleave/internal/shell"
 	"github.com/cleave-cri/cleave/snapshot/ondisk"
 	"github.com/cleave-cri/cleave/snapshot/split"
 	"github.com/cleave-cri/cleave/snapshot/split/boltfile"
@@ -33,7 +35,7 @@ func (n Node) Attach(ctx context.Context) (recovered bool, _ error) {
 		}
 		err := n.attach(ctx, s)
 		if errors.Is(err, boltfile.ErrDamaged) && s.Current != nil {
-			err = fmt.Errorf("a database on the disk of %s is damaged. To start again without images, run `%s && systemctl reboot`. The error was: %w", l.Images.Folder, l.Images.wipe(), err)
+			err = fmt.Errorf("a database of images and containers is damaged. To start again without them, run `%s && systemctl reboot`. The error was: %w", l.forget(), err)
 		}
 		return err
 	})
@@ -42,6 +44,15 @@ func (n Node) Attach(ctx context.Context) (recovered bool, _ error) {
 		return false, errors.Join(err, os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(err.Error()), 0o644))
 	}
 	return os.Remove(path) == nil, nil
+}
+
+// forget is the command that deletes the databases, after which the layout is renewed like an empty disk.
+func (l Layout) forget() string {
+	command := "rm -f " + shell.Quote(l.movedMainDatabase())
+	for _, database := range slices.Sorted(maps.Values(l.movedDatabases())) {
+		command += " " + shell.Quote(database)
+	}
+	return command
 }
 
 // Failure says why containerd can't start, with the remedy; empty if the disks are not the reason.
@@ -141,7 +152,10 @@ func (n Node) verify(ctx context.Context, s *state, l Layout, own bool) (err err
 	for _, p := range l.parts() {
 		own = own && exists(p.source)
 	}
-	if own && l.Split() {
+	if own = own && exists(l.movedMainDatabase()); own {
+		err = metadb.Check(l.movedMainDatabase())
+	}
+	if err == nil && own && l.Split() {
 		own, err = split.Accept(ctx, l.store())
 	}
 	if err != nil || own {
@@ -176,6 +190,12 @@ func (n Node) renew(ctx context.Context, s *state, l Layout) error {
 	if err := l.renewRoots(ctx); err != nil {
 		return err
 	}
+	// No record is left of what overlayfs has from before the move, and containerd does not look at a snapshotter that it never uses.
+	if l.Split() && s.Settled && !exists(l.movedMainDatabase()) {
+		if err := discard(ctx, filepath.Join(l.Root, overlayFolder)); err != nil {
+			return err
+		}
+	}
 	if err := metadb.Update(l.movedMainDatabase(), func(db metadb.DB) error {
 		return errors.Join(db.ForgetContainers(l.Namespace, ""), l.forgetLostSnapshots(db))
 	}); err != nil {
@@ -184,14 +204,17 @@ func (n Node) renew(ctx context.Context, s *state, l Layout) error {
 	return l.markAll(s.ID, true)
 }
 
-// prepare gives a disk its folders. It deletes what can't be used: an unfinished copy, or a database without its downloads.
+// prepare gives a disk its folders. It deletes what can't be used: an unfinished copy, or one that lacks a part.
 func (d Disk) prepare(ctx context.Context, holds role, l Layout) error {
 	m, err := d.marker()
 	if err != nil {
 		return err
 	}
 	parts := slices.DeleteFunc(l.parts(), func(p part) bool { return filepath.Dir(p.source) != d.path() })
-	if m.Complete && !slices.ContainsFunc(parts, func(p part) bool { return !exists(p.source) }) {
+	lost := func(p part) bool {
+		return !exists(p.source) || p.name == metadataFolder && !exists(l.movedMainDatabase())
+	}
+	if m.Complete && !slices.ContainsFunc(parts, lost) {
 		return nil
 	}
 	if err := errors.Join(d.mark(marker{Holds: holds}), d.empty(ctx)); err != nil {

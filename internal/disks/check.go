@@ -35,6 +35,9 @@ func (d Disk) mounted(holds role, root string) (string, error) {
 	}
 	there := on.Device != ofRoot.Device && on.Device != ofSystem.Device && on.Type != "autofs"
 	if m, _ := d.marker(); there && (d.Mountpoint == "" || on.Mountpoint == d.Mountpoint || m.Holds == holds) { //nolint:errcheck // then it has none
+		if !slices.Contains([]string{"ext4", "xfs", "btrfs"}, on.Type) {
+			return "", fmt.Errorf("%s is on a filesystem of type %s: use ext4, xfs or btrfs", d.Folder, on.Type)
+		}
 		return on.Mountpoint, nil
 	}
 	command := "mount -a"
@@ -44,32 +47,37 @@ func (d Disk) mounted(holds role, root string) (string, error) {
 	return "", fmt.Errorf("the disk for %s %w: %s is on the filesystem of %s. Mount it or an empty one, as with `%s`", holds, ErrNotMounted, d.Folder, on.Mountpoint, command)
 }
 
-// ours checks that a folder is missing, empty, or has only what cleave has put there for the same purpose.
+// ours checks that a folder is missing, empty, or has what cleave has put there for the same purpose. Once the node depends on
+// it, the files of others count only where they are in the way.
 func (d Disk) ours(holds role) error {
 	m, err := d.marker()
 	if err != nil {
 		return err
 	}
 	if m.Holds != "" && m.Holds != holds {
-		return fmt.Errorf("%s has the %s of another install, and is to hold %s: name it for the same purpose, or empty it with `%s`", d.Folder, m.Holds, holds, d.wipe())
+		return fmt.Errorf("%s has the %s of another install, and is to hold %s: use it for the same purpose, or use another folder. "+
+			"If this node has left them there, `cleave uninstall --yes --purge` deletes them", d.Folder, m.Holds, holds)
 	}
 	top, errTop := entries(d.Folder)
 	inside, errInside := entries(d.path())
 	if err := errors.Join(errTop, errInside); err != nil {
 		return err
 	}
-	delete(top, "lost+found")
+	maps.DeleteFunc(top, func(name string, _ fs.FileInfo) bool {
+		return name == "lost+found" || d.Mountpoint != "" && !split.InRoot(name)
+	})
 	if delete(inside, markerName); m.Holds != "" || len(inside) == 0 {
 		delete(top, split.ContainerdFolder)
 	}
 	if len(top) > 0 && m.Holds == "" && top[fence.MarkerName] == nil || m.Holds == "" && len(inside) > 0 {
-		return fmt.Errorf("%s is not empty, it has %q: move that away, or name a new folder below it", d.Folder, slices.Min(slices.Collect(maps.Keys(top))))
+		remedy := "move that away"
+		if d.Mountpoint == "" {
+			remedy += ", or name a new folder below it"
+		}
+		return fmt.Errorf("%s is not empty, it has %q: %s", d.Folder, slices.Min(slices.Collect(maps.Keys(top))), remedy)
 	}
 	return nil
 }
-
-// wipe is the command that empties a disk's folder.
-func (d Disk) wipe() string { return "find " + shell.Quote(d.Folder) + " -xdev -mindepth 1 -delete" }
 
 // present checks all disks, and notes where they are mounted.
 func (l *Layout) present() error {
@@ -129,7 +137,7 @@ func (l Layout) mayInherit() error {
 	for _, s := range all {
 		if !s.Committed {
 			return fmt.Errorf("%s has the layers of another node, which can't be joined with this node's containers. Remove those first "+
-				"(`systemctl stop kubelet; crictl rmp -fa`), or empty it with `%s`", l.Images.Folder, l.Images.wipe())
+				"(`systemctl stop kubelet; crictl rmp -fa`), or name an empty folder", l.Images.Folder)
 		}
 	}
 	return err

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -42,7 +43,7 @@ const bootName = "cleave-boot"
 func forward(l Layout, inherits bool) (t transfer, _ error) {
 	t.note = l.Images.path(bootName)
 	for _, p := range l.parts() {
-		if inherits && p.name != contentFolder && p.name != criFolder {
+		if inherits && !slices.Contains([]string{contentFolder, criFolder, taskFolder}, p.name) {
 			continue
 		}
 		r, err := ruleFor(p.name, p.target)
@@ -51,10 +52,10 @@ func forward(l Layout, inherits bool) (t transfer, _ error) {
 		}
 		t.mirrors = append(t.mirrors, mirror{from: p.target, to: p.source, stays: p.old(), rule: r, adds: inherits && p.name == contentFolder})
 	}
-	if l.Split() {
+	if l.Split() || inherits {
 		database := l.Database
 		if inherits {
-			database = l.store().Database
+			database = l.movedDatabases()[l.snapshotter()]
 		}
 		m, err := staging(l, database)
 		if err != nil {

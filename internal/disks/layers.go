@@ -2,11 +2,16 @@ package disks
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"maps"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
+
+	"github.com/containerd/containerd/v2/core/snapshots"
+	"github.com/containerd/containerd/v2/core/snapshots/storage"
 
 	"github.com/cleave-cri/cleave/internal/disks/metadb"
 	"github.com/cleave-cri/cleave/snapshot/ondisk"
@@ -25,7 +30,7 @@ func (l Layout) chainOf(key string, s ondisk.Snapshot) string {
 	return ""
 }
 
-// handover is the layers that the split snapshotter gets from overlayfs.
+// handover is the layers that the snapshotter on the image disk gets from the node's overlayfs.
 type handover struct {
 	// missing are those that it lacks, parents first, and folders their records in overlayfs.
 	missing []split.Layer
@@ -34,7 +39,7 @@ type handover struct {
 	keys map[string]string
 }
 
-// planHandover compares overlayfs with a database of the split snapshotter.
+// planHandover compares the node's overlayfs with the database of another snapshotter.
 func planHandover(l Layout, database string) (handover, error) {
 	from, errFrom := ondisk.Snapshots(filepath.Join(l.Root, overlayFolder, "metadata.db"))
 	to, errTo := ondisk.Snapshots(database)
@@ -66,7 +71,7 @@ func planHandover(l Layout, database string) (handover, error) {
 	return h, errors.Join(errFrom, errTo)
 }
 
-// staging is the mirror for the layers that a database of the split snapshotter lacks.
+// staging is the mirror for the layers that a snapshotter's database lacks.
 func staging(l Layout, database string) (mirror, error) {
 	h, err := planHandover(l, database)
 	layers := overlayRule(h.folders)
@@ -114,4 +119,45 @@ func (n Node) importLayers(ctx context.Context, s *state) error {
 	}
 	s.Importing = false
 	return n.save(s)
+}
+
+// joinLayers gives the overlayfs of an inherited disk the staged layers, and returns its keys by chain ID. An interruption
+// leaves active snapshots, which containerd collects as garbage.
+func (l Layout) joinLayers(ctx context.Context) (_ map[string]string, err error) {
+	database := l.movedDatabases()[overlay]
+	h, err := planHandover(l, database)
+	if err != nil {
+		return nil, err
+	}
+	store, err := storage.NewMetaStore(database)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, store.Close()) }()
+	each := func(do func(context.Context, split.Layer) error) error {
+		return store.WithTransaction(ctx, true, func(ctx context.Context) error {
+			for _, layer := range h.missing {
+				if err := do(ctx, layer); err != nil {
+					return err
+				}
+			}
+			return syncFilesystem(l.Images.Folder)
+		})
+	}
+	suffix, ids := " import-"+rand.Text(), map[string]string{}
+	if err := each(func(ctx context.Context, layer split.Layer) error {
+		created, err := storage.CreateSnapshot(ctx, snapshots.KindActive, layer.Name+suffix, "")
+		ids[layer.Name] = created.ID
+		return err
+	}); err != nil {
+		return nil, err
+	}
+	if err := each(func(ctx context.Context, layer split.Layer) error {
+		was, folder := h.folders[layer.Name], l.Images.path(overlayFolder, "snapshots", ids[layer.Name])
+		_, err := storage.CommitActive(ctx, layer.Name+suffix, layer.Name, snapshots.Usage{Size: was.Bytes, Inodes: was.Inodes}, snapshots.WithParent(layer.Parent))
+		return errors.Join(err, discard(ctx, folder), os.Rename(filepath.Dir(layer.Files), folder))
+	}); err != nil {
+		return nil, err
+	}
+	return h.keys, removeTree(ctx, l.Images.path(stagingFolder))
 }

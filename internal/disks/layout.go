@@ -47,6 +47,8 @@ const (
 	metadataFolder = "io.containerd.metadata.v1.bolt"
 	overlayFolder  = "io.containerd.snapshotter.v1.overlayfs"
 	criFolder      = "io.containerd.grpc.v1.cri"
+	// taskFolder stays beside criFolder. A task that ends frees a block there, which on a full disk is what the record of its end needs.
+	taskFolder = "io.containerd.runtime.v2.task"
 )
 
 // Folders on the image disk beside those: for the split snapshotter's database, and for layers on their way into it.
@@ -104,9 +106,9 @@ func (l Layout) parts() (out []part) {
 	inRoot(l.Images, contentFolder, metadataFolder)
 	if l.Split() {
 		add(l.Images, databaseFolder, filepath.Dir(l.Database))
-		inRoot(l.Containers, criFolder)
+		inRoot(l.Containers, criFolder, taskFolder)
 	} else {
-		inRoot(l.Images, overlayFolder, criFolder)
+		inRoot(l.Images, overlayFolder, criFolder, taskFolder)
 	}
 	return out
 }

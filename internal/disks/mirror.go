@@ -46,7 +46,7 @@ func ruleFor(name, folder string) (rule, error) {
 	switch name {
 	case contentFolder:
 		return contentRule, nil
-	case criFolder:
+	case criFolder, taskFolder:
 		return criRule, nil
 	case overlayFolder:
 		all, err := ondisk.Snapshots(filepath.Join(folder, "metadata.db"))
@@ -70,7 +70,7 @@ func contentRule(path string) (treatment, Size) {
 
 func criRule(path string) (treatment, Size) {
 	switch {
-	case depth(path) < 3: // containers/ID
+	case depth(path) < 3: // containers/ID, or namespace/ID
 		return descended, Size{}
 	case filepath.Base(path) == "volumes":
 		return linked, Size{}

@@ -135,9 +135,16 @@ func (l Layout) inherit(ctx context.Context) error {
 	if err := l.renewRoots(ctx); err != nil {
 		return err
 	}
+	var layers map[string]string
+	if !l.Split() { // the split snapshotter gets them after the move
+		var err error
+		if layers, err = l.joinLayers(ctx); err != nil {
+			return err
+		}
+	}
 	return metadb.Update(l.movedMainDatabase(), func(db metadb.DB) error {
-		return errors.Join(db.ForgetContainers(l.Namespace, ""), l.forgetLostSnapshots(db),
-			db.Merge(l.mainDatabase(), l.snapshotter()), db.ForgetContainers(l.Namespace, l.snapshotter()))
+		return errors.Join(db.ForgetContainers(l.Namespace, ""), l.forgetLostSnapshots(db), db.Merge(l.mainDatabase(), l.snapshotter()),
+			db.ForgetContainers(l.Namespace, l.snapshotter()), db.MergeLayers(l.mainDatabase(), l.Namespace, overlay, layers))
 	})
 }
 

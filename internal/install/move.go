@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -113,14 +114,19 @@ func (i *Installer) layoutFor(ctx context.Context, o Options) (l disks.Layout, _
 	if l.Containers, err = i.diskFor("--containers", o.Containers, has.ContainerRoot, defaultContainers, root); err != nil {
 		return l, err
 	}
-	// The root of an image has no disks yet.
-	if a, b := l.Images, l.Containers; a.Apart && b.Apart && (a.Folder == b.Folder || i.seesDisks() && sameFilesystem(a.Folder, b.Folder)) {
+	// Before the disks are mounted, only their folders tell them apart.
+	if a, b := l.Images, l.Containers; a.Apart && b.Apart && (a.Folder == b.Folder || i.seesDisks() && sameFilesystem(a.Folder, b.Folder) && !i.onOwnDisk(a.Folder, root)) {
 		l.Containers, l.Database = disks.Disk{}, ""
 	}
 	return l, nil
 }
 
 func (i *Installer) seesDisks() bool { return i.offline == nil || i.offline.booted }
+
+// onOwnDisk reports whether a folder is on a disk that the node has without cleave.
+func (i *Installer) onOwnDisk(folder, root string) bool {
+	return slices.ContainsFunc([]string{"/", root, i.cfg.Filesystems.NodeFS}, func(own string) bool { return sameFilesystem(folder, own) })
+}
 
 func sameFilesystem(a, b string) bool {
 	layout, err := fsstats.NewProber().Resolve(map[fsstats.Role]string{fsstats.ImageFS: a, fsstats.ContainerFS: b})
@@ -154,17 +160,8 @@ func (i *Installer) diskFor(flag, given, present, usual, root string) (disks.Dis
 			return disks.Disk{}, fmt.Errorf("%s %s overlaps %s: name a folder of its own", flag, given, other)
 		}
 	}
-	if i.offline == nil {
-		place, err := fsstats.NewProber().Locate(given)
-		if err != nil {
-			return disks.Disk{}, fmt.Errorf("%s: %w", flag, err)
-		}
-		switch f := place.Filesystem; {
-		case slices.ContainsFunc([]string{"/", root, i.cfg.Filesystems.NodeFS}, func(own string) bool { return sameFilesystem(given, own) }):
-			return disks.Disk{}, fmt.Errorf("%s %s is on the node's own disk, %s: mount the other disk first, or leave %[1]s out", flag, given, f.Mountpoint)
-		case !slices.Contains([]string{"ext4", "xfs", "btrfs"}, f.Type):
-			return disks.Disk{}, fmt.Errorf("%s %s is on a filesystem of type %s: use ext4, xfs or btrfs", flag, given, f.Type)
-		}
+	if i.offline == nil && i.onOwnDisk(given, root) {
+		return disks.Disk{}, fmt.Errorf("%s %s is on the node's own disk: mount the other disk first, or leave %[1]s out", flag, given)
 	}
 	return disks.Disk{Folder: given, Apart: true}, nil
 }
@@ -209,7 +206,8 @@ func (i *Installer) chooseMode(ctx context.Context, o *Options, l disks.Layout, 
 		why = i.againstCRIO(ctx)
 		if why == "" && !o.ModeIsGiven && !o.Redirect && !installed {
 			o.Mode = config.ModeCRIO
-			m.notes = append(m.notes, "the mode is crio, in which the kubelet watches both disks")
+			m.notes = append(m.notes, "the mode is crio, in which the kubelet watches both disks. Its figures of containers are then up to a minute old, "+
+				"so for a pod that fills a disk faster it evicts others first; reclaim.evict prevents that")
 		}
 		why = cmp.Or(why, "it sees two disks only in mode crio")
 	}
@@ -261,7 +259,24 @@ func (i *Installer) examineMove(ctx context.Context, l disks.Layout, m *plannedM
 	if !i.HasSplit() && i.offline == nil {
 		m.notes = append(m.notes, "running containers go on writing to the old disk, where the kubelet does not count their layers, until their pods are recreated")
 	}
+	for _, d := range []disks.Disk{l.Images, l.Containers} {
+		if mountpoint := mountedByHand(ctx, d); mountpoint != "" {
+			m.notes = append(m.notes, "WARNING: neither /etc/fstab nor a unit mounts "+mountpoint+". After a boot no pod starts until it is mounted")
+		}
+	}
 	return i.checkRoomFor(ctx, move)
+}
+
+// mountedByHand returns the mount point of a disk that systemd knows only from the mount table; empty for any other.
+func mountedByHand(ctx context.Context, d disks.Disk) string {
+	place, err := fsstats.NewProber().Locate(d.Folder)
+	if !d.Apart || err != nil {
+		return ""
+	}
+	if p, err := properties(ctx, place.Filesystem.Mountpoint, "FragmentPath"); err != nil || p["FragmentPath"] != "" {
+		return ""
+	}
+	return place.Filesystem.Mountpoint
 }
 
 // checkRoomFor refuses a move that would leave its disk below a threshold of the kubelet.
@@ -288,7 +303,34 @@ func (i *Installer) checkWayBack(ctx context.Context, p *install.Plan) error {
 		return err
 	}
 	p.Notes = append(p.Notes, fmt.Sprintf("%s of images are copied back to %s", page.Bytes(clamp.Uint64(move.Bytes)), move.To))
+	p.Notes = append(p.Notes, "running containers may have files on the other disk: keep it mounted, and delete nothing there, until their pods are recreated")
 	return i.checkRoomFor(ctx, move)
+}
+
+// neverMoved reports whether an offline install has not had its disks yet. Then the split snapshotter has never had a snapshot.
+func (n node) neverMoved() bool {
+	current, _, err := n.disks().Layouts()
+	_, noState := os.Stat(filepath.Join(n.cfg.StateDir, disks.StateFile))
+	_, noDatabase := os.Stat(n.cfg.Snapshotter.Database)
+	return err == nil && current == nil && noState == nil && errors.Is(noDatabase, os.ErrNotExist)
+}
+
+// withoutDisks puts a step before an uninstall that starts a containerd which still waits for its move.
+func (n node) withoutDisks(p install.Plan) (install.Plan, error) {
+	_, wanted, err := n.disks().Layouts()
+	if err != nil || wanted == nil || !n.neverMoved() {
+		return p, err
+	}
+	layout, err := json.Marshal(wanted)
+	p.Steps = slices.Insert(p.Steps, 0, transaction.Step{
+		Title: "start containerd without the disks, to which nothing has moved",
+		Do: []transaction.Action{
+			{Verb: install.VerbDisks, Args: []string{install.DisksCancel, string(layout)}},
+			{Verb: install.VerbRestart, Args: []string{containerdUnit}},
+		},
+		Undo: []transaction.Action{{Verb: install.VerbDisks, Args: []string{install.DisksUse, string(layout)}}},
+	})
+	return p, err
 }
 
 // moveInstalled plans a move on a node that has cleave.

@@ -187,6 +187,9 @@ func (i *Installer) TakeBack(ctx context.Context, why error, keepSnapshotter boo
 		plan = func() (install.Plan, error) { return i.forced().Undo(nil) }
 	}
 	p, err := plan()
+	if err == nil && !keepSnapshotter {
+		p, err = i.node.withoutDisks(p)
+	}
 	if err == nil && !keepSnapshotter && i.HasSplit() {
 		if err = i.node.unused(ctx, []string{i.cfg.Runtime.Endpoint.Path()}); err != nil {
 			err = fmt.Errorf("%w\nDrain the node (kubectl drain), and try again", err)

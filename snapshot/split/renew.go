@@ -24,6 +24,11 @@ import (
 // ContainerdFolder is a folder in a root that the snapshotter leaves alone: it has containerd's own files on that disk.
 const ContainerdFolder = "containerd"
 
+// InRoot reports whether an entry of a root with this name is the snapshotter's, or [ContainerdFolder].
+func InRoot(name string) bool {
+	return slices.Contains([]string{ContainerdFolder, fence.MarkerName, snapshotsDir, trash.Dir, emptyName}, name)
+}
+
 // store is the database and both roots, locked, while no snapshotter runs.
 type store struct {
 	opts  Options

@@ -31,6 +31,14 @@ type DB struct{ top *bolt.Bucket }
 // Update changes a database in one transaction. It does nothing if containerd has not written one yet.
 func Update(path string, change func(DB) error) error { return open(path, false, change) }
 
+// Check returns [boltfile.ErrDamaged] if containerd could not use a database. It accepts any version.
+func Check(path string) error {
+	if info, err := os.Stat(path); err != nil || info.Size() == 0 {
+		return err
+	}
+	return boltfile.Verify(path)
+}
+
 func open(path string, readOnly bool, use func(DB) error) (err error) {
 	if info, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() == 0 {
 		return nil
@@ -141,7 +149,16 @@ func (d DB) KeepSnapshots(snapshotter string, exists func(name string) bool) (er
 // CopyLayers gives a second snapshotter the records of those layers that it has got from the first, and makes their images
 // keep them. moved has the second one's own key of each layer, by chain ID, and also has all their parents.
 func (d DB) CopyLayers(namespace, from, to string, moved map[string]string) error {
-	source := at(d.top, namespace, "snapshots", from)
+	return d.copyLayers(d, namespace, from, to, moved)
+}
+
+// MergeLayers is [DB.CopyLayers] for the snapshotter that [DB.Merge] has left out.
+func (d DB) MergeLayers(other, namespace, snapshotter string, moved map[string]string) error {
+	return open(other, true, func(o DB) error { return d.copyLayers(o, namespace, snapshotter, snapshotter, moved) })
+}
+
+func (d DB) copyLayers(o DB, namespace, from, to string, moved map[string]string) error {
+	source := at(o.top, namespace, "snapshots", from)
 	if source == nil {
 		return nil
 	}
