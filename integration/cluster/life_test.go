@@ -166,6 +166,8 @@ func (n lifeNode) recovers(name, ref string, pull corev1.PullPolicy) (harm []str
 	n.remove(name)
 	if n.form != plainMount {
 		n.says("cleave status | head -1", "^No disk is short")
+		// Without that label a kubelet in mode crio evicts nothing.
+		n.sh("systemctl is-active cleave; if journalctl -b -u kubelet | grep 'non-existent label'; then exit 1; fi")
 	}
 	return nil
 }

@@ -125,14 +125,18 @@ func MountDisks(ctx context.Context, stateDir string, out io.Writer) error {
 	return nil
 }
 
-// startDependents starts an enabled kubelet that systemd has given up on, because its unit requires containerd.
+// startDependents starts the enabled units that systemd has given up on at this boot: a kubelet that requires containerd, and a
+// cleave that requires the mount. The pass-through has taken its place, which shows the kubelet no disks.
 func startDependents(ctx context.Context) error {
 	found, _ := endpoint.Find("/") //nolint:errcheck // then it has the usual name
-	kubelet := cmp.Or(found.Service, "kubelet.service")
-	p, err := properties(ctx, kubelet, "UnitFileState", "ActiveEnterTimestampMonotonic")
-	if err != nil || p["UnitFileState"] != "enabled" || p["ActiveEnterTimestampMonotonic"] != "0" {
-		return err
+	for _, unit := range []string{systemd.Service, cmp.Or(found.Service, "kubelet.service")} {
+		p, err := properties(ctx, unit, "UnitFileState", "ActiveEnterTimestampMonotonic")
+		if err == nil && p["UnitFileState"] == "enabled" && p["ActiveEnterTimestampMonotonic"] == "0" {
+			_, err = systemctl(ctx, install.VerbStart, "--no-block", unit)
+		}
+		if err != nil {
+			return err
+		}
 	}
-	_, err = systemctl(ctx, install.VerbStart, "--no-block", kubelet)
-	return err
+	return nil
 }
