@@ -93,7 +93,7 @@ func TestLabShellRefusesUnlistedCommands(t *testing.T) {
 		}
 	}
 	slices.Sort(refused)
-	want := []string{"bypass", "containerd-config", "debug-pod", "debug-prune", "gateway", "install", "new", "new status", "on-node", "rollout", "serve-pod", "uninstall"}
+	want := []string{"bypass", "containerd-config", "debug-pod", "debug-prune", "gateway", "install", "mount-disks", "new", "new status", "on-node", "rollout", "serve-pod", "uninstall"}
 	if diff := cmp.Diff(want, refused); diff != "" {
 		t.Errorf("refused (-want +got):\n%s", diff)
 	}
