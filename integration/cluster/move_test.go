@@ -88,7 +88,10 @@ func (n lifeNode) moveUnderPods(used, unused string) {
 	empty := n.mib("used", "/")
 	n.start("old", used, "while date >>/written && date >>/data/written; do sleep 0.2; done")
 	n.sh("crictl pull " + unused)
-	files := n.files("old")
+	const running = "crictl ps -q --name '^old$'"
+	// On cgroup v1 a sandbox may be outside of its devices cgroup, and containerd 1.7 then ends it at any restart, also without cleave.
+	n.sh("systemctl restart containerd; sleep 10")
+	files, container := n.files("old"), n.out(running)
 	n.sh(`ctr -n k8s.io content ls | awk '$2 ~ /^5[0-9.]*MB$/ {print $1}' | xargs ctr -n k8s.io content rm`)
 	before := n.mib("used", "/")
 
@@ -115,10 +118,11 @@ func (n lifeNode) moveUnderPods(used, unused string) {
 		n.t.Errorf("the files of the image have changed (-before +after):\n%s", diff)
 	}
 	lines := n.in("old", "wc -l </data/written")
-	if n.files("old") != files || n.in("old", "sleep 1; wc -l </data/written") == lines || len(n.harmed("old")) > 0 {
-		n.t.Errorf("the pod from before the move has lost its files, or is %v", n.harmed("old"))
+	if n.files("old") != files || n.in("old", "sleep 1; wc -l </data/written") == lines || n.out(running) != container {
+		n.t.Error("the pod from before the move has lost its files, or was restarted")
 	}
 	n.says("cleave doctor >/dev/null && echo passes", "passes")
+	n.sh(`if journalctl -u cleave | grep '"problem":"measure '; then exit 1; fi`)
 	n.remove("old")
 	if !n.within(patience, func() bool { return n.mib("used", "/") < empty+stateMiB+20 }) {
 		n.t.Errorf("the root disk has %d MiB used after the last old pod, and had %d without images", n.mib("used", "/"), empty)

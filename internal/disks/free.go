@@ -69,7 +69,7 @@ func (n Node) Free(ctx context.Context) error {
 }
 
 // linkedFolders are the patterns for what a move links instead of copying, by part.
-var linkedFolders = map[string]string{overlayFolder: "snapshots/*", criFolder: "containers/*/volumes"}
+var linkedFolders = map[string]string{overlayFolder: "snapshots/*", criFolder: "containers/*/volumes/*"}
 
 // links lists the entries of a part in a folder that are links to the same entry in another. containerd deletes a link with
 // its container.

@@ -70,9 +70,9 @@ func contentRule(path string) (treatment, Size) {
 
 func criRule(path string) (treatment, Size) {
 	switch {
-	case depth(path) < 3: // containers/ID, or namespace/ID
+	case depth(path) < 3, filepath.Base(path) == "volumes": // containers/ID, or namespace/ID
 		return descended, Size{}
-	case filepath.Base(path) == "volumes":
+	case depth(path) > 3: // a volume
 		return linked, Size{}
 	}
 	return mutable, Size{}
