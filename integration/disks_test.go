@@ -214,8 +214,15 @@ func TestMoveSurvivesKills(t *testing.T) {
 
 		testnode.Must(t, n.disks.WantBack(bounded(t)))
 		n.down()
+		copied := n.layout
+		copied.Images.Folder += "-copy"
+		n.sh(`cp -a "$1" "$2"`, n.layout.Images.Folder, copied.Images.Folder)
 		n.killAttaching()
 		n.up()
+		if move, err := n.disks.Examine(copied); err == nil && !move.Inherits {
+			t.Error("a move would overwrite a copy of the node's former disk")
+		}
+		n.sh(`rm -r "$1"`, copied.Images.Folder)
 		n.intact("fresh", freshID)
 		n.run("back")
 		if _, err := n.disks.Purge(t.Context(), false); err == nil {
@@ -358,15 +365,21 @@ func TestDisksAtABoot(t *testing.T) {
 		}
 		n.run("fourth")
 
-		n.boot()
-		n.sh(`dd if=/dev/urandom of="$(echo "$1"/containerd/*bolt/meta.db)" bs=16K count=1 conv=notrunc`, folder)
-		refused("with a damaged database", "is damaged")
-		_, remedy, _ := strings.Cut(n.disks.Failure(), "`")
-		remedy, _, _ = strings.Cut(remedy, " && systemctl reboot")
-		n.sh(remedy)
-		n.up()
-		testnode.Pull(bounded(t), t, n.Client, appImage)
-		n.run("mended")
+		databases := []string{"*bolt/meta.db"}
+		if !split {
+			databases = append(databases, "*overlayfs/metadata.db")
+		}
+		for i, database := range databases {
+			n.boot()
+			n.sh(`dd if=/dev/urandom of="$(echo "$1"/containerd/$2)" bs=16K count=1 conv=notrunc`, folder, database)
+			refused("with a damaged "+database, "is damaged")
+			_, remedy, _ := strings.Cut(n.disks.Failure(), "`")
+			remedy, _, _ = strings.Cut(remedy, " && systemctl reboot")
+			n.sh(remedy)
+			n.up()
+			testnode.Pull(bounded(t), t, n.Client, appImage)
+			n.run(fmt.Sprint("mended-", i))
+		}
 		if !split {
 			return
 		}
@@ -375,6 +388,13 @@ func TestDisksAtABoot(t *testing.T) {
 		n.sh(`find "$1" -mindepth 1 -delete`, n.layout.Containers.Folder)
 		n.up()
 		n.run("fifth")
+
+		n.boot()
+		testnode.Must(t, n.attach())
+		n.sh(`rm -rf "$1" || true`, n.layout.Root) // a common repair; the mount points stay
+		n.up()
+		testnode.Pull(bounded(t), t, n.Client, appImage)
+		n.run("sixth")
 		n.collect(bounded(t), t)
 		n.checkOffline(bounded(t), t)
 	})

@@ -23,6 +23,10 @@ TimeoutStartSec=30min
 `, executable, DisksCommand, stateDir)}, nil
 }
 
+// RootsDropIn is the drop-in of [DropIns] by which the split snapshotter requires the mounts of its roots. [DisksDropIn] replaces
+// it: while a required mount fails, each connection to the socket has systemd try it again, without a pause.
+const RootsDropIn = SnapshotterService + ".d/" + dropInName
+
 // JoinDropIn is the name of the drop-ins of [UntilJoined].
 const JoinDropIn = "53-cleave-until-joined.conf"
 

@@ -37,7 +37,7 @@ var bystanders = []string{"web", "db", "cache"}
 // appends is what a bystander does. It ends, and so is restarted, when a write fails.
 const appends = "while date >>/written; do sleep 1; done"
 
-// TestDiskLife fails if an event does more harm on a node with cleave than on the one with the plain mount.
+// TestDiskLife fails if an event does more harm on a node with cleave than on the one with the plain mount, unless the guide says so.
 func TestDiskLife(t *testing.T) {
 	b := newLifeBed(t)
 	var releases []string
@@ -59,8 +59,7 @@ func TestDiskLife(t *testing.T) {
 			{"the way back", func(n lifeNode) []string { return n.goBack(releases[0]) }},
 		}},
 		{"writer", all, large, []event{{"a pod writes 16 MiB a second without end", func(n lifeNode) []string { return n.runAway(16) }}}},
-		// In mode crio the kubelet's figures are older than this writer, and it evicts all bystanders first (KSS-10).
-		{"fast-writer", []form{imagesEvicting, bothApart, layersApart}, large, []event{{"a pod writes 48 MiB a second without end", func(n lifeNode) []string { return n.runAway(48) }}}},
+		{"fast-writer", append(all, imagesEvicting), large, []event{{"a pod writes 48 MiB a second without end", func(n lifeNode) []string { return n.runAway(48) }}}},
 		{"new-kubelet", all[:1], nodeSpec{}, []event{{"a kubelet newer than the tested ones, and a pod with much data", lifeNode.upgradeKubelet}}},
 	} {
 		t.Run(l.name, func(t *testing.T) { b.live(t, l) })
@@ -94,8 +93,10 @@ func (b lifeBed) live(t *testing.T, l life) {
 		row := "| " + e.name + " |"
 		for _, name := range slices.Sorted(maps.Keys(harm[e.name])) {
 			done, plain := harm[e.name][name], harm[e.name][plainMount.name]
-			if row += fmt.Sprintf(" %s: %d %v |", name, len(done), done); len(done) > len(plain) {
-				t.Errorf("%s: the form %s has %v, and the plain mount only %v", e.name, name, done, plain)
+			// The one loss that the guide lists: in mode crio the kubelet's figures are older than this writer (KSS-10).
+			loses := l.name == "fast-writer" && name == imagesApart.name
+			if row += fmt.Sprintf(" %s: %d %v |", name, len(done), done); len(done) > len(plain) != loses {
+				t.Errorf("%s: the form %s has %v, and the plain mount %v", e.name, name, done, plain)
 			}
 		}
 		t.Log(row)

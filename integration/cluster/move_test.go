@@ -45,6 +45,8 @@ func TestMove(t *testing.T) {
 	each("mistyped", two, func(t *testing.T, f form) {
 		n := b.boot(t, "mistyped-"+f.name, f, nodeSpec{})
 		must(t, n.Join(t.Context()))
+		n.install() // which leaves its files
+		n.sh("cleave uninstall --yes")
 		n.start("old", used, idle)
 		n.sh("cleave install --offline --yes " + strings.ReplaceAll(n.flags, secondDisk, "/mnt/mistyped"))
 		must(t, n.Reboot(t.Context()))

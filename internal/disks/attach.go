@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 
 	"github.com/cleave-cri/cleave/internal/disks/metadb"
 	"github.com/cleave-cri/cleave/internal/shell"
@@ -123,6 +124,12 @@ func (n Node) mount(ctx context.Context, s *state) error {
 		}
 		own = own && m.ID == s.ID
 	}
+	if own {
+		var err error
+		if own, err = l.hasDatabases(); err != nil {
+			return err
+		}
+	}
 	if !own || len(slices.DeleteFunc(l.parts(), part.isMounted)) > 0 {
 		if err := n.verify(ctx, s, l, own); err != nil {
 			return err
@@ -138,10 +145,21 @@ func (n Node) mount(ctx context.Context, s *state) error {
 			return err
 		}
 	}
-	if err := reserve(l.mainDatabase()); err != nil { // as on a full disk, where the earlier reserve is what containerd lives on
+	if err := reserve(l.mainDatabase()); errors.Is(err, syscall.EROFS) {
+		return fmt.Errorf("the disk of %s is read-only: see `dmesg`, mount it or an empty one for writing, and run `systemctl reboot`", l.Images.Folder)
+	} else if err != nil { // as on a full disk, where the earlier reserve is what containerd lives on
 		fmt.Fprintf(n.Out, "no room was reserved for %s: %v\n", l.mainDatabase(), err)
 	}
 	return nil
+}
+
+// hasDatabases reports whether those of containerd itself are there. With a damaged one it would start, but run no pod.
+func (l Layout) hasDatabases() (bool, error) {
+	err := metadb.Check(l.movedMainDatabase())
+	if !l.Split() {
+		err = errors.Join(err, metadb.Check(l.movedDatabases()[overlay]))
+	}
+	return exists(l.movedMainDatabase()), err
 }
 
 // verify renews a layout unless its disks are the node's own, and still have what their databases say.
@@ -152,10 +170,7 @@ func (n Node) verify(ctx context.Context, s *state, l Layout, own bool) (err err
 	for _, p := range l.parts() {
 		own = own && exists(p.source)
 	}
-	if own = own && exists(l.movedMainDatabase()); own {
-		err = metadb.Check(l.movedMainDatabase())
-	}
-	if err == nil && own && l.Split() {
+	if own && l.Split() {
 		own, err = split.Accept(ctx, l.store())
 	}
 	if err != nil || own {

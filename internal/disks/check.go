@@ -56,7 +56,7 @@ func (d Disk) ours(holds role) error {
 	}
 	if m.Holds != "" && m.Holds != holds {
 		return fmt.Errorf("%s has the %s of another install, and is to hold %s: use it for the same purpose, or use another folder. "+
-			"If this node has left them there, `cleave uninstall --yes --purge` deletes them", d.Folder, m.Holds, holds)
+			"If they are from this node's last install, `cleave uninstall --yes --purge` deletes them", d.Folder, m.Holds, holds)
 	}
 	top, errTop := entries(d.Folder)
 	inside, errInside := entries(d.path())
@@ -119,7 +119,8 @@ func (l Layout) inherits(s *state) (bool, error) {
 	if err != nil || !l.Images.Apart || !m.Complete || !exists(l.movedMainDatabase()) {
 		return false, err
 	}
-	return m.ID != s.ID || s.Inherits, nil
+	// After a move back the node's ID is complete only on a copy of its former disk.
+	return m.ID != s.ID || s.Inherits || s.Left != nil && s.Wanted == nil, nil
 }
 
 func exists(path string) bool {

@@ -237,16 +237,20 @@ func (l *local) measured(ctx context.Context) *node.State {
 
 // status is the status of a node state.
 func (l *local) status(ctx context.Context, state *node.State) view.Status {
+	var stopped string
+	if l.daemon == nil {
+		stopped = install.Stopped(ctx, l.in.cfg)
+	}
 	if !l.complete() {
-		return l.soFar(state)
+		s := l.soFar(state)
+		s.Stopped = stopped
+		return s
 	}
 	s := l.in.statusOf(state)
 	if l.opt.KeepCurrent {
 		s = l.in.status(ctx, state)
 	}
-	if l.daemon == nil {
-		s.Stopped = install.Stopped(ctx, l.in.cfg)
-	}
+	s.Stopped = stopped
 	if l.describe(&s, state); s.Runtime.Error == "" && !l.onlyDisks {
 		ctx, cancel := context.WithTimeout(ctx, lookWait)
 		defer cancel()

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -62,6 +61,9 @@ func (i *Installer) planMove(ctx context.Context, o *Options, installed *transac
 	switch {
 	case !l.Split():
 		m.Use = "have containerd keep images and writable layers in " + l.Images.Folder
+		if filepath.Clean(o.Containers) != l.Images.Folder {
+			m.notes = append(m.notes, o.Containers+" is not used: it is on the disk of "+l.Images.Folder)
+		}
 	default:
 		m.Images, m.Containers = l.Images.Folder, l.Containers.Folder
 		m.Use = fmt.Sprintf("have containerd keep images in %s, and writable layers in %s", m.Images, m.Containers)
@@ -307,20 +309,23 @@ func (i *Installer) checkWayBack(ctx context.Context, p *install.Plan) error {
 	return i.checkRoomFor(ctx, move)
 }
 
-// neverMoved reports whether an offline install has not had its disks yet. Then the split snapshotter has never had a snapshot.
-func (n node) neverMoved() bool {
-	current, _, err := n.disks().Layouts()
-	_, noState := os.Stat(filepath.Join(n.cfg.StateDir, disks.StateFile))
-	_, noDatabase := os.Stat(n.cfg.Snapshotter.Database)
-	return err == nil && current == nil && noState == nil && errors.Is(noDatabase, os.ErrNotExist)
+// awaited is the layout of an offline install whose disks have never been there; nil on any other node. containerd has not
+// started with it, so no container has ever used its split snapshotter.
+func (i *Installer) awaited() *disks.Layout {
+	current, wanted, err := i.node.disks().Layouts()
+	if err != nil || current != nil || i.installer().Ready() != nil {
+		return nil
+	}
+	return wanted
 }
 
-// withoutDisks puts a step before an uninstall that starts a containerd which still waits for its move.
-func (n node) withoutDisks(p install.Plan) (install.Plan, error) {
-	_, wanted, err := n.disks().Layouts()
-	if err != nil || wanted == nil || !n.neverMoved() {
-		return p, err
+// withoutDisks adapts an uninstall to a containerd that still waits for its disks.
+func (i *Installer) withoutDisks(p install.Plan) (install.Plan, error) {
+	wanted := i.awaited()
+	if wanted == nil {
+		return p, nil
 	}
+	p.Steps = slices.DeleteFunc(p.Steps, func(s transaction.Step) bool { return len(s.Do) == 1 && s.Do[0].Verb == install.VerbRelease })
 	layout, err := json.Marshal(wanted)
 	p.Steps = slices.Insert(p.Steps, 0, transaction.Step{
 		Title: "start containerd without the disks, to which nothing has moved",

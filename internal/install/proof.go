@@ -188,7 +188,7 @@ func (i *Installer) TakeBack(ctx context.Context, why error, keepSnapshotter boo
 	}
 	p, err := plan()
 	if err == nil && !keepSnapshotter {
-		p, err = i.node.withoutDisks(p)
+		p, err = i.withoutDisks(p)
 	}
 	if err == nil && !keepSnapshotter && i.HasSplit() {
 		if err = i.node.unused(ctx, []string{i.cfg.Runtime.Endpoint.Path()}); err != nil {

@@ -117,9 +117,6 @@ func inUse(users []string) error {
 
 // release takes the split snapshotter's pods from it, if that is allowed, and then its snapshots.
 func (n node) release(ctx context.Context) error {
-	if n.neverMoved() {
-		return nil
-	}
 	return n.withStore(func(s *store) error {
 		if n.restarts == nil {
 			return s.release(ctx)

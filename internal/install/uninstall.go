@@ -18,7 +18,7 @@ func (i *Installer) UninstallPlan(ctx context.Context) (install.Plan, error) {
 	if err := i.installer().Ready(); err != nil && !i.UnfinishedSplit() {
 		return install.Plan{}, err // before containerd is asked, which may not answer in that state
 	}
-	if i.HasSplit() && !i.node.neverMoved() {
+	if i.HasSplit() && i.awaited() == nil {
 		users, err := i.node.users(ctx)
 		if err != nil {
 			return install.Plan{}, errors.Join(err, i.installer().Ready())
@@ -37,8 +37,8 @@ func (i *Installer) UninstallPlan(ctx context.Context) (install.Plan, error) {
 	if err := i.checkWayBack(ctx, &p); err != nil {
 		return p, fmt.Errorf("%w\nNothing was changed", err)
 	}
-	if i.node.neverMoved() {
-		return i.node.withoutDisks(p)
+	if i.awaited() != nil {
+		return i.withoutDisks(p)
 	}
 	return i.node.keepsImages(ctx, p)
 }

@@ -59,7 +59,7 @@ func (p *planner) beginMove(w Wish) error {
 	if d.Images != "" {
 		units = append(units, systemd.SnapshotterService)
 	}
-	var edits []transaction.Edit
+	edits := []transaction.Edit{dropInEdit(systemd.File{Name: systemd.RootsDropIn})}
 	for _, unit := range units {
 		f, err := systemd.DisksDropIn(unit, w.Executable, d.StateDir)
 		if err != nil {

@@ -247,7 +247,9 @@ func (p *planner) units(w Wish) error {
 		edits = append(edits, newFile(filepath.Join(systemd.AdminDir, f.Name), f.Content, purposeUnit))
 	}
 	for _, f := range dropIns {
-		edits = append(edits, dropInEdit(f))
+		if w.Disks == nil || f.Name != systemd.RootsDropIn {
+			edits = append(edits, dropInEdit(f))
+		}
 	}
 	flags, err := systemd.PassthroughFlags(w.Setting.Listen, w.Runtime)
 	if err != nil {

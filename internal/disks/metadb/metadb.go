@@ -33,14 +33,19 @@ func Update(path string, change func(DB) error) error { return open(path, false,
 
 // Check returns [boltfile.ErrDamaged] if containerd could not use a database. It accepts any version.
 func Check(path string) error {
-	if info, err := os.Stat(path); err != nil || info.Size() == 0 {
-		return err
+	if unwritten(path) {
+		return nil
 	}
 	return boltfile.Verify(path)
 }
 
+func unwritten(path string) bool {
+	info, err := os.Stat(path)
+	return errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() == 0
+}
+
 func open(path string, readOnly bool, use func(DB) error) (err error) {
-	if info, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() == 0 {
+	if unwritten(path) {
 		return nil
 	}
 	defer func() {
