@@ -12,6 +12,8 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/moby/sys/atomicwriter"
+
 	"github.com/cleave-cri/cleave/internal/disks/metadb"
 	"github.com/cleave-cri/cleave/internal/shell"
 	"github.com/cleave-cri/cleave/snapshot/ondisk"
@@ -42,7 +44,7 @@ func (n Node) Attach(ctx context.Context) (recovered bool, _ error) {
 	})
 	path := cmp.Or(n.Problem, problemFile)
 	if err != nil {
-		return false, errors.Join(err, os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(err.Error()), 0o644))
+		return false, errors.Join(err, os.MkdirAll(filepath.Dir(path), 0o755), atomicwriter.WriteFile(path, []byte(err.Error()), 0o644))
 	}
 	return os.Remove(path) == nil, nil
 }

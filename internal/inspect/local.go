@@ -50,6 +50,8 @@ type local struct {
 	daemon *view.Status
 	// onlyDisks says that the machine has no runtime.
 	onlyDisks bool
+	// stopped is why no pod could start when the command began. It is known before the first line is printed.
+	stopped string
 	// searched is closed when the first verdict is complete; search begins the work for that.
 	searched chan struct{}
 	search   func()
@@ -76,7 +78,7 @@ func startLocal(ctx context.Context, found node.Found, o LookOptions) (*local, e
 	store := imagestore.NewCache(reader)
 	in := New(Options{Config: cfg, Node: once.Live(), Observer: once.Observer, Runtime: conn, Store: store, StartedAt: began, Log: zap.NewNop(), workers: node.Workers})
 	l := &local{opt: o, in: in, once: once, conn: conn, store: store, onlyDisks: found.Scope == node.OnlyDisks, searched: make(chan struct{})}
-	l.in.prunable.Plan = l.planPrune
+	l.in.prunable.Plan, l.stopped = l.planPrune, install.Stopped(ctx, cfg)
 	l.search = sync.OnceFunc(func() { go l.findVerdict(ctx) }) // ends with ctx, unless it hangs on a disk
 	return l, nil
 }
@@ -237,21 +239,17 @@ func (l *local) measured(ctx context.Context) *node.State {
 
 // status is the status of a node state.
 func (l *local) status(ctx context.Context, state *node.State) view.Status {
-	var stopped string
-	if l.daemon == nil {
-		stopped = install.Stopped(ctx, l.in.cfg)
-	}
 	if !l.complete() {
-		s := l.soFar(state)
-		s.Stopped = stopped
-		return s
+		return l.soFar(state)
 	}
 	s := l.in.statusOf(state)
 	if l.opt.KeepCurrent {
 		s = l.in.status(ctx, state)
 	}
-	s.Stopped = stopped
-	if l.describe(&s, state); s.Runtime.Error == "" && !l.onlyDisks {
+	if l.describe(&s, state); l.opt.KeepCurrent && l.daemon == nil {
+		s.Stopped = install.Stopped(ctx, l.in.cfg)
+	}
+	if s.Runtime.Error == "" && !l.onlyDisks {
 		ctx, cancel := context.WithTimeout(ctx, lookWait)
 		defer cancel()
 		if named := RuntimeStatus(ctx, l.conn, s.Runtime.Endpoint); named.Error == "" {
@@ -275,6 +273,7 @@ func (l *local) soFar(state *node.State) view.Status {
 // describe adds what a status has in place of a daemon's.
 func (l *local) describe(s *view.Status, state *node.State) {
 	s.Version, s.Mode, s.Runtime.Endpoint = l.opt.Version, view.ModeNone, l.in.cfg.Runtime.Endpoint.String()
+	s.Stopped = l.stopped
 	s.Direct = &view.Direct{Growing: view.Growing(state), PressureSince: l.pressure.Load(), NoRuntime: l.onlyDisks}
 	if err := l.once.Silent(); err != nil {
 		s.Runtime.Error = err.Error()
