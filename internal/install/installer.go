@@ -191,7 +191,7 @@ func (i *Installer) Plan(ctx context.Context, o Options) (install.Plan, error) {
 		w.ContainerdUnit = containerdUnit
 	}
 	if move != nil {
-		w.Disks, w.Notes = &move.Disks, move.notes
+		w.Disks, w.Notes = &move.Disks, append(w.Notes, move.notes...)
 	}
 	if i.offline != nil {
 		w.Executable = i.offline.program
