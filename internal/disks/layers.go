@@ -2,16 +2,11 @@ package disks
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"maps"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
-
-	"github.com/containerd/containerd/v2/core/snapshots"
-	"github.com/containerd/containerd/v2/core/snapshots/storage"
 
 	"github.com/cleave-cri/cleave/internal/disks/metadb"
 	"github.com/cleave-cri/cleave/snapshot/ondisk"
@@ -56,7 +51,7 @@ func planHandover(l Layout, database string) (handover, error) {
 		if chain == "" || h.keys[chain] != "" {
 			return h.keys[chain]
 		}
-		layer := split.Layer{Name: key, Files: l.Images.path(stagingFolder, "snapshots", s.ID, "fs")}
+		layer := split.Layer{Name: key, Files: l.Images.path(stagingFolder, "snapshots", s.ID, "fs"), Bytes: s.Bytes, Inodes: s.Inodes}
 		if s.Parent != "" {
 			if layer.Parent = add(s.Parent); layer.Parent == "" {
 				return ""
@@ -121,42 +116,13 @@ func (n Node) importLayers(ctx context.Context, s *state) error {
 	return n.save(s)
 }
 
-// joinLayers gives the overlayfs of an inherited disk the staged layers, and returns its keys by chain ID. An interruption
-// leaves active snapshots, which containerd collects as garbage.
-func (l Layout) joinLayers(ctx context.Context) (_ map[string]string, err error) {
-	database := l.movedDatabases()[overlay]
-	h, err := planHandover(l, database)
+// joinLayers gives the overlayfs of an inherited disk the staged layers, and returns its keys by chain ID.
+func (l Layout) joinLayers(ctx context.Context) (map[string]string, error) {
+	h, err := planHandover(l, l.movedDatabases()[overlay])
 	if err != nil {
 		return nil, err
 	}
-	store, err := storage.NewMetaStore(database)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, store.Close()) }()
-	each := func(do func(context.Context, split.Layer) error) error {
-		return store.WithTransaction(ctx, true, func(ctx context.Context) error {
-			for _, layer := range h.missing {
-				if err := do(ctx, layer); err != nil {
-					return err
-				}
-			}
-			return syncFilesystem(l.Images.Folder)
-		})
-	}
-	suffix, ids := " import-"+rand.Text(), map[string]string{}
-	if err := each(func(ctx context.Context, layer split.Layer) error {
-		created, err := storage.CreateSnapshot(ctx, snapshots.KindActive, layer.Name+suffix, "")
-		ids[layer.Name] = created.ID
-		return err
-	}); err != nil {
-		return nil, err
-	}
-	if err := each(func(ctx context.Context, layer split.Layer) error {
-		was, folder := h.folders[layer.Name], l.Images.path(overlayFolder, "snapshots", ids[layer.Name])
-		_, err := storage.CommitActive(ctx, layer.Name+suffix, layer.Name, snapshots.Usage{Size: was.Bytes, Inodes: was.Inodes}, snapshots.WithParent(layer.Parent))
-		return errors.Join(err, discard(ctx, folder), os.Rename(filepath.Dir(layer.Files), folder))
-	}); err != nil {
+	if err := split.ImportToOverlay(ctx, l.Images.path(overlayFolder), h.missing); err != nil {
 		return nil, err
 	}
 	return h.keys, removeTree(ctx, l.Images.path(stagingFolder))

@@ -14,6 +14,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"github.com/cleave-cri/cleave/snapshot/split/fence"
+	"github.com/cleave-cri/cleave/snapshot/split/rootdir"
 )
 
 // Layer is an image layer that another snapshotter has unpacked for overlayfs.
@@ -22,6 +23,8 @@ type Layer struct {
 	Name, Parent string
 	// Files is a copy of its files, in the mount of the image root. Import moves it.
 	Files string
+	// Bytes and Inodes are its usage, which only overlayfs records.
+	Bytes, Inodes int64
 }
 
 // Import adds layers, all or none. An interruption leaves active snapshots, which containerd collects as garbage.
@@ -78,4 +81,41 @@ func (s store) importLayers(ctx context.Context, layers []Layer) error {
 		}
 		return nil
 	}})
+}
+
+// ImportToOverlay is [Import] for the root of containerd's own snapshotter, while containerd is stopped.
+func ImportToOverlay(ctx context.Context, path string, layers []Layer) (err error) {
+	root, err := rootdir.Open(path)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, root.Close()) }()
+	db, err := storage.NewMetaStore(filepath.Join(path, "metadata.db"))
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, db.Close()) }()
+	each := func(do func(context.Context, Layer) error) error {
+		return db.WithTransaction(ctx, true, func(ctx context.Context) error {
+			for _, l := range layers {
+				if err := do(ctx, l); err != nil {
+					return fmt.Errorf("import layer %s into %s: %w", l.Name, path, err)
+				}
+			}
+			return root.SyncFilesystem()
+		})
+	}
+	suffix, ids := " import-"+rand.Text(), map[string]string{}
+	if err := each(func(ctx context.Context, l Layer) error {
+		snap, err := storage.CreateSnapshot(ctx, snapshots.KindActive, l.Name+suffix, "")
+		ids[l.Name] = snap.ID
+		return err
+	}); err != nil {
+		return err
+	}
+	return each(func(ctx context.Context, l Layer) error {
+		folder := filepath.Join(snapshotsDir, ids[l.Name])
+		_, err := storage.CommitActive(ctx, l.Name+suffix, l.Name, snapshots.Usage{Size: l.Bytes, Inodes: l.Inodes}, snapshots.WithParent(l.Parent))
+		return errors.Join(err, root.Ensure(snapshotsDir, 0o700), root.Ensure(folder, 0o700), os.Rename(l.Files, filepath.Join(path, folder, "fs")))
+	})
 }
