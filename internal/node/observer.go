@@ -260,7 +260,7 @@ func (o *Observer) Run(ctx context.Context) {
 			o.Wanted() // owners on it may have moved, too
 		case <-o.meter.index.Changed():
 			if o.activity.resting() && !o.meter.hurry.anyNearLine() {
-				if !o.State().awaitsFigures() {
+				if !o.awaitsFigures() {
 					continue // the next survey publishes it
 				}
 				last = time.Now() // more are about to come
@@ -278,6 +278,13 @@ func (o *Observer) Run(ctx context.Context) {
 		}
 		o.publish()
 	}
+}
+
+// awaitsFigures first waits for a node state that is being created, which may have read the index before its last change.
+func (o *Observer) awaitsFigures() bool {
+	o.publishMu.Lock()
+	defer o.publishMu.Unlock()
+	return o.State().awaitsFigures()
 }
 
 // publish creates and publishes the present node state.
