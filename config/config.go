@@ -119,7 +119,21 @@ type CRIO struct {
 	// the kubelet's own credentials are tried, which is enough if the kubelet has a read-only port
 	// or does not ask the API server. Default: empty.
 	KubeletTokenFile string
+	// CorrectEvictions evicts in the kubelet's place where it is about to evict the wrong pod, because its
+	// figures of containers are up to a minute old in this mode. Default: false.
+	CorrectEvictions bool
 }
+
+// Evicts says whether cleave evicts the pod that has caused a shortage, in place of any eviction of the kubelet.
+func (r Reclaim) Evicts() bool { return r.Enabled && r.Evict }
+
+// CorrectsEvictions says whether [CRIO.CorrectEvictions] is in effect. [Reclaim.Evicts] includes it.
+func (c Config) CorrectsEvictions() bool {
+	return c.Mode == ModeCRIO && c.CRIO.CorrectEvictions && !c.Reclaim.Evicts()
+}
+
+// Decides says whether cleave runs its controller, and so needs to know the pods at all times.
+func (c Config) Decides() bool { return c.Reclaim.Enabled || c.CorrectsEvictions() }
 
 // The sockets for the kubelet. The second is the only path at which the kubelet's cAdvisor looks
 // for CRI-O (KSS-4).

@@ -44,6 +44,9 @@ crio:
   #   nodes/configz  to read the settings of k3s, if its files are not enough
   # Empty: it tries the kubelet's read-only port or the kubelet's own credentials.
   kubeletTokenFile: ""
+  # The kubelet's figures of containers are up to a minute old in this mode. true:
+  # where it is about to evict the wrong pod for that, evict the right one instead.
+  # correctEvictions: false
 
 # Whether cleave frees space before the kubelet has to: dead containers, unused
 # images and old logs. It uses the kubelet's settings, and stops pulls that do

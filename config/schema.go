@@ -52,6 +52,7 @@ func schema(c *Config) section {
 		{key: "crio", sub: section{
 			{key: "nriEndpoint", value: endpointValue{&c.CRIO.NRIEndpoint}},
 			{key: "kubeletTokenFile", value: textValue{&c.CRIO.KubeletTokenFile}},
+			{key: "correctEvictions", value: boolValue{&c.CRIO.CorrectEvictions}, fresh: true},
 		}},
 		{key: "reclaim", sub: section{
 			{key: "enabled", value: boolValue{&c.Reclaim.Enabled}},

@@ -39,6 +39,10 @@ type Config struct {
 	Horizon time.Duration
 	// SpareLastingData evicts no pod for its [LastingData].
 	SpareLastingData bool `json:",omitempty"`
+	// KubeletLag, unless 0, leaves evictions to a kubelet whose figures of pods are up to that old (KSS-24), except
+	// where it may evict another pod than with current ones. Such an eviction replaces one of the kubelet, so
+	// it has no limit, and no pod is held back for it.
+	KubeletLag time.Duration `json:",omitempty"`
 	// Options are the improvements on the kubelet.
 	Options Options
 }

@@ -64,7 +64,7 @@ type Decision struct {
 	Ranking []Ranked
 	// Victim is evicted if the reclaim was not enough. It is nil if no pod can be evicted.
 	Victim *Eviction
-	// NoVictim is the rule or the option because of which Victim is nil, [Measuring], or "Protected" if the
+	// NoVictim is the rule or the option because of which Victim is nil, [Measuring], [LeftToKubelet], or "Protected" if the
 	// causes are pods of Barred. Records of earlier engines also have "Spike" and "Priority".
 	NoVictim string
 	// Further are evicted together with Victim, under the option Batch.
@@ -82,6 +82,9 @@ type Decision struct {
 
 // Measuring is the reason for no victim in the first seconds of a shortage, until the latest writes have an owner.
 const Measuring = "Measuring"
+
+// LeftToKubelet is the reason for no victim under [Config.KubeletLag].
+const LeftToKubelet = "LeftToKubelet"
 
 // Early says that d would evict a pod for a threshold that is not met yet. s is the state that Sync
 // returned with d.

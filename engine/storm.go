@@ -122,10 +122,12 @@ func recent(list []Departure, now time.Time) []Departure {
 	return out
 }
 
+func (c Config) breaksStorms() bool { return c.Options.BreakStorms && c.KubeletLag == 0 }
+
 // barred says why a pod may not be evicted now; nil if it may. s.Gone has the last hour only. A pod
 // without an owner is not recreated: only the node's cap applies to it.
 func (c Config) barred(s State, pod *Pod, now time.Time) *Bar {
-	if !c.Options.BreakStorms {
+	if !c.breaksStorms() {
 		return nil
 	}
 	if most := cmp.Or(c.PerHour, 30); len(s.Gone) >= most {
@@ -169,7 +171,7 @@ func (c Config) TurnedAway(s State, owner string, now time.Time) *Bar {
 		rest = min(2*rest, time.Hour)
 	}
 	bar := Bar{Owner: owner, Why: BackOff, Went: last.Repeats + 1, Until: last.At.Add(rest)}
-	if !ok || !c.Options.BreakStorms || !bar.Until.After(now) {
+	if !ok || !c.breaksStorms() || !bar.Until.After(now) {
 		return nil
 	}
 	if samples := s.Trend[last.Signal]; bar.Went == 1 && len(samples) > 0 {

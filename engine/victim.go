@@ -34,6 +34,10 @@ type policy struct {
 // choose sets the victim, or the reason why there is none.
 func (p policy) choose() {
 	victims := p.candidates()
+	hasCause := len(victims) > 0
+	if hasCause && p.config.KubeletLag > 0 {
+		victims = p.inKubeletsPlace(victims)
+	}
 	if len(victims) > 0 {
 		p.Victim = &victims[0]
 	}
@@ -51,6 +55,8 @@ func (p policy) choose() {
 	case p.Victim != nil:
 		p.Further = p.batch(victims)
 		return
+	case hasCause:
+		p.NoVictim = LeftToKubelet
 	case len(p.Barred) > 0:
 		p.NoVictim = "Protected"
 	case len(p.Causes) > 0 && p.Causes[0].Kind == HostGrower:
@@ -183,7 +189,7 @@ func (p policy) eviction(g Grower, r Ranked, ranking []Ranked) Eviction {
 		at += line + min(p.Capacity/reserveShare, p.margin(), g.within(lookAhead))
 		retryAt = line + g.within(attributionTime) // with less, a successor that writes on can't be stopped in time
 	}
-	if at > p.Line && p.config.Options.Forecast {
+	if at > p.Line && p.config.Options.Forecast && p.config.KubeletLag == 0 {
 		t = lineAt(t.Signal, at)
 	}
 	e := p.config.evict(r.pod, t, p.stats[r.UID], p.observed())
@@ -195,7 +201,7 @@ func (p policy) eviction(g Grower, r Ranked, ranking []Ranked) Eviction {
 	} else {
 		e.WithinRequest = !r.Exceeds && r.Over.Sign() < 0
 	}
-	if ranking[0].UID != r.UID { // the kubelet would evict another pod, so this one has to end while it waits
+	if ranking[0].UID != r.UID || p.config.KubeletLag > 0 { // the kubelet would evict another pod, so this one has to end while it waits
 		if e.GraceSeconds = min(e.GraceSeconds, waitedGraceSeconds); !r.pod.serves() {
 			e.GraceSeconds = min(e.GraceSeconds, 1) // it must not exit with 0 and count as done
 		}

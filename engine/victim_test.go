@@ -58,6 +58,8 @@ type story struct {
 	hard          string
 	// spare is Config.SpareLastingData.
 	spare bool
+	// lag is Config.KubeletLag.
+	lag time.Duration
 }
 
 func (st story) input(n *node, second int64) Input {
@@ -94,7 +96,7 @@ func (st story) input(n *node, second int64) Input {
 func (st story) play(t *testing.T) (n *node, d Decision, room int64) {
 	t.Helper()
 	n = newNode(t, cmp.Or(st.hard, "nodefs.available<10Gi"))
-	n.Options, n.HoldFloor, n.SpareLastingData = Cleave(), 1, st.spare
+	n.Options, n.HoldFloor, n.SpareLastingData, n.KubeletLag = Cleave(), 1, st.spare, st.lag
 	for second := int64(0); second < cmp.Or(st.seconds, 400) && d.Victim == nil; second += cmp.Or(st.step, 1) {
 		in := st.input(n, second)
 		n.State, d = n.Sync(n.State, in)

@@ -209,6 +209,8 @@ func NoVictim(d engine.Decision) string {
 		return "the threshold is not reached yet"
 	case engine.Measuring:
 		return "the line was crossed a moment ago, and the latest writes are being measured"
+	case engine.LeftToKubelet:
+		return "the kubelet evicts the same pods as it would with current figures"
 	case "Spike":
 		return "others have written in the last seconds, and the shortage may end without an eviction"
 	default:

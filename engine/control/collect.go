@@ -63,7 +63,7 @@ func (col *collection) done() bool {
 func (c *controller) beginCollection(calm bool) {
 	col := &c.collection
 	col.next = c.now.Add(CollectPeriod)
-	if !calm || c.dryRun() || c.engine.Layout == nil || len(c.engine.Met) > 0 {
+	if !calm || c.dryRun() || c.settings.Passive || c.engine.Layout == nil || len(c.engine.Met) > 0 {
 		return // either passes deal with it, or nothing is known
 	}
 	col.active, col.seen = true, c.polls.last.seen

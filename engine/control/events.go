@@ -27,6 +27,8 @@ type Observed struct {
 	Incomplete string
 	// Since is the time from which the node is watched, by this controller or earlier ones.
 	Since time.Time
+	// KubeletWaits says that a call of the kubelet has been answered with [Waits].
+	KubeletWaits bool
 	// Err says that the node could not be observed, and nothing can be decided.
 	Err error
 }

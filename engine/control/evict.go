@@ -39,7 +39,7 @@ func (c *controller) mayEvict() bool {
 }
 
 func (c *controller) evictionMayFollow(d engine.Decision) bool {
-	return d.Victim != nil && c.mayEvict() && len(c.evictions.leaving) == 0
+	return d.Victim != nil && c.mayEvict() && !c.pass.early && len(c.evictions.leaving) == 0
 }
 
 // evict evicts the pods of the pass's decision, unless a fact is missing or a pod of another decision is

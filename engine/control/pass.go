@@ -44,7 +44,9 @@ type pass struct {
 	record record.Record
 	// incomplete is [Observed.Incomplete].
 	incomplete string
-	reclaim    reclaim
+	// early says that a pod may go only while the kubelet waits, and it does not.
+	early   bool
+	reclaim reclaim
 	// held is [Report.Held].
 	held string
 	// again says that the disk is still short although the deletions should have been enough, or that they have
@@ -88,7 +90,7 @@ func (c *controller) decide(e Observed) {
 	if c.engine = r.Next; c.config.Options.Forecast && r.Input.Summary != nil {
 		c.engine.Trend = trend.Add(r.Input.Summary.Observe(), r.Input.Now) // a forecast for the day needs more than the last second
 	}
-	c.pass = pass{stage: observing, record: r, incomplete: e.Incomplete}
+	c.pass = pass{stage: observing, record: r, incomplete: e.Incomplete, early: c.config.KubeletLag > 0 && !e.KubeletWaits}
 	c.beginRelief()
 	c.act()
 }
@@ -99,14 +101,16 @@ func (c *controller) act() {
 	if c.do(Decided{c.pass.record.Input, d}); d.Outcome != engine.Pressure {
 		c.reclaims.failures = 0 // nothing has to be repeated
 	}
-	switch d.Outcome {
-	case engine.OverLimit:
+	switch {
+	case d.Outcome == engine.OverLimit:
 		c.evict(d.Limits)
 		c.report()
-	case engine.Foreseen:
+	case c.settings.Passive && !c.evictionMayFollow(d):
+		c.report()
+	case d.Outcome == engine.Foreseen:
 		c.pass.stage = checkingPulls
 		c.do(CheckPulls{d.Threshold.Signal})
-	case engine.Pressure:
+	case d.Outcome == engine.Pressure:
 		c.beginReclaim(reclaiming, c.pass.record)
 	default:
 		c.report()
@@ -149,6 +153,7 @@ func (c *controller) reclaimed() {
 // verified decides by a second observation whether the reclaim was enough.
 func (c *controller) verified(e Observed) {
 	r := &c.pass.record
+	c.pass.early = c.config.KubeletLag > 0 && !e.KubeletWaits // it may have gone on meanwhile
 	if e.Err == nil {
 		r.After = e.Input.Summary
 	}
@@ -172,7 +177,7 @@ func (c *controller) stillShort() {
 		i := slices.IndexFunc(p.record.Steps, func(s record.Step) bool { return s.Error == p.reclaim.left.Error() })
 		p.record.Steps = slices.Clone(p.record.Steps)
 		p.record.Steps[i].Error += ". No pod is evicted while the kubelet can free enough"
-	case d.Victim != nil:
+	case d.Victim != nil && !p.early:
 		c.evict(append([]engine.Eviction{*d.Victim}, d.Further...))
 	}
 	c.report()
@@ -200,7 +205,7 @@ func (c *controller) report() {
 	acted := c.pass.reclaim.acted() || len(r.Evicted) > 0
 	c.reported = this
 	c.do(Report{Record: r, Acted: acted, News: acted || this != last && (last != reportKey{} || d.Outcome != engine.Calm), Main: true, Held: c.pass.held})
-	if _, _, ok := r.Config.Elsewhere(r.State, d); !ok {
+	if _, _, ok := r.Config.Elsewhere(r.State, d); !ok || c.settings.Passive {
 		c.endPass()
 		return
 	}

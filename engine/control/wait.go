@@ -80,7 +80,8 @@ func (c *controller) endRelief() {
 	d := p.record.Decision
 	deleting := p.again || p.record.Verdict != nil && p.record.Verdict.Resolved || errors.Is(p.reclaim.err, ErrOthersRemove) ||
 		p.reclaim.err != nil && c.reclaims.failures > 0 && c.reclaims.failures <= retries
-	evicting := slices.ContainsFunc(c.evictions.leaving, frees) || d.NoVictim == engine.Measuring && c.mayEvict() && p.held == ""
+	soon := d.NoVictim == engine.Measuring || p.early && d.Victim != nil && p.incomplete == ""
+	evicting := slices.ContainsFunc(c.evictions.leaving, frees) || soon && c.mayEvict() && p.held == ""
 	r.working = deleting || evicting || d.NoVictim == "AwaitFreed" || d.AwaitedBytes > 0
 	r.stuck, r.shortAt = !r.working, c.now
 }

@@ -33,7 +33,8 @@ type world struct {
 	images, pods sizes
 	// imageFS is what is available on a second disk for the images; nil if there is only one.
 	imageFS *int64
-	dryRun  bool
+	// dryRun and passive are the settings.
+	dryRun, passive bool
 	// dead, unless nil, is what the next plan for containers picks from.
 	dead *record.ContainerChoice
 	// observed, unless nil, changes each observation; stepping gets the state before each step.
@@ -88,7 +89,7 @@ func begin(t *testing.T, w world) *world {
 }
 
 func (w *world) resume(s Saved) {
-	w.state, w.leaving = New(Settings{Decider: "cleave", DryRun: w.dryRun, Evict: true}, w.now), nil
+	w.state, w.leaving = New(Settings{Decider: "cleave", DryRun: w.dryRun, Evict: true, Passive: w.passive}, w.now), nil
 	w.handle(Restore{s})
 }
 

@@ -11,7 +11,9 @@ import (
 	"testing"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/kubeadm"
@@ -37,7 +39,7 @@ var bystanders = []string{"web", "db", "cache"}
 // appends is what a bystander does. It ends, and so is restarted, when a write fails.
 const appends = "while date >>/written; do sleep 1; done"
 
-// TestDiskLife fails if an event does more harm on a node with cleave than on the one with the plain mount, unless the guide says so.
+// TestDiskLife fails if an event does more harm on a node with cleave than on the one with the plain mount.
 func TestDiskLife(t *testing.T) {
 	b := newLifeBed(t)
 	var releases []string
@@ -58,8 +60,9 @@ func TestDiskLife(t *testing.T) {
 			{"the disk comes back empty", func(n lifeNode) []string { return n.loseDisk(releases[0]) }},
 			{"the way back", func(n lifeNode) []string { return n.goBack(releases[0]) }},
 		}},
-		{"writer", all, large, []event{{"a pod writes 16 MiB a second without end", func(n lifeNode) []string { return n.runAway(16) }}}},
-		{"fast-writer", append(all, imagesEvicting), large, []event{{"a pod writes 48 MiB a second without end", func(n lifeNode) []string { return n.runAway(48) }}}},
+		{"writer", all, large, []event{{"a pod writes 16 MiB a second without end", func(n lifeNode) []string { return n.runAway(16, 3200, 0) }}}},
+		{"fast-writer", all, large, []event{{"a pod writes 48 MiB a second without end", func(n lifeNode) []string { return n.runAway(48, 2500, 1) }}}},
+		{"returning-writer", all[:1], large, []event{{"a Deployment's pods do that, one after the other", lifeNode.runAwayAgain}}},
 		{"new-kubelet", all[:1], nodeSpec{}, []event{{"a kubelet newer than the tested ones, and a pod with much data", lifeNode.upgradeKubelet}}},
 	} {
 		t.Run(l.name, func(t *testing.T) { b.live(t, l) })
@@ -93,9 +96,7 @@ func (b lifeBed) live(t *testing.T, l life) {
 		row := "| " + e.name + " |"
 		for _, name := range slices.Sorted(maps.Keys(harm[e.name])) {
 			done, plain := harm[e.name][name], harm[e.name][plainMount.name]
-			// The one loss that the guide lists: in mode crio the kubelet's figures are older than this writer (KSS-10).
-			loses := l.name == "fast-writer" && name == imagesApart.name
-			if row += fmt.Sprintf(" %s: %d %v |", name, len(done), done); len(done) > len(plain) != loses {
+			if row += fmt.Sprintf(" %s: %d %v |", name, len(done), done); len(done) > len(plain) {
 				t.Errorf("%s: the form %s has %v, and the plain mount %v", e.name, name, done, plain)
 			}
 		}
@@ -220,16 +221,50 @@ func (n lifeNode) goBack(ref string) []string {
 	return harm
 }
 
-// runAway has a pod fill the disk of its writable layer. That has the same room on each node.
-func (n lifeNode) runAway(mibPerSecond int) []string {
-	if n.form.flags == imagesApart.flags {
-		n.leave("/", 2500)
+// leaveForLayers fills the disk of writable layers until so many MiB are free.
+func (n lifeNode) leaveForLayers(mib int) {
+	if n.form == imagesApart {
+		n.leave("/", mib)
 	} else {
-		n.leave("/disks/a", 2500)
+		n.leave("/disks/a", mib)
 	}
+}
+
+func writes(mibPerSecond int) string {
+	return fmt.Sprintf("i=0; while :; do i=$((i+1)); fallocate -l %dM /$i; sleep 0.25; done", mibPerSecond/4)
+}
+
+// runAway has a pod fill the disk of its writable layer. In mode crio cleave has to correct so many evictions of the kubelet.
+func (n lifeNode) runAway(mibPerSecond, freeMiB, corrected int) []string {
+	n.leaveForLayers(freeMiB)
 	<-time.After(20 * time.Second) // the kubelet has seen the disk as it is
-	n.start("writer", kubeadm.Busybox, fmt.Sprintf("i=0; while :; do i=$((i+1)); fallocate -l %dM /$i; sleep 0.25; done", mibPerSecond/4))
-	return n.awaitEviction("writer")
+	n.start("writer", kubeadm.Busybox, writes(mibPerSecond))
+	harm := n.awaitEviction("writer")
+	if n.form == imagesApart {
+		n.says("journalctl -u cleave | grep -c 'evicting a pod' || true", fmt.Sprintf("^%d\n", corrected))
+	}
+	return harm
+}
+
+// runAwayAgain has a Deployment replace the writer, for as long as three of its pods need to fill the disk.
+func (n lifeNode) runAwayAgain() []string {
+	n.leaveForLayers(2500)
+	<-time.After(20 * time.Second)
+	labels := map[string]string{"app": "writer"}
+	must(n.t, create(n.t.Context(), n.b.Client.AppsV1().Deployments(n.Name), &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "writer"}, Spec: appsv1.DeploymentSpec{
+		Selector: &metav1.LabelSelector{MatchLabels: labels},
+		Template: corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: labels}, Spec: corev1.PodSpec{
+			NodeSelector: map[string]string{corev1.LabelHostname: n.Name},
+			Containers:   []corev1.Container{{Name: "writer", Image: kubeadm.Busybox, Command: []string{"sh", "-c", writes(48)}}},
+		}},
+	}}))
+	<-time.After(150 * time.Second)
+	evicted := slices.DeleteFunc(n.b.history.podsIn(n.Name), func(p pod) bool { return p.Labels["app"] != "writer" || p.harm() != "evicted" })
+	if n.t.Log(len(evicted), "writers were evicted"); len(evicted) == 0 {
+		n.t.Error("no writer was evicted")
+	}
+	must(n.t, n.b.Client.AppsV1().Deployments(n.Name).Delete(n.t.Context(), "writer", metav1.DeleteOptions{}))
+	return n.harmed(bystanders...)
 }
 
 // awaitEviction returns what the eviction of a pod has cost the others.
@@ -251,11 +286,7 @@ func (n lifeNode) upgradeKubelet() []string {
 	n.sh("mount --bind /disks/empty/kubelet /usr/bin/kubelet; kubelet --version | grep v1.99; systemctl restart kubelet")
 	n.start("large", kubeadm.Busybox, "fallocate -l 800M /data.bin; "+idle)
 	<-time.After(90 * time.Second) // each kubelet has measured it by then
-	if n.form == imagesApart {
-		n.leave("/", 150)
-	} else {
-		n.leave("/disks/a", 150)
-	}
+	n.leaveForLayers(150)
 	return n.awaitEviction("large")
 }
 

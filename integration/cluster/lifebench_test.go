@@ -39,11 +39,12 @@ func seconds(do func()) float64 {
 }
 
 // benchPulls pulls on each node in turn, through the kubelet's endpoint, with nothing left to write from the pull before.
+// A ratio is the median of those within a round. That of a second plain node is the noise.
 func (b lifeBed) benchPulls(t *testing.T, ref string) {
-	const rounds = 15
-	nodes := make([]lifeNode, 3)
-	sideBySide([]form{plainMount, imagesApart, bothApart}, func(i int, f form) { nodes[i] = b.join(t, "pull-"+f.name, f, nodeSpec{}) })
-	endpoints := []string{"/run/containerd/containerd.sock", "/run/crio/crio.sock", "/run/cleave/cleave.sock"}
+	const rounds, plain = 25, "/run/containerd/containerd.sock"
+	names, endpoints := []string{"mount", "noise", "images", "both"}, []string{plain, plain, "/run/crio/crio.sock", "/run/cleave/cleave.sock"}
+	nodes := make([]lifeNode, len(names))
+	sideBySide([]form{plainMount, plainMount, imagesApart, bothApart}, func(i int, f form) { nodes[i] = b.join(t, "pull-"+names[i], f, nodeSpec{}) })
 	times := make([][]float64, len(nodes))
 	for round := range rounds {
 		for turn := range nodes {
@@ -54,10 +55,14 @@ func (b lifeBed) benchPulls(t *testing.T, ref string) {
 			nodes[i].sh("crictl rmi " + ref + "; sleep 1; sync")
 		}
 	}
-	median := func(i int) float64 { return slices.Sorted(slices.Values(times[i]))[rounds/2] }
-	bench("pull.mount", median(0), "s")
+	median := func(values []float64) float64 { return slices.Sorted(slices.Values(values))[rounds/2] }
+	t.Logf("the seconds of %v: %.2f", names, times)
+	bench("pull.mount", median(times[0]), "s")
 	for i := 1; i < len(nodes); i++ {
-		bench("pull."+nodes[i].name+".ratio", median(i)/median(0), "ratio")
+		for round, took := range times[0] {
+			times[i][round] /= took
+		}
+		bench("pull."+names[i]+".ratio", median(times[i]), "ratio")
 	}
 }
 

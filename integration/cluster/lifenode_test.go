@@ -38,8 +38,6 @@ var (
 	imagesApart = form{"images", "--images " + secondDisk}
 	bothApart   = form{"both", "--images " + secondDisk + " --containers " + secondDisk}
 	layersApart = form{"containers", "--containers " + secondDisk}
-	// imagesEvicting also has cleave's evictions switched on.
-	imagesEvicting = form{"images-evict", imagesApart.flags}
 )
 
 func (f form) mountpoint() string {
@@ -178,9 +176,6 @@ func (b lifeBed) join(t *testing.T, name string, f form, s nodeSpec) lifeNode {
 
 func (n lifeNode) install() {
 	n.t.Helper()
-	if n.form == imagesEvicting {
-		must(n.t, n.Put(rootfs.Files{"/etc/cleave/config.yaml": {Content: "version: 1\nreclaim:\n  enabled: true\n  evict: true\n"}}))
-	}
 	if n.form != plainMount {
 		n.sh("cleave install " + n.flags + " --yes")
 	}

@@ -66,7 +66,7 @@ func (e *Events) Passed(pass control.Report) (out []report.Event) {
 			}
 		}
 		for _, c := range d.Causes {
-			if note := e.warning(d, c); note != "" {
+			if note := e.warning(d, c, r.Config); note != "" {
 				add(report.PodWriter, report.Pod(c.Pod.Namespace, c.Pod.Name, c.Pod.UID), " "+c.Pod.UID+" "+string(c.Protection), note)
 			}
 		}
@@ -95,7 +95,7 @@ func (e *Events) noEviction(d Disk, a engine.Assessment) (about, why string) {
 }
 
 // warning is the note for a pod that fills a disk, if it is protected or its data stays; else it is empty.
-func (e *Events) warning(d Disk, c Cause) string {
+func (e *Events) warning(d Disk, c Cause, by engine.Config) string {
 	filling := c.PerSecond > 0 && d.LeftSeconds != nil && (*d.LeftSeconds <= warnAhead.Seconds() || d.Available-d.Line <= warnReach*c.Grown)
 	if c.Leaving || c.Protection == "" && !c.DataStays || !d.Short && !filling {
 		return ""
@@ -104,7 +104,7 @@ func (e *Events) warning(d Disk, c Cause) string {
 	if !d.Short {
 		note = fmt.Sprintf("%s. At this rate the disk reaches its eviction threshold in %s", c.Text, page.Roughly(*d.LeftSeconds))
 	}
-	if c.Protection == "" && e.evicts() {
+	if c.Protection == "" && e.evicts() && by.KubeletLag == 0 {
 		note += "; cleave evicts this pod just before that, unless a disruption budget forbids it"
 	}
 	return note + ". Stop its writes, delete data or enlarge the disk. "

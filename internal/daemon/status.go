@@ -29,9 +29,7 @@ func (p *process) describe(ctx context.Context, s *view.Status, state *node.Stat
 	}
 	if p.crio != nil {
 		s.CRIO = p.crio.Status(state)
-		if err := p.reclaim.Uncollected(); err != nil {
-			s.CRIO.Problems = append(s.CRIO.Problems, "it does not watch the disk of images, and cleave deletes none there: "+err.Error())
-		}
+		s.CRIO.Problems = append(s.CRIO.Problems, p.reclaim.Shortfalls()...)
 	}
 	if p.limits != nil {
 		s.Limits = new(p.limits.Status())

@@ -81,8 +81,8 @@ func (p *process) proxyConfig() (proxy.Config, error) {
 		}
 		facts, p.inspector.ImagesUnwatched = p.crio.Source(), p.crio.ImagesUnwatched
 		if p.reclaim == nil {
-			p.reclaim = reclaiming.ImagesOnly(p.reclaimOptions(store), &c, p.crio.ImagesUnwatched)
-			p.inspector.ImagesOnly = p.reclaim
+			p.reclaim = reclaiming.ForCRIO(p.reclaimOptions(store), &c)
+			p.inspector.ForCRIO = p.reclaim
 		}
 	case config.ModeCRI:
 	}
@@ -122,6 +122,7 @@ func (p *process) reclaimOptions(store *snapshot.Cache) reclaiming.Options {
 	return reclaiming.Options{
 		Config: p.cfg, Node: p.node, Observer: p.observer, Runtime: p.upstream, Store: store, StateLocked: p.lock != nil, StartedAt: p.startedAt,
 		Note: in.Note, ImagesDeleted: in.Unpullable.Refresh, LastUsage: in.LastUsage, Log: p.log.Named("reclaim"),
+		ImagesUnwatched: func() bool { return p.crio != nil && p.crio.ImagesUnwatched() },
 	}
 }
 

@@ -24,9 +24,9 @@ type ImageDisk interface {
 	Rules() (garbage.ImagePolicy, []engine.Threshold, error)
 }
 
-// RunImages runs instead of [Loop.Run], until ctx ends. While the disk is unwatched it deletes the unused
+// RunImages runs without [Loop.Run] or beside a passive one, until ctx ends. While the disk is unwatched it deletes the unused
 // images that the kubelet would delete for it (IGC-14, IGC-20), and does nothing else. Those that are too
-// old are left to the kubelet, which needs no disk for that. [Status.Problem] says why it fails.
+// old are left to the kubelet, which needs no disk for that. [Status.Uncollected] says why it fails.
 func (l *Loop) RunImages(ctx context.Context, disk ImageDisk) {
 	l.running.Store(true)
 	defer l.running.Store(false)
@@ -38,10 +38,10 @@ func (l *Loop) RunImages(ctx context.Context, disk ImageDisk) {
 		} else if err := c.collect(ctx, time.Now()); err != nil && ctx.Err() == nil && c.allowed() {
 			problem = err.Error()
 		}
-		if problem != "" && l.Status().Problem == "" {
+		if problem != "" && l.Status().Uncollected == "" {
 			l.Log.Warn("collecting images failed", zap.String("reason", problem))
 		}
-		l.update(func(s *Status) { s.Problem = problem })
+		l.update(func(s *Status) { s.Uncollected = problem })
 	}
 }
 

@@ -102,7 +102,7 @@ func TestImagesAreCollectedForTheKubelet(t *testing.T) {
 				if recorded := len(n.records) == 1 && n.records[0].Steps[0].Deleted() == len(tc.want); recorded != (tc.want != nil) {
 					t.Errorf("recorded %+v", n.records)
 				}
-				if problem := n.loop.Status().Problem; (problem != "") != (tc.rulesError != nil) {
+				if problem := n.loop.Status().Uncollected; (problem != "") != (tc.rulesError != nil) {
 					t.Errorf("problem %q", problem)
 				}
 				for _, target := range n.targets {

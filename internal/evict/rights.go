@@ -7,13 +7,13 @@ import (
 
 // evictsByAPI says whether pods are evicted with the API server.
 func evictsByAPI(cfg config.Config) bool {
-	return cfg.Reclaim.Evict && cfg.Reclaim.EvictBy != config.EvictStandalone && cfg.Mode != config.ModeObserve
+	return (cfg.Reclaim.Evict || cfg.CorrectsEvictions()) && cfg.Reclaim.EvictBy != config.EvictStandalone && cfg.Mode != config.ModeObserve
 }
 
 // Features are the features that a configuration needs rights at the API server for.
 func Features(cfg config.Config) []rights.Feature {
 	out := []rights.Feature{rights.Pods, rights.Compare}
-	if cfg.Reclaim.Enabled {
+	if cfg.Decides() {
 		out = append(out, rights.Pause)
 	}
 	if evictsByAPI(cfg) {

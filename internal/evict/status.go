@@ -30,6 +30,8 @@ type Status struct {
 	Leaving []string
 	// Problem says why nothing could be decided since that pass; empty if something was.
 	Problem string
+	// Uncollected says why [Loop.RunImages] fails; empty if it does not.
+	Uncollected string
 	// Notes are the last deletions that did not free the expected space; newest last.
 	Notes []Note
 	// Counts are those since the start.

@@ -57,10 +57,10 @@ type Inspector struct {
 	// Reclaim and Pins are set before the inspector is used. They stay nil in a process that has none.
 	Reclaim *reclaiming.Service
 	Pins    *pins.Pins
-	// ImagesUnwatched says in mode crio that the kubelet has only its own disk. ImagesOnly collects images
-	// then, if Reclaim is nil. Both are nil in other modes.
+	// ImagesUnwatched says in mode crio that the kubelet has only its own disk. ForCRIO does what that mode
+	// needs of reclaim, if Reclaim is nil. Both are nil in other modes.
 	ImagesUnwatched func() bool
-	ImagesOnly      *reclaiming.Service
+	ForCRIO         *reclaiming.Service
 	// Unpullable and LastUsage are kept up to date for those two as well.
 	Unpullable *unpullable.Images
 	LastUsage  *lastusage.Memory
@@ -126,7 +126,7 @@ func (in *Inspector) Note(e explain.Event) { in.history.note(e) }
 // Metrics are the present values of the metrics about a node state and the proxy's calls. It does not block.
 func (in *Inspector) Metrics(state *node.State, calls proxy.Counters) web.Values {
 	facts := metrics.Facts{
-		State: state, Trend: in.history.trend(), Reclaim: in.Reclaim.Status(), HostWriters: &in.hostWriters,
+		State: state, Trend: in.history.trend(), Reclaim: in.Reclaim.Status(), Corrections: in.ForCRIO.Corrections(), HostWriters: &in.hostWriters,
 		Pods: in.pods, Images: in.images.Images(), Proxy: calls,
 	}
 	if state.WasComplete {

@@ -61,7 +61,7 @@ type local struct {
 
 func startLocal(ctx context.Context, found node.Found, o LookOptions) (*local, error) {
 	cfg, began := found.Config, time.Now()
-	cfg.Reclaim.Enabled, cfg.Reclaim.SpareHostPathWriters = false, false
+	cfg.Reclaim.Enabled, cfg.Reclaim.SpareHostPathWriters, cfg.CRIO.CorrectEvictions = false, false, false
 	conn, err := upstream.Connect(cfg.Runtime.Endpoint.Path(), upstream.Plain(cfg.Runtime.Endpoint.Path()))
 	if err != nil {
 		return nil, err

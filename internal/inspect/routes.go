@@ -51,7 +51,7 @@ func (in *Inspector) Routes(describe func(context.Context, *view.Status, *node.S
 		"GET " + api.RequestsPath:   api.Without(in.Reclaim.Requests),
 		"POST " + api.CollectPath:   api.With(in.Reclaim.Collect),
 		"POST " + api.PrunedPath:    api.With(in.notePrune),
-		"POST " + api.PausePath:     api.With(cmp.Or(in.Reclaim, in.ImagesOnly).Pause),
+		"POST " + api.PausePath:     api.With(cmp.Or(in.Reclaim, in.ForCRIO).Pause),
 	}
 }
 

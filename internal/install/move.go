@@ -208,8 +208,7 @@ func (i *Installer) chooseMode(ctx context.Context, o *Options, l disks.Layout, 
 		why = i.againstCRIO(ctx)
 		if why == "" && !o.ModeIsGiven && !o.Redirect && !installed {
 			o.Mode = config.ModeCRIO
-			m.notes = append(m.notes, "the mode is crio, in which the kubelet watches both disks. Its figures of containers are then up to a minute old, "+
-				"so for a pod that fills a disk faster it evicts others first; reclaim.evict prevents that")
+			m.notes = append(m.notes, "the mode is crio, in which the kubelet watches both disks")
 		}
 		why = cmp.Or(why, "it sees two disks only in mode crio")
 	}
@@ -217,6 +216,10 @@ func (i *Installer) chooseMode(ctx context.Context, o *Options, l disks.Layout, 
 	case o.Mode == config.ModeCRIO && l.Containers.Apart:
 		return errors.New("mode crio can't work here: the kubelet needs the writable layers on its own disk. Leave --containers out, or the mode")
 	case o.Mode == config.ModeCRIO:
+		if m.CorrectEvictions = !i.cfg.Reclaim.Evicts(); m.CorrectEvictions {
+			m.notes = append(m.notes, "in mode crio the kubelet's figures of containers are up to a minute old. "+
+				"Where it is about to evict the wrong pod for that, cleave will evict the right one (crio.correctEvictions)")
+		}
 		return nil
 	case o.Mode == config.ModeObserve:
 		return fmt.Errorf("nothing would evict a pod that fills its disk. cleave does not in mode observe, nor the kubelet, since %s. Use another mode, or give --images and --containers the same folder", why)
@@ -357,7 +360,7 @@ const weakness = "the downloads of images stay on containerd's disk, and no pod 
 func (i *Installer) weaknesses(mode config.Mode) []string {
 	s := i.cfg.Snapshotter
 	notes := []string{weakness + ". `" + MoveCommand(i.cfg) + "` does better"}
-	evicts := i.cfg.Reclaim.Enabled && i.cfg.Reclaim.Evict && mode != config.ModeObserve
+	evicts := i.cfg.Reclaim.Evicts() && mode != config.ModeObserve
 	if !evicts && !sameFilesystem(s.ContainerRoot, s.ImageRoot) && !sameFilesystem(s.ContainerRoot, i.cfg.Filesystems.NodeFS) {
 		notes = append(notes, "WARNING: nothing evicts a pod that fills the disk of "+s.ContainerRoot+", and the writes of all other pods then fail. Set reclaim.enabled and reclaim.evict")
 	}

@@ -129,10 +129,12 @@ type Observation struct {
 	LeftOut []Unranked
 }
 
-// Observing says what the controller is told of pods.
+// Observing says what the controller is told of pods and thresholds.
 type Observing struct {
 	// FromRuntime takes the pods from the runtime, and not from Kubernetes.
 	FromRuntime bool
+	// OneDisk says that the kubelet was told that its own disk is the only one.
+	OneDisk bool
 }
 
 // Observe returns the controller's input; the caller fills in Images and Since.
@@ -162,8 +164,23 @@ func (l Live) Observe(how Observing) (o Observation) {
 	k := s.Kubelet.Settings
 	kubelet := engine.Config{Thresholds: s.Kubelet.Thresholds, TransitionPeriod: k.EvictionPressureTransition.Value, MaxPodGraceSeconds: int64(k.EvictionMaxPodGraceSeconds.Value)}
 	o.Config, o.Missing = control.Configure(kubelet, *o.Input.Layout, o.Input.Summary.Observe())
+	if how.OneDisk {
+		raiseToOneDisk(o.Config.Thresholds, kubelet, o.Input.Summary.NodeFS)
+	}
 	o.Incomplete = cmp.Or(s.Support.Lacks(), s.Incomplete())
 	return o
+}
+
+// raiseToOneDisk gives the kubelet's disk the lines that it has for a kubelet which applies its thresholds of imagefs there too.
+func raiseToOneDisk(lines []engine.Threshold, kubelet engine.Config, own *engine.FSStats) {
+	one, _ := control.Configure(kubelet, engine.Detected{}, (&engine.Summary{NodeFS: own, ImageFS: own, ContainerFS: own}).Observe())
+	for i, t := range lines {
+		for _, raised := range one.Thresholds {
+			if RoleOf(t.Signal) != fsstats.ImageFS && raised.Signal == t.Signal && raised.Hard() == t.Hard() {
+				lines[i].Value = raised.Value
+			}
+		}
+	}
 }
 
 // input is the engine's input without the pods' specifications: the filesystems now, and the pods'

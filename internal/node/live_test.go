@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
@@ -140,5 +141,30 @@ func TestInodesAreUnattributedByThePresentFigure(t *testing.T) {
 	n.kernel["nodefs"] = f
 	if got := l.Observe(Observing{}).Input.Unattributed[1]; got.Signal != engine.NodeFSInodesFree || got.Bytes != 70 {
 		t.Errorf("%+v, want 70 inodes: 30 were taken since the account was made", got)
+	}
+}
+
+// A kubelet that was told of one disk evicts there at the threshold of imagefs, if that is higher.
+func TestLinesOfAKubeletWithOneDisk(t *testing.T) {
+	t.Parallel()
+	disk := func(capacity uint64) *engine.FSStats {
+		return &engine.FSStats{CapacityBytes: &capacity, AvailableBytes: &capacity}
+	}
+	summary := engine.Summary{NodeFS: disk(1000), ImageFS: disk(4000), ContainerFS: disk(1000)}
+	kubelet := engine.Config{Thresholds: []engine.Threshold{
+		{Signal: engine.NodeFSAvailable, Value: engine.Value{Share: 0.125}}, {Signal: engine.ImageFSAvailable, Value: engine.Value{Share: 0.25}},
+	}}
+	ours, _ := control.Configure(kubelet, engine.Detected{ImageApart: true, ContainerApart: true}, summary.Observe())
+	lines := func() map[engine.Signal]int64 {
+		out := map[engine.Signal]int64{}
+		for _, l := range ours.Thresholds {
+			out[l.Signal] = l.Value.Quantity.Value()
+		}
+		return out
+	}
+	before := lines()
+	raiseToOneDisk(ours.Thresholds, kubelet, summary.NodeFS)
+	if after := lines(); before[engine.NodeFSAvailable] != 125 || after[engine.NodeFSAvailable] != 250 || after[engine.ImageFSAvailable] != 1000 {
+		t.Errorf("the lines were %v, and are %v", before, after)
 	}
 }

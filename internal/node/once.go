@@ -51,7 +51,7 @@ type Once struct {
 // measurement. sockets are those that the kubelet may use, besides the runtime's.
 func StartOnce(ctx context.Context, f Found, conn *grpc.ClientConn, store *snapshot.Reader, sockets []string, keepCurrent bool) (*Once, error) {
 	cfg := f.Config
-	cfg.Reclaim.Enabled = false // pods are then watched only on demand
+	cfg.Reclaim.Enabled, cfg.CRIO.CorrectEvictions = false, false // pods are then watched only on demand
 	k := cluster.New(cfg, sockets, zap.NewNop())
 	k.SetSettings(f.Kubelet)
 	watcher, err := fsstats.NewWatcher()

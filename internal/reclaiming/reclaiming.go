@@ -1,4 +1,4 @@
-// Package reclaiming is what reclaim.enabled adds to a process. It runs the loop of internal/evict on
+// Package reclaiming is what reclaim.enabled adds to a process, and the part of it that mode crio needs. It runs the loop of internal/evict on
 // the node, passes its reports to the flight recorder, the history and the cluster, and answers
 // requests about it.
 package reclaiming
@@ -45,6 +45,10 @@ import (
 // How often old termination messages and orphans are deleted. Verifying orphans reads all of the store.
 const messagesEvery, orphansEvery = 10 * time.Second, time.Hour
 
+// kubeletLag is how old the kubelet's figure of a writable layer gets in mode crio: a minute (KSS-10), and the time that
+// measuring takes on a busy node.
+const kubeletLag = 90 * time.Second
+
 // Options are the parts of the process that reclaim works with.
 type Options struct {
 	Config   config.Config
@@ -59,7 +63,9 @@ type Options struct {
 	Note          func(explain.Event)
 	ImagesDeleted func()
 	LastUsage     *lastusage.Memory
-	Log           *zap.Logger
+	// ImagesUnwatched says that the kubelet was told that its own disk is the only one. It does not block, and may be nil.
+	ImagesUnwatched func() bool
+	Log             *zap.Logger
 }
 
 // Service is reclaim and eviction in one process.
@@ -76,8 +82,6 @@ type Service struct {
 	pulls     *evict.Pulls
 	waits     *kubeletwait.Gate
 	messenger *messenger
-	// imageDisk is set only by [ImagesOnly].
-	imageDisk *imageDisk
 	// gate holds pods back without the proxy; else it is nil.
 	gate *nri.Gate
 	// shadow compares what the kubelet did with what cleave would have done. It is opened with the files, and only in mode observe.
@@ -105,8 +109,11 @@ func newService(o Options) *Service {
 	})
 	r.pods = evict.NewPodEvictor(cfg, n, r.reclaimer.Containers, r.messenger, log)
 	r.loop = evict.NewLoop(evict.Parts{
-		Settings: control.Settings{Decider: "cleave", DryRun: cfg.Mode == config.ModeObserve, Evict: cfg.Reclaim.Evict, HostFiles: r.reclaimer.HostFiles != nil},
-		Node:     r, Reclaimer: r.reclaimer, Evictor: r.pods, Memory: r.files, Pause: evict.NewPause(cfg.StateDir, r.pauseChanged, log), Report: r.report, Log: log,
+		Settings: control.Settings{
+			Decider: "cleave", DryRun: cfg.Mode == config.ModeObserve, Evict: cfg.Reclaim.Evict || cfg.CorrectsEvictions(),
+			HostFiles: r.reclaimer.HostFiles != nil, Passive: !cfg.Reclaim.Enabled,
+		},
+		Node: r, Reclaimer: r.reclaimer, Evictor: r.pods, Memory: r.files, Pause: evict.NewPause(cfg.StateDir, r.pauseChanged, log), Report: r.report, Log: log,
 	})
 	r.messenger.passes = assessment.Events{Settings: r.loop.Settings, Describe: r.messenger.describe}
 	if cfg.Reclaim.Leftovers {
@@ -158,17 +165,21 @@ func (r *Service) Poll() (*engine.Summary, error) { return r.opt.Observer.Pollin
 
 // Observe implements [evict.Node].
 func (r *Service) Observe() node.Observation {
-	o := r.opt.Node.Observe(node.Observing{FromRuntime: r.opt.Config.Reclaim.EvictBy == config.EvictStandalone})
+	cfg := r.opt.Config
+	o := r.opt.Node.Observe(node.Observing{FromRuntime: cfg.Reclaim.EvictBy == config.EvictStandalone, OneDisk: r.Unwatched()})
 	if s := r.opt.Node.Settings(); s != nil {
 		o.Images = reclaim.ImagePolicy(*s)
 	}
-	o.Since, o.Config.SpareLastingData = r.files.Since(), r.opt.Config.Reclaim.SpareHostPathWriters
+	o.Since, o.Config.SpareLastingData = r.files.Since(), cfg.Reclaim.SpareHostPathWriters
+	if o.KubeletWaits = r.waits.Counts().Waiting > 0; cfg.CorrectsEvictions() {
+		o.Config.KubeletLag, o.Config.Options.OldLogs = kubeletLag, cfg.Reclaim.Enabled
+	}
 	return o
 }
 
 // Run follows the kubelet and its pods, and reclaims and evicts, until ctx ends.
 func (r *Service) Run(ctx context.Context) error {
-	if r.imageDisk != nil {
+	if !r.opt.Config.Decides() {
 		return r.runImagesOnly(ctx)
 	}
 	// The cluster is still told of an eviction that ends after ctx.
@@ -182,7 +193,7 @@ func (r *Service) Run(ctx context.Context) error {
 
 // GuardPulls watches the space that pulls take, until ctx ends.
 func (r *Service) GuardPulls(ctx context.Context) {
-	if r.imageDisk == nil {
+	if !r.passive() {
 		r.pulls.Run(ctx)
 	}
 }
@@ -224,6 +235,9 @@ func (r *Service) run(ctx context.Context, disconnect func()) error {
 		}
 		running, ended := context.WithCancel(context.WithoutCancel(ctx)) // the last state comes after ctx has ended
 		parts.Go(func() { files.Act(ctx, running) })
+		if r.passive() {
+			parts.Go(func() { r.loop.RunImages(ctx, r) })
+		}
 		r.loop.Run(ctx)
 		ended()
 	}
@@ -252,7 +266,10 @@ func (r *Service) connected(ctx context.Context, client *kube.Client) {
 func (r *Service) Send(events ...report.Event) { r.messenger.send(events...) }
 
 // Deletes says whether cleave deletes images now before a disk is short. r may be nil.
-func (r *Service) Deletes() bool { return r != nil && r.imageDisk == nil && r.loop.MayAct() == nil }
+func (r *Service) Deletes() bool { return r != nil && !r.passive() && r.loop.MayAct() == nil }
+
+// passive says that reclaim is off.
+func (r *Service) passive() bool { return r.loop.Settings.Passive }
 
 // evicts says whether cleave may evict pods.
 func (r *Service) evicts() bool { return r.loop.Settings.Evict && !r.loop.Settings.DryRun }
@@ -276,6 +293,9 @@ func (r *Service) report(report control.Report) {
 	}
 	if rec.Decision.Outcome == engine.Pressure || rec.Decision.Outcome == engine.Foreseen {
 		r.opt.Observer.Wanted() // the cause may be a container that has started since the last one
+	}
+	if r.passive() {
+		return // it reports only its evictions
 	}
 	r.messenger.send(r.messenger.passes.Passed(report)...)
 	p := r.pressure.Passed(rec)

@@ -34,8 +34,8 @@ type Disks struct {
 	StateDir string
 	// Images and Containers are the roots of the split snapshotter for cleave's configuration; empty without it.
 	Images, Containers string
-	// Evict switches cleave's evictions on.
-	Evict bool
+	// Evict switches cleave's evictions on, and CorrectEvictions only those that mode crio needs.
+	Evict, CorrectEvictions bool
 	// Kubelet is the unit of a kubelet that has to find out anew which disks it has; empty if none has to.
 	Kubelet string
 }
@@ -47,6 +47,9 @@ func (d *Disks) settings() (values []setting) {
 	}
 	if d != nil && d.Evict {
 		values = append(values, setting{"reclaim", "enabled", "true"}, setting{"reclaim", "evict", "true"})
+	}
+	if d != nil && d.CorrectEvictions {
+		values = append(values, setting{"crio", "correctEvictions", "true"})
 	}
 	return values
 }

@@ -94,7 +94,7 @@ func (k *Kubernetes) connect(ctx context.Context, s *kubelet.Settings, connected
 	}
 	c.watch, c.static = kube.NewWatch(c.client), kube.NewManifests(c.as.staticPodPath, name, kubeletEvery)
 	sources := []func(context.Context) error{c.watch.Run, c.static.Run}
-	if k.cfg.Reclaim.Enabled {
+	if k.cfg.Decides() {
 		if c.kubeletPods, err = kube.NewKubeletPods(kube.KubeletPodsOptions{Ask: k.askPods, Every: kubeletPodsEvery}); err != nil {
 			return err
 		}

@@ -145,7 +145,7 @@ func (k *Kubernetes) Run(ctx context.Context, connected func(context.Context, *k
 	for {
 		err := errors.Join(k.find(ctx), k.watch(ctx, connected))
 		if problem := fmt.Sprint(err); problem != logged {
-			if logged = problem; err != nil && ctx.Err() == nil && k.cfg.Reclaim.Enabled {
+			if logged = problem; err != nil && ctx.Err() == nil && k.cfg.Decides() {
 				k.log.Warn("eviction prerequisites missing", zap.String("problem", problem))
 			}
 		}
@@ -187,7 +187,7 @@ func (k *Kubernetes) find(ctx context.Context) error {
 func (k *Kubernetes) watch(ctx context.Context, connected func(context.Context, *kube.Client)) (err error) {
 	var failure error
 	switch s, last := k.Settings(), k.wantedAt.Load(); {
-	case !k.cfg.Reclaim.Enabled && (last == nil || time.Since(*last) >= watchFor):
+	case !k.cfg.Decides() && (last == nil || time.Since(*last) >= watchFor):
 		k.disconnect()
 	case s == nil:
 		failure = errors.New("no kubelet was found")

@@ -28,6 +28,8 @@ type Facts struct {
 	Trend history.Trend
 	// Reclaim is nil where cleave does not reclaim.
 	Reclaim *view.ReclaimStatus
+	// Corrections stands for it where cleave only corrects the kubelet's evictions.
+	Corrections *view.ReclaimStatus
 	// Prunable is what a prune would free, by device.
 	Prunable    map[string]fix.Amount
 	HostWriters *hostwriters.Tracker
@@ -53,8 +55,8 @@ func Values(facts Facts, now time.Time) web.Values {
 	v.Workloads = facts.Pods.Metrics(p)
 	v.Images = imageValues(facts.Images)
 	v.Proxy = proxyValues(facts.Proxy)
-	if facts.Reclaim != nil {
-		v.Reclaim = reclaimValues(facts.Reclaim, now)
+	if s := cmp.Or(facts.Reclaim, facts.Corrections); s != nil {
+		v.Reclaim = reclaimValues(s, now)
 	}
 	return v
 }

@@ -1,0 +1,58 @@
+package engine
+
+import (
+	"cmp"
+	"testing"
+	"time"
+)
+
+// want is the victim, or why there is none.
+func TestOnlyAMistakeOfALaggingKubeletIsCorrected(t *testing.T) {
+	t.Parallel()
+	idle := actor{Pod: named("idle"), layer: always(500 * mib)}
+	fast := actor{Pod: named("writer"), layer: steadily(50*mib, 200, forever)}
+	tiny := actor{Pod: Pod{UID: "tiny", Priority: new(int32(-1))}, layer: always(40 * mib)}
+	with := func(pods ...actor) story { return story{room: 2 * gib, seconds: 260, pods: pods} }
+	for name, tc := range map[string]struct {
+		story
+		want string
+	}{
+		"a writer that the kubelet has not measured": {with(idle, fast), "writer"},
+		"one that it has":                        {story{room: 2 * gib, pods: []actor{idle, {Pod: fast.Pod, layer: steadily(10*mib, 100, forever)}}}, LeftToKubelet},
+		"one that was the largest before":        {with(idle, actor{Pod: fast.Pod, layer: always(gib).and(fast.layer)}), LeftToKubelet},
+		"one that was not":                       {with(idle, actor{Pod: fast.Pod, layer: always(400 * mib).and(fast.layer)}), "writer"},
+		"one that is alone":                      {with(fast), LeftToKubelet},
+		"one that goes first for its priority":   {with(actor{Pod: important("idle"), layer: idle.layer}, fast), LeftToKubelet},
+		"one that has just outgrown its request": {with(idle, actor{Pod: request("writer", "1Gi"), layer: always(900 * mib).and(fast.layer)}), "writer"},
+		"an old leak that goes either way":       {with(actor{Pod: named("leak"), layer: always(20 * gib)}, idle, fast), LeftToKubelet},
+		"a first pod that frees too little":      {with(tiny, idle, fast), "writer"},
+		"one that frees enough":                  {with(actor{Pod: tiny.Pod, layer: always(5 * gib)}, idle, fast), LeftToKubelet},
+		"data that stays":                        {with(idle, actor{Pod: fast.Pod, hostPath: fast.layer}), LeftToKubelet},
+		"a disk that is full in two seconds":     {story{room: 50 * gib, seconds: 208, pods: []actor{idle, {Pod: fast.Pod, layer: steadily(7*gib, 200, forever)}}}, "Forecast"},
+		"a disk without a threshold":             {story{room: -7 * gib, hard: "nodefs.inodesFree<5%", seconds: 260, pods: []actor{idle, fast}}, "Forecast"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			tc.lag = 90 * time.Second
+			_, d, _ := tc.play(t)
+			if got := cmp.Or(cmp.Or(d.Victim, &Eviction{}).UID, d.NoVictim); got != tc.want {
+				t.Errorf("%q, want %q: %+v", got, tc.want, d.Disks)
+			}
+		})
+	}
+}
+
+// The kubelet would evict idle pods for each writer that cleave leaves to it.
+func TestEvictionsInTheKubeletsPlaceHaveNoLimitAndHoldNoPod(t *testing.T) {
+	t.Parallel()
+	writer, s := named("writer"), State{}
+	for range 40 {
+		s = s.Evicted(Eviction{UID: "earlier", Owner: writer.Owner}, start)
+	}
+	for lag, want := range map[time.Duration]bool{0: true, time.Minute: false} {
+		c := Config{Options: Cleave(), TransitionPeriod: time.Minute, KubeletLag: lag}
+		if barred, held := c.barred(s, &writer, start) != nil, c.Holds(s, start) != nil; barred != want || held != want {
+			t.Errorf("with a lag of %s: barred %t, held %t", lag, barred, held)
+		}
+	}
+}
