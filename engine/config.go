@@ -40,8 +40,8 @@ type Config struct {
 	// SpareLastingData evicts no pod for its [LastingData].
 	SpareLastingData bool `json:",omitempty"`
 	// KubeletLag, unless 0, leaves evictions to a kubelet whose figures of pods are up to that old (KSS-24), except
-	// where it may evict another pod than with current ones. Such an eviction replaces one of the kubelet, so
-	// it has no limit, and no pod is held back for it.
+	// where it may evict another pod than with current ones. The victim is then the kubelet's by current figures,
+	// cause or not. Its eviction replaces one of the kubelet, so it has no limit.
 	KubeletLag time.Duration `json:",omitempty"`
 	// Options are the improvements on the kubelet.
 	Options Options

@@ -25,11 +25,18 @@ func TestOnlyAMistakeOfALaggingKubeletIsCorrected(t *testing.T) {
 		"one that goes first for its priority":   {with(actor{Pod: important("idle"), layer: idle.layer}, fast), LeftToKubelet},
 		"one that has just outgrown its request": {with(idle, actor{Pod: request("writer", "1Gi"), layer: always(900 * mib).and(fast.layer)}), "writer"},
 		"an old leak that goes either way":       {with(actor{Pod: named("leak"), layer: always(20 * gib)}, idle, fast), LeftToKubelet},
-		"a first pod that frees too little":      {with(tiny, idle, fast), "writer"},
+		"a first pod that goes either way":       {story{room: 2 * gib, seconds: 242, pods: []actor{tiny, idle, fast}}, LeftToKubelet},
 		"one that frees enough":                  {with(actor{Pod: tiny.Pod, layer: always(5 * gib)}, idle, fast), LeftToKubelet},
 		"data that stays":                        {with(idle, actor{Pod: fast.Pod, hostPath: fast.layer}), LeftToKubelet},
 		"a disk that is full in two seconds":     {story{room: 50 * gib, seconds: 208, pods: []actor{idle, {Pod: fast.Pod, layer: steadily(7*gib, 200, forever)}}}, "Forecast"},
 		"a disk without a threshold":             {story{room: -7 * gib, hard: "nodefs.inodesFree<5%", seconds: 260, pods: []actor{idle, fast}}, "Forecast"},
+		"less growth than makes a cause":         {story{room: 100 * mib, seconds: 240, pods: []actor{{Pod: idle.Pod, layer: always(8 << 10)}, {Pod: fast.Pod, layer: steadily(4*mib, 200, forever)}}}, "writer"},
+		"a new file, and then the host":          {story{room: 5 * gib, seconds: 260, pods: []actor{idle, {Pod: named("large"), layer: file(800*mib, 200, forever)}}, host: file(4500*mib, 225, forever)}, "large"},
+		"the same if all pods have to go":        {story{room: 5 * gib, seconds: 260, pods: []actor{idle, {Pod: named("large"), layer: file(800*mib, 200, forever)}}, host: file(9*gib, 225, forever)}, LeftToKubelet},
+		"a pod that has just deleted its files": {
+			story{room: gib, seconds: 260, pods: []actor{{Pod: named("large"), layer: always(2 * gib)}, {Pod: named("tidy"), layer: file(8*gib, 0, 200)}}, host: file(9500*mib, 210, forever)}, "large",
+		},
+		"an old layer that the kubelet does not count": {with(idle, actor{Pod: fast.Pod, layer: fast.layer, ended: always(gib)}), "writer"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -43,7 +50,7 @@ func TestOnlyAMistakeOfALaggingKubeletIsCorrected(t *testing.T) {
 }
 
 // The kubelet would evict idle pods for each writer that cleave leaves to it.
-func TestEvictionsInTheKubeletsPlaceHaveNoLimitAndHoldNoPod(t *testing.T) {
+func TestEvictionsInTheKubeletsPlaceHaveNoLimitAndHoldBriefly(t *testing.T) {
 	t.Parallel()
 	writer, s := named("writer"), State{}
 	for range 40 {
@@ -51,8 +58,11 @@ func TestEvictionsInTheKubeletsPlaceHaveNoLimitAndHoldNoPod(t *testing.T) {
 	}
 	for lag, want := range map[time.Duration]bool{0: true, time.Minute: false} {
 		c := Config{Options: Cleave(), TransitionPeriod: time.Minute, KubeletLag: lag}
-		if barred, held := c.barred(s, &writer, start) != nil, c.Holds(s, start) != nil; barred != want || held != want {
+		if barred, held := c.barred(s, &writer, start) != nil, c.Holds(s, start.Add(correctionHold)) != nil; barred != want || held != want {
 			t.Errorf("with a lag of %s: barred %t, held %t", lag, barred, held)
+		}
+		if c.Holds(s, start) == nil {
+			t.Errorf("with a lag of %s the next pod starts at once", lag)
 		}
 	}
 }

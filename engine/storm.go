@@ -122,12 +122,10 @@ func recent(list []Departure, now time.Time) []Departure {
 	return out
 }
 
-func (c Config) breaksStorms() bool { return c.Options.BreakStorms && c.KubeletLag == 0 }
-
 // barred says why a pod may not be evicted now; nil if it may. s.Gone has the last hour only. A pod
 // without an owner is not recreated: only the node's cap applies to it.
 func (c Config) barred(s State, pod *Pod, now time.Time) *Bar {
-	if !c.breaksStorms() {
+	if !c.Options.BreakStorms || c.KubeletLag > 0 {
 		return nil
 	}
 	if most := cmp.Or(c.PerHour, 30); len(s.Gone) >= most {
@@ -170,8 +168,11 @@ func (c Config) TurnedAway(s State, owner string, now time.Time) *Bar {
 	for range last.Repeats {
 		rest = min(2*rest, time.Hour)
 	}
+	if c.KubeletLag > 0 {
+		rest = correctionHold
+	}
 	bar := Bar{Owner: owner, Why: BackOff, Went: last.Repeats + 1, Until: last.At.Add(rest)}
-	if !ok || !c.breaksStorms() || !bar.Until.After(now) {
+	if !ok || !c.Options.BreakStorms || !bar.Until.After(now) {
 		return nil
 	}
 	if samples := s.Trend[last.Signal]; bar.Went == 1 && len(samples) > 0 {

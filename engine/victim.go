@@ -33,11 +33,11 @@ type policy struct {
 
 // choose sets the victim, or the reason why there is none.
 func (p policy) choose() {
-	victims := p.candidates()
-	hasCause := len(victims) > 0
-	if hasCause && p.config.KubeletLag > 0 {
-		victims = p.inKubeletsPlace(victims)
+	pick := p.candidates
+	if p.config.KubeletLag > 0 {
+		pick = p.inKubeletsPlace
 	}
+	victims := pick()
 	if len(victims) > 0 {
 		p.Victim = &victims[0]
 	}
@@ -55,7 +55,7 @@ func (p policy) choose() {
 	case p.Victim != nil:
 		p.Further = p.batch(victims)
 		return
-	case hasCause:
+	case p.config.KubeletLag > 0:
 		p.NoVictim = LeftToKubelet
 	case len(p.Barred) > 0:
 		p.NoVictim = "Protected"
@@ -189,7 +189,7 @@ func (p policy) eviction(g Grower, r Ranked, ranking []Ranked) Eviction {
 		at += line + min(p.Capacity/reserveShare, p.margin(), g.within(lookAhead))
 		retryAt = line + g.within(attributionTime) // with less, a successor that writes on can't be stopped in time
 	}
-	if at > p.Line && p.config.Options.Forecast && p.config.KubeletLag == 0 {
+	if at > p.Line && p.config.Options.Forecast {
 		t = lineAt(t.Signal, at)
 	}
 	e := p.config.evict(r.pod, t, p.stats[r.UID], p.observed())
@@ -201,12 +201,18 @@ func (p policy) eviction(g Grower, r Ranked, ranking []Ranked) Eviction {
 	} else {
 		e.WithinRequest = !r.Exceeds && r.Over.Sign() < 0
 	}
-	if ranking[0].UID != r.UID || p.config.KubeletLag > 0 { // the kubelet would evict another pod, so this one has to end while it waits
-		if e.GraceSeconds = min(e.GraceSeconds, waitedGraceSeconds); !r.pod.serves() {
-			e.GraceSeconds = min(e.GraceSeconds, 1) // it must not exit with 0 and count as done
-		}
+	if ranking[0].UID != r.UID {
+		e.GraceSeconds = r.pod.graceWhileKubeletWaits(e.GraceSeconds)
 	}
 	return *e
+}
+
+// graceWhileKubeletWaits shortens the grace period of a pod that has to end before the kubelet evicts another.
+func (p *Pod) graceWhileKubeletWaits(seconds int64) int64 {
+	if !p.serves() {
+		return min(seconds, 1) // it must not exit with 0 and count as done
+	}
+	return min(seconds, waitedGraceSeconds)
 }
 
 // unsettled says that the line was crossed a moment ago, and not by the victim. Writes that have no owner yet may

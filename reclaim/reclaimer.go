@@ -90,6 +90,8 @@ type Reclaimer struct {
 	Demand ImageDemand
 	// PlanOnly has Plan pick images as if the kubelet used cleave. Such a plan is not safe to carry out, so Run fails.
 	PlanOnly bool
+	// KeepsLastInstance keeps a container's last dead instance on a short disk too, as the kubelet does (CGC-6).
+	KeepsLastInstance bool
 
 	// These are needed only for a [Survey]. UsageOf is that of a container or a sandbox, without its logs. HostScopes
 	// has a scope without patterns for each of the node's disks.
@@ -137,7 +139,9 @@ func (r *Reclaimer) plan(ctx context.Context, t control.Target, assumeShort bool
 		err = errNoKubelet
 	case t.Kind == engine.DeadContainers:
 		var choice record.ContainerChoice
-		choice, err = r.Containers.Choice(ctx, containerPolicy(*s), r.Node.LayerBytes(t.Signal), t.Urgency != control.Routine)
+		policy := containerPolicy(*s)
+		policy.NoneUnderPressure = !r.KeepsLastInstance
+		choice, err = r.Containers.Choice(ctx, policy, r.Node.LayerBytes(t.Signal), t.Urgency != control.Routine)
 		step = record.Step{Kind: t.Kind, Containers: &choice, Items: choice.Items()}
 	default:
 		step, err = r.planImages(ctx, *s, t, assumeShort)

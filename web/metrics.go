@@ -303,13 +303,13 @@ func ofReclaim() []metric {
 		})
 	}
 	return []metric{
-		of(metric{kind: gauge, name: "cleave_decider_blind", help: "1 if eviction decisions are currently impossible, else 0; missing if reclaim is off. `cleave status` says why."}, func(r *Reclaim, put putter) {
+		of(metric{kind: gauge, name: "cleave_decider_blind", help: "1 if eviction decisions are currently impossible, else 0; missing without reclaim.enabled and crio.correctEvictions. `cleave status` says why."}, func(r *Reclaim, put putter) {
 			put.value(boolValue(r.Blind))
 		}),
 		of(metric{kind: gauge, name: "cleave_decider_paused", help: "1 while an operator has paused deletions and evictions, else 0."}, func(r *Reclaim, put putter) {
 			put.value(boolValue(r.Paused))
 		}),
-		of(metric{kind: counter, name: "cleave_decisions_total", labels: []string{"outcome"}, help: "Decisions about the disks, by outcome; missing if reclaim is off."}, func(r *Reclaim, put putter) {
+		of(metric{kind: counter, name: "cleave_decisions_total", labels: []string{"outcome"}, help: "Decisions about the disks, by outcome; missing without reclaim.enabled and crio.correctEvictions."}, func(r *Reclaim, put putter) {
 			putEach(put, r.Decisions)
 		}),
 		deletion("_expected_bytes_total", "Space that deletions were expected to free, by kind and rule.", func(d Deletion) int64 { return d.ExpectedBytes }),
@@ -330,7 +330,7 @@ func ofReclaim() []metric {
 		}),
 		of(metric{
 			kind: counter, name: "cleave_kubelet_waits_total", labels: []string{"result"},
-			help: "Calls of the kubelet that waited or were failed for a shortage, by result: relieved, unable, urgent, timeout, stopped or cancelled.",
+			help: "Calls of the kubelet that waited or were failed for a shortage, by result: relieved, corrected, unable, urgent, timeout, stopped or cancelled.",
 		}, func(r *Reclaim, put putter) { putEach(put, r.Waits) }),
 		of(metric{
 			kind: gauge, name: "cleave_forecast_seconds", labels: []string{"signal"},

@@ -1,9 +1,11 @@
 package control
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
+	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/garbage"
 )
 
@@ -12,7 +14,11 @@ func besideALaggingKubelet(t *testing.T, w world, idleBytes int64) (k *kubelet, 
 	t.Helper()
 	waits = new(bool)
 	w.available, w.pods, w.passive = short+gib, sizes{"idle": idleBytes, "writer": 0}, true
+	change := w.observed
 	w.observed = func(o *Observed) {
+		if change != nil {
+			change(o)
+		}
 		o.Config.KubeletLag, o.KubeletWaits, o.Images = time.Minute, *waits, garbage.ImagePolicy{HighPercent: 50, LowPercent: 40}
 	}
 	k = &kubelet{world: begin(t, w)}
@@ -30,7 +36,7 @@ func TestAPassiveControllerActsOnlyWhileTheKubeletWaits(t *testing.T) {
 		want      Answer
 		done      []string
 	}{
-		"the kubelet would take the idle pod": {world{}, gib, Relieved, []string{"pod writer"}},
+		"the kubelet would take the idle pod": {world{}, gib, Corrected, []string{"pod writer"}},
 		"images are enough":                   {world{images: sizes{"a": 5 * gib}}, gib, Relieved, []string{"image a"}},
 		"the idle pod goes either way":        {world{images: sizes{"a": 5 * gib}}, 30 * gib, Unable, nil},
 		"cleave only observes":                {world{dryRun: true}, gib, Unable, nil},
@@ -43,6 +49,39 @@ func TestAPassiveControllerActsOnlyWhileTheKubeletWaits(t *testing.T) {
 			k.calls(tc.want, 0, func(waited time.Duration) { *waits = true; k.runs(waited) })
 			k.did(tc.done...)
 		})
+	}
+}
+
+// The kubelet evicts if its second look finds a threshold met, or its minimum reclaim missing.
+func TestAPassThatWouldCostAnotherPodIsDropped(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(*Observed){
+		"a soft threshold": func(o *Observed) {
+			soft := threshold(engine.NodeFSAvailable, 2*short)
+			soft.Grace = time.Hour
+			o.Config.Thresholds = append(o.Config.Thresholds, soft)
+		},
+		"a minimum reclaim": func(o *Observed) { o.Config.Thresholds[0].MinReclaim = new(threshold("", 5*gib).Value) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			k, waits := besideALaggingKubelet(t, world{observed: change}, gib)
+			k.run(9500 * time.Millisecond)
+			k.calls(Relieved, 0, func(waited time.Duration) { *waits = true; k.runs(waited) })
+			k.did("pod writer")
+		})
+	}
+}
+
+func TestEachPassOfALaggingKubeletIsCorrected(t *testing.T) {
+	t.Parallel()
+	k, waits := besideALaggingKubelet(t, world{}, gib)
+	for i := range 10 {
+		k.run(9500 * time.Millisecond)
+		k.calls(Corrected, 0, func(waited time.Duration) { *waits = true; k.runs(waited) })
+		*waits = false
+		k.calls(NotShort, 0, k.runs) // its second look
+		k.available, k.pods[fmt.Sprint("writer-", i)] = short-gib, 2*gib
 	}
 }
 

@@ -30,6 +30,47 @@ type Relief struct {
 	shortAt, stepAt time.Time
 	// working says that space is being freed, stuck that a shortage was found that the controller can't end.
 	working, stuck bool
+	// correction is set under [engine.Config.KubeletLag].
+	correction *correction
+}
+
+// correction is what it takes to let a pass of the kubelet go on after cleave has evicted in its place.
+type correction struct {
+	// evictedAt is when the last eviction began.
+	evictedAt time.Time
+	// thresholds are all of the kubelet's. It takes a second look at them after its own deletions (REC-6), unless
+	// blind says that it has none for a short disk (REC-8).
+	thresholds []engine.Threshold
+	blind      bool
+	// ahead is what may be written until that look.
+	ahead map[engine.Signal]int64
+}
+
+// settles says that a pod was evicted during a wait, and that the kubelet's second look will find nothing more to do.
+func (c *correction) settles(since time.Time, seen engine.Observations) bool {
+	return c != nil && !c.evictedAt.Before(since) && !c.blind && !slices.ContainsFunc(c.thresholds, func(t engine.Threshold) bool {
+		o, ok := seen[t.Signal]
+		o.Available -= c.ahead[t.Signal]
+		return ok && t.StaysMet(o)
+	})
+}
+
+// noteCorrection follows the end of a pass.
+func (c *controller) noteCorrection() {
+	r, pass := &c.relief, c.pass.record
+	if c.config.KubeletLag == 0 {
+		r.correction = nil
+		return
+	}
+	if r.correction = cmp.Or(r.correction, &correction{}); len(pass.Evicted) == 0 {
+		return
+	}
+	next := correction{evictedAt: c.now, thresholds: c.config.Thresholds, ahead: map[engine.Signal]int64{}}
+	for _, a := range pass.Decision.Disks {
+		next.ahead[a.Threshold.Signal] = a.Rate * int64(staleFor/time.Second)
+		next.blind = next.blind || a.Short() && len(engine.ReclaimFor(a.Threshold.Signal, pass.Next.Layout.Layout())) == 0
+	}
+	r.correction = &next
 }
 
 // Relief says what the controller is doing about shortages.
@@ -71,6 +112,7 @@ func (c *controller) beginRelief() {
 // endRelief concludes from a pass whether its shortage is being ended.
 func (c *controller) endRelief() {
 	p, r := c.pass, &c.relief
+	c.noteCorrection()
 	if r.working, r.stuck = false, false; !c.passIsShort() {
 		return
 	}
@@ -91,7 +133,10 @@ func (c *controller) endRelief() {
 // has been: the kubelet then drops the pass, and begins the next one 10 s later.
 //
 // Once a call has passed during a shortage, no other waits or fails for it. The kubelet may be deleting then, and
-// evicts if the call after that fails (REC-5). The zero Wait is ready to use.
+// evicts if the call after that fails (REC-5).
+//
+// Under [engine.Config.KubeletLag] each call may wait, since each pass may pick the wrong pod. After an eviction it
+// passes if that is safe, so that the node has DiskPressure as after one of the kubelet. The zero Wait is ready to use.
 type Wait struct {
 	// since is when the first call of this shortage came; passed says that one was let through.
 	since  time.Time
@@ -121,6 +166,8 @@ const (
 	Waits Answer = "waits"
 	// Relieved fails the call.
 	Relieved Answer = "relieved"
+	// Corrected passes it after an eviction in the kubelet's place.
+	Corrected Answer = "corrected"
 	// Unable, Urgent and TimedOut leave the shortage to the kubelet.
 	Unable   Answer = "unable"
 	Urgent   Answer = "urgent"
@@ -132,6 +179,9 @@ func (w Wait) Ask(now time.Time, r Relief, call Call) (Wait, Answer) {
 	known := call.Seen != nil && r.lines != nil
 	urgent := call.Urgent || !call.Waiting && !w.dropping.IsZero() && now.Sub(w.dropping) >= dropLimit
 	if known && !r.Short(call.Seen) {
+		if call.Waiting && r.correction.settles(w.since, call.Seen) {
+			return Wait{passed: true}, Corrected
+		}
 		stale := now.Sub(r.shortAt) < staleFor
 		if call.Waiting || stale && !w.passed && !r.stuck && !urgent {
 			return Wait{passed: w.passed, dropping: cmp.Or(w.dropping, now)}, Relieved
@@ -144,7 +194,7 @@ func (w Wait) Ask(now time.Time, r Relief, call Call) (Wait, Answer) {
 	switch waited := now.Sub(w.since); {
 	case urgent:
 		return Wait{passed: true}, Urgent
-	case !known, w.passed, r.stuck, !r.working && min(waited, now.Sub(r.stepAt)) >= noticeLimit:
+	case !known, w.passed && r.correction == nil, r.stuck, !r.working && min(waited, now.Sub(r.stepAt)) >= noticeLimit:
 		return Wait{passed: true}, Unable
 	case waited >= WaitLimit:
 		return Wait{passed: true}, TimedOut

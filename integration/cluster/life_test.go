@@ -11,9 +11,8 @@ import (
 	"testing"
 	"time"
 
-	appsv1 "k8s.io/api/apps/v1"
+	"golang.org/x/sync/semaphore"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/kubeadm"
@@ -34,6 +33,9 @@ type life struct {
 	events []event
 }
 
+// mostNodes is how many nodes run at once. They mostly wait.
+const mostNodes = 6
+
 var bystanders = []string{"web", "db", "cache"}
 
 // appends is what a bystander does. It ends, and so is restarted, when a write fails.
@@ -49,23 +51,36 @@ func TestDiskLife(t *testing.T) {
 	all := []form{imagesApart, bothApart, layersApart}
 	// Below the threshold these have room for two passes of the kubelet.
 	large := nodeSpec{rootMiB: 12 << 10, diskMiB: 12 << 10}
+	running := semaphore.NewWeighted(mostNodes)
+	var lives sync.WaitGroup
+	defer lives.Wait()
 	for _, l := range []life{
 		{"images", all[:2], nodeSpec{}, []event{
 			{"six releases, with a small root disk", func(n lifeNode) []string { return n.rollOut(releases) }},
 			{"the image disk is full", lifeNode.fillImageDisk},
 		}},
+		{"new-kubelet", all[:1], nodeSpec{}, []event{{"a kubelet newer than the tested ones, and a pod with much data", lifeNode.upgradeKubelet}}},
 		{"losses", all, nodeSpec{}, []event{
 			{"the disk is copied to a larger one", func(n lifeNode) []string { return n.copyDisk(releases[0]) }},
 			{"the disk is mounted late", func(n lifeNode) []string { return n.mountLate(releases[0]) }},
 			{"the disk comes back empty", func(n lifeNode) []string { return n.loseDisk(releases[0]) }},
 			{"the way back", func(n lifeNode) []string { return n.goBack(releases[0]) }},
 		}},
+		{"small-writer", all[:1], nodeSpec{rootMiB: 50 << 10, diskMiB: 50 << 10}, []event{{"a pod writes 4 MiB a second near the threshold", lifeNode.creep}}},
 		{"writer", all, large, []event{{"a pod writes 16 MiB a second without end", func(n lifeNode) []string { return n.runAway(16, 3200, 0) }}}},
+		{"host-writer", all[:1], large, []event{{"a pod writes 800 MiB, and the host fills the disk", lifeNode.burstThenFill}}},
 		{"fast-writer", all, large, []event{{"a pod writes 48 MiB a second without end", func(n lifeNode) []string { return n.runAway(48, 2500, 1) }}}},
-		{"returning-writer", all[:1], large, []event{{"a Deployment's pods do that, one after the other", lifeNode.runAwayAgain}}},
-		{"new-kubelet", all[:1], nodeSpec{}, []event{{"a kubelet newer than the tested ones, and a pod with much data", lifeNode.upgradeKubelet}}},
+		{"returning-writer", all[:1], large, []event{{"each pod of a Deployment writes 1.6 GiB at once", func(n lifeNode) []string {
+			return n.deployWriters(1, "sleep 1; fallocate -l 1600M /model; "+idle)
+		}}}},
+		{"two-writers", all[:1], large, []event{{"two pods write 32 MiB a second each", func(n lifeNode) []string { return n.deployWriters(2, writes(32)) }}}},
 	} {
-		t.Run(l.name, func(t *testing.T) { b.live(t, l) })
+		nodes := int64(1 + len(l.forms))
+		must(t, running.Acquire(t.Context(), nodes))
+		lives.Go(func() {
+			defer running.Release(nodes)
+			t.Run(l.name, func(t *testing.T) { b.live(t, l) })
+		})
 	}
 }
 
@@ -219,52 +234,6 @@ func (n lifeNode) goBack(ref string) []string {
 		n.t.Errorf("the uninstall has left:\n%s", left)
 	}
 	return harm
-}
-
-// leaveForLayers fills the disk of writable layers until so many MiB are free.
-func (n lifeNode) leaveForLayers(mib int) {
-	if n.form == imagesApart {
-		n.leave("/", mib)
-	} else {
-		n.leave("/disks/a", mib)
-	}
-}
-
-func writes(mibPerSecond int) string {
-	return fmt.Sprintf("i=0; while :; do i=$((i+1)); fallocate -l %dM /$i; sleep 0.25; done", mibPerSecond/4)
-}
-
-// runAway has a pod fill the disk of its writable layer. In mode crio cleave has to correct so many evictions of the kubelet.
-func (n lifeNode) runAway(mibPerSecond, freeMiB, corrected int) []string {
-	n.leaveForLayers(freeMiB)
-	<-time.After(20 * time.Second) // the kubelet has seen the disk as it is
-	n.start("writer", kubeadm.Busybox, writes(mibPerSecond))
-	harm := n.awaitEviction("writer")
-	if n.form == imagesApart {
-		n.says("journalctl -u cleave | grep -c 'evicting a pod' || true", fmt.Sprintf("^%d\n", corrected))
-	}
-	return harm
-}
-
-// runAwayAgain has a Deployment replace the writer, for as long as three of its pods need to fill the disk.
-func (n lifeNode) runAwayAgain() []string {
-	n.leaveForLayers(2500)
-	<-time.After(20 * time.Second)
-	labels := map[string]string{"app": "writer"}
-	must(n.t, create(n.t.Context(), n.b.Client.AppsV1().Deployments(n.Name), &appsv1.Deployment{ObjectMeta: metav1.ObjectMeta{Name: "writer"}, Spec: appsv1.DeploymentSpec{
-		Selector: &metav1.LabelSelector{MatchLabels: labels},
-		Template: corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: labels}, Spec: corev1.PodSpec{
-			NodeSelector: map[string]string{corev1.LabelHostname: n.Name},
-			Containers:   []corev1.Container{{Name: "writer", Image: kubeadm.Busybox, Command: []string{"sh", "-c", writes(48)}}},
-		}},
-	}}))
-	<-time.After(150 * time.Second)
-	evicted := slices.DeleteFunc(n.b.history.podsIn(n.Name), func(p pod) bool { return p.Labels["app"] != "writer" || p.harm() != "evicted" })
-	if n.t.Log(len(evicted), "writers were evicted"); len(evicted) == 0 {
-		n.t.Error("no writer was evicted")
-	}
-	must(n.t, n.b.Client.AppsV1().Deployments(n.Name).Delete(n.t.Context(), "writer", metav1.DeleteOptions{}))
-	return n.harmed(bystanders...)
 }
 
 // awaitEviction returns what the eviction of a pod has cost the others.

@@ -318,6 +318,9 @@ type ModeStatus struct {
 	Plugin   nriplugin.Status  `json:"plugin"`
 	// Unmeasured are the containers that the kubelet can't measure until they are recreated.
 	Unmeasured []nriplugin.Container `json:"unmeasured,omitempty"`
+	// Correcting is "yes" if cleave corrects the kubelet's evictions, or else says why not. It is empty without
+	// crio.correctEvictions.
+	Correcting string `json:"correcting,omitempty"`
 	// Problems are all reasons why the kubelet has a wrong view of the disks, each with its remedy.
 	Problems []string `json:"problems,omitempty"`
 }
@@ -369,6 +372,9 @@ func (s *ModeStatus) Write(out *page.Writer) {
 		default:
 			out.Printf("Its summary is wrong: %s\n", seen.Wrong)
 		}
+	}
+	if s.Correcting != "" {
+		out.Printf("cleave corrects evictions for which its figures are too old: %s\n", s.Correcting)
 	}
 	for _, p := range s.Problems {
 		out.Printf("! Kubelet: %s\n", p)

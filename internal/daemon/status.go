@@ -29,7 +29,7 @@ func (p *process) describe(ctx context.Context, s *view.Status, state *node.Stat
 	}
 	if p.crio != nil {
 		s.CRIO = p.crio.Status(state)
-		s.CRIO.Problems = append(s.CRIO.Problems, p.reclaim.Shortfalls()...)
+		s.CRIO.Problems, s.CRIO.Correcting = append(s.CRIO.Problems, p.reclaim.Shortfalls()...), p.reclaim.Correcting()
 	}
 	if p.limits != nil {
 		s.Limits = new(p.limits.Status())

@@ -64,7 +64,7 @@ func New(p Parts) *Gate {
 	g := &Gate{parts: p, counts: Counts{Results: map[string]int64{}}}
 	g.disks.read = p.Poll
 	g.headroom.read = func() (struct{}, error) { return struct{}{}, p.Headroom() }
-	for _, result := range []control.Answer{control.Relieved, control.Unable, control.Urgent, control.TimedOut, Stopped, Cancelled} {
+	for _, result := range []control.Answer{control.Relieved, control.Corrected, control.Unable, control.Urgent, control.TimedOut, Stopped, Cancelled} {
 		g.counts.Results[string(result)] = 0
 	}
 	return g

@@ -41,6 +41,8 @@ func (o Outcome) reason() string {
 	switch o.Result {
 	case control.Relieved:
 		return "the disk shortage has ended"
+	case control.Corrected:
+		return "cleave has evicted the pod that it would have with current figures; it goes on, and reports DiskPressure"
 	case Stopped:
 		return "cleave stopped or handed over while it was freeing space"
 	case Cancelled:

@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -106,6 +107,33 @@ func (r *Service) Shortfalls() (out []string) {
 		out = append(out, "it may evict the wrong pod for one that fills a disk quickly, and cleave can't correct that: "+why)
 	}
 	return out
+}
+
+// Correcting says whether evictions are corrected at this moment, and if not why; empty if that is not configured. r may be nil.
+func (r *Service) Correcting() string {
+	if r == nil || !r.opt.Config.CorrectsEvictions() {
+		return ""
+	}
+	why := cmp.Or(r.obstacle(), r.withoutAPIServer())
+	if why == "" {
+		if err := r.headroom(); err != nil {
+			why = "the kubelet may not wait: " + err.Error()
+		}
+	}
+	if why != "" {
+		return "not at present: " + why
+	}
+	return "yes"
+}
+
+// withoutAPIServer says why no eviction can be requested; empty if nothing is known against it.
+func (r *Service) withoutAPIServer() string {
+	for _, s := range r.opt.Node.Pods().Sources {
+		if s.Name == kube.SourceAPIServer && s.Problem != "" && r.opt.Config.Reclaim.EvictBy != config.EvictStandalone {
+			return "evictions need the API server: " + s.Problem
+		}
+	}
+	return ""
 }
 
 // obstacle says why nothing can be deleted or evicted; empty if something can.

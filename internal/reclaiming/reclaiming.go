@@ -4,6 +4,7 @@
 package reclaiming
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -101,7 +102,7 @@ func newService(o Options) *Service {
 	cfg, n, store, log := o.Config, o.Node, o.Store, o.Log
 	r := &Service{opt: o, locks: imagelock.New()}
 	r.reclaimer = reclaimer.New(cfg, n, o.Runtime, store, r.locks)
-	r.reclaimer.PlanOnly = cfg.Mode == config.ModeObserve
+	r.reclaimer.PlanOnly, r.reclaimer.KeepsLastInstance = cfg.Mode == config.ModeObserve, !cfg.Reclaim.Enabled
 	r.planner = plan.NewPlanner(n, store, r.reclaimer)
 	r.messenger = &messenger{node: n, lastUsage: o.LastUsage, note: o.Note, imagesDeleted: o.ImagesDeleted}
 	r.files = statedir.New(statedir.Options{
@@ -123,13 +124,18 @@ func newService(o Options) *Service {
 	r.pulls = evict.NewPulls(cfg, r.loop, n, store, o.Runtime, reclaimer.Snapshotter(cfg), func(p pullroom.Refusal) { r.opt.Note(view.RefusedEvent(p)) })
 	r.waits = kubeletwait.New(kubeletwait.Parts{
 		Kubelet: n.Settings, Relief: r.loop.Relief, Poll: n.Poll,
-		Headroom: func() error { return kubeletwait.Headroom(node.KubeletOn(n.Settings(), n.State().Layout)) },
+		Headroom: r.headroom,
 		Ended:    func(o kubeletwait.Outcome) { r.opt.Note(o.Event()) },
 	})
 	r.admission = evict.NewAdmission(cfg, r.loop, r.pods, o.StartedAt, func(pod admission.Pod, why string) {
 		r.opt.Note(view.HoldEvent(time.Now(), pod.Namespace+"/"+pod.Name, pod.UID, why))
 	})
 	return r
+}
+
+// headroom says why the kubelet may not wait for the sake of memory or process IDs; nil if it may.
+func (r *Service) headroom() error {
+	return kubeletwait.Headroom(node.KubeletOn(r.opt.Node.Settings(), r.opt.Node.State().Layout))
 }
 
 // openFiles restores the pause and, in mode observe, the comparison with the kubelet.
@@ -173,6 +179,7 @@ func (r *Service) Observe() node.Observation {
 	o.Since, o.Config.SpareLastingData = r.files.Since(), cfg.Reclaim.SpareHostPathWriters
 	if o.KubeletWaits = r.waits.Counts().Waiting > 0; cfg.CorrectsEvictions() {
 		o.Config.KubeletLag, o.Config.Options.OldLogs = kubeletLag, cfg.Reclaim.Enabled
+		o.Incomplete = cmp.Or(o.Incomplete, r.withoutAPIServer()) // the kubelet must not wait in vain
 	}
 	return o
 }
