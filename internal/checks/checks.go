@@ -6,9 +6,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cleave-cri/cleave/config"
@@ -96,9 +98,14 @@ func Examine(ctx context.Context, cfg config.Config, fixedRuntime bool) ([]docto
 	for _, r := range examineKubelet(ctx, cfg, kubeletapi.Client{TokenFile: cfg.CRIO.KubeletTokenFile}.Reader(ctx), locate) {
 		if r.Check == "mode cri" && r.Level == doctor.Warn && noCleave != "" { // the kubelet is not connected to it
 			e.skipped[noCleave]++
-		} else {
-			e.results = append(e.results, r)
+			continue
 		}
+		if r.Check == "mode crio" && cfg.Mode == config.ModeCRIO && passesThrough(ctx, own) {
+			r = doctor.Failed("the pass-through serves in place of cleave, so the kubelet does not see its disks and evicts nothing for them",
+				"run `cleave bypass --off`, and restart the kubelet if it has started meanwhile; `journalctl -u cleave` says why cleave has stopped")
+			r.Check = "mode crio"
+		}
+		e.results = append(e.results, r)
 	}
 	e.run(ctx, "", doctor.Check{Name: "host files", Run: func(ctx context.Context) doctor.Result { return checkHostFiles(ctx, cfg, locate) }})
 	if cfg.Kube.Taint && cfg.Kube.TaintStyle == "" {
@@ -148,6 +155,12 @@ func examineRunning(ctx context.Context, socket string) (out []doctor.Result) {
 		out = append(out, s.Logs.Result())
 	}
 	return out
+}
+
+// passesThrough reports whether the process on a socket is `cleave serve --passthrough`, which has no control socket to ask.
+func passesThrough(ctx context.Context, socket string) bool {
+	command, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", unixsock.Listener(ctx, socket)))
+	return err == nil && slices.Contains(strings.Split(string(command), "\x00"), "--passthrough")
 }
 
 func checkRoot(context.Context) doctor.Result {
