@@ -304,10 +304,7 @@ func (n *movingNode) replace(name string, folders ...string) string {
 func TestDisksAtABoot(t *testing.T) {
 	eachLayout(t, func(t *testing.T, split bool) {
 		n := newMovingNode(t, disk.Ext4, split)
-		n.prepare()
-		n.down()
-		n.up()
-		testnode.Must(t, n.disks.Settle(t.Context()), n.disks.Free(t.Context()))
+		n.moved()
 		n.run("first")
 		folder, first := n.layout.Images.Folder, n.Disks["images"].Path()
 		refused := func(when, want string) {
@@ -446,4 +443,90 @@ func TestInheritedImageDisk(t *testing.T) {
 		n.StartPod(ctx, t, "again", "sleep 86400")
 		n.runImage("own-image", ownImage)
 	})
+}
+
+// moved completes the move, as an install does.
+func (n *movingNode) moved() {
+	n.t.Helper()
+	n.prepare()
+	n.down()
+	n.up()
+	testnode.Must(n.t, n.disks.Settle(n.t.Context()), n.disks.Free(n.t.Context()))
+}
+
+func TestReadOnlyDiskIsGivenUp(t *testing.T) {
+	t.Parallel()
+	n := newMovingNode(t, disk.Ext4, false)
+	n.moved()
+	n.run("first")
+	outage := func() *disks.Outage {
+		o, err := n.disks.Outage()
+		testnode.Must(t, err)
+		return o
+	}
+	readOnly := func(option string) { n.sh(`mount -o "remount,bind,$2" "$1"`, n.mountpoint, option) }
+	if o := outage(); o != nil {
+		t.Fatalf("a disk that works is lost: %v", o.Cause)
+	}
+	readOnly("ro")
+	planned := outage().Layout
+	if err := n.disks.Abandon(t.Context(), planned); err == nil || !strings.Contains(err.Error(), "systemctl reboot") {
+		t.Fatalf("giving up a disk under a running container: %v", err)
+	}
+
+	n.boot()
+	if err := n.attach(); err == nil || !strings.Contains(n.disks.Failure(), "the disk of "+n.layout.Images.Folder+" is read-only: see `dmesg`") {
+		t.Errorf("on a read-only disk: %v", err)
+	}
+	readOnly("rw")
+	if err := n.disks.Abandon(t.Context(), planned); err == nil {
+		t.Fatal("a disk was given up that has come back since the plan")
+	}
+	readOnly("ro")
+	testnode.Must(t, n.disks.Abandon(t.Context(), planned), n.disks.Abandon(t.Context(), planned))
+	if failure := n.disks.Failure(); failure != "" {
+		t.Errorf("without the disk the node still says: %s", failure)
+	}
+	readOnly("rw")
+	n.up()
+	testnode.Pull(bounded(t), t, n.Client, appImage)
+	n.run("second")
+	if list, err := n.disks.Purge(t.Context(), false); err != nil || len(list) > 0 {
+		t.Errorf("a purge deletes %v of the lost disk: %v", list, err)
+	}
+	n.sh(`test -s "$1"/containerd/*bolt/meta.db`, n.layout.Images.Folder)
+}
+
+func TestPurgeAfterALaterMove(t *testing.T) {
+	t.Parallel()
+	n := newMovingNode(t, disk.Ext4, false)
+	back := func() {
+		testnode.Must(t, n.disks.WantBack(bounded(t)))
+		n.down()
+		n.up()
+	}
+	refused := func(when string) {
+		t.Helper()
+		if _, err := n.disks.Purge(t.Context(), false); err == nil {
+			t.Fatal("a purge is not refused", when)
+		}
+	}
+	n.moved()
+	old, id := n.run("old")
+	back()
+	refused("under a running container")
+
+	n.layout.Images.Folder += "-later"
+	n.moved()
+	if list, err := n.disks.Purge(t.Context(), false); err != nil || len(list) > 0 {
+		t.Errorf("a purge deletes %v while the node is on the disk: %v", list, err)
+	}
+	back()
+	refused("under a container from the first move")
+	n.intact("old", id)
+	testnode.Must(t, old.Remove(bounded(t)))
+	testnode.Await(t, "a purge", patience, func() error { _, err := n.disks.Purge(t.Context(), false); return err })
+	if left := n.sh(`find "$1" -name containerd`, n.mountpoint); left != "" {
+		t.Errorf("the purge has left:\n%s", left)
+	}
 }

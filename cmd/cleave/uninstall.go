@@ -12,7 +12,7 @@ import (
 )
 
 func uninstallCommand() *cobra.Command {
-	var yes, purge, restart bool
+	var yes, purge, restart, withoutDisk bool
 	cmd := &cobra.Command{
 		Use:   "uninstall",
 		Short: "Remove cleave from this node and restore all files",
@@ -27,6 +27,11 @@ that a drain leaves, such as static ones. It stops the kubelet and removes the
 containers of all pods on that snapshotter, also those of Jobs, and asks no
 disruption budget. The kubelet then creates them again.
 
+It also refuses while a disk of --images or --containers can't be used, which
+may only be late. --without-disk gives that disk up, and needs no running
+containerd: all containers are created anew, and the images of that disk are
+pulled again. The files on it stay untouched.
+
 The state folder stays. --purge, now or later, also deletes the snapshotter's
 database and its files on both roots. It refuses if a snapshot is left, if
 another disk is mounted there, or if there are files that the snapshotter did
@@ -37,6 +42,7 @@ not create.`,
 	cmd.Flags().BoolVar(&yes, "yes", false, "run the steps instead of only showing them")
 	cmd.Flags().BoolVar(&purge, "purge", false, "also delete the split snapshotter's files and database")
 	cmd.Flags().BoolVar(&restart, "restart-pods", false, "restart the pods that use the split snapshotter")
+	cmd.Flags().BoolVar(&withoutDisk, "without-disk", false, "give up a disk that is dead or not mounted, with its images and containers")
 	ignorePressure := ignorePressureFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
 		_, configured, err := s.loadForInstall()
@@ -48,6 +54,9 @@ not create.`,
 			return err
 		}
 		ignorePressure(in)
+		if withoutDisk {
+			in.GiveUpDisks()
+		}
 		var restarted []string
 		if restart {
 			restarts := &nodeinstall.Restarts{May: func(p nodeinstall.Pod) bool { restarted = append(restarted, p.String()); return true }}

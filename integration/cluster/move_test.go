@@ -51,8 +51,17 @@ func TestMove(t *testing.T) {
 		n.sh("cleave install --offline --yes " + strings.ReplaceAll(n.flags, secondDisk, "/mnt/mistyped"))
 		must(t, n.Reboot(t.Context()))
 		n.says("cleave status | head -1", "^STOP .*/mnt/mistyped")
-		n.sh("cleave uninstall --yes")
+		n.sh("cleave uninstall --yes --purge; test $(ls /mnt/second) = lost+found")
 		n.has("new", used)
+	})
+	each("lost", append(two, layersApart), func(t *testing.T, f form) { b.join(t, "lost-"+f.name, f, nodeSpec{}).uninstallWithoutDisk(used, unused) })
+	each("bypassed", []form{imagesApart}, func(t *testing.T, f form) {
+		n := b.join(t, "bypassed-"+f.name, f, nodeSpec{})
+		n.sh("cleave bypass")
+		n.says("cleave doctor", `fail +mode crio +the pass-through[^\n]*\n?[^\n]*cleave bypass --off`)
+		n.sh("cleave bypass --off")
+		n.says("cleave doctor", `pass +mode crio`)
+		n.sh("cleave uninstall --yes --restart-pods --purge; test $(ls /mnt/second) = lost+found")
 	})
 	each("inherited", append(two, plainMount), func(t *testing.T, f form) {
 		first := b.boot(t, "first-"+f.name, f, nodeSpec{})
@@ -216,6 +225,29 @@ func (n lifeNode) moveReleased(ref string) {
 	n.sh("cleave uninstall --yes --restart-pods --purge; test $(ls /mnt/second) = lost+found")
 	n.create("last", kubeadm.Busybox, corev1.PullIfNotPresent, idle)
 	n.awaitPod("last", "runs", pod.runs)
+}
+
+// uninstallWithoutDisk boots a node whose disk does not come. containerd has discarded the compressed layers of one image.
+func (n lifeNode) uninstallWithoutDisk(used, discarded string) {
+	n.start("old", used, idle)
+	n.sh("crictl pull " + discarded + `; ctr -n k8s.io content ls | awk '$2 ~ /^5[0-9.]*MB$/ {print $1}' | xargs ctr -n k8s.io content rm`)
+	n.swap("dead")
+	command := n.remedy("is not mounted", "cleave uninstall")
+	const list = "find /disks/a -printf '%p %s %T@\\n' | sort | sha256sum"
+	files := n.out(list)
+	n.says("cleave uninstall --yes --restart-pods --purge 2>&1", `(?s)is not mounted.*--without-disk.*Nothing was changed`)
+	n.says(command, `WARNING: .*pulled again.*stay untouched`)
+	n.t.Log(n.out(command + " --yes --purge"))
+	n.in("old", "true")
+	if n.form == layersApart {
+		n.has("kept", used)
+	}
+	n.create("pulled", discarded, corev1.PullIfNotPresent, idle)
+	n.awaitPod("pulled", "runs", pod.runs)
+	left := n.out("cleave status | grep ^STOP || true; find /etc/systemd /etc/containerd /var/lib/containerd -name '*cleave*'; find /mnt/second /var/lib/cleave-* -mindepth 1 2>/dev/null || true")
+	if left != "" || n.out(list) != files {
+		n.t.Errorf("the uninstall has changed the lost disk, or has left:\n%s", left)
+	}
 }
 
 // joinFromUserData does what deploy/examples/cloud-init-kubeadm.yaml does.

@@ -24,6 +24,8 @@ import (
 // problemFile is the usual [Node.Problem].
 const problemFile = "/run/cleave/disks-problem"
 
+func (n Node) problemPath() string { return cmp.Or(n.Problem, problemFile) }
+
 // Attach brings the disks into the wanted layout, before containerd or the split snapshotter starts. It completes a move,
 // renews what was lost, and mounts the folders. While containerd runs it does nothing. After an error containerd must not
 // start. recovered says that the attempt before this one had failed.
@@ -42,7 +44,7 @@ func (n Node) Attach(ctx context.Context) (recovered bool, _ error) {
 		}
 		return err
 	})
-	path := cmp.Or(n.Problem, problemFile)
+	path := n.problemPath()
 	if err != nil {
 		return false, errors.Join(err, os.MkdirAll(filepath.Dir(path), 0o755), atomicwriter.WriteFile(path, []byte(err.Error()), 0o644))
 	}
@@ -63,7 +65,7 @@ func (n Node) Failure() string {
 	if !exists(n.statePath()) {
 		return ""
 	}
-	text, _ := os.ReadFile(cmp.Or(n.Problem, problemFile)) //nolint:errcheck // then there is none
+	text, _ := os.ReadFile(n.problemPath()) //nolint:errcheck // then there is none
 	return string(text)
 }
 
@@ -188,10 +190,8 @@ func errRunning(l Layout) error {
 // renew starts anew with the images that the image disk has, and without containers: their records on one disk no longer fit
 // their files on the other.
 func (n Node) renew(ctx context.Context, s *state, l Layout) error {
-	for _, folder := range []string{l.layersFolder(), filepath.Join(l.Root, overlayFolder)} {
-		if running, err := runsOn(folder); err != nil || running {
-			return errors.Join(err, errRunning(l))
-		}
+	if running, err := l.hasContainers(); err != nil || running {
+		return errors.Join(err, errRunning(l))
 	}
 	fmt.Fprintln(n.Out, "a disk is empty or was replaced: keeping the images that", l.Images.Folder, "has, and forgetting all containers")
 	// From here on no marker fits, until all is done.

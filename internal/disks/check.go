@@ -81,11 +81,7 @@ func (d Disk) ours(holds role) error {
 
 // present checks all disks, and notes where they are mounted.
 func (l *Layout) present() error {
-	for _, holds := range slices.Sorted(maps.Keys(l.disks())) {
-		d := &l.Images
-		if holds == holdsContainers {
-			d = &l.Containers
-		}
+	for holds, d := range l.eachDisk() {
 		mountpoint, err := d.mounted(holds, l.Root)
 		if err == nil {
 			err = d.ours(holds)
@@ -108,6 +104,14 @@ func runsOn(folder string) (found bool, err error) {
 	return found, err
 }
 
+// hasContainers reports whether a container runs, from before the move or after it.
+func (l Layout) hasContainers() (bool, error) {
+	if running, err := runsOn(l.layersFolder()); err != nil || running {
+		return running, err
+	}
+	return runsOn(filepath.Join(l.Root, overlayFolder))
+}
+
 // layersFolder is the path below which containers find their writable layers after the move.
 func (l Layout) layersFolder() string {
 	return cmp.Or(l.Containers.Folder, filepath.Join(l.Root, overlayFolder))
@@ -119,8 +123,7 @@ func (l Layout) inherits(s *state) (bool, error) {
 	if err != nil || !l.Images.Apart || !m.Complete || !exists(l.movedMainDatabase()) {
 		return false, err
 	}
-	// After a move back the node's ID is complete only on a copy of its former disk.
-	return m.ID != s.ID || s.Inherits || s.Left != nil && s.Wanted == nil, nil
+	return m.ID != s.ID || s.Inherits, nil
 }
 
 func exists(path string) bool {
@@ -202,17 +205,19 @@ func (p part) movable(database string) error {
 	return nil
 }
 
-// ExamineBack is [Node.Examine] for the way back to containerd's root. It is zero if nothing has moved.
+// ExamineBack is [Node.Examine] for the way back to containerd's root, from the disks that are not lost. It is zero if
+// nothing has moved there.
 func (n Node) ExamineBack() (Move, error) {
 	s, err := n.read()
 	if err != nil || s.Current == nil {
 		return Move{}, err
 	}
-	if err := s.Current.present(); err != nil {
-		return Move{}, err
+	l := *s.Current
+	if o := s.outage(); o != nil {
+		l = o.Layout
 	}
-	t, err := n.backward(*s.Current)
-	if err != nil {
+	t, err := n.backward(l)
+	if err != nil || t.mirrors == nil {
 		return Move{}, err
 	}
 	tasks, err := t.plan(true)

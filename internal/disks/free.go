@@ -117,39 +117,3 @@ func (p part) unused(sameBoot bool) ([]string, error) {
 		return slices.ContainsFunc(used, func(u string) bool { return filepath.Join(p.old(), u) == path })
 	}), err
 }
-
-// Purge deletes the copy that a move back has left on the disks, and lists it. With dry it only lists it.
-func (n Node) Purge(ctx context.Context, dry bool) (list []string, _ error) {
-	s, err := n.read()
-	if err != nil || s.Left == nil || s.Wanted != nil {
-		return nil, err
-	}
-	if err := s.Left.present(); err != nil {
-		return nil, err
-	}
-	for _, p := range s.Left.parts() {
-		used, err := links(p.name, p.target, p.source)
-		if err != nil {
-			return nil, err
-		}
-		if len(used) > 0 {
-			return nil, fmt.Errorf("%s stays, because containers from before the uninstall have files there: recreate their pods, and run `cleave uninstall --yes --purge` again", filepath.Dir(p.source))
-		}
-	}
-	for _, d := range s.Left.disks() {
-		if m, err := d.marker(); err != nil || m.ID != s.ID || m.Complete { // it is gone, or another node's by now
-			continue
-		}
-		if list = append(list, d.path()); dry {
-			continue
-		}
-		if err := d.empty(ctx); err != nil {
-			return list, err
-		}
-		if err := removeTree(ctx, d.path()); err != nil {
-			return list, err
-		}
-	}
-	slices.Sort(list)
-	return list, nil
-}

@@ -8,6 +8,7 @@
 package disks
 
 import (
+	"iter"
 	"path/filepath"
 
 	"go.uber.org/zap"
@@ -36,6 +37,8 @@ type Disk struct {
 	Apart bool `json:"apart,omitempty"`
 	// Mountpoint is where that disk was mounted when it was first used.
 	Mountpoint string `json:"mountpoint,omitempty"`
+	// Lost says that the way back has to do without it.
+	Lost bool `json:"lost,omitempty"`
 }
 
 // Split reports whether the layout needs the split snapshotter.
@@ -77,6 +80,17 @@ func (l Layout) disks() map[role]Disk {
 	return map[role]Disk{holdsBoth: l.Images}
 }
 
+// eachDisk is [Layout.disks] in a fixed order, for changing them.
+func (l *Layout) eachDisk() iter.Seq2[role, *Disk] {
+	return func(yield func(role, *Disk) bool) {
+		if !l.Split() {
+			yield(holdsBoth, &l.Images)
+		} else if yield(holdsContainers, &l.Containers) {
+			yield(holdsImages, &l.Images)
+		}
+	}
+}
+
 // path is that of one of our entries on a disk.
 func (d Disk) path(name ...string) string {
 	return filepath.Join(append([]string{d.Folder, split.ContainerdFolder}, name...)...)
@@ -92,9 +106,12 @@ type part struct {
 // old is where the files are that were at the target before the move, and where those are collected that move back.
 func (p part) old() string { return p.target + ".cleave-old" }
 
-func (l Layout) parts() (out []part) {
+// parts are the folders that are on the disks, unless those are lost.
+func (l Layout) parts() []part { return l.partsOn(func(d Disk) bool { return !d.Lost }) }
+
+func (l Layout) partsOn(wanted func(Disk) bool) (out []part) {
 	add := func(d Disk, name, target string) {
-		if d.Apart {
+		if d.Apart && wanted(d) {
 			out = append(out, part{name, target, d.path(name)})
 		}
 	}

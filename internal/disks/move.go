@@ -41,9 +41,10 @@ func (n Node) claim(s *state, l *Layout) (transfer, error) {
 	}
 	if s.ID == "" || s.Inherits != inherits {
 		s.ID, s.Inherits = rand.Text(), inherits
-		if err := n.save(s); err != nil {
-			return transfer{}, err
-		}
+	}
+	s.remember(*l)
+	if err := n.save(s); err != nil {
+		return transfer{}, err
 	}
 	for holds, d := range l.disks() {
 		if inherits && holds != holdsContainers {
@@ -60,6 +61,7 @@ func (n Node) claim(s *state, l *Layout) (transfer, error) {
 func (n Node) Want(ctx context.Context, l Layout) error {
 	return n.locked(ctx, func(s *state) error {
 		if s.Wanted = s.Current; s.Wanted == nil {
+			l.Images.Lost, l.Containers.Lost = false, false
 			s.Wanted = &l
 		}
 		return n.save(s)
@@ -126,7 +128,12 @@ func (n Node) moveIn(ctx context.Context, s *state) error {
 	if err := errors.Join(noteBoot(n.oldNote()), l.markAll(s.ID, true)); err != nil {
 		return err
 	}
-	*s = state{Wanted: &l, Current: &l, ID: s.ID, Importing: l.Split()}
+	for at, left := range s.Leftovers {
+		if l.Split() && left.Store == storeWhole && left.Database == l.Database { // this layout has taken it over
+			s.Leftovers[at].Store = ""
+		}
+	}
+	*s = state{Wanted: &l, Current: &l, ID: s.ID, Importing: l.Split(), Leftovers: s.Leftovers}
 	return n.save(s)
 }
 
@@ -184,14 +191,27 @@ func (l Layout) setAside() error {
 func (n Node) moveOut(ctx context.Context, s *state) error {
 	l := *s.Current
 	fmt.Fprintln(n.Out, "moving containerd's files back to", l.Root)
+	if err := n.copyBack(ctx, l); err != nil {
+		return err
+	}
+	if err := noteBoot(l.Images.path(bootName)); err != nil {
+		return err
+	}
+	return n.commitBack(s, l)
+}
+
+// copyBack completes the copies beside the mounts, while containerd is stopped.
+func (n Node) copyBack(ctx context.Context, l Layout) error {
 	t, err := n.backward(l)
 	if err != nil {
 		return err
 	}
-	if err := n.copy(ctx, t, true); err != nil {
-		return err
-	}
-	if err := errors.Join(noteBoot(l.Images.path(bootName)), l.markAll(s.ID, false)); err != nil {
+	return n.copy(ctx, t, true)
+}
+
+// commitBack makes those copies the ones that count.
+func (n Node) commitBack(s *state, l Layout) error {
+	if err := l.markAll(s.ID, false); err != nil {
 		return err
 	}
 	s.Current, s.Leaving = nil, &l
@@ -217,6 +237,14 @@ func (n Node) leave(s *state) error {
 			return err
 		}
 	}
-	s.Left, s.Leaving = s.Leaving, nil
+	switch left := s.remember(*s.Leaving); {
+	case !left.Split():
+	case left.Images.Lost || left.Containers.Lost:
+		left.Store = storeAbandoned
+	default:
+		left.Store = storeWhole
+	}
+	// A later move then takes a lost disk, or a copy of one, for another install's, and keeps its images.
+	s.Leaving, s.ID = nil, ""
 	return n.save(s)
 }

@@ -25,8 +25,10 @@ type Node struct {
 	StateDir string
 	// Out gets lines of progress.
 	Out io.Writer
-	// StopSnapshotter stops a running split snapshotter, whose database has to move. Only [Node.Attach] needs it.
+	// StopSnapshotter stops a running split snapshotter, whose database has to move. [Node.Attach] and [Node.Abandon] need it.
 	StopSnapshotter func(context.Context) error
+	// PurgeSnapshotter deletes or only lists the files of a layout's split snapshotter, for [Node.Purge]. nil leaves them.
+	PurgeSnapshotter func(_ context.Context, _ Layout, dry bool) ([]string, error)
 	// Problem is the file that says why the last [Node.Attach] has failed. It has to be gone after a boot. Empty means [problemFile].
 	Problem string
 }
@@ -38,10 +40,11 @@ type state struct {
 	// for containerd's own root. Writing Current is what completes a move.
 	Wanted  *Layout `json:"wanted,omitempty"`
 	Current *Layout `json:"current,omitempty"`
-	// Leaving is the former Current after a move back, until its folders have their names again. Then it is Left, for a purge.
+	// Leaving is the former Current after a move back, until its folders have their names again.
 	Leaving *Layout `json:"leaving,omitempty"`
-	Left    *Layout `json:"left,omitempty"`
-	// ID is in the markers of the disks whose records fit each other and this node.
+	// Leftovers are the layouts that a move has begun to fill and no purge has deleted, the newest last.
+	Leftovers []leftover `json:"leftovers,omitempty"`
+	// ID is in the markers of the disks whose records fit each other and this node. A move back ends it.
 	ID string `json:"id,omitempty"`
 	// Inherits says that the wanted image disk has come with images.
 	Inherits bool `json:"inherits,omitempty"`
@@ -115,12 +118,6 @@ func (n Node) Layouts() (current, wanted *Layout, _ error) {
 	return s.Current, s.Wanted, err
 }
 
-// Left is the layout that the node has moved back from; nil if there is none.
-func (n Node) Left() *Layout {
-	s, _ := n.read() //nolint:errcheck // then there is none
-	return s.Left
-}
-
 // markerName is the file that makes a folder ours. It is written before anything else there.
 const markerName = "cleave-disk.json"
 
@@ -158,9 +155,12 @@ func (d Disk) mark(m marker) error {
 	return errors.Join(err, f.Sync(), f.Close(), statefile.SyncDir(d.path()))
 }
 
-// markAll gives each disk its marker.
+// markAll gives each disk that is not lost its marker.
 func (l Layout) markAll(id string, complete bool) error {
 	for holds, d := range l.disks() {
+		if d.Lost {
+			continue
+		}
 		if err := d.mark(marker{Holds: holds, ID: id, Complete: complete}); err != nil {
 			return err
 		}

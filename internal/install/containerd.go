@@ -115,7 +115,7 @@ func (n node) keepsImages(ctx context.Context, p install.Plan) (install.Plan, er
 	if dropIn == "" {
 		return p, nil
 	}
-	_, err := n.lostImages(ctx, dropIn)
+	_, err := n.lostImages(ctx, dropIn, n.restarts != nil)
 	if errors.Is(err, snapshotter.ErrImages) {
 		return p, fmt.Errorf("%w\nNothing was changed", err)
 	}
@@ -125,14 +125,14 @@ func (n node) keepsImages(ctx context.Context, p install.Plan) (install.Plan, er
 	return p, nil
 }
 
-// lostImages checks the images for a containerd without a drop-in; empty names the usual one. If pods may be restarted, those
+// lostImages checks the images for a containerd without a drop-in; empty names the usual one. With removes, those
 // that can be pulled again are no error, and it returns their IDs.
-func (n node) lostImages(ctx context.Context, dropIn string) ([]string, error) {
+func (n node) lostImages(ctx context.Context, dropIn string, removes bool) ([]string, error) {
 	target, err := n.containerd(ctx, ctdconfig.Target{})
 	if err != nil {
 		return nil, err
 	}
-	return snapshotter.CheckImagesWithout(ctx, n.cfg, target, cmp.Or(dropIn, ctdconfig.DropInBeside(target.MainFile)), n.restarts != nil)
+	return snapshotter.CheckImagesWithout(ctx, n.cfg, target, cmp.Or(dropIn, ctdconfig.DropInBeside(target.MainFile)), removes)
 }
 
 // edited is the path of the drop-in with a usual one's name that steps change; empty if none.

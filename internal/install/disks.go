@@ -27,7 +27,12 @@ const (
 )
 
 func (n node) disks() disks.Node {
-	return disks.Node{StateDir: n.cfg.StateDir, Out: cmp.Or(n.out, io.Discard)}
+	return disks.Node{StateDir: n.cfg.StateDir, Out: cmp.Or(n.out, io.Discard), StopSnapshotter: stopSnapshotter}
+}
+
+func stopSnapshotter(ctx context.Context) error {
+	_, err := systemctl(ctx, install.VerbStop, systemd.SnapshotterService)
+	return err
 }
 
 // moveDisks performs an action with [install.VerbDisks].
@@ -45,6 +50,15 @@ func (n node) moveDisks(ctx context.Context, what, layout string) error {
 		return n.disks().Cancel(ctx)
 	case install.DisksBack:
 		return n.disks().WantBack(ctx)
+	case disksAbandon:
+		return n.disks().Abandon(ctx, l)
+	case disksRecover:
+		return startDependents(ctx)
+	case disksTidy:
+		if err := n.tidyAfterOutage(context.WithoutCancel(ctx)); err != nil { // a rollback would stop a node that works
+			fmt.Fprintf(n.out, "Warning: %v\n`cleave uninstall --yes --purge` deletes the layers that are left.\n", err)
+		}
+		return nil
 	case install.DisksFree:
 		// The node works by now. A rollback for the sake of room would need the very copies that are being deleted.
 		if err := n.freeOldDisk(context.WithoutCancel(ctx), l); err != nil {
@@ -105,10 +119,7 @@ func FreeOldDisk(ctx context.Context, stateDir string, out io.Writer) error {
 
 // MountDisks is [disks.Node.Attach] under systemd.
 func MountDisks(ctx context.Context, stateDir string, out io.Writer) error {
-	d := disks.Node{StateDir: stateDir, Out: out, StopSnapshotter: func(ctx context.Context) error {
-		_, err := systemctl(ctx, install.VerbStop, systemd.SnapshotterService)
-		return err
-	}}
+	d := disks.Node{StateDir: stateDir, Out: out, StopSnapshotter: stopSnapshotter}
 	recovered, err := d.Attach(ctx)
 	if err != nil {
 		return err

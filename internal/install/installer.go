@@ -65,6 +65,8 @@ type Installer struct {
 	movesAtOnce bool
 	// ignoresPressure is set by [Installer.IgnorePressure].
 	ignoresPressure bool
+	// givesUpDisks is set by [Installer.GiveUpDisks].
+	givesUpDisks bool
 }
 
 // bootedMark exists if systemd runs the node (sd_booted(3)).

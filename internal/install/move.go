@@ -299,43 +299,16 @@ func (i *Installer) checkRoomFor(ctx context.Context, move disks.Move) error {
 }
 
 // checkWayBack checks that containerd's root has room for what an uninstall moves back.
-func (i *Installer) checkWayBack(ctx context.Context, p *install.Plan) error {
+func (i *Installer) checkWayBack(ctx context.Context, p *install.Plan, outage bool) error {
 	move, err := i.node.disks().ExamineBack()
 	if err != nil || move.To == "" {
 		return err
 	}
 	p.Notes = append(p.Notes, fmt.Sprintf("%s of images are copied back to %s", page.Bytes(clamp.Uint64(move.Bytes)), move.To))
-	p.Notes = append(p.Notes, "running containers may have files on the other disk: keep it mounted, and delete nothing there, until their pods are recreated")
+	if !outage {
+		p.Notes = append(p.Notes, "running containers may have files on the other disk: keep it mounted, and delete nothing there, until their pods are recreated")
+	}
 	return i.checkRoomFor(ctx, move)
-}
-
-// awaited is the layout of an offline install whose disks have never been there; nil on any other node. containerd has not
-// started with it, so no container has ever used its split snapshotter.
-func (i *Installer) awaited() *disks.Layout {
-	current, wanted, err := i.node.disks().Layouts()
-	if err != nil || current != nil || i.installer().Ready() != nil {
-		return nil
-	}
-	return wanted
-}
-
-// withoutDisks adapts an uninstall to a containerd that still waits for its disks.
-func (i *Installer) withoutDisks(p install.Plan) (install.Plan, error) {
-	wanted := i.awaited()
-	if wanted == nil {
-		return p, nil
-	}
-	p.Steps = slices.DeleteFunc(p.Steps, func(s transaction.Step) bool { return len(s.Do) == 1 && s.Do[0].Verb == install.VerbRelease })
-	layout, err := json.Marshal(wanted)
-	p.Steps = slices.Insert(p.Steps, 0, transaction.Step{
-		Title: "start containerd without the disks, to which nothing has moved",
-		Do: []transaction.Action{
-			{Verb: install.VerbDisks, Args: []string{install.DisksCancel, string(layout)}},
-			{Verb: install.VerbRestart, Args: []string{containerdUnit}},
-		},
-		Undo: []transaction.Action{{Verb: install.VerbDisks, Args: []string{install.DisksUse, string(layout)}}},
-	})
-	return p, err
 }
 
 // moveInstalled plans a move on a node that has cleave.

@@ -184,12 +184,9 @@ func (i *Installer) TakeBack(ctx context.Context, why error, keepSnapshotter boo
 	}
 	plan := i.forced().UndoProxy
 	if !keepSnapshotter {
-		plan = func() (install.Plan, error) { return i.forced().Undo(nil) }
+		plan = func() (install.Plan, error) { p, _, err := i.undo(); return p, err }
 	}
 	p, err := plan()
-	if err == nil && !keepSnapshotter {
-		p, err = i.withoutDisks(p)
-	}
 	if err == nil && !keepSnapshotter && i.HasSplit() {
 		if err = i.node.unused(ctx, []string{i.cfg.Runtime.Endpoint.Path()}); err != nil {
 			err = fmt.Errorf("%w\nDrain the node (kubectl drain), and try again", err)

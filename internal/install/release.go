@@ -137,7 +137,11 @@ func (n node) release(ctx context.Context) error {
 
 // removeLostImages removes the images that containerd could not unpack for its other snapshotter. The kubelet pulls them again.
 func (n node) removeLostImages(ctx context.Context, s *store) error {
-	lost, _ := n.lostImages(ctx, "") //nolint:errcheck // the plan has checked what it could
+	lost, _ := n.lostImages(ctx, "", true) //nolint:errcheck // the plan has checked what it could
+	return s.removeImages(ctx, lost)
+}
+
+func (s *store) removeImages(ctx context.Context, lost []string) error {
 	for _, id := range lost {
 		if _, err := s.images.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: id}}); err != nil {
 			return fmt.Errorf("remove image %s, whose compressed layers are gone: %w", id, err)

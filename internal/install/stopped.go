@@ -14,8 +14,14 @@ import (
 func Stopped(ctx context.Context, cfg config.Config) string {
 	i := &Installer{cfg: cfg, node: node{cfg: cfg}, out: io.Discard}
 	d := i.node.disks()
-	if failure := d.Failure(); failure != "" || !cfg.Snapshotter.Enabled() {
+	if failure := d.Failure(); failure != "" {
+		if o, _ := i.outage(); o != nil && o.Cause != nil { //nolint:errcheck // then the failure says so
+			failure += ". If the disk is lost, see `" + withoutDiskCommand + "`"
+		}
 		return failure
+	}
+	if !cfg.Snapshotter.Enabled() {
+		return ""
 	}
 	if _, err := i.record(); err != nil || !i.HasSplit() {
 		return ""

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
+	"slices"
 
 	"go.uber.org/zap"
 
+	"github.com/cleave-cri/cleave/internal/disks"
 	"github.com/cleave-cri/cleave/internal/snapshotter"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/systemd/install"
@@ -18,7 +21,11 @@ func (i *Installer) UninstallPlan(ctx context.Context) (install.Plan, error) {
 	if err := i.installer().Ready(); err != nil && !i.UnfinishedSplit() {
 		return install.Plan{}, err // before containerd is asked, which may not answer in that state
 	}
-	if i.HasSplit() && i.awaited() == nil {
+	p, outage, err := i.undo()
+	if err != nil {
+		return p, err
+	}
+	if i.HasSplit() && !outage {
 		users, err := i.node.users(ctx)
 		if err != nil {
 			return install.Plan{}, errors.Join(err, i.installer().Ready())
@@ -27,34 +34,52 @@ func (i *Installer) UninstallPlan(ctx context.Context) (install.Plan, error) {
 			return install.Plan{}, inUse(users)
 		}
 	}
-	p, err := i.installer().Undo(nil)
-	if err != nil {
-		return p, err
-	}
 	if err := i.node.servable(ctx, p.Steps); err != nil {
 		return p, err
 	}
-	if err := i.checkWayBack(ctx, &p); err != nil {
+	if err := i.checkWayBack(ctx, &p, outage); err != nil {
 		return p, fmt.Errorf("%w\nNothing was changed", err)
 	}
-	if i.awaited() != nil {
-		return i.withoutDisks(p)
+	if outage {
+		return p, nil
 	}
 	return i.node.keepsImages(ctx, p)
 }
 
-// Purge deletes what an uninstall has left on the disks, and the split snapshotter's database; with dry it
+// undo plans the steps of an uninstall. outage says that they don't need containerd, which is not on its disks.
+func (i *Installer) undo() (_ install.Plan, outage bool, _ error) {
+	o, err := i.outage()
+	if err != nil {
+		return install.Plan{}, false, err
+	}
+	if o == nil {
+		p, err := i.installer().Undo(nil)
+		return p, false, err
+	}
+	p, err := i.undoInOutage(*o)
+	if err != nil {
+		err = fmt.Errorf("%w.\nNothing was changed", err)
+	}
+	return p, true, err
+}
+
+// Purge deletes what uninstalls have left on the disks, and the split snapshotter's database; with dry it
 // only lists that. See [split.Purge] for when it refuses.
 func (i *Installer) Purge(ctx context.Context, dry bool) error {
-	cfg := i.cfg
-	left := i.node.disks().Left()
-	if left != nil && left.Split() { // the uninstall has restored the configuration
-		cfg.Snapshotter.ImageRoot, cfg.Snapshotter.ContainerRoot = left.Images.Folder, left.Containers.Folder
+	d, s := i.node.disks(), i.cfg.Snapshotter
+	d.PurgeSnapshotter = func(ctx context.Context, l disks.Layout, dry bool) ([]string, error) {
+		cfg := i.cfg // the uninstall has restored the configuration
+		cfg.Snapshotter.ImageRoot, cfg.Snapshotter.ContainerRoot, cfg.Snapshotter.Database = l.Images.Folder, l.Containers.Folder, l.Database
+		return snapshotter.Purge(ctx, cfg, zap.NewNop(), dry)
 	}
-	list, err := i.node.disks().Purge(ctx, dry)
-	if err == nil && (left == nil || left.Split()) {
+	left := d.Left()
+	list, err := d.Purge(ctx, dry)
+	ofMove := slices.ContainsFunc(left, func(l disks.Layout) bool {
+		return l.Images.Folder == filepath.Clean(s.ImageRoot) && l.Containers.Folder == filepath.Clean(s.ContainerRoot)
+	})
+	if err == nil && !ofMove && (s.Enabled() || len(left) == 0) {
 		var layers []string
-		layers, err = snapshotter.Purge(ctx, cfg, zap.NewNop(), dry)
+		layers, err = snapshotter.Purge(ctx, i.cfg, zap.NewNop(), dry)
 		list = append(list, layers...)
 	}
 	verb := "deleted"
@@ -64,6 +89,9 @@ func (i *Installer) Purge(ctx context.Context, dry bool) error {
 	for _, path := range list {
 		fmt.Fprintf(i.out, "%s: %s\n", verb, path)
 	}
+	if err == nil && len(list) == 0 {
+		fmt.Fprintln(i.out, "There is nothing to purge.")
+	}
 	return err
 }
 
@@ -71,8 +99,14 @@ func (i *Installer) Purge(ctx context.Context, dry bool) error {
 // and no other process may look.
 func (i *Installer) PurgeNote() (string, error) {
 	s := i.cfg.Snapshotter
-	if current, _, _ := i.node.disks().Layouts(); current != nil && !current.Split() { //nolint:errcheck // the plan has read it
+	if o, _ := i.outage(); o != nil { //nolint:errcheck // the plan has read it
+		return "--purge then deletes what cleave has on the disks that can be used", nil
+	}
+	if current, _, _ := i.node.disks().Layouts(); current != nil && !current.Split() { //nolint:errcheck // as above
 		return "--purge then deletes containerd's files in " + current.Images.Folder, nil
+	}
+	if left := i.node.disks().Left(); !s.Enabled() && len(left) > 0 {
+		return "--purge then deletes what an earlier install has left in " + left[len(left)-1].Images.Folder, nil
 	}
 	if !s.Enabled() {
 		return "", fmt.Errorf("nothing to purge: %w", snapshotter.ErrNotConfigured)

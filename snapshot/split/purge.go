@@ -203,13 +203,18 @@ func (p *purge) remove(ctx context.Context, role fence.Role, name string, marker
 	return root.SyncDir(".")
 }
 
+// DatabaseFiles are the files that belong to a database, and last the database itself.
+func DatabaseFiles(database string) []string {
+	return []string{boltfile.NewBallast(database, 0).Path(), database + usageSuffix, database}
+}
+
 func (p *purge) removeDatabase() (err error) {
 	dir, err := rootdir.Open(filepath.Dir(p.opts.Database))
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, dir.Close()) }()
-	for _, path := range []string{boltfile.NewBallast(p.opts.Database, p.opts.BallastBytes).Path(), p.opts.Database + usageSuffix, p.opts.Database} {
+	for _, path := range DatabaseFiles(p.opts.Database) {
 		if err := dir.RemoveFile(filepath.Base(path)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}

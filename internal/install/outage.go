@@ -1,0 +1,92 @@
+package install
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/cleave-cri/cleave/internal/disks"
+	"github.com/cleave-cri/cleave/internal/snapshotter"
+	"github.com/cleave-cri/cleave/systemd/install"
+	"github.com/cleave-cri/cleave/systemd/install/transaction"
+)
+
+// What [install.VerbDisks] does in an uninstall without the disks.
+const (
+	disksAbandon = "abandon"
+	disksRecover = "recover"
+	disksTidy    = "tidy"
+)
+
+// withoutDiskCommand shows the uninstall of a node that has lost a disk.
+const withoutDiskCommand = "cleave uninstall --without-disk"
+
+// GiveUpDisks lets an uninstall take a disk that can't be used for lost.
+func (i *Installer) GiveUpDisks() { i.givesUpDisks = true }
+
+// outage is nil unless an install is complete, and containerd is not on its disks.
+func (i *Installer) outage() (*disks.Outage, error) {
+	if i.installer().Ready() != nil || !i.Touched() {
+		return nil, nil
+	}
+	return i.node.disks().Outage()
+}
+
+// undoInOutage plans an uninstall that asks nothing of containerd.
+func (i *Installer) undoInOutage(o disks.Outage) (install.Plan, error) {
+	title := "give up the move: containerd has never used the disks"
+	if o.Moved {
+		title = "give up the lost disk, and copy back what another one has"
+		if err := o.Idle(); err != nil {
+			return install.Plan{}, fmt.Errorf("%w\nThe uninstall can't do without it, because %w", o.Cause, err)
+		}
+		if !i.givesUpDisks {
+			return install.Plan{}, fmt.Errorf("%w\nOnly if the disk is lost for good, run `%s`. Then %s", o.Cause, withoutDiskCommand, loss(o.Layout))
+		}
+	}
+	layout, err := json.Marshal(o.Layout)
+	if err != nil {
+		return install.Plan{}, err
+	}
+	action := func(what string) transaction.Action {
+		return transaction.Action{Verb: install.VerbDisks, Args: []string{what, string(layout)}}
+	}
+	p, err := i.installer().UndoStopped(containerdUnit, transaction.Step{
+		Title: title, Do: []transaction.Action{action(disksAbandon)},
+		Undo: []transaction.Action{action(install.DisksUse), {Verb: install.VerbRestart, Args: []string{containerdUnit, "--no-block"}}},
+	})
+	if err != nil {
+		return p, err
+	}
+	last := &p.Steps[len(p.Steps)-1]
+	if last.Do = append(last.Do, action(disksRecover)); !o.Moved {
+		return p, nil
+	}
+	p.Notes = append(p.Notes, "WARNING: "+loss(o.Layout))
+	if o.Layout.Split() {
+		p.Steps = append(p.Steps, transaction.Step{Title: "delete the split snapshotter's layers on the remaining disk", Do: []transaction.Action{action(disksTidy)}})
+	}
+	return p, nil
+}
+
+// loss says what a node loses with the lost disks of a layout.
+func loss(l disks.Layout) string {
+	folders, images := l.Images.Folder, "all images are pulled again, and one that is in no registry is lost"
+	switch {
+	case !l.Images.Lost:
+		folders, images = l.Containers.Folder, "images stay, but one whose compressed layers were discarded is pulled again"
+	case l.Containers.Lost:
+		folders += " and " + l.Containers.Folder
+	}
+	return "all containers are created anew, without what they have written; " + images + ". The files in " + folders + " stay untouched"
+}
+
+// tidyAfterOutage deletes the split snapshotter's layers, and the images that containerd can't unpack again.
+func (n node) tidyAfterOutage(ctx context.Context) error {
+	lost, errLost := n.lostImages(ctx, "", true)
+	if errors.Is(errLost, snapshotter.ErrImages) { // the layers are all that is left of those images
+		return errLost
+	}
+	return errors.Join(errLost, n.withStore(func(s *store) error { return s.removeImages(ctx, lost) }), n.disks().DeleteAbandoned(ctx))
+}
