@@ -26,6 +26,16 @@ type Mount struct {
 	Options string
 }
 
+// Upper is the upper folder of an overlay, by the path with which it was mounted; empty if it has none, or that is relative.
+func (m Mount) Upper() string {
+	for option := range strings.SplitSeq(m.Options, ",") {
+		if upper, ok := strings.CutPrefix(option, "upperdir="); ok && strings.HasPrefix(upper, "/") {
+			return Unescape(upper)
+		}
+	}
+	return ""
+}
+
 // EachMount calls do for each mount of this process's mount table, in its order: of several at one
 // mountpoint the one mounted last comes last. It asks no filesystem and keeps nothing: a user who
 // may mount may make a hundred thousand mounts. The strings share one buffer, so clone what you

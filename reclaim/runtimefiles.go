@@ -5,7 +5,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 
 	"github.com/cleave-cri/cleave/fsstats"
@@ -93,10 +92,9 @@ func unmounted(upper string) error {
 	}
 	var mounted error
 	err = fsstats.EachMount(func(m fsstats.Mount) {
-		_, path, _ := strings.Cut(m.Options, "upperdir=")
 		// Only a folder with the same number is looked at: another may be on a disk that hangs.
-		if path, _, _ = strings.Cut(path, ","); filepath.Base(filepath.Dir(path)) == filepath.Base(filepath.Dir(upper)) {
-			if other, err := os.Stat(fsstats.Unescape(path)); err == nil && os.SameFile(own, other) {
+		if path := m.Upper(); filepath.Base(filepath.Dir(path)) == filepath.Base(filepath.Dir(upper)) {
+			if other, err := os.Stat(path); err == nil && os.SameFile(own, other) {
 				mounted = errors.New("its writable layer is mounted")
 			}
 		}

@@ -269,22 +269,12 @@ func (t *mountTable) add(m fsstats.Mount) {
 	}
 	kind := kindOf(m.Type)
 	if kind == overlay {
-		if upper := upperOf(m.Options); upper != "" && t.upperBytes+len(upper) <= mostUpperBytes {
+		if upper := m.Upper(); upper != "" && t.upperBytes+len(upper) <= mostUpperBytes {
 			t.uppers[m.ID] = strings.Clone(upper)
 			t.upperBytes += len(upper)
 		}
 	}
 	t.mounts[m.ID] = mount{m.Device, kind}
-}
-
-// upperOf returns the upper folder of an overlay from its options, empty if it has none.
-func upperOf(options string) string {
-	for option := range strings.SplitSeq(options, ",") {
-		if upper, ok := strings.CutPrefix(option, "upperdir="); ok && strings.HasPrefix(upper, "/") {
-			return fsstats.Unescape(upper)
-		}
-	}
-	return ""
 }
 
 // OnOverlay lists the processes whose root is an overlay with an upper folder for which meant
@@ -335,7 +325,7 @@ func rootIs(pid string, meant func(upper string) bool) (is bool, _ error) {
 		if m.Mountpoint == "/" {
 			upper = ""
 			if m.Type == "overlay" {
-				upper = strings.Clone(upperOf(m.Options))
+				upper = strings.Clone(m.Upper())
 			}
 		}
 	})

@@ -40,9 +40,8 @@ func PID(ctx context.Context, conn grpc.ClientConnInterface, id string) (pid int
 // has them in overlay.
 func upperOf(pid int, named string) (upper string) {
 	err := fsstats.NewProber().Mounts(pid, func(m fsstats.Mount) {
-		if _, rest, ok := strings.Cut(m.Options, ",upperdir="); ok && m.Mountpoint == "/" && upper == "" {
-			rest, _, _ = strings.Cut(rest, ",")
-			upper = filepath.Clean(strings.Clone(fsstats.Unescape(rest)))
+		if found := m.Upper(); found != "" && m.Mountpoint == "/" && upper == "" {
+			upper = filepath.Clean(strings.Clone(found))
 		}
 	})
 	if err != nil || !filepath.IsAbs(named) || !fsstats.Within(upper, filepath.Dir(named)) {

@@ -96,11 +96,7 @@ func (l *Layout) present() error {
 
 // runsOn reports whether a container runs whose writable layer is below a folder, by the path with which it was mounted.
 func runsOn(folder string) (found bool, err error) {
-	err = fsstats.EachMount(func(m fsstats.Mount) {
-		_, upper, ok := strings.Cut(m.Options, "upperdir=")
-		upper, _, _ = strings.Cut(upper, ",")
-		found = found || ok && fsstats.Within(fsstats.Unescape(upper), folder)
-	})
+	err = fsstats.EachMount(func(m fsstats.Mount) { found = found || fsstats.Within(m.Upper(), folder) })
 	return found, err
 }
 

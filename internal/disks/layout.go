@@ -13,6 +13,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/cleave-cri/cleave/snapshot/inventory"
 	"github.com/cleave-cri/cleave/snapshot/split"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 )
@@ -51,7 +52,7 @@ const (
 	overlayFolder  = "io.containerd.snapshotter.v1.overlayfs"
 	criFolder      = "io.containerd.grpc.v1.cri"
 	// taskFolder stays beside criFolder. A task that ends frees a block there, which on a full disk is what the record of its end needs.
-	taskFolder = "io.containerd.runtime.v2.task"
+	taskFolder = inventory.TaskFolder
 )
 
 // Folders on the image disk beside those: for the split snapshotter's database, and for layers on their way into it.

@@ -24,12 +24,9 @@ import (
 
 	"github.com/cleave-cri/cleave/internal/shell"
 	"github.com/cleave-cri/cleave/internal/upstream"
+	"github.com/cleave-cri/cleave/snapshot/inventory"
 	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 )
-
-// gcLabel with a snapshotter's name, on an image's config, makes containerd keep that one's layers (containerd,
-// docs/garbage-collection.md).
-const gcLabel = "containerd.io/gc.ref.snapshot."
 
 // leaseName is the name of the lease that is created to trigger garbage collection.
 const leaseName = "cleave-uninstall"
@@ -238,7 +235,7 @@ func (s *store) list(ctx context.Context) ([]*snapshotsapi.Info, error) {
 // unlabel removes a snapshotter's label from the content that has the label of having. An update with an empty value removes a label
 // (containerd, core/metadata/boltutil, WriteLabels).
 func (s *store) unlabel(ctx context.Context, snapshotter, having string) error {
-	label := gcLabel + snapshotter
+	label := inventory.SnapshotLabel + snapshotter
 	stream, err := s.content.List(ctx, &contentapi.ListContentRequest{Filters: []string{fmt.Sprintf("labels.%q", label)}})
 	if err != nil {
 		return errgrpc.ToNative(err)
@@ -253,7 +250,7 @@ func (s *store) unlabel(ctx context.Context, snapshotter, having string) error {
 			return errgrpc.ToNative(err)
 		}
 		for _, info := range answer.GetInfo() {
-			if info.GetLabels()[label] != "" && info.GetLabels()[gcLabel+having] != "" {
+			if info.GetLabels()[label] != "" && info.GetLabels()[inventory.SnapshotLabel+having] != "" {
 				digests = append(digests, info.GetDigest())
 			}
 		}

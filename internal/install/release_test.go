@@ -21,6 +21,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/cleave-cri/cleave/internal/upstream"
+	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
 // fakeContainerd has one namespace, and refuses what containerd would refuse.
@@ -159,13 +160,13 @@ func TestRelease(t *testing.T) {
 	t.Parallel()
 	f := &fakeContainerd{
 		users:     []*containersapi.Container{{ID: "other", Snapshotter: "overlayfs"}},
-		blobs:     []*contentapi.Info{{Digest: "sha256:1", Labels: map[string]string{gcLabel + "cleave": "c"}}, {Digest: "sha256:2"}},
+		blobs:     []*contentapi.Info{{Digest: "sha256:1", Labels: map[string]string{inventory.SnapshotLabel + "cleave": "c"}}, {Digest: "sha256:2"}},
 		snapshots: []*snapshotsapi.Info{committed("a", ""), committed("b", "a"), committed("c", "b"), committed("d", "a")},
 	}
 	if err := serveFake(t, f).release(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	want := []string{"unlabel sha256:1 labels." + gcLabel + "cleave", "remove c", "remove b", "remove d", "remove a", "collect"}
+	want := []string{"unlabel sha256:1 labels." + inventory.SnapshotLabel + "cleave", "remove c", "remove b", "remove d", "remove a", "collect"}
 	if !slices.Equal(f.did, want) {
 		t.Errorf("it did %q, want %q", f.did, want)
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/cleave-cri/cleave/config"
@@ -28,8 +27,7 @@ func (n node) unused(ctx context.Context, sockets []string) error {
 	})
 	if !answered && n.cfg.Snapshotter.Enabled() {
 		err := fsstats.EachMount(func(m fsstats.Mount) {
-			_, upper, ok := strings.Cut(m.Options, "upperdir=")
-			if upper, _, _ = strings.Cut(upper, ","); ok && fsstats.Within(fsstats.Unescape(upper), filepath.Clean(n.cfg.Snapshotter.ContainerRoot)) {
+			if fsstats.Within(m.Upper(), filepath.Clean(n.cfg.Snapshotter.ContainerRoot)) {
 				users = append(users, "the container that is mounted on "+m.Mountpoint)
 			}
 		})

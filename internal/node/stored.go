@@ -27,9 +27,6 @@ import (
 // answerWithin is how long a command waits for a list from containerd before it takes the one in its files.
 const answerWithin = 2 * time.Second
 
-// tasksFolder has a bundle for each running container, by namespace and ID, below containerd's state folder.
-const tasksFolder = "io.containerd.runtime.v2.task"
-
 // storedRuntime puts containerd's files beside its API. They have what never changes of a layer or a container,
 // without a call for each, and everything else while containerd does not answer.
 type storedRuntime struct {
@@ -119,9 +116,8 @@ func mountedLayers() map[string]string {
 	out := map[string]string{}
 	_ = fsstats.EachMount(func(m fsstats.Mount) { //nolint:errcheck // then none is known
 		bundle, isRoot := strings.CutSuffix(m.Mountpoint, "/rootfs")
-		if _, upper, ok := strings.Cut(m.Options, "upperdir="); ok && isRoot && strings.Contains(bundle, "/"+tasksFolder+"/") {
-			upper, _, _ = strings.Cut(upper, ",")
-			out[strings.Clone(filepath.Base(bundle))] = strings.Clone(fsstats.Unescape(upper))
+		if upper := m.Upper(); upper != "" && isRoot && strings.Contains(bundle, "/"+inventory.TaskFolder+"/") {
+			out[strings.Clone(filepath.Base(bundle))] = strings.Clone(upper)
 		}
 	})
 	return out
@@ -231,7 +227,7 @@ func (r *storedRuntime) workloads(ctx context.Context) (Workloads, error) {
 
 // firstProcess reads a container's first process from its bundle; ok is false if that has ended.
 func (r *storedRuntime) firstProcess(id string) (pid int, ok bool) {
-	text, err := os.ReadFile(filepath.Join(r.at.state, tasksFolder, r.namespace, id, "init.pid"))
+	text, err := os.ReadFile(filepath.Join(r.at.state, inventory.TaskFolder, r.namespace, id, "init.pid"))
 	if r.at.state == "" || err != nil {
 		return 0, false
 	}

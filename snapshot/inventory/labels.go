@@ -13,9 +13,8 @@ const (
 	labelExpire    = "containerd.io/gc.expire"
 	labelFlat      = "containerd.io/gc.flat"
 
-	labelContentRef  = "containerd.io/gc.ref.content"
-	labelImageRef    = "containerd.io/gc.ref.image"
-	labelSnapshotRef = "containerd.io/gc.ref.snapshot."
+	labelContentRef = "containerd.io/gc.ref.content"
+	labelImageRef   = "containerd.io/gc.ref.image"
 
 	labelContainerBack = "containerd.io/gc.bref.container"
 	labelContentBack   = "containerd.io/gc.bref.content"
@@ -25,6 +24,9 @@ const (
 	labelSnapshotIf = "containerd.io/gc.cond.snapshot"
 	labelUsedAt     = "containerd.io/gc.cond.value-usedat"
 )
+
+// SnapshotLabel, followed by a snapshotter's name, is the label by which an image's configuration keeps its top layer.
+const SnapshotLabel = "containerd.io/gc.ref.snapshot."
 
 // Matters says whether a label is relevant here; others need not be kept.
 func Matters(label string) bool {
@@ -86,7 +88,7 @@ func refersTo(label, value string) (target, bool) {
 	if named(label, labelImageRef) {
 		return target{kind: nodeRecord, key: value}, true
 	}
-	if name, ok := snapshotterOf(label, labelSnapshotRef); ok {
+	if name, ok := snapshotterOf(label, SnapshotLabel); ok {
 		return target{kind: nodeSnapshot, snapshotter: name, key: value}, true
 	}
 	return target{}, false

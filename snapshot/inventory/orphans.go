@@ -10,6 +10,9 @@ import (
 	"time"
 )
 
+// TaskFolder has a folder for each running container, by namespace and ID, below containerd's root and below its state folder.
+const TaskFolder = "io.containerd.runtime.v2.task"
+
 // OrphanKind is the kind of an object without an owner.
 type OrphanKind string
 
@@ -276,7 +279,7 @@ func strayMount(mountpoint string, around Surroundings, k known) (proof string) 
 	switch {
 	case !ok:
 		return ""
-	case len(parts) >= 4 && parts[0] == "io.containerd.runtime.v2.task" && !k.ids[[2]string{parts[1], parts[2]}]:
+	case len(parts) >= 4 && parts[0] == TaskFolder && !k.ids[[2]string{parts[1], parts[2]}]:
 		return "containerd has no container " + parts[2] + " in namespace " + parts[1]
 	case len(parts) >= 4 && parts[0] == "io.containerd.grpc.v1.cri" && parts[1] == "sandboxes" && !k.ids[[2]string{around.CRINamespace, parts[2]}]:
 		return "containerd has no sandbox " + parts[2] + " in namespace " + around.CRINamespace

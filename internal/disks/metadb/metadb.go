@@ -16,14 +16,12 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
+	"github.com/cleave-cri/cleave/snapshot/inventory"
 	"github.com/cleave-cri/cleave/snapshot/split/boltfile"
 )
 
 // newestVersion is that of containerd 1.7 to 2.4.
 const newestVersion = 4
-
-// gcLabel, followed by a snapshotter's name, is the label by which an image's configuration keeps its top layer.
-const gcLabel = "containerd.io/gc.ref.snapshot."
 
 // DB is a database during a transaction.
 type DB struct{ top *bolt.Bucket }
@@ -194,8 +192,8 @@ func (d DB) copyLayers(o DB, namespace, from, to string, moved map[string]string
 	}
 	blobs := at(d.top, namespace, "content", "blob")
 	for _, digest := range names(blobs) {
-		if labels := at(blobs, digest, "labels"); labels != nil && at(target, text(labels, gcLabel+from)) != nil {
-			err = errors.Join(err, labels.Put([]byte(gcLabel+to), []byte(text(labels, gcLabel+from))))
+		if labels := at(blobs, digest, "labels"); labels != nil && at(target, text(labels, inventory.SnapshotLabel+from)) != nil {
+			err = errors.Join(err, labels.Put([]byte(inventory.SnapshotLabel+to), []byte(text(labels, inventory.SnapshotLabel+from))))
 		}
 	}
 	return errors.Join(err, target.SetSequence(max(source.Sequence(), target.Sequence())))
