@@ -39,9 +39,10 @@ func checkDisks(ctx context.Context, cfg config.Config, locate locateFunc, k *ku
 // installedDisksChecks are those of the disks that an install has set up, if there is something to say.
 func installedDisksChecks(ctx context.Context, cfg config.Config) []doctor.Check {
 	var result doctor.Result
-	if why := install.Stopped(ctx, cfg); why != "" {
+	disks := install.ReadDisks(cfg)
+	if why := disks.Stopped(ctx); why != "" {
 		result = doctor.Failed("no pod can start: "+why, "do that, and check again")
-	} else if lacks, command := install.Weakness(cfg); lacks != "" {
+	} else if lacks, command := disks.Weakness(); lacks != "" {
 		result = doctor.Warned(lacks, "run `"+command+"`; no container restarts")
 	} else {
 		return nil

@@ -16,7 +16,7 @@ import (
 func (p *process) describe(ctx context.Context, s *view.Status, state *node.State) {
 	s.Version, s.Mode, s.PID, s.StartedAt, s.Listen = p.opt.Version, p.mode(), os.Getpid(), p.startedAt, p.endpoint()
 	s.Runtime, s.Proxy, s.Memory = inspect.RuntimeStatus(ctx, p.upstream, p.cfg.Runtime.Endpoint.String()), p.proxy.Counters(), footprint.Read()
-	s.Undone, s.Stopped = p.undone(state), install.Stopped(ctx, p.cfg)
+	s.Undone, s.Stopped = p.undone(state), install.ReadDisks(p.cfg).Stopped(ctx)
 	if p.opt.NoProxy {
 		s.NoProxy = p.reclaim.NoProxyStatus()
 	}

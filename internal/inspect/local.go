@@ -50,8 +50,9 @@ type local struct {
 	daemon *view.Status
 	// onlyDisks says that the machine has no runtime.
 	onlyDisks bool
-	// stopped is why no pod could start when the command began. It is known before the first line is printed.
-	stopped string
+	// stopped is why no pod could start when the command began; nil until that is known. Then asked is closed.
+	stopped atomic.Pointer[string]
+	asked   chan struct{}
 	// searched is closed when the first verdict is complete; search begins the work for that.
 	searched chan struct{}
 	search   func()
@@ -77,10 +78,26 @@ func startLocal(ctx context.Context, found node.Found, o LookOptions) (*local, e
 	}
 	store := imagestore.NewCache(reader)
 	in := New(Options{Config: cfg, Node: once.Live(), Observer: once.Observer, Runtime: conn, Store: store, StartedAt: began, Log: zap.NewNop(), workers: node.Workers})
-	l := &local{opt: o, in: in, once: once, conn: conn, store: store, onlyDisks: found.Scope == node.OnlyDisks, searched: make(chan struct{})}
-	l.in.prunable.Plan, l.stopped = l.planPrune, install.Stopped(ctx, cfg)
-	l.search = sync.OnceFunc(func() { go l.findVerdict(ctx) }) // ends with ctx, unless it hangs on a disk
+	l := &local{opt: o, in: in, once: once, conn: conn, store: store, onlyDisks: found.Scope == node.OnlyDisks, searched: make(chan struct{}), asked: make(chan struct{})}
+	l.in.prunable.Plan = l.planPrune
+	l.search = sync.OnceFunc(func() { // both end with ctx, unless they hang on a disk
+		go l.findVerdict(ctx)
+		go l.findStopped(ctx)
+	})
 	return l, nil
+}
+
+// findStopped runs beside the measurement, since a silent snapshotter takes seconds. A running cleave has asked it already.
+func (l *local) findStopped(ctx context.Context) {
+	defer close(l.asked)
+	if l.daemon != nil {
+		l.stopped.Store(&l.daemon.Stopped)
+		return
+	}
+	why := install.ReadDisks(l.in.cfg).Stopped(ctx)
+	if ctx.Err() == nil {
+		l.stopped.Store(&why)
+	}
 }
 
 func (l *local) routes() api.Routes {
@@ -211,16 +228,27 @@ func (l *local) searchLargest(ctx context.Context) {
 
 // await waits until the verdict is complete, or ctx ends.
 func (l *local) await(ctx context.Context) {
-	for l.search(); !l.complete() && ctx.Err() == nil; wait.For(ctx, progressEvery, l.searched) {
-		if l.opt.Progress != nil {
-			l.opt.Progress(l.soFar(l.once.Now()))
+	l.search()
+	for _, done := range []chan struct{}{l.searched, l.asked} {
+		for ; !closed(done) && ctx.Err() == nil; wait.For(ctx, progressEvery, done) {
+			if l.opt.Progress == nil {
+				continue
+			}
+			known := l.stopped.Load() != nil
+			s := l.soFar(l.once.Now())
+			if !known && len(s.Short) == 0 { // it is too early to say that all is well
+				s.MeasuredAt = nil
+			}
+			l.opt.Progress(s)
 		}
 	}
 }
 
-func (l *local) complete() bool {
+func (l *local) complete() bool { return closed(l.searched) }
+
+func closed(done chan struct{}) bool {
 	select {
-	case <-l.searched:
+	case <-done:
 		return true
 	default:
 		return false
@@ -247,7 +275,7 @@ func (l *local) status(ctx context.Context, state *node.State) view.Status {
 		s = l.in.status(ctx, state)
 	}
 	if l.describe(&s, state); l.opt.KeepCurrent && l.daemon == nil {
-		s.Stopped = install.Stopped(ctx, l.in.cfg)
+		s.Stopped = install.ReadDisks(l.in.cfg).Stopped(ctx)
 	}
 	if s.Runtime.Error == "" && !l.onlyDisks {
 		ctx, cancel := context.WithTimeout(ctx, lookWait)
@@ -273,7 +301,9 @@ func (l *local) soFar(state *node.State) view.Status {
 // describe adds what a status has in place of a daemon's.
 func (l *local) describe(s *view.Status, state *node.State) {
 	s.Version, s.Mode, s.Runtime.Endpoint = l.opt.Version, view.ModeNone, l.in.cfg.Runtime.Endpoint.String()
-	s.Stopped = l.stopped
+	if why := l.stopped.Load(); why != nil {
+		s.Stopped = *why
+	}
 	s.Direct = &view.Direct{Growing: view.Growing(state), PressureSince: l.pressure.Load(), NoRuntime: l.onlyDisks}
 	if err := l.once.Silent(); err != nil {
 		s.Runtime.Error = err.Error()
