@@ -530,3 +530,22 @@ func TestPurgeAfterALaterMove(t *testing.T) {
 		t.Errorf("the purge has left:\n%s", left)
 	}
 }
+
+// The install has copied the images, and was then rolled back.
+func TestPurgeOfASplitThatNeverMoved(t *testing.T) {
+	t.Parallel()
+	n := newMovingNode(t, disk.Ext4, true)
+	testnode.Must(t, n.disks.Copy(bounded(t), n.layout))
+	folder := n.layout.Images.Folder
+	n.sh(`mkdir -p "$1/snapshots/1" "$1/theirs"`, folder)
+	if list, err := n.disks.Purge(t.Context(), false); err == nil || len(list) > 0 {
+		t.Fatalf("a purge deletes %v beside layers that it does not know: %v", list, err)
+	}
+	n.sh(`rmdir "$1/snapshots/1"`, folder)
+	for _, dry := range []bool{true, false} {
+		_, err := n.disks.Purge(t.Context(), dry)
+		if left := n.sh(`ls "$1"`, folder); err != nil || (left == "theirs") == dry {
+			t.Errorf("a purge with dry %v leaves %q: %v", dry, left, err)
+		}
+	}
+}

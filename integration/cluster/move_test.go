@@ -59,6 +59,8 @@ func TestMove(t *testing.T) {
 		n := b.join(t, "bypassed-"+f.name, f, nodeSpec{})
 		n.sh("cleave bypass")
 		n.says("cleave doctor", `fail +mode crio +the pass-through[^\n]*\n?[^\n]*cleave bypass --off`)
+		n.sh("systemctl kill -s STOP cleave-snapshotter")
+		n.sh("cleave status | head -1 | grep '^STOP .*snapshotter does not answer'; systemctl kill -s CONT cleave-snapshotter")
 		n.sh("cleave bypass --off")
 		n.says("cleave doctor", `pass +mode crio`)
 		n.sh("cleave uninstall --yes --restart-pods --purge; test $(ls /mnt/second) = lost+found")

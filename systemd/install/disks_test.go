@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/cleave-cri/cleave/systemd/install"
+	"github.com/cleave-cri/cleave/systemd/install/transaction"
 )
 
 // movePlan is an install that moves containerd's files, with the split snapshotter or without.
@@ -68,6 +69,35 @@ func TestMoveDeletesOldCopiesLast(t *testing.T) {
 				}
 				n.same(before, fmt.Sprint("after the failure of action ", at))
 			}
+		})
+	}
+}
+
+func TestUndoStoppedAsksNothingBeforeContainerdStarts(t *testing.T) {
+	t.Parallel()
+	for _, split := range []bool{false, true} {
+		t.Run(fmt.Sprint("split ", split), func(t *testing.T) {
+			t.Parallel()
+			n := newNode(t, shapes()["config file"].files)
+			before := n.files()
+			if err := n.installer().Run(t.Context(), n.movePlan(split)); err != nil {
+				t.Fatal(err)
+			}
+			n.did = nil
+			p, err := n.installer().UndoStopped("containerd.service", transaction.Step{Do: []transaction.Action{{Verb: install.VerbDisks, Args: []string{"abandon", "L"}}}})
+			if err == nil {
+				err = n.installer().Run(t.Context(), p)
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			first := slices.IndexFunc(n.did, func(a string) bool {
+				return strings.HasPrefix(a, install.VerbRestart) || strings.HasPrefix(a, install.VerbCheck) || a == install.VerbRelease
+			})
+			if !n.didInOrder("disks abandon L", "restart containerd.service", "restart kubelet.service") || n.did[first] != "restart containerd.service" {
+				t.Errorf("the uninstall did:\n%s", strings.Join(n.did, "\n"))
+			}
+			n.same(before, "after the uninstall")
 		})
 	}
 }
