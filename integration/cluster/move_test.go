@@ -229,17 +229,20 @@ func (n lifeNode) moveReleased(ref string) {
 	n.awaitPod("last", "runs", pod.runs)
 }
 
-// uninstallWithoutDisk boots a node whose disk does not come. containerd has discarded the compressed layers of one image.
+// uninstallWithoutDisk boots a node whose disk does not come. containerd has discarded the compressed layers of one image,
+// and of the sandbox image.
 func (n lifeNode) uninstallWithoutDisk(used, discarded string) {
 	n.start("old", used, idle)
 	n.sh("crictl pull " + discarded + `; ctr -n k8s.io content ls | awk '$2 ~ /^5[0-9.]*MB$/ {print $1}' | xargs ctr -n k8s.io content rm`)
+	n.sh(`ctr="ctr -n k8s.io"; manifest=$($ctr images ls | awk '$1 == "images.test/sandbox:1" {print $3}')
+		$ctr content rm $($ctr content get $manifest | grep -o 'sha256:[0-9a-f]*' | tail -1)`)
 	n.swap("dead")
 	command := n.remedy("is not mounted", "cleave uninstall")
 	const list = "find /disks/a -printf '%p %s %T@\\n' | sort | sha256sum"
 	files := n.out(list)
 	n.says("cleave uninstall --yes --restart-pods --purge 2>&1", `(?s)is not mounted.*--without-disk.*Nothing was changed`)
 	n.says(command, `WARNING: .*pulled again.*stay untouched`)
-	n.t.Log(n.out(command + " --yes --purge"))
+	n.sh(command + " --yes --purge")
 	n.in("old", "true")
 	if n.form == layersApart {
 		n.has("kept", used)

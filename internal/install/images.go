@@ -22,7 +22,7 @@ func (i *Installer) PrepareImages(ctx context.Context) error {
 		err = snapshotter.CheckImages(ctx, i.cfg, sandbox)
 	}
 	if lost, ok := errors.AsType[snapshotter.LostSandboxImage](err); ok {
-		if failed := i.fetch(ctx, target.MainFile, lost.Name); failed != nil {
+		if failed := i.node.fetch(ctx, target.MainFile, lost.Name); failed != nil {
 			return fmt.Errorf("%w\nFetching it has failed: %w", err, failed)
 		}
 		err = snapshotter.CheckImages(ctx, i.cfg, sandbox)
@@ -34,16 +34,16 @@ func (i *Installer) PrepareImages(ctx context.Context) error {
 }
 
 // fetch downloads an image's compressed layers, through the mirrors in containerd's hosts.toml files.
-func (i *Installer) fetch(ctx context.Context, mainFile, image string) error {
+func (n node) fetch(ctx context.Context, mainFile, image string) error {
 	folders, err := ctdconfig.RegistryFolders(mainFile, "")
 	if err != nil {
 		return err
 	}
-	args := []string{"--address", i.cfg.Runtime.Endpoint.Path(), "--namespace", i.cfg.Runtime.Namespace, "content", "fetch"}
+	args := []string{"--address", n.cfg.Runtime.Endpoint.Path(), "--namespace", n.cfg.Runtime.Namespace, "content", "fetch"}
 	if len(folders) > 0 {
 		args = append(args, "--hosts-dir", folders[0])
 	}
-	fmt.Fprintln(i.out, "fetch the layers of the sandbox image", image)
+	fmt.Fprintln(n.out, "fetch the layers of the sandbox image", image)
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	if out, err := exec.CommandContext(ctx, "ctr", append(args, image)...).CombinedOutput(); err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cleave-cri/cleave/internal/disks"
 	"github.com/cleave-cri/cleave/internal/snapshotter"
+	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 	"github.com/cleave-cri/cleave/systemd/install"
 	"github.com/cleave-cri/cleave/systemd/install/transaction"
 )
@@ -85,6 +86,16 @@ func loss(l disks.Layout) string {
 // tidyAfterOutage deletes the split snapshotter's layers, and the images that containerd can't unpack again.
 func (n node) tidyAfterOutage(ctx context.Context) error {
 	lost, errLost := n.lostImages(ctx, "", true)
+	if sandbox, ok := errors.AsType[snapshotter.LostSandboxImage](errLost); ok {
+		target, err := n.containerd(ctx, ctdconfig.Target{})
+		if err == nil {
+			err = n.fetch(ctx, target.MainFile, sandbox.Name)
+		}
+		if err != nil {
+			return fmt.Errorf("%w\nFetching it has failed: %w", errLost, err)
+		}
+		lost, errLost = n.lostImages(ctx, "", true)
+	}
 	if errors.Is(errLost, snapshotter.ErrImages) { // the layers are all that is left of those images
 		return errLost
 	}
