@@ -25,7 +25,7 @@ const (
 	labelUsedAt     = "containerd.io/gc.cond.value-usedat"
 )
 
-// SnapshotLabel, followed by a snapshotter's name, is the label by which an image's configuration keeps its top layer.
+// SnapshotLabel is the label by which an image's configuration keeps its top layer. A snapshotter's name follows it.
 const SnapshotLabel = "containerd.io/gc.ref.snapshot."
 
 // Matters says whether a label is relevant here; others need not be kept.
