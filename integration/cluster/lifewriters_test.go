@@ -78,8 +78,11 @@ func (n lifeNode) deployWriters(replicas int32, script string) []string {
 		}},
 	}}))
 	<-time.After(120 * time.Second)
+	started, err := n.b.Client.CoreV1().Events(n.Name).List(n.t.Context(), metav1.ListOptions{FieldSelector: "reason=Started"})
+	must(n.t, err)
 	evicted := slices.DeleteFunc(n.b.history.podsIn(n.Name), func(p pod) bool {
-		return p.Labels["app"] != "writer" || p.harm() != "evicted" || !slices.ContainsFunc(p.Status.ContainerStatuses, func(c corev1.ContainerStatus) bool { return c.ContainerID != "" })
+		ran := slices.ContainsFunc(started.Items, func(e corev1.Event) bool { return e.InvolvedObject.UID == p.UID })
+		return p.Labels["app"] != "writer" || p.harm() != "evicted" || !ran
 	})
 	if n.t.Log(len(evicted), "writers were evicted"); len(evicted) == 0 || len(evicted) > 2*int(replicas) {
 		n.t.Errorf("%d writers were evicted, of %d replicas", len(evicted), replicas)

@@ -327,12 +327,18 @@ func (i *Installer) moveInstalled(r transaction.Record, o Options, m *plannedMov
 }
 
 // weakness is that of a split snapshotter that was installed without a move.
-const weakness = "the downloads of images stay on containerd's disk, and no pod starts after a disk has come back empty or as a copy"
+func weakness(cfg config.Config) string {
+	text := "the downloads of images stay on containerd's disk, and no pod starts after a disk has come back empty or as a copy"
+	if cfg.Mode == config.ModeCRIO && !cfg.CorrectsEvictions() && !cfg.Reclaim.Evicts() {
+		text += "; the kubelet evicts idle pods for one that fills its disk within a minute"
+	}
+	return text
+}
 
 // weaknesses are the notes for an install of only the split snapshotter.
 func (i *Installer) weaknesses(mode config.Mode) []string {
 	s := i.cfg.Snapshotter
-	notes := []string{weakness + ". `" + MoveCommand(i.cfg) + "` does better"}
+	notes := []string{weakness(i.cfg) + ". `" + MoveCommand(i.cfg) + "` does better"}
 	evicts := i.cfg.Reclaim.Evicts() && mode != config.ModeObserve
 	if !evicts && !sameFilesystem(s.ContainerRoot, s.ImageRoot) && !sameFilesystem(s.ContainerRoot, i.cfg.Filesystems.NodeFS) {
 		notes = append(notes, "WARNING: nothing evicts a pod that fills the disk of "+s.ContainerRoot+", and the writes of all other pods then fail. Set reclaim.enabled and reclaim.evict")

@@ -68,5 +68,5 @@ func (d Disks) Weakness() (lacks, command string) {
 	if !d.split || !d.unmoved {
 		return "", ""
 	}
-	return weakness, MoveCommand(d.cfg)
+	return weakness(d.cfg), MoveCommand(d.cfg)
 }
