@@ -54,7 +54,9 @@ func TestMove(t *testing.T) {
 		n.sh("cleave uninstall --yes --purge; test $(ls /mnt/second) = lost+found")
 		n.has("new", used)
 	})
-	each("lost", append(two, layersApart), func(t *testing.T, f form) { b.join(t, "lost-"+f.name, f, nodeSpec{}).uninstallWithoutDisk(used, unused) })
+	each("lost", append(two, layersApart), func(t *testing.T, f form) {
+		b.join(t, "lost-"+f.name, f, nodeSpec{}).uninstallWithoutDisk(used, unused)
+	})
 	each("bypassed", []form{imagesApart}, func(t *testing.T, f form) {
 		n := b.join(t, "bypassed-"+f.name, f, nodeSpec{})
 		n.sh("cleave bypass")
