@@ -14,6 +14,8 @@ const (
 	sampleApart, longestGap = time.Second, 10 * time.Minute
 	// A sample lists the pods that use more than a trackedShare of the margin.
 	trackedShare = 64
+	// laggingShare takes its place under [Config.KubeletLag]: a few MiB change the order of idle pods.
+	laggingShare = 2048
 )
 
 // History is the last hour's usage of the bytes or the inodes of one filesystem, oldest first.
@@ -87,7 +89,7 @@ func (c Config) remember(s State, seen Observations, in Input, stats podStats) S
 		// While the unattributed usage is unknown, not all is measured yet.
 		if u, known := unattributedOn(signal, layout, in); known && seen[signal].Capacity > 0 {
 			short := slices.ContainsFunc(s.Met, func(m MetThreshold) bool { return m.Threshold.Signal.pool(layout) == signal.pool(layout) })
-			h = h.with(h.sample(signal, layout, seen[signal], u, in, stats), short)
+			h = h.with(h.sample(signal, layout, seen[signal], u, in, stats, c.KubeletLag > 0), short)
 		}
 		if len(h) > 0 {
 			next[signal] = h
@@ -99,9 +101,12 @@ func (c Config) remember(s State, seen Observations, in Input, stats podStats) S
 
 // sample is the present usage on the filesystem of a signal. A pod that lacks its figures or its specification
 // for a while stays listed: its usage would otherwise pass for growth afterwards.
-func (h History) sample(signal Signal, layout Layout, o Observation, u Unattributed, in Input, stats podStats) UsageSample {
+func (h History) sample(signal Signal, layout Layout, o Observation, u Unattributed, in Input, stats podStats, lagging bool) UsageSample {
 	out := UsageSample{At: in.Now.Round(0), Available: o.Available, Unattributed: u.Bytes, Pods: map[string]PodShare{}}
 	least, inactive := DefaultMargin().of(signal, o.Capacity)/trackedShare, maps.Clone(stats)
+	if lagging {
+		least = DefaultMargin().of(signal, o.Capacity) / laggingShare
+	}
 	list := func(uid string, share PodShare) {
 		if share.total() > least {
 			out.Pods[uid] = share

@@ -11,6 +11,8 @@ func TestOnlyAMistakeOfALaggingKubeletIsCorrected(t *testing.T) {
 	t.Parallel()
 	idle := actor{Pod: named("idle"), layer: always(500 * mib)}
 	fast := actor{Pod: named("writer"), layer: steadily(50*mib, 200, forever)}
+	limited := request("writer", "1Gi")
+	limited.Containers[0].Limits = limited.Containers[0].Requests
 	tiny := actor{Pod: Pod{UID: "tiny", Priority: new(int32(-1))}, layer: always(40 * mib)}
 	with := func(pods ...actor) story { return story{room: 2 * gib, seconds: 260, pods: pods} }
 	for name, tc := range map[string]struct {
@@ -32,10 +34,16 @@ func TestOnlyAMistakeOfALaggingKubeletIsCorrected(t *testing.T) {
 		"a disk without a threshold":             {story{room: -7 * gib, hard: "nodefs.inodesFree<5%", seconds: 260, pods: []actor{idle, fast}}, "Forecast"},
 		"less growth than makes a cause":         {story{room: 100 * mib, seconds: 240, pods: []actor{{Pod: idle.Pod, layer: always(8 << 10)}, {Pod: fast.Pod, layer: steadily(4*mib, 200, forever)}}}, "writer"},
 		"a new file, and then the host":          {story{room: 5 * gib, seconds: 260, pods: []actor{idle, {Pod: named("large"), layer: file(800*mib, 200, forever)}}, host: file(4500*mib, 225, forever)}, "large"},
-		"the same if all pods have to go":        {story{room: 5 * gib, seconds: 260, pods: []actor{idle, {Pod: named("large"), layer: file(800*mib, 200, forever)}}, host: file(9*gib, 225, forever)}, LeftToKubelet},
+		"the same if all pods have to go":        {story{room: 5 * gib, seconds: 260, pods: []actor{idle, {Pod: named("large"), layer: file(800*mib, 200, forever)}}, host: file(9*gib, 225, forever)}, "large"},
 		"a pod that has just deleted its files": {
 			story{room: gib, seconds: 260, pods: []actor{{Pod: named("large"), layer: always(2 * gib)}, {Pod: named("tidy"), layer: file(8*gib, 0, 200)}}, host: file(9500*mib, 210, forever)}, "large",
 		},
+		"small idle pods, and the host":              {story{room: mib, pods: []actor{{Pod: idle.Pod, layer: always(20 * mib)}, {Pod: named("other"), layer: always(10 * mib)}}, host: file(5*mib, 200, forever)}, LeftToKubelet},
+		"two replicas that grow slowly":              {story{room: 2 * gib, pods: []actor{{Pod: named("a"), layer: steadily(4*mib, 0, forever)}, {Pod: named("b"), layer: steadily(4*mib, 2, forever)}}}, LeftToKubelet},
+		"two that grow fast":                         {with(idle, fast, actor{Pod: named("twin"), layer: steadily(49*mib, 200, forever)}), "writer"},
+		"logs, which the kubelet measures each time": {with(idle, actor{Pod: fast.Pod, logs: fast.layer}), LeftToKubelet},
+		"a spike": {with(idle, actor{Pod: fast.Pod, layer: file(3*gib, 200, 204)}), ""},
+		"one above its limit, beside a larger pod":     {with(actor{Pod: idle.Pod, layer: always(20 * gib)}, actor{Pod: limited, layer: fast.layer}), "writer"},
 		"an old layer that the kubelet does not count": {with(idle, actor{Pod: fast.Pod, layer: fast.layer, ended: always(gib)}), "writer"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -223,6 +223,9 @@ func (p policy) unsettled() bool {
 	if !young || float64(p.Available) < float64(p.Rate)*stopTime.Seconds() {
 		return false
 	}
+	if p.Victim != nil && p.config.KubeletLag > 0 { // the call that waits may be a scrape, which no spike must cost a pod
+		return true
+	}
 	crossed := below.leaders(p.in.Pods, 0)
 	if p.Victim == nil { // the files of a pod that is not listed yet count for the runtime
 		return slices.ContainsFunc(crossed, func(g Grower) bool { return g.Kind != PodGrower })

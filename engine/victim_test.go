@@ -82,6 +82,7 @@ func (st story) input(n *node, second int64) Input {
 		if p.logs != nil {
 			stats.Containers[0].Logs = &FSStats{UsedBytes: bytes(p.logs.at(at))}
 		}
+		stats.EphemeralStorage = &FSStats{UsedBytes: bytes(p.layer.at(at) + p.logs.at(at))}
 		stats.Volumes = []VolumeStats{
 			{Name: LastingData(NodeFSAvailable, Single), FSStats: FSStats{UsedBytes: bytes(p.hostPath.at(at))}},
 			{Name: EndedLayers, FSStats: FSStats{UsedBytes: bytes(p.ended.at(at))}},

@@ -210,7 +210,7 @@ func NoVictim(d engine.Decision) string {
 	case engine.Measuring:
 		return "the line was crossed a moment ago, and the latest writes are being measured"
 	case engine.LeftToKubelet:
-		return "that is left to the kubelet, whose figures are recent enough for it"
+		return "that is left to the kubelet, which picks the same pod as with current figures"
 	case "Spike":
 		return "others have written in the last seconds, and the shortage may end without an eviction"
 	default:

@@ -64,7 +64,8 @@ func (c *controller) evict(pods []engine.Eviction) {
 		if !c.mayEvict() || slices.Contains(leaving, e.UID) {
 			continue
 		}
-		l := Leaving{Eviction: e, Hard: hard, Told: c.now, Signal: d.Threshold.Signal, HadBytes: d.UsageOf(e.UID), AvailableBytes: e.Available}
+		_, refused := c.engine.Refused[e.UID] // the kubelet asks no budget
+		l := Leaving{Eviction: e, Hard: hard || refused && c.config.KubeletLag > 0, Told: c.now, Signal: d.Threshold.Signal, HadBytes: d.UsageOf(e.UID), AvailableBytes: e.Available}
 		p.record.Evicted = append(slices.Clip(p.record.Evicted), record.Evicted{UID: e.UID, At: c.now, ExpectedBytes: l.expectedBytes(), Refusable: l.refusable()})
 		ev.leaving, c.engine = append(slices.Clip(ev.leaving), l), c.engine.Evicted(e, c.now)
 		c.do(Evict{Leaving: l, Rule: d.Rule})

@@ -85,6 +85,34 @@ func TestEachPassOfALaggingKubeletIsCorrected(t *testing.T) {
 	}
 }
 
+// The kubelet has rightly evicted one pod, and calls again before the controller's next pass.
+func TestTheKubeletsSecondVictimIsCorrected(t *testing.T) {
+	t.Parallel()
+	k, waits := besideALaggingKubelet(t, world{observed: func(o *Observed) {
+		if first := &o.Input.Pods[0]; first.UID == "first" {
+			first.Priority = new(int32(-1))
+		}
+	}}, gib)
+	k.pods["first"] = 40 << 20
+	k.run(9200 * time.Millisecond)
+	k.calls(Unable, 0, k.runs)
+	k.available += k.pods["first"]
+	delete(k.pods, "first")
+	k.calls(Corrected, 1, func(waited time.Duration) { *waits = true; k.runs(waited) })
+	k.did("pod writer")
+}
+
+func TestABudgetDoesNotKeepACorrectionFromASoftThreshold(t *testing.T) {
+	t.Parallel()
+	k, waits := besideALaggingKubelet(t, world{evictError: ErrBudget, observed: func(o *Observed) { o.Config.Thresholds[0].Grace = 5 * time.Second }}, gib)
+	k.run(10 * time.Second)
+	*waits = true
+	k.run(4 * time.Second)
+	if len(k.evictions) < 2 || k.evictions[0].Hard || !k.evictions[1].Hard {
+		t.Errorf("the evictions are %+v", k.evictions)
+	}
+}
+
 func TestAShortageBetweenTwoPassesOfTheKubeletCostsNoPod(t *testing.T) {
 	t.Parallel()
 	k, _ := besideALaggingKubelet(t, world{}, gib)

@@ -77,7 +77,9 @@ func (c *controller) noteCorrection() {
 func (s State) Relief() Relief {
 	r := s.relief
 	r.working = r.working || s.collection.active
-	r.stuck = r.stuck || s.paused || s.settings.DryRun
+	if s.paused || s.settings.DryRun {
+		r.stuck, r.correction = true, nil
+	}
 	return r
 }
 
@@ -104,7 +106,7 @@ func (c *controller) beginRelief() {
 			!t.Hard() && !slices.ContainsFunc(c.engine.Met, func(m engine.MetThreshold) bool { return m.Acting && m.Threshold.Same(t) })
 	})
 	short := c.passIsShort()
-	if r.working, r.stuck = true, r.stuck && short; short {
+	if r.working, r.stuck = true, r.stuck && short && r.correction == nil; short {
 		r.shortAt = c.now
 	}
 }
@@ -191,10 +193,12 @@ func (w Wait) Ask(now time.Time, r Relief, call Call) (Wait, Answer) {
 	if w.since.IsZero() {
 		w.since = now
 	}
+	// The kubelet's last eviction may have changed the ranking since the pass that found nothing to correct.
+	stuck := r.stuck && (r.correction == nil || r.shortAt.After(w.since))
 	switch waited := now.Sub(w.since); {
 	case urgent:
 		return Wait{passed: true}, Urgent
-	case !known, w.passed && r.correction == nil, r.stuck, !r.working && min(waited, now.Sub(r.stepAt)) >= noticeLimit:
+	case !known, w.passed && r.correction == nil, stuck, !r.working && min(waited, now.Sub(r.stepAt)) >= noticeLimit:
 		return Wait{passed: true}, Unable
 	case waited >= WaitLimit:
 		return Wait{passed: true}, TimedOut

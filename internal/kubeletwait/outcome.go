@@ -42,7 +42,7 @@ func (o Outcome) reason() string {
 	case control.Relieved:
 		return "the disk shortage has ended"
 	case control.Corrected:
-		return "cleave has evicted the pod that it would have with current figures; it goes on, and reports DiskPressure"
+		return "the shortage has ended after cleave stepped in; the kubelet goes on"
 	case Stopped:
 		return "cleave stopped or handed over while it was freeing space"
 	case Cancelled:
@@ -52,7 +52,7 @@ func (o Outcome) reason() string {
 	case control.TimedOut:
 		return "the disk is still short" + takesOver
 	default:
-		return "cleave is paused or can't end the shortage" + takesOver
+		return "cleave is paused, or can do no better" + takesOver
 	}
 }
 
