@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/cleave-cri/cleave/lab/cgroup"
 	"github.com/cleave-cri/cleave/lab/sweep"
@@ -208,8 +209,23 @@ func (m *Machine) Reboot(ctx context.Context) error {
 	if err := syscall.Kill(pid, sigRTMinPlus5); err != nil {
 		return fmt.Errorf("reboot machine %s: %w", m.Name, err)
 	}
-	return m.awaitBoot(ctx, pid)
+	// A runc that is killed while it creates a container can leave its child frozen (CTD-147). A kernel would reboot all the
+	// same, but a PID namespace does not end.
+	for {
+		attempt, cancel := context.WithTimeout(ctx, thawAfter)
+		err := m.awaitBoot(attempt, pid)
+		late := attempt.Err() != nil && ctx.Err() == nil
+		if cancel(); err == nil || !late {
+			return err
+		}
+		if err := sweep.Thaw(sweep.Scope{Cgroup: m.cgroup()}); err != nil {
+			return err
+		}
+	}
 }
+
+// thawAfter is how long a reboot may take before frozen processes are looked for.
+const thawAfter = 30 * time.Second
 
 // kill ends all processes of the machine and waits for its supervisor.
 func (m *Machine) kill(ctx context.Context, scope sweep.Scope) error {

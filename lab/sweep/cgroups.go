@@ -39,6 +39,15 @@ func Cgroups(ctx context.Context, s Scope) error {
 	return nil
 }
 
+// Thaw thaws all processes in the scope's cgroup.
+func Thaw(s Scope) error {
+	all, err := processes()
+	for _, p := range all {
+		err = errors.Join(err, s.thaw(p))
+	}
+	return err
+}
+
 // thaw lets a process that was killed end: on cgroup v1 a frozen one does not. It touches only the scope's own cgroups.
 func (s Scope) thaw(p process) error {
 	for _, entry := range p.cgroups {
