@@ -53,10 +53,11 @@ func (i *Installer) undoInOutage(o disks.Outage) (install.Plan, error) {
 	action := func(what string) transaction.Action {
 		return transaction.Action{Verb: install.VerbDisks, Args: []string{what, string(layout)}}
 	}
-	p, err := i.installer().UndoStopped(containerdUnit, transaction.Step{
-		Title: title, Do: []transaction.Action{action(disksAbandon)},
-		Undo: []transaction.Action{action(install.DisksUse), {Verb: install.VerbRestart, Args: []string{containerdUnit, "--no-block"}}},
-	})
+	repair := transaction.Step{Title: title, Do: []transaction.Action{action(disksAbandon)}}
+	if !o.Moved { // otherwise the records of layers are gone, and no move brings them back
+		repair.Undo = []transaction.Action{action(install.DisksUse), {Verb: install.VerbRestart, Args: []string{containerdUnit, "--no-block"}}}
+	}
+	p, err := i.installer().UndoStopped(containerdUnit, repair)
 	if err != nil {
 		return p, err
 	}
@@ -64,11 +65,17 @@ func (i *Installer) undoInOutage(o disks.Outage) (install.Plan, error) {
 	if last.Do = append(last.Do, action(disksRecover)); !o.Moved {
 		return p, nil
 	}
-	p.Notes = append(p.Notes, "WARNING: "+loss(o.Layout))
+	p.Notes = append(p.Notes, "WARNING: "+loss(o.Layout), "the first step can't be undone: if a later one fails, run the command again")
 	if o.Layout.Split() {
 		p.Steps = append(p.Steps, transaction.Step{Title: "delete the split snapshotter's layers on the remaining disk", Do: []transaction.Action{action(disksTidy)}})
 	}
 	return p, nil
+}
+
+// hasLeftDisks reports whether containerd's files count as being in its own root. If that is unknown, they may.
+func (n node) hasLeftDisks() bool {
+	current, _, err := n.disks().Layouts()
+	return err != nil || current == nil
 }
 
 // loss says what a node loses with the lost disks of a layout.

@@ -18,6 +18,9 @@ import (
 // UninstallPlan returns what an uninstall would do. It refuses while a container that may not be
 // restarted uses the split snapshotter, or an image works only there. It changes nothing.
 func (i *Installer) UninstallPlan(ctx context.Context) (install.Plan, error) {
+	if p, found := i.installer().Rest(); found {
+		return p, nil
+	}
 	if err := i.installer().Ready(); err != nil && !i.UnfinishedSplit() {
 		return install.Plan{}, err // before containerd is asked, which may not answer in that state
 	}

@@ -1,6 +1,7 @@
 package install_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -98,6 +99,79 @@ func TestUndoStoppedAsksNothingBeforeContainerdStarts(t *testing.T) {
 				t.Errorf("the uninstall did:\n%s", strings.Join(n.did, "\n"))
 			}
 			n.same(before, "after the uninstall")
+		})
+	}
+}
+
+// givingUp is a node with a move, and an uninstall whose repair takes effect with the action "disks abandon".
+func givingUp(t *testing.T, undo ...transaction.Action) (_ *node, _ install.Installer, _ install.Plan, uninstalled func()) {
+	t.Helper()
+	n := newNode(t, shapes()["config file"].files)
+	before := n.files()
+	if err := n.installer().Run(t.Context(), n.movePlan(true)); err != nil {
+		t.Fatal(err)
+	}
+	n.did = nil
+	in := n.installer()
+	in.Repaired = func() bool { return slices.Contains(n.did, "disks abandon") }
+	disks := func(what string) transaction.Action {
+		return transaction.Action{Verb: install.VerbDisks, Args: []string{what}}
+	}
+	p, err := in.UndoStopped("containerd.service", transaction.Step{Do: []transaction.Action{disks("copy"), disks("abandon")}, Undo: undo})
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.Steps = append(p.Steps, transaction.Step{Do: []transaction.Action{disks("tidy")}})
+	return n, in, p, func() { n.same(before, "after the uninstall") }
+}
+
+func TestGivingUpADiskOnlyGoesForward(t *testing.T) {
+	t.Parallel()
+	for at := 2; ; at++ {
+		n, in, p, uninstalled := givingUp(t)
+		n.failAt = at
+		err := in.Run(t.Context(), p)
+		if len(n.did) < at {
+			return
+		}
+		if !errors.Is(err, errInjected) || !strings.Contains(err.Error(), "run `cleave uninstall --yes`") || strings.Contains(err.Error(), "restored") {
+			t.Fatalf("the failure of action %d is reported as: %v", at, err)
+		}
+		if _, err := in.Revert(t.Context()); !errors.Is(err, transaction.ErrNoWayBack) || len(n.did) != at {
+			t.Fatalf("after the failure of action %d a revert says %v, and it did %q", at, err, n.did[at:])
+		}
+		if err := in.Ready(); !errors.Is(err, transaction.ErrUnfinished) || strings.Contains(err.Error(), "--revert") {
+			t.Fatalf("after the failure of action %d other commands say: %v", at, err)
+		}
+		rest, found := in.Rest()
+		if !found {
+			t.Fatalf("after the failure of action %d no steps remain", at)
+		}
+		if err := in.Run(t.Context(), rest); err != nil || n.did[len(n.did)-1] != "disks tidy" || in.Ready() != nil {
+			t.Fatalf("after the failure of action %d the rest did %q: %v", at, n.did[at:], err)
+		}
+		uninstalled()
+	}
+}
+
+func TestUndoStoppedRollsBackWhileNothingIsLost(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		failAt int
+		undo   []transaction.Action
+	}{
+		"before the repair takes effect": {failAt: 1},
+		"a repair that can be undone":    {failAt: 4, undo: []transaction.Action{{Verb: install.VerbDisks, Args: []string{install.DisksUse}}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n, in, p, _ := givingUp(t, tc.undo...)
+			installed := n.files()
+			n.failAt = tc.failAt
+			if _, rolledBack := errors.AsType[*transaction.Failure](in.Run(t.Context(), p)); !rolledBack || in.Ready() != nil {
+				t.Errorf("it was not rolled back: %v", in.Ready())
+			}
+			n.same(installed, "after the failure")
 		})
 	}
 }

@@ -15,6 +15,7 @@ var ErrInUse = errors.New("the split snapshotter is in use")
 // guard keeps containerd from losing the split snapshotter while containers use it: it could not remove them any more. With
 // release it first tries to free that snapshotter.
 func (i Installer) guard(t *transaction.Transaction, release bool) {
+	t.OnlyForward(func() bool { return i.committed(t.Record()) })
 	g, found := guardOf(t.Record())
 	if !found || i.InUse == nil {
 		return
@@ -109,6 +110,9 @@ func (i Installer) runUnfinished(ctx context.Context) error {
 func (i Installer) end(t *transaction.Transaction, err error) error {
 	if err = errors.Join(err, t.Close()); err == nil || !errors.Is(i.Ready(), transaction.ErrUnfinished) {
 		return err
+	}
+	if i.committed(t.Record()) {
+		return fmt.Errorf("%w\nThe disk is given up, so the uninstall only goes forward. To complete it, run `cleave uninstall --yes`", err)
 	}
 	if _, found := i.undoUnfinished(); !found {
 		return fmt.Errorf("%w\nTo undo the rest, run `cleave install --yes --revert`", err)

@@ -37,6 +37,9 @@ type Installer struct {
 	// InUse, unless nil, returns an error that names the users of the split snapshotter in the containerd on one of
 	// the sockets. If there are any, an uninstall fails, and an install that is being undone stays unfinished.
 	InUse func(ctx context.Context, sockets []string) error
+	// Repaired, unless nil, reports whether the repair of [Installer.UndoStopped] has taken effect, which may be before its step
+	// ends. If that step has no Undo, the uninstall only goes forward from then on.
+	Repaired func() bool
 }
 
 // Installed returns the record of what is installed; nil if nothing is.
@@ -50,6 +53,9 @@ func (i Installer) Ready() error {
 	kind, err := transaction.Unfinished(i.Place)
 	if err == nil && kind != "" {
 		err = fmt.Errorf("%s: %w", kind, transaction.ErrUnfinished)
+		if _, found := i.Rest(); found {
+			return fmt.Errorf("%w: complete it with `cleave install --yes --resume`", err)
+		}
 	}
 	return explain(err)
 }
@@ -61,10 +67,14 @@ func (i Installer) Installing() bool {
 }
 
 // Run executes a plan of [Make] or [Installer.Undo]. If a step fails, everything is restored
-// ([transaction.Failure]).
+// ([transaction.Failure]), unless there is no way back ([Installer.Repaired]).
 func (i Installer) Run(ctx context.Context, p Plan) (err error) {
 	if p.reverts {
 		return i.runUnfinished(ctx)
+	}
+	if p.resumes {
+		_, err := i.Resume(ctx)
+		return err
 	}
 	installed, err := i.Installed()
 	if err != nil {

@@ -148,6 +148,8 @@ type Plan struct {
 	offline bool
 	// reverts says that the steps are those that undo an unfinished install.
 	reverts bool
+	// resumes says that the steps are the rest of an unfinished transaction.
+	resumes bool
 }
 
 // Empty says that there is nothing to do.

@@ -6,6 +6,9 @@ import (
 	"github.com/cleave-cri/cleave/systemd/install/transaction"
 )
 
+// noteFinal is in the note of an uninstall whose repair can't be undone.
+const noteFinal = "final"
+
 // UndoStopped is [Installer.Undo] for a node whose containerd can't start as it is installed. The step repair comes first, and
 // takes the place of all that moves or releases containerd's files. Nothing is restarted or checked until all files are restored.
 func (i Installer) UndoStopped(containerdUnit string, repair transaction.Step) (Plan, error) {
@@ -37,8 +40,24 @@ func (i Installer) UndoStopped(containerdUnit string, repair transaction.Step) (
 	if kubelet != "" {
 		steps = append(steps, transaction.Step{Title: "connect the kubelet to the runtime again", Do: slices.Concat(do(VerbRestart, kubelet), checks[CheckKubelet])})
 	}
-	p.Steps = steps
+	if p.Steps = steps; len(repair.Undo) == 0 {
+		p.note = map[string]string{noteFinal: "true"}
+	}
 	return p, nil
+}
+
+// committed reports whether a transaction has no way back.
+func (i Installer) committed(r transaction.Record) bool {
+	return r.Note[noteFinal] != "" && i.Repaired != nil && i.Repaired()
+}
+
+// Rest plans the remaining steps of an unfinished uninstall that has no way back.
+func (i Installer) Rest() (_ Plan, found bool) {
+	t, err := transaction.Peek(i.Place)
+	if err != nil || t == nil || !i.committed(t.Record()) {
+		return Plan{}, false
+	}
+	return Plan{kind: kindUninstall, Steps: t.Remaining(false), resumes: true}, true
 }
 
 // withoutWaiting keeps a rollback from waiting for units that may have been unable to start before.

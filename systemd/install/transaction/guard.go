@@ -63,3 +63,9 @@ func (t *Transaction) completeNeeded(ctx context.Context, p Performer) error {
 	}
 	return nil
 }
+
+// OnlyForward ends the way back as soon as committed reports true: a failure then leaves the transaction unfinished, and
+// [Transaction.Revert] returns [ErrNoWayBack]. It is not stored.
+func (t *Transaction) OnlyForward(committed func() bool) { t.committed = committed }
+
+func (t *Transaction) isCommitted() bool { return t.committed != nil && t.committed() }

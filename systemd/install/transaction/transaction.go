@@ -32,6 +32,8 @@ var (
 	ErrUnfinished = errors.New("an earlier run was interrupted")
 	// ErrChanged says that a file has changed since the plan was made.
 	ErrChanged = errors.New("the file has changed")
+	// ErrNoWayBack says that a transaction can only be completed.
+	ErrNoWayBack = errors.New("the steps that are done can't be undone")
 )
 
 // undoTimeout limits undoing one step.
@@ -176,6 +178,8 @@ type Transaction struct {
 	states []state
 	tell   func(string)
 	guard  *Guard
+	// committed is set by [Transaction.OnlyForward].
+	committed func() bool
 }
 
 // state is the progress of a step, as a byte in the progress file.
@@ -423,6 +427,9 @@ func (t *Transaction) forward(ctx context.Context, p Performer, s Step) error {
 }
 
 func (t *Transaction) fail(ctx context.Context, p Performer, title string, err error) error {
+	if t.isCommitted() {
+		return fmt.Errorf("%s: %w", title, err)
+	}
 	t.tell("failed: " + err.Error())
 	return &Failure{Step: title, Err: err, Left: t.Revert(ctx, p)}
 }
@@ -430,6 +437,9 @@ func (t *Transaction) fail(ctx context.Context, p Performer, title string, err e
 // Revert undoes all steps that were begun, the last first, even when ctx has ended. It returns the
 // errors, and continues after each but that of a [Guard].
 func (t *Transaction) Revert(ctx context.Context, p Performer) (left []error) {
+	if t.isCommitted() {
+		return []error{ErrNoWayBack}
+	}
 	for i := len(t.record.Steps) - 1; i >= t.record.Kept(); i-- {
 		if err := t.mayUndo(ctx, i); err != nil {
 			if err = errors.Join(err, t.completeNeeded(ctx, p)); !slices.Contains(t.states, undoing) {
