@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,6 +20,7 @@ import (
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/pod"
+	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 )
 
 // TestDiscardedLayers: a node as on EKS, whose containerd keeps no compressed layers. When it is
@@ -199,4 +201,30 @@ func (n *splitNode) discardLayers(ctx context.Context, t *testing.T) string {
 		t.Fatal(err)
 	}
 	return dropIn
+}
+
+// An uninstall removes the images in the list, so one that no registry has must neither be in it nor empty it.
+func TestPullableImagesAreListedBesideALostOne(t *testing.T) {
+	t.Parallel()
+	n := prepareSplit(t, disk.Ext4)
+	ctx := bounded(t)
+	n.discardLayers(ctx, t)
+	n.cleave(ctx, t, "snapshotter", "init")
+	n.moveOver(ctx, t, 0)
+	const pulled, built = "registry.example/pulled:1", "registry.example/built-here:1"
+	made, err := image.Busybox(ctx, image.Config{Files: map[string]string{"/name": pulled}})
+	testnode.Must(t, err)
+	n.Push(ctx, t, pulled, made)
+	testnode.Pull(ctx, t, n.Client, pulled)
+	n.importDiscarding(ctx, t, built)
+	id, err := made.ConfigName()
+	testnode.Must(t, err)
+	containerd, err := bin.Path(ctx, "containerd")
+	testnode.Must(t, err)
+
+	target := ctdconfig.Target{Containerd: containerd, MainFile: n.Runtime.ConfigFile()}
+	list, err := snapshotter.CheckImagesWithout(ctx, n.cfg, target, ctdconfig.DropInBeside(target.MainFile), true)
+	if !errors.Is(err, snapshotter.ErrImages) || !strings.Contains(err.Error(), built) || !slices.Equal(list, []string{id.String()}) {
+		t.Errorf("got %v and %v, want %s and an error that names %s", list, err, id, built)
+	}
 }

@@ -55,10 +55,7 @@ func (n node) moveDisks(ctx context.Context, what, layout string) error {
 	case disksRecover:
 		return startDependents(ctx)
 	case disksTidy:
-		if err := n.tidyAfterOutage(context.WithoutCancel(ctx)); err != nil { // a rollback would stop a node that works
-			fmt.Fprintf(n.out, "Warning: %v\n`cleave uninstall --yes --purge` deletes the layers that are left.\n", err)
-		}
-		return nil
+		return n.tidyAfterOutage(ctx)
 	case install.DisksFree:
 		// The node works by now. A rollback for the sake of room would need the very copies that are being deleted.
 		if err := n.freeOldDisk(context.WithoutCancel(ctx), l); err != nil {

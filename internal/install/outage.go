@@ -83,14 +83,15 @@ func loss(l disks.Layout) string {
 	folders, images := l.Images.Folder, "all images are pulled again, and one that is in no registry is lost"
 	switch {
 	case !l.Images.Lost:
-		folders, images = l.Containers.Folder, "images stay, but one whose compressed layers were discarded is pulled again"
+		folders, images = l.Containers.Folder, "images stay, but one whose compressed layers were discarded is pulled again. If no registry has it, it is lost: the last step names it, and stops until you have imported or removed it"
 	case l.Containers.Lost:
 		folders += " and " + l.Containers.Folder
 	}
 	return "all containers are created anew, without what they have written; " + images + ". The files in " + folders + " stay untouched"
 }
 
-// tidyAfterOutage deletes the split snapshotter's layers, and the images that containerd can't unpack again.
+// tidyAfterOutage removes the images that the kubelet has to pull again, and deletes the split snapshotter's layers. Those may be
+// all that is left of other images: then it fails, and the unfinished uninstall keeps a purge from deleting them.
 func (n node) tidyAfterOutage(ctx context.Context) error {
 	lost, errLost := n.lostImages(ctx, "", true)
 	if sandbox, ok := errors.AsType[snapshotter.LostSandboxImage](errLost); ok {
@@ -99,12 +100,13 @@ func (n node) tidyAfterOutage(ctx context.Context) error {
 			err = n.fetch(ctx, target.MainFile, sandbox.Name)
 		}
 		if err != nil {
-			return fmt.Errorf("%w\nFetching it has failed: %w", errLost, err)
+			errLost = fmt.Errorf("%w\nFetching the sandbox image has failed: %w", errLost, err)
+		} else {
+			lost, errLost = n.lostImages(ctx, "", true)
 		}
-		lost, errLost = n.lostImages(ctx, "", true)
 	}
-	if errors.Is(errLost, snapshotter.ErrImages) { // the layers are all that is left of those images
-		return errLost
+	if err := errors.Join(errLost, n.withStore(func(s *store) error { return s.removeImages(ctx, lost) })); err != nil {
+		return err
 	}
-	return errors.Join(errLost, n.withStore(func(s *store) error { return s.removeImages(ctx, lost) }), n.disks().DeleteAbandoned(ctx))
+	return n.disks().DeleteAbandoned(ctx)
 }

@@ -49,7 +49,7 @@ func CheckImages(ctx context.Context, cfg config.Config, sandboxImage string) er
 }
 
 // CheckImagesWithout is [CheckImages] for the snapshotter that containerd uses without the drop-in. With removes the
-// caller removes the images that the kubelet can pull again, and gets their IDs.
+// caller removes the images that the kubelet can pull again, and gets their IDs, also beside [ErrImages].
 func CheckImagesWithout(ctx context.Context, cfg config.Config, t ctdconfig.Target, dropIn string, removes bool) ([]string, error) {
 	to, sandboxImage, err := ctdconfig.Without(ctx, t, dropIn)
 	if err != nil {
@@ -68,8 +68,10 @@ func (c change) check(ctx context.Context, cfg config.Config) (pulled []string, 
 	var list strings.Builder
 	for _, image := range inventory.Build(contents, nil).Images {
 		if image.Namespace == cfg.Runtime.Namespace && lost[image.ID] != nil {
-			list.WriteString(c.remedy(image))
-			pulled = append(pulled, image.ID)
+			remedy := c.remedy(image)
+			if list.WriteString(remedy); remedy == "" {
+				pulled = append(pulled, image.ID)
+			}
 		}
 	}
 	switch {
@@ -83,10 +85,10 @@ func (c change) check(ctx context.Context, cfg config.Config) (pulled []string, 
 	err = fmt.Errorf("%w.\nIt can't unpack them for snapshotter %q, so their pods would not start. Run one command for each image:%s", ErrImages, c.to, &list)
 	for _, names := range lost {
 		if sandbox := storedName(c.sandboxImage); slices.Contains(names, sandbox) && !strings.HasPrefix(sandbox, "localhost/") {
-			return nil, LostSandboxImage{err, sandbox}
+			return pulled, LostSandboxImage{err, sandbox}
 		}
 	}
-	return nil, err
+	return pulled, err
 }
 
 // remedy names an image without layers, and the commands that help; empty if it needs none.
