@@ -549,3 +549,29 @@ func TestPurgeOfASplitThatNeverMoved(t *testing.T) {
 		}
 	}
 }
+
+func TestPurgeSkipsADetachedDisk(t *testing.T) {
+	t.Parallel()
+	n := newMovingNode(t, disk.Ext4, false)
+	var said strings.Builder
+	n.disks.Out = &said
+	older := n.layout
+	older.Images.Folder = filepath.Join(n.Disks["containers"].Path(), "older")
+	testnode.Must(t, n.disks.Copy(bounded(t), older), n.disks.Copy(bounded(t), n.layout))
+	purge := func(want string) {
+		t.Helper()
+		said.Reset()
+		if list, err := n.disks.Purge(t.Context(), false); err != nil || len(list) != 1 || filepath.Dir(list[0]) != want {
+			t.Fatalf("a purge deletes %v, want only the files in %s: %v", list, want, err)
+		}
+	}
+
+	n.sh(`umount "$1"`, n.mountpoint)
+	if purge(older.Images.Folder); !strings.Contains(said.String(), "skipped: "+n.layout.Images.Folder) {
+		t.Errorf("the purge says %q", said.String())
+	}
+	n.sh(`mount --bind "$2" "$1"; test -d "$3/containerd"`, n.mountpoint, n.Disks["images"].Path(), n.layout.Images.Folder)
+	if purge(n.layout.Images.Folder); len(n.disks.Left()) > 0 {
+		t.Errorf("the node still remembers %v", n.disks.Left())
+	}
+}

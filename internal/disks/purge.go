@@ -56,7 +56,7 @@ func (n Node) Left() (all []Layout) {
 }
 
 // Purge deletes the copies that moves have left on the disks, the newest first, and lists them. With dry it only lists them.
-// What it refuses to delete is remembered, also over later moves.
+// What it refuses to delete is remembered, also over later moves. So is a layout with a disk that is not mounted, which it skips.
 func (n Node) Purge(ctx context.Context, dry bool) (list []string, _ error) {
 	if !exists(n.statePath()) {
 		return nil, nil
@@ -67,8 +67,12 @@ func (n Node) Purge(ctx context.Context, dry bool) (list []string, _ error) {
 		}
 		for at, left := range slices.Backward(s.Leftovers) {
 			deleted, err := n.purge(ctx, left, dry)
+			if errors.Is(err, ErrNotMounted) {
+				n.saySkipped(left)
+				continue
+			}
 			if list = append(list, deleted...); err == nil && !dry {
-				s.Leftovers = s.Leftovers[:at]
+				s.Leftovers = slices.Delete(s.Leftovers, at, at+1)
 				err = n.save(s)
 			}
 			if err != nil {
@@ -79,6 +83,14 @@ func (n Node) Purge(ctx context.Context, dry bool) (list []string, _ error) {
 	})
 	slices.Sort(list)
 	return slices.Compact(list), err
+}
+
+func (n Node) saySkipped(left leftover) {
+	folders := left.Images.Folder
+	if left.Split() {
+		folders += " and " + left.Containers.Folder
+	}
+	fmt.Fprintf(n.Out, "skipped: %s, because a disk is not mounted. Once it is, `cleave uninstall --yes --purge` deletes cleave's files there\n", folders)
 }
 
 func (n Node) purge(ctx context.Context, left leftover, dry bool) (list []string, _ error) {
@@ -146,6 +158,10 @@ func (n Node) DeleteAbandoned(ctx context.Context) error {
 		}
 		left := &s.Leftovers[len(s.Leftovers)-1]
 		own, err := left.own()
+		if errors.Is(err, ErrNotMounted) {
+			n.saySkipped(*left)
+			return nil
+		}
 		if err == nil {
 			_, err = left.deleteStore(ctx, own, false)
 		}
