@@ -269,7 +269,7 @@ func (i *Installer) examineMove(ctx context.Context, l disks.Layout, m *plannedM
 			m.notes = append(m.notes, "WARNING: neither /etc/fstab nor a unit mounts "+mountpoint+". After a boot no pod starts until it is mounted")
 		}
 	}
-	return i.checkRoomFor(ctx, move)
+	return i.checkRoomFor(ctx, move, pruneRemedy)
 }
 
 // mountedByHand returns the mount point of a disk that systemd knows only from the mount table; empty for any other.
@@ -284,19 +284,25 @@ func mountedByHand(ctx context.Context, d disks.Disk) string {
 	return place.Filesystem.Mountpoint
 }
 
+// What to do about too little room. Without containerd no image can be deleted.
+const (
+	pruneRemedy  = "Delete unused images with `cleave prune`, or use a larger disk"
+	outageRemedy = "Make room there. Or " + replaceDisk + ": containerd then starts, and `cleave prune` can delete unused images"
+)
+
 // checkRoomFor refuses a move that would leave its disk below a threshold of the kubelet.
-func (i *Installer) checkRoomFor(ctx context.Context, move disks.Move) error {
+func (i *Installer) checkRoomFor(ctx context.Context, move disks.Move, remedy string) error {
 	place, err := fsstats.NewProber().Locate(move.To)
 	if err != nil {
 		return err
 	}
 	f := place.Filesystem
 	if clamp.Uint64(move.Bytes) > f.AvailableBytes || f.InodesFree != nil && clamp.Uint64(move.Inodes) > *f.InodesFree {
-		return fmt.Errorf("%s has too little room: the images need %s and %d inodes, and it has %s free. Delete unused images with `cleave prune`, or use a larger disk",
-			move.To, page.Bytes(clamp.Uint64(move.Bytes)), move.Inodes, page.Bytes(f.AvailableBytes))
+		return fmt.Errorf("%s has too little room: the images need %s and %d inodes, and it has %s free. %s",
+			move.To, page.Bytes(clamp.Uint64(move.Bytes)), move.Inodes, page.Bytes(f.AvailableBytes), remedy)
 	}
 	if short := i.shortAfter(ctx, effect{images: move.To, copies: map[string]int64{move.To: move.Bytes}}); len(short) > 0 {
-		return fmt.Errorf("%s has too little room: the images would cause DiskPressure: %s. Delete unused images with `cleave prune`, or use a larger disk", move.To, short.Reasons())
+		return fmt.Errorf("%s has too little room: the images would cause DiskPressure: %s. %s", move.To, short.Reasons(), remedy)
 	}
 	return nil
 }
@@ -311,7 +317,11 @@ func (i *Installer) checkWayBack(ctx context.Context, p *install.Plan, outage bo
 	if !outage {
 		p.Notes = append(p.Notes, "running containers may have files on the other disk: keep it mounted, and delete nothing there, until their pods are recreated")
 	}
-	return i.checkRoomFor(ctx, move)
+	remedy := pruneRemedy
+	if outage {
+		remedy = outageRemedy
+	}
+	return i.checkRoomFor(ctx, move, remedy)
 }
 
 // moveInstalled plans a move on a node that has cleave.

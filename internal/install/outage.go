@@ -23,6 +23,9 @@ const (
 // withoutDiskCommand shows the uninstall of a node that has lost a disk.
 const withoutDiskCommand = "cleave uninstall --without-disk"
 
+// replaceDisk is what makes containerd start on a node that has lost a disk.
+const replaceDisk = "mount an empty disk in the place of the lost one, also in /etc/fstab, and run `systemctl reboot`"
+
 // GiveUpDisks lets an uninstall take a disk that can't be used for lost.
 func (i *Installer) GiveUpDisks() { i.givesUpDisks = true }
 
@@ -32,6 +35,15 @@ func (i *Installer) outage() (*disks.Outage, error) {
 		return nil, nil
 	}
 	return i.node.disks().Outage()
+}
+
+// withLostDisk adds to the error of an interrupted run what to do if containerd has lost a disk meanwhile.
+func (i *Installer) withLostDisk(err error) error {
+	o, _ := i.node.disks().Outage() //nolint:errcheck // then there is nothing to add
+	if !errors.Is(err, transaction.ErrUnfinished) || o == nil || !o.Moved {
+		return err
+	}
+	return fmt.Errorf("%w\nA disk can't be used: %w\nIf it is lost, %s. Then run `cleave install --yes --revert`, and uninstall again", err, o.Cause, replaceDisk)
 }
 
 // undoInOutage plans an uninstall that asks nothing of containerd.

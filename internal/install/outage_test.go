@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/cleave-cri/cleave/config"
@@ -59,5 +60,24 @@ func TestLayersStayUntilTheImagesAreChecked(t *testing.T) {
 	}
 	if _, err := os.Stat(layer); err == nil {
 		t.Error("after the check the layer stays")
+	}
+}
+
+func TestInterruptedUninstallSaysHowToReplaceALostDisk(t *testing.T) {
+	for _, lost := range []bool{false, true} {
+		// A folder that has to be apart is not mounted while it is beside containerd's root.
+		i := bareInstaller(t, map[string]any{"current": disks.Layout{Root: t.TempDir(), Images: disks.Disk{Folder: t.TempDir(), Apart: lost}}})
+		writeJSON(t, filepath.Join(i.cfg.StateDir, stateName, "journal.json"), map[string]any{"kind": "cleave uninstall"})
+		if _, err := i.UninstallPlan(t.Context()); err == nil || strings.Contains(err.Error(), replaceDisk) != lost {
+			t.Errorf("with a lost disk %v: %v", lost, err)
+		}
+	}
+}
+
+func TestTooLittleRoomHasTheGivenRemedy(t *testing.T) {
+	i := bareInstaller(t, map[string]any{})
+	err := i.checkRoomFor(t.Context(), disks.Move{Size: disks.Size{Bytes: 1 << 60}, To: t.TempDir()}, outageRemedy)
+	if err == nil || !strings.Contains(err.Error(), replaceDisk) || strings.Contains(err.Error(), pruneRemedy) {
+		t.Errorf("got %v, want a remedy that needs no containerd", err)
 	}
 }

@@ -22,7 +22,7 @@ func (i *Installer) UninstallPlan(ctx context.Context) (install.Plan, error) {
 		return p, nil
 	}
 	if err := i.installer().Ready(); err != nil && !i.UnfinishedSplit() {
-		return install.Plan{}, err // before containerd is asked, which may not answer in that state
+		return install.Plan{}, i.withLostDisk(err) // before containerd is asked, which may not answer in that state
 	}
 	p, outage, err := i.undo()
 	if err != nil {
