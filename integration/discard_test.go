@@ -147,7 +147,7 @@ func TestDiscardedLayers(t *testing.T) {
 }
 
 // importDiscarding imports a new image without keeping its compressed layers, and returns its file.
-func (n *splitNode) importDiscarding(ctx context.Context, t *testing.T, name string) string {
+func (n *splitNode) importDiscarding(ctx context.Context, t *testing.T, name string, flags ...string) string {
 	t.Helper()
 	made, err := image.Busybox(ctx, image.Config{Files: map[string]string{"/name": name}})
 	if err != nil {
@@ -157,7 +157,7 @@ func (n *splitNode) importDiscarding(ctx context.Context, t *testing.T, name str
 	if err := image.Save(file, name, made); err != nil {
 		t.Fatal(err)
 	}
-	n.changeStore(ctx, t, "-n", "k8s.io", "images", "import", "--local", "--discard-unpacked-layers", file)
+	n.changeStore(ctx, t, slices.Concat([]string{"-n", "k8s.io", "images", "import", "--local", "--discard-unpacked-layers"}, flags, []string{file})...)
 	return file
 }
 
@@ -216,7 +216,7 @@ func TestPullableImagesAreListedBesideALostOne(t *testing.T) {
 	testnode.Must(t, err)
 	n.Push(ctx, t, pulled, made)
 	testnode.Pull(ctx, t, n.Client, pulled)
-	n.importDiscarding(ctx, t, built)
+	n.importDiscarding(ctx, t, built, "--snapshotter", ctdconfig.Snapshotter)
 	id, err := made.ConfigName()
 	testnode.Must(t, err)
 	containerd, err := bin.Path(ctx, "containerd")
