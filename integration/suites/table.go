@@ -460,7 +460,7 @@ func benchmarks() []row {
 		steps: []step{benchTest{env: "CGO_ENABLED=0 CLEAVE_BENCH_NODE=${BENCHTIME} CLEAVE_TEST_BINARY=${CLEAVE}", packages: "./integration/cluster", flags: "-timeout 90m -run ^TestBenchNode$/^(${LOADS})$"}},
 	}, {
 		name: "bench-two-disks", about: "Pulls beside a plain mount, a start from a copied image disk beside a pull, and a move of 5 GiB beside cp",
-		takes: "10 min", root: true, distro: "nspawn", needs: "quiet, 16 GiB", peers: containerd("etcd"),
+		takes: "20 min", root: true, distro: "nspawn", needs: "quiet, 16 GiB", peers: containerd("etcd"),
 		vars:  []variable{{"CASES", "pull|copy|move", "a pattern"}},
 		steps: []step{benchTest{env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 60m -run ^TestBenchDisks$/^(${CASES})$"}},
 	}, {
