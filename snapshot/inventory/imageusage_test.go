@@ -213,6 +213,9 @@ func TestUsersPinnedRepullable(t *testing.T) {
 	active("/run/image-volumes/s/d", "v")
 	ns.Snapshots = append(ns.Snapshots, Snapshot{Snapshotter: "split", Key: "r-remap", Parent: "r"})
 	active("c2", "r-remap")
+	docker := s.pulled(ns, "docker", []string{"d"})
+	ns.Snapshots = append(ns.Snapshots, Snapshot{Snapshotter: "split", Key: "stopped-init", Parent: "d"})
+	active("stopped", "stopped-init")
 	ns.Containers = []Container{
 		{ID: "c1", Image: "registry.example/used:1", Snapshotter: "split", SnapshotKey: "c1"},
 		{ID: "c2", Image: "gone", Snapshotter: "split", SnapshotKey: "c2"},
@@ -231,6 +234,7 @@ func TestUsersPinnedRepullable(t *testing.T) {
 		{pause, []User{{UserSandbox, "k8s.io", "s1"}}, true, true},
 		{volume, []User{{UserVolume, "k8s.io", "/run/image-volumes/s/d"}}, true, false},
 		{remapped, []User{{UserContainer, "k8s.io", "c2"}}, true, false},
+		{docker, []User{{UserVolume, "k8s.io", "stopped"}}, true, false}, // a stopped container of Docker has no record
 		{base, nil, true, false},
 		{ported, nil, true, false},
 		{renamed, nil, false, false}, // it can't be pulled by its other name

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"regexp"
 	"slices"
-	"strings"
 )
 
 // unpackingKey matches the key under which containerd unpacks a layer, as its
@@ -16,9 +15,8 @@ var unpackingKey = regexp.MustCompile(`^extract-\S+ sha256:[0-9a-f]{64}$`)
 // have an owner.
 func (s *Snapshot) Unpacking() bool { return s.Kind == Active && unpackingKey.MatchString(s.Key) }
 
-// remapSuffix is the suffix of the key of a copy of an image's layers with other
-// file owners (CTD-30).
-const remapSuffix = "-remap"
+// layerKey matches the key of an image's layer, which is its chain ID.
+var layerKey = regexp.MustCompile(`^sha256:[0-9a-f]{64}$`)
 
 // use finds the users of images: containers by the image's name, and by the
 // layer that their snapshot starts from, even if the name now refers to another
@@ -88,7 +86,7 @@ func (p *Picture) use() {
 			default:
 				u = User{Kind: UserVolume, Namespace: ns.Name, ID: sn.Key}
 			}
-			used(byChain[name{namespace: at, key: p.store.base(at, sn)}], u)
+			used(p.store.nearest(at, sn, byChain), u)
 		}
 	}
 	for i := range p.Images {
@@ -98,18 +96,19 @@ func (p *Picture) use() {
 	}
 }
 
-// base is the image layer that a snapshot starts from.
-func (s *store) base(n int32, sn *Snapshot) string {
-	parent := sn.Parent
-	for range maxNesting {
-		if !strings.HasSuffix(parent, remapSuffix) {
-			break
+// nearest returns the images that a snapshot starts from: those whose top layer comes first in its chain of parents. Other
+// snapshots may lie between, such as a copy with other file owners (CTD-30), or Docker's ID-init.
+func (s *store) nearest(n int32, sn *Snapshot, byTop map[name][]int) []int {
+	snapshots := s.contents.Namespaces[n].Snapshots
+	for parent, left := sn.Parent, len(snapshots); parent != "" && left > 0; left-- { // the bound ends a cycle
+		if images := byTop[name{namespace: n, key: parent}]; images != nil {
+			return images
 		}
 		node, ok := s.byName[name{n, nodeSnapshot, sn.Snapshotter, parent}]
-		if !ok {
+		if !ok || layerKey.MatchString(parent) { // an image below that layer is not needed for it
 			break
 		}
-		parent = s.contents.Namespaces[n].Snapshots[s.objects[node].index].Parent
+		parent = snapshots[s.objects[node].index].Parent
 	}
-	return parent
+	return nil
 }
