@@ -135,8 +135,11 @@ func New(cfg config.Config, conn *grpc.ClientConn, store *snapshot.Reader, k *cl
 		return nil, errors.Join(err, watcher.Close())
 	}
 	o.prime()
+	k.CheckAgainst(o.runningFromAPI)
 	return o, nil
 }
+
+func (o *Observer) runningFromAPI() []string { return o.State().Workloads.runningFromAPI() }
 
 // newObserver returns an observer with an empty node state.
 func newObserver(cfg config.Config, parts sources, log *zap.Logger) (_ *Observer, err error) {

@@ -69,7 +69,7 @@ func (c containerd) workloads(ctx context.Context) (Workloads, error) {
 		w.Sandboxes = append(w.Sandboxes, Sandbox{
 			ID: s.GetId(), Namespace: m.GetNamespace(), Name: m.GetName(), UID: m.GetUid(),
 			Ready: s.GetState() == runtimeapi.PodSandboxState_SANDBOX_READY, CreatedAt: time.Unix(0, s.GetCreatedAt()),
-			Static: Static(s.GetAnnotations()), Job: s.GetLabels()["batch.kubernetes.io/job-name"],
+			Static: Static(s.GetAnnotations()), FromAPI: s.GetAnnotations()[ConfigSource] == "api", Job: s.GetLabels()["batch.kubernetes.io/job-name"],
 		})
 	}
 	for _, c := range containers.GetContainers() {

@@ -19,6 +19,8 @@ type Sandbox struct {
 	CreatedAt                time.Time
 	// Static says that a manifest file of the node creates the pod, and not the API server.
 	Static bool
+	// FromAPI says that a kubelet has made it for a pod of the API server.
+	FromAPI bool
 	// Job is the name of the pod's Job; empty without one.
 	Job string
 }
@@ -68,6 +70,16 @@ func (w Workloads) current() (out []Sandbox) {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
 	})
 	return out
+}
+
+// runningFromAPI are the UIDs of the API server's pods that have a ready sandbox.
+func (w Workloads) runningFromAPI() (uids []string) {
+	for _, s := range w.Sandboxes {
+		if s.Ready && s.FromAPI {
+			uids = append(uids, s.UID)
+		}
+	}
+	return uids
 }
 
 // Of returns the sandboxes and containers of a pod, by its UID.

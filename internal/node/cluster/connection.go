@@ -51,11 +51,28 @@ type identity struct {
 	node, staticPodPath string
 }
 
-func (c *connection) view() kube.View {
+func (c *connection) view(api kube.Snapshot) kube.View {
 	if c.kubeletPods == nil {
-		return kube.Merge(c.watch.Pods(), c.static.Pods())
+		return kube.Merge(api, c.static.Pods())
 	}
-	return viewOf(c.watch.Pods(), c.kubeletPods.Pods(), c.static.Pods(), time.Now())
+	return viewOf(api, c.kubeletPods.Pods(), c.static.Pods(), time.Now())
+}
+
+// ofThisNode marks a list that lacks most of the running pods: it is another node's, as after the host was renamed. A few
+// may be missing, because a pod that was deleted by force runs on for a moment.
+func ofThisNode(api kube.Snapshot, node string, running []string) kube.Snapshot {
+	missing := map[string]bool{}
+	for _, uid := range running {
+		missing[uid] = true
+	}
+	all := len(missing)
+	for _, p := range api.Pods {
+		delete(missing, p.UID)
+	}
+	if api.Problem == "" && !api.AsOf.IsZero() && 2*len(missing) > all {
+		api.Problem = fmt.Sprintf("its list for node %q lacks %d of the %d pods that run here; if the host was renamed, give it its old name", node, len(missing), all)
+	}
+	return api
 }
 
 // viewOf merges what the sources know of pods. While the API server is reachable, the kubelet's

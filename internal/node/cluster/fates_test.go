@@ -94,3 +94,27 @@ func TestCGC5_Fates(t *testing.T) {
 		t.Errorf("%v", got)
 	}
 }
+
+// A host that was renamed asks for the pods of a node that has none, or other ones.
+func TestAListThatLacksTheRunningPodsShowsNoneAsGone(t *testing.T) {
+	t.Parallel()
+	now := time.Now()
+	for name, tc := range map[string]struct {
+		listed, running []string
+		complete        bool
+	}{
+		"all of them":              {[]string{"a", "b"}, []string{"a", "b"}, true},
+		"one was deleted by force": {[]string{"a", "b"}, []string{"a", "b", "c"}, true},
+		"nothing runs":             {nil, nil, true},
+		"an empty list":            {nil, []string{"a", "b"}, false},
+		"another node's":           {[]string{"x", "y"}, []string{"a"}, false},
+	} {
+		api := kube.Snapshot{Source: kube.SourceAPIServer, AsOf: now}
+		for _, uid := range tc.listed {
+			api.Pods = append(api.Pods, &kube.Pod{UID: uid, APIUID: uid, Namespace: "shop", Name: uid})
+		}
+		if got := allKnown(kube.Merge(ofThisNode(api, "node", tc.running)), nil, now, time.Minute); got != tc.complete {
+			t.Errorf("%s: all pods are known: %t", name, got)
+		}
+	}
+}

@@ -49,6 +49,8 @@ type Kubernetes struct {
 	// connection is nil while no pods are watched; failure says why, if that is not by choice.
 	connection atomic.Pointer[connection]
 	failure    atomic.Pointer[error]
+	// running is set by [Kubernetes.CheckAgainst].
+	running atomic.Pointer[func() []string]
 	// wantedAt is the time of the last request for pods; wanted wakes Run for the first.
 	wantedAt atomic.Pointer[time.Time]
 	wanted   chan struct{}
@@ -100,12 +102,27 @@ func (k *Kubernetes) Pods() kube.View {
 		return kube.View{}
 	}
 	if c := k.connection.Load(); c != nil {
-		return c.view()
+		return k.view(c)
 	}
 	if err := k.failure.Load(); err != nil {
 		return kube.Merge(kube.Snapshot{Source: kube.SourceAPIServer, Problem: (*err).Error()})
 	}
 	return kube.View{}
+}
+
+// CheckAgainst has each list of the API server compared with the UIDs of its pods that the runtime runs.
+func (k *Kubernetes) CheckAgainst(running func() []string) {
+	if k != nil {
+		k.running.Store(&running)
+	}
+}
+
+func (k *Kubernetes) view(c *connection) kube.View {
+	api := c.watch.Pods()
+	if running := k.running.Load(); running != nil {
+		api = ofThisNode(api, c.as.node, (*running)())
+	}
+	return c.view(api)
 }
 
 // Fates say which pods are gone, for the deletion of their remains.
@@ -114,7 +131,7 @@ func (k *Kubernetes) Fates(context.Context) (garbage.Pods, error) {
 	if c == nil {
 		return fatesOf(kube.View{}, false), nil
 	}
-	view := c.view()
+	view := k.view(c)
 	return fatesOf(view, allKnown(view, c.static.Pods().Static, time.Now(), PodsMaxAge)), nil
 }
 
