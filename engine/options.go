@@ -203,8 +203,7 @@ func (o Options) Deletes(s Signal, d Detected) []Reclaim {
 	if !slices.Contains(list, DeadContainers) {
 		list = append([]Reclaim{DeadContainers}, list...)
 	}
-	i := slices.Index(list, DeadContainers) + 1
-	return slices.Insert(list, i, OldLogs)
+	return append(list, OldLogs) // last: unlike images, they can't be fetched again
 }
 
 // counted says which parts of a pod are on the filesystem of a signal.

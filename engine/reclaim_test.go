@@ -127,7 +127,7 @@ func detected(l Layout) Detected {
 
 func TestGAP50_ImagesGoWhereTheirBytesLie(t *testing.T) {
 	t.Parallel()
-	without, with := []Reclaim{DeadContainers, OldLogs}, []Reclaim{DeadContainers, OldLogs, UnusedImages}
+	without, with := []Reclaim{DeadContainers, OldLogs}, []Reclaim{DeadContainers, UnusedImages, OldLogs}
 	for _, tc := range []struct {
 		name                string
 		options             Options
