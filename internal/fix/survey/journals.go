@@ -12,6 +12,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/fix"
+	"github.com/cleave-cri/cleave/reclaim/hostfiles"
 )
 
 // archivedName matches the files that journald has rotated, or set aside after a crash.
@@ -35,7 +36,7 @@ func journals(filesystemOf func(string) (fsstats.Filesystem, error)) (out []fix.
 			if j.Volatile || f.Name() != strings.TrimSpace(string(machine)) {
 				j.Folder = folder
 			}
-			if j.Inodes > 0 && f.IsDir() {
+			if j.Inodes > 0 && f.IsDir() && !hostfiles.AuditJournal(folder) {
 				out = append(out, j)
 			}
 		}
