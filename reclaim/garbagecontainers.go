@@ -80,7 +80,7 @@ func (r *Reclaimer) describeContainer(ctx context.Context, g *Garbage) (map[stri
 	g.Name = fmt.Sprintf("container %s (%.12s)", s.GetMetadata().GetName(), g.ID)
 	g.Since, g.Files = time.Unix(0, max(s.GetCreatedAt(), s.GetFinishedAt())), map[string]inventory.Figure{}
 	return s.GetLabels(), r.Containers.eachLog(s.GetLogPath(), func(root *logRoot, name string) error {
-		if f, err := root.file(name); err == nil {
+		if f, err := root.file(name); err == nil && root.unused(name) == nil { // an open one frees nothing yet
 			path, figure := r.logFigure(f)
 			g.Files[path] = figure
 		}

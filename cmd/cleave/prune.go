@@ -44,6 +44,7 @@ is about to start, volumes, or audit logs.`,
 	flags.BoolVarP(&o.verbose, "verbose", "v", false, "name every item")
 	flags.StringSliceVar(&o.request.Include, "include", nil, "also delete these `kinds`: "+strings.Join(prune.Optional(), ", "))
 	flags.Var(&o.request.Free, "free", "delete only until each disk has this much available, such as 20% or 10Gi")
+	flags.StringVar(&o.request.Disk, "disk", "", "delete only for the disk with this `path` or device, such as / or /dev/sdb1")
 	flags.Var(&o.request.OlderThan, "older-than", "keep images pulled, containers run and files written within this time, such as 12h or 7d")
 	completeFlag(cmd, "include", cobra.FixedCompletions(prune.Optional(), cobra.ShellCompDirectiveNoFileComp))
 	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/cleave-cri/cleave/internal/shell"
 )
 
 // Prunable sums up the plan of `cleave prune`, and the archived journals.
@@ -34,9 +36,11 @@ type Sum struct {
 type Prune struct {
 	Device  string   `json:"device"`
 	Include []string `json:"include,omitempty"`
-	What    string   `json:"what"`
-	Price   string   `json:"price,omitempty"`
-	Risk    Risk     `json:"risk"`
+	// Disk is the value of --disk, if the command would otherwise delete for another disk too.
+	Disk  string `json:"disk,omitempty"`
+	What  string `json:"what"`
+	Price string `json:"price,omitempty"`
+	Risk  Risk   `json:"risk"`
 	Amount
 }
 
@@ -62,12 +66,16 @@ func (p *Prunable) Steps(d Disk, flags []string) (out []Step) {
 	}
 	var plain Amount
 	for _, one := range p.Prunes {
+		flags := flags
+		if one.Disk != "" {
+			flags = slices.Concat([]string{"--disk", shell.Quote(one.Disk)}, flags)
+		}
 		s := Step{Device: one.Device, Command: PruneCommand(flags, "--yes"), Bytes: one.Bytes, Inodes: one.Inodes, Text: one.What, Risk: one.Risk, shared: plain}
 		switch include := "--include " + strings.Join(one.Include, ","); {
 		case one.Device != d.Device:
 			continue
 		case len(one.Include) == 0:
-			plain = one.Amount
+			plain, s.Text = one.Amount, strings.TrimSuffix(one.What+"; "+one.Price, "; ")
 		case one.Risk == Ask:
 			s.Command, s.Text = PruneCommand(flags, "--dry-run", include), "lists "+d.Format(one.Amount)+": "+one.What+"; ask their owners whether they are still needed"
 		default:

@@ -28,6 +28,7 @@ func PruneFlags() *pflag.FlagSet {
 	flags.BoolP("verbose", "v", false, "name every item")
 	flags.StringArray("include", nil, "also delete these `kinds`, as the plan names them")
 	flags.String("free", "", "delete only until each disk has this `target` available, such as 20% or 10Gi")
+	flags.String("disk", "", "delete only for the disk with this `path` or device on the node")
 	flags.String("older-than", "", "keep images pulled, containers run and files written within this `age`, such as 12h or 7d")
 	flags.StringP("output", "o", "text", "text, json or yaml")
 	flags.String("config", "", "cleave's configuration `file` on the node, if it is not the usual one")

@@ -27,6 +27,8 @@ type Plan struct {
 	request Request
 	// tooYoung counts the items that only their age keeps.
 	tooYoung int
+	// survey has the garbage that is old enough, in order.
+	survey reclaim.Survey
 }
 
 // Offer is what would also be deleted with `--include`.
@@ -95,6 +97,9 @@ type Disk struct {
 	path string
 }
 
+// Folder is one on the disk, for [Request.Disk].
+func (d Disk) Folder() string { return d.path }
+
 // NewPlan picks from a survey. It is pure.
 func NewPlan(s reclaim.Survey, places []fsstats.Place, r Request, now time.Time) *Plan {
 	p := &Plan{DryRun: true, request: r}
@@ -113,7 +118,33 @@ func NewPlan(s reclaim.Survey, places []fsstats.Place, r Request, now time.Time)
 		}
 		return young
 	})
-	p.Items = newTally(s, p.Disks).pick(r)
+	p.pickFrom(s)
+	return p
+}
+
+// For is the plan without the garbage that has nothing on a device, unless other garbage there has to wait for it.
+func (p *Plan) For(device string) *Plan {
+	s, needed := p.survey, map[string]bool{}
+	for _, g := range slices.Backward(s.Garbage) {
+		if needed[g.ID] = needed[g.ID] || liesOn(s, g, device); needed[g.ID] {
+			for _, id := range g.After {
+				needed[id] = true
+			}
+		}
+	}
+	s.Garbage = slices.DeleteFunc(slices.Clone(s.Garbage), func(g reclaim.Garbage) bool { return !needed[g.ID] })
+	one := &Plan{DryRun: true, Disks: slices.Clone(p.Disks), Problems: p.Problems, request: p.request, tooYoung: p.tooYoung}
+	one.pickFrom(s)
+	for i, d := range one.Disks {
+		one.Disks[i].BelowTarget = d.BelowTarget && d.Device.String() == device
+	}
+	return one
+}
+
+// pickFrom fills in the items, the offers, and what the disks gain.
+func (p *Plan) pickFrom(s reclaim.Survey) {
+	r := p.request
+	p.survey, p.Items = s, newTally(s, p.Disks).pick(r)
 	for i := range p.Disks {
 		d := &p.Disks[i]
 		d.Expected = p.Items.Frees(d.Device.String())
@@ -131,7 +162,6 @@ func NewPlan(s reclaim.Survey, places []fsstats.Place, r Request, now time.Time)
 		p.Offers = append(p.Offers, Offer{Include: lacks, Price: kinds()[rank(g.Kind)].price, Items: t.pick(wider)})
 	}
 	p.Offers = slices.DeleteFunc(p.Offers, func(o Offer) bool { return len(o.Items) == 0 })
-	return p
 }
 
 // inOrder sorts garbage by kind. What has to wait for other garbage comes after that.
@@ -194,20 +224,23 @@ func (t *tally) remove(g reclaim.Garbage) (freed []inventory.Figure) {
 	return freed
 }
 
-// helps says that garbage may hold data on a disk that is still below the target. An object of the store may share
-// that data, so it can help without freeing anything by itself.
+// helps says that garbage may hold data on a disk that is still below the target.
 func (t *tally) helps(g reclaim.Garbage, target Target) bool {
 	return slices.ContainsFunc(t.disks, func(d Disk) bool {
 		device := d.Device.String()
-		if lacks, freed := target.missing(d.Filesystem), t.freed[device]; lacks.Bytes <= freed.Bytes && lacks.Inodes <= freed.Inodes {
-			return false
-		}
-		for _, f := range g.Files {
-			if f.Filesystem == device {
-				return true
-			}
-		}
-		shares := g.Object.Image != "" || g.Object.Lease != ""
-		return shares && t.survey.Picture != nil && t.survey.Picture.Total.On(device).Inodes > 0
+		lacks, freed := target.missing(d.Filesystem), t.freed[device]
+		return (lacks.Bytes > freed.Bytes || lacks.Inodes > freed.Inodes) && liesOn(t.survey, g, device)
 	})
+}
+
+// liesOn says that garbage may hold data on a device. An object of the store may share that data, so it can help without
+// freeing anything by itself.
+func liesOn(s reclaim.Survey, g reclaim.Garbage, device string) bool {
+	for _, f := range g.Files {
+		if f.Filesystem == device {
+			return true
+		}
+	}
+	shares := g.Object.Image != "" || g.Object.Lease != ""
+	return shares && s.Picture != nil && s.Picture.Total.On(device).Inodes > 0
 }

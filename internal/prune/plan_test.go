@@ -85,3 +85,19 @@ func TestUnclearFlagsAreRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestAPlanForOneDiskLeavesTheOthersAlone(t *testing.T) {
+	t.Parallel()
+	item := func(kind reclaim.Kind, id, device string, after ...string) reclaim.Garbage {
+		return reclaim.Garbage{Kind: kind, ID: id, After: after, Files: map[string]inventory.Figure{id: {Filesystem: device, Bytes: 50}}}
+	}
+	all := NewPlan(reclaim.Survey{Garbage: []reclaim.Garbage{
+		item(reclaim.HostLogs, "syslog.1", "8:1"), item(reclaim.OldContainers, "crashed", "8:1"), item(reclaim.OldContainers, "other", "8:1"),
+		item(reclaim.PullableImages, "its-image", "8:2", "crashed"), item(reclaim.PullableImages, "model", "8:2"),
+	}}, nil, Request{Include: []string{"host-logs"}}, time.Now())
+	for device, want := range map[string]string{"8:1": "crashed other syslog.1: 150", "8:2": "crashed its-image model: 150", "8:3": ": 0"} {
+		if got := summed(all.For(device).Items); got != want {
+			t.Errorf("for %s: got %s, want %s", device, got, want)
+		}
+	}
+}

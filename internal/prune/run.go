@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -34,7 +35,17 @@ type Pruner struct {
 
 // Plan says what a request would delete, and changes nothing.
 func (pr Pruner) Plan(ctx context.Context, r Request) *Plan {
-	return NewPlan(pr.Reclaimer.Survey(ctx), pr.Places(), r, time.Now())
+	p := NewPlan(pr.Reclaimer.Survey(ctx), pr.Places(), r, time.Now())
+	if r.Disk == "" {
+		return p
+	}
+	on, err := pr.Reclaimer.Node.FilesystemOf(r.Disk)
+	// The node of a device is on another filesystem than the one that the device has.
+	at := slices.IndexFunc(p.Disks, func(d Disk) bool { return d.Source == r.Disk || err == nil && d.Device == on.Device })
+	if at < 0 {
+		return &Plan{DryRun: true, Items: Items{}, Problems: []string{"--disk " + r.Disk + " is none of the disks of the kubelet and of containerd: `cleave status --all` lists them"}}
+	}
+	return p.For(p.Disks[at].Device.String())
 }
 
 // Run deletes the items of a plan and no others, and writes the outcome into it. When ctx ends it completes those that it

@@ -2,17 +2,22 @@ package survey
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/cleave-cri/cleave/internal/fix"
 	"github.com/cleave-cri/cleave/internal/prune"
 	"github.com/cleave-cri/cleave/reclaim"
 )
 
-// sumUp sums up a plan for each of its disks. A command deletes from all disks, so its text counts all items.
-func sumUp(plan *prune.Plan) *fix.Prunable {
-	out := &fix.Prunable{Problems: plan.Problems}
-	for _, d := range plan.Disks {
+// lostLogs is the price of old containers, which a plain prune deletes.
+const lostLogs = "the logs that `kubectl logs --previous` shows are lost"
+
+// sumUp sums up a plan for each of its disks.
+func sumUp(whole *prune.Plan) *fix.Prunable {
+	out := &fix.Prunable{Problems: whole.Problems}
+	for _, d := range whole.Disks {
 		device := d.Device.String()
+		plan := whole.For(device)
 		add := func(o prune.Offer, all prune.Items, risk fix.Risk) {
 			if o.Items.Frees(device) == (prune.Amount{}) {
 				return
@@ -27,7 +32,16 @@ func sumUp(plan *prune.Plan) *fix.Prunable {
 				}
 			}
 			if !slices.Contains(o.Include, string(reclaim.Journals)) { // journalctl does that better
-				out.Prunes = append(out.Prunes, fix.Prune{Device: device, Include: o.Include, What: all.String(), Price: o.Price, Risk: risk, Amount: all.Frees(device)})
+				p := fix.Prune{Device: device, Include: o.Include, What: all.String(), Price: o.Price, Risk: risk, Amount: all.Frees(device)}
+				if count(whole, o.Include) > len(all) {
+					p.Disk = d.Folder()
+				}
+				if slices.ContainsFunc(all, func(i prune.Item) bool { return i.Kind == reclaim.OldContainers }) {
+					if p.Price = strings.TrimPrefix(p.Price+"; "+lostLogs, "; "); risk == fix.Safe {
+						p.Risk = fix.Lossy
+					}
+				}
+				out.Prunes = append(out.Prunes, p)
 			}
 		}
 		add(prune.Offer{Items: plan.Items}, plan.Items, fix.Safe)
@@ -41,4 +55,12 @@ func sumUp(plan *prune.Plan) *fix.Prunable {
 	}
 	out.Sums = slices.DeleteFunc(out.Sums, func(s fix.Sum) bool { return s.Amount == fix.Amount{} })
 	return out
+}
+
+// count is how many items a plan deletes with one of its offers.
+func count(plan *prune.Plan, include []string) int {
+	if at := slices.IndexFunc(plan.Offers, func(o prune.Offer) bool { return slices.Equal(o.Include, include) }); at >= 0 {
+		return len(plan.Items) + len(plan.Offers[at].Items)
+	}
+	return len(plan.Items)
 }
