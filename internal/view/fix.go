@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/fix"
@@ -73,8 +74,17 @@ func (s Status) WithFix() Status {
 	}
 	s.Fix = append(s.Fix, s.volumeSteps()...)
 	// Without a whole survey, a prune may free more than is known here.
-	if p := s.Prunable; len(all) > 0 && !s.noRuntime() && (p == nil || len(p.Problems) > 0 && len(p.Prunes) == 0 && s.RuntimeLacks == "") {
+	switch p := s.Prunable; {
+	case len(all) == 0 || s.noRuntime():
+	case p == nil || len(p.Problems) > 0 && len(p.Prunes) == 0 && s.RuntimeLacks == "":
 		s.Fix = slices.Insert(s.Fix, 0, fix.Step{Device: all[0].Device, Command: fix.PruneCommand(s.pruneFlags), Text: "shows what can be deleted, and asks", Risk: fix.Ask})
+	case len(p.Problems) > 0 && s.RuntimeLacks != "":
+		if at := slices.IndexFunc(all, func(r Short) bool { return slices.Contains(s.Filesystem(r.Device).Roles, fsstats.ImageFS) }); at >= 0 {
+			s.Fix = slices.Insert(s.Fix, 0, fix.Step{
+				Device: all[at].Device, Command: "cleave images", Risk: fix.Ask,
+				Text: "shows which images have no container; delete those with `crictl rmi`. With this runtime cleave can't tell whether they can be pulled again",
+			})
+		}
 	}
 	return s
 }

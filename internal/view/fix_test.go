@@ -36,6 +36,10 @@ func TestFix(t *testing.T) {
 			s.Holders[1].Parts[0].Class, s.Prunable.Sums = node.ClassDead, []fix.Sum{{Device: "8:1", Kind: "old-containers", Amount: fix.Amount{Bytes: 5 << 30}}}
 		}, deletes + "; this counts its old containers, which a prune may delete too"},
 		{"no survey", func(s *Status, _ *kube.Pod) { s.Prunable = nil }, "cleave prune    # shows what can be deleted, and asks\n       " + asks},
+		{"a part was not searched", func(s *Status, _ *kube.Pod) { s.Prunable.Problems = []string{"images: no answer yet"} }, "cleave prune    # shows what can be deleted, and asks\n       " + asks},
+		{"a runtime whose images can't be judged", func(s *Status, _ *kube.Pod) {
+			s.Prunable.Problems, s.RuntimeLacks = []string{"images: unsupported"}, "containerd 1.6"
+		}, "cleave images    # shows which images have no container; delete those with `crictl rmi`. With this runtime cleave can't tell whether they can be pulled again\n       " + asks},
 		{"static", func(_ *Status, p *kube.Pod) { p.Static = true }, asks + ": it is a static pod"},
 		{"critical", func(_ *Status, p *kube.Pod) { p.Priority = new(int32(engine.SystemCritical)) }, asks + ": its priority is system-critical"},
 		{"unknown pod", func(_ *Status, p *kube.Pod) { p.UID = "other" }, "# ask the owner of pod media/thumbs about its 31.0Gi"},

@@ -75,7 +75,7 @@ func (s Status) deletion(r Short, h node.Holder) (step fix.Step, ok bool) {
 	for _, v := range s.Unmounted {
 		onlyCopy = onlyCopy || v.Owner == h.Namespace+"/"+h.Name
 	}
-	if !ok || onlyCopy || spec.Stays != "" || s.Runtime.Error != "" || s.Prunable == nil {
+	if !ok || onlyCopy || spec.Stays != "" || s.Runtime.Error != "" || s.Prunable == nil || len(s.Prunable.Problems) > 0 {
 		return step, false
 	}
 	step = fix.Step{Device: r.Device, Command: "kubectl delete pod " + shell.Quote(h.Name) + " -n " + shell.Quote(h.Namespace), Risk: fix.Disruptive}
