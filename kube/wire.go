@@ -164,6 +164,27 @@ type wireCondition struct {
 type wireContainerStatus struct {
 	Name               string            `json:"name"`
 	AllocatedResources map[string]amount `json:"allocatedResources"`
+	Image              string            `json:"image"`
+	State              struct {
+		Waiting struct {
+			Reason  string `json:"reason"`
+			Message string `json:"message"`
+		} `json:"waiting"`
+	} `json:"state"`
+}
+
+// noRegistry matches the errors of Go's HTTP client and of containerd for a registry that does not answer. A pod's status
+// has only their text.
+var noRegistry = regexp.MustCompile(`dial tcp|no such host|i/o timeout|TLS handshake|failed to do request|\b50[234] [A-Z]`)
+
+// failingPulls are the images whose pull has failed for lack of a registry, and not of a tag or of space.
+func (s *wireStatus) failingPulls() (images []string) {
+	for _, c := range slices.Concat(s.InitContainers, s.Containers) {
+		if slices.Contains([]string{"ErrImagePull", "ImagePullBackOff", "RegistryUnavailable"}, c.State.Waiting.Reason) && noRegistry.MatchString(c.State.Waiting.Message) {
+			images = append(images, c.Image)
+		}
+	}
+	return images
 }
 
 // amount is a quantity, or the fault of an invalid one.
@@ -331,6 +352,7 @@ func (p *wirePod) pod(source string) (*Pod, error) {
 	}
 	out.Containers = r.containers(p.Spec.Containers, p.Status.Containers)
 	out.InitContainers = r.containers(p.Spec.InitContainers, p.Status.InitContainers)
+	out.FailingPulls = p.Status.failingPulls()
 	out.Overhead = r.amounts("overhead", p.Spec.Overhead)
 	r.podLevel(out, p.Spec.Resources)
 	for i := range p.Spec.Volumes {

@@ -23,6 +23,8 @@ type ImageDemand interface {
 	Wanted(names []string) error
 	// Unknown says why pods may be waiting to start whose images are not known; nil if none can be.
 	Unknown(ctx context.Context) error
+	// PullsFail says that the registry of one of an image's names does not answer the pull of some pod.
+	PullsFail(names []string) bool
 }
 
 // imageLook is one reading of all images and their users.
@@ -70,6 +72,8 @@ func (r *Reclaimer) judgeImage(look imageLook, image inventory.Image) (kind, als
 		return OtherNamespaces, "", nil
 	case !ofCRI:
 		return UnpullableImages, OtherNamespaces, nil
+	case image.Repullable && look.unknownPods == nil && r.Demand.PullsFail(image.Names):
+		kind = UnpullableImages
 	case look.unknownPods != nil && image.Repullable:
 		kind = UncheckedImages
 	case look.unknownPods != nil:

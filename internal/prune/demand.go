@@ -6,8 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/distribution/reference"
 
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/kube"
@@ -47,6 +50,24 @@ func (d *Demand) Wanted(names []string) error {
 		}
 	}
 	return nil
+}
+
+// PullsFail implements [reclaim.ImageDemand].
+func (d *Demand) PullsFail(names []string) bool {
+	return slices.ContainsFunc(d.Node.Pods().All(), func(known kube.Known) bool { return sameRegistry(known.Pod.FailingPulls, names) })
+}
+
+func sameRegistry(some, others []string) bool {
+	registry := func(name string) string {
+		named, err := reference.ParseNormalizedNamed(name)
+		if err != nil || strings.HasPrefix(name, "sha256:") { // an ID would pass for a name on Docker Hub
+			return ""
+		}
+		return reference.Domain(named)
+	}
+	return slices.ContainsFunc(some, func(a string) bool {
+		return registry(a) != "" && slices.ContainsFunc(others, func(b string) bool { return registry(a) == registry(b) })
+	})
 }
 
 // Unknown implements [reclaim.ImageDemand].

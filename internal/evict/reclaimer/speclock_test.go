@@ -19,6 +19,8 @@ var errWanted = errors.New("a pod needs it")
 
 func (s specs) Unknown(context.Context) error { return s.unknown }
 
+func (specs) PullsFail([]string) bool { return false }
+
 func (s specs) Wanted(names []string) error {
 	if slices.Contains(names, s.image) {
 		return errWanted
