@@ -368,20 +368,26 @@ func (n *fenceNode) reboot(ctx context.Context, t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(n.Runtime.Close(ctx), n.Split.Stop(ctx)); err != nil {
+	if err := errors.Join(n.Cleave.Stop(ctx), n.Runtime.Close(ctx), n.Split.Stop(ctx)); err != nil {
 		t.Fatal(err)
 	}
 	was := n.devices(ctx, t)
 	for _, name := range []string{"images", "containers"} {
 		command(ctx, t, "umount", n.holds[name])
 	}
+	// The first to be attached gets the lowest free loop device, so that is the one that had the higher.
+	order := []string{"containers", "images"}
+	if was["containers"] < was["images"] {
+		slices.Reverse(order)
+	}
 	// Other processes use loop devices, too, so that now and then each disk gets its previous one.
 	for tries := 1; ; tries++ {
 		for _, name := range []string{"images", "containers"} {
 			command(ctx, t, "umount", n.Disks[name].Path())
 		}
-		n.mountLoop(ctx, t, n.Disks["containers"].Image(), n.Disks["containers"].Path())
-		n.mountLoop(ctx, t, n.Disks["images"].Image(), n.Disks["images"].Path())
+		for _, name := range order {
+			n.mountLoop(ctx, t, n.Disks[name].Image(), n.Disks[name].Path())
+		}
 		now := n.devices(ctx, t)
 		if was["images"] != now["images"] || was["containers"] != now["containers"] {
 			break
@@ -395,6 +401,9 @@ func (n *fenceNode) reboot(ctx context.Context, t *testing.T) {
 		t.Fatal(err)
 	}
 	n.Split.Within("unshare", "--mount", "sh", "-c", `mount --bind "$0" /proc/sys/kernel/random/boot_id && exec "$@"`, boot)
+	if err := n.Cleave.Start(ctx); err != nil {
+		t.Fatal(err)
+	}
 	n.works(ctx, t, "after-reboot")
 	after, err := n.Split.Status(ctx)
 	if err != nil || after.Store.Fence.Closed || after.Store.Identity != before.Store.Identity || after.Store.Image.Layers.Count != before.Store.Image.Layers.Count {
