@@ -70,7 +70,7 @@ var rotatedName = regexp.MustCompile(`^(.+?)(?:\.[0-9]{1,3}|[-_.]20[0-9]{2}[-_.]
 func isRotated(f File, logs []string) bool {
 	dir, name := path.Split(f.Path)
 	m := rotatedName.FindStringSubmatch(name)
-	if m == nil || audited(name) {
+	if m == nil || audited(name) || audited(m[1]+m[2]) {
 		return false
 	}
 	log := dir + m[1] + m[2]

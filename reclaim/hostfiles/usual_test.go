@@ -24,7 +24,7 @@ func TestOnlyRecognisableFilesAreUsual(t *testing.T) {
 	}
 	for _, name := range slices.Concat(want[Journal], want[CoreDump], want[RotatedLog], []string{
 		"log/syslog", "log/messages", "log/journal/1d/system.journal", "log/backup.tar.gz", "log/dump-20260101", "log/remote/10.0.0.1", "log/volume/wal.log.2",
-		"log/journal/1d.audit/system@5e-1.journal", "log/nginx/error.log", "log/Xorg.0.log", "log/install-20260101.log",
+		"log/journal/1d.audit/system@5e-1.journal", "log/nginx/error.log", "log/auth.log", "log/auth.1.log", "log/auth-20260101.log.gz", "log/Xorg.0.log", "log/install-20260101.log",
 		"log/nginx/orders", "log/nginx/orders.1",
 		"log/audit/audit.log.1", "log/k8s-Audit.log.1", "log/mysql/server_audit.log.1", "log/kubernetes/api.log.1", "log/auth.log.2.gz",
 	}) {
