@@ -198,8 +198,15 @@ linters:
             - "!$test"
           deny:
             - {pkg: github.com/cleave-cri/cleave/internal/view, desc: arrows point down}
-            - {pkg: github.com/cleave-cri/cleave/internal/plan, desc: arrows point down}
-            - {pkg: github.com/cleave-cri/cleave/internal/prune, desc: arrows point down}
+            - {pkg: github.com/cleave-cri/cleave/internal/garbage, desc: arrows point down}
+            - {pkg: github.com/cleave-cri/cleave/internal/rollout, desc: arrows point down}
+            - {pkg: github.com/cleave-cri/cleave/internal/install, desc: arrows point down}
+        garbage:
+          list-mode: lax
+          files: ["**/internal/garbage/**", "!$test"]
+          deny:
+            - {pkg: github.com/cleave-cri/cleave/internal/view, desc: what deletes does not depend on what is printed}
+            - {pkg: github.com/cleave-cri/cleave/internal/crio, desc: they meet in the daemon}
             - {pkg: github.com/cleave-cri/cleave/internal/rollout, desc: arrows point down}
             - {pkg: github.com/cleave-cri/cleave/internal/install, desc: arrows point down}
         beside-evict:

@@ -25,6 +25,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
+	"github.com/cleave-cri/cleave/internal/garbage/orphans"
 	"github.com/cleave-cri/cleave/internal/store"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
@@ -371,7 +372,7 @@ func (n *shelfNode) checkEnd(t *testing.T) {
 	if names != len(records.GetImages()) || len(list.Problems) > 0 {
 		t.Errorf("`cleave images` has %d names and problems %v, containerd %d", names, list.Problems, len(records.GetImages()))
 	}
-	var orphans store.Orphans
+	var orphans orphans.List
 	n.command(ctx, t, &orphans, "orphans")
 	if len(orphans.Orphans) > 0 || orphans.Unread {
 		t.Errorf("`cleave orphans` on a tidy node: %+v", orphans)

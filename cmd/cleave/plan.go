@@ -7,6 +7,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/garbage/plan"
 	"github.com/cleave-cri/cleave/internal/view"
 )
 
@@ -26,7 +27,7 @@ and root, but no running cleave.`,
 }
 
 func gcCommand() *cobra.Command {
-	var request view.CollectRequest
+	var request plan.CollectRequest
 	cmd := showCommand("gc", "Delete dead containers and unused images now, by the kubelet's thresholds and ages",
 		func(ctx context.Context, cfg config.Config) (page, error) {
 			return view.Collect(ctx, cfg.Control.Endpoint.Path(), request)

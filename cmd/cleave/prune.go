@@ -11,8 +11,8 @@ import (
 	"golang.org/x/term"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/internal/garbage/prune"
 	"github.com/cleave-cri/cleave/internal/inspect"
-	"github.com/cleave-cri/cleave/internal/prune"
 )
 
 func pruneCommand() *cobra.Command { return pruneAsking(confirmed, withChartPod) }

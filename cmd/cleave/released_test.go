@@ -18,7 +18,8 @@ import (
 	"github.com/cleave-cri/cleave/config/strict"
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/internal/evict/lastlogs"
-	"github.com/cleave-cri/cleave/internal/prune"
+	"github.com/cleave-cri/cleave/internal/garbage/orphans"
+	"github.com/cleave-cri/cleave/internal/garbage/prune"
 	"github.com/cleave-cri/cleave/internal/snapshotter"
 	"github.com/cleave-cri/cleave/internal/store"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -126,7 +127,7 @@ var answers = map[string]any{
 	"cleave gc":                 view.Collected{},
 	"cleave prune":              prune.Plan{},
 	"cleave images":             store.Images{},
-	"cleave orphans":            store.Orphans{},
+	"cleave orphans":            orphans.List{},
 	"cleave plan":               view.Plan{},
 	"cleave pause":              view.Paused{},
 	"cleave resume":             view.Paused{},

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/garbage/orphans"
 	"github.com/cleave-cri/cleave/internal/store"
 	"github.com/cleave-cri/cleave/internal/view"
 )
@@ -32,7 +33,7 @@ func orphansCommand() *cobra.Command {
 	l, output := lookFlags(cmd), outputFlag(cmd)
 	cmd.PreRunE, l.quiet = output.check, true
 	cmd.RunE = l.loading(func(cmd *cobra.Command, cfg config.Config) error {
-		list, err := store.ListOrphans(cmd.Context(), l.found(cmd.Context(), cfg))
+		list, err := orphans.Read(cmd.Context(), l.found(cmd.Context(), cfg))
 		if err != nil {
 			return err
 		}

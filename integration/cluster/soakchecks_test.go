@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/garbage/orphans"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/snapshotter"
-	"github.com/cleave-cri/cleave/internal/store"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
@@ -112,7 +112,7 @@ func (s *soak) expireLeases() {
 // orphanedLeases counts the leases of sandboxes that containerd did not get to store (CTD-148). Any other orphan is an
 // error, but for a mount that only the end of a stuck `runc init` would free (CTD-147).
 func (s *soak) orphanedLeases() (count int) {
-	var found store.Orphans
+	var found orphans.List
 	if text := s.ask("orphans", &found); len(found.Volumes)+len(found.Problems) > 0 || found.Unread {
 		s.t.Errorf("cleave orphans finds something:\n%s", text)
 	}

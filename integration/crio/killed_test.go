@@ -21,6 +21,7 @@ import (
 	"github.com/cleave-cri/cleave/integration/program"
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/internal/flight"
+	"github.com/cleave-cri/cleave/internal/garbage/plan"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/image"
@@ -217,7 +218,7 @@ func (k *killedNode) collectAndKill(t *testing.T, after time.Duration) (killed b
 	t.Helper()
 	ended := make(chan error, 1)
 	go func() {
-		_, err := view.Collect(k.ctx, k.Cleave.Config().Control.Endpoint.Path(), view.CollectRequest{})
+		_, err := view.Collect(k.ctx, k.Cleave.Config().Control.Endpoint.Path(), plan.CollectRequest{})
 		ended <- err
 	}()
 	timer := time.NewTimer(after)
@@ -257,7 +258,7 @@ func (k *killedNode) makeDue(t *testing.T) {
 			// Names repeat, because the registry keeps every image in memory.
 			k.pull(t, fmt.Sprintf("registry.example/killed/unused:%d", k.pulled%(2*killedImages)))
 		}
-		done, err := view.Collect(k.ctx, k.Cleave.Config().Control.Endpoint.Path(), view.CollectRequest{DryRun: true})
+		done, err := view.Collect(k.ctx, k.Cleave.Config().Control.Endpoint.Path(), plan.CollectRequest{DryRun: true})
 		if err != nil {
 			return err
 		}
@@ -278,7 +279,7 @@ func (k *killedNode) completes(t *testing.T, round int) {
 		if available, capacity := k.space(t); available >= capacity*(100-killedLow)/100 {
 			return nil
 		}
-		done, err := view.Collect(k.ctx, k.Cleave.Config().Control.Endpoint.Path(), view.CollectRequest{})
+		done, err := view.Collect(k.ctx, k.Cleave.Config().Control.Endpoint.Path(), plan.CollectRequest{})
 		available, capacity := k.space(t)
 		if available >= capacity*(100-killedLow)/100 {
 			return nil

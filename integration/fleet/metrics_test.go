@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/integration/toolchain/bin"
-	"github.com/cleave-cri/cleave/internal/prune"
+	"github.com/cleave-cri/cleave/internal/garbage/prune"
 	"github.com/cleave-cri/cleave/kubectl"
 	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/kubeadm"

@@ -16,7 +16,8 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/clamp"
-	"github.com/cleave-cri/cleave/internal/evict/reclaimer"
+	"github.com/cleave-cri/cleave/internal/garbage/plan"
+	"github.com/cleave-cri/cleave/internal/garbage/reclaimer"
 	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/reclaim/hostfiles"
@@ -51,10 +52,10 @@ func checkHostFiles(ctx context.Context, cfg config.Config, locate locateFunc) d
 			suggestions = append(suggestions, scope.Suggest(searching, "/var")...)
 		}
 	}
-	var skipped []view.Skipped
+	var skipped []plan.Skipped
 	for _, p := range scope.Patterns {
 		if !reclaimed[mounts.Of(p.Folder).Device] {
-			skipped = append(skipped, view.Skipped{Pattern: p.Path, Reason: "its disk has neither the kubelet's folder nor images nor writable layers", Remedy: "remove the entry: nothing is deleted for that disk"})
+			skipped = append(skipped, plan.Skipped{Pattern: p.Path, Reason: "its disk has neither the kubelet's folder nor images nor writable layers", Remedy: "remove the entry: nothing is deleted for that disk"})
 		}
 	}
 	if len(scope.Patterns) > 0 {
@@ -68,11 +69,11 @@ func checkHostFiles(ctx context.Context, cfg config.Config, locate locateFunc) d
 }
 
 // skippedByCleave asks the running cleave, which alone knows what its unit allows.
-func skippedByCleave(ctx context.Context, socket string) (out []view.Skipped, _ error) {
+func skippedByCleave(ctx context.Context, socket string) (out []plan.Skipped, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, hostFilesWait)
 	defer cancel()
-	plan, err := view.FetchPlan(ctx, api.Socket(socket))
-	for _, p := range plan {
+	planned, err := view.FetchPlan(ctx, api.Socket(socket))
+	for _, p := range planned {
 		if !slices.ContainsFunc(p.Steps, func(s record.Step) bool { return s.Kind == engine.HostFiles }) {
 			return nil, errors.New(cmp.Or(p.Problem, "the running cleave has no reclaim.hostFiles"))
 		}
@@ -81,7 +82,7 @@ func skippedByCleave(ctx context.Context, socket string) (out []view.Skipped, _ 
 	return out, err
 }
 
-func judgeHostFiles(configured int, skipped []view.Skipped, suggestions []hostfiles.Suggestion) doctor.Result {
+func judgeHostFiles(configured int, skipped []plan.Skipped, suggestions []hostfiles.Suggestion) doctor.Result {
 	var entries, reasons, remedies []string
 	for _, s := range suggestions[:min(len(suggestions), shownSuggestions)] {
 		entries = append(entries, fmt.Sprintf("%s with {pattern: %q, minAge: %.0fh}", page.Bytes(clamp.Uint64(s.Bytes)), s.Path, s.MinAge.Hours()))

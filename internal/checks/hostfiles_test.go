@@ -10,8 +10,8 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/doctor"
-	"github.com/cleave-cri/cleave/internal/evict/reclaimer"
-	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/internal/garbage/plan"
+	"github.com/cleave-cri/cleave/internal/garbage/reclaimer"
 	"github.com/cleave-cri/cleave/reclaim/hostfiles"
 )
 
@@ -31,8 +31,8 @@ func TestDoctorSaysWhatTheUnitLacks(t *testing.T) {
 	for err, want := range map[error]string{
 		syscall.EROFS: "if the disk is writable, run `cleave install --yes`", syscall.EACCES: "run `cleave install --yes`", syscall.ENOENT: "if it exists, run `cleave install --yes`",
 	} {
-		s := view.Skipped{Pattern: "/var/tmp/cores/*", Reason: err.Error(), Remedy: reclaimer.HostFilesRemedy("/var/tmp/cores", err)}
-		r := judgeHostFiles(1, []view.Skipped{s, s}, nil) // each role of a disk has it
+		s := plan.Skipped{Pattern: "/var/tmp/cores/*", Reason: err.Error(), Remedy: reclaimer.HostFilesRemedy("/var/tmp/cores", err)}
+		r := judgeHostFiles(1, []plan.Skipped{s, s}, nil) // each role of a disk has it
 		if r.Level != doctor.Warn || strings.Count(r.Reason, s.Pattern) != 1 || strings.Count(r.Remedy, want) != 1 {
 			t.Errorf("%v: %+v, want %q", err, r, want)
 		}

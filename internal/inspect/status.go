@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/garbage/prune"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/logspeed"
 	"github.com/cleave-cri/cleave/internal/podusage/meter"
-	"github.com/cleave-cri/cleave/internal/prune"
 	imagestore "github.com/cleave-cri/cleave/internal/store"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/largest"

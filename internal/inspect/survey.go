@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/cleave-cri/cleave/fsstats"
-	"github.com/cleave-cri/cleave/internal/prune"
+	"github.com/cleave-cri/cleave/internal/garbage/prune"
 	imagestore "github.com/cleave-cri/cleave/internal/store"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/snapshot"

@@ -3,9 +3,9 @@ package reclaiming
 import (
 	"context"
 
-	"github.com/cleave-cri/cleave/internal/evict/reclaimer"
+	"github.com/cleave-cri/cleave/internal/garbage/prune"
+	"github.com/cleave-cri/cleave/internal/garbage/reclaimer"
 	"github.com/cleave-cri/cleave/internal/nri"
-	"github.com/cleave-cri/cleave/internal/prune"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/proxy/admission"
 	"github.com/cleave-cri/cleave/snapshot"

@@ -23,13 +23,13 @@ import (
 	"github.com/cleave-cri/cleave/internal/evict"
 	"github.com/cleave-cri/cleave/internal/evict/pressure"
 	"github.com/cleave-cri/cleave/internal/evict/pullroom"
-	"github.com/cleave-cri/cleave/internal/evict/reclaimer"
 	"github.com/cleave-cri/cleave/internal/evict/statedir"
+	"github.com/cleave-cri/cleave/internal/garbage/orphans"
+	"github.com/cleave-cri/cleave/internal/garbage/plan"
+	"github.com/cleave-cri/cleave/internal/garbage/reclaimer"
 	"github.com/cleave-cri/cleave/internal/kubeletwait"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/nri"
-	"github.com/cleave-cri/cleave/internal/plan"
-	imagestore "github.com/cleave-cri/cleave/internal/store"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/lastusage"
 	"github.com/cleave-cri/cleave/internal/view/shadow"
@@ -119,7 +119,7 @@ func newService(o Options) *Service {
 	r.messenger.passes = assessment.Events{Settings: r.loop.Settings, Describe: r.messenger.describe}
 	if cfg.Reclaim.Leftovers {
 		r.loop.Leftovers = map[engine.Reclaim]time.Duration{reclaim.OldMessages: messagesEvery, reclaim.OldOrphans: orphansEvery}
-		r.loop.Sooner = map[engine.Reclaim]chan struct{}{reclaim.OldOrphans: imagestore.WatchPulls(store, cfg.Runtime.Namespace)}
+		r.loop.Sooner = map[engine.Reclaim]chan struct{}{reclaim.OldOrphans: orphans.WatchPulls(store, cfg.Runtime.Namespace)}
 	}
 	r.pulls = evict.NewPulls(cfg, r.loop, n, store, o.Runtime, reclaimer.Snapshotter(cfg), func(p pullroom.Refusal) { r.opt.Note(view.RefusedEvent(p)) })
 	r.waits = kubeletwait.New(kubeletwait.Parts{

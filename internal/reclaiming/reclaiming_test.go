@@ -15,9 +15,10 @@ import (
 	"github.com/cleave-cri/cleave/internal/evict/memory"
 	"github.com/cleave-cri/cleave/internal/evict/statedir"
 	"github.com/cleave-cri/cleave/internal/flight"
+	"github.com/cleave-cri/cleave/internal/garbage/plan"
+	"github.com/cleave-cri/cleave/internal/garbage/prune"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
-	"github.com/cleave-cri/cleave/internal/prune"
 	"github.com/cleave-cri/cleave/internal/view"
 )
 
@@ -58,7 +59,7 @@ func TestOneProcessActsAtATime(t *testing.T) {
 	if r.files.TakeOver(ctx) {
 		t.Error("it acts beside the process before it")
 	}
-	if _, err := r.Collect(t.Context(), view.CollectRequest{}); !errors.Is(err, evict.ErrNotActing) {
+	if _, err := r.Collect(t.Context(), plan.CollectRequest{}); !errors.Is(err, evict.ErrNotActing) {
 		t.Errorf("asked to collect: %v", err)
 	}
 	took := make(chan bool)

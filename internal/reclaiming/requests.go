@@ -11,6 +11,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/evict"
 	"github.com/cleave-cri/cleave/internal/evict/memory"
+	"github.com/cleave-cri/cleave/internal/garbage/plan"
 	"github.com/cleave-cri/cleave/internal/statefile"
 	"github.com/cleave-cri/cleave/internal/view"
 )
@@ -75,7 +76,7 @@ func (r *Service) Plan(ctx context.Context) (any, error) {
 }
 
 // Collect answers [api.CollectPath]. r may be nil.
-func (r *Service) Collect(ctx context.Context, request view.CollectRequest) (any, error) {
+func (r *Service) Collect(ctx context.Context, request plan.CollectRequest) (any, error) {
 	if err := r.unavailable(); err != nil {
 		return nil, err
 	}
@@ -86,7 +87,7 @@ func (r *Service) Collect(ctx context.Context, request view.CollectRequest) (any
 	case errors.Is(err, evict.ErrPaused) && len(steps) == 0:
 		return nil, fmt.Errorf("%w: %s", err, view.PauseReason(r.loop.Pause.State()))
 	}
-	c := view.Collected{DryRun: request.DryRun, Steps: steps, Names: r.planner.NamesIn(ctx, steps)}
+	c := plan.Collected{DryRun: request.DryRun, Steps: steps, Names: r.planner.NamesIn(ctx, steps)}
 	if err != nil {
 		c.Problem = err.Error()
 	}

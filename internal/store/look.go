@@ -1,6 +1,4 @@
-// Package store turns the picture of containerd's store into what is asked of it:
-// `cleave images` and `cleave orphans` for people, and the orphans that reclaim
-// may delete.
+// Package store reads containerd's store for a command, and lists its images for `cleave images` and the metrics.
 package store
 
 import (
@@ -18,17 +16,17 @@ import (
 	"github.com/cleave-cri/cleave/snapshot"
 )
 
-// lookTimeout bounds reading the store for a command.
-const lookTimeout = 2 * time.Minute
+// LookTimeout bounds reading the store for a command.
+const LookTimeout = 2 * time.Minute
 
-// connected calls do with a connection to the runtime.
-func connected(ctx context.Context, cfg config.Config, do func(context.Context, *grpc.ClientConn) error) error {
+// Connected calls do with a connection to the runtime.
+func Connected(ctx context.Context, cfg config.Config, do func(context.Context, *grpc.ClientConn) error) error {
 	path := cfg.Runtime.Endpoint.Path()
 	conn, err := upstream.Connect(path, upstream.Plain(path))
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
+	ctx, cancel := context.WithTimeout(ctx, LookTimeout)
 	defer cancel()
 	if err = Reachable(ctx, conn); err == nil {
 		err = do(ctx, conn)
@@ -47,11 +45,11 @@ func Reachable(ctx context.Context, conn *grpc.ClientConn) error {
 
 // NewCache returns a cache of the store's picture as r reads it.
 func NewCache(r *snapshot.Reader) *snapshot.Cache {
-	return snapshot.NewCache(r, disks())
+	return snapshot.NewCache(r, Devices())
 }
 
-// disks finds the device of a path.
-func disks() snapshot.DeviceOf {
+// Devices finds the device of a path.
+func Devices() snapshot.DeviceOf {
 	prober := fsstats.NewProber()
 	return func(path string) (string, error) {
 		fs, err := prober.FilesystemOf(path)
@@ -61,8 +59,8 @@ func disks() snapshot.DeviceOf {
 
 // ListImages reads the store of the configured runtime and lists its images.
 func ListImages(ctx context.Context, cfg config.Config) (list Images, _ error) {
-	return list, connected(ctx, cfg, func(ctx context.Context, conn *grpc.ClientConn) error {
-		p, err := snapshot.ReadPicture(ctx, conn, disks())
+	return list, Connected(ctx, cfg, func(ctx context.Context, conn *grpc.ClientConn) error {
+		p, err := snapshot.ReadPicture(ctx, conn, Devices())
 		if err == nil {
 			list = ImagesOf(p)
 		} else if errors.Is(err, snapshot.ErrUnsupported) {

@@ -95,7 +95,7 @@ type User struct {
 
 // ImagesOf lists the images of a picture.
 func ImagesOf(p *inventory.Picture) Images {
-	list := Images{At: p.At, Images: make([]Image, len(p.Images)), Total: sumOf(p.Total), Duplicate: sumOf(p.Duplicate), Problems: problemsOf(p, nil)}
+	list := Images{At: p.At, Images: make([]Image, len(p.Images)), Total: sumOf(p.Total), Duplicate: sumOf(p.Duplicate), Problems: ProblemsOf(p, nil)}
 	for i := range p.Images {
 		from := &p.Images[i]
 		image := Image{
@@ -121,8 +121,8 @@ const maxHoldings = 10
 // maxProblems is how many problems of one kind are listed.
 const maxProblems = 5
 
-// problemsOf says what is missing in a picture, and further problems.
-func problemsOf(p *inventory.Picture, further []error) (out []string) {
+// ProblemsOf says what is missing in a picture, and further problems.
+func ProblemsOf(p *inventory.Picture, further []error) (out []string) {
 	problems := slices.Concat(p.Unmeasured, further)
 	for _, u := range p.Unread {
 		out = append(out, "not read: "+u)
@@ -218,109 +218,6 @@ func (l Images) WriteText(w io.Writer, _ time.Time) error {
 	}
 	if slices.ContainsFunc(l.Images, func(i Image) bool { return len(i.Users) == 0 && !i.Pinned }) {
 		out.Printf("`cleave prune` says what the unused images free together, and deletes them.\n")
-	}
-	for _, p := range l.Problems {
-		out.Printf("! %s\n", p)
-	}
-	return out.Err()
-}
-
-// Orphans is the answer of `cleave orphans`.
-type Orphans struct {
-	At      time.Time `json:"at"`
-	Orphans []Orphan  `json:"orphans"`
-	// Volumes are those of pods that do not run. They are the kubelet's, and never deleted.
-	Volumes []Volume `json:"volumes,omitempty"`
-	// Unread says that parts of the store could not be read; then no orphans
-	// are listed, because an owner could be among them.
-	Unread   bool     `json:"unread"`
-	Problems []string `json:"problems,omitempty"`
-	// OtherBytes is what the node's status has under "no owner", for the text; 0 if that is not known.
-	OtherBytes uint64 `json:"-"`
-}
-
-// Orphan is something without an owner.
-type Orphan struct {
-	Kind      inventory.OrphanKind `json:"kind"`
-	Namespace string               `json:"namespace,omitempty"`
-	ID        string               `json:"id"`
-	// Proof has the facts which show that it has no owner.
-	Proof string `json:"proof"`
-	// Since is when it was created or last written, nil if unknown.
-	Since *time.Time `json:"since,omitempty"`
-	// Bytes is its usage, nil if unknown.
-	Bytes *int64 `json:"bytes,omitempty"`
-}
-
-// name has its kind, ID and namespace.
-func (o Orphan) name() string {
-	if o.Kind == inventory.OrphanPull {
-		return fmt.Sprintf("broken pull with lease %s in namespace %s", o.ID, o.Namespace)
-	}
-	if o.Namespace == "" {
-		return fmt.Sprintf("%s %s", o.Kind, o.ID)
-	}
-	return fmt.Sprintf("%s %s in namespace %s", o.Kind, o.ID, o.Namespace)
-}
-
-func orphansOf(p *inventory.Picture, orphans []inventory.Orphan, problems []error) Orphans {
-	list := Orphans{At: p.At, Orphans: make([]Orphan, len(orphans)), Unread: len(p.Unread) > 0, Problems: problemsOf(p, problems)}
-	for i, from := range orphans {
-		list.Orphans[i] = orphanOf(from)
-	}
-	return list
-}
-
-func orphanOf(from inventory.Orphan) Orphan {
-	o := Orphan{Kind: from.Kind, Namespace: from.Namespace, ID: from.ID, Proof: from.Proof}
-	if !from.Since.IsZero() {
-		o.Since = &from.Since
-	}
-	if from.Takes.Unknown == 0 && from.Kind != inventory.OrphanMount {
-		o.Bytes = new(from.Takes.Bytes())
-	}
-	return o
-}
-
-// WriteText writes the list for people.
-func (l Orphans) WriteText(w io.Writer, now time.Time) error {
-	out := page.NewWriter(w)
-	var known int64
-	for _, o := range l.Orphans {
-		bytes, age := "size unknown", ""
-		if o.Bytes != nil {
-			bytes = page.Bytes(uint64(max(0, *o.Bytes)))
-			known += max(0, *o.Bytes)
-		}
-		if o.Kind == inventory.OrphanMount {
-			bytes = "no bytes of its own"
-		}
-		if o.Since != nil {
-			age = ", " + now.Sub(*o.Since).Round(time.Second).String() + " old"
-		}
-		out.Printf("%s: %s%s\n  %s\n", o.name(), bytes, age, o.Proof)
-	}
-	switch {
-	case l.Unread:
-		out.Printf("Nothing is called an orphan while a part of the store can't be read: its owner could be there.\n")
-	case len(l.Orphans) == 0:
-		out.Printf("No leftovers of containerd.")
-		if l.OtherBytes >= 1<<20 {
-			out.Printf(" %s belongs to no pod or image: see `cleave status`.", page.Bytes(l.OtherBytes))
-		}
-		out.Printf("\n")
-	default:
-		out.Printf("\n%d orphans, at least %s. Nothing was removed. `cleave prune` deletes those that are safe to delete.\n", len(l.Orphans), page.Bytes(uint64(known)))
-	}
-	if len(l.Volumes) > 0 {
-		out.Printf("\nVolumes of pods that have ended or not started yet. The kubelet keeps them, and cleave never deletes them:\n")
-	}
-	for _, v := range l.Volumes {
-		bytes := "not measured"
-		if v.Bytes != nil {
-			bytes = page.Bytes(uint64(max(0, *v.Bytes)))
-		}
-		out.Printf("  %s: %s, %s\n", cmp.Or(v.Pod, "pod "+v.PodUID), v.Path, bytes)
 	}
 	for _, p := range l.Problems {
 		out.Printf("! %s\n", p)

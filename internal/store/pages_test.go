@@ -1,4 +1,4 @@
-package store
+package store_test
 
 import (
 	"errors"
@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cleave-cri/cleave/internal/garbage/orphans"
+	"github.com/cleave-cri/cleave/internal/store"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
@@ -33,12 +35,12 @@ func TestPagesSayWhatIsNotKnown(t *testing.T) {
 			{Snapshotter: "overlayfs", Key: "lost", Kind: inventory.Active, CreatedAt: now.Add(-time.Hour)},
 		},
 	}}}
-	text := func(c *inventory.Contents) (images, orphans string) {
+	text := func(c *inventory.Contents) (images, leftovers string) {
 		t.Helper()
 		p := inventory.Build(c, fixed{})
 		p.Unmeasured = []error{errors.New("a figure is missing")}
 		var a, b strings.Builder
-		if err := errors.Join(ImagesOf(p).WriteText(&a, now), orphansOf(p, p.Orphans(inventory.Surroundings{}), nil).WriteText(&b, now)); err != nil {
+		if err := errors.Join(store.ImagesOf(p).WriteText(&a, now), orphans.ListOf(p, p.Orphans(inventory.Surroundings{}), nil).WriteText(&b, now)); err != nil {
 			t.Fatal(err)
 		}
 		return a.String(), b.String()
@@ -74,7 +76,7 @@ func TestImagesNamesOtherUsers(t *testing.T) {
 		},
 		{Name: "moby", Images: []inventory.Record{{Name: "theirs", Target: "sha256:m"}}, Blobs: []inventory.Blob{{Digest: "sha256:m"}, {Digest: "sha256:n"}}},
 	}}
-	list := ImagesOf(inventory.Build(c, fixed{}))
+	list := store.ImagesOf(inventory.Build(c, fixed{}))
 	var text strings.Builder
 	if err := list.WriteText(&text, time.Time{}); err != nil {
 		t.Fatal(err)

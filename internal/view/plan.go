@@ -17,68 +17,25 @@ import (
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/garbage/plan"
 	"github.com/cleave-cri/cleave/internal/page"
 )
 
-// Planned is what would be reclaimed if a signal's threshold were met.
-type Planned struct {
-	Signal engine.Signal `json:"signal"`
-	Steps  []record.Step `json:"steps,omitempty"`
-	// Names are the names of images and containers, by their IDs in Steps.
-	Names map[string]string `json:"names,omitempty"`
-	// Problem says why the plan is incomplete; empty if it is complete.
-	Problem string `json:"problem,omitempty"`
-	// Short is a signal of that filesystem whose threshold is met, for bytes or inodes; empty if none.
-	Short engine.Signal `json:"short,omitempty"`
-	// Paused says why nothing is deleted now; empty if there is no pause.
-	Paused string `json:"paused,omitempty"`
-	// Hypothetical says that no running cleave reclaims: the plan takes every image to be old enough.
-	Hypothetical bool `json:"hypothetical,omitempty"`
-	// Skipped are the entries of reclaim.hostFiles of which files are left out.
-	Skipped []Skipped `json:"skipped,omitempty"`
-}
-
-// Skipped says why files of a pattern in reclaim.hostFiles can't be deleted, and what to do about it.
-type Skipped struct {
-	Pattern string `json:"pattern"`
-	Reason  string `json:"reason"`
-	Remedy  string `json:"remedy"`
-}
-
-// Text is the pattern with the reason, safe to print.
-func (s Skipped) Text() string { return page.Name(s.Pattern + " is skipped: " + s.Reason) }
-
-// Name is the name of an item, or its ID.
-func (p Planned) Name(id string) string { return cmp.Or(p.Names[id], id) }
-
-// CollectRequest asks for a garbage collection.
-type CollectRequest struct {
-	// DryRun only reports what would be deleted.
-	DryRun bool `json:"dryRun,omitempty"`
-}
-
-// Collected is what was deleted, or would be.
-type Collected struct {
-	// DryRun says that nothing was deleted.
-	DryRun bool          `json:"dryRun,omitempty"`
-	Steps  []record.Step `json:"steps,omitempty"`
-	// Names are the names of images and containers, by their IDs in Steps, as far as they are known.
-	Names   map[string]string `json:"names,omitempty"`
-	Problem string            `json:"problem,omitempty"`
-}
+// Collected is a [plan.Collected] that can be printed.
+type Collected plan.Collected
 
 // FetchPlan asks what would be reclaimed.
-func FetchPlan(ctx context.Context, peer api.Peer) (plan Plan, err error) {
-	err = peer.Ask(ctx, "ask what would be reclaimed", http.MethodGet, api.PlanPath, nil, &plan)
+func FetchPlan(ctx context.Context, peer api.Peer) (all Plan, err error) {
+	err = peer.Ask(ctx, "ask what would be reclaimed", http.MethodGet, api.PlanPath, nil, &all)
 	if errors.Is(err, context.DeadlineExceeded) {
-		return plan, errors.New("cleave asks the runtime for the plan, and had no answer in time: `cleave doctor` checks both")
+		return all, errors.New("cleave asks the runtime for the plan, and had no answer in time: `cleave doctor` checks both")
 	}
-	return plan, err
+	return all, err
 }
 
 // Collect has the running cleave collect garbage, or report what it would delete. It returns
 // [api.ErrNoCleave] if none answers on the socket.
-func Collect(ctx context.Context, socket string, r CollectRequest) (done Collected, err error) {
+func Collect(ctx context.Context, socket string, r plan.CollectRequest) (done Collected, err error) {
 	err = api.Send(ctx, socket, http.MethodPost, api.CollectPath, r, &done)
 	if err != nil && ctx.Err() == nil && !errors.Is(err, fs.ErrPermission) {
 		return done, fmt.Errorf("%w. `cleave prune` frees space without a running cleave or reclaim", api.Asked("collect garbage", socket, err))
@@ -86,21 +43,21 @@ func Collect(ctx context.Context, socket string, r CollectRequest) (done Collect
 	return done, api.Asked("collect garbage", socket, err)
 }
 
-// Plan is what would be reclaimed, for each signal.
-type Plan []Planned
+// Plan is a [plan.Plan] that can be printed.
+type Plan plan.Plan
 
 // WriteText prints a plan for people.
-func (plan Plan) WriteText(w io.Writer, now time.Time) error {
+func (all Plan) WriteText(w io.Writer, now time.Time) error {
 	out := page.NewWriter(w)
-	if len(plan) == 0 {
+	if len(all) == 0 {
 		out.Printf("Nothing would be reclaimed for any filesystem.\n")
 	}
 	// Short ones first. Roles that share a filesystem have one plan, which is written once.
-	short := func(p Planned) int { return min(len(p.Short), 1) }
+	short := func(p plan.Planned) int { return min(len(p.Short), 1) }
 	written := map[string]engine.Signal{}
-	for _, p := range slices.SortedStableFunc(slices.Values(plan), func(a, b Planned) int { return short(b) - short(a) }) {
+	for _, p := range slices.SortedStableFunc(slices.Values(all), func(a, b plan.Planned) int { return short(b) - short(a) }) {
 		var body strings.Builder
-		p.writeSteps(page.NewWriter(&body), now)
+		writePlanned(page.NewWriter(&body), p, now)
 		title := fmt.Sprintf("If %s were short:", p.Signal)
 		if p.Short != "" {
 			title = fmt.Sprintf("%s is short:", p.Short)
@@ -112,19 +69,19 @@ func (plan Plan) WriteText(w io.Writer, now time.Time) error {
 		written[body.String()] = cmp.Or(p.Short, p.Signal)
 		out.Printf("%s\n%s", title, body.String())
 	}
-	if len(plan) > 0 && plan[0].Hypothetical {
+	if len(all) > 0 && all[0].Hypothetical {
 		out.Printf("Nothing is deleted: this is what `cleave serve` would delete with reclaim.enabled. `cleave prune` frees space now.\n")
 	}
-	if len(plan) > 0 && plan[0].Paused != "" {
-		out.Printf("! Nothing is deleted now, cleave is paused: %s\n", plan[0].Paused)
+	if len(all) > 0 && all[0].Paused != "" {
+		out.Printf("! Nothing is deleted now, cleave is paused: %s\n", all[0].Paused)
 	}
 	return out.Err()
 }
 
-func (p Planned) writeSteps(out *page.Writer, now time.Time) {
+func writePlanned(out *page.Writer, p plan.Planned, now time.Time) {
 	for _, s := range p.Steps {
 		writeStep(out, s, p.Names)
-		for _, reason := range p.stays(s, now) {
+		for _, reason := range stays(p, s, now) {
 			out.Printf("  %s\n", reason)
 		}
 	}
@@ -140,7 +97,7 @@ func (p Planned) writeSteps(out *page.Writer, now time.Time) {
 const shownStays = 5
 
 // stays says why something of a step's kind stays, and when it can go.
-func (p Planned) stays(s record.Step, now time.Time) (out []string) {
+func stays(p plan.Planned, s record.Step, now time.Time) (out []string) {
 	switch {
 	case s.Images != nil:
 		c := s.Images

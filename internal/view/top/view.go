@@ -18,6 +18,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/clamp"
+	garbageplan "github.com/cleave-cri/cleave/internal/garbage/plan"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/owners"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -202,7 +203,7 @@ func candidates(plan view.Plan, filesystems []Filesystem) []Candidate {
 		return least
 	}
 	plan = slices.Clone(plan)
-	slices.SortStableFunc(plan, func(a, b view.Planned) int { return cmp.Compare(urgency(a.Signal), urgency(b.Signal)) })
+	slices.SortStableFunc(plan, func(a, b garbageplan.Planned) int { return cmp.Compare(urgency(a.Signal), urgency(b.Signal)) })
 	type thing struct {
 		kind engine.Reclaim
 		id   string

@@ -1,4 +1,4 @@
-package plan
+package plan_test
 
 import (
 	"encoding/json"
@@ -12,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/internal/evict"
+	"github.com/cleave-cri/cleave/internal/garbage/plan"
 	"github.com/cleave-cri/cleave/internal/view"
 )
 
@@ -72,8 +73,8 @@ var (
 
 func (n *randomNode) announce(t *testing.T, loop evict.Status) (out [3]announcement) {
 	t.Helper()
-	plan := Of(loop, n.layout, func(t control.Target) (record.Step, []view.Skipped, error) { return n.list(t), nil, nil })
-	s := view.Status{Mode: "cri", Kubelet: &view.KubeletStatus{PID: 1, Thresholds: n.thresholds}}.WithPlan(plan, nil)
+	whole := view.Plan(plan.Of(loop, n.layout, func(t control.Target) (record.Step, []plan.Skipped, error) { return n.list(t), nil, nil }))
+	s := view.Status{Mode: "cri", Kubelet: &view.KubeletStatus{PID: 1, Thresholds: n.thresholds}}.WithPlan(whole, nil)
 	if sent, err := json.Marshal(view.ReclaimOf(loop)); err != nil || json.Unmarshal(sent, &s.Reclaim) != nil {
 		t.Fatalf("the status %s does not reach a client: %v", sent, err)
 	}
@@ -83,7 +84,7 @@ func (n *randomNode) announce(t *testing.T, loop evict.Status) (out [3]announcem
 			continue
 		}
 		var text strings.Builder
-		if err := slices.DeleteFunc(slices.Clone(plan), func(p view.Planned) bool { return n.diskOf(p.Signal) != disk }).WriteText(&text, n.now); err != nil {
+		if err := slices.DeleteFunc(slices.Clone(whole), func(p plan.Planned) bool { return n.diskOf(p.Signal) != disk }).WriteText(&text, n.now); err != nil {
 			t.Fatal(err)
 		}
 		out[disk].items, s.Filesystems = plannedItem.FindAllString(text.String(), -1), []view.FilesystemStatus{f}

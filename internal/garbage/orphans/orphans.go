@@ -1,4 +1,5 @@
-package store
+// Package orphans finds what has no owner in and around containerd's store, for `cleave orphans` and for the list of garbage.
+package orphans
 
 import (
 	"cmp"
@@ -20,6 +21,7 @@ import (
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/walk"
+	"github.com/cleave-cri/cleave/internal/store"
 	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/snapshot"
@@ -40,10 +42,10 @@ func foldersOf(s kubelet.Settings) kubeletFolders {
 	return kubeletFolders{logs: s.PodLogsDir.Value, pods: filepath.Join(s.RootDir.Value, "pods")}
 }
 
-// ListOrphans reads the store and the folders around it and lists what has no
+// Read reads the store and the folders around it and lists what has no
 // owner. Nothing is removed.
-func ListOrphans(ctx context.Context, cfg config.Config) (list Orphans, _ error) {
-	return list, connected(ctx, cfg, func(ctx context.Context, conn *grpc.ClientConn) error {
+func Read(ctx context.Context, cfg config.Config) (list List, _ error) {
+	return list, store.Connected(ctx, cfg, func(ctx context.Context, conn *grpc.ClientConn) error {
 		folders := kubeletFolders{logs: cfg.Filesystems.Logs, pods: filepath.Join(cfg.Filesystems.NodeFS, "pods")}
 		if s, err := (kubelet.Reader{}).Find(ctx, kubelet.Choice{Endpoints: []string{cfg.Listen.Endpoint.Path()}}); err == nil {
 			folders = foldersOf(s)
@@ -54,9 +56,9 @@ func ListOrphans(ctx context.Context, cfg config.Config) (list Orphans, _ error)
 		if err != nil {
 			return err
 		}
-		p, err := snapshot.ReadPicture(ctx, conn, disks())
+		p, err := snapshot.ReadPicture(ctx, conn, store.Devices())
 		if errors.Is(err, snapshot.ErrUnsupported) {
-			list = Orphans{At: time.Now(), Orphans: []Orphan{}, Unread: true, Problems: []string{err.Error()}}
+			list = List{At: time.Now(), Orphans: []Orphan{}, Unread: true, Problems: []string{err.Error()}}
 			list.addVolumes(ctx, conn, folders.pods)
 			return nil
 		}
@@ -72,14 +74,14 @@ func ListOrphans(ctx context.Context, cfg config.Config) (list Orphans, _ error)
 		if around.StateDir, err = stateDir(ctx, conn); err != nil {
 			problems = append(problems, fmt.Errorf("mounts are not judged: %w", err))
 		}
-		list = orphansOf(p, withLogSizes(ctx, p.Orphans(around)), problems)
+		list = ListOf(p, withLogSizes(ctx, p.Orphans(around)), problems)
 		list.addVolumes(ctx, conn, folders.pods)
 		return nil
 	})
 }
 
 // addVolumes adds the volumes of pods that do not run.
-func (l *Orphans) addVolumes(ctx context.Context, conn *grpc.ClientConn, pods string) {
+func (l *List) addVolumes(ctx context.Context, conn *grpc.ClientConn, pods string) {
 	var err error
 	if l.Volumes, err = idleVolumes(ctx, conn, pods); err != nil {
 		l.Problems = append(l.Problems, "volumes are not listed: "+err.Error())
@@ -108,7 +110,7 @@ type Finder struct {
 
 // ToDelete returns the orphans that may be deleted, by a picture, or by a new one if that is nil.
 func (f Finder) ToDelete(ctx context.Context, p *inventory.Picture) (out []reclaim.Orphan, err error) {
-	ctx, cancel := context.WithTimeout(ctx, lookTimeout)
+	ctx, cancel := context.WithTimeout(ctx, store.LookTimeout)
 	defer cancel()
 	if p == nil {
 		f.Cache.Forget(ctx)
@@ -132,22 +134,22 @@ func (f Finder) ToDelete(ctx context.Context, p *inventory.Picture) (out []recla
 // deletion says how an orphan is deleted. A mount is not, since a process may still use it. Nor is an image, which may
 // be the only copy of one for another platform: it goes as one that can't be pulled again.
 func (f Finder) deletion(o inventory.Orphan) (_ reclaim.Orphan, ok bool) {
-	listed, store := orphanOf(o), snapshot.NewStore(f.Conn, cmp.Or(o.Namespace, f.Runtime.Namespace))
+	listed, in := orphanOf(o), snapshot.NewStore(f.Conn, cmp.Or(o.Namespace, f.Runtime.Namespace))
 	one := reclaim.Orphan{Name: listed.name(), Proof: o.Proof, Since: o.Since, Bytes: listed.Bytes, Takes: o.Takes.PerFilesystem}
 	switch o.Kind {
 	case inventory.OrphanPull, inventory.OrphanLease:
 		one.OfPull, one.OnRequest = o.Kind == inventory.OrphanPull, o.Kind == inventory.OrphanLease
 		one.Takes, one.Object = nil, inventory.Ref{Namespace: o.Namespace, Lease: o.ID}
-		one.Delete = func(ctx context.Context) error { return store.DeleteLease(ctx, o.ID) }
+		one.Delete = func(ctx context.Context) error { return in.DeleteLease(ctx, o.ID) }
 	case inventory.OrphanIngest:
-		one.Delete = func(ctx context.Context) error { return store.AbortDownload(ctx, o.ID, o.Since) }
+		one.Delete = func(ctx context.Context) error { return in.AbortDownload(ctx, o.ID, o.Since) }
 	case inventory.OrphanSnapshot:
 		snapshotter, key, _ := strings.Cut(o.ID, "/")
-		one.Delete = func(ctx context.Context) error { return store.CollectSnapshot(ctx, snapshotter, key) }
+		one.Delete = func(ctx context.Context) error { return in.CollectSnapshot(ctx, snapshotter, key) }
 	case inventory.OrphanBlob:
-		one.OnRequest, one.Delete = true, func(ctx context.Context) error { return store.CollectBlob(ctx, o.ID) }
+		one.OnRequest, one.Delete = true, func(ctx context.Context) error { return in.CollectBlob(ctx, o.ID) }
 	case inventory.OrphanFile:
-		one.OnRequest, one.Delete = true, func(ctx context.Context) error { return store.CollectFile(ctx, o.ID) }
+		one.OnRequest, one.Delete = true, func(ctx context.Context) error { return in.CollectFile(ctx, o.ID) }
 		return one, blobFile.MatchString(o.ID)
 	case inventory.OrphanLogs:
 		one.Logs = o.ID
@@ -179,7 +181,7 @@ func (f Finder) surroundings(ctx context.Context, p *inventory.Picture, folders 
 
 // unrecordedFiles are the files of the content store that a picture does not have.
 func unrecordedFiles(p *inventory.Picture) (out []inventory.Folder) {
-	all, deviceOf := files(filepath.Join(p.ContentRoot(), "blobs"), 2), disks()
+	all, deviceOf := files(filepath.Join(p.ContentRoot(), "blobs"), 2), store.Devices()
 	for i, b := range all {
 		all[i].Name = filepath.Base(filepath.Dir(b.Path)) + ":" + b.Name
 	}
@@ -195,7 +197,7 @@ func unrecordedFiles(p *inventory.Picture) (out []inventory.Folder) {
 
 // withLogSizes measures the log folders among orphans.
 func withLogSizes(ctx context.Context, orphans []inventory.Orphan) []inventory.Orphan {
-	deviceOf := disks()
+	deviceOf := store.Devices()
 	for i, o := range orphans {
 		if o.Kind != inventory.OrphanLogs {
 			continue

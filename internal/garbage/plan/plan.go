@@ -11,18 +11,17 @@ import (
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/internal/evict"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/view"
 )
 
 // Lister lists the items of a target, and the patterns of files that it has to leave out.
-type Lister func(control.Target) (record.Step, []view.Skipped, error)
+type Lister func(control.Target) (record.Step, []Skipped, error)
 
 // Of plans for each role by the controller's last pass. Without one, as where no controller runs, s needs only
 // its settings and the thresholds that are met.
-func Of(s evict.Status, layout engine.Detected, list Lister) view.Plan {
-	out := view.Plan{}
+func Of(s evict.Status, layout engine.Detected, list Lister) Plan {
+	out := Plan{}
 	for _, signal := range []engine.Signal{engine.NodeFSAvailable, engine.ImageFSAvailable, engine.ContainerFSAvailable} {
-		p := view.Planned{Signal: signal}
+		p := Planned{Signal: signal}
 		target := control.Target{Signal: signal, NeedBytes: garbage.Everything, Urgency: control.Pressure}
 		for _, short := range slices.Backward(shortages(s)) {
 			if layout.WithThirdDisk().Together(short, signal) {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/fsstats"
-	"github.com/cleave-cri/cleave/internal/prune"
+	"github.com/cleave-cri/cleave/internal/garbage/prune"
 	"github.com/cleave-cri/cleave/internal/wait"
 )
 

@@ -11,8 +11,8 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/engine/garbage"
+	"github.com/cleave-cri/cleave/internal/garbage/orphans"
 	"github.com/cleave-cri/cleave/internal/node"
-	imagestore "github.com/cleave-cri/cleave/internal/store"
 	"github.com/cleave-cri/cleave/proxy/imagelock"
 	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/snapshot"
@@ -32,7 +32,7 @@ func New(cfg config.Config, n node.Live, conn *grpc.ClientConn, store *snapshot.
 		Messages:   &reclaim.Messages{Runtime: runtime},
 		HostFiles:  newHostFiles(cfg, n),
 	}
-	r.Orphans.Find = imagestore.Finder{Conn: conn, Runtime: cfg.Runtime, Cache: store, Kubelet: n.Settings}.ToDelete
+	r.Orphans.Find = orphans.Finder{Conn: conn, Runtime: cfg.Runtime, Cache: store, Kubelet: n.Settings}.ToDelete
 	return r
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/evict/reclaimer"
+	"github.com/cleave-cri/cleave/internal/garbage/reclaimer"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/reclaim/hostfiles"
 	"github.com/cleave-cri/cleave/snapshot"

@@ -9,9 +9,8 @@ import (
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/internal/evict"
-	"github.com/cleave-cri/cleave/internal/evict/reclaimer"
+	"github.com/cleave-cri/cleave/internal/garbage/reclaimer"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
@@ -29,14 +28,14 @@ func NewPlanner(n node.Source, store *snapshot.Cache, r *reclaim.Reclaimer) Plan
 	return Planner{node: n, store: store, reclaimer: r}
 }
 
-// Plan says for each signal of bytes what would be reclaimed if it were short. paused and hypothetical are as in [view.Planned].
-func (r Planner) Plan(ctx context.Context, s evict.Status, paused string, hypothetical bool) (view.Plan, error) {
+// Plan says for each signal of bytes what would be reclaimed if it were short. paused and hypothetical are as in [Planned].
+func (r Planner) Plan(ctx context.Context, s evict.Status, paused string, hypothetical bool) (Plan, error) {
 	detected := r.node.State().Detected()
 	if detected == nil {
 		return nil, errors.New("the filesystem layout is unknown")
 	}
 	s.Settings.HostFiles = r.reclaimer.HostFiles != nil
-	out := Of(s, *detected, func(t control.Target) (record.Step, []view.Skipped, error) {
+	out := Of(s, *detected, func(t control.Target) (record.Step, []Skipped, error) {
 		if t.Kind == engine.HostFiles {
 			return r.listHostFiles(ctx, t.Signal)
 		}
@@ -85,11 +84,11 @@ func (r Planner) NamesIn(ctx context.Context, steps []record.Step) map[string]st
 }
 
 // listHostFiles lists the files of the host that may be deleted for a signal.
-func (r Planner) listHostFiles(ctx context.Context, signal engine.Signal) (_ record.Step, skipped []view.Skipped, _ error) {
+func (r Planner) listHostFiles(ctx context.Context, signal engine.Signal) (_ record.Step, skipped []Skipped, _ error) {
 	step, problems, err := r.reclaimer.HostFiles.List(ctx, signal)
 	for _, pattern := range r.reclaimer.HostFiles.Patterns {
 		if err := problems[pattern.Path]; err != nil {
-			skipped = append(skipped, view.Skipped{Pattern: pattern.Path, Reason: err.Error(), Remedy: reclaimer.HostFilesRemedy(pattern.Folder, err)})
+			skipped = append(skipped, Skipped{Pattern: pattern.Path, Reason: err.Error(), Remedy: reclaimer.HostFilesRemedy(pattern.Folder, err)})
 		}
 	}
 	return step, skipped, err

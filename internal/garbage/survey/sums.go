@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/cleave-cri/cleave/internal/fix"
-	"github.com/cleave-cri/cleave/internal/prune"
+	"github.com/cleave-cri/cleave/internal/garbage/prune"
 	"github.com/cleave-cri/cleave/reclaim"
 )
 

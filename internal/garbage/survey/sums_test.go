@@ -8,7 +8,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/fix"
-	"github.com/cleave-cri/cleave/internal/prune"
+	"github.com/cleave-cri/cleave/internal/garbage/prune"
 	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
