@@ -194,16 +194,16 @@ func (o Options) Deletes(s Signal, d Detected) []Reclaim {
 	}
 	list, onNode := ReclaimFor(s, layout), layout.Together(s, NodeFSAvailable)
 	hasImages := d.ImageDataOnNode && onNode || d.ImageDataOnContainer && layout.Together(s, ContainerFSAvailable)
-	if o.onlyCauses() && hasImages && !slices.Contains(list, UnusedImages) {
+	if o.onlyCauses() && hasImages {
 		list = append(list, UnusedImages)
 	}
-	if !o.OldLogs || !onNode {
-		return list
+	if o.OldLogs && onNode {
+		list = append(list, DeadContainers, OldLogs)
 	}
-	if !slices.Contains(list, DeadContainers) {
-		list = append([]Reclaim{DeadContainers}, list...)
+	if o.onlyCauses() || o.OldLogs {
+		return InOrder(list...)
 	}
-	return append(list, OldLogs) // last: unlike images, they can't be fetched again
+	return list // the kubelet's own order
 }
 
 // counted says which parts of a pod are on the filesystem of a signal.

@@ -136,7 +136,7 @@ func TestOneDiskDisplacesNoReclaim_GAP15(t *testing.T) {
 	low := Summary{NodeFS: disk(19 * gib), ImageFS: disk(gib)}
 	n.pass(0, low)
 	d := n.pass(10, low)
-	want := []Reclaim{DeadContainers, UnusedImages, OldLogs}
+	want := []Reclaim{UnusedImages, DeadContainers, OldLogs}
 	if victim(d) != "p1" || d.Threshold.Signal != NodeFSAvailable || !slices.Equal(d.Reclaim, want) || d.NeedBytes == nil || *d.NeedBytes != 11*gib {
 		t.Errorf("%s, %s, %v", d.Threshold, victim(d), d.Reclaim)
 	}
@@ -380,9 +380,9 @@ func TestOptionOldLogs_GAP1(t *testing.T) {
 	twice(t, option, plan(NodeFSAvailable, Dedicated), "", "dead containers, old logs")
 	twice(t, option, plan(NodeFSInodesFree, Separate), "", "dead containers, old logs")
 	twice(t, option, plan(ContainerFSAvailable, Split), "dead containers", "dead containers, old logs")
-	twice(t, option, plan(ImageFSAvailable, Single), "dead containers, unused images", "dead containers, unused images, old logs")
-	twice(t, option, plan(NodeFSAvailable, ContainersAlone), "unused images", "dead containers, unused images, old logs")
-	twice(t, option, plan(ImageFSAvailable, Dedicated), "dead containers, unused images", "dead containers, unused images")
+	twice(t, option, plan(ImageFSAvailable, Single), "dead containers, unused images", "unused images, dead containers, old logs")
+	twice(t, option, plan(NodeFSAvailable, ContainersAlone), "unused images", "unused images, dead containers, old logs")
+	twice(t, option, plan(ImageFSAvailable, Dedicated), "dead containers, unused images", "unused images, dead containers")
 	twice(t, option, plan(MemoryAvailable, Single), "", "")
 	twice(t, option, plan(NodeFSAvailable, Inert), "", "")
 

@@ -17,6 +17,13 @@ const (
 	// HostFiles removes files of the host that the operator has allowed, oldest first, as far as
 	// needed (GAP-49). No Decision lists it: the controller adds it.
 	HostFiles Reclaim = "host files"
+	// Orphans removes broken pulls, and what else is proved to have no owner (GAP-46). The controller adds it, too.
+	Orphans Reclaim = "orphans"
+	// RemainingImages is UnusedImages with those that cleave spares at first: the images that the operator wants to
+	// keep, and those that can't be pulled again. The controller adds it, and its step is recorded as UnusedImages.
+	RemainingImages Reclaim = "remaining images"
+	// OldMessages removes termination messages that no container has mounted (GAP-45), at any time.
+	OldMessages Reclaim = "termination messages"
 )
 
 // ReclaimFor lists what the kubelet reclaims for a signal before it evicts a pod, in order. Bytes

@@ -127,7 +127,7 @@ func detected(l Layout) Detected {
 
 func TestGAP50_ImagesGoWhereTheirBytesLie(t *testing.T) {
 	t.Parallel()
-	without, with := []Reclaim{DeadContainers, OldLogs}, []Reclaim{DeadContainers, UnusedImages, OldLogs}
+	without, with := []Reclaim{DeadContainers, OldLogs}, []Reclaim{UnusedImages, DeadContainers, OldLogs}
 	for _, tc := range []struct {
 		name                string
 		options             Options
@@ -145,10 +145,10 @@ func TestGAP50_ImagesGoWhereTheirBytesLie(t *testing.T) {
 		{"split, the kubelet", Options{}, Split, true, true, NodeFSAvailable, []Reclaim{DeadContainers}},
 		{"dedicated", Cleave(), Dedicated, true, false, NodeFSAvailable, with},
 		{"dedicated, the kubelet", Options{}, Dedicated, true, false, NodeFSAvailable, nil},
-		{"three disks", Cleave(), Separate, false, true, ContainerFSAvailable, []Reclaim{DeadContainers, UnusedImages}},
+		{"three disks", Cleave(), Separate, false, true, ContainerFSAvailable, []Reclaim{UnusedImages, DeadContainers}},
 		{"three disks, on nodefs only", Cleave(), Separate, true, false, ContainerFSAvailable, []Reclaim{DeadContainers}},
 		{"three disks, on containerfs only", Cleave(), Separate, false, true, NodeFSAvailable, without},
-		{"containers alone", Cleave(), ContainersAlone, false, true, ContainerFSAvailable, []Reclaim{DeadContainers, UnusedImages}},
+		{"containers alone", Cleave(), ContainersAlone, false, true, ContainerFSAvailable, []Reclaim{UnusedImages, DeadContainers}},
 		{"one disk, once", Cleave(), Single, true, true, NodeFSAvailable, with},
 		{"inert", Cleave(), Inert, true, true, NodeFSAvailable, nil},
 	} {
@@ -173,5 +173,12 @@ func TestGAP50_EachPassLooksAgain(t *testing.T) {
 		if slices.Contains(d.Reclaim, UnusedImages) != there || slices.Contains(d.Disks[0].Reclaim, UnusedImages) != there {
 			t.Errorf("images have bytes there: %t; the decision has %v, the assessment %v", there, d.Reclaim, d.Disks[0].Reclaim)
 		}
+	}
+}
+
+func TestGarbageIsOrderedByItsLoss(t *testing.T) {
+	t.Parallel()
+	if !slices.IsSortedFunc(GarbageKinds(), func(a, b GarbageKind) int { return int(a.Loss - b.Loss) }) {
+		t.Errorf("%+v", GarbageKinds())
 	}
 }

@@ -12,7 +12,7 @@ import (
 // Kind is a kind of [Garbage]. Its value is that of `cleave prune --include`.
 type Kind string
 
-// The kinds.
+// The kinds. The engine has their order.
 const (
 	Leftovers        Kind = "leftovers"
 	BrokenPulls      Kind = "broken-pulls"

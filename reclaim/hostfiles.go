@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -53,9 +52,9 @@ type HostFiles struct {
 	searches map[searchKey]*hostSearch // guarded by mu
 	// planned are the files of the last plan, by path: a record has no place for their inodes. Guarded by mu.
 	planned map[string]hostfiles.File
-	// refused is when the deletion of a file has failed, by path. The oldest file would otherwise be first in
-	// each plan, and no other would ever go. Guarded by mu.
-	refused map[string]time.Time
+
+	// refused are the files whose deletion has failed, by path.
+	refused refusals
 }
 
 type searchKey struct {
@@ -195,21 +194,8 @@ func (h *HostFiles) Plan(ctx context.Context, t control.Target) (record.Step, er
 	return hostStep(files[:len(planned)]), nil
 }
 
-// refuse leaves a file out of the next plans.
-func (h *HostFiles) refuse(path string) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.refused == nil {
-		h.refused = map[string]time.Time{}
-	}
-	h.refused[path] = time.Now()
-}
-
 func (h *HostFiles) withoutRefused(files []hostfiles.File) []hostfiles.File {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	maps.DeleteFunc(h.refused, func(_ string, at time.Time) bool { return time.Since(at) >= hostRefusedFor })
-	return slices.DeleteFunc(slices.Clone(files), func(f hostfiles.File) bool { return !h.refused[f.Path].IsZero() })
+	return slices.DeleteFunc(slices.Clone(files), func(f hostfiles.File) bool { return h.refused.of(f.Path) != nil })
 }
 
 // need is how many bytes or inodes have to come free. These files can't be fetched again, so a target
@@ -254,7 +240,7 @@ func (h *HostFiles) Run(ctx context.Context, signal engine.Signal, site Site, st
 			return stalePlan(step, i, err)
 		}
 		if err != nil {
-			h.refuse(item.ID)
+			h.refused.add(item.ID, err, hostRefusedFor)
 			item.ActualBytes, item.Error = nil, err.Error()
 			return step, fmt.Errorf("reclaim %s: %s: %w", step.Kind, item.ID, err)
 		}

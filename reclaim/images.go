@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
@@ -21,6 +19,7 @@ var (
 	errPinned      = errors.New("it is pinned")
 	errInUse       = errors.New("it is in use")
 	errNotPullable = errors.New("it can't be pulled again")
+	errKeep        = errors.New("it is in images.keep")
 	errYoung       = errors.New("it is too young")
 	errElsewhere   = errors.New("it has next to nothing on this disk")
 	errGone        = errors.New("it no longer exists")
@@ -80,9 +79,8 @@ type Images struct {
 	// Keep are the images that are picked last.
 	Keep garbage.Keep
 
-	mu sync.Mutex
 	// refused are the images that turned out to be undeletable just before their deletion, by ID.
-	refused map[string]refusal // guarded by mu
+	refused refusals
 
 	// volumes are the images that are mounted into containers.
 	volumes mountCache
@@ -91,12 +89,6 @@ type Images struct {
 // refusedFor is how long an image is not picked again after it turned out to be undeletable: the
 // facts for a choice may be outdated for that long, and each plan would end at that image.
 const refusedFor = time.Minute
-
-// refusal is why an image stays, with the time.
-type refusal struct {
-	at  time.Time
-	why error
-}
 
 // ImageInventory has the facts for a choice, besides the CRI's. It may be some seconds old: changes
 // since then are noticed before an image is deleted.
@@ -112,6 +104,8 @@ type ImageInventory struct {
 	// Short says that the filesystem is short, or about to be. Only then are images picked that can't
 	// be pulled again, after all others.
 	Short bool
+	// Spare leaves out the images that would be picked last, because other garbage goes before them.
+	Spare bool
 }
 
 // Choice reads the candidates.
@@ -145,13 +139,15 @@ func (im *Images) Choice(ctx context.Context, policy garbage.ImagePolicy, invent
 		if inventory.Short && facts.NotPullable != "" {
 			veryLast[id], facts.NotPullable = true, ""
 		}
-		err := im.refusal(id)
+		err := im.refused.of(id)
 		switch {
 		case err != nil:
 		case !ok:
 			err = errors.New("it is missing in containerd's store")
 		case inventory.FreesAlone != nil && len(inventory.Layers[id]) == 0:
 			err = errElsewhere
+		case inventory.Spare && last[id]:
+			err = errKeep
 		default:
 			err = stays(facts, im.Lock.Named(slices.Concat(namesOf(image), facts.Names)))
 		}
@@ -328,26 +324,9 @@ func (im *Images) examine(ctx context.Context, step record.Step, item record.Ite
 
 // refuse remembers that an image is undeletable, if the error says so.
 func (im *Images) refuse(id string, why error) {
-	if !errors.Is(why, errPinned) && !errors.Is(why, errInUse) && !errors.Is(why, errNotPullable) && !errors.Is(why, errChanged) {
-		return
+	if errors.Is(why, errPinned) || errors.Is(why, errInUse) || errors.Is(why, errNotPullable) || errors.Is(why, errChanged) {
+		im.refused.add(id, why, refusedFor)
 	}
-	im.mu.Lock()
-	defer im.mu.Unlock()
-	if im.refused == nil {
-		im.refused = map[string]refusal{}
-	}
-	maps.DeleteFunc(im.refused, func(_ string, r refusal) bool { return time.Since(r.at) >= refusedFor })
-	im.refused[id] = refusal{time.Now(), why}
-}
-
-// refusal is why an image turned out to be undeletable in the last minute; nil if it did not.
-func (im *Images) refusal(id string) error {
-	im.mu.Lock()
-	defer im.mu.Unlock()
-	if r, ok := im.refused[id]; ok && time.Since(r.at) < refusedFor {
-		return fmt.Errorf("it could not be deleted at %s: %w", r.at.UTC().Format(time.TimeOnly), r.why)
-	}
-	return nil
 }
 
 // unused returns nil if an image is unchanged and has no users. One that can't be pulled again also

@@ -19,9 +19,6 @@ import (
 	"github.com/cleave-cri/cleave/snapshot/split/rootdir"
 )
 
-// OldMessages is the kind of a step that deletes termination messages.
-const OldMessages engine.Reclaim = "termination messages"
-
 // messageBatch is how many names of a folder are read at once, and so how many are in memory.
 const messageBatch = 1024
 
@@ -50,7 +47,7 @@ type messageUsers struct {
 
 // Plan lists the folders with messages that can be deleted, and changes nothing.
 func (ms *Messages) Plan(ctx context.Context) (record.Step, error) {
-	step := record.Step{Kind: OldMessages}
+	step := record.Step{Kind: engine.OldMessages}
 	root, err := rootdir.Open(ms.Dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return step, nil

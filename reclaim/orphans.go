@@ -14,11 +14,8 @@ import (
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
-// OldOrphans is the kind of a step that deletes data without an owner.
-const OldOrphans engine.Reclaim = "orphans"
-
-// orphanAge is how long an orphan must not have been written to before it is deleted unasked, prunedAge before a
-// prune deletes it.
+// orphanAge is how long an orphan must not have been written to before it is deleted as a routine, prunedAge before a
+// prune or a shortage deletes it.
 const orphanAge, prunedAge = 24 * time.Hour, 2 * time.Minute
 
 var errNoOrphan = errors.New("it is gone, has an owner again, or was written to")
@@ -33,12 +30,12 @@ type Orphan struct {
 	Since time.Time
 	// Bytes is its usage, nil if unknown.
 	Bytes *int64
-	// Takes is the same by filesystem. An orphan that may share data with images has its Object instead.
+	// Takes is the same by filesystem. An orphan that may share data with images has its Object, too.
 	Takes  []inventory.Figure
 	Object inventory.Ref
 	// OfPull says that it is a broken pull, which is deleted at any age.
 	OfPull bool
-	// OnRequest says that only a prune deletes it.
+	// OnRequest says that only a prune or a shortage deletes it.
 	OnRequest bool
 	// Delete deletes it through the runtime. A log folder has its path in Logs instead.
 	Delete func(ctx context.Context) error
@@ -56,7 +53,7 @@ type Orphans struct {
 
 // Plan lists the orphans that can be deleted, each with its proof, and changes nothing.
 func (ors Orphans) Plan(ctx context.Context) (record.Step, error) {
-	step := record.Step{Kind: OldOrphans}
+	step := record.Step{Kind: engine.Orphans}
 	found, err := ors.due(ctx, nil, false)
 	for _, o := range found {
 		step.Items = append(step.Items, record.Item{ID: o.Name, Rule: "GAP-46", ExpectedBytes: o.Bytes, Note: o.Proof})
@@ -72,26 +69,25 @@ func (ors Orphans) Run(ctx context.Context, step record.Step) (record.Step, erro
 	var failed error
 	for i := range step.Items {
 		item := &step.Items[i]
-		found, err := proof.get(ctx)
+		o, err := stillOrphan(ctx, proof, item.ID)
+		if errors.Is(err, errNoOrphan) {
+			item.Error = err.Error()
+			continue
+		}
 		if err != nil {
 			return stalePlan(step, i, err)
-		}
-		at := slices.IndexFunc(found, func(o Orphan) bool { return o.Name == item.ID })
-		if at < 0 {
-			item.Error = errNoOrphan.Error()
-			continue
 		}
 		if err := ctx.Err(); err != nil {
 			return step, fmt.Errorf("reclaim %s: %w", step.Kind, err)
 		}
-		item.Note = found[at].Proof
+		item.Note = o.Proof
 		// One that can't be deleted must not keep the others for ever.
-		if err := found[at].remove(ctx); err != nil {
+		if err := o.remove(ctx); err != nil {
 			item.Error = err.Error()
 			failed = errors.Join(failed, fmt.Errorf("reclaim %s: %s: %w", step.Kind, item.ID, err))
 			continue
 		}
-		if item.ActualBytes = found[at].Bytes; item.ActualBytes == nil {
+		if item.ActualBytes = o.Bytes; item.ActualBytes == nil {
 			item.ActualBytes = new(int64)
 		}
 	}
@@ -115,14 +111,14 @@ func (ors Orphans) garbage(ctx context.Context, p *inventory.Picture) (out []Gar
 			g.downloads = p.Downloads(o.Object)
 		}
 		g.remove = func(ctx context.Context) error {
-			now, err := proof.get(ctx)
+			now, err := stillOrphan(ctx, proof, o.Name)
+			if errors.Is(err, errNoOrphan) {
+				return kept(err)
+			}
 			if err != nil {
-				return fmt.Errorf("look at it again: %w", err)
+				return err
 			}
-			if at := slices.IndexFunc(now, func(again Orphan) bool { return again.Name == o.Name }); at >= 0 {
-				return now[at].remove(ctx)
-			}
-			return kept(errNoOrphan)
+			return now.remove(ctx)
 		}
 		out = append(out, g)
 	}
@@ -132,6 +128,9 @@ func (ors Orphans) garbage(ctx context.Context, p *inventory.Picture) (out []Gar
 // files is its usage for [Garbage]. Rotated logs are named one by one, since they are garbage of their own, too.
 func (o Orphan) files() map[string]inventory.Figure {
 	out := map[string]inventory.Figure{}
+	if o.Object != (inventory.Ref{}) {
+		return out // the picture says what it frees
+	}
 	for _, rest := range o.Takes {
 		for _, f := range o.rotated {
 			out[filepath.Join(filepath.Dir(o.Logs), f.Path)] = inventory.Figure{Filesystem: rest.Filesystem, Bytes: f.Bytes, Inodes: 1}
@@ -142,7 +141,7 @@ func (o Orphan) files() map[string]inventory.Figure {
 	return out
 }
 
-// due are the orphans that a prune deletes, or else those that are deleted unasked. A log folder is as young as its
+// due are the orphans that a prune or a shortage deletes, or else those of the routine. A log folder is as young as its
 // newest file, and stays if it has anything that the kubelet does not create.
 func (ors Orphans) due(ctx context.Context, p *inventory.Picture, prune bool) (out []Orphan, _ error) {
 	found, err := ors.Find(ctx, p)
@@ -190,4 +189,16 @@ func (o Orphan) inLogs(do func(root *logRoot, pod string) error) error {
 	}
 	defer root.close()
 	return do(root, pod)
+}
+
+// stillOrphan is the second look at an orphan.
+func stillOrphan(ctx context.Context, proof *recent[[]Orphan], name string) (Orphan, error) {
+	found, err := proof.get(ctx)
+	if err != nil {
+		return Orphan{}, fmt.Errorf("look at it again: %w", err)
+	}
+	if at := slices.IndexFunc(found, func(o Orphan) bool { return o.Name == name }); at >= 0 {
+		return found[at], nil
+	}
+	return Orphan{}, errNoOrphan
 }

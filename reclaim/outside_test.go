@@ -57,7 +57,7 @@ func TestGAP50_ImagesOutsideOfImageFS(t *testing.T) {
 				r, n := reclaimer(t)
 				n.imagesApart, n.figures, n.lineBytes, n.imported = !tc.imagefs, tc.figures, 1<<60, map[string]bool{}
 				r.Images.Keep = garbage.Keep{tc.keep}
-				target, names := everything(engine.UnusedImages), map[string]string{}
+				target, names := everything(engine.RemainingImages), map[string]string{}
 				if tc.need > 0 {
 					target.NeedBytes = tc.need
 				}

@@ -17,7 +17,7 @@ func TestPoliciesAreTheKubelets(t *testing.T) {
 		t.Errorf("%+v", p)
 	}
 	s.MinimumContainerTTL.Value, s.MaxDeadPerContainer.Value, s.MaxDeadContainers.Value = time.Second, 2, -1
-	if p := containerPolicy(s); p.MinAge != time.Second || p.PerContainer != 2 || p.Total != -1 || !p.NoneUnderPressure {
+	if p := new(Reclaimer).containerPolicy(s); p.MinAge != time.Second || p.PerContainer != 2 || p.Total != -1 || !p.NoneUnderPressure {
 		t.Errorf("%+v", p)
 	}
 }

@@ -70,7 +70,7 @@ type Pictures interface {
 }
 
 // Reclaimer plans and carries out all kinds of reclaim. Plan may be called from several goroutines, but
-// [OldMessages] are planned and deleted by one at a time.
+// [engine.OldMessages] are planned and deleted by one at a time.
 type Reclaimer struct {
 	Node  Node
 	Store Pictures
@@ -102,6 +102,8 @@ type Reclaimer struct {
 
 	// explaining is set while the holders of space that did not come free are searched for.
 	explaining atomic.Bool
+	// stuck are the orphans that could not be deleted for a shortage.
+	stuck refusals
 }
 
 // Plan picks the items for a target, and changes nothing. A step without a kind says that there was
@@ -124,9 +126,12 @@ func (r *Reclaimer) plan(ctx context.Context, t control.Target, assumeShort bool
 		return r.planLogs(ctx, t)
 	case engine.HostFiles:
 		return r.HostFiles.Plan(ctx, t)
-	case OldOrphans:
+	case engine.Orphans:
+		if t.Urgency != control.Routine {
+			return r.planOrphans(ctx, t)
+		}
 		return r.Orphans.Plan(ctx)
-	case OldMessages:
+	case engine.OldMessages:
 		root := r.NodeFS
 		if s := r.Node.Settings(); s != nil {
 			root = s.RootDir.Value
@@ -139,9 +144,7 @@ func (r *Reclaimer) plan(ctx context.Context, t control.Target, assumeShort bool
 		err = errNoKubelet
 	case t.Kind == engine.DeadContainers:
 		var choice record.ContainerChoice
-		policy := containerPolicy(*s)
-		policy.NoneUnderPressure = !r.KeepsLastInstance
-		choice, err = r.Containers.Choice(ctx, policy, r.Node.LayerBytes(t.Signal), t.Urgency != control.Routine)
+		choice, err = r.Containers.Choice(ctx, r.containerPolicy(*s), r.Node.LayerBytes(t.Signal), t.Urgency != control.Routine)
 		step = record.Step{Kind: t.Kind, Containers: &choice, Items: choice.Items()}
 	default:
 		step, err = r.planImages(ctx, *s, t, assumeShort)
@@ -189,7 +192,7 @@ func (r *Reclaimer) planImages(ctx context.Context, s kubelet.Settings, t contro
 			items[i].Note = errNotPullable.Error()
 		}
 	}
-	return record.Step{Kind: t.Kind, Images: &choice, Items: items}, err
+	return record.Step{Kind: engine.UnusedImages, Images: &choice, Items: items}, err
 }
 
 // othersRemove says that an eviction for a target has to wait, because another program is removing images: their
@@ -227,7 +230,8 @@ func (r *Reclaimer) imageChoice(ctx context.Context, s kubelet.Settings, t contr
 	} else {
 		known = inventoryOutside(picture, r.Namespace, f.Device.String(), t.Signal.Resource())
 	}
-	known.Short = t.Urgency != control.Routine && (assumeShort || r.Node.Lacks(t.Signal) > 0)
+	known.Spare = t.Urgency != control.Routine && t.Kind == engine.UnusedImages
+	known.Short = !known.Spare && t.Urgency != control.Routine && (assumeShort || r.Node.Lacks(t.Signal) > 0)
 	choice, err := r.Images.Choice(ctx, ImagePolicy(s), known, t.NeedBytes)
 	if why := r.mayNotDelete(s, t); why != nil && err == nil {
 		var most, sure int64
@@ -269,7 +273,7 @@ func (r *Reclaimer) Run(ctx context.Context, t control.Target, step record.Step)
 	switch t.Kind {
 	case engine.DeadContainers:
 		step, err = r.runContainers(ctx, t, site, step)
-	case engine.UnusedImages:
+	case engine.UnusedImages, engine.RemainingImages:
 		if step, err = r.Images.Run(ctx, site, step); err != nil {
 			r.Store.Forget(ctx) // the picture has proved outdated
 			if r.othersRemove(t) {
@@ -282,10 +286,14 @@ func (r *Reclaimer) Run(ctx context.Context, t control.Target, step record.Step)
 			func(ctx context.Context, part record.Step) (record.Step, error) { return r.Logs.Run(ctx, site, part) })
 	case engine.HostFiles:
 		step, err = r.HostFiles.Run(ctx, t.Signal, site, step)
-	case OldMessages:
+	case engine.OldMessages:
 		step, err = r.runMessages(ctx, step)
-	case OldOrphans:
-		step, err = r.Orphans.Run(ctx, step)
+	case engine.Orphans:
+		if t.Urgency != control.Routine {
+			step, err = r.runOrphans(ctx, site, step)
+		} else {
+			step, err = r.Orphans.Run(ctx, step)
+		}
 	}
 	if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.Canceled {
 		err = fmt.Errorf("%w: %w", control.ErrUnknown, err)
@@ -372,8 +380,9 @@ func ImagePolicy(s kubelet.Settings) garbage.ImagePolicy {
 }
 
 // containerPolicy is the kubelet's policy for dead containers, with cleave's improvement.
-func containerPolicy(s kubelet.Settings) garbage.ContainerPolicy {
+func (r *Reclaimer) containerPolicy(s kubelet.Settings) garbage.ContainerPolicy {
 	return garbage.ContainerPolicy{
-		MinAge: s.MinimumContainerTTL.Value, PerContainer: int(s.MaxDeadPerContainer.Value), Total: int(s.MaxDeadContainers.Value), NoneUnderPressure: true,
+		MinAge: s.MinimumContainerTTL.Value, PerContainer: int(s.MaxDeadPerContainer.Value), Total: int(s.MaxDeadContainers.Value),
+		NoneUnderPressure: !r.KeepsLastInstance,
 	}
 }

@@ -137,7 +137,7 @@ func TestPreviewAssumesAShortage(t *testing.T) {
 		n.runtime.NotPullable(imported)
 		n.imported = map[string]bool{imported: true}
 		n.runtime.Pull("app:1", layer("app", gib))
-		target := everything(engine.UnusedImages)
+		target := everything(engine.RemainingImages)
 		if step, err := r.Plan(t.Context(), target); err != nil || step.Images.Kept[imported] == "" {
 			t.Fatalf("the plan does not keep it: %+v, %v", step.Items, err)
 		}
@@ -452,7 +452,7 @@ func TestImportedImagesGoLast(t *testing.T) {
 			}
 			pulled := n.runtime.Pull("pulled", layer("pulled", gib))
 			n.lineBytes = tc.lacksBytes - n.Lacks("")
-			target := everything(engine.UnusedImages)
+			target := everything(engine.RemainingImages)
 			target.Urgency = tc.urgency
 			step, err := r.Plan(t.Context(), target)
 			if err == nil {

@@ -35,8 +35,8 @@ type Settings struct {
 	DryRun bool
 	// Evict allows evictions.
 	Evict bool
-	// HostFiles ends each reclaim with [engine.HostFiles].
-	HostFiles bool
+	// HostFiles adds [engine.HostFiles] to each reclaim, and Orphans adds [engine.Orphans].
+	HostFiles, Orphans bool
 	// Passive deletes nothing, except just before an eviction.
 	Passive bool
 }

@@ -17,7 +17,7 @@ func TestOnlyAsManyImagesAsTheInodesTake(t *testing.T) {
 			o.Input.Summary.NodeFS.Inodes, o.Input.Summary.NodeFS.InodesFree = new(uint64(100_000)), new(free+3000*uint64(len(w.done)))
 		}
 		w.run(time.Minute)
-		if w.did(want...); len(w.records[0].Steps[1].Items) != 4 || w.records[0].Steps[1].Deleted() != len(want) {
+		if w.did(want...); len(w.records[0].Steps[0].Items) != 4 || w.records[0].Steps[0].Deleted() != len(want) {
 			t.Errorf("recorded %+v", w.records[0].Steps)
 		}
 	}

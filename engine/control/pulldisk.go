@@ -60,12 +60,18 @@ func (d PullDisk) Lacks(size PullSize) int64 {
 	return max(0, d.of(size)-d.Spare())
 }
 
-// Targets are all that may be deleted for a pull, in order. Logs are last: they can't be fetched again.
+// Targets are all that may be deleted for a pull, in order. Several are for images: until something is deleted, the
+// plan for a later one includes those for the earlier ones.
 func (d PullDisk) Targets() (out []Target) {
-	for _, kind := range []engine.Reclaim{engine.DeadContainers, engine.UnusedImages, engine.OldLogs} {
-		if (kind != engine.OldLogs || d.Logs) && (kind != engine.DeadContainers || d.Layout.Together(d.Signal, engine.ContainerFSAvailable)) {
-			out = append(out, Target{Kind: kind, Signal: d.Signal, NeedBytes: garbage.Everything, Urgency: Pressure})
-		}
+	here := []engine.Reclaim{engine.UnusedImages}
+	if d.Layout.Together(d.Signal, engine.ContainerFSAvailable) {
+		here = append(here, engine.DeadContainers)
+	}
+	if d.Logs {
+		here = append(here, engine.OldLogs)
+	}
+	for _, kind := range withReleased(Settings{Orphans: true}.Kinds(here)) {
+		out = append(out, Target{Kind: kind, Signal: d.Signal, NeedBytes: garbage.Everything, Urgency: Pressure})
 	}
 	return out
 }

@@ -62,9 +62,9 @@ func TestWatchPulls(t *testing.T) {
 func TestPullTargets(t *testing.T) {
 	t.Parallel()
 	for layout, want := range map[engine.Layout][]engine.Reclaim{
-		engine.Single:    {engine.DeadContainers, engine.UnusedImages, engine.OldLogs},
-		engine.Dedicated: {engine.DeadContainers, engine.UnusedImages},
-		engine.Split:     {engine.UnusedImages},
+		engine.Single:    {engine.Orphans, engine.UnusedImages, engine.DeadContainers, engine.UnusedImages, engine.OldLogs, engine.RemainingImages},
+		engine.Dedicated: {engine.Orphans, engine.UnusedImages, engine.DeadContainers, engine.UnusedImages, engine.RemainingImages},
+		engine.Split:     {engine.Orphans, engine.UnusedImages, engine.RemainingImages},
 	} {
 		d := NewPullDisk(nil, engine.ImageFSAvailable, layout, nil, layout == engine.Single)
 		var got []engine.Reclaim

@@ -40,6 +40,8 @@ type reclaims struct {
 	measured time.Time
 	// late says that most of the last large deletion's space had not come back when it ended.
 	late bool
+	// spared says that the last plan of images has left out some that no container uses.
+	spared bool
 }
 
 // foundNothing says that a source had nothing to delete a moment ago.
@@ -121,16 +123,50 @@ func (c *controller) beginReclaim(s stage, r record.Record) {
 		target.Urgency = Pressure
 	}
 	c.pass.stage = s
-	c.pass.reclaim = reclaim{record: r, kinds: c.settings.Kinds(d.Reclaim), target: target, exhaustive: c.evictionMayFollow(d)}
+	c.pass.reclaim = reclaim{record: r, kinds: withReleased(c.settings.Kinds(d.Reclaim)), target: target, exhaustive: c.evictionMayFollow(d)}
 	c.reclaimNext()
 }
 
 // Kinds lists what is deleted for the Reclaim of a decision or an assessment, in order.
 func (s Settings) Kinds(reclaim []engine.Reclaim) []engine.Reclaim {
-	if s.HostFiles {
-		return append(slices.Clip(reclaim), engine.HostFiles)
+	all := slices.Clone(reclaim)
+	if s.Orphans {
+		all = append(all, engine.Orphans)
 	}
-	return reclaim
+	if s.HostFiles {
+		all = append(all, engine.HostFiles)
+	}
+	if slices.Contains(all, engine.UnusedImages) {
+		all = append(all, engine.RemainingImages)
+	}
+	return engine.InOrder(all...)
+}
+
+// withReleased repeats the images after the dead containers, which may have been their last users.
+func withReleased(kinds []engine.Reclaim) []engine.Reclaim {
+	if at := slices.Index(kinds, engine.DeadContainers); at >= 0 && slices.Contains(kinds, engine.UnusedImages) {
+		return slices.Insert(kinds, at+1, engine.UnusedImages)
+	}
+	return kinds
+}
+
+func losesData(step engine.Reclaim) bool {
+	return slices.ContainsFunc(engine.GarbageKinds(), func(k engine.GarbageKind) bool { return k.Step == step && k.Loss == engine.LosesData })
+}
+
+// worthPlanning says whether a kind may have items that earlier plans did not have. before is the kind before it.
+func (c *controller) worthPlanning(kind, before engine.Reclaim) bool {
+	r := c.pass.reclaim
+	switch {
+	case kind == engine.UnusedImages && before == engine.DeadContainers:
+		return slices.ContainsFunc(r.record.Steps, func(s record.Step) bool { return s.Kind == before && s.Deleted() > 0 })
+	case kind == engine.RemainingImages && (!c.reclaims.spared || r.err != nil && c.reclaims.failures < retries):
+		return false // what has failed may be enough when it is retried
+	}
+	if kind == engine.RemainingImages && c.dryRun() && slices.ContainsFunc(r.record.Steps, func(s record.Step) bool { return s.Images != nil && len(s.Items) > 0 }) {
+		return false // it would list the same images again
+	}
+	return r.exhaustive || !c.reclaims.foundNothing(source{r.target.Signal, kind}, c.now)
 }
 
 // reclaimNext requests the plan for the next kind, or ends the reclaim.
@@ -144,13 +180,14 @@ func (c *controller) reclaimNext() {
 		r.target.NeedBytes = *r.record.Decision.NeedBytes - freed
 	}
 	for len(r.kinds) > 0 && r.target.NeedBytes > 0 {
+		before := r.target.Kind
 		r.target.Kind, r.kinds = r.kinds[0], r.kinds[1:]
-		if r.target.Kind == engine.HostFiles && r.record.Decision.NeedBytes != nil {
-			if r.target.NeedBytes -= coming; r.target.NeedBytes <= 0 { // unlike images, they can't be fetched again
+		if need := r.record.Decision.NeedBytes; need != nil && losesData(r.target.Kind) {
+			if r.target.NeedBytes = *need - freed - coming; r.target.NeedBytes <= 0 { // no data is lost for space that is on its way
 				break
 			}
 		}
-		if r.exhaustive || !c.reclaims.foundNothing(source{r.target.Signal, r.target.Kind}, c.now) {
+		if c.worthPlanning(r.target.Kind, before) {
 			c.do(Plan{r.target})
 			return
 		}
@@ -163,6 +200,9 @@ func (c *controller) reclaimNext() {
 
 func (c *controller) reclaimPlanned(e Planned) {
 	r := &c.pass.reclaim
+	if r.target.Kind == engine.UnusedImages {
+		c.reclaims.spared = e.Step.Images != nil && len(e.Step.Images.Kept) > 0
+	}
 	switch left, isLeft := errors.AsType[LeftToKubeletError](e.Err); {
 	case isLeft:
 		r.left = &left

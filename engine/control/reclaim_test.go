@@ -19,7 +19,7 @@ func TestREC6_ReclaimThatIsEnoughSparesThePod(t *testing.T) {
 	if w.deleted.Urgency != Pressure {
 		t.Errorf("the threshold is met, and the target is %+v", w.deleted)
 	}
-	if r := w.records[0]; r.Verdict == nil || !r.Verdict.Resolved || len(r.Steps) != 2 || r.Decision.Victim == nil {
+	if r := w.records[0]; r.Verdict == nil || !r.Verdict.Resolved || len(r.Steps) != 1 || r.Decision.Victim == nil {
 		t.Errorf("recorded %+v, verdict %+v", r.Steps, r.Verdict)
 	}
 }

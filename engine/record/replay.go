@@ -101,9 +101,30 @@ func compare(recorded, now Record) ([]Difference, error) {
 			return nil, fmt.Errorf("compare records: %w", err)
 		}
 	}
+	if recorded.Engine < byLossSince {
+		sortKinds(trees[:])
+	}
 	var out []Difference
 	differ(&out, "", trees[0], trees[1])
 	return out, nil
+}
+
+// byLossSince is the first engine that lists the kinds of reclaim in the order of [engine.GarbageKinds].
+const byLossSince = 13
+
+// sortKinds sorts those lists in a tree. Their order would be a difference in every older record, and hide the others.
+func sortKinds(tree any) {
+	switch tree := tree.(type) {
+	case []any:
+		for _, v := range tree {
+			sortKinds(v)
+		}
+	case map[string]any:
+		if kinds, ok := tree["Reclaim"].([]any); ok {
+			slices.SortFunc(kinds, func(a, b any) int { return strings.Compare(text(a), text(b)) })
+		}
+		sortKinds(slices.Collect(maps.Values(tree)))
+	}
 }
 
 // differ walks two trees. An empty list equals a missing one, and "1Gi" equals "1073741824".

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/record"
 )
 
 // kept are the images that cleave is to keep, by name.
@@ -28,4 +29,14 @@ func (n *node) pins(k *decider) map[string]bool {
 		return nil
 	}
 	return n.kept()
+}
+
+// spareKept leaves the kept images to [engine.RemainingImages].
+func (n *node) spareKept(c *record.ImageChoice) {
+	spared := map[string]string{}
+	for name := range n.kept() {
+		if _, here := c.Known[name]; here && !c.InUse[name] {
+			c.InUse[name], spared[name], c.Kept = true, "it is in images.keep", spared
+		}
+	}
 }

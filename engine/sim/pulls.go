@@ -114,6 +114,9 @@ func (n *node) makeRoom(d control.PullDisk, needBytes int64) (bytes int64) {
 
 func (n *node) reclaimable(d control.PullDisk) (bytes int64) {
 	for _, t := range d.Targets() {
+		if t.Kind == engine.UnusedImages {
+			continue // the remaining images include them
+		}
 		for _, i := range n.plan(n.cleave.decider, t).Items {
 			bytes += *cmp.Or(i.ExpectedBytes, new(int64))
 		}

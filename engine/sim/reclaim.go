@@ -27,13 +27,16 @@ func (n *node) plan(k *decider, t control.Target) record.Step {
 			}
 		}
 		step.Items = step.Containers.Items()
-	case engine.UnusedImages:
+	case engine.UnusedImages, engine.RemainingImages:
 		if t.ByAge != nil && k.policy.MaxAge == 0 {
 			n.look(k, n.time())
 			return record.Step{}
 		}
 		step.Images = new(n.imageChoice(k, t.NeedBytes))
-		step.Images.ByAge = t.ByAge
+		step.Kind, step.Images.ByAge = engine.UnusedImages, t.ByAge
+		if k.whole && t.Kind == engine.UnusedImages && t.Urgency != control.Routine {
+			n.spareKept(step.Images)
+		}
 		step.Items = step.Images.Items()
 	case engine.OldLogs:
 		step.Logs = &record.LogChoice{Rotated: n.rotatedLogs(), NeedBytes: t.NeedBytes}

@@ -45,7 +45,6 @@ func (l *Loop) Collect(ctx context.Context, dryRun bool) (steps []record.Step, f
 	if err := l.MayAct(); err != nil && !dryRun {
 		return nil, err
 	}
-	o := l.Node.Observe()
 	add := func(kind engine.Reclaim, step record.Step, err error) {
 		if err != nil {
 			failed = errors.Join(failed, fmt.Errorf("%s: %w", kind, err))
@@ -54,6 +53,11 @@ func (l *Loop) Collect(ctx context.Context, dryRun bool) (steps []record.Step, f
 			steps = append(steps, step)
 		}
 	}
+	for _, kind := range engine.InOrder(slices.Collect(maps.Keys(l.Leftovers))...) {
+		step, err := l.sweep(ctx, record.Collection{Name: string(kind), Asked: true}, !dryRun)
+		add(kind, step, err)
+	}
+	o := l.Node.Observe()
 	var seen engine.Observations
 	if o.Input.Summary != nil {
 		seen = o.Input.Summary.Observe()
@@ -63,10 +67,6 @@ func (l *Loop) Collect(ctx context.Context, dryRun bool) (steps []record.Step, f
 	for _, targets := range control.RoutineTargets(o.Images, seen, o.Since) {
 		kind := targets[0].Kind
 		step, err := l.collect(ctx, record.Collection{Name: string(kind), Asked: true}, func() bool { return !dryRun }, targets...)
-		add(kind, step, err)
-	}
-	for _, kind := range slices.Backward(slices.Sorted(maps.Keys(l.Leftovers))) { // messages before orphans, which take long
-		step, err := l.sweep(ctx, record.Collection{Name: string(kind), Asked: true}, !dryRun)
 		add(kind, step, err)
 	}
 	return steps, failed

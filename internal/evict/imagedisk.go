@@ -69,7 +69,7 @@ func (c *imageCollector) collect(ctx context.Context, now time.Time) error {
 	}
 	seen, as := summary.Observe(), record.Collection{Name: string(engine.UnusedImages)}
 	if signal, due := c.due(thresholds, seen, now); due {
-		_, err := c.loop.collect(ctx, as, c.allowed, control.Target{Kind: engine.UnusedImages, Signal: signal, NeedBytes: garbage.Everything, Urgency: control.Pressure})
+		_, err := c.loop.collect(ctx, as, c.allowed, control.Target{Kind: engine.RemainingImages, Signal: signal, NeedBytes: garbage.Everything, Urgency: control.Pressure})
 		return err
 	}
 	if now.Sub(c.routineAt) >= routineImagesEvery {

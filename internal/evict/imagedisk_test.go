@@ -106,7 +106,7 @@ func TestImagesAreCollectedForTheKubelet(t *testing.T) {
 					t.Errorf("problem %q", problem)
 				}
 				for _, target := range n.targets {
-					if target.Kind != engine.UnusedImages {
+					if target.Kind != engine.UnusedImages && target.Kind != engine.RemainingImages {
 						t.Errorf("planned %+v", target)
 					}
 				}

@@ -151,6 +151,9 @@ func (n *loopNode) Observe() (o node.Observation) {
 func (n *loopNode) Plan(_ context.Context, t control.Target) (record.Step, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if t.Kind == engine.RemainingImages {
+		t.Kind = engine.UnusedImages
+	}
 	step := record.Step{Kind: t.Kind}
 	switch {
 	case n.leftovers[t.Kind] > 0:

@@ -213,6 +213,9 @@ func leftToKubelet(planned error) (bytes int64, ok bool) {
 // reclaimable is [pullroom.Parts.Reclaimable].
 func (p *Pulls) reclaimable(ctx context.Context, on control.PullDisk) (bytes int64, _ error) {
 	for _, t := range on.Targets() {
+		if t.Kind == engine.UnusedImages {
+			continue // the remaining images include them
+		}
 		step, err := p.loop.Reclaimer.Plan(ctx, t)
 		if left, ok := leftToKubelet(err); ok {
 			bytes += left
@@ -262,7 +265,7 @@ func (p *Pulls) free(ctx context.Context, on control.PullDisk, needBytes int64, 
 		}
 		step, err := p.loop.ReclaimNow(ctx, t, why)
 		if left, ok := leftToKubelet(err); ok {
-			leftBytes += left
+			leftBytes = left
 		} else if err != nil && !errors.Is(err, ErrNotActing) { // a retry within seconds would not help
 			return bytes, err
 		}

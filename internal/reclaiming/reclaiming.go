@@ -112,14 +112,14 @@ func newService(o Options) *Service {
 	r.loop = evict.NewLoop(evict.Parts{
 		Settings: control.Settings{
 			Decider: "cleave", DryRun: cfg.Mode == config.ModeObserve, Evict: cfg.Reclaim.Evict || cfg.CorrectsEvictions(),
-			HostFiles: r.reclaimer.HostFiles != nil, Passive: !cfg.Reclaim.Enabled,
+			HostFiles: r.reclaimer.HostFiles != nil, Orphans: cfg.Reclaim.Enabled, Passive: !cfg.Reclaim.Enabled,
 		},
 		Node: r, Reclaimer: r.reclaimer, Evictor: r.pods, Memory: r.files, Pause: evict.NewPause(cfg.StateDir, r.pauseChanged, log), Report: r.report, Log: log,
 	})
 	r.messenger.passes = assessment.Events{Settings: r.loop.Settings, Describe: r.messenger.describe}
 	if cfg.Reclaim.Leftovers {
-		r.loop.Leftovers = map[engine.Reclaim]time.Duration{reclaim.OldMessages: messagesEvery, reclaim.OldOrphans: orphansEvery}
-		r.loop.Sooner = map[engine.Reclaim]chan struct{}{reclaim.OldOrphans: orphans.WatchPulls(store, cfg.Runtime.Namespace)}
+		r.loop.Leftovers = map[engine.Reclaim]time.Duration{engine.OldMessages: messagesEvery, engine.Orphans: orphansEvery}
+		r.loop.Sooner = map[engine.Reclaim]chan struct{}{engine.Orphans: orphans.WatchPulls(store, cfg.Runtime.Namespace)}
 	}
 	r.pulls = evict.NewPulls(cfg, r.loop, n, store, o.Runtime, reclaimer.Snapshotter(cfg), func(p pullroom.Refusal) { r.opt.Note(view.RefusedEvent(p)) })
 	r.waits = kubeletwait.New(kubeletwait.Parts{

@@ -139,7 +139,7 @@ func (f Finder) deletion(o inventory.Orphan) (_ reclaim.Orphan, ok bool) {
 	switch o.Kind {
 	case inventory.OrphanPull, inventory.OrphanLease:
 		one.OfPull, one.OnRequest = o.Kind == inventory.OrphanPull, o.Kind == inventory.OrphanLease
-		one.Takes, one.Object = nil, inventory.Ref{Namespace: o.Namespace, Lease: o.ID}
+		one.Object = inventory.Ref{Namespace: o.Namespace, Lease: o.ID}
 		one.Delete = func(ctx context.Context) error { return in.DeleteLease(ctx, o.ID) }
 	case inventory.OrphanIngest:
 		one.Delete = func(ctx context.Context) error { return in.AbortDownload(ctx, o.ID, o.Since) }

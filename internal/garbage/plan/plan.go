@@ -4,6 +4,7 @@ package plan
 import (
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
@@ -34,8 +35,10 @@ func Of(s evict.Status, layout engine.Detected, list Lister) Plan {
 		var failed error
 		for _, target.Kind = range s.Settings.Kinds(deletes(s.Pass, target.Signal, layout)) {
 			step, skipped, err := list(target)
-			if failed = errors.Join(failed, err); err == nil {
-				p.Steps, p.Skipped = append(p.Steps, step), append(p.Skipped, skipped...)
+			if err != nil && (failed == nil || !strings.Contains(failed.Error(), err.Error())) {
+				failed = errors.Join(failed, err)
+			} else if err == nil && step.Kind != "" {
+				p.Steps, p.Skipped = withStep(p.Steps, step), append(p.Skipped, skipped...)
 			}
 		}
 		if failed != nil {
@@ -70,4 +73,25 @@ func deletes(pass *record.Record, signal engine.Signal, layout engine.Detected) 
 		}
 	}
 	return engine.Cleave().Deletes(signal, layout)
+}
+
+// withStep appends a step. A second one of a kind has the items of the first too, since nothing was deleted in between,
+// and knows better which candidates stay.
+func withStep(steps []record.Step, next record.Step) []record.Step {
+	at := slices.IndexFunc(steps, func(s record.Step) bool { return s.Kind == next.Kind })
+	if at < 0 {
+		return append(steps, next)
+	}
+	next.Items = slices.DeleteFunc(next.Items, func(a record.Item) bool {
+		return slices.ContainsFunc(steps[at].Items, func(b record.Item) bool { return a.ID == b.ID })
+	})
+	switch {
+	case len(next.Items) == 0:
+		return steps
+	case len(steps[at].Items) == 0:
+		steps = slices.Delete(steps, at, at+1)
+	default:
+		steps[at].Images = nil
+	}
+	return append(steps, next)
 }

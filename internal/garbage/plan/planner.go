@@ -34,7 +34,7 @@ func (r Planner) Plan(ctx context.Context, s evict.Status, paused string, hypoth
 	if detected == nil {
 		return nil, errors.New("the filesystem layout is unknown")
 	}
-	s.Settings.HostFiles = r.reclaimer.HostFiles != nil
+	s.Settings.HostFiles, s.Settings.Orphans = r.reclaimer.HostFiles != nil, s.Settings.Orphans || hypothetical
 	out := Of(s, *detected, func(t control.Target) (record.Step, []Skipped, error) {
 		if t.Kind == engine.HostFiles {
 			return r.listHostFiles(ctx, t.Signal)
@@ -67,7 +67,7 @@ func (r Planner) NamesIn(ctx context.Context, steps []record.Step) map[string]st
 			if name := names[i.ID]; name != "" {
 				out[i.ID] = name
 			}
-			if uid, container, _ := strings.Cut(i.ID, "/containers/"); s.Kind == reclaim.OldMessages && names[uid] != "" {
+			if uid, container, _ := strings.Cut(i.ID, "/containers/"); s.Kind == engine.OldMessages && names[uid] != "" {
 				out[i.ID] = "container " + container + " of " + names[uid]
 			}
 		}

@@ -159,7 +159,7 @@ func (p *Plan) pickFrom(s reclaim.Survey) {
 		t, wider := newTally(s, p.Disks), r
 		wider.Include = slices.Concat(r.Include, lacks)
 		t.pick(r)
-		p.Offers = append(p.Offers, Offer{Include: lacks, Price: kinds()[rank(g.Kind)].price, Items: t.pick(wider)})
+		p.Offers = append(p.Offers, Offer{Include: lacks, Price: kinds[g.Kind].price, Items: t.pick(wider)})
 	}
 	p.Offers = slices.DeleteFunc(p.Offers, func(o Offer) bool { return len(o.Items) == 0 })
 }

@@ -28,12 +28,12 @@ func TestNewPlan(t *testing.T) {
 		item(reclaim.PullableImages, "job-image", "8:1", 9, "job"), item(reclaim.PullableImages, "old", "8:1", 8), item(reclaim.PullableImages, "new", "8:1", 1),
 	}}
 	for name, tc := range map[string]struct{ include, free, age, want string }{
-		"by default":                      {want: "crashed old new: 150; [finished-pods] job job-image: 150; [rotated-logs] job-log: 50"},
-		"a file counts once":              {include: "finished-pods rotated-logs", want: "crashed old new job job-image: 300"},
-		"a young pod keeps its old image": {include: "finished-pods", age: "7d", want: "crashed old: 100; [rotated-logs] job-log: 50"},
+		"by default":                      {want: "old new crashed: 150; [finished-pods] job job-image: 150; [rotated-logs] job-log: 50"},
+		"a file counts once":              {include: "finished-pods rotated-logs", want: "old new crashed job job-image: 300"},
+		"a young pod keeps its old image": {include: "finished-pods", age: "7d", want: "old crashed: 100; [rotated-logs] job-log: 50"},
 		"only for a disk that needs it":   {include: "finished-pods", free: "15%", want: "old: 50"},
 		"what has a price goes last":      {include: "finished-pods", free: "21%", want: "old new job: 200"},
-		"inodes count for a share":        {include: "finished-pods", free: "31%", want: "crashed old new job job-image: 300"},
+		"inodes count for a share":        {include: "finished-pods", free: "31%", want: "old new crashed job job-image: 300"},
 		"the target is met":               {free: "10%", want: ": 0"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -95,7 +95,7 @@ func TestAPlanForOneDiskLeavesTheOthersAlone(t *testing.T) {
 		item(reclaim.HostLogs, "syslog.1", "8:1"), item(reclaim.OldContainers, "crashed", "8:1"), item(reclaim.OldContainers, "other", "8:1"),
 		item(reclaim.PullableImages, "its-image", "8:2", "crashed"), item(reclaim.PullableImages, "model", "8:2"),
 	}}, nil, Request{Include: []string{"host-logs"}}, time.Now())
-	for device, want := range map[string]string{"8:1": "crashed other syslog.1: 150", "8:2": "crashed its-image model: 150", "8:3": ": 0"} {
+	for device, want := range map[string]string{"8:1": "crashed other syslog.1: 150", "8:2": "model crashed its-image: 150", "8:3": ": 0"} {
 		if got := summed(all.For(device).Items); got != want {
 			t.Errorf("for %s: got %s, want %s", device, got, want)
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/cleave-cri/cleave/reclaim"
 )
 
-// Request says what may be deleted. The zero value allows all that has no price.
+// Request says what may be deleted. The zero value allows the default kinds.
 type Request struct {
 	// Include are some of [Optional].
 	Include   []string
@@ -28,7 +28,7 @@ type Request struct {
 // Validate refuses an unknown kind.
 func (r Request) Validate() error {
 	for _, name := range r.Include {
-		if rank(reclaim.Kind(name)) < 0 {
+		if _, ok := kinds[reclaim.Kind(name)]; !ok {
 			return fmt.Errorf("--include %q: choose from %s", name, strings.Join(Optional(), ", "))
 		}
 	}
@@ -38,7 +38,7 @@ func (r Request) Validate() error {
 // lacks are the kinds that would have to be included for an item.
 func (r Request) lacks(g reclaim.Garbage) (names []string) {
 	for _, k := range []reclaim.Kind{g.Also, g.Kind} {
-		if k != "" && kinds()[rank(k)].price != "" && !slices.Contains(r.Include, string(k)) {
+		if k != "" && !has(k, byDefault) && !slices.Contains(r.Include, string(k)) {
 			names = append(names, string(k))
 		}
 	}

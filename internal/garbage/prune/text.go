@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/reclaim"
 )
 
 // shownNames is how many items of a kind are named unless all are asked for.
@@ -16,8 +16,8 @@ const shownNames = 3
 
 // byKind splits a list.
 func (list Items) byKind() (out []Items) {
-	for _, k := range kinds() {
-		if some := list.Where(func(i Item) bool { return i.Kind == k.Kind }); len(some) > 0 {
+	for _, k := range engine.GarbageKinds() {
+		if some := list.Where(func(i Item) bool { return string(i.Kind) == k.Name }); len(some) > 0 {
 			out = append(out, some)
 		}
 	}
@@ -41,7 +41,7 @@ func (list Items) byName() (out []Items) {
 func (list Items) String() string {
 	var parts []string
 	for _, some := range list.byKind() {
-		if k, n := kinds()[rank(some[0].Kind)], len(some.byName()); n == 1 {
+		if k, n := kinds[some[0].Kind], len(some.byName()); n == 1 {
 			parts = append(parts, "1 "+k.one)
 		} else {
 			parts = append(parts, fmt.Sprint(n, " ", k.many))
@@ -82,10 +82,8 @@ func (p *Plan) WritePlan(w io.Writer, verbose bool) error {
 		out.Printf("Nothing was found to delete. `cleave status` says who uses the disks.\n")
 	}
 	for _, some := range p.Items.byKind() {
-		out.Printf("%9s  %s\n", size(some.Frees("").Bytes), strings.TrimSuffix(some.String()+": "+kinds()[rank(some[0].Kind)].price, ": "))
-		if some.writeNames(out, verbose); some[0].Kind == reclaim.OldContainers {
-			out.Printf("%12s (with the logs that `kubectl logs --previous` shows)\n", "")
-		}
+		out.Printf("%9s  %s\n", size(some.Frees("").Bytes), strings.TrimSuffix(some.String()+": "+kinds[some[0].Kind].price, ": "))
+		some.writeNames(out, verbose)
 	}
 	if len(p.Offers) > 0 {
 		out.Printf("Not deleted unless you add the flag:\n")

@@ -2,15 +2,11 @@ package survey
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/cleave-cri/cleave/internal/fix"
 	"github.com/cleave-cri/cleave/internal/garbage/prune"
 	"github.com/cleave-cri/cleave/reclaim"
 )
-
-// lostLogs is the price of old containers, which a plain prune deletes.
-const lostLogs = "the logs that `kubectl logs --previous` shows are lost"
 
 // sumUp sums up a plan for each of its disks.
 func sumUp(whole *prune.Plan) *fix.Prunable {
@@ -32,14 +28,12 @@ func sumUp(whole *prune.Plan) *fix.Prunable {
 				}
 			}
 			if !slices.Contains(o.Include, string(reclaim.Journals)) { // journalctl does that better
-				p := fix.Prune{Device: device, Include: o.Include, What: all.String(), Price: o.Price, Risk: risk, Amount: all.Frees(device)}
+				p := fix.Prune{Device: device, Include: o.Include, What: all.String(), Price: all.Price(), Risk: risk, Amount: all.Frees(device)}
 				if count(whole, o.Include) > len(all) {
 					p.Disk = d.Folder()
 				}
-				if slices.ContainsFunc(all, func(i prune.Item) bool { return i.Kind == reclaim.OldContainers }) {
-					if p.Price = strings.TrimPrefix(p.Price+"; "+lostLogs, "; "); risk == fix.Safe {
-						p.Risk = fix.Lossy
-					}
+				if risk == fix.Safe && all.LosesData() {
+					p.Risk = fix.Lossy
 				}
 				out.Prunes = append(out.Prunes, p)
 			}

@@ -31,7 +31,7 @@ func TestAStepHasADiskAndNamesItsLoss(t *testing.T) {
 			[]reclaim.Garbage{item(reclaim.HostLogs, "8:1"), item(reclaim.PullableImages, "8:2")},
 			[]string{"lossy: cleave prune --yes --include host-logs --disk /var/lib/kubelet    # 1 rotated log of the host; lines that were not shipped are lost"},
 		},
-		"a container has crashed": {[]reclaim.Garbage{item(reclaim.OldContainers, "8:1")}, []string{"lossy: cleave prune --yes    # 1 old container; " + lostLogs}},
+		"a container has crashed": {[]reclaim.Garbage{item(reclaim.OldContainers, "8:1")}, []string{"lossy: cleave prune --yes    # 1 old container; the logs that `kubectl logs --previous` shows are lost"}},
 	} {
 		var got []string
 		for _, s := range sumUp(prune.NewPlan(reclaim.Survey{Garbage: tc.garbage}, places, prune.Request{}, time.Now())).Steps(fix.Disk{Device: "8:1"}, nil) {
