@@ -8,11 +8,12 @@ import (
 	"path/filepath"
 	"slices"
 
+	"cmp"
+
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/reclaim/hostfiles"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
-	"github.com/cleave-cri/cleave/snapshot/split/rootdir"
 )
 
 // logGarbage lists the rotated logs that nothing has open. It needs no runtime.
@@ -28,9 +29,6 @@ func (r *Reclaimer) logGarbage(context.Context) (out []Garbage, _ error) {
 	pods, err := root.names(".")
 	for _, pod := range slices.DeleteFunc(pods, func(name string) bool { return !podDir.MatchString(name) }) {
 		for _, f := range root.rotated(pod) {
-			if root.unused(f.Path) != nil {
-				continue
-			}
 			path, figure := r.logFigure(f)
 			out = append(out, Garbage{
 				Kind: RotatedLogs, ID: path, Name: path, Since: f.WrittenAt, Files: map[string]inventory.Figure{path: figure},
@@ -38,12 +36,7 @@ func (r *Reclaimer) logGarbage(context.Context) (out []Garbage, _ error) {
 			})
 		}
 	}
-	return out, err
-}
-
-// unused returns nil if nothing has a file open, such as a log shipper that is behind.
-func (l *logRoot) unused(name string) error {
-	return l.root.IfUnused(name, func(rootdir.Place) error { return nil })
+	return out, cmp.Or(err, root.unchecked)
 }
 
 func (ls *Logs) removeRotated(ctx context.Context, f garbage.LogFile) error {
@@ -53,9 +46,6 @@ func (ls *Logs) removeRotated(ctx context.Context, f garbage.LogFile) error {
 	}
 	defer root.close()
 	checked, err := ls.examine(ctx, root, record.Step{Logs: &record.LogChoice{Rotated: []garbage.LogFile{f}}}, record.Item{ID: f.Path})
-	if err == nil {
-		err = root.unused(f.Path)
-	}
 	if err != nil {
 		return kept(err)
 	}
@@ -74,8 +64,8 @@ func (r *Reclaimer) hostGarbage(ctx context.Context) (out []Garbage, problem err
 	kinds := map[hostfiles.Class]Kind{hostfiles.Journal: Journals, hostfiles.RotatedLog: HostLogs, hostfiles.CoreDump: CoreDumps}
 	for _, scope := range scopes {
 		for _, class := range []hostfiles.Class{hostfiles.Journal, hostfiles.RotatedLog, hostfiles.CoreDump} {
-			files := scope.FindUsual(ctx, "/var", class)
-			if len(files) == hostfiles.MostFiles {
+			files, unchecked := scope.FindUsual(ctx, "/var", class)
+			if problem = cmp.Or(problem, unchecked); len(files) == hostfiles.MostFiles {
 				problem = fmt.Errorf("only the oldest %d %s are listed; run it again for more", len(files), kinds[class])
 			}
 			for _, f := range files {

@@ -191,14 +191,20 @@ func (ls *Logs) examine(ctx context.Context, root *logRoot, step record.Step, it
 
 // logRoot is the open log directory of pods: everything below it is accessed relative to it,
 // without following symlinks or leaving the filesystem.
-type logRoot struct{ root *rootdir.Root }
+type logRoot struct {
+	root *rootdir.Root
+	// unchecked says why it is unknown of some file whether it is open.
+	unchecked error
+	// heldBytes is what whole has left out because it may be open.
+	heldBytes int64
+}
 
 func openLogs(dir string) (*logRoot, error) {
 	root, err := rootdir.Open(dir)
 	if err != nil {
 		return nil, fmt.Errorf("open the pods' log directory: %w", err)
 	}
-	return &logRoot{root}, nil
+	return &logRoot{root: root}, nil
 }
 
 func (l *logRoot) close() { _ = l.root.Close() } //nolint:errcheck // a folder that was only read
@@ -229,6 +235,15 @@ func (l *logRoot) file(name string) (garbage.LogFile, error) {
 		f.Bytes = int64(p.Blocks) * 512
 	}
 	return f, nil
+}
+
+// unused returns nil if nothing has a file open, such as a log shipper that is behind. Otherwise deleting it frees nothing.
+func (l *logRoot) unused(name string) error {
+	err := l.root.IfUnused(name, func(rootdir.Place) error { return nil })
+	if err != nil && !errors.Is(err, rootdir.ErrInUse) && !errors.Is(err, fs.ErrNotExist) {
+		l.unchecked = err
+	}
+	return err
 }
 
 // visit calls f with each of a pod's logs. It returns an error if there is anything that is not the
@@ -266,7 +281,11 @@ func (l *logRoot) whole(pod string) (garbage.LogFile, error) {
 	sum := garbage.LogFile{Path: pod}
 	err := l.visit(pod, func(dir, name string) error {
 		f, err := l.file(path.Join(dir, name))
-		sum.Bytes += f.Bytes
+		if err == nil && l.unused(f.Path) == nil {
+			sum.Bytes += f.Bytes
+		} else {
+			l.heldBytes += f.Bytes
+		}
 		if f.WrittenAt.After(sum.WrittenAt) {
 			sum.WrittenAt = f.WrittenAt
 		}
@@ -294,7 +313,7 @@ func (l *logRoot) removeWhole(pod string) error {
 	return l.root.RemoveDir(pod)
 }
 
-// rotated lists the rotated logs of a pod that may be deleted. What is not the kubelet's, or can't be
+// rotated lists the rotated logs of a pod that may be deleted. What is open, is not the kubelet's, or can't be
 // read, is left out.
 func (l *logRoot) rotated(pod string) (out []garbage.LogFile) {
 	containers, err := l.names(pod)
@@ -324,6 +343,7 @@ func (l *logRoot) rotated(pod string) (out []garbage.LogFile) {
 			out = append(out, deletable(files, names)...)
 		}
 	}
+	out = slices.DeleteFunc(out, func(f garbage.LogFile) bool { return l.unused(f.Path) != nil })
 	slices.SortFunc(out, func(a, b garbage.LogFile) int { return strings.Compare(a.Path, b.Path) })
 	return out
 }

@@ -24,7 +24,7 @@ images:
   kept: {layers: {kept: 2Gi}, unusedFor: 48h}
 pods:
   talks: {containers: {app: {image: app, writes: [{to: log, bytesPerSecond: 2Mi, until: 3m}]}}}
-  crashes: {containers: {app: {image: app, restartsAfter: 5m, writes: [{to: layer, atOnce: 2Gi}]}}}
+  crashes: {containers: {app: {image: app, exitsAfter: 5m, restartsAfter: 10s, writes: [{to: layer, atOnce: 2Gi}]}}}
   writes: {starts: 6m, containers: {app: {image: app, writes: [{to: layer, bytesPerSecond: 50Mi, atMost: %s}]}}}
 kubelet: {evictionHard: {nodefs.available: 10%%}, imageGCHighThresholdPercent: 100, imageGCLowThresholdPercent: 99, containerLogMaxSize: 50Mi}
 cleave: {keep: [kept]}

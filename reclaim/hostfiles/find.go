@@ -29,6 +29,8 @@ type Found struct {
 	Files []File
 	// Problems has, by pattern, the first reason why files were left out that an operator can remedy.
 	Problems map[string]error
+	// Unchecked says why files were left out of which it is unknown whether they are open.
+	Unchecked error
 }
 
 // Find searches the patterns whose folders are on the scope's filesystem, and asks no other. Files
@@ -42,6 +44,7 @@ func (s Scope) Find(ctx context.Context, inodes bool) Found {
 			found.Files = append(found.Files, c.File)
 		case errors.As(err, new(syscall.Errno)) && !errors.Is(err, fs.ErrNotExist):
 			w.note(c.pattern, err)
+			found.Unchecked = err
 		}
 	}
 	return found
@@ -54,7 +57,10 @@ func (s Scope) list(ctx context.Context, inodes bool) *search {
 		if s.Mounts.Of(p.Folder).Device != s.Device {
 			continue
 		}
-		w.pattern = p
+		if w.pattern = p; isAudit(p.Path) {
+			w.note(p.Path, errAudit)
+			continue
+		}
 		root, err := s.open(p.Folder)
 		if err == nil {
 			err = errors.Join(w.visit(ctx, root, strings.Split(strings.TrimPrefix(p.Path, p.Folder+"/"), "/")), root.Close())
@@ -152,6 +158,9 @@ func (w *search) descend(ctx context.Context, parent *rootdir.Root, name string,
 // add keeps a file if it may be deleted, and if that frees something.
 func (w *search) add(f File) {
 	if p := f.place; !p.IsFile() || p.Links != 1 || p.Immutable || p.Blocks == 0 && !w.inodes || !w.oldEnough(f, w.now) {
+		return
+	}
+	if isAudit(f.Path) || w.only != nil && !w.only(f) {
 		return
 	}
 	if w.candidates = append(w.candidates, candidate{f, w.pattern.Path}); len(w.candidates) >= 2*MostFiles {

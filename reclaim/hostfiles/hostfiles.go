@@ -39,6 +39,8 @@ type Scope struct {
 
 	// readOnly also finds files that this process may not delete.
 	readOnly bool
+	// only, if set, picks from the files that match.
+	only func(File) bool
 }
 
 // File is a file that may be deleted, as it was found.

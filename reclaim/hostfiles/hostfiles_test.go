@@ -97,11 +97,11 @@ func (tr *tree) mapAndClose(path string) {
 func TestFindsOnlyWhatMayGoOldestFirst(t *testing.T) {
 	t.Parallel()
 	tr := newTree(t, t.TempDir(), "log/*.gz", "log/*/*.gz", "log/b*")
-	tr.Patterns = append(tr.Patterns, Pattern{Path: tr.at("log/audit*"), Folder: tr.at("log"), MinAge: 24 * time.Hour})
+	tr.Patterns = append(tr.Patterns, Pattern{Path: tr.at("log/orders*"), Folder: tr.at("log"), MinAge: 24 * time.Hour})
 	tr.Protected = []fsstats.Spot{tr.Mounts.Locate(tr.at("log/pods"))}
 	for name, hours := range map[string]int{
-		"log/a.gz": 2, "log/b.gz": 4, "log/app/c.gz": 3, "log/audit-old.gz": 25,
-		"log/young.gz": 0, "log/future.gz": -5, "log/audit-new.gz": 9, "log/other.txt": 9, "log/.hidden.gz": 9, "log/.git/a.gz": 9,
+		"log/a.gz": 2, "log/b.gz": 4, "log/app/c.gz": 3, "log/orders-old.gz": 25,
+		"log/young.gz": 0, "log/future.gz": -5, "log/orders-new.gz": 9, "log/other.txt": 9, "log/.hidden.gz": 9, "log/.git/a.gz": 9,
 		"log/app/deeper/d.gz": 9, "log/pods/e.gz": 9, "log/folder.gz/f": 9,
 	} {
 		tr.write(name, 5000, hours)
@@ -113,8 +113,8 @@ func TestFindsOnlyWhatMayGoOldestFirst(t *testing.T) {
 	must(t, os.Link(tr.write("log/linked.gz", 5000, 9), tr.at("second-name")), os.Symlink(outside, tr.at("log/symlink.gz")),
 		os.Symlink(tr.at("outside"), tr.at("log/elsewhere")), syscall.Mkfifo(tr.at("log/pipe.gz"), 0o600), os.Chtimes(tr.at("log/pipe.gz"), time.Unix(1, 0), time.Unix(1, 0)))
 
-	tr.finds(true, "log/audit-old.gz", "log/empty.gz", "log/b.gz", "log/app/c.gz", "log/a.gz")
-	found := tr.finds(false, "log/audit-old.gz", "log/b.gz", "log/app/c.gz", "log/a.gz")
+	tr.finds(true, "log/orders-old.gz", "log/empty.gz", "log/b.gz", "log/app/c.gz", "log/a.gz")
+	found := tr.finds(false, "log/orders-old.gz", "log/b.gz", "log/app/c.gz", "log/a.gz")
 	if len(found.Problems) > 0 {
 		t.Errorf("problems: %v", found.Problems)
 	}
@@ -238,7 +238,7 @@ func TestSuggest(t *testing.T) {
 	tr := newTree(t, t.TempDir(), "log/*.gz")
 	for name, mib := range map[string]int{
 		"log/journal/0123/system@ab-01.journal": 6, "log/nginx/access.log.1": 4, "log/messages-20260131": 3, "lib/systemd/coredump/core.app.0.zst": 2,
-		"log/journal/0123/system.journal": 1, "log/syslog": 1, "log/syslog.2.gz": 1, "log/audit/audit.log.1": 1, "log/mysql/mysql-bin.000001": 1,
+		"log/journal/0123/system.journal": 1, "log/syslog": 1, "log/syslog.2.gz": 1, "log/orders/audit.log.1": 1, "log/mysql/mysql-bin.000001": 1,
 	} {
 		tr.write(name, mib<<20, 48)
 	}
