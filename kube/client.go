@@ -59,6 +59,7 @@ type ConnectOptions struct {
 type Client struct {
 	node           string
 	serviceAccount bool
+	runsProgram    bool
 	core           rest.Interface
 }
 
@@ -111,7 +112,7 @@ func newClient(c *Client, cfg *rest.Config, agent string) (*Client, error) {
 	cfg.APIPath, cfg.GroupVersion = "/api", &coreV1
 	cfg.NegotiatedSerializer = serializer.NewCodecFactory(scheme).WithoutConversion()
 	cfg.ContentType, cfg.AcceptContentTypes = apiruntime.ContentTypeJSON, apiruntime.ContentTypeJSON
-	cfg.UserAgent = agent
+	cfg.UserAgent, c.runsProgram = agent, cfg.ExecProvider != nil
 	cfg.QPS, cfg.Burst, cfg.RateLimiter = queriesPerSecond, queriesAtOnce, nil
 	cfg.Timeout = 0 // it would end watches; each call has its own timeout
 	if file := cfg.BearerTokenFile; file != "" {
@@ -132,6 +133,9 @@ func newClient(c *Client, cfg *rest.Config, agent string) (*Client, error) {
 
 // Node is the name of this node.
 func (c *Client) Node() string { return c.node }
+
+// RunsProgram says whether its credentials come from a program, which delays the first request.
+func (c *Client) RunsProgram() bool { return c.runsProgram }
 
 // ServiceAccount says whether the identity is a service account's, not the node's.
 func (c *Client) ServiceAccount() bool { return c.serviceAccount }

@@ -43,8 +43,9 @@ type Pod struct {
 	Images []string
 	// LocalImages are those with the pull policy Never.
 	LocalImages []string
-	// FailingPulls are those for which a container waits because their registry does not answer.
-	FailingPulls []string
+	// FailingPulls are those for which a container waits because their registry does not answer, RefusedPulls those that
+	// it lacks or denies.
+	FailingPulls, RefusedPulls []string
 	// Overhead is the runtime class's overhead, in addition to the containers' resources.
 	Overhead engine.Amounts
 	// PodLevel says that cpu, memory or huge pages are requested or limited for the pod as a whole

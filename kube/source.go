@@ -149,6 +149,14 @@ func (v View) Pod(uid, namespace, name string) (Known, bool) {
 	return k, true
 }
 
+// APIServerProblem says why the API server's list is missing, old or incomplete; empty if all is well.
+func (v View) APIServerProblem() string {
+	if at := slices.IndexFunc(v.Sources, func(s SourceState) bool { return s.Name == SourceAPIServer }); at >= 0 {
+		return v.Sources[at].Problem
+	}
+	return "no answer yet"
+}
+
 // StaticName says whether a file creates a pod of that name on this node: then no pod of that name
 // may be evicted, whatever its UID.
 func (v View) StaticName(namespace, name string) bool { return v.static[namespace+"/"+name] }

@@ -177,10 +177,13 @@ type wireContainerStatus struct {
 // has only their text.
 var noRegistry = regexp.MustCompile(`dial tcp|no such host|i/o timeout|TLS handshake|failed to do request|\b50[234] [A-Z]`)
 
-// failingPulls are the images whose pull has failed for lack of a registry, and not of a tag or of space.
-func (s *wireStatus) failingPulls() (images []string) {
+// noImage matches those for a registry that lacks or denies an image, and the back-off of a kubelet that gives no cause.
+var noImage = regexp.MustCompile(`(?i): not found|manifest unknown|access denied|authoriz|\b40[134] [A-Z]|^Back-off pulling image "[^"]*"$`)
+
+// failingPulls are the images whose pull has failed for a cause.
+func (s *wireStatus) failingPulls(cause *regexp.Regexp) (images []string) {
 	for _, c := range slices.Concat(s.InitContainers, s.Containers) {
-		if slices.Contains([]string{"ErrImagePull", "ImagePullBackOff", "RegistryUnavailable"}, c.State.Waiting.Reason) && noRegistry.MatchString(c.State.Waiting.Message) {
+		if slices.Contains([]string{"ErrImagePull", "ImagePullBackOff", "RegistryUnavailable"}, c.State.Waiting.Reason) && cause.MatchString(c.State.Waiting.Message) {
 			images = append(images, c.Image)
 		}
 	}
@@ -352,7 +355,7 @@ func (p *wirePod) pod(source string) (*Pod, error) {
 	}
 	out.Containers = r.containers(p.Spec.Containers, p.Status.Containers)
 	out.InitContainers = r.containers(p.Spec.InitContainers, p.Status.InitContainers)
-	out.FailingPulls = p.Status.failingPulls()
+	out.FailingPulls, out.RefusedPulls = p.Status.failingPulls(noRegistry), p.Status.failingPulls(noImage)
 	out.Overhead = r.amounts("overhead", p.Spec.Overhead)
 	r.podLevel(out, p.Spec.Resources)
 	for i := range p.Spec.Volumes {

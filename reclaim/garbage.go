@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"cmp"
+
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
@@ -35,6 +37,8 @@ type Garbage struct {
 	Also Kind
 	// ID is unique. Name is for people: the containers and sandboxes of a finished pod share theirs.
 	ID, Name string
+	// Doubt is what speaks against pulling an image again, or what was not checked.
+	Doubt string
 	// Since is when it was pulled, last ran or was last written.
 	Since time.Time
 	// After are the IDs of garbage that has to go first, such as the containers of an image.
@@ -96,6 +100,7 @@ func (r *Reclaimer) Survey(ctx context.Context) (s Survey) {
 		s.Problems = append(s.Problems, r.Files.Down)
 		return s
 	}
+	unknownPods := r.Demand.Unknown(ctx) // it waits for their list, which the containers need too
 	add("containers", r.containerGarbage)
 	add("images", func(ctx context.Context) ([]Garbage, error) {
 		look := &recent[imageLook]{read: r.lookAtImages}
@@ -103,9 +108,12 @@ func (r *Reclaimer) Survey(ctx context.Context) (s Survey) {
 		if err != nil {
 			return nil, err
 		}
-		s.Picture = first.picture
-		return r.imageGarbage(first, look, s.Garbage), first.unknownPods
+		s.Picture, unknownPods = first.picture, cmp.Or(first.unknownPods, unknownPods)
+		return r.imageGarbage(ctx, first, look, s.Garbage)
 	})
+	if unknownPods != nil {
+		s.Problems = append(s.Problems, fmt.Errorf("pods: %w", unknownPods))
+	}
 	if s.Picture != nil {
 		add("leftovers", func(ctx context.Context) ([]Garbage, error) { return r.Orphans.garbage(ctx, s.Picture) })
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -24,7 +23,7 @@ func (r *Reclaimer) containerGarbage(ctx context.Context) (out []Garbage, _ erro
 	if err != nil {
 		return nil, err
 	}
-	step := record.Step{Containers: &choice}
+	step, older := record.Step{Containers: &choice}, superseded(choice)
 	for _, item := range choice.Items() {
 		g := Garbage{Kind: OldContainers, ID: item.ID, Object: inventory.Ref{Namespace: r.Namespace, Container: item.ID}}
 		var labels map[string]string
@@ -43,7 +42,7 @@ func (r *Reclaimer) containerGarbage(ctx context.Context) (out []Garbage, _ erro
 			return nil, fmt.Errorf("get the status of %s: %w", item.ID, err)
 		}
 		pod := labels[namespaceLabel] + "/" + labels[inventory.LabelPodName]
-		if g.Name += " of " + pod; choice.Pods.Fate[labels[inventory.LabelPodUID]] == garbage.Ended {
+		if g.Name += " of " + pod; choice.Pods.Fate[labels[inventory.LabelPodUID]] == garbage.Ended && !older[item.ID] {
 			g.Kind, g.Name = FinishedPods, pod
 		}
 		for _, f := range r.UsageOf(ctx, item.ID) {
@@ -54,7 +53,7 @@ func (r *Reclaimer) containerGarbage(ctx context.Context) (out []Garbage, _ erro
 			if err != nil {
 				return kept(err)
 			}
-			if err = checked.delete(ctx); errors.Is(err, ErrStalePlan) || status.Code(err) == codes.NotFound || beingRemoved(err) {
+			if err = checked.delete(ctx); errors.Is(err, ErrStalePlan) || removedByOthers(err) {
 				return kept(err)
 			}
 			return err
@@ -64,10 +63,16 @@ func (r *Reclaimer) containerGarbage(ctx context.Context) (out []Garbage, _ erro
 	return out, nil
 }
 
-// beingRemoved says that another caller, usually the kubelet, is removing the container. containerd has only a text for
-// that (internal/cri/server/container_remove.go).
-func beingRemoved(err error) bool {
-	return err != nil && strings.Contains(err.Error(), "already in removing state")
+// superseded are the containers and sandboxes that have a newer instance. They are old ones whatever is known of their
+// pod: otherwise a prune would delete more while the API server is away.
+func superseded(c record.ContainerChoice) map[string]bool {
+	c.Pods, c.Containers = garbage.Pods{}, slices.Clone(c.Containers)
+	garbage.KeepLast(c.Containers, c.Pods)
+	ids := map[string]bool{}
+	for _, item := range c.Items() {
+		ids[item.ID] = true
+	}
+	return ids
 }
 
 // describeContainer fills in a container's name, time and logs, and returns its labels.

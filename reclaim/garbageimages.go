@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"cmp"
+
 	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
@@ -23,8 +25,6 @@ type ImageDemand interface {
 	Wanted(names []string) error
 	// Unknown says why pods may be waiting to start whose images are not known; nil if none can be.
 	Unknown(ctx context.Context) error
-	// PullsFail says that the registry of one of an image's names does not answer the pull of some pod.
-	PullsFail(names []string) bool
 }
 
 // imageLook is one reading of all images and their users.
@@ -60,45 +60,60 @@ func (r *Reclaimer) lookAtImages(ctx context.Context) (look imageLook, err error
 	return look, err
 }
 
-// judgeImage says what garbage an image is once its users are gone. The error is why it stays in any case.
-func (r *Reclaimer) judgeImage(look imageLook, image inventory.Image) (kind, also Kind, _ error) {
+// needed says why an image stays even when its users are gone; nil if it need not.
+func (r *Reclaimer) needed(look imageLook, image inventory.Image) error {
 	names, ofCRI := append([]string{image.ID}, image.Names...), image.Namespace == r.Namespace
 	switch {
 	case image.Pinned, ofCRI && slices.ContainsFunc(names, func(name string) bool { return look.held[name] }):
-		return "", "", errPinned
+		return errPinned
 	case r.Images.Keep.Matches(image.Names...):
-		return "", "", errors.New("it is in images.keep")
-	case !ofCRI && image.Repullable:
-		return OtherNamespaces, "", nil
+		return errKeep
 	case !ofCRI:
-		return UnpullableImages, OtherNamespaces, nil
-	case image.Repullable && look.unknownPods == nil && r.Demand.PullsFail(image.Names):
-		kind = UnpullableImages
-	case look.unknownPods != nil && image.Repullable:
-		kind = UncheckedImages
-	case look.unknownPods != nil:
-		return "", "", look.unknownPods // such a pod could never start
-	case image.Repullable:
-		kind = PullableImages
-	default:
-		kind = UnpullableImages
+		return nil
+	case look.unknownPods != nil && !image.Repullable:
+		return look.unknownPods // such a pod could never start
 	}
-	return kind, "", r.Demand.Wanted(names)
+	return r.Demand.Wanted(names)
 }
 
-// imageGarbage lists the images that have no users but other garbage.
-func (r *Reclaimer) imageGarbage(first imageLook, again *recent[imageLook], others []Garbage) (out []Garbage) {
+// judgeImage says what garbage an image is that is not needed. also is [Garbage.Also].
+func (r *Reclaimer) judgeImage(look imageLook, e evidence, image inventory.Image) (o origin, also Kind) {
+	switch ofCRI := image.Namespace == r.Namespace; {
+	case !ofCRI && image.Repullable:
+		return origin{kind: OtherNamespaces, doubt: "not checked: other tools have their own ways to registries"}, ""
+	case !ofCRI:
+		return origin{kind: UnpullableImages}, OtherNamespaces
+	}
+	switch o = e.origin(look.picture, image); {
+	case look.unknownPods == nil:
+	case o.kind == UnpullableImages:
+		also = UncheckedImages
+	default:
+		o.kind = UncheckedImages
+	}
+	return o, also
+}
+
+// imageGarbage lists the images that have no users but other garbage. The error says which answers are missing.
+func (r *Reclaimer) imageGarbage(ctx context.Context, first imageLook, again *recent[imageLook], others []Garbage) (out []Garbage, _ error) {
 	dead := map[string]bool{}
 	for _, g := range others {
 		dead[g.ID] = true
 	}
-	for _, image := range first.picture.Images {
-		kind, also, err := r.judgeImage(first, image)
+	unused := slices.DeleteFunc(slices.Clone(first.picture.Images), func(image inventory.Image) bool {
 		// No specification names the image of a sandbox, and the next pod needs it.
-		if err != nil || slices.ContainsFunc(image.Users, func(u inventory.User) bool { return u.Kind != inventory.UserContainer || !dead[u.ID] }) {
-			continue
+		return slices.ContainsFunc(image.Users, func(u inventory.User) bool { return u.Kind != inventory.UserContainer || !dead[u.ID] }) || r.needed(first, image) != nil
+	})
+	e, unknown := r.evidenceFor(ctx, first.picture, unused), map[string]bool{}
+	later := &recent[evidence]{read: func(ctx context.Context) (evidence, error) {
+		return r.evidenceFor(ctx, first.picture, unused), ctx.Err()
+	}}
+	for _, image := range unused {
+		o, also := r.judgeImage(first, e, image)
+		if o.unknown {
+			unknown[strings.TrimPrefix(o.doubt, "not checked: ")] = true
 		}
-		g := Garbage{Kind: kind, Also: also, ID: image.Namespace + "/" + image.ID, Name: imageName(image), Object: inventory.Ref{Namespace: image.Namespace, Image: image.ID}}
+		g := Garbage{Kind: o.kind, Also: also, Doubt: o.doubt, ID: image.Namespace + "/" + image.ID, Name: imageName(image), Object: inventory.Ref{Namespace: image.Namespace, Image: image.ID}}
 		if image.Namespace != r.Namespace {
 			g.Name += " in namespace " + image.Namespace
 		}
@@ -107,19 +122,26 @@ func (r *Reclaimer) imageGarbage(first imageLook, again *recent[imageLook], othe
 		}
 		records := first.picture.Records(image.Key)
 		g.Since = first.picture.PulledAt(image.Key)
-		g.remove = func(ctx context.Context) error { return r.removeImage(ctx, again, g, records) }
+		g.remove = func(ctx context.Context) error { return r.removeImage(ctx, again, later, g, records) }
 		out = append(out, g)
 	}
-	return out
+	if len(unknown) > 0 {
+		return out, fmt.Errorf("it is unknown whether some can be pulled again: %s", strings.Join(slices.Sorted(maps.Keys(unknown)), "; "))
+	}
+	return out, nil
 }
 
 // removeImage deletes an image if it is still the same garbage. Its records, the containers that were created from it
 // and the pods that want it are checked at this moment, all else by a recent reading.
-func (r *Reclaimer) removeImage(ctx context.Context, again *recent[imageLook], g Garbage, records []inventory.Record) error {
+func (r *Reclaimer) removeImage(ctx context.Context, again *recent[imageLook], later *recent[evidence], g Garbage, records []inventory.Record) error {
 	// A pull records an image's names one by one, so the plan may have only the first of them.
 	settled := g.Since.Add(namingTime)
 	if g.Since.After(time.Now()) { // the clock was set back
 		settled = time.Time{}
+	}
+	e, err := later.get(ctx) // first, since it may take seconds
+	if err != nil {
+		return err
 	}
 	look, err := again.after(ctx, settled)
 	if err != nil {
@@ -134,17 +156,18 @@ func (r *Reclaimer) removeImage(ctx context.Context, again *recent[imageLook], g
 			return a.Name == b.Name && a.CreatedAt.Equal(b.CreatedAt) && maps.Equal(a.Labels, b.Labels)
 		})
 	}
-	switch kind, _, err := r.judgeImage(look, image); {
+	o, also := r.judgeImage(look, e, image)
+	switch err := r.needed(look, image); {
 	case err != nil:
 		return kept(err)
-	case kind != g.Kind && kind != PullableImages:
-		return kept(fmt.Errorf("it now counts as %s", kind))
+	case o.kind != g.Kind && o.kind != PullableImages, also != "" && also != g.Also:
+		return kept(fmt.Errorf("it now counts as %s", cmp.Or(also, o.kind)))
 	case slices.ContainsFunc(look.picture.Records(image.Key), unplanned):
 		return kept(errChanged)
 	case slices.ContainsFunc(image.Users, func(u inventory.User) bool { return !slices.Contains(g.After, u.ID) }):
 		return kept(errInUse)
 	}
-	err = r.StoreOf(image.Namespace).RemoveImage(ctx, records)
+	err = r.StoreOf(image.Namespace).RemoveImage(ctx, records, false)
 	if errors.Is(err, snapshot.ErrChanged) {
 		return kept(err)
 	}

@@ -12,6 +12,8 @@ import (
 
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/snapshot"
+	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
 // The reasons why an image stays.
@@ -36,6 +38,11 @@ type ImageFacts struct {
 	NotPullable string
 	// Users are all users of the image, in any namespace, through the CRI or not.
 	Users []string
+	// Records are what its deletion removes.
+	Records []inventory.Record
+
+	// origin adds what its registry and failing pulls say; zero if they were not asked.
+	origin origin
 }
 
 // ImageStore is the runtime's own store.
@@ -43,6 +50,8 @@ type ImageStore interface {
 	// Image reads the present facts about an image, by all names that the CRI has for it. Some may
 	// be missing in the store: an interrupted removal leaves an image with the remaining ones.
 	Image(ctx context.Context, names []string) (ImageFacts, error)
+	// RemoveImage is [snapshot.Store.RemoveImage].
+	RemoveImage(ctx context.Context, records []inventory.Record, collect bool) error
 	// Ready says whether deletions free space now: while a snapshotter is down, containerd forgets
 	// a layer and its files stay (CTD-63).
 	Ready(ctx context.Context) error
@@ -69,7 +78,7 @@ type Memory interface {
 	Look(list []garbage.Listed, users []garbage.ImageUser, began, now time.Time) (garbage.Images, map[string]bool)
 }
 
-// Images deletes unused images through the CRI.
+// Images picks and deletes the unused images of the CRI.
 type Images struct {
 	CRI     runtimeapi.ImageServiceClient
 	Runtime runtimeapi.RuntimeServiceClient
@@ -109,7 +118,7 @@ type ImageInventory struct {
 }
 
 // Choice reads the candidates.
-func (im *Images) Choice(ctx context.Context, policy garbage.ImagePolicy, inventory ImageInventory, needBytes int64) (record.ImageChoice, error) {
+func (im *Images) Choice(ctx context.Context, policy garbage.ImagePolicy, stored ImageInventory, needBytes int64) (record.ImageChoice, error) {
 	began := time.Now()
 	list, err := im.list(ctx)
 	if err != nil {
@@ -124,9 +133,9 @@ func (im *Images) Choice(ctx context.Context, policy garbage.ImagePolicy, invent
 		listed = append(listed, garbage.Listed{ID: image.GetId(), SizeBytes: int64(min(image.GetSize(), 1<<62)), Pinned: image.GetPinned()})
 	}
 	users = byID(users, list)
-	c := record.ImageChoice{Policy: policy, Layers: inventory.Layers, NeedBytes: needBytes, Began: began, Kept: map[string]string{}}
+	c := record.ImageChoice{Policy: policy, Layers: stored.Layers, NeedBytes: needBytes, Began: began, Kept: map[string]string{}}
 	c.Known, c.InUse = im.Memory.Look(listed, users, began, time.Now())
-	last, veryLast := map[string]bool{}, map[string]bool{}
+	unchecked, last, veryLast := map[string]bool{}, map[string]bool{}, map[string]bool{}
 	for _, image := range list {
 		id := image.GetId()
 		if c.InUse[id] || image.GetPinned() {
@@ -135,19 +144,26 @@ func (im *Images) Choice(ctx context.Context, policy garbage.ImagePolicy, invent
 		if im.Keep.Matches(namesOf(image)[1:]...) {
 			last[id] = true
 		}
-		facts, ok := inventory.Facts[id]
-		if inventory.Short && facts.NotPullable != "" {
+		facts, ok := stored.Facts[id]
+		if stored.Short && facts.NotPullable != "" {
 			veryLast[id], facts.NotPullable = true, ""
+		}
+		if facts.origin.kind == UncheckedImages {
+			unchecked[id] = true
+		} else if facts.origin.kind == UnpullableImages && facts.NotPullable == "" {
+			veryLast[id] = true
 		}
 		err := im.refused.of(id)
 		switch {
 		case err != nil:
 		case !ok:
 			err = errors.New("it is missing in containerd's store")
-		case inventory.FreesAlone != nil && len(inventory.Layers[id]) == 0:
+		case stored.FreesAlone != nil && len(stored.Layers[id]) == 0:
 			err = errElsewhere
-		case inventory.Spare && last[id]:
+		case stored.Spare && last[id]:
 			err = errKeep
+		case stored.Spare && veryLast[id]:
+			err = fmt.Errorf("%w: %s", errNotPullable, facts.origin.doubt)
 		default:
 			err = stays(facts, im.Lock.Named(slices.Concat(namesOf(image), facts.Names)))
 		}
@@ -155,21 +171,20 @@ func (im *Images) Choice(ctx context.Context, policy garbage.ImagePolicy, invent
 			c.InUse[id], c.Kept[id] = true, err.Error()
 		}
 	}
-	c.Known = c.Known.Last(last, began.Add(-time.Duration(len(veryLast)))).Last(veryLast, began)
-	if inventory.FreesAlone != nil {
-		c.Order = largestFirst(c.Known.Unused(c.InUse), inventory.FreesAlone, last, veryLast)
+	c.Known = c.Known.Last(unchecked, began.Add(-time.Duration(len(last)+len(veryLast)))).Last(last, began.Add(-time.Duration(len(veryLast)))).Last(veryLast, began)
+	if stored.FreesAlone != nil {
+		c.Order = largestFirst(c.Known.Unused(c.InUse), stored.FreesAlone, unchecked, last, veryLast)
 	}
 	return c, nil
 }
 
-// largestFirst orders images by what they free, but leaves those at the end that go last, and very last.
-func largestFirst(unused []garbage.Image, frees map[string]int64, last, veryLast map[string]bool) (keys []string) {
+// largestFirst orders images by what they free, but leaves some groups at the end, in their order.
+func largestFirst(unused []garbage.Image, frees map[string]int64, groups ...map[string]bool) (keys []string) {
 	group := func(id string) int {
-		switch {
-		case veryLast[id]:
-			return 2
-		case last[id]:
-			return 1
+		for i, g := range slices.Backward(groups) {
+			if g[id] {
+				return i + 1
+			}
 		}
 		return 0
 	}
@@ -316,7 +331,7 @@ func (im *Images) examine(ctx context.Context, step record.Step, item record.Ite
 	}
 	return removal{
 		what:    "image",
-		delete:  func(ctx context.Context) error { return im.remove(ctx, known.ID) },
+		delete:  func(ctx context.Context) error { return im.remove(ctx, known.ID, facts.Records) },
 		runGC:   im.Store.Collect,
 		release: release,
 	}, nil
@@ -383,13 +398,21 @@ func (im *Images) status(ctx context.Context, id string) (*runtimeapi.Image, err
 	}
 }
 
-// remove deletes an image by its ID: all its tags are removed, and the runtime returns when its
-// garbage is collected (CTD-82).
-func (im *Images) remove(ctx context.Context, id string) error {
-	if _, err := im.CRI.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: id}}); err != nil {
+// remove deletes an image as a prune does, and returns when the CRI has forgotten it.
+func (im *Images) remove(ctx context.Context, id string, records []inventory.Record) error {
+	if err := im.Store.RemoveImage(ctx, records, true); errors.Is(err, snapshot.ErrChanged) {
+		im.refused.add(id, err, refusedFor)
+		return fmt.Errorf("%w: %w", ErrStalePlan, err)
+	} else if err != nil {
 		return fmt.Errorf("remove the image: %w", err)
 	}
 	_, err := im.status(ctx, id)
+	if err == nil {
+		// The CRI's cache follows by events, which may lag. A call that waits for the lock would then skip its pull.
+		if _, err = im.CRI.RemoveImage(ctx, &runtimeapi.RemoveImageRequest{Image: &runtimeapi.ImageSpec{Image: id}}); err == nil {
+			_, err = im.status(ctx, id)
+		}
+	}
 	switch {
 	case errors.Is(err, errGone):
 		return nil

@@ -20,6 +20,9 @@ const orphanAge, prunedAge = 24 * time.Hour, 2 * time.Minute
 
 var errNoOrphan = errors.New("it is gone, has an owner again, or was written to")
 
+// ErrNotJudged comes with a list of orphans that is valid, but may lack broken pulls.
+var ErrNotJudged = errors.New("pulls are not judged")
+
 // Orphan is something that is proved to have no owner.
 type Orphan struct {
 	// Name is unique, and says its kind.
@@ -100,9 +103,12 @@ func (ors Orphans) proof(prune bool) *recent[[]Orphan] {
 
 // garbage lists the orphans of a picture.
 func (ors Orphans) garbage(ctx context.Context, p *inventory.Picture) (out []Garbage, _ error) {
-	found, err := ors.due(ctx, p, true)
+	found, err := ors.Find(ctx, p)
+	if err != nil && !errors.Is(err, ErrNotJudged) {
+		return nil, err
+	}
 	proof := ors.proof(true)
-	for _, o := range found {
+	for _, o := range oldEnough(found, true) {
 		g := Garbage{Kind: Leftovers, ID: o.Name, Name: o.Name, Since: o.Since, Object: o.Object, Files: o.files()}
 		if o.OfPull {
 			g.Kind = BrokenPulls
@@ -141,19 +147,27 @@ func (o Orphan) files() map[string]inventory.Figure {
 	return out
 }
 
-// due are the orphans that a prune or a shortage deletes, or else those of the routine. A log folder is as young as its
-// newest file, and stays if it has anything that the kubelet does not create.
-func (ors Orphans) due(ctx context.Context, p *inventory.Picture, prune bool) (out []Orphan, _ error) {
+// due are the orphans that a prune or a shortage deletes, or else those of the routine.
+func (ors Orphans) due(ctx context.Context, p *inventory.Picture, prune bool) ([]Orphan, error) {
 	found, err := ors.Find(ctx, p)
-	if err != nil {
+	if err != nil && !errors.Is(err, ErrNotJudged) {
 		return nil, err
 	}
+	return oldEnough(found, prune), nil
+}
+
+// oldEnough picks them. A log folder is as young as its newest file, and stays if it has anything that the kubelet does
+// not create.
+func oldEnough(found []Orphan, prune bool) (out []Orphan) {
 	for _, o := range found {
 		if o.Since.IsZero() || o.OnRequest && !prune {
 			continue
 		}
 		if o.Logs != "" && o.inLogs(func(root *logRoot, pod string) error {
 			all, err := root.whole(pod)
+			if o.Takes = slices.Clone(o.Takes); len(o.Takes) > 0 { // a folder is on one filesystem
+				o.Takes[0].Bytes -= root.heldBytes
+			}
 			if o.Bytes, o.rotated = &all.Bytes, root.rotated(pod); all.WrittenAt.After(o.Since) {
 				o.Since = all.WrittenAt
 			}
@@ -165,7 +179,7 @@ func (ors Orphans) due(ctx context.Context, p *inventory.Picture, prune bool) (o
 			out = append(out, o)
 		}
 	}
-	return out, nil
+	return out
 }
 
 func (o Orphan) remove(ctx context.Context) error {

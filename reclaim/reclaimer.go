@@ -88,6 +88,9 @@ type Reclaimer struct {
 
 	// Demand is set where the pods' specs say which images are needed, and not the kubelet's calls. A [Survey] needs it.
 	Demand ImageDemand
+	// Registries and FailingPulls show whether an image can be pulled again. Without them containerd's records decide.
+	Registries   Registries
+	FailingPulls func() FailingPulls
 	// PlanOnly has Plan pick images as if the kubelet used cleave. Such a plan is not safe to carry out, so Run fails.
 	PlanOnly bool
 	// KeepsLastInstance keeps a container's last dead instance on a short disk too, as the kubelet does (CGC-6).
@@ -188,7 +191,7 @@ func (r *Reclaimer) planImages(ctx context.Context, s kubelet.Settings, t contro
 	choice.ByAge = t.ByAge
 	items := choice.Items()
 	for i, item := range items {
-		if assumeShort && facts[item.ID].NotPullable != "" { // only in a preview: Run uses the note for the outcome
+		if assumeShort && facts[item.ID].origin.kind == UnpullableImages { // only in a preview: Run uses the note for the outcome
 			items[i].Note = errNotPullable.Error()
 		}
 	}
@@ -230,6 +233,7 @@ func (r *Reclaimer) imageChoice(ctx context.Context, s kubelet.Settings, t contr
 	} else {
 		known = inventoryOutside(picture, r.Namespace, f.Device.String(), t.Signal.Resource())
 	}
+	r.addOrigins(ctx, picture, known.Facts)
 	known.Spare = t.Urgency != control.Routine && t.Kind == engine.UnusedImages
 	known.Short = !known.Spare && t.Urgency != control.Routine && (assumeShort || r.Node.Lacks(t.Signal) > 0)
 	choice, err := r.Images.Choice(ctx, ImagePolicy(s), known, t.NeedBytes)

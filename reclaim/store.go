@@ -30,8 +30,10 @@ func NewImageStore(conn grpc.ClientConnInterface, namespace, snapshotter string)
 
 // Image implements [ImageStore].
 func (s containerdStore) Image(ctx context.Context, names []string) (ImageFacts, error) {
-	image, err := s.Store.Image(ctx, names)
-	return factsOf(&image), err
+	image, records, err := s.ImageWithRecords(ctx, names)
+	facts := factsOf(&image)
+	facts.Records = records
+	return facts, err
 }
 
 // Ready implements [ImageStore].

@@ -4,11 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 	"time"
 
-	imagesapi "github.com/containerd/containerd/api/services/images/v1"
 	snapshotsapi "github.com/containerd/containerd/api/services/snapshots/v1"
 	"github.com/containerd/errdefs"
 	"google.golang.org/grpc/codes"
@@ -31,7 +28,7 @@ func (s *Store) PlanDrop(ctx context.Context, snapshotter, chainID string) (func
 	return func(ctx context.Context) error {
 		// Images first: one that has lost its layers is present to the kubelet, and never pulled.
 		for _, image := range d.Images {
-			if err := s.deleteImage(ctx, image.Names); err != nil {
+			if err := s.deleteImage(ctx, image.Names, false); err != nil {
 				return err
 			}
 		}
@@ -73,19 +70,8 @@ func (s *Store) deleteLateImages(ctx context.Context, snapshotter, chainID strin
 	}
 	broken := c.NeedPull(s.namespace, snapshotter)
 	for _, image := range d.Images {
-		if err := s.deleteImage(ctx, broken[image.ID]); err != nil {
+		if err := s.deleteImage(ctx, broken[image.ID], false); err != nil {
 			return err
-		}
-	}
-	return nil
-}
-
-func (s *Store) deleteImage(ctx context.Context, names []string) error {
-	// The name with the digest goes last: after an interruption it still says which image this is.
-	for _, name := range slices.SortedFunc(slices.Values(names), func(a, b string) int { return strings.Count(a, "@") - strings.Count(b, "@") }) {
-		_, err := imagesapi.NewImagesClient(s.conn).Delete(s.in(ctx), &imagesapi.DeleteImageRequest{Name: name})
-		if err != nil && status.Code(err) != codes.NotFound {
-			return fmt.Errorf("delete image %s: %w", name, err)
 		}
 	}
 	return nil

@@ -28,48 +28,55 @@ var errManyBlobs = fmt.Errorf("it has more than %d blobs", maxBlobs)
 // time, for this image alone: events may not have arrived yet, and a whole picture
 // would take too long while a disk fills up.
 func (s *Store) Image(ctx context.Context, names []string) (inventory.Image, error) {
+	image, _, err := s.ImageWithRecords(ctx, names)
+	return image, err
+}
+
+// ImageWithRecords is [Store.Image] with the records for [Store.RemoveImage].
+func (s *Store) ImageWithRecords(ctx context.Context, names []string) (inventory.Image, []inventory.Record, error) {
 	target, err := s.target(ctx, names)
 	if err != nil {
-		return inventory.Image{}, err
+		return inventory.Image{}, nil, err
 	}
 	namespaces, err := s.namespaces(ctx)
 	if err != nil {
-		return inventory.Image{}, err
+		return inventory.Image{}, nil, err
 	}
 	c := &inventory.Contents{}
 	for _, name := range namespaces {
 		ns := inventory.Namespace{Name: name}
 		in := NewStore(s.conn, name)
 		if ns.Images, err = in.images(ctx, `target.digest=="`+target+`"`); err != nil {
-			return inventory.Image{}, fmt.Errorf("read namespace %s: %w", name, err)
+			return inventory.Image{}, nil, fmt.Errorf("read namespace %s: %w", name, err)
 		}
 		ns.Images = slices.DeleteFunc(ns.Images, func(r inventory.Record) bool { return r.Target != target })
 		if len(ns.Images) == 0 {
 			continue
 		}
 		if ns.Containers, err = in.containers(ctx); err != nil {
-			return inventory.Image{}, fmt.Errorf("read namespace %s: %w", name, err)
+			return inventory.Image{}, nil, fmt.Errorf("read namespace %s: %w", name, err)
 		}
 		ns.Blobs, err = in.blobsBelow(ctx, target)
 		if errors.Is(err, errManyBlobs) {
-			return inventory.Image{NotRepullable: err.Error()}, nil
+			return inventory.Image{NotRepullable: err.Error()}, nil, nil
 		}
 		if err != nil {
-			return inventory.Image{}, fmt.Errorf("read namespace %s: %w", name, err)
+			return inventory.Image{}, nil, fmt.Errorf("read namespace %s: %w", name, err)
 		}
 		c.Namespaces = append(c.Namespaces, ns)
 	}
 	r := NewReader(s.conn)
 	if err := r.readDocuments(ctx, c); err != nil {
-		return inventory.Image{}, err
+		return inventory.Image{}, nil, err
 	}
 	c.Documents = r.documents
-	for _, image := range inventory.Build(c, nil).Images {
+	p := inventory.Build(c, nil)
+	for _, image := range p.Images {
 		if image.Namespace == s.namespace {
-			return image, nil
+			return image, p.Records(image.Key), nil
 		}
 	}
-	return inventory.Image{}, fmt.Errorf("read image %q: it was removed meanwhile", names)
+	return inventory.Image{}, nil, fmt.Errorf("read image %q: it was removed meanwhile", names)
 }
 
 // target is the digest that an image's names refer to.

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strconv"
+	"strings"
 
 	imagesapi "github.com/containerd/containerd/api/services/images/v1"
 	"google.golang.org/grpc/codes"
@@ -18,9 +20,9 @@ import (
 var ErrChanged = errors.New("it has changed")
 
 // RemoveImage deletes the records of an image, unless one has another target or other labels by now, or a container
-// was created from one. Unlike the CRI's call it does not wait for a garbage collection: one [Store.Collect] serves
-// many images.
-func (s *Store) RemoveImage(ctx context.Context, records []inventory.Record) error {
+// was created from one. With collect it returns when containerd has freed the space (CTD-82); otherwise one
+// [Store.Collect] serves many images.
+func (s *Store) RemoveImage(ctx context.Context, records []inventory.Record, collect bool) error {
 	var names, createdFrom []string
 	for _, r := range records {
 		createdFrom = append(createdFrom, "image=="+strconv.Quote(r.Name))
@@ -42,5 +44,16 @@ func (s *Store) RemoveImage(ctx context.Context, records []inventory.Record) err
 	case len(users) > 0:
 		return fmt.Errorf("%w: container %s uses it", ErrChanged, users[0].ID)
 	}
-	return s.deleteImage(ctx, names)
+	return s.deleteImage(ctx, names, collect)
+}
+
+func (s *Store) deleteImage(ctx context.Context, names []string, collect bool) error {
+	// The name with the digest goes last: after an interruption it still says which image this is.
+	for i, name := range slices.SortedFunc(slices.Values(names), func(a, b string) int { return strings.Count(a, "@") - strings.Count(b, "@") }) {
+		_, err := imagesapi.NewImagesClient(s.conn).Delete(s.in(ctx), &imagesapi.DeleteImageRequest{Name: name, Sync: collect && i == len(names)-1})
+		if err != nil && status.Code(err) != codes.NotFound {
+			return fmt.Errorf("delete image %s: %w", name, err)
+		}
+	}
+	return nil
 }

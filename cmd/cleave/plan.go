@@ -15,9 +15,9 @@ func planCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "plan",
 		Short: "Show what would be deleted if a disk were short, and by which rule",
-		Long: `Show which dead containers, logs and images cleave would delete if a threshold
-were met, and how much each would free. Nothing is deleted. It needs containerd
-and root, but no running cleave.`,
+		Long: `Show which leftovers, images, dead containers and logs cleave would delete if a
+threshold were met, in that order, and how much each would free. Nothing is deleted.
+It needs containerd and root, but no running cleave.`,
 		Args: cobra.NoArgs,
 	}
 	lookCommand(cmd, func(ctx context.Context, _ config.Config, peer api.Peer, _ []string) (page, error) {

@@ -25,9 +25,11 @@ func pruneAsking(confirmed func(*cobra.Command) bool, chart func(config.Config) 
 		Long: `Show what can be deleted and how much that frees. On a terminal it then asks;
 elsewhere it deletes only with --yes. It needs root, but no running cleave.
 
-By default it deletes unused images that can be pulled again, older instances of
-containers, broken pulls and leftovers. Other kinds are listed with what you would
-lose, and are deleted only if --include names them.
+By default it deletes leftovers, broken pulls, unused images that can be pulled
+again, and older instances of containers, with the logs that kubectl logs --previous
+shows. It asks the registries: an image stays if its registry is down or lacks it.
+Other kinds are listed with what you would lose, and are deleted only if --include
+names them.
 
 It never deletes what is in use, pinned or in images.keep, the image of a pod that
 is about to start, volumes, or audit logs.`,
@@ -44,7 +46,7 @@ is about to start, volumes, or audit logs.`,
 	flags.BoolVarP(&o.verbose, "verbose", "v", false, "name every item")
 	flags.StringSliceVar(&o.request.Include, "include", nil, "also delete these `kinds`: "+strings.Join(prune.Optional(), ", "))
 	flags.Var(&o.request.Free, "free", "delete only until each disk has this much available, such as 20% or 10Gi")
-	flags.StringVar(&o.request.Disk, "disk", "", "delete only for the disk with this `path` or device, such as / or /dev/sdb1")
+	flags.StringVar(&o.disk, "disk", "", "delete only for the disk with this `path` or device, such as / or /dev/sdb1")
 	flags.Var(&o.request.OlderThan, "older-than", "keep images pulled, containers run and files written within this time, such as 12h or 7d")
 	completeFlag(cmd, "include", cobra.FixedCompletions(prune.Optional(), cobra.ShellCompDirectiveNoFileComp))
 	cmd.PreRunE = func(cmd *cobra.Command, args []string) error {
@@ -58,6 +60,7 @@ type pruneOptions struct {
 	settings             *settings
 	output               *output
 	request              prune.Request
+	disk                 string
 	yes, dryRun, verbose bool
 	confirmed            func(*cobra.Command) bool
 }
@@ -71,6 +74,9 @@ func (o *pruneOptions) run(cmd *cobra.Command, cfg config.Config) error {
 	if err := orInterrupted(ctx, func() (err error) {
 		if pruner, err = inspect.OpenPruner(connected, cfg, o.settings.fixedRuntime()); err == nil {
 			plan = pruner.Plan(connected, o.request)
+		}
+		if err == nil && cmd.Flags().Changed("disk") {
+			plan, err = pruner.ForDisk(plan, o.disk)
 		}
 		return err
 	}); err != nil {

@@ -5,13 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/procfs"
 	"google.golang.org/grpc"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
@@ -23,15 +20,14 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/evict/pullroom"
+	"github.com/cleave-cri/cleave/internal/mirrors"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/process"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy"
 	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 	"github.com/cleave-cri/cleave/snapshot/registry"
-	"github.com/cleave-cri/cleave/snapshot/split/ctdconfig"
 )
 
 // contentRootFor is how long the place of containerd's content store is not asked for again.
@@ -97,41 +93,11 @@ func exempt(pods kube.View, pod *runtimeapi.PodSandboxConfig) bool {
 }
 
 func (p *Pulls) layers(ctx context.Context, r *runtimeapi.PullImageRequest) ([]inventory.PullLayer, error) {
-	folders, err := p.hostFolders(ctx)
+	folders, environ, err := mirrors.Of(ctx, p.store)
 	if err != nil {
 		return nil, fmt.Errorf("find containerd's mirrors: %w", err)
 	}
-	var environ []string
-	if id, err := p.store.Identity(ctx); err == nil {
-		environ, _ = process.Read(int(id.PID), procfs.Proc.Environ) //nolint:errcheck // then cleave's own applies
-	}
 	return p.registry.Layers(ctx, folders, environ, r)
-}
-
-// hostFolders asks containerd for its registry.config_path. It reads containerd's files if that is not reported, or may be
-// a list.
-func (p *Pulls) hostFolders(ctx context.Context) ([]string, error) {
-	path, reported, err := p.store.RegistryConfigPath(ctx)
-	if err != nil || reported && !strings.Contains(path, ":") {
-		return filepath.SplitList(path), err
-	}
-	id, err := p.store.Identity(ctx)
-	if err != nil {
-		return nil, err
-	}
-	arguments, err := process.Read(int(id.PID), procfs.Proc.CmdLine)
-	if err != nil {
-		return nil, err
-	}
-	folders, err := ctdconfig.RegistryFolders(cmp.Or(ctdconfig.MainFileOf(arguments), ctdconfig.DefaultMainFile), path)
-	if err != nil || len(folders) != 1 {
-		return folders, err
-	}
-	version, err := p.store.Version(ctx)
-	if strings.HasPrefix(strings.TrimPrefix(version, "v"), "1.") { // its CRI always pulls by itself, and so reads a list
-		folders = filepath.SplitList(folders[0])
-	}
-	return folders, err
 }
 
 func (p *Pulls) estimator(ctx context.Context, from time.Time) (inventory.Pulls, error) {

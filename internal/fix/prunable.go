@@ -8,6 +8,9 @@ import (
 	"github.com/cleave-cri/cleave/internal/shell"
 )
 
+// uncheckedImages is the kind of images about which an answer is missing. No step deletes them.
+const uncheckedImages = "unchecked-images"
+
 // Prunable sums up the plan of `cleave prune`, and the archived journals.
 type Prunable struct {
 	At time.Time `json:"at"`
@@ -18,7 +21,7 @@ type Prunable struct {
 	Journals []Journal `json:"journals,omitempty"`
 	// Keep is the images.keep that was applied.
 	Keep []string `json:"keep,omitempty"`
-	// Problems say what was not searched.
+	// Problems say what was not searched, and which missing answers have made garbage count as a greater loss.
 	Problems []string `json:"problems,omitempty"`
 }
 
@@ -65,6 +68,7 @@ func (p *Prunable) Steps(d Disk, flags []string) (out []Step) {
 		return nil
 	}
 	var plain Amount
+	unchecked := p.Of(d.Device, uncheckedImages)
 	for _, one := range p.Prunes {
 		flags := flags
 		if one.Disk != "" {
@@ -76,6 +80,11 @@ func (p *Prunable) Steps(d Disk, flags []string) (out []Step) {
 			continue
 		case len(one.Include) == 0:
 			plain, s.Text = one.Amount, strings.TrimSuffix(one.What+"; "+one.Price, "; ")
+		case slices.Equal(one.Include, []string{uncheckedImages}):
+			s.Command, s.Risk = PruneCommand(flags), Ask
+			s.Text = "may free " + d.Format(one.Amount) + ": it checks " + unchecked.What + " again, with more time, and asks"
+		case slices.Contains(one.Include, uncheckedImages):
+			continue
 		case one.Risk == Ask:
 			s.Command, s.Text = PruneCommand(flags, "--dry-run", include), "lists "+d.Format(one.Amount)+": "+one.What+"; ask their owners whether they are still needed"
 		default:
@@ -85,6 +94,11 @@ func (p *Prunable) Steps(d Disk, flags []string) (out []Step) {
 	}
 	for _, j := range p.Journals {
 		out = append(out, j.step())
+	}
+	// With the missing answer a plain prune might do, and [Disk.Rank] would then advise no smaller loss besides.
+	possible := d.Of(plain.Plus(unchecked.Amount))
+	if d.Of(unchecked.Amount) > 0 && d.Available+possible >= d.Enough {
+		return slices.DeleteFunc(out, func(s Step) bool { return s.Risk == Lossy && d.gain(s) <= possible })
 	}
 	return out
 }

@@ -29,6 +29,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/view/lastusage"
 	"github.com/cleave-cri/cleave/internal/view/metrics"
 	"github.com/cleave-cri/cleave/proxy"
+	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/web"
 )
@@ -85,7 +86,10 @@ type Inspector struct {
 	balances balance.Cache
 	volumes  node.VolumeChecker
 	prunable survey.Cache
-	pods     *meter.Meter
+	// estimated is prunable for the metrics: it does not ask the registries.
+	estimated  survey.Cache
+	registries reclaim.Registries
+	pods       *meter.Meter
 }
 
 // New returns an inspector, which knows only the node state until its [Inspector.Loops] run.
@@ -130,7 +134,7 @@ func (in *Inspector) Metrics(state *node.State, calls proxy.Counters) web.Values
 		Pods: in.pods, Images: in.images.Images(), Proxy: calls,
 	}
 	if state.WasComplete {
-		facts.Prunable = in.prunable.Gains()
+		facts.Prunable = in.estimated.Gains()
 	}
 	return metrics.Values(facts, time.Now())
 }

@@ -13,11 +13,17 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/garbage/prune"
+	"github.com/cleave-cri/cleave/internal/garbage/reclaimer"
 	"github.com/cleave-cri/cleave/internal/wait"
+	"github.com/cleave-cri/cleave/reclaim"
 )
 
 // secondChance is how long a prune waits for a containerd that has failed to answer once.
 const secondChance = 3 * time.Second
+
+// pruneWait is how long a prune waits for the API server and for registries, and adviceWait how long a verdict waits for
+// the latter. An answer of a registry counts for answersLast.
+const pruneWait, adviceWait, answersLast = 12 * time.Second, time.Second, time.Minute
 
 // OpenPruner returns the pruner of this machine's node, which works until ctx ends. It runs in the command's own process
 // even beside a running cleave, whose unit may not write to the host's folders.
@@ -33,7 +39,7 @@ func OpenPruner(ctx context.Context, cfg config.Config, fixedRuntime bool) (prun
 	if err != nil {
 		return prune.Pruner{}, err
 	}
-	l.in.node.WantPods(ctx, explainWait)
+	l.in.node.WantPods(ctx, pruneWait)
 	go func() { // ends with ctx; the second looks need the watch, however long a person reads the plan
 		for wait.For(ctx, time.Minute, nil) {
 			l.in.node.WantPods(ctx, 0)
@@ -46,7 +52,7 @@ func OpenPruner(ctx context.Context, cfg config.Config, fixedRuntime bool) (prun
 		defer cancel()
 		_, silent = runtimeapi.NewRuntimeServiceClient(l.conn).ListContainers(asking, &runtimeapi.ListContainersRequest{})
 	}
-	return l.pruner(silent), nil
+	return l.pruner(silent, reclaimer.Registries(l.in.cfg, l.conn, pruneWait, answersLast)), nil
 }
 
 // keptImages is images.keep of cfg together with that of the running cleave, which may have another configuration and
@@ -62,8 +68,8 @@ func keptImages(ctx context.Context, cfg config.Config) ([]string, error) {
 }
 
 // pruner is that of a command. Unless silent is nil, it does not ask containerd.
-func (l *local) pruner(silent error) prune.Pruner {
-	p := prune.New(l.in.cfg, l.in.node, l.conn, l.store, l.once.MeasureOnce)
+func (l *local) pruner(silent error, registries reclaim.Registries) prune.Pruner {
+	p := prune.New(l.in.cfg, l.in.node, l.conn, l.store, registries, l.once.MeasureOnce)
 	if p.Reclaimer.Files.Store = l.once.Files(); silent != nil {
 		p.Reclaimer.Files.Down = prune.Down(silent, l.in.cfg.Runtime.Endpoint.Path())
 	}

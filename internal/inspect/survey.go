@@ -8,19 +8,25 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/garbage/prune"
+	"github.com/cleave-cri/cleave/internal/garbage/reclaimer"
+	"github.com/cleave-cri/cleave/internal/garbage/survey"
 	imagestore "github.com/cleave-cri/cleave/internal/store"
 	"github.com/cleave-cri/cleave/internal/view"
+	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/snapshot"
 )
 
 // openSurveys wires the surveys of garbage. Each reads the store by itself, so that reclaim keeps its picture.
 func (in *Inspector) openSurveys(conn *grpc.ClientConn) {
-	in.prunable.Keep = in.cfg.Images.Keep
-	in.prunable.Places = func() []fsstats.Place { return in.node.State().Layout.Places }
-	in.prunable.FilesystemOf = func(path string) (fsstats.Filesystem, error) { return in.node.FilesystemOf(path) }
-	in.prunable.Plan = func(ctx context.Context) *prune.Plan {
-		in.node.WantPods(ctx, explainWait)
-		return prune.New(in.cfg, in.node, conn, imagestore.NewCache(snapshot.NewReader(conn)), func(context.Context) {}).Plan(ctx, prune.Request{})
+	in.registries = reclaimer.Registries(in.cfg, conn, adviceWait, answersLast)
+	for c, registries := range map[*survey.Cache]reclaim.Registries{&in.prunable: in.registries, &in.estimated: nil} {
+		c.Keep = in.cfg.Images.Keep
+		c.Places = func() []fsstats.Place { return in.node.State().Layout.Places }
+		c.FilesystemOf = func(path string) (fsstats.Filesystem, error) { return in.node.FilesystemOf(path) }
+		c.Plan = func(ctx context.Context) *prune.Plan {
+			in.node.WantPods(ctx, explainWait)
+			return prune.New(in.cfg, in.node, conn, imagestore.NewCache(snapshot.NewReader(conn)), registries, func(context.Context) {}).Plan(ctx, prune.Request{})
+		}
 	}
 }
 
@@ -37,7 +43,7 @@ func (l *local) planPrune(ctx context.Context) *prune.Plan {
 		return &prune.Plan{}
 	}
 	l.in.node.WantPods(ctx, podsWithin-time.Since(l.in.startedAt))
-	return l.pruner(l.once.Silent()).Plan(ctx, prune.Request{})
+	return l.pruner(l.once.Silent(), l.in.registries).Plan(ctx, prune.Request{})
 }
 
 // beginSurvey has the garbage surveyed beside the measurement, if the verdict is going to need it.

@@ -135,11 +135,9 @@ func New(cfg config.Config, conn *grpc.ClientConn, store *snapshot.Reader, k *cl
 		return nil, errors.Join(err, watcher.Close())
 	}
 	o.prime()
-	k.CheckAgainst(o.runningFromAPI)
+	k.CheckAgainst(o.podsFromAPI)
 	return o, nil
 }
-
-func (o *Observer) runningFromAPI() []string { return o.State().Workloads.runningFromAPI() }
 
 // newObserver returns an observer with an empty node state.
 func newObserver(cfg config.Config, parts sources, log *zap.Logger) (_ *Observer, err error) {

@@ -78,7 +78,7 @@ func StartOnce(ctx context.Context, f Found, conn *grpc.ClientConn, store *snaps
 	}
 	o.surveyor.host.scope, o.surveyor.layers.walksSplit = f.Scope, once.stored.isSilent
 	o.prime()
-	k.CheckAgainst(o.runningFromAPI)
+	k.CheckAgainst(o.podsFromAPI)
 	go k.Run(ctx, nil)
 	go once.run(ctx, keepCurrent) // not waited for: it may hang on a disk
 	return once, nil

@@ -72,16 +72,6 @@ func (w Workloads) current() (out []Sandbox) {
 	return out
 }
 
-// runningFromAPI are the UIDs of the API server's pods that have a ready sandbox.
-func (w Workloads) runningFromAPI() (uids []string) {
-	for _, s := range w.Sandboxes {
-		if s.Ready && s.FromAPI {
-			uids = append(uids, s.UID)
-		}
-	}
-	return uids
-}
-
 // Of returns the sandboxes and containers of a pod, by its UID.
 func (w Workloads) Of(uid string) (of Workloads) {
 	for _, sandbox := range w.Sandboxes {

@@ -128,10 +128,8 @@ func (r *Service) Correcting() string {
 
 // withoutAPIServer says why no eviction can be requested; empty if nothing is known against it.
 func (r *Service) withoutAPIServer() string {
-	for _, s := range r.opt.Node.Pods().Sources {
-		if s.Name == kube.SourceAPIServer && s.Problem != "" && r.opt.Config.Reclaim.EvictBy != config.EvictStandalone {
-			return "evictions need the API server: " + s.Problem
-		}
+	if problem := r.opt.Node.Pods().APIServerProblem(); problem != "" && r.opt.Config.Reclaim.EvictBy != config.EvictStandalone {
+		return "evictions need the API server: " + problem
 	}
 	return ""
 }

@@ -39,7 +39,7 @@ func TestOnlyAnObserverPlansPastCleave(t *testing.T) {
 		if r := newService(o); r.reclaimer.PlanOnly != want || r.loop.Settings.DryRun != want {
 			t.Errorf("mode %s: only plans: %t, dry run: %t, want %t", mode, r.reclaimer.PlanOnly, r.loop.Settings.DryRun, want)
 		}
-		if prune.New(o.Config, o.Node, nil, nil, nil).Reclaimer.PlanOnly {
+		if prune.New(o.Config, o.Node, nil, nil, nil, nil).Reclaimer.PlanOnly {
 			t.Errorf("mode %s: prune only plans", mode)
 		}
 	}

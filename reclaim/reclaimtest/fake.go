@@ -17,6 +17,7 @@ import (
 
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/reclaim"
+	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
 // Runtime is an in-memory runtime with its store and its filesystem. It deletes everything on
@@ -216,9 +217,16 @@ func (r *Runtime) Image(_ context.Context, names []string) (reclaim.ImageFacts, 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if i := r.images[names[0]]; i != nil {
-		return i.facts(), nil
+		facts := i.facts()
+		facts.Records = []inventory.Record{{Name: names[0]}}
+		return facts, nil
 	}
 	return reclaim.ImageFacts{}, status.Error(codes.NotFound, "no such image")
+}
+
+// RemoveImage implements [reclaim.ImageStore].
+func (r *Runtime) RemoveImage(ctx context.Context, records []inventory.Record, _ bool) error {
+	return Remove(ctx, r, records[0].Name)
 }
 
 // Ready implements [reclaim.ImageStore].
@@ -331,7 +339,7 @@ func (s Containers) ContainerStatus(_ context.Context, in *runtimeapi.ContainerS
 	if c == nil {
 		return nil, status.Error(codes.NotFound, "no such container")
 	}
-	st := &runtimeapi.ContainerStatus{Id: c.listed.GetId(), State: c.listed.GetState(), LogPath: c.logPath}
+	st := &runtimeapi.ContainerStatus{Id: c.listed.GetId(), State: c.listed.GetState(), Labels: c.listed.GetLabels(), LogPath: c.logPath}
 	for _, v := range c.volumes {
 		st.Mounts = append(st.Mounts, &runtimeapi.Mount{Image: &runtimeapi.ImageSpec{Image: v}})
 	}
@@ -375,6 +383,13 @@ func (s Containers) ListPodSandbox(_ context.Context, in *runtimeapi.ListPodSand
 		}
 	}
 	return out, nil
+}
+
+// PodSandboxStatus implements the CRI.
+func (s Containers) PodSandboxStatus(_ context.Context, in *runtimeapi.PodSandboxStatusRequest, _ ...grpc.CallOption) (*runtimeapi.PodSandboxStatusResponse, error) {
+	s.r.mu.Lock()
+	defer s.r.mu.Unlock()
+	return &runtimeapi.PodSandboxStatusResponse{Status: &runtimeapi.PodSandboxStatus{Labels: s.r.sandboxes[in.GetPodSandboxId()].GetLabels()}}, nil
 }
 
 // StopPodSandbox implements the CRI.

@@ -1,4 +1,4 @@
-// Package registry asks for the layers of an image as containerd would: with its resolver, through
+// Package registry asks for an image or its layers as containerd would: with its resolver, through
 // its mirrors. It downloads no layer and stores no credentials. Only cleave itself may import it.
 package registry
 
@@ -44,6 +44,9 @@ const (
 	maxKnown = 128
 )
 
+// ErrNoMirrors says that containerd has no hosts.toml files, and may reach registries in another way.
+var ErrNoMirrors = errors.New("containerd's mirrors are unknown: set its registry.config_path")
+
 // Client asks registries. It is safe for concurrent use.
 type Client struct {
 	slots *semaphore.Weighted
@@ -62,7 +65,7 @@ func New() *Client {
 // environ is its environment, which may name a proxy.
 func (c *Client) Layers(ctx context.Context, folders, environ []string, pull *runtimeapi.PullImageRequest) ([]inventory.PullLayer, error) {
 	if len(folders) == 0 {
-		return nil, errors.New("containerd's mirrors are unknown: set its registry.config_path")
+		return nil, ErrNoMirrors
 	}
 	ref, err := reference.ParseDockerRef(pull.GetImage().GetImage())
 	if err != nil {
@@ -73,24 +76,7 @@ func (c *Client) Layers(ctx context.Context, folders, environ []string, pull *ru
 	}
 	defer c.slots.Release(1)
 	ctx = quiet(ctx)
-	resolver := docker.NewResolver(docker.ResolverOptions{Hosts: hostconfig.ConfigureHosts(ctx, hostconfig.HostOptions{
-		Credentials: func(host string) (string, string, error) { return credentials(pull.GetAuth(), host) },
-		UpdateClient: func(c *http.Client) error { // that for tokens, too
-			if t, ok := c.Transport.(*http.Transport); ok { // otherwise it is wrapped already
-				t.Proxy = proxyOf(environ)
-			}
-			c.Transport = bounded.Transport{Next: c.Transport, Bytes: maxDocumentBytes}
-			return nil
-		},
-		HostDir: func(host string) (string, error) {
-			for _, root := range folders {
-				if dir, err := hostconfig.HostDirFromRoot(root)(host); !errdefs.IsNotFound(err) {
-					return dir, err
-				}
-			}
-			return "", nil
-		},
-	}), Headers: http.Header{"User-Agent": {"cleave"}}})
+	resolver := resolverOf(hostsOf(ctx, folders, environ, pull.GetAuth()))
 	name, target, err := resolver.Resolve(ctx, ref.String())
 	if err != nil {
 		return nil, fmt.Errorf("resolve %s: %w", ref, err)
@@ -115,6 +101,32 @@ func (c *Client) Layers(ctx context.Context, folders, environ []string, pull *ru
 	}
 	c.known[target.Digest.String()] = layers
 	return layers, nil
+}
+
+func resolverOf(hosts docker.RegistryHosts) remotes.Resolver {
+	return docker.NewResolver(docker.ResolverOptions{Hosts: hosts, Headers: http.Header{"User-Agent": {"cleave"}}})
+}
+
+// hostsOf finds the mirrors and the server of a registry.
+func hostsOf(ctx context.Context, folders, environ []string, auth *runtimeapi.AuthConfig) docker.RegistryHosts {
+	return hostconfig.ConfigureHosts(ctx, hostconfig.HostOptions{
+		Credentials: func(host string) (string, string, error) { return credentials(auth, host) },
+		UpdateClient: func(c *http.Client) error { // that for tokens, too
+			if t, ok := c.Transport.(*http.Transport); ok { // otherwise it is wrapped already
+				t.Proxy = proxyOf(environ)
+			}
+			c.Transport = bounded.Transport{Next: c.Transport, Bytes: maxDocumentBytes}
+			return nil
+		},
+		HostDir: func(host string) (string, error) {
+			for _, root := range folders {
+				if dir, err := hostconfig.HostDirFromRoot(root)(host); !errdefs.IsNotFound(err) {
+					return dir, err
+				}
+			}
+			return "", nil
+		},
+	})
 }
 
 // proxyOf is [http.ProxyFromEnvironment] for another process's environment, if that names a proxy.

@@ -122,13 +122,13 @@ func (f Finder) ToDelete(ctx context.Context, p *inventory.Picture) (out []recla
 	if s := f.Kubelet(); s != nil {
 		folders = foldersOf(*s)
 	}
-	around, _ := f.surroundings(ctx, p, folders) // what is not judged stays, and `cleave orphans` says why
+	around, problems := f.surroundings(ctx, p, folders) // what is not judged stays, and `cleave orphans` says why
 	for _, o := range withLogSizes(ctx, p.Orphans(around)) {
 		if one, ok := f.deletion(o); ok {
 			out = append(out, one)
 		}
 	}
-	return out, nil
+	return out, errors.Join(slices.DeleteFunc(problems, func(err error) bool { return !errors.Is(err, reclaim.ErrNotJudged) })...)
 }
 
 // deletion says how an orphan is deleted. A mount is not, since a process may still use it. Nor is an image, which may
@@ -173,7 +173,7 @@ func (f Finder) surroundings(ctx context.Context, p *inventory.Picture, folders 
 	if p.HasPulls(f.Runtime.Namespace, 0) {
 		var err error
 		if around.Containerd, err = f.process(ctx, p.ContentRoot()); err != nil {
-			problems = append(problems, fmt.Errorf("pulls are not judged: %w", err))
+			problems = append(problems, fmt.Errorf("%w: %w", reclaim.ErrNotJudged, err))
 		}
 	}
 	return around, problems

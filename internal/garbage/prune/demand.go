@@ -6,12 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
-	"github.com/distribution/reference"
-
+	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy/imagelock"
@@ -22,10 +20,19 @@ func usualManifests() []string {
 	return []string{"/etc/kubernetes/manifests", "/var/lib/rancher/rke2/agent/pod-manifests", "/var/lib/rancher/k3s/agent/pod-manifests"}
 }
 
+// PodSource is the part of a [node.Live] that says which pods it has.
+type PodSource interface {
+	State() *node.State
+	Settings() *kubelet.Settings
+	Standalone() bool
+	Pods() kube.View
+	WantPods(context.Context, time.Duration)
+}
+
 // Demand implements [reclaim.ImageDemand] with a watch of the node's pods, which learns of a pod when the kubelet does,
 // and with the files of static pods.
 type Demand struct {
-	Node node.Live
+	Node PodSource
 	// Patience is how long the first list of pods is waited for.
 	Patience time.Duration
 
@@ -52,29 +59,11 @@ func (d *Demand) Wanted(names []string) error {
 	return nil
 }
 
-// PullsFail implements [reclaim.ImageDemand].
-func (d *Demand) PullsFail(names []string) bool {
-	return slices.ContainsFunc(d.Node.Pods().All(), func(known kube.Known) bool { return sameRegistry(known.Pod.FailingPulls, names) })
-}
-
-func sameRegistry(some, others []string) bool {
-	registry := func(name string) string {
-		named, err := reference.ParseNormalizedNamed(name)
-		if err != nil || strings.HasPrefix(name, "sha256:") { // an ID would pass for a name on Docker Hub
-			return ""
-		}
-		return reference.Domain(named)
-	}
-	return slices.ContainsFunc(some, func(a string) bool {
-		return registry(a) != "" && slices.ContainsFunc(others, func(b string) bool { return registry(a) == registry(b) })
-	})
-}
-
 // Unknown implements [reclaim.ImageDemand].
 func (d *Demand) Unknown(ctx context.Context) error {
-	kubelet, folders := d.Node.Settings(), usualManifests()
-	if kubelet != nil {
-		folders = []string{kubelet.StaticPodPath.Value}
+	settings, folders := d.Node.Settings(), usualManifests()
+	if settings != nil {
+		folders = []string{settings.StaticPodPath.Value}
 	}
 	var static []kube.Manifest
 	for _, folder := range folders {
@@ -86,22 +75,21 @@ func (d *Demand) Unknown(ctx context.Context) error {
 	}
 	d.static.Store(&static)
 	switch {
-	case kubelet == nil && len(d.Node.State().Folders.Pods) > 0:
+	case settings == nil && hasKubeletsPods(d.Node.State()):
 		return errNoKubelet
-	case kubelet == nil, d.Node.Standalone():
+	case settings == nil, d.Node.Standalone():
 		return nil
 	}
 	d.Node.WantPods(ctx, d.Patience)
-	problem := "no answer yet"
-	for _, s := range d.Node.Pods().Sources {
-		if s.Name == kube.SourceAPIServer {
-			problem = s.Problem
-		}
-	}
-	if problem != "" {
+	if problem := d.Node.Pods().APIServerProblem(); problem != "" {
 		return fmt.Errorf("the API server has not said which pods are waiting or have finished: %s", problem)
 	}
 	return nil
 }
 
 var errNoKubelet = errors.New("no kubelet is running, so it is unknown which of its pods are waiting or have finished")
+
+// hasKubeletsPods says that a kubelet has run here. Its folder may be unknown without its settings.
+func hasKubeletsPods(s *node.State) bool {
+	return len(s.Folders.Pods) > 0 || slices.ContainsFunc(s.Workloads.Sandboxes, func(s node.Sandbox) bool { return s.FromAPI || s.Static })
+}

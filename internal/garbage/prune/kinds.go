@@ -44,14 +44,14 @@ var kinds = map[reclaim.Kind]kind{
 	reclaim.BrokenPulls:      {"broken pull", "broken pulls", byDefault, ""},
 	reclaim.OldContainers:    {"old container", "old containers", byDefault, "the logs that `kubectl logs --previous` shows are lost"},
 	reclaim.PullableImages:   {"unused image", "unused images", byDefault, ""},
-	reclaim.UncheckedImages:  {"unchecked image", "unchecked images", 0, "a pod that is waiting to start may have to pull its image again"},
+	reclaim.UncheckedImages:  {"unchecked image", "unchecked images", irreplaceable, "a pod may need one of them, and its pull may fail"},
 	reclaim.FinishedPods:     {"finished pod", "finished pods", plainFiles, "their logs and the files in their containers are lost"},
 	reclaim.RotatedLogs:      {"rotated log of a pod", "rotated logs of pods", plainFiles, "lines that were not shipped are lost"},
 	reclaim.Journals:         {"archived journal", "archived journals", plainFiles, "journalctl loses the older entries"},
 	reclaim.HostLogs:         {"rotated log of the host", "rotated logs of the host", plainFiles, "lines that were not shipped are lost"},
 	reclaim.CoreDumps:        {"core dump", "core dumps", plainFiles, "those crashes can no longer be debugged"},
 	reclaim.OtherNamespaces:  {"unused image outside Kubernetes", "unused images outside Kubernetes", 0, "Docker, BuildKit or ctr has to pull them again"},
-	reclaim.UnpullableImages: {"image that can't be pulled again", "images that can't be pulled again", irreplaceable, "they may have to be imported, built or tagged again, or their registry is down"},
+	reclaim.UnpullableImages: {"image that can't be pulled again", "images that can't be pulled again", irreplaceable, "they may have to be imported, built or tagged again, or their registry is down or lacks them"},
 }
 
 // rank is the place of a kind in the order of deletion.
@@ -64,7 +64,7 @@ func (list Items) LosesData() bool {
 	return slices.ContainsFunc(list, func(i Item) bool { return engine.GarbageKinds()[rank(i.Kind)].Loss == engine.LosesData })
 }
 
-// Price names each loss of the items.
+// Price names each loss of the items, and their doubts.
 func (list Items) Price() string {
 	var parts []string
 	for _, some := range slices.Backward(list.byKind()) {
@@ -72,7 +72,7 @@ func (list Items) Price() string {
 			parts = append(parts, price)
 		}
 	}
-	return strings.Join(parts, "; ")
+	return strings.Join(append(parts, list.doubts()...), "; ")
 }
 
 // Optional are the kinds that are deleted only if they are named.

@@ -14,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/garbage/reclaimer"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/reclaim/hostfiles"
 	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
@@ -22,10 +23,11 @@ import (
 // podsPatience is how long a pruner waits for the node's pods, recordWithin for the running cleave to note a prune.
 const podsPatience, recordWithin = 300 * time.Millisecond, 3 * time.Second
 
-// New returns the pruner of a node. measure returns once the node state has the usage of containers.
-func New(cfg config.Config, n node.Live, conn *grpc.ClientConn, store *snapshot.Cache, measure func(context.Context)) Pruner {
+// New returns the pruner of a node. measure returns once the node state has the usage of containers. Without
+// registries its plans are only estimates.
+func New(cfg config.Config, n node.Live, conn *grpc.ClientConn, store *snapshot.Cache, registries reclaim.Registries, measure func(context.Context)) Pruner {
 	r := reclaimer.New(cfg, n, conn, store, nil)
-	r.Demand = &Demand{Node: n, Patience: podsPatience}
+	r.Registries, r.Demand = registries, &Demand{Node: n, Patience: podsPatience}
 	r.StoreOf = func(namespace string) *snapshot.Store { return snapshot.NewStore(conn, namespace) }
 	r.HostScopes = func() ([]hostfiles.Scope, error) { return hostScopes(cfg, n) }
 	r.UsageOf = func(ctx context.Context, id string) (out []inventory.Figure) {

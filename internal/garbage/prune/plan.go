@@ -45,6 +45,8 @@ type Item struct {
 	ID    string       `json:"id"`
 	Name  string       `json:"name"`
 	Since time.Time    `json:"since"`
+	// Doubt is what speaks against pulling an image again, or what was not checked.
+	Doubt string `json:"doubt,omitempty"`
 	// Frees is what comes free by device, after the items before it.
 	Frees map[string]Amount `json:"frees"`
 	// Its outcome is one of these, or none if it was not tried. Kept is what the second look has found.
@@ -97,7 +99,7 @@ type Disk struct {
 	path string
 }
 
-// Folder is one on the disk, for [Request.Disk].
+// Folder is one on the disk, for [Pruner.ForDisk].
 func (d Disk) Folder() string { return d.path }
 
 // NewPlan picks from a survey. It is pure.
@@ -133,6 +135,9 @@ func (p *Plan) For(device string) *Plan {
 		}
 	}
 	s.Garbage = slices.DeleteFunc(slices.Clone(s.Garbage), func(g reclaim.Garbage) bool { return !needed[g.ID] })
+	if len(p.Disks) == 1 && len(s.Garbage) == len(p.survey.Garbage) {
+		return p
+	}
 	one := &Plan{DryRun: true, Disks: slices.Clone(p.Disks), Problems: p.Problems, request: p.request, tooYoung: p.tooYoung}
 	one.pickFrom(s)
 	for i, d := range one.Disks {
@@ -202,7 +207,7 @@ func (t *tally) pick(r Request) Items {
 		if t.picked[g.ID] || t.counted[g.ID] || blocked || r.lacks(g) != nil || r.Free.text != "" && !t.helps(g, r.Free) {
 			continue
 		}
-		item := Item{Kind: g.Kind, ID: g.ID, Name: g.Name, Since: g.Since, Frees: map[string]Amount{}, garbage: g}
+		item := Item{Kind: g.Kind, ID: g.ID, Name: g.Name, Since: g.Since, Doubt: g.Doubt, Frees: map[string]Amount{}, garbage: g}
 		for _, f := range t.remove(g) {
 			a := Amount{Bytes: f.Bytes, Inodes: f.Inodes}
 			item.Frees[f.Filesystem], t.freed[f.Filesystem] = item.Frees[f.Filesystem].Plus(a), t.freed[f.Filesystem].Plus(a)

@@ -21,8 +21,6 @@ type Request struct {
 	Include   []string
 	Free      Target
 	OlderThan Age
-	// Disk is a path on the only disk to free, or that disk's device; empty for all.
-	Disk string
 }
 
 // Validate refuses an unknown kind.

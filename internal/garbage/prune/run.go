@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"time"
 
@@ -35,17 +36,19 @@ type Pruner struct {
 
 // Plan says what a request would delete, and changes nothing.
 func (pr Pruner) Plan(ctx context.Context, r Request) *Plan {
-	p := NewPlan(pr.Reclaimer.Survey(ctx), pr.Places(), r, time.Now())
-	if r.Disk == "" {
-		return p
-	}
-	on, err := pr.Reclaimer.Node.FilesystemOf(r.Disk)
+	return NewPlan(pr.Reclaimer.Survey(ctx), pr.Places(), r, time.Now())
+}
+
+// ForDisk is [Plan.For] the disk with a path or a device's name.
+func (pr Pruner) ForDisk(p *Plan, disk string) (*Plan, error) {
+	on, err := pr.Reclaimer.Node.FilesystemOf(disk)
+	_, absent := os.Stat(disk)
 	// The node of a device is on another filesystem than the one that the device has.
-	at := slices.IndexFunc(p.Disks, func(d Disk) bool { return d.Source == r.Disk || err == nil && d.Device == on.Device })
+	at := slices.IndexFunc(p.Disks, func(d Disk) bool { return d.Source == disk || err == nil && absent == nil && d.Device == on.Device })
 	if at < 0 {
-		return &Plan{DryRun: true, Items: Items{}, Problems: []string{"--disk " + r.Disk + " is none of the disks of the kubelet and of containerd: `cleave status --all` lists them"}}
+		return nil, fmt.Errorf("--disk %s is none of the disks of the kubelet and of containerd: `cleave status --all` lists them", page.Name(disk))
 	}
-	return p.For(p.Disks[at].Device.String())
+	return p.For(p.Disks[at].Device.String()), nil
 }
 
 // Run deletes the items of a plan and no others, and writes the outcome into it. When ctx ends it completes those that it

@@ -64,6 +64,25 @@ func (list Items) writeNames(out *page.Writer, all bool) {
 	}
 }
 
+// doubts are the first few of the items' doubts, each once.
+func (list Items) doubts() (out []string) {
+	for _, item := range list {
+		if item.Doubt != "" && !slices.Contains(out, item.Doubt) {
+			out = append(out, item.Doubt)
+		}
+	}
+	if more := len(out) - shownNames; more > 0 {
+		return append(out[:shownNames], fmt.Sprint("and ", more, " more of these"))
+	}
+	return out
+}
+
+func (list Items) writeDoubts(out *page.Writer) {
+	for _, doubt := range list.doubts() {
+		out.Printf("%12s (%s)\n", "", doubt)
+	}
+}
+
 // WritePlan prints what would be deleted, and what else could be. verbose names every item.
 func (p *Plan) WritePlan(w io.Writer, verbose bool) error {
 	out := page.NewWriter(w)
@@ -84,6 +103,7 @@ func (p *Plan) WritePlan(w io.Writer, verbose bool) error {
 	for _, some := range p.Items.byKind() {
 		out.Printf("%9s  %s\n", size(some.Frees("").Bytes), strings.TrimSuffix(some.String()+": "+kinds[some[0].Kind].price, ": "))
 		some.writeNames(out, verbose)
+		some.writeDoubts(out)
 	}
 	if len(p.Offers) > 0 {
 		out.Printf("Not deleted unless you add the flag:\n")
@@ -93,6 +113,7 @@ func (p *Plan) WritePlan(w io.Writer, verbose bool) error {
 		if verbose {
 			o.Items.writeNames(out, true)
 		}
+		o.Items.writeDoubts(out)
 	}
 	for _, d := range p.Disks {
 		if d.Expected != (Amount{}) || d.BelowTarget {

@@ -32,6 +32,7 @@ func New(cfg config.Config, n node.Live, conn *grpc.ClientConn, store *snapshot.
 		Messages:   &reclaim.Messages{Runtime: runtime},
 		HostFiles:  newHostFiles(cfg, n),
 	}
+	r.Registries, r.FailingPulls = Registries(cfg, conn, registryWait, answersLast), func() reclaim.FailingPulls { return failingPulls(n.Pods()) }
 	r.Orphans.Find = orphans.Finder{Conn: conn, Runtime: cfg.Runtime, Cache: store, Kubelet: n.Settings}.ToDelete
 	return r
 }

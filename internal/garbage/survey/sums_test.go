@@ -31,6 +31,10 @@ func TestAStepHasADiskAndNamesItsLoss(t *testing.T) {
 			[]reclaim.Garbage{item(reclaim.HostLogs, "8:1"), item(reclaim.PullableImages, "8:2")},
 			[]string{"lossy: cleave prune --yes --include host-logs --disk /var/lib/kubelet    # 1 rotated log of the host; lines that were not shipped are lost"},
 		},
+		"an answer is missing, with which images might do": {
+			[]reclaim.Garbage{item(reclaim.HostLogs, "8:1"), item(reclaim.UncheckedImages, "8:1")},
+			[]string{"ask: cleave prune    # may free 50: it checks 1 unchecked image again, with more time, and asks"},
+		},
 		"a container has crashed": {[]reclaim.Garbage{item(reclaim.OldContainers, "8:1")}, []string{"lossy: cleave prune --yes    # 1 old container; the logs that `kubectl logs --previous` shows are lost"}},
 	} {
 		var got []string

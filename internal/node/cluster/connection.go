@@ -12,6 +12,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"sync/atomic"
+
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
 	"github.com/cleave-cri/cleave/kube"
@@ -36,7 +38,10 @@ type connection struct {
 	// kubeletPods polls the kubelet's /pods endpoint; nil without reclaim, which alone needs it.
 	kubeletPods *kube.KubeletPods
 
-	as identity
+	as    identity
+	began time.Time
+	// proved says that its list has had the pods of this node, which ends the comparison.
+	proved atomic.Bool
 	// end stops all that runs.
 	end     context.CancelFunc
 	running sync.WaitGroup
@@ -58,7 +63,7 @@ func (c *connection) view(api kube.Snapshot) kube.View {
 	return viewOf(api, c.kubeletPods.Pods(), c.static.Pods(), time.Now())
 }
 
-// ofThisNode marks a list that lacks most of the running pods: it is another node's, as after the host was renamed. A few
+// ofThisNode marks a list that lacks most of the pods that are here: it is another node's, as after the host was renamed. A few
 // may be missing, because a pod that was deleted by force runs on for a moment.
 func ofThisNode(api kube.Snapshot, node string, running []string) kube.Snapshot {
 	missing := map[string]bool{}
@@ -70,7 +75,7 @@ func ofThisNode(api kube.Snapshot, node string, running []string) kube.Snapshot 
 		delete(missing, p.UID)
 	}
 	if api.Problem == "" && !api.AsOf.IsZero() && 2*len(missing) > all {
-		api.Problem = fmt.Sprintf("its list for node %q lacks %d of the %d pods that run here; if the host was renamed, give it its old name", node, len(missing), all)
+		api.Problem = fmt.Sprintf("its list for node %q lacks %d of the %d pods that are here; if the host was renamed, give it its old name", node, len(missing), all)
 	}
 	return api
 }
@@ -102,7 +107,7 @@ func (k *Kubernetes) connect(ctx context.Context, s *kubelet.Settings, connected
 	if err != nil {
 		return err
 	}
-	c, old := &connection{as: identity{kubeconfig: kubeconfig, sum: sha256.Sum256(content), node: name, staticPodPath: s.StaticPodPath.Value}}, k.connection.Load()
+	c, old := &connection{began: time.Now(), as: identity{kubeconfig: kubeconfig, sum: sha256.Sum256(content), node: name, staticPodPath: s.StaticPodPath.Value}}, k.connection.Load()
 	if old != nil && old.as == c.as {
 		return nil
 	}

@@ -30,6 +30,8 @@ const (
 	kubeletEarly = time.Second
 	// watchFor is how long pods that are watched on demand are still watched after the last request.
 	watchFor = 2 * time.Minute
+	// programWait is how long after connecting the first list may take if a program provides the credentials.
+	programWait = 4 * time.Second
 	// listEvery is how often a request checks whether the first list of pods has come.
 	listEvery = 20 * time.Millisecond
 )
@@ -110,7 +112,7 @@ func (k *Kubernetes) Pods() kube.View {
 	return kube.View{}
 }
 
-// CheckAgainst has each list of the API server compared with the UIDs of its pods that the runtime runs.
+// CheckAgainst has the list of the API server compared with the UIDs of its pods that are on the node.
 func (k *Kubernetes) CheckAgainst(running func() []string) {
 	if k != nil {
 		k.running.Store(&running)
@@ -119,8 +121,11 @@ func (k *Kubernetes) CheckAgainst(running func() []string) {
 
 func (k *Kubernetes) view(c *connection) kube.View {
 	api := c.watch.Pods()
-	if running := k.running.Load(); running != nil {
-		api = ofThisNode(api, c.as.node, (*running)())
+	if running := k.running.Load(); running != nil && !c.proved.Load() && !api.AsOf.IsZero() {
+		here := (*running)()
+		if api = ofThisNode(api, c.as.node, here); api.Problem == "" && len(here) > 0 {
+			c.proved.Store(true)
+		}
 	}
 	return c.view(api)
 }
@@ -136,13 +141,18 @@ func (k *Kubernetes) Fates(context.Context) (garbage.Pods, error) {
 }
 
 // WantPods starts or prolongs the watch of pods, and waits at most patience for its first list or
-// error.
+// error. A caller that waits at all also waits for a credential program.
 func (k *Kubernetes) WantPods(ctx context.Context, patience time.Duration) {
 	if last := k.wantedAt.Swap(new(time.Now())); last == nil || time.Since(*last) >= watchFor {
 		wait.Wake(k.wanted)
 	}
-	for end := time.Now().Add(patience); time.Now().Before(end) && !k.answered() && wait.For(ctx, listEvery, nil); {
+	for end := time.Now().Add(patience); (time.Now().Before(end) || patience > 0 && k.awaitsProgram()) && !k.answered() && wait.For(ctx, listEvery, nil); {
 	}
+}
+
+func (k *Kubernetes) awaitsProgram() bool {
+	c := k.connection.Load()
+	return c != nil && c.client.RunsProgram() && time.Since(c.began) < programWait
 }
 
 func (k *Kubernetes) answered() bool {

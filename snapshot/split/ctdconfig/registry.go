@@ -31,3 +31,21 @@ func RegistryFolders(mainFile, reported string) ([]string, error) {
 	}
 	return []string{path}, nil
 }
+
+// PullsDirectly says that the files of a containerd without a registry.config_path do not have the older settings for mirrors
+// and certificates either.
+func PullsDirectly(mainFile string) (bool, error) {
+	all, _, err := files(mainFile, nil)
+	for _, f := range all {
+		if path, _ := f.tree.table("plugins", "io.containerd.transfer.v1.local").text("config_path"); path != "" {
+			return false, err
+		}
+		for _, plugin := range []string{"cri", pluginCRI, pluginImages} { // the first is its name in version 1
+			registry := f.tree.table("plugins", plugin, "registry")
+			if path, _ := registry.text("config_path"); path != "" || len(registry.table("mirrors"))+len(registry.table("configs")) > 0 {
+				return false, err
+			}
+		}
+	}
+	return err == nil, err
+}
