@@ -69,6 +69,9 @@ func (n *fullNode) looksWithLess(t *testing.T, lacks string) (all string) {
 	n.run(t.Context(), t, "leaking", "fallocate -l 40M /gone; exec 3<>/gone; rm /gone"+stay)
 	all += n.both(t, "status --all", `WHO +shop/thumbs +250\.\dMi in its writable layer[^\n]*: /cache/thumbs 250\.0Mi\n`,
 		`image layers +1\d\.\dMi`, `layers of ended containers +30\.\dMi`, `still open +40\.0Mi`, `no owner +\d`, `\n! `+lacks)
+	if !strings.Contains(all, "crictl rmi") || strings.Contains(all, "kubectl delete") {
+		t.Errorf("images may be enough, so FIX has to name a way to delete them, and no pod:\n%s", all)
+	}
 	all += n.both(t, "du thumbs", `250\.0Mi +1 +\S+/cache/thumbs\n`)
 	all += n.both(t, "top", `shop/thumbs`, lacks)
 	all += n.both(t, "explain shop/thumbs", `would be evicted first`)
