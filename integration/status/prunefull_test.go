@@ -332,7 +332,7 @@ func TestPruneAfterFailures(t *testing.T) {
 	if !errors.Is(err, syscall.ENOSPC) {
 		t.Fatal(err)
 	}
-	n.prunesTo(clean, "", "1 old container, 1 unused image")
+	n.prunesTo(clean, "", "1 unused image, 1 old container")
 	for i := range 100 { // for stopping the pod
 		testnode.Must(t, os.Remove(filepath.Join(n.disk.Path(), fmt.Sprint(i))))
 	}
@@ -394,5 +394,5 @@ func TestPruneWithoutContainerd(t *testing.T) {
 	n.startRuntime()
 	n.download(ctx, contentapi.WriteAction_COMMIT)
 	n.instance("true" + stay)
-	n.saysAlone(t, "prune --yes", works, `\nDeleted 3 old containers, 1 unused image\.`)
+	n.saysAlone(t, "prune --yes", works, `\nDeleted 1 unused image, 3 old containers\.`)
 }

@@ -68,7 +68,7 @@ func (p *Prunable) Steps(d Disk, flags []string) (out []Step) {
 		return nil
 	}
 	var plain Amount
-	unchecked := p.Of(d.Device, uncheckedImages)
+	var plainCommand string
 	for _, one := range p.Prunes {
 		flags := flags
 		if one.Disk != "" {
@@ -76,15 +76,10 @@ func (p *Prunable) Steps(d Disk, flags []string) (out []Step) {
 		}
 		s := Step{Device: one.Device, Command: PruneCommand(flags, "--yes"), Bytes: one.Bytes, Inodes: one.Inodes, Text: one.What, Risk: one.Risk, shared: plain}
 		switch include := "--include " + strings.Join(one.Include, ","); {
-		case one.Device != d.Device:
+		case one.Device != d.Device, slices.Contains(one.Include, uncheckedImages): // an older daemon offers those
 			continue
 		case len(one.Include) == 0:
-			plain, s.Text = one.Amount, strings.TrimSuffix(one.What+"; "+one.Price, "; ")
-		case slices.Equal(one.Include, []string{uncheckedImages}):
-			s.Command, s.Risk = PruneCommand(flags), Ask
-			s.Text = "may free " + d.Format(one.Amount) + ": it checks " + unchecked.What + " again, with more time, and asks"
-		case slices.Contains(one.Include, uncheckedImages):
-			continue
+			plain, plainCommand, s.Text = one.Amount, s.Command, strings.TrimSuffix(one.What+"; "+one.Price, "; ")
 		case one.Risk == Ask:
 			s.Command, s.Text = PruneCommand(flags, "--dry-run", include), "lists "+d.Format(one.Amount)+": "+one.What+"; ask their owners whether they are still needed"
 		default:
@@ -96,9 +91,10 @@ func (p *Prunable) Steps(d Disk, flags []string) (out []Step) {
 		out = append(out, j.step())
 	}
 	// With the missing answer a plain prune might do, and [Disk.Rank] would then advise no smaller loss besides.
+	unchecked := p.Of(d.Device, uncheckedImages)
 	possible := d.Of(plain.Plus(unchecked.Amount))
 	if d.Of(unchecked.Amount) > 0 && d.Available+possible >= d.Enough {
-		return slices.DeleteFunc(out, func(s Step) bool { return s.Risk == Lossy && d.gain(s) <= possible })
+		return slices.DeleteFunc(out, func(s Step) bool { return s.Risk == Lossy && s.Command != plainCommand && d.gain(s) <= possible })
 	}
 	return out
 }

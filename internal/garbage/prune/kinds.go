@@ -44,7 +44,7 @@ var kinds = map[reclaim.Kind]kind{
 	reclaim.BrokenPulls:      {"broken pull", "broken pulls", byDefault, ""},
 	reclaim.OldContainers:    {"old container", "old containers", byDefault, "the logs that `kubectl logs --previous` shows are lost"},
 	reclaim.PullableImages:   {"unused image", "unused images", byDefault, ""},
-	reclaim.UncheckedImages:  {"unchecked image", "unchecked images", irreplaceable, "a pod may need one of them, and its pull may fail"},
+	reclaim.UncheckedImages:  {"unchecked image", "unchecked images", 0, "a pod may need one of them, and its pull may fail"},
 	reclaim.FinishedPods:     {"finished pod", "finished pods", plainFiles, "their logs and the files in their containers are lost"},
 	reclaim.RotatedLogs:      {"rotated log of a pod", "rotated logs of pods", plainFiles, "lines that were not shipped are lost"},
 	reclaim.Journals:         {"archived journal", "archived journals", plainFiles, "journalctl loses the older entries"},

@@ -27,7 +27,8 @@ func sumUp(whole *prune.Plan) *fix.Prunable {
 					out.Sums = append(out.Sums, fix.Sum{Device: device, Kind: kind, What: same.String(), Amount: same.Frees(device)})
 				}
 			}
-			if !slices.Contains(o.Include, string(reclaim.Journals)) { // journalctl does that better
+			// journalctl does better with journals, and a missing answer is no reason to take a risk.
+			if !slices.Contains(o.Include, string(reclaim.Journals)) && !slices.Contains(o.Include, string(reclaim.UncheckedImages)) {
 				p := fix.Prune{Device: device, Include: o.Include, What: all.String(), Price: all.Price(), Risk: risk, Amount: all.Frees(device)}
 				if count(whole, o.Include) > len(all) {
 					p.Disk = d.Folder()

@@ -33,7 +33,7 @@ func TestAStepHasADiskAndNamesItsLoss(t *testing.T) {
 		},
 		"an answer is missing, with which images might do": {
 			[]reclaim.Garbage{item(reclaim.HostLogs, "8:1"), item(reclaim.UncheckedImages, "8:1")},
-			[]string{"ask: cleave prune    # may free 50: it checks 1 unchecked image again, with more time, and asks"},
+			nil,
 		},
 		"a container has crashed": {[]reclaim.Garbage{item(reclaim.OldContainers, "8:1")}, []string{"lossy: cleave prune --yes    # 1 old container; the logs that `kubectl logs --previous` shows are lost"}},
 	} {
