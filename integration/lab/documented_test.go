@@ -37,6 +37,7 @@ func onNode() []typed {
 		{"cleave top -o json", `"layout": "split"`, 0},
 		{"cleave images", "registry.lab/unused:1", 0},
 		{"cleave orphans", "", 0},
+		{"cleave prune --dry-run", "1 unused image", 0},
 		{"cleave plan", "If imagefs.available were short", 0},
 		{"cleave gc --dry-run", "Nothing was deleted", 0},
 		{"cleave requests", "small-1", 0},

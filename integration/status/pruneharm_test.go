@@ -31,7 +31,7 @@ func (n prunedNode) registryAnswers(code int) (restore func()) {
 	n.t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(code) }))
 	n.t.Cleanup(server.Close)
-	hosts := filepath.Join(n.Run.Dir(), "certs")
+	hosts := n.HostsDir()
 	testnode.Must(n.t, os.WriteFile(filepath.Join(hosts, "_default", "hosts.toml"), fmt.Appendf(nil, "server = %q", server.URL), 0o600))
 	return func() { testnode.Must(n.t, n.Registry.WriteHosts(hosts)) }
 }

@@ -168,12 +168,15 @@ func (n *Node) startRegistry(ctx context.Context, lean bool) error {
 	return err
 }
 
+// HostsDir is containerd's registry.config_path.
+func (n *Node) HostsDir() string { return filepath.Join(n.Run.Dir(), "certs") }
+
 func (n *Node) makeRuntime(o Options) error {
 	r := runtime.Options{
 		Dir:          filepath.Join(n.Run.Dir(), "ctd"),
 		Containerd:   o.Containerd,
 		Shim:         o.Shim,
-		CertsDir:     filepath.Join(n.Run.Dir(), "certs"),
+		CertsDir:     n.HostsDir(),
 		SandboxImage: PauseImage,
 		Cgroup:       n.Run.Cgroup(),
 		Env:          n.Run.Env(),

@@ -98,7 +98,7 @@ func (n *Node) Keep(ctx context.Context) (About, error) {
 	if err := os.WriteFile(filepath.Join(a.Dir, aboutFile), append(text, '\n'), 0o600); err != nil {
 		return a, fmt.Errorf("keep the lab: %w", err)
 	}
-	return a, n.run.Keep(ctx)
+	return a, errors.Join(n.keepRegistry(ctx), n.run.Keep(ctx))
 }
 
 // Kept lists the kept labs. For a lab whose description is lost only its folder is set.

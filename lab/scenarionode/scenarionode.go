@@ -31,7 +31,6 @@ import (
 	"github.com/cleave-cri/cleave/lab/controlplane"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/fakekubelet"
-	"github.com/cleave-cri/cleave/lab/image"
 	"github.com/cleave-cri/cleave/lab/node"
 	"github.com/cleave-cri/cleave/lab/pod"
 	"github.com/cleave-cri/cleave/lab/podapi"
@@ -267,17 +266,8 @@ func settings(k scenario.Kubelet) map[string]any {
 
 // image pushes an image to the registry and, if it should be present, pulls it on the node.
 func (n *Node) image(ctx context.Context, spec *scenario.Image) error {
-	var layers []image.Layer
-	for _, l := range spec.Layers {
-		// Its size counts twice: unpacked, and as a blob.
-		layers = append(layers, image.Layer{Name: l.Name, Bytes: l.Bytes / 2, Files: l.Inodes})
-	}
-	built, err := image.Payload(spec.Name, layers)
-	if err != nil {
-		return err
-	}
 	ref := Reference(spec.Name)
-	if _, err := n.Registry.Push(ctx, ref, built); err != nil {
+	if err := push(ctx, n.Registry, spec); err != nil {
 		return err
 	}
 	if !spec.OnNode {
