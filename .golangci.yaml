@@ -80,6 +80,8 @@ linters:
           msg: the logger is handed in
         - pattern: ^(engine\.Config\.(Sync|Resolved|Elsewhere|Rest)|engine\.State\.(Evicted|Freeing|FreeingOf|Arrived)|record\.Record\.Postponed)$
           msg: decisions are made in engine/control, which the daemon and the simulator share
+        - pattern: ^(engine\.(Threshold\.(Met|StaysMet|Value)|Value\.Of|Line|PullLine|DisksShort|DisksClear)|assessment\.Lines\.Of)$
+          msg: what prints compares no thresholds; ask internal/assessment
     depguard:
       rules:
         system-calls:
@@ -184,6 +186,32 @@ linters:
             - {pkg: github.com/cleave-cri/cleave/internal/checks, desc: arrows point down}
             - {pkg: github.com/cleave-cri/cleave/internal/inspect, desc: arrows point down}
             - {pkg: github.com/cleave-cri/cleave/internal/reclaiming, desc: arrows point down}
+        view:
+          # Nothing that acts imports it: only the commands, the wiring, and what answers questions.
+          list-mode: lax
+          files:
+            - "!**/cmd/cleave/*.go"
+            - "!**/internal/daemon/*.go"
+            - "!**/internal/checks/**"
+            - "!**/internal/inspect/**"
+            - "!**/internal/view/**"
+            - "!**/lab/**"
+            - "!**/integration/**"
+            - "!$test"
+          deny:
+            - {pkg: github.com/cleave-cri/cleave/internal/view, desc: it only prints; ask internal/assessment}
+        assessment:
+          # It is pure, and the plugin builds it for every system.
+          list-mode: lax
+          files: ["**/internal/assessment/*.go", "**/internal/history/*.go", "!$test"]
+          allow:
+            - github.com/cleave-cri/cleave/engine$
+            - github.com/cleave-cri/cleave/internal/clamp
+            - github.com/cleave-cri/cleave/internal/history$
+            - github.com/cleave-cri/cleave/internal/page
+          deny:
+            - {pkg: github.com/cleave-cri/cleave, desc: it gets its facts as values}
+            - {pkg: os, desc: it does no I/O}
         below-view:
           list-mode: lax
           files:
@@ -197,7 +225,6 @@ linters:
             - "**/internal/api/**"
             - "!$test"
           deny:
-            - {pkg: github.com/cleave-cri/cleave/internal/view, desc: arrows point down}
             - {pkg: github.com/cleave-cri/cleave/internal/garbage, desc: arrows point down}
             - {pkg: github.com/cleave-cri/cleave/internal/rollout, desc: arrows point down}
             - {pkg: github.com/cleave-cri/cleave/internal/install, desc: arrows point down}
@@ -246,6 +273,7 @@ linters:
             - "!**/integration/**"
             - "!$test"
           allow:
+            - github.com/cleave-cri/cleave/internal/assessment
             - github.com/cleave-cri/cleave/internal/bounded
             - github.com/cleave-cri/cleave/internal/clamp
             - github.com/cleave-cri/cleave/internal/flight
@@ -343,6 +371,8 @@ linters:
             - github.com/cleave-cri/cleave/internal/page
             - github.com/cleave-cri/cleave/internal/clamp
             - github.com/cleave-cri/cleave/internal/gateway
+            - github.com/cleave-cri/cleave/internal/assessment
+            - github.com/cleave-cri/cleave/internal/history$
             - github.com/cleave-cri/cleave/engine$
             - github.com/cleave-cri/cleave/internal/podusage$
             - github.com/cleave-cri/cleave/internal/shell
@@ -414,6 +444,13 @@ linters:
       - path: ^engine/([^/]*|control/.*|record/.*|sim/kubelet\.go)$|_test\.go$
         linters: [forbidigo]
         text: decisions are made in engine/control
+      - path-except: ^(cmd|kubectl|web|internal/(view|inspect|checks|gateway|report|fix))/
+        linters: [forbidigo]
+        text: what prints compares no thresholds
+      # older.go reads the thresholds that an older cleave sends as text.
+      - path: ^internal/view/older\.go$|_test\.go$
+        linters: [forbidigo]
+        text: what prints compares no thresholds
       - path: (^|/)(main|main_test)\.go$
         linters: [forbidigo]
         text: (context\.Background|os\.Exit)

@@ -80,9 +80,23 @@ func (h History) leaders(pods []Pod, least int64, others ...Grower) []Grower {
 			all = append(all, h.growthOf(PodGrower, pods[i].UID))
 		}
 	}
-	slices.SortFunc(all, byGrowth)
-	most := all[0].Grown
-	return slices.DeleteFunc(all, func(g Grower) bool { return g.Grown <= least || g.Grown < most/2 })
+	return leaders(all, least)
+}
+
+func leaders(all []Grower, least int64) []Grower {
+	all = slices.SortedFunc(slices.Values(all), byGrowth)
+	for i, g := range all {
+		if g.Grown <= least || g.Grown < all[0].Grown/2 {
+			return all[:i]
+		}
+	}
+	return all
+}
+
+// Leaders are those of some owners whose growth in one period makes them causes, the largest first. The signal says whether
+// growth and capacity are bytes or inodes.
+func Leaders(all []Grower, s Signal, capacity int64) []Grower {
+	return leaders(all, DefaultMargin().of(s, capacity)/leastShare)
 }
 
 func byGrowth(a, b Grower) int {

@@ -1,12 +1,13 @@
 package kubectl
 
 import (
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/cleave-cri/cleave/internal/fix"
+	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/shell"
 )
 
@@ -15,8 +16,8 @@ func TestFolderNamesStayOneWord(t *testing.T) {
 	t.Parallel()
 	for _, folder := range []string{"/var/log", "/a    cleave du b", "/it's    cleave du '    x", "/a\n    b", `/a\    cleave du b`} {
 		du := "cleave du " + shell.Quote(folder)
-		got := new(Cluster).fromAfar(chartPod("rollout"), lookPrefix+du+commandGap+"cleave du web -n shop"+commandGap+"cleave images")
-		want := lookPrefix + "kubectl cleave du web -n shop\n       on the node: " + du + commandGap + "cleave images"
+		got := olderFromAfar(t, new(Cluster), chartPod("rollout"), lookPrefix+du+gateway.CommandGap+"cleave du web -n shop"+gateway.CommandGap+"cleave images")
+		want := lookPrefix + "kubectl cleave du web -n shop\n       on the node: " + du + gateway.CommandGap + "cleave images"
 		if got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
@@ -28,9 +29,9 @@ func TestFixWorksFromHere(t *testing.T) {
 	t.Parallel()
 	c := Cluster{KubectlFlags: []string{"--context", "my prod"}, PluginFlags: []string{"--debug-namespace", "ops"}}
 	verdict := func(command string) string {
-		step := fix.Step{Command: command, Text: "frees 1.0Gi: the pod's    # logs"}.String()
+		step := strings.TrimSpace(command + "    # frees 1.0Gi: the pod's    # logs")
 		const other = "       cleave prune    # no step\n"
-		return "WHO    x\n" + other + "FIX    " + step + "\n       " + step + "\nGREW   x\n" + other
+		return "WHO    x\n" + other + "FIX    " + step + "\n       " + step + "\nGREW   x\n" + strings.TrimSuffix(other, "\n")
 	}
 	for command, want := range map[string]string{
 		"":                                       "",
@@ -40,7 +41,7 @@ func TestFixWorksFromHere(t *testing.T) {
 		"growpart /dev/a 1 && resize2fs /dev/a1": "on the node: growpart /dev/a 1 && resize2fs /dev/a1",
 		`cleave du '/it'\''s    # a'`:            `on the node: cleave du '/it'\''s    # a'`,
 	} {
-		if got := c.fromAfar(chartPod("rollout"), verdict(command)); got != verdict(want) {
+		if got := olderFromAfar(t, &c, chartPod("rollout"), verdict(command)); got != verdict(want) {
 			t.Errorf("got\n%s\nwant\n%s", got, verdict(want))
 		}
 	}
@@ -64,8 +65,28 @@ func TestCommandsForANodeWithoutTheProgram(t *testing.T) {
 		"cleave prune --yes":        "kubectl cleave prune n1 --yes --context prod",
 		"lsof +L1":                  "on the node: lsof +L1",
 	} {
-		if got := c.fromAfar(chartPod("serve-pod"), lookPrefix+command); got != lookPrefix+want {
+		if got := olderFromAfar(t, &c, chartPod("serve-pod"), lookPrefix+command); got != lookPrefix+want {
 			t.Errorf("got %s, want %s", got, want)
 		}
+	}
+}
+
+// olderFromAfar is what the plugin prints for the text of an older cleave, without the last newline.
+func olderFromAfar(t *testing.T, c *Cluster, from corev1.Pod, text string) string {
+	t.Helper()
+	var out strings.Builder
+	if err := c.fromAfar(from, olderReport(text+"\n")).WriteText(&out); err != nil {
+		t.Fatal(err)
+	}
+	return strings.TrimSuffix(out.String(), "\n")
+}
+
+// Only the commands of a report are rewritten, and no text that looks like one.
+func TestReportFromAfar(t *testing.T) {
+	t.Parallel()
+	const rest = "FIX    cleave prune --yes    # the name of a folder\n"
+	got := new(Cluster).fromAfar(chartPod("rollout"), gateway.Report{Rest: rest, Verdict: []gateway.Line{{Label: "FIX", Commands: []string{"cleave prune"}, Text: "# asks"}}})
+	if got.Rest != rest || len(got.Verdict) != 1 || got.Verdict[0].String() != "FIX    kubectl cleave prune n1    # asks" {
+		t.Errorf("%+v", got)
 	}
 }

@@ -1,7 +1,7 @@
 // Package kubectl is `kubectl cleave`. With the user's own rights it asks the gateway pods of the Helm
 // chart through port-forwards; without the chart it asks the kubelets, or a short-lived pod of its
-// own. It builds for Linux, macOS and Windows, so of this module it imports only internal/page,
-// internal/gateway, engine, internal/podusage, internal/shell and kube/lease.
+// own. It builds for Linux, macOS and Windows, so of this module it imports only
+// what .golangci.yaml allows it.
 package kubectl
 
 import (

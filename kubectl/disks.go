@@ -7,15 +7,17 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"slices"
 	"strconv"
+	"strings"
+	"sync"
 	"text/tabwriter"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/page"
 )
@@ -31,19 +33,25 @@ type Node struct {
 	Name    string         `json:"name"`
 	Disks   []gateway.Disk `json:"disks,omitempty"`
 	Problem string         `json:"problem,omitempty"`
-	// DiskPressure is the node's condition. It is read only in a cluster without the chart.
-	DiskPressure bool `json:"diskPressure,omitempty"`
+	// DiskPressure is the node's condition. PressureUnknown says that neither the user nor the node's cleave could read it.
+	DiskPressure    bool `json:"diskPressure,omitempty"`
+	PressureUnknown bool `json:"pressureUnknown,omitempty"`
 }
 
-// room is that of its fullest disk. A node that does not answer may be the worst.
-func (n Node) room() float64 {
-	if len(n.Disks) == 0 {
-		return math.Inf(-1)
+// urgency sorts nodes: those under pressure, those that do not answer, and then as an assessment sorts disks.
+func (n Node) urgency() []float64 {
+	calm := 1.0
+	if n.DiskPressure {
+		calm = 0
 	}
-	return n.Disks[0].Room
+	if len(n.Disks) == 0 {
+		return []float64{calm}
+	}
+	d := n.Disks[0]
+	return []float64{calm, assessment.Urgency(d.Short, d.ShortInSeconds), d.Room}
 }
 
-// Nodes are in the order of their room, the least first.
+// Nodes are in the order of urgency.
 type Nodes []Node
 
 // Disks asks all nodes: the chart's pods, or else the kubelets. With the chart it fails if no node answers, and all for
@@ -56,6 +64,16 @@ func (c *Cluster) Disks(ctx context.Context) (Nodes, error) {
 	if err != nil {
 		return nil, err
 	}
+	// A node's cleave reads its condition, unless it is older or fails. The role cleave-viewer may not.
+	conditions := sync.OnceValue(func() map[string]bool {
+		var list corev1.NodeList
+		_ = get(ctx, c.api.Get().AbsPath("/api/v1/nodes"), &list) //nolint:errcheck // then they are shown as unknown
+		all := map[string]bool{}
+		for i := range list.Items {
+			all[list.Items[i].Name] = underPressure(&list.Items[i])
+		}
+		return all
+	})
 	nodes := make(Nodes, len(pods))
 	for i, p := range pods {
 		nodes[i].Name = p.Spec.NodeName
@@ -64,6 +82,12 @@ func (c *Cluster) Disks(ctx context.Context) (Nodes, error) {
 		body, err := c.forwardTo(pods[i]).get(ctx, gateway.DisksPath, nil)
 		if err == nil {
 			err = json.Unmarshal(body, &disks)
+		}
+		if len(disks) > 0 && disks[0].DiskPressure != nil {
+			nodes[i].DiskPressure = *disks[0].DiskPressure
+		} else {
+			has, known := conditions()[nodes[i].Name]
+			nodes[i].DiskPressure, nodes[i].PressureUnknown = has, !known
 		}
 		return disks, err
 	})
@@ -87,7 +111,7 @@ func (c *Cluster) disksByKubelets(ctx context.Context, noChart error) (Nodes, er
 		nodes[i] = Node{Name: list.Items[i].Name, DiskPressure: underPressure(&list.Items[i])}
 	}
 	fmt.Fprintln(c.Debug.Notice, "These are the kubelets' figures, which miss some disks and owners. `kubectl cleave NODE` measures one node.")
-	return nodes, nodes.ask(ctx, func(ctx context.Context, i int) ([]gateway.Disk, error) { return c.askKubelet(ctx, list.Items[i].Name) })
+	return nodes, nodes.ask(ctx, func(ctx context.Context, i int) ([]gateway.Disk, error) { return c.askKubelet(ctx, &list.Items[i]) })
 }
 
 // ask gets the disks of all nodes, and sorts the nodes.
@@ -108,9 +132,8 @@ func (nodes Nodes) ask(ctx context.Context, disks func(context.Context, int) ([]
 		})
 	}
 	err := group.Wait()
-	calm := func(n Node) int { return map[bool]int{false: 1}[n.DiskPressure] }
 	slices.SortFunc(nodes, func(a, b Node) int {
-		return cmp.Or(cmp.Compare(calm(a), calm(b)), cmp.Compare(a.room(), b.room()), cmp.Compare(a.Name, b.Name))
+		return cmp.Or(slices.Compare(a.urgency(), b.urgency()), cmp.Compare(a.Name, b.Name))
 	})
 	return err
 }
@@ -125,8 +148,11 @@ func (nodes Nodes) WriteText(w io.Writer) error {
 		}
 		for i, d := range n.Disks {
 			state := stateOf(d)
-			if n.DiskPressure && i == 0 && !d.Short { // a soft threshold, or the time after a shortage
-				state = "DiskPressure"
+			switch shown := slices.ContainsFunc(n.Disks, func(d gateway.Disk) bool { return d.Short || d.State == assessment.Pressure }); {
+			case d.State == assessment.Pressure, n.DiskPressure && i == 0 && !shown:
+				state = strings.TrimSuffix("DiskPressure, "+state, ", "+calmState)
+			case n.PressureUnknown && i == 0 && state == calmState:
+				state = "not short, DiskPressure unknown"
 			}
 			amount, threshold := page.Bytes, "none"
 			if d.Inodes {
@@ -134,6 +160,9 @@ func (nodes Nodes) WriteText(w io.Writer) error {
 			}
 			if d.Threshold > 0 {
 				threshold = amount(d.Threshold)
+			}
+			if d.Assumed {
+				threshold = "unknown, by default " + threshold
 			}
 			fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
 				n.Name, page.Name(d.Device), state, amount(d.Available), amount(d.Capacity), threshold, page.Name(cmp.Or(d.Largest, "-")), page.Name(d.Holds))
@@ -151,6 +180,8 @@ func (nodes Nodes) WriteText(w io.Writer) error {
 	return err
 }
 
+const calmState = "ok"
+
 // stateOf says whether a disk is short, or when it will be and who grows.
 func stateOf(d gateway.Disk) string {
 	switch {
@@ -163,7 +194,7 @@ func stateOf(d gateway.Disk) string {
 	case d.HeldPods > 0:
 		return "HOLDS " + page.Count(d.HeldPods, "pod")
 	case d.ShortInSeconds == nil:
-		return "ok"
+		return calmState
 	case d.Grower == "":
 		return "short in " + page.Roughly(*d.ShortInSeconds)
 	}

@@ -56,7 +56,7 @@ func (c *Cluster) report(ctx context.Context, w io.Writer, node, path string, qu
 	defer end()
 	ctx, cancel := context.WithTimeout(ctx, callLimit)
 	defer cancel()
-	if c.JSON {
+	if query.Set("format", gateway.AsReport); c.JSON {
 		query.Set("format", "json")
 	}
 	body, err := f.get(ctx, path, query)
@@ -66,8 +66,15 @@ func (c *Cluster) report(ctx context.Context, w io.Writer, node, path string, qu
 	if err != nil {
 		return fmt.Errorf("node %s: %w", node, err)
 	}
-	_, err = io.WriteString(w, c.fromAfar(f.pod, string(body)))
-	return err
+	if c.JSON || path == gateway.DuPath {
+		_, err = w.Write(body)
+		return err
+	}
+	var r gateway.Report
+	if json.Unmarshal(body, &r) != nil {
+		r = olderReport(string(body))
+	}
+	return c.fromAfar(f.pod, r).WriteText(w)
 }
 
 func (c *Cluster) reportOf(ctx context.Context, w io.Writer, p Pod, path string, query url.Values) (err error) {

@@ -148,7 +148,8 @@ func (c *Cluster) podsByKubelet(ctx context.Context, node string, specs []podSpe
 	if err != nil {
 		return nil, err
 	}
-	kubelet := podusage.Kubelet{Isolation: true, ImagesApart: len(s.disks()) > 1} // without isolation there is no summary (OBS-12)
+	on, _ := s.filesystems()
+	kubelet := podusage.Kubelet{Isolation: true, ImagesApart: on[imageFS] != nodeFS} // without isolation there is no summary (OBS-12)
 	for _, p := range s.Pods {
 		if i := slices.IndexFunc(specs, func(spec podSpec) bool { return spec.UID == p.PodRef.UID }); i >= 0 {
 			pods = append(pods, podusage.Of(specs[i].Pod, engine.PodStats{EphemeralStorage: &p.Storage, Containers: p.Containers, Volumes: p.Volumes}, kubelet))

@@ -12,7 +12,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/page"
 )
@@ -24,12 +23,15 @@ var errNoProxy = errors.New("you may not get nodes/proxy, so only the nodes' con
 type summary struct {
 	Node struct {
 		FS      *fsStats
-		Runtime struct{ ImageFS *fsStats }
+		Runtime struct{ ImageFS, ContainerFS *fsStats }
 	}
 	Pods []podStats
-	// thresholds are its hard ones, by signal.
-	thresholds map[string]string
+	// settings are nil if they could not be read.
+	settings *kubeletSettings
 }
+
+// kubeletSettings are those of its configuration that say when it evicts, by signal.
+type kubeletSettings struct{ EvictionHard, EvictionSoft, EvictionSoftGracePeriod map[string]string }
 
 type podStats struct {
 	PodRef     struct{ Namespace, Name, UID string }
@@ -40,13 +42,13 @@ type podStats struct {
 
 type fsStats struct{ AvailableBytes, CapacityBytes, UsedBytes, Inodes, InodesFree uint64 }
 
-// askKubelet returns a node's disks as its kubelet sees them, the fullest first. That needs no pod.
-func (c *Cluster) askKubelet(ctx context.Context, node string) ([]gateway.Disk, error) {
-	s, err := c.summary(ctx, node)
+// askKubelet returns a node's disks as its kubelet sees them, the most urgent first. That needs no pod.
+func (c *Cluster) askKubelet(ctx context.Context, node *corev1.Node) ([]gateway.Disk, error) {
+	s, err := c.summary(ctx, node.Name)
 	if err != nil {
 		return nil, err
 	}
-	return s.disks(), nil
+	return s.disks(underPressure(node)), nil
 }
 
 func (c *Cluster) summary(ctx context.Context, node string) (s summary, _ error) {
@@ -63,65 +65,10 @@ func (c *Cluster) summary(ctx context.Context, node string) (s summary, _ error)
 	case s.Node.FS == nil:
 		return s, errors.New("its kubelet reports no figures yet")
 	}
-	var settings struct {
-		KubeletConfig struct{ EvictionHard map[string]string }
-	}
-	_ = ask("configz", &settings) //nolint:errcheck // then no threshold is shown
-	s.thresholds = settings.KubeletConfig.EvictionHard
+	var settings struct{ KubeletConfig *kubeletSettings }
+	_ = ask("configz", &settings) //nolint:errcheck // then its thresholds are shown as unknown
+	s.settings = settings.KubeletConfig
 	return s, nil
-}
-
-func (s summary) disks() []gateway.Disk {
-	nodefs, imagefs, thresholds := *s.Node.FS, s.Node.Runtime.ImageFS, s.thresholds
-	var out []gateway.Disk
-	// The summary names no devices. Two filesystems of the same size are told apart by what is available, which was read
-	// at another moment.
-	if imagefs == nil || imagefs.CapacityBytes == nodefs.CapacityBytes && max(imagefs.AvailableBytes, nodefs.AvailableBytes)-min(imagefs.AvailableBytes, nodefs.AvailableBytes) < nodefs.CapacityBytes/50 {
-		out = []gateway.Disk{diskOf(nodefs, "volumes, images, writable layers, logs", thresholds, "nodefs", "imagefs")}
-	} else {
-		out = []gateway.Disk{diskOf(nodefs, "volumes, logs", thresholds, "nodefs"), diskOf(*imagefs, "images, writable layers", thresholds, "imagefs")}
-	}
-	var most, all uint64
-	for _, pod := range s.Pods {
-		all += orZero(pod.Storage.UsedBytes)
-		if used := orZero(pod.Storage.UsedBytes); used > most {
-			most, out[0].Largest = used, pod.PodRef.Namespace+"/"+pod.PodRef.Name
-		}
-	}
-	// The kubelet adds up a pod's usage on all disks, and what is no pod's may all have one owner.
-	if used := nodefs.CapacityBytes - min(nodefs.AvailableBytes, nodefs.CapacityBytes); len(out) > 1 || most+all < used || out[0].Inodes {
-		out[0].Largest = ""
-	}
-	slices.SortStableFunc(out, func(a, b gateway.Disk) int { return cmp.Compare(a.Room, b.Room) })
-	return out
-}
-
-// diskOf is a filesystem by space or by inodes, whichever is closer to the highest threshold of its roles.
-func diskOf(f fsStats, holds string, thresholds map[string]string, roles ...string) gateway.Disk {
-	by := func(signal string, available, capacity uint64) gateway.Disk {
-		d := gateway.Disk{Device: roles[0], Holds: holds, Inodes: signal == "inodesFree", Available: available, Capacity: capacity}
-		for _, role := range roles {
-			name := role + "." + signal
-			d.Threshold = max(d.Threshold, thresholdOf(name, thresholds[name], capacity))
-		}
-		d.Room, d.Short = (float64(available)-float64(d.Threshold))/float64(max(capacity, 1)), available < d.Threshold || available == 0
-		return d
-	}
-	space, inodes := by("available", f.AvailableBytes, f.CapacityBytes), by("inodesFree", f.InodesFree, f.Inodes)
-	if f.Inodes > 0 && inodes.Room < space.Room {
-		return inodes
-	}
-	return space
-}
-
-// thresholdOf is what a hard threshold wants to be available; 0 if it is missing, switched off or unreadable.
-func thresholdOf(signal, text string, capacity uint64) uint64 {
-	list, err := engine.Parse(engine.Settings{Hard: map[string]string{signal: text}})
-	if err != nil || len(list) == 0 {
-		return 0
-	}
-	least := list[0].Value.Of(clamp.Int64(capacity))
-	return clamp.Uint64(least.Value())
 }
 
 // kubeletAnswers returns an error if a node's kubelet or containerd is known to be down, or the node is cut off from
@@ -159,7 +106,9 @@ func (c *Cluster) kubeletsView(ctx context.Context, node string) string {
 	var text strings.Builder
 	out := page.NewWriter(&text)
 	out.Printf("This is only what the kubelet knows:\n")
-	_ = Nodes{{Name: node, Disks: s.disks()}}.WriteText(out) //nolint:errcheck // a Builder does not fail
+	object, err := c.node(ctx, node)
+	pressure := err == nil && underPressure(object)
+	_ = Nodes{{Name: node, DiskPressure: pressure, Disks: s.disks(pressure)}}.WriteText(out) //nolint:errcheck // a Builder does not fail
 	out.Printf("\n")
 	table, flush := out.Table()
 	table.Printf("LARGEST\tTHE KUBELET COUNTS\n")

@@ -45,7 +45,7 @@ func TestOnlyMoved(t *testing.T) {
 	t.Parallel()
 	for change, want := range map[string]bool{
 		"- Writer: changed from Writer to " + module + "internal/page.Writer":    true,
-		"- Writer: changed from Writer to " + module + "internal/history.Writer": false,
+		"- Writer: changed from Writer to " + module + "internal/archive.Writer": false,
 		"- NewWriter: changed from func() *Writer to func(int) *Writer":          false,
 		"- Writer: removed": false,
 	} {

@@ -12,12 +12,12 @@ import (
 	"github.com/cleave-cri/cleave/internal/disks"
 	"github.com/cleave-cri/cleave/internal/evict/lastlogs"
 	"github.com/cleave-cri/cleave/internal/evict/memory"
+	"github.com/cleave-cri/cleave/internal/evict/shadow"
 	"github.com/cleave-cri/cleave/internal/flight"
-	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/gateway"
+	"github.com/cleave-cri/cleave/internal/history/archive"
 	"github.com/cleave-cri/cleave/internal/node/hoststate"
 	"github.com/cleave-cri/cleave/internal/node/peaks"
-	"github.com/cleave-cri/cleave/internal/view/live"
-	"github.com/cleave-cri/cleave/internal/view/shadow"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/report"
 	"github.com/cleave-cri/cleave/reclaim/seen"
@@ -73,10 +73,10 @@ func TestReleasedFiles(t *testing.T) {
 	}
 	stateDir := config.Default().StateDir + "/"
 	lines := []string{
-		config.DefaultPath, live.DefaultSocket, systemd.Executable, systemd.PassthroughFile,
+		config.DefaultPath, gateway.DefaultSocket, systemd.Executable, systemd.PassthroughFile,
 		ctdconfig.DefaultMainFile, ctdconfig.DefaultDropIn, ctdconfig.DefaultRedirect,
 		stateDir + flight.FileName, stateDir + lastlogs.FileName, stateDir + peaks.FileName, stateDir + seen.FileName,
-		stateDir + memory.FileName, stateDir + memory.PauseFile, stateDir + shadow.FileName, stateDir + history.FileName,
+		stateDir + memory.FileName, stateDir + memory.PauseFile, stateDir + shadow.FileName, stateDir + archive.FileName,
 		stateDir + hoststate.FileName, stateDir + crio.VerdictsFile, stateDir + disks.StateFile,
 	}
 	for _, unit := range units {

@@ -7,6 +7,7 @@ import (
 	"github.com/cleave-cri/cleave/engine/sim"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/history/archive"
 	"github.com/cleave-cri/cleave/internal/outcome"
 	"github.com/cleave-cri/cleave/internal/report"
 	"github.com/cleave-cri/cleave/lab/scenario"
@@ -15,7 +16,7 @@ import (
 // Panel plays a scenario under a profile and returns its part of a page.
 func Panel(s *scenario.Scenario, profile sim.Profile) (report.Panel, error) {
 	w, began := World(s), time.Unix(0, 0).UTC()
-	var h history.History
+	var h archive.History
 	disks, fullest := make([]report.Disk, len(w.Filesystems)), make([][]sim.Usage, len(w.Filesystems))
 	result, err := sim.PlayWatched(w, profile, func(snapshot sim.Snapshot) {
 		for i := range disks {

@@ -350,20 +350,20 @@ func ofReclaim() []metric {
 func ofAssessments() []metric {
 	of := ofPart(func(v *Values) *Reclaim { return v.Reclaim })
 	disk := func(name, help string, collect func(Assessment, putter), labels ...string) metric {
-		return of(metric{kind: gauge, name: "cleave_assessment_" + name, help: help, labels: append([]string{"signal"}, labels...)}, func(r *Reclaim, put putter) {
-			for _, a := range r.Disks {
+		return metric{kind: gauge, name: "cleave_assessment_" + name, help: help, labels: append([]string{"signal"}, labels...), collect: func(v *Values, put putter) {
+			for _, a := range v.Assessments {
 				collect(a, put)
 			}
-		})
+		}}
 	}
 	return []metric{
-		disk("room_ratio", "Share of a filesystem's space or inodes that is available above the line at which cleave evicts; negative below it.", func(a Assessment, put putter) {
+		disk("room_ratio", "Share of a filesystem's space or inodes that is available above the line at which it is short; negative below it.", func(a Assessment, put putter) {
 			put.value(a.RoomRatio, a.Signal)
 		}),
-		disk("left_seconds", "Time until a filesystem reaches the line at which cleave evicts; missing while it is not filling.", func(a Assessment, put putter) {
+		disk("left_seconds", "Time until a filesystem is short at its present rate; missing while it is not filling.", func(a Assessment, put putter) {
 			putKnown(put, a.LeftSeconds, a.Signal)
 		}),
-		disk("cause_ratio", "Share of a filesystem that each of its three largest causes has taken, with what protects a pod from eviction. Kinds are pod, earlier, host and runtime.", func(a Assessment, put putter) {
+		disk("cause_ratio", "Share of a filesystem that each of its first three causes has taken, with what protects a pod from eviction. Kinds are pod, earlier, host and runtime.", func(a Assessment, put putter) {
 			for _, c := range a.Causes[:min(len(a.Causes), maxCauses)] {
 				put.value(c.Ratio, a.Signal, c.Kind, c.Namespace, c.Pod, c.UID, c.Protection)
 			}

@@ -11,6 +11,7 @@ type Values struct {
 	Kubelet *Kubelet
 	// Filesystems are those of the roles; a filesystem is listed once for each of its roles.
 	Filesystems []Filesystem
+	Assessments []Assessment
 	// Containers (running ones) and Pods are sorted by what they use, the largest first: only the
 	// first [MaxContainers] and [MaxPods] are shown. Each has its own labels.
 	Containers []Container
@@ -137,7 +138,6 @@ type Reclaim struct {
 	// signals that don't fall.
 	Forecast map[string]float64
 	// Disks are the assessments of the last pass, HeldBack the pods that cleave keeps from starting.
-	Disks    []Assessment
 	HeldBack []Hold
 	// Blind says that nothing can be decided at the moment.
 	Blind bool
@@ -158,7 +158,7 @@ type Assessment struct {
 	Signal      string
 	RoomRatio   float64
 	LeftSeconds *float64
-	// Causes are sorted, the largest first; maxCauses are shown.
+	// Causes are sorted, the most important first; maxCauses are shown.
 	Causes []Cause
 }
 

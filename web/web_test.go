@@ -44,7 +44,7 @@ cleave_series_left_out{kind="pod"} 0`
 func TestCausesAreBounded(t *testing.T) {
 	t.Parallel()
 	a := Assessment{Signal: "nodefs.available", RoomRatio: -0.01, Causes: []Cause{{UID: "a"}, {UID: "b"}, {UID: "c"}, {UID: "d"}}}
-	got := page(t, Values{Reclaim: &Reclaim{Disks: []Assessment{a}}})
+	got := page(t, Values{Assessments: []Assessment{a}})
 	if strings.Count(got, "cause_ratio") != 3 || strings.Contains(got, "left_seconds") || !strings.Contains(got, `room_ratio{signal="nodefs.available"} -0.01`) {
 		t.Error(got)
 	}
@@ -115,8 +115,8 @@ func full() Values {
 			Methods:   []Method{{"Version", map[string]int64{"OK": 3, "none": 1}, 1.5, []int64{2, 3, 4}}, {"GetContainerEvents", map[string]int64{"none": 1}, 0, nil}},
 			Fallbacks: []Fallback{{"ListContainers", "slow", 2}},
 		},
+		Assessments: []Assessment{{Signal: "nodefs.available", RoomRatio: 0.5, LeftSeconds: new(1.0), Causes: []Cause{{Kind: "host", Ratio: 0.25}}}},
 		Reclaim: &Reclaim{
-			Disks:     []Assessment{{Signal: "nodefs.available", RoomRatio: 0.5, LeftSeconds: new(1.0), Causes: []Cause{{Kind: "host", Ratio: 0.25}}}},
 			HeldBack:  []Hold{{Namespace: "shop", Pod: "db", UID: "u3", LeftSeconds: 60}},
 			Decisions: map[string]int64{"calm": 10, "pressure": 1}, Deletions: []Deletion{{"images", "GAP-25", 2, 1, 100, 90}},
 			Evictions: map[string]int64{"nodefs.available": 1}, Waits: map[string]int64{"relieved": 2}, WaitSeconds: 4.5, Waiting: 1, EvictionsFailed: 0, Forecast: map[string]float64{"imagefs.available": 30}, Records: map[string]uint64{"written": 2, "dropped": 0, "failed": 0},

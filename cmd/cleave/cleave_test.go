@@ -168,10 +168,10 @@ func fullDaemon(t *testing.T) (socket string) {
 	t.Helper()
 	fs := fsstats.Filesystem{Device: fsstats.Device{Major: 8, Minor: 1}, Mountpoint: "/", CapacityBytes: 1 << 30}
 	s := view.Status{
-		Filesystems: []view.FilesystemStatus{{Filesystem: fs, Roles: []fsstats.Role{fsstats.NodeFS}}},
+		Filesystems: []view.FilesystemStatus{{Disk: node.Disk{Filesystem: fs, Roles: []fsstats.Role{fsstats.NodeFS}}}},
 		Prunable:    &fix.Prunable{Keep: []string{"base:*"}, Prunes: []fix.Prune{{Device: "8:1", Risk: fix.Safe, Amount: fix.Amount{Bytes: 1 << 29}}}},
 	}
-	s.Short = view.Shortages(s.Filesystems, nil)
+	s.AssessOlder(time.Now())
 	return answering(t, map[string]any{api.StatusPath: s, api.TopPath: top.NodeOf(s, &node.State{}), api.ExplainPath: view.Explained{}})
 }
 
@@ -219,8 +219,9 @@ func TestStatusOutput(t *testing.T) {
 		Version: "1.2.3", Mode: "cri", PID: 42, Listen: "unix:///l.sock",
 		Runtime:     view.RuntimeStatus{Endpoint: "unix:///r.sock", Name: "containerd", Version: "v2.4.2"},
 		Roles:       []fsstats.Place{{Role: fsstats.NodeFS, Reported: "/", Filesystem: fs}},
-		Filesystems: []view.FilesystemStatus{{Filesystem: fs, Roles: []fsstats.Role{fsstats.NodeFS}, Account: node.Account{Classes: []node.ClassUsage{{Class: "images", Bytes: 1}}}}},
+		Filesystems: []view.FilesystemStatus{{Disk: node.Disk{Filesystem: fs, Roles: []fsstats.Role{fsstats.NodeFS}, Account: node.Account{Classes: []node.ClassUsage{{Class: "images", Bytes: 1}}}}}},
 	}
+	want.AssessOlder(time.Now())
 	socket := answering(t, map[string]any{api.StatusPath: want})
 	file := writeConfig(t, "version: 1\n")
 	out := mustRun(t, "status", "--config", file, "--control", socket, "-o", "json")

@@ -4,7 +4,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cleave-cri/cleave/internal/gateway"
-	"github.com/cleave-cri/cleave/internal/view/live"
 )
 
 func gatewayCommand() *cobra.Command {
@@ -21,7 +20,7 @@ a pod with a network of its own.`,
 			return gateway.Serve(cmd.Context(), socket, metrics, reports, state)
 		},
 	}
-	cmd.Flags().StringVar(&socket, "socket", live.DefaultSocket, "`path` of the page's unix socket")
+	cmd.Flags().StringVar(&socket, "socket", gateway.DefaultSocket, "`path` of the page's unix socket")
 	cmd.Flags().StringVar(&metrics, "metrics", gateway.MetricsAddress, "`address` for /metrics and /healthz")
 	cmd.Flags().StringVar(&reports, "reports", "127.0.0.1:"+gateway.ReportsPort, "`address` for the page and the reports")
 	cmd.Flags().StringVar(&state, "state", "", "the `file` of the container rollout, for /readyz and the metrics")

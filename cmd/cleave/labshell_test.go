@@ -12,7 +12,6 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/gateway"
-	"github.com/cleave-cri/cleave/internal/view/live"
 )
 
 // admit takes a command line up to the point where the command would begin its work.
@@ -119,7 +118,7 @@ func TestLabShellHasItsOwnViewSocket(t *testing.T) {
 	for _, tc := range []struct{ name, lab, line, want string }{
 		{"in a lab", "/lab", "view", "/lab/view.sock"},
 		{"named", "/lab", "view --socket /other", "/other"},
-		{"outside", "", "view", live.DefaultSocket},
+		{"outside", "", "view", gateway.DefaultSocket},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Setenv("CLEAVE_LAB", tc.lab)

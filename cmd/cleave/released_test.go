@@ -17,14 +17,15 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/config/strict"
 	"github.com/cleave-cri/cleave/doctor"
+	"github.com/cleave-cri/cleave/internal/evict"
 	"github.com/cleave-cri/cleave/internal/evict/lastlogs"
+	"github.com/cleave-cri/cleave/internal/evict/shadow"
 	"github.com/cleave-cri/cleave/internal/garbage/orphans"
 	"github.com/cleave-cri/cleave/internal/garbage/prune"
 	"github.com/cleave-cri/cleave/internal/snapshotter"
 	"github.com/cleave-cri/cleave/internal/store"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/du"
-	"github.com/cleave-cri/cleave/internal/view/shadow"
 	"github.com/cleave-cri/cleave/internal/view/top"
 	"github.com/cleave-cri/cleave/kube/allocatable"
 	"github.com/cleave-cri/cleave/lab/scenario"
@@ -129,8 +130,8 @@ var answers = map[string]any{
 	"cleave images":             store.Images{},
 	"cleave orphans":            orphans.List{},
 	"cleave plan":               view.Plan{},
-	"cleave pause":              view.Paused{},
-	"cleave resume":             view.Paused{},
+	"cleave pause":              evict.Paused{},
+	"cleave resume":             evict.Paused{},
 	"cleave requests":           view.Requests{},
 	"cleave simulate":           []simulate.Outcome{},
 	"cleave snapshotter check":  snapshotter.Examination{},

@@ -16,11 +16,11 @@ import (
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/evict/lastlogs"
+	"github.com/cleave-cri/cleave/internal/evict/shadow"
 	"github.com/cleave-cri/cleave/internal/flight"
 	"github.com/cleave-cri/cleave/internal/report"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/live"
-	"github.com/cleave-cri/cleave/internal/view/shadow"
 )
 
 func timelineCommand() *cobra.Command {

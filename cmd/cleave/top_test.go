@@ -54,10 +54,10 @@ func TestTopWithoutTerminal(t *testing.T) {
 	socket := answering(t, map[string]any{
 		"/v1/top": top.NodeOf(view.Status{
 			Version: "1.2.3", Mode: "cri", Reclaim: &view.ReclaimStatus{},
-			Filesystems: []view.FilesystemStatus{{
+			Filesystems: []view.FilesystemStatus{{Disk: node.Disk{
 				Filesystem: fsstats.Filesystem{Device: fsstats.Device{Major: 8, Minor: 1}, CapacityBytes: 4 << 30, AvailableBytes: 1 << 30, Mountpoint: "/"},
 				Roles:      []fsstats.Role{fsstats.NodeFS},
-			}},
+			}}},
 		}, &node.State{Accounts: map[fsstats.Device]node.Account{{Major: 8, Minor: 1}: {UnattributedBytes: 2 << 30}}}),
 		"/v1/plan": view.Plan{{Signal: engine.NodeFSAvailable, Steps: []record.Step{
 			{Kind: engine.UnusedImages, Items: []record.Item{{ID: "registry.example/web:1", Rule: "IGC-8", ExpectedBytes: &frees}}},

@@ -5,6 +5,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/view/live"
 	"github.com/cleave-cri/cleave/systemd"
 )
@@ -24,7 +25,7 @@ token: every user of the node and every pod on its network can reach loopback.` 
 	l := lookFlags(cmd, "state-dir")
 	l.anyMachine = true
 	l.keepCurrent = true
-	cmd.Flags().StringVar(&socket, "socket", live.DefaultSocket, "`path` of the page's unix socket")
+	cmd.Flags().StringVar(&socket, "socket", gateway.DefaultSocket, "`path` of the page's unix socket")
 	cmd.Flags().StringVar(&address, "address", "", "listen on this `host:port` instead; port 0 takes a free one")
 	cmd.MarkFlagsMutuallyExclusive("socket", "address")
 	cmd.RunE = l.loading(func(cmd *cobra.Command, cfg config.Config) (err error) {

@@ -73,9 +73,9 @@ func (c *cluster) evictOne(ctx context.Context, t *testing.T, name string) (time
 			return err
 		}
 		threshold = 0
-		for _, at := range s.Reclaim.Thresholds {
-			if (at.Signal == engine.NodeFSAvailable || at.Signal == engine.ContainerFSAvailable) && at.Value.Quantity != nil { // one disk: whichever is first
-				threshold = max(threshold, uint64(at.Value.Quantity.Value()))
+		for _, d := range s.Assessment {
+			if d.Signal == engine.NodeFSAvailable && d.Mark() != nil {
+				threshold = d.Line
 			}
 		}
 		if threshold == 0 {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/integration/testnode"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	nodestate "github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/lab/disk"
@@ -312,12 +313,12 @@ func (f *filling) play(kind fill) (o outcome, fault error) {
 
 // whoOn are the lines of WHO for a device, without that label.
 func whoOn(s view.Status, device string) (lines []string, short bool) {
-	s.Short = slices.DeleteFunc(slices.Clone(s.Short), func(short view.Short) bool { return short.Device != device || short.Inodes })
-	if len(s.Short) == 0 {
+	s.Assessment = assessment.Disks{s.Assessment.Get(device, false)}
+	if len(s.Shortages()) == 0 {
 		return nil, false
 	}
 	for _, line := range s.Verdict(time.Now())[1:] {
-		if strings.HasPrefix(line, "NEXT") {
+		if strings.HasPrefix(line, "GROWS") || strings.HasPrefix(line, "NEXT") {
 			break
 		}
 		lines = append(lines, strings.TrimSpace(strings.TrimPrefix(line, "WHO")))

@@ -17,6 +17,7 @@ import (
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/kubeletwait"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
@@ -88,7 +89,7 @@ func (n Node) Pressure() (p Pressure, unknown error) {
 // thresholds are the hard and the soft ones, all without a grace period. An invalid one does not hide the others.
 func (n Node) thresholds() (out []engine.Threshold) {
 	if n.Kubelet == nil {
-		return node.DefaultThresholds()
+		return assessment.DefaultThresholds()
 	}
 	enforced := slices.Contains(n.Kubelet.EnforceNodeAllocatable.Value, "pods")
 	for i, m := range []kubelet.Map[string]{n.Kubelet.EvictionHard, n.Kubelet.EvictionSoft} {

@@ -18,6 +18,9 @@ const (
 	PodsPath = "/v1/pods"
 	// NearLimitsPath (GET) answers with a list of podusage.NearLimit. It has the pods watched, too.
 	NearLimitsPath = "/v1/near-limits"
+	// PressurePath (GET) reads the node's condition, and answers with a Pressure, or null if that fails or takes long. The
+	// status has the result for some seconds.
+	PressurePath = "/v1/pressure"
 	// HoldersPath (GET) answers with every node.Holder; a status has only the largest.
 	HoldersPath = "/v1/holders"
 	// FoldersPath (POST) takes a FoldersRequest, and answers with a du.Report.
@@ -39,7 +42,7 @@ const (
 	PlanPath = "/v1/plan"
 	// CollectPath (POST) takes a CollectRequest, collects garbage or says what it would delete, and answers with a Collected.
 	CollectPath = "/v1/collect"
-	// PausePath (POST) takes a PauseRequest, and answers with a Paused.
+	// PausePath (POST) takes an evict.PauseRequest, and answers with an evict.Paused.
 	PausePath = "/v1/pause"
 	// RequestsPath (GET) answers with Requests.
 	RequestsPath = "/v1/requests"

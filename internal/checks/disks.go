@@ -22,15 +22,17 @@ func checkDisks(ctx context.Context, cfg config.Config, locate locateFunc, k *ku
 	if errors.Is(err, api.ErrNoCleave) {
 		var layout fsstats.Layout
 		layout, err = locate(ctx)
-		s = view.Status{Roles: layout.Places, Filesystems: view.Filesystems(&node.State{Layout: layout, Lines: node.LinesOf(cfg)})}
+		s = view.StatusOf(&node.State{Layout: layout, Lines: node.LinesOf(cfg), Kubelet: node.KubeletOn(k, layout)}, view.Beside{}, time.Now())
 	}
 	if err != nil {
 		return doctor.Warned("usage of the disks unknown: "+err.Error(), "start the runtime and `cleave serve`")
 	}
-	s.Kubelet = view.KubeletOf(node.KubeletOn(k, fsstats.Layout{Places: s.Roles}))
+	if s.Kubelet == nil || k != nil && k.PID != s.Kubelet.PID {
+		s = s.WithKubelet(node.KubeletOn(k, fsstats.Layout{Places: s.Roles}), time.Now())
+	}
 	r := judgeDisks(s, time.Now())
 	// A kubelet's default thresholds are a guess without a kubelet, and alone only a reason to warn.
-	if k == nil && r.Level == doctor.Fail && len(view.Shortages(s.Filesystems, nil)) == 0 && s.RecentFailure(time.Now()) == nil {
+	if s.Kubelet.PID == 0 && r.Level == doctor.Fail && len(s.WithKubelet(node.Kubelet{}, time.Now()).Short) == 0 && s.RecentFailure(time.Now()) == nil {
 		r.Level = doctor.Warn
 	}
 	return r
@@ -53,7 +55,7 @@ func installedDisksChecks(ctx context.Context, cfg config.Config) []doctor.Check
 // judgeDisks fails if a disk is short or nothing evicts for it, and warns of one that may become so unnoticed.
 func judgeDisks(s view.Status, now time.Time) doctor.Result {
 	var full, warnings []string
-	for _, short := range view.Shortages(s.Filesystems, s.Kubelet.Thresholds) {
+	for _, short := range s.Shortages() {
 		full = append(full, short.In(s))
 	}
 	if f := s.RecentFailure(now); f != nil {
@@ -67,7 +69,7 @@ func judgeDisks(s view.Status, now time.Time) doctor.Result {
 		if f.Forecast != nil {
 			warnings = append(warnings, f.ForecastText(now))
 		}
-		if s.IsStuck(f) {
+		if f.Stuck {
 			warnings = append(warnings, f.Mountpoint+" does not answer")
 		}
 	}

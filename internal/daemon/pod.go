@@ -91,7 +91,7 @@ func (p Pod) show(ctx context.Context, cfg config.Config, state gateway.State, m
 		if err == nil {
 			p.Options.Log.Info(message)
 			p.report(state, message)
-			err = live.NewNode(daemon, cfg.StateDir).ServeGateway(ctx, p.Container.Path(live.DefaultSocket))
+			err = live.NewNode(daemon, cfg.StateDir).ServeGateway(ctx, p.Container.Path(gateway.DefaultSocket))
 		}
 		if err != nil {
 			p.report(gateway.Changing, "cleave is starting: "+err.Error())

@@ -18,7 +18,7 @@ func (p *process) describe(ctx context.Context, s *view.Status, state *node.Stat
 	s.Runtime, s.Proxy, s.Memory = inspect.RuntimeStatus(ctx, p.upstream, p.cfg.Runtime.Endpoint.String()), p.proxy.Counters(), footprint.Read()
 	s.Undone, s.Stopped = p.undone(state), install.ReadDisks(p.cfg).Stopped(ctx)
 	if p.opt.NoProxy {
-		s.NoProxy = p.reclaim.NoProxyStatus()
+		s.NoProxy = &view.NoProxy{NRI: p.reclaim.NRI()}
 	}
 	if p.sockets.place != nil {
 		s.InPlaceOf = inspect.PlaceStatus(p.sockets.place)

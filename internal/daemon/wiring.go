@@ -121,7 +121,7 @@ func (p *process) reclaimOptions(store *snapshot.Cache) reclaiming.Options {
 	in := p.inspector
 	return reclaiming.Options{
 		Config: p.cfg, Node: p.node, Observer: p.observer, Runtime: p.upstream, Store: store, StateLocked: p.lock != nil, StartedAt: p.startedAt,
-		Note: in.Note, ImagesDeleted: in.Unpullable.Refresh, LastUsage: in.LastUsage, Log: p.log.Named("reclaim"),
+		Note: in.Note, ImagesDeleted: in.Unpullable.Refresh, Describer: in, Log: p.log.Named("reclaim"),
 		ImagesUnwatched: func() bool { return p.crio != nil && p.crio.ImagesUnwatched() },
 	}
 }
@@ -183,7 +183,7 @@ func (p *process) openReadiness(c *proxy.Config) {
 // openSettler delays the answers of calls that remove containers until their space has come free.
 func (p *process) openSettler(c *proxy.Config) {
 	store := snapshot.NewStore(p.upstream, p.cfg.Runtime.Namespace)
-	settler := settle.New(store.Collect, p.inspector.EvictionNear, p.log.Named("settle"))
+	settler := settle.New(store.Collect, p.node.EvictionNear, p.log.Named("settle"))
 	maps.Copy(c.Holds, settler.Holds())
 	p.loops = append(p.loops, settler.Run)
 }

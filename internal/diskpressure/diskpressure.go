@@ -60,15 +60,25 @@ func FromAPIServer(connect func() (*kube.Client, error)) func(context.Context) (
 		}
 		ctx, cancel := context.WithTimeout(ctx, askTimeout)
 		defer cancel()
-		object, err := client.NodeObject(ctx)
-		if err != nil {
-			return false, false
-		}
-		for _, c := range object.Status.Conditions {
-			if c.Type == corev1.NodeDiskPressure {
-				return c.Status == corev1.ConditionTrue, c.Status != corev1.ConditionUnknown
-			}
-		}
-		return false, false
+		since, known := Since(ctx, client)
+		return since != nil, known
 	}
+}
+
+// Since is since when a client's node has DiskPressure; nil if it has not.
+func Since(ctx context.Context, client *kube.Client) (_ *time.Time, known bool) {
+	object, err := client.NodeObject(ctx)
+	if err != nil {
+		return nil, false
+	}
+	for _, c := range object.Status.Conditions {
+		switch {
+		case c.Type != corev1.NodeDiskPressure:
+		case c.Status == corev1.ConditionTrue:
+			return &c.LastTransitionTime.Time, true
+		default:
+			return nil, c.Status == corev1.ConditionFalse
+		}
+	}
+	return nil, false
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/evict/pressure"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
@@ -153,4 +154,12 @@ func noContainer(p pressure.State, view kube.View, pod admission.Pod, now time.T
 	}
 	return fmt.Sprintf("%s is full, so no container is made for pod %s/%s until %s at least, unless it tolerates %s: %s",
 		hard[0].Role, pod.Namespace, pod.Name, hard[0].HardUntil.UTC().Format(time.RFC3339), kube.DiskPressure, hard[0].Text)
+}
+
+// HoldKind is the kind of the event for a pod that cleave keeps from starting.
+const HoldKind = "held back"
+
+// HoldEvent is the event for the beginning of a hold.
+func HoldEvent(at time.Time, pod, uid, why string) explain.Event {
+	return explain.Event{At: at, What: HoldKind, Pod: pod, UID: uid, Text: "by cleave: " + why}
 }

@@ -42,14 +42,6 @@ type Step struct {
 	shared Amount
 }
 
-// String is the step as a line for a shell, with its text as a comment.
-func (s Step) String() string {
-	if s.Command == "" {
-		return "# " + s.Text
-	}
-	return s.Command + "    # " + s.Text
-}
-
 // Amount is space and inodes.
 type Amount struct {
 	Bytes  int64 `json:"bytes"`

@@ -1,6 +1,6 @@
 // Package gateway passes requests from a pod's network on to the socket of `cleave view`, and has
 // the paths and types of the reports there. It is part of `kubectl cleave` too, so it builds on every
-// system and imports nothing of ours.
+// system.
 package gateway
 
 import (
@@ -16,6 +16,8 @@ import (
 )
 
 const (
+	// DefaultSocket is that of `cleave view`. It has a folder of its own, which can be shared without cleave's other sockets.
+	DefaultSocket = "/run/cleave-view/view.sock"
 	// MetricsAddress is where a pod serves metrics.
 	MetricsAddress = ":9753"
 	// ReportsPort is the port on a pod's loopback for everything else.
@@ -41,33 +43,6 @@ const (
 	// ReadyPath answers with nothing.
 	ReadyPath = "/ready"
 )
-
-// Disk is a filesystem of a node, by space or by inodes, whichever is closer to its threshold.
-type Disk struct {
-	Device string `json:"device"`
-	// Holds names the kinds of data on it.
-	Holds string `json:"holds"`
-	// Inodes says that the figures count inodes instead of bytes.
-	Inodes    bool   `json:"inodes,omitempty"`
-	Available uint64 `json:"available"`
-	Capacity  uint64 `json:"capacity"`
-	// Threshold is what has to be available; 0 if there is none.
-	Threshold uint64 `json:"threshold,omitempty"`
-	// Room is the share of the disk that is available above the threshold; negative below it.
-	Room  float64 `json:"room"`
-	Short bool    `json:"short,omitempty"`
-	// Largest is the pod or other holder that has most of it.
-	Largest string `json:"largest,omitempty"`
-	// ShortInSeconds is when it will be short at the rate of the last hours, Grower who grows most.
-	ShortInSeconds *float64 `json:"shortInSeconds,omitempty"`
-	Grower         string   `json:"grower,omitempty"`
-	// Stuck says that it does not answer. Failing says that calls to the runtime have just failed for
-	// lack of space or a pod's memory volume is full, and that this is the node's fullest disk.
-	Stuck   bool `json:"stuck,omitempty"`
-	Failing bool `json:"failing,omitempty"`
-	// HeldPods is how many pods cleave keeps from starting on the node; only its fullest disk has it.
-	HeldPods int `json:"heldPods,omitempty"`
-}
 
 // Proxy passes GET requests on through a transport, with their host name and all else that the page
 // checks. failed words an error of the transport.

@@ -28,6 +28,7 @@ func TestForecast(t *testing.T) {
 		{"one large file", 8, func(h float64) float64 { return 30 * math.Floor(h/5) }, 0},
 		{"too slow to matter", 8, steadily(0.01), 0},
 		{"too little to go by", 0.02, steadily(100), 0},
+		{"a minute tells of the next minutes", 0.02, steadily(600), 0.063},
 		{"a few minutes don't tell of tomorrow", 0.2, steadily(2), 0},
 		{"shrinking", 8, steadily(-1), 0},
 	} {
@@ -35,14 +36,14 @@ func TestForecast(t *testing.T) {
 			t.Parallel()
 			var trend Trend
 			var now Sample
-			for at := time.Duration(0); at.Hours() <= tc.hours; at += Step {
+			for at := time.Duration(0); at.Hours() <= tc.hours; at += trendStep {
 				used := int64(tc.used(at.Hours()) * gi)
 				now = Sample{
 					At: time.Unix(1e9, 0).Add(at), ID: "nodefs", Capacity: Amount{Bytes: 100 * gi}, Available: Amount{Bytes: 60*gi - used},
-					Owners: []Part{{"shop/db", Amount{Bytes: used}}},
+					Owners: []Part{{Name: "shop/db", Amount: Amount{Bytes: used}}},
 				}
 				if at > 7*time.Hour { // found late, and no growth
-					now.Owners = append(now.Owners, Part{"backup.service", Amount{Bytes: 30 * gi}})
+					now.Owners = append(now.Owners, Part{Name: "backup.service", Amount: Amount{Bytes: 30 * gi}})
 				}
 				trend = trend.With([]Sample{now})
 			}

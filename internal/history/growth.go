@@ -1,113 +1,71 @@
 package history
 
 import (
-	"cmp"
 	"slices"
 	"time"
 )
 
-// Growth is how a filesystem has changed.
+// Growth is a change between Since and now.
 type Growth struct {
-	// Name is its device.
-	Name string `json:"name"`
-	// Since is the time of the sample that it is compared with.
-	Since time.Time `json:"since"`
-	// Used is the change of what is used.
-	Used     Amount `json:"used"`
-	Capacity Amount `json:"capacity"`
-	// Available is what is available now, Least what was at the fullest moment, LeastAt.
-	Available Amount    `json:"available"`
-	Least     Amount    `json:"least"`
-	LeastAt   time.Time `json:"leastAt"`
-	// Owners and Kinds are those that grew, the most first.
-	Owners []Change `json:"owners,omitempty"`
-	Kinds  []Change `json:"kinds,omitempty"`
+	Bytes  int64     `json:"bytes"`
+	Inodes int64     `json:"inodes"`
+	Since  time.Time `json:"since"`
 }
 
-// Change is by how much an owner or a kind of data grew.
-type Change struct {
-	Part
-	Now Amount `json:"now"`
-	// AtLeast says that it is a lower bound: the owner was new, or too small to be kept.
-	AtLeast bool `json:"atLeast,omitempty"`
-}
-
-// Growth compares a filesystem with its oldest sample that has owners; ok is false without one.
-func (h History) Growth(now Sample) (g Growth, ok bool) {
-	samples := h.compared(now)
-	if len(samples) == 0 {
-		return g, false
+// Of picks the inodes or the bytes. g may be nil.
+func (g *Growth) Of(inodes bool) int64 {
+	if g == nil {
+		return 0
 	}
-	then, fullest := samples[0], now
-	for _, s := range samples {
-		if s.Fuller(fullest) {
-			fullest = s
+	return Amount{g.Bytes, g.Inodes}.Of(inodes)
+}
+
+// identified says that a sample has its owners from the ledger, and not from the archive.
+func (s Sample) identified() bool { return len(s.Owners) > 0 && s.Owners[0].ID != "" }
+
+// had is what an owner has in a sample.
+func (s Sample) had(owner Part) (_ Part, listed bool) {
+	if i := slices.IndexFunc(s.Owners, owner.is); i >= 0 {
+		return s.Owners[i], true
+	}
+	return Part{}, false
+}
+
+// Growth is by how much an owner of a filesystem has grown within a window before now; nil if that is not known. One that
+// was not there has grown from nothing.
+func (t Trend) Growth(now Sample, owner Part, window time.Duration) *Growth {
+	list := t[now.ID]
+	for i, s := range list {
+		if now.At.Sub(s.At) > window || !s.identified() {
+			continue
 		}
-	}
-	return Growth{
-		Name: now.Name, Since: then.At, Used: now.Used.Minus(then.Used), Capacity: now.Capacity,
-		Available: now.Available, Least: fullest.Available, LeastAt: fullest.At,
-		Owners: grown(then.Owners, now.Owners, then.Unlisted, now.Capacity),
-		Kinds:  grown(then.Kinds, now.Kinds, Amount{}, now.Capacity),
-	}, true
-}
-
-// compared are the samples of a filesystem from the first that has owners. Those of another disk that had
-// its role before are left out.
-func (h History) compared(now Sample) []Sample {
-	samples := slices.DeleteFunc(h.Of(now.ID), func(s Sample) bool { return s.Name != now.Name && s.Capacity.Bytes != now.Capacity.Bytes })
-	if first := slices.IndexFunc(samples, func(s Sample) bool { return len(s.Owners) > 0 }); first >= 0 {
-		return samples[first:]
+		had, listed := s.had(owner)
+		if had.AtLeast {
+			continue
+		}
+		if !listed {
+			had.Amount = s.Unlisted.AtMost(owner.Amount)
+		}
+		by := owner.Minus(had.Amount)
+		if owner.Traced {
+			least := s.Unindexed
+			for _, later := range list[i:] {
+				least = least.AtMost(later.Unindexed)
+			}
+			by = by.AtMost(now.Unindexed.Minus(least))
+		}
+		return &Growth{Bytes: by.Bytes, Inodes: by.Inodes, Since: s.At}
 	}
 	return nil
 }
 
-// GrowthOf is by how much some kinds of data have grown together, in the period of [History.Growth].
-func (h History) GrowthOf(now Sample, kinds []string) (by Amount) {
-	if samples := h.compared(now); len(samples) > 0 {
-		for _, kind := range kinds {
-			has, _ := Find(now.Kinds, kind)
-			had, _ := Find(samples[0].Kinds, kind)
-			by = by.Plus(has.Minus(had))
+// Had is what an owner has had within a window before now, the oldest first; nil if the samples do not reach back so far.
+func (t Trend) Had(now Sample, owner Part, window time.Duration) (all []Amount) {
+	for _, s := range slices.Backward(t[now.ID]) {
+		had, listed := s.had(owner)
+		if all = slices.Insert(all, 0, had.Amount); listed && now.At.Sub(s.At) >= window {
+			return all
 		}
 	}
-	return Amount{max(by.Bytes, 0), max(by.Inodes, 0)}
-}
-
-// Limited returns the growth with that of the named owners and kinds limited to an amount.
-func (g Growth) Limited(names []string, most Amount) Growth {
-	limit := func(all []Change) (out []Change) {
-		for _, c := range all {
-			if slices.Contains(names, c.Name) {
-				c.Amount = Amount{min(c.Bytes, most.Bytes), min(c.Inodes, most.Inodes)}
-			}
-			if c.Amount != (Amount{}) {
-				out = append(out, c)
-			}
-		}
-		return mostFirst(out, g.Capacity)
-	}
-	g.Owners, g.Kinds = limit(g.Owners), limit(g.Kinds)
-	return g
-}
-
-func grown(then, now []Part, unlisted, capacity Amount) (out []Change) {
-	for _, p := range now {
-		had, listed := Find(then, p.Name)
-		if !listed {
-			had = unlisted
-		}
-		by := p.Minus(had)
-		if by = (Amount{max(by.Bytes, 0), max(by.Inodes, 0)}); by != (Amount{}) {
-			out = append(out, Change{Part: Part{p.Name, by}, Now: p.Amount, AtLeast: !listed && had != Amount{}})
-		}
-	}
-	return mostFirst(out, capacity)
-}
-
-func mostFirst(out []Change, capacity Amount) []Change {
-	slices.SortFunc(out, func(a, b Change) int {
-		return cmp.Or(cmp.Compare(b.Share(capacity), a.Share(capacity)), cmp.Compare(a.Name, b.Name))
-	})
-	return out
+	return nil
 }

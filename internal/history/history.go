@@ -1,5 +1,5 @@
-// Package history keeps the last seven days of a node's filesystems in one preallocated file, and
-// says what grew in them.
+// Package history has samples of a node's filesystems and their owners, and derives growth, rates and forecasts from them.
+// It is pure, and builds for every system. Package archive keeps the samples in a file.
 package history
 
 import (
@@ -7,20 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/clamp"
 )
-
-// History is what is known of a period, the oldest first.
-type History struct {
-	Samples []Sample
-	// Events are deletions, evictions and starts of processes.
-	Events []explain.Event
-}
-
-// Of returns the samples of one filesystem.
-func (h History) Of(id string) []Sample {
-	return slices.DeleteFunc(slices.Clone(h.Samples), func(s Sample) bool { return s.ID != id })
-}
 
 // Amount is space and inodes. It is negative in a difference.
 type Amount struct {
@@ -33,6 +21,22 @@ func (a Amount) Plus(b Amount) Amount { return Amount{a.Bytes + b.Bytes, a.Inode
 
 // Minus returns the difference.
 func (a Amount) Minus(b Amount) Amount { return Amount{a.Bytes - b.Bytes, a.Inodes - b.Inodes} }
+
+// Of picks the inodes or the bytes.
+func (a Amount) Of(inodes bool) int64 {
+	if inodes {
+		return a.Inodes
+	}
+	return a.Bytes
+}
+
+// AtMost has the lower of each figure.
+func (a Amount) AtMost(b Amount) Amount {
+	return Amount{min(a.Bytes, b.Bytes), min(a.Inodes, b.Inodes)}
+}
+
+// AmountOf converts the kernel's unsigned figures.
+func AmountOf(bytes, inodes uint64) Amount { return Amount{clamp.Int64(bytes), clamp.Int64(inodes)} }
 
 // Share adds the shares that space and inodes have of a capacity. It ranks by both at once.
 func (a Amount) Share(capacity Amount) (share float64) {
@@ -54,11 +58,35 @@ func (a Amount) MostlyInodes(capacity Amount) bool {
 type Part struct {
 	Name string `json:"name"`
 	Amount
+	// The rest is about owners, and is lost in the archive.
+
+	// ID is a pod's UID, or the name of another owner.
+	ID string `json:"-"`
+	// AtLeast says that not all of it is measured.
+	AtLeast bool `json:"-"`
+	// Traced says that files become its own when it is seen to write them, however old they are.
+	Traced bool `json:"-"`
 }
+
+// is compares owners by ID, or by name if one is from the archive.
+func (p Part) is(o Part) bool {
+	if p.ID == "" || o.ID == "" {
+		return p.Name == o.Name
+	}
+	return p.ID == o.ID
+}
+
+// Whose a [Threshold] is.
+const (
+	ByKubelet = "the kubelet"
+	ByCleave  = "cleave"
+	// ByMinimum is for a filesystem that only counts as short there: nothing is deleted or evicted.
+	ByMinimum = "minimum"
+)
 
 // Threshold is how much has to be available; 0 where there is no threshold.
 type Threshold struct {
-	// By is "cleave" or "the kubelet".
+	// By is one of the constants above.
 	By string `json:"by"`
 	Amount
 }
@@ -81,6 +109,9 @@ type Sample struct {
 	Owners []Part `json:"owners,omitempty"`
 	// Unlisted is the most that an owner has which is not in Owners.
 	Unlisted Amount `json:"unlisted,omitzero"`
+	// Unindexed is the least that was used outside of the measured folders until the next sample. Traced owners have
+	// their files there.
+	Unindexed Amount `json:"-"`
 	// Step is the period of which this is the fullest moment; 0 if it is not from the file.
 	Step time.Duration `json:"-"`
 }
@@ -111,6 +142,12 @@ func (s Sample) Largest(n int) Sample {
 		s.Unlisted = Amount{max(s.Unlisted.Bytes, p.Bytes), max(s.Unlisted.Inodes, p.Inodes)}
 	}
 	s.Owners = slices.Clone(all[:n])
+	return s
+}
+
+// ByName returns the sample with one owner for each name, as the archive has them.
+func (s Sample) ByName() Sample {
+	s.Owners = Sum(s.Owners)
 	return s
 }
 

@@ -27,9 +27,9 @@ func usageOf(a node.Account) balance.Usage {
 // refreshBalances begins the measurements that are due: for the disks that the verdict describes, or for all if the demand
 // is thorough. Each channel is closed when a measurement has ended.
 func (in *Inspector) refreshBalances(ctx context.Context, state *node.State, demand balance.Demand) (running []<-chan struct{}) {
-	s := view.StatusOf(state)
+	s := in.assess(state)
 	list := slices.DeleteFunc(slices.Clone(s.Filesystems), func(f view.FilesystemStatus) bool {
-		return s.MeasuredAt == nil || s.IsStuck(f) || demand == balance.Background && !s.IsShort(f) || demand == balance.Quick && !s.Describes(f)
+		return s.MeasuredAt == nil || f.Stuck || demand == balance.Background && !s.IsShort(f) || demand == balance.Quick && !s.Describes(f)
 	})
 	for _, f := range list {
 		ended := in.balances.Refresh(ctx, f.Filesystem, usageOf(f.Account), demand, func() balance.Disk {
@@ -76,7 +76,7 @@ func (l *local) balance(ctx context.Context, r view.BalanceRequest) (any, error)
 	if !l.complete() {
 		return struct{}{}, nil
 	}
-	s := view.StatusOf(state)
+	s := l.in.assess(state)
 	gap := func(f view.FilesystemStatus) bool {
 		b := l.in.balances.Of(f.Filesystem, usageOf(f.Account))
 		return b != nil && b.Partial && b.Notable(b.UnexplainedBytes) && s.Describes(f)
@@ -112,7 +112,7 @@ func WithHidden(ctx context.Context, s view.Status) view.Status {
 	ctx, cancel := context.WithTimeout(ctx, gapWait)
 	defer cancel()
 	for i, f := range s.Filesystems {
-		if f.Balance != nil && !s.IsStuck(f) {
+		if f.Balance != nil && !f.Stuck {
 			s.Filesystems[i].Balance = new(f.Balance.WithHidden(ctx, f.Filesystem, mounts))
 		}
 	}

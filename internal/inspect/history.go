@@ -9,8 +9,11 @@ import (
 
 	"go.uber.org/zap"
 
+	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/history/archive"
+	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/statefile"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/wait"
@@ -35,12 +38,9 @@ type historyKeeper struct {
 	// last is the newest deletion or eviction, also from before the start; nil if none is known.
 	last atomic.Pointer[view.LastAction]
 
-	// recent has the last hours, for forecasts; nil before the first sample.
-	recent atomic.Pointer[history.Trend]
-
 	// Only KeepHistory uses these.
-	writer   *history.Writer
-	measured bool
+	writer              *archive.Writer
+	measured, continued bool
 	// runtime is the runtime's process, runtimeStart when it started.
 	runtime      int
 	runtimeStart time.Time
@@ -72,13 +72,6 @@ func (h *historyKeeper) remember(e explain.Event) {
 	}
 }
 
-func (h *historyKeeper) trend() history.Trend {
-	if t := h.recent.Load(); t != nil {
-		return *t
-	}
-	return nil
-}
-
 func (h *historyKeeper) wake() {
 	wait.Wake(h.early)
 }
@@ -97,7 +90,7 @@ func (in *Inspector) KeepHistory(ctx context.Context) {
 		if errors.Is(err, statefile.ErrLocked) || err == nil && !h.measured {
 			h.wake()
 		}
-		if next := time.Now().Add(time.Second); !wait.For(ctx, history.Step, h.early) || !wait.For(ctx, time.Until(next), nil) {
+		if next := time.Now().Add(time.Second); !wait.For(ctx, archive.Step, h.early) || !wait.For(ctx, time.Until(next), nil) {
 			break
 		}
 	}
@@ -117,22 +110,27 @@ func (in *Inspector) addHistory(ctx context.Context) (err error) {
 	}()
 	h := in.history
 	state := in.node.State()
-	s := view.StatusOf(state)
-	s.Mode, s.Reclaim = string(in.cfg.Mode), in.Reclaim.Status()
-	if h.measured = state.Incomplete() == "" && len(state.Restoring) == 0 || time.Since(in.startedAt) > firstFigures; !h.measured {
-		s.Holders = nil
+	var holders []node.Holder
+	if h.measured = state.Incomplete() == "" && len(state.Restoring) == 0 || time.Since(in.startedAt) > firstFigures; h.measured {
+		holders = state.Holders()
 	}
-	samples := s.Samples(time.Now())
-	if h.recent.Load() == nil {
-		earlier, _ := history.Read(in.cfg.StateDir, time.Now().Add(-history.TrendPeriod), time.Now()) //nolint:errcheck // then forecasts begin now
-		h.recent.Store(new(history.Trend{}.With(earlier.Samples)))
+	var samples []history.Sample
+	now, lines := time.Now(), in.lines(state)
+	for _, d := range state.Disks() {
+		if !d.Stuck {
+			s := d.Sample(holders, now)
+			s.Thresholds = lines.Thresholds(d.Device.String(), in.Reclaim != nil && in.cfg.Mode != config.ModeObserve)
+			samples = append(samples, s)
+		}
 	}
-	if h.measured {
-		h.recent.Store(new(h.trend().With(samples)))
+	if !h.continued {
+		earlier, _ := archive.Read(in.cfg.StateDir, now.Add(-history.TrendPeriod), now) //nolint:errcheck // then forecasts begin now
+		in.observer.ContinueHistory(earlier.Samples)
+		h.continued = true
 	}
 	if h.writer == nil {
 		var lost string
-		if h.writer, lost, err = history.Open(in.cfg.StateDir); lost != "" {
+		if h.writer, lost, err = archive.Open(in.cfg.StateDir); lost != "" {
 			in.log.Warn("earlier history lost", zap.String("reason", lost))
 		}
 		if err != nil {

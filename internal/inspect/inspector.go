@@ -4,6 +4,7 @@
 package inspect
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -84,6 +85,7 @@ type Inspector struct {
 	images   *imagestore.Sizes
 	largest  *largest.Finder
 	balances balance.Cache
+	pressure pressureCache
 	volumes  node.VolumeChecker
 	prunable survey.Cache
 	// estimated is prunable for the metrics: it does not ask the registries.
@@ -130,8 +132,9 @@ func (in *Inspector) Note(e explain.Event) { in.history.note(e) }
 // Metrics are the present values of the metrics about a node state and the proxy's calls. It does not block.
 func (in *Inspector) Metrics(state *node.State, calls proxy.Counters) web.Values {
 	facts := metrics.Facts{
-		State: state, Trend: in.history.trend(), Reclaim: in.Reclaim.Status(), Corrections: in.ForCRIO.Corrections(), HostWriters: &in.hostWriters,
-		Pods: in.pods, Images: in.images.Images(), Proxy: calls,
+		State: state, Assessment: in.assess(state).Assessment, Reclaim: in.reclaimStatus(cmp.Or(in.Reclaim.Status(), in.ForCRIO.Corrections())),
+		HostWriters: &in.hostWriters,
+		Pods:        in.pods, Images: in.images.Images(), Proxy: calls,
 	}
 	if state.WasComplete {
 		facts.Prunable = in.estimated.Gains()

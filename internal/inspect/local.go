@@ -9,14 +9,12 @@ import (
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/balance"
 	"github.com/cleave-cri/cleave/internal/crio"
 	"github.com/cleave-cri/cleave/internal/install"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
 	imagestore "github.com/cleave-cri/cleave/internal/store"
 	"github.com/cleave-cri/cleave/internal/upstream"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -56,8 +54,6 @@ type local struct {
 	// searched is closed when the first verdict is complete; search begins the work for that.
 	searched chan struct{}
 	search   func()
-	// pressure is since when the node has DiskPressure.
-	pressure atomic.Pointer[time.Time]
 }
 
 func startLocal(ctx context.Context, found node.Found, o LookOptions) (*local, error) {
@@ -80,6 +76,7 @@ func startLocal(ctx context.Context, found node.Found, o LookOptions) (*local, e
 	in := New(Options{Config: cfg, Node: once.Live(), Observer: once.Observer, Runtime: conn, Store: store, StartedAt: began, Log: zap.NewNop(), workers: node.Workers})
 	l := &local{opt: o, in: in, once: once, conn: conn, store: store, onlyDisks: found.Scope == node.OnlyDisks, searched: make(chan struct{}), asked: make(chan struct{})}
 	l.in.prunable.Plan = l.planPrune
+	l.in.pressure.lasting = !o.KeepCurrent
 	l.search = sync.OnceFunc(func() { // both end with ctx, unless they hang on a disk
 		go l.findVerdict(ctx)
 		go l.findStopped(ctx)
@@ -120,6 +117,12 @@ func (l *local) routes() api.Routes {
 			defer cancel()
 			return l.in.evictions(ctx), nil
 		}),
+		"GET " + api.PressurePath: api.Without(func(ctx context.Context) (any, error) {
+			if l.opt.KeepCurrent {
+				return l.in.readPressure(ctx)
+			}
+			return l.in.pressure.current(), nil // the verdict reads it beside its measurement
+		}),
 		"GET " + api.HoldersPath:  api.Without(func(ctx context.Context) (any, error) { l.measured(ctx); return l.in.holders(ctx) }),
 		"GET " + api.SurveyPath:   api.Without(l.in.surveyGarbage),
 		"POST " + api.BalancePath: api.With(l.balance),
@@ -158,7 +161,7 @@ func (l *local) findVerdict(ctx context.Context) {
 	l.once.MeasureOnce(ctx)
 	l.in.refreshBalances(ctx, l.once.State(), balance.Quick)
 	var images sync.WaitGroup
-	if s := view.StatusOf(l.once.State()); len(s.Described()) > 0 || l.opt.KeepCurrent {
+	if s := l.in.assess(l.once.State()); len(s.Described()) > 0 || l.opt.KeepCurrent {
 		listing, cancel := context.WithTimeout(ctx, imagesWithin)
 		defer cancel()
 		if l.once.Silent() == nil && (l.opt.KeepCurrent || s.Names(node.HolderImages)) {
@@ -187,19 +190,7 @@ func (l *local) findVerdict(ctx context.Context) {
 // askAPIServer finds out what the disks no longer show once the kubelet has freed space: its condition, and its last eviction.
 // Without an answer the verdict has neither.
 func (l *local) askAPIServer(ctx context.Context) {
-	client, err := kubeletapi.Connect(l.in.cfg.Reclaim.Kubeconfig, l.in.node.Settings())
-	if err != nil {
-		return
-	}
-	object, err := client.NodeObject(ctx)
-	if err != nil {
-		return
-	}
-	for _, c := range object.Status.Conditions {
-		if c.Type == corev1.NodeDiskPressure && c.Status == corev1.ConditionTrue && !l.opt.KeepCurrent {
-			l.pressure.Store(&c.LastTransitionTime.Time)
-		}
-	}
+	_, _ = l.in.readPressure(ctx) //nolint:errcheck // it has none
 	for _, e := range l.in.evictions(ctx).Events {
 		l.in.history.remember(e)
 	}
@@ -304,7 +295,7 @@ func (l *local) describe(s *view.Status, state *node.State) {
 	if why := l.stopped.Load(); why != nil {
 		s.Stopped = *why
 	}
-	s.Direct = &view.Direct{Growing: view.Growing(state), PressureSince: l.pressure.Load(), NoRuntime: l.onlyDisks}
+	s.Direct = &view.Direct{Growing: view.Growing(state), PressureSince: cmp.Or(s.Pressure, &view.Pressure{}).Since, NoRuntime: l.onlyDisks}
 	if err := l.once.Silent(); err != nil {
 		s.Runtime.Error = err.Error()
 	}

@@ -40,6 +40,7 @@ func (in *Inspector) Routes(describe func(context.Context, *view.Status, *node.S
 		"GET " + api.UsagePath:      api.Without(func(context.Context) (any, error) { return in.observer.State().Usage(), nil }),
 		"GET " + api.PodsPath:       api.Without(func(ctx context.Context) (any, error) { return in.pods.Pods(ctx), nil }),
 		"GET " + api.NearLimitsPath: api.Without(in.nearLimits),
+		"GET " + api.PressurePath:   api.Without(in.readPressure),
 		"GET " + api.HoldersPath:    api.Without(in.holders),
 		"POST " + api.BalancePath:   api.With(in.balance),
 		"POST " + api.FoldersPath:   api.With(in.largest.Folders),
@@ -48,7 +49,7 @@ func (in *Inspector) Routes(describe func(context.Context, *view.Status, *node.S
 		"GET " + api.SurveyPath:     api.Without(in.surveyGarbage),
 		"GET " + api.KeepPath:       api.Without(func(context.Context) (any, error) { return in.cfg.Images.Keep, nil }),
 		"GET " + api.PlanPath:       api.Without(in.plan),
-		"GET " + api.RequestsPath:   api.Without(in.Reclaim.Requests),
+		"GET " + api.RequestsPath:   api.Without(in.requests),
 		"POST " + api.CollectPath:   api.With(in.Reclaim.Collect),
 		"POST " + api.PrunedPath:    api.With(in.notePrune),
 		"POST " + api.PausePath:     api.With(cmp.Or(in.Reclaim, in.ForCRIO).Pause),
@@ -75,7 +76,7 @@ func (in *Inspector) plan(ctx context.Context) (any, error) {
 	}
 	in.node.WantPods(ctx, explainWait)
 	var s evict.Status
-	for _, short := range view.StatusOf(in.node.State()).Short {
+	for _, short := range in.assess(in.node.State()).Short {
 		if short.Mark != nil {
 			s.Engine.Met = append(s.Engine.Met, engine.MetThreshold{Threshold: engine.Threshold{Signal: short.Mark.Signal}})
 		}
@@ -86,7 +87,7 @@ func (in *Inspector) plan(ctx context.Context) (any, error) {
 // explain says which pod would be evicted first: by cleave, or without reclaim by the kubelet.
 func (in *Inspector) explain(ctx context.Context, r view.ExplainRequest) (any, error) {
 	if in.Reclaim != nil {
-		return in.Reclaim.Explain(r)
+		return explainReclaim(in.Reclaim.Status(), r)
 	}
 	in.node.WantPods(ctx, explainWait)
 	ranking, err := in.rankAsKubelet(in.node.State())

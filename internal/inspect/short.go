@@ -28,7 +28,7 @@ const (
 func (in *Inspector) searchDescribed(ctx context.Context, r view.SearchRequest) {
 	ctx, cancel := context.WithTimeout(ctx, searchWait)
 	defer cancel()
-	for _, disk := range view.StatusOf(in.node.State()).Described() {
+	for _, disk := range in.assess(in.node.State()).Described() {
 		in.observer.Investigate(disk.Device)
 	}
 	in.node.WantPods(ctx, lookWait)
@@ -44,12 +44,15 @@ func (in *Inspector) searchDescribed(ctx context.Context, r view.SearchRequest) 
 }
 
 // toSearch are the holders whose folders the verdict names on a disk.
-func toSearch(s view.Status, disk view.Short) []node.Holder {
-	top := disk.Top(s.Owners())
-	return slices.DeleteFunc(disk.Rank(s.Holders, len(s.Holders)), func(h node.Holder) bool {
-		return !slices.ContainsFunc(top, func(named node.Holder) bool {
-			return named.ID() == h.ID() || h.Name == node.HolderNone && s.GroupOf(named).Data != nil
-		})
+func toSearch(s view.Status, disk view.Disk) []node.Holder {
+	named := s.Named(disk)
+	return slices.DeleteFunc(disk.Rank(s.Holders), func(h node.Holder) bool { return !isNamed(s, named, h) })
+}
+
+// isNamed says whether a holder, or a part of it, is among some owners.
+func isNamed(s view.Status, named []node.Holder, h node.Holder) bool {
+	return slices.ContainsFunc(named, func(owner node.Holder) bool {
+		return owner.ID() == h.ID() || h.Name == node.HolderNone && s.GroupOf(owner).Data != nil
 	})
 }
 
@@ -59,7 +62,7 @@ func (in *Inspector) watchShort(ctx context.Context) {
 	var next time.Time
 	for was := 0; ; {
 		state := in.node.State()
-		short := view.Shortages(view.Filesystems(state), state.Kubelet.Thresholds)
+		short := in.lines(state).Short()
 		if len(short) > was {
 			in.history.wake() // the peak may be over before the next sample
 			next = time.Time{}
@@ -82,7 +85,7 @@ func (in *Inspector) watchShort(ctx context.Context) {
 			if due {
 				next = time.Now().Add(largest.SearchEvery)
 			}
-			in.lookAtShort(ctx, state, short, due)
+			in.lookAtShort(ctx, state, due)
 		}
 		if !state.AwaitNext(ctx, shortEvery) {
 			return
@@ -92,11 +95,12 @@ func (in *Inspector) watchShort(ctx context.Context) {
 
 // lookAtShort notes what pods have on short filesystems. With search it also has their writers and their
 // largest folders searched for.
-func (in *Inspector) lookAtShort(ctx context.Context, state *node.State, short []view.Short, search bool) {
-	status, running := view.StatusOf(state), map[string]bool{}
+func (in *Inspector) lookAtShort(ctx context.Context, state *node.State, search bool) {
+	status, running := in.assess(state), map[string]bool{}
 	for _, pod := range state.Pods {
 		running[pod.UID] = len(pod.Running()) > 0
 	}
+	short := status.Shortages()
 	for _, s := range short {
 		if in.LastUsage.Remember(ctx, s, status.Holders, running); search {
 			in.observer.Investigate(s.Device)
@@ -110,7 +114,7 @@ func (in *Inspector) lookAtShort(ctx context.Context, state *node.State, short [
 
 // lookIntoLargest begins to look for the largest folders of the first holder for which they are not
 // known. The channel is closed when that has ended; it is nil if there is nothing to look for.
-func (in *Inspector) lookIntoLargest(ctx context.Context, short []view.Short, status view.Status) <-chan struct{} {
+func (in *Inspector) lookIntoLargest(ctx context.Context, short []view.Disk, status view.Status) <-chan struct{} {
 	for _, s := range short {
 		for _, h := range toSearch(status, s) {
 			if _, ok := in.largest.Of(h, s.Inodes); ok {
@@ -128,9 +132,7 @@ func (in *Inspector) lookIntoLargest(ctx context.Context, short []view.Short, st
 func (in *Inspector) nameHostWriters(state *node.State, now time.Time) {
 	var writers []view.HostWriter
 	if slices.ContainsFunc(state.Ledger, func(e node.Entry) bool { return e.Key.Kind == owners.Writer }) {
-		s := view.StatusOf(state)
-		s.WithForecasts(in.history.trend(), now)
-		writers = s.HostWriters(in.history.trend(), now)
+		writers = in.assess(state).HostWriters(now)
 	}
 	if events := in.hostWriters.Update(writers, now); in.Reclaim != nil {
 		in.Reclaim.Send(events...)

@@ -6,7 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/fix"
 	"github.com/cleave-cri/cleave/internal/garbage/prune"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/logspeed"
@@ -27,16 +29,33 @@ func (in *Inspector) status(ctx context.Context, state *node.State) view.Status 
 	if in.Reclaim == nil {
 		in.node.WantPods(ctx, lookWait)
 	}
-	if ended := in.lookIntoLargest(ctx, s.Short, s); ended != nil {
+	if ended := in.lookIntoLargest(ctx, s.Shortages(), s); ended != nil {
 		wait.For(ctx, lookWait, ended)
 	}
 	return in.statusOf(state)
 }
 
+// beside are the facts that this process has beside its node states.
+func (in *Inspector) beside() view.Beside {
+	return view.Beside{Decisions: cmp.Or(in.Reclaim, in.ForCRIO).Decisions(), ImagesUnwatched: in.imagesUnwatched(), Pressure: in.pressure.current()}
+}
+
+// assess is the part of a status that needs nothing but those and a node state.
+func (in *Inspector) assess(state *node.State) view.Status {
+	return view.StatusOf(state, in.beside(), time.Now())
+}
+
+// lines assesses a node state without its owners and its past, which is cheap.
+func (in *Inspector) lines(state *node.State) assessment.Disks {
+	facts := view.Beside{ImagesUnwatched: in.imagesUnwatched()}.Facts(state, nil, time.Now())
+	facts.History = nil
+	return assessment.Of(facts)
+}
+
 // statusOf is the status with what is known now.
 func (in *Inspector) statusOf(state *node.State) view.Status {
-	s := view.StatusOf(state)
-	s.Reclaim, s.Kubelet.ImagesUnwatched = in.Reclaim.Status(), in.imagesUnwatched()
+	s := in.assess(state)
+	s.Reclaim = in.reclaimStatus(in.Reclaim.Status())
 	in.withBalances(&s, state)
 	s.Last, s.Logs = in.history.last.Load(), logspeed.BoundOf(in.logs.Speeds(), state.Kubelet.Settings)
 	if names := in.Unpullable.Unused(state.Workloads); names != nil {
@@ -45,13 +64,12 @@ func (in *Inspector) statusOf(state *node.State) view.Status {
 			s.Unpullable.Protected, s.Unpullable.Filling = in.Pins.Protected()
 		}
 	}
-	s.WithForecasts(in.history.trend(), time.Now())
 	if ranking, err := in.rankAsKubelet(state); err == nil { // `cleave explain` shows the error
 		s.Kubelet.Next = ranking.Next()
 	}
 	s = in.grouped(s, state)
 	s.Holders = ranked(s)
-	s.Prunable, s.PodSpecs = in.prunable.Current(), view.PodSpecs(s.Holders, in.node.Pods())
+	s.Prunable, s.PodSpecs = in.prunable.Current(), fix.PodSpecs(s.Holders, in.node.Pods())
 	s.NearLimits = meter.NearLimits(state, in.node.Pods())
 	described := s.Described()
 	for i, h := range s.Holders {
@@ -79,12 +97,12 @@ func (in *Inspector) grouped(s view.Status, state *node.State) view.Status {
 	s.Groups = s.PodGroups(state)
 	described := s.Described()
 	for _, h := range s.Holders {
-		if h.Name != node.HolderNone || !slices.ContainsFunc(described, func(d view.Short) bool { return d.Device == h.Device }) {
+		if h.Name != node.HolderNone || !slices.ContainsFunc(described, func(d view.Disk) bool { return d.Device == h.Device }) {
 			continue
 		}
 		by := s.Measure(h.Device)
 		parts, searching := in.largest.PartsOf(h, by.Inodes)
-		if searching && slices.ContainsFunc(by.Top(s.Owners()), func(top node.Holder) bool { return top.ID() == h.ID() }) {
+		if searching && slices.ContainsFunc(s.Named(by), func(top node.Holder) bool { return top.ID() == h.ID() }) {
 			s.Searching = append(s.Searching, h.Device)
 		}
 		s.Groups = append(s.Groups, parts...)
@@ -92,19 +110,22 @@ func (in *Inspector) grouped(s view.Status, state *node.State) view.Status {
 	return s
 }
 
-// ranked are the holders with most space on each filesystem, and with most of what is short. Pods of a group
-// displace no other.
+// ranked are the holders that a status lists: those with most space on each filesystem and with most of what is short, the
+// causes, and the largest pod of each group.
 func ranked(status view.Status) (out []node.Holder) {
-	all, short, there := status.Holders, status.Described(), map[node.HolderID]bool{}
+	disks, there := status.Described(), map[node.HolderID]bool{}
 	for _, f := range status.Filesystems {
-		short = append(short[:len(short):len(short)], view.Short{Device: f.Device.String()})
+		disks = append(disks, view.Disk{Disk: status.Assessment.Get(f.Device.String(), false)})
 	}
-	for _, s := range short {
-		for _, h := range append(s.Rank(all, rankedHolders), toSearch(status, s)...) {
-			if !there[h.ID()] {
-				there[h.ID()] = true
-				out = append(out, h)
+	for _, d := range disks {
+		named, represented := status.Named(d), map[int]bool{-1: true} // by the index of the group
+		for i, h := range d.Rank(status.Holders) {
+			group := slices.IndexFunc(status.Groups, func(g view.Group) bool { return g.Device == h.Device && slices.Contains(g.Pods, h.UID) })
+			cause := slices.ContainsFunc(d.Causes, func(c assessment.Cause) bool { return c.Owner == h.OwnerID() })
+			if !there[h.ID()] && (i < rankedHolders || cause || !represented[group] || isNamed(status, named, h)) {
+				there[h.ID()], out = true, append(out, h)
 			}
+			represented[group] = true
 		}
 	}
 	return out

@@ -11,7 +11,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/garbage/reclaimer"
 	"github.com/cleave-cri/cleave/internal/garbage/survey"
 	imagestore "github.com/cleave-cri/cleave/internal/store"
-	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/snapshot"
 )
@@ -48,7 +47,7 @@ func (l *local) planPrune(ctx context.Context) *prune.Plan {
 
 // beginSurvey has the garbage surveyed beside the measurement, if the verdict is going to need it.
 func (l *local) beginSurvey(ctx context.Context) {
-	if l.once.Survey(ctx); len(view.StatusOf(l.once.State()).Described()) > 0 && l.in.prunable.Current() == nil {
+	if l.once.Survey(ctx); len(l.in.assess(l.once.State()).Described()) > 0 && l.in.prunable.Current() == nil {
 		l.in.prunable.Start(ctx)
 	}
 }

@@ -8,8 +8,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/node/owners"
 	"github.com/cleave-cri/cleave/snapshot"
 )
@@ -127,9 +129,10 @@ func (f furtherFinder) keepVolumes(earlier []*volume) {
 // keepShort keeps the disks of hostPaths that no pod uses any more, as long as they are short: the next pod
 // may fail there before it has a container.
 func (f furtherFinder) keepShort(earlier []fsstats.Place) {
-	h, lines := &f.s.host, Lines{f.sv.configured.MinAvailablePercent, f.sv.configured.MinInodesFreePercent}
+	h, lines := &f.s.host, LinesOf(config.Config{Filesystems: f.sv.configured})
 	short := func(fs fsstats.Filesystem) bool {
-		return fs.AvailableBytes <= lines.Of(fs.CapacityBytes, false) || fs.InodesTotal != nil && *fs.InodesFree <= lines.Of(*fs.InodesTotal, true)
+		facts := Disk{Filesystem: fs, Lines: lines}.ToAssess(nil, fs.MeasuredAt)
+		return len(assessment.Of(assessment.Facts{Filesystems: []assessment.Filesystem{facts}}).Short()) > 0
 	}
 	for _, p := range earlier {
 		was := p.Filesystem

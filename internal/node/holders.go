@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/node/owners"
+	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // Holder is what one owner uses on a filesystem.
@@ -21,12 +23,14 @@ type Holder struct {
 	Device string `json:"device"`
 	Bytes  uint64 `json:"bytes"`
 	Inodes uint64 `json:"inodes"`
+	// Writer is set for a process of the host.
+	Writer assessment.Writer `json:"writer,omitempty"`
 	// AtLeast says that a part has no figure yet, or an incomplete one.
 	AtLeast bool `json:"atLeast,omitempty"`
 	// Parts are its kinds of data, the largest first.
 	Parts []HeldPart `json:"parts,omitempty"`
 	// Grew is by how much it has grown; nil while that is not known.
-	Grew *Growth `json:"grew,omitempty"`
+	Grew *history.Growth `json:"grew,omitempty"`
 	// Largest are the largest folders and files in it, none of which contains another; empty while
 	// they were not looked for. Their paths are escaped for printing.
 	Largest []KnownUsage `json:"largest,omitempty"`
@@ -41,9 +45,7 @@ const (
 	// HolderUnknown has the files that were written by processes which ended at once.
 	HolderUnknown = "unknown writer"
 	// HolderNone is what no known owner has.
-	HolderNone = "no owner"
-	// AndOthers follows the name of a pod whose deleted files other pods have open, too.
-	AndOthers = " and other pods"
+	HolderNone = assessment.Unowned
 )
 
 // HeldPart is a part of what a holder uses.
@@ -64,18 +66,19 @@ type HeldPart struct {
 	Largest []KnownUsage `json:"largest,omitempty"`
 }
 
-// Growth is a change between Since and now.
-type Growth struct {
-	Bytes  int64     `json:"bytes"`
-	Inodes int64     `json:"inodes"`
-	Since  time.Time `json:"since"`
-}
-
 // HolderID tells holders apart.
 type HolderID struct{ device, who string }
 
 // ID identifies the holder on its filesystem.
 func (h Holder) ID() HolderID { return HolderID{h.Device, cmp.Or(h.UID, h.Name)} }
+
+// OwnerID identifies its owner on all filesystems.
+func (h Holder) OwnerID() string { return h.ID().who }
+
+// Label is namespace/name of a pod, or the name of another holder, safe to print.
+func (h Holder) Label() string {
+	return page.Name(Owner{Namespace: h.Namespace, Name: h.Name}.String())
+}
 
 // podPart is the class of a part of a pod's folders, whether or not the pod has ended.
 func podPart(name string) HeldPart {
@@ -131,7 +134,7 @@ func (s *State) Holders() (out []Holder) {
 			return cmp.Or(cmp.Compare(y.Bytes, x.Bytes), cmp.Compare(x.Class, y.Class), cmp.Compare(x.Name, y.Name))
 		})
 		out = append(out, Holder{
-			Namespace: key.owner.Namespace, Name: key.owner.Name, UID: key.owner.UID, Device: key.device.String(),
+			Namespace: key.owner.Namespace, Name: key.owner.Name, UID: key.owner.UID, Writer: key.owner.Writer, Device: key.device.String(),
 			Bytes: t.Bytes, Inodes: t.Inodes, AtLeast: t.AtLeast(), Parts: lists[key],
 		})
 	}
@@ -142,9 +145,6 @@ func (s *State) Holders() (out []Holder) {
 		}
 		out = append(out, h)
 	}
-	for i := range out {
-		out[i].Grew = s.growth.of(out[i])
-	}
-	s.growth.limitWriters(out, s)
+	s.addGrowth(out)
 	return out
 }

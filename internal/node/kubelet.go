@@ -9,6 +9,7 @@ import (
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/assessment"
 )
 
 // Kubelet is the node's kubelet.
@@ -24,32 +25,9 @@ type Kubelet struct {
 	layout engine.Layout
 }
 
-// Lines say below which shares of its space and of its inodes a filesystem is short, in percent.
-type Lines struct {
-	AvailablePercent  int `json:"availablePercent"`
-	InodesFreePercent int `json:"inodesFreePercent"`
-}
-
 // LinesOf are the configured lines.
-func LinesOf(cfg config.Config) Lines {
-	return Lines{cfg.Filesystems.MinAvailablePercent, cfg.Filesystems.MinInodesFreePercent}
-}
-
-// Of is the line at a capacity of space or of inodes.
-func (l Lines) Of(capacity uint64, inodes bool) uint64 {
-	percent := l.AvailablePercent
-	if inodes {
-		percent = l.InodesFreePercent
-	}
-	return uint64(float64(capacity) * float64(percent) / 100)
-}
-
-// DefaultThresholds are a kubelet's thresholds for disks without any setting.
-func DefaultThresholds() []engine.Threshold {
-	share := func(s engine.Signal, share float32) engine.Threshold {
-		return engine.Threshold{Signal: s, Value: engine.Value{Share: share}}
-	}
-	return []engine.Threshold{share(engine.NodeFSAvailable, 0.1), share(engine.ImageFSAvailable, 0.15), share(engine.NodeFSInodesFree, 0.05), share(engine.ImageFSInodesFree, 0.05)}
+func LinesOf(cfg config.Config) assessment.Lines {
+	return assessment.Lines{AvailablePercent: cfg.Filesystems.MinAvailablePercent, InodesFreePercent: cfg.Filesystems.MinInodesFreePercent}
 }
 
 // KubeletOn is a kubelet with these settings, which may be nil, on a node with this layout.
@@ -63,7 +41,7 @@ func KubeletOn(s *kubelet.Settings, layout fsstats.Layout) Kubelet {
 		k.Thresholds = slices.DeleteFunc(k.Thresholds, func(t engine.Threshold) bool { return t.Inert })
 	}
 	if s == nil || k.Problem != nil {
-		k.Thresholds = DefaultThresholds()
+		k.Thresholds = assessment.DefaultThresholds()
 	}
 	return k
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node/owners"
 	"github.com/cleave-cri/cleave/usage"
@@ -46,6 +47,8 @@ type Entry struct {
 type Owner struct {
 	// Namespace and UID are empty unless it is a pod.
 	Namespace, Name, UID string
+	// Writer is set for a process of the host.
+	Writer assessment.Writer
 }
 
 // String is namespace/name of a pod, or the name of another owner.

@@ -11,7 +11,9 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/internal/node/owners"
 	"github.com/cleave-cri/cleave/usage"
@@ -69,15 +71,18 @@ func (l Live) Lacks(signal engine.Signal) int64 {
 }
 
 func (s *State) lacks(signal engine.Signal, seen engine.Observations) int64 {
-	detected := Detected(s.Layout)
-	if detected == nil {
+	at, known := s.Layout.Get(RoleOf(signal))
+	if !known || Detected(s.Layout) == nil {
 		return 0
 	}
-	line, has := engine.Line(s.Kubelet.Thresholds, signal, detected.WithThirdDisk(), seen)
-	if !has {
-		line += clamp.Int64(s.Lines.Of(clamp.Uint64(seen[signal].Capacity), signal.Resource() == engine.Inodes))
+	f, o := assessment.Filesystem{Lines: s.Lines}, seen[signal]
+	f.Capacity, f.Available = history.Amount{Bytes: o.Capacity, Inodes: o.Capacity}, history.Amount{Bytes: o.Available, Inodes: o.Available}
+	for _, p := range s.Layout.Places {
+		if p.Filesystem.Device == at.Filesystem.Device {
+			f.Roles = append(f.Roles, string(p.Role))
+		}
 	}
-	return line - seen[signal].Available
+	return f.Disk(s.Kubelet.ToAssess(), signal.Resource() == engine.Inodes).Lacks()
 }
 
 // LogDir is the folder of the pods' logs.

@@ -18,7 +18,9 @@ import (
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/cristore"
+	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/internal/node/hoststate"
 	"github.com/cleave-cri/cleave/internal/wait"
@@ -72,7 +74,7 @@ type Observer struct {
 	kubernetes *cluster.Kubernetes
 	follow     func(context.Context) error
 	pace       config.Measure
-	lines      Lines
+	lines      assessment.Lines
 	log        *zap.Logger
 	// once is nil unless it observes for a command.
 	once *Once
@@ -83,7 +85,9 @@ type Observer struct {
 	wanted, news chan struct{}
 
 	publishMu sync.Mutex
-	lasting   lasting // guarded by publishMu
+	// archived is the history of earlier processes, until a state has it; guarded by publishMu.
+	archived history.Trend
+	lasting  lasting // guarded by publishMu
 }
 
 // sources are what an observer looks at.
@@ -161,7 +165,7 @@ func newObserver(cfg config.Config, parts sources, log *zap.Logger) (_ *Observer
 
 // emptyState is a state in which nothing is known.
 func emptyState() *State {
-	return &State{Kubelet: Kubelet{Thresholds: DefaultThresholds()}, Facts: &diskstats.Facts{Images: diskstats.Store{Guessed: true}, Containers: diskstats.Store{Guessed: true}}}
+	return &State{Kubelet: Kubelet{Thresholds: assessment.DefaultThresholds()}, Facts: &diskstats.Facts{Images: diskstats.Store{Guessed: true}, Containers: diskstats.Store{Guessed: true}}}
 }
 
 // Close frees what [New] has opened. Until then filesystems can be read, also after Run has returned.
@@ -314,7 +318,10 @@ func (o *Observer) publish() {
 	p.WasComplete = old.WasComplete || p.Incomplete() == ""
 	p.Kubelet, p.KubePods, p.Lines = old.Kubelet.updated(o.settled(old.Kubelet.Settings), p.Layout), o.kubernetes.Pods(), o.lines
 	if p.Rates, p.Measuring = o.once.recentRates(), o.once.measuring(); !p.Measuring {
-		p.growth = old.growth.sampled(p, time.Now())
+		p.History = p.sampled(old.History, time.Now())
+		if len(p.History) > 0 && o.archived != nil && !p.MeasuredAt.IsZero() {
+			p.History, o.archived = p.History.After(o.archived), nil
+		}
 	}
 	o.replace(p)
 	o.trackers.follow(o, p)

@@ -60,7 +60,7 @@ func (s *State) nameOf(w writes.Writer) string {
 	if pod := podsByID(&survey{workloads: s.Workloads})[w.Container]; pod != nil && w.Container != "" {
 		return "pod " + pod.String()
 	}
-	return nameOf(w)
+	return hostOwner(w).Name
 }
 
 // openers returns a process for each of some files that is open. A container sees a file under another path, so they

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/history"
 )
 
 // Rates are what has grown between two looks.
@@ -13,6 +14,14 @@ type Rates struct {
 	At time.Time
 	// Holders has the growth of each holder in a second. That of [HolderNone] is the whole filesystem's.
 	Holders map[HolderID]Rate
+}
+
+// of is a holder's. r may be nil.
+func (r *Rates) of(id HolderID) history.Amount {
+	if r == nil {
+		return history.Amount{}
+	}
+	return history.Amount{Bytes: int64(r.Holders[id].Bytes), Inodes: int64(r.Holders[id].Inodes)}
 }
 
 // Rate is the growth in a second.
@@ -34,15 +43,12 @@ type sighting struct {
 }
 
 func (s sighting) since(then sighting) Rate {
-	grown, seconds := s.minus(then.amount), s.at.Sub(then.at).Seconds()
-	return Rate{float64(grown.bytes) / seconds, float64(grown.inodes) / seconds, float64(s.preallocated-then.preallocated) / seconds}
+	perSecond := func(change int64) float64 { return history.PerSecond(change, then.at, s.at) }
+	return Rate{perSecond(s.bytes - then.bytes), perSecond(s.inodes - then.inodes), perSecond(s.preallocated - then.preallocated)}
 }
 
 // rateBetween is the growth of a filesystem between two measurements; zero unless the second one is later.
 func rateBetween(then, now fsstats.Filesystem) Rate {
-	if !now.MeasuredAt.After(then.MeasuredAt) {
-		return Rate{}
-	}
 	return sighting{amount: usedOf(now), at: now.MeasuredAt}.since(sighting{amount: usedOf(then), at: then.MeasuredAt})
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/fsstats/writes"
+	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/node/hoststate"
 )
 
@@ -77,8 +78,9 @@ func TestGrowthWaitsForSavedWriters(t *testing.T) {
 		ts := trackers{all: map[index.FS]*tracker{fsOf(disk): tc.tracker}}
 		s := &State{Layout: fsstats.Layout{Places: []fsstats.Place{{Role: fsstats.NodeFS, Filesystem: disk}}}}
 		s.Listed, s.MeasuredAt, s.Restoring = true, now, trackedAmong(s, ts.unrestored(saved.Saved()))
-		g := growth{}.sampled(s, now)
-		if g.due(now) != tc.waits || g.sampled(s, now.Add(passSlow)).due(now) {
+		s.Accounts = map[fsstats.Device]Account{disk.Device: {}}
+		past := s.sampled(nil, now)
+		if hasOwners(past["nodefs"]) == tc.waits || !hasOwners(s.sampled(past, now.Add(passSlow))["nodefs"]) {
 			t.Errorf("%s: want waits %t, and never beyond %s", name, tc.waits, passSlow)
 		}
 	}
@@ -89,11 +91,13 @@ func TestGrowthWaitsForSavedWriters(t *testing.T) {
 func TestADiskWaitsOnlyForItsOwnSavedWriters(t *testing.T) {
 	t.Parallel()
 	hung, other := fsstats.Filesystem{Device: thirdDevice}, fsstats.Filesystem{Device: fsstats.Device{Major: 259}}
-	s := &State{Layout: fsstats.Layout{Places: []fsstats.Place{{Filesystem: hung}, {Filesystem: other}}}, Restoring: []index.FS{fsOf(hung)}}
-	g := growth{}.with(time.Now(), nil).followed(s)
-	for device, want := range map[fsstats.Device]bool{hung.Device: false, other.Device: true} {
-		if _, got := g.older.unindexed[device.String()]; got != want {
-			t.Errorf("%s has a baseline: %t, want %t", device, got, want)
+	s := &State{Layout: fsstats.Layout{Places: []fsstats.Place{{Role: fsstats.NodeFS, Filesystem: hung}, {Role: fsstats.ImageFS, Filesystem: other}}}, Restoring: []index.FS{fsOf(hung)}}
+	s.Listed, s.MeasuredAt, s.Accounts = true, time.Now(), map[fsstats.Device]Account{hung.Device: {}, other.Device: {}}
+	for id, want := range map[string]bool{"nodefs": false, "imagefs": true} {
+		if got := hasOwners(s.sampled(nil, time.Now())[id]); got != want {
+			t.Errorf("%s has a baseline: %t, want %t", id, got, want)
 		}
 	}
 }
+
+func hasOwners(samples []history.Sample) bool { return len(samples[len(samples)-1].Owners) > 0 }

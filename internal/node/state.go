@@ -6,6 +6,8 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/node/owners"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy/diskstats"
@@ -22,7 +24,7 @@ type State struct {
 	Stuck   []fsstats.Standing
 	Kubelet Kubelet
 	// Lines apply to filesystems for which the kubelet has no threshold.
-	Lines Lines
+	Lines assessment.Lines
 	Host  Host
 	// KubePods are the pods as Kubernetes knows them, as far as they are being watched.
 	KubePods kube.View
@@ -45,8 +47,9 @@ type State struct {
 	Support snapshot.Support
 
 	// Rates are the result of a [Once]'s two looks while it is recent; nil otherwise.
-	Rates  *Rates
-	growth growth
+	Rates *Rates
+	// History has samples of the ledger.
+	History history.Trend
 
 	// The rest says how recent and how complete the figures are.
 

@@ -20,6 +20,8 @@ import (
 type VolumeFaults struct {
 	FullInMemory []MemoryVolume    `json:"fullInMemory,omitempty"`
 	Unmounted    []UnmountedVolume `json:"unmounted,omitempty"`
+	// Unchecked says that the check hangs, so that these are the faults of an earlier one.
+	Unchecked bool `json:"volumesUnchecked,omitempty"`
 }
 
 // MemoryVolume is a pod's /dev/shm, or one of its emptyDirs in memory.
@@ -63,7 +65,7 @@ func (c *VolumeChecker) Check(s *State) VolumeFaults {
 	if c.ended == nil {
 		c.ended, c.since = make(chan struct{}), time.Now()
 		go func() { // ends when the disks answer; there is one at most
-			found := VolumeFaults{s.fullInMemory(), s.unmounted()}
+			found := VolumeFaults{FullInMemory: s.fullInMemory(), Unmounted: s.unmounted()}
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			close(c.ended)
@@ -78,7 +80,9 @@ func (c *VolumeChecker) Check(s *State) VolumeFaults {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.last
+	faults := c.last
+	faults.Unchecked = c.ended == ended
+	return faults
 }
 
 // fullInMemory lists the memory volumes of running pods that have less than a twentieth of their space left.

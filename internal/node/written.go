@@ -10,6 +10,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/fsstats/writes"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node/owners"
 )
@@ -92,7 +93,7 @@ func (w *written) measure(ctx context.Context, known *lookups, host Host, disk w
 			if authors[i] = a; ofPod {
 				pods[writer.Container], s.class = a, ClassHostPath
 			} else {
-				authors[i].Name = nameOf(writer)
+				authors[i].Owner = hostOwner(writer)
 			}
 		}
 		s.owner, s.workload = known.authorOf(authors, HolderUnknown)
@@ -128,31 +129,34 @@ func (w *written) measure(ctx context.Context, known *lookups, host Host, disk w
 		add(s, u.Path, amount{u.Bytes, u.Inodes}, largest)
 	}
 	for writer, files := range w.deleted {
-		name := nameOf(writer)
+		owner := hostOwner(writer)
 		if pod := known.pods[writer.Container]; pod != nil && writer.Container != "" {
-			name = pod.String() + AndOthers
+			owner = Owner{Name: pod.String() + " and other pods"}
 		}
-		add(share{owner: Owner{Name: name}, class: ClassHostOpen}, "", amount{files.Bytes, files.Files}, files.largest)
+		add(share{owner: owner, class: ClassHostOpen}, "", amount{files.Bytes, files.Files}, files.largest)
 	}
 	named := out.where(func(e *Entry) bool { return e.Owner.Name != HolderUnknown }).total()
 	w.pods, w.explained = pods, named.amount()
 	return out
 }
 
-// ContainerPrefix begins the name of a writer that is a container of no known pod.
-const ContainerPrefix = "container "
-
-// nameOf names a writer that is no pod.
-func nameOf(w writes.Writer) string {
+// hostOwner is a writer that is no pod.
+func hostOwner(w writes.Writer) Owner {
+	o := Owner{Name: "process " + w.Command + " in " + w.Unit, Writer: assessment.Service}
 	switch {
 	case w.Container != "":
-		return ContainerPrefix + w.Container[:min(len(w.Container), 12)]
+		return Owner{Name: "container " + w.Container[:min(len(w.Container), 12)], Writer: assessment.Container}
+	case w.Command == "" && w.Unit == "":
+		return Owner{Name: HolderUnknown}
 	case w.Command == "":
-		return cmp.Or(w.Unit, HolderUnknown)
+		o.Name = w.Unit
 	case w.Unit == "":
-		return "process " + w.Command
+		o.Name = "process " + w.Command
 	}
-	return "process " + w.Command + " in " + w.Unit
+	if w.Command == "cleave" || w.Unit == "cleave.service" { // this process, or the other one in a handover
+		o.Writer = assessment.Cleave
+	}
+	return o
 }
 
 // oneOf is the owner of what any of some owners may have written, or the one of that name if there are none.
@@ -165,10 +169,13 @@ func oneOf(list []Owner, otherwise string) Owner {
 		return list[0]
 	}
 	var names []string
+	writer := assessment.Service
 	for _, o := range list {
-		names = append(names, o.String())
+		if names = append(names, o.String()); o.Writer == "" && o.Name != HolderUnknown {
+			writer = ""
+		}
 	}
-	return Owner{Name: "one of " + strings.Join(firstNames(names), ", ")}
+	return Owner{Name: "one of " + strings.Join(firstNames(names), ", "), Writer: writer}
 }
 
 // firstNames shortens a list of names.

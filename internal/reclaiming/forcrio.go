@@ -12,7 +12,6 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/garbage"
-	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy"
@@ -144,13 +143,13 @@ func (r *Service) obstacle() string {
 	}
 	pause := r.loop.Pause.State()
 	if pause.Starting = false; pause.On() {
-		return "cleave is paused " + view.PauseReason(pause)
+		return "cleave is paused " + pause.Reason()
 	}
 	return ""
 }
 
 // Corrections is the status of the evictions that a service of [ForCRIO] corrects; nil if it corrects none. r may be nil.
-func (r *Service) Corrections() *view.ReclaimStatus {
+func (r *Service) Corrections() *Status {
 	if r == nil || !r.opt.Config.CorrectsEvictions() {
 		return nil
 	}

@@ -2,33 +2,36 @@ package reclaiming
 
 import (
 	"context"
-	"slices"
 	"sync/atomic"
-	"time"
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
-	"github.com/cleave-cri/cleave/explain"
-	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/evict"
+	"github.com/cleave-cri/cleave/internal/evict/decisions"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/view"
-	"github.com/cleave-cri/cleave/internal/view/lastusage"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/report"
 )
 
-// messenger sends events to the cluster, in the words of package view. It implements [evict.Messenger].
+// Describer has the words for events about disks and pods.
+type Describer interface {
+	// Shortage is [decisions.Events.Describe].
+	Shortage(signal engine.Signal, available int64, acts bool) (text, largest string)
+	// Evicting says why a pod is evicted, and notes what it has. EvictionEnded says whether it has gone.
+	Evicting(context.Context, engine.Eviction) (reason string)
+	EvictionEnded(e engine.Eviction, evicted bool)
+}
+
+// messenger sends events to the cluster. It implements [evict.Messenger].
 type messenger struct {
+	Describer
 	node          node.Live
-	lastUsage     *lastusage.Memory
-	note          func(explain.Event)
 	imagesDeleted func()
 
 	// reporter is nil while no API server is known; events are dropped then.
 	reporter atomic.Pointer[evict.Reporter]
 	// passes is used only for the reports of passes, which come one after the other.
-	passes assessment.Events
+	passes decisions.Events
 }
 
 func (m *messenger) send(events ...report.Event) {
@@ -40,43 +43,23 @@ func (m *messenger) send(events ...report.Event) {
 // news reports which images were deleted.
 func (m *messenger) news(r record.Record) {
 	for _, step := range r.Steps {
-		if e := view.RemovedEvent(step); e != nil && step.Kind == engine.UnusedImages {
+		if e := decisions.RemovedEvent(step); e != nil && step.Kind == engine.UnusedImages {
 			m.send(*e)
 			m.imagesDeleted()
 		}
 	}
 }
 
-func (m *messenger) describe(signal engine.Signal, available int64, acts bool) (text, largest string) {
-	return view.StatusOf(m.node.State()).Shortage(signal, available, acts)
-}
-
-func (m *messenger) Evicting(ctx context.Context, e engine.Eviction) (reason string) {
-	s, signal, usage := view.StatusOf(m.node.State()), engine.Signal(e.Cause), ""
-	if f, err := m.node.Filesystem(signal); err == nil {
-		if i := slices.IndexFunc(s.Holders, func(h node.Holder) bool { return h.UID == e.UID && h.Device == f.Device.String() }); i >= 0 {
-			holder := s.Holders[i]
-			if !e.LeavesData() {
-				holder = view.Evictable(holder)
-			}
-			usage = m.lastUsage.Evicting(ctx, holder, signal.Resource() == engine.Inodes)
-		}
-	}
-	return s.EvictionNote(e, usage)
-}
-
 func (m *messenger) Evicted(pod *kube.Pod, e engine.Eviction, reason string) {
 	m.send(report.Event{Reason: report.Evicting, Warning: true, On: report.Pod(e.Namespace, e.Name, e.UID), Note: reason})
-	if usage := m.lastUsage.Text(e.UID); usage != "" {
-		m.note(view.HeldEvent(time.Now(), pod.String(), e.UID, usage))
-	}
+	m.EvictionEnded(e, true)
 	if client := m.node.Client(); client != nil {
-		m.send(view.EvictedEvents(pod, engine.Signal(e.Cause).Resource(), client.Node(), reason)...)
+		m.send(decisions.EvictedEvents(pod, engine.Signal(e.Cause).Resource(), client.Node(), reason)...)
 	}
 }
 
 func (m *messenger) Refused(e engine.Eviction, why error) {
-	m.lastUsage.Forget(e.UID) // it goes on writing
+	m.EvictionEnded(e, false)
 	m.send(report.Event{Reason: report.EvictionRefused, Warning: true, On: report.Pod(e.Namespace, e.Name, e.UID), Note: why.Error()})
 }
 

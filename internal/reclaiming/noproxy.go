@@ -6,7 +6,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/garbage/prune"
 	"github.com/cleave-cri/cleave/internal/garbage/reclaimer"
 	"github.com/cleave-cri/cleave/internal/nri"
-	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/proxy/admission"
 	"github.com/cleave-cri/cleave/snapshot"
 )
@@ -24,10 +23,10 @@ func (r *Service) WithoutProxy(events *snapshot.Reader) {
 	}
 }
 
-// NoProxyStatus is the status of these parts. r may be nil.
-func (r *Service) NoProxyStatus() *view.NoProxy {
+// NRI says whether pods can be held back; nil if none would be. r may be nil.
+func (r *Service) NRI() *bool {
 	if r == nil || r.gate == nil {
-		return &view.NoProxy{}
+		return nil
 	}
-	return &view.NoProxy{NRI: new(r.gate.Connected())}
+	return new(r.gate.Connected())
 }

@@ -19,10 +19,11 @@ import (
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
-	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/evict"
+	"github.com/cleave-cri/cleave/internal/evict/decisions"
 	"github.com/cleave-cri/cleave/internal/evict/pressure"
 	"github.com/cleave-cri/cleave/internal/evict/pullroom"
+	"github.com/cleave-cri/cleave/internal/evict/shadow"
 	"github.com/cleave-cri/cleave/internal/evict/statedir"
 	"github.com/cleave-cri/cleave/internal/garbage/orphans"
 	"github.com/cleave-cri/cleave/internal/garbage/plan"
@@ -30,9 +31,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/kubeletwait"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/nri"
-	"github.com/cleave-cri/cleave/internal/view"
-	"github.com/cleave-cri/cleave/internal/view/lastusage"
-	"github.com/cleave-cri/cleave/internal/view/shadow"
 	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/report"
@@ -63,7 +61,7 @@ type Options struct {
 	// Note adds an event to the history, and ImagesDeleted is called after a deletion. Neither may block.
 	Note          func(explain.Event)
 	ImagesDeleted func()
-	LastUsage     *lastusage.Memory
+	Describer     Describer
 	// ImagesUnwatched says that the kubelet was told that its own disk is the only one. It does not block, and may be nil.
 	ImagesUnwatched func() bool
 	Log             *zap.Logger
@@ -104,7 +102,7 @@ func newService(o Options) *Service {
 	r.reclaimer = reclaimer.New(cfg, n, o.Runtime, store, r.locks)
 	r.reclaimer.PlanOnly, r.reclaimer.KeepsLastInstance = cfg.Mode == config.ModeObserve, !cfg.Reclaim.Enabled
 	r.planner = plan.NewPlanner(n, store, r.reclaimer)
-	r.messenger = &messenger{node: n, lastUsage: o.LastUsage, note: o.Note, imagesDeleted: o.ImagesDeleted}
+	r.messenger = &messenger{Describer: o.Describer, node: n, imagesDeleted: o.ImagesDeleted}
 	r.files = statedir.New(statedir.Options{
 		Config: cfg, Locked: o.StateLocked, Started: o.StartedAt, Node: n, Locks: r.locks, Images: r.reclaimer.Images, OpenMore: r.openFiles, Log: log,
 	})
@@ -116,19 +114,21 @@ func newService(o Options) *Service {
 		},
 		Node: r, Reclaimer: r.reclaimer, Evictor: r.pods, Memory: r.files, Pause: evict.NewPause(cfg.StateDir, r.pauseChanged, log), Report: r.report, Log: log,
 	})
-	r.messenger.passes = assessment.Events{Settings: r.loop.Settings, Describe: r.messenger.describe}
+	r.messenger.passes = decisions.Events{Settings: r.loop.Settings, Describe: func(s engine.Signal, available int64, acts bool) (string, string) {
+		return o.Describer.Shortage(s, available, acts)
+	}}
 	if cfg.Reclaim.Leftovers {
 		r.loop.Leftovers = map[engine.Reclaim]time.Duration{engine.OldMessages: messagesEvery, engine.Orphans: orphansEvery}
 		r.loop.Sooner = map[engine.Reclaim]chan struct{}{engine.Orphans: orphans.WatchPulls(store, cfg.Runtime.Namespace)}
 	}
-	r.pulls = evict.NewPulls(cfg, r.loop, n, store, o.Runtime, reclaimer.Snapshotter(cfg), func(p pullroom.Refusal) { r.opt.Note(view.RefusedEvent(p)) })
+	r.pulls = evict.NewPulls(cfg, r.loop, n, store, o.Runtime, reclaimer.Snapshotter(cfg), func(p pullroom.Refusal) { r.opt.Note(p.Event()) })
 	r.waits = kubeletwait.New(kubeletwait.Parts{
 		Kubelet: n.Settings, Relief: r.loop.Relief, Poll: n.Poll,
 		Headroom: r.headroom,
 		Ended:    func(o kubeletwait.Outcome) { r.opt.Note(o.Event()) },
 	})
 	r.admission = evict.NewAdmission(cfg, r.loop, r.pods, o.StartedAt, func(pod admission.Pod, why string) {
-		r.opt.Note(view.HoldEvent(time.Now(), pod.Namespace+"/"+pod.Name, pod.UID, why))
+		r.opt.Note(evict.HoldEvent(time.Now(), pod.Namespace+"/"+pod.Name, pod.UID, why))
 	})
 	return r
 }
@@ -148,7 +148,7 @@ func (r *Service) openFiles() error {
 		return err
 	}
 	if s := r.loop.Pause.State(); s.Since != nil || s.Node != "" || s.Lost != "" {
-		r.loop.Log.Info("reclaim and eviction are paused", zap.String("paused", view.PauseReason(s)))
+		r.loop.Log.Info("reclaim and eviction are paused", zap.String("paused", s.Reason()))
 	}
 	return nil
 }
@@ -317,6 +317,6 @@ func (r *Service) report(report control.Report) {
 }
 
 func (r *Service) pauseChanged(p evict.PauseState) {
-	r.loop.Log.Info("pause of reclaim and eviction changed", zap.String("paused", view.PauseReason(p)))
-	r.opt.Note(view.PauseEvent(p, time.Now()))
+	r.loop.Log.Info("pause of reclaim and eviction changed", zap.String("paused", p.Reason()))
+	r.opt.Note(p.Event(time.Now()))
 }

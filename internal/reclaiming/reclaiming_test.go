@@ -99,8 +99,8 @@ func TestPauseAndResume(t *testing.T) {
 	} {
 		r.loop.Pause.Mark(tc.mark)
 		noted = nil // those of the mark
-		answer, err := r.Pause(t.Context(), view.PauseRequest{Pause: tc.pause})
-		got, ok := answer.(view.Paused)
+		answer, err := r.Pause(t.Context(), evict.PauseRequest{Pause: tc.pause})
+		got, ok := answer.(evict.Paused)
 		if err != nil || !ok || got.Problem != "" || (got.Why == "") != (tc.want == nil) || r.Status().Paused != got.Why {
 			t.Errorf("%+v: %+v, %v, status %q", tc, answer, err, r.Status().Paused)
 		}
@@ -142,8 +142,8 @@ func TestPauseWithoutCleave(t *testing.T) {
 		t.Errorf("after an early mark, kept is %+v, %v", kept, err)
 	}
 	r = reclaimingIn(t, filepath.Join(cfg.StateDir, "absent"))
-	answer, err := r.Pause(t.Context(), view.PauseRequest{Pause: true})
-	if got, ok := answer.(view.Paused); err != nil || !ok || got.Problem == "" || r.Status().Paused == "" {
+	answer, err := r.Pause(t.Context(), evict.PauseRequest{Pause: true})
+	if got, ok := answer.(evict.Paused); err != nil || !ok || got.Problem == "" || r.Status().Paused == "" {
 		t.Errorf("%+v, %v", answer, err)
 	}
 }

@@ -8,8 +8,9 @@ const contents = {
 };
 const listedEvents = 10;
 
-const isShort = (disk, unit) => disk.capacity[unit] > 0 && (disk.available[unit] === 0 ||
-  (disk.thresholds ?? []).some(t => t.by !== 'cleave' && disk.available[unit] < t[unit]));
+const belowLine = {cleave: 'cleave reclaims', minimum: 'it counts as short'};
+
+const isShort = (disk, unit) => unit === 'bytes' ? disk.shortBytes : disk.shortInodes;
 const anyShort = unit => data.panels.some(p => p.disks?.some(d => isShort(d, unit)));
 
 // choices and places are what the reader has chosen: for the page, and for each disk and panel.
@@ -70,7 +71,7 @@ function drawDisk(panel, disk) {
         html('span', {class: 'free'}, `${figure(free, unit)} free of ${figure(total, unit)}`,
           disk.fullest && ` at its fullest, ${clock(panel, Date.parse(disk.at))}`),
         thresholds.map(t => html('span', {}, html('i', {class: thresholdClass(t.by)}),
-          `${t.by} ${t.by === 'cleave' ? 'reclaims' : 'evicts'} below ${figure(t[unit], unit)}`)))));
+          `${belowLine[t.by] ?? t.by + ' evicts'} below ${figure(t[unit], unit)}`)))));
 }
 
 function drawDetails(panel, disk, place) {

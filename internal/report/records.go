@@ -5,18 +5,19 @@ import (
 	"math"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/history/archive"
 )
 
 // OfRecords shows a file of records from a time on, with its timeline.
 func OfRecords(file string, since time.Time, pod string) (Page, explain.Timeline, error) {
-	var h history.History
+	var h archive.History
 	t, err := explain.VisitTimeline(file, since, pod, func(r record.Record) {
 		if r.Input.Summary != nil && !r.Input.Now.Before(since) {
 			h.Samples = append(h.Samples, recorded(r)...)
@@ -114,19 +115,9 @@ func usedOn(roles []string, p engine.PodStats) (sum history.Amount) {
 func Threshold(decider string, thresholds []engine.Threshold, on history.Sample) history.Threshold {
 	out := history.Threshold{By: decider}
 	if decider == "kubelet" {
-		out.By = "the kubelet"
+		out.By = history.ByKubelet
 	}
-	for _, t := range thresholds {
-		if role, _, _ := strings.Cut(string(t.Signal), "."); t.Inert || !slices.Contains(on.Roles, role) {
-			continue
-		}
-		least, capacity := &out.Bytes, on.Capacity.Bytes
-		if t.Signal.Resource() == engine.Inodes {
-			least, capacity = &out.Inodes, on.Capacity.Inodes
-		}
-		if value := t.Value.Of(capacity); capacity > 0 {
-			*least = max(*least, value.Value())
-		}
-	}
+	lines := assessment.Of(assessment.Facts{Kubelet: assessment.Kubelet{Thresholds: thresholds}, Filesystems: []assessment.Filesystem{{Sample: on}}})
+	out.Amount = history.AmountOf(lines.Get("", false).Line, lines.Get("", true).Line)
 	return out
 }

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/history/archive"
 )
 
 // Page is all that a page shows. Its JSON is for page.js only.
@@ -47,6 +49,9 @@ type Line struct {
 // Disk is a filesystem at one moment, with its chart.
 type Disk struct {
 	history.Sample
+	// ShortBytes and ShortInodes say what is short at that moment.
+	ShortBytes  bool `json:"shortBytes,omitempty"`
+	ShortInodes bool `json:"shortInodes,omitempty"`
 	// Fullest says that the moment is the fullest of the period, not its end.
 	Fullest bool `json:"fullest,omitempty"`
 	// Device is for requests for folders.
@@ -73,13 +78,14 @@ const mostEvents = 100
 
 // NewPanel shows a period of a history. disks are the filesystems to show; without any it shows
 // each of the history at its fullest.
-func NewPanel(h history.History, from, until time.Time, disks []Disk) Panel {
+func NewPanel(h archive.History, from, until time.Time, disks []Disk) Panel {
 	p := Panel{From: from.UnixMilli(), Until: max(until.UnixMilli(), from.UnixMilli()+1), Disks: slices.Clone(disks)}
 	if len(disks) == 0 {
 		p.Disks = fullest(h.Samples)
 	}
 	for i := range p.Disks {
 		d := &p.Disks[i]
+		d.ShortBytes, d.ShortInodes = assessment.WasShort(d.Sample, false), assessment.WasShort(d.Sample, true)
 		d.Chart = newChart(h.Of(d.ID), p.From, p.Until)
 		d.Owners, d.Kinds = nil, nil // Tiles and Chart have them
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,7 +20,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/crio"
 	nodeinstall "github.com/cleave-cri/cleave/internal/install"
 	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
-	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/systemd"
 )
@@ -268,22 +268,31 @@ func (h *host) prove(ctx context.Context) error {
 	return errors.Join(h.run(ctx, "systemctl", "enable", "--quiet", systemd.View), h.run(ctx, "systemctl", "restart", systemd.View))
 }
 
+// modeStatus asks the running cleave about mode crio; nil in another mode.
+func modeStatus(ctx context.Context, cfg config.Config) (*crio.ModeStatus, error) {
+	var s struct {
+		CRIO *crio.ModeStatus `json:"crio"`
+	}
+	err := api.Socket(cfg.Control.Endpoint.Path()).Ask(ctx, "ask for the status", http.MethodGet, api.StatusPath, nil, &s)
+	return s.CRIO, err
+}
+
 // seesDisks checks what a kubelet in mode crio was told, and its summary. Most kubelets show that only to the pod's token.
 func seesDisks(ctx context.Context, cfg config.Config) error {
-	s, err := view.FetchStatus(ctx, api.Socket(cfg.Control.Endpoint.Path()))
+	s, err := modeStatus(ctx, cfg)
 	switch {
 	case err != nil:
 		return err
-	case s.CRIO == nil || s.CRIO.Kubelet.Answer == nil:
+	case s == nil || s.Kubelet.Answer == nil:
 		return errors.New("the kubelet has not asked cleave for its disks")
-	case len(s.CRIO.Problems) > 0:
-		return errors.New(strings.Join(s.CRIO.Problems, "; "))
-	case s.CRIO.Kubelet.Answer.Unsplit != "":
-		return errors.New("the kubelet was told of only one disk: " + s.CRIO.Kubelet.Answer.Unsplit)
-	case s.CRIO.Kubelet.Summary != nil && s.CRIO.Kubelet.Summary.RightAt != nil:
+	case len(s.Problems) > 0:
+		return errors.New(strings.Join(s.Problems, "; "))
+	case s.Kubelet.Answer.Unsplit != "":
+		return errors.New("the kubelet was told of only one disk: " + s.Kubelet.Answer.Unsplit)
+	case s.Kubelet.Summary != nil && s.Kubelet.Summary.RightAt != nil:
 		return nil
 	}
-	return crio.VerifySummary(ctx, kubeletapi.Client{TokenFile: filepath.Join(Dir, tokenFile)}, *s.CRIO.Kubelet.Answer)
+	return crio.VerifySummary(ctx, kubeletapi.Client{TokenFile: filepath.Join(Dir, tokenFile)}, *s.Kubelet.Answer)
 }
 
 func (h *host) uninstall(ctx context.Context, why error, keepSnapshotter bool) error {

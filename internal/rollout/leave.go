@@ -12,7 +12,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/gateway"
-	"github.com/cleave-cri/cleave/internal/view/live"
+	"github.com/cleave-cri/cleave/internal/inpod"
 	"github.com/cleave-cri/cleave/internal/wait"
 )
 
@@ -38,13 +38,13 @@ func Leave(ctx context.Context, out io.Writer, o Options) error {
 	if err != nil {
 		return err
 	}
-	l, err := live.ListenForGateway(live.DefaultSocket)
+	l, err := inpod.ListenForGateway(gateway.DefaultSocket)
 	if err != nil {
 		return err
 	}
 	relaying, stop := context.WithCancel(ctx)
 	var relay errgroup.Group
-	relay.Go(func() error { return gateway.Run(relaying, l, gateway.Relay(onNode(live.DefaultSocket), o.State)) })
+	relay.Go(func() error { return gateway.Run(relaying, l, gateway.Relay(onNode(gateway.DefaultSocket), o.State)) })
 	if err = p.leave(ctx); err != nil {
 		p.report(ctx, gateway.Rollout{State: gateway.Blocked, Message: err.Error()})
 	}

@@ -12,9 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"github.com/cleave-cri/cleave/internal/api"
 	nodeinstall "github.com/cleave-cri/cleave/internal/install"
-	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy/criocompat/nriplugin"
@@ -197,8 +195,8 @@ func (h *host) renew(ctx context.Context, replace bool) string {
 	}
 	pods, _, _ := in.Pods(ctx) //nolint:errcheck // then none is named
 	var unmeasured []nriplugin.Container
-	if s, err := view.FetchStatus(ctx, api.Socket(cfg.Control.Endpoint.Path())); err == nil && s.CRIO != nil {
-		unmeasured = s.CRIO.Unmeasured
+	if s, err := modeStatus(ctx, cfg); err == nil && s != nil {
+		unmeasured = s.Unmeasured
 	}
 	split := in.HasSplit()
 	pods = slices.DeleteFunc(pods, func(p nodeinstall.Pod) bool {

@@ -18,7 +18,6 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/internal/gateway"
-	"github.com/cleave-cri/cleave/internal/view/live"
 	"github.com/cleave-cri/cleave/kube/lease"
 )
 
@@ -50,7 +49,7 @@ func Run(ctx context.Context, out io.Writer, o Options) error {
 		return p.once(ctx)
 	}
 	if !o.Spec.Uninstall {
-		p.check = func(ctx context.Context) error { return gateway.Installed(ctx, live.DefaultSocket) }
+		p.check = func(ctx context.Context) error { return gateway.Installed(ctx, gateway.DefaultSocket) }
 	}
 	if err := p.stay(ctx); ctx.Err() == nil {
 		p.report(ctx, gateway.Rollout{State: gateway.Blocked, Message: err.Error()})

@@ -2,110 +2,116 @@ package view
 
 import (
 	"slices"
+	"time"
 
 	"github.com/cleave-cri/cleave/internal/assessment"
-	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/page"
 )
 
-// assessed is the controller's assessment of the bytes or the inodes of a filesystem; nil if there is none.
-func (s Status) assessed(f FilesystemStatus, inodes bool) *assessment.Disk {
+// Short is a filesystem that has less space or inodes available than the kubelet's threshold, or
+// than cleave's own minimum (see Line), or has nothing left at all.
+type Short struct {
+	Device string `json:"device"`
+	// Inodes says that inodes are short, not space.
+	Inodes    bool   `json:"inodes,omitempty"`
+	Available uint64 `json:"available"`
+	Capacity  uint64 `json:"capacity"`
+	// Mark is the kubelet's threshold; nil if it has none for this.
+	Mark *assessment.Mark `json:"mark,omitempty"`
+	// Line is the minimum from filesystems.minAvailablePercent or minInodesFreePercent; 0 if there is
+	// a Mark.
+	Line uint64 `json:"line,omitempty"`
+}
+
+// Beside are the facts of an assessment that a node state does not have.
+type Beside struct {
+	Decisions []assessment.Decision
+	// ImagesUnwatched is as in [KubeletStatus].
+	ImagesUnwatched bool
+	Pressure        *Pressure
+}
+
+// Facts are all facts about a node state, with some of its holders.
+func (b Beside) Facts(state *node.State, holders []node.Holder, now time.Time) assessment.Facts {
+	facts := state.ToAssess(holders, now)
+	facts.Decisions, facts.Kubelet.OneDisk, facts.DiskPressure = b.Decisions, b.ImagesUnwatched, b.Pressure.on()
+	return facts
+}
+
+// assess sets the assessment, and the older keys that repeat parts of it.
+func (s *Status) assess(facts assessment.Facts) {
+	s.facts, s.Assessment, s.Short = facts, assessment.Of(facts), nil
+	for _, d := range s.Assessment.Short() {
+		short := Short{Device: d.Device, Inodes: d.Inodes, Available: d.Available, Capacity: d.Capacity, Mark: d.Mark()}
+		if short.Mark == nil {
+			short.Line = d.Line
+		}
+		s.Short = append(s.Short, short)
+	}
+	for i, f := range s.Filesystems {
+		s.Filesystems[i].Forecast = s.Assessment.Forecast(f.Device.String())
+	}
+}
+
+// Shortages are the disks that are short, the worst first.
+func (s Status) Shortages() []Disk { return worded(s.Assessment.Short()) }
+
+// Described are the disks that the verdict describes, the shortages first.
+func (s Status) Described() []Disk { return worded(s.Assessment.Notable()) }
+
+// ByUrgency are the filesystems in the order of the assessment. Those without a size come last.
+func (s Status) ByUrgency() []FilesystemStatus {
+	place := func(f FilesystemStatus) int {
+		if i := slices.IndexFunc(s.Assessment, func(d assessment.Disk) bool { return d.Device == f.Device.String() }); i >= 0 {
+			return i
+		}
+		return len(s.Assessment)
+	}
+	return slices.SortedStableFunc(slices.Values(s.Filesystems), func(a, b FilesystemStatus) int { return place(a) - place(b) })
+}
+
+// IsShort says whether a filesystem lacks space or inodes.
+func (s Status) IsShort(f FilesystemStatus) bool {
+	return len(s.Assessment.On(f.Device.String()).Short()) > 0
+}
+
+func (s Status) watched(f FilesystemStatus) bool {
+	return s.Assessment.Get(f.Device.String(), false).Watched
+}
+
+// Marks are the kubelet's thresholds on a filesystem.
+func (s Status) Marks(f FilesystemStatus) (out []assessment.Mark) {
+	for _, inodes := range []bool{false, true} {
+		if d := s.Assessment.Get(f.Device.String(), inodes); !d.Assumed {
+			out = append(out, d.Marks...)
+		}
+	}
+	return out
+}
+
+// decision is the controller's about a disk; nil if there is none.
+func (s Status) decision(d Disk) *assessment.Decision {
 	if s.Reclaim == nil {
 		return nil
 	}
-	for i, d := range s.Reclaim.Disks {
-		if d.Inodes() == inodes && slices.Contains(f.Roles, node.RoleOf(d.Signal)) {
-			return &s.Reclaim.Disks[i]
-		}
-	}
-	return nil
+	return assessment.DecisionOn(s.Reclaim.Disks, s.Filesystem(d.Device).Roles, d.Inodes)
 }
 
-// causesFirst are the holders to name, beginning with the pods that are causes.
-func (s Status) causesFirst(short Short, f FilesystemStatus) []node.Holder {
-	owners := s.Owners()
-	top, d := short.Top(owners), s.assessed(f, short.Inodes)
-	if d == nil {
-		return top
-	}
-	for _, c := range slices.Backward(d.Causes) {
-		is := func(h node.Holder) bool {
-			return h.Device == short.Device && (h.UID != "" && h.UID == c.Pod.UID || slices.Contains(s.GroupOf(h).Pods, c.Pod.UID))
+// Disks lists each filesystem once for `kubectl cleave`, the most urgent first.
+func (s Status) Disks() []gateway.Disk {
+	out := gateway.DisksOf(s.Assessment, func(d assessment.Disk, row *gateway.Disk) {
+		f := s.Filesystem(d.Device)
+		row.Device, row.Holds, row.Stuck = f.Label(), contents(f.Roles), f.Stuck
+		if h, ok := (Disk{d}).largest(s.Owners()); ok {
+			row.Largest = h.Label()
 		}
-		if i := slices.IndexFunc(owners, is); i >= 0 {
-			top = slices.Insert(slices.DeleteFunc(top, is), 0, owners[i])
-		}
-	}
-	return top[:min(len(top), shownHolders)]
-}
-
-// causes says who has taken the room of a filesystem.
-func (s Status) causes(short Short, f FilesystemStatus) (lines []string) {
-	if d := s.assessed(f, short.Inodes); d != nil {
-		if len(d.Causes) == 0 {
-			return []string{"nothing was seen to grow much in the last hour"}
-		}
-		for _, c := range d.Causes {
-			at := len(lines)
-			if d.Victim != nil && c.Pod == d.Victim.Pod {
-				at = min(at, shown-1) // never among those that are cut
-			}
-			lines = slices.Insert(lines, at, page.Name(c.Text))
-		}
-	} else if text := s.growers(short); text != "" {
-		lines = []string{text}
-	}
-	return atMost(lines, "more cause")
-}
-
-// atMost cuts a list of lines, and counts the rest.
-func atMost(lines []string, rest string) []string {
-	if len(lines) <= shown+1 {
-		return lines
-	}
-	return append(lines[:shown], "and "+page.Count(len(lines)-shown, rest)+" (--output json has all)")
-}
-
-// evictNext says which pod cleave evicts if deleting is not enough.
-func evictNext(r *ReclaimStatus, d *assessment.Disk, short Short) string {
-	switch {
-	case len(r.Leaving) > 0:
-		return "a pod is being evicted"
-	case r.Held != "":
-		return "no pod is evicted yet: " + r.Held
-	case d == nil:
-		return "cleave has reported no assessment of this disk"
-	case d.Victim == nil:
-		return "then cleave evicts no pod: " + page.Name(d.NoVictim)
-	}
-	text := "then cleave evicts " + page.Name(d.Victim.Pod.String())
-	if d.Victim.Due {
-		text += " if the disk still needs room"
-	} else {
-		text += ", at less than " + short.amount(clamp.Uint64(d.Victim.Below)) + " free"
-		if m := short.Mark; m != nil && m.GraceSeconds > 0 {
-			text += " or after the soft threshold's grace period"
+	})
+	if len(out) > 0 {
+		out[0].Failing, out[0].HeldPods = s.RecentFailure(time.Now()) != nil || len(s.FullInMemory) > 0, len(s.HeldBack())
+		if s.Pressure != nil {
+			out[0].DiskPressure = new(s.Pressure.on())
 		}
 	}
-	if slices.ContainsFunc(d.Causes, func(c assessment.Cause) bool { return c.Pod == d.Victim.Pod && c.DataStays }) {
-		text += ", unless a disruption budget forbids it; its data stays"
-	}
-	return text
-}
-
-// HeldBack are the pods that cleave keeps from starting.
-func (s Status) HeldBack() []assessment.Hold {
-	if s.Reclaim == nil {
-		return nil
-	}
-	return s.Reclaim.HeldBack
-}
-
-func addHolds(out *Lines, holds []assessment.Hold) {
-	var lines []string
-	for _, h := range holds {
-		lines = append(lines, page.Name(h.String()))
-	}
-	out.add("HELD", atMost(lines, "more pod")...)
+	return out
 }

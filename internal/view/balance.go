@@ -33,11 +33,11 @@ func MeasureBalances(ctx context.Context, peer api.Peer, r BalanceRequest) {
 
 // Describes says whether a filesystem is among [Status.Described].
 func (s Status) Describes(f FilesystemStatus) bool {
-	return slices.ContainsFunc(s.Described(), func(r Short) bool { return r.Device == f.Device.String() })
+	return slices.ContainsFunc(s.Described(), func(r Disk) bool { return r.Device == f.Device.String() })
 }
 
 // notable is a disk's balance without the amounts that are too small for the verdict, or may have been deleted since.
-func (s Status) notable(r Short) (b balance.Balance) {
+func (s Status) notable(r Disk) (b balance.Balance) {
 	f := s.Filesystem(r.Device)
 	if f.Balance == nil {
 		return b
@@ -62,11 +62,11 @@ func (s Status) notable(r Short) (b balance.Balance) {
 }
 
 // addUnseen adds what du gets wrong on a disk, and the room that df does not show.
-func (s Status) addUnseen(out *Lines, r Short) {
+func (s Status) addUnseen(out *Lines, r Disk) {
 	b, label := s.notable(r), "HIDDEN"
 	say := func(amount int64, text string) {
 		if amount > 0 {
-			out.add(label, r.amount(clamp.Uint64(amount))+" "+text)
+			out.add(label, r.Format(clamp.Uint64(amount))+" "+text)
 			label = ""
 		}
 	}
@@ -150,7 +150,7 @@ func writeBalance(out *page.Writer, b *balance.Balance, now time.Time) {
 func (s Status) writeReserved(out *page.Writer) {
 	for _, f := range s.Filesystems {
 		if f.ReservedBytes > f.CapacityBytes/25 && s.Describes(f) {
-			out.Printf("%s of %s is neither used nor free: it is %s.\n", page.Bytes(f.ReservedBytes), page.Name(f.source()), f.reservedFor())
+			out.Printf("%s of %s is neither used nor free: it is %s.\n", page.Bytes(f.ReservedBytes), page.Name(f.Label()), f.reservedFor())
 		}
 	}
 }
@@ -163,13 +163,13 @@ func (f FilesystemStatus) reservedFor() string {
 }
 
 // growSteps are the commands that grow a disk's filesystem.
-func (s Status) growSteps(r Short) []fix.Step {
+func (s Status) growSteps(r Disk) []fix.Step {
 	f := s.Filesystem(r.Device)
 	return s.notable(r).Spare.Steps(f.Filesystem, cmp.Or(f.Top, f.Mountpoint))
 }
 
 // unseenSteps are the commands that show what du can't see.
-func (s Status) unseenSteps(r Short) (steps []fix.Step) {
+func (s Status) unseenSteps(r Disk) (steps []fix.Step) {
 	f, b := s.Filesystem(r.Device), s.notable(r)
 	for _, h := range b.Hidden {
 		steps = append(steps, h.Step(r.Device))
@@ -184,7 +184,7 @@ func (s Status) unseenSteps(r Short) (steps []fix.Step) {
 }
 
 // visible is a holder without the part that has one of [Status.unseenSteps].
-func (s Status) visible(r Short, h node.Holder) node.Holder {
+func (s Status) visible(r Disk, h node.Holder) node.Holder {
 	if h.Name == node.HolderNone {
 		for _, step := range s.unseenSteps(r) {
 			h.Bytes, h.Inodes = h.Bytes-min(h.Bytes, clamp.Uint64(step.Bytes)), h.Inodes-min(h.Inodes, clamp.Uint64(step.Inodes))

@@ -9,13 +9,17 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // WriteBrief prints the verdict, the disks, and what keeps cleave from knowing or doing its work. [Status.WriteText]
 // prints everything.
-func (s Status) WriteBrief(w io.Writer, now time.Time) error {
+func (s Status) WriteBrief(w io.Writer, now time.Time) error { return s.Brief(now).WriteText(w) }
+
+// Brief is what [Status.WriteBrief] prints.
+func (s Status) Brief(now time.Time) gateway.Report {
 	var verdict Lines
 	if s.Kubelet == nil && len(s.Filesystems) > 0 {
 		verdict.addSentence("The running cleave is older than this command, and does not say which disk is short: upgrade it.")
@@ -24,15 +28,15 @@ func (s Status) WriteBrief(w io.Writer, now time.Time) error {
 	}
 	if len(s.Short) == 0 { // otherwise the verdict has both
 		if commands := s.commandsAtRest(); len(commands) > 0 {
-			verdict.add("LOOK", strings.Join(commands, "    "))
+			verdict.addLook(commands)
 		}
 		if s.Last != nil {
 			verdict.add("LAST", s.Last.text(now))
 		}
 	}
 	s.addFix(&verdict)
-	out := page.NewWriter(w)
-	verdict.write(out)
+	var rest strings.Builder
+	out := page.NewWriter(&rest)
 	s.Grew.write(out, now)
 	s.writeDisks(out)
 	s.writeReserved(out)
@@ -40,20 +44,20 @@ func (s Status) WriteBrief(w io.Writer, now time.Time) error {
 	for i, trouble := range s.troubles(now) {
 		out.Printf("%s! %s\n", "\n"[min(i, 1):], trouble)
 	}
-	return out.Err()
+	return gateway.Report{Verdict: verdict, Rest: rest.String()}
 }
 
 // commandsAtRest are the next commands if no disk is short: for one that is filling, or else for the fullest.
 func (s Status) commandsAtRest() []string {
-	all := s.rooms()
+	all := worded(s.Assessment)
 	if len(all) == 0 || s.Direct == nil {
 		return nil
 	}
-	r := all[max(0, slices.IndexFunc(all, func(r Short) bool { return len(s.growingOn(r)) > 0 }))]
-	if slices.ContainsFunc(s.Described(), func(d Short) bool { return d.Device == r.Device }) {
+	r := all[max(0, slices.IndexFunc(all, func(r Disk) bool { return r.writers() != "" }))]
+	if slices.ContainsFunc(s.Described(), func(d Disk) bool { return d.Device == r.Device }) {
 		return nil // the verdict has them
 	}
-	commands := s.commands(r, s.Filesystem(r.Device), r.Top(s.Owners()))
+	commands := s.commands(r, s.Filesystem(r.Device), s.Named(r))
 	if s.noRuntime() {
 		return commands
 	}
@@ -69,7 +73,7 @@ func (s Status) writeDisks(out *page.Writer) {
 	tw, flush := out.Table()
 	defer flush()
 	tw.Printf("DISK\tMOUNTED ON\tSIZE\tUSED\tFREE\tINODES\tLARGEST\n")
-	for _, f := range s.Filesystems {
+	for _, f := range s.ByUrgency() {
 		inodes := "-"
 		if used, ok := f.InodesUsed(); ok && *f.InodesTotal > 0 {
 			inodes = fmt.Sprintf("%.0f%%", 100*float64(used)/float64(*f.InodesTotal))
@@ -82,23 +86,23 @@ func (s Status) writeDisks(out *page.Writer) {
 // largestOn names the holders that have most of a filesystem, and the largest pod in any case.
 func (s Status) largestOn(f FilesystemStatus) string {
 	by, owners := s.Measure(f.Device.String()), s.Owners()
-	all := by.Rank(owners, len(owners))
+	all := by.Rank(owners)
 	pod := slices.IndexFunc(all, func(h node.Holder) bool { return h.UID != "" || len(s.GroupOf(h).Pods) > 0 })
 	var names []string
 	for i, h := range all {
 		if i < shownHolders && by.amountOf(h) >= by.amountOf(all[0])/100 || i == pod {
-			names = append(names, s.nameOf(h)+" "+by.amount(by.amountOf(h))+s.unused(by, h))
+			names = append(names, s.nameOf(h)+" "+by.Format(by.amountOf(h))+s.unused(by, h))
 		}
 	}
 	return cmp.Or(strings.Join(names, ", "), "-")
 }
 
-// nameOf is [HolderName], but does not say of what is still being measured that it has no owner.
+// nameOf is [node.Holder.Label], but does not say of what is still being measured that it has no owner.
 func (s Status) nameOf(h node.Holder) string {
 	if h.Name == node.HolderNone && s.partial() && h.AtLeast {
 		return "not measured yet"
 	}
-	return HolderName(h)
+	return h.Label()
 }
 
 // troubles are the problems, and what else an operator has to know of the running cleave.

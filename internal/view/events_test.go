@@ -8,21 +8,12 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/internal/evict"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/kube/report"
 )
 
 func TestEventsHaveTheFigures(t *testing.T) {
 	t.Parallel()
-	number := func(n int64) *int64 { return &n }
-	if e := RemovedEvent(record.Step{Items: []record.Item{{ID: "kept", ExpectedBytes: number(7)}}}); e != nil {
-		t.Errorf("nothing went: %+v", e)
-	}
-	e := RemovedEvent(record.Step{Items: []record.Item{{ExpectedBytes: number(1000), ActualBytes: number(1024)}, {ID: "kept", ExpectedBytes: number(7)}, {ExpectedBytes: number(2000), ActualBytes: number(2048)}}})
-	if e == nil || e.Reason != report.ImagesRemoved || e.Note != "Deleted 2 images: 3.0Ki freed (3072 bytes; 3000 expected)." {
-		t.Errorf("%+v", e)
-	}
 	limit := *resource.NewQuantity(1<<30, resource.BinarySI)
 	for want, e := range map[string]engine.Eviction{
 		"Evicted by cleave: nodefs: 512.0Mi free (nodefs.available). Container c uses 3.0Gi and requests 1.0Gi.": {
@@ -48,9 +39,12 @@ func TestEventsHaveTheFigures(t *testing.T) {
 func TestAnEvictionAboveASoftThresholdNamesIt(t *testing.T) {
 	t.Parallel()
 	s := fullNode(time.Now())
-	for available, want := range map[int64]string{13 << 30: " The kubelet's soft threshold is 12.0Gi.", 9 << 30: ""} {
-		if got := s.softAhead(engine.NodeFSAvailable, available); got != want {
-			t.Errorf("with %d bytes: %q, want %q", available, got, want)
+	s.Kubelet.Thresholds = append(s.Kubelet.Thresholds, "nodefs.available < 12Gi for 5m0s")
+	s.AssessOlder(time.Now())
+	for available, early := range map[int64]bool{13 << 30: true, 9 << 30: false} {
+		got := s.EvictionNote(engine.Eviction{Cause: engine.Cause(engine.NodeFSAvailable), Available: available}, "")
+		if !strings.Contains(got, "evicts below 12.0Gi after 5 min, and at once below 8.0Gi") || strings.Contains(got, "acts early") != early {
+			t.Errorf("with %d bytes: %q", available, got)
 		}
 	}
 }
@@ -67,7 +61,7 @@ func TestAPodHasNoLessThanItsLargestFolder(t *testing.T) {
 
 func TestTheHistoryKeepsAHold(t *testing.T) {
 	t.Parallel()
-	if e := HoldEvent(time.Now(), "shop/web", "1", "an earlier pod was evicted"); !InHistory(e) || ActionOf(e) != nil {
+	if e := evict.HoldEvent(time.Now(), "shop/web", "1", "an earlier pod was evicted"); !InHistory(e) || ActionOf(e) != nil {
 		t.Errorf("%+v is not kept, or counts as an eviction", e)
 	}
 }

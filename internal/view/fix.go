@@ -8,8 +8,9 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/fix"
+	"github.com/cleave-cri/cleave/internal/gateway"
+	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
 )
 
@@ -56,64 +57,31 @@ func (s Status) WithFix() Status {
 	if s.Fix = nil; s.partial() {
 		return s
 	}
-	all := slices.DeleteFunc(s.Described(), func(r Short) bool { // DiskPressure outlasts a shortage, and ends by itself
-		d := s.fixDisk(r)
-		return !d.Short && d.Available > d.Enough
-	})
-	for _, r := range all {
-		d := s.fixDisk(r)
-		if slices.ContainsFunc(all, func(other Short) bool { return other.Device != r.Device }) {
-			d.Name = page.Name(s.Filesystem(r.Device).source())
-		}
-		for _, step := range d.Rank(s.candidates(r, d)) {
-			// A disk may lack both space and inodes.
-			if !slices.ContainsFunc(s.Fix, func(other fix.Step) bool { return other.Device == step.Device && other.Command == step.Command }) {
-				s.Fix = append(s.Fix, step)
-			}
-		}
+	n := fix.Node{
+		Prunable: s.Prunable, PruneFlags: s.pruneFlags, Pods: s.PodSpecs, Unmounted: s.Unmounted,
+		NoRuntime: s.noRuntime(), RuntimeDown: s.Runtime.Error != "", StoreHidden: s.RuntimeLacks != "",
 	}
-	s.Fix = append(s.Fix, s.volumeSteps()...)
-	// Without a whole survey, a prune may free more than is known here.
-	switch p := s.Prunable; {
-	case len(all) == 0 || s.noRuntime():
-	case p == nil || len(p.Problems) > 0 && len(p.Prunes) == 0 && s.RuntimeLacks == "":
-		s.Fix = slices.Insert(s.Fix, 0, fix.Step{Device: all[0].Device, Command: fix.PruneCommand(s.pruneFlags), Text: "shows what can be deleted, and asks", Risk: fix.Ask})
-	case len(p.Problems) > 0 && s.RuntimeLacks != "":
-		if at := slices.IndexFunc(all, func(r Short) bool { return slices.Contains(s.Filesystem(r.Device).Roles, fsstats.ImageFS) }); at >= 0 {
-			s.Fix = slices.Insert(s.Fix, 0, fix.Step{
-				Device: all[at].Device, Command: "cleave images", Risk: fix.Ask,
-				Text: "shows which images have no container; delete those with `crictl rmi`. With this runtime cleave can't tell whether they can be pulled again",
-			})
-		}
+	for _, r := range s.Described() {
+		f := s.Filesystem(r.Device)
+		n.Targets = append(n.Targets, fix.Target{
+			Disk: r.Disk, Name: page.Name(f.Label()), HasImages: slices.Contains(f.Roles, fsstats.ImageFS), ReserveBytes: f.UsedReserveBytes(),
+			Holders: r.Rank(s.Owners()), Incomplete: f.Stuck || f.Unmeasured > 0 || f.Balance == nil || s.VolumeFaults.Unchecked,
+			Others:   slices.Concat(s.growSteps(r), s.unseenSteps(r)),
+			Question: func(d fix.Disk, h node.Holder) fix.Step { return s.question(r, d, s.visible(r, h)) },
+		})
 	}
+	s.Fix = append(n.Steps(), s.volumeSteps()...)
 	return s
-}
-
-// candidates are all that could be done for a disk; [fix.Disk.Rank] picks from them.
-func (s Status) candidates(r Short, d fix.Disk) []fix.Step {
-	return slices.Concat(
-		s.Prunable.Steps(d, s.pruneFlags),
-		s.growSteps(r),
-		s.unseenSteps(r),
-		s.holderSteps(r, d),
-	)
-}
-
-// fixDisk has room enough 2 % above its threshold, or if it is not short, once it is no longer nearly full.
-func (s Status) fixDisk(r Short) fix.Disk {
-	d := fix.Disk{Device: r.Device, Inodes: r.Inodes, Available: int64(r.Available), Capacity: int64(r.Capacity), Short: s.IsShort(s.Filesystem(r.Device))}
-	if d.Enough = int64(nearlyFull * float64(r.Capacity)); d.Short {
-		d.ReserveBytes = int64(r.Pick(clamp.Uint64(s.Filesystem(r.Device).UsedReserveBytes()), 0))
-		d.Enough = int64(r.least()+r.Capacity/50) + d.ReserveBytes
-	}
-	return d
 }
 
 // addFix adds the last lines of the verdict.
 func (s Status) addFix(out *Lines) {
-	var lines []string
+	label := "FIX"
 	for _, step := range s.Fix {
-		lines = append(lines, step.String())
+		line := gateway.Line{Label: label, Text: "# " + step.Text}
+		if step.Command != "" {
+			line.Commands = []string{step.Command}
+		}
+		*out, label = append(*out, line), ""
 	}
-	out.add("FIX", lines...)
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/balance"
 	"github.com/cleave-cri/cleave/internal/fix"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/kube"
@@ -35,8 +36,8 @@ func TestFix(t *testing.T) {
 		{"old containers count for both commands", func(s *Status, _ *kube.Pod) {
 			s.Holders[1].Parts[0].Class, s.Prunable.Sums = node.ClassDead, []fix.Sum{{Device: "8:1", Kind: "old-containers", Amount: fix.Amount{Bytes: 5 << 30}}}
 		}, deletes + "; this counts its old containers, which a prune may delete too"},
-		{"no survey", func(s *Status, _ *kube.Pod) { s.Prunable = nil }, "cleave prune    # shows what can be deleted, and asks\n       " + asks},
-		{"a part was not searched", func(s *Status, _ *kube.Pod) { s.Prunable.Problems = []string{"images: no answer yet"} }, "cleave prune    # shows what can be deleted, and asks\n       " + asks},
+		{"no survey", func(s *Status, _ *kube.Pod) { s.Prunable = nil }, "cleave prune    # shows what can be deleted, and asks; how much is still unknown\n       " + asks},
+		{"a part was not searched", func(s *Status, _ *kube.Pod) { s.Prunable.Problems = []string{"images: no answer yet"} }, "cleave prune    # shows what can be deleted, and asks; how much is unknown: images: no answer yet\n       " + asks},
 		{"a runtime whose images can't be judged", func(s *Status, _ *kube.Pod) {
 			s.Prunable.Problems, s.RuntimeLacks = []string{"images: unsupported"}, "containerd 1.6"
 		}, "cleave images    # shows which images have no container; delete those with `crictl rmi`. With this runtime cleave can't tell whether they can be pulled again\n       " + asks},
@@ -52,7 +53,7 @@ func TestFix(t *testing.T) {
 		{"nearly full", func(s *Status, _ *kube.Pod) { s.Filesystems[0].AvailableBytes = 16 << 30 }, asks},
 		{"room enough", func(s *Status, _ *kube.Pod) { s.Prunable.Prunes, s.Filesystems[0].AvailableBytes = images, 30<<30 }, ""},
 		{"only DiskPressure is left", func(s *Status, _ *kube.Pod) {
-			s.Prunable, s.Direct, s.Filesystems[0].AvailableBytes = nil, &Direct{PressureSince: new(time.Now())}, 30<<30
+			s.Prunable, s.Pressure, s.Filesystems[0].AvailableBytes = nil, &Pressure{Since: new(time.Now())}, 30<<30
 		}, ""},
 		{"a bystander of etcd", func(s *Status, _ *kube.Pod) {
 			s.Holders[2].Bytes, s.Holders[2].Largest = 63<<30, []node.KnownUsage{{Path: "/var/lib/etcd", Bytes: 63 << 30}}
@@ -62,9 +63,10 @@ func TestFix(t *testing.T) {
 			t.Parallel()
 			now := time.Now()
 			s, pod := fullNode(now), &kube.Pod{UID: "u1", Namespace: "media", Name: "thumbs", Controllers: []kube.Controller{{Kind: "ReplicaSet"}, {Kind: "Deployment", Name: "thumbs"}}}
-			s.Prunable = &fix.Prunable{}
+			s.Prunable, s.Filesystems[0].Balance = &fix.Prunable{}, &balance.Balance{}
 			tc.change(&s, pod)
-			s.Short, s.PodSpecs = Shortages(s.Filesystems, s.Kubelet.Thresholds), PodSpecs(s.Holders, kube.Merge(kube.Snapshot{Source: kube.SourceAPIServer, AsOf: now, Pods: []*kube.Pod{pod}}))
+			s.AssessOlder(now)
+			s.PodSpecs = fix.PodSpecs(s.Holders, kube.Merge(kube.Snapshot{Source: kube.SourceAPIServer, AsOf: now, Pods: []*kube.Pod{pod}}))
 			if _, got, _ := strings.Cut(strings.Join(s.WithFix().Verdict(now), "\n"), "\nFIX    "); got != tc.want {
 				t.Errorf("got:\n%s\nwant:\n%s", got, tc.want)
 			}

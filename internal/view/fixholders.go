@@ -2,109 +2,16 @@ package view
 
 import (
 	"cmp"
-	"slices"
 
-	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/fix"
 	"github.com/cleave-cri/cleave/internal/known"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/shell"
-	"github.com/cleave-cri/cleave/kube"
 )
 
-// PodSpec is what advice about a pod needs of its specification.
-type PodSpec struct {
-	// Owner is its topmost controller, such as "Deployment shop/web"; empty if it has none.
-	Owner string `json:"owner,omitempty"`
-	// Stays says why deleting it is no remedy; empty if it may be one.
-	Stays string `json:"stays,omitempty"`
-	// EmptyDirs are the volumes that go with it.
-	EmptyDirs []string `json:"emptyDirs,omitempty"`
-}
-
-// PodSpecs has the known pods among some holders, by UID.
-func PodSpecs(holders []node.Holder, pods kube.View) map[string]PodSpec {
-	out := map[string]PodSpec{}
-	for _, h := range holders {
-		found, ok := pods.Pod(h.UID, h.Namespace, h.Name)
-		if !ok || len(found.Pod.Faults) > 0 {
-			continue
-		}
-		p, spec := found.Pod, PodSpec{Stays: found.Pod.Protected()}
-		switch {
-		case p.Terminating:
-			spec.Stays = "it is being deleted already"
-		case p.Phase == "Succeeded" || p.Phase == "Failed":
-			spec.Stays = "it has finished"
-		}
-		for _, c := range p.Controllers {
-			spec.Owner = c.Kind + " " + p.Namespace + "/" + c.Name
-		}
-		for _, v := range p.Volumes {
-			if v.Kind == engine.EmptyDirDisk {
-				spec.EmptyDirs = append(spec.EmptyDirs, v.Name)
-			}
-		}
-		out[h.UID] = spec
-	}
-	return out
-}
-
-// holderSteps has for each large holder the deletion of its pod, or else whom to ask. A pod with less than 5 % of the
-// disk, or half of what the largest holder has, is a bystander, and is not deleted.
-func (s Status) holderSteps(r Short, d fix.Disk) (out []fix.Step) {
-	owners := s.Owners()
-	holders := r.Rank(owners, len(owners))
-	for _, h := range holders[:min(len(holders), shownHolders)] {
-		step, ok := s.deletion(r, h)
-		if own := r.Pick(clamp.Uint64(step.Bytes), clamp.Uint64(step.Inodes)); !ok || !d.Short || own < max(r.amountOf(holders[0])/2, r.Capacity/20) {
-			step = s.question(r, d, s.visible(r, h))
-		}
-		out = append(out, step)
-	}
-	return out
-}
-
-// deletion is the step that deletes a holder's pod. There is none without the pod's specification or a working runtime,
-// or while it is unknown whether a prune would do.
-func (s Status) deletion(r Short, h node.Holder) (step fix.Step, ok bool) {
-	spec, ok := s.PodSpecs[h.UID]
-	onlyCopy := false // of the data of a claim that was never mounted
-	for _, v := range s.Unmounted {
-		onlyCopy = onlyCopy || v.Owner == h.Namespace+"/"+h.Name
-	}
-	if !ok || onlyCopy || spec.Stays != "" || s.Runtime.Error != "" || s.Prunable == nil || len(s.Prunable.Problems) > 0 {
-		return step, false
-	}
-	step = fix.Step{Device: r.Device, Command: "kubectl delete pod " + shell.Quote(h.Name) + " -n " + shell.Quote(h.Namespace), Risk: fix.Disruptive}
-	own := []string{node.ClassContainers, node.ClassDead, node.ClassSandboxes, node.ClassLogs, node.ClassOpen, node.ClassImageVolumes}
-	for _, p := range h.Parts {
-		if slices.Contains(own, p.Class) || p.Class == node.ClassVolumes && slices.Contains(spec.EmptyDirs, p.Name) {
-			step.Bytes, step.Inodes = step.Bytes+int64(p.Bytes), step.Inodes+int64(p.Inodes)
-		}
-	}
-	step.Text = "its logs and the files in its containers"
-	if len(spec.EmptyDirs) > 0 {
-		step.Text += " and emptyDirs"
-	}
-	if spec.Owner == "" {
-		step.Text += " are lost; nothing recreates the pod"
-	} else {
-		step.Text += " are lost; tell the owner of " + page.Name(spec.Owner)
-	}
-	if slices.ContainsFunc(h.Parts, func(p node.HeldPart) bool {
-		return p.Class == node.ClassDead && min(int64(p.Bytes), s.Prunable.Of(r.Device, "old-containers").Bytes) > step.Bytes/20
-	}) {
-		step.Text += "; this counts its old containers, which a prune may delete too"
-	}
-	return step, true
-}
-
 // question says whom to ask about what is left of a holder after the other steps.
-func (s Status) question(r Short, d fix.Disk, h node.Holder) fix.Step {
-	data, name := s.dataOf(r, h), HolderName(h)
+func (s Status) question(r Disk, d fix.Disk, h node.Holder) fix.Step {
+	data, name := s.dataOf(r, h), h.Label()
 	covered := s.covered(h, data)
 	a := fix.Amount{Bytes: int64(h.Bytes), Inodes: int64(h.Inodes)}.Minus(covered)
 	text := "ask the node's administrator about the " + d.Format(a)
@@ -126,7 +33,7 @@ func (s Status) question(r Short, d fix.Disk, h node.Holder) fix.Step {
 		text = name + " (" + data.Mark() + "): " + data.Ask
 	case data.Ask != "" && covered.Bytes == 0:
 		text = data.Name + " in " + data.Root + " (" + data.Mark() + "): " + data.Ask
-	case ofHost(h):
+	case h.Writer != "" && len(h.Parts) > 0:
 		text = "ask the owner of " + name + " about its " + d.Format(a)
 		if h.Parts[0].Class == node.ClassHostOpen {
 			text += ": deleted files take space until it closes them or restarts"
@@ -142,7 +49,7 @@ func (s Status) question(r Short, d fix.Disk, h node.Holder) fix.Step {
 }
 
 // dataOf is what is known of the folder that has much of a holder; zero if nothing is.
-func (s Status) dataOf(r Short, h node.Holder) (data known.Data) {
+func (s Status) dataOf(r Disk, h node.Holder) (data known.Data) {
 	switch g := s.GroupOf(h); {
 	case g.Data != nil:
 		data = *g.Data

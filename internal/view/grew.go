@@ -10,6 +10,7 @@ import (
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/history/archive"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
 )
@@ -21,7 +22,7 @@ const shownChanges, shownEvictions = 5, 10
 // Grew is what grew in a period, by the history.
 type Grew struct {
 	// Filesystems are those of which the history has a sample in the period.
-	Filesystems []history.Growth `json:"filesystems"`
+	Filesystems []archive.Growth `json:"filesystems"`
 	// Evicted are the pods that were evicted in the period, and so have nothing now.
 	Evicted []EvictedPod `json:"evicted,omitempty"`
 	// Problem says why there are no filesystems.
@@ -41,7 +42,7 @@ type EvictedPod struct {
 func (s Status) Since(ctx context.Context, peer api.Peer, stateDir string, from, now time.Time) Status {
 	s.Grew = &Grew{}
 	whole := s
-	h, err := history.Read(stateDir, from, now)
+	h, err := archive.Read(stateDir, from, now)
 	if err == nil {
 		whole.Holders, err = FetchHolders(ctx, peer)
 	}
@@ -67,12 +68,12 @@ func (s Status) Since(ctx context.Context, peer api.Peer, stateDir string, from,
 
 // withoutMoves leaves out of a growth what has only changed owners: files of the host get one when they are
 // written, and lose it when cleave restarts.
-func withoutMoves(g history.Growth, h history.History, now history.Sample, holders []node.Holder) history.Growth {
+func withoutMoves(g archive.Growth, h archive.History, now history.Sample, holders []node.Holder) archive.Growth {
 	kinds := []string{node.HolderNone, node.ClassHost, node.ClassHostPath, node.ClassHostOpen}
 	names := slices.Clone(kinds)
 	for _, holder := range holders {
 		if holder.UID == "" && len(holder.Parts) > 0 && slices.Contains(kinds, holder.Parts[0].Class) {
-			names = append(names, HolderName(holder))
+			names = append(names, holder.Label())
 		}
 	}
 	return g.Limited(names, h.GrowthOf(now, kinds))
@@ -118,7 +119,7 @@ func (g *Grew) write(out *page.Writer, now time.Time) {
 }
 
 // notable are the first changes, down to a twentieth of the largest.
-func notable(changes []history.Change, capacity history.Amount) []history.Change {
+func notable(changes []archive.Change, capacity history.Amount) []archive.Change {
 	for i, c := range changes {
 		if i == shownChanges || c.Share(capacity) < changes[0].Share(capacity)/20 {
 			return changes[:i]

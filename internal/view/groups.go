@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/known"
 	"github.com/cleave-cri/cleave/internal/node"
 )
@@ -44,13 +45,13 @@ func (s Status) GroupOf(h node.Holder) Group {
 }
 
 // Measure says whether the owners of a device are compared by space or by inodes.
-func (s Status) Measure(device string) Short {
+func (s Status) Measure(device string) Disk {
 	for _, short := range s.Described() {
 		if short.Device == device {
 			return short
 		}
 	}
-	return Short{Device: device, Capacity: s.Filesystem(device).CapacityBytes}
+	return Disk{s.Assessment.Get(device, false)}
 }
 
 // PodGroups groups the pods of a status that has all holders of a node state: those that have ended, then those of
@@ -80,9 +81,9 @@ func (s Status) PodGroups(state *node.State) (out []Group) {
 	for _, f := range s.Filesystems {
 		by := s.Measure(f.Device.String())
 		var pods []Group
-		for _, h := range by.Rank(s.Holders, len(s.Holders)) {
+		for _, h := range by.Rank(s.Holders) {
 			if h.UID != "" {
-				h.Largest = []node.KnownUsage{{Path: HolderName(h), Bytes: h.Bytes, Inodes: h.Inodes}}
+				h.Largest = []node.KnownUsage{{Path: h.Label(), Bytes: h.Bytes, Inodes: h.Inodes}}
 				pods = append(pods, Group{Holder: h, Pods: []string{h.UID}})
 			}
 		}
@@ -108,24 +109,24 @@ func stemOf(name string) string {
 
 // Merge makes one group of those that have the same kind, which is a plural. One that has more than the others of its
 // kind together, or that has grown more, keeps its own line.
-func (s Short) Merge(all []Group, kindOf func(Group) string) (out []Group) {
+func (d Disk) Merge(all []Group, kindOf func(Group) string) (out []Group) {
 	byKind := map[string][]Group{}
 	for _, g := range all {
 		byKind[kindOf(g)] = append(byKind[kindOf(g)], g)
 	}
 	for kind, list := range byKind {
 		var small, large []Group
-		whole := s.Sum(list).Holder
+		whole := d.Sum(list).Holder
 		for _, g := range list {
-			grew := clamp.Uint64(s.growthOf(g.Holder))
-			if s.amountOf(g.Holder) > s.amountOf(whole)/2 || grew > max(clamp.Uint64(s.growthOf(whole))/2, s.Capacity/50) {
+			grew := clamp.Uint64(g.Holder.Grew.Of(d.Inodes))
+			if d.amountOf(g.Holder) > d.amountOf(whole)/2 || grew > max(clamp.Uint64(whole.Grew.Of(d.Inodes))/2, d.Capacity/50) {
 				large = append(large, g)
 			} else {
 				small = append(small, g)
 			}
 		}
 		if kind != "" && len(small) >= leastGroup {
-			sum := s.Sum(small)
+			sum := d.Sum(small)
 			sum.Name = fmt.Sprintf("%d %s", len(small), kind)
 			list = append(large, sum)
 		}
@@ -136,9 +137,9 @@ func (s Short) Merge(all []Group, kindOf func(Group) string) (out []Group) {
 }
 
 // Sum adds up groups. It has the name and the data of the largest.
-func (s Short) Sum(list []Group) Group {
-	first := slices.MaxFunc(list, func(a, b Group) int { return cmp.Compare(s.amountOf(a.Holder), s.amountOf(b.Holder)) })
-	sum := Group{Holder: node.Holder{Name: first.Name, Device: s.Device}, Data: first.Data}
+func (d Disk) Sum(list []Group) Group {
+	first := slices.MaxFunc(list, func(a, b Group) int { return cmp.Compare(d.amountOf(a.Holder), d.amountOf(b.Holder)) })
+	sum := Group{Holder: node.Holder{Name: first.Name, Device: d.Device}, Data: first.Data}
 	for _, g := range list {
 		sum.Bytes, sum.Inodes, sum.AtLeast = sum.Bytes+g.Bytes, sum.Inodes+g.Inodes, sum.AtLeast || g.AtLeast
 		sum.Pods, sum.Largest = append(sum.Pods, g.Pods...), append(sum.Largest, g.Largest...)
@@ -151,13 +152,13 @@ func (s Short) Sum(list []Group) Group {
 			to.Bytes, to.Inodes, to.Count = to.Bytes+p.Bytes, to.Inodes+p.Inodes, to.Count+p.Count
 		}
 		if g.Grew != nil {
-			sum.Grew = cmp.Or(sum.Grew, &node.Growth{Since: g.Grew.Since})
+			sum.Grew = cmp.Or(sum.Grew, &history.Growth{Since: g.Grew.Since})
 			sum.Grew.Bytes, sum.Grew.Inodes = sum.Grew.Bytes+g.Grew.Bytes, sum.Grew.Inodes+g.Grew.Inodes
 		}
 	}
-	slices.SortStableFunc(sum.Parts, func(a, b node.HeldPart) int { return cmp.Compare(s.Pick(b.Bytes, b.Inodes), s.Pick(a.Bytes, a.Inodes)) })
+	slices.SortStableFunc(sum.Parts, func(a, b node.HeldPart) int { return cmp.Compare(d.Pick(b.Bytes, b.Inodes), d.Pick(a.Bytes, a.Inodes)) })
 	slices.SortStableFunc(sum.Largest, func(a, b node.KnownUsage) int {
-		return cmp.Compare(s.Pick(b.Bytes, b.Inodes), s.Pick(a.Bytes, a.Inodes))
+		return cmp.Compare(d.Pick(b.Bytes, b.Inodes), d.Pick(a.Bytes, a.Inodes))
 	})
 	sum.Largest = sum.Largest[:min(len(sum.Largest), shown)]
 	return sum

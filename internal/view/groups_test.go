@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/node"
 )
 
@@ -18,7 +19,7 @@ func TestPodGroups(t *testing.T) {
 		{name: "one workload", pods: "db-0 db-1 db-2 db-proxy", want: "3 pods shop/db-*, shop/db-proxy"},
 		{name: "too few", pods: "db-0 db-1", want: "shop/db-0, shop/db-1"},
 		{name: "one is much larger", pods: "db-0 db-1 db-2 db-3", first: node.Holder{Bytes: 20 << 30}, want: "shop/db-0, 3 pods shop/db-*"},
-		{name: "one grows", pods: "db-0 db-1 db-2 db-3", first: node.Holder{Grew: &node.Growth{Bytes: 2 << 30}}, want: "shop/db-0, 3 pods shop/db-*"},
+		{name: "one grows", pods: "db-0 db-1 db-2 db-3", first: node.Holder{Grew: &history.Growth{Bytes: 2 << 30}}, want: "shop/db-0, 3 pods shop/db-*"},
 		{name: "not known to have finished", pods: "a b c", stopped: true, want: "3 stopped pods"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -30,10 +31,11 @@ func TestPodGroups(t *testing.T) {
 				s.Holders, h = append(s.Holders, h), node.Holder{}
 				state.Workloads.Sandboxes = append(state.Workloads.Sandboxes, node.Sandbox{UID: name, Ready: !tc.stopped})
 			}
+			s.AssessOlder(time.Now())
 			s.Groups = s.PodGroups(state)
 			var names []string
-			for _, h := range s.Short[0].Top(s.Owners()) {
-				names = append(names, HolderName(h))
+			for _, h := range s.Named(s.Shortages()[0]) {
+				names = append(names, h.Label())
 			}
 			if got := strings.Join(names, ", "); got != tc.want {
 				t.Errorf("%s, want %s", got, tc.want)
@@ -50,6 +52,7 @@ func TestSecondDiskIsNearlyFull(t *testing.T) {
 		second := s.Filesystems[0]
 		second.Device.Minor, second.Source, second.AvailableBytes = 2, "/dev/sda2", available
 		s.Filesystems = append(s.Filesystems, second)
+		s.AssessOlder(time.Now())
 		text := strings.Join(s.Verdict(time.Now()), "\n")
 		if _, after, _ := strings.Cut(text, "\nTIGHT  /dev/sda2 "); strings.Contains(after, "\nWHO    elsewhere") != want {
 			t.Errorf("with %d available:\n%s", available, text)

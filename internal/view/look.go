@@ -12,7 +12,7 @@ import (
 )
 
 // commands are the next ones to look further with.
-func (s Status) commands(short Short, f FilesystemStatus, holders []node.Holder) (out []string) {
+func (s Status) commands(short Disk, f FilesystemStatus, holders []node.Holder) (out []string) {
 	add := func(command string) {
 		if !slices.Contains(out, command) && len(out) < shownCommands {
 			out = append(out, command)
@@ -27,7 +27,7 @@ func (s Status) commands(short Short, f FilesystemStatus, holders []node.Holder)
 		}
 		add("cleave du " + strings.Join(args, " "))
 	}
-	holders = s.growerFirst(short, holders)
+	holders = s.writerFirst(short, holders)
 	for _, h := range holders[:min(len(holders), 2)] {
 		switch g := s.GroupOf(h); {
 		case h.UID != "":
@@ -35,9 +35,10 @@ func (s Status) commands(short Short, f FilesystemStatus, holders []node.Holder)
 			if (s.Reclaim != nil || s.NextPods(f) != nil) && short.amountOf(Evictable(h)) > short.amountOf(h)/2 {
 				add("cleave explain " + shell.Quote(h.Namespace+"/"+h.Name))
 			}
-		case len(g.Pods) > 0 && len(h.Largest) > 0:
-			namespace, name, _ := strings.Cut(page.Unname(h.Largest[0].Path), "/")
-			du(name, "-n", namespace)
+		case len(g.Pods) > 0:
+			if pods := slices.DeleteFunc(short.Rank(s.Holders), func(pod node.Holder) bool { return !slices.Contains(g.Pods, pod.UID) }); len(pods) > 0 {
+				du(pods[0].Name, "-n", pods[0].Namespace)
+			}
 		case g.Data != nil && g.Data.Name == h.Name:
 			du(g.Data.Root)
 		case g.Data != nil: // several of one kind
@@ -63,12 +64,12 @@ func (s Status) commands(short Short, f FilesystemStatus, holders []node.Holder)
 }
 
 // mainFolder is the folder that has most of a holder; empty if no folder has, or if files are named already.
-func (s Short) mainFolder(h node.Holder) string {
+func (d Disk) mainFolder(h node.Holder) string {
 	if len(h.Largest) == 0 {
 		return ""
 	}
 	k := h.Largest[0]
-	if k.Inodes <= 1 || strings.ContainsAny(k.Path, "*…") || s.Pick(k.Bytes, k.Inodes) <= s.amountOf(h)/2 {
+	if k.Inodes <= 1 || strings.ContainsAny(k.Path, "*…") || d.Pick(k.Bytes, k.Inodes) <= d.amountOf(h)/2 {
 		return ""
 	}
 	return page.Unname(k.Path)

@@ -13,6 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/evict/decisions"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
 )
@@ -64,9 +65,7 @@ func nextPods(records []record.Record) (out []NextPods) {
 	for _, r := range records {
 		d := r.Decision
 		n := NextPods{Signal: d.Threshold.Signal, Threshold: d.Threshold.String(), NoVictim: explain.WhyNoVictim(r), RequestBytes: map[string]uint64{}}
-		if o, ok := r.Input.Summary.Observe()[n.Signal]; ok {
-			n.Met = d.Threshold.Met(o)
-		}
+		n.Met = decisions.Met(r)
 		var causes []engine.Grower
 		if a := r.Config.Assessed(r.Next, d, n.Signal); a != nil {
 			if causes = a.Causes; !n.Met && len(causes) == 0 && len(d.Ranking) > 0 {

@@ -71,7 +71,7 @@ func TestADiskThatWillSoonBeShortIsNotCalm(t *testing.T) {
 		time.Hour:       "Reclaim: no deletion or eviction is due yet (",
 	} {
 		s := ReclaimOf(shortNode())
-		s.Coming = []engine.Coming{{Threshold: s.Thresholds[0], In: in}}
+		s.Coming = []engine.Coming{{Threshold: shortNode().Pass.Config.Thresholds[0], In: in}}
 		var text strings.Builder
 		if s.Write(page.NewWriter(&text), time.Now()); !strings.HasPrefix(text.String(), want) {
 			t.Errorf("%s", &text)

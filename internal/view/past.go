@@ -4,19 +4,23 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/evict"
 	"github.com/cleave-cri/cleave/internal/evict/pullroom"
 	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/history/archive"
+	"github.com/cleave-cri/cleave/internal/kubeletwait"
 )
 
 // Who did something about a full disk.
 const (
-	ByCleave  = "cleave"
-	ByKubelet = "the kubelet"
+	ByCleave  = history.ByCleave
+	ByKubelet = history.ByKubelet
 )
 
 // Past is what happened on the node apart from cleave's own decisions, which the flight recorder
@@ -33,7 +37,7 @@ type Past struct {
 // there is neither.
 func ReadPast(ctx context.Context, peer api.Peer, stateDir string) (p Past, known bool) {
 	unanswered := peer.Ask(ctx, "ask what happened", http.MethodGet, api.PastPath, nil, &p)
-	h, unread := history.Read(stateDir, time.Time{}, time.Now())
+	h, unread := archive.Read(stateDir, time.Time{}, time.Now())
 	p.Events = append(p.Events, h.Events...)
 	switch {
 	case unanswered != nil && unread != nil:
@@ -70,22 +74,6 @@ func LostImage(at time.Time, name string) explain.Event {
 	return explain.Event{At: at, What: explain.Lost, Text: "image " + name + " was deleted, and can't be pulled again"}
 }
 
-// eventRefused is the kind of the event for a pull that was refused or cancelled.
-const eventRefused = "refused"
-
-// RefusedEvent is the event for a pull that was refused or cancelled.
-func RefusedEvent(r pullroom.Refusal) explain.Event {
-	return explain.Event{At: r.At, What: eventRefused, Pod: r.Pod, UID: r.UID, Text: r.String()}
-}
-
-// eventHold is the kind of the event for a pod that cleave keeps from starting.
-const eventHold = "held back"
-
-// HoldEvent is the event for the beginning of a hold.
-func HoldEvent(at time.Time, pod, uid, why string) explain.Event {
-	return explain.Event{At: at, What: eventHold, Pod: pod, UID: uid, Text: "by " + ByCleave + ": " + why}
-}
-
 const kubeletSaid = "by " + ByKubelet + ": "
 
 // ActionOf is an eviction or a deletion as a last action; nil for other events.
@@ -110,4 +98,10 @@ func ActionOf(e explain.Event) *LastAction {
 
 func (l LastAction) text(now time.Time) string {
 	return fmt.Sprintf("%s %s %s", clock(l.At, now), l.By, l.Text)
+}
+
+// InHistory says whether the history keeps an event: a deletion, an eviction and what its pod had,
+// a hold, a refused pull, a wait of the kubelet, or a change of the pause.
+func InHistory(e explain.Event) bool {
+	return e.Marked() || slices.Contains([]string{explain.Held, evict.HoldKind, pullroom.EventKind, evict.PauseKind, kubeletwait.EventKind}, e.What)
 }

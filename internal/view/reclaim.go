@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
@@ -13,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/evict"
+	"github.com/cleave-cri/cleave/internal/evict/decisions"
 	"github.com/cleave-cri/cleave/internal/evict/pullroom"
 	"github.com/cleave-cri/cleave/internal/flight"
 	"github.com/cleave-cri/cleave/internal/kubeletwait"
@@ -20,9 +20,6 @@ import (
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/report"
 )
-
-// forecastFor is how far ahead shortages are predicted.
-const forecastFor = 24 * time.Hour
 
 // soon is how far ahead a predicted shortage says more than that nothing is due.
 const soon = 10 * time.Minute
@@ -35,6 +32,8 @@ type ReclaimStatus struct {
 	Outcome   engine.Outcome `json:"outcome,omitempty"`
 	Rule      string         `json:"rule,omitempty"`
 	Threshold string         `json:"threshold,omitempty"`
+	// Signal is that of Threshold.
+	Signal engine.Signal `json:"signal,omitempty"`
 	// Thresholds are cleave's present thresholds.
 	Thresholds Thresholds `json:"thresholds,omitempty"`
 	// Overlaps is always empty, since cleave has no thresholds for evictions but the kubelet's.
@@ -71,8 +70,8 @@ type ReclaimStatus struct {
 	// Sources are the sources of pods, each with its last answer; none while no API server is
 	// known.
 	Sources []kube.SourceState `json:"sources,omitempty"`
-	// Disks are the last pass's assessments of the bytes and the inodes of each filesystem; none while there is a Problem.
-	Disks []assessment.Disk `json:"disks,omitempty"`
+	// Disks are the last pass's decisions about the bytes and the inodes of each filesystem; none while there is a Problem.
+	Disks []assessment.Decision `json:"disks,omitempty"`
 	// HeldBack are the pods that cleave keeps from starting.
 	HeldBack []assessment.Hold `json:"heldBack,omitempty"`
 	// Next are, for each filesystem, the pods that would be evicted first if it were short.
@@ -100,15 +99,13 @@ func ReclaimOf(s evict.Status) *ReclaimStatus {
 	if r == nil {
 		return out
 	}
-	out.LookedAt, out.Outcome, out.Rule, out.Thresholds = &r.Input.Now, r.Decision.Outcome, r.Decision.Rule, r.Config.Thresholds
+	out.LookedAt, out.Outcome, out.Rule, out.Thresholds = &r.Input.Now, r.Decision.Outcome, r.Decision.Rule, ThresholdsOf(r.Config.Thresholds...)
 	if out.Outcome == engine.Pressure || out.Outcome == engine.Foreseen {
-		out.Threshold = r.Decision.Threshold.String()
+		out.Threshold, out.Signal = r.Decision.Threshold.String(), r.Decision.Threshold.Signal
 	}
-	if s.Problem == "" {
-		out.Disks = assessment.Of(*r, s.Settings)
-	}
+	out.Disks = decisions.Last(s)
 	if r.Input.Summary != nil {
-		out.Coming = r.Config.Coming(s.Engine.Trend, s.Engine, r.Input.Summary.Observe(), r.Input.Now, forecastFor)
+		out.Coming = r.Config.Coming(s.Engine.Trend, s.Engine, r.Input.Summary.Observe(), r.Input.Now, assessment.Horizon)
 	}
 	return out
 }
@@ -145,8 +142,8 @@ func (s *ReclaimStatus) Write(out *page.Writer, now time.Time) {
 		out.Printf("Reclaim: starting.\n")
 	default:
 		what := explain.Outcome(s.Outcome)
-		if signal, _, ok := strings.Cut(s.Threshold, " "); ok { // its value is raised for an early eviction
-			what += ", " + signal
+		if s.Signal != "" { // the threshold's value is raised for an early eviction
+			what += ", " + string(s.Signal)
 		}
 		if s.Outcome == engine.Calm && len(s.Coming) > 0 && s.Coming[0].In < soon {
 			what = fmt.Sprintf("%s will be short in %s at the present speed", s.Coming[0].Threshold.Signal, s.Coming[0].In.Round(time.Second))

@@ -29,7 +29,7 @@ func (s Status) Searched(ctx context.Context, peer api.Peer, r SearchRequest) St
 // searches only where it measures.
 type FoldersRequest struct {
 	Device string `json:"device"`
-	// Holder is as [HolderName] returns it, Part as [PartName] does; empty if it has no parts.
+	// Holder is as [node.Holder.Label] returns it, Part as [PartName] does; empty if it has no parts.
 	Holder   string `json:"holder"`
 	Part     string `json:"part,omitempty"`
 	ByInodes bool   `json:"byInodes,omitempty"`

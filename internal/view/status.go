@@ -14,10 +14,12 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/balance"
 	"github.com/cleave-cri/cleave/internal/crio"
 	"github.com/cleave-cri/cleave/internal/fix"
 	"github.com/cleave-cri/cleave/internal/footprint"
+	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/logspeed"
@@ -84,8 +86,11 @@ type Status struct {
 	Memory footprint.Memory `json:"memory"`
 	// Kubelet is about the node's kubelet, nil while it was not looked for.
 	Kubelet *KubeletStatus `json:"kubelet,omitempty"`
-	// Short are the filesystems that have less available than the kubelet's thresholds, the worst
-	// first.
+	// Assessment has the space and the inodes of each filesystem, the most urgent first.
+	Assessment assessment.Disks `json:"assessment,omitempty"`
+	// Pressure is nil unless the API server has answered [ReadPressure] a moment ago.
+	Pressure *Pressure `json:"pressure,omitempty"`
+	// Short are those of Assessment that are short.
 	Short []Short `json:"short,omitempty"`
 	// Holders are those who use most of each filesystem, by space and by inodes.
 	Holders []node.Holder `json:"holders,omitempty"`
@@ -101,7 +106,7 @@ type Status struct {
 	// Prunable is what could be deleted; nil unless [api.SurveyPath] was asked a moment ago, or a command needed it.
 	Prunable *fix.Prunable `json:"prunable,omitempty"`
 	// PodSpecs are those of the holders, by UID, while the node's pods are watched.
-	PodSpecs map[string]PodSpec `json:"podSpecs,omitempty"`
+	PodSpecs map[string]fix.PodSpec `json:"podSpecs,omitempty"`
 	// Fix are the steps that make room; the control socket does not send them.
 	Fix []fix.Step `json:"fix,omitempty"`
 	// Last is the last eviction or deletion for a full disk, nil if none is known.
@@ -112,6 +117,8 @@ type Status struct {
 	// Direct is set if a command has made the status by itself. The fields about cleave's process are empty then, unless one runs.
 	Direct *Direct `json:"direct,omitempty"`
 
+	// facts are those of Assessment, in the process that has made it.
+	facts assessment.Facts
 	// plan is what cleave will delete, if that was asked for; planProblem says why it is not known.
 	plan        Plan
 	planProblem string
@@ -141,13 +148,6 @@ func (s Status) withRole(role fsstats.Role) (_ FilesystemStatus, known bool) {
 		return s.Filesystems[i], true
 	}
 	return FilesystemStatus{}, false
-}
-
-// IsStuck says whether a filesystem does not answer, so that its figures are old.
-func (s Status) IsStuck(f FilesystemStatus) bool {
-	return slices.ContainsFunc(s.Stuck, func(r StuckRole) bool {
-		return slices.Contains(f.Roles, r.Role) && (r.Device == "" || r.Device == f.Device.String())
-	})
 }
 
 // SnapshotterStatus is a short status of the split snapshotter; its own status
@@ -199,37 +199,11 @@ type RuntimeStatus struct {
 
 // FilesystemStatus is one filesystem with its roles and usage.
 type FilesystemStatus struct {
-	fsstats.Filesystem
-	Roles []fsstats.Role `json:"roles"`
-	node.Account
-	// Lines say when it is short where the kubelet has no threshold.
-	Lines node.Lines `json:"lines"`
-	// Top is the mountpoint that shows most of it.
-	Top string `json:"top,omitempty"`
+	node.Disk
 	// Forecast is when it will be short; nil if that is not in sight, or if it is short.
 	Forecast *history.Forecast `json:"forecast,omitempty"`
 	// Balance says what the usage without an owner is; nil if that was not measured.
 	Balance *balance.Balance `json:"balance,omitempty"`
-}
-
-// Filesystems lists the filesystems of a node state, each once, in the order in
-// which the roles name them.
-func Filesystems(p *node.State) []FilesystemStatus {
-	var out []FilesystemStatus
-	for _, place := range p.Layout.Places {
-		i := slices.IndexFunc(out, func(f FilesystemStatus) bool { return f.Device == place.Filesystem.Device })
-		if i >= 0 {
-			out[i].Roles = append(out[i].Roles, place.Role)
-			continue
-		}
-		out = append(out, FilesystemStatus{
-			Filesystem: place.Filesystem,
-			Roles:      []fsstats.Role{place.Role},
-			Account:    p.Accounts[place.Filesystem.Device],
-			Lines:      p.Lines,
-		})
-	}
-	return out
 }
 
 // RoleNames lists roles with commas.
@@ -242,17 +216,17 @@ func RoleNames(roles []fsstats.Role) string {
 }
 
 // StatusOf is the part of a status that a node state has, with all its holders.
-func StatusOf(p *node.State) Status {
+func StatusOf(p *node.State, beside Beside, now time.Time) Status {
 	s := Status{
-		Layout: p.Layout.Kind(), Roles: p.Layout.Places, Filesystems: Filesystems(p), Pods: p.Pods, Problem: p.Problem,
+		Layout: p.Layout.Kind(), Roles: p.Layout.Places, Pressure: beside.Pressure, Pods: p.Pods, Problem: p.Problem,
 		Kubelet: KubeletOf(p.Kubelet), Holders: p.Holders(), RuntimeLacks: p.Support.Lacks(),
 	}
-	s.Short = Shortages(s.Filesystems, s.Kubelet.Thresholds)
-	for i, f := range s.Filesystems {
-		if tops := p.Host.Mounts.Tops(f.Device); len(tops) > 0 {
-			s.Filesystems[i].Top = tops[0]
-		}
+	s.Kubelet.ImagesUnwatched = beside.ImagesUnwatched
+	for _, d := range p.Disks() {
+		d.Top = cmp.Or(p.Host.Mounts.Tops(d.Device)...)
+		s.Filesystems = append(s.Filesystems, FilesystemStatus{Disk: d})
 	}
+	s.assess(beside.Facts(p, s.Holders, now))
 	for _, stuck := range p.Stuck {
 		role := StuckRole{Role: stuck.Role, Since: stuck.ProblemSince, Reason: stuck.Problem.Error()}
 		if stuck.Last != nil {
@@ -271,8 +245,13 @@ func StatusOf(p *node.State) Status {
 
 // WriteText prints all of a status for people.
 func (s Status) WriteText(w io.Writer, now time.Time) error {
-	out := page.NewWriter(w)
-	s.VerdictLines(now).write(out)
+	return s.Report(now).WriteText(w)
+}
+
+// Report is all of a status for people.
+func (s Status) Report(now time.Time) gateway.Report {
+	var rest strings.Builder
+	out := page.NewWriter(&rest)
 	s.Grew.write(out, now)
 	s.writeDaemon(out, now)
 	for _, fs := range s.Filesystems {
@@ -283,7 +262,7 @@ func (s Status) WriteText(w io.Writer, now time.Time) error {
 		writeBalance(out, fs.Balance, now)
 	}
 	s.writePods(out)
-	return out.Err()
+	return gateway.Report{Verdict: s.VerdictLines(now), Rest: rest.String()}
 }
 
 // writeProcess prints cleave's process and the runtime.

@@ -44,14 +44,14 @@ func TestStatusText(t *testing.T) {
 			{Role: fsstats.Logs, Reported: "/var/log", Filesystem: root, Note: "/var/log/pods does not exist"},
 		},
 		Filesystems: []FilesystemStatus{
-			{Filesystem: root, Roles: []fsstats.Role{fsstats.NodeFS, fsstats.Logs}, Account: node.Account{
+			{Disk: node.Disk{Filesystem: root, Roles: []fsstats.Role{fsstats.NodeFS, fsstats.Logs}, Account: node.Account{
 				Classes:           []node.ClassUsage{{Class: node.ClassLogs, Bytes: 1 << 30, Inodes: 100}},
 				UnattributedBytes: 21 << 30, UnattributedInodes: &unowned, ReservedBytes: 2 << 30, Oldest: &oldest, Partial: 1,
 				Known: []node.KnownUsage{{Path: "/var/log/pods/lost", Bytes: 1 << 20, Inodes: 2}},
-			}},
-			{Filesystem: images, Roles: []fsstats.Role{fsstats.ImageFS, fsstats.ContainerFS}, Account: node.Account{UnattributedBytes: -4096, Classes: []node.ClassUsage{
-				{Class: node.ClassImages, Bytes: 2 << 30, Inodes: 12345}, {Class: node.ClassContainers, Bytes: 5 << 20, Inodes: 6, Unmeasured: 1},
 			}}},
+			{Disk: node.Disk{Filesystem: images, Roles: []fsstats.Role{fsstats.ImageFS, fsstats.ContainerFS}, Account: node.Account{UnattributedBytes: -4096, Classes: []node.ClassUsage{
+				{Class: node.ClassImages, Bytes: 2 << 30, Inodes: 12345}, {Class: node.ClassContainers, Bytes: 5 << 20, Inodes: 6, Unmeasured: 1},
+			}}}},
 		},
 		Stuck: []StuckRole{{Role: fsstats.ContainerFS, Since: now.Add(-7 * time.Second), Reason: "it does not answer"}},
 		Pods: []node.PodUsage{
@@ -62,6 +62,7 @@ func TestStatusText(t *testing.T) {
 		Snapshotter: &SnapshotterStatus{Endpoint: "unix:///t.sock", Problems: []string{"nothing is made or deleted, image: it is not mounted: mount it"}},
 		Proxy:       proxy.Counters{Calls: 12, CallsInFlight: 1, Connections: 2, Fallbacks: []proxy.Fallback{{Method: "/m", Reason: "slow", Count: 4}}},
 	}
+	s.AssessOlder(now)
 	want := `None of the disks that respond is short. Closest: /dev/sda1 (volumes, logs): 600 inodes free of 1000; no kubelet was found
 STUCK  /dev/sdb (images, writable layers) does not answer, and may be full
 

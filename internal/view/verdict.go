@@ -2,7 +2,6 @@ package view
 
 import (
 	"context"
-	"strings"
 	"time"
 
 	"github.com/cleave-cri/cleave/config"
@@ -22,6 +21,7 @@ const (
 
 // Look asks for the status with its advice and, if a filesystem is short, for what cleave will delete.
 func Look(ctx context.Context, peer api.Peer) (Status, error) {
+	ReadPressure(ctx, peer)
 	s, err := FetchStatus(ctx, peer)
 	s = s.Searched(ctx, peer, SearchRequest{Wait: true})
 	if s.Direct == nil { // a command has found both while it measured
@@ -77,15 +77,16 @@ func (s Status) addFindings(out *Lines, now time.Time) {
 		s.addWarnings(out, now)
 		return
 	}
-	for _, short := range s.Short {
+	for _, short := range s.Shortages() {
 		f := s.Filesystem(short.Device)
-		out.add("SHORT", short.text(f, s.Kubelet))
-		holders := s.causesFirst(short, f)
+		out.add("SHORT", short.In(s))
+		holders := s.Named(short)
 		s.addHolders(out, short, f, holders, now)
-		out.add("GROWS", s.causes(short, f)...)
+		out.add("GROWS", s.causes(short)...)
 		out.add("NEXT", s.next(short, f)...)
-		out.add("LOOK", strings.Join(s.commands(short, f, holders), "    "))
+		out.addLook(s.commands(short, f, holders))
 	}
+	s.addPressure(out, now)
 	s.addNearlyFull(out, now)
 	s.addWarnings(out, now)
 	if s.Last != nil {
@@ -93,9 +94,9 @@ func (s Status) addFindings(out *Lines, now time.Time) {
 	}
 }
 
-// addEnough adds one line about the filesystem that is closest to its threshold.
+// addEnough adds one line about the filesystem that is most urgent.
 func (s Status) addEnough(out *Lines, now time.Time) {
-	all := s.rooms()
+	all := worded(s.Assessment)
 	if len(all) == 0 {
 		out.addSentence("It is not known yet how full the disks are.")
 		return
@@ -115,20 +116,18 @@ func (s Status) addEnough(out *Lines, now time.Time) {
 		verdict = "None of the disks that respond is short."
 	}
 	out.addSentence(verdict + " Closest: " + all[0].In(s))
-	if s.Direct != nil && s.Direct.PressureSince != nil {
-		out.addf("NODE", "has DiskPressure since %s: the kubelet keeps it for some minutes after a shortage, and refuses most new pods", clock(*s.Direct.PressureSince, now))
-	}
+	s.addPressure(out, now)
 }
 
 // addNearlyFull says who uses the disks that are described without being short.
 func (s Status) addNearlyFull(out *Lines, now time.Time) {
-	for _, r := range s.Described()[len(s.Short):] {
-		if closest := s.rooms()[0]; len(s.Short) > 0 || r.Device != closest.Device || r.Inodes != closest.Inodes { // or the first line has it
+	for _, r := range s.Described()[len(s.Shortages()):] {
+		if closest := s.Assessment[0]; len(s.Short) > 0 || r.Device != closest.Device || r.Inodes != closest.Inodes { // or the first line has it
 			out.add("TIGHT", r.In(s))
 		}
-		f, holders := s.Filesystem(r.Device), r.Top(s.Owners())
+		f, holders := s.Filesystem(r.Device), s.Named(r)
 		s.addHolders(out, r, f, holders, now)
-		out.add("LOOK", strings.Join(s.commands(r, f, holders), "    "))
+		out.addLook(s.commands(r, f, holders))
 	}
 }
 

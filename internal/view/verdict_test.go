@@ -1,6 +1,7 @@
 package view
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/history/archive"
 	"github.com/cleave-cri/cleave/internal/node"
 )
 
@@ -20,20 +22,29 @@ func fullNode(now time.Time) Status {
 	total, free := uint64(1000), uint64(900)
 	s := Status{
 		Mode: "cri", Layout: fsstats.LayoutSingle,
-		Filesystems: []FilesystemStatus{{Filesystem: fsstats.Filesystem{
+		Filesystems: []FilesystemStatus{{Disk: node.Disk{Filesystem: fsstats.Filesystem{
 			Device: fsstats.Device{Major: 8, Minor: 1}, Source: "/dev/sda1", Mountpoint: "/", CapacityBytes: 80 << 30, AvailableBytes: 1 << 30, InodesTotal: &total, InodesFree: &free,
-		}, Roles: []fsstats.Role{fsstats.NodeFS, fsstats.ImageFS, fsstats.ContainerFS, fsstats.Logs}}},
-		Kubelet: &KubeletStatus{PID: 7, Thresholds: thresholds("nodefs.available < 10%", "nodefs.inodesFree < 5%", "nodefs.available < 15% for 1m30s")},
+		}, Roles: []fsstats.Role{fsstats.NodeFS, fsstats.ImageFS, fsstats.ContainerFS, fsstats.Logs}}}},
+		Kubelet: &KubeletStatus{PID: 7, Thresholds: Thresholds{"nodefs.available < 10%", "nodefs.inodesFree < 5%"}},
 		Holders: []node.Holder{
 			{Name: node.HolderImages, Device: "8:1", Bytes: 12 << 30, Inodes: 50},
-			{Namespace: "media", Name: "thumbs", UID: "u1", Device: "8:1", Bytes: 31 << 30, Inodes: 10, Grew: &node.Growth{Bytes: 6 << 30, Since: now.Add(-10 * time.Minute)},
+			{Namespace: "media", Name: "thumbs", UID: "u1", Device: "8:1", Bytes: 31 << 30, Inodes: 10, Grew: &history.Growth{Bytes: 6 << 30, Since: now.Add(-10 * time.Minute)},
 				Parts: []node.HeldPart{{Class: node.ClassContainers, Count: 1, Bytes: 30 << 30}, {Class: node.ClassLogs, Bytes: 1 << 30}}, Largest: []node.KnownUsage{{Path: "/app/cache/thumbs", Bytes: 30 << 30}}},
 			{Name: node.HolderNone, Device: "8:1", Bytes: 9 << 30, Inodes: 40, Largest: []node.KnownUsage{{Path: "/var/log/journal", Bytes: 7 << 30}, {Path: "/home/build", Bytes: 1800 << 20}, {Path: "/opt", Bytes: 1 << 20}}},
-			{Namespace: "shop", Name: "new", UID: "u2", Device: "8:1", Bytes: 5 << 30, Parts: []node.HeldPart{{Class: node.ClassVolumes, Name: "data", Bytes: 5 << 30}}, Grew: &node.Growth{Bytes: 1 << 20, Since: now.Add(-10 * time.Minute)}},
+			{Namespace: "shop", Name: "new", UID: "u2", Device: "8:1", Bytes: 5 << 30, Parts: []node.HeldPart{{Class: node.ClassVolumes, Name: "data", Bytes: 5 << 30}}, Grew: &history.Growth{Bytes: 1 << 20, Since: now.Add(-10 * time.Minute)}},
 			{Name: "elsewhere", Device: "8:2", Bytes: 90 << 30},
 		},
 	}
-	s.Short = Shortages(s.Filesystems, s.Kubelet.Thresholds)
+	s.AssessOlder(time.Now())
+	return s
+}
+
+// withHistory is a status with an assessment that also knows the past.
+func withHistory(s Status, past history.Trend, now time.Time) Status {
+	s.Filesystems = slices.Clone(s.Filesystems)
+	s.AssessOlder(now)
+	s.facts.History = past
+	s.assess(s.facts)
 	return s
 }
 
@@ -45,11 +56,12 @@ WHO    media/thumbs  31.0Gi in its writable layer, +6.0Gi in 10 min: /app/cache/
        images        12.0Gi
        no owner      9.0Gi: /var/log/journal 7.0Gi, /home/build 1.8Gi
 `
+	const grows = "GROWS  media/thumbs grew by 6.0Gi in the last 10 min\n"
 	gain, used := int64(2<<30), int64(31<<30)
 	reclaims := func(s *Status) {
 		s.Reclaim = &ReclaimStatus{Next: []NextPods{{Signal: engine.NodeFSAvailable, Pods: []NextPod{{Namespace: "media", Name: "thumbs", Used: &used}}}}}
 		thumbs := assessment.Pod{Namespace: "media", Name: "thumbs", UID: "u1"}
-		s.Reclaim.Disks = []assessment.Disk{{
+		s.Reclaim.Disks = []assessment.Decision{{
 			Signal: engine.NodeFSAvailable, Causes: []assessment.Cause{{Pod: thumbs, Text: "media/thumbs grew"}}, Victim: &assessment.Victim{Pod: thumbs, Due: true},
 		}}
 		s.plan = Plan{{Signal: engine.NodeFSAvailable, Names: map[string]string{"sha256:1": "build:41"}, Steps: []record.Step{{Items: []record.Item{{ID: "sha256:1", ExpectedBytes: &gain}}}}}}
@@ -62,12 +74,12 @@ WHO    media/thumbs  31.0Gi in its writable layer, +6.0Gi in 10 min: /app/cache/
 		{"cleave only reports", func(s *Status) {
 			s.Last = &LastAction{At: now.Add(-6 * time.Minute), By: ByKubelet, Text: "evicted shop/web-2"}
 		}, who +
-			`NEXT   the kubelet deletes dead containers and unused images; if that is not enough, it evicts pods
+			grows + `NEXT   the kubelet deletes dead containers and unused images; if that is not enough, it evicts pods
 LOOK   cleave du thumbs -n media    cleave images
 LAST   09:14 the kubelet evicted shop/web-2
 `},
 		{"no pod can start", func(s *Status) { s.Stopped = "/mnt/second is not mounted" }, "STOP   no pod can start: /mnt/second is not mounted\n" + who +
-			`NEXT   the kubelet deletes dead containers and unused images; if that is not enough, it evicts pods
+			grows + `NEXT   the kubelet deletes dead containers and unused images; if that is not enough, it evicts pods
 LOOK   cleave du thumbs -n media    cleave images
 `},
 		{"cleave reclaims", reclaims, who + `GROWS  media/thumbs grew
@@ -88,10 +100,12 @@ LOOK   cleave du new -n shop    cleave explain shop/new
 `},
 		{"the kubelet's victim, and a pod that holds more than it counts", func(s *Status) {
 			s.Kubelet.Next = []NextPods{{Signal: engine.ImageFSAvailable, RequestBytes: map[string]uint64{"u1": 1 << 30}, Pods: []NextPod{{Namespace: "shop", Name: "new", Used: &gain}}}}
-		}, who + `NEXT   the kubelet deletes dead containers and unused images; if that is not enough, it evicts shop/new, counted at 2.0Gi
+		}, who + grows + `NEXT   the kubelet deletes dead containers and unused images; if that is not enough, it evicts shop/new, counted at 2.0Gi
 LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
 `},
-		{"a disk that the kubelet does not see", func(s *Status) { s.Filesystems[0].Roles, s.Holders = []fsstats.Role{fsstats.ContainerFS}, nil },
+		{"a disk that the kubelet does not see", func(s *Status) {
+			s.Filesystems[0].Roles, s.Holders, s.Kubelet.Thresholds = []fsstats.Role{fsstats.ContainerFS}, nil, Thresholds{"containerfs.available < 10%"}
+		},
 			`SHORT  /dev/sda1 (writable layers): 1.0Gi free of 80.0Gi; the kubelet does not watch this disk; it counts as short below 8.0Gi
 WHO    not measured yet
 NEXT   the kubelet does nothing: none of its thresholds covers this shortage
@@ -99,6 +113,7 @@ LOOK   cleave top
 `},
 		{"the disk of images in the fallback of mode crio", func(s *Status) {
 			s.Filesystems[0].Roles, s.Holders, s.Kubelet.ImagesUnwatched = []fsstats.Role{fsstats.ImageFS}, nil, true
+			s.Kubelet.Thresholds = Thresholds{"imagefs.available < 10%"}
 		}, `SHORT  /dev/sda1 (images): 1.0Gi free of 80.0Gi; the kubelet does not watch this disk; it counts as short below 8.0Gi
 WHO    not measured yet
 NEXT   the kubelet does nothing; cleave deletes unused images by the kubelet's settings
@@ -107,9 +122,8 @@ LOOK   cleave top
 		{"cleave spares the pods, the kubelet does not", func(s *Status) {
 			reclaims(s)
 			s.Kubelet.Next = []NextPods{{Signal: engine.NodeFSAvailable, Tied: true, Pods: s.Reclaim.Next[0].Pods}}
-			s.Reclaim.Disks[0] = assessment.Disk{Signal: engine.NodeFSAvailable, NoVictim: "no pod is a cause"}
-		}, who + `GROWS  nothing was seen to grow much in the last hour
-NEXT   cleave deletes build:41, frees 2.0Gi
+			s.Reclaim.Disks[0] = assessment.Decision{Signal: engine.NodeFSAvailable, NoVictim: "no pod is a cause"}
+		}, who + grows + `NEXT   cleave deletes build:41, frees 2.0Gi
        then cleave evicts no pod: no pod is a cause
        the kubelet deletes dead containers and unused images; if that is not enough, it evicts media/thumbs or a pod of equal rank, counted at 31.0Gi
 LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
@@ -121,8 +135,8 @@ LOOK   cleave du thumbs -n media    cleave explain media/thumbs    cleave images
 			s.Holders[1].Bytes += 10 << 30
 			s.Holders[2].Bytes += 1 << 30
 			s.Holders[3].Inodes += 500
-			g, _ := history.History{Samples: then}.Growth(s.Samples(now)[0])
-			*s = Status{Grew: &Grew{Filesystems: []history.Growth{g}}}
+			g, _ := archive.History{Samples: then}.Growth(s.Samples(now)[0])
+			*s = Status{Grew: &Grew{Filesystems: []archive.Growth{g}}}
 		}, `It is not known yet how full the disks are.
 GREW   /dev/sda1 since 03:20: +11.0Gi
        shop/new      +0 and +500 inodes, now 500 inodes
@@ -143,6 +157,11 @@ LOOK   cleave top
 			s.Reclaim = &ReclaimStatus{HeldBack: []assessment.Hold{{Pod: assessment.Pod{Namespace: "shop", Name: "db-0"}, Why: "until noon"}}}
 		}, "HELD   shop/db-0 is held back: until noon\ncleave holds back 1 pod, though no known disk is below its threshold now. " +
 			"Closest: /dev/sda1 (volumes, images, writable layers, logs): 40.0Gi free of 80.0Gi; the kubelet evicts below 8.0Gi\n"},
+		{"a soft threshold above the hard one", func(s *Status) {
+			s.Filesystems[0].AvailableBytes, s.Kubelet.Thresholds = 40<<30, append(s.Kubelet.Thresholds, "nodefs.available < 16Gi for 5m0s")
+		}, "No disk is short. Closest: /dev/sda1 (volumes, images, writable layers, logs): 40.0Gi free of 80.0Gi; the kubelet evicts below 16.0Gi after 5 min, and at once below 8.0Gi\n"},
+		{"thresholds that can't be read", func(s *Status) { s.Filesystems[0].AvailableBytes, s.Kubelet.Unreadable = 40<<30, true },
+			"No disk is short. Closest: /dev/sda1 (volumes, images, writable layers, logs): 40.0Gi free of 80.0Gi; the kubelet's thresholds are unknown; by default it evicts below 8.0Gi\n"},
 		{"nothing is short", func(s *Status) { s.Filesystems[0].AvailableBytes = 40 << 30; s.Short = nil },
 			"No disk is short. Closest: /dev/sda1 (volumes, images, writable layers, logs): 40.0Gi free of 80.0Gi; the kubelet evicts below 8.0Gi\n"},
 	} {
@@ -150,6 +169,7 @@ LOOK   cleave top
 			t.Parallel()
 			s := fullNode(now)
 			tc.change(&s)
+			s.AssessOlder(now)
 			var out strings.Builder
 			if err := s.WriteText(&out, now); err != nil {
 				t.Fatal(err)
@@ -172,19 +192,21 @@ func TestShortages(t *testing.T) {
 		limits Thresholds
 		want   []bool // inodes
 	}{
-		{"space", func(*FilesystemStatus) {}, thresholds("nodefs.available < 10%"), []bool{false}},
-		{"only a soft threshold", func(f *FilesystemStatus) { f.AvailableBytes = 9 << 30 }, thresholds("nodefs.available < 10%", "nodefs.available < 15% for 1m0s"), []bool{false}},
-		{"inodes", func(f *FilesystemStatus) { f.AvailableBytes, f.InodesFree = 40<<30, &few }, thresholds("nodefs.available < 10%", "nodefs.inodesFree < 5%"), []bool{true}},
+		{"space", func(*FilesystemStatus) {}, Thresholds{"nodefs.available < 10%"}, []bool{false}},
+		{"only a soft threshold", func(f *FilesystemStatus) { f.AvailableBytes = 9 << 30 }, Thresholds{"nodefs.available < 10%", "nodefs.available < 15% for 1m0s"}, []bool{false}},
+		{"inodes", func(f *FilesystemStatus) { f.AvailableBytes, f.InodesFree = 40<<30, &few }, Thresholds{"nodefs.available < 10%", "nodefs.inodesFree < 5%"}, []bool{true}},
 		{"no threshold", func(*FilesystemStatus) {}, nil, nil},
 		{"no threshold, and full", func(f *FilesystemStatus) { f.AvailableBytes = 0 }, nil, []bool{false}},
-		{"another disk's threshold", func(f *FilesystemStatus) { f.Roles = []fsstats.Role{fsstats.ImageFS} }, thresholds("nodefs.available < 10%"), nil},
+		{"another disk's threshold", func(f *FilesystemStatus) { f.Roles = []fsstats.Role{fsstats.ImageFS} }, Thresholds{"nodefs.available < 10%"}, nil},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
 			s := fullNode(time.Now())
 			tc.change(&s.Filesystems[0])
 			var got []bool
-			for _, short := range Shortages(s.Filesystems, tc.limits) {
+			s.Kubelet.Thresholds = tc.limits
+			s.AssessOlder(time.Now())
+			for _, short := range s.Short {
 				got = append(got, short.Inodes)
 			}
 			if diff := cmp.Diff(tc.want, got); diff != "" {
@@ -200,8 +222,9 @@ func TestTheFastestIsNamed(t *testing.T) {
 	s := fullNode(time.Now())
 	s.Holders[3].Grew.Bytes = 4 << 30
 	s.Holders[1].Grew = nil
-	got := s.Short[0].Rank(s.Holders, 3)
-	if len(got) != 3 || got[0].Name != "thumbs" || got[2].Name != "new" {
+	s.AssessOlder(time.Now())
+	got := s.Named(s.Shortages()[0])
+	if len(got) != 3 || got[0].Name != "new" || got[1].Name != "thumbs" {
 		t.Errorf("%+v", got)
 	}
 }
@@ -224,19 +247,19 @@ func TestSoon(t *testing.T) {
 	t.Parallel()
 	now, trend := time.Now(), history.Trend{}
 	s := fullNode(now)
-	s.Short, s.Holders[0].Name = nil, "process cleave"
+	s.Holders[0].Name, s.Holders[0].Writer = "process cleave", assessment.Cleave
 	for i := range 5 {
 		s.Filesystems[0].AvailableBytes, s.Holders[0].Bytes = uint64(20-i)<<30, uint64(20+i)<<30
 		trend = trend.With(s.Samples(now.Add(time.Duration(i-4) * time.Minute)))
 	}
 	writer := []assessment.Cause{{Pod: assessment.Pod{Namespace: "shop", Name: "db", UID: "u"}, PerSecond: 1 << 30}}
-	for want, disks := range map[string][]assessment.Disk{
+	for want, disks := range map[string][]assessment.Decision{
 		"8 min: +60.0Gi an hour over the last 4 min": nil,
 		"": {{Signal: engine.NodeFSAvailable}},
 		"8 s: +3.5Ti an hour; growing fastest: shop/db (+3.5Ti an hour)": {{Signal: engine.NodeFSAvailable, PerSecond: 1 << 30, Causes: writer}},
 	} {
 		s.Reclaim = &ReclaimStatus{Disks: disks}
-		s.WithForecasts(trend, now)
+		s := withHistory(s, trend, now)
 		if _, got, _ := strings.Cut(strings.Join(s.Verdict(now), "\n"), "will be short in "); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
@@ -247,9 +270,13 @@ func TestNodeEventsNameNoTenant(t *testing.T) {
 	t.Parallel()
 	for name, class := range map[string]string{
 		"shop/db (gone)": node.ClassHostPath, "CronJob shop/backup": node.ClassHostPath, "claim shop/data": node.ClassLocal,
-		"shop/db" + node.AndOthers: node.ClassHostOpen, "pull of app:1 for shop/db": "", "backup.service": node.ClassHost, node.HolderImages: "",
+		"shop/db and other pods": node.ClassHostOpen, "pull of app:1 for shop/db": "", "backup.service": node.ClassHost, node.HolderImages: "",
 	} {
-		got := Short{}.publicly(node.Holder{Name: name, Bytes: 1 << 30, Parts: []node.HeldPart{{Class: class, Name: name}}})
+		h := node.Holder{Name: name, Bytes: 1 << 30, Parts: []node.HeldPart{{Class: class, Name: name}}}
+		if class == node.ClassHost {
+			h.Writer = assessment.Service
+		}
+		got := Disk{}.publicly(h)
 		if strings.Contains(got, name) == strings.Contains(name, "shop") {
 			t.Errorf("%s: %s", name, got)
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
@@ -15,7 +16,7 @@ import (
 
 // Next says what happens when a filesystem is short of what it has least of.
 func (s Status) Next(f FilesystemStatus) []string {
-	all := rooms([]FilesystemStatus{f}, s.Kubelet.thresholds())
+	all := worded(s.Assessment.On(f.Device.String()))
 	if len(all) == 0 {
 		return nil
 	}
@@ -44,7 +45,7 @@ func nextOn(all []NextPods, f FilesystemStatus) *NextPods {
 }
 
 // next says what cleave will do, or the kubelet where cleave does nothing.
-func (s Status) next(short Short, f FilesystemStatus) []string {
+func (s Status) next(short Disk, f FilesystemStatus) []string {
 	r := s.Reclaim
 	if s.noRuntime() {
 		return nil
@@ -67,7 +68,7 @@ func (s Status) next(short Short, f FilesystemStatus) []string {
 	case r.ReportsOnly:
 		return append(s.steps(short, f), "cleave evicts no pod (reclaim.evict is off)", s.kubeletNext(short, f))
 	}
-	d := s.assessed(f, short.Inodes)
+	d := s.decision(short)
 	lines := append(s.steps(short, f), evictNext(r, d, short))
 	if len(r.Leaving) == 0 && (r.Held != "" || d == nil || d.Victim == nil) {
 		lines = append(lines, s.kubeletNext(short, f)) // it does not wait for cleave
@@ -76,7 +77,7 @@ func (s Status) next(short Short, f FilesystemStatus) []string {
 }
 
 // steps says what cleave will delete first.
-func (s Status) steps(short Short, f FilesystemStatus) []string {
+func (s Status) steps(short Disk, f FilesystemStatus) []string {
 	if s.planProblem != "" {
 		return []string{"cleave's plan is not known: " + s.planProblem}
 	}
@@ -119,7 +120,7 @@ func (s Status) steps(short Short, f FilesystemStatus) []string {
 }
 
 // kubeletNext says what the kubelet does when a filesystem is short.
-func (s Status) kubeletNext(short Short, f FilesystemStatus) string {
+func (s Status) kubeletNext(short Disk, f FilesystemStatus) string {
 	if !s.Kubelet.found() {
 		if s.Direct != nil {
 			return "no kubelet is running, so nothing is deleted or evicted"
@@ -130,13 +131,13 @@ func (s Status) kubeletNext(short Short, f FilesystemStatus) string {
 	if oneDisk && slices.Contains(f.Roles, fsstats.ImageFS) {
 		return "the kubelet does nothing; cleave deletes unused images by the kubelet's settings"
 	}
-	if short.Mark == nil || !s.Kubelet.watches(f) {
+	if short.Mark() == nil || !short.Watched {
 		return "the kubelet does nothing: none of its thresholds covers this shortage"
 	}
 	layout := map[fsstats.LayoutKind]engine.Layout{
 		fsstats.LayoutSingle: engine.Single, fsstats.LayoutDedicated: engine.Dedicated, fsstats.LayoutSplit: engine.Split, fsstats.LayoutSeparate: engine.Separate,
 	}[s.Layout]
-	signal := short.Mark.Signal
+	signal := short.Mark().Signal
 	if oneDisk {
 		layout = engine.Single
 	} else if !s.Kubelet.SeesContainerFS && (layout == engine.Split || layout == engine.Separate) {
@@ -167,7 +168,7 @@ func (s Status) kubeletNext(short Short, f FilesystemStatus) string {
 }
 
 // evicts names the first pod of the kubelet's ranking.
-func evicts(pod NextPod, tied bool, short Short) string {
+func evicts(pod NextPod, tied bool, short Disk) string {
 	text := "evicts " + pod.String()
 	if tied {
 		text += " or a pod of equal rank"
@@ -178,5 +179,32 @@ func evicts(pod NextPod, tied bool, short Short) string {
 	case tied && *pod.Used <= 0:
 		return "may evict any pod, such as " + pod.String() + ": it counts nothing here for them"
 	}
-	return text + ", counted at " + short.amount(clamp.Uint64(*pod.Used))
+	return text + ", counted at " + short.Format(clamp.Uint64(*pod.Used))
+}
+
+// evictNext says which pod cleave evicts if deleting is not enough.
+func evictNext(r *ReclaimStatus, d *assessment.Decision, short Disk) string {
+	switch {
+	case len(r.Leaving) > 0:
+		return "a pod is being evicted"
+	case r.Held != "":
+		return "no pod is evicted yet: " + r.Held
+	case d == nil:
+		return "cleave has reported no assessment of this disk"
+	case d.Victim == nil:
+		return "then cleave evicts no pod: " + page.Name(d.NoVictim)
+	}
+	text := "then cleave evicts " + page.Name(d.Victim.Pod.String())
+	if d.Victim.Due {
+		text += " if the disk still needs room"
+	} else {
+		text += ", at less than " + short.Format(clamp.Uint64(d.Victim.Below)) + " free"
+		if m := short.Mark(); m != nil && m.GraceSeconds > 0 {
+			text += " or after the soft threshold's grace period"
+		}
+	}
+	if slices.ContainsFunc(d.Causes, func(c assessment.Cause) bool { return c.Pod == d.Victim.Pod && c.DataStays }) {
+		text += ", unless a disruption budget forbids it; its data stays"
+	}
+	return text
 }

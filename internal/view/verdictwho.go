@@ -15,7 +15,7 @@ import (
 )
 
 // addHolders says who uses a filesystem.
-func (s Status) addHolders(out *Lines, short Short, f FilesystemStatus, holders []node.Holder, now time.Time) {
+func (s Status) addHolders(out *Lines, short Disk, f FilesystemStatus, holders []node.Holder, now time.Time) {
 	if len(holders) == 0 {
 		out.add("WHO", "not measured yet")
 		return
@@ -34,8 +34,8 @@ func (s Status) addHolders(out *Lines, short Short, f FilesystemStatus, holders 
 }
 
 // amountAndPlace is [describe] for a line of WHO. What is left to measure is no lower bound.
-func (s Status) amountAndPlace(short Short, f FilesystemStatus, h node.Holder) string {
-	h.AtLeast = h.AtLeast && s.nameOf(h) == HolderName(h)
+func (s Status) amountAndPlace(short Disk, f FilesystemStatus, h node.Holder) string {
+	h.AtLeast = h.AtLeast && s.nameOf(h) == h.Label()
 	if len(s.GroupOf(h).Pods) > 0 && len(h.Parts) > 0 {
 		return describe(short, node.Holder{Bytes: h.Bytes, Inodes: h.Inodes, AtLeast: h.AtLeast}) + " in " + places(h.Parts[0])
 	}
@@ -43,7 +43,7 @@ func (s Status) amountAndPlace(short Short, f FilesystemStatus, h node.Holder) s
 }
 
 // unused says what the images that no container uses would free together.
-func (s Status) unused(short Short, h node.Holder) string {
+func (s Status) unused(short Disk, h node.Holder) string {
 	var sum uint64
 	for _, kind := range []string{"images", "unchecked-images", "unpullable-images"} {
 		of := s.Prunable.Of(h.Device, kind)
@@ -81,21 +81,16 @@ func onNodeDisk(f FilesystemStatus, h node.Holder) string {
 
 // request says that a pod is within its request. It compares all that the pod holds: a ranking may
 // count less of it.
-func (s Status) request(short Short, f FilesystemStatus, h node.Holder) string {
+func (s Status) request(short Disk, f FilesystemStatus, h node.Holder) string {
 	if n := s.NextPods(f); n != nil && !short.Inodes && h.UID != "" && h.Bytes <= n.RequestBytes[h.UID] {
 		return ", within its request"
 	}
 	return ""
 }
 
-// HolderName is namespace/name of a pod, or the name of another holder, safe to print.
-func HolderName(h node.Holder) string {
-	return page.Name(node.Owner{Namespace: h.Namespace, Name: h.Name}.String())
-}
-
 // describe says how much a holder has, and as what.
-func describe(short Short, h node.Holder) string {
-	text := short.amount(short.amountOf(h))
+func describe(short Disk, h node.Holder) string {
+	text := short.Format(short.amountOf(h))
 	if h.AtLeast {
 		text = "at least " + text
 	}
@@ -151,8 +146,8 @@ func place(p node.HeldPart) string {
 }
 
 // grown says how much a holder has grown, if that is much.
-func grown(short Short, h node.Holder, now time.Time) string {
-	grew := short.growthOf(h)
+func grown(short Disk, h node.Holder, now time.Time) string {
+	grew := h.Grew.Of(short.Inodes)
 	if grew <= 0 || uint64(grew) < short.amountOf(h)/50 {
 		return ""
 	}
@@ -160,11 +155,11 @@ func grown(short Short, h node.Holder, now time.Time) string {
 	if over < time.Second {
 		return ""
 	}
-	return fmt.Sprintf(", +%s in %s", short.amount(uint64(grew)), page.Roughly(over.Seconds()))
+	return fmt.Sprintf(", +%s in %s", short.Format(uint64(grew)), page.Roughly(over.Seconds()))
 }
 
 // largest names the folders and files that take most in a holder.
-func largest(short Short, h node.Holder) string {
+func largest(short Disk, h node.Holder) string {
 	var names []string
 	for _, k := range h.Largest[:min(len(h.Largest), shown)] {
 		size := short.Pick(k.Bytes, k.Inodes)
@@ -190,4 +185,39 @@ func keepNote(h node.Holder, path string) string {
 		return d.Name + ", " + d.Mark()
 	}
 	return ""
+}
+
+// Evictable is a pod without the parts that outlast it.
+func Evictable(h node.Holder) node.Holder {
+	parts := h.Parts
+	h.Parts = nil
+	for _, p := range parts {
+		if p.Class == node.ClassHostPath || p.Class == node.ClassLocal {
+			h.Bytes, h.Inodes = h.Bytes-min(p.Bytes, h.Bytes), h.Inodes-min(p.Inodes, h.Inodes)
+		} else {
+			h.Parts = append(h.Parts, p)
+		}
+	}
+	return h
+}
+
+// PodUsage describes what a pod has on a filesystem, with its largest folders and files, but none
+// below a hundredth of it. partial says that their figures may be too low: the largest is then named
+// in any case.
+func PodUsage(h node.Holder, inodes, partial bool) string {
+	short, before := Unit(inodes), " "
+	if partial {
+		before = " at least "
+	}
+	var largest []string
+	for i, k := range h.Largest {
+		if size := short.Pick(k.Bytes, k.Inodes); size >= short.amountOf(h)/100 || partial && i == 0 {
+			largest = append(largest, k.Path+before+short.Format(size))
+			h.AtLeast = h.AtLeast || size > short.amountOf(h) // the folder was measured later than the pod
+		}
+	}
+	if len(largest) == 0 {
+		return describe(short, h)
+	}
+	return describe(short, h) + "; largest: " + strings.Join(largest, ", ")
 }

@@ -22,7 +22,7 @@ func (s Status) VolumeWarnings() (lines []string) {
 	}
 	for _, v := range s.Unmounted {
 		lines = append(lines, fmt.Sprintf("%s of %s has %s on the node's disk %s, because nothing is mounted on %s",
-			page.Name(v.Name), page.Name(v.Owner), page.Bytes(v.Bytes), page.Name(s.Filesystem(v.Device).source()), page.Name(v.Mountpoint)))
+			page.Name(v.Name), page.Name(v.Owner), page.Bytes(v.Bytes), page.Name(s.Filesystem(v.Device).Label()), page.Name(v.Mountpoint)))
 	}
 	if most := 2 * shown; len(lines) > most {
 		lines = append(lines[:most], fmt.Sprintf("and %d more (`cleave status -o json`)", len(lines)-most))

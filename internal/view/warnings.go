@@ -1,9 +1,7 @@
 package view
 
 import (
-	"cmp"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -11,7 +9,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/evict/pullroom"
-	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/proxy"
 )
@@ -26,54 +23,6 @@ type Unpullable struct {
 	Protected bool `json:"protected"`
 	// Filling says that they are no longer pinned because their disk is filling.
 	Filling bool `json:"filling,omitempty"`
-}
-
-// slowGrowth is the period beyond which the history sees growth that the controller's rate does not.
-const slowGrowth = 15 * time.Minute
-
-// WithForecasts says of each filesystem that is not short when it will be: by the controller's assessment if a pod
-// fills it within an hour, and otherwise by the history.
-func (s *Status) WithForecasts(t history.Trend, now time.Time) {
-	others := *s
-	others.Holders = slices.DeleteFunc(slices.Clone(s.Holders), isCleave)
-	for i, f := range s.Filesystems {
-		if s.IsShort(f) || s.IsStuck(f) {
-			continue
-		}
-		space, _ := room(f, s.Kubelet.thresholds(), false)
-		inodes, _ := room(f, s.Kubelet.thresholds(), true)
-		c := t.Forecast(others.Sample(f, now), Amount(space.least(), inodes.least()))
-		if d := s.assessed(f, c != nil && c.Inodes); c != nil && d != nil && d.PerSecond <= 0 && now.Sub(c.Since) < slowGrowth {
-			c = nil
-		}
-		within := time.Hour.Seconds()
-		for _, r := range []Short{space, inodes} {
-			if fill := r.filledBy(s.assessed(f, r.Inodes), now); fill != nil && fill.InSeconds < within {
-				c, within = fill, fill.InSeconds
-			}
-		}
-		s.Filesystems[i].Forecast = c
-	}
-}
-
-// filledBy is the forecast of an assessment whose fastest cause is a pod that still writes; nil for others.
-func (s Short) filledBy(d *assessment.Disk, now time.Time) *history.Forecast {
-	if d == nil || len(d.Causes) == 0 {
-		return nil
-	}
-	c := slices.MaxFunc(d.Causes, func(a, b assessment.Cause) int { return cmp.Compare(a.PerSecond, b.PerSecond) })
-	if c.Pod.UID == "" || c.PerSecond <= 0 {
-		return nil
-	}
-	return &history.Forecast{
-		InSeconds: float64(s.Available-s.least()) / float64(d.PerSecond), Inodes: s.Inodes, PerHour: d.PerSecond * 3600, Since: now,
-		Grower: c.Pod.String(), GrowerPerHour: c.PerSecond * 3600,
-	}
-}
-
-// IsShort says whether a filesystem lacks space or inodes.
-func (s Status) IsShort(f FilesystemStatus) bool {
-	return slices.ContainsFunc(s.Short, func(short Short) bool { return short.Device == f.Device.String() })
 }
 
 // RecentFailure is the last call that failed for lack of space, if that was a moment ago; else nil.
@@ -112,13 +61,13 @@ func (s Status) addWarnings(out *Lines, now time.Time) {
 	if len(refused) > shown {
 		out.addf("", "and %d more (`cleave timeline`)", len(refused)-shown)
 	}
-	for _, f := range s.Filesystems {
+	for _, f := range s.ByUrgency() {
 		if f.Forecast != nil {
 			out.add("SOON", f.ForecastText(now))
 		}
 	}
 	for _, f := range s.Filesystems {
-		if s.IsStuck(f) {
+		if f.Stuck {
 			out.addf("STUCK", "%s does not answer, and may be full", f.name())
 		}
 	}
@@ -130,7 +79,7 @@ func (s Status) addWarnings(out *Lines, now time.Time) {
 // ForecastText says when a filesystem with a forecast will be short, and who grows.
 func (f FilesystemStatus) ForecastText(now time.Time) string {
 	c := f.Forecast
-	rate := func(n int64) string { return "+" + Short{Inodes: c.Inodes}.amount(clamp.Uint64(n)) + " an hour" }
+	rate := func(n int64) string { return "+" + Unit(c.Inodes).Format(clamp.Uint64(n)) + " an hour" }
 	text := fmt.Sprintf("%s will be short in %s: %s", f.name(), page.Roughly(c.InSeconds), rate(c.PerHour))
 	if period := now.Sub(c.Since); period >= time.Minute {
 		text += " over the last " + page.Roughly(period.Seconds())
@@ -144,13 +93,11 @@ func (f FilesystemStatus) ForecastText(now time.Time) string {
 // ImageWarning says which images would be lost for good, once their disk is full enough for images to be
 // deleted soon; else it is empty.
 func (s Status) ImageWarning() string {
-	const ahead = 0.05 // of the disk
 	f, known := s.withRole(fsstats.ImageFS)
 	if s.Unpullable == nil || !known || !s.Kubelet.found() {
 		return ""
 	}
-	used := 1 - float64(f.AvailableBytes)/float64(max(f.CapacityBytes, 1))
-	if f.Forecast == nil && !s.Unpullable.Filling && Headroom(f, s.Kubelet.Thresholds) > ahead && used+ahead < float64(s.Kubelet.ImageGCHighPercent)/100 {
+	if !s.Unpullable.Filling && !s.Assessment.LosesImagesSoon(f.Device.String(), s.Kubelet.ImageGCHighPercent) {
 		return ""
 	}
 	names := s.Unpullable.Images
@@ -167,7 +114,7 @@ func (s Status) ImageWarning() string {
 // Unwatched names the filesystems for which the kubelet evicts no pod, because it does not measure them.
 func (s Status) Unwatched() (names []string) {
 	for _, f := range s.Filesystems {
-		if s.Kubelet.found() && !s.Kubelet.watches(f) {
+		if s.Kubelet.found() && !s.watched(f) {
 			names = append(names, f.name())
 		}
 	}
@@ -181,5 +128,21 @@ func (s Status) LayersUnguarded() bool {
 		return false
 	}
 	f, known := s.withRole(fsstats.ContainerFS)
-	return known && !s.Kubelet.watches(f)
+	return known && !s.watched(f)
+}
+
+// HeldBack are the pods that cleave keeps from starting.
+func (s Status) HeldBack() []assessment.Hold {
+	if s.Reclaim == nil {
+		return nil
+	}
+	return s.Reclaim.HeldBack
+}
+
+func addHolds(out *Lines, holds []assessment.Hold) {
+	var lines []string
+	for _, h := range holds {
+		lines = append(lines, page.Name(h.String()))
+	}
+	out.add("HELD", atMost(lines, "more pod")...)
 }

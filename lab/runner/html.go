@@ -6,6 +6,7 @@ import (
 
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/history/archive"
 	"github.com/cleave-cri/cleave/internal/outcome"
 	pages "github.com/cleave-cri/cleave/internal/report"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -37,10 +38,10 @@ func (c *charts) add(s view.Status, now time.Time) {
 // writeHTML writes the page of a run, beside the simulator's if that was asked for.
 func (r *run) writeHTML(file string, rep *report, simulator *Simulator) error {
 	now := time.Now()
-	kept, unread := history.Read(r.node.Cleave.Config().StateDir, r.t0, now)
+	kept, unread := archive.Read(r.node.Cleave.Config().StateDir, r.t0, now)
 	starts := slices.DeleteFunc(kept.Events, func(e explain.Event) bool { return e.What != "started" })
 	events := explain.Timeline{Events: outcome.Marks(rep.facts.result.Events, r.t0, sentence)}.With(starts, r.t0, "").Events
-	p := pages.NewPanel(history.History{Samples: r.charts.samples, Events: events}, r.t0, now, r.charts.disks)
+	p := pages.NewPanel(archive.History{Samples: r.charts.samples, Events: events}, r.t0, now, r.charts.disks)
 	p.Title, p.Elapsed, p.Layout, p.Summary = "On a real node", true, r.charts.layout, outcome.Summary(rep.facts.result)
 	for _, u := range slices.Concat(rep.unexpected, rep.against) {
 		p.Problems = append(p.Problems, "not as expected: "+u)

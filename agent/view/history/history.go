@@ -5,39 +5,40 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/history/archive"
 )
 
 const (
 	KeptOwners  = history.KeptOwners
 	TrendPeriod = history.TrendPeriod
-	FileName    = history.FileName
-	SizeBytes   = history.SizeBytes
-	Step        = history.Step
-	Kept        = history.Kept
+	FileName    = archive.FileName
+	SizeBytes   = archive.SizeBytes
+	Step        = archive.Step
+	Kept        = archive.Kept
 )
 
 type (
 	Amount    = history.Amount
-	Change    = history.Change
+	Change    = archive.Change
 	Forecast  = history.Forecast
-	Growth    = history.Growth
-	History   = history.History
+	Growth    = archive.Growth
+	History   = archive.History
 	Part      = history.Part
 	Sample    = history.Sample
 	Threshold = history.Threshold
 	Trend     = history.Trend
-	Writer    = history.Writer
+	Writer    = archive.Writer
 )
 
 // Find calls [history.Find].
 func Find(parts []Part, name string) (_ Amount, ok bool) { return history.Find(parts, name) }
 
-// Open calls [history.Open].
-func Open(stateDir string) (_ *Writer, lost string, err error) { return history.Open(stateDir) }
+// Open calls [archive.Open].
+func Open(stateDir string) (_ *Writer, lost string, err error) { return archive.Open(stateDir) }
 
-// Read calls [history.Read].
+// Read calls [archive.Read].
 func Read(stateDir string, from, until time.Time) (History, error) {
-	return history.Read(stateDir, from, until)
+	return archive.Read(stateDir, from, until)
 }
 
 // Sum calls [history.Sum].

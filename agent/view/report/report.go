@@ -7,6 +7,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/history/archive"
 	"github.com/cleave-cri/cleave/internal/report"
 )
 
@@ -25,7 +26,7 @@ type (
 func Add(tiles []Tile, a history.Amount, path ...string) []Tile { return report.Add(tiles, a, path...) }
 
 // NewPanel calls [report.NewPanel].
-func NewPanel(h history.History, from, until time.Time, disks []Disk) Panel {
+func NewPanel(h archive.History, from, until time.Time, disks []Disk) Panel {
 	return report.NewPanel(h, from, until, disks)
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/internal/diskpressure"
+	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
 	"github.com/cleave-cri/cleave/internal/node/unpullable"
@@ -120,7 +121,7 @@ func (p *Pins) refresh(ctx context.Context) error {
 // Run checks the disks until ctx ends. It may hang on one.
 func (p *Pins) Run(ctx context.Context) {
 	var short time.Time
-	var room roomTrend
+	var room history.Levels
 	for {
 		done := make(chan struct{})
 		select {
@@ -138,7 +139,8 @@ func (p *Pins) Run(ctx context.Context) {
 			short = now
 		}
 		if known {
-			p.filling.Store(room.runsOut(now, roomBytes) && !p.deletes())
+			room = room.Add(history.Level{At: now, Available: roomBytes}, 2*growthOver)
+			p.filling.Store(runsOut(room) && !p.deletes())
 		}
 		if known && now.Sub(short) >= pinsAfter {
 			p.clearAt.Store(&now)
@@ -149,18 +151,8 @@ func (p *Pins) Run(ctx context.Context) {
 	}
 }
 
-// roomTrend has the room of a disk at the ends of the last two periods, and at the beginning of the first.
-type roomTrend [3]struct {
-	at    time.Time
-	bytes int64
-}
-
-// runsOut adds a figure, and says whether the room is used up now or within collectAhead.
-func (t *roomTrend) runsOut(now time.Time, bytes int64) bool {
-	if now.Sub(t[2].at) >= growthOver {
-		t[0], t[1] = t[1], t[2]
-		t[2].at, t[2].bytes = now, bytes
-	}
-	speed := func(i int) float64 { return float64(t[i].bytes-t[i+1].bytes) / t[i+1].at.Sub(t[i].at).Seconds() }
-	return bytes <= 0 || !t[0].at.IsZero() && min(speed(0), speed(1))*collectAhead.Seconds() > float64(bytes)
+// runsOut says whether the room of a disk is used up now or within collectAhead.
+func runsOut(room history.Levels) bool {
+	left := room[len(room)-1].Available
+	return left <= 0 || room.Span() >= 2*growthOver && room.Rates(2)[0]*collectAhead.Seconds() > float64(left)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/internal/diskpressure"
+	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/unpullable"
 	"github.com/cleave-cri/cleave/proxy"
@@ -92,12 +93,11 @@ func TestRoomRunsOut(t *testing.T) {
 		"slow growth":    {[]int64{1000, 990, 980}, false},
 		"fast growth":    {[]int64{1000, 900, 800}, true},
 	} {
-		var trend roomTrend
-		var got bool
+		var room history.Levels
 		for i, bytes := range tc.room {
-			got = trend.runsOut(time.Unix(1e9, 0).Add(time.Duration(i)*growthOver), bytes)
+			room = room.Add(history.Level{At: time.Unix(1e9, 0).Add(time.Duration(i) * growthOver), Available: bytes}, 2*growthOver)
 		}
-		if got != tc.want {
+		if got := runsOut(room); got != tc.want {
 			t.Errorf("%s: %t", name, got)
 		}
 	}

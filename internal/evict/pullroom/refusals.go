@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/cleave-cri/cleave/engine/control"
+	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
@@ -97,4 +98,12 @@ func (g *Guard) refuse(p *pull, why control.PullRefusal, cancelled bool) error {
 		g.parts.Refused(r)
 	}
 	return status.Error(codes.ResourceExhausted, "cleave: "+r.String())
+}
+
+// EventKind is the kind of the event for a pull that was refused or cancelled.
+const EventKind = "refused"
+
+// Event is the refusal for the timeline.
+func (r Refusal) Event() explain.Event {
+	return explain.Event{At: r.At, What: EventKind, Pod: r.Pod, UID: r.UID, Text: r.String()}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
+	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/snapshot"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
@@ -127,17 +128,17 @@ func (w *watcher) poll(ctx context.Context, all []seen) (rest time.Duration, _ e
 
 // measure updates the disks' speeds if that is due, and says whether it was.
 func (w *watcher) measure(disks []control.PullDisk) bool {
-	since := time.Since(w.lastAt)
-	if w.last != nil && since < speedOver {
+	now := time.Now()
+	if w.last != nil && now.Sub(w.lastAt) < speedOver {
 		return false
 	}
 	clear(w.speed)
 	for i, d := range w.last {
 		if i < len(disks) && disks[i].Signal == d.Signal {
-			w.speed[d.Signal] = int64(float64(max(0, d.Available-disks[i].Available)) / since.Seconds())
+			w.speed[d.Signal] = int64(history.PerSecond(max(0, d.Available-disks[i].Available), w.lastAt, now))
 		}
 	}
-	w.last, w.lastAt = disks, time.Now()
+	w.last, w.lastAt = disks, now
 	return true
 }
 

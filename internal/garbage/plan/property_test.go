@@ -11,6 +11,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/evict"
 	"github.com/cleave-cri/cleave/internal/garbage/plan"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -74,7 +75,7 @@ var (
 func (n *randomNode) announce(t *testing.T, loop evict.Status) (out [3]announcement) {
 	t.Helper()
 	whole := view.Plan(plan.Of(loop, n.layout, func(t control.Target) (record.Step, []plan.Skipped, error) { return n.list(t), nil, nil }))
-	s := view.Status{Mode: "cri", Kubelet: &view.KubeletStatus{PID: 1, Thresholds: n.thresholds}}.WithPlan(whole, nil)
+	s := view.Status{Mode: "cri", Kubelet: &view.KubeletStatus{PID: 1, Thresholds: view.ThresholdsOf(n.thresholds...)}}.WithPlan(whole, nil)
 	if sent, err := json.Marshal(view.ReclaimOf(loop)); err != nil || json.Unmarshal(sent, &s.Reclaim) != nil {
 		t.Fatalf("the status %s does not reach a client: %v", sent, err)
 	}
@@ -89,12 +90,10 @@ func (n *randomNode) announce(t *testing.T, loop evict.Status) (out [3]announcem
 		}
 		out[disk].items, s.Filesystems = plannedItem.FindAllString(text.String(), -1), []view.FilesystemStatus{f}
 		for inodes := range 2 {
-			s.Short = []view.Short{{Device: f.Device.String(), Inodes: inodes == 1}} // the page has NEXT for every disk
-			for _, short := range view.Shortages(s.Filesystems, n.thresholds) {
-				if short.Inodes == s.Short[0].Inodes {
-					s.Short[0] = short
-				}
-			}
+			s.AssessOlder(n.now)
+			d := s.Assessment.Get(f.Device.String(), inodes == 1)
+			d.State = assessment.Short // the page has NEXT for every disk
+			s.Assessment, s.Short = assessment.Disks{d}, make([]view.Short, 1)
 			out[disk].verdict[inodes] = strings.Join(s.Verdict(n.now), "\n")
 		}
 	}

@@ -116,7 +116,7 @@ func (c *Finder) PartsOf(h node.Holder, inodes bool) (parts []view.Group, search
 }
 
 func sizeOf(h node.Holder, inodes bool) uint64 {
-	return view.Short{Inodes: inodes}.Pick(h.Bytes, h.Inodes)
+	return view.Unit(inodes).Pick(h.Bytes, h.Inodes)
 }
 
 // look begins a search in a holder unless one is under way; choose picks from its result. The channel
@@ -180,7 +180,7 @@ func printable(written []node.KnownUsage) []node.KnownUsage {
 // mostOf chooses the folders and files that say most: none contains another, and a folder gives way
 // to what is in it if that is nearly all, or if one thing is most of it.
 func mostOf(all []node.KnownUsage, inodes bool) []node.KnownUsage {
-	size := func(k node.KnownUsage) uint64 { return view.Short{Inodes: inodes}.Pick(k.Bytes, k.Inodes) }
+	size := func(k node.KnownUsage) uint64 { return view.Unit(inodes).Pick(k.Bytes, k.Inodes) }
 	slices.SortStableFunc(all, func(a, b node.KnownUsage) int {
 		return cmp.Or(cmp.Compare(size(b), size(a)), cmp.Compare(a.Path, b.Path))
 	})

@@ -18,7 +18,7 @@ func (c *Finder) Folders(ctx context.Context, r view.FoldersRequest) (any, error
 	var places []du.Place
 	state := c.node.State()
 	for _, h := range state.Holders() {
-		if h.Device != r.Device || view.HolderName(h) != r.Holder {
+		if h.Device != r.Device || h.Label() != r.Holder {
 			continue
 		}
 		if h.Name == node.HolderNone {

@@ -7,7 +7,9 @@ import (
 	"strings"
 
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/known"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
@@ -91,7 +93,7 @@ func inUnowned(state *node.State, device string, r du.Report) result {
 			roots = append(roots, node.KnownUsage{Path: rename(p, h.Path), Bytes: clamp.Uint64(h.Bytes), Inodes: clamp.Uint64(h.Inodes)})
 		}
 	}
-	by := view.Short{Device: device, Inodes: r.ByInodes}
+	by := view.Disk{Disk: assessment.Disk{Device: device, Inodes: r.ByInodes}}
 	return result{list: mostOf(slices.Clone(all), r.ByInodes), parts: knownParts(by, withoutWritten(roots, writers), all, r.Partial)}
 }
 
@@ -123,7 +125,7 @@ func subtract(from *node.KnownUsage, k node.KnownUsage) {
 
 // knownParts divides the largest folders and files among those roots that have known data. The last part is the rest,
 // and has no figures. There are none if nothing is known.
-func knownParts(by view.Short, roots, all []node.KnownUsage, partial bool) (parts []view.Group) {
+func knownParts(by view.Disk, roots, all []node.KnownUsage, partial bool) (parts []view.Group) {
 	slices.SortStableFunc(roots, func(a, b node.KnownUsage) int { return cmp.Compare(len(b.Path), len(a.Path)) }) // k3s's folder has claims in it
 	for i := range roots {
 		root := roots[i]
@@ -177,7 +179,7 @@ func divided(rest node.Holder, parts []view.Group) (out []view.Group) {
 }
 
 // restGrowth is the growth of all that has no owner, unless that is more than the rest has.
-func restGrowth(rest node.Holder) *node.Growth {
+func restGrowth(rest node.Holder) *history.Growth {
 	if g := rest.Grew; g != nil && clamp.Uint64(g.Bytes) <= rest.Bytes && clamp.Uint64(g.Inodes) <= rest.Inodes {
 		return g
 	}

@@ -82,7 +82,7 @@ func (m *Memory) set(uid string, u podUsage) {
 
 // Remember notes what the running pods have on a short disk, with the largest folders of the largest.
 // The kubelet may evict any of them.
-func (m *Memory) Remember(ctx context.Context, short view.Short, holders []node.Holder, running map[string]bool) {
+func (m *Memory) Remember(ctx context.Context, short view.Disk, holders []node.Holder, running map[string]bool) {
 	var pods []node.Holder
 	for _, h := range holders {
 		if running[h.UID] {
@@ -90,7 +90,7 @@ func (m *Memory) Remember(ctx context.Context, short view.Short, holders []node.
 		}
 	}
 	top := short.Top(pods)
-	for _, h := range short.Rank(pods, len(pods)) {
+	for _, h := range short.Rank(pods) {
 		last, now := m.of(h.UID), podUsage{size: short.Pick(h.Bytes, h.Inodes), at: time.Now()}
 		searched := slices.ContainsFunc(top, func(t node.Holder) bool { return t.UID == h.UID })
 		switch {

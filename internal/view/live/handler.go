@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/history/archive"
 	"github.com/cleave-cri/cleave/internal/report"
 	"github.com/cleave-cri/cleave/internal/view"
 )
@@ -83,8 +83,8 @@ func periodOf(r *http.Request) (time.Duration, error) {
 		return defaultPeriod, nil
 	}
 	period, err := time.ParseDuration(text)
-	if err != nil || period <= 0 || period > history.Kept {
-		return 0, fmt.Errorf("since=%q: give a period up to %s", text, history.Kept)
+	if err != nil || period <= 0 || period > archive.Kept {
+		return 0, fmt.Errorf("since=%q: give a period up to %s", text, archive.Kept)
 	}
 	return period, nil
 }

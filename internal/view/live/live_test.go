@@ -21,7 +21,9 @@ import (
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/history/archive"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/report"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -33,7 +35,7 @@ import (
 func stopped(t *testing.T) *Node {
 	t.Helper()
 	dir := t.TempDir()
-	w, _, err := history.Open(dir)
+	w, _, err := archive.Open(dir)
 	if err == nil {
 		err = errors.Join(w.Add([]history.Sample{{At: time.Now().Add(-time.Minute), ID: "nodefs", Owners: []history.Part{{Name: "shop/db"}}}}), w.Close())
 	}
@@ -145,10 +147,10 @@ func TestFoldersNest(t *testing.T) {
 // TestChart: a peak and a time without samples are still there among many samples.
 func TestChart(t *testing.T) {
 	t.Parallel()
-	var h history.History
+	var h archive.History
 	from := time.Unix(0, 0)
 	for i := range 2000 {
-		s := history.Sample{At: from.Add(time.Duration(i) * history.Step), Step: history.Step, Capacity: history.Amount{Bytes: 10}}
+		s := history.Sample{At: from.Add(time.Duration(i) * archive.Step), Step: archive.Step, Capacity: history.Amount{Bytes: 10}}
 		if i == 333 {
 			s.Used.Bytes = 9
 		}
@@ -156,7 +158,7 @@ func TestChart(t *testing.T) {
 			h.Samples = append(h.Samples, s)
 		}
 	}
-	c := report.NewPanel(h, from, from.Add(2000*history.Step), nil).Disks[0].Chart
+	c := report.NewPanel(h, from, from.Add(2000*archive.Step), nil).Disks[0].Chart
 	if len(c.Times) > 150 || !strings.Contains(fmt.Sprint(c.Used.Bytes), "9") || len(c.Gaps) != 1 || c.Times[c.Gaps[0]] != 15_000_000 {
 		t.Errorf("%+v", c)
 	}
@@ -167,11 +169,11 @@ func TestChart(t *testing.T) {
 func TestPageSize(t *testing.T) {
 	t.Parallel()
 	now, inodes := time.Now(), uint64(30e6)
-	s := view.Status{Kubelet: &view.KubeletStatus{PID: 1, Thresholds: node.DefaultThresholds()}}
+	s := view.Status{Kubelet: &view.KubeletStatus{PID: 1, Thresholds: view.ThresholdsOf(assessment.DefaultThresholds()...)}}
 	for i, classes := range [][]string{{node.ClassVolumes, node.ClassLogs, node.ClassPods}, {node.ClassContainers, node.ClassSandboxes}} {
-		f := view.FilesystemStatus{Roles: []fsstats.Role{fsstats.NodeFS, fsstats.ImageFS}[i : i+1], Filesystem: fsstats.Filesystem{
+		f := view.FilesystemStatus{Disk: node.Disk{Roles: []fsstats.Role{fsstats.NodeFS, fsstats.ImageFS}[i : i+1], Filesystem: fsstats.Filesystem{
 			Device: fsstats.Device{Minor: uint32(i)}, CapacityBytes: 500 << 30, UsedBytes: 300 << 30, AvailableBytes: 200 << 30, InodesTotal: &inodes, InodesFree: &inodes,
-		}}
+		}}}
 		h := node.Holder{Namespace: "shop", Device: f.Device.String(), Bytes: 600 << 20, Inodes: 3000}
 		for _, class := range classes {
 			h.Parts = append(h.Parts, node.HeldPart{Class: class, Name: "data", Bytes: 200 << 20, Inodes: 1000})
@@ -183,7 +185,7 @@ func TestPageSize(t *testing.T) {
 		}
 		s.Filesystems = append(s.Filesystems, f)
 	}
-	var h history.History
+	var h archive.History
 	for _, sample := range s.Samples(now) {
 		sample = sample.Largest(history.KeptOwners)
 		for sample.At = now.Add(-defaultPeriod); sample.At.Before(now); sample.At = sample.At.Add(5 * time.Minute) {

@@ -13,6 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/history/archive"
 	"github.com/cleave-cri/cleave/internal/report"
 	"github.com/cleave-cri/cleave/internal/view"
 )
@@ -41,7 +42,7 @@ type Node struct {
 	turn    chan struct{}
 	status  answer[view.Status]
 	plan    answer[view.Plan]
-	history answer[history.History]
+	history answer[archive.History]
 }
 
 // NewNode returns the node that a peer answers for, with the history in a state folder.
@@ -68,6 +69,7 @@ func (a *answer[T]) get(maxAge time.Duration, key any, ask func() (T, error)) (T
 
 // look returns the status with all holders and the plan. It needs the turn.
 func (n *Node) look(ctx context.Context) (view.Status, error) {
+	view.ReadPressure(ctx, n.peer)
 	s, err := view.FetchStatus(ctx, n.peer)
 	if err != nil {
 		return s, err
@@ -111,7 +113,7 @@ func (n *Node) page(ctx context.Context, period time.Duration, timeline *explain
 	s, unanswered := n.status.get(refresh, nil, func() (view.Status, error) { return n.look(context.WithoutCancel(ctx)) })
 	now := n.status.at
 	from := now.Add(-period)
-	h, unread := n.history.get(history.Step, period, func() (history.History, error) { return history.Read(n.stateDir, from, now) })
+	h, unread := n.history.get(archive.Step, period, func() (archive.History, error) { return archive.Read(n.stateDir, from, now) })
 	if unanswered != nil && unread != nil {
 		return report.Page{}, errors.Join(unanswered, unread)
 	}
@@ -124,7 +126,7 @@ func (n *Node) page(ctx context.Context, period time.Duration, timeline *explain
 	} else {
 		present := s.Samples(now)
 		for i := range present {
-			present[i].Step = 2 * history.Step // h may have been read a step ago, which is no gap
+			present[i].Step = 2 * archive.Step // h may have been read a step ago, which is no gap
 		}
 		h.Samples = slices.Concat(h.Samples, present)
 		p = Panel(s, now, h, begin(h, from, now), now)
@@ -140,7 +142,7 @@ func (n *Node) page(ctx context.Context, period time.Duration, timeline *explain
 }
 
 // begin is the first moment of a period of which something is known.
-func begin(h history.History, from, first time.Time) time.Time {
+func begin(h archive.History, from, first time.Time) time.Time {
 	if len(h.Samples) > 0 {
 		first = h.Samples[0].At
 	}
@@ -155,7 +157,7 @@ func begin(h history.History, from, first time.Time) time.Time {
 // Report is the page for a file: a period, or all of the history for 0, with the folders of the
 // largest owners, and the events of a timeline if one is given.
 func (n *Node) Report(ctx context.Context, period time.Duration, t *explain.Timeline) (report.Page, error) {
-	page, err := n.page(ctx, cmp.Or(max(period, 0), history.Kept), t)
+	page, err := n.page(ctx, cmp.Or(max(period, 0), archive.Kept), t)
 	if err != nil {
 		return page, err
 	}

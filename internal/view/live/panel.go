@@ -4,15 +4,16 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/history/archive"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/report"
 	"github.com/cleave-cri/cleave/internal/view"
 )
 
 // Panel shows the status of one moment with a period of history.
-func Panel(s view.Status, at time.Time, h history.History, from, until time.Time) report.Panel {
+func Panel(s view.Status, at time.Time, h archive.History, from, until time.Time) report.Panel {
 	var disks []report.Disk
-	for _, f := range s.Filesystems {
+	for _, f := range s.ByUrgency() {
 		d := Disk(s, f, at)
 		d.Next = s.Next(f)
 		if next := s.NextPods(f); next != nil {
@@ -25,7 +26,7 @@ func Panel(s view.Status, at time.Time, h history.History, from, until time.Time
 	p := report.NewPanel(h, from, until, disks)
 	p.Layout, p.Problems = s.LayoutText(), s.Problems(at)
 	for _, line := range s.VerdictLines(at) {
-		p.Summary = append(p.Summary, report.Line{Label: line.Label, Text: line.Text})
+		p.Summary = append(p.Summary, report.Line{Label: line.Label, Text: line.Body()})
 	}
 	return p
 }
@@ -35,7 +36,7 @@ func Disk(s view.Status, f view.FilesystemStatus, at time.Time) report.Disk {
 	d := report.Disk{Sample: s.Sample(f, at), Device: f.Device.String(), Mountpoint: f.Mountpoint}
 	named := map[string][]node.Holder{} // a pod and its replacement may have one name
 	for _, h := range s.Holders {
-		if name := view.HolderName(h); h.Device == d.Device {
+		if name := h.Label(); h.Device == d.Device {
 			named[name] = append(named[name], h)
 		}
 	}
@@ -58,11 +59,11 @@ func addParts(t *report.Tile, h node.Holder) {
 	case images && len(h.Largest) > 0:
 		t.Rest = "shared layers and other images"
 		for _, image := range h.Largest {
-			t.Tiles = report.Add(t.Tiles, view.Amount(image.Bytes, image.Inodes), image.Path)
+			t.Tiles = report.Add(t.Tiles, history.AmountOf(image.Bytes, image.Inodes), image.Path)
 		}
 	default:
 		for _, p := range h.Parts {
-			t.Tiles = report.Add(t.Tiles, view.Amount(p.Bytes, p.Inodes), view.PartName(p))
+			t.Tiles = report.Add(t.Tiles, history.AmountOf(p.Bytes, p.Inodes), view.PartName(p))
 		}
 		for i, part := range t.Tiles {
 			t.Tiles[i].Folders = !images && t.Name != node.HolderOther && part.Name != node.ClassOpen && part.Name != node.ClassHostOpen && part.Inodes > 1

@@ -42,6 +42,7 @@ func (n *Node) reports(mux *http.ServeMux) {
 		return n.peer.Ask(r.Context(), "ask for the metrics", http.MethodGet, gateway.MetricsPath, nil, w)
 	})
 	add(gateway.DisksPath, "application/json", func(w io.Writer, r *http.Request) error {
+		view.ReadPressure(r.Context(), n.peer)
 		s, err := view.FetchStatus(r.Context(), n.peer)
 		if err != nil {
 			return err
@@ -68,9 +69,9 @@ func (n *Node) reports(mux *http.ServeMux) {
 			return page.JSON(w, s)
 		}
 		if r.URL.Query().Get("all") == "" {
-			return s.WriteBrief(page.NewWriter(w), time.Now())
+			return writeReport(w, r, s.Brief(time.Now()))
 		}
-		return s.WriteText(page.NewWriter(w), time.Now())
+		return writeReport(w, r, s.Report(time.Now()))
 	})
 	add(gateway.DuPath, text, func(w io.Writer, r *http.Request) error {
 		q := r.URL.Query()
@@ -87,6 +88,17 @@ func (n *Node) reports(mux *http.ServeMux) {
 		return found.WriteText(page.NewWriter(w), time.Now())
 	})
 	add(gateway.ExplainPath, text, func(w io.Writer, r *http.Request) error {
-		return view.ExplainPod(r.Context(), page.NewWriter(w), n.peer, n.stateDir, r.URL.Query().Get("pod"))
+		report, err := view.PodReport(r.Context(), n.peer, n.stateDir, r.URL.Query().Get("pod"))
+		if err != nil {
+			return err
+		}
+		return writeReport(w, r, report)
 	})
+}
+
+func writeReport(w io.Writer, r *http.Request, report gateway.Report) error {
+	if r.URL.Query().Get("format") == gateway.AsReport {
+		return json.NewEncoder(w).Encode(report)
+	}
+	return report.WriteText(w)
 }

@@ -17,13 +17,12 @@ import (
 
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/gateway"
+	"github.com/cleave-cri/cleave/internal/inpod"
 	"github.com/cleave-cri/cleave/internal/shell"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 )
 
 const (
-	// DefaultSocket has a folder of its own, which can be shared without cleave's other sockets.
-	DefaultSocket = "/run/cleave-view/view.sock"
 	// mostConnections bounds the memory that callers without the token can take. More wait.
 	mostConnections = 128
 )
@@ -52,19 +51,9 @@ func (n *Node) ServeSocket(ctx context.Context, out io.Writer, path string) erro
 	return serve(ctx, l, n.handler(access{}))
 }
 
-// ListenForGateway creates the socket in a pod whose gateway has root's group, but is not root.
-func ListenForGateway(path string) (net.Listener, error) {
-	l, err := unixsock.Listen(path, unixsock.Access{Mode: 0o660})
-	if err != nil {
-		return nil, err
-	}
-	l.SetUnlinkOnClose(true)
-	return l, nil
-}
-
 // ServeGateway serves the page on such a socket until ctx ends.
 func (n *Node) ServeGateway(ctx context.Context, path string) error {
-	l, err := ListenForGateway(path)
+	l, err := inpod.ListenForGateway(path)
 	if err != nil {
 		return err
 	}

@@ -11,7 +11,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/fix"
-	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/podusage/meter"
 	imagestore "github.com/cleave-cri/cleave/internal/store"
@@ -24,12 +23,10 @@ import (
 
 // Facts are what the metrics are made of.
 type Facts struct {
-	State *node.State
-	Trend history.Trend
-	// Reclaim is nil where cleave does not reclaim.
+	State      *node.State
+	Assessment assessment.Disks
+	// Reclaim is nil where cleave neither reclaims nor corrects the kubelet's evictions.
 	Reclaim *view.ReclaimStatus
-	// Corrections stands for it where cleave only corrects the kubelet's evictions.
-	Corrections *view.ReclaimStatus
 	// Prunable is what a prune would free, by device.
 	Prunable    map[string]fix.Amount
 	HostWriters *hostwriters.Tracker
@@ -42,7 +39,7 @@ type Facts struct {
 // Values are the values of the metrics, apart from those about the process itself.
 func Values(facts Facts, now time.Time) web.Values {
 	p := facts.State
-	v := web.Values{Filesystems: filesystemValues(p, facts.Reclaim, facts.Trend, now), Survey: surveyValues(p, now)}
+	v := web.Values{Filesystems: filesystemValues(p, facts.Assessment, now), Assessments: assessmentValues(facts.Assessment), Survey: surveyValues(p, now)}
 	for i, f := range v.Filesystems {
 		if gain, ok := facts.Prunable[f.Device]; ok {
 			v.Filesystems[i].PrunableBytes, v.Filesystems[i].PrunableInodes = &gain.Bytes, &gain.Inodes
@@ -55,20 +52,16 @@ func Values(facts Facts, now time.Time) web.Values {
 	v.Workloads = facts.Pods.Metrics(p)
 	v.Images = imageValues(facts.Images)
 	v.Proxy = proxyValues(facts.Proxy)
-	if s := cmp.Or(facts.Reclaim, facts.Corrections); s != nil {
-		v.Reclaim = reclaimValues(s, now)
+	if facts.Reclaim != nil {
+		v.Reclaim = reclaimValues(facts.Reclaim, now)
 	}
 	return v
 }
 
 // filesystemValues are the filesystems of a node state, each once for each of its roles.
-func filesystemValues(p *node.State, reclaim *view.ReclaimStatus, trend history.Trend, now time.Time) (out []web.Filesystem) {
-	s := view.StatusOf(p)
-	s.Reclaim = reclaim
-	s.WithForecasts(trend, now)
+func filesystemValues(p *node.State, assessed assessment.Disks, now time.Time) (out []web.Filesystem) {
 	for _, place := range p.Layout.Places {
 		f, account := place.Filesystem, p.Accounts[place.Filesystem.Device]
-		status := s.Filesystem(f.Device.String())
 		x := web.Filesystem{
 			Role: string(place.Role), Device: f.Device.String(), Mountpoint: f.Mountpoint,
 			CapacityBytes: f.CapacityBytes, AvailableBytes: f.AvailableBytes, UsedBytes: f.UsedBytes, Inodes: f.InodesTotal, InodesFree: f.InodesFree,
@@ -76,9 +69,9 @@ func filesystemValues(p *node.State, reclaim *view.ReclaimStatus, trend history.
 			Stuck: place.Missing || slices.ContainsFunc(p.Stuck, func(s fsstats.Standing) bool {
 				return s.Role == place.Role && (!s.Role.Further() || s.Configured == place.Configured)
 			}),
-			Short: s.IsShort(status),
+			Short: len(assessed.On(f.Device.String()).Short()) > 0,
 		}
-		if c := status.Forecast; c != nil {
+		if c := assessed.Forecast(x.Device); c != nil {
 			x.ShortInSeconds, x.Grower = &c.InSeconds, c.Grower
 		}
 		if !p.ReadAt.IsZero() && account.Unmeasured == 0 {
@@ -98,6 +91,25 @@ func filesystemValues(p *node.State, reclaim *view.ReclaimStatus, trend history.
 			x.OpenDeletedBytes = &open
 		}
 		out = append(out, x)
+	}
+	return out
+}
+
+// assessmentValues are those of the disks that have a signal. Causes that are no pods have one series for each kind.
+func assessmentValues(all assessment.Disks) (out []web.Assessment) {
+	for _, d := range all {
+		if d.Signal == "" {
+			continue
+		}
+		a := web.Assessment{Signal: string(d.Signal), RoomRatio: d.Room(), LeftSeconds: d.SecondsTo(d.Line)}
+		for _, c := range d.Causes {
+			i := slices.IndexFunc(a.Causes, func(other web.Cause) bool { return other.Kind == string(c.Kind) && other.UID == c.Pod.UID })
+			if i < 0 {
+				i, a.Causes = len(a.Causes), append(a.Causes, web.Cause{Kind: string(c.Kind), Namespace: c.Pod.Namespace, Pod: c.Pod.Name, UID: c.Pod.UID, Protection: string(c.Protection)})
+			}
+			a.Causes[i].Ratio += float64(c.Grown) / float64(d.Capacity)
+		}
+		out = append(out, a)
 	}
 	return out
 }
@@ -173,7 +185,9 @@ func reclaimValues(s *view.ReclaimStatus, now time.Time) *web.Reclaim {
 		Decisions: map[string]int64{}, Evictions: map[string]int64{}, EvictionsFailed: s.Counts.EvictionsFailed, Forecast: map[string]float64{}, Blind: s.Problem != "", Paused: s.Paused != "",
 		Waits: s.KubeletWaits.Results, WaitSeconds: s.KubeletWaits.Seconds, Waiting: s.KubeletWaits.Waiting,
 	}
-	v.Disks, v.HeldBack = assessment.Metrics(s.Disks, s.HeldBack, now)
+	for _, h := range s.HeldBack {
+		v.HeldBack = append(v.HeldBack, web.Hold{Namespace: h.Pod.Namespace, Pod: h.Pod.Name, UID: h.Pod.UID, LeftSeconds: max(0, h.Until.Sub(now).Seconds())})
+	}
 	for outcome, n := range s.Counts.Outcomes {
 		v.Decisions[string(outcome)] = n
 	}

@@ -76,7 +76,7 @@ func node500() func() web.Values {
 	}
 	now := time.Now()
 	return func() web.Values {
-		v := web.Values{Version: "v1", Filesystems: filesystemValues(p, nil, nil, now), Images: imageValues(images), Proxy: proxyValues(calls), Survey: surveyValues(p, now)}
+		v := web.Values{Version: "v1", Filesystems: filesystemValues(p, nil, now), Images: imageValues(images), Proxy: proxyValues(calls), Survey: surveyValues(p, now)}
 		v.Containers, v.Pods = ownerValues(p)
 		v.Reclaim = reclaimValues(&view.ReclaimStatus{}, now)
 		return v
@@ -120,7 +120,7 @@ func TestValuesOfOwners(t *testing.T) {
 func TestValuesOfFilesystems(t *testing.T) {
 	t.Parallel()
 	p, now := crowded(5), time.Now()
-	got := filesystemValues(p, nil, nil, now)
+	got := filesystemValues(p, nil, now)
 	if len(got) != len(p.Layout.Places) {
 		t.Fatalf("%+v", got)
 	}
@@ -132,11 +132,11 @@ func TestValuesOfFilesystems(t *testing.T) {
 	account.Unmeasured = 1
 	p.Accounts[p.Layout.Places[0].Filesystem.Device] = account
 	p.Stuck = []fsstats.Standing{{Role: p.Layout.Places[0].Role, Problem: errors.New("hangs")}}
-	if f := filesystemValues(p, nil, nil, now)[0]; f.UnattributedBytes != nil || f.Unmeasured != 1 || !f.Stuck {
+	if f := filesystemValues(p, nil, now)[0]; f.UnattributedBytes != nil || f.Unmeasured != 1 || !f.Stuck {
 		t.Errorf("with something that is not measured: %+v", f)
 	}
 	p.ReadAt = time.Time{}
-	if f := filesystemValues(p, nil, nil, now)[0]; f.OpenDeletedBytes != nil || len(f.Classes) > 0 || f.CapacityBytes == 0 {
+	if f := filesystemValues(p, nil, now)[0]; f.OpenDeletedBytes != nil || len(f.Classes) > 0 || f.CapacityBytes == 0 {
 		t.Errorf("before anything is known: %+v", f)
 	}
 }

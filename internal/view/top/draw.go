@@ -12,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/owners"
@@ -130,9 +131,8 @@ func used(s engine.Signal, p view.NextPod) string {
 
 func (v View) top() (out []line) {
 	head := fmt.Sprintf("cleave %s  mode %s  layout %s  %s", v.Version, v.Mode, v.Layout, v.At.UTC().Format("15:04:05 UTC"))
-	if v.Outcome != "" {
-		outcome, _, _ := strings.Cut(v.Outcome, " < ") // the value is raised for an early eviction
-		head += "  " + outcome
+	if v.headline != "" {
+		head += "  " + v.headline
 	}
 	out = append(out, line{head, bold})
 	for _, text := range v.Verdict {
@@ -175,7 +175,7 @@ func (f Filesystem) lines(width int) (out []line) {
 // marks are the thresholds for bytes, and those for inodes that are met or will be; met ones come
 // first.
 func (f Filesystem) marks() string {
-	rank := func(m view.Mark) int {
+	rank := func(m assessment.Mark) int {
 		switch {
 		case m.Met:
 			return 0
@@ -186,7 +186,7 @@ func (f Filesystem) marks() string {
 		}
 	}
 	var out []string
-	for _, m := range slices.SortedStableFunc(slices.Values(f.Marks), func(a, b view.Mark) int { return cmp.Compare(rank(a), rank(b)) }) {
+	for _, m := range slices.SortedStableFunc(slices.Values(f.Marks), func(a, b assessment.Mark) int { return cmp.Compare(rank(a), rank(b)) }) {
 		amount := page.Bytes(m.Least)
 		if m.Inodes() {
 			if !m.Met && m.InSeconds == nil {

@@ -32,8 +32,8 @@ func (p *Progress) Show(s view.Status) {
 	}
 	lines := s.Verdict(time.Now())
 	if p.Screen == nil {
-		// That no disk is short can be said only when all disks are known.
-		if p.Early != nil && p.written == "" && (len(s.Short) > 0 || s.MeasuredAt != nil) {
+		// That no disk is short can be said only when all disks are known, and which is most urgent when their rates are.
+		if p.Early != nil && p.written == "" && (len(s.Short) > 0 || s.MeasuredAt != nil && len(s.Filesystems) == 1) {
 			p.written = lines[0]
 			fmt.Fprintln(p.Early, p.written)
 		}

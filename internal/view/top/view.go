@@ -17,6 +17,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/clamp"
 	garbageplan "github.com/cleave-cri/cleave/internal/garbage/plan"
 	"github.com/cleave-cri/cleave/internal/node"
@@ -35,8 +36,7 @@ type View struct {
 	Outcome string `json:"outcome,omitempty"`
 	// Verdict are the first lines of `cleave status` while a disk is short.
 	Verdict []string `json:"verdict,omitempty"`
-	// Reclaims says whether this cleave reclaims: otherwise the marks are the kubelet's, and there
-	// are no candidates.
+	// Reclaims says whether this cleave reclaims: otherwise there are no candidates.
 	Reclaims    bool         `json:"reclaims"`
 	Filesystems []Filesystem `json:"filesystems"`
 	// Holders are the owners of bytes, largest first, each once for each filesystem.
@@ -49,6 +49,8 @@ type View struct {
 	// Problems are the reasons why figures or decisions are incomplete.
 	Problems []string `json:"problems,omitempty"`
 
+	// headline is Outcome without the threshold's value, which is raised for an early eviction.
+	headline string
 	// planFailed says that Next may be incomplete.
 	planFailed bool
 }
@@ -66,9 +68,9 @@ type Filesystem struct {
 	AvailableBytes    uint64 `json:"availableBytes"`
 	UnattributedBytes int64  `json:"unattributedBytes"`
 	// InodesTotal and InodesFree are nil if inodes are not limited.
-	InodesTotal *uint64     `json:"inodesTotal,omitempty"`
-	InodesFree  *uint64     `json:"inodesFree,omitempty"`
-	Marks       []view.Mark `json:"marks,omitempty"`
+	InodesTotal *uint64           `json:"inodesTotal,omitempty"`
+	InodesFree  *uint64           `json:"inodesFree,omitempty"`
+	Marks       []assessment.Mark `json:"marks,omitempty"`
 	// Next are the pods that would be evicted first if it were short and nothing could be
 	// reclaimed; nil if unknown.
 	Next *view.NextPods `json:"next,omitempty"`
@@ -124,12 +126,13 @@ func New(n Node, plan view.Plan, now time.Time) View {
 		v.Leaving = r.Leaving
 		if r.LookedAt != nil {
 			v.Outcome = strings.TrimSuffix(string(r.Outcome)+", "+r.Threshold, ", ")
+			v.headline = strings.TrimSuffix(string(r.Outcome)+", "+string(r.Signal), ", ")
 		}
 	}
 	for _, f := range s.Filesystems {
 		v.Filesystems = append(v.Filesystems, Filesystem{
 			Device: f.Device.String(), Type: f.Type, Mountpoint: f.Mountpoint, Roles: f.Roles,
-			Stuck:         s.IsStuck(f),
+			Stuck:         f.Stuck,
 			CapacityBytes: f.CapacityBytes, UsedBytes: f.UsedBytes, AvailableBytes: f.AvailableBytes, UnattributedBytes: f.UnattributedBytes,
 			InodesTotal: f.InodesTotal, InodesFree: f.InodesFree, Marks: s.Marks(f), Next: s.NextPods(f),
 		})

@@ -21,6 +21,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
@@ -69,16 +70,16 @@ func shortNode() (Node, view.Plan) {
 	s := view.Status{
 		Version: "1.2.3", Mode: "cri", Layout: fsstats.LayoutSeparate, MeasuredAt: new(now.Add(-time.Second)), Problem: "measure /var/lib/kubelet: permission denied",
 		Filesystems: []view.FilesystemStatus{
-			{Filesystem: root, Roles: []fsstats.Role{fsstats.NodeFS, fsstats.Logs}, Account: node.Account{UnattributedBytes: 12 << 30, Known: []node.KnownUsage{{Path: "/var/log/pods/lost", Bytes: 2 << 30}}}},
-			{Filesystem: images, Roles: []fsstats.Role{fsstats.ImageFS, fsstats.Content}, Account: node.Account{UnattributedBytes: -4096}},
-			{Filesystem: layers, Roles: []fsstats.Role{fsstats.ContainerFS}},
+			{Disk: node.Disk{Filesystem: root, Roles: []fsstats.Role{fsstats.NodeFS, fsstats.Logs}, Account: node.Account{UnattributedBytes: 12 << 30, Known: []node.KnownUsage{{Path: "/var/log/pods/lost", Bytes: 2 << 30}}}}},
+			{Disk: node.Disk{Filesystem: images, Roles: []fsstats.Role{fsstats.ImageFS, fsstats.Content}, Account: node.Account{UnattributedBytes: -4096}}},
+			{Disk: node.Disk{Filesystem: layers, Roles: []fsstats.Role{fsstats.ContainerFS}}},
 		},
-		Stuck: []view.StuckRole{{Role: fsstats.ContainerFS, Since: now.Add(-7 * time.Second), Reason: "it does not answer"}},
+		Stuck:   []view.StuckRole{{Role: fsstats.ContainerFS, Since: now.Add(-7 * time.Second), Reason: "it does not answer"}},
+		Kubelet: &view.KubeletStatus{PID: 1, Thresholds: view.ThresholdsOf(threshold("memory.available", "100Mi", 0), inodesHard, layersHard, imagesHard, imagesSoft)},
 		Reclaim: &view.ReclaimStatus{
 			LookedAt: new(now.Add(-time.Second)), Outcome: engine.Pressure, Threshold: layersHard.String(),
-			Thresholds: view.Thresholds{threshold("memory.available", "100Mi", 0), inodesHard, layersHard, imagesHard, imagesSoft, {Signal: engine.ContainerFSInodesFree, Inert: true}},
-			Coming:     []engine.Coming{{Threshold: imagesHard, In: 12*time.Minute + 400*time.Millisecond}},
-			Leaving:    []string{"u9"},
+			Disks:   []assessment.Decision{{Signal: engine.ImageFSAvailable, PerSecond: (5 << 30) / 720}},
+			Leaving: []string{"u9"},
 			Next: []view.NextPods{
 				{Signal: engine.NodeFSInodesFree, Threshold: inodesHard.String(), Met: true, Count: 7, Pods: []view.NextPod{
 					{Namespace: "shop", Name: "small\x1b[2J", UID: "u2", Used: new(int64(4711)), Why: "It uses 4711 inodes."}, {Namespace: "shop", Name: "new", UID: "u3", Why: "There are no figures of it."},
@@ -115,6 +116,8 @@ func shortNode() (Node, view.Plan) {
 		}},
 		{Signal: engine.ContainerFSAvailable, Steps: []record.Step{{Kind: engine.DeadContainers, Items: []record.Item{image("0123456789abcdef", 1<<20)}}}, Problem: "images: the store is not read yet"},
 	}
+	s.AssessOlder(now)
+	s.Short = nil // the pictures are without the verdict
 	return NodeOf(s, state), plan
 }
 
@@ -234,11 +237,12 @@ func TestNextPodsGiveWay(t *testing.T) {
 	}
 }
 
-// TestNoReclaim: where cleave does not reclaim there are figures, no marks, and the reason.
+// TestNoReclaim: where cleave does not reclaim and knows no kubelet there are figures, no marks, and the reason.
 func TestNoReclaim(t *testing.T) {
 	t.Parallel()
 	n, _ := shortNode()
-	n.Status.Reclaim = nil
+	n.Status.Reclaim, n.Status.Kubelet = nil, nil
+	n.Status.AssessOlder(now)
 	screen := strings.Join(New(n, nil, now).Screen(200, 50, false), "\n")
 	if !strings.Contains(screen, "this cleave does not reclaim (reclaim.enabled)") || strings.Contains(screen, "<") || strings.Contains(screen, "|") {
 		t.Error(screen)
@@ -290,16 +294,15 @@ func TestForecastWithoutReclaim(t *testing.T) {
 		forecast *history.Forecast
 		want     string
 	}{
-		{"in an hour", &history.Forecast{InSeconds: 3600}, high + " in 1h0m0s; " + low},
-		{"in two days", &history.Forecast{InSeconds: 48 * 3600}, high + "; " + low},
+		{"in an hour", &history.Forecast{InSeconds: 3600, PerHour: 19 << 30}, high + " in 1h0m0s; " + low + " in 1h47m22s"},
+		{"in two days", &history.Forecast{InSeconds: 48 * 3600, PerHour: 19 << 30 / 48}, high + "; " + low},
 		{"of inodes", &history.Forecast{InSeconds: 3600, Inodes: true}, high + "; " + low},
 		{"none", nil, high + "; " + low},
 	} {
 		n, _ := shortNode()
 		n.Status.Reclaim, n.Status.Filesystems[0].Forecast = nil, tc.forecast
-		n.Status.Kubelet = &view.KubeletStatus{PID: 1, Thresholds: view.Thresholds{
-			threshold(engine.NodeFSAvailable, "20Gi", 0), threshold(engine.NodeFSAvailable, "5Gi", time.Minute),
-		}}
+		n.Status.Kubelet = &view.KubeletStatus{PID: 1, Thresholds: view.Thresholds{high, low}}
+		n.Status.AssessOlder(now)
 		if got := New(n, nil, now).Filesystems[0].marks(); got != tc.want {
 			t.Errorf("%s: %q, want %q", tc.name, got, tc.want)
 		}
@@ -309,7 +312,7 @@ func TestForecastWithoutReclaim(t *testing.T) {
 // TestMarksAndBars: a threshold is drawn where the bar is when it is met.
 func TestMarksAndBars(t *testing.T) {
 	t.Parallel()
-	f := Filesystem{CapacityBytes: 1000, Marks: []view.Mark{{Signal: engine.NodeFSAvailable, Least: 250}, {Signal: engine.NodeFSAvailable, Least: 500, GraceSeconds: 1}, {Signal: engine.NodeFSInodesFree, Least: 900}}}
+	f := Filesystem{CapacityBytes: 1000, Marks: []assessment.Mark{{Signal: engine.NodeFSAvailable, Least: 250}, {Signal: engine.NodeFSAvailable, Least: 500, GraceSeconds: 1}, {Signal: engine.NodeFSInodesFree, Least: 900}}}
 	for _, tc := range []struct {
 		name            string
 		used, available uint64

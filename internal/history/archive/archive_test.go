@@ -1,4 +1,4 @@
-package history
+package archive
 
 import (
 	"bytes"
@@ -17,6 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/statefile"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 	"github.com/cleave-cri/cleave/lab/disk"
@@ -30,10 +31,10 @@ func TestMain(m *testing.M) {
 
 var began = time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
 
-func sample(after time.Duration, used int64) Sample {
-	return Sample{
-		At: began.Add(after), ID: "nodefs", Capacity: Amount{1000, 100}, Used: Amount{Bytes: used}, Available: Amount{Bytes: 1000 - used},
-		Owners: []Part{{"shop/db", Amount{Bytes: used}}},
+func sample(after time.Duration, used int64) history.Sample {
+	return history.Sample{
+		At: began.Add(after), ID: "nodefs", Capacity: history.Amount{Bytes: 1000, Inodes: 100}, Used: history.Amount{Bytes: used}, Available: history.Amount{Bytes: 1000 - used},
+		Owners: []history.Part{{Name: "shop/db", Amount: history.Amount{Bytes: used}}},
 	}
 }
 
@@ -78,12 +79,12 @@ func TestRingsFillTheFile(t *testing.T) {
 func TestCoarserWithAge(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	first := []Sample{sample(0, 1), sample(Step, 900), sample(2*Step, 2), sample(5*time.Minute, 3)}
+	first := []history.Sample{sample(0, 1), sample(Step, 900), sample(2*Step, 2), sample(5*time.Minute, 3)}
 	add := func(later time.Duration) {
 		for _, s := range first { // a restart before each
 			s.At = s.At.Add(later)
 			w := open(t, dir)
-			must(t, w.Add([]Sample{s}), w.Close())
+			must(t, w.Add([]history.Sample{s}), w.Close())
 		}
 	}
 	add(0)
@@ -139,12 +140,12 @@ func TestLongNamesLeaveTheLargest(t *testing.T) {
 		for range 20 {
 			name.WriteString(rand.Text())
 		}
-		s.Owners = append(s.Owners, Part{name.String(), Amount{Bytes: i + 1}})
+		s.Owners = append(s.Owners, history.Part{Name: name.String(), Amount: history.Amount{Bytes: i + 1}})
 	}
 	w := open(t, dir)
-	must(t, w.Add([]Sample{s}), w.Close())
+	must(t, w.Add([]history.Sample{s}), w.Close())
 	got := all(t, dir).Samples[0]
-	if n := len(got.Owners); n == 0 || n >= KeptOwners || got.Owners[0].Bytes != 50 || got.Unlisted.Bytes != int64(50-n) {
+	if n := len(got.Owners); n == 0 || n >= history.KeptOwners || got.Owners[0].Bytes != 50 || got.Unlisted.Bytes != int64(50-n) {
 		t.Errorf("%d owners, the others have up to %d", n, got.Unlisted.Bytes)
 	}
 }
@@ -167,7 +168,7 @@ func TestDamage(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
 			w := open(t, dir)
-			must(t, w.Add([]Sample{sample(0, 1)}), w.Add([]Sample{sample(Step, 2)}))
+			must(t, w.Add([]history.Sample{sample(0, 1)}), w.Add([]history.Sample{sample(Step, 2)}))
 			_, err := w.file.WriteAt([]byte{9, 0, 0, 0}, tc.at)
 			must(t, err, w.Close())
 			w, lost, err := Open(dir)
@@ -208,7 +209,7 @@ func TestFullDisk(t *testing.T) {
 	w := open(t, d.Path())
 	for i := range 20 {
 		s := sample(time.Duration(i)*time.Hour, 5)
-		must(t, w.Add([]Sample{s}), w.Note(explain.Event{At: s.At, What: "started"}))
+		must(t, w.Add([]history.Sample{s}), w.Note(explain.Event{At: s.At, What: "started"}))
 	}
 	must(t, w.file.Sync(), w.Close(), fill.Close())
 	if h := all(t, d.Path()); len(h.Samples) != 20 || len(h.Events) != 20 {
@@ -220,16 +221,16 @@ func TestGrowth(t *testing.T) {
 	t.Parallel()
 	unmeasured, then, peak, now := sample(0, 1), sample(time.Minute, 100), sample(time.Hour, 990), sample(2*time.Hour, 400)
 	unmeasured.Owners = nil
-	then.Owners, then.Unlisted = []Part{{"grows", Amount{50, 1}}, {"shrinks", Amount{40, 1}}, {"files", Amount{5, 1}}}, Amount{5, 1}
-	now.Owners = []Part{{"grows", Amount{250, 1}}, {"shrinks", Amount{1, 1}}, {"files", Amount{5, 61}}, {"new", Amount{105, 1}}, {"small", Amount{4, 1}}}
-	got, _ := History{Samples: []Sample{unmeasured, then, peak}}.Growth(now)
-	want := Growth{Since: then.At, Used: Amount{Bytes: 300}, Capacity: now.Capacity, Available: now.Available, Least: peak.Available, LeastAt: peak.At, Owners: []Change{
-		{Part{"files", Amount{0, 60}}, Amount{5, 61}, false}, {Part{"grows", Amount{200, 0}}, Amount{250, 1}, false}, {Part{"new", Amount{100, 0}}, Amount{105, 1}, true},
+	then.Owners, then.Unlisted = []history.Part{{Name: "grows", Amount: history.Amount{Bytes: 50, Inodes: 1}}, {Name: "shrinks", Amount: history.Amount{Bytes: 40, Inodes: 1}}, {Name: "files", Amount: history.Amount{Bytes: 5, Inodes: 1}}}, history.Amount{Bytes: 5, Inodes: 1}
+	now.Owners = []history.Part{{Name: "grows", Amount: history.Amount{Bytes: 250, Inodes: 1}}, {Name: "shrinks", Amount: history.Amount{Bytes: 1, Inodes: 1}}, {Name: "files", Amount: history.Amount{Bytes: 5, Inodes: 61}}, {Name: "new", Amount: history.Amount{Bytes: 105, Inodes: 1}}, {Name: "small", Amount: history.Amount{Bytes: 4, Inodes: 1}}}
+	got, _ := History{Samples: []history.Sample{unmeasured, then, peak}}.Growth(now)
+	want := Growth{Since: then.At, Used: history.Amount{Bytes: 300}, Capacity: now.Capacity, Available: now.Available, Least: peak.Available, LeastAt: peak.At, Owners: []Change{
+		{history.Part{Name: "files", Amount: history.Amount{Bytes: 0, Inodes: 60}}, history.Amount{Bytes: 5, Inodes: 61}, false}, {history.Part{Name: "grows", Amount: history.Amount{Bytes: 200, Inodes: 0}}, history.Amount{Bytes: 250, Inodes: 1}, false}, {history.Part{Name: "new", Amount: history.Amount{Bytes: 100, Inodes: 0}}, history.Amount{Bytes: 105, Inodes: 1}, true},
 	}}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
-	if _, ok := (History{Samples: []Sample{unmeasured}}).Growth(now); ok {
+	if _, ok := (History{Samples: []history.Sample{unmeasured}}).Growth(now); ok {
 		t.Error("unknown owners count as zero")
 	}
 }
@@ -238,14 +239,14 @@ func TestGrowth(t *testing.T) {
 func TestGrowthWithoutMoves(t *testing.T) {
 	t.Parallel()
 	other, then, now := sample(0, 1), sample(time.Minute, 100), sample(time.Hour, 130)
-	other.Name, other.Capacity.Bytes, other.Owners = "other", 7, []Part{{"none", Amount{}}}
-	then.Owners, then.Kinds = []Part{{"logger", Amount{Bytes: 100}}}, []Part{{"host", Amount{Bytes: 100}}}
-	now.Kinds = []Part{{"none", Amount{Bytes: 110}}, {"layers", Amount{Bytes: 20}}}
-	now.Owners = []Part{{"none", Amount{Bytes: 110}}, {"pod", Amount{Bytes: 20}}}
-	h := History{Samples: []Sample{other, then}}
+	other.Name, other.Capacity.Bytes, other.Owners = "other", 7, []history.Part{{Name: "none", Amount: history.Amount{}}}
+	then.Owners, then.Kinds = []history.Part{{Name: "logger", Amount: history.Amount{Bytes: 100}}}, []history.Part{{Name: "host", Amount: history.Amount{Bytes: 100}}}
+	now.Kinds = []history.Part{{Name: "none", Amount: history.Amount{Bytes: 110}}, {Name: "layers", Amount: history.Amount{Bytes: 20}}}
+	now.Owners = []history.Part{{Name: "none", Amount: history.Amount{Bytes: 110}}, {Name: "pod", Amount: history.Amount{Bytes: 20}}}
+	h := History{Samples: []history.Sample{other, then}}
 	g, _ := h.Growth(now)
 	g = g.Limited([]string{"none"}, h.GrowthOf(now, []string{"none", "host"}))
-	want := []Change{{Part{"pod", Amount{Bytes: 20}}, Amount{Bytes: 20}, false}, {Part{"none", Amount{Bytes: 10}}, Amount{Bytes: 110}, false}}
+	want := []Change{{history.Part{Name: "pod", Amount: history.Amount{Bytes: 20}}, history.Amount{Bytes: 20}, false}, {history.Part{Name: "none", Amount: history.Amount{Bytes: 10}}, history.Amount{Bytes: 110}, false}}
 	if diff := cmp.Diff(want, g.Owners); diff != "" || !g.Since.Equal(then.At) {
 		t.Errorf("since %v (-want +got):\n%s", g.Since, diff)
 	}
@@ -256,6 +257,6 @@ func FuzzSlot(f *testing.F) {
 	f.Fuzz(func(_ *testing.T, slot []byte) {
 		var c codec
 		unseal(append(slices.Clone(slot), make([]byte, headBytes)...))
-		c.decode(slot, new([]Sample))
+		c.decode(slot, new([]history.Sample))
 	})
 }

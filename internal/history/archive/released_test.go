@@ -1,4 +1,4 @@
-package history
+package archive
 
 import (
 	"path/filepath"
@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/released"
 )
 
@@ -14,7 +15,7 @@ import (
 // today's.
 func TestReleased(t *testing.T) {
 	t.Parallel()
-	released.Stored(t, FileName+" samples", []Sample{})
+	released.Stored(t, FileName+" samples", []history.Sample{})
 	released.Stored(t, FileName+" events", explain.Event{})
 	released.File(t, FileName, func(t *testing.T, path string) {
 		w, lost, err := Open(filepath.Dir(path))
@@ -28,7 +29,7 @@ func TestReleased(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !slices.ContainsFunc(h.Samples, func(s Sample) bool { return s.Used.Bytes > 0 && s.Capacity.Bytes > 0 }) {
+		if !slices.ContainsFunc(h.Samples, func(s history.Sample) bool { return s.Used.Bytes > 0 && s.Capacity.Bytes > 0 }) {
 			t.Errorf("the samples are %+v", h.Samples)
 		}
 		if !slices.ContainsFunc(h.Events, func(e explain.Event) bool { return e.Pod == "default/one" }) {

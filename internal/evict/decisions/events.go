@@ -1,4 +1,4 @@
-package assessment
+package decisions
 
 import (
 	"fmt"
@@ -8,6 +8,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/kube/report"
 )
@@ -78,7 +79,7 @@ func (e *Events) evicts() bool { return e.Settings.Evict && !e.Settings.DryRun }
 
 // noEviction says why no pod is evicted for a short disk. It is empty for reasons that pass within seconds. It names
 // no pod, since other tenants may read the node's events; a protected one gets its own.
-func (e *Events) noEviction(d Disk, a engine.Assessment) (about, why string) {
+func (e *Events) noEviction(d assessment.Decision, a engine.Assessment) (about, why string) {
 	if d.Victim != nil && !e.evicts() {
 		return "", "cleave only reports; it would evict a pod, which `cleave status` names"
 	}
@@ -95,7 +96,7 @@ func (e *Events) noEviction(d Disk, a engine.Assessment) (about, why string) {
 }
 
 // warning is the note for a pod that fills a disk, if it is protected or its data stays; else it is empty.
-func (e *Events) warning(d Disk, c Cause, by engine.Config) string {
+func (e *Events) warning(d assessment.Decision, c assessment.Cause, by engine.Config) string {
 	filling := c.PerSecond > 0 && d.LeftSeconds != nil && (*d.LeftSeconds <= warnAhead.Seconds() || d.Available-d.Line <= warnReach*c.Grown)
 	if c.Leaving || c.Protection == "" && !c.DataStays || !d.Short && !filling {
 		return ""

@@ -1,4 +1,4 @@
-package history
+package archive
 
 import (
 	"errors"
@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/statefile"
 )
 
@@ -95,11 +96,11 @@ func create(f *os.File) error {
 
 // Add records the filesystems at one moment. A slot keeps the fullest moment of each filesystem in
 // its period, so a short peak is still there after a week.
-func (w *Writer) Add(samples []Sample) error {
+func (w *Writer) Add(samples []history.Sample) error {
 	if len(samples) == 0 {
 		return nil
 	}
-	samples = largest(samples[:min(len(samples), mostFilesystems)], KeptOwners)
+	samples = largest(samples[:min(len(samples), mostFilesystems)], history.KeptOwners)
 	for _, r := range sampleRings() {
 		if err := w.add(r, samples); err != nil {
 			return fmt.Errorf("add a sample to %s: %w", w.file.Name(), err)
@@ -108,18 +109,18 @@ func (w *Writer) Add(samples []Sample) error {
 	return nil
 }
 
-func (w *Writer) add(r ring, samples []Sample) error {
+func (w *Writer) add(r ring, samples []history.Sample) error {
 	number, slot := r.number(samples[0].At), make([]byte, r.slotBytes)
 	if _, err := w.file.ReadAt(slot, r.place(number)); err != nil {
 		return err
 	}
-	var kept []Sample
+	var kept []history.Sample
 	if there, packed := unseal(slot); there != number || !w.codec.decode(packed, &kept) {
 		kept = nil
 	}
 	changed := false
 	for _, s := range samples {
-		if i := slices.IndexFunc(kept, func(k Sample) bool { return k.ID == s.ID }); i < 0 && len(kept) < mostFilesystems {
+		if i := slices.IndexFunc(kept, func(k history.Sample) bool { return k.ID == s.ID }); i < 0 && len(kept) < mostFilesystems {
 			kept, changed = append(kept, s), true
 		} else if i >= 0 && s.Fuller(kept[i]) {
 			kept[i], changed = s, true
@@ -128,17 +129,17 @@ func (w *Writer) add(r ring, samples []Sample) error {
 	if !changed {
 		return nil
 	}
-	for n := KeptOwners; ; n /= 2 { // very long names leave room for fewer owners
+	for n := history.KeptOwners; ; n /= 2 { // very long names leave room for fewer owners
 		if err := w.codec.write(w.file, r, number, largest(kept, n)); n == 0 || !errors.Is(err, errTooLarge) {
 			return err
 		}
 	}
 }
 
-func largest(samples []Sample, n int) []Sample {
-	out := make([]Sample, len(samples))
+func largest(samples []history.Sample, n int) []history.Sample {
+	out := make([]history.Sample, len(samples))
 	for i, s := range samples {
-		out[i] = s.Largest(n)
+		out[i] = s.ByName().Largest(n)
 	}
 	return out
 }

@@ -10,15 +10,6 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 )
 
-// thresholds parses valid thresholds.
-func thresholds(texts ...string) (list Thresholds) {
-	for _, text := range texts {
-		t, _ := readThreshold(text)
-		list = append(list, t)
-	}
-	return list
-}
-
 // TestThresholdsAreTextInJSON: a client prints the thresholds that it was sent, also one that can't
 // be met.
 func TestThresholdsAreTextInJSON(t *testing.T) {

@@ -1,15 +1,12 @@
-package view
+package evict
 
 import (
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/cleave-cri/cleave/explain"
-	"github.com/cleave-cri/cleave/internal/evict"
-	"github.com/cleave-cri/cleave/internal/kubeletwait"
 	"github.com/cleave-cri/cleave/internal/page"
 )
 
@@ -50,8 +47,8 @@ func (p Paused) WriteText(w io.Writer, _ time.Time) error {
 	return out.Err()
 }
 
-// PauseReason says why deletions and evictions are paused; empty if they are not.
-func PauseReason(p evict.PauseState) string {
+// Reason says why deletions and evictions are paused; empty if they are not.
+func (p PauseState) Reason() string {
 	var reasons []string
 	if p.Since != nil {
 		reasons = append(reasons, fmt.Sprintf("by `cleave pause` since %s; `cleave resume` ends it", p.Since.UTC().Format(time.DateTime+"Z")))
@@ -68,20 +65,14 @@ func PauseReason(p evict.PauseState) string {
 	return strings.Join(reasons, ", and ")
 }
 
-// eventPause is the kind of event that begins or ends a pause.
-const eventPause = "pause"
+// PauseKind is the kind of event that begins or ends a pause.
+const PauseKind = "pause"
 
-// PauseEvent is a change of the pause, for the timeline.
-func PauseEvent(p evict.PauseState, now time.Time) explain.Event {
+// Event is a change of the pause, for the timeline.
+func (p PauseState) Event(now time.Time) explain.Event {
 	text := "ended: reclaim and evictions go on"
 	if p.On() {
-		text = "nothing is deleted or evicted: paused " + PauseReason(p)
+		text = "nothing is deleted or evicted: paused " + p.Reason()
 	}
-	return explain.Event{At: now, What: eventPause, Text: text}
-}
-
-// InHistory says whether the history keeps an event: a deletion, an eviction and what its pod had,
-// a hold, a refused pull, a wait of the kubelet, or a change of the pause.
-func InHistory(e explain.Event) bool {
-	return e.Marked() || slices.Contains([]string{explain.Held, eventHold, eventRefused, eventPause, kubeletwait.EventKind}, e.What)
+	return explain.Event{At: now, What: PauseKind, Text: text}
 }

@@ -1,4 +1,4 @@
-package history
+package archive
 
 import (
 	"cmp"
@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/history"
 )
 
 // Read returns a period of the history in a state folder. cleave may be writing it meanwhile.
@@ -39,7 +40,7 @@ func read(f io.ReaderAt, from, until time.Time) (h History, _ error) {
 	var c codec
 	for _, r := range sampleRings() {
 		err := r.each(f, func(number int64, packed []byte) {
-			var samples []Sample
+			var samples []history.Sample
 			if number < r.number(from) || !c.decode(packed, &samples) {
 				return
 			}
@@ -53,9 +54,9 @@ func read(f io.ReaderAt, from, until time.Time) (h History, _ error) {
 			return History{}, err
 		}
 	}
-	order := func(a, b Sample) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.ID, b.ID)) }
+	order := func(a, b history.Sample) int { return cmp.Or(a.At.Compare(b.At), cmp.Compare(a.ID, b.ID)) }
 	slices.SortStableFunc(h.Samples, order) // of a sample in several rings the finest stays
-	h.Samples = slices.CompactFunc(h.Samples, func(a, b Sample) bool { return order(a, b) == 0 })
+	h.Samples = slices.CompactFunc(h.Samples, func(a, b history.Sample) bool { return order(a, b) == 0 })
 	err := eventRing().each(f, func(_ int64, packed []byte) {
 		if e := (explain.Event{}); c.decode(packed, &e) && within(e.At) {
 			h.Events = append(h.Events, e)

@@ -1,0 +1,110 @@
+package fix
+
+import (
+	"slices"
+
+	"github.com/cleave-cri/cleave/internal/assessment"
+	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/page"
+)
+
+// askedHolders is how many holders of a disk get a question.
+const askedHolders = 3
+
+// Node is what the advice is based on.
+type Node struct {
+	// Targets are the disks that the verdict describes, the most urgent first.
+	Targets []Target
+	// Prunable is nil while no survey has ended. PruneFlags are as for [PruneCommand].
+	Prunable   *Prunable
+	PruneFlags []string
+	// Pods are the known ones among the holders, by UID.
+	Pods      map[string]PodSpec
+	Unmounted []node.UnmountedVolume
+	// NoRuntime says that the machine has none, RuntimeDown that it does not answer, and StoreHidden that it shows
+	// cleave too little to judge its images.
+	NoRuntime, RuntimeDown, StoreHidden bool
+}
+
+// Target is a disk to make room on.
+type Target struct {
+	assessment.Disk
+	// Name is safe to print.
+	Name      string
+	HasImages bool
+	// ReserveBytes is as in [Disk].
+	ReserveBytes int64
+	// Holders are its owners, the largest first. Incomplete says that its figures are old, that some owner has none, or that
+	// it is unknown whether it could be enlarged.
+	Holders    []node.Holder
+	Incomplete bool
+	// Others are the steps that neither delete garbage nor concern a holder.
+	Others []Step
+	// Question says whom to ask about a holder.
+	Question func(Disk, node.Holder) Step
+}
+
+// Steps are the lines of FIX.
+func (n Node) Steps() (out []Step) {
+	// DiskPressure outlasts a shortage, and ends by itself.
+	targets := slices.DeleteFunc(slices.Clone(n.Targets), func(t Target) bool { return !t.Short() && !t.NearlyFull() && !t.Imminent() })
+	for _, t := range targets {
+		d := Disk{Device: t.Device, Inodes: t.Inodes, Available: clamp.Int64(t.Available), Capacity: clamp.Int64(t.Capacity), Enough: t.Enough(), Short: t.Short()}
+		if !t.Inodes {
+			d.ReserveBytes, d.Enough = t.ReserveBytes, d.Enough+t.ReserveBytes
+		}
+		if slices.ContainsFunc(targets, func(other Target) bool { return other.Device != t.Device }) {
+			d.Name = t.Name
+		}
+		for _, step := range d.Rank(n.candidates(t, d)) {
+			// A disk may lack both space and inodes.
+			if !slices.ContainsFunc(out, func(other Step) bool { return other.Device == step.Device && other.Command == step.Command }) {
+				out = append(out, step)
+			}
+		}
+	}
+	if len(targets) == 0 || n.NoRuntime {
+		return out
+	}
+	return n.withUnknown(out, targets)
+}
+
+// candidates are all that could be done for a disk; [Disk.Rank] picks from them.
+func (n Node) candidates(t Target, d Disk) []Step {
+	steps, deletions := slices.Concat(n.Prunable.Steps(d, n.PruneFlags), t.Others), n.deletions(t, d)
+	for i, h := range t.Holders {
+		if step, ok := deletions[h.UID]; ok {
+			steps = append(steps, step)
+		} else if i < askedHolders {
+			steps = append(steps, t.Question(d, h))
+		}
+	}
+	return steps
+}
+
+// withUnknown says what a survey has not found out: a prune may free more than the steps say.
+func (n Node) withUnknown(steps []Step, targets []Target) []Step {
+	look := Step{Device: targets[0].Device, Command: PruneCommand(n.PruneFlags), Risk: Ask}
+	switch p, images := n.Prunable, slices.IndexFunc(targets, func(t Target) bool { return t.HasImages }); {
+	case p == nil:
+		look.Text = "shows what can be deleted, and asks; how much is still unknown"
+	case len(p.Problems) == 0, n.StoreHidden && images < 0:
+		return steps
+	case n.StoreHidden:
+		look.Device, look.Command = targets[images].Device, "cleave images"
+		look.Text = "shows which images have no container; delete those with `crictl rmi`. With this runtime cleave can't tell whether they can be pulled again"
+	case len(p.Prunes) == 0:
+		look.Text = "shows what can be deleted, and asks; how much is unknown: " + n.whyUnknown()
+	default:
+		return append(steps, Step{Device: look.Device, Risk: Ask, Text: "whether more can be deleted is unknown: " + n.whyUnknown()})
+	}
+	return slices.Insert(steps, 0, look)
+}
+
+func (n Node) whyUnknown() string {
+	if n.RuntimeDown {
+		return "the runtime does not answer"
+	}
+	return page.Name(n.Prunable.Problems[0])
+}

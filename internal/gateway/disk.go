@@ -1,0 +1,60 @@
+package gateway
+
+import (
+	"github.com/cleave-cri/cleave/internal/assessment"
+)
+
+// Disk is a filesystem of a node, by space or by inodes, whichever is more urgent.
+type Disk struct {
+	Device string `json:"device"`
+	// Holds names the kinds of data on it.
+	Holds string `json:"holds"`
+	// Inodes says that the figures count inodes instead of bytes.
+	Inodes    bool   `json:"inodes,omitempty"`
+	Available uint64 `json:"available"`
+	Capacity  uint64 `json:"capacity"`
+	// Threshold is what has to be available; 0 if there is none.
+	Threshold uint64 `json:"threshold,omitempty"`
+	// Room is the share of the disk that is available above the threshold; negative below it.
+	Room  float64 `json:"room"`
+	Short bool    `json:"short,omitempty"`
+	// Largest is the pod or other holder that has most of it.
+	Largest string `json:"largest,omitempty"`
+	// ShortInSeconds is when it will be short at the rate of the last hours, Grower who grows most.
+	ShortInSeconds *float64 `json:"shortInSeconds,omitempty"`
+	Grower         string   `json:"grower,omitempty"`
+	// Stuck says that it does not answer. Failing says that calls to the runtime have just failed for
+	// lack of space or a pod's memory volume is full, and that this is the node's most urgent disk.
+	Stuck   bool `json:"stuck,omitempty"`
+	Failing bool `json:"failing,omitempty"`
+	// HeldPods is how many pods cleave keeps from starting on the node; only its most urgent disk has it.
+	HeldPods int `json:"heldPods,omitempty"`
+	// The rest is missing in the answer of an older cleave.
+
+	State assessment.State `json:"state,omitempty"`
+	// Assumed says that Threshold is a kubelet's default, since the node's own is unknown.
+	Assumed bool               `json:"assumed,omitempty"`
+	Causes  []assessment.Cause `json:"causes,omitempty"`
+	// DiskPressure is the node's condition, if that is known; only its most urgent disk has it.
+	DiskPressure *bool `json:"diskPressure,omitempty"`
+}
+
+// DisksOf lists each assessed filesystem once, the most urgent first. describe adds what an assessment does not have.
+func DisksOf(all assessment.Disks, describe func(assessment.Disk, *Disk)) []Disk {
+	out := []Disk{}
+	for i, d := range all {
+		if len(all[:i].On(d.Device)) > 0 {
+			continue
+		}
+		row := Disk{
+			Device: d.Device, Inodes: d.Inodes, Available: d.Available, Capacity: d.Capacity, Threshold: d.Line, Room: d.Room(), Short: d.Short(),
+			State: d.State, Assumed: d.Assumed, Causes: d.Causes,
+		}
+		if f := all.Forecast(d.Device); f != nil {
+			row.ShortInSeconds, row.Grower = &f.InSeconds, f.Grower
+		}
+		describe(d, &row)
+		out = append(out, row)
+	}
+	return out
+}

@@ -1,0 +1,30 @@
+package view
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/cleave-cri/cleave/internal/api"
+)
+
+// Pressure is the node's condition DiskPressure.
+type Pressure struct {
+	// Since is nil if the node does not have it.
+	Since *time.Time `json:"since,omitempty"`
+}
+
+func (p *Pressure) on() bool { return p != nil && p.Since != nil }
+
+// ReadPressure has the node's condition read for the next status. A status alone asks the API server nothing, since probes
+// ask for one all day.
+func ReadPressure(ctx context.Context, peer api.Peer) {
+	_ = peer.Ask(ctx, "ask for the node's condition", http.MethodGet, api.PressurePath, nil, new(*Pressure)) //nolint:errcheck // an older cleave can't, and the status reports other errors
+}
+
+// addPressure names a condition that no shortage explains.
+func (s Status) addPressure(out *Lines, now time.Time) {
+	if s.Pressure.on() && !s.Assessment.Evicting() {
+		out.addf("NODE", "has DiskPressure since %s: the kubelet keeps it for some minutes after a shortage, and refuses most new pods", clock(*s.Pressure.Since, now))
+	}
+}
