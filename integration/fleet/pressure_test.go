@@ -118,6 +118,15 @@ printf 'version: 1\nsnapshotter: {imageRoot: /mnt/a/images, containerRoot: /srv/
 		if n.sh(t, kubelet) != pid {
 			t.Error("the kubelet was restarted for another mode")
 		}
+		// The condition outlasts the shortage. The chart's role may not read nodes.
+		r.helm(t, "upgrade", "1.0.0", "mode=cri")
+		r.kubectl(t, "create rolebinding viewer -n cleave --role=cleave-viewer --user=viewer")
+		r.kubectl(t, "wait --for=condition=DiskPressure --timeout=1m node/"+n.Name)
+		r.says(t, " SHORT ", "--as", "viewer")
+		r.rolledOut(t)
+		n.sh(t, "rm /srv/ballast")
+		r.says(t, "  DiskPressure", "--as", "viewer")
+		contains(t, r.says(t, "NODE   has DiskPressure since", n.Name), " after 60 min", "\nLOOK ")
 		r.do(t, "helm", "uninstall", "cleave", "-n", "cleave")
 	})
 	t.Run("an uninstall and a mend", func(t *testing.T) {

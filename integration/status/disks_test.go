@@ -71,7 +71,7 @@ func TestVolumeWithItsOwnDisk(t *testing.T) {
 	at := filepath.Join(n.volumeOf("db", "kubernetes.io~csi", "pv-7"), "mount")
 	n.mount(t, n.tops[1], at, "", syscall.MS_BIND, "")
 	n.start(t, "db", node.BusyboxImage, "fallocate -l 200M /data/table"+stay, &runtimeapi.Mount{HostPath: at, ContainerPath: "/data"})
-	n.prints(t, `^SHORT  \S+ \(local volumes\).* does not watch this disk.*\nWHO    shop/db +\S+ in volume pv-7(, \+.*)?\nNEXT   nothing is deleted`, "status")
+	n.prints(t, `^SHORT  \S+ \(local volumes\).* does not watch this disk.*\nWHO    shop/db +\S+ in volume pv-7(, \+.*\nGROWS  shop/db grew .*)?\nNEXT   nothing is deleted`, "status")
 	n.prints(t, `/mount/table`, "du", "db")
 }
 

@@ -186,7 +186,7 @@ func (n *fullNode) screen(ctx context.Context, t *testing.T) (string, error) {
 
 var (
 	sizes = regexp.MustCompile(`\b[0-9.]+(Ki|Mi|Gi)\b`)
-	times = regexp.MustCompile(`in [0-9]+ (s|min)\b`)
+	times = regexp.MustCompile(`in (the last )?[0-9]+ (s|min)\b`)
 	many  = regexp.MustCompile(`\b[0-9]{3,}\b`)
 	gaps  = regexp.MustCompile(` {2,}`)
 )

@@ -13,7 +13,7 @@ import (
 )
 
 // A request waits pressureWait for the node's condition, and the API server has pressureLimit. Its answer is shown for pressureFor.
-const pressureWait, pressureLimit, pressureFor = 3 * time.Second, 15 * time.Second, 20 * time.Second
+const pressureWait, pressureLimit, pressureFor = podsWithin, 15 * time.Second, 20 * time.Second
 
 // pressureCache has the node's condition DiskPressure, as it was last read.
 type pressureCache struct {
