@@ -18,7 +18,7 @@ func (d Disk) Rank(holders []node.Holder) []node.Holder {
 }
 
 // Top are the holders to name: the major causes, and then the largest, down to a twentieth of what the first of those has.
-// A group among them stands for its pods.
+// A group stands for its pods, and no cause displaces one that has grown more.
 func (d Disk) Top(holders []node.Holder, groups ...Group) (out []node.Holder) {
 	list := d.Rank(holders)
 	add := func(h node.Holder, most int) {
@@ -27,7 +27,11 @@ func (d Disk) Top(holders []node.Holder, groups ...Group) (out []node.Holder) {
 		}
 	}
 	for _, c := range d.Causes {
-		if h, ok := holderOf(c, list, groups); ok && c.Major {
+		h, ok := holderOf(c, list, groups)
+		outgrown := func(g Group) bool {
+			return g.Device == d.Device && len(g.Pods) > 0 && g.Grew.Of(d.Inodes) > max(c.Grown, h.Grew.Of(d.Inodes))
+		}
+		if ok && c.Major && !slices.ContainsFunc(groups, outgrown) {
 			add(h, shownHolders-1)
 		}
 	}
