@@ -17,7 +17,7 @@ func TestTheDiskThatFillsComesFirst(t *testing.T) {
 	n.prints(t, "^"+static, "status")
 	n.saysAlone(t, "status", works, notice+static)
 
-	n.schedule(t, "writer", "1Mi", "while :; do head -c 250000 /dev/zero; usleep 100000; done >/output")
+	n.schedule(t, "writer", "1Mi", "while :; do head -c 170000 /dev/zero; usleep 100000; done >/output")
 	const soon = `\nSOON   \S+ \(images, writable layers\) will be short in [^\n]*growing fastest: shop/writer`
 	n.prints(t, "(?s)^"+filling+".*"+soon, "status")
 	n.saysAlone(t, "status", works, notice+filling, soon)
