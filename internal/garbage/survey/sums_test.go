@@ -39,7 +39,7 @@ func TestAStepHasADiskAndNamesItsLoss(t *testing.T) {
 	} {
 		var got []string
 		for _, s := range sumUp(prune.NewPlan(reclaim.Survey{Garbage: tc.garbage}, places, prune.Request{}, time.Now())).Steps(fix.Disk{Device: "8:1"}, nil) {
-			got = append(got, string(s.Risk)+": "+s.String())
+			got = append(got, string(s.Risk)+": "+s.Command+"    # "+s.Text)
 		}
 		if diff := cmp.Diff(tc.want, got); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", name, diff)
