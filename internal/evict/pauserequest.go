@@ -48,18 +48,18 @@ func (p Paused) WriteText(w io.Writer, _ time.Time) error {
 }
 
 // Reason says why deletions and evictions are paused; empty if they are not.
-func (p PauseState) Reason() string {
+func (s PauseState) Reason() string {
 	var reasons []string
-	if p.Since != nil {
-		reasons = append(reasons, fmt.Sprintf("by `cleave pause` since %s; `cleave resume` ends it", p.Since.UTC().Format(time.DateTime+"Z")))
+	if s.Since != nil {
+		reasons = append(reasons, fmt.Sprintf("by `cleave pause` since %s; `cleave resume` ends it", s.Since.UTC().Format(time.DateTime+"Z")))
 	}
-	if p.Node != "" {
-		reasons = append(reasons, "by the "+p.Node)
+	if s.Node != "" {
+		reasons = append(reasons, "by the "+s.Node)
 	}
-	if p.Lost != "" {
-		reasons = append(reasons, fmt.Sprintf("because it is not known whether it was before (%s); `cleave resume` ends it", p.Lost))
+	if s.Lost != "" {
+		reasons = append(reasons, fmt.Sprintf("because it is not known whether it was before (%s); `cleave resume` ends it", s.Lost))
 	}
-	if len(reasons) == 0 && p.Starting {
+	if len(reasons) == 0 && s.Starting {
 		reasons = append(reasons, "until the API server has said whether the node is marked for it")
 	}
 	return strings.Join(reasons, ", and ")
@@ -69,10 +69,10 @@ func (p PauseState) Reason() string {
 const PauseKind = "pause"
 
 // Event is a change of the pause, for the timeline.
-func (p PauseState) Event(now time.Time) explain.Event {
+func (s PauseState) Event(now time.Time) explain.Event {
 	text := "ended: reclaim and evictions go on"
-	if p.On() {
-		text = "nothing is deleted or evicted: paused " + p.Reason()
+	if s.On() {
+		text = "nothing is deleted or evicted: paused " + s.Reason()
 	}
 	return explain.Event{At: now, What: PauseKind, Text: text}
 }
