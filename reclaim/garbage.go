@@ -2,6 +2,7 @@ package reclaim
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -39,6 +40,8 @@ type Garbage struct {
 	ID, Name string
 	// Doubt is what speaks against pulling an image again, or what was not checked.
 	Doubt string
+	// Unsure says that an answer of its registry might make it a lesser loss.
+	Unsure bool
 	// Since is when it was pulled, last ran or was last written.
 	Since time.Time
 	// After are the IDs of garbage that has to go first, such as the containers of an image.
@@ -72,6 +75,9 @@ func (g Garbage) Delete(ctx context.Context) error {
 	defer cancel()
 	return g.remove(ctx)
 }
+
+// ErrUnsure is the problem of a survey that has found all images, but is [Garbage.Unsure] of some.
+var ErrUnsure = errors.New("some stay until their registry confirms them")
 
 // Survey is all garbage of a node.
 type Survey struct {

@@ -113,7 +113,7 @@ func (r *Reclaimer) imageGarbage(ctx context.Context, first imageLook, again *re
 		if o.unknown {
 			unknown[strings.TrimPrefix(o.doubt, "not checked: ")] = true
 		}
-		g := Garbage{Kind: o.kind, Also: also, Doubt: o.doubt, ID: image.Namespace + "/" + image.ID, Name: imageName(image), Object: inventory.Ref{Namespace: image.Namespace, Image: image.ID}}
+		g := Garbage{Kind: o.kind, Also: also, Doubt: o.doubt, Unsure: o.unknown, ID: image.Namespace + "/" + image.ID, Name: imageName(image), Object: inventory.Ref{Namespace: image.Namespace, Image: image.ID}}
 		if image.Namespace != r.Namespace {
 			g.Name += " in namespace " + image.Namespace
 		}
@@ -126,7 +126,7 @@ func (r *Reclaimer) imageGarbage(ctx context.Context, first imageLook, again *re
 		out = append(out, g)
 	}
 	if len(unknown) > 0 {
-		return out, fmt.Errorf("it is unknown whether some can be pulled again: %s", strings.Join(slices.Sorted(maps.Keys(unknown)), "; "))
+		return out, fmt.Errorf("%w: %s", ErrUnsure, strings.Join(slices.Sorted(maps.Keys(unknown)), "; "))
 	}
 	return out, nil
 }

@@ -4,11 +4,21 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/distribution/reference"
 
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 	"github.com/cleave-cri/cleave/snapshot/registry"
+)
+
+const (
+	// urgentWait is how long a plan waits for registries while its disk is filling.
+	urgentWait = 300 * time.Millisecond
+	// Registries are asked ahead once less than one aheadShare of the disk of images is left above its line.
+	aheadShare = 10
 )
 
 // Registries say whether they have images; [registry.Checker] implements it.
@@ -124,6 +134,8 @@ func (e evidence) ofName(name registry.Name) origin {
 		return origin{kind: UnpullableImages, doubt: "not found at " + host}
 	case answer == registry.Unreachable:
 		return origin{UnpullableImages, host + " can't be reached", true}
+	case answer == registry.Unreadable:
+		return origin{UncheckedImages, "not checked: containerd's configuration, its hosts.toml for " + host + " or a certificate in that can't be read", true}
 	case answer == registry.Unknown:
 		return origin{UncheckedImages, "not checked: no answer from " + host + " yet", true}
 	}
@@ -138,16 +150,45 @@ func (e evidence) ofName(name registry.Name) origin {
 	return origin{kind: PullableImages, doubt: doubt}
 }
 
-// addOrigins adds the origin to the facts of each image that has no user.
-func (r *Reclaimer) addOrigins(ctx context.Context, p *inventory.Picture, facts map[string]ImageFacts) {
+// addOrigins adds the origin to the facts of each image that has no user. It stops waiting for registries when urgent says so.
+func (r *Reclaimer) addOrigins(ctx context.Context, p *inventory.Picture, facts map[string]ImageFacts, urgent func() bool) {
 	unused := slices.DeleteFunc(slices.Clone(p.Images), func(i inventory.Image) bool {
 		_, listed := facts[i.ID]
 		return !listed || i.Namespace != r.Namespace || i.Pinned || len(i.Users) > 0
 	})
-	e := r.evidenceFor(ctx, p, unused)
+	var e evidence
+	for late := true; late; {
+		waiting, cancel := context.WithTimeout(ctx, urgentWait)
+		e = r.evidenceFor(waiting, p, unused)
+		late = waiting.Err() != nil && ctx.Err() == nil && !urgent()
+		cancel()
+	}
 	for _, image := range unused {
 		f := facts[image.ID]
 		f.origin = e.origin(p, image)
 		facts[image.ID] = f
+	}
+}
+
+// filling returns a function that says whether a filesystem has lost a thousandth of its space or inodes since it was measured.
+func (r *Reclaimer) filling(signal engine.Signal, then fsstats.Filesystem) func() bool {
+	return func() bool {
+		now, err := r.Node.Filesystem(signal)
+		had, limited := then.InodesUsed()
+		has, _ := now.InodesUsed()
+		return err != nil || now.UsedBytes > then.UsedBytes+then.CapacityBytes/1000 || limited && has > had+*then.InodesTotal/1000
+	}
+}
+
+// askAhead has the registries asked about the unused images of a disk that is near its line: a shortage leaves little time for that.
+func (r *Reclaimer) askAhead(ctx context.Context, signal engine.Signal) {
+	f, err := r.Node.Filesystem(signal)
+	if r.Registries == nil || err != nil || -r.Node.Lacks(signal) > int64(f.CapacityBytes/aheadShare) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, listTimeout)
+	p, err := r.Store.Picture(ctx, time.Minute, nil)
+	if cancel(); err == nil { // the questions outlast their context, and are not waited for
+		r.evidenceFor(ctx, p, slices.DeleteFunc(slices.Clone(p.Images), func(i inventory.Image) bool { return i.Pinned || len(i.Users) > 0 }))
 	}
 }

@@ -180,6 +180,9 @@ func (r *Reclaimer) planImages(ctx context.Context, s kubelet.Settings, t contro
 		for key := range listed.Kept { // all images without a container, because nothing else is known of them here
 			delete(listed.InUse, key)
 		}
+		if len(listed.Kept) > 0 {
+			r.askAhead(ctx, t.Signal)
+		}
 		if listed.ByAge = t.ByAge; err != nil || len(listed.TooOld()) == 0 {
 			return record.Step{}, err
 		}
@@ -233,7 +236,8 @@ func (r *Reclaimer) imageChoice(ctx context.Context, s kubelet.Settings, t contr
 	} else {
 		known = inventoryOutside(picture, r.Namespace, f.Device.String(), t.Signal.Resource())
 	}
-	r.addOrigins(ctx, picture, known.Facts)
+	filling := r.filling(t.Signal, f)
+	r.addOrigins(ctx, picture, known.Facts, func() bool { return assumeShort || filling() })
 	known.Spare = t.Urgency != control.Routine && t.Kind == engine.UnusedImages
 	known.Short = !known.Spare && t.Urgency != control.Routine && (assumeShort || r.Node.Lacks(t.Signal) > 0)
 	choice, err := r.Images.Choice(ctx, ImagePolicy(s), known, t.NeedBytes)

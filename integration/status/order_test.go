@@ -2,6 +2,8 @@ package status
 
 import (
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -73,6 +75,34 @@ func TestReclaimTakesTheLeastLoss(t *testing.T) {
 			t.Fatalf("after %d shortages, of the broken pull, the image, the log, the withdrawn image and the stalled pull are left: %v\n%s", gone, left, n.soon(t, "timeline"))
 		}
 	}
+}
+
+// A registry that is far away answers later than a plan can wait on a disk that is filling. This disk stands still.
+func TestReclaimWaitsForASlowRegistry(t *testing.T) {
+	t.Parallel()
+	n := pullsOn(t, startWith(t, func(c *config.Config) { c.Reclaim.Enabled = true }, "node"))
+	for tag, mib := range map[string]int64{"withdrawn": 20, "old": 24} {
+		n.push(shopImages+tag, mib)
+	}
+	testnode.Pull(t.Context(), t, n.Client, shopImages+"withdrawn")
+	testnode.Pull(t.Context(), t, n.Client, shopImages+"old")
+	n.schedule("web", "sleep 9999", corev1.PodRunning)
+	slow := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if <-time.After(600 * time.Millisecond); strings.HasSuffix(r.URL.Path, "/withdrawn") {
+			w.WriteHeader(http.StatusNotFound)
+		} else {
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	}))
+	defer slow.Close()
+	testnode.Must(t, os.WriteFile(filepath.Join(n.HostsDir(), "_default", "hosts.toml"), fmt.Appendf(nil, "server = %q", slow.URL), 0o600))
+	n.knowsImagesForLong()
+	n.tighten(1)
+	testnode.AwaitTrue(t, "the shortage has ended", time.Minute, func() bool {
+		s := testnode.SpaceOf(t, n.Runtime.Root())
+		return s.AvailableBytes > s.CapacityBytes*2/5+30<<20
+	})
+	n.hasImages("withdrawn")
 }
 
 func TestABrokenPullMakesRoomForAnother(t *testing.T) {

@@ -93,13 +93,15 @@ func (n prunedNode) withAnEmptyList() {
 
 func (n prunedNode) withoutTheRegistry() {
 	n.pull("backup")
-	for code, why := range map[int]string{http.StatusBadGateway: `registry.lab can't be reached`, http.StatusNotFound: `not found at registry.lab`} {
+	for code, why := range map[int]string{
+		http.StatusForbidden: `registry.lab can't be reached`, http.StatusBadGateway: `registry.lab can't be reached`, http.StatusNotFound: `not found at registry.lab`,
+	} {
 		n.registryAnswers(code)
 		n.advisesNoDeletion(works)
 		n.saysAlone(n.t, "prune --yes", works, `--include unpullable-images`, why)
 		n.hasImages("backup", "local")
 	}
-	defer n.registryAnswers(http.StatusForbidden)()
+	defer n.registryAnswers(http.StatusUnauthorized)()
 	n.runsFix(n.t, fixLine(n.t, n.saysAlone(n.t, "status"), `^cleave prune --yes .*1 unused image; not checked: registry.lab needs credentials`), n.Runtime.Root())
 	n.hasImages("local")
 }

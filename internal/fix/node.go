@@ -72,7 +72,8 @@ func (n Node) Steps() (out []Step) {
 
 // candidates are all that could be done for a disk; [Disk.Rank] picks from them.
 func (n Node) candidates(t Target, d Disk) []Step {
-	steps, deletions := slices.Concat(n.Prunable.Steps(d, n.PruneFlags), t.Others), n.deletions(t, d)
+	steps := slices.Concat(n.Prunable.Steps(d, n.PruneFlags), t.Others)
+	deletions := n.deletions(t, d, steps)
 	for i, h := range t.Holders {
 		if step, ok := deletions[h.UID]; ok {
 			steps = append(steps, step)
@@ -94,7 +95,7 @@ func (n Node) withUnknown(steps []Step, targets []Target) []Step {
 	case n.StoreHidden:
 		look.Device, look.Command = targets[images].Device, "cleave images"
 		look.Text = "shows which images have no container; delete those with `crictl rmi`. With this runtime cleave can't tell whether they can be pulled again"
-	case len(p.Prunes) == 0:
+	case !slices.ContainsFunc(steps, func(s Step) bool { return s.Risk != Ask }):
 		look.Text = "shows what can be deleted, and asks; how much is unknown: " + n.whyUnknown()
 	default:
 		return append(steps, Step{Device: look.Device, Risk: Ask, Text: "whether more can be deleted is unknown: " + n.whyUnknown()})

@@ -23,6 +23,8 @@ type Prunable struct {
 	Keep []string `json:"keep,omitempty"`
 	// Problems say what was not searched, and which missing answers have made garbage count as a greater loss.
 	Problems []string `json:"problems,omitempty"`
+	// Unsure is the most that a prune could free besides, by device, if Problems are only about the answers of registries.
+	Unsure map[string]Amount `json:"unsure,omitempty"`
 }
 
 // Sum is the garbage of one kind on a disk, with what it frees together.
@@ -55,6 +57,21 @@ func (p *Prunable) Of(device, kind string) Sum {
 		}
 	}
 	return Sum{}
+}
+
+// mayBeEnough says that the missing answers might spare a pod, together with the steps that end none. p may be nil.
+func (p *Prunable) mayBeEnough(d Disk, steps []Step) bool {
+	if p == nil || len(p.Problems) == 0 {
+		return p == nil
+	}
+	unsure, bounded := p.Unsure[d.Device]
+	most := d.Available + d.Of(unsure)
+	for _, s := range steps {
+		if s.Device == d.Device && s.Risk != Ask {
+			most += d.gain(s)
+		}
+	}
+	return !bounded || most >= d.Enough
 }
 
 // PruneCommand is `cleave prune` with args, and then the user's flags that select the runtime and the configuration.

@@ -23,7 +23,7 @@ const secondChance = 3 * time.Second
 
 // pruneWait is how long a prune waits for the API server and for registries, and adviceWait how long a verdict waits for
 // the latter. An answer of a registry counts for answersLast.
-const pruneWait, adviceWait, answersLast = 12 * time.Second, time.Second, time.Minute
+const pruneWait, adviceWait, answersLast = 12 * time.Second, 3 * time.Second, time.Minute
 
 // OpenPruner returns the pruner of this machine's node, which works until ctx ends. It runs in the command's own process
 // even beside a running cleave, whose unit may not write to the host's folders.

@@ -36,8 +36,12 @@ func TestAMissingFactAddsNoPodToFix(t *testing.T) {
 		"a pod's usage": {ofState: func(s *node.State) {
 			s.Ledger, s.Accounts = s.Ledger[1:], map[fsstats.Device]node.Account{s.Ledger[0].Device: {Unmeasured: 1}}
 		}},
-		"the survey":             {ofStatus: func(s *view.Status) { s.Prunable = nil }},
-		"the images":             {ofStatus: func(s *view.Status) { s.Prunable = &fix.Prunable{Problems: []string{"images: no answer"}} }},
+		"the survey": {ofStatus: func(s *view.Status) { s.Prunable = nil }},
+		"the images": {ofStatus: func(s *view.Status) { s.Prunable = &fix.Prunable{Problems: []string{"images: no answer"}} }},
+		"the registry": {ofStatus: func(s *view.Status) {
+			images := s.Prunable.Prunes[0]
+			s.Prunable = &fix.Prunable{Problems: []string{"no answer yet"}, Unsure: map[string]fix.Amount{images.Device: images.Amount}}
+		}},
 		"the runtime":            {ofStatus: func(s *view.Status) { s.Prunable, s.Runtime.Error = &fix.Prunable{}, "no answer" }},
 		"all specifications":     {ofStatus: func(s *view.Status) { s.PodSpecs = nil }},
 		"one specification":      {ofStatus: func(s *view.Status) { delete(s.PodSpecs, "uid-web") }},

@@ -217,7 +217,7 @@ func (l Images) WriteText(w io.Writer, _ time.Time) error {
 		out.Printf("  %d parts are not measured here, layers of containers among them\n", l.Total.Unknown)
 	}
 	if slices.ContainsFunc(l.Images, func(i Image) bool { return len(i.Users) == 0 && !i.Pinned }) {
-		out.Printf("`cleave prune` says what the unused images free together, and deletes them.\n")
+		out.Printf("PULLABLE goes by containerd's records. `cleave prune` also asks the registries, says what the unused images free together, and deletes them.\n")
 	}
 	for _, p := range l.Problems {
 		out.Printf("! %s\n", p)

@@ -38,6 +38,13 @@ func TestFix(t *testing.T) {
 		}, deletes + "; this counts its old containers, which a prune may delete too"},
 		{"no survey", func(s *Status, _ *kube.Pod) { s.Prunable = nil }, "cleave prune    # shows what can be deleted, and asks; how much is still unknown\n       " + asks},
 		{"a part was not searched", func(s *Status, _ *kube.Pod) { s.Prunable.Problems = []string{"images: no answer yet"} }, "cleave prune    # shows what can be deleted, and asks; how much is unknown: images: no answer yet\n       " + asks},
+		{"a late registry has images that may be enough", func(s *Status, _ *kube.Pod) {
+			s.Prunable.Problems, s.Prunable.Unsure = []string{"no answer yet"}, map[string]fix.Amount{"8:1": {Bytes: 10 << 30}}
+			s.Prunable.Prunes = []fix.Prune{{Device: "8:1", Include: []string{"host-logs"}, Risk: fix.Lossy, Amount: fix.Amount{Bytes: 1 << 20}}}
+		}, "cleave prune    # shows what can be deleted, and asks; how much is unknown: no answer yet\n       " + asks},
+		{"its images are too small to matter", func(s *Status, _ *kube.Pod) {
+			s.Prunable.Problems, s.Prunable.Unsure = []string{"no answer yet"}, map[string]fix.Amount{"8:1": {Bytes: 1 << 20}}
+		}, deletes + "\n       # whether more can be deleted is unknown: no answer yet"},
 		{"a runtime whose images can't be judged", func(s *Status, _ *kube.Pod) {
 			s.Prunable.Problems, s.RuntimeLacks = []string{"images: unsupported"}, "containerd 1.6"
 		}, "cleave images    # shows which images have no container; delete those with `crictl rmi`. With this runtime cleave can't tell whether they can be pulled again\n       " + asks},

@@ -23,9 +23,12 @@ func isAudit(file string) bool {
 // apiServerPath matches further names under which such logs are kept, above all those of the API server.
 var apiServerPath = regexp.MustCompile(`(?i)apiserver|(^|/)(kube|(secure|sudo|account)\b)`)
 
+// otherComponents matches the parts of Kubernetes that write no audit log.
+var otherComponents = regexp.MustCompile(`kubelet|kube-(proxy|scheduler|controller-manager)`)
+
 // mayBeAudit says that a path below /var/log needs an operator's pattern at least.
 func mayBeAudit(name string) bool {
-	return auditPath.MatchString(name) || apiServerPath.MatchString(name)
+	return auditPath.MatchString(name) || apiServerPath.MatchString(otherComponents.ReplaceAllString(name, "component"))
 }
 
 // AuditJournal says whether a folder of journals is that of a namespace for auditing, such as MACHINE-ID.audit.

@@ -114,3 +114,12 @@ func TestNoPatternAllowsRecordsThatMustBeKept(t *testing.T) {
 		t.Errorf("found %q with the problems %v, want %q", got, found.Problems, want)
 	}
 }
+
+func TestLogsOfKubernetes(t *testing.T) {
+	t.Parallel()
+	for name, want := range map[string]bool{"kubelet.log.1": false, "kube-proxy.log.1.gz": false, "kubelet-audit.log.1": true, "kube-api.log.1": true, "/kubernetes": true} {
+		if mayBeAudit(name) != want {
+			t.Errorf("%s may be an audit log: %t", name, !want)
+		}
+	}
+}

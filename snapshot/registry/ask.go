@@ -26,11 +26,13 @@ type Answer int
 
 // The answers.
 const (
-	// Unreachable is that of a registry that is down, Missing that of one without the image.
-	Unreachable Answer = iota - 2
-	Missing
+	// Missing is that of a registry without the image, Unreachable that of one that is down or blocked.
+	Missing Answer = iota - 2
+	Unreachable
 	// Unknown is no answer: it is late, or the registry limits requests.
 	Unknown
+	// Unreadable says that containerd's settings for it can't be read.
+	Unreadable
 	// NotAsked is that for [ErrNoMirrors].
 	NotAsked
 	// Private is that of a registry that is up, and wants credentials. Only the kubelet has those.
@@ -44,18 +46,30 @@ type Name struct{ Name, Digest string }
 // host is a mirror or the server of a registry, for one round of questions.
 type host struct {
 	remotes.Resolver
+	docker.Authorizer
+	// challenged says that it has asked for credentials. A refusal without that may be a firewall's.
+	challenged atomic.Bool
 	// down spares the further questions its timeout.
 	down atomic.Bool
 }
 
-// ask asks the hosts of a registry, and returns the best answer. containerd's resolver would put a mirror's "not found"
+// AddResponses implements [docker.Authorizer].
+func (h *host) AddResponses(ctx context.Context, responses []*http.Response) error {
+	h.challenged.Store(true)
+	return h.Authorizer.AddResponses(ctx, responses)
+}
+
+// ask asks the mirrors and the server of a registry, and returns the best answer. containerd's resolver would put a mirror's "not found"
 // before the server's demand for credentials.
 func ask(ctx context.Context, hosts []*host, name reference.Named, digest string) Answer {
-	best := Unreachable
+	best := Missing
 	for i := 0; i < len(hosts) && best != Present; i++ {
 		answer, found := hosts[i].resolve(ctx, name.String())
 		if answer == Present && found != digest { // the tag has moved
 			answer, _ = hosts[i].resolve(ctx, name.Name()+"@"+digest)
+		}
+		if i == len(hosts)-1 && answer == Missing && best == Private {
+			return Missing // that a mirror wants credentials says nothing against the server's answer
 		}
 		best = max(best, answer)
 	}
@@ -76,7 +90,7 @@ func (h *host) resolve(ctx context.Context, name string) (_ Answer, digest strin
 		return Present, target.Digest.String()
 	case ctx.Err() != nil, code == http.StatusTooManyRequests, errors.Is(err, fs.ErrPermission):
 		return Unknown, ""
-	case errors.Is(err, docker.ErrInvalidAuthorization), code == http.StatusUnauthorized, code == http.StatusForbidden:
+	case errors.Is(err, docker.ErrInvalidAuthorization), code == http.StatusUnauthorized, code == http.StatusForbidden && h.challenged.Load():
 		return Private, ""
 	case errdefs.IsNotFound(err):
 		return Missing, ""
@@ -90,7 +104,11 @@ func (h *host) resolve(ctx context.Context, name string) (_ Answer, digest strin
 func askAll(ctx context.Context, all []docker.RegistryHost, names map[Name]reference.Named, answered func(Name, Answer)) {
 	var hosts []*host
 	for _, h := range all {
-		hosts = append(hosts, &host{Resolver: resolverOf(func(string) ([]docker.RegistryHost, error) { return []docker.RegistryHost{h}, nil })})
+		one := &host{Authorizer: h.Authorizer}
+		if h.Authorizer != nil {
+			h.Authorizer = one
+		}
+		one.Resolver, hosts = resolverOf(func(string) ([]docker.RegistryHost, error) { return []docker.RegistryHost{h}, nil }), append(hosts, one)
 	}
 	var workers errgroup.Group
 	workers.SetLimit(atOnce)

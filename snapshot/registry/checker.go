@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -12,6 +13,9 @@ import (
 
 // roundTimeout bounds the questions of one call, which go on in the background.
 const roundTimeout = 30 * time.Second
+
+// doubtFor is how long an answer that speaks against an image stands, unless another one comes.
+const doubtFor = 24 * time.Hour
 
 // Checker asks registries whether they have images, and remembers the answers. It is safe for concurrent use.
 type Checker struct {
@@ -59,11 +63,11 @@ func (c *Checker) begin(ctx context.Context, names []Name) map[Name]*question {
 		c.questions = map[Name]*question{}
 	}
 	now, done := time.Now(), make(chan struct{})
-	maps.DeleteFunc(c.questions, func(_ Name, q *question) bool { return now.Sub(q.asked) > c.MaxAge })
+	maps.DeleteFunc(c.questions, func(_ Name, q *question) bool { return now.Sub(q.asked) > max(c.MaxAge, doubtFor) })
 	all, fresh := map[Name]*question{}, map[Name]*question{}
 	for _, name := range names {
-		if c.questions[name] == nil {
-			fresh[name] = &question{asked: now, done: done}
+		if last := cmp.Or(c.questions[name], &question{}); now.Sub(last.asked) > c.MaxAge {
+			fresh[name] = &question{asked: now, done: done, answer: min(last.answer, Unknown)}
 			c.questions[name] = fresh[name]
 		}
 		all[name] = c.questions[name]
@@ -85,7 +89,9 @@ func (c *Checker) round(ctx context.Context, questions map[Name]*question) {
 	answered := func(name Name, a Answer) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		questions[name].answer = a
+		if a != Unknown {
+			questions[name].answer = a
+		}
 	}
 	folders, environ, err := c.Access(ctx)
 	byRegistry := map[string]map[Name]reference.Named{}
@@ -93,7 +99,9 @@ func (c *Checker) round(ctx context.Context, questions map[Name]*question) {
 		switch parsed, invalid := reference.ParseDockerRef(name.Name); {
 		case errors.Is(err, ErrNoMirrors):
 			answered(name, NotAsked)
-		case err != nil || invalid != nil:
+		case err != nil:
+			answered(name, Unreadable)
+		case invalid != nil:
 		case byRegistry[reference.Domain(parsed)] == nil:
 			byRegistry[reference.Domain(parsed)] = map[Name]reference.Named{name: parsed}
 		default:
@@ -105,6 +113,10 @@ func (c *Checker) round(ctx context.Context, questions map[Name]*question) {
 	for domain, names := range byRegistry {
 		if hosts, err := hostsOf(ctx, folders, environ, nil)(domain); err == nil {
 			registries.Go(func() { askAll(ctx, hosts, names, answered) })
+			continue
+		}
+		for name := range names {
+			answered(name, Unreadable)
 		}
 	}
 }

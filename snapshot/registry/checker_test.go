@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -47,7 +48,12 @@ func TestAnswersOfARegistryBehindAMirror(t *testing.T) {
 	dead := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
 	defer dead.Close()
 	hosts := t.TempDir()
-	for folder, text := range map[string]string{"/_default": fmt.Sprintf("server = %q\n[host.%q]", server.URL, mirror.URL), "/dead.lab": fmt.Sprintf("server = %q", dead.URL)} {
+	for folder, text := range map[string]string{
+		"/_default":    fmt.Sprintf("server = %q\n[host.%q]", server.URL, mirror.URL),
+		"/dead.lab":    fmt.Sprintf("server = %q\n[host.%q]", dead.URL, mirror.URL),
+		"/gone.lab":    fmt.Sprintf("server = %q\n[host.%q]", mirror.URL, server.URL),
+		"/blocked.lab": fmt.Sprintf("server = %q\n[host.%q]", dead.URL, server.URL),
+	} {
 		if err := errors.Join(os.Mkdir(hosts+folder, 0o700), os.WriteFile(hosts+folder+"/hosts.toml", []byte(text), 0o600)); err != nil {
 			t.Fatal(err)
 		}
@@ -60,11 +66,14 @@ func TestAnswersOfARegistryBehindAMirror(t *testing.T) {
 		}
 	}
 	for repository, want := range map[string]Answer{
-		"app": Present, "moved": Present, "replaced": Missing, "missing": Missing, "password": Private, "token": Private, "denied": Private, "limited": Unknown,
+		"app": Present, "moved": Present, "replaced": Missing, "missing": Missing, "password": Private, "token": Private, "denied": Unreachable, "limited": Unknown,
 	} {
 		check("registry.lab/"+repository, want)
 	}
 	check("dead.lab/app", Unreachable)
+	check("gone.lab/password", Missing)
+	check("gone.lab/app", Present)
+	check("blocked.lab/password", Private)
 	before := requests.Load()
 	if check("registry.lab/app", Present); requests.Load() != before {
 		t.Error("it has asked again")
@@ -75,8 +84,17 @@ func TestAnswersOfARegistryBehindAMirror(t *testing.T) {
 	c.Patience = time.Minute
 	check("registry.lab/late", Present)
 
+	// While an answer is renewed, only one that speaks against the image stands.
+	asking := make(chan struct{})
+	defer close(asking)
+	renewing := &Checker{questions: maps.Clone(c.questions), Access: func(context.Context) ([]string, []string, error) { <-asking; return nil, nil, ErrNoMirrors }}
+	missing, present := Name{"registry.lab/missing:1", here}, Name{"registry.lab/app:1", here}
+	if got := renewing.Check(t.Context(), []Name{missing, present}); got[missing] != Missing || got[present] != Unknown {
+		t.Errorf("while it asks again: %v", got)
+	}
+
 	c.Access = func(context.Context) ([]string, []string, error) { return []string{hosts}, nil, ErrNoMirrors }
 	check("registry.lab/inline", NotAsked)
 	c.Access = func(context.Context) ([]string, []string, error) { return []string{hosts}, nil, os.ErrPermission }
-	check("registry.lab/unreadable", Unknown)
+	check("registry.lab/unreadable", Unreadable)
 }

@@ -51,7 +51,7 @@ var kinds = map[reclaim.Kind]kind{
 	reclaim.HostLogs:         {"rotated log of the host", "rotated logs of the host", plainFiles, "lines that were not shipped are lost"},
 	reclaim.CoreDumps:        {"core dump", "core dumps", plainFiles, "those crashes can no longer be debugged"},
 	reclaim.OtherNamespaces:  {"unused image outside Kubernetes", "unused images outside Kubernetes", 0, "Docker, BuildKit or ctr has to pull them again"},
-	reclaim.UnpullableImages: {"image that can't be pulled again", "images that can't be pulled again", irreplaceable, "they may have to be imported, built or tagged again, or their registry is down or lacks them"},
+	reclaim.UnpullableImages: {"image that can't be pulled again", "images that can't be pulled again", irreplaceable, "this node may have the only copy"},
 }
 
 // rank is the place of a kind in the order of deletion.

@@ -2,6 +2,7 @@ package prune
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"time"
 
@@ -144,6 +145,16 @@ func (p *Plan) For(device string) *Plan {
 		one.Disks[i].BelowTarget = d.BelowTarget && d.Device.String() == device
 	}
 	return one
+}
+
+// Unsure is the most that the missing answers of registries could add on a device. bounded is false if the plan has other problems too.
+func (p *Plan) Unsure(device string) (most Amount, bounded bool) {
+	sure, all := p.survey, Request{Include: Optional()}
+	if slices.ContainsFunc(sure.Problems, func(err error) bool { return !errors.Is(err, reclaim.ErrUnsure) }) {
+		return most, false
+	}
+	sure.Garbage = slices.DeleteFunc(slices.Clone(sure.Garbage), func(g reclaim.Garbage) bool { return g.Unsure })
+	return newTally(p.survey, p.Disks).pick(all).Frees(device).Minus(newTally(sure, p.Disks).pick(all).Frees(device)), true
 }
 
 // pickFrom fills in the items, the offers, and what the disks gain.

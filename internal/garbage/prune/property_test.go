@@ -26,6 +26,9 @@ func TestAMissingFactAddsNothing(t *testing.T) {
 					t.Fatalf("seed %d: only without %s it deletes %s (%s)", seed, n.withheld, item.Name, item.Kind)
 				}
 			}
+			if most, bounded := p.Unsure(""); bounded && p.Items.Frees("").Plus(most).Bytes < whole.Items.Frees("").Bytes {
+				t.Fatalf("seed %d: without %s it takes %d bytes for the most that it lacks", seed, n.withheld, most.Bytes)
+			}
 			if len(p.Items) == len(whole.Items) {
 				continue
 			}

@@ -14,8 +14,8 @@ import (
 	"github.com/cleave-cri/cleave/snapshot/registry"
 )
 
-// A disk may be filling up while a reclaim waits for registries, and a node may stay short for days.
-const registryWait, answersLast = 300 * time.Millisecond, 15 * time.Minute
+// The kubelet may be waiting while a reclaim waits for registries, and a node may stay short for days.
+const registryWait, answersLast = 2 * time.Second, 15 * time.Minute
 
 // Registries asks the registries of the containerd at conn. The times are those of a [registry.Checker].
 func Registries(cfg config.Config, conn *grpc.ClientConn, patience, maxAge time.Duration) reclaim.Registries {

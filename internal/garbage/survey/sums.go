@@ -10,9 +10,14 @@ import (
 
 // sumUp sums up a plan for each of its disks.
 func sumUp(whole *prune.Plan) *fix.Prunable {
-	out := &fix.Prunable{Problems: whole.Problems}
+	out := &fix.Prunable{Problems: whole.Problems, Unsure: map[string]fix.Amount{}}
 	for _, d := range whole.Disks {
 		device := d.Device.String()
+		if len(whole.Problems) > 0 {
+			if most, bounded := whole.Unsure(device); bounded {
+				out.Unsure[device] = most
+			}
+		}
 		plan := whole.For(device)
 		add := func(o prune.Offer, all prune.Items, risk fix.Risk) {
 			if o.Items.Frees(device) == (prune.Amount{}) {
