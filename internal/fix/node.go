@@ -35,10 +35,10 @@ type Target struct {
 	HasImages bool
 	// ReserveBytes is as in [Disk].
 	ReserveBytes int64
-	// Holders are its owners, the largest first. Incomplete says that its figures are old, that some owner has none, or that
-	// it is unknown whether it could be enlarged.
-	Holders    []node.Holder
-	Incomplete bool
+	// Holders are its owners, the largest first.
+	Holders []node.Holder
+	// Missing says which fact about it is not known; empty if all are.
+	Missing string
 	// Others are the steps that neither delete garbage nor concern a holder.
 	Others []Step
 	// Question says whom to ask about a holder.
@@ -47,8 +47,8 @@ type Target struct {
 
 // Steps are the lines of FIX.
 func (n Node) Steps() (out []Step) {
-	// DiskPressure outlasts a shortage, and ends by itself.
-	targets := slices.DeleteFunc(slices.Clone(n.Targets), func(t Target) bool { return !t.Short() && !t.NearlyFull() && !t.Imminent() })
+	// DiskPressure outlasts a shortage and ends by itself, and a disk that fills may stop with room to spare.
+	targets := slices.DeleteFunc(slices.Clone(n.Targets), func(t Target) bool { return !t.Short() && !t.NearlyFull() })
 	for _, t := range targets {
 		d := Disk{Device: t.Device, Inodes: t.Inodes, Available: clamp.Int64(t.Available), Capacity: clamp.Int64(t.Capacity), Enough: t.Enough(), Short: t.Short()}
 		if !t.Inodes {
@@ -78,7 +78,11 @@ func (n Node) candidates(t Target, d Disk) []Step {
 		if step, ok := deletions[h.UID]; ok {
 			steps = append(steps, step)
 		} else if i < askedHolders {
-			steps = append(steps, t.Question(d, h))
+			step = t.Question(d, h)
+			if spec, known := n.Pods[h.UID]; known && spec.Stays == "" && t.Short() && t.Missing != "" {
+				step.Text += "; whether the pod has to go is unknown: " + t.Missing
+			}
+			steps = append(steps, step)
 		}
 	}
 	return steps

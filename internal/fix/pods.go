@@ -52,7 +52,7 @@ func PodSpecs(holders []node.Holder, pods kube.View) map[string]PodSpec {
 // deletions are the steps that delete a pod for a disk, by UID. There are none while a fact is missing that might spare it.
 // A pod with less than 5 % of the disk, or half of what the largest holder has, is a bystander.
 func (n Node) deletions(t Target, d Disk, others []Step) map[string]Step {
-	if !t.Short() || t.Assumed || t.Incomplete || n.RuntimeDown || n.Prunable.mayBeEnough(d, others) || len(t.Holders) == 0 {
+	if !t.Short() || t.Missing != "" || n.RuntimeDown || n.Prunable.mayBeEnough(d, others) || len(t.Holders) == 0 {
 		return nil
 	}
 	steps, least := map[string]Step{}, max(t.Pick(t.Holders[0].Bytes, t.Holders[0].Inodes)/2, t.Capacity/20)

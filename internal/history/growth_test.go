@@ -34,6 +34,7 @@ func TestGrowth(t *testing.T) {
 		{"a new pod of the same name", trend, 9, owner("new", 9), &Growth{Bytes: 9, Since: at(0)}},
 		{"an old file that is written again", trend, 9, traced, &Growth{Bytes: 10, Since: at(0)}},
 		{"a writer after space was freed", trend.Lowered("", Amount{Bytes: 20}), 9, traced, &Growth{Bytes: 90, Since: at(0)}},
+		{"another disk has taken the role", trend.With([]Sample{{At: at(6), Name: "other"}}), 9, owner("old", 9), nil},
 		{"the archive knows no IDs", trend.After(Trend{"": {{At: at(-1), Owners: []Part{owner("", 1)}}}}), 9, owner("old", 9), &Growth{Bytes: 4, Since: at(0)}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -46,9 +46,9 @@ func (t Trend) With(samples []Sample) Trend {
 	return out
 }
 
-// follows says that s is a later sample of the same disk, which may have been enlarged. Its device changes with a reboot.
+// follows says that s is a later sample of the same disk. One from the archive may have had another device before a reboot.
 func (s Sample) follows(earlier Sample) bool {
-	return !s.At.Before(earlier.At) && (s.Capacity.Bytes == earlier.Capacity.Bytes || s.Name != "" && s.Name == earlier.Name)
+	return !s.At.Before(earlier.At) && (s.Name == earlier.Name || earlier.Step > 0 && s.Capacity.Bytes == earlier.Capacity.Bytes)
 }
 
 func thinned(list []Sample, now time.Time) (kept []Sample) {

@@ -65,13 +65,30 @@ func (s Status) WithFix() Status {
 		f := s.Filesystem(r.Device)
 		n.Targets = append(n.Targets, fix.Target{
 			Disk: r.Disk, Name: page.Name(f.Label()), HasImages: slices.Contains(f.Roles, fsstats.ImageFS), ReserveBytes: f.UsedReserveBytes(),
-			Holders: r.Rank(s.Owners()), Incomplete: f.Stuck || f.Unmeasured > 0 || f.Balance == nil || s.VolumeFaults.Unchecked,
+			Holders: r.Rank(s.Owners()), Missing: s.missing(r, f),
 			Others:   slices.Concat(s.growSteps(r), s.unseenSteps(r)),
 			Question: func(d fix.Disk, h node.Holder) fix.Step { return s.question(r, d, s.visible(r, h)) },
 		})
 	}
 	s.Fix = append(n.Steps(), s.volumeSteps()...)
 	return s
+}
+
+// missing is [fix.Target.Missing].
+func (s Status) missing(d Disk, f FilesystemStatus) string {
+	switch {
+	case f.Stuck:
+		return "the disk does not answer"
+	case d.Assumed:
+		return "the kubelet's thresholds were not read"
+	case f.Unmeasured > 0:
+		return "not all usage is measured yet"
+	case f.Balance == nil:
+		return "the device was not checked for spare room yet"
+	case s.Unchecked:
+		return "the mounts of claims were not checked"
+	}
+	return ""
 }
 
 // addFix adds the last lines of the verdict.

@@ -8,6 +8,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/internal/balance"
 	"github.com/cleave-cri/cleave/internal/fix"
+	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/kube"
 )
@@ -48,6 +49,10 @@ func TestFix(t *testing.T) {
 		{"a runtime whose images can't be judged", func(s *Status, _ *kube.Pod) {
 			s.Prunable.Problems, s.RuntimeLacks = []string{"images: unsupported"}, "containerd 1.6"
 		}, "cleave images    # shows which images have no container; delete those with `crictl rmi`. With this runtime cleave can't tell whether they can be pulled again\n       " + asks},
+		{"a fact is missing", func(s *Status, _ *kube.Pod) { s.Filesystems[0].Unmeasured = 1 }, asks + "; whether the pod has to go is unknown: not all usage is measured yet"},
+		{"a burst on a disk with room", func(s *Status, _ *kube.Pod) {
+			s.Prunable.Prunes, s.Filesystems[0].AvailableBytes, s.Filesystems[0].Forecast = images, 50<<30, &history.Forecast{InSeconds: 300}
+		}, ""},
 		{"static", func(_ *Status, p *kube.Pod) { p.Static = true }, asks + ": it is a static pod"},
 		{"critical", func(_ *Status, p *kube.Pod) { p.Priority = new(int32(engine.SystemCritical)) }, asks + ": its priority is system-critical"},
 		{"unknown pod", func(_ *Status, p *kube.Pod) { p.UID = "other" }, "# ask the owner of pod media/thumbs about its 31.0Gi"},
