@@ -88,6 +88,11 @@ type Images struct {
 	// Keep are the images that are picked last.
 	Keep garbage.Keep
 
+	// Lost, unless nil, is told of the deletion of an image that only its registry or a failing pull spoke against.
+	Lost func(name string, why error)
+
+	// withdrawn are such images in the recent plans, by ID.
+	withdrawn refusals
 	// refused are the images that turned out to be undeletable just before their deletion, by ID.
 	refused refusals
 
@@ -98,6 +103,9 @@ type Images struct {
 // refusedFor is how long an image is not picked again after it turned out to be undeletable: the
 // facts for a choice may be outdated for that long, and each plan would end at that image.
 const refusedFor = time.Minute
+
+// withdrawnFor is longer than any plan takes to be carried out.
+const withdrawnFor = time.Hour
 
 // ImageInventory has the facts for a choice, besides the CRI's. It may be some seconds old: changes
 // since then are noticed before an image is deleted.
@@ -115,6 +123,8 @@ type ImageInventory struct {
 	Short bool
 	// Spare leaves out the images that would be picked last, because other garbage goes before them.
 	Spare bool
+	// Routine is for the collection that the kubelet would do too, which spares no image for its registry's answer.
+	Routine bool
 }
 
 // Choice reads the candidates.
@@ -145,13 +155,19 @@ func (im *Images) Choice(ctx context.Context, policy garbage.ImagePolicy, stored
 			last[id] = true
 		}
 		facts, ok := stored.Facts[id]
+		if facts.origin.kind == UnpullableImages && facts.NotPullable == "" {
+			if im.withdrawn.add(id, errors.New(facts.origin.doubt), withdrawnFor); !stored.Routine {
+				facts.NotPullable = facts.origin.doubt
+			}
+			veryLast[id] = true
+		} else if ok {
+			im.withdrawn.add(id, nil, 0)
+		}
 		if stored.Short && facts.NotPullable != "" {
 			veryLast[id], facts.NotPullable = true, ""
 		}
 		if facts.origin.kind == UncheckedImages {
 			unchecked[id] = true
-		} else if facts.origin.kind == UnpullableImages && facts.NotPullable == "" {
-			veryLast[id] = true
 		}
 		err := im.refused.of(id)
 		switch {
@@ -162,8 +178,6 @@ func (im *Images) Choice(ctx context.Context, policy garbage.ImagePolicy, stored
 			err = errElsewhere
 		case stored.Spare && last[id]:
 			err = errKeep
-		case stored.Spare && veryLast[id]:
-			err = fmt.Errorf("%w: %s", errNotPullable, facts.origin.doubt)
 		default:
 			err = stays(facts, im.Lock.Named(slices.Concat(namesOf(image), facts.Names)))
 		}
@@ -363,7 +377,7 @@ func (im *Images) unused(ctx context.Context, id string, names []string, short f
 			return fmt.Errorf("%w: it has the new name %q", errChanged, name)
 		}
 	}
-	if facts.NotPullable != "" && short != nil {
+	if (facts.NotPullable != "" || im.withdrawn.of(id) != nil) && short != nil {
 		if facts.NotPullable = ""; !short() {
 			return errEnough
 		}
@@ -405,6 +419,9 @@ func (im *Images) remove(ctx context.Context, id string, records []inventory.Rec
 		return fmt.Errorf("%w: %w", ErrStalePlan, err)
 	} else if err != nil {
 		return fmt.Errorf("remove the image: %w", err)
+	}
+	if why, names := im.withdrawn.of(id), pullNames(records); why != nil && im.Lost != nil && len(names) > 0 {
+		im.Lost(names[0].Name, why)
 	}
 	_, err := im.status(ctx, id)
 	if err == nil {

@@ -238,8 +238,9 @@ func (r *Reclaimer) imageChoice(ctx context.Context, s kubelet.Settings, t contr
 	}
 	filling := r.filling(t.Signal, f)
 	r.addOrigins(ctx, picture, known.Facts, func() bool { return assumeShort || filling() })
-	known.Spare = t.Urgency != control.Routine && t.Kind == engine.UnusedImages
-	known.Short = !known.Spare && t.Urgency != control.Routine && (assumeShort || r.Node.Lacks(t.Signal) > 0)
+	known.Routine = t.Urgency == control.Routine
+	known.Spare = !known.Routine && t.Kind == engine.UnusedImages
+	known.Short = !known.Spare && !known.Routine && (assumeShort || r.Node.Lacks(t.Signal) > 0)
 	choice, err := r.Images.Choice(ctx, ImagePolicy(s), known, t.NeedBytes)
 	if why := r.mayNotDelete(s, t); why != nil && err == nil {
 		var most, sure int64

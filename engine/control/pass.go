@@ -172,7 +172,7 @@ func (c *controller) stillShort() {
 	stale := p.reclaim.acted() && c.now.Sub(p.record.Input.Now) > rankedFor
 	switch p.again = outrun || stale; {
 	case p.again:
-	case p.kubeletSuffices():
+	case p.kubeletSuffices(p.record):
 		p.held = "the kubelet can end the shortage by deleting images, which cleave may not"
 		i := slices.IndexFunc(p.record.Steps, func(s record.Step) bool { return s.Error == p.reclaim.left.Error() })
 		p.record.Steps = slices.Clone(p.record.Steps)

@@ -101,11 +101,11 @@ func (r reclaim) acted() bool {
 
 // kubeletSuffices says that the kubelet will delete what only it may, and then evict no pod. It goes by all thresholds of the
 // filesystem, each with its minimum reclaim (REC-6). Without one it lets the disk fill up.
-func (p pass) kubeletSuffices() bool {
+func (p pass) kubeletSuffices(r record.Record) bool {
 	if p.reclaim.left == nil {
 		return false
 	}
-	short, seen := p.record.Decision.Threshold, cmp.Or(p.record.After, p.record.Input.Summary).Observe()
+	short, seen := r.Decision.Threshold, cmp.Or(r.After, r.Input.Summary).Observe()
 	watched := slices.DeleteFunc(slices.Clone(p.record.Config.Thresholds), func(t engine.Threshold) bool {
 		return t.Inert || t.Signal.Resource() != short.Signal.Resource() || !p.record.Next.Layout.WithThirdDisk().Together(t.Signal, short.Signal)
 	})
@@ -185,6 +185,9 @@ func (c *controller) reclaimNext() {
 		if need := r.record.Decision.NeedBytes; need != nil && losesData(r.target.Kind) {
 			if r.target.NeedBytes = *need - freed - coming; r.target.NeedBytes <= 0 { // no data is lost for space that is on its way
 				break
+			}
+			if r.left != nil && r.left.Sure >= r.target.NeedBytes && r.left.Sure < garbage.Everything && c.pass.kubeletSuffices(r.record) {
+				break // nor where the kubelet would end the shortage with images
 			}
 		}
 		if c.worthPlanning(r.target.Kind, before) {

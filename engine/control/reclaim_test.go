@@ -3,11 +3,13 @@ package control
 import (
 	"errors"
 	"fmt"
+	"math"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/engine/record"
 )
 
 func TestREC6_ReclaimThatIsEnoughSparesThePod(t *testing.T) {
@@ -165,4 +167,18 @@ func TestTheLeadIsLongWhileSpaceComesBackLate(t *testing.T) {
 		t.Errorf("after a prompt one: horizon %s", w.last.Record.Config.Horizon)
 	}
 	w.did("image a", "image b")
+}
+
+// The disk lacks a gibibyte, and cleave may not delete images yet.
+func TestNoDataGoesIfTheKubeletsImagesAreEnough(t *testing.T) {
+	t.Parallel()
+	for sure, want := range map[int64]bool{20 * gib: false, gib / 2: true, math.MaxInt64: true} {
+		left := LeftToKubeletError{Why: ErrTooEarly, Frees: max(sure, 20*gib), Sure: sure}
+		w := begin(t, world{available: short - gib, pods: sizes{"greedy": 30 * gib}, planError: left, dead: &record.ContainerChoice{}, observed: func(o *Observed) {
+			o.Config.Options.OldLogs, o.Config.Options.StopAtTarget = true, true
+		}})
+		if w.run(2 * time.Second); (w.dead == nil) != want {
+			t.Errorf("with %d bytes of images, it went on to dead containers: %t", sure, !want)
+		}
+	}
 }

@@ -75,6 +75,9 @@ func TestReclaimTakesTheLeastLoss(t *testing.T) {
 			t.Fatalf("after %d shortages, of the broken pull, the image, the log, the withdrawn image and the stalled pull are left: %v\n%s", gone, left, n.soon(t, "timeline"))
 		}
 	}
+	if text := n.soon(t, "timeline", `shop:withdrawn \(not found at registry.lab\) was deleted`); strings.Count(text, "can't be pulled again") != 1 {
+		t.Errorf("only one image is lost for good:\n%s", text)
+	}
 }
 
 // A registry that is far away answers later than a plan can wait on a disk that is filling. This disk stands still.

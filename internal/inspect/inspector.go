@@ -14,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/balance"
+	"github.com/cleave-cri/cleave/internal/evict/decisions"
 	"github.com/cleave-cri/cleave/internal/evict/pins"
 	"github.com/cleave-cri/cleave/internal/garbage/plan"
 	"github.com/cleave-cri/cleave/internal/garbage/reclaimer"
@@ -106,7 +107,7 @@ func New(o Options) *Inspector {
 		pods:    meter.New(n),
 	}
 	in.LastUsage = lastusage.New(n, in.largest)
-	in.Unpullable = unpullable.New(o.Runtime, cfg.Runtime.Namespace, func(name string) { in.Note(view.LostImage(time.Now(), name)) })
+	in.Unpullable = unpullable.New(o.Runtime, cfg.Runtime.Namespace, func(name string) { in.Note(decisions.LostImage(time.Now(), name)) })
 	in.openSurveys(o.Runtime)
 	return in
 }

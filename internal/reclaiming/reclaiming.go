@@ -101,6 +101,7 @@ func newService(o Options) *Service {
 	r := &Service{opt: o, locks: imagelock.New()}
 	r.reclaimer = reclaimer.New(cfg, n, o.Runtime, store, r.locks)
 	r.reclaimer.PlanOnly, r.reclaimer.KeepsLastInstance = cfg.Mode == config.ModeObserve, !cfg.Reclaim.Enabled
+	r.reclaimer.Images.Lost = func(name string, why error) { o.Note(decisions.LostImage(time.Now(), name+" ("+why.Error()+")")) }
 	r.planner = plan.NewPlanner(n, store, r.reclaimer)
 	r.messenger = &messenger{Describer: o.Describer, node: n, imagesDeleted: o.ImagesDeleted}
 	r.files = statedir.New(statedir.Options{

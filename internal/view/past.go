@@ -69,11 +69,6 @@ func HeldEvent(at time.Time, pod, uid, usage string) explain.Event {
 	return explain.Event{At: at, What: explain.Held, Pod: pod, UID: uid, Text: usage}
 }
 
-// LostImage is the event for the deletion of an image that can't be pulled again.
-func LostImage(at time.Time, name string) explain.Event {
-	return explain.Event{At: at, What: explain.Lost, Text: "image " + name + " was deleted, and can't be pulled again"}
-}
-
 const kubeletSaid = "by " + ByKubelet + ": "
 
 // ActionOf is an eviction or a deletion as a last action; nil for other events.

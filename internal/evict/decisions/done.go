@@ -2,9 +2,11 @@ package decisions
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/kube"
@@ -47,4 +49,9 @@ func RemovedEvent(step record.Step) *report.Event {
 		note += fmt.Sprintf("; %d expected", expected)
 	}
 	return &report.Event{Reason: report.ImagesRemoved, Note: note + ")."}
+}
+
+// LostImage is the event for the deletion of an image that can't be pulled again.
+func LostImage(at time.Time, name string) explain.Event {
+	return explain.Event{At: at, What: explain.Lost, Text: "image " + name + " was deleted, and can't be pulled again"}
 }
