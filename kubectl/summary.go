@@ -108,7 +108,7 @@ func (c *Cluster) kubeletsView(ctx context.Context, node string) string {
 	out.Printf("This is only what the kubelet knows:\n")
 	object, err := c.node(ctx, node)
 	pressure := err == nil && underPressure(object)
-	_ = Nodes{{Name: node, DiskPressure: pressure, Disks: s.disks(pressure)}}.WriteText(out) //nolint:errcheck // a Builder does not fail
+	_ = Nodes{{Name: node, DiskPressure: pressure, PressureUnknown: err != nil, Disks: s.disks(pressure)}}.WriteText(out) //nolint:errcheck // a Builder does not fail
 	out.Printf("\n")
 	table, flush := out.Table()
 	table.Printf("LARGEST\tTHE KUBELET COUNTS\n")

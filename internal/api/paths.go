@@ -18,7 +18,7 @@ const (
 	PodsPath = "/v1/pods"
 	// NearLimitsPath (GET) answers with a list of podusage.NearLimit. It has the pods watched, too.
 	NearLimitsPath = "/v1/near-limits"
-	// PressurePath (GET) reads the node's condition, and answers with a Pressure, or null if that fails or takes long. The
+	// PressurePath (GET) reads the node's condition, and answers with a Pressure, or null without an API server. The
 	// status has the result for some seconds.
 	PressurePath = "/v1/pressure"
 	// HoldersPath (GET) answers with every node.Holder; a status has only the largest.

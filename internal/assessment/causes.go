@@ -3,6 +3,7 @@ package assessment
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -56,6 +57,7 @@ func (a assessor) findCauses() {
 		c.Major = c.Grown >= a.margin()
 		a.add(c)
 	}
+	slices.SortStableFunc(a.Causes, func(x, y Cause) int { return cmp.Compare(a.weight(y), a.weight(x)) })
 	for _, c := range a.leaders(func(h Holder) *history.Growth { return a.history.Growth(a.fs.Sample, h.Part, time.Hour) }) {
 		a.add(c)
 	}
@@ -67,6 +69,14 @@ func (a assessor) findCauses() {
 	for _, c := range a.writers() {
 		a.add(c)
 	}
+}
+
+// weight orders causes by their growth, after the pods that still write and the controller's victim.
+func (a assessor) weight(c Cause) int64 {
+	if d := a.decision; d != nil && (c.PerSecond > 0 || d.Victim != nil && d.Victim.Pod == c.Pod) {
+		return math.MaxInt64
+	}
+	return c.Grown
 }
 
 // add adds a cause unless its owner is one already.

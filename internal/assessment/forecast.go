@@ -47,6 +47,9 @@ func (a assessor) project(trend *history.Forecast) {
 	if a.Forecast != nil {
 		a.State = Filling
 	}
+	if a.Forecast == nil && !a.Short() {
+		return // its rate may be one large file
+	}
 	for i, m := range a.Marks {
 		if in := a.SecondsTo(m.Least); !m.Met && in != nil && *in <= Horizon.Seconds() {
 			a.Marks[i].InSeconds = in

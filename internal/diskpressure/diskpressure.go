@@ -3,6 +3,7 @@ package diskpressure
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -60,25 +61,28 @@ func FromAPIServer(connect func() (*kube.Client, error)) func(context.Context) (
 		}
 		ctx, cancel := context.WithTimeout(ctx, askTimeout)
 		defer cancel()
-		since, known := Since(ctx, client)
-		return since != nil, known
+		since, err := Since(ctx, client)
+		return since != nil, err == nil
 	}
 }
 
+// ErrUnset says that the node does not have the condition yet, or that its kubelet has stopped reporting it.
+var ErrUnset = errors.New("the node does not say whether it has DiskPressure")
+
 // Since is since when a client's node has DiskPressure; nil if it has not.
-func Since(ctx context.Context, client *kube.Client) (_ *time.Time, known bool) {
+func Since(ctx context.Context, client *kube.Client) (*time.Time, error) {
 	object, err := client.NodeObject(ctx)
 	if err != nil {
-		return nil, false
+		return nil, err
 	}
 	for _, c := range object.Status.Conditions {
 		switch {
 		case c.Type != corev1.NodeDiskPressure:
 		case c.Status == corev1.ConditionTrue:
-			return &c.LastTransitionTime.Time, true
-		default:
-			return nil, c.Status == corev1.ConditionFalse
+			return &c.LastTransitionTime.Time, nil
+		case c.Status == corev1.ConditionFalse:
+			return nil, nil
 		}
 	}
-	return nil, false
+	return nil, ErrUnset
 }

@@ -11,6 +11,9 @@ import (
 // uncheckedImages is the kind of images about which an answer is missing. No step deletes them.
 const uncheckedImages = "unchecked-images"
 
+// LostLogs is the price of old containers, which a plain prune deletes.
+const LostLogs = "the logs that `kubectl logs --previous` shows are lost"
+
 // Prunable sums up the plan of `cleave prune`, and the archived journals.
 type Prunable struct {
 	At time.Time `json:"at"`
@@ -87,6 +90,9 @@ func (p *Prunable) Steps(d Disk, flags []string) (out []Step) {
 	var plain Amount
 	var plainCommand string
 	for _, one := range p.Prunes {
+		if p.Of(one.Device, "old-containers").What != "" && one.Risk == Safe { // an older daemon names no loss
+			one.Risk, one.Price = Lossy, LostLogs
+		}
 		flags := flags
 		if one.Disk != "" {
 			flags = slices.Concat([]string{"--disk", shell.Quote(one.Disk)}, flags)

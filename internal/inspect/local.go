@@ -171,14 +171,12 @@ func (l *local) findVerdict(ctx context.Context) {
 		l.searchLargest(ctx)
 	}
 	l.once.Measure(ctx)
-	l.searchLargest(ctx) // the second look may have changed the order
+	l.awaitAPIServer(ctx, asked)
+	l.searchLargest(ctx) // the condition and the second look may have changed the order
 	l.beginSurvey(ctx)   // the first one may be outdated by now
 	l.in.prunable.Await(ctx)
 	images.Wait()
-	if l.in.node.Settings() != nil {
-		l.in.node.WantPods(ctx, podsWithin-time.Since(l.in.startedAt))
-	}
-	if wait.For(ctx, podsWithin-time.Since(l.in.startedAt), asked); ctx.Err() != nil {
+	if ctx.Err() != nil {
 		return
 	}
 	if close(l.searched); l.opt.KeepCurrent {
@@ -187,8 +185,16 @@ func (l *local) findVerdict(ctx context.Context) {
 	}
 }
 
+// awaitAPIServer waits a moment for the pods and for askAPIServer. After a slow credential program their answers come close together.
+func (l *local) awaitAPIServer(ctx context.Context, asked <-chan struct{}) {
+	if l.in.node.Settings() != nil {
+		l.in.node.WantPods(ctx, max(podsWithin-time.Since(l.in.startedAt), time.Nanosecond))
+	}
+	wait.For(ctx, max(podsWithin-time.Since(l.in.startedAt), lookWait), asked)
+}
+
 // askAPIServer finds out what the disks no longer show once the kubelet has freed space: its condition, and its last eviction.
-// Without an answer the verdict has neither.
+// Without an answer the verdict says so.
 func (l *local) askAPIServer(ctx context.Context) {
 	_, _ = l.in.readPressure(ctx) //nolint:errcheck // it has none
 	for _, e := range l.in.evictions(ctx).Events {

@@ -2,6 +2,7 @@ package inspect
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"time"
 
@@ -24,12 +25,12 @@ type pressureCache struct {
 }
 
 type pressureReading struct {
-	// value is nil if the condition could not be read.
+	// value is nil if the node has no such condition.
 	value *view.Pressure
 	at    time.Time
 }
 
-// current is nil while the condition is unknown.
+// current is nil unless the condition was asked for a moment ago.
 func (c *pressureCache) current() *view.Pressure {
 	if last := c.last.Load(); last != nil && (c.lasting || time.Since(last.at) < pressureFor) {
 		return last.value
@@ -40,6 +41,10 @@ func (c *pressureCache) current() *view.Pressure {
 // readPressure answers [api.PressurePath]. A late answer serves the next request.
 func (in *Inspector) readPressure(ctx context.Context) (any, error) {
 	c := &in.pressure
+	if in.node.Settings() == nil || in.node.Standalone() {
+		return c.current(), nil
+	}
+	before := c.last.Load()
 	read := c.reading.DoChan("", func() (any, error) {
 		asking, cancel := context.WithTimeout(context.WithoutCancel(ctx), pressureLimit)
 		defer cancel()
@@ -50,19 +55,22 @@ func (in *Inspector) readPressure(ctx context.Context) (any, error) {
 	case <-read:
 	case <-ctx.Done():
 	case <-time.After(pressureWait):
+		if c.current() == nil {
+			c.last.CompareAndSwap(before, &pressureReading{&view.Pressure{Unknown: true}, time.Now()})
+		}
 	}
 	return c.current(), nil
 }
 
-// askPressure asks the API server with the kubelet's identity; nil if that fails.
+// askPressure asks the API server with the kubelet's identity.
 func (in *Inspector) askPressure(ctx context.Context) *view.Pressure {
 	client, err := kubeletapi.Connect(in.cfg.Reclaim.Kubeconfig, in.node.Settings())
 	if err != nil {
+		return &view.Pressure{Unknown: true}
+	}
+	since, err := diskpressure.Since(ctx, client)
+	if errors.Is(err, diskpressure.ErrUnset) {
 		return nil
 	}
-	since, known := diskpressure.Since(ctx, client)
-	if !known {
-		return nil
-	}
-	return &view.Pressure{Since: since}
+	return &view.Pressure{Since: since, Unknown: err != nil}
 }

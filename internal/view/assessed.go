@@ -109,7 +109,7 @@ func (s Status) Disks() []gateway.Disk {
 	})
 	if len(out) > 0 {
 		out[0].Failing, out[0].HeldPods = s.RecentFailure(time.Now()) != nil || len(s.FullInMemory) > 0, len(s.HeldBack())
-		if s.Pressure != nil {
+		if s.Pressure != nil && !s.Pressure.Unknown {
 			out[0].DiskPressure = new(s.Pressure.on())
 		}
 	}

@@ -12,6 +12,8 @@ import (
 type Pressure struct {
 	// Since is nil if the node does not have it.
 	Since *time.Time `json:"since,omitempty"`
+	// Unknown says that the API server has not answered.
+	Unknown bool `json:"unknown,omitempty"`
 }
 
 func (p *Pressure) on() bool { return p != nil && p.Since != nil }
@@ -24,7 +26,11 @@ func ReadPressure(ctx context.Context, peer api.Peer) {
 
 // addPressure names a condition that no shortage explains.
 func (s Status) addPressure(out *Lines, now time.Time) {
-	if s.Pressure.on() && !s.Assessment.Evicting() {
+	switch {
+	case s.Pressure == nil, s.Assessment.Evicting():
+	case s.Pressure.Unknown:
+		out.add("NODE", "whether it has DiskPressure is unknown: the API server has not answered")
+	case s.Pressure.on():
 		out.addf("NODE", "has DiskPressure since %s: the kubelet keeps it for some minutes after a shortage, and refuses most new pods", clock(*s.Pressure.Since, now))
 	}
 }

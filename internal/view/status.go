@@ -88,7 +88,7 @@ type Status struct {
 	Kubelet *KubeletStatus `json:"kubelet,omitempty"`
 	// Assessment has the space and the inodes of each filesystem, the most urgent first.
 	Assessment assessment.Disks `json:"assessment,omitempty"`
-	// Pressure is nil unless the API server has answered [ReadPressure] a moment ago.
+	// Pressure is nil unless [ReadPressure] was called a moment ago, and the kubelet has an API server.
 	Pressure *Pressure `json:"pressure,omitempty"`
 	// Short are those of Assessment that are short.
 	Short []Short `json:"short,omitempty"`

@@ -162,6 +162,9 @@ LOOK   cleave top
 		}, "No disk is short. Closest: /dev/sda1 (volumes, images, writable layers, logs): 40.0Gi free of 80.0Gi; the kubelet evicts below 16.0Gi after 5 min, and at once below 8.0Gi\n"},
 		{"thresholds that can't be read", func(s *Status) { s.Filesystems[0].AvailableBytes, s.Kubelet.Unreadable = 40<<30, true },
 			"No disk is short. Closest: /dev/sda1 (volumes, images, writable layers, logs): 40.0Gi free of 80.0Gi; the kubelet's thresholds are unknown; by default it evicts below 8.0Gi\n"},
+		{"the API server is late", func(s *Status) { s.Filesystems[0].AvailableBytes, s.Pressure = 40<<30, &Pressure{Unknown: true} },
+			"No disk is short. Closest: /dev/sda1 (volumes, images, writable layers, logs): 40.0Gi free of 80.0Gi; the kubelet evicts below 8.0Gi\n" +
+				"NODE   whether it has DiskPressure is unknown: the API server has not answered\n"},
 		{"nothing is short", func(s *Status) { s.Filesystems[0].AvailableBytes = 40 << 30; s.Short = nil },
 			"No disk is short. Closest: /dev/sda1 (volumes, images, writable layers, logs): 40.0Gi free of 80.0Gi; the kubelet evicts below 8.0Gi\n"},
 	} {

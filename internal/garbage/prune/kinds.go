@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/fix"
 	"github.com/cleave-cri/cleave/reclaim"
 )
 
@@ -42,7 +43,7 @@ func (o Offer) Irreplaceable() bool {
 var kinds = map[reclaim.Kind]kind{
 	reclaim.Leftovers:        {"leftover", "leftovers", byDefault, ""},
 	reclaim.BrokenPulls:      {"broken pull", "broken pulls", byDefault, ""},
-	reclaim.OldContainers:    {"old container", "old containers", byDefault, "the logs that `kubectl logs --previous` shows are lost"},
+	reclaim.OldContainers:    {"old container", "old containers", byDefault, fix.LostLogs},
 	reclaim.PullableImages:   {"unused image", "unused images", byDefault, ""},
 	reclaim.UncheckedImages:  {"unchecked image", "unchecked images", 0, "a pod may need one of them, and its pull may fail"},
 	reclaim.FinishedPods:     {"finished pod", "finished pods", plainFiles, "their logs and the files in their containers are lost"},

@@ -1,0 +1,54 @@
+package assessment
+
+import (
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/history"
+)
+
+func oneDisk(holders ...Holder) Facts {
+	f := Filesystem{Device: "8:1", Holders: holders}
+	f.Roles, f.Capacity.Bytes, f.Available.Bytes = []string{nodeFS}, 1000, 120
+	return Facts{Kubelet: Kubelet{Found: true, Thresholds: DefaultThresholds()}, Filesystems: []Filesystem{f}}
+}
+
+// The history has seen a service of the host grow by 200.
+func TestCausesBesideTheControllers(t *testing.T) {
+	t.Parallel()
+	pod := Pod{UID: "pod"}
+	for name, tc := range map[string]struct {
+		decision Decision
+		want     []string
+	}{
+		"it has seen nothing":       {Decision{}, []string{"service"}},
+		"it knows only the kind":    {Decision{Causes: []Cause{{Kind: engine.HostGrower, Grown: 200}}}, []string{"service"}},
+		"a smaller pod has stopped": {Decision{Causes: []Cause{{Pod: pod, Grown: 50}}}, []string{"service", "pod"}},
+		"that pod still writes":     {Decision{Causes: []Cause{{Pod: pod, Grown: 50, PerSecond: 1}}}, []string{"pod", "service"}},
+		"that pod is the victim":    {Decision{Causes: []Cause{{Pod: pod, Grown: 50}}, Victim: &Victim{Pod: pod}}, []string{"pod", "service"}},
+	} {
+		facts := oneDisk(Holder{Part: history.Part{ID: "service"}, Kind: engine.HostGrower, Grew: &history.Growth{Bytes: 200}})
+		tc.decision.Signal = engine.NodeFSAvailable
+		facts.Decisions = []Decision{tc.decision}
+		var got []string
+		for _, c := range Of(facts)[0].Causes {
+			got = append(got, c.Owner)
+		}
+		if diff := cmp.Diff(tc.want, got); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", name, diff)
+		}
+	}
+}
+
+// A kubelet that takes its own disk for the only one applies the thresholds of images to that.
+func TestTheLineOfAKubeletWithOneDisk(t *testing.T) {
+	t.Parallel()
+	for one, want := range map[bool]State{false: Tight, true: Short} {
+		facts := oneDisk()
+		if facts.Kubelet.OneDisk = one; Of(facts)[0].State != want {
+			t.Errorf("with OneDisk %t: %+v", one, Of(facts))
+		}
+	}
+}
