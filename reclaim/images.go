@@ -421,7 +421,7 @@ func (im *Images) remove(ctx context.Context, id string, records []inventory.Rec
 		return fmt.Errorf("remove the image: %w", err)
 	}
 	if why, names := im.withdrawn.of(id), pullNames(records); why != nil && im.Lost != nil && len(names) > 0 {
-		im.Lost(names[0].Name, why)
+		im.Lost(names[0].Name, errors.Unwrap(why)) // without the words of a refusal
 	}
 	_, err := im.status(ctx, id)
 	if err == nil {
