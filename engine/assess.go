@@ -16,7 +16,7 @@ type Assessment struct {
 	Line, Available, Capacity int64
 	// Rate is how much the filesystem keeps losing in a second.
 	Rate int64 `json:",omitempty"`
-	// Causes are the owners that have taken the room, the largest first.
+	// Causes are the owners that have taken the room or hold it, the largest first.
 	Causes []Grower `json:",omitempty"`
 	// Reclaim is what is deleted before a pod is evicted, in order.
 	Reclaim []Reclaim `json:",omitempty"`

@@ -80,7 +80,7 @@ type Decision struct {
 	Disks []Assessment `json:",omitempty"`
 }
 
-// Measuring is the reason for no victim in the first seconds of a shortage, until the latest writes have an owner.
+// Measuring is the reason for no victim in the first seconds of a shortage: it may end by itself, and the latest writes have no owner yet.
 const Measuring = "Measuring"
 
 // LeftToKubelet is the reason for no victim under [Config.KubeletLag].
@@ -131,6 +131,10 @@ type Eviction struct {
 	Disrupts bool
 	// WithinRequest says that cleave's policy evicts the pod although it uses less than it requests.
 	WithinRequest bool `json:",omitempty"`
+	// InPass says that the pod goes only while a pass of the kubelet waits, if one can be made to.
+	InPass bool `json:",omitempty"`
+	// WithPressure says that the kubelet has to see the shortage, so that the node reports DiskPressure and takes no new pods.
+	WithPressure bool `json:",omitempty"`
 	// RetryAt is how much has to be available for the first retry of a pinned pod; 0 for any other.
 	RetryAt int64 `json:",omitempty"`
 }

@@ -29,7 +29,7 @@ const (
 	RuntimeGrower GrowerKind = "runtime"
 )
 
-// Grower is an owner whose usage of a filesystem has grown. Amounts are in the signal's unit.
+// Grower is an owner whose usage of a filesystem has grown, or that holds its room. Amounts are in the signal's unit.
 type Grower struct {
 	Kind GrowerKind
 	// UID is a pod's.
@@ -39,6 +39,8 @@ type Grower struct {
 	Since time.Time
 	// Rate is how much it still writes in a second: 0 after a single burst, and once it has stopped.
 	Rate int64 `json:",omitempty"`
+	// AboveRequest is set for a pod that is a cause by what it holds above its request, and not by its growth.
+	AboveRequest int64 `json:",omitempty"`
 	// Lasting says that most of a pod's growth is [LastingData].
 	Lasting bool `json:",omitempty"`
 	// Protection says why a pod would not be evicted; it is empty if it may be.
@@ -72,7 +74,7 @@ func (h History) growthOf(kind GrowerKind, uid string) Grower {
 }
 
 // leaders are the owners that have grown by more than least, and at least half as much as any other; the largest first.
-// They are among the pods, the host, the runtime and some others.
+// They are among the pods, the host, the runtime and some others. The pods of one controller also count together.
 func (h History) leaders(pods []Pod, least int64, others ...Grower) []Grower {
 	all := append([]Grower{h.growthOf(HostGrower, ""), h.growthOf(RuntimeGrower, "")}, others...)
 	for i := range pods {
@@ -80,7 +82,40 @@ func (h History) leaders(pods []Pod, least int64, others ...Grower) []Grower {
 			all = append(all, h.growthOf(PodGrower, pods[i].UID))
 		}
 	}
-	return leaders(all, least)
+	out := leaders(all, least)
+	if len(out) > 0 {
+		least = max(least, out[0].Grown/2)
+	}
+	for _, g := range h.replicas(pods, least) {
+		if !slices.ContainsFunc(out, g.is) {
+			out = append(out, g)
+		}
+	}
+	slices.SortFunc(out, byGrowth)
+	return out
+}
+
+// replicas are the leaders among the pods of each controller, if together they have grown by more than least. Data that
+// stays counts only for single pods, since it has them evicted before the line.
+func (h History) replicas(pods []Pod, least int64) (out []Grower) {
+	byOwner := map[string][]Grower{}
+	for i := range pods {
+		if pod := &pods[i]; pod.Owner != "" && h.now().Pods[pod.UID].Evictable > h[0].Pods[pod.UID].Evictable {
+			if g := h.growthOf(PodGrower, pod.UID); !g.Lasting {
+				byOwner[pod.Owner] = append(byOwner[pod.Owner], g)
+			}
+		}
+	}
+	for _, all := range byOwner {
+		grown, sum := leaders(all, 0), int64(0)
+		for _, g := range grown {
+			sum += g.Grown
+		}
+		if sum > least {
+			out = append(out, grown...)
+		}
+	}
+	return out
 }
 
 func leaders(all []Grower, least int64) []Grower {

@@ -2,16 +2,10 @@ package engine
 
 import (
 	"slices"
-	"time"
 )
 
-const (
-	// correctionHold is how long an owner's new pods wait after an eviction under [Config.KubeletLag]. One that took the
-	// room again before the kubelet's pass has ended would cost the pod that the eviction was to save.
-	correctionHold = 15 * time.Second
-	// tieShare says that pods within a tenth of each other may change places for any kubelet.
-	tieShare = 10
-)
+// tieShare says that pods within a tenth of each other may change places for any kubelet.
+const tieShare = 10
 
 // inKubeletsPlace returns the victim under [Config.KubeletLag]: the pod that the kubelet would evict with current
 // figures. There is none unless it may pick another with its old ones.
@@ -31,7 +25,7 @@ func (p policy) inKubeletsPlace() []Eviction {
 	}
 	r := ranking[max(at, 0)]
 	e := p.config.evict(r.pod, p.Threshold, p.stats[r.UID], p.observed())
-	e.GraceSeconds = r.pod.graceWhileKubeletWaits(e.GraceSeconds)
+	e.GraceSeconds, e.InPass, e.WithPressure = r.pod.graceWhileKubeletWaits(e.GraceSeconds), true, true
 	return []Eviction{*e}
 }
 

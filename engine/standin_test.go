@@ -66,7 +66,7 @@ func TestEvictionsInTheKubeletsPlaceHaveNoLimitAndHoldBriefly(t *testing.T) {
 	}
 	for lag, want := range map[time.Duration]bool{0: true, time.Minute: false} {
 		c := Config{Options: Cleave(), TransitionPeriod: time.Minute, KubeletLag: lag}
-		if barred, held := c.barred(s, &writer, start) != nil, c.Holds(s, start.Add(correctionHold)) != nil; barred != want || held != want {
+		if barred, held := c.barred(s, &writer, start) != nil, c.Holds(s, start.Add(pressureHold)) != nil; barred != want || held != want {
 			t.Errorf("with a lag of %s: barred %t, held %t", lag, barred, held)
 		}
 		if c.Holds(s, start) == nil {

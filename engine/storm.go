@@ -17,6 +17,8 @@ type Departure struct {
 	// RetryAt is [Eviction.RetryAt], an amount of Signal.
 	Signal  Signal `json:",omitempty"`
 	RetryAt int64  `json:",omitempty"`
+	// LeftData and WithPressure are [Eviction.LeavesData] and [Eviction.WithPressure].
+	LeftData, WithPressure bool `json:",omitempty"`
 }
 
 // Bar is a pod that is not evicted although it has caused a shortage, or one that may not start.
@@ -50,6 +52,8 @@ const (
 	WithinRequest    Bound = "within its request"
 	HigherPriority   Bound = "of higher priority"
 	DisruptionBudget Bound = "covered by a disruption budget"
+	// OthersHoldMore is for a pod that the kubelet ranks after larger ones, which are enough to end the shortage.
+	OthersHoldMore Bound = "smaller than other pods"
 	// SparedData is Config.SpareLastingData.
 	SparedData Bound = "spared for data that stays"
 	// FreesNothing is for a pod whose data stays, if it has stopped writing or is not the largest cause.
@@ -66,7 +70,7 @@ const refusedFor = time.Minute
 // Evicted is the state after a pod was evicted. The code that evicts calls it, because only actual
 // evictions count.
 func (s State) Evicted(e Eviction, now time.Time) State {
-	d := Departure{UID: e.UID, Owner: e.Owner, At: now}
+	d := Departure{UID: e.UID, Owner: e.Owner, At: now, LeftData: e.LeavesData(), WithPressure: e.WithPressure}
 	if last, ok := s.lastOf(e.Owner, now); ok {
 		d.Repeats = last.Repeats + 1
 	}
@@ -158,24 +162,32 @@ func (c Config) barred(s State, pod *Pod, now time.Time) *Bar {
 	return nil
 }
 
-// TurnedAway says until when no pod of an owner starts, because one was evicted from this node: the
-// next one would fill the same disk. It lasts as long as the kubelet reports pressure after an
-// eviction, and doubles with each repetition, up to an hour. A pinned pod gets its first retry as soon as
-// the last one has stopped and the disk is above the line ([NoRoom]). nil if the pod may start.
+// pressureHold covers the time from an eviction until the kubelet reports pressure for it, and refuses pods itself.
+const pressureHold = 15 * time.Second
+
+// TurnedAway says until when no pod of an owner starts, because one was evicted from this node; nil if it may. The
+// scheduler does not know of a hold, so only a pinned pod waits for long: from its second eviction on, for as long as the
+// kubelet would report pressure. If its data stays, that time doubles with each eviction up to an hour, and the first
+// retry waits for room ([NoRoom]).
 func (c Config) TurnedAway(s State, owner string, now time.Time) *Bar {
-	last, ok := s.lastOf(owner, now)
+	last, _ := s.lastOf(owner, now)
 	rest := min(c.TransitionPeriod, time.Hour)
-	for range last.Repeats {
-		rest = min(2*rest, time.Hour)
-	}
-	if c.KubeletLag > 0 {
-		rest = correctionHold
-	}
-	bar := Bar{Owner: owner, Why: BackOff, Went: last.Repeats + 1, Until: last.At.Add(rest)}
-	if !ok || !c.Options.BreakStorms || !bar.Until.After(now) {
+	switch pinned := last.RetryAt > 0; {
+	case pinned && last.LeftData:
+		for range last.Repeats {
+			rest = min(2*rest, time.Hour)
+		}
+	case pinned && last.Repeats > 0:
+	case last.WithPressure:
+		rest = pressureHold
+	default:
 		return nil
 	}
-	if samples := s.Trend[last.Signal]; bar.Went == 1 && len(samples) > 0 {
+	bar := Bar{Owner: owner, Why: BackOff, Went: last.Repeats + 1, Until: last.At.Add(rest)}
+	if !c.Options.BreakStorms || !bar.Until.After(now) {
+		return nil
+	}
+	if samples := s.Trend[last.Signal]; last.LeftData && bar.Went == 1 && len(samples) > 0 {
 		bar.Why, bar.Signal, bar.RetryAt = NoRoom, last.Signal, last.RetryAt
 		if latest := samples[len(samples)-1]; latest.Available >= last.RetryAt && latest.At.Sub(last.At) >= stopTime {
 			return nil

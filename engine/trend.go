@@ -128,7 +128,7 @@ func (t Trend) bursts(s Signal) float64 {
 	return 0
 }
 
-// EvictionLead is the time for which [Trend.Ahead] forecasts. No pod is evicted that long before a threshold.
+// EvictionLead is the time for which [Trend.Ahead] forecasts. A short disk that lasts less is about to be full.
 const EvictionLead = 5 * time.Second
 
 // rate is how much of a signal keeps being used in a second.

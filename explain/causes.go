@@ -23,9 +23,12 @@ func Cause(r record.Record, g engine.Grower) string {
 	return text
 }
 
-// grown says how much an owner has grown.
+// grown says how much an owner has grown, or what it holds.
 func (t *explainer) grown(g engine.Grower) string {
 	signal := t.r.Decision.Threshold.Signal
+	if g.AboveRequest > 0 {
+		return fmt.Sprintf("%s holds %s more than it requests", t.name(g.UID), amount(signal, g.AboveRequest))
+	}
 	name := map[engine.GrowerKind]string{
 		engine.HostGrower: "usage outside pods", engine.RuntimeGrower: "usage by images and ended pods", engine.EarlierGrower: "data that pods wrote earlier to hostPaths or local volumes",
 	}[g.Kind]

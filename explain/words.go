@@ -208,7 +208,7 @@ func NoVictim(d engine.Decision) string {
 	case "Forecast":
 		return "the threshold is not reached yet"
 	case engine.Measuring:
-		return "the line was crossed a moment ago, and the latest writes are being measured"
+		return "the line was crossed a moment ago: the shortage may end by itself, and the latest writes are being measured"
 	case engine.LeftToKubelet:
 		return "that is left to the kubelet, which picks the same pod as with current figures"
 	case "Spike":

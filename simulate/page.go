@@ -297,6 +297,8 @@ func sentence(events []sim.Event) string {
 		return fmt.Sprintf("evicts %s because of %s; it has %s", who, e.Detail, size)
 	case sim.PodRejected:
 		return "rejects " + who
+	case sim.PodHeld:
+		return "keeps " + who + " from starting"
 	case sim.PodAnew:
 		return fmt.Sprintf("%s is recreated", who)
 	case sim.VictimLives:
@@ -315,7 +317,7 @@ func sentence(events []sim.Event) string {
 	case sim.NotRotated:
 		return fmt.Sprintf("could not rotate the log of %s", who)
 	case sim.KubeletWaited:
-		if e.Rule == string(control.Relieved) {
+		if e.Rule == string(control.Relieved) || e.Rule == string(control.Corrected) {
 			return "the kubelet has waited " + e.Detail + ", and the shortage is over"
 		}
 		return "the kubelet has waited " + e.Detail + ", and now acts itself"

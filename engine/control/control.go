@@ -12,7 +12,7 @@
 //   - A second short filesystem is reclaimed in the same pass: evicting a pod for one disk takes
 //     minutes, and must not delay the reclaim on another.
 //   - While an eviction is in progress no other begins, but passes still decide and report.
-//   - While it is ending a shortage the kubelet waits; see [Wait]. Under [engine.Config.KubeletLag] it evicts only then.
+//   - While it is ending a shortage the kubelet waits; see [Wait]. Most pods are evicted only then.
 //   - Between passes it collects images and dead containers by the kubelet's settings.
 //
 // Like engine it has no clock and does no I/O.

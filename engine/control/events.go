@@ -29,6 +29,8 @@ type Observed struct {
 	Since time.Time
 	// KubeletWaits says that a call of the kubelet has been answered with [Waits].
 	KubeletWaits bool
+	// Wait is the state of the kubelet's calls; nil if they don't come through cleave, or may not wait.
+	Wait *Wait
 	// Err says that the node could not be observed, and nothing can be decided.
 	Err error
 }

@@ -38,6 +38,23 @@ func (c *controller) mayEvict() bool {
 	return c.settings.Evict && !c.dryRun() && !c.now.Before(c.evictions.notBefore)
 }
 
+// tooEarly says that the pass's victim has to wait for the kubelet.
+func (c *controller) tooEarly(e Observed) bool {
+	d := c.pass.record.Decision
+	switch v := d.Victim; {
+	case v == nil || !v.InPass:
+		return false
+	case c.relief.lagging:
+		return !e.KubeletWaits
+	case e.Wait != nil && !e.Wait.spent:
+		return !e.KubeletWaits || v.WithPressure && !e.Wait.endsInPressure(c.relief)
+	default: // no pass waits, so only time shows that the kubelet has seen the shortage
+		return v.WithPressure && slices.ContainsFunc(c.engine.Met, func(m engine.MetThreshold) bool {
+			return m.Threshold.Same(d.Threshold) && c.now.Sub(m.Since) < WaitLimit
+		})
+	}
+}
+
 func (c *controller) evictionMayFollow(d engine.Decision) bool {
 	return d.Victim != nil && c.mayEvict() && !c.pass.early && len(c.evictions.leaving) == 0
 }

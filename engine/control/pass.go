@@ -44,7 +44,7 @@ type pass struct {
 	record record.Record
 	// incomplete is [Observed.Incomplete].
 	incomplete string
-	// early says that a pod may go only while the kubelet waits, and it does not.
+	// early says that the victim may not go yet.
 	early   bool
 	reclaim reclaim
 	// held is [Report.Held].
@@ -90,8 +90,9 @@ func (c *controller) decide(e Observed) {
 	if c.engine = r.Next; c.config.Options.Forecast && r.Input.Summary != nil {
 		c.engine.Trend = trend.Add(r.Input.Summary.Observe(), r.Input.Now) // a forecast for the day needs more than the last second
 	}
-	c.pass = pass{stage: observing, record: r, incomplete: e.Incomplete, early: c.config.KubeletLag > 0 && !e.KubeletWaits}
+	c.pass = pass{stage: observing, record: r, incomplete: e.Incomplete}
 	c.beginRelief()
+	c.pass.early = c.tooEarly(e)
 	c.act()
 }
 
@@ -153,7 +154,7 @@ func (c *controller) reclaimed() {
 // verified decides by a second observation whether the reclaim was enough.
 func (c *controller) verified(e Observed) {
 	r := &c.pass.record
-	c.pass.early = c.config.KubeletLag > 0 && !e.KubeletWaits // it may have gone on meanwhile
+	c.pass.early = c.pass.early || c.tooEarly(e) // the kubelet may have gone on meanwhile
 	if e.Err == nil {
 		r.After = e.Input.Summary
 	}

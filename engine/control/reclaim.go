@@ -40,8 +40,8 @@ type reclaims struct {
 	measured time.Time
 	// late says that most of the last large deletion's space had not come back when it ended.
 	late bool
-	// spared says that the last plan of images has left out some that no container uses.
-	spared bool
+	// spared says that a signal's last plan of images has left out some that no container uses.
+	spared map[engine.Signal]bool
 }
 
 // foundNothing says that a source had nothing to delete a moment ago.
@@ -160,7 +160,7 @@ func (c *controller) worthPlanning(kind, before engine.Reclaim) bool {
 	switch {
 	case kind == engine.UnusedImages && before == engine.DeadContainers:
 		return slices.ContainsFunc(r.record.Steps, func(s record.Step) bool { return s.Kind == before && s.Deleted() > 0 })
-	case kind == engine.RemainingImages && (!c.reclaims.spared || r.err != nil && c.reclaims.failures < retries):
+	case kind == engine.RemainingImages && (!c.reclaims.spared[r.target.Signal] || r.err != nil && c.reclaims.failures < retries):
 		return false // what has failed may be enough when it is retried
 	}
 	if kind == engine.RemainingImages && c.dryRun() && slices.ContainsFunc(r.record.Steps, func(s record.Step) bool { return s.Images != nil && len(s.Items) > 0 }) {
@@ -204,7 +204,7 @@ func (c *controller) reclaimNext() {
 func (c *controller) reclaimPlanned(e Planned) {
 	r := &c.pass.reclaim
 	if r.target.Kind == engine.UnusedImages {
-		c.reclaims.spared = e.Step.Images != nil && len(e.Step.Images.Kept) > 0
+		c.reclaims.spared = with(c.reclaims.spared, r.target.Signal, e.Step.Images != nil && len(e.Step.Images.Kept) > 0)
 	}
 	switch left, isLeft := errors.AsType[LeftToKubeletError](e.Err); {
 	case isLeft:

@@ -2,15 +2,13 @@ package control
 
 import (
 	"cmp"
-	"errors"
-	"slices"
 	"time"
 
 	"github.com/cleave-cri/cleave/engine"
 )
 
 const (
-	// WaitLimit is how long the kubelet waits for one shortage at most.
+	// WaitLimit is how long a call of the kubelet waits at most. After that no other waits for the same shortage.
 	WaitLimit = 15 * time.Second
 	// noticeLimit is how long it waits for an idle controller's next step. One that takes longer hangs.
 	noticeLimit = 3 * time.Second
@@ -21,130 +19,31 @@ const (
 	dropLimit = time.Minute
 )
 
-// Relief is what a controller does about the shortages for which the kubelet would evict. The zero value is that of
-// a controller that does nothing.
-type Relief struct {
-	// lines are the kubelet's hard thresholds, and the soft ones whose grace has ended.
-	lines []engine.Threshold
-	// shortAt is when the last pass that found one of them met began or ended, stepAt the controller's last step.
-	shortAt, stepAt time.Time
-	// working says that space is being freed, stuck that a shortage was found that the controller can't end.
-	working, stuck bool
-	// correction is set under [engine.Config.KubeletLag].
-	correction *correction
-}
-
-// correction is what it takes to let a pass of the kubelet go on after cleave has evicted in its place.
-type correction struct {
-	// evictedAt is when the last eviction began.
-	evictedAt time.Time
-	// thresholds are all of the kubelet's. It takes a second look at them after its own deletions (REC-6), unless
-	// blind says that it has none for a short disk (REC-8).
-	thresholds []engine.Threshold
-	blind      bool
-	// ahead is what may be written until that look.
-	ahead map[engine.Signal]int64
-}
-
-// settles says that a pod was evicted during a wait, and that the kubelet's second look will find nothing more to do.
-func (c *correction) settles(since time.Time, seen engine.Observations) bool {
-	return c != nil && !c.evictedAt.Before(since) && !c.blind && !slices.ContainsFunc(c.thresholds, func(t engine.Threshold) bool {
-		o, ok := seen[t.Signal]
-		o.Available -= c.ahead[t.Signal]
-		return ok && t.StaysMet(o)
-	})
-}
-
-// noteCorrection follows the end of a pass.
-func (c *controller) noteCorrection() {
-	r, pass := &c.relief, c.pass.record
-	if c.config.KubeletLag == 0 {
-		r.correction = nil
-		return
-	}
-	if r.correction = cmp.Or(r.correction, &correction{}); len(pass.Evicted) == 0 {
-		return
-	}
-	next := correction{evictedAt: c.now, thresholds: c.config.Thresholds, ahead: map[engine.Signal]int64{}}
-	for _, a := range pass.Decision.Disks {
-		next.ahead[a.Threshold.Signal] = a.Rate * int64(staleFor/time.Second)
-		next.blind = next.blind || a.Short() && len(engine.ReclaimFor(a.Threshold.Signal, pass.Next.Layout.Layout())) == 0
-	}
-	r.correction = &next
-}
-
-// Relief says what the controller is doing about shortages.
-func (s State) Relief() Relief {
-	r := s.relief
-	r.working = r.working || s.collection.active
-	if s.paused || s.settings.DryRun {
-		r.stuck, r.correction = true, nil
-	}
-	return r
-}
-
-// Short says that the kubelet would evict for these figures.
-func (r Relief) Short(seen engine.Observations) bool {
-	return slices.ContainsFunc(r.lines, func(t engine.Threshold) bool {
-		o, ok := seen[t.Signal]
-		return ok && t.Met(o)
-	})
-}
-
-// passIsShort says that the pass in progress has found such figures.
-func (c *controller) passIsShort() bool {
-	summary := c.pass.record.Input.Summary
-	return summary != nil && c.relief.Short(summary.Observe())
-}
-
-// beginRelief follows a pass's decision. A shortage that the last pass could not end stays such until this one ends.
-func (c *controller) beginRelief() {
-	r := &c.relief
-	r.lines = slices.DeleteFunc(slices.Clone(c.config.Thresholds), func(t engine.Threshold) bool {
-		// containerfs is one of the other two, or a disk that the kubelet does not see.
-		return t.Signal == engine.ContainerFSAvailable || t.Signal == engine.ContainerFSInodesFree ||
-			!t.Hard() && !slices.ContainsFunc(c.engine.Met, func(m engine.MetThreshold) bool { return m.Acting && m.Threshold.Same(t) })
-	})
-	short := c.passIsShort()
-	if r.working, r.stuck = true, r.stuck && short && r.correction == nil; short {
-		r.shortAt = c.now
-	}
-}
-
-// endRelief concludes from a pass whether its shortage is being ended.
-func (c *controller) endRelief() {
-	p, r := c.pass, &c.relief
-	c.noteCorrection()
-	if r.working, r.stuck = false, false; !c.passIsShort() {
-		return
-	}
-	frees := func(l Leaving) bool {
-		return !l.Eviction.LeavesData() && float64(l.Eviction.GraceSeconds) < WaitLimit.Seconds()
-	}
-	d := p.record.Decision
-	deleting := p.again || p.record.Verdict != nil && p.record.Verdict.Resolved || errors.Is(p.reclaim.err, ErrOthersRemove) ||
-		p.reclaim.err != nil && c.reclaims.failures > 0 && c.reclaims.failures <= retries
-	soon := d.NoVictim == engine.Measuring || p.early && d.Victim != nil && p.incomplete == ""
-	evicting := slices.ContainsFunc(c.evictions.leaving, frees) || soon && c.mayEvict() && p.held == ""
-	r.working = deleting || evicting || d.NoVictim == "AwaitFreed" || d.AwaitedBytes > 0
-	r.stuck, r.shortAt = !r.working, c.now
-}
-
 // Wait decides about the call with which each eviction pass of the kubelet begins, ImageFsInfo. The kubelet has
 // read the available space before that call. So the call waits while a shortage is being ended, and fails once it
 // has been: the kubelet then drops the pass, and begins the next one 10 s later.
 //
-// Once a call has passed during a shortage, no other waits or fails for it. The kubelet may be deleting then, and
-// evicts if the call after that fails (REC-5).
+// A kubelet that has seen a shortage reports DiskPressure, deletes garbage, and calls again for a second look. It evicts
+// if that call fails (REC-5). So once a call has passed, the next may wait, but passes too if that is safe.
 //
-// Under [engine.Config.KubeletLag] each call may wait, since each pass may pick the wrong pod. After an eviction it
-// passes if that is safe, so that the node has DiskPressure as after one of the kubelet. The zero Wait is ready to use.
+// For [engine.Eviction.WithPressure] the kubelet has to see the shortage in its first look, and not in its second. So the pod
+// goes during the first call, which then passes. Where that is not safe, one pass is left to the kubelet.
+//
+// The zero Wait is ready to use.
 type Wait struct {
-	// since is when the first call of this shortage came; passed says that one was let through.
-	since  time.Time
-	passed bool
+	// since is when the waiting call came.
+	since time.Time
+	// passed says that a call was let through in this shortage, and spent that no other may wait for it.
+	passed, spent bool
+	// unreported says that the last pass that should have reported pressure had to be dropped.
+	unreported bool
 	// dropping is since when all calls have failed.
 	dropping time.Time
+}
+
+// endsInPressure says that the node will report DiskPressure although a pod is evicted during the present call.
+func (w Wait) endsInPressure(r Relief) bool {
+	return w.passed || !r.blind && !w.unreported
 }
 
 // Call is a call of the kubelet, and the node at this moment.
@@ -168,8 +67,10 @@ const (
 	Waits Answer = "waits"
 	// Relieved fails the call.
 	Relieved Answer = "relieved"
-	// Corrected passes it after an eviction in the kubelet's place.
+	// Corrected passes it after the end of a shortage that the kubelet has seen.
 	Corrected Answer = "corrected"
+	// Reported passes it during a shortage, so that the node reports DiskPressure.
+	Reported Answer = "reported"
 	// Unable, Urgent and TimedOut leave the shortage to the kubelet.
 	Unable   Answer = "unable"
 	Urgent   Answer = "urgent"
@@ -179,29 +80,39 @@ const (
 // Ask answers a call, and returns the Wait for the next question.
 func (w Wait) Ask(now time.Time, r Relief, call Call) (Wait, Answer) {
 	known := call.Seen != nil && r.lines != nil
-	urgent := call.Urgent || !call.Waiting && !w.dropping.IsZero() && now.Sub(w.dropping) >= dropLimit
+	call.Urgent = call.Urgent || !call.Waiting && !w.dropping.IsZero() && now.Sub(w.dropping) >= dropLimit
 	if known && !r.Short(call.Seen) {
-		if call.Waiting && r.correction.settles(w.since, call.Seen) {
-			return Wait{passed: true}, Corrected
-		}
-		stale := now.Sub(r.shortAt) < staleFor
-		if call.Waiting || stale && !w.passed && !r.stuck && !urgent {
-			return Wait{passed: w.passed, dropping: cmp.Or(w.dropping, now)}, Relieved
-		}
-		return Wait{passed: stale}, NotShort
+		return w.afterShortage(now, r, call)
 	}
 	if w.since.IsZero() {
 		w.since = now
 	}
-	// The kubelet's last eviction may have changed the ranking since the pass that found nothing to correct.
-	stuck := r.stuck && (r.correction == nil || r.shortAt.After(w.since))
+	// Each pass of a lagging kubelet may pick the wrong pod, and its last eviction may have changed the ranking.
+	spent, stuck := w.spent && !r.lagging, r.stuck && (!r.lagging || r.shortAt.After(w.since))
 	switch waited := now.Sub(w.since); {
-	case urgent:
-		return Wait{passed: true}, Urgent
-	case !known, w.passed && r.correction == nil, stuck, !r.working && min(waited, now.Sub(r.stepAt)) >= noticeLimit:
+	case call.Urgent:
+		return Wait{passed: true, spent: true}, Urgent
+	case spent, !r.working && min(waited, now.Sub(r.stepAt)) >= noticeLimit:
+		return Wait{passed: true, spent: true}, Unable
+	case !known, stuck:
 		return Wait{passed: true}, Unable
 	case waited >= WaitLimit:
-		return Wait{passed: true}, TimedOut
+		return Wait{passed: true, spent: true}, TimedOut
+	case r.wantsPressure && !r.lagging && !w.endsInPressure(r):
+		return Wait{passed: true}, Reported
 	}
 	return w, Waits
+}
+
+// afterShortage answers a call while no disk is short.
+func (w Wait) afterShortage(now time.Time, r Relief, call Call) (Wait, Answer) {
+	reports := call.Waiting && !w.since.IsZero() && !r.pressureAt.Before(w.since)
+	if call.Waiting && w.passed && r.settled(call.Seen, nil) || reports && r.settled(call.Seen, r.ahead) {
+		return Wait{passed: true}, Corrected
+	}
+	stale := now.Sub(r.shortAt) < staleFor
+	if call.Waiting || stale && !w.passed && !r.stuck && !call.Urgent {
+		return Wait{passed: w.passed, unreported: w.unreported || reports, dropping: cmp.Or(w.dropping, now)}, Relieved
+	}
+	return Wait{passed: stale, unreported: w.unreported}, NotShort
 }

@@ -152,7 +152,11 @@ func (n *node) carryOut(a control.Action) control.Event {
 	c := n.cleave
 	switch a := a.(type) {
 	case control.Observe:
-		return control.Observed{Input: n.observe(c.decider), Config: c.config, Images: c.policy, Since: c.since}
+		o := control.Observed{Input: n.observe(c.decider), Config: c.config, Images: c.policy, Since: c.since}
+		if n.callsCleave() {
+			o.KubeletWaits, o.Wait = n.kubelet.calling, new(c.wait)
+		}
+		return o
 	case control.CheckPulls:
 		pulling := slices.ContainsFunc(n.pods, func(p *pod) bool { return p.pulls != nil && !p.pulls.here })
 		return control.PullsChecked{Fit: pulling && n.pullDisk().Fits(a.Signal)}

@@ -16,6 +16,8 @@ type kubeletModel struct {
 	nextPass, nextImages int64
 	// resume continues a pass when its wait or its deletions have ended.
 	resume func()
+	// calling says that it waits for cleave.
+	calling bool
 	// waiting are evicted pods whose end it awaits, at most until waitUntil (SYN-37).
 	waiting   []*pod
 	waitUntil int64
@@ -41,35 +43,42 @@ func (n *node) runKubelet() {
 		k.nextPass = n.now + ticks(time.Second)
 	default:
 		k.waiting = nil
-		n.kubeletAsks(n.observe(k.decider))
+		n.kubeletAsks(n.observe(k.decider), n.kubeletPass)
 	}
 }
 
-// kubeletAsks is the call through cleave with which a pass begins, after it has read its figures.
-func (n *node) kubeletAsks(in engine.Input) {
+// callsCleave says that the kubelet's calls can be made to wait.
+func (n *node) callsCleave() bool {
+	return n.cleave != nil && !n.cleaveAway() && n.world.Cleave.LastResort == nil
+}
+
+// kubeletAsks is the call through cleave after it has read its figures. then gets them, and whether the
+// call has succeeded.
+func (n *node) kubeletAsks(in engine.Input, then func(in engine.Input, ok bool)) {
 	k, c, answer := n.kubelet, n.cleave, control.NotShort
 	waited := n.time().Sub(in.Now)
-	if c != nil && !n.cleaveAway() && n.world.Cleave.LastResort == nil {
+	if n.callsCleave() {
 		call := control.Call{Seen: n.poll(), Waiting: waited > 0, Urgent: k.began.Equal(in.Now)}
 		c.wait, answer = c.wait.Ask(n.time(), c.control.Relief(), call)
 	}
-	if waited > 0 && answer != control.Waits {
+	if k.calling = answer == control.Waits; k.calling {
+		k.resume, k.nextPass = func() { n.kubeletAsks(in, then) }, n.now+1
+		return
+	}
+	if waited > 0 {
 		n.event(Event{By: c.name, What: KubeletWaited, Rule: string(answer), Detail: waited.String()})
 	}
-	switch answer {
-	case control.Waits:
-		k.resume, k.nextPass = func() { n.kubeletAsks(in) }, n.now+1
-	case control.Relieved:
-		k.nextPass = n.now + ticks(engine.LongestRest)
-	default:
-		in.Now = n.time()
-		n.kubeletPass(in)
-	}
+	in.Now = n.time()
+	then(in, answer != control.Relieved)
 }
 
 // kubeletPass reclaims all that it can, and evicts a pod if that was not enough.
-func (n *node) kubeletPass(in engine.Input) {
+func (n *node) kubeletPass(in engine.Input, ok bool) {
 	k := n.kubelet
+	if !ok {
+		k.nextPass = n.now + ticks(engine.LongestRest)
+		return
+	}
 	r := record.Record{Format: record.Format, Engine: engine.Version, Decider: k.name, Config: k.config, State: k.state, Input: in}
 	r.Next, r.Decision = k.config.Sync(k.state, r.Input)
 	k.state, k.busy = r.Next, 0
@@ -81,20 +90,32 @@ func (n *node) kubeletPass(in engine.Input) {
 		r.Steps = append(r.Steps, step)
 	}
 	if k.busy > 0 {
-		k.resume, k.nextPass = func() { n.kubeletEvicts(r) }, n.now+k.busy
+		k.resume, k.nextPass = func() { n.kubeletLooksAgain(r) }, n.now+k.busy
 		return
 	}
-	n.kubeletEvicts(r)
+	n.kubeletLooksAgain(r)
 }
 
-// kubeletEvicts ends a pass after its reclaim.
+// kubeletLooksAgain finds out whether a pass's reclaim was enough, if it had one.
+func (n *node) kubeletLooksAgain(r record.Record) {
+	k := n.kubelet
+	if len(r.Decision.Reclaim) == 0 {
+		n.kubeletEvicts(r)
+		return
+	}
+	n.kubeletAsks(n.observe(k.decider), func(in engine.Input, ok bool) {
+		if r.Verdict = (&record.Verdict{}); ok {
+			r.After = in.Summary
+		}
+		r.Verdict.Resolved, r.Verdict.Still = k.config.Resolved(k.state, r.Decision, r.After)
+		n.reportSpared(k.decider, r)
+		n.kubeletEvicts(r)
+	})
+}
+
+// kubeletEvicts ends a pass.
 func (n *node) kubeletEvicts(r record.Record) {
 	k, d := n.kubelet, r.Decision
-	if len(d.Reclaim) > 0 {
-		r.After, r.Verdict = n.observe(k.decider).Summary, &record.Verdict{}
-		r.Verdict.Resolved, r.Verdict.Still = k.config.Resolved(k.state, d, r.After)
-		n.reportSpared(k.decider, r)
-	}
 	victims := d.Limits
 	if d.Victim != nil && (r.Verdict == nil || !r.Verdict.Resolved) {
 		victims = []engine.Eviction{*d.Victim}

@@ -95,6 +95,8 @@ type pod struct {
 	// starting lasts until all images are present; retry is when the pull is tried again, backOff
 	// how long after the next failure.
 	starting bool
+	// sandboxed says that it has got its sandbox, which comes before its pulls.
+	sandboxed bool
 	// pulls is the image for whose pull cleave has made room.
 	pulls *image
 	// noRoom says that the last pull found no space, and will be tried again.
@@ -286,19 +288,13 @@ func (n *node) admitPod(c scheduledPod) {
 	spec := c.spec.Spec
 	n.serial++
 	spec.UID = fmt.Sprintf("%s-%d", spec.Name, n.serial)
-	newcomer := engine.Newcomer{Critical: spec.Critical()}
-	by, rule := "", ""
-	if ok, why := n.kubelet.state.Admit(newcomer); !ok {
-		by, rule = n.kubelet.name, why
-	} else if n.cleave != nil && !newcomer.Critical && n.cleave.config.TurnedAway(n.cleave.state, spec.Owner, n.time()) != nil {
-		by, rule = n.cleave.name, "BreakStorms"
-	}
-	if by != "" {
+	spec.Pinned = spec.Pinned || strings.HasPrefix(spec.Owner, "DaemonSet ")
+	if ok, rule := n.kubelet.state.Admit(engine.Newcomer{Critical: spec.Critical()}); !ok {
 		if result.Rejections++; result.Rejections == 1 {
 			result.Harm += rejectionHarm
 		}
 		n.result.Costs.TurnedAway++
-		n.event(Event{By: by, What: PodRejected, Subject: spec.Name, Rule: rule})
+		n.event(Event{By: n.kubelet.name, What: PodRejected, Subject: spec.Name, Rule: rule})
 		n.recreate(c.spec)
 		return
 	}
@@ -326,6 +322,19 @@ func (n *node) admitPod(c scheduledPod) {
 	n.pull(p)
 }
 
+// sandbox says whether a pod has its sandbox. One that cleave holds waits on the node, and the kubelet asks again.
+func (n *node) sandbox(p *pod) bool {
+	c := n.cleave
+	p.sandboxed = p.sandboxed || c == nil || n.cleaveAway() || p.engine.Critical() || c.config.TurnedAway(c.state, p.engine.Owner, n.time()) == nil
+	if !p.sandboxed {
+		if p.retry == 0 {
+			n.event(Event{By: c.name, What: PodHeld, Subject: p.engine.Name, Rule: "BreakStorms"})
+		}
+		p.retry = n.now + ticks(10*time.Second)
+	}
+	return p.sandboxed
+}
+
 // recreate lets the pod's controller create another one.
 func (n *node) recreate(spec *Pod) {
 	if spec.Anew != nil {
@@ -336,7 +345,7 @@ func (n *node) recreate(spec *Pod) {
 // pull pulls a pod's images, one after the other, and starts it when all are present. The kubelet
 // does not check the free space first (IGC-24).
 func (n *node) pull(p *pod) {
-	if n.now < p.retry {
+	if n.now < p.retry || !n.sandbox(p) {
 		return
 	}
 	p.noRoom = false

@@ -20,6 +20,7 @@ const (
 	NotRemoved      What = "not removed"
 	PodEvicted      What = "evicted"
 	PodRejected     What = "rejected"
+	PodHeld         What = "held"
 	PodAnew         What = "made anew"
 	VictimLives     What = "victim lives"
 	HeldBack        What = "held back"

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy/admission"
 )
@@ -23,12 +25,14 @@ const (
 	// watchLag is how long a new pod's sandbox waits for the pod to become known: the kubelet's
 	// watch may be ahead of ours.
 	watchLag = time.Second
+	// passTime is how long the kubelet takes to set its conditions once its call has passed.
+	passTime = 500 * time.Millisecond
 	// evictNewTimeout bounds one call to the API server.
 	evictNewTimeout = 10 * time.Second
 )
 
-// refusedPods keeps new pods from starting whose owner's last pod was evicted a short time ago:
-// they would fill the same disk. They wait here, which costs their owner nothing but time.
+// refusedPods sends back the pods that have come between an eviction and the DiskPressure that follows it. A moment
+// later the kubelet would have rejected them.
 type refusedPods struct {
 	mu sync.Mutex
 	// answered has, by owner, the time of the last eviction after which a new pod was sent back to
@@ -42,6 +46,8 @@ type refusedPods struct {
 type newPod struct {
 	pod kube.Pod
 	why string
+	// until is the end of its hold.
+	until time.Time
 }
 
 func newRefusedPods() refusedPods {
@@ -49,17 +55,17 @@ func newRefusedPods() refusedPods {
 }
 
 // shouldReschedule says whether a refused pod is evicted, so that the scheduler may place its replacement
-// elsewhere: only if that is free for its owner, and once for each eviction since this process
-// began. A scheduler that chooses this node again would do so every time.
+// elsewhere: only if its owner counts no failure for that, and once for each eviction with pressure since this
+// process began.
 func (r *refusedPods) shouldReschedule(p *kube.Pod, gone []engine.Departure, began time.Time) bool {
-	if !p.ReplacedForFree() || p.Pinned {
+	if !p.ReplacedForFree() && !slices.ContainsFunc(p.Controllers, func(c kube.Controller) bool { return c.APIVersion == "apps/v1" }) {
 		return false
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	last := map[string]time.Time{}
 	for _, d := range gone {
-		if d.At.After(began) && d.At.After(last[d.Owner]) {
+		if d.WithPressure && d.At.After(began) && d.At.After(last[d.Owner]) {
 			last[d.Owner] = d.At
 		}
 	}
@@ -91,7 +97,7 @@ func (a *Admission) refusesPod(pod admission.Pod) string {
 	why := a.holdReason(*bar)
 	if a.refused.shouldReschedule(known, s.Engine.Gone, a.started) {
 		select {
-		case a.refused.due <- newPod{*known, why}:
+		case a.refused.due <- newPod{*known, why, bar.Until}:
 		default: // it waits here
 		}
 	}
@@ -147,7 +153,24 @@ func (a *Admission) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case n := <-a.refused.due:
-			a.evictNewPod(ctx, n)
+			if a.awaitPressure(ctx, n.until) {
+				a.evictNewPod(ctx, n)
+			}
+		}
+	}
+}
+
+// awaitPressure waits until the shortage has ended, and with it the wait of the kubelet's pass. It says whether the pod
+// is still held then.
+func (a *Admission) awaitPressure(ctx context.Context, held time.Time) bool {
+	hard := func(m engine.MetThreshold) bool { return m.Threshold.Hard() }
+	for {
+		short := slices.ContainsFunc(a.loop.Status().Engine.Met, hard)
+		if !wait.For(ctx, passTime, nil) || time.Now().After(held) || a.loop.MayAct() != nil {
+			return false
+		}
+		if !short || time.Until(held) < 2*passTime {
+			return true
 		}
 	}
 }

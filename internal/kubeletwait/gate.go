@@ -24,6 +24,9 @@ import (
 // How often a waiting call measures the filesystems, and memory and process IDs.
 const pollEvery, headroomEvery = 50 * time.Millisecond, 200 * time.Millisecond
 
+// longestSilence is more than the time between two calls of a kubelet that has evicted a pod (SYN-37).
+const longestSilence = 45 * time.Second
+
 // Parts are what a gate works with. Only Poll and Headroom may block.
 type Parts struct {
 	// Kubelet returns nil while none is known.
@@ -52,6 +55,8 @@ type Gate struct {
 	wait   control.Wait
 	caller process
 	counts Counts
+	// askedAt is when a call was last answered.
+	askedAt time.Time
 }
 
 type process struct {
@@ -64,7 +69,7 @@ func New(p Parts) *Gate {
 	g := &Gate{parts: p, counts: Counts{Results: map[string]int64{}}}
 	g.disks.read = p.Poll
 	g.headroom.read = func() (struct{}, error) { return struct{}{}, p.Headroom() }
-	for _, result := range []control.Answer{control.Relieved, control.Corrected, control.Unable, control.Urgent, control.TimedOut, Stopped, Cancelled} {
+	for _, result := range []control.Answer{control.Relieved, control.Corrected, control.Reported, control.Unable, control.Urgent, control.TimedOut, Stopped, Cancelled} {
 		g.counts.Results[string(result)] = 0
 	}
 	return g
@@ -92,6 +97,20 @@ func (g *Gate) Counts() Counts {
 	c := g.counts
 	c.Results = maps.Clone(c.Results)
 	return c
+}
+
+// Wait is [control.Observed.Wait]. It may block for as long as a measurement does.
+func (g *Gate) Wait() *control.Wait {
+	g.mu.Lock()
+	w, silence := g.wait, time.Since(g.askedAt)
+	g.mu.Unlock()
+	if silence > longestSilence {
+		return nil
+	}
+	if _, scarce := g.headroom.get(hangsAfter); scarce != nil {
+		return nil
+	}
+	return &w
 }
 
 func (g *Gate) count(change func(*Counts)) {
@@ -197,7 +216,7 @@ func (g *Gate) ask(c control.Call, checked bool) (_ control.Answer, final bool) 
 	defer g.mu.Unlock()
 	next, answer := g.wait.Ask(time.Now(), relief, c)
 	if final = checked || answer != control.Waits && answer != control.Relieved; final {
-		g.wait = next
+		g.wait, g.askedAt = next, time.Now()
 	}
 	return answer, final
 }

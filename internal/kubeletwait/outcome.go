@@ -42,7 +42,9 @@ func (o Outcome) reason() string {
 	case control.Relieved:
 		return "the disk shortage has ended"
 	case control.Corrected:
-		return "the shortage has ended after cleave stepped in; the kubelet goes on"
+		return "the shortage has ended after cleave stepped in; the kubelet goes on, and reports DiskPressure"
+	case control.Reported:
+		return "the shortage would return unless the node reports DiskPressure" + takesOver
 	case Stopped:
 		return "cleave stopped or handed over while it was freeing space"
 	case Cancelled:

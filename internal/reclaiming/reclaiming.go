@@ -178,6 +178,9 @@ func (r *Service) Observe() node.Observation {
 		o.Images = reclaim.ImagePolicy(*s)
 	}
 	o.Since, o.Config.SpareLastingData = r.files.Since(), cfg.Reclaim.SpareHostPathWriters
+	if o.Input.Summary != nil && engine.DisksShort(o.Config.Thresholds, o.Input.Summary.Observe()) {
+		o.Wait = r.waits.Wait()
+	}
 	if o.KubeletWaits = r.waits.Counts().Waiting > 0; cfg.CorrectsEvictions() {
 		o.Config.KubeletLag, o.Config.Options.OldLogs = kubeletLag, cfg.Reclaim.Enabled
 		o.Incomplete = cmp.Or(o.Incomplete, r.withoutAPIServer()) // the kubelet must not wait in vain

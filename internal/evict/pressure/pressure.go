@@ -57,7 +57,11 @@ func (tr *Tracker) Passed(r record.Record) State {
 		return p
 	}
 	seen, met := r.Input.Summary.Observe(), slices.Clip(r.Next.Met)
-	if len(r.Evicted) > 0 && !r.Evicted[0].Refusable { // a refusable one is for a met threshold, or may not take place
+	again := func(d engine.Departure) bool {
+		return d.Owner != "" && r.Decision.Victim != nil && d.Owner == r.Decision.Victim.Owner
+	}
+	// A refusable eviction may not take place, and counts only if the pod's owner has filled the disk before.
+	if len(r.Evicted) > 0 && (!r.Evicted[0].Refusable || slices.ContainsFunc(r.State.Gone, again)) {
 		met = append(met, engine.MetThreshold{Threshold: r.Decision.Threshold})
 	}
 	for _, signal := range []engine.Signal{engine.NodeFSAvailable, engine.ImageFSAvailable, engine.ContainerFSAvailable} {

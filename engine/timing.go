@@ -1,0 +1,89 @@
+package engine
+
+import "slices"
+
+// eviction says when and how a cause is evicted.
+func (p policy) eviction(g Grower, r Ranked, ranking []Ranked) Eviction {
+	t, retryAt := p.Threshold, p.Line
+	at := g.within(stopTime) // below this the disk is full before the pod has stopped
+	if g.Lasting {
+		highest, _ := Line(p.config.Thresholds, t.Signal, p.layout, p.seen)
+		line := max(p.Line, highest-p.margin())
+		at += line + min(p.Capacity/reserveShare, p.margin(), g.within(lookAhead))
+		retryAt = line + g.within(attributionTime) // with less, a successor that writes on can't be stopped in time
+	}
+	inPass := p.watched() && !g.Lasting
+	withPressure := inPass && t.Hard() && p.comesBack(r, ranking) // a soft threshold has been reported all along
+	early := at > p.Line && p.config.Options.Forecast && !withPressure
+	if early {
+		t = lineAt(t.Signal, at)
+	}
+	e := p.config.evict(r.pod, t, p.stats[r.UID], p.observed())
+	e.InPass, e.WithPressure = withPressure || inPass && !early && !p.aboutToFill(), withPressure
+	if r.pod.Pinned {
+		e.RetryAt = retryAt
+	}
+	if g.Lasting {
+		e.Subject = LastingData(t.Signal, p.layout)
+	} else {
+		e.WithinRequest = !r.Exceeds && r.Over.Sign() < 0
+	}
+	if ranking[0].UID != r.UID {
+		e.GraceSeconds = r.pod.graceWhileKubeletWaits(e.GraceSeconds)
+	}
+	return *e
+}
+
+// watched says that the kubelet evicts at the line.
+func (p policy) watched() bool {
+	signal := p.Threshold.Signal
+	return !p.Own && (p.layout.Together(signal, NodeFSAvailable) || p.layout.Together(signal, ImageFSAvailable))
+}
+
+// comesBack says that the shortage will return if the node goes on taking pods: others use up what the eviction frees,
+// other pods of the victim's owner fill the disk too, or it has returned before. The replacement of a pinned pod is held
+// in that last case, since no other node can take it.
+func (p policy) comesBack(victim Ranked, ranking []Ranked) bool {
+	sameOwner := func(owner string) bool { return owner != "" && owner == victim.pod.Owner }
+	fillsToo := func(r Ranked) bool {
+		return r.UID != victim.UID && sameOwner(r.pod.Owner) && slices.ContainsFunc(p.Causes, Grower{Kind: PodGrower, UID: r.UID}.is)
+	}
+	wentBefore := func(d Departure) bool {
+		return d.UID != victim.UID && (sameOwner(d.Owner) || p.in.Now.Sub(d.At) < p.config.TransitionPeriod)
+	}
+	return p.futile(victim, ranking) || slices.ContainsFunc(ranking, fillsToo) || !victim.pod.Pinned && slices.ContainsFunc(p.state.Gone, wentBefore)
+}
+
+// crossing is the end of the history from the last sample above the line.
+func (p policy) crossing() History {
+	return p.history.from(func(u UsageSample) bool { return u.Available >= p.Line })
+}
+
+// aboutToFill says that the disk is full, or will be before an eviction that begins any later has ended. A flood is
+// below the line before it has a rate; the write that has crossed the line may be one file, and does not count.
+func (p policy) aboutToFill() bool {
+	below := p.crossing()[1:].last(stopTime)
+	rate := max(float64(p.Rate), below.perSecond(below.lost()))
+	return float64(p.Available-p.margin()/trackedShare) < rate*EvictionLead.Seconds()
+}
+
+// unsettled says that the line was crossed a moment ago. The files may be temporary, and writes that have no owner
+// yet may be those of a larger cause. Only a victim that has crossed the line itself can be too urgent for that.
+func (p policy) unsettled() bool {
+	h := p.crossing()
+	lasted := max(p.in.Now.Sub(h[1].At), p.in.Now.Sub(p.state.since(p.Threshold, p.in.Now))) // an own line has only the history
+	young := p.Short() && h[0].Available >= p.Line && lasted < attributionTime
+	if !young || float64(p.Available) < float64(p.Rate)*stopTime.Seconds() {
+		return false
+	}
+	urgent := p.Victim != nil && (p.Victim.LeavesData() || p.aboutToFill())
+	return !urgent || !slices.ContainsFunc(h.leaders(p.in.Pods, 0), Grower{Kind: PodGrower, UID: p.Victim.UID}.is)
+}
+
+// graceWhileKubeletWaits shortens the grace period of a pod that has to end before the kubelet evicts another.
+func (p *Pod) graceWhileKubeletWaits(seconds int64) int64 {
+	if !p.serves() {
+		return min(seconds, 1) // it must not exit with 0 and count as done
+	}
+	return min(seconds, waitedGraceSeconds)
+}
