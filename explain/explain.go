@@ -27,7 +27,7 @@ func Sentences(r record.Record, pod string) []string {
 			return nil
 		}
 		_, text := departureText(r)
-		if gone.Cause == engine.CameBack || gone.Refusable && gone.Error != "" {
+		if gone.Cause == engine.CameBack || requested(gone) && !gone.Evicted() {
 			return []string{fmt.Sprintf("%s, %s: %s: %s", r.Input.Now.UTC().Format(time.RFC3339), r.Decider, name, text)}
 		}
 		return []string{fmt.Sprintf("%s, %s: %s, evicted for %s, %s", r.Input.Now.UTC().Format(time.RFC3339), r.Decider, name, gone.Cause, text)}

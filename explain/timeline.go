@@ -18,7 +18,8 @@ import (
 // Event is one event or decision.
 type Event struct {
 	At time.Time `json:"at"`
-	// What is its kind: the outcome of a decision, "collected", "reclaimed", "evicted" or "enough".
+	// What is its kind: the outcome of a decision, "collected", "reclaimed", "enough", or a stage of an eviction:
+	// "requested", "evicted", "gone" or "stays".
 	What string `json:"what"`
 	// Pod is namespace/name of the pod that it concerns, UID its UID; empty if it concerns none.
 	Pod string `json:"pod,omitempty"`
@@ -115,7 +116,7 @@ func Events(r record.Record) (out []Event) {
 	if gone := r.Departure; gone != nil {
 		what, text := departureText(r)
 		pod := gone.Namespace + "/" + gone.Name
-		if gone.Refusable && gone.Error == "" {
+		if requested(gone) && gone.Evicted() {
 			out = []Event{{At: gone.Told, What: "evicted", UID: gone.UID, Pod: pod, Text: evictedFor(gone.Cause, gone.LeavesData, gone.ExpectedBytes)}}
 		}
 		return append(out, Event{At: r.Input.Now, What: what, UID: gone.UID, Pod: pod, Text: text})
@@ -143,8 +144,12 @@ func Events(r record.Record) (out []Event) {
 	}
 	for _, gone := range r.Evicted {
 		e := Event{At: gone.At, What: "evicted", UID: gone.UID, Text: evictionText(r, gone)}
-		if gone.Refusable {
+		switch {
+		case gone.ActualBytes != nil: // a simulation records the result here, and no departure
+		case gone.Refusable:
 			e.What, e.Text = "requested", "is to be evicted unless a disruption budget forbids it"
+		case gone.Requested:
+			e.What, e.Text = "requested", "is to be evicted "+e.Text
 		}
 		for _, p := range r.Input.Pods {
 			if p.UID == gone.UID {
@@ -263,6 +268,9 @@ func evictedFor(cause engine.Cause, leavesData bool, usedBytes *int64) string {
 	return "for " + string(cause)
 }
 
+// requested says that the record of the decision has not called the pod evicted.
+func requested(gone *record.Departure) bool { return gone.Requested || gone.Refusable }
+
 // departureText says how an eviction ended.
 func departureText(r record.Record) (what, text string) {
 	gone := r.Departure
@@ -272,7 +280,10 @@ func departureText(r record.Record) (what, text string) {
 		}
 		return "turned away", "turned away before it started: its owner's last pod was evicted"
 	}
-	if gone.Refusable && gone.Error != "" {
+	if gone.Needless {
+		return "gone", "has ended anyway, so the request had no effect"
+	}
+	if requested(gone) && gone.Error != "" {
 		return "stays", "keeps running: " + gone.Error
 	}
 	after := fmt.Sprintf("after its eviction at %s", gone.Told.UTC().Format(time.RFC3339))

@@ -178,17 +178,27 @@ func TestABarredPodThatIsLeaving(t *testing.T) {
 	}
 }
 
-// An eviction that a budget may refuse is in the timeline only once it has taken place.
-func TestARefusedEvictionIsNone(t *testing.T) {
+// A pod is called evicted only once its eviction has ended it.
+func TestAFailedEvictionIsNone(t *testing.T) {
 	t.Parallel()
-	asked := record.Record{Evicted: []record.Evicted{{UID: "u1", Refusable: true}}}
-	for refusal, want := range map[string]string{"": "requested evicted gone", "its budget forbids it": "requested stays"} {
+	for name, tc := range map[string]struct {
+		end  record.Departure
+		want string
+	}{
+		"it succeeds":              {record.Departure{Requested: true}, "requested evicted gone"},
+		"it fails":                 {record.Departure{Requested: true, Error: "the API server is away"}, "requested stays"},
+		"the pod completes":        {record.Departure{Requested: true, Needless: true}, "requested gone"},
+		"a budget allows it":       {record.Departure{Refusable: true}, "requested evicted gone"},
+		"a budget refuses":         {record.Departure{Refusable: true, Error: "its budget forbids it"}, "requested stays"},
+		"an older cleave's record": {record.Departure{}, "evicted gone"},
+	} {
+		asked, ended := record.Record{Evicted: []record.Evicted{{Requested: tc.end.Requested, Refusable: tc.end.Refusable}}}, record.Record{Departure: &tc.end}
 		var got []string
-		for _, e := range append(Events(asked)[1:], Events(record.Record{Departure: &record.Departure{UID: "u1", Refusable: true, Error: refusal}})...) {
+		for _, e := range append(Events(asked)[1:], Events(ended)...) {
 			got = append(got, e.What)
 		}
-		if strings.Join(got, " ") != want {
-			t.Errorf("%q, want %s", got, want)
+		if said := Sentences(ended, "")[0]; strings.Join(got, " ") != tc.want || strings.Contains(said, "evicted") != strings.Contains(tc.want, "evicted") {
+			t.Errorf("%s: %q and %q, want %s", name, got, said, tc.want)
 		}
 	}
 }

@@ -83,7 +83,7 @@ func (c *controller) evict(pods []engine.Eviction) {
 		}
 		_, refused := c.engine.Refused[e.UID] // the kubelet asks no budget
 		l := Leaving{Eviction: e, Hard: hard || refused && c.config.KubeletLag > 0, Told: c.now, Signal: d.Threshold.Signal, HadBytes: d.UsageOf(e.UID), AvailableBytes: e.Available}
-		p.record.Evicted = append(slices.Clip(p.record.Evicted), record.Evicted{UID: e.UID, At: c.now, ExpectedBytes: l.expectedBytes(), Refusable: l.refusable()})
+		p.record.Evicted = append(slices.Clip(p.record.Evicted), record.Evicted{UID: e.UID, At: c.now, ExpectedBytes: l.expectedBytes(), Requested: true, Refusable: l.refusable()})
 		ev.leaving, c.engine = append(slices.Clip(ev.leaving), l), c.engine.Evicted(e, c.now)
 		c.do(Evict{Leaving: l, Rule: d.Rule})
 	}
@@ -110,6 +110,7 @@ func (c *controller) evictionEnded(e EvictionEnded) {
 	r, pod := c.newRecord(engine.Input{Now: c.now}), l.Eviction
 	r.Departure = &record.Departure{UID: pod.UID, Namespace: pod.Namespace, Name: pod.Name, Cause: pod.Cause, Told: l.Told, ExpectedBytes: l.expectedBytes(), ActualBytes: e.GainedBytes}
 	r.Departure.Refusable, r.Departure.Refused, r.Departure.LeavesData = l.refusable(), errors.Is(e.Err, ErrBudget), pod.LeavesData()
+	r.Departure.Requested, r.Departure.Needless = true, errors.Is(e.Err, ErrGone)
 	ev.softFailed = failed && !l.Hard
 	switch {
 	case errors.Is(e.Err, ErrBudget): // the next cause may have none

@@ -112,7 +112,7 @@ func TestGAP17_APodThatWentByItself(t *testing.T) {
 	delete(w.pods, "first")
 	w.run(20 * time.Second)
 	w.did("pod first")
-	if ends := w.departures(); len(ends) != 1 || ends[0].Departure.Error != "" || ends[0].Departure.UID != "first" {
+	if ends := w.departures(); len(ends) != 1 || ends[0].Departure.Error != "" || ends[0].Departure.Evicted() || ends[0].Departure.UID != "first" {
 		t.Errorf("recorded %+v", ends)
 	}
 }

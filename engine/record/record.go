@@ -181,7 +181,9 @@ type Evicted struct {
 	// freed; nil while unknown.
 	ExpectedBytes, ActualBytes *int64 `json:",omitempty"`
 	Error                      string `json:",omitempty"`
-	// Refusable says that a disruption budget may refuse it: it has taken place only if its [Departure] says so.
+	// Requested says that it has taken place only if its [Departure] says so.
+	Requested bool `json:",omitempty"`
+	// Refusable says that a disruption budget may refuse it. It implies Requested.
 	Refusable bool `json:",omitempty"`
 }
 
@@ -198,7 +200,12 @@ type Departure struct {
 	Error string `json:",omitempty"`
 	// Refusable is as in [Evicted], Refused says that a budget did refuse, and LeavesData is [engine.Eviction.LeavesData].
 	Refusable, Refused, LeavesData bool `json:",omitempty"`
+	// Requested is as in [Evicted]. Needless says that the pod has completed, or that something else has ended it.
+	Requested, Needless bool `json:",omitempty"`
 }
+
+// Evicted says that the eviction has ended the pod.
+func (d Departure) Evicted() bool { return d.Error == "" && !d.Needless }
 
 // ImageChoice is what images were picked from, to free space.
 type ImageChoice struct {

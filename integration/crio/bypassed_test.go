@@ -58,7 +58,7 @@ func TestEvictionBesideAnImageThatOnlyTheKubeletMayDelete(t *testing.T) {
 	cross(20)
 	testnode.Prints(ctx, t, c.node.Cleave, "no pod is evicted yet: the kubelet can end the shortage by deleting images", "status")
 	testnode.Prints(ctx, t, c.node.Cleave, "none deleted: the kubelet is restarting or does not use cleave", "timeline")
-	if s, err := c.node.Cleave.Status(ctx); err != nil || s.Reclaim.Counts.Evicted > 0 {
+	if s, err := c.node.Cleave.Status(ctx); err != nil || s.Reclaim.Counts.Evicted > 0 || len(s.Reclaim.Leaving) > 0 {
 		t.Fatalf("while the image is enough: %+v, %v", s.Reclaim, err)
 	}
 

@@ -76,7 +76,7 @@ func TestTheNodesMarkAndAFinalizer(t *testing.T) {
 		switch {
 		case err != nil:
 			return err
-		case s.Reclaim.Counts.Evicted == 0:
+		case s.Reclaim.Counts.Evicted == 0 && len(s.Reclaim.Leaving) == 0:
 			return errors.New("it has not begun")
 		case terminating.IsZero():
 			terminating = time.Now()

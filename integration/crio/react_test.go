@@ -173,9 +173,13 @@ func evictsTheFiller(t *testing.T, mode config.Mode, separate bool, by config.Ev
 		c.sparesInnocent(ctx, t)
 		return
 	}
-	if s.Reclaim.Counts.Evicted != 1 {
-		t.Errorf("cleave evicted %d pods", s.Reclaim.Counts.Evicted)
-	}
+	wait.Eventually(ctx, t, "the eviction is counted", func() error {
+		s, err := c.node.Cleave.Status(ctx)
+		if err == nil && s.Reclaim.Counts.Evicted != 1 {
+			err = fmt.Errorf("cleave evicted %d pods", s.Reclaim.Counts.Evicted)
+		}
+		return err
+	})
 	if by == config.EvictStandalone { // this method does not inform the API server
 		wait.Eventually(ctx, t, "the disk has room", func() error {
 			s, err := c.node.Cleave.Status(ctx)

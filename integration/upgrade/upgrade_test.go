@@ -262,7 +262,8 @@ func (n *rollout) known() known {
 	}
 	n.ask(&timeline, "timeline")
 	for _, e := range timeline.Events {
-		if e.What != "started" { // a process that runs now, and no stored record
+		// A start is that of a process that runs now, and no stored record. A release may show a request only as its eviction.
+		if e.What != "started" && e.What != "requested" {
 			k.recorded[fmt.Sprintf("event %s %s %s %s", e.What, e.Pod, e.UID, e.At.UTC().Format(time.RFC3339Nano))] = true
 		}
 	}

@@ -33,7 +33,7 @@ func TestAnEvictionIsAwaitedAfterARestart(t *testing.T) {
 	n.play(t, func() {
 		n.after(5*time.Second, "image a", "pod greedy")
 		n.is(engine.Pressure, "greedy")
-		if c := n.loop.Status().Counts; c.Deleted != 1 || c.GainedBytes != 1<<30 || c.ExpectedBytes != 1<<30 || c.Evicted != 1 || c.Acted != 1 || len(c.Causes) != 1 {
+		if c := n.loop.Status().Counts; c.Deleted != 1 || c.GainedBytes != 1<<30 || c.ExpectedBytes != 1<<30 || c.Evicted != 0 || c.Acted != 1 {
 			t.Errorf("counted %+v", c)
 		}
 		n.stop()
@@ -43,17 +43,21 @@ func TestAnEvictionIsAwaitedAfterARestart(t *testing.T) {
 		n.with(func() { n.holds = false })
 		n.after(time.Minute, "image a", "pod greedy", "await greedy")
 		n.is(engine.Calm)
+		if c := n.loop.Status().Counts; c.Evicted != 1 || len(c.Causes) != 1 {
+			t.Errorf("in the end it counted %+v", c)
+		}
 	})
 }
 
 // Only a pod that stays counts as a failed eviction, and not one that has ended by itself or that its budget keeps.
+// None of them counts as evicted.
 func TestFailedEvictionsAreCounted(t *testing.T) {
 	t.Parallel()
 	for err, want := range map[error]int64{errors.New("not allowed to"): 1, control.ErrGone: 0, control.ErrBudget: 0} {
 		n := &loopNode{available: 2, pods: gibs{"greedy": 30}, evictError: err}
 		n.play(t, func() {
 			n.after(0, "pod greedy")
-			if s := n.loop.Status(); s.Counts.EvictionsFailed != want || len(s.Leaving) > 0 {
+			if s := n.loop.Status(); s.Counts.EvictionsFailed != want || s.Counts.Evicted > 0 || len(s.Leaving) > 0 {
 				t.Errorf("%v: counted %+v, leaving %q", err, s.Counts, s.Leaving)
 			}
 		})

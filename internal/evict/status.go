@@ -164,12 +164,7 @@ func (l *Loop) report(report control.Report) {
 	r := report.Record
 	failed := r.Departure != nil && r.Departure.Error != "" && !r.Departure.Refused
 	l.update(func(s *Status) {
-		for _, e := range r.Evicted {
-			if !e.Refusable {
-				s.Counts.evicted(engine.Cause(r.Decision.Threshold.Signal))
-			}
-		}
-		if d := r.Departure; d != nil && d.Refusable && d.Error == "" {
+		if d := r.Departure; d != nil && d.Evicted() {
 			s.Counts.evicted(d.Cause)
 		}
 		for _, step := range r.Steps {
