@@ -95,10 +95,12 @@ func (e *Events) noEviction(d assessment.Decision, a engine.Assessment) (about, 
 	return about, explain.NoVictim(engine.Decision{Threshold: a.Threshold, Victim: a.Victim, NoVictim: a.NoVictim, Barred: a.Barred})
 }
 
-// warning is the note for a pod that fills a disk, if it is protected or its data stays; else it is empty.
+// warning is the note for a pod that fills a disk, if it is protected or its data stays; else it is empty. An idle pod
+// within its request has only what it was promised.
 func (e *Events) warning(d assessment.Decision, c assessment.Cause, by engine.Config) string {
 	filling := c.PerSecond > 0 && d.LeftSeconds != nil && (*d.LeftSeconds <= warnAhead.Seconds() || d.Available-d.Line <= warnReach*c.Grown)
-	if c.Leaving || c.Protection == "" && !c.DataStays || !d.Short && !filling {
+	entitled := c.PerSecond <= 0 && c.Protection == engine.WithinRequest && !c.DataStays
+	if c.Leaving || entitled || c.Protection == "" && !c.DataStays || !d.Short && !filling {
 		return ""
 	}
 	note := c.Text + ". The disk is short"
@@ -107,6 +109,9 @@ func (e *Events) warning(d assessment.Decision, c assessment.Cause, by engine.Co
 	}
 	if c.Protection == "" && e.evicts() && by.KubeletLag == 0 {
 		note += "; cleave evicts this pod just before that, unless a disruption budget forbids it"
+	}
+	if c.PerSecond <= 0 {
+		return note + ". Delete data or enlarge the disk. "
 	}
 	return note + ". Stop its writes, delete data or enlarge the disk. "
 }

@@ -114,3 +114,26 @@ func TestAPodIsWarnedEveryTenMinutes(t *testing.T) {
 		t.Errorf("%d warnings in an hour", sent)
 	}
 }
+
+func TestOnlyAPodThatWritesIsToldToStop(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		protection   engine.Bound
+		mibPerSecond int64
+		want         string
+	}{
+		"idle within its request":    {engine.WithinRequest, 0, ""},
+		"writing within its request": {engine.WithinRequest, 1, "Stop its writes, delete data or enlarge the disk. DISK."},
+		"idle with a high priority":  {engine.HigherPriority, 0, "Delete data or enlarge the disk. DISK."},
+	} {
+		got := ""
+		for _, e := range newEvents(true).Passed(pass(barred("Protected", tc.protection), above(-1, tc.mibPerSecond))) {
+			if e.On != nil {
+				_, got, _ = strings.Cut(e.Note, "The disk is short. ")
+			}
+		}
+		if got != tc.want {
+			t.Errorf("%s: %q, want %q", name, got, tc.want)
+		}
+	}
+}
