@@ -1,6 +1,8 @@
 package assessment
 
 import (
+	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -49,6 +51,40 @@ func TestTheLineOfAKubeletWithOneDisk(t *testing.T) {
 		facts := oneDisk()
 		if facts.Kubelet.OneDisk = one; Of(facts)[0].State != want {
 			t.Errorf("with OneDisk %t: %+v", one, Of(facts))
+		}
+	}
+}
+
+// On a disk of 100 GiB, a growth of 80 MiB is too little to be named.
+func TestReplicasGrowTogether(t *testing.T) {
+	t.Parallel()
+	const web = "Deployment shop/web"
+	little := []int64{80, 80, 80, 80, 80, 80, 80, 80}
+	for name, tc := range map[string]struct {
+		workload string
+		grownMiB []int64
+		causes   int
+		total    string
+	}{
+		"each grows a little": {web, little, 8, "all pods of Deployment shop/web by 640.0Mi"},
+		"unrelated pods":      {"", little, 0, ""},
+		"too little in all":   {web, little[:2], 0, ""},
+		"one bad replica":     {web, []int64{80, 900, 80}, 1, ""},
+	} {
+		facts := oneDisk()
+		f := &facts.Filesystems[0]
+		f.Capacity.Bytes = 100 << 30
+		for i, mib := range tc.grownMiB {
+			f.Holders = append(f.Holders, Holder{Part: history.Part{ID: strconv.Itoa(i)}, Kind: engine.PodGrower, Workload: tc.workload, Grew: &history.Growth{Bytes: mib << 20}})
+		}
+		got := Of(facts)[0].Causes
+		if len(got) != tc.causes {
+			t.Errorf("%s: %+v, want %d causes", name, got, tc.causes)
+		}
+		for _, c := range got {
+			if _, total, _ := strings.Cut(c.Text, "; "); total != tc.total {
+				t.Errorf("%s: %q, want %q", name, c.Text, tc.total)
+			}
 		}
 	}
 }

@@ -3,6 +3,7 @@ package assessment
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"time"
@@ -86,25 +87,28 @@ func (a assessor) add(c Cause) {
 	}
 }
 
-// holder is the one with an ID; zero if there is none.
-func (a assessor) holder(id string) Holder {
-	if i := slices.IndexFunc(a.fs.Holders, func(h Holder) bool { return h.ID == id }); i >= 0 {
-		return a.fs.Holders[i]
-	}
-	return Holder{}
-}
-
-// leaders are the causes of one period, by the controller's rule.
+// leaders are the causes of one period by the controller's rule, the largest first. The pods of a workload count together,
+// and those that lead its growth stand for it.
 func (a assessor) leaders(growthOf func(Holder) *history.Growth) (out []Cause) {
-	var all []engine.Grower
+	members, sums := map[string][]engine.Grower{}, map[string]engine.Grower{}
 	for _, h := range a.fs.Holders {
-		if g := growthOf(h); g.Of(a.Inodes) > 0 {
-			all = append(all, engine.Grower{UID: h.ID, Grown: g.Of(a.Inodes), Since: g.Since})
+		if g, owner := growthOf(h), cmp.Or(h.Workload, h.ID); g.Of(a.Inodes) > 0 {
+			members[owner] = append(members[owner], engine.Grower{UID: h.ID, Grown: g.Of(a.Inodes), Since: g.Since})
+			sums[owner] = engine.Grower{UID: owner, Grown: sums[owner].Grown + g.Of(a.Inodes)}
 		}
 	}
-	for _, g := range engine.Leaders(all, signalOf(nodeFS, a.Inodes), clamp.Int64(a.Capacity)) {
-		out = append(out, a.grown(a.holder(g.UID), g.Grown, g.Since))
+	signal := signalOf(nodeFS, a.Inodes)
+	for _, sum := range engine.Leaders(slices.Collect(maps.Values(sums)), signal, clamp.Int64(a.Capacity)) {
+		leading := engine.Leaders(members[sum.UID], signal, 0) // however little each has grown
+		for _, g := range leading {
+			c := a.grown(a.fs.Holder(g.UID), g.Grown, g.Since)
+			if len(leading) > 1 {
+				c.Text += fmt.Sprintf("; all pods of %s by %s", page.Name(sum.UID), a.Format(clamp.Uint64(sum.Grown)))
+			}
+			out = append(out, c)
+		}
 	}
+	slices.SortStableFunc(out, func(x, y Cause) int { return cmp.Compare(y.Grown, x.Grown) })
 	return out
 }
 

@@ -1,6 +1,8 @@
 package assessment
 
 import (
+	"slices"
+
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/internal/history"
 )
@@ -72,12 +74,22 @@ type Filesystem struct {
 	Forecast *history.Forecast
 }
 
+// Holder is the one with an ID; zero if there is none.
+func (f Filesystem) Holder(id string) Holder {
+	if i := slices.IndexFunc(f.Holders, func(h Holder) bool { return h.ID == id }); i >= 0 {
+		return f.Holders[i]
+	}
+	return Holder{}
+}
+
 // Holder is what one owner has on a filesystem.
 type Holder struct {
 	history.Part
 	Kind   engine.GrowerKind
 	Pod    Pod
 	Writer Writer
+	// Workload is a pod's topmost controller, such as "Deployment shop/web"; empty if none is known.
+	Workload string
 	// Grew is its growth within [history.Recent]; nil if that is not known.
 	Grew *history.Growth
 	// PerSecond is how fast it grew between two looks of a command.

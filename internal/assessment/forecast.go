@@ -40,7 +40,7 @@ func (a assessor) project(trend *history.Forecast) {
 	case a.decision != nil && a.PerSecond <= 0 && a.fs.At.Sub(trend.Since) < slowGrowth: // it has stopped
 	default:
 		a.Forecast, a.PerSecond = trend, float64(trend.PerHour)/3600
-		if h := a.holder(trend.GrowerID); h.ID != "" && trend.GrowerPerHour > trend.PerHour/fairShare {
+		if h := a.fs.Holder(trend.GrowerID); h.ID != "" && trend.GrowerPerHour > trend.PerHour/fairShare {
 			a.add(a.grown(h, int64(float64(trend.GrowerPerHour)*a.fs.At.Sub(trend.Since).Hours()), trend.Since))
 		}
 	}

@@ -40,13 +40,13 @@ func (a assessor) filler() Holder {
 		}
 	}
 	first := cmp.Or(a.leaders(func(h Holder) *history.Growth { return h.Grew })...)
-	fastest := a.holder(first.Owner)
+	fastest := a.fs.Holder(first.Owner)
 	threatens := first.Grown > 0 && a.Available <= a.Line+hostWriterReach*clamp.Uint64(first.Grown) && a.stillWrites(fastest, fastPause)
 	if threatens && first.Grown >= all/fairShare {
 		return fastest
 	}
-	if f := a.Forecast; f != nil && f.InSeconds < hostWriterAhead.Seconds() && f.GrowerPerHour > f.PerHour/fairShare && a.stillWrites(a.holder(f.GrowerID), slowPause) {
-		return a.holder(f.GrowerID)
+	if f := a.Forecast; f != nil && f.InSeconds < hostWriterAhead.Seconds() && f.GrowerPerHour > f.PerHour/fairShare && a.stillWrites(a.fs.Holder(f.GrowerID), slowPause) {
+		return a.fs.Holder(f.GrowerID)
 	}
 	// There is no forecast once it is short, and a slow writer may have taken days for that.
 	if used := a.Capacity - min(a.Available, a.Capacity); !threatens && a.Short() && clamp.Uint64(largest.Of(a.Inodes)) >= used/fairShare && a.stillWrites(largest, slowPause) {

@@ -58,10 +58,23 @@ func (s *State) ToAssess(holders []Holder, now time.Time) assessment.Facts {
 			if h.ID != HolderNone {
 				f.Holders[i].PerSecond = s.Rates.of(HolderID{f.Device, h.ID})
 			}
+			if h.Pod.UID != "" {
+				f.Holders[i].Workload = s.WorkloadOf(h.Pod.UID, h.Pod.Namespace, h.Pod.Name)
+			}
 		}
 		facts.Filesystems = append(facts.Filesystems, f)
 	}
 	return facts
+}
+
+// WorkloadOf names a pod's topmost controller, such as "Deployment shop/web"; empty if none is known.
+func (s *State) WorkloadOf(uid, namespace, name string) string {
+	k, ok := s.KubePods.Pod(uid, namespace, name)
+	if !ok || len(k.Pod.Controllers) == 0 {
+		return ""
+	}
+	c := k.Pod.Controllers[len(k.Pod.Controllers)-1]
+	return c.Kind + " " + namespace + "/" + c.Name
 }
 
 // ToAssess are the facts about the disk, with those of some holders that are on it.

@@ -66,13 +66,11 @@ func (s Status) PodGroups(state *node.State) (out []Group) {
 		if !slices.ContainsFunc(w.Sandboxes, func(s node.Sandbox) bool { return s.Ready }) && !slices.ContainsFunc(w.Containers, func(c node.Container) bool { return c.Running }) {
 			ended[h.UID] = "stopped pods" // after a reboot they start again
 		}
-		if k, ok := state.KubePods.Pod(h.UID, h.Namespace, h.Name); ok {
-			if k.Pod.Phase == "Succeeded" || k.Pod.Phase == "Failed" {
-				ended[h.UID] = "finished pods"
-			}
-			for _, c := range k.Pod.Controllers { // the last controls the others
-				controlled[h.UID] = "pods of " + c.Kind + " " + h.Namespace + "/" + c.Name
-			}
+		if k, ok := state.KubePods.Pod(h.UID, h.Namespace, h.Name); ok && (k.Pod.Phase == "Succeeded" || k.Pod.Phase == "Failed") {
+			ended[h.UID] = "finished pods"
+		}
+		if workload := state.WorkloadOf(h.UID, h.Namespace, h.Name); workload != "" {
+			controlled[h.UID] = "pods of " + workload
 		}
 		if stem := stemOf(h.Name); stem != h.Name {
 			alike[h.UID] = "pods " + h.Namespace + "/" + stem + "-*"
