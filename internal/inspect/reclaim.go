@@ -78,7 +78,18 @@ func (in *Inspector) Evicting(ctx context.Context, e engine.Eviction) (reason st
 			usage = in.LastUsage.Evicting(ctx, holder, signal.Resource() == engine.Inodes)
 		}
 	}
-	return s.EvictionNote(e, usage)
+	return s.EvictionNote(e, usage, in.requestBytes(e))
+}
+
+// requestBytes is the ephemeral storage that an eviction's pod requests; nil if that is unknown.
+func (in *Inspector) requestBytes(e engine.Eviction) *int64 {
+	known, ok := in.node.Pods().Pod(e.UID, e.Namespace, e.Name)
+	if !ok || len(known.Pod.Faults) > 0 {
+		return nil
+	}
+	pod := node.Pod(known.Pod, false)
+	request := pod.Request(engine.EphemeralStorage)
+	return new(request.Value())
 }
 
 // EvictionEnded implements [reclaiming.Describer].

@@ -23,11 +23,10 @@ func (s Status) Shortage(signal engine.Signal, available int64, acts bool) (text
 
 // describeDisk says how much is available on the disk of a role, and who its largest user is.
 func (s Status) describeDisk(role fsstats.Role, inodes bool, available uint64, acts bool) (text, who string) {
-	i := slices.IndexFunc(s.facts.Filesystems, func(f assessment.Filesystem) bool { return slices.Contains(f.Roles, string(role)) })
-	if i < 0 {
+	f, ok := s.factsOf(role)
+	if !ok {
 		return fmt.Sprintf("%s: %s free", role, Unit(inodes).Format(available)), ""
 	}
-	f := s.facts.Filesystems[i]
 	f.Available = history.AmountOf(available, available)
 	d := Disk{f.Disk(s.facts.Kubelet, inodes)}
 	if text = d.In(s); acts && d.Mark() != nil && !d.Short() {
@@ -37,6 +36,16 @@ func (s Status) describeDisk(role fsstats.Role, inodes bool, available uint64, a
 		who = d.publicly(h)
 	}
 	return text, who
+}
+
+// factsOf are those of the filesystem with a role.
+func (s Status) factsOf(role fsstats.Role) (_ assessment.Filesystem, ok bool) {
+	for _, f := range s.facts.Filesystems {
+		if slices.Contains(f.Roles, string(role)) {
+			return f, true
+		}
+	}
+	return assessment.Filesystem{}, false
 }
 
 // publicly describes a holder for an event of the node, which other tenants may read. Pods, their claims and their pulls
@@ -55,17 +64,21 @@ func (d Disk) publicly(h node.Holder) string {
 }
 
 // EvictionNote says why a pod is evicted. It names no other pod: the event is in this one's
-// namespace. usage is the result of [PodUsage].
-func (s Status) EvictionNote(e engine.Eviction, usage string) string {
+// namespace. usage is the result of [PodUsage], and requestBytes the pod's request, nil if that is unknown.
+func (s Status) EvictionNote(e engine.Eviction, usage string, requestBytes *int64) string {
 	signal, note := engine.Signal(e.Cause), explain.OverLimit(e)+"."
 	if what := signal.Resource(); what == engine.EphemeralStorage || what == engine.Inodes {
 		note, _ = s.Shortage(signal, e.Available, true)
+		note += s.largerCause(e, requestBytes)
 	}
 	if usage != "" {
 		note += " The pod has " + usage + "."
 	}
 	if e.LeavesData() {
 		return "Evicted by cleave: " + note + " That data stays, and the pod was evicted to stop it from writing more."
+	}
+	if requestBytes != nil && len(e.Offenders) == 0 && signal.Resource() == engine.EphemeralStorage {
+		note += " The pod requests " + page.Bytes(clamp.Uint64(*requestBytes)) + "."
 	}
 	if e.WithinRequest {
 		note += " The eviction overrode its request: evicting all less protected pods would not have made enough room."
@@ -74,4 +87,33 @@ func (s Status) EvictionNote(e engine.Eviction, usage string) string {
 		note += fmt.Sprintf(" Container %s uses %s and requests %s.", o.Name, page.Bytes(clamp.Uint64(o.Usage.Value())), page.Bytes(clamp.Uint64(o.Request.Value())))
 	}
 	return "Evicted by cleave: " + note
+}
+
+// largerCause is a sentence about the host if that has taken more room than an evicted pod, by the pod's growth and by what
+// it has above its request; else it is empty. Only a service is named: other owners may be a tenant's.
+func (s Status) largerCause(e engine.Eviction, requestBytes *int64) string {
+	signal := engine.Signal(e.Cause)
+	f, _ := s.factsOf(node.RoleOf(signal))
+	d, pod := s.Assessment.Get(f.Device, signal.Resource() == engine.Inodes), f.Holder(e.UID)
+	taken := pod.Of(d.Inodes)
+	if requestBytes != nil && !d.Inodes {
+		taken = max(taken-*requestBytes, pod.Grew.Of(d.Inodes))
+	}
+	var host assessment.Cause
+	for _, c := range d.Causes {
+		if c.Owner == e.UID {
+			taken = max(taken, c.Grown)
+		} else if c.Kind == engine.HostGrower && c.Grown > host.Grown {
+			host = c
+		}
+	}
+	switch {
+	case pod.ID == "", host.Grown <= max(taken, 0):
+		return ""
+	case host.Owner == assessment.Unowned: // it may include the latest writes of pods
+		return " There is a larger cause: " + host.Text + "."
+	case f.Holder(host.Owner).Writer == assessment.Service:
+		return " The host is a larger cause: " + host.Text + "."
+	}
+	return " The host is a larger cause: usage outside pods grew by " + d.Format(clamp.Uint64(host.Grown)) + "."
 }
