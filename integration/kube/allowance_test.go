@@ -20,8 +20,20 @@ import (
 type onKill func()
 
 func (onKill) Runs(context.Context, string) (bool, error)     { return true, nil }
+func (onKill) Succeeded(context.Context, string, string) bool { return false }
 func (onKill) Remove(context.Context, string) error           { return nil }
 func (kill onKill) Stop(context.Context, string, int64) error { kill(); return nil }
+
+// failsEvicted shows an evicted pod as failed, as its kubelet would.
+type failsEvicted struct{ *kube.Client }
+
+func (f failsEvicted) Pod(ctx context.Context, namespace, name string) (*kube.Pod, error) {
+	p, err := f.Client.Pod(ctx, namespace, name)
+	if err == nil && (p.Marked || p.Terminating) {
+		p.Phase = "Failed"
+	}
+	return p, err
+}
 
 // setStatus acts as the kubelet.
 func (c *cluster) setStatus(t *testing.T, pod, status string) *corev1.Pod {
@@ -44,10 +56,7 @@ func (c *cluster) testOneAllowance(t *testing.T) {
 			c.create(t, node.Node(), name, func(p *corev1.Pod) { p.Labels["name"], p.Spec.RestartPolicy = job, policy })
 			pod, err := node.Pod(t.Context(), "default", name)
 			must(t, err)
-			_, result := evict.New(node, evict.Options{
-				NoDirectDeletion: true, Runtime: onKill(sync.OnceFunc(killed)),
-				Accepted: func(string) { c.setStatus(t, name, `{"phase":"Failed"}`) },
-			}).Evict(t.Context(), evict.Order{Pod: *pod})
+			_, result := evict.New(failsEvicted{node}, evict.Options{NoDirectDeletion: true, Runtime: onKill(sync.OnceFunc(killed))}).Evict(t.Context(), evict.Order{Pod: *pod})
 			after, err := c.admin.CoreV1().Pods("default").Get(t.Context(), name, metav1.GetOptions{})
 			must(t, err)
 			return after, result

@@ -16,17 +16,19 @@ import (
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
 	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/evict"
 	"github.com/cleave-cri/cleave/reclaim"
 )
 
+// ErrKubeletDown says why no pod is evicted through the API server while no kubelet runs.
+var ErrKubeletDown = errors.New("the kubelet does not run, and only it ends pods")
+
 // Kubernetes is the node's kubelet and its pods; [cluster.Kubernetes] implements it.
 type Kubernetes interface {
-	// Settings and Client are nil while no kubelet, or no API server, is known.
-	Settings() *kubelet.Settings
+	// RunningKubelet is nil while no kubelet runs, Client while no API server is known.
+	RunningKubelet() *kubelet.Settings
 	Client() *kube.Client
 	Pods() kube.View
 }
@@ -36,7 +38,7 @@ type Messenger interface {
 	// Evicting returns the reason of an eviction for the pod's owner, and sends nothing. It takes a fraction
 	// of a second at most; the others must not block.
 	Evicting(ctx context.Context, e engine.Eviction) (reason string)
-	// Evicted says that the eviction has begun, Refused that the cluster does not allow it.
+	// Evicted is called as [evict.Options.Evicted] is. Refused says that the cluster does not allow the eviction.
 	Evicted(pod *kube.Pod, e engine.Eviction, reason string)
 	Refused(e engine.Eviction, why error)
 	// TurnedAway says that a new pod was evicted before it has started.
@@ -76,13 +78,13 @@ func (p *PodEvictor) Evict(ctx context.Context, e engine.Eviction, hard bool) (g
 		}
 		return nil, err
 	}
-	client, s := p.kubernetes.Client(), p.kubernetes.Settings()
-	if client == nil || s == nil {
+	client, s := p.kubernetes.Client(), p.kubernetes.RunningKubelet()
+	if client == nil {
 		return nil, errors.New("evict a pod: no API server configured")
 	}
-	if !kubeletapi.Runs(s) {
+	if s == nil {
 		// The API server would mark one pod after the other as deleted, and none would end.
-		return nil, fmt.Errorf("evict %s/%s: the kubelet (process %d) does not run, and only it ends pods", e.Namespace, e.Name, s.PID)
+		return nil, fmt.Errorf("evict %s/%s: %w", e.Namespace, e.Name, ErrKubeletDown)
 	}
 	known, ok := p.kubernetes.Pods().Pod(e.UID, e.Namespace, e.Name)
 	if !ok {
@@ -94,7 +96,7 @@ func (p *PodEvictor) Evict(ctx context.Context, e engine.Eviction, hard bool) (g
 		p.Logs.keep(ctx, e)
 	}
 	evictor := evict.New(client, evict.Options{
-		Bytes: p.bytesBack(e), Runtime: p.runtime, NoDirectDeletion: e.LeavesData(), Accepted: func(note string) { p.messenger.Evicted(known.Pod, e, note) },
+		Bytes: p.bytesBack(e), Runtime: p.runtime, NoDirectDeletion: e.LeavesData(), Evicted: func(note string) { p.messenger.Evicted(known.Pod, e, note) },
 	})
 	grace := int32(min(int64(s.EvictionMaxPodGraceSeconds.Value), max(0, e.GraceSeconds)))
 	outcome, err := evictor.Evict(ctx, evict.Order{Pod: *known.Pod, Hard: hard, MaxGraceSeconds: grace, Message: p.messenger.Evicting(ctx, e)})
@@ -104,16 +106,16 @@ func (p *PodEvictor) Evict(ctx context.Context, e engine.Eviction, hard bool) (g
 	if errors.Is(err, evict.ErrBudget) {
 		err = fmt.Errorf("%w: %w", control.ErrBudget, err)
 	}
-	if errors.Is(err, evict.ErrNotThis) {
-		err = fmt.Errorf("%w: %w", control.ErrGone, err)
-	}
 	return p.ended(e, outcome, err)
 }
 
-// ended logs a successful eviction, and returns the space that it freed if that was measured.
+// ended logs a successful eviction, and returns its results for the controller.
 func (p *PodEvictor) ended(e engine.Eviction, outcome evict.Outcome, err error) (gainedBytes *int64, _ error) {
 	if err == nil {
 		p.log.Info("pod evicted", zap.String("pod", e.Namespace+"/"+e.Name), zap.Any("outcome", outcome))
+	}
+	if errors.Is(err, evict.ErrNotThis) {
+		err = fmt.Errorf("%w: %w", control.ErrGone, err)
 	}
 	if r := outcome.Released; r != nil && r.Measured {
 		gainedBytes = new(clamp.Int64(r.Bytes))

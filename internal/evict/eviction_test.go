@@ -3,7 +3,6 @@ package evict
 import (
 	"context"
 	"errors"
-	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -91,21 +90,17 @@ type emptyCluster struct {
 	client   *kube.Client
 }
 
-func (c emptyCluster) Settings() *kubelet.Settings { return c.settings }
-func (c emptyCluster) Client() *kube.Client        { return c.client }
-func (emptyCluster) Pods() kube.View               { return kube.View{} }
+func (c emptyCluster) RunningKubelet() *kubelet.Settings { return c.settings }
+func (c emptyCluster) Client() *kube.Client              { return c.client }
+func (emptyCluster) Pods() kube.View                     { return kube.View{} }
 
 // Without a kubelet, nothing would end the containers of an evicted pod.
 func TestNoPodIsEvictedWithoutAKubelet(t *testing.T) {
 	t.Parallel()
-	ticks, err := kubelet.Reader{}.Started(os.Getpid())
-	if err != nil {
-		t.Fatal(err)
-	}
 	for want, cluster := range map[string]emptyCluster{
 		"no API server": {},
-		"does not run":  {&kubelet.Settings{PID: os.Getpid(), StartTicks: ticks + 1}, &kube.Client{}},
-		"knows no pod":  {&kubelet.Settings{PID: os.Getpid(), StartTicks: ticks}, &kube.Client{}},
+		"does not run":  {nil, &kube.Client{}},
+		"knows no pod":  {&kubelet.Settings{}, &kube.Client{}},
 	} {
 		p := &PodEvictor{kubernetes: cluster, Logs: &KeptLogs{}}
 		if _, err := p.Evict(t.Context(), engine.Eviction{UID: "1", Namespace: "shop", Name: "web"}, true); err == nil || !strings.Contains(err.Error(), want) {

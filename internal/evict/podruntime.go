@@ -1,6 +1,7 @@
 package evict
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -69,6 +70,20 @@ func (r *podRuntime) Stop(ctx context.Context, uid string, graceSeconds int64) e
 		_, err := r.containers.Runtime.StopContainer(ctx, &runtimeapi.StopContainerRequest{ContainerId: id, Timeout: graceSeconds})
 		return err
 	})
+}
+
+// Succeeded implements [evict.Runtime].
+func (r *podRuntime) Succeeded(ctx context.Context, uid, container string) bool {
+	list, err := r.list(ctx, uid, runtimeapi.ContainerState_CONTAINER_EXITED)
+	list = slices.DeleteFunc(list, func(c *runtimeapi.Container) bool { return c.GetMetadata().GetName() != container })
+	if err != nil || len(list) == 0 {
+		return false
+	}
+	latest := slices.MaxFunc(list, func(a, b *runtimeapi.Container) int {
+		return cmp.Compare(a.GetMetadata().GetAttempt(), b.GetMetadata().GetAttempt())
+	})
+	answer, err := r.containers.Runtime.ContainerStatus(ctx, &runtimeapi.ContainerStatusRequest{ContainerId: latest.GetId()})
+	return err == nil && answer.GetStatus() != nil && answer.GetStatus().GetExitCode() == 0
 }
 
 // Remove implements [evict.Runtime].

@@ -3,6 +3,8 @@ package evict
 import (
 	"context"
 	"slices"
+	"strconv"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -52,4 +54,36 @@ func TestAKilledPodDoesNotRestart(t *testing.T) {
 			t.Errorf("it is refused for ever: %s", why)
 		}
 	})
+}
+
+// exitedRuntime has an instance of the container "main" for each exit code, which is also its ID.
+type exitedRuntime struct {
+	runtimeapi.RuntimeServiceClient
+	codes []string
+}
+
+func (r exitedRuntime) ListContainers(context.Context, *runtimeapi.ListContainersRequest, ...grpc.CallOption) (*runtimeapi.ListContainersResponse, error) {
+	var out runtimeapi.ListContainersResponse
+	for i, code := range r.codes {
+		out.Containers = append(out.Containers, &runtimeapi.Container{
+			Id: code, Metadata: &runtimeapi.ContainerMetadata{Name: "main", Attempt: uint32(i)},
+			State: runtimeapi.ContainerState_CONTAINER_EXITED, Labels: map[string]string{inventory.LabelPodUID: "u"},
+		})
+	}
+	return &out, nil
+}
+
+func (exitedRuntime) ContainerStatus(_ context.Context, q *runtimeapi.ContainerStatusRequest, _ ...grpc.CallOption) (*runtimeapi.ContainerStatusResponse, error) {
+	code, err := strconv.ParseInt(q.GetContainerId(), 10, 32)
+	return &runtimeapi.ContainerStatusResponse{Status: &runtimeapi.ContainerStatus{ExitCode: int32(code)}}, err
+}
+
+func TestTheLatestInstanceOfAContainerCounts(t *testing.T) {
+	t.Parallel()
+	for codes, want := range map[string]bool{"0": true, "1 0": true, "137": false, "0 137": false, "unknown": false, "": false} {
+		r := &podRuntime{containers: &reclaim.Containers{Runtime: exitedRuntime{codes: strings.Fields(codes)}}}
+		if r.Succeeded(t.Context(), "u", "main") != want || r.Succeeded(t.Context(), "u", "other") {
+			t.Errorf("after the exit codes %q: want %t, and only for that container", codes, want)
+		}
+	}
 }

@@ -27,9 +27,9 @@ const pollEvery, headroomEvery = 50 * time.Millisecond, 200 * time.Millisecond
 // longestSilence is more than the time between two calls of a kubelet that has evicted a pod (SYN-37).
 const longestSilence = 45 * time.Second
 
-// Parts are what a gate works with. Only Poll and Headroom may block.
+// Parts are what a gate works with. Only Poll and Headroom may block for long.
 type Parts struct {
-	// Kubelet returns nil while none is known.
+	// Kubelet returns the one that runs now, also if it has just restarted; nil if none is known.
 	Kubelet func() *kubelet.Settings
 	// Relief is the controller's; zero while it does not act.
 	Relief func() control.Relief

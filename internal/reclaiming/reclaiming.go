@@ -124,7 +124,7 @@ func newService(o Options) *Service {
 	}
 	r.pulls = evict.NewPulls(cfg, r.loop, n, store, o.Runtime, reclaimer.Snapshotter(cfg), func(p pullroom.Refusal) { r.opt.Note(p.Event()) })
 	r.waits = kubeletwait.New(kubeletwait.Parts{
-		Kubelet: n.Settings, Relief: r.loop.Relief, Poll: n.Poll,
+		Kubelet: n.RunningKubelet, Relief: r.loop.Relief, Poll: n.Poll,
 		Headroom: r.headroom,
 		Ended:    func(o kubeletwait.Outcome) { r.opt.Note(o.Event()) },
 	})
@@ -172,11 +172,12 @@ func (r *Service) Poll() (*engine.Summary, error) { return r.opt.Observer.Pollin
 
 // Observe implements [evict.Node].
 func (r *Service) Observe() node.Observation {
-	cfg := r.opt.Config
+	cfg, down := r.opt.Config, r.withoutKubelet()
 	o := r.opt.Node.Observe(node.Observing{FromRuntime: cfg.Reclaim.EvictBy == config.EvictStandalone, OneDisk: r.Unwatched()})
 	if s := r.opt.Node.Settings(); s != nil {
 		o.Images = reclaim.ImagePolicy(*s)
 	}
+	o.Incomplete = cmp.Or(o.Incomplete, down)
 	o.Since, o.Config.SpareLastingData = r.files.Since(), cfg.Reclaim.SpareHostPathWriters
 	if o.Input.Summary != nil && engine.DisksShort(o.Config.Thresholds, o.Input.Summary.Observe()) {
 		o.Wait = r.waits.Wait()
@@ -186,6 +187,15 @@ func (r *Service) Observe() node.Observation {
 		o.Incomplete = cmp.Or(o.Incomplete, r.withoutAPIServer()) // the kubelet must not wait in vain
 	}
 	return o
+}
+
+// withoutKubelet says that evictions have to wait for the kubelet; empty if they need not. Attempts would fail, and their
+// back-off would outlast its restart.
+func (r *Service) withoutKubelet() string {
+	if r.evicts() && r.opt.Config.Reclaim.EvictBy != config.EvictStandalone && r.opt.Node.RunningKubelet() == nil {
+		return evict.ErrKubeletDown.Error()
+	}
+	return ""
 }
 
 // Run follows the kubelet and its pods, and reclaims and evicts, until ctx ends.

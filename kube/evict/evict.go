@@ -45,7 +45,7 @@ var (
 	// ErrProtected says that the pod is never evicted (SYN-33).
 	ErrProtected = errors.New("the pod is protected")
 	// ErrNotThis says that there is no pod with that UID (any more), whatever has its name now, or
-	// that none of its containers run.
+	// that it has ended by itself.
 	ErrNotThis = errors.New("the pod no longer exists")
 	// ErrNotTold says that a pod to wait for is not being terminated.
 	ErrNotTold = errors.New("the pod is not terminating")
@@ -160,9 +160,9 @@ type Options struct {
 	// Runtime ends pods that can complete, and all pods in a hard eviction; nil leaves that to the
 	// kubelet.
 	Runtime Runtime
-	// Accepted, unless nil, is called when Evict has begun to end the pod, with the order's message and what was
-	// overridden. It must not block.
-	Accepted func(message string)
+	// Evicted, unless nil, is called when Evict has begun to end the pod and that has not completed first, with
+	// the order's message and what was overridden. It must not block.
+	Evicted func(message string)
 }
 
 // Evictor evicts pods. It is safe for concurrent use.
@@ -185,6 +185,8 @@ type attempt struct {
 	direct string
 	// reserved says that the pod's disruption budget, if it has one, has been charged.
 	reserved bool
+	// announced says that [Options.Evicted] was called.
+	announced bool
 }
 
 func (a *attempt) accepted(way Way) {
@@ -192,8 +194,16 @@ func (a *attempt) accepted(way Way) {
 	if way == ByDeletion {
 		a.out.Why = a.direct
 	}
-	if a.o.Accepted != nil {
-		a.o.Accepted(a.order.Message)
+	if way != ByKill { // a pod that is only marked may still complete
+		a.announce()
+	}
+}
+
+// announce reports an accepted eviction, once.
+func (a *attempt) announce() {
+	if a.o.Evicted != nil && a.out.AcceptedAt != nil && !a.announced {
+		a.announced = true
+		a.o.Evicted(a.order.Message)
 	}
 }
 
@@ -217,7 +227,8 @@ func (e *Evictor) Evict(ctx context.Context, o Order) (Outcome, error) {
 }
 
 // Await is Evict for a pod that may have been evicted before: it only finishes what was begun. A pod
-// that is gone is not an error, one that is not being terminated is [ErrNotTold].
+// that is gone is not an error, one that has completed is [ErrNotThis], and one that is not being
+// terminated is [ErrNotTold].
 func (e *Evictor) Await(ctx context.Context, o Order) (Outcome, error) {
 	a := &attempt{Evictor: e, order: o, out: Outcome{GraceSeconds: o.GraceSeconds()}}
 	if err := a.check(); err != nil {
@@ -504,12 +515,16 @@ func (a *attempt) await(ctx context.Context) error {
 			last = a.finish(ctx, phase, began)
 		}
 		found, err := a.api.Pod(ctx, p.Namespace, p.Name)
-		if a.missing(err) || err == nil && found.APIUID != p.APIUID {
+		gone := a.missing(err) || err == nil && found.APIUID != p.APIUID
+		if errors.Is(last, errCompleted) || err == nil && !gone && a.completed(found) {
+			return errCompleted
+		}
+		if a.announce(); gone {
 			a.out.GoneAt = now()
 			break
 		}
 		if err == nil && ended(found) {
-			a.out.EndedAt, remove = now(), found.Terminating || a.out.Way == ByKill && found.Phase == "Failed"
+			a.out.EndedAt, remove = now(), found.Terminating || a.out.Way == ByKill
 			break
 		}
 		if err == nil {
@@ -519,6 +534,12 @@ func (a *attempt) await(ctx context.Context) error {
 			return fmt.Errorf("%w within %s: %w", ErrStays, limit, errors.Join(last, err, waitErr))
 		}
 	}
+	return a.release(ctx, remove)
+}
+
+// release waits for the bytes of a pod that has ended. With remove it removes its containers first.
+func (a *attempt) release(ctx context.Context, remove bool) error {
+	p := &a.order.Pod
 	if remove && a.o.Runtime != nil {
 		// The kubelet removes them too (CGC-4), but at times only in its next collection, a minute later.
 		_ = a.o.Runtime.Remove(ctx, p.UID) //nolint:errcheck // it may be ahead of us; Bytes reports what stays

@@ -5,10 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/kube"
 )
 
 const (
@@ -27,14 +31,22 @@ type Runtime interface {
 	// Stop stops those that run, and waits until they have exited. With 0 they get only SIGKILL,
 	// and are not restarted until the pod can have been deleted.
 	Stop(ctx context.Context, uid string, graceSeconds int64) error
+	// Succeeded says that the latest instance of one of them is known to have exited with 0.
+	Succeeded(ctx context.Context, uid, container string) bool
 	// Remove removes those that have exited, with their writable layers and logs.
 	Remove(ctx context.Context, uid string) error
 }
 
 // canComplete says whether the pod would succeed, with its work undone, if its containers exited
 // with 0. Only the kubelet can overrule that, so they are killed, and not asked to exit.
-func (a *attempt) canComplete() bool {
-	policy := a.order.Pod.RestartPolicy
+func (a *attempt) canComplete() bool { return a.completes(a.order.Pod.RestartPolicy) }
+
+// completed says that a pod has done its work. One that always restarts may also end as Succeeded, when it is deleted.
+func (a *attempt) completed(p *kube.Pod) bool {
+	return p.Phase == "Succeeded" && a.completes(p.RestartPolicy)
+}
+
+func (a *attempt) completes(policy corev1.RestartPolicy) bool {
 	return a.o.Runtime != nil && (policy == corev1.RestartPolicyNever || policy == corev1.RestartPolicyOnFailure)
 }
 
@@ -54,8 +66,21 @@ func (a *attempt) markOrKill(ctx context.Context) error {
 			}
 		}
 	}
+	return a.kill(ctx)
+}
+
+// errCompleted says that a pod has done its work before it could be killed.
+var errCompleted = fmt.Errorf("%w: it has completed", ErrNotThis)
+
+// kill kills the pod's containers. Their exit codes show whether it has completed, seconds before its phase does.
+func (a *attempt) kill(ctx context.Context) error {
+	p := &a.order.Pod
 	if err := a.o.Runtime.Stop(ctx, p.UID, 0); err != nil {
 		return fmt.Errorf("kill its containers: %w", err)
+	}
+	unfinished := func(c engine.Container) bool { return !a.o.Runtime.Succeeded(ctx, p.UID, c.Name) }
+	if len(p.Containers) > 0 && !slices.ContainsFunc(p.Containers, unfinished) {
+		return errCompleted
 	}
 	return nil
 }
@@ -94,8 +119,8 @@ func rejected(err error) bool {
 // repeated, because a container may start meanwhile.
 func (a *attempt) finish(ctx context.Context, phase string, since time.Time) error {
 	p := &a.order.Pod
-	if err := a.o.Runtime.Stop(ctx, p.UID, 0); err != nil {
-		return fmt.Errorf("kill its containers: %w", err)
+	if err := a.kill(ctx); err != nil {
+		return err
 	}
 	if phase != "Pending" || time.Since(since) < killWait {
 		return nil

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/kube"
 )
 
@@ -22,6 +23,8 @@ type fakeRuntime struct {
 	survives bool
 	// exited says that no container runs.
 	exited bool
+	// succeeded are the containers that have exited with 0.
+	succeeded []string
 	// listErr is the answer to Runs, err to Stop.
 	listErr, err error
 	// killed, unless nil, is called when its containers are killed.
@@ -45,6 +48,10 @@ func (r fakeRuntime) Stop(_ context.Context, _ string, grace int64) error {
 		r.api.pod.Phase = "Failed"
 	}
 	return r.err
+}
+
+func (r fakeRuntime) Succeeded(_ context.Context, _, container string) bool {
+	return slices.Contains(r.succeeded, container)
 }
 
 func (r fakeRuntime) Remove(context.Context, string) error {
@@ -107,7 +114,7 @@ func TestPodsThatCanComplete(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				api, runtime, now, told := tc.api, tc.runtime, tc.order.Pod, 0
 				api.pod, runtime.api = &now, &api
-				out, err := New(&api, Options{Runtime: runtime, Accepted: func(string) { told++ }}).Evict(t.Context(), tc.order)
+				out, err := New(&api, Options{Runtime: runtime, Evicted: func(string) { told++ }}).Evict(t.Context(), tc.order)
 				if calls := strings.Join(api.calls, " "); !errors.Is(err, tc.want) || out.Way != tc.way || calls != tc.calls {
 					t.Errorf("by %q after %q, %v; want by %q after %q, %v", out.Way, calls, err, tc.way, tc.calls, tc.want)
 				}
@@ -129,7 +136,7 @@ func TestAwaitFinishesAMarkedPod(t *testing.T) {
 			now.Marked, now.Phase = state == "marked", strings.Replace(state, "marked", "Running", 1)
 			api := &fakeAPI{pod: &now}
 			_, err := New(api, Options{Runtime: fakeRuntime{api: api}}).Await(t.Context(), Order{Pod: pod(), Hard: true})
-			if calls := strings.Join(api.calls, " "); calls != want || (err != nil) != (state == "Running") || err != nil && !errors.Is(err, ErrNotTold) {
+			if calls := strings.Join(api.calls, " "); calls != want || !errors.Is(err, map[string]error{"Running": ErrNotTold, "Succeeded": ErrNotThis}[state]) {
 				t.Errorf("%s: %q, %v", state, calls, err)
 			}
 		})
@@ -145,7 +152,7 @@ func TestAKilledPodIsDeletedAfterAStop(t *testing.T) {
 		now, told := order.Pod, 0
 		api := &fakeAPI{pod: &now, slow: time.Second}
 		ctx, stop := context.WithCancel(t.Context())
-		out, err := New(api, Options{Runtime: fakeRuntime{api: api, killed: stop}, Accepted: func(string) { told++ }}).Evict(ctx, order)
+		out, err := New(api, Options{Runtime: fakeRuntime{api: api, killed: stop}, Evicted: func(string) { told++ }}).Evict(ctx, order)
 		if out.Way != ByEviction || told != 1 {
 			t.Errorf("evicted by %q after %q and reported %d times: %v", out.Way, api.calls, told, err)
 		}
@@ -162,7 +169,7 @@ func TestABudgetIsHeededOrNamed(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					now, told := pod(restarts(policy)), ""
 					api := &fakeAPI{pod: &now, evictions: []error{answer}}
-					o := Options{NoDirectDeletion: heeded, Runtime: fakeRuntime{api: api}, Accepted: func(message string) { told = message }}
+					o := Options{NoDirectDeletion: heeded, Runtime: fakeRuntime{api: api}, Evicted: func(message string) { told = message }}
 					_, err := New(api, o).Evict(t.Context(), Order{Pod: now, Hard: true, Message: "Evicted."})
 					stays := heeded && answer != nil
 					touched := slices.ContainsFunc(api.calls, func(call string) bool { return call != "may" && call != "evict" })
@@ -172,5 +179,34 @@ func TestABudgetIsHeededOrNamed(t *testing.T) {
 				})
 			}
 		}
+	}
+}
+
+// A Job's pod completes just before it is killed. It keeps its object and its logs, and its owner is told of no eviction.
+func TestAPodThatCompletesMeanwhile(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		policy corev1.RestartPolicy
+		// succeeded are those of its containers a and b that exit with 0, and phase is what it has after the kill.
+		succeeded, phase, calls string
+		want                    error
+	}{
+		"Never":                    {corev1.RestartPolicyNever, "a b", "Running", "may reserve mark kill", ErrNotThis},
+		"only its phase shows it":  {corev1.RestartPolicyNever, "", "Succeeded", "may reserve mark kill", ErrNotThis},
+		"OnFailure":                {corev1.RestartPolicyOnFailure, "a b", "Running", "may may reserve kill", ErrNotThis},
+		"Never, one is killed":     {corev1.RestartPolicyNever, "a", "Failed", "may reserve mark kill remove", nil},
+		"OnFailure, one is killed": {corev1.RestartPolicyOnFailure, "a", "Running", "may may reserve kill evict remove", nil},
+		"a server exits with 0":    {corev1.RestartPolicyAlways, "a b", "", "evict stop remove remove", nil},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			now, told := pod(restarts(tc.policy)), false
+			now.Containers = []engine.Container{{Name: "a"}, {Name: "b"}}
+			api := &fakeAPI{pod: &now}
+			runtime := fakeRuntime{api: api, survives: true, succeeded: strings.Fields(tc.succeeded), killed: func() { now.Phase = tc.phase }}
+			_, err := New(api, Options{Runtime: runtime, Evicted: func(string) { told = true }}).Evict(t.Context(), Order{Pod: now, Hard: true})
+			if calls := strings.Join(api.calls, " "); !errors.Is(err, tc.want) || calls != tc.calls || told != (tc.want == nil) {
+				t.Errorf("%s: reported %t after %q: %v", name, told, calls, err)
+			}
+		})
 	}
 }

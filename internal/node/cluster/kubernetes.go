@@ -28,6 +28,8 @@ const (
 	// kubeletEarly is how often that is while none is found in the first minute: at boot the kubelet
 	// starts after cleave.
 	kubeletEarly = time.Second
+	// lookupWait is how long a caller waits for the lookup of a restarted kubelet.
+	lookupWait = 500 * time.Millisecond
 	// watchFor is how long pods that are watched on demand are still watched after the last request.
 	watchFor = 2 * time.Minute
 	// programWait is how long after connecting the first list may take if a program provides the credentials.
@@ -48,19 +50,23 @@ type Kubernetes struct {
 	settings atomic.Pointer[kubelet.Settings]
 	// found is closed once a kubelet is known, and connecting to its API server was tried.
 	found chan struct{}
+	// nextLookup is closed when the next lookup of the kubelet has ended.
+	nextLookup atomic.Pointer[chan struct{}]
 	// connection is nil while no pods are watched; failure says why, if that is not by choice.
 	connection atomic.Pointer[connection]
 	failure    atomic.Pointer[error]
 	// running is set by [Kubernetes.CheckAgainst].
 	running atomic.Pointer[func() []string]
-	// wantedAt is the time of the last request for pods; wanted wakes Run for the first.
+	// wantedAt is the time of the last request for pods; wanted wakes Run for the first, and for a lookup.
 	wantedAt atomic.Pointer[time.Time]
 	wanted   chan struct{}
 }
 
 // New returns a Kubernetes that knows nothing until it is run.
 func New(cfg config.Config, sockets []string, log *zap.Logger) *Kubernetes {
-	return &Kubernetes{cfg: cfg, sockets: sockets, log: log, found: make(chan struct{}), wanted: make(chan struct{}, 1)}
+	k := &Kubernetes{cfg: cfg, sockets: sockets, log: log, found: make(chan struct{}), wanted: make(chan struct{}, 1)}
+	k.nextLookup.Store(new(make(chan struct{})))
+	return k
 }
 
 // SetSettings sets those of a kubelet that the caller has already found. It is called before Run.
@@ -72,6 +78,24 @@ func (k *Kubernetes) Settings() *kubelet.Settings {
 		return nil
 	}
 	return k.settings.Load()
+}
+
+// RunningKubelet returns the settings of the kubelet that runs now; nil if none is known to. If the known one has ended, it
+// has its successor looked up, and waits briefly for that.
+func (k *Kubernetes) RunningKubelet() *kubelet.Settings {
+	if s := k.Settings(); s == nil || kubeletapi.Runs(s) {
+		return s
+	}
+	done := *k.nextLookup.Load()
+	wait.Wake(k.wanted)
+	select {
+	case <-done:
+	case <-time.After(lookupWait):
+	}
+	if s := k.Settings(); kubeletapi.Runs(s) {
+		return s
+	}
+	return nil
 }
 
 // Found is closed once a kubelet is known.
@@ -192,6 +216,7 @@ func (k *Kubernetes) Run(ctx context.Context, connected func(context.Context, *k
 // directly counts while none uses cleave's sockets; one that uses another runtime has other pods
 // and disks, and does not matter here.
 func (k *Kubernetes) find(ctx context.Context) error {
+	defer close(*k.nextLookup.Swap(new(make(chan struct{}))))
 	old := k.Settings()
 	alive := old != nil && kubeletapi.Runs(old)
 	if alive && k.Proxied(*old) {
