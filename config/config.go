@@ -235,6 +235,9 @@ type Reclaim struct {
 	// Evict allows cleave to evict pods through the Kubernetes API if there is nothing else to
 	// free. Default: false.
 	Evict bool
+	// StopPulls stops a pull for which the kubelet would evict pods. Garbage is deleted for pulls without it too.
+	// It has no effect without Enabled. Default: true.
+	StopPulls bool
 	// SpareHostPathWriters evicts no pod for what it writes to a hostPath or a local volume. Such an eviction
 	// frees nothing, but stops the writer while the other pods still fit. Default: false.
 	SpareHostPathWriters bool
@@ -364,7 +367,7 @@ func Default() Config {
 		Memory:      Memory{LimitBytes: 128 << 20},
 		Log:         Log{Level: "info", Format: "json"},
 		CRIO:        CRIO{NRIEndpoint: "/run/nri/nri.sock"},
-		Reclaim:     Reclaim{EvictBy: EvictByKubernetes},
+		Reclaim:     Reclaim{StopPulls: true, EvictBy: EvictByKubernetes},
 		Snapshotter: Snapshotter{
 			Database:           "/var/lib/cleave/snapshotter/metadata.db",
 			Endpoint:           "/run/cleave/snapshotter.sock",

@@ -54,6 +54,8 @@ crio:
 reclaim:
   # In mode observe it only decides and records.
   enabled: false
+  # Stop a pull for which the kubelet would evict pods. false: only delete for it.
+  # stopPulls: true
   # At the kubelet's threshold, evict the pod that has taken the room, if deleting
   # is not enough. The kubelet waits for that, at most 15 s.
   evict: false

@@ -58,6 +58,7 @@ func schema(c *Config) section {
 			{key: "enabled", value: boolValue{&c.Reclaim.Enabled}},
 			{key: "evict", value: boolValue{&c.Reclaim.Evict}},
 			{key: "evictBy", value: textValue{(*string)(&c.Reclaim.EvictBy)}},
+			{key: "stopPulls", value: boolValue{&c.Reclaim.StopPulls}, fresh: true},
 			{key: "spareHostPathWriters", value: boolValue{&c.Reclaim.SpareHostPathWriters}, fresh: true},
 			{key: "keepLogs", value: boolValue{&c.Reclaim.KeepLogs}},
 			{key: "kubeconfig", value: textValue{&c.Reclaim.Kubeconfig}},

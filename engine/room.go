@@ -1,6 +1,9 @@
 package engine
 
-import "slices"
+import (
+	"slices"
+	"strings"
+)
 
 // DisksClear says that a kubelet with these thresholds can't be acting for a disk: each has its
 // value and its minimum reclaim available. A signal that was not observed has nothing available.
@@ -35,7 +38,7 @@ func Line(kubelet []Threshold, signal Signal, layout Layout, seen Observations) 
 	return line + DefaultMargin().of(signal, seen[signal].Capacity), has
 }
 
-// PullStop is where a pull is stopped that found so much available: half a margin above the highest threshold that
+// PullStop is how far a pull may go that found so much available: to half a margin above the highest threshold that
 // is not met, of the highest hard one and the highest of all. A pull that finds less than a margin may use half
 // of it, and on a disk that is short already, half of what is left.
 func PullStop(hard, highest, margin, found int64) int64 {
@@ -49,3 +52,48 @@ func PullStop(hard, highest, margin, found int64) int64 {
 
 // AmpleBytes above the PullLine are taken to be enough for a pull, without asking for its size.
 const AmpleBytes = 32 << 30
+
+// HeldAhead is what the kubelet frees on a signal's filesystem by the evictions that come before that of a pod.
+// Pods that are measured but not listed count too: they are ending, or their rank is unknown. Images are left out.
+// outranked are the UIDs of the pods whose images the pod has the better claim to: those ahead of it with a lower
+// priority, and those of its own workload, which it may be replacing. ok is false if a fact is missing.
+func HeldAhead(in Input, s Signal, uid string) (held int64, outranked []string, ok bool) {
+	i := slices.IndexFunc(in.Pods, func(p Pod) bool { return p.UID == uid })
+	if i < 0 || in.Summary == nil || in.Layout == nil {
+		return 0, nil, false
+	}
+	o, layout, stats := Options{UnmeasuredIsZero: true}, in.Layout.WithThirdDisk(), in.Summary.podStats()
+	own := o.placed(s, layout, &in.Pods[i], stats[uid])
+	for _, r := range o.rank(s, layout, in.Pods, stats) {
+		st := stats[r.UID]
+		if delete(stats, r.UID); r.UID == uid || r.Critical {
+			continue
+		}
+		ahead := compareUsage(&r, &own) <= 0
+		if ahead && st != nil {
+			freed := Pod{Volumes: slices.DeleteFunc(slices.Clone(r.pod.Volumes), func(v Volume) bool { return !v.Kind.Ephemeral() })}
+			held += new(diskUsage(&freed, st, counted(s, layout), s.Resource())).Value()
+		}
+		if ahead && r.Priority < own.Priority || r.pod.Owner != "" && withoutRevision(r.pod.Owner) == withoutRevision(own.pod.Owner) {
+			outranked = append(outranked, r.UID)
+		}
+	}
+	for _, st := range stats {
+		switch {
+		case counted(s, layout) == 0:
+		case s.Resource() == Inodes:
+			held += st.EphemeralStorage.inodesUsed()
+		default:
+			held += st.EphemeralStorage.usedBytes()
+		}
+	}
+	return held, outranked, true
+}
+
+// withoutRevision is the same for all ReplicaSets of a Deployment, whose names differ in a hash at the end.
+func withoutRevision(owner string) string {
+	if i := strings.LastIndexAny(owner, "-/"); strings.HasPrefix(owner, "ReplicaSet ") && i >= 0 && owner[i] == '-' {
+		return owner[:i]
+	}
+	return owner
+}

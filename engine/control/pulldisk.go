@@ -14,6 +14,8 @@ type PullDisk struct {
 	Mountpoint string
 	// Downloads, Layers and Logs say what takes its space.
 	Downloads, Layers, Logs bool
+	// DiscardsDownloads says that a pull's downloads are deleted when it ends.
+	DiscardsDownloads bool
 	// Guarded says that pods suffer when it is short: they write there, or it has a threshold.
 	Guarded bool
 	// Available is what the kubelet sees. Root can write Reserved more, and deleting frees at most
@@ -90,13 +92,31 @@ func (d PullDisk) of(size PullSize) (n int64) {
 	return n
 }
 
-// line is where a pull is stopped that found so much available.
-func (d PullDisk) line(found int64) int64 {
-	if !d.Guarded {
-		return -d.Reserved
+// kept is the part of a size that is still on the disk after the pull.
+func (d PullDisk) kept(size PullSize) int64 {
+	if d.DiscardsDownloads {
+		size.DownloadBytes = 0
 	}
-	return engine.PullStop(d.Hard, d.Highest, d.Margin, found)
+	return d.of(size)
 }
 
-// room is what a pull may write that finds so much available.
-func (d PullDisk) room(found int64) int64 { return found - d.line(found) }
+// floor is where pulls are stopped that found so much available. A soft threshold stops none: the pod may be done, or
+// the room back, before the grace period ends.
+func (d PullDisk) floor(found int64) int64 {
+	if d.Hard == 0 {
+		return -d.Reserved
+	}
+	return engine.PullStop(d.Hard, d.Hard, 0, found)
+}
+
+// room is what pulls may write that find so much available.
+func (d PullDisk) room(found int64) int64 { return found - d.floor(found) }
+
+// found is the most that the disk has had available during any of these pulls.
+func (d PullDisk) found(running []Pull) int64 {
+	most := d.Available
+	for _, p := range running {
+		most = max(most, p.found[d.Signal])
+	}
+	return most
+}

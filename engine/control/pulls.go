@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -12,12 +13,12 @@ const (
 	PullRememberedFor = 30 * time.Minute
 	// smallPullBytes is the most that a pull writes which is never stopped, such as a sandbox's.
 	smallPullBytes = 4 << 20
-	// pullStopTime is how long a pull may go on writing after the poll that cancels it.
-	pullStopTime = 250 * time.Millisecond
+	// pullDeleteTime is how long pulls go on writing until a deletion has made room.
+	pullDeleteTime = 250 * time.Millisecond
 	// pullBlameShare: pulls fill a disk if they have written one part in so many of what it has lost.
 	// xfs allocates up to twice what a growing file has.
 	pullBlameShare = 3
-	// pullExhaustedFor is how long a disk is not searched again on which too little could be deleted.
+	// pullExhaustedFor is how long it counts that too little could be deleted. The disk is searched again after half of it.
 	pullExhaustedFor = 10 * time.Second
 )
 
@@ -33,14 +34,16 @@ type Pull struct {
 	Image string
 	// Exempt says that the image is pulled for a pod whose pulls are never stopped.
 	Exempt bool
+	// Priority is its pod's. Held is what less protected pods hold on each disk; see [engine.HeldAhead].
+	Priority int32
+	Held     map[engine.Signal]int64
 	// Least and Likely estimate all that it writes. Written is measured. Each is zero while unknown.
 	Least, Likely, Written PullSize
 	// Earlier is why its last try was cancelled, within [PullRememberedFor].
 	Earlier PullRefusal
 
-	// found is the most that each disk has had available since the pull began or started over, and
-	// before what it had written there by then.
-	found, before map[engine.Signal]int64
+	// found is the most that each disk has had available since the pull began or started over.
+	found map[engine.Signal]int64
 	// exhausted is when too little could last be deleted for it.
 	exhausted map[engine.Signal]time.Time
 }
@@ -53,9 +56,10 @@ func (p Pull) Saw(disks ...PullDisk) Pull {
 	return p
 }
 
-// StartOver treats the pull as if it began now, as far as one disk is concerned.
+// StartOver forgets what a disk has lost above its hard threshold. It is for when another pull has ended, whose
+// bytes would otherwise be taken for those of a pod or the host.
 func (p Pull) StartOver(d PullDisk) Pull {
-	p.found, p.before = with(p.found, d.Signal, d.Available), with(p.before, d.Signal, d.of(p.Written))
+	p.found = with(p.found, d.Signal, max(d.Available, min(p.found[d.Signal], d.Hard)))
 	return p
 }
 
@@ -63,6 +67,15 @@ func (p Pull) StartOver(d PullDisk) Pull {
 func (p Pull) Exhausted(d PullDisk, now time.Time) Pull {
 	p.exhausted = with(p.exhausted, d.Signal, now)
 	return p
+}
+
+// held is what the pull may take from less protected pods, beyond the room that it has. A retry costs no pod unless it
+// is likely to fit then.
+func (p Pull) held(d PullDisk, room int64) int64 {
+	if p.Earlier.On.Signal == d.Signal && d.kept(p.Likely) > room+p.Held[d.Signal] {
+		return 0
+	}
+	return p.Held[d.Signal]
 }
 
 // PullRefusal says that a pull does not fit on a disk. Need is the least that it takes there, and Room
@@ -73,28 +86,25 @@ type PullRefusal struct {
 }
 
 // JudgePull compares a pull with the room that it would have alone, once all is reclaimed that can be.
-// It is refused only if it can't fit. short are the indexes of the disks on which it probably does not;
-// if there are any, nothing is deleted in advance. Reclaimable matters only on disks that are short
-// without it.
+// It is refused only if it can't fit, even in the place of less protected pods. short are the indexes of the disks on
+// which it probably does not fit beside them; if there are any, nothing is deleted in advance. Reclaimable and Held
+// matter only on disks that are short without them.
 func JudgePull(p Pull, running []Pull, disks []PullDisk) (refusal *PullRefusal, short []int) {
 	if p.Likely.UnpackBytes == 0 {
 		return nil, nil // it is present
 	}
 	for i, d := range disks {
-		found, tooLittle := d.Available, int64(0)
-		for _, other := range running {
-			found = max(found, other.found[d.Signal])
-		}
-		if p.Earlier.On.Signal == d.Signal {
-			tooLittle = p.Earlier.Written
-		}
-		need := max(d.of(p.Least), tooLittle+tooLittle/10) // a retry is worth it only with clearly more room
+		found, tooLittle := d.found(running), int64(0)
 		room := max(d.room(found), d.room(found+d.Reclaimable))
-		if max(need, d.of(p.Likely)) > room {
+		if p.Earlier.On.Signal == d.Signal { // a retry gets only what the others have left
+			room, tooLittle = d.Available+d.Reclaimable-d.floor(d.Hard), p.Earlier.Written
+		}
+		need := max(d.kept(p.Least), tooLittle)
+		if max(need, d.kept(p.Likely)) > room {
 			short = append(short, i)
 		}
-		if small := tooLittle == 0 && need <= smallPullBytes; refusal == nil && need > room && !small && !p.Exempt {
-			refusal = &PullRefusal{On: d, Need: max(d.of(p.Least), tooLittle), Room: room}
+		if small := tooLittle == 0 && need <= smallPullBytes; refusal == nil && need > room+p.held(d, room) && !small && !p.Exempt {
+			refusal = &PullRefusal{On: d, Need: need, Room: max(0, room)}
 		}
 	}
 	return refusal, short
@@ -108,75 +118,118 @@ type PullVerdict struct {
 	Cancel    *PullRefusal
 	FreeBytes int64
 	FreeOn    PullDisk
-	// StartOver are the pulls that are not to blame for what the disk has lost so far.
+	// Cancels has one pull of each image whose pulls are cancelled, Cause among them.
+	Cancels map[int]PullRefusal
+	// StartOver is empty.
+	//
+	// Deprecated: pulls start over only when another one ends.
 	StartOver []int
 }
 
-// AtLine says whether the disk is below the line of any of these pulls.
+// AtLine says that the disk is so close to a threshold that garbage is deleted for these pulls.
 func (d PullDisk) AtLine(running ...Pull) bool {
-	return d.Guarded && slices.ContainsFunc(running, func(p Pull) bool { return d.Available < d.line(p.found[d.Signal]) })
+	return d.Guarded && slices.ContainsFunc(running, func(p Pull) bool {
+		return d.Available < engine.PullStop(d.Hard, d.Highest, d.Margin, p.found[d.Signal])
+	})
 }
 
-// Due says that pulls have to be measured for [WatchPulls]. busy says that space may be about to come
-// free, which is waited for down to half of the line.
-func (d PullDisk) Due(running []Pull, busy bool) bool {
-	return d.AtLine(running...) && (!busy || d.urgent(running))
-}
+// Due says that pulls have to be measured for [WatchPulls]. busy says that space is about to come free.
+func (d PullDisk) Due(running []Pull, busy bool) bool { return !busy && d.AtLine(running...) }
 
-func (d PullDisk) urgent(running []Pull) bool {
-	return slices.ContainsFunc(running, func(p Pull) bool { return d.Available-d.ahead() < d.line(p.found[d.Signal])/2 })
-}
-
-// ahead is what the disk loses until a pull has stopped.
-func (d PullDisk) ahead() int64 { return d.Speed / int64(time.Second/pullStopTime) }
-
-// WatchPulls decides for one of the disks, which is due.
+// WatchPulls decides for one of the disks, which is due. Pulls are cancelled only once they have taken it below its hard
+// threshold, and nothing more can be deleted. Its Reclaimable is what only the kubelet can delete.
 func WatchPulls(now time.Time, running []Pull, d PullDisk, disks []PullDisk) (v PullVerdict) {
-	cause, others := d.cause(running)
-	if cause >= 0 && d.AtLine(running[cause]) {
-		p := running[cause]
-		if v.Cause = cause; d.urgent(running) || now.Sub(p.exhausted[d.Signal]) < pullExhaustedFor {
-			written := d.of(p.Written)
-			v.Cancel = &PullRefusal{On: d, Need: max(d.of(p.Least), written), Room: max(0, written+d.Available-d.line(p.found[d.Signal])), Written: written}
-		} else if i := slices.IndexFunc(disks, func(d PullDisk) bool { return d.Layers }); d.Inodes() && i >= 0 {
-			v.FreeOn, v.FreeBytes = disks[i], disks[i].Margin // how many inodes a deletion frees shows only afterwards
-		} else {
-			v.FreeOn, v.FreeBytes = d, max(d.ahead()-d.Spare(), 1)
+	order := d.causes(running)
+	if len(order) == 0 {
+		return v
+	}
+	exhausted := func(within time.Duration) bool {
+		return slices.ContainsFunc(running, func(p Pull) bool { return now.Sub(p.exhausted[d.Signal]) < within })
+	}
+	if v.Cause = order[len(order)-1]; exhausted(pullExhaustedFor) {
+		v.Cancels = d.excess(running, order)
+	}
+	for _, i := range order {
+		if r, ok := v.Cancels[i]; ok {
+			v.Cause, v.Cancel = i, &r
 		}
 	}
-	for i, p := range running {
-		if v.Cancel != nil || others && d.AtLine(p) { // after a cancellation the rest go on while its space comes back
-			v.StartOver = append(v.StartOver, i)
-		}
+	switch i := slices.IndexFunc(disks, func(d PullDisk) bool { return d.Layers }); {
+	case v.Cancel != nil || exhausted(pullExhaustedFor/2):
+	case d.Inodes() && i >= 0:
+		v.FreeOn, v.FreeBytes = disks[i], disks[i].Margin // how many inodes a deletion frees shows only afterwards
+	default:
+		v.FreeOn, v.FreeBytes = d, max(d.Speed/int64(time.Second/pullDeleteTime)-d.Spare(), 1)
 	}
 	return v
 }
 
-// cause is the largest pull if pulls fill the disk, or -1. Close to the hard threshold, a pull with too
-// many files to be measured is taken for it. others says that something else fills the disk.
-func (d PullDisk) cause(running []Pull) (_ int, others bool) {
-	largest, unmeasured, written, counted := -1, -1, int64(0), map[string]bool{}
-	size := func(p Pull) int64 { return max(d.of(p.Written), d.of(p.Likely)) }
+// expected is what a pull will probably have added to the disk in the end.
+func (d PullDisk) expected(p Pull) int64 { return max(d.kept(p.Written), d.kept(p.Likely)) }
+
+// causes has one pull of each image, in the order in which they get room: exempt ones, then by priority, then the
+// smaller, then the older. It is empty if something else fills the disk. A pull with too many files to be measured is
+// taken to fill it.
+func (d PullDisk) causes(running []Pull) (order []int) {
 	for i, p := range running {
-		if p.Written.Partial && !p.Exempt {
-			unmeasured = i
-		}
-		if p.Exempt || d.of(p.Written) == 0 {
+		small := max(d.of(p.Written), d.of(p.Least)) <= smallPullBytes && !d.Inodes() || p.Written == PullSize{}
+		if small && !p.Written.Partial {
 			continue
 		}
-		if !counted[p.Image] {
-			counted[p.Image], written = true, written+d.of(p.Written)-p.before[d.Signal]
-		}
-		small := !d.Inodes() && max(d.of(p.Written), d.of(p.Least)) <= smallPullBytes
-		if !small && (largest < 0 || size(p) > size(running[largest])) {
-			largest = i
+		if same := slices.IndexFunc(order, func(j int) bool { return running[j].Image == p.Image }); same < 0 {
+			order = append(order, i)
+		} else if d.of(p.Written) > d.of(running[order[same]].Written) {
+			order[same] = i
 		}
 	}
-	switch {
-	case largest >= 0 && written*pullBlameShare >= running[largest].found[d.Signal]-d.Available:
-		return largest, false
-	case unmeasured >= 0 && d.Available-d.ahead() < d.Hard+d.Margin/4:
-		return unmeasured, false
+	written, partial := int64(0), false
+	for _, i := range order {
+		written, partial = written+d.of(running[i].Written), partial || running[i].Written.Partial
 	}
-	return -1, unmeasured < 0
+	if !partial && written*pullBlameShare < d.found(running)-d.Available {
+		return nil
+	}
+	priority := func(p Pull) int32 {
+		if p.Exempt {
+			return engine.SystemCritical
+		}
+		return p.Priority
+	}
+	slices.SortStableFunc(order, func(i, j int) int {
+		a, b := running[i], running[j]
+		return cmp.Or(cmp.Compare(priority(b), priority(a)), cmp.Compare(d.expected(a), d.expected(b)))
+	})
+	return order
+}
+
+// excess are the pulls that get no room, if together they have written more than there is. Estimates decide only how
+// many have to wait for their retry: the first to get room is judged by what it has written.
+func (d PullDisk) excess(running []Pull, order []int) (out map[int]PullRefusal) {
+	room, taken := d.Available+d.Reclaimable-d.floor(d.found(running)), int64(0)
+	for _, i := range order {
+		room, taken = room+d.of(running[i].Written), taken+d.kept(running[i].Written)
+	}
+	if d.Hard == 0 || taken <= room {
+		return nil
+	}
+	first := true
+	for _, i := range order {
+		p := running[i]
+		written, need := d.kept(p.Written), d.expected(p)
+		if first {
+			need = written
+		}
+		if p.Exempt || need == 0 && !p.Written.Partial || need <= room+p.held(d, room) {
+			room, first = room-d.expected(p), false
+		} else {
+			out = with(out, i, PullRefusal{On: d, Need: max(d.kept(p.Least), written), Room: max(0, room), Written: written})
+		}
+	}
+	return out
+}
+
+// ByPulls is the relief while a shortage that pulls have caused is being ended, which happens outside of [Step].
+func (r Relief) ByPulls() Relief {
+	r.working, r.stuck = true, false
+	return r
 }

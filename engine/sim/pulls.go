@@ -24,25 +24,63 @@ func (n *node) guard(p *pod, img *image) pullState {
 	img.pull.Image, img.pull.Exempt, img.pull.Written.UnpackBytes = img.spec.Name, img.pull.Exempt || p.engine.Critical(), img.partial.bytes+next
 	images, pulls := n.running(img)
 	d.Available, d.Speed = d.Available-next, int64(len(pulls))*n.world.PullBytesPerSecond
-	if coming, _ := n.imagefs().onItsWay(); !d.Due(pulls, n.cleave.answer != nil || coming > 0) {
-		return pullDone
+	if coming, _ := n.imagefs().onItsWay(); d.Due(pulls, n.cleave.answer != nil || coming > 0) {
+		for _, other := range n.pods {
+			if i := n.awaited(other); slices.Contains(images, i) {
+				n.notePod(other, i)
+			}
+		}
+		if r := n.watchPull(img, d); r != nil {
+			img.partial.clear(n.now)
+			img.pull.Earlier, img.cancelled = *r, n.time()
+			return n.refuse(img, r)
+		}
 	}
-	v := control.WatchPulls(n.time(), pulls, d, nil)
-	if v.Cancel != nil && images[v.Cause] != img {
-		return pullDone // that pull is cancelled in its own turn
-	}
-	for _, i := range v.StartOver {
-		images[i].pull = pulls[i].StartOver(d)
-	}
-	if v.Cancel != nil {
-		img.partial.clear(n.now)
-		img.pull.Earlier, img.cancelled = *v.Cancel, n.time()
-		return n.refuse(img, v.Cancel)
-	}
-	if n.makeRoom(v.FreeOn, v.FreeBytes) < v.FreeBytes {
-		images[v.Cause].pull = pulls[v.Cause].Exhausted(d, n.time())
+	if next == n.missing(img) { // it ends in this tick
+		for _, other := range images {
+			other.pull = other.pull.StartOver(d)
+		}
 	}
 	return pullDone
+}
+
+// watchPull deletes for the running pulls, and says why that of an image is cancelled; nil if it is not. Each is
+// cancelled in its own turn.
+func (n *node) watchPull(img *image, d control.PullDisk) *control.PullRefusal {
+	images, pulls := n.running(img)
+	v := control.WatchPulls(n.time(), pulls, d, nil)
+	if freed := n.makeRoom(v.FreeOn, v.FreeBytes); freed < v.FreeBytes {
+		pulls[v.Cause] = pulls[v.Cause].Exhausted(d, n.time())
+		images[v.Cause].pull, d.Reclaimable = pulls[v.Cause], freed
+		v = control.WatchPulls(n.time(), pulls, d, nil)
+	}
+	if r, ok := v.Cancels[slices.Index(images, img)]; ok {
+		return &r
+	}
+	return nil
+}
+
+// awaited is the image that a pod waits for; nil if there is none.
+func (n *node) awaited(p *pod) *image {
+	for i := range p.spec.Containers {
+		if img := n.images[p.spec.Containers[i].Image]; p.starting && p.alive() && !img.here {
+			return img
+		}
+	}
+	return nil
+}
+
+// notePod gives an image's pull the claims of a pod that waits for it.
+func (n *node) notePod(p *pod, img *image) {
+	const signal = engine.ImageFSAvailable
+	held, outranked, ok := engine.HeldAhead(n.observe(n.cleave.decider), signal, p.engine.UID)
+	for other, bytes := range n.exclusiveImages() {
+		if slices.Contains(outranked, other.engine.UID) {
+			held += bytes
+		}
+	}
+	img.pull.Exempt, img.pull.Priority = img.pull.Exempt || !ok, max(img.pull.Priority, *cmp.Or(p.engine.Priority, new(int32)))
+	img.pull.Held = map[engine.Signal]int64{signal: max(held, img.pull.Held[signal])}
 }
 
 // beginPull has a pull judged, and makes room if its size is known beforehand. The estimate is exact.
@@ -55,6 +93,7 @@ func (n *node) beginPull(p *pod, img *image) pullState {
 	_, pulls := n.running(img)
 	if _, short := control.JudgePull(img.pull, pulls, []control.PullDisk{d}); short != nil {
 		d.Reclaimable = coming + n.reclaimable(d)
+		n.notePod(p, img)
 	}
 	refusal, short := control.JudgePull(img.pull, pulls, []control.PullDisk{d})
 	all := []*image{img}

@@ -138,7 +138,7 @@ func start(t *testing.T, program string) *rollout {
 		Runtime: func(o *runtime.Options, disks map[string]*disk.Disk) { o.Root = disks["images"].Path() + "/containerd" },
 		Configure: func(c *config.Config, disks map[string]*disk.Disk) {
 			c.Filesystems.NodeFS, c.Filesystems.Logs = disks["containers"].Path()+"/kubelet", disks["containers"].Path()+"/pods"
-			c.Reclaim = config.Reclaim{Enabled: true, Evict: true, EvictBy: config.EvictByKubernetes, KeepLogs: true}
+			c.Reclaim = config.Reclaim{Enabled: true, StopPulls: true, Evict: true, EvictBy: config.EvictByKubernetes, KeepLogs: true}
 		},
 		Before: n.startKubelet,
 	})

@@ -16,7 +16,6 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/garbage"
-	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/evict/pullroom"
@@ -51,6 +50,8 @@ type Pulls struct {
 type contentRoot struct {
 	path string
 	at   time.Time
+	// discards is [control.PullDisk.DiscardsDownloads].
+	discards bool
 }
 
 // NewPulls returns Pulls that delete with a loop, and tells the loop of them. They ask registries only
@@ -60,8 +61,8 @@ func NewPulls(cfg config.Config, loop *Loop, n node.Live, pictures reclaim.Pictu
 	p := &Pulls{loop: loop, node: n, pictures: pictures, store: snapshot.NewStore(runtime, namespace), namespace: namespace, snapshotter: snapshotter}
 	parts := pullroom.Parts{
 		Acts:   func() bool { return loop.MayAct() == nil || p.draining.Load() },
-		Exempt: func(pod *runtimeapi.PodSandboxConfig) bool { return exempt(n.Pods(), pod) },
-		Disks:  p.disks, Estimator: p.estimator, Runtime: p.store, Reclaimable: p.reclaimable, Free: p.free, Refused: refused, Log: loop.Log,
+		Exempt: func(pod *runtimeapi.PodSandboxConfig) bool { return !cfg.Reclaim.StopPulls || exempt(n.Pods(), pod) },
+		Claim:  p.claim, Disks: p.disks, Estimator: p.estimator, Runtime: p.store, Reclaimable: p.reclaimable, Free: p.free, Refused: refused, Log: loop.Log,
 	}
 	if cfg.Images.RoomBeforePull {
 		p.registry, parts.Layers = registry.New(), p.layers
@@ -92,6 +93,41 @@ func exempt(pods kube.View, pod *runtimeapi.PodSandboxConfig) bool {
 	return !ok || known.Pod.Protected() != ""
 }
 
+// Relief is the loop's, which knows nothing of pulls that are being stopped. It does not block.
+func (p *Pulls) Relief() control.Relief {
+	if p.Relieving() {
+		return p.loop.Relief().ByPulls()
+	}
+	return p.loop.Relief()
+}
+
+// claim is [pullroom.Parts.Claim]. A pull for no pod has none.
+func (p *Pulls) claim(ctx context.Context, pod *runtimeapi.PodSandboxConfig, on control.PullDisk) (c pullroom.Claim, _ error) {
+	uid := pod.GetMetadata().GetUid()
+	if uid == "" {
+		return c, nil
+	}
+	o := p.loop.Node.Observe()
+	held, outranked, ok := engine.HeldAhead(o.Input, on.Signal, uid)
+	if o.Err != nil || !ok || o.Incomplete != "" {
+		return c, cmp.Or(o.Err, errors.New(cmp.Or(o.Incomplete, "the pod is not ranked")))
+	}
+	own := o.Input.Pods[slices.IndexFunc(o.Input.Pods, func(p engine.Pod) bool { return p.UID == uid })]
+	if c = (pullroom.Claim{Priority: *cmp.Or(own.Priority, new(int32)), Held: held}); len(outranked) == 0 {
+		return c, nil
+	}
+	w, going := p.node.State().Workloads, map[string]bool{}
+	for _, s := range w.Sandboxes {
+		going[s.ID] = slices.Contains(outranked, s.UID)
+	}
+	for _, container := range w.Containers {
+		going[container.ID] = going[container.SandboxID]
+	}
+	images, err := p.imagesOf(ctx, going, on)
+	c.Held += images
+	return c, err
+}
+
 func (p *Pulls) layers(ctx context.Context, r *runtimeapi.PullImageRequest) ([]inventory.PullLayer, error) {
 	folders, environ, err := mirrors.Of(ctx, p.store)
 	if err != nil {
@@ -117,7 +153,8 @@ func (p *Pulls) contentStore(ctx context.Context) (fsstats.Filesystem, error) {
 		if err != nil || path == "" {
 			return fsstats.Filesystem{}, cmp.Or(err, errors.New("containerd does not say where its content store is"))
 		}
-		root = &contentRoot{path, time.Now()}
+		discards, err := mirrors.DiscardsLayers(ctx, p.store)
+		root = &contentRoot{path, time.Now(), discards || err != nil} // in doubt a pull has more room
 		p.contentRoot.Store(root)
 	}
 	return p.node.FilesystemOf(root.path)
@@ -142,6 +179,7 @@ func (p *Pulls) disks(ctx context.Context) (out []control.PullDisk, _ error) {
 	seen := now.Observe()
 	disk := func(signal engine.Signal, f fsstats.Filesystem) control.PullDisk {
 		d := control.NewPullDisk(state.Kubelet.Thresholds, signal, detected.WithThirdDisk(), seen, p.node.Has(signal, fsstats.Logs))
+		d.DiscardsDownloads = p.contentRoot.Load().discards
 		if d.Mountpoint = f.Mountpoint; !d.Inodes() {
 			d.Downloads, d.Reserved = f.Device == content.Device, clamp.Int64(f.FreeBytes)-clamp.Int64(f.AvailableBytes)
 		}
@@ -194,37 +232,49 @@ func (p *Pulls) reclaimable(ctx context.Context, on control.PullDisk) (bytes int
 		if t.Kind != engine.DeadContainers || len(step.Items) == 0 {
 			continue
 		}
-		f, err := p.node.Filesystem(on.Signal)
+		dead := map[string]bool{}
+		for _, i := range step.Items {
+			dead[i.ID] = true
+		}
+		images, err := p.imagesOf(ctx, dead, on) // no plan has them until the containers are gone
 		if err != nil {
 			return 0, err
 		}
-		picture, err := p.pictures.Picture(ctx, 0, nil)
-		if err != nil {
-			return 0, err
-		}
-		bytes += heldByDead(picture.Images, step.Items, f.Device.String())
+		bytes += images
 	}
 	return bytes, nil
 }
 
-// heldByDead is what the images take on a filesystem that only these dead containers use. No plan has them
-// until the containers are gone.
-func heldByDead(images []inventory.Image, dead []record.Item, filesystem string) (bytes int64) {
-	lives := func(u inventory.User) bool {
-		return !slices.ContainsFunc(dead, func(i record.Item) bool { return i.ID == u.ID })
+// imagesOf is what the images take on a disk that only these containers use.
+func (p *Pulls) imagesOf(ctx context.Context, containers map[string]bool, on control.PullDisk) (int64, error) {
+	f, err := p.node.Filesystem(on.Signal)
+	if err != nil {
+		return 0, err
 	}
-	for _, image := range images {
-		if len(image.Users) > 0 && !image.Pinned && !slices.ContainsFunc(image.Users, lives) {
-			bytes += image.Nominal.On(filesystem).Bytes
-		}
+	picture, err := p.pictures.Picture(ctx, 0, nil)
+	if err != nil {
+		return 0, err
 	}
-	return bytes
+	bytes, inodes := heldBy(picture.Images, containers, f.Device.String())
+	if on.Inodes() {
+		return inodes, nil
+	}
+	return bytes, nil
 }
 
-// free is [pullroom.Parts.Free]. It fails, so that the pull goes on, as long as the kubelet can make up
-// for what the disk lacks.
-func (p *Pulls) free(ctx context.Context, on control.PullDisk, needBytes int64, why string) (bytes int64, _ error) {
-	var leftBytes int64
+// heldBy sums the images on a filesystem that only these containers use.
+func heldBy(images []inventory.Image, containers map[string]bool, filesystem string) (bytes, inodes int64) {
+	stays := func(u inventory.User) bool { return !containers[u.ID] }
+	for _, image := range images {
+		if f := image.Nominal.On(filesystem); len(image.Users) > 0 && !image.Pinned && !slices.ContainsFunc(image.Users, stays) {
+			bytes, inodes = bytes+f.Bytes, inodes+f.Inodes
+		}
+	}
+	return bytes, inodes
+}
+
+// free is [pullroom.Parts.Free].
+func (p *Pulls) free(ctx context.Context, on control.PullDisk, needBytes int64, why string) (bytes, leftBytes int64, _ error) {
 	for _, t := range on.Targets() {
 		if t.NeedBytes = needBytes - bytes; t.NeedBytes <= 0 {
 			break
@@ -233,7 +283,7 @@ func (p *Pulls) free(ctx context.Context, on control.PullDisk, needBytes int64, 
 		if left, ok := leftToKubelet(err); ok {
 			leftBytes = left
 		} else if err != nil && !errors.Is(err, ErrNotActing) { // a retry within seconds would not help
-			return bytes, err
+			return bytes, 0, err
 		}
 		for _, i := range step.Items {
 			if i.ActualBytes != nil {
@@ -244,8 +294,5 @@ func (p *Pulls) free(ctx context.Context, on control.PullDisk, needBytes int64, 
 			p.pictures.Forget(ctx) // images may have lost their users
 		}
 	}
-	if bytes < needBytes && leftBytes > 0 && on.Spare()+bytes+leftBytes >= 0 {
-		return bytes, control.ErrTooEarly
-	}
-	return bytes, nil
+	return bytes, leftBytes, nil
 }

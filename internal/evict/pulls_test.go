@@ -1,7 +1,6 @@
 package evict
 
 import (
-	"errors"
 	"testing"
 	"time"
 
@@ -10,7 +9,6 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/garbage"
-	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
@@ -35,21 +33,19 @@ func TestHeldByDead(t *testing.T) {
 	}
 	dead, running := inventory.User{ID: "dead"}, inventory.User{ID: "running"}
 	images := []inventory.Image{image(1, false, dead), image(2, false, dead, running), image(4, true, dead), image(8, false)}
-	if got := heldByDead(images, []record.Item{{ID: "dead"}}, "8:1"); got != 1 {
+	if got, _ := heldBy(images, map[string]bool{"dead": true}, "8:1"); got != 1 {
 		t.Errorf("%d bytes, want 1", got)
 	}
 }
 
-// After a start only the kubelet may delete images. A pull that has taken 100 bytes too many goes on if
-// it is sure to free that much, which free says with an error.
+// After a start only the kubelet may delete images.
 func TestImagesLeftToTheKubeletAreRoomForAPull(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
-		images int64
-		goesOn bool
+		images  int64
+		unknown bool
 	}{
-		"enough":          {100, true},
-		"too little":      {99, false},
+		"of known size":   {100, false},
 		"of unknown size": {garbage.Everything, true},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -59,10 +55,10 @@ func TestImagesLeftToTheKubeletAreRoomForAPull(t *testing.T) {
 			n.play(t, func() {
 				p, on := &Pulls{loop: n.loop}, control.PullDisk{Signal: engine.ImageFSAvailable, Available: 900, Highest: 1000}
 				room, err := p.reclaimable(n.t.Context(), on)
-				if unknown := tc.images == garbage.Everything; unknown != (err != nil) || !unknown && room != tc.images {
+				if tc.unknown != (err != nil) || !tc.unknown && room != tc.images {
 					t.Errorf("%d bytes are reclaimable: %v", room, err)
 				}
-				if freed, err := p.free(n.t.Context(), on, 150, ""); freed != 0 || errors.Is(err, control.ErrTooEarly) != tc.goesOn {
+				if freed, left, err := p.free(n.t.Context(), on, 150, ""); freed != 0 || left != room || tc.unknown != (err != nil) {
 					t.Errorf("freed %d bytes: %v", freed, err)
 				}
 			})

@@ -1,4 +1,4 @@
-// Package mirrors finds out how a running containerd reaches registries.
+// Package mirrors finds out how a running containerd pulls from registries.
 package mirrors
 
 import (
@@ -34,13 +34,31 @@ func Of(ctx context.Context, store *snapshot.Store) (folders, environ []string, 
 	return folders, environ, err
 }
 
+// DiscardsLayers says that a containerd deletes a pull's downloads when it ends.
+func DiscardsLayers(ctx context.Context, store *snapshot.Store) (bool, error) {
+	id, err := store.Identity(ctx)
+	if err != nil {
+		return false, err
+	}
+	mainFile, err := mainFileOf(int(id.PID))
+	if err != nil {
+		return false, err
+	}
+	return ctdconfig.DiscardsLayers(mainFile)
+}
+
+// mainFileOf is the configuration with which a containerd was started.
+func mainFileOf(pid int) (string, error) {
+	arguments, err := process.Read(pid, procfs.Proc.CmdLine)
+	return cmp.Or(ctdconfig.MainFileOf(arguments), ctdconfig.DefaultMainFile), err
+}
+
 // configured reads containerd's files, for a registry.config_path that is not reported, or may be a list.
 func configured(ctx context.Context, store *snapshot.Store, pid int, reported string) ([]string, error) {
-	arguments, err := process.Read(pid, procfs.Proc.CmdLine)
+	mainFile, err := mainFileOf(pid)
 	if err != nil {
 		return nil, err
 	}
-	mainFile := cmp.Or(ctdconfig.MainFileOf(arguments), ctdconfig.DefaultMainFile)
 	folders, err := ctdconfig.RegistryFolders(mainFile, reported)
 	if err != nil || len(folders) > 1 {
 		return folders, err

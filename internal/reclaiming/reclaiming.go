@@ -124,7 +124,7 @@ func newService(o Options) *Service {
 	}
 	r.pulls = evict.NewPulls(cfg, r.loop, n, store, o.Runtime, reclaimer.Snapshotter(cfg), func(p pullroom.Refusal) { r.opt.Note(p.Event()) })
 	r.waits = kubeletwait.New(kubeletwait.Parts{
-		Kubelet: n.RunningKubelet, Relief: r.loop.Relief, Poll: n.Poll,
+		Kubelet: n.RunningKubelet, Relief: r.pulls.Relief, Poll: n.Poll,
 		Headroom: r.headroom,
 		Ended:    func(o kubeletwait.Outcome) { r.opt.Note(o.Event()) },
 	})

@@ -21,8 +21,10 @@ import (
 
 const (
 	mib = 1 << 20
-	// The disk of a node, in MiB. Pulls are stopped at 110, and room is made down to 120.
+	// The disk of a node, in MiB. Deleting begins at 110, and makes room down to 120.
 	threshold, margin = 100, 20
+	// stopped is how low a disk gets until a pull has been stopped.
+	stopped = threshold - 3
 	// A pull writes 1 MiB in each step.
 	step = 10 * time.Millisecond
 )
@@ -66,18 +68,21 @@ func start(t *testing.T, available, unused int64, registry []image, change func(
 				Available: n.take(0) * mib, Hard: threshold * mib, Highest: threshold * mib, Margin: margin * mib,
 			}}, nil
 		},
+		Claim: func(context.Context, *runtimeapi.PodSandboxConfig, control.PullDisk) (Claim, error) {
+			return Claim{}, nil
+		},
 		Estimator: func(context.Context, time.Time) (inventory.Pulls, error) { return inventory.Pulls{Ratio: 2}, nil },
 		Reclaimable: func(context.Context, control.PullDisk) (int64, error) {
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			return (n.unused - n.freed) * mib, nil
 		},
-		Free: func(_ context.Context, _ control.PullDisk, need int64, _ string) (int64, error) {
+		Free: func(_ context.Context, _ control.PullDisk, need int64, _ string) (int64, int64, error) {
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			some := min((need+mib-1)/mib, n.unused-n.freed)
 			n.freed, n.available = n.freed+some, n.available+some
-			return some * mib, nil
+			return some * mib, 0, nil
 		},
 		Refused: func(r Refusal) {
 			n.mu.Lock()

@@ -43,12 +43,20 @@ type Runtime interface {
 	DiscardPull(context.Context, snapshot.Pull) error
 }
 
+// Claim is a pod's priority, and what less protected pods hold on a disk.
+type Claim struct {
+	Priority int32
+	Held     int64
+}
+
 // Parts are what a Guard uses; all but Layers are required.
 type Parts struct {
 	// Acts says whether anything may be deleted or stopped now.
 	Acts func() bool
 	// Exempt says whether the pulls of a pod, which may be nil, are never stopped.
 	Exempt func(*runtimeapi.PodSandboxConfig) bool
+	// Claim fails if a fact is missing.
+	Claim func(context.Context, *runtimeapi.PodSandboxConfig, control.PullDisk) (Claim, error)
 	// Disks reads the filesystems, Estimator containerd's store, both anew. from is as in
 	// [inventory.Picture.Pulls].
 	Disks     func(context.Context) ([]control.PullDisk, error)
@@ -58,9 +66,9 @@ type Parts struct {
 	Runtime Runtime
 	// Reclaimable is the most that Free, or the kubelet in its place, can free. It deletes nothing.
 	Reclaimable func(context.Context, control.PullDisk) (bytes int64, _ error)
-	// Free deletes for a need, and returns what that frees, now or soon. If that is too little, the
-	// pull is cancelled at its line; after an error it goes on, down to half of the line.
-	Free func(ctx context.Context, on control.PullDisk, needBytes int64, why string) (bytes int64, _ error)
+	// Free deletes for a need, and returns what that frees, now or soon, and what only the kubelet can delete.
+	// A running pull is cancelled only after Free has freed too little, without an error.
+	Free func(ctx context.Context, on control.PullDisk, needBytes int64, why string) (bytes, leftBytes int64, _ error)
 	// Refused is told of each cancellation, and of a pod's first refusal. It must not block.
 	Refused func(Refusal)
 	Log     *zap.Logger
@@ -73,6 +81,11 @@ type Guard struct {
 	turn chan struct{}
 	// begun wakes Run.
 	begun chan struct{}
+	// deciding says that pulls have taken a disk below its hard threshold, and may yet be stopped; unable
+	// that the last deletion for them has failed.
+	deciding, unable atomic.Bool
+	// discards counts the cancelled pulls whose data is being deleted.
+	discards atomic.Int32
 
 	mu sync.Mutex
 	// pulls are those in progress, in the order of their arrival.
@@ -81,6 +94,8 @@ type Guard struct {
 	attempts map[string]attempt // by image; guarded by mu
 	// plannedEnded is when the last pull ended for which room was made; guarded by mu.
 	plannedEnded time.Time
+	// left is what Free has last left to the kubelet on each disk; guarded by mu.
+	left map[engine.Signal]int64
 }
 
 type pull struct {
@@ -122,7 +137,7 @@ type seen struct {
 
 // New returns a Guard. It cancels pulls only while it is run.
 func New(p Parts) *Guard {
-	return &Guard{parts: p, turn: make(chan struct{}, 1), begun: make(chan struct{}, 1), attempts: map[string]attempt{}}
+	return &Guard{parts: p, turn: make(chan struct{}, 1), begun: make(chan struct{}, 1), attempts: map[string]attempt{}, left: map[engine.Signal]int64{}}
 }
 
 // Hold is the proxy's WatchFunc for PullImage. Its only error is a refusal.
@@ -208,6 +223,38 @@ func (g *Guard) Fits(ctx context.Context, signal engine.Signal) bool {
 	}
 	disks, err := within(ctx, fitsLimit, g.parts.Disks)
 	return err == nil && slices.ContainsFunc(disks, func(d control.PullDisk) bool { return d.Fits(signal) })
+}
+
+// Relieving says that space which pulls have taken is about to come back, so that the kubelet should wait. It does
+// not block.
+func (g *Guard) Relieving() bool {
+	return g.deciding.Load() && !g.unable.Load() || g.discards.Load() > 0
+}
+
+// claim returns a pull's facts with the best claim of all pods that pull its image. Held never falls during a pull,
+// because an evicted pod is gone before its space is back. While it is unknown, the pull is exempt.
+func (g *Guard) claim(ctx context.Context, p seen, all []seen, d control.PullDisk) control.Pull {
+	var priorities []int32
+	held := map[engine.Signal]int64{}
+	g.change(func() { maps.Copy(held, p.pull.Held) })
+	_, known := held[d.Signal]
+	for _, other := range all {
+		if other.image != p.image || p.Exempt {
+			continue
+		}
+		c, err := within(ctx, askLimit, func(ctx context.Context) (Claim, error) { return g.parts.Claim(ctx, other.pod, d) })
+		if err != nil {
+			g.parts.Log.Debug("what other pods hold is unknown", zap.String("image", p.image), zap.Error(err))
+			p.Exempt = !known
+			continue
+		}
+		priorities, held[d.Signal] = append(priorities, c.Priority), max(held[d.Signal], c.Held)
+	}
+	if p.Held = held; !p.Exempt && priorities != nil {
+		p.Priority = slices.Max(priorities)
+		g.change(func() { p.pull.Priority, p.pull.Held = p.Priority, held })
+	}
+	return p.Pull
 }
 
 // now returns the pulls in progress that are not cancelled. An image is exempt if any of its pods is.

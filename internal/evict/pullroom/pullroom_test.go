@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"regexp"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -33,9 +34,9 @@ func disks(change func(control.PullDisk) []control.PullDisk) func(*Parts) {
 func slow(takes time.Duration) func(*Parts) {
 	return func(p *Parts) {
 		free := p.Free
-		p.Free = func(ctx context.Context, on control.PullDisk, need int64, why string) (int64, error) {
+		p.Free = func(ctx context.Context, on control.PullDisk, need int64, why string) (int64, int64, error) {
 			if !wait.For(ctx, takes, nil) {
-				return 0, ctx.Err()
+				return 0, 0, ctx.Err()
 			}
 			return free(ctx, on, need, why)
 		}
@@ -47,6 +48,25 @@ func soft(at int64) func(*Parts) {
 		d.Highest = at * mib
 		return []control.PullDisk{d}
 	})
+}
+
+// held lets less protected pods hold some of the disk.
+func held(some int64, err error) func(*Parts) {
+	return func(p *Parts) {
+		p.Claim = func(context.Context, *runtimeapi.PodSandboxConfig, control.PullDisk) (Claim, error) {
+			return Claim{Held: some * mib}, err
+		}
+	}
+}
+
+// left leaves all garbage to the kubelet.
+func left(some int64) func(*Parts) {
+	return func(p *Parts) {
+		p.Reclaimable = func(context.Context, control.PullDisk) (int64, error) { return some * mib, nil }
+		p.Free = func(context.Context, control.PullDisk, int64, string) (int64, int64, error) {
+			return 0, some * mib, nil
+		}
+	}
 }
 
 // about allows a margin more to be deleted, if anything is.
@@ -74,17 +94,25 @@ func TestOnePull(t *testing.T) {
 	}{
 		{name: "fits", image: usual, available: 420, unused: 500, want: "pulled", lowest: 120},
 		{name: "exactly enough goes", image: usual, available: 200, unused: 500, want: "pulled", freed: 220, lowest: 120},
-		{name: "only its download fits", image: usual, available: 250, unused: 49, want: "refused", lowest: 250},
+		{name: "only its download fits", image: usual, available: 250, unused: 39, want: "refused", lowest: 250},
 		{name: "unsure, and fits", image: dense, available: 320, unused: 50, want: "pulled", lowest: 120},
-		{name: "unsure, and does not fit", image: usual, available: 320, unused: 50, want: "cancelled", freed: 50, lowest: threshold},
-		{name: "far above its estimate", image: zeros, available: 900, want: "cancelled", lowest: threshold},
+		{name: "unsure, and does not fit", image: usual, available: 320, unused: 50, want: "cancelled", freed: 50, lowest: stopped},
+		{name: "far above its estimate", image: zeros, available: 900, want: "cancelled", lowest: stopped},
 		{name: "no registry, fits", image: usual, available: 420, noRegistry: true, want: "pulled", lowest: 120},
-		{name: "no registry, can't fit", image: usual, available: 250, unused: 49, noRegistry: true, want: "cancelled", lowest: 245},
-		{name: "no registry, fits once images are deleted", image: usual, available: 250, unused: 500, noRegistry: true, want: "pulled", freed: 170, lowest: threshold},
+		{name: "no registry, can't fit", image: usual, available: 250, unused: 39, noRegistry: true, want: "cancelled", lowest: 245},
+		{name: "no registry, fits once images are deleted", image: usual, available: 250, unused: 500, noRegistry: true, want: "pulled", freed: 170, lowest: stopped},
 		{name: "deleting is slow", image: usual, available: 250, unused: 500, noRegistry: true, change: slow(15 * step), want: "pulled", freed: 150, lowest: 55},
-		{name: "deleting hangs", image: usual, available: 250, unused: 500, noRegistry: true, change: slow(time.Hour), want: "cancelled", lowest: 55},
-		{name: "a soft threshold", image: zeros, available: 900, want: "cancelled", lowest: 300, change: soft(300)},
-		{name: "a soft threshold that is met already", image: zeros, available: 500, want: "cancelled", lowest: threshold, change: soft(600)},
+		{name: "deleting hangs", image: usual, available: 250, unused: 500, noRegistry: true, change: slow(time.Hour), want: "full"},
+		{name: "a soft threshold", image: usual, available: 450, want: "pulled", lowest: 150, change: soft(300)},
+		{name: "a soft threshold that is met already", image: zeros, available: 500, want: "cancelled", lowest: stopped, change: soft(600)},
+		{name: "fits exactly", image: usual, available: 400, noRegistry: true, want: "pulled", lowest: threshold},
+		{name: "just too large", image: usual, available: 395, noRegistry: true, want: "cancelled", lowest: stopped},
+		{name: "pods hold the room", image: dense, available: 250, change: held(50, nil), want: "pulled", lowest: 50},
+		{name: "pods hold too little", image: dense, available: 250, change: held(39, nil), want: "refused", lowest: 250},
+		{name: "pods turn out to hold too little", image: usual, available: 320, change: held(30, nil), want: "cancelled", lowest: 55},
+		{name: "pods unknown", image: dense, available: 250, change: held(0, os.ErrClosed), want: "pulled", lowest: 50},
+		{name: "the kubelet can delete enough", image: usual, available: 350, change: left(50), want: "pulled", lowest: 50},
+		{name: "the kubelet can delete too little", image: usual, available: 350, change: left(30), want: "cancelled", lowest: 55},
 		{name: "silent registry", image: usual, available: 420, change: silent, want: "pulled", lowest: 120},
 		{name: "critical", image: image{"critical", 100, 300}, available: 250, want: "full"},
 		{name: "paused", image: usual, available: 250, change: func(p *Parts) { p.Acts = func() bool { return false } }, want: "full"},
@@ -97,14 +125,16 @@ func TestOnePull(t *testing.T) {
 			p.Disks = func(context.Context) ([]control.PullDisk, error) { return nil, os.ErrClosed }
 		}},
 		{name: "garbage unknown", image: usual, available: 405, want: "pulled", lowest: 105, change: func(p *Parts) {
-			p.Free = func(context.Context, control.PullDisk, int64, string) (int64, error) { return 0, os.ErrClosed }
+			p.Free = func(context.Context, control.PullDisk, int64, string) (int64, int64, error) {
+				return 0, 0, os.ErrClosed
+			}
 			p.Reclaimable = func(context.Context, control.PullDisk) (int64, error) { return 0, os.ErrClosed }
 		}},
 		{name: "a disk of images without a threshold", image: usual, available: 250, want: "full", change: disks(func(d control.PullDisk) []control.PullDisk {
 			d.Guarded, d.Hard, d.Highest = false, 0, 0
 			return []control.PullDisk{d}
 		})},
-		{name: "a disk of pods without a threshold", image: usual, available: 250, want: "cancelled", lowest: 1, change: disks(func(d control.PullDisk) []control.PullDisk {
+		{name: "a disk of pods without a threshold", image: usual, available: 250, want: "full", change: disks(func(d control.PullDisk) []control.PullDisk {
 			d.Hard, d.Highest = 0, 0
 			return []control.PullDisk{d}
 		})},
@@ -184,9 +214,9 @@ func TestRetries(t *testing.T) {
 		want  string
 		freed int64
 	}{
-		{name: "a little more room", then: func(n *node) { n.take(-10) }, want: "refused"},
-		{name: "clearly more room", then: func(n *node) { n.take(-100) }, want: "pulled"},
-		{name: "more to delete", then: func(n *node) { n.unused = 500 }, want: "pulled", freed: 70},
+		{name: "a little more room", then: func(n *node) { n.take(-10) }, want: "cancelled"},
+		{name: "just enough room", then: func(n *node) { n.take(-40) }, want: "pulled"},
+		{name: "more to delete", then: func(n *node) { n.unused = 500 }, want: "pulled", freed: 55},
 		{name: "forgotten", then: func(*node) { <-time.After(control.PullRememberedFor) }, want: "cancelled"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -197,21 +227,76 @@ func TestRetries(t *testing.T) {
 				if diff := cmp.Diff([]string{"cancelled", "refused", "refused"}, got); diff != "" {
 					t.Fatal(diff)
 				}
-				const said = "pull of model for shop/model %s: it needs at least 352.0Mi and has room for 350.0Mi on /disk"
-				if diff := cmp.Diff([]string{fmt.Sprintf(said, "cancelled")}, n.reported); diff != "" {
-					t.Error(diff)
-				}
-				if shown := n.Refusals(); len(shown) != 1 || shown[0].String() != fmt.Sprintf(said, "refused") {
-					t.Errorf("shown are %v", shown)
+				const said = `^\[pull of model for shop/model %s: it needs at least 36\d.0Mi and has room for 3\d\d.0Mi on /disk]$`
+				for fate, got := range map[string]any{"cancelled": n.reported, "refused": n.Refusals()} {
+					if !regexp.MustCompile(fmt.Sprintf(said, fate)).MatchString(fmt.Sprint(got)) {
+						t.Errorf("%s are %v", fate, got)
+					}
 				}
 				tc.then(n)
-				if got := n.pull(model); got != tc.want || !about(n.freed, tc.freed) || n.lowest < threshold {
+				if got := n.pull(model); got != tc.want || !about(n.freed, tc.freed) || n.lowest < stopped {
 					t.Errorf("%s; %d were freed, and the disk went down to %d", got, n.freed, n.lowest)
 				}
 				if shown := n.Refusals(); (len(shown) == 0) != (tc.want == "pulled") {
 					t.Errorf("shown are %v", shown)
 				}
 			})
+		})
+	}
+}
+
+// Of six pulls, those end that fit. The others stay out, although a bystander holds a little.
+func TestBurst(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name           string
+		room, download int64
+		apart          time.Duration
+		waiting        int
+	}{
+		{"together", 620, 47, 0, 2},
+		{"staggered", 620, 47, 20 * step, 2},
+		{"overestimated", 620, 70, 0, 2},
+		{"underestimated", 620, 20, 0, 2},
+		{"all fit, against their estimates", 840, 70, 0, 0},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				n := start(t, threshold+tc.room, 0, nil, held(10, nil))
+				var pulls sync.WaitGroup
+				for i := range 6 {
+					pulls.Go(func() {
+						for try := 0; try < 4 && n.pull(image{fmt.Sprint("app", i), tc.download, 140}) != "pulled"; try++ {
+							<-time.After(10 * time.Second)
+						}
+					})
+					<-time.After(tc.apart)
+				}
+				pulls.Wait()
+				if want := threshold + tc.room - 140*int64(6-tc.waiting); n.take(0) != want || len(n.Refusals()) != tc.waiting {
+					t.Errorf("%d are available, want %d: %s", n.available, want, n.reported)
+				}
+			})
+		})
+	}
+}
+
+// The kubelet waits while a pull is being stopped, but not for one that goes on.
+func TestRelieving(t *testing.T) {
+	t.Parallel()
+	for some, want := range map[int64]string{0: "cancelled", 500: "pulled"} {
+		synctest.Test(t, func(t *testing.T) {
+			n, ended := start(t, 320, 1, nil, func(p *Parts) { slow(40 * step)(p); held(some, nil)(p) }), make(chan string)
+			go func() { ended <- n.pull(image{"app", 50, 300}) }()
+			var got []bool
+			for _, steps := range []time.Duration{200, 35, 45} {
+				<-time.After(steps * step)
+				got = append(got, n.Relieving())
+			}
+			if end := <-ended; end != want || fmt.Sprint(got) != "[false true false]" {
+				t.Errorf("with %d held it is %s, and the kubelet waits: %v", some, end, got)
+			}
 		})
 	}
 }
@@ -257,7 +342,7 @@ func TestAPullWhosePodIsForgotten(t *testing.T) {
 		n := start(t, 500, 0, nil, func(p *Parts) {
 			p.Exempt = func(*runtimeapi.PodSandboxConfig) bool { return time.Now().After(forgotten) }
 		})
-		if got := n.pull(image{"model", 10, 999}); got != "cancelled" || n.lowest < threshold {
+		if got := n.pull(image{"model", 10, 999}); got != "cancelled" || n.lowest < stopped {
 			t.Errorf("it is %s, and the disk went down to %d", got, n.lowest)
 		}
 	})
@@ -269,7 +354,7 @@ func TestAPullThatCannotBeMeasured(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := start(t, 500, 0, nil, nil)
 			n.manyFiles = true
-			if got := n.pull(image{"modules", 10, takes}); got != want || n.lowest < threshold {
+			if got := n.pull(image{"modules", 10, takes}); got != want || n.lowest < stopped {
 				t.Errorf("a pull of %d is %s, and the disk went down to %d", takes, got, n.lowest)
 			}
 		})

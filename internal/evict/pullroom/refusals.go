@@ -46,7 +46,7 @@ func (r Refusal) String() string {
 		}
 		return page.Bytes(uint64(max(n, 0)))
 	}
-	what, fate, needs := page.Name(r.Image), "refused", "at least"
+	what, fate := page.Name(r.Image), "refused"
 	if r.Pod != "" {
 		what += " for " + page.Name(r.Pod)
 	}
@@ -54,13 +54,9 @@ func (r Refusal) String() string {
 		fate = "cancelled"
 	}
 	if r.Need <= r.Room {
-		needs = "more than"
+		return fmt.Sprintf("pull of %s %s: other pulls leave it room for only %s on %s", what, fate, amount(r.Room), page.Name(r.Mountpoint))
 	}
-	text := fmt.Sprintf("pull of %s %s: it needs %s %s and has room for %s on %s", what, fate, needs, amount(r.Need), amount(r.Room), page.Name(r.Mountpoint))
-	if r.Need <= r.Room && !r.Cancelled {
-		text += ", which is hardly more than its last try had"
-	}
-	return text
+	return fmt.Sprintf("pull of %s %s: it needs at least %s and has room for %s on %s", what, fate, amount(r.Need), amount(r.Room), page.Name(r.Mountpoint))
 }
 
 // attempt is what a cancelled pull has shown of its image.

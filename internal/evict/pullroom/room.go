@@ -81,7 +81,7 @@ func (g *Guard) free(ctx context.Context, disks []control.PullDisk, missing inve
 			}
 		}
 		if lacks := d.Lacks(control.PullSize(missing)); lacks > 0 {
-			freed, err := g.parts.Free(ctx, *d, lacks, why)
+			freed, _, err := g.parts.Free(ctx, *d, lacks, why)
 			if err != nil {
 				return false, err
 			}
@@ -100,18 +100,22 @@ func (g *Guard) rise(ctx context.Context, d *control.PullDisk) error {
 	return err
 }
 
-// judge has a pull judged by its layers. What can be deleted is looked up only where it matters.
+// judge has a pull judged by its layers. What can be deleted and what pods hold is looked up only where it matters.
 func (g *Guard) judge(ctx context.Context, p seen, all []seen, store inventory.Pulls, disks []control.PullDisk) (_ *control.PullRefusal, fits bool, err error) {
 	p.Least, p.Likely = control.PullSize(store.Least().Missing(p.layers)), control.PullSize(store.Missing(p.layers))
 	g.change(func() { p.pull.Least, p.pull.Likely = p.Least, p.Likely })
 	_, short := control.JudgePull(p.Pull, running(all), disks)
 	for _, i := range short {
+		p.Pull = g.claim(ctx, p, all, disks[i])
 		if d := &disks[i]; !d.Inodes() { // how many inodes a deletion frees is not known
 			if d.Reclaimable, err = g.parts.Reclaimable(ctx, *d); err == nil {
 				err = g.rise(ctx, d) // what was deleted meanwhile is in neither figure
 			}
 			if err != nil {
 				return nil, false, err
+			}
+			if d.Reclaimable == 0 {
+				g.exhausted(p.pull, *d, 0)
 			}
 		}
 	}

@@ -2,12 +2,14 @@ package pullroom
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
@@ -22,8 +24,10 @@ const (
 	// but within these bounds.
 	pollLeast, pollMost = 10 * time.Millisecond, 250 * time.Millisecond
 	unpackBytes         = 2 << 30
-	// speedOver is how long a disk's speed is measured, and the time between two searches for leases.
+	// speedOver is how long a disk's speed is measured, and the time between two searches for leases or two verdicts.
 	speedOver = 100 * time.Millisecond
+	// measuredAtOnce bounds the pulls that containerd measures at a time.
+	measuredAtOnce = 8
 	// retryRest follows a deletion that has failed. What a pull has left is tried discardTries times.
 	retryRest, discardTries = time.Second, 3
 )
@@ -35,12 +39,22 @@ type watcher struct {
 	last   []control.PullDisk
 	lastAt time.Time
 	speed  map[engine.Signal]int64
+	// watched are the pulls of the last poll.
+	watched []seen
+	// passed is when pulls were last measured and let go on, for each disk.
+	passed map[engine.Signal]passed
 	// problem is the last one that was logged.
 	problem string
-	// background has the jobs that may make a cancellation needless: judging, reclaiming and discarding.
+	// background has the jobs during which no deletion begins: judging, reclaiming and discarding.
 	// jobs counts them.
 	background sync.WaitGroup
 	jobs       atomic.Int32
+}
+
+// passed is a verdict that has let pulls go on. short says that they may stay below the hard threshold.
+type passed struct {
+	at    time.Time
+	short bool
 }
 
 // start runs a job in the background.
@@ -52,78 +66,120 @@ func (w *watcher) start(job func()) {
 	})
 }
 
-// Run cancels pulls before they take a disk below its line, until ctx ends.
+// Run cancels pulls for which the kubelet would evict, until ctx ends.
 func (g *Guard) Run(ctx context.Context) {
-	w := &watcher{guard: g, speed: map[engine.Signal]int64{}}
+	w := &watcher{guard: g, speed: map[engine.Signal]int64{}, passed: map[engine.Signal]passed{}}
+	defer g.deciding.Store(false)
 	defer w.background.Wait()
 	for rest := time.Duration(0); wait.For(ctx, rest, g.begun); {
 		all := slices.DeleteFunc(g.now(), func(p seen) bool { return p.began.IsZero() })
-		if len(all) == 0 {
-			rest, w.last, w.problem = time.Hour, nil, ""
-			continue
+		deciding := false
+		if rest = pollMost; len(all) == 0 {
+			rest, w.last, w.watched, w.problem = time.Hour, nil, nil, ""
+			clear(w.passed)
+			g.unable.Store(false)
+		} else if g.parts.Acts() {
+			next, open, err := w.poll(ctx, all)
+			if err == nil {
+				rest, deciding = next, open
+			} else if ctx.Err() == nil && err.Error() != w.problem {
+				w.problem = err.Error()
+				g.parts.Log.Warn("watching pulls failed, they go on", zap.Error(err))
+			}
 		}
-		if rest = pollMost; !g.parts.Acts() {
-			continue
-		}
-		next, err := w.poll(ctx, all)
-		if err == nil {
-			rest = next
-		} else if ctx.Err() == nil && err.Error() != w.problem {
-			w.problem = err.Error()
-			g.parts.Log.Warn("watching pulls failed, they go on", zap.Error(err))
-		}
+		g.deciding.Store(deciding)
 	}
 }
 
-// poll looks at the disks once, and returns the time until the next poll.
-func (w *watcher) poll(ctx context.Context, all []seen) (rest time.Duration, _ error) {
-	busy := w.jobs.Load() > 0 // first: the figures must show what a job that has ended has freed
+// poll looks at the disks once, and returns the time until the next poll, and [Guard.deciding].
+func (w *watcher) poll(ctx context.Context, all []seen) (rest time.Duration, deciding bool, _ error) {
+	busy, discarding := w.jobs.Load() > 0, w.guard.discards.Load() > 0 // first: the figures must show what a job that has ended has freed
 	disks, err := within(ctx, askLimit, w.guard.parts.Disks)
 	if err != nil {
-		return 0, err
+		return 0, false, err
 	}
-	w.guard.change(func() {
-		for i, p := range all {
-			p.pull.Pull, all[i].Pull = p.pull.Saw(disks...), p.Saw(disks...)
-		}
-	})
+	w.note(all, disks)
 	due, pulls := w.measure(disks), running(all)
+	undecided := func(d control.PullDisk) bool {
+		return d.Available < d.Hard && d.AtLine(pulls...) && !w.passed[d.Signal].short
+	}
+	deciding = slices.ContainsFunc(disks, undecided) && slices.ContainsFunc(all, func(p seen) bool { return !p.Exempt })
+	w.guard.deciding.Store(deciding)
 	if slices.ContainsFunc(disks, func(d control.PullDisk) bool { return due && d.Tight(1) || d.AtLine(pulls...) }) {
 		judging, err := w.findLeases(ctx, all)
 		if err != nil {
-			return 0, err
+			return 0, false, err
 		}
 		busy = busy || judging
 	}
 	rest = pollMost
 	for _, d := range disks {
-		if d.Speed = w.speed[d.Signal]; d.Guarded && !d.Inodes() {
+		if d.Guarded && !d.Inodes() {
 			rest = min(rest, time.Duration(float64(d.Spare())/unpackBytes*float64(time.Second)))
 		}
 		if !d.AtLine(pulls...) {
+			delete(w.passed, d.Signal)
 			continue
 		}
-		if !d.Due(pulls, busy) {
-			return pollLeast, nil
-		}
-		if err := w.measurePulls(ctx, all, pulls); err != nil {
-			return 0, err
-		}
-		v := control.WatchPulls(time.Now(), pulls, d, disks)
-		for _, i := range v.StartOver {
-			w.guard.change(func() { all[i].pull.Pull = all[i].pull.StartOver(d) })
-		}
-		switch {
-		case v.Cancel != nil:
-			w.stop(ctx, all, all[v.Cause], *v.Cancel)
-		case v.FreeBytes > 0:
-			w.start(func() { w.guard.reclaim(ctx, all[v.Cause].pull, d, v) })
-		default:
+		rest = pollLeast
+		recent := time.Since(w.passed[d.Signal].at) < speedOver && (busy || !undecided(d))
+		if recent || !d.Due(pulls, discarding || busy && d.Available >= d.Hard) {
 			continue
 		}
-		return pollLeast, nil
+		if acts, err := w.decide(ctx, all, d, busy); acts || err != nil {
+			return rest, deciding, err
+		}
 	}
-	return max(rest, pollLeast), nil
+	return max(rest, pollLeast), deciding, nil
+}
+
+// note tells the pulls of the disks' figures, and of the end of another pull.
+func (w *watcher) note(all []seen, disks []control.PullDisk) {
+	w.guard.change(func() {
+		ended := slices.ContainsFunc(w.watched, func(p seen) bool {
+			return p.stored.Lease != "" && !slices.ContainsFunc(all, func(o seen) bool { return o.pull == p.pull })
+		})
+		for i, p := range all {
+			for _, d := range disks {
+				if ended {
+					p.pull.Pull, p.Pull = p.pull.StartOver(d), p.StartOver(d)
+				}
+			}
+			p.pull.Pull, all[i].Pull = p.pull.Saw(disks...), p.Saw(disks...)
+		}
+	})
+	w.watched = all
+}
+
+// decide measures the pulls, carries out the verdict for a disk, and says whether it has begun anything.
+func (w *watcher) decide(ctx context.Context, all []seen, d control.PullDisk, busy bool) (acts bool, _ error) {
+	pulls, err := w.measurePulls(ctx, all, d)
+	if err != nil {
+		return false, err
+	}
+	disks, err := within(ctx, askLimit, w.guard.parts.Disks) // the pulls have gone on meanwhile
+	i := slices.IndexFunc(disks, func(now control.PullDisk) bool { return now.Signal == d.Signal })
+	if i < 0 || !disks[i].Due(pulls, w.guard.discards.Load() > 0) {
+		return false, err
+	}
+	d.Available, d.Speed = disks[i].Available, w.speed[d.Signal]
+	w.guard.change(func() { d.Reclaimable = w.guard.left[d.Signal] })
+	switch v := control.WatchPulls(time.Now(), pulls, d, disks); {
+	case v.Cancel != nil:
+		for i, r := range v.Cancels {
+			w.stop(ctx, all, all[i], r)
+		}
+		delete(w.passed, d.Signal)
+		return true, nil
+	case v.FreeBytes == 0:
+		w.passed[d.Signal] = passed{at: time.Now(), short: d.Available < d.Hard}
+	case busy:
+		w.passed[d.Signal] = passed{at: time.Now(), short: w.passed[d.Signal].short}
+	default:
+		w.start(func() { w.guard.reclaim(ctx, all, all[v.Cause].image, d, v) })
+		return true, nil
+	}
+	return false, nil
 }
 
 // measure updates the disks' speeds if that is due, and says whether it was.
@@ -179,7 +235,7 @@ func (w *watcher) findLeases(ctx context.Context, all []seen) (judging bool, _ e
 		owner := &all[i]
 		if owner.stored = s; !slices.Equal(owner.layers, s.Layers) {
 			owner.layers, owner.Earlier, judging = s.Layers, control.PullRefusal{}, true
-			w.guard.change(func() { owner.pull.layers = s.Layers })
+			w.guard.change(func() { owner.pull.layers, owner.pull.Earlier = s.Layers, control.PullRefusal{} })
 			p := *owner
 			w.start(func() { w.guard.judgeRunning(ctx, p, s) })
 		}
@@ -195,7 +251,11 @@ func (g *Guard) judgeRunning(ctx context.Context, p seen, stored snapshot.Pull) 
 			return nil, err
 		}
 		// Most pulls fit even if all their layers are new, and need no reading of the store.
-		most := control.Pull{Likely: control.PullSize(inventory.Most().Missing(p.layers))}
+		var layers []inventory.PullLayer
+		for _, other := range g.now() {
+			layers = append(layers, other.layers...)
+		}
+		most := control.Pull{Likely: control.PullSize(inventory.Most().Missing(layers))}
 		if _, short := control.JudgePull(most, nil, disks); short == nil {
 			return nil, nil
 		}
@@ -206,6 +266,11 @@ func (g *Guard) judgeRunning(ctx context.Context, p seen, stored snapshot.Pull) 
 			}
 			all := g.now() // an exempt pod may have asked for the image meanwhile
 			p.Exempt = slices.ContainsFunc(all, func(o seen) bool { return o.image == p.image && o.Exempt })
+			for _, other := range all {
+				if other.Likely == (control.PullSize{}) { // it had ample room until this one came
+					g.change(func() { other.pull.Likely = control.PullSize(store.Missing(other.layers)) })
+				}
+			}
 			refusal, _, err := g.judge(ctx, p, all, store, disks)
 			return refusal, err
 		})
@@ -214,44 +279,68 @@ func (g *Guard) judgeRunning(ctx context.Context, p seen, stored snapshot.Pull) 
 		g.parts.Log.Debug("the size of a pull is unknown, it goes on", zap.String("image", p.image), zap.Error(err))
 	}
 	if refusal != nil && g.parts.Acts() && g.cancel(p.pull, *refusal, p.layers) {
+		g.discards.Add(1)
 		g.discard(ctx, p.image, stored)
 	}
 }
 
-// measurePulls notes what each pull has written that may be stopped.
-func (w *watcher) measurePulls(ctx context.Context, all []seen, pulls []control.Pull) error {
+// measurePulls returns the pulls with what each has written, and with their claims on a disk. They are measured at
+// the same time, since one that ends meanwhile can't be stopped any more.
+func (w *watcher) measurePulls(ctx context.Context, all []seen, d control.PullDisk) ([]control.Pull, error) {
+	pulls := running(all)
+	var group errgroup.Group
+	group.SetLimit(measuredAtOnce)
 	for i, p := range all {
-		if stored := p.stored; stored.Lease != "" && !pulls[i].Exempt {
-			written, err := within(ctx, askLimit, func(ctx context.Context) (inventory.PullSize, error) {
-				return w.guard.parts.Runtime.Written(ctx, stored)
-			})
-			if err != nil {
+		if stored := p.stored; stored.Lease != "" {
+			group.Go(func() error {
+				pulls[i] = w.guard.claim(ctx, p, all, d)
+				written, err := within(ctx, askLimit, func(ctx context.Context) (inventory.PullSize, error) {
+					return w.guard.parts.Runtime.Written(ctx, stored)
+				})
+				pulls[i].Written = control.PullSize(written)
 				return err
-			}
-			pulls[i].Written = control.PullSize(written)
-			w.guard.change(func() { p.pull.Written = pulls[i].Written })
+			})
 		}
 	}
-	return nil
+	return pulls, group.Wait()
 }
 
-// reclaim deletes for a pull that has reached its line on d.
-func (g *Guard) reclaim(ctx context.Context, p *pull, d control.PullDisk, v control.PullVerdict) {
-	freed, err := within(ctx, Limit, func(ctx context.Context) (int64, error) {
-		return g.parts.Free(ctx, v.FreeOn, v.FreeBytes, "(during the pull of "+p.image+")")
+// reclaim deletes for pulls that have reached their line on d, in the name of one image.
+func (g *Guard) reclaim(ctx context.Context, all []seen, image string, d control.PullDisk, v control.PullVerdict) {
+	_, err := within(ctx, Limit, func(ctx context.Context) (none struct{}, _ error) {
+		freed, left, err := g.parts.Free(ctx, v.FreeOn, v.FreeBytes, "(during the pull of "+image+")")
+		if err != nil || freed >= v.FreeBytes {
+			return none, err
+		}
+		if d.Inodes() && left > 0 {
+			return none, errors.New("how many inodes the kubelet can free is unknown")
+		}
+		for i := range all {
+			g.exhausted(all[i].pull, d, left)
+		}
+		return none, nil
 	})
-	if err != nil {
-		g.parts.Log.Debug("making room for a pull failed, the pull goes on", zap.String("image", p.image), zap.Error(err))
+	if g.unable.Store(err != nil); err != nil {
+		g.parts.Log.Debug("making room for a pull failed, the pull goes on", zap.String("image", image), zap.Error(err))
 		wait.For(ctx, retryRest, nil)
-	} else if freed < v.FreeBytes {
-		g.change(func() { p.Pull = p.Exhausted(d, time.Now()) })
 	}
 }
 
-// stop cancels all pulls of the image that has taken a disk to its line.
+// exhausted notes that nothing more can be deleted for a pull, except by the kubelet.
+func (g *Guard) exhausted(p *pull, d control.PullDisk, leftBytes int64) {
+	g.change(func() { p.Pull, g.left[d.Signal] = p.Exhausted(d, time.Now()), leftBytes })
+}
+
+// stop cancels all pulls of an image that gets no room.
 func (w *watcher) stop(ctx context.Context, all []seen, cause seen, r control.PullRefusal) {
+	// Its retry may not have to write the layers that another image has too.
+	shared := inventory.Most().Missing(slices.DeleteFunc(slices.Clone(cause.layers), func(l inventory.PullLayer) bool {
+		return !slices.ContainsFunc(all, func(p seen) bool { return p.image != cause.image && slices.Contains(p.layers, l) })
+	}))
+	r.Written = max(0, r.Written-shared.DownloadBytes-shared.UnpackBytes)
 	for _, p := range all {
 		if stored := p.stored; p.image == cause.image && w.guard.cancel(p.pull, r, cause.layers) && stored.Lease != "" {
+			w.guard.discards.Add(1)
 			w.start(func() { w.guard.discard(ctx, p.image, stored) })
 		}
 	}
@@ -275,8 +364,9 @@ func (g *Guard) cancel(p *pull, r control.PullRefusal, layers []inventory.PullLa
 }
 
 // discard deletes what a cancelled pull has written. It tries once even if ctx has ended: after a handover,
-// the end of the last pull ends the process.
+// the end of the last pull ends the process. The caller has added it to discards.
 func (g *Guard) discard(ctx context.Context, image string, stored snapshot.Pull) {
+	defer g.discards.Add(-1)
 	var err error
 	for try := 0; try < discardTries && (try == 0 || wait.For(ctx, time.Duration(try)*retryRest, nil)); try++ {
 		if _, err = within(context.WithoutCancel(ctx), Limit, func(ctx context.Context) (none struct{}, _ error) {

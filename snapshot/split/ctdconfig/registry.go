@@ -49,3 +49,16 @@ func PullsDirectly(mainFile string) (bool, error) {
 	}
 	return err == nil, err
 }
+
+// DiscardsLayers says that a containerd's files have it delete compressed layers once they are unpacked.
+func DiscardsLayers(mainFile string) (discards bool, _ error) {
+	all, _, err := files(mainFile, nil)
+	for _, f := range all {
+		for _, t := range []tree{f.tree.table("plugins", "cri", "containerd"), f.tree.table("plugins", pluginCRI, "containerd"), f.tree.table("plugins", pluginImages)} {
+			if v, ok := t.boolean("discard_unpacked_layers"); ok {
+				discards = v
+			}
+		}
+	}
+	return discards, err
+}
