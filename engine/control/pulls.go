@@ -96,8 +96,8 @@ func JudgePull(p Pull, running []Pull, disks []PullDisk) (refusal *PullRefusal, 
 	for i, d := range disks {
 		found, tooLittle := d.found(running), int64(0)
 		room := max(d.room(found), d.room(found+d.Reclaimable))
-		if p.Earlier.On.Signal == d.Signal { // a retry gets only what the others have left
-			room, tooLittle = d.Available+d.Reclaimable-d.floor(d.Hard), p.Earlier.Written
+		if p.Earlier.On.Signal == d.Signal { // a retry gets only what the others leave
+			room, tooLittle = min(d.Available, found-d.retried(running, p.Image))+d.Reclaimable-d.floor(d.Hard), p.Earlier.Written
 		}
 		need := max(d.kept(p.Least), tooLittle)
 		if max(need, d.kept(p.Likely)) > room {
@@ -108,6 +108,17 @@ func JudgePull(p Pull, running []Pull, disks []PullDisk) (refusal *PullRefusal, 
 		}
 	}
 	return refusal, short
+}
+
+// retried is what the running retries of all images but one are known to need on the disk.
+func (d PullDisk) retried(running []Pull, except string) (sum int64) {
+	counted := map[string]bool{except: true}
+	for _, p := range running {
+		if p.Earlier.On.Signal == d.Signal && !counted[p.Image] {
+			counted[p.Image], sum = true, sum+p.Earlier.Written
+		}
+	}
+	return sum
 }
 
 // PullVerdict is what to do about running pulls, which it names by index. The zero value lets them go on.

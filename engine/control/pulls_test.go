@@ -96,3 +96,16 @@ func TestPullTargets(t *testing.T) {
 		}
 	}
 }
+
+// Each of two cancelled pulls had written 100.
+func TestRetriesAddUp(t *testing.T) {
+	t.Parallel()
+	retry := func(image string) Pull {
+		return Pull{Image: image, Likely: PullSize{UnpackBytes: 140 << 20}, Earlier: PullRefusal{On: pullDisk(0), Written: 100 << 20}}
+	}
+	for available, refused := range map[int64]bool{300: false, 299: true, 99: true} {
+		if r, _ := JudgePull(retry("a"), []Pull{retry("a"), retry("b"), retry("b")}, []PullDisk{pullDisk(available)}); (r != nil) != refused {
+			t.Errorf("with %d available: %+v", available, r)
+		}
+	}
+}

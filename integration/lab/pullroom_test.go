@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -30,7 +31,9 @@ import (
 func startBareNode(t *testing.T, stopPulls bool) pullingNode {
 	t.Helper()
 	o := scenarionode.Options{Configure: func(c *config.Config) { c.Reclaim.Evict, c.Reclaim.StopPulls = false, stopPulls }}
-	return startPullNodeWith(t, o, fmt.Sprintf(pullNode, "{nodefs: images}", "64Ki", false))
+	n := startPullNodeWith(t, o, fmt.Sprintf(pullNode, "{nodefs: images}", "64Ki", false))
+	must(n.Registry.Push(t.Context(), labnode.BusyboxImage, must(image.Busybox(t.Context(), image.Config{}))(t)))(t)
+	return n
 }
 
 // room is the bytes above the threshold.
@@ -72,11 +75,14 @@ func (n pullingNode) run(t *testing.T, name string, priority int32, request stri
 	n.await(t, name+" is measured", func() error {
 		out, err := testnode.Command(t.Context(), n.Cleave, "top").CombinedOutput()
 		for line := range strings.Lines(string(out)) {
-			if strings.Contains(line, name) && (mib == 0 || strings.Contains(line, fmt.Sprint(mib, ".0Mi"))) {
+			if strings.Contains(line, name) && (mib == 0 || strings.Contains(line, fmt.Sprint(mib, "."))) {
 				return nil
 			}
 		}
-		return fmt.Errorf("%w: %s", err, out)
+		return errors.Join(err, errors.New(string(out)))
+	})
+	testnode.AwaitTrue(t, name+" runs", time.Minute, func() bool {
+		return must(n.API.Pod(t.Context(), p.Namespace, name))(t).Status.Phase == corev1.PodRunning
 	})
 	return p
 }
@@ -128,15 +134,16 @@ func TestBurstOfPulls(t *testing.T) {
 				n.offer(t, fmt.Sprint("app", i), 16)
 			}
 			n.leave(t, room)
+			ofPod := len(must(n.leases(t))(t))
 			for range 3 {
 				var pulls sync.WaitGroup
 				for i := range pulled {
 					pulls.Go(func() { pulled[i] = pulled[i] || n.pullFor(t, p, fmt.Sprint("app", i)) })
 				}
 				pulls.Wait()
-				testnode.AwaitTrue(t, "the disk is above its threshold", 10*time.Second, func() bool {
+				testnode.AwaitTrue(t, "the disk is above its threshold", time.Minute, func() bool {
 					leases, err := n.leases(t)
-					return err == nil && len(leases) == 0 && n.room(t) >= 0
+					return err == nil && len(leases) <= ofPod && n.room(t) >= 0
 				})
 			}
 			if strings.Count(fmt.Sprint(pulled), "true") != want {

@@ -283,12 +283,10 @@ func (g *Guard) change(do func()) {
 	do()
 }
 
-// running returns the facts of those pulls that have begun.
-func running(all []seen) (out []control.Pull) {
+// facts returns what engine/control needs of pulls.
+func facts(all []seen) (out []control.Pull) {
 	for _, p := range all {
-		if !p.began.IsZero() {
-			out = append(out, p.Pull)
-		}
+		out = append(out, p.Pull)
 	}
 	return out
 }

@@ -104,7 +104,8 @@ func (g *Guard) rise(ctx context.Context, d *control.PullDisk) error {
 func (g *Guard) judge(ctx context.Context, p seen, all []seen, store inventory.Pulls, disks []control.PullDisk) (_ *control.PullRefusal, fits bool, err error) {
 	p.Least, p.Likely = control.PullSize(store.Least().Missing(p.layers)), control.PullSize(store.Missing(p.layers))
 	g.change(func() { p.pull.Least, p.pull.Likely = p.Least, p.Likely })
-	_, short := control.JudgePull(p.Pull, running(all), disks)
+	admitted := facts(slices.DeleteFunc(slices.Clone(all), func(o seen) bool { return o.began.IsZero() && (!o.judged || o.refusal != nil) }))
+	_, short := control.JudgePull(p.Pull, admitted, disks)
 	for _, i := range short {
 		p.Pull = g.claim(ctx, p, all, disks[i])
 		if d := &disks[i]; !d.Inodes() { // how many inodes a deletion frees is not known
@@ -119,6 +120,6 @@ func (g *Guard) judge(ctx context.Context, p seen, all []seen, store inventory.P
 			}
 		}
 	}
-	refusal, short := control.JudgePull(p.Pull, running(all), disks)
+	refusal, short := control.JudgePull(p.Pull, admitted, disks)
 	return refusal, short == nil, nil
 }

@@ -45,10 +45,12 @@ type watcher struct {
 	passed map[engine.Signal]passed
 	// problem is the last one that was logged.
 	problem string
-	// background has the jobs during which no deletion begins: judging, reclaiming and discarding.
+	// background has the jobs that are waited for above the hard threshold: judging, reclaiming and discarding.
 	// jobs counts them.
 	background sync.WaitGroup
 	jobs       atomic.Int32
+	// reclaiming says that one of them deletes garbage.
+	reclaiming atomic.Bool
 }
 
 // passed is a verdict that has let pulls go on. short says that they may stay below the hard threshold.
@@ -93,13 +95,14 @@ func (g *Guard) Run(ctx context.Context) {
 
 // poll looks at the disks once, and returns the time until the next poll, and [Guard.deciding].
 func (w *watcher) poll(ctx context.Context, all []seen) (rest time.Duration, deciding bool, _ error) {
-	busy, discarding := w.jobs.Load() > 0, w.guard.discards.Load() > 0 // first: the figures must show what a job that has ended has freed
+	// These come first: the figures must show what a job that has ended has freed.
+	busy, reclaiming, discarding := w.jobs.Load() > 0, w.reclaiming.Load(), w.guard.discards.Load() > 0
 	disks, err := within(ctx, askLimit, w.guard.parts.Disks)
 	if err != nil {
 		return 0, false, err
 	}
 	w.note(all, disks)
-	due, pulls := w.measure(disks), running(all)
+	due, pulls := w.measure(disks), facts(all)
 	undecided := func(d control.PullDisk) bool {
 		return d.Available < d.Hard && d.AtLine(pulls...) && !w.passed[d.Signal].short
 	}
@@ -122,11 +125,11 @@ func (w *watcher) poll(ctx context.Context, all []seen) (rest time.Duration, dec
 			continue
 		}
 		rest = pollLeast
-		recent := time.Since(w.passed[d.Signal].at) < speedOver && (busy || !undecided(d))
+		recent := time.Since(w.passed[d.Signal].at) < speedOver && (reclaiming || !undecided(d))
 		if recent || !d.Due(pulls, discarding || busy && d.Available >= d.Hard) {
 			continue
 		}
-		if acts, err := w.decide(ctx, all, d, busy); acts || err != nil {
+		if acts, err := w.decide(ctx, all, d, reclaiming); acts || err != nil {
 			return rest, deciding, err
 		}
 	}
@@ -152,7 +155,7 @@ func (w *watcher) note(all []seen, disks []control.PullDisk) {
 }
 
 // decide measures the pulls, carries out the verdict for a disk, and says whether it has begun anything.
-func (w *watcher) decide(ctx context.Context, all []seen, d control.PullDisk, busy bool) (acts bool, _ error) {
+func (w *watcher) decide(ctx context.Context, all []seen, d control.PullDisk, reclaiming bool) (acts bool, _ error) {
 	pulls, err := w.measurePulls(ctx, all, d)
 	if err != nil {
 		return false, err
@@ -173,10 +176,14 @@ func (w *watcher) decide(ctx context.Context, all []seen, d control.PullDisk, bu
 		return true, nil
 	case v.FreeBytes == 0:
 		w.passed[d.Signal] = passed{at: time.Now(), short: d.Available < d.Hard}
-	case busy:
+	case reclaiming:
 		w.passed[d.Signal] = passed{at: time.Now(), short: w.passed[d.Signal].short}
 	default:
-		w.start(func() { w.guard.reclaim(ctx, all, all[v.Cause].image, d, v) })
+		w.reclaiming.Store(true)
+		w.start(func() {
+			defer w.reclaiming.Store(false)
+			w.guard.reclaim(ctx, all, all[v.Cause].image, d, v)
+		})
 		return true, nil
 	}
 	return false, nil
@@ -287,7 +294,7 @@ func (g *Guard) judgeRunning(ctx context.Context, p seen, stored snapshot.Pull) 
 // measurePulls returns the pulls with what each has written, and with their claims on a disk. They are measured at
 // the same time, since one that ends meanwhile can't be stopped any more.
 func (w *watcher) measurePulls(ctx context.Context, all []seen, d control.PullDisk) ([]control.Pull, error) {
-	pulls := running(all)
+	pulls := facts(all)
 	var group errgroup.Group
 	group.SetLimit(measuredAtOnce)
 	for i, p := range all {
