@@ -162,39 +162,6 @@ func TestMinimumReclaimEvictsNoPod(t *testing.T) {
 	}
 }
 
-func TestTurnedAway(t *testing.T) {
-	t.Parallel()
-	c := Config{Options: Cleave(), TransitionPeriod: 5 * time.Minute}
-	gone := func(owners ...string) (s State) {
-		for i, owner := range owners {
-			s = s.Evicted(Eviction{UID: owner, Owner: owner}, start.Add(time.Duration(i)*time.Second))
-		}
-		return s
-	}
-	for _, tc := range []struct {
-		name  string
-		s     State
-		owner string
-		until time.Duration // 0 for not at all
-	}{
-		{"no eviction", State{}, "ReplicaSet a", 0},
-		{"its last pod went", gone("ReplicaSet a"), "ReplicaSet a", 5 * time.Minute},
-		{"twice", gone("ReplicaSet a", "ReplicaSet a"), "ReplicaSet a", 10*time.Minute + time.Second},
-		{"another's went", gone("ReplicaSet a"), "ReplicaSet b", 0},
-		{"those of two went", gone("ReplicaSet a", "ReplicaSet b"), "ReplicaSet c", 0},
-		{"two without an owner went", gone("", ""), "Job c", 0},
-		{"no owner", gone(""), "", 0},
-	} {
-		bar := c.TurnedAway(tc.s, tc.owner, start.Add(2*time.Second))
-		if (bar != nil) != (tc.until > 0) || bar != nil && !bar.Until.Equal(start.Add(tc.until)) {
-			t.Errorf("%s: %+v", tc.name, bar)
-		}
-		if late := c.TurnedAway(tc.s, tc.owner, start.Add(tc.until+time.Second)); late != nil {
-			t.Errorf("%s: for ever: %+v", tc.name, late)
-		}
-	}
-}
-
 // TestSoftThresholdAddsNoHardOne: on one disk a soft threshold of the kubelet's lies above the hard
 // one, and waits.
 func TestSoftThresholdAddsNoHardOne(t *testing.T) {

@@ -27,7 +27,7 @@ func TestOnlyAMistakeOfALaggingKubeletIsCorrected(t *testing.T) {
 		"one that goes first for its priority":   {with(actor{Pod: important("idle"), layer: idle.layer}, fast), LeftToKubelet},
 		"one that has just outgrown its request": {with(idle, actor{Pod: request("writer", "1Gi"), layer: always(900 * mib).and(fast.layer)}), "writer"},
 		"an old leak that goes either way":       {with(actor{Pod: named("leak"), layer: always(20 * gib)}, idle, fast), LeftToKubelet},
-		"a first pod that goes either way":       {story{room: 2 * gib, seconds: 242, pods: []actor{tiny, idle, fast}}, LeftToKubelet},
+		"a first pod that goes either way":       {story{room: 2 * gib, seconds: 248, pods: []actor{tiny, idle, fast}}, LeftToKubelet},
 		"one that frees enough":                  {with(actor{Pod: tiny.Pod, layer: always(5 * gib)}, idle, fast), LeftToKubelet},
 		"data that stays":                        {with(idle, actor{Pod: fast.Pod, hostPath: fast.layer}), LeftToKubelet},
 		"a disk that is full in two seconds":     {story{room: 50 * gib, seconds: 208, pods: []actor{idle, {Pod: fast.Pod, layer: steadily(7*gib, 200, forever)}}}, "Forecast"},
@@ -58,7 +58,7 @@ func TestOnlyAMistakeOfALaggingKubeletIsCorrected(t *testing.T) {
 }
 
 // The kubelet would evict idle pods for each writer that cleave leaves to it.
-func TestEvictionsInTheKubeletsPlaceHaveNoLimitAndHoldBriefly(t *testing.T) {
+func TestEvictionsInTheKubeletsPlaceHaveNoLimit(t *testing.T) {
 	t.Parallel()
 	writer, s := named("writer"), State{}
 	for range 40 {
@@ -66,11 +66,8 @@ func TestEvictionsInTheKubeletsPlaceHaveNoLimitAndHoldBriefly(t *testing.T) {
 	}
 	for lag, want := range map[time.Duration]bool{0: true, time.Minute: false} {
 		c := Config{Options: Cleave(), TransitionPeriod: time.Minute, KubeletLag: lag}
-		if barred, held := c.barred(s, &writer, start) != nil, c.Holds(s, start.Add(pressureHold)) != nil; barred != want || held != want {
-			t.Errorf("with a lag of %s: barred %t, held %t", lag, barred, held)
-		}
-		if c.Holds(s, start) == nil {
-			t.Errorf("with a lag of %s the next pod starts at once", lag)
+		if barred := c.barred(s, &writer, start) != nil; barred != want {
+			t.Errorf("with a lag of %s: barred %t", lag, barred)
 		}
 	}
 }

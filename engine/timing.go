@@ -13,7 +13,7 @@ func (p policy) eviction(g Grower, r Ranked, ranking []Ranked) Eviction {
 		retryAt = line + g.within(attributionTime) // with less, a successor that writes on can't be stopped in time
 	}
 	inPass := p.watched() && !g.Lasting
-	withPressure := inPass && t.Hard() && p.comesBack(r, ranking) // a soft threshold has been reported all along
+	withPressure := inPass && t.Hard() && p.comesBack(g, r, ranking) // a soft threshold has been reported all along
 	early := at > p.Line && p.config.Options.Forecast && !withPressure
 	if early {
 		t = lineAt(t.Signal, at)
@@ -40,18 +40,26 @@ func (p policy) watched() bool {
 	return !p.Own && (p.layout.Together(signal, NodeFSAvailable) || p.layout.Together(signal, ImageFSAvailable))
 }
 
-// comesBack says that the shortage will return if the node goes on taking pods: others use up what the eviction frees,
-// other pods of the victim's owner fill the disk too, or it has returned before. The replacement of a pinned pod is held
-// in that last case, since no other node can take it.
-func (p policy) comesBack(victim Ranked, ranking []Ranked) bool {
-	sameOwner := func(owner string) bool { return owner != "" && owner == victim.pod.Owner }
-	fillsToo := func(r Ranked) bool {
-		return r.UID != victim.UID && sameOwner(r.pod.Owner) && slices.ContainsFunc(p.Causes, Grower{Kind: PodGrower, UID: r.UID}.is)
-	}
+// comesBack says that the shortage may return within the time for which the kubelet would keep new pods off the node.
+func (p policy) comesBack(g Grower, victim Ranked, ranking []Ranked) bool {
+	owner, period := victim.pod.Owner, p.config.TransitionPeriod
+	siblings := slices.DeleteFunc(slices.Clone(ranking), func(r Ranked) bool { return r.UID == g.UID || owner == "" || r.pod.Owner != owner })
+	fills := func(r Ranked) bool { return slices.ContainsFunc(p.Causes, Grower{Kind: PodGrower, UID: r.UID}.is) }
 	wentBefore := func(d Departure) bool {
-		return d.UID != victim.UID && (sameOwner(d.Owner) || p.in.Now.Sub(d.At) < p.config.TransitionPeriod)
+		return d.UID != g.UID && (owner != "" && d.Owner == owner || p.in.Now.Sub(d.At) < period)
 	}
-	return p.futile(victim, ranking) || slices.ContainsFunc(ranking, fillsToo) || !victim.pod.Pinned && slices.ContainsFunc(p.state.Gone, wentBefore)
+	switch {
+	case p.futile(victim, ranking) || slices.ContainsFunc(siblings, fills):
+		return true
+	case victim.pod.Pinned: // no other node can take its replacement, which is held if it does the same
+		return false
+	case slices.ContainsFunc(p.state.Gone, wentBefore):
+		return true
+	case owner == "" || len(siblings) > 0: // it has no replacement, or is one bad pod among good ones
+		return false
+	}
+	writes := max(p.history.last(period).growthOf(PodGrower, g.UID).Grown, g.within(period))
+	return writes >= p.frees(victim)+p.Available-p.Line
 }
 
 // crossing is the end of the history from the last sample above the line.

@@ -60,6 +60,8 @@ type story struct {
 	spare bool
 	// lag is Config.KubeletLag.
 	lag time.Duration
+	// gone are earlier evictions.
+	gone []Departure
 }
 
 func (st story) input(n *node, second int64) Input {
@@ -97,13 +99,18 @@ func (st story) input(n *node, second int64) Input {
 func (st story) play(t *testing.T) (n *node, d Decision, room int64) {
 	t.Helper()
 	n = newNode(t, cmp.Or(st.hard, "nodefs.available<10Gi"))
-	n.Options, n.HoldFloor, n.SpareLastingData, n.KubeletLag = Cleave(), 1, st.spare, st.lag
+	n.Options, n.HoldFloor, n.SpareLastingData, n.KubeletLag, n.Gone = Cleave(), 1, st.spare, st.lag, st.gone
 	for second := int64(0); second < cmp.Or(st.seconds, 400) && d.Victim == nil; second += cmp.Or(st.step, 1) {
 		in := st.input(n, second)
 		n.State, d = n.Sync(n.State, in)
 		room = in.Summary.Observe()[NodeFSAvailable].Available - 10*gib
 	}
 	return n, d, room
+}
+
+func (st story) until(second int64) story {
+	st.seconds = second
+	return st
 }
 
 func named(uid string) Pod { return Pod{UID: uid, Owner: "ReplicaSet " + uid} }
@@ -114,8 +121,9 @@ func important(uid string) Pod { return Pod{UID: uid, Priority: new(int32(1000))
 // is not short in the end.
 func TestWhoIsEvicted(t *testing.T) {
 	t.Parallel()
-	// The kubelet would evict this one first in nearly all stories. It only logs.
-	large := actor{Pod: named("large"), layer: always(20 * gib).and(steadily(20<<10, 0, forever))}
+	// These only log. With old figures the kubelet would evict either of them before a writer, and the leak with any figures.
+	large := actor{Pod: named("large"), layer: always(2 * gib).and(steadily(20<<10, 0, forever))}
+	leak := actor{Pod: named("leak"), layer: always(20 * gib).and(steadily(20<<10, 0, forever))}
 	small := actor{Pod: named("small"), layer: always(100 * mib)}
 	// This one has taken the room some minutes ago.
 	filler := actor{Pod: named("filler"), layer: file(20*gib, 10, forever).and(steadily(1<<10, 0, forever))}
@@ -139,36 +147,53 @@ func TestWhoIsEvicted(t *testing.T) {
 		"a daemon":                         {story{room: 5 * gib, pods: []actor{large}, host: fast}, "HoldFire"},
 		"a daemon and a slower pod":        {story{room: 5 * gib, pods: []actor{{Pod: writer, layer: steadily(15*mib, 200, forever)}}, host: fast}, "HoldFire"},
 		"a pull":                           {story{room: 5 * gib, pods: []actor{large}, pull: fast}, "OnlyWhoHelps"},
-		"logs":                             {with(4*mib, large, actor{Pod: writer, logs: steadily(40<<10, 0, forever)}), "OnlyWhoHelps"},
+		"logs":                             {with(4*mib, small, actor{Pod: writer, logs: steadily(40<<10, 0, forever)}), "OnlyWhoHelps"},
 		"a filler, and logs take the rest": {with(20*gib+4*mib, large, filler), "filler"},
 		"a filler, and a database takes the rest": {with(20*gib+300*mib, filler, actor{Pod: named("db"), hostPath: steadily(2*mib, 0, forever)}), "filler"},
 		"a little where the host has taken the room": {
 			story{room: 20*gib + 100*mib, pods: []actor{{Pod: writer, layer: steadily(mib, 200, forever)}}, host: file(20*gib, 10, forever)}, "HoldFire",
 		},
-		"the last GiB there":                         {story{room: 22 * gib, pods: []actor{large, {Pod: writer, layer: fast}}, host: file(20*gib, 10, forever)}, "writer"},
+		"the last GiB there":                         {story{room: 22 * gib, pods: []actor{small, {Pod: writer, layer: fast}}, host: file(20*gib, 10, forever)}, "writer"},
 		"a larger file that is measured late":        {with(35*gib, filler, actor{Pod: writer, layer: file(21*gib, 200, forever), late: 3}), "writer"},
 		"another pod's spike":                        {with(20*gib+100*mib, filler, actor{Pod: named("spike"), layer: file(130*mib, 200, 204)}), ""},
 		"a spike that stays":                         {with(20*gib+100*mib, filler, actor{Pod: named("spike"), layer: file(130*mib, 200, forever)}), "filler"},
 		"a small filler, and the host goes on":       {story{room: 1200 * mib, seconds: 225, pods: []actor{large, api}, host: fast}, FreesTooLittle},
-		"the same if the host has stopped":           {story{room: 1200 * mib, pods: []actor{large, api}, host: file(600*mib, 200, forever)}, "api"},
+		"the same if the host has stopped":           {story{room: 1200 * mib, pods: []actor{small, api}, host: file(600*mib, 200, forever)}, "api"},
 		"the same if the kubelet would take it, too": {story{room: 1200 * mib, pods: []actor{small, api}, host: fast}, "api"},
 		"an idle pod's old files are measured just before the line": {
-			story{room: 5 * gib, host: file(1500*mib, 0, 300), pods: []actor{{Pod: named("idle"), layer: always(20 * gib).and(file(1500*mib, 300, forever))}, {Pod: writer, layer: fast}}}, "writer",
+			story{room: 5 * gib, host: file(1500*mib, 0, 300), pods: []actor{{Pod: named("idle"), layer: always(2 * gib).and(file(1500*mib, 300, forever))}, {Pod: writer, layer: fast}}}, "writer",
 		},
 		"a second crossing that is measured late": {
 			story{room: 1200 * mib, pods: []actor{api, {Pod: writer, layer: file(gib, 206, forever), late: 2}}, host: file(600*mib, 200, 203)}, "writer",
 		},
 
+		"a spike of its own":               {with(5*gib, large, actor{Pod: writer, layer: file(6*gib, 200, 205)}), ""},
+		"one that lasts a second longer":   {with(5*gib, large, actor{Pod: writer, layer: file(6*gib, 200, 206)}), "writer"},
+		"replicas that each grow a little": {with(700*mib, actor{Pod: writer, layer: file(400*mib, 200, forever)}, actor{Pod: Pod{UID: "twin", Owner: writer.Owner}, layer: file(390*mib, 200, forever)}), "writer"},
+		"unrelated pods that do":           {with(700*mib, actor{Pod: writer, layer: file(400*mib, 200, forever)}, actor{Pod: named("other"), layer: file(390*mib, 200, forever)}), "OnlyWhoHelps"},
+
+		// Who holds the room.
+		"an old leak beside a newcomer":                 {with(500*mib, leak, api), "leak"},
+		"beside an important one":                       {with(500*mib, leak, actor{Pod: important("api"), layer: api.layer}), "leak"},
+		"beside a writer that may yet stop":             {with(5*gib, leak, actor{Pod: writer, layer: fast}), "leak"},
+		"a leak that takes the last of the room":        {with(4*mib, leak), "leak"},
+		"a leak beside a pull":                          {story{room: gib, pods: []actor{leak}, pull: file(2*gib, 200, forever)}, "leak"},
+		"a leak that leaves room":                       {with(gib, leak, api), ""},
+		"old data within its request":                   {with(500*mib, actor{Pod: request("leak", "21Gi"), layer: leak.layer}, api), "api"},
+		"old data of an important pod":                  {with(500*mib, actor{Pod: important("leak"), layer: leak.layer}, api), "api"},
+		"a leak whose room the host would use up":       {story{room: 5 * gib, pods: []actor{leak}, host: fast}, "HoldFire"},
+		"a leak beside a larger writer without figures": {with(20*gib, leak, actor{Pod: writer, layer: file(21*gib, 200, forever), measuredFrom: forever}), "HoldFire"},
+
 		// The kubelet's order.
 		"of two, the larger":                      {with(5*gib, actor{Pod: named("a"), layer: steadily(40*mib, 200, forever)}, actor{Pod: named("b"), layer: fast}), "b"},
 		"of two, the less important":              {with(5*gib, actor{Pod: important("a"), layer: fast}, actor{Pod: named("b"), layer: steadily(40*mib, 200, forever)}), "b"},
 		"static":                                  {with(5*gib, large, actor{Pod: Pod{UID: "writer", Static: true}, layer: fast}), CriticalPod},
-		"important, and would outgrow the others": {with(5*gib, large, actor{Pod: important("writer"), layer: fast}), "writer"},
+		"important, and would outgrow the others": {with(5*gib, large, actor{Pod: important("writer"), layer: fast}).until(320), HigherPriority},
 		"important, and would not":                {with(5*gib, large, actor{Pod: important("writer"), layer: slow}), HigherPriority},
 		"important, and has outgrown the others":  {with(5*gib, small, actor{Pod: important("writer"), layer: tooLarge}), "writer"},
 		"important, and has stopped":              {with(5*gib, large, actor{Pod: important("writer"), layer: tooLarge}), HigherPriority},
-		"a request that fits without the others":  {with(5*gib, large, actor{Pod: request("writer", "20Gi"), layer: fast}), WithinRequest},
-		"a request that can't fit":                {with(5*gib, large, actor{Pod: request("writer", "30Gi"), layer: fast}), "writer"},
+		"a request that fits without the others":  {with(5*gib, large, actor{Pod: request("writer", "20Gi"), layer: fast}).until(320), WithinRequest},
+		"a request that can't fit":                {with(5*gib, small, actor{Pod: request("writer", "30Gi"), layer: fast}), "writer"},
 		"the same if it has stopped":              {with(5*gib, large, actor{Pod: request("writer", "30Gi"), layer: tooLarge}), WithinRequest},
 		"an ended container's layer":              {with(5*gib, large, actor{Pod: request("crashed", "1Gi"), ended: tooLarge}), WithinRequest},
 
@@ -226,12 +251,12 @@ func TestWhenAWriterIsEvicted(t *testing.T) {
 		story
 		least, most int64
 	}{
-		"its eviction frees the space":    {story{room: 5 * gib, pods: []actor{{Pod: named("writer"), layer: fast}}}, -50, -1},
+		"its eviction frees the space":    {story{room: 5 * gib, pods: []actor{{Pod: named("writer"), layer: fast}}}, -300, -250},
 		"its data stays":                  {story{room: 5 * gib, pods: []actor{{Pod: named("writer"), hostPath: fast}}}, 512 + 50, 512 + 100},
 		"just after the host has deleted": {story{room: 100 * mib, host: file(2*gib, 0, 199), pods: []actor{{Pod: named("writer"), hostPath: fast}}}, 512 + 50, 512 + 100},
 		"and is written in bursts":        {story{room: 3 * gib, pods: []actor{{Pod: named("writer"), hostPath: inBursts}}}, 512 - 200, 512 + 100},
 		"and is written slowly":           {story{room: gib, seconds: 4000, pods: []actor{{Pod: named("writer"), hostPath: steadily(mib/4, 0, forever)}}}, 149, 151},
-		"a disk without a threshold":      {story{room: -5 * gib, hard: "nodefs.inodesFree<1", pods: []actor{{Pod: named("writer"), layer: fast}}}, -9216 - 50, -9216},
+		"a disk without a threshold":      {story{room: -5 * gib, hard: "nodefs.inodesFree<1", pods: []actor{{Pod: named("writer"), layer: fast}}}, -9216 - 300, -9216 - 250},
 		"two seconds from a full disk":    {story{room: -5 * gib, hard: "nodefs.available<1Mi", pods: []actor{{Pod: named("writer"), layer: fast}}}, -10240 + 50, -10240 + 100},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -322,7 +347,7 @@ func TestABudgetThatHasRefused(t *testing.T) {
 	}
 }
 
-// The transition period is 5 min. The pod went below 10 GiB.
+// The transition period is 5 min. The pod went below 10 GiB, and has left its data.
 func TestEveryHoldEnds(t *testing.T) {
 	t.Parallel()
 	for name, tc := range map[string]struct {
@@ -331,17 +356,17 @@ func TestEveryHoldEnds(t *testing.T) {
 		available          int64
 		held               bool
 	}{
-		"a pod that can run elsewhere waits": {0, 1, 10, 20 * gib, true},
-		"one that can't is tried again":      {10 * gib, 1, 10, 10 * gib, false},
-		"but not below the line":             {10 * gib, 1, 10, 10*gib - 1, true},
-		"until the period has ended":         {10 * gib, 1, 300, 9 * gib, false},
-		"the second time it waits":           {10 * gib, 2, 599, 20 * gib, true},
-		"twice as long":                      {10 * gib, 2, 600, 9 * gib, false},
-		"never more than an hour":            {10 * gib, 9, 3600, 9 * gib, false},
+		"a pod that can run elsewhere never waits": {0, 2, 1, 9 * gib, false},
+		"one that can't is tried again":            {10 * gib, 1, 10, 10 * gib, false},
+		"but not below the line":                   {10 * gib, 1, 10, 10*gib - 1, true},
+		"until the period has ended":               {10 * gib, 1, 300, 9 * gib, false},
+		"the second time it waits":                 {10 * gib, 2, 599, 20 * gib, true},
+		"twice as long":                            {10 * gib, 2, 600, 9 * gib, false},
+		"never more than an hour":                  {10 * gib, 9, 3600, 9 * gib, false},
 	} {
 		n := newNode(t, "nodefs.available<10Gi").with(Cleave())
 		for range tc.evictions {
-			n.State = n.Evicted(Eviction{Owner: "owner", RetryAt: tc.retryAt, Cause: Cause(NodeFSAvailable)}, start)
+			n.State = n.Evicted(Eviction{Owner: "owner", RetryAt: tc.retryAt, Subject: LastingData(NodeFSAvailable, Single), Cause: Cause(NodeFSAvailable)}, start)
 		}
 		n.disk(tc.seconds, tc.available)
 		if holds := n.Holds(n.State, start.Add(time.Duration(tc.seconds)*time.Second)); (len(holds) == 1) != tc.held {
@@ -369,7 +394,7 @@ func TestHoldsKeepDoubling(t *testing.T) {
 	t.Parallel()
 	c, s, now := Config{Options: Cleave(), TransitionPeriod: 5 * time.Minute}, State{}, start
 	for _, minutes := range []time.Duration{5, 10, 20, 40, 60} {
-		s = s.Evicted(Eviction{Owner: "owner"}, now)
+		s = s.Evicted(Eviction{Owner: "owner", RetryAt: gib, Subject: LastingData(NodeFSAvailable, Single)}, now)
 		until := c.TurnedAway(s, "owner", now).Until
 		if until.Sub(now) != minutes*time.Minute {
 			t.Errorf("held for %s, want %d min", until.Sub(now), minutes)
@@ -387,7 +412,7 @@ func TestAGapIsNoGrowth(t *testing.T) {
 	} {
 		n := newNode(t, "nodefs.available<10Gi")
 		n.Options = Cleave()
-		st := story{room: gib, pods: []actor{{Pod: named("idle"), layer: always(20 * gib)}}, host: file(2*gib, 200, forever)}
+		st := story{room: gib, pods: []actor{{Pod: request("idle", "20Gi"), layer: always(20 * gib)}}, host: file(2*gib, 200, forever)}
 		for second := range int64(300) {
 			var d Decision
 			in := st.input(n, second)
@@ -405,7 +430,7 @@ func TestAGapIsNoGrowth(t *testing.T) {
 func TestAnOldHistoryIsConverted(t *testing.T) {
 	t.Parallel()
 	n, early, late := newNode(t, "nodefs.available<10Gi"), start.Add(-20*time.Minute), start.Add(-time.Minute)
-	n.Options, n.pods, n.stats = Cleave(), []Pod{{UID: "idle"}, {UID: "filler"}}, []PodStats{usage("idle", 30*gib), usage("filler", 6*gib)}
+	n.Options, n.pods, n.stats = Cleave(), []Pod{request("idle", "30Gi"), {UID: "filler"}}, []PodStats{usage("idle", 30*gib), usage("filler", 6*gib)}
 	n.Growth = map[Signal][]GrowthSample{
 		NodeFSAvailable:                      {{At: early, AvailableBytes: 14 * gib}, {At: late, AvailableBytes: 9 * gib}},
 		"nodefs ephemeral-storage of idle":   {{At: early, NobodysBytes: 30 * gib}},
@@ -437,9 +462,9 @@ func TestLargerPodsHideNoWriter(t *testing.T) {
 	t.Parallel()
 	fill := steadily(50*mib, 200, forever)
 	for want, st := range map[string]story{"writer": {pods: []actor{{Pod: named("writer"), layer: fill}}}, "none": {host: fill}} {
-		st.room, st.seconds = gib, 225
+		st.room, st.seconds = gib, 230
 		for i := range 40 {
-			st.pods = append(st.pods, actor{Pod: named(fmt.Sprint(i)), layer: always(2 * gib)})
+			st.pods = append(st.pods, actor{Pod: request(fmt.Sprint(i), "2Gi"), layer: always(2 * gib)})
 		}
 		if _, d, _ := st.play(t); victim(d) != want || d.Outcome != Pressure {
 			t.Errorf("%s is evicted (%s), want %s", victim(d), d.NoVictim, want)
@@ -447,24 +472,23 @@ func TestLargerPodsHideNoWriter(t *testing.T) {
 	}
 }
 
-// TestJustStarted_SYN43: what was written before the history began has no cause.
+// TestJustStarted_SYN43: what was written before the history began is no growth.
 func TestJustStarted_SYN43(t *testing.T) {
 	t.Parallel()
 	for seconds, want := range map[int64]string{1: "SYN-43", 400: "OnlyWhoHelps"} {
-		if _, d, _ := (story{room: -gib, seconds: seconds, pods: []actor{{Pod: named("large"), layer: always(40 * gib)}}}).play(t); d.NoVictim != want || len(d.Reclaim) == 0 {
+		if _, d, _ := (story{room: -gib, seconds: seconds, pods: []actor{{Pod: request("large", "40Gi"), layer: always(40 * gib)}}}).play(t); d.NoVictim != want || len(d.Reclaim) == 0 {
 			t.Errorf("after %d s: %s, %s, %v", seconds, victim(d), d.NoVictim, d.Reclaim)
 		}
 	}
 }
 
-// TestWriterIsEvicted: one pod uses most and is idle, another one writes. Evicting the first would
-// help for a minute.
+// TestWriterIsEvicted: one pod uses most and is idle, until a writer outgrows it.
 func TestWriterIsEvicted(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, "nodefs.available<10Gi").with(Cleave())
 	n.pods = []Pod{{UID: "large"}, {UID: "writer"}}
 	var d Decision
-	for i := range int64(26) {
+	for i := range int64(27) {
 		has := i * 3 * gib / 2
 		if d = n.attributed(time.Duration(i)*LongestRest, 46*gib-has, usage("large", 30*gib), usage("writer", has)); i < 25 && d.Victim != nil {
 			t.Fatalf("%s goes early", victim(d))

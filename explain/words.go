@@ -235,6 +235,7 @@ func protection(b engine.Bound) string {
 		engine.CriticalPod:      "static and critical pods are never evicted",
 		engine.WithinRequest:    "it uses no more than it requests",
 		engine.HigherPriority:   "its priority is higher than that of other pods",
+		engine.OthersHoldMore:   "pods that are further above their requests go first",
 		engine.DisruptionBudget: "its disruption budget forbids the eviction",
 		engine.SparedData:       "reclaim.spareHostPathWriters keeps it from being evicted",
 		engine.FreesTooLittle:   "evicting it would free less than is missing, or than others are about to write",

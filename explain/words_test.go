@@ -48,7 +48,7 @@ func TestEachReasonHasWords(t *testing.T) {
 
 func TestEachProtectionHasWords(t *testing.T) {
 	t.Parallel()
-	for _, why := range []engine.Bound{engine.CriticalPod, engine.WithinRequest, engine.HigherPriority, engine.DisruptionBudget, engine.SparedData, engine.FreesNothing, engine.FreesTooLittle} {
+	for _, why := range []engine.Bound{engine.CriticalPod, engine.WithinRequest, engine.HigherPriority, engine.DisruptionBudget, engine.SparedData, engine.FreesNothing, engine.FreesTooLittle, engine.OthersHoldMore} {
 		if protection(why) == "" {
 			t.Errorf("no words for %q", why)
 		}

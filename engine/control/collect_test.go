@@ -23,7 +23,10 @@ func TestACollectionGivesWay(t *testing.T) {
 		w := begin(t, world{available: 50 * gib, images: sizes{"a": gib, "b": gib}, pods: sizes{"greedy": 30 * gib}, slow: time.Second, observed: collectAbove(40)})
 		w.run(CollectPeriod + PollPeriod)
 		interrupt(w)
-		if w.run(0); want == "" {
+		if w.run(0); w.state.Collecting() {
+			t.Error("the collection goes on")
+		}
+		if w.run(6 * time.Second); want == "" {
 			w.did("image a")
 		} else {
 			w.did("image a", want)

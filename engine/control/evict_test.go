@@ -233,7 +233,7 @@ func TestAHoldSurvivesARestart(t *testing.T) {
 		w.observed = func(o *Observed) {
 			o.Config.Options.Forecast = true
 			for i := range o.Input.Pods {
-				o.Input.Pods[i].Owner = "StatefulSet db"
+				o.Input.Pods[i].Owner, o.Input.Pods[i].Pinned = "StatefulSet db", true
 				o.Input.Summary.Pods[i].Volumes = []engine.VolumeStats{{Name: engine.LastingData(engine.NodeFSAvailable, engine.Single), FSStats: engine.FSStats{UsedBytes: new(written)}}}
 			}
 		}
@@ -241,6 +241,7 @@ func TestAHoldSurvivesARestart(t *testing.T) {
 			w.available, written = w.available-1<<22, written+1<<22
 			w.run(PollPeriod)
 		}
+		w.available = short
 		w.endEviction(failure)
 		w.restart()
 		w.run(time.Minute)

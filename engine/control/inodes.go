@@ -49,7 +49,8 @@ func (c *controller) counted(e Observed) {
 func (c *controller) losing(seen engine.Observations) bool {
 	r := c.pass.reclaim.record
 	d, signal := r.Decision, r.Decision.Threshold.Signal
-	return (c.evictionMayFollow(d) || d.Outcome == engine.Foreseen && c.mayEvict()) && seen[signal].Available < r.Input.Summary.Observe()[signal].Available
+	soon := d.Outcome == engine.Foreseen || d.NoVictim == engine.Measuring || c.pass.early
+	return (c.evictionMayFollow(d) || soon && c.mayEvict()) && seen[signal].Available < r.Input.Summary.Observe()[signal].Available
 }
 
 func (c *controller) endInodeStep(err error) {

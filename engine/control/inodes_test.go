@@ -1,6 +1,8 @@
 package control
 
 import (
+	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -26,7 +28,10 @@ func TestOnlyAsManyImagesAsTheInodesTake(t *testing.T) {
 // A pod makes 500 files a second, and each image takes a second to free 100 inodes.
 func TestNoEvictionWaitsForAReclaimThatLosesInodes(t *testing.T) {
 	t.Parallel()
-	w := begin(t, world{available: 50 * gib, images: sizes{"a": gib, "b": gib, "c": gib}, pods: sizes{"writer": gib}})
+	w := begin(t, world{available: 50 * gib, images: sizes{}, pods: sizes{"writer": gib}})
+	for i := range 50 {
+		w.images[fmt.Sprint(i)] = gib
+	}
 	began := w.now
 	w.observed = func(o *Observed) {
 		made := uint64(500 * (int(w.now.Sub(began).Seconds()) + len(w.done)))
@@ -38,20 +43,20 @@ func TestNoEvictionWaitsForAReclaimThatLosesInodes(t *testing.T) {
 		o.Input.Unattributed = append(o.Input.Unattributed, engine.Unattributed{Signal: engine.NodeFSInodesFree})
 	}
 	for range 180 {
-		if w.run(time.Second); len(w.done) > 0 {
+		if w.run(time.Second); len(w.evictions) > 0 {
 			break
 		}
 	}
-	if len(w.done) < 2 || w.done[0] != "image a" || w.done[1] != "pod writer" {
+	if at := slices.Index(w.done, "pod writer"); at < 1 || at > 20 { // one image in each pass of the first seconds
 		t.Errorf("done %q", w.done)
 	}
 }
 
 // A pod makes 200 files a second, and each image takes 6 s to free 100 inodes. Deleting begins half a margin, or
-// 10 s, before the threshold. The eviction is decided within one deletion of it, and does not wait for all images.
+// 10 s, before the threshold. The eviction is decided within one deletion of its time, and does not wait for all images.
 func TestAnEarlyReclaimThatLosesInodesDelaysNoEviction(t *testing.T) {
 	t.Parallel()
-	w := begin(t, world{available: 50 * gib, images: sizes{"a": gib, "b": gib, "c": gib, "d": gib}, pods: sizes{"writer": gib}, slow: 6 * time.Second})
+	w := begin(t, world{available: 50 * gib, images: sizes{"a": gib, "b": gib, "c": gib, "d": gib, "e": gib}, pods: sizes{"writer": gib}, slow: 6 * time.Second})
 	began := w.now
 	made := func() uint64 { return uint64(w.now.Sub(began).Milliseconds() / 5) }
 	w.observed = func(o *Observed) {
@@ -66,7 +71,7 @@ func TestAnEarlyReclaimThatLosesInodesDelaysNoEviction(t *testing.T) {
 	for i := 0; i < 300 && len(w.evictions) == 0; i++ {
 		w.run(time.Second)
 	}
-	if len(w.evictions) == 0 || w.evictions[0].Eviction.Available < 50_000-6*200 || w.done[0] != "image a" || len(w.images) == 0 {
+	if len(w.evictions) == 0 || w.evictions[0].Eviction.Available < 50_000-(5+6)*200 || w.done[0] != "image a" || len(w.images) == 0 {
 		t.Errorf("done %q, evictions %+v", w.done, w.evictions)
 	}
 }

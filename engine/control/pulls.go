@@ -238,9 +238,3 @@ func (d PullDisk) excess(running []Pull, order []int) (out map[int]PullRefusal) 
 	}
 	return out
 }
-
-// ByPulls is the relief while a shortage that pulls have caused is being ended, which happens outside of [Step].
-func (r Relief) ByPulls() Relief {
-	r.working, r.stuck = true, false
-	return r
-}

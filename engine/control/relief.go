@@ -116,3 +116,17 @@ func writtenByOthers(d engine.Decision) map[engine.Signal]int64 {
 	}
 	return out
 }
+
+// ByPulls is the relief while a shortage that pulls have caused is being ended, which happens outside of [Step].
+func (r Relief) ByPulls() Relief {
+	r.working, r.stuck = true, false
+	return r
+}
+
+// WithPressure has a call that was waiting at some time end as after [engine.Eviction.WithPressure].
+func (r Relief) WithPressure(at time.Time) Relief {
+	if at.After(r.pressureAt) {
+		r.pressureAt, r.ahead = at, nil
+	}
+	return r
+}

@@ -11,11 +11,15 @@ type kubelet struct {
 	*world
 	wait   Wait
 	urgent bool
+	// calling says that a call waits.
+	calling bool
 }
 
 // calls makes a call, and checks its answer and how many whole seconds it has waited. each runs while it waits.
 func (k *kubelet) calls(want Answer, wantSeconds int, each func(waited time.Duration)) {
 	k.t.Helper()
+	k.calling = true
+	defer func() { k.calling = false }()
 	for began := k.now; ; each(k.now.Sub(began)) {
 		var got Answer
 		if k.wait, got = k.wait.Ask(k.now, k.state.Relief(), Call{Seen: k.summary().Observe(), Waiting: k.now.After(began), Urgent: k.urgent}); got != Waits {
@@ -38,6 +42,93 @@ func afterFallocate(t *testing.T, w world) *kubelet {
 	k.calls(NotShort, 0, k.runs)
 	k.available, k.pods["writer"] = short-gib, 2*gib
 	return k
+}
+
+// throughCleave lets the controller know of the kubelet's calls.
+func (k *kubelet) throughCleave() *kubelet {
+	change := k.observed
+	k.observed = func(o *Observed) {
+		if o.KubeletWaits, o.Wait = k.calling, new(k.wait); change != nil {
+			change(o)
+		}
+	}
+	return k
+}
+
+func TestAPodGoesOnlyWhileAPassWaitsIfOneCan(t *testing.T) {
+	t.Parallel()
+	k := afterFallocate(t, world{}).throughCleave()
+	k.run(9 * time.Second)
+	k.did()
+	k.calls(Relieved, 0, k.runs)
+	k.did("pod writer")
+
+	k = afterFallocate(t, world{})
+	k.run(4 * time.Second)
+	k.did()
+	k.run(2 * time.Second)
+	k.did("pod writer")
+}
+
+func TestASpikeDuringAPassCostsNoPod(t *testing.T) {
+	t.Parallel()
+	for lasts, want := range map[int][]string{4: nil, 6: {"pod writer"}} {
+		k := afterFallocate(t, world{}).throughCleave()
+		k.calls(Relieved, min(lasts, 5), func(waited time.Duration) {
+			if int(waited.Seconds()) == lasts {
+				k.available, k.pods["writer"] = short+gib, 0
+			}
+			k.run(PollPeriod)
+		})
+		k.did(want...)
+	}
+}
+
+func withOwners(o *Observed) {
+	for i := range o.Input.Pods {
+		o.Input.Pods[i].Owner = "ReplicaSet " + o.Input.Pods[i].Name
+	}
+}
+
+func TestTheKubeletSeesAShortageThatWouldReturn(t *testing.T) {
+	t.Parallel()
+	t.Run("in its first look only", func(t *testing.T) {
+		t.Parallel()
+		k := afterFallocate(t, world{observed: withOwners}).throughCleave()
+		k.calls(Corrected, 5, k.runs)
+		k.calls(NotShort, 0, k.runs)
+		k.did("pod writer")
+	})
+	t.Run("and evicts if it takes no second look", func(t *testing.T) {
+		t.Parallel()
+		k := afterFallocate(t, world{observed: withOwners, imageFS: new(50 * gib)}).throughCleave()
+		k.calls(Reported, 5, k.runs)
+		k.run(3 * time.Second)
+		k.did()
+		k.calls(Relieved, 1, k.runs) // it has picked another pod
+		k.did("pod writer")
+	})
+	t.Run("or after a pass that had to be dropped", func(t *testing.T) {
+		t.Parallel()
+		k := afterFallocate(t, world{observed: func(o *Observed) {
+			withOwners(o)
+			o.Config.Thresholds[0].MinReclaim = new(threshold("", 5*gib).Value)
+		}}).throughCleave()
+		k.calls(Relieved, 5, k.runs)
+		k.run(time.Minute)
+		k.calls(NotShort, 0, k.runs)
+		k.available, k.pods["next"] = short-gib, 2*gib
+		k.calls(Reported, 5, k.runs)
+		k.did("pod writer")
+	})
+	t.Run("also if it can't be made to wait", func(t *testing.T) {
+		t.Parallel()
+		k := afterFallocate(t, world{observed: withOwners})
+		k.run(12 * time.Second)
+		k.did()
+		k.run(5 * time.Second)
+		k.did("pod writer")
+	})
 }
 
 func TestTheKubeletWaitsOnlyWhileTheShortageIsBeingEnded(t *testing.T) {
@@ -63,7 +154,10 @@ func TestTheKubeletWaitsOnlyWhileTheShortageIsBeingEnded(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			k := afterFallocate(t, tc.world)
+			k := afterFallocate(t, tc.world).throughCleave()
+			if tc.images == nil {
+				k.run(6 * time.Second)
+			}
 			k.calls(tc.want, tc.seconds, func(waited time.Duration) {
 				if tc.then != nil && waited == 2*time.Second {
 					tc.then(k)
@@ -126,7 +220,7 @@ func TestREC5_NoCallFailsAfterOneHasPassed(t *testing.T) {
 func TestACallJustAfterAShortageFails(t *testing.T) {
 	t.Parallel()
 	for after, want := range map[time.Duration]Answer{time.Second: Relieved, 3 * time.Second: NotShort} {
-		k := afterFallocate(t, world{})
+		k := afterFallocate(t, world{images: sizes{"a": 5 * gib}})
 		k.run(after)
 		k.calls(want, 0, k.runs)
 	}

@@ -166,7 +166,7 @@ func (a *Admission) awaitPressure(ctx context.Context, held time.Time) bool {
 	hard := func(m engine.MetThreshold) bool { return m.Threshold.Hard() }
 	for {
 		short := slices.ContainsFunc(a.loop.Status().Engine.Met, hard)
-		if !wait.For(ctx, passTime, nil) || time.Now().After(held) || a.loop.MayAct() != nil {
+		if !wait.For(ctx, passTime, nil) || time.Now().After(held) {
 			return false
 		}
 		if !short || time.Until(held) < 2*passTime {
@@ -177,8 +177,8 @@ func (a *Admission) awaitPressure(ctx context.Context, held time.Time) bool {
 
 func (a *Admission) evictNewPod(ctx context.Context, n newPod) {
 	client, pod := a.pods.kubernetes.Client(), n.pod
-	if client == nil {
-		return // there is no API server any more
+	if client == nil || a.loop.MayAct() != nil {
+		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, evictNewTimeout)
 	defer cancel()

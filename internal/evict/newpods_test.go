@@ -13,13 +13,13 @@ import (
 	"github.com/cleave-cri/cleave/proxy/admission"
 )
 
-// TestWhoIsTurnedAway: a pod that comes back too early does not start. It does if it can't run
-// elsewhere, or if that is uncertain.
+// TestWhoIsTurnedAway: a pod that comes back too early does not start. It does if it is protected, or if
+// that is uncertain.
 func TestWhoIsTurnedAway(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
 	by := engine.Config{TransitionPeriod: 5 * time.Minute, Options: engine.Cleave()}
-	state := engine.State{Gone: []engine.Departure{{UID: "a", Owner: "Job shop/a", At: now}, {UID: "b", At: now}, {UID: "0", Owner: "ReplicaSet shop/web", At: now.Add(-time.Minute)}}}
+	state := engine.State{Gone: []engine.Departure{{UID: "a", Owner: "Job shop/a", At: now}, {UID: "b", At: now}, {UID: "0", Owner: "ReplicaSet shop/web", At: now.Add(-time.Minute), Repeats: 1, RetryAt: 1}}}
 	priority := engine.SystemCritical
 	for _, tc := range []struct {
 		name string
@@ -58,8 +58,8 @@ func TestWhoIsTurnedAway(t *testing.T) {
 	}
 }
 
-// TestWhoIsSentBack: a refused pod is evicted only if that costs its owner nothing and may get it to
-// another node, and only once for each eviction. All others wait.
+// TestWhoIsSentBack: a refused pod is evicted only if that costs its owner nothing and the node reports
+// pressure, and only once for each eviction. All others wait.
 func TestWhoIsSentBack(t *testing.T) {
 	t.Parallel()
 	began := time.Now()
@@ -78,10 +78,10 @@ func TestWhoIsSentBack(t *testing.T) {
 		want    bool
 	}{
 		{"of a Job", of("batch/v1", "Job", "j"), time.Second, false},
-		{"of a StatefulSet", of("apps/v1", "StatefulSet", "s"), time.Second, false},
-		{"of a DaemonSet", of("apps/v1", "DaemonSet", "d"), time.Second, false},
+		{"of a StatefulSet", of("apps/v1", "StatefulSet", "s"), time.Second, true},
+		{"of a DaemonSet", of("apps/v1", "DaemonSet", "d"), time.Second, true},
 		{"of a custom controller", of("example.org/v1", "Workflow", "w"), time.Second, false},
-		{"bound to this node", pinned, time.Second, false},
+		{"bound to this node, which reports no pressure", pinned, time.Second, false},
 		{"an earlier process may have done it", of("apps/v1", "ReplicaSet", "old"), -time.Second, false},
 		{"of a ReplicaSet", web, time.Second, true},
 		{"its replacement has come back", web, 0, false},
@@ -90,7 +90,7 @@ func TestWhoIsSentBack(t *testing.T) {
 		{"and only once", web, 0, false},
 	} {
 		if step.evicted != 0 {
-			gone = append(gone, engine.Departure{Owner: step.pod.Owner, At: began.Add(step.evicted)})
+			gone = append(gone, engine.Departure{Owner: step.pod.Owner, At: began.Add(step.evicted), WithPressure: !step.pod.Pinned})
 		}
 		if got := n.shouldReschedule(step.pod, gone, began); got != step.want {
 			t.Errorf("%s: sent back: %t", step.name, got)

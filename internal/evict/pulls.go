@@ -40,6 +40,7 @@ type Pulls struct {
 	pictures reclaim.Pictures
 	store    *snapshot.Store
 	registry *registry.Client
+	mover    *Mover
 	// namespace is the CRI's in containerd, snapshotter the one that pods get.
 	namespace, snapshotter string
 	contentRoot            atomic.Pointer[contentRoot]
@@ -55,10 +56,10 @@ type contentRoot struct {
 }
 
 // NewPulls returns Pulls that delete with a loop, and tells the loop of them. They ask registries only
-// with images.roomBeforePull. refused is [pullroom.Parts.Refused].
-func NewPulls(cfg config.Config, loop *Loop, n node.Live, pictures reclaim.Pictures, runtime *grpc.ClientConn, snapshotter string, refused func(pullroom.Refusal)) *Pulls {
+// with images.roomBeforePull. mover may be nil, and refused is [pullroom.Parts.Refused].
+func NewPulls(cfg config.Config, loop *Loop, n node.Live, pictures reclaim.Pictures, runtime *grpc.ClientConn, snapshotter string, mover *Mover, refused func(pullroom.Refusal)) *Pulls {
 	namespace := cfg.Runtime.Namespace
-	p := &Pulls{loop: loop, node: n, pictures: pictures, store: snapshot.NewStore(runtime, namespace), namespace: namespace, snapshotter: snapshotter}
+	p := &Pulls{loop: loop, mover: mover, node: n, pictures: pictures, store: snapshot.NewStore(runtime, namespace), namespace: namespace, snapshotter: snapshotter}
 	parts := pullroom.Parts{
 		Acts:   func() bool { return loop.MayAct() == nil || p.draining.Load() },
 		Exempt: func(pod *runtimeapi.PodSandboxConfig) bool { return !cfg.Reclaim.StopPulls || exempt(n.Pods(), pod) },
@@ -66,6 +67,9 @@ func NewPulls(cfg config.Config, loop *Loop, n node.Live, pictures reclaim.Pictu
 	}
 	if cfg.Images.RoomBeforePull {
 		p.registry, parts.Layers = registry.New(), p.layers
+	}
+	if mover != nil {
+		parts.Mover = mover
 	}
 	p.Guard = pullroom.New(parts)
 	loop.Fits = p.Fits
@@ -95,10 +99,11 @@ func exempt(pods kube.View, pod *runtimeapi.PodSandboxConfig) bool {
 
 // Relief is the loop's, which knows nothing of pulls that are being stopped. It does not block.
 func (p *Pulls) Relief() control.Relief {
+	r := p.mover.relief(p.loop.Relief())
 	if p.Relieving() {
-		return p.loop.Relief().ByPulls()
+		return r.ByPulls()
 	}
-	return p.loop.Relief()
+	return r
 }
 
 // claim is [pullroom.Parts.Claim]. A pull for no pod has none.

@@ -122,15 +122,16 @@ func newService(o Options) *Service {
 		r.loop.Leftovers = map[engine.Reclaim]time.Duration{engine.OldMessages: messagesEvery, engine.Orphans: orphansEvery}
 		r.loop.Sooner = map[engine.Reclaim]chan struct{}{engine.Orphans: orphans.WatchPulls(store, cfg.Runtime.Namespace)}
 	}
-	r.pulls = evict.NewPulls(cfg, r.loop, n, store, o.Runtime, reclaimer.Snapshotter(cfg), func(p pullroom.Refusal) { r.opt.Note(p.Event()) })
 	r.waits = kubeletwait.New(kubeletwait.Parts{
-		Kubelet: n.RunningKubelet, Relief: r.pulls.Relief, Poll: n.Poll,
+		Kubelet: n.RunningKubelet, Relief: func() control.Relief { return r.pulls.Relief() }, Poll: n.Poll,
 		Headroom: r.headroom,
 		Ended:    func(o kubeletwait.Outcome) { r.opt.Note(o.Event()) },
 	})
 	r.admission = evict.NewAdmission(cfg, r.loop, r.pods, o.StartedAt, func(pod admission.Pod, why string) {
 		r.opt.Note(evict.HoldEvent(time.Now(), pod.Namespace+"/"+pod.Name, pod.UID, why))
 	})
+	r.pulls = evict.NewPulls(cfg, r.loop, n, store, o.Runtime, reclaimer.Snapshotter(cfg), evict.NewMover(r.admission, r.waits),
+		func(p pullroom.Refusal) { r.opt.Note(p.Event()) })
 	return r
 }
 

@@ -43,13 +43,22 @@ type Runtime interface {
 	DiscardPull(context.Context, snapshot.Pull) error
 }
 
+// Mover gets a pod whose image does not fit to another node. That takes DiskPressure, and so a shortage that the kubelet
+// sees: the pod's pull is not refused, but cancelled at the threshold.
+type Mover interface {
+	// CanMove does not block for long. The pod may be nil.
+	CanMove(*runtimeapi.PodSandboxConfig, control.PullDisk) bool
+	// Move calls discard once, when the kubelet has seen the shortage or is not going to.
+	Move(ctx context.Context, pod *runtimeapi.PodSandboxConfig, discard func())
+}
+
 // Claim is a pod's priority, and what less protected pods hold on a disk.
 type Claim struct {
 	Priority int32
 	Held     int64
 }
 
-// Parts are what a Guard uses; all but Layers are required.
+// Parts are what a Guard uses; all but Layers and Mover are required.
 type Parts struct {
 	// Acts says whether anything may be deleted or stopped now.
 	Acts func() bool
@@ -68,7 +77,8 @@ type Parts struct {
 	Reclaimable func(context.Context, control.PullDisk) (bytes int64, _ error)
 	// Free deletes for a need, and returns what that frees, now or soon, and what only the kubelet can delete.
 	// A running pull is cancelled only after Free has freed too little, without an error.
-	Free func(ctx context.Context, on control.PullDisk, needBytes int64, why string) (bytes, leftBytes int64, _ error)
+	Free  func(ctx context.Context, on control.PullDisk, needBytes int64, why string) (bytes, leftBytes int64, _ error)
+	Mover Mover
 	// Refused is told of each cancellation, and of a pod's first refusal. It must not block.
 	Refused func(Refusal)
 	Log     *zap.Logger
@@ -155,6 +165,9 @@ func (g *Guard) Hold(ctx context.Context, request []byte, abort chan<- error) (e
 				g.plannedEnded = time.Now()
 			}
 		})
+	}
+	for ok := true; ok && g.discards.Load() > 0; { // until then it would have no room, and not be watched
+		ok = wait.For(ctx, speedOver, nil)
 	}
 	if g.parts.Acts() {
 		refusal, err := g.prepare(ctx, p, &r)
@@ -275,6 +288,11 @@ func (g *Guard) now() (out []seen) {
 		out[i].Image, out[i].Exempt = p.image, slices.ContainsFunc(out, func(o seen) bool { return o.image == p.image && !o.ordinary.Load() })
 	}
 	return out
+}
+
+// moves says whether a pull that does not fit sends its pod to another node.
+func (g *Guard) moves(p *pull, r control.PullRefusal) bool {
+	return g.parts.Mover != nil && r.Need > r.Room && g.parts.Mover.CanMove(p.pod, r.On)
 }
 
 func (g *Guard) change(do func()) {

@@ -348,7 +348,12 @@ func (w *watcher) stop(ctx context.Context, all []seen, cause seen, r control.Pu
 	for _, p := range all {
 		if stored := p.stored; p.image == cause.image && w.guard.cancel(p.pull, r, cause.layers) && stored.Lease != "" {
 			w.guard.discards.Add(1)
-			w.start(func() { w.guard.discard(ctx, p.image, stored) })
+			discard := func() { w.guard.discard(ctx, p.image, stored) }
+			if w.guard.moves(p.pull, r) {
+				w.start(func() { w.guard.parts.Mover.Move(ctx, p.pod, discard) })
+			} else {
+				w.start(discard)
+			}
 		}
 	}
 	clear(w.speed)

@@ -1,0 +1,81 @@
+package engine
+
+import (
+	"testing"
+	"time"
+)
+
+func TestHowAVictimGoes(t *testing.T) {
+	t.Parallel()
+	const atOnce, inPass, withPressure = "at once", "in a pass", "with pressure"
+	fast, flood := steadily(50*mib, 200, forever), steadily(3*gib, 200, forever)
+	writer, bare := named("writer"), Pod{UID: "writer"}
+	pinned, twin := Pod{UID: "writer", Owner: writer.Owner, Pinned: true}, Pod{UID: "twin", Owner: writer.Owner}
+	with := func(pods ...actor) story { return story{room: 2 * gib, pods: pods} }
+	after := func(owner string, ago time.Duration, st story) story {
+		st.gone = []Departure{{UID: "earlier", Owner: owner, At: start.Add(-ago)}}
+		return st
+	}
+	oneBad := with(actor{Pod: writer, layer: fast}, actor{Pod: twin})
+	for name, tc := range map[string]struct {
+		story
+		want string
+	}{
+		"its replacement would fill the disk in a minute": {with(actor{Pod: writer, layer: fast}), withPressure},
+		"it has leaked for days":                          {story{room: 100 * mib, pods: []actor{{Pod: writer, layer: always(20 * gib).and(steadily(mib, 0, forever))}}}, inPass},
+		"it has no replacement":                           {with(actor{Pod: bare, layer: fast}), inPass},
+		"one bad replica":                                 {oneBad, inPass},
+		"all replicas":                                    {with(actor{Pod: writer, layer: fast}, actor{Pod: twin, layer: steadily(40*mib, 200, forever)}), withPressure},
+		"the owner's second":                              {after(writer.Owner, 30*time.Minute, oneBad), withPressure},
+		"soon after another owner's":                      {after("other", 0, oneBad), withPressure},
+		"long after another owner's":                      {after("other", 30*time.Minute, oneBad), inPass},
+		"a pinned pod's second":                           {after(writer.Owner, 0, with(actor{Pod: pinned, layer: fast})), inPass},
+		"the host goes on":                                {story{room: 2 * gib, pods: []actor{{Pod: pinned, layer: file(1500*mib, 10, forever)}}, host: fast}, withPressure},
+		"a flood":                                         {with(actor{Pod: bare, layer: flood}), atOnce},
+		"a flood that would return":                       {with(actor{Pod: writer, layer: flood}), withPressure},
+		"data that stays":                                 {with(actor{Pod: writer, hostPath: fast}), atOnce},
+		"a disk that the kubelet does not watch":          {story{room: -5 * gib, hard: "nodefs.inodesFree<1", pods: []actor{{Pod: writer, layer: fast}}}, atOnce},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			_, d, room := tc.play(t)
+			if victim(d) != "writer" || room == -10*gib {
+				t.Fatalf("%s is evicted with %d MiB of room: %s", victim(d), room/mib, d.NoVictim)
+			}
+			got := map[[2]bool]string{{}: atOnce, {true}: inPass, {true, true}: withPressure}[[2]bool{d.Victim.InPass, d.Victim.WithPressure}]
+			if got != tc.want {
+				t.Errorf("it goes %q, want %q", got, tc.want)
+			}
+		})
+	}
+}
+
+func TestWhoseReplacementIsHeld(t *testing.T) {
+	t.Parallel()
+	c := Config{Options: Cleave(), TransitionPeriod: 5 * time.Minute}
+	for name, tc := range map[string]struct {
+		Eviction
+		times int
+		want  time.Duration
+	}{
+		"no eviction":             {},
+		"a pod that can move":     {Eviction{Owner: "a"}, 3, 0},
+		"until there is pressure": {Eviction{Owner: "a", WithPressure: true}, 3, pressureHold},
+		"a pinned pod's first":    {Eviction{Owner: "a", RetryAt: gib}, 1, 0},
+		"its second":              {Eviction{Owner: "a", RetryAt: gib}, 2, 5 * time.Minute},
+		"its third":               {Eviction{Owner: "a", RetryAt: gib}, 3, 5 * time.Minute},
+		"another owner's":         {Eviction{Owner: "b", RetryAt: gib}, 3, 0},
+		"pods without an owner":   {Eviction{RetryAt: gib}, 3, 0},
+	} {
+		var s State
+		for range tc.times {
+			s = s.Evicted(tc.Eviction, start)
+		}
+		if bar := c.TurnedAway(s, "a", start); (bar != nil) != (tc.want > 0) || bar != nil && bar.Until.Sub(start) != tc.want {
+			t.Errorf("%s: %+v, want %s", name, bar, tc.want)
+		}
+		if c.TurnedAway(s, "a", start.Add(tc.want)) != nil || c.TurnedAway(s, "", start) != nil {
+			t.Errorf("%s: a hold has no end, or no owner", name)
+		}
+	}
+}
