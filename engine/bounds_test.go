@@ -388,7 +388,7 @@ func TestHoldFireWhateverTheOrder_GAP9(t *testing.T) {
 	t.Parallel()
 	story := func(turned bool) Decision {
 		n := newNode(t, "nodefs.available<10Gi")
-		n.Options = Cleave()
+		n.Options, n.stats = Cleave(), []PodStats{usage("pod", 5*gib)}
 		var d Decision
 		for i, p := range [][2]int64{{30 * gib, 0}, {8 * gib, 20 * gib}, {8 * gib, 20 * gib}} {
 			in := Input{

@@ -148,7 +148,7 @@ const (
 	PodLimit       Cause = "ephemeralpodfs.limit"
 	ContainerLimit Cause = "ephemeralcontainerfs.limit"
 	// CameBack is the cause for a pod that has not started yet: its owner's last one was evicted a
-	// short time ago (Config.TurnedAway).
+	// short time ago (Config.TurnedAway), or its image does not fit.
 	CameBack Cause = "cameback"
 )
 

@@ -104,7 +104,8 @@ func TestSpaceThatWasUsedAgainIsNotAwaited(t *testing.T) {
 	n.History[NodeFSAvailable][0].Pods = map[string]PodShare{"large": {Evictable: 20 * gib}}
 	n.disk(0, 11*gib)
 	n.stats = []PodStats{usage("next", 23*gib)}
-	if d := n.disk(2, 9*gib); victim(d) != "next" {
+	n.disk(2, 9*gib)
+	if d := n.disk(7, 9*gib); victim(d) != "next" {
 		t.Errorf("%s is evicted, %s", victim(d), d.NoVictim)
 	}
 }

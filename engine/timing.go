@@ -12,14 +12,15 @@ func (p policy) eviction(g Grower, r Ranked, ranking []Ranked) Eviction {
 		at += line + min(p.Capacity/reserveShare, p.margin(), g.within(lookAhead))
 		retryAt = line + g.within(attributionTime) // with less, a successor that writes on can't be stopped in time
 	}
-	inPass := p.watched() && !g.Lasting
-	withPressure := inPass && t.Hard() && p.comesBack(g, r, ranking) // a soft threshold has been reported all along
-	early := at > p.Line && p.config.Options.Forecast && !withPressure
-	if early {
+	early, atLine := at > p.Line && p.config.Options.Forecast, p.watched() && !g.Lasting
+	inPass := atLine && !early && !p.aboutToFill()
+	// For a soft threshold the node has had pressure all along.
+	withPressure := atLine && t.Hard() && (p.hasReturned(r.pod) || inPass && p.mayReturn(g, r, ranking))
+	if early && !withPressure {
 		t = lineAt(t.Signal, at)
 	}
 	e := p.config.evict(r.pod, t, p.stats[r.UID], p.observed())
-	e.InPass, e.WithPressure = withPressure || inPass && !early && !p.aboutToFill(), withPressure
+	e.InPass, e.WithPressure = inPass || withPressure, withPressure
 	if r.pod.Pinned {
 		e.RetryAt = retryAt
 	}
@@ -40,22 +41,23 @@ func (p policy) watched() bool {
 	return !p.Own && (p.layout.Together(signal, NodeFSAvailable) || p.layout.Together(signal, ImageFSAvailable))
 }
 
-// comesBack says that the shortage may return within the time for which the kubelet would keep new pods off the node.
-func (p policy) comesBack(g Grower, victim Ranked, ranking []Ranked) bool {
+// hasReturned says that a pod of the same owner was evicted within the hour, or any pod within the time for which the
+// kubelet would have kept new ones off the node. Pressure can't move a pinned pod, whose replacement is held instead.
+func (p policy) hasReturned(pod *Pod) bool {
+	return !pod.Pinned && slices.ContainsFunc(p.state.Gone, func(d Departure) bool {
+		return d.UID != pod.UID && (pod.Owner != "" && d.Owner == pod.Owner || p.in.Now.Sub(d.At) < p.config.TransitionPeriod)
+	})
+}
+
+// mayReturn says that others are about to use up what an eviction frees, or that the victim's replacement may.
+func (p policy) mayReturn(g Grower, victim Ranked, ranking []Ranked) bool {
 	owner, period := victim.pod.Owner, p.config.TransitionPeriod
 	siblings := slices.DeleteFunc(slices.Clone(ranking), func(r Ranked) bool { return r.UID == g.UID || owner == "" || r.pod.Owner != owner })
 	fills := func(r Ranked) bool { return slices.ContainsFunc(p.Causes, Grower{Kind: PodGrower, UID: r.UID}.is) }
-	wentBefore := func(d Departure) bool {
-		return d.UID != g.UID && (owner != "" && d.Owner == owner || p.in.Now.Sub(d.At) < period)
-	}
 	switch {
 	case p.futile(victim, ranking) || slices.ContainsFunc(siblings, fills):
 		return true
-	case victim.pod.Pinned: // no other node can take its replacement, which is held if it does the same
-		return false
-	case slices.ContainsFunc(p.state.Gone, wentBefore):
-		return true
-	case owner == "" || len(siblings) > 0: // it has no replacement, or is one bad pod among good ones
+	case owner == "" || victim.pod.Pinned || len(siblings) > 0: // the last is one bad pod among good ones
 		return false
 	}
 	writes := max(p.history.last(period).growthOf(PodGrower, g.UID).Grown, g.within(period))

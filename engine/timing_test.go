@@ -31,8 +31,8 @@ func TestHowAVictimGoes(t *testing.T) {
 		"long after another owner's":                      {after("other", 30*time.Minute, oneBad), inPass},
 		"a pinned pod's second":                           {after(writer.Owner, 0, with(actor{Pod: pinned, layer: fast})), inPass},
 		"the host goes on":                                {story{room: 2 * gib, pods: []actor{{Pod: pinned, layer: file(1500*mib, 10, forever)}}, host: fast}, withPressure},
-		"a flood":                                         {with(actor{Pod: bare, layer: flood}), atOnce},
-		"a flood that would return":                       {with(actor{Pod: writer, layer: flood}), withPressure},
+		"a flood":                                         {with(actor{Pod: writer, layer: flood}), atOnce},
+		"a flood that has returned":                       {after(writer.Owner, 0, with(actor{Pod: writer, layer: flood})), withPressure},
 		"data that stays":                                 {with(actor{Pod: writer, hostPath: fast}), atOnce},
 		"a disk that the kubelet does not watch":          {story{room: -5 * gib, hard: "nodefs.inodesFree<1", pods: []actor{{Pod: writer, layer: fast}}}, atOnce},
 	} {

@@ -276,9 +276,9 @@ func departureText(r record.Record) (what, text string) {
 	gone := r.Departure
 	if gone.Cause == engine.CameBack {
 		if gone.Error != "" {
-			return "waits", "held back because its owner's last pod was evicted; evicting it failed: " + gone.Error
+			return "waits", "can't start here, and sending it back to the scheduler failed: " + gone.Error
 		}
-		return "turned away", "turned away before it started: its owner's last pod was evicted"
+		return "turned away", "turned away before it started, so that its replacement can go to a node with room"
 	}
 	if gone.Needless {
 		return "gone", "has ended anyway, so the request had no effect"

@@ -94,7 +94,7 @@ func TestTheKubeletsSecondVictimIsCorrected(t *testing.T) {
 		}
 	}}, gib)
 	k.pods["first"] = 40 << 20
-	k.run(9200 * time.Millisecond)
+	k.run(9500 * time.Millisecond)
 	k.calls(Unable, 0, k.runs)
 	k.available += k.pods["first"]
 	delete(k.pods, "first")

@@ -50,7 +50,7 @@ func TestPressureDoesNotWaitForARequestedCollection(t *testing.T) {
 		ended := make(chan error)
 		go func() { _, err := n.loop.Collect(n.t.Context(), false); ended <- err }()
 		n.after(12 * time.Second)
-		n.with(func() { n.available, n.pods["greedy"] = 2, 78; delete(n.images, "b") }) // the pass finds no image
+		n.with(func() { n.available, n.pods["greedy"] = 0, 80; delete(n.images, "b") }) // the pass finds no image, and can't wait
 		n.after(4*time.Second, "image a", "pod greedy")
 		if err := <-ended; err != nil {
 			t.Error(err)

@@ -102,7 +102,7 @@ func TestGAP17_WhatCameAndWasTakenIsNotAwaited(t *testing.T) {
 		remains Remains
 		want    time.Duration
 	}{
-		{func(ctx context.Context) bool { return wait.For(ctx, 3*time.Second, nil) }, 3 * time.Second},
+		{func(ctx context.Context) bool { return wait.For(ctx, 20*time.Second, nil) }, 20 * time.Second},
 		{func(ctx context.Context) bool { return !wait.For(ctx, 3*time.Second, nil) }, 30 * time.Second},
 		{nil, 30 * time.Second},
 	} {

@@ -11,15 +11,16 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
-	"github.com/cleave-cri/cleave/internal/kubeletwait"
 	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/kube"
 )
 
-// Calls are the kubelet's calls that can be made to wait; [kubeletwait.Gate] implements it.
+// Calls are the kubelet's calls that can be made to wait; kubeletwait.Gate implements it.
 type Calls interface {
 	Wait() *control.Wait
-	Counts() kubeletwait.Counts
+	// Waiting says whether one waits now, and Ended how many have ended with an answer.
+	Waiting() bool
+	Ended(control.Answer) int64
 }
 
 // Mover is a [pullroom.Mover]. It evicts a pod that has not started only once the node reports DiskPressure, and
@@ -81,15 +82,14 @@ func (m *Mover) Move(ctx context.Context, pod *runtimeapi.PodSandboxConfig, disc
 	m.tried[pod.GetMetadata().GetUid()] = time.Now()
 	m.mu.Unlock()
 
-	corrected := func() int64 { return m.calls.Counts().Results[string(control.Corrected)] }
-	waits, before := func() bool { return m.calls.Counts().Waiting > 0 }, corrected()
-	awaitKubelet(ctx, func() bool { return waits() || !m.short() })
+	before := m.calls.Ended(control.Corrected)
+	awaitKubelet(ctx, func() bool { return m.calls.Waiting() || !m.short() })
 	m.mu.Lock()
 	m.seenAt = time.Now()
 	m.mu.Unlock()
 	discard()
-	awaitKubelet(ctx, func() bool { return !waits() })
-	if !wait.For(ctx, passTime, nil) || corrected() == before {
+	awaitKubelet(ctx, func() bool { return !m.calls.Waiting() })
+	if !wait.For(ctx, passTime, nil) || m.calls.Ended(control.Corrected) == before {
 		return
 	}
 	if known, ok := m.movable(pod); ok {

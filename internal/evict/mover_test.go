@@ -10,7 +10,6 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
-	"github.com/cleave-cri/cleave/internal/kubeletwait"
 	"github.com/cleave-cri/cleave/kube"
 )
 
@@ -22,14 +21,13 @@ type oneCall struct {
 
 func (c *oneCall) Wait() *control.Wait { return &control.Wait{} }
 
-func (c *oneCall) Counts() kubeletwait.Counts {
-	switch {
-	case time.Now().Before(c.comes):
-		return kubeletwait.Counts{}
-	case c.discarded.IsZero():
-		return kubeletwait.Counts{Waiting: 1}
+func (c *oneCall) Waiting() bool { return !time.Now().Before(c.comes) && c.discarded.IsZero() }
+
+func (c *oneCall) Ended(with control.Answer) int64 {
+	if with != c.answer || c.discarded.Before(c.comes) {
+		return 0
 	}
-	return kubeletwait.Counts{Results: map[string]int64{string(c.answer): 1}}
+	return 1
 }
 
 func TestAPodIsMovedOnlyOnceTheNodeReportsPressure(t *testing.T) {

@@ -99,6 +99,12 @@ func (g *Gate) Counts() Counts {
 	return c
 }
 
+// Waiting says whether a call waits now.
+func (g *Gate) Waiting() bool { return g.Counts().Waiting > 0 }
+
+// Ended is how many waits have ended with an answer.
+func (g *Gate) Ended(with control.Answer) int64 { return g.Counts().Results[string(with)] }
+
 // Wait is [control.Observed.Wait]. It may block for as long as a measurement does.
 func (g *Gate) Wait() *control.Wait {
 	g.mu.Lock()

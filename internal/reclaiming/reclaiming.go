@@ -183,7 +183,7 @@ func (r *Service) Observe() node.Observation {
 	if o.Input.Summary != nil && engine.DisksShort(o.Config.Thresholds, o.Input.Summary.Observe()) {
 		o.Wait = r.waits.Wait()
 	}
-	if o.KubeletWaits = r.waits.Counts().Waiting > 0; cfg.CorrectsEvictions() {
+	if o.KubeletWaits = r.waits.Waiting(); cfg.CorrectsEvictions() {
 		o.Config.KubeletLag, o.Config.Options.OldLogs = kubeletLag, cfg.Reclaim.Enabled
 		o.Incomplete = cmp.Or(o.Incomplete, r.withoutAPIServer()) // the kubelet must not wait in vain
 	}

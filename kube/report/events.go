@@ -44,7 +44,7 @@ const (
 	Evicting Reason = "DiskEvicting"
 	// EvictionRefused: a disruption budget or its grace period keeps a pod. On the pod.
 	EvictionRefused Reason = "DiskEvictionRefused"
-	// TurnedAway: a pod does not start here, because one of its owner's was evicted. On the pod.
+	// TurnedAway: a pod does not start here, because one of its owner's was evicted, or its image does not fit. On the pod.
 	TurnedAway Reason = "DiskPodTurnedAway"
 	// HeldFire: no pod is evicted, although a filesystem is short. On the node.
 	HeldFire Reason = "DiskEvictionHeld"
