@@ -92,9 +92,9 @@ func (w Wait) Ask(now time.Time, r Relief, call Call) (Wait, Answer) {
 	switch waited := now.Sub(w.since); {
 	case call.Urgent:
 		return Wait{passed: true, spent: true}, Urgent
-	case spent, !r.working && min(waited, now.Sub(r.stepAt)) >= noticeLimit:
+	case spent, !known, !r.working && min(waited, now.Sub(r.stepAt)) >= noticeLimit:
 		return Wait{passed: true, spent: true}, Unable
-	case !known, stuck:
+	case stuck:
 		return Wait{passed: true}, Unable
 	case waited >= WaitLimit:
 		return Wait{passed: true, spent: true}, TimedOut

@@ -45,7 +45,7 @@ func TestCollections(t *testing.T) {
 // A requested collection lets a pass that has to act in between, and keeps routine ones from beginning.
 func TestPressureDoesNotWaitForARequestedCollection(t *testing.T) {
 	t.Parallel()
-	n := &loopNode{available: 50, images: gibs{"a": 1, "b": 1}, pods: gibs{"greedy": 30}, collectAbove: 40, deleting: takes(15 * time.Second)}
+	n := &loopNode{available: 50, images: gibs{"a": 0, "b": 1}, pods: gibs{"greedy": 30}, collectAbove: 40, deleting: takes(15 * time.Second)}
 	n.play(t, func() {
 		ended := make(chan error)
 		go func() { _, err := n.loop.Collect(n.t.Context(), false); ended <- err }()
