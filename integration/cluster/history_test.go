@@ -103,11 +103,18 @@ func (h *history) jobOf(namespace, workload string) *batchv1.Job {
 	return nil
 }
 
+// node returns the last that was seen of a node, or else an empty one.
+func (h *history) node(name string) *corev1.Node {
+	object, _, err := h.nodes.GetByKey(name)
+	if node, ok := object.(*corev1.Node); ok && err == nil {
+		return node
+	}
+	return &corev1.Node{}
+}
+
 // tainted says whether the scheduler keeps pods off a node because of its disk.
 func (h *history) tainted(name string) bool {
-	object, _, err := h.nodes.GetByKey(name)
-	node, ok := object.(*corev1.Node)
-	return err == nil && ok && slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeDiskPressure })
+	return slices.ContainsFunc(h.node(name).Spec.Taints, func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeDiskPressure })
 }
 
 // ended says whether the pod has ended, or has been told to.

@@ -99,20 +99,26 @@ const marksPath = "/marks"
 
 func newTestbed(t *testing.T, version, cleave string, nodes int) *testbed {
 	t.Helper()
+	b := bootTestbed(t, version, kubeadm.Options{Kubelet: kubeletConfig})
+	b.withCleave, b.plain = newPool(b.Cluster, "cleave", cleave, nodes), newPool(b.Cluster, "plain", "", nodes)
+	must(t, b.defineSteps(t.Context()))
+	return b
+}
+
+// bootTestbed makes one without pools. It adds the programs and the marks to the options.
+func bootTestbed(t *testing.T, version string, o kubeadm.Options) *testbed {
+	t.Helper()
 	programs, err := cluster.Programs(t.Context(), t.Output(), version)
 	must(t, err)
 	b := &testbed{marks: t.TempDir(), lab: need.Lab(t)}
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
-	b.Cluster, err = kubeadm.Init(ctx, b.lab, kubeadm.Options{
-		Programs: programs, Kubelet: kubeletConfig, Progress: t.Output(),
-		Binds: []nspawn.Bind{{Host: b.marks, Machine: marksPath, Writable: true}},
-	})
+	o.Programs, o.Progress = programs, t.Output()
+	o.Binds = append(o.Binds, nspawn.Bind{Host: b.marks, Machine: marksPath, Writable: true})
+	b.Cluster, err = kubeadm.Init(ctx, b.lab, o)
 	must(t, err)
 	t.Cleanup(func() { must(t, b.Registry.Close()) })
-	b.withCleave, b.plain = newPool(b.Cluster, "cleave", cleave, nodes), newPool(b.Cluster, "plain", "", nodes)
 	b.history = watchCluster(t, b.Client)
-	must(t, b.defineSteps(ctx))
 	return b
 }
 

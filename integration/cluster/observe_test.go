@@ -122,7 +122,13 @@ func (p *play) saveEvidence(t *testing.T) {
 	if !t.Failed() || p.node == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	must(t, p.writeEvidence(t.Context(), t.ArtifactDir()))
+	t.Log("evidence:", filepath.Join(t.ArtifactDir(), p.name+".txt"))
+}
+
+// writeEvidence writes a text with the play's name into a folder, and flight.rec if the node has cleave.
+func (p *play) writeEvidence(ctx context.Context, dir string) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	var text strings.Builder
 	section := func(title, content string, err error) {
@@ -155,10 +161,16 @@ func (p *play) saveEvidence(t *testing.T) {
 	journal, err := p.node.Run(ctx, "journalctl", "--output=short-iso-precise", "--unit=cleave*", "--unit=kubelet",
 		fmt.Sprint("--since=@", p.began.Unix()), fmt.Sprint("--until=@", p.ended.Unix()+1))
 	section("journal", journal, err)
-	file := filepath.Join(t.ArtifactDir(), p.name+".txt")
-	must(t, os.WriteFile(file, []byte(text.String()), 0o644))
-	t.Log("evidence:", file)
-	if records, err := os.ReadFile(p.node.Path("/var/lib/cleave/flight.rec")); !errors.Is(err, os.ErrNotExist) {
-		must(t, errors.Join(err, os.WriteFile(filepath.Join(t.ArtifactDir(), "flight.rec"), records, 0o644)))
+	if err := os.WriteFile(filepath.Join(dir, p.name+".txt"), []byte(text.String()), 0o644); err != nil {
+		return err
 	}
+	inPod, err := filepath.Glob(p.node.Path("/var/lib/kubelet/pods/*/volumes/*/records/flight.rec"))
+	if err != nil {
+		return err
+	}
+	records, err := os.ReadFile(append(inPod, p.node.Path("/var/lib/cleave/flight.rec"))[0])
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	return errors.Join(err, os.WriteFile(filepath.Join(dir, "flight.rec"), records, 0o644))
 }

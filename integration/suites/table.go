@@ -361,6 +361,24 @@ func suites() []row {
 			flags: "-timeout 3h -artifacts -outputdir ${RESULTS} -run ^TestWait$",
 		}},
 	}, {
+		name: "test-cluster-random", about: "Random workloads in a cluster by kubeadm, with cleave and without: none ends worse with cleave twice",
+		takes: "30 min", root: true, distro: "nspawn", peers: containerd("etcd"),
+		vars: []variable{
+			{"SEED", "1", "the seed of the random scenarios"},
+			{"COUNT", "40", "how many of them there are"},
+			{"CASES", ".*", "a pattern for the scenarios to play, such as old-leak, random-7, random-.* or fixed"},
+			{"NOPROXY", "10", "how many random scenarios, from the first, also run with the chart and proxy=false"},
+			{"LANES", "7", "how many scenarios run at a time, each on three or four nodes"},
+			{"REPEAT", "1", "0 repeats no scenario, and fails on the first worse result"},
+			{"EVIDENCE", "", "a pattern for scenarios that leave evidence whatever their result"},
+		},
+		steps: []step{goTest{
+			name: "cluster-random", packages: "./integration/cluster", noRace: true,
+			env: "CLEAVE_CLUSTER_SEED=${SEED} CLEAVE_CLUSTER_COUNT=${COUNT} CLEAVE_CLUSTER_CASES=${CASES} CLEAVE_CLUSTER_NOPROXY=${NOPROXY} " +
+				"CLEAVE_CLUSTER_NODES=${LANES} CLEAVE_CLUSTER_REPEAT=${REPEAT} CLEAVE_CLUSTER_EVIDENCE=${EVIDENCE}",
+			flags: "-timeout 3h -artifacts -outputdir ${RESULTS} -run ^TestRandom$",
+		}},
+	}, {
 		name: "test-cluster", about: "Workloads fill disks in a cluster by kubeadm, with cleave and without: no other workload fares worse",
 		takes: "25 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		vars: []variable{

@@ -51,6 +51,8 @@ type Options struct {
 	Kubelet string
 	// Admission is the API server's AdmissionConfiguration; empty for none.
 	Admission string
+	// QPS is how many requests a second the scheduler and each controller may make; 0 for their defaults.
+	QPS int
 	// Disks are further disks of the control plane, as in [NodeOptions].
 	Disks map[string]disk.Spec
 	// Binds are seen by all nodes.
@@ -140,7 +142,9 @@ func (c *Cluster) configure() error {
 		return err
 	}
 	var config strings.Builder
-	values := map[string]string{"Token": c.token, "Address": c.ControlPlane.Address, "Version": c.Version, "Kubelet": c.options.Kubelet, "Admission": c.options.Admission}
+	values := map[string]any{
+		"Token": c.token, "Address": c.ControlPlane.Address, "Version": c.Version, "Kubelet": c.options.Kubelet, "Admission": c.options.Admission, "QPS": c.options.QPS,
+	}
 	if err := form.Execute(&config, values); err != nil {
 		return err
 	}

@@ -27,9 +27,20 @@ apiServer:
   extraVolumes: [{name: kubeadm, hostPath: /etc/kubeadm, mountPath: /etc/kubeadm}]
 # A busy host must cost neither a lease nor a node.
 controllerManager:
-  extraArgs: [{name: leader-elect, value: "false"}, {name: node-monitor-grace-period, value: 3m}]
+  extraArgs:
+    - {name: leader-elect, value: "false"}
+    - {name: node-monitor-grace-period, value: 3m}
+    {{- with .QPS}}
+    - {name: kube-api-qps, value: "{{.}}"}
+    - {name: kube-api-burst, value: "{{.}}"}
+    {{- end}}
 scheduler:
-  extraArgs: [{name: leader-elect, value: "false"}]
+  extraArgs:
+    - {name: leader-elect, value: "false"}
+    {{- with .QPS}}
+    - {name: kube-api-qps, value: "{{.}}"}
+    - {name: kube-api-burst, value: "{{.}}"}
+    {{- end}}
 ---
 apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration

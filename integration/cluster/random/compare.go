@@ -1,0 +1,58 @@
+package random
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Tolerance is by how much a time may be longer: one period of the kubelet's eviction passes, and 5 s for a pod to
+// start. Counts have none.
+const Tolerance = 15 * time.Second
+
+// A Finding is a workload that has ended worse than on the plain node.
+type Finding struct{ Workload, How string }
+
+func (f Finding) String() string { return f.Workload + " (" + f.How + ")" }
+
+// Compare returns the workloads that are worse off than on the plain node by any one measure, those that are
+// [Workload.Exempt] apart. A gain by one measure does not make up for a loss by another.
+func Compare(got, plain Result) (worse, exempt []Finding) {
+	for i, f := range got.Fates {
+		switch how := strings.Join(losses(f, plain.Fates[i]), ", "); {
+		case how == "":
+		case f.Exempt():
+			exempt = append(exempt, Finding{f.Name, how})
+		default:
+			worse = append(worse, Finding{f.Name, how})
+		}
+	}
+	return worse, exempt
+}
+
+func losses(got, plain Fate) (all []string) {
+	if got.Ended > plain.Ended {
+		all = append(all, fmt.Sprintf("pods ended %d > %d", got.Ended, plain.Ended))
+	}
+	if got.Lost > plain.Lost {
+		all = append(all, fmt.Sprintf("attempts lost %d > %d", got.Lost, plain.Lost))
+	}
+	if got.Failed && !plain.Failed {
+		all = append(all, "failed")
+	}
+	if got.NotReady > plain.NotReady+Tolerance {
+		all = append(all, fmt.Sprintf("not ready %.0f > %.0f s", got.NotReady.Seconds(), plain.NotReady.Seconds()))
+	}
+	if got.Took > plain.Took+Tolerance {
+		all = append(all, fmt.Sprintf("incomplete %.0f > %.0f s", got.Took.Seconds(), plain.Took.Seconds()))
+	}
+	return all
+}
+
+// Again returns those of the second findings whose workload is also among the first.
+func Again(first, second []Finding) []Finding {
+	return slices.DeleteFunc(slices.Clone(second), func(f Finding) bool {
+		return !slices.ContainsFunc(first, func(earlier Finding) bool { return earlier.Workload == f.Workload })
+	})
+}
