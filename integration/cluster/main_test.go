@@ -99,18 +99,18 @@ const marksPath = "/marks"
 
 func newTestbed(t *testing.T, version, cleave string, nodes int) *testbed {
 	t.Helper()
-	b := bootTestbed(t, version, kubeadm.Options{Kubelet: kubeletConfig})
+	b := &testbed{marks: t.TempDir(), lab: need.Lab(t)}
+	b.boot(t, version, kubeadm.Options{Kubelet: kubeletConfig})
 	b.withCleave, b.plain = newPool(b.Cluster, "cleave", cleave, nodes), newPool(b.Cluster, "plain", "", nodes)
 	must(t, b.defineSteps(t.Context()))
 	return b
 }
 
-// bootTestbed makes one without pools. It adds the programs and the marks to the options.
-func bootTestbed(t *testing.T, version string, o kubeadm.Options) *testbed {
+// boot makes the cluster. It adds the programs and the marks to the options.
+func (b *testbed) boot(t *testing.T, version string, o kubeadm.Options) {
 	t.Helper()
 	programs, err := cluster.Programs(t.Context(), t.Output(), version)
 	must(t, err)
-	b := &testbed{marks: t.TempDir(), lab: need.Lab(t)}
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
 	o.Programs, o.Progress = programs, t.Output()
@@ -119,7 +119,6 @@ func bootTestbed(t *testing.T, version string, o kubeadm.Options) *testbed {
 	must(t, err)
 	t.Cleanup(func() { must(t, b.Registry.Close()) })
 	b.history = watchCluster(t, b.Client)
-	return b
 }
 
 // compare runs a case once on a node with cleave and once on one without.

@@ -12,10 +12,9 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
-
-	"github.com/cleave-cri/cleave/lab/kubeadm"
 )
 
 // observe notes the outcome, from what the API server and the pods themselves have said.
@@ -116,6 +115,20 @@ func (p *play) touchedByCleave(namespaces ...string) (map[types.UID]bool, error)
 	return touched, nil
 }
 
+// eventLines has a line for each event of a namespace, oldest first.
+func (p *play) eventLines(ctx context.Context, namespace string) (string, error) {
+	events, err := p.Client.CoreV1().Events(namespace).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return "", fmt.Errorf("list events: %w", err)
+	}
+	slices.SortStableFunc(events.Items, func(a, b corev1.Event) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) })
+	var text strings.Builder
+	for _, e := range events.Items {
+		fmt.Fprintln(&text, e.CreationTimestamp.UTC().Format(time.TimeOnly), e.Source.Component, e.InvolvedObject.Kind, e.InvolvedObject.Name, e.Reason, e.Message)
+	}
+	return text.String(), nil
+}
+
 // saveEvidence writes all that is known of the play to the test's artifacts if the test has failed.
 func (p *play) saveEvidence(t *testing.T) {
 	t.Helper()
@@ -139,8 +152,7 @@ func (p *play) writeEvidence(ctx context.Context, dir string) error {
 	}
 	section("steps", strings.Join(p.steps, "\n"), nil)
 	for _, ns := range []string{p.writers(), p.bystanders()} {
-		events, err := p.ControlPlane.Run(ctx, "kubectl", "--kubeconfig", kubeadm.AdminConfig, "get", "events", "--namespace", ns, "--sort-by=.metadata.creationTimestamp", "--output",
-			"custom-columns=TIME:.metadata.creationTimestamp,FROM:.source.component,KIND:.involvedObject.kind,NAME:.involvedObject.name,REASON:.reason,MESSAGE:.message")
+		events, err := p.eventLines(ctx, ns)
 		section("events in "+ns, events, err)
 		requests, err := p.Requests(ns)
 		lines := make([]string, len(requests))

@@ -1,6 +1,7 @@
 package cluster_test
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -11,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"golang.org/x/sync/errgroup"
@@ -27,7 +29,7 @@ const (
 	seedEnv = "CLEAVE_CLUSTER_SEED"
 	// noProxyEnv is how many of the random scenarios are also played on noProxySide.
 	noProxyEnv = "CLEAVE_CLUSTER_NOPROXY"
-	// repeatEnv is 0 if the first worse result fails the test.
+	// repeatEnv says whose worse results are repeated: cleave, all or none.
 	repeatEnv = "CLEAVE_CLUSTER_REPEAT"
 	// evidenceEnv is a pattern for the scenarios that always leave evidence.
 	evidenceEnv = "CLEAVE_CLUSTER_EVIDENCE"
@@ -121,7 +123,11 @@ func chooseMatches(t *testing.T) (all []match) {
 func newLanes(t *testing.T, all []match) (lanes []*lane) {
 	s, ctx := &stage{joining: make(chan struct{}, 6)}, t.Context()
 	s.build(t)
-	s.testbed = bootTestbed(t, "1.34", kubeadm.Options{QPS: 200})
+	s.testbed = &testbed{lab: need.Lab(t)}
+	// On the host's disk, which others write to, every cleave would watch that disk as one of hostPaths.
+	s.marks = filepath.Join(s.lab.Dir(), "marks")
+	must(t, errors.Join(os.Mkdir(s.marks, 0o755), syscall.Mount("marks", s.marks, "tmpfs", 0, "")))
+	s.boot(t, "1.34", kubeadm.Options{QPS: 200})
 	for name, value := range map[string]int32{random.Low: -10, random.High: 1_000_000} {
 		must(t, create(ctx, s.Client.SchedulingV1().PriorityClasses(), &schedulingv1.PriorityClass{ObjectMeta: metav1.ObjectMeta{Name: name}, Value: value}))
 	}
@@ -135,25 +141,21 @@ func newLanes(t *testing.T, all []match) (lanes []*lane) {
 	if slices.ContainsFunc(all, func(m match) bool { return slices.Contains(m.sides, noProxySide) }) {
 		steps.Go(func() error { return s.pushCleave(ctx) })
 	}
+	steps.Go(func() error { return s.pushOwnImages(ctx, all) })
 	must(t, steps.Wait())
 	return lanes
 }
 
 // judge plays a match, and repeats it on the plain nodes and on the sides that did worse.
 func (r *referee) judge(t *testing.T, l *lane, m match) {
-	for _, w := range m.Workloads {
-		if w.ImageMiB > 0 {
-			must(t, l.pushOwnImage(t.Context(), w))
-		}
-	}
 	results, first := r.round(t, l, m, m.Name)
 	again := map[side][]random.Finding{}
 	defer r.record(m, results, again)
-	if len(first) == 0 {
+	if len(first) == 0 || len(first) == 1 && first[noiseSide] != nil && os.Getenv(repeatEnv) != "all" {
 		return
 	}
 	m.sides = slices.DeleteFunc(slices.Clone(m.sides), func(of side) bool { return of != noiseSide && first[of] == nil })
-	if os.Getenv(repeatEnv) == "0" {
+	if os.Getenv(repeatEnv) == "none" {
 		for _, of := range m.sides[1:] {
 			t.Errorf("%s is worse: %v", of, first[of])
 		}
@@ -162,6 +164,9 @@ func (r *referee) judge(t *testing.T, l *lane, m match) {
 	_, second := r.round(t, l, m, m.Name+"-repeat")
 	for _, of := range m.sides {
 		twice := random.Again(first[of], second[of])
+		if first[of] != nil {
+			again[of] = nil
+		}
 		if len(twice) == 0 {
 			continue
 		}
@@ -198,6 +203,9 @@ func (r *referee) round(t *testing.T, l *lane, m match, name string) (map[side]r
 	for _, of := range m.sides {
 		line += fmt.Sprintf(" | %s: %s", of, results[of])
 		worse, exempt := random.Compare(results[of], results[plainSide])
+		if of != noiseSide {
+			worse = random.MarkNoise(worse, results[of], results[noiseSide])
+		}
 		if of == cleaveSide && m.Wanted != nil {
 			if faults := m.Wanted(results[of]); len(faults) > 0 {
 				worse = append(worse, random.Finding{Workload: notAsWanted, How: strings.Join(faults, "; ")})
@@ -220,7 +228,8 @@ func (r *referee) record(m match, results map[side]random.Result, again map[side
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, of := range m.sides {
-		r.pairs[m.group][of] = append(r.pairs[m.group][of], random.Pair{Got: results[of], Plain: results[plainSide], Again: again[of]})
+		twice, repeated := again[of]
+		r.pairs[m.group][of] = append(r.pairs[m.group][of], random.Pair{Got: results[of], Plain: results[plainSide], Repeated: repeated, Again: twice})
 	}
 }
 

@@ -24,10 +24,21 @@ import (
 const (
 	ownImages = "images.test/scenario/"
 	// A layer takes up to ownLayerMiB of the disk, and ownLayerTime to download. containerd fetches three at a time.
-	ownLayerMiB, ownLayerTime = 20, 3 * time.Second
+	ownLayerMiB, ownLayerTime = 10, 2 * time.Second
 )
 
 func ownImage(w random.Workload) string { return fmt.Sprint(ownImages, w.Name, ":", w.ImageMiB) }
+
+func (b *testbed) pushOwnImages(ctx context.Context, all []match) (err error) {
+	for _, m := range all {
+		for _, w := range m.Workloads {
+			if w.ImageMiB > 0 {
+				err = errors.Join(err, b.pushOwnImage(ctx, w))
+			}
+		}
+	}
+	return err
+}
 
 // pushOwnImage gives the registry busybox with layers that no other workload of a scenario has.
 func (b *testbed) pushOwnImage(ctx context.Context, w random.Workload) error {

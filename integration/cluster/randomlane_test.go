@@ -81,11 +81,12 @@ func (p *randomPlay) dropNode(ctx context.Context) error {
 func (l *lane) writeEvidence(ctx context.Context, dir string, s random.Scenario, sides []side) error {
 	text, err := json.MarshalIndent(s, "", "  ")
 	err = errors.Join(err, os.MkdirAll(dir, 0o755), os.WriteFile(filepath.Join(dir, "scenario.json"), text, 0o644))
-	for _, of := range sides {
+	errs := make([]error, len(sides))
+	sideBySide(sides, func(i int, of side) {
 		if p := l.last[of]; p != nil {
 			own := filepath.Join(dir, string(of))
-			err = errors.Join(err, os.MkdirAll(own, 0o755), p.writeEvidence(ctx, own))
+			errs[i] = errors.Join(os.MkdirAll(own, 0o755), p.writeEvidence(ctx, own))
 		}
-	}
-	return err
+	})
+	return errors.Join(append(errs, err)...)
 }

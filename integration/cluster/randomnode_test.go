@@ -78,7 +78,7 @@ func (p *randomPlay) restart(ctx context.Context) error {
 	}
 	script := "systemctl restart kubelet"
 	if p.side == cleaveSide {
-		script = `systemctl stop kubelet cleave.service; rm -f /var/lib/cleave/{*.state,flight.rec}
+		script = `systemctl stop kubelet cleave.service; rm -f /var/lib/cleave/*.{state,rec,ring,json}
 			systemctl reset-failed; systemctl start cleave.service kubelet`
 	}
 	_, err := p.node.Shell(ctx, script)

@@ -109,18 +109,27 @@ func (p *randomPlay) run(ctx context.Context) error {
 	<-time.After(time.Until(start))
 	p.note(fmt.Sprintf("the window starts; the room was corrected from %d MiB", room>>20))
 	var all errgroup.Group
-	at := func(second int, do func(context.Context, random.Workload) error, w random.Workload) {
+	at := func(second int, do func() error) {
 		if second > 0 {
 			all.Go(func() error {
 				<-time.After(time.Duration(second) * time.Second)
-				return do(ctx, w)
+				return do()
 			})
 		}
 	}
 	for _, w := range p.scenario.Workloads {
-		at(w.Arrives, p.createWorkload, w)
-		at(w.RollsOut, p.rollOut, w)
+		at(w.Arrives, func() error { return p.createWorkload(ctx, w) })
+		at(w.RollsOut, func() error { return p.rollOut(ctx, w) })
+	}
+	if p.side == cleaveSide {
+		at(p.scenario.StatusAt, func() (err error) {
+			p.result.Status, err = p.node.Shell(ctx, "cleave status 2>&1 || true")
+			return err
+		})
 	}
 	all.Go(func() error { return p.watch(ctx, start) })
-	return all.Wait()
+	if err = all.Wait(); p.result.Status != "" {
+		p.note("the status was:\n" + p.result.Status)
+	}
+	return err
 }

@@ -93,16 +93,20 @@ func (p pod) ready() bool {
 	})
 }
 
-// unwantedEnds counts the pod's end and its restarts. Deleting an outdated pod is its rollout's job. A pod that the
+// unwantedEnds counts the pod's end, or else its restarts. Deleting an outdated pod is its rollout's job. A pod that the
 // kubelet has rejected does not count: until the node has its taint, a controller can make dozens of those.
 func (p pod) unwantedEnds(outdated bool) (count int) {
-	for _, c := range p.Status.ContainerStatuses {
-		count += int(c.RestartCount)
-	}
-	if strings.HasPrefix(p.Status.Message, "Pod was rejected") || p.Status.Phase == corev1.PodSucceeded {
+	// The kubelet may add a restart that never was to the last status of a pod.
+	if !p.ended() {
+		for _, c := range p.Status.ContainerStatuses {
+			count += int(c.RestartCount)
+		}
 		return count
 	}
-	return count + oneIf(p.harm() == "evicted" || p.harm() == "ended" && !outdated)
+	if strings.HasPrefix(p.Status.Message, "Pod was rejected") || p.Status.Phase == corev1.PodSucceeded {
+		return 0
+	}
+	return oneIf(p.harm() == "evicted" || !outdated)
 }
 
 func (p *randomPlay) underPressure() bool {

@@ -369,7 +369,7 @@ func suites() []row {
 			{"CASES", ".*", "a pattern for the scenarios to play, such as old-leak, random-7, random-.* or fixed"},
 			{"NOPROXY", "10", "how many random scenarios, from the first, also run with the chart and proxy=false"},
 			{"LANES", "7", "how many scenarios run at a time, each on three or four nodes"},
-			{"REPEAT", "1", "0 repeats no scenario, and fails on the first worse result"},
+			{"REPEAT", "cleave", "whose worse results are repeated: cleave, all (also the second plain node's), or none (the first fails)"},
 			{"EVIDENCE", "", "a pattern for scenarios that leave evidence whatever their result"},
 		},
 		steps: []step{goTest{

@@ -50,6 +50,19 @@ func losses(got, plain Fate) (all []string) {
 	return all
 }
 
+// MarkNoise says in each finding if the workload is no worse off than on a second plain node. It drops none.
+func MarkNoise(findings []Finding, got, second Result) (marked []Finding) {
+	worse, _ := Compare(got, second)
+	ofBoth := Again(worse, findings)
+	for _, f := range findings {
+		if !slices.Contains(ofBoth, f) {
+			f.How += "; no worse than noise"
+		}
+		marked = append(marked, f)
+	}
+	return marked
+}
+
 // Again returns those of the second findings whose workload is also among the first.
 func Again(first, second []Finding) []Finding {
 	return slices.DeleteFunc(slices.Clone(second), func(f Finding) bool {

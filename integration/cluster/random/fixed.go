@@ -2,6 +2,7 @@ package random
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -17,7 +18,7 @@ func Fixed() []Scenario {
 		},
 	}, {
 		Name: "rollout-that-fits", RoomMiB: 100, Wanted: want(endsOnly(), completes("agent")),
-		Workloads: []Workload{{Name: "agent", Kind: DaemonSet, Replicas: 1, ImageMiB: 76, RollsOut: 3}},
+		Workloads: []Workload{{Name: "agent", Kind: DaemonSet, Replicas: 1, ImageMiB: 82, RollsOut: 3}},
 	}, {
 		Name: "job-one-bad-shard", RoomMiB: 150, Wanted: want(completes("shards")),
 		Workloads: []Workload{{
@@ -25,7 +26,7 @@ func Fixed() []Scenario {
 			Write: Write{At: 5, MiB: 450, Seconds: 30, Once: true},
 		}},
 	}, {
-		Name: "many-grow-a-little", RoomMiB: 112, Wanted: want(endsOnly("tenant"), names("tenant")),
+		Name: "many-grow-a-little", RoomMiB: 112, StatusAt: 32, Wanted: want(endsOnly("tenant"), grows("tenant")),
 		Workloads: []Workload{{Name: "tenant", Kind: Deployment, Replicas: 8, Write: Write{At: 1, MiB: 16, Seconds: 40}}},
 	}, {
 		Name: "burst-of-pulls", RoomMiB: 126, ParallelPulls: true, Wanted: want(endsOnly(), ready("service", 4)),
@@ -112,13 +113,13 @@ func ready(prefix string, least int) check {
 	}
 }
 
-// names wants some event of cleave's to have a word.
-func names(word string) check {
+// grows wants the status to name a workload as what grows.
+func grows(name string) check {
 	return func(r Result) string {
-		if slices.ContainsFunc(r.Events, func(e Event) bool { return strings.Contains(e.Message, word) }) {
+		if regexp.MustCompile(`(?m)^GROWS .*` + name).MatchString(r.Status) {
 			return ""
 		}
-		return "no event names " + word
+		return "GROWS does not name " + name
 	}
 }
 

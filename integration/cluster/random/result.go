@@ -14,8 +14,9 @@ type Result struct {
 	// Pressure is how long the node had the condition DiskPressure, and Tainted how long it had any taint.
 	Pressure, Tainted time.Duration
 	LeastRoomMiB      int
-	// Events are cleave's. Only [Scenario.Wanted] reads them.
+	// Events and Status are cleave's. Only [Scenario.Wanted] reads them.
 	Events []Event
+	Status string
 }
 
 // An Event is one of Kubernetes.

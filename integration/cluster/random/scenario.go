@@ -20,6 +20,8 @@ type Scenario struct {
 	Phase         time.Duration
 	ParallelPulls bool
 	Workloads     []Workload
+	// StatusAt, unless 0, is when `cleave status` is read.
+	StatusAt int `json:",omitzero"`
 	// Wanted, unless nil, returns what is wrong with cleave's result, whatever the plain node's is.
 	Wanted func(Result) []string `json:"-"`
 }

@@ -8,8 +8,9 @@ import (
 // A Pair is the first play of a scenario on some node and on the plain one.
 type Pair struct {
 	Got, Plain Result
-	// Again are the workloads that were also worse when the scenario was repeated.
-	Again []Finding
+	// Repeated says that it was worse and was played once more. Again are the workloads that were worse both times.
+	Repeated bool
+	Again    []Finding
 }
 
 // A Column has the pairs of one kind of node.
@@ -42,6 +43,7 @@ func Table(columns []Column) string {
 	row("(in brackets: plain)", func(c Column) string { return c.Title })
 	count("scenarios", func(Pair) int { return 1 })
 	count("  with a workload worse", func(p Pair) int { worse, _ := Compare(p.Got, p.Plain); return min(len(worse), 1) })
+	count("  repeated", func(p Pair) int { return int(oneIf(p.Repeated)) })
 	count("workloads", func(p Pair) int { return len(p.Got.Fates) })
 	count("  better by some measure", func(p Pair) int { better, _ := Compare(p.Plain, p.Got); return len(better) })
 	count("  worse by some measure", func(p Pair) int { worse, _ := Compare(p.Got, p.Plain); return len(worse) })
