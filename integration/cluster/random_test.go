@@ -121,7 +121,7 @@ func chooseMatches(t *testing.T) (all []match) {
 
 // newLanes boots a cluster with all that the matches share.
 func newLanes(t *testing.T, all []match) (lanes []*lane) {
-	s, ctx := &stage{joining: make(chan struct{}, 6)}, t.Context()
+	s, ctx := &stage{}, t.Context()
 	s.build(t)
 	s.testbed = &testbed{lab: need.Lab(t)}
 	// On the host's disk, which others write to, every cleave would watch that disk as one of hostPaths.
@@ -131,9 +131,11 @@ func newLanes(t *testing.T, all []match) (lanes []*lane) {
 	for name, value := range map[string]int32{random.Low: -10, random.High: 1_000_000} {
 		must(t, create(ctx, s.Client.SchedulingV1().PriorityClasses(), &schedulingv1.PriorityClass{ObjectMeta: metav1.ObjectMeta{Name: name}, Value: value}))
 	}
+	must(t, s.ControlPlane.Weigh(controlPlaneWeight))
+	turns := make(gate, 1)
 	var steps errgroup.Group
 	for i := range min(number(t, nodesEnv), len(all)) {
-		l := &lane{stage: s, spare: fmt.Sprint("spare", i/lanesPerSpare+1), last: map[side]*randomPlay{}}
+		l := &lane{stage: s, gate: turns, spare: fmt.Sprint("spare", i/lanesPerSpare+1), last: map[side]*randomPlay{}}
 		if lanes = append(lanes, l); i%lanesPerSpare == 0 {
 			steps.Go(func() error { return s.joinSpare(ctx, l.spare) })
 		}
@@ -218,7 +220,9 @@ func (r *referee) round(t *testing.T, l *lane, m match, name string) (map[side]r
 			line, keep = line+fmt.Sprint(", exempt ", exempt), true
 		}
 	}
-	if r.log.Print(line); keep {
+	load, _, err := hostLoad()
+	must(t, err)
+	if r.log.Printf("%s | load %.0f", line, load); keep {
 		save(name)
 	}
 	return results, findings

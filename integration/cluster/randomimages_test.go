@@ -27,7 +27,16 @@ const (
 	ownLayerMiB, ownLayerTime = 10, 2 * time.Second
 )
 
-func ownImage(w random.Workload) string { return fmt.Sprint(ownImages, w.Name, ":", w.ImageMiB) }
+func ownImage(w random.Workload) string {
+	return fmt.Sprint(ownImages, w.Name, "-", layerTime(w), ":", w.ImageMiB) // a repository has one speed
+}
+
+func layerTime(w random.Workload) time.Duration {
+	if w.SlowRegistry {
+		return 3 * ownLayerTime
+	}
+	return ownLayerTime
+}
 
 func (b *testbed) pushOwnImages(ctx context.Context, all []match) (err error) {
 	for _, m := range all {
@@ -56,7 +65,7 @@ func (b *testbed) pushOwnImage(ctx context.Context, w random.Workload) error {
 		}
 	}
 	_, err = b.Registry.Push(ctx, ownImage(w), built)
-	return errors.Join(err, b.Registry.Slow(ownImage(w), ownLayerTime))
+	return errors.Join(err, b.Registry.Slow(ownImage(w), layerTime(w)))
 }
 
 // ownLayer compresses to 40 %, as programs do. Its blob and its file together take diskBytes.

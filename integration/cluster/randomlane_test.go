@@ -16,6 +16,7 @@ import (
 type lane struct {
 	*stage
 
+	gate  gate
 	spare string
 	// last has the latest play of each side, which is still on its node.
 	last map[side]*randomPlay
@@ -23,6 +24,9 @@ type lane struct {
 
 // play plays a scenario on some sides at the same time. An error means that it could not be played.
 func (l *lane) play(ctx context.Context, s random.Scenario, sides []side) (map[side]random.Result, error) {
+	if err := l.gate.pass(); err != nil {
+		return nil, err
+	}
 	plays, errs := make([]*randomPlay, len(sides)), make([]error, len(sides))
 	sideBySide(sides, func(i int, of side) {
 		if plays[i], errs[i] = l.next(ctx, s, of); errs[i] == nil {
@@ -30,7 +34,9 @@ func (l *lane) play(ctx context.Context, s random.Scenario, sides []side) (map[s
 		}
 	})
 	if errors.Join(errs...) == nil {
-		sideBySide(plays, func(i int, p *randomPlay) { errs[i] = p.run(ctx) })
+		sideBySide(plays, func(i int, p *randomPlay) {
+			errs[i] = errors.Join(p.node.Weigh(windowWeight), p.run(ctx), p.node.Weigh(1))
+		})
 	}
 	results := map[side]random.Result{}
 	for i, of := range sides {

@@ -44,16 +44,17 @@ func sideFiles(flags string) rootfs.Files {
 
 // joinSpare adds a node that takes the pods that several plays have no room for.
 func (s *stage) joinSpare(ctx context.Context, name string) error {
-	_, err := s.Join(ctx, kubeadm.NodeOptions{
-		Name: name, RootBytes: 48 << 30, Weight: 8, Prepare: sideFiles("--serialize-image-pulls=false --registry-qps=0 --max-pods=250").Write,
+	node, err := s.Join(ctx, kubeadm.NodeOptions{
+		Name: name, RootBytes: 48 << 30, Prepare: sideFiles("--serialize-image-pulls=false --registry-qps=0 --max-pods=250").Write,
 	})
-	return err
+	if err != nil {
+		return err
+	}
+	return node.Weigh(spareWeight)
 }
 
 // joinSide adds an empty node.
 func (s *stage) joinSide(ctx context.Context, of side) (_ *trialNode, err error) {
-	s.joining <- struct{}{}
-	defer func() { <-s.joining }()
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	n := &trialNode{}

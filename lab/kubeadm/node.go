@@ -31,12 +31,11 @@ func nodeFile(name string) rootfs.File {
 // NodeOptions of one node. Name is required.
 type NodeOptions struct {
 	Name string
-	// RootBytes, RootMkfsArgs, Disks, Prepare and Weight are as in [nspawn.Options].
+	// RootBytes, RootMkfsArgs, Disks and Prepare are as in [nspawn.Options].
 	RootBytes    int64
 	RootMkfsArgs []string
 	Disks        map[string]disk.Spec
 	Prepare      func(root string) error
-	Weight       int
 	// Containerd and Shim, unless empty, replace the cluster's programs.
 	Containerd, Shim string
 }
@@ -73,7 +72,7 @@ func (n *Node) Join(ctx context.Context) error {
 // for pods. It has not joined yet.
 func (c *Cluster) Boot(ctx context.Context, o NodeOptions) (*Node, error) {
 	p := c.options.Programs
-	weight := o.Weight
+	weight := 1
 	if o.Name == ControlPlaneName {
 		weight = 20 // all other nodes wait for it
 	}

@@ -131,7 +131,21 @@ func (m *Machine) newCgroups(ctx context.Context) ([]string, error) {
 		}
 		dirs = append(dirs, dir)
 	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.cgroups = dirs
 	return dirs, nil
+}
+
+// Weigh replaces [Options.Weight] until the next boot.
+func (m *Machine) Weigh(weight int) (err error) {
+	m.mu.Lock()
+	dirs := m.cgroups
+	m.mu.Unlock()
+	for _, dir := range dirs {
+		err = errors.Join(err, weigh(dir, weight))
+	}
+	return err
 }
 
 // weigh makes a cgroup count as so many processes of a busy host. Other hierarchies than that of

@@ -82,6 +82,8 @@ type Machine struct {
 	mu sync.Mutex
 	// nspawn is the process ID of systemd-nspawn, 0 between two boots; guarded by mu.
 	nspawn int
+	// cgroups are the folders of the present boot, one for each hierarchy; guarded by mu.
+	cgroups []string
 	// closing forbids another boot; guarded by mu.
 	closing bool
 }

@@ -87,6 +87,7 @@ func (g *generator) draft(role string, kind Kind, replicas int) Workload {
 func (g *generator) add(w Workload) {
 	uses := w.OldMiB + w.Write.MiB + 4
 	w.RequestMiB = pick(g, 0, 0, 0, uses*5/4, uses/3)
+	w.SlowRegistry = w.ImageMiB > 0 && w.ImageMiB < mostAtOnceMiB/2 && g.chance(50)
 	g.workloads = append(g.workloads, w)
 }
 

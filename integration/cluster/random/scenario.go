@@ -76,6 +76,8 @@ type Workload struct {
 	Write  Write `json:",omitzero"`
 	// ImageMiB, unless 0, is what an image of its own takes on the disk. It gets that at RollsOut, or else arrives with it.
 	ImageMiB, RollsOut int `json:",omitzero"`
+	// SlowRegistry says that the image takes three times as long to download.
+	SlowRegistry bool `json:",omitzero"`
 }
 
 // A Write is what each pod of a workload adds, its successors too.
