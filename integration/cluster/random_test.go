@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 	schedulingv1 "k8s.io/api/scheduling/v1"
@@ -34,7 +35,7 @@ const (
 	// evidenceEnv is a pattern for the scenarios that always leave evidence.
 	evidenceEnv = "CLEAVE_CLUSTER_EVIDENCE"
 	// lanesPerSpare share a spare node.
-	lanesPerSpare = 4
+	lanesPerSpare = 3
 )
 
 // A match is a scenario and the sides that are compared with the plain one.
@@ -121,8 +122,11 @@ func chooseMatches(t *testing.T) (all []match) {
 
 // newLanes boots a cluster with all that the matches share.
 func newLanes(t *testing.T, all []match) (lanes []*lane) {
-	s, ctx := &stage{}, t.Context()
+	s, ctx := &stage{warmUp: time.Duration(number(t, warmUpEnv)) * time.Second}, t.Context()
 	s.build(t)
+	if err := raisePriority(); err != nil {
+		t.Log("pulls may be slow:", err)
+	}
 	s.testbed = &testbed{lab: need.Lab(t)}
 	// On the host's disk, which others write to, every cleave would watch that disk as one of hostPaths.
 	s.marks = filepath.Join(s.lab.Dir(), "marks")
@@ -133,18 +137,25 @@ func newLanes(t *testing.T, all []match) (lanes []*lane) {
 	}
 	must(t, s.ControlPlane.Weigh(controlPlaneWeight))
 	turns := make(gate, 1)
-	var steps errgroup.Group
 	for i := range min(number(t, nodesEnv), len(all)) {
-		l := &lane{stage: s, gate: turns, spare: fmt.Sprint("spare", i/lanesPerSpare+1), last: map[side]*randomPlay{}}
-		if lanes = append(lanes, l); i%lanesPerSpare == 0 {
-			steps.Go(func() error { return s.joinSpare(ctx, l.spare) })
-		}
+		lanes = append(lanes, &lane{stage: s, gate: turns, spare: fmt.Sprint("spare", i/lanesPerSpare+1), first: map[side]*trialNode{}, last: map[side]*randomPlay{}})
+	}
+	// All else is done while cleave warms up.
+	unjoined := joinAhead(ctx, lanes, cleaveSide)
+	warm := time.After(s.warmUp)
+	var steps errgroup.Group
+	for some := range slices.Chunk(lanes, lanesPerSpare) {
+		steps.Go(func() error { return s.joinSpare(ctx, some[0].spare) })
 	}
 	if slices.ContainsFunc(all, func(m match) bool { return slices.Contains(m.sides, noProxySide) }) {
 		steps.Go(func() error { return s.pushCleave(ctx) })
 	}
 	steps.Go(func() error { return s.pushOwnImages(ctx, all) })
+	if err := errors.Join(unjoined, joinAhead(ctx, lanes, plainSide), joinAhead(ctx, lanes, noiseSide)); err != nil {
+		t.Log("some nodes have to join later:", err)
+	}
 	must(t, steps.Wait())
+	<-warm
 	return lanes
 }
 

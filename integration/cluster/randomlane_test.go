@@ -12,14 +12,28 @@ import (
 	"github.com/cleave-cri/cleave/integration/cluster/random"
 )
 
-// A lane plays one scenario at a time, on a node for each side. Nodes join when they are first needed.
+// A lane plays one scenario at a time, on a node for each side.
 type lane struct {
 	*stage
 
 	gate  gate
 	spare string
+	// first are the nodes that have joined ahead of the first play. Others join when they are needed.
+	first map[side]*trialNode
 	// last has the latest play of each side, which is still on its node.
 	last map[side]*randomPlay
+}
+
+// joinAhead gives each lane a node of one side.
+func joinAhead(ctx context.Context, lanes []*lane, of side) error {
+	errs := make([]error, len(lanes))
+	sideBySide(lanes, func(i int, l *lane) {
+		var n *trialNode
+		if n, errs[i] = l.joinSide(ctx, of); errs[i] == nil {
+			l.first[of] = n
+		}
+	})
+	return errors.Join(errs...)
 }
 
 // play plays a scenario on some sides at the same time. An error means that it could not be played.
@@ -43,6 +57,7 @@ func (l *lane) play(ctx context.Context, s random.Scenario, sides []side) (map[s
 		if errs[i] != nil {
 			errs[i] = fmt.Errorf("%s: %w", of, errs[i])
 		}
+		delete(l.first, of)
 		delete(l.last, of)
 		if p := plays[i]; p != nil {
 			p.ended, p.on.dirty = time.Now(), errs[i] != nil
@@ -61,7 +76,7 @@ func (l *lane) next(ctx context.Context, s random.Scenario, of side) (_ *randomP
 			return nil, errors.Join(fmt.Errorf("reset %s: %w", last.node.Name, err), last.node.Close(ctx))
 		}
 		p.on = last.on
-	} else {
+	} else if p.on = l.first[of]; p.on == nil {
 		if err := l.last[of].dropNode(ctx); err != nil {
 			return nil, err
 		}
@@ -69,6 +84,7 @@ func (l *lane) next(ctx context.Context, s random.Scenario, of side) (_ *randomP
 			return nil, err
 		}
 	}
+	<-time.After(time.Until(p.on.installed.Add(l.warmUp)))
 	// Not the scenario's name: events have the namespace, and are searched for words.
 	p.node, p.name, p.began = p.on.Node, fmt.Sprint(of, "-", l.serial.Add(1)), time.Now()
 	p.note("the node is empty")

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"strconv"
+	"syscall"
 	"time"
 )
 
@@ -38,6 +40,24 @@ func (g gate) pass() error {
 		}
 		if total/samples <= busyThreads*runtime.NumCPU() {
 			break
+		}
+	}
+	return nil
+}
+
+// raisePriority lets this process, which is also the registry, keep up with the nodes. Each thread has its own.
+func raisePriority() error {
+	threads, err := os.ReadDir("/proc/self/task")
+	if err != nil {
+		return err
+	}
+	for _, thread := range threads {
+		id, err := strconv.Atoi(thread.Name())
+		if err != nil {
+			return err
+		}
+		if err := syscall.Setpriority(syscall.PRIO_PROCESS, id, -7); err != nil {
+			return fmt.Errorf("raise the test's priority: %w", err)
 		}
 	}
 	return nil

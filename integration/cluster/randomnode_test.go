@@ -63,6 +63,7 @@ func (s *stage) joinSide(ctx context.Context, of side) (_ *trialNode, err error)
 	case err != nil:
 	case of == cleaveSide:
 		err = n.InstallCleave(ctx, s.cleave, cluster.Config)
+		n.installed = time.Now()
 	case of == noProxySide:
 		_, err = n.Run(ctx, "crictl", "pull", chartpod.Ref)
 	}
@@ -72,14 +73,15 @@ func (s *stage) joinSide(ctx context.Context, of side) (_ *trialNode, err error)
 	return n, err
 }
 
-// restart makes the kubelet forget DiskPressure and measure all volumes, and the proxy forget all that it has seen.
+// restart makes the kubelet forget DiskPressure and measure all volumes, and the proxy forget who wrote what.
+// images.state stays: without that, it would delete no image for two minutes.
 func (p *randomPlay) restart(ctx context.Context) error {
 	if err := p.node.Put(sideFiles(fmt.Sprint("--serialize-image-pulls=", !p.scenario.ParallelPulls))); err != nil {
 		return err
 	}
 	script := "systemctl restart kubelet"
 	if p.side == cleaveSide {
-		script = `systemctl stop kubelet cleave.service; rm -f /var/lib/cleave/*.{state,rec,ring,json}
+		script = `systemctl stop kubelet cleave.service; rm -f /var/lib/cleave/{{decisions,peaks,host}.state,*.rec,*.ring,usage.json}
 			systemctl reset-failed; systemctl start cleave.service kubelet`
 	}
 	_, err := p.node.Shell(ctx, script)

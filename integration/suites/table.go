@@ -368,14 +368,15 @@ func suites() []row {
 			{"COUNT", "40", "how many of them there are"},
 			{"CASES", ".*", "a pattern for the scenarios to play, such as old-leak, random-7, random-.* or fixed"},
 			{"NOPROXY", "10", "how many random scenarios, from the first, also run with the chart and proxy=false"},
-			{"LANES", "7", "how many scenarios run at a time, each on three or four nodes"},
+			{"LANES", "6", "how many scenarios run at a time, each on three or four nodes"},
 			{"REPEAT", "cleave", "whose worse results are repeated: cleave, all (also the second plain node's), or none (the first fails)"},
+			{"WARMUP", "122", "for how many seconds a new cleave runs before its first scenario; it deletes no image in the first 120"},
 			{"EVIDENCE", "", "a pattern for scenarios that leave evidence whatever their result"},
 		},
 		steps: []step{goTest{
 			name: "cluster-random", packages: "./integration/cluster", noRace: true,
 			env: "CLEAVE_CLUSTER_SEED=${SEED} CLEAVE_CLUSTER_COUNT=${COUNT} CLEAVE_CLUSTER_CASES=${CASES} CLEAVE_CLUSTER_NOPROXY=${NOPROXY} " +
-				"CLEAVE_CLUSTER_NODES=${LANES} CLEAVE_CLUSTER_REPEAT=${REPEAT} CLEAVE_CLUSTER_EVIDENCE=${EVIDENCE}",
+				"CLEAVE_CLUSTER_NODES=${LANES} CLEAVE_CLUSTER_REPEAT=${REPEAT} CLEAVE_CLUSTER_EVIDENCE=${EVIDENCE} CLEAVE_CLUSTER_WARMUP=${WARMUP}",
 			flags: "-timeout 3h -artifacts -outputdir ${RESULTS} -run ^TestRandom$",
 		}},
 	}, {
