@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log"
 	"os"
 	"path/filepath"
 	"slices"
@@ -50,7 +49,7 @@ type match struct {
 // A referee judges matches, and keeps their results.
 type referee struct {
 	artifacts string
-	log       *log.Logger
+	out       io.Writer
 	// broken counts the rounds that could not be played.
 	broken atomic.Int32
 
@@ -70,10 +69,10 @@ func TestRandom(t *testing.T) {
 	must(t, err)
 	defer func() { must(t, lines.Close()) }()
 	r := &referee{
-		artifacts: t.ArtifactDir(), log: log.New(io.MultiWriter(t.Output(), lines), "", log.Ltime|log.LUTC),
+		artifacts: t.ArtifactDir(), out: io.MultiWriter(t.Output(), lines),
 		pairs: map[string]map[side][]random.Pair{"fixed": {}, "random": {}},
 	}
-	r.log.Printf("%d scenarios, seed %s; results and evidence go to %s", len(all), os.Getenv(seedEnv), r.artifacts)
+	r.say("%d scenarios, seed %s; results and evidence go to %s", len(all), os.Getenv(seedEnv), r.artifacts)
 	queue := make(chan match, len(all))
 	for _, m := range all {
 		queue <- m
@@ -82,7 +81,7 @@ func TestRandom(t *testing.T) {
 	sideBySide(newLanes(t, all), func(_ int, l *lane) {
 		retire := func(of side) {
 			if err := l.last[of].dropNode(t.Context()); err != nil {
-				r.log.Print("remove a node: ", err)
+				r.say("remove a node: %v", err)
 			}
 			delete(l.last, of)
 		}
@@ -183,7 +182,7 @@ func (r *referee) judge(t *testing.T, l *lane, m match) {
 		if len(twice) == 0 {
 			continue
 		}
-		r.log.Printf("%s | %s WORSE AGAIN: %v", m.Name, of, twice)
+		r.say("%s | %s WORSE AGAIN: %v", m.Name, of, twice)
 		if of != noiseSide {
 			t.Errorf("%s is worse twice: %v, then %v", of, random.Again(twice, first[of]), twice)
 		}
@@ -199,13 +198,13 @@ func (r *referee) round(t *testing.T, l *lane, m match, name string) (map[side]r
 	sides := append([]side{plainSide}, m.sides...)
 	save := func(folder string) {
 		if err := l.writeEvidence(t.Context(), filepath.Join(r.artifacts, folder), m.Scenario, sides); err != nil {
-			r.log.Print("save evidence: ", err)
+			r.say("save evidence: %v", err)
 		}
 	}
 	results, err := l.play(t.Context(), m.Scenario, sides)
 	for try := 1; err != nil; try++ {
 		r.broken.Add(1)
-		r.log.Printf("%s | HARNESS FAILURE: %v", name, err)
+		r.say("%s | HARNESS FAILURE: %v", name, err)
 		if save(name + "-broken"); try == 2 {
 			t.Fatal("no verdict: the scenario could not be played in two tries")
 		}
@@ -233,10 +232,15 @@ func (r *referee) round(t *testing.T, l *lane, m match, name string) (map[side]r
 	}
 	load, _, err := hostLoad()
 	must(t, err)
-	if r.log.Printf("%s | load %.0f", line, load); keep {
+	if r.say("%s | load %.0f", line, load); keep {
 		save(name)
 	}
 	return results, findings
+}
+
+// say prints a line with the time.
+func (r *referee) say(format string, args ...any) {
+	fmt.Fprintln(r.out, time.Now().UTC().Format(time.TimeOnly), fmt.Sprintf(format, args...))
 }
 
 func (r *referee) record(m match, results map[side]random.Result, again map[side][]random.Finding) {
@@ -258,8 +262,8 @@ func (r *referee) printTables() {
 			}
 		}
 		if len(columns) > 0 {
-			r.log.Printf("the first plays of the %s scenarios\n%s", group, random.Table(columns))
+			r.say("the first plays of the %s scenarios\n%s", group, random.Table(columns))
 		}
 	}
-	r.log.Print("harness failures: ", r.broken.Load())
+	r.say("harness failures: %d", r.broken.Load())
 }

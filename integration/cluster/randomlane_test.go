@@ -75,7 +75,7 @@ func (l *lane) next(ctx context.Context, s random.Scenario, of side) (_ *randomP
 		if err := last.reset(ctx); err != nil {
 			return nil, errors.Join(fmt.Errorf("reset %s: %w", last.node.Name, err), last.node.Close(ctx))
 		}
-		p.on = last.on
+		p.on, p.restarted = last.on, last.restarted
 	} else if p.on = l.first[of]; p.on == nil {
 		if err := l.last[of].dropNode(ctx); err != nil {
 			return nil, err

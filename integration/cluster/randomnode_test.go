@@ -74,17 +74,20 @@ func (s *stage) joinSide(ctx context.Context, of side) (_ *trialNode, err error)
 }
 
 // restart makes the kubelet forget DiskPressure and measure all volumes, and the proxy forget who wrote what.
-// images.state stays: without that, it would delete no image for two minutes.
 func (p *randomPlay) restart(ctx context.Context) error {
 	if err := p.node.Put(sideFiles(fmt.Sprint("--serialize-image-pulls=", !p.scenario.ParallelPulls))); err != nil {
 		return err
 	}
 	script := "systemctl restart kubelet"
 	if p.side == cleaveSide {
-		script = `systemctl stop kubelet cleave.service; rm -f /var/lib/cleave/{{decisions,peaks,host}.state,*.rec,*.ring,usage.json}
-			systemctl reset-failed; systemctl start cleave.service kubelet`
+		// cleave deletes no image for two minutes unless it finds the kubelet that its predecessor knew, and of which
+		// that leaves a note as it ends. It looks for a new kubelet every 10 s.
+		<-time.After(time.Until(p.restarted.Add(12 * time.Second)))
+		script = `rm -f /var/lib/cleave/{{decisions,peaks,host}.state,*.rec,*.ring,usage.json}
+			systemctl reset-failed; systemctl restart cleave.service; sleep 3; ` + script
 	}
 	_, err := p.node.Shell(ctx, script)
+	p.restarted = time.Now()
 	return err
 }
 

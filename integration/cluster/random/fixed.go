@@ -17,7 +17,7 @@ func Fixed() []Scenario {
 			{Name: "shop", Kind: Deployment, Replicas: 1, Arrives: 5, Place: EmptyDir, Write: Write{At: 10, MiB: 90, Seconds: 12}},
 		},
 	}, {
-		Name: "rollout-that-fits", RoomMiB: 90, Wanted: want(endsOnly(), completes("agent")),
+		Name: "rollout-that-fits", RoomMiB: 83, Wanted: want(endsOnly(), completes("agent")),
 		Workloads: []Workload{{Name: "agent", Kind: DaemonSet, Replicas: 1, ImageMiB: 70, SlowRegistry: true, RollsOut: 3}},
 	}, {
 		Name: "job-one-bad-shard", RoomMiB: 150, Wanted: want(completes("shards")),
