@@ -25,7 +25,8 @@ type history struct {
 type pod struct {
 	*corev1.Pod
 
-	gone bool
+	// started says that it has had a container at some time.
+	gone, started bool
 }
 
 // watchCluster follows the cluster until the test ends.
@@ -62,11 +63,12 @@ func (h *history) note(object any, gone bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	pods := h.pods[seen.Namespace]
+	started := slices.ContainsFunc(seen.Status.ContainerStatuses, func(c corev1.ContainerStatus) bool { return c.ContainerID != "" })
 	if i := slices.IndexFunc(pods, func(p pod) bool { return p.UID == seen.UID }); i >= 0 {
-		pods[i] = pod{seen, gone}
+		pods[i] = pod{seen, gone, started || pods[i].started}
 		return
 	}
-	h.pods[seen.Namespace] = append(pods, pod{seen, gone})
+	h.pods[seen.Namespace] = append(pods, pod{seen, gone, started})
 }
 
 // podsIn returns all pods that a namespace has had, oldest first.

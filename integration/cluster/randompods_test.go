@@ -80,7 +80,7 @@ func (p *randomPlay) rollOut(ctx context.Context, w random.Workload) error {
 func (p *randomPlay) podOf(w random.Workload) corev1.PodTemplateSpec {
 	pod := p.template(w.Name, ". "+path.Join(marksPath, w.Name+".sh"), w.Kind == random.Job)
 	pod.Spec.PriorityClassName = w.Priority
-	if w.Kind != random.DaemonSet {
+	if w.Kind != random.DaemonSet && !w.Pinned {
 		p.unpin(&pod.Spec)
 	}
 	c := &pod.Spec.Containers[0]

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -93,8 +92,8 @@ func (p pod) ready() bool {
 	})
 }
 
-// unwantedEnds counts the pod's end, or else its restarts. Deleting an outdated pod is its rollout's job. A pod that the
-// kubelet has rejected does not count: until the node has its taint, a controller can make dozens of those.
+// unwantedEnds counts the pod's end, or else its restarts. Deleting an outdated pod is its rollout's job. A pod that
+// never started has lost only time: until the node has its taint, a controller can make dozens of those.
 func (p pod) unwantedEnds(outdated bool) (count int) {
 	// The kubelet may add a restart that never was to the last status of a pod.
 	if !p.ended() {
@@ -103,7 +102,7 @@ func (p pod) unwantedEnds(outdated bool) (count int) {
 		}
 		return count
 	}
-	if strings.HasPrefix(p.Status.Message, "Pod was rejected") || p.Status.Phase == corev1.PodSucceeded {
+	if !p.started || p.Status.Phase == corev1.PodSucceeded {
 		return 0
 	}
 	return oneIf(p.harm() == "evicted" || !outdated)

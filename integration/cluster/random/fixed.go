@@ -30,7 +30,7 @@ func Fixed() []Scenario {
 		Workloads: []Workload{{Name: "tenant", Kind: Deployment, Replicas: 8, Write: Write{At: 1, MiB: 16, Seconds: 40}}},
 	}, {
 		Name: "burst-of-pulls", RoomMiB: 126, ParallelPulls: true, Wanted: want(endsOnly(), ready("service", 4)),
-		Workloads: several("service", 6, func(int) Workload { return Workload{Kind: Deployment, Arrives: 3, ImageMiB: 28} }),
+		Workloads: several("service", 6, func(int) Workload { return Workload{Kind: Deployment, Pinned: true, Arrives: 3, ImageMiB: 28} }),
 	}, {
 		Name: "journal", RoomMiB: 175, Wanted: want(evictionsName("journal", "chatty")),
 		Workloads: []Workload{

@@ -26,7 +26,7 @@ type Event struct{ Reason, Message string }
 type Fate struct {
 	Workload
 
-	// Ended counts the pods that a node had admitted and that ended against the owner's will, and restarts.
+	// Ended counts the pods that had started and that ended against the owner's will, and restarts.
 	Ended int
 	// Lost counts a Job's failed attempts, and Failed says that it has given up.
 	Lost   int

@@ -69,6 +69,8 @@ type Workload struct {
 	// Budget, unless empty, is the maxUnavailable of a disruption budget.
 	Budget      string `json:",omitzero"`
 	IgnoresTerm bool   `json:",omitzero"`
+	// Pinned keeps its pods off the spare node. No generated workload has it.
+	Pinned bool `json:",omitzero"`
 
 	Place Place `json:",omitzero"`
 	// OldMiB is what each pod has written before cleave starts. Its successors start empty.
