@@ -23,9 +23,14 @@ func (p policy) bar(g Grower, r Ranked, ranking []Ranked) *Bar {
 	if bar.Why != "" {
 		return bar
 	}
-	// An owner's limits hold only where the kubelet would not evict another pod instead.
-	bar = p.config.barred(p.state, r.pod, p.in.Now)
-	if bar != nil && (bar.Node || p.Short() && ranking[0].UID == r.UID && !p.config.belowFloor(p.Threshold, *p.state.Layout, p.seen)) {
+	if bar = p.config.barred(p.state, r.pod, p.in.Now); bar == nil {
+		return nil
+	}
+	// An owner's limits hold only where the kubelet would not evict another pod instead, or where evictions are of no use:
+	// nothing keeps the next pod away, and each leaves more data.
+	harmless := p.Short() && ranking[0].UID == r.UID && !p.config.belowFloor(p.Threshold, *p.state.Layout, p.seen)
+	useless := g.Lasting && !r.pod.Pinned && bar.Went > 1
+	if bar.Node || harmless || useless {
 		return bar
 	}
 	return nil
@@ -76,9 +81,10 @@ func (p policy) rankProtection(g Grower, r Ranked, ranking []Ranked) Bound {
 	}
 	for _, other := range ranking {
 		if !r.outranks(other) {
-			if why = OthersHoldMore; other.Over.Value() <= over {
+			if other.Over.Value() <= over {
 				break
 			}
+			why = OthersHoldMore
 		}
 		if needed -= p.frees(other); needed <= 0 {
 			return why

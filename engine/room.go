@@ -64,6 +64,7 @@ func HeldAhead(in Input, s Signal, uid string) (held int64, outranked []string, 
 	}
 	o, layout, stats := Options{UnmeasuredIsZero: true}, in.Layout.WithThirdDisk(), in.Summary.podStats()
 	own := o.placed(s, layout, &in.Pods[i], stats[uid])
+	own.Exceeds = own.Over.Sign() >= 0 // without a request, its first byte does that
 	for _, r := range o.rank(s, layout, in.Pods, stats) {
 		st := stats[r.UID]
 		if delete(stats, r.UID); r.UID == uid || r.Critical {

@@ -162,8 +162,8 @@ func (c Config) barred(s State, pod *Pod, now time.Time) *Bar {
 	return nil
 }
 
-// pressureHold covers the time from an eviction until the kubelet reports pressure for it, and refuses pods itself.
-const pressureHold = 15 * time.Second
+// pressureHold covers the time from an eviction until the kubelet's next report of the node's status has its pressure.
+const pressureHold = 25 * time.Second
 
 // TurnedAway says until when no pod of an owner starts, because one was evicted from this node; nil if it may. The
 // scheduler does not know of a hold, so only a pinned pod waits for long: from its second eviction on, for as long as the

@@ -12,11 +12,11 @@ func (p policy) eviction(g Grower, r Ranked, ranking []Ranked) Eviction {
 		at += line + min(p.Capacity/reserveShare, p.margin(), g.within(lookAhead))
 		retryAt = line + g.within(attributionTime) // with less, a successor that writes on can't be stopped in time
 	}
-	early, atLine := at > p.Line && p.config.Options.Forecast, p.watched() && !g.Lasting
-	inPass := atLine && !early && !p.aboutToFill()
+	aboveLine, atLine := at > p.Line && p.config.Options.Forecast, p.watched() && !g.Lasting
+	inPass := atLine && !aboveLine && !p.aboutToFill()
 	// For a soft threshold the node has had pressure all along.
 	withPressure := atLine && t.Hard() && (p.hasReturned(r.pod) || inPass && p.mayReturn(g, r, ranking))
-	if early && !withPressure {
+	if aboveLine && !withPressure {
 		t = lineAt(t.Signal, at)
 	}
 	e := p.config.evict(r.pod, t, p.stats[r.UID], p.observed())

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"slices"
 	"testing"
 	"time"
 )
@@ -76,6 +77,23 @@ func TestWhoseReplacementIsHeld(t *testing.T) {
 		}
 		if c.TurnedAway(s, "a", start.Add(tc.want)) != nil || c.TurnedAway(s, "", start) != nil {
 			t.Errorf("%s: a hold has no end, or no owner", name)
+		}
+	}
+}
+
+// Each of its pods leaves more data. Only a hold or a taint makes that worth another eviction.
+func TestAReturningWriterOfAHostPathIsNotEvictedAgainAndAgain(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		earlier int
+		pinned  bool
+		want    string
+	}{{1, false, "writer"}, {2, false, "none"}, {2, true, "writer"}} {
+		writer := Pod{UID: "writer", Owner: "owner", Pinned: tc.pinned}
+		st := story{room: 2 * gib, seconds: 60, pods: []actor{{Pod: writer, hostPath: steadily(50*mib, 0, forever)}}}
+		st.gone = slices.Repeat([]Departure{{Owner: writer.Owner, At: start}}, tc.earlier)
+		if _, d, _ := st.play(t); victim(d) != tc.want {
+			t.Errorf("%+v: %s is evicted (%s)", tc, victim(d), d.NoVictim)
 		}
 	}
 }

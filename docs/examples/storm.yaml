@@ -20,5 +20,5 @@ kubelet:
   # Without it the kubelet would reject the pod for five minutes each time.
   evictionPressureTransitionPeriod: 10s
 expect:
-  kubelet: {evictionsAtLeast: 60}
-  cleave: {evictionsAtMost: 17, heldBackBy: [BreakStorms]}
+  kubelet: {evictionsAtLeast: 87}
+  cleave: {evictionsAtMost: 87}

@@ -231,7 +231,10 @@ func (d PullDisk) excess(running []Pull, order []int) (out map[int]PullRefusal) 
 			need = written
 		}
 		if p.Exempt || need == 0 && !p.Written.Partial || need <= room+p.held(d, room) {
-			room, first = room-d.expected(p), false
+			if p.Exempt || d.expected(p) <= room+p.held(d, room) { // no room is kept for one that is likely to be cancelled later
+				need = d.expected(p)
+			}
+			room, first = room-need, false
 		} else {
 			out = with(out, i, PullRefusal{On: d, Need: max(d.kept(p.Least), written), Room: max(0, room), Written: written})
 		}

@@ -19,8 +19,8 @@ type Relief struct {
 	working, stuck bool
 	// lagging is set under [engine.Config.KubeletLag].
 	lagging bool
-	// blind says that the kubelet has nothing to delete for a short disk, and so takes no second look (REC-8).
-	blind bool
+	// looksOnce says that the kubelet has nothing to delete for a short disk, and so takes no second look (REC-8).
+	looksOnce bool
 	// wantsPressure says that a victim with [engine.Eviction.WithPressure] is next, and pressureAt is when the last such
 	// eviction began. ahead is what others may write after it, until the kubelet's second look.
 	wantsPressure bool
@@ -40,7 +40,7 @@ func (s State) Relief() Relief {
 
 // settled says that the kubelet takes a second look, and finds nothing more to do (REC-6).
 func (r Relief) settled(seen engine.Observations, ahead map[engine.Signal]int64) bool {
-	return !r.blind && !slices.ContainsFunc(r.thresholds, func(t engine.Threshold) bool {
+	return !r.looksOnce && !slices.ContainsFunc(r.thresholds, func(t engine.Threshold) bool {
 		o, ok := seen[t.Signal]
 		o.Available -= ahead[t.Signal]
 		return ok && t.StaysMet(o)
@@ -75,7 +75,7 @@ func (c *controller) beginRelief() {
 	r.lagging = c.config.KubeletLag > 0
 	if r.working, r.stuck = true, r.stuck && short && !r.lagging; short {
 		r.shortAt = c.now
-		r.blind = slices.ContainsFunc(pass.Decision.Disks, func(a engine.Assessment) bool {
+		r.looksOnce = slices.ContainsFunc(pass.Decision.Disks, func(a engine.Assessment) bool {
 			return a.Short() && len(engine.ReclaimFor(a.Threshold.Signal, pass.Next.Layout.Layout())) == 0
 		})
 	}
@@ -123,7 +123,8 @@ func (r Relief) ByPulls() Relief {
 	return r
 }
 
-// WithPressure has a call that was waiting at some time end as after [engine.Eviction.WithPressure].
+// WithPressure is the relief if, at some time, space was freed for a shortage that the node is to report. A call that
+// was waiting then passes, as for [engine.Eviction.WithPressure].
 func (r Relief) WithPressure(at time.Time) Relief {
 	if at.After(r.pressureAt) {
 		r.pressureAt, r.ahead = at, nil

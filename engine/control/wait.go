@@ -24,7 +24,8 @@ const (
 // has been: the kubelet then drops the pass, and begins the next one 10 s later.
 //
 // A kubelet that has seen a shortage reports DiskPressure, deletes garbage, and calls again for a second look. It evicts
-// if that call fails (REC-5). So once a call has passed, the next may wait, but passes too if that is safe.
+// if that call fails (REC-5). So that call does not wait. Later ones may, and then pass if that is safe: calls can be mistaken
+// for each other.
 //
 // For [engine.Eviction.WithPressure] the kubelet has to see the shortage in its first look, and not in its second. So the pod
 // goes during the first call, which then passes. Where that is not safe, one pass is left to the kubelet.
@@ -35,15 +36,17 @@ type Wait struct {
 	since time.Time
 	// passed says that a call was let through in this shortage, and spent that no other may wait for it.
 	passed, spent bool
-	// unreported says that the last pass that should have reported pressure had to be dropped.
-	unreported bool
+	// secondLook is until when the next call is taken for the kubelet's second look at a shortage.
+	secondLook time.Time
+	// unreported is when a pass that should have reported pressure had to be dropped.
+	unreported time.Time
 	// dropping is since when all calls have failed.
 	dropping time.Time
 }
 
 // endsInPressure says that the node will report DiskPressure although a pod is evicted during the present call.
 func (w Wait) endsInPressure(r Relief) bool {
-	return w.passed || !r.blind && !w.unreported
+	return w.passed || !r.looksOnce && r.shortAt.Sub(w.unreported) > time.Hour
 }
 
 // Call is a call of the kubelet, and the node at this moment.
@@ -94,14 +97,24 @@ func (w Wait) Ask(now time.Time, r Relief, call Call) (Wait, Answer) {
 		return Wait{passed: true, spent: true}, Urgent
 	case spent, !known, !r.working && min(waited, now.Sub(r.stepAt)) >= noticeLimit:
 		return Wait{passed: true, spent: true}, Unable
-	case stuck:
+	case now.Before(w.secondLook): // it has read its figures, and evicts whatever cleave does now
 		return Wait{passed: true}, Unable
+	case stuck:
+		return leftToKubelet(now, r), Unable
 	case waited >= WaitLimit:
 		return Wait{passed: true, spent: true}, TimedOut
 	case r.wantsPressure && !r.lagging && !w.endsInPressure(r):
-		return Wait{passed: true}, Reported
+		return leftToKubelet(now, r), Reported
 	}
 	return w, Waits
+}
+
+// leftToKubelet is the Wait after a pass has gone on during a shortage.
+func leftToKubelet(now time.Time, r Relief) Wait {
+	if r.looksOnce || r.lagging {
+		return Wait{passed: true}
+	}
+	return Wait{passed: true, secondLook: now.Add(engine.LongestRest)}
 }
 
 // afterShortage answers a call while no disk is short.
@@ -112,7 +125,10 @@ func (w Wait) afterShortage(now time.Time, r Relief, call Call) (Wait, Answer) {
 	}
 	stale := now.Sub(r.shortAt) < staleFor
 	if call.Waiting || stale && !w.passed && !r.stuck && !call.Urgent {
-		return Wait{passed: w.passed, unreported: w.unreported || reports, dropping: cmp.Or(w.dropping, now)}, Relieved
+		if reports {
+			w.unreported = now
+		}
+		return Wait{passed: w.passed, unreported: w.unreported, dropping: cmp.Or(w.dropping, now)}, Relieved
 	}
 	return Wait{passed: stale, unreported: w.unreported}, NotShort
 }

@@ -119,6 +119,8 @@ func TestTheKubeletSeesAShortageThatWouldReturn(t *testing.T) {
 		k.calls(NotShort, 0, k.runs)
 		k.available, k.pods["next"] = short-gib, 2*gib
 		k.calls(Reported, 5, k.runs)
+		k.calls(Unable, 0, k.runs) // the kubelet evicts for its second look, so cleave must not
+		k.run(3 * time.Second)
 		k.did("pod writer")
 	})
 	t.Run("also if it can't be made to wait", func(t *testing.T) {

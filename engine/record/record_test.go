@@ -437,6 +437,7 @@ func TestTheOrderOfAnOlderEngineIsNoDifference(t *testing.T) {
 		t.Fatal(err)
 	}
 	slices.Reverse(r.Decision.Reclaim)
+	r.Decision.Victim.InPass = false
 	for _, r.Engine = range []int{byLossSince - 1, byLossSince} {
 		if differences, err := Replay(r); err != nil || (len(differences) > 0) != (r.Engine == byLossSince) {
 			t.Errorf("engine %d: %v, %v", r.Engine, differences, err)

@@ -101,29 +101,31 @@ func compare(recorded, now Record) ([]Difference, error) {
 			return nil, fmt.Errorf("compare records: %w", err)
 		}
 	}
-	if recorded.Engine < byLossSince {
-		sortKinds(trees[:])
-	}
+	evenOut(trees[:], recorded.Engine)
 	var out []Difference
 	differ(&out, "", trees[0], trees[1])
 	return out, nil
 }
 
-// byLossSince is the first engine that lists the kinds of reclaim in the order of [engine.GarbageKinds].
-const byLossSince = 13
+// The first engines that list the kinds of reclaim in the order of [engine.GarbageKinds], and that say how a victim goes.
+const byLossSince, inPassSince = 13, 14
 
-// sortKinds sorts those lists in a tree. Their order would be a difference in every older record, and hide the others.
-func sortKinds(tree any) {
+// evenOut removes from a tree what would be a difference in every record of an older engine, and hide the others.
+func evenOut(tree any, version int) {
 	switch tree := tree.(type) {
 	case []any:
 		for _, v := range tree {
-			sortKinds(v)
+			evenOut(v, version)
 		}
 	case map[string]any:
-		if kinds, ok := tree["Reclaim"].([]any); ok {
+		if kinds, ok := tree["Reclaim"].([]any); ok && version < byLossSince {
 			slices.SortFunc(kinds, func(a, b any) int { return strings.Compare(text(a), text(b)) })
 		}
-		sortKinds(slices.Collect(maps.Values(tree)))
+		if version < inPassSince {
+			delete(tree, "InPass")
+			delete(tree, "WithPressure")
+		}
+		evenOut(slices.Collect(maps.Values(tree)), version)
 	}
 }
 

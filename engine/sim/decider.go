@@ -177,7 +177,7 @@ func (n *node) reportChanges(k *decider, in engine.Input, d engine.Decision) {
 		detail = cmp.Or(strings.Join(who, ", "), "an unknown writer")
 	case d.NoVictim == "Protected":
 		held, detail = d.NoVictim+d.Barred[0].UID, "it fills the disk, but is "+string(d.Barred[0].Why)
-	case len(d.Barred) > 0 && d.Barred[0].Went > 0 && d.Victim == nil && len(d.Limits) == 0:
+	case len(d.Barred) > 0 && d.Barred[0].Went > 0 && d.Victim == nil && d.NoVictim != engine.Measuring && len(d.Limits) == 0:
 		b := d.Barred[0]
 		held = "BreakStorms" + b.UID
 		detail = fmt.Sprintf("%s: %d pods of %s were evicted within the hour", b.Why, b.Went, cmp.Or(b.Owner, "the node"))

@@ -21,7 +21,7 @@ import (
 )
 
 // A database fills its hostPath, with default event settings. It is warned, and its budget keeps it untouched.
-// Without the budget it is evicted, and every view names its waiting successor until the hold is lifted.
+// Without the budget it is evicted twice, and every view names its waiting successor until the hold is lifted.
 func TestNoSilentOutage(t *testing.T) {
 	if !long() {
 		t.Skipf("takes minutes: `make test-crio` runs it")
@@ -42,12 +42,13 @@ func TestNoSilentOutage(t *testing.T) {
 	}
 	testnode.Prints(ctx, t, c.node.Cleave, "Reclaim: no deletion or eviction is due yet", "status", "--all")
 	// It slows down 90 MiB above the threshold, inside the reserve, so that the kubelet never acts.
-	c.createDatabase(ctx, t, "db-0", `exec 3>>/data/table
+	const fills = `rm -f /data/table; exec 3>>/data/table
 		while true; do
 			set -- $(stat -f -c '%a %b %S' /data)
 			n=40; [ $(($1 - $2*89/100)) -gt $((90*1024*1024/$3)) ] || n=1
 			dd if=/dev/zero bs=512k count=$n 2>/dev/null >&3; sleep 1
-		done`)
+		done`
+	c.createDatabase(ctx, t, "db-0", fills)
 	t.Log(c.event(ctx, t, report.PodWriter, "db-0").Note)
 	testnode.Prints(ctx, t, c.node.Cleave, `SOON .* growing fastest: \S+/db-0`, "status")
 	testnode.Prints(ctx, t, c.node.Cleave, `db-0 stays: it fills the disk, but its disruption budget forbids`, "explain", "db-0")
@@ -65,6 +66,8 @@ func TestNoSilentOutage(t *testing.T) {
 	}
 	t.Log(c.event(ctx, t, report.Evicted, "db-0").Note)
 	testnode.Prints(ctx, t, c.node.Cleave, `(?s)cleave evicted \S+/db-0.* 1 pod evicted`, "status", "--all")
+	c.createDatabase(ctx, t, "db-again", fills)
+	t.Log(c.event(ctx, t, report.Evicted, "db-again").Note)
 	c.createDatabase(ctx, t, "db-1", "sleep 100000")
 	const held = kube.Namespace + "/db-1 is held back: "
 	testnode.Prints(ctx, t, c.node.Cleave, "^HELD   "+held+".*\ncleave holds back 1 pod", "status")
@@ -98,7 +101,8 @@ func (c *cluster) createDatabase(ctx context.Context, t *testing.T, name, script
 	pod := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: name, OwnerReferences: []metav1.OwnerReference{{APIVersion: "apps/v1", Kind: "StatefulSet", Name: "db", UID: "db", Controller: new(true)}}},
 		Spec: corev1.PodSpec{
-			NodeName: kube.NodeName, TerminationGracePeriodSeconds: new(int64(1)), Volumes: []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{HostPath: data}}},
+			NodeSelector: map[string]string{corev1.LabelHostname: kube.NodeName},
+			NodeName:     kube.NodeName, TerminationGracePeriodSeconds: new(int64(1)), Volumes: []corev1.Volume{{Name: "data", VolumeSource: corev1.VolumeSource{HostPath: data}}},
 			Containers: []corev1.Container{{
 				Name: "main", Image: node.BusyboxImage, ImagePullPolicy: corev1.PullIfNotPresent, Command: []string{"sh", "-c", script},
 				VolumeMounts: []corev1.VolumeMount{{Name: "data", MountPath: "/data"}},

@@ -18,9 +18,7 @@ import (
 // Calls are the kubelet's calls that can be made to wait; kubeletwait.Gate implements it.
 type Calls interface {
 	Wait() *control.Wait
-	// Waiting says whether one waits now, and Ended how many have ended with an answer.
 	Waiting() bool
-	Ended(control.Answer) int64
 }
 
 // Mover is a [pullroom.Mover]. It evicts a pod that has not started only once the node reports DiskPressure, and
@@ -29,9 +27,10 @@ type Mover struct {
 	calls Calls
 	pods  func() kube.View
 	// short says whether the kubelet would evict now, and pinned whether a pod may be unable to run on another node.
-	short    func() bool
-	pinned   func(uid string) bool
-	sendBack func(context.Context, newPod)
+	short         func() bool
+	pinned        func(uid string) bool
+	awaitPressure func(ctx context.Context, until time.Time) bool
+	sendBack      func(context.Context, newPod)
 
 	mu sync.Mutex
 	// tried is when each pod's move began, and seenAt when a waiting call last had the figures for one; guarded by mu.
@@ -45,7 +44,7 @@ func NewMover(a *Admission, calls Calls) *Mover {
 		return nil
 	}
 	return &Mover{
-		calls: calls, pods: a.pods.kubernetes.Pods, sendBack: a.evictNewPod, tried: map[string]time.Time{},
+		calls: calls, pods: a.pods.kubernetes.Pods, awaitPressure: a.awaitPressure, sendBack: a.evictNewPod, tried: map[string]time.Time{},
 		short: func() bool {
 			s, err := a.loop.Node.Poll()
 			return err == nil && a.loop.Relief().Short(s.Observe())
@@ -82,14 +81,16 @@ func (m *Mover) Move(ctx context.Context, pod *runtimeapi.PodSandboxConfig, disc
 	m.tried[pod.GetMetadata().GetUid()] = time.Now()
 	m.mu.Unlock()
 
-	before := m.calls.Ended(control.Corrected)
-	awaitKubelet(ctx, func() bool { return m.calls.Waiting() || !m.short() })
+	next, cancel := context.WithTimeout(ctx, control.WaitLimit) // more than the time between two passes
+	defer cancel()
+	for ok := true; ok && !m.calls.Waiting() && m.short(); {
+		ok = wait.For(next, control.PollPeriod, nil)
+	}
 	m.mu.Lock()
 	m.seenAt = time.Now()
 	m.mu.Unlock()
 	discard()
-	awaitKubelet(ctx, func() bool { return !m.calls.Waiting() })
-	if !wait.For(ctx, passTime, nil) || m.calls.Ended(control.Corrected) == before {
+	if !m.awaitPressure(ctx, time.Now().Add(control.WaitLimit)) {
 		return
 	}
 	if known, ok := m.movable(pod); ok {
@@ -97,7 +98,7 @@ func (m *Mover) Move(ctx context.Context, pod *runtimeapi.PodSandboxConfig, disc
 	}
 }
 
-// relief has the call pass during which a cancelled pull was discarded. m may be nil.
+// relief adds the latest move to r. m may be nil.
 func (m *Mover) relief(r control.Relief) control.Relief {
 	if m == nil {
 		return r
@@ -105,13 +106,4 @@ func (m *Mover) relief(r control.Relief) control.Relief {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return r.WithPressure(m.seenAt)
-}
-
-// awaitKubelet waits for at most as long as a call of the kubelet takes to come, or to end.
-func awaitKubelet(ctx context.Context, done func() bool) {
-	ctx, cancel := context.WithTimeout(ctx, control.WaitLimit)
-	defer cancel()
-	for ok := true; ok && !done(); {
-		ok = wait.For(ctx, control.PollPeriod, nil)
-	}
 }

@@ -23,13 +23,6 @@ func (c *oneCall) Wait() *control.Wait { return &control.Wait{} }
 
 func (c *oneCall) Waiting() bool { return !time.Now().Before(c.comes) && c.discarded.IsZero() }
 
-func (c *oneCall) Ended(with control.Answer) int64 {
-	if with != c.answer || c.discarded.Before(c.comes) {
-		return 0
-	}
-	return 1
-}
-
 func TestAPodIsMovedOnlyOnceTheNodeReportsPressure(t *testing.T) {
 	t.Parallel()
 	const pass = 7 * time.Second
@@ -56,6 +49,9 @@ func TestAPodIsMovedOnlyOnceTheNodeReportsPressure(t *testing.T) {
 				calls: call, tried: map[string]time.Time{}, short: func() bool { return true }, pinned: func(string) bool { return pod.Pinned },
 				pods: func() kube.View {
 					return kube.Merge(kube.Snapshot{Source: "test", AsOf: began, Pods: []*kube.Pod{pod}})
+				},
+				awaitPressure: func(context.Context, time.Time) bool {
+					return call.answer == control.Corrected && !call.discarded.Before(call.comes)
 				},
 				sendBack: func(context.Context, newPod) { moved = true },
 			}

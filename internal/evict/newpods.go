@@ -13,6 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/record"
+	"github.com/cleave-cri/cleave/internal/diskpressure"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/internal/page"
@@ -25,8 +26,8 @@ const (
 	// watchLag is how long a new pod's sandbox waits for the pod to become known: the kubelet's
 	// watch may be ahead of ours.
 	watchLag = time.Second
-	// passTime is how long the kubelet takes to set its conditions once its call has passed.
-	passTime = 500 * time.Millisecond
+	// pressureEvery is how often the node's condition is read while a pod waits to be sent back.
+	pressureEvery = time.Second
 	// evictNewTimeout bounds one call to the API server.
 	evictNewTimeout = 10 * time.Second
 )
@@ -97,7 +98,7 @@ func (a *Admission) refusesPod(pod admission.Pod) string {
 	why := a.holdReason(*bar)
 	if a.refused.shouldReschedule(known, s.Engine.Gone, a.started) {
 		select {
-		case a.refused.due <- newPod{*known, why, bar.Until}:
+		case a.refused.due <- newPod{*known, "an earlier pod of " + bar.Owner + " was evicted from this node, which now reports DiskPressure", bar.Until}:
 		default: // it waits here
 		}
 	}
@@ -160,19 +161,18 @@ func (a *Admission) Run(ctx context.Context) {
 	}
 }
 
-// awaitPressure waits until the shortage has ended, and with it the wait of the kubelet's pass. It says whether the pod
-// is still held then.
-func (a *Admission) awaitPressure(ctx context.Context, held time.Time) bool {
-	hard := func(m engine.MetThreshold) bool { return m.Threshold.Hard() }
-	for {
-		short := slices.ContainsFunc(a.loop.Status().Engine.Met, hard)
-		if !wait.For(ctx, passTime, nil) || time.Now().After(held) {
-			return false
-		}
-		if !short || time.Until(held) < 2*passTime {
-			return true
+// awaitPressure says whether the API server shows DiskPressure for the node before some time.
+func (a *Admission) awaitPressure(ctx context.Context, until time.Time) bool {
+	ctx, cancel := context.WithDeadline(ctx, until)
+	defer cancel()
+	for ok := true; ok; ok = wait.For(ctx, pressureEvery, nil) {
+		if client := a.pods.kubernetes.Client(); client != nil {
+			if since, err := diskpressure.Since(ctx, client); err == nil && since != nil {
+				return true
+			}
 		}
 	}
+	return false
 }
 
 func (a *Admission) evictNewPod(ctx context.Context, n newPod) {

@@ -102,9 +102,6 @@ func (g *Gate) Counts() Counts {
 // Waiting says whether a call waits now.
 func (g *Gate) Waiting() bool { return g.Counts().Waiting > 0 }
 
-// Ended is how many waits have ended with an answer.
-func (g *Gate) Ended(with control.Answer) int64 { return g.Counts().Results[string(with)] }
-
 // Wait is [control.Observed.Wait]. It may block for as long as a measurement does.
 func (g *Gate) Wait() *control.Wait {
 	g.mu.Lock()

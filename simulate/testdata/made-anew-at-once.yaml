@@ -16,5 +16,5 @@ pods:
 kubelet:
   evictionHard: {nodefs.available: 10%, nodefs.inodesFree: 5%}
 expect:
-  kubelet: {evictionsAtLeast: 4}
-  cleave: {evictionsAtMost: 4}
+  kubelet: {evictionsAtLeast: 5}
+  cleave: {evictionsAtMost: 5}

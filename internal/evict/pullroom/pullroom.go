@@ -166,7 +166,7 @@ func (g *Guard) Hold(ctx context.Context, request []byte, abort chan<- error) (e
 			}
 		})
 	}
-	for ok := true; ok && g.discards.Load() > 0; { // until then it would have no room, and not be watched
+	for ok := true; ok && g.discards.Load() > 0 && g.parts.Acts() && !g.parts.Exempt(p.pod); { // until then it would have no room, and not be watched
 		ok = wait.For(ctx, speedOver, nil)
 	}
 	if g.parts.Acts() {

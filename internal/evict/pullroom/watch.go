@@ -350,7 +350,7 @@ func (w *watcher) stop(ctx context.Context, all []seen, cause seen, r control.Pu
 			w.guard.discards.Add(1)
 			discard := func() { w.guard.discard(ctx, p.image, stored) }
 			if w.guard.moves(p.pull, r) {
-				w.start(func() { w.guard.parts.Mover.Move(ctx, p.pod, discard) })
+				w.background.Go(func() { w.guard.parts.Mover.Move(ctx, p.pod, discard) })
 			} else {
 				w.start(discard)
 			}
