@@ -50,16 +50,11 @@ func (n pullingNode) leave(t *testing.T, mib int64) {
 	testnode.Must(t, f.Close())
 }
 
-// offer pushes an image that takes so many MiB. It has a last layer that is small, but as slow as the others, so that
-// cleave has the time to stop it.
+// offer pushes an image that takes so many MiB. Its pull is complete within moments.
 func (n pullingNode) offer(t *testing.T, name string, mib int64) {
 	t.Helper()
-	var layers []image.Layer
-	for i, bytes := range []int64{mib << 19, 1 << 10, 1 << 10, 1 << 10} { // containerd downloads three at a time
-		layers = append(layers, image.Layer{Name: fmt.Sprint(name, "-", i), Bytes: bytes})
-	}
+	layers := []image.Layer{{Name: name, Bytes: mib << 19}}
 	must(n.Registry.Push(t.Context(), scenarionode.Reference(name), must(image.Payload(name, layers))(t)))(t)
-	testnode.Must(t, n.Registry.Slow(scenarionode.Reference(name), 2*time.Second))
 }
 
 // run starts a pod that writes so many MiB, and waits until cleave knows that.
@@ -102,12 +97,11 @@ func (n pullingNode) pullFor(t *testing.T, p *corev1.Pod, name string) bool {
 
 func TestPullDownToTheThreshold(t *testing.T) {
 	t.Parallel()
-	need.Long(t)
 	for name, tc := range map[string]struct {
 		mib             int64
 		stopPulls, want bool
 	}{
-		"fits": {38, true, true}, "does not fit": {44, true, false}, "stopping is off": {44, false, true},
+		"fits": {38, true, true}, "does not fit": {41, true, false}, "stopping is off": {44, false, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			n := startBareNode(t, tc.stopPulls)
@@ -117,6 +111,7 @@ func TestPullDownToTheThreshold(t *testing.T) {
 			if got := n.pullFor(t, p, "app"); got != tc.want {
 				t.Errorf("pulled: %t", got)
 			}
+			testnode.AwaitTrue(t, "a stopped pull has left nothing", time.Minute, func() bool { return (n.room(t) > 35<<20) != tc.want })
 		})
 	}
 }

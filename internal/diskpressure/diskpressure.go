@@ -7,6 +7,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/kube"
@@ -85,4 +86,16 @@ func Since(ctx context.Context, client *kube.Client) (*time.Time, error) {
 		}
 	}
 	return nil, ErrUnset
+}
+
+// Publish sets the condition for a kubelet that has just noticed pressure, unless the node has it. The kubelet rejects pods
+// at once, but tells the scheduler only with its next status, which then confirms or corrects this.
+func Publish(ctx context.Context, client *kube.Client) error {
+	if since, err := Since(ctx, client); err != nil || since != nil {
+		return err
+	}
+	return client.PatchCondition(ctx, corev1.NodeCondition{
+		Type: corev1.NodeDiskPressure, Status: corev1.ConditionTrue, LastHeartbeatTime: metav1.Now(), LastTransitionTime: metav1.Now(),
+		Reason: "KubeletHasDiskPressure", Message: "kubelet has disk pressure; first reported by cleave",
+	})
 }

@@ -63,7 +63,8 @@ func NewPulls(cfg config.Config, loop *Loop, n node.Live, pictures reclaim.Pictu
 	parts := pullroom.Parts{
 		Acts:   func() bool { return loop.MayAct() == nil || p.draining.Load() },
 		Exempt: func(pod *runtimeapi.PodSandboxConfig) bool { return !cfg.Reclaim.StopPulls || exempt(n.Pods(), pod) },
-		Claim:  p.claim, Disks: p.disks, Estimator: p.estimator, Runtime: p.store, Reclaimable: p.reclaimable, Free: p.free, Refused: refused, Log: loop.Log,
+		Claim:  p.claim, Disks: p.disks, Estimator: p.estimator, Runtime: p.store, NewImages: p,
+		Reclaimable: p.reclaimable, Free: p.free, Refused: refused, Log: loop.Log,
 	}
 	if cfg.Images.RoomBeforePull {
 		p.registry, parts.Layers = registry.New(), p.layers

@@ -81,6 +81,8 @@ type Service struct {
 	pulls     *evict.Pulls
 	waits     *kubeletwait.Gate
 	messenger *messenger
+	// corrected wakes publishPressure.
+	corrected chan struct{}
 	// gate holds pods back without the proxy; else it is nil.
 	gate *nri.Gate
 	// shadow compares what the kubelet did with what cleave would have done. It is opened with the files, and only in mode observe.
@@ -98,7 +100,7 @@ func Open(o Options) *Service {
 
 func newService(o Options) *Service {
 	cfg, n, store, log := o.Config, o.Node, o.Store, o.Log
-	r := &Service{opt: o, locks: imagelock.New()}
+	r := &Service{opt: o, locks: imagelock.New(), corrected: make(chan struct{})}
 	r.reclaimer = reclaimer.New(cfg, n, o.Runtime, store, r.locks)
 	r.reclaimer.PlanOnly, r.reclaimer.KeepsLastInstance = cfg.Mode == config.ModeObserve, !cfg.Reclaim.Enabled
 	r.reclaimer.Images.Lost = func(name string, why error) { o.Note(decisions.LostImage(time.Now(), name+" ("+why.Error()+")")) }
@@ -125,7 +127,7 @@ func newService(o Options) *Service {
 	r.waits = kubeletwait.New(kubeletwait.Parts{
 		Kubelet: n.RunningKubelet, Relief: func() control.Relief { return r.pulls.Relief() }, Poll: n.Poll,
 		Headroom: r.headroom,
-		Ended:    func(o kubeletwait.Outcome) { r.opt.Note(o.Event()) },
+		Ended:    r.waitEnded,
 	})
 	r.admission = evict.NewAdmission(cfg, r.loop, r.pods, o.StartedAt, func(pod admission.Pod, why string) {
 		r.opt.Note(evict.HoldEvent(time.Now(), pod.Namespace+"/"+pod.Name, pod.UID, why))
@@ -133,11 +135,6 @@ func newService(o Options) *Service {
 	r.pulls = evict.NewPulls(cfg, r.loop, n, store, o.Runtime, reclaimer.Snapshotter(cfg), evict.NewMover(r.admission, r.waits),
 		func(p pullroom.Refusal) { r.opt.Note(p.Event()) })
 	return r
-}
-
-// headroom says why the kubelet may not wait for the sake of memory or process IDs; nil if it may.
-func (r *Service) headroom() error {
-	return kubeletwait.Headroom(node.KubeletOn(r.opt.Node.Settings(), r.opt.Node.State().Layout))
 }
 
 // openFiles restores the pause and, in mode observe, the comparison with the kubelet.
@@ -276,6 +273,7 @@ func (r *Service) connected(ctx context.Context, client *kube.Client) {
 	var parts sync.WaitGroup
 	defer parts.Wait()
 	parts.Go(func() { r.loop.Pause.FollowMarks(ctx, client) })
+	parts.Go(func() { r.publishPressure(ctx, client) })
 	for r.files.Err() == nil && errors.Is(r.loop.MayAct(), evict.ErrNotActing) { // the node's conditions are another process's
 		if !wait.For(ctx, statedir.TakeOverEvery, nil) {
 			return

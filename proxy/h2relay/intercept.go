@@ -28,7 +28,8 @@ type Interceptor struct {
 	// End, if not nil, is called once when the call has ended. The caller gets the end of the
 	// answer when it returns. Request may set it.
 	End func()
-	// Abort ends the call on both sides, with the status of the first error that is sent on it.
+	// Abort ends the call on both sides, with the status of the first error that is sent on it
+	// before End returns.
 	Abort <-chan error
 }
 
@@ -267,16 +268,7 @@ func (c *caller) intercept(ctx context.Context, s *stream) {
 			s.server.out.flush()
 		})
 	}
-	if abort := s.interceptor.Abort; abort != nil {
-		c.start(func() {
-			select {
-			case err := <-abort:
-				why := status.Convert(err)
-				c.endHere(s, why.Code(), why.Message())
-			case <-ctx.Done():
-			}
-		})
-	}
+	settle := c.watchAbort(ctx, s)
 	for {
 		p, ok := c.next(s, s.answers, s.server.out)
 		if !ok || p.header != nil && !c.passHeader(s, p.header) {
@@ -292,10 +284,36 @@ func (c *caller) intercept(ctx context.Context, s *stream) {
 		}
 		if p.end {
 			end()
+			settle()
 			c.passEnd(s)
 			return
 		}
 	}
+}
+
+// watchAbort ends a call when its interceptor aborts it. settle returns once an error that was sent before has done so.
+func (c *caller) watchAbort(ctx context.Context, s *stream) (settle func()) {
+	abort := s.interceptor.Abort
+	if abort == nil {
+		return func() {}
+	}
+	last, done := make(chan struct{}), make(chan struct{})
+	c.start(func() {
+		defer close(done)
+		var err error
+		select {
+		case err = <-abort:
+		case <-ctx.Done():
+		case <-last:
+			if len(abort) > 0 {
+				err = <-abort
+			}
+		}
+		if why := status.Convert(err); err != nil {
+			c.endHere(s, why.Code(), why.Message())
+		}
+	})
+	return func() { close(last); <-done }
 }
 
 // passRequest passes a request on, and reports whether more may follow.

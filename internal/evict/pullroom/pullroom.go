@@ -58,7 +58,7 @@ type Claim struct {
 	Held     int64
 }
 
-// Parts are what a Guard uses; all but Layers and Mover are required.
+// Parts are what a Guard uses; all but Layers, NewImages and Mover are required.
 type Parts struct {
 	// Acts says whether anything may be deleted or stopped now.
 	Acts func() bool
@@ -71,8 +71,9 @@ type Parts struct {
 	Disks     func(context.Context) ([]control.PullDisk, error)
 	Estimator func(ctx context.Context, from time.Time) (inventory.Pulls, error)
 	// Layers asks the registry. Without it, a pull's layers are known only once it runs.
-	Layers  func(context.Context, *runtimeapi.PullImageRequest) ([]inventory.PullLayer, error)
-	Runtime Runtime
+	Layers    func(context.Context, *runtimeapi.PullImageRequest) ([]inventory.PullLayer, error)
+	Runtime   Runtime
+	NewImages NewImages
 	// Reclaimable is the most that Free, or the kubelet in its place, can free. It deletes nothing.
 	Reclaimable func(context.Context, control.PullDisk) (bytes int64, _ error)
 	// Free deletes for a need, and returns what that frees, now or soon, and what only the kubelet can delete.
@@ -96,6 +97,8 @@ type Guard struct {
 	deciding, unable atomic.Bool
 	// discards counts the cancelled pulls whose data is being deleted.
 	discards atomic.Int32
+	// finishing counts the finished pulls that are being judged.
+	finishing atomic.Int32
 
 	mu sync.Mutex
 	// pulls are those in progress, in the order of their arrival.
@@ -137,6 +140,9 @@ type known struct {
 	rivalled bool
 	// planned says that room was made for it, as far as it should be.
 	planned, cancelled bool
+	// finished is nil while it runs. answered says that its verdict is final.
+	finished *finished
+	answered bool
 }
 
 // seen is a pull with what was known of it at one moment.
@@ -159,6 +165,7 @@ func (g *Guard) Hold(ctx context.Context, request []byte, abort chan<- error) (e
 	p := &pull{image: r.GetImage().GetImage(), repository: repositoryOf(r.GetImage().GetImage()), pod: r.GetSandboxConfig(), abort: abort}
 	g.change(func() { g.pulls = append(g.pulls, p) })
 	ended = func() {
+		g.finish(context.WithoutCancel(ctx), p)
 		g.change(func() {
 			g.pulls = slices.DeleteFunc(g.pulls, func(other *pull) bool { return other == p })
 			if p.planned && !p.cancelled {
@@ -241,7 +248,7 @@ func (g *Guard) Fits(ctx context.Context, signal engine.Signal) bool {
 // Relieving says that space which pulls have taken is about to come back, so that the kubelet should wait. It does
 // not block.
 func (g *Guard) Relieving() bool {
-	return g.deciding.Load() && !g.unable.Load() || g.discards.Load() > 0
+	return g.deciding.Load() && !g.unable.Load() || g.discards.Load() > 0 || g.finishing.Load() > 0
 }
 
 // claim returns a pull's facts with the best claim of all pods that pull its image. Held never falls during a pull,

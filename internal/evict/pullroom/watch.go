@@ -176,6 +176,11 @@ func (w *watcher) decide(ctx context.Context, all []seen, d control.PullDisk, re
 		return true, nil
 	case v.FreeBytes == 0:
 		w.passed[d.Signal] = passed{at: time.Now(), short: d.Available < d.Hard}
+		for _, p := range all {
+			if p.finished != nil && d.Available < d.Hard {
+				w.guard.change(func() { p.finished.tell(nil); p.pull.answered = true })
+			}
+		}
 	case reclaiming:
 		w.passed[d.Signal] = passed{at: time.Now(), short: w.passed[d.Signal].short}
 	default:
@@ -298,9 +303,12 @@ func (w *watcher) measurePulls(ctx context.Context, all []seen, d control.PullDi
 	var group errgroup.Group
 	group.SetLimit(measuredAtOnce)
 	for i, p := range all {
-		if stored := p.stored; stored.Lease != "" {
+		if stored := p.stored; stored.Lease != "" || p.finished != nil {
 			group.Go(func() error {
-				pulls[i] = w.guard.claim(ctx, p, all, d)
+				if pulls[i] = w.guard.claim(ctx, p, all, d); p.finished != nil {
+					pulls[i].Written, pulls[i].Least, pulls[i].Likely = p.finished.size, p.finished.size, p.finished.size
+					return nil
+				}
 				written, err := within(ctx, askLimit, func(ctx context.Context) (inventory.PullSize, error) {
 					return w.guard.parts.Runtime.Written(ctx, stored)
 				})
@@ -362,10 +370,15 @@ func (w *watcher) stop(ctx context.Context, all []seen, cause seen, r control.Pu
 // cancel ends a pull and remembers it, and says whether it was still running.
 func (g *Guard) cancel(p *pull, r control.PullRefusal, layers []inventory.PullLayer) (running bool) {
 	g.change(func() {
-		if running = !p.cancelled && slices.Contains(g.pulls, p); running {
+		if running = !p.cancelled && !p.answered && slices.Contains(g.pulls, p); running {
 			p.cancelled = true
 			if delete(g.attempts, p.image); len(g.attempts) < maxKept {
 				g.attempts[p.image] = attempt{at: time.Now(), layers: layers, PullRefusal: r}
+			}
+			if p.finished != nil { // [Guard.finish] does the rest
+				g.discards.Add(1)
+				p.finished.tell(&r)
+				running = false
 			}
 		}
 	})
@@ -384,6 +397,7 @@ func (g *Guard) discard(ctx context.Context, image string, stored snapshot.Pull)
 		if _, err = within(context.WithoutCancel(ctx), Limit, func(ctx context.Context) (none struct{}, _ error) {
 			return none, g.parts.Runtime.DiscardPull(ctx, stored)
 		}); err == nil {
+			g.removeImage(ctx, image, stored.Began) // it may have completed as it was cancelled
 			return
 		}
 	}
