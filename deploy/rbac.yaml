@@ -42,7 +42,7 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get]
-  # A condition of the node for each filesystem.
+  # A condition of the node for each filesystem, and DiskPressure ahead of the kubelet.
   - apiGroups: [""]
     resources: [nodes/status]
     verbs: [patch]

@@ -21,7 +21,7 @@ type Calls interface {
 	Waiting() bool
 }
 
-// Mover is a [pullroom.Mover]. It evicts a pod that has not started only once the node reports DiskPressure, and
+// Mover is a [pullroom.Mover]. It evicts a pending pod only once the node reports DiskPressure, and
 // tries that once for each pod. Otherwise the pod waits for its image.
 type Mover struct {
 	calls Calls
@@ -55,7 +55,7 @@ func NewMover(a *Admission, calls Calls) *Mover {
 	}
 }
 
-// movable returns a pod that has not started, and that its controller would replace on any node.
+// movable returns a pending pod, and that its controller would replace on any node.
 func (m *Mover) movable(pod *runtimeapi.PodSandboxConfig) (*kube.Pod, bool) {
 	id := pod.GetMetadata()
 	known, ok := m.pods().Pod(id.GetUid(), id.GetNamespace(), id.GetName())
@@ -75,7 +75,7 @@ func (m *Mover) CanMove(pod *runtimeapi.PodSandboxConfig, on control.PullDisk) b
 }
 
 // Move implements [pullroom.Mover].
-func (m *Mover) Move(ctx context.Context, pod *runtimeapi.PodSandboxConfig, discard func()) {
+func (m *Mover) Move(ctx context.Context, pod *runtimeapi.PodSandboxConfig, discard func() (gone bool)) {
 	m.mu.Lock()
 	maps.DeleteFunc(m.tried, func(_ string, at time.Time) bool { return time.Since(at) > control.PullRememberedFor })
 	m.tried[pod.GetMetadata().GetUid()] = time.Now()
@@ -89,8 +89,7 @@ func (m *Mover) Move(ctx context.Context, pod *runtimeapi.PodSandboxConfig, disc
 	m.mu.Lock()
 	m.seenAt = time.Now()
 	m.mu.Unlock()
-	discard()
-	if !m.awaitPressure(ctx, time.Now().Add(control.WaitLimit)) {
+	if !discard() || !m.awaitPressure(ctx, time.Now().Add(control.WaitLimit)) {
 		return
 	}
 	if known, ok := m.movable(pod); ok {

@@ -35,6 +35,7 @@ func TestAPodIsMovedOnlyOnceTheNodeReportsPressure(t *testing.T) {
 		"the pass goes on":      {func(*kube.Pod, *oneCall) {}, pass, true},
 		"it is dropped":         {func(_ *kube.Pod, c *oneCall) { c.answer = control.Relieved }, pass, false},
 		"none comes":            {func(_ *kube.Pod, c *oneCall) { c.comes = c.comes.Add(time.Hour) }, control.WaitLimit, false},
+		"its image stays":       {func(*kube.Pod, *oneCall) {}, pass, false},
 		"pinned":                {change: func(p *kube.Pod, _ *oneCall) { p.Pinned = true }},
 		"running":               {change: func(p *kube.Pod, _ *oneCall) { p.Phase = "Running" }},
 		"tolerates the taint":   {change: func(p *kube.Pod, _ *oneCall) { p.ToleratesDiskPressure = true }},
@@ -58,7 +59,7 @@ func TestAPodIsMovedOnlyOnceTheNodeReportsPressure(t *testing.T) {
 			sandbox := &runtimeapi.PodSandboxConfig{Metadata: &runtimeapi.PodSandboxMetadata{Uid: "1", Namespace: "shop", Name: "web"}}
 			disk, kept := control.PullDisk{Signal: engine.ImageFSAvailable, Layout: engine.Single, Hard: 1}, time.Duration(0)
 			if m.CanMove(sandbox, disk) {
-				m.Move(t.Context(), sandbox, func() { call.discarded, kept = time.Now(), time.Since(began) })
+				m.Move(t.Context(), sandbox, func() bool { call.discarded, kept = time.Now(), time.Since(began); return name != "its image stays" })
 			}
 			if again := m.CanMove(sandbox, disk); kept != tc.kept || moved != tc.moved || again {
 				t.Errorf("%s: its data stayed for %s; moved %t, tried again %t", name, kept, moved, again)

@@ -10,13 +10,15 @@ import (
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
-// newImage returns the image of a name if all its records were created since some time, and nothing uses it.
-func newImage(images []inventory.Image, namespace, name string, since time.Time) (none inventory.Image, _ bool) {
+// newImage returns the image of a name, if any. ok says that all its records were created since some time, and that
+// nothing uses it.
+func newImage(images []inventory.Image, namespace, name string, since time.Time) (image inventory.Image, ok bool) {
 	i := slices.IndexFunc(images, func(i inventory.Image) bool { return i.Namespace == namespace && imagelock.Matcher(i.Names)(name) })
-	if i < 0 || images[i].CreatedAt.Before(since) || images[i].Pinned || len(images[i].Users) > 0 {
-		return none, false
+	if i < 0 {
+		return image, false
 	}
-	return images[i], true
+	image = images[i]
+	return image, !image.CreatedAt.Before(since) && !image.Pinned && len(image.Users) == 0
 }
 
 // newImage reads containerd's store anew.
@@ -35,24 +37,29 @@ func (p *Pulls) Added(ctx context.Context, name string, since time.Time, on cont
 	if err != nil {
 		return 0, err
 	}
-	image, _, err := p.newImage(ctx, name, since)
+	image, ok, err := p.newImage(ctx, name, since)
+	if !ok {
+		return 0, err
+	}
 	size := image.Exclusive.On(f.Device.String())
 	if on.Inodes() {
-		return size.Inodes, err
+		return size.Inodes, nil
 	}
-	return size.Bytes, err
+	return size.Bytes, nil
 }
 
 // Remove implements [pullroom.NewImages]. The image's lock is still that of its own pull. So another pod may have been told
 // that it is present; creating that pod's container then fails once, and the kubelet pulls it.
 func (p *Pulls) Remove(ctx context.Context, name string, since time.Time) (bool, error) {
+	p.removing.Lock()
+	defer p.removing.Unlock()
 	image, ok, err := p.newImage(ctx, name, since)
-	if !ok || p.loop.MayAct() != nil {
-		return false, err
+	if !ok || !p.acts() {
+		return err == nil && image.Names == nil, err
 	}
 	facts, records, err := p.store.ImageWithRecords(ctx, image.Names)
 	older := func(r inventory.Record) bool { return r.CreatedAt.Before(since) }
-	if err != nil || facts.Pinned || len(facts.Users) > 0 || slices.ContainsFunc(records, older) {
+	if err != nil || len(records) == 0 || facts.Pinned || len(facts.Users) > 0 || slices.ContainsFunc(records, older) {
 		return false, err
 	}
 	err = p.store.RemoveImage(ctx, records, true)

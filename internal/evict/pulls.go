@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -46,6 +47,8 @@ type Pulls struct {
 	contentRoot            atomic.Pointer[contentRoot]
 	// draining is set by [Pulls.Drain].
 	draining atomic.Bool
+	// removing is held by [Pulls.Remove]: of several pulls of one image, the later ones have to find it gone.
+	removing sync.Mutex
 }
 
 type contentRoot struct {
@@ -61,7 +64,7 @@ func NewPulls(cfg config.Config, loop *Loop, n node.Live, pictures reclaim.Pictu
 	namespace := cfg.Runtime.Namespace
 	p := &Pulls{loop: loop, mover: mover, node: n, pictures: pictures, store: snapshot.NewStore(runtime, namespace), namespace: namespace, snapshotter: snapshotter}
 	parts := pullroom.Parts{
-		Acts:   func() bool { return loop.MayAct() == nil || p.draining.Load() },
+		Acts:   p.acts,
 		Exempt: func(pod *runtimeapi.PodSandboxConfig) bool { return !cfg.Reclaim.StopPulls || exempt(n.Pods(), pod) },
 		Claim:  p.claim, Disks: p.disks, Estimator: p.estimator, Runtime: p.store, NewImages: p,
 		Reclaimable: p.reclaimable, Free: p.free, Refused: refused, Log: loop.Log,
@@ -87,6 +90,8 @@ func (p *Pulls) Configure(c *proxy.Config) {
 // Drain is called before the loop ends. If pulls are stopped now, those in flight still are afterwards: a
 // successor does not see them. Nothing more is deleted for them.
 func (p *Pulls) Drain() { p.draining.Store(p.loop.MayAct() == nil) }
+
+func (p *Pulls) acts() bool { return p.loop.MayAct() == nil || p.draining.Load() }
 
 // exempt says whether a pull is for a pod that is critical or static, or may be so.
 func exempt(pods kube.View, pod *runtimeapi.PodSandboxConfig) bool {

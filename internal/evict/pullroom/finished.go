@@ -15,7 +15,7 @@ import (
 type NewImages interface {
 	// Added is what removing one frees on a disk, in its unit; 0 if there is no such image.
 	Added(ctx context.Context, image string, since time.Time, on control.PullDisk) (int64, error)
-	// Remove says whether there was one.
+	// Remove says whether no image has that name afterwards.
 	Remove(ctx context.Context, image string, since time.Time) (bool, error)
 }
 
@@ -86,7 +86,7 @@ func (g *Guard) awaitVerdict(ctx context.Context, p *pull, f *finished) *control
 	// Another pull's data may stay until the kubelet's next pass.
 	limited, cancel := context.WithTimeout(ctx, 2*control.WaitLimit)
 	defer cancel()
-	for short := true; short && len(f.verdict) == 0 && g.parts.Acts() && wait.For(limited, speedOver, nil); {
+	for short := true; short && len(f.verdict) == 0 && g.parts.Acts() && !g.unable.Load() && wait.For(limited, speedOver, nil); {
 		_, short = g.shortDisk(ctx)
 	}
 	g.change(func() { f.tell(nil); p.answered = true })
@@ -95,11 +95,12 @@ func (g *Guard) awaitVerdict(ctx context.Context, p *pull, f *finished) *control
 
 // undo removes the image of a finished pull, and only then fails the call: the kubelet uses any image that is present.
 func (g *Guard) undo(ctx context.Context, p *pull, began time.Time, r control.PullRefusal) {
-	remove := func() {
+	remove := func() (gone bool) {
 		defer g.discards.Add(-1)
-		if g.removeImage(ctx, p.image, began) {
+		if gone = g.removeImage(ctx, p.image, began); gone {
 			p.abort <- g.refuse(p, r, true)
 		}
+		return gone
 	}
 	if g.moves(p, r) {
 		g.parts.Mover.Move(ctx, p.pod, remove)
@@ -108,10 +109,11 @@ func (g *Guard) undo(ctx context.Context, p *pull, began time.Time, r control.Pu
 	}
 }
 
-// removeImage removes the image that a stopped pull has created, and says whether there was one.
+// removeImage removes the image that a stopped pull has created, and says whether the node is without it.
 func (g *Guard) removeImage(ctx context.Context, image string, began time.Time) bool {
-	if g.parts.NewImages == nil {
-		return false
+	var needed bool
+	if g.change(func() { needed = g.attempts[image].needed }); needed || g.parts.NewImages == nil {
+		return !needed
 	}
 	removed, err := within(ctx, Limit, func(ctx context.Context) (bool, error) { return g.parts.NewImages.Remove(ctx, image, began) })
 	if err != nil {

@@ -48,8 +48,9 @@ type Runtime interface {
 type Mover interface {
 	// CanMove does not block for long. The pod may be nil.
 	CanMove(*runtimeapi.PodSandboxConfig, control.PullDisk) bool
-	// Move calls discard once, when the kubelet has seen the shortage or is not going to.
-	Move(ctx context.Context, pod *runtimeapi.PodSandboxConfig, discard func())
+	// Move calls discard once, when the kubelet has seen the shortage or is not going to. The pod stays unless its
+	// image is gone.
+	Move(ctx context.Context, pod *runtimeapi.PodSandboxConfig, discard func() (gone bool))
 }
 
 // Claim is a pod's priority, and what less protected pods hold on a disk.
@@ -163,7 +164,14 @@ func (g *Guard) Hold(ctx context.Context, request []byte, abort chan<- error) (e
 		return nil, nil
 	}
 	p := &pull{image: r.GetImage().GetImage(), repository: repositoryOf(r.GetImage().GetImage()), pod: r.GetSandboxConfig(), abort: abort}
-	g.change(func() { g.pulls = append(g.pulls, p) })
+	exempt := g.parts.Exempt(p.pod)
+	g.change(func() {
+		g.pulls = append(g.pulls, p)
+		if a, ok := g.attempts[p.image]; ok && exempt {
+			a.needed = true
+			g.attempts[p.image] = a
+		}
+	})
 	ended = func() {
 		g.finish(context.WithoutCancel(ctx), p)
 		g.change(func() {
@@ -173,7 +181,7 @@ func (g *Guard) Hold(ctx context.Context, request []byte, abort chan<- error) (e
 			}
 		})
 	}
-	for ok := true; ok && g.discards.Load() > 0 && g.parts.Acts() && !g.parts.Exempt(p.pod); { // until then it would have no room, and not be watched
+	for ok := !exempt; ok && g.discards.Load() > 0 && g.parts.Acts(); { // until then it would have no room, and not be watched
 		ok = wait.For(ctx, speedOver, nil)
 	}
 	if g.parts.Acts() {

@@ -63,6 +63,8 @@ func (r Refusal) String() string {
 type attempt struct {
 	at     time.Time
 	layers []inventory.PullLayer
+	// needed says that an exempt pod has asked for the image since.
+	needed bool
 	control.PullRefusal
 }
 

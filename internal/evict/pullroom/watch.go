@@ -356,11 +356,11 @@ func (w *watcher) stop(ctx context.Context, all []seen, cause seen, r control.Pu
 	for _, p := range all {
 		if stored := p.stored; p.image == cause.image && w.guard.cancel(p.pull, r, cause.layers) && stored.Lease != "" {
 			w.guard.discards.Add(1)
-			discard := func() { w.guard.discard(ctx, p.image, stored) }
+			discard := func() bool { return w.guard.discard(ctx, p.image, stored) }
 			if w.guard.moves(p.pull, r) {
 				w.background.Go(func() { w.guard.parts.Mover.Move(ctx, p.pod, discard) })
 			} else {
-				w.start(discard)
+				w.start(func() { discard() })
 			}
 		}
 	}
@@ -390,16 +390,16 @@ func (g *Guard) cancel(p *pull, r control.PullRefusal, layers []inventory.PullLa
 
 // discard deletes what a cancelled pull has written. It tries once even if ctx has ended: after a handover,
 // the end of the last pull ends the process. The caller has added it to discards.
-func (g *Guard) discard(ctx context.Context, image string, stored snapshot.Pull) {
+func (g *Guard) discard(ctx context.Context, image string, stored snapshot.Pull) (gone bool) {
 	defer g.discards.Add(-1)
 	var err error
 	for try := 0; try < discardTries && (try == 0 || wait.For(ctx, time.Duration(try)*retryRest, nil)); try++ {
 		if _, err = within(context.WithoutCancel(ctx), Limit, func(ctx context.Context) (none struct{}, _ error) {
 			return none, g.parts.Runtime.DiscardPull(ctx, stored)
 		}); err == nil {
-			g.removeImage(ctx, image, stored.Began) // it may have completed as it was cancelled
-			return
+			return g.removeImage(ctx, image, stored.Began) // it may have completed as it was cancelled
 		}
 	}
 	g.parts.Log.Warn("deleting a cancelled pull's data failed; containerd keeps it for a day", zap.String("image", image), zap.Error(err))
+	return false
 }
