@@ -47,6 +47,8 @@ type Victim struct {
 	Below int64 `json:"below"`
 	// Due says that less is available now.
 	Due bool `json:"due,omitempty"`
+	// WithPressure says that the kubelet has to see the shortage first.
+	WithPressure bool `json:"withPressure,omitempty"`
 }
 
 // Inodes says that the amounts are inodes.

@@ -206,5 +206,8 @@ func evictNext(r *ReclaimStatus, d *assessment.Decision, short Disk) string {
 	if slices.ContainsFunc(d.Causes, func(c assessment.Cause) bool { return c.Pod == d.Victim.Pod && c.DataStays }) {
 		text += ", unless a disruption budget forbids it; its data stays"
 	}
+	if d.Victim.WithPressure {
+		text += ". The node is to report DiskPressure, so the kubelet may act first"
+	}
 	return text
 }

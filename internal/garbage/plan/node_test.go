@@ -161,7 +161,7 @@ func (n *randomNode) observe() control.Observed {
 	}
 	config, _ := control.Configure(engine.Config{Thresholds: n.thresholds, TransitionPeriod: time.Minute}, n.layout, in.Summary.Observe())
 	config.SpareLastingData = n.spares
-	return control.Observed{Input: in, Config: config, Images: garbage.ImagePolicy{HighPercent: 100}}
+	return control.Observed{Input: in, Config: config, Images: garbage.ImagePolicy{HighPercent: 100}, KubeletWaits: true, Wait: &control.Wait{}}
 }
 
 // list picks garbage for a target, and none for a routine collection.

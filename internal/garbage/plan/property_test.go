@@ -102,6 +102,7 @@ func (n *randomNode) announce(t *testing.T, loop evict.Status) (out [3]announcem
 
 // broken compares an outcome with its announcements, and says how they differ.
 func (n *randomNode) broken(said [3]announcement, did outcome) string {
+	kubeletFirst := n.layout.ImageApart && strings.Contains(fmt.Sprint(said), "the kubelet may act first")
 	for disk, a := range said {
 		var deleted []string
 		for _, o := range did.deleted {
@@ -120,7 +121,8 @@ func (n *randomNode) broken(said [3]announcement, did outcome) string {
 		}
 		for inodes, verdict := range a.verdict {
 			victim := dueVictim.FindStringSubmatch(verdict)
-			if victim != nil && (did.evicted == nil && did.deleted == nil || !strings.Contains(verdict, "shop/"+victim[1]+" grew by")) {
+			idle := did.evicted == nil && did.deleted == nil && !kubeletFirst
+			if victim != nil && (idle || !regexp.MustCompile("shop/"+victim[1]+" (grew by|holds)").MatchString(verdict)) {
 				return "it did nothing, or the victim is no cause:\n" + verdict
 			}
 			if evicts && (did.evicted.Signal.Resource() == engine.Inodes) == (inodes == 1) && (victim == nil || victim[1] != did.evicted.Eviction.UID) {
