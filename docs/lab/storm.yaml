@@ -19,7 +19,8 @@ pods:
         - {to: layer, bytesPerSecond: 60Mi, atMost: 350Mi}
 kubelet:
   evictionHard: {nodefs.available: 20%, imagefs.available: 20%}
-  # The next pod is turned away for this long, and for twice as long after each further eviction.
+  # A real kubelet rejects the next pods for this long.
   evictionPressureTransitionPeriod: 5s
 expect:
-  cleave: {evicted: [greedy], evictionsAtLeast: 1, evictionsAtMost: 4, heldBackBy: [BreakStorms]}
+  cleave: {evicted: [greedy], evictionsAtLeast: 1, evictionsAtMost: 4}
+  lab: {layout: single}

@@ -287,12 +287,13 @@ func TestDeadPodsAndTheirLogs(t *testing.T) {
 		t.Fatal(err)
 	}
 	dirs := map[string]string{gone: "default_pod-" + gone + "_" + gone, alive: "default_pod-" + alive + "_" + alive}
-	for _, f := range []string{
+	for i, f := range []string{
 		dirs[gone] + "/app/0.log.20260101-000000", dirs[gone] + "/other/0.log",
 		dirs[alive] + "/app/0.log.20260101-000000.gz", dirs[alive] + "/app/0.log.20260101-000100", "backup/app/0.log.20260101-000000",
 	} {
-		path := filepath.Join(n.logs, f)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, make([]byte, 1<<20), 0o600)); err != nil {
+		// Two files that are written within one tick of the clock would both count as the newest.
+		path, written := filepath.Join(n.logs, f), time.Now().Add(time.Duration(i-10)*time.Second)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, make([]byte, 1<<20), 0o600), os.Chtimes(path, written, written)); err != nil {
 			t.Fatal(err)
 		}
 	}
