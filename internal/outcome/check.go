@@ -67,7 +67,9 @@ func Check(e scenario.Expect, r *sim.Result) []string {
 		}
 	}
 	for _, rule := range e.HeldBackBy {
-		if !slices.ContainsFunc(r.Events, func(e sim.Event) bool { return (e.What == sim.HeldBack || e.What == sim.PodRejected) && e.Rule == rule }) {
+		if !slices.ContainsFunc(r.Events, func(e sim.Event) bool {
+			return (e.What == sim.HeldBack || e.What == sim.PodHeld || e.What == sim.PodRejected) && e.Rule == rule
+		}) {
 			fault("nothing was held back by %s", rule)
 		}
 	}
