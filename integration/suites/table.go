@@ -362,7 +362,7 @@ func suites() []row {
 		}},
 	}, {
 		name: "test-cluster-random", about: "Random workloads in a cluster by kubeadm, with cleave and without: none ends worse with cleave twice",
-		takes: "30 min", root: true, distro: "nspawn", peers: containerd("etcd"),
+		takes: "45 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		vars: []variable{
 			{"SEED", "1", "the seed of the random scenarios"},
 			{"COUNT", "40", "how many of them there are"},
