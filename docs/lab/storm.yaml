@@ -6,7 +6,8 @@ lasts: 45s
 filesystems:
   disk: {size: 512Mi, used: 100Mi}
 images:
-  app: {layers: {base: 8Mi}}
+  # A kubelet under pressure would delete it between two pods; the lab's stand-in deletes no image.
+  app: {layers: {base: 8Mi}, pinned: true}
 pods:
   greedy:
     owner: ReplicaSet default/greedy
