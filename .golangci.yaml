@@ -94,6 +94,7 @@ linters:
             - "!**/internal/daemon/handover/**"
             - "!**/internal/disks/kernel_linux.go"
             - "!**/internal/inpod/**"
+            - "!**/internal/kernellimits/inotify.go"
             - "!**/internal/statefile/**"
             - "!**/internal/crio/rootbind/**"
             - "!**/proxy/unixsock/**"
@@ -212,6 +213,21 @@ linters:
           deny:
             - {pkg: github.com/cleave-cri/cleave, desc: it gets its facts as values}
             - {pkg: os, desc: it does no I/O}
+        episode:
+          # The plugin builds it for every system. Only its package journal runs on nodes alone.
+          list-mode: lax
+          files: ["**/internal/episode/**", "!**/internal/episode/journal/**", "!$test"]
+          allow:
+            - github.com/cleave-cri/cleave/engine$
+            - github.com/cleave-cri/cleave/internal/assessment
+            - github.com/cleave-cri/cleave/internal/clamp
+            - github.com/cleave-cri/cleave/internal/episode$
+            - github.com/cleave-cri/cleave/internal/history$
+            - github.com/cleave-cri/cleave/internal/page
+            - github.com/cleave-cri/cleave/internal/workload
+          deny:
+            - {pkg: github.com/cleave-cri/cleave, desc: it gets its facts as values}
+            - {pkg: os, desc: it reads nothing on this machine}
         below-view:
           list-mode: lax
           files:
@@ -276,6 +292,7 @@ linters:
             - github.com/cleave-cri/cleave/internal/assessment
             - github.com/cleave-cri/cleave/internal/bounded
             - github.com/cleave-cri/cleave/internal/clamp
+            - github.com/cleave-cri/cleave/internal/enospc$
             - github.com/cleave-cri/cleave/internal/flight
             - github.com/cleave-cri/cleave/internal/history
             - github.com/cleave-cri/cleave/internal/notready
@@ -286,6 +303,7 @@ linters:
             - github.com/cleave-cri/cleave/internal/report
             - github.com/cleave-cri/cleave/internal/shell
             - github.com/cleave-cri/cleave/internal/statefile
+            - github.com/cleave-cri/cleave/internal/workload
           deny:
             - {pkg: github.com/cleave-cri/cleave/internal, desc: arrows point down}
         proxy:
@@ -366,16 +384,21 @@ linters:
         kubectl:
           # It runs on laptops too.
           list-mode: lax
-          files: ["**/kubectl/*.go", "**/internal/gateway/*.go", "!$test"]
+          files: ["**/kubectl/*.go", "**/internal/gateway/*.go", "**/internal/sizing/*.go", "!$test"]
           allow:
             - github.com/cleave-cri/cleave/internal/page
             - github.com/cleave-cri/cleave/internal/clamp
             - github.com/cleave-cri/cleave/internal/gateway
+            - github.com/cleave-cri/cleave/internal/enospc$
+            - github.com/cleave-cri/cleave/internal/episode$
+            - github.com/cleave-cri/cleave/internal/episode/account
+            - github.com/cleave-cri/cleave/internal/episode/objects
             - github.com/cleave-cri/cleave/internal/assessment
             - github.com/cleave-cri/cleave/internal/history$
             - github.com/cleave-cri/cleave/engine$
             - github.com/cleave-cri/cleave/internal/podusage$
             - github.com/cleave-cri/cleave/internal/shell
+            - github.com/cleave-cri/cleave/internal/sizing
             - github.com/cleave-cri/cleave/kube/lease
           deny:
             - {pkg: github.com/cleave-cri/cleave, desc: the rest builds for Linux only}
@@ -424,6 +447,7 @@ linters:
             - "**/internal/process/**"
             - "**/internal/shell/**"
             - "**/internal/statefile/**"
+            - "**/internal/workload/**"
             - "!$test"
           allow:
             - github.com/cleave-cri/cleave/internal/clamp

@@ -57,7 +57,7 @@ reclaim:
   # Stop a pull for which the kubelet would evict pods. false: only delete for it.
   # stopPulls: true
   # At the kubelet's threshold, evict the pod that has taken the room, if deleting
-  # is not enough. The kubelet waits for that, at most 15 s.
+  # is not enough. The kubelet waits for that, and may drop up to three passes.
   evict: false
   # A pod that fills a hostPath or a local PersistentVolume is evicted just before
   # the threshold, because its data stays. true: evict no pod for such data.

@@ -42,7 +42,7 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get]
-  # A condition of the node for each filesystem, and DiskPressure ahead of the kubelet.
+  # A condition of the node for each filesystem, and DiskPressure while an evicted pod's replacement is scheduled.
   - apiGroups: [""]
     resources: [nodes/status]
     verbs: [patch]

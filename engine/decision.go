@@ -135,6 +135,12 @@ type Eviction struct {
 	InPass bool `json:",omitempty"`
 	// WithPressure says that the kubelet has to see the shortage, so that the node reports DiskPressure and takes no new pods.
 	WithPressure bool `json:",omitempty"`
+	// Deferred says that the shortage may yet end by itself before the kubelet would get to the pod. It stays
+	// for now, while the kubelet drops its passes; where that is not possible, until the kubelet has had one.
+	Deferred bool `json:",omitempty"`
+	// Divert says that the node reports DiskPressure while the pod's replacement is scheduled, so that it goes elsewhere.
+	// HoldReplacement keeps one from starting that can't go elsewhere; see [Config.TurnedAway].
+	Divert, HoldReplacement bool `json:",omitempty"`
 	// RetryAt is how much has to be available for the first retry of a pinned pod; 0 for any other.
 	RetryAt int64 `json:",omitempty"`
 }
@@ -147,8 +153,8 @@ const (
 	EmptyDirLimit  Cause = "emptydirfs.limit"
 	PodLimit       Cause = "ephemeralpodfs.limit"
 	ContainerLimit Cause = "ephemeralcontainerfs.limit"
-	// CameBack is the cause for a pod that has not started yet: its owner's last one was evicted a
-	// short time ago (Config.TurnedAway), or its image does not fit.
+	// CameBack is the cause for a pod that is sent back to the scheduler before it has started: it has come back
+	// despite [Eviction.Divert], or its image does not fit.
 	CameBack Cause = "cameback"
 )
 

@@ -48,7 +48,7 @@ func (s State) Arrived(uid string) State {
 }
 
 // awaitEnded awaits the space of large pods that have ended during a shortage, and not by cleave:
-// the kubelet has evicted them, and no second pod has to go for the same space.
+// they have completed or the kubelet has evicted them, and no second pod has to go for the same space.
 func (c Config) awaitEnded(s State, in Input) State {
 	layout := c.Options.layout(*s.Layout)
 	for _, t := range s.acting() {
@@ -63,6 +63,15 @@ func (c Config) awaitEnded(s State, in Input) State {
 			}
 		}
 	}
+	return s
+}
+
+// withoutEnded leaves out what awaitEnded awaits. Such a pod may have completed, and then its writable layers stay until
+// its containers are deleted.
+func (s State) withoutEnded() State {
+	s.Freed = slices.DeleteFunc(slices.Clone(s.Freed), func(f Freed) bool {
+		return f.Of != "" && !slices.ContainsFunc(s.Gone, func(d Departure) bool { return d.UID == f.Of })
+	})
 	return s
 }
 

@@ -207,6 +207,10 @@ func compare(a, b *resource.Quantity) int {
 
 // serves says that the pod's owner keeps it running for good. Any other pod may be a job that ends by itself.
 func (p *Pod) serves() bool {
+	return slices.Contains([]string{"Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet"}, p.ownerKind())
+}
+
+func (p *Pod) ownerKind() string {
 	kind, _, _ := strings.Cut(p.Owner, " ")
-	return slices.Contains([]string{"Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet"}, kind)
+	return kind
 }

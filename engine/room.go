@@ -38,7 +38,7 @@ func Line(kubelet []Threshold, signal Signal, layout Layout, seen Observations) 
 	return line + DefaultMargin().of(signal, seen[signal].Capacity), has
 }
 
-// PullStop is how far a pull may go that found so much available: to half a margin above the highest threshold that
+// PullStop is where garbage begins to be deleted for a pull that found so much available: half a margin above the highest threshold that
 // is not met, of the highest hard one and the highest of all. A pull that finds less than a margin may use half
 // of it, and on a disk that is short already, half of what is left.
 func PullStop(hard, highest, margin, found int64) int64 {

@@ -26,6 +26,7 @@ func (p policy) inKubeletsPlace() []Eviction {
 	r := ranking[max(at, 0)]
 	e := p.config.evict(r.pod, p.Threshold, p.stats[r.UID], p.observed())
 	e.GraceSeconds, e.InPass, e.WithPressure = r.pod.graceWhileKubeletWaits(e.GraceSeconds), true, true
+	e.Divert, e.HoldReplacement = true, r.pod.Pinned
 	return []Eviction{*e}
 }
 
@@ -61,6 +62,11 @@ func (p policy) lagged(r Ranked, highest bool) *Ranked {
 		layers := diskUsage(r.pod, st, counted(signal, p.layout)&rootFS, signal.Resource())
 		change = -min(grown, max(layers.Value()-1, 0)) // a layer is never empty
 	}
+	return r.changedBy(change)
+}
+
+// changedBy is the rank of a pod if it used so much more.
+func (r Ranked) changedBy(change int64) *Ranked {
 	r.Over = *quantity(r.Over.Value() + change)
 	r.Exceeds = r.Over.Sign() > 0
 	return &r

@@ -17,8 +17,8 @@ type Departure struct {
 	// RetryAt is [Eviction.RetryAt], an amount of Signal.
 	Signal  Signal `json:",omitempty"`
 	RetryAt int64  `json:",omitempty"`
-	// LeftData and WithPressure are [Eviction.LeavesData] and [Eviction.WithPressure].
-	LeftData, WithPressure bool `json:",omitempty"`
+	// LeftData and Hold are [Eviction.LeavesData] and [Eviction.HoldReplacement].
+	LeftData, Hold bool `json:",omitempty"`
 }
 
 // Bar is a pod that is not evicted although it has caused a shortage, or one that may not start.
@@ -70,7 +70,7 @@ const refusedFor = time.Minute
 // Evicted is the state after a pod was evicted. The code that evicts calls it, because only actual
 // evictions count.
 func (s State) Evicted(e Eviction, now time.Time) State {
-	d := Departure{UID: e.UID, Owner: e.Owner, At: now, LeftData: e.LeavesData(), WithPressure: e.WithPressure}
+	d := Departure{UID: e.UID, Owner: e.Owner, At: now, LeftData: e.LeavesData(), Hold: e.HoldReplacement}
 	if last, ok := s.lastOf(e.Owner, now); ok {
 		d.Repeats = last.Repeats + 1
 	}
@@ -162,13 +162,10 @@ func (c Config) barred(s State, pod *Pod, now time.Time) *Bar {
 	return nil
 }
 
-// pressureHold covers the time from an eviction until the kubelet's next report of the node's status has its pressure.
-const pressureHold = 25 * time.Second
-
 // TurnedAway says until when no pod of an owner starts, because one was evicted from this node; nil if it may. The
-// scheduler does not know of a hold, so only a pinned pod waits for long: from its second eviction on, for as long as the
-// kubelet would report pressure. If its data stays, that time doubles with each eviction up to an hour, and the first
-// retry waits for room ([NoRoom]).
+// scheduler does not know of a hold, so only a pinned pod waits: after an [Eviction.HoldReplacement] or its second
+// eviction, for as long as the kubelet would report pressure. If its data stays, that time doubles with each eviction up to
+// an hour, and the first retry waits for room ([NoRoom]).
 func (c Config) TurnedAway(s State, owner string, now time.Time) *Bar {
 	last, _ := s.lastOf(owner, now)
 	rest := min(c.TransitionPeriod, time.Hour)
@@ -177,9 +174,7 @@ func (c Config) TurnedAway(s State, owner string, now time.Time) *Bar {
 		for range last.Repeats {
 			rest = min(2*rest, time.Hour)
 		}
-	case pinned && last.Repeats > 0:
-	case last.WithPressure:
-		rest = pressureHold
+	case pinned && last.Repeats > 0, last.Hold:
 	default:
 		return nil
 	}

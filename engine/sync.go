@@ -191,7 +191,7 @@ func (c Config) relieve(d Decision, s State, in Input, stats podStats, seen Obse
 	layout := c.Options.layout(*s.Layout)
 	d.Outcome, d.Rule, d.Threshold = Pressure, "SYN-21", t
 	d.Reclaim = c.Options.Deletes(t.Signal, *s.Layout)
-	d.NeedBytes = c.need(d.Due, t, layout, seen, c.OnItsWay(s, t.Signal, seen, in.Now))
+	d.NeedBytes = c.need(d.Due, t, layout, seen, c.OnItsWay(s.withoutEnded(), t.Signal, seen, in.Now))
 	if !ranked(t.Signal, layout) || len(in.Pods) == 0 {
 		d.NoVictim = "SYN-24"
 		return d

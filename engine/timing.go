@@ -15,15 +15,21 @@ func (p policy) eviction(g Grower, r Ranked, ranking []Ranked) Eviction {
 	aboveLine, atLine := at > p.Line && p.config.Options.Forecast, p.watched() && !g.Lasting
 	inPass := atLine && !aboveLine && !p.aboutToFill()
 	// For a soft threshold the node has had pressure all along.
-	withPressure := atLine && t.Hard() && (p.hasReturned(r.pod) || inPass && p.mayReturn(g, r, ranking))
+	returned := t.Hard() && p.hasReturned(r.pod)
+	refills := t.Hard() && (g.Lasting || p.mayReturn(g, r, ranking))
+	withPressure := atLine && returned
 	if aboveLine && !withPressure {
 		t = lineAt(t.Signal, at)
 	}
 	e := p.config.evict(r.pod, t, p.stats[r.UID], p.observed())
 	e.InPass, e.WithPressure = inPass || withPressure, withPressure
 	if r.pod.Pinned {
-		e.RetryAt = retryAt
+		// A DaemonSet's pod is back within a second, whatever the scheduler knows.
+		e.RetryAt, e.HoldReplacement = retryAt, refills && atLine && r.pod.ownerKind() == "DaemonSet"
+	} else {
+		e.Divert = returned || refills && r.pod.Owner != "" && (inPass || g.Lasting)
 	}
+	e.Deferred = inPass && t.Hard() && !returned && p.defers(r, ranking, e.HoldReplacement)
 	if g.Lasting {
 		e.Subject = LastingData(t.Signal, p.layout)
 	} else {
@@ -57,11 +63,11 @@ func (p policy) mayReturn(g Grower, victim Ranked, ranking []Ranked) bool {
 	switch {
 	case p.futile(victim, ranking) || slices.ContainsFunc(siblings, fills):
 		return true
-	case owner == "" || victim.pod.Pinned || len(siblings) > 0: // the last is one bad pod among good ones
+	case len(siblings) > 0: // one bad pod among good ones
 		return false
 	}
-	writes := max(p.history.last(period).growthOf(PodGrower, g.UID).Grown, g.within(period))
-	return writes >= p.frees(victim)+p.Available-p.Line
+	writes := max(p.grownWithin(victim, period), g.within(period))
+	return 2*writes >= p.frees(victim)+p.Available-p.Line // others write too
 }
 
 // crossing is the end of the history from the last sample above the line.

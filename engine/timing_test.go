@@ -1,17 +1,20 @@
 package engine
 
 import (
+	"maps"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 )
 
 func TestHowAVictimGoes(t *testing.T) {
 	t.Parallel()
-	const atOnce, inPass, withPressure = "at once", "in a pass", "with pressure"
+	const atOnce, inPass, diverted, withPressure = "", "InPass", "Divert InPass", "Divert InPass WithPressure"
 	fast, flood := steadily(50*mib, 200, forever), steadily(3*gib, 200, forever)
 	writer, bare := named("writer"), Pod{UID: "writer"}
 	pinned, twin := Pod{UID: "writer", Owner: writer.Owner, Pinned: true}, Pod{UID: "twin", Owner: writer.Owner}
+	daemon := Pod{UID: "writer", Owner: "DaemonSet writer", Pinned: true}
 	with := func(pods ...actor) story { return story{room: 2 * gib, pods: pods} }
 	after := func(owner string, ago time.Duration, st story) story {
 		st.gone = []Departure{{UID: "earlier", Owner: owner, At: start.Add(-ago)}}
@@ -22,19 +25,22 @@ func TestHowAVictimGoes(t *testing.T) {
 		story
 		want string
 	}{
-		"its replacement would fill the disk in a minute": {with(actor{Pod: writer, layer: fast}), withPressure},
+		"its replacement would fill the disk in a minute": {with(actor{Pod: writer, layer: fast}), diverted},
+		"the same for a pinned pod":                       {with(actor{Pod: pinned, layer: fast}), inPass},
+		"and for a DaemonSet's":                           {with(actor{Pod: daemon, layer: fast}), "Hold InPass"},
+		"a DaemonSet's old leak":                          {story{room: 100 * mib, pods: []actor{{Pod: daemon, layer: always(20 * gib).and(steadily(mib, 0, forever))}}}, inPass},
 		"it has leaked for days":                          {story{room: 100 * mib, pods: []actor{{Pod: writer, layer: always(20 * gib).and(steadily(mib, 0, forever))}}}, inPass},
 		"it has no replacement":                           {with(actor{Pod: bare, layer: fast}), inPass},
 		"one bad replica":                                 {oneBad, inPass},
-		"all replicas":                                    {with(actor{Pod: writer, layer: fast}, actor{Pod: twin, layer: steadily(40*mib, 200, forever)}), withPressure},
+		"all replicas":                                    {with(actor{Pod: writer, layer: fast}, actor{Pod: twin, layer: steadily(40*mib, 200, forever)}), diverted},
 		"the owner's second":                              {after(writer.Owner, 30*time.Minute, oneBad), withPressure},
 		"soon after another owner's":                      {after("other", 0, oneBad), withPressure},
 		"long after another owner's":                      {after("other", 30*time.Minute, oneBad), inPass},
 		"a pinned pod's second":                           {after(writer.Owner, 0, with(actor{Pod: pinned, layer: fast})), inPass},
-		"the host goes on":                                {story{room: 2 * gib, pods: []actor{{Pod: pinned, layer: file(1500*mib, 10, forever)}}, host: fast}, withPressure},
+		"the host goes on":                                {story{room: 2 * gib, pods: []actor{{Pod: writer, layer: file(1500*mib, 10, forever)}}, host: fast}, diverted},
 		"a flood":                                         {with(actor{Pod: writer, layer: flood}), atOnce},
 		"a flood that has returned":                       {after(writer.Owner, 0, with(actor{Pod: writer, layer: flood})), withPressure},
-		"data that stays":                                 {with(actor{Pod: writer, hostPath: fast}), atOnce},
+		"data that stays":                                 {with(actor{Pod: writer, hostPath: fast}), "Divert"},
 		"a disk that the kubelet does not watch":          {story{room: -5 * gib, hard: "nodefs.inodesFree<1", pods: []actor{{Pod: writer, layer: fast}}}, atOnce},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -43,8 +49,9 @@ func TestHowAVictimGoes(t *testing.T) {
 			if victim(d) != "writer" || room == -10*gib {
 				t.Fatalf("%s is evicted with %d MiB of room: %s", victim(d), room/mib, d.NoVictim)
 			}
-			got := map[[2]bool]string{{}: atOnce, {true}: inPass, {true, true}: withPressure}[[2]bool{d.Victim.InPass, d.Victim.WithPressure}]
-			if got != tc.want {
+			how := map[string]bool{"InPass": d.Victim.InPass, "WithPressure": d.Victim.WithPressure, "Divert": d.Victim.Divert, "Hold": d.Victim.HoldReplacement}
+			maps.DeleteFunc(how, func(_ string, set bool) bool { return !set })
+			if got := strings.Join(slices.Sorted(maps.Keys(how)), " "); got != tc.want {
 				t.Errorf("it goes %q, want %q", got, tc.want)
 			}
 		})
@@ -59,14 +66,15 @@ func TestWhoseReplacementIsHeld(t *testing.T) {
 		times int
 		want  time.Duration
 	}{
-		"no eviction":             {},
-		"a pod that can move":     {Eviction{Owner: "a"}, 3, 0},
-		"until there is pressure": {Eviction{Owner: "a", WithPressure: true}, 3, pressureHold},
-		"a pinned pod's first":    {Eviction{Owner: "a", RetryAt: gib}, 1, 0},
-		"its second":              {Eviction{Owner: "a", RetryAt: gib}, 2, 5 * time.Minute},
-		"its third":               {Eviction{Owner: "a", RetryAt: gib}, 3, 5 * time.Minute},
-		"another owner's":         {Eviction{Owner: "b", RetryAt: gib}, 3, 0},
-		"pods without an owner":   {Eviction{RetryAt: gib}, 3, 0},
+		"no eviction":                    {},
+		"a pod that can move":            {Eviction{Owner: "a"}, 3, 0},
+		"one that is diverted":           {Eviction{Owner: "a", Divert: true, WithPressure: true}, 3, 0},
+		"one that would be back at once": {Eviction{Owner: "a", HoldReplacement: true}, 1, 5 * time.Minute},
+		"a pinned pod's first":           {Eviction{Owner: "a", RetryAt: gib}, 1, 0},
+		"its second":                     {Eviction{Owner: "a", RetryAt: gib}, 2, 5 * time.Minute},
+		"its third":                      {Eviction{Owner: "a", RetryAt: gib}, 3, 5 * time.Minute},
+		"another owner's":                {Eviction{Owner: "b", RetryAt: gib}, 3, 0},
+		"pods without an owner":          {Eviction{RetryAt: gib}, 3, 0},
 	} {
 		var s State
 		for range tc.times {

@@ -360,7 +360,7 @@ func (n *fenceNode) works(ctx context.Context, t *testing.T, name string) {
 	}
 }
 
-// reboot ends all processes, attaches the disks in another order, and gives the snapshotter another
+// reboot ends all processes, moves the disks to other devices, and gives the snapshotter another
 // boot_id, in a mount namespace of its own.
 func (n *fenceNode) reboot(ctx context.Context, t *testing.T) {
 	t.Helper()
@@ -372,29 +372,9 @@ func (n *fenceNode) reboot(ctx context.Context, t *testing.T) {
 		t.Fatal(err)
 	}
 	was := n.devices(ctx, t)
-	for _, name := range []string{"images", "containers"} {
-		command(ctx, t, "umount", n.holds[name])
-	}
-	// The first to be attached gets the lowest free loop device, so that is the one that had the higher.
-	order := []string{"containers", "images"}
-	if was["containers"] < was["images"] {
-		slices.Reverse(order)
-	}
-	// Other processes use loop devices, too, so that now and then each disk gets its previous one.
-	for tries := 1; ; tries++ {
-		for _, name := range []string{"images", "containers"} {
-			command(ctx, t, "umount", n.Disks[name].Path())
-		}
-		for _, name := range order {
-			n.mountLoop(ctx, t, n.Disks[name].Image(), n.Disks[name].Path())
-		}
-		now := n.devices(ctx, t)
-		if was["images"] != now["images"] || was["containers"] != now["containers"] {
-			break
-		}
-		if tries == 10 {
-			t.Fatalf("the devices have the numbers that they had, ten times: %v", now)
-		}
+	n.renumber(ctx, t)
+	if now := n.devices(ctx, t); was["images"] == now["images"] || was["containers"] == now["containers"] {
+		t.Fatalf("the devices were %v, and are %v", was, now)
 	}
 	boot := filepath.Join(n.Run.Dir(), "boot_id")
 	if err := os.WriteFile(boot, []byte("00000000-0000-4000-8000-000000000000\n"), 0o600); err != nil {
@@ -415,9 +395,21 @@ func (n *fenceNode) reboot(ctx context.Context, t *testing.T) {
 	}
 }
 
-func (n *fenceNode) mountLoop(ctx context.Context, t *testing.T, image, path string) {
+// renumber replaces each disk by a copy, which is attached while both old devices are taken. The same file would
+// get its old device back for as long as another test's mount namespace has it mounted.
+func (n *fenceNode) renumber(ctx context.Context, t *testing.T) {
 	t.Helper()
-	command(ctx, t, "mount", "-o", "loop", image, path)
+	for name, d := range n.Disks {
+		const copyFrozen = `fsfreeze --freeze "$0" && trap 'fsfreeze --unfreeze "$0"' EXIT && cp --sparse=always "$1" "$1.copy"`
+		command(context.WithoutCancel(ctx), t, "sh", "-c", copyFrozen, d.Path(), d.Image()) // a killed shell would leave it frozen
+		command(ctx, t, "umount", n.holds[name])
+		command(ctx, t, "mount", "-o", "loop", d.Image()+".copy", n.holds[name])
+	}
+	for name, d := range n.Disks {
+		command(ctx, t, "umount", d.Path())
+		command(ctx, t, "mount", "--bind", n.holds[name], d.Path())
+		command(ctx, t, "umount", n.holds[name])
+	}
 }
 
 // devices are the device numbers of the disks.

@@ -134,6 +134,9 @@ func newClient(c *Client, cfg *rest.Config, agent string) (*Client, error) {
 // Node is the name of this node.
 func (c *Client) Node() string { return c.node }
 
+// REST is for requests that the plugin makes too, with another client.
+func (c *Client) REST() rest.Interface { return c.core }
+
 // RunsProgram says whether its credentials come from a program, which delays the first request.
 func (c *Client) RunsProgram() bool { return c.runsProgram }
 

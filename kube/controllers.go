@@ -1,11 +1,12 @@
 package kube
 
 import (
-	"strconv"
 	"strings"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/cleave-cri/cleave/internal/workload"
 )
 
 // Controller is an object in a pod's namespace that controls the pod, directly or through another.
@@ -15,14 +16,14 @@ type Controller struct {
 	UID string
 }
 
-// ReplacedForFree says whether the pod's controller replaces it under another name, without counting
+// ReplacedForFree says whether the pod's controller replaces it without counting
 // a failure. That is unknown for custom controllers.
 func (p *Pod) ReplacedForFree() bool {
 	if len(p.Controllers) == 0 {
 		return false
 	}
 	c := p.Controllers[0]
-	return c.APIVersion == "apps/v1" && c.Kind == "ReplicaSet" || c.APIVersion == "v1" && c.Kind == "ReplicationController"
+	return c.APIVersion == "apps/v1" && (c.Kind == "ReplicaSet" || c.Kind == "StatefulSet") || c.APIVersion == "v1" && c.Kind == "ReplicationController"
 }
 
 // controller is the reference to the controller that would recreate the pod, nil if there is none.
@@ -44,23 +45,15 @@ func (m *wireMeta) owner() string {
 	return ""
 }
 
-// controllers is for [Pod.Controllers]. A Deployment names its ReplicaSets after itself and the hash
-// of the pod template, a CronJob its Jobs after itself and the scheduled time.
+// controllers is for [Pod.Controllers].
 func (m *wireMeta) controllers() []Controller {
 	o := m.controller()
 	if o == nil {
 		return nil
 	}
 	out := []Controller{{APIVersion: o.APIVersion, Kind: o.Kind, Name: o.Name, UID: string(o.UID)}}
-	i := strings.LastIndexByte(o.Name, '-')
-	if i <= 0 {
-		return out
-	}
-	switch name, suffix := o.Name[:i], o.Name[i+1:]; {
-	case o.APIVersion == "apps/v1" && o.Kind == "ReplicaSet" && suffix == m.Labels.TemplateHash:
-		out = append(out, Controller{APIVersion: o.APIVersion, Kind: "Deployment", Name: name})
-	case o.APIVersion == "batch/v1" && o.Kind == "Job" && isSchedule(suffix, m.CreationTimestamp):
-		out = append(out, Controller{APIVersion: o.APIVersion, Kind: "CronJob", Name: name})
+	if kind, name, ok := workload.Parent(o, m.Labels.TemplateHash, m.CreationTimestamp); ok {
+		out = append(out, Controller{APIVersion: o.APIVersion, Kind: kind, Name: name})
 	}
 	return out
 }
@@ -72,17 +65,9 @@ func SeriesOf(namespace, job string, created time.Time) (name string, scheduled 
 	switch i := strings.LastIndexByte(job, '-'); {
 	case i <= 0 || strings.Trim(job[i+1:], "0123456789") != "":
 		return "", false
-	case isSchedule(job[i+1:], created):
+	case workload.IsSchedule(job[i+1:], created):
 		return "CronJob " + namespace + "/" + job[:i], true
 	default:
 		return "Jobs " + namespace + "/" + job[:i] + "-*", false
 	}
-}
-
-// isSchedule says whether a text is a time in minutes since 1970 for which a pod may have been
-// created: a yearly Job can be a year late.
-func isSchedule(text string, created time.Time) bool {
-	const latest = 2 * 366 * 24 * time.Hour
-	minutes, err := strconv.ParseInt(text, 10, 32)
-	return err == nil && created.Sub(time.Unix(60*minutes, 0)).Abs() < latest
 }

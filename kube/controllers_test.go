@@ -33,7 +33,7 @@ func TestControllers(t *testing.T) {
 		{"of a CronJob", "batch/v1", "Job", "backup-29539440", "", "Job backup-29539440, CronJob backup", false},
 		{"of a CronJob that is a year late", "batch/v1", "Job", "backup-29013840", "", "Job backup-29013840, CronJob backup", false},
 		{"of a Job that is named by a date", "batch/v1", "Job", "backup-20260301", "", "Job backup-20260301", false},
-		{"of a StatefulSet", "apps/v1", "StatefulSet", "db", "", "StatefulSet db", false},
+		{"of a StatefulSet", "apps/v1", "StatefulSet", "db", "", "StatefulSet db", true},
 		{"a mirror pod", "v1", "Node", "node-1", "", "", false},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/enospc"
 )
 
 // Pod is the part of a pod's specification that decisions need, as allocated (SYN-4). A Pod from a
@@ -46,6 +47,8 @@ type Pod struct {
 	// FailingPulls are those for which a container waits because their registry does not answer, RefusedPulls those that
 	// it lacks or denies.
 	FailingPulls, RefusedPulls []string
+	// Failures are the containers that wait or have ended for lack of space, or for a cause that the status does not give.
+	Failures []enospc.Failure
 	// Overhead is the runtime class's overhead, in addition to the containers' resources.
 	Overhead engine.Amounts
 	// PodLevel says that cpu, memory or huge pages are requested or limited for the pod as a whole
@@ -55,6 +58,8 @@ type Pod struct {
 	Volumes        []engine.Volume
 	// Claims are the names of the claims that its containers mount.
 	Claims map[MountPoint]string
+	// HostPaths are those that its containers may write to.
+	HostPaths []HostPath
 	// QoS is Guaranteed, Burstable or BestEffort; empty if unknown. It does not affect the ranking
 	// (RANK-14).
 	QoS string
@@ -76,6 +81,12 @@ type Pod struct {
 
 // MountPoint is a path in a container.
 type MountPoint struct{ Container, Path string }
+
+// HostPath is a folder of the host in a container.
+type HostPath struct {
+	Path string
+	At   MountPoint
+}
 
 // Protected says why the pod must never be evicted (SYN-33), empty if it may be.
 func (p *Pod) Protected() string {

@@ -108,8 +108,10 @@ type wireContainer struct {
 	RestartRules  []corev1.ContainerRestartRule `json:"restartPolicyRules"`
 	Resources     wireResources                 `json:"resources"`
 	Mounts        []struct {
-		Name string `json:"name"`
-		Path string `json:"mountPath"`
+		Name     string `json:"name"`
+		Path     string `json:"mountPath"`
+		SubPath  string `json:"subPath"`
+		ReadOnly bool   `json:"readOnly"`
 	} `json:"volumeMounts"`
 }
 
@@ -124,10 +126,10 @@ type wireVolume struct {
 		Medium    string  `json:"medium"`
 		SizeLimit *amount `json:"sizeLimit"`
 	} `json:"emptyDir"`
-	ConfigMap *struct{} `json:"configMap"`
-	GitRepo   *struct{} `json:"gitRepo"`
-	HostPath  *struct{} `json:"hostPath"`
-	Ephemeral *struct{} `json:"ephemeral"`
+	ConfigMap *struct{}                    `json:"configMap"`
+	GitRepo   *struct{}                    `json:"gitRepo"`
+	HostPath  *corev1.HostPathVolumeSource `json:"hostPath"`
+	Ephemeral *struct{}                    `json:"ephemeral"`
 	Image     *struct {
 		Reference string `json:"reference"`
 	} `json:"image"`
@@ -162,15 +164,12 @@ type wireCondition struct {
 }
 
 type wireContainerStatus struct {
-	Name               string            `json:"name"`
-	AllocatedResources map[string]amount `json:"allocatedResources"`
-	Image              string            `json:"image"`
-	State              struct {
-		Waiting struct {
-			Reason  string `json:"reason"`
-			Message string `json:"message"`
-		} `json:"waiting"`
-	} `json:"state"`
+	Name               string                `json:"name"`
+	AllocatedResources map[string]amount     `json:"allocatedResources"`
+	Image              string                `json:"image"`
+	State              corev1.ContainerState `json:"state"`
+	LastState          corev1.ContainerState `json:"lastState"`
+	RestartCount       int32                 `json:"restartCount"`
 }
 
 // noRegistry matches the errors of Go's HTTP client and of containerd for a registry that does not answer. A pod's status
@@ -183,7 +182,7 @@ var noImage = regexp.MustCompile(`(?i): not found|manifest unknown|access denied
 // failingPulls are the images whose pull has failed for a cause.
 func (s *wireStatus) failingPulls(cause *regexp.Regexp) (images []string) {
 	for _, c := range slices.Concat(s.InitContainers, s.Containers) {
-		if slices.Contains([]string{"ErrImagePull", "ImagePullBackOff", "RegistryUnavailable"}, c.State.Waiting.Reason) && cause.MatchString(c.State.Waiting.Message) {
+		if w := c.State.Waiting; w != nil && slices.Contains([]string{"ErrImagePull", "ImagePullBackOff", "RegistryUnavailable"}, w.Reason) && cause.MatchString(w.Message) {
 			images = append(images, c.Image)
 		}
 	}
@@ -356,6 +355,7 @@ func (p *wirePod) pod(source string) (*Pod, error) {
 	out.Containers = r.containers(p.Spec.Containers, p.Status.Containers)
 	out.InitContainers = r.containers(p.Spec.InitContainers, p.Status.InitContainers)
 	out.FailingPulls, out.RefusedPulls = p.Status.failingPulls(noRegistry), p.Status.failingPulls(noImage)
+	out.Failures, out.HostPaths = p.failures(), p.Spec.hostPaths()
 	out.Overhead = r.amounts("overhead", p.Spec.Overhead)
 	r.podLevel(out, p.Spec.Resources)
 	for i := range p.Spec.Volumes {
@@ -382,6 +382,17 @@ func (s *wireSpec) images() (out []string) {
 	for _, v := range s.Volumes {
 		if v.Image != nil {
 			add(v.Image.Reference)
+		}
+	}
+	return out
+}
+
+func (s *wireSpec) hostPaths() (out []HostPath) {
+	for _, c := range slices.Concat(s.Containers, s.InitContainers) {
+		for _, m := range c.Mounts {
+			if i := slices.IndexFunc(s.Volumes, func(v wireVolume) bool { return v.Name == m.Name && v.HostPath != nil }); i >= 0 && !m.ReadOnly {
+				out = append(out, HostPath{path.Join("/", s.Volumes[i].HostPath.Path, m.SubPath), MountPoint{c.Name, path.Join("/", m.Path)}})
+			}
 		}
 	}
 	return out

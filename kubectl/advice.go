@@ -50,7 +50,7 @@ func (c *Cluster) fromHere(from corev1.Pod, command string) (string, bool) {
 	if ofPod.MatchString(command) {
 		return c.command(strings.TrimPrefix(command, "cleave ")), true
 	}
-	if args, ok := strings.CutPrefix(command, "cleave "); ok && daemonContainer(from) != "" {
+	if args, ok := strings.CutPrefix(command, "cleave "); ok && daemonContainer(from) != "" && !strings.HasPrefix(args, "install ") {
 		exec := []string{"exec", "-n", from.Namespace, from.Name, "-c", daemonContainer(from), "--", "/cleave"}
 		if name, _, _ := strings.Cut(args, " "); gateway.RunsOnNode(name) {
 			exec = append(exec, gateway.OnNodeCommand)

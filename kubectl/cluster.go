@@ -55,16 +55,22 @@ func Connect(config *rest.Config, namespace string) (*Cluster, error) {
 
 func get(ctx context.Context, r *rest.Request, into any) error {
 	answer := r.Timeout(callLimit).Do(ctx)
-	if silent, ok := errors.AsType[*url.Error](answer.Error()); ok && (silent.Timeout() || errors.Is(silent, syscall.ECONNREFUSED)) {
-		return fmt.Errorf("the API server does not answer (%w). On a node `cleave` works without it", silent.Err)
-	} else if err := answer.Error(); err != nil {
-		return err
+	if err := answer.Error(); err != nil {
+		return unanswered(err)
 	}
 	body, err := answer.Raw()
 	if err != nil {
 		return err
 	}
 	return json.Unmarshal(body, into)
+}
+
+// unanswered says what to do if an error is that of a silent API server.
+func unanswered(err error) error {
+	if silent, ok := errors.AsType[*url.Error](err); ok && (silent.Timeout() || errors.Is(silent, syscall.ECONNREFUSED)) {
+		return fmt.Errorf("the API server does not answer (%w). On a node `cleave` works without it", silent.Err)
+	}
+	return err
 }
 
 // errMayNot begins the error for a missing right.

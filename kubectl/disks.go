@@ -48,7 +48,7 @@ func (n Node) urgency() []float64 {
 		return []float64{calm}
 	}
 	d := n.Disks[0]
-	return []float64{calm, assessment.Urgency(d.Short, d.ShortInSeconds), d.Room}
+	return []float64{calm, assessment.Urgency(d.Short || d.Failing, d.ShortInSeconds), d.Room}
 }
 
 // Nodes are in the order of urgency.
@@ -111,7 +111,14 @@ func (c *Cluster) disksByKubelets(ctx context.Context, noChart error) (Nodes, er
 		nodes[i] = Node{Name: list.Items[i].Name, DiskPressure: underPressure(&list.Items[i])}
 	}
 	fmt.Fprintln(c.Debug.Notice, "These are the kubelets' figures, which miss some disks and owners. `kubectl cleave NODE` measures one node.")
-	return nodes, nodes.ask(ctx, func(ctx context.Context, i int) ([]gateway.Disk, error) { return c.askKubelet(ctx, &list.Items[i]) })
+	failing := c.failingNodes(ctx)
+	return nodes, nodes.ask(ctx, func(ctx context.Context, i int) ([]gateway.Disk, error) {
+		disks, err := c.askKubelet(ctx, &list.Items[i])
+		if len(disks) > 0 {
+			disks[0].Failing = failing[list.Items[i].Name]
+		}
+		return disks, err
+	})
 }
 
 // ask gets the disks of all nodes, and sorts the nodes.

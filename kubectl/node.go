@@ -116,11 +116,6 @@ func (c *Cluster) Du(ctx context.Context, w io.Writer, p Pod, container string, 
 	return err
 }
 
-// Explain writes `cleave explain` of a pod.
-func (c *Cluster) Explain(ctx context.Context, w io.Writer, p Pod) error {
-	return c.reportOf(ctx, w, p, gateway.ExplainPath, url.Values{"pod": {p.Namespace + "/" + p.Name}})
-}
-
 // View serves a node's page on a port of the loopback until ctx ends; 0 takes a free one. Other
 // users of this machine reach that port too, so each request needs the token in the printed link.
 func (c *Cluster) View(ctx context.Context, w io.Writer, node string, port int) error {

@@ -118,7 +118,7 @@ func (n *nodePods) shown() (out []podusage.Pod) {
 
 func (c *Cluster) askPods(ctx context.Context, n *nodePods) {
 	if n.gateway != nil {
-		if n.pods, n.err = c.podsByGateway(ctx, *n.gateway); n.err == nil || n.wanted == nil {
+		if n.err = c.askGateway(ctx, *n.gateway, gateway.PodsPath, &n.pods); n.err == nil || n.wanted == nil {
 			return
 		}
 	}
@@ -127,24 +127,31 @@ func (c *Cluster) askPods(ctx context.Context, n *nodePods) {
 	n.byKubelet, n.err = err == nil, cmp.Or(n.err, err)
 }
 
-func (c *Cluster) podsByGateway(ctx context.Context, pod corev1.Pod) (pods []podusage.Pod, _ error) {
+// askGateway decodes the answer of one of the chart's pods.
+func (c *Cluster) askGateway(ctx context.Context, pod corev1.Pod, path string, into any) error {
 	ctx, cancel := context.WithTimeout(ctx, nodeLimit)
 	defer cancel()
-	body, err := c.forwardTo(pod).get(ctx, gateway.PodsPath, nil)
-	if err == nil {
-		err = json.Unmarshal(body, &pods)
+	body, err := c.forwardTo(pod).get(ctx, path, nil)
+	if err != nil {
+		return err
 	}
-	return pods, err
+	return json.Unmarshal(body, into)
 }
 
-// podsByKubelet leaves claims unknown: for one that shares its filesystem, the kubelet reports nothing or the whole disk.
-func (c *Cluster) podsByKubelet(ctx context.Context, node string, specs []podSpec) (pods []podusage.Pod, _ error) {
+// podSummary asks a kubelet in place of the chart's pod.
+func (c *Cluster) podSummary(ctx context.Context, node string) (summary, error) {
 	ctx, cancel := context.WithTimeout(ctx, nodeLimit)
 	defer cancel()
 	s, err := c.summary(ctx, node)
 	if errors.Is(err, errNoProxy) {
 		err = errors.New("without cleave's chart, you need a cluster role that may get nodes/proxy")
 	}
+	return s, err
+}
+
+// podsByKubelet leaves claims unknown: for one that shares its filesystem, the kubelet reports nothing or the whole disk.
+func (c *Cluster) podsByKubelet(ctx context.Context, node string, specs []podSpec) (pods []podusage.Pod, _ error) {
+	s, err := c.podSummary(ctx, node)
 	if err != nil {
 		return nil, err
 	}

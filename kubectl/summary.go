@@ -30,8 +30,13 @@ type summary struct {
 	settings *kubeletSettings
 }
 
-// kubeletSettings are those of its configuration that say when it evicts, by signal.
-type kubeletSettings struct{ EvictionHard, EvictionSoft, EvictionSoftGracePeriod map[string]string }
+// kubeletSettings are those of its configuration that say when it evicts, by signal, and how much it keeps of logs.
+type kubeletSettings struct {
+	EvictionHard, EvictionSoft, EvictionSoftGracePeriod map[string]string
+
+	ContainerLogMaxSize  string
+	ContainerLogMaxFiles int32
+}
 
 type podStats struct {
 	PodRef     struct{ Namespace, Name, UID string }

@@ -39,7 +39,7 @@ type GateFunc func(ctx context.Context) error
 type HoldFunc = func(ctx context.Context, request []byte) (ended func(), err error)
 
 // WatchFunc is a [HoldFunc] that can also end the call after it was made. The first error that is sent
-// on abort, which does not block, is the caller's answer, and the runtime sees a cancellation. That
+// on abort, which does not block, cancels the call for the runtime, and is the caller's answer after ended. That
 // still works from ended, in place of the runtime's success.
 type WatchFunc func(ctx context.Context, request []byte, abort chan<- error) (ended func(), err error)
 

@@ -77,7 +77,7 @@ func TestReleasedFiles(t *testing.T) {
 		ctdconfig.DefaultMainFile, ctdconfig.DefaultDropIn, ctdconfig.DefaultRedirect,
 		stateDir + flight.FileName, stateDir + lastlogs.FileName, stateDir + peaks.FileName, stateDir + seen.FileName,
 		stateDir + memory.FileName, stateDir + memory.PauseFile, stateDir + shadow.FileName, stateDir + archive.FileName,
-		stateDir + hoststate.FileName, stateDir + crio.VerdictsFile, stateDir + disks.StateFile,
+		stateDir + hoststate.FileName, stateDir + crio.VerdictsFile, stateDir + disks.StateFile, stateDir + peaks.DetailFile,
 	}
 	for _, unit := range units {
 		lines = append(lines, "unit "+unit.Name)

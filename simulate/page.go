@@ -320,6 +320,9 @@ func sentence(events []sim.Event) string {
 		if e.Rule == string(control.Relieved) || e.Rule == string(control.Corrected) {
 			return "the kubelet has waited " + e.Detail + ", and the shortage is over"
 		}
+		if e.Rule == string(control.Deferred) {
+			return "the kubelet drops a pass, since the shortage may yet end by itself"
+		}
 		return "the kubelet has waited " + e.Detail + ", and now acts itself"
 	case sim.Blind:
 		return "has no figures and decides nothing"

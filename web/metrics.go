@@ -330,7 +330,7 @@ func ofReclaim() []metric {
 		}),
 		of(metric{
 			kind: counter, name: "cleave_kubelet_waits_total", labels: []string{"result"},
-			help: "Calls of the kubelet that waited or were failed for a shortage, by result: relieved, corrected, reported, unable, urgent, timeout, stopped or cancelled.",
+			help: "Calls of the kubelet that waited or were failed for a shortage, by result: relieved, deferred, corrected, reported, unable, urgent, timeout, stopped or cancelled.",
 		}, func(r *Reclaim, put putter) { putEach(put, r.Waits) }),
 		of(metric{
 			kind: gauge, name: "cleave_forecast_seconds", labels: []string{"signal"},

@@ -24,10 +24,14 @@ func explainCommand() *cobra.Command {
 	var rules bool
 	cmd := &cobra.Command{
 		Use:   "explain [[NAMESPACE/]POD | FILE | RULE]",
-		Short: "Say which pod is evicted next and why, or explain recorded decisions or a rule",
+		Short: "Say why a pod was evicted or which is next, or explain recorded decisions or a rule",
 		Long: `Without an argument, show the eviction order of each disk: cleave's own, or
 without reclaim the kubelet's. cleave evicts only a pod that has caused a
-shortage. With POD, say where that pod ranks and why, or why it was evicted.
+shortage.
+
+With POD, say where that pod ranks. If it was evicted or rejected, say by which
+rule, who else went, whether it was the cause or a bystander, and what to change.
+That also works after the pod was deleted, from the kubelet's journal.
 
 With FILE, explain recorded decisions: which threshold was met, what was
 reclaimed, which pod was evicted and why that one. FILE is written by
@@ -102,7 +106,7 @@ func explainPod(cmd *cobra.Command, l *looker, output *output, pod, namespace st
 		if *output == "text" {
 			return view.ExplainPod(cmd.Context(), w, peer, cfg.StateDir, pod)
 		}
-		order, err := view.FetchOrder(cmd.Context(), peer, pod)
+		order, err := view.FetchExplained(cmd.Context(), peer, cfg.StateDir, pod)
 		if err != nil {
 			return err
 		}

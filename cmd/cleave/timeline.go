@@ -33,7 +33,9 @@ func timelineCommand() *cobra.Command {
 		}
 		return p.WriteFile(html)
 	}
-	cmd, s := showOf("timeline [FILE]", "Show decisions, deletions and evictions in order", cobra.MaximumNArgs(1),
+	var cmd *cobra.Command
+	var s *settings
+	cmd, s = showOf("timeline [FILE]", "Show shortages, decisions, deletions and evictions in order", cobra.MaximumNArgs(1),
 		func(ctx context.Context, cfg config.Config, args []string) (page, error) {
 			pod, err := inNamespace(pod, namespace)
 			if err != nil {
@@ -66,10 +68,13 @@ func timelineCommand() *cobra.Command {
 			if errors.Is(err, fs.ErrPermission) {
 				return nil, fmt.Errorf("%w: run it as root", err)
 			}
-			socket := api.Socket(cfg.Control.Endpoint.Path())
-			past, known := view.ReadPast(ctx, socket, cfg.StateDir)
+			peer, unreached := pastPeer(cmd, s, cfg)
+			past, known := view.ReadPast(ctx, peer, cfg.StateDir)
 			if errors.Is(err, fs.ErrNotExist) && !known {
-				return nil, fmt.Errorf("there are no records in %s: only a running cleave writes them; `cleave status` shows the node as it is now", cfg.StateDir)
+				return nil, errors.Join(fmt.Errorf("there are no records in %s: only a running cleave writes them", cfg.StateDir), unreached)
+			}
+			if facts, err := view.FetchEvictions(ctx, peer, cfg.StateDir, view.EvictionsRequest{Since: from}); err == nil {
+				past = past.WithEpisodes(facts)
 			}
 			if errors.Is(err, fs.ErrNotExist) { // without reclaim there are no records
 				err = nil
@@ -80,17 +85,21 @@ func timelineCommand() *cobra.Command {
 			shown.Note = strings.TrimSpace(shown.Note + "\n" + past.Problem)
 			all, err := shadow.Beside(shown.With(past.Events, from, pod), cfg.StateDir, from, pod, time.Now())
 			if err == nil && html != "" {
-				err = write(live.NewNode(socket, cfg.StateDir).Report(ctx, since, &all.Timeline))
+				err = write(live.NewNode(peer, cfg.StateDir).Report(ctx, since, &all.Timeline))
 			}
 			return all, err
 		}, "state-dir", "control")
-	cmd.Long = `Show cleave's decisions about the disks, deletions and evictions, the oldest
-first. They are read from the flight recorder in the state folder, or from FILE,
-which "cleave simulate --record" can write too. "cleave explain" gives the
-reasons. Without FILE it also shows the pods that the kubelet evicted, and the
-starts of cleave, the kubelet and the runtime. In mode observe it also shows what
-the kubelet did beside what cleave would have done, and compares the last seven
-days. FILE may be - for standard input.`
+	cmd.Long = `Show what happened to the disks, the oldest first: each shortage that the kubelet
+acted on, and the pods that it evicted or rejected. That needs no running cleave:
+it comes from the pods' status and the kubelet's journal, which is read for up to
+15 s, or as far back as --since says. "cleave explain POD" gives the reasons.
+
+A running cleave adds its decisions, deletions and evictions, and the starts of
+cleave, the kubelet and the runtime. In mode observe it also shows what the
+kubelet did beside what cleave would have done, and compares the last seven days.
+
+With FILE, show only the records in that file, from the flight recorder or from
+"cleave simulate --record". FILE may be - for standard input.`
 	cmd.Flags().DurationVar(&since, "since", 0, "show only this last period, such as 2h; 0 for all")
 	cmd.Flags().StringVar(&pod, "pod", "", "show only this pod: `name`, namespace/name or UID")
 	namespaceFlag(cmd, s, &namespace)
@@ -99,4 +108,18 @@ days. FILE may be - for standard input.`
 	htmlFlag(cmd, &html)
 	cmd.MarkFlagsMutuallyExclusive("html", "logs")
 	return cmd
+}
+
+// pastPeer returns who knows the node's past, or else the control socket and why. A state folder that the user names may be
+// another node's, so this node is not read for it.
+func pastPeer(cmd *cobra.Command, s *settings, cfg config.Config) (api.Peer, error) {
+	socket := api.Socket(cfg.Control.Endpoint.Path())
+	if s.flags.Changed("state-dir") || socket.Ping(cmd.Context()) == nil {
+		return socket, nil
+	}
+	peer, err := (&looker{settings: s, quiet: true}).reach(cmd, cfg)
+	if err != nil {
+		return socket, err
+	}
+	return peer, nil
 }

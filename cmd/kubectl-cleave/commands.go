@@ -45,7 +45,7 @@ DiskPressure. It only reads, except for "prune".`,
 	flags.StringVar(&rules.ExplicitPath, "kubeconfig", "", "the kubeconfig `file`")
 	flags.StringVar(&overrides.CurrentContext, "context", "", "the kubeconfig's `context`")
 	flags.StringVar(&overrides.AuthInfo.Impersonate, "as", "", "the `user` to impersonate")
-	flags.StringVarP(&overrides.Context.Namespace, "namespace", "n", "", "the `namespace` of POD, or of the pods to list")
+	flags.StringVarP(&overrides.Context.Namespace, "namespace", "n", "", "the `namespace` of POD, or of what to list")
 	flags.StringVar(&chart, "cleave-namespace", "cleave", "the `namespace` of the Helm chart")
 	flags.StringVar(&debug.Namespace, "debug-namespace", "", "the `namespace` of the short-lived pod; default: kube-system, or for prune the chart's")
 	flags.StringVar(&debug.Image, "image", "", "cleave's `image` for the short-lived pod, or with --program any image; default: one that the node has")
@@ -97,8 +97,11 @@ DiskPressure. It only reads, except for "prune".`,
 	pods, du, explain, view := s.pods(), s.du(), s.explain(), s.view()
 	pods.Flags().AddFlag(cmd.Flags().Lookup("output"))
 	du.Flags().AddFlag(cmd.Flags().Lookup("output"))
+	explain.Flags().AddFlag(cmd.Flags().Lookup("output"))
 	du.ValidArgsFunction, explain.ValidArgsFunction, view.ValidArgsFunction = s.complete("pods"), s.complete("pods"), s.complete("nodes")
-	cmd.AddCommand(pods, s.prune(), du, explain, view, s.rollout())
+	requests := s.requests()
+	requests.Flags().AddFlag(cmd.Flags().Lookup("output"))
+	cmd.AddCommand(pods, requests, s.prune(), du, explain, view, s.rollout())
 	return cmd
 }
 
@@ -149,7 +152,20 @@ func (s *session) du() *cobra.Command {
 }
 
 func (s *session) explain() *cobra.Command {
-	cmd := &cobra.Command{Use: "explain [NAMESPACE/]POD", Short: "Say where a pod ranks for eviction, or why it was evicted", Args: one("pod", "`kubectl cleave NODE` lists the largest")}
+	cmd := &cobra.Command{
+		Use: "explain [NAMESPACE/]POD", Short: "Say why a pod was evicted, or where it ranks for eviction", Args: one("pod", "`kubectl get events --field-selector reason=Evicted` lists the evicted ones"),
+		Long: `Say why a pod was evicted or rejected, whether it was the cause or a bystander,
+and what to change. That needs only the role "view" in the pod's namespace, and
+starts no pod. It also works if the pod or its node is gone, for as long as the
+events last: by default an hour.
+
+With more rights it adds the node's other pods, and with the chart or
+--debug-pod the kubelet's journal and the disks.
+
+For a pod that was not evicted it asks the node for the pod's rank. --output
+json has only evictions.`,
+		Example: "  kubectl cleave explain executor-4 -n spark",
+	}
 	node := nodeFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		p := kubectl.Pod{Namespace: s.namespace, Name: args[0], Node: *node}

@@ -47,9 +47,9 @@ func (c *controller) tooEarly(e Observed) bool {
 	case c.relief.lagging:
 		return !e.KubeletWaits
 	case e.Wait != nil && !e.Wait.spent:
-		return !e.KubeletWaits || v.WithPressure && !e.Wait.endsInPressure(c.relief)
+		return !e.KubeletWaits || v.Deferred && e.Wait.mayDefer(c.now) || v.WithPressure && !e.Wait.endsInPressure(c.relief)
 	default: // no pass waits, so only time shows that the kubelet has seen the shortage
-		return v.WithPressure && slices.ContainsFunc(c.engine.Met, func(m engine.MetThreshold) bool {
+		return (v.WithPressure || v.Deferred) && slices.ContainsFunc(c.engine.Met, func(m engine.MetThreshold) bool {
 			return m.Threshold.Same(d.Threshold) && c.now.Sub(m.Since) < WaitLimit
 		})
 	}

@@ -1,7 +1,6 @@
 package control
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -37,6 +36,11 @@ type Pull struct {
 	// Priority is its pod's. Held is what less protected pods hold on each disk; see [engine.HeldAhead].
 	Priority int32
 	Held     map[engine.Signal]int64
+	// Movable says that its pod goes to another node if the pull is stopped, at no cost to its owner.
+	Movable bool
+	// InPass says that it may use half of the hard threshold, except during a pass of the kubelet. That is for a Job, which a stop
+	// would cost an attempt: the kubelet evicts a pod that still pulls first (RANK-8), but one that has started may complete before its turn.
+	InPass bool
 	// Least and Likely estimate all that it writes. Written is measured. Each is zero while unknown.
 	Least, Likely, Written PullSize
 	// Earlier is why its last try was cancelled, within [PullRememberedFor].
@@ -75,6 +79,9 @@ func (p Pull) held(d PullDisk, room int64) int64 {
 	if p.Earlier.On.Signal == d.Signal && d.kept(p.Likely) > room+p.Held[d.Signal] {
 		return 0
 	}
+	if p.InPass && !d.KubeletWaits {
+		return max(p.Held[d.Signal], d.Hard/2)
+	}
 	return p.Held[d.Signal]
 }
 
@@ -83,6 +90,8 @@ func (p Pull) held(d PullDisk, room int64) int64 {
 type PullRefusal struct {
 	On                  PullDisk
 	Need, Room, Written int64
+	// InPass says that pulls alone have made the disk short, and that the kubelet was about to evict their pods (RANK-8).
+	InPass bool
 }
 
 // JudgePull compares a pull with the room that it would have alone, once all is reclaimed that can be.
@@ -131,6 +140,8 @@ type PullVerdict struct {
 	FreeOn    PullDisk
 	// Cancels has one pull of each image whose pulls are cancelled, Cause among them.
 	Cancels map[int]PullRefusal
+	// UntilPass says that pulls which go on below the hard threshold have to be judged again in the kubelet's next pass.
+	UntilPass bool
 	// StartOver is empty.
 	//
 	// Deprecated: pulls start over only when another one ends.
@@ -147,6 +158,16 @@ func (d PullDisk) AtLine(running ...Pull) bool {
 // Due says that pulls have to be measured for [WatchPulls]. busy says that space is about to come free.
 func (d PullDisk) Due(running []Pull, busy bool) bool { return !busy && d.AtLine(running...) }
 
+// Idle says that [WatchPulls] would do nothing, whatever the pulls have written.
+func (d PullDisk) Idle(now time.Time, running []Pull) bool {
+	return d.Available >= d.Hard && d.exhausted(running, now.Add(-pullExhaustedFor/2))
+}
+
+// exhausted says that since some time too little could be deleted for one of the pulls.
+func (d PullDisk) exhausted(running []Pull, since time.Time) bool {
+	return slices.ContainsFunc(running, func(p Pull) bool { return p.exhausted[d.Signal].After(since) })
+}
+
 // WatchPulls decides for one of the disks, which is due. Pulls are cancelled only once they have taken it below its hard
 // threshold, and nothing more can be deleted. Its Reclaimable is what only the kubelet can delete.
 func WatchPulls(now time.Time, running []Pull, d PullDisk, disks []PullDisk) (v PullVerdict) {
@@ -154,10 +175,14 @@ func WatchPulls(now time.Time, running []Pull, d PullDisk, disks []PullDisk) (v 
 	if len(order) == 0 {
 		return v
 	}
-	exhausted := func(within time.Duration) bool {
-		return slices.ContainsFunc(running, func(p Pull) bool { return now.Sub(p.exhausted[d.Signal]) < within })
+	if d.crowdedOut(running, order) {
+		running = slices.Clone(running)
+		for i, p := range running {
+			running[i].InPass = p.InPass || !p.Movable
+		}
 	}
-	if v.Cause = order[len(order)-1]; exhausted(pullExhaustedFor) {
+	v.UntilPass = d.Available < d.Hard && !d.KubeletWaits && slices.ContainsFunc(running, func(p Pull) bool { return p.InPass })
+	if v.Cause = order[len(order)-1]; d.exhausted(running, now.Add(-pullExhaustedFor)) {
 		v.Cancels = d.excess(running, order)
 	}
 	for _, i := range order {
@@ -166,7 +191,7 @@ func WatchPulls(now time.Time, running []Pull, d PullDisk, disks []PullDisk) (v 
 		}
 	}
 	switch i := slices.IndexFunc(disks, func(d PullDisk) bool { return d.Layers }); {
-	case v.Cancel != nil || exhausted(pullExhaustedFor/2):
+	case v.Cancel != nil || d.exhausted(running, now.Add(-pullExhaustedFor/2)):
 	case d.Inodes() && i >= 0:
 		v.FreeOn, v.FreeBytes = disks[i], disks[i].Margin // how many inodes a deletion frees shows only afterwards
 	default:
@@ -175,11 +200,23 @@ func WatchPulls(now time.Time, running []Pull, d PullDisk, disks []PullDisk) (v 
 	return v
 }
 
+// crowdedOut says that the pulls would fit but for what others have written meanwhile. That may be a temporary file, which
+// the kubelet never sees.
+func (d PullDisk) crowdedOut(running []Pull, order []int) bool {
+	left := d.found(running) - d.Hard
+	for _, i := range order {
+		if left -= d.kept(running[i].Written); running[i].Written.Partial {
+			return false
+		}
+	}
+	return left >= d.Margin/2
+}
+
 // expected is what a pull will probably have added to the disk in the end.
 func (d PullDisk) expected(p Pull) int64 { return max(d.kept(p.Written), d.kept(p.Likely)) }
 
-// causes has one pull of each image, in the order in which they get room: exempt ones, then by priority, then the
-// smaller, then the older. It is empty if something else fills the disk. A pull with too many files to be measured is
+// causes has one pull of each image, in the order in which they get room: exempt ones, then by priority, then those
+// that are not Movable, then the smaller, then the older. It is empty if something else fills the disk. A pull with too many files to be measured is
 // taken to fill it.
 func (d PullDisk) causes(running []Pull) (order []int) {
 	for i, p := range running {
@@ -200,16 +237,16 @@ func (d PullDisk) causes(running []Pull) (order []int) {
 	if !partial && written*pullBlameShare < d.found(running)-d.Available {
 		return nil
 	}
-	priority := func(p Pull) int32 {
+	keys := func(p Pull) []int64 {
+		priority, movable := int64(p.Priority), int64(0)
 		if p.Exempt {
-			return engine.SystemCritical
+			priority = int64(engine.SystemCritical)
+		} else if p.Movable {
+			movable = 1
 		}
-		return p.Priority
+		return []int64{-priority, movable, d.expected(p)}
 	}
-	slices.SortStableFunc(order, func(i, j int) int {
-		a, b := running[i], running[j]
-		return cmp.Or(cmp.Compare(priority(b), priority(a)), cmp.Compare(d.expected(a), d.expected(b)))
-	})
+	slices.SortStableFunc(order, func(i, j int) int { return slices.Compare(keys(running[i]), keys(running[j])) })
 	return order
 }
 
@@ -223,7 +260,7 @@ func (d PullDisk) excess(running []Pull, order []int) (out map[int]PullRefusal) 
 	if d.Hard == 0 || taken <= room {
 		return nil
 	}
-	first := true
+	first, inPass := true, d.KubeletWaits && d.Available < d.Hard && !d.crowdedOut(running, order)
 	for _, i := range order {
 		p := running[i]
 		written, need := d.kept(p.Written), d.expected(p)
@@ -236,7 +273,7 @@ func (d PullDisk) excess(running []Pull, order []int) (out map[int]PullRefusal) 
 			}
 			room, first = room-need, false
 		} else {
-			out = with(out, i, PullRefusal{On: d, Need: max(d.kept(p.Least), written), Room: max(0, room), Written: written})
+			out = with(out, i, PullRefusal{On: d, Need: max(d.kept(p.Least), written), Room: max(0, room), Written: written, InPass: inPass})
 		}
 	}
 	return out

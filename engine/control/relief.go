@@ -21,6 +21,10 @@ type Relief struct {
 	lagging bool
 	// looksOnce says that the kubelet has nothing to delete for a short disk, and so takes no second look (REC-8).
 	looksOnce bool
+	// roomy says that each disk is [engine.Assessment.Roomy].
+	roomy bool
+	// defers says that the next victim has [engine.Eviction.Deferred].
+	defers bool
 	// wantsPressure says that a victim with [engine.Eviction.WithPressure] is next, and pressureAt is when the last such
 	// eviction began. ahead is what others may write after it, until the kubelet's second look.
 	wantsPressure bool
@@ -75,6 +79,7 @@ func (c *controller) beginRelief() {
 	r.lagging = c.config.KubeletLag > 0
 	if r.working, r.stuck = true, r.stuck && short && !r.lagging; short {
 		r.shortAt = c.now
+		r.roomy = !slices.ContainsFunc(pass.Decision.Disks, func(a engine.Assessment) bool { return !a.Roomy() })
 		r.looksOnce = slices.ContainsFunc(pass.Decision.Disks, func(a engine.Assessment) bool {
 			return a.Short() && len(engine.ReclaimFor(a.Threshold.Signal, pass.Next.Layout.Layout())) == 0
 		})
@@ -84,7 +89,7 @@ func (c *controller) beginRelief() {
 // endRelief concludes from a pass whether its shortage is being ended.
 func (c *controller) endRelief() {
 	p, r := c.pass, &c.relief
-	if r.working, r.stuck, r.wantsPressure = false, false, false; !c.passIsShort() {
+	if r.working, r.stuck, r.defers, r.wantsPressure = false, false, false, false; !c.passIsShort() {
 		return
 	}
 	frees := func(l Leaving) bool {
@@ -97,10 +102,13 @@ func (c *controller) endRelief() {
 	evicting := slices.ContainsFunc(c.evictions.leaving, frees)
 	r.working = deleting || evicting || soon || d.NoVictim == "AwaitFreed" || d.AwaitedBytes > 0
 	r.stuck, r.shortAt = !r.working, c.now
-	if d.Victim == nil || !d.Victim.WithPressure {
+	if d.Victim == nil {
 		return
 	}
-	if r.wantsPressure = soon && !deleting && !evicting; len(p.record.Evicted) > 0 {
+	if soon && !deleting && !evicting {
+		r.defers, r.wantsPressure = d.Victim.Deferred, d.Victim.WithPressure
+	}
+	if d.Victim.WithPressure && len(p.record.Evicted) > 0 {
 		r.pressureAt, r.ahead = c.now, writtenByOthers(d)
 	}
 }
@@ -120,14 +128,5 @@ func writtenByOthers(d engine.Decision) map[engine.Signal]int64 {
 // ByPulls is the relief while a shortage that pulls have caused is being ended, which happens outside of [Step].
 func (r Relief) ByPulls() Relief {
 	r.working, r.stuck = true, false
-	return r
-}
-
-// WithPressure is the relief if, at some time, space was freed for a shortage that the node is to report. A call that
-// was waiting then passes, as for [engine.Eviction.WithPressure].
-func (r Relief) WithPressure(at time.Time) Relief {
-	if at.After(r.pressureAt) {
-		r.pressureAt, r.ahead = at, nil
-	}
 	return r
 }

@@ -30,6 +30,8 @@ const (
 // For [engine.Eviction.WithPressure] the kubelet has to see the shortage in its first look, and not in its second. So the pod
 // goes during the first call, which then passes. Where that is not safe, one pass is left to the kubelet.
 //
+// For [engine.Eviction.Deferred] and [Call.Completing] the call fails although the disk is short.
+//
 // The zero Wait is ready to use.
 type Wait struct {
 	// since is when the waiting call came.
@@ -49,6 +51,11 @@ func (w Wait) endsInPressure(r Relief) bool {
 	return w.passed || !r.looksOnce && r.shortAt.Sub(w.unreported) > time.Hour
 }
 
+// mayDefer says that a call is no second look, and that enough of dropLimit is left for an eviction.
+func (w Wait) mayDefer(now time.Time) bool {
+	return !w.passed && (w.dropping.IsZero() || now.Sub(w.dropping) < dropLimit/2)
+}
+
 // Call is a call of the kubelet, and the node at this moment.
 type Call struct {
 	// Seen is what is available; nil if that is unknown.
@@ -57,10 +64,15 @@ type Call struct {
 	Waiting bool
 	// Urgent says that the kubelet must not wait: it is starting, or memory or process IDs may be running out.
 	Urgent bool
+	// Completing says that a pod has just done its work, and that the kubelet would evict it before it notices that.
+	Completing bool
 }
 
-// Answer says what becomes of a [Call]. With any but Waits and Relieved it is passed on.
+// Answer says what becomes of a [Call]. It is passed on unless it waits or fails.
 type Answer string
+
+// Fails says that the call gets an error, for which the kubelet drops its pass.
+func (a Answer) Fails() bool { return a == Relieved || a == Deferred }
 
 // The answers.
 const (
@@ -70,6 +82,8 @@ const (
 	Waits Answer = "waits"
 	// Relieved fails the call.
 	Relieved Answer = "relieved"
+	// Deferred fails it during a shortage that may yet end by itself, or while a pod completes.
+	Deferred Answer = "deferred"
 	// Corrected passes it after the end of a shortage that the kubelet has seen.
 	Corrected Answer = "corrected"
 	// Reported passes it during a shortage, so that the node reports DiskPressure.
@@ -99,8 +113,12 @@ func (w Wait) Ask(now time.Time, r Relief, call Call) (Wait, Answer) {
 		return Wait{passed: true, spent: true}, Unable
 	case now.Before(w.secondLook): // it has read its figures, and evicts whatever cleave does now
 		return Wait{passed: true}, Unable
+	case call.Completing && !r.lagging && r.roomy && (w.mayDefer(now) || w.dropping.IsZero()):
+		return Wait{passed: w.passed, unreported: w.unreported, dropping: cmp.Or(w.dropping, now)}, Deferred
 	case stuck:
 		return leftToKubelet(now, r), Unable
+	case r.defers && w.mayDefer(now):
+		return Wait{unreported: w.unreported, dropping: cmp.Or(w.dropping, now)}, Deferred
 	case waited >= WaitLimit:
 		return Wait{passed: true, spent: true}, TimedOut
 	case r.wantsPressure && !r.lagging && !w.endsInPressure(r):

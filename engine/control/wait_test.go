@@ -4,13 +4,15 @@ import (
 	"errors"
 	"testing"
 	"time"
+
+	"github.com/cleave-cri/cleave/engine"
 )
 
 // kubelet calls through a world's cleave.
 type kubelet struct {
 	*world
-	wait   Wait
-	urgent bool
+	wait               Wait
+	urgent, completing bool
 	// calling says that a call waits.
 	calling bool
 }
@@ -22,7 +24,7 @@ func (k *kubelet) calls(want Answer, wantSeconds int, each func(waited time.Dura
 	defer func() { k.calling = false }()
 	for began := k.now; ; each(k.now.Sub(began)) {
 		var got Answer
-		if k.wait, got = k.wait.Ask(k.now, k.state.Relief(), Call{Seen: k.summary().Observe(), Waiting: k.now.After(began), Urgent: k.urgent}); got != Waits {
+		if k.wait, got = k.wait.Ask(k.now, k.state.Relief(), Call{Seen: k.summary().Observe(), Waiting: k.now.After(began), Urgent: k.urgent, Completing: k.completing}); got != Waits {
 			if waited := k.now.Sub(began); got != want || int(waited.Seconds()) != wantSeconds {
 				k.t.Errorf("%q after %s, want %q after %d s", got, waited, want, wantSeconds)
 			}
@@ -90,18 +92,28 @@ func withOwners(o *Observed) {
 	}
 }
 
-func TestTheKubeletSeesAShortageThatWouldReturn(t *testing.T) {
+// forTheSecondTime is afterFallocate if the writer's owner has lost a pod before.
+func forTheSecondTime(t *testing.T, w world) *kubelet {
+	t.Helper()
+	k := afterFallocate(t, w)
+	for _, owner := range []string{"ReplicaSet writer", "ReplicaSet next"} {
+		k.state.engine = k.state.engine.Evicted(engine.Eviction{UID: "earlier", Owner: owner}, k.now.Add(-30*time.Minute))
+	}
+	return k
+}
+
+func TestTheKubeletSeesAShortageThatHasReturned(t *testing.T) {
 	t.Parallel()
 	t.Run("in its first look only", func(t *testing.T) {
 		t.Parallel()
-		k := afterFallocate(t, world{observed: withOwners}).throughCleave()
+		k := forTheSecondTime(t, world{observed: withOwners}).throughCleave()
 		k.calls(Corrected, 5, k.runs)
 		k.calls(NotShort, 0, k.runs)
 		k.did("pod writer")
 	})
 	t.Run("and evicts if it takes no second look", func(t *testing.T) {
 		t.Parallel()
-		k := afterFallocate(t, world{observed: withOwners, imageFS: new(50 * gib)}).throughCleave()
+		k := forTheSecondTime(t, world{observed: withOwners, imageFS: new(50 * gib)}).throughCleave()
 		k.calls(Reported, 5, k.runs)
 		k.run(3 * time.Second)
 		k.did()
@@ -110,7 +122,7 @@ func TestTheKubeletSeesAShortageThatWouldReturn(t *testing.T) {
 	})
 	t.Run("or after a pass that had to be dropped", func(t *testing.T) {
 		t.Parallel()
-		k := afterFallocate(t, world{observed: func(o *Observed) {
+		k := forTheSecondTime(t, world{observed: func(o *Observed) {
 			withOwners(o)
 			o.Config.Thresholds[0].MinReclaim = new(threshold("", 5*gib).Value)
 		}}).throughCleave()
@@ -125,7 +137,7 @@ func TestTheKubeletSeesAShortageThatWouldReturn(t *testing.T) {
 	})
 	t.Run("also if it can't be made to wait", func(t *testing.T) {
 		t.Parallel()
-		k := afterFallocate(t, world{observed: withOwners})
+		k := forTheSecondTime(t, world{observed: withOwners})
 		k.run(12 * time.Second)
 		k.did()
 		k.run(5 * time.Second)

@@ -108,7 +108,7 @@ func compare(recorded, now Record) ([]Difference, error) {
 }
 
 // The first engines that list the kinds of reclaim in the order of [engine.GarbageKinds], and that say how a victim goes.
-const byLossSince, inPassSince = 13, 14
+const byLossSince, inPassSince = 13, 15
 
 // evenOut removes from a tree what would be a difference in every record of an older engine, and hide the others.
 func evenOut(tree any, version int) {
@@ -122,8 +122,9 @@ func evenOut(tree any, version int) {
 			slices.SortFunc(kinds, func(a, b any) int { return strings.Compare(text(a), text(b)) })
 		}
 		if version < inPassSince {
-			delete(tree, "InPass")
-			delete(tree, "WithPressure")
+			for _, key := range []string{"InPass", "WithPressure", "Deferred", "Divert", "HoldReplacement"} {
+				delete(tree, key)
+			}
 		}
 		evenOut(slices.Collect(maps.Values(tree)), version)
 	}

@@ -65,11 +65,11 @@ func (n *node) kubeletAsks(in engine.Input, then func(in engine.Input, ok bool))
 		k.resume, k.nextPass = func() { n.kubeletAsks(in, then) }, n.now+1
 		return
 	}
-	if waited > 0 {
+	if waited > 0 || answer == control.Deferred {
 		n.event(Event{By: c.name, What: KubeletWaited, Rule: string(answer), Detail: waited.String()})
 	}
 	in.Now = n.time()
-	then(in, answer != control.Relieved)
+	then(in, !answer.Fails())
 }
 
 // kubeletPass reclaims all that it can, and evicts a pod if that was not enough.

@@ -48,6 +48,7 @@ func (n *node) guard(p *pod, img *image) pullState {
 // cancelled in its own turn.
 func (n *node) watchPull(img *image, d control.PullDisk) *control.PullRefusal {
 	images, pulls := n.running(img)
+	d.KubeletWaits = true // the simulated kubelet does not wait for pulls, so none may go on until its pass
 	v := control.WatchPulls(n.time(), pulls, d, nil)
 	if freed := n.makeRoom(v.FreeOn, v.FreeBytes); freed < v.FreeBytes {
 		pulls[v.Cause] = pulls[v.Cause].Exhausted(d, n.time())

@@ -33,8 +33,8 @@ type book struct {
 	asked time.Time
 	// hinted says that owners were asked for hints since the last answer about a filesystem or kick.
 	hinted bool
-	// placing says that a round of questions about the parts' filesystems is under way.
-	placing bool
+	// placing is since when a round of questions about the parts' filesystems is under way; zero if none is.
+	placing time.Time
 	// rest is until when nothing is measured for a reason, so that measuring takes no more than its
 	// share.
 	rest [refresh + 1]time.Time

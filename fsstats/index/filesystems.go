@@ -39,7 +39,7 @@ const placeEvery = 10 * time.Second
 // placeQuestions returns questions for the parts whose filesystem has to be determined. There are
 // none while an earlier round is under way.
 func (b *book) placeQuestions(now time.Time) (out []question) {
-	if b.placing {
+	if !b.placing.IsZero() {
 		return nil
 	}
 	for _, p := range b.onDisk {
@@ -47,7 +47,9 @@ func (b *book) placeQuestions(now time.Time) (out []question) {
 			out = append(out, question{path: p.path, key: p.key})
 		}
 	}
-	b.placing = len(out) > 0
+	if len(out) > 0 {
+		b.placing = now
+	}
 	return out
 }
 

@@ -584,7 +584,7 @@ func (x *Index) step(ctx context.Context, results chan<- result, running *int) t
 			}
 			all.Wait()
 			x.mu.Lock()
-			x.book.placing = false
+			x.book.placing = time.Time{}
 			x.mu.Unlock()
 			deliver(ctx, results, result{noted: true})
 		}()

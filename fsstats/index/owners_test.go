@@ -15,8 +15,17 @@ func TestRankDecidesWhoIsFirst(t *testing.T) {
 	inBubble(t, func(w *world) ([]Owner, Options) {
 		owners := w.add("8:1", 4, 100)
 		owners[2].Rank, owners[3].Rank = 10, 5
-		return owners, w.options()
-	}, func(t *testing.T, w *world, _ *Index) {
+		opt := w.options()
+		opt.Space = func(path string) (Space, error) {
+			if path == "/c002" { // its filesystem is the last to be known
+				<-time.After(placeWait / 2)
+			}
+			return w.space(path)
+		}
+		return owners, opt
+	}, func(t *testing.T, w *world, x *Index) {
+		pass(placeWait / 4)
+		x.Kick()
 		pass(10 * time.Second)
 		var order []string
 		w.do(func() { order = slices.Clone(w.order) })

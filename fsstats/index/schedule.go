@@ -224,9 +224,16 @@ func (b *book) follow(done job, now time.Time) (_ job, ok bool) {
 	return job{}, false
 }
 
+// placeWait is how long first measurements wait for the filesystems of all new parts to be known. Without it the
+// quickest answer would go first, whatever its rank.
+const placeWait = 20 * time.Millisecond
+
 // restFor is until when a measurement has to wait, so that measuring takes no more than its share.
 func (b *book) restFor(u urgency, now time.Time) time.Time {
 	rest := b.rest[u.why]
+	if placed := b.placing.Add(placeWait); u.why == first && placed.After(rest) {
+		return placed
+	}
 	if (u.why == hot || u.why == suspect) && u.part.figure.Inodes <= smallTree && rest.Sub(now) > b.opt.Period && b.expressRest.Before(rest) {
 		return b.expressRest
 	}

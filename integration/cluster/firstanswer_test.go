@@ -35,14 +35,11 @@ func TestFirstAnswer(t *testing.T) {
 	ctx, dir := t.Context(), t.TempDir()
 	cleave, err := cluster.Cleave(ctx, dir)
 	must(t, err)
-	if out, err := exec.CommandContext(ctx, "go", "build", "-o", dir, "../../cmd/kubectl-cleave").CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
-	must(t, os.Symlink(cleave, filepath.Join(dir, "cleave_linux_"+runtime.GOARCH)))
+	plugin := buildPlugin(t, cleave)
 	b := newTestbed(t, "1.34", cleave, 1)
 	node, err := b.Join(ctx, kubeadm.NodeOptions{Name: "full", RootBytes: 2 << 30, RootMkfsArgs: []string{"-m", "5"}}) // ext4's usual reserve for root
 	must(t, err)
-	n := pluginNode{diskNode{b, node, t, cleave}, filepath.Join(dir, "kubectl-cleave")}
+	n := pluginNode{diskNode{b, node, t, cleave}, plugin}
 	must(t, create(ctx, b.Client.CoreV1().Namespaces(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: n.Name, Labels: map[string]string{"pod-security.kubernetes.io/enforce": "privileged"}}}))
 	n.await("there is a service account", func() error {
 		_, err := b.Client.CoreV1().ServiceAccounts(n.Name).Get(ctx, "default", metav1.GetOptions{})
@@ -112,6 +109,16 @@ func TestFirstAnswer(t *testing.T) {
 	n.awaitPressure(false)
 	n.prunesBesideCleave()
 	n.deletesPod()
+}
+
+// buildPlugin builds kubectl-cleave, with a cleave beside it.
+func buildPlugin(t *testing.T, cleave string) string {
+	dir := t.TempDir()
+	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", dir, "../../cmd/kubectl-cleave").CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	must(t, os.Symlink(cleave, filepath.Join(dir, "cleave_linux_"+runtime.GOARCH)))
+	return filepath.Join(dir, "kubectl-cleave")
 }
 
 // pluginNode is a node that the plugin asks about.

@@ -16,7 +16,7 @@ const (
 	// Scenarios start between leastApart and mostApart after each other.
 	leastApart, mostApart = 12 * time.Second, 45 * time.Second
 	// busyThreads are as many as may wait for each processor when a scenario starts.
-	busyThreads = 12
+	busyThreads = 6
 )
 
 // A gate staggers the lanes, and holds them back on a busy host, where results would depend on who gets a processor.

@@ -73,7 +73,7 @@ func (s *stage) joinSide(ctx context.Context, of side) (_ *trialNode, err error)
 	return n, err
 }
 
-// restart makes the kubelet forget DiskPressure and measure all volumes, and the proxy forget who wrote what.
+// restart makes the kubelet forget DiskPressure, and the proxy forget who wrote what.
 func (p *randomPlay) restart(ctx context.Context) error {
 	if err := p.node.Put(sideFiles(fmt.Sprint("--serialize-image-pulls=", !p.scenario.ParallelPulls))); err != nil {
 		return err

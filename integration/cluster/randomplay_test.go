@@ -73,7 +73,11 @@ func (p *randomPlay) setUp(ctx context.Context) error {
 func (p *randomPlay) awaitPass(ctx context.Context) (ended time.Time, _ error) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	since := slices.MaxFunc([]time.Time{time.Now(), p.restarted.Add(passPeriod)}, time.Time.Compare)
+	settles := passPeriod
+	if slices.ContainsFunc(p.scenario.Workloads, random.Workload.HoldsVolume) {
+		settles = time.Minute + passPeriod/2 // until then a new kubelet takes all volumes for empty
+	}
+	since := slices.MaxFunc([]time.Time{time.Now(), p.restarted.Add(settles)}, time.Time.Compare)
 	var log kubeletLog
 	all, ctx := errgroup.WithContext(ctx)
 	all.Go(func() error { return log.follow(ctx, p.on) })

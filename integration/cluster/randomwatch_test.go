@@ -22,13 +22,19 @@ func (p *randomPlay) watch(ctx context.Context, start time.Time) error {
 		}
 	}
 	var noted string
-	for elapsed := time.Duration(0); elapsed < random.Window; {
+	for elapsed, end := time.Duration(0), random.Window; elapsed < end; {
 		<-time.After(time.Second / 2)
 		step := time.Since(start) - elapsed
 		elapsed += step
 		room, err := p.on.room(nodeFS)
 		if err != nil {
 			return err
+		}
+		if elapsed-step >= random.Window {
+			step = 0 // times are those of the window on all sides
+		}
+		if room < 0 && slices.ContainsFunc(p.history.podsIn(p.writers()), func(seen pod) bool { return seen.runs() && seen.Spec.NodeName == p.node.Name }) {
+			end = min(max(end, elapsed+passPeriod/2), random.Window+random.Overtime)
 		}
 		r.LeastRoomMiB = min(r.LeastRoomMiB, int(room>>20))
 		state := fmt.Sprintf("room %d MiB", room>>20)

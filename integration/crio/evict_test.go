@@ -174,7 +174,7 @@ func (c *cluster) remembersEviction(ctx context.Context, t *testing.T) {
 	if err := errors.Join(c.node.Cleave.Kill(ctx), c.node.Cleave.Start(ctx)); err != nil {
 		t.Fatal(err)
 	}
-	testnode.Prints(ctx, t, c.node.Cleave, `/writer was evicted `+event, "explain", "writer")
+	testnode.Prints(ctx, t, c.node.Cleave, `(?s)/writer was evicted by the kubelet .*The message: The node was low on resource: ephemeral-storage`, "explain", "writer")
 	testnode.Prints(ctx, t, c.node.Cleave, `/modest stays \(rank 2\): it uses 200.\dMi, within its request`, "explain", "modest")
 
 	// Without the kubelet the disk stays short.

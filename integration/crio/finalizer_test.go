@@ -1,6 +1,7 @@
 package crio
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -21,10 +23,10 @@ import (
 
 // TestTheNodesMarkAndAFinalizer: an annotation of the node pauses evictions, read with the
 // kubelet's own identity. A pod whose object is kept by a finalizer is evicted, and the eviction
-// ends when its containers are dead. The owner's next pod is rejected before it starts.
+// ends when its containers are dead. The owner's next pod is sent back before it starts.
 func TestTheNodesMarkAndAFinalizer(t *testing.T) {
 	settings := eviction(map[string]string{"nodefs.available": "89%"})
-	settings["evictionPressureTransitionPeriod"] = "2m" // as long does the next one not start
+	settings["evictionPressureTransitionPeriod"] = "2m" // within which the next pod would fill the disk again
 	c := start(t, options{mode: config.ModeCRI, settings: settings, containersBytes: 20 << 30, cleave: func(cfg *config.Config) {
 		cfg.Reclaim.Enabled, cfg.Reclaim.Evict, cfg.Kube.Events = true, true, true
 	}})
@@ -45,7 +47,11 @@ func TestTheNodesMarkAndAFinalizer(t *testing.T) {
 		})
 		t.Logf("the mark %s was known after %s", mark, time.Since(began).Round(10*time.Millisecond))
 	}
-	// The kubelet waits while it is evicted. Its replacement would fill the disk again, so the pass then goes on.
+	// No controller turns the condition into the taint here, and no scheduler heeds that.
+	taint := fmt.Appendf(nil, `{"spec":{"taints":[{"key":%q,"effect":"NoSchedule"}]}}`, corev1.TaintNodeDiskPressure)
+	if _, err := c.plane.Client().CoreV1().Nodes().Patch(ctx, kube.NodeName, types.MergePatchType, taint, metav1.PatchOptions{}); err != nil {
+		t.Fatal(err)
+	}
 	writer := script("writer", `fallocate -l 850M /base; while [ ! -e /go ]; do sleep 0.1; done
 		while true; do dd if=/dev/zero bs=1M count=10 2>/dev/null >>/f; sleep 1; done`)
 	writer.ReplicaSet, writer.Once = "thumbs", false // it restarts, so an eviction deletes it
@@ -66,6 +72,12 @@ func TestTheNodesMarkAndAFinalizer(t *testing.T) {
 		return err
 	})
 	if _, err := c.plane.Exec(ctx, "writer", "touch", "/go"); err != nil {
+		t.Fatal(err)
+	}
+	next := script("next", "sleep 100000")
+	next.ReplicaSet = writer.ReplicaSet
+	_, err := c.plane.WaitPod(ctx, "writer", "be evicted", func(p *corev1.Pod) bool { return p.DeletionTimestamp != nil })
+	if err := errors.Join(err, c.plane.Create(ctx, next)); err != nil {
 		t.Fatal(err)
 	}
 	var terminating time.Time
@@ -97,13 +109,14 @@ func TestTheNodesMarkAndAFinalizer(t *testing.T) {
 		t.Errorf("its object is to be there still: %+v, %v", p, err)
 	}
 	hold("null")
-	next := script("next", "sleep 100000")
-	next.ReplicaSet = writer.ReplicaSet
-	if err := c.plane.Create(ctx, next); err != nil {
-		t.Fatal(err)
-	}
-	p, err = c.plane.WaitPod(ctx, next.Name, "start or end", func(p *corev1.Pod) bool { return p.Status.Phase != corev1.PodPending })
-	if err != nil || !strings.Contains(p.Status.Message, "DiskPressure") {
-		t.Errorf("the owner's next pod is not rejected for DiskPressure: %+v, %v", p, err)
-	}
+	wait.Eventually(ctx, t, "the owner's next pod is gone", func() error {
+		p, err := c.plane.Client().CoreV1().Pods(kube.Namespace).Get(ctx, next.Name, metav1.GetOptions{})
+		if err == nil && p.Status.Phase == corev1.PodRunning {
+			t.Fatal("the owner's next pod has started")
+		}
+		if apierrors.IsNotFound(err) {
+			return nil
+		}
+		return cmp.Or(err, errors.New("it is still there"))
+	})
 }

@@ -9,14 +9,19 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
 	eventsv1 "k8s.io/api/events/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/cleave-cri/cleave/doctor"
+	"github.com/cleave-cri/cleave/internal/diskpressure"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/kube/evict"
 	"github.com/cleave-cri/cleave/kube/report"
@@ -149,6 +154,7 @@ func (c *cluster) use(t *testing.T, client *kube.Client, node string) map[rights
 	out[rights.Events] = twoEvents(ctx, client, node)
 	out[rights.Conditions] = report.NewConditions(client).Set(ctx, report.ImageFS, true, "1 Gi of 10 Gi left")
 	out[rights.Taint] = errors.Join(report.Taint(ctx, client, "autoscaler", client.ServiceAccount(), true), report.Taint(ctx, client, "autoscaler", client.ServiceAccount(), false))
+	out[rights.Pressure] = c.announce(t, client, node)
 	_, out[rights.Compare] = client.NodeObject(ctx)
 	untilTold, told := context.WithCancel(ctx)
 	defer told()
@@ -304,4 +310,30 @@ func (c *cluster) testTokenEnds(t *testing.T) {
 	if now, err := c.admin.CoreV1().Pods("default").Get(ctx, p.Name, metav1.GetOptions{}); err != nil || now.DeletionTimestamp != nil {
 		t.Errorf("the pod: %+v, %v", now, err)
 	}
+}
+
+// announce has a client report DiskPressure. The node gets the taint beforehand, since no controller would set it.
+func (c *cluster) announce(t *testing.T, client *kube.Client, node string) error {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	nodes := c.admin.CoreV1().Nodes()
+	_, tainted := nodes.Patch(ctx, node, types.MergePatchType, fmt.Appendf(nil, `{"spec":{"taints":[{"key":%q,"effect":"NoSchedule"}]}}`, corev1.TaintNodeDiskPressure), metav1.PatchOptions{})
+	_, calm := nodes.PatchStatus(ctx, node, []byte(`{"status":{"conditions":[{"type":"DiskPressure","status":"False"}]}}`))
+	if err := errors.Join(tainted, calm); err != nil {
+		t.Fatal(err)
+	}
+	announcer := diskpressure.NewAnnouncer()
+	core, logs := observer.New(zap.WarnLevel)
+	go announcer.Run(ctx, client, zap.New(core))
+	if reported, _ := announcer.Announce(ctx, time.Minute); reported {
+		return nil
+	}
+	eventually(t, "the log says why", func(context.Context) error {
+		if logs.Len() == 0 {
+			return errors.New("it is empty")
+		}
+		return nil
+	})
+	return fmt.Errorf("the node has no DiskPressure: %v", logs.All()[0].ContextMap())
 }

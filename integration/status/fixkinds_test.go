@@ -50,8 +50,8 @@ func TestFix(t *testing.T) {
 		out, err := testnode.Output(t.Context(), n.Cleave, "status")
 		testnode.Must(t, err)
 		for _, verdict := range []string{out, n.saysAlone(t, "status", works)} {
-			if !strings.HasPrefix(fixLine(t, verdict, ""), "# ask ") {
-				t.Errorf("want only whom to ask:\n%s", verdict)
+			if !strings.HasPrefix(fixLine(t, verdict, ""), "cleave du ") {
+				t.Errorf("want no deletion:\n%s", verdict)
 			}
 		}
 	})
@@ -92,7 +92,7 @@ func (n *fullNode) measures(t *testing.T, bytes uint64) {
 func (n *fullNode) advises(t *testing.T, pattern string) string {
 	t.Helper()
 	alone, daemon := filepath.Join(t.TempDir(), "alone.html"), filepath.Join(t.TempDir(), "daemon.html")
-	verdict := n.saysAlone(t, "status --html "+alone, works, `\nFIX    .*\n(       .*\n){0,2}\nDISK `)
+	verdict := n.saysAlone(t, "status --html "+alone, works, `\nFIX    .*\n(       .*\n){0,2} +# lasting: .*\n\nDISK `)
 	t.Log(verdict)
 	line := fixLine(t, verdict, pattern)
 

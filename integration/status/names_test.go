@@ -112,7 +112,7 @@ func TestDataWithoutItsService(t *testing.T) {
 	})
 	testnode.Must(t, err)
 	n.saysAlone(t, "du "+host, works, `/live/head\.img  \(open in pod shop/engine; Longhorn's data, do not delete\)\n`,
-		`/stale-a/head\.img  \((a hostPath of shop/engine; )?Longhorn's data, do not delete\)\n`, `\n60\.0Mi +12 +\S+/heap-\*\.hprof`, `\nLonghorn's data: ask `)
+		`/stale-a/head\.img  \((a hostPath of shop/engine; )?Longhorn's data, do not delete\)\n`, `\n60\.0Mi +12 +\S+/heap-\*\.hprof`, `\nLonghorn's data: .kubectl get orphans`)
 	if s, err := n.Cleave.Status(t.Context()); err != nil || len(s.Groups)+len(s.Searching) > 0 {
 		t.Errorf("a disk that is not short was searched unasked: %+v, %v", s.Groups, err)
 	}

@@ -204,7 +204,7 @@ func (n *fullNode) normal(ctx context.Context, text string) (string, error) {
 			}
 		}
 	}
-	text = regexp.MustCompile(`[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}`).ReplaceAllString(text, "UID")
+	text = regexp.MustCompile(`[0-9a-f]{8}…`).ReplaceAllString(text, "UID")
 	text = regexp.MustCompile(`--config \S+`).ReplaceAllString(text, "--config FILE")
 	text = times.ReplaceAllString(sizes.ReplaceAllString(text, "#Mi"), "in # s")
 	text = many.ReplaceAllString(text, "#")

@@ -312,6 +312,19 @@ func suites() []row {
 		takes: "5 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		steps: []step{goTest{name: "cluster-first-answer", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestFirstAnswer$", noRace: true}},
 	}, {
+		name: "test-cluster-evicted", about: "In a cluster by kubeadm without cleave the kubelets evict pods, and root and their owners ask why; prints the counts",
+		takes: "10 min", root: true, distro: "nspawn", peers: containerd("etcd"),
+		vars: []variable{{"SEED", "1", "draws the pods, the amounts, and which pods are deleted"}, {"CASES", ".*", "a pattern for the incidents, such as 'emptydir|limits'"}},
+		steps: []step{goTest{
+			name: "cluster-evicted", env: "CGO_ENABLED=0 CLEAVE_EVICTED_SEED=${SEED}", packages: "./integration/cluster", noRace: true,
+			flags: "-timeout 1h -artifacts -outputdir ${RESULTS} -run ^TestEvicted$/^(${CASES})$",
+		}},
+	}, {
+		name: "test-cluster-remedies", about: "Pods fail for lack of space while no disk is short, and Docker fills a disk: the verdict says so, and its commands help",
+		takes: "4 min", root: true, distro: "nspawn", peers: containerd("etcd"),
+		vars:  []variable{{"DOCKER", "", "a folder into which dpkg-deb -x has unpacked Debian 13's docker.io and docker-cli; without it Docker is left out"}},
+		steps: []step{goTest{name: "cluster-remedies", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1 CLEAVE_DOCKER=${DOCKER}", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestRemedies$", noRace: true}},
+	}, {
 		name: "test-cluster-writers", about: "In a cluster by kubeadm, a writer fills a disk beside eight bystanders, with cleave and without; prints the counts",
 		takes: "45 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		vars: []variable{
@@ -342,8 +355,12 @@ func suites() []row {
 			flags: "-timeout 3h -artifacts -outputdir ${RESULTS} -run ^TestApps$",
 		}},
 	}, {
+		name: "test-cluster-requests", about: "In a cluster by kubeadm, real programs are evicted, and after the patches of kubectl cleave requests they are not",
+		takes: "6 min", root: true, distro: "nspawn", peers: containerd("etcd", "helm"),
+		steps: []step{goTest{name: "cluster-requests", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestRequests$", noRace: true}},
+	}, {
 		name: "test-cluster-wait", about: "In a cluster by kubeadm, a pod crosses the threshold just before the kubelet's pass, which has to wait for cleave",
-		takes: "6 min", root: true, distro: "nspawn", peers: containerd("etcd"),
+		takes: "15 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		vars: []variable{
 			{"COUNT", "20", "how often the case fallocate runs in each variant"},
 			{"VARIANTS", "(cri|crio)-(single|dedicated)", "a pattern for its modes and layouts"},
@@ -362,13 +379,13 @@ func suites() []row {
 		}},
 	}, {
 		name: "test-cluster-random", about: "Random workloads in a cluster by kubeadm, with cleave and without: none ends worse with cleave twice",
-		takes: "45 min", root: true, distro: "nspawn", peers: containerd("etcd"),
+		takes: "50 min", root: true, distro: "nspawn", peers: containerd("etcd", "helm"),
 		vars: []variable{
 			{"SEED", "1", "the seed of the random scenarios"},
 			{"COUNT", "40", "how many of them there are"},
 			{"CASES", ".*", "a pattern for the scenarios to play, such as old-leak, random-7, random-.* or fixed"},
 			{"NOPROXY", "10", "how many random scenarios, from the first, also run with the chart and proxy=false"},
-			{"LANES", "6", "how many scenarios run at a time, each on three or four nodes"},
+			{"LANES", "3", "how many scenarios run at a time, each on three or four nodes"},
 			{"REPEAT", "cleave", "whose worse results are repeated: cleave, all (also the second plain node's), or none (the first fails)"},
 			{"WARMUP", "122", "for how many seconds a new cleave runs before its first scenario; it deletes no image in the first 120"},
 			{"EVIDENCE", "", "a pattern for scenarios that leave evidence whatever their result"},
@@ -505,6 +522,10 @@ func benchmarks() []row {
 		takes: "20 min", root: true, distro: "gdu", needs: "quiet", build: true, peers: containerd(),
 		vars:  []variable{program, {"FILESYSTEMS", "ext4,xfs", "those of the nodes"}, {"SCALE", "1", "multiplies the inodes"}},
 		steps: []step{command(bench + "-only ${FILESYSTEMS} -scale ${SCALE} first-answer")},
+	}, {
+		name: "bench-journal", about: "What 1 GiB of the kubelet's journal adds to the time and the memory of the verdict",
+		takes: "6 min", root: true, distro: "nspawn", needs: "quiet", peers: containerd("etcd"),
+		steps: []step{benchTest{env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=7", packages: "./integration/cluster", flags: "-timeout 30m -run ^TestBenchJournal$"}},
 	}, {
 		name: "bench-walk", about: "What measuring 200 000 files costs, beside containerd's walk",
 		takes: "minutes", root: true,

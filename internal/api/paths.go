@@ -21,6 +21,9 @@ const (
 	// PressurePath (GET) reads the node's condition, and answers with a Pressure, or null without an API server. The
 	// status has the result for some seconds.
 	PressurePath = "/v1/pressure"
+	// FailuresPath (GET) looks for pods that fail for lack of space, and at the kernel's limits. The status has these
+	// Failures for some seconds.
+	FailuresPath = "/v1/failures"
 	// HoldersPath (GET) answers with every node.Holder; a status has only the largest.
 	HoldersPath = "/v1/holders"
 	// FoldersPath (POST) takes a FoldersRequest, and answers with a du.Report.
@@ -29,6 +32,8 @@ const (
 	DuPath = "/v1/du"
 	// PastPath (GET) answers with a Past.
 	PastPath = "/v1/past"
+	// EvictionsPath (POST) takes an EvictionsRequest, and answers with episode.Facts.
+	EvictionsPath = "/v1/evictions"
 	// ExplainPath (POST) takes an ExplainRequest, and answers with an Explained.
 	ExplainPath = "/v1/explain"
 	// SurveyPath (GET) surveys the garbage, and answers with a fix.Prunable, or null if that takes long. The
@@ -46,6 +51,8 @@ const (
 	PausePath = "/v1/pause"
 	// RequestsPath (GET) answers with Requests.
 	RequestsPath = "/v1/requests"
+	// PeaksPath (GET) answers with a sizing.NodeUsage.
+	PeaksPath = "/v1/peaks"
 	// HandoverPath (POST) starts a successor, and answers with a [Handover].
 	HandoverPath = "/v1/handover"
 	// MetricsPath (GET) answers in Prometheus' text format.

@@ -48,6 +48,8 @@ type Disk struct {
 	Assumed bool   `json:"assumed,omitempty"`
 	// Watched says that a kubelet measures it.
 	Watched bool `json:"watched,omitempty"`
+	// PullFails says that an image does not fit on it.
+	PullFails bool `json:"pullFails,omitempty"`
 	// PerSecond is how fast it fills; 0 if it does not, or that is not known.
 	PerSecond float64 `json:"perSecond,omitempty"`
 	// Forecast is when it will be short; nil if that is not in sight, or if it is short.
@@ -67,6 +69,7 @@ func Of(facts Facts) (out Disks) {
 	for _, f := range facts.Filesystems {
 		f.Holders = slices.DeleteFunc(slices.Clone(f.Holders), func(h Holder) bool { return h.Writer == Cleave })
 		both := Disks{f.Disk(facts.Kubelet, false), f.Disk(facts.Kubelet, true)}
+		both[0].PullFails = facts.PullFails && slices.Contains(f.Roles, imageFS)
 		trend := f.trend(facts.History, history.AmountOf(both[0].Line, both[1].Line))
 		for _, d := range both {
 			if d.Capacity == 0 {
@@ -171,11 +174,11 @@ func (all Disks) Get(device string, inodes bool) Disk {
 }
 
 // Notable are those that a person should look at: first the short ones, then once each other filesystem that is nearly full,
-// under pressure, or minutes from its line.
+// under pressure, too small for a pull, or minutes from its line.
 func (all Disks) Notable() Disks {
 	out := all.Short()
 	for _, d := range all[len(out):] {
-		if (d.NearlyFull() || d.State == Pressure || d.Imminent()) && len(out.On(d.Device)) == 0 {
+		if (d.NearlyFull() || d.State == Pressure || d.Imminent() || d.PullFails) && len(out.On(d.Device)) == 0 {
 			out = append(out, d)
 		}
 	}

@@ -49,6 +49,8 @@ type Victim struct {
 	Due bool `json:"due,omitempty"`
 	// WithPressure says that the kubelet has to see the shortage first.
 	WithPressure bool `json:"withPressure,omitempty"`
+	// Deferred says that the shortage is given some time to end by itself.
+	Deferred bool `json:"deferred,omitempty"`
 }
 
 // Inodes says that the amounts are inodes.

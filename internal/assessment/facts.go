@@ -14,6 +14,8 @@ type Facts struct {
 	History     history.Trend
 	// DiskPressure says that the node is known to have that condition.
 	DiskPressure bool
+	// PullFails says that a pod waits for an image whose pull has run out of space.
+	PullFails bool
 	// Decisions are the controller's, where one runs.
 	Decisions []Decision
 }

@@ -40,7 +40,7 @@ func (s *Spare) Steps(f fsstats.Filesystem, top string) (steps []fix.Step) {
 		steps = append(steps, grow)
 	}
 	if len(steps) == 0 || s.ElsewhereBytes > 0 {
-		text := "shows the partitions: ask the node's administrator to use the unallocated space"
+		text := "shows the partitions: make one in the unallocated space, and move data there"
 		if strings.HasPrefix(s.Device, "/dev/mapper/") {
 			text = "shows the volumes: if `vgs` reports free space, `lvextend -r` grows this one"
 		}
@@ -55,6 +55,6 @@ func (h Hidden) Step(device string) fix.Step {
 	script := "mount --bind -o ro " + shell.Quote(h.Parent) + " /mnt && du -xh -d 2 " + shell.Quote(folder)
 	return fix.Step{
 		Device: device, Bytes: h.Bytes, Inodes: h.Inodes, Risk: fix.Ask, Command: "unshare -m sh -c " + shell.Quote(script),
-		Text: "shows the hidden data, and changes nothing: ask the node's administrator whether it is a spare copy",
+		Text: "shows the hidden data, and changes nothing: if it is a spare copy, mount without `-o ro` and delete it",
 	}
 }

@@ -108,6 +108,7 @@ func Examine(ctx context.Context, cfg config.Config, fixedRuntime bool) ([]docto
 		e.results = append(e.results, r)
 	}
 	e.run(ctx, "", doctor.Check{Name: "host files", Run: func(ctx context.Context) doctor.Result { return checkHostFiles(ctx, cfg, locate) }})
+	e.run(ctx, "", doctor.Check{Name: "kernel limits", Run: checkKernelLimits})
 	if cfg.Kube.Taint && cfg.Kube.TaintStyle == "" {
 		e.run(ctx, "", doctor.Check{Name: "taint", Run: func(context.Context) doctor.Result {
 			return doctor.Warned("it keeps DaemonSets away, and the Cluster Autoscaler may copy it and then add no node", "set kube.taintStyle to soft or autoscaler")

@@ -3,6 +3,7 @@ package checks
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/doctor"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/enospc"
 	"github.com/cleave-cri/cleave/internal/install"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/view"
@@ -30,7 +32,11 @@ func checkDisks(ctx context.Context, cfg config.Config, locate locateFunc, k *ku
 	if s.Kubelet == nil || k != nil && k.PID != s.Kubelet.PID {
 		s = s.WithKubelet(node.KubeletOn(k, fsstats.Layout{Places: s.Roles}), time.Now())
 	}
+	s.FailingPods, err = failingPods(ctx, cfg, k)
 	r := judgeDisks(s, time.Now())
+	if err != nil && r.Level == doctor.Pass {
+		r.Reason += "; whether pods fail for lack of space is unknown: the API server has not listed them"
+	}
 	// A kubelet's default thresholds are a guess without a kubelet, and alone only a reason to warn.
 	if s.Kubelet.PID == 0 && r.Level == doctor.Fail && len(s.WithKubelet(node.Kubelet{}, time.Now()).Short) == 0 && s.RecentFailure(time.Now()) == nil {
 		r.Level = doctor.Warn
@@ -61,6 +67,9 @@ func judgeDisks(s view.Status, now time.Time) doctor.Result {
 	if f := s.RecentFailure(now); f != nil {
 		full = append(full, "a call has failed for lack of space: "+view.FailureText(*f, now))
 	}
+	if slices.ContainsFunc(s.FailingPods, enospc.Failure.Proven) {
+		full = append(full, s.PodLines(now)...)
+	}
 	if len(full) > 0 {
 		return doctor.Failed(strings.Join(full, "; "), "`cleave status` says what fills it")
 	}
@@ -73,7 +82,7 @@ func judgeDisks(s view.Status, now time.Time) doctor.Result {
 			warnings = append(warnings, f.Mountpoint+" does not answer")
 		}
 	}
-	warnings = append(warnings, s.VolumeWarnings()...)
+	warnings = slices.Concat(warnings, s.VolumeWarnings(), s.PodLines(now))
 	for _, r := range s.RefusedPulls() {
 		warnings = append(warnings, r.String())
 	}

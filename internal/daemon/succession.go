@@ -119,10 +119,13 @@ func (p *process) handOver(ctx context.Context) (*handover.Successor, error) {
 		if err := p.observer.Save(ctx); err != nil {
 			p.log.Warn("saving the state for the new process failed, it knows less of the host's writers", zap.Error(err))
 		}
+		if err := p.inspector.Peaks.Save(ctx); err != nil {
+			p.log.Warn("saving the state for the new process failed, it knows less of workloads", zap.Error(err))
+		}
 	}
 	if p.reclaim != nil {
 		if err := p.reclaim.Files().Save(ctx); err != nil {
-			p.log.Warn("saving the state for the new process failed, it knows less of images and workloads", zap.Error(err))
+			p.log.Warn("saving the state for the new process failed, it knows less of images", zap.Error(err))
 		}
 	}
 	var files []handover.File

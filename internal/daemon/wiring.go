@@ -18,6 +18,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/internal/node/needpull"
+	"github.com/cleave-cri/cleave/internal/node/peaks"
 	"github.com/cleave-cri/cleave/internal/nospace"
 	"github.com/cleave-cri/cleave/internal/reclaiming"
 	"github.com/cleave-cri/cleave/internal/snapshotter"
@@ -106,9 +107,12 @@ func (p *process) openInspector(store *snapshot.Cache) {
 	loops, onDisks := p.inspector.Loops()
 	p.loops = append(p.loops, loops...)
 	p.diskLoops = append(append(p.diskLoops, p.observer.Run), onDisks...)
+	stateDir := ""
 	if p.lock != nil {
-		p.diskLoops = append(p.diskLoops, p.inspector.KeepHistory)
+		stateDir, p.diskLoops = p.cfg.StateDir, append(p.diskLoops, p.inspector.KeepHistory)
 	}
+	p.inspector.Peaks = peaks.NewWatcher(p.node, stateDir, p.log.Named("peaks"))
+	p.diskLoops = append(p.diskLoops, p.inspector.Peaks.Run)
 }
 
 // openReclaim creates reclaim and eviction, which the inspector shows.

@@ -1,4 +1,4 @@
-// Package diskpressure tells whether the kubelet is freeing space for an eviction threshold.
+// Package diskpressure tells whether the kubelet is freeing space for an eviction threshold, and reports DiskPressure in its place.
 package diskpressure
 
 import (
@@ -7,7 +7,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/kube"
@@ -76,6 +75,10 @@ func Since(ctx context.Context, client *kube.Client) (*time.Time, error) {
 	if err != nil {
 		return nil, err
 	}
+	return sinceOf(object)
+}
+
+func sinceOf(object *corev1.Node) (*time.Time, error) {
 	for _, c := range object.Status.Conditions {
 		switch {
 		case c.Type != corev1.NodeDiskPressure:
@@ -86,16 +89,4 @@ func Since(ctx context.Context, client *kube.Client) (*time.Time, error) {
 		}
 	}
 	return nil, ErrUnset
-}
-
-// Publish sets the condition for a kubelet that has just noticed pressure, unless the node has it. The kubelet rejects pods
-// at once, but tells the scheduler only with its next status, which then confirms or corrects this.
-func Publish(ctx context.Context, client *kube.Client) error {
-	if since, err := Since(ctx, client); err != nil || since != nil {
-		return err
-	}
-	return client.PatchCondition(ctx, corev1.NodeCondition{
-		Type: corev1.NodeDiskPressure, Status: corev1.ConditionTrue, LastHeartbeatTime: metav1.Now(), LastTransitionTime: metav1.Now(),
-		Reason: "KubeletHasDiskPressure", Message: "kubelet has disk pressure; first reported by cleave",
-	})
 }

@@ -30,9 +30,6 @@ type Admission struct {
 	cfg  config.Config
 	loop *Loop
 	pods *PodEvictor
-	// started is when this process started.
-	started time.Time
-	refused refusedPods
 	// waiting has the pods whose last sandbox or container was refused, each as a key of type refusal.
 	waiting sync.Map
 	// held is told when a pod begins to wait. It must not block.
@@ -44,15 +41,15 @@ type Admission struct {
 }
 
 // NewAdmission returns an Admission that goes by the decisions of a loop.
-func NewAdmission(cfg config.Config, loop *Loop, pods *PodEvictor, started time.Time, held func(pod admission.Pod, why string)) *Admission {
-	return &Admission{cfg: cfg, loop: loop, pods: pods, started: started, refused: newRefusedPods(), held: held, where: "on the node"}
+func NewAdmission(cfg config.Config, loop *Loop, pods *PodEvictor, held func(pod admission.Pod, why string)) *Admission {
+	return &Admission{cfg: cfg, loop: loop, pods: pods, held: held, where: "on the node"}
 }
 
 // Configure has the proxy hold the calls that start pods and containers.
 func (a *Admission) Configure(c *proxy.Config) {
 	var holds []map[string]admission.Hold
 	if evictsByAPI(a.cfg) {
-		holds = append(holds, admission.Pods(a.noting(true, a.refusesPod)), admission.Containers(a.pods.runtime.refusesRestart))
+		holds = append(holds, admission.Pods(a.noting(true, a.refusesPod)), admission.Pods(a.sendsBack), admission.Containers(a.pods.runtime.refusesRestart))
 	}
 	if a.cfg.Kube.Admission && a.cfg.Mode == config.ModeCRI {
 		holds = append(holds, admission.Containers(a.noting(false, a.refusesContainer)))
@@ -75,8 +72,8 @@ func (a *Admission) ByContainers() func(context.Context, admission.Pod) string {
 	refusesPod, refusesContainer := a.noting(true, a.refusesPod), a.noting(false, a.refusesContainer)
 	return func(ctx context.Context, pod admission.Pod) string {
 		why := a.pods.runtime.refusesRestart(pod)
-		if why == "" && evicts && a.holdsAny() && a.pods.runtime.hasNone(ctx, pod.UID) {
-			why = refusesPod(pod)
+		if why == "" && evicts && (a.holdsAny() || a.pods.diverter.expects()) && a.pods.runtime.hasNone(ctx, pod.UID) {
+			why = cmp.Or(refusesPod(pod), a.sendsBack(pod))
 		}
 		if why == "" && guards {
 			why = refusesContainer(pod)
@@ -116,7 +113,7 @@ func (a *Admission) Holds() (out []assessment.Hold) {
 			if h.Why = noContainer(*p, pods(), r.pod, now); h.Why != "" {
 				h.Until = p.Hard()[0].HardUntil
 			}
-		} else if _, bar := barred(s.Config, s.Engine, pods(), r.pod, now); bar != nil && a.loop.MayAct() == nil {
+		} else if bar := barred(s.Config, s.Engine, pods(), r.pod, now); bar != nil && a.loop.MayAct() == nil {
 			h.Until, h.Why = bar.Until, a.holdReason(*bar)
 		}
 		if h.Why == "" {

@@ -53,17 +53,19 @@ type PodEvictor struct {
 	kubernetes Kubernetes
 	runtime    *podRuntime
 	messenger  Messenger
+	diverter   diverter
 	// Logs keeps the ends of their logs.
 	Logs *KeptLogs
 	log  *zap.Logger
 }
 
 // NewPodEvictor returns an evictor that stops and removes containers with c.
-func NewPodEvictor(cfg config.Config, n node.Live, c *reclaim.Containers, m Messenger, log *zap.Logger) *PodEvictor {
+func NewPodEvictor(cfg config.Config, n node.Live, c *reclaim.Containers, m Messenger, pressure Pressure, log *zap.Logger) *PodEvictor {
 	return &PodEvictor{
 		standalone: cfg.Reclaim.EvictBy == config.EvictStandalone, node: n, kubernetes: n, messenger: m, log: log,
-		runtime: &podRuntime{containers: c, killed: map[string]time.Time{}},
-		Logs:    &KeptLogs{on: cfg.Reclaim.KeepLogs, stateDir: cfg.StateDir, logDir: n.LogDir, log: log},
+		diverter: diverter{pressure: pressure, slipped: make(chan *kube.Pod, 1), expected: map[string]replacement{}},
+		runtime:  &podRuntime{containers: c, killed: map[string]time.Time{}},
+		Logs:     &KeptLogs{on: cfg.Reclaim.KeepLogs, stateDir: cfg.StateDir, logDir: n.LogDir, log: log},
 	}
 }
 
@@ -91,8 +93,11 @@ func (p *PodEvictor) Evict(ctx context.Context, e engine.Eviction, hard bool) (g
 		// It was ranked a moment ago.
 		return nil, fmt.Errorf("evict %s/%s: %w: the API server knows no pod with UID %s any more", e.Namespace, e.Name, control.ErrGone, e.UID)
 	}
-	// The logs of a pod that its budget keeps running would displace those of evicted pods.
-	if p.Logs.on && (hard && !e.LeavesData() || client.MayEvictPod(ctx, e.Namespace, e.Name, known.Pod.APIUID, 1) == nil) {
+	// A pod that its budget keeps running gets no replacement, and its logs would displace those of evicted pods.
+	if (p.Logs.on || e.Divert) && (hard && !e.LeavesData() || client.MayEvictPod(ctx, e.Namespace, e.Name, known.Pod.APIUID, 1) == nil) {
+		if e.Divert && !known.Pod.ToleratesDiskPressure {
+			defer p.diverter.divert(ctx, e, known.Pod, p.kubernetes.Pods())()
+		}
 		p.Logs.keep(ctx, e)
 	}
 	evictor := evict.New(client, evict.Options{

@@ -34,7 +34,7 @@ func standalonePods(t *testing.T) (*PodEvictor, *reclaimtest.Runtime, engine.Evi
 	logs := t.TempDir()
 	runtime := reclaimtest.NewRuntime()
 	runtime.RunContainer("u1", "app", runtime.Pull("app:1"))
-	p := NewPodEvictor(cfg, node.Live{}, &reclaim.Containers{Runtime: runtime.Containers}, silent{}, zap.NewNop())
+	p := NewPodEvictor(cfg, node.Live{}, &reclaim.Containers{Runtime: runtime.Containers}, silent{}, nil, zap.NewNop())
 	p.Logs.logDir = func() string { return logs }
 	sandboxes, err := runtime.Containers.ListPodSandbox(t.Context(), nil)
 	if err != nil {

@@ -6,63 +6,97 @@ import (
 	"testing/synctest"
 	"time"
 
-	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+	"github.com/google/go-cmp/cmp"
 
-	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/engine/control"
+	"github.com/cleave-cri/cleave/internal/evict/pullroom"
 	"github.com/cleave-cri/cleave/kube"
 )
 
-// oneCall waits from a time until the pull's data is discarded, and then ends with an answer.
-type oneCall struct {
-	comes, discarded time.Time
-	answer           control.Answer
+// fakePressure has the taint as soon as it is announced, unless it fails.
+type fakePressure struct {
+	fails     bool
+	meanwhile func()
+	// lasts is for how long the last announcement goes on after its end.
+	lasts time.Duration
 }
 
-func (c *oneCall) Wait() *control.Wait { return &control.Wait{} }
+func (p *fakePressure) Announce(context.Context, time.Duration) (bool, func(time.Duration)) {
+	p.meanwhile()
+	return !p.fails, func(after time.Duration) { p.lasts = after }
+}
 
-func (c *oneCall) Waiting() bool { return !time.Now().Before(c.comes) && c.discarded.IsZero() }
-
-func TestAPodIsMovedOnlyOnceTheNodeReportsPressure(t *testing.T) {
+// The pull of a pod, or of its replacement, is stopped every 10 s.
+func TestWhenAPodIsMoved(t *testing.T) {
 	t.Parallel()
-	const pass = 7 * time.Second
+	of := func(version, kind string) func(*kube.Pod, *fakePressure) {
+		return func(p *kube.Pod, _ *fakePressure) {
+			p.Controllers[0] = kube.Controller{APIVersion: version, Kind: kind}
+		}
+	}
 	for name, tc := range map[string]struct {
-		change func(*kube.Pod, *oneCall)
-		// kept is how long its data stays; 0 if no move is tried.
-		kept  time.Duration
-		moved bool
+		change func(*kube.Pod, *fakePressure)
+		stops  int
+		// want are the seconds at which it is sent back.
+		want []int
+		// lasts is the last pressure, in seconds.
+		lasts int
 	}{
-		"the pass goes on":      {func(*kube.Pod, *oneCall) {}, pass, true},
-		"it is dropped":         {func(_ *kube.Pod, c *oneCall) { c.answer = control.Relieved }, pass, false},
-		"none comes":            {func(_ *kube.Pod, c *oneCall) { c.comes = c.comes.Add(time.Hour) }, control.WaitLimit, false},
-		"its image stays":       {func(*kube.Pod, *oneCall) {}, pass, false},
-		"pinned":                {change: func(p *kube.Pod, _ *oneCall) { p.Pinned = true }},
-		"running":               {change: func(p *kube.Pod, _ *oneCall) { p.Phase = "Running" }},
-		"tolerates the taint":   {change: func(p *kube.Pod, _ *oneCall) { p.ToleratesDiskPressure = true }},
-		"an unknown controller": {change: func(p *kube.Pod, _ *oneCall) { p.Controllers[0].APIVersion = "example.org/v1" }},
+		"longer the second time": {of("apps/v1", "StatefulSet"), 2, []int{0, 10}, 20},
+		"at once":                {of("apps/v1", "StatefulSet"), 1, []int{0}, 10},
+		"less and less often":    {of("apps/v1", "ReplicaSet"), 70, []int{0, 10, 30, 70, 150, 310, 610}, 300},
+		"a Job's at its retry, and once in a period": {of("batch/v1", "Job"), 70, []int{10, 310, 610}, 300},
+		"in a pass":             {of("batch/v1", "Job"), 1, []int{0}, 300},
+		"no threshold":          {of("batch/v1", "Job"), 2, []int{10}, 20},
+		"an unknown controller": {of("example.org/v1", "Workflow"), 2, nil, 0},
+		"paused":                {of("apps/v1", "ReplicaSet"), 2, nil, 0},
+		"the taint comes at the second try": {func(pod *kube.Pod, p *fakePressure) {
+			of("batch/v1", "Job")(pod, p)
+			p.meanwhile = func() { p.fails = !p.fails }
+		}, 3, []int{20}, 300},
+		"its eviction fails":     {of("batch/v1", "Job"), 3, []int{10, 20}, 0},
+		"no taint":               {func(_ *kube.Pod, p *fakePressure) { p.fails = true }, 2, nil, 0},
+		"it tolerates the taint": {func(p *kube.Pod, _ *fakePressure) { p.ToleratesDiskPressure = true }, 2, nil, 0},
+		"pinned":                 {func(p *kube.Pod, _ *fakePressure) { p.Pinned = true }, 2, nil, 0},
+		"it starts meanwhile":    {func(pod *kube.Pod, p *fakePressure) { p.meanwhile = func() { pod.Phase = "Running" } }, 2, nil, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			began, moved := time.Now(), false
-			pod := &kube.Pod{UID: "1", Namespace: "shop", Name: "web", Phase: "Pending", Owner: "ReplicaSet shop/web", Controllers: []kube.Controller{{APIVersion: "apps/v1"}}}
-			call := &oneCall{comes: began.Add(pass), answer: control.Corrected}
-			tc.change(pod, call)
+			var got []int
+			began, pressure := time.Now(), &fakePressure{meanwhile: func() {}}
+			pod := &kube.Pod{UID: "1", Namespace: "shop", Name: "web", Phase: "Pending", Owner: "web", Controllers: []kube.Controller{{APIVersion: "apps/v1", Kind: "ReplicaSet"}}}
+			tc.change(pod, pressure)
 			m := &Mover{
-				calls: call, tried: map[string]time.Time{}, short: func() bool { return true }, pinned: func(string) bool { return pod.Pinned },
+				mayAct: func() error {
+					if name == "paused" {
+						return ErrNotActing
+					}
+					return nil
+				},
+				transition: func() time.Duration { return 5 * time.Minute },
+				pressure:   pressure, stopped: make(chan pullroom.Refusal, 1), pinned: func(string) bool { return pod.Pinned },
 				pods: func() kube.View {
-					return kube.Merge(kube.Snapshot{Source: "test", AsOf: began, Pods: []*kube.Pod{pod}})
+					return kube.Merge(kube.Snapshot{Source: "test", AsOf: time.Now(), Pods: []*kube.Pod{pod}})
 				},
-				awaitPressure: func(context.Context, time.Time) bool {
-					return call.answer == control.Corrected && !call.discarded.Before(call.comes)
+				sendBack: func(context.Context, *kube.Pod, string) bool {
+					if got = append(got, int(time.Since(began).Seconds())); name == "its eviction fails" {
+						return false
+					}
+					pod = new(*pod)
+					pod.UID += "0"
+					return true
 				},
-				sendBack: func(context.Context, newPod) { moved = true },
 			}
-			sandbox := &runtimeapi.PodSandboxConfig{Metadata: &runtimeapi.PodSandboxMetadata{Uid: "1", Namespace: "shop", Name: "web"}}
-			disk, kept := control.PullDisk{Signal: engine.ImageFSAvailable, Layout: engine.Single, Hard: 1}, time.Duration(0)
-			if m.CanMove(sandbox, disk) {
-				m.Move(t.Context(), sandbox, func() bool { call.discarded, kept = time.Now(), time.Since(began); return name != "its image stays" })
+			go m.Run(t.Context())
+			for range tc.stops {
+				synctest.Wait()
+				m.Move(pullroom.Refusal{Pod: "shop/web", UID: pod.UID, Need: 2, Room: 1, InPass: name == "in a pass", NoThreshold: name == "no threshold"})
+				<-time.After(10 * time.Second)
 			}
-			if again := m.CanMove(sandbox, disk); kept != tc.kept || moved != tc.moved || again {
-				t.Errorf("%s: its data stayed for %s; moved %t, tried again %t", name, kept, moved, again)
+			synctest.Wait()
+			if diff := cmp.Diff(tc.want, got); diff != "" {
+				t.Errorf("%s (-want +got):\n%s", name, diff)
+			}
+			if want := time.Duration(tc.lasts) * time.Second; pressure.lasts != want {
+				t.Errorf("%s: the pressure lasts %s, want %s", name, pressure.lasts, want)
 			}
 		})
 	}

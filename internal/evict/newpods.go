@@ -1,82 +1,19 @@
 package evict
 
 import (
-	"context"
 	"fmt"
-	"maps"
-	"slices"
-	"sync"
 	"time"
 
-	"go.uber.org/zap"
-
 	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/engine/control"
-	"github.com/cleave-cri/cleave/engine/record"
-	"github.com/cleave-cri/cleave/internal/diskpressure"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/cluster"
 	"github.com/cleave-cri/cleave/internal/page"
-	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy/admission"
 )
 
-const (
-	// watchLag is how long a new pod's sandbox waits for the pod to become known: the kubelet's
-	// watch may be ahead of ours.
-	watchLag = time.Second
-	// pressureEvery is how often the node's condition is read while a pod waits to be sent back.
-	pressureEvery = time.Second
-	// evictNewTimeout bounds one call to the API server.
-	evictNewTimeout = 10 * time.Second
-)
-
-// refusedPods sends back the pods that have come between an eviction and the DiskPressure that follows it. A moment
-// later the kubelet would have rejected them.
-type refusedPods struct {
-	mu sync.Mutex
-	// answered has, by owner, the time of the last eviction after which a new pod was sent back to
-	// the scheduler; guarded by mu.
-	answered map[string]time.Time
-	// due are the pods to evict.
-	due chan newPod
-}
-
-// newPod is a new pod that is to be evicted, and why.
-type newPod struct {
-	pod kube.Pod
-	why string
-	// until is the end of its hold.
-	until time.Time
-}
-
-func newRefusedPods() refusedPods {
-	return refusedPods{answered: map[string]time.Time{}, due: make(chan newPod, 16)}
-}
-
-// shouldReschedule says whether a refused pod is evicted, so that the scheduler may place its replacement
-// elsewhere: only if its owner counts no failure for that, and once for each eviction with pressure since this
-// process began.
-func (r *refusedPods) shouldReschedule(p *kube.Pod, gone []engine.Departure, began time.Time) bool {
-	if !p.ReplacedForFree() && !slices.ContainsFunc(p.Controllers, func(c kube.Controller) bool { return c.APIVersion == "apps/v1" }) {
-		return false
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	last := map[string]time.Time{}
-	for _, d := range gone {
-		if d.WithPressure && d.At.After(began) && d.At.After(last[d.Owner]) {
-			last[d.Owner] = d.At
-		}
-	}
-	maps.DeleteFunc(r.answered, func(owner string, _ time.Time) bool { return last[owner].IsZero() })
-	if !last[p.Owner].After(r.answered[p.Owner]) {
-		return false
-	}
-	r.answered[p.Owner] = last[p.Owner]
-	return true
-}
+// watchLag is how long a new pod's sandbox waits for the pod to become known: the kubelet's watch may be ahead of ours.
+const watchLag = time.Second
 
 // holdsAny says whether the new pods of some owner have to wait.
 func (a *Admission) holdsAny() bool {
@@ -91,18 +28,22 @@ func (a *Admission) refusesPod(pod admission.Pod) string {
 	}
 	view := viewWith(pod, a.pods.kubernetes.Pods)
 	s, now := a.loop.Status(), time.Now()
-	known, bar := barred(s.Config, s.Engine, view, pod, now)
+	bar := barred(s.Config, s.Engine, view, pod, now)
 	if bar == nil {
 		return ""
 	}
-	why := a.holdReason(*bar)
-	if a.refused.shouldReschedule(known, s.Engine.Gone, a.started) {
-		select {
-		case a.refused.due <- newPod{*known, "an earlier pod of " + bar.Owner + " was evicted from this node, which now reports DiskPressure", bar.Until}:
-		default: // it waits here
-		}
+	return a.holdReason(*bar)
+}
+
+// sendsBack says why a pod goes back to the scheduler instead of starting, "" if it does not.
+func (a *Admission) sendsBack(pod admission.Pod) string {
+	if !a.pods.diverter.expects() || a.loop.MayAct() != nil {
+		return ""
 	}
-	return why
+	if known := a.pods.diverter.catch(viewWith(pod, a.pods.kubernetes.Pods), pod); known != nil {
+		return slippedReason(known) + ", so this one goes back to the scheduler"
+	}
+	return ""
 }
 
 // holdReason says why a pod may not start, until when, and how to lift the hold.
@@ -131,66 +72,25 @@ func viewWith(pod admission.Pod, current func() kube.View) kube.View {
 	}
 }
 
-// barred finds the pod and the time before which it may not start; nil if it may, also if that is
+// barred finds the time before which a pod may not start; nil if it may, also if that is
 // uncertain.
-func barred(by engine.Config, state engine.State, view kube.View, pod admission.Pod, now time.Time) (*kube.Pod, *engine.Bar) {
+func barred(by engine.Config, state engine.State, view kube.View, pod admission.Pod, now time.Time) *engine.Bar {
+	known := pending(view, pod, now)
+	if known == nil {
+		return nil
+	}
+	return by.TurnedAway(state, known.Owner, now)
+}
+
+// pending returns a pod that may be kept from starting; nil if it may not, also if that is uncertain. A toleration does
+// not help, as with the kubelet (ADM-3).
+func pending(view kube.View, pod admission.Pod, now time.Time) *kube.Pod {
 	known, ok := view.Pod(pod.UID, pod.Namespace, pod.Name)
-	if !ok || known.Age(now) > cluster.PodsMaxAge || view.StaticName(pod.Namespace, pod.Name) || !mayWait(known.Pod) {
-		return nil, nil
+	if !ok || known.Age(now) > cluster.PodsMaxAge {
+		return nil
 	}
-	return known.Pod, by.TurnedAway(state, known.Pod.Owner, now)
-}
-
-// mayWait says whether a pod may be kept from starting. A toleration does not help, as with the
-// kubelet (ADM-3).
-func mayWait(p *kube.Pod) bool {
-	return p.Phase == "Pending" && !p.Terminating && p.Owner != "" && p.Protected() == "" && len(p.Faults) == 0
-}
-
-// Run evicts the refused pods that refusesPod has queued for rescheduling, until ctx ends.
-func (a *Admission) Run(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case n := <-a.refused.due:
-			if a.awaitPressure(ctx, n.until) {
-				a.evictNewPod(ctx, n)
-			}
-		}
+	if p := known.Pod; p.Phase == "Pending" && !p.Terminating && p.Owner != "" && p.Protected() == "" && len(p.Faults) == 0 {
+		return p
 	}
-}
-
-// awaitPressure says whether the API server shows DiskPressure for the node before some time.
-func (a *Admission) awaitPressure(ctx context.Context, until time.Time) bool {
-	ctx, cancel := context.WithDeadline(ctx, until)
-	defer cancel()
-	for ok := true; ok; ok = wait.For(ctx, pressureEvery, nil) {
-		if client := a.pods.kubernetes.Client(); client != nil {
-			if since, err := diskpressure.Since(ctx, client); err == nil && since != nil {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-func (a *Admission) evictNewPod(ctx context.Context, n newPod) {
-	client, pod := a.pods.kubernetes.Client(), n.pod
-	if client == nil || a.loop.MayAct() != nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, evictNewTimeout)
-	defer cancel()
-	gone := record.Departure{UID: pod.UID, Namespace: pod.Namespace, Name: pod.Name, Cause: engine.CameBack, Told: time.Now()}
-	if err := client.EvictPod(ctx, pod.Namespace, pod.Name, pod.APIUID, 1); err != nil {
-		gone.Error = err.Error()
-		a.pods.log.Warn("evicting a new pod before its start failed, it waits here", zap.String("pod", pod.String()), zap.Error(err))
-	} else {
-		a.pods.log.Info("new pod evicted before its start", zap.String("pod", pod.String()), zap.String("reason", n.why))
-		a.pods.messenger.TurnedAway(&pod, n.why)
-	}
-	r := a.loop.newRecord()
-	r.Departure = &gone
-	a.loop.Report(control.Report{Record: r, Acted: true, News: true})
+	return nil
 }

@@ -48,56 +48,13 @@ func TestWhoIsTurnedAway(t *testing.T) {
 			}
 			at := now.Add(tc.later)
 			view := kube.Merge(kube.Snapshot{Source: "test", AsOf: at.Add(-tc.seen), Pods: []*kube.Pod{&pod}})
-			if _, bar := barred(by, state, view, admission.Pod{UID: "1", Namespace: "shop", Name: "web-2"}, at); (bar != nil) != tc.want {
+			if bar := barred(by, state, view, admission.Pod{UID: "1", Namespace: "shop", Name: "web-2"}, at); (bar != nil) != tc.want {
 				t.Errorf("barred by %+v", bar)
 			}
-			if _, bar := barred(by, state, view, admission.Pod{UID: "9", Namespace: "shop", Name: "other"}, at); bar != nil {
+			if bar := barred(by, state, view, admission.Pod{UID: "9", Namespace: "shop", Name: "other"}, at); bar != nil {
 				t.Errorf("one that is not known is barred by %+v", bar)
 			}
 		})
-	}
-}
-
-// TestWhoIsSentBack: a refused pod is evicted only if that costs its owner nothing and the node reports
-// pressure, and only once for each eviction. All others wait.
-func TestWhoIsSentBack(t *testing.T) {
-	t.Parallel()
-	began := time.Now()
-	of := func(version, kind, name string) *kube.Pod {
-		return &kube.Pod{Owner: kind + " " + name, Controllers: []kube.Controller{{APIVersion: version, Kind: kind, Name: name}}}
-	}
-	web, pinned := of("apps/v1", "ReplicaSet", "web"), of("apps/v1", "ReplicaSet", "pinned")
-	pinned.Pinned = true
-	n := newRefusedPods()
-	var gone []engine.Departure
-	for _, step := range []struct {
-		name string
-		pod  *kube.Pod
-		// evicted is when another pod of its owner was evicted, since the start; 0 if none was.
-		evicted time.Duration
-		want    bool
-	}{
-		{"of a Job", of("batch/v1", "Job", "j"), time.Second, false},
-		{"of a StatefulSet", of("apps/v1", "StatefulSet", "s"), time.Second, true},
-		{"of a DaemonSet", of("apps/v1", "DaemonSet", "d"), time.Second, true},
-		{"of a custom controller", of("example.org/v1", "Workflow", "w"), time.Second, false},
-		{"bound to this node, which reports no pressure", pinned, time.Second, false},
-		{"an earlier process may have done it", of("apps/v1", "ReplicaSet", "old"), -time.Second, false},
-		{"of a ReplicaSet", web, time.Second, true},
-		{"its replacement has come back", web, 0, false},
-		{"of another ReplicaSet", of("apps/v1", "ReplicaSet", "db"), time.Second, true},
-		{"after the next eviction", web, time.Minute, true},
-		{"and only once", web, 0, false},
-	} {
-		if step.evicted != 0 {
-			gone = append(gone, engine.Departure{Owner: step.pod.Owner, At: began.Add(step.evicted), WithPressure: !step.pod.Pinned})
-		}
-		if got := n.shouldReschedule(step.pod, gone, began); got != step.want {
-			t.Errorf("%s: sent back: %t", step.name, got)
-		}
-	}
-	if n.shouldReschedule(web, nil, began) || len(n.answered) > 0 {
-		t.Errorf("owners without evictions are not forgotten: %v", n.answered)
 	}
 }
 
@@ -124,7 +81,7 @@ func TestANewPodIsAwaited(t *testing.T) {
 func TestAHoldIsReportedOnce(t *testing.T) {
 	t.Parallel()
 	var got []string
-	a := NewAdmission(config.Config{}, NewLoop(Parts{}), &PodEvictor{kubernetes: emptyCluster{}}, time.Now(), func(pod admission.Pod, why string) {
+	a := NewAdmission(config.Config{}, NewLoop(Parts{}), &PodEvictor{kubernetes: emptyCluster{}}, func(pod admission.Pod, why string) {
 		got = append(got, pod.Name+": "+why)
 	})
 	for _, why := range []string{"", "first", "retry", "", "second"} {

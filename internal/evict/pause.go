@@ -145,13 +145,14 @@ func (p *Pause) AwaitMarks(ctx context.Context, k *cluster.Kubernetes, started t
 	}
 }
 
-// FollowMarks pauses and resumes by the node's marks, until ctx ends.
-func (p *Pause) FollowMarks(ctx context.Context, client *kube.Client) {
+// FollowMarks pauses and resumes by the node's marks, until ctx ends. changed is called for each change of the node.
+func (p *Pause) FollowMarks(ctx context.Context, client *kube.Client, changed func()) {
 	logged := ""
 	client.WatchPause(ctx, func(mark string, err error) {
 		if err == nil {
 			logged = ""
 			p.Mark(mark)
+			changed()
 		} else if err.Error() != logged { // the last known marks hold
 			logged = err.Error()
 			p.log.Warn("reading the node's pause marks failed", zap.Error(err))

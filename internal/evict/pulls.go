@@ -33,15 +33,21 @@ import (
 // contentRootFor is how long the place of containerd's content store is not asked for again.
 const contentRootFor = time.Minute
 
+// mostReplans bounds the new plans in one deletion for a pull.
+const mostReplans = 3
+
 // Pulls connects a [pullroom.Guard] to the node, to containerd and to the proxy.
 type Pulls struct {
 	*pullroom.Guard
+
 	loop     *Loop
 	node     node.Live
 	pictures reclaim.Pictures
 	store    *snapshot.Store
 	registry *registry.Client
 	mover    *Mover
+	// kubeletWaits says whether a pass of the kubelet waits.
+	kubeletWaits func() bool
 	// namespace is the CRI's in containerd, snapshotter the one that pods get.
 	namespace, snapshotter string
 	contentRoot            atomic.Pointer[contentRoot]
@@ -58,22 +64,48 @@ type contentRoot struct {
 	discards bool
 }
 
+// PullParts are what [Pulls] work with.
+type PullParts struct {
+	Loop     *Loop
+	Node     node.Live
+	Pictures reclaim.Pictures
+	Runtime  *grpc.ClientConn
+	// Snapshotter is the one that pods get.
+	Snapshotter string
+	// Mover may be nil.
+	Mover *Mover
+	// KubeletWaits says whether a pass of the kubelet waits.
+	KubeletWaits func() bool
+	// Note is told of each cancellation, and of a pod's first refusal. It must not block.
+	Note func(pullroom.Refusal)
+}
+
 // NewPulls returns Pulls that delete with a loop, and tells the loop of them. They ask registries only
-// with images.roomBeforePull. mover may be nil, and refused is [pullroom.Parts.Refused].
-func NewPulls(cfg config.Config, loop *Loop, n node.Live, pictures reclaim.Pictures, runtime *grpc.ClientConn, snapshotter string, mover *Mover, refused func(pullroom.Refusal)) *Pulls {
-	namespace := cfg.Runtime.Namespace
-	p := &Pulls{loop: loop, mover: mover, node: n, pictures: pictures, store: snapshot.NewStore(runtime, namespace), namespace: namespace, snapshotter: snapshotter}
+// with images.roomBeforePull.
+func NewPulls(cfg config.Config, with PullParts) *Pulls {
+	namespace, loop := cfg.Runtime.Namespace, with.Loop
+	p := &Pulls{
+		loop: loop, node: with.Node, pictures: with.Pictures, store: snapshot.NewStore(with.Runtime, namespace),
+		kubeletWaits: with.KubeletWaits, namespace: namespace, snapshotter: with.Snapshotter,
+	}
 	parts := pullroom.Parts{
-		Acts:   p.acts,
-		Exempt: func(pod *runtimeapi.PodSandboxConfig) bool { return !cfg.Reclaim.StopPulls || exempt(n.Pods(), pod) },
-		Claim:  p.claim, Disks: p.disks, Estimator: p.estimator, Runtime: p.store, NewImages: p,
-		Reclaimable: p.reclaimable, Free: p.free, Refused: refused, Log: loop.Log,
+		Acts: p.acts,
+		Exempt: func(pod *runtimeapi.PodSandboxConfig) bool {
+			return !cfg.Reclaim.StopPulls || exempt(p.node.Pods(), pod)
+		},
+		Claim: p.claim, Disks: p.disks, Estimator: p.estimator, Runtime: p.store, NewImages: p,
+		Reclaimable: p.reclaimable, Free: p.free, Log: loop.Log,
+		Refused: func(r pullroom.Refusal, news bool) {
+			if p.mover.Move(r); news {
+				with.Note(r)
+			}
+		},
 	}
 	if cfg.Images.RoomBeforePull {
 		p.registry, parts.Layers = registry.New(), p.layers
 	}
-	if mover != nil {
-		parts.Mover = mover
+	if cfg.Reclaim.Evict {
+		p.mover = with.Mover
 	}
 	p.Guard = pullroom.New(parts)
 	loop.Fits = p.Fits
@@ -105,7 +137,7 @@ func exempt(pods kube.View, pod *runtimeapi.PodSandboxConfig) bool {
 
 // Relief is the loop's, which knows nothing of pulls that are being stopped. It does not block.
 func (p *Pulls) Relief() control.Relief {
-	r := p.mover.relief(p.loop.Relief())
+	r := p.loop.Relief()
 	if p.Relieving() {
 		return r.ByPulls()
 	}
@@ -124,7 +156,11 @@ func (p *Pulls) claim(ctx context.Context, pod *runtimeapi.PodSandboxConfig, on 
 		return c, cmp.Or(o.Err, errors.New(cmp.Or(o.Incomplete, "the pod is not ranked")))
 	}
 	own := o.Input.Pods[slices.IndexFunc(o.Input.Pods, func(p engine.Pod) bool { return p.UID == uid })]
-	if c = (pullroom.Claim{Priority: *cmp.Or(own.Priority, new(int32)), Held: held}); len(outranked) == 0 {
+	c = pullroom.Claim{Priority: *cmp.Or(own.Priority, new(int32)), Held: held}
+	if pod := p.mover.candidate(own); pod != nil {
+		c.Movable, c.InPass = pod.ReplacedForFree(), ofJob(pod)
+	}
+	if len(outranked) == 0 {
 		return c, nil
 	}
 	w, going := p.node.State().Workloads, map[string]bool{}
@@ -190,7 +226,7 @@ func (p *Pulls) disks(ctx context.Context) (out []control.PullDisk, _ error) {
 	seen := now.Observe()
 	disk := func(signal engine.Signal, f fsstats.Filesystem) control.PullDisk {
 		d := control.NewPullDisk(state.Kubelet.Thresholds, signal, detected.WithThirdDisk(), seen, p.node.Has(signal, fsstats.Logs))
-		d.DiscardsDownloads = p.contentRoot.Load().discards
+		d.DiscardsDownloads, d.KubeletWaits = p.contentRoot.Load().discards, p.kubeletWaits()
 		if d.Mountpoint = f.Mountpoint; !d.Inodes() {
 			d.Downloads, d.Reserved = f.Device == content.Device, clamp.Int64(f.FreeBytes)-clamp.Int64(f.AvailableBytes)
 		}
@@ -286,14 +322,18 @@ func heldBy(images []inventory.Image, containers map[string]bool, filesystem str
 
 // free is [pullroom.Parts.Free].
 func (p *Pulls) free(ctx context.Context, on control.PullDisk, needBytes int64, why string) (bytes, leftBytes int64, _ error) {
-	for _, t := range on.Targets() {
-		if t.NeedBytes = needBytes - bytes; t.NeedBytes <= 0 {
-			break
-		}
+	for targets, replans := on.Targets(), 0; len(targets) > 0 && bytes < needBytes; {
+		t := targets[0]
+		t.NeedBytes = needBytes - bytes
 		step, err := p.loop.ReclaimNow(ctx, t, why)
-		if left, ok := leftToKubelet(err); ok {
-			leftBytes = left
-		} else if err != nil && !errors.Is(err, ErrNotActing) { // a retry within seconds would not help
+		switch left, ok := leftToKubelet(err); {
+		case errors.Is(err, reclaim.ErrStalePlan) && replans < mostReplans: // the controller deletes the same garbage
+			replans++
+		case ok:
+			targets, leftBytes = targets[1:], left
+		case err == nil || errors.Is(err, ErrNotActing): // a retry within seconds would not help
+			targets = targets[1:]
+		default:
 			return bytes, 0, err
 		}
 		for _, i := range step.Items {

@@ -1,6 +1,7 @@
 package evict
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/garbage"
 	"github.com/cleave-cri/cleave/kube"
+	"github.com/cleave-cri/cleave/reclaim"
 	"github.com/cleave-cri/cleave/snapshot/inventory"
 )
 
@@ -65,3 +67,28 @@ func TestImagesLeftToTheKubeletAreRoomForAPull(t *testing.T) {
 		})
 	}
 }
+
+// The controller may have deleted an image just before. An error would let a pull go on that does not fit.
+func TestDeletingForAPullPlansAnew(t *testing.T) {
+	t.Parallel()
+	for stale, fails := range map[int]bool{mostReplans: false, mostReplans + 1: true} {
+		tries := 0
+		n := &loopNode{available: 50, images: gibs{"a": 1}, deleting: func(context.Context) error {
+			if tries++; tries <= stale {
+				return reclaim.ErrStalePlan
+			}
+			return nil
+		}}
+		n.play(t, func() {
+			p := &Pulls{loop: n.loop, pictures: forgetful{}}
+			freed, _, err := p.free(n.t.Context(), control.PullDisk{Signal: engine.ImageFSAvailable}, 1, "")
+			if (err != nil) != fails || (freed == 0) != fails {
+				t.Errorf("after %d outdated plans %d bytes are freed: %v", stale, freed, err)
+			}
+		})
+	}
+}
+
+type forgetful struct{ reclaim.Pictures }
+
+func (forgetful) Forget(context.Context) {}

@@ -17,7 +17,7 @@ func Features(cfg config.Config) []rights.Feature {
 		out = append(out, rights.Pause)
 	}
 	if evictsByAPI(cfg) {
-		out = append(out, rights.Soft, rights.Hard, rights.Status)
+		out = append(out, rights.Soft, rights.Hard, rights.Status, rights.Pressure)
 	}
 	if evictsByAPI(cfg) || cfg.Kube.Events {
 		out = append(out, rights.Events)

@@ -35,7 +35,11 @@ type Step struct {
 	// Text says what it does and what that costs, or whom to ask. It is safe to print. [Disk.Rank] puts the gain before it.
 	Text string `json:"text"`
 	Risk Risk   `json:"risk"`
+	// Lasting says that it makes no room now, but keeps the disk from filling again.
+	Lasting bool `json:"lasting,omitempty"`
 
+	// Roughly says that its gain is another tool's figure.
+	Roughly bool `json:"-"`
 	// Grows says that its gain is new space, not freed space.
 	Grows bool `json:"-"`
 	// shared is the part of its gain that a plain prune has too.

@@ -41,18 +41,28 @@ type Target struct {
 	Missing string
 	// Others are the steps that neither delete garbage nor concern a holder.
 	Others []Step
-	// Question says whom to ask about a holder.
+	// Lasting are those that keep it from filling again.
+	Lasting []Step
+	// Question says what to do about a holder.
 	Question func(Disk, node.Holder) Step
 }
 
-// Steps are the lines of FIX.
+// needy are the targets that get advice. DiskPressure outlasts a shortage and ends by itself, and a disk that fills may stop
+// with room to spare.
+func (n Node) needy() []Target {
+	return slices.DeleteFunc(slices.Clone(n.Targets), func(t Target) bool { return !t.Short() && !t.NearlyFull() && !t.PullFails })
+}
+
+// Steps are the lines of FIX that make room.
 func (n Node) Steps() (out []Step) {
-	// DiskPressure outlasts a shortage and ends by itself, and a disk that fills may stop with room to spare.
-	targets := slices.DeleteFunc(slices.Clone(n.Targets), func(t Target) bool { return !t.Short() && !t.NearlyFull() })
+	targets := n.needy()
 	for _, t := range targets {
 		d := Disk{Device: t.Device, Inodes: t.Inodes, Available: clamp.Int64(t.Available), Capacity: clamp.Int64(t.Capacity), Enough: t.Enough(), Short: t.Short()}
 		if !t.Inodes {
 			d.ReserveBytes, d.Enough = t.ReserveBytes, d.Enough+t.ReserveBytes
+		}
+		if t.PullFails && !t.Short() { // how much the image needs is not known
+			d.Enough = d.Capacity
 		}
 		if slices.ContainsFunc(targets, func(other Target) bool { return other.Device != t.Device }) {
 			d.Name = t.Name
@@ -64,10 +74,22 @@ func (n Node) Steps() (out []Step) {
 			}
 		}
 	}
-	if len(targets) == 0 || n.NoRuntime {
-		return out
+	if len(targets) > 0 && !n.NoRuntime {
+		out = n.withUnknown(out, targets)
 	}
-	return n.withUnknown(out, targets)
+	return out
+}
+
+// Lasting are its last lines.
+func (n Node) Lasting() (out []Step) {
+	for _, t := range n.needy() {
+		for _, step := range t.Lasting {
+			if !slices.ContainsFunc(out, func(other Step) bool { return other.Text == step.Text }) {
+				out = append(out, step)
+			}
+		}
+	}
+	return out
 }
 
 // candidates are all that could be done for a disk; [Disk.Rank] picks from them.

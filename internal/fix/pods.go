@@ -17,6 +17,8 @@ type PodSpec struct {
 	Owner string `json:"owner,omitempty"`
 	// Stays says why deleting it is no remedy; empty if it may be one.
 	Stays string `json:"stays,omitempty"`
+	// Critical says that the kubelet never evicts it.
+	Critical bool `json:"critical,omitempty"`
 	// EmptyDirs are the volumes that go with it.
 	EmptyDirs []string `json:"emptyDirs,omitempty"`
 }
@@ -29,15 +31,12 @@ func PodSpecs(holders []node.Holder, pods kube.View) map[string]PodSpec {
 		if !ok || len(found.Pod.Faults) > 0 {
 			continue
 		}
-		p, spec := found.Pod, PodSpec{Stays: found.Pod.Protected()}
+		p, spec := found.Pod, PodSpec{Owner: ownerOf(found.Pod), Stays: found.Pod.Protected(), Critical: found.Pod.Protected() != ""}
 		switch {
 		case p.Terminating:
 			spec.Stays = "it is being deleted already"
 		case p.Phase == "Succeeded" || p.Phase == "Failed":
 			spec.Stays = "it has finished"
-		}
-		for _, c := range p.Controllers {
-			spec.Owner = c.Kind + " " + p.Namespace + "/" + c.Name
 		}
 		for _, v := range p.Volumes {
 			if v.Kind == engine.EmptyDirDisk {
@@ -47,6 +46,14 @@ func PodSpecs(holders []node.Holder, pods kube.View) map[string]PodSpec {
 		out[h.UID] = spec
 	}
 	return out
+}
+
+// ownerOf is [PodSpec.Owner].
+func ownerOf(p *kube.Pod) (owner string) {
+	for _, c := range p.Controllers {
+		owner = c.Kind + " " + p.Namespace + "/" + c.Name
+	}
+	return owner
 }
 
 // deletions are the steps that delete a pod for a disk, by UID. There are none while a fact is missing that might spare it.

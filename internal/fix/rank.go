@@ -49,6 +49,8 @@ func (d Disk) withGains(steps []Step) []Step {
 	for i, s := range steps {
 		switch gain := d.Format(Amount{s.Bytes, s.Inodes}); {
 		case s.Risk == Ask:
+		case s.Roughly:
+			steps[i].Text = "frees about " + gain + ": " + s.Text
 		case s.Grows:
 			steps[i].Text = "adds " + gain + ": " + s.Text
 		case d.ReserveBytes > s.Bytes/20:

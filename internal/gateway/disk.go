@@ -24,7 +24,7 @@ type Disk struct {
 	ShortInSeconds *float64 `json:"shortInSeconds,omitempty"`
 	Grower         string   `json:"grower,omitempty"`
 	// Stuck says that it does not answer. Failing says that calls to the runtime have just failed for
-	// lack of space or a pod's memory volume is full, and that this is the node's most urgent disk.
+	// lack of space, a pod waits for it, or a memory volume or a limit of the kernel is used up, and that this is the node's most urgent disk.
 	Stuck   bool `json:"stuck,omitempty"`
 	Failing bool `json:"failing,omitempty"`
 	// HeldPods is how many pods cleave keeps from starting on the node; only its most urgent disk has it.

@@ -24,7 +24,7 @@ const (
 	ReportsPort = "9754"
 )
 
-// The paths beside the page. All but the first three answer with the text of the command of that
+// The paths beside the page. All but the first four answer with the text of the command of that
 // name.
 const (
 	MetricsPath = "/metrics"
@@ -32,12 +32,16 @@ const (
 	DisksPath = "/disks"
 	// PodsPath answers with a list of podusage.Pod in JSON.
 	PodsPath = "/pods"
+	// PeaksPath answers with a sizing.NodeUsage in JSON.
+	PeaksPath = "/peaks"
 	// StatusPath takes the parameters all=1 and format=json.
 	StatusPath = "/status"
 	// DuPath takes the parameters namespace, pod, container, top, unit=inodes and format=json.
 	DuPath = "/du"
 	// ExplainPath takes the parameter pod, as namespace/name.
 	ExplainPath = "/explain"
+	// EvictionsPath takes the same, and answers with episode.Facts in JSON.
+	EvictionsPath = "/evictions"
 	// InstalledPath answers with nothing if cleave runs and all of its install is in effect.
 	InstalledPath = "/installed"
 	// ReadyPath answers with nothing.

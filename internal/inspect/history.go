@@ -11,6 +11,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/episode"
 	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/history/archive"
 	"github.com/cleave-cri/cleave/internal/node"
@@ -37,6 +38,8 @@ type historyKeeper struct {
 	early chan struct{}
 	// last is the newest deletion or eviction, also from before the start; nil if none is known.
 	last atomic.Pointer[view.LastAction]
+	// episode is the kubelet's last one, as a verdict has found it.
+	episode atomic.Pointer[view.LastAction]
 
 	// Only KeepHistory uses these.
 	writer              *archive.Writer
@@ -70,6 +73,11 @@ func (h *historyKeeper) remember(e explain.Event) {
 			return
 		}
 	}
+}
+
+// rememberEpisode keeps the last episode of some facts, which may reach less far back than earlier ones.
+func (h *historyKeeper) rememberEpisode(f episode.Facts) {
+	h.episode.Store(view.Later(h.episode.Load(), view.LastEpisode(f)))
 }
 
 func (h *historyKeeper) wake() {
@@ -114,15 +122,8 @@ func (in *Inspector) addHistory(ctx context.Context) (err error) {
 	if h.measured = state.Incomplete() == "" && len(state.Restoring) == 0 || time.Since(in.startedAt) > firstFigures; h.measured {
 		holders = state.Holders()
 	}
-	var samples []history.Sample
-	now, lines := time.Now(), in.lines(state)
-	for _, d := range state.Disks() {
-		if !d.Stuck {
-			s := d.Sample(holders, now)
-			s.Thresholds = lines.Thresholds(d.Device.String(), in.Reclaim != nil && in.cfg.Mode != config.ModeObserve)
-			samples = append(samples, s)
-		}
-	}
+	now := time.Now()
+	samples := in.samples(state, holders, now)
 	if !h.continued {
 		earlier, _ := archive.Read(in.cfg.StateDir, now.Add(-history.TrendPeriod), now) //nolint:errcheck // then forecasts begin now
 		in.observer.ContinueHistory(earlier.Samples)
@@ -144,6 +145,19 @@ func (in *Inspector) addHistory(ctx context.Context) (err error) {
 		h.runtimeStart = startOf(h.runtime)
 	}
 	return errors.Join(h.writer.Add(samples), h.writeEvents(in.starts(h.runtime)))
+}
+
+// samples are those of the disks that answer, with their thresholds.
+func (in *Inspector) samples(state *node.State, holders []node.Holder, now time.Time) (samples []history.Sample) {
+	lines := in.lines(state)
+	for _, d := range state.Disks() {
+		if !d.Stuck {
+			s := d.Sample(holders, now)
+			s.Thresholds = lines.Thresholds(d.Device.String(), in.Reclaim != nil && in.cfg.Mode != config.ModeObserve)
+			samples = append(samples, s)
+		}
+	}
+	return samples
 }
 
 // writeEvents writes these events and the queued ones.

@@ -9,18 +9,22 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/balance"
+	"github.com/cleave-cri/cleave/internal/enospc/logged"
 	"github.com/cleave-cri/cleave/internal/evict/decisions"
 	"github.com/cleave-cri/cleave/internal/evict/pins"
 	"github.com/cleave-cri/cleave/internal/garbage/plan"
 	"github.com/cleave-cri/cleave/internal/garbage/reclaimer"
 	"github.com/cleave-cri/cleave/internal/garbage/survey"
+	"github.com/cleave-cri/cleave/internal/kernellimits"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/logspeed"
+	"github.com/cleave-cri/cleave/internal/node/peaks"
 	"github.com/cleave-cri/cleave/internal/node/unpullable"
 	"github.com/cleave-cri/cleave/internal/podusage/meter"
 	"github.com/cleave-cri/cleave/internal/reclaiming"
@@ -52,14 +56,17 @@ type Options struct {
 
 	// workers is how many search a disk at once, for a command; 0 searches in the background.
 	workers int
+	// once is for a command that asks once.
+	once bool
 }
 
 // Inspector answers questions about the node, and keeps what a node state lacks for that: the history,
 // the largest folders and images, and the speed of logs.
 type Inspector struct {
-	// Reclaim and Pins are set before the inspector is used. They stay nil in a process that has none.
+	// Reclaim, Pins and Peaks are set before the inspector is used. They stay nil in a process that has none.
 	Reclaim *reclaiming.Service
 	Pins    *pins.Pins
+	Peaks   *peaks.Watcher
 	// ImagesUnwatched says in mode crio that the kubelet has only its own disk. ForCRIO does what that mode
 	// needs of reclaim, if Reclaim is nil. Both are nil in other modes.
 	ImagesUnwatched func() bool
@@ -75,6 +82,8 @@ type Inspector struct {
 	observer  *node.Observer
 	// dry plans where Reclaim is nil.
 	dry plan.Planner
+	// journalReaders bounds the processes that requests start.
+	journalReaders *semaphore.Weighted
 
 	// These remember what has happened.
 	history     *historyKeeper
@@ -87,6 +96,9 @@ type Inspector struct {
 	largest  *largest.Finder
 	balances balance.Cache
 	pressure pressureCache
+	around   *recent[view.Surroundings]
+	limits   *recent[[]kernellimits.Limit]
+	causes   *recent[logged.Causes]
 	volumes  node.VolumeChecker
 	prunable survey.Cache
 	// estimated is prunable for the metrics: it does not ask the registries.
@@ -106,8 +118,11 @@ func New(o Options) *Inspector {
 		largest: largest.New(n, cfg.Measure.MaxCorePercent, o.workers),
 		pods:    meter.New(n),
 	}
+	in.journalReaders = semaphore.NewWeighted(mostJournalReaders)
 	in.LastUsage = lastusage.New(n, in.largest)
 	in.Unpullable = unpullable.New(o.Runtime, cfg.Runtime.Namespace, func(name string) { in.Note(decisions.LostImage(time.Now(), name)) })
+	in.around = &recent[view.Surroundings]{read: in.readSurroundings, limit: adviceWait, log: o.Log, lasting: o.once}
+	in.openFailures(o.once)
 	in.openSurveys(o.Runtime)
 	return in
 }
@@ -118,6 +133,13 @@ func (in *Inspector) Loops() (loops, onDisks []func(context.Context)) {
 	logs := func(ctx context.Context) { in.logs.Run(ctx, in.node.State, in.observer.LogGrew) }
 	return []func(context.Context){in.watchShort, in.images.Run, in.Unpullable.Run, in.pods.Run},
 		[]func(context.Context){in.LastUsage.WatchKills, logs}
+}
+
+// survive is deferred in a goroutine that a request starts: its panic would take the proxy down.
+func (in *Inspector) survive(doing string) {
+	if fault := recover(); fault != nil {
+		in.log.Error("a request panicked", zap.String("doing", doing), zap.Any("panic", fault))
+	}
 }
 
 // rankAsKubelet ranks the pods of a node state as the kubelet does.

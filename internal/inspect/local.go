@@ -51,6 +51,8 @@ type local struct {
 	// stopped is why no pod could start when the command began; nil until that is known. Then asked is closed.
 	stopped atomic.Pointer[string]
 	asked   chan struct{}
+	// failuresRead is closed when the pods that fail were first looked for.
+	failuresRead chan struct{}
 	// searched is closed when the first verdict is complete; search begins the work for that.
 	searched chan struct{}
 	search   func()
@@ -73,8 +75,9 @@ func startLocal(ctx context.Context, found node.Found, o LookOptions) (*local, e
 		return nil, err
 	}
 	store := imagestore.NewCache(reader)
-	in := New(Options{Config: cfg, Node: once.Live(), Observer: once.Observer, Runtime: conn, Store: store, StartedAt: began, Log: zap.NewNop(), workers: node.Workers})
+	in := New(Options{Config: cfg, Node: once.Live(), Observer: once.Observer, Runtime: conn, Store: store, StartedAt: began, Log: zap.NewNop(), workers: node.Workers, once: !o.KeepCurrent})
 	l := &local{opt: o, in: in, once: once, conn: conn, store: store, onlyDisks: found.Scope == node.OnlyDisks, searched: make(chan struct{}), asked: make(chan struct{})}
+	l.failuresRead = make(chan struct{})
 	l.in.prunable.Plan = l.planPrune
 	l.in.pressure.lasting = !o.KeepCurrent
 	l.search = sync.OnceFunc(func() { // both end with ctx, unless they hang on a disk
@@ -115,13 +118,28 @@ func (l *local) routes() api.Routes {
 		"GET " + api.PastPath: api.Without(func(ctx context.Context) (any, error) {
 			ctx, cancel := context.WithTimeout(ctx, explainWait)
 			defer cancel()
-			return l.in.evictions(ctx), nil
+			return l.in.evictedEvents(ctx), nil
+		}),
+		"POST " + api.EvictionsPath: api.With(func(ctx context.Context, r view.EvictionsRequest) (any, error) {
+			if r.Last && !l.opt.KeepCurrent {
+				return nil, nil // the verdict looks for it beside its measurement
+			}
+			if r.Pod != "" {
+				l.await(ctx)
+			}
+			return l.in.evictions(ctx, r)
 		}),
 		"GET " + api.PressurePath: api.Without(func(ctx context.Context) (any, error) {
 			if l.opt.KeepCurrent {
 				return l.in.readPressure(ctx)
 			}
 			return l.in.pressure.current(), nil // the verdict reads it beside its measurement
+		}),
+		"GET " + api.FailuresPath: api.Without(func(ctx context.Context) (any, error) {
+			if l.opt.KeepCurrent && l.complete() {
+				return l.in.readFailures(ctx)
+			}
+			return l.in.failures(), nil // the first verdict looks for them
 		}),
 		"GET " + api.HoldersPath:  api.Without(func(ctx context.Context) (any, error) { l.measured(ctx); return l.in.holders(ctx) }),
 		"GET " + api.SurveyPath:   api.Without(l.in.surveyGarbage),
@@ -156,24 +174,40 @@ func (l *local) routes() api.Routes {
 func (l *local) findVerdict(ctx context.Context) {
 	l.in.node.WantPods(ctx, 0)
 	asked := make(chan struct{})
-	go func() { defer close(asked); l.askAPIServer(ctx) }() // ends with ctx
+	go func() { defer close(asked); _, _ = l.in.readPressure(ctx) }() //nolint:errcheck // it has none, and ends with ctx
+	awaitLastEpisode := l.beginLastEpisode(ctx)
 	l.beginSurvey(ctx)
+	go func() { // ends with ctx
+		defer close(l.failuresRead)
+		l.in.findFailures(ctx, podsWithin-time.Since(l.in.startedAt))
+	}()
 	l.once.MeasureOnce(ctx)
 	l.in.refreshBalances(ctx, l.once.State(), balance.Quick)
 	var images sync.WaitGroup
-	if s := l.in.assess(l.once.State()); len(s.Described()) > 0 || l.opt.KeepCurrent {
-		listing, cancel := context.WithTimeout(ctx, imagesWithin)
-		defer cancel()
-		if l.once.Silent() == nil && (l.opt.KeepCurrent || s.Names(node.HolderImages)) {
-			images.Go(func() { l.in.images.Update(listing) })
-			images.Go(func() { l.in.Unpullable.List(listing) })
+	listImages := sync.OnceFunc(func() {
+		for _, list := range []func(context.Context){l.in.images.Update, func(ctx context.Context) { l.in.Unpullable.List(ctx) }} {
+			images.Go(func() {
+				ctx, cancel := context.WithTimeout(ctx, imagesWithin)
+				defer cancel()
+				list(ctx)
+			})
+		}
+	})
+	search := func() {
+		if l.once.Silent() == nil && (l.opt.KeepCurrent || l.in.assess(l.once.State()).Names(node.HolderImages)) {
+			listImages()
 		}
 		l.searchLargest(ctx)
 	}
+	search()
 	l.once.Measure(ctx)
 	l.awaitAPIServer(ctx, asked)
-	l.searchLargest(ctx) // the condition and the second look may have changed the order
-	l.beginSurvey(ctx)   // the first one may be outdated by now
+	awaitLastEpisode()
+	wait.On(ctx, l.failuresRead)
+	l.in.causes.refresh(ctx) // the pods may have come late
+	search()                 // they, the condition and the second look may have changed the order
+	l.beginSurvey(ctx)       // the first one may be outdated by now
+	l.in.around.refresh(ctx)
 	l.in.prunable.Await(ctx)
 	images.Wait()
 	if ctx.Err() != nil {
@@ -185,7 +219,7 @@ func (l *local) findVerdict(ctx context.Context) {
 	}
 }
 
-// awaitAPIServer waits a moment for the pods and for askAPIServer. After a slow credential program their answers come close together.
+// awaitAPIServer waits a moment for the pods and for the node's condition. After a slow credential program their answers come close together.
 func (l *local) awaitAPIServer(ctx context.Context, asked <-chan struct{}) {
 	if l.in.node.Settings() != nil {
 		l.in.node.WantPods(ctx, max(podsWithin-time.Since(l.in.startedAt), time.Nanosecond))
@@ -193,12 +227,18 @@ func (l *local) awaitAPIServer(ctx context.Context, asked <-chan struct{}) {
 	wait.For(ctx, max(podsWithin-time.Since(l.in.startedAt), lookWait), asked)
 }
 
-// askAPIServer finds out what the disks no longer show once the kubelet has freed space: its condition, and its last eviction.
-// Without an answer the verdict says so.
-func (l *local) askAPIServer(ctx context.Context) {
-	_, _ = l.in.readPressure(ctx) //nolint:errcheck // it has none
-	for _, e := range l.in.evictions(ctx).Events {
-		l.in.history.remember(e)
+// beginLastEpisode looks for that beside the measurement. Its result waits for it a moment, and then has it make do.
+func (l *local) beginLastEpisode(ctx context.Context) (await func()) {
+	if l.onlyDisks {
+		return func() {}
+	}
+	looking, stop := context.WithCancel(ctx)
+	found := make(chan struct{})
+	go func() { defer close(found); l.in.findLastEpisode(looking) }()
+	return func() {
+		wait.For(ctx, view.LastWithin, found)
+		stop()
+		wait.For(ctx, view.LastWithin/4, found)
 	}
 }
 
@@ -231,7 +271,7 @@ func (l *local) await(ctx context.Context) {
 			if l.opt.Progress == nil {
 				continue
 			}
-			known := l.stopped.Load() != nil
+			known := l.stopped.Load() != nil && closed(l.failuresRead)
 			s := l.soFar(l.once.Now())
 			if !known && len(s.Short) == 0 { // it is too early to say that all is well
 				s.MeasuredAt = nil

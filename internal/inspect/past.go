@@ -10,7 +10,8 @@ import (
 
 	"github.com/cleave-cri/cleave/config/kubelet"
 	"github.com/cleave-cri/cleave/explain"
-	"github.com/cleave-cri/cleave/internal/node/kubeletapi"
+	"github.com/cleave-cri/cleave/internal/episode"
+	"github.com/cleave-cri/cleave/internal/episode/objects"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/kube"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
@@ -25,7 +26,7 @@ const evictedEvery, evictedRetry = 2 * time.Second, 10 * time.Second
 type evictedPods struct {
 	mu   sync.Mutex
 	next time.Time // guarded by mu
-	list []kube.Evicted
+	list []episode.Eviction
 	// noted are the UIDs in list that fresh has returned; guarded by mu.
 	noted map[string]bool
 }
@@ -44,17 +45,22 @@ func (p *evictedPods) fresh() (out []explain.Event) {
 	return out
 }
 
-func evictedEvent(e kube.Evicted) explain.Event {
-	return view.KubeletEviction(e.At, e.Namespace+"/"+e.Name, e.UID, e.Message)
+func evictedEvent(e episode.Eviction) explain.Event {
+	return view.KubeletEviction(e.At, e.Pod, e.UID, e.Message)
 }
 
-// ask asks the API server with the kubelet's identity.
-func (p *evictedPods) ask(ctx context.Context, kubeconfig string, s *kubelet.Settings) ([]kube.Evicted, error) {
-	client, err := kubeletapi.Connect(kubeconfig, s)
+// ask asks the API server.
+func (p *evictedPods) ask(ctx context.Context, connect func() (objects.Reader, error)) ([]episode.Eviction, error) {
+	r, err := connect()
 	if err != nil {
 		return nil, err
 	}
-	list, err := client.Evicted(ctx)
+	ctx, cancel := context.WithTimeout(ctx, objectsWithin)
+	defer cancel()
+	found, err := r.Pods(ctx)
+	list := slices.DeleteFunc(found.Evictions, func(e episode.Eviction) bool {
+		return e.By != view.ByKubelet || e.Rejected || !e.Rule.OfDisk() && !e.Rule.OfLimit()
+	})
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.next = time.Now().Add(evictedEvery); err != nil {
@@ -70,21 +76,21 @@ func (p *evictedPods) due(pods kube.View) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return time.Now().After(p.next) && slices.ContainsFunc(pods.All(), func(k kube.Known) bool {
-		return (k.Pod.Evicted || k.Pod.OverLimit) && !slices.ContainsFunc(p.list, func(e kube.Evicted) bool { return e.UID == k.Pod.APIUID })
+		return (k.Pod.Evicted || k.Pod.OverLimit) && !slices.ContainsFunc(p.list, func(e episode.Eviction) bool { return e.UID == k.Pod.APIUID })
 	})
 }
 
 // past answers what happened on the node apart from cleave's decisions: evictions by the kubelet,
 // and the last starts of cleave, the kubelet and containerd.
 func (in *Inspector) past(ctx context.Context) view.Past {
-	p := in.evictions(ctx)
+	p := in.evictedEvents(ctx)
 	p.Events = append(p.Events, in.starts(unixsock.Listener(ctx, in.cfg.Runtime.Endpoint.Path()))...)
 	return p
 }
 
-// evictions are the kubelet's.
-func (in *Inspector) evictions(ctx context.Context) (p view.Past) {
-	evicted, err := in.evicted.ask(ctx, in.cfg.Reclaim.Kubeconfig, in.node.Settings())
+// evictedEvents are the kubelet's evictions that the API server has.
+func (in *Inspector) evictedEvents(ctx context.Context) (p view.Past) {
+	evicted, err := in.evicted.ask(ctx, in.objects)
 	if err != nil {
 		p.Problem = "evictions by the kubelet are not known: " + err.Error()
 	}

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"go.uber.org/zap"
 	"golang.org/x/sync/singleflight"
 
 	"github.com/cleave-cri/cleave/internal/diskpressure"
@@ -49,11 +48,7 @@ func (in *Inspector) readPressure(ctx context.Context) (any, error) {
 	read := c.reading.DoChan("", func() (any, error) {
 		asking, cancel := context.WithTimeout(context.WithoutCancel(ctx), pressureLimit)
 		defer cancel()
-		defer func() {
-			if fault := recover(); fault != nil { // it would take the proxy down
-				in.log.Error("reading the node's condition panicked", zap.Any("panic", fault))
-			}
-		}()
+		defer in.survive("reading the node's condition")
 		c.last.Store(&pressureReading{in.askPressure(asking), time.Now()})
 		return nil, nil
 	})

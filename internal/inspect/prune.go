@@ -14,6 +14,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/garbage/prune"
 	"github.com/cleave-cri/cleave/internal/garbage/reclaimer"
+	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/reclaim"
 )
@@ -38,6 +39,9 @@ func OpenPruner(ctx context.Context, cfg config.Config, fixedRuntime bool) (prun
 	l, err := startLocal(ctx, found, LookOptions{})
 	if err != nil {
 		return prune.Pruner{}, err
+	}
+	if found.WidestScope(ctx, l.conn) == node.OnlyDisks {
+		return prune.Pruner{}, errors.New("this machine has no Kubernetes, and cleave deletes nothing of Docker's or other tools': `cleave` names their data, with their own commands")
 	}
 	l.in.node.WantPods(ctx, pruneWait)
 	go func() { // ends with ctx; the second looks need the watch, however long a person reads the plan

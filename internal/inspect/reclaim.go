@@ -46,16 +46,6 @@ func explainReclaim(s *reclaiming.Status, request view.ExplainRequest) (view.Exp
 	return e, err
 }
 
-// requests answers [api.RequestsPath].
-func (in *Inspector) requests(context.Context) (any, error) {
-	workloads, err := in.Reclaim.Peaks()
-	out := view.Requests{}
-	for _, w := range workloads {
-		out = append(out, view.Request{Workload: w, Suggestion: w.Suggest()})
-	}
-	return out, err
-}
-
 // forEvents is the present status without the controller's decisions, since its loop may be the caller.
 func (in *Inspector) forEvents() view.Status {
 	return view.StatusOf(in.node.State(), view.Beside{ImagesUnwatched: in.imagesUnwatched()}, time.Now())

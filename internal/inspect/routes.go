@@ -41,15 +41,18 @@ func (in *Inspector) Routes(describe func(context.Context, *view.Status, *node.S
 		"GET " + api.PodsPath:       api.Without(func(ctx context.Context) (any, error) { return in.pods.Pods(ctx), nil }),
 		"GET " + api.NearLimitsPath: api.Without(in.nearLimits),
 		"GET " + api.PressurePath:   api.Without(in.readPressure),
+		"GET " + api.FailuresPath:   api.Without(in.readFailures),
 		"GET " + api.HoldersPath:    api.Without(in.holders),
 		"POST " + api.BalancePath:   api.With(in.balance),
 		"POST " + api.FoldersPath:   api.With(in.largest.Folders),
+		"POST " + api.EvictionsPath: api.With(in.evictions),
 		"POST " + api.ExplainPath:   api.With(in.explain),
 		"POST " + api.DuPath:        api.With(du.NewFinder(in.node.State, in.observer.Processes, in.node.FilesystemOf).Find),
 		"GET " + api.SurveyPath:     api.Without(in.surveyGarbage),
 		"GET " + api.KeepPath:       api.Without(func(context.Context) (any, error) { return in.cfg.Images.Keep, nil }),
 		"GET " + api.PlanPath:       api.Without(in.plan),
 		"GET " + api.RequestsPath:   api.Without(in.requests),
+		"GET " + api.PeaksPath:      api.Without(in.peakUsage),
 		"POST " + api.CollectPath:   api.With(in.Reclaim.Collect),
 		"POST " + api.PrunedPath:    api.With(in.notePrune),
 		"POST " + api.PausePath:     api.With(cmp.Or(in.Reclaim, in.ForCRIO).Pause),
@@ -109,7 +112,7 @@ func (in *Inspector) holders(ctx context.Context) (any, error) {
 	all := in.node.State().Holders()
 	for i, h := range all {
 		if h.Name == node.HolderImages && h.UID == "" {
-			all[i].Largest = in.largestImages(in.images.Images(), h.Device, largest.OnPage)
+			all[i].Largest = in.largestImages(in.images.Images(), h.Device, largest.OnPage, frees)
 		}
 	}
 	return all, nil

@@ -71,7 +71,7 @@ func (in *Inspector) watchShort(ctx context.Context) {
 			in.node.WantPods(ctx, 0) // the watch outlasts the shortage, which ends before the pod has failed
 		}
 		if in.evicted.due(state.KubePods) {
-			_, _ = in.evicted.ask(ctx, in.cfg.Reclaim.Kubeconfig, in.node.Settings()) //nolint:errcheck // it is due again
+			_, _ = in.evicted.ask(ctx, in.objects) //nolint:errcheck // it is due again
 		}
 		for _, e := range in.evicted.fresh() {
 			in.history.note(e)

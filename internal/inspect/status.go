@@ -37,7 +37,7 @@ func (in *Inspector) status(ctx context.Context, state *node.State) view.Status 
 
 // beside are the facts that this process has beside its node states.
 func (in *Inspector) beside() view.Beside {
-	return view.Beside{Decisions: cmp.Or(in.Reclaim, in.ForCRIO).Decisions(), ImagesUnwatched: in.imagesUnwatched(), Pressure: in.pressure.current()}
+	return view.Beside{Decisions: cmp.Or(in.Reclaim, in.ForCRIO).Decisions(), ImagesUnwatched: in.imagesUnwatched(), Pressure: in.pressure.current(), Failures: in.failures()}
 }
 
 // assess is the part of a status that needs nothing but those and a node state.
@@ -57,7 +57,7 @@ func (in *Inspector) statusOf(state *node.State) view.Status {
 	s := in.assess(state)
 	s.Reclaim = in.reclaimStatus(in.Reclaim.Status())
 	in.withBalances(&s, state)
-	s.Last, s.Logs = in.history.last.Load(), logspeed.BoundOf(in.logs.Speeds(), state.Kubelet.Settings)
+	s.Last, s.Logs = view.Later(in.history.last.Load(), in.history.episode.Load()), logspeed.BoundOf(in.logs.Speeds(), state.Kubelet.Settings)
 	if names := in.Unpullable.Unused(state.Workloads); names != nil {
 		s.Unpullable = &view.Unpullable{Images: names}
 		if in.Pins != nil {
@@ -82,13 +82,14 @@ func (in *Inspector) statusOf(state *node.State) view.Status {
 				s.Holders[i].Largest, _ = in.largest.Of(h, short.Inodes)
 			case short.Inodes || !s.Names(h.Name):
 			case at >= len(s.Short):
-				s.Holders[i].Largest = in.largestImages(in.images.Recent(), h.Device, largest.Shown)
+				s.Holders[i].Largest = in.largestImages(in.images.Recent(), h.Device, largest.Shown, takes)
 			default:
-				s.Holders[i].Largest = in.largestImages(in.images.Images(), h.Device, largest.Shown)
+				s.Holders[i].Largest = in.largestImages(in.images.Images(), h.Device, largest.Shown, takes)
 			}
 		}
 	}
 	s.Groups = append(s.Groups, s.PullGroups()...)
+	s.Surroundings, s.HostPaths = in.around.current(), in.hostPaths(s, state.Host)
 	return s
 }
 
@@ -131,11 +132,15 @@ func ranked(status view.Status) (out []node.Holder) {
 	return out
 }
 
-// largestImages are the images with which most comes free on a filesystem.
-func (in *Inspector) largestImages(images []imagestore.Image, device string, most int) (out []node.KnownUsage) {
+// takes counts a layer for each image that has it, and frees for none. Only the latter add up to parts of a whole.
+func takes(i imagestore.Image) imagestore.Sum { return i.Nominal }
+func frees(i imagestore.Image) imagestore.Sum { return i.Exclusive }
+
+// largestImages are the images with the largest size on a filesystem.
+func (in *Inspector) largestImages(images []imagestore.Image, device string, most int, size func(imagestore.Image) imagestore.Sum) (out []node.KnownUsage) {
 	withoutUsers := map[string][]string{}
 	for _, image := range images {
-		for _, t := range image.Exclusive.Filesystems {
+		for _, t := range size(image).Filesystems {
 			if t.Filesystem != device || t.Bytes <= 0 || len(image.Names) == 0 {
 				continue
 			}

@@ -32,6 +32,7 @@ func (in *Inspector) openSurveys(conn *grpc.ClientConn) {
 // surveyGarbage answers [api.SurveyPath].
 func (in *Inspector) surveyGarbage(ctx context.Context) (any, error) {
 	in.prunable.Start(ctx)
+	in.around.refresh(ctx)
 	in.prunable.Await(ctx)
 	return in.prunable.Current(), nil
 }

@@ -1,4 +1,4 @@
-// Package known says what the data in a well-known folder is, whether it may go, and whom to ask. It goes by the path
+// Package known says what the data in a well-known folder is, whether it may go, and how to shrink it. It goes by names
 // alone, so it needs neither the data's service nor its pod. That is enough for advice, but no proof for a deletion.
 package known
 
@@ -17,12 +17,15 @@ type Data struct {
 	Root string `json:"root"`
 	// Keep says that it must not be deleted by hand.
 	Keep bool `json:"keep"`
-	// Ask says whom to ask, or how to make it smaller. It is a clause that can stand alone.
+	// Ask says how to make it smaller. It is a clause that can stand alone.
 	Ask string `json:"ask"`
 }
 
 // Mark says in a few words whether it may go.
 func (d Data) Mark() string {
+	if d == Outside() {
+		return "on its host"
+	}
 	if d.Keep {
 		return "do not delete"
 	}
@@ -32,8 +35,8 @@ func (d Data) Mark() string {
 const (
 	keep, mayGo = true, false
 
-	askAdmin   = "ask the cluster's administrator"
-	askStorage = "ask the storage administrator"
+	largerDisk = "the cluster needs it: enlarge the disk"
+	askStorage = "delete the volumes that `kubectl get pv` shows as Released, if their data is not needed"
 	askOwner   = "ask the owner of the claim; `kubectl get pv` says whether it is still bound"
 
 	// A volume is named after its folder.
@@ -49,25 +52,25 @@ var table = [...]struct {
 	keep          bool
 	ask           string
 }{
-	{"var/lib/longhorn longhorn*/replicas replicas/pvc-" + uid + "-????????", "Longhorn's data", keep, askStorage + "; `kubectl get orphans.longhorn.io -A` lists the replicas that no volume needs"},
+	{"var/lib/longhorn longhorn*/replicas replicas/pvc-" + uid + "-????????", "Longhorn's data", keep, "`kubectl get orphans.longhorn.io -A` lists the replicas that no volume needs"},
 	{"pvc-*_*_* *pvc-" + uid + " rancher/k3s/storage/* opt/local-path-provisioner/* openebs/local/* microk8s/common/default-storage/* hostpath-provisioner/*/*", volume, keep, askOwner},
 	{"var/openebs", "OpenEBS's data", keep, askStorage},
 	{"var/lib/rook var/lib/ceph", "Ceph's data", keep, askStorage},
 	{"var/lib/linstor var/lib/piraeus*", "LINSTOR's data", keep, askStorage},
-	{"rancher/*/server/db/snapshots rke/etcd-snapshots", "etcd's backups", keep, askAdmin + " how many are needed"},
-	{"var/lib/etcd server/db/etcd k0s/etcd etcd*/member member/snap member/wal", "etcd's data", keep, askAdmin + "; `etcdctl compact` and `etcdctl defrag` shrink it"},
-	{"rancher/*/agent/images var/lib/k0s/images", "air-gap images", keep, askAdmin + "; the node imports them when it starts"},
-	{"var/lib/containerd rancher/*/agent/containerd k0s/containerd", "containerd's data", keep, "`cleave prune` deletes what is unused"},
+	{"rancher/*/server/db/snapshots rke/etcd-snapshots", "etcd's backups", keep, "keep fewer, as with etcd-snapshot-retention, or move old ones off the node"},
+	{"var/lib/etcd server/db/etcd k0s/etcd etcd*/member member/snap member/wal", "etcd's data", keep, "`etcdctl compact` and `etcdctl defrag` shrink it"},
+	{"rancher/*/agent/images var/lib/k0s/images", "air-gap images", keep, "the node imports them when it starts: move those of earlier versions off the node"},
+	{"var/lib/containerd rancher/*/agent/containerd k0s/containerd", Containerd, keep, "`cleave prune` deletes what is unused"},
 	{"var/lib/kubelet k0s/kubelet", "the kubelet's data", keep, "it has the volumes of pods; `cleave orphans` lists what is left over"},
-	{"rancher/k3s", "k3s's data", keep, askAdmin},
-	{"rancher/rke2", "rke2's data", keep, askAdmin},
-	{"var/lib/k0s", "k0s's data", keep, askAdmin},
-	{"var/snap/microk8s", "MicroK8s's data", keep, askAdmin},
-	{"var/lib/docker", "Docker's data", keep, "`docker system df` says what Docker can free"},
-	{"var/lib/containers/storage", "Podman's or CRI-O's data", keep, "`podman system df` says what is unused"},
-	{"var/lib/buildkit", "BuildKit's cache", keep, "`buildctl prune` shrinks it"},
-	{"var/lib/postgresql var/lib/pgsql var/lib/mysql var/lib/mongo*", "database files", keep, "ask the database's administrator"},
-	{"log/audit log/kube*/audit log/kube-audit", "audit logs", keep, askAdmin + " how long they must be kept"},
+	{"rancher/k3s", "k3s's data", keep, largerDisk},
+	{"rancher/rke2", "rke2's data", keep, largerDisk},
+	{"var/lib/k0s", "k0s's data", keep, largerDisk},
+	{"var/snap/microk8s", "MicroK8s's data", keep, largerDisk},
+	{"var/lib/docker .local/share/docker", Docker, keep, "`docker system df` says what Docker can free"},
+	{"var/lib/containers/storage", Podman, keep, "`podman system df` says what is unused"},
+	{"var/lib/buildkit .local/share/buildkit", BuildKit, keep, "`buildctl prune` shrinks it"},
+	{"var/lib/postgresql var/lib/pgsql var/lib/mysql var/lib/mongo*", "database files", keep, "shrink them with the database's own commands"},
+	{"log/audit log/kube*/audit log/kube-audit", "audit logs", keep, "archive old ones elsewhere; --audit-log-maxbackup, or num_logs in auditd.conf, limits them"},
 	{"/var/lib/snapd", "snaps", keep, "`snap list --all` shows the disabled revisions, which `snap remove --revision` deletes"},
 	{"/var/log/journal", "the journal", mayGo, "`journalctl --vacuum-size` deletes old entries, and SystemMaxUse in journald.conf limits it"},
 	{"/var/lib/systemd/coredump /var/lib/apport/coredump /var/crash", "crash dumps", mayGo, "they are only needed to debug those crashes"},
@@ -93,10 +96,11 @@ func Lookup(file string) (_ Data, ok bool) {
 	return Data{}, false
 }
 
-// IsRoot says whether a folder is the root of known data.
-func IsRoot(folder string) bool {
-	d, ok := Lookup(folder)
-	return ok && d.Root == folder
+// SameAs says that two roots are parts of one thing, as Longhorn's replicas in one folder are. The same name alone does
+// not: one may be a backup, or another instance.
+func (d Data) SameAs(other Data) bool {
+	parent := path.Dir(d.Root)
+	return d.Name == other.Name && parent == path.Dir(other.Root) && (path.Base(parent) == "replicas" || path.Base(parent) == "member")
 }
 
 // find returns the index after the first names that match a pattern; 0 if none do.

@@ -30,7 +30,8 @@ func TestLookup(t *testing.T) {
 		t.Run(tc.root+tc.below, func(t *testing.T) {
 			t.Parallel()
 			d, ok := Lookup(tc.root + tc.below)
-			if ok != (tc.name != "") || d.Name != tc.name || d.Root != tc.root || d.Keep != tc.keep || ok != IsRoot(tc.root) {
+			_, isRoot := At(tc.root, t.TempDir())
+			if ok != (tc.name != "") || d.Name != tc.name || d.Root != tc.root || d.Keep != tc.keep || ok != isRoot {
 				t.Errorf("got %+v, want %+v", d, tc)
 			}
 		})

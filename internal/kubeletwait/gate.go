@@ -24,10 +24,13 @@ import (
 // How often a waiting call measures the filesystems, and memory and process IDs.
 const pollEvery, headroomEvery = 50 * time.Millisecond, 200 * time.Millisecond
 
+// completingLimit bounds the search for a pod that is completing.
+const completingLimit = 500 * time.Millisecond
+
 // longestSilence is more than the time between two calls of a kubelet that has evicted a pod (SYN-37).
 const longestSilence = 45 * time.Second
 
-// Parts are what a gate works with. Only Poll and Headroom may block for long.
+// Parts are what a gate works with. Only Poll, Headroom and Completing may block.
 type Parts struct {
 	// Kubelet returns the one that runs now, also if it has just restarted; nil if none is known.
 	Kubelet func() *kubelet.Settings
@@ -37,8 +40,12 @@ type Parts struct {
 	Poll func() (*engine.Summary, error)
 	// Headroom returns nil if memory and process IDs allow a wait, and else the reason.
 	Headroom func() error
+	// Completing is [control.Call.Completing].
+	Completing func(context.Context) bool
 	// Ended gets each call that has waited or was failed.
 	Ended func(Outcome)
+	// SeesLate, unless nil, is called when the kubelet gets to see a shortage, and may have seen it sooner without the gate.
+	SeesLate func()
 }
 
 // Gate decides about calls of ImageFsInfo. Its methods may be called from several goroutines.
@@ -55,8 +62,8 @@ type Gate struct {
 	wait   control.Wait
 	caller process
 	counts Counts
-	// askedAt is when a call was last answered.
-	askedAt time.Time
+	// askedAt is when a call was last answered, and delayedAt when one last waited or failed.
+	askedAt, delayedAt time.Time
 }
 
 type process struct {
@@ -69,7 +76,7 @@ func New(p Parts) *Gate {
 	g := &Gate{parts: p, counts: Counts{Results: map[string]int64{}}}
 	g.disks.read = p.Poll
 	g.headroom.read = func() (struct{}, error) { return struct{}{}, p.Headroom() }
-	for _, result := range []control.Answer{control.Relieved, control.Corrected, control.Reported, control.Unable, control.Urgent, control.TimedOut, Stopped, Cancelled} {
+	for _, result := range []control.Answer{control.Relieved, control.Deferred, control.Corrected, control.Reported, control.Unable, control.Urgent, control.TimedOut, Stopped, Cancelled} {
 		g.counts.Results[string(result)] = 0
 	}
 	return g
@@ -100,7 +107,11 @@ func (g *Gate) Counts() Counts {
 }
 
 // Waiting says whether a call waits now.
-func (g *Gate) Waiting() bool { return g.Counts().Waiting > 0 }
+func (g *Gate) Waiting() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.counts.Waiting > 0
+}
 
 // Wait is [control.Observed.Wait]. It may block for as long as a measurement does.
 func (g *Gate) Wait() *control.Wait {
@@ -146,22 +157,40 @@ func (g *Gate) hold(ctx context.Context) error {
 	}
 	c := &call{deadline: began.Add(limit), patience: min(hangsAfter, limit/4)}
 	c.Urgent = g.firstOf(process{k.PID, k.StartTicks})
-	answer := g.decide(c)
+	answer := g.decide(ctx, c)
+	defer func() { g.noteEnd(c, answer, k.EvictionPressureTransition.Value) }()
 	if answer == control.Waits {
 		g.reported.RLock()
 		defer g.reported.RUnlock()
 		answer = g.await(ctx, c)
-	} else if answer != control.Relieved {
+	} else if !answer.Fails() {
 		return nil
 	}
-	o := Outcome{At: time.Now(), Waited: time.Since(began), Result: answer, Scarce: c.scarce}
+	o := Outcome{At: time.Now(), Waited: time.Since(began), Result: answer, Scarce: c.scarce, Completing: c.Completing}
 	g.count(func(c *Counts) { c.Results[string(answer)]++; c.Seconds += o.Waited.Seconds() })
 	g.parts.Ended(o)
-	if answer == control.Relieved || answer == Stopped {
-		return status.Errorf(codes.Unavailable, "cleave: %s, so the disk figures that were read before this call are out of date. "+
-			"The runtime is not at fault, and the kubelet tries again by itself; see `cleave timeline`", o.reason())
+	if !answer.Fails() && answer != Stopped {
+		return ctx.Err()
 	}
-	return ctx.Err()
+	why := o.reason()
+	if answer != control.Deferred {
+		why += ", so the disk figures that were read before this call are out of date"
+	}
+	return status.Errorf(codes.Unavailable, "cleave: %s. The runtime is not at fault, and the kubelet tries again by itself; see `cleave timeline`", why)
+}
+
+// noteEnd calls [Parts.SeesLate] if that is due. For a shortage that it did not see, the kubelet would have reported
+// pressure for its transition period.
+func (g *Gate) noteEnd(c *call, answer control.Answer, transition time.Duration) {
+	g.mu.Lock()
+	if c.Waiting || answer.Fails() {
+		g.delayedAt = time.Now()
+	}
+	late := time.Since(g.delayedAt) < transition
+	g.mu.Unlock()
+	if passes := !answer.Fails() && answer != Stopped && answer != Cancelled; late && passes && g.parts.SeesLate != nil && g.parts.Relief().Short(c.Seen) {
+		g.parts.SeesLate()
+	}
 }
 
 // firstOf reports whether this is the first call that is seen from a kubelet. It may be the one
@@ -183,8 +212,8 @@ func (g *Gate) await(ctx context.Context, c *call) control.Answer {
 	defer g.count(func(c *Counts) { c.Waiting-- })
 	for c.Waiting = true; wait.For(ctx, pollEvery, nil); {
 		c.Urgent = time.Now().After(c.deadline)
-		switch answer := g.decide(c); {
-		case answer != control.Relieved && g.stopped.Load():
+		switch answer := g.decide(ctx, c); {
+		case !answer.Fails() && g.stopped.Load():
 			return Stopped
 		case answer == control.Urgent && c.scarce == nil:
 			return control.TimedOut
@@ -196,11 +225,16 @@ func (g *Gate) await(ctx context.Context, c *call) control.Answer {
 }
 
 // decide measures the node and answers a call. Memory and process IDs are read only for a call that
-// would otherwise wait or fail.
-func (g *Gate) decide(c *call) control.Answer {
-	c.Seen = nil
+// would otherwise wait or fail, and the runtime is asked only for one that would leave a shortage to the kubelet.
+func (g *Gate) decide(ctx context.Context, c *call) control.Answer {
+	c.Seen, c.Completing = nil, false
 	if s, err := g.disks.get(c.patience); err == nil {
 		c.Seen = s.Observe()
+	}
+	if g.completionMatters(c.Call) {
+		ctx, cancel := context.WithTimeout(ctx, min(completingLimit, c.patience))
+		defer cancel()
+		c.Completing = g.parts.Completing(ctx)
 	}
 	answer, final := g.ask(c.Call, time.Since(c.checkedAt) < headroomEvery)
 	if !final {
@@ -211,6 +245,17 @@ func (g *Gate) decide(c *call) control.Answer {
 	return answer
 }
 
+// completionMatters says that a call would leave a shortage to the kubelet, unless a pod is completing. The Wait stays as it is.
+func (g *Gate) completionMatters(c control.Call) bool {
+	relief := g.parts.Relief()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	_, without := g.wait.Ask(time.Now(), relief, c)
+	c.Completing = true
+	_, with := g.wait.Ask(time.Now(), relief, c)
+	return with == control.Deferred && (without == control.Unable || without == control.Reported)
+}
+
 // ask asks the Wait. Unless the headroom was checked, only an answer that lets the call pass is
 // final; any other leaves the Wait as it was.
 func (g *Gate) ask(c control.Call, checked bool) (_ control.Answer, final bool) {
@@ -218,7 +263,7 @@ func (g *Gate) ask(c control.Call, checked bool) (_ control.Answer, final bool) 
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	next, answer := g.wait.Ask(time.Now(), relief, c)
-	if final = checked || answer != control.Waits && answer != control.Relieved; final {
+	if final = checked || answer != control.Waits && !answer.Fails(); final {
 		g.wait, g.askedAt = next, time.Now()
 	}
 	return answer, final

@@ -185,3 +185,44 @@ func TestProbeSurvivesAPanic(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestPressureIsLateOnlyAfterAWait(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		play func(*rig)
+		want int32
+	}{
+		"the kubelet takes over after a wait": {func(r *rig) {
+			call := r.waits(r.t.Context())
+			r.scarce.Store(true)
+			r.ends(call, codes.OK, control.Urgent)
+		}, 1},
+		"without one": {func(r *rig) { r.scarce.Store(true); r.passes() }, 0},
+		"the shortage ends": {func(r *rig) {
+			call := r.waits(r.t.Context())
+			r.free()
+			r.ends(call, codes.Unavailable, control.Relieved)
+		}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			r := newRig(t)
+			r.fill()
+			if tc.play(r); r.late.Load() != tc.want {
+				t.Errorf("reported %d times, want %d", r.late.Load(), tc.want)
+			}
+		})
+	}
+}
+
+func TestAPassIsDroppedWhileAPodCompletes(t *testing.T) {
+	t.Parallel()
+	r := newRig(t)
+	r.completing.Store(true)
+	r.passes()
+	r.noGarbage.Store(true)
+	r.available.Store(8 << 30) // more than half of the threshold
+	r.ends(r.call(t.Context()), codes.Unavailable, control.Deferred)
+	r.completing.Store(false)
+	r.check(<-r.call(t.Context()))
+}

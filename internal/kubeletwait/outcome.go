@@ -29,6 +29,8 @@ type Outcome struct {
 	Result control.Answer
 	// Scarce is the reason for [control.Urgent].
 	Scarce error
+	// Completing is [control.Call.Completing].
+	Completing bool
 }
 
 // Event is the outcome for the timeline.
@@ -41,6 +43,11 @@ func (o Outcome) reason() string {
 	switch o.Result {
 	case control.Relieved:
 		return "the disk shortage has ended"
+	case control.Deferred:
+		if o.Completing {
+			return "a pod has just completed, and would be evicted before the kubelet notices that"
+		}
+		return "the disk shortage may yet end by itself, so no pod is evicted in this pass"
 	case control.Corrected:
 		return "the shortage has ended after cleave stepped in; the kubelet goes on, and reports DiskPressure"
 	case control.Reported:

@@ -40,11 +40,13 @@ type rig struct {
 	loop   *evict.Loop
 	client runtimeapi.ImageServiceClient
 
-	kubelet          atomic.Pointer[kubelet.Settings]
-	available        atomic.Uint64
-	scarce, deleting atomic.Bool
+	kubelet                                 atomic.Pointer[kubelet.Settings]
+	available                               atomic.Uint64
+	scarce, deleting, noGarbage, completing atomic.Bool
 	// polls and headrooms count the gate's measurements.
 	polls, headrooms atomic.Int32
+	// late counts the calls of SeesLate.
+	late atomic.Int32
 	// While statfs or observing is locked, the gate's or the loop's measurements hang.
 	statfs, observing sync.RWMutex
 	deleted           chan struct{}
@@ -56,7 +58,9 @@ func newRig(t *testing.T) *rig {
 	t.Helper()
 	r := &rig{t: t, deleted: make(chan struct{}), outcomes: make(chan Outcome, 100)}
 	r.available.Store(plenty)
-	r.kubelet.Store(&kubelet.Settings{PID: os.Getpid()})
+	settings := &kubelet.Settings{PID: os.Getpid()}
+	settings.EvictionPressureTransition.Value = 5 * time.Minute
+	r.kubelet.Store(settings)
 	dir, err := os.MkdirTemp("", "wait") // a socket's path has to be short
 	r.check(err)
 	t.Cleanup(func() { r.check(os.RemoveAll(dir)) })
@@ -64,7 +68,8 @@ func newRig(t *testing.T) *rig {
 	pause.Mark("")
 	r.loop = evict.NewLoop(evict.Parts{Node: r, Reclaimer: r, Memory: r, Pause: pause, Report: func(control.Report) {}, Log: zap.NewNop()})
 	r.gate = New(Parts{
-		Kubelet: r.kubelet.Load, Relief: r.loop.Relief, Ended: func(o Outcome) { r.outcomes <- o },
+		Kubelet: r.kubelet.Load, Relief: r.loop.Relief, Ended: func(o Outcome) { r.outcomes <- o }, SeesLate: func() { r.late.Add(1) },
+		Completing: func(context.Context) bool { return r.completing.Load() },
 		Poll: func() (*engine.Summary, error) {
 			r.polls.Add(1)
 			r.statfs.RLock()
@@ -201,7 +206,7 @@ func (r *rig) Observe() (o node.Observation) {
 }
 
 func (r *rig) Plan(_ context.Context, t control.Target) (record.Step, error) {
-	if t.Kind != engine.UnusedImages || t.Urgency == control.Routine || r.available.Load() == plenty {
+	if t.Kind != engine.UnusedImages || t.Urgency == control.Routine || r.available.Load() == plenty || r.noGarbage.Load() {
 		return record.Step{}, nil
 	}
 	return record.Step{Kind: t.Kind, Items: []record.Item{{ID: "image", ExpectedBytes: new(int64(plenty - little))}}}, nil

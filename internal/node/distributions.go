@@ -42,8 +42,8 @@ func Distributions() []Distribution {
 	}
 }
 
-// systemContainerd is the containerd of the system's packages.
-func systemContainerd() Distribution {
+// SystemContainerd is the containerd of the system's packages.
+func SystemContainerd() Distribution {
 	var file struct{ Root, State string }
 	if text, err := os.ReadFile("/etc/containerd/config.toml"); err == nil {
 		_ = toml.Unmarshal(text, &file) //nolint:errcheck // then the defaults are the best guess
@@ -68,7 +68,7 @@ type Found struct {
 // Find finds them. It looks for another socket than the configured one only if that is the default, and not fixed.
 // sockets are those that the kubelet may use besides the runtime's.
 func Find(ctx context.Context, cfg config.Config, fixed bool, sockets []string) (Found, error) {
-	f, known := Found{Config: cfg}, append(Distributions(), systemContainerd())
+	f, known := Found{Config: cfg}, append(Distributions(), SystemContainerd())
 	fixed = fixed || cfg.Runtime.Endpoint != config.Default().Runtime.Endpoint
 	choice := kubelet.Choice{Endpoints: sockets}
 	if fixed {

@@ -55,6 +55,9 @@ func (h Host) OnlyMounter(path string) (_ Owner, ok bool) {
 	return mounters[0].Pod, true
 }
 
+// NameOfProcess names the pod or the service that a process belongs to.
+func (s *State) NameOfProcess(pid int) string { return s.nameOf(writes.WriterOf(pid)) }
+
 // nameOf names a process by its pod if it has one.
 func (s *State) nameOf(w writes.Writer) string {
 	if pod := podsByID(&survey{workloads: s.Workloads})[w.Container]; pod != nil && w.Container != "" {

@@ -13,6 +13,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/internal/cristore"
+	"github.com/cleave-cri/cleave/kube"
 )
 
 // askTimeout bounds a single question to the runtime.
@@ -70,6 +71,7 @@ func (c containerd) workloads(ctx context.Context) (Workloads, error) {
 			ID: s.GetId(), Namespace: m.GetNamespace(), Name: m.GetName(), UID: m.GetUid(),
 			Ready: s.GetState() == runtimeapi.PodSandboxState_SANDBOX_READY, CreatedAt: time.Unix(0, s.GetCreatedAt()),
 			Static: Static(s.GetAnnotations()), FromAPI: s.GetAnnotations()[ConfigSource] == "api", Job: s.GetLabels()["batch.kubernetes.io/job-name"],
+			Workload: kube.WorkloadOf(m.GetNamespace(), m.GetName(), s.GetLabels(), time.Unix(0, s.GetCreatedAt())),
 		})
 	}
 	for _, c := range containers.GetContainers() {

@@ -23,6 +23,8 @@ type Sandbox struct {
 	FromAPI bool
 	// Job is the name of the pod's Job; empty without one.
 	Job string
+	// Workload is as kube.WorkloadOf names it.
+	Workload string
 }
 
 // Container is a container in the CRI's list.

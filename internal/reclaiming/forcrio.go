@@ -56,7 +56,7 @@ func (r *Service) runImagesOnly(ctx context.Context) error {
 	parts.Go(func() {
 		cluster.Run(ctx, func(ctx context.Context, client *kube.Client) {
 			if wait.On(ctx, needed) {
-				r.loop.Pause.FollowMarks(ctx, client)
+				r.loop.Pause.FollowMarks(ctx, client, r.announcer.NodeChanged)
 			}
 		})
 	})

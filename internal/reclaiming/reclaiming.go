@@ -19,6 +19,7 @@ import (
 	"github.com/cleave-cri/cleave/engine/control"
 	"github.com/cleave-cri/cleave/engine/record"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/internal/diskpressure"
 	"github.com/cleave-cri/cleave/internal/evict"
 	"github.com/cleave-cri/cleave/internal/evict/decisions"
 	"github.com/cleave-cri/cleave/internal/evict/pressure"
@@ -81,8 +82,8 @@ type Service struct {
 	pulls     *evict.Pulls
 	waits     *kubeletwait.Gate
 	messenger *messenger
-	// corrected wakes publishPressure.
-	corrected chan struct{}
+	mover     *evict.Mover
+	announcer *diskpressure.Announcer
 	// gate holds pods back without the proxy; else it is nil.
 	gate *nri.Gate
 	// shadow compares what the kubelet did with what cleave would have done. It is opened with the files, and only in mode observe.
@@ -100,7 +101,7 @@ func Open(o Options) *Service {
 
 func newService(o Options) *Service {
 	cfg, n, store, log := o.Config, o.Node, o.Store, o.Log
-	r := &Service{opt: o, locks: imagelock.New(), corrected: make(chan struct{})}
+	r := &Service{opt: o, locks: imagelock.New(), announcer: diskpressure.NewAnnouncer()}
 	r.reclaimer = reclaimer.New(cfg, n, o.Runtime, store, r.locks)
 	r.reclaimer.PlanOnly, r.reclaimer.KeepsLastInstance = cfg.Mode == config.ModeObserve, !cfg.Reclaim.Enabled
 	r.reclaimer.Images.Lost = func(name string, why error) { o.Note(decisions.LostImage(time.Now(), name+" ("+why.Error()+")")) }
@@ -109,7 +110,7 @@ func newService(o Options) *Service {
 	r.files = statedir.New(statedir.Options{
 		Config: cfg, Locked: o.StateLocked, Started: o.StartedAt, Node: n, Locks: r.locks, Images: r.reclaimer.Images, OpenMore: r.openFiles, Log: log,
 	})
-	r.pods = evict.NewPodEvictor(cfg, n, r.reclaimer.Containers, r.messenger, log)
+	r.pods = evict.NewPodEvictor(cfg, n, r.reclaimer.Containers, r.messenger, r.announcer, log)
 	r.loop = evict.NewLoop(evict.Parts{
 		Settings: control.Settings{
 			Decider: "cleave", DryRun: cfg.Mode == config.ModeObserve, Evict: cfg.Reclaim.Evict || cfg.CorrectsEvictions(),
@@ -126,14 +127,24 @@ func newService(o Options) *Service {
 	}
 	r.waits = kubeletwait.New(kubeletwait.Parts{
 		Kubelet: n.RunningKubelet, Relief: func() control.Relief { return r.pulls.Relief() }, Poll: n.Poll,
-		Headroom: r.headroom,
-		Ended:    r.waitEnded,
+		Headroom:   r.headroom,
+		Completing: func(ctx context.Context) bool { return r.evicts() && r.loop.MayAct() == nil && r.pods.Completing(ctx) },
+		Ended:      func(w kubeletwait.Outcome) { r.opt.Note(w.Event()) },
+		// The kubelet rejects pods at once, which costs Jobs their attempts, but tells the scheduler up to 10 s later.
+		SeesLate: func() {
+			if cfg.Reclaim.Evict && r.loop.MayAct() == nil {
+				r.announcer.Once()
+			}
+		},
 	})
-	r.admission = evict.NewAdmission(cfg, r.loop, r.pods, o.StartedAt, func(pod admission.Pod, why string) {
+	r.admission = evict.NewAdmission(cfg, r.loop, r.pods, func(pod admission.Pod, why string) {
 		r.opt.Note(evict.HoldEvent(time.Now(), pod.Namespace+"/"+pod.Name, pod.UID, why))
 	})
-	r.pulls = evict.NewPulls(cfg, r.loop, n, store, o.Runtime, reclaimer.Snapshotter(cfg), evict.NewMover(r.admission, r.waits),
-		func(p pullroom.Refusal) { r.opt.Note(p.Event()) })
+	r.mover = evict.NewMover(cfg, r.loop, r.pods)
+	r.pulls = evict.NewPulls(cfg, evict.PullParts{
+		Loop: r.loop, Node: n, Pictures: store, Runtime: o.Runtime, Snapshotter: reclaimer.Snapshotter(cfg), Mover: r.mover,
+		KubeletWaits: r.waits.Waiting, Note: func(p pullroom.Refusal) { r.opt.Note(p.Event()) },
+	})
 	return r
 }
 
@@ -187,6 +198,11 @@ func (r *Service) Observe() node.Observation {
 	return o
 }
 
+// headroom says why the kubelet may not wait for the sake of memory or process IDs; nil if it may.
+func (r *Service) headroom() error {
+	return kubeletwait.Headroom(node.KubeletOn(r.opt.Node.Settings(), r.opt.Node.State().Layout))
+}
+
 // withoutKubelet says that evictions have to wait for the kubelet; empty if they need not. Attempts would fail, and their
 // back-off would outlast its restart.
 func (r *Service) withoutKubelet() string {
@@ -233,7 +249,7 @@ func (r *Service) run(ctx context.Context, disconnect func()) error {
 	var parts sync.WaitGroup
 	parts.Go(func() { r.loop.Pause.AwaitMarks(ctx, r.opt.Node.Kubernetes, r.opt.StartedAt) })
 	parts.Go(func() { files.Watch(ctx) })
-	parts.Go(func() { r.admission.Run(ctx) })
+	parts.Go(func() { r.mover.Run(ctx) })
 	if r.gate != nil {
 		parts.Go(func() { r.gate.Run(ctx) })
 	}
@@ -272,8 +288,8 @@ func (r *Service) connected(ctx context.Context, client *kube.Client) {
 	defer r.messenger.reporter.Store(nil)
 	var parts sync.WaitGroup
 	defer parts.Wait()
-	parts.Go(func() { r.loop.Pause.FollowMarks(ctx, client) })
-	parts.Go(func() { r.publishPressure(ctx, client) })
+	parts.Go(func() { r.loop.Pause.FollowMarks(ctx, client, r.announcer.NodeChanged) })
+	parts.Go(func() { r.announcer.Run(ctx, client, r.loop.Log) })
 	for r.files.Err() == nil && errors.Is(r.loop.MayAct(), evict.ErrNotActing) { // the node's conditions are another process's
 		if !wait.For(ctx, statedir.TakeOverEvery, nil) {
 			return
@@ -331,5 +347,7 @@ func (r *Service) report(report control.Report) {
 
 func (r *Service) pauseChanged(p evict.PauseState) {
 	r.loop.Log.Info("pause of reclaim and eviction changed", zap.String("paused", p.Reason()))
-	r.opt.Note(p.Event(time.Now()))
+	if r.opt.Note(p.Event(time.Now())); p.On() {
+		r.announcer.Stop()
+	}
 }

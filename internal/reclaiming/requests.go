@@ -12,7 +12,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/evict"
 	"github.com/cleave-cri/cleave/internal/evict/memory"
 	"github.com/cleave-cri/cleave/internal/garbage/plan"
-	"github.com/cleave-cri/cleave/internal/node/peaks"
 	"github.com/cleave-cri/cleave/internal/statefile"
 )
 
@@ -65,14 +64,6 @@ func (r *Service) Pause(_ context.Context, request evict.PauseRequest) (any, err
 		out.Problem = err.Error()
 	}
 	return out, nil
-}
-
-// Peaks are what the node's workloads have used. r may be nil.
-func (r *Service) Peaks() ([]peaks.Workload, error) {
-	if err := r.unavailable(); err != nil {
-		return nil, err
-	}
-	return r.files.Peaks(), nil
 }
 
 // AskPause begins or ends a pause of reclaim and evictions on this node. If no cleave runs, the

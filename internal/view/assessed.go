@@ -30,12 +30,14 @@ type Beside struct {
 	// ImagesUnwatched is as in [KubeletStatus].
 	ImagesUnwatched bool
 	Pressure        *Pressure
+	Failures        Failures
 }
 
 // Facts are all facts about a node state, with some of its holders.
 func (b Beside) Facts(state *node.State, holders []node.Holder, now time.Time) assessment.Facts {
 	facts := state.ToAssess(holders, now)
 	facts.Decisions, facts.Kubelet.OneDisk, facts.DiskPressure = b.Decisions, b.ImagesUnwatched, b.Pressure.on()
+	facts.PullFails = b.Failures.pullFails()
 	return facts
 }
 
@@ -108,7 +110,7 @@ func (s Status) Disks() []gateway.Disk {
 		}
 	})
 	if len(out) > 0 {
-		out[0].Failing, out[0].HeldPods = s.RecentFailure(time.Now()) != nil || len(s.FullInMemory) > 0, len(s.HeldBack())
+		out[0].Failing, out[0].HeldPods = s.RecentFailure(time.Now()) != nil || len(s.FullInMemory) > 0 || s.Proven(), len(s.HeldBack())
 		if s.Pressure != nil && !s.Pressure.Unknown {
 			out[0].DiskPressure = new(s.Pressure.on())
 		}

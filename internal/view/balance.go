@@ -13,6 +13,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/balance"
 	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/fix"
+	"github.com/cleave-cri/cleave/internal/known"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/shell"
@@ -76,10 +77,17 @@ func (s Status) addUnseen(out *Lines, r Disk) {
 	say(b.SnapshotBytes, "only in "+snapshotsText(b))
 	say(b.OverwrittenBytes, "of overwritten data, in extents that files still use in part")
 	say(b.MetadataBytes, "of the filesystem's own metadata")
+	if s.GroupOf(node.Holder{Device: r.Device, Name: known.Outside().Name}).Data != nil { // WHO has it
+		b.UnexplainedBytes = 0
+	}
 	say(b.UnexplainedBytes, strings.Join(append([]string{"in no visible file"}, problemsOf(b)[:min(len(b.Problems), 1)]...), "; "))
 	label = "SHARED"
 	say(b.SharedBytes, "of the files' sizes is shared or compressed, so deleting them frees less")
-	out.add("SPARE", spareLines(b.Spare)...)
+	spare := spareLines(b.Spare)
+	if idle := s.idleFor(r); idle != nil {
+		spare = append(spare, idle.String())
+	}
+	out.add("SPARE", spare...)
 }
 
 func problemsOf(b balance.Balance) (out []string) {
@@ -177,7 +185,7 @@ func (s Status) unseenSteps(r Disk) (steps []fix.Step) {
 	if b.SnapshotBytes > 0 {
 		steps = append(steps, fix.Step{
 			Device: r.Device, Bytes: b.SnapshotBytes, Risk: fix.Ask, Command: "btrfs subvolume list " + shell.Quote(cmp.Or(f.Top, f.Mountpoint)),
-			Text: "lists the snapshots: ask the node's administrator which of them may be deleted",
+			Text: "lists the snapshots: `btrfs subvolume delete` removes one that is not needed",
 		})
 	}
 	return steps

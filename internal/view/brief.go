@@ -30,9 +30,7 @@ func (s Status) Brief(now time.Time) gateway.Report {
 		if commands := s.commandsAtRest(); len(commands) > 0 {
 			verdict.addLook(commands)
 		}
-		if s.Last != nil {
-			verdict.add("LAST", s.Last.text(now))
-		}
+		s.addLast(&verdict, now)
 	}
 	s.addFix(&verdict)
 	var rest strings.Builder
@@ -102,7 +100,10 @@ func (s Status) nameOf(h node.Holder) string {
 	if h.Name == node.HolderNone && s.partial() && h.AtLeast {
 		return "not measured yet"
 	}
-	return h.Label()
+	if s.dockersImages(h.Name) {
+		return "Docker's images"
+	}
+	return shortIDs(h.Label())
 }
 
 // troubles are the problems, and what else an operator has to know of the running cleave.

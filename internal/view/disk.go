@@ -65,12 +65,14 @@ func (f FilesystemStatus) name() string {
 
 // In says how much is available, and below what the kubelet of a status acts.
 func (d Disk) In(s Status) string {
-	return fmt.Sprintf("%s: %s free of %s; %s", s.Filesystem(d.Device).name(), d.Format(d.Available), d.figure(d.Capacity), d.lineText(s.Kubelet.found()))
+	return fmt.Sprintf("%s: %s free of %s; %s", s.Filesystem(d.Device).name(), d.Format(d.Available), d.figure(d.Capacity), s.lineText(d))
 }
 
-func (d Disk) lineText(kubeletFound bool) string {
-	text := "the kubelet has no threshold for it"
+func (s Status) lineText(d Disk) string {
+	text, kubeletFound := "the kubelet has no threshold for it", s.Kubelet.found()
 	switch marked := len(d.Marks) > 0; {
+	case s.noRuntime():
+		return "it counts as short below " + d.figure(d.Line)
 	case !kubeletFound && marked:
 		return "no kubelet was found; by default it evicts " + d.marksText()
 	case !kubeletFound:

@@ -9,6 +9,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/episode"
 	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
@@ -75,7 +76,7 @@ func (s Status) EvictionNote(e engine.Eviction, usage string, requestBytes *int6
 		note += " The pod has " + usage + "."
 	}
 	if e.LeavesData() {
-		return "Evicted by cleave: " + note + " That data stays, and the pod was evicted to stop it from writing more."
+		return episode.CleaveSays + note + " That data stays, and the pod was evicted to stop it from writing more."
 	}
 	if requestBytes != nil && len(e.Offenders) == 0 && signal.Resource() == engine.EphemeralStorage {
 		note += " The pod requests " + page.Bytes(clamp.Uint64(*requestBytes)) + "."
@@ -86,7 +87,7 @@ func (s Status) EvictionNote(e engine.Eviction, usage string, requestBytes *int6
 	for _, o := range e.Offenders {
 		note += fmt.Sprintf(" Container %s uses %s and requests %s.", o.Name, page.Bytes(clamp.Uint64(o.Usage.Value())), page.Bytes(clamp.Uint64(o.Request.Value())))
 	}
-	return "Evicted by cleave: " + note
+	return episode.CleaveSays + note
 }
 
 // largerCause is a sentence about the host if that has taken more room than an evicted pod, by the pod's growth and by what
@@ -111,9 +112,9 @@ func (s Status) largerCause(e engine.Eviction, requestBytes *int64) string {
 	case pod.ID == "", host.Grown <= max(taken, 0):
 		return ""
 	case host.Owner == assessment.Unowned: // it may include the latest writes of pods
-		return " There is a larger cause: " + host.Text + "."
+		return " There is " + episode.LargerCause + ": " + host.Text + "."
 	case f.Holder(host.Owner).Writer == assessment.Service:
-		return " The host is a larger cause: " + host.Text + "."
+		return " The host is " + episode.LargerCause + ": " + host.Text + "."
 	}
-	return " The host is a larger cause: usage outside pods grew by " + d.Format(clamp.Uint64(host.Grown)) + "."
+	return " The host is " + episode.LargerCause + ": usage outside pods grew by " + d.Format(clamp.Uint64(host.Grown)) + "."
 }

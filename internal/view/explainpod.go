@@ -12,15 +12,20 @@ import (
 
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/api"
-	"github.com/cleave-cri/cleave/internal/evict"
+	"github.com/cleave-cri/cleave/internal/episode"
+	"github.com/cleave-cri/cleave/internal/episode/account"
 	"github.com/cleave-cri/cleave/internal/flight"
 	"github.com/cleave-cri/cleave/internal/gateway"
-	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // FetchOrder asks where a pod ranks and why; without one, which pods would be evicted first.
 func FetchOrder(ctx context.Context, peer api.Peer, pod string) (answer Explained, err error) {
 	err = peer.Ask(ctx, "ask for the eviction order", http.MethodPost, api.ExplainPath, ExplainRequest{Pod: pod}, &answer)
+	if pod != "" {
+		if answer.Failing = ReadFailures(ctx, peer).ofPod(pod); len(answer.Failing) > 0 {
+			return answer, nil // it may have no rank
+		}
+	}
 	return answer, err
 }
 
@@ -36,40 +41,61 @@ func PodReport(ctx context.Context, peer api.Peer, stateDir, pod string) (r gate
 	w := &strings.Builder{}
 	answer, err := FetchOrder(ctx, peer, pod)
 	if pod == "" || err == nil {
-		if s, err := Look(ctx, peer); err == nil && (len(s.Short) > 0 || pod == "" && len(s.HeldBack()) > 0) {
+		if s, err := Look(ctx, peer); err == nil && (len(s.Short) > 0 || len(answer.Failing) > 0 || pod == "" && len(s.HeldBack()) > 0) {
+			if len(answer.Failing) > 0 {
+				s.FailingPods = answer.Failing
+				s = s.WithFix()
+			}
 			r.Verdict = s.VerdictLines(time.Now())
 			fmt.Fprintln(w)
 		}
 	}
+	evictions, gaps := accountsOf(ctx, peer, stateDir, pod)
+	_ = evictions.WriteText(w) //nolint:errcheck // a builder has none
+	var rest strings.Builder
 	switch {
-	case err == nil:
-		if pod != "" && writeEvictions(ctx, w, peer, stateDir, pod) { // a StatefulSet reuses names
-			fmt.Fprintln(w)
-		}
-		err = answer.WriteText(w, time.Now())
-	case pod != "":
-		recorded := explain.Explain(w, filepath.Join(stateDir, flight.FileName), pod) == nil
-		if writeEvictions(ctx, w, peer, stateDir, pod) || recorded {
-			err = nil
-		}
+	case err == nil: // also after an eviction: a StatefulSet reuses names
+		err = answer.WriteText(&rest, time.Now())
+	case pod == "":
+	case len(evictions) > 0 && evictions.Main().By != ByCleave:
+		err = nil
+	case explain.Explain(&rest, filepath.Join(stateDir, flight.FileName), pod) == nil, len(evictions) > 0:
+		err = nil
+	default:
+		err = withGaps(err, gaps)
 	}
-	r.Rest = w.String()
+	if len(evictions) > 0 && rest.Len() > 0 {
+		fmt.Fprintln(w)
+	}
+	r.Rest = w.String() + rest.String()
 	return r, err
 }
 
-// writeEvictions lists the evictions of pods with a name, and says whether there are any.
-func writeEvictions(ctx context.Context, w io.Writer, peer api.Peer, stateDir, pod string) (known bool) {
-	past, _ := ReadPast(ctx, peer, stateDir)
-	for _, e := range (explain.Timeline{}).With(past.Events, time.Time{}, pod).Events {
-		if e.What == evict.HoldKind { // the answer has a hold that still lasts
-			continue
-		}
-		known = true
-		what := "was " + e.What
-		if e.What == explain.Held {
-			what = "had"
-		}
-		fmt.Fprintf(w, "%s: %s %s %s\n", e.At.UTC().Format(time.RFC3339), page.Name(e.Pod), what, page.Name(e.Text))
+// FetchExplained is [FetchOrder] with the pod's evictions. Either is enough for an answer.
+func FetchExplained(ctx context.Context, peer api.Peer, stateDir, pod string) (Explained, error) {
+	answer, err := FetchOrder(ctx, peer, pod)
+	evictions, gaps := accountsOf(ctx, peer, stateDir, pod)
+	if answer.Evictions = evictions; err != nil && len(evictions) == 0 {
+		return answer, withGaps(err, gaps)
 	}
-	return known
+	return answer, nil
+}
+
+// accountsOf tells of the evictions of the pods with a name, if there is one.
+func accountsOf(ctx context.Context, peer api.Peer, stateDir, pod string) (account.Accounts, []episode.Gap) {
+	if pod == "" {
+		return nil, nil
+	}
+	f, _ := FetchEvictions(ctx, peer, stateDir, EvictionsRequest{Pod: pod}) //nolint:errcheck // the history may do, and FetchOrder has the same error
+	return account.Of(f, pod), f.Gaps
+}
+
+// withGaps adds to the error about an unknown pod where its eviction may have been missed.
+func withGaps(err error, gaps []episode.Gap) error {
+	for _, g := range gaps {
+		if g.Source == episode.FromJournal {
+			err = fmt.Errorf("%w. No eviction of it was found, but %s", err, g.Why)
+		}
+	}
+	return err
 }

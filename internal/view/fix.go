@@ -66,11 +66,11 @@ func (s Status) WithFix() Status {
 		n.Targets = append(n.Targets, fix.Target{
 			Disk: r.Disk, Name: page.Name(f.Label()), HasImages: slices.Contains(f.Roles, fsstats.ImageFS), ReserveBytes: f.UsedReserveBytes(),
 			Holders: r.Rank(s.Owners()), Missing: s.missing(r, f),
-			Others:   slices.Concat(s.growSteps(r), s.unseenSteps(r)),
+			Others: slices.Concat(s.growSteps(r), s.unseenSteps(r), s.dockerSteps()), Lasting: s.lastingSteps(r),
 			Question: func(d fix.Disk, h node.Holder) fix.Step { return s.question(r, d, s.visible(r, h)) },
 		})
 	}
-	s.Fix = append(n.Steps(), s.volumeSteps()...)
+	s.Fix = slices.Concat(n.Steps(), fix.ForFailures(s.FailingPods, s.usedUp()), s.volumeSteps(), n.Lasting())
 	return s
 }
 
@@ -95,7 +95,7 @@ func (s Status) missing(d Disk, f FilesystemStatus) string {
 func (s Status) addFix(out *Lines) {
 	label := "FIX"
 	for _, step := range s.Fix {
-		line := gateway.Line{Label: label, Text: "# " + step.Text}
+		line := gateway.Line{Label: label, Text: "# " + shortIDs(step.Text)}
 		if step.Command != "" {
 			line.Commands = []string{step.Command}
 		}

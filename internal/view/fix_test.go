@@ -1,6 +1,7 @@
 package view
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -17,7 +18,7 @@ func TestFix(t *testing.T) {
 	t.Parallel()
 	const (
 		deletes = "kubectl delete pod thumbs -n media    # frees 31.0Gi: its logs and the files in its containers are lost; tell the owner of Deployment media/thumbs"
-		asks    = "# ask the owner of Deployment media/thumbs about its 31.0Gi"
+		asks    = "# ask the owner of Deployment media/thumbs what may go of its 31.0Gi"
 	)
 	images := []fix.Prune{{Device: "8:1", What: "15 unused images", Risk: fix.Safe, Amount: fix.Amount{Bytes: 10 << 30, Inodes: 500}}}
 	for _, tc := range []struct {
@@ -55,7 +56,7 @@ func TestFix(t *testing.T) {
 		}, ""},
 		{"static", func(_ *Status, p *kube.Pod) { p.Static = true }, asks + ": it is a static pod"},
 		{"critical", func(_ *Status, p *kube.Pod) { p.Priority = new(int32(engine.SystemCritical)) }, asks + ": its priority is system-critical"},
-		{"unknown pod", func(_ *Status, p *kube.Pod) { p.UID = "other" }, "# ask the owner of pod media/thumbs about its 31.0Gi"},
+		{"unknown pod", func(_ *Status, p *kube.Pod) { p.UID = "other" }, "# ask the owner of pod media/thumbs what may go of its 31.0Gi"},
 		{"hostPath", func(s *Status, _ *kube.Pod) { s.Holders[1].Parts[0].Class = node.ClassHostPath }, asks + ": the data stays if the pod is deleted"},
 		{"a volume that is no emptyDir", func(s *Status, _ *kube.Pod) { s.Holders[1].Parts[0].Class = node.ClassVolumes }, asks},
 		{"its claim was never mounted", func(s *Status, _ *kube.Pod) {
@@ -69,7 +70,7 @@ func TestFix(t *testing.T) {
 		}, ""},
 		{"a bystander of etcd", func(s *Status, _ *kube.Pod) {
 			s.Holders[2].Bytes, s.Holders[2].Largest = 63<<30, []node.KnownUsage{{Path: "/var/lib/etcd", Bytes: 63 << 30}}
-		}, "# etcd's data in /var/lib/etcd (do not delete): ask the cluster's administrator; `etcdctl compact` and `etcdctl defrag` shrink it"},
+		}, "# etcd's data in /var/lib/etcd (do not delete): `etcdctl compact` and `etcdctl defrag` shrink it"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
@@ -79,7 +80,8 @@ func TestFix(t *testing.T) {
 			tc.change(&s, pod)
 			s.AssessOlder(now)
 			s.PodSpecs = fix.PodSpecs(s.Holders, kube.Merge(kube.Snapshot{Source: kube.SourceAPIServer, AsOf: now, Pods: []*kube.Pod{pod}}))
-			if _, got, _ := strings.Cut(strings.Join(s.WithFix().Verdict(now), "\n"), "\nFIX    "); got != tc.want {
+			s.Fix = slices.DeleteFunc(s.WithFix().Fix, func(step fix.Step) bool { return step.Lasting })
+			if _, got, _ := strings.Cut(strings.Join(s.Verdict(now), "\n"), "\nFIX    "); got != tc.want {
 				t.Errorf("got:\n%s\nwant:\n%s", got, tc.want)
 			}
 		})

@@ -14,7 +14,7 @@ type Lines []gateway.Line
 // add adds a line for each text, the first with the label. An error that is quoted may have several lines.
 func (l *Lines) add(label string, texts ...string) {
 	for _, text := range texts {
-		for line := range strings.SplitSeq(page.Text(text), "\n") {
+		for line := range strings.SplitSeq(shortIDs(page.Text(text)), "\n") {
 			*l, label = append(*l, gateway.Line{Label: label, Text: line}), ""
 		}
 	}
@@ -29,7 +29,7 @@ func (l *Lines) addLook(commands []string) {
 
 // addSentence adds a line that begins in the column of the labels.
 func (l *Lines) addSentence(text string) {
-	*l = append(*l, gateway.Line{Text: page.Text(text), Sentence: true})
+	*l = append(*l, gateway.Line{Text: shortIDs(page.Text(text)), Sentence: true})
 }
 
 func (l Lines) write(out *page.Writer) {

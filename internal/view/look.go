@@ -12,13 +12,21 @@ import (
 )
 
 // commands are the next ones to look further with.
-func (s Status) commands(short Disk, f FilesystemStatus, holders []node.Holder) (out []string) {
+func (s Status) commands(short Disk, f FilesystemStatus, holders []node.Holder) []string {
+	return s.commandsFor(short, f, s.writerFirst(short, holders)...)
+}
+
+// commandsFor show more of the first two holders. There is at least one.
+func (s Status) commandsFor(short Disk, f FilesystemStatus, holders ...node.Holder) (out []string) {
 	add := func(command string) {
 		if !slices.Contains(out, command) && len(out) < shownCommands {
 			out = append(out, command)
 		}
 	}
 	du := func(args ...string) {
+		if path.IsAbs(args[0]) {
+			args[0] = aboveIDs(args[0])
+		}
 		if short.Inodes {
 			args = append(args, "--inodes")
 		}
@@ -27,7 +35,6 @@ func (s Status) commands(short Disk, f FilesystemStatus, holders []node.Holder) 
 		}
 		add("cleave du " + strings.Join(args, " "))
 	}
-	holders = s.writerFirst(short, holders)
 	for _, h := range holders[:min(len(holders), 2)] {
 		switch g := s.GroupOf(h); {
 		case h.UID != "":
@@ -39,7 +46,8 @@ func (s Status) commands(short Disk, f FilesystemStatus, holders []node.Holder) 
 			if pods := slices.DeleteFunc(short.Rank(s.Holders), func(pod node.Holder) bool { return !slices.Contains(g.Pods, pod.UID) }); len(pods) > 0 {
 				du(pods[0].Name, "-n", pods[0].Namespace)
 			}
-		case g.Data != nil && g.Data.Name == h.Name:
+		case g.Data != nil && g.Data.Root == "": // it is not on this node
+		case g.Data != nil && strings.HasPrefix(h.Name, g.Data.Name):
 			du(g.Data.Root)
 		case g.Data != nil: // several of one kind
 			du(path.Dir(g.Data.Root))

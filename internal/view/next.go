@@ -13,6 +13,8 @@ import (
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/enospc"
+	"github.com/cleave-cri/cleave/internal/episode/account"
 	"github.com/cleave-cri/cleave/internal/evict/decisions"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/page"
@@ -165,8 +167,12 @@ type Explained struct {
 	// ByKubelet says that the ranking is the kubelet's, because cleave does not reclaim.
 	ByKubelet   bool          `json:"byKubelet,omitempty"`
 	Filesystems []ExplainedOn `json:"filesystems"`
+	// Failing says that the pod waits or has ended for lack of space. The control socket does not send it.
+	Failing []enospc.Failure `json:"failing,omitempty"`
 	// HeldBack is the hold of the pod that was asked about, if cleave keeps it from starting.
 	HeldBack []assessment.Hold `json:"heldBack,omitempty"`
+	// Evictions are those of the pods with the name that was asked about. The command adds them.
+	Evictions account.Accounts `json:"evictions,omitempty"`
 }
 
 // ExplainedOn is one filesystem.
@@ -201,9 +207,10 @@ func explained(records []record.Record, left []node.Unranked, pod string) (out E
 // WriteText prints it for people.
 func (e Explained) WriteText(w io.Writer, now time.Time) error {
 	out := page.NewWriter(w)
+	down := len(e.Failing) > 0 && !e.Failing[0].Restarted // the verdict says why, and its rank is beside the point
 	var held Lines
 	addHolds(&held, e.HeldBack)
-	if held.write(out); len(e.HeldBack) > 0 && len(e.Filesystems) == 0 {
+	if held.write(out); len(e.HeldBack)+len(e.Failing) > 0 && len(e.Filesystems) == 0 || down {
 		return out.Err()
 	}
 	by := "cleave's"

@@ -56,7 +56,7 @@ func (s Status) WithKubelet(k node.Kubelet, now time.Time) Status {
 
 // reassess goes by the facts in the status itself.
 func (s *Status) reassess(k assessment.Kubelet, now time.Time) {
-	facts := assessment.Facts{Kubelet: k, DiskPressure: s.Pressure.on()}
+	facts := assessment.Facts{Kubelet: k, DiskPressure: s.Pressure.on(), PullFails: s.pullFails()}
 	if s.Reclaim != nil {
 		facts.Decisions = s.Reclaim.Disks
 	}

@@ -1,8 +1,11 @@
 package view
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"slices"
 	"strings"
@@ -10,11 +13,15 @@ import (
 
 	"github.com/cleave-cri/cleave/explain"
 	"github.com/cleave-cri/cleave/internal/api"
+	"github.com/cleave-cri/cleave/internal/episode"
+	"github.com/cleave-cri/cleave/internal/episode/account"
 	"github.com/cleave-cri/cleave/internal/evict"
 	"github.com/cleave-cri/cleave/internal/evict/pullroom"
+	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/history/archive"
 	"github.com/cleave-cri/cleave/internal/kubeletwait"
+	"github.com/cleave-cri/cleave/internal/shell"
 )
 
 // Who did something about a full disk.
@@ -45,6 +52,7 @@ func ReadPast(ctx context.Context, peer api.Peer, stateDir string) (p Past, know
 		return p, false
 	case unanswered != nil:
 		p.Problem = "the newest evictions by the kubelet and restarts may be missing: " + unanswered.Error()
+	case errors.Is(unread, fs.ErrNotExist): // cleave has never run here
 	case unread != nil:
 		p.Problem = strings.TrimPrefix(p.Problem+"; earlier restarts are not known: "+unread.Error(), "; ")
 	}
@@ -57,6 +65,24 @@ type LastAction struct {
 	// By is "cleave" or "the kubelet".
 	By   string `json:"by"`
 	Text string `json:"text"`
+	// Pod is namespace/name of the pod that was evicted or rejected, if one was.
+	Pod string `json:"pod,omitempty"`
+}
+
+// Later picks between a known action and an episode that was just found; either may be nil. Of one eviction the episode tells
+// more. One that has cost no pod may be only the aftermath of the action.
+func Later(known, found *LastAction) *LastAction {
+	switch {
+	case known == nil || found == nil:
+		return cmp.Or(known, found)
+	case found.Pod == "" && found.At.Sub(known.At) < podsMatterFor && (known.Pod != "" || known.By == ByCleave):
+		return known
+	case known.By == ByKubelet && (known.Pod == "" && known.At.Sub(found.At) < podsMatterFor || known.Pod == found.Pod && known.At.Sub(found.At) < episode.Pause):
+		return found
+	case known.At.After(found.At):
+		return known
+	}
+	return found
 }
 
 // KubeletEviction is the event for a pod that the kubelet evicted with a message.
@@ -79,16 +105,20 @@ func ActionOf(e explain.Event) *LastAction {
 	case e.What != "evicted":
 		return nil
 	case !strings.HasPrefix(e.Text, kubeletSaid):
-		return &LastAction{At: e.At, By: ByCleave, Text: "evicted " + e.Pod + " " + e.Text}
+		return &LastAction{At: e.At, By: ByCleave, Pod: e.Pod, Text: "evicted " + e.Pod + " " + e.Text}
 	}
-	why := "short of space" // the kubelet's message names the resource, not the signal
-	switch {
-	case strings.Contains(e.Text, "resource: inodes"):
-		why = "short of inodes"
-	case strings.Contains(e.Text, " exceed"):
-		why = "over its limit"
+	why := account.Brief(evictionOf(e, "", "").Rule)
+	return &LastAction{At: e.At, By: ByKubelet, Pod: e.Pod, Text: fmt.Sprintf("evicted %s (%s)", e.Pod, why)}
+}
+
+// addLast adds the last action, with the command that explains it.
+func (s Status) addLast(out *Lines, now time.Time) {
+	if s.Last == nil {
+		return
 	}
-	return &LastAction{At: e.At, By: ByKubelet, Text: fmt.Sprintf("evicted %s (%s)", e.Pod, why)}
+	if out.add("LAST", s.Last.text(now)); s.Last.Pod != "" {
+		*out = append(*out, gateway.Line{Commands: []string{"cleave explain " + shell.Quote(s.Last.Pod)}, Text: "# why, and what to change"})
+	}
 }
 
 func (l LastAction) text(now time.Time) string {

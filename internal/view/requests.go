@@ -25,6 +25,8 @@ type Requests []Request
 type Request struct {
 	peaks.Workload
 	Suggestion peaks.Suggestion `json:"suggestion"`
+	// Growing says that its usage still rises.
+	Growing bool `json:"growing,omitempty"`
 }
 
 // FetchRequests asks the running cleave for workloads' requests. It returns [api.ErrNoCleave] if none
@@ -38,7 +40,7 @@ func FetchRequests(ctx context.Context, socket string) (r Requests, err error) {
 func (r Requests) WriteText(w io.Writer, now time.Time) error {
 	out := page.NewWriter(w)
 	if len(r) == 0 {
-		out.Printf("No workload seen yet, or no API server configured.\n")
+		out.Printf("No workload seen yet.\n")
 		return out.Err()
 	}
 	var text strings.Builder
@@ -52,7 +54,11 @@ func (r Requests) WriteText(w io.Writer, now time.Time) error {
 		return page.Bytes(clamp.Uint64(*n))
 	}
 	for _, x := range r {
-		line(page.Name(x.Name), fmt.Sprint(x.Pods), amount(x.RequestBytes), amount(x.LimitBytes), page.Bytes(x.PeakBytes), span(max(0, x.LastSeen.Sub(x.FirstSeen))), x.advice())
+		request, limit := amount(x.RequestBytes), amount(x.LimitBytes)
+		if x.Suggestion.Verdict == peaks.Unknown {
+			request, limit = "?", "?"
+		}
+		line(page.Name(x.Name), fmt.Sprint(x.Pods), request, limit, page.Bytes(x.PeakBytes), span(max(0, x.LastSeen.Sub(x.FirstSeen))), x.advice()+x.caveat())
 		if x.Suggestion.Verdict == peaks.Keep || len(x.Containers) < 2 {
 			continue
 		}
@@ -83,9 +89,18 @@ func (x Request) advice() string {
 		return request + ": it came near its limit"
 	case peaks.Lower:
 		return request + " would do"
+	case peaks.Unknown:
+		return request + ", unless it requests more"
 	default:
 		return "fits"
 	}
+}
+
+func (x Request) caveat() string {
+	if x.Growing {
+		return "; it still grows"
+	}
+	return ""
 }
 
 // span formats a duration in one unit.

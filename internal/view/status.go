@@ -99,12 +99,18 @@ type Status struct {
 	// Searching are the devices on which the first search of what has no owner has not ended.
 	Searching []string `json:"searching,omitempty"`
 	node.VolumeFaults
+	// Failures are complete only if [ReadFailures] was called a moment ago.
+	Failures
 	// NearLimits are the pods that are near one of their own limits, while the node's pods are watched.
 	NearLimits []podusage.NearLimit `json:"nearLimits,omitempty"`
 	// Unpullable are the unused images that can't be pulled again; nil if there are none.
 	Unpullable *Unpullable `json:"unpullable,omitempty"`
 	// Prunable is what could be deleted; nil unless [api.SurveyPath] was asked a moment ago, or a command needed it.
 	Prunable *fix.Prunable `json:"prunable,omitempty"`
+	// Surroundings are known for as long as Prunable is.
+	Surroundings
+	// HostPaths are those that have the folders which the verdict names, while the node's pods are watched.
+	HostPaths []fix.HostPath `json:"hostPaths,omitempty"`
 	// PodSpecs are those of the holders, by UID, while the node's pods are watched.
 	PodSpecs map[string]fix.PodSpec `json:"podSpecs,omitempty"`
 	// Fix are the steps that make room; the control socket does not send them.
@@ -219,7 +225,7 @@ func RoleNames(roles []fsstats.Role) string {
 func StatusOf(p *node.State, beside Beside, now time.Time) Status {
 	s := Status{
 		Layout: p.Layout.Kind(), Roles: p.Layout.Places, Pressure: beside.Pressure, Pods: p.Pods, Problem: p.Problem,
-		Kubelet: KubeletOf(p.Kubelet), Holders: p.Holders(), RuntimeLacks: p.Support.Lacks(),
+		Kubelet: KubeletOf(p.Kubelet), Holders: p.Holders(), RuntimeLacks: p.Support.Lacks(), Failures: beside.Failures,
 	}
 	s.Kubelet.ImagesUnwatched = beside.ImagesUnwatched
 	for _, d := range p.Disks() {

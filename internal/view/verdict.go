@@ -2,6 +2,7 @@ package view
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/cleave-cri/cleave/config"
@@ -21,7 +22,10 @@ const (
 
 // Look asks for the status with its advice and, if a filesystem is short, for what cleave will delete.
 func Look(ctx context.Context, peer api.Peer) (Status, error) {
-	ReadPressure(ctx, peer)
+	var both sync.WaitGroup
+	both.Go(func() { readLastEpisode(ctx, peer) })
+	Prepare(ctx, peer)
+	both.Wait()
 	s, err := FetchStatus(ctx, peer)
 	s = s.Searched(ctx, peer, SearchRequest{Wait: true})
 	if s.Direct == nil { // a command has found both while it measured
@@ -86,12 +90,11 @@ func (s Status) addFindings(out *Lines, now time.Time) {
 		out.add("NEXT", s.next(short, f)...)
 		out.addLook(s.commands(short, f, holders))
 	}
+	s.addFailures(out, now)
 	s.addPressure(out, now)
 	s.addNearlyFull(out, now)
 	s.addWarnings(out, now)
-	if s.Last != nil {
-		out.add("LAST", s.Last.text(now))
-	}
+	s.addLast(out, now)
 }
 
 // addEnough adds one line about the filesystem that is most urgent.
@@ -104,6 +107,8 @@ func (s Status) addEnough(out *Lines, now time.Time) {
 	verdict := "No disk is short."
 	if s.RecentFailure(now) != nil {
 		verdict = "Calls have failed for lack of space, though no known disk is below its threshold now."
+	} else if what := s.headline(); what != "" {
+		verdict = what + ", though no known disk is below its threshold now."
 	} else if held := s.HeldBack(); len(held) > 0 {
 		verdict = "cleave holds back " + page.Count(len(held), "pod") + ", though no known disk is below its threshold now."
 	} else if len(s.RefusedPulls()) > 0 {
@@ -116,6 +121,7 @@ func (s Status) addEnough(out *Lines, now time.Time) {
 		verdict = "None of the disks that respond is short."
 	}
 	out.addSentence(verdict + " Closest: " + all[0].In(s))
+	s.addFailures(out, now)
 	s.addPressure(out, now)
 }
 

@@ -1,6 +1,7 @@
 package view
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -281,6 +282,29 @@ func TestNodeEventsNameNoTenant(t *testing.T) {
 		}
 		got := Disk{}.publicly(h)
 		if strings.Contains(got, name) == strings.Contains(name, "shop") {
+			t.Errorf("%s: %s", name, got)
+		}
+	}
+}
+
+// A pod gets an amount besides its rate once the controller knows it as a cause.
+func TestAGrowingPodIsNamedBeforeTheShortage(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		cause assessment.Cause
+		want  bool
+	}{
+		"only its rate is known": {assessment.Cause{Name: "media/thumbs", PerSecond: 1 << 20}, true},
+		"it is a cause":          {assessment.Cause{Name: "media/thumbs", PerSecond: 1 << 20, Grown: 1 << 30}, true},
+		"it has stopped":         {assessment.Cause{Name: "media/thumbs", Grown: 1 << 30}, false},
+	} {
+		s := fullNode(time.Now())
+		s.Filesystems[0].AvailableBytes, s.Assessment, s.Short = 20<<30, nil, nil
+		s.AssessOlder(time.Now())
+		s.Assessment[0].Causes = []assessment.Cause{tc.cause}
+		var out Lines
+		s.addGrowing(&out)
+		if got := fmt.Sprint(out); strings.Contains(got, "media/thumbs +") != tc.want {
 			t.Errorf("%s: %s", name, got)
 		}
 	}

@@ -30,10 +30,13 @@ func (s Status) causes(d Disk) (lines []string) {
 }
 
 // writers says who was seen writing, and how long the disk will last; empty if none was.
-func (d Disk) writers() string {
+func (d Disk) writers() string { return d.rates(assessment.Cause.Writing) }
+
+// rates is writers for some of the causes.
+func (d Disk) rates(of func(assessment.Cause) bool) string {
 	var names []string
 	for _, c := range d.Causes {
-		if c.Writing() && len(names) < shownHolders {
+		if of(c) && len(names) < shownHolders {
 			names = append(names, c.Name+" +"+d.Format(clamp.Uint64(c.PerSecond)))
 		}
 	}
@@ -52,7 +55,8 @@ func (s Status) addGrowing(out *Lines) {
 	said := map[string]bool{}
 	for _, d := range worded(s.Assessment) {
 		f := s.Filesystem(d.Device)
-		if text := d.writers(); text != "" && !s.IsShort(f) && !said[d.Device] {
+		text := d.rates(func(c assessment.Cause) bool { return c.PerSecond > 0 && c.Name != "" })
+		if text != "" && !s.IsShort(f) && !said[d.Device] {
 			said[d.Device] = true
 			out.addf("GROWS", "on %s: %s", f.Label(), text)
 		}

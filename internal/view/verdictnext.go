@@ -206,6 +206,9 @@ func evictNext(r *ReclaimStatus, d *assessment.Decision, short Disk) string {
 	if slices.ContainsFunc(d.Causes, func(c assessment.Cause) bool { return c.Pod == d.Victim.Pod && c.DataStays }) {
 		text += ", unless a disruption budget forbids it; its data stays"
 	}
+	if d.Victim.Deferred {
+		text += ". The shortage may end by itself, so cleave waits for up to three passes of the kubelet"
+	}
 	if d.Victim.WithPressure {
 		text += ". The node is to report DiskPressure, so the kubelet may act first"
 	}

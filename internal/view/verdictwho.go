@@ -26,29 +26,62 @@ func (s Status) addHolders(out *Lines, short Disk, f FilesystemStatus, holders [
 	}
 	var rows []string
 	for _, h := range holders {
-		has := s.amountAndPlace(short, f, h) + s.request(short, f, h) + s.mark(h) + grown(short, h, now) + largest(short, h)
+		has := s.amountAndPlace(short, f, h) + s.request(short, f, h) + s.mark(h) + s.mountedBy(short, h) + grown(short, h, now) + largest(short, s.withoutInsides(h))
 		rows = append(rows, fmt.Sprintf("%-*s  %s", width, s.nameOf(h), has))
 	}
 	out.add("WHO", rows...)
+	s.addDocker(out, short)
 	s.addUnseen(out, short)
 }
 
 // amountAndPlace is [describe] for a line of WHO. What is left to measure is no lower bound.
 func (s Status) amountAndPlace(short Disk, f FilesystemStatus, h node.Holder) string {
-	h.AtLeast = h.AtLeast && s.nameOf(h) == h.Label()
+	h.AtLeast = h.AtLeast && (h.Name != node.HolderNone || !s.partial())
 	if len(s.GroupOf(h).Pods) > 0 && len(h.Parts) > 0 {
 		return describe(short, node.Holder{Bytes: h.Bytes, Inodes: h.Inodes, AtLeast: h.AtLeast}) + " in " + places(h.Parts[0])
 	}
 	return describe(short, h) + onNodeDisk(f, h) + s.unused(short, h)
 }
 
-// unused says what the images that no container uses would free together.
-func (s Status) unused(short Disk, h node.Holder) string {
-	var sum uint64
+// mountedBy names the pod in whose hostPath an owner's folder is, unless the note of a file does.
+func (s Status) mountedBy(short Disk, h node.Holder) string {
+	p, ok := s.hostPathOf(short, h)
+	prune, _ := s.dataOf(short, h).Prune()
+	switch pod := page.Name(p.Namespace + "/" + p.Pod); {
+	case !ok, h.UID != "":
+	case p.Ended():
+		return ", in a hostPath of " + pod + ", which has ended"
+	case prune != "" && s.GroupOf(h).Data != nil:
+		return ", in a hostPath of " + pod
+	}
+	return ""
+}
+
+// withoutInsides names the store of a tool by its root: the folders of its layers tell nothing.
+func (s Status) withoutInsides(h node.Holder) node.Holder {
+	if d := s.GroupOf(h).Data; d != nil {
+		if prune, _ := d.Prune(); prune != "" || s.dockersImages(d.Name) {
+			h.Largest = slices.DeleteFunc(slices.Clone(h.Largest), func(k node.KnownUsage) bool { return k.Bytes <= h.Bytes/2 || !strings.Contains(k.Path, "/volumes/") })
+			if len(h.Largest) == 0 {
+				h.Largest = []node.KnownUsage{{Path: page.Name(d.Root), Bytes: h.Bytes, Inodes: h.Inodes}}
+			}
+		}
+	}
+	return h
+}
+
+// unusedImages is what the images that no container uses would free together.
+func (s Status) unusedImages(short Disk) (sum uint64) {
 	for _, kind := range []string{"images", "unchecked-images", "unpullable-images"} {
-		of := s.Prunable.Of(h.Device, kind)
+		of := s.Prunable.Of(short.Device, kind)
 		sum += short.Pick(clamp.Uint64(of.Bytes), clamp.Uint64(of.Inodes))
 	}
+	return sum
+}
+
+// unused words that for the holder of images.
+func (s Status) unused(short Disk, h node.Holder) string {
+	sum := s.unusedImages(short)
 	if h.UID != "" || h.Name != node.HolderImages || sum <= short.amountOf(h)/20 {
 		return ""
 	}
@@ -166,7 +199,7 @@ func largest(short Disk, h node.Holder) string {
 		if size < short.amountOf(h)/20 {
 			continue
 		}
-		name := k.Path + " " + short.figure(size)
+		name := shortPath(k.Path, h.Largest[0].Path) + " " + short.figure(size)
 		if k.Note = cmp.Or(k.Note, keepNote(h, k.Path)); k.Note != "" {
 			name += " (" + page.Name(k.Note) + ")"
 		}
@@ -175,7 +208,7 @@ func largest(short Disk, h node.Holder) string {
 	if len(names) == 0 {
 		return ""
 	}
-	return ": " + strings.Join(names, ", ")
+	return ": " + fitting(names)
 }
 
 // keepNote warns of a path that a holder has written on the host, if it must not be deleted.

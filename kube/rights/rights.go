@@ -26,6 +26,7 @@ const (
 	Status     Feature = "status of evicted pods"
 	Events     Feature = "events"
 	Conditions Feature = "conditions"
+	Pressure   Feature = "DiskPressure during an eviction"
 	Taint      Feature = "taint"
 	Compare    Feature = "node's figures"
 	Pause      Feature = "pause by label or annotation"
@@ -38,6 +39,7 @@ var losses = map[Feature]string{
 	Status:     "evicted pods with restartPolicy Never are deleted, and those that a budget protects lack the condition DisruptionTarget",
 	Events:     "there are no events, so owners don't learn why a pod was evicted",
 	Conditions: "the node has no condition for each filesystem",
+	Pressure:   "the replacement of an evicted pod may come back and fill the disk again, and a pod whose image does not fit stays",
 	Taint:      "new pods are scheduled to a node whose disk is full",
 	Compare:    "`cleave allocatable` can't compare its results with the node's published values",
 	Pause:      "a label or annotation of the node neither pauses cleave nor resumes it",
@@ -65,8 +67,8 @@ func All() []Right {
 		{Verb: "patch", Resource: "pods", Subresource: "status", Features: []Feature{Status}},
 		{Verb: "create", Group: "events.k8s.io", Resource: "events", Features: []Feature{Events}},
 		{Verb: "patch", Group: "events.k8s.io", Resource: "events", Features: []Feature{Events}},
-		{Verb: "get", Resource: "nodes", Named: true, Features: []Feature{Pause, Taint, Compare}},
-		{Verb: "patch", Resource: "nodes", Subresource: "status", Named: true, Features: []Feature{Conditions}},
+		{Verb: "get", Resource: "nodes", Named: true, Features: []Feature{Pause, Pressure, Taint, Compare}},
+		{Verb: "patch", Resource: "nodes", Subresource: "status", Named: true, Features: []Feature{Conditions, Pressure}},
 		{Verb: "patch", Resource: "nodes", Named: true, Features: []Feature{Taint}},
 	}
 }

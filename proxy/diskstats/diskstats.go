@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
@@ -189,11 +190,11 @@ func (v *view) list(upstream []*runtimeapi.FilesystemUsage, own *runtimeapi.File
 	}
 	switch {
 	case store.Used != nil:
-		setUsage(entry, store.Mountpoint, *store.Used)
+		setUsage(entry, store.Mountpoint, paced(*store.Used))
 	case blind(entry):
 		// Not measured: the usage of the whole filesystem is the smallest figure
 		// that is certainly not too small.
-		setUsage(entry, store.Mountpoint, store.Whole)
+		setUsage(entry, store.Mountpoint, paced(store.Whole))
 	default:
 		entry.FsId = &runtimeapi.FilesystemIdentifier{Mountpoint: store.Mountpoint}
 	}
@@ -204,4 +205,14 @@ func (v *view) list(upstream []*runtimeapi.FilesystemUsage, own *runtimeapi.File
 		}
 	}
 	return list
+}
+
+// scanPeriod is how often containerd has a new figure of its store.
+const scanPeriod = 10 * time.Second
+
+// paced has the time of a store's figure advance no more often than containerd's. The kubelet evicts one pod for each
+// new figure (SYN-16), and would otherwise empty a node within seconds for a shortage that is about to end.
+func paced(u usage.Usage) usage.Usage {
+	u.At = u.At.Truncate(scanPeriod)
+	return u
 }

@@ -24,7 +24,7 @@ func (f *fixed) Facts() *Facts { return f.facts }
 func (f *fixed) Wanted()       { f.wanted++ }
 
 var (
-	measured = time.Unix(1700000000, 5)
+	measured = time.Unix(1700000000, 0)
 	sampled  = time.Unix(1700000007, 0)
 )
 
@@ -430,5 +430,17 @@ func TestNoPlaceIsMadeUp(t *testing.T) {
 				t.Errorf("answer (-want +got):\n%s", diff)
 			}
 		})
+	}
+}
+
+func TestTheKubeletGetsANewFigureOfTheStoreEveryTenSeconds(t *testing.T) {
+	t.Parallel()
+	for after, want := range map[time.Duration]time.Duration{time.Second: 0, 9 * time.Second: 0, 11 * time.Second: 10 * time.Second} {
+		facts, got := split(), &runtimeapi.ImageFsInfoResponse{}
+		facts.Images.Used.At = measured.Add(after)
+		apply(t, facts, runtimeapi.ImageService_ImageFsInfo_FullMethodName, &runtimeapi.ImageFsInfoResponse{}, got)
+		if at := time.Unix(0, got.GetImageFilesystems()[0].GetTimestamp()).Sub(measured); at != want {
+			t.Errorf("a figure of %s later is of %s later, want %s", after, at, want)
+		}
 	}
 }

@@ -29,7 +29,7 @@ type Interceptor struct {
 	// answer when it returns. Request may set it.
 	End func()
 	// Abort ends the call on both sides, with the status of the first error that is sent on it
-	// before End returns.
+	// before End returns: for the server at once, and for the caller after End.
 	Abort <-chan error
 }
 
@@ -268,7 +268,7 @@ func (c *caller) intercept(ctx context.Context, s *stream) {
 			s.server.out.flush()
 		})
 	}
-	settle := c.watchAbort(ctx, s)
+	settle := c.watchAbort(ctx, s, end)
 	for {
 		p, ok := c.next(s, s.answers, s.server.out)
 		if !ok || p.header != nil && !c.passHeader(s, p.header) {
@@ -292,7 +292,7 @@ func (c *caller) intercept(ctx context.Context, s *stream) {
 }
 
 // watchAbort ends a call when its interceptor aborts it. settle returns once an error that was sent before has done so.
-func (c *caller) watchAbort(ctx context.Context, s *stream) (settle func()) {
+func (c *caller) watchAbort(ctx context.Context, s *stream, end func()) (settle func()) {
 	abort := s.interceptor.Abort
 	if abort == nil {
 		return func() {}
@@ -310,7 +310,9 @@ func (c *caller) watchAbort(ctx context.Context, s *stream) (settle func()) {
 			}
 		}
 		if why := status.Convert(err); err != nil {
-			c.endHere(s, why.Code(), why.Message())
+			s.server.cancel(s)
+			end()
+			c.answerHere(s, why.Code(), why.Message())
 		}
 	})
 	return func() { close(last); <-done }

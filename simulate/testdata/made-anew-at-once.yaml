@@ -1,5 +1,6 @@
 # An import that is evicted and recreated fills the disk again. The kubelet turns
-# its pods away for five minutes each time; with cleave it must not go more often.
+# its pods away for five minutes each time, and cleave from the second time on.
+# The first replacement would go to another node, if there were one.
 version: 1
 title: An evicted import is recreated and fills the disk again
 lasts: 40m
@@ -17,4 +18,4 @@ kubelet:
   evictionHard: {nodefs.available: 10%, nodefs.inodesFree: 5%}
 expect:
   kubelet: {evictionsAtLeast: 5}
-  cleave: {evictionsAtMost: 5}
+  cleave: {evictionsAtMost: 6}

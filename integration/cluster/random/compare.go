@@ -41,7 +41,7 @@ func losses(got, plain Fate) (all []string) {
 	if got.Failed && !plain.Failed {
 		all = append(all, "failed")
 	}
-	if got.NotReady > plain.NotReady+Tolerance {
+	if got.NotReady > plain.NotReady+Tolerance && (got.Settled || !got.MayWait) {
 		all = append(all, fmt.Sprintf("not ready %.0f > %.0f s", got.NotReady.Seconds(), plain.NotReady.Seconds()))
 	}
 	if got.Took > plain.Took+Tolerance {

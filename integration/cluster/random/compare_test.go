@@ -23,6 +23,8 @@ func TestCompare(t *testing.T) {
 		{name: "one more pod, despite a gain", got: Fate{Ended: 2}, plain: Fate{Ended: 1, NotReady: time.Minute}, worse: found("pods ended 2 > 1")},
 		{name: "a failed Job", got: Fate{Lost: 1, Failed: true}, worse: found("attempts lost 1 > 0, failed")},
 		{name: "not ready", got: Fate{NotReady: 16 * time.Second}, worse: found("not ready 16 > 0 s")},
+		{name: "one that may wait does", got: Fate{Workload: Workload{MayWait: true}, NotReady: Window}},
+		{name: "or is merely late", got: Fate{Workload: Workload{MayWait: true}, NotReady: 16 * time.Second, Settled: true}, worse: found("not ready 16 > 0 s")},
 		{name: "stalled", got: Fate{Took: Window}, plain: Fate{Took: time.Minute}, worse: found("incomplete 90 > 60 s")},
 		{name: "hostPath writer", got: Fate{Workload: Workload{Place: HostPath, Write: Write{MiB: 1}}, Ended: 1}, exempt: found("pods ended 1 > 0")},
 	} {

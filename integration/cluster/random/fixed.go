@@ -29,8 +29,14 @@ func Fixed() []Scenario {
 		Name: "many-grow-a-little", RoomMiB: 112, StatusAt: 32, Wanted: want(endsOnly("tenant"), grows("tenant")),
 		Workloads: []Workload{{Name: "tenant", Kind: Deployment, Replicas: 8, Write: Write{At: 1, MiB: 16, Seconds: 40}}},
 	}, {
-		Name: "burst-of-pulls", RoomMiB: 126, ParallelPulls: true, Wanted: want(endsOnly(), ready("service", 4)),
-		Workloads: several("service", 6, func(int) Workload { return Workload{Kind: Deployment, Pinned: true, Arrives: 3, ImageMiB: 28} }),
+		Name: "burst-of-pulls", RoomMiB: 126, ParallelPulls: true, Wanted: want(endsOnly(), ready("service", 6)),
+		Workloads: several("service", 6, func(int) Workload { return Workload{Kind: Deployment, Arrives: 3, ImageMiB: 28} }),
+	}, {
+		// Four images fit. On a plain node all six pods run until the kubelet has evicted them.
+		Name: "burst-of-pinned-pulls", RoomMiB: 126, ParallelPulls: true, Wanted: want(endsOnly(), ready("service", 4)),
+		Workloads: several("service", 6, func(int) Workload {
+			return Workload{Kind: Deployment, Pinned: true, MayWait: true, Arrives: 3, ImageMiB: 28}
+		}),
 	}, {
 		Name: "journal", RoomMiB: 175, Wanted: want(evictionsName("journal", "chatty")),
 		Workloads: []Workload{
@@ -48,6 +54,15 @@ func Fixed() []Scenario {
 			{Name: "scratch", Kind: Job, Replicas: 1, Shards: 1, Arrives: 1, WorkSeconds: 900, Write: Write{At: 5, MiB: 200}},
 			{Name: "pay", Kind: Deployment, Replicas: 1, Arrives: 25, Priority: High, ImageMiB: 50},
 		},
+	}, {
+		Name: "rollout-beside-spike", RoomMiB: 110, Wanted: want(endsOnly(), completes("agent"), completes("pack")),
+		Workloads: []Workload{
+			{Name: "agent", Kind: DaemonSet, Replicas: 1, ImageMiB: 75, SlowRegistry: true, RollsOut: 3},
+			{Name: "pack", Kind: Job, Replicas: 1, Shards: 1, Arrives: 1, Place: EmptyDir, Write: Write{At: 20, MiB: 70, HoldSeconds: 3}},
+		},
+	}, {
+		Name: "shards-that-do-not-fit", RoomMiB: 60, Wanted: want(endsOnly("render"), completes("render")),
+		Workloads: []Workload{{Name: "render", Kind: Job, Replicas: 1, Arrives: 1, Shards: 4, WorkSeconds: 6, BackoffLimit: 6, ImageMiB: 300}},
 	}}
 	for i := range all {
 		all[i].Phase = 2500 * time.Millisecond

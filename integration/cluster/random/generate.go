@@ -153,12 +153,13 @@ func (g *generator) rollout(mib int) {
 	g.add(w)
 }
 
-// arrivals are workloads that come at the same time, each with an image to pull.
+// arrivals are workloads that come together, each with an image to pull. They are 2 s apart, or chance would decide
+// on each side whose pull has to wait for the others.
 func (g *generator) arrivals(mib int) {
 	count, at := g.between(1, 3), g.between(1, 25)
-	for range count {
+	for i := range count {
 		w := g.draft("new", g.anyKind(), 1)
-		w.ImageMiB, w.Arrives = min(mib, mostAtOnceMiB)/count, at
+		w.ImageMiB, w.Arrives = min(mib, mostAtOnceMiB)/count, at+2*i
 		g.add(w)
 	}
 }

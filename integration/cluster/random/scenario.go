@@ -9,6 +9,8 @@ const (
 	DiskMiB = 4096
 	// Window is how long a scenario is observed.
 	Window = 90 * time.Second
+	// Overtime is how much longer ended pods count on a node that is still short and has pods to evict.
+	Overtime = time.Minute
 )
 
 // A Scenario is what happens on one node. Its times are seconds from the start of the window.
@@ -69,8 +71,9 @@ type Workload struct {
 	// Budget, unless empty, is the maxUnavailable of a disruption budget.
 	Budget      string `json:",omitzero"`
 	IgnoresTerm bool   `json:",omitzero"`
-	// Pinned keeps its pods off the spare node. No generated workload has it.
-	Pinned bool `json:",omitzero"`
+	// Pinned keeps its pods off the spare node. MayWait says that it need not get ready, since [Scenario.Wanted] counts those
+	// that do. No generated workload has either.
+	Pinned, MayWait bool `json:",omitzero"`
 
 	Place Place `json:",omitzero"`
 	// OldMiB is what each pod has written before cleave starts. Its successors start empty.
@@ -104,3 +107,6 @@ func (w Workload) Bystander() bool {
 
 // Exempt says that the workload writes data that outlives its pods. cleave may stop it before the kubelet would.
 func (w Workload) Exempt() bool { return w.Place == HostPath && w.Write.MiB > 0 }
+
+// HoldsVolume says that the workload begins with much old data in a volume.
+func (w Workload) HoldsVolume() bool { return w.Place == EmptyDir && w.OldMiB > smallMiB }

@@ -87,6 +87,7 @@ func (s Set) needs() []need {
 		{"mount", "losetup", command("losetup")},
 		{"util-linux", "nsenter, ipcmk", func() bool { return command("nsenter")() && command("ipcmk")() }},
 		{"containernetworking-plugins", "CNI plugins", func() bool { return exists("/usr/lib/cni/ptp") && exists("/usr/lib/cni/portmap") }},
+		{"procps", "sysctl", command("sysctl")},
 		{"logrotate", "logrotate", command("logrotate")},
 		{"iptables", "iptables", command("iptables")},
 		{"systemd", "systemd-analyze", command("systemd-analyze")},

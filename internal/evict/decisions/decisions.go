@@ -26,7 +26,7 @@ func Of(r record.Record, settings control.Settings) (out []assessment.Decision) 
 			d.LeftSeconds = new(left.Seconds())
 		}
 		if v := a.Victim; v != nil {
-			d.Victim = &assessment.Victim{Pod: assessment.Pod{Namespace: v.Namespace, Name: v.Name, UID: v.UID}, Below: v.Limit.Value(), Due: a.Due(), WithPressure: v.WithPressure}
+			d.Victim = &assessment.Victim{Pod: assessment.Pod{Namespace: v.Namespace, Name: v.Name, UID: v.UID}, Below: v.Limit.Value(), Due: a.Due(), WithPressure: v.WithPressure, Deferred: v.Deferred}
 		}
 		for _, g := range a.Causes {
 			c := assessment.Cause{Kind: g.Kind, Grown: g.Grown, Since: g.Since, PerSecond: g.Rate, DataStays: g.Lasting, Protection: g.Protection, Text: explain.Cause(about, g)}

@@ -83,8 +83,7 @@ func (g *Guard) judgeFinished(ctx context.Context, p *pull, began time.Time, d c
 
 // awaitVerdict returns nil if the image stays. Otherwise the pull has been added to discards.
 func (g *Guard) awaitVerdict(ctx context.Context, p *pull, f *finished) *control.PullRefusal {
-	// Another pull's data may stay until the kubelet's next pass.
-	limited, cancel := context.WithTimeout(ctx, 2*control.WaitLimit)
+	limited, cancel := context.WithTimeout(ctx, control.WaitLimit)
 	defer cancel()
 	for short := true; short && len(f.verdict) == 0 && g.parts.Acts() && !g.unable.Load() && wait.For(limited, speedOver, nil); {
 		_, short = g.shortDisk(ctx)
@@ -95,17 +94,20 @@ func (g *Guard) awaitVerdict(ctx context.Context, p *pull, f *finished) *control
 
 // undo removes the image of a finished pull, and only then fails the call: the kubelet uses any image that is present.
 func (g *Guard) undo(ctx context.Context, p *pull, began time.Time, r control.PullRefusal) {
-	remove := func() (gone bool) {
-		defer g.discards.Add(-1)
-		if gone = g.removeImage(ctx, p.image, began); gone {
-			p.abort <- g.refuse(p, r, true)
-		}
-		return gone
+	defer g.discards.Add(-1)
+	if g.removeImage(ctx, p.image, began) {
+		p.abort <- g.refuse(p, r, true)
 	}
-	if g.moves(p, r) {
-		g.parts.Mover.Move(ctx, p.pod, remove)
-	} else {
-		remove()
+}
+
+// awaitCleanUp delays the end of a cancelled pull until its data is deleted. It may have completed all the same, and the
+// kubelet looks for the image as soon as the call has failed.
+func (g *Guard) awaitCleanUp(ctx context.Context, p *pull) {
+	var cancelled bool
+	if g.change(func() { cancelled = p.cancelled }); cancelled {
+		ctx, cancel := context.WithTimeout(ctx, control.WaitLimit)
+		defer cancel()
+		g.awaitDiscards(ctx)
 	}
 }
 

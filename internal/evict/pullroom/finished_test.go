@@ -3,7 +3,9 @@ package pullroom
 import (
 	"context"
 	"os"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +14,7 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cleave-cri/cleave/engine/control"
+	"github.com/cleave-cri/cleave/snapshot"
 )
 
 // fastNode is a node on which the pull of the image "app" completes between two polls.
@@ -138,28 +141,67 @@ func TestFinishedPullsOfOneImageAllFail(t *testing.T) {
 	})
 }
 
-// slowMover discards after five seconds.
-type slowMover struct{ moved *bool }
+// slowDiscards take five seconds.
+type slowDiscards struct{ Runtime }
 
-func (slowMover) CanMove(*runtimeapi.PodSandboxConfig, control.PullDisk) bool { return true }
-
-func (m slowMover) Move(_ context.Context, _ *runtimeapi.PodSandboxConfig, discard func() bool) {
+func (s slowDiscards) DiscardPull(ctx context.Context, p snapshot.Pull) error {
 	<-time.After(5 * time.Second)
-	*m.moved = discard()
+	return s.Runtime.DiscardPull(ctx, p)
 }
 
-func TestAnImageStaysThatACriticalPodHasPulledMeanwhile(t *testing.T) {
+// The kubelet would find the image as soon as the call has failed, and start the pod on a disk that stays short.
+func TestAPullThatCompletesAsItIsCancelled(t *testing.T) {
 	t.Parallel()
 	for _, needed := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			var n fastNode
-			var moved bool
-			n.start(t, 200, 0, func(p *Parts) { p.Mover = slowMover{&moved} })
+			n := fastNode{size: 1}
+			n.start(t, 200, 0, func(p *Parts) { p.Runtime = slowDiscards{p.Runtime} })
 			if needed {
-				time.AfterFunc(2*time.Second, func() { n.pullAtOnce("critical", 150, 0) })
+				time.AfterFunc(3*time.Second, func() { n.pullAtOnce("critical", 1, 0) })
 			}
-			if got := n.pullAtOnce("a", 150, 0); (got == "pulled") != needed || moved == needed {
-				t.Errorf("needed %t: %s, moved %t", needed, got, moved)
+			got := n.pull(image{name: "app", download: 10, takes: 150})
+			n.mu.Lock()
+			defer n.mu.Unlock()
+			if got != "cancelled" || n.size > 0 != needed {
+				t.Errorf("needed by a critical pod %t: %s, and %d MiB of the image are there", needed, got, n.size)
+			}
+		})
+	}
+}
+
+// The pull crosses the threshold after a second.
+func TestAJobsPullIsStoppedOnlyInAPass(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		takes int64
+		pass  time.Duration
+		want  string
+		// inPass is that of its refusal.
+		inPass bool
+	}{
+		"it completes before the pass":   {145, time.Minute, "pulled", false},
+		"a pass comes":                   {145, 1200 * time.Millisecond, "cancelled", true},
+		"it takes half of the threshold": {180, time.Minute, "cancelled", false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var waits atomic.Bool
+			n := start(t, 200, 0, nil, func(p *Parts) {
+				p.Claim = func(context.Context, *runtimeapi.PodSandboxConfig, control.PullDisk) (Claim, error) {
+					return Claim{InPass: true}, nil
+				}
+				disks := p.Disks
+				p.Disks = func(ctx context.Context) ([]control.PullDisk, error) {
+					all, err := disks(ctx)
+					all[0].KubeletWaits = waits.Load()
+					return all, err
+				}
+			})
+			time.AfterFunc(tc.pass, func() { waits.Store(n.Relieving()) })
+			if got := n.pull(image{name: "app", download: 10, takes: tc.takes}); got != tc.want {
+				t.Errorf("%s: %s, want %s", name, got, tc.want)
+			}
+			if all := n.Refusals(); slices.ContainsFunc(all, func(r Refusal) bool { return r.InPass }) != tc.inPass {
+				t.Errorf("%s: refusals are %#v", name, all)
 			}
 		})
 	}

@@ -84,10 +84,12 @@ func start(t *testing.T, available, unused int64, registry []image, change func(
 			n.freed, n.available = n.freed+some, n.available+some
 			return some * mib, 0, nil
 		},
-		Refused: func(r Refusal) {
+		Refused: func(r Refusal, news bool) {
 			n.mu.Lock()
 			defer n.mu.Unlock()
-			n.reported = append(n.reported, r.String())
+			if news {
+				n.reported = append(n.reported, r.String())
+			}
 		},
 	}
 	if registry != nil {

@@ -43,23 +43,14 @@ type Runtime interface {
 	DiscardPull(context.Context, snapshot.Pull) error
 }
 
-// Mover gets a pod whose image does not fit to another node. That takes DiskPressure, and so a shortage that the kubelet
-// sees: the pod's pull is not refused, but cancelled at the threshold.
-type Mover interface {
-	// CanMove does not block for long. The pod may be nil.
-	CanMove(*runtimeapi.PodSandboxConfig, control.PullDisk) bool
-	// Move calls discard once, when the kubelet has seen the shortage or is not going to. The pod stays unless its
-	// image is gone.
-	Move(ctx context.Context, pod *runtimeapi.PodSandboxConfig, discard func() (gone bool))
-}
-
-// Claim is a pod's priority, and what less protected pods hold on a disk.
+// Claim is a pod's claim to room on a disk; see [control.Pull].
 type Claim struct {
-	Priority int32
-	Held     int64
+	Priority        int32
+	Held            int64
+	Movable, InPass bool
 }
 
-// Parts are what a Guard uses; all but Layers, NewImages and Mover are required.
+// Parts are what a Guard uses; all but Layers and NewImages are required.
 type Parts struct {
 	// Acts says whether anything may be deleted or stopped now.
 	Acts func() bool
@@ -79,10 +70,9 @@ type Parts struct {
 	Reclaimable func(context.Context, control.PullDisk) (bytes int64, _ error)
 	// Free deletes for a need, and returns what that frees, now or soon, and what only the kubelet can delete.
 	// A running pull is cancelled only after Free has freed too little, without an error.
-	Free  func(ctx context.Context, on control.PullDisk, needBytes int64, why string) (bytes, leftBytes int64, _ error)
-	Mover Mover
-	// Refused is told of each cancellation, and of a pod's first refusal. It must not block.
-	Refused func(Refusal)
+	Free func(ctx context.Context, on control.PullDisk, needBytes int64, why string) (bytes, leftBytes int64, _ error)
+	// Refused is told of each pull that is refused or cancelled. news is false for the refusal of a pod's retry. It must not block.
+	Refused func(r Refusal, news bool)
 	Log     *zap.Logger
 }
 
@@ -180,9 +170,10 @@ func (g *Guard) Hold(ctx context.Context, request []byte, abort chan<- error) (e
 				g.plannedEnded = time.Now()
 			}
 		})
+		g.awaitCleanUp(context.WithoutCancel(ctx), p)
 	}
-	for ok := !exempt; ok && g.discards.Load() > 0 && g.parts.Acts(); { // until then it would have no room, and not be watched
-		ok = wait.For(ctx, speedOver, nil)
+	if !exempt {
+		g.awaitDiscards(ctx) // until then it would have no room, and not be watched
 	}
 	if g.parts.Acts() {
 		refusal, err := g.prepare(ctx, p, &r)
@@ -196,6 +187,13 @@ func (g *Guard) Hold(ctx context.Context, request []byte, abort chan<- error) (e
 	}
 	g.begin(p)
 	return ended, nil
+}
+
+// awaitDiscards returns once the data of all stopped pulls is deleted.
+func (g *Guard) awaitDiscards(ctx context.Context) {
+	for ok := true; ok && g.discards.Load() > 0 && g.parts.Acts(); {
+		ok = wait.For(ctx, speedOver, nil)
+	}
 }
 
 // prepare finds a pull's layers if room is short, and then judges it and makes room.
@@ -263,6 +261,7 @@ func (g *Guard) Relieving() bool {
 // because an evicted pod is gone before its space is back. While it is unknown, the pull is exempt.
 func (g *Guard) claim(ctx context.Context, p seen, all []seen, d control.PullDisk) control.Pull {
 	var priorities []int32
+	p.Movable = true
 	held := map[engine.Signal]int64{}
 	g.change(func() { maps.Copy(held, p.pull.Held) })
 	_, known := held[d.Signal]
@@ -277,10 +276,11 @@ func (g *Guard) claim(ctx context.Context, p seen, all []seen, d control.PullDis
 			continue
 		}
 		priorities, held[d.Signal] = append(priorities, c.Priority), max(held[d.Signal], c.Held)
+		p.Movable, p.InPass = p.Movable && c.Movable, p.InPass || c.InPass
 	}
 	if p.Held = held; !p.Exempt && priorities != nil {
 		p.Priority = slices.Max(priorities)
-		g.change(func() { p.pull.Priority, p.pull.Held = p.Priority, held })
+		g.change(func() { p.pull.Priority, p.pull.Held, p.pull.InPass = p.Priority, held, p.InPass })
 	}
 	return p.Pull
 }
@@ -303,11 +303,6 @@ func (g *Guard) now() (out []seen) {
 		out[i].Image, out[i].Exempt = p.image, slices.ContainsFunc(out, func(o seen) bool { return o.image == p.image && !o.ordinary.Load() })
 	}
 	return out
-}
-
-// moves says whether a pull that does not fit sends its pod to another node.
-func (g *Guard) moves(p *pull, r control.PullRefusal) bool {
-	return g.parts.Mover != nil && r.Need > r.Room && g.parts.Mover.CanMove(p.pod, r.On)
 }
 
 func (g *Guard) change(do func()) {

@@ -36,6 +36,8 @@ type Refusal struct {
 	Need   int64 `json:"need"`
 	Room   int64 `json:"room"`
 	Inodes bool  `json:"inodes,omitempty"`
+	// InPass is [control.PullRefusal.InPass]. NoThreshold says that the kubelet has no hard one for the disk.
+	InPass, NoThreshold bool `json:"-"`
 }
 
 // String is safe to print.
@@ -76,9 +78,10 @@ func (g *Guard) Refusals() []Refusal {
 }
 
 // refuse notes and reports that a pull does not fit, and returns the caller's answer. Repeated refusals of
-// a pod's retries are reported once.
+// a pod's retries are logged once.
 func (g *Guard) refuse(p *pull, why control.PullRefusal, cancelled bool) error {
 	r := Refusal{At: time.Now(), Image: p.image, Cancelled: cancelled, Mountpoint: why.On.Mountpoint, Need: why.Need, Room: why.Room, Inodes: why.On.Inodes()}
+	r.InPass, r.NoThreshold = why.InPass, why.On.Hard == 0
 	if m := p.pod.GetMetadata(); m.GetName() != "" {
 		r.Pod, r.UID = m.GetNamespace()+"/"+m.GetName(), m.GetUid()
 	}
@@ -93,8 +96,8 @@ func (g *Guard) refuse(p *pull, why control.PullRefusal, cancelled bool) error {
 	g.mu.Unlock()
 	if news {
 		g.parts.Log.Warn("pull does not fit", zap.String("image", r.Image), zap.Stringer("reason", r))
-		g.parts.Refused(r)
 	}
+	g.parts.Refused(r, news)
 	return status.Error(codes.ResourceExhausted, "cleave: "+r.String())
 }
 

@@ -121,8 +121,5 @@ func (g *Guard) judge(ctx context.Context, p seen, all []seen, store inventory.P
 		}
 	}
 	refusal, short := control.JudgePull(p.Pull, admitted, disks)
-	if refusal != nil && g.moves(p.pull, *refusal) {
-		refusal = nil
-	}
 	return refusal, short == nil, nil
 }

@@ -24,6 +24,8 @@ const (
 	// but within these bounds.
 	pollLeast, pollMost = 10 * time.Millisecond, 250 * time.Millisecond
 	unpackBytes         = 2 << 30
+	// marginSteps is how often a disk is polled while it loses its margin.
+	marginSteps = 20
 	// speedOver is how long a disk's speed is measured, and the time between two searches for leases or two verdicts.
 	speedOver = 100 * time.Millisecond
 	// measuredAtOnce bounds the pulls that containerd measures at a time.
@@ -53,10 +55,11 @@ type watcher struct {
 	reclaiming atomic.Bool
 }
 
-// passed is a verdict that has let pulls go on. short says that they may stay below the hard threshold.
+// passed is a verdict that has let pulls go on. short says that they may stay below the hard threshold, and
+// untilPass that they may do so only until the next pass of the kubelet.
 type passed struct {
-	at    time.Time
-	short bool
+	at               time.Time
+	short, untilPass bool
 }
 
 // start runs a job in the background.
@@ -117,23 +120,29 @@ func (w *watcher) poll(ctx context.Context, all []seen) (rest time.Duration, dec
 	}
 	rest = pollMost
 	for _, d := range disks {
-		if d.Guarded && !d.Inodes() {
-			rest = min(rest, time.Duration(float64(d.Spare())/unpackBytes*float64(time.Second)))
+		if d.Guarded && !d.Inodes() || d.AtLine(pulls...) {
+			rest = min(rest, w.restFor(d))
 		}
 		if !d.AtLine(pulls...) {
 			delete(w.passed, d.Signal)
 			continue
 		}
-		rest = pollLeast
-		recent := time.Since(w.passed[d.Signal].at) < speedOver && (reclaiming || !undecided(d))
-		if recent || !d.Due(pulls, discarding || busy && d.Available >= d.Hard) {
+		recent := time.Since(w.passed[d.Signal].at) < speedOver && (reclaiming || w.passed[d.Signal].untilPass || !undecided(d))
+		if recent || d.Idle(time.Now(), pulls) || !d.Due(pulls, discarding || busy && d.Available >= d.Hard) {
 			continue
 		}
 		if acts, err := w.decide(ctx, all, d, reclaiming); acts || err != nil {
-			return rest, deciding, err
+			return pollLeast, deciding, err
 		}
 	}
-	return max(rest, pollLeast), deciding, nil
+	return rest, deciding, nil
+}
+
+// restFor is the time until a disk's next poll. Polls take processor time from the pulls, so near the line they are only
+// as frequent as the disk's present speed requires.
+func (w *watcher) restFor(d control.PullDisk) time.Duration {
+	step := min(float64(d.Margin)/marginSteps/float64(max(w.speed[d.Signal], 1)), speedOver.Seconds())
+	return max(pollLeast, time.Duration(max(step, float64(d.Spare())/unpackBytes)*float64(time.Second)))
 }
 
 // note tells the pulls of the disks' figures, and of the end of another pull.
@@ -165,7 +174,7 @@ func (w *watcher) decide(ctx context.Context, all []seen, d control.PullDisk, re
 	if i < 0 || !disks[i].Due(pulls, w.guard.discards.Load() > 0) {
 		return false, err
 	}
-	d.Available, d.Speed = disks[i].Available, w.speed[d.Signal]
+	d.Available, d.KubeletWaits, d.Speed = disks[i].Available, disks[i].KubeletWaits, w.speed[d.Signal]
 	w.guard.change(func() { d.Reclaimable = w.guard.left[d.Signal] })
 	switch v := control.WatchPulls(time.Now(), pulls, d, disks); {
 	case v.Cancel != nil:
@@ -175,7 +184,7 @@ func (w *watcher) decide(ctx context.Context, all []seen, d control.PullDisk, re
 		delete(w.passed, d.Signal)
 		return true, nil
 	case v.FreeBytes == 0:
-		w.passed[d.Signal] = passed{at: time.Now(), short: d.Available < d.Hard}
+		w.passed[d.Signal] = passed{at: time.Now(), short: d.Available < d.Hard && !v.UntilPass, untilPass: v.UntilPass}
 		for _, p := range all {
 			if p.finished != nil && d.Available < d.Hard {
 				w.guard.change(func() { p.finished.tell(nil); p.pull.answered = true })
@@ -291,7 +300,6 @@ func (g *Guard) judgeRunning(ctx context.Context, p seen, stored snapshot.Pull) 
 		g.parts.Log.Debug("the size of a pull is unknown, it goes on", zap.String("image", p.image), zap.Error(err))
 	}
 	if refusal != nil && g.parts.Acts() && g.cancel(p.pull, *refusal, p.layers) {
-		g.discards.Add(1)
 		g.discard(ctx, p.image, stored)
 	}
 }
@@ -354,29 +362,23 @@ func (w *watcher) stop(ctx context.Context, all []seen, cause seen, r control.Pu
 	}))
 	r.Written = max(0, r.Written-shared.DownloadBytes-shared.UnpackBytes)
 	for _, p := range all {
-		if stored := p.stored; p.image == cause.image && w.guard.cancel(p.pull, r, cause.layers) && stored.Lease != "" {
-			w.guard.discards.Add(1)
-			discard := func() bool { return w.guard.discard(ctx, p.image, stored) }
-			if w.guard.moves(p.pull, r) {
-				w.background.Go(func() { w.guard.parts.Mover.Move(ctx, p.pod, discard) })
-			} else {
-				w.start(func() { discard() })
-			}
+		if stored := p.stored; p.image == cause.image && w.guard.cancel(p.pull, r, cause.layers) {
+			w.start(func() { w.guard.discard(ctx, p.image, stored) })
 		}
 	}
 	clear(w.speed)
 }
 
-// cancel ends a pull and remembers it, and says whether it was still running.
+// cancel ends a pull and remembers it, and says whether it was still running. If so, discard has to follow.
 func (g *Guard) cancel(p *pull, r control.PullRefusal, layers []inventory.PullLayer) (running bool) {
 	g.change(func() {
 		if running = !p.cancelled && !p.answered && slices.Contains(g.pulls, p); running {
 			p.cancelled = true
+			g.discards.Add(1)
 			if delete(g.attempts, p.image); len(g.attempts) < maxKept {
 				g.attempts[p.image] = attempt{at: time.Now(), layers: layers, PullRefusal: r}
 			}
 			if p.finished != nil { // [Guard.finish] does the rest
-				g.discards.Add(1)
 				p.finished.tell(&r)
 				running = false
 			}
@@ -389,17 +391,20 @@ func (g *Guard) cancel(p *pull, r control.PullRefusal, layers []inventory.PullLa
 }
 
 // discard deletes what a cancelled pull has written. It tries once even if ctx has ended: after a handover,
-// the end of the last pull ends the process. The caller has added it to discards.
-func (g *Guard) discard(ctx context.Context, image string, stored snapshot.Pull) (gone bool) {
+// the end of the last pull ends the process.
+func (g *Guard) discard(ctx context.Context, image string, stored snapshot.Pull) {
 	defer g.discards.Add(-1)
+	if stored.Lease == "" {
+		return
+	}
 	var err error
 	for try := 0; try < discardTries && (try == 0 || wait.For(ctx, time.Duration(try)*retryRest, nil)); try++ {
 		if _, err = within(context.WithoutCancel(ctx), Limit, func(ctx context.Context) (none struct{}, _ error) {
 			return none, g.parts.Runtime.DiscardPull(ctx, stored)
 		}); err == nil {
-			return g.removeImage(ctx, image, stored.Began) // it may have completed as it was cancelled
+			g.removeImage(ctx, image, stored.Began) // it may have completed as it was cancelled
+			return
 		}
 	}
 	g.parts.Log.Warn("deleting a cancelled pull's data failed; containerd keeps it for a day", zap.String("image", image), zap.Error(err))
-	return false
 }

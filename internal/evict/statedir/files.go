@@ -21,7 +21,6 @@ import (
 	"github.com/cleave-cri/cleave/internal/evict/memory"
 	"github.com/cleave-cri/cleave/internal/flight"
 	"github.com/cleave-cri/cleave/internal/node"
-	"github.com/cleave-cri/cleave/internal/node/peaks"
 	"github.com/cleave-cri/cleave/internal/statefile"
 	"github.com/cleave-cri/cleave/internal/wait"
 	"github.com/cleave-cri/cleave/proxy/imagelock"
@@ -63,10 +62,9 @@ type Files struct {
 	opt Options
 	log *zap.Logger
 
-	// problem is why they are not open; nil once they are. images and peaks are set before that.
+	// problem is why they are not open; nil once they are. images is set before that.
 	problem atomic.Pointer[error]
 	images  *ImageHistory
-	peaks   *peaks.Store
 
 	// recorder and memory are nil while another process acts, and where they can't be opened.
 	recorder atomic.Pointer[flight.Recorder]
@@ -88,9 +86,6 @@ var errNotOpened = errors.New("cleave has not opened its state files yet")
 
 // Images is the history of images.
 func (f *Files) Images() *ImageHistory { return f.images }
-
-// Peaks lists the peak usage of workloads. The files have to be open.
-func (f *Files) Peaks() []peaks.Workload { return f.peaks.List() }
 
 // Recorder is nil while another process acts, and where it can't be opened.
 func (f *Files) Recorder() *flight.Recorder { return f.recorder.Load() }
@@ -120,9 +115,6 @@ func (f *Files) Open() {
 		}
 		return
 	}
-	if note := f.peaks.Note(); note != "" {
-		f.log.Warn("saved peak usage of workloads lost", zap.String("reason", note))
-	}
 	if old := f.problem.Swap(nil); old != nil && old != &errNotOpened {
 		f.log.Info("state folder writable again, reclaim and eviction are on")
 	}
@@ -136,11 +128,8 @@ func (f *Files) openAll() (err error) {
 	if err != nil {
 		return err
 	}
-	if f.peaks, err = peaks.Open(f.opt.Config.StateDir); err != nil {
-		return errors.Join(err, images.Close())
-	}
 	if err := f.opt.OpenMore(); err != nil {
-		return errors.Join(err, images.Close(), f.peaks.Close())
+		return errors.Join(err, images.Close())
 	}
 	f.images.restore(images)
 	return nil
@@ -158,12 +147,7 @@ func (f *Files) AwaitOpen(ctx context.Context) bool {
 }
 
 // Watch keeps the open files up to date until ctx ends.
-func (f *Files) Watch(ctx context.Context) {
-	var saving sync.WaitGroup
-	defer saving.Wait()
-	saving.Go(func() { f.images.keepSaving(ctx) })
-	f.peaks.Watch(ctx, f.opt.Node.State, f.log)
-}
+func (f *Files) Watch(ctx context.Context) { f.images.keepSaving(ctx) }
 
 // Save saves what a process reads that starts while this one still runs. If that takes too long it fails,
 // and the write goes on in the background.
@@ -173,7 +157,7 @@ func (f *Files) save() error {
 	if f.Err() != nil {
 		return nil // there is no state yet
 	}
-	return errors.Join(f.images.save(), f.peaks.Save())
+	return f.images.save()
 }
 
 // TakeOver waits until the predecessor has stopped acting, which it signals by releasing the flight
@@ -276,7 +260,7 @@ func (f *Files) writeMemory(ctx context.Context) {
 
 // Close saves the rest, and releases the recorder for the next process.
 func (f *Files) Close(ctx context.Context) error {
-	err := errors.Join(f.save(), f.peaks.Close())
+	err := f.save()
 	if f.nodeLock != nil {
 		err = errors.Join(err, f.nodeLock.Close())
 	}

@@ -103,6 +103,7 @@ func (n *randomNode) announce(t *testing.T, loop evict.Status) (out [3]announcem
 // broken compares an outcome with its announcements, and says how they differ.
 func (n *randomNode) broken(said [3]announcement, did outcome) string {
 	kubeletFirst := n.layout.ImageApart && strings.Contains(fmt.Sprint(said), "the kubelet may act first")
+	waits := kubeletFirst || strings.Contains(fmt.Sprint(said), "may end by itself, so cleave waits")
 	for disk, a := range said {
 		var deleted []string
 		for _, o := range did.deleted {
@@ -121,7 +122,7 @@ func (n *randomNode) broken(said [3]announcement, did outcome) string {
 		}
 		for inodes, verdict := range a.verdict {
 			victim := dueVictim.FindStringSubmatch(verdict)
-			idle := did.evicted == nil && did.deleted == nil && !kubeletFirst
+			idle := did.evicted == nil && did.deleted == nil && !waits
 			if victim != nil && (idle || !regexp.MustCompile("shop/"+victim[1]+" (grew by|holds)").MatchString(verdict)) {
 				return "it did nothing, or the victim is no cause:\n" + verdict
 			}

@@ -2,31 +2,21 @@
 // over restarts of cleave, and suggests requests: a pod that uses more than it requests is evicted
 // first when a disk is short (RANK-9), which always applies to a pod without a request.
 //
-// Its file is its only I/O.
+// Its files are its only I/O.
 package peaks
 
 import (
 	"cmp"
-	"encoding/json"
-	"fmt"
 	"maps"
-	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"time"
-
-	"github.com/cleave-cri/cleave/internal/statefile"
 )
 
 const (
-	// FileName is the file's name in the state folder.
-	FileName = "peaks.state"
-	// version is the version of the file's content.
-	version = 1
-	// slotBytes is enough for maxWorkloads with long names. The file has two such slots.
-	slotBytes = 512 << 10
 	// maxWorkloads bounds the number of workloads; the one not seen for the longest time is dropped
-	// first. maxContainers bounds the containers of each.
+	// first. maxContainers bounds the containers of each, and its emptyDirs.
 	maxWorkloads, maxContainers = 500, 20
 	// keepFor is how long a workload is remembered after its last pod was seen.
 	keepFor = 30 * 24 * time.Hour
@@ -36,16 +26,19 @@ const (
 
 // Use is the present usage of one pod.
 type Use struct {
-	// Workload is the owner that would recreate the pod, such as "ReplicaSet shop/web"; otherwise
-	// "Pod shop/web".
+	// Workload is the owner that outlasts the pod's versions and runs, such as "Deployment shop/web";
+	// otherwise "Pod shop/web".
 	Workload string
+	UID      string
+	// SpecUnknown says that the pod's spec was not read.
+	SpecUnknown bool
 	// RequestBytes and LimitBytes are the pod's request and limit of ephemeral storage; nil if it
 	// has none.
 	RequestBytes, LimitBytes *int64
-	// Bytes is the pod's local ephemeral storage as the kubelet counts it (ACC-1).
-	Bytes uint64
-	// Containers are the writable layers and logs, by container.
-	Containers map[string]uint64
+	// Bytes is the pod's local ephemeral storage as the kubelet counts it (ACC-1), LogBytes the logs in it.
+	Bytes, LogBytes uint64
+	// Containers are the writable layers and logs, by container, and EmptyDirs those on disk, by name.
+	Containers, EmptyDirs map[string]uint64
 }
 
 // Workload is what is remembered of a workload.
@@ -54,6 +47,8 @@ type Workload struct {
 	// RequestBytes and LimitBytes are those of the newest pod; nil if it has none.
 	RequestBytes *int64 `json:"requestBytes,omitempty"`
 	LimitBytes   *int64 `json:"limitBytes,omitempty"`
+	// SpecUnknown says that they were not read.
+	SpecUnknown bool `json:"-"`
 	// PeakBytes is the most that one pod used, at PeakAt.
 	PeakBytes uint64    `json:"peakBytes"`
 	PeakAt    time.Time `json:"peakAt"`
@@ -67,42 +62,25 @@ type Workload struct {
 	Containers map[string]uint64 `json:"containers,omitempty"`
 }
 
+// record is a workload with the facts of both files.
+type record struct {
+	Workload
+	detail
+}
+
 // Store remembers workloads. Its methods may be called from several goroutines.
 type Store struct {
 	mu        sync.Mutex
-	workloads map[string]*Workload // guarded by mu
-	changed   bool                 // guarded by mu
-	saved     time.Time            // guarded by mu
-	file      *statefile.Slots     // guarded by mu
-	note      string
+	workloads map[string]*record // guarded by mu
+	changed   bool               // guarded by mu
+	saved     time.Time          // guarded by mu
+
+	files files
 }
 
-// Open reads the file in the state folder, or creates and allocates it. An unreadable file is no
-// error: there are no peaks then, and Note says so.
-func Open(stateDir string) (*Store, error) {
-	var list []Workload
-	f, note, err := statefile.RestoreSlots(filepath.Join(stateDir, FileName), slotBytes, version, &list)
-	if err != nil {
-		return nil, fmt.Errorf("remember peaks: %w", err)
-	}
-	s := &Store{workloads: map[string]*Workload{}, file: f}
-	if note != "" {
-		s.note, list = "the peaks of workloads are forgotten, and begin anew: "+note, nil
-	}
-	for i := range list {
-		w := &list[i]
-		if w.Name != "" && len(s.workloads) < maxWorkloads {
-			w.Pods = 0 // until they are seen
-			s.workloads[w.Name] = w
-		}
-	}
-	return s, nil
-}
+func newStore() *Store { return &Store{workloads: map[string]*record{}} }
 
-// Note says why the saved peaks are lost; empty if they are not.
-func (s *Store) Note() string { return s.note }
-
-// Add adds the usage of all pods at a time.
+// Add adds the usage of all pods at a time, the newest pod last.
 func (s *Store) Add(uses []Use, now time.Time) {
 	now = now.UTC()
 	s.mu.Lock()
@@ -110,6 +88,7 @@ func (s *Store) Add(uses []Use, now time.Time) {
 	if now.Sub(s.saved) >= seenEvery {
 		s.changed = true // so that LastSeen is saved
 	}
+	recordedAs := map[string]string{} // by UID
 	for name, w := range s.workloads {
 		w.Pods = 0
 		w.notAfter(now)
@@ -117,47 +96,111 @@ func (s *Store) Add(uses []Use, now time.Time) {
 			delete(s.workloads, name)
 			s.changed = true
 		}
+		for uid := range w.Recent {
+			recordedAs[uid] = name
+		}
 	}
 	for _, u := range uses {
-		w := s.workloads[u.Workload]
-		if w == nil {
-			s.makeRoomLocked()
-			w = &Workload{Name: u.Workload, FirstSeen: now, PeakAt: now}
-			s.workloads[u.Workload], s.changed = w, true
-		}
-		w.Pods++
-		w.LastSeen = now
-		w.RequestBytes, w.LimitBytes = u.RequestBytes, u.LimitBytes
-		if u.Bytes > w.PeakBytes {
-			w.PeakBytes, w.PeakAt, s.changed = u.Bytes, now, true
-		}
-		for name, bytes := range u.Containers {
-			if old, ok := w.Containers[name]; (ok || len(w.Containers) < maxContainers) && bytes >= old {
-				if w.Containers == nil {
-					w.Containers = map[string]uint64{}
-				}
-				w.Containers[name] = bytes
+		// A custom controller is known only while the API server is watched.
+		if earlier := s.workloads[recordedAs[u.UID]]; earlier != nil && earlier.Name != u.Workload && u.UID != "" {
+			if u.SpecUnknown {
+				u.Workload = earlier.Name
+			} else if earlier.is("Pod") {
+				delete(s.workloads, earlier.Name)
+				s.recordLocked(u.Workload, now).merge(earlier)
 			}
 		}
+		s.changed = s.recordLocked(u.Workload, now).add(u, now) || s.changed
 	}
+	for _, w := range s.workloads {
+		w.forgetPods(now)
+	}
+}
+
+// recordLocked returns a workload's record, which begins now if there was none.
+func (s *Store) recordLocked(name string, now time.Time) *record {
+	if s.workloads[name] == nil {
+		s.makeRoomLocked(now)
+		s.workloads[name] = &record{Workload{Name: name, FirstSeen: now, LastSeen: now, PeakAt: now}, detail{Recent: map[string]growth{}}}
+		s.changed = true
+	}
+	return s.workloads[name]
+}
+
+// add adds the usage of a pod, and says whether that is a new peak.
+func (w *record) add(u Use, now time.Time) (risen bool) {
+	if _, seen := w.Recent[u.UID]; !seen || !u.SpecUnknown {
+		w.RequestBytes, w.LimitBytes, w.Unread = u.RequestBytes, u.LimitBytes, u.SpecUnknown
+	}
+	w.observe(u, now)
+	w.Pods++
+	w.LastSeen = now
+	w.Containers, w.EmptyDirs = highest(w.Containers, u.Containers), highest(w.EmptyDirs, u.EmptyDirs)
+	if risen = u.Bytes > w.PeakBytes; risen {
+		w.PeakBytes, w.PeakAt = u.Bytes, now
+	}
+	return risen
+}
+
+// merge adds another record of the same workload.
+func (w *record) merge(o *record) {
+	if !o.LastSeen.Before(w.LastSeen) {
+		w.LastSeen, w.RequestBytes, w.LimitBytes, w.Unread, w.Runs = o.LastSeen, o.RequestBytes, o.LimitBytes, o.Unread, o.Runs
+	}
+	if o.FirstSeen.Before(w.FirstSeen) {
+		w.FirstSeen = o.FirstSeen
+	}
+	if o.PeakBytes >= w.PeakBytes {
+		w.PeakBytes, w.PeakAt = o.PeakBytes, o.PeakAt
+	}
+	if o.EvictedAt.After(w.EvictedAt) {
+		w.EvictedAt = o.EvictedAt
+	}
+	w.Observed = min(w.Observed+o.Observed, w.LastSeen.Sub(w.FirstSeen))
+	w.Containers, w.EmptyDirs = highest(w.Containers, o.Containers), highest(w.EmptyDirs, o.EmptyDirs)
+	maps.Copy(w.Recent, o.Recent)
+}
+
+// highest raises peaks to the figures of the same names, and keeps the maxContainers largest.
+func highest(peaks, figures map[string]uint64) map[string]uint64 {
+	for name, bytes := range figures {
+		if peaks == nil {
+			peaks = map[string]uint64{}
+		}
+		if peaks[name] = max(peaks[name], bytes); len(peaks) > maxContainers {
+			delete(peaks, slices.MinFunc(slices.Sorted(maps.Keys(peaks)), func(a, b string) int { return cmp.Compare(peaks[a], peaks[b]) }))
+		}
+	}
+	return peaks
+}
+
+// is says whether the workload is of one of these kinds.
+func (w Workload) is(kinds ...string) bool {
+	kind, _, _ := strings.Cut(w.Name, " ")
+	return slices.Contains(kinds, kind)
 }
 
 // notAfter replaces times in the future, left from before the clock was set back, by now: otherwise
 // a workload would be remembered, and saved as the one last seen, until that time comes.
-func (w *Workload) notAfter(now time.Time) {
-	for _, t := range []*time.Time{&w.FirstSeen, &w.LastSeen, &w.PeakAt} {
+func (w *record) notAfter(now time.Time) {
+	for _, t := range []*time.Time{&w.FirstSeen, &w.LastSeen, &w.PeakAt, &w.EvictedAt} {
 		if t.After(now) {
 			*t = now
 		}
 	}
 }
 
-// makeRoomLocked drops the workload not seen for the longest time, if there are too many.
-func (s *Store) makeRoomLocked() {
+// makeRoomLocked drops the workload not seen for the longest time, if there are too many. Ended pods and Jobs go first: a
+// day of CI must not displace a nightly CronJob.
+func (s *Store) makeRoomLocked(now time.Time) {
 	if len(s.workloads) < maxWorkloads {
 		return
 	}
-	oldest := slices.MinFunc(slices.Collect(maps.Values(s.workloads)), func(a, b *Workload) int {
+	candidates := slices.Collect(maps.Values(s.workloads))
+	if ended := slices.DeleteFunc(slices.Clone(candidates), func(w *record) bool { return !w.is("Pod", "Job") || now.Sub(w.LastSeen) < longestGap }); len(ended) > 0 {
+		candidates = ended
+	}
+	oldest := slices.MinFunc(candidates, func(a, b *record) int {
 		return cmp.Or(a.LastSeen.Compare(b.LastSeen), cmp.Compare(a.Name, b.Name))
 	})
 	delete(s.workloads, oldest.Name)
@@ -170,48 +213,14 @@ func (s *Store) List() []Workload {
 	defer s.mu.Unlock()
 	out := make([]Workload, 0, len(s.workloads))
 	for _, w := range s.workloads {
-		c := *w
+		c := w.Workload
+		c.SpecUnknown = w.Unread
 		c.Containers = make(map[string]uint64, len(w.Containers))
 		maps.Copy(c.Containers, w.Containers)
 		out = append(out, c)
 	}
 	slices.SortFunc(out, func(a, b Workload) int { return cmp.Or(cmp.Compare(b.over(), a.over()), cmp.Compare(a.Name, b.Name)) })
 	return out
-}
-
-// Save writes the workloads, in allocated space, if there are changes. If they don't fit, those not
-// seen for the longest time are left out.
-func (s *Store) Save() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !s.changed {
-		return nil
-	}
-	list := slices.AppendSeq([]*Workload{}, maps.Values(s.workloads))
-	slices.SortFunc(list, func(a, b *Workload) int {
-		return cmp.Or(b.LastSeen.Compare(a.LastSeen), cmp.Compare(a.Name, b.Name))
-	})
-	for {
-		value, err := json.Marshal(list)
-		if err != nil {
-			return fmt.Errorf("remember peaks: %w", err)
-		}
-		if len(value) <= s.file.MaxBytes() || len(list) == 0 {
-			if err := s.file.Save(value, version); err != nil {
-				return fmt.Errorf("remember peaks: %w", err)
-			}
-			s.changed, s.saved = false, time.Now()
-			return nil
-		}
-		list = list[:len(list)*3/4]
-	}
-}
-
-// Close closes the file. Save first.
-func (s *Store) Close() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.file.Close()
 }
 
 // over is by how much the peak is above the request; without a request the kubelet uses 0.
@@ -221,77 +230,4 @@ func (w Workload) over() int64 {
 		request = *w.RequestBytes
 	}
 	return int64(min(w.PeakBytes, 1<<62)) - request
-}
-
-// How much a suggestion is above the peak, and its steps. A pod's peak varies by a third from day
-// to day; exceeding a limit evicts a pod, so that is farther off.
-const (
-	requestPercent, limitPercent = 120, 200
-	step                         = int64(16) << 20
-	// young is how long a workload has to be watched before a lower request is suggested.
-	young = 24 * time.Hour
-)
-
-// Verdict says in a word how to change a workload's request.
-type Verdict string
-
-// The verdicts.
-const (
-	// Set: there is no request, so that any usage exceeds it.
-	Set Verdict = "set"
-	// Raise: pods have used more than they request.
-	Raise Verdict = "raise"
-	// RaiseLimit: pods have come near their limit, above which they are evicted, however much is
-	// free.
-	RaiseLimit Verdict = "raise limit"
-	// Lower: the request is more than twice the suggestion.
-	Lower Verdict = "lower"
-	// Keep: the request fits.
-	Keep Verdict = "keep"
-)
-
-// Suggestion is what a workload should request.
-type Suggestion struct {
-	Verdict Verdict `json:"verdict"`
-	// RequestBytes is the peak and a fifth more, or the present request if that is to stay.
-	// LimitBytes is the present limit, or twice the peak if pods have come near the limit and that
-	// is more; nil without a limit: a pod that has none needs none.
-	RequestBytes int64  `json:"requestBytes"`
-	LimitBytes   *int64 `json:"limitBytes,omitempty"`
-}
-
-// Suggest returns the suggestion for the workload.
-func (w Workload) Suggest() Suggestion {
-	s := Suggestion{Verdict: Keep, RequestBytes: above(w.PeakBytes, requestPercent)}
-	peak := int64(min(w.PeakBytes, 1<<62))
-	near := false
-	if w.LimitBytes != nil {
-		near = peak > *w.LimitBytes/10*9
-		limit := *w.LimitBytes
-		if near {
-			limit = max(limit, above(w.PeakBytes, limitPercent))
-		}
-		// The API server rejects a request above the limit.
-		limit = max(limit, s.RequestBytes)
-		s.LimitBytes = &limit
-	}
-	switch {
-	case w.RequestBytes == nil:
-		s.Verdict = Set
-	case peak > *w.RequestBytes:
-		s.Verdict = Raise
-	case near:
-		s.Verdict, s.RequestBytes = RaiseLimit, *w.RequestBytes
-	case *w.RequestBytes > 2*s.RequestBytes && w.LastSeen.Sub(w.FirstSeen) >= young:
-		s.Verdict = Lower
-	default:
-		s.RequestBytes = *w.RequestBytes
-	}
-	return s
-}
-
-// above is a percentage of an amount, rounded up to a whole step, and at least one.
-func above(bytes uint64, percent int64) int64 {
-	whole := int64(min(bytes, 1<<62/uint64(percent))) * percent / 100
-	return max(1, (whole+step-1)/step) * step
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/cleave-cri/cleave/internal/sizing"
 	"github.com/cleave-cri/cleave/released"
 )
 
@@ -21,8 +22,8 @@ func number(n int64) *int64 { return &n }
 
 func open(t *testing.T, dir string) *Store {
 	t.Helper()
-	s, err := Open(dir)
-	if err != nil {
+	s := newStore()
+	if err := s.Open(dir); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = s.Close() }) //nolint:errcheck // a test may have closed it
@@ -149,11 +150,11 @@ func TestSuggestions(t *testing.T) {
 		{"requests nothing", Workload{PeakBytes: 100 * mib}, Suggestion{Verdict: Set, RequestBytes: 128 * mib}},
 		{"requests too little", Workload{PeakBytes: 100 * mib, RequestBytes: number(99 * mib)}, Suggestion{Verdict: Raise, RequestBytes: 128 * mib}},
 		{"requests enough", Workload{PeakBytes: 100 * mib, RequestBytes: number(100 * mib)}, Suggestion{Verdict: Keep, RequestBytes: 100 * mib}},
-		{"requests much", Workload{PeakBytes: 100 * mib, RequestBytes: number(257 * mib), LastSeen: start.Add(young), FirstSeen: start}, Suggestion{Verdict: Lower, RequestBytes: 128 * mib}},
+		{"requests much", Workload{PeakBytes: 100 * mib, RequestBytes: number(257 * mib), LastSeen: start.Add(sizing.Typical), FirstSeen: start}, Suggestion{Verdict: Lower, RequestBytes: 128 * mib}},
 		{"requests much, and was not seen for long", Workload{PeakBytes: 100 * mib, RequestBytes: number(257 * mib)}, Suggestion{Verdict: Keep, RequestBytes: 257 * mib}},
 		{"comes near its limit", Workload{PeakBytes: 100 * mib, RequestBytes: number(100 * mib), LimitBytes: number(110 * mib)}, Suggestion{Verdict: RaiseLimit, RequestBytes: 100 * mib, LimitBytes: number(208 * mib)}},
 		{"far from its limit", Workload{PeakBytes: 10 * mib, LimitBytes: number(110 * mib)}, Suggestion{Verdict: Set, RequestBytes: 16 * mib, LimitBytes: number(110 * mib)}},
-		{"more than there is", Workload{PeakBytes: 1 << 63}, Suggestion{Verdict: Set, RequestBytes: above(1<<63, requestPercent)}},
+		{"more than there is", Workload{PeakBytes: 1 << 63}, Suggestion{Verdict: Set, RequestBytes: sizing.Above(1<<63, sizing.RequestPercent)}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
@@ -173,10 +174,7 @@ func TestReleased(t *testing.T) {
 	t.Parallel()
 	released.Stored(t, FileName, []Workload{})
 	released.File(t, FileName, func(t *testing.T, path string) {
-		s, err := Open(filepath.Dir(path))
-		if err != nil {
-			t.Fatal(err)
-		}
+		s := open(t, filepath.Dir(path))
 		if list := s.List(); s.Note() != "" || len(list) < 2 || list[0].PeakBytes == 0 {
 			t.Errorf("%+v: %s", list, s.Note())
 		}

@@ -40,10 +40,14 @@ func TestWhatPodsUseOfWhatTheyRequest(t *testing.T) {
 	}})
 	request, limit := int64(1024), int64(2048)
 	want := []Use{
-		{Workload: "ReplicaSet shop/web", RequestBytes: &request, LimitBytes: &limit, Bytes: 1110, Containers: map[string]uint64{"main": 110}},
-		{Workload: "Pod shop/bare", Bytes: 5, Containers: map[string]uint64{"main": 5}},
+		{
+			Workload: "ReplicaSet shop/web", UID: "1", RequestBytes: &request, LimitBytes: &limit, Bytes: 1110, LogBytes: 10,
+			Containers: map[string]uint64{"main": 110}, EmptyDirs: map[string]uint64{"data": 1000},
+		},
+		{Workload: "Pod shop/bare", UID: "2", Bytes: 5, Containers: map[string]uint64{"main": 5}, EmptyDirs: map[string]uint64{}},
+		{Workload: "Deployment shop/api", UID: "4", SpecUnknown: true, Bytes: 5, Containers: map[string]uint64{"main": 5}, EmptyDirs: map[string]uint64{}},
 	}
-	if diff := cmp.Diff(want, uses(held, view)); diff != "" {
+	if diff := cmp.Diff(want, uses(held, []node.Sandbox{{UID: "4", Workload: "Deployment shop/api"}}, view)); diff != "" {
 		t.Error(diff)
 	}
 }

@@ -302,7 +302,10 @@ func (s *Searcher) lookAt(ctx context.Context, r Request, p Place) step {
 		opt.EntriesPerSecond = 0
 	}
 	if p.OnHost != "" {
-		opt.Mark = func(below string) bool { return known.IsRoot(filepath.Join(p.OnHost, below)) }
+		opt.Mark = func(below string) bool {
+			_, ok := known.At(filepath.Join(p.OnHost, below), p.Path+below)
+			return ok
+		}
 	}
 	got, err := walk.FindLargest(ctx, p.Path, opt, order, r.Most)
 	// Any process that may create folders there chooses their names, as in pods that mount the log

@@ -71,6 +71,8 @@ func (s *Searcher) SearchPath(ctx context.Context, r Request, folder string, own
 			e := Entry{Held: Held{page.Name(path), h.Bytes, h.Inodes}, Owner: page.Name(ownerOf[path])}
 			if d, ok := known.Lookup(e.Path); ok {
 				e.Data = &d
+			} else if store, ok := known.At(e.Path, path); ok {
+				e.Data = &store
 			}
 			out = append(out, e)
 		}

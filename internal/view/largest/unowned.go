@@ -94,7 +94,38 @@ func inUnowned(state *node.State, device string, r du.Report) result {
 		}
 	}
 	by := view.Disk{Disk: assessment.Disk{Device: device, Inodes: r.ByInodes}}
-	return result{list: mostOf(slices.Clone(all), r.ByInodes), parts: knownParts(by, withoutWritten(roots, writers), all, r.Partial)}
+	list, parts := mostOf(slices.Clone(all), r.ByInodes), knownParts(by, state.Host.Root, withoutWritten(roots, writers), all, r.Partial)
+	if g, ok := outside(state, by, r, writers); ok {
+		if len(parts) == 0 {
+			parts = []view.Group{{Holder: node.Holder{Largest: list}}}
+		}
+		parts = slices.Insert(parts, len(parts)-1, g)
+	}
+	return result{list: list, parts: parts}
+}
+
+// outside is what a complete search has not found on a node that is a container, if that is much.
+func outside(state *node.State, by view.Disk, r du.Report, writers node.Ledger) (_ view.Group, ok bool) {
+	// A mount of a single file, such as /etc/hosts, can't be searched at all.
+	cut := slices.ContainsFunc(r.Places, func(p du.Found) bool { return p.Partial && p.Inodes > 1 })
+	if cut || len(r.Places) < len(Unowned(state, by.Device)) || !state.Host.SeesOnlyPart(by.Device) {
+		return view.Group{}, false
+	}
+	var unseen node.KnownUsage
+	var used uint64
+	for _, h := range by.Rank(state.Holders()) {
+		if used += by.Pick(h.Bytes, h.Inodes); h.Name == node.HolderNone && !h.AtLeast {
+			unseen = node.KnownUsage{Bytes: h.Bytes, Inodes: h.Inodes}
+		}
+	}
+	for _, e := range writers { // the search has counted theirs too
+		unseen.Bytes, unseen.Inodes = unseen.Bytes+clamp.Uint64(e.Part.Figure.Bytes), unseen.Inodes+clamp.Uint64(e.Part.Figure.Inodes)
+	}
+	for _, p := range r.Places {
+		subtract(&unseen, node.KnownUsage{Bytes: clamp.Uint64(p.Bytes), Inodes: clamp.Uint64(p.Inodes)})
+	}
+	data := known.Outside()
+	return view.Group{Data: &data, Holder: node.Holder{Name: data.Name, Device: by.Device, Bytes: unseen.Bytes, Inodes: unseen.Inodes}}, by.Pick(unseen.Bytes, unseen.Inodes) > used/4
 }
 
 // withoutWritten subtracts what writers have from folders and files.
@@ -125,11 +156,14 @@ func subtract(from *node.KnownUsage, k node.KnownUsage) {
 
 // knownParts divides the largest folders and files among those roots that have known data. The last part is the rest,
 // and has no figures. There are none if nothing is known.
-func knownParts(by view.Disk, roots, all []node.KnownUsage, partial bool) (parts []view.Group) {
+func knownParts(by view.Disk, hostRoot string, roots, all []node.KnownUsage, partial bool) (parts []view.Group) {
 	slices.SortStableFunc(roots, func(a, b node.KnownUsage) int { return cmp.Compare(len(b.Path), len(a.Path)) }) // k3s's folder has claims in it
 	for i := range roots {
 		root := roots[i]
 		data, ok := known.Lookup(page.Unname(root.Path))
+		if !ok {
+			data, ok = known.At(page.Unname(root.Path), hostRoot+page.Unname(root.Path))
+		}
 		if !ok {
 			continue
 		}
@@ -152,7 +186,7 @@ func knownParts(by view.Disk, roots, all []node.KnownUsage, partial bool) (parts
 		part := view.Group{Data: &data, Holder: node.Holder{
 			Name: data.Name, Device: by.Device, Bytes: root.Bytes, Inodes: root.Inodes, AtLeast: partial, Largest: mostOf(inside, by.Inodes),
 		}}
-		if j := slices.IndexFunc(parts, func(g view.Group) bool { return g.Name == part.Name }); j >= 0 {
+		if j := slices.IndexFunc(parts, func(g view.Group) bool { return g.Data.SameAs(data) }); j >= 0 {
 			parts[j] = by.Sum([]view.Group{parts[j], part})
 		} else {
 			parts = append(parts, part)
@@ -160,6 +194,11 @@ func knownParts(by view.Disk, roots, all []node.KnownUsage, partial bool) (parts
 	}
 	if len(parts) == 0 {
 		return nil
+	}
+	for i, g := range parts {
+		if slices.ContainsFunc(parts, func(other view.Group) bool { return other.Data.Name == g.Data.Name && other.Data != g.Data }) {
+			parts[i].Name += " in " + g.Data.Root
+		}
 	}
 	parts = by.Merge(parts, func(g view.Group) string { return g.Data.Kind })
 	return append(parts, view.Group{Holder: node.Holder{Largest: mostOf(all, by.Inodes)}})

@@ -69,7 +69,7 @@ func (a *answer[T]) get(maxAge time.Duration, key any, ask func() (T, error)) (T
 
 // look returns the status with all holders and the plan. It needs the turn.
 func (n *Node) look(ctx context.Context) (view.Status, error) {
-	view.ReadPressure(ctx, n.peer)
+	view.Prepare(ctx, n.peer)
 	s, err := view.FetchStatus(ctx, n.peer)
 	if err != nil {
 		return s, err

@@ -42,7 +42,7 @@ func (n *Node) reports(mux *http.ServeMux) {
 		return n.peer.Ask(r.Context(), "ask for the metrics", http.MethodGet, gateway.MetricsPath, nil, w)
 	})
 	add(gateway.DisksPath, "application/json", func(w io.Writer, r *http.Request) error {
-		view.ReadPressure(r.Context(), n.peer)
+		view.Prepare(r.Context(), n.peer)
 		s, err := view.FetchStatus(r.Context(), n.peer)
 		if err != nil {
 			return err
@@ -52,14 +52,18 @@ func (n *Node) reports(mux *http.ServeMux) {
 		}
 		return json.NewEncoder(w).Encode(s.Disks())
 	})
-	add(gateway.PodsPath, "application/json", func(w io.Writer, r *http.Request) error {
-		var pods json.RawMessage
-		if err := n.peer.Ask(r.Context(), "ask for the usage of pods", http.MethodGet, api.PodsPath, nil, &pods); err != nil {
+	relay := func(path, what, route string) {
+		add(path, "application/json", func(w io.Writer, r *http.Request) error {
+			var answer json.RawMessage
+			if err := n.peer.Ask(r.Context(), what, http.MethodGet, route, nil, &answer); err != nil {
+				return err
+			}
+			_, err := w.Write(answer)
 			return err
-		}
-		_, err := w.Write(pods)
-		return err
-	})
+		})
+	}
+	relay(gateway.PodsPath, "ask for the usage of pods", api.PodsPath)
+	relay(gateway.PeaksPath, "ask for the peaks of workloads", api.PeaksPath)
 	add(gateway.StatusPath, text, func(w io.Writer, r *http.Request) error {
 		s, err := view.Look(r.Context(), n.peer)
 		if err != nil {
@@ -86,6 +90,13 @@ func (n *Node) reports(mux *http.ServeMux) {
 			return page.JSON(w, found)
 		}
 		return found.WriteText(page.NewWriter(w), time.Now())
+	})
+	add(gateway.EvictionsPath, "application/json", func(w io.Writer, r *http.Request) error {
+		facts, err := view.FetchEvictions(r.Context(), n.peer, n.stateDir, view.EvictionsRequest{Pod: r.URL.Query().Get("pod")})
+		if err != nil {
+			return err
+		}
+		return json.NewEncoder(w).Encode(facts)
 	})
 	add(gateway.ExplainPath, text, func(w io.Writer, r *http.Request) error {
 		report, err := view.PodReport(r.Context(), n.peer, n.stateDir, r.URL.Query().Get("pod"))

@@ -237,14 +237,20 @@ const planEvery = 10 * time.Second
 type Source struct {
 	Peer api.Peer
 
-	plan             view.Plan
-	planAt, surveyAt time.Time
+	plan                         view.Plan
+	planAt, surveyAt, failuresAt time.Time
 	// problem is the error of the last plan.
 	problem error
 }
 
 // Fetch asks for a view.
 func (s *Source) Fetch(ctx context.Context) (View, error) {
+	if time.Since(s.failuresAt) >= planEvery {
+		asking, cancel := context.WithTimeout(ctx, time.Second) // a later view has the result of a slow search
+		view.ReadFailures(asking, s.Peer)
+		s.failuresAt = time.Now()
+		cancel()
+	}
 	var n Node
 	err := s.Peer.Ask(ctx, "ask for the status", http.MethodGet, api.TopPath, nil, &n)
 	older := errors.Is(err, api.ErrNoRoute)

@@ -1,0 +1,95 @@
+package diskpressure
+
+import (
+	"context"
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/zap"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+)
+
+// fakeNode has a kubelet that clears the condition every 10 s, and gets its taint some time after the condition.
+type fakeNode struct {
+	taintAfter time.Duration
+	err        error
+	set        []time.Time
+}
+
+func (n *fakeNode) NodeObject(context.Context) (*corev1.Node, error) {
+	out := &corev1.Node{Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeDiskPressure, Status: corev1.ConditionFalse}}}}
+	if last := len(n.set) - 1; last >= 0 && n.err == nil && !n.set[last].Before(time.Now().Truncate(10*time.Second)) {
+		if out.Status.Conditions[0].Status = corev1.ConditionTrue; time.Since(n.set[last]) >= n.taintAfter {
+			out.Spec.Taints = []corev1.Taint{{Key: corev1.TaintNodeDiskPressure}}
+		}
+	}
+	return out, nil
+}
+
+func (n *fakeNode) PatchCondition(context.Context, corev1.NodeCondition) error {
+	n.set = append(n.set, time.Now())
+	return n.err
+}
+
+func TestAnnounce(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		node fakeNode
+		// lasts is 0 if it is never ended.
+		lasts, waits time.Duration
+		tainted      bool
+		patches      int
+	}{
+		"it waits for the taint":      {fakeNode{taintAfter: time.Second}, time.Second, time.Second, true, 1},
+		"but not for long":            {fakeNode{taintAfter: time.Hour}, time.Second, 2 * time.Second, false, 1},
+		"the kubelet clears it twice": {fakeNode{}, 25 * time.Second, checkEvery, true, 3},
+		"stopped":                     {fakeNode{}, time.Minute, checkEvery, true, 1},
+		"the eviction hangs":          {fakeNode{}, 0, checkEvery, true, 6},
+		"the right is missing":        {fakeNode{err: apierrors.NewForbidden(corev1.Resource("nodes"), "a", os.ErrPermission)}, 25 * time.Second, 0, false, 1},
+		"other errors are retried":    {fakeNode{err: os.ErrDeadlineExceeded}, checkEvery / 2, 2 * time.Second, false, 11},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			a := NewAnnouncer()
+			go a.Run(t.Context(), &tc.node, zap.NewNop())
+			<-time.After(time.Hour)
+			began := time.Now()
+			tainted, end := a.Announce(t.Context(), 2*time.Second)
+			waited := time.Since(began)
+			if tc.lasts > 0 {
+				end(tc.lasts)
+			}
+			if name == "stopped" {
+				a.Stop()
+			}
+			<-time.After(time.Hour)
+			synctest.Wait()
+			if tainted != tc.tainted || waited != tc.waits || len(tc.node.set) != tc.patches {
+				t.Errorf("%s: tainted %t after %s, with %d patches", name, tainted, waited, len(tc.node.set))
+			}
+		})
+	}
+}
+
+// The scheduler sends pods while the kubelet's status has cleared the condition.
+func TestAClearedConditionIsSetAgain(t *testing.T) {
+	t.Parallel()
+	for watched, want := range map[bool]time.Duration{true: 0, false: checkEvery} {
+		synctest.Test(t, func(t *testing.T) {
+			a, node := NewAnnouncer(), &fakeNode{}
+			go a.Run(t.Context(), node, zap.NewNop())
+			cleared := time.Now().Truncate(10 * time.Second).Add(10 * time.Second)
+			a.Announce(t.Context(), time.Second)
+			if <-time.After(time.Until(cleared)); watched {
+				a.NodeChanged()
+			}
+			<-time.After(5 * time.Second)
+			synctest.Wait()
+			if len(node.set) != 2 || node.set[1].Sub(cleared) != want {
+				t.Errorf("watched is %t: cleared at %s, and set at %s", watched, cleared, node.set)
+			}
+		})
+	}
+}

@@ -1,0 +1,43 @@
+package kube
+
+import (
+	"context"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/cleave-cri/cleave/internal/enospc"
+)
+
+// failures are [Pod.Failures]. A pod that has ended or is being deleted waits for nothing, whatever its status has kept.
+func (p *wirePod) failures() (out []enospc.Failure) {
+	if p.Metadata.DeletionTimestamp != nil || p.Status.Phase == "Succeeded" || p.Status.Reason == reasonEvicted {
+		return nil
+	}
+	all := slices.Concat(p.Status.InitContainers, p.Status.Containers)
+	hasSandbox := slices.ContainsFunc(all, func(c wireContainerStatus) bool { return c.State.Running != nil })
+	for _, c := range all {
+		status := corev1.ContainerStatus{Name: c.Name, Image: c.Image, State: c.State, LastTerminationState: c.LastState, RestartCount: c.RestartCount}
+		switch f, ok := enospc.Of(p.Metadata.Namespace, p.Metadata.Name, status); {
+		case !ok, f.EndedAt.IsZero() && p.Status.Phase == "Failed", f.Stage == enospc.Sandbox && hasSandbox:
+		default:
+			out = append(out, f)
+		}
+	}
+	return out
+}
+
+// Pods lists the pods of this node once, from the API server's cache.
+func (c *Client) Pods(ctx context.Context) (pods []*Pod, _ error) {
+	list, err := c.listPods(ctx, metav1.ListOptions{ResourceVersion: "0"})
+	if err != nil {
+		return nil, err
+	}
+	for i := range list.Items {
+		if p, err := list.Items[i].pod(SourceAPIServer); err == nil {
+			pods = append(pods, p)
+		}
+	}
+	return pods, nil
+}
