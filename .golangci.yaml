@@ -295,6 +295,7 @@ linters:
             - github.com/cleave-cri/cleave/internal/enospc$
             - github.com/cleave-cri/cleave/internal/flight
             - github.com/cleave-cri/cleave/internal/history
+            - github.com/cleave-cri/cleave/internal/kernelcache
             - github.com/cleave-cri/cleave/internal/notready
             - github.com/cleave-cri/cleave/internal/nri
             - github.com/cleave-cri/cleave/internal/outcome

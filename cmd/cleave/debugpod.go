@@ -37,6 +37,7 @@ standard input. It exits when standard input ends or stays silent.`,
 			return err
 		}
 		cmd.SetContext(ctx)
+		l.brief = !l.keepCurrent
 		peer, err := l.reach(cmd, cfg)
 		if err != nil {
 			return err

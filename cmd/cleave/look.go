@@ -35,6 +35,8 @@ type looker struct {
 	keepCurrent bool
 	// anyMachine is for one that also answers without Kubernetes.
 	anyMachine bool
+	// brief is for one that says little about disks with room.
+	brief bool
 	// quiet leaves out the line that says that no cleave is running.
 	quiet    bool
 	progress top.Progress
@@ -51,7 +53,7 @@ func (l *looker) reach(cmd *cobra.Command, cfg config.Config) (api.Peer, error) 
 	if l.flags.Changed("control") && !l.fixedRuntime() && !l.flags.Changed("config") {
 		return l.flagged(cfg, api.Socket(cfg.Control.Endpoint.Path())), nil
 	}
-	o := inspect.LookOptions{Version: programVersion(), FixedRuntime: l.fixedRuntime(), KeepCurrent: l.keepCurrent, Notice: cmd.ErrOrStderr(), Progress: l.progress.Show}
+	o := inspect.LookOptions{Version: programVersion(), FixedRuntime: l.fixedRuntime(), KeepCurrent: l.keepCurrent, Brief: l.brief, Notice: cmd.ErrOrStderr(), Progress: l.progress.Show}
 	if o.AnyMachine = l.anyMachine; l.quiet {
 		o.Notice = io.Discard
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/cleave-cri/cleave/internal/kernelcache"
 	pages "github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/lab/scenarionode"
 )
@@ -23,7 +24,9 @@ func main() {
 	scenarionode.Main()
 	cobra.EnableCommandSorting = false // the help has the most needed commands first
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
+	release := kernelcache.Limit()
 	err := root().ExecuteContext(ctx)
+	release()
 	stop()
 	var ended scenarionode.CommandError
 	if errors.As(err, &ended) {

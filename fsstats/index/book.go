@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/cleave-cri/cleave/fsstats/walk"
 )
 
 // book has the index's data and decisions: no clock, no files. Times are arguments.
@@ -96,7 +98,17 @@ type part struct {
 	cost    time.Duration
 	problem string
 	tried   time.Time // when the last measurement ended, successful or not
-	running map[reason]time.Time
+	running map[reason]measurement
+	// advanced is when one of them last read from the disk.
+	advanced time.Time
+	// rest is that of its filesystem when its figure was last checked.
+	rest amount
+}
+
+// measurement is one that is running.
+type measurement struct {
+	began   time.Time
+	counted *walk.Progress
 }
 
 // space is a filesystem.
@@ -108,6 +120,8 @@ type space struct {
 	overdrawn bool
 	// unowned is the usage without an owner when all parts last became suspects.
 	unowned int64
+	// rest is the usage without an owner at the last answer.
+	rest    amount
 	problem string
 }
 
@@ -168,7 +182,7 @@ func (b *book) keep(key Key, path string) (added bool) {
 	if p != nil && p.path == path {
 		return false
 	}
-	p = &part{key: key, path: path, lost: path != "", interval: b.opt.SuspectEvery, doubt: b.opt.HotEvery, running: map[reason]time.Time{}}
+	p = &part{key: key, path: path, lost: path != "", interval: b.opt.SuspectEvery, doubt: b.opt.HotEvery, running: map[reason]measurement{}}
 	b.parts[key] = p
 	kept, ok := b.kept[key]
 	if !ok || kept.Path != path {
@@ -275,13 +289,16 @@ func (b *book) view(now time.Time, known map[FS][]Known) *View {
 			v.Owners = append(v.Owners, OwnerView{Kind: key.Kind, ID: key.ID})
 		}
 		o := &v.Owners[len(v.Owners)-1]
-		pv := PartView{Name: key.Part, Path: p.path, FS: p.fs, Figure: p.figure, Unmoved: b.unmoved(p), Gone: p.gone, Problem: p.problem}
-		for why, began := range p.running {
+		pv := PartView{Name: key.Part, Path: p.path, FS: p.fs, Figure: p.figure, Unmoved: b.unmoved(p), Gone: p.gone, Problem: p.problem, Advanced: p.advanced}
+		for why, m := range p.running {
 			if why == refresh {
 				continue
 			}
-			if pv.Measuring.IsZero() || began.Before(pv.Measuring) {
-				pv.Measuring = began
+			if pv.Measuring.IsZero() || m.began.Before(pv.Measuring) {
+				pv.Measuring = m.began
+			}
+			if p.figure == nil {
+				pv.Counted = m.counted
 			}
 		}
 		parts[i] = pv

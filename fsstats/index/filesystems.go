@@ -117,16 +117,19 @@ const overdraft = 1 << 20
 // share extents have the same effect, so the next measurements come sooner only until they have
 // found nothing.
 func (b *book) weigh(fs FS) {
-	s, held, speed := b.spaces[fs], int64(0), 0.0
+	s, held, inodes, speed := b.spaces[fs], int64(0), int64(0), 0.0
 	for _, p := range b.sorted {
 		if p.fs == fs && p.figure != nil {
-			held += p.figure.Bytes
+			held, inodes = held+p.figure.Bytes, inodes+p.figure.Inodes
 			if p.moving {
 				speed += math.Abs(p.growth)
 			}
 		}
 	}
-	b.suspectAll(fs, s.last.UsedBytes-held, speed)
+	if s.rest.bytes = s.last.UsedBytes - held; s.last.UsedInodes != nil {
+		s.rest.inodes = *s.last.UsedInodes - inodes
+	}
+	b.suspectAll(fs, s.rest.bytes, speed)
 	before := s.overdrawn
 	s.overdrawn = held > s.last.UsedBytes+overdraft
 	if before && !s.overdrawn {

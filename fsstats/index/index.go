@@ -1,6 +1,6 @@
 // Package index is the usage index: which owner uses how many bytes on which filesystem, kept up to
 // date with as little work as possible. It is a library: the daemon has one for a node, the
-// snapshotter one for its snapshots. It imports fsstats/walk of this module and nothing else.
+// snapshotter one for its snapshots. It imports fsstats/walk and fsstats/pace of this module and nothing else.
 //
 // # What it knows
 //
@@ -26,7 +26,10 @@
 //     limits the age of each figure, and the age is reported.
 //
 // Measuring takes no more than CorePercent of one core, except for first figures and [Index.Hurry].
-// A filesystem that hangs delays no other one: each has its own workers.
+// A filesystem that hangs delays no other one: each has its own workers. A large tree delays no small one.
+//
+// With [Options.ReadsPerSecond] it reads slowly from the disks unless one is short, and slower still for a
+// part that nothing points to. A tree that is large and not cached can then be hours behind.
 //
 // # What it costs when nothing happens
 //
@@ -45,6 +48,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cleave-cri/cleave/fsstats/pace"
 	"github.com/cleave-cri/cleave/fsstats/walk"
 )
 
@@ -159,6 +163,9 @@ type Memory interface {
 type Subject struct {
 	Key  Key
 	Path string
+	// FS is its filesystem, and Before its last figure; nil if it has none.
+	FS     FS
+	Before *Figure
 	// Without are folders below Path that belong to other parts.
 	Without []string
 	// EntriesPerSecond is the allowed speed, 0 for no limit.
@@ -166,6 +173,15 @@ type Subject struct {
 	// RememberFolders is how many directories may be remembered in the Figure's Memory; 0 if no
 	// Memory is wanted. A MeasureFunc may always return none.
 	RememberFolders int
+	// Throttle and Progress are for the walk, and may be nil. Ranking is nil unless a MeasureFunc sets it for another one.
+	Throttle pace.Throttle
+	Progress *walk.Progress
+	Ranking  *walk.Ranking
+}
+
+// WalkOptions are those for a walk of the subject.
+func (s Subject) WalkOptions() walk.Options {
+	return walk.Options{EntriesPerSecond: s.EntriesPerSecond, Without: s.Without, Throttle: s.Throttle, Progress: s.Progress, Ranking: s.Ranking}
 }
 
 // MeasureFunc measures a part. [Walk] is one; a caller may first look for a quota of the kernel's.
@@ -180,7 +196,7 @@ func Walk(ctx context.Context, what Subject) (Figure, error) {
 		m   *walk.Memory
 		err error
 	)
-	opt := walk.Options{EntriesPerSecond: what.EntriesPerSecond, Without: what.Without}
+	opt := what.WalkOptions()
 	cost := CostOf(func() {
 		if what.RememberFolders > 0 {
 			u, m, err = walk.Remember(ctx, what.Path, opt, what.RememberFolders)
@@ -199,7 +215,9 @@ func Walk(ctx context.Context, what Subject) (Figure, error) {
 // inodes were checked.
 func update(ctx context.Context, what Subject, before Figure, memory Memory, look []string) (f Figure, looked int64, err error) {
 	var fresh walk.Fresh
-	cost := CostOf(func() { fresh, err = memory.Again(ctx, walk.Options{Without: what.Without}, look) })
+	cost := CostOf(func() {
+		fresh, err = memory.Again(ctx, walk.Options{Without: what.Without, Throttle: what.Throttle}, look)
+	})
 	f = Figure{
 		Bytes: fresh.Bytes, Inodes: fresh.Inodes, Started: fresh.Started, Finished: fresh.Finished,
 		Proven: before.ProvenAt(), How: Updated, Cost: cost, Memory: memory,
@@ -230,6 +248,9 @@ type Options struct {
 	// Resting says that the filesystems hardly change. Written is then asked only after a kick or a
 	// new list of owners, and not in each Period. nil means never.
 	Resting func() bool
+	// Short says that a filesystem is short of space or inodes, or nearly so. Its parts are then measured without a
+	// limit on reads. It must be quick. nil means never.
+	Short func(fs FS) bool
 	// Known returns named parts of the unattributed usage of a filesystem, for reports. It is called
 	// by [Index.View], and must not call that.
 	Known func(fs FS) []Known
@@ -255,8 +276,11 @@ type Options struct {
 	// CorePercent is how much of one core measuring may take, in percent, not counting first
 	// figures and the slow refresh. Default 2.7.
 	CorePercent float64
+	// ReadsPerSecond is how often all measurements together may read from the disks, for first figures and while
+	// the figures leave a change unexplained. RestingReadsPerSecond is for the others. By default there is no limit.
+	ReadsPerSecond, RestingReadsPerSecond int
 	// FirstAtOnce is for a caller that waits for the first figures: so many are measured at a time on
-	// each filesystem, without a rest. By default it is one, with a quarter of a core.
+	// each filesystem, without a rest. By default it is one, and small trees take a quarter of a core.
 	FirstAtOnce int
 	// RefreshEntriesPerSecond is the speed of the slow refresh; 1 000 take about 0.15 % of a core.
 	// Default 1 000, or as much as MaxAge needs.
@@ -276,6 +300,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Known == nil {
 		o.Known = func(FS) []Known { return nil }
+	}
+	if o.Short == nil {
+		o.Short = func(FS) bool { return false }
 	}
 	o.Period = cmp.Or(o.Period, time.Second)
 	if o.Writing == nil {
@@ -340,6 +367,10 @@ type PartView struct {
 	// Measuring is when the present measurement began, zero if there is none: a long time means a
 	// very large tree or a disk that hangs. The slow refresh, which may take long, does not count.
 	Measuring time.Time
+	// Advanced is when a measurement last read from the disk, if reads are limited.
+	Advanced time.Time
+	// Counted is what the first measurement has found so far; nil unless that is running.
+	Counted *walk.Progress
 }
 
 // Owner finds an owner; ok is false if there is none.
@@ -365,9 +396,10 @@ func (o OwnerView) Part(name string) (p PartView, ok bool) {
 // Index is a usage index. Its methods may be called from several goroutines and never wait for a
 // measurement.
 type Index struct {
-	opt     Options
-	wake    chan struct{}
-	changed chan struct{}
+	opt      Options
+	limiters limiters
+	wake     chan struct{}
+	changed  chan struct{}
 
 	// viewing is held while a view is made.
 	viewing sync.Mutex
@@ -386,7 +418,7 @@ func New(opt Options) (*Index, error) {
 		return nil, errors.New("make a usage index: Options.Space is not set")
 	}
 	opt = opt.withDefaults()
-	x := &Index{opt: opt, wake: make(chan struct{}, 1), changed: make(chan struct{}, 1), book: newBook(opt)}
+	x := &Index{opt: opt, limiters: newLimiters(opt), wake: make(chan struct{}, 1), changed: make(chan struct{}, 1), book: newBook(opt)}
 	if opt.StateFile != "" {
 		var err error
 		if x.book.kept, x.book.keptSpaces, err = load(opt.StateFile); err != nil {
@@ -562,6 +594,8 @@ type result struct {
 	figure Figure
 	// looked is how many inodes were checked to update a figure.
 	looked int64
+	// waited is how long it waited for its reads to be allowed.
+	waited time.Duration
 	err    error
 }
 
@@ -672,8 +706,11 @@ func (x *Index) work(ctx context.Context, j job) result {
 // do runs a job. It turns a panic into an error: a failing measurement must not end the whole
 // program.
 func (x *Index) do(ctx context.Context, j job) (r result) {
+	var waited atomic.Int64
+	j.subject.Throttle = x.throttleOf(j, &waited)
 	r.job = j
 	defer func() {
+		r.waited = time.Duration(waited.Load())
 		if p := recover(); p != nil {
 			r.err = fmt.Errorf("measuring %s panicked, report this as a bug of cleave: %v", j.subject.Path, p)
 		}

@@ -1,6 +1,7 @@
 package index
 
 import (
+	"cmp"
 	"errors"
 	"io/fs"
 	"slices"
@@ -58,6 +59,15 @@ func (b *book) acceptUpdate(p *part, r result, now time.Time) {
 // show makes a result the part's figure, and keeps its memory.
 func (b *book) show(p *part, r result) {
 	f := r.figure
+	if s := b.spaces[p.fs]; s != nil { // until the next answer, by the difference
+		before := cmp.Or(p.figure, &Figure{})
+		if s.rest.bytes -= f.Bytes - before.Bytes; s.last.UsedInodes != nil {
+			s.rest.inodes -= f.Inodes - before.Inodes
+		}
+		if r.job.why != updating { // that may have missed the change
+			p.rest = s.rest
+		}
+	}
 	p.moving = p.figure != nil && (f.Bytes != p.figure.Bytes || f.Inodes != p.figure.Inodes)
 	p.memory, p.folders, p.seen = f.Memory, 0, r.job.writes
 	if p.memory != nil {
@@ -122,7 +132,9 @@ func (b *book) charge(r result, now time.Time) {
 		cost = min(took, time.Duration(looked)*entryCost+50*time.Microsecond)
 	}
 	// Of the time since the measurement began, cost may be the given percentage.
-	rest := func(percent float64) time.Duration { return time.Duration(float64(cost)*100/percent) - cost }
+	rest := func(percent float64) time.Duration {
+		return max(time.Duration(float64(cost)*100/percent)-cost-r.waited, 0)
+	}
 	percent := b.opt.CorePercent
 	b.entries.Update += r.looked
 	switch r.job.why {
@@ -141,8 +153,8 @@ func (b *book) charge(r result, now time.Time) {
 		return
 	case first:
 		percent = firstPercent
-		if b.entries.First += r.figure.Inodes; b.opt.FirstAtOnce > 0 {
-			return
+		if b.entries.First += r.figure.Inodes; b.opt.FirstAtOnce > 0 || sizeOf(r.figure.Inodes) > 0 {
+			return // a new pod would wait minutes after a large tree
 		}
 	case hot:
 		percent *= hotShare
@@ -159,7 +171,7 @@ func (b *book) charge(r result, now time.Time) {
 		b.rest[why] = b.rest[why].Add(rest(percent) + cost)
 	case !r.job.express:
 		b.rest[why] = now.Add(rest(percent))
-	case r.figure.Inodes <= smallTree:
+	case sizeOf(r.figure.Inodes) == 0:
 		b.expressRest = now.Add(rest(b.opt.CorePercent * expressShare))
 	default: // it is no longer small
 		b.rest[why] = b.rest[why].Add(rest(percent))

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"github.com/cleave-cri/cleave/fsstats/walk"
 )
 
 // reason is why a part is measured, most urgent first.
@@ -41,9 +43,29 @@ const (
 
 func (r reason) isUrgent() bool { return r == urgent || r == urgentLarge }
 
-// smallTree is the most inodes of a tree that need not wait during the pause after a large one. Logs, and most
-// writable layers, have fewer.
+// smallTree is the most inodes of a tree that costs next to nothing. Logs, and most writable layers, have fewer.
 const smallTree = 200
+
+// sizeOf is the order of magnitude of a tree: 0 for up to urgentTree inodes, and one more for each factor of ten. A
+// measurement waits only for others of its size, and those of size 0 not for the pause after a larger one either.
+func sizeOf(inodes int64) (size int) {
+	for ; inodes > urgentTree; inodes = (inodes + 9) / 10 {
+		size++
+	}
+	return size
+}
+
+// size is that of a part's tree, as far as it is known.
+func (p *part) size() int {
+	var inodes int64
+	if p.figure != nil {
+		inodes = p.figure.Inodes
+	}
+	for _, m := range p.running {
+		inodes = max(inodes, m.counted.Inodes.Load())
+	}
+	return sizeOf(inodes)
+}
 
 // entryCost is the processor time for checking an inode in memory, for measurements that don't know
 // their cost.
@@ -127,15 +149,15 @@ func (b *book) old(p *part) urgency {
 }
 
 // next returns the jobs to start now, and how long there is nothing else to do. On each filesystem
-// one part is measured at a time for each reason, so that a large tree delays only those of its
+// one part is measured at a time for each reason and size, so that a large tree delays only those of its
 // kind. The refresh measures one part at a time on all filesystems together; but a part that takes
 // longer than all of them may delays only its own filesystem.
 func (b *book) next(now time.Time) (jobs []job, wait time.Duration) {
 	wait = b.asked.Add(b.opt.Period).Sub(now)
 	busy := map[lane]int{}
 	for _, p := range b.onDisk {
-		for why, began := range p.running {
-			busy[b.laneOf(p, why, now.Sub(began))]++
+		for why, m := range p.running {
+			busy[b.laneOf(p, why, now.Sub(m.began))]++
 		}
 	}
 	free := func(u urgency) bool {
@@ -143,7 +165,7 @@ func (b *book) next(now time.Time) (jobs []job, wait time.Duration) {
 		if u.why == first {
 			width = max(b.opt.FirstAtOnce, 1)
 		}
-		return busy[b.laneOf(u.part, u.why, 0)] < width && busy[lane{u.part.fs, u.why}] < width && !u.part.isMeasured(u.why)
+		return busy[b.laneOf(u.part, u.why, 0)] < width && busy[lane{u.part.fs, u.why, u.part.size()}] < width && !u.part.isMeasured(u.why)
 	}
 	var due [refresh + 1][]urgency
 	consider := func(u urgency) {
@@ -186,7 +208,7 @@ func (b *book) next(now time.Time) (jobs []job, wait time.Duration) {
 			u := slices.MinFunc(list, urgency.compare)
 			busy[b.laneOf(u.part, u.why, 0)]++
 			j := b.begin(u, now)
-			j.queue = b.queueBehind(j, list)
+			j.queue = b.queueBehind(j, u.part.size(), list)
 			jobs = append(jobs, j)
 		}
 	}
@@ -195,12 +217,12 @@ func (b *book) next(now time.Time) (jobs []job, wait time.Duration) {
 
 // queueBehind returns the due parts that may follow a job without a pause. Choosing a part and waking the process for it
 // cost more than measuring a small tree.
-func (b *book) queueBehind(j job, due []urgency) (queue []urgency) {
+func (b *book) queueBehind(j job, size int, due []urgency) (queue []urgency) {
 	if j.express || b.opt.FirstAtOnce > 0 || j.why != first && j.why != hot && j.why != suspect {
 		return nil
 	}
 	for _, u := range due {
-		if u.part.fs == j.fs && u.part.key != j.subject.Key {
+		if u.part.fs == j.fs && u.part.size() == size && u.part.key != j.subject.Key {
 			queue = append(queue, u)
 		}
 	}
@@ -210,7 +232,8 @@ func (b *book) queueBehind(j job, due []urgency) (queue []urgency) {
 
 // follow begins the next job in the queue of a finished one, until their pauses add up to a quarter of a Period.
 func (b *book) follow(done job, now time.Time) (_ job, ok bool) {
-	if b.rest[done.why].Sub(now) >= b.opt.Period/4 {
+	grown := done.subject.Progress.Inodes.Load() > urgentTree // then it has left its lane to another job
+	if grown || b.rest[done.why].Sub(now) >= b.opt.Period/4 {
 		return job{}, false
 	}
 	for i, queued := range done.queue {
@@ -234,7 +257,7 @@ func (b *book) restFor(u urgency, now time.Time) time.Time {
 	if placed := b.placing.Add(placeWait); u.why == first && placed.After(rest) {
 		return placed
 	}
-	if (u.why == hot || u.why == suspect) && u.part.figure.Inodes <= smallTree && rest.Sub(now) > b.opt.Period && b.expressRest.Before(rest) {
+	if (u.why == hot || u.why == suspect) && u.part.size() == 0 && rest.Sub(now) > b.opt.Period && b.expressRest.Before(rest) {
 		return b.expressRest
 	}
 	return rest
@@ -242,16 +265,17 @@ func (b *book) restFor(u urgency, now time.Time) time.Time {
 
 // lane is where one measurement runs at a time, or [Options.FirstAtOnce] first ones.
 type lane struct {
-	fs  FS
-	why reason
+	fs   FS
+	why  reason
+	size int
 }
 
 // laneOf is the lane of a measurement that has run for some time.
 func (b *book) laneOf(p *part, why reason, took time.Duration) lane {
 	if why == refresh && took <= b.opt.MaxAge/4 {
-		return lane{why: refresh}
+		return lane{why: refresh, size: p.size()}
 	}
-	return lane{p.fs, why}
+	return lane{p.fs, why, p.size()}
 }
 
 // isMeasured says whether a part is being measured for a reason, or for another one that is as
@@ -289,9 +313,10 @@ func (x urgency) compare(y urgency) int {
 
 func (b *book) begin(u urgency, now time.Time) job {
 	p := u.part
-	p.running[u.why] = now
+	counted := &walk.Progress{}
+	p.running[u.why] = measurement{now, counted}
 	j := job{
-		subject: Subject{Key: p.key, Path: p.path, Without: p.without},
+		subject: Subject{Key: p.key, Path: p.path, FS: p.fs, Before: p.figure, Without: p.without, Progress: counted},
 		why:     u.why,
 		fs:      p.fs,
 		express: now.Before(b.rest[u.why]),

@@ -1,5 +1,5 @@
 // Package pace keeps work on many small things within a budget: a number of entries per second for
-// all workers together. It imports nothing else of this module; walks and scans below fsstats may
+// all workers together, and a [Throttle] for their reads. It imports nothing else of this module; walks and scans below fsstats may
 // import it.
 package pace
 

@@ -61,13 +61,23 @@ func findLargest(ctx context.Context, root string, opt Options, order Order, mos
 	if most < 0 || most > mostHoldings {
 		return Largest{}, errors.New("list the largest: the number must be from 0 to 1000")
 	}
-	rank := &ranking{order: order, most: most, mark: opt.Mark}
-	usage, err := measureInto(ctx, root, opt, list, maxLinked, nil, rank)
-	return Largest{Result: usage, Folders: rank.folders, Files: rank.files, Patterns: rank.patterns, Marked: rank.marked}, err
+	opt.Ranking = &Ranking{order: order, most: most, mark: opt.Mark}
+	usage, err := measureInto(ctx, root, opt, list, maxLinked, nil)
+	return opt.Ranking.Largest(usage), err
 }
 
-// ranking keeps the largest things that the workers of a walk find. A nil pointer keeps nothing.
-type ranking struct {
+// NewRanking is for a walk that has another purpose than [FindLargest], so that the tree need not be walked for that too.
+func NewRanking(order Order, most int) *Ranking {
+	return &Ranking{order: order, most: min(max(most, 0), mostHoldings)}
+}
+
+// Largest is what was found by the walk with this result, which has ended.
+func (r *Ranking) Largest(usage Result) Largest {
+	return Largest{Result: usage, Folders: r.folders, Files: r.files, Patterns: r.patterns, Marked: r.marked}
+}
+
+// Ranking keeps the largest things that the workers of a walk find. A nil pointer keeps nothing.
+type Ranking struct {
 	order Order
 	most  int
 	mark  func(path string) bool
@@ -121,7 +131,7 @@ func (t *subtree) path() (path string) {
 	return path
 }
 
-func (r *ranking) of(bytes, inodes int64) int64 {
+func (r *Ranking) of(bytes, inodes int64) int64 {
 	if r.order == ByInodes {
 		return inodes
 	}
@@ -129,7 +139,7 @@ func (r *ranking) of(bytes, inodes int64) int64 {
 }
 
 // enter returns the subtree of a directory that is pushed on a stack.
-func (r *ranking) enter(parent *subtree, name []byte, a *attributes) *subtree {
+func (r *Ranking) enter(parent *subtree, name []byte, a *attributes) *subtree {
 	if r == nil {
 		return nil
 	}
@@ -141,7 +151,7 @@ func (r *ranking) enter(parent *subtree, name []byte, a *attributes) *subtree {
 }
 
 // leave is called when a worker is done with a directory.
-func (r *ranking) leave(d *dir) {
+func (r *Ranking) leave(d *dir) {
 	if d.subtree == nil {
 		return
 	}
@@ -155,7 +165,7 @@ func (r *ranking) leave(d *dir) {
 }
 
 // finish ranks the subtrees that are finished once a worker has left a directory, and returns those that may be marked.
-func (r *ranking) finish(d *dir) (large []Holding) {
+func (r *Ranking) finish(d *dir) (large []Holding) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	d.subtree.add(d.files)
@@ -185,7 +195,7 @@ func (r *ranking) finish(d *dir) (large []Holding) {
 }
 
 // file notes an entry of d that is not a directory. name ends with a zero byte.
-func (r *ranking) file(d *dir, name []byte, a *attributes) {
+func (r *Ranking) file(d *dir, name []byte, a *attributes) {
 	if r == nil {
 		return
 	}
@@ -210,7 +220,7 @@ func (r *ranking) file(d *dir, name []byte, a *attributes) {
 }
 
 // fits says whether something of that size belongs in the list.
-func (r *ranking) fits(list []Holding, value int64) bool {
+func (r *Ranking) fits(list []Holding, value int64) bool {
 	if value == 0 || r.most == 0 {
 		return false
 	}
@@ -218,7 +228,7 @@ func (r *ranking) fits(list []Holding, value int64) bool {
 }
 
 // insert keeps the list within its maximum length, and sorted: the largest first, then by path.
-func (r *ranking) insert(list []Holding, h Holding, most int) []Holding {
+func (r *Ranking) insert(list []Holding, h Holding, most int) []Holding {
 	at, _ := slices.BinarySearchFunc(list, h, func(a, b Holding) int {
 		return cmp.Or(cmp.Compare(r.of(b.Bytes, b.Inodes), r.of(a.Bytes, a.Inodes)), cmp.Compare(a.Path, b.Path))
 	})

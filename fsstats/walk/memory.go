@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cleave-cri/cleave/fsstats/pace"
+	"github.com/cleave-cri/cleave/internal/kernelcache"
 )
 
 // How the figures of a walked tree are updated by checking what has changed.
@@ -117,7 +118,7 @@ func Remember(ctx context.Context, root string, opt Options, mostFolders int) (R
 	m := &Memory{root: root, mostFolders: mostFolders, linked: linkSet{files: map[identity]linkedFile{}}, whole: true}
 	m.begin(now)
 	opt.Workers = 1
-	u, err := measureInto(ctx, root, opt, kernelLister{mask: timesMask}, maxLinked, m, nil)
+	u, err := measureInto(ctx, root, opt, kernelLister{mask: timesMask}, maxLinked, m)
 	if err != nil || u.Partial || u.Apportioned > 0 || m.doubt != nil || m.tree == nil {
 		return u, nil, err
 	}
@@ -157,6 +158,7 @@ func (m *Memory) Again(ctx context.Context, opt Options, look []string) (Fresh, 
 		without: withoutOf(opt.Without), memory: m,
 	}}
 	p.worker = p.survey.worker()
+	defer p.worker.reads.Begin(opt.Throttle)()
 	err := p.run(ctx)
 	p.worker.close()
 	if err == nil && !m.linked.settle() {
@@ -420,6 +422,10 @@ func (p *pass) visitChild(ctx context.Context, at int, f *folder) (there bool, e
 		p.sumAll(f)
 		return true, nil
 	}
+	if err := p.worker.reads.Entry(ctx); err != nil {
+		return false, err
+	}
+	kernelcache.Charge(1)
 	if len(f.children) == 0 && len(f.live) == 0 && f.changed != 0 {
 		// Most directories are like this, and most have not changed: they are not even opened.
 		err := p.survey.list.statAt(at, &f.name[0], &p.attr)

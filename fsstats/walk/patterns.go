@@ -49,7 +49,7 @@ func patternOf(buffer, name []byte) []byte {
 type patterns []Holding
 
 // add counts files. If there are too many patterns the smallest gives way, so a sum can be too low.
-func (p *patterns) add(r *ranking, pattern []byte, size, count int64) {
+func (p *patterns) add(r *Ranking, pattern []byte, size, count int64) {
 	list, least := *p, 0
 	for i := range list {
 		h := &list[i]

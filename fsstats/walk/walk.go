@@ -1,7 +1,7 @@
 // Package walk measures the usage of a directory tree on its filesystem: the allocated blocks and
 // the number of inodes, as `du` counts them, even while the tree is being written. It imports
-// nothing else of this module but fsstats/pace; any package that needs the size of a tree may
-// import it.
+// nothing else of this module but fsstats/pace and internal/kernelcache; any package that needs the
+// size of a tree may import it.
 //
 // # What is counted
 //
@@ -28,13 +28,15 @@
 // bytes per level of depth (at most 4 096), plus the names of the directories still to visit (at
 // most 4 MiB); deeper levels are left out and reported. For all workers together: some 20 bytes for
 // each inode that has more than one name and is not a directory, up to maxLinked of those; [Result]
-// says what happens beyond that. At most maxOpen + 3 descriptors are open per worker at any depth.
+// says what happens beyond that. For the whole process: twice 13 MiB while very large directories
+// are read. At most maxOpen + 3 descriptors are open per worker at any depth.
 //
 // Further workers shorten the time if there are cores for them (CTD-113), or if the tree is not cached
 // and the disk answers in parallel. They cost processor time: leave them out if nothing waits for the figure.
 package walk
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,6 +48,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cleave-cri/cleave/fsstats/pace"
+	"github.com/cleave-cri/cleave/internal/kernelcache"
 )
 
 const (
@@ -86,13 +89,17 @@ type Options struct {
 	// than about a tenth of a second. 0 or less means no limit. An entry costs about 1.6 µs of one
 	// core if its inode is cached, and a disk access if not. It is one budget for all workers.
 	EntriesPerSecond int
+	// Throttle, unless nil, is told of each worker's reads from the disk.
+	Throttle pace.Throttle
 	// Workers is how many workers walk the tree at the same time, from 1 to 64. Each has at most one
 	// request waiting for the disk. Only a tree that is large enough is divided.
 	Workers int
 	// Progress, unless nil, is updated during the walk. Several walks may share it.
 	Progress *Progress
-	// Changes has [Measure] find [Result.Changed].
+	// Changes has [Measure] find [Result.Changed] and [Result.Live].
 	Changes bool
+	// Ranking, unless nil, gets the largest things in the tree. It serves one walk.
+	Ranking *Ranking
 	// Without are the paths of directories inside the tree that are left out, with everything below
 	// them, because they are counted elsewhere. They are looked up when the walk begins; one that
 	// does not exist then, or is not a directory, is ignored. Unlike the root they may be reached
@@ -100,7 +107,7 @@ type Options struct {
 	Without []string
 	// File, unless nil, is called by all workers for each counted file that has blocks, with its open directory.
 	File func(dir int, name string)
-	// Mark, unless nil, chooses the folders for [Largest.Marked] by their paths. Several workers may call it at once.
+	// Mark, unless nil, chooses the folders for [Largest.Marked] of [FindLargest] by their paths. Several workers may call it at once.
 	Mark func(path string) bool
 }
 
@@ -119,6 +126,8 @@ type Result struct {
 	Finished time.Time `json:"finished"`
 	// Changed is the latest change of anything in the tree (st_ctime); zero without [Options.Changes].
 	Changed time.Time `json:"-"`
+	// Live are the largest files, up to 16, that had changed just before they were checked; none without [Options.Changes].
+	Live []LiveFile `json:"-"`
 	// Preallocated is the sum of [Preallocated] over its files, which is a part of Bytes.
 	Preallocated int64 `json:"-"`
 
@@ -170,15 +179,16 @@ type lister interface {
 }
 
 func measure(ctx context.Context, root string, opt Options, list lister, most int) (Result, error) {
-	return measureInto(ctx, root, opt, list, most, nil, nil)
+	return measureInto(ctx, root, opt, list, most, nil)
 }
 
-// measureInto measures a tree, remembers it in memory and ranks its content, each if it is not nil.
-func measureInto(ctx context.Context, root string, opt Options, list lister, most int, memory *Memory, rank *ranking) (Result, error) {
+// measureInto measures a tree, and remembers it in memory unless that is nil.
+func measureInto(ctx context.Context, root string, opt Options, list lister, most int, memory *Memory) (Result, error) {
 	started := time.Now()
 	s := &survey{
 		list: list, linked: inodeSet{most: most}, budget: pace.NewBudget(opt.EntriesPerSecond),
-		without: withoutOf(opt.Without), memory: memory, rank: rank, progress: opt.Progress, file: opt.File,
+		without: withoutOf(opt.Without), memory: memory, rank: opt.Ranking, progress: opt.Progress, file: opt.File,
+		throttle: opt.Throttle, findsLive: opt.Changes,
 	}
 	s.idle.Store(int32(min(max(opt.Workers, 1), maxWorkers) - 1))
 
@@ -236,9 +246,11 @@ type survey struct {
 	// memory remembers the tree; nil if that is not wanted. It has one worker.
 	memory *Memory
 	// rank lists the largest things found; nil if that is not wanted.
-	rank     *ranking
-	progress *Progress
-	file     func(dir int, name string)
+	rank      *Ranking
+	progress  *Progress
+	file      func(dir int, name string)
+	throttle  pace.Throttle
+	findsLive bool
 	// idle is how many more workers can be started. A worker with much to do gives half of it away
 	// if idle is above 0.
 	idle    atomic.Int32
@@ -296,6 +308,9 @@ func (s *survey) retire(w *walker, err error) {
 	sum.MountsSkipped += add.MountsSkipped
 	sum.LeftOut += add.LeftOut
 	sum.Apportioned += add.Apportioned
+	for _, f := range add.Live {
+		sum.Live = withLive(sum.Live, f)
+	}
 	sum.Errors = append(sum.Errors, add.Errors[:min(len(add.Errors), maxErrors-len(sum.Errors))]...)
 	s.shareBytes += w.shareBytes
 	s.shareInodes += w.shareInodes
@@ -366,11 +381,16 @@ type walker struct {
 	shareBytes, shareInodes float64
 	// reportedBytes and reportedInodes are the part of usage that the progress has.
 	reportedBytes, reportedInodes int64
+	// looked is how many entries it has checked since then.
+	looked int64
 	// latest is the latest change that it has seen, in nanoseconds since 1970.
 	latest int64
 
 	stack []dir
 	pace  *pace.Worker
+	reads pace.Reads
+	// listedAt is when it began with its present portion, if it finds live files.
+	listedAt time.Time
 	// buffer is what getdents64 fills.
 	buffer []byte
 	// names are the directories still to visit, of all levels of the stack, in its order: each name
@@ -392,6 +412,8 @@ type dir struct {
 	// offset is the kernel's cookie for the next portion; atEnd: there is none.
 	offset int64
 	atEnd  bool
+	// large says that its portions should be sorted.
+	large bool
 	// folder is what is remembered of the directory, nil for nothing.
 	folder *folder
 	// subtree is the directory in the ranking, nil without one; files are those that this worker has
@@ -402,6 +424,7 @@ type dir struct {
 }
 
 func (w *walker) run(ctx context.Context) error {
+	defer w.reads.Begin(w.throttle)()
 	fd, err := openRoot(w.root)
 	if err != nil {
 		return err
@@ -411,7 +434,7 @@ func (w *walker) run(ctx context.Context) error {
 	if err := w.statDir(fd); err != nil {
 		return err
 	}
-	d.id = w.attr.identity
+	d.id, d.large = w.attr.identity, w.attr.size >= largeDirBytes
 	d.folder = w.memory.enter(nil, nil, &w.attr)
 	w.survey.top = d.id
 	w.count(&w.attr)
@@ -421,6 +444,7 @@ func (w *walker) run(ctx context.Context) error {
 
 // runHandoff does the work of a gift.
 func (w *walker) runHandoff(ctx context.Context, g handoff) error {
+	defer w.reads.Begin(w.throttle)()
 	w.root = g.path
 	w.push(g.fd, 0)
 	d := w.last()
@@ -563,7 +587,7 @@ func (w *walker) descend(ctx context.Context, d *dir) error {
 		d.next++
 	}
 	d.next++
-	if err := ctx.Err(); err != nil {
+	if err := cmp.Or(ctx.Err(), w.reads.Entry(ctx)); err != nil {
 		return err
 	}
 	if len(w.stack) >= maxLevels || len(w.names) > maxNames {
@@ -592,7 +616,7 @@ func (w *walker) descend(ctx context.Context, d *dir) error {
 	}
 	parent, above, end := d.folder, d.subtree, d.next
 	w.push(fd, name)
-	w.last().id = w.attr.identity
+	w.last().id, w.last().large = w.attr.identity, w.attr.size >= largeDirBytes
 	w.last().subtree = w.rank.enter(above, w.names[name:end], &w.attr)
 	if parent != nil {
 		w.last().folder = w.memory.enter(parent, w.names[name:end], &w.attr)
@@ -617,11 +641,19 @@ func (w *walker) readPortion(ctx context.Context, d *dir) error {
 		buffer = buffer[:smallBufferBytes]
 	}
 	n, err := w.list.readDir(d.fd, buffer)
+	entries := buffer[:max(n, 0)]
+	if d.atEnd = err != nil || n == 0; d.large && !d.atEnd {
+		select {
+		case sorting <- struct{}{}:
+			defer func() { <-sorting }()
+			entries, d.atEnd, err = w.readSorted(d.fd, entries)
+		default:
+		}
+	}
 	if err != nil && !isGone(err) {
 		w.unreadable(len(w.stack)-1, "read", err)
 	}
-	d.atEnd = err != nil || n == 0
-	if err := w.lookAll(ctx, d, buffer[:max(n, 0)]); err != nil {
+	if err := w.lookAll(ctx, d, entries); err != nil {
 		return err
 	}
 	d.next, d.end = d.first, len(w.names)
@@ -631,6 +663,9 @@ func (w *walker) readPortion(ctx context.Context, d *dir) error {
 // lookAll checks a portion of d's entries.
 func (w *walker) lookAll(ctx context.Context, d *dir, rest []byte) error {
 	offset := d.offset
+	if w.findsLive {
+		w.listedAt = time.Now()
+	}
 	for given := false; len(rest) > 0; {
 		entry, size, ok := parseEntry(rest)
 		if !ok {
@@ -648,6 +683,9 @@ func (w *walker) lookAll(ctx context.Context, d *dir, rest []byte) error {
 		if err := w.look(ctx, d, entry.name); err != nil {
 			return err
 		}
+		if w.looked++; w.looked >= reportEvery {
+			w.report()
+		}
 		if len(rest) > minHandoffBytes && w.idle.Load() > 0 {
 			keep, last, ok := w.giveEntries(ctx, d, rest)
 			if ok && !given {
@@ -661,8 +699,13 @@ func (w *walker) lookAll(ctx context.Context, d *dir, rest []byte) error {
 	return nil
 }
 
-// report adds what was counted since the last call to the progress.
+// reportEvery is the most entries of a portion between two reports.
+const reportEvery = 256
+
+// report adds what was counted since the last call to the progress, and to the kernel's caches.
 func (w *walker) report() {
+	kernelcache.Charge(w.looked)
+	w.looked = 0
 	if w.progress != nil {
 		w.progress.Bytes.Add(w.usage.Bytes - w.reportedBytes)
 		w.progress.Inodes.Add(w.usage.Inodes - w.reportedInodes)
@@ -670,9 +713,17 @@ func (w *walker) report() {
 	}
 }
 
+// nextEntry waits until the budgets allow one.
+func (w *walker) nextEntry(ctx context.Context) error {
+	if err := w.pace.Entry(ctx); err != nil {
+		return err
+	}
+	return w.reads.Entry(ctx)
+}
+
 // look counts one entry of d. name ends with a zero byte.
 func (w *walker) look(ctx context.Context, d *dir, name []byte) error {
-	if err := w.pace.Entry(ctx); err != nil {
+	if err := w.nextEntry(ctx); err != nil {
 		return err
 	}
 	err := w.list.statAt(d.fd, &name[0], &w.attr)
@@ -716,6 +767,9 @@ func (w *walker) look(ctx context.Context, d *dir, name []byte) error {
 	}
 	w.count(&w.attr)
 	w.rank.file(d, name, &w.attr)
+	if w.findsLive && w.attr.changed > w.listedAt.Add(-LiveFor).UnixNano() {
+		w.noteLive(name)
+	}
 	if w.file != nil && w.attr.blocks > 0 {
 		w.file(d.fd, unix.ByteSliceToString(name))
 	}

@@ -40,6 +40,8 @@ type Disk struct {
 	Unowned map[string][]string
 	// Usage returns the newest figures.
 	Usage func() Usage
+	// Counted, unless nil, returns the bytes in Unowned if another walk has just counted them.
+	Counted func(context.Context) (bytes int64, ok bool)
 	// Walk has the speed of walks.
 	Walk walk.Options
 	// Thorough looks into small gaps, too.
@@ -103,10 +105,7 @@ func (m *measurement) run(ctx context.Context) (err error) {
 	if m.findHidden(ctx, nil); !m.gap(negligible) {
 		return nil
 	}
-	var files int64
-	for top, owned := range m.Unowned {
-		files += m.walk(ctx, top, slices.Concat(owned, m.otherFolders()), nil).Bytes
-	}
+	files := m.unownedBytes(ctx)
 	usage := m.Usage()
 	if m.b.FilesBytes = max(files-usage.ScatteredBytes, 0); usage.Incomplete {
 		return errors.New("not all owners have a figure yet")
@@ -122,6 +121,18 @@ func (m *measurement) run(ctx context.Context) (err error) {
 		m.walkAll(ctx, tops)
 	}
 	return nil
+}
+
+func (m *measurement) unownedBytes(ctx context.Context) (sum int64) {
+	if m.Counted != nil && len(m.others) == 0 {
+		if bytes, ok := m.Counted(ctx); ok {
+			return bytes
+		}
+	}
+	for top, owned := range m.Unowned {
+		sum += m.walk(ctx, top, slices.Concat(owned, m.otherFolders()), nil).Bytes
+	}
+	return sum
 }
 
 func (m *measurement) now() Balance {

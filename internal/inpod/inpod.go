@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cleave-cri/cleave/internal/kernelcache"
 )
 
 // Join starts this program again in the network, UTS and cgroup namespaces of process 1. It returns only if it is in them
@@ -74,6 +76,8 @@ func Chroot(host string, readOnly bool) (Container, error) {
 	if readOnly {
 		// Only a precaution, and missing before Linux 5.12.
 		_ = unix.MountSetattr(unix.AT_FDCWD, host, unix.AT_RECURSIVE, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY}) //nolint:errcheck // see above
+		// The process trims its caches through its cgroup.
+		_ = unix.MountSetattr(unix.AT_FDCWD, host+kernelcache.Mount, unix.AT_RECURSIVE, &unix.MountAttr{Attr_clr: unix.MOUNT_ATTR_RDONLY}) //nolint:errcheck // its limit remains
 	}
 	if err := unix.Chroot(host); err != nil {
 		return "", fmt.Errorf("change the root to %s: %w; this command is for cleave's own pods", host, err)

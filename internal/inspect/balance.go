@@ -36,8 +36,9 @@ func (in *Inspector) refreshBalances(ctx context.Context, state *node.State, dem
 			state := state.WithPresentMounts()
 			d := balance.Disk{
 				Filesystem: f.Filesystem, Root: state.Host.Root, Mounts: state.Host.Mounts, Volumes: state.Host.VolumeMountpoints(), Unowned: map[string][]string{},
-				Usage: func() balance.Usage { return usageOf(in.node.State().Accounts[f.Device]) },
-				Walk:  in.largest.Pace(len(list)),
+				Usage:   func() balance.Usage { return usageOf(in.node.State().Accounts[f.Device]) },
+				Walk:    in.largest.Pace(len(list)),
+				Counted: func(ctx context.Context) (int64, bool) { return in.largest.UnownedBytes(ctx, f.Device.String()) },
 			}
 			for _, p := range largest.Unowned(state, f.Device.String()) {
 				d.Unowned[p.Path] = p.Without

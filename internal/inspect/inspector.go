@@ -115,7 +115,7 @@ func New(o Options) *Inspector {
 		dry:     plan.NewPlanner(n, o.Store, reclaimer.Dry(cfg, n, o.Runtime, o.Store)),
 		history: newHistoryKeeper(),
 		images:  imagestore.NewSizes(o.Store, o.Log.Named("images")),
-		largest: largest.New(n, cfg.Measure.MaxCorePercent, o.workers),
+		largest: largest.New(n, cfg.Measure.MaxCorePercent, o.workers, o.Observer.Largest),
 		pods:    meter.New(n),
 	}
 	in.journalReaders = semaphore.NewWeighted(mostJournalReaders)

@@ -74,6 +74,7 @@ func startLocal(ctx context.Context, found node.Found, o LookOptions) (*local, e
 	if err != nil {
 		return nil, err
 	}
+	once.Brief = o.Brief
 	store := imagestore.NewCache(reader)
 	in := New(Options{Config: cfg, Node: once.Live(), Observer: once.Observer, Runtime: conn, Store: store, StartedAt: began, Log: zap.NewNop(), workers: node.Workers, once: !o.KeepCurrent})
 	l := &local{opt: o, in: in, once: once, conn: conn, store: store, onlyDisks: found.Scope == node.OnlyDisks, searched: make(chan struct{}), asked: make(chan struct{})}
@@ -182,7 +183,6 @@ func (l *local) findVerdict(ctx context.Context) {
 		l.in.findFailures(ctx, podsWithin-time.Since(l.in.startedAt))
 	}()
 	l.once.MeasureOnce(ctx)
-	l.in.refreshBalances(ctx, l.once.State(), balance.Quick)
 	var images sync.WaitGroup
 	listImages := sync.OnceFunc(func() {
 		for _, list := range []func(context.Context){l.in.images.Update, func(ctx context.Context) { l.in.Unpullable.List(ctx) }} {
@@ -200,6 +200,7 @@ func (l *local) findVerdict(ctx context.Context) {
 		l.searchLargest(ctx)
 	}
 	search()
+	l.in.refreshBalances(ctx, l.once.State(), balance.Quick) // the search may have counted their files
 	l.once.Measure(ctx)
 	l.awaitAPIServer(ctx, asked)
 	awaitLastEpisode()

@@ -28,6 +28,8 @@ type LookOptions struct {
 	KeepCurrent bool
 	// AnyMachine is for a command that is of use without Kubernetes, too.
 	AnyMachine bool
+	// Brief is [node.Once.Brief].
+	Brief bool
 	// Notice gets the line that says that the command measures by itself.
 	Notice io.Writer
 	// Progress, unless nil, is called with what is known while a question waits for the measurement.

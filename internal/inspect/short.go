@@ -107,8 +107,8 @@ func (in *Inspector) lookAtShort(ctx context.Context, state *node.State, search 
 		}
 	}
 	if search {
-		in.refreshBalances(ctx, state, balance.Background)
 		in.lookIntoLargest(ctx, short, in.grouped(status, state))
+		in.refreshBalances(ctx, state, balance.Background) // the search may count their files
 	}
 }
 

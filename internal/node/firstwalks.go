@@ -9,6 +9,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/fsstats/walk"
+	"github.com/cleave-cri/cleave/internal/wait"
 )
 
 const (
@@ -17,8 +18,9 @@ const (
 	treesAtOnce = 4
 	// Workers is how many workers walk a folder while a person waits.
 	Workers = 16
-	// changingFor is how long after its last change a folder gets a second look.
-	changingFor = 3 * time.Second
+	// twiceWithin is how long a walk may take for a folder that changes to get a second one. Of a larger one only the
+	// files that were being written get a second look.
+	twiceWithin = 2 * time.Second
 )
 
 // firstWalks are the walks of a [Once]: fast ones, of which the first two of each folder are kept.
@@ -35,6 +37,8 @@ type firstWalk struct {
 	// again is the progress of later walks.
 	again         walk.Progress
 	first, second *walk.Result
+	// live is the growth of the first one's live files, in place of a second walk; nil if it is not known.
+	live *Rate
 	// wanted says that the index was asked for the second walk.
 	wanted bool
 }
@@ -55,17 +59,34 @@ func (f *firstWalks) measure(ctx context.Context, what index.Subject) (index.Fig
 		progress = &w.again
 	}
 	f.mu.Unlock()
-	r, err := walk.Measure(ctx, what.Path, walk.Options{Without: what.Without, Workers: Workers, Progress: progress, Changes: true})
+	r, err := walk.Measure(ctx, what.Path, walk.Options{Without: what.Without, Workers: Workers, Progress: progress, Ranking: what.Ranking, Changes: true})
+	var live *Rate
+	if err == nil && r.Finished.Sub(r.Started) > twiceWithin {
+		live = growthOf(ctx, r.Live)
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch {
 	case err != nil:
 	case w.first == nil:
-		w.first = &r
+		w.first, w.live = &r, live
 	case r.Started.Sub(w.first.Started) >= lookGap/2:
 		w.second = &r
 	}
 	return index.Figure{Bytes: r.Bytes, Inodes: r.Inodes, Started: r.Started, Finished: r.Finished, How: index.Walked, Partial: r.Partial}, err
+}
+
+// growthOf looks at files again, at least lookGap after the first time.
+func growthOf(ctx context.Context, files []walk.LiveFile) *Rate {
+	var sum Rate
+	seen := func(f walk.LiveFile) sighting { return sighting{amount{bytes: f.Bytes}, f.Preallocated, f.At} }
+	for _, then := range files {
+		wait.For(ctx, lookGap-time.Since(then.At), nil)
+		if now, ok := then.Again(); ok {
+			sum = sum.plus(seen(now).since(seen(then)))
+		}
+	}
+	return &sum
 }
 
 // due returns the folders whose second look has to be asked for now, and all that are waiting for theirs.
@@ -74,7 +95,7 @@ func (f *firstWalks) due() (due []index.Key, waiting map[index.Key]bool) {
 	defer f.mu.Unlock()
 	waiting = map[index.Key]bool{}
 	for key, w := range f.parts {
-		if w.first == nil || w.second != nil || w.first.Started.Sub(w.first.Changed) > changingFor {
+		if w.first == nil || w.second != nil || w.live != nil || w.first.Started.Sub(w.first.Changed) > walk.LiveFor {
 			continue
 		}
 		if waiting[key] = true; !w.wanted && time.Since(w.first.Started) >= lookGap {
@@ -84,11 +105,14 @@ func (f *firstWalks) due() (due []index.Key, waiting map[index.Key]bool) {
 	return due, waiting
 }
 
-// rate is the growth of a folder that was walked twice.
+// rate is the growth of a folder that has had a second look.
 func (f *firstWalks) rate(key index.Key) (_ Rate, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	w := f.parts[key]
+	if w != nil && w.live != nil {
+		return *w.live, true
+	}
 	if w == nil || w.second == nil || w.first.Partial || w.second.Partial {
 		return Rate{}, false
 	}

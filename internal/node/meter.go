@@ -16,6 +16,8 @@ import (
 type meter struct {
 	index    *index.Index
 	files    *kubeletFiles
+	rankings *rankings
+	scarcity *scarcity
 	tasks    *tasks.Table
 	reported *reportedUsage
 	open     *openFiles
@@ -33,9 +35,12 @@ const hotOftener = 10
 
 // newMeter returns a meter that calls changed when it has new figures from outside the index.
 func newMeter(cfg config.Config, parts sources, d *disks, polled func(index.FS) (index.Space, bool), resting func() bool, changed func()) (_ *meter, err error) {
-	files := &kubeletFiles{measure: parts.measure, figures: map[index.Key]index.Figure{}}
-	m := &meter{tasks: tasks.New(), files: files, hurry: newHurry(), projects: cfg.Snapshotter.Enabled() && cfg.Snapshotter.ProjectQuota}
+	m := &meter{tasks: tasks.New(), scarcity: &scarcity{of: map[index.FS]scarce{}}, hurry: newHurry(), projects: cfg.Snapshotter.Enabled() && cfg.Snapshotter.ProjectQuota}
+	m.rankings = &rankings{measure: parts.measure, scarcity: m.scarcity}
+	m.files = &kubeletFiles{measure: m.rankings.Measure, figures: map[index.Key]index.Figure{}}
 	m.index, err = index.New(index.Options{
+		ReadsPerSecond: index.UsualReads, RestingReadsPerSecond: index.UsualRestingReads,
+		Short:        func(fs index.FS) bool { return m.scarcity.get(fs).near },
 		Space:        d.space,
 		Polled:       polled,
 		Measure:      m.files.Measure,
@@ -84,7 +89,7 @@ func problemsOf(v *index.View, now time.Time) (problems []error) {
 			case p.Gone:
 			case p.Problem != "":
 				problems = append(problems, fmt.Errorf("measure %s: %s", p.Path, p.Problem))
-			case !p.Measuring.IsZero() && now.Sub(p.Measuring) > passSlow:
+			case !p.Measuring.IsZero() && now.Sub(p.Measuring) > passSlow && now.Sub(p.Advanced) > passSlow:
 				problems = append(problems, fmt.Errorf("the measurement of %s that began %s has not ended: it is very large, or its filesystem does not answer",
 					p.Path, p.Measuring.UTC().Format("2006-01-02 15:04:05Z")))
 			}

@@ -156,7 +156,10 @@ func newObserver(cfg config.Config, parts sources, log *zap.Logger) (_ *Observer
 	if o.meter, err = newMeter(cfg, parts, o.disks, o.polled, o.activity.resting, func() { wait.Wake(o.news) }); err != nil {
 		return nil, err
 	}
-	o.disks.seen = func(f fsstats.Filesystem) { o.meter.hurry.check(o.State(), f) }
+	o.disks.seen = func(f fsstats.Filesystem) {
+		o.meter.scarcity.note(o.State(), f)
+		o.meter.hurry.check(o.State(), f)
+	}
 	o.surveyor = newSurveyor(cfg, parts, o.disks, o.meter.tasks, log)
 	o.replace(emptyState())
 	o.surveyed.Store(&survey{})

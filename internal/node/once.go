@@ -29,6 +29,8 @@ const (
 	checkEvery = 10 * time.Millisecond
 	// stalledAfter is how long no file may have been counted before the rest is given up.
 	stalledAfter = 15 * time.Second
+	// roomyWithin is how long [Once.Brief] waits for the owners on a disk that has room.
+	roomyWithin = 10 * time.Second
 )
 
 // Once makes the state of a node for a command, as fast as cores and disks allow. It needs no running cleave, no
@@ -37,8 +39,11 @@ const (
 // Its first state has the disks. [Once.Survey] adds pods and owners, and [Once.Measure] their usage.
 type Once struct {
 	Observer *Observer
-	stored   *storedRuntime
-	walks    *firstWalks
+	// Brief is set before measuring begins, for an answer that says little about disks with room. Their large trees are then
+	// left unfinished.
+	Brief  bool
+	stored *storedRuntime
+	walks  *firstWalks
 
 	// Each channel is closed when its stage has ended; measuring begins when begin has closed begun.
 	surveyedAll, measuredOnce, measured, begun chan struct{}
@@ -181,11 +186,12 @@ func (o *Once) measure(ctx context.Context) {
 		first.Add(1)
 		second.Go(func() { l.lookTwice(ctx, before, first.Done); keep(l.rates()) })
 	}
-	o.awaitWalks(ctx, false)
+	began := time.Now()
+	o.awaitWalks(ctx, began, false)
 	awaitAll(ctx, &first, stalledAfter)
 	o.Observer.publish()
 	close(o.measuredOnce)
-	o.awaitWalks(ctx, true)
+	o.awaitWalks(ctx, began, true)
 	wait.For(ctx, lookGap-time.Since(o.Observer.surveyed.Load().began), nil)
 	if awaitAll(ctx, &second, stalledAfter) {
 		s := o.Now()
@@ -214,7 +220,7 @@ func awaitAll(ctx context.Context, group *sync.WaitGroup, within time.Duration) 
 
 // awaitWalks waits until each folder was walked once, and with twice those that change a second time. It does not wait
 // for one that can't be read, or hangs.
-func (o *Once) awaitWalks(ctx context.Context, twice bool) {
+func (o *Once) awaitWalks(ctx context.Context, began time.Time, twice bool) {
 	counted, countedAt := o.Counted(), time.Now()
 	for {
 		due, waiting := o.walks.due()
@@ -226,7 +232,8 @@ func (o *Once) awaitWalks(ctx context.Context, twice bool) {
 			for _, p := range owner.Parts {
 				key := index.Key{Kind: owner.Kind, ID: owner.ID, Part: p.Name}
 				unfinished := p.Figure == nil || twice && (waiting[key] || !p.Measuring.IsZero())
-				left = left || unfinished && p.Path != "" && !p.Gone && p.Problem == ""
+				needed := !o.Brief || time.Since(began) < roomyWithin || o.Observer.meter.scarcity.get(p.FS).full
+				left = left || needed && unfinished && p.Path != "" && !p.Gone && p.Problem == ""
 			}
 		}
 		if now := o.Counted(); now != counted {

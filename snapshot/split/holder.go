@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/fsstats/walk"
 	"github.com/cleave-cri/cleave/snapshot/split/fence"
 )
 
@@ -79,7 +80,7 @@ type holding struct {
 type held struct {
 	list    func(context.Context) ([]holding, error)
 	space   func(path string) (index.Space, error)
-	measure func(ctx context.Context, what subject, entriesPerSecond int) (figure, error)
+	measure func(ctx context.Context, what subject, opt walk.Options) (figure, error)
 	// stateFile is where figures are saved over a restart; empty: nowhere.
 	stateFile string
 	maxAge    time.Duration
@@ -100,7 +101,7 @@ func newHolder(of held, log *zap.Logger) (*holder, error) {
 			}
 			return space, err
 		},
-		Written: h.written,
+		Written: h.written, ReadsPerSecond: index.UsualReads, RestingReadsPerSecond: index.UsualRestingReads,
 		Measure: func(ctx context.Context, what index.Subject) (index.Figure, error) {
 			subject, ok := h.subject(what.Key)
 			if !ok {
@@ -108,7 +109,7 @@ func newHolder(of held, log *zap.Logger) (*holder, error) {
 			}
 			var f figure
 			var err error
-			cost := index.CostOf(func() { f, err = of.measure(ctx, subject, what.EntriesPerSecond) })
+			cost := index.CostOf(func() { f, err = of.measure(ctx, subject, what.WalkOptions()) })
 			return index.Figure{Bytes: f.Bytes, Inodes: f.Inodes, Started: f.started, Finished: f.At, How: f.how, Cost: cost}, err
 		},
 		StateFile: of.stateFile,

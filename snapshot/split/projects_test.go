@@ -17,6 +17,7 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/fsstats/quota"
+	"github.com/cleave-cri/cleave/fsstats/walk"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/need"
 )
@@ -229,14 +230,14 @@ func TestFilesOutsideOfTheProject(t *testing.T) {
 	what := subject{id: filepath.Base(filepath.Dir(upper)), root: "container"}
 	const slowly = 1_000_000
 	bytes, _ := du(t, filepath.Dir(upper))
-	if f, err := s.measureAt(t.Context(), what, slowly); err != nil || f.how != HowQuota || f.Bytes != bytes {
+	if f, err := s.measureAt(t.Context(), what, walk.Options{EntriesPerSecond: slowly}); err != nil || f.how != HowQuota || f.Bytes != bytes {
 		t.Errorf("with all in the project: %+v, %v, want %d bytes", f, err, bytes)
 	}
 	sh(t, "xfs_io", "-c", "chproj 0", large)
-	if f, err := s.measureAt(t.Context(), what, 0); err != nil || f.how != HowQuota || f.Bytes > bytes-escapedBytes {
+	if f, err := s.measureAt(t.Context(), what, walk.Options{}); err != nil || f.how != HowQuota || f.Bytes > bytes-escapedBytes {
 		t.Errorf("the kernel's count is %+v, %v", f, err)
 	}
-	if f, err := s.measureAt(t.Context(), what, slowly); err != nil || f.how != index.Walked || f.Bytes != bytes {
+	if f, err := s.measureAt(t.Context(), what, walk.Options{EntriesPerSecond: slowly}); err != nil || f.how != index.Walked || f.Bytes != bytes {
 		t.Errorf("the slow refresh says %+v, %v, want %d bytes", f, err, bytes)
 	}
 	if usage, err := s.Usage(t.Context(), key); err != nil || usage.Size != bytes {
@@ -268,15 +269,15 @@ func TestFilesOfOthersInTheProject(t *testing.T) {
 
 	open := int64(80 << 20) // as if it were its own, deleted
 	s.projects.openBytes = func(context.Context, string) (int64, bool) { return open, true }
-	if f, err := s.measureAt(t.Context(), what, slowly); err != nil || f.how != HowQuota || f.Bytes < bytes+open {
+	if f, err := s.measureAt(t.Context(), what, walk.Options{EntriesPerSecond: slowly}); err != nil || f.how != HowQuota || f.Bytes < bytes+open {
 		t.Errorf("with as much deleted and open: %+v, %v, want the kernel's count", f, err)
 	}
 	s.projects.openBytes = func(context.Context, string) (int64, bool) { return 0, false }
-	if f, err := s.measureAt(t.Context(), what, slowly); err != nil || f.how != HowQuota {
+	if f, err := s.measureAt(t.Context(), what, walk.Options{EntriesPerSecond: slowly}); err != nil || f.how != HowQuota {
 		t.Errorf("while it is not known what is open: %+v, %v, want the kernel's count", f, err)
 	}
 	s.projects.openBytes = openBytes
-	if f, err := s.measureAt(t.Context(), what, slowly); err != nil || f.how != index.Walked || f.Bytes != bytes {
+	if f, err := s.measureAt(t.Context(), what, walk.Options{EntriesPerSecond: slowly}); err != nil || f.how != index.Walked || f.Bytes != bytes {
 		t.Errorf("with another's file in its project: %+v, %v, want %d bytes by a walk", f, err, bytes)
 	}
 	if usage, err := s.Usage(t.Context(), key); err != nil || usage.Size != bytes {

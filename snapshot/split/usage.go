@@ -107,27 +107,26 @@ func (s *Snapshotter) lastFigure(what subject) (figure, bool) {
 
 // measure measures a snapshot's folder, at full speed.
 func (s *Snapshotter) measure(ctx context.Context, what subject) (figure, error) {
-	return s.measureAt(ctx, what, 0)
+	return s.measureAt(ctx, what, walk.Options{})
 }
 
 // measureAt measures a snapshot's folder: by the kernel's count of its project if it
-// has one, otherwise by a walk, limited to entriesPerSecond unless that is 0. A
-// figure always covers the whole folder. If there is time, which is when the speed is
-// limited, and if the count has grown much, the kernel's count is compared with a
-// walk.
-func (s *Snapshotter) measureAt(ctx context.Context, what subject, entriesPerSecond int) (figure, error) {
+// has one, otherwise by a walk with these options. A figure always covers the whole
+// folder. If there is time, which is when the entries per second are limited, and if
+// the count has grown much, the kernel's count is compared with a walk.
+func (s *Snapshotter) measureAt(ctx context.Context, what subject, opt walk.Options) (figure, error) {
 	root, err := s.gate.Root(what.root)
 	if err != nil {
 		return figure{}, err
 	}
 	if s.projects == nil || what.root != fence.Container || what.committed {
-		return s.walkFolder(ctx, root, what, entriesPerSecond)
+		return s.walkFolder(ctx, root, what, opt)
 	}
 	before, counted := s.projects.usage(root, what.id)
-	if counted && entriesPerSecond == 0 && !s.projects.grown(what.id, before.Bytes) {
+	if counted && opt.EntriesPerSecond == 0 && !s.projects.grown(what.id, before.Bytes) {
 		return before, nil
 	}
-	walked, err := s.walkFolder(ctx, root, what, entriesPerSecond)
+	walked, err := s.walkFolder(ctx, root, what, opt)
 	if err != nil || !counted {
 		return walked, err
 	}
@@ -147,7 +146,7 @@ func (s *Snapshotter) measureAt(ctx context.Context, what subject, entriesPerSec
 }
 
 // walkFolder measures a snapshot's folder by a walk.
-func (s *Snapshotter) walkFolder(ctx context.Context, root *rootdir.Root, what subject, entriesPerSecond int) (figure, error) {
+func (s *Snapshotter) walkFolder(ctx context.Context, root *rootdir.Root, what subject, opt walk.Options) (figure, error) {
 	dir, err := root.Open(idDir(what.id))
 	if errors.Is(err, fs.ErrNotExist) {
 		return figure{}, classed(errdefs.ErrNotFound, "its folder is gone: %w", err)
@@ -158,7 +157,7 @@ func (s *Snapshotter) walkFolder(ctx context.Context, root *rootdir.Root, what s
 	defer dir.Close() //nolint:errcheck // only read
 	// The open folder is addressed through /proc, so that a root that was swapped
 	// meanwhile is not measured instead.
-	usage, err := s.opts.walk(ctx, rootdir.FDPath(dir)+"/.", walk.Options{EntriesPerSecond: entriesPerSecond})
+	usage, err := s.opts.walk(ctx, rootdir.FDPath(dir)+"/.", opt)
 	if err != nil {
 		return figure{}, err
 	}

@@ -178,6 +178,8 @@ type Searcher struct {
 	// Workers, unless 0, is for a command that searches by itself: it walks with so many workers, and as fast as it can
 	// unless the request names a speed other than the default.
 	Workers int
+	// Walked, unless nil, returns what an earlier walk has found in a folder, in place of another one.
+	Walked func(path string, order walk.Order) (_ walk.Largest, ok bool)
 	// at is what the present search is looking at, nil if there is none.
 	at atomic.Pointer[string]
 }
@@ -307,7 +309,7 @@ func (s *Searcher) lookAt(ctx context.Context, r Request, p Place) step {
 			return ok
 		}
 	}
-	got, err := walk.FindLargest(ctx, p.Path, opt, order, r.Most)
+	got, err := s.find(ctx, p.Path, opt, order, r.Most)
 	// Any process that may create folders there chooses their names, as in pods that mount the log
 	// folder.
 	f := &Found{What: page.Name(p.What), Container: page.Name(p.Container), Path: page.Name(p.Path), Bytes: got.Bytes, Inodes: got.Inodes, Partial: got.Partial}
@@ -322,6 +324,15 @@ func (s *Searcher) lookAt(ctx context.Context, r Request, p Place) step {
 	}
 	f.Folders, f.Files, f.Patterns, f.Known, f.Mounts = held(got.Folders), held(got.Files), held(got.Patterns), held(got.Marked), got.MountsSkipped
 	return st
+}
+
+func (s *Searcher) find(ctx context.Context, path string, opt walk.Options, order walk.Order, most int) (walk.Largest, error) {
+	if s.Walked != nil && opt.Mark == nil {
+		if found, ok := s.Walked(path, order); ok {
+			return found, nil
+		}
+	}
+	return walk.FindLargest(ctx, path, opt, order, most)
 }
 
 func held(list []walk.Holding) (out []Held) {

@@ -18,6 +18,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/view"
 	"github.com/cleave-cri/cleave/internal/view/du"
+	"github.com/cleave-cri/cleave/internal/wait"
 )
 
 const (
@@ -26,7 +27,7 @@ const (
 	// SearchEvery is the least time between two searches of the same folders.
 	SearchEvery = 10 * time.Second
 	// candidates is how many are found, to choose from.
-	candidates = 50
+	candidates = node.Ranked
 	// Limit is how long a search may take.
 	Limit = 5 * time.Minute
 	// A cached search expires after maxAge, or when the holder's size has changed by the
@@ -58,9 +59,9 @@ type Finder struct {
 }
 
 // New returns a finder. Without workers it searches in the background, with corePercent of a core; with workers a person is
-// waiting, and it has no limit.
-func New(n node.Source, corePercent, workers int) *Finder {
-	return &Finder{node: n, corePercent: corePercent, searcher: du.Searcher{Workers: workers}, forPage: du.Searcher{Workers: workers}}
+// waiting, and it has no limit. walked is [du.Searcher.Walked].
+func New(n node.Source, corePercent, workers int, walked func(string, walk.Order) (walk.Largest, bool)) *Finder {
+	return &Finder{node: n, corePercent: corePercent, searcher: du.Searcher{Workers: workers, Walked: walked}, forPage: du.Searcher{Workers: workers}}
 }
 
 // Pace returns the options for each of several walks that together go as fast as one search.
@@ -83,6 +84,8 @@ type result struct {
 	parts []view.Group
 	// took is how long the search took.
 	took time.Duration
+	// total is what a complete search has counted.
+	total walk.Result
 }
 
 // Of returns what was found in a holder; ok says that nothing newer has to be looked for.
@@ -115,6 +118,25 @@ func (c *Finder) PartsOf(h node.Holder, inodes bool) (parts []view.Group, search
 	return nil, c.ended != nil
 }
 
+// UnownedBytes waits for the present search, and returns the bytes without an owner on a disk if many files were just counted there.
+func (c *Finder) UnownedBytes(ctx context.Context, device string) (_ int64, ok bool) {
+	c.mu.Lock()
+	ended := c.ended
+	c.mu.Unlock()
+	if ended != nil && !wait.On(ctx, ended) {
+		return 0, false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, inodes := range []bool{false, true} {
+		f := c.found[subject{node.Holder{Name: node.HolderNone, Device: device}.ID(), inodes}]
+		if f.total.Inodes >= node.LargeTree && time.Since(f.at) < 2*f.took+SearchEvery {
+			return f.total.Bytes, true
+		}
+	}
+	return 0, false
+}
+
 func sizeOf(h node.Holder, inodes bool) uint64 {
 	return view.Unit(inodes).Pick(h.Bytes, h.Inodes)
 }
@@ -134,6 +156,11 @@ func (c *Finder) look(ctx context.Context, h node.Holder, inodes bool, perSecond
 		report, err := c.searcher.Search(ctx, du.Request{Most: candidates, EntriesPerSecond: perSecond, Limit: Limit, ByInodes: inodes}, du.Report{}, places, nil)
 		found := choose(report)
 		found.at, found.size, found.took = began, sizeOf(h, inodes), time.Since(began)
+		for _, p := range report.Places {
+			if !report.Partial {
+				found.total.Bytes, found.total.Inodes = found.total.Bytes+p.Bytes, found.total.Inodes+p.Inodes
+			}
+		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if err == nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/inpod"
+	"github.com/cleave-cri/cleave/internal/kernelcache"
 	"github.com/cleave-cri/cleave/internal/shell"
 	"github.com/cleave-cri/cleave/proxy/unixsock"
 )
@@ -98,6 +99,8 @@ func (n *Node) ServeDebugPod(ctx context.Context, port int, token string) error 
 	return serve(ctx, netutil.LimitListener(l, mostConnections), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		limited, cancel := context.WithTimeout(r.Context(), gateway.AnswerWithin)
 		defer cancel()
+		// The pod is killed once the plugin has its answer, which is sent when this returns.
+		defer kernelcache.Drop()
 		handler.ServeHTTP(w, r.WithContext(limited))
 	}))
 }

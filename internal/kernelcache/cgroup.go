@@ -1,0 +1,148 @@
+package kernelcache
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Mount is where cgroups are mounted.
+const Mount = "/sys/fs/cgroup"
+
+// cgroup is the one that this process is charged to. Its methods report no errors: without it walks go on as they would
+// in any other program.
+type cgroup interface {
+	// cachedBytes is what the kernel can reclaim, apart from programs and other mapped files; 0 if that is unknown.
+	cachedBytes() int64
+	reclaim(bytes int64)
+	leave()
+}
+
+// findCgroup follows the kernel's Documentation/admin-guide/cgroup-v1/memory.rst and cgroup-v2.rst.
+func findCgroup() cgroup {
+	var found cgroup = none{}
+	for _, line := range folder("/proc/self").words("cgroup") {
+		switch parts := strings.SplitN(line, ":", 3); {
+		case len(parts) < 3:
+		case slices.Contains(strings.Split(parts[1], ","), "memory"):
+			return enterV1(folder(filepath.Join(Mount, "memory", parts[2])))
+		case parts[0] == "0":
+			if f := folder(filepath.Join(Mount, parts[2])); f.hasUs() {
+				found = v2{f}
+			}
+		}
+	}
+	return found
+}
+
+type none struct{}
+
+func (none) cachedBytes() int64 { return 0 }
+func (none) reclaim(int64)      {}
+func (none) leave()             {}
+
+// v1 reclaims only for a limit that is lowered. A process that is killed just then leaves that in place, so this is a
+// cgroup of our own, below the one that the process was in.
+type v1 struct{ folder }
+
+// ownName is the name of that cgroup. All processes of cleave in its parent share it.
+const ownName = "cleave-walks"
+
+func enterV1(at folder) cgroup {
+	if !at.hasUs() {
+		return none{}
+	}
+	if filepath.Base(string(at)) == ownName { // after a handover
+		return v1{at}
+	}
+	own := v1{folder(at.path(ownName))}
+	_ = os.Mkdir(string(own.folder), 0o755) //nolint:errcheck // it may exist, and otherwise entering it fails
+	if own.write("memory.limit_in_bytes", "-1"); !own.write("cgroup.procs", "0") {
+		own.leave()
+		return none{}
+	}
+	return own
+}
+
+func (g v1) cachedBytes() int64 {
+	return g.beyond("memory.usage_in_bytes", "rss", "shmem", "mapped_file")
+}
+
+// heapRoom is how much a lowered limit leaves to the process, which would be killed at it.
+const heapRoom = 16 << 20
+
+func (g v1) reclaim(bytes int64) {
+	bytes = min(bytes, g.cachedBytes()-heapRoom)
+	if bytes > 0 {
+		g.write("memory.limit_in_bytes", strconv.FormatInt(g.number("memory.usage_in_bytes")-bytes, 10))
+		g.write("memory.limit_in_bytes", "-1")
+	}
+}
+
+func (g v1) leave() {
+	folder(filepath.Dir(string(g.folder))).write("cgroup.procs", "0")
+	if len(g.words("cgroup.procs")) == 0 {
+		g.write("memory.force_empty", "0")
+		_ = os.Remove(string(g.folder)) //nolint:errcheck // another process has entered it, and removes it later
+	}
+}
+
+type v2 struct{ folder }
+
+func (g v2) cachedBytes() int64 { return g.beyond("memory.current", "anon", "shmem", "file_mapped") }
+
+func (g v2) reclaim(bytes int64) {
+	if _, err := os.Stat(g.path("memory.reclaim")); err == nil {
+		g.write("memory.reclaim", strconv.FormatInt(bytes, 10))
+		return
+	}
+	// Before Linux 5.19 that takes a lowered memory.high, which stays if the process is killed, and would slow others down.
+	if high := g.words("memory.high"); len(high) == 1 && len(g.words("cgroup.procs")) == 1 {
+		g.write("memory.high", strconv.FormatInt(g.number("memory.current")-bytes, 10))
+		g.write("memory.high", high[0])
+	}
+}
+
+func (v2) leave() {}
+
+// folder has the files of a cgroup.
+type folder string
+
+func (f folder) path(file string) string { return filepath.Join(string(f), file) }
+
+// hasUs guards against a mount of another cgroup namespace.
+func (f folder) hasUs() bool {
+	return slices.Contains(f.words("cgroup.procs"), strconv.Itoa(os.Getpid()))
+}
+
+func (f folder) words(file string) []string {
+	text, _ := os.ReadFile(f.path(file)) //nolint:errcheck // then it has none
+	return strings.Fields(string(text))
+}
+
+func (f folder) number(file string) int64 {
+	n, _ := strconv.ParseInt(strings.Join(f.words(file), " "), 10, 64) //nolint:errcheck // then it is 0
+	return n
+}
+
+// beyond is the usage in a file, less some counters of memory.stat.
+func (f folder) beyond(file string, counters ...string) int64 {
+	bytes := f.number(file)
+	for pair := range slices.Chunk(f.words("memory.stat"), 2) {
+		if n, err := strconv.ParseInt(pair[len(pair)-1], 10, 64); err == nil && slices.Contains(counters, pair[0]) {
+			bytes -= n
+		}
+	}
+	return max(bytes, 0)
+}
+
+func (f folder) write(file, value string) (ok bool) {
+	out, err := os.OpenFile(f.path(file), os.O_WRONLY, 0)
+	if err != nil {
+		return false
+	}
+	_, err = out.WriteString(value)
+	return out.Close() == nil && err == nil
+}
