@@ -1,35 +1,94 @@
-# Alert rules for Prometheus about what cleave sees and does on a node. docs/metrics.md says what the metrics mean. Tests try each rule
-# with Prometheus's own code (integration/alerts).
+# Alert rules for Prometheus 2.42 or newer about what cleave sees and does on a node. docs/metrics.md says what the metrics mean. Tests try
+# each rule with Prometheus's own code (integration/alerts).
+#
+# An alert starts anew when one of its labels changes. So it has only those that say what it is about, and its text looks up the rest.
 groups:
-  - name: cleave
+  - name: cleave-fast
+    interval: 15s
     rules:
       - alert: CleaveFilesystemFillsSoon
-        expr: min by (instance, signal) (cleave_forecast_seconds) < 600
-        for: 1m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.signal }} on {{ $labels.instance }} will be short in {{ $value | humanizeDuration }}"
-          description: At the present speed cleave begins to reclaim then. cleave status shows who holds most, cleave plan what would go.
-      - alert: CleaveFilesystemShortWithinHours
-        expr: min by (instance, device, grower) (cleave_filesystem_short_in_seconds) < 6 * 3600
-        for: 15m
+        # Jobs that write fast and clean up have such a forecast all day. They are ignored while they leave half of the room.
+        expr: >-
+          min by (instance, device) (cleave_filesystem_short_in_seconds) < 300
+          unless min by (instance, device) (cleave_filesystem_room_ratio / max_over_time(cleave_filesystem_room_ratio[10m])) > 0.5
+        for: 45s
+        keep_firing_for: 5m
         labels: {severity: warning}
         annotations:
           summary: Device {{ $labels.device }} on {{ $labels.instance }} will be short in {{ $value | humanizeDuration }}
-          description: This assumes that its recent growth continues.{{ if $labels.grower }} {{ $labels.grower }} is growing fastest.{{ end }} cleave status --since 6h shows what grew.
-      - alert: CleaveHostFillsFilesystem
-        expr: max by (instance, device, writer, path) (cleave_filesystem_host_writer_bytes)
+          description: >-
+            {{ with printf "cleave_filesystem_short_in_seconds{instance=%q,device=%q,grower!=''}" $labels.instance $labels.device | query -}}
+            {{ first . | label "grower" }} is growing fastest. {{ end }}kubectl cleave {{ $labels.instance }} shows who holds most, and what to do.
+  - name: cleave
+    rules:
+      - alert: CleaveFilesystemShortWithinHours
+        # At that rate 8 % of the room goes in half an hour. A disk that gets its room back is not filling.
+        expr: >-
+          min by (instance, device) (min_over_time(cleave_filesystem_short_in_seconds[2m])) < 6 * 3600
+          unless min by (instance, device) (max_over_time(cleave_filesystem_room_ratio[5m]) / max_over_time(cleave_filesystem_room_ratio[35m])) > 0.93
+        for: 15m
+        keep_firing_for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.writer }} is filling device {{ $labels.device }} on {{ $labels.instance }}{{ if $labels.path }} with {{ $labels.path }}{{ end }}"
+          summary: Device {{ $labels.device }} on {{ $labels.instance }} will be short in {{ $value | humanizeDuration }}
+          description: >-
+            This assumes that its recent growth continues.
+            {{ with printf "cleave_filesystem_short_in_seconds{instance=%q,device=%q,grower!=''}" $labels.instance $labels.device | query -}}
+            {{ first . | label "grower" }} is growing fastest. {{ end }}cleave status --since 6h shows what grew.
+      - alert: CleaveHostFillsFilesystem
+        expr: max by (instance, device) (cleave_filesystem_host_writer_bytes)
+        keep_firing_for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $writer := "The host" }}{{ $path := "" -}}
+            {{ range printf "cleave_filesystem_host_writer_bytes{instance=%q,device=%q}" $labels.instance $labels.device | query -}}
+            {{ $writer = .Labels.writer }}{{ $path = .Labels.path }}{{ end -}}
+            {{ $writer }} is filling device {{ $labels.device }} on {{ $labels.instance }}{{ with $path }} with {{ . }}{{ end }}
           description: It has {{ $value | humanize1024 }}B there, and evicting pods does not stop it. Stop it, or let cleave delete its old files with reclaim.hostFiles.
       - alert: CleaveFilesystemShort
-        expr: max by (instance, device) (cleave_filesystem_short) == 1
+        # A tenth of a large disk is plenty, unless the kubelet evicts pods for it or it will be nearly gone in an hour.
+        expr: >-
+          max by (instance, device) (cleave_filesystem_short) == 1
+          unless (
+            max by (instance, device) (cleave_filesystem_kubelet_evicts) == 0
+            and min by (instance, device) (predict_linear(cleave_filesystem_available_bytes[15m], 3600)) > 20 * 2^30
+            unless min by (instance, device) (predict_linear(cleave_filesystem_inodes_free[15m], 3600)) < 100000
+          )
         for: 5m
+        keep_firing_for: 5m
         labels: {severity: critical}
         annotations:
           summary: Device {{ $labels.device }} on {{ $labels.instance }} is short of space or inodes
           description: The kubelet may not watch this disk. cleave status shows who fills it, and whether anything is deleted or evicted for it.
+      - alert: CleaveFilesystemLow
+        expr: max by (instance, device) (cleave_filesystem_short) == 1 and max by (instance, device) (cleave_filesystem_kubelet_evicts) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Device {{ $labels.device }} on {{ $labels.instance }} is below its minimum of space or inodes
+          description: The kubelet evicts no pod for this disk, so writes fail once it is full. cleave status shows who fills it.
+      - alert: CleaveKubeletEvicts
+        # The range outlasts cleave's own pod, which may be evicted next.
+        expr: min by (instance) (min_over_time(cleave_kubelet_eviction_age_seconds[5m])) < 600
+        labels: {severity: warning}
+        annotations:
+          summary: The kubelet on {{ $labels.instance }} has evicted a pod for a full disk or for its limit of storage
+          description: kubectl get pods -A --field-selector spec.nodeName={{ $labels.instance }},status.phase=Failed lists such pods, and kubectl cleave explain POD says why one was evicted.
+      - alert: CleaveDown
+        # Its gateway answers alone, or nothing answers, or it has vanished from a node that is short, as it does when it is evicted.
+        # A node that is removed raises nothing otherwise.
+        expr: >-
+          (
+            group by (instance) (cleave_rollout_state) unless group by (instance) (cleave_daemon_expected == 0)
+            or group by (instance) (up{job="cleave"} == 0)
+            or group by (instance) (last_over_time(cleave_filesystem_kubelet_evicts[1h]) == 1)
+          ) unless group by (instance) (cleave_build_info)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: cleave on {{ $labels.instance }} is down
+          description: The other alerts can't fire for this node. See the status and the log of cleave's pod there, or with the proxy journalctl -u cleave.
       - alert: CleavePodNearLimit
         # No "for": the kubelet gives no grace either.
         expr: max by (instance, namespace, pod, kind, name) (cleave_pod_limit_used_ratio) > 0.8
@@ -38,12 +97,14 @@ groups:
           summary: "{{ $labels.namespace }}/{{ $labels.pod }} uses {{ $value | humanizePercentage }} of {{ if $labels.name }}the limit of its {{ $labels.kind }} {{ $labels.name }}{{ else }}its ephemeral-storage limit{{ end }}"
           description: Above the limit the kubelet evicts the pod. kubectl cleave du -n {{ $labels.namespace }} {{ $labels.pod }} shows its largest files.
       - alert: CleaveClaimNearSize
-        expr: max by (instance, namespace, persistentvolumeclaim) (cleave_claim_used_bytes / cleave_claim_size_bytes) > 0.8
+        # A claim may move to another node with its pod.
+        expr: max by (namespace, persistentvolumeclaim) (cleave_claim_used_bytes / cleave_claim_size_bytes) > 0.8
         for: 5m
+        keep_firing_for: 5m
         labels: {severity: warning}
         annotations:
           summary: Claim {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} uses {{ $value | humanizePercentage }} of its size
-          description: At its size writes fail, or with a provisioner like local-path they go on and fill the disk of {{ $labels.instance }}. kubectl cleave pods --volumes -n {{ $labels.namespace }} shows its pods.
+          description: At its size writes fail, or with a provisioner like local-path they go on and fill the node's disk. kubectl cleave pods --volumes -n {{ $labels.namespace }} shows its pods.
       - alert: CleaveCallsFailForSpace
         expr: sum by (instance) (increase(cleave_proxy_no_space_total[10m])) > 0
         labels: {severity: critical}
@@ -51,12 +112,14 @@ groups:
           summary: Calls to the container runtime on {{ $labels.instance }} fail for lack of space
           description: Pods may not start there. cleave status has the runtime's message.
       - alert: CleaveFilesystemStuck
-        expr: max by (instance, role, mountpoint) (cleave_filesystem_stuck) == 1
+        expr: max by (instance, role) (cleave_filesystem_stuck) == 1
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: The filesystem of {{ $labels.role }} on {{ $labels.instance }} does not answer or is away
-          description: It was last at {{ $labels.mountpoint }}. Nothing is deleted or evicted for it meanwhile. Look at the kernel's log and the mounts.
+          description: >-
+            {{ range printf "cleave_filesystem_stuck{instance=%q,role=%q} == 1" $labels.instance $labels.role | query -}}
+            It was last at {{ .Labels.mountpoint }}. {{ end }}Nothing is deleted or evicted for it meanwhile. Look at the kernel's log and the mounts.
       - alert: CleaveInodesShort
         expr: min by (instance, device) (cleave_filesystem_inodes_free / cleave_filesystem_inodes) < 0.05
         for: 5m
@@ -79,24 +142,26 @@ groups:
           summary: Deleted files that are still open take {{ $value | humanizePercentage }} of device {{ $labels.device }} on {{ $labels.instance }}
           description: They come free when their container ends. cleave_container_open_deleted_bytes says whose they are, cleave du POD which processes have them.
       - alert: CleaveFiguresOld
-        expr: cleave_survey_age_seconds > 300
+        expr: max by (instance) (cleave_survey_age_seconds) > 300
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: cleave on {{ $labels.instance }} has not found out for {{ $value | humanizeDuration }} which containers there are
           description: containerd does not answer or a filesystem hangs; cleave status says which. Older figures than 5 min are no reason to evict.
       - alert: CleaveDecidesNothing
-        expr: cleave_decider_blind == 1
+        expr: max by (instance) (cleave_decider_blind) == 1
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: cleave on {{ $labels.instance }} can decide nothing about the disks
           description: cleave status says what is missing. Until then only the kubelet frees space.
       - alert: CleaveEvicts
-        expr: sum by (instance, reason) (increase(cleave_evictions_total[15m])) > 0
+        expr: sum by (instance) (increase(cleave_evictions_total[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: cleave evicts pods on {{ $labels.instance }} for {{ $labels.reason }}
+          summary: >-
+            cleave evicts pods on {{ $labels.instance }}
+            {{- with printf "topk(1, increase(cleave_evictions_total{instance=%q}[15m]))" $labels.instance | query }} for {{ first . | label "reason" }}{{ end }}
           description: cleave timeline shows who went and when, cleave explain why that pod.
       - alert: CleaveHoldsPod
         expr: max by (instance, namespace, pod) (cleave_pod_hold_seconds)
@@ -135,7 +200,7 @@ groups:
           summary: Calls through cleave on {{ $labels.instance }} end with Unavailable
           description: The container runtime does not run or does not listen. cleave doctor says where it is looked for.
       - alert: CleaveKubeletSeesWrongDisks
-        expr: cleave_kubelet_problems > 0 or cleave_kubelet_summary_right == 0
+        expr: max by (instance) (cleave_kubelet_problems > 0 or cleave_kubelet_summary_right == 0)
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -162,9 +227,9 @@ groups:
           summary: A failure keeps {{ $value }} nodes from cleave's new version or values
           description: kubectl cleave rollout has the reason, and with --resume lets the other nodes go on.
       - alert: CleaveRolloutLeavesNodes
-        expr: count by (state) (cleave_rollout_state{state=~"blocked|unfit"})
+        expr: count(cleave_rollout_state{state=~"blocked|unfit"})
         for: 30m
         labels: {severity: info}
         annotations:
-          summary: cleave's roll-out leaves {{ $value }} nodes unchanged that are {{ $labels.state }}
+          summary: cleave's roll-out leaves {{ $value }} nodes unchanged that are blocked or unfit
           description: kubectl cleave rollout names them, with the reasons. Unfit nodes can run cleave with the value proxy=false.

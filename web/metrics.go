@@ -167,10 +167,22 @@ func ofFilesystems() []metric {
 		filesystem("figures_age_seconds", "Age of the oldest figure for the filesystem of a role.", func(f *Filesystem) *float64 { return f.OldestSeconds }),
 		filesystem("inodes", "Total inodes of the filesystem of a role; missing if it has no limit.", func(f *Filesystem) *float64 { return ifKnown(f.Inodes) }),
 		filesystem("inodes_free", "Free inodes of the filesystem of a role; missing if it has no limit.", func(f *Filesystem) *float64 { return ifKnown(f.InodesFree) }),
+		filesystem("kubelet_evicts", "1 if the filesystem of a role is short by a threshold for which the kubelet evicts pods; else 0.", func(f *Filesystem) *float64 {
+			return new(boolValue(f.KubeletEvicts))
+		}),
 		filesystem("open_deleted_bytes", "Space used by deleted files that containers still have open.", func(f *Filesystem) *float64 { return ifKnown(f.OpenDeletedBytes) }),
 		filesystem("prunable_bytes", "Space that `cleave prune` without flags would free on the filesystem of a role.", func(f *Filesystem) *float64 { return ifKnown(f.PrunableBytes) }),
 		filesystem("prunable_inodes", "Inodes that `cleave prune` without flags would free on the filesystem of a role.", func(f *Filesystem) *float64 { return ifKnown(f.PrunableInodes) }),
 		filesystem("reserved_bytes", "Space reserved for root on the filesystem of a role.", func(f *Filesystem) *float64 { return known(f.ReservedBytes) }),
+		{
+			kind: gauge, name: "cleave_filesystem_room_ratio", labels: append(slices.Clip(filesystemLabels), "resource"),
+			help: "Share of the filesystem of a role that can still be used before it is short, for the resources bytes and inodes; negative once it is.",
+			collect: func(v *Values, put putter) {
+				for _, f := range v.Filesystems {
+					putEach(put, f.Room, f.Role, f.Device, f.Mountpoint)
+				}
+			},
+		},
 		filesystem("short", "1 if the filesystem of a role has less space or inodes available than the kubelet's threshold, or, if it has none, than filesystems.minAvailablePercent or minInodesFreePercent; else 0.", func(f *Filesystem) *float64 {
 			return new(boolValue(f.Short))
 		}),
@@ -382,6 +394,11 @@ func ofKubelet() []metric {
 		return part(metric{kind: gauge, name: "cleave_kubelet_" + name, help: help}, collect)
 	}
 	return []metric{
+		{
+			kind: gauge, name: "cleave_kubelet_eviction_age_seconds", labels: []string{"reason"},
+			help:    "Time since the kubelet last evicted a pod, by reason: node-space, node-inodes, pod-limit, container-limit or volume-limit; missing if cleave has seen no such eviction.",
+			collect: func(v *Values, put putter) { putEach(put, v.KubeletEvictions) },
+		},
 		of("problems", "In mode crio: number of problems that give the kubelet a wrong view of the disks. `cleave status` lists them.", func(k *Kubelet, put putter) {
 			put.value(float64(k.Problems))
 		}),

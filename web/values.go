@@ -22,6 +22,8 @@ type Values struct {
 	// Proxy is about calls, Reclaim about decisions; nil if no decisions are made.
 	Proxy   *Proxy
 	Reclaim *Reclaim
+	// KubeletEvictions are the seconds since the kubelet last evicted a pod for its use of disks, by reason.
+	KubeletEvictions map[string]float64
 	// Survey is the cost of listing pods and containers and measuring their usage.
 	Survey *Survey
 	// HeapBytes is the size of cleave's heap.
@@ -61,6 +63,10 @@ type Filesystem struct {
 	Short          bool
 	ShortInSeconds *float64
 	Grower         string
+	// KubeletEvicts says that it is short by a threshold of the kubelet, which measures it.
+	KubeletEvicts bool
+	// Room is the share of its bytes and of its inodes that is available above the threshold, by these two words.
+	Room map[string]float64
 	// HostWriter is nil unless the host is filling it.
 	HostWriter *HostWriter
 }

@@ -122,8 +122,11 @@ func Document(w io.Writer) error {
 
 // LabelsOf are the labels of a metric, by its name in queries: a histogram has three series.
 func LabelsOf(name string) ([]string, error) {
-	if name == "cleave_rollout_state" { // the Helm chart's gateway adds it
+	switch name { // the Helm chart's gateway adds these
+	case "cleave_rollout_state":
 		return []string{"state"}, nil
+	case "cleave_daemon_expected":
+		return nil, nil
 	}
 	for _, m := range metrics() {
 		switch {

@@ -92,12 +92,12 @@ cleave_kubelet_unmeasured_containers 0
 func full() Values {
 	return Values{
 		Version: "v1", HeapBytes: new(uint64(5)),
-		Kubelet: &Kubelet{SummaryRight: new(true)},
+		Kubelet: &Kubelet{SummaryRight: new(true)}, KubeletEvictions: map[string]float64{"node-space": 20},
 		Filesystems: []Filesystem{
 			{
 				Role: "nodefs", Device: "8:1", Mountpoint: "/", CapacityBytes: 100, AvailableBytes: 40, UsedBytes: 55, ReservedBytes: 5, Inodes: new(uint64(10)), InodesFree: new(uint64(4)),
 				Classes: []Class{{"pods' logs", 7, 2}}, UnattributedBytes: new(int64(-3)), OpenDeletedBytes: new(uint64(6)), Unmeasured: 1, OldestSeconds: new(2.5),
-				PrunableBytes: new(int64(12)), PrunableInodes: new(int64(0)),
+				PrunableBytes: new(int64(12)), PrunableInodes: new(int64(0)), KubeletEvicts: true, Room: map[string]float64{"bytes": -0.1},
 			},
 			{Role: "imagefs", Device: "8:2", Mountpoint: "/odd\xff", CapacityBytes: 100, Stuck: true, ShortInSeconds: new(60.0), Grower: "shop/db", HostWriter: &HostWriter{"rsyslog.service", "/var/log/syslog", 7}},
 		},
@@ -160,11 +160,14 @@ cleave_filesystem_figures_age_seconds{device="8:1",mountpoint="/",role="nodefs"}
 cleave_filesystem_host_writer_bytes{device="8:2",mountpoint="/odd�",path="/var/log/syslog",role="imagefs",writer="rsyslog.service"} 7
 cleave_filesystem_inodes{device="8:1",mountpoint="/",role="nodefs"} 10
 cleave_filesystem_inodes_free{device="8:1",mountpoint="/",role="nodefs"} 4
+cleave_filesystem_kubelet_evicts{device="8:1",mountpoint="/",role="nodefs"} 1
+cleave_filesystem_kubelet_evicts{device="8:2",mountpoint="/odd�",role="imagefs"} 0
 cleave_filesystem_open_deleted_bytes{device="8:1",mountpoint="/",role="nodefs"} 6
 cleave_filesystem_prunable_bytes{device="8:1",mountpoint="/",role="nodefs"} 12
 cleave_filesystem_prunable_inodes{device="8:1",mountpoint="/",role="nodefs"} 0
 cleave_filesystem_reserved_bytes{device="8:1",mountpoint="/",role="nodefs"} 5
 cleave_filesystem_reserved_bytes{device="8:2",mountpoint="/odd�",role="imagefs"} 0
+cleave_filesystem_room_ratio{device="8:1",mountpoint="/",resource="bytes",role="nodefs"} -0.1
 cleave_filesystem_short{device="8:1",mountpoint="/",role="nodefs"} 0
 cleave_filesystem_short{device="8:2",mountpoint="/odd�",role="imagefs"} 0
 cleave_filesystem_short_in_seconds{device="8:2",grower="shop/db",mountpoint="/odd�",role="imagefs"} 60
@@ -179,6 +182,7 @@ cleave_forecast_seconds{signal="imagefs.available"} 30
 cleave_heap_bytes 5
 cleave_image_exclusive_bytes{image="registry.example/app:1"} 1000
 cleave_install_undone 0
+cleave_kubelet_eviction_age_seconds{reason="node-space"} 20
 cleave_kubelet_problems 0
 cleave_kubelet_summary_right 1
 cleave_kubelet_told_split 0

@@ -1,7 +1,9 @@
 package alerts
 
 import (
+	"cmp"
 	"encoding/json"
+	"fmt"
 	"log/slog"
 	"os"
 	"slices"
@@ -24,19 +26,25 @@ const (
 	dashboardFile = "../../deploy/dashboard.json"
 )
 
-func shipped(t *testing.T) map[string]rulefmt.Rule {
+// rule is evaluated at its group's interval, or at Prometheus's default.
+type rule struct {
+	rulefmt.Rule
+	every time.Duration
+}
+
+func shipped(t *testing.T) map[string]rule {
 	t.Helper()
 	groups, errs := rulefmt.ParseFile(alertsFile, false, model.LegacyValidation, parser.NewParser(parser.Options{}), slog.Default())
 	for _, err := range errs {
 		t.Fatal(err)
 	}
-	out := map[string]rulefmt.Rule{}
+	out := map[string]rule{}
 	for _, g := range groups.Groups {
 		for _, r := range g.Rules {
 			if _, twice := out[r.Alert]; twice || r.Alert == "" {
 				t.Errorf("rule %q is there twice, or is not an alert", r.Alert)
 			}
-			out[r.Alert] = r
+			out[r.Alert] = rule{r, cmp.Or(time.Duration(g.Interval), time.Minute)}
 		}
 	}
 	return out
@@ -54,7 +62,7 @@ func usesWhatThereIs(t *testing.T, what, expr string) {
 	all := map[string]bool{}
 	parser.Inspect(parsed, func(n parser.Node, _ []parser.Node) error {
 		selector, ok := n.(*parser.VectorSelector)
-		if !ok {
+		if !ok || selector.Name == "up" { // Prometheus's own
 			return nil
 		}
 		has, err := web.LabelsOf(selector.Name)
@@ -137,12 +145,27 @@ func trials() map[string]trial {
 			says:   "keeps 2 nodes",
 		},
 		"CleaveRolloutLeavesNodes": {
-			fires: `cleave_rollout_state{instance="n1",state="unfit"} 1x60`, silent: `cleave_rollout_state{instance="n1",state="done"} 1x60`, says: "that are unfit",
+			fires: `cleave_rollout_state{instance="n1",state="unfit"} 1x60`, silent: `cleave_rollout_state{instance="n1",state="done"} 1x60`, says: "leaves 1 nodes unchanged",
 		},
 		"CleaveFilesystemFillsSoon": {
-			fires:  `cleave_forecast_seconds{instance="n1",signal="imagefs.available"} 300x60`,
-			silent: `cleave_forecast_seconds{instance="n1",signal="imagefs.available"} 3000x60`,
-			says:   "imagefs.available on n1 will be short in 5m",
+			fires:  `cleave_filesystem_short_in_seconds{instance="n1",role="nodefs",device="8:1",mountpoint="/",grower=""} 240x60`,
+			silent: `cleave_filesystem_short_in_seconds{instance="n1",role="nodefs",device="8:1",mountpoint="/",grower=""} 3000x60`,
+			says:   "8:1 on n1 will be short in 4m",
+		},
+		"CleaveFilesystemLow": {
+			fires:  `cleave_filesystem_short{instance="n1",device="8:1"} 1x60` + "\n  " + `cleave_filesystem_kubelet_evicts{instance="n1",device="8:1"} 0x60`,
+			silent: `cleave_filesystem_short{instance="n1",device="8:1"} 0x60` + "\n  " + `cleave_filesystem_kubelet_evicts{instance="n1",device="8:1"} 0x60`,
+			says:   "8:1 on n1",
+		},
+		"CleaveKubeletEvicts": {
+			fires:  `cleave_kubelet_eviction_age_seconds{instance="n1",reason="node-space"} _x56 20 stale`, // cleave's pod was next
+			silent: `cleave_kubelet_eviction_age_seconds{instance="n1",reason="node-space"} 0+60x60`,
+			says:   "The kubelet on n1",
+		},
+		"CleaveDown": {
+			fires:  `cleave_rollout_state{instance="n1",state="done"} 1x60`,
+			silent: `cleave_rollout_state{instance="n1",state="done"} 1x60` + "\n  " + `cleave_build_info{instance="n1"} 1x56 stale`, // a restart
+			says:   "cleave on n1 is down",
 		},
 		"CleaveFilesystemShortWithinHours": {
 			fires:  `cleave_filesystem_short_in_seconds{instance="n1",role="nodefs",device="8:1",mountpoint="/",grower="shop/db"} 7200x60`,
@@ -235,8 +258,7 @@ func trials() map[string]trial {
 	}
 }
 
-// Each rule fires for its problem and not for a healthy node, evaluated by Prometheus's own engine,
-// minute by minute.
+// Each rule fires for its problem and not for a healthy node, evaluated by Prometheus's own engine.
 func TestEachAlertFiresAndRests(t *testing.T) {
 	t.Parallel()
 	all := trials()
@@ -249,12 +271,12 @@ func TestEachAlertFiresAndRests(t *testing.T) {
 		delete(all, name)
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			if summary, ok := firing(t, name, r, tc.fires); !ok {
+			if summary, ok := firing(t, r, tc.fires); !ok {
 				t.Error("it does not fire")
 			} else if !strings.Contains(summary, tc.says) {
 				t.Errorf("it says %q, want %q in it", summary, tc.says)
 			}
-			if summary, ok := firing(t, name, r, tc.silent); ok {
+			if summary, ok := firing(t, r, tc.silent); ok {
 				t.Errorf("it fires where all is well: %s", summary)
 			}
 		})
@@ -264,30 +286,59 @@ func TestEachAlertFiresAndRests(t *testing.T) {
 	}
 }
 
-// firing evaluates a rule for an hour, each minute, and says whether it fires at the end, and with
-// which summary.
-func firing(t *testing.T, name string, r rulefmt.Rule, series string) (summary string, _ bool) {
+// firing evaluates a rule for an hour, and says whether it fires at the end, and with which summary.
+func firing(t *testing.T, r rule, series string) (summary string, _ bool) {
 	t.Helper()
-	store := promqltest.LoadedStorage(t, "load 1m\n  "+series)
-	defer store.Close() //nolint:errcheck // it is in memory
-	expr, err := parser.NewParser(parser.Options{}).ParseExpr(r.Expr)
-	if err != nil {
-		t.Fatal(err)
-	}
-	rule := rules.NewAlertingRule(name, expr, time.Duration(r.For), 0, labels.FromMap(r.Labels), labels.FromMap(r.Annotations), labels.EmptyLabels(), "", true, slog.Default())
-	engine := promqltest.NewTestEngine(t, false, 5*time.Minute, 100_000)
-	query := rules.EngineQueryFunc(engine, store)
-	for minute := range 60 {
-		if _, err := rule.Eval(t.Context(), 0, time.Unix(0, 0).Add(time.Duration(minute)*time.Minute), query, nil, 0); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, a := range rule.ActiveAlerts() {
-		if a.State == rules.StateFiring {
-			return a.Annotations.Get("summary"), true
+	const until = 59 * time.Minute
+	for _, f := range evaluate(t, "load 1m\n  "+series, until, r) {
+		if f.until == until {
+			return f.summary, true
 		}
 	}
 	return "", false
+}
+
+// fired is an alert from its first firing to its last. text is its first summary and description, summary its last one.
+type fired struct {
+	name, text, summary string
+	at, until           time.Duration
+}
+
+// evaluate runs rules on the series of a load command, each at its interval, and returns their alerts in order.
+func evaluate(t *testing.T, load string, until time.Duration, all ...rule) (out []fired) {
+	t.Helper()
+	store := promqltest.LoadedStorage(t, load)
+	defer store.Close() //nolint:errcheck // it is in memory
+	query := rules.EngineQueryFunc(promqltest.NewTestEngine(t, false, 5*time.Minute, 100_000), store)
+	for _, r := range all {
+		expr, err := parser.NewParser(parser.Options{}).ParseExpr(r.Expr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		rule := rules.NewAlertingRule(r.Alert, expr, time.Duration(r.For), time.Duration(r.KeepFiringFor), labels.FromMap(r.Labels), labels.FromMap(r.Annotations), labels.EmptyLabels(), "", true, slog.Default())
+		seen := map[string]int{}
+		for at := time.Duration(0); at <= until; at += r.every {
+			if _, err := rule.Eval(t.Context(), 0, time.Unix(0, 0).Add(at), query, nil, 0); err != nil {
+				t.Fatal(err)
+			}
+			for _, a := range rule.ActiveAlerts() {
+				if a.State != rules.StateFiring {
+					continue
+				}
+				key, summary := fmt.Sprint(a.Labels, a.FiredAt), a.Annotations.Get("summary")
+				text := summary + ". " + a.Annotations.Get("description")
+				if strings.Contains(text, "<error") || strings.Contains(text, "<no value>") {
+					t.Fatalf("%s says: %s", r.Alert, text)
+				}
+				if _, ok := seen[key]; !ok {
+					seen[key], out = len(out), append(out, fired{name: r.Alert, text: text, at: at})
+				}
+				out[seen[key]].until, out[seen[key]].summary = at, summary
+			}
+		}
+	}
+	slices.SortStableFunc(out, func(a, b fired) int { return cmp.Compare(a.at, b.at) })
+	return out
 }
 
 // The dashboard uses existing metrics.

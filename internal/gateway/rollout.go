@@ -43,6 +43,8 @@ const (
 type Rollout struct {
 	State   State  `json:"state"`
 	Message string `json:"message"`
+	// NoDaemon says that no cleave is meant to run on the node: it is not installed yet, can't be, or is being removed.
+	NoDaemon bool `json:"noDaemon,omitempty"`
 }
 
 // Ready says that the roll-out has nothing left to do on the node.
@@ -63,7 +65,7 @@ func (r Rollout) Write(file string) error {
 func readRollout(file string) Rollout {
 	var r Rollout
 	if text, err := os.ReadFile(file); err != nil || json.Unmarshal(text, &r) != nil {
-		return Rollout{Queued, "the pod is starting"}
+		return Rollout{State: Queued, Message: "the pod is starting"}
 	}
 	return r
 }
@@ -110,7 +112,12 @@ func serveRollout(mux *http.ServeMux, socket, file string) {
 	})
 	mux.HandleFunc("GET "+MetricsPath, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
-		fmt.Fprintf(w, "# TYPE cleave_rollout_state gauge\ncleave_rollout_state{state=%q} 1\n", strings.ToLower(string(readRollout(file).State)))
+		node, expected := readRollout(file), 1
+		if node.NoDaemon {
+			expected = 0
+		}
+		fmt.Fprintf(w, "# TYPE cleave_rollout_state gauge\ncleave_rollout_state{state=%q} 1\n", strings.ToLower(string(node.State)))
+		fmt.Fprintf(w, "# TYPE cleave_daemon_expected gauge\ncleave_daemon_expected %d\n", expected)
 		_ = fetch(r.Context(), w, socket, MetricsPath) //nolint:errcheck // the state says why
 	})
 }

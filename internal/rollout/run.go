@@ -68,7 +68,7 @@ func (o Options) pod(ctx context.Context, out io.Writer, dir, socket string) (po
 	if err != nil {
 		return pod{}, err
 	}
-	r := &reporter{Options: o, out: out, api: api}
+	r := &reporter{Options: o, dir: dir, out: out, api: api}
 	wanted, err := o.version()
 	if err != nil {
 		r.report(ctx, gateway.Rollout{State: gateway.Failed, Message: err.Error()})
@@ -125,6 +125,8 @@ func withToken(ctx context.Context, file, dir string, change func(context.Contex
 // reporter tells the node's state to the log, the gateway and the pod's events.
 type reporter struct {
 	Options
+	// dir is where this container sees the node's [Dir].
+	dir string
 	out io.Writer
 	api rest.Interface
 
@@ -136,6 +138,7 @@ func (r *reporter) report(ctx context.Context, s gateway.Rollout) {
 	if ctx.Err() != nil {
 		return
 	}
+	s.NoDaemon = r.Spec.Uninstall || s.State != gateway.Unmanaged && !hasVersion(r.dir, current)
 	if s != r.last {
 		r.last, r.eventAt = s, time.Time{}
 		fmt.Fprintf(r.out, "%s: %s\n", s.State, s.Message)

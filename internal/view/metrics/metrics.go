@@ -10,6 +10,7 @@ import (
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/episode"
 	"github.com/cleave-cri/cleave/internal/fix"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/podusage/meter"
@@ -34,6 +35,8 @@ type Facts struct {
 	// Images are in the order of their exclusive bytes, largest first.
 	Images []imagestore.Image
 	Proxy  proxy.Counters
+	// KubeletEvictions are the times of the kubelet's last evictions.
+	KubeletEvictions map[episode.Rule]time.Time
 }
 
 // Values are the values of the metrics, apart from those about the process itself.
@@ -52,6 +55,10 @@ func Values(facts Facts, now time.Time) web.Values {
 	v.Workloads = facts.Pods.Metrics(p)
 	v.Images = imageValues(facts.Images)
 	v.Proxy = proxyValues(facts.Proxy)
+	v.KubeletEvictions = map[string]float64{}
+	for rule, at := range facts.KubeletEvictions {
+		v.KubeletEvictions[string(rule)] = max(0, now.Sub(at).Seconds())
+	}
 	if facts.Reclaim != nil {
 		v.Reclaim = reclaimValues(facts.Reclaim, now)
 	}
@@ -62,6 +69,7 @@ func Values(facts Facts, now time.Time) web.Values {
 func filesystemValues(p *node.State, assessed assessment.Disks, now time.Time) (out []web.Filesystem) {
 	for _, place := range p.Layout.Places {
 		f, account := place.Filesystem, p.Accounts[place.Filesystem.Device]
+		disks := assessed.On(f.Device.String())
 		x := web.Filesystem{
 			Role: string(place.Role), Device: f.Device.String(), Mountpoint: f.Mountpoint,
 			CapacityBytes: f.CapacityBytes, AvailableBytes: f.AvailableBytes, UsedBytes: f.UsedBytes, Inodes: f.InodesTotal, InodesFree: f.InodesFree,
@@ -69,7 +77,14 @@ func filesystemValues(p *node.State, assessed assessment.Disks, now time.Time) (
 			Stuck: place.Missing || slices.ContainsFunc(p.Stuck, func(s fsstats.Standing) bool {
 				return s.Role == place.Role && (!s.Role.Further() || s.Configured == place.Configured)
 			}),
-			Short: len(assessed.On(f.Device.String()).Short()) > 0,
+			Short: len(disks.Short()) > 0, KubeletEvicts: disks.Evicting(), Room: map[string]float64{},
+		}
+		for _, d := range disks {
+			if d.Inodes {
+				x.Room["inodes"] = d.Room()
+			} else {
+				x.Room["bytes"] = d.Room()
+			}
 		}
 		if c := assessed.Forecast(x.Device); c != nil {
 			x.ShortInSeconds, x.Grower = &c.InSeconds, c.Grower

@@ -19,6 +19,7 @@ import (
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/internal/assessment"
 	"github.com/cleave-cri/cleave/internal/evict"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/owners"
@@ -138,6 +139,21 @@ func TestValuesOfFilesystems(t *testing.T) {
 	p.ReadAt = time.Time{}
 	if f := filesystemValues(p, nil, now)[0]; f.OpenDeletedBytes != nil || len(f.Classes) > 0 || f.CapacityBytes == 0 {
 		t.Errorf("before anything is known: %+v", f)
+	}
+}
+
+func TestShortWithAndWithoutEvictions(t *testing.T) {
+	t.Parallel()
+	p := crowded(0)
+	for _, watched := range []bool{false, true} {
+		disks := assessment.Disks{
+			{Device: "8:1", State: assessment.Short, Capacity: 100, Available: 5, Line: 10, Watched: watched, Marks: []assessment.Mark{{Least: 10}}},
+			{Device: "8:1", Inodes: true, Capacity: 100, Available: 55, Line: 5},
+		}
+		f := filesystemValues(p, disks, time.Now())[0]
+		if !f.Short || f.KubeletEvicts != watched || !cmp.Equal(f.Room, map[string]float64{"bytes": -0.05, "inodes": 0.5}) {
+			t.Errorf("watched by the kubelet: %t: %+v", watched, f)
+		}
 	}
 }
 
