@@ -56,8 +56,8 @@ bench-%: ## Run one benchmark; bench-report writes docs/performance.md
 .DEFAULT:
 	+@$(SUITES) $@
 
-docs: ## Write what is generated: the pages of commands and of metrics, the examples' tables, and what is new into the lists in released/
-	@CLEAVE_WRITE_DOCS=1 go test -trimpath=false -count=1 -run '^Test(Documentation|Released)' ./web ./released ./internal/daemon ./internal/snapshotter ./cmd/cleave
+docs: ## Write what is generated: the pages of commands and of metrics, the examples' tables, the chart's schema, and what is new into the lists in released/
+	@CLEAVE_WRITE_DOCS=1 go test -trimpath=false -count=1 -run '^Test(Documentation|Released)' ./web ./config ./released ./internal/daemon ./internal/snapshotter ./cmd/cleave
 	@go test -count=1 ./simulate -run '^TestExamplesReadme$$' -update
 
 # A version as deb and rpm take one: from a tag, or 0.0.0 with the commit.

@@ -5,5 +5,6 @@ type: application
 # `make release` sets both.
 version: 0.0.0
 appVersion: 0.0.0
-kubeVersion: ">=1.34.0-0"
+# The proxy needs 1.34.
+kubeVersion: ">=1.30.0-0"
 home: https://github.com/cleave-cri/cleave

@@ -36,6 +36,9 @@ containerd:
 # Any other keys of /etc/cleave/config.yaml. They override the values above. For example:
 #   config: {reclaim: {hostFiles: [{pattern: "/var/log/*.gz", minAge: 24h}]}}
 config: {}
+# When config or roots change, have a Job check the configuration first, so that a bad one fails the helm command. The output of
+# `helm template` never has that Job.
+checkConfig: true
 
 rollout:
   # How many nodes change at once. At most one of them is of the control plane.
@@ -53,18 +56,29 @@ uninstall: false
 
 nodeSelector:
   kubernetes.io/os: linux
+# Virtual nodes, such as Fargate's, are left out in any case.
 affinity: {}
 tolerations:
   - operator: Exists
+# Empty: the chart's own class, which displaces no pod. Then a node without room gets no cleave, and under DiskPressure the pod is
+# evicted last and can't start. With system-node-critical it always runs, and other pods are preempted to make room for it.
+priorityClassName: ""
+# Those of the gateway. The other container has the same requests, or more memory and storage if it needs them. Each container
+# requests all the memory that it may use, so of a request and a limit for memory the higher one counts as both. A limit of
+# ephemeral-storage is ignored.
 resources:
-  requests: {cpu: 5m, memory: 32Mi}
-  limits: {memory: 128Mi}
-# The memory limit of the container cleave, without the proxy. Empty: 384Mi, or 1Gi if you set config.memory.limit. Keep it
-# about 256Mi above that (128Mi by default), and no higher: the inodes that cleave's walks cache fill it, and the kubelet counts
-# them as used memory.
+  requests: {cpu: 5m}
+  limits: {memory: 48Mi}
+# The memory of the container cleave, without the proxy. Empty: config.memory.limit (128Mi by default) and 64Mi for the kernel's
+# caches, or 1Gi if that limit is 0.
 daemonMemoryLimit: ""
 
-# A ServiceMonitor and a PrometheusRule for the Prometheus operator, and a ConfigMap for Grafana's sidecar.
+# A PodMonitor and a PrometheusRule for the Prometheus operator, and a ConfigMap for Grafana's sidecar.
+podMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
+# For a Prometheus that selects no PodMonitors. It may miss the nodes beyond the first 1000. Ignored with podMonitor.enabled.
 serviceMonitor:
   enabled: false
   interval: 30s

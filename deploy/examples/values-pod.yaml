@@ -1,5 +1,5 @@
 # An ordinary pod on any node, also where the host can't be changed. It measures, and deletes nothing.
 proxy: false
-serviceMonitor: {enabled: true, labels: {release: prometheus}}
+podMonitor: {enabled: true, labels: {release: prometheus}}
 alerts: {enabled: true, labels: {release: prometheus}}
 dashboard: {enabled: true}

@@ -26,6 +26,9 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{/* The node's /etc/cleave/config.yaml. */}}
 {{- define "cleave.config" -}}
 {{- $v := .Values -}}
+{{- if and (include "cleave.proxy" .) (semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version) -}}
+{{- fail (printf "the proxy needs Kubernetes 1.34 or newer, and this is %s: set proxy=false" .Capabilities.KubeVersion.Version) -}}
+{{- end -}}
 {{- if and $v.evict (not $v.reclaim) }}{{ fail "evict needs reclaim: set both" }}{{ end -}}
 {{- if and $v.redirect (eq $v.mode "crio") }}{{ fail "mode crio changes the kubelet's endpoint, and redirect keeps it: choose one" }}{{ end -}}
 {{- $config := dict "version" 1 "mode" $v.mode "reclaim" (dict "enabled" $v.reclaim "evict" $v.evict) -}}
@@ -43,6 +46,56 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- else if $limited }}{{ fail "limits need the split snapshotter: set roots" }}{{ end -}}
 {{- if hasKey $v.config "mode" }}{{ fail "set mode, not config.mode" }}{{ end -}}
 {{ mergeOverwrite $config (deepCopy $v.config) | toYaml }}
+{{- end }}
+
+{{/* A quantity in whole mebibytes; 0 for none. */}}
+{{- define "cleave.mebibytes" -}}
+{{- $text := toString (. | default 0) -}}
+{{- $unit := regexFind "[kKMGTPE]i?$" $text -}}
+{{- $bytes := trimSuffix $unit $text | float64 -}}
+{{- range until (get (dict "K" 1 "M" 2 "G" 3 "T" 4 "P" 5 "E" 6) (trunc 1 $unit | upper) | int) -}}
+{{- $bytes = mulf $bytes (ternary 1024 1000 (hasSuffix "i" $unit)) -}}
+{{- end -}}
+{{ divf $bytes 1048576 | ceil | int }}
+{{- end }}
+
+{{/*
+The resources of a container, from a dict with what the values give and the mebibytes of memory and storage that it needs. With
+exact, a higher request in the values does not count. The kubelet evicts pods that use more than they request first. It would apply
+one container's limit of storage to the whole pod, so there is none.
+*/}}
+{{- define "cleave.resources" -}}
+{{- $r := deepCopy (.given | default dict) -}}
+{{- $requests := $r.requests | default dict -}}
+{{- $limits := omit ($r.limits | default dict) "ephemeral-storage" -}}
+{{- $memory := .exact | default (printf "%dMi" (max .memory (include "cleave.mebibytes" $requests.memory) (include "cleave.mebibytes" $limits.memory))) -}}
+{{- $_ := set $requests "ephemeral-storage" (printf "%dMi" (max .storage (include "cleave.mebibytes" (get $requests "ephemeral-storage")))) -}}
+{{ merge (dict "requests" (set $requests "memory" $memory) "limits" (set $limits "memory" $memory)) (omit $r "requests" "limits") | toYaml }}
+{{- end }}
+
+{{/* An affinity, without virtual nodes: these run no pod of a DaemonSet, and would stall its roll-out. */}}
+{{- define "cleave.affinity" -}}
+{{- $real := list (dict "key" "eks.amazonaws.com/compute-type" "operator" "NotIn" "values" (list "fargate")) (dict "key" "type" "operator" "NotIn" "values" (list "virtual-kubelet")) -}}
+{{- $affinity := deepCopy (. | default dict) -}}
+{{- $node := $affinity.nodeAffinity | default dict -}}
+{{- $terms := ($node.requiredDuringSchedulingIgnoredDuringExecution).nodeSelectorTerms -}}
+{{- range $terms -}}
+{{- /* A node has to match one term, and an empty term matches none. */ -}}
+{{- if or .matchExpressions .matchFields }}{{ $_ := set . "matchExpressions" (concat (.matchExpressions | default list) $real) }}{{ end -}}
+{{- end -}}
+{{- $_ := set $node "requiredDuringSchedulingIgnoredDuringExecution" (dict "nodeSelectorTerms" ($terms | default (list (dict "matchExpressions" $real)))) -}}
+{{ set $affinity "nodeAffinity" $node | toYaml }}
+{{- end }}
+
+{{/* What a PodMonitor and a ServiceMonitor scrape, at an interval. */}}
+{{- define "cleave.scrape" -}}
+- port: metrics
+  interval: {{ . | default "30s" }}
+  # The labels namespace, pod and container name what is measured, not the gateway.
+  honorLabels: true
+  relabelings:
+    - {sourceLabels: [__meta_kubernetes_pod_node_name], targetLabel: instance, action: replace}
+    - {regex: namespace|pod|container, action: labeldrop}
 {{- end }}
 
 {{/* Without the proxy these are for uninstalling it. */}}

@@ -1,6 +1,7 @@
 {{- $proxy := include "cleave.proxy" . -}}
 {{- $config := include "cleave.config" . | fromYaml -}}
 {{- $writes := and $config.reclaim.enabled (ne $config.mode "observe") -}}
+{{- $requests := dict "requests" (.Values.resources).requests -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -31,16 +32,13 @@ spec:
         kubectl.kubernetes.io/default-container: {{ if $proxy }}rollout{{ else }}cleave{{ end }}
         cleave-cri.github.io/config: {{ include "cleave.config" . | sha256sum }}
     spec:
-      # Without it the kubelet evicts this pod under DiskPressure, when it is needed most.
-      priorityClassName: system-node-critical
+      priorityClassName: {{ .Values.priorityClassName | default (print "cleave-" .Release.Namespace) | quote }}
       serviceAccountName: cleave-rollout
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: 5
       nodeSelector: {{- toYaml .Values.nodeSelector | nindent 8 }}
-      {{- with .Values.affinity }}
-      affinity: {{- toYaml . | nindent 8 }}
-      {{- end }}
+      affinity: {{- include "cleave.affinity" .Values.affinity | nindent 8 }}
       tolerations: {{- toYaml .Values.tolerations | nindent 8 }}
       imagePullSecrets: {{- toYaml .Values.imagePullSecrets | nindent 8 }}
       {{- if not $proxy }}
@@ -71,8 +69,8 @@ spec:
             {{- end }}
           env: {{- include "cleave.rolloutEnv" . | nindent 12 }}
           terminationMessagePolicy: FallbackToLogsOnError
-          resources:
-            requests: {{- toYaml (.Values.resources).requests | nindent 14 }}
+          # It has the program in memory while it copies that to the node.
+          resources: {{- include "cleave.resources" (dict "given" $requests "memory" 128 "storage" 16) | nindent 12 }}
           securityContext: {{- include "cleave.restricted" . | nindent 12 }}
           volumeMounts:
             - {name: config, mountPath: /config, readOnly: true}
@@ -91,9 +89,11 @@ spec:
             {{- include "cleave.rolloutArgs" . | nindent 12 }}
           env: {{- include "cleave.rolloutEnv" . | nindent 12 }}
           terminationMessagePolicy: FallbackToLogsOnError
-          resources:
-            requests: {{- toYaml (.Values.resources).requests | nindent 14 }}
-            limits: {memory: {{ .Values.daemonMemoryLimit | default (ternary "1Gi" "384Mi" (hasKey ($config.memory | default dict) "limit")) | quote }}}
+          {{- $heap := include "cleave.mebibytes" (dig "limit" "128Mi" ($config.memory | default dict)) | int }}
+          {{- /* With --reuse-values these two are the defaults of an older chart, which did not request that memory. */}}
+          {{- $older := and (eq (toString .Values.daemonMemoryLimit) "1Gi") (eq (toString ($requests.requests).memory) "32Mi") }}
+          # Memory for Go's soft limit and the kernel's caches; storage for the state files and the log.
+          resources: {{- include "cleave.resources" (dict "given" $requests "memory" (ternary 1024 (add $heap 64) (eq $heap 0)) "exact" (ternary "" .Values.daemonMemoryLimit $older) "storage" 96) | nindent 12 }}
           securityContext:
             runAsUser: 0
             runAsGroup: 0
@@ -124,7 +124,7 @@ spec:
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
             timeoutSeconds: 5
-          resources: {{- toYaml .Values.resources | nindent 12 }}
+          resources: {{- include "cleave.resources" (dict "given" .Values.resources "memory" 48 "storage" 4) | nindent 12 }}
           securityContext: {{- include "cleave.restricted" . | nindent 12 }}
           volumeMounts:
             - {name: view, mountPath: /run/cleave-view, readOnly: true}

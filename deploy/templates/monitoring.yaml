@@ -1,4 +1,18 @@
-{{- if .Values.serviceMonitor.enabled }}
+{{- if (.Values.podMonitor).enabled }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: cleave
+  namespace: {{ .Release.Namespace }}
+  labels: {{- merge (include "cleave.labels" . | fromYaml) (.Values.podMonitor.labels | default dict) | toYaml | nindent 4 }}
+spec:
+  # The alert CleaveDown looks for the job cleave.
+  jobLabel: app.kubernetes.io/name
+  selector:
+    matchLabels: {{- include "cleave.selector" . | nindent 6 }}
+  podMetricsEndpoints: {{- include "cleave.scrape" .Values.podMonitor.interval | nindent 4 }}
+{{- else if .Values.serviceMonitor.enabled }}
 ---
 apiVersion: v1
 kind: Service
@@ -22,14 +36,7 @@ metadata:
 spec:
   selector:
     matchLabels: {{- include "cleave.selector" . | nindent 6 }}
-  endpoints:
-    - port: metrics
-      interval: {{ .Values.serviceMonitor.interval }}
-      # The labels namespace, pod and container name what is measured, not the gateway.
-      honorLabels: true
-      relabelings:
-        - {sourceLabels: [__meta_kubernetes_pod_node_name], targetLabel: instance, action: replace}
-        - {regex: namespace|pod|container, action: labeldrop}
+  endpoints: {{- include "cleave.scrape" .Values.serviceMonitor.interval | nindent 4 }}
 {{- end }}
 {{- if .Values.alerts.enabled }}
 ---

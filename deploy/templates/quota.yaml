@@ -10,6 +10,6 @@ spec:
   hard: {pods: 1G}
   scopeSelector:
     matchExpressions:
-      # The DaemonSet's class, and that of the pod which `kubectl cleave` starts under DiskPressure.
+      # A class that the DaemonSet may have, and that of the pod which `kubectl cleave` starts under DiskPressure.
       - {scopeName: PriorityClass, operator: In, values: [system-node-critical, system-cluster-critical]}
 {{- end }}

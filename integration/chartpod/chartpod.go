@@ -98,9 +98,9 @@ func helm(ctx context.Context, values string, command []string, flags ...string)
 }
 
 // Pod is the DaemonSet's pod with `proxy: false`, named cleave. It refers to no other object, so it also runs without
-// controllers, or as a static pod: its configuration is in an annotation, and it has no token.
+// controllers, or as a static pod: its configuration is in an annotation, it has no token, and its priority class is a built-in one.
 func Pod(ctx context.Context, namespace, values string) (*corev1.Pod, error) {
-	objects, err := Render(ctx, namespace, values, "--set=proxy=false", "--show-only=templates/daemonset.yaml")
+	objects, err := Render(ctx, namespace, values, "--set=proxy=false,priorityClassName=system-node-critical", "--show-only=templates/daemonset.yaml")
 	if err != nil {
 		return nil, err
 	}

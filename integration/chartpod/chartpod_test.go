@@ -2,17 +2,25 @@ package chartpod_test
 
 import (
 	"bytes"
+	"errors"
+	"fmt"
+	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/google/go-cmp/cmp"
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/yaml"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/integration/chartpod"
+	"github.com/cleave-cri/cleave/internal/kernelcache"
 )
 
 // TestValuesFiles: with the defaults and with each example the chart passes Helm's lint, and has a configuration that
@@ -54,11 +62,20 @@ func TestWrongValuesAreRefused(t *testing.T) {
 		"--set-string=image.repository=": "set image.repository", "--set=mode=CRI": "mode", "--set=reclaimm=true": "reclaimm",
 		"--set=evict=true": "evict needs reclaim", "--set=rollout.leases=0": "leases", "--set=roots.images=a": "roots",
 		"--set=limits.writableLayer=1Gi": "limits need", "--set=redirect=true,mode=crio": "choose one",
+		"--set=config.reclaim.enabld=true": "enabld", "--set=config.mesure.period=5s": "mesure", "--set=config.measure.period=5": "period",
+		"--set=config.log.level=verbose": "level", "--set=config.memory.limit=1GB": "limit", "--set=config.measure.maxCorePercent=0": "maxCorePercent",
+		"--set=config.reclaim.hostFiles[0].minage=1h": "minage", "--set=daemonMemoryLimit=1GB": "daemonMemoryLimit",
 	} {
 		if _, err := chartpod.Render(t.Context(), "cleave", "", flag); err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("%s: want a refusal with %q, got %v", flag, says, err)
 		}
 	}
+}
+
+func TestEachKeyOfTheConfigurationIsAccepted(t *testing.T) {
+	t.Parallel()
+	example := regexp.MustCompile(`(?m)^mode:.*$`).ReplaceAllString(string(config.Example()), "")
+	rendered(t, "config:\n  "+strings.ReplaceAll(example, "\n", "\n  "))
 }
 
 func TestPodRefusesWhatNeedsTheProxy(t *testing.T) {
@@ -104,21 +121,143 @@ func TestPodWritesOnlyToReclaim(t *testing.T) {
 	}
 }
 
-// TestPodMemoryLimit: the limit is small, since the inode cache of the daemon's walks fills it. It is never requested.
-func TestPodMemoryLimit(t *testing.T) {
-	t.Parallel()
-	for values, want := range map[string]string{
-		"":                                 "384Mi",
-		"daemonMemoryLimit: null":          "384Mi",
-		"config: {memory: {limit: 512Mi}}": "1Gi",
-		"{daemonMemoryLimit: 2Gi, config: {memory: {limit: 1Gi}}}": "2Gi",
-	} {
-		pod, err := chartpod.Pod(t.Context(), "cleave", values)
-		if err != nil {
+// rendered has the chart's objects by their kinds, and the pod of its DaemonSet.
+func rendered(t *testing.T, values string, flags ...string) (map[string]map[string]any, corev1.PodSpec) {
+	t.Helper()
+	text, err := chartpod.Render(t.Context(), "disks", values, flags...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	objects, set := map[string]map[string]any{}, appsv1.DaemonSet{}
+	for decoder := yaml.NewYAMLToJSONDecoder(bytes.NewReader(text)); ; {
+		var o map[string]any
+		if err := decoder.Decode(&o); errors.Is(err, io.EOF) {
+			break
+		} else if err != nil {
 			t.Fatal(err)
 		}
-		if r := pod.Spec.Containers[0].Resources; r.Limits.Memory().String() != want || r.Requests.Memory().String() != "32Mi" {
-			t.Errorf("%q: the limit is %s and the request %s, want %s and 32Mi", values, r.Limits.Memory(), r.Requests.Memory(), want)
+		objects[fmt.Sprint(o["kind"])] = o
+	}
+	if err := runtime.DefaultUnstructuredConverter.FromUnstructuredWithValidation(objects["DaemonSet"], &set, true); err != nil {
+		t.Fatal(err)
+	}
+	return objects, set.Spec.Template.Spec
+}
+
+// memory lists that of each container, and fails unless all of it is requested.
+func memory(t *testing.T, pod corev1.PodSpec) string {
+	t.Helper()
+	var all []string
+	for _, c := range pod.Containers {
+		if r := c.Resources; !r.Requests.Memory().Equal(*r.Limits.Memory()) || r.Requests.StorageEphemeral().IsZero() || !r.Limits.StorageEphemeral().IsZero() {
+			t.Errorf("%s has %v", c.Name, r)
 		}
+		all = append(all, c.Resources.Limits.Memory().String())
+	}
+	return strings.Join(all, " ")
+}
+
+func TestContainersRequestWhatTheyMayUse(t *testing.T) {
+	t.Parallel()
+	for values, want := range map[string]string{
+		"":                                     fmt.Sprintf("%dMi 48Mi", (config.Default().Memory.LimitBytes+kernelcache.Bytes)>>20),
+		"proxy: true":                          "128Mi 48Mi",
+		"daemonMemoryLimit: null":              "192Mi 48Mi",
+		"daemonMemoryLimit: 1Gi":               "1Gi 48Mi",
+		"resources: null":                      "192Mi 48Mi",
+		"config: {memory: null}":               "192Mi 48Mi",
+		"config: {memory: {limit: 512Mi}}":     "576Mi 48Mi",
+		"config: {memory: {limit: 1.5Gi}}":     "1600Mi 48Mi",
+		"config: {memory: {limit: 200M}}":      "255Mi 48Mi",
+		"config: {memory: {limit: 268435456}}": "320Mi 48Mi",
+		"config: {memory: {limit: 0}}":         "1Gi 48Mi",
+		"{daemonMemoryLimit: 2Gi, config: {memory: {limit: 1Gi}}}":               "2Gi 48Mi",
+		"resources: {requests: {memory: 256Mi}}":                                 "256Mi 256Mi",
+		"resources: {limits: {memory: 64Mi, ephemeral-storage: 1Mi, cpu: 100m}}": "192Mi 64Mi",
+	} {
+		if _, pod := rendered(t, values, fmt.Sprint("--set=proxy=", values == "proxy: true")); memory(t, pod) != want {
+			t.Errorf("%q: the containers have %s, want %s", values, memory(t, pod), want)
+		}
+	}
+}
+
+// With --reuse-values the defaults of the older chart apply, and the keys that it lacks are missing.
+func TestValuesOfARelease(t *testing.T) {
+	t.Parallel()
+	old, errOld := os.ReadFile("testdata/values-adbd1ce5.yaml")
+	now, errNow := os.ReadFile("../../deploy/values.yaml")
+	var had, has map[string]any
+	if err := errors.Join(errOld, errNow, yaml.Unmarshal(old, &had), yaml.Unmarshal(now, &has)); err != nil {
+		t.Fatal(err)
+	}
+	for key := range has {
+		if _, ok := had[key]; !ok {
+			old = fmt.Appendf(old, "%s: null\n", key)
+		}
+	}
+	for set, monitor := range map[string]string{"podMonitor: null": "ServiceMonitor", "podMonitor: {enabled: true, interval: null, labels: null}": "PodMonitor"} {
+		objects, pod := rendered(t, strings.Replace(string(old), "podMonitor: null", set, 1), "--set=proxy=false,serviceMonitor.enabled=true")
+		if got := memory(t, pod); got != "192Mi 128Mi" || pod.PriorityClassName != "cleave-disks" || objects["PriorityClass"] == nil {
+			t.Errorf("%s: the pod has %s and the class %s", set, got, pod.PriorityClassName)
+		}
+		if objects["ServiceMonitor"] != nil && objects["PodMonitor"] != nil || !strings.Contains(fmt.Sprint(objects[monitor]), "honorLabels:true interval:30s port:metrics") {
+			t.Errorf("%s: want only a %s, got %v and %v", set, monitor, objects["ServiceMonitor"], objects["PodMonitor"])
+		}
+	}
+}
+
+func TestPreemptionIsAChoice(t *testing.T) {
+	t.Parallel()
+	objects, pod := rendered(t, "")
+	if class := objects["PriorityClass"]; class["preemptionPolicy"] != "Never" || !strings.Contains(fmt.Sprint(class["metadata"]), " name:"+pod.PriorityClassName) {
+		t.Errorf("the pod has the class %s, and the chart %v", pod.PriorityClassName, class)
+	}
+	if objects, pod = rendered(t, "priorityClassName: system-node-critical"); objects["PriorityClass"] != nil || pod.PriorityClassName != "system-node-critical" {
+		t.Errorf("the pod has the class %s, and the chart %v", pod.PriorityClassName, objects["PriorityClass"])
+	}
+}
+
+func TestAffinityOfTheValuesIsKept(t *testing.T) {
+	t.Parallel()
+	_, pod := rendered(t, `affinity:
+  podAntiAffinity: {}
+  nodeAffinity:
+    preferredDuringSchedulingIgnoredDuringExecution: [{weight: 1, preference: {}}]
+    requiredDuringSchedulingIgnoredDuringExecution:
+      nodeSelectorTerms: [{matchExpressions: [{key: pool, operator: Exists}]}, {matchFields: [{key: metadata.name, operator: In, values: [a]}]}, {}]
+`)
+	var got []string
+	for _, term := range pod.Affinity.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms {
+		got = append(got, fmt.Sprint(slices.Concat(term.MatchFields, term.MatchExpressions)))
+	}
+	const notVirtual = " {eks.amazonaws.com/compute-type NotIn [fargate]} {type NotIn [virtual-kubelet]}]"
+	if diff := cmp.Diff([]string{"[{pool Exists []}" + notVirtual, "[{metadata.name In [a]}" + notVirtual, "[]"}, got); diff != "" {
+		t.Error(diff)
+	}
+	if pod.Affinity.PodAntiAffinity == nil || len(pod.Affinity.NodeAffinity.PreferredDuringSchedulingIgnoredDuringExecution) != 1 {
+		t.Errorf("a part is lost: %v", pod.Affinity)
+	}
+}
+
+func TestVersionsOfKubernetes(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct{ version, values, refusal string }{
+		{"1.29.9", "proxy: false", "1.30"},
+		{"1.30.0-eks-a737599", "proxy: false", ""},
+		{"1.33.5", "", "set proxy=false"},
+		{"1.34.0-gke.1", "", ""},
+	} {
+		_, err := chartpod.Render(t.Context(), "cleave", tc.values, "--kube-version="+tc.version)
+		if (err == nil) != (tc.refusal == "") || !strings.Contains(fmt.Sprint(err), tc.refusal) {
+			t.Errorf("%+v: %v", tc, err)
+		}
+	}
+}
+
+// Tools that apply the rendered chart would run a hook at each sync, or fail to change it.
+func TestTemplateHasNoHook(t *testing.T) {
+	t.Parallel()
+	if objects, _ := rendered(t, "config: {log: {level: debug}}"); objects["Job"] != nil {
+		t.Error(objects["Job"])
 	}
 }

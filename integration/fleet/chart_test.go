@@ -67,7 +67,14 @@ func (r charted) unchanged(t *testing.T, n *node) {
 // helm runs a command of helm that takes a release and a chart.
 func (r charted) helm(t *testing.T, command, version, set string) string {
 	t.Helper()
-	return r.do(t, append(strings.Fields("helm "+command), "cleave", r.releases+"/cleave-"+version+".tgz", "-n", "cleave",
+	out, err := r.tryHelm(t, command, version, set)
+	check(t, err)
+	return out
+}
+
+func (r charted) tryHelm(t *testing.T, command, version, set string) (string, error) {
+	t.Helper()
+	return r.try(t, append(strings.Fields("helm "+command), "cleave", r.releases+"/cleave-"+version+".tgz", "-n", "cleave",
 		"--set", "image.repository="+repository+",image.pullPolicy=Never,"+set)...)
 }
 

@@ -89,7 +89,7 @@ func TestMetrics(t *testing.T) {
 	_, err = r.Registry.Push(t.Context(), "images.test/unused:1", unused)
 	check(t, err)
 	n.sh(t, "crictl pull images.test/unused:1")
-	s := shop{r, startPrometheus(t, n)}
+	s := shop{r, startPrometheus(t, n, 2*time.Second, time.Second)}
 	if _, err := r.tryKubectl(t, "wait --for=condition=Ready --timeout=2m pods --all"); err != nil {
 		t.Fatal(err, r.kubectl(t, "get events -A"))
 	}

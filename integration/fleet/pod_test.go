@@ -117,7 +117,7 @@ func TestPod(t *testing.T) {
 		r.cos.until(t, "the pod and its volumes are gone", "! pgrep -x cleave && ! ls -d /var/lib/kubelet/pods/*/volumes/*/records")
 		// The hostPaths of the proxy's pod, and its note that the node is unfit.
 		unchanged(t, "/run/cleave-view", "/var/lib/cleave", "/var/lib/cleave/rollout", "/var/lib/cleave/rollout/attempt.json")
-		contains(t, r.kubectl(t, "get -A -l app.kubernetes.io/name=cleave daemonsets,configmaps,leases,quota,roles,clusterroles,serviceaccounts"), "No resources found")
+		contains(t, r.kubectl(t, "get -A -l app.kubernetes.io/name=cleave daemonsets,configmaps,leases,quota,roles,clusterroles,priorityclasses,serviceaccounts"), "No resources found")
 	})
 }
 

@@ -99,7 +99,8 @@ printf 'version: 1\nsnapshotter: {imageRoot: /mnt/a/images, containerRoot: /srv/
 	part(t, "the roll-out waits for room", func(t *testing.T) {
 		n.sh(t, "sh /opt/leave /srv 110") // less than two copies of the program and the state files
 		pid := n.sh(t, kubelet)
-		r.helm(t, "install", "1.0.0", "mode=cri")
+		const critical = ",priorityClassName=system-node-critical" // no other pod starts under DiskPressure
+		r.helm(t, "install", "1.0.0", "mode=cri"+critical)
 		contains(t, r.says(t, "is blocked", "rollout"), "copy cleave to the node", "DiskPressure", "30%", "cleave prune", "is not stopped")
 		if files := n.sh(t, "ls -A /var/lib/cleave/rollout"); files != "" {
 			t.Errorf("the pod has written to the node: %s", files)
@@ -113,13 +114,13 @@ printf 'version: 1\nsnapshotter: {imageRoot: /mnt/a/images, containerRoot: /srv/
 		// The same image needs no copy, but another mode restarts the kubelet.
 		n.sh(t, "sh /opt/leave /srv -100")
 		pid = n.sh(t, kubelet)
-		r.helm(t, "upgrade", "1.0.0", "mode=observe")
+		r.helm(t, "upgrade", "1.0.0", "mode=observe"+critical)
 		contains(t, r.says(t, "is blocked", "rollout"), "the kubelet can't be restarted now", "DiskPressure", "is not stopped")
 		if n.sh(t, kubelet) != pid {
 			t.Error("the kubelet was restarted for another mode")
 		}
 		// The condition outlasts the shortage. The chart's role may not read nodes.
-		r.helm(t, "upgrade", "1.0.0", "mode=cri")
+		r.helm(t, "upgrade", "1.0.0", "mode=cri"+critical)
 		r.kubectl(t, "create rolebinding viewer -n cleave --role=cleave-viewer --user=viewer")
 		r.kubectl(t, "wait --for=condition=DiskPressure --timeout=1m node/"+n.Name)
 		r.says(t, " SHORT ", "--as", "viewer")

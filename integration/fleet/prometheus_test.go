@@ -14,8 +14,8 @@ import (
 
 const prometheusAddress = "127.0.0.1:9090"
 
-// prometheusConfig finds the chart's pods, and labels them as its ServiceMonitor does.
-const prometheusConfig = `global: {scrape_interval: 2s, evaluation_interval: 1s}
+// prometheusConfig finds the chart's pods, and labels them as its PodMonitor does.
+const prometheusConfig = `global: {scrape_interval: %s, evaluation_interval: %s}
 rule_files: [alerts.yaml]
 scrape_configs:
   - job_name: cleave
@@ -29,12 +29,12 @@ scrape_configs:
 // prometheus runs on the control plane, with the shipped alerts.
 type prometheus struct{ node *node }
 
-func startPrometheus(t *testing.T, n *node) prometheus {
+func startPrometheus(t *testing.T, n *node, scrapeEvery, evaluateEvery time.Duration) prometheus {
 	t.Helper()
 	program, err := exec.LookPath("prometheus")
 	check(t, err)
 	check(t, n.Put(rootfs.Files{
-		"/opt/prometheus/prometheus": {From: program}, "/opt/prometheus/prometheus.yml": {Content: prometheusConfig},
+		"/opt/prometheus/prometheus": {From: program}, "/opt/prometheus/prometheus.yml": {Content: fmt.Sprintf(prometheusConfig, scrapeEvery, evaluateEvery)},
 		"/opt/prometheus/alerts.yaml": {From: checkout + "/deploy/alerts.yaml"},
 	}))
 	n.sh(t, "systemd-run --unit=prometheus --working-directory=/opt/prometheus /opt/prometheus/prometheus --web.listen-address="+prometheusAddress)

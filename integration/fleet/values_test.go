@@ -34,7 +34,7 @@ func TestValues(t *testing.T) {
 		return nil
 	}
 	type object = map[string]any
-	for _, kind := range []string{"ServiceMonitor", "PrometheusRule"} { // without the operator's schemas
+	for _, kind := range []string{"PodMonitor", "PrometheusRule"} { // without the operator's schemas
 		plural := strings.ToLower(kind) + "s"
 		check(t, create("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", object{"metadata": object{"name": plural + ".monitoring.coreos.com"}, "spec": object{
 			"group": "monitoring.coreos.com", "scope": "Namespaced", "names": object{"kind": kind, "plural": plural},
@@ -61,14 +61,17 @@ func TestValues(t *testing.T) {
 				if o["apiVersion"] == "v1" {
 					group = "/api/v1"
 				}
-				if !strings.HasPrefix(kind, "Cluster") {
+				plural := strings.ToLower(kind) + "s"
+				if kind == "PriorityClass" {
+					plural = "priorityclasses"
+				} else if !strings.HasPrefix(kind, "Cluster") {
 					group += "/namespaces/cleave"
 				}
-				check(t, create(group+"/"+strings.ToLower(kind)+"s", o, true))
+				check(t, create(group+"/"+plural, o, true))
 				kinds = append(kinds, kind)
 			}
 			t.Log(kinds)
-			contains(t, fmt.Sprint(kinds), "ServiceAccount", "RoleBinding", "ConfigMap", "DaemonSet", "Lease")
+			contains(t, fmt.Sprint(kinds), "ServiceAccount", "RoleBinding", "ConfigMap", "DaemonSet", "Lease", "PriorityClass")
 		})
 	}
 }

@@ -440,8 +440,8 @@ func suites() []row {
 		}},
 	}, {
 		name: "test-fleet", about: "The Helm chart and kubectl cleave on a cluster by kubeadm, EKS's boots, an offline install, arm64",
-		takes: "30 min", root: true, distro: "nspawn", needs: "prometheus", peers: containerd("etcd"),
-		vars:    []variable{{"FLEET", "Values|Pod|Metrics|Rollout|Split|Churn|Interrupted|Pressure|EKS|Offline|ARM64", "which tests; Values boots only the control plane"}},
+		takes: "35 min", root: true, distro: "nspawn", needs: "prometheus", peers: containerd("etcd"),
+		vars:    []variable{{"FLEET", "Values|Pod|Metrics|Watching|Rollout|Split|Churn|Interrupted|Pressure|EKS|Offline|ARM64", "which tests; Values boots only the control plane"}},
 		prepare: function(findHelmAndPrometheus),
 		steps:   []step{goTest{name: "fleet", env: "CLEAVE_FLEET=1", packages: "./integration/fleet", flags: "-timeout 90m -parallel 2 -run ^Test(${FLEET})$", noRace: true}},
 	}, {
