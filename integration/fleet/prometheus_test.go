@@ -37,7 +37,7 @@ func startPrometheus(t *testing.T, n *node, scrapeEvery, evaluateEvery time.Dura
 		"/opt/prometheus/prometheus": {From: program}, "/opt/prometheus/prometheus.yml": {Content: fmt.Sprintf(prometheusConfig, scrapeEvery, evaluateEvery)},
 		"/opt/prometheus/alerts.yaml": {From: checkout + "/deploy/alerts.yaml"},
 	}))
-	n.sh(t, "systemd-run --unit=prometheus --working-directory=/opt/prometheus /opt/prometheus/prometheus --web.listen-address="+prometheusAddress)
+	n.sh(t, "systemd-run --unit=prometheus --working-directory=/opt/prometheus /opt/prometheus/prometheus --config.file=prometheus.yml --storage.tsdb.path=data --web.listen-address="+prometheusAddress)
 	return prometheus{n}
 }
 
