@@ -1,4 +1,4 @@
-// Package bounded limits the size of HTTP answers.
+// Package bounded limits the size of HTTP answers, and of files that are copied into memory.
 package bounded
 
 import (

@@ -10,14 +10,12 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 	"golang.org/x/sys/unix"
+
+	"github.com/cleave-cri/cleave/internal/bounded"
 )
 
-const (
-	// mostBytes is the size of the largest database that is copied.
-	mostBytes = 256 << 20
-	// attempts is how often a database is copied while it changes.
-	attempts = 5
-)
+// attempts is how often a database is copied while it changes.
+const attempts = 5
 
 // viewCopy reads a copy of a database, in memory. The file itself can't be opened with bbolt: containerd holds its
 // lock, also while it hangs, and a reader's lock would keep containerd from starting.
@@ -49,6 +47,7 @@ func copyOf(path string) (*os.File, error) {
 		return nil, err
 	}
 	defer file.Close() //nolint:errcheck // only read
+	mostBytes := bounded.CopyBytes()
 	fd, err := unix.MemfdCreate("containerd's database", unix.MFD_CLOEXEC)
 	if err != nil {
 		return nil, os.NewSyscallError("memfd_create", err)

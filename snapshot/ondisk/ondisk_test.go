@@ -7,9 +7,12 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	bolt "go.etcd.io/bbolt"
+
+	"github.com/cleave-cri/cleave/internal/bounded"
 )
 
 // integration/status compares what is read here with the answers of a real containerd.
@@ -91,5 +94,15 @@ func TestDamagedDatabase(t *testing.T) {
 	}
 	if refused == 0 {
 		t.Error("no damage was noticed")
+	}
+}
+
+// TestTheCopyKeepsToTheLimit is not parallel, since that limit is the process's.
+func TestTheCopyKeepsToTheLimit(t *testing.T) {
+	root := database(t, 500)
+	bounded.LimitCopies(16 << 10)
+	defer bounded.LimitCopies(0)
+	if _, err := Read(root, "k8s.io", noRoot); !strings.Contains(fmt.Sprint(err), "larger than") {
+		t.Errorf("got %v", err)
 	}
 }
