@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/cleave-cri/cleave/internal/page"
 )
@@ -25,6 +26,8 @@ type Options struct {
 	AddLimits bool
 	// MinObserved is the time below which a peak is a lower bound.
 	MinObserved time.Duration
+	// Selector, unless nil, restricts the advice to the workloads with some labels.
+	Selector labels.Selector
 }
 
 // The reasons for which a peak is only a lower bound.
@@ -98,6 +101,7 @@ func Advise(c *Cluster, o Options) []Advice {
 		}
 	}
 	workloads, pods, excess := c.workloads(), map[*workload]*nextPod{}, map[*workload]int64{}
+	workloads = slices.DeleteFunc(workloads, func(w *workload) bool { return o.Selector != nil && !o.Selector.Matches(w.labels()) })
 	for _, w := range workloads {
 		if pods[w] = nextPodOf(w, c.rangesIn(w.namespace)); w.usage != nil && !pods[w].Critical() {
 			excess[w] = max(0, bounded(w.usage.PeakBytes)-pods[w].request())

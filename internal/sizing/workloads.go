@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
@@ -169,6 +170,18 @@ func (c *Cluster) workloads() []*workload {
 
 // exists is false for a CronJob of which only Jobs without pods are known.
 func (w *workload) exists() bool { return w.controller != nil || len(w.pods) > 0 }
+
+// labels are its own, and where it lacks one that of its pods.
+func (w *workload) labels() labels.Set {
+	if w.controller == nil {
+		return w.pods[len(w.pods)-1].Labels
+	}
+	spec := w.controller.Spec
+	if spec.JobTemplate != nil {
+		spec = spec.JobTemplate.Spec
+	}
+	return labels.Merge(spec.Template.Labels, w.controller.Metadata.Labels)
+}
 
 func (w *workload) add(u Usage) {
 	w.usage = cmp.Or(w.usage, &Usage{})
