@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -19,6 +20,22 @@ func TestThePluginHasTheFlagsOfPrune(t *testing.T) {
 	gateway.PruneFlags().VisitAll(func(f *pflag.Flag) { got[f.Name] = f.Shorthand })
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("-cleave prune +gateway.PruneFlags:\n%s", diff)
+	}
+}
+
+func TestTheReadingCommandsExist(t *testing.T) {
+	t.Parallel()
+	for _, name := range gateway.ReadingCommands() {
+		if cmd, _, err := root().Find([]string{name}); err != nil || cmd.Name() != name {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+	for _, name := range []string{"prune", "install"} {
+		cmd := debugPodCommand()
+		cmd.SilenceUsage, cmd.SilenceErrors = true, true
+		if cmd.SetArgs([]string{"--", name}); !strings.Contains(fmt.Sprint(cmd.ExecuteContext(t.Context())), "choose one of") {
+			t.Errorf("the pod does not refuse %s", name)
+		}
 	}
 }
 

@@ -19,9 +19,18 @@ const (
 	HeartbeatPrefix = "token "
 	// Silence is how long the pod waits for the next such line.
 	Silence = time.Minute
-	// AnswerWithin is how long the pod works on a request before it answers with what it knows.
+	// AnswerWithin is how long the pod works on a request without [SearchParameter] before it answers with what it knows.
 	AnswerWithin = 50 * time.Second
+	// EndPath has the pod stop measuring, and answers once it has freed the kernel's caches.
+	EndPath = "/end"
+	// DebugMemory is the pod's request and limit in bytes: for the program, Go's heap and the kernel's caches.
+	DebugMemory = 192 << 20
 )
+
+// ReadingCommands are the subcommands of cleave that the pod runs if they follow [DebugCommand]. It then reports as for a prune.
+func ReadingCommands() []string {
+	return []string{"du", "images", "orphans", "doctor", "plan", "timeline"}
+}
 
 // ListenInPod opens the pod's port, which is on the node's loopback.
 func ListenInPod(ctx context.Context, port int) (net.Listener, error) {

@@ -36,7 +36,7 @@ const (
 	PeaksPath = "/peaks"
 	// StatusPath takes the parameters all=1 and format=json.
 	StatusPath = "/status"
-	// DuPath takes the parameters namespace, pod, container, top, unit=inodes and format=json.
+	// DuPath takes the parameters namespace, pod, container, top, unit=inodes, limit, entries-per-second and format=json.
 	DuPath = "/du"
 	// ExplainPath takes the parameter pod, as namespace/name.
 	ExplainPath = "/explain"

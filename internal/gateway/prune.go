@@ -46,7 +46,7 @@ type PruneProgress struct {
 	Error string `json:"error,omitempty"`
 }
 
-// Pruning is the pod's side of one prune. It takes the command's output, and is safe for concurrent use.
+// Pruning is the pod's side of one prune, or of one of the [ReadingCommands]. It takes the command's output, and is safe for concurrent use.
 type Pruning struct {
 	interrupted chan struct{}
 	interrupt   func()

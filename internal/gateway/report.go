@@ -5,6 +5,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/cleave-cri/cleave/internal/page"
 )
@@ -12,6 +13,16 @@ import (
 // AsReport is the value of the parameter format for which [StatusPath] and [ExplainPath] answer with a [Report] in JSON.
 // An older cleave answers with its text.
 const AsReport = "report"
+
+// A report may take many minutes. A request with SearchParameter, whose value is random, is answered within [ProgressEvery]
+// and a moment. While the work goes on, that answer has the status 202 and what is known so far, and the same request
+// asks again. With StopParameter as well, the work ends with what it has. An older cleave ignores both.
+const (
+	SearchParameter, StopParameter = "search", "stop"
+	// CountedHeader is in each answer to such a request: how many files were counted so far, or 0 if that is unknown.
+	CountedHeader = "Cleave-Counted"
+	ProgressEvery = 8 * time.Second
+)
 
 // CommandGap stands between the commands of a line, and before their comment.
 const CommandGap = "    "

@@ -33,7 +33,7 @@ const document = `<!doctype html>
 <title>cleave</title>
 <style>%s</style>
 <body>
-<noscript>This page needs JavaScript. "cleave status" shows the same as text.</noscript>
+<noscript>This page needs JavaScript.</noscript>
 <p id="alert" role="alert"></p>
 <main></main>
 <script type="application/json" id="data">%s</script>

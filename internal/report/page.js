@@ -141,7 +141,7 @@ async function refresh() {
     // New elements would lose a click that has begun, or text that is being copied.
     if (!document.querySelector('main:active') && getSelection().isCollapsed) draw();
   } catch (e) {
-    fill(alert, {}, [`These figures are old: ${e.message}. Check that "cleave view" still runs.`]);
+    fill(alert, {}, [`These figures are old: ${e.message}. Check that the command which serves this page still runs.`]);
   }
 }
 

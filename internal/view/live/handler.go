@@ -89,6 +89,8 @@ func periodOf(r *http.Request) (time.Duration, error) {
 	return period, nil
 }
 
+func asItIs(body []byte) ([]byte, error) { return body, nil }
+
 func send[T any](w http.ResponseWriter, contentType string, encode func(T) ([]byte, error), value T, err error) {
 	var body []byte
 	if err == nil {

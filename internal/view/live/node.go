@@ -36,6 +36,7 @@ const (
 type Node struct {
 	peer     api.Peer
 	stateDir string
+	searches searches
 
 	// turn is held while cleave is asked, and guards the answers below. Waiting for it can be
 	// cancelled.

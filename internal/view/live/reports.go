@@ -2,10 +2,13 @@ package live
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
+	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -24,7 +27,7 @@ func (n *Node) reports(mux *http.ServeMux) {
 		mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) {
 			var body bytes.Buffer
 			err := write(&body, r)
-			send(w, contentType, func(b []byte) ([]byte, error) { return b, nil }, body.Bytes(), err)
+			send(w, contentType, asItIs, body.Bytes(), err)
 		})
 	}
 	add(gateway.ReadyPath, text, func(io.Writer, *http.Request) error { return nil })
@@ -64,51 +67,86 @@ func (n *Node) reports(mux *http.ServeMux) {
 	}
 	relay(gateway.PodsPath, "ask for the usage of pods", api.PodsPath)
 	relay(gateway.PeaksPath, "ask for the peaks of workloads", api.PeaksPath)
-	add(gateway.StatusPath, text, func(w io.Writer, r *http.Request) error {
-		s, err := view.Look(r.Context(), n.peer)
-		if err != nil {
-			return err
-		}
-		if r.URL.Query().Get("format") == "json" {
-			return page.JSON(w, s)
-		}
-		if r.URL.Query().Get("all") == "" {
-			return writeReport(w, r, s.Brief(time.Now()))
-		}
-		return writeReport(w, r, s.Report(time.Now()))
-	})
-	add(gateway.DuPath, text, func(w io.Writer, r *http.Request) error {
-		q := r.URL.Query()
-		most, _ := strconv.Atoi(q.Get("top")) //nolint:errcheck // 0 is the default
-		found, err := du.Fetch(r.Context(), n.peer, du.Request{
-			Namespace: q.Get("namespace"), Pod: q.Get("pod"), Container: q.Get("container"), Most: most, ByInodes: q.Get("unit") == "inodes",
-		})
-		if err != nil {
-			return err
-		}
-		if q.Get("format") == "json" {
-			return page.JSON(w, found)
-		}
-		return found.WriteText(page.NewWriter(w), time.Now())
-	})
-	add(gateway.EvictionsPath, "application/json", func(w io.Writer, r *http.Request) error {
-		facts, err := view.FetchEvictions(r.Context(), n.peer, n.stateDir, view.EvictionsRequest{Pod: r.URL.Query().Get("pod")})
+	long := func(path, contentType string, write func(context.Context, io.Writer, url.Values) error) {
+		mux.Handle("GET "+path, n.searches.handler(contentType, write, nil))
+	}
+	mux.Handle("GET "+gateway.StatusPath, n.searches.handler(text, n.writeStatus, n.statusSoFar))
+	long(gateway.DuPath, text, n.writeDu)
+	long(gateway.EvictionsPath, "application/json", func(ctx context.Context, w io.Writer, q url.Values) error {
+		facts, err := view.FetchEvictions(ctx, n.peer, n.stateDir, view.EvictionsRequest{Pod: q.Get("pod")})
 		if err != nil {
 			return err
 		}
 		return json.NewEncoder(w).Encode(facts)
 	})
-	add(gateway.ExplainPath, text, func(w io.Writer, r *http.Request) error {
-		report, err := view.PodReport(r.Context(), n.peer, n.stateDir, r.URL.Query().Get("pod"))
+	long(gateway.ExplainPath, text, func(ctx context.Context, w io.Writer, q url.Values) error {
+		report, err := view.PodReport(ctx, n.peer, n.stateDir, q.Get("pod"))
 		if err != nil {
 			return err
 		}
-		return writeReport(w, r, report)
+		return writeReport(w, q, report)
 	})
 }
 
-func writeReport(w io.Writer, r *http.Request, report gateway.Report) error {
-	if r.URL.Query().Get("format") == gateway.AsReport {
+func (n *Node) writeStatus(ctx context.Context, w io.Writer, q url.Values) error {
+	s, err := view.Look(ctx, n.peer)
+	if err != nil {
+		return err
+	}
+	return formatStatus(w, q, s)
+}
+
+// statusSoFar writes the status without waiting for the measurement. A running cleave answers at once, and this process with
+// what it has when the time is up.
+func (n *Node) statusSoFar(ctx context.Context, w io.Writer, q url.Values) (counted int64, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	s, err := view.FetchStatus(ctx, n.peer)
+	if err != nil {
+		return 0, err
+	}
+	return cmp.Or(s.Direct, &view.Direct{}).Counted, formatStatus(w, q, s)
+}
+
+func formatStatus(w io.Writer, q url.Values, s view.Status) error {
+	switch {
+	case q.Get("format") == "json":
+		return page.JSON(w, s)
+	case q.Get("all") == "":
+		return writeReport(w, q, s.Brief(time.Now()))
+	}
+	return writeReport(w, q, s.Report(time.Now()))
+}
+
+func (n *Node) writeDu(ctx context.Context, w io.Writer, q url.Values) error {
+	r := du.Request{Namespace: q.Get("namespace"), Pod: q.Get("pod"), Container: q.Get("container"), ByInodes: q.Get("unit") == "inodes"}
+	r.Most, _ = strconv.Atoi(q.Get("top"))                            //nolint:errcheck // 0 is the default
+	r.EntriesPerSecond, _ = strconv.Atoi(q.Get("entries-per-second")) //nolint:errcheck // as above
+	r.Limit, _ = time.ParseDuration(q.Get("limit"))                   //nolint:errcheck // as above
+	// A search in this process can be stopped at any time with what it has.
+	if r.Limit == 0 && q.Has(gateway.SearchParameter) && measuresItself(n.peer) {
+		r.Limit = du.MaxLimit
+	}
+	found, err := du.Fetch(ctx, n.peer, r)
+	if err != nil {
+		return err
+	}
+	if q.Get("format") == "json" {
+		return page.JSON(w, found)
+	}
+	return found.WriteText(page.NewWriter(w), time.Now())
+}
+
+func measuresItself(peer api.Peer) bool {
+	if flagged, ok := peer.(view.FlaggedPeer); ok {
+		peer = flagged.Peer
+	}
+	_, ok := peer.(api.Routes)
+	return ok
+}
+
+func writeReport(w io.Writer, q url.Values, report gateway.Report) error {
+	if q.Get("format") == gateway.AsReport {
 		return json.NewEncoder(w).Encode(report)
 	}
 	return report.WriteText(w)

@@ -90,19 +90,32 @@ func (n *Node) ServeTCP(ctx context.Context, out io.Writer, address string) erro
 }
 
 // ServeDebugPod serves the page and the reports on a port of loopback until ctx ends, to requests that have a token.
-func (n *Node) ServeDebugPod(ctx context.Context, port int, token string) error {
+// stop ends the peer's measurement.
+func (n *Node) ServeDebugPod(ctx context.Context, port int, token string, stop func()) error {
 	l, err := gateway.ListenInPod(ctx, port)
 	if err != nil {
 		return err
 	}
-	handler := n.handler(access{token: token})
-	return serve(ctx, netutil.LimitListener(l, mostConnections), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return serve(ctx, netutil.LimitListener(l, mostConnections), n.inDebugPod(access{token: token}, stop, kernelcache.Drop))
+}
+
+// inDebugPod calls drop before each answer after which the plugin may have the pod killed. An answer ends when its handler returns.
+func (n *Node) inDebugPod(a access, stop, drop func()) http.Handler {
+	handler := n.handler(a)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet && r.URL.Path == gateway.EndPath && a.refusal(r) == "" {
+			stop()
+			n.searches.stop()
+			drop()
+			return
+		}
 		limited, cancel := context.WithTimeout(r.Context(), gateway.AnswerWithin)
 		defer cancel()
-		// The pod is killed once the plugin has its answer, which is sent when this returns.
-		defer kernelcache.Drop()
 		handler.ServeHTTP(w, r.WithContext(limited))
-	}))
+		if !n.searches.running() { // their walks still need what they have cached
+			drop()
+		}
+	})
 }
 
 func serve(ctx context.Context, l net.Listener, h http.Handler) error {
