@@ -75,7 +75,7 @@ func TestCommandsForANodeWithoutTheProgram(t *testing.T) {
 func olderFromAfar(t *testing.T, c *Cluster, from corev1.Pod, text string) string {
 	t.Helper()
 	var out strings.Builder
-	if err := c.fromAfar(from, olderReport(text+"\n")).WriteText(&out); err != nil {
+	if err := c.advice(from).Report(reportIn(text + "\n")).WriteText(&out); err != nil {
 		t.Fatal(err)
 	}
 	return strings.TrimSuffix(out.String(), "\n")
@@ -85,7 +85,7 @@ func olderFromAfar(t *testing.T, c *Cluster, from corev1.Pod, text string) strin
 func TestReportFromAfar(t *testing.T) {
 	t.Parallel()
 	const rest = "FIX    cleave prune --yes    # the name of a folder\n"
-	got := new(Cluster).fromAfar(chartPod("rollout"), gateway.Report{Rest: rest, Verdict: []gateway.Line{{Label: "FIX", Commands: []string{"cleave prune"}, Text: "# asks"}}})
+	got := new(Cluster).advice(chartPod("rollout")).Report(gateway.Report{Rest: rest, Verdict: []gateway.Line{{Label: "FIX", Commands: []string{"cleave prune"}, Text: "# asks"}}})
 	if got.Rest != rest || len(got.Verdict) != 1 || got.Verdict[0].String() != "FIX    kubectl cleave prune n1    # asks" {
 		t.Errorf("%+v", got)
 	}

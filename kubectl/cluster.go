@@ -11,7 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -27,9 +26,11 @@ import (
 )
 
 const (
+	nameLabel = "app.kubernetes.io/name"
 	// gatewayLabel selects the chart's pods.
-	gatewayLabel = "app.kubernetes.io/name=cleave"
-	callLimit    = time.Minute
+	gatewayLabel = nameLabel + "=cleave"
+	// callLimit bounds one request, unless the client's configuration has a timeout. A long answer takes several.
+	callLimit = time.Minute
 )
 
 // Cluster is a cluster, with or without the chart.
@@ -37,6 +38,12 @@ type Cluster struct {
 	Debug DebugOptions
 	// JSON has a node's status and du answered in JSON.
 	JSON bool
+	// NodeSelector restricts [Cluster.Disks] to the nodes with some labels.
+	NodeSelector string
+	// Limit is how long a node may work on an answer; 0 for the default.
+	Limit time.Duration
+	// EntriesPerSecond is the speed of [Cluster.Du]; 0 for the default.
+	EntriesPerSecond int
 	// KubectlFlags and PluginFlags are the words of the user's flags that printed commands repeat, so that they reach the same
 	// cluster in the same way. kubectl itself has only the first.
 	KubectlFlags, PluginFlags []string
@@ -49,12 +56,14 @@ type Cluster struct {
 
 // Connect prepares the client of a cluster that may have the chart in a namespace.
 func Connect(config *rest.Config, namespace string) (*Cluster, error) {
-	api, err := lease.REST(config)
+	calls := rest.CopyConfig(config)
+	calls.Timeout = cmp.Or(config.Timeout, callLimit)
+	api, err := lease.REST(calls)
 	return &Cluster{config: config, api: api, namespace: namespace}, err
 }
 
 func get(ctx context.Context, r *rest.Request, into any) error {
-	answer := r.Timeout(callLimit).Do(ctx)
+	answer := r.Do(ctx)
 	if err := answer.Error(); err != nil {
 		return unanswered(err)
 	}
@@ -84,22 +93,13 @@ func forbidden(err error) bool {
 // refused says which right for the chart is missing, if that is what an error is about.
 func (c *Cluster) refused(what string, err error) error {
 	if forbidden(err) {
-		return fmt.Errorf("%w %s in namespace %s: ask for the role cleave-viewer there, or name the chart's namespace with --cleave-namespace", errMayNot, what, c.namespace)
+		return c.mayNot(what)
 	}
 	return fmt.Errorf("%s in namespace %s: %w", what, c.namespace, err)
 }
 
-// gateways lists the chart's pods: that of one node, or without a name all.
-func (c *Cluster) gateways(ctx context.Context, node string) ([]corev1.Pod, error) {
-	r := c.api.Get().AbsPath("/api/v1/namespaces", c.namespace, "pods").Param("labelSelector", gatewayLabel)
-	if node != "" {
-		r = r.Param("fieldSelector", fields.OneTermEqualSelector("spec.nodeName", node).String())
-	}
-	var list corev1.PodList
-	if err := get(ctx, r, &list); err != nil {
-		return nil, c.refused("list pods", err)
-	}
-	return slices.DeleteFunc(list.Items, func(p corev1.Pod) bool { return p.DeletionTimestamp != nil || p.Spec.NodeName == "" }), nil
+func (c *Cluster) mayNot(what string) error {
+	return fmt.Errorf("%w %s in namespace %s: ask for the role cleave-viewer there, or name the chart's namespace with --cleave-namespace", errMayNot, what, c.namespace)
 }
 
 // forwardTo is the way to one of the chart's pods.
@@ -161,21 +161,4 @@ func (c *Cluster) nodeOf(ctx context.Context, namespace, name string) (string, e
 		return "", fmt.Errorf("pod %s/%s is on no node yet", namespace, name)
 	}
 	return p.Spec.NodeName, nil
-}
-
-// notServing says why a gateway pod can't answer; nil if it can.
-func notServing(p corev1.Pod) error {
-	if p.Status.Phase == corev1.PodRunning {
-		return nil
-	}
-	logs := fmt.Sprintf("kubectl logs -n %s %s -c rollout", p.Namespace, p.Name)
-	for _, s := range p.Status.InitContainerStatuses { // in older charts rollout is an init container
-		switch last := cmp.Or(s.State.Terminated, s.LastTerminationState.Terminated); {
-		case s.State.Running != nil && last == nil:
-			return errors.New("its pod is waiting for a lease, or changing the node: " + logs)
-		case last != nil && last.ExitCode != 0:
-			return errors.New("its pod has failed: " + logs)
-		}
-	}
-	return fmt.Errorf("its pod has not started: kubectl describe pod -n %s %s", p.Namespace, p.Name)
 }

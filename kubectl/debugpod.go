@@ -26,8 +26,12 @@ import (
 )
 
 const (
-	// startWithin is how long the pod may take to start, and then again to get its program and to listen.
-	startWithin = 90 * time.Second
+	// startWithin is how long the pod may take to start, which is how long a kubelet waits for one call of the runtime.
+	startWithin = 2 * time.Minute
+	// pullWithin is that for a pod that may pull its image: a kubelet pulls one at a time, and the one before may have 30 GB.
+	pullWithin = 15 * time.Minute
+	// sendWithin is how long it may then take to get its program and to listen.
+	sendWithin = 5 * time.Minute
 	// slowStart is when the user is told that it takes longer than usual.
 	slowStart = 10 * time.Second
 	pollEvery = 250 * time.Millisecond
@@ -45,12 +49,17 @@ type DebugOptions struct {
 	Image, Program string
 	// Always starts the pod even if the chart has one on the node.
 	Always bool
+	// Overcommit has the pod request no memory, for a node whose memory is all requested.
+	Overcommit bool
 	// Notice is told what the pod may do.
 	Notice io.Writer
 }
 
 // errNotStarted says that the node can't run the pod, although the cluster accepts it.
 var errNotStarted = errors.New("no pod was started")
+
+// errNoMachine says that cleave can't run on a node in any form.
+var errNoMachine = errors.New("cleave can't run there")
 
 // errImage says that the pod has not started, but might with another image.
 var errImage = fmt.Errorf("%w", errNotStarted)
@@ -65,19 +74,23 @@ func (c *Cluster) startDebugPod(ctx context.Context, name string, spec debugSpec
 	if err != nil {
 		return forward{}, nil, err
 	}
+	if virtual(node) {
+		return forward{}, nil, fmt.Errorf("node %s is virtual, and %w", node.Name, errNoMachine)
+	}
 	if system := node.Status.NodeInfo.OperatingSystem; system != "linux" {
-		return forward{}, nil, fmt.Errorf("node %s runs %s, and cleave only Linux", node.Name, system)
+		return forward{}, nil, fmt.Errorf("node %s runs %s, and %w", node.Name, system, errNoMachine)
 	}
 	if err := c.kubeletAnswers(ctx, node); err != nil {
 		return forward{}, nil, err
 	}
 	spec.node, spec.critical, spec.port = node, underPressure(node), 20000+mathrand.IntN(10000)
+	spec.overcommit, spec.limit = c.Debug.Overcommit, cmp.Or(c.Limit, DefaultLimit)
 	var ofChart error
 	if chart := spec.chart; chart != nil && c.Debug.Image == "" && c.Debug.Program == "" {
-		// The chart's namespace has the secrets for its image, and any quota that its priority class needs.
+		// The chart's namespace has the secrets for its image, and any quota that a critical pod needs.
 		beside := spec
 		beside.namespace = cmp.Or(c.Debug.Namespace, chart.Namespace)
-		if beside.image = imageOf(*chart, beside.namespace); beside.namespace == chart.Namespace {
+		if beside.image = imageOf(*chart, beside.namespace); beside.namespace == chart.Namespace && critical(chart) {
 			beside.criticalClass = chart.Spec.PriorityClassName
 		}
 		f, end, err := c.admitDebugPod(ctx, &beside)
@@ -123,28 +136,28 @@ func (c *Cluster) admitDebugPod(ctx context.Context, spec *debugSpec) (forward, 
 func (c *Cluster) runDebugPod(ctx context.Context, spec debugSpec) (_ forward, _ func(), err error) {
 	job := spec.job()
 	refused := func(what string, err error) error { return debugRefused(job.Namespace, what, err) }
-	if err := c.mayRun(ctx, spec, job); err != nil {
+	if err := c.mayRun(ctx, spec.node, job); err != nil {
 		return forward{}, nil, err
 	}
 	fmt.Fprintln(c.Debug.Notice, spec.notice(job))
 	attached, detach := context.WithCancel(context.WithoutCancel(ctx)) // a prune reports its outcome after Ctrl-C
-	end := func() { detach(); c.remove(ctx, job) }
+	remove := func() { detach(); c.remove(ctx, job) }
 	defer func() {
 		if err != nil {
-			end()
+			remove()
 		}
 	}()
-	if err := c.create(ctx, jobs(c.api.Post(), job.Namespace), job); err != nil {
+	if err := create(ctx, jobs(c.api.Post(), job.Namespace), job); err != nil {
 		return forward{}, nil, refused("create a Job", err)
 	}
 	f := forward{cluster: c, port: fmt.Sprint(spec.port), token: rand.Text(), input: make(chan string, 2), refused: refused}
-	if f.pod, err = c.awaitRunning(ctx, job); err != nil {
+	if f.pod, err = c.awaitRunning(ctx, job, spec.image.pull); err != nil {
 		return forward{}, nil, err
 	}
 	detached := make(chan error, 1)
 	go func() { detached <- c.attach(attached, f, spec.program) }() // ends with end
 	var unanswered error
-	err = wait.PollUntilContextTimeout(ctx, pollEvery, startWithin, false, func(ctx context.Context) (bool, error) {
+	err = wait.PollUntilContextTimeout(ctx, pollEvery, sendWithin, false, func(ctx context.Context) (bool, error) {
 		select {
 		case err := <-detached:
 			return false, err
@@ -156,42 +169,40 @@ func (c *Cluster) runDebugPod(ctx context.Context, spec debugSpec) (_ forward, _
 		return unanswered == nil, nil
 	})
 	if wait.Interrupted(err) && ctx.Err() == nil {
-		err = fmt.Errorf("the pod has not answered within %s: %w", startWithin, cmp.Or(unanswered, err))
+		err = fmt.Errorf("the pod has not answered within %s: %w", sendWithin, cmp.Or(unanswered, err))
 	}
-	return f, end, err
+	return f, func() {
+		// What a killed pod has cached would count as used by all pods. One that runs a command frees it before that ends.
+		if spec.prune == nil && spec.command == nil {
+			ending, cancel := context.WithTimeout(attached, stopWithin)
+			defer cancel()
+			_, _ = f.get(ending, gateway.EndPath, nil) //nolint:errcheck // an older cleave can't
+		}
+		remove()
+	}, err
 }
 
 func jobs(r *rest.Request, namespace string) *rest.Request {
 	return r.AbsPath("/apis/batch/v1/namespaces", namespace, "jobs")
 }
 
-func (c *Cluster) create(ctx context.Context, r *rest.Request, object any) error {
+// create sends an object, and replaces it with what the API server has made of it.
+func create(ctx context.Context, r *rest.Request, object any) error {
 	body, err := json.Marshal(object)
 	if err != nil {
 		return err
 	}
-	return r.SetHeader("Content-Type", "application/json").Body(body).Timeout(callLimit).Do(ctx).Error()
+	return get(ctx, r.SetHeader("Content-Type", "application/json").Body(body), object)
 }
 
 // mayRun checks that the cluster would accept the Job's pod, which it otherwise reports only in an event, and that the
 // pod would displace no other.
-func (c *Cluster) mayRun(ctx context.Context, spec debugSpec, job *batchv1.Job) error {
-	pod := corev1.Pod{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"}, ObjectMeta: job.ObjectMeta, Spec: job.Spec.Template.Spec}
-	if err := c.create(ctx, c.api.Post().AbsPath("/api/v1/namespaces", job.Namespace, "pods").Param("dryRun", metav1.DryRunAll), pod); err != nil {
+func (c *Cluster) mayRun(ctx context.Context, node *corev1.Node, job *batchv1.Job) error {
+	pod := corev1.Pod{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"}, ObjectMeta: *job.ObjectMeta.DeepCopy(), Spec: *job.Spec.Template.Spec.DeepCopy()}
+	if err := create(ctx, c.api.Post().AbsPath("/api/v1/namespaces", job.Namespace, "pods").Param("dryRun", metav1.DryRunAll), &pod); err != nil {
 		return debugRefused(job.Namespace, "create a pod", err)
 	}
-	if !spec.critical {
-		return nil
-	}
-	// The kubelet makes room for a critical pod by evicting others (pkg/kubelet/preemption). This one requests only its place.
-	pods, err := c.podsOn(ctx, "", spec.node.Name)
-	switch most := spec.node.Status.Allocatable.Pods().Value(); {
-	case err != nil:
-		return fmt.Errorf("%w: under DiskPressure it has to be a critical pod, which may displace another, so you need the right to list the pods of all namespaces: %w", errNotStarted, err)
-	case int64(len(pods)) >= most:
-		return fmt.Errorf("%w: the node has %d of %d pods, and its kubelet would evict one to make room", errNotStarted, len(pods), most)
-	}
-	return nil
+	return c.hasRoom(ctx, node, &pod)
 }
 
 // debugRefused says what is needed if the cluster refuses something for the pod.
@@ -223,12 +234,15 @@ func (c *Cluster) remove(ctx context.Context, job *batchv1.Job) {
 }
 
 // awaitRunning waits until the Job's pod runs, or will not.
-func (c *Cluster) awaitRunning(ctx context.Context, job *batchv1.Job) (pod corev1.Pod, _ error) {
-	warning := ""
+func (c *Cluster) awaitRunning(ctx context.Context, job *batchv1.Job, pulls bool) (pod corev1.Pod, _ error) {
+	warning, within, why := "", startWithin, "containerd may hang"
+	if pulls {
+		within, why = pullWithin, "its image may wait for another pull, or containerd may hang"
+	}
 	defer time.AfterFunc(slowStart, func() {
-		fmt.Fprintf(c.Debug.Notice, "The pod has not started yet; containerd may hang. Waiting for up to %s. On the node itself `cleave` works even then.\n", startWithin)
+		fmt.Fprintf(c.Debug.Notice, "The pod has not started yet; %s. Waiting for up to %s. On the node itself `cleave` works even then.\n", why, within)
 	}).Stop()
-	err := wait.PollUntilContextTimeout(ctx, pollEvery, startWithin, false, func(ctx context.Context) (bool, error) {
+	err := wait.PollUntilContextTimeout(ctx, pollEvery, within, false, func(ctx context.Context) (bool, error) {
 		var list corev1.PodList
 		if err := get(ctx, c.api.Get().AbsPath("/api/v1/namespaces", job.Namespace, "pods").Param("labelSelector", batchv1.JobNameLabel+"="+job.Name), &list); err != nil {
 			return false, debugRefused(job.Namespace, "list pods", err)
@@ -244,7 +258,7 @@ func (c *Cluster) awaitRunning(ctx context.Context, job *batchv1.Job) (pod corev
 		return false, notStarting(pod, warning)
 	})
 	if wait.Interrupted(err) || errors.Is(err, context.DeadlineExceeded) {
-		err = cmp.Or(context.Cause(ctx), fmt.Errorf("%w within %s: %s", errNotStarted, startWithin, warning))
+		err = cmp.Or(context.Cause(ctx), fmt.Errorf("%w within %s: %s", errNotStarted, within, warning))
 	}
 	return pod, err
 }
@@ -254,6 +268,8 @@ func notStarting(pod corev1.Pod, warning string) error {
 	switch {
 	case pod.Status.Reason == "Evicted":
 		return fmt.Errorf("%w: %s", errEvicted, pod.Status.Message)
+	case strings.HasPrefix(pod.Status.Reason, "OutOf"):
+		return noRoom(pod.Spec.NodeName, corev1.ResourceName(strings.TrimPrefix(pod.Status.Reason, "OutOf")), pod.Status.Message)
 	case pod.Status.Reason != "":
 		return fmt.Errorf("%w: %s", errNotStarted, pod.Status.Message)
 	case strings.Contains(warning, "no space left on device"):

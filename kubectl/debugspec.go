@@ -21,13 +21,11 @@ const (
 	debugContainer = "cleave"
 	// programFolder is in memory, and gets the program.
 	programFolder = "/cleave-program"
-	// debugMemory limits the pod. The kernel charges it for the inodes that its walks cache; without a limit they use up the
-	// memory of all pods, and the kubelet evicts others. It has room for Go's soft limit (128Mi), the program in programFolder
-	// (50Mi), and a copy of containerd's database.
-	debugMemory = "384Mi"
-	// The pod lives at most so long, whatever becomes of the plugin. A Job that has ended stays for debugKept, so that the
-	// plugin can read why.
-	debugLife, pruneLife, pageLife, debugKept = 10 * time.Minute, time.Hour, 8 * time.Hour, 15 * time.Second
+	// debugName is the value of the pod's nameLabel.
+	debugName = "cleave-debug"
+	// The pod lives at most so long, whatever becomes of the plugin, and debugLife beyond the limit of its answer. A Job that has
+	// ended stays for debugKept, so that the plugin can read why.
+	debugLife, pruneLife, pageLife, debugKept = pullWithin + sendWithin, 3 * time.Hour, 8 * time.Hour, 15 * time.Second
 )
 
 // debugSpec says which pod to run.
@@ -49,6 +47,12 @@ type debugSpec struct {
 	forPage bool
 	// prune is nil unless the pod is for that command.
 	prune *PruneOptions
+	// command is nil unless the pod is to run one of [gateway.ReadingCommands].
+	command []string
+	// overcommit requests no memory.
+	overcommit bool
+	// limit is how long it may work on an answer.
+	limit time.Duration
 	port  int
 }
 
@@ -58,6 +62,13 @@ func (s debugSpec) writes() bool { return s.prune != nil && s.prune.Confirm != n
 // args are those of cleave in the pod.
 func (s debugSpec) args() []string {
 	port := fmt.Sprint("--port=", s.port)
+	if s.command != nil {
+		args := []string{gateway.DebugCommand, port, "--"}
+		for _, arg := range s.command {
+			args = append(args, strings.ReplaceAll(arg, "$", "$$")) // the kubelet expands $ in arguments
+		}
+		return args
+	}
 	if s.prune == nil {
 		return []string{gateway.DebugCommand, port, fmt.Sprint("--keep-current=", s.forPage)}
 	}
@@ -94,16 +105,16 @@ func (s debugSpec) notice(job *batchv1.Job) string {
 
 // job runs the pod, so that the cluster removes it even if the plugin can't.
 func (s debugSpec) job() *batchv1.Job {
-	life := debugLife
+	life := debugLife + s.limit
 	if s.forPage {
 		life = pageLife
 	} else if s.writes() {
 		life = pruneLife
 	}
-	labels := map[string]string{"app.kubernetes.io/name": "cleave-debug"}
+	labels := map[string]string{nameLabel: debugName}
 	return &batchv1.Job{
 		TypeMeta:   metav1.TypeMeta{APIVersion: "batch/v1", Kind: "Job"},
-		ObjectMeta: metav1.ObjectMeta{Namespace: s.namespace, Name: "cleave-debug-" + strings.ToLower(rand.Text()[:6]), Labels: labels},
+		ObjectMeta: metav1.ObjectMeta{Namespace: s.namespace, Name: debugName + "-" + strings.ToLower(rand.Text()[:6]), Labels: labels},
 		Spec: batchv1.JobSpec{
 			BackoffLimit: new(int32(0)), ActiveDeadlineSeconds: new(int64(life.Seconds())), TTLSecondsAfterFinished: new(int32(debugKept.Seconds())),
 			Template: corev1.PodTemplateSpec{ObjectMeta: metav1.ObjectMeta{Labels: labels}, Spec: s.pod()},
@@ -113,12 +124,17 @@ func (s debugSpec) job() *batchv1.Job {
 
 func (s debugSpec) pod() corev1.PodSpec {
 	none := resource.MustParse("0") // a missing request would default to the limit, or to a LimitRange's value
+	limit := *resource.NewQuantity(gateway.DebugMemory, resource.BinarySI)
+	request := limit
+	if s.overcommit {
+		request = none
+	}
 	c := corev1.Container{
 		Name: debugContainer, Image: s.image.name, ImagePullPolicy: corev1.PullNever, Stdin: true, StdinOnce: true, WorkingDir: "/",
 		Command: []string{"/cleave"}, Args: s.args(),
 		Resources: corev1.ResourceRequirements{
-			Requests: corev1.ResourceList{corev1.ResourceCPU: none, corev1.ResourceMemory: none, corev1.ResourceEphemeralStorage: none},
-			Limits:   corev1.ResourceList{corev1.ResourceMemory: resource.MustParse(debugMemory)},
+			Requests: corev1.ResourceList{corev1.ResourceCPU: none, corev1.ResourceMemory: request, corev1.ResourceEphemeralStorage: none},
+			Limits:   corev1.ResourceList{corev1.ResourceMemory: limit},
 		},
 		TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
 		SecurityContext: &corev1.SecurityContext{
@@ -170,7 +186,7 @@ func (s debugSpec) pod() corev1.PodSpec {
 		for name := range strings.FieldsSeq("LD_PRELOAD LD_AUDIT GLIBC_TUNABLES GCONV_PATH LOCPATH") {
 			c.Env = append(c.Env, corev1.EnvVar{Name: name})
 		}
-		receive := fmt.Sprintf(`timeout %.0f head -c %d >"$0" && chmod 500 "$0" && exec env -i PATH=/usr/bin:/bin "$0" "$@"`, startWithin.Seconds(), len(s.program))
+		receive := fmt.Sprintf(`timeout %.0f head -c %d >"$0" && chmod 500 "$0" && exec env -i PATH=/usr/bin:/bin "$0" "$@"`, sendWithin.Seconds(), len(s.program))
 		const bin, usrBin = gateway.DebugHost + "/bin", gateway.DebugHost + "/usr/bin"
 		c.Command = []string{usrBin + "/env", "-i", "PATH=" + bin + ":" + usrBin, "LD_LIBRARY_PATH=" + libraries, "sh", "-c", receive, programFolder + "/cleave"}
 	}

@@ -3,10 +3,10 @@ package kubectl
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -33,6 +33,9 @@ type Node struct {
 	Name    string         `json:"name"`
 	Disks   []gateway.Disk `json:"disks,omitempty"`
 	Problem string         `json:"problem,omitempty"`
+	// ByKubelet says that the disks are as the kubelet reports them. NoChart is why the chart, which is installed, has not answered.
+	ByKubelet bool   `json:"byKubelet,omitempty"`
+	NoChart   string `json:"noChart,omitempty"`
 	// DiskPressure is the node's condition. PressureUnknown says that neither the user nor the node's cleave could read it.
 	DiskPressure    bool `json:"diskPressure,omitempty"`
 	PressureUnknown bool `json:"pressureUnknown,omitempty"`
@@ -54,104 +57,102 @@ func (n Node) urgency() []float64 {
 // Nodes are in the order of urgency.
 type Nodes []Node
 
-// Disks asks all nodes: the chart's pods, or else the kubelets. With the chart it fails if no node answers, and all for
-// the same reason.
+// Disks asks all nodes that the user may see: the chart's pods, and where these don't answer the kubelets. If the chart is
+// installed and no node answers, it returns an error beside the nodes.
 func (c *Cluster) Disks(ctx context.Context) (Nodes, error) {
-	pods, err := c.gateways(ctx, "")
-	if errors.Is(err, errMayNot) || err == nil && len(pods) == 0 {
-		return c.disksByKubelets(ctx, err)
+	pods, noChart := c.chartPods(ctx, "")
+	if noChart != nil && !errors.Is(noChart, errMayNot) {
+		return nil, noChart
 	}
-	if err != nil {
-		return nil, err
-	}
-	// A node's cleave reads its condition, unless it is older or fails. The role cleave-viewer may not.
-	conditions := sync.OnceValue(func() map[string]bool {
-		var list corev1.NodeList
-		_ = get(ctx, c.api.Get().AbsPath("/api/v1/nodes"), &list) //nolint:errcheck // then they are shown as unknown
-		all := map[string]bool{}
-		for i := range list.Items {
-			all[list.Items[i].Name] = underPressure(&list.Items[i])
-		}
-		return all
+	// An object is nil if the user may not list nodes, as with the role cleave-viewer.
+	objects := map[string]*corev1.Node{}
+	err := forEach(ctx, c, listing{api: coreAPI, resource: "nodes", labels: c.NodeSelector}, func(n *corev1.Node) {
+		n.ManagedFields, n.Status.Images, objects[n.Name] = nil, nil, n
 	})
-	nodes := make(Nodes, len(pods))
-	for i, p := range pods {
-		nodes[i].Name = p.Spec.NodeName
-	}
-	err = nodes.ask(ctx, func(ctx context.Context, i int) (disks []gateway.Disk, _ error) {
-		body, err := c.forwardTo(pods[i]).get(ctx, gateway.DisksPath, nil)
-		if err == nil {
-			err = json.Unmarshal(body, &disks)
-		}
-		if len(disks) > 0 && disks[0].DiskPressure != nil {
-			nodes[i].DiskPressure = *disks[0].DiskPressure
-		} else {
-			has, known := conditions()[nodes[i].Name]
-			nodes[i].DiskPressure, nodes[i].PressureUnknown = has, !known
-		}
-		return disks, err
-	})
-	if first := nodes[0].Problem; err == nil && first != "" && !slices.ContainsFunc(nodes, func(n Node) bool { return n.Problem != first }) {
-		return nil, errors.New("no node answers: " + first)
-	}
-	return nodes, err
-}
-
-// disksByKubelets lists the nodes without the chart. noChart is why that can't be used; nil if it is not installed.
-func (c *Cluster) disksByKubelets(ctx context.Context, noChart error) (Nodes, error) {
-	var list corev1.NodeList
-	switch err := get(ctx, c.api.Get().AbsPath("/api/v1/nodes"), &list); {
-	case forbidden(err):
+	switch {
+	case errors.Is(err, errMayNot) && len(pods) == 0:
 		return nil, errors.Join(noChart, errors.New("without cleave's chart, you need a cluster role that may list nodes and get nodes/proxy"))
-	case err != nil:
-		return nil, fmt.Errorf("list the nodes: %w", err)
-	}
-	nodes := make(Nodes, len(list.Items))
-	for i := range list.Items {
-		nodes[i] = Node{Name: list.Items[i].Name, DiskPressure: underPressure(&list.Items[i])}
-	}
-	fmt.Fprintln(c.Debug.Notice, "These are the kubelets' figures, which miss some disks and owners. `kubectl cleave NODE` measures one node.")
-	failing := c.failingNodes(ctx)
-	return nodes, nodes.ask(ctx, func(ctx context.Context, i int) ([]gateway.Disk, error) {
-		disks, err := c.askKubelet(ctx, &list.Items[i])
-		if len(disks) > 0 {
-			disks[0].Failing = failing[list.Items[i].Name]
+	case errors.Is(err, errMayNot) && c.NodeSelector != "":
+		return nil, fmt.Errorf("%w list nodes, and so not select them by their labels: leave --selector out", errMayNot)
+	case errors.Is(err, errMayNot):
+		for name := range pods {
+			objects[name] = nil
 		}
-		return disks, err
-	})
-}
-
-// ask gets the disks of all nodes, and sorts the nodes.
-func (nodes Nodes) ask(ctx context.Context, disks func(context.Context, int) ([]gateway.Disk, error)) error {
+	case err != nil:
+		return nil, err
+	case len(pods) == 0 && len(objects) > 0:
+		fmt.Fprintln(c.Debug.Notice, "These are the kubelets' figures, which miss some disks and owners. `kubectl cleave NODE` measures one node.")
+	}
+	failing := sync.OnceValue(func() map[string]bool { return c.failingNodes(ctx) })
+	nodes := make(Nodes, len(objects))
 	var group errgroup.Group
 	group.SetLimit(nodesAtOnce)
-	for i := range nodes {
-		group.Go(func() (err error) {
-			asking, cancel := context.WithTimeout(ctx, nodeLimit)
-			defer cancel()
-			switch nodes[i].Disks, err = disks(asking, i); {
-			case err != nil:
-				nodes[i].Problem = err.Error()
-			case len(nodes[i].Disks) == 0:
-				nodes[i].Problem = "its disks are not measured yet"
+	for i, name := range slices.Sorted(maps.Keys(objects)) {
+		group.Go(func() error {
+			if nodes[i] = c.disksOf(ctx, name, objects[name], pods); nodes[i].ByKubelet {
+				nodes[i].Disks[0].Failing = failing()[name]
 			}
 			return ctx.Err()
 		})
 	}
-	err := group.Wait()
-	slices.SortFunc(nodes, func(a, b Node) int {
-		return cmp.Or(slices.Compare(a.urgency(), b.urgency()), cmp.Compare(a.Name, b.Name))
-	})
-	return err
+	if err := group.Wait(); err != nil {
+		return nil, err
+	}
+	slices.SortStableFunc(nodes, func(a, b Node) int { return slices.Compare(a.urgency(), b.urgency()) })
+	if len(pods) > 0 && len(nodes) > 0 && !slices.ContainsFunc(nodes, func(n Node) bool { return n.Problem != nodes[0].Problem || len(n.Disks) > 0 }) {
+		return nodes, errors.New("no node answers: " + nodes[0].Problem)
+	}
+	return nodes, nil
 }
 
-// WriteText writes a line for each disk, and below them one for each node that did not answer.
+// disksOf asks one node. object is nil if the user may not see it.
+func (c *Cluster) disksOf(ctx context.Context, name string, object *corev1.Node, chart map[string]*corev1.Pod) Node {
+	n := Node{Name: name, PressureUnknown: object == nil, DiskPressure: object != nil && underPressure(object)}
+	switch pod := chart[name]; {
+	case pod != nil:
+		err := c.askGateway(ctx, *pod, gateway.DisksPath, &n.Disks)
+		if err == nil && len(n.Disks) > 0 {
+			if known := n.Disks[0].DiskPressure; known != nil { // an older cleave does not read it
+				n.DiskPressure, n.PressureUnknown = *known, false
+			}
+			return n
+		}
+		n.Disks, n.NoChart = nil, cmp.Or(err, errors.New("its disks are not measured yet")).Error()
+	case len(chart) > 0 && virtual(object):
+		n.NoChart = "it is virtual, so the chart has no pod there"
+	case len(chart) > 0:
+		n.NoChart = "the chart has no pod there"
+	}
+	ctx, cancel := context.WithTimeout(ctx, nodeLimit)
+	defer cancel()
+	switch s, err := c.summary(ctx, name); {
+	case err == nil:
+		n.Disks, n.ByKubelet = s.disks(n.DiskPressure), true
+	case object != nil && virtual(object):
+		n.Problem = "it is virtual, and reports no disks"
+	case n.NoChart == "":
+		n.Problem = err.Error()
+	case errors.Is(err, errNoProxy):
+		n.Problem = n.NoChart
+	default:
+		n.Problem = n.NoChart + "; " + err.Error()
+	}
+	return n
+}
+
+// WriteText writes a line for each disk, or for a node whose disks are unknown, and below them what is missing.
 func (nodes Nodes) WriteText(w io.Writer) error {
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(table, "NODE\tDISK\tSTATE\tFREE\tOF\tTHRESHOLD\tMOST USED BY\tHOLDS")
 	for _, n := range nodes {
-		if n.Problem == errNoProxy.Error() || n.DiskPressure && len(n.Disks) == 0 {
-			fmt.Fprintf(table, "%s\t-\t%s\t-\t-\t-\t-\t-\n", n.Name, map[bool]string{true: "DiskPressure", false: "no DiskPressure"}[n.DiskPressure])
+		if len(n.Disks) == 0 {
+			state := "unknown"
+			if n.DiskPressure {
+				state = "DiskPressure"
+			} else if !n.PressureUnknown && n.Problem == errNoProxy.Error() {
+				state = "no DiskPressure"
+			}
+			fmt.Fprintf(table, "%s\t-\t%s\t-\t-\t-\t-\t-\n", n.Name, state)
 		}
 		for i, d := range n.Disks {
 			state := stateOf(d)
@@ -176,15 +177,29 @@ func (nodes Nodes) WriteText(w io.Writer) error {
 		}
 	}
 	err := table.Flush()
+	nodes.writeNotes(w)
+	return err
+}
+
+// writeNotes writes each problem once, with the nodes that have it.
+func (nodes Nodes) writeNotes(w io.Writer) {
+	var notes []string
+	of := map[string][]string{}
 	for _, n := range nodes {
-		if n.Problem != "" && n.Problem != errNoProxy.Error() {
-			fmt.Fprintf(w, "! %s: %s\n", n.Name, n.Problem)
+		note := n.Problem
+		if n.ByKubelet && n.NoChart != "" {
+			note = strings.TrimSuffix(n.NoChart, ".") + "; the figures are the kubelet's"
+		}
+		if of[note] = append(of[note], n.Name); note != "" && len(of[note]) == 1 {
+			notes = append(notes, note)
 		}
 	}
-	if slices.ContainsFunc(nodes, func(n Node) bool { return n.Problem == errNoProxy.Error() }) {
-		fmt.Fprintf(w, "! %s\n", errNoProxy)
+	for _, note := range notes {
+		if note != errNoProxy.Error() {
+			note = strings.Join(of[note], ", ") + ": " + note
+		}
+		fmt.Fprintf(w, "! %s\n", note)
 	}
-	return err
 }
 
 const calmState = "ok"

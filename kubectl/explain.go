@@ -136,16 +136,14 @@ func (c *Cluster) addObjects(ctx context.Context, f *episode.Facts, node string)
 }
 
 func (c *Cluster) askNode(ctx context.Context, node, pod string) (f episode.Facts, _ error) {
-	way, end, err := c.reach(ctx, node, false)
+	way, end, err := c.reachChart(ctx, node)
 	if err != nil {
 		return f, err
 	}
 	defer end()
-	ctx, cancel := context.WithTimeout(ctx, callLimit)
-	defer cancel()
-	body, err := way.get(ctx, gateway.EvictionsPath, url.Values{"pod": {pod}})
+	got, err := c.follow(ctx, way.ask, gateway.EvictionsPath, url.Values{"pod": {pod}}, DefaultLimit, nil)
 	if err == nil {
-		err = json.Unmarshal(body, &f)
+		err = json.Unmarshal(got.body, &f)
 	}
 	if err != nil {
 		return episode.Facts{}, fmt.Errorf("ask node %s, whose cleave may be older than this plugin: %w", node, err)

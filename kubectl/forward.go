@@ -15,6 +15,8 @@ import (
 	"k8s.io/client-go/tools/portforward"
 	"k8s.io/client-go/transport/spdy"
 	"k8s.io/streaming/pkg/httpstream"
+
+	"github.com/cleave-cri/cleave/internal/gateway"
 )
 
 // maxAnswerBytes bounds what is read from a node.
@@ -125,21 +127,46 @@ func (f forward) dial() (httpstream.Connection, error) {
 	return conn, nil
 }
 
-// get returns the body of the answer to a request.
-func (f forward) get(ctx context.Context, path string, query url.Values) ([]byte, error) {
+// reply is the answer to a request.
+type reply struct {
+	// status is 0 if there was none.
+	status int
+	body   []byte
+	// counted is [gateway.CountedHeader]; empty from an older cleave.
+	counted string
+}
+
+// fetch sends a request through a transport.
+func fetch(ctx context.Context, through http.RoundTripper, path string, query url.Values) (reply, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://localhost"+path+"?"+query.Encode(), nil)
 	if err != nil {
-		return nil, err
+		return reply{}, err
 	}
-	answer, err := f.RoundTrip(r)
+	answer, err := through.RoundTrip(r)
 	if err != nil {
-		return nil, err
+		return reply{}, err
 	}
-	body, err := io.ReadAll(answer.Body)
-	if err == nil && answer.StatusCode == http.StatusNotFound && f.token == "" {
+	defer answer.Body.Close() //nolint:errcheck // only read
+	got := reply{status: answer.StatusCode, counted: answer.Header.Get(gateway.CountedHeader)}
+	if got.body, err = io.ReadAll(answer.Body); err == nil && got.status != http.StatusOK && got.status != http.StatusAccepted {
+		err = errors.New(strings.TrimSpace(string(got.body)))
+	}
+	return got, err
+}
+
+// ask is an [asker].
+func (f forward) ask(ctx context.Context, path string, query url.Values) (reply, error) {
+	got, err := fetch(ctx, f, path, query)
+	if got.status == http.StatusNotFound && f.token == "" {
 		err = errors.New("its cleave is too old for this command: upgrade the chart")
-	} else if err == nil && answer.StatusCode != http.StatusOK {
-		err = errors.New(strings.TrimSpace(string(body)))
+	} else if err != nil && got.status != 0 {
+		err = errors.New(f.cluster.advice(f.pod).Text(err.Error()))
 	}
-	return body, err
+	return got, err
+}
+
+// get returns the body of the answer to a request.
+func (f forward) get(ctx context.Context, path string, query url.Values) ([]byte, error) {
+	got, err := f.ask(ctx, path, query)
+	return got.body, err
 }

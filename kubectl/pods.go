@@ -3,7 +3,6 @@ package kubectl
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -40,28 +39,24 @@ type nodePods struct {
 // Pods returns the usage of the pods that match a label selector, in one namespace or without one in all. It asks the chart's
 // pod on each of their nodes, or else the kubelet. It fails if no node answers.
 func (c *Cluster) Pods(ctx context.Context, namespace, selector string) (PodUsages, error) {
-	gateways, noChart := c.gateways(ctx, "")
+	gateways, noChart := c.chartPods(ctx, "")
 	if noChart != nil && !errors.Is(noChart, errMayNot) {
 		return nil, noChart
 	}
 	specs, err := c.podSpecs(ctx, namespace, selector)
 	if errors.Is(err, errMayNot) && len(gateways) > 0 && selector == "" { // the role cleave-viewer is enough
 		specs = map[string][]podSpec{}
-		for _, g := range gateways {
-			specs[g.Spec.NodeName] = nil
+		for node := range gateways {
+			specs[node] = nil
 		}
 	} else if err != nil {
 		return nil, err
-	}
-	gatewayOn := map[string]*corev1.Pod{}
-	for i := range gateways {
-		gatewayOn[gateways[i].Spec.NodeName] = &gateways[i]
 	}
 	var nodes []*nodePods
 	var group errgroup.Group
 	group.SetLimit(nodesAtOnce)
 	for _, name := range slices.Sorted(maps.Keys(specs)) {
-		n := &nodePods{name: name, gateway: gatewayOn[name], wanted: specs[name]}
+		n := &nodePods{name: name, gateway: gateways[name], wanted: specs[name]}
 		nodes = append(nodes, n)
 		group.Go(func() error { c.askPods(ctx, n); return ctx.Err() })
 	}
@@ -125,17 +120,6 @@ func (c *Cluster) askPods(ctx context.Context, n *nodePods) {
 	var err error
 	n.pods, err = c.podsByKubelet(ctx, n.name, n.wanted)
 	n.byKubelet, n.err = err == nil, cmp.Or(n.err, err)
-}
-
-// askGateway decodes the answer of one of the chart's pods.
-func (c *Cluster) askGateway(ctx context.Context, pod corev1.Pod, path string, into any) error {
-	ctx, cancel := context.WithTimeout(ctx, nodeLimit)
-	defer cancel()
-	body, err := c.forwardTo(pod).get(ctx, path, nil)
-	if err != nil {
-		return err
-	}
-	return json.Unmarshal(body, into)
 }
 
 // podSummary asks a kubelet in place of the chart's pod.

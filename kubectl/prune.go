@@ -9,7 +9,6 @@ import (
 	"io"
 	"net/url"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/cleave-cri/cleave/internal/gateway"
@@ -33,21 +32,40 @@ func (c *Cluster) Prune(ctx context.Context, w io.Writer, node string, o PruneOp
 	if err != nil {
 		return err
 	}
-	f, end, err := c.startDebugPod(ctx, node, debugSpec{prune: &o, chart: chart, config: config})
-	if errors.Is(err, errNotStarted) {
-		return fmt.Errorf("%w. On the node itself `cleave prune` works even then", err)
+	return c.runInPod(ctx, w, node, debugSpec{prune: &o, chart: chart, config: config})
+}
+
+// OnNode runs one of [gateway.ReadingCommands] with its arguments in a short-lived pod that only reads.
+func (c *Cluster) OnNode(ctx context.Context, w io.Writer, node string, args []string) error {
+	return c.runInPod(ctx, w, node, debugSpec{command: args})
+}
+
+// runInPod shows the output of a pod that runs one command.
+func (c *Cluster) runInPod(ctx context.Context, w io.Writer, node string, spec debugSpec) error {
+	name, p := "prune", remotePrune{}
+	if spec.prune != nil {
+		p.confirm = spec.prune.Confirm
+	} else {
+		name, p.onlyReads = spec.command[0], true
 	}
+	f, end, err := c.startDebugPod(ctx, node, spec)
 	if err != nil {
-		return err
+		return orOnTheNode(err, "cleave "+name)
 	}
 	defer end()
-	advice := strings.NewReplacer("`cleave status` says", "`"+c.command(node)+"` says")
-	p := remotePrune{get: f.get, input: f.input, confirm: o.Confirm, show: func(text string) error {
-		_, err := advice.WriteString(w, text)
+	advice := c.advice(f.pod)
+	p.get, p.input, p.show = f.get, f.input, func(text string) error {
+		if !c.JSON {
+			text = advice.Text(text)
+		}
+		_, err := io.WriteString(w, text)
 		return err
-	}}
+	}
+	p.silent = func(took time.Duration) {
+		fmt.Fprintf(c.Debug.Notice, "Working for %s. Ctrl-C stops it.\n", took.Round(time.Second))
+	}
 	if err := p.follow(ctx); err != nil {
-		return fmt.Errorf("node %s: %w", node, err)
+		return fmt.Errorf("node %s: %s", node, advice.Text(err.Error()))
 	}
 	return nil
 }
@@ -58,7 +76,14 @@ type remotePrune struct {
 	input   chan<- string
 	show    func(string) error
 	confirm func(context.Context) bool
+	// silent, unless nil, is called now and then while there is no output.
+	silent func(took time.Duration)
+	// onlyReads says that the command is another one than prune.
+	onlyReads bool
 }
+
+// silentFor is the time between those calls.
+const silentFor = 30 * time.Second
 
 // follow shows the output until the prune has ended, and answers its question. When ctx ends it interrupts the prune, and
 // still shows what was deleted.
@@ -69,12 +94,19 @@ func (p remotePrune) follow(ctx context.Context) error {
 		time.AfterFunc(outcomeWithin, giveUp)
 		p.input <- gateway.Interrupt
 	})()
+	began, said := time.Now(), time.Now()
 	for shown, answer := 0, ""; ; {
 		now, err := p.next(following, shown)
 		if err == nil && len(now.Output) > 0 {
 			shown, err = shown+len(now.Output), p.show(string(now.Output))
+			said = time.Now()
+		} else if p.silent != nil && time.Since(said) > silentFor {
+			p.silent(time.Since(began))
+			said = time.Now()
 		}
 		switch {
+		case err != nil && p.onlyReads:
+			return err
 		case err != nil && answer == gateway.AnswerYes:
 			return fmt.Errorf("%w; some or all of the plan may have been deleted: run it again for the rest", err)
 		case err != nil:
@@ -88,6 +120,7 @@ func (p remotePrune) follow(ctx context.Context) error {
 				answer = gateway.AnswerYes
 			}
 			p.input <- answer
+			said = time.Now()
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -27,7 +28,8 @@ func (c *Cluster) Rollout(ctx context.Context, w io.Writer, resume bool) error {
 	if err != nil {
 		return err
 	}
-	if len(all) == 0 {
+	pods, unlisted := c.chartPods(ctx, "")
+	if len(all) == 0 && len(pods) == 0 {
 		return fmt.Errorf("namespace %s has no lease of cleave: name the chart's namespace with --cleave-namespace", c.namespace)
 	}
 	for _, l := range all {
@@ -45,42 +47,41 @@ func (c *Cluster) Rollout(ctx context.Context, w io.Writer, resume bool) error {
 			}
 		}
 	}
-	c.writeAttention(ctx, w, all)
+	if unlisted == nil {
+		unlisted = c.writeAttention(ctx, w, all, pods)
+	}
+	if unlisted != nil {
+		fmt.Fprintf(w, "The states of the other nodes are unknown: %v\n", unlisted)
+	}
 	switch stopped := slices.ContainsFunc(all, func(l lease.Lease) bool { return l.Failed != "" }); {
 	case stopped && resume:
 		fmt.Fprintln(w, "The roll-out goes on within five minutes. A node that has failed tries again only for other values, or another rollout.attempt.")
 	case stopped:
-		fmt.Fprintln(w, "The roll-out is stopped. When the cause is mended: kubectl cleave rollout --resume")
+		fmt.Fprintln(w, "The roll-out is stopped. When the cause is mended: "+c.command("rollout --resume"))
 	default:
 		fmt.Fprintln(w, "The roll-out is not stopped.")
 	}
 	return nil
 }
 
-// writeAttention names the nodes that are blocked, undone or unfit, by the last event of each pod that the chart has now.
-func (c *Cluster) writeAttention(ctx context.Context, w io.Writer, leases []lease.Lease) {
+// writeAttention names the nodes whose pod can't run, and those that are blocked, undone or unfit by its last event.
+func (c *Cluster) writeAttention(ctx context.Context, w io.Writer, leases []lease.Lease, pods map[string]*corev1.Pod) error {
 	var events corev1.EventList
-	pods, err := c.gateways(ctx, "")
-	if err == nil {
-		err = get(ctx, c.api.Get().AbsPath("/api/v1/namespaces", c.namespace, "events").Param("fieldSelector", "source="+gateway.EventSource), &events)
-	}
-	if err != nil {
-		fmt.Fprintf(w, "The states of the other nodes are unknown: %v\n", err)
-		return
-	}
+	err := get(ctx, c.api.Get().AbsPath("/api/v1/namespaces", c.namespace, "events").Param("fieldSelector", "source="+gateway.EventSource), &events)
 	slices.SortStableFunc(events.Items, func(a, b corev1.Event) int { return a.LastTimestamp.Compare(b.LastTimestamp.Time) })
 	last := map[types.UID]corev1.Event{}
 	for _, e := range events.Items {
 		last[e.InvolvedObject.UID] = e
 	}
-	slices.SortFunc(pods, func(a, b corev1.Pod) int { return strings.Compare(a.Spec.NodeName, b.Spec.NodeName) })
-	for _, p := range pods {
-		if slices.ContainsFunc(leases, func(l lease.Lease) bool { return l.Node == p.Spec.NodeName }) {
-			continue // it was named already
-		}
-		e := last[p.UID]
-		if s := gateway.State(e.Reason); s == gateway.Blocked || s == gateway.Undone || s == gateway.Unfit {
-			fmt.Fprintf(w, "%s is %s:\n  %s\n", p.Spec.NodeName, strings.ToLower(e.Reason), strings.ReplaceAll(e.Message, "\n", "\n  "))
+	for _, node := range slices.Sorted(maps.Keys(pods)) {
+		e, fault := last[pods[node].UID], faultOf(*pods[node])
+		switch s := gateway.State(e.Reason); {
+		case slices.ContainsFunc(leases, func(l lease.Lease) bool { return l.Node == node }): // it was named already
+		case fault != nil:
+			fmt.Fprintf(w, "%s: %s\n", node, fault)
+		case s == gateway.Blocked || s == gateway.Undone || s == gateway.Unfit:
+			fmt.Fprintf(w, "%s is %s:\n  %s\n", node, strings.ToLower(e.Reason), strings.ReplaceAll(e.Message, "\n", "\n  "))
 		}
 	}
+	return err
 }

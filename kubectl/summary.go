@@ -12,7 +12,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/cleave-cri/cleave/engine"
-	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/page"
 )
 
@@ -46,15 +45,6 @@ type podStats struct {
 }
 
 type fsStats struct{ AvailableBytes, CapacityBytes, UsedBytes, Inodes, InodesFree uint64 }
-
-// askKubelet returns a node's disks as its kubelet sees them, the most urgent first. That needs no pod.
-func (c *Cluster) askKubelet(ctx context.Context, node *corev1.Node) ([]gateway.Disk, error) {
-	s, err := c.summary(ctx, node.Name)
-	if err != nil {
-		return nil, err
-	}
-	return s.disks(underPressure(node)), nil
-}
 
 func (c *Cluster) summary(ctx context.Context, node string) (s summary, _ error) {
 	ask := func(path string, into any) error {

@@ -3,116 +3,66 @@ package main
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
-	"k8s.io/client-go/rest"
-	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/shell"
 	"github.com/cleave-cri/cleave/kubectl"
 )
 
-// session is the cluster and the namespace that the flags and the kubeconfig name.
-type session struct {
-	*kubectl.Cluster
-	namespace string
-}
-
-func root() *cobra.Command {
-	var s session
-	var chart, output string
-	var debug kubectl.DebugOptions
-	rules, overrides := clientcmd.NewDefaultClientConfigLoadingRules(), &clientcmd.ConfigOverrides{}
+func (s *session) root() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "kubectl-cleave [NODE]",
 		Short: "Show the disks of all nodes, or the status of one",
 		Long: `Show the disks of all nodes, the closest to eviction first. With NODE, show
 "cleave status" of that node: which disk is short, who fills it, and what
-happens next.
+happens next. On a large node it first shows what is known so far.
 
 Where cleave's Helm chart is installed, it asks the chart's pods, for which the
-role cleave-viewer has the rights. Without the chart, the list has the kubelets'
+role cleave-viewer has the rights. Where none answers, the list has the kubelets'
 figures, and a question about one node or pod starts a short-lived pod there.
-That pod has root's rights on the node, pulls no image, and also starts under
-DiskPressure. It only reads, except for "prune".`,
+That pod has root's rights on the node, pulls no image, displaces no other pod,
+and also starts under DiskPressure. It only reads, except for "prune".
+
+All commands also take the connection flags that "kubectl options" lists.`,
 		Args: cobra.MaximumNArgs(1), Version: version, SilenceUsage: true, SilenceErrors: true,
 		Annotations:       map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl cleave"},
 		CompletionOptions: cobra.CompletionOptions{DisableDefaultCmd: true},
+		ValidArgsFunction: s.complete("nodes"), PersistentPreRunE: s.connect,
 	}
-	flags := cmd.PersistentFlags()
-	flags.StringVar(&rules.ExplicitPath, "kubeconfig", "", "the kubeconfig `file`")
-	flags.StringVar(&overrides.CurrentContext, "context", "", "the kubeconfig's `context`")
-	flags.StringVar(&overrides.AuthInfo.Impersonate, "as", "", "the `user` to impersonate")
-	flags.StringVarP(&overrides.Context.Namespace, "namespace", "n", "", "the `namespace` of POD, or of what to list")
-	flags.StringVar(&chart, "cleave-namespace", "cleave", "the `namespace` of the Helm chart")
-	flags.StringVar(&debug.Namespace, "debug-namespace", "", "the `namespace` of the short-lived pod; default: kube-system, or for prune the chart's")
-	flags.StringVar(&debug.Image, "image", "", "cleave's `image` for the short-lived pod, or with --program any image; default: one that the node has")
-	flags.StringVar(&debug.Program, "program", "", "the `file` of cleave that is sent to the short-lived pod; default: the one beside this plugin or in PATH")
-	flags.BoolVar(&debug.Always, "debug-pod", false, "start the short-lived pod even if the chart has a pod on the node")
+	s.addFlags(cmd.PersistentFlags())
 	all := cmd.Flags().BoolP("all", "a", false, "with NODE: also show the layout, each disk by kind of data, and the largest pods")
-	cmd.Flags().StringVarP(&output, "output", "o", "text", "text or json")
-	cmd.ValidArgsFunction = s.complete("nodes")
-	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
-		cmd.SetOut(page.NewWriter(cmd.OutOrStdout())) // a node's answer must not control the terminal
-		if cmd.Name() == "help" || cmd.Name() == cobra.ShellCompRequestCmd {
-			return nil
-		}
-		if output != "text" && output != "json" {
-			return fmt.Errorf("--output %q: choose text or json", output)
-		}
-		loader := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, overrides)
-		config, err := loader.ClientConfig()
-		if clientcmd.IsEmptyConfig(err) {
-			return errors.New("no cluster is configured: set KUBECONFIG, or give --kubeconfig")
-		}
-		if err == nil {
-			s.namespace, _, err = loader.Namespace()
-		}
-		if err != nil {
-			return fmt.Errorf("read the kubeconfig: %w", err)
-		}
-		config.QPS, config.WarningHandler = -1, rest.NoWarnings{} // it limits its own calls, and says what its pod may do
-		s.Cluster, err = kubectl.Connect(config, chart)
-		debug.Notice = page.NewWriter(cmd.ErrOrStderr())
-		s.Debug, s.JSON = debug, output == "json"
-		s.KubectlFlags = given(cmd, "kubeconfig", "context", "as")
-		s.PluginFlags = given(cmd, "cleave-namespace", "debug-namespace", "image", "program")
-		return err
-	}
+	limit := cmd.Flags().Duration("limit", kubectl.DefaultLimit, "with NODE: print what is known after this time")
+	selector := cmd.Flags().StringP("selector", "l", "", "list only the nodes that match a label `selector`")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if len(args) > 0 {
+		switch s.Limit, s.NodeSelector = *limit, *selector; {
+		case *limit <= 0:
+			return fmt.Errorf("--limit %s: give a time above 0, such as 5m", *limit)
+		case len(args) > 0 && *selector != "":
+			return errors.New("give either NODE or --selector")
+		case len(args) > 0:
 			return s.Status(cmd.Context(), cmd.OutOrStdout(), nodeName(args[0]), *all)
 		}
-		nodes, err := s.Disks(cmd.Context())
-		switch {
-		case err != nil:
+		switch nodes, err := s.Disks(cmd.Context()); {
+		case nodes == nil:
 			return err
-		case output == "json":
-			return page.JSON(cmd.OutOrStdout(), nodes)
+		case s.JSON:
+			return errors.Join(err, page.JSON(cmd.OutOrStdout(), nodes))
+		case len(nodes) == 0:
+			fmt.Fprintln(s.Debug.Notice, "No nodes found.")
+			return nil
+		default:
+			return errors.Join(err, nodes.WriteText(cmd.OutOrStdout()))
 		}
-		return nodes.WriteText(cmd.OutOrStdout())
 	}
-	pods, du, explain, view := s.pods(), s.du(), s.explain(), s.view()
-	pods.Flags().AddFlag(cmd.Flags().Lookup("output"))
-	du.Flags().AddFlag(cmd.Flags().Lookup("output"))
-	explain.Flags().AddFlag(cmd.Flags().Lookup("output"))
+	du, explain, view := s.du(), s.explain(), s.view()
 	du.ValidArgsFunction, explain.ValidArgsFunction, view.ValidArgsFunction = s.complete("pods"), s.complete("pods"), s.complete("nodes")
-	requests := s.requests()
-	requests.Flags().AddFlag(cmd.Flags().Lookup("output"))
-	cmd.AddCommand(pods, requests, s.prune(), du, explain, view, s.rollout())
-	return cmd
-}
-
-// given returns the words of those flags that the command line has.
-func given(cmd *cobra.Command, names ...string) (words []string) {
-	for _, name := range names {
-		if f := cmd.Flag(name); f.Changed {
-			words = append(words, "--"+name, f.Value.String())
-		}
-	}
-	return words
+	cmd.AddCommand(s.withOutput(s.pods()), s.withOutput(s.requests()), s.prune(), s.withOutput(du), s.withOutput(explain), view, s.rollout(), s.onNode())
+	return s.withOutput(cmd)
 }
 
 // one accepts one argument, and otherwise asks for it.
@@ -137,9 +87,14 @@ func (s *session) du() *cobra.Command {
 	node := nodeFlag(cmd)
 	top := cmd.Flags().Int("top", 10, "how many folders and files to list for each volume, layer and log folder")
 	inodes := cmd.Flags().Bool("inodes", false, "sort by inodes instead of bytes")
+	limit := cmd.Flags().Duration("limit", 0, "time limit of the search, up to 1h; default: 30s where cleave runs, otherwise 1h")
+	speed := cmd.Flags().Int("entries-per-second", 0, "limit for files checked per second; default: 50000 where cleave runs, otherwise none")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if strings.HasPrefix(args[0], "/") || strings.HasPrefix(args[0], ".") {
-			return fmt.Errorf("du takes a pod here: for a folder, run `cleave du %s` on the node", shell.Quote(args[0]))
+		switch s.Limit, s.EntriesPerSecond = *limit, *speed; {
+		case *limit < 0 || *speed < 0:
+			return errors.New("--limit and --entries-per-second can't be negative")
+		case strings.HasPrefix(args[0], "/") || strings.HasPrefix(args[0], "."):
+			return fmt.Errorf("du takes a pod here: for a folder, run `kubectl cleave on-node NODE -- du %s`", shell.Quote(args[0]))
 		}
 		p, names := kubectl.Pod{Namespace: s.namespace, Node: *node}, strings.SplitN(args[0], "/", 3)
 		if len(names) == 3 {
@@ -190,7 +145,27 @@ func (s *session) rollout() *cobra.Command {
 	cmd := &cobra.Command{Use: "rollout", Short: "Show which nodes are changing, and which have stopped the roll-out", Args: cobra.NoArgs}
 	resume := cmd.Flags().Bool("resume", false, "let the roll-out go on after a failure")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		return s.Rollout(cmd.Context(), cmd.OutOrStdout(), *resume)
+		return s.Rollout(cmd.Context(), repeating{cmd.OutOrStdout(), s.advice}, *resume)
 	}
 	return cmd
+}
+
+func (s *session) onNode() *cobra.Command {
+	commands := strings.Join(gateway.ReadingCommands(), ", ")
+	return &cobra.Command{
+		Use: gateway.OnNodeCommand + " NODE -- COMMAND", Short: "Run a command of cleave that only reads on a node",
+		Long: `Run a command of cleave on a node, in a short-lived pod that only reads.
+COMMAND is one of ` + commands + `, with its arguments.`,
+		Example: "  kubectl cleave on-node worker-1 -- du /var/lib --inodes", ValidArgsFunction: s.complete("nodes"),
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) < 2 || args[0] == "" || !slices.Contains(gateway.ReadingCommands(), args[1]) {
+				return errors.New("name a node, and after -- one of " + commands)
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			s.JSON = slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-o") || strings.HasPrefix(arg, "--output") })
+			return s.OnNode(cmd.Context(), cmd.OutOrStdout(), nodeName(args[0]), args[1:])
+		},
+	}
 }

@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"github.com/go-logr/logr"
+	_ "k8s.io/client-go/plugin/pkg/client/auth" // auth-provider, as in kubectl
 	"k8s.io/klog/v2"
 
 	"github.com/cleave-cri/cleave/internal/page"
@@ -23,7 +24,8 @@ func main() {
 	klog.SetLogger(logr.Discard()) // client-go logs the end of each stream as an error
 	signal.Ignore(syscall.SIGPIPE) // after `| head`, the pod still has to be removed
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
-	cmd := root()
+	var s session
+	cmd := s.root()
 	cmd.SetArgs(arguments())
 	err := cmd.ExecuteContext(ctx)
 	if err != nil && ctx.Err() != nil {
@@ -31,7 +33,7 @@ func main() {
 	}
 	stop()
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "kubectl cleave:", page.Text(page.WithoutRPC(err.Error())))
+		fmt.Fprintln(os.Stderr, "kubectl cleave:", page.Text(s.advice.RepeatIn(page.WithoutRPC(err.Error()))))
 		os.Exit(1)
 	}
 }

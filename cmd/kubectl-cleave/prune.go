@@ -44,11 +44,11 @@ DiskPressure. That pod may write to the node only if the command may delete.`,
 				o.Flags = append(o.Flags, "--"+f.Name+"="+f.Value.String())
 			}
 		})
-		switch {
+		switch s.JSON = passed.Lookup("output").Value.String() != "text"; {
 		case *dryRun:
 		case *yes:
 			o.Confirm = func(context.Context) bool { return true }
-		case passed.Lookup("output").Value.String() == "text" && term.IsTerminal(int(os.Stdin.Fd())) && term.IsTerminal(int(os.Stdout.Fd())):
+		case !s.JSON && term.IsTerminal(int(os.Stdin.Fd())) && term.IsTerminal(int(os.Stdout.Fd())):
 			o.Confirm = confirmed
 		}
 		return s.Prune(cmd.Context(), cmd.OutOrStdout(), nodeName(args[0]), o)

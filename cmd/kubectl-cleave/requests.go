@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/sizing"
@@ -33,7 +34,11 @@ usage, and the limits that evicted pods have exceeded. It starts no pod.`,
 	all := cmd.Flags().BoolP("all-namespaces", "A", false, "list the workloads of all namespaces")
 	cmd.Flags().BoolVar(&o.AddLimits, "add-limits", false, "also give a limit to pods that have none, unless their peak is a lower bound; the kubelet evicts them above it")
 	cmd.Flags().DurationVar(&o.MinObserved, "min-observed", sizing.Typical, "a peak is a lower bound until its workload has been observed for this long")
-	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+	selector := cmd.Flags().StringP("selector", "l", "", "list only the workloads that match a label `selector`, by their own labels and their pods'")
+	cmd.RunE = func(cmd *cobra.Command, _ []string) (err error) {
+		if o.Selector, err = labels.Parse(*selector); err != nil {
+			return fmt.Errorf("--selector %q: %w", *selector, err)
+		}
 		if o.MinObserved <= 0 {
 			return fmt.Errorf("--min-observed %s: give a time above 0, such as 168h", o.MinObserved)
 		}

@@ -61,7 +61,7 @@ func TestFirstAnswer(t *testing.T) {
 	n.asks("full", `(?s)^exit status 0\nStarting the Job kube-system/cleave-debug-\w+ on full, .*It changes nothing\.\nNo disk is short.*full/thumbs 500\.\dMi`)
 	n.refusals()
 	n.asks("full --debug-namespace none", `there is no namespace none: name another`)
-	n.asks("du /srv", `^exit status 1\n[^\n]*takes a pod`)
+	n.asks("du /srv", `^exit status 1\n[^\n]*takes a pod[^\n]*on-node NODE`)
 	n.asks("du full/thumbs --as stranger", `you may not get pods in namespace full:`)
 
 	n.borrowsAnyImage()
@@ -74,7 +74,7 @@ func TestFirstAnswer(t *testing.T) {
 	n.prunes()
 	n.sh("crictl rmi images.test/kept:1; " + fill)
 	const verdict = `SHORT  \S+ \([^\n]*\): 0 free of [^\n]*\nWHO    no owner +[^\n]*: /srv/backup [^\n]*\n       full/thumbs +500\.\dMi in its writable layer: /cache/thumbs 500\.0Mi\n`
-	n.asks("full", `(?s)^exit status 0\n.*because of DiskPressure\.\n`+verdict+`.*LOOK   kubectl cleave du thumbs -n full[^\n]*\n +on the node: cleave du /[^\n]*\n.*FIX    `)
+	n.asks("full", `(?s)^exit status 0\n.*because of DiskPressure\.\n`+verdict+`.*LOOK   kubectl cleave du thumbs -n full[^\n]* kubectl cleave on-node full [^\n]*-- du /[^\n]*\n.*FIX    `)
 	n.asks("", `(?s)^exit status 0\n.*\nNODE [^\n]*\nfull +nodefs +SHORT .*\ncontrol-plane +nodefs +ok `)
 	n.asks("du full/thumbs", `(?s)^exit status 0\n.*500\.0Mi +1 +\S+/cache/thumbs\n`)
 	n.asks("du full/thumbs -o json", `(?s)^exit status 0\n.*\n  "pod": "thumbs",\n`)

@@ -1,0 +1,90 @@
+package kubectl
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	resources "k8s.io/component-helpers/resource"
+
+	"github.com/cleave-cri/cleave/internal/clamp"
+	"github.com/cleave-cri/cleave/internal/page"
+	"github.com/cleave-cri/cleave/internal/wait"
+)
+
+// criticalPriority is the least priority of a critical pod (pkg/apis/scheduling).
+const criticalPriority = 2_000_000_000
+
+func critical(p *corev1.Pod) bool {
+	return p.Spec.Priority != nil && *p.Spec.Priority >= criticalPriority
+}
+
+// overcommitHint is for a node whose memory is all requested.
+const overcommitHint = "With --overcommit-memory the pod requests none, and still has its limit; if the node's memory is really used up, the kubelet may then evict pods"
+
+// hasRoom returns nil if a pod, as the API server would store it, displaces no other. The kubelet makes room for a critical
+// pod by evicting others (pkg/kubelet/preemption), and refuses any other pod by itself.
+func (c *Cluster) hasRoom(ctx context.Context, node *corev1.Node, pod *corev1.Pod) error {
+	for began := time.Now(); ; wait.For(ctx, pollEvery, nil) {
+		others, err := c.podsOn(ctx, "", node.Name)
+		switch {
+		case err != nil && critical(pod):
+			return fmt.Errorf("%w: under DiskPressure it has to be a critical pod, which may displace another, so you need the right to list the pods of all namespaces: %w", errNotStarted, err)
+		case err != nil:
+			return nil //nolint:nilerr // the kubelet decides
+		}
+		// The pod of the last command, or of the last image that was tried, may be about to go.
+		earlier := slices.ContainsFunc(others, func(p corev1.Pod) bool { return p.Labels[nameLabel] == debugName })
+		if err := fits(node, pod, others); err == nil || !earlier || time.Since(began) > removeWithin {
+			return err
+		}
+	}
+}
+
+func fits(node *corev1.Node, pod *corev1.Pod, others []corev1.Pod) error {
+	if most := node.Status.Allocatable.Pods().Value(); int64(len(others)) >= most {
+		return fmt.Errorf("%w: node %s has no room for it: it has %d of %d pods", errNotStarted, node.Name, len(others), most)
+	}
+	wanted := requestsOf(pod)
+	for _, name := range slices.Sorted(maps.Keys(wanted)) {
+		left, want := node.Status.Allocatable[name].DeepCopy(), wanted[name]
+		for i := range others {
+			left.Sub(requestsOf(&others[i])[name])
+		}
+		if !want.IsZero() && left.Cmp(want) < 0 {
+			return noRoom(node.Name, name, fmt.Sprintf("it requests %s of %s, and other pods' requests leave %s", amount(name, want), name, amount(name, left)))
+		}
+	}
+	return nil
+}
+
+// noRoom is the error for a node that lacks a resource.
+func noRoom(node string, lacks corev1.ResourceName, why string) error {
+	if lacks == corev1.ResourceMemory {
+		why = strings.TrimSuffix(why, ".") + ". " + overcommitHint
+	}
+	return fmt.Errorf("%w: node %s has no room for it: %s", errNotStarted, node, why)
+}
+
+// requestsOf is what the kubelet counts for a pod. Of one that is being resized it is the higher figure.
+func requestsOf(p *corev1.Pod) corev1.ResourceList {
+	return resources.PodRequests(p, resources.PodResourcesOptions{UseStatusResources: true, InPlacePodLevelResourcesVerticalScalingEnabled: true})
+}
+
+func amount(of corev1.ResourceName, q resource.Quantity) string {
+	if of == corev1.ResourceMemory || of == corev1.ResourceEphemeralStorage {
+		return page.Bytes(clamp.Uint64(q.Value()))
+	}
+	return q.String()
+}
+
+// virtual says that a node is no machine, as with Fargate and virtual-kubelet.
+func virtual(node *corev1.Node) bool {
+	return node.Labels["eks.amazonaws.com/compute-type"] == "fargate" || node.Labels["type"] == "virtual-kubelet" ||
+		slices.ContainsFunc(node.Spec.Taints, func(t corev1.Taint) bool { return t.Key == "virtual-kubelet.io/provider" })
+}
