@@ -68,7 +68,7 @@ priorityClassName: ""
 # ephemeral-storage is ignored.
 resources:
   requests: {cpu: 5m}
-  limits: {memory: 48Mi}
+  limits: {memory: 64Mi}
 # The memory of the container cleave, without the proxy. Empty: config.memory.limit (128Mi by default) and 64Mi for the kernel's
 # caches, or 1Gi if that limit is 0.
 daemonMemoryLimit: ""

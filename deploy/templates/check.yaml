@@ -73,7 +73,7 @@ spec:
           imagePullPolicy: {{ $v.image.pullPolicy }}
           args: [config, --config=/config/config.yaml]
           terminationMessagePolicy: FallbackToLogsOnError
-          resources: {{- include "cleave.resources" (dict "given" $v.resources "memory" 48 "storage" 1) | nindent 12 }}
+          resources: {{- include "cleave.resources" (dict "given" $v.resources "memory" 64 "storage" 1) | nindent 12 }}
           securityContext:
             runAsUser: 9753
             runAsNonRoot: true

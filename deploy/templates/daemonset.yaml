@@ -124,7 +124,7 @@ spec:
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
             timeoutSeconds: 5
-          resources: {{- include "cleave.resources" (dict "given" .Values.resources "memory" 48 "storage" 4) | nindent 12 }}
+          resources: {{- include "cleave.resources" (dict "given" .Values.resources "memory" 64 "storage" 4) | nindent 12 }}
           securityContext: {{- include "cleave.restricted" . | nindent 12 }}
           volumeMounts:
             - {name: view, mountPath: /run/cleave-view, readOnly: true}

@@ -160,20 +160,20 @@ func memory(t *testing.T, pod corev1.PodSpec) string {
 func TestContainersRequestWhatTheyMayUse(t *testing.T) {
 	t.Parallel()
 	for values, want := range map[string]string{
-		"":                                     fmt.Sprintf("%dMi 48Mi", (config.Default().Memory.LimitBytes+kernelcache.Bytes)>>20),
-		"proxy: true":                          "128Mi 48Mi",
-		"daemonMemoryLimit: null":              "192Mi 48Mi",
-		"daemonMemoryLimit: 1Gi":               "1Gi 48Mi",
-		"resources: null":                      "192Mi 48Mi",
-		"config: {memory: null}":               "192Mi 48Mi",
-		"config: {memory: {limit: 512Mi}}":     "576Mi 48Mi",
-		"config: {memory: {limit: 1.5Gi}}":     "1600Mi 48Mi",
-		"config: {memory: {limit: 200M}}":      "255Mi 48Mi",
-		"config: {memory: {limit: 268435456}}": "320Mi 48Mi",
-		"config: {memory: {limit: 0}}":         "1Gi 48Mi",
-		"{daemonMemoryLimit: 2Gi, config: {memory: {limit: 1Gi}}}":               "2Gi 48Mi",
+		"":                                     fmt.Sprintf("%dMi 64Mi", (config.Default().Memory.LimitBytes+kernelcache.Bytes)>>20),
+		"proxy: true":                          "128Mi 64Mi",
+		"daemonMemoryLimit: null":              "192Mi 64Mi",
+		"daemonMemoryLimit: 1Gi":               "1Gi 64Mi",
+		"resources: null":                      "192Mi 64Mi",
+		"config: {memory: null}":               "192Mi 64Mi",
+		"config: {memory: {limit: 512Mi}}":     "576Mi 64Mi",
+		"config: {memory: {limit: 1.5Gi}}":     "1600Mi 64Mi",
+		"config: {memory: {limit: 200M}}":      "255Mi 64Mi",
+		"config: {memory: {limit: 268435456}}": "320Mi 64Mi",
+		"config: {memory: {limit: 0}}":         "1Gi 64Mi",
+		"{daemonMemoryLimit: 2Gi, config: {memory: {limit: 1Gi}}}":               "2Gi 64Mi",
 		"resources: {requests: {memory: 256Mi}}":                                 "256Mi 256Mi",
-		"resources: {limits: {memory: 64Mi, ephemeral-storage: 1Mi, cpu: 100m}}": "192Mi 64Mi",
+		"resources: {limits: {memory: 96Mi, ephemeral-storage: 1Mi, cpu: 100m}}": "192Mi 96Mi",
 	} {
 		if _, pod := rendered(t, values, fmt.Sprint("--set=proxy=", values == "proxy: true")); memory(t, pod) != want {
 			t.Errorf("%q: the containers have %s, want %s", values, memory(t, pod), want)
