@@ -309,8 +309,8 @@ func suites() []row {
 		}},
 	}, {
 		name: "test-cluster-first-answer", about: "In a cluster by kubeadm with nothing installed: kubectl cleave and its prune, and cleave on a full node without containerd",
-		takes: "5 min", root: true, distro: "nspawn", peers: containerd("etcd"),
-		steps: []step{goTest{name: "cluster-first-answer", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestFirstAnswer$", noRace: true}},
+		takes: "8 min", root: true, distro: "nspawn", peers: containerd("etcd"),
+		steps: []step{goTest{name: "cluster-first-answer", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=1", packages: "./integration/cluster", flags: "-timeout 1h -run ^Test(FirstAnswer|ShortLivedPod)$", noRace: true}},
 	}, {
 		name: "test-cluster-evicted", about: "In a cluster by kubeadm without cleave the kubelets evict pods, and root and their owners ask why; prints the counts",
 		takes: "10 min", root: true, distro: "nspawn", peers: containerd("etcd"),
