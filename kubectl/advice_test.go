@@ -90,3 +90,16 @@ func TestReportFromAfar(t *testing.T) {
 		t.Errorf("%+v", got)
 	}
 }
+
+func TestFlagsInSentences(t *testing.T) {
+	t.Parallel()
+	a := gateway.Advice{KubectlFlags: []string{"--as", "u"}, PluginFlags: []string{"--image", "i"}}
+	for text, want := range map[string]string{
+		"see `kubectl\n  cleave on-node\n  n1\n  -- plan`": "see `kubectl\n  cleave on-node\n  n1 --as u --image i\n  -- plan`",
+		"`kubectl cleave` or `kubectl get pv`":             "`kubectl cleave --as u --image i` or `kubectl --as u get pv`",
+	} {
+		if got := a.RepeatIn(text); got != want || a.RepeatIn(got) != want {
+			t.Errorf("got %q, and then %q; want %q", got, a.RepeatIn(got), want)
+		}
+	}
+}

@@ -148,5 +148,10 @@ func (c *Cluster) askNode(ctx context.Context, node, pod string) (f episode.Fact
 	if err != nil {
 		return episode.Facts{}, fmt.Errorf("ask node %s, whose cleave may be older than this plugin: %w", node, err)
 	}
+	advice := c.advice(way.pod)
+	advice.KubectlFlags, advice.PluginFlags = nil, nil // they are added once the text is wrapped
+	for i := range f.Gaps {
+		f.Gaps[i].Why = advice.Text(f.Gaps[i].Why)
+	}
 	return f, nil
 }

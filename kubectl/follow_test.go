@@ -34,7 +34,11 @@ func served(t *testing.T, peer api.Peer, stateDir string) http.RoundTripper {
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- live.NewNode(peer, stateDir).ServeDebugPod(t.Context(), ports[0], "", func() {}) }()
-	t.Cleanup(func() { <-ended })
+	t.Cleanup(func() {
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	})
 	through := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return (&net.Dialer{}).DialContext(ctx, "tcp", fmt.Sprint("127.0.0.1:", ports[0]))
 	}}

@@ -26,7 +26,9 @@ var (
 	// ofNode matches a command of cleave in a sentence, with the words around it that say that it is no advice for here.
 	ofNode = regexp.MustCompile("(by )?`(cleave(?: [\\w ,./=-]+)?)`( (?:as root )?on (?:the |its )?node)?")
 	// ofKubectl matches a command of kubectl in a sentence.
-	ofKubectl = regexp.MustCompile("`kubectl\\s(?:cleave|get|describe|logs|exec|delete)\\b[^`]*`")
+	ofKubectl = regexp.MustCompile("`kubectl\\s+(?:cleave|get|describe|logs|exec|delete)\\b[^`]*`")
+	// ofPlugin matches the part of a command that the plugin parses. A sentence may be wrapped anywhere.
+	ofPlugin = regexp.MustCompile(`^kubectl\s+cleave(?:\s+` + OnNodeCommand + `\s+\S+|(?s:.*))`)
 	// flagHints are about flags that only the node's program has.
 	flagHints = regexp.MustCompile(`, or name another control socket than \S+ with --control|; --state-dir names another folder|: run it on a Kubernetes node, .* needs no node`)
 )
@@ -113,24 +115,29 @@ func (a Advice) fromHere(command string) (string, bool) {
 	return "kubectl exec " + exec + args, true
 }
 
-// Repeat adds the user's flags to a command of kubectl or of the plugin, unless it has them.
+// Repeat adds the user's flags to a command of kubectl or of the plugin.
 func (a Advice) Repeat(command string) string {
-	flags, at := Words(a.KubectlFlags), len("kubectl")
-	if words := strings.Fields(command); len(words) > 1 && words[1] == "cleave" {
-		flags, at = flags+Words(a.PluginFlags), len(command)
-		if len(words) > 4 && words[2] == OnNodeCommand && words[4] == "--" {
-			at = strings.Index(command, " -- ")
-		}
-	}
-	if strings.Contains(command, flags) {
-		return command
-	}
+	flags, at := a.flagsFor(command)
 	return command[:at] + flags + command[at:]
 }
 
-// RepeatIn does that for the commands that stand in backquotes.
+// RepeatIn does that for the commands that stand in backquotes, unless they have them.
 func (a Advice) RepeatIn(text string) string {
-	return ofKubectl.ReplaceAllStringFunc(text, func(quoted string) string { return "`" + a.Repeat(strings.Trim(quoted, "`")) + "`" })
+	return ofKubectl.ReplaceAllStringFunc(text, func(quoted string) string {
+		command := strings.Trim(quoted, "`")
+		if flags, _ := a.flagsFor(command); strings.Contains(command, flags) {
+			return quoted
+		}
+		return "`" + a.Repeat(command) + "`"
+	})
+}
+
+// flagsFor returns the flags that a command takes, and their place in it.
+func (a Advice) flagsFor(command string) (flags string, at int) {
+	if own := ofPlugin.FindString(command); own != "" {
+		return Words(a.KubectlFlags) + Words(a.PluginFlags), len(own)
+	}
+	return Words(a.KubectlFlags), len("kubectl")
 }
 
 // Words quotes words for a shell, and puts a space before each.
