@@ -50,8 +50,11 @@ func PullStop(hard, highest, margin, found int64) int64 {
 	return found / 2
 }
 
-// AmpleBytes above the PullLine are taken to be enough for a pull, without asking for its size.
+// AmpleBytes above the PullLine are taken to be enough for a pull, without asking for its size, on a small disk.
 const AmpleBytes = 32 << 30
+
+// AmpleOn is that for a disk of some size. Large disks get large images: one of 30 GB can take 100 with its downloads.
+func AmpleOn(capacityBytes int64) int64 { return min(max(capacityBytes/4, AmpleBytes), 4*AmpleBytes) }
 
 // HeldAhead is what the kubelet frees on a signal's filesystem by the evictions that come before that of a pod.
 // Pods that are measured but not listed count too: they are ending, or their rank is unknown. Images are left out.

@@ -27,7 +27,7 @@ are lower bounds. Bytes of names that are not text are shown as \x.
 
 PATH is a folder, and begins with / or a dot. The output then also says whose
 the files are, and which must not be deleted. That works on any machine, with
-the caller's rights, and by default for up to 5 minutes.` + withoutDaemon,
+the caller's rights.` + withoutDaemon,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 || args[0] == "" {
 				return usageError("Which pod or folder? `cleave status` lists the largest.")
@@ -35,6 +35,7 @@ the caller's rights, and by default for up to 5 minutes.` + withoutDaemon,
 			return cobra.ExactArgs(1)(cmd, args)
 		},
 	}
+	var l *looker
 	l, output := lookCommand(cmd, func(ctx context.Context, _ config.Config, peer api.Peer, args []string) (page, error) {
 		names := strings.SplitN(args[0], "/", 3)
 		if len(names) == 3 {
@@ -44,12 +45,15 @@ the caller's rights, and by default for up to 5 minutes.` + withoutDaemon,
 			request.Namespace, names = names[0], names[1:]
 		}
 		request.Pod, request.Container = names[0], strings.Join(names[1:], "")
-		return du.Fetch(ctx, peer, request)
+		if !l.measures {
+			return du.Fetch(ctx, peer, request)
+		}
+		return searching(cmd, l, request, func(r du.Request) (du.Report, error) { return du.Fetch(ctx, peer, r) })
 	})
 	ofPod := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if du.IsPath(args[0]) {
-			return duOfPath(cmd, l.settings, output, request, args[0])
+			return duOfPath(cmd, l, output, request, args[0])
 		}
 		return ofPod(cmd, args)
 	}
@@ -57,7 +61,7 @@ the caller's rights, and by default for up to 5 minutes.` + withoutDaemon,
 	flags := cmd.Flags()
 	flags.IntVar(&request.Most, "top", du.DefaultMost, "how many folders and files to list for each volume, layer and log folder")
 	flags.BoolVar(&request.ByInodes, "inodes", false, "sort by inodes instead of bytes")
-	flags.DurationVar(&request.Limit, "limit", du.DefaultLimit, "time limit of the search")
+	flags.DurationVar(&request.Limit, "limit", du.DefaultLimit, "time limit of the search, up to 1h; for a folder, or without a running cleave, the default is 1h")
 	flags.IntVar(&request.EntriesPerSecond, "entries-per-second", du.DefaultEntriesPerSecond, "limit for files checked per second; without a running cleave the default is no limit")
 	pods := completePods(l.settings, &request.Namespace, cobra.ShellCompDirectiveNoFileComp)
 	cmd.ValidArgsFunction = firstOnly(func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
@@ -69,7 +73,16 @@ the caller's rights, and by default for up to 5 minutes.` + withoutDaemon,
 	return cmd
 }
 
-func duOfPath(cmd *cobra.Command, s *settings, output *output, request du.Request, folder string) error {
+// searching runs a search of this process's own, which shows its progress and so may take long.
+func searching[T any](cmd *cobra.Command, l *looker, r du.Request, search func(du.Request) (T, error)) (found T, err error) {
+	if !cmd.Flags().Changed("limit") {
+		r.Limit = du.MaxLimit
+	}
+	l.progress.While(l.counted.Inodes.Load, func() { r.Counted = &l.counted; found, err = search(r) })
+	return found, err
+}
+
+func duOfPath(cmd *cobra.Command, s *looker, output *output, request du.Request, folder string) error {
 	if request.Namespace != "" {
 		return usageError("A folder has no namespace: leave --namespace out.")
 	}
@@ -80,11 +93,11 @@ func duOfPath(cmd *cobra.Command, s *settings, output *output, request du.Reques
 		}
 		cfg = config.Default() // it only serves to name pods
 	}
-	if !cmd.Flags().Changed("limit") {
-		request.Limit = du.MaxLimit
-	}
-	tree, err := inspect.SearchPath(cmd.Context(), cfg, s.fixedRuntime(), request, folder)
-	if err != nil {
+	s.showProgress(cmd)
+	tree, err := searching(cmd, s, request, func(r du.Request) (du.Tree, error) {
+		return inspect.SearchPath(cmd.Context(), cfg, s.fixedRuntime(), r, folder)
+	})
+	if s.progress.End(""); err != nil {
 		return err
 	}
 	err = output.write(cmd, tree, func() error { return tree.WriteText(cmd.OutOrStdout(), time.Now()) })

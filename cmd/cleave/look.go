@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cleave-cri/cleave/config"
+	"github.com/cleave-cri/cleave/fsstats/walk"
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/inspect"
 	"github.com/cleave-cri/cleave/internal/shell"
@@ -40,6 +41,9 @@ type looker struct {
 	// quiet leaves out the line that says that no cleave is running.
 	quiet    bool
 	progress top.Progress
+	// measures says that this process answers. counted is then what its search for a pod's files has counted.
+	measures bool
+	counted  walk.Progress
 }
 
 // lookFlags adds the flags of such a command, and the further ones that are named.
@@ -53,7 +57,7 @@ func (l *looker) reach(cmd *cobra.Command, cfg config.Config) (api.Peer, error) 
 	if l.flags.Changed("control") && !l.fixedRuntime() && !l.flags.Changed("config") {
 		return l.flagged(cfg, api.Socket(cfg.Control.Endpoint.Path())), nil
 	}
-	o := inspect.LookOptions{Version: programVersion(), FixedRuntime: l.fixedRuntime(), KeepCurrent: l.keepCurrent, Brief: l.brief, Notice: cmd.ErrOrStderr(), Progress: l.progress.Show}
+	o := inspect.LookOptions{Version: programVersion(), FixedRuntime: l.fixedRuntime(), KeepCurrent: l.keepCurrent, Brief: l.brief, Notice: cmd.ErrOrStderr(), Progress: l.progress.Show, Searched: &l.counted}
 	if o.AnyMachine = l.anyMachine; l.quiet {
 		o.Notice = io.Discard
 	}
@@ -61,6 +65,7 @@ func (l *looker) reach(cmd *cobra.Command, cfg config.Config) (api.Peer, error) 
 	if err != nil {
 		return nil, err
 	}
+	_, l.measures = peer.(api.Routes)
 	return l.flagged(cfg, peer), nil
 }
 
@@ -79,8 +84,9 @@ func (l *looker) flagged(cfg config.Config, peer api.Peer) api.Peer {
 	return p
 }
 
-// showProgress has the progress drawn if the output is a terminal.
+// showProgress has the progress drawn if the output is a terminal, and otherwise noted on standard error.
 func (l *looker) showProgress(cmd *cobra.Command) {
+	l.progress.Notes = cmd.ErrOrStderr()
 	_, toTerminal := top.Drawable(os.Stdout, os.Getenv("TERM"))
 	if screen, ok := top.Drawable(cmd.ErrOrStderr(), os.Getenv("TERM")); ok && toTerminal {
 		l.progress.Screen = screen

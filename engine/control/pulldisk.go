@@ -26,6 +26,8 @@ type PullDisk struct {
 	// Hard is the kubelet's highest hard threshold, Highest also counts soft ones; 0 if it has none.
 	// Margin is the engine's.
 	Hard, Highest, Margin int64
+
+	capacity int64
 }
 
 // NewPullDisk returns the disk of a signal. logs says that pods' logs are on it.
@@ -36,7 +38,7 @@ func NewPullDisk(kubelet []engine.Threshold, s engine.Signal, layout engine.Layo
 	return PullDisk{
 		Signal: s, Layout: layout, Layers: s == engine.ImageFSAvailable, Logs: logs,
 		Guarded:   has || logs || layout.Together(s, engine.NodeFSAvailable) || layout.Together(s, engine.ContainerFSAvailable),
-		Available: seen[s].Available, Hard: hard - margin, Highest: highest - margin, Margin: margin,
+		Available: seen[s].Available, Hard: hard - margin, Highest: highest - margin, Margin: margin, capacity: seen[s].Capacity,
 	}
 }
 
@@ -48,7 +50,7 @@ func (d PullDisk) Spare() int64 { return d.Available - d.Highest - d.Margin }
 
 // Tight says that so many pulls may not fit, so that their sizes are worth finding out.
 func (d PullDisk) Tight(pulls int) bool {
-	return !d.Inodes() && d.Spare() < int64(pulls)*engine.AmpleBytes
+	return !d.Inodes() && d.Spare() < int64(pulls)*engine.AmpleOn(d.capacity)
 }
 
 // Fits answers [CheckPulls] while pulls run for which room was made.

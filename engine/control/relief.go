@@ -17,6 +17,8 @@ type Relief struct {
 	shortAt, stepAt time.Time
 	// working says that space is being freed, stuck that a shortage was found that the controller can't end.
 	working, stuck bool
+	// freeing says that the space of a pod that is ending, or has ended, is awaited.
+	freeing bool
 	// lagging is set under [engine.Config.KubeletLag].
 	lagging bool
 	// looksOnce says that the kubelet has nothing to delete for a short disk, and so takes no second look (REC-8).
@@ -53,10 +55,18 @@ func (r Relief) settled(seen engine.Observations, ahead map[engine.Signal]int64)
 
 // Short says that the kubelet would evict for these figures.
 func (r Relief) Short(seen engine.Observations) bool {
-	return slices.ContainsFunc(r.lines, func(t engine.Threshold) bool {
-		o, ok := seen[t.Signal]
-		return ok && t.Met(o)
-	})
+	s, _ := r.shortage(seen)
+	return s != ""
+}
+
+// shortage is the first line that is met, and what is available there.
+func (r Relief) shortage(seen engine.Observations) (s engine.Signal, available int64) {
+	for _, t := range r.lines {
+		if o, ok := seen[t.Signal]; ok && t.Met(o) {
+			return t.Signal, o.Available
+		}
+	}
+	return "", 0
 }
 
 // passIsShort says that the pass in progress has found such figures.
@@ -89,7 +99,7 @@ func (c *controller) beginRelief() {
 // endRelief concludes from a pass whether its shortage is being ended.
 func (c *controller) endRelief() {
 	p, r := c.pass, &c.relief
-	if r.working, r.stuck, r.defers, r.wantsPressure = false, false, false, false; !c.passIsShort() {
+	if r.working, r.freeing, r.stuck, r.defers, r.wantsPressure = false, false, false, false, false; !c.passIsShort() {
 		return
 	}
 	frees := func(l Leaving) bool {
@@ -100,7 +110,8 @@ func (c *controller) endRelief() {
 		p.reclaim.err != nil && c.reclaims.failures > 0 && c.reclaims.failures <= retries
 	soon := (d.NoVictim == engine.Measuring || p.early) && c.mayEvict() && p.held == "" && p.incomplete == ""
 	evicting := slices.ContainsFunc(c.evictions.leaving, frees)
-	r.working = deleting || evicting || soon || d.NoVictim == "AwaitFreed" || d.AwaitedBytes > 0
+	r.freeing = evicting || d.NoVictim == "AwaitFreed" || d.AwaitedBytes > 0
+	r.working = deleting || soon || r.freeing
 	r.stuck, r.shortAt = !r.working, c.now
 	if d.Victim == nil {
 		return

@@ -10,6 +10,8 @@ import (
 const (
 	// WaitLimit is how long a call of the kubelet waits at most. After that no other waits for the same shortage.
 	WaitLimit = 15 * time.Second
+	// slowFreeing is after how long a call fails if an evicted pod's files are still being deleted.
+	slowFreeing = WaitLimit - time.Second
 	// noticeLimit is how long it waits for an idle controller's next step. One that takes longer hangs.
 	noticeLimit = 3 * time.Second
 	// staleFor is how long after a shortage a pass of the kubelet may still have its figures.
@@ -30,12 +32,16 @@ const (
 // For [engine.Eviction.WithPressure] the kubelet has to see the shortage in its first look, and not in its second. So the pod
 // goes during the first call, which then passes. Where that is not safe, one pass is left to the kubelet.
 //
-// For [engine.Eviction.Deferred] and [Call.Completing] the call fails although the disk is short.
+// For [engine.Eviction.Deferred] and [Call.Completing] the call fails although the disk is short. So it does while space
+// keeps coming free: deleting a million files takes longer than a call may wait, and the kubelet would give its own victim 30 s.
 //
 // The zero Wait is ready to use.
 type Wait struct {
 	// since is when the waiting call came.
 	since time.Time
+	// found is what it found available of the signal that was short.
+	signal engine.Signal
+	found  int64
 	// passed says that a call was let through in this shortage, and spent that no other may wait for it.
 	passed, spent bool
 	// secondLook is until when the next call is taken for the kubelet's second look at a shortage.
@@ -82,7 +88,7 @@ const (
 	Waits Answer = "waits"
 	// Relieved fails the call.
 	Relieved Answer = "relieved"
-	// Deferred fails it during a shortage that may yet end by itself, or while a pod completes.
+	// Deferred fails it during a shortage that may yet end by itself, while a pod completes, or while its files are deleted.
 	Deferred Answer = "deferred"
 	// Corrected passes it after the end of a shortage that the kubelet has seen.
 	Corrected Answer = "corrected"
@@ -103,6 +109,7 @@ func (w Wait) Ask(now time.Time, r Relief, call Call) (Wait, Answer) {
 	}
 	if w.since.IsZero() {
 		w.since = now
+		w.signal, w.found = r.shortage(call.Seen)
 	}
 	// Each pass of a lagging kubelet may pick the wrong pod, and its last eviction may have changed the ranking.
 	spent, stuck := w.spent && !r.lagging, r.stuck && (!r.lagging || r.shortAt.After(w.since))
@@ -118,6 +125,11 @@ func (w Wait) Ask(now time.Time, r Relief, call Call) (Wait, Answer) {
 	case stuck:
 		return leftToKubelet(now, r), Unable
 	case r.defers && w.mayDefer(now):
+		return Wait{unreported: w.unreported, dropping: cmp.Or(w.dropping, now)}, Deferred
+	case waited >= slowFreeing && r.freeing && !r.lagging && call.Seen[w.signal].Available > w.found && w.mayDefer(now):
+		if !r.pressureAt.Before(w.since) {
+			w.unreported = now
+		}
 		return Wait{unreported: w.unreported, dropping: cmp.Or(w.dropping, now)}, Deferred
 	case waited >= WaitLimit:
 		return Wait{passed: true, spent: true}, TimedOut

@@ -182,6 +182,25 @@ func TestTheKubeletWaitsOnlyWhileTheShortageIsBeingEnded(t *testing.T) {
 	}
 }
 
+// A victim's million files take longer to delete than a call may wait. The kubelet would go on to a bystander.
+func TestAPassIsDroppedWhileSpaceComesFree(t *testing.T) {
+	t.Parallel()
+	slowly := func(perPoll int64) (*kubelet, func(time.Duration)) {
+		k := afterFallocate(t, world{holds: true}).throughCleave()
+		k.run(6 * time.Second)
+		return k, func(time.Duration) { k.available += perPoll; k.run(PollPeriod) }
+	}
+	k, frees := slowly(1 << 20)
+	k.calls(Deferred, 14, frees)
+	k.run(10 * time.Second)
+	k.holds = false
+	k.calls(Relieved, 0, k.runs)
+	k.did("pod writer")
+
+	k, fills := slowly(-1 << 20)
+	k.calls(TimedOut, 15, fills)
+}
+
 func TestAControllerThatHangsDoesNotKeepTheKubelet(t *testing.T) {
 	t.Parallel()
 	k := afterFallocate(t, world{})

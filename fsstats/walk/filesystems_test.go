@@ -2,6 +2,7 @@ package walk
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -220,5 +221,43 @@ func TestFilesystemOfZeros(t *testing.T) {
 	t.Cleanup(func() { must(t, m.Close()) })
 	if got := measureTree(t, dir); got.Inodes != 1 || got.Bytes != 0 || got.Partial {
 		t.Errorf("usage = %+v, want one inode without bytes", got)
+	}
+}
+
+// A directory that is read in sorted portions, with more subdirectories than one portion may have.
+func TestAVeryLargeDirectory(t *testing.T) {
+	t.Parallel()
+	dir := tempDir(t)
+	for i := range 6000 {
+		name := filepath.Join(dir, fmt.Sprintf("%0250d", i))
+		if i%6 == 0 {
+			write(t, name, 1)
+		} else {
+			must(t, os.Mkdir(name, 0o755))
+		}
+	}
+	makeChain(t, filepath.Join(dir, fmt.Sprintf("%0250d", 1)), "d", 2*maxOpen)
+	bytes, inodes := du(t, dir)
+	for _, workers := range []int{1, 8} {
+		if got, err := Measure(t.Context(), dir, Options{Workers: workers}); err != nil || got.Partial || got.Bytes != bytes || got.Inodes != inodes {
+			t.Errorf("with %d workers: %+v, %v; want %d bytes and %d inodes", workers, got, err, bytes, inodes)
+		}
+	}
+}
+
+func TestLiveFiles(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	for i := range 2 * mostLiveFiles {
+		write(t, filepath.Join(dir, fmt.Sprint(i)), (i+1)*4096)
+	}
+	got, err := Measure(t.Context(), dir, Options{Changes: true})
+	must(t, err)
+	if len(got.Live) != mostLiveFiles || got.Live[0].Path != filepath.Join(dir, fmt.Sprint(2*mostLiveFiles-1)) {
+		t.Fatalf("want the largest files, got %+v", got.Live)
+	}
+	write(t, got.Live[0].Path, 1<<20)
+	if now, ok := got.Live[0].Again(); !ok || now.Bytes < 1<<20 {
+		t.Errorf("after it has grown: %+v, %t", now, ok)
 	}
 }

@@ -192,8 +192,11 @@ var errBadEntry = errors.New("directory entry is malformed")
 
 // entry is one name of a directory.
 type entry struct {
+	inode  uint64
 	offset int64
-	name   []byte // with the zero byte at its end
+	// kind is unix.DT_UNKNOWN on some filesystems.
+	kind byte
+	name []byte // with the zero byte at its end
 }
 
 func (e entry) isDots() bool {
@@ -212,7 +215,7 @@ func parseEntry(b []byte) (e entry, size int, ok bool) {
 	if size < header+2 || size > len(b) {
 		return entry{}, 0, false
 	}
-	e.offset = int64(binary.NativeEndian.Uint64(b[8:]))
+	e.inode, e.offset, e.kind = binary.NativeEndian.Uint64(b), int64(binary.NativeEndian.Uint64(b[8:])), b[18]
 	name := b[header:size]
 	for i, c := range name {
 		if c == 0 {

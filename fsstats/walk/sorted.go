@@ -10,6 +10,7 @@ import (
 
 // A directory lists its entries in the order of their names' hashes. Once its inodes no longer fit into the cache, each
 // would be a read of its own, so a large one is read in large portions, which are checked in the order of their inodes.
+// Subdirectories always are: what the kernel reads ahead for one is then needed next, before it is reclaimed.
 
 const (
 	// largeDirBytes is the size from which a directory is large: some 15 000 names.
@@ -22,6 +23,18 @@ const (
 // be on a filesystem that hangs.
 var sorting = make(chan struct{}, 2)
 
+// queueSubdirs adds those of a portion to the names that wait.
+func (w *walker) queueSubdirs() {
+	slices.SortFunc(w.subdirs, func(a, b entry) int { return cmp.Compare(a.inode, b.inode) })
+	for _, e := range w.subdirs {
+		w.names = append(w.names, e.name...)
+	}
+	if clear(w.subdirs); cap(w.subdirs) > bufferBytes/8 {
+		w.subdirs = nil
+	}
+	w.subdirs = w.subdirs[:0]
+}
+
 // readSorted returns a large portion that begins with the entries in first. atEnd says that there are no more.
 func (w *walker) readSorted(fd int, first []byte) (entries []byte, atEnd bool, err error) {
 	all := append(make([]byte, 0, sortedBytes+bufferBytes), first...)
@@ -33,7 +46,7 @@ func (w *walker) readSorted(fd int, first []byte) (entries []byte, atEnd bool, e
 			if !ok {
 				return all, false, nil // the caller reports it
 			}
-			if kind := all[at+18]; kind == unix.DT_DIR || kind == unix.DT_UNKNOWN {
+			if e.kind == unix.DT_DIR || e.kind == unix.DT_UNKNOWN {
 				names += len(e.name)
 			}
 			starts, offset, at = append(starts, uint32(at)), e.offset, at+size

@@ -294,7 +294,7 @@ func (s *survey) retire(w *walker, err error) {
 		w.closeDir(&w.stack[i])
 		w.rank.leave(&w.stack[i])
 	}
-	w.stack, w.names = w.stack[:0], w.names[:0]
+	w.stack, w.names, w.subdirs = w.stack[:0], w.names[:0], w.subdirs[:0]
 	w.report()
 
 	s.mu.Lock()
@@ -331,7 +331,7 @@ type handoff struct {
 	path string
 	// entries are as returned by getdents64, not checked yet.
 	entries []byte
-	// names are directories that were counted and still have to be visited.
+	// names are directories that still have to be visited.
 	names []byte
 	// subtree is the directory's in the ranking, nil without one.
 	subtree *subtree
@@ -396,7 +396,9 @@ type walker struct {
 	// names are the directories still to visit, of all levels of the stack, in its order: each name
 	// ends with a zero byte, as the kernel wants it.
 	names []byte
-	attr  attributes
+	// subdirs are those of the portion that is being checked.
+	subdirs []entry
+	attr    attributes
 }
 
 // dir is a directory that is being read. It is read in portions: all entries of one portion are
@@ -576,8 +578,7 @@ func (w *walker) closeDir(d *dir) {
 	}
 }
 
-// descend opens the next directory of d and puts it on the stack. The directory itself was counted
-// when its name was read.
+// descend counts the next directory of d, opens it and puts it on the stack.
 func (w *walker) descend(ctx context.Context, d *dir) error {
 	if w.idle.Load() > 0 {
 		w.giveNames(ctx)
@@ -587,9 +588,23 @@ func (w *walker) descend(ctx context.Context, d *dir) error {
 		d.next++
 	}
 	d.next++
-	if err := cmp.Or(ctx.Err(), w.reads.Entry(ctx)); err != nil {
+	if err := cmp.Or(ctx.Err(), w.nextEntry(ctx)); err != nil {
 		return err
 	}
+	// Opening it first would wait for a mount that hangs.
+	switch own := w.names[name:d.next]; {
+	case !w.stat(d, own):
+		return nil
+	case !w.attr.isDir:
+		w.usage.Vanished++
+		return nil
+	case w.without[identity{device: w.attr.device, inode: w.attr.inode}]:
+		w.usage.LeftOut++
+		return nil
+	case w.memory.keeps(d.folder, own, &w.attr):
+		return nil
+	}
+	w.count(&w.attr)
 	if len(w.stack) >= maxLevels || len(w.names) > maxNames {
 		w.unreadableName(d, "open", name, errTooDeep)
 		return nil
@@ -609,7 +624,7 @@ func (w *walker) descend(ctx context.Context, d *dir) error {
 		w.unreadableName(d, "stat", name, err)
 		return nil
 	}
-	if !w.attr.sameMount(&w.survey.top) { // mounted since its name was read
+	if !w.attr.sameMount(&w.survey.top) { // mounted just now
 		closeFD(fd)
 		w.usage.MountsSkipped++
 		return nil
@@ -680,11 +695,10 @@ func (w *walker) lookAll(ctx context.Context, d *dir, rest []byte) error {
 		if entry.isDots() {
 			continue
 		}
-		if err := w.look(ctx, d, entry.name); err != nil {
+		if entry.kind == unix.DT_DIR {
+			w.subdirs = append(w.subdirs, entry)
+		} else if err := w.look(ctx, d, entry); err != nil {
 			return err
-		}
-		if w.looked++; w.looked >= reportEvery {
-			w.report()
 		}
 		if len(rest) > minHandoffBytes && w.idle.Load() > 0 {
 			keep, last, ok := w.giveEntries(ctx, d, rest)
@@ -695,12 +709,13 @@ func (w *walker) lookAll(ctx context.Context, d *dir, rest []byte) error {
 		}
 	}
 	d.offset = offset
+	w.queueSubdirs()
 	w.report()
 	return nil
 }
 
-// reportEvery is the most entries of a portion between two reports.
-const reportEvery = 256
+// reportEvery is the most entries between two reports. For each one the kernel may read 128 KiB ahead.
+const reportEvery = 32
 
 // report adds what was counted since the last call to the progress, and to the kernel's caches.
 func (w *walker) report() {
@@ -715,44 +730,41 @@ func (w *walker) report() {
 
 // nextEntry waits until the budgets allow one.
 func (w *walker) nextEntry(ctx context.Context) error {
+	if w.looked++; w.looked >= reportEvery {
+		w.report()
+	}
 	if err := w.pace.Entry(ctx); err != nil {
 		return err
 	}
 	return w.reads.Entry(ctx)
 }
 
-// look counts one entry of d. name ends with a zero byte.
-func (w *walker) look(ctx context.Context, d *dir, name []byte) error {
-	if err := w.nextEntry(ctx); err != nil {
-		return err
-	}
-	err := w.list.statAt(d.fd, &name[0], &w.attr)
-	switch {
+// stat reads the attributes of an entry of d, and says whether it belongs to the tree. name ends with a zero byte.
+func (w *walker) stat(d *dir, name []byte) bool {
+	switch err := w.list.statAt(d.fd, &name[0], &w.attr); {
+	case err == nil && w.attr.sameMount(&w.survey.top):
+		return true
 	case err == nil:
+		w.usage.MountsSkipped++
 	case isGone(err):
 		w.usage.Vanished++
-		return nil
 	default:
 		here := len(w.names)
 		w.names = append(w.names, name...)
 		w.unreadableName(d, "stat", here, err)
 		w.names = w.names[:here]
-		return nil
 	}
-	if !w.attr.sameMount(&w.survey.top) {
-		w.usage.MountsSkipped++
-		return nil
+	return false
+}
+
+// look counts one entry of d, unless it turns out to be a directory.
+func (w *walker) look(ctx context.Context, d *dir, e entry) error {
+	name := e.name
+	if err := w.nextEntry(ctx); err != nil || !w.stat(d, name) {
+		return err
 	}
 	if w.attr.isDir {
-		if w.without != nil && w.without[identity{device: w.attr.device, inode: w.attr.inode}] {
-			w.usage.LeftOut++
-			return nil
-		}
-		if w.memory.keeps(d.folder, name, &w.attr) {
-			return nil
-		}
-		w.names = append(w.names, name...)
-		w.count(&w.attr)
+		w.subdirs = append(w.subdirs, e)
 		return nil
 	}
 	w.memory.note(d.folder, name, &w.attr)

@@ -399,8 +399,8 @@ func TestChangesDuringTheWalk(t *testing.T) {
 				must(t, os.Symlink(elsewhere, filepath.Join(dir, fmt.Sprint(i))))
 			}
 		})
-		if got.Inodes != 11 || got.Vanished != 9 || got.Partial {
-			t.Errorf("usage = %+v, want 11 inodes, 9 vanished", got)
+		if got.Inodes != 10 || got.Vanished != 1 || got.Partial {
+			t.Errorf("usage = %+v, want 10 inodes, 1 vanished", got)
 		}
 	})
 	t.Run("the way back is moved inside the tree", func(t *testing.T) {
@@ -431,7 +431,7 @@ func TestChangesDuringTheWalk(t *testing.T) {
 			t.Fatalf("tree has %d inodes, the test is wrong", after.Inodes)
 		}
 	})
-	// twenty chains of 60 levels start at level 30 of a chain; after 181 entries the walk is about
+	// twenty chains of 60 levels start at level 30 of a chain; after 162 entries the walk is about
 	// 50 levels down one of them, and level 30 is closed.
 	chains := func(t *testing.T) (dir, level30, outside string) {
 		dir, outside = tempDir(t), tempDir(t)
@@ -448,7 +448,7 @@ func TestChangesDuringTheWalk(t *testing.T) {
 	t.Run("a part is moved out of the tree", func(t *testing.T) {
 		t.Parallel()
 		dir, level30, outside := chains(t)
-		got := whilePaused(t, dir, 181, func() {
+		got := whilePaused(t, dir, 162, func() {
 			must(t, os.Rename(level30, filepath.Join(outside, "moved")))
 		})
 		if got.Inodes != all || got.Partial {
@@ -458,14 +458,14 @@ func TestChangesDuringTheWalk(t *testing.T) {
 	t.Run("an unfinished directory can't be found again", func(t *testing.T) {
 		t.Parallel()
 		dir, level30, outside := chains(t)
-		got := whilePaused(t, dir, 181, func() {
+		got := whilePaused(t, dir, 162, func() {
 			for i := range 20 {
 				name := fmt.Sprint("x", i)
 				must(t, os.Rename(filepath.Join(level30, name), filepath.Join(outside, name)))
 			}
 			must(t, os.Rename(level30, filepath.Join(outside, "moved")))
 		})
-		if want := int64(1 + 2*30 + 20 + 2*60); got.Inodes != want || !got.Partial || got.Unreadable != 1 {
+		if want := int64(1 + 2*30 + 1 + 2*60); got.Inodes != want || !got.Partial || got.Unreadable != 1 {
 			t.Errorf("usage = %+v, want %d inodes and one unreadable directory", got, want)
 		}
 		if len(got.Errors) != 1 || !errors.Is(got.Errors[0], errMoved) {

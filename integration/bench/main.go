@@ -69,6 +69,8 @@ func run(ctx context.Context, args []string) error {
 		return benchFill(ctx, *cleave, *also, *scale)
 	case "first-answer":
 		return benchFirstAnswer(ctx, *cleave, *scale, parts(*only, "ext4,xfs"))
+	case "large-disk":
+		return benchLargeDisk(ctx, *cleave, parts(*only, "2,20"))
 	case "react":
 		return benchReact(ctx, *cleave, *scale, parts(*only, "kubelet,cleave"))
 	case "page":
@@ -84,7 +86,7 @@ func run(ctx context.Context, args []string) error {
 	case helperReplay:
 		return serveReplay(ctx, flags.Arg(1))
 	default:
-		return errors.New("say what to measure: proxy, redirect, snapshotter, prune, idle, fill, first-answer or react")
+		return errors.New("say what to measure: proxy, redirect, snapshotter, prune, idle, fill, first-answer, large-disk or react")
 	}
 }
 

@@ -523,6 +523,11 @@ func benchmarks() []row {
 		vars:  []variable{program, {"FILESYSTEMS", "ext4,xfs", "those of the nodes"}, {"SCALE", "1", "multiplies the inodes"}},
 		steps: []step{command(bench + "-only ${FILESYSTEMS} -scale ${SCALE} first-answer")},
 	}, {
+		name: "bench-large-disk", about: "Memory, reads and the time to a verdict on a cold disk of 2 TB with millions of files, beside du",
+		takes: "35 min", root: true, needs: "12 GiB", build: true, peers: containerd(),
+		vars:  []variable{program, {"MILLIONS", "2,20", "how many files, for each run"}},
+		steps: []step{command(bench + "-only ${MILLIONS} large-disk")},
+	}, {
 		name: "bench-journal", about: "What 1 GiB of the kubelet's journal adds to the time and the memory of the verdict",
 		takes: "6 min", root: true, distro: "nspawn", needs: "quiet", peers: containerd("etcd"),
 		steps: []step{benchTest{env: "CGO_ENABLED=0 CLEAVE_CLUSTER_RUNS=7", packages: "./integration/cluster", flags: "-timeout 30m -run ^TestBenchJournal$"}},

@@ -157,6 +157,7 @@ func (l *local) routes() api.Routes {
 			if du.HasHostPaths(l.once.State(), r) { // who has written there is known only beside all other usage
 				l.once.Measure(ctx)
 			}
+			r.Counted = l.opt.Searched
 			return finder.Find(ctx, r)
 		}),
 		"GET " + api.PlanPath: api.Without(func(ctx context.Context) (any, error) {
@@ -280,6 +281,11 @@ func (l *local) await(ctx context.Context) {
 			l.opt.Progress(s)
 		}
 	}
+	if ctx.Err() != nil { // a search that was interrupted too has a part of the answer
+		ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), lookWait)
+		defer cancel()
+		l.in.largest.Await(ending)
+	}
 }
 
 func (l *local) complete() bool { return closed(l.searched) }
@@ -329,7 +335,7 @@ func (l *local) status(ctx context.Context, state *node.State) view.Status {
 func (l *local) soFar(state *node.State) view.Status {
 	s := l.in.statusOf(state)
 	l.describe(&s, state)
-	s.Direct.Partial, s.Direct.Counted = true, l.once.Counted()
+	s.Direct.Partial, s.Direct.Counted = true, l.once.Counted()+l.in.largest.Counted.Inodes.Load()
 	if state.MeasuredAt.IsZero() {
 		s.Holders, s.Groups = nil, nil
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats/pace"
+	"github.com/cleave-cri/cleave/fsstats/walk"
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/crio"
 	"github.com/cleave-cri/cleave/internal/node"
@@ -34,6 +35,8 @@ type LookOptions struct {
 	Notice io.Writer
 	// Progress, unless nil, is called with what is known while a question waits for the measurement.
 	Progress func(view.Status)
+	// Searched, unless nil, is updated by the search for a pod's largest files.
+	Searched *walk.Progress
 }
 
 // FindNode finds this machine's containerd and kubelet, for a command. fixedRuntime is as in [LookOptions].

@@ -26,6 +26,7 @@ func (in *Inspector) Routes(describe func(context.Context, *view.Status, *node.S
 		describe(ctx, &s, state)
 		return s
 	}
+	finder := du.NewFinder(in.node.State, in.observer.Processes, in.node.FilesystemOf)
 	return api.Routes{
 		"GET " + api.StatusPath: api.Without(func(ctx context.Context) (any, error) { return status(ctx, in.state(ctx)), nil }),
 		"POST " + api.SearchPath: api.With(func(ctx context.Context, r view.SearchRequest) (any, error) {
@@ -47,15 +48,18 @@ func (in *Inspector) Routes(describe func(context.Context, *view.Status, *node.S
 		"POST " + api.FoldersPath:   api.With(in.largest.Folders),
 		"POST " + api.EvictionsPath: api.With(in.evictions),
 		"POST " + api.ExplainPath:   api.With(in.explain),
-		"POST " + api.DuPath:        api.With(du.NewFinder(in.node.State, in.observer.Processes, in.node.FilesystemOf).Find),
-		"GET " + api.SurveyPath:     api.Without(in.surveyGarbage),
-		"GET " + api.KeepPath:       api.Without(func(context.Context) (any, error) { return in.cfg.Images.Keep, nil }),
-		"GET " + api.PlanPath:       api.Without(in.plan),
-		"GET " + api.RequestsPath:   api.Without(in.requests),
-		"GET " + api.PeaksPath:      api.Without(in.peakUsage),
-		"POST " + api.CollectPath:   api.With(in.Reclaim.Collect),
-		"POST " + api.PrunedPath:    api.With(in.notePrune),
-		"POST " + api.PausePath:     api.With(cmp.Or(in.Reclaim, in.ForCRIO).Pause),
+		"POST " + api.DuPath: api.With(func(ctx context.Context, r du.Request) (any, error) {
+			r.Limit = min(r.Limit, api.WorkTimeout-api.Timeout) // or what was found would be lost
+			return finder.Find(ctx, r)
+		}),
+		"GET " + api.SurveyPath:   api.Without(in.surveyGarbage),
+		"GET " + api.KeepPath:     api.Without(func(context.Context) (any, error) { return in.cfg.Images.Keep, nil }),
+		"GET " + api.PlanPath:     api.Without(in.plan),
+		"GET " + api.RequestsPath: api.Without(in.requests),
+		"GET " + api.PeaksPath:    api.Without(in.peakUsage),
+		"POST " + api.CollectPath: api.With(in.Reclaim.Collect),
+		"POST " + api.PrunedPath:  api.With(in.notePrune),
+		"POST " + api.PausePath:   api.With(cmp.Or(in.Reclaim, in.ForCRIO).Pause),
 	}
 }
 

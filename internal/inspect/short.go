@@ -112,20 +112,20 @@ func (in *Inspector) lookAtShort(ctx context.Context, state *node.State, search 
 	}
 }
 
-// lookIntoLargest begins to look for the largest folders of the first holder for which they are not
-// known. The channel is closed when that has ended; it is nil if there is nothing to look for.
-func (in *Inspector) lookIntoLargest(ctx context.Context, short []view.Disk, status view.Status) <-chan struct{} {
+// lookIntoLargest begins to look for the largest folders of the holders for which they are not known, as far as the finder
+// is free. The channel is closed when the first of these searches has ended; it is nil if there is nothing to look for.
+func (in *Inspector) lookIntoLargest(ctx context.Context, short []view.Disk, status view.Status) (first <-chan struct{}) {
 	for _, s := range short {
 		for _, h := range toSearch(status, s) {
 			if _, ok := in.largest.Of(h, s.Inodes); ok {
 				continue
 			}
-			if ended := in.largest.Search(context.WithoutCancel(ctx), h, s.Inodes); ended != nil {
-				return ended
+			if ended := in.largest.Search(context.WithoutCancel(ctx), h, s.Inodes); first == nil {
+				first = ended
 			}
 		}
 	}
-	return nil
+	return first
 }
 
 // nameHostWriters looks for writers of the host that fill a filesystem, and tells the cluster.

@@ -17,7 +17,8 @@ type cgroup interface {
 	// cachedBytes is what the kernel can reclaim, apart from programs and other mapped files; 0 if that is unknown.
 	cachedBytes() int64
 	reclaim(bytes int64)
-	leave()
+	// leave is reclaim for a process that ends.
+	leave(bytes int64)
 }
 
 // findCgroup follows the kernel's Documentation/admin-guide/cgroup-v1/memory.rst and cgroup-v2.rst.
@@ -41,7 +42,7 @@ type none struct{}
 
 func (none) cachedBytes() int64 { return 0 }
 func (none) reclaim(int64)      {}
-func (none) leave()             {}
+func (none) leave(int64)        {}
 
 // v1 reclaims only for a limit that is lowered. A process that is killed just then leaves that in place, so this is a
 // cgroup of our own, below the one that the process was in.
@@ -60,7 +61,7 @@ func enterV1(at folder) cgroup {
 	own := v1{folder(at.path(ownName))}
 	_ = os.Mkdir(string(own.folder), 0o755) //nolint:errcheck // it may exist, and otherwise entering it fails
 	if own.write("memory.limit_in_bytes", "-1"); !own.write("cgroup.procs", "0") {
-		own.leave()
+		own.leave(0)
 		return none{}
 	}
 	return own
@@ -81,7 +82,7 @@ func (g v1) reclaim(bytes int64) {
 	}
 }
 
-func (g v1) leave() {
+func (g v1) leave(int64) {
 	folder(filepath.Dir(string(g.folder))).write("cgroup.procs", "0")
 	if len(g.words("cgroup.procs")) == 0 {
 		g.write("memory.force_empty", "0")
@@ -94,6 +95,9 @@ type v2 struct{ folder }
 func (g v2) cachedBytes() int64 { return g.beyond("memory.current", "anon", "shmem", "file_mapped") }
 
 func (g v2) reclaim(bytes int64) {
+	if bytes <= 0 {
+		return
+	}
 	if _, err := os.Stat(g.path("memory.reclaim")); err == nil {
 		g.write("memory.reclaim", strconv.FormatInt(bytes, 10))
 		return
@@ -105,7 +109,7 @@ func (g v2) reclaim(bytes int64) {
 	}
 }
 
-func (v2) leave() {}
+func (g v2) leave(bytes int64) { g.reclaim(bytes) }
 
 // folder has the files of a cgroup.
 type folder string

@@ -14,18 +14,16 @@ import (
 )
 
 const (
-	// Bytes is the budget.
-	Bytes = 64 << 20
-	// slack is how far below the budget the caches are trimmed, so that this is not due again at once.
-	slack = 16 << 20
+	// Bytes is the budget. Beyond it the caches are trimmed to trimmedBytes: each time also costs walks what was read ahead.
+	Bytes, trimmedBytes = 64 << 20, 20 << 20
 	// entryBytes is more than any filesystem keeps of an inode and its name, without the blocks that it has read.
 	entryBytes = 2 << 10
-	// checkEvery is the number of entries between two checks.
-	checkEvery = 512
+	// countEvery is the number of entries between two counts of the process's reads.
+	countEvery = 256
 	// leastBytes is how much walks may have cached before the cgroup is looked for. On a small node that never happens.
 	leastBytes = 16 << 20
-	// trimWithin is how long walks wait for the kernel to reclaim. It may hang on another filesystem than theirs.
-	trimWithin = time.Second
+	// trimWithin is how long the process waits for the kernel to reclaim, which may hang on any filesystem.
+	trimWithin = 3 * time.Second
 )
 
 // current is nil without a budget.
@@ -34,49 +32,53 @@ var current atomic.Pointer[budget]
 // Limit applies the budget from now on. release frees what walks have cached: the kernel would otherwise charge that to the
 // parent of a cgroup that is removed, which for a pod is the cgroup of all pods.
 func Limit() (release func()) {
-	b := &budget{find: findCgroup}
-	if !current.CompareAndSwap(nil, b) {
-		return func() {}
-	}
+	b := &budget{group: none{}}
+	b.due.Store(leastBytes)
+	current.Store(b)
 	return func() {
 		current.Store(nil)
-		b.await(b.release)
+		b.await(func() { b.group.leave(b.own()) })
 	}
 }
 
 // Charge notes that a walk has looked at so many entries. It may wait a moment for the kernel.
 func Charge(entries int64) {
-	if b := current.Load(); b != nil && b.entries.Add(entries) >= checkEvery {
-		b.await(b.check)
+	b := current.Load()
+	if b == nil {
+		return
+	}
+	var usage syscall.Rusage
+	if b.entries.Add(entries) >= countEvery && syscall.Getrusage(syscall.RUSAGE_SELF, &usage) == nil {
+		b.most.Add(b.entries.Swap(0)*entryBytes + (usage.Inblock-b.blocks.Swap(usage.Inblock))*512)
+	}
+	if b.most.Load() > b.due.Load() {
+		b.await(b.trim)
 	}
 }
 
 // Drop frees what walks have cached so far, for a process that may be killed next.
 func Drop() {
 	if b := current.Load(); b != nil {
-		b.await(func() { b.trim(0, 0) })
+		b.await(func() { b.group.reclaim(b.own()) })
 	}
 }
 
 type budget struct {
-	find func() cgroup
-	// entries are those since the last check.
-	entries atomic.Int64
+	// entries are those since the last count, and blocks is how many the process had read then.
+	entries, blocks atomic.Int64
+	// most is the most that walks can have cached. That spares the caches of other processes in the cgroup. Above due
+	// the cgroup is asked.
+	most, due atomic.Int64
 
 	mu sync.Mutex
 	// ended is closed when the work in progress has; nil without any. began is its start. Both are guarded by mu.
 	ended chan struct{}
 	began time.Time
 
-	// The rest belongs to the work in progress.
-	// group is nil until it was looked for.
+	// The rest belongs to the work in progress. group is none while due is leastBytes.
 	group cgroup
-	// others is the least that the cgroup has cached since then, and so not ours.
+	// others is the least that the cgroup has had cached, and so not ours.
 	others int64
-	// most is the most that can be ours. It keeps the caches of other processes in the cgroup.
-	most int64
-	// read is how many bytes the process had read at the last check.
-	read int64
 }
 
 // await does some work after any that is in progress, and waits for both, but not for one that hangs.
@@ -105,37 +107,24 @@ func (b *budget) do(work func()) {
 	b.ended = nil
 }
 
-func (b *budget) check() {
-	if b.entries.Load() < checkEvery { // another walk has asked at the same time
-		return
-	}
-	var usage syscall.Rusage
-	if syscall.Getrusage(syscall.RUSAGE_SELF, &usage) == nil {
-		b.most, b.read = b.most+usage.Inblock*512-b.read, usage.Inblock*512
-	}
-	b.most += b.entries.Swap(0) * entryBytes
-	if b.group == nil && b.most >= leastBytes {
-		b.group = b.find()
+func (b *budget) trim() {
+	switch {
+	case b.most.Load() <= b.due.Load(): // another walk has just done so
+	case b.due.Load() == leastBytes:
+		b.group = findCgroup()
 		b.others = b.group.cachedBytes()
+		b.due.Store(Bytes)
+	case b.own() > Bytes-Bytes/8:
+		b.group.reclaim(b.most.Load() - trimmedBytes)
+		b.due.Store(max(Bytes, b.own()+Bytes/8)) // what the kernel won't free is not asked for at each entry
 	}
-	b.trim(Bytes, Bytes-slack)
 }
 
-// trim reclaims down to so many bytes if more than the limit is cached.
-func (b *budget) trim(limit, target int64) {
-	if b.group == nil || b.most <= limit {
-		return
-	}
+// own is how much walks have cached, at most.
+func (b *budget) own() int64 {
 	cached := b.group.cachedBytes()
 	b.others = min(b.others, cached)
-	if b.most = min(b.most, cached-b.others); b.most > limit {
-		b.group.reclaim(b.most - target)
-		b.most = min(b.most, b.group.cachedBytes()-b.others)
-	}
-}
-
-func (b *budget) release() {
-	if b.trim(0, 0); b.group != nil {
-		b.group.leave()
-	}
+	own := min(b.most.Load(), cached-b.others)
+	b.most.Store(own)
+	return own
 }

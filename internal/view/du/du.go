@@ -23,7 +23,7 @@ import (
 const (
 	DefaultMost, maxMost                         = 10, 100
 	DefaultEntriesPerSecond, maxEntriesPerSecond = 50_000, 1_000_000
-	DefaultLimit, MaxLimit                       = 30 * time.Second, 5 * time.Minute
+	DefaultLimit, MaxLimit                       = 30 * time.Second, time.Hour
 )
 
 // hangGrace is how long a walk may take to notice its timeout. If it takes longer, it hangs in the
@@ -46,7 +46,7 @@ type Request struct {
 	// EntriesPerSecond is how many entries are examined per second: 1 to 1 000 000; 0 means 50 000.
 	// One costs some µs of a core, and an access to the disk where its inode is not cached.
 	EntriesPerSecond int `json:"entriesPerSecond,omitempty"`
-	// Limit is how long the search may take, in nanoseconds: up to 5 min; 0 means 30 s. What was
+	// Limit is how long the search may take, in nanoseconds: up to 1 h; 0 means 30 s. What was
 	// found until then is the answer.
 	Limit time.Duration `json:"limit,omitempty"`
 	// ByInodes ranks by inodes, not by bytes.

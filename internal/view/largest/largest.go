@@ -28,14 +28,14 @@ const (
 	SearchEvery = 10 * time.Second
 	// candidates is how many are found, to choose from.
 	candidates = node.Ranked
-	// Limit is how long a search may take.
-	Limit = 5 * time.Minute
+	// Limit is how long a search may take: 20 million files in the background.
+	Limit = du.MaxLimit
 	// A cached search expires after maxAge, or when the holder's size has changed by the
 	// fraction maxChange. It expires after minAge if it found less than half of the
 	// holder's bytes: files may have been moved meanwhile.
 	maxAge, maxChange = 10 * time.Minute, 0.1
 	minAge            = time.Minute
-	// restFactor is after how many times its duration a quick search of the host's files expires.
+	// restFactor is after how many times its duration a long search expires at the earliest, and so does a quick one of the host's files.
 	restFactor = 20
 	// entriesPerPercent is how many entries are examined per second with one percent of a core.
 	entriesPerPercent = 5_000
@@ -44,29 +44,39 @@ const (
 	lastSearchTime, lastSearchLimit, lastSearchLeast = 150 * time.Millisecond, time.Second, 100
 )
 
-// Finder searches one holder after the other, and keeps the results.
+// Finder searches one holder after the other, and keeps the results. What has no owner is searched beside them: it may be
+// most of a large disk.
 type Finder struct {
 	node        node.Source
 	corePercent int
-	searcher    du.Searcher
+	// Counted is what all searches have counted.
+	Counted walk.Progress
 	// forPage finds the folders that the page asks for.
 	forPage du.Searcher
 
-	mu    sync.Mutex
-	found map[subject]result // guarded by mu
-	// ended is closed when the present search has ended; nil if there is none; guarded by mu.
+	mu             sync.Mutex
+	found          map[subject]result // guarded by mu
+	owned, unowned lane
+}
+
+// lane has one search at a time.
+type lane struct {
+	du.Searcher
+	// ended is closed when the present search has ended; nil if there is none; guarded by the Finder's mu.
 	ended chan struct{}
 }
 
 // New returns a finder. Without workers it searches in the background, with corePercent of a core; with workers a person is
 // waiting, and it has no limit. walked is [du.Searcher.Walked].
 func New(n node.Source, corePercent, workers int, walked func(string, walk.Order) (walk.Largest, bool)) *Finder {
-	return &Finder{node: n, corePercent: corePercent, searcher: du.Searcher{Workers: workers, Walked: walked}, forPage: du.Searcher{Workers: workers}}
+	c := &Finder{node: n, corePercent: corePercent}
+	c.owned.Workers, c.owned.Walked, c.unowned.Workers, c.forPage.Workers = workers, walked, workers, workers
+	return c
 }
 
 // Pace returns the options for each of several walks that together go as fast as one search.
 func (c *Finder) Pace(walks int) walk.Options {
-	return walk.Options{EntriesPerSecond: c.entriesPerSecond() / walks, Workers: c.searcher.Workers}
+	return walk.Options{EntriesPerSecond: c.entriesPerSecond() / walks, Workers: c.owned.Workers}
 }
 
 // subject is what a search was for.
@@ -88,6 +98,21 @@ type result struct {
 	total walk.Result
 }
 
+// expired says that it is too old to be shown even until a newer search has ended.
+func (r result) expired(now time.Time) bool { return now.Sub(r.at) > 2*max(maxAge, restFactor*r.took) }
+
+// Await waits for the searches that are running.
+func (c *Finder) Await(ctx context.Context) {
+	c.mu.Lock()
+	running := []chan struct{}{c.owned.ended, c.unowned.ended}
+	c.mu.Unlock()
+	for _, ended := range running {
+		if ended != nil {
+			wait.On(ctx, ended)
+		}
+	}
+}
+
 // Of returns what was found in a holder; ok says that nothing newer has to be looked for.
 func (c *Finder) Of(h node.Holder, inodes bool) (list []node.KnownUsage, ok bool) {
 	c.mu.Lock()
@@ -103,29 +128,24 @@ func (c *Finder) Of(h node.Holder, inodes bool) (list []node.KnownUsage, ok bool
 		age = minAge
 	}
 	if h.UID == "" { // the host's files are deleted by hand
-		age = min(age, max(SearchEvery, restFactor*f.took))
+		age = min(age, SearchEvery)
 	}
-	return f.list, there && time.Since(f.at) < age && change < maxChange
+	return f.list, there && time.Since(f.at) < max(age, restFactor*f.took) && change < maxChange
 }
 
 // PartsOf divides what has no owner among its known parts. searching says that a search has yet to find them.
 func (c *Finder) PartsOf(h node.Holder, inodes bool) (parts []view.Group, searching bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if f, there := c.found[subject{h.ID(), inodes}]; there && time.Since(f.at) < 2*maxAge {
+	if f, there := c.found[subject{h.ID(), inodes}]; there && !f.expired(time.Now()) {
 		return divided(h, f.parts), false
 	}
-	return nil, c.ended != nil
+	return nil, c.unowned.ended != nil
 }
 
-// UnownedBytes waits for the present search, and returns the bytes without an owner on a disk if many files were just counted there.
+// UnownedBytes waits for the running searches, and returns the bytes without an owner on a disk if many files were just counted there.
 func (c *Finder) UnownedBytes(ctx context.Context, device string) (_ int64, ok bool) {
-	c.mu.Lock()
-	ended := c.ended
-	c.mu.Unlock()
-	if ended != nil && !wait.On(ctx, ended) {
-		return 0, false
-	}
+	c.Await(ctx)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, inodes := range []bool{false, true} {
@@ -146,14 +166,18 @@ func sizeOf(h node.Holder, inodes bool) uint64 {
 func (c *Finder) look(ctx context.Context, h node.Holder, inodes bool, perSecond int, places []du.Place, choose func(du.Report) result) <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.ended != nil || len(places) == 0 {
-		return c.ended
+	in := &c.owned
+	if h.Name == node.HolderNone {
+		in = &c.unowned
+	}
+	if in.ended != nil || len(places) == 0 {
+		return in.ended
 	}
 	ended := make(chan struct{})
-	c.ended = ended
+	in.ended = ended
 	go func() { // ends with its search, which has a limit
 		began := time.Now()
-		report, err := c.searcher.Search(ctx, du.Request{Most: candidates, EntriesPerSecond: perSecond, Limit: Limit, ByInodes: inodes}, du.Report{}, places, nil)
+		report, err := in.Search(ctx, du.Request{Most: candidates, EntriesPerSecond: perSecond, Limit: Limit, ByInodes: inodes, Counted: &c.Counted}, du.Report{}, places, nil)
 		found := choose(report)
 		found.at, found.size, found.took = began, sizeOf(h, inodes), time.Since(began)
 		for _, p := range report.Places {
@@ -167,10 +191,10 @@ func (c *Finder) look(ctx context.Context, h node.Holder, inodes bool, perSecond
 			if c.found == nil {
 				c.found = map[subject]result{}
 			}
-			maps.DeleteFunc(c.found, func(_ subject, f result) bool { return began.Sub(f.at) > 2*maxAge })
+			maps.DeleteFunc(c.found, func(_ subject, f result) bool { return f.expired(began) })
 			c.found[subject{h.ID(), inodes}] = found
 		}
-		c.ended = nil
+		in.ended = nil
 		close(ended)
 	}()
 	return ended
@@ -244,7 +268,7 @@ func disjoint(all []node.KnownUsage, size func(node.KnownUsage) uint64) (out []n
 
 // entriesPerSecond is how many files may be examined with measuring's share of a core; 0 is no limit.
 func (c *Finder) entriesPerSecond() int {
-	if c.searcher.Workers > 0 {
+	if c.owned.Workers > 0 {
 		return 0 // a person is waiting
 	}
 	return max(c.corePercent, 1) * entriesPerPercent
