@@ -60,11 +60,7 @@ func (c *Cluster) Explain(ctx context.Context, w io.Writer, p Pod) error {
 		return accounts.WriteText(w)
 	}
 	err = c.reportOf(ctx, w, p, gateway.ExplainPath, url.Values{"pod": {name}})
-	if err != nil && c.writeFailure(ctx, w, p) {
-		return nil
-	}
-	if i >= 0 && errors.Is(err, errMayNot) {
-		fmt.Fprintf(w, "%s is %s, and no eviction of it is recorded. Only its node knows its rank for one, and you may not ask there.\n", name, present.Phase)
+	if err != nil && i >= 0 && c.writeState(ctx, w, p, errors.Is(err, errMayNot)) {
 		return nil
 	}
 	return err
@@ -125,9 +121,10 @@ func (c *Cluster) addObjects(ctx context.Context, f *episode.Facts, node string)
 		events, _ := r.Events(ctx) //nolint:errcheck // the namespace's own are there
 		all.Add(events)
 	}
+	n.Gone = apierrors.IsNotFound(unread)
 	all.Nodes = []episode.Node{n}
 	switch f.Add(all); {
-	case apierrors.IsNotFound(unread):
+	case n.Gone:
 		return "the node is gone, and its journal with it"
 	case !n.AllPods:
 		return "pods of other namespaces and the node's journal are not visible to you. `cleave explain` on the node has them"

@@ -93,7 +93,7 @@ func (s *evictedSuite) play(t *testing.T, index int, c incident) *incidentNode {
 	node, err := s.Join(t.Context(), kubeadm.NodeOptions{Name: c.name, RootBytes: 2 << 30, RootMkfsArgs: []string{"-N", "30000"}})
 	<-s.joining
 	must(t, err)
-	n := &incidentNode{diskNode{b: s.testbed, Node: node, t: t}, c, rand.New(rand.NewPCG(s.seed, uint64(index))), map[string]truth{}}
+	n := &incidentNode{diskNode{b: s.testbed, Node: node, t: t}, c, rand.New(rand.NewPCG(s.seed, uint64(index))), map[string]truth{}, ""}
 	for _, namespace := range []string{n.Name, n.neighbour()} {
 		s.kubectl(t, "create namespace "+namespace, fmt.Sprintf("create rolebinding owner -n %[1]s --clusterrole view --user %[1]s", namespace))
 	}
@@ -103,6 +103,7 @@ func (s *evictedSuite) play(t *testing.T, index int, c incident) *incidentNode {
 	}
 	c.play(n)
 	ended, running := n.awaitEvictions()
+	n.sh(n.cleanUp)
 	for _, name := range running {
 		if got, _ := s.ask(n, rootSoon, name); len(got) > 0 {
 			t.Errorf("%s still runs: %+v", name, got)

@@ -27,6 +27,8 @@ func (a asker) isOwner() bool { return strings.HasPrefix(string(a), string(owner
 type answerCount struct {
 	asked, rule, someLimit                   int
 	roles, right, undecided, excused, blamed int
+	// named and doubted count the causes and the bystanders that are called suspects.
+	named, doubted int
 }
 
 type answerCounts struct {
@@ -59,6 +61,12 @@ func (all *answerCounts) add(who asker, is truth, got account.Account) (fault st
 	case episode.Cause:
 		s.blamed++
 		fault = "a bystander is blamed"
+	case episode.Suspect:
+		if is.role == episode.Cause {
+			s.named++
+		} else {
+			s.doubted++
+		}
 	case episode.Bystander:
 		s.excused++
 	default:
@@ -67,12 +75,12 @@ func (all *answerCounts) add(who asker, is truth, got account.Account) (fault st
 	return fault
 }
 
-// check wants at least 30 evictions for disks, and of root's answers nine in ten right.
+// check wants at least 30 evictions for disks, and of root's answers nine in ten right, or right under the condition that they name.
 func (all *answerCounts) check(t *testing.T) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	if s := all.by[rootSoon]; s.roles < 30 || 10*s.right < 9*s.roles {
-		t.Errorf("root has %d of %d roles right", s.right, s.roles)
+	if s := all.by[rootSoon]; s.roles < 30 || 10*(s.right+s.named) < 9*s.roles {
+		t.Errorf("root has %d of %d roles right", s.right+s.named, s.roles)
 	}
 }
 
@@ -80,10 +88,10 @@ func (all *answerCounts) check(t *testing.T) {
 func (all *answerCounts) String() string {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	out := "| who asks | rule right | only \"a limit\" | role right | undecided | cause excused | bystander blamed |\n" + strings.Repeat("| --- ", 7) + "|\n"
+	out := "| who asks | rule right | only \"a limit\" | role right | cause a suspect | undecided | cause excused | bystander a suspect | bystander blamed |\n" + strings.Repeat("| --- ", 9) + "|\n"
 	for _, who := range []asker{rootSoon, ownerSoon, rootLater, ownerLater, ownerNodeGone} {
 		if s := all.by[who]; s != nil {
-			out += fmt.Sprintf("| %s | %d of %d | %d | %d of %d | %d | %d | %d |\n", who, s.rule, s.asked, s.someLimit, s.right, s.roles, s.undecided, s.excused, s.blamed)
+			out += fmt.Sprintf("| %s | %d of %d | %d | %d of %d | %d | %d | %d | %d | %d |\n", who, s.rule, s.asked, s.someLimit, s.right, s.roles, s.named, s.undecided, s.excused, s.doubted, s.blamed)
 		}
 	}
 	return out

@@ -48,8 +48,26 @@ func incidents() []incident {
 		{"host-spike", episode.NodeSpace, func(n *incidentNode) {
 			n.sh(n.fills("/var", 0) + "; until journalctl -u kubelet -n 200 | grep -q 'pods ranked for eviction'; do sleep 0.3; done; rm /var/fill-*")
 		}},
+		// In the next three the cause is gone when root asks, and its space has come free too.
+		{"job-completes", episode.NodeSpace, func(n *incidentNode) {
+			n.startVictim("fallocate -l 150M /scratch/cache", withEmptyDir(""))
+			n.cause("job", n.fills("/scratch", volumesMeasured)+"; until [ -e /scratch/done ]; do sleep 1; done; exit 0", withEmptyDir(""), withPriority)
+			n.cleanUp = "for d in /var/lib/kubelet/pods/*/volumes/*/scratch; do touch $d/done; done; while ls /var/lib/kubelet/pods/*/volumes/*/scratch/fill-1; do sleep 1; done"
+		}},
+		{"grower-shrinks", episode.NodeSpace, func(n *incidentNode) {
+			n.startVictim("fallocate -l 650M /old")
+			n.cause("grower", n.fills("/scratch", 0), withEmptyDir(""), withPriority)
+			n.cleanUp = "rm /var/lib/kubelet/pods/*/volumes/*/scratch/fill-*"
+		}},
+		{"root-cleans-up", episode.NodeInodes, func(n *incidentNode) {
+			n.startVictim("mkdir /s; cd /s; seq 3000 | xargs touch")
+			n.sh(n.makesFiles())
+			n.cleanUp = "rm -r /[0-9] /10"
+		}},
+		{"claim", episode.NodeSpace, func(n *incidentNode) { n.cause("uploads", n.fills("/data", 0), n.withLocalClaim()) }},
 		{"memory", episode.Memory, func(n *incidentNode) {
-			n.sh("echo 'evictionSoft: {memory.available: 99.9%}\nevictionSoftGracePeriod: {memory.available: 10s}' >>/var/lib/kubelet/config.yaml; systemctl restart kubelet")
+			n.leaveMemory(500)
+			n.start(n.Name, "heap", "sleep 15; fallocate -l 215M /a/heap; fallocate -l 215M /b/heap", truth{rule: n.rule}, withVolume("a", inMemory()), withVolume("b", inMemory()))
 		}},
 	}
 }
@@ -61,6 +79,8 @@ type incidentNode struct {
 	random *rand.Rand
 	// truths are by namespace/name.
 	truths map[string]truth
+	// cleanUp is a script that runs after the evictions.
+	cleanUp string
 }
 
 // truth is how a pod was made to behave.
@@ -116,8 +136,29 @@ func (n *incidentNode) startBystanders() {
 
 // holdOldData starts a pod that has much, and does not grow.
 func (n *incidentNode) holdOldData() {
-	n.start(n.Name, "archive", fmt.Sprintf("fallocate -l %dM /old", 120+n.random.IntN(280)), truth{rule: n.rule, role: episode.Bystander})
+	n.startVictim(fmt.Sprintf("fallocate -l %dM /old", 120+n.random.IntN(280)))
+}
+
+// startVictim starts the bystander that the kubelet will rank first.
+func (n *incidentNode) startVictim(script string, changes ...func(*corev1.PodSpec)) {
+	n.start(n.Name, "archive", script, truth{rule: n.rule, role: episode.Bystander}, changes...)
 	n.awaitMeasured()
+}
+
+// withLocalClaim mounts a claim whose volume is a folder on the node's disk, as local-path makes them.
+func (n *incidentNode) withLocalClaim() func(*corev1.PodSpec) {
+	size, modes := corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}, []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
+	must(n.t, create(n.t.Context(), n.b.Client.CoreV1().PersistentVolumes(), &corev1.PersistentVolume{
+		ObjectMeta: metav1.ObjectMeta{Name: n.Name},
+		Spec: corev1.PersistentVolumeSpec{Capacity: size, AccessModes: modes, PersistentVolumeSource: corev1.PersistentVolumeSource{
+			HostPath: &corev1.HostPathVolumeSource{Path: "/opt/local-path-provisioner/data", Type: new(corev1.HostPathDirectoryOrCreate)},
+		}},
+	}))
+	must(n.t, create(n.t.Context(), n.b.Client.CoreV1().PersistentVolumeClaims(n.Name), &corev1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{Name: "data"},
+		Spec:       corev1.PersistentVolumeClaimSpec{AccessModes: modes, VolumeName: n.Name, Resources: corev1.VolumeResourceRequirements{Requests: size}},
+	}))
+	return withVolume("data", corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}})
 }
 
 // awaitMeasured waits until all pods run, and containerd has measured their layers.
@@ -177,6 +218,9 @@ func (n *incidentNode) exceedLimits() {
 	exceeds("chatty", "yes $(seq 300) | head -c 9000000", episode.ContainerLimit, ofMain, limit, withSidecar("true", "100Mi"))
 	exceeds("dir", dir, episode.VolumeLimit, `spec\.volumes\[scratch\]\.emptyDir\.sizeLimit`, withEmptyDir(low()))
 	exceeds("polite-dir", dir+"; "+exitsZero, episode.VolumeLimit, `mounted at /scratch`, withEmptyDir(low()))
+	exceeds("fetches", layer, episode.PodLimit, `Raise the limit of init container fetch`, func(s *corev1.PodSpec) {
+		s.InitContainers = []corev1.Container{scripted("fetch", "exit 0", low())}
+	})
 	n.start(n.neighbour(), "defaulted", layer, truth{episode.PodLimit, episode.Cause, `15Mi, the default of a LimitRange`})
 	n.await("all have been evicted", func() error {
 		for _, p := range n.list() {
@@ -186,6 +230,16 @@ func (n *incidentNode) exceedLimits() {
 		}
 		return nil
 	})
+}
+
+// leaveMemory reserves all but so much for the system, so that the pods' cgroup has that as its limit.
+func (n diskNode) leaveMemory(mib int) {
+	n.sh(fmt.Sprintf(`awk '/^MemTotal/ { print "systemReserved: {memory: " $2 - %d "Ki}" }' /proc/meminfo >>/var/lib/kubelet/config.yaml
+		systemctl restart kubelet`, mib<<10))
+}
+
+func inMemory() corev1.VolumeSource {
+	return corev1.VolumeSource{EmptyDir: &corev1.EmptyDirVolumeSource{Medium: corev1.StorageMediumMemory}}
 }
 
 // exitsZero makes an evicted pod count as Succeeded.

@@ -149,6 +149,14 @@ func (n pluginNode) podsFail() {
 	n.judge("its log", out, `/dev/out.*No space left`)
 	n.answers("cleave doctor", `\nwarn +disks .*pods/job`)
 
+	n.post("trace", kubeadm.Busybox, "sh", "-c", "dd if=/dev/zero of=/dev/out bs=1M; seq 300 | sed 's/^/ at org.example.Frame.call(Frame.java:/'; exit 1")
+	n.awaitKubectl("get pod trace", "Error")
+	n.answers("cleave", `pods/trace failed `)
+	n.awaitKubectl("create rolebinding owner --clusterrole view --user owner", "created")
+	n.asks("explain trace -n pods --as owner", `^exit status 0\npods/trace failed .* lack of space`)
+	n.asks("explain crash -n pods --as owner", `^exit status 0\npods/crash is Failed, and no eviction`)
+	n.awaitKubectl("delete pod trace", "deleted")
+
 	n.sh("mount -t tmpfs -o nr_inodes=1 tmpfs /var/lib/cni")
 	n.post("web", kubeadm.Busybox, "sh", "-c", idle)
 	n.says("journalctl -u kubelet -o cat", `Error syncing pod.*no space left.*pods/web`)

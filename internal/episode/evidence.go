@@ -138,7 +138,12 @@ func (q inquiry) freed() (amount int64, ok bool) {
 	if q.now == nil || len(q.later) > 0 || !ended || again || q.wentOn() {
 		return 0, false
 	}
-	amount = q.now.Available.Of(q.inodes) - q.Available
+	return q.availableSince(), true
+}
+
+// availableSince is how much more the disk has available than at the eviction, apart from images and newer pods. It needs q.now.
+func (q inquiry) availableSince() int64 {
+	amount := q.now.Available.Of(q.inodes) - q.Available
 	if q.Threshold == 0 {
 		amount -= q.threshold()
 	}
@@ -152,17 +157,30 @@ func (q inquiry) freed() (amount int64, ok bool) {
 			amount -= unpacked * image.Bytes
 		}
 	}
-	return max(amount, 0), true
+	return max(amount, 0)
 }
 
-// freedItsOwn says that what has come free can be taken for the pod's, and not for something that was deleted just then.
+// endedSince are the other pods that the kubelet has ranked for the eviction, and that have ended or are gone.
+func (q inquiry) endedSince() []string {
+	return slices.DeleteFunc(slices.Clone(q.Ranked), func(name string) bool {
+		runs := func(p Pod) bool { return p.Name == name && p.Node == q.Node && !p.Created.After(q.At) && !p.Ended() }
+		// The kubelet also ranks a pod that it has evicted, until that has stopped.
+		evicted := func(e Eviction) bool { return e.Pod == name }
+		return !q.node.AllPods || slices.ContainsFunc(q.facts.Pods, runs) || slices.ContainsFunc(q.episode.Evicted, evicted)
+	})
+}
+
+// freedItsOwn says that nothing speaks against taking what has come free for the pod's.
 func (q inquiry) freedItsOwn() bool {
 	failedPull := slices.ContainsFunc(q.node.Log.FailedPulls, func(at time.Time) bool { return at.After(q.episode.From.Add(-Pause)) })
-	if !q.episode.Logged || q.Threshold == 0 || q.spec == nil || failedPull {
+	if !q.episode.Logged || q.Threshold == 0 || failedPull {
 		return false
 	}
 	if q.inodes {
 		return true
+	}
+	if q.spec == nil {
+		return len(q.node.Log.EmptyDirs[q.Pod]) > 0
 	}
 	// Of pods with one priority the kubelet evicts the largest first. If the containers alone explain its choice, nothing
 	// points to the emptyDir.

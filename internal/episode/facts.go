@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cleave-cri/cleave/internal/history"
+	"github.com/cleave-cri/cleave/internal/workload"
 )
 
 // Source is where a fact was recorded.
@@ -49,6 +50,8 @@ type Eviction struct {
 	// Message is as it was recorded, and Reason what it means.
 	Message string `json:"message,omitempty"`
 	Reason
+	// Ranked are the pods that the kubelet has chosen from, if the journal has them.
+	Ranked []string `json:"ranked,omitempty"`
 	// Had describes the pod's files, if a running cleave has seen them.
 	Had     string   `json:"had,omitempty"`
 	Sources []Source `json:"sources"`
@@ -57,6 +60,8 @@ type Eviction struct {
 // Node is what is known of a node itself. A user of one namespace has none of it.
 type Node struct {
 	Name string `json:"name"`
+	// Gone says that it was deleted.
+	Gone bool `json:"gone,omitempty"`
 	// AllPods says that its pods of all namespaces were listed.
 	AllPods bool `json:"allPods,omitempty"`
 	// PressureSince is when its present DiskPressure began, PressureUntil when its last one ended.
@@ -125,14 +130,13 @@ func (f Facts) Node(name string) Node {
 
 // Spec returns an evicted pod, or with own false another pod of its controller. It is nil if there is neither.
 func (f Facts) Spec(e Eviction) (_ *Pod, own bool) {
-	const generated = 5 // the characters that the API server adds to a prefix
 	var fellow *Pod
 	for i := range f.Pods {
 		p := &f.Pods[i]
 		if p.UID == e.UID {
 			return p, true
 		}
-		if rest, ok := strings.CutPrefix(e.Pod, p.Prefix); p.Workload != "" && (ok && p.Prefix != "" && len(rest) == generated || p.Name == e.Pod) {
+		if rest, ok := strings.CutPrefix(e.Pod, p.Prefix); p.Workload != "" && (ok && p.Prefix != "" && workload.IsSuffix(rest) || p.Name == e.Pod) {
 			fellow = p
 		}
 	}

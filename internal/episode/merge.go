@@ -85,7 +85,9 @@ func (e Eviction) with(o Eviction) Eviction {
 	if c := cmp.Compare(o.exactness(), e.exactness()); c > 0 || c == 0 && o.At.Before(e.At) {
 		e.At = o.At
 	}
-	e.Message = cmp.Or(e.Message, o.Message)
+	if e.Message = cmp.Or(e.Message, o.Message); e.Ranked == nil {
+		e.Ranked = o.Ranked
+	}
 	e.Sources = slices.Compact(slices.Sorted(slices.Values(slices.Concat(e.Sources, o.Sources))))
 	return e
 }

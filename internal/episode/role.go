@@ -15,6 +15,8 @@ type Role string
 const (
 	Cause     Role = "cause"
 	Bystander Role = "bystander"
+	// Suspect says that it was the cause unless something has happened that leaves no trace, or is not visible.
+	Suspect Role = "suspect"
 	// Undecided says that the facts allow both.
 	Undecided Role = "undecided"
 )
@@ -36,7 +38,8 @@ const (
 	Grew
 	// Held: the kubelet recorded what it had.
 	Held
-	// Freed: the shortage ended with its eviction, and so much more is available now.
+	// Freed: the shortage ended with its eviction, and so much more is available now. Anything else that was deleted since
+	// looks the same, so this makes no more than a suspect.
 	Freed
 	// FreedLittle: the shortage went on after its eviction.
 	FreedLittle
@@ -52,6 +55,8 @@ type Finding struct {
 	Amount int64
 	// Other is the owner with which it was compared, if one is known.
 	Other Owner
+	// Ended are the pods that have ended since, and may have freed the Amount.
+	Ended []string
 }
 
 // Owner is a pod or another user of a disk, with an amount.
@@ -92,7 +97,8 @@ type inquiry struct {
 }
 
 // Judge finds the role of an evicted pod. That the shortage ended with its eviction does not make it the cause: a disk that
-// is just below the threshold is above it again after almost any eviction. So each blame rests on an amount.
+// is just below the threshold is above it again after almost any eviction. So each blame rests on an amount that was
+// recorded, and on knowing the rest of the disk.
 func (f Facts) Judge(p Episode, e Eviction) Finding {
 	spec, own := f.Spec(e)
 	switch {
@@ -132,12 +138,18 @@ const LargerCause = "a larger cause"
 // byAmount judges by what the pod had, as it was recorded or else as its eviction has freed it.
 func (q inquiry) byAmount() Finding {
 	held := Finding{Ground: Held, Amount: q.Used(), Other: q.largestOther()}
-	if held.Role = q.weigh(held); held.Role == Cause || q.allRecorded() {
+	if held.Role = q.weigh(held); held.Role == Suspect && q.unrivalled(held) {
+		held.Role = Cause
+	}
+	if held.Role == Cause || held.Role == Suspect || q.allRecorded() {
 		return held
 	}
 	if freed, ok := q.freed(); ok {
 		found := Finding{Ground: Freed, Amount: max(freed, held.Amount), Other: held.Other}
-		if found.Role = q.weigh(found); found.Role == Cause && !q.freedItsOwn() {
+		if found.Role = q.weigh(found); found.Role != Bystander {
+			found.Ended = q.endedSince()
+		}
+		if found.Role == Suspect && (len(found.Ended) > 0 || !q.freedItsOwn()) {
 			found.Role = Undecided
 		}
 		return found
@@ -148,7 +160,12 @@ func (q inquiry) byAmount() Finding {
 	return Finding{Role: Undecided, Other: held.Other}
 }
 
-// weigh is the role of a pod that had an amount.
+// unrivalled says that nothing else can have had half as much as the pod: that would be on the disk, or have come free.
+func (q inquiry) unrivalled(f Finding) bool {
+	return q.now != nil && len(q.now.Owners) > 0 && f.Other.Amount < f.Amount/2 && q.availableSince()-f.Amount < f.Amount/2
+}
+
+// weigh is the role of a pod that had an amount; at most [Suspect].
 func (q inquiry) weigh(f Finding) Role {
 	excess, threshold := f.Amount, q.threshold()
 	if q.spec != nil && !q.inodes {
@@ -162,7 +179,7 @@ func (q inquiry) weigh(f Finding) Role {
 	case f.Amount <= f.Other.Amount:
 		return Undecided
 	case excess >= largeTimes*threshold, excess >= threshold && q.now != nil && len(q.now.Owners) > 0:
-		return Cause
+		return Suspect
 	}
 	return Undecided
 }
@@ -182,11 +199,12 @@ func (q inquiry) wentOn() bool {
 }
 
 // uncounted says that the pod may have filled the disk through a volume that stays, and that no other pod is known to have.
+// A claim may be a folder on the node's own disk.
 func (q inquiry) uncounted(f Finding) bool {
 	if isPod(f.Other.Name) && f.Other.Amount >= q.threshold() && q.presentUsage(q.Pod) < f.Other.Amount {
 		return false
 	}
-	return len(q.spec.VolumesOf(HostPath)) > 0 || q.presentUsage(q.Pod) > q.threshold()/smallPart
+	return len(q.spec.VolumesOf(HostPath, Claim)) > 0 || q.presentUsage(q.Pod) > q.threshold()/smallPart
 }
 
 // isPod tells the name of a pod from those of a disk's other owners.

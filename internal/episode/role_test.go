@@ -59,6 +59,7 @@ func TestJudge(t *testing.T) {
 	grew := func(before, after map[string]int64) func(*Facts) {
 		return func(f *Facts) { f.Nodes[0].Past = []history.Sample{sample(-300, 3000, before), sample(-2, 900, after)} }
 	}
+	ranked := func(pods ...string) func(*Facts) { return func(f *Facts) { f.Evictions[0].Ranked = pods } }
 	hostPath := func(f *Facts) { f.Pods[0].Volumes = []Volume{{Kind: HostPath}} }
 	inodes := func(f *Facts) {
 		f.Evictions[0].Rule, f.Evictions[0].UsedBytes, f.Nodes[0].Log.Shortages[0].Rule = NodeInodes, nil, NodeInodes
@@ -69,7 +70,11 @@ func TestJudge(t *testing.T) {
 		changes changes
 		want    Role
 	}{
-		{"its eviction freed much", nil, Cause},
+		{"its eviction freed much", nil, Suspect},
+		{"the kubelet ranked a pod that still runs", changes{ranked("a/pod", "b/web")}, Suspect},
+		{"another pod has completed since", changes{ranked("a/pod", "b/web"), func(f *Facts) { f.Pods[1].Phase = "Succeeded" }}, Undecided},
+		{"another pod is gone since", changes{ranked("a/pod", "b/job")}, Undecided},
+		{"the journal names its emptyDir", changes{func(f *Facts) { f.Pods, f.Nodes[0].Log.EmptyDirs = f.Pods[1:], map[string][]string{"a/pod": {"tmp"}} }}, Suspect},
 		{"its owner can't see that", changes{asOwner}, Undecided},
 		{"it freed just enough", changes{now(1050, assessment.Unowned, 8000)}, Bystander},
 		{"a day later the disk says nothing", changes{func(f *Facts) { f.Nodes[0].Now[0].At = second(86400) }}, Undecided},
@@ -82,17 +87,21 @@ func TestJudge(t *testing.T) {
 		{"the kubelet went on", changes{then(1)}, Bystander},
 		{"the kubelet ran out of pods", changes{func(f *Facts) { f.Nodes[0].Log.Shortages[0].End = AfterNothing }}, Bystander},
 		{"a spike of the host ended with a small pod", changes{layer(10)}, Bystander},
-		{"a large layer", changes{layer(4000), asOwner}, Cause},
-		{"its space came free late", changes{layer(4000), then(1), asOwner}, Cause},
+		{"a large layer", changes{layer(4000)}, Cause},
+		{"its owner can't see the rest of the disk", changes{layer(4000), asOwner}, Suspect},
+		{"something as large is gone too", changes{layer(2000)}, Suspect},
+		{"another pod has over half as much", changes{layer(4000), now(4900, "b/web", 2500)}, Suspect},
+		{"its space came free late", changes{layer(4000), then(1)}, Cause},
 		{"a larger pod went next", changes{layer(2500), then(5000), asOwner}, Undecided},
 		{"it had requested nearly all of that", changes{layer(4000), func(f *Facts) { f.Pods[0].Containers = []Container{{RequestBytes: 3900}} }}, Bystander},
 		{"a middling layer", changes{layer(1500), asOwner}, Undecided},
-		{"nothing else is as large", changes{layer(1500)}, Cause},
+		{"nothing else is as large", changes{layer(1500), now(2400, "b/web", 10)}, Cause},
 		{"the host has more", changes{layer(2500), now(3400, assessment.Unowned, 6000)}, Undecided},
 		{"a protected pod has far more", changes{layer(1500), now(2400, "b/web", 7000)}, Bystander},
 		{"it has a hostPath", changes{layer(10), hostPath}, Undecided},
+		{"it has a claim", changes{layer(10), func(f *Facts) { f.Pods[0].Volumes = []Volume{{Kind: Claim}} }}, Undecided},
 		{"it has a hostPath, and another pod is large", changes{layer(10), hostPath, then(5000)}, Bystander},
-		{"many inodes came free", changes{inodes}, Cause},
+		{"many inodes came free", changes{inodes}, Suspect},
 		{"few inodes came free", changes{inodes, now(1010, assessment.Unowned, 8000)}, Bystander},
 		{"it is large, but the host grew", changes{layer(5000), grew(map[string]int64{"a/pod": 5000}, map[string]int64{"a/pod": 5000, assessment.Unowned: 2100})}, Bystander},
 		{"it is small, but it grew", changes{layer(600), grew(map[string]int64{"b/web": 7000}, map[string]int64{"b/web": 7000, "a/pod": 600})}, Cause},

@@ -42,7 +42,7 @@ func shop(t *testing.T, template, pod string) *Cluster {
 nodes: [{metadata: {name: a}, status: {allocatable: {ES: 1000Mi}}}]
 controllers: [{kind: Deployment, metadata: {namespace: shop, name: web}, spec: {replicas: 1, strategy: {rollingUpdate: {maxUnavailable: 25%%}}, template: {spec: {%s}}}}]
 pods:
-- metadata: {namespace: shop, name: web-7d4b-aaaaa, generateName: web-7d4b-, creationTimestamp: '2026-01-01T00:00:00Z',
+- metadata: {namespace: shop, name: web-7d4b-bbbbb, generateName: web-7d4b-, creationTimestamp: '2026-01-01T00:00:00Z',
     labels: {pod-template-hash: 7d4b}, ownerReferences: [{kind: ReplicaSet, name: web-7d4b, controller: true}]}
   spec: {nodeName: a, %s}`, template, cmp.Or(pod, template)), &loosely{c})
 	return c
@@ -71,7 +71,7 @@ func TestAdvice(t *testing.T) {
 		return func(c *Cluster) { u := week(100); change(&u); c.Usage["a"].Workloads[web] = u }
 	}
 	kubelet := func(c *Cluster) {
-		c.Usage["a"] = NodeUsage{Present: true, Workloads: map[string]Usage{"Pod shop/web-7d4b-aaaaa": {PeakBytes: mib}}}
+		c.Usage["a"] = NodeUsage{Present: true, Workloads: map[string]Usage{"Pod shop/web-7d4b-bbbbb": {PeakBytes: mib}}}
 	}
 	const (
 		plain     = "container app request 128Mi"

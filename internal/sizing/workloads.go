@@ -8,6 +8,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	names "github.com/cleave-cri/cleave/internal/workload"
 	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
@@ -76,8 +78,8 @@ type index struct {
 	byPrefix map[string][]*workload
 }
 
-// The API server generates a name from a prefix, which it cuts to maxPrefix characters, and randomLength random ones.
-const maxPrefix, randomLength = 58, 5
+// maxPrefix is where the API server cuts the prefix of a name that it generates.
+const maxPrefix = 58
 
 func (x *index) get(kind, namespace, name string) *workload {
 	k := key(kind, namespace, name)
@@ -100,8 +102,8 @@ func (x *index) find(name string) []*workload {
 	if w := x.byName[name]; w != nil && w.exists() {
 		return []*workload{w}
 	}
-	if strings.HasPrefix(name, "Pod ") && len(name) > randomLength {
-		name = strings.TrimSuffix(name[:len(name)-randomLength], "-")
+	if end := len(name) - names.SuffixLength; strings.HasPrefix(name, "Pod ") && end > 0 && names.IsSuffix(name[end:]) {
+		name = strings.TrimSuffix(name[:end], "-")
 	}
 	return x.byPrefix[name]
 }

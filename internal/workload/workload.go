@@ -29,3 +29,12 @@ func IsSchedule(text string, created time.Time) bool {
 	minutes, err := strconv.ParseInt(text, 10, 32)
 	return err == nil && created.Sub(time.Unix(60*minutes, 0)).Abs() < latest
 }
+
+// SuffixLength is how many characters the API server adds to the prefix of a generated name.
+const SuffixLength = 5
+
+// IsSuffix says whether the API server may have added a text to a prefix. It uses no vowels, so that no word results
+// (k8s.io/apimachinery/pkg/util/rand).
+func IsSuffix(text string) bool {
+	return len(text) == SuffixLength && strings.Trim(text, "bcdfghjklmnpqrstvwxz2456789") == ""
+}

@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	// tailBytes is how much of a log is read: enough for a stack trace after the error.
-	tailBytes = 8 << 10
+	// tailBytes is how much of a log is read: enough for a stack trace of a thousand lines after the error.
+	tailBytes = 128 << 10
 	// The kubelet tries again at least every 5 min, and a large pull takes as long.
 	journalSince = "-15min"
 	// journalBytes is how much of that is read, which takes a fraction of a second.

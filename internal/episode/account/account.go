@@ -151,6 +151,12 @@ func (t *teller) summary() string {
 		return text
 	case t.found.Role == episode.Undecided && t.e.Rejected:
 		return text
+	case t.found.Ground == episode.Uncounted && len(t.lasting()) > 0:
+		return text + " It was a bystander, unless it filled the disk through " + volumes(t.lasting()) + "."
+	case t.found.Role == episode.Suspect && t.found.Ground == episode.Freed:
+		return text + " It was the cause, unless other data on the node has been deleted since."
+	case t.found.Role == episode.Suspect:
+		return text + " It had " + t.amount(t.found.Amount) + ", a large part of the disk, but something else may have grown more."
 	case t.found.Role == episode.Undecided:
 		return text + " What remains does not show whether it was the cause."
 	case t.found.Role == episode.Cause:

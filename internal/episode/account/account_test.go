@@ -9,12 +9,12 @@ import (
 	"github.com/cleave-cri/cleave/internal/episode"
 )
 
-// told is the text about shop/web-abcde, which was evicted with a message.
+// told is the text about shop/web-bcdfg, which was evicted with a message.
 func told(t *testing.T, message string, pods ...episode.Pod) string {
 	t.Helper()
-	e := episode.Eviction{Pod: "shop/web-abcde", UID: "u", Node: "n", At: time.Unix(9, 0), Message: message, Reason: episode.Parse(message), Sources: []episode.Source{episode.FromEvent}}
+	e := episode.Eviction{Pod: "shop/web-bcdfg", UID: "u", Node: "n", At: time.Unix(9, 0), Message: message, Reason: episode.Parse(message), Sources: []episode.Source{episode.FromEvent}}
 	var out strings.Builder
-	if err := Of(episode.Facts{Evictions: []episode.Eviction{e}, Pods: pods}, "web-abcde").WriteText(&out); err != nil {
+	if err := Of(episode.Facts{Evictions: []episode.Eviction{e}, Pods: pods}, "web-bcdfg").WriteText(&out); err != nil {
 		t.Fatal(err)
 	}
 	return out.String()
@@ -30,10 +30,15 @@ func TestWhatIsTold(t *testing.T) {
 	}
 	fellow, stranger := own, own
 	fellow.UID, fellow.Name, fellow.Prefix = "v", "shop/web-fghij", "shop/web-"
+	fetches := episode.Pod{UID: "u", Containers: []episode.Container{{Name: "fetch", Init: true, LimitBytes: 1 << 20}, {Name: "app"}}}
+	claims := episode.Pod{UID: "u", Volumes: []episode.Volume{{Kind: episode.Claim, Name: "data"}}}
 	stranger.UID, stranger.Prefix = "w", "shop/we"
 	for _, tc := range []struct{ name, text, want, not string }{
 		{"an emptyDir", told(t, space, own), `Inferred.*176Ki.*leaves out emptyDir scratch.*Lost - The size of emptyDir scratch.*Deployment web.*sizeLimit`, `probably`},
 		{"no emptyDir", told(t, space, episode.Pod{UID: "u"}), `probably a bystander.*requests\.ephemeral-storage`, `emptyDir|limits`},
+		{"a lost spec", told(t, space), `176Ki.*If it had an emptyDir, that is left out`, `probably`},
+		{"a claim", told(t, space, claims), `a bystander, unless it filled the disk through claim data`, `probably|too little`},
+		{"an init container's limit", told(t, total, fetches), `Raise the limit of init container fetch`, `app too`},
 		{"a sidecar's limit", told(t, total, own), `initContainers\[mesh\].*LimitRange.*Inferred.*for container app too`, `was deleted`},
 		{"another pod's spec", told(t, total, fellow), `Inferred.*initContainers\[mesh\].*taken from shop/web-fghij`, `mesh.*Inferred`},
 		{"no spec", told(t, total, stranger), `Lost.*deleted, and its spec`, `mesh`},

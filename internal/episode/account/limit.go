@@ -57,7 +57,7 @@ func (t *teller) containerLimit() {
 }
 
 func (t *teller) podLimit() {
-	t.inferred("The pod's limit is the sum of its containers' limits. It counts all their writable layers and logs, and also all emptyDirs on disk, whatever their sizeLimit.")
+	t.inferred("The pod's limit is the sum of its containers' limits, or an init container's if that is higher. It counts all their writable layers and logs, and also all emptyDirs on disk, whatever their sizeLimit.")
 	if t.spec == nil {
 		t.change("Raise resources.limits.ephemeral-storage of its containers in %s, or write less.", t.template())
 		return
@@ -76,8 +76,16 @@ func (t *teller) podLimit() {
 	}
 	if len(unlimited) > 0 {
 		t.inferred("There is no limit for container %s. That adds nothing to the sum, yet its files count.", list(unlimited))
-		t.change("Set resources.limits.ephemeral-storage for container %s too, in %s.", list(unlimited), t.template())
-	} else {
+	}
+	init := slices.IndexFunc(t.spec.Containers, func(c episode.Container) bool {
+		return c.Init && !c.Sidecar && c.LimitBytes > t.spec.LimitBytes()
+	})
+	switch {
+	case init >= 0:
+		t.change("Raise the limit of init container %s in %s. It has to cover all that the pod writes, also after that container has ended.", t.spec.Containers[init].Name, t.template())
+	case len(unlimited) > 0:
+		t.change("Set resources.limits.ephemeral-storage for container %s too, in %s, and raise the others if need be: the sum has to cover all that the pod writes.", list(unlimited), t.template())
+	default:
 		t.change("Set a higher resources.limits.ephemeral-storage in %s, or write less.", t.template())
 	}
 	if dirs := t.spec.VolumesOf(episode.EmptyDir); len(dirs) > 0 {

@@ -28,14 +28,23 @@ func (t *teller) shortage() {
 		return
 	}
 	for _, o := range t.episode.Evicted[max(0, len(t.episode.Evicted)-listed):] {
-		if !o.Is(t.e) && t.facts.Judge(t.episode, o).Role == episode.Cause {
+		switch role := t.facts.Judge(t.episode, o).Role; {
+		case o.Is(t.e):
+		case role == episode.Cause:
 			t.inferred("The cause was probably %s.", o.Pod)
 			t.change("Have the owner of %s set a limit, or use a PersistentVolumeClaim.", o.Pod)
 			return
+		case role == episode.Suspect:
+			t.inferred("The cause may have been %s. Ask about that pod too.", o.Pod)
 		}
 	}
-	t.change("To see what else fills the disk, run `cleave` as root on node %s, or have its operator do so.", t.e.Node)
+	if !t.node.Gone {
+		t.change("To see what else fills the disk, run `cleave` as root on node %s, or have its operator do so.", t.e.Node)
+	}
 }
+
+// lasting are the pod's volumes that outlast it, and may be on the node's disk.
+func (t *teller) lasting() []episode.Volume { return t.spec.VolumesOf(episode.HostPath, episode.Claim) }
 
 // listed is how many evictions of an episode are named.
 const listed = 8
@@ -111,6 +120,8 @@ func (t *teller) omissions() {
 	switch used := t.e.Used(); {
 	case used > 0 && len(dirs) > 0:
 		t.inferred("The %s in the message is only its writable layers and logs. That leaves out %s, which the kubelet counted when it chose this pod.", size(used), volumes(dirs))
+	case used > 0 && t.spec == nil:
+		t.inferred("The %s in the message is only its writable layers and logs. If it had an emptyDir, that is left out, and may have been far larger.", size(used))
 	case used > 0:
 		t.inferred("The %s in the message is its writable layers and logs, some seconds earlier. The kubelet says \"larger consumption\" of any container above its request, however little that has.", size(used))
 	}
@@ -124,7 +135,7 @@ func (t *teller) omissions() {
 	} else if len(dirs) > 0 && unmeasured {
 		t.lost("The size of %s: the kubelet records none, and deletes the files at an eviction.", volumes(dirs))
 	}
-	if others := t.spec.VolumesOf(episode.HostPath, episode.Claim); len(others) > 0 {
+	if others := t.lasting(); len(others) > 0 {
 		t.lost("What it wrote to %s. The kubelet neither counts nor frees that, even on the node's own disk.", volumes(others))
 	}
 }
@@ -147,11 +158,15 @@ func (t *teller) role() {
 			t.inferred("It had %s, which %s.", amount, t.weight())
 		}
 	case episode.Freed:
-		t.inferred("About %s came free afterwards, so it had that much, unless something else was deleted too. That %s.", amount, t.weight())
+		if len(f.Ended) > 0 {
+			t.inferred("About %s has come free since, but that may have been the data of %s, which has ended meanwhile.", amount, list(cut(f.Ended, 3)))
+		} else {
+			t.inferred("About %s has come free since. If nothing else was deleted or written meanwhile, it had that much, which %s.", amount, t.weight())
+		}
 	case episode.FreedLittle:
 		t.inferred("The disk stayed short after its eviction, so that freed little, or something else went on writing.")
 	case episode.Uncounted:
-		t.inferred("It had little that the kubelet counts, but it may have filled the disk through a volume.")
+		t.inferred("It had little that the kubelet counts, but it may have filled the disk through a volume that is a folder on the node.")
 	case episode.NoFigures:
 		t.inferred("The kubelet evicts pods above their requests first, of those the ones with the lowest priority, and of those the largest. That is often the cause, but need not be.")
 	}
@@ -168,7 +183,9 @@ func (t *teller) role() {
 func (t *teller) weight() string {
 	switch {
 	case t.found.Role == episode.Cause:
-		return "is a large part of the disk, and no other pod or service is known to have had more"
+		return "is a large part of the disk, and over twice what any other pod or service had"
+	case t.found.Role == episode.Suspect:
+		return "is a large part of the disk"
 	case t.found.Role == episode.Undecided:
 		return "matters, but does not show that this pod is what grew"
 	case t.spec != nil && t.spec.RequestBytes() > t.found.Amount/2 && t.e.Rule == episode.NodeSpace:
@@ -199,10 +216,10 @@ func (t *teller) advice() {
 	switch {
 	case t.found.Role == episode.Bystander && t.found.Ground == episode.Held && t.found.Amount == 0:
 		t.change("Its request has already put it behind other pods. Only a higher priorityClassName, in %s, protects it further.", t.template())
-	case t.found.Role == episode.Cause && t.found.Amount > 0:
+	case t.found.Role == episode.Cause && t.found.Amount > 0, t.found.Role == episode.Suspect && t.found.Ground == episode.Held:
 		t.change("If it needs that room, set resources.requests.ephemeral-storage in %s, so that the scheduler allows for it. It was stopped at %s, and may need more.", t.template(), size(t.found.Amount))
 	default:
-		t.change("Set resources.requests.ephemeral-storage above what it uses, in %s: pods within their requests are evicted last. `kubectl cleave requests -n %s` suggests figures.", t.template(), namespace)
+		t.change("Set resources.requests.ephemeral-storage above what it uses, in %s: pods within their requests are evicted last. If you may read the nodes' figures, `kubectl cleave requests -n %s` suggests a value.", t.template(), namespace)
 	}
 	if t.found.Role == episode.Bystander {
 		return

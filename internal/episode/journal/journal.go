@@ -23,6 +23,8 @@ import (
 const (
 	// lineBytes is how much of a line is looked at, mostEntries how many lines that matter are kept.
 	lineBytes, mostEntries = 64 << 10, 50_000
+	// mostLists is how many of the kubelet's rankings are kept. Only that of a node's last eviction is needed.
+	mostLists = 100
 	// Context is how much of the journal before an eviction is needed for its episode.
 	Context = 30 * time.Minute
 )
@@ -105,7 +107,7 @@ func units(pid int) []string {
 // scan reads journalctl's output. enough says that it has stopped before the end.
 func scan(output io.Reader, q Query) (s Span, enough bool) {
 	s.From, s.Until = q.Until, q.Until
-	ended, read := map[string]bool{}, 0
+	ended, read, lists := map[string]bool{}, 0, 0
 	for lines, rest := bufio.NewReaderSize(output, lineBytes), false; ; {
 		line, err := lines.ReadSlice('\n')
 		skip := rest
@@ -122,6 +124,11 @@ func scan(output io.Reader, q Query) (s Span, enough bool) {
 		e, ok := parse(message)
 		if !ok || e.step == emptyDir && !ended[e.pod] {
 			continue
+		}
+		if e.step == listed {
+			if lists++; lists > mostLists {
+				continue
+			}
 		}
 		e.at = at
 		if s.entries = append(s.entries, e); e.step == evicted {

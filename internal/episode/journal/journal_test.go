@@ -66,6 +66,21 @@ func TestReading(t *testing.T) {
 	}
 }
 
+func TestAnEvictionHasItsRanking(t *testing.T) {
+	t.Parallel()
+	for _, list := range []string{
+		header + `"Eviction manager: pods ranked for eviction" pods=["a/web","b/job.1"]`,
+		header + `"Eviction manager: pods ranked for eviction" pods=[a/web b/job.1]`,
+		`{"ts":1,"msg":"Eviction manager: pods ranked for eviction","pods":[{"name":"web","namespace":"a"},{"name":"job.1","namespace":"b"}]}`,
+	} {
+		const at = "1.0 node kubelet[7]: "
+		span, _ := scan(strings.NewReader(at+gone+"\n"+at+list+"\n"+at+mustGo+"\n"), Query{})
+		if got := span.AddTo(&episode.Node{}); len(got) != 1 || !slices.Equal(got[0].Ranked, []string{"a/web", "b/job.1"}) {
+			t.Errorf("%s: got %+v", list, got)
+		}
+	}
+}
+
 func FuzzLines(f *testing.F) {
 	f.Add(mustGo, gone)
 	f.Add(`{"ts":1,"msg":"Pod admission denied","pod":{},"message":"The node had condition: [DiskPressure]."}`, cleaned)

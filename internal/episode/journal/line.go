@@ -21,6 +21,7 @@ const (
 	reclaiming
 	collected
 	ranked
+	listed
 	evicted
 	cleanedUp
 	noVictim
@@ -36,6 +37,7 @@ var steps = map[string]step{
 	"Eviction manager: attempting to reclaim": reclaiming,
 	"Eviction manager: able to reduce resource pressure without evicting pods.":            collected,
 	"Eviction manager: must evict pod(s) to reclaim":                                       ranked,
+	"Eviction manager: pods ranked for eviction":                                           listed,
 	"Eviction manager: pod is evicted successfully":                                        evicted,
 	"Eviction manager: pod failed to evict":                                                evicted, // it was slow to stop, and ends all the same
 	"Eviction manager: pods successfully cleaned up":                                       cleanedUp,
@@ -52,6 +54,9 @@ var steps = map[string]step{
 // attaching matches the message for an emptyDir of a pod that starts.
 var attaching = regexp.MustCompile(`^operationExecutor\.VerifyControllerAttachedVolume started for volume "([\w-]+)" \(UniqueName: "kubernetes\.io/empty-dir/`)
 
+// podName matches namespace/name in a list.
+var podName = regexp.MustCompile(`[\w.-]+/[\w.-]+`)
+
 // entry is a line that matters.
 type entry struct {
 	at       time.Time
@@ -61,6 +66,8 @@ type entry struct {
 	// text is the message of a rejection, or the name of an emptyDir.
 	text  string
 	bytes int64
+	// pods are those that were listed.
+	pods []string
 }
 
 func (e entry) ends(pod string) bool {
@@ -69,7 +76,7 @@ func (e entry) ends(pod string) bool {
 
 func (e entry) eviction(node string) episode.Eviction {
 	return episode.Eviction{
-		Pod: e.pod, UID: e.uid, Node: node, At: e.at, Message: e.text, Sources: []episode.Source{episode.FromJournal},
+		Pod: e.pod, UID: e.uid, Node: node, At: e.at, Message: e.text, Ranked: e.pods, Sources: []episode.Source{episode.FromJournal},
 		Reason: episode.Reason{Rule: e.rule, By: history.ByKubelet, Rejected: e.step == rejected},
 	}
 }
@@ -92,6 +99,8 @@ func parse(line []byte) (e entry, ok bool) {
 	v := values()
 	e.pod, e.uid, e.rule = strings.Clone(v["pod"]), strings.Clone(v["podUID"]), episode.RuleOfResource(v["resourceName"])
 	switch e.step {
+	case listed:
+		e.pods = podName.FindAllString(strings.Clone(v["pods"]), -1)
 	case evicted:
 		return e, e.pod != ""
 	case rejected:
@@ -154,11 +163,23 @@ func splitJSON(line string) (message string, values func() map[string]string) {
 		}
 		out := map[string]string{}
 		for key, value := range all {
-			if object, ok := value.(map[string]any); ok {
-				value = fmt.Sprint(object["namespace"], "/", object["name"])
-			}
-			out[key] = fmt.Sprint(value)
+			out[key] = asText(value)
 		}
 		return out
 	}
+}
+
+// asText writes a value of JSON as the format text would.
+func asText(value any) string {
+	switch v := value.(type) {
+	case map[string]any:
+		return fmt.Sprint(v["namespace"], "/", v["name"])
+	case []any:
+		var items []string
+		for _, item := range v {
+			items = append(items, asText(item))
+		}
+		return strings.Join(items, " ")
+	}
+	return fmt.Sprint(value)
 }

@@ -38,6 +38,10 @@ func (s Span) AddTo(n *episode.Node) (out []episode.Eviction) {
 				current = shortageOf(log, first, e)
 			}
 			did(e, "")
+		case listed:
+			if ranking != nil {
+				ranking.pods = e.pods
+			}
 		case collected:
 			did(e, episode.AfterGarbage)
 		case noVictim:
@@ -48,7 +52,7 @@ func (s Span) AddTo(n *episode.Node) (out []episode.Eviction) {
 		case evicted:
 			if ranking != nil {
 				did(e, "")
-				e.at, e.rule, ranking = ranking.at, ranking.rule, nil
+				e.at, e.rule, e.pods, ranking = ranking.at, ranking.rule, ranking.pods, nil
 			} else if current = -1; whole || e.at.Sub(s.From) > episode.ConditionLasts {
 				e.rule = episode.SomeLimit // only for those does the kubelet evict without a ranking
 			}
