@@ -103,13 +103,13 @@ func (s *evictedSuite) play(t *testing.T, index int, c incident) *incidentNode {
 	}
 	c.play(n)
 	ended, running := n.awaitEvictions()
-	n.sh(n.cleanUp)
 	for _, name := range running {
 		if got, _ := s.ask(n, rootSoon, name); len(got) > 0 {
 			t.Errorf("%s still runs: %+v", name, got)
 		}
 		delete(n.truths, name)
 	}
+	n.sh(n.cleanUp)
 	for name, is := range n.truths {
 		for _, who := range []asker{rootSoon, ownerSoon} {
 			if text := s.text(n, who, name); !regexp.MustCompile(is.says).MatchString(strings.Join(strings.Fields(text), " ")) {
@@ -226,6 +226,10 @@ func (s *evictedSuite) ask(n *incidentNode, who asker, name string) (_ account.A
 // askAll counts the answers about each pod that went.
 func (s *evictedSuite) askAll(n *incidentNode, askers ...asker) {
 	for _, who := range askers {
+		row := who
+		if who == rootSoon && n.cleanUp != "" {
+			row = rootTooLate
+		}
 		var all sync.WaitGroup
 		for name, is := range n.truths {
 			all.Go(func() {
@@ -235,7 +239,7 @@ func (s *evictedSuite) askAll(n *incidentNode, askers ...asker) {
 					return
 				}
 				n.t.Logf("%s, %s: is %s %s, answer %s %s\n%s", name, who, is.rule, is.role, got[0].Rule, got[0].Role, text)
-				if fault := s.counts.add(who, is, got[0]); fault != "" {
+				if fault := s.counts.add(row, is, got[0]); fault != "" {
 					n.t.Errorf("%s, %s: %s", name, who, fault)
 				}
 				if is.rule == episode.Memory && len(got[0].Inferred)+len(got[0].Change) > 0 {

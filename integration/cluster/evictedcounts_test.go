@@ -16,6 +16,7 @@ type asker string
 const (
 	rootSoon      asker = "root"
 	ownerSoon     asker = "owner"
+	rootTooLate   asker = "root, after the cause was deleted"
 	rootLater     asker = "root, deleted pods forgotten"
 	ownerLater    asker = "owner, deleted pods forgotten"
 	ownerNodeGone asker = "owner, node just deleted"
@@ -41,7 +42,7 @@ func (all *answerCounts) add(who asker, is truth, got account.Account) (fault st
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if all.by == nil {
-		all.by = map[asker]*answerCount{rootSoon: {}, ownerSoon: {}, rootLater: {}, ownerLater: {}, ownerNodeGone: {}}
+		all.by = map[asker]*answerCount{rootSoon: {}, ownerSoon: {}, rootTooLate: {}, rootLater: {}, ownerLater: {}, ownerNodeGone: {}}
 	}
 	s := all.by[who]
 	switch s.asked++; {
@@ -89,7 +90,7 @@ func (all *answerCounts) String() string {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	out := "| who asks | rule right | only \"a limit\" | role right | cause a suspect | undecided | cause excused | bystander a suspect | bystander blamed |\n" + strings.Repeat("| --- ", 9) + "|\n"
-	for _, who := range []asker{rootSoon, ownerSoon, rootLater, ownerLater, ownerNodeGone} {
+	for _, who := range []asker{rootSoon, ownerSoon, rootTooLate, rootLater, ownerLater, ownerNodeGone} {
 		if s := all.by[who]; s != nil {
 			out += fmt.Sprintf("| %s | %d of %d | %d | %d of %d | %d | %d | %d | %d | %d |\n", who, s.rule, s.asked, s.someLimit, s.right, s.roles, s.named, s.undecided, s.excused, s.doubted, s.blamed)
 		}

@@ -151,7 +151,7 @@ func (n *incidentNode) withLocalClaim() func(*corev1.PodSpec) {
 	must(n.t, create(n.t.Context(), n.b.Client.CoreV1().PersistentVolumes(), &corev1.PersistentVolume{
 		ObjectMeta: metav1.ObjectMeta{Name: n.Name},
 		Spec: corev1.PersistentVolumeSpec{Capacity: size, AccessModes: modes, PersistentVolumeSource: corev1.PersistentVolumeSource{
-			HostPath: &corev1.HostPathVolumeSource{Path: "/opt/local-path-provisioner/data", Type: new(corev1.HostPathDirectoryOrCreate)},
+			HostPath: &corev1.HostPathVolumeSource{Path: "/opt/local-path-provisioner/pvc-1_" + n.Name + "_data", Type: new(corev1.HostPathDirectoryOrCreate)},
 		}},
 	}))
 	must(n.t, create(n.t.Context(), n.b.Client.CoreV1().PersistentVolumeClaims(n.Name), &corev1.PersistentVolumeClaim{

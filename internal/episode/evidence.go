@@ -1,7 +1,9 @@
 package episode
 
 import (
+	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cleave-cri/cleave/internal/assessment"
@@ -128,6 +130,20 @@ func (q inquiry) presentUsage(owner string) int64 {
 	}
 	amount, _ := history.Find(q.now.Owners, owner)
 	return amount.Of(q.inodes)
+}
+
+// kept is what the pod's hostPaths and claims have on the disk now, as far as that is known.
+func (q inquiry) kept() (sum int64) {
+	namespace, _, _ := strings.Cut(q.Pod, "/")
+	for _, k := range q.node.Kept {
+		its := func(v Volume) bool {
+			return v.Kind == HostPath && path.Clean(v.Name) == path.Clean(k.Name) || v.Kind == Claim && namespace+"/"+v.Name == k.Name
+		}
+		if q.now != nil && k.Disk == q.now.ID && slices.ContainsFunc(q.spec.VolumesOf(HostPath, Claim), its) {
+			sum += k.Amount.Of(q.inodes)
+		}
+	}
+	return sum
 }
 
 // freed is what has come free since the eviction, apart from images, if that was the node's last and ended the shortage.

@@ -71,6 +71,16 @@ type Node struct {
 	// Now are its disks at present, Past those of cleave's history around the evictions, the oldest first.
 	Now  []history.Sample `json:"now,omitempty"`
 	Past []history.Sample `json:"past,omitempty"`
+	// Kept are the large volumes on those disks at present that outlast their pods.
+	Kept []Kept `json:"kept,omitempty"`
+}
+
+// Kept is a hostPath that only one workload may write to, or a claim that is a folder on the node.
+type Kept struct {
+	// Disk is the ID of its sample. Name is the path of a hostPath, and namespace/name of a claim.
+	Disk   string         `json:"disk"`
+	Name   string         `json:"name"`
+	Amount history.Amount `json:"amount"`
 }
 
 // Log is what the kubelet's journal has beside evictions.

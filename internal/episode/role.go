@@ -45,6 +45,8 @@ const (
 	FreedLittle
 	// Uncounted: it could write to a volume that neither the kubelet counts nor an eviction frees.
 	Uncounted
+	// StillThere: such a volume has so much now.
+	StillThere
 )
 
 // Finding is a role with its ground.
@@ -126,6 +128,9 @@ func (f Facts) Judge(p Episode, e Eviction) Finding {
 		return found
 	}
 	found := q.byAmount()
+	if kept := q.kept(); kept > found.Amount && kept >= largeTimes*q.threshold() && q.threshold() > 0 {
+		return Finding{Role: Suspect, Ground: StillThere, Amount: kept}
+	}
 	if found.Role == Bystander && q.uncounted(found) {
 		found.Role, found.Ground = Undecided, Uncounted
 	}

@@ -60,7 +60,10 @@ func TestJudge(t *testing.T) {
 		return func(f *Facts) { f.Nodes[0].Past = []history.Sample{sample(-300, 3000, before), sample(-2, 900, after)} }
 	}
 	ranked := func(pods ...string) func(*Facts) { return func(f *Facts) { f.Evictions[0].Ranked = pods } }
-	hostPath := func(f *Facts) { f.Pods[0].Volumes = []Volume{{Kind: HostPath}} }
+	hostPath := func(f *Facts) { f.Pods[0].Volumes = []Volume{{Kind: HostPath, Name: "/store"}} }
+	kept := func(name string, bytes int64) func(*Facts) {
+		return func(f *Facts) { f.Nodes[0].Kept = []Kept{{"nodefs", name, history.Amount{Bytes: bytes}}} }
+	}
 	inodes := func(f *Facts) {
 		f.Evictions[0].Rule, f.Evictions[0].UsedBytes, f.Nodes[0].Log.Shortages[0].Rule = NodeInodes, nil, NodeInodes
 	}
@@ -100,6 +103,8 @@ func TestJudge(t *testing.T) {
 		{"a protected pod has far more", changes{layer(1500), now(2400, "b/web", 7000)}, Bystander},
 		{"it has a hostPath", changes{layer(10), hostPath}, Undecided},
 		{"it has a claim", changes{layer(10), func(f *Facts) { f.Pods[0].Volumes = []Volume{{Kind: Claim}} }}, Undecided},
+		{"its hostPath is still large", changes{layer(10), hostPath, kept("/store", 5000)}, Suspect},
+		{"another hostPath is", changes{layer(10), hostPath, kept("/other", 5000)}, Undecided},
 		{"it has a hostPath, and another pod is large", changes{layer(10), hostPath, then(5000)}, Bystander},
 		{"many inodes came free", changes{inodes}, Suspect},
 		{"few inodes came free", changes{inodes, now(1010, assessment.Unowned, 8000)}, Bystander},

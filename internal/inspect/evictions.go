@@ -54,7 +54,7 @@ func (in *Inspector) evictions(ctx context.Context, r view.EvictionsRequest) (an
 	end, err := in.readJournal(ctx, q, limit)
 	if r.Pod != "" {
 		state := in.node.State()
-		n.Now = in.samples(state, state.Holders(), time.Now())
+		n.Now, n.Kept = in.samples(state, state.Holders(), time.Now()), in.statusOf(state).Kept(time.Now())
 	}
 	return in.withJournal(ctx, f, n, end, err, at, 8*quickBytes), nil
 }

@@ -126,3 +126,11 @@ func volumeName(folder string) (name, kind string) {
 	}
 	return "persistent volume " + folder, "persistent volumes"
 }
+
+// Claim is namespace/name if the data is that of one claim.
+func (d Data) Claim() (name string, ok bool) {
+	if name, ok = strings.CutPrefix(d.Name, "claim "); !ok {
+		return "", false
+	}
+	return name, true
+}

@@ -9,10 +9,14 @@ import (
 
 	"github.com/cleave-cri/cleave/engine"
 	"github.com/cleave-cri/cleave/explain"
+	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/episode"
 	"github.com/cleave-cri/cleave/internal/episode/account"
+	"github.com/cleave-cri/cleave/internal/history"
 	"github.com/cleave-cri/cleave/internal/history/archive"
+	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/page"
 )
 
 // EvictionsRequest says what the past evictions are wanted for, and so how far the journal is read.
@@ -61,9 +65,36 @@ func FetchEvictions(ctx context.Context, peer api.Peer, stateDir string, r Evict
 	return f, err
 }
 
+// Kept lists the hostPaths and claims that the verdict names.
+func (s Status) Kept(now time.Time) (out []episode.Kept) {
+	for _, d := range s.Described() {
+		for _, h := range s.Named(d) {
+			k := episode.Kept{Disk: s.Filesystem(d.Device).Sample(nil, now).ID, Amount: history.AmountOf(h.Bytes, h.Inodes)}
+			if p, ok := s.hostPathOf(d, h); ok {
+				k.Name = p.Path
+			} else if data := s.GroupOf(h).Data; data != nil {
+				k.Name, _ = data.Claim()
+			}
+			if h.Name == node.HolderNone { // only a part of that is in the volume
+				var bytes, inodes uint64
+				for _, part := range h.Largest {
+					if fsstats.Within(page.Unname(part.Path), k.Name) {
+						bytes, inodes = bytes+part.Bytes, inodes+part.Inodes
+					}
+				}
+				k.Amount = history.AmountOf(bytes, inodes)
+			}
+			if k.Name != "" && !slices.ContainsFunc(out, func(o episode.Kept) bool { return o.Disk == k.Disk && o.Name == k.Name }) {
+				out = append(out, k)
+			}
+		}
+	}
+	return out
+}
+
 // evictionOf reads an eviction in the history, which has only its text.
-func evictionOf(e explain.Event, node, had string) episode.Eviction {
-	out := episode.Eviction{Pod: e.Pod, UID: e.UID, Node: node, At: e.At, Had: had, Sources: []episode.Source{episode.FromHistory}}
+func evictionOf(e explain.Event, nodeName, had string) episode.Eviction {
+	out := episode.Eviction{Pod: e.Pod, UID: e.UID, Node: nodeName, At: e.At, Had: had, Sources: []episode.Source{episode.FromHistory}}
 	if message, ok := strings.CutPrefix(e.Text, kubeletSaid); ok {
 		out.Message, out.Reason = message, episode.Parse(message)
 		out.By = ByKubelet

@@ -153,6 +153,8 @@ func (t *teller) summary() string {
 		return text
 	case t.found.Ground == episode.Uncounted && len(t.lasting()) > 0:
 		return text + " It was a bystander, unless it filled the disk through " + volumes(t.lasting()) + "."
+	case t.found.Ground == episode.StillThere:
+		return text + " It was the cause, unless the " + t.amount(t.found.Amount) + " in its " + volumes(t.lasting()) + " is old data."
 	case t.found.Role == episode.Suspect && t.found.Ground == episode.Freed:
 		return text + " It was the cause, unless other data on the node has been deleted since."
 	case t.found.Role == episode.Suspect:

@@ -167,6 +167,8 @@ func (t *teller) role() {
 		t.inferred("The disk stayed short after its eviction, so that freed little, or something else went on writing.")
 	case episode.Uncounted:
 		t.inferred("It had little that the kubelet counts, but it may have filled the disk through a volume that is a folder on the node.")
+	case episode.StillThere:
+		t.recorded("Its %s has %s on that disk now, which its eviction has not freed.", volumes(t.lasting()), amount)
 	case episode.NoFigures:
 		t.inferred("The kubelet evicts pods above their requests first, of those the ones with the lowest priority, and of those the largest. That is often the cause, but need not be.")
 	}
@@ -204,6 +206,10 @@ func owner(name string) string {
 // advice says what to change about an evicted pod.
 func (t *teller) advice() {
 	namespace, _, _ := strings.Cut(t.e.Pod, "/")
+	if t.found.Ground == episode.StillThere {
+		t.change("Have it clean up there, or give it a volume with a disk of its own, in %s: no request or limit covers a folder of the node.", t.template())
+		return
+	}
 	if t.e.Rule == episode.NodeInodes {
 		if t.found.Role != episode.Bystander {
 			t.change("If it makes many small files, have it delete them, or keep them in a PersistentVolumeClaim with a filesystem of its own. No request or limit covers inodes.")
