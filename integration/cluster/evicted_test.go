@@ -93,7 +93,7 @@ func (s *evictedSuite) play(t *testing.T, index int, c incident) *incidentNode {
 	node, err := s.Join(t.Context(), kubeadm.NodeOptions{Name: c.name, RootBytes: 2 << 30, RootMkfsArgs: []string{"-N", "30000"}})
 	<-s.joining
 	must(t, err)
-	n := &incidentNode{diskNode{b: s.testbed, Node: node, t: t}, c, rand.New(rand.NewPCG(s.seed, uint64(index))), map[string]truth{}}
+	n := &incidentNode{diskNode{b: s.testbed, Node: node, t: t}, c, rand.New(rand.NewPCG(s.seed, uint64(index))), map[string]truth{}, ""}
 	for _, namespace := range []string{n.Name, n.neighbour()} {
 		s.kubectl(t, "create namespace "+namespace, fmt.Sprintf("create rolebinding owner -n %[1]s --clusterrole view --user %[1]s", namespace))
 	}
@@ -109,6 +109,7 @@ func (s *evictedSuite) play(t *testing.T, index int, c incident) *incidentNode {
 		}
 		delete(n.truths, name)
 	}
+	n.sh(n.cleanUp)
 	for name, is := range n.truths {
 		for _, who := range []asker{rootSoon, ownerSoon} {
 			if text := s.text(n, who, name); !regexp.MustCompile(is.says).MatchString(strings.Join(strings.Fields(text), " ")) {
@@ -225,6 +226,10 @@ func (s *evictedSuite) ask(n *incidentNode, who asker, name string) (_ account.A
 // askAll counts the answers about each pod that went.
 func (s *evictedSuite) askAll(n *incidentNode, askers ...asker) {
 	for _, who := range askers {
+		row := who
+		if who == rootSoon && n.cleanUp != "" {
+			row = rootTooLate
+		}
 		var all sync.WaitGroup
 		for name, is := range n.truths {
 			all.Go(func() {
@@ -234,7 +239,7 @@ func (s *evictedSuite) askAll(n *incidentNode, askers ...asker) {
 					return
 				}
 				n.t.Logf("%s, %s: is %s %s, answer %s %s\n%s", name, who, is.rule, is.role, got[0].Rule, got[0].Role, text)
-				if fault := s.counts.add(who, is, got[0]); fault != "" {
+				if fault := s.counts.add(row, is, got[0]); fault != "" {
 					n.t.Errorf("%s, %s: %s", name, who, fault)
 				}
 				if is.rule == episode.Memory && len(got[0].Inferred)+len(got[0].Change) > 0 {

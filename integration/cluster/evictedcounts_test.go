@@ -16,6 +16,7 @@ type asker string
 const (
 	rootSoon      asker = "root"
 	ownerSoon     asker = "owner"
+	rootTooLate   asker = "root, after the cause was deleted"
 	rootLater     asker = "root, deleted pods forgotten"
 	ownerLater    asker = "owner, deleted pods forgotten"
 	ownerNodeGone asker = "owner, node just deleted"
@@ -27,6 +28,8 @@ func (a asker) isOwner() bool { return strings.HasPrefix(string(a), string(owner
 type answerCount struct {
 	asked, rule, someLimit                   int
 	roles, right, undecided, excused, blamed int
+	// named and doubted count the causes and the bystanders that are called suspects.
+	named, doubted int
 }
 
 type answerCounts struct {
@@ -39,7 +42,7 @@ func (all *answerCounts) add(who asker, is truth, got account.Account) (fault st
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if all.by == nil {
-		all.by = map[asker]*answerCount{rootSoon: {}, ownerSoon: {}, rootLater: {}, ownerLater: {}, ownerNodeGone: {}}
+		all.by = map[asker]*answerCount{rootSoon: {}, ownerSoon: {}, rootTooLate: {}, rootLater: {}, ownerLater: {}, ownerNodeGone: {}}
 	}
 	s := all.by[who]
 	switch s.asked++; {
@@ -59,6 +62,12 @@ func (all *answerCounts) add(who asker, is truth, got account.Account) (fault st
 	case episode.Cause:
 		s.blamed++
 		fault = "a bystander is blamed"
+	case episode.Suspect:
+		if is.role == episode.Cause {
+			s.named++
+		} else {
+			s.doubted++
+		}
 	case episode.Bystander:
 		s.excused++
 	default:
@@ -67,12 +76,12 @@ func (all *answerCounts) add(who asker, is truth, got account.Account) (fault st
 	return fault
 }
 
-// check wants at least 30 evictions for disks, and of root's answers nine in ten right.
+// check wants at least 30 evictions for disks, and of root's answers nine in ten right, or right under the condition that they name.
 func (all *answerCounts) check(t *testing.T) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	if s := all.by[rootSoon]; s.roles < 30 || 10*s.right < 9*s.roles {
-		t.Errorf("root has %d of %d roles right", s.right, s.roles)
+	if s := all.by[rootSoon]; s.roles < 30 || 10*(s.right+s.named) < 9*s.roles {
+		t.Errorf("root has %d of %d roles right", s.right+s.named, s.roles)
 	}
 }
 
@@ -80,10 +89,10 @@ func (all *answerCounts) check(t *testing.T) {
 func (all *answerCounts) String() string {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	out := "| who asks | rule right | only \"a limit\" | role right | undecided | cause excused | bystander blamed |\n" + strings.Repeat("| --- ", 7) + "|\n"
-	for _, who := range []asker{rootSoon, ownerSoon, rootLater, ownerLater, ownerNodeGone} {
+	out := "| who asks | rule right | only \"a limit\" | role right | cause a suspect | undecided | cause excused | bystander a suspect | bystander blamed |\n" + strings.Repeat("| --- ", 9) + "|\n"
+	for _, who := range []asker{rootSoon, ownerSoon, rootTooLate, rootLater, ownerLater, ownerNodeGone} {
 		if s := all.by[who]; s != nil {
-			out += fmt.Sprintf("| %s | %d of %d | %d | %d of %d | %d | %d | %d |\n", who, s.rule, s.asked, s.someLimit, s.right, s.roles, s.undecided, s.excused, s.blamed)
+			out += fmt.Sprintf("| %s | %d of %d | %d | %d of %d | %d | %d | %d | %d | %d |\n", who, s.rule, s.asked, s.someLimit, s.right, s.roles, s.named, s.undecided, s.excused, s.doubted, s.blamed)
 		}
 	}
 	return out

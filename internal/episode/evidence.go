@@ -1,7 +1,9 @@
 package episode
 
 import (
+	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cleave-cri/cleave/internal/assessment"
@@ -130,6 +132,20 @@ func (q inquiry) presentUsage(owner string) int64 {
 	return amount.Of(q.inodes)
 }
 
+// kept is what the pod's hostPaths and claims have on the disk now, as far as that is known.
+func (q inquiry) kept() (sum int64) {
+	namespace, _, _ := strings.Cut(q.Pod, "/")
+	for _, k := range q.node.Kept {
+		its := func(v Volume) bool {
+			return v.Kind == HostPath && path.Clean(v.Name) == path.Clean(k.Name) || v.Kind == Claim && namespace+"/"+v.Name == k.Name
+		}
+		if q.now != nil && k.Disk == q.now.ID && slices.ContainsFunc(q.spec.VolumesOf(HostPath, Claim), its) {
+			sum += k.Amount.Of(q.inodes)
+		}
+	}
+	return sum
+}
+
 // freed is what has come free since the eviction, apart from images, if that was the node's last and ended the shortage.
 func (q inquiry) freed() (amount int64, ok bool) {
 	ended := q.episode.End == AfterEviction || q.episode.End == AfterGarbage || !q.episode.Logged && q.node.AllPods
@@ -138,7 +154,12 @@ func (q inquiry) freed() (amount int64, ok bool) {
 	if q.now == nil || len(q.later) > 0 || !ended || again || q.wentOn() {
 		return 0, false
 	}
-	amount = q.now.Available.Of(q.inodes) - q.Available
+	return q.availableSince(), true
+}
+
+// availableSince is how much more the disk has available than at the eviction, apart from images and newer pods. It needs q.now.
+func (q inquiry) availableSince() int64 {
+	amount := q.now.Available.Of(q.inodes) - q.Available
 	if q.Threshold == 0 {
 		amount -= q.threshold()
 	}
@@ -152,17 +173,30 @@ func (q inquiry) freed() (amount int64, ok bool) {
 			amount -= unpacked * image.Bytes
 		}
 	}
-	return max(amount, 0), true
+	return max(amount, 0)
 }
 
-// freedItsOwn says that what has come free can be taken for the pod's, and not for something that was deleted just then.
+// endedSince are the other pods that the kubelet has ranked for the eviction, and that have ended or are gone.
+func (q inquiry) endedSince() []string {
+	return slices.DeleteFunc(slices.Clone(q.Ranked), func(name string) bool {
+		runs := func(p Pod) bool { return p.Name == name && p.Node == q.Node && !p.Created.After(q.At) && !p.Ended() }
+		// The kubelet also ranks a pod that it has evicted, until that has stopped.
+		evicted := func(e Eviction) bool { return e.Pod == name }
+		return !q.node.AllPods || slices.ContainsFunc(q.facts.Pods, runs) || slices.ContainsFunc(q.episode.Evicted, evicted)
+	})
+}
+
+// freedItsOwn says that nothing speaks against taking what has come free for the pod's.
 func (q inquiry) freedItsOwn() bool {
 	failedPull := slices.ContainsFunc(q.node.Log.FailedPulls, func(at time.Time) bool { return at.After(q.episode.From.Add(-Pause)) })
-	if !q.episode.Logged || q.Threshold == 0 || q.spec == nil || failedPull {
+	if !q.episode.Logged || q.Threshold == 0 || failedPull {
 		return false
 	}
 	if q.inodes {
 		return true
+	}
+	if q.spec == nil {
+		return len(q.node.Log.EmptyDirs[q.Pod]) > 0
 	}
 	// Of pods with one priority the kubelet evicts the largest first. If the containers alone explain its choice, nothing
 	// points to the emptyDir.
