@@ -71,7 +71,7 @@ func onLargeDisk(ctx context.Context, cleave, name string, files int) (err error
 		return err
 	}
 	defer func() { err = errors.Join(err, n.run.Close(context.WithoutCancel(ctx))) }()
-	inCgroup := filepath.Join(n.run.Dir(), "cleave")
+	inCgroup := filepath.Join(n.run.Dir(), "in-cgroup")
 	n.daemon, err = largetree.NewCgroup(n.run, "daemon", 0)
 	if err = errors.Join(err, os.WriteFile(inCgroup, fmt.Appendf(nil, "#!/bin/sh -e\n%s\nexec '%s' \"$@\"\n", n.daemon.Enter(), cleave), 0o700)); err != nil {
 		return err

@@ -17,18 +17,23 @@ import (
 func TestCgroupV2(t *testing.T) {
 	run, system := lab(t)
 	o := withKubernetes(t, "CLEAVE_INSIDE_CGROUP_V2")
-	o.Plain = true
-	guestnode.AddPodNetwork(&o, cniPlugins(t))
-	check(t, guestnode.ConfigureKubelet(&o, map[string]any{
-		"containerRuntimeEndpoint": "unix:///run/containerd/containerd.sock",
+	withChartPod(t, &o, "{reclaim: true, evict: true, config: {measure: {maxCorePercent: 100}}}", map[string]any{
 		// On an emulated processor a pod takes longer to end than the kubelet waits, so only cleave has a line for space.
 		"evictionHard": map[string]string{"nodefs.inodesFree": "1%"}, "imageGCHighThresholdPercent": 100,
-	}))
+	})
+	course(t, run, system, "TestCgroupV2", o)
+}
+
+// withChartPod makes it a node without cleave that has the pod for the chart's values at hand, and these settings of the kubelet.
+func withChartPod(t *testing.T, o *guestnode.Options, values string, kubelet map[string]any) {
+	o.Plain, kubelet["containerRuntimeEndpoint"] = true, "unix:///run/containerd/containerd.sock"
+	guestnode.AddPodNetwork(o, cniPlugins(t))
+	check(t, guestnode.ConfigureKubelet(o, kubelet))
 	runc, err := bin.Get(t.Context(), t.Output(), "runc")
 	check(t, err)
 	o.Programs["runc"] = runc[0]
 
-	pod, err := chartpod.Pod(t.Context(), "default", "{reclaim: true, evict: true, config: {measure: {maxCorePercent: 100}}}")
+	pod, err := chartpod.Pod(t.Context(), "default", values)
 	check(t, err)
 	manifest, err := json.Marshal(pod)
 	check(t, err)
@@ -39,5 +44,4 @@ func TestCgroupV2(t *testing.T) {
 	o.Files["/opt/chart/pod.json"], o.Files["/opt/chart/image.tar"] = guest.File{Content: manifest}, guest.File{Path: archive}
 	o.Files["/etc/crictl.yaml"] = guest.File{Content: []byte("runtime-endpoint: unix:///run/containerd/containerd.sock\ntimeout: 120\n")}
 	o.Command = "ctr --namespace k8s.io images import --local /opt/chart/image.tar\n" + o.Command
-	course(t, run, system, "TestCgroupV2", o)
 }

@@ -286,6 +286,15 @@ func suites() []row {
 		takes: "15 min", root: true, distro: "guest", peers: kubernetes("runc", "helm"),
 		steps: []step{goTest{name: "guest-cgroup-v2", env: "CGO_ENABLED=0 CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 75m -run ^TestCgroupV2$", noRace: true}},
 	}, {
+		name: "test-guest-large", about: "On cgroup v2, cleave counts 400 000 files in each of its forms beside pods with little memory, and none is evicted",
+		takes: "10 min", root: true, distro: "guest", peers: kubernetes("runc", "helm"),
+		steps: []step{goTest{name: "guest-large", env: "CGO_ENABLED=0 CLEAVE_GUEST=1", packages: "./integration/guest", flags: "-timeout 75m -run ^TestLargeTree$", noRace: true}},
+	}, {
+		name: "test-cluster-large", about: "In a cluster by kubeadm, cleave counts two million files in each of its forms beside pods with little memory, and none is evicted",
+		takes: "10 min", root: true, distro: "nspawn", peers: containerd("etcd", "helm"),
+		vars:  []variable{{"FILES", "2000000", "how many, from one to four million"}},
+		steps: []step{goTest{name: "cluster-large", env: "CGO_ENABLED=0 CLEAVE_CLUSTER_FILES=${FILES}", packages: "./integration/cluster", flags: "-timeout 1h -run ^TestLargeNode$", noRace: true}},
+	}, {
 		name: "test-systemd-vm", about: "cleave under a real systemd: install, reboot, upgrade, watchdog, crash loop, uninstall",
 		takes: "10 min", root: true, distro: "nspawn", peers: containerd("kubelet"),
 		vars: []variable{

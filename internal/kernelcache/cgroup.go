@@ -1,6 +1,7 @@
 package kernelcache
 
 import (
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -28,14 +29,33 @@ func findCgroup() cgroup {
 		switch parts := strings.SplitN(line, ":", 3); {
 		case len(parts) < 3:
 		case slices.Contains(strings.Split(parts[1], ","), "memory"):
-			return enterV1(folder(filepath.Join(Mount, "memory", parts[2])))
+			if f, ok := locate(Mount+"/memory", parts[2]); ok {
+				return enterV1(f)
+			}
+			return none{}
 		case parts[0] == "0":
-			if f := folder(filepath.Join(Mount, parts[2])); f.hasUs() {
+			if f, ok := locate(Mount, parts[2]); ok {
 				found = v2{f}
 			}
 		}
 	}
 	return found
+}
+
+// locate finds this process's cgroup in a hierarchy. After `chroot /host` in a container the mount is the node's, and the path
+// that of the container's cgroup namespace.
+func locate(mount, path string) (found folder, ok bool) {
+	if found = folder(filepath.Join(mount, path)); found.hasUs() {
+		return found, true
+	}
+	_ = filepath.WalkDir(mount, func(path string, d fs.DirEntry, err error) error { //nolint:errcheck // it returns none
+		if ok = err == nil && d.IsDir() && folder(path).hasUs(); ok {
+			found = folder(path)
+			return fs.SkipAll
+		}
+		return nil
+	})
+	return found, ok
 }
 
 type none struct{}
@@ -52,9 +72,6 @@ type v1 struct{ folder }
 const ownName = "cleave-walks"
 
 func enterV1(at folder) cgroup {
-	if !at.hasUs() {
-		return none{}
-	}
 	if filepath.Base(string(at)) == ownName { // after a handover
 		return v1{at}
 	}
@@ -116,7 +133,6 @@ type folder string
 
 func (f folder) path(file string) string { return filepath.Join(string(f), file) }
 
-// hasUs guards against a mount of another cgroup namespace.
 func (f folder) hasUs() bool {
 	return slices.Contains(f.words("cgroup.procs"), strconv.Itoa(os.Getpid()))
 }

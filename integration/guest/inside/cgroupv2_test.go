@@ -37,9 +37,21 @@ const (
 // TestCgroupV2 tests that cleave names who writes and who holds deleted files, and evicts the cause of a shortage, under
 // cgroup v2 and the systemd driver: without a daemon, as the chart's pod, and as the host's proxy.
 func TestCgroupV2(t *testing.T) {
+	n := unified(t, "CLEAVE_INSIDE_CGROUP_V2")
+	if !t.Run("workloads", n.testWorkloads) {
+		return
+	}
+	t.Run("the first answer on the host", func(t *testing.T) { firstAnswer(t, "cleave") })
+	t.Run("the first answer in a pod with its own cgroup namespace", n.testDebugPod)
+	t.Run("the chart's pod", n.testChartPod)
+	t.Run("the host's proxy", n.testProxy)
+}
+
+// unified waits for a node without cleave that a variable announces.
+func unified(t *testing.T, variable string) unifiedNode {
 	inGuest(t)
-	if os.Getenv("CLEAVE_INSIDE_CGROUP_V2") != "1" {
-		t.Skip("the node lacks the chart's pod: the host's TestCgroupV2 boots one that has it")
+	if os.Getenv(variable) != "1" {
+		t.Skip("the node lacks the chart's pod: the host's test of this name boots one that has it")
 	}
 	tellAtEnd(t)
 	plane, err := kube.Connect(guestnode.APIServerURL, guestnode.Token, guestnode.NodeName)
@@ -54,13 +66,7 @@ func TestCgroupV2(t *testing.T) {
 		}
 		return condition(object, corev1.NodeReady, corev1.ConditionTrue)
 	})
-	if !t.Run("workloads", n.testWorkloads) {
-		return
-	}
-	t.Run("the first answer on the host", func(t *testing.T) { firstAnswer(t, "cleave") })
-	t.Run("the first answer in a pod with its own cgroup namespace", n.testDebugPod)
-	t.Run("the chart's pod", n.testChartPod)
-	t.Run("the host's proxy", n.testProxy)
+	return n
 }
 
 // unifiedNode is shared by the subtests of TestCgroupV2.
@@ -237,21 +243,30 @@ func firstAnswer(t *testing.T, cleave ...string) {
 	}
 }
 
-func (n unifiedNode) testDebugPod(t *testing.T) {
+// debugPod is like that of `kubectl debug node`.
+func debugPod() *corev1.Pod {
 	p := workload("debug", "exec sleep 86400")
 	p.Spec.HostPID, p.Spec.HostNetwork, p.Spec.Volumes[0].HostPath.Path = true, true, "/"
 	c := &p.Spec.Containers[0]
 	c.VolumeMounts[0] = corev1.VolumeMount{Name: "data", MountPath: "/host", ReadOnly: true, MountPropagation: new(corev1.MountPropagationHostToContainer)}
 	c.SecurityContext = &corev1.SecurityContext{Capabilities: &corev1.Capabilities{Add: []corev1.Capability{"SYS_ADMIN", "SYS_PTRACE", "DAC_READ_SEARCH"}}}
-	n.start(t, p)
+	return p
+}
+
+func (n unifiedNode) testDebugPod(t *testing.T) {
+	n.start(t, debugPod())
 	firstAnswer(t, in(t, "debug", "main", "sh", "-ec", `grep -qF /../ /proc/1/cgroup; exec chroot /host /usr/local/bin/cleave "$@"`, "sh")...)
 }
 
-func (n unifiedNode) testChartPod(t *testing.T) {
-	var p corev1.Pod
+func chartPod(t *testing.T) (p *corev1.Pod) {
 	if err := json.Unmarshal([]byte(read(t, "/opt/chart/pod.json")), &p); err != nil {
 		t.Fatal(err)
 	}
+	return p
+}
+
+func (n unifiedNode) testChartPod(t *testing.T) {
+	p := chartPod(t)
 	defer func() {
 		if t.Failed() {
 			t.Log(run(t, "sh", "-c", "tail -n 40 /var/log/pods/default_cleave_*/*/*.log | cut -c1-500"))
@@ -265,23 +280,27 @@ func (n unifiedNode) testChartPod(t *testing.T) {
 		})
 		run(t, "crictl", "rmi", p.Spec.Containers[0].Image) // or deleting it would end the next shortage
 	}()
-	n.start(t, &p)
+	n.start(t, p)
 	n.watchesAndEvicts(t, "filler-userns", false, in(t, "cleave", "cleave", "/cleave")...)
 }
 
-func (n unifiedNode) testProxy(t *testing.T) {
+func startService(t *testing.T, settings string) {
 	units, err := systemd.Units("/usr/local/bin/cleave")
 	for _, f := range units {
 		if f.Name == "cleave.service" || f.Name == "cleave.socket" {
 			err = errors.Join(err, os.WriteFile("/etc/systemd/system/"+f.Name, f.Content, 0o600))
 		}
 	}
-	const settings = "version: 1\nreclaim: {enabled: true, evict: true}\nmeasure: {maxCorePercent: 100}\n"
 	if err := errors.Join(err, os.WriteFile("/etc/cleave/config.yaml", []byte(settings), 0o600)); err != nil {
 		t.Fatal(err)
 	}
+	run(t, "sh", "-ec", "systemctl daemon-reload; systemctl start cleave")
+}
+
+func (n unifiedNode) testProxy(t *testing.T) {
+	startService(t, "version: 1\nreclaim: {enabled: true, evict: true}\nmeasure: {maxCorePercent: 100}\n")
 	run(t, "sed", "-i", "s|unix:///run/containerd/containerd.sock|"+cleaveSocket+"|", guestnode.KubeletConfig)
-	run(t, "sh", "-ec", "systemctl daemon-reload; systemctl start cleave; systemctl restart kubelet")
+	run(t, "systemctl", "restart", "kubelet")
 	n.watchesAndEvicts(t, "filler", true, "cleave")
 }
 

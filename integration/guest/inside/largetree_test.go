@@ -1,0 +1,84 @@
+package inside
+
+import (
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/cleave-cri/cleave/internal/node"
+)
+
+// TestLargeTree has cleave count 400 000 files in each of its forms. Their caches would take more memory than the pods have
+// left, yet none is evicted until du counts them in a pod.
+func TestLargeTree(t *testing.T) {
+	n := unified(t, "CLEAVE_INSIDE_LARGE_TREE")
+	withClaim := func(name, script string) *corev1.Pod {
+		p := workload(name, script)
+		p.Spec.Volumes[0].HostPath.Path = "/claims/pvc-11111111-2222-3333-4444-555555555555_default_files"
+		return p
+	}
+	n.start(t, withClaim("files", "exec sleep 86400"), debugPod())
+	counts := func(cleave ...string) func() error {
+		return func() error {
+			s, err := statusBy(t.Context(), cleave)
+			if err == nil && !slices.ContainsFunc(s.Holders, func(h node.Holder) bool { return h.Inodes > 400_000 }) {
+				err = errors.New(strings.Join(s.Verdict(time.Now()), "\n"))
+			}
+			return err
+		}
+	}
+	const pods = "/sys/fs/cgroup/kubepods.slice"
+	mib := func(t *testing.T, file string) int {
+		bytes, err := strconv.Atoi(strings.TrimSpace(run(t, "sh", "-c", "cat "+file)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		return bytes >> 20
+	}
+	// form runs one with cold caches. Its result is the pattern for its cgroup.
+	form := func(name string, look func(t *testing.T) (cgroup string)) {
+		t.Run(name, func(t *testing.T) {
+			run(t, "sh", "-c", "sync; echo 2 >/proc/sys/vm/drop_caches")
+			most := mib(t, look(t)+"/memory.peak")
+			t.Logf("it was charged at most %d MiB; the pods have %d of %d MiB", most, mib(t, pods+"/memory.current"), mib(t, pods+"/memory.max"))
+			if most > 192 {
+				t.Error("want at most 192 MiB")
+			}
+			<-time.After(12 * time.Second) // the kubelet's next pass
+			n.stillRuns(t, "files")
+			n.stillRuns(t, "debug")
+		})
+	}
+	ofContainer := func(t *testing.T, pod, container string) string {
+		return pods + "/*/*/*" + in(t, pod, container)[2] + ".scope"
+	}
+	form("the command on the host", func(t *testing.T) string {
+		run(t, "systemd-run", "--unit=session", "sleep", "86400")
+		const session = "/sys/fs/cgroup/system.slice/session.service"
+		soon(t, "it has counted them", counts("sh", "-ec", "echo 0 >"+session+`/cgroup.procs; exec cleave "$@"`, "sh"))
+		return session
+	})
+	form("the command in a pod without a limit", func(t *testing.T) string {
+		soon(t, "it has counted them", counts(in(t, "debug", "main", "chroot", "/host", "/usr/local/bin/cleave")...))
+		return ofContainer(t, "debug", "main")
+	})
+	form("the service", func(t *testing.T) string {
+		startService(t, "version: 1\n")
+		t.Cleanup(func() { run(t, "sh", "-c", "systemctl stop cleave.socket cleave; rm /etc/cleave/config.yaml") })
+		soon(t, "it has counted them", counts("cleave"))
+		return "/sys/fs/cgroup/system.slice/cleave.service"
+	})
+	form("the chart's pod", func(t *testing.T) string {
+		n.start(t, chartPod(t))
+		soon(t, "it has counted them", counts(in(t, "cleave", "cleave", "/cleave")...))
+		return ofContainer(t, "cleave", "cleave")
+	})
+	run(t, "sh", "-c", "sync; echo 2 >/proc/sys/vm/drop_caches")
+	n.start(t, withClaim("du", "du -s /data; exec sleep 86400"))
+	n.await(t, "du", "is evicted", func(p *corev1.Pod) bool { return p.Status.Reason == "Evicted" })
+}
