@@ -249,7 +249,7 @@ type Options struct {
 	// new list of owners, and not in each Period. nil means never.
 	Resting func() bool
 	// Short says that a filesystem is short of space or inodes, or nearly so. Its parts are then measured without a
-	// limit on reads. It must be quick. nil means never.
+	// limit on reads. It must be quick. If it is nil, that holds for what [Index.Hurry] has asked for.
 	Short func(fs FS) bool
 	// Known returns named parts of the unattributed usage of a filesystem, for reports. It is called
 	// by [Index.View], and must not call that.
@@ -300,9 +300,6 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Known == nil {
 		o.Known = func(FS) []Known { return nil }
-	}
-	if o.Short == nil {
-		o.Short = func(FS) bool { return false }
 	}
 	o.Period = cmp.Or(o.Period, time.Second)
 	if o.Writing == nil {

@@ -55,7 +55,7 @@ func (x *Index) throttleOf(j job, waited *atomic.Int64) pace.Throttle {
 
 // limiterOf is the one for a job's next read; nil for none.
 func (x *Index) limiterOf(j job) *rate.Limiter {
-	short := x.opt.Short(j.fs)
+	short := x.opt.Short != nil && x.opt.Short(j.fs)
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	p, s := x.book.parts[j.subject.Key], x.book.spaces[j.fs]
@@ -64,7 +64,7 @@ func (x *Index) limiterOf(j job) *rate.Limiter {
 	}
 	switch p.advanced = time.Now(); {
 	case j.why == refresh:
-	case short, j.why.isUrgent(), !p.hurried.IsZero():
+	case short, x.opt.Short == nil && (j.why.isUrgent() || !p.hurried.IsZero()):
 		return nil
 	case j.why == first, s.rest.differs(p.rest):
 		return x.limiters.busy

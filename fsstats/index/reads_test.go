@@ -72,6 +72,9 @@ func TestReadsFollowTheNeed(t *testing.T) {
 		want("after a large write", time.Minute, 240, 260)
 		d.short.Store(true)
 		want("on a short disk", 10*time.Second, 900, 2000)
+		x.Hurry("8:1")
+		d.short.Store(false)
+		want("once it has room again", 10*time.Second, 0, 260)
 	})
 }
 

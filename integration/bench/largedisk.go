@@ -162,13 +162,13 @@ func (n *largeNode) du(ctx context.Context) error {
 	return errors.Join(err, c.Empty())
 }
 
-// makeShort leaves a twentieth of the disk available, until the result is called.
-func (n *largeNode) makeShort() (undo func() error, _ error) {
+// makeShort leaves a twentieth of the disk available, with a file of a pod's, until the result is called.
+func (n *largeNode) makeShort(pod string) (undo func() error, _ error) {
 	f, err := fsstats.NewProber().FilesystemOf(n.disk.Path())
 	if err != nil {
 		return nil, err
 	}
-	ballast, err := os.Create(filepath.Join(n.volume("files"), "ballast"))
+	ballast, err := os.Create(filepath.Join(n.volume(pod), "ballast"))
 	if err != nil {
 		return nil, err
 	}
@@ -192,7 +192,7 @@ func (f *firstLines) Write(b []byte) (int, error) {
 
 func (n *largeNode) loneCommand(ctx context.Context) error {
 	c, errCgroup := largetree.NewCgroup(n.run, "command", 0)
-	undo, err := n.makeShort()
+	undo, err := n.makeShort("files")
 	if err = errors.Join(err, errCgroup); err != nil {
 		return err
 	}
@@ -225,7 +225,7 @@ func (n *largeNode) firstWalk(ctx context.Context) error {
 		if err := both.Wait(); err != nil {
 			return err
 		}
-		if undo, err = n.makeShort(); err != nil {
+		if undo, err = n.makeShort("small"); err != nil {
 			return err
 		}
 		took, err := n.until(ctx, func(out []byte) bool { return strings.HasPrefix(string(out), "SHORT") })
@@ -252,9 +252,9 @@ func (n *largeNode) smallPodWrites(ctx context.Context) error {
 	return err
 }
 
-// atRest waits until the daemon has noticed that the ballast is gone. Its pod goes on writing a little.
+// atRest waits until the daemon has noticed that the ballast is gone. The pod with the files goes on writing a little.
 func (n *largeNode) atRest(ctx context.Context) error {
-	if _, err := n.untilHolds(ctx, "files", func(h nodestate.Holder) bool { return h.Bytes < 1e12 }); err != nil {
+	if _, err := n.untilHolds(ctx, "small", func(h nodestate.Holder) bool { return h.Bytes < 1e12 }); err != nil {
 		return err
 	}
 	return n.readRate(ctx, "rest")
