@@ -2,13 +2,11 @@ package main
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"runtime"
@@ -106,25 +104,6 @@ func findHelm(ctx context.Context, j *job) error {
 	helm, err := j.tool(ctx, "helm")
 	j.env = append(j.env, "PATH="+filepath.Dir(helm)+":"+j.getenv("PATH"))
 	return err
-}
-
-// findHelmAndPrometheus also takes Prometheus from PATH, or else from conda-forge.
-func findHelmAndPrometheus(ctx context.Context, j *job) error {
-	helm, err := j.tool(ctx, "helm")
-	if err != nil {
-		return err
-	}
-	dir := filepath.Join(cmp.Or(j.getenv("CLEAVE_CACHE"), filepath.Join(j.getenv("HOME"), ".cache", "cleave")), "prometheus")
-	j.env = append(j.env, "PATH="+filepath.Dir(helm)+":"+j.getenv("PATH")+":"+filepath.Join(dir, "bin"))
-	for _, program := range []string{"prometheus", filepath.Join(dir, "bin", "prometheus")} {
-		if _, err := exec.LookPath(program); err == nil {
-			return nil
-		}
-	}
-	if err := j.exec(ctx, process{args: []string{"micromamba", "create", "-q", "-y", "-p", dir, "-c", "conda-forge", "prometheus"}}); err != nil {
-		return fmt.Errorf("this needs prometheus or micromamba in PATH: %w", err)
-	}
-	return nil
 }
 
 // benchReport runs each benchmark, right after it that of the commit BEFORE, and writes the page.

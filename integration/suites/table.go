@@ -449,9 +449,9 @@ func suites() []row {
 		}},
 	}, {
 		name: "test-fleet", about: "The Helm chart and kubectl cleave on a cluster by kubeadm, EKS's boots, an offline install, arm64",
-		takes: "35 min", root: true, distro: "nspawn", needs: "prometheus", peers: containerd("etcd"),
+		takes: "35 min", root: true, distro: "nspawn", peers: containerd("etcd"),
 		vars:    []variable{{"FLEET", "Values|Pod|Metrics|Watching|Rollout|Split|Churn|Interrupted|Pressure|EKS|Offline|ARM64", "which tests; Values boots only the control plane"}},
-		prepare: function(findHelmAndPrometheus),
+		prepare: function(findHelm),
 		steps:   []step{goTest{name: "fleet", env: "CLEAVE_FLEET=1", packages: "./integration/fleet", flags: "-timeout 90m -parallel 2 -run ^Test(${FLEET})$", noRace: true}},
 	}, {
 		name: "test-quota-vm", about: "Project quota and hard limits on ext4 and xfs, in guests whose kernel has them",
