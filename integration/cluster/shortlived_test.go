@@ -34,14 +34,12 @@ func TestShortLivedPod(t *testing.T) {
 	must(t, err)
 	n := pluginNode{diskNode{b, node, t, cleave}, plugin}
 	must(t, create(ctx, b.Client.CoreV1().Namespaces(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: n.Name}}))
-	var object *corev1.Node
-	n.await("there is a service account, and the kubelet lists its images", func() error {
-		_, noAccount := b.Client.CoreV1().ServiceAccounts(n.Name).Get(ctx, "default", metav1.GetOptions{})
-		if object, err = b.Client.CoreV1().Nodes().Get(ctx, n.Name, metav1.GetOptions{}); err == nil && len(object.Status.Images) == 0 {
-			err = errors.New("not yet")
-		}
-		return errors.Join(err, noAccount)
+	n.await("there is a service account", func() error {
+		_, err := b.Client.CoreV1().ServiceAccounts(n.Name).Get(ctx, "default", metav1.GetOptions{})
+		return err
 	})
+	object, err := b.Client.CoreV1().Nodes().Get(ctx, n.Name, metav1.GetOptions{})
+	must(t, err)
 	run := func(name string, memory resource.Quantity, script string) {
 		must(t, create(ctx, b.Client.CoreV1().Pods(n.Name), &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.PodSpec{
 			NodeName: n.Name, HostNetwork: true, Containers: []corev1.Container{{
@@ -54,6 +52,12 @@ func TestShortLivedPod(t *testing.T) {
 	allButOnePod := object.Status.Allocatable.Memory().DeepCopy()
 	allButOnePod.Sub(resource.MustParse("192Mi"))
 	run("files", allButOnePod, "mkdir /many; cd /many; seq 20000 | xargs touch; ")
+	n.await("the kubelet lists its images", func() error {
+		if got, err := b.Client.CoreV1().Nodes().Get(ctx, n.Name, metav1.GetOptions{}); err != nil || len(got.Status.Images) == 0 {
+			return errors.Join(err, errors.New("not yet"))
+		}
+		return nil
+	})
 	n.sh("mkdir -p '/srv/$(A)'; fallocate -l 20M '/srv/$(A)/backup'")
 
 	n.asks("packed", `(?s)^exit status 0\n.*\nNo disk is short.*LOOK [^\n]*kubectl cleave on-node packed [^\n]*-- doctor\n`)
