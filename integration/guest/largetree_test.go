@@ -16,11 +16,11 @@ import (
 func TestLargeTree(t *testing.T) {
 	run, system := lab(t)
 	o := withKubernetes(t, "CLEAVE_INSIDE_LARGE_TREE")
-	// Of the guest's 3 GiB that leaves the pods about 530 MiB.
-	withChartPod(t, &o, "", map[string]any{"evictionHard": map[string]string{"memory.available": "100Mi"}, "systemReserved": map[string]string{"memory": "2440Mi"}})
-	d, err := disk.Make(t.Context(), run.Dir(), disk.Spec{Name: "claims", SizeBytes: 256 << 20, MkfsArgs: []string{"-O", "^has_journal", "-b", "4096", "-N", "430000"}})
+	// Of the guest's 3 GiB that leaves the pods about 380 MiB.
+	withChartPod(t, &o, "", map[string]any{"evictionHard": map[string]string{"memory.available": "100Mi"}, "systemReserved": map[string]string{"memory": "2600Mi"}})
+	d, err := disk.Make(t.Context(), run.Dir(), disk.Spec{Name: "claims", SizeBytes: 128 << 20, MkfsArgs: []string{"-O", "^has_journal", "-b", "4096", "-N", "216000"}})
 	check(t, err)
-	check(t, largetree.Make(t.Context(), run, d.Path()+"/pvc-11111111-2222-3333-4444-555555555555_default_files", 400_000, 20))
+	check(t, largetree.Make(t.Context(), run, d.Path()+"/pvc-11111111-2222-3333-4444-555555555555_default_files", 200_000, 20))
 	image := filepath.Join(t.TempDir(), "claims.img")
 	check(t, exec.CommandContext(t.Context(), "sh", "-ec", `mount -o remount,ro "$1"; cp "$2" "$3"`, "sh", d.Path(), d.Image(), image).Run())
 	check(t, d.Close(context.WithoutCancel(t.Context())))

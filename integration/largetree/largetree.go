@@ -18,8 +18,8 @@ import (
 	"github.com/cleave-cri/cleave/lab/cleanup"
 )
 
-// Script makes a tree in a new folder: $1 is the folder, $2 the number of empty files, and $3 how many are in each subfolder.
-const Script = `mkdir -p "$1"; cd "$1"
+// script makes a tree in a new folder: $1 is the folder, $2 the number of empty files, and $3 how many are in each subfolder.
+const script = `mkdir -p "$1"; cd "$1"
 awk -v n=$(($2 / $3)) 'BEGIN { for (i = 0; i < n; i += 200) print i / 200; for (i = 0; i < n; i++) print int(i / 200) "/" i % 200 }' | xargs mkdir
 awk -v n=$2 -v each=$3 'BEGIN { for (i = 0; i < n; i++) { d = int(i / each); print int(d / 200) "/" d % 200 "/file-" i } }' | xargs touch
 sync -f .`
@@ -30,7 +30,7 @@ func Make(ctx context.Context, run *cleanup.Run, folder string, files, perFolder
 	if err != nil {
 		return err
 	}
-	if out, err := c.Command(ctx, "sh", "-ec", Script, "sh", folder, strconv.Itoa(files), strconv.Itoa(perFolder)).CombinedOutput(); err != nil {
+	if out, err := c.Command(ctx, "sh", "-ec", script, "sh", folder, strconv.Itoa(files), strconv.Itoa(perFolder)).CombinedOutput(); err != nil {
 		return fmt.Errorf("make %d files in %s: %w: %s", files, folder, err, out)
 	}
 	return c.Empty()
@@ -87,14 +87,17 @@ func (c Cgroup) Bytes() (now, most int64, _ error) {
 }
 
 // Empty frees its caches.
-func (c Cgroup) Empty() (err error) {
+func (c Cgroup) Empty() error {
+	fd, err := syscall.Open(c.file("memory.force_empty", "memory.reclaim"), syscall.O_WRONLY|syscall.O_CLOEXEC, 0)
+	if err != nil {
+		return fmt.Errorf("empty %s: %w", c.dir, err)
+	}
 	for range 3 { // an inode goes only after its name
-		err = os.WriteFile(c.file("memory.force_empty", "memory.reclaim"), []byte("1T"), 0o600)
+		if _, err = syscall.Write(fd, []byte("1T")); errors.Is(err, syscall.EAGAIN) { // there was less; package os would wait
+			err = nil
+		}
 	}
-	if errors.Is(err, syscall.EAGAIN) { // there was less
-		return nil
-	}
-	return err
+	return errors.Join(err, syscall.Close(fd))
 }
 
 // Reads is how many requests to read a block device, such as /dev/loop0, has completed.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 )
 
 // Mount is where cgroups are mounted.
@@ -158,11 +159,12 @@ func (f folder) beyond(file string, counters ...string) int64 {
 	return max(bytes, 0)
 }
 
+// write does without package os, which would wait for ever after the EAGAIN with which memory.reclaim says that it freed less.
 func (f folder) write(file, value string) (ok bool) {
-	out, err := os.OpenFile(f.path(file), os.O_WRONLY, 0)
+	fd, err := syscall.Open(f.path(file), syscall.O_WRONLY|syscall.O_CLOEXEC, 0)
 	if err != nil {
 		return false
 	}
-	_, err = out.WriteString(value)
-	return out.Close() == nil && err == nil
+	_, err = syscall.Write(fd, []byte(value))
+	return syscall.Close(fd) == nil && err == nil
 }

@@ -1,7 +1,6 @@
 package inside
 
 import (
-	"errors"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,7 +12,7 @@ import (
 	"github.com/cleave-cri/cleave/internal/node"
 )
 
-// TestLargeTree has cleave count 400 000 files in each of its forms. Their caches would take more memory than the pods have
+// TestLargeTree has cleave count 200 000 files in each of its forms. Their caches would take more memory than the pods have
 // left, yet none is evicted until du counts them in a pod.
 func TestLargeTree(t *testing.T) {
 	n := unified(t, "CLEAVE_INSIDE_LARGE_TREE")
@@ -23,13 +22,16 @@ func TestLargeTree(t *testing.T) {
 		return p
 	}
 	n.start(t, withClaim("files", "exec sleep 86400"), debugPod())
-	counts := func(cleave ...string) func() error {
-		return func() error {
+	counted := func(t *testing.T, cleave ...string) {
+		for began := time.Now(); ; <-time.After(15 * time.Second) { // each question is dear here
 			s, err := statusBy(t.Context(), cleave)
-			if err == nil && !slices.ContainsFunc(s.Holders, func(h node.Holder) bool { return h.Inodes > 400_000 }) {
-				err = errors.New(strings.Join(s.Verdict(time.Now()), "\n"))
+			if slices.ContainsFunc(s.Holders, func(h node.Holder) bool { return h.Inodes > 200_000 }) {
+				t.Logf("it has counted them after %s", time.Since(began).Round(time.Second))
+				return
 			}
-			return err
+			if time.Since(began) > 10*time.Minute {
+				t.Fatalf("it has not counted them: %v\n%s", err, strings.Join(s.Verdict(time.Now()), "\n"))
+			}
 		}
 	}
 	const pods = "/sys/fs/cgroup/kubepods.slice"
@@ -60,22 +62,22 @@ func TestLargeTree(t *testing.T) {
 	form("the command on the host", func(t *testing.T) string {
 		run(t, "systemd-run", "--unit=session", "sleep", "86400")
 		const session = "/sys/fs/cgroup/system.slice/session.service"
-		soon(t, "it has counted them", counts("sh", "-ec", "echo 0 >"+session+`/cgroup.procs; exec cleave "$@"`, "sh"))
+		counted(t, "sh", "-ec", "echo 0 >"+session+`/cgroup.procs; exec cleave "$@"`, "sh")
 		return session
 	})
 	form("the command in a pod without a limit", func(t *testing.T) string {
-		soon(t, "it has counted them", counts(in(t, "debug", "main", "chroot", "/host", "/usr/local/bin/cleave")...))
+		counted(t, in(t, "debug", "main", "chroot", "/host", "/usr/local/bin/cleave")...)
 		return ofContainer(t, "debug", "main")
 	})
 	form("the service", func(t *testing.T) string {
 		startService(t, "version: 1\n")
 		t.Cleanup(func() { run(t, "sh", "-c", "systemctl stop cleave.socket cleave; rm /etc/cleave/config.yaml") })
-		soon(t, "it has counted them", counts("cleave"))
+		counted(t, "cleave")
 		return "/sys/fs/cgroup/system.slice/cleave.service"
 	})
 	form("the chart's pod", func(t *testing.T) string {
 		n.start(t, chartPod(t))
-		soon(t, "it has counted them", counts(in(t, "cleave", "cleave", "/cleave")...))
+		counted(t, in(t, "cleave", "cleave", "/cleave")...)
 		return ofContainer(t, "cleave", "cleave")
 	})
 	run(t, "sh", "-c", "sync; echo 2 >/proc/sys/vm/drop_caches")
