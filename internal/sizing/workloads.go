@@ -8,9 +8,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 
 	names "github.com/cleave-cri/cleave/internal/workload"
-	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
 // Cluster is what is known of one namespace, or of all.
