@@ -236,7 +236,9 @@ func TestBoundFolders(t *testing.T) {
 			testnode.Must(t, counted(alone))
 
 			// Of a short disk, WHO names the largest of what has no owner.
+			testnode.Must(t, n.Cleave.Stop(ctx)) // or it may name this test as the writer
 			testnode.Leave(t, filepath.Join(top, "ballast"), 190<<20)
+			testnode.Must(t, n.Cleave.Start(ctx))
 			const who = `WHO +no owner[^\n]*/ballast[^\n]*\n +images +8\d\.\dMi`
 			for _, text := range []string{n.saysAlone(t, "status", who), n.soon(t, "status", who)} {
 				if regexp.MustCompile(`WHO +no owner[^\n]*(/containerd|/snapshots)`).MatchString(text) {
