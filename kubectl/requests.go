@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/cleave-cri/cleave/engine"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/page"
 	"github.com/cleave-cri/cleave/internal/sizing"
@@ -180,7 +181,7 @@ func (c *Cluster) askPeaks(ctx context.Context, node string, n *nodePeaks) {
 
 // presentUsage leaves out the pods that the kubelet has not wholly measured yet.
 func (s summary) presentUsage(pods []podSpec) sizing.NodeUsage {
-	out := sizing.NodeUsage{Present: true, Workloads: map[string]sizing.Usage{}}
+	out := sizing.NodeUsage{Present: true, Workloads: map[string]sizing.Usage{}, RoomBytes: s.roomForPods()}
 	if s.settings != nil {
 		out.LogBytes = sizing.LogBytes(s.settings.ContainerLogMaxSize, s.settings.ContainerLogMaxFiles)
 	}
@@ -207,4 +208,21 @@ func (s summary) presentUsage(pods []podSpec) sizing.NodeUsage {
 		}
 	}
 	return out
+}
+
+// roomForPods is [sizing.NodeUsage.RoomBytes].
+func (s summary) roomForPods() *int64 {
+	on, filesystems := s.filesystems()
+	if on[containerFS] != nodeFS {
+		return nil
+	}
+	space := filesystems[0].Disk(s.kubelet(engine.Detected{ImageApart: on[imageFS] != nodeFS, ContainerApart: on[imageFS] != nodeFS}), false)
+	room := space.Available
+	for _, p := range s.Pods {
+		room += orZero(p.Storage.UsedBytes)
+	}
+	if images := s.Node.Runtime.ImageFS; images != nil && on[imageFS] == nodeFS {
+		room += 2 * images.UsedBytes // that figure leaves out their compressed layers
+	}
+	return new(clamp.Int64(room) - clamp.Int64(space.Line))
 }

@@ -129,6 +129,9 @@ func (p *planner) advise(w *workload, pod *nextPod) Advice {
 		Usage: w.usage, Current: pod.resources(), Critical: pod.Critical(),
 	}
 	if w.usage == nil {
+		if w.evicted {
+			a.Notes = []string{"it was evicted, and the kubelet has not recorded how much it had. Ask again while a pod of it runs"}
+		}
 		return a
 	}
 	a.LowerBound = p.lowerBound(w)
@@ -190,20 +193,27 @@ func (p *planner) propose(a Advice, w *workload, pod *nextPod, t target) (_ Advi
 		a.FitsNoNode, a.NoPatch = true, why
 		return a, false
 	}
+	evicted := slices.Contains(a.LowerBound, Evicted)
 	if a.Changes == "" {
+		if evicted {
+			a.Notes = append(a.Notes, p.overpromised(w, nodes, p.requested)...)
+		}
 		return a, true
 	}
 	overQuota, quota := p.overQuota(w, sized, p.quotas[w.namespace])
-	noRoom, requested := "", p.requested
+	noRoom, requested, need := "", p.requested, min(sized.request(), Above(w.usage.PeakBytes, t.request))
 	if len(nodes) > 0 {
 		noRoom, requested = w.place(sized.request(), nodes, p.requested)
 	}
-	if a.NoPatch = cmp.Or(sized.refusedBy(ranges), overQuota, noRoom); a.NoPatch != "" {
+	if a.NoPatch = cmp.Or(sized.refusedBy(ranges), overQuota, noRoom, p.overfills(w, need, nodes)); a.NoPatch != "" {
 		return a, false
 	}
 	if a.NoPatch = p.unpatchable(w, pod); a.NoPatch == "" {
 		a.Patch, a.Notes = w.patch(spec), append(a.Notes, w.rolloutRisks(nodes)...)
 		p.requested, p.quotas[w.namespace] = requested, quota
+		if evicted {
+			a.Notes = append(a.Notes, p.overpromised(w, nodes, requested)...)
+		}
 	}
 	return a, true
 }

@@ -73,6 +73,9 @@ func TestAdvice(t *testing.T) {
 	kubelet := func(c *Cluster) {
 		c.Usage["a"] = NodeUsage{Present: true, Workloads: map[string]Usage{"Pod shop/web-7d4b-bbbbb": {PeakBytes: mib}}}
 	}
+	room := func(mebibytes int64) func(*Cluster) {
+		return func(c *Cluster) { u := c.Usage["a"]; u.RoomBytes = new(mebibytes * mib); c.Usage["a"] = u }
+	}
 	const (
 		plain     = "container app request 128Mi"
 		scratch   = "containers: [{name: app}], volumes: [{name: tmp, emptyDir: {sizeLimit: 100Mi}}]"
@@ -114,7 +117,7 @@ func TestAdvice(t *testing.T) {
 			name: "only an event has the peak", template: scratch, change: kubelet, more: evicted(`Usage of EmptyDir volume "tmp" exceeds the limit "100Mi". `),
 			changes: "container app request 208Mi, emptyDir tmp sizeLimit 208Mi", lowerBound: Evicted + "," + PresentUsage,
 		},
-		{name: "a message without the emptyDir is no peak", template: scratch, more: evicted(lowNode), change: func(c *Cluster) { clear(c.Usage) }},
+		{name: "a message without the emptyDir is no peak", template: scratch, more: evicted(lowNode), change: func(c *Cluster) { clear(c.Usage) }, note: "it was evicted"},
 		{name: "the peak was on another node", change: func(c *Cluster) {
 			c.Usage["b"] = NodeUsage{Workloads: map[string]Usage{web: week(200), web + "2": week(900)}}
 		}, changes: "container app request 240Mi"},
@@ -131,6 +134,11 @@ func TestAdvice(t *testing.T) {
 		{name: "the large node is tainted", more: largeNode, changes: plain, noPatch: "would fit no node"},
 		{name: "it tolerates that", template: "containers: [{name: app}], tolerations: [{key: gpu, operator: Exists}]", more: largeNode, changes: plain, note: "two peaks"},
 		{name: "the node is taken", more: "elsewhere: {a: 1000000000}", changes: plain, noPatch: "no room"},
+		{name: "the host has taken the disk", change: room(127), changes: plain, noPatch: "room for 0 of its 1 pods"},
+		{name: "it has left enough", change: room(128), changes: plain},
+		{name: "for one replica", more: "controllers: [{spec: {replicas: 2}}]", change: room(255), changes: plain, noPatch: "room for 1 of its 2 pods"},
+		{name: "evicted within its request", template: app("requests: {ES: 500Mi}"), more: evicted(lowNode), change: room(400), note: "systemReserved", lowerBound: Evicted},
+		{name: "a large request that does no harm", template: app("requests: {ES: 500Mi}"), change: room(400)},
 		{name: "seven replicas", more: "controllers: [{spec: {replicas: 7}}]", changes: plain},
 		{name: "eight replicas", more: "controllers: [{spec: {replicas: 8}}]", changes: plain, noPatch: "pod 8 of 8"},
 		{

@@ -24,6 +24,7 @@ func (w *workload) addEviction(message string, at time.Time) {
 		u.PeakBytes = clamp.Uint64(r.Used())
 		// The message leaves out emptyDirs, so by itself it says nothing about a pod that has one.
 		if w.usage == nil && (u.PeakBytes == 0 || len(podusage.SpecOf(&w.spec().Template.Spec).Volumes) > 0) {
+			w.evicted = true
 			return
 		}
 	default:

@@ -16,6 +16,40 @@ import (
 
 func allocatable(n *corev1.Node) int64 { return bytesOf(*n.Status.Allocatable.StorageEphemeral()) }
 
+// room is what a node's disk has for pods.
+func (c *Cluster) room(n *corev1.Node) int64 {
+	if room := c.Usage[n.Name].RoomBytes; room != nil {
+		return max(0, min(*room, allocatable(n)))
+	}
+	return allocatable(n)
+}
+
+// overfills says why some nodes' disks have no room for what a workload's pods need, although the scheduler would place them;
+// empty if they have. A request for that would only have the kubelet evict their neighbours first.
+func (c *Cluster) overfills(w *workload, need int64, nodes []*corev1.Node) string {
+	var pods int64
+	for _, n := range nodes {
+		pods += c.room(n) / max(need, 1)
+	}
+	if len(nodes) == 0 || pods > 0 && (pods >= int64(w.replicas()) || w.kind == "DaemonSet") {
+		return ""
+	}
+	largest := slices.MaxFunc(nodes, func(a, b *corev1.Node) int { return cmp.Compare(c.room(a), c.room(b)) })
+	return fmt.Sprintf("the disks have room for %d of its %d pods of %s: beside the host's own data the largest, on %s, has %s. Free space there, or move its data to a PersistentVolumeClaim",
+		pods, w.replicas(), size(need), page.Name(largest.Name), size(c.room(largest)))
+}
+
+// overpromised names a node on which a workload was measured, and which has less room than is requested there.
+func (c *Cluster) overpromised(w *workload, nodes []*corev1.Node, requested map[string]int64) (notes []string) {
+	for _, n := range nodes {
+		if w.nodes[n.Name] && requested[n.Name] > c.room(n) {
+			return []string{fmt.Sprintf("requests can't protect it on %s, where they add up to %s, and the disk has %s beside the host's own data. Free space there, or reserve the difference with the kubelet's systemReserved",
+				page.Name(n.Name), size(requested[n.Name]), size(c.room(n)))}
+		}
+	}
+	return nil
+}
+
 // nodesFor returns the nodes that a workload's selector, required node affinity and tolerations allow.
 func (c *Cluster) nodesFor(w *workload) (out []*corev1.Node) {
 	spec := w.spec().Template.Spec

@@ -66,6 +66,8 @@ type workload struct {
 	// usage is nil if nothing was measured. nodes are those that have measured.
 	usage *Usage
 	nodes map[string]bool
+	// evicted says that a pod was evicted for space before any was measured.
+	evicted bool
 }
 
 func key(kind, namespace, name string) string { return kind + " " + namespace + "/" + name }
