@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/url"
 	"slices"
+	"strings"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
@@ -42,6 +43,8 @@ func (c *Cluster) Explain(ctx context.Context, w io.Writer, p Pod) error {
 		err = c.addNode(ctx, &f, accounts.Main().Node, name, c.Debug.Always)
 	case p.Node != "" && c.JSON:
 		err = c.addNode(ctx, &f, p.Node, name, true)
+	case p.Node == "" && i < 0 && len(evictedLike(f, p)) > 0:
+		err = fmt.Errorf("namespace %s %w %s: name one of those that were evicted there, such as %s", p.Namespace, errNoPod, p.Name, page.Name(account.Pods(evictedLike(f, p), 3)))
 	case p.Node == "" && i < 0:
 		err = fmt.Errorf("namespace %s %w %s, and no event of its eviction, which lasts an hour: name its namespace with -n, or with --node the node whose journal may have it", p.Namespace, errNoPod, p.Name)
 	default:
@@ -64,6 +67,15 @@ func (c *Cluster) Explain(ctx context.Context, w io.Writer, p Pod) error {
 		return nil
 	}
 	return err
+}
+
+// evictedLike are the evictions of pods whose names begin with a pod's, as with that of their workload, the newest first.
+func evictedLike(f episode.Facts, p Pod) []episode.Eviction {
+	all := slices.DeleteFunc(f.Merged(), func(e episode.Eviction) bool {
+		return e.Rejected || !strings.HasPrefix(e.Pod, p.Namespace+"/"+p.Name+"-")
+	})
+	slices.Reverse(all)
+	return all
 }
 
 // readNamespace reads the pods and the evictions of a pod's namespace, which the role view allows.

@@ -184,7 +184,7 @@ func (s *evictedSuite) checkEmptyDir(n *incidentNode) {
 	plugin := pluginNode{n.diskNode, s.plugin}
 	for _, who := range []asker{rootSoon, ownerSoon} {
 		plugin.judge(string(who), s.text(n, who, n.Name+"/executor-4"), `(?s)leaves\s+out\s+emptyDir\s+scratch.*What to change.*requests\.ephemeral-storage.*sizeLimit`)
-		plugin.judge(string(who), s.text(n, who, n.Name+"/next"), `(?s)was rejected .* DiskPressure\. It was a bystander.*1\. emptydir/executor-4`)
+		plugin.judge(string(who), s.text(n, who, n.Name+"/next"), `(?s)was rejected .* DiskPressure\. It never ran.*1\. emptydir/executor-4`)
 	}
 	plugin.asks("explain emptydir/executor-4", `(?s)^exit status 0\nemptydir/executor-4 was evicted.*--debug-pod`)
 	plugin.asks("explain emptydir/executor-4 --debug-pod", `(?s)^exit status 0\nStarting the Job.*the\s+kubelet's\s+journal.*shortage\s+ended\s+after`)

@@ -53,9 +53,9 @@ func (q inquiry) ofDisk(samples []history.Sample) []history.Sample {
 	return samples
 }
 
-// byGrowth judges by cleave's history, if that has the shortage and leaves no doubt. The growth of the last ten minutes
-// counts first.
-func (q inquiry) byGrowth() (_ Finding, ok bool) {
+// byGrowth judges by cleave's history, if that has the shortage. The last ten minutes and the last hour have to agree: a pod may
+// have taken only the last of the room.
+func (q inquiry) byGrowth() (out Finding, ok bool) {
 	samples := slices.DeleteFunc(q.ofDisk(q.node.Past), func(s history.Sample) bool {
 		return len(s.Owners) == 0 || s.At.After(q.At.Add(time.Second))
 	})
@@ -66,6 +66,7 @@ func (q inquiry) byGrowth() (_ Finding, ok bool) {
 	if q.At.Sub(peak.At) > Pause || !assessment.WasShort(peak, q.inodes) {
 		return Finding{}, false
 	}
+	had, _ := history.Find(peak.Owners, q.Pod)
 	for _, period := range []time.Duration{10 * time.Minute, GrowthPeriod} {
 		first := slices.IndexFunc(samples, func(s history.Sample) bool { return q.At.Sub(s.At) <= period })
 		found := q.growth(samples[first], peak)
@@ -75,13 +76,20 @@ func (q inquiry) byGrowth() (_ Finding, ok bool) {
 		case found.Amount >= found.Other.Amount:
 			found.Role = Cause
 		case found.Other.Name == assessment.Unowned && !q.allRecorded(): // that includes a pod's writes until they are measured
-			return Finding{}, false
-		case found.Amount < found.Other.Amount/smallPart:
+			if !ok {
+				return Finding{}, false
+			}
+		case found.Amount < found.Other.Amount/smallPart && had.Of(q.inodes) < largeTimes*q.line(peak):
 			found.Role = Bystander
 		}
-		return found, true
+		if ok && found.Role != out.Role {
+			found.Role = Undecided
+		} else if ok {
+			break
+		}
+		out, ok = found, true
 	}
-	return Finding{}, false
+	return out, ok
 }
 
 // growth has that of the pod between two samples, and that of the other owner that grew most.
@@ -168,12 +176,17 @@ func (q inquiry) availableSince() int64 {
 			amount += q.presentUsage(p.Name)
 		}
 	}
+	return max(amount-q.imagesDeleted(), 0)
+}
+
+// imagesDeleted is the most that the kubelet has freed since the eviction by deleting images.
+func (q inquiry) imagesDeleted() (amount int64) {
 	for _, image := range q.node.Log.Images {
 		if image.At.After(q.At) && !q.inodes {
-			amount -= unpacked * image.Bytes
+			amount += unpacked * image.Bytes
 		}
 	}
-	return max(amount, 0)
+	return amount
 }
 
 // endedSince are the other pods that the kubelet has ranked for the eviction, and that have ended or are gone.

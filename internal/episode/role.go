@@ -59,6 +59,10 @@ type Finding struct {
 	Other Owner
 	// Ended are the pods that have ended since, and may have freed the Amount.
 	Ended []string
+	// Images is the most that images had, if that alone keeps the pod from being the cause.
+	Images int64
+	// Lasting says that the Amount is mostly in volumes that outlast the pod.
+	Lasting bool
 }
 
 // Owner is a pod or another user of a disk, with an amount.
@@ -69,9 +73,6 @@ type Owner struct {
 	Now bool
 }
 
-// Certain says that the role is recorded, and not inferred.
-func (f Finding) Certain() bool { return f.Ground == OwnSpec || f.Ground == NeverRan }
-
 // Amounts are compared with the kubelet's threshold, since a message has no other measure of the disk. By default that is
 // 10 or 15 % of its space, and 5 % of its inodes.
 const (
@@ -81,6 +82,8 @@ const (
 	largeTimes = 2
 	// comparableFor is for how long after an eviction the present state of a disk still says something about it.
 	comparableFor = time.Hour
+	// An eviction that follows another within rightAfter is for the same data. Later a new pod may have filled the disk again.
+	rightAfter = 20 * time.Second
 )
 
 // inquiry has the facts about one eviction for a shortage of space or inodes.
@@ -125,11 +128,12 @@ func (f Facts) Judge(p Episode, e Eviction) Finding {
 		q.now = &disk[0]
 	}
 	if found, ok := q.byGrowth(); ok {
+		found.Lasting = found.Role == Cause && q.kept() > found.Amount/2
 		return found
 	}
 	found := q.byAmount()
 	if kept := q.kept(); kept > found.Amount && kept >= largeTimes*q.threshold() && q.threshold() > 0 {
-		return Finding{Role: Suspect, Ground: StillThere, Amount: kept}
+		return Finding{Role: Suspect, Ground: StillThere, Amount: kept, Lasting: true}
 	}
 	if found.Role == Bystander && q.uncounted(found) {
 		found.Role, found.Ground = Undecided, Uncounted
@@ -144,7 +148,12 @@ const LargerCause = "a larger cause"
 func (q inquiry) byAmount() Finding {
 	held := Finding{Ground: Held, Amount: q.Used(), Other: q.largestOther()}
 	if held.Role = q.weigh(held); held.Role == Suspect && q.unrivalled(held) {
-		held.Role = Cause
+		// Nothing says when images were pulled.
+		if pulled := q.presentUsage(images) + q.imagesDeleted(); pulled < held.Amount/2 {
+			held.Role = Cause
+		} else {
+			held.Images = pulled
+		}
 	}
 	if held.Role == Cause || held.Role == Suspect || q.allRecorded() {
 		return held
@@ -165,7 +174,7 @@ func (q inquiry) byAmount() Finding {
 	return Finding{Role: Undecided, Other: held.Other}
 }
 
-// unrivalled says that nothing else can have had half as much as the pod: that would be on the disk, or have come free.
+// unrivalled says that no other pod or service can have had half as much as the pod: that would be on the disk, or have come free.
 func (q inquiry) unrivalled(f Finding) bool {
 	return q.now != nil && len(q.now.Owners) > 0 && f.Other.Amount < f.Amount/2 && q.availableSince()-f.Amount < f.Amount/2
 }
@@ -179,7 +188,7 @@ func (q inquiry) weigh(f Finding) Role {
 	switch {
 	case threshold == 0:
 		return Undecided
-	case excess < threshold/smallPart, isPod(f.Other.Name) && f.Amount < f.Other.Amount/smallPart:
+	case excess < threshold/smallPart && f.Amount < threshold, isPod(f.Other.Name) && f.Amount < f.Other.Amount/smallPart:
 		return Bystander
 	case f.Amount <= f.Other.Amount:
 		return Undecided
@@ -189,9 +198,18 @@ func (q inquiry) weigh(f Finding) Role {
 	return Undecided
 }
 
-// allRecorded says that the message has all that the pod had above its requests.
+// allRecorded says that the message has all of the pod's that matters. It leaves out containers within their requests.
 func (q inquiry) allRecorded() bool {
-	return !q.inodes && q.Threshold > 0 && q.spec != nil && len(q.spec.VolumesOf(EmptyDir)) == 0 && (q.Used() > 0 || q.spec.RequestBytes() > 0)
+	if q.inodes || q.spec == nil || len(q.spec.VolumesOf(EmptyDir)) > 0 {
+		return false
+	}
+	var unlisted int64
+	for _, c := range q.spec.lasting() {
+		if q.UsedBytes[c.Name] == 0 {
+			unlisted += c.RequestBytes
+		}
+	}
+	return q.Used()+unlisted > 0 && unlisted < q.Threshold/smallPart
 }
 
 // wentOn says that the eviction did little for the disk: the kubelet found it about as short afterwards.
@@ -200,7 +218,7 @@ func (q inquiry) wentOn() bool {
 	if len(next) == 0 {
 		return q.episode.End == AfterNothing || q.episode.Logged && q.episode.Until.Sub(q.At) > Pause || q.now != nil && q.now.Available.Of(q.inodes) < q.threshold()
 	}
-	return q.Threshold == 0 || next[0].Available-q.Available < q.Threshold/smallPart
+	return next[0].At.Sub(q.At) <= rightAfter && (q.Threshold == 0 || next[0].Available-q.Available < q.Threshold/smallPart)
 }
 
 // uncounted says that the pod may have filled the disk through a volume that stays, and that no other pod is known to have.

@@ -53,6 +53,10 @@ func TestJudge(t *testing.T) {
 	now := func(available int64, owner string, amount int64) func(*Facts) {
 		return func(f *Facts) { f.Nodes[0].Now[0] = sample(60, available, map[string]int64{owner: amount}) }
 	}
+	fewImages := now(5000, images, 500)
+	request := func(n int64) func(*Facts) {
+		return func(f *Facts) { f.Pods[0].Containers = []Container{{Name: "main", RequestBytes: n}} }
+	}
 	then := func(used int64) func(*Facts) {
 		return func(f *Facts) { f.Evictions = append(f.Evictions, evicted("a/next", 3, used)) }
 	}
@@ -88,15 +92,21 @@ func TestJudge(t *testing.T) {
 		{"the journal is lost", changes{func(f *Facts) { f.Nodes[0].Log = Log{} }}, Undecided},
 		{"two disks may have been short", changes{func(f *Facts) { n := &f.Nodes[0]; n.Now = append(n.Now, n.Now[0]); n.Now[1].ID = "imagefs" }}, Undecided},
 		{"the kubelet went on", changes{then(1)}, Bystander},
+		{"the next eviction came later", changes{then(1), func(f *Facts) { f.Evictions[1].At = second(50) }}, Undecided},
 		{"the kubelet ran out of pods", changes{func(f *Facts) { f.Nodes[0].Log.Shortages[0].End = AfterNothing }}, Bystander},
 		{"a spike of the host ended with a small pod", changes{layer(10)}, Bystander},
-		{"a large layer", changes{layer(4000)}, Cause},
+		{"a large layer", changes{layer(4000), fewImages}, Cause},
+		{"images may have been pulled just then", changes{layer(4000)}, Suspect},
+		{"and deleted since", changes{layer(4000), fewImages, func(f *Facts) { f.Nodes[0].Log.Images = []DeletedImage{{second(9), 500}} }}, Suspect},
 		{"its owner can't see the rest of the disk", changes{layer(4000), asOwner}, Suspect},
-		{"something as large is gone too", changes{layer(2000)}, Suspect},
+		{"something as large is gone too", changes{layer(2000), fewImages}, Suspect},
 		{"another pod has over half as much", changes{layer(4000), now(4900, "b/web", 2500)}, Suspect},
-		{"its space came free late", changes{layer(4000), then(1)}, Cause},
+		{"its space came free late", changes{layer(4000), fewImages, then(1)}, Cause},
 		{"a larger pod went next", changes{layer(2500), then(5000), asOwner}, Undecided},
-		{"it had requested nearly all of that", changes{layer(4000), func(f *Facts) { f.Pods[0].Containers = []Container{{RequestBytes: 3900}} }}, Bystander},
+		{"it had requested nearly all of that", changes{layer(4000), request(3900)}, Undecided},
+		{"it was within a small request", changes{layer(0), request(200)}, Bystander},
+		{"it was within a large one", changes{layer(0), request(5000)}, Undecided},
+		{"and freed little", changes{layer(0), request(5000), then(1)}, Bystander},
 		{"a middling layer", changes{layer(1500), asOwner}, Undecided},
 		{"nothing else is as large", changes{layer(1500), now(2400, "b/web", 10)}, Cause},
 		{"the host has more", changes{layer(2500), now(3400, assessment.Unowned, 6000)}, Undecided},
@@ -108,7 +118,11 @@ func TestJudge(t *testing.T) {
 		{"it has a hostPath, and another pod is large", changes{layer(10), hostPath, then(5000)}, Bystander},
 		{"many inodes came free", changes{inodes}, Suspect},
 		{"few inodes came free", changes{inodes, now(1010, assessment.Unowned, 8000)}, Bystander},
-		{"it is large, but the host grew", changes{layer(5000), grew(map[string]int64{"a/pod": 5000}, map[string]int64{"a/pod": 5000, assessment.Unowned: 2100})}, Bystander},
+		{"it is large, but the host grew", changes{layer(5000), grew(map[string]int64{"a/pod": 5000}, map[string]int64{"a/pod": 5000, assessment.Unowned: 2100})}, Undecided},
+		{"it is middling, and the host grew", changes{layer(1500), grew(map[string]int64{"a/pod": 1500}, map[string]int64{"a/pod": 1500, assessment.Unowned: 2100})}, Bystander},
+		{"it took the last of the room", changes{layer(600), grew(map[string]int64{"b/web": 7000}, map[string]int64{"b/web": 7000, "a/pod": 600}), func(f *Facts) {
+			f.Nodes[0].Past = append([]history.Sample{sample(-1800, 9000, map[string]int64{"b/web": 10})}, f.Nodes[0].Past...)
+		}}, Undecided},
 		{"it is small, but it grew", changes{layer(600), grew(map[string]int64{"b/web": 7000}, map[string]int64{"b/web": 7000, "a/pod": 600})}, Cause},
 		{"rejected before it ran", changes{rejected, func(f *Facts) { f.Pods[0].Started = false }}, Bystander},
 		{"rejected by a restarted kubelet", changes{rejected}, Undecided},

@@ -149,7 +149,9 @@ func (t *teller) summary() string {
 	switch {
 	case !t.e.Rule.OfDisk():
 		return text
-	case t.found.Role == episode.Undecided && t.e.Rejected:
+	case t.found.Ground == episode.NeverRan:
+		return text + " It never ran, so the cause was an earlier pod or the node itself."
+	case t.e.Rejected:
 		return text
 	case t.found.Ground == episode.Uncounted && len(t.lasting()) > 0:
 		return text + " It was a bystander, unless it filled the disk through " + volumes(t.lasting()) + "."
@@ -163,8 +165,6 @@ func (t *teller) summary() string {
 		return text + " What remains does not show whether it was the cause."
 	case t.found.Role == episode.Cause:
 		return text + " It was probably the cause."
-	case t.found.Certain():
-		return text + " It was a bystander."
 	}
 	return text + " It was probably a bystander."
 }

@@ -32,10 +32,16 @@ func TestWhatIsTold(t *testing.T) {
 	fellow.UID, fellow.Name, fellow.Prefix = "v", "shop/web-fghij", "shop/web-"
 	fetches := episode.Pod{UID: "u", Containers: []episode.Container{{Name: "fetch", Init: true, LimitBytes: 1 << 20}, {Name: "app"}}}
 	claims := episode.Pod{UID: "u", Volumes: []episode.Volume{{Kind: episode.Claim, Name: "data"}}}
+	const within = "The node was low on resource: ephemeral-storage. Threshold quantity: 1Gi, available: 1Mi. "
+	requests, raised := episode.Pod{UID: "u", Containers: []episode.Container{{Name: "app", RequestBytes: 5 << 30}}}, fellow
+	raised.Containers = []episode.Container{{Name: "app", LimitBytes: 1 << 30}}
 	stranger.UID, stranger.Prefix = "w", "shop/we"
 	for _, tc := range []struct{ name, text, want, not string }{
 		{"an emptyDir", told(t, space, own), `Inferred.*176Ki.*leaves out emptyDir scratch.*Lost - The size of emptyDir scratch.*Deployment web.*sizeLimit`, `probably`},
 		{"no emptyDir", told(t, space, episode.Pod{UID: "u"}), `probably a bystander.*requests\.ephemeral-storage`, `emptyDir|limits`},
+		{"within a large request", told(t, within, requests), `does not show.*promised more`, `bystander|priorityClassName|Set resources.requests`},
+		{"a limit that was raised since", told(t, total, raised), `template has changed`, `limit comes from`},
+		{"a rejection", told(t, "The node had condition: [DiskPressure].", episode.Pod{UID: "u"}), `never ran`, `bystander`},
 		{"a lost spec", told(t, space), `176Ki.*If it had an emptyDir, that is left out`, `probably`},
 		{"a claim", told(t, space, claims), `a bystander, unless it filled the disk through claim data`, `probably|too little`},
 		{"an init container's limit", told(t, total, fetches), `Raise the limit of init container fetch`, `app too`},

@@ -13,8 +13,12 @@ func (t *teller) limit() {
 		if slices.Contains(t.e.Sources, episode.FromJournal) {
 			t.inferred("The kubelet evicted it without trying to reclaim anything, which it does only for a pod's own limits.")
 		}
-		if t.e.Reason = t.spec.OnlyLimit(t.e.Reason); t.e.Rule != episode.SomeLimit {
+		only := t.spec.OnlyLimit(t.e.Reason)
+		if t.own && only.Rule != episode.SomeLimit {
+			t.e.Reason = only
 			t.inferred("Its spec has no other limit that it can have exceeded first.")
+		} else if only.Rule != episode.SomeLimit { // people raise a limit after an eviction
+			t.inferred("Unless the template has changed since, it was evicted %s.", because(only))
 		}
 	}
 	switch t.e.Rule {
@@ -60,6 +64,11 @@ func (t *teller) podLimit() {
 	t.inferred("The pod's limit is the sum of its containers' limits, or an init container's if that is higher. It counts all their writable layers and logs, and also all emptyDirs on disk, whatever their sizeLimit.")
 	if t.spec == nil {
 		t.change("Raise resources.limits.ephemeral-storage of its containers in %s, or write less.", t.template())
+		return
+	}
+	if !t.own && !slices.ContainsFunc(t.spec.Containers, func(c episode.Container) bool { return c.LimitBytes == t.e.LimitBytes }) && t.spec.LimitBytes() != t.e.LimitBytes {
+		t.inferred("%s has other limits, so the template has changed since.", t.spec.Name)
+		t.change("Check that the sum of resources.limits.ephemeral-storage in %s covers all that the pod writes.", t.template())
 		return
 	}
 	var limited, unlimited []string

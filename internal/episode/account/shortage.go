@@ -28,15 +28,22 @@ func (t *teller) shortage() {
 		return
 	}
 	for _, o := range t.episode.Evicted[max(0, len(t.episode.Evicted)-listed):] {
-		switch role := t.facts.Judge(t.episode, o).Role; {
+		switch other := t.facts.Judge(t.episode, o); {
 		case o.Is(t.e):
-		case role == episode.Cause:
+		case other.Role == episode.Cause:
 			t.inferred("The cause was probably %s.", o.Pod)
-			t.change("Have the owner of %s set a limit, or use a PersistentVolumeClaim.", o.Pod)
+			if other.Lasting {
+				t.change("Have the owner of %s clean up its volumes on the node.", o.Pod)
+			} else {
+				t.change("Have the owner of %s set a limit, or use a PersistentVolumeClaim.", o.Pod)
+			}
 			return
-		case role == episode.Suspect:
+		case other.Role == episode.Suspect:
 			t.inferred("The cause may have been %s. Ask about that pod too.", o.Pod)
 		}
+	}
+	if t.e.Rejected && len(t.episode.Evicted) > 0 {
+		t.change("Ask about %s, which was evicted in this shortage.", t.episode.Evicted[len(t.episode.Evicted)-1].Pod)
 	}
 	if !t.node.Gone {
 		t.change("To see what else fills the disk, run `cleave` as root on node %s, or have its operator do so.", t.e.Node)
@@ -172,6 +179,9 @@ func (t *teller) role() {
 	case episode.NoFigures:
 		t.inferred("The kubelet evicts pods above their requests first, of those the ones with the lowest priority, and of those the largest. That is often the cause, but need not be.")
 	}
+	if f.Images > 0 {
+		t.inferred("Images had up to %s, and a pull may have taken the room.", t.amount(f.Images))
+	}
 	switch {
 	case f.Role == episode.Cause || f.Other.Amount <= max(f.Amount, t.e.Threshold):
 	case f.Other.Now:
@@ -203,10 +213,15 @@ func owner(name string) string {
 	return name
 }
 
+// withinRequests says that the message names no container above its request, and that there was nothing else to count.
+func (t *teller) withinRequests() bool {
+	return t.e.By == history.ByKubelet && t.e.Threshold > 0 && t.e.Used() == 0 && t.own && t.spec.RequestBytes() > 0 && len(t.emptyDirs()) == 0
+}
+
 // advice says what to change about an evicted pod.
 func (t *teller) advice() {
 	namespace, _, _ := strings.Cut(t.e.Pod, "/")
-	if t.found.Ground == episode.StillThere {
+	if t.found.Lasting {
 		t.change("Have it clean up there, or give it a volume with a disk of its own, in %s: no request or limit covers a folder of the node.", t.template())
 		return
 	}
@@ -220,9 +235,9 @@ func (t *teller) advice() {
 		return
 	}
 	switch {
-	case t.found.Role == episode.Bystander && t.found.Ground == episode.Held && t.found.Amount == 0:
-		t.change("Its request has already put it behind other pods. Only a higher priorityClassName, in %s, protects it further.", t.template())
-	case t.found.Role == episode.Cause && t.found.Amount > 0, t.found.Role == episode.Suspect && t.found.Ground == episode.Held:
+	case t.withinRequests():
+		t.change("A higher request would not help: its containers were within theirs, so the node has promised more than its disk had. Its operator can reserve what images and the host take, with the kubelet's systemReserved; `cleave allocatable` shows the present values.")
+	case t.found.Ground == episode.Held && (t.found.Role == episode.Cause || t.found.Role == episode.Suspect):
 		t.change("If it needs that room, set resources.requests.ephemeral-storage in %s, so that the scheduler allows for it. It was stopped at %s, and may need more.", t.template(), size(t.found.Amount))
 	default:
 		t.change("Set resources.requests.ephemeral-storage above what it uses, in %s: pods within their requests are evicted last. If you may read the nodes' figures, `kubectl cleave requests -n %s` suggests a value.", t.template(), namespace)
