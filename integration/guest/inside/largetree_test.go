@@ -25,7 +25,7 @@ func TestLargeTree(t *testing.T) {
 	counted := func(t *testing.T, cleave ...string) {
 		for began := time.Now(); ; <-time.After(15 * time.Second) { // each question is dear here
 			s, err := statusBy(t.Context(), cleave)
-			if slices.ContainsFunc(s.Holders, func(h node.Holder) bool { return h.Inodes > 200_000 }) {
+			if slices.ContainsFunc(s.Holders, func(h node.Holder) bool { return h.Name == "files" && h.Inodes > 200_000 }) {
 				t.Logf("it has counted them after %s", time.Since(began).Round(time.Second))
 				return
 			}
