@@ -124,8 +124,11 @@ json has only evictions.`,
 	node := nodeFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		p := kubectl.Pod{Namespace: s.namespace, Name: args[0], Node: *node}
-		if namespace, name, ok := strings.Cut(args[0], "/"); ok {
-			p.Namespace, p.Name = namespace, name
+		if first, name, ok := strings.Cut(args[0], "/"); ok {
+			// Beside -n it is a kind, as in kubectl's pod/web-0.
+			if p.Name = name; !cmd.Flag("namespace").Changed || !slices.Contains([]string{"pod", "pods", "deployment", "deploy", "statefulset", "daemonset", "job", "cronjob"}, first) {
+				p.Namespace = first
+			}
 		}
 		return s.Explain(cmd.Context(), cmd.OutOrStdout(), p)
 	}
