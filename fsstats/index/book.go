@@ -297,9 +297,6 @@ func (b *book) view(now time.Time, known map[FS][]Known) *View {
 			if pv.Measuring.IsZero() || m.began.Before(pv.Measuring) {
 				pv.Measuring = m.began
 			}
-			if p.figure == nil {
-				pv.Counted = m.counted
-			}
 		}
 		parts[i] = pv
 		o.Parts = parts[i-len(o.Parts) : i+1 : i+1]

@@ -366,8 +366,6 @@ type PartView struct {
 	Measuring time.Time
 	// Advanced is when a measurement last read from the disk, if reads are limited.
 	Advanced time.Time
-	// Counted is what the first measurement has found so far; nil unless that is running.
-	Counted *walk.Progress
 }
 
 // Owner finds an owner; ok is false if there is none.
