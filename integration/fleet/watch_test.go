@@ -48,6 +48,9 @@ func TestWatching(t *testing.T) {
 	w.add(t, ci, w.packed, w.filled)
 	t.Log("Kubernetes", c.Version)
 	w.apply(t, virtualNodes+scratchPod("batch", "packed", "true")+scratchPod("web", "packed", "true"))
+	for _, n := range []*node{w.packed, w.filled} { // the lab has no routes to other nodes' pods
+		ci.sh(t, fmt.Sprintf("ip route add 10.244.%s.0/24 via %s", n.Address[strings.LastIndexByte(n.Address, '.')+1:], n.Address))
+	}
 	w.prometheus = startPrometheus(t, ci, 30*time.Second, time.Minute) // the chart's default, and Prometheus's
 	w.kubectl(t, "wait --for=condition=Ready --timeout=3m pods --all")
 	w.kubectl(t, "exec batch -- touch /data/result")
@@ -60,7 +63,7 @@ func TestWatching(t *testing.T) {
 
 	part(t, "no pod is displaced", w.testNoRoom)
 	t.Run("a bad value fails helm", w.testBadValues)
-	w.finds(t, 90*time.Second, `count(cleave_build_info) == 3`)
+	part(t, "all nodes are scraped", func(t *testing.T) { w.finds(t, 90*time.Second, `count(cleave_build_info) == 3`) })
 	w.packed.sh(t, "kill -STOP "+strings.TrimPrefix(w.packed.costOf(t, "serve-pod").process, "/proc/"))
 
 	t.Run("a fill of six minutes", w.testFill)
