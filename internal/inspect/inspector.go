@@ -156,8 +156,8 @@ func (in *Inspector) Note(e explain.Event) { in.history.note(e) }
 func (in *Inspector) Metrics(state *node.State, calls proxy.Counters) web.Values {
 	facts := metrics.Facts{
 		State: state, Assessment: in.assess(state).Assessment, Reclaim: in.reclaimStatus(cmp.Or(in.Reclaim.Status(), in.ForCRIO.Corrections())),
-		HostWriters: &in.hostWriters,
-		Pods:        in.pods, Images: in.images.Images(), Proxy: calls,
+		HostWriters: &in.hostWriters, KubeletEvictions: in.evicted.lastTimes(),
+		Pods: in.pods, Images: in.images.Images(), Proxy: calls,
 	}
 	if state.WasComplete {
 		facts.Prunable = in.estimated.Gains()

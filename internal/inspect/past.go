@@ -3,6 +3,7 @@ package inspect
 import (
 	"context"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"sync"
@@ -29,6 +30,15 @@ type evictedPods struct {
 	list []episode.Eviction
 	// noted are the UIDs in list that fresh has returned; guarded by mu.
 	noted map[string]bool
+	// last are the times of the last evictions, also of pods that are gone; guarded by mu.
+	last map[episode.Rule]time.Time
+}
+
+// lastTimes says when the kubelet last evicted a pod for each rule.
+func (p *evictedPods) lastTimes() map[episode.Rule]time.Time {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return maps.Clone(p.last)
 }
 
 // fresh returns the evictions that it has not returned before.
@@ -67,7 +77,14 @@ func (p *evictedPods) ask(ctx context.Context, connect func() (objects.Reader, e
 		p.next = time.Now().Add(evictedRetry)
 		return nil, fmt.Errorf("ask the API server which pods the kubelet has evicted: %w", err)
 	}
-	p.list = list
+	if p.list = list; p.last == nil {
+		p.last = map[episode.Rule]time.Time{}
+	}
+	for _, e := range list {
+		if e.At.After(p.last[e.Rule]) {
+			p.last[e.Rule] = e.At
+		}
+	}
 	return list, nil
 }
 
