@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/cleave-cri/cleave/fsstats/index"
+	"github.com/cleave-cri/cleave/fsstats/walk"
 	"github.com/cleave-cri/cleave/snapshot/split/fence"
 )
 
@@ -38,7 +39,7 @@ func (d *fakeDisk) space(string) (s index.Space, err error) {
 	return s, nil
 }
 
-func (d *fakeDisk) measure(ctx context.Context, _ subject, _ int) (f figure, err error) {
+func (d *fakeDisk) measure(ctx context.Context, _ subject, _ walk.Options) (f figure, err error) {
 	var gate chan struct{}
 	d.do(func() { d.measured++; gate = d.gate; f.Bytes, err = d.bytes, d.problem })
 	f.started, f.how = time.Now(), index.Walked
