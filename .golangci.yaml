@@ -399,6 +399,7 @@ linters:
             - github.com/cleave-cri/cleave/internal/podusage$
             - github.com/cleave-cri/cleave/internal/shell
             - github.com/cleave-cri/cleave/internal/sizing
+            - github.com/cleave-cri/cleave/internal/workload
             - github.com/cleave-cri/cleave/kube/lease
           deny:
             - {pkg: github.com/cleave-cri/cleave, desc: the rest builds for Linux only}
