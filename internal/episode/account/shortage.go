@@ -237,6 +237,9 @@ func (t *teller) advice() {
 	switch {
 	case t.withinRequests():
 		t.change("A higher request would not help: its containers were within theirs, so the node has promised more than its disk had. Its operator can reserve what images and the host take, with the kubelet's systemReserved; `cleave allocatable` shows the present values.")
+		if t.found.Role == episode.Bystander {
+			t.change("To have it evicted later than others, give it a higher priorityClassName in %s.", t.template())
+		}
 	case t.found.Ground == episode.Held && (t.found.Role == episode.Cause || t.found.Role == episode.Suspect):
 		t.change("If it needs that room, set resources.requests.ephemeral-storage in %s, so that the scheduler allows for it. It was stopped at %s, and may need more.", t.template(), size(t.found.Amount))
 	default:
