@@ -20,7 +20,7 @@ const virtualNodes = `---
 
 // steps is a shell function: `steps N PERCENT` takes that share of the room above the kubelet's highest threshold, a file every two seconds.
 const steps = `steps() {
-	kib=$(df -k /data | awk -v n=$1 -v share=$2 'END { print int(($(NF-2) - $(NF-4) * 0.15) * share / 100 / n) }')
+	kib=$(df -k /data | awk -v n=$1 -v share=$2 'END { print int(($(NF - 2) - $(NF - 4) * 0.15) * share / 100 / n) }')
 	for i in $(seq $1); do sleep 2 & fallocate -l ${kib}K /data/$i; wait; done
 }; `
 

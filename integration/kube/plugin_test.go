@@ -136,10 +136,9 @@ func (p plugin) testConnection(t *testing.T) {
 	if out := p.says(t, "-s "+host+" --insecure-skip-tls-verify --token "+token, asLister, "--server "+host+" --token REDACTED`"); strings.Contains(out, token) {
 		t.Error("it prints the token")
 	}
-	silent, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	must(t, err)
-	defer silent.Close() //nolint:errcheck // the test is over
-	p.says(t, "--request-timeout 1s -s http://"+silent.Addr().String(), `^exit status 1\n.*does not answer`)
+	silent := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
+	defer silent.Close()
+	p.says(t, "--request-timeout 1s -s "+silent.URL, `^exit status 1\n.*does not answer`)
 }
 
 // testOIDC has an issuer renew the kubeconfig's token. The new one is signed by the API server, which so accepts it.
