@@ -74,7 +74,7 @@ func TestFirstAnswer(t *testing.T) {
 	n.prunes()
 	n.sh("crictl rmi images.test/kept:1; " + fill)
 	const verdict = `SHORT  \S+ \([^\n]*\): 0 free of [^\n]*\nWHO    no owner +[^\n]*: /srv/backup [^\n]*\n       full/thumbs +500\.\dMi in its writable layer: /cache/thumbs 500\.0Mi\n`
-	n.asks("full", `(?s)^exit status 0\n.*because of DiskPressure\.\n`+verdict+`.*LOOK   kubectl cleave du thumbs -n full[^\n]* kubectl cleave on-node full [^\n]*-- du /[^\n]*\n.*FIX    `)
+	n.asks("full", `(?s)^exit status 0\n.*because of DiskPressure\.\n`+verdict+`.*LOOK   kubectl cleave on-node full -- du / +kubectl cleave du thumbs -n full[^\n]*\n.*FIX    `)
 	n.asks("", `(?s)^exit status 0\n.*\nNODE [^\n]*\nfull +nodefs +SHORT .*\ncontrol-plane +nodefs +ok `)
 	n.asks("du full/thumbs", `(?s)^exit status 0\n.*500\.0Mi +1 +\S+/cache/thumbs\n`)
 	n.asks("du full/thumbs -o json", `(?s)^exit status 0\n.*\n  "pod": "thumbs",\n`)

@@ -57,7 +57,7 @@ func TestRequests(t *testing.T) {
 	f.sh("kubectl create rolebinding owner -n site --clusterrole view --user owner; kubectl create rolebinding owner -n cleave --role cleave-viewer --user owner")
 	advice := f.says("kubectl cleave requests -A",
 		`deployment/web +1 +40\.\dMi\+ .* patch, observed briefly\n`, `statefulset/postgres .* patch, evicted`,
-		`deployment/journal .* no patch, still grows`, `the quota storage allows 10Mi`, `daemonset/cleave .* critical`)
+		`deployment/journal .* no patch, still grows`, `the quota storage allows 10Mi`, `daemonset/cleave .* fits`, `pod/etcd-control-plane .* critical`)
 	if own := f.says("kubectl cleave requests -n site --as owner", `may not list nodes`, `kubectl --as owner patch deployment web`); strings.Contains(own, "postgres") {
 		t.Error("it shows another namespace")
 	}

@@ -63,7 +63,7 @@ func TestShortLivedPod(t *testing.T) {
 	n.asks("packed", `(?s)^exit status 0\n.*\nNo disk is short.*LOOK [^\n]*kubectl cleave on-node packed [^\n]*-- doctor\n`)
 	n.asks("packed --limit 1ms", `(?s)^exit status 0\n.*Stopping after 1ms\.\n.*\nDISK .*not everything is measured yet`)
 	for command, want := range map[string]string{
-		"du /srv/$(A)": `20\.0Mi +1 +\S*backup`, "images": "busybox", "doctor": "runtime socket", "orphans": "orphan", "plan": "Nothing", "timeline": `(?i)evict`,
+		"du /srv/$(A)": `20\.0Mi +1 +\S*backup`, "images": "busybox", "doctor": "runtime socket", "orphans": "No leftovers", "plan": "Nothing", "timeline": "No events",
 	} {
 		n.asks("on-node packed -- "+command, `(?s)^exit status [01]\n.*It changes nothing\.\n.*`+want)
 	}

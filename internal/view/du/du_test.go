@@ -44,7 +44,7 @@ func TestSettled(t *testing.T) {
 		want []string
 	}{
 		{"no pod", Request{}, []string{"name a pod"}},
-		{"all", Request{Pod: "web", Most: -1, EntriesPerSecond: 2_000_000, Limit: time.Hour}, []string{"to list: -1", "in a second: 2000000", "time: 1h0m0s"}},
+		{"all", Request{Pod: "web", Most: -1, EntriesPerSecond: 2_000_000, Limit: 2 * time.Hour}, []string{"to list: -1", "in a second: 2000000", "time: 2h0m0s"}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
