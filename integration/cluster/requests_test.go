@@ -69,6 +69,24 @@ func TestRequests(t *testing.T) {
 	written := time.Now()
 	f.await("the kubelets have measured that", func() bool { return time.Since(written) > kubeletNotices })
 	f.judge(apps)
+	f.hostTakesRoom()
+}
+
+// hostTakesRoom fills the disks to just above their thresholds, which Allocatable does not show. cleave and the kubelets do.
+func (f *sizedFleet) hostTakesRoom() {
+	warns := func() bool {
+		return strings.Contains(f.sh("kubectl cleave requests -n shop"), "deployment/models: requests can't protect it")
+	}
+	if warns() {
+		f.t.Error("it warns of a disk that has room")
+	}
+	for _, n := range f.nodes {
+		_, err := n.Shell(f.t.Context(), "fallocate -l $(($(df -m --output=avail / | tail -n 1) - 700))M /var/backup")
+		must(f.t, err)
+	}
+	f.await("cleave finds too little room", warns)
+	f.sh("kubectl delete -n cleave daemonset/cleave --cascade=foreground")
+	f.await("the kubelets' figures show that too", warns)
 }
 
 // sizedFleet is a cluster with two workers, and a shell with kubectl and the plugin.
