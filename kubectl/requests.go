@@ -217,12 +217,21 @@ func (s summary) roomForPods() *int64 {
 		return nil
 	}
 	space := filesystems[0].Disk(s.kubelet(engine.Detected{ImageApart: on[imageFS] != nodeFS, ContainerApart: on[imageFS] != nodeFS}), false)
-	room := space.Available
+	room, writable := space.Available, uint64(0)
 	for _, p := range s.Pods {
 		room += orZero(p.Storage.UsedBytes)
+		for _, c := range p.Containers {
+			if c.RootFS != nil {
+				writable += orZero(c.RootFS.UsedBytes)
+			}
+		}
 	}
-	if images := s.Node.Runtime.ImageFS; images != nil && on[imageFS] == nodeFS {
-		room += 2 * images.UsedBytes // that figure leaves out their compressed layers
+	if layers := s.Node.Runtime.ImageFS; layers != nil && on[imageFS] == nodeFS {
+		images := layers.UsedBytes
+		if cmp.Or(s.Node.Runtime.ContainerFS, layers).UsedBytes == images { // containerd has one figure for all layers
+			images -= min(images, writable)
+		}
+		room += 2 * images // their compressed downloads may be as large again
 	}
 	return new(clamp.Int64(room) - clamp.Int64(space.Line))
 }

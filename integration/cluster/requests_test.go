@@ -52,6 +52,7 @@ func TestRequests(t *testing.T) {
 	}
 	f.await("the pressure has ended", func() bool { return !f.history.tainted("a") && !f.history.tainted("b") })
 
+	f.await("the old web has gone", func() bool { return len(strings.Fields(f.sh("kubectl get pods -n site -o name"))) == 1 })
 	f.says("kubectl exec -n cleave -c cleave $(kubectl get pods -n cleave --field-selector spec.nodeName=b -o name) -- /cleave requests",
 		`Deployment site/web +1 +- +- +40\.\dMi`, `CronJob ci/build `, `StatefulSet shop/postgres `)
 	f.sh("kubectl create rolebinding owner -n site --clusterrole view --user owner; kubectl create rolebinding owner -n cleave --role cleave-viewer --user owner")
