@@ -52,9 +52,9 @@ func TestRequests(t *testing.T) {
 	}
 	f.await("the pressure has ended", func() bool { return !f.history.tainted("a") && !f.history.tainted("b") })
 
-	f.await("the old web has gone", func() bool { return len(strings.Fields(f.sh("kubectl get pods -n site -o name"))) == 1 })
-	f.says("kubectl exec -n cleave -c cleave $(kubectl get pods -n cleave --field-selector spec.nodeName=b -o name) -- /cleave requests",
-		`Deployment site/web +1 +- +- +40\.\dMi`, `CronJob ci/build `, `StatefulSet shop/postgres `)
+	const onNode = "kubectl exec -n cleave -c cleave $(kubectl get pods -n cleave --field-selector spec.nodeName=b -o name) -- /cleave requests"
+	f.await("cleave has seen the rollout of web end", func() bool { return regexp.MustCompile(`Deployment site/web +1 +- `).MatchString(f.sh(onNode)) })
+	f.says(onNode, `Deployment site/web +1 +- +- +40\.\dMi`, `CronJob ci/build `, `StatefulSet shop/postgres `)
 	f.sh("kubectl create rolebinding owner -n site --clusterrole view --user owner; kubectl create rolebinding owner -n cleave --role cleave-viewer --user owner")
 	advice := f.says("kubectl cleave requests -A",
 		`deployment/web +1 +40\.\dMi\+ .* patch, observed briefly\n`, `statefulset/postgres .* patch, evicted`,
