@@ -58,17 +58,18 @@ func TestLargeNode(t *testing.T) {
 	n.says("cat /var/lib/kubelet/pods/*/volumes/*/heap/a | wc -c", "^1468006400")
 
 	counted := fmt.Sprintf(`"inodes": %d\d{5},`, (files+files/20)/100_000)
-	n.unharmedBy("the command on the node", func() { n.answers("cleave -o json", counted) })
+	// Like a login, and unlike the test's shell, a unit is in the node's own cgroups.
+	n.unharmedBy("the command on the node", func() { n.answers("systemd-run --quiet --wait --pipe cleave -o json", counted) })
 	for range 2 { // what a pod has cached is charged to all pods when it ends
 		n.unharmedBy("the short-lived pod", func() { n.asks("large -o json", counted) })
 	}
 	n.unharmedBy("the chart", func() {
 		chart, err := chartpod.Render(ctx, "cleave", "{proxy: false, nodeSelector: {kubernetes.io/hostname: large}}")
 		must(t, err)
-		must(t, os.WriteFile(b.ControlPlane.Path("/run/chart.yaml"), chart, 0o600))
+		must(t, os.WriteFile(b.ControlPlane.Path("/root/chart.yaml"), chart, 0o600))
 		admin := diskNode{b: b, Node: b.ControlPlane, t: t}
 		const kubectl = "kubectl --kubeconfig " + kubeadm.AdminConfig
-		admin.sh(kubectl + " create namespace cleave; " + kubectl + " apply -f /run/chart.yaml")
+		admin.sh(kubectl + " create namespace cleave; " + kubectl + " apply -f /root/chart.yaml")
 		n.awaitCounted(admin, kubectl+" exec -n cleave daemonset/cleave -c cleave -- /cleave", files)
 		admin.sh(kubectl + " delete -n cleave daemonset/cleave --cascade=foreground")
 	})
@@ -119,10 +120,14 @@ func (n largeNode) run(name, memory, script string, change func(*corev1.PodSpec)
 
 // awaitCounted waits until a daemon's status has all files.
 func (n largeNode) awaitCounted(on diskNode, cleave string, files int) {
+	type holder struct {
+		Name   string
+		Inodes int
+	}
 	for began := time.Now(); time.Since(began) < 10*time.Minute; <-time.After(5 * time.Second) {
-		var s struct{ Holders []struct{ Inodes int } }
+		var s struct{ Holders []holder }
 		out, _ := on.Shell(n.t.Context(), cleave+" status -o json 2>/dev/null") //nolint:errcheck // it may be starting
-		if json.Unmarshal([]byte(out), &s) == nil && slices.ContainsFunc(s.Holders, func(h struct{ Inodes int }) bool { return h.Inodes > files }) {
+		if json.Unmarshal([]byte(out), &s) == nil && slices.ContainsFunc(s.Holders, func(h holder) bool { return h.Name == "files" && h.Inodes > files }) {
 			return
 		}
 	}
