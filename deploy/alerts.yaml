@@ -22,11 +22,13 @@ groups:
   - name: cleave
     rules:
       - alert: CleaveFilesystemShortWithinHours
-        # At that rate 8 % of the room goes in half an hour. A disk that gets its room back is not filling.
+        # At that rate 8 % of the room goes in half an hour. A disk that gets its room back is not filling, and a job that
+        # leaves half of the room may still clean up.
         expr: >-
           min by (instance, device) (min_over_time(cleave_filesystem_short_in_seconds[2m])) < 6 * 3600
           unless min by (instance, device) (max_over_time(cleave_filesystem_room_ratio[5m]) / max_over_time(cleave_filesystem_room_ratio[35m])) > 0.93
-        for: 15m
+          unless min by (instance, device) (max_over_time(cleave_filesystem_room_ratio[1m]) / max_over_time(cleave_filesystem_room_ratio[6h])) > 0.5
+        for: 10m
         keep_firing_for: 15m
         labels: {severity: warning}
         annotations:
@@ -48,8 +50,10 @@ groups:
           description: It has {{ $value | humanize1024 }}B there, and evicting pods does not stop it. Stop it, or let cleave delete its old files with reclaim.hostFiles.
       - alert: CleaveFilesystemShort
         # A tenth of a large disk is plenty, unless the kubelet evicts pods for it or it will be nearly gone in an hour.
+        # The kubelet may evict cleave's pod too, and then the last word counts.
         expr: >-
-          max by (instance, device) (cleave_filesystem_short) == 1
+          max by (instance, device) (last_over_time(cleave_filesystem_kubelet_evicts[1h]) unless on (instance) cleave_build_info) == 1
+          or max by (instance, device) (cleave_filesystem_short) == 1
           unless (
             max by (instance, device) (cleave_filesystem_kubelet_evicts) == 0
             and min by (instance, device) (predict_linear(cleave_filesystem_available_bytes[15m], 3600)) > 20 * 2^30
@@ -89,6 +93,25 @@ groups:
         annotations:
           summary: cleave on {{ $labels.instance }} is down
           description: The other alerts can't fire for this node. See the status and the log of cleave's pod there, or with the proxy journalctl -u cleave.
+      - alert: CleaveKeepsFailing
+        # Each time it is back, CleaveDown begins to wait anew.
+        expr: >-
+          sum by (instance) (count_over_time(cleave_build_info[20m])) < 0.5 * sum by (instance) (sum_over_time(cleave_daemon_expected[20m]))
+          and sum by (instance) (count_over_time(cleave_build_info[6m]))
+        for: 15m
+        keep_firing_for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: cleave on {{ $labels.instance }} is down most of the time
+          description: It may run out of memory. See the status and the log of cleave's pod there, or with the proxy journalctl -u cleave.
+      - alert: CleavePodsMissing
+        # A pod that does not run can't be scraped, so this needs kube-state-metrics.
+        expr: max(kube_daemonset_status_desired_number_scheduled{daemonset="cleave"}) - (count(cleave_rollout_state) or vector(0)) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: cleave's pod is missing on {{ $value }} nodes
+          description: The other alerts can't fire for them. kubectl cleave names them, with the reasons.
       - alert: CleavePodNearLimit
         # No "for": the kubelet gives no grace either.
         expr: max by (instance, namespace, pod, kind, name) (cleave_pod_limit_used_ratio) > 0.8

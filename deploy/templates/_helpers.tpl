@@ -51,6 +51,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{/* A quantity in whole mebibytes; 0 for none. */}}
 {{- define "cleave.mebibytes" -}}
 {{- $text := toString (. | default 0) -}}
+{{- if not (regexMatch "^\\+?[0-9.]+([mkMGTPE]|[KMGTPE]i|[eE]\\+?[0-9]+)?$" $text) }}{{ fail (printf "%s is no amount of memory or storage: write it as 512Mi or 1G" $text) }}{{ end -}}
 {{- $unit := regexFind "[kKMGTPE]i?$" $text -}}
 {{- $bytes := trimSuffix $unit $text | float64 -}}
 {{- range until (get (dict "K" 1 "M" 2 "G" 3 "T" 4 "P" 5 "E" 6) (trunc 1 $unit | upper) | int) -}}

@@ -62,7 +62,7 @@ func usesWhatThereIs(t *testing.T, what, expr string) {
 	all := map[string]bool{}
 	parser.Inspect(parsed, func(n parser.Node, _ []parser.Node) error {
 		selector, ok := n.(*parser.VectorSelector)
-		if !ok || selector.Name == "up" { // Prometheus's own
+		if !ok || selector.Name == "up" || strings.HasPrefix(selector.Name, "kube_") { // of Prometheus, and of kube-state-metrics
 			return nil
 		}
 		has, err := web.LabelsOf(selector.Name)
@@ -166,6 +166,16 @@ func trials() map[string]trial {
 			fires:  `cleave_rollout_state{instance="n1",state="done"} 1x60`,
 			silent: `cleave_rollout_state{instance="n1",state="done"} 1x60` + "\n  " + `cleave_build_info{instance="n1"} 1x56 stale`, // a restart
 			says:   "cleave on n1 is down",
+		},
+		"CleaveKeepsFailing": {
+			fires:  `cleave_daemon_expected{instance="n1"} 1x60` + "\n  " + `cleave_build_info{instance="n1"}` + strings.Repeat(" 1 stale _ _", 15),
+			silent: `cleave_daemon_expected{instance="n1"} 1x60` + "\n  " + `cleave_build_info{instance="n1"} 1x20 stale _x29 1x9`, // one outage
+			says:   "cleave on n1 is down most",
+		},
+		"CleavePodsMissing": {
+			fires:  `kube_daemonset_status_desired_number_scheduled{daemonset="cleave"} 3x60` + "\n  " + `cleave_rollout_state{instance="n1",state="done"} 1x20 stale`,
+			silent: `kube_daemonset_status_desired_number_scheduled{daemonset="cleave"} 1x60` + "\n  " + `cleave_rollout_state{instance="n1",state="blocked"} 1x60`,
+			says:   "missing on 3 nodes",
 		},
 		"CleaveFilesystemShortWithinHours": {
 			fires:  `cleave_filesystem_short_in_seconds{instance="n1",role="nodefs",device="8:1",mountpoint="/",grower="shop/db"} 7200x60`,

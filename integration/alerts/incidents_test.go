@@ -114,7 +114,7 @@ func TestFillIsAnnouncedOnce(t *testing.T) {
 		"six minutes":                  {quiet: time.Hour, takes: 6 * time.Minute, ahead: 90 * time.Second, want: []string{soon}},
 		"six minutes, between scrapes": {quiet: time.Hour + time.Second, takes: 6 * time.Minute, ahead: 90 * time.Second, want: []string{soon}},
 		"six minutes, on a new node":   {takes: 6 * time.Minute, ahead: 90 * time.Second, want: []string{soon}},
-		"an hour":                      {quiet: time.Hour, takes: time.Hour, ahead: 30 * time.Minute, want: []string{hours, soon}},
+		"an hour":                      {quiet: time.Hour, takes: time.Hour, ahead: 15 * time.Minute, want: []string{hours, soon}},
 		"a day":                        {takes: 24 * time.Hour, ahead: 5 * time.Hour, want: []string{hours, soon}},
 		"a day, in steps":              {takes: 24 * time.Hour, inStepsOf: 2 * time.Minute, ahead: 5 * time.Hour, want: []string{hours, soon}},
 	} {
@@ -137,7 +137,7 @@ func TestFillIsAnnouncedOnce(t *testing.T) {
 // Each job takes nearly half of the room, and gives it back as the next one begins.
 func TestJobsThatCleanUpRaiseNothing(t *testing.T) {
 	t.Parallel()
-	for _, job := range []time.Duration{50 * time.Second, 130 * time.Second, 4 * time.Minute, 11 * time.Minute, 17 * time.Minute} {
+	for _, job := range []time.Duration{50 * time.Second, 130 * time.Second, 4 * time.Minute, 11 * time.Minute, 17 * time.Minute, 25 * time.Minute, time.Hour} {
 		t.Run(job.String(), func(t *testing.T) {
 			t.Parallel()
 			const until = 3 * time.Hour
@@ -191,7 +191,7 @@ func TestCleaveIsDown(t *testing.T) {
 				during(end+3*time.Minute, until, `cleave_rollout_state{instance="n1",state="queued"}`, 1), []string{"CleaveDown"},
 		},
 		"its gateway does not answer": {ran().during(end, until, up, 0), []string{"CleaveDown"}},
-		"it is evicted":               {ran().during(end, end, "cleave_filesystem_kubelet_evicts{"+ofDisk+"}", 1), []string{"CleaveDown"}},
+		"it is evicted":               {ran().during(end, end, "cleave_filesystem_kubelet_evicts{"+ofDisk+"}", 1), []string{"CleaveDown", "CleaveFilesystemShort"}},
 		"it is uninstalled":           {ran().during(end, until, state, 1).during(end, until, expected, 0), nil},
 		"its node is removed": {
 			ran().during(0, time.Minute, "cleave_filesystem_kubelet_evicts{"+ofDisk+"}", 1).during(time.Minute, end, "cleave_filesystem_kubelet_evicts{"+ofDisk+"}", 0), nil,
@@ -200,7 +200,7 @@ func TestCleaveIsDown(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			if diff := cmp.Diff(tc.want, names(tc.alerts(t, until))); diff != "" {
+			if diff := cmp.Diff(tc.want, slices.Sorted(slices.Values(names(tc.alerts(t, until))))); diff != "" {
 				t.Error(diff)
 			}
 		})

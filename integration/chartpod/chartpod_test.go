@@ -65,6 +65,8 @@ func TestWrongValuesAreRefused(t *testing.T) {
 		"--set=config.reclaim.enabld=true": "enabld", "--set=config.mesure.period=5s": "mesure", "--set=config.measure.period=5": "period",
 		"--set=config.log.level=verbose": "level", "--set=config.memory.limit=1GB": "limit", "--set=config.measure.maxCorePercent=0": "maxCorePercent",
 		"--set=config.reclaim.hostFiles[0].minage=1h": "minage", "--set=daemonMemoryLimit=1GB": "daemonMemoryLimit",
+		"--set=resources.limits.memory=1GB": "1GB is no amount", "--set=resources.requests.memory=512mb": "512mb is no amount",
+		"--set=priorityClassName=system-node-critcal": "no PriorityClass",
 	} {
 		if _, err := chartpod.Render(t.Context(), "cleave", "", flag); err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("%s: want a refusal with %q, got %v", flag, says, err)

@@ -117,7 +117,7 @@ func (w watching) testNoRoom(t *testing.T) {
 func (w watching) testBadValues(t *testing.T) {
 	const pods = "get pods -n cleave -l app.kubernetes.io/name=cleave -o jsonpath={..metadata.uid}{..deletionTimestamp}"
 	before := w.kubectl(t, pods)
-	for set, says := range map[string]string{"config.reclaim.enabld=true": "enabld", "config.reclaim.leftovers=true": "also set reclaim.enabled"} {
+	for set, says := range map[string]string{"config.reclaim.enabld=true": "enabld", "config.reclaim.leftovers=true": "also set reclaim.enabled", "priorityClassName=hihg": "no PriorityClass hihg"} {
 		out, err := w.tryHelm(t, "upgrade --reuse-values --rollback-on-failure", "1.0.0", set)
 		if t.Log(out); err == nil {
 			t.Errorf("helm has accepted %s", set)
