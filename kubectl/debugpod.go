@@ -134,9 +134,9 @@ func (c *Cluster) admitDebugPod(ctx context.Context, spec *debugSpec) (forward, 
 }
 
 func (c *Cluster) runDebugPod(ctx context.Context, spec debugSpec) (_ forward, _ func(), err error) {
-	job := spec.job()
-	refused := func(what string, err error) error { return debugRefused(job.Namespace, what, err) }
-	if err := c.mayRun(ctx, spec.node, job); err != nil {
+	refused := func(what string, err error) error { return debugRefused(spec.namespace, what, err) }
+	job, err := c.createJob(ctx, spec)
+	if err != nil {
 		return forward{}, nil, err
 	}
 	fmt.Fprintln(c.Debug.Notice, spec.notice(job))
@@ -147,9 +147,6 @@ func (c *Cluster) runDebugPod(ctx context.Context, spec debugSpec) (_ forward, _
 			remove()
 		}
 	}()
-	if err := create(ctx, jobs(c.api.Post(), job.Namespace), job); err != nil {
-		return forward{}, nil, refused("create a Job", err)
-	}
 	f := forward{cluster: c, port: fmt.Sprint(spec.port), token: rand.Text(), input: make(chan string, 2), refused: refused}
 	if f.pod, err = c.awaitRunning(ctx, job, spec.image.pull); err != nil {
 		return forward{}, nil, err
@@ -195,14 +192,33 @@ func create(ctx context.Context, r *rest.Request, object any) error {
 	return get(ctx, r.SetHeader("Content-Type", "application/json").Body(body), object)
 }
 
-// mayRun checks that the cluster would accept the Job's pod, which it otherwise reports only in an event, and that the
+// createJob creates the Job if the cluster would accept its pod, which it otherwise reports only in an event, and if that
 // pod would displace no other.
-func (c *Cluster) mayRun(ctx context.Context, node *corev1.Node, job *batchv1.Job) error {
+func (c *Cluster) createJob(ctx context.Context, spec debugSpec) (*batchv1.Job, error) {
+	job := spec.job()
 	pod := corev1.Pod{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Pod"}, ObjectMeta: *job.ObjectMeta.DeepCopy(), Spec: *job.Spec.Template.Spec.DeepCopy()}
 	if err := create(ctx, c.api.Post().AbsPath("/api/v1/namespaces", job.Namespace, "pods").Param("dryRun", metav1.DryRunAll), &pod); err != nil {
-		return debugRefused(job.Namespace, "create a pod", err)
+		return nil, debugRefused(job.Namespace, "create a pod", err)
 	}
-	return c.hasRoom(ctx, node, &pod)
+	for began := time.Now(); ; <-time.After(pollEvery) {
+		counted, err := c.hasRoom(ctx, spec.node, &pod)
+		if err = cmp.Or(context.Cause(ctx), err); err != nil {
+			return nil, err
+		}
+		if critical(&pod) {
+			job.Name = nameForRoom(spec.node.Name, counted)
+		}
+		creating, cancel := context.WithTimeout(context.WithoutCancel(ctx), callLimit) // so that it can be removed after Ctrl-C
+		err = create(creating, jobs(c.api.Post(), job.Namespace), job)
+		switch cancel(); {
+		case err == nil:
+			return job, nil
+		case !apierrors.IsAlreadyExists(err):
+			return nil, debugRefused(job.Namespace, "create a Job", err)
+		case time.Since(began) > startWithin:
+			return nil, fmt.Errorf("%w: the Job %s/%s of another command is still in the way: wait for that, or delete it", errNotStarted, job.Namespace, job.Name)
+		}
+	}
 }
 
 // debugRefused says what is needed if the cluster refuses something for the pod.
@@ -227,8 +243,9 @@ func debugRefused(namespace, what string, err error) error {
 func (c *Cluster) remove(ctx context.Context, job *batchv1.Job) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), removeWithin)
 	defer cancel()
-	err := jobs(c.api.Delete(), job.Namespace).Suffix(job.Name).Param("propagationPolicy", string(metav1.DeletePropagationBackground)).Do(ctx).Error()
-	if err != nil && !apierrors.IsNotFound(err) && !forbidden(err) {
+	options := fmt.Appendf(nil, `{"propagationPolicy": %q, "preconditions": {"uid": %q}}`, metav1.DeletePropagationBackground, job.UID)
+	err := jobs(c.api.Delete(), job.Namespace).Suffix(job.Name).SetHeader("Content-Type", "application/json").Body(options).Do(ctx).Error()
+	if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) && !forbidden(err) {
 		fmt.Fprintf(c.Debug.Notice, "The Job %s/%s was not deleted (%v). Its pod ends by itself, and the cluster then removes both.\n", job.Namespace, job.Name, err)
 	}
 }
@@ -244,7 +261,7 @@ func (c *Cluster) awaitRunning(ctx context.Context, job *batchv1.Job, pulls bool
 	}).Stop()
 	err := wait.PollUntilContextTimeout(ctx, pollEvery, within, false, func(ctx context.Context) (bool, error) {
 		var list corev1.PodList
-		if err := get(ctx, c.api.Get().AbsPath("/api/v1/namespaces", job.Namespace, "pods").Param("labelSelector", batchv1.JobNameLabel+"="+job.Name), &list); err != nil {
+		if err := get(ctx, c.api.Get().AbsPath("/api/v1/namespaces", job.Namespace, "pods").Param("labelSelector", batchv1.ControllerUidLabel+"="+string(job.UID)), &list); err != nil {
 			return false, debugRefused(job.Namespace, "list pods", err)
 		}
 		if len(list.Items) == 0 {
@@ -291,7 +308,7 @@ func notStarting(pod corev1.Pod, warning string) error {
 // lastWarning is the last such event of an object; empty if there is none, or it can't be read.
 func (c *Cluster) lastWarning(ctx context.Context, of metav1.ObjectMeta) string {
 	var events corev1.EventList
-	r := c.api.Get().AbsPath("/api/v1/namespaces", of.Namespace, "events").Param("fieldSelector", "type=Warning,involvedObject.name="+of.Name)
+	r := c.api.Get().AbsPath("/api/v1/namespaces", of.Namespace, "events").Param("fieldSelector", "type=Warning,involvedObject.uid="+string(of.UID))
 	if get(ctx, r, &events) != nil || len(events.Items) == 0 {
 		return ""
 	}

@@ -47,6 +47,9 @@ func (c *Cluster) Rollout(ctx context.Context, w io.Writer, resume bool) error {
 			}
 		}
 	}
+	if unlisted == nil && len(pods) == 0 {
+		fmt.Fprintf(w, "The chart has no pod on any node: `kubectl describe -n %s daemonset/cleave`\n", c.namespace)
+	}
 	if unlisted == nil {
 		unlisted = c.writeAttention(ctx, w, all, pods)
 	}
@@ -79,6 +82,8 @@ func (c *Cluster) writeAttention(ctx context.Context, w io.Writer, leases []leas
 		case slices.ContainsFunc(leases, func(l lease.Lease) bool { return l.Node == node }): // it was named already
 		case fault != nil:
 			fmt.Fprintf(w, "%s: %s\n", node, fault)
+		case pods[node].Status.Phase == corev1.PodPending && time.Since(pods[node].CreationTimestamp.Time) > startWithin:
+			fmt.Fprintf(w, "%s: %s\n", node, notServing(*pods[node]))
 		case s == gateway.Blocked || s == gateway.Undone || s == gateway.Unfit:
 			fmt.Fprintf(w, "%s is %s:\n  %s\n", node, strings.ToLower(e.Reason), strings.ReplaceAll(e.Message, "\n", "\n  "))
 		}

@@ -2,6 +2,7 @@ package kubectl
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"maps"
 	"slices"
@@ -28,22 +29,34 @@ func critical(p *corev1.Pod) bool {
 const overcommitHint = "With --overcommit-memory the pod requests none, and still has its limit; if the node's memory is really used up, the kubelet may then evict pods"
 
 // hasRoom returns nil if a pod, as the API server would store it, displaces no other. The kubelet makes room for a critical
-// pod by evicting others (pkg/kubelet/preemption), and refuses any other pod by itself.
-func (c *Cluster) hasRoom(ctx context.Context, node *corev1.Node, pod *corev1.Pod) error {
+// pod by evicting others (pkg/kubelet/preemption), and refuses any other pod by itself. counted are the node's short-lived pods.
+func (c *Cluster) hasRoom(ctx context.Context, node *corev1.Node, pod *corev1.Pod) (counted []string, _ error) {
 	for began := time.Now(); ; wait.For(ctx, pollEvery, nil) {
 		others, err := c.podsOn(ctx, "", node.Name)
 		switch {
 		case err != nil && critical(pod):
-			return fmt.Errorf("%w: under DiskPressure it has to be a critical pod, which may displace another, so you need the right to list the pods of all namespaces: %w", errNotStarted, err)
+			return nil, fmt.Errorf("%w: under DiskPressure it has to be a critical pod, which may displace another, so you need the right to list the pods of all namespaces: %w", errNotStarted, err)
 		case err != nil:
-			return nil //nolint:nilerr // the kubelet decides
+			return nil, nil //nolint:nilerr // the kubelet decides
+		}
+		counted = nil
+		for _, p := range others {
+			if p.Labels[nameLabel] == debugName {
+				counted = append(counted, string(p.UID))
+			}
 		}
 		// The pod of the last command, or of the last image that was tried, may be about to go.
-		earlier := slices.ContainsFunc(others, func(p corev1.Pod) bool { return p.Labels[nameLabel] == debugName })
-		if err := fits(node, pod, others); err == nil || !earlier || time.Since(began) > removeWithin {
-			return err
+		if err := fits(node, pod, others); err == nil || counted == nil || time.Since(began) > removeWithin {
+			return counted, err
 		}
 	}
+}
+
+// nameForRoom names the Job of a critical pod. Two commands that have found the same room on a node choose the same name, so
+// only one of them gets it.
+func nameForRoom(node string, counted []string) string {
+	sum := sha256.Sum256(fmt.Append(nil, node, slices.Sorted(slices.Values(counted))))
+	return fmt.Sprintf("%s-%x", debugName, sum[:5])
 }
 
 func fits(node *corev1.Node, pod *corev1.Pod, others []corev1.Pod) error {

@@ -271,9 +271,48 @@ func (p plugin) testRoom(t *testing.T) {
 		_ = p.admin.CoreV1().Pods("default").Delete(t.Context(), "earlier", *metav1.NewDeleteOptions(0)) //nolint:errcheck // then no Job starts
 	})
 	p.starts(t, "ended --image cleave")
+	t.Run("two at once", p.testTwoAtOnce)
 	p.apply(t, "/api/v1/namespaces", "metadata: {name: ranged}")
 	p.apply(t, "/api/v1/namespaces/ranged/limitranges", `{metadata: {name: a}, spec: {limits: [{type: Container, default: {example.com/card: "1"}}]}}`)
 	p.says(t, "fits --image cleave --debug-namespace ranged", `^exit status 1\n.*no room for it: it requests 1 of example.com/card`)
+}
+
+// testTwoAtOnce: both commands find the room that is left for one critical pod.
+func (p plugin) testTwoAtOnce(t *testing.T) {
+	p.addNode(t, "one-left", "", diskPressure)
+	p.apply(t, "/api/v1/namespaces/default/pods", "{metadata: {name: large}, spec: {nodeName: one-left, containers: [{name: a, image: a, resources: {requests: {memory: 700Mi}}}]}}")
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	var said [2]strings.Builder
+	ended := make(chan error, len(said))
+	for i := range said {
+		cmd := p.command(ctx, "one-left --image cleave")
+		cmd.Stderr, cmd.Cancel = &said[i], func() error { return cmd.Process.Signal(os.Interrupt) }
+		must(t, cmd.Start())
+		go func() { ended <- cmd.Wait() }()
+	}
+	jobs := func() []batchv1.Job {
+		list, err := p.admin.BatchV1().Jobs("kube-system").List(t.Context(), metav1.ListOptions{})
+		must(t, err)
+		return list.Items
+	}
+	eventually(t, "there is a Job", func(context.Context) error {
+		if len(jobs()) == 0 {
+			return errors.New("there is none")
+		}
+		return nil
+	})
+	<-time.After(2 * time.Second)
+	first := jobs()
+	p.apply(t, "/api/v1/namespaces/kube-system/pods", "{metadata: {name: first, labels: {app.kubernetes.io/name: cleave-debug}}, "+
+		"spec: {nodeName: one-left, containers: [{name: a, image: a, resources: {requests: {memory: 192Mi}}}]}}")
+	<-ended
+	then := jobs()
+	interrupt()
+	<-ended
+	if all := said[0].String() + said[1].String(); len(first) != 1 || len(then) != 1 || then[0].UID != first[0].UID || !strings.Contains(all, "has no room for it") {
+		t.Errorf("there were %d and then %d Jobs, want the same one, and a refusal in:\n%s", len(first), len(then), all)
+	}
 }
 
 func (p plugin) testAllNodes(t *testing.T) {
