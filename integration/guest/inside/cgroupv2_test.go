@@ -131,6 +131,16 @@ func (n unifiedNode) await(t *testing.T, name, what string, ok func(*corev1.Pod)
 	return p
 }
 
+func deletePod(t *testing.T, name string) {
+	t.Helper()
+	soon(t, "pod "+name+" is gone", func() error {
+		if err := ask(t.Context(), http.MethodDelete, guestnode.APIServerURL+"/api/v1/namespaces/default/pods/"+name, nil, nil); !errors.Is(err, errNotFound) {
+			return errors.Join(err, errors.New("it is still there"))
+		}
+		return nil
+	})
+}
+
 // in is the command that runs a program in a pod's container.
 func in(t *testing.T, pod, container string, program ...string) []string {
 	t.Helper()
@@ -271,13 +281,7 @@ func (n unifiedNode) testChartPod(t *testing.T) {
 		if t.Failed() {
 			t.Log(run(t, "sh", "-c", "tail -n 40 /var/log/pods/default_cleave_*/*/*.log | cut -c1-500"))
 		}
-		const url = guestnode.APIServerURL + "/api/v1/namespaces/default/pods/cleave"
-		soon(t, "cleave's pod is gone", func() error {
-			if err := ask(t.Context(), http.MethodDelete, url, nil, nil); !errors.Is(err, errNotFound) {
-				return errors.Join(err, errors.New("it is still there"))
-			}
-			return nil
-		})
+		deletePod(t, p.Name)
 		run(t, "crictl", "rmi", p.Spec.Containers[0].Image) // or deleting it would end the next shortage
 	}()
 	n.start(t, p)

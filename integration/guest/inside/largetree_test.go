@@ -1,6 +1,8 @@
 package inside
 
 import (
+	"context"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -8,8 +10,11 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/cleave-cri/cleave/internal/gateway"
 	"github.com/cleave-cri/cleave/internal/node"
+	"github.com/cleave-cri/cleave/internal/view"
 )
 
 // TestLargeTree has cleave count 200 000 files in each of its forms. Their caches would take more memory than the pods have
@@ -22,9 +27,9 @@ func TestLargeTree(t *testing.T) {
 		return p
 	}
 	n.start(t, withClaim("files", "exec sleep 86400"), debugPod())
-	counted := func(t *testing.T, cleave ...string) {
+	countedBy := func(t *testing.T, status func() (view.Status, error)) {
 		for began := time.Now(); ; <-time.After(15 * time.Second) { // each question is dear here
-			s, err := statusBy(t.Context(), cleave)
+			s, err := status()
 			if slices.ContainsFunc(s.Holders, func(h node.Holder) bool { return h.Name == "files" && h.Inodes > 200_000 }) {
 				t.Logf("it has counted them after %s", time.Since(began).Round(time.Second))
 				return
@@ -33,6 +38,9 @@ func TestLargeTree(t *testing.T) {
 				t.Fatalf("it has not counted them: %v\n%s", err, strings.Join(s.Verdict(time.Now()), "\n"))
 			}
 		}
+	}
+	counted := func(t *testing.T, cleave ...string) {
+		countedBy(t, func() (view.Status, error) { return statusBy(t.Context(), cleave) })
 	}
 	const pods = "/sys/fs/cgroup/kubepods.slice"
 	mib := func(t *testing.T, file string) int {
@@ -69,6 +77,21 @@ func TestLargeTree(t *testing.T) {
 		counted(t, in(t, "debug", "main", "chroot", "/host", "/usr/local/bin/cleave")...)
 		return ofContainer(t, "debug", "main")
 	})
+	form("the short-lived pod", func(t *testing.T) string {
+		n.start(t, shortLivedPod())
+		const at, query = "http://127.0.0.1:" + shortLivedPort, "?token=test&format=json&" + gateway.SearchParameter + "=1"
+		t.Cleanup(func() {
+			if err := ask(context.WithoutCancel(t.Context()), http.MethodGet, at+gateway.EndPath+query, nil, nil); err != nil {
+				t.Error(err)
+			}
+		})
+		countedBy(t, func() (s view.Status, _ error) {
+			err := ask(t.Context(), http.MethodGet, at+gateway.StatusPath+query, nil, &s)
+			return s, err
+		})
+		return ofContainer(t, "short-lived", "main")
+	})
+	deletePod(t, "short-lived") // from now on the pods are charged for what it has left cached
 	form("the service", func(t *testing.T) string {
 		startService(t, "version: 1\n")
 		t.Cleanup(func() { run(t, "sh", "-c", "systemctl stop cleave.socket cleave; rm /etc/cleave/config.yaml") })
@@ -83,4 +106,15 @@ func TestLargeTree(t *testing.T) {
 	run(t, "sh", "-c", "sync; echo 2 >/proc/sys/vm/drop_caches")
 	n.start(t, withClaim("du", "du -s /data; exec sleep 86400"))
 	n.await(t, "du", "is evicted", func(p *corev1.Pod) bool { return p.Status.Reason == "Evicted" })
+}
+
+const shortLivedPort = "19999"
+
+// shortLivedPod has the program and the memory of the plugin's pod. The guest has no controller for the plugin's Job.
+func shortLivedPod() *corev1.Pod {
+	p := debugPod()
+	c := &p.Spec.Containers[0]
+	p.Name, c.Command = "short-lived", shell("while echo "+gateway.HeartbeatPrefix+"test; do sleep 20; done | /host/usr/local/bin/cleave "+gateway.DebugCommand+" --port="+shortLivedPort)
+	c.Resources.Limits = corev1.ResourceList{corev1.ResourceMemory: *resource.NewQuantity(gateway.DebugMemory, resource.BinarySI)}
+	return p
 }
