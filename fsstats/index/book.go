@@ -24,6 +24,8 @@ type book struct {
 	sorted, onDisk []*part
 	// spaces are the filesystems that parts are on.
 	spaces map[FS]*space
+	// found adds up the first figures of the parts in the first list: those show what was there, and explain no change.
+	found map[FS]amount
 	// kept are figures of a state file whose owners have not appeared yet.
 	kept       map[Key]keptPart
 	keptSpaces map[FS]keptSpace
@@ -64,6 +66,7 @@ type part struct {
 	key     Key
 	owner   *ownerState
 	listing uint64
+	initial bool   // it was in the first list
 	path    string // empty: its figures are given
 	without []string
 	fs      FS
@@ -101,7 +104,7 @@ type part struct {
 	running map[reason]measurement
 	// advanced is when one of them last read from the disk.
 	advanced time.Time
-	// rest is that of its filesystem when its figure was last checked.
+	// rest is that of its filesystem when its last measurement began, less what that has explained.
 	rest amount
 }
 
@@ -109,6 +112,8 @@ type part struct {
 type measurement struct {
 	began   time.Time
 	counted *walk.Progress
+	// reads are counted if they are limited.
+	reads int
 }
 
 // space is a filesystem.
@@ -120,13 +125,13 @@ type space struct {
 	overdrawn bool
 	// unowned is the usage without an owner when all parts last became suspects.
 	unowned int64
-	// rest is the usage without an owner at the last answer.
+	// rest is the usage without an owner at the last answer, and what [book.found] has. A change of it is unexplained.
 	rest    amount
 	problem string
 }
 
 func newBook(opt Options) *book {
-	return &book{opt: opt, owners: map[owner]*ownerState{}, parts: map[Key]*part{}, spaces: map[FS]*space{}}
+	return &book{opt: opt, owners: map[owner]*ownerState{}, parts: map[Key]*part{}, spaces: map[FS]*space{}, found: map[FS]amount{}}
 }
 
 func (b *book) setOwners(owners []Owner) error {
@@ -182,7 +187,7 @@ func (b *book) keep(key Key, path string) (added bool) {
 	if p != nil && p.path == path {
 		return false
 	}
-	p = &part{key: key, path: path, lost: path != "", interval: b.opt.SuspectEvery, doubt: b.opt.HotEvery, running: map[reason]measurement{}}
+	p = &part{key: key, initial: b.listing == 1, path: path, lost: path != "", interval: b.opt.SuspectEvery, doubt: b.opt.HotEvery, running: map[reason]measurement{}}
 	b.parts[key] = p
 	kept, ok := b.kept[key]
 	if !ok || kept.Path != path {

@@ -117,19 +117,9 @@ const overdraft = 1 << 20
 // share extents have the same effect, so the next measurements come sooner only until they have
 // found nothing.
 func (b *book) weigh(fs FS) {
-	s, held, inodes, speed := b.spaces[fs], int64(0), int64(0), 0.0
-	for _, p := range b.sorted {
-		if p.fs == fs && p.figure != nil {
-			held, inodes = held+p.figure.Bytes, inodes+p.figure.Inodes
-			if p.moving {
-				speed += math.Abs(p.growth)
-			}
-		}
-	}
-	if s.rest.bytes = s.last.UsedBytes - held; s.last.UsedInodes != nil {
-		s.rest.inodes = *s.last.UsedInodes - inodes
-	}
-	b.suspectAll(fs, s.rest.bytes, speed)
+	s := b.spaces[fs]
+	held, speed := b.addUp(fs)
+	b.suspectAll(fs, s.last.UsedBytes-held, speed)
 	before := s.overdrawn
 	s.overdrawn = held > s.last.UsedBytes+overdraft
 	if before && !s.overdrawn {
@@ -139,6 +129,23 @@ func (b *book) weigh(fs FS) {
 			}
 		}
 	}
+}
+
+// addUp returns the bytes that parts hold on a filesystem, and how fast those change. It notes the rest.
+func (b *book) addUp(fs FS) (held int64, speed float64) {
+	s, inodes := b.spaces[fs], int64(0)
+	for _, p := range b.sorted {
+		if p.fs == fs && p.figure != nil {
+			held, inodes = held+p.figure.Bytes, inodes+p.figure.Inodes
+			if p.moving {
+				speed += math.Abs(p.growth)
+			}
+		}
+	}
+	if s.rest.bytes = s.last.UsedBytes - held + b.found[fs].bytes; s.last.UsedInodes != nil {
+		s.rest.inodes = *s.last.UsedInodes - inodes + b.found[fs].inodes
+	}
+	return held, speed
 }
 
 // unexplained is by how many bytes the usage without an owner may change before all parts are
@@ -208,6 +215,7 @@ func (b *book) noteSpace(got Space) {
 		}
 		delete(b.keptSpaces, got.FS)
 		b.spaces[got.FS] = s
+		b.addUp(got.FS)
 		return
 	}
 	if !s.last.sameUse(got) {

@@ -690,6 +690,10 @@ func (x *Index) work(ctx context.Context, j job) result {
 			return r
 		}
 		x.mu.Lock()
+		if x.book.hasGrown(j) {
+			x.mu.Unlock()
+			return r
+		}
 		x.book.finish(r, time.Now())
 		j, more = x.book.follow(j, time.Now())
 		x.mu.Unlock()

@@ -3,6 +3,7 @@ package index
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -75,6 +76,52 @@ func TestReadsFollowTheNeed(t *testing.T) {
 		x.Hurry("8:1")
 		d.short.Store(false)
 		want("once it has room again", 10*time.Second, 0, 260)
+	})
+}
+
+func TestWritesBehindTheWalkAreLookedFor(t *testing.T) {
+	var d coldDisk
+	missing := func(w *world) ([]Owner, Options) {
+		owners, opt := d.with(w)
+		measure := opt.Measure
+		opt.Measure = func(ctx context.Context, what Subject) (Figure, error) {
+			var before int64
+			w.do(func() { before = w.trees[what.Path].bytes })
+			f, err := measure(ctx, what)
+			f.Bytes = before
+			return f, err
+		}
+		return owners, opt
+	}
+	inBubble(t, missing, func(t *testing.T, w *world, x *Index) {
+		pass(time.Minute)
+		w.writes("c000", 700<<20)
+		pass(15 * time.Minute) // two walks at the higher speed
+		if got := bytesOf(t, x, "c000"); got != w.bytes("c000") {
+			t.Errorf("the figure is %d, want %d", got, w.bytes("c000"))
+		}
+		w.writes("c000", 8192)
+		if pass(5 * time.Second); d.perSecond(time.Minute) > 28 {
+			t.Error("it goes on looking for them")
+		}
+	})
+}
+
+func TestManyLargeTreesDelayNoSmallOne(t *testing.T) {
+	var d coldDisk
+	many := func(w *world) ([]Owner, Options) {
+		owners, opt := d.with(w)
+		return slices.Concat(owners, w.add("8:1", 50, 22_000), w.add("8:1", 1, 200)), opt
+	}
+	inBubble(t, many, func(t *testing.T, w *world, x *Index) {
+		if reads := d.perSecond(10 * time.Second); reads > 330 || partOf(t, x, "c052").Figure == nil {
+			t.Errorf("after 10 s with %d reads each, the last tree has the figure %v", reads, partOf(t, x, "c052").Figure)
+		}
+		pass(15 * time.Minute)
+		w.writes("c000", 8192)
+		if pass(5 * time.Second); d.perSecond(time.Minute) > 28 {
+			t.Error("it takes the others' first figures for a change of the disk")
+		}
 	})
 }
 

@@ -60,12 +60,13 @@ func (b *book) acceptUpdate(p *part, r result, now time.Time) {
 func (b *book) show(p *part, r result) {
 	f := r.figure
 	if s := b.spaces[p.fs]; s != nil { // until the next answer, by the difference
-		before := cmp.Or(p.figure, &Figure{})
-		if s.rest.bytes -= f.Bytes - before.Bytes; s.last.UsedInodes != nil {
-			s.rest.inodes -= f.Inodes - before.Inodes
+		explained := b.explains(p, p.fs, f)
+		if s.last.UsedInodes == nil {
+			explained.inodes = 0
 		}
-		if r.job.why != updating { // that may have missed the change
-			p.rest = s.rest
+		// A walk may have missed what was written since it began, and an update anything.
+		if s.rest = s.rest.minus(explained); r.job.why != updating {
+			p.rest = r.job.rest.minus(explained)
 		}
 	}
 	p.moving = p.figure != nil && (f.Bytes != p.figure.Bytes || f.Inodes != p.figure.Inodes)
@@ -75,6 +76,16 @@ func (b *book) show(p *part, r result) {
 	}
 	f.Memory = nil
 	p.figure = &f
+}
+
+// explains is how much of a change of its filesystem a part's next figure accounts for.
+func (b *book) explains(p *part, on FS, f Figure) amount {
+	if p.figure == nil && p.initial {
+		b.found[on] = amount{b.found[on].bytes + f.Bytes, b.found[on].inodes + f.Inodes}
+		return amount{}
+	}
+	before := cmp.Or(p.figure, &Figure{})
+	return amount{f.Bytes - before.Bytes, f.Inodes - before.Inodes}
 }
 
 // growth is by how much a figure grew, in bytes per second.
@@ -184,6 +195,7 @@ func (b *book) give(key Key, fs FS, f Figure) bool {
 	if p == nil || p.path != "" || p.figure != nil && *p.figure == f && p.fs == fs && p.problem == "" {
 		return false
 	}
+	b.explains(p, fs, f)
 	p.fs, p.figure, p.problem = fs, &f, ""
 	return true
 }

@@ -55,14 +55,20 @@ func sizeOf(inodes int64) (size int) {
 	return size
 }
 
+// fewReads is after how many a first measurement counts as that of a larger tree. With limited reads it would take seconds to count
+// urgentTree inodes.
+const fewReads = 20
+
 // size is that of a part's tree, as far as it is known.
 func (p *part) size() int {
 	var inodes int64
 	if p.figure != nil {
 		inodes = p.figure.Inodes
 	}
-	for _, m := range p.running {
-		inodes = max(inodes, m.counted.Inodes.Load())
+	for why, m := range p.running {
+		if inodes = max(inodes, m.counted.Inodes.Load()); why == first && m.reads >= fewReads {
+			inodes = max(inodes, urgentTree+1)
+		}
 	}
 	return sizeOf(inodes)
 }
@@ -80,6 +86,8 @@ type job struct {
 	express bool
 	// writes is the owner's count when the job began.
 	writes uint64
+	// rest is that of its filesystem then.
+	rest amount
 	// memory is the memory to update from, figure the previous figure.
 	memory Memory
 	figure Figure
@@ -230,10 +238,15 @@ func (b *book) queueBehind(j job, size int, due []urgency) (queue []urgency) {
 	return queue
 }
 
+// hasGrown says that a running job has left its lane to another one.
+func (b *book) hasGrown(j job) bool {
+	p := b.parts[j.subject.Key]
+	return j.subject.Progress.Inodes.Load() > urgentTree || p != nil && j.why == first && p.running[first].reads >= fewReads
+}
+
 // follow begins the next job in the queue of a finished one, until their pauses add up to a quarter of a Period.
 func (b *book) follow(done job, now time.Time) (_ job, ok bool) {
-	grown := done.subject.Progress.Inodes.Load() > urgentTree // then it has left its lane to another job
-	if grown || b.rest[done.why].Sub(now) >= b.opt.Period/4 {
+	if b.rest[done.why].Sub(now) >= b.opt.Period/4 {
 		return job{}, false
 	}
 	for i, queued := range done.queue {
@@ -314,13 +327,16 @@ func (x urgency) compare(y urgency) int {
 func (b *book) begin(u urgency, now time.Time) job {
 	p := u.part
 	counted := &walk.Progress{}
-	p.running[u.why] = measurement{now, counted}
+	p.running[u.why] = measurement{began: now, counted: counted}
 	j := job{
 		subject: Subject{Key: p.key, Path: p.path, FS: p.fs, Before: p.figure, Without: p.without, Progress: counted},
 		why:     u.why,
 		fs:      p.fs,
 		express: now.Before(b.rest[u.why]),
 		writes:  p.owner.writes,
+	}
+	if s := b.spaces[p.fs]; s != nil {
+		j.rest = s.rest
 	}
 	switch {
 	case u.why == updating:

@@ -80,6 +80,7 @@ type holding struct {
 type held struct {
 	list    func(context.Context) ([]holding, error)
 	space   func(path string) (index.Space, error)
+	short   func(index.FS) bool
 	measure func(ctx context.Context, what subject, opt walk.Options) (figure, error)
 	// stateFile is where figures are saved over a restart; empty: nowhere.
 	stateFile string
@@ -101,7 +102,7 @@ func newHolder(of held, log *zap.Logger) (*holder, error) {
 			}
 			return space, err
 		},
-		Written: h.written, ReadsPerSecond: index.UsualReads, RestingReadsPerSecond: index.UsualRestingReads,
+		Written: h.written, Short: of.short, ReadsPerSecond: index.UsualReads, RestingReadsPerSecond: index.UsualRestingReads,
 		Measure: func(ctx context.Context, what index.Subject) (index.Figure, error) {
 			subject, ok := h.subject(what.Key)
 			if !ok {
@@ -320,10 +321,16 @@ func (s *Snapshotter) spaceOf(path string) (index.Space, error) {
 	if err != nil {
 		return index.Space{}, err
 	}
-	return index.Space{
-		FS:        index.FS(fmt.Sprintf("%x-%08x%08x", space.Device, uint32(space.ID[0]), uint32(space.ID[1]))),
-		UsedBytes: space.UsedBytes, UsedInodes: space.UsedInodes, At: at,
-	}, nil
+	on := index.FS(fmt.Sprintf("%x-%08x%08x", space.Device, uint32(space.ID[0]), uint32(space.ID[1])))
+	s.short.Store(on, space.FreeBytes < space.UsedBytes/3)
+	return index.Space{FS: on, UsedBytes: space.UsedBytes, UsedInodes: space.UsedInodes, At: at}, nil
+}
+
+// mayBeShort says that less than a quarter of a filesystem was free when it was last asked. The snapshotter does not know the
+// kubelet's thresholds.
+func (s *Snapshotter) mayBeShort(on index.FS) bool {
+	short, _ := s.short.Load(on)
+	return short == true
 }
 
 // holdings lists the snapshots that can change.

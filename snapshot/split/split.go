@@ -61,6 +61,8 @@ type Snapshotter struct {
 	stopped sync.WaitGroup
 	closing sync.Once
 	closed  error
+	// short has the answers of mayBeShort.
+	short sync.Map
 
 	mu sync.Mutex
 	// making are the temporary folders in use.
@@ -147,7 +149,7 @@ func Open(ctx context.Context, opts Options) (_ *Snapshotter, err error) {
 		return nil, err
 	}
 	s.options, s.projects = mountOptions(opts.MountOptions), newProjects(opts)
-	held := held{list: s.holdings, space: s.spaceOf, measure: s.measureAt, stateFile: opts.Database + usageSuffix, maxAge: opts.UsageMaxAge}
+	held := held{list: s.holdings, space: s.spaceOf, short: s.mayBeShort, measure: s.measureAt, stateFile: opts.Database + usageSuffix, maxAge: opts.UsageMaxAge}
 	if s.holder, err = newHolder(held, opts.Log); err != nil {
 		return nil, err
 	}
