@@ -19,6 +19,8 @@ type cgroup interface {
 	// cachedBytes is what the kernel can reclaim, apart from programs and other mapped files; 0 if that is unknown.
 	cachedBytes() int64
 	reclaim(bytes int64)
+	// hasUs is false once the process was moved, as systemd does with cgroup v1 when it reloads.
+	hasUs() bool
 	// leave is reclaim for a process that ends.
 	leave(bytes int64)
 }
@@ -63,26 +65,36 @@ type none struct{}
 
 func (none) cachedBytes() int64 { return 0 }
 func (none) reclaim(int64)      {}
+func (none) hasUs() bool        { return true }
 func (none) leave(int64)        {}
 
 // v1 reclaims only for a limit that is lowered. A process that is killed just then leaves that in place, so this is a
 // cgroup of our own, below the one that the process was in.
 type v1 struct{ folder }
 
-// ownName is the name of that cgroup. All processes of cleave in its parent share it.
-const ownName = "cleave-walks"
+// ownPrefix and the PID name that cgroup.
+const ownPrefix = "cleave-walks-"
 
 func enterV1(at folder) cgroup {
-	if filepath.Base(string(at)) == ownName { // after a handover
-		return v1{at}
+	if strings.HasPrefix(filepath.Base(string(at)), ownPrefix) { // of the process that has started this one
+		at = folder(filepath.Dir(string(at)))
 	}
-	own := v1{folder(at.path(ownName))}
-	_ = os.Mkdir(string(own.folder), 0o755) //nolint:errcheck // it may exist, and otherwise entering it fails
-	if own.write("memory.limit_in_bytes", "-1"); !own.write("cgroup.procs", "0") {
-		own.leave(0)
-		return none{}
+	own := v1{folder(at.path(ownPrefix + strconv.Itoa(os.Getpid())))}
+	defer func() { // those of processes that were killed
+		all, _ := os.ReadDir(string(at)) //nolint:errcheck // then they stay
+		for _, e := range all {
+			if strings.HasPrefix(e.Name(), ownPrefix) {
+				v1{folder(at.path(e.Name()))}.removeIfEmpty()
+			}
+		}
+	}()
+	for range 3 { // another process may remove it while it is empty
+		_ = os.Mkdir(string(own.folder), 0o755) //nolint:errcheck // it may exist, and otherwise entering it fails
+		if own.write("memory.limit_in_bytes", "-1"); own.write("cgroup.procs", "0") {
+			return own
+		}
 	}
-	return own
+	return none{}
 }
 
 func (g v1) cachedBytes() int64 {
@@ -101,10 +113,16 @@ func (g v1) reclaim(bytes int64) {
 }
 
 func (g v1) leave(int64) {
-	folder(filepath.Dir(string(g.folder))).write("cgroup.procs", "0")
+	if g.hasUs() {
+		folder(filepath.Dir(string(g.folder))).write("cgroup.procs", "0")
+	}
+	g.removeIfEmpty()
+}
+
+func (g v1) removeIfEmpty() {
 	if len(g.words("cgroup.procs")) == 0 {
 		g.write("memory.force_empty", "0")
-		_ = os.Remove(string(g.folder)) //nolint:errcheck // another process has entered it, and removes it later
+		_ = os.Remove(string(g.folder)) //nolint:errcheck // a process has just entered it
 	}
 }
 

@@ -110,7 +110,8 @@ func (b *budget) do(work func()) {
 func (b *budget) trim() {
 	switch {
 	case b.most.Load() <= b.due.Load(): // another walk has just done so
-	case b.due.Load() == leastBytes:
+	case b.due.Load() == leastBytes, !b.group.hasUs():
+		b.group.leave(0)
 		b.group = findCgroup()
 		b.others = b.group.cachedBytes()
 		b.due.Store(Bytes)
