@@ -45,10 +45,10 @@ the caller's rights.` + withoutDaemon,
 			request.Namespace, names = names[0], names[1:]
 		}
 		request.Pod, request.Container = names[0], strings.Join(names[1:], "")
-		if !l.measures {
-			return du.Fetch(ctx, peer, request)
+		if l.measures {
+			request = patient(cmd, request)
 		}
-		return searching(cmd, l, request, func(r du.Request) (du.Report, error) { return du.Fetch(ctx, peer, r) })
+		return searching(l, request, func(r du.Request) (du.Report, error) { return du.Fetch(ctx, peer, r) })
 	})
 	ofPod := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -73,11 +73,16 @@ the caller's rights.` + withoutDaemon,
 	return cmd
 }
 
-// searching runs a search of this process's own, which shows its progress and so may take long.
-func searching[T any](cmd *cobra.Command, l *looker, r du.Request, search func(du.Request) (T, error)) (found T, err error) {
+// patient is the request for a search of this process's own, which keeps no other from searching and so may take long.
+func patient(cmd *cobra.Command, r du.Request) du.Request {
 	if !cmd.Flags().Changed("limit") {
 		r.Limit = du.MaxLimit
 	}
+	return r
+}
+
+// searching shows the progress of a search.
+func searching[T any](l *looker, r du.Request, search func(du.Request) (T, error)) (found T, err error) {
 	l.progress.While(l.counted.Inodes.Load, func() { r.Counted = &l.counted; found, err = search(r) })
 	return found, err
 }
@@ -94,7 +99,7 @@ func duOfPath(cmd *cobra.Command, s *looker, output *output, request du.Request,
 		cfg = config.Default() // it only serves to name pods
 	}
 	s.showProgress(cmd)
-	tree, err := searching(cmd, s, request, func(r du.Request) (du.Tree, error) {
+	tree, err := searching(s, patient(cmd, request), func(r du.Request) (du.Tree, error) {
 		return inspect.SearchPath(cmd.Context(), cfg, s.fixedRuntime(), r, folder)
 	})
 	if s.progress.End(""); err != nil {

@@ -27,6 +27,8 @@ const (
 	// WorkTimeout is the timeout for POST requests, which do something and answer
 	// when it is done: a clean-up of many thousand folders.
 	WorkTimeout = 10 * time.Minute
+	// duTimeout is that for [DuPath], whose request has a limit of up to an hour.
+	duTimeout = time.Hour + time.Minute
 	// maxAnswerBytes is the largest answer that is read.
 	maxAnswerBytes = 16 << 20
 	// maxSentBytes is the largest request body that is read.
@@ -70,7 +72,7 @@ func Server(routes map[string]Func) *http.Server {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 			if r.Method == http.MethodPost {
 				// The server's own timeouts would end the work as well as the answer.
-				until, conn := time.Now().Add(WorkTimeout), http.NewResponseController(w)
+				until, conn := time.Now().Add(workTimeout(r.URL.Path)), http.NewResponseController(w)
 				if err := errors.Join(conn.SetReadDeadline(until), conn.SetWriteDeadline(until)); err != nil {
 					http.Error(w, err.Error(), http.StatusInternalServerError)
 					return
@@ -87,6 +89,13 @@ func Server(routes map[string]Func) *http.Server {
 		IdleTimeout:       Timeout,
 		MaxHeaderBytes:    16 << 10,
 	}
+}
+
+func workTimeout(path string) time.Duration {
+	if path == DuPath {
+		return duTimeout
+	}
+	return WorkTimeout
 }
 
 func answer(w http.ResponseWriter, r *http.Request, do Func) {
@@ -131,7 +140,7 @@ func Send(ctx context.Context, socket, method, path string, value, into any) err
 		if err := limited(ctx, Timeout, socket, http.MethodGet, "/", nil, nil); err != nil && !errors.Is(err, errStatus) {
 			return err
 		}
-		limit = WorkTimeout
+		limit = workTimeout(path)
 	}
 	return limited(ctx, limit, socket, method, path, value, into)
 }

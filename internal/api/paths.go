@@ -30,6 +30,8 @@ const (
 	FoldersPath = "/v1/folders"
 	// DuPath (POST) takes a du.Request, and answers with a du.Report.
 	DuPath = "/v1/du"
+	// DuProgressPath (POST) takes a du.ProgressRequest, and answers with the du.Progress of the search that is under way.
+	DuProgressPath = "/v1/du/progress"
 	// PastPath (GET) answers with a Past.
 	PastPath = "/v1/past"
 	// EvictionsPath (POST) takes an EvictionsRequest, and answers with episode.Facts.

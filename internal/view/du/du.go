@@ -182,6 +182,8 @@ type Searcher struct {
 	Walked func(path string, order walk.Order) (_ walk.Largest, ok bool)
 	// at is what the present search is looking at, nil if there is none.
 	at atomic.Pointer[string]
+	// last is the present search, or one that has ended.
+	last atomic.Pointer[running]
 }
 
 // OpenFunc finds deleted files that are open. With an error it returns what it has found.
@@ -197,6 +199,8 @@ func (s *Searcher) Search(ctx context.Context, r Request, report Report, places 
 	report.Started, report.Most, report.ByInodes = time.Now(), r.Most, r.ByInodes
 	ctx, cancel := context.WithTimeout(ctx, r.Limit)
 	defer cancel()
+	r.Counted = cmp.Or(r.Counted, &walk.Progress{})
+	s.last.Store(&running{r.Counted, cancel})
 	// A walk that hangs in the kernel is abandoned; what was found before is reported.
 	steps, ended := make(chan step), make(chan struct{})
 	defer close(ended)

@@ -276,9 +276,11 @@ func placesOf(s *node.State, who podParts, container string) (places []Place) {
 	return places
 }
 
-// Fetch asks for the largest folders and files of a pod.
+// Fetch asks for the largest folders and files of a pod. When ctx ends, the answer is what was found until then.
 func Fetch(ctx context.Context, peer api.Peer, r Request) (report Report, err error) {
-	err = peer.Ask(ctx, "ask what takes most", http.MethodPost, api.DuPath, r, &report)
+	asking, end := follow(ctx, peer, r.Counted)
+	err = peer.Ask(asking, "ask what takes most", http.MethodPost, api.DuPath, r, &report)
+	end()
 	if err != nil && r.Namespace == "" && r.Container != "" && strings.HasPrefix(err.Error(), "look for pod "+strconv.Quote(r.Pod)) {
 		r.Namespace, r.Pod, r.Container = r.Pod, r.Container, "" // an older cleave does not try that itself
 		return Fetch(ctx, peer, r)

@@ -1,10 +1,12 @@
 package du
 
 import (
+	"context"
 	"errors"
 	"net"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/cleave-cri/cleave/fsstats"
+	"github.com/cleave-cri/cleave/fsstats/walk"
 	"github.com/cleave-cri/cleave/internal/api"
 	"github.com/cleave-cri/cleave/internal/node"
 	"github.com/cleave-cri/cleave/internal/node/owners"
@@ -113,6 +116,41 @@ func TestPodsThatCantBeTold(t *testing.T) {
 				t.Errorf("got %v, want %q in it", err, tc.want)
 			}
 		})
+	}
+}
+
+// The first search is interrupted once it has shown progress. The second one has the time.
+func TestInterruptedOverTheSocket(t *testing.T) {
+	t.Parallel()
+	const files = 600
+	s, socket := twoPods(), filepath.Join(t.TempDir(), "control.sock")
+	s.Layers = []node.Layer{{ID: "c4", Folder: t.TempDir()}}
+	listener, err := net.Listen("unix", socket)
+	for i := range files {
+		err = errors.Join(err, os.WriteFile(filepath.Join(s.Layers[0].Folder, strconv.Itoa(i)), nil, 0o600))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	f := NewFinder(func() *node.State { return s }, func(string) []int { return nil }, nil)
+	server := api.Server(api.Routes{"POST " + api.DuPath: api.With(f.Find), "POST " + api.DuProgressPath: api.With(f.Progress)})
+	go api.Serve(server, listener) //nolint:errcheck // the questions fail then
+	defer server.Close()           //nolint:errcheck // it is over
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	var counted walk.Progress
+	go func() {
+		for counted.Inodes.Load() == 0 && ctx.Err() == nil {
+			<-time.After(time.Millisecond)
+		}
+		interrupt()
+	}()
+	r, err := Fetch(ctx, api.Socket(socket), Request{Pod: "u2", Container: "app", EntriesPerSecond: 40, Counted: &counted})
+	if err != nil || !r.Partial || len(r.Places) != 1 || r.Places[0].Inodes == 0 || r.Places[0].Inodes > files {
+		t.Errorf("want a part of the files, got %+v, %v", r, err)
+	}
+	if r, err = Fetch(t.Context(), api.Socket(socket), Request{Pod: "u2", Container: "app"}); err != nil || r.Partial {
+		t.Errorf("want all files, got %+v, %v", r, err)
 	}
 }
 
