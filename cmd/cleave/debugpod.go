@@ -50,12 +50,13 @@ COMMAND, which has to be one that only reads, it serves the output of that.`,
 		measuring, stop := context.WithCancel(ctx)
 		defer stop()
 		cmd.SetContext(measuring)
-		l.brief = !l.keepCurrent
 		peer, err := l.reach(cmd, cfg)
 		if err != nil {
 			return err
 		}
-		return live.NewNode(peer, cfg.StateDir).ServeDebugPod(ctx, port, token, stop)
+		node := live.NewNode(peer, cfg.StateDir)
+		node.Brief = &l.brief
+		return node.ServeDebugPod(ctx, port, token, stop)
 	}
 	return cmd
 }

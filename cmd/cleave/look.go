@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -37,7 +38,7 @@ type looker struct {
 	// anyMachine is for one that also answers without Kubernetes.
 	anyMachine bool
 	// brief is for one that says little about disks with room.
-	brief bool
+	brief atomic.Bool
 	// quiet leaves out the line that says that no cleave is running.
 	quiet    bool
 	progress top.Progress
@@ -57,7 +58,7 @@ func (l *looker) reach(cmd *cobra.Command, cfg config.Config) (api.Peer, error) 
 	if l.flags.Changed("control") && !l.fixedRuntime() && !l.flags.Changed("config") {
 		return l.flagged(cfg, api.Socket(cfg.Control.Endpoint.Path())), nil
 	}
-	o := inspect.LookOptions{Version: programVersion(), FixedRuntime: l.fixedRuntime(), KeepCurrent: l.keepCurrent, Brief: l.brief, Notice: cmd.ErrOrStderr(), Progress: l.progress.Show, Searched: &l.counted}
+	o := inspect.LookOptions{Version: programVersion(), FixedRuntime: l.fixedRuntime(), KeepCurrent: l.keepCurrent, Brief: &l.brief, Notice: cmd.ErrOrStderr(), Progress: l.progress.Show, Searched: &l.counted}
 	if o.AnyMachine = l.anyMachine; l.quiet {
 		o.Notice = io.Discard
 	}

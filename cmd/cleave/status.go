@@ -46,7 +46,8 @@ func statusFlags(cmd *cobra.Command, withPast bool) *output {
 			return fmt.Errorf("--since %s: give a positive period, such as 6h", o.since)
 		}
 		if o.text = *output == "text"; o.text {
-			l.progress.Early, l.brief = cmd.OutOrStdout(), !o.all && o.html == ""
+			l.progress.Early = cmd.OutOrStdout()
+			l.brief.Store(!o.all && o.html == "")
 		}
 		return output.check(cmd, args)
 	}

@@ -29,8 +29,12 @@ func (w *walker) noteLive(name []byte) {
 	if len(w.stack) > namedLevels || len(live) == mostLiveFiles && bytes <= live[mostLiveFiles-1].Bytes {
 		return
 	}
-	path := w.path(len(w.stack)-1) + "/" + unix.ByteSliceToString(name)
+	folder := w.path(len(w.stack) - 1)
+	path := folder + "/" + unix.ByteSliceToString(name)
 	w.usage.Live = withLive(live, LiveFile{path, bytes, Preallocated(w.attr.blocks, w.attr.size), time.Now()})
+	if w.liveIn != nil {
+		w.liveIn(folder)
+	}
 }
 
 func withLive(list []LiveFile, f LiveFile) []LiveFile {

@@ -98,6 +98,8 @@ type Options struct {
 	Progress *Progress
 	// Changes has [Measure] find [Result.Changed] and [Result.Live].
 	Changes bool
+	// LiveIn, unless nil, is then called by all workers with the folder of each file that may end up in [Result.Live].
+	LiveIn func(folder string)
 	// Ranking, unless nil, gets the largest things in the tree. It serves one walk.
 	Ranking *Ranking
 	// Without are the paths of directories inside the tree that are left out, with everything below
@@ -188,7 +190,7 @@ func measureInto(ctx context.Context, root string, opt Options, list lister, mos
 	s := &survey{
 		list: list, linked: inodeSet{most: most}, budget: pace.NewBudget(opt.EntriesPerSecond),
 		without: withoutOf(opt.Without), memory: memory, rank: opt.Ranking, progress: opt.Progress, file: opt.File,
-		throttle: opt.Throttle, findsLive: opt.Changes,
+		throttle: opt.Throttle, findsLive: opt.Changes, liveIn: opt.LiveIn,
 	}
 	s.idle.Store(int32(min(max(opt.Workers, 1), maxWorkers) - 1))
 
@@ -251,6 +253,7 @@ type survey struct {
 	file      func(dir int, name string)
 	throttle  pace.Throttle
 	findsLive bool
+	liveIn    func(folder string)
 	// idle is how many more workers can be started. A worker with much to do gives half of it away
 	// if idle is above 0.
 	idle    atomic.Int32

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/cleave-cri/cleave/fsstats"
 	"github.com/cleave-cri/cleave/lab/cgroup"
 	"github.com/cleave-cri/cleave/lab/cleanup"
 )
@@ -44,24 +45,30 @@ type Cgroup struct {
 
 // NewCgroup makes one. With a limit of 0 it has none.
 func NewCgroup(run *cleanup.Run, name string, limitBytes int64) (Cgroup, error) {
+	c, err := newCgroup(run, name, "memory", "memory")
+	if err == nil && limitBytes > 0 {
+		err = os.WriteFile(c.file("memory.limit_in_bytes", "memory.max"), []byte(strconv.FormatInt(limitBytes, 10)), 0o600)
+	}
+	return c, err
+}
+
+// newCgroup makes one for a controller, by its names in both versions.
+func newCgroup(run *cleanup.Run, name, v1, v2 string) (Cgroup, error) {
 	all, err := cgroup.Hierarchies()
 	if err != nil {
 		return Cgroup{}, err
 	}
 	c := Cgroup{dir: "/sys/fs/cgroup"}
-	if i := slices.IndexFunc(all, func(h cgroup.Hierarchy) bool { return h.Has("memory") }); i >= 0 {
+	if i := slices.IndexFunc(all, func(h cgroup.Hierarchy) bool { return h.Has(v1) }); i >= 0 {
 		c.dir, err = all[i].Own()
 		c.v1 = true
 	}
 	parent := filepath.Join(c.dir, run.Cgroup())
 	c.dir = filepath.Join(parent, name)
 	if err = errors.Join(err, os.MkdirAll(parent, 0o755)); err == nil && !c.v1 {
-		err = os.WriteFile(parent+"/cgroup.subtree_control", []byte("+memory"), 0o600)
+		err = os.WriteFile(parent+"/cgroup.subtree_control", []byte("+"+v2), 0o600)
 	}
-	if err = errors.Join(err, os.MkdirAll(c.dir, 0o755)); err == nil && limitBytes > 0 {
-		err = os.WriteFile(c.file("memory.limit_in_bytes", "memory.max"), []byte(strconv.FormatInt(limitBytes, 10)), 0o600)
-	}
-	return c, err
+	return c, errors.Join(err, os.MkdirAll(c.dir, 0o755))
 }
 
 func (c Cgroup) file(v1, v2 string) string {
@@ -98,6 +105,16 @@ func (c Cgroup) Empty() error {
 		}
 	}
 	return errors.Join(err, syscall.Close(fd))
+}
+
+// Slow returns a line for the shell after which it may read from a block device only so often in a second.
+func Slow(run *cleanup.Run, device fsstats.Device, perSecond int) (enter string, _ error) {
+	c, err := newCgroup(run, "slow", "blkio", "io")
+	limit := fmt.Sprintf("%s riops=%d", device, perSecond)
+	if c.v1 {
+		limit = fmt.Sprintf("%s %d", device, perSecond)
+	}
+	return c.Enter(), errors.Join(err, os.WriteFile(c.file("blkio.throttle.read_iops_device", "io.max"), []byte(limit), 0o600))
 }
 
 // Reads is how many requests to read a block device, such as /dev/loop0, has completed.

@@ -2,14 +2,18 @@ package status
 
 import (
 	"context"
+	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/cleave-cri/cleave/integration/largetree"
 	"github.com/cleave-cri/cleave/integration/testnode"
 	"github.com/cleave-cri/cleave/lab/disk"
 	"github.com/cleave-cri/cleave/lab/need"
+	"github.com/cleave-cri/cleave/lab/node"
 )
 
 // TestASearchCachesLittle: the kubelet counts what a search has cached as used memory, also after the search has ended. Nor
@@ -51,6 +55,46 @@ func TestASearchCachesLittle(t *testing.T) {
 			if most > 140 || left > 32 || float64(reads) > tc.timesOfDu*float64(duReads) {
 				t.Errorf("want at most 140 MiB, 32 MiB left, and %g times the reads of du", tc.timesOfDu)
 			}
+			if tc.perFolder == files {
+				return
+			}
+			// As systemd does when it reloads, a shell moves the process back once that has a cgroup of its own.
+			const moves = `"$0" du "$1" & of=$(grep :memory: /proc/self/cgroup) || { wait $!; exit; }
+until grep -q cleave-walks /proc/$!/cgroup; do test -e /proc/$!/fd/1; sleep 0.02; done; echo $! >"/sys/fs/cgroup/memory${of##*:}/cgroup.procs"; wait $!`
+			if _, _, _, most = cold("sh", "-ec", moves, cleave.Path(t), d.Path()); most > 192 {
+				t.Error("a process that was moved has lost its budget")
+			}
 		})
+	}
+}
+
+// TestOwnersOfASlowDisk: the verdict does without the owners of a disk that has room, but not of one that it warns of.
+func TestOwnersOfASlowDisk(t *testing.T) {
+	t.Parallel()
+	l := oneDisk
+	l.mkfs = []string{"-O", "^has_journal", "-b", "4096"} // a journal would keep the folders cached
+	n := startLaidOut(t, l)
+	n.start(t, "big", node.BusyboxImage, "touch /scratch/ready; "+when("go")+"for i in $(seq 400); do head -c 300000 /dev/zero >/scratch/$i; usleep 400000; done"+stay)
+	n.awaitReady(t, "big")
+	testnode.Must(t, n.Cleave.Stop(t.Context())) // or it would cache the files
+	scratch := n.volumeOf("big", "kubernetes.io~empty-dir", "scratch")
+	enter, err := largetree.Slow(n.Run, n.filesystem(t, kubeletRoot).Device, 100)
+	testnode.Must(t, err)
+	verdict := func(tree string) string {
+		testnode.Must(t, largetree.Make(t.Context(), n.Run, filepath.Join(scratch, tree), 1800, 1))
+		cmd := n.alone(t, "status")
+		cmd.Path, cmd.Args = "/bin/sh", append([]string{"sh", "-ec", enter + `; exec "$@"`, "sh"}, cmd.Args...)
+		began := time.Now()
+		out, err := cmd.Output()
+		testnode.Must(t, err)
+		t.Logf("after %s:\n%s", time.Since(began), out)
+		return string(out)
+	}
+	if out := verdict("first"); !strings.Contains(out, "--all waits for them") || strings.Contains(out, "no owner") {
+		t.Error("want a verdict without the owners")
+	}
+	testnode.Must(t, os.WriteFile(filepath.Join(scratch, "go"), nil, 0o600))
+	if out := verdict("second"); !strings.Contains(out, "WHO    shop/big") || !regexp.MustCompile(`GROWS [^\n]*shop/big`).MatchString(out) || strings.Contains(out, "HIDDEN") {
+		t.Error("want the pod as holder and writer")
 	}
 }

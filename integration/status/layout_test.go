@@ -53,6 +53,8 @@ const memory disk.FS = "tmpfs"
 
 // layout says which disks a node has, and where each area is.
 type layout struct {
+	// mkfs has further arguments for all disks.
+	mkfs  []string
 	disks []disk.FS
 	on    map[area]int
 	ways  map[area]way
@@ -100,7 +102,7 @@ func startLaidOut(t *testing.T, l layout) *laidOut {
 	specs := []disk.Spec{{Name: "unused", SizeBytes: 8 << 20}} // a node without any is on the machine's disk
 	for i, fs := range l.disks {
 		if fs != memory {
-			specs = append(specs, disk.Spec{Name: fmt.Sprint("disk", i), SizeBytes: size, FS: fs})
+			specs = append(specs, disk.Spec{Name: fmt.Sprint("disk", i), SizeBytes: size, FS: fs, MkfsArgs: l.mkfs})
 		}
 	}
 	n.fullNode = startNode(t, node.Options{

@@ -74,10 +74,14 @@ func startLocal(ctx context.Context, found node.Found, o LookOptions) (*local, e
 	if err != nil {
 		return nil, err
 	}
-	once.Brief = o.Brief
 	store := imagestore.NewCache(reader)
 	in := New(Options{Config: cfg, Node: once.Live(), Observer: once.Observer, Runtime: conn, Store: store, StartedAt: began, Log: zap.NewNop(), workers: node.Workers, once: !o.KeepCurrent})
 	l := &local{opt: o, in: in, once: once, conn: conn, store: store, onlyDisks: found.Scope == node.OnlyDisks, searched: make(chan struct{}), asked: make(chan struct{})}
+	if o.Brief != nil {
+		once.Skips = func(s *node.State, device string) bool {
+			return o.Brief.Load() && len(in.assess(s).Assessment.Notable().On(device)) == 0
+		}
+	}
 	l.failuresRead = make(chan struct{})
 	l.in.prunable.Plan = l.planPrune
 	l.in.pressure.lasting = !o.KeepCurrent
@@ -348,7 +352,7 @@ func (l *local) describe(s *view.Status, state *node.State) {
 	if why := l.stopped.Load(); why != nil {
 		s.Stopped = *why
 	}
-	s.Direct = &view.Direct{Growing: view.Growing(state), PressureSince: cmp.Or(s.Pressure, &view.Pressure{}).Since, NoRuntime: l.onlyDisks}
+	s.Direct = &view.Direct{Growing: view.Growing(state), PressureSince: cmp.Or(s.Pressure, &view.Pressure{}).Since, NoRuntime: l.onlyDisks, Skipped: l.once.Skipped()}
 	if err := l.once.Silent(); err != nil {
 		s.Runtime.Error = err.Error()
 	}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"sync/atomic"
 
 	"github.com/cleave-cri/cleave/config"
 	"github.com/cleave-cri/cleave/fsstats/pace"
@@ -29,8 +30,8 @@ type LookOptions struct {
 	KeepCurrent bool
 	// AnyMachine is for a command that is of use without Kubernetes, too.
 	AnyMachine bool
-	// Brief is [node.Once.Brief].
-	Brief bool
+	// Brief, unless nil, says that the answer names owners only on the disks that the verdict describes.
+	Brief *atomic.Bool
 	// Notice gets the line that says that the command measures by itself.
 	Notice io.Writer
 	// Progress, unless nil, is called with what is known while a question waits for the measurement.

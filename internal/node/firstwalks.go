@@ -9,7 +9,6 @@ import (
 
 	"github.com/cleave-cri/cleave/fsstats/index"
 	"github.com/cleave-cri/cleave/fsstats/walk"
-	"github.com/cleave-cri/cleave/internal/wait"
 )
 
 const (
@@ -19,7 +18,7 @@ const (
 	// Workers is how many workers walk a folder while a person waits.
 	Workers = 16
 	// twiceWithin is how long a walk may take for a folder that changes to get a second one. Of a larger one only the
-	// files that were being written get a second look.
+	// files that were being written, and their folders, get a second look.
 	twiceWithin = 2 * time.Second
 )
 
@@ -59,10 +58,12 @@ func (f *firstWalks) measure(ctx context.Context, what index.Subject) (index.Fig
 		progress = &w.again
 	}
 	f.mu.Unlock()
-	r, err := walk.Measure(ctx, what.Path, walk.Options{Without: what.Without, Workers: Workers, Progress: progress, Ranking: what.Ranking, Changes: true})
+	var folders liveFolders
+	r, err := walk.Measure(ctx, what.Path, walk.Options{Without: what.Without, Workers: Workers, Progress: progress, Ranking: what.Ranking, Changes: true, LiveIn: folders.note})
 	var live *Rate
 	if err == nil && r.Finished.Sub(r.Started) > twiceWithin {
-		live = growthOf(ctx, r.Live)
+		since, rate := folders.growth(ctx, r.Live)
+		r.Bytes, r.Inodes, live = r.Bytes+since.bytes, r.Inodes+since.inodes, &rate
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -74,19 +75,6 @@ func (f *firstWalks) measure(ctx context.Context, what index.Subject) (index.Fig
 		w.second = &r
 	}
 	return index.Figure{Bytes: r.Bytes, Inodes: r.Inodes, Started: r.Started, Finished: r.Finished, How: index.Walked, Partial: r.Partial}, err
-}
-
-// growthOf looks at files again, at least lookGap after the first time.
-func growthOf(ctx context.Context, files []walk.LiveFile) *Rate {
-	var sum Rate
-	seen := func(f walk.LiveFile) sighting { return sighting{amount{bytes: f.Bytes}, f.Preallocated, f.At} }
-	for _, then := range files {
-		wait.For(ctx, lookGap-time.Since(then.At), nil)
-		if now, ok := then.Again(); ok {
-			sum = sum.plus(seen(now).since(seen(then)))
-		}
-	}
-	return &sum
 }
 
 // due returns the folders whose second look has to be asked for now, and all that are waiting for theirs.

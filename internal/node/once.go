@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -29,8 +30,8 @@ const (
 	checkEvery = 10 * time.Millisecond
 	// stalledAfter is how long no file may have been counted before the rest is given up.
 	stalledAfter = 15 * time.Second
-	// roomyWithin is how long [Once.Brief] waits for the owners on a disk that has room.
-	roomyWithin = 10 * time.Second
+	// skipAfter is when [Once.Skips] is asked.
+	skipAfter = 10 * time.Second
 )
 
 // Once makes the state of a node for a command, as fast as cores and disks allow. It needs no running cleave, no
@@ -39,9 +40,10 @@ const (
 // Its first state has the disks. [Once.Survey] adds pods and owners, and [Once.Measure] their usage.
 type Once struct {
 	Observer *Observer
-	// Brief is set before measuring begins, for an answer that says little about disks with room. Their large trees are then
-	// left unfinished.
-	Brief  bool
+	// Skips, unless nil, says whether the answer can do without the owners on a device, by a state that has the disks' growth.
+	// Large trees there are then left unfinished. It is set before measuring begins.
+	Skips func(s *State, device string) bool
+
 	stored *storedRuntime
 	walks  *firstWalks
 
@@ -49,7 +51,8 @@ type Once struct {
 	surveyedAll, measuredOnce, measured, begun chan struct{}
 	begin                                      func()
 	// rates are the result of the two looks; nil before.
-	rates atomic.Pointer[Rates]
+	rates   atomic.Pointer[Rates]
+	skipped atomic.Bool
 }
 
 // StartOnce begins to survey a node. Its work ends with ctx; with keepCurrent it goes on observing after the first
@@ -109,6 +112,11 @@ func (o *Once) Files() *ondisk.Store {
 
 // Counted is how many inodes were counted so far.
 func (o *Once) Counted() int64 { return o.walks.counted() }
+
+// Skipped says that a tree was left to [Once.Skips], and some owner still has no figure.
+func (o *Once) Skipped() bool {
+	return o.skipped.Load() && slices.ContainsFunc(slices.Collect(maps.Values(o.State().Accounts)), func(a Account) bool { return a.Unmeasured > 0 })
+}
 
 // Now makes a state with what is known so far.
 func (o *Once) Now() *State {
@@ -186,12 +194,17 @@ func (o *Once) measure(ctx context.Context) {
 		first.Add(1)
 		second.Go(func() { l.lookTwice(ctx, before, first.Done); keep(l.rates()) })
 	}
-	began := time.Now()
-	o.awaitWalks(ctx, began, false)
+	began, skippable := time.Now(), sync.OnceValue(func() map[index.FS]bool { return o.skippable(before) })
+	skips := func(fs index.FS) bool {
+		skip := o.Skips != nil && time.Since(began) > skipAfter && skippable()[fs]
+		o.skipped.CompareAndSwap(false, skip)
+		return skip
+	}
+	o.awaitWalks(ctx, skips, false)
 	awaitAll(ctx, &first, stalledAfter)
 	o.Observer.publish()
 	close(o.measuredOnce)
-	o.awaitWalks(ctx, began, true)
+	o.awaitWalks(ctx, skips, true)
 	wait.For(ctx, lookGap-time.Since(o.Observer.surveyed.Load().began), nil)
 	if awaitAll(ctx, &second, stalledAfter) {
 		s := o.Now()
@@ -209,6 +222,17 @@ func (o *Once) measure(ctx context.Context) {
 	o.Observer.publish()
 }
 
+// skippable asks [Once.Skips] about each filesystem.
+func (o *Once) skippable(before *State) map[index.FS]bool {
+	o.remeasureDisks()
+	s, all := *o.Now(), map[index.FS]bool{}
+	s.Rates = &Rates{At: time.Now(), Holders: o.withWalked(map[HolderID]Rate{}, before, &s)}
+	for _, p := range s.Layout.Places {
+		all[fsOf(p.Filesystem)] = o.Skips(&s, p.Filesystem.Device.String())
+	}
+	return all
+}
+
 // awaitAll waits for a group for a limited time, and says whether it has ended.
 func awaitAll(ctx context.Context, group *sync.WaitGroup, within time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, within)
@@ -220,7 +244,7 @@ func awaitAll(ctx context.Context, group *sync.WaitGroup, within time.Duration) 
 
 // awaitWalks waits until each folder was walked once, and with twice those that change a second time. It does not wait
 // for one that can't be read, or hangs.
-func (o *Once) awaitWalks(ctx context.Context, began time.Time, twice bool) {
+func (o *Once) awaitWalks(ctx context.Context, skips func(index.FS) bool, twice bool) {
 	counted, countedAt := o.Counted(), time.Now()
 	for {
 		due, waiting := o.walks.due()
@@ -232,8 +256,7 @@ func (o *Once) awaitWalks(ctx context.Context, began time.Time, twice bool) {
 			for _, p := range owner.Parts {
 				key := index.Key{Kind: owner.Kind, ID: owner.ID, Part: p.Name}
 				unfinished := p.Figure == nil || twice && (waiting[key] || !p.Measuring.IsZero())
-				needed := !o.Brief || time.Since(began) < roomyWithin || o.Observer.meter.scarcity.get(p.FS).full
-				left = left || needed && unfinished && p.Path != "" && !p.Gone && p.Problem == ""
+				left = left || unfinished && p.Path != "" && !p.Gone && p.Problem == "" && !skips(p.FS)
 			}
 		}
 		if now := o.Counted(); now != counted {

@@ -18,9 +18,9 @@ type scarcity struct {
 
 // scarce is how a disk was at its last poll.
 type scarce struct {
-	// near says that it is short, or less than a margin above its line. full says that it is that, or nearly full.
-	near, full bool
-	// inodes says that it has fewer of them to spare than of bytes.
+	// near says that it is short, or less than a margin above its line.
+	near bool
+	// inodes says that it is that or nearly full, and has fewer of them to spare than of bytes.
 	inodes bool
 }
 
@@ -40,12 +40,12 @@ func (s *scarcity) note(state *State, f fsstats.Filesystem) {
 	var now scarce
 	for _, d := range []assessment.Disk{bytes, inodes} {
 		if d.Capacity > 0 && (d.Lacks() > 0 || d.NearlyFull()) {
-			now = scarce{near: now.near || d.Lacks() > 0, full: true, inodes: d.Inodes && d.Room() < bytes.Room()}
+			now = scarce{near: now.near || d.Lacks() > 0, inodes: d.Inodes && d.Room() < bytes.Room()}
 		}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.of[fsOf(f)] = now; !now.full {
+	if s.of[fsOf(f)] = now; now == (scarce{}) {
 		delete(s.of, fsOf(f))
 	}
 }

@@ -97,7 +97,7 @@ func (s Status) largestOn(f FilesystemStatus) string {
 
 // nameOf is [node.Holder.Label], but does not say of what is still being measured that it has no owner.
 func (s Status) nameOf(h node.Holder) string {
-	if h.Name == node.HolderNone && s.partial() && h.AtLeast {
+	if h.Name == node.HolderNone && h.AtLeast && (s.partial() || s.Problem == "") {
 		return "not measured yet"
 	}
 	if s.dockersImages(h.Name) {

@@ -15,6 +15,8 @@ const ModeNone = "none"
 
 // Direct is the part of a status that a command has measured by itself, in place of a daemon's history.
 type Direct struct {
+	// Skipped says that large trees were left unfinished, for a verdict that does without them.
+	Skipped bool `json:"skipped,omitempty"`
 	// Partial says that the measurement has not ended, so that the holders' figures are lower bounds.
 	Partial bool `json:"partial,omitempty"`
 	// NoRuntime says that the machine has neither Kubernetes nor a CRI runtime, so that only its disks were looked at.

@@ -460,6 +460,8 @@ func (s Status) Problems(now time.Time) (out []string) {
 		out = append(out, "nothing was measured yet")
 	case s.Problem != "":
 		out = append(out, "figures are incomplete: "+s.Problem)
+	case s.Direct != nil && s.Direct.Skipped:
+		out = append(out, "large folders on disks with room were not measured: --all waits for them")
 	}
 	for _, r := range s.Stuck {
 		out = append(out, fmt.Sprintf("%s: not updated for %s: %s", r.Role, now.Sub(r.Since).Round(time.Second), r.Reason))

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"os"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/cleave-cri/cleave/explain"
@@ -34,6 +35,9 @@ const (
 
 // Node is a node that pages are made of.
 type Node struct {
+	// Brief, unless nil, is told whether the last question for the status was for the verdict alone.
+	Brief *atomic.Bool
+
 	peer     api.Peer
 	stateDir string
 	searches searches

@@ -89,6 +89,9 @@ func (n *Node) reports(mux *http.ServeMux) {
 }
 
 func (n *Node) writeStatus(ctx context.Context, w io.Writer, q url.Values) error {
+	if n.Brief != nil {
+		n.Brief.Store(q.Get("format") != "json" && q.Get("all") == "")
+	}
 	s, err := view.Look(ctx, n.peer)
 	if err != nil {
 		return err
