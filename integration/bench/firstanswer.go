@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"os"
 	"os/exec"
@@ -241,9 +242,16 @@ func (n *fullNode) compare(ctx context.Context, name string, cold bool) (time.Du
 				return 0, fmt.Errorf("the verdict is not complete, or does not name the flooding file:\n%s", r.out)
 			}
 			firstLines, mostMiB = append(firstLines, r.firstLine), max(mostMiB, r.mostMiB)
+			if !cold {
+				continue
+			}
+			if r, err = watchRun(ctx, programs[program]); err != nil { // with what the first one has left cached
+				return 0, err
+			}
+			took["again"] = append(took["again"], r.took)
 		}
 	}
-	for _, program := range []string{"du", "gdu", "cleave"} {
+	for _, program := range slices.Sorted(maps.Keys(took)) {
 		report(name+"."+program+"_seconds", median(took[program]).Seconds(), "s")
 	}
 	report(name+".first_line_seconds", median(firstLines).Seconds(), "s")

@@ -268,6 +268,7 @@ func (n *largeNode) readRate(ctx context.Context, when string) error {
 		if err != nil {
 			return err
 		}
+		fmt.Fprintf(os.Stderr, "bench-large-disk: %d reads in %s\n", reads, readsWindow)
 		most = max(most, reads)
 	}
 	report(n.name+".daemon.reads_"+when, float64(most)/readsWindow.Seconds(), "a second")
