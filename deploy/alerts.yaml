@@ -50,9 +50,13 @@ groups:
           description: It has {{ $value | humanize1024 }}B there, and evicting pods does not stop it. Stop it, or let cleave delete its old files with reclaim.hostFiles.
       - alert: CleaveFilesystemShort
         # A tenth of a large disk is plenty, unless the kubelet evicts pods for it or it will be nearly gone in an hour.
-        # The kubelet may evict cleave's pod too, and then the last word counts.
+        # The kubelet may evict cleave's pod too, and then its last word counts while kube-state-metrics has DiskPressure.
         expr: >-
-          max by (instance, device) (last_over_time(cleave_filesystem_kubelet_evicts[1h]) unless on (instance) cleave_build_info) == 1
+          max by (instance, device) (
+            last_over_time(cleave_filesystem_kubelet_evicts[1d])
+            and on (instance) label_replace(kube_node_status_condition{condition="DiskPressure", status="true"} == 1, "instance", "$1", "node", "(.*)")
+            unless on (instance) cleave_build_info
+          ) == 1
           or max by (instance, device) (cleave_filesystem_short) == 1
           unless (
             max by (instance, device) (cleave_filesystem_kubelet_evicts) == 0
@@ -105,9 +109,9 @@ groups:
           summary: cleave on {{ $labels.instance }} is down most of the time
           description: It may run out of memory. See the status and the log of cleave's pod there, or with the proxy journalctl -u cleave.
       - alert: CleavePodsMissing
-        # A pod that does not run can't be scraped, so this needs kube-state-metrics.
-        expr: max(kube_daemonset_status_desired_number_scheduled{daemonset="cleave"}) - (count(cleave_rollout_state) or vector(0)) > 0
-        for: 15m
+        # A pod that does not run can't be scraped, so this needs kube-state-metrics. New nodes don't count yet.
+        expr: max(min_over_time(kube_daemonset_status_desired_number_scheduled{daemonset="cleave"}[10m])) - (count(cleave_rollout_state) or vector(0)) > 0
+        for: 10m
         labels: {severity: warning}
         annotations:
           summary: cleave's pod is missing on {{ $value }} nodes

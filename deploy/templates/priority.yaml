@@ -1,4 +1,4 @@
-{{- if not .Values.priorityClassName }}
+{{- if or (not .Values.priorityClassName) (eq .Values.priorityClassName (print "cleave-" .Release.Namespace)) }}
 apiVersion: scheduling.k8s.io/v1
 kind: PriorityClass
 metadata:

@@ -179,6 +179,7 @@ func TestCleaveIsDown(t *testing.T) {
 	t.Parallel()
 	const end, until = 10 * time.Minute, 30 * time.Minute
 	const up, state, expected = `up{instance="n1",job="cleave"}`, `cleave_rollout_state{instance="n1",state="done"}`, `cleave_daemon_expected{instance="n1"}`
+	const pressure = `kube_node_status_condition{instance="ksm",node="n1",condition="DiskPressure",status="true"}`
 	ran := func() scraped {
 		return scraped{}.during(0, end, up, 1).during(0, end, state, 1).during(0, end, `cleave_build_info{instance="n1"}`, 1)
 	}
@@ -191,8 +192,11 @@ func TestCleaveIsDown(t *testing.T) {
 				during(end+3*time.Minute, until, `cleave_rollout_state{instance="n1",state="queued"}`, 1), []string{"CleaveDown"},
 		},
 		"its gateway does not answer": {ran().during(end, until, up, 0), []string{"CleaveDown"}},
-		"it is evicted":               {ran().during(end, end, "cleave_filesystem_kubelet_evicts{"+ofDisk+"}", 1), []string{"CleaveDown", "CleaveFilesystemShort"}},
-		"it is uninstalled":           {ran().during(end, until, state, 1).during(end, until, expected, 0), nil},
+		"it is evicted": {
+			ran().during(end, end, "cleave_filesystem_kubelet_evicts{"+ofDisk+"}", 1).during(end, until, pressure, 1), []string{"CleaveDown", "CleaveFilesystemShort"},
+		},
+		"its short node is removed": {ran().during(end, end, "cleave_filesystem_kubelet_evicts{"+ofDisk+"}", 1).during(end, end, pressure, 1), []string{"CleaveDown"}},
+		"it is uninstalled":         {ran().during(end, until, state, 1).during(end, until, expected, 0), nil},
 		"its node is removed": {
 			ran().during(0, time.Minute, "cleave_filesystem_kubelet_evicts{"+ofDisk+"}", 1).during(time.Minute, end, "cleave_filesystem_kubelet_evicts{"+ofDisk+"}", 0), nil,
 		},
@@ -204,6 +208,23 @@ func TestCleaveIsDown(t *testing.T) {
 				t.Error(diff)
 			}
 		})
+	}
+}
+
+// A node joins every 3 min, and is first scraped 4 min later.
+func TestNewNodesAreNotMissed(t *testing.T) {
+	t.Parallel()
+	const until = 45 * time.Minute
+	s := scraped{}
+	for i := range 15 {
+		joined := time.Duration(i) * 3 * time.Minute
+		s.during(joined, until, `kube_daemonset_status_desired_number_scheduled{daemonset="cleave"}`, i+1)
+		for _, series := range []string{"cleave_rollout_state", "cleave_build_info"} {
+			s.during(joined+4*time.Minute, until, fmt.Sprintf(`%s{instance="n%d"}`, series, i), 1)
+		}
+	}
+	if got := s.alerts(t, until); len(got) > 0 {
+		t.Error(got)
 	}
 }
 
