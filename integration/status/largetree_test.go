@@ -90,8 +90,8 @@ func TestOwnersOfASlowDisk(t *testing.T) {
 		t.Logf("after %s:\n%s", time.Since(began), out)
 		return string(out)
 	}
-	if out := verdict("first"); !strings.Contains(out, "--all waits for them") || strings.Contains(out, "no owner") {
-		t.Error("want a verdict without the owners")
+	if out := verdict("first"); !strings.Contains(out, "--all waits for them") || !strings.Contains(out, "shop/big ≥ ") || strings.Contains(out, "no owner") {
+		t.Error("want what is known of the owners, and no more")
 	}
 	testnode.Must(t, os.WriteFile(filepath.Join(scratch, "go"), nil, 0o600))
 	if out := verdict("second"); !strings.Contains(out, "WHO    shop/big") || !regexp.MustCompile(`GROWS [^\n]*shop/big`).MatchString(out) || strings.Contains(out, "HIDDEN") {

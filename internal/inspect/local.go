@@ -352,7 +352,7 @@ func (l *local) describe(s *view.Status, state *node.State) {
 	if why := l.stopped.Load(); why != nil {
 		s.Stopped = *why
 	}
-	s.Direct = &view.Direct{Growing: view.Growing(state), PressureSince: cmp.Or(s.Pressure, &view.Pressure{}).Since, NoRuntime: l.onlyDisks, Skipped: l.once.Skipped()}
+	s.Direct = &view.Direct{Growing: view.Growing(state), PressureSince: cmp.Or(s.Pressure, &view.Pressure{}).Since, NoRuntime: l.onlyDisks, Skipped: state.Skipped}
 	if err := l.once.Silent(); err != nil {
 		s.Runtime.Error = err.Error()
 	}

@@ -58,7 +58,7 @@ func (f *firstWalks) measure(ctx context.Context, what index.Subject) (index.Fig
 		progress = &w.again
 	}
 	f.mu.Unlock()
-	var folders liveFolders
+	folders := liveFolders{used: usedAt}
 	r, err := walk.Measure(ctx, what.Path, walk.Options{Without: what.Without, Workers: Workers, Progress: progress, Ranking: what.Ranking, Changes: true, LiveIn: folders.note})
 	var live *Rate
 	if err == nil && r.Finished.Sub(r.Started) > twiceWithin {

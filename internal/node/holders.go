@@ -139,7 +139,7 @@ func (s *State) Holders() (out []Holder) {
 		})
 	}
 	for device, a := range s.Accounts {
-		h := Holder{Name: HolderNone, Device: device.String(), Bytes: clamp.Uint64(a.UnattributedBytes), AtLeast: a.Unmeasured > 0 || s.Measuring && a.Partial > 0}
+		h := Holder{Name: HolderNone, Device: device.String(), Bytes: clamp.Uint64(a.UnattributedBytes), AtLeast: a.Unmeasured > 0 || (s.Measuring || s.Skipped) && a.Partial > 0}
 		if a.UnattributedInodes != nil {
 			h.Inodes = clamp.Uint64(*a.UnattributedInodes)
 		}

@@ -9,10 +9,12 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/cleave-cri/cleave/fsstats/walk"
+	"github.com/cleave-cri/cleave/internal/clamp"
 	"github.com/cleave-cri/cleave/internal/kernelcache"
 	"github.com/cleave-cri/cleave/internal/wait"
 )
@@ -20,8 +22,11 @@ import (
 // mostListings and mostNames are how many folders and names of a tree are compared. A name takes 8 bytes.
 const mostListings, mostNames = 16, 200_000
 
-// liveFolders has the names in the folders where a walk has met files that were being written. The zero value is ready.
+// liveFolders has the names in the folders where a walk has met files that were being written.
 type liveFolders struct {
+	// used is the usage of a folder's filesystem.
+	used func(dir string) amount
+
 	mu sync.Mutex
 	// Both are guarded by mu.
 	all   map[string]*listing
@@ -30,7 +35,9 @@ type liveFolders struct {
 
 // listing has the sorted hashes of a folder's names.
 type listing struct {
-	at     time.Time
+	at time.Time
+	// used is the filesystem's usage then.
+	used   amount
 	seed   maphash.Seed
 	hashes []uint64
 	whole  bool
@@ -46,13 +53,13 @@ func (f *liveFolders) note(dir string) {
 	if f.all[dir] != nil || len(f.all) == mostListings {
 		return
 	}
-	l := &listing{seed: maphash.MakeSeed()}
+	l := &listing{at: time.Now(), used: f.used(dir), seed: maphash.MakeSeed()}
 	l.whole = eachName(dir, func(name string) bool {
 		l.hashes, f.names = append(l.hashes, maphash.String(l.seed, name)), f.names+1
 		return f.names < mostNames
 	})
 	slices.Sort(l.hashes)
-	l.at, f.all[dir] = time.Now(), l
+	f.all[dir] = l
 }
 
 // growth is what was written behind a walk that has ended, and how fast: to the files that were being written, and in new ones
@@ -65,13 +72,16 @@ func (f *liveFolders) growth(ctx context.Context, files []walk.LiveFile) (sum am
 	seen := func(f walk.LiveFile) sighting { return sighting{amount{bytes: f.Bytes}, f.Preallocated, f.At} }
 	for _, then := range files {
 		wait.For(ctx, lookGap-time.Since(then.At), nil)
-		if now, ok := then.Again(); ok {
+		if now, ok := then.Again(); ok && now.Bytes >= then.Bytes { // a smaller one may be another file
 			add(seen(then), seen(now))
 		}
 	}
 	for dir, then := range f.all {
 		if then.whole && wait.For(ctx, lookGap-time.Since(then.at), nil) {
-			add(sighting{at: then.at}, sighting{amount: then.added(ctx, dir), at: time.Now()})
+			added, used := then.added(ctx, dir), f.used(dir)
+			// A new tree may have old files, by links or renames.
+			added = amount{min(added.bytes, max(used.bytes-then.used.bytes, 0)), min(added.inodes, max(used.inodes-then.used.inodes, 0))}
+			add(sighting{at: then.at}, sighting{amount: added, at: time.Now()})
 		}
 	}
 	return sum, rate
@@ -84,7 +94,7 @@ func (l *listing) added(ctx context.Context, dir string) amount {
 	whole := eachName(dir, func(name string) bool {
 		all++
 		if _, old := slices.BinarySearch(l.hashes, maphash.String(l.seed, name)); !old {
-			used := usageAt(ctx, filepath.Join(dir, name))
+			used := usageIfNew(ctx, filepath.Join(dir, name), l.at)
 			fresh, added = fresh+1, amount{added.bytes + used.bytes, added.inodes + used.inodes}
 		}
 		return ctx.Err() == nil && fresh < mostNames
@@ -96,23 +106,36 @@ func (l *listing) added(ctx context.Context, dir string) amount {
 	return amount{added.bytes / fresh * more, added.inodes * more / fresh}
 }
 
-// usageAt is that of a file or a tree, without what is reserved past the ends of files; zero if it is gone.
-func usageAt(ctx context.Context, path string) amount {
-	var s syscall.Stat_t
+// usageIfNew is that of a file or a tree, without what is reserved past the ends of files. It is zero for a mount, and for what
+// is older than a moment, and so was only renamed or linked.
+func usageIfNew(ctx context.Context, path string, since time.Time) amount {
+	const tick = 10 * time.Millisecond // of the clock that files get their times from
+	var s unix.Statx_t
 	kernelcache.Charge(1)
-	switch err := syscall.Lstat(path, &s); {
-	case err != nil:
+	switch err := unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW|unix.AT_NO_AUTOMOUNT, unix.STATX_BASIC_STATS|unix.STATX_BTIME, &s); {
+	case err != nil, s.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0:
 		return amount{}
-	case s.Mode&syscall.S_IFMT == syscall.S_IFDIR:
+	case s.Mask&unix.STATX_BTIME != 0 && since.Sub(time.Unix(s.Btime.Sec, int64(s.Btime.Nsec))) > tick:
+		return amount{}
+	case s.Mode&unix.S_IFMT == unix.S_IFDIR:
 		tree, _ := walk.Measure(ctx, path, walk.Options{}) //nolint:errcheck // a part is a lower bound
 		return amount{tree.Bytes - tree.Preallocated, tree.Inodes}
 	}
-	return amount{min(s.Blocks*512, s.Size), 1}
+	return amount{clamp.Int64(min(s.Blocks*512, s.Size)), 1}
+}
+
+// usedAt is [liveFolders.used]; zero if it is unknown.
+func usedAt(dir string) amount {
+	var s unix.Statfs_t
+	if unix.Statfs(dir, &s) != nil {
+		return amount{}
+	}
+	return amount{clamp.Int64(s.Blocks-s.Bfree) * s.Frsize, clamp.Int64(s.Files - s.Ffree)}
 }
 
 // eachName passes on a folder's names until do returns false, and says whether that were all.
 func eachName(dir string, do func(name string) bool) bool {
-	f, err := os.OpenFile(dir, os.O_RDONLY|syscall.O_DIRECTORY|syscall.O_NOFOLLOW, 0)
+	f, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return false
 	}

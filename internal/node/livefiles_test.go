@@ -1,54 +1,43 @@
 package node
 
 import (
-	"errors"
-	"fmt"
-	"os"
-	"path/filepath"
+	"os/exec"
 	"testing"
-	"testing/synctest"
 	"time"
-
-	"github.com/cleave-cri/cleave/fsstats/walk"
 )
 
 func TestGrowthByNewFiles(t *testing.T) {
 	t.Parallel()
-	const size = 64 << 10
+	const size, write = 64 << 10, `write() { for f; do head -c 65536 /dev/zero >$f; done; }; `
+	ample := amount{1 << 30, 1000} // others write too
 	for name, tc := range map[string]struct {
-		made, deleted int
-		want          amount
+		script         string
+		diskGrew, want amount
 	}{
-		"they pile up":        {made: 4, want: amount{4 * size, 4}},
-		"half as many go":     {made: 4, deleted: 2, want: amount{2 * size, 2}},
-		"they replace others": {made: 4, deleted: 4},
+		"they pile up":        {"write a b c d", ample, amount{4 * size, 4}},
+		"half as many go":     {"write a b c d; rm 1 2", ample, amount{2 * size, 2}},
+		"they replace others": {"write a b; rm 1 2", ample, amount{}},
+		"a folder is renamed": {"mv old new; ln 1 link", ample, amount{}},
+		"a folder is linked":  {"cp -al old new", amount{4096, 1}, amount{4096, 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
-			path := func(i int) string { return filepath.Join(dir, fmt.Sprint(i)) }
-			change := func(from, to, deleted int) {
-				var err error
-				for i := from; i < to; i++ {
-					err = errors.Join(err, os.WriteFile(path(i), make([]byte, size), 0o600))
-				}
-				for i := range deleted {
-					err = errors.Join(err, os.Remove(path(i)))
-				}
-				if err != nil {
-					t.Error(err)
+			run := func(script string) {
+				if out, err := exec.CommandContext(t.Context(), "sh", "-ec", `cd "$0"; `+write+script, dir).CombinedOutput(); err != nil {
+					t.Fatalf("%v: %s", err, out)
 				}
 			}
-			change(0, 5, 0)
-			synctest.Test(t, func(t *testing.T) {
-				last, _ := walk.LiveFile{Path: path(4)}.Again()
-				var folders liveFolders
-				folders.note(dir)
-				time.AfterFunc(lookGap/2, func() { change(5, 5+tc.made, tc.deleted) })
-				if got, rate := folders.growth(t.Context(), []walk.LiveFile{last}); got != tc.want || int64(rate.Bytes) != tc.want.bytes {
-					t.Errorf("got %+v at %+v, want %+v in a second", got, rate, tc.want)
-				}
-			})
+			run("mkdir old; write 1 2 old/1 old/2")
+			<-time.After(50 * time.Millisecond)
+			var used amount
+			folders := liveFolders{used: func(string) amount { return used }}
+			folders.note(dir)
+			run(tc.script)
+			used = tc.diskGrew
+			if got, rate := folders.growth(t.Context(), nil); got != tc.want || rate.Bytes > float64(got.bytes) || (rate.Bytes > 0) != (got.bytes > 0) {
+				t.Errorf("got %+v at %+v, want %+v in a second or more", got, rate, tc.want)
+			}
 		})
 	}
 }

@@ -320,6 +320,7 @@ func (o *Observer) publish() {
 	}
 	p.WasComplete = old.WasComplete || p.Incomplete() == ""
 	p.Kubelet, p.KubePods, p.Lines = old.Kubelet.updated(o.settled(old.Kubelet.Settings), p.Layout), o.kubernetes.Pods(), o.lines
+	p.Skipped = o.once.Skipped()
 	if p.Rates, p.Measuring = o.once.recentRates(), o.once.measuring(); !p.Measuring {
 		p.History = p.sampled(old.History, time.Now())
 		if len(p.History) > 0 && o.archived != nil && !p.MeasuredAt.IsZero() {
@@ -361,7 +362,7 @@ func (o *Observer) assembleSafely(old *State) (p *State, err error) {
 		}
 	}()
 	s, v := o.surveyed.Load(), o.meter.index.View()
-	if o.once.measuring() {
+	if o.once.measuring() || o.once.Skipped() {
 		v = o.once.walks.soFar(v)
 	}
 	in := observation{survey: s, view: v, files: o.meter.files.of, filesystems: o.disks.known(s), openOn: o.meter.open.devices(), written: o.trackers.entries(), pulls: o.meter.pulls.now()}

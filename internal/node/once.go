@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -113,10 +112,8 @@ func (o *Once) Files() *ondisk.Store {
 // Counted is how many inodes were counted so far.
 func (o *Once) Counted() int64 { return o.walks.counted() }
 
-// Skipped says that a tree was left to [Once.Skips], and some owner still has no figure.
-func (o *Once) Skipped() bool {
-	return o.skipped.Load() && slices.ContainsFunc(slices.Collect(maps.Values(o.State().Accounts)), func(a Account) bool { return a.Unmeasured > 0 })
-}
+// Skipped says that [Once.Skips] has ended the measurement before all trees were walked. o may be nil.
+func (o *Once) Skipped() bool { return o != nil && o.skipped.Load() }
 
 // Now makes a state with what is known so far.
 func (o *Once) Now() *State {
@@ -195,11 +192,7 @@ func (o *Once) measure(ctx context.Context) {
 		second.Go(func() { l.lookTwice(ctx, before, first.Done); keep(l.rates()) })
 	}
 	began, skippable := time.Now(), sync.OnceValue(func() map[index.FS]bool { return o.skippable(before) })
-	skips := func(fs index.FS) bool {
-		skip := o.Skips != nil && time.Since(began) > skipAfter && skippable()[fs]
-		o.skipped.CompareAndSwap(false, skip)
-		return skip
-	}
+	skips := func(fs index.FS) bool { return o.Skips != nil && time.Since(began) > skipAfter && skippable()[fs] }
 	o.awaitWalks(ctx, skips, false)
 	awaitAll(ctx, &first, stalledAfter)
 	o.Observer.publish()
@@ -251,14 +244,18 @@ func (o *Once) awaitWalks(ctx context.Context, skips func(index.FS) bool, twice 
 		for _, key := range due {
 			o.Observer.meter.index.Want(key)
 		}
-		left := false
+		left, skipped := false, false
 		for _, owner := range o.Observer.meter.index.View().Owners {
 			for _, p := range owner.Parts {
 				key := index.Key{Kind: owner.Kind, ID: owner.ID, Part: p.Name}
 				unfinished := p.Figure == nil || twice && (waiting[key] || !p.Measuring.IsZero())
-				left = left || unfinished && p.Path != "" && !p.Gone && p.Problem == "" && !skips(p.FS)
+				if unfinished && p.Path != "" && !p.Gone && p.Problem == "" {
+					skip := skips(p.FS)
+					left, skipped = left || !skip, skipped || skip && p.Figure == nil
+				}
 			}
 		}
+		o.skipped.Store(skipped)
 		if now := o.Counted(); now != counted {
 			counted, countedAt = now, time.Now()
 		}

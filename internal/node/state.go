@@ -46,6 +46,8 @@ type State struct {
 	// Support says how much of its store the runtime shows.
 	Support snapshot.Support
 
+	// Skipped is [Once.Skipped].
+	Skipped bool
 	// Rates are the result of a [Once]'s two looks while it is recent; nil otherwise.
 	Rates *Rates
 	// History has samples of the ledger.

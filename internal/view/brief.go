@@ -89,7 +89,11 @@ func (s Status) largestOn(f FilesystemStatus) string {
 	var names []string
 	for i, h := range all {
 		if i < shownHolders && by.amountOf(h) >= by.amountOf(all[0])/100 || i == pod {
-			names = append(names, s.nameOf(h)+" "+by.Format(by.amountOf(h))+s.unused(by, h))
+			name := s.nameOf(h) + " "
+			if h.AtLeast && h.Name != node.HolderNone && s.Direct != nil && s.Direct.Skipped {
+				name += "≥ "
+			}
+			names = append(names, name+by.Format(by.amountOf(h))+s.unused(by, h))
 		}
 	}
 	return cmp.Or(strings.Join(names, ", "), "-")

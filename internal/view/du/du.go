@@ -290,10 +290,13 @@ func (s *Searcher) search(ctx context.Context, r Request, places []Place, open O
 	tell(st)
 }
 
-// overBudget words an error that says that the time is up.
+// overBudget words an error that says that the time is up, or that the search was stopped.
 func overBudget(err error) error {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return fmt.Errorf("the time for it is over (--limit gives more, --entries-per-second looks at more in it): %w", err)
+	}
+	if errors.Is(err, context.Canceled) {
+		return errors.New("the search was stopped")
 	}
 	return err
 }
