@@ -43,8 +43,13 @@ func TestRequests(t *testing.T) {
 	f.await("a download is evicted", func() bool { return f.evicted("models", "maps") })
 	f.sh("kubectl set env -n site deployment/web CACHE=1M; kubectl rollout status -n site deployment/web --timeout 3m")
 	f.await("the others are evicted", func() bool { return f.evicted("postgres") && f.evicted("search") && f.evicted("build") })
-	// A kubelet reports DiskPressure for five more minutes, or until it restarts.
+	// A kubelet reports DiskPressure some seconds after the eviction, and then for five minutes or until it restarts.
+	f.await("the pressure is reported", func() bool { return f.history.tainted("a") })
 	for _, n := range f.nodes {
+		f.await(n.Name+" has room", func() bool {
+			_, err := n.Shell(t.Context(), "test $(df --output=pcent / | tr -dc 0-9) -lt 80")
+			return err == nil
+		})
 		if f.history.tainted(n.Name) {
 			_, err := n.Shell(t.Context(), "systemctl restart kubelet")
 			must(t, err)
