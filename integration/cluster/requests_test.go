@@ -80,8 +80,8 @@ func TestRequests(t *testing.T) {
 
 // hostTakesRoom fills the disks to just above their thresholds, which Allocatable does not show. cleave and the kubelets do.
 func (f *sizedFleet) hostTakesRoom() {
-	warns := func() bool {
-		return strings.Contains(f.sh("kubectl cleave requests -n shop"), "deployment/models: requests can't protect it")
+	warns := func() bool { // of the download that was evicted, which has the larger request
+		return regexp.MustCompile(`deployment/(models|maps): requests can't protect it`).MatchString(f.sh("kubectl cleave requests -n shop"))
 	}
 	if warns() {
 		f.t.Error("it warns of a disk that has room")
