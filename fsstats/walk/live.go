@@ -2,10 +2,13 @@ package walk
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cleave-cri/cleave/internal/kernelcache"
 )
 
 const (
@@ -51,4 +54,22 @@ func (f LiveFile) Again() (_ LiveFile, ok bool) {
 		return f, false
 	}
 	return LiveFile{f.Path, int64(a.blocks) * 512, Preallocated(a.blocks, a.size), time.Now()}, true
+}
+
+// IfNew is the usage of a file or a tree, without what is reserved past the ends of files. It is zero for a mount, and for what
+// was created before a moment, and so was only renamed or linked since.
+func IfNew(ctx context.Context, path string, since time.Time) (bytes, inodes int64) {
+	const tick = 10 * time.Millisecond // of the clock that files get their times from
+	var s unix.Statx_t
+	kernelcache.Charge(1)
+	switch err := unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW|unix.AT_NO_AUTOMOUNT, unix.STATX_BASIC_STATS|unix.STATX_BTIME, &s); {
+	case err != nil, s.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0:
+		return 0, 0
+	case s.Mask&unix.STATX_BTIME != 0 && since.Sub(time.Unix(s.Btime.Sec, int64(s.Btime.Nsec))) > tick:
+		return 0, 0
+	case s.Mode&unix.S_IFMT == unix.S_IFDIR:
+		tree, _ := Measure(ctx, path, Options{}) //nolint:errcheck // a part is a lower bound
+		return tree.Bytes - tree.Preallocated, tree.Inodes
+	}
+	return int64(min(s.Blocks*512, s.Size)), 1
 }

@@ -284,12 +284,12 @@ func (p plugin) testTwoAtOnce(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()
 	var said [2]strings.Builder
-	ended := make(chan error, len(said))
+	ended := make(chan struct{}, len(said))
 	for i := range said {
 		cmd := p.command(ctx, "one-left --image cleave")
 		cmd.Stderr, cmd.Cancel = &said[i], func() error { return cmd.Process.Signal(os.Interrupt) }
 		must(t, cmd.Start())
-		go func() { ended <- cmd.Wait() }()
+		go func() { _ = cmd.Wait(); ended <- struct{}{} }() //nolint:errcheck // one is refused, and the other interrupted
 	}
 	jobs := func() []batchv1.Job {
 		list, err := p.admin.BatchV1().Jobs("kube-system").List(t.Context(), metav1.ListOptions{})

@@ -9,13 +9,11 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/cleave-cri/cleave/fsstats/walk"
 	"github.com/cleave-cri/cleave/internal/clamp"
-	"github.com/cleave-cri/cleave/internal/kernelcache"
 	"github.com/cleave-cri/cleave/internal/wait"
 )
 
@@ -94,8 +92,8 @@ func (l *listing) added(ctx context.Context, dir string) amount {
 	whole := eachName(dir, func(name string) bool {
 		all++
 		if _, old := slices.BinarySearch(l.hashes, maphash.String(l.seed, name)); !old {
-			used := usageIfNew(ctx, filepath.Join(dir, name), l.at)
-			fresh, added = fresh+1, amount{added.bytes + used.bytes, added.inodes + used.inodes}
+			bytes, inodes := walk.IfNew(ctx, filepath.Join(dir, name), l.at)
+			fresh, added = fresh+1, amount{added.bytes + bytes, added.inodes + inodes}
 		}
 		return ctx.Err() == nil && fresh < mostNames
 	})
@@ -106,28 +104,10 @@ func (l *listing) added(ctx context.Context, dir string) amount {
 	return amount{added.bytes / fresh * more, added.inodes * more / fresh}
 }
 
-// usageIfNew is that of a file or a tree, without what is reserved past the ends of files. It is zero for a mount, and for what
-// is older than a moment, and so was only renamed or linked.
-func usageIfNew(ctx context.Context, path string, since time.Time) amount {
-	const tick = 10 * time.Millisecond // of the clock that files get their times from
-	var s unix.Statx_t
-	kernelcache.Charge(1)
-	switch err := unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW|unix.AT_NO_AUTOMOUNT, unix.STATX_BASIC_STATS|unix.STATX_BTIME, &s); {
-	case err != nil, s.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0:
-		return amount{}
-	case s.Mask&unix.STATX_BTIME != 0 && since.Sub(time.Unix(s.Btime.Sec, int64(s.Btime.Nsec))) > tick:
-		return amount{}
-	case s.Mode&unix.S_IFMT == unix.S_IFDIR:
-		tree, _ := walk.Measure(ctx, path, walk.Options{}) //nolint:errcheck // a part is a lower bound
-		return amount{tree.Bytes - tree.Preallocated, tree.Inodes}
-	}
-	return amount{clamp.Int64(min(s.Blocks*512, s.Size)), 1}
-}
-
 // usedAt is [liveFolders.used]; zero if it is unknown.
 func usedAt(dir string) amount {
-	var s unix.Statfs_t
-	if unix.Statfs(dir, &s) != nil {
+	var s syscall.Statfs_t
+	if syscall.Statfs(dir, &s) != nil {
 		return amount{}
 	}
 	return amount{clamp.Int64(s.Blocks-s.Bfree) * s.Frsize, clamp.Int64(s.Files - s.Ffree)}
@@ -135,7 +115,7 @@ func usedAt(dir string) amount {
 
 // eachName passes on a folder's names until do returns false, and says whether that were all.
 func eachName(dir string, do func(name string) bool) bool {
-	f, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
+	f, err := os.OpenFile(dir, os.O_RDONLY|syscall.O_DIRECTORY|syscall.O_NOFOLLOW, 0)
 	if err != nil {
 		return false
 	}
