@@ -64,7 +64,7 @@ func (f *liveFolders) note(dir string) {
 // beside them. It takes the place of a second walk.
 func (f *liveFolders) growth(ctx context.Context, files []walk.LiveFile) (sum amount, rate Rate) {
 	add := func(then, now sighting) {
-		sum = amount{sum.bytes + now.bytes - then.bytes, sum.inodes + now.inodes - then.inodes}
+		sum = sum.plus(now.minus(then.amount))
 		rate = rate.plus(now.since(then))
 	}
 	seen := func(f walk.LiveFile) sighting { return sighting{amount{bytes: f.Bytes}, f.Preallocated, f.At} }
@@ -78,7 +78,7 @@ func (f *liveFolders) growth(ctx context.Context, files []walk.LiveFile) (sum am
 		if then.whole && wait.For(ctx, lookGap-time.Since(then.at), nil) {
 			added, used := then.added(ctx, dir), f.used(dir)
 			// A new tree may have old files, by links or renames.
-			added = amount{min(added.bytes, max(used.bytes-then.used.bytes, 0)), min(added.inodes, max(used.inodes-then.used.inodes, 0))}
+			added = added.atMost(used.minus(then.used).atLeast(amount{}))
 			add(sighting{at: then.at}, sighting{amount: added, at: time.Now()})
 		}
 	}
@@ -93,7 +93,7 @@ func (l *listing) added(ctx context.Context, dir string) amount {
 		all++
 		if _, old := slices.BinarySearch(l.hashes, maphash.String(l.seed, name)); !old {
 			bytes, inodes := walk.IfNew(ctx, filepath.Join(dir, name), l.at)
-			fresh, added = fresh+1, amount{added.bytes + bytes, added.inodes + inodes}
+			fresh, added = fresh+1, added.plus(amount{bytes, inodes})
 		}
 		return ctx.Err() == nil && fresh < mostNames
 	})
