@@ -66,10 +66,10 @@ func TestLargeNode(t *testing.T) {
 	n.unharmedBy("the chart", func() {
 		chart, err := chartpod.Render(ctx, "cleave", "{proxy: false, nodeSelector: {kubernetes.io/hostname: large}}")
 		must(t, err)
-		must(t, os.WriteFile(b.ControlPlane.Path("/root/chart.yaml"), chart, 0o600))
+		must(t, os.WriteFile(b.ControlPlane.Path("/etc/kubernetes/chart.yaml"), chart, 0o600))
 		admin := diskNode{b: b, Node: b.ControlPlane, t: t}
 		const kubectl = "kubectl --kubeconfig " + kubeadm.AdminConfig
-		admin.sh(kubectl + " create namespace cleave; " + kubectl + " apply -f /root/chart.yaml")
+		admin.sh(kubectl + " create namespace cleave; " + kubectl + " apply -f /etc/kubernetes/chart.yaml")
 		n.awaitCounted(admin, kubectl+" exec -n cleave daemonset/cleave -c cleave -- /cleave", files)
 		admin.sh(kubectl + " delete -n cleave daemonset/cleave --cascade=foreground")
 	})
